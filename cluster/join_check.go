@@ -43,8 +43,8 @@ type Returner struct {
 }
 
 // CheckJoin returns an error if a host with this configuration could not join the cluster of
-// Config.ClusterID, of which peers are members. For a Returner, ErrRemoved says that it is no member
-// any more, and ErrCopied that it is a copy of another host. CheckJoin changes nothing.
+// Config.ClusterID, of which peers are members. For a Returner, ErrRemoved says that it is no
+// member any more, and ErrCopied that it is a copy of another host. CheckJoin changes nothing.
 func CheckJoin(ctx context.Context, config Config, self Returner, peers []Peer) error {
 	c := config.withDefaults()
 	c.Logger = slog.New(slog.DiscardHandler)

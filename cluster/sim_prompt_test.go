@@ -52,8 +52,8 @@ func proposeEmpty(n *Node, entries int) {
 	}
 }
 
-// The shortest sessions that outlive a leader that fails, and one whose disk hangs. FAILURES.md
-// names them.
+// The shortest sessions that outlive a leader that fails, and one whose disk hangs. The page
+// cmd/manual/production.md names them.
 const (
 	shortestTTL = 4 * time.Second
 	hangTTL     = 7 * time.Second

@@ -23,8 +23,11 @@ type RunningHost struct {
 }
 
 // CheckNextRun returns an error if a run with this configuration could not continue for a host
-// whose daemon still runs. view is the state of that daemon. CheckNextRun changes
-// nothing. It does not check whether the ports are free, since the running daemon has them.
+// whose daemon still runs. view is the state of that daemon. CheckNextRun changes nothing. It
+// does not check whether the ports are free, since the running daemon has them.
+//
+// The gossip key is not compared with that of other hosts, because an operator changes it on one
+// host after the other, and a wrong key costs no lock.
 func CheckNextRun(ctx context.Context, config Config, running RunningHost, view *state.View) error {
 	c, id := config.withDefaults(), running.ID
 	if err := c.checkClusterID(running.Cluster); err != nil {

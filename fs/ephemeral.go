@@ -51,7 +51,8 @@ func (f *FS) precedesEphemeralFlock(n *state.Node, flags int) bool {
 }
 
 // keepForFlock keeps an ephemeral file from the open that makes it until its first lock. Otherwise
-// the end of another lock would delete it in between. It returns false if that has happened already.
+// the end of another lock would delete it in between. It returns false if that has happened
+// already.
 func (h *handle) keepForFlock(c *lockd.Call, in *fuse.OpenIn) bool {
 	n := h.currentNode()
 	if n == nil || !isEphemeral(h.fs.host.View(), n) || h.isBarredReader() {

@@ -29,6 +29,10 @@ import (
 //   - The reply drops the attributes of all nodes with pending invalidations, which takes no lock.
 //     The kernel then sends a GETATTR before it looks into such a directory, and that waits
 //     instead.
+//
+// One gap remains after such a reply. A name that another host has removed can stay visible for a
+// moment longer during a reload, in a mount with --squash-all, and for a program whose
+// /proc/PID/syscall the daemon may not read.
 
 // kernelTick returns the step in which the kernel counts the time of its caches.
 var kernelTick = sync.OnceValue(func() time.Duration {
@@ -153,6 +157,9 @@ func (f *FS) awaitLatestState(h *fuse.InHeader) fuse.Status {
 
 // awaitIfLinearizable is awaitLatestState on a mount with Options.Linearizable. .lockfs needs no
 // cluster, so that it still tells what is wrong.
+//
+// The option does not cover memory mappings or stat(2) of the top directory. If a reload turns it
+// on, the kernel keeps what it has already cached for up to one lease.
 func (f *FS) awaitIfLinearizable(h *fuse.InHeader) fuse.Status {
 	if !f.options.Linearizable || nodeid.IsControl(h.NodeId) {
 		return fuse.OK
@@ -161,9 +168,9 @@ func (f *FS) awaitIfLinearizable(h *fuse.InHeader) fuse.Status {
 }
 
 // sureDirs has, for some threads, the directory whose GETATTR was their last sure read. On a mount
-// with Options.Linearizable the kernel keeps no attributes. It asks for those of a directory to check
-// the permission, right before each LOOKUP in it. Both requests are of one system call, so the
-// LOOKUP needs no sure read of its own.
+// with Options.Linearizable the kernel keeps no attributes. It asks for those of a directory to
+// check the permission, right before each LOOKUP in it. Both requests are of one system call, so
+// the LOOKUP needs no sure read of its own.
 type sureDirs [256]atomic.Uint64
 
 func (s *sureDirs) note(h *fuse.InHeader) { s[h.Pid%uint32(len(s))].Store(sureDirKey(h)) }

@@ -47,8 +47,8 @@ func (h *handle) writeBack(c *lockd.Call, except uint64) {
 }
 
 // saveStores commits the stores to the file before a lock of the handle is released. It returns an
-// error if stores were lost since its last call. Programs seldom see the error of the close, because
-// the first close of any duplicate takes it.
+// error if stores were lost since its last call. Programs seldom see the error of the close,
+// because the first close of any duplicate takes it.
 func (h *handle) saveStores(c *lockd.Call) error {
 	if h.fs.hostMounts.mappedCount.Load() == 0 {
 		return nil

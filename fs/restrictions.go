@@ -15,6 +15,11 @@ import (
 // Restrictions limit what programs may do through one mount, as NFS's exports do. The zero value
 // limits nothing. A mount with any restriction takes no commands for the daemon and gives out no
 // snapshot.
+//
+// The kernel answers some calls without the daemon. So stat(2) of a known name and inotify(7) work
+// in a directory that the squashed user may not search. With SquashRoot alone, access(2) and
+// chdir(2) answer as for root. With SquashAll, only the real owner of a file can remove it from a
+// sticky directory.
 type Restrictions struct {
 	ReadOnly bool // names, values and attributes cannot be changed; locks can be taken
 

@@ -33,7 +33,8 @@ func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
 //
 // inotify_add_watch(2) checks the permissions after its path walk, and the kernel does not repeat
 // that call. So it gets the removed node at once, as on a local disk. The node has no link, which
-// makes the kernel raise IN_DELETE_SELF for the new watch.
+// makes the kernel raise IN_DELETE_SELF for the new watch. If the daemon may not read
+// /proc/PID/syscall of the program, the call fails with ESTALE.
 func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	ino := nodeid.Resource(h.NodeId)
 	if n := f.removedNode(h, ino); n != nil {

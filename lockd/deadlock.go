@@ -1,9 +1,8 @@
 // Deadlocks between processes, also of several hosts. The state finds cycles of waits in the
 // reports of the hosts (reporter.go). It asks each host of a cycle to confirm its part: that the
 // reported waits and locks still exist, and that no process can release one of the locks
-// (deadlock_process_check.go). If that is not certain, the
-// cycle must last for Config.DeadlockWait. Once all hosts have confirmed, the state names the
-// victim, and its host ends that wait.
+// (deadlock_process_check.go). If that is not certain, the cycle must last for Config.DeadlockWait.
+// Once all hosts have confirmed, the state names the victim, and its host ends that wait.
 //
 // A request that waits for another descriptor of its own process is found by the host alone, see
 // self_deadlock.go.
@@ -202,8 +201,8 @@ type localPart struct {
 	links       []int           // the place of each descriptor in the cycle
 	reports     []*state.Report // of these locks
 	uid         uint32          // of one of the waits
-	// those of the descriptors that no waiting process has, but one of its ancestors. Time alone does
-	// not make a deadlock of these.
+	// those of the descriptors that no waiting process has, but one of its ancestors. Time alone
+	// does not make a deadlock of these.
 	ofAncestors         []process.Descriptor
 	ignoresDeadlockWait bool // a request has asked for that
 	endsByItself        bool // a wait has a time limit, or a lock a time to live

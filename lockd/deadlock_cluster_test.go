@@ -385,9 +385,9 @@ func TestDeadlockAfterRequestingThreadHasEnded(t *testing.T) {
 	})
 }
 
-// TestReaderPassesToEndACycle has a request of host 3 for PR that is compatible with the lock of host
-// 1 but waits behind a request of host 2 for EX. (It would not if 1 and 2 were the same host, which
-// soon gives PR to the other host.)
+// TestReaderPassesToEndACycle has a request of host 3 for PR that is compatible with the lock of
+// host 1 but waits behind a request of host 2 for EX. (It would not if 1 and 2 were the same host,
+// which soon gives PR to the other host.)
 func TestReaderPassesToEndACycle(t *testing.T) {
 	for _, on := range [][3]int{{0, 0, 0}, {0, 1, 2}, {0, 1, 1}, {0, 1, 0}} {
 		t.Run(fmt.Sprint(on), func(t *testing.T) {

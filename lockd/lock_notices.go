@@ -29,7 +29,8 @@ func (c *core) partyOf(l *Lock) notice.Party {
 
 // notifyBlocking sends the blocking notices for one request that a lock blocks. Subscriptions get
 // one for each blocked request. The lock's own listener gets one for each requested mode, and
-// another one once the requester that caused it has stopped waiting.
+// another one once the requester that caused it has stopped waiting. A request that is already
+// waiting then may not cause one.
 func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 	if l.unclaimedGrant() != nil || l.Listener == nil && !nf.hasSubscribers() {
 		return

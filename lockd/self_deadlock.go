@@ -114,8 +114,8 @@ const waitsPerTick = 256
 // recordTime is how long a deadlock of a process with itself is left to the state.
 const recordTime = time.Second
 
-// endSelfDeadlock has the state end a wait, so that every host lists the deadlock. If that takes too
-// long, as without a majority or in a crowd, the host ends the wait itself.
+// endSelfDeadlock has the state end a wait, so that every host lists the deadlock. If that takes
+// too long, as without a majority or in a crowd, the host ends the wait itself.
 func (d *deadlocks) endSelfDeadlock(l, own *Lock) {
 	switch victim := youngerWait(l, own); {
 	case victim.wait.selfVerdict == 0 && d.table.SelfDeadlock(&victim.t) != nil && len(d.suspicions) < fewSuspicions:

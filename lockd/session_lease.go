@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// How a session's time to live is divided.
+// How a session's time to live is divided. A healthy host has at least seven tenths of its session
+// left at any moment, and keeps its locks if the cluster recovers within that time.
 const (
 	renewalsPerTTL = 5  // renewals in one time to live
 	retriesPerTTL  = 10 // a renewal that was not applied is repeated after this part of it

@@ -9,11 +9,11 @@
 //	  ┌─┴─┐
 //	host host
 //
-// No host plans the tree. A host asks a root to be its relay. A relay that is full names its
-// followers, and the host asks one of them ([Search]). So each host has a bounded number of
-// followers, and the depth grows with the logarithm of the number of hosts. A relay tells its
-// followers its [Route], which prevents cycles. A host leaves a relay that is silent, cut off or
-// behind ([Watch]), and keeps its own followers meanwhile.
+// No host plans the tree. A host asks a root (a voter or spare) to be its relay. A relay that is
+// full names its followers, and the host asks one of them ([Search]). So each host has a bounded
+// number of followers, and the depth grows with the logarithm of the number of hosts. A relay tells
+// its followers its [Route], which prevents cycles. A host leaves a relay that is silent, cut off
+// or behind ([Watch]), and keeps its own followers meanwhile. The tree takes no account of zones.
 //
 // These rules decide only whether a host makes progress. Locks are safe whatever the tree is: a
 // relay sends committed entries only, and a lease depends on the host's own state (package

@@ -49,7 +49,8 @@ func Verify(dir string) (*Contents, error) { return verify(dir, nil) }
 
 // VerifyInUse verifies what a take-over needs of a directory whose daemon still runs, and has this
 // state. Files that change while they are read look damaged, but in another way each time. So only
-// an error that repeats itself is returned.
+// an error that repeats itself is returned. Of a snapshot that the daemon has applied it reads only
+// the metadata, so a reload does not notice other damage there.
 func VerifyInUse(dir string, view *state.View) error {
 	const attempts, repeats = 10, 3
 	last, count := "", 0

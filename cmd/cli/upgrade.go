@@ -19,7 +19,7 @@ func upgradeCommand() *cobra.Command {
 		Use:   "upgrade [FLAGS]",
 		Short: "show or end the time in which hosts can go back to an older version",
 		Long: `upgrade asks every host of the cluster which version of lockfs it runs, and says what the cluster
-waits for. It installs nothing: install the new version on the hosts one by one, and restart their
+waits for. It installs nothing: install the new version on the hosts one by one, and reload their
 daemons.
 
 The format level of the cluster says what its log may contain. It stays as it is while any host has

@@ -56,7 +56,7 @@
 // Lock with the flag ioc.Adopt takes over an orphan lock of the same mode, on any host and without
 // waiting. The error matches [ErrNoOrphanLock] if there is no orphan lock, and [ErrBusy] if it has
 // another mode. Give both flags to keep the adopted lock persistent. [LockSlot] accepts both flags
-// too, for a slot that a host keeps through a reboot. The page fs/PERSISTENT.md has the details.
+// too, for a slot that a host keeps through a reboot. The page cmd/manual/locks.md has the details.
 //
 // # Goroutines
 //
@@ -78,6 +78,6 @@
 // # Mounts
 //
 // The mount may have the view lock or posix. It may also be a bind mount of a part of the tree, as
-// in a container. The pages fs/README.md and fs/VALUES.md describe locks, tokens and values in
-// general.
+// in a container. The pages cmd/manual/locks.md and cmd/manual/values.md describe locks, tokens and
+// values in general.
 package client

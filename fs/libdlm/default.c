@@ -30,6 +30,8 @@ int dlm_unlock_wait(uint32_t lkid, uint32_t flags, struct dlm_lksb *lksb)
 	return dlm_unlock(lkid, flags | LKF_WAIT, lksb, NULL);
 }
 
+/* The thread that lock_resource starts ends when the program calls dlm_get_fd. The first
+   dlm_pthread_init succeeds even while that thread runs. */
 int lock_resource(const char *resource, int mode, int flags, int *lockid)
 {
 	if (!lockid) {

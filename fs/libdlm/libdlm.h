@@ -36,12 +36,16 @@ struct dlm_lksb {
 
 /* Flags of a request, a conversion or an unlock. */
 #define LKF_NOQUEUE 0x00000001
+/* If a cancel has another status block than its request, both blocks get ECANCEL. */
 #define LKF_CANCEL 0x00000002
+/* A conversion that waits for another lock of its own process can wait for ever, as on Linux. */
 #define LKF_CONVERT 0x00000004
 #define LKF_VALBLK 0x00000008
 #define LKF_QUECVT 0x00000010
 #define LKF_IVVALBLK 0x00000020
 #define LKF_CONVDEADLK 0x00000040
+/* The unlock of a persistent lock that was already lost has the status EIO, and the lock may stay
+   as an orphan lock. */
 #define LKF_PERSISTENT 0x00000080
 #define LKF_NODLCKWT 0x00000100
 #define LKF_NODLCKBLK 0x00000200
@@ -53,6 +57,7 @@ struct dlm_lksb {
 #define LKF_ALTPR 0x00008000
 #define LKF_ALTCW 0x00010000
 #define LKF_FORCEUNLOCK 0x00020000
+/* With a time of 0 a request for a busy lock fails with ETIMEDOUT, and causes no blocking AST. */
 #define LKF_TIMEOUT 0x00040000
 #define LKF_WAIT 0x80000000
 

@@ -5,6 +5,10 @@
 // The holder of such a thing asks the [Ledger] before it keeps more. If that is refused, the
 // program gets ENOMEM, or loses its oldest notices. The sizes are estimates from above.
 //
+// The owner of a value or a directory decides its size, and a reader pays for it while it has read
+// only a part. Root has no limit of its own, so hundreds of such reads by root can use up the
+// memory of all users.
+//
 // The Go API of this package has no compatibility promise.
 package memory
 

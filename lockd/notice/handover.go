@@ -4,7 +4,8 @@ package notice
 
 import "github.com/lockfs/lockfs/lockd/internal/errs"
 
-// SubscriptionHandover is a stream of notices that a program reads.
+// SubscriptionHandover is a stream of notices that a program reads. After a hand-over, the program
+// may be told a second time of the same blocked request.
 type SubscriptionHandover struct {
 	Notices []Handover
 	Lost    uint64

@@ -10,8 +10,8 @@ import (
 )
 
 // Reading a descriptor takes some microseconds, and the processes of any user can have millions. So
-// a scan reads all descriptors of a process only within these limits. In other processes it looks at
-// the numbers that the opener has, since an inherited descriptor keeps its number.
+// a scan reads all descriptors of a process only within these limits. In other processes it looks
+// at the numbers that the opener has, since an inherited descriptor keeps its number.
 const (
 	maxReadOfProcess = 1024
 	maxReadOfScan    = 1 << 15

@@ -18,10 +18,10 @@
 //     its memory. Any goroutine may call them.
 //   - Cmdline reads the memory of the process, which may be mapped from a file that this daemon
 //     serves.
-//   - Owner, Reference, FindSharers, Machine.Look, OpenFlags, AddsWatch and
-//     WaitsForOFD use kcmp(2) or /proc/TID/syscall, for which the kernel takes the exec_update_lock
-//     of the process. A process in execve(2) holds this lock while it closes its close-on-exec
-//     descriptors, and such a close may itself wait for this daemon (FLUSH).
+//   - Owner, Reference, FindSharers, Machine.Look, OpenFlags, AddsWatch and WaitsForOFD use kcmp(2)
+//     or /proc/TID/syscall, for which the kernel takes the exec_update_lock of the process. A
+//     process in execve(2) holds this lock while it closes its close-on-exec descriptors, and such
+//     a close may itself wait for this daemon (FLUSH).
 //
 // So the goroutine that reads the FUSE device must never call those of the last two groups, nor may
 // a caller that holds a mutex.

@@ -4,7 +4,8 @@ import "slices"
 
 // A process that has left its parents is costly to match with the opener of its descriptor: see
 // CompareWithAll. It may try for locks again and again, and so may its children. So the cache keeps
-// where such descriptors were found.
+// where such descriptors were found. A former parent is the opener from which such a process has
+// inherited a descriptor.
 
 // origin is a descriptor of an opener that has an heir outside its descendants.
 type origin struct{ pid, fd uint32 }

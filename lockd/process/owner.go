@@ -69,6 +69,11 @@ func (t *InheritanceCache) Owner(thread uint32, requestFile File) *Owner {
 // most strangers it takes less than 1 µs. After fewOpeners other processes it looks only at those
 // for which isLikelyHeir holds, unless CompareWithAll was called.
 //
+// The kernel does not tell which processes have a descriptor. So the opener counts as the holder
+// until the lock is released, even if it has closed its copy. If it has opened one name several
+// times, a child that shares one of these descriptors counts as the holder of all that were opened
+// before the child began, or up to 20 ms later.
+//
 // There is nothing to compare with once Opener and FallbackThread have ended or closed the file.
 // The answer is then false, and their other heirs count as strangers. (The daemon could identify
 // the open file only by a copy of an heir's descriptor, by pidfd_getfd(2). It would then have a

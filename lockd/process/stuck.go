@@ -17,14 +17,16 @@ import (
 //   - A wait for children ends if one of them can go on, and one for a pipe if a process at its
 //     other end can.
 //
-// A process that cannot be examined can go on, so that no request is refused on a guess.
+// A process that cannot be examined can go on, so that no request is refused on a guess. So can a
+// thread in poll(2) or on a futex. A deadlock is therefore missed if an ancestor has the lock and
+// waits for its child in that way, as make -j and Python's capture_output do.
 
 // A Rule says how sure a Look must be.
 type Rule uint8
 
 const (
-	// Certain is the rule above. The process that has opened a descriptor can also go on if it has a
-	// handler for SIGUSR1 or SIGUSR2.
+	// Certain is the rule above. The process that has opened a descriptor can also go on if it has
+	// a handler for SIGUSR1 or SIGUSR2.
 	Certain Rule = iota
 	// Likely ignores that handler, and takes a wait for a signal for one for children, as in dash.
 	Likely

@@ -232,6 +232,9 @@ func (q *Queue[H]) Convert(r Request[H]) (Outcome, Mode, []Grant[H]) {
 //
 // Linux has no such rule. It is needed here because a conversion may have to wait where Linux
 // grants it at once: for the ceiling, or for a lock that another host has only cached.
+//
+// Between two hosts a promotion can fail if they have further locks of the file, or with the flags
+// QUECVT and HEADQUE. One of the two conversions then gets EDEADLK, as on Linux.
 func (q *Queue[H]) Promote(h H) (grants []Grant[H], isMoved bool) {
 	i := q.waiterIndex(h)
 	if i <= 0 || !q.waiters()[i].replacesMode {

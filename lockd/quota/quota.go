@@ -5,6 +5,9 @@
 //	├── each other user: at most PerUser ──────────────┤ reserve │
 //	├── root ────────────────────────────────────────────────────┤
 //
+// Several users can fill a limit together if the sum of their own limits is larger. Root's chown(2)
+// may take a user past its limit.
+//
 // The package has no clock, goroutine or I/O.
 //
 // The Go API of this package has no compatibility promise.

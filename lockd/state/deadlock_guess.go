@@ -13,6 +13,10 @@ import (
 // wait. It could also lead every cycle through one young wait, whose end as the victim would start
 // all searches again. So the state first guesses a cycle and checks only its links. It tries
 // another wait of the same queue, and then one from each queue of the newest suspicion.
+//
+// A ring of more than 4,096 processes, or of more than 64 crowds, still costs one long search for
+// each wait. Every wait gets a search if the cluster has more than about 100,000 waits, or if their
+// processes have more than about 250,000 locks.
 
 // maxGuessedLinks is the length of the longest suspicion from which a cycle is guessed.
 const maxGuessedLinks = 64

@@ -60,7 +60,7 @@ func (c crowd) addFiles() {
 	}
 }
 
-// addDirectory makes a directory with its lock, and gives it a fence or many values. It may move it.
+// addDirectory makes a directory with its lock, gives it a fence or many values, and may move it.
 func (c crowd) addDirectory() {
 	parent, name, ino, session := c.randomDirectory(), fmt.Append(nil, "dir", c.state.cur.nextIno), c.state.cur.nextIno, c.session(0)
 	c.add(session, &statepb.Make{Parent: parent, Name: name, Dir: true, Lock: true})

@@ -126,7 +126,8 @@ func (g *commandGenerator) randomAttribute() proto.Message {
 	return &statepb.SetXattr{Ino: ino, Name: []byte(name), Value: []byte(value), HoldsLock: holdsLock}
 }
 
-// sendAsHolder makes the session with the strongest lock of a node the sender, and returns its mode.
+// sendAsHolder makes the session with the strongest lock of a node the sender, and returns its
+// mode.
 func (g *commandGenerator) sendAsHolder(ino uint64) (mode queue.Mode) {
 	for h := range g.state.cur.HostLocks(ino) {
 		if h.Session != OrphanHolder && h.Mode > mode {

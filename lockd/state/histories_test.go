@@ -12,7 +12,8 @@ import (
 
 // This file has the fast form of TestRandomHistories. It checks the invariants only at the end of a
 // history, and takes its decisions from bytes, so that the fuzzer can follow the coverage. go test
-// runs the seeds; `make histories` runs the fuzzer, and lists the statements that it has not reached.
+// runs the seeds; `make histories` runs the fuzzer, and lists the statements that it has not
+// reached.
 
 func FuzzHistoriesAtLevel1(f *testing.F) { fuzzHistories(f, 1, 30) }
 func FuzzHistoriesAtLevel2(f *testing.F) { fuzzHistories(f, 2, 30) }
@@ -48,7 +49,8 @@ func seededHistory(seed uint64) (history []byte) {
 	return history
 }
 
-// entrySeparator ends the decisions of an entry. So a change of the bytes leaves most entries alone.
+// entrySeparator ends the decisions of an entry. So a change of the bytes leaves most entries
+// alone.
 const entrySeparator = 0xff
 
 var historyTable = crc64.MakeTable(crc64.ECMA)
@@ -135,7 +137,8 @@ func copyBySnapshot(s *State) (*State, error) {
 	return replica, nil
 }
 
-// spentSteps returns the steps of the last entry: of its commands, of deferred work and of searches.
+// spentSteps returns the steps of the last entry: of its commands, of deferred work and of
+// searches.
 func (s *State) spentSteps() [3]int {
 	return [3]int{s.commandSteps, s.stepsPerEntry - s.workSteps, maxSteps - s.searchSteps}
 }

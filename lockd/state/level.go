@@ -9,8 +9,8 @@ import "github.com/lockfs/lockfs/lockd/state/statepb"
 // next one.
 //
 // A rule that depends on the level asks [View.Level] while it applies a command. So the same log
-// leads to the same state in every version. The page lockd/README.md has all steps that a new level
-// needs.
+// leads to the same state in every version. The page cmd/manual/design.md has all steps that a new
+// level needs.
 const (
 	FirstLevel = 1 // up to commit 2620714
 	// the methods of View that ask for the level, and xattrRules, say what each one brings

@@ -74,7 +74,8 @@ func TestFirstProcessOfAContainerThatWaitsForItsDeadChildrenIsDead(t *testing.T)
 func TestFrozenHolderIsDead(t *testing.T) {
 	t.Parallel()
 	fixture.NeedRoot(t)
-	// Linux has the freezer of version 1 unless it is built without, and mounts it any number of times.
+	// Linux has the freezer of version 1 unless it is built without, and mounts it any number of
+	// times.
 	root := t.TempDir()
 	fixture.Must(t, unix.Mount("none", root, "cgroup", 0, "freezer"))
 	t.Cleanup(func() { fixture.Must(t, unix.Unmount(root, unix.MNT_DETACH)) })

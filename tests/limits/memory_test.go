@@ -94,6 +94,10 @@ func TestReloadWithFullMemoryKeepsWaitsAndRemovedFiles(t *testing.T) {
 }
 
 // The figures of the manual: what a daemon needs by itself, and what the limits of the test add.
+//
+// Beyond these, a daemon needs 384 bytes for each open file with an unread notice, 32 MiB for a
+// user without client memory, and up to 1.5 KiB for each lock of a file whose locks are listed. A
+// reload amid hundreds of large writes can take another 400 MiB for each mount.
 const (
 	ownMemory    = 192 << 20
 	limitsMemory = 4608 << 20

@@ -10,6 +10,7 @@
 // is not in a cluster yet sees the members of all clusters.
 //
 // Without a key, any program that reaches the port by UDP is believed; Config.OwnUserOnly closes
-// TCP to other users. This is safe for the cluster, because the connections between hosts check the
-// other side themselves (package wire).
+// TCP to other users. So another user of the machine can make a host look suspect, or make up
+// hosts. This is safe for the cluster, because the connections between hosts check the other side
+// themselves (package wire).
 package gossip

@@ -31,7 +31,8 @@ const refusedPrefix = "refused: "
 //
 //   - everything before open is called
 //   - encrypted messages of version 0. No host sends them, but the version is not authenticated,
-//     so one changed bit makes one. memberlist then removes a padding that is not there, and panics.
+//     so one changed bit makes one. memberlist then removes a padding that is not there, and
+//     panics.
 //   - with ownUserOnly, TCP connections whose other end is not a process of this user or of root.
 //     UDP packets have no owner that could be checked.
 type checkedTransport struct {

@@ -8,8 +8,8 @@ import (
 )
 
 // A leader can tell a read how far the log has come, and write nothing for that. It must know that
-// no later leader had committed anything when the read began. So a majority of the voters must be in
-// no later term at some moment after that. A later leader needs the vote of one of them, and a
+// no later leader had committed anything when the read began. So a majority of the voters must be
+// in no later term at some moment after that. A later leader needs the vote of one of them, and a
 // voter takes a term before it votes in it. Three kinds of voters count:
 //
 //   - the leader, which looks at its own term;
@@ -53,7 +53,8 @@ func (r *Raft) LastCommand(term uint64) uint64 {
 
 // ConfirmLeader calls done with nil if no leader after the given term had been elected when
 // ConfirmLeader was called. This host must have committed an entry of that term: before that, its
-// configuration may be one that no later leader knows. done must be quick, and may be called at once.
+// configuration may be one that no later leader knows. done must be quick, and may be called at
+// once.
 func (r *Raft) ConfirmLeader(term uint64, asker Asker, done func(error)) {
 	servers := r.trans.book.Configured()
 	if !r.trans.leads(term) || asker.Term > term {

@@ -15,6 +15,6 @@
 // and all corrections of raft.
 //
 // A host outside raft's configuration has a LeaderStream to its relay instead. The relay's
-// [FeedSender] sends it the committed log. Its [FeedReceiver] gives that to its own raft, through
-// the raftadapter.RelayedLog.
+// [FeedSender] sends it a feed: a stream of routes, committed entries and snapshots. Its
+// [FeedReceiver] gives the log to its own raft, through the raftadapter.RelayedLog.
 package replication

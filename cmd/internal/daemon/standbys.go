@@ -24,7 +24,8 @@ const (
 	giveBackTimeout = 10 * time.Second
 )
 
-// standbys are the idle processes that are connected to this daemon.
+// standbys are the idle processes of earlier containers that are connected to this daemon. They can
+// take the mounts back.
 type standbys struct {
 	mu        sync.Mutex
 	instances map[*socket.Conn]string

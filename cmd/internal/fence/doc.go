@@ -1,6 +1,6 @@
 // Package fence is the daemon's side of fencing. Its [Client] implements lockd.Guard: it finds out
 // which processes are the holder of a lock, tells the guard process (package guard) of them and of
-// the lease, and replaces a guard that is killed or hangs. README.md is the manual.
+// the lease, and replaces a guard that is killed or hangs. Its manual is cmd/manual/fencing.md.
 //
 //	lockd.Host ──► Client ── socket in the data directory ──► guard ──► watchdog
 //

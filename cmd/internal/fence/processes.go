@@ -21,8 +21,8 @@ type Processes struct {
 	Comm    string    // of the requester
 	HasDied bool      // see dependOn
 
-	// HasStrangers says that the descriptor is also in processes that are no part of the holder: the
-	// requester has inherited it, and the lock belongs to the requester alone.
+	// HasStrangers says that the descriptor is also in processes that are no part of the holder:
+	// the requester has inherited it, and the lock belongs to the requester alone.
 	HasStrangers bool
 }
 
@@ -83,7 +83,9 @@ func findProcesses(f *lockd.FencedHolder) (p Processes) {
 // execve(2).
 var searchTurn sync.Mutex
 
-// findSharers returns the other processes of this machine that have the descriptor of a holder.
+// findSharers returns the other processes of this machine that have the descriptor of a holder. It
+// is needed if a process other than the opener has closed the descriptor before the request, as
+// date does in `exec 9>FILE; date; flock 9`.
 func (p *Processes) findSharers(f *lockd.FencedHolder) (heirs []Process) {
 	if p.HasStrangers {
 		return nil

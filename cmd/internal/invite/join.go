@@ -184,8 +184,8 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 	return j.change(ctx)
 }
 
-// runsAsMember reports whether the running daemon is a member of the inviting cluster, with its secret
-// and at an address that the machine still has.
+// runsAsMember reports whether the running daemon is a member of the inviting cluster, with its
+// secret and at an address that the machine still has.
 func (j *joiner) runsAsMember() bool {
 	m := j.running
 	return m != nil && j.isOwnCluster(*m) && j.invitation.sharesSecret(m.Secrets) && !settings.LacksAddress(m.Bind)

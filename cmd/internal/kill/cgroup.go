@@ -11,7 +11,8 @@ import (
 )
 
 // readCgroup returns the processes that have a thread in a cgroup or in one below it. After an
-// error there may be more. A cgroup that is missing has none.
+// error there may be more. A cgroup that is missing has none. Children in other cgroups are not
+// included.
 func readCgroup(dir string) (pids []int, err error) {
 	text, err := tryReadFile(unix.AT_FDCWD, dir+"/cgroup.procs")
 	isThreaded := errors.Is(err, unix.EOPNOTSUPP)

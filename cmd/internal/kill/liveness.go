@@ -1,4 +1,8 @@
 // This file answers one question: can a process still write?
+//
+// A killed process counts as dead only when it has had a processor and has begun to exit. On two
+// cores at a load of 60, 240 of 400 holders had stopped writing but did not count as dead at their
+// deadline. At a load of 30 all did.
 
 package kill
 

@@ -31,7 +31,8 @@ func permitNestedRuns() {
 
 // copyEnclosingDescriptors returns copies of the descriptors of the enclosing runs, as far as the
 // kernel permits them. Only ancestors count: a daemon that a command has started keeps the
-// variable, but is no part of that command.
+// variable, but is no part of that command. pidfd_getfd(2) needs the permission of ptrace(2);
+// without it nothing is joined.
 func copyEnclosingDescriptors() (copies []int) {
 	ancestors := findAncestors()
 	for word := range strings.FieldsSeq(os.Getenv(runsVariable)) {

@@ -20,6 +20,10 @@ import (
 )
 
 // This file has what run needs only to take the command lines of flock(1).
+//
+// run differs from flock(1) in these corners. A descriptor that is not open, an empty path, and a
+// time for -w that is negative, inf or nan all exit with 64, where flock(1) exits with 65, 66 and
+// 71. A slash after the name of a file is ignored, where flock(1) exits with 66.
 
 // flockOptions are the long options of flock(1), with the flag of run for each. A beginning of one
 // stands for it, as in getopt_long(3). The second set came with util-linux 2.41 and later; it does
@@ -87,7 +91,8 @@ func isDirectory(fd int) bool {
 }
 
 // suitsFlock reports whether flock(2) can stand in for a request that was refused for its
-// permissions. In the view posix that call takes EX on any file that the caller may read.
+// permissions. In the view posix that call takes EX on any file that the caller may read. Such a
+// lock cannot have a time to live or request flags.
 func (o *options) suitsFlock(fd int, info ioc.Info) bool {
 	// without /proc the daemon refuses a .lock
 	path, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))

@@ -77,7 +77,8 @@ func (o *options) joinOrAcquireLock(path string) (heldLock, error) {
 
 // findCoveringLock returns the descriptor whose lock on path covers the requested mode, or -1.
 // Without one it fails if a descriptor has lost its lock on path, or has one that a new request
-// would wait for.
+// would wait for. A weaker lock that is compatible with the mode, as NL is, is no obstacle: the run
+// then takes a lock of its own.
 func (o *options) findCoveringLock(path string, descriptors []int) (int, error) {
 	m, rel, err := control.Locate("run", path)
 	if err != nil {

@@ -31,6 +31,18 @@
 // name and raises IN_DELETE_SELF for each watch on it. This includes watches that are set later, by
 // a process that had found the name before.
 //
+// # Differences from a disk
+//
+//   - IN_DELETE_SELF comes when a file is removed, even if another host still has it open. Later
+//     writes there cause no events.
+//   - A watched directory that a move replaces gets no IN_ATTRIB before IN_DELETE_SELF.
+//   - Each name of a file with several names gets the event of a change, because FUSE does not say
+//     which one the writer has used.
+//   - If this mount changes a name again before its event is raised, only the later change has an
+//     event.
+//   - After a snapshot the events show only the difference between the two states, under the
+//     present names.
+//
 // # Cost
 //
 // The kernel does not tell whether any program watches. The Raiser does nothing for directories and

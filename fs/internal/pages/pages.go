@@ -1,5 +1,5 @@
-// Package pages knows of which files the kernel has pages that programs may store to, and what these
-// pages held when the kernel got them. The difference is what the programs have stored.
+// Package pages knows of which files the kernel has pages that programs may store to, and what
+// these pages held when the kernel got them. The difference is what the programs have stored.
 package pages
 
 import (

@@ -63,6 +63,10 @@
 // Config.CohortSize more local grants, but none after Config.CohortTime. From then on it also gives
 // up the modes that are not in use, unless a local request waits for one.
 //
+// Two kinds of request do not wait for their host's next turn: those that do not conflict with the
+// recall, and those of holders, which may convert or lock further below a directory. Together they
+// can starve the other host's request.
+//
 // A try on another host needs an answer. The table releases the lock, or answers InUse at the next
 // Tick: before that, a release may still be on its way from the kernel.
 //

@@ -26,8 +26,8 @@ const (
 	// which other locks use. The caller then looks for rivals of the same owner and names them with
 	// SetOwnLocks.
 	Waiting
-	// Deadlock means that Lock waits for a lock of its own owner, see SelfDeadlock. The caller decides
-	// whether another thread can release that.
+	// Deadlock means that Lock waits for a lock of its own owner, see SelfDeadlock. The caller
+	// decides whether another thread can release that.
 	Deadlock
 	// Lost means that Lock was taken away. It is no longer in the table.
 	Lost

@@ -1,9 +1,3 @@
-// Command limits measures whether work grows faster than its job. For each limit of lockfs it
-// builds a load up, lists it and tears it down, at a tenth of the limit and at the limit, on two
-// real daemons. It prints the CPU time of each phase, and fails if ten times the size costs more
-// than fifteen times as much, or if a host loses its session. make limits runs it, as root.
-//
-// Usage: limits [-v] [-divide N] PROGRAM [LOAD…]
 package main
 
 import (

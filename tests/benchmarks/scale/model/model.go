@@ -15,6 +15,10 @@
 // relays it serves the same few hosts in every sample. What still grows is its work for the
 // sessions. That is too little to show with 60 hosts, so the flags give it, from a benchmark with
 // 10,000 sessions. Gossip counts as it was in the samples.
+//
+// The model assumes a network of 10 Gbit/s, and leaves out hosts that start or stop. With 60 real
+// hosts on two cores, its CPU time for an entry was 27% too low, its bytes were within 10%, and its
+// delay for a new lock was about half of the measured one.
 package main
 
 import (

@@ -1,8 +1,8 @@
 // Package period has the rules of `lockfs run --once-per`. It reads no clock.
 //
 // cron fires by its host's own clock. So the hosts agree on the period of a call although their
-// clocks differ, if each takes it from its own clock. A least distance between two runs would drift,
-// and skip days.
+// clocks differ, if each takes it from its own clock. A least distance between two runs would
+// drift, and skip days.
 package period
 
 import (

@@ -1,6 +1,7 @@
 // Package supervise runs the command of `lockfs run` until it ends, and ends it with all its
 // descendants before its lock can move. That takes two processes, so that either may be stopped or
-// killed. They are in different process groups. Each reads the lease itself and keeps the lock open.
+// killed. They are in different process groups. Each reads the lease itself and keeps the lock
+// open.
 //
 //	supervisor   the process that the user started: signals, messages, exit code
 //	   │ ▲       a socket; its end tells each of the other one's death
