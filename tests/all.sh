@@ -19,17 +19,20 @@ for top in cmd cluster tests; do
 done
 export GOFLAGS CGO_ENABLED=0
 
+mkdir -p build/tests
 out=$(mktemp -d)
 trap 'rm -rf "$out"' EXIT
 passed=0 failed=0 skipped=0
 declare -A beside
 only=" $* "
 
+is_wanted() { [ "$only" = "  " ] || [[ $only == *" $1 "* ]]; }
+
 # step NAME COMMAND…: one thing that passes or fails. Its output is shown if it fails.
 step() {
 	local name=$1 began=$SECONDS
 	shift
-	[ "$only" = "  " ] || [[ $only == *" $name "* ]] || return 0
+	is_wanted "$name" || return 0
 	if "$@" >"$out/$name.log" 2>&1; then
 		passed=$((passed + 1))
 		printf 'ok    %-14s %4d s\n' "$name" $((SECONDS - began))
@@ -57,47 +60,27 @@ joined() {
 	passed=$((passed + p)) failed=$((failed + f)) skipped=$((skipped + s))
 }
 
-# nicely N COMMAND…: within beside, runs a command with this nice value. With 19 it gets only what
-# all other steps leave of the processors.
-nicely() { renice -n "$1" -p $BASHPID >/dev/null; "${@:2}"; }
-
 # compiling COMMAND…: runs a command that compiles, which takes half of the time. Compilers need
 # less CPU time if each has one thread and collects its garbage seldom.
 compiling() { GOMAXPROCS=1 GOGC=400 "$@"; }
 
-# tests NAME ARGUMENTS…: go test -v with these arguments; its tests are counted one by one, subtests
-# too.
+# tests NAME ARGUMENTS…: go test with these arguments; its tests are counted one by one, subtests
+# too. build/tests/NAME.json keeps the output and the time of each.
 tests() {
 	local name=$1 began=$SECONDS status p f s
 	shift
-	[ "$only" = "  " ] || [[ $only == *" $name "* ]] || return 0
-	compiling go test -v -count=1 -timeout 20m -exec 'env -u GOGC -u GOMAXPROCS CGO_ENABLED=0' "$@" >"$out/$name.log" 2>&1
+	is_wanted "$name" || return 0
+	compiling go test -json -count=1 -timeout 20m -exec 'env -u GOGC -u GOMAXPROCS CGO_ENABLED=0' "$@" >"build/tests/$name.json" 2>&1
 	status=$?
-	p=$(grep -cE '^ *--- PASS' "$out/$name.log")
-	f=$(grep -cE '^ *--- FAIL' "$out/$name.log")
-	s=$(grep -cE '^ *--- SKIP' "$out/$name.log")
-	[ $status = 0 ] || [ "$f" -gt 0 ] || f=1 # a package that does not build, or died
+	go run ./tests/tally <"build/tests/$name.json" >"$out/$name.log"
+	read -r p f s < <(tail -n 1 "$out/$name.log") || p=0 f=1 s=0
+	[ $status = 0 ] || [ "$f" -gt 0 ] || f=1
 	passed=$((passed + p)) failed=$((failed + f)) skipped=$((skipped + s))
 	if [ "$f$s" = 00 ]; then
 		printf 'ok    %-14s %4d s  %d tests\n' "$name" $((SECONDS - began)) "$p"
-		return
-	fi
-	printf 'FAIL  %-14s %4d s  %d passed, %d failed, %d skipped\n' "$name" $((SECONDS - began)) "$p" "$f" "$s"
-	grep -A3 -E '^ *--- SKIP' "$out/$name.log"
-	if [ $status != 0 ]; then
-		grep -E '^ *--- FAIL|^panic:|^FAIL\s' "$out/$name.log"
-		# Only what the failed tests printed: go test -v says whose the lines are that follow.
-		awk '/^=== / {who = $3; next}
-			/^(panic|fatal error|SIGQUIT): / {dying = 1}
-			/^(ok  |FAIL|\?   )\t/ {if (/^FAIL/) print; dying = 0; split("", said); next}
-			/^ *--- FAIL/ {printf "%s\n%s", $0, said[$3]; next}
-			/^ *--- / {next}
-			/^(# |[^ ]+\.go:[0-9]+:[0-9]+: )/ {print; next}
-			dying {print; next}
-			{said[who] = said[who] $0 "\n"}' "$out/$name.log" >"$out/$name.failed"
-		# Both ends, since the stacks of a daemon may follow the reason.
-		head -n 200 "$out/$name.failed"
-		tail -n +201 "$out/$name.failed" | tail -n 300
+	else
+		printf 'FAIL  %-14s %4d s  %d passed, %d failed, %d skipped\n' "$name" $((SECONDS - began)) "$p" "$f" "$s"
+		sed '$d' "$out/$name.log"
 	fi
 }
 
@@ -138,35 +121,34 @@ mounts() { grep ' fuse\.lockfs ' /proc/mounts | cut -d' ' -f2; }
 # the same time would both compile it.
 compile() { compiling go list -export -test -deps "$@" >/dev/null; }
 
+# The packages that tests/layout keeps pure have no goroutines. All others run under the race
+# detector, except those below tests.
+pure='/lockd/(queue|state|internal/(table|pending|steps|sim)|expiry)(/|$)'
+raced=$(go list ./lockd/... ./fs/... ./cluster/... ./cmd/... | grep -vE "$pure")
+simulated="^($(sed -n 's/^func \(Test\w*\).*/\1/p' cluster/sim_*_test.go | paste -sd'|')|TestDamagedMessagesCostOnlyThemselves)\$"
+
+# First all that only computes: compilers, the linter, and the tests without a real clock.
 beside compile step compile compile ./...
 step packages packages # waits for the network most of its time
-# Each test runs once. The goroutines of a host and of its mounts run under the race detector; the
-# packages that tests/layout keeps pure have none. make race also covers cluster and cmd.
-pure='/lockd/(queue|state|internal/(table|pending|steps|sim)|expiry)$'
-raced=$(go list ./lockd/... ./fs/... | grep -vE "$pure")
-CGO_ENABLED=1 beside compile-race nicely 12 step compile-race compile -race $raced
+CGO_ENABLED=1 beside compile-race step compile-race compile -race $raced
 joined compile
 step build make build
 before=$(git status --porcelain) mounted=$(mounts)
-beside lint nicely 19 step lint compiling make lint
-beside pure nicely 19 tests pure -short $(go list ./lockd/... | grep -E "$pure")
-LOCKFS_CLUSTER_SEEDS=12 beside cluster tests cluster -short -p 2 ./cluster/... ./cmd/... # waits most of its time
-chmod 755 "$out" && cp build/lockfs "$out" && export LOCKFS_TEST_BINARY=$out/lockfs # other users run it too
-# The tests that cut hosts off from their log, or have several hosts in one process, use the daemon
-# in the test binary, all others the program.
-own=$(awk '/^func / {name = $2; sub(/\(.*/, "", name)} /harness\.Start(Hosts|Short)\(/ {print name}' tests/mount/*_test.go | sort -u | paste -sd'|')
-tests hosts -short -p 3 -parallel 4 $(go list ./tests/... | grep -v /tests/mount$)
+beside lint step lint compiling make lint
+tests pure -short ./tests/{released,layout,tally} $(go list ./lockd/... | grep -E "$pure")
+LOCKFS_CLUSTER_SEEDS=12 tests simulated -short -run "$simulated" ./cluster ./cluster/internal/gossip
 joined compile-race
-beside race race_tests race $raced # waits half of its time
-tests mounts -parallel 4 -skip "^($own)\$" ./tests/mount
-unset LOCKFS_TEST_BINARY
-tests memory -parallel 4 -run "^($own)\$" ./tests/mount
+race_tests race-lockd $(grep -E '/lockfs/lockd(/|$)' <<<"$raced")
+race_tests race-cmd $(grep -E '/(cmd|fs)(/|$)' <<<"$raced")
+joined lint
+
+# Then the tests in real time, which wait most of their time. The longest begin first.
+beside race-cluster race_tests race-cluster -p 1 -skip "$simulated" ./cluster/...
+chmod 755 "$out" && cp build/lockfs "$out" && export LOCKFS_TEST_BINARY=$out/lockfs # other users run it too
+tests hosts -short -p 3 -parallel 4 ./tests/{cli,cluster} $(go list ./tests/... | grep -vE '/tests/(cli|cluster|released|layout|tally)$')
 step examples env LOCKFS_BIN=build/lockfs examples/run.sh
 step demo make demo
-joined race
-joined cluster
-joined pure
-joined lint
+joined race-cluster
 [ -n "$before" ] || step clean clean
 
 if [ $failed -gt 0 ] || [ $skipped -gt 0 ]; then

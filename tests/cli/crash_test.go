@@ -37,6 +37,7 @@ wait
 // the dead mount. Every value whose commit was confirmed must still exist, and tokens must always
 // have grown.
 func TestCrash(t *testing.T) {
+	t.Parallel()
 	harness.NeedMounts(t)
 	rounds := 8
 	if testing.Short() {

@@ -69,6 +69,7 @@ var scenarios = []scenario{
 // TestRunLooksLikeFlock compares what the command, its caller and the shell see under flock(1) on a
 // disk and under lockfs run.
 func TestRunLooksLikeFlock(t *testing.T) {
+	t.Parallel()
 	first, lock, d := promptWithLock(t)
 	for _, s := range scenarios {
 		for _, wrapper := range []string{"flock", "lockfs run -q"} {

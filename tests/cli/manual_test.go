@@ -26,13 +26,14 @@ import (
 // does not mount the tree itself finds it mounted in all three views. A Python program of the page
 // that begins with a line such as "# job.py" is there as a file of that name.
 func TestManual(t *testing.T) {
+	t.Parallel()
 	harness.NeedMounts(t)
 	pages := manualPages(t, "../..")
 	if len(pages) < 5 {
 		t.Fatalf("only %d pages with console blocks", len(pages))
 	}
 	for name, p := range pages {
-		t.Run(name, func(t *testing.T) { runPage(t, p) })
+		t.Run(name, func(t *testing.T) { t.Parallel(); runPage(t, p) })
 	}
 }
 
@@ -122,12 +123,17 @@ func runPage(t *testing.T, p page) {
 	net := fmt.Sprintf("127.%d.%d.", 64+rand.IntN(128), rand.IntN(256))
 	here := strings.NewReplacer("/locks/", d.point("lock")+"/", "/locks ", d.point("lock")+" ", "/posix", d.point("posix"), "/dlmfs", d.point("dlmfs"), "127.0.0.", net)
 	env := []string{"PATH=" + d.path, "HOME=" + work, "LOCKFS_DATA_DIR=" + d.data(), "LOCKFS_BIND=" + net + "9:7420", "LOCKFS_LOG_LEVEL=error"}
-	if mountsItself(steps) {
+	ttl := harness.LongTTL.String()
+	if types(steps, "kill ") || types(steps, "lockfs revoke ") { // these may wait for a session
+		ttl = "10s"
+	}
+	env = append(env, "LOCKFS_SESSION_TTL="+ttl)
+	if types(steps, "lockfs mount ") {
 		if err := os.MkdirAll(mounts, 0o755); err != nil {
 			t.Fatal(err)
 		}
 	} else {
-		if err := d.start(nil); err != nil {
+		if err := d.start([]string{"--session-ttl", ttl}); err != nil {
 			t.Fatal(err)
 		}
 		env = append(env, "LOCKFS_MOUNT="+d.point("lock"))
@@ -178,9 +184,10 @@ func runPage(t *testing.T, p page) {
 	}
 }
 
-func mountsItself(steps []step) bool {
+// types reports whether a step begins with this text.
+func types(steps []step, command string) bool {
 	for _, s := range steps {
-		if strings.HasPrefix(s.command, "lockfs mount ") {
+		if strings.HasPrefix(s.command, command) {
 			return true
 		}
 	}

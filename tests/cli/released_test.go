@@ -64,6 +64,7 @@ func correctedCheckout(t *testing.T, v released.Version, pattern string) string 
 // TestReleasedManuals is TestManual for the manual of each release, with the present program. A
 // page that several versions share runs once.
 func TestReleasedManuals(t *testing.T) {
+	t.Parallel()
 	harness.NeedMounts(t)
 	seen := map[string]bool{}
 	for _, p := range manualPages(t, "../..") {
@@ -80,6 +81,7 @@ func TestReleasedManuals(t *testing.T) {
 }
 
 func TestReleasedExamples(t *testing.T) {
+	t.Parallel()
 	harness.NeedMounts(t)
 	for _, v := range released.All {
 		t.Run(v.Name, func(t *testing.T) {

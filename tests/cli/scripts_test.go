@@ -31,6 +31,7 @@ const scriptTimeout = 5 * time.Minute
 // TestScripts runs testdata/*.txtar. `daemon start` mounts the views lock, posix and dlmfs at $M,
 // $P and $D; DATA is the data directory.
 func TestScripts(t *testing.T) {
+	t.Parallel()
 	harness.NeedMounts(t)
 	bin := publicBinary(t)
 	hosts, err := filepath.Abs("testdata/hosts.sh") // for scripts with several hosts
