@@ -17,7 +17,7 @@ GOFLAGS="$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off -p=$(npr
 for top in cmd cluster tests; do
 	GOFLAGS+=" '-gcflags=github.com/lockfs/lockfs/$top/...=-l -dwarf=false'"
 done
-export GOFLAGS CGO_ENABLED=0
+export GOFLAGS CGO_ENABLED=0 GORACE=atexit_sleep_ms=0
 
 mkdir -p build/tests
 out=$(mktemp -d)

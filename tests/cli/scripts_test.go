@@ -92,12 +92,12 @@ func publicBinary(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, err := os.ReadFile(self)
-	if err != nil {
+	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(os.Chmod(dir, 0o755), os.WriteFile(filepath.Join(dir, "lockfs"), text, 0o755)); err != nil {
-		t.Fatal(err)
+	// If this process wrote the file, a child of a parallel test could keep it busy.
+	if out, err := exec.Command("install", self, filepath.Join(dir, "lockfs")).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
 	}
 	return dir
 }

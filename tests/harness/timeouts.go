@@ -39,10 +39,14 @@ var timeScale = func() time.Duration {
 }()
 
 // Rounds returns how many times a test repeats random events: n times, LOCKFS_CHAOS times as often
-// (make chaos), and less often on an emulated machine.
+// (make chaos), half as often with -short, and still less often on an emulated machine.
 func Rounds(n int) int {
 	factor, _ := strconv.Atoi(os.Getenv("LOCKFS_CHAOS")) // 0 if it is not set
-	return max(n*max(factor, 1)/int(timeScale), min(n, 10))
+	divisor := int(timeScale)
+	if testing.Short() {
+		divisor *= 2
+	}
+	return max(n*max(factor, 1)/divisor, min(n, 10))
 }
 
 // WaitUntil calls try every 50 ms until it returns true. After the limit it fails the test with the

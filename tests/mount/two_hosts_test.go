@@ -201,7 +201,7 @@ func TestFileReplacedByAnotherHost(t *testing.T) {
 // O_EXCL exactly one does.
 func TestConcurrentCreate(t *testing.T) {
 	t.Parallel()
-	const names = 1000
+	names := harness.Rounds(1000)
 	hosts := harness.StartHosts(t, 3, neverExpires, "lock")
 	for _, exclusive := range []bool{false, true} {
 		var pending []*harness.Pending

@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -119,10 +120,10 @@ func TestViewsAgreeAtOnce(t *testing.T) {
 	}
 	s.MustRun("for i in $(seq 50); do test ! -e $P/n$i && touch $M/n$i && test -e $P/n$i && rm $P/n$i || exit; done")
 	s.MustRun("ls $P > /dev/null; mkdir $M/dir; test -n \"$(ls $P | grep dir)\"; touch $P/dir/x; ls $M/dir | grep -q x; mv $M/dir $M/dir2; ls $P/dir2 | grep -q x; test ! -e $P/dir")
-	s.MustRun("$C close-then-try $M/a $P/a 3000 && $C close-then-try $M/a $M/a@nl 3000")
+	s.MustRun(fmt.Sprintf("$C close-then-try $M/a $P/a %d && $C close-then-try $M/a $M/a@nl %[1]d", harness.Rounds(3000)))
 }
 
-// TestReadWithSync reads a value with O_SYNC, which goes through the log.
+// TestReadWithSync reads a value with O_SYNC, which asks the leader.
 func TestReadWithSync(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")

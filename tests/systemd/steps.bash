@@ -5,7 +5,7 @@ cluster_page=cmd/manual/cluster.md
 run_steps() {
 	local name
 	for name in install upgrade stop_drains reload stop_in_reload bad_settings from_a_shell going_back \
-		policy released_units sandboxes private_mount stop_order slow_stop restart own_end failed_start path_unit crash hang reboot \
+		policy released_units sandboxes posix_mount private_mount stop_order slow_stop restart own_end failed_start path_unit crash hang reboot \
 		after_reboot no_majority removal invite failed_join join late_address changed_address once_per reboot_in_turn witness; do
 		step "$name" eval "set -x; test_$name"
 	done
@@ -204,6 +204,16 @@ test_sandboxes() {
 	prints 'Read-only' sandboxed ProtectSystem=strict
 	sandboxed ProtectSystem=strict ReadWritePaths=/locks
 	sandboxed PrivateTmp=yes ProtectHome=yes ProtectSystem=full
+}
+
+test_posix_mount() {
+	on mkdir /run/systemd/system/lockfs.service.d
+	sed -n '/^### Add the mount/,/^Then/p' $install_page | grep -E '^(\[|Exec)' | on tee /run/systemd/system/lockfs.service.d/x.conf
+	on systemctl daemon-reload
+	on systemctl restart lockfs
+	on systemctl reload lockfs
+	exits 99 on flock /posix/both flock --nonblock --conflict-exit-code 99 /locks/both true
+	on rm -r /run/systemd/system/lockfs.service.d
 }
 
 test_private_mount() {
