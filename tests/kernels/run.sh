@@ -124,8 +124,8 @@ test_kernel() {
 	fi
 	rm -f "$log"
 	{ cat "$dir/system.cpio" && archive "$dir/tests" && archive "$at/modules"; } >"$at/initrd" || return 1
-	# Without a network, and with KVM where there is one.
-	timeout -k 10 "${LIMIT:-5400}" qemu-system-x86_64 -accel kvm -accel tcg,thread=multi -cpu max,la57=off -smp 2 -m 3G -nodefaults -nic none \
+	# Without a network, and without KVM, which can hang inside a virtual machine.
+	timeout -k 10 "${LIMIT:-5400}" qemu-system-x86_64 -accel tcg,thread=multi -cpu max,la57=off -smp 2 -m 3G -nodefaults -nic none \
 		-no-reboot -display none -serial "file:$at/console.log" -serial "file:$log" -kernel "$at/vmlinuz" -initrd "$at/initrd" \
 		-append "console=ttyS0 panic=-1 mitigations=off" </dev/null >"$at/qemu.log" 2>&1
 	rm -f "$at/initrd"
