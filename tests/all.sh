@@ -143,7 +143,7 @@ race_tests race-cmd $(grep -E '/(cmd|fs)(/|$)' <<<"$raced")
 joined lint
 
 # Then the tests in real time, which wait most of their time. The longest begin first.
-beside race-cluster race_tests race-cluster -p 1 -skip "$simulated" ./cluster/...
+beside race-cluster race_tests race-cluster -p 2 -skip "$simulated" ./cluster/...
 chmod 755 "$out" && cp build/lockfs "$out" && export LOCKFS_TEST_BINARY=$out/lockfs # other users run it too
 tests hosts -short -p 3 -parallel 4 ./tests/{cli,cluster} $(go list ./tests/... | grep -vE '/tests/(cli|cluster|released|layout|tally)$')
 step examples env LOCKFS_BIN=build/lockfs examples/run.sh

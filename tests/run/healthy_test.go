@@ -106,7 +106,7 @@ func TestSignalAtAPersistentGrant(t *testing.T) {
 func TestChildrenOfACommandThatExitsGetTheirGrace(t *testing.T) {
 	t.Parallel()
 	sh := newSite(t).shell(harness.Start(t, "lock"))
-	sh.MustExit(7, `$BIN run --end-children $M/a sh -c '(trap "touch ended; exit" TERM; touch ready; sleep 1000 & wait) &
+	sh.MustExit(7, `$BIN run --end-children $M/a sh -c '(trap ": >ended; exit" TERM; : >ready; sleep 1000 & wait) &
 		until test -e ready; do sleep 0.01; done; exit 7'`)
 	sh.MustRun(`test -e ended`)
 }

@@ -14,9 +14,12 @@ import (
 // process can see that from the signal. So the supervisor waits a moment, and then asks the other
 // processes of run whether they have had it too.
 
-// probeSignal is that question. A process reports it like any other signal, and so after those that
-// it got before, however busy the machine is.
+// probeSignal is that question. A process reports it like any other signal, so its answer shows
+// that it has had a processor, however busy the machine is.
 const probeSignal unix.Signal = 60
+
+// threadLag is how much later than that answer another thread may report an earlier signal.
+const threadLag = 30 * time.Millisecond
 
 // probeTime limits the wait for the answer of a process that is stopped.
 const probeTime = 2 * time.Second
@@ -88,11 +91,9 @@ func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
 func (f *signalFilter) add(by receiver, sig unix.Signal) {
 	if sig == probeSignal {
 		if f.isSilent[by] = false; !slices.Contains(f.isSilent[:], true) {
-			go func(probed []*receipt) {
-				for _, r := range probed {
-					f.due <- r
-				}
-			}(slices.Clone(f.probed))
+			for _, r := range f.probed {
+				time.AfterFunc(threadLag, func() { f.due <- r })
+			}
 		}
 		return
 	}
