@@ -145,6 +145,39 @@ func (w *terminal) exitShell(d *daemon) {
 // the command, so the command says when it has started.
 const lineReader = ` bash -c 'echo now he""re; while read -r l; do echo got $l; done'`
 
+// suspend types Ctrl-Z, and waits until the whole job has stopped. The shell prompts as soon as its
+// own child has. A reader that has not had a processor yet would still take the next keys, also
+// under flock(1).
+func (w *terminal) suspend() {
+	w.t.Helper()
+	group, err := unix.IoctlGetUint32(int(w.master.Fd()), unix.TIOCGPGRP)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.typeText(ctrlZ)
+	w.awaitText("Stopped")
+	w.awaitText("prompt> ")
+	w.awaitNoProcess("-g", fmt.Sprint(group), "-r", "R,S,D")
+}
+
+// awaitCommand waits until the command of run has said that it is there, and the reaper has left
+// the job. It does so just after it has started the command, and gets the job's signals until then.
+func (w *terminal) awaitCommand() {
+	w.t.Helper()
+	w.awaitText("now here\r\n")
+	w.awaitNoProcess("-s", fmt.Sprint(w.cmd.Process.Pid), "-x", "run-reaper")
+}
+
+// awaitNoProcess waits until pgrep(1) finds nothing with these arguments.
+func (w *terminal) awaitNoProcess(args ...string) {
+	w.t.Helper()
+	harness.WaitUntil(w.t, time.Minute, "no process for pgrep "+strings.Join(args, " "), func() (string, bool) {
+		pgrep := exec.Command("pgrep", append([]string{"-a"}, args...)...)
+		found, err := pgrep.CombinedOutput()
+		return fmt.Sprintf("%s%v", found, err), pgrep.ProcessState.ExitCode() == 1
+	})
+}
+
 // continueLineReader brings a stopped lineReader to the foreground. The shell has stopped reading
 // when it prints the job. A trap for SIGCONT would not do: if the signal arrives just before
 // read(2), bash runs the trap only after the next line.
@@ -164,9 +197,7 @@ func TestTerminal(t *testing.T) {
 	w.typeText("hello\r")
 	w.awaitText("got hello\r\n")
 
-	w.typeText("\x1a") // Ctrl-Z
-	w.awaitText("Stopped")
-	w.awaitText("prompt> ")
+	w.suspend()
 	w.continueLineReader()
 	w.typeText("there\r")
 	w.awaitText("got there\r\n")
@@ -185,7 +216,7 @@ func TestCtrlCFollowsTheCommand(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	for _, wrapper := range []string{" timeout 1000", " setsid"} {
 		w.typeText("lockfs run " + lock + wrapper + ` sh -c 'echo now he""re; exec sleep 1000'` + "\r")
-		w.awaitText("now here\r\n")
+		w.awaitCommand()
 		w.typeText("\x03") // Ctrl-C
 		w.awaitText("prompt> ")
 		w.typeText("echo code $?\r")
@@ -212,9 +243,7 @@ func TestTerminalInBackground(t *testing.T) {
 	}
 	w.typeText(reader + "\r")
 	w.awaitText("now here\r\n")
-	w.typeText("\x1a") // Ctrl-Z
-	w.awaitText("Stopped")
-	w.awaitText("prompt> ")
+	w.suspend()
 	w.typeText("bg\r")
 	w.awaitText("prompt> ")
 	stopsForReading()
@@ -229,7 +258,9 @@ func TestTerminalInBackground(t *testing.T) {
 func TestTerminalAfterStopAndKill(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	pidFile := filepath.Join(t.TempDir(), "pid")
-	w.typeText("lockfs run " + lock + " sh -c 'echo $$ >" + pidFile + "; kill -STOP 0'\r")
+	w.typeText("lockfs run " + lock + " sh -c 'echo $$ >" + pidFile + `; echo now he""re; read l; kill -STOP 0'` + "\r")
+	w.awaitCommand()
+	w.typeText("\r")
 	w.awaitText("Stopped")
 	w.awaitText("prompt> ")
 	w.typeText("kill -KILL $(<" + pidFile + "); flock " + lock + " echo is fr''ee\r")
