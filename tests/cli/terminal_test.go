@@ -51,9 +51,11 @@ func inTerminal(t *testing.T, env []string, argv ...string) *terminal {
 	w.cmd.Stdin, w.cmd.Stdout, w.cmd.Stderr = slave, slave, slave
 	w.cmd.Env = env
 	w.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-	// as in the background of a script; the program in the terminal must not inherit that
-	if signal.Ignored(syscall.SIGINT) {
-		signal.Notify(make(chan os.Signal, 1), syscall.SIGINT)
+	// as in the background of a script or under nohup; the program must not inherit that
+	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGHUP} {
+		if signal.Ignored(sig) {
+			signal.Notify(make(chan os.Signal, 1), sig)
+		}
 	}
 	if err := w.cmd.Start(); err != nil {
 		t.Fatal(err)

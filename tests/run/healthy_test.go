@@ -94,9 +94,10 @@ func TestSignalAtAPersistentGrant(t *testing.T) {
 	sh := newSite(t).shell(harness.Start(t, "lock"))
 	sh.MustRun(`waits() { $BIN ls $M/a | grep -q waiting; }`)
 	sh.MustExit(143, `exec 9<>$M/a; $BIN run -q --persistent $M/a touch ran 9<&- & await waits; kill $!; wait $!`)
-	// The message of --verbose after the grant waits for room in a pipe.
+	// The message of --verbose after the grant waits for room in a pipe. If run notices the signal
+	// only after the start, the signal ends the command.
 	sh.MustRun(`mkfifo full; exec 8<>full; dd if=/dev/zero of=full bs=4096 oflag=nonblock 2>/dev/null
-		$BIN run -q --verbose --persistent $M/a touch ran 2>full 8<&- 9<&- & job=$!
+		$BIN run -q --verbose --persistent $M/a -c ': >ran; exec sleep 1000' 2>full 8<&- 9<&- & job=$!
 		await waits; exec 9<&-; await grep -qs pipe_write /proc/$job/task/*/{wchan,stack}; kill $job
 		await grep -qx 'ShdPnd:.0*' /proc/$job/status; head -c 4096 <&8 >/dev/null`)
 	sh.MustExit(143, `wait $job`)
