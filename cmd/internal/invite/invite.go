@@ -154,8 +154,10 @@ func (i *inviter) mustOpenCluster(m *daemon.Membership) bool {
 	switch {
 	case m.Secrets == nil, i.address.IsValid() && i.address != bind:
 		return true
-	case len(m.Setup.Stored) > 0:
-		return m.Setup.Value("cluster-id") == "" // as after a restore
+	case len(m.Setup.Stored) > 0 && m.Setup.Value("cluster-id") == "": // as after a restore
+		return true
+	case len(m.Setup.Stored) > 0 && m.Setup.Value("bind") != "": // a copy of a machine may lack it
+		return false
 	}
 	return bind.IsLoopback() && m.Tree.Hosts == 1 && !i.address.IsValid()
 }

@@ -63,7 +63,7 @@ func (j *joiner) checkService() (err error) {
 	switch m := j.running; {
 	case m != nil && m.PID != j.service.pid:
 		return &exit.Error{What: fmt.Sprintf("a daemon that join cannot stop uses %s (pid %d)", j.setup.DataDir, m.PID),
-			Do: "stop it first; if /etc/fstab or a script starts the daemon, then give --no-start", Code: exit.Unavailable}
+			Do: "stop it first; a daemon that /etc/fstab or a script starts needs --no-start as well", Code: exit.Unavailable}
 	case m == nil && j.service.pid != 0 && !settings.LacksAddress(j.setup.Value("bind")): // else it waits for that address
 		return &exit.Error{What: unit + " runs, but does not answer in " + j.setup.DataDir, Do: "give its --config, or stop it first",
 			Code: exit.Unavailable}

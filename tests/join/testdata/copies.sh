@@ -71,3 +71,18 @@ for n in 1 2 4; do await ssh host$n lockfs ready; done
 await counts 3 alive host4
 hold host1
 release host4
+
+echo "- copies of a host that had invited become one cluster when their address is removed"
+for n in 1 2 4; do ssh host$n 'systemctl stop lockfs; rm -rf /var/lib/lockfs/* /etc/lockfs/*.cluster.toml /etc/lockfs/*.secret'; done
+start host1
+ssh host1 lockfs invite >/dev/null
+ssh host1 systemctl stop lockfs
+sed -i '/^bind /d' host1/etc/lockfs/lockfs.cluster.toml
+for n in 2 4; do
+	copy host1 host$n
+	start host$n
+done
+ssh host2 lockfs invite | ssh host4 lockfs join --reset
+counts 2 alive host2
+hold host2
+release host4
