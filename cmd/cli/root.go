@@ -17,6 +17,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/run"
 	"github.com/lockfs/lockfs/cmd/internal/systemd"
 	"github.com/lockfs/lockfs/cmd/internal/top"
+	"github.com/lockfs/lockfs/cmd/manual"
 )
 
 // Main runs the command line of this process and returns its exit code. If the program is called as
@@ -95,10 +96,14 @@ that runs. FD is the number of a descriptor that the calling shell has open.`,
 			return cmd.Help()
 		},
 		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return &exit.Error{Op: args[0], What: "no such command", Do: "see lockfs --help", Code: exit.Usage}
+			if len(args) == 0 {
+				return nil
 			}
-			return nil
+			advice := "see lockfs --help"
+			if page, ok := manual.Find(args[0]); ok && page.Topic == args[0] {
+				advice = "see lockfs help " + page.Topic
+			}
+			return &exit.Error{Op: args[0], What: "no such command", Do: advice, Code: exit.Usage}
 		},
 	}
 	root.SetUsageTemplate(usageTemplate)

@@ -53,7 +53,7 @@ func TestCommentInCodeIsNoHeading(t *testing.T) {
 }
 
 func TestText(t *testing.T) {
-	long := strings.Repeat("word ", 16)
+	long := strings.Repeat("word ", 12)
 	for _, c := range []struct{ name, markdown, want string }{
 		{"page", "See [Fencing](fencing.md).", "See Fencing (lockfs help fencing)."},
 		{"part of a page", "[it](locks.md#modes)", "it (lockfs help locks)"},
@@ -81,7 +81,7 @@ func TestText(t *testing.T) {
 func TestPagesAreReadableInATerminal(t *testing.T) {
 	for _, page := range Pages() {
 		for line, isCode := range markedLines(page.Text()) {
-			isTooLong := utf8.RuneCountInString(line) > Width && !strings.HasPrefix(strings.TrimSpace(line), "|")
+			isTooLong := utf8.RuneCountInString(line) > paragraphWidth && !strings.HasPrefix(strings.TrimSpace(line), "|")
 			if !isCode && (isTooLong || strings.Contains(line, "](") || strings.Contains(line, "<!--")) {
 				t.Errorf("%s: a line is too long, or has a link or a comment: %s", page.Topic, line)
 			}

@@ -8,8 +8,11 @@ import (
 	"unicode/utf8"
 )
 
-// Width is the number of columns of a help text, and of the paragraphs of a page.
+// Width is the number of columns of a help text.
 const Width = 100
+
+// paragraphWidth is that of the paragraphs of a page, and of a terminal as it opens.
+const paragraphWidth = 80
 
 // Text returns the page for a terminal. It is the page's Markdown without HTML comments, and with
 // links as plain text. Code and tables keep their lines.
@@ -56,8 +59,8 @@ func linkText(label, target string) string {
 	return label + " (" + target + ")"
 }
 
-// wrapParagraphs fills paragraphs and items of lists to Width, since links have changed the length
-// of their lines. It leaves one empty line where a comment stood between two.
+// wrapParagraphs fills paragraphs and items of lists to paragraphWidth. It leaves one empty line
+// where a comment stood between two.
 func wrapParagraphs(text string) string {
 	var out, paragraph strings.Builder
 	start := regexp.MustCompile(`^ *([-*] |\d+\. )?`)
@@ -95,7 +98,7 @@ func wrap(prefix, paragraph string) string {
 	}
 	text, line := "", prefix+words[0]
 	for _, word := range words[1:] {
-		if utf8.RuneCountInString(line+" "+word) > Width {
+		if utf8.RuneCountInString(line+" "+word) > paragraphWidth {
 			text += line + "\n"
 			line = strings.Repeat(" ", len(prefix)) + word
 		} else {
