@@ -134,12 +134,13 @@ CGO_ENABLED=1 beside compile-race step compile-race compile -race $raced
 joined compile
 step build make build
 before=$(git status --porcelain) mounted=$(mounts)
-beside lint step lint compiling make lint
+beside lint step lint compiling nice -n 19 make lint # it fills the gaps that the others leave
 tests pure -short ./tests/{released,layout,tally} $(go list ./lockd/... | grep -E "$pure")
 LOCKFS_CLUSTER_SEEDS=12 tests simulated -short -run "$simulated" ./cluster ./cluster/internal/gossip
 joined compile-race
-race_tests race-lockd $(grep -E '/lockfs/lockd(/|$)' <<<"$raced")
+beside race-lockd race_tests race-lockd $(grep -E '/lockfs/lockd(/|$)' <<<"$raced")
 race_tests race-cmd $(grep -E '/(cmd|fs)(/|$)' <<<"$raced")
+joined race-lockd
 joined lint
 
 # Then the tests in real time, which wait most of their time. The longest begin first.
