@@ -24,6 +24,8 @@ var corrections = []correction{
 	{"has format level 3, the newest", "has format level 4, the newest", "A new cluster has the newest level"},
 	{"/db/orders is awaited EX by …\n    held up by", "… waits for EX on /db/orders …\n    blocked by", "The sentences of `lockfs why`"},
 	{"$ exec 9<&-; wait\n", "$ exec 9<&-; wait $!\n", ""}, // with every version that waits for the daemon too
+	// The host that is left says so after one session, in whichever step that falls.
+	{"rm -r data1 data2\n```", "rm -r data1 data2\n… level=ERROR msg=\"session lost, and all its locks with it\" …\n```", ""},
 	// A read without a lock may miss what another host has just written.
 	{"greeting\n$ cat host3/", "greeting\n$ flock host3/greeting cat host3/", ""},
 	{"orders\n$ cat host3/", "orders\n$ flock host3/orders cat host3/", ""},
