@@ -96,6 +96,7 @@ type Config struct {
 	comparePeriod time.Duration  // 0: comparePeriod
 	leaderTimeout time.Duration  // 0: defaultLeaderTimeout
 	raftTimeout   time.Duration  // 0: defaultRaftTimeout
+	copyTimeout   time.Duration  // 0: oldAddressTimeout
 	fastGossip    bool           // gossip notices failures at once
 	noHints       bool           // followers are not told of commits at once
 

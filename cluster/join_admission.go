@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -161,23 +162,23 @@ const copiedHostText = "the host that has its host id runs already, at %s: one o
 // one as its own.
 func (m *membership) findRunningCopy(ctx context.Context, req *clusterpb.AdmitRequest) (address string) {
 	was, listed := m.replica.view().Host(req.Host)
-	if listed && was.Address != req.Address && req.Host != m.id() && runsAt(ctx, m.roster.port, req.Host, was.Address) {
+	if listed && was.Address != req.Address && req.Host != m.id() && m.config.runsAt(ctx, m.roster.port, req.Host, was.Address) {
 		return was.Address
 	}
 	return ""
 }
 
 // runsAt reports whether a daemon with a host ID answers at an address, and names it as its own.
-func runsAt(ctx context.Context, port *wire.Port, id, address string) bool {
-	ctx, cancel := context.WithTimeout(ctx, oldAddressTimeout)
+func (c Config) runsAt(ctx context.Context, port *wire.Port, id, address string) bool {
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.copyTimeout, oldAddressTimeout))
 	defer cancel()
-	c, err := port.Connect(ctx, address)
+	conn, err := port.Connect(ctx, address)
 	if err != nil {
 		return false
 	}
-	defer c.Close()
-	st, err := clusterpb.NewClusterClient(c).Status(ctx, &clusterpb.StatusRequest{})
-	return err == nil && c.Peer().Host == id && st.Address == address
+	defer conn.Close()
+	st, err := clusterpb.NewClusterClient(conn).Status(ctx, &clusterpb.StatusRequest{})
+	return err == nil && conn.Peer().Host == id && st.Address == address
 }
 
 // oldAddressTimeout limits the wait for an answer from the old address of a host that has moved.

@@ -160,7 +160,7 @@ func (c Config) checkIsNoCopy(ctx context.Context, port *wire.Port, self Returne
 		case h.Name != c.Name && h.Address != cmp.Or(c.Advertise, c.Bind):
 			return &kindError{ErrCopied, fmt.Sprintf("the data directory is that of the host %s at %s; if this machine is a copy of it, "+
 				"give --reset to join as a new host; if it takes its place, give --name %[1]s", printable(h.Name), printable(h.Address))}
-		case runsAt(ctx, port, h.Host, h.Address):
+		case c.runsAt(ctx, port, h.Host, h.Address):
 			return &kindError{ErrCopied, fmt.Sprintf("the data directory is a copy of that of the host %s, which runs at %s; "+
 				"give --reset to join as a new host", printable(h.Name), printable(h.Address))}
 		}

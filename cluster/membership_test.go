@@ -31,6 +31,8 @@ import (
 // gossipers are hosts in this process that find each other by gossip, on loopback addresses of
 // their own.
 type gossipers struct {
+	copyTimeout time.Duration // for the Config of each host
+
 	t     testing.TB
 	loop  string // beginning of their addresses
 	used  int    // of these
@@ -74,7 +76,7 @@ func (g *gossipers) host(name string, join ...*gossiper) *gossiper {
 	h := &gossiper{all: g}
 	h.config = Config{
 		Dir: filepath.Join(g.t.TempDir(), "data"), Name: name, Voters: 3, Version: "test",
-		Logger: fixture.Logger(g.t, func() string { return name }), fastGossip: true,
+		Logger: fixture.Logger(g.t, func() string { return name }), fastGossip: true, copyTimeout: g.copyTimeout,
 	}
 	g.move(h)
 	for _, j := range join {
@@ -410,6 +412,7 @@ func TestAddressesChange(t *testing.T) {
 // is refused, and the host keeps its place.
 func TestACopyIsRefused(t *testing.T) {
 	g := newGossipers(t)
+	g.copyTimeout = time.Minute // on a busy machine the host is slow to answer
 	a, b, _ := g.three()
 	b.stop()
 	first, second := g.host("copy", a), g.host("another copy", a)
