@@ -95,9 +95,10 @@ done 2>/dev/null
 	if r.Code != 0 {
 		t.Fatalf("%d %s", r.Code, r.Out)
 	}
-	// these files keep their locks in the view dlmfs
-	t.Log(d.RunScript(t, "rm -f $D/*/* $D/*/.lock; rmdir $D/*", 0).Out)
-	r = d.RunScript(t, "for i in {1..600}; do grep -qx locks=0 $M/.lockfs/status && exit 0; sleep 0.05; done; cat $M/.lockfs/status; find $M/.lockfs/held $M/.lockfs/waiting; exit 1", 0)
+	// Files keep their locks in the view dlmfs until they are removed. One is busy until the release
+	// of a killed process has arrived.
+	r = d.RunScript(t, "for i in {1..600}; do { rm -f $D/*/* $D/*/.lock; rmdir $D/*; } 2>/dev/null; "+
+		"grep -qx locks=0 $M/.lockfs/status && exit 0; sleep 0.05; done; cat $M/.lockfs/status; find $M/.lockfs/held $M/.lockfs/waiting; exit 1", 0)
 	if r.Code != 0 {
 		t.Errorf("locks without a holder are left:\n%s", r.Out)
 	}
