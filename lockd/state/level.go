@@ -14,7 +14,7 @@ import "github.com/lockfs/lockfs/lockd/state/statepb"
 const (
 	FirstLevel = 1 // up to commit 2620714
 	// the methods of View that ask for the level, and xattrRules, say what each one brings
-	NewestLevel = 4
+	NewestLevel = 5
 )
 
 // Level returns the format level of the cluster.
@@ -80,6 +80,10 @@ func (v *View) PromotesConversions() bool { return v.level >= 4 }
 // SeesConversionsFromNL reports whether the search for deadlocks knows that a conversion from NL
 // waits for the host that has recalled its host lock.
 func (v *View) SeesConversionsFromNL() bool { return v.level >= 4 }
+
+// HasTimedLocks reports whether the state has a clock, and whether a persistent lock can have a
+// time, a note and a key.
+func (v *View) HasTimedLocks() bool { return v.level >= 5 }
 
 // carriesUserLimit reports whether a command has a field that only a state with HasUserLimits
 // knows.
