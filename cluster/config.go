@@ -91,6 +91,7 @@ type Config struct {
 	limits        storage.Limits // zero: storage.DefaultLimits
 	snapshotStall time.Duration  // 0: stallTimeout
 	fault         storage.Fault  // nil: the disk is the real one
+	isDiskFull    func() bool    // nil: only the real disk can be
 	goneAfter     time.Duration  // 0: goneAfter
 	raiseAfter    time.Duration  // 0: raiseAfter
 	comparePeriod time.Duration  // 0: comparePeriod

@@ -39,6 +39,9 @@ func (r *diskRoom) check() error {
 		if err != nil {
 			return fmt.Errorf("lockfs: ask for the room left in %s: %w", r.config.Dir, err)
 		}
+		if r.config.isDiskFull != nil && r.config.isDiskFull() {
+			left = 0
+		}
 		r.left.Store(left)
 		// not before, or another caller would find no room at first
 		r.askAgain.Store(now + int64(roomPeriod))
@@ -93,7 +96,7 @@ func (r *diskReporter) report(others []gossip.Member) {
 		switch {
 		case slices.Contains(r.full, name):
 		case name == own:
-			r.roster.log.Warn("the disk of the data directory is full: new files and larger values are refused here, and on all hosts if this one leads; "+
+			r.roster.log.Warn("the disk of the data directory is full: new files and larger values are refused here, and on all hosts while this one leads; "+
 				"free some room", "dir", r.roster.config.Dir)
 		default:
 			r.roster.log.Warn("the disk of another host is full: new files and larger values are refused there, and here if it leads", "host", name)

@@ -28,7 +28,7 @@
 //
 //	elector           starts an election                       election.go, election_tally.go
 //	leadershipKeeper  begins, ends and transfers a leadership  leadership.go, witness.go,
-//	                                                           leadership_transfer.go,
+//	                                                           leadership_transfer.go, full_leader.go,
 //	                                                           unreached_leader.go
 //	uplink            links this host to the leader or a relay leader_link.go, relay_link.go
 //	leaderService     serves the links to the leader           leader_service.go
@@ -96,8 +96,8 @@
 //
 // # A full disk
 //
-// [Node.Room] refuses growth while there is still space for the next segment and snapshot. If
-// appends fail all the same, raft steps down and proposals fail with storage.ErrNoSpace. The node
-// continues as soon as there is space. No acknowledged entry is lost and reads continue, but leases
-// run out.
+// [Node.Room] refuses growth while there is still space for the next segment and snapshot. A
+// leader then transfers its leadership to a voter that has room. If appends fail all the same, raft
+// steps down and proposals fail with storage.ErrNoSpace. The node continues as soon as there is
+// space. No acknowledged entry is lost and reads continue, but leases run out.
 package cluster

@@ -73,14 +73,6 @@ func (e *elector) noteLeaderStopped(l raftadapter.Leader) {
 	}
 }
 
-// isLostLeader reports whether a host was the last leader that this host heard of. The caller has
-// found that the contact with the majority is lost.
-func (e *elector) isLostLeader(id raft.ServerID) bool {
-	stop := e.leaderStopped.Load()
-	return id == e.replica.leader().ID ||
-		stop != nil && stop.leader.ID == id && !e.replica.raft.LastContact().After(stop.at)
-}
-
 // watchLeader is the goroutine that starts an election when there is no leader.
 func (e *elector) watchLeader() {
 	next := time.NewTimer(0)
@@ -195,15 +187,17 @@ func (c candidate) precedes(o candidate) bool {
 // and whether this host should be the candidate. A voter that precedes this host checks the leader
 // itself when it is asked.
 func (e *elector) pollVoters() (majority, isCandidate bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), e.config.leaderTimeout/2)
-	defer cancel()
 	self, voters, oldLeader := candidate{e.id(), e.replica.logEnd()}, e.roster.voters(), e.replica.leader().ID
 	answers := make(chan *candidate, len(voters))
 	asked, missing, needed := 0, 1, len(voters)/2+1
 	for _, id := range voters {
-		if string(id) != self.id && id != oldLeader {
+		switch {
+		case string(id) == self.id:
+		case id == oldLeader: // no election waits for it; its answer only shows whether it is silent
+			e.goroutines.Go(func() { e.askVoter(string(id), self.logEnd) })
+		default:
 			asked++
-			e.goroutines.Go(func() { answers <- e.askVoter(ctx, string(id), self.logEnd) })
+			e.goroutines.Go(func() { answers <- e.askVoter(string(id), self.logEnd) })
 		}
 	}
 	isCandidate = true
@@ -227,7 +221,9 @@ func (e *elector) pollVoters() (majority, isCandidate bool) {
 
 // askVoter asks one voter whether it misses the leader. It returns nil if it does not, or does not
 // answer. end is the end of this host's log.
-func (e *elector) askVoter(ctx context.Context, id string, end logEnd) *candidate {
+func (e *elector) askVoter(id string, end logEnd) *candidate {
+	ctx, cancel := context.WithTimeout(context.Background(), e.config.leaderTimeout/2)
+	defer cancel()
 	c, err := e.roster.connect(ctx, id)
 	if err != nil {
 		e.silent.set(id, true)

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -80,7 +81,8 @@ type leadershipKeeper struct {
 	relaying       *relayState
 	forwardStreams *streamSet
 
-	leads chan bool // from raft: whether this host leads
+	leads     chan bool                 // from raft: whether this host leads
+	lastYield atomic.Pointer[time.Time] // of a leader with a full disk; nil: none is known
 }
 
 // reserveCheckPeriod is how often the reserve is refilled if it shrank.
@@ -130,6 +132,8 @@ func (k *leadershipKeeper) startLeading(term uint64) {
 	k.goroutines.Go(func() { k.yieldIfUnreached(l) })
 	if k.config.Witness {
 		k.goroutines.Go(func() { k.yieldAsWitness(l) })
+	} else {
+		k.goroutines.Go(func() { k.yieldIfFull(l) })
 	}
 	k.relaying.reportLeader(k.Name())
 	k.noteCaughtUp()

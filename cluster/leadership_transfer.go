@@ -16,8 +16,8 @@ func (k *leadershipKeeper) transferLeadership() {
 	if k.replica.raft.State() != raft.Leader || len(k.roster.voters()) < 2 {
 		return
 	}
-	// A witness would hand the leadership on once more. It gets it if no other voter takes it.
-	if voters := k.roster.servingVoters(); len(voters) > 0 && k.roster.hasWitness() &&
+	// A witness or a host with a full disk gets the leadership only if no other voter takes it.
+	if voters := k.roster.servingVoters(); len(voters) > 0 && k.roster.hasPoorLeader() &&
 		k.replica.raft.LeadershipTransferToServer(transferTimeout, voters...) == nil {
 		return
 	}
@@ -25,4 +25,29 @@ func (k *leadershipKeeper) transferLeadership() {
 	if err := k.replica.raft.LeadershipTransfer(transferTimeout); err != nil {
 		k.log.Info("no other host could be made the leader", "err", err)
 	}
+}
+
+// yieldTo makes one of some voters the leader, and reports whether it has. A transfer holds all
+// proposals back, so it begins only if it can succeed. reason is for the log.
+func (k *leadershipKeeper) yieldTo(voters []raft.ServerID, reason string) bool {
+	if len(voters) == 0 || !k.replica.raft.AwaitWriters(1, voters, writerTimeout) {
+		return false
+	}
+	if err := k.replica.raft.LeadershipTransferToServer(transferTimeout, voters...); err != nil {
+		k.rateLog.Warn("yield", "this host cannot transfer the leadership yet", "reason", reason, "err", err)
+		return false
+	}
+	k.log.Info("this host has transferred the leadership", "reason", reason)
+	return true
+}
+
+// pauseWhileLeading waits for a time, and reports whether the leadership has lasted that long.
+func (k *leadershipKeeper) pauseWhileLeading(l *leadership, pause time.Duration) bool {
+	select {
+	case <-time.After(pause):
+		return true
+	case <-l.over:
+	case <-k.stop:
+	}
+	return false
 }

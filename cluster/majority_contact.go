@@ -38,8 +38,7 @@ func (n *Node) Contact() Contact {
 	for _, s := range n.roster.book.Configured() {
 		id := string(s.ID)
 		m, found := others[id]
-		answers := found && m.State == gossip.Alive && !n.elector.silent.has(id) &&
-			!n.elector.isLostLeader(s.ID)
+		answers := found && m.State == gossip.Alive && !n.elector.silent.has(id)
 		if id == n.id() || s.Suffrage != raft.Voter || answers {
 			continue
 		}
@@ -87,4 +86,19 @@ func (n *Node) LacksQuorum() bool {
 		}
 	}
 	return n.roster.gossip != nil && living <= voters/2
+}
+
+// FailureTolerance returns how many more voters may fail before the others are no majority. Valid
+// after Start.
+func (n *Node) FailureTolerance() int {
+	if !n.replica.contactLost().IsZero() {
+		return 0
+	}
+	census, voters, alive := n.roster.takeCensus(), n.roster.voters(), 0
+	for _, id := range voters {
+		if census.hostState(string(id)) == StateAlive {
+			alive++
+		}
+	}
+	return max(alive-(len(voters)/2+1), 0)
 }

@@ -39,6 +39,7 @@ const (
 	diskWorks      diskTrouble = ""
 	diskHangs      diskTrouble = "hangs"
 	diskIsFull     diskTrouble = "is full"
+	diskLacksRoom  diskTrouble = "has only its reserve"
 	diskFails      diskTrouble = "fails"
 	diskFailsWrite diskTrouble = "cannot write the log"
 	diskFailsSync  diskTrouble = "cannot sync the log"
@@ -101,6 +102,12 @@ func (d *simDisk) condition() (trouble diskTrouble, hasFailed bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.trouble, d.hasFailed
+}
+
+// isFull reports whether the state must not grow.
+func (d *simDisk) isFull() bool {
+	trouble, _ := d.condition()
+	return trouble == diskIsFull || trouble == diskLacksRoom
 }
 
 func (d *simDisk) countReads() int {

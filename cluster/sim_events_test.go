@@ -196,7 +196,7 @@ func (r *randomRun) delay(kind messageKind) {
 }
 
 func (r *randomRun) anyTrouble() diskTrouble {
-	return choose(r.random, diskHangs, diskIsFull, diskFails, diskFailsWrite, diskFailsWrite, diskFailsSync, diskFailsRead, diskFailsOpen)
+	return choose(r.random, diskHangs, diskIsFull, diskLacksRoom, diskFails, diskFailsWrite, diskFailsWrite, diskFailsSync, diskFailsRead, diskFailsOpen)
 }
 
 func (r *randomRun) troubleDisk(h *simHost) {

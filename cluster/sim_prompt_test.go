@@ -27,6 +27,7 @@ var promptChecks = []struct {
 	{"a spare is many terms ahead", putSpareAhead},
 	{"a firewall shuts the leader in", shutLeaderIn},
 	{"a snapshot stalls", stallSnapshot},
+	{"the leader's disk fills up", fillLeadersDisk},
 }
 
 // settle waits until the timeouts of earlier faults are over. It returns the leader and the other

@@ -93,6 +93,8 @@ var simFaults = []simFault{
 	{"add a host", (*randomRun).join, change},
 	{"grow while a voter is away", (*randomRun).growWhileAway, nil},
 	{"fail while taking a vote", (*randomRun).failWhileTakingAVote, nil},
+	{"turn a minority off for long", (*randomRun).turnMinorityOff, change},
+	{"fill the leader's disk", (*randomRun).fillLeader, election},
 	{"leave", (*randomRun).leave, change},
 	{"remove", (*randomRun).remove, change},
 	{"burst", (*randomRun).burst, nil},

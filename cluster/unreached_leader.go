@@ -12,17 +12,7 @@ const unreachedLimit = 4 * time.Second
 // yieldIfUnreached makes another voter the leader whenever too few have had a link to this host for
 // unreachedLimit. It returns when the leadership is over.
 func (k *leadershipKeeper) yieldIfUnreached(l *leadership) {
-	check := time.NewTicker(unreachedLimit / 4)
-	defer check.Stop()
-	reached := time.Now()
-	for {
-		select {
-		case <-check.C:
-		case <-l.over:
-			return
-		case <-k.stop:
-			return
-		}
+	for reached := time.Now(); k.pauseWhileLeading(l, unreachedLimit/4); {
 		switch {
 		case k.isLinkedToMajority():
 			reached = time.Now()

@@ -128,3 +128,11 @@ func hasBetterVoter(hosts []memberFacts) bool {
 	}
 	return false
 }
+
+// minVoters is the number of voters below which absence alone takes no vote.
+const minVoters = 3
+
+// isWorthShrinking reports whether the majority becomes smaller when the voters that are gone lose
+// their votes, so that the cluster tolerates more failures. That may take two changes: five voters
+// and four both need three.
+func isWorthShrinking(voters, gone int) bool { return max(voters-gone, minVoters)/2 < voters/2 }

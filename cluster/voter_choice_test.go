@@ -71,3 +71,18 @@ func TestVoteChoice(t *testing.T) {
 		}
 	}
 }
+
+// TestShrinking takes the votes of voters that are gone, as the leader does if nobody replaces them.
+func TestShrinking(t *testing.T) {
+	for _, test := range []struct{ voters, gone, want int }{
+		{1, 0, 1}, {2, 1, 2}, {3, 1, 3}, {4, 0, 4}, {4, 1, 3}, {5, 1, 5}, {5, 2, 3}, {6, 1, 5}, {6, 2, 5}, {7, 1, 7}, {7, 2, 5}, {7, 3, 5},
+	} {
+		voters := test.voters
+		for gone := test.gone; isWorthShrinking(voters, gone); gone-- {
+			voters--
+		}
+		if voters != test.want {
+			t.Errorf("of %d voters with %d gone, %d remain; want %d", test.voters, test.gone, voters, test.want)
+		}
+	}
+}

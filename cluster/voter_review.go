@@ -15,7 +15,7 @@ import (
 // also does so whenever there is news about a host.
 const reviewPeriod = time.Second
 
-// goneAfter is how long a voter is gone before another host replaces it.
+// goneAfter is how long a voter is gone before it may lose its vote.
 const goneAfter = 60 * time.Second
 
 // voteReviewer decides on the leader which hosts have a vote, during one leadership. Its rules:
@@ -24,6 +24,8 @@ const goneAfter = 60 * time.Second
 //     log moves to disk before (log_to_disk.go).
 //   - If a voter is gone (gossip does not find it and it has no session) for goneAfter, such a host
 //     takes over its vote. The voter stays a member, and follows the log again when it comes back.
+//   - If no host can take over, a voter that is gone loses its vote all the same, provided that the
+//     cluster then tolerates more failures (isWorthShrinking).
 //   - Hosts with the wish VotePrefer come first, then those in zones with few voters. If a host
 //     should rather have a vote than a voter has, it takes its vote over.
 //   - A host with the wish VoteNever has a vote only while no other can have it.
@@ -120,6 +122,10 @@ func (v *voteReviewer) review() (again bool) {
 			v.report("cannot take the vote of a voter that is gone", m.demote(ctx, gone[0]))
 		}
 		signal(m.wakeups.reviewMembers) // there may be more to do
+		return true
+	}
+	if !m.isLeaving.Load() && isWorthShrinking(voters, len(gone)) {
+		v.report("cannot take the vote of a voter that is gone", m.demote(ctx, gone[0]))
 		return true
 	}
 	return v.reviewSpares(ctx, hosts) || again

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"slices"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -16,25 +15,13 @@ import (
 // yieldAsWitness makes a voter that is no witness the leader. It returns when the leadership is
 // over.
 func (k *leadershipKeeper) yieldAsWitness(l *leadership) {
-	for {
-		select {
-		case <-time.After(minLeadership):
-		case <-l.over:
-			return
-		case <-k.stop:
-			return
-		}
-		// A transfer holds all proposals back, so it begins only if it can succeed.
-		if voters := k.roster.servingVoters(); len(voters) > 0 &&
-			k.replica.raft.AwaitWriters(1, voters, writerTimeout) {
-			if err := k.replica.raft.LeadershipTransferToServer(transferTimeout, voters...); err != nil {
-				k.rateLog.Warn("witness", "this witness cannot hand the leadership on yet", "err", err)
-			}
-		}
+	for k.pauseWhileLeading(l, minLeadership) {
+		k.yieldTo(k.roster.servingVoters(), "it is a witness")
 	}
 }
 
-// servingVoters returns the other voters that are no witnesses and seem to be alive.
+// servingVoters returns the other voters that are no witnesses and seem to be alive. It leaves out
+// those with a full disk, unless all have one.
 func (r *roster) servingVoters() (list []raft.ServerID) {
 	census := r.takeCensus()
 	for _, id := range r.voters() {
@@ -43,10 +30,13 @@ func (r *roster) servingVoters() (list []raft.ServerID) {
 			list = append(list, id)
 		}
 	}
+	if withRoom := slices.DeleteFunc(slices.Clone(list), census.hasFullDisk); len(withRoom) > 0 {
+		return withRoom
+	}
 	return list
 }
 
-// hasWitness reports whether another host is a witness.
-func (r *roster) hasWitness() bool {
-	return slices.ContainsFunc(r.otherHosts(), func(m gossip.Member) bool { return m.Witness })
+// hasPoorLeader reports whether another host would hand the leadership on if it got it.
+func (r *roster) hasPoorLeader() bool {
+	return slices.ContainsFunc(r.otherHosts(), func(m gossip.Member) bool { return m.Witness || m.DiskFull })
 }

@@ -1,0 +1,163 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+// The tests in this file are about a cluster that looks after itself while disks fill up and
+// machines come and go. Random runs have such faults too.
+
+// turnMinorityOff lets voters be gone until about the time at which they lose their votes.
+func (r *randomRun) turnMinorityOff(*simHost) {
+	if leader := r.leader(); leader != nil {
+		followers := r.otherVoters(leader)
+		for _, h := range followers[:len(followers)/2] {
+			h.powerOff()
+		}
+		r.pause(r.options.ttl + r.options.goneAfter + r.anyTime())
+	}
+}
+
+// fillLeader lets the leader run out of room, until about the time at which it makes way.
+func (r *randomRun) fillLeader(*simHost) {
+	if leader := r.leader(); leader != nil {
+		leader.disk.setTrouble(diskLacksRoom)
+		r.pause(fullCheckPeriod)
+	}
+}
+
+// fillLeadersDisk wants a leader with a full disk to make way, and the other hosts to have room.
+func fillLeadersDisk(s *simulation) bool {
+	var full *simHost
+	if !s.outliveLeader(defaultLeaderTimeout, func(h *simHost) { full = h; h.disk.setTrouble(diskLacksRoom) }) {
+		return false
+	}
+	limit := s.promptly(2 * fullCheckPeriod)
+	if last := full.node().keeper.lastYield.Load(); last != nil { // earlier in a random run
+		limit += max(time.Until(last.Add(sessionsPerYield*s.options.ttl)), 0)
+	}
+	s.within(limit, "another leader", func() bool { return s.leader() != nil && s.leader() != full })
+	s.pause(s.promptly(0))
+	for _, h := range s.hosts {
+		if n := h.node(); h != full && n != nil && !h.isRemoved() && n.Room() != nil {
+			s.fail("%s has no room: %v", h, n.Room())
+		}
+	}
+	return true
+}
+
+// awaitVoters waits until the leader has so many voters, and that failure tolerance.
+func (s *simulation) awaitVoters(limit time.Duration, voters, tolerance int) {
+	s.t.Helper()
+	s.within(limit, "the voters and the failure tolerance", func() bool {
+		l := s.leader()
+		return l != nil && len(l.node().roster.voters()) == voters && l.node().FailureTolerance() == tolerance
+	})
+}
+
+func TestVotersThatAreGoneLoseTheirVotes(t *testing.T) {
+	simulateFault(t, 5, fiveVoters, func(s *simulation, h []*simHost) {
+		s.awaitVoters(0, 5, 2)
+		h[4].powerOff()
+		s.pause(3 * goneAfter)
+		s.awaitVoters(0, 5, 1) // four voters would tolerate no more
+		h[3].powerOff()
+		s.pause(goneAfter)
+		s.awaitVoters(0, 5, 0)
+		s.awaitVoters(goneAfter, 3, 1)
+		h[2].powerOff()
+		s.pause(3 * goneAfter)
+		s.awaitVoters(0, 3, 0)
+		s.awaitCommit(commitLimit)
+		for _, returning := range h {
+			returning.start()
+		}
+		s.awaitVoters(commitLimit, 5, 2)
+	})
+}
+
+// The hosts that were stopped first still take themselves for voters, and are a majority of the
+// five together with one of the others.
+func TestLastVotersAreNeededAfterASlowShutdown(t *testing.T) {
+	simulateFault(t, 5, fiveVoters, func(s *simulation, h []*simHost) {
+		h[3].powerOff()
+		h[4].powerOff()
+		s.awaitVoters(2*goneAfter, 3, 1)
+		s.awaitCommit(commitLimit)
+		for _, last := range h[:3] {
+			last.powerOff()
+		}
+		for _, first := range h[2:] {
+			first.start()
+		}
+		s.pause(commitLimit)
+		for _, waiting := range h[2:] {
+			if c := waiting.node().Contact(); s.leader() != nil || len(c.Missing) != 2 || c.Missing[0][0] != 'a' || c.Missing[1][0] != 'b' {
+				s.fail("%s misses %q, and the leader is %v", waiting, c, s.leader())
+			}
+		}
+		h[1].start()
+		s.awaitCommit(commitLimit)
+	})
+}
+
+func TestFormerLeaderThatAnswersIsNotMissing(t *testing.T) {
+	simulateFault(t, 4, fiveVoters, func(s *simulation, h []*simHost) {
+		h[2].powerOff()
+		h[3].powerOff()
+		s.within(commitLimit, "the loss of contact", func() bool { return !h[1].node().Contact().Lost.IsZero() })
+		for range 50 {
+			if c := h[1].node().Contact(); len(c.Missing) != 2 || strings.HasPrefix(c.String(), "a ") || h[1].node().FailureTolerance() != 0 {
+				s.fail("b misses %s", c)
+			}
+			s.pause(200 * time.Millisecond)
+		}
+	})
+}
+
+func TestFullLeaderStaysIfNoVoterHasRoom(t *testing.T) {
+	simulateFault(t, 4, nil, func(s *simulation, h []*simHost) {
+		h[1].disk.setTrouble(diskLacksRoom)
+		h[2].kill()
+		h[2].isWitness = true
+		h[2].start()
+		s.settle()
+		term := h[0].node().replica.raft.CurrentTerm()
+		h[0].disk.setTrouble(diskLacksRoom)
+		s.pause(time.Minute)
+		if h[0].node().replica.raft.CurrentTerm() != term || h[3].node().Room() == nil {
+			s.fail("%s leads, and the spare has room: %v", s.leader(), h[3].node().Room())
+		}
+		h[1].disk.setTrouble(diskWorks)
+		s.within(2*reserveCheckPeriod, "the leader with room", func() bool { return s.leader() == h[1] })
+	})
+}
+
+// The disk of whichever host leads fills up, and the other disks have room again.
+func TestDisksThatFillInTurnLetSessionsExpire(t *testing.T) {
+	simulateFault(t, 4, func(o *simOptions) { o.ttl = 20 * time.Second }, func(s *simulation, h []*simHost) {
+		leader, _ := s.settle()
+		leader.disk.setTrouble(diskLacksRoom)
+		h[3].powerOff()
+		var changes []time.Time
+		s.within(8*s.options.ttl, "three transfers", func() bool {
+			if next := s.leader(); next != nil && next != leader {
+				changes = append(changes, time.Now())
+				leader.disk.setTrouble(diskWorks)
+				next.disk.setTrouble(diskLacksRoom)
+				leader = next
+			}
+			return len(changes) == 3
+		})
+		for i := range 2 {
+			if gap := changes[i+1].Sub(changes[i]); gap < sessionsPerYield*s.options.ttl-time.Second {
+				s.fail("two transfers within %v", gap)
+			}
+		}
+		if leader.node().roster.hasSession(string(h[3].id)) {
+			s.fail("the dead host has a session")
+		}
+	})
+}
