@@ -103,8 +103,18 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 	if m, rel, ok := innermostMount(mounts, real); ok {
 		return m, resourceOf(real, rel), nil
 	}
-	return Mount{}, "", &exit.Error{Op: op, Path: path, What: "not in a lockfs mount",
-		Do: "give a path below the mount point of lockfs mount, or set LOCKFS_MOUNT", Code: exit.Unavailable}
+	return Mount{}, "", notMountedError(op, path, mounts)
+}
+
+// notMountedError returns the error for a path outside of all mounts. The path may well be right,
+// and its daemon down.
+func notMountedError(op, path string, mounts []Mount) error {
+	e := &exit.Error{Op: op, Path: path, What: "not in a lockfs mount, because no daemon is running here, or it is not ready yet",
+		Do: "see systemctl status lockfs, or start one with lockfs mount DIR", Code: exit.Unavailable, Err: lockfile.ErrNotMounted}
+	if len(mounts) > 0 {
+		e.What, e.Do = "not in a lockfs mount", "if the path is right, its daemon is not running; otherwise use a path below a mount point, such as "+mounts[0].Point
+	}
+	return e
 }
 
 // PreferUnrestricted chooses among the mounts of one daemon: the first one that is neither

@@ -19,7 +19,7 @@ import (
 func (o *options) runCommand(path string, argv []string) error {
 	acquire := o.acquireLock
 	switch {
-	case o.oncePer != 0:
+	case !o.schedule.period.IsZero():
 		return o.runOncePer(path, argv)
 	case o.unlock:
 		return executeUnlocked(path, argv)
@@ -71,6 +71,7 @@ func (o *options) execute(h heldLock, binary string, argv []string) error {
 		Binary: binary, Argv: argv, Env: env, Path: h.path, FD: h.fd, ClosesFD: o.closeInChild, IsJoined: h.isJoined,
 		EndsChildren: o.endsChildren, OnLoss: o.onLoss, OnBlocking: o.onBlocking, Grace: supervise.DefaultGrace,
 	}
+	job.EndsChildrenOnFailure = o.schedule.retriesFailed
 	if o.hasGrace {
 		job.Grace = o.grace
 	}

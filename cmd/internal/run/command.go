@@ -7,7 +7,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
-	"github.com/lockfs/lockfs/cmd/internal/run/internal/period"
 	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -25,7 +24,11 @@ While run waits for the lock, it prints the holders to standard error, for the f
 second.
 
 With --once-per, CMD starts at most once in each PERIOD, on the host that asks first. The others
-exit with 0. The value of PATH records the start. A command that fails is not repeated.
+exit with 0. The value of PATH records the start, and lockfs jobs shows the outcome. Periods follow
+the time zone of CRON_TZ, TZ or the machine. During an outage of the cluster, run keeps trying for
+five minutes, or as -n and -w say; -w also waits for a daemon that is not up yet. A command that
+fails is not repeated, unless you pass --retry-failed. Then a call that finds the job running waits
+for it, and runs CMD itself if that run fails or is interrupted. See lockfs help cron.
 
 Ctrl-C and Ctrl-Z work as under flock(1). A signal to run reaches CMD once. If the caller ignores
 HUP or INT, CMD ignores them too; any other signal CMD must ignore by itself.
@@ -133,10 +136,7 @@ func newCommand() (*cobra.Command, *options) {
 	o.byteRange.register(f)
 	addFlockSpellings(cmd, o)
 	f.Var(slotsFlag{&o.slots}, "slots", "run at most `N` commands at a time under the directory DIR")
-	f.Func("once-per", "start CMD at most once in each `PERIOD` in the cluster: 5m, 1h, 1d, 1w, month", func(s string) (err error) {
-		o.oncePer, err = period.Parse(s)
-		return err
-	})
+	o.schedule.register(f)
 	f.BoolVarP(&o.unlock, "unlock", "u", false, "with FD: release its lock; with CMD: take none")
 	f.BoolVar(&o.reentrant, "reentrant", false, "join the lock if the caller holds it already")
 	o.waiting.Register(f)

@@ -23,6 +23,7 @@
 //     internal/supervise
 //   - --reentrant: reentrant.go, enclosing_runs.go
 //   - --persistent, --adopt: persistent.go, delayed_signals.go
-//   - --once-per: once_per.go; the rules are in package internal/period
+//   - --once-per: schedule.go, once_per.go, job_file.go; the calendar is in package internal/period,
+//     and the format of the file in package lockd/job
 //   - --slots: semaphore.go; the algorithm is in package fs/client
 package run

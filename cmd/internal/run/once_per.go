@@ -1,88 +1,133 @@
 package run
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
+	"fmt"
 	"os"
-	"path/filepath"
 	"time"
 
 	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
-	"github.com/lockfs/lockfs/cmd/internal/run/internal/period"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
-	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/job"
 )
 
-// checkOncePer refuses the flags that do not go with --once-per.
-func (o *options) checkOncePer(hasCommand bool) error {
-	switch {
-	case o.oncePer == 0:
-		return nil
-	case o.requestedMode() != queue.EX || o.request.Bits()&flagsRefusedForSlots != 0:
-		return exit.Usagef("run", "--once-per always locks in EX: omit other modes, --expedite, --altpr and --altcw")
-	case o.unlock || o.slots > 0 || o.byteRange.isWanted || o.isPersistent() || o.isAdoption() || o.reentrant:
-		return exit.Usagef("run", "--once-per does not go with -u, --slots, --fcntl, --persistent, --adopt and --reentrant")
-	case !hasCommand:
-		return exit.Usagef("run", "--once-per needs PATH and CMD")
-	}
-	return nil
-}
-
-// A periodicJob is one call of --once-per.
+// A periodicJob is one call of --once-per. It makes attempts until one starts the command, or until
+// there is no reason for another. It keeps no file open between attempts, so it outlives a restart
+// of the daemon.
 type periodicJob struct {
-	period period.Period
-	call   time.Time
-	path   string
-	fd     int // of the file, without a lock
+	schedule
+	options *options
+	path    string
+	argv    []string
+	call    time.Time // decides the period
+
+	lastRun job.Status // as last read, assuming that its lock is still held
+	record  job.Record // of this call's run
+	// a value that this call tried to commit, without learning the outcome; nil: none
+	unconfirmedValue []byte
+
+	hasSeenDaemon bool
+	outageBegan   time.Time // zero: the last read succeeded
+	firstRefusal  time.Time // under -n
+	lastNote      string
 }
 
-// errHasRun ends a call whose period is recorded already.
-var errHasRun = errors.New("the job has run in this period")
+// The reasons not to start the command.
+var (
+	errHasRun     = errors.New("the job has run in this period")
+	errRunning    = errors.New("the job's lock is held, and this period's run has not succeeded yet")
+	errPeriodOver = errors.New("the period is over")
+)
 
-// rereadInterval is the time between two looks at the value and the clock during the wait.
-const rereadInterval = 200 * time.Millisecond
+const (
+	// rereadInterval is the time between two looks at the file and the clock during a wait.
+	rereadInterval = 200 * time.Millisecond
+	// outagePatience is how long a call without -n or -w keeps trying during an outage.
+	outagePatience = 5 * time.Minute
+	// raceTime is how long a call under -n gives the lock's holder to record a start.
+	raceTime = 2 * time.Second
+)
 
 // runOncePer runs a command, unless a host has started it in the present period.
 func (o *options) runOncePer(path string, argv []string) error {
-	j := &periodicJob{period: o.oncePer, call: time.Now(), path: path}
-	h, err := o.acquireForPeriod(j)
-	var binary string
-	if err == nil {
-		binary, err = findProgram(argv[0]) // first, so that another host can still run the job
+	j := &periodicJob{schedule: o.schedule, options: o, path: path, argv: argv, call: o.schedule.now()}
+	for {
+		h, binary, err := j.tryStart()
+		if err == nil {
+			return j.run(h, binary)
+		}
+		if !j.shouldRetry(err) {
+			return j.explain(err)
+		}
+		time.Sleep(min(max(time.Since(began)/10, rereadInterval/4), time.Second))
 	}
-	if err == nil {
-		err = j.record(h.fd)
-	}
-	switch {
-	case err == nil:
-		return o.execute(h, binary, argv)
-	case errors.Is(err, errHasRun):
-		return nil
-	case errors.Is(err, errPeriodOver):
-		return &exit.Error{Op: "run", Path: path, What: "the period has ended while the lock was held", Code: int(o.waiting.ConflictCode),
-			Do: argv[0] + " was not started; see the holder with lockfs why"}
-	case errors.Is(err, unix.EIO), errors.Is(err, errNoAnswer):
-		return &exit.Error{Op: "run", Path: path, What: cmp.Or(noContact(path), control.NoAnswer),
-			Do: argv[0] + " was not started here; see lockfs status", Code: exit.Lost}
+}
+
+// run runs the command, whose start is recorded.
+func (j *periodicJob) run(h heldLock, binary string) error {
+	err := j.options.execute(h, binary, j.argv)
+	j.recordEnd(h, exit.Code(err))
+	if e, ok := errors.AsType[*exit.Error](err); ok && exit.Code(e) == exit.Lost { // before the start
+		e.Do = j.adviseOnUsedPeriod()
 	}
 	return err
 }
 
-var errPeriodOver = errors.New("the period is over")
-
-// acquireForPeriod returns the lock if the job is still to be started.
-func (o *options) acquireForPeriod(j *periodicJob) (h heldLock, err error) {
-	if j.fd, err = o.openRecord(j.path); err != nil {
-		return h, err
+// tryStart takes the lock and records the start, if the job is still to be run.
+func (j *periodicJob) tryStart() (h heldLock, binary string, err error) {
+	if h, err = j.acquire(); err != nil {
+		return h, "", err
 	}
-	defer unix.Close(j.fd)
-	if err := j.check(); err != nil {
-		return h, err
+	if binary, err = j.startUnderLock(h.fd); err != nil {
+		// A close alone would invalidate the value under --retry-failed. A lost lock needs no release.
+		_, _ = WithSignalsBlocked(func() (any, error) { return nil, ioc.Release(h.fd) })
+		unix.Close(h.fd)
+	}
+	return h, binary, err
+}
+
+func (j *periodicJob) startUnderLock(fd int) (binary string, err error) {
+	file, err := j.read(fd)
+	if err != nil {
+		return "", err
+	}
+	now := j.now()
+	j.lastRun = file.Status()
+	if err := j.check(file, now); err != nil {
+		return "", err
+	}
+	start := job.Start{Time: now.Truncate(time.Second), Host: hostName(j.path)}
+	if j.period.Between(j.call, now) < 0 { // the clock was set back
+		start.Time = j.call.Truncate(time.Second)
+	}
+	j.record = file.NextRecord(j.period.String(), start, cmp.Or(j.overdueAfter, j.period.Twice(start.Time)))
+	if binary, err = findProgram(j.argv[0]); err == nil {
+		err = j.recordStart(fd)
+	}
+	if err != nil && !j.isOutage(err) {
+		j.recordNotStarted(fd, err)
+	}
+	return binary, err
+}
+
+// acquire returns the lock, unless the file shows, before or during the wait, that it is not needed.
+func (j *periodicJob) acquire() (heldLock, error) {
+	o := j.options
+	fd, err := o.openJobFile(j.path)
+	if err != nil {
+		return heldLock{}, err
+	}
+	defer unix.Close(fd)
+	if err := j.checkUnlocked(fd); err != nil {
+		return heldLock{}, err
 	}
 	giveUp, stop := make(chan time.Time, 1), make(chan struct{})
 	reason := make(chan error, 1)
@@ -94,106 +139,195 @@ func (o *options) acquireForPeriod(j *periodicJob) (h heldLock, err error) {
 				return
 			case <-tick:
 			}
-			if err := j.check(); err != nil {
+			if err := j.checkUnlocked(fd); err != nil {
 				reason <- err
 				giveUp <- time.Now()
 				return
 			}
 		}
 	}()
-	o.timeLimit, o.isQuietIfBusy = giveUp, true
-	h, err = o.acquireLock(j.path)
+	o.timeLimit, o.isTimeOver, o.isQuietIfBusy = giveUp, false, true
+	h, err := o.acquireLock(j.path)
 	close(stop)
-	if err := cmp.Or(<-reason, j.check()); err != nil {
-		return h, err
+	if gaveUp := <-reason; err == nil {
+		return h, nil // the caller checks again, under the lock
+	} else if gaveUp != nil {
+		return h, gaveUp
 	}
-	if isBusy(err) {
-		if noContact(j.path) != "" {
-			return h, errNoAnswer
-		}
-		return h, o.waiting.Error("run", j.path, err)
+	if isBusy(err) && noContact(j.path) != "" {
+		err = errNoAnswer
 	}
-	return h, err
+	return h, cmp.Or(j.checkUnlocked(fd), err)
 }
 
-// openRecord opens the file that has the record, and creates it if needed.
-func (o *options) openRecord(path string) (int, error) {
-	file, err := lockFileOf(path)
+func (j *periodicJob) read(fd int) (job.File, error) {
+	file, err := readJobFile(fd)
 	if err != nil {
-		return 0, err
+		return file, exit.Of("run", j.path, err)
 	}
-	if control.IsLockFile(file) {
-		return 0, exit.Usagef("run", "%s is a directory, which has no value to record the last start in: name a file", path)
-	}
-	real, err := filepath.EvalSymlinks(file)
-	if err != nil {
-		real = file
-	}
-	var flag [1]byte
-	if _, err := unix.Getxattr(filepath.Dir(real), state.XattrEphemeral, flag[:]); err == nil && flag[0] == '1' {
-		return 0, exit.Usagef("run", "%s is in an ephemeral directory, which would forget the last start: name another file", path)
-	}
-	fd, err := o.openInTime(func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
-	if info, _ := ioc.InfoOf(fd); errors.Is(err, lockfile.ErrView) || err == nil && info.View == ioc.ViewDlmfs {
-		return 0, exit.Usagef("run", "--once-per needs a mount with the view lock or posix; %s is in a mount with the view dlmfs", path)
-	} else if err != nil {
-		return 0, fileError(file, err)
-	}
-	return fd, nil
+	j.hasSeenDaemon, j.outageBegan = true, time.Time{}
+	return file, nil
 }
 
-// check returns an error if the job must not be started. Without the lock it may see an old record.
-func (j *periodicJob) check() error {
-	value := make([]byte, 512)
-	n, err := WithSignalsBlocked(func() (int, error) { return unix.Pread(j.fd, value, 0) })
+// checkUnlocked returns an error if the lock should not be requested. It may see an old file.
+//
+// A call that waits for the outcome of a run does not queue for the lock. Its request would count
+// as a long wait in the metrics, and would send the signal of --on-blocking to the run.
+func (j *periodicJob) checkUnlocked(fd int) error {
+	file, err := j.read(fd)
 	if err != nil {
-		return exit.Of("run", j.path, err)
+		return err
 	}
-	return j.checkValue(value[:n])
+	file.IsLocked = true
+	j.lastRun = file.Status()
+	err = j.check(file, j.now())
+	// the outcome of a run is worth waiting for beyond the end of its period
+	mayWait := err == nil || (errors.Is(err, errPeriodOver) && j.lastRun.Outcome == job.Running)
+	if j.retriesFailed && mayWait && j.isLastRunInPeriod() && isHeldExclusively(fd) {
+		return errRunning
+	}
+	return err
 }
 
-func (j *periodicJob) checkValue(value []byte) error {
-	now := time.Now()
-	hasRun, err := j.period.HasRun(value, j.call, now)
-	switch {
-	case errors.Is(err, period.ErrNoRecord):
+// check returns an error if the file or the clock forbids a start.
+func (j *periodicJob) check(file job.File, now time.Time) error {
+	start, err := job.ParseValue(file.Value)
+	if err != nil {
 		return &exit.Error{Op: "run", Path: j.path, What: err.Error(), Code: exit.Refused,
 			Do: "give the job a file of its own, or empty this one: true >" + j.path}
-	case err != nil:
-		return &exit.Error{Op: "run", Path: j.path, What: err.Error(), Code: exit.Refused,
-			Do: "correct the clock or time zone of the hosts; to forget the record: true >" + j.path}
-	case hasRun:
+	}
+	mayRepeat := j.retriesFailed && (j.lastRun.Outcome.IsFailure() || j.lastRun.Outcome == job.Running)
+	switch periods := j.period.Since(start.Time, j.call); {
+	case start.Time.IsZero():
+	case j.period.Since(start.Time, now) < -1:
+		return &exit.Error{Op: "run", Path: j.path, Code: exit.Refused,
+			What: "the last start is recorded for " + start.Time.Format(time.RFC3339) + ", more than a period ahead of this host's clock",
+			Do:   "correct the clock or time zone of the hosts; to forget the record: true >" + j.path}
+	case periods < 0, periods == 0 && !mayRepeat:
+		if !bytes.Equal(file.Value, j.unconfirmedValue) {
+			j.unconfirmedValue = nil // another call has used the period
+		}
 		return errHasRun
-	case j.period.Between(j.call, now) > 0:
+	}
+	if j.period.Between(j.call, now) > 0 {
 		return errPeriodOver
 	}
 	return nil
 }
 
-// record commits the start through the descriptor of the lock, unless its value forbids that.
-func (j *periodicJob) record(fd int) error {
-	_, err := WithSignalsBlocked(func() (uint64, error) {
-		value, err := ioc.GetValue(fd)
-		if err != nil {
-			return 0, exit.Of("run", j.path, err)
-		}
-		if err := j.checkValue(value.Data); err != nil {
-			return 0, err
-		}
-		if _, err := ioc.SetValue(fd, period.FormatRecord(j.call, hostName(j.path))); err != nil {
-			return 0, exit.Of("run", j.path, err)
-		}
-		return 0, nil
-	})
+func (j *periodicJob) isLastRunInPeriod() bool {
+	return j.period.Since(j.lastRun.Start.Time, j.call) == 0
+}
+
+// shouldRetry reports whether another attempt follows one that failed with err.
+func (j *periodicJob) shouldRetry(err error) bool {
+	waiting := j.options.waiting
+	switch {
+	case waiting.NoWait:
+		j.firstRefusal = cmp.Or(j.firstRefusal, time.Now())
+		return j.mayBeLosingRace(err) && time.Since(j.firstRefusal) < raceTime
+	case waiting.Limit > 0 && time.Since(began) >= waiting.Limit:
+		return false
+	case errors.Is(err, errRunning):
+		j.note("waiting for the outcome of the run " + j.describeLastStart())
+		return true
+	case !j.isOutage(err):
+		return errors.Is(err, unix.ESTALE) // the file was removed
+	}
+	j.outageBegan = cmp.Or(j.outageBegan, time.Now())
+	hasTimeLeft := waiting.Limit > 0 || (time.Since(j.outageBegan) < outagePatience && (j.hasSeenDaemon || !isDaemonDown(err)))
+	if !hasTimeLeft || j.period.Between(j.call, j.now()) > 0 {
+		return false
+	}
+	j.hasSeenDaemon = j.hasSeenDaemon || !isDaemonDown(err)
+	if isDaemonDown(err) {
+		j.note("waiting for a daemon to mount it")
+	} else {
+		j.note("waiting for the cluster")
+	}
+	return true
+}
+
+// mayBeLosingRace reports whether an attempt was refused by a holder that may be about to record
+// this period's start.
+func (j *periodicJob) mayBeLosingRace(err error) bool {
+	isRunning := j.lastRun.Outcome == job.Running && !j.options.noFork // -F never records an end
+	if errors.Is(err, errRunning) {
+		return !isRunning
+	}
+	return isBusy(err) && !j.isOutage(err) && (!isRunning || j.isLastRunInPeriod())
+}
+
+// isOutage reports whether an attempt failed because the cluster or the daemon is unavailable.
+func (j *periodicJob) isOutage(err error) bool {
+	if errors.Is(err, unix.ENOLCK) { // a limit is reached, or the daemon is stopping
+		return askMount(j.path, func(m control.Mount, _ string) string {
+			status, _ := m.Status("run") // without it, the daemon has stopped
+			return status.Get("state")
+		}) != "safe"
+	}
+	return errors.Is(err, unix.EIO) || errors.Is(err, errNoAnswer) || isDaemonDown(err)
+}
+
+func isDaemonDown(err error) bool {
+	return errors.Is(err, lockfile.ErrNotMounted) || errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED)
+}
+
+// explain returns the result of a call that has not started the command.
+func (j *periodicJob) explain(err error) error {
+	waiting, notStarted := j.options.waiting, j.argv[0]+" was not started"
+	isCutOff := errors.Is(err, unix.EIO) || errors.Is(err, errNoAnswer)
+	hasLostRace := waiting.NoWait && errors.Is(err, errRunning) && j.lastRun.Outcome == job.Running
+	switch {
+	case j.unconfirmedValue != nil:
+		return &exit.Error{Op: "run", Path: j.path, What: "the lock was lost while the start was being recorded", Do: j.adviseOnUsedPeriod(), Code: exit.Lost}
+	case errors.Is(err, errHasRun), hasLostRace:
+		j.explainSkip()
+		return nil
+	case errors.Is(err, errPeriodOver):
+		return &exit.Error{Op: "run", Path: j.path, What: "the period has ended while the lock was held", Code: int(waiting.ConflictCode),
+			Do: notStarted + "; see the holder with lockfs why"}
+	case isCutOff:
+		return &exit.Error{Op: "run", Path: j.path, What: cmp.Or(noContact(j.path), control.NoAnswer),
+			Do: notStarted + " here; see lockfs status", Code: exit.Lost}
+	case errors.Is(err, errRunning):
+		return waiting.Error("run", j.path, unix.ETIMEDOUT)
+	case isBusy(err):
+		return waiting.Error("run", j.path, err)
+	}
 	return err
 }
 
-// hostName returns the name of this host in its cluster, or else that of the machine.
-func hostName(path string) string {
-	name, _ := os.Hostname() // the name only informs
-	if m, _, err := control.Locate("run", path); err == nil {
-		status, _ := m.Status("run")
-		name = cmp.Or(status.Get("host"), name)
+func (j *periodicJob) adviseOnUsedPeriod() string {
+	return j.argv[0] + " was not started, but the period may be used up; check lockfs jobs, and to allow another run: true >" + j.path
+}
+
+// explainSkip says why the job is not run. It always warns of a file that two schedules share,
+// because the more frequent job would otherwise starve the other one silently.
+func (j *periodicJob) explainSkip() {
+	text := "skipped: the job was started " + j.describeLastStart()
+	switch last := j.lastRun; {
+	case last.Period != "" && last.Period != j.period.String():
+		output.Linef(os.Stderr, "lockfs: run %s: %s, but with the period %s, not %v; give each job a file of its own", j.path, text, last.Period, j.period)
+		return
+	case last.Outcome == job.OK:
+		text += ", and succeeded"
+	case last.Outcome == job.Failed:
+		text += fmt.Sprintf(", and failed with exit code %d", last.ExitCode)
+	case last.Outcome == job.Interrupted:
+		text += ", and was interrupted"
 	}
-	return name
+	j.note(text + "; to allow another run: true >" + j.path)
+}
+
+func (j *periodicJob) describeLastStart() string {
+	return "on " + j.lastRun.Start.Host + " at " + j.lastRun.Start.Time.In(j.zone).Format(time.DateTime)
+}
+
+// note prints a line at a terminal and with --verbose. cron would mail it otherwise.
+func (j *periodicJob) note(text string) {
+	if text != j.lastNote && (j.options.verbose || (!j.options.quiet && term.IsTerminal(unix.Stderr))) {
+		output.Linef(os.Stderr, "lockfs: run %s: %s", j.path, text)
+	}
+	j.lastNote = text
 }

@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
-	"github.com/lockfs/lockfs/cmd/internal/run/internal/period"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -26,8 +25,8 @@ type options struct {
 	ttl         time.Duration
 	slots       int // --slots; 0 if it is not given
 
-	oncePer       period.Period // 0 if --once-per is not given
-	isQuietIfBusy bool          // the caller reports a lock that is not granted
+	schedule      schedule
+	isQuietIfBusy bool // the caller reports a lock that is not granted
 
 	reentrant bool
 	byteRange byteRange
@@ -68,8 +67,10 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 	}
 	if len(rest) > 0 && rest[0] == "--" {
 		rest = rest[1:]
+	} else if len(rest) > 0 && isMisplacedOption(rest[0]) {
+		return nil, exit.Usagef("run", "options go before PATH, but %s follows %s", rest[0], args[0])
 	}
-	if err := o.checkOncePer(o.shell != nil || len(rest) > 0); err != nil {
+	if err := o.checkSchedule(o.shell != nil || len(rest) > 0); err != nil {
 		return nil, err
 	}
 	_, err := strconv.Atoi(strings.TrimSpace(args[0]))
@@ -105,6 +106,15 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 	return nil, nil
 }
 
+// isMisplacedOption reports whether the word after PATH looks like an option, and names no program.
+func isMisplacedOption(word string) bool {
+	if !strings.HasPrefix(word, "-") {
+		return false
+	}
+	_, err := findProgram(word)
+	return err != nil
+}
+
 // requestedMode returns the mode to request, by default EX.
 func (o *options) requestedMode() queue.Mode {
 	if o.mode == queue.None {
@@ -116,6 +126,9 @@ func (o *options) requestedMode() queue.Mode {
 // lockRequest returns the request for the lock.
 func (o *options) lockRequest() ioc.Request {
 	r := ioc.Request{Mode: uint32(o.requestedMode()), Flags: o.request.Bits(), Wait: o.waiting.left(), TTL: o.ttl}
+	if o.schedule.retriesFailed {
+		r.Flags |= ioc.IvClose // a run that records no end counts as interrupted, however it ends
+	}
 	if o.waiting.NoWait {
 		r.Flags, r.Wait = r.Flags|ioc.NoQueue, 0
 	}

@@ -1,4 +1,4 @@
-// Package period has the rules of `lockfs run --once-per`. It reads no clock.
+// Package period has the calendar rules of `lockfs run --once-per`. It reads no clock.
 //
 // cron fires by its host's own clock. So the hosts agree on the period of a call although their
 // clocks differ, if each takes it from its own clock. A least distance between two runs would
@@ -8,6 +8,7 @@ package period
 import (
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -15,14 +16,17 @@ import (
 	"github.com/lockfs/lockfs/fs/duration"
 )
 
-// A Period is a length that divides the calendar. The zero value is none.
-type Period time.Duration
-
-const day = 24 * time.Hour
+// A Period divides the calendar. The zero value is none.
+type Period struct {
+	length    time.Duration
+	firstDay  int           // days after Monday, or after the first of the month
+	timeOfDay time.Duration // at which a period starts
+}
 
 const (
-	week  = Period(7 * day) // from Monday
-	month = Period(31 * day)
+	day   = 24 * time.Hour
+	week  = 7 * day
+	month = 31 * day
 )
 
 var errSyntax = errors.New("expected a time that divides an hour (10s, 5m), whole hours that divide a day (1h, 6h), 1d, 1w or month")
@@ -31,16 +35,89 @@ var errSyntax = errors.New("expected a time that divides an hour (10s, 5m), whol
 func Parse(text string) (Period, error) {
 	switch strings.ToLower(strings.TrimSpace(text)) {
 	case "1w":
-		return week, nil
+		return Period{length: week}, nil
 	case "month":
-		return month, nil
+		return Period{length: month}, nil
 	}
 	d, err := duration.Parse(text)
 	hasUnit := strings.ContainsFunc(text, unicode.IsLetter)
 	if err != nil || d <= 0 || !hasUnit || (d%time.Second != 0 || time.Hour%d != 0) && (d%time.Hour != 0 || day%d != 0) {
-		return 0, errSyntax
+		return Period{}, errSyntax
 	}
-	return Period(d), nil
+	return Period{length: d}, nil
+}
+
+// StartingAt returns the period with its start moved to "[DAY] HH:MM".
+func (p Period) StartingAt(text string) (Period, error) {
+	text = strings.TrimSpace(text)
+	i := strings.LastIndexAny(text, " \t") + 1
+	dayText := strings.TrimSpace(text[:i])
+	clock, err := time.Parse("15:04", text[i:])
+	switch {
+	case p.length < time.Hour:
+		return p, errors.New("only a period of an hour or more can be moved")
+	case err != nil:
+		return p, errors.New("expected a time such as 23:00, or a day and a time in quotes, such as 'Sun 23:00' or '15 23:00'")
+	}
+	p.timeOfDay = (time.Duration(clock.Hour())*time.Hour + time.Duration(clock.Minute())*time.Minute) % p.length
+	if dayText != "" {
+		p.firstDay, err = p.parseDay(dayText)
+	}
+	return p, err
+}
+
+func (p Period) parseDay(text string) (int, error) {
+	switch p.length {
+	case week:
+		for i := range 7 {
+			if name := weekday(i); strings.EqualFold(text, name) || strings.EqualFold(text, name[:3]) {
+				return i, nil
+			}
+		}
+		return 0, errors.New("a week starts on a weekday, such as Sun or Sunday")
+	case month:
+		if n, err := strconv.Atoi(text); err == nil && n >= 1 && n <= 31 {
+			return n - 1, nil
+		}
+		return 0, errors.New("a month starts on a day from 1 to 31")
+	}
+	return 0, errors.New("only the periods 1w and month start on a day")
+}
+
+func weekday(daysAfterMonday int) string { return time.Weekday((daysAfterMonday + 1) % 7).String() }
+
+// IsZero reports whether there is no period.
+func (p Period) IsZero() bool { return p.length == 0 }
+
+// String returns the same text for all spellings of a period: "1d", or "1w from Sun 23:00".
+func (p Period) String() string {
+	var length, firstDay string
+	switch {
+	case p.length == month:
+		length, firstDay = "month", strconv.Itoa(p.firstDay+1)+" "
+	case p.length == week:
+		length, firstDay = "1w", weekday(p.firstDay)[:3]+" "
+	case p.length == day:
+		length = "1d"
+	case p.length%time.Hour == 0:
+		length = fmt.Sprintf("%dh", p.length/time.Hour)
+	case p.length%time.Minute == 0:
+		length = fmt.Sprintf("%dm", p.length/time.Minute)
+	default:
+		length = fmt.Sprintf("%ds", p.length/time.Second)
+	}
+	if p.firstDay == 0 && p.timeOfDay == 0 {
+		return length
+	}
+	return length + " from " + firstDay + time.Time{}.Add(p.timeOfDay).Format("15:04")
+}
+
+// Twice returns the length of two periods that begin at a time.
+func (p Period) Twice(from time.Time) time.Duration {
+	if p.length == month {
+		return from.AddDate(0, 2, 0).Sub(from)
+	}
+	return 2 * p.length
 }
 
 // Between returns how many periods begin after one time, up to another one. The number is negative
@@ -49,7 +126,7 @@ func Parse(text string) (Period, error) {
 // Periods of up to an hour compare as instants, since the wall clock repeats an hour in autumn.
 // Longer ones compare by the wall clock of each time, so that a daily job runs once in two zones.
 func (p Period) Between(from, to time.Time) int64 {
-	if time.Duration(p) <= time.Hour {
+	if p.length <= time.Hour {
 		_, offset := from.Zone()
 		zone := time.FixedZone("", offset)
 		from, to = from.In(zone), to.In(zone)
@@ -57,47 +134,27 @@ func (p Period) Between(from, to time.Time) int64 {
 	return p.number(to) - p.number(from)
 }
 
+// Since is Between for a recorded start and a call. The start also belongs to the period of the
+// call if its instant does, because the host that recorded it may have ignored CRON_TZ.
+func (p Period) Since(start, call time.Time) int64 {
+	if p.Between(start.In(call.Location()), call) == 0 {
+		return 0
+	}
+	return p.Between(start, call)
+}
+
 // number numbers the periods by the wall clock.
 func (p Period) number(t time.Time) int64 {
-	if p == month {
-		return int64(t.Year())*12 + int64(t.Month())
-	}
 	_, offset := t.Zone()
-	sinceMonday := t.Unix() + int64(offset) - time.Time{}.Unix() // of the year 1
-	return sinceMonday / int64(time.Duration(p)/time.Second)
-}
-
-// FormatRecord returns the value that says when a host has started the job.
-func FormatRecord(start time.Time, host string) []byte {
-	return fmt.Appendf(nil, "started %s on %s\n", start.Format("2006-01-02T15:04:05-07:00"), host)
-}
-
-// ErrNoRecord says that a value was not made by FormatRecord.
-var ErrNoRecord = errors.New("its value is no record of --once-per")
-
-// An AheadError says that a record is more than a period ahead of the clock.
-type AheadError struct{ Start time.Time }
-
-func (e AheadError) Error() string {
-	return "the last start is recorded for " + e.Start.Format(time.RFC3339) + ", more than a period ahead of this host's clock"
-}
-
-// HasRun reports whether a value records the period of a call, or a later one. An empty value
-// records none.
-func (p Period) HasRun(value []byte, call, now time.Time) (bool, error) {
-	words := strings.Fields(strings.ToUpper(strings.TrimPrefix(string(value), "\ufeff")))
-	if len(words) == 0 {
-		return false, nil
+	wall := t.UTC().Add(time.Duration(offset)*time.Second - p.timeOfDay)
+	if p.length != month {
+		sinceMonday := wall.AddDate(0, 0, -p.firstDay).Unix() - time.Time{}.Unix() // of the year 1
+		return sinceMonday / int64(p.length/time.Second)
 	}
-	if len(words) < 2 || words[0] != "STARTED" {
-		return false, ErrNoRecord
+	n := int64(wall.Year())*12 + int64(wall.Month())
+	// a month that is too short for firstDay starts on its last day
+	if isLastDay := wall.AddDate(0, 0, 1).Day() == 1; wall.Day() <= p.firstDay && !isLastDay {
+		return n - 1
 	}
-	start, err := time.Parse(time.RFC3339, words[1])
-	switch {
-	case err != nil:
-		return false, ErrNoRecord
-	case p.Between(start, now) < -1:
-		return false, AheadError{start}
-	}
-	return p.Between(start, call) <= 0, nil
+	return n
 }

@@ -1,8 +1,8 @@
 package period
 
 import (
-	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 	_ "time/tzdata"
@@ -48,14 +48,10 @@ func simulate(t *testing.T, p Period, begin string, hosts []host, fires func(tim
 		}
 	}
 	slices.SortStableFunc(calls, func(a, b call) int { return a.at.Compare(b.at) })
-	var value []byte
+	var last time.Time
 	for _, c := range calls {
-		hasRun, err := p.HasRun(value, c.clock, c.clock)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !hasRun {
-			value, runs = FormatRecord(c.clock, "host"), runs+1
+		if runs == 0 || p.Since(last, c.clock) > 0 {
+			last, runs = c.clock.In(time.FixedZone(c.clock.Zone())), runs+1
 		}
 	}
 	return runs
@@ -87,34 +83,97 @@ func TestJobRunsOnceInEachPeriod(t *testing.T) {
 		{"days in two zones", "1d", autumn, []host{{zone: berlin}, {zone: "UTC"}}, at(1, 0), 14},
 		{"hours in a zone of half hours", "1h", "2026-10-19T00:00:00+05:30", []host{{zone: "Asia/Kolkata"}}, every(20), 14 * 24},
 		{"hours in zones half an hour apart", "1h", autumn, []host{{zone: "UTC"}, {zone: "Asia/Kolkata"}}, every(60), 14 * 24},
+		{"days from the skipped hour", "1d from 02:30", spring, skewed[1:2], every(10), 15},
+		{"days from the repeated hour", "1d from 02:30", autumn, skewed, every(10), 15},
 		{"weeks", "1w", autumn, skewed, at(3, 0), 2},
 		{"months", "month", autumn, skewed, at(3, 0), 2},
 	} {
-		p, err := Parse(c.period)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if runs := simulate(t, p, c.begin, c.hosts, c.fires); runs != c.want {
+		if runs := simulate(t, mustParse(t, c.period), c.begin, c.hosts, c.fires); runs != c.want {
 			t.Errorf("%s: %d runs, want %d", c.name, runs, c.want)
 		}
 	}
 }
 
-func TestValuesThatPeopleWrite(t *testing.T) {
-	now := time.Date(2026, 5, 4, 3, 0, 0, 0, time.UTC)
-	for value, want := range map[string]error{
-		"\ufeffStarted 2026-05-04t00:00:00z on a\r\n": nil,
-		"started 2026-05-05T23:00:00+00:00 on a":      nil,
-		"started 2026-05-06T00:00:00+00:00 on a":      AheadError{},
-		"started yesterday":                           ErrNoRecord,
-		"4711":                                        ErrNoRecord,
+// mustParse parses a period as String prints it.
+func mustParse(t *testing.T, text string) Period {
+	t.Helper()
+	length, start, hasStart := strings.Cut(text, " from ")
+	p, err := Parse(length)
+	if err == nil && hasStart {
+		p, err = p.StartingAt(start)
+	}
+	if err != nil {
+		t.Fatalf("%s: %v", text, err)
+	}
+	return p
+}
+
+func mustParseTime(t *testing.T, text string) time.Time {
+	t.Helper()
+	at, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return at
+}
+
+func TestStartingAtMovesTheBoundaries(t *testing.T) {
+	for _, c := range []struct{ period, canonical, start, next string }{
+		{"24h from 23:00", "1d from 23:00", "2027-02-01T23:00:00+01:00", "2027-02-02T23:00:00+01:00"},
+		{"1d from 0:00", "1d", "2027-02-01T00:00:00Z", "2027-02-02T00:00:00Z"},
+		{"6h from 23:00", "6h from 05:00", "2027-02-01T23:00:00Z", "2027-02-02T05:00:00Z"},
+		{"60m from 3:45", "1h from 00:45", "2027-02-01T10:45:00+05:30", "2027-02-01T11:45:00+05:30"},
+		{"1w from 03:00", "1w from Mon 03:00", "2027-02-01T03:00:00Z", "2027-02-08T03:00:00Z"},
+		{"1w from  SUNDAY  23:00\r", "1w from Sun 23:00", "2027-02-07T23:00:00Z", "2027-02-14T23:00:00Z"},
+		{"month from 15 06:00", "month from 15 06:00", "2026-12-15T06:00:00Z", "2027-01-15T06:00:00Z"},
+		{"month from 31 23:00", "month from 31 23:00", "2027-02-28T23:00:00Z", "2027-03-31T23:00:00Z"},
 	} {
-		hasRun, err := Period(day).HasRun([]byte(value), now, now)
-		if _, isAhead := errors.AsType[AheadError](err); isAhead {
-			err = AheadError{}
+		p, start, next := mustParse(t, c.period), mustParseTime(t, c.start), mustParseTime(t, c.next)
+		got := []int64{p.Between(start, start.Add(-time.Second)), p.Between(start, next.Add(-time.Second)), p.Between(start, next)}
+		if !slices.Equal(got, []int64{-1, 0, 1}) || p.String() != c.canonical {
+			t.Errorf("%q is %v, and has the periods %v around its boundaries", c.period, p, got)
 		}
-		if !errors.Is(err, want) || hasRun != (want == nil) {
-			t.Errorf("%q: %v, %v", value, hasRun, err)
+	}
+}
+
+func TestStartingAtRefusesWhatDoesNotFit(t *testing.T) {
+	for _, c := range [][2]string{
+		{"30m", "00:10"}, {"1d", ""}, {"1d", "24:00"}, {"1d", "23"}, {"1d", "Sun 23:00"}, {"1w", "Sun"}, {"1w", "3 23:00"},
+		{"month", "Sun 23:00"}, {"month", "0 23:00"}, {"month", "32 23:00"},
+	} {
+		if _, err := mustParse(t, c[0]).StartingAt(c[1]); err == nil {
+			t.Errorf("%s starts at %q", c[0], c[1])
+		}
+	}
+}
+
+func TestStartRecordedInAnotherZoneCounts(t *testing.T) {
+	start, call := mustParseTime(t, "2027-03-28T23:30:00Z"), mustParseTime(t, "2027-03-29T01:30:01+02:00")
+	if n := mustParse(t, "1d").Since(start, call); n != 0 {
+		t.Errorf("%d periods have begun within a second", n)
+	}
+}
+
+func TestZone(t *testing.T) {
+	summer := mustParseTime(t, "2027-07-01T00:00:00Z")
+	for _, c := range []struct {
+		cronTZ, tz, offset string
+		fails              bool
+	}{
+		{"Europe/Berlin", "Asia/Tokyo", "+0200", false},
+		{"", ":Asia/Tokyo", "+0900", false},
+		{"", "CET-1CEST,M3.5.0,M10.5.0/3", "+0200", false},
+		{"<+0545>-5:45\r", "", "+0545", false},
+		{"Europe/Berln", "Asia/Tokyo", "+0900", true},
+		{"Etc/GMT+15", "UTC", "+0000", true},
+		{"CET-1CEST,M13", "UTC", "+0000", true},
+		{"/no/such/file", "UTC", "+0000", true},
+	} {
+		t.Setenv("CRON_TZ", c.cronTZ)
+		t.Setenv("TZ", c.tz)
+		zone, err := Zone()
+		if offset := summer.In(zone).Format("-0700"); offset != c.offset || (err != nil) != c.fails {
+			t.Errorf("%+v: %s, %v", c, offset, err)
 		}
 	}
 }

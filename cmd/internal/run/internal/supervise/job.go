@@ -29,6 +29,8 @@ type Job struct {
 	OnBlocking   unix.Signal   // 0: none
 	Grace        time.Duration // DefaultGrace, or the time between OnLoss and SIGKILL
 
+	EndsChildrenOnFailure bool // EndsChildren, but only if the exit code is not 0
+
 	lease       lease.Reading // before the start
 	sharesGroup bool          // the command stays in the process group of the caller
 }
@@ -58,6 +60,9 @@ func (j *Job) lead(r lease.Reading) time.Duration {
 // not have the lock open. SIGPIPE does not count, because it is the ordinary end of a command in a
 // pipeline.
 func (j *Job) endsChildrenAfter(status syscall.WaitStatus) bool {
+	if j.EndsChildrenOnFailure && exitCode(status) != 0 {
+		return true
+	}
 	return j.EndsChildren || status.Signaled() && status.Signal() != unix.SIGPIPE && j.OnLoss != 0 && !j.IsJoined
 }
 
@@ -87,7 +92,7 @@ func (j *Job) awaitLease() (err error) {
 // reaperArgs returns the command line of the reaper. Its environment is that of the command.
 func (j *Job) reaperArgs(socket int) []string {
 	numbers := fmt.Sprintln(socket, j.FD, j.ClosesFD, j.IsJoined, j.EndsChildren, j.sharesGroup, int(j.OnLoss), int(j.OnBlocking),
-		int64(j.Grace), int64(j.lease.Asked), int64(j.lease.Deadline), int64(j.lease.SessionTTL))
+		int64(j.Grace), int64(j.lease.Asked), int64(j.lease.Deadline), int64(j.lease.SessionTTL), j.EndsChildrenOnFailure)
 	return append([]string{reaperName, numbers[:len(numbers)-1], j.Binary}, j.Argv...)
 }
 
@@ -98,7 +103,7 @@ func parseReaperArgs(args []string) (j *Job, socket int, err error) {
 	}
 	j = &Job{Binary: args[2], Argv: args[3:]}
 	_, err = fmt.Sscan(args[1], &socket, &j.FD, &j.ClosesFD, &j.IsJoined, &j.EndsChildren, &j.sharesGroup, &j.OnLoss, &j.OnBlocking,
-		&j.Grace, &j.lease.Asked, &j.lease.Deadline, &j.lease.SessionTTL)
+		&j.Grace, &j.lease.Asked, &j.lease.Deadline, &j.lease.SessionTTL, &j.EndsChildrenOnFailure)
 	return j, socket, err
 }
 

@@ -1,0 +1,83 @@
+package run
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/spf13/pflag"
+
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/run/internal/period"
+	"github.com/lockfs/lockfs/fs/duration"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// A schedule holds --once-per and the flags that depend on it.
+type schedule struct {
+	period        period.Period // zero without --once-per
+	startingAt    *string       // nil without --starting-at
+	overdueAfter  time.Duration // 0: two periods
+	retriesFailed bool
+	zone          *time.Location
+}
+
+func (s *schedule) register(f *pflag.FlagSet) {
+	f.Func("once-per", "start CMD at most once in each `PERIOD` in the cluster: 5m, 1h, 1d, 1w, month", func(text string) (err error) {
+		s.period, err = period.Parse(text)
+		return err
+	})
+	f.Func("starting-at", "start each period at `TIME`: 23:00, 'Sun 23:00', '15 23:00'", func(text string) error {
+		s.startingAt = &text
+		return nil
+	})
+	f.BoolVar(&s.retriesFailed, "retry-failed", false, "run CMD again if this period's run failed or was interrupted")
+	f.Func("overdue-after", "the job is overdue `DURATION` after its last success (default two periods)", func(text string) (err error) {
+		s.overdueAfter, err = duration.Parse(text)
+		if err != nil || s.overdueAfter <= 0 || !strings.ContainsFunc(text, unicode.IsLetter) {
+			return errors.New("expected a duration with a unit, such as 36h or 4d")
+		}
+		return nil
+	})
+}
+
+// checkSchedule refuses the flags that do not go with --once-per, and completes the schedule.
+func (o *options) checkSchedule(hasCommand bool) error {
+	s := &o.schedule
+	switch {
+	case s.period.IsZero() && (s.startingAt != nil || s.retriesFailed || s.overdueAfter != 0):
+		return exit.Usagef("run", "--starting-at, --retry-failed and --overdue-after need --once-per")
+	case s.period.IsZero():
+		return nil
+	case o.requestedMode() != queue.EX || o.request.Bits()&flagsRefusedForSlots != 0:
+		return exit.Usagef("run", "--once-per always locks in EX: omit other modes, --expedite, --altpr and --altcw")
+	case o.unlock || o.slots > 0 || o.byteRange.isWanted || o.isPersistent() || o.isAdoption() || o.reentrant:
+		return exit.Usagef("run", "--once-per does not go with -u, --slots, --fcntl, --persistent, --adopt and --reentrant")
+	case s.retriesFailed && (o.noFork || o.onLoss == 0):
+		return exit.Usagef("run", "--retry-failed does not go with -F and --on-loss ignore, because a retry could overlap with the run before it")
+	case !hasCommand:
+		return exit.Usagef("run", "--once-per needs PATH and CMD")
+	}
+	return s.resolveCalendar()
+}
+
+// resolveCalendar loads the time zone and applies --starting-at.
+func (s *schedule) resolveCalendar() (err error) {
+	s.zone, err = period.Zone()
+	switch {
+	case err != nil && s.startingAt != nil:
+		return exit.Usagef("run", "%v, which --starting-at needs: correct the name, or install tzdata", err)
+	case err != nil:
+		output.Linef(os.Stderr, "lockfs: run: %v, so the period follows %s; correct the name, or install tzdata", err, s.now().Format("MST"))
+	case s.startingAt != nil:
+		if s.period, err = s.period.StartingAt(*s.startingAt); err != nil {
+			return exit.Usagef("run", "--starting-at %q: %v", *s.startingAt, err)
+		}
+	}
+	return nil
+}
+
+func (s *schedule) now() time.Time { return time.Now().In(s.zone) }

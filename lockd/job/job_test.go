@@ -1,0 +1,122 @@
+package job
+
+import (
+	"bytes"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+)
+
+const day = 24 * time.Hour
+
+var monday = time.Date(2027, 2, 1, 3, 0, 0, 0, time.FixedZone("", 3600))
+
+func startOn(days time.Duration) Start { return Start{monday.Add(days * day), "host1"} }
+
+// The steps of a run, as `lockfs run` takes them.
+
+func (f File) announce(s Start) File {
+	f.Attribute = f.NextRecord("1d", s, 2*day).Text()
+	return f
+}
+
+func (f File) begin(s Start) File {
+	return File{Value: s.Value(), Attribute: f.announce(s).Attribute}
+}
+
+func (f File) end(exitCode int) File {
+	r, _ := ParseRecord(f.Attribute)
+	if bytes.Equal(f.Value, r.Start.Value()) {
+		r.Previous = nil
+	}
+	if r.End, r.ExitCode = r.Start.Time.Add(time.Minute), exitCode; exitCode == 0 {
+		r.Succeed()
+	}
+	f.Attribute = r.Text()
+	return f
+}
+
+func (f File) locked() File           { f.IsLocked = true; return f }
+func (f File) killed() File           { f.IsInvalid = true; return f }
+func (f File) with(value []byte) File { f.Value = value; return f }
+
+func TestStateOfEachHistory(t *testing.T) {
+	first := File{}.begin(startOn(0))
+	good := first.end(0)
+	for name, c := range map[string]struct {
+		file       File
+		outcome    State
+		overdueDay time.Duration
+	}{
+		"first run":                    {first.locked(), Running, 2},
+		"success":                      {good, OK, 2},
+		"second success":               {good.begin(startOn(1)).end(0), OK, 3},
+		"failure":                      {good.begin(startOn(1)).end(3), Failed, 2},
+		"hangs, and never succeeded":   {first.end(3).begin(startOn(1)).locked(), Running, 2},
+		"killed":                       {good.begin(startOn(1)).killed(), Interrupted, 2},
+		"killed, and locked by others": {first.killed().locked(), Interrupted, 2},
+		"killed before the value":      {good.announce(startOn(1)).killed(), Interrupted, 2},
+		"killed after the end":         {good.killed(), OK, 2},
+		"program is missing":           {good.announce(startOn(1)).end(69), Failed, 2},
+		"program was always missing":   {File{}.announce(startOn(0)).end(69), Failed, 2},
+		"unlocked early, or -F":        {good.begin(startOn(1)), Unknown, 3},
+		"run by 0.5":                   {good.with(startOn(5).Value()).killed(), Unknown, 7},
+		"run after one by 0.5":         {good.with(startOn(5).Value()).begin(startOn(6)).locked(), Running, 7},
+		"other host, same second":      {good.with(Start{monday, "host2"}.Value()), Unknown, 2},
+		"emptied":                      {first.end(3).with(nil), Unknown, 2},
+		"emptied by the job":           {good.begin(startOn(4)).with(nil), Unknown, 6},
+		"foreign value":                {good.with([]byte("4711")), Unknown, 2},
+	} {
+		s, due := c.file.Status(), monday.Add(c.overdueDay*day)
+		late := Overdue
+		if c.outcome.IsFailure() {
+			late = c.outcome
+		}
+		if before, after := s.State(due), s.State(due.Add(time.Second)); before != c.outcome || after != late {
+			t.Errorf("%s: %s, then %s; want %s, then %s\n%s", name, before, after, c.outcome, late, c.file.Attribute)
+		}
+	}
+}
+
+func TestBadAttributeIsUnknown(t *testing.T) {
+	f := File{}.begin(startOn(0)).end(0)
+	good := string(f.Attribute)
+	for _, text := range []string{
+		"", "ok", good + "note=\x1b[2J\n", good + "note=\xff\n", good + "note=" + strings.Repeat("x", MaxText),
+		strings.Replace(good, "exit=0\n", "", 1), strings.Replace(good, "exit=0", "exit=no", 1), good + "overdue-after=-1h\n",
+	} {
+		f.Attribute = []byte(text)
+		if s := f.Status(); s.State(monday.Add(9*day)) != Unknown || !s.Start.Time.Equal(monday) {
+			t.Errorf("%q: %+v", text, s)
+		}
+	}
+	if f.Attribute = []byte(good + "later-key=1\n"); f.Status().Outcome != OK {
+		t.Error("a key of a later version makes the outcome unknown")
+	}
+}
+
+func TestValuesThatPeopleWrite(t *testing.T) {
+	if s, err := ParseValue([]byte("\ufeffStarted 2027-02-01t02:00:00z on Alpha\r\n")); err != nil || !s.Time.Equal(monday) || s.Host != "Alpha" {
+		t.Errorf("%+v, %v", s, err)
+	}
+	for _, value := range []string{"started yesterday", "4711"} {
+		if _, err := ParseValue([]byte(value)); !errors.Is(err, ErrNoStart) {
+			t.Errorf("%q: %v", value, err)
+		}
+	}
+}
+
+func FuzzParseRecord(f *testing.F) {
+	f.Add(File{}.begin(startOn(0)).Attribute)
+	f.Add(File{}.begin(startOn(0)).end(0).Attribute)
+	f.Fuzz(func(t *testing.T, text []byte) {
+		r, ok := ParseRecord(text)
+		if !ok {
+			return
+		}
+		if again, ok := ParseRecord(r.Text()); ok && !bytes.Equal(again.Text(), r.Text()) {
+			t.Errorf("%q becomes %q", r.Text(), again.Text())
+		}
+	})
+}
