@@ -1,12 +1,10 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc/codes"
@@ -67,8 +65,8 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	if e := m.checkAdmissible(req); e != nil {
 		return refuse(e)
 	}
-	if at := m.findRunningCopy(ctx, req); at != "" {
-		return refuse(refusal(clusterpb.ErrorKind_INVALID, copiedHostText, at))
+	if e := m.checkMove(ctx, req); e != nil {
+		return refuse(e)
 	}
 	m.roster.book.NoteAddress(req.Host, req.Address)
 	h := state.Host{ID: req.Host, Name: req.Name, Address: req.Address, Gossip: req.Gossip, Version: req.Version, Durable: req.Durable}
@@ -150,40 +148,6 @@ func describeTakenName(name, address string) string {
 	return fmt.Sprintf("the name %s is taken by another host, at %s: give this one another name with --name, or, if "+
 		"that host will not come back, remove it with `lockfs leave %s` on a host of the cluster", name, address, name)
 }
-
-// copiedHostText is the message for a host that runs already, at an address.
-const copiedHostText = "the host that has its host id runs already, at %s: one of the two data directories is " +
-	"a copy of the other; let the copy join as a new host, with --reset"
-
-// findRunningCopy handles a host that announces itself at a new address. It returns the old address
-// if a daemon with the same ID still runs there, and otherwise "". Such a daemon means that the
-// data directory was copied. Two daemons would then use one vote, possibly for two leaders. One
-// daemon that can be reached under both addresses is no copy: at the old address it names the new
-// one as its own.
-func (m *membership) findRunningCopy(ctx context.Context, req *clusterpb.AdmitRequest) (address string) {
-	was, listed := m.replica.view().Host(req.Host)
-	if listed && was.Address != req.Address && req.Host != m.id() && m.config.runsAt(ctx, m.roster.port, req.Host, was.Address) {
-		return was.Address
-	}
-	return ""
-}
-
-// runsAt reports whether a daemon with a host ID answers at an address, and names it as its own.
-func (c Config) runsAt(ctx context.Context, port *wire.Port, id, address string) bool {
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.copyTimeout, oldAddressTimeout))
-	defer cancel()
-	conn, err := port.Connect(ctx, address)
-	if err != nil {
-		return false
-	}
-	defer conn.Close()
-	st, err := clusterpb.NewClusterClient(conn).Status(ctx, &clusterpb.StatusRequest{})
-	return err == nil && conn.Peer().Host == id && st.Address == address
-}
-
-// oldAddressTimeout limits the wait for an answer from the old address of a host that has moved.
-// Usually no answer comes.
-const oldAddressTimeout = time.Second
 
 // The most bytes of what a host tells of itself.
 const (

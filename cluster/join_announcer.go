@@ -40,6 +40,7 @@ type announcer struct {
 	creator    *creator
 
 	refusal atomic.Pointer[lastRefusal] // nil since this host was admitted
+	clone   cloneDetector
 }
 
 // announce is the goroutine that announces this host. While the host waits to join a cluster, it
@@ -84,7 +85,7 @@ func (an *announcer) announce() {
 // If this run has a new address, a new leader cannot contact it. So it must ask the other hosts
 // often.
 func (an *announcer) isAnnouncementUrgent() bool {
-	return an.config.Continue != nil && !an.wasAnnounced()
+	return an.tookOver && !an.wasAnnounced()
 }
 
 // awaitReannouncement waits until this host must announce itself again. A loss of contact is one
@@ -278,6 +279,10 @@ func (an *announcer) handleAdmitAnswer(a *clusterpb.AdmitAnswer) bool {
 		an.fail(&kindError{ErrRefused, refusedPrefix + text})
 		return false
 	case clusterpb.ErrorKind_NAME_TAKEN:
+		if err := an.clone.check(a.Error.Earlier); err != nil {
+			an.fail(err)
+			return false
+		}
 		an.rateLog.Warn("admit", "the cluster refuses this host", "reason", text)
 		an.noteRefusal(refusedPrefix + text)
 		return false

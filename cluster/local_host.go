@@ -29,6 +29,7 @@ type localHost struct {
 	host      Host               // the lock manager; set by Start
 	startTime time.Time          // set by Start
 	wakeups   wakeups
+	tookOver  bool // this run continues the session of the previous one
 
 	stop       chan struct{} // closed by Close
 	goroutines sync.WaitGroup
@@ -48,7 +49,7 @@ type localHost struct {
 
 func newLocalHost(c Config) *localHost {
 	return &localHost{
-		config: c, log: c.Logger, rateLog: ratelog.New(c.Logger), wakeups: newWakeups(),
+		config: c, log: c.Logger, rateLog: ratelog.New(c.Logger), wakeups: newWakeups(), tookOver: c.Continue != nil,
 		stop: make(chan struct{}), ready: make(chan struct{}), failed: make(chan struct{}),
 		removed: map[string]bool{},
 	}

@@ -13,7 +13,7 @@ func (r *roster) admitRequest() *clusterpb.AdmitRequest {
 	req := &clusterpb.AdmitRequest{
 		Host: id.Host, Name: id.Name, Address: r.book.Own, Durable: r.data.IsLogOnDisk(),
 		CanBeDurable: true, Version: r.config.Version, Commands: state.FirstLevel,
-		Reads: state.NewestLevel, Cluster: id.Cluster,
+		Reads: state.NewestLevel, Cluster: id.Cluster, IsRestarted: !r.tookOver && !r.wasAnnounced(),
 	}
 	if r.gossip != nil {
 		req.Gossip = r.gossip.Addr()

@@ -54,8 +54,8 @@ type Config struct {
 
 	// FormerSessionsUnused says that no process can still work under a session that an earlier run
 	// of the daemon had since the machine booted, because no process uses the mounts of that run.
-	// Start then ends such sessions at once, unless they have fenced locks. It always ends the
-	// sessions of an earlier boot.
+	// Start then ends such sessions at once, unless they have fenced locks. It ends the sessions of
+	// another boot only if the cluster has no other host.
 	FormerSessionsUnused bool
 
 	// Run names this daemon among those of the machine. It is the same in each run, and two daemons

@@ -45,6 +45,8 @@ type session struct {
 	leaving    bool          // Close ends the session
 	losses     uint64        // sessions lost
 	lossReason string        // why the last locks were lost
+
+	formerAreUnused bool // see Config.FormerSessionsUnused
 }
 
 // lease says how long this host may act under its session. All times are of CLOCK_BOOTTIME.

@@ -91,20 +91,44 @@ func (s *session) proposeEnd(id uint64, reason statepb.EndReason) {
 	})
 }
 
-// endFormerSessions ends the sessions of former runs of this daemon, if no process can still work
-// under them. The others expire. The writers of a fenced holder need not use the mount, so they may
-// live until the end of the lease.
+// endFormerSessions ends the sessions of former runs of this daemon that are provably dead. The
+// others expire. The writers of a fenced holder need not use the mount, so they may live until the
+// end of the lease. A different boot ID is no proof, because this machine may be a clone whose
+// original still runs. But the clone of a cluster's only host is a cluster of its own.
 func (s *session) endFormerSessions() {
 	v := s.View()
 	for former := range v.Sessions() {
 		if former.Host != s.cfg.Name || former.ID == s.id() {
 			continue
 		}
-		hasBooted := former.BootID != s.cfg.BootID && former.BootID != "" && s.cfg.BootID != ""
-		if hasBooted || s.cfg.FormerSessionsUnused && !v.HasFencedLocks(former.ID) {
+		isAlone, knowsBoots := v.HostCount() == 1, former.BootID != "" && s.cfg.BootID != ""
+		isSameBoot := former.BootID == s.cfg.BootID
+		isUnused := s.formerAreUnused && !v.HasFencedLocks(former.ID)
+		if (isAlone && isUnused) || (knowsBoots && isSameBoot && isUnused) || (knowsBoots && !isSameBoot && isAlone) {
 			s.lowerFormerLocks(former, v)
 			s.proposeEnd(former.ID, statepb.EndReason_RESTART)
 		}
+	}
+}
+
+// HasFormerSessions reports whether the state has a session in this host's name other than the
+// present one.
+func (h *Host) HasFormerSessions() bool {
+	for s := range h.View().Sessions() {
+		if s.Host == h.cfg.Name && s.ID != h.Session() {
+			return true
+		}
+	}
+	return false
+}
+
+// EndUnusedSessions tells a started host that Config.FormerSessionsUnused has become true.
+func (h *Host) EndUnusedSessions() {
+	h.mu.Lock()
+	defer h.unlock()
+	if h.phase == running {
+		h.session.formerAreUnused = true
+		h.session.endFormerSessions()
 	}
 }
 

@@ -305,14 +305,17 @@ func TestOnLost(t *testing.T) {
 // TestFormerSessions checks what a restarted daemon does with the sessions of its former runs.
 func TestFormerSessions(t *testing.T) {
 	for _, test := range []struct {
-		name string
-		boot string
-		gone bool
-		ends bool
+		name  string
+		boot  string
+		hosts []string
+		gone  bool
+		ends  bool
 	}{
-		{"rebooted", "another boot", false, true},
-		{"nobody has the old mount", "boot", true, true},
-		{"somebody has the old mount", "boot", false, false},
+		{"rebooted or cloned", "another boot", []string{"host1", "host2"}, true, false},
+		{"unknown boot", "", []string{"host1", "host2"}, true, false},
+		{"the only host has rebooted", "another boot", []string{"host1"}, false, true},
+		{"nobody has the old mount", "boot", []string{"host1", "host2"}, true, true},
+		{"somebody has the old mount", "boot", []string{"host1"}, false, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -320,6 +323,9 @@ func TestFormerSessions(t *testing.T) {
 				defer log.Close()
 				log.Command(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host1", Nonce: 7, BootId: test.boot}}})
 				log.Command(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host2", Nonce: 8, BootId: "x"}}})
+				for _, name := range test.hosts {
+					log.Command(&statepb.Command{Op: &statepb.Command_SetHost{SetHost: &statepb.SetHost{Id: name, Name: name, Address: name + ":7420"}}})
+				}
 				synctest.Wait()
 				h, _, err := log.Start(lockd.Config{BootID: "boot", FormerSessionsUnused: test.gone, Now: func() int64 { return time.Now().UnixNano() }})
 				if err != nil {

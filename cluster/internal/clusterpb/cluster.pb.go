@@ -1219,7 +1219,8 @@ func (x *ForwardFailure) GetError() *Error {
 type Error struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          ErrorKind              `protobuf:"varint,1,opt,name=kind,proto3,enum=lockfs.cluster.v1.ErrorKind" json:"kind,omitempty"`
-	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"` // for a person: the reason and the remedy
+	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`       // for a person: the reason and the remedy
+	Earlier       *EarlierSession        `protobuf:"bytes,3,opt,name=earlier,proto3" json:"earlier,omitempty"` // with NAME_TAKEN, if that is the reason
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1268,6 +1269,66 @@ func (x *Error) GetText() string {
 	return ""
 }
 
+func (x *Error) GetEarlier() *EarlierSession {
+	if x != nil {
+		return x.Earlier
+	}
+	return nil
+}
+
+// EarlierSession keeps a member from being admitted at a new address.
+type EarlierSession struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"`  // the member's old one
+	Renewed       uint64                 `protobuf:"varint,2,opt,name=renewed,proto3" json:"renewed,omitempty"` // entry that last renewed the session
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EarlierSession) Reset() {
+	*x = EarlierSession{}
+	mi := &file_cluster_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EarlierSession) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EarlierSession) ProtoMessage() {}
+
+func (x *EarlierSession) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EarlierSession.ProtoReflect.Descriptor instead.
+func (*EarlierSession) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *EarlierSession) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *EarlierSession) GetRenewed() uint64 {
+	if x != nil {
+		return x.Renewed
+	}
+	return 0
+}
+
 type AdmitRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`                                        // id, made with the data directory
@@ -1281,13 +1342,14 @@ type AdmitRequest struct {
 	Wanted        Suffrage               `protobuf:"varint,9,opt,name=wanted,proto3,enum=lockfs.cluster.v1.Suffrage" json:"wanted,omitempty"`   // at most; NONE: what the cluster needs
 	Gossip        string                 `protobuf:"bytes,10,opt,name=gossip,proto3" json:"gossip,omitempty"`                                   // address of its gossip; empty: none
 	Reads         uint32                 `protobuf:"varint,11,opt,name=reads,proto3" json:"reads,omitempty"`                                    // newest format level that its program reads; absent: 1
+	IsRestarted   bool                   `protobuf:"varint,12,opt,name=is_restarted,json=isRestarted,proto3" json:"is_restarted,omitempty"`     // no session in its name belongs to this run; absent before version 0.6
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AdmitRequest) Reset() {
 	*x = AdmitRequest{}
-	mi := &file_cluster_proto_msgTypes[18]
+	mi := &file_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1299,7 +1361,7 @@ func (x *AdmitRequest) String() string {
 func (*AdmitRequest) ProtoMessage() {}
 
 func (x *AdmitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[18]
+	mi := &file_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1312,7 +1374,7 @@ func (x *AdmitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitRequest.ProtoReflect.Descriptor instead.
 func (*AdmitRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{18}
+	return file_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AdmitRequest) GetHost() string {
@@ -1392,6 +1454,13 @@ func (x *AdmitRequest) GetReads() uint32 {
 	return 0
 }
 
+func (x *AdmitRequest) GetIsRestarted() bool {
+	if x != nil {
+		return x.IsRestarted
+	}
+	return false
+}
+
 type AdmitAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Error         *Error                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"` // absent: the host is a member
@@ -1410,7 +1479,7 @@ type AdmitAnswer struct {
 
 func (x *AdmitAnswer) Reset() {
 	*x = AdmitAnswer{}
-	mi := &file_cluster_proto_msgTypes[19]
+	mi := &file_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1422,7 +1491,7 @@ func (x *AdmitAnswer) String() string {
 func (*AdmitAnswer) ProtoMessage() {}
 
 func (x *AdmitAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[19]
+	mi := &file_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1435,7 +1504,7 @@ func (x *AdmitAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitAnswer.ProtoReflect.Descriptor instead.
 func (*AdmitAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{19}
+	return file_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AdmitAnswer) GetError() *Error {
@@ -1520,7 +1589,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_cluster_proto_msgTypes[20]
+	mi := &file_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1532,7 +1601,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[20]
+	mi := &file_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1545,7 +1614,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{20}
+	return file_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *LeaveRequest) GetHost() string {
@@ -1586,7 +1655,7 @@ type LeaveAnswer struct {
 
 func (x *LeaveAnswer) Reset() {
 	*x = LeaveAnswer{}
-	mi := &file_cluster_proto_msgTypes[21]
+	mi := &file_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1598,7 +1667,7 @@ func (x *LeaveAnswer) String() string {
 func (*LeaveAnswer) ProtoMessage() {}
 
 func (x *LeaveAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[21]
+	mi := &file_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1611,7 +1680,7 @@ func (x *LeaveAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveAnswer.ProtoReflect.Descriptor instead.
 func (*LeaveAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{21}
+	return file_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LeaveAnswer) GetError() *Error {
@@ -1637,7 +1706,7 @@ type PrepareRequest struct {
 
 func (x *PrepareRequest) Reset() {
 	*x = PrepareRequest{}
-	mi := &file_cluster_proto_msgTypes[22]
+	mi := &file_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1718,7 @@ func (x *PrepareRequest) String() string {
 func (*PrepareRequest) ProtoMessage() {}
 
 func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[22]
+	mi := &file_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1731,7 @@ func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{22}
+	return file_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PrepareRequest) GetHost() string {
@@ -1682,7 +1751,7 @@ type PrepareAnswer struct {
 
 func (x *PrepareAnswer) Reset() {
 	*x = PrepareAnswer{}
-	mi := &file_cluster_proto_msgTypes[23]
+	mi := &file_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1694,7 +1763,7 @@ func (x *PrepareAnswer) String() string {
 func (*PrepareAnswer) ProtoMessage() {}
 
 func (x *PrepareAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[23]
+	mi := &file_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1707,7 +1776,7 @@ func (x *PrepareAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareAnswer.ProtoReflect.Descriptor instead.
 func (*PrepareAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{23}
+	return file_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PrepareAnswer) GetError() *Error {
@@ -1735,7 +1804,7 @@ type VacantRequest struct {
 
 func (x *VacantRequest) Reset() {
 	*x = VacantRequest{}
-	mi := &file_cluster_proto_msgTypes[24]
+	mi := &file_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1747,7 +1816,7 @@ func (x *VacantRequest) String() string {
 func (*VacantRequest) ProtoMessage() {}
 
 func (x *VacantRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[24]
+	mi := &file_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1760,7 +1829,7 @@ func (x *VacantRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VacantRequest.ProtoReflect.Descriptor instead.
 func (*VacantRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{24}
+	return file_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *VacantRequest) GetLastTerm() uint64 {
@@ -1795,7 +1864,7 @@ type VacantAnswer struct {
 
 func (x *VacantAnswer) Reset() {
 	*x = VacantAnswer{}
-	mi := &file_cluster_proto_msgTypes[25]
+	mi := &file_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1807,7 +1876,7 @@ func (x *VacantAnswer) String() string {
 func (*VacantAnswer) ProtoMessage() {}
 
 func (x *VacantAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[25]
+	mi := &file_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1820,7 +1889,7 @@ func (x *VacantAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VacantAnswer.ProtoReflect.Descriptor instead.
 func (*VacantAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{25}
+	return file_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *VacantAnswer) GetMissed() bool {
@@ -1855,7 +1924,7 @@ type ConfirmLockRequest struct {
 
 func (x *ConfirmLockRequest) Reset() {
 	*x = ConfirmLockRequest{}
-	mi := &file_cluster_proto_msgTypes[26]
+	mi := &file_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1867,7 +1936,7 @@ func (x *ConfirmLockRequest) String() string {
 func (*ConfirmLockRequest) ProtoMessage() {}
 
 func (x *ConfirmLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[26]
+	mi := &file_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1880,7 +1949,7 @@ func (x *ConfirmLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmLockRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmLockRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{26}
+	return file_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ConfirmLockRequest) GetIno() uint64 {
@@ -1913,7 +1982,7 @@ type ConfirmLockAnswer struct {
 
 func (x *ConfirmLockAnswer) Reset() {
 	*x = ConfirmLockAnswer{}
-	mi := &file_cluster_proto_msgTypes[27]
+	mi := &file_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1925,7 +1994,7 @@ func (x *ConfirmLockAnswer) String() string {
 func (*ConfirmLockAnswer) ProtoMessage() {}
 
 func (x *ConfirmLockAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[27]
+	mi := &file_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1938,7 +2007,7 @@ func (x *ConfirmLockAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmLockAnswer.ProtoReflect.Descriptor instead.
 func (*ConfirmLockAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{27}
+	return file_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ConfirmLockAnswer) GetHeld() bool {
@@ -1964,7 +2033,7 @@ type RevokeLockRequest struct {
 
 func (x *RevokeLockRequest) Reset() {
 	*x = RevokeLockRequest{}
-	mi := &file_cluster_proto_msgTypes[28]
+	mi := &file_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1976,7 +2045,7 @@ func (x *RevokeLockRequest) String() string {
 func (*RevokeLockRequest) ProtoMessage() {}
 
 func (x *RevokeLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[28]
+	mi := &file_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1989,7 +2058,7 @@ func (x *RevokeLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeLockRequest.ProtoReflect.Descriptor instead.
 func (*RevokeLockRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{28}
+	return file_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RevokeLockRequest) GetIno() uint64 {
@@ -2057,7 +2126,7 @@ type RevokeLockAnswer struct {
 
 func (x *RevokeLockAnswer) Reset() {
 	*x = RevokeLockAnswer{}
-	mi := &file_cluster_proto_msgTypes[29]
+	mi := &file_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2069,7 +2138,7 @@ func (x *RevokeLockAnswer) String() string {
 func (*RevokeLockAnswer) ProtoMessage() {}
 
 func (x *RevokeLockAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[29]
+	mi := &file_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2082,7 +2151,7 @@ func (x *RevokeLockAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeLockAnswer.ProtoReflect.Descriptor instead.
 func (*RevokeLockAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{29}
+	return file_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RevokeLockAnswer) GetHeld() bool {
@@ -2102,7 +2171,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_cluster_proto_msgTypes[30]
+	mi := &file_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2114,7 +2183,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[30]
+	mi := &file_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2127,7 +2196,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{30}
+	return file_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *HistoryRequest) GetSinceUnixNs() int64 {
@@ -2155,7 +2224,7 @@ type HistoryAnswer struct {
 
 func (x *HistoryAnswer) Reset() {
 	*x = HistoryAnswer{}
-	mi := &file_cluster_proto_msgTypes[31]
+	mi := &file_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2167,7 +2236,7 @@ func (x *HistoryAnswer) String() string {
 func (*HistoryAnswer) ProtoMessage() {}
 
 func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[31]
+	mi := &file_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2180,7 +2249,7 @@ func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryAnswer.ProtoReflect.Descriptor instead.
 func (*HistoryAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{31}
+	return file_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *HistoryAnswer) GetLines() []byte {
@@ -2215,7 +2284,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_cluster_proto_msgTypes[32]
+	mi := &file_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2227,7 +2296,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[32]
+	mi := &file_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2240,7 +2309,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{32}
+	return file_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StatusRequest) GetHashAt() uint64 {
@@ -2267,7 +2336,7 @@ type StateDigest struct {
 
 func (x *StateDigest) Reset() {
 	*x = StateDigest{}
-	mi := &file_cluster_proto_msgTypes[33]
+	mi := &file_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2279,7 +2348,7 @@ func (x *StateDigest) String() string {
 func (*StateDigest) ProtoMessage() {}
 
 func (x *StateDigest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[33]
+	mi := &file_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2292,7 +2361,7 @@ func (x *StateDigest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateDigest.ProtoReflect.Descriptor instead.
 func (*StateDigest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{33}
+	return file_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StateDigest) GetIndex() uint64 {
@@ -2335,7 +2404,7 @@ type StatusAnswer struct {
 
 func (x *StatusAnswer) Reset() {
 	*x = StatusAnswer{}
-	mi := &file_cluster_proto_msgTypes[34]
+	mi := &file_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2347,7 +2416,7 @@ func (x *StatusAnswer) String() string {
 func (*StatusAnswer) ProtoMessage() {}
 
 func (x *StatusAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[34]
+	mi := &file_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2360,7 +2429,7 @@ func (x *StatusAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusAnswer.ProtoReflect.Descriptor instead.
 func (*StatusAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{34}
+	return file_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *StatusAnswer) GetCluster() string {
@@ -2497,7 +2566,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_cluster_proto_msgTypes[35]
+	mi := &file_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2509,7 +2578,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[35]
+	mi := &file_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2522,7 +2591,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{35}
+	return file_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 type UpgradeAnswer struct {
@@ -2535,7 +2604,7 @@ type UpgradeAnswer struct {
 
 func (x *UpgradeAnswer) Reset() {
 	*x = UpgradeAnswer{}
-	mi := &file_cluster_proto_msgTypes[36]
+	mi := &file_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2547,7 +2616,7 @@ func (x *UpgradeAnswer) String() string {
 func (*UpgradeAnswer) ProtoMessage() {}
 
 func (x *UpgradeAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[36]
+	mi := &file_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2560,7 +2629,7 @@ func (x *UpgradeAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeAnswer.ProtoReflect.Descriptor instead.
 func (*UpgradeAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{36}
+	return file_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *UpgradeAnswer) GetError() *Error {
@@ -2585,7 +2654,7 @@ type HostsRequest struct {
 
 func (x *HostsRequest) Reset() {
 	*x = HostsRequest{}
-	mi := &file_cluster_proto_msgTypes[37]
+	mi := &file_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2597,7 +2666,7 @@ func (x *HostsRequest) String() string {
 func (*HostsRequest) ProtoMessage() {}
 
 func (x *HostsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[37]
+	mi := &file_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2610,7 +2679,7 @@ func (x *HostsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostsRequest.ProtoReflect.Descriptor instead.
 func (*HostsRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{37}
+	return file_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 type HostsAnswer struct {
@@ -2625,7 +2694,7 @@ type HostsAnswer struct {
 
 func (x *HostsAnswer) Reset() {
 	*x = HostsAnswer{}
-	mi := &file_cluster_proto_msgTypes[38]
+	mi := &file_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2637,7 +2706,7 @@ func (x *HostsAnswer) String() string {
 func (*HostsAnswer) ProtoMessage() {}
 
 func (x *HostsAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[38]
+	mi := &file_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2650,7 +2719,7 @@ func (x *HostsAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostsAnswer.ProtoReflect.Descriptor instead.
 func (*HostsAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{38}
+	return file_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *HostsAnswer) GetError() *Error {
@@ -2698,7 +2767,7 @@ type HostStatus struct {
 
 func (x *HostStatus) Reset() {
 	*x = HostStatus{}
-	mi := &file_cluster_proto_msgTypes[39]
+	mi := &file_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2710,7 +2779,7 @@ func (x *HostStatus) String() string {
 func (*HostStatus) ProtoMessage() {}
 
 func (x *HostStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[39]
+	mi := &file_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2723,7 +2792,7 @@ func (x *HostStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostStatus.ProtoReflect.Descriptor instead.
 func (*HostStatus) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{39}
+	return file_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *HostStatus) GetHost() string {
@@ -2798,7 +2867,7 @@ type ReachRequest struct {
 
 func (x *ReachRequest) Reset() {
 	*x = ReachRequest{}
-	mi := &file_cluster_proto_msgTypes[40]
+	mi := &file_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2810,7 +2879,7 @@ func (x *ReachRequest) String() string {
 func (*ReachRequest) ProtoMessage() {}
 
 func (x *ReachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[40]
+	mi := &file_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2823,7 +2892,7 @@ func (x *ReachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReachRequest.ProtoReflect.Descriptor instead.
 func (*ReachRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{40}
+	return file_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReachRequest) GetAddress() string {
@@ -2842,7 +2911,7 @@ type ReachAnswer struct {
 
 func (x *ReachAnswer) Reset() {
 	*x = ReachAnswer{}
-	mi := &file_cluster_proto_msgTypes[41]
+	mi := &file_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2854,7 +2923,7 @@ func (x *ReachAnswer) String() string {
 func (*ReachAnswer) ProtoMessage() {}
 
 func (x *ReachAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[41]
+	mi := &file_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2867,7 +2936,7 @@ func (x *ReachAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReachAnswer.ProtoReflect.Descriptor instead.
 func (*ReachAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{41}
+	return file_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReachAnswer) GetError() string {
@@ -2956,10 +3025,14 @@ const file_cluster_proto_rawDesc = "" +
 	"\ranswers_reads\x18\x04 \x01(\bR\fanswersReads\"P\n" +
 	"\x0eForwardFailure\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12.\n" +
-	"\x05error\x18\x02 \x01(\v2\x18.lockfs.cluster.v1.ErrorR\x05error\"M\n" +
+	"\x05error\x18\x02 \x01(\v2\x18.lockfs.cluster.v1.ErrorR\x05error\"\x8a\x01\n" +
 	"\x05Error\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.lockfs.cluster.v1.ErrorKindR\x04kind\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text\"\xc3\x02\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x12;\n" +
+	"\aearlier\x18\x03 \x01(\v2!.lockfs.cluster.v1.EarlierSessionR\aearlier\"D\n" +
+	"\x0eEarlierSession\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x18\n" +
+	"\arenewed\x18\x02 \x01(\x04R\arenewed\"\xe6\x02\n" +
 	"\fAdmitRequest\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -2972,7 +3045,8 @@ const file_cluster_proto_rawDesc = "" +
 	"\x06wanted\x18\t \x01(\x0e2\x1b.lockfs.cluster.v1.SuffrageR\x06wanted\x12\x16\n" +
 	"\x06gossip\x18\n" +
 	" \x01(\tR\x06gossip\x12\x14\n" +
-	"\x05reads\x18\v \x01(\rR\x05reads\"\xe0\x02\n" +
+	"\x05reads\x18\v \x01(\rR\x05reads\x12!\n" +
+	"\fis_restarted\x18\f \x01(\bR\visRestarted\"\xe0\x02\n" +
 	"\vAdmitAnswer\x12.\n" +
 	"\x05error\x18\x01 \x01(\v2\x18.lockfs.cluster.v1.ErrorR\x05error\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x127\n" +
@@ -3141,7 +3215,7 @@ func file_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
+var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
 var file_cluster_proto_goTypes = []any{
 	(ErrorKind)(0),             // 0: lockfs.cluster.v1.ErrorKind
 	(Suffrage)(0),              // 1: lockfs.cluster.v1.Suffrage
@@ -3163,30 +3237,31 @@ var file_cluster_proto_goTypes = []any{
 	(*Accepted)(nil),           // 17: lockfs.cluster.v1.Accepted
 	(*ForwardFailure)(nil),     // 18: lockfs.cluster.v1.ForwardFailure
 	(*Error)(nil),              // 19: lockfs.cluster.v1.Error
-	(*AdmitRequest)(nil),       // 20: lockfs.cluster.v1.AdmitRequest
-	(*AdmitAnswer)(nil),        // 21: lockfs.cluster.v1.AdmitAnswer
-	(*LeaveRequest)(nil),       // 22: lockfs.cluster.v1.LeaveRequest
-	(*LeaveAnswer)(nil),        // 23: lockfs.cluster.v1.LeaveAnswer
-	(*PrepareRequest)(nil),     // 24: lockfs.cluster.v1.PrepareRequest
-	(*PrepareAnswer)(nil),      // 25: lockfs.cluster.v1.PrepareAnswer
-	(*VacantRequest)(nil),      // 26: lockfs.cluster.v1.VacantRequest
-	(*VacantAnswer)(nil),       // 27: lockfs.cluster.v1.VacantAnswer
-	(*ConfirmLockRequest)(nil), // 28: lockfs.cluster.v1.ConfirmLockRequest
-	(*ConfirmLockAnswer)(nil),  // 29: lockfs.cluster.v1.ConfirmLockAnswer
-	(*RevokeLockRequest)(nil),  // 30: lockfs.cluster.v1.RevokeLockRequest
-	(*RevokeLockAnswer)(nil),   // 31: lockfs.cluster.v1.RevokeLockAnswer
-	(*HistoryRequest)(nil),     // 32: lockfs.cluster.v1.HistoryRequest
-	(*HistoryAnswer)(nil),      // 33: lockfs.cluster.v1.HistoryAnswer
-	(*StatusRequest)(nil),      // 34: lockfs.cluster.v1.StatusRequest
-	(*StateDigest)(nil),        // 35: lockfs.cluster.v1.StateDigest
-	(*StatusAnswer)(nil),       // 36: lockfs.cluster.v1.StatusAnswer
-	(*UpgradeRequest)(nil),     // 37: lockfs.cluster.v1.UpgradeRequest
-	(*UpgradeAnswer)(nil),      // 38: lockfs.cluster.v1.UpgradeAnswer
-	(*HostsRequest)(nil),       // 39: lockfs.cluster.v1.HostsRequest
-	(*HostsAnswer)(nil),        // 40: lockfs.cluster.v1.HostsAnswer
-	(*HostStatus)(nil),         // 41: lockfs.cluster.v1.HostStatus
-	(*ReachRequest)(nil),       // 42: lockfs.cluster.v1.ReachRequest
-	(*ReachAnswer)(nil),        // 43: lockfs.cluster.v1.ReachAnswer
+	(*EarlierSession)(nil),     // 20: lockfs.cluster.v1.EarlierSession
+	(*AdmitRequest)(nil),       // 21: lockfs.cluster.v1.AdmitRequest
+	(*AdmitAnswer)(nil),        // 22: lockfs.cluster.v1.AdmitAnswer
+	(*LeaveRequest)(nil),       // 23: lockfs.cluster.v1.LeaveRequest
+	(*LeaveAnswer)(nil),        // 24: lockfs.cluster.v1.LeaveAnswer
+	(*PrepareRequest)(nil),     // 25: lockfs.cluster.v1.PrepareRequest
+	(*PrepareAnswer)(nil),      // 26: lockfs.cluster.v1.PrepareAnswer
+	(*VacantRequest)(nil),      // 27: lockfs.cluster.v1.VacantRequest
+	(*VacantAnswer)(nil),       // 28: lockfs.cluster.v1.VacantAnswer
+	(*ConfirmLockRequest)(nil), // 29: lockfs.cluster.v1.ConfirmLockRequest
+	(*ConfirmLockAnswer)(nil),  // 30: lockfs.cluster.v1.ConfirmLockAnswer
+	(*RevokeLockRequest)(nil),  // 31: lockfs.cluster.v1.RevokeLockRequest
+	(*RevokeLockAnswer)(nil),   // 32: lockfs.cluster.v1.RevokeLockAnswer
+	(*HistoryRequest)(nil),     // 33: lockfs.cluster.v1.HistoryRequest
+	(*HistoryAnswer)(nil),      // 34: lockfs.cluster.v1.HistoryAnswer
+	(*StatusRequest)(nil),      // 35: lockfs.cluster.v1.StatusRequest
+	(*StateDigest)(nil),        // 36: lockfs.cluster.v1.StateDigest
+	(*StatusAnswer)(nil),       // 37: lockfs.cluster.v1.StatusAnswer
+	(*UpgradeRequest)(nil),     // 38: lockfs.cluster.v1.UpgradeRequest
+	(*UpgradeAnswer)(nil),      // 39: lockfs.cluster.v1.UpgradeAnswer
+	(*HostsRequest)(nil),       // 40: lockfs.cluster.v1.HostsRequest
+	(*HostsAnswer)(nil),        // 41: lockfs.cluster.v1.HostsAnswer
+	(*HostStatus)(nil),         // 42: lockfs.cluster.v1.HostStatus
+	(*ReachRequest)(nil),       // 43: lockfs.cluster.v1.ReachRequest
+	(*ReachAnswer)(nil),        // 44: lockfs.cluster.v1.ReachAnswer
 }
 var file_cluster_proto_depIdxs = []int32{
 	7,  // 0: lockfs.cluster.v1.ForwardIn.entries:type_name -> lockfs.cluster.v1.ForwardEntry
@@ -3205,51 +3280,52 @@ var file_cluster_proto_depIdxs = []int32{
 	13, // 13: lockfs.cluster.v1.Route.leader:type_name -> lockfs.cluster.v1.Peer
 	19, // 14: lockfs.cluster.v1.ForwardFailure.error:type_name -> lockfs.cluster.v1.Error
 	0,  // 15: lockfs.cluster.v1.Error.kind:type_name -> lockfs.cluster.v1.ErrorKind
-	1,  // 16: lockfs.cluster.v1.AdmitRequest.wanted:type_name -> lockfs.cluster.v1.Suffrage
-	19, // 17: lockfs.cluster.v1.AdmitAnswer.error:type_name -> lockfs.cluster.v1.Error
-	1,  // 18: lockfs.cluster.v1.AdmitAnswer.suffrage:type_name -> lockfs.cluster.v1.Suffrage
-	13, // 19: lockfs.cluster.v1.AdmitAnswer.roots:type_name -> lockfs.cluster.v1.Peer
-	19, // 20: lockfs.cluster.v1.LeaveAnswer.error:type_name -> lockfs.cluster.v1.Error
-	19, // 21: lockfs.cluster.v1.PrepareAnswer.error:type_name -> lockfs.cluster.v1.Error
-	35, // 22: lockfs.cluster.v1.StatusRequest.digest:type_name -> lockfs.cluster.v1.StateDigest
-	35, // 23: lockfs.cluster.v1.StatusAnswer.state_digest:type_name -> lockfs.cluster.v1.StateDigest
-	19, // 24: lockfs.cluster.v1.UpgradeAnswer.error:type_name -> lockfs.cluster.v1.Error
-	19, // 25: lockfs.cluster.v1.HostsAnswer.error:type_name -> lockfs.cluster.v1.Error
-	41, // 26: lockfs.cluster.v1.HostsAnswer.hosts:type_name -> lockfs.cluster.v1.HostStatus
-	1,  // 27: lockfs.cluster.v1.HostStatus.suffrage:type_name -> lockfs.cluster.v1.Suffrage
-	2,  // 28: lockfs.cluster.v1.Cluster.Forward:input_type -> lockfs.cluster.v1.ForwardIn
-	10, // 29: lockfs.cluster.v1.Cluster.Follow:input_type -> lockfs.cluster.v1.FollowRequest
-	2,  // 30: lockfs.cluster.v1.Cluster.Relay:input_type -> lockfs.cluster.v1.ForwardIn
-	20, // 31: lockfs.cluster.v1.Cluster.Admit:input_type -> lockfs.cluster.v1.AdmitRequest
-	22, // 32: lockfs.cluster.v1.Cluster.Leave:input_type -> lockfs.cluster.v1.LeaveRequest
-	24, // 33: lockfs.cluster.v1.Cluster.Prepare:input_type -> lockfs.cluster.v1.PrepareRequest
-	26, // 34: lockfs.cluster.v1.Cluster.Vacant:input_type -> lockfs.cluster.v1.VacantRequest
-	28, // 35: lockfs.cluster.v1.Cluster.ConfirmLock:input_type -> lockfs.cluster.v1.ConfirmLockRequest
-	30, // 36: lockfs.cluster.v1.Cluster.RevokeLock:input_type -> lockfs.cluster.v1.RevokeLockRequest
-	32, // 37: lockfs.cluster.v1.Cluster.History:input_type -> lockfs.cluster.v1.HistoryRequest
-	37, // 38: lockfs.cluster.v1.Cluster.Upgrade:input_type -> lockfs.cluster.v1.UpgradeRequest
-	34, // 39: lockfs.cluster.v1.Cluster.Status:input_type -> lockfs.cluster.v1.StatusRequest
-	39, // 40: lockfs.cluster.v1.Cluster.Hosts:input_type -> lockfs.cluster.v1.HostsRequest
-	42, // 41: lockfs.cluster.v1.Cluster.Reach:input_type -> lockfs.cluster.v1.ReachRequest
-	9,  // 42: lockfs.cluster.v1.Cluster.Forward:output_type -> lockfs.cluster.v1.ForwardOut
-	11, // 43: lockfs.cluster.v1.Cluster.Follow:output_type -> lockfs.cluster.v1.Feed
-	9,  // 44: lockfs.cluster.v1.Cluster.Relay:output_type -> lockfs.cluster.v1.ForwardOut
-	21, // 45: lockfs.cluster.v1.Cluster.Admit:output_type -> lockfs.cluster.v1.AdmitAnswer
-	23, // 46: lockfs.cluster.v1.Cluster.Leave:output_type -> lockfs.cluster.v1.LeaveAnswer
-	25, // 47: lockfs.cluster.v1.Cluster.Prepare:output_type -> lockfs.cluster.v1.PrepareAnswer
-	27, // 48: lockfs.cluster.v1.Cluster.Vacant:output_type -> lockfs.cluster.v1.VacantAnswer
-	29, // 49: lockfs.cluster.v1.Cluster.ConfirmLock:output_type -> lockfs.cluster.v1.ConfirmLockAnswer
-	31, // 50: lockfs.cluster.v1.Cluster.RevokeLock:output_type -> lockfs.cluster.v1.RevokeLockAnswer
-	33, // 51: lockfs.cluster.v1.Cluster.History:output_type -> lockfs.cluster.v1.HistoryAnswer
-	38, // 52: lockfs.cluster.v1.Cluster.Upgrade:output_type -> lockfs.cluster.v1.UpgradeAnswer
-	36, // 53: lockfs.cluster.v1.Cluster.Status:output_type -> lockfs.cluster.v1.StatusAnswer
-	40, // 54: lockfs.cluster.v1.Cluster.Hosts:output_type -> lockfs.cluster.v1.HostsAnswer
-	43, // 55: lockfs.cluster.v1.Cluster.Reach:output_type -> lockfs.cluster.v1.ReachAnswer
-	42, // [42:56] is the sub-list for method output_type
-	28, // [28:42] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	20, // 16: lockfs.cluster.v1.Error.earlier:type_name -> lockfs.cluster.v1.EarlierSession
+	1,  // 17: lockfs.cluster.v1.AdmitRequest.wanted:type_name -> lockfs.cluster.v1.Suffrage
+	19, // 18: lockfs.cluster.v1.AdmitAnswer.error:type_name -> lockfs.cluster.v1.Error
+	1,  // 19: lockfs.cluster.v1.AdmitAnswer.suffrage:type_name -> lockfs.cluster.v1.Suffrage
+	13, // 20: lockfs.cluster.v1.AdmitAnswer.roots:type_name -> lockfs.cluster.v1.Peer
+	19, // 21: lockfs.cluster.v1.LeaveAnswer.error:type_name -> lockfs.cluster.v1.Error
+	19, // 22: lockfs.cluster.v1.PrepareAnswer.error:type_name -> lockfs.cluster.v1.Error
+	36, // 23: lockfs.cluster.v1.StatusRequest.digest:type_name -> lockfs.cluster.v1.StateDigest
+	36, // 24: lockfs.cluster.v1.StatusAnswer.state_digest:type_name -> lockfs.cluster.v1.StateDigest
+	19, // 25: lockfs.cluster.v1.UpgradeAnswer.error:type_name -> lockfs.cluster.v1.Error
+	19, // 26: lockfs.cluster.v1.HostsAnswer.error:type_name -> lockfs.cluster.v1.Error
+	42, // 27: lockfs.cluster.v1.HostsAnswer.hosts:type_name -> lockfs.cluster.v1.HostStatus
+	1,  // 28: lockfs.cluster.v1.HostStatus.suffrage:type_name -> lockfs.cluster.v1.Suffrage
+	2,  // 29: lockfs.cluster.v1.Cluster.Forward:input_type -> lockfs.cluster.v1.ForwardIn
+	10, // 30: lockfs.cluster.v1.Cluster.Follow:input_type -> lockfs.cluster.v1.FollowRequest
+	2,  // 31: lockfs.cluster.v1.Cluster.Relay:input_type -> lockfs.cluster.v1.ForwardIn
+	21, // 32: lockfs.cluster.v1.Cluster.Admit:input_type -> lockfs.cluster.v1.AdmitRequest
+	23, // 33: lockfs.cluster.v1.Cluster.Leave:input_type -> lockfs.cluster.v1.LeaveRequest
+	25, // 34: lockfs.cluster.v1.Cluster.Prepare:input_type -> lockfs.cluster.v1.PrepareRequest
+	27, // 35: lockfs.cluster.v1.Cluster.Vacant:input_type -> lockfs.cluster.v1.VacantRequest
+	29, // 36: lockfs.cluster.v1.Cluster.ConfirmLock:input_type -> lockfs.cluster.v1.ConfirmLockRequest
+	31, // 37: lockfs.cluster.v1.Cluster.RevokeLock:input_type -> lockfs.cluster.v1.RevokeLockRequest
+	33, // 38: lockfs.cluster.v1.Cluster.History:input_type -> lockfs.cluster.v1.HistoryRequest
+	38, // 39: lockfs.cluster.v1.Cluster.Upgrade:input_type -> lockfs.cluster.v1.UpgradeRequest
+	35, // 40: lockfs.cluster.v1.Cluster.Status:input_type -> lockfs.cluster.v1.StatusRequest
+	40, // 41: lockfs.cluster.v1.Cluster.Hosts:input_type -> lockfs.cluster.v1.HostsRequest
+	43, // 42: lockfs.cluster.v1.Cluster.Reach:input_type -> lockfs.cluster.v1.ReachRequest
+	9,  // 43: lockfs.cluster.v1.Cluster.Forward:output_type -> lockfs.cluster.v1.ForwardOut
+	11, // 44: lockfs.cluster.v1.Cluster.Follow:output_type -> lockfs.cluster.v1.Feed
+	9,  // 45: lockfs.cluster.v1.Cluster.Relay:output_type -> lockfs.cluster.v1.ForwardOut
+	22, // 46: lockfs.cluster.v1.Cluster.Admit:output_type -> lockfs.cluster.v1.AdmitAnswer
+	24, // 47: lockfs.cluster.v1.Cluster.Leave:output_type -> lockfs.cluster.v1.LeaveAnswer
+	26, // 48: lockfs.cluster.v1.Cluster.Prepare:output_type -> lockfs.cluster.v1.PrepareAnswer
+	28, // 49: lockfs.cluster.v1.Cluster.Vacant:output_type -> lockfs.cluster.v1.VacantAnswer
+	30, // 50: lockfs.cluster.v1.Cluster.ConfirmLock:output_type -> lockfs.cluster.v1.ConfirmLockAnswer
+	32, // 51: lockfs.cluster.v1.Cluster.RevokeLock:output_type -> lockfs.cluster.v1.RevokeLockAnswer
+	34, // 52: lockfs.cluster.v1.Cluster.History:output_type -> lockfs.cluster.v1.HistoryAnswer
+	39, // 53: lockfs.cluster.v1.Cluster.Upgrade:output_type -> lockfs.cluster.v1.UpgradeAnswer
+	37, // 54: lockfs.cluster.v1.Cluster.Status:output_type -> lockfs.cluster.v1.StatusAnswer
+	41, // 55: lockfs.cluster.v1.Cluster.Hosts:output_type -> lockfs.cluster.v1.HostsAnswer
+	44, // 56: lockfs.cluster.v1.Cluster.Reach:output_type -> lockfs.cluster.v1.ReachAnswer
+	43, // [43:57] is the sub-list for method output_type
+	29, // [29:43] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_cluster_proto_init() }
@@ -3263,7 +3339,7 @@ func file_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_proto_rawDesc), len(file_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   42,
+			NumMessages:   43,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

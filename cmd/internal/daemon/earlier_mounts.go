@@ -1,9 +1,11 @@
 package daemon
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/internal/mountuse"
@@ -31,6 +33,31 @@ func checkEarlierMounts(node *cluster.Node, bootID string, findUsers func([]moun
 	e := earlierMounts{bootID: bootID}
 	e.areUnused, e.reason, e.inUse = mountuse.CanEndSessions(record, bootID, findUsers)
 	return e, nil
+}
+
+// recheckPause is the shortest time between two searches for the users of earlier mounts.
+const recheckPause = 50 * time.Millisecond
+
+// watchEarlierMounts ends the sessions of earlier runs as soon as nothing uses their mounts. It
+// gives up when they have expired. own are the mounts of this run.
+func (d *daemon) watchEarlierMounts(ctx context.Context, own []mountuse.Mount) {
+	record := mountuse.Record{BootID: d.earlierMounts.bootID}
+	// The kernel has given a device number to this run only if the earlier mount had ended.
+	record.Mounts = slices.DeleteFunc(slices.Clone(d.earlierMounts.inUse), func(earlier mountuse.Mount) bool {
+		return slices.ContainsFunc(own, func(m mountuse.Mount) bool { return m.Dev == earlier.Dev })
+	})
+	for areUnused := d.earlierMounts.areUnused; !areUnused && d.host.HasFormerSessions(); {
+		began := time.Now()
+		if areUnused, _, record.Mounts = mountuse.CanEndSessions(record, record.BootID, mountuse.FindUsers); areUnused {
+			d.host.EndUnusedSessions()
+			return
+		}
+		select {
+		case <-time.After(max(recheckPause, 10*time.Since(began))): // a search may read all of /proc
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // recordWith records all mounts of this run for the next one, beside those of earlier runs that

@@ -41,7 +41,8 @@ func (d *daemon) start(ctx context.Context) (err error) {
 		return clusterError(err, exit.NoInput)
 	}
 	gone, why := d.earlierMounts.areUnused, d.earlierMounts.reason
-	if d.fence.HasFormerHolders() {
+	hasFormerHolders := d.fence.HasFormerHolders()
+	if hasFormerHolders {
 		gone, why = false, "the guard has not ended all holders of fenced locks"
 	}
 	d.log.Debug("checked whether the session of the previous run can end now", "can_end", gone, "why", why)
@@ -75,6 +76,9 @@ func (d *daemon) start(ctx context.Context) (err error) {
 		return err
 	}
 	d.publishSources(true)
+	if !hasFormerHolders {
+		go d.watchEarlierMounts(ctx, slices.Clone(d.recordedMounts))
+	}
 	return nil
 }
 

@@ -132,7 +132,7 @@ func FindUsers(mounts []Mount) (Users, error) {
 }
 
 // stillExists reports whether a mount of an earlier run still exists.
-func stillExists(m Mount) bool { return fusectl.Exists(unix.Minor(m.Dev)) && !isReused(m.Dev) }
+func stillExists(m Mount) bool { return fusectl.Exists(unix.Minor(m.Dev)) && !isReused(m) }
 
 // unmountDead unmounts a mount without a daemon, if no process in this mount namespace uses it.
 func unmountDead(m Mount) {
@@ -181,13 +181,15 @@ func abort(dev uint64) {
 }
 
 // isReused reports whether a live mount has the device number of an earlier one. The kernel reuses
-// a number only when no file of the earlier mount is open.
-func isReused(dev uint64) bool {
+// a number only when no file of the earlier mount is open. A live mount at the same path does not
+// count: it may be the earlier mount itself, if the data directory is a copy.
+func isReused(earlier Mount) bool {
 	mounts, _ := mountinfo.Read()
+	mounts = slices.DeleteFunc(mounts, func(m mountinfo.Mount) bool { return m.Dev != earlier.Dev })
+	if slices.ContainsFunc(mounts, func(m mountinfo.Mount) bool { return m.Point == earlier.Path }) {
+		return false
+	}
 	for _, m := range mounts {
-		if m.Dev != dev {
-			continue
-		}
 		if answered, err := statfs(m.Point); answered && err == nil {
 			return true
 		}
