@@ -35,7 +35,7 @@
 //	relayService      serves the links to a relay              relay_service.go, relay_refusal.go
 //	membership        changes the members, on the leader       membership.go, join_admission.go,
 //	                                                           member_removal.go, voter_change.go,
-//	                                                           spares.go
+//	                                                           spares.go, join_clone.go
 //	memberWatcher     acts on news about other hosts           member_watcher.go, voter_review.go,
 //	                                                           voter_choice.go
 //	creator           creates a cluster                        cluster_creation.go
@@ -48,6 +48,7 @@
 // The Node itself has the rest:
 //
 //	open, start and stop          open.go, config.go, listener.go, raft_start.go, shutdown.go
+//	stop at a lost history        divergence.go
 //	answer other hosts            rpc_service.go
 //	describe the cluster          status.go, host_list.go, majority_contact.go
 //	save an operator's snapshot   operator_snapshot.go

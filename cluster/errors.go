@@ -20,6 +20,9 @@ var (
 	ErrCopied  = errors.New("copied")  // another host has the same ID
 	ErrDamaged = storage.ErrDamaged
 
+	// the host has applied entries that the cluster has lost
+	ErrDiverged = errors.New("diverged")
+
 	// this machine does not have an address, or a name is not known; later it may be
 	ErrNoAddress = errors.New("no such address")
 )

@@ -194,6 +194,10 @@ func (n *Node) applied(b replication.AppliedEntries) {
 // failToApply stops the node at an entry or snapshot that it cannot apply. It never skips one,
 // since its state would then differ from that of the other hosts.
 func (n *Node) failToApply(err error) {
+	if errors.Is(err, raftadapter.ErrContradiction) {
+		n.stopAsDiverged(err)
+		return
+	}
 	if crash, ok := errors.AsType[*state.Crash](err); ok {
 		n.log.Error("please report this fault", "entry", crash.Index, "stack", string(crash.Stack))
 		err = fmt.Errorf("%w; the data is unharmed: install a version in which the fault is mended; if there is none, "+

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -44,7 +45,7 @@ func open(c Config) (_ *Node, err error) {
 	defer undo(func() error { dir.Release(); return nil })
 	c.Dir = dir.Path
 	if !dir.IsNew() && !c.Reset {
-		if err := c.checkStage(&dir.Contents.Identity); err != nil {
+		if err := cmp.Or(checkNotDiverged(c.Dir), c.checkStage(&dir.Contents.Identity)); err != nil {
 			return nil, err
 		}
 	}

@@ -35,6 +35,7 @@ var removals = []removal{
 	{"hanging disk", adapter + "append_entries.go", []string{"case t.log.hangs():", "case false:"}},
 	{"commit index", adapter + "append_entries.go", []string{"if r.LeaderCommitIndex <= last {", "if true {"}},
 	{"committed entries", adapter + "append_entries.go", []string{"if r.PrevLogEntry > committed {", "if true {"}},
+	{"rolled-back disk", adapter + "contradiction.go", []string{"if index == 0 {", "if true {"}},
 	{"pause after errors", adapter + "append_entries.go", []string{"if err == nil || len(req.Entries) == 0", "if true || len(req.Entries) == 0"}},
 	{"later term", adapter + "append_entries.go", []string{"if term > t.raft().CurrentTerm() {", "if false {"}},
 	{"vote taken early", adapter + "append_entries.go", []string{"t.takesVoteEarly(to, req);", "false;"}},

@@ -74,6 +74,7 @@ func (d *simDaemon) run(ctx context.Context) {
 		_, hasFailed := d.disk.condition()
 		switch {
 		case err == nil, d.isKilled.Load(), errors.Is(err, ErrRemoved):
+		case errors.Is(err, ErrDiverged) && d.sim.history.hasLostEntries.Load():
 		case !hasFailed || errors.Is(err, storage.ErrDamaged):
 			d.sim.fail("%s cannot go on: %v", d.name, err)
 		default:
@@ -188,7 +189,7 @@ func (d *simDaemon) checkNewLeader(node *Node) {
 		s.goroutines.Go(func() {
 			n := former.node.Load()
 			if n != nil && n.replica.raft.VerifyLeader() == nil && n.replica.raft.CurrentTerm() < term && !former.isKilled.Load() {
-				s.fail("%s is sure that it leads, after %s was elected", former.name, d.name)
+				s.history.fail("%s is sure that it leads, after %s was elected", former.name, d.name)
 			}
 		})
 	}
@@ -231,7 +232,7 @@ func (d *simDaemon) read(node *Node) {
 		switch {
 		case err != nil || d.isKilled.Load():
 		case index < applied:
-			d.sim.fail("stale: %s reads at entry %d, and entry %d was applied before", d.name, index, applied)
+			d.sim.history.fail("stale: %s reads at entry %d, and entry %d was applied before", d.name, index, applied)
 		default:
 			d.readIndex.Store(index)
 		}

@@ -5,6 +5,7 @@ import (
 	"hash/fnv"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -15,7 +16,8 @@ import (
 // simHistory has what all hosts of a simulation have done, in all their runs. It checks safety at
 // each thing that it is told.
 type simHistory struct {
-	fail func(format string, args ...any)
+	failTest       func(format string, args ...any)
+	hasLostEntries atomic.Bool // see rollBackDisk; the checks no longer hold
 
 	mu       sync.Mutex
 	leaders  map[uint64]string        // by term
@@ -36,9 +38,15 @@ type simHistory struct {
 
 func newSimHistory(fail func(string, ...any)) *simHistory {
 	return &simHistory{
-		fail: fail, leaders: map[uint64]string{}, entries: map[uint64]uint64{}, digests: map[uint64][32]byte{},
+		failTest: fail, leaders: map[uint64]string{}, entries: map[uint64]uint64{}, digests: map[uint64][32]byte{},
 		sessions: map[uint64]time.Time{}, leases: map[uint64]time.Time{}, written: map[uint64]bool{}, removed: map[string]bool{},
 		members: map[uint64][]raft.Server{}, requests: map[voteRequest]bool{},
+	}
+}
+
+func (h *simHistory) fail(format string, args ...any) {
+	if !h.hasLostEntries.Load() {
+		h.failTest(format, args...)
 	}
 }
 

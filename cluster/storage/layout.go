@@ -32,6 +32,9 @@ const (
 	oldHistoryName = "history.old"
 	guardName      = "guard" // see cmd/internal/fence/guard
 
+	// DivergedName is the snapshot that a host saves when the cluster contradicts its history.
+	DivergedName = "diverged.snap"
+
 	oldPrefix = "old-" // begins the names of directories with former contents, see moveAside
 )
 
@@ -140,7 +143,7 @@ func isOwnFile(dir, path string) bool {
 func isOld(name string) bool { return strings.HasPrefix(name, oldPrefix) }
 
 // contentNames are the contents of a data directory, in the order in which they are moved.
-var contentNames = []string{logName, snapsName, storeName + tmpSuffix, storeName}
+var contentNames = []string{logName, snapsName, DivergedName + tmpSuffix, DivergedName, storeName + tmpSuffix, storeName}
 
 // moveAside moves the contents of a data directory to old-TIME in it. After a crash a part of them
 // is moved, and the next reset moves the rest. lockfs.db is moved last, so a directory without it

@@ -47,6 +47,8 @@ var faults = []fault{
 	{name: "short pause", cause: pauseBriefly, short: 1, whole: 6},
 	{name: "short cut", cause: cutBriefly, short: 1, whole: 6},
 	{name: "guard stopped", cause: stopGuard, short: 1, whole: 6},
+	{name: "clone booted during a cut", cause: bootClone, whole: 3},
+	{name: "disk rolled back", cause: rollBackDisk, kind: losesLocks, whole: 3},
 	{name: "next daemon killed", cause: killNext, kind: losesLocks, short: 1, whole: 12},
 	{name: "daemon before killed", cause: killBefore, kind: losesLocks, short: 1, whole: 12},
 	{name: "killed after a full /dev/shm", cause: killWithoutSharedMemory, kind: losesLocks, short: 1, whole: 6},
@@ -114,6 +116,30 @@ func cutBriefly(r *round, host int) {
 	r.cluster.Network.CutLink(host)
 	time.Sleep(briefTime)
 	r.cluster.Network.RestoreLink(host)
+}
+
+// bootClone boots a clone of a host while that host is cut off. The clone must give up.
+func bootClone(r *round, host int) {
+	clone := r.cluster.PrepareClone(host, r.cluster.Hosts[host].SaveDisk())
+	r.awaitProgress()
+	r.cluster.Network.CutLink(host)
+	clone.Launch()
+	time.Sleep(3 * briefTime)
+	r.cluster.Network.RestoreLink(host)
+	if code := clone.WaitExit(limit); code != 65 {
+		r.t.Fatalf("the clone exits with %d:\n%s", code, lastLines(clone.Log()))
+	}
+}
+
+// rollBackDisk restores a host from an older disk. The other two still have all entries.
+func rollBackDisk(r *round, host int) {
+	d := r.cluster.Hosts[host]
+	image := d.SaveDisk()
+	r.awaitProgress()
+	r.expectLoss(host)
+	d.Kill()
+	r.cluster.Hosts[r.cluster.OtherHosts(host)[0]].MustRunScript(r.t, "touch $M")
+	d.RestoreDisk(image)
 }
 
 func pauseForLong(r *round, host int) {

@@ -30,9 +30,9 @@ func limitCommit(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 }
 
 // skipCommitted returns a message without the entries that this host knows to be committed. If the
-// entry before the rest is committed, the message names none. Every leader that raft follows has
-// the same committed entries, so there is nothing to compare. raft would look for them in its log,
-// where a snapshot may have replaced them, and would refuse the message again and again.
+// entry before the rest is committed, the message names none. checkHistory has compared them. raft
+// would look for them in its log, where a snapshot may have replaced them, and would refuse the
+// message again and again.
 func skipCommitted(r *raft.AppendEntriesRequest, committed uint64) *raft.AppendEntriesRequest {
 	if r.PrevLogEntry > committed {
 		return r
@@ -110,6 +110,8 @@ func (t *Transport) sendPart(id raft.ServerID, at raft.ServerAddress, req *raft.
 	case !resp.Success && !resp.NoRetryBackoff && len(req.Entries) > 0:
 		// raft would go back in the log, until it sends a snapshot
 		return errNotWritten
+	case !resp.Success && len(req.Entries) > 0 && resp.LastLog > 0:
+		resp.LastLog-- // raft continues after this entry: see contradiction.go
 	}
 	return nil
 }

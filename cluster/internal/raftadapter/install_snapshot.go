@@ -39,12 +39,15 @@ func (t *Transport) installSnapshot(req *raft.InstallSnapshotRequest, data io.Re
 	}
 	defer func() { <-t.snapshotTurn }()
 	return t.withIdleRaft(func() error {
+		hint := newHint(req.RPCHeader, req.Term, commit{req.LastLogIndex, req.LastLogTerm})
+		if err := t.checkHistory(hint); err != nil {
+			return err
+		}
 		committed := t.raft().AppliedIndex()
 		var last raft.Log
 		err := t.log.cache.GetLog(req.LastLogIndex, &last)
 		switch {
 		case req.LastLogIndex <= committed, err == nil && last.Term == req.LastLogTerm:
-			hint := newHint(req.RPCHeader, req.Term, commit{req.LastLogIndex, req.LastLogTerm})
 			return checkAccepted(call(t.running, t.send, raft.RPC{Command: skipCommitted(hint, committed)}))
 		case err != nil && !errors.Is(err, raft.ErrLogNotFound):
 			return err

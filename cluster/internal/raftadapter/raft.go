@@ -84,14 +84,19 @@ func (r *Raft) LastContact() time.Time {
 // LastEntry returns the last entry of this host's log, or of its snapshot if that is newer.
 func (r *Raft) LastEntry() (term, index uint64) {
 	stats := r.Stats()
-	for _, last := range []string{"last_log", "last_snapshot"} {
-		t, _ := strconv.ParseUint(stats[last+"_term"], 10, 64) // raft writes numbers
-		i, _ := strconv.ParseUint(stats[last+"_index"], 10, 64)
-		if term < t || term == t && index < i {
-			term, index = t, i
+	for _, name := range []string{"last_log", "last_snapshot"} {
+		if e := entryInStats(stats, name); term < e.term || (term == e.term && index < e.index) {
+			term, index = e.term, e.index
 		}
 	}
 	return term, index
+}
+
+// entryInStats returns the entry that raft's statistics have under a name.
+func entryInStats(stats map[string]string, name string) (e commit) {
+	e.term, _ = strconv.ParseUint(stats[name+"_term"], 10, 64) // raft writes numbers
+	e.index, _ = strconv.ParseUint(stats[name+"_index"], 10, 64)
+	return e
 }
 
 // IsLogFailing reports whether the log hangs or cannot be read, or whether the last append has

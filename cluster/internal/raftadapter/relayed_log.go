@@ -49,6 +49,9 @@ func (l RelayedLog) Append(o Origin, entries []*raft.Log) error {
 			if err := validateEntries(&raft.AppendEntriesRequest{Term: o.Term, PrevLogEntry: first - 1, Entries: entries}); err != nil {
 				return err
 			}
+			if err := t.checkHistory(&raft.AppendEntriesRequest{Term: req.Term, Entries: entries}); err != nil {
+				return err
+			}
 			known, follows := relay.CountKnown(committed, first, len(entries))
 			if !follows {
 				return fmt.Errorf("%w: entry %d after entry %d", ErrMalformed, first, committed)

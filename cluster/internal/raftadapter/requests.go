@@ -40,6 +40,9 @@ func (t *Transport) passToRaft(ctx context.Context, rpc raft.RPC) error {
 	defer func() { <-t.turn }()
 	switch r := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
+		if err := t.checkHistory(r); err != nil {
+			return err
+		}
 		rpc.Command = skipCommitted(limitCommit(r), t.raft().AppliedIndex())
 	case *raft.RequestVoteRequest:
 		t.correctVoteRequest(r)

@@ -42,6 +42,8 @@ type Transport struct {
 	pipelines pipelineSet
 	heard     atomic.Pointer[heartbeat] // the last one that raft was too busy to answer
 
+	isContradicted atomic.Bool // see ErrContradiction
+
 	requests chan raft.RPC // for raft
 	// capacity 1: has a value while one goroutine may give requests to raft
 	turn chan struct{}
@@ -70,6 +72,8 @@ type TransportConfig struct {
 	StallTime time.Duration
 	// Disconnect breaks the connections with a host whose snapshot stalls.
 	Disconnect func(host raft.ServerID, reason string)
+	// Contradicted is called once with an ErrContradiction. It must not block.
+	Contradicted func(error)
 	// Deschedule lets a simulation delay a goroutine of raft that is making a message, as a busy
 	// machine does.
 	Deschedule func()

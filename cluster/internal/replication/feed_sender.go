@@ -39,11 +39,15 @@ type FeedSender struct {
 	ticks <-chan time.Time
 }
 
-// Run sends everything after an entry, until the stream ends.
+// Run sends everything after an entry, until the stream ends. It starts with the last entry that
+// both hosts have, so that the follower can compare it (raftadapter.ErrContradiction).
 func (s *FeedSender) Run(after uint64) error {
 	heartbeat := time.NewTicker(s.Heartbeat)
 	defer heartbeat.Stop()
 	s.next, s.ticks = after+1, heartbeat.C
+	if common := min(after, s.Committed()); s.Log.GetLog(common, new(raft.Log)) == nil {
+		s.next = common
+	}
 	ready := make(chan struct{})
 	close(ready)
 	err := s.sendRoute()

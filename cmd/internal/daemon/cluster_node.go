@@ -50,7 +50,7 @@ func clusterError(err error, usual int) error {
 		e.Code = exit.Unavailable
 	case errors.Is(err, cluster.ErrNoAddress):
 		e.Code = exit.TryLater
-	case errors.Is(err, cluster.ErrDamaged):
+	case errors.Is(err, cluster.ErrDamaged), errors.Is(err, cluster.ErrDiverged):
 		e.Code = exit.Lost
 	case errors.Is(err, cluster.ErrRemoved), errors.Is(err, cluster.ErrRefused), errors.Is(err, cluster.ErrCopied),
 		errors.Is(err, state.ErrNewerVersion):

@@ -1,0 +1,81 @@
+package raftadapter
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"github.com/hashicorp/raft"
+)
+
+// raft assumes that no voter forgets. A voter that was restored from an older disk has forgotten
+// entries and votes, so it can help to elect a leader that lacks committed entries, even in a term
+// that has had a leader before. A host that still has those entries would then continue with a
+// history of its own. So every message is compared with what this host knows:
+//
+//   - Terms never decrease along a log, so the last applied entry limits the terms on both sides.
+//   - Two entries with the same index and term have the same contents. To give the follower an
+//     entry to compare, a leader or relay that brings it up to date starts one entry early.
+
+// ErrContradiction says that a leader or relay has another history than this host. After it, the
+// transport accepts no more entries.
+var ErrContradiction = errors.New("the cluster's log contradicts this host's")
+
+// checkHistory returns an ErrContradiction if a message does not fit the entries of this host. The
+// caller has the turn.
+func (t *Transport) checkHistory(r *raft.AppendEntriesRequest) error {
+	if t.isContradicted.Load() {
+		return ErrContradiction
+	}
+	index := t.findContradiction(r)
+	if index == 0 {
+		return nil
+	}
+	err := fmt.Errorf("%w at entry %d", ErrContradiction, index)
+	t.isContradicted.Store(true)
+	t.config.Contradicted(err)
+	return err
+}
+
+// findContradiction returns the index of an entry of a message that does not fit, or 0.
+func (t *Transport) findContradiction(r *raft.AppendEntriesRequest) uint64 {
+	if lastIndex(r) == 0 {
+		return 0 // a heartbeat
+	}
+	// In this order: only a leader from before the commit may lack a committed entry.
+	applied := t.lastApplied()
+	if r.Term < t.raft().CurrentTerm() {
+		return 0
+	}
+	if r.PrevLogEntry > 0 && applied.excludes(commit{r.PrevLogEntry, r.PrevLogTerm}) {
+		return r.PrevLogEntry
+	}
+	stored := t.raft().LastIndex()
+	for _, l := range r.Entries {
+		if applied.excludes(commit{l.Index, l.Term}) || (l.Index <= stored && t.hasOtherContents(l)) {
+			return l.Index
+		}
+	}
+	return 0
+}
+
+// excludes reports whether no log can contain both entries.
+func (c commit) excludes(other commit) bool {
+	return (other.index <= c.index && other.term > c.term) || (other.index >= c.index && other.term < c.term)
+}
+
+// lastApplied returns the last entry that raft has applied. If the log does not have that entry, it
+// returns the last entry of the snapshot.
+func (t *Transport) lastApplied() commit {
+	var l raft.Log
+	if t.log.cache.GetLog(t.raft().AppliedIndex(), &l) == nil {
+		return commit{l.Index, l.Term}
+	}
+	return entryInStats(t.raft().Stats(), "last_snapshot")
+}
+
+// hasOtherContents reports whether this host has a different entry with the same index and term.
+func (t *Transport) hasOtherContents(l *raft.Log) bool {
+	var own raft.Log
+	return t.log.cache.GetLog(l.Index, &own) == nil && own.Term == l.Term && (own.Type != l.Type || !bytes.Equal(own.Data, l.Data))
+}
