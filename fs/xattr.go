@@ -37,6 +37,14 @@ var computedXattrs = []computedXattr{
 	}},
 	{"mode", func(f *FS, c *lockd.Call, n *state.Node) string { return f.summarizeLocks(c, n.Ino).mode.String() }},
 	{"obstacles", func(f *FS, _ *lockd.Call, n *state.Node) string { return f.describeObstacles(n) }},
+	{"silent", func(f *FS, c *lockd.Call, n *state.Node) string {
+		for _, session := range f.blockingSessions(n) {
+			if f.host.IsSilent(c, session) {
+				return f.host.View().HostOf(session)
+			}
+		}
+		return ""
+	}},
 	{"token", func(f *FS, c *lockd.Call, n *state.Node) string {
 		return strconv.FormatUint(f.summarizeLocks(c, n.Ino).token, 10)
 	}},
@@ -51,26 +59,37 @@ var computedXattrs = []computedXattr{
 	}},
 }
 
-// maxObstacles bounds the hosts that describeObstacles names.
+// maxObstacles bounds the result of blockingSessions.
 const maxObstacles = 16
 
 // describeObstacles returns a line for each thing that a request for EX would wait for, apart from
 // processes: a lock delay, and the other hosts that have the resource or a directory above it.
 func (f *FS) describeObstacles(n *state.Node) (text string) {
-	v, count := f.host.View(), 0
+	v := f.host.View()
 	if at := v.FindLockDelay(n.Ino, queue.EX); at != 0 {
 		text = "lock-delay=1\n"
 	}
+	for _, session := range f.blockingSessions(n) {
+		if host := v.HostOf(session); host != "" {
+			text += "host=" + host + "\n"
+		}
+	}
+	return text
+}
+
+// blockingSessions returns the other sessions whose host locks conflict with a request for EX.
+func (f *FS) blockingSessions(n *state.Node) (sessions []uint64) {
+	v := f.host.View()
 	for mode := queue.EX; n != nil; n, mode = v.Node(n.Parent), mode.Intent() {
 		for x := range v.HostLocks(n.Ino) {
-			if host := v.HostOf(x.Session); host != "" && x.Session != f.host.Session() && x.Mode != queue.None && !queue.Compatible(x.Mode, mode) {
-				if text, count = text+"host="+host+"\n", count+1; count == maxObstacles {
-					return text
+			if v.HostOf(x.Session) != "" && x.Session != f.host.Session() && x.Mode != queue.None && !queue.Compatible(x.Mode, mode) {
+				if sessions = append(sessions, x.Session); len(sessions) == maxObstacles {
+					return sessions
 				}
 			}
 		}
 	}
-	return text
+	return sessions
 }
 
 // lockSummary describes the locks of a resource on all hosts.

@@ -15,7 +15,9 @@ package lockd
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"time"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -89,6 +91,25 @@ func (h *Host) confirmOn(ctx context.Context, host string, l HeldLock) error {
 		return ErrNotHeld
 	}
 	return nil
+}
+
+// silenceTimeout is how long IsSilent waits for another host.
+const silenceTimeout = time.Second
+
+// IsSilent reports whether a session would leave a recall unanswered: its daemon has been replaced,
+// or does not answer a question.
+func (h *Host) IsSilent(c *Call, session uint64) bool {
+	v := h.View()
+	host := v.HostOf(session)
+	for s := range v.Sessions() {
+		if s.Host == host && s.ID > session {
+			return true
+		}
+	}
+	c.ParkOnce()
+	ctx, cancel := context.WithTimeout(context.Background(), silenceTimeout)
+	defer cancel()
+	return errors.Is(h.confirmOn(ctx, host, HeldLock{Ino: state.Root, Mode: queue.EX}), ErrNoAnswer)
 }
 
 // OnConfirm adds a function that is called before this host says whether it holds a lock of a

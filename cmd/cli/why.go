@@ -117,6 +117,9 @@ func findBlockers(op, path string) (r lockSituation, err error) {
 		}
 		r.Above = append(r.Above, above...)
 	}
+	if r.isFree() && r.fault == "" {
+		r.Obstacle = m.ProbeObstacle(m.PathInMount(rel))
+	}
 	return r, nil
 }
 

@@ -1,15 +1,8 @@
 package cluster
 
 import (
-	"encoding/binary"
-	"encoding/json"
-	"hash/crc32"
-	"path/filepath"
 	"strings"
 	"testing"
-	"time"
-
-	"go.etcd.io/bbolt"
 
 	"github.com/lockfs/lockfs/tests/actor"
 	"github.com/lockfs/lockfs/tests/harness"
@@ -50,8 +43,8 @@ func TestDaemonKilled(t *testing.T) {
 }
 
 // TestDaemonRestarts kills a daemon and starts it again at once. If a process still has a file of
-// the old mount open, its locks stay until the old session ends. If there is no such process, or
-// after a reboot, the locks are free at once.
+// the old mount open, its locks stay until it closes the file or the old session ends. If there is
+// no such process, the locks are free at once.
 func TestDaemonRestarts(t *testing.T) {
 	t.Parallel()
 	const hour = "1h" // time to live of a session that must end before its time
@@ -77,64 +70,58 @@ func TestDaemonRestarts(t *testing.T) {
 		return
 	}
 
-	mustBeFreeAtOnce := func(t *testing.T, file, reason string) {
-		t.Helper()
-		before := len(d.Log())
-		d.Start("--session-ttl", hour, "--log-level", "debug")
-		if log := d.Log()[before:]; strings.Contains(log, "that this one may not look at") || strings.Contains(log, "(bash) may still work") {
-			// Another test has copied the mounts to a namespace of its own, or its shell uses a new
-			// mount with the same device number. So they may be in use.
-			waiter.MustReturn("EAGAIN", "open f rdwr,nonblock,creat "+file)
-			return
-		}
-		if log := d.Log()[before:]; !strings.Contains(log, reason) {
-			t.Fatalf("the log does not say %q:\n%s", reason, log)
-		}
-		waitForResult(t, waiter, "ok", "open f rdwr,nonblock,creat "+file)
-		waiter.MustReturn("0", "xattr "+file+" user.lockfs.valid")
-		waiter.MustReturn("ok", "close f")
-	}
 	t.Run("not in use", func(t *testing.T) {
 		holder := actor.Start(t, d.LockMount)
 		holder.MustReturn("ok", "open f rdwr,creat unused", "write f one", "fsync f")
 		d.Kill()
 		holder.Kill()
-		mustBeFreeAtOnce(t, "unused", "nobody has its mounts open")
+		d.Start("--session-ttl", hour)
+		waitForResult(t, waiter, "ok", "open f rdwr,nonblock,creat unused")
+		waiter.MustReturn("0", "xattr unused user.lockfs.valid")
+		waiter.MustReturn("ok", "close f")
 	})
+	t.Run("in use for a moment", func(t *testing.T) {
+		holder := actor.Start(t, d.LockMount)
+		holder.MustReturn("ok", "open f rdwr,creat moment")
+		d.Kill()
+		d.Start("--session-ttl", hour)
+		waiter.MustReturn("EAGAIN", "open f rdwr,nonblock moment")
+		holder.Kill()
+		waitForResult(t, waiter, "ok", "open f rdwr,nonblock moment")
+		waiter.MustReturn("ok", "close f")
+	})
+	// A clone would look the same, and its original might still run.
 	t.Run("rebooted", func(t *testing.T) {
 		holder := actor.Start(t, d.LockMount)
-		holder.MustReturn("ok", "open f rdwr,creat booted", "write f one", "fsync f")
+		holder.MustReturn("ok", "open f rdwr,creat booted")
 		d.Kill()
-		changeBootID(t, d)
-		mustBeFreeAtOnce(t, "booted", "the machine was booted since")
-		holder.MustReturn("ENOTCONN", "pread f 0 1")
+		holder.Kill()
+		d.Reboot()
+		d.Start()
+		waiter.MustReturn("EAGAIN", "open f rdwr,nonblock booted")
 	})
 }
 
-// changeBootID changes the boot ID that a daemon, which must have exited, has left in its data
-// directory.
-func changeBootID(t *testing.T, d *harness.Daemon) {
-	t.Helper()
-	db, err := bbolt.Open(filepath.Join(d.Dir, "data", "lockfs.db"), 0o600, &bbolt.Options{Timeout: time.Second})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer db.Close()
-	err = db.Update(func(tx *bbolt.Tx) error {
-		b := tx.Bucket([]byte("daemon"))
-		var record map[string]any
-		if err := json.Unmarshal(b.Get([]byte("mounts"))[4:], &record); err != nil {
-			return err
-		}
-		record["boot_id"] = "another"
-		text, err := json.Marshal(record)
-		if err != nil {
-			return err
-		}
-		sum := crc32.Checksum(append([]byte("daemon\x00mounts\x00"), text...), crc32.MakeTable(crc32.Castagnoli))
-		return b.Put([]byte("mounts"), append(binary.LittleEndian.AppendUint32(nil, sum), text...))
-	})
-	if err != nil {
-		t.Fatal(err)
+// TestWhyNamesADeadHostWithACachedLock asks before gossip has noticed the failure, and again when
+// the host is back with a new session.
+func TestWhyNamesADeadHostWithACachedLock(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{})
+	follower := c.OtherHosts(c.Leader())[0]
+	d, other := c.Hosts[follower], c.Hosts[c.Leader()]
+	d.MustRunScript(t, "for i in $(seq 20); do flock $M/job true; done")
+	user := actor.Start(t, d.LockMount)
+	user.MustReturn("ok", "open f rdonly job")
+	d.Kill()
+	for _, restart := range []func(){func() {}, func() { d.Start() }} {
+		restart()
+		want := "the host " + harness.HostName(follower) + " has it and does not answer"
+		harness.WaitUntil(t, limit, want, func() (string, bool) {
+			out := other.RunScript(t, "sync $M; $BIN why $M/job", 0).Out
+			if strings.Contains(out, "is free") {
+				t.Fatal(out)
+			}
+			return out, strings.Contains(out, want)
+		})
 	}
 }

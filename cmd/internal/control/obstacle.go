@@ -17,23 +17,41 @@ const NoAnswer = "the cluster has not answered in time"
 // or a host that does not answer. It returns "" if there is nothing of the kind. isUnanswered says
 // that a try has just run out of time, which shows such a host sooner than gossip does.
 func (m Mount) Obstacle(path string, isUnanswered bool) string {
-	attribute := func(name string) string {
-		value := make([]byte, 8192)
-		n, _ := unix.Getxattr(path, state.XattrPrefix+name, value) // an older daemon tells nothing
-		return string(value[:max(n, 0)])
-	}
-	isUnanswered = isUnanswered && strings.Trim(attribute("holders"), "0") == ""
-	for _, f := range ParseLines(attribute("obstacles")) {
+	isUnanswered = isUnanswered && strings.Trim(computedAttribute(path, "holders"), "0") == ""
+	for _, f := range ParseLines(computedAttribute(path, "obstacles")) {
 		if f.Key == "lock-delay" {
 			return "it is in a lock delay after the failure of a host"
 		}
 		text, _ := os.ReadFile(m.Control("hosts", f.Value)) // a container may lack it
 		if state := ParseLines(string(text)).Get("state"); isUnanswered || state != "alive" && state != "" {
-			return "the host " + output.Printable(f.Value) + " has it and does not answer; it passes on when the session of that host ends"
+			return describeSilentHost(f.Value)
 		}
 	}
 	if isUnanswered {
 		return NoAnswer
 	}
 	return ""
+}
+
+// ProbeObstacle is Obstacle, but it also asks the hosts that have the lock cached, because gossip
+// takes seconds to notice a failure. It may wait for a second.
+func (m Mount) ProbeObstacle(path string) string {
+	if obstacle := m.Obstacle(path, false); obstacle != "" {
+		return obstacle
+	}
+	if host := computedAttribute(path, "silent"); host != "" {
+		return describeSilentHost(host)
+	}
+	return ""
+}
+
+func describeSilentHost(name string) string {
+	return "the host " + output.Printable(name) + " has it and does not answer; it passes on when the session of that host ends"
+}
+
+// computedAttribute returns an attribute user.lockfs.NAME, or "" if the daemon does not know it.
+func computedAttribute(path, name string) string {
+	value := make([]byte, 8192)
+	n, _ := unix.Getxattr(path, state.XattrPrefix+name, value)
+	return string(value[:max(n, 0)])
 }
