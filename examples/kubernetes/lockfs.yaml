@@ -51,7 +51,7 @@ spec:
         - operator: Exists
       containers:
         - name: lockfs
-          image: lockfs:0.5.0-dev
+          image: lockfs:0.6.0-dev
           # Declare no ports: two pods of a node could not run at the same time. An IPv6
           # address needs the brackets, and an IPv4 address may have them.
           args:

@@ -29,8 +29,9 @@ var (
 	V02 = Version{Name: "0.2", Level: 2, commit: "3864c2886658f17d4468662775d0788e85595e9c"}
 	V03 = Version{Name: "0.3", Level: 3, commit: "35918027f20fb16d475dd489ffb05072b082993d"}
 	V04 = Version{Name: "0.4", Level: 4, commit: "80f718877719d4d1b2131cff6c7704f2ebb705d2"}
+	V05 = Version{Name: "0.5", Level: 4, commit: "245904e47c793e033d9377ac04b28e32c9c4de81"}
 
-	All  = []Version{V01, V02, V03, V04} // the oldest first
+	All  = []Version{V01, V02, V03, V04, V05} // the oldest first
 	Last = All[len(All)-1]
 )
 

@@ -12,15 +12,15 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// testdata has a directory for each format level, with what the last release of that level wrote:
+// testdata has a directory for each release, with what that release wrote:
 //
 //	stopped    a data directory after a clean stop
 //	killed     the same after kill -9, while a process held locks
 //	snapshot   a snapshot that `lockfs snapshot save` wrote
 //	listing    the tree as that release showed it
 //
-// Each later version must open them all and show the same tree. To add a level, name its last
-// release in package tests/released, and write the directory once:
+// Each later version must open them all and show the same tree. To add a release, name it in
+// package tests/released, and write the directory once:
 //
 //	go test ./tests/upgrade -run TestFixturesOpen -write
 var write = flag.Bool("write", false, "write the fixtures of the released version")
@@ -28,7 +28,7 @@ var write = flag.Bool("write", false, "write the fixtures of the released versio
 // releasedFixtures has the fixtures of the last release.
 var releasedFixtures = fixturesOf(released.Last)
 
-func fixturesOf(v released.Version) string { return fmt.Sprint("testdata/level", v.Level) }
+func fixturesOf(v released.Version) string { return "testdata/" + v.Name }
 
 // makeTree makes one of each kind of thing that lasts.
 const makeTree = `set -e
@@ -94,16 +94,16 @@ func TestFixturesOpen(t *testing.T) {
 		writeFixtures(t)
 	}
 	for _, v := range released.All {
-		level := fixturesOf(v)
+		dir := fixturesOf(v)
 		read := func(name string) string {
-			b, err := os.ReadFile(filepath.Join(level, name))
+			b, err := os.ReadFile(filepath.Join(dir, name))
 			if err != nil {
 				t.Fatal(err)
 			}
 			return string(b)
 		}
 		for _, name := range []string{"stopped", "killed", "snapshot"} {
-			t.Run(filepath.Base(level)+"/"+name, func(t *testing.T) {
+			t.Run(v.Name+"/"+name, func(t *testing.T) {
 				t.Parallel()
 				d := harness.Prepare(t, harness.Options{Views: []string{"posix", "lock"}})
 				data := filepath.Join(d.Dir, "data")
