@@ -1,13 +1,13 @@
 // Package expiry decides for the leader when sessions are renewed and when they expire. The leader
 // gathers the renewals of all hosts into one entry, and ends each session that was not renewed in
 // time. It also continues the work and the searches for deadlocks that an entry deferred, even if
-// no host proposes anything.
+// no host proposes anything, and advances the state's clock while an orphan lock has a time.
 //
 //	renewals of all hosts ── Renew ──────►┌─────────┐──► TakeDue
 //	applied changes ──────── Applied ────►│ Tracker │──► Next
 //	leadership ─── Start-, StopLeading ──►└─────────┘──► TakeRenewals
 //
-//	TakeDue       commands to propose: one Renew, some EndSession, a Barrier
+//	TakeDue       commands to propose: one Renew, some EndSession, a Barrier, an AdvanceClock
 //	Next          when TakeDue will return something
 //	TakeRenewals  renewals to forward to the present leader
 //

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -19,6 +20,7 @@ import (
 //	lead|follow|hand-over       start leading, stop leading, show the renewals for another leader
 //	open HOST TTL               open a session; TTL in seconds
 //	renew SESSION STAMP
+//	hold SECONDS                a host that then leaves makes a hold with this time
 //	put-off                     an entry deferred its search for deadlocks
 //	lose|find                   from here on proposed commands are lost, or applied again
 func TestScripts(t *testing.T) {
@@ -67,6 +69,8 @@ func (r *script) until(t *testing.T, end int64) {
 				}
 			case *statepb.Command_EndSession:
 				fmt.Fprintf(&r.out, " end %d renewed=%d", op.EndSession.Session, op.EndSession.RenewedIndex)
+			case *statepb.Command_AdvanceClock:
+				fmt.Fprintf(&r.out, " advance %v by %v", time.Duration(op.AdvanceClock.From), time.Duration(op.AdvanceClock.By))
 			case *statepb.Command_Barrier:
 				r.out.WriteString(" barrier")
 			}
@@ -88,6 +92,20 @@ func (r *script) apply(t *testing.T, cmds ...*statepb.Command) {
 		t.Fatal(err)
 	}
 	r.d.Applied(r.now, changes, r.s.View())
+}
+
+func (r *script) hold(t *testing.T, length time.Duration) {
+	r.apply(t, &statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: state.NewestLevel}}},
+		&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "holder"}}})
+	session, mode := r.s.View().Index(), uint32(queue.CR)
+	r.apply(t,
+		&statepb.Command{Session: session, Seq: 1, Op: &statepb.Command_Acquire{Acquire: &statepb.Acquire{
+			Steps: []*statepb.Step{{Ino: state.Root, Want: mode}},
+		}}},
+		&statepb.Command{Session: session, Seq: 2, Op: &statepb.Command_Persist{Persist: &statepb.Persist{
+			Ino: state.Root, Id: 1, Mode: mode, Terms: &statepb.Terms{Time: int64(length)},
+		}}},
+		&statepb.Command{Op: &statepb.Command_EndSession{EndSession: &statepb.EndSession{Session: session, Reason: statepb.EndReason_LEAVE}}})
 }
 
 func (r *script) line(t *testing.T, line string) {
@@ -116,6 +134,12 @@ func (r *script) line(t *testing.T, line string) {
 			t.Fatal(err)
 		}
 		r.d.Renew(r.now, session, stamp)
+	case "hold":
+		length, err := time.ParseDuration(args + "s")
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.hold(t, length)
 	case "put-off":
 		r.d.Applied(r.now, []state.Change{{Kind: state.SearchDeferred}}, r.s.View())
 	case "lose", "find":

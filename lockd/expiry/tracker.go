@@ -44,6 +44,7 @@ type Tracker struct {
 	needsClock bool  // that entry must carry the time
 	hasBatches bool  // the format level permits batches
 	batches    batches
+	stateClock stateClock
 
 	// These follow from sessions and the pending renewals. With them, an entry that concerns no
 	// session costs the same for any number of hosts.
@@ -65,7 +66,7 @@ func New(clock uint64) *Tracker {
 	return &Tracker{
 		clock: clock, sessions: map[uint64]session{}, pending: map[uint64]int64{}, lastProposed: math.MinInt64 / 2,
 		lastPart: math.MinInt64 / 2,
-		batches:  batches{sessions: map[uint64]bool{}},
+		batches:  batches{sessions: map[uint64]bool{}}, stateClock: stateClock{lastStep: math.MinInt64 / 2},
 	}
 }
 
@@ -74,6 +75,7 @@ func New(clock uint64) *Tracker {
 // sessions, for a state that was replaced.
 func (t *Tracker) StartLeading(now int64, view *state.View) {
 	t.leading, t.hasBatches = true, view.HasRelays()
+	t.stateClock.observe(now, view)
 	clear(t.sessions)
 	for s := range view.Sessions() {
 		t.sessions[s.ID] = session{ends: now + int64(s.TTL), renewed: s.Renewed, ttl: s.TTL, host: s.Host}
@@ -114,6 +116,7 @@ func (t *Tracker) Leading() bool { return t.leading }
 // them.
 func (t *Tracker) Applied(now int64, changes []state.Change, view *state.View) {
 	t.hasBatches = view.HasRelays()
+	t.stateClock.observe(now, view)
 	sessionsChanged := false
 	for i := range changes {
 		c := &changes[i]
@@ -220,7 +223,7 @@ func (t *Tracker) Next() (at int64, ok bool) {
 	if !t.leading {
 		return 0, false
 	}
-	at = t.firstEnd
+	at = min(t.firstEnd, t.stateClock.stepDue())
 	if t.hasPending() {
 		at = min(at, t.renewalsDue())
 	}
@@ -257,6 +260,9 @@ func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []Exp
 			cmd.Op = &statepb.Command_Renew{Renew: &statepb.Renew{Clock: t.clock, Now: now}}
 		}
 		cmds, t.nextPart, t.lastPart = append(cmds, cmd), 0, now
+	}
+	if now >= t.stateClock.stepDue() {
+		cmds = append(cmds, t.stateClock.step(now, wall))
 	}
 	cmds, ended = t.endExpiredSessions(cmds, now, wall)
 	t.recount()

@@ -127,6 +127,9 @@ func (s *State) runOperation(c *statepb.Command, done *Change) {
 	case *statepb.Command_RaiseLevel:
 		s.raiseLevel(op.RaiseLevel)
 		return
+	case *statepb.Command_AdvanceClock:
+		s.advanceClock(op.AdvanceClock)
+		return
 	}
 	if c.Session == 0 {
 		return
@@ -170,6 +173,12 @@ func (s *State) runOperation(c *statepb.Command, done *Change) {
 		s.adoptLock(op.Adopt, done)
 	case *statepb.Command_RevokeOrphanLock:
 		s.revokeOrphanLock(op.RevokeOrphanLock, done)
+	case *statepb.Command_ChangeHold:
+		s.changeHold(op.ChangeHold, done)
+	case *statepb.Command_ReleaseOrphanLock:
+		s.releaseOrphanLock(op.ReleaseOrphanLock, done)
+	case *statepb.Command_RevokeKey:
+		s.revokeKey(op.RevokeKey, done)
 	case *statepb.Command_Update:
 		s.updateValues(op.Update, done)
 	case *statepb.Command_Commit:

@@ -22,7 +22,13 @@ func (v *View) checkPersistentLocks() error {
 				return fmt.Errorf("persistent lock %+v does not have %v of node %d", *p, mode, ino)
 			}
 		}
+		if err := v.checkTerms(p); err != nil {
+			return err
+		}
 		modes.add(v, p, 1)
+	}
+	if v.clock < 0 || v.clock > maxClock || !v.HasTimedLocks() && (v.clock != 0 || v.clockSetAt != 0) {
+		return fmt.Errorf("the clock stands at %d at level %d", v.clock, v.level)
 	}
 	for h := range v.AllHostLocks() {
 		if h.Session == OrphanHolder && (h.Wanted != queue.None || h.Mode != modes.neededMode(h.Ino, OrphanHolder)) {
@@ -32,12 +38,39 @@ func (v *View) checkPersistentLocks() error {
 	return nil
 }
 
+// checkTerms checks that the time of a keyed lock stands still while a session has the lock, and
+// covers the length of that session.
+func (v *View) checkTerms(p *PersistentLock) error {
+	t := p.Terms
+	if t == nil {
+		return nil
+	}
+	isValid := v.HasTimedLocks() && t.ends >= 0 && t.sessionTTL <= MaxTTL && t.ends <= v.clock+t.span()
+	switch x := v.findSession(p.Session); {
+	case t.Key == 0:
+		isValid = isValid && !t.IsRevoked && t.sessionTTL == 0
+	case x != nil:
+		isValid = isValid && t.ends == 0 && t.sessionTTL >= x.TTL
+	default:
+		isValid = isValid && t.sessionTTL >= MinTTL
+	}
+	if !isValid {
+		return fmt.Errorf("persistent lock %+v has the terms %+v at level %d and the time %v", *p, *t, v.level, v.clock)
+	}
+	return nil
+}
+
 func (s *State) checkPersistentIndexes() error {
 	if !maps.Equal(s.persistentModes, countPersistentModes(&s.cur)) {
 		return errors.New("the modes of persistent locks are miscounted")
 	}
-	v, indexed := &s.cur, 0
+	v, indexed, timed := &s.cur, 0, 0
 	for p := range v.AllPersistentLocks() {
+		if p.isTimed() {
+			if timed++; !v.orphans.byEnd.Has(p) {
+				return fmt.Errorf("orphan lock %+v would never expire", *p)
+			}
+		}
 		switch {
 		case !p.IsOrphan():
 		case v.orphans.byKind.Has(p) && v.orphans.byToken.Has(p):
@@ -46,7 +79,7 @@ func (s *State) checkPersistentIndexes() error {
 			return fmt.Errorf("orphan lock %+v is not in the index", *p)
 		}
 	}
-	if v.orphans.byKind.Len() != indexed || v.orphans.byToken.Len() != indexed {
+	if v.orphans.byKind.Len() != indexed || v.orphans.byToken.Len() != indexed || v.orphans.byEnd.Len() != timed {
 		return errors.New("the index has orphan locks that have ended")
 	}
 	return nil

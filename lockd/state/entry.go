@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -113,7 +114,9 @@ func checkCommand(c *statepb.Command) error {
 	case *statepb.Command_Update:
 		return checkAllFields(op.Update.Files)
 	case *statepb.Command_Persist:
-		return checkFields(op.Persist.Holder)
+		return cmp.Or(checkFields(op.Persist.Holder), checkFields(op.Persist.Terms))
+	case *statepb.Command_ChangeHold:
+		return checkFields(op.ChangeHold.Terms)
 	case *statepb.Command_Adopt:
 		return checkFields(op.Adopt.Holder)
 	case *statepb.Command_Keep:

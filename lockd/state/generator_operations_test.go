@@ -48,6 +48,8 @@ func (g *commandGenerator) randomLeaderOperation() proto.Message {
 		return &statepb.OpenSession{Host: string(g.name()), Nonce: g.number(3), Ttl: int64(g.number(3)) * 1e9}
 	case kind >= 7:
 		return &statepb.EndSession{Session: session, RenewedIndex: g.state.cur.index - g.number(1), Reason: statepb.EndReason(g.draw(2))}
+	case kind >= 4 && g.state.cur.HasTimedLocks() && !g.chance():
+		return &statepb.AdvanceClock{From: int64(g.state.cur.clock) - pick[int64](g, 0, 0, 0, 1e9), By: pick[int64](g, 1, 1e9, 20e9)}
 	case kind >= 4:
 		return &statepb.Barrier{}
 	}
@@ -293,6 +295,10 @@ func (g *commandGenerator) randomKeeperOperation() proto.Message {
 	return &statepb.Keep{Ino: e.node.Ino, Ended: CopyEndedFile(e.node, e.index)}
 }
 
+func (g *commandGenerator) randomTerms() *statepb.Terms {
+	return &statepb.Terms{Time: pick[int64](g, 1e9, 1e9, 5e9, 0), Note: g.name(), Key: pick[uint64](g, 0, 0, 1, 2)}
+}
+
 func (g *commandGenerator) randomPersistence() proto.Message {
 	v := &g.state.cur
 	all, id, holder := slices.Collect(v.AllPersistentLocks()), 1+g.small(2), &statepb.Holder{Uid: g.small(1)}
@@ -302,9 +308,25 @@ func (g *commandGenerator) randomPersistence() proto.Message {
 		if v.HasUserLimits() && g.chance() {
 			op.Limit, op.UserLimit = g.number(3), g.number(2)
 		}
+		if v.HasTimedLocks() && !g.chance() {
+			op.Terms = g.randomTerms()
+		}
 		return op
 	}
 	p := pick(g, all...)
+	key := p.Key()
+	if v.HasTimedLocks() {
+		switch g.draw(9) {
+		case 6:
+			key = g.number(2)
+		case 7:
+			return &statepb.ChangeHold{Ino: p.Ino, OrphanId: p.ID, Terms: g.randomTerms()}
+		case 8:
+			return &statepb.ReleaseOrphanLock{Ino: p.Ino, OrphanId: p.ID, Key: pick(g, key, g.number(2))}
+		case 9:
+			return &statepb.RevokeKey{Ino: p.Ino, Session: p.Session, Id: p.ID, Reason: g.name(), Force: g.chance()}
+		}
+	}
 	if !p.IsOrphan() {
 		g.sender = p.Session
 	}
@@ -312,7 +334,7 @@ func (g *commandGenerator) randomPersistence() proto.Message {
 	case p.IsOrphan() && ends:
 		return &statepb.RevokeOrphanLock{Ino: p.Ino, OrphanId: p.ID}
 	case p.IsOrphan():
-		return &statepb.Adopt{Path: v.Ancestors(nil, p.Ino), OrphanId: p.ID, Mode: uint32(p.Mode), Id: id, Holder: holder}
+		return &statepb.Adopt{Path: v.Ancestors(nil, p.Ino), OrphanId: p.ID, Mode: uint32(p.Mode), Id: id, Holder: holder, Key: key}
 	case ends:
 		return &statepb.EndPersistence{Ino: p.Ino, Id: uint32(p.ID)}
 	}

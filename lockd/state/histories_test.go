@@ -18,7 +18,8 @@ import (
 func FuzzHistoriesAtLevel1(f *testing.F) { fuzzHistories(f, 1, 30) }
 func FuzzHistoriesAtLevel2(f *testing.F) { fuzzHistories(f, 2, 30) }
 func FuzzHistoriesAtLevel3(f *testing.F) { fuzzHistories(f, 3, 30) }
-func FuzzHistoriesAtLevel4(f *testing.F) { fuzzHistories(f, 4, 300) }
+func FuzzHistoriesAtLevel4(f *testing.F) { fuzzHistories(f, 4, 30) }
+func FuzzHistoriesAtLevel5(f *testing.F) { fuzzHistories(f, 5, 300) }
 
 // The most entries and steps of searches in one history. They bound its time.
 const (

@@ -95,6 +95,9 @@ func carriesUserLimit(c *statepb.Command) bool {
 
 // levelOf returns the lowest format level of an entry that may contain the command.
 func levelOf(c *statepb.Command) uint32 {
+	if c.GetPersist().GetTerms() != nil || c.GetAdopt().GetKey() != 0 {
+		return 5
+	}
 	if carriesUserLimit(c) || c.GetSetXattr().GetHoldsLock() || c.GetRemoveXattr().GetHoldsLock() || c.GetRename().GetLocksNewParent() ||
 		c.GetSetAttr().GetByWriter() {
 		return 4
@@ -107,6 +110,8 @@ func levelOf(c *statepb.Command) uint32 {
 		return 3
 	case *statepb.Command_AskInUse:
 		return 4
+	case *statepb.Command_ChangeHold, *statepb.Command_ReleaseOrphanLock, *statepb.Command_RevokeKey, *statepb.Command_AdvanceClock:
+		return 5
 	case *statepb.Command_Make:
 		if op.Make.Link != 0 || len(op.Make.Target) > 0 {
 			return 4

@@ -15,13 +15,18 @@ import (
 // not the oldest of its resource, and perhaps the oldest too. So it is empty in most clusters.
 type orphanIndex struct {
 	byKind, byToken *btree.BTreeG[*PersistentLock]
+	// all orphan locks that have a time, in the order of their ends; those not yet started come first
+	byEnd *btree.BTreeG[*PersistentLock]
 }
 
 func buildOrphanIndex(v *View) orphanIndex {
 	x := orphanIndex{
 		byKind: btree.NewG(ordered.Degree, func(a, b *PersistentLock) bool {
 			return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Mode, b.Mode), cmp.Compare(a.Host, b.Host),
-				cmp.Compare(a.UID, b.UID), cmp.Compare(a.ID, b.ID)) < 0
+				cmp.Compare(a.UID, b.UID), cmp.Compare(a.kind(), b.kind()), cmp.Compare(a.ID, b.ID)) < 0
+		}),
+		byEnd: btree.NewG(ordered.Degree, func(a, b *PersistentLock) bool {
+			return cmp.Or(cmp.Compare(a.Terms.ends, b.Terms.ends), cmp.Compare(a.ID, b.ID), cmp.Compare(a.Ino, b.Ino)) < 0
 		}),
 		byToken: btree.NewG(ordered.Degree, func(a, b *PersistentLock) bool {
 			return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Token, b.Token), cmp.Compare(a.Mode, b.Mode),
@@ -33,12 +38,17 @@ func buildOrphanIndex(v *View) orphanIndex {
 		if last.IsOrphan() && last.Ino == p.Ino {
 			x.add(p)
 		}
+		if p.isTimed() {
+			x.byEnd.ReplaceOrInsert(p)
+		}
 		last = p
 	}
 	return x
 }
 
-func (x orphanIndex) clone() orphanIndex { return orphanIndex{x.byKind.Clone(), x.byToken.Clone()} }
+func (x orphanIndex) clone() orphanIndex {
+	return orphanIndex{x.byKind.Clone(), x.byToken.Clone(), x.byEnd.Clone()}
+}
 
 func (x orphanIndex) add(p *PersistentLock) {
 	x.byKind.ReplaceOrInsert(p)
@@ -48,6 +58,9 @@ func (x orphanIndex) add(p *PersistentLock) {
 func (x orphanIndex) remove(p *PersistentLock) {
 	x.byKind.Delete(p)
 	x.byToken.Delete(p)
+	if p.isTimed() {
+		x.byEnd.Delete(p)
+	}
 }
 
 // findNext returns the first lock of the same resource that is not before a given one, or nil.
@@ -61,8 +74,8 @@ func findNext(tree *btree.BTreeG[*PersistentLock], from PersistentLock) (next *P
 	return next
 }
 
-// OldestOrphanLocks returns, for each mode, host and user, the oldest orphan lock of a resource. It
-// may return one more.
+// OldestOrphanLocks returns, for each mode, host and user, the oldest plain orphan lock, hold and
+// keyed orphan lock of a resource. It may return one more.
 func (v *View) OldestOrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) {
 		oldest := v.firstPersistentLock(ino, OrphanHolder)

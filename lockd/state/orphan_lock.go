@@ -90,9 +90,9 @@ func (s *State) adoptLock(op *statepb.Adopt, done *Change) {
 		}
 		s.storeRequest(ino, c, done.Session, have != queue.None)
 	}
-	p := *orphan
-	p.Session, p.ID, p.Since = done.Session, uint64(op.Id), s.commandTime
-	p.setHolder(s.writableSession(done.Session).Host, op.Holder)
+	p, x := *orphan, s.writableSession(done.Session)
+	p.Session, p.ID, p.Since, p.Terms = done.Session, uint64(op.Id), s.commandTime, p.Terms.forSession(x.TTL)
+	p.setHolder(x.Host, op.Holder)
 	s.addPersistent(&p)
 	s.endOrphanLock(orphan)
 }
@@ -100,7 +100,7 @@ func (s *State) adoptLock(op *statepb.Adopt, done *Change) {
 // checkAdoption returns OK if the session may have an orphan lock, which may be nil.
 func (s *State) checkAdoption(op *statepb.Adopt, orphan *PersistentLock, session uint64) Code {
 	switch {
-	case orphan == nil || uint32(orphan.Mode) != op.Mode || !slices.Equal(op.Path, s.cur.Ancestors(nil, orphan.Ino)):
+	case orphan == nil || uint32(orphan.Mode) != op.Mode || orphan.Key() != op.Key || !slices.Equal(op.Path, s.cur.Ancestors(nil, orphan.Ino)):
 		return NotFound
 	case s.cur.PersistentLock(PersistentKey{Ino: orphan.Ino, Session: session, ID: uint64(op.Id)}) != nil:
 		return Exists
@@ -120,6 +120,10 @@ func (s *State) revokeOrphanLock(op *statepb.RevokeOrphanLock, done *Change) {
 	p := s.cur.PersistentLock(PersistentKey{Ino: op.Ino, Session: OrphanHolder, ID: op.OrphanId})
 	if p == nil {
 		done.Code = NotFound
+		return
+	}
+	if p.Key() != 0 {
+		done.Code = Busy
 		return
 	}
 	if p.Mode.Writes() {

@@ -35,7 +35,8 @@ type PersistentLock struct {
 	PersistentKey
 	Mode  queue.Mode
 	Token uint64
-	Since int64 // when it became persistent or, for an orphan lock, when it was left: ns since 1970
+	Since int64  // when it became persistent or, for an orphan lock, when it was left: ns since 1970
+	Terms *Terms // nil: it is neither a hold nor a keyed lock
 
 	// The process that has the lock or left it.
 	Host     string
@@ -179,6 +180,9 @@ func (s *State) addPersistent(p *PersistentLock) {
 	if p.IsOrphan() && s.persistentModes.neededMode(p.Ino, OrphanHolder) != queue.None {
 		s.cur.orphans.add(p)
 	}
+	if p.isTimed() {
+		s.cur.orphans.byEnd.ReplaceOrInsert(p)
+	}
 	s.cur.persistent.Set(p)
 	s.persistentModes.add(&s.cur, p, 1)
 	s.cur.addUsage(p.UID, Usage{PersistentLocks: 1}, 1)
@@ -208,7 +212,8 @@ func (s *State) takePersistent(k PersistentKey) (p PersistentLock, ok bool) {
 func (s *State) persistLock(op *statepb.Persist, done *Change) {
 	done.Ino = op.Ino
 	mode := queue.Mode(min(op.Mode, 255))
-	if !mode.Valid() || op.Id == 0 || len(op.Holder.GetComm()) > maxComm {
+	terms, areValid := parseTerms(op.Terms)
+	if !mode.Valid() || op.Id == 0 || len(op.Holder.GetComm()) > maxComm || !areValid {
 		done.Code = Invalid
 		return
 	}
@@ -220,8 +225,9 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 			done.Code = TooMany
 			return
 		}
-		p = PersistentLock{PersistentKey: key, Since: s.commandTime}
-		p.setHolder(s.writableSession(done.Session).Host, op.Holder)
+		x := s.writableSession(done.Session)
+		p = PersistentLock{PersistentKey: key, Since: s.commandTime, Terms: terms.forSession(x.TTL)}
+		p.setHolder(x.Host, op.Holder)
 	}
 	oldMode := p.Mode
 	p.Mode, p.Token = mode, op.Token

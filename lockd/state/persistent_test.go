@@ -10,7 +10,7 @@ import (
 
 // parsePersistence parses a command of a script about the persistent lock with an ID. An orphan
 // lock is the oldest one of its resource.
-func (r *script) parsePersistence(verb string, ino uint64, id uint32, mode queue.Mode) any {
+func (r *script) parsePersistence(verb string, ino uint64, id uint32, mode queue.Mode, terms *statepb.Terms) any {
 	orphan := new(PersistentLock)
 	for p := range r.state.cur.PersistentLocks(ino) {
 		if p.IsOrphan() && orphan.ID == 0 {
@@ -26,7 +26,15 @@ func (r *script) parsePersistence(verb string, ino uint64, id uint32, mode queue
 		return &statepb.LeaveLock{Ino: ino, Id: id}
 	case "adopt":
 		path := r.state.cur.Ancestors(nil, ino)
-		return &statepb.Adopt{Path: path, OrphanId: orphan.ID, Mode: uint32(mode), Id: id, Holder: &statepb.Holder{Pid: 100 + id}}
+		return &statepb.Adopt{Path: path, OrphanId: orphan.ID, Mode: uint32(mode), Id: id, Holder: &statepb.Holder{Pid: 100 + id}, Key: terms.Key}
+	case "rehold":
+		return &statepb.ChangeHold{Ino: ino, OrphanId: orphan.ID, Terms: terms}
+	case "unhold":
+		return &statepb.ReleaseOrphanLock{Ino: ino, OrphanId: orphan.ID, Key: terms.Key}
+	case "unkey":
+		for p := range r.state.cur.PersistentLocks(ino) {
+			return &statepb.RevokeKey{Ino: ino, Session: p.Session, Id: p.ID, Reason: terms.Note}
+		}
 	}
 	return &statepb.RevokeOrphanLock{Ino: ino, OrphanId: orphan.ID}
 }

@@ -31,7 +31,9 @@ import (
 //	HOST commit PATH VALUE [base=]    HOST write PATH OFFSET BYTES    HOST append PATH BYTES
 //	HOST truncate PATH SIZE
 //	HOST invalidate PATH    HOST update PATH NAME[@GENERATION][:VALUE]…
-//	HOST persist|adopt PATH id= mode=    HOST unpersist|close PATH id=    HOST revoke PATH
+//	HOST persist|adopt PATH id= mode= [key=]    HOST unpersist|close PATH id=    HOST revoke PATH
+//	HOST persist … time=SECONDS [note=]    HOST rehold PATH time= [note=]    HOST unhold PATH [key=]
+//	HOST unkey PATH [note=] [force]    - advance from=SECONDS by=SECONDS
 //	HOST lock PATH OWNER r|w START-END [wait=ID] [ofd]   HOST unlock PATH OWNER START-END|all
 //	HOST rcancel ID
 //	HOST held PATH ID MODE [pid=] [nodlckblk]    HOST gone PATH ID
@@ -109,7 +111,11 @@ func (r *script) run(t *testing.T, d *datadriven.TestData) string {
 			out.WriteByte('\n')
 		}
 		for p := range v.AllPersistentLocks() {
-			fmt.Fprintf(&out, "%s persistent mode=%v by=%s:%d since=%d orphan=%v\n", v.Path(p.Ino), p.Mode, p.Host, p.PID, p.Since/1e9, p.IsOrphan())
+			fmt.Fprintf(&out, "%s persistent mode=%v by=%s:%d since=%d orphan=%v", v.Path(p.Ino), p.Mode, p.Host, p.PID, p.Since/1e9, p.IsOrphan())
+			if t := p.Terms; t != nil {
+				fmt.Fprintf(&out, " key=%d note=%q revoked=%v time=%v ends=%v clock=%v", t.Key, t.Note, t.IsRevoked, t.Time, t.ends, v.Clock())
+			}
+			out.WriteByte('\n')
 		}
 	case "ranges":
 		v := r.state.View()
@@ -436,6 +442,9 @@ func (r *script) parseCommand(line string) *statepb.Command {
 	case "tick":
 		c.Op = &statepb.Command_Renew{Renew: &statepb.Renew{Clock: num("clock"), Now: r.time * 1e9}}
 		return c
+	case "advance":
+		c.Op = newCommand(&statepb.AdvanceClock{From: int64(num("from")) * 1e9, By: int64(num("by")) * 1e9}).Op
+		return c
 	case "barrier":
 		c.Op = &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}
 		return c
@@ -617,10 +626,17 @@ func (r *script) parseCommand(line string) *statepb.Command {
 			Pid: uint32(num("pid")), Token: num("token"), Comm: []byte(opt["comm"]),
 		}
 		c.Op = &statepb.Command_Tell{Tell: &statepb.Tell{Lost: num("lost"), Told: []*statepb.Told{told}}}
-	case "persist", "unpersist", "close", "adopt", "revoke":
+	case "persist", "unpersist", "close", "adopt", "revoke", "rehold", "unhold", "unkey":
 		mode, _ := queue.ParseMode(opt["mode"])
-		c.Op = newCommand(r.parsePersistence(verb, ino(), uint32(num("id")), mode)).Op
+		terms := &statepb.Terms{Time: int64(num("time")) * 1e9, Note: []byte(opt["note"]), Key: num("key")}
+		c.Op = newCommand(r.parsePersistence(verb, ino(), uint32(num("id")), mode, terms)).Op
+		if op := c.GetRevokeKey(); op != nil {
+			op.Force = is("force")
+		}
 		if op := c.GetPersist(); op != nil {
+			if is("time") {
+				op.Terms = terms
+			}
 			op.Holder.Uid, op.Limit, op.UserLimit = uint32(num("uid")), num("limit"), num("userlimit")
 		}
 	case "update":
@@ -634,7 +650,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 }
 
 // flagOptions are the options without a value.
-var flagOptions = []string{"lock", "posix", "drop", "noreplace", "create", "replace", "noqueue", "try", "headque", "quecvt", "altpr", "altcw", "expedite", "convert", "ofd", "first", "stuck", "wrong", "nodlckwt", "nodlckblk", "durable", "held"}
+var flagOptions = []string{"lock", "posix", "drop", "noreplace", "create", "replace", "noqueue", "try", "headque", "quecvt", "altpr", "altcw", "expedite", "convert", "ofd", "first", "stuck", "wrong", "nodlckwt", "nodlckblk", "durable", "held", "force"}
 
 // parseFlag returns the flag with a name, as String spells it.
 func parseFlag(name string) (f queue.Flags, ok bool) {

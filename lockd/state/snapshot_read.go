@@ -10,6 +10,7 @@ import (
 	"hash/crc32"
 	"io"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -244,7 +245,7 @@ func (r *snapshotReader) loadHeader(h *statepb.Header) error {
 	v.level = max(h.Level, FirstLevel)
 	v.index, v.formatted, v.nextIno, v.lastSession = h.Index, h.Formatted, h.NextIno, h.LastSession
 	v.lastGrantSeq, v.tokenBase, v.limits, v.unlinkedEnds = h.Raises, h.TokenBase, l, h.OrphanEnds
-	v.nextDelay = h.NextDelay
+	v.nextDelay, v.clock, v.clockSetAt = h.NextDelay, time.Duration(h.Clock), h.ClockSetAt
 	v.sweep = searchSweep{passes: h.SweepPasses, next: ReportKey{Ino: h.SweepIno, Session: h.SweepSession, ID: h.SweepId}}
 	if !v.loadFloors(h) {
 		return fmt.Errorf("%w: the floors of generations are malformed", ErrCorrupt)

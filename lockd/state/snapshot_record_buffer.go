@@ -65,6 +65,7 @@ func (b *recordBuffer) persistentRecord(p *PersistentLock) *statepb.Record {
 	b.holder = statepb.Holder{Pid: p.PID, Uid: p.UID, Comm: b.bytesOf(p.Comm)}
 	b.persistent = statepb.SavedPersistentLock{
 		Ino: p.Ino, Session: p.Session, Id: p.ID, Mode: uint32(p.Mode), Token: p.Token, Since: p.Since, Host: p.Host, Holder: &b.holder,
+		Terms: p.Terms.save(),
 	}
 	b.asPersistent.Persistent, b.record.Record = &b.persistent, &b.asPersistent
 	return &b.record

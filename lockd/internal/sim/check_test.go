@@ -121,7 +121,7 @@ func (s *sim) checkToken(k *lock) {
 		return
 	}
 	last := s.tokens[k.Ino]
-	if k.Token < last.value || k.Token == last.value && last.lock != k {
+	if k.Token < last.value || k.Token == last.value && last.lock != k && (k.job == nil || k.job != last.lock.job) {
 		s.failf("%s: %v has token %d.%d, but %v had %d.%d before", k.proc.h.name, k, k.Token>>20, k.Token&(1<<20-1),
 			last.lock, last.value>>20, last.value&(1<<20-1))
 	}

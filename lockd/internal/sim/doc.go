@@ -30,6 +30,8 @@
 //   - No writer of a fenced holder lives when the next holder gets the lock, after a cut, crash,
 //     stop, revocation or the holder's death. The guard knows the holder of every fenced lock,
 //     however fences are set and files are moved.
+//   - A keyed lock never ends before the deadline of its holder, except by force, and keeps its
+//     token when it is reclaimed. A hold never expires early.
 //   - A holder that blocks a request has had a blocking notice since its last grant.
 //   - The tokens of a resource grow.
 //   - A lock shows the newest value, also after an abandoned commit. At the end each acknowledged

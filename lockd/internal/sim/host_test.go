@@ -209,6 +209,7 @@ func (h *host) extendLease(from int64) {
 	if end := from + h.ttl - h.ttl/40; end > h.leaseEnd {
 		h.leaseEnd, h.guardedLease.end = end, end
 		h.table.RenewLease(from+h.ttl/2, end)
+		h.extendDeadlines()
 	}
 }
 

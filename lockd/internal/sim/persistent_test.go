@@ -23,7 +23,7 @@ func (h *host) randomPersistence() queue.Flags {
 func (k *lock) leave() {
 	h := k.proc.h
 	h.s.tracef("%s: %v leaves %v", h.name, k, k.Mode)
-	substitute := &lock{proc: k.proc, name: k.name + "(left)", ended: true}
+	substitute := &lock{proc: k.proc, name: k.name + "(left)", ended: true, job: k.job}
 	substitute.Ino, substitute.User = k.Ino, substitute
 	h.table.Leave(&k.Lock, &substitute.Lock)
 	if substitute.IsLeaving() {
@@ -40,15 +40,20 @@ func orphanLocks(v *state.View) []*state.PersistentLock {
 func (p *proc) endOrphanLock(orphans []*state.PersistentLock) {
 	h := p.h
 	orphan := orphans[h.s.rng.IntN(len(orphans))]
-	if h.s.chance(0.2) {
+	k, flags := &lock{proc: p, name: "adopted", isAdopted: true}, h.randomPersistence()
+	switch {
+	case orphan.Key() != 0 && p.mayReclaim(orphan):
+		k.job, flags = h.s.jobs[orphan.Key()-1], queue.Persistent
+	case orphan.Key() != 0, orphan.IsHold() && h.s.chance(0.98):
+		return
+	case h.s.chance(0.2):
 		p.propose(revokeCommand(orphan), nil)
 		return
 	}
-	k := &lock{proc: p, name: "adopted", isAdopted: true}
 	k.Ino, k.PID, k.UID, k.User, k.OutlivesName = orphan.Ino, uint32(p.owner), p.uid(), k, p.isPosix
 	h.s.tracef("%s: %v adopts %+v", h.name, k, *orphan)
 	p.waitingLock = k
-	h.table.Adopt(&k.Lock, orphan, h.randomPersistence())
+	h.table.Adopt(&k.Lock, orphan, flags)
 }
 
 func revokeCommand(p *state.PersistentLock) *statepb.Command {
@@ -56,18 +61,21 @@ func revokeCommand(p *state.PersistentLock) *statepb.Command {
 }
 
 // revokeLeftLocks ends the locks without a process from time to time, as an operator would, so that
-// all waits can end.
+// all waits can end. Locks with terms must expire by themselves.
 func (s *sim) revokeLeftLocks() {
 	for _, h := range s.hosts {
 		if !h.up || h.session == 0 || s.now < h.pausedUntil {
 			continue
 		}
 		for _, p := range orphanLocks(h.view) {
-			h.propose(revokeCommand(p), nil)
-			h.sendFrom(h.seq)
+			if p.Terms == nil {
+				h.propose(revokeCommand(p), nil)
+				h.sendFrom(h.seq)
+			}
 		}
 		for _, l := range slices.Collect(h.table.AllLocks()) {
 			if l.IsLeaving() {
+				l.User.(*lock).stopJob()
 				h.tickIfDue()
 				h.table.Release(l)
 				h.flush()

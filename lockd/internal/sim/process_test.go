@@ -41,6 +41,7 @@ type lock struct {
 	isPausable   bool               // its request is not granted during a pause of the table
 	slotPath     string             // its path, if it is one of a directory with slots
 	writer       *writer            // nil: the guard does not know the holder
+	job          *job               // of a keyed lock
 	onGrant      func()             // of a lock of the daemon itself; nil: a process has the lock
 }
 
@@ -90,6 +91,11 @@ func (p *proc) takeStep() {
 		k := p.locks[s.rng.IntN(len(p.locks))]
 		switch x := s.rng.IntN(10); {
 		case k.onGrant != nil:
+		case k.job != nil && s.chance(0.8):
+		case k.job != nil:
+			k.release()
+		case !k.IsPersistent() && k.writer == nil && p.h.view.HasTimedLocks() && p.h.randomPersistence() != 0:
+			k.setTerms()
 		case x == 9 && k.writer != nil:
 			k.endFencedHolder()
 		case x < 2 && k.Mode.Writes():
@@ -292,6 +298,8 @@ func (k *lock) release() {
 	k.stopWriting()
 	if k.IsPersistent() && !h.s.draining && h.s.chance(0.7) {
 		k.leave()
+	} else {
+		k.stopJob()
 	}
 	h.table.Release(&k.Lock)
 	if n := h.view.Node(k.Ino); k.OutlivesName && n != nil && !n.Dir && len(k.proc.openFiles) < 4 && h.s.chance(0.5) {
@@ -392,6 +400,9 @@ func (k *lock) handleEvent(e table.Event) {
 		if !e.Converted {
 			k.proc.locks = append(k.proc.locks, k)
 		}
+		if k.job != nil {
+			k.attachJob()
+		}
 		k.checkGrant()
 		if k.onGrant != nil {
 			k.onGrant()
@@ -399,6 +410,7 @@ func (k *lock) handleEvent(e table.Event) {
 		k.waitEnded()
 	case table.Refused:
 		h.s.Refused++
+		k.job = nil
 		k.proc.waitingLock = nil
 		k.ended = k.Mode == queue.None
 		k.waitEnded()

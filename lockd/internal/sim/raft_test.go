@@ -153,7 +153,9 @@ func (r *raft) commitEntry(entry []byte, since int64) []state.Change {
 	if err != nil {
 		s.failf("apply: %v", err)
 	}
+	before := r.view
 	r.view = r.state.View()
+	s.checkTerms(before, r.view, changes)
 	r.changes = append(r.changes, changes)
 	if index%digestEvery == 0 {
 		r.digests[index] = r.view.Digest()

@@ -105,7 +105,7 @@ type counts struct {
 	Events, Entries, Grants, Cached, Waits, Refused, Lost, Deadlocks, Cancels, Commits, GivenUp, Removals, Moves, Replaced int
 	SharedUnlinked, KeptUnlinked, MadeAgain, Removable, Links, LinkRemovals                                                int
 
-	Left, LeftLate, Adopted int // persistent locks
+	Left, LeftLate, Adopted, Reclaimed, TimedOut int // persistent locks
 
 	// what users but root had is summed over the checks
 	OverQuota, UserBytes, UserRanges, UserLocks int

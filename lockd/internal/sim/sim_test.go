@@ -37,7 +37,9 @@ type sim struct {
 	counters          map[uint64]*commitCounter // by inode number
 	cycles            map[uint64]suspectedCycle // by suspicion
 	victims           map[state.ReportKey]bool
-	writers           []*writer // of fenced locks; some may be dead
+	writers           []*writer               // of fenced locks; some may be dead
+	jobs              []*job                  // by their keys, from 1 on
+	holdsLeft         map[time.Duration]int64 // when each hold first became an orphan, by its time
 	draining          bool
 	entriesSinceCheck int  // entries since the last check of the host locks
 	grantsSinceCheck  bool // a lock was granted since the last check
@@ -96,7 +98,7 @@ func (q *agenda) Pop() any {
 func newSim(seed uint64) *sim {
 	s := &sim{seed: seed, rng: rand.New(rand.NewPCG(seed, 20)), versions: rand.New(rand.NewPCG(seed, 21)),
 		tokens: map[uint64]grantedToken{}, counters: map[uint64]*commitCounter{},
-		cycles: map[uint64]suspectedCycle{}, victims: map[state.ReportKey]bool{}}
+		cycles: map[uint64]suspectedCycle{}, victims: map[state.ReportKey]bool{}, holdsLeft: map[time.Duration]int64{}}
 	pick := func(of ...float64) float64 { return of[s.rng.IntN(len(of))] }
 	s.cfg = config{
 		hosts: 1 + s.rng.IntN(5), procs: 1 + s.rng.IntN(5), files: 1 + s.rng.IntN(8),

@@ -1,6 +1,7 @@
 package table
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -9,7 +10,8 @@ import (
 )
 
 // Adopt takes over an orphan lock of l's resource. The answer is an event, Granted or Refused;
-// until then the caller must not use l. The lock stays persistent only if flags say so.
+// until then the caller must not use l. The lock stays persistent only if flags say so. A keyed
+// lock keeps its token, since its holder has never stopped using it.
 //
 // An adoption passes no queue, since the requests there may wait for this very lock. The state
 // raises the host locks of its path at once. Until the state has answered, the table grants nothing
@@ -27,6 +29,9 @@ func (t *Table) Adopt(l *Lock, orphan *state.PersistentLock, flags queue.Flags) 
 	l.Flags, l.isRecording = flags, true
 	g := &unrecordedGrant{lock: l, ino: l.Ino, id: t.nextPersistentID(), mode: orphan.Mode, isAdoption: true}
 	op := &statepb.Adopt{OrphanId: orphan.ID, Mode: uint32(orphan.Mode), Id: g.id, Holder: &statepb.Holder{Pid: l.PID, Uid: l.UID}}
+	if orphan.Key() != 0 {
+		op.Key, g.token = orphan.Key(), orphan.Token
+	}
 	for a := r; a != nil; a = a.parent {
 		op.Path = append(op.Path, a.ino)
 	}
@@ -85,7 +90,7 @@ func (t *Table) finishAdoption(g *unrecordedGrant, steps []commandStep, code sta
 	if g.mode.Writes() { // the raise followed all earlier commands, as RequireLoggedGrant demands
 		r.host.tokenCount, r.host.ignoredRaises = 1, 0
 	}
-	if !t.RestoreLock(l, HeldLock{Mode: g.mode, Flags: l.Flags, Since: t.now, Token: t.currentToken(r), PersistentID: g.id}) {
+	if !t.RestoreLock(l, HeldLock{Mode: g.mode, Flags: l.Flags, Since: t.now, Token: cmp.Or(g.token, t.currentToken(r)), PersistentID: g.id}) {
 		panic("table: the host locks do not cover an adopted lock")
 	}
 	if l.Flags&queue.Persistent != 0 {

@@ -25,6 +25,7 @@ type unrecordedGrant struct {
 	mode, oldMode queue.Mode
 	wasPersistent bool
 	isAdoption    bool
+	token         uint64 // of a keyed lock that is reclaimed; 0: the lock gets a new one
 }
 
 // IsPersistent reports whether the lock outlives its process.
@@ -58,22 +59,37 @@ func (t *Table) nextPersistentID() uint32 {
 	return t.lastPersistentID
 }
 
-// beginRecording proposes the record of a lock that the queues have just granted.
-func (t *Table) beginRecording(l *Lock, oldMode queue.Mode) {
+// PersistentID returns the ID of the lock's record in the state, or 0 for an ordinary lock.
+func (l *Lock) PersistentID() uint32 { return l.persistentID }
+
+// Persist makes a held lock persistent, with terms. The lock must be an ordinary one and must not
+// wait. It keeps its token. The answer is an event, as for a conversion.
+func (t *Table) Persist(l *Lock, terms *statepb.Terms) {
+	t.mustBeConvertible(l)
+	l.Flags |= queue.Persistent
+	t.beginRecording(l, l.Mode).Terms = terms
+	t.processChanges()
+}
+
+// beginRecording proposes the record of a lock that the queues have just granted, and returns the
+// command.
+func (t *Table) beginRecording(l *Lock, oldMode queue.Mode) *statepb.Persist {
 	g := &unrecordedGrant{lock: l, ino: l.Ino, mode: l.Mode, oldMode: oldMode, wasPersistent: l.IsPersistent()}
 	if !l.IsPersistent() {
 		l.persistentID = t.nextPersistentID()
 	}
 	g.id, l.isRecording = l.persistentID, true
-	t.proposePersist(l, g)
+	op := t.proposePersist(l, g)
 	t.emit(Event{Kind: Recording, Lock: l})
+	return op
 }
 
 // proposePersist proposes to record the present mode and token of a lock. g is nil if no request
 // waits for that.
-func (t *Table) proposePersist(l *Lock, g *unrecordedGrant) {
+func (t *Table) proposePersist(l *Lock, g *unrecordedGrant) *statepb.Persist {
 	op := &statepb.Persist{Ino: l.Ino, Id: l.persistentID, Mode: uint32(l.Mode), Token: l.Token, Holder: &statepb.Holder{Pid: l.PID, Uid: l.UID}}
 	t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_Persist{Persist: op}}, grant: g, changesRecord: true})
+	return op
 }
 
 // finishRecording ends the request of a command that the state has answered.

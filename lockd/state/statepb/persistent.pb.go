@@ -39,6 +39,7 @@ type Persist struct {
 	// cluster.
 	Limit         uint64 `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`                          // 0: the limit of host locks
 	UserLimit     uint64 `protobuf:"varint,7,opt,name=user_limit,json=userLimit,proto3" json:"user_limit,omitempty"` // for each user but root; 0: none
+	Terms         *Terms `protobuf:"bytes,8,opt,name=terms,proto3" json:"terms,omitempty"`                           // from level 5 on; ignored for a lock that is persistent already
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -122,6 +123,74 @@ func (x *Persist) GetUserLimit() uint64 {
 	return 0
 }
 
+func (x *Persist) GetTerms() *Terms {
+	if x != nil {
+		return x.Terms
+	}
+	return nil
+}
+
+// Terms make a persistent lock a hold or, with a key, a keyed lock. From level 5 on.
+type Terms struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Time          int64                  `protobuf:"varint,1,opt,name=time,proto3" json:"time,omitempty"` // ns for which the lock lasts as an orphan lock; 0, only without a key: no end
+	Note          []byte                 `protobuf:"bytes,2,opt,name=note,proto3" json:"note,omitempty"`
+	Key           uint64                 `protobuf:"fixed64,3,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Terms) Reset() {
+	*x = Terms{}
+	mi := &file_persistent_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Terms) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Terms) ProtoMessage() {}
+
+func (x *Terms) ProtoReflect() protoreflect.Message {
+	mi := &file_persistent_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Terms.ProtoReflect.Descriptor instead.
+func (*Terms) Descriptor() ([]byte, []int) {
+	return file_persistent_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Terms) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *Terms) GetNote() []byte {
+	if x != nil {
+		return x.Note
+	}
+	return nil
+}
+
+func (x *Terms) GetKey() uint64 {
+	if x != nil {
+		return x.Key
+	}
+	return 0
+}
+
 // Holder is the process of a persistent lock.
 type Holder struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -134,7 +203,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_persistent_proto_msgTypes[1]
+	mi := &file_persistent_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -146,7 +215,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_persistent_proto_msgTypes[1]
+	mi := &file_persistent_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -159,7 +228,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_persistent_proto_rawDescGZIP(), []int{1}
+	return file_persistent_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Holder) GetPid() uint32 {
@@ -194,7 +263,7 @@ type EndPersistence struct {
 
 func (x *EndPersistence) Reset() {
 	*x = EndPersistence{}
-	mi := &file_persistent_proto_msgTypes[2]
+	mi := &file_persistent_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -206,7 +275,7 @@ func (x *EndPersistence) String() string {
 func (*EndPersistence) ProtoMessage() {}
 
 func (x *EndPersistence) ProtoReflect() protoreflect.Message {
-	mi := &file_persistent_proto_msgTypes[2]
+	mi := &file_persistent_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -219,7 +288,7 @@ func (x *EndPersistence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndPersistence.ProtoReflect.Descriptor instead.
 func (*EndPersistence) Descriptor() ([]byte, []int) {
-	return file_persistent_proto_rawDescGZIP(), []int{2}
+	return file_persistent_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *EndPersistence) GetIno() uint64 {
@@ -248,7 +317,7 @@ type LeaveLock struct {
 
 func (x *LeaveLock) Reset() {
 	*x = LeaveLock{}
-	mi := &file_persistent_proto_msgTypes[3]
+	mi := &file_persistent_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -260,7 +329,7 @@ func (x *LeaveLock) String() string {
 func (*LeaveLock) ProtoMessage() {}
 
 func (x *LeaveLock) ProtoReflect() protoreflect.Message {
-	mi := &file_persistent_proto_msgTypes[3]
+	mi := &file_persistent_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -273,7 +342,7 @@ func (x *LeaveLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveLock.ProtoReflect.Descriptor instead.
 func (*LeaveLock) Descriptor() ([]byte, []int) {
-	return file_persistent_proto_rawDescGZIP(), []int{3}
+	return file_persistent_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *LeaveLock) GetIno() uint64 {
@@ -292,7 +361,7 @@ func (x *LeaveLock) GetId() uint32 {
 
 // Adopt makes an orphan lock a persistent lock of the session. The session gets the host locks for
 // it ahead of all waiting requests, and its own waits for them end. The answer is Busy during a
-// lock delay, and NotFound if there is no such lock with this path and mode.
+// lock delay, and NotFound if there is no such lock with this path, mode and key.
 type Adopt struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          []uint64               `protobuf:"varint,1,rep,packed,name=path,proto3" json:"path,omitempty"` // from the root to the resource
@@ -300,13 +369,14 @@ type Adopt struct {
 	Mode          uint32                 `protobuf:"varint,3,opt,name=mode,proto3" json:"mode,omitempty"`
 	Id            uint32                 `protobuf:"varint,4,opt,name=id,proto3" json:"id,omitempty"` // as in Persist
 	Holder        *Holder                `protobuf:"bytes,5,opt,name=holder,proto3" json:"holder,omitempty"`
+	Key           uint64                 `protobuf:"fixed64,6,opt,name=key,proto3" json:"key,omitempty"` // from level 5 on; 0 for a lock without a key
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Adopt) Reset() {
 	*x = Adopt{}
-	mi := &file_persistent_proto_msgTypes[4]
+	mi := &file_persistent_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -318,7 +388,7 @@ func (x *Adopt) String() string {
 func (*Adopt) ProtoMessage() {}
 
 func (x *Adopt) ProtoReflect() protoreflect.Message {
-	mi := &file_persistent_proto_msgTypes[4]
+	mi := &file_persistent_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -331,7 +401,7 @@ func (x *Adopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adopt.ProtoReflect.Descriptor instead.
 func (*Adopt) Descriptor() ([]byte, []int) {
-	return file_persistent_proto_rawDescGZIP(), []int{4}
+	return file_persistent_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Adopt) GetPath() []uint64 {
@@ -369,7 +439,15 @@ func (x *Adopt) GetHolder() *Holder {
 	return nil
 }
 
-// RevokeOrphanLock ends an orphan lock. If its mode is PW or EX, the value becomes invalid.
+func (x *Adopt) GetKey() uint64 {
+	if x != nil {
+		return x.Key
+	}
+	return 0
+}
+
+// RevokeOrphanLock ends an orphan lock. If its mode is PW or EX, the value becomes invalid. The
+// answer is Busy if the lock has a key.
 type RevokeOrphanLock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
@@ -380,7 +458,7 @@ type RevokeOrphanLock struct {
 
 func (x *RevokeOrphanLock) Reset() {
 	*x = RevokeOrphanLock{}
-	mi := &file_persistent_proto_msgTypes[5]
+	mi := &file_persistent_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -392,7 +470,7 @@ func (x *RevokeOrphanLock) String() string {
 func (*RevokeOrphanLock) ProtoMessage() {}
 
 func (x *RevokeOrphanLock) ProtoReflect() protoreflect.Message {
-	mi := &file_persistent_proto_msgTypes[5]
+	mi := &file_persistent_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -405,7 +483,7 @@ func (x *RevokeOrphanLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeOrphanLock.ProtoReflect.Descriptor instead.
 func (*RevokeOrphanLock) Descriptor() ([]byte, []int) {
-	return file_persistent_proto_rawDescGZIP(), []int{5}
+	return file_persistent_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RevokeOrphanLock) GetIno() uint64 {
@@ -422,6 +500,260 @@ func (x *RevokeOrphanLock) GetOrphanId() uint64 {
 	return 0
 }
 
+// ChangeHold replaces the time and the note of a hold that is an orphan lock.
+type ChangeHold struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
+	OrphanId      uint64                 `protobuf:"varint,2,opt,name=orphan_id,json=orphanId,proto3" json:"orphan_id,omitempty"`
+	Terms         *Terms                 `protobuf:"bytes,3,opt,name=terms,proto3" json:"terms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeHold) Reset() {
+	*x = ChangeHold{}
+	mi := &file_persistent_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeHold) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeHold) ProtoMessage() {}
+
+func (x *ChangeHold) ProtoReflect() protoreflect.Message {
+	mi := &file_persistent_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeHold.ProtoReflect.Descriptor instead.
+func (*ChangeHold) Descriptor() ([]byte, []int) {
+	return file_persistent_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ChangeHold) GetIno() uint64 {
+	if x != nil {
+		return x.Ino
+	}
+	return 0
+}
+
+func (x *ChangeHold) GetOrphanId() uint64 {
+	if x != nil {
+		return x.OrphanId
+	}
+	return 0
+}
+
+func (x *ChangeHold) GetTerms() *Terms {
+	if x != nil {
+		return x.Terms
+	}
+	return nil
+}
+
+// ReleaseOrphanLock ends a hold, or an orphan lock with this key. It leaves the value as it is.
+type ReleaseOrphanLock struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
+	OrphanId      uint64                 `protobuf:"varint,2,opt,name=orphan_id,json=orphanId,proto3" json:"orphan_id,omitempty"`
+	Key           uint64                 `protobuf:"fixed64,3,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseOrphanLock) Reset() {
+	*x = ReleaseOrphanLock{}
+	mi := &file_persistent_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseOrphanLock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseOrphanLock) ProtoMessage() {}
+
+func (x *ReleaseOrphanLock) ProtoReflect() protoreflect.Message {
+	mi := &file_persistent_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseOrphanLock.ProtoReflect.Descriptor instead.
+func (*ReleaseOrphanLock) Descriptor() ([]byte, []int) {
+	return file_persistent_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ReleaseOrphanLock) GetIno() uint64 {
+	if x != nil {
+		return x.Ino
+	}
+	return 0
+}
+
+func (x *ReleaseOrphanLock) GetOrphanId() uint64 {
+	if x != nil {
+		return x.OrphanId
+	}
+	return 0
+}
+
+func (x *ReleaseOrphanLock) GetKey() uint64 {
+	if x != nil {
+		return x.Key
+	}
+	return 0
+}
+
+// RevokeKey asks the holder of a keyed lock to release it. If the mode is PW or EX, the value
+// becomes invalid.
+type RevokeKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
+	Session       uint64                 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"` // state.OrphanHolder for an orphan lock
+	Id            uint64                 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
+	Reason        []byte                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Force         bool                   `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"` // remove the terms instead, so that the lock can be revoked like any other
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeKey) Reset() {
+	*x = RevokeKey{}
+	mi := &file_persistent_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeKey) ProtoMessage() {}
+
+func (x *RevokeKey) ProtoReflect() protoreflect.Message {
+	mi := &file_persistent_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeKey.ProtoReflect.Descriptor instead.
+func (*RevokeKey) Descriptor() ([]byte, []int) {
+	return file_persistent_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *RevokeKey) GetIno() uint64 {
+	if x != nil {
+		return x.Ino
+	}
+	return 0
+}
+
+func (x *RevokeKey) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *RevokeKey) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *RevokeKey) GetReason() []byte {
+	if x != nil {
+		return x.Reason
+	}
+	return nil
+}
+
+func (x *RevokeKey) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+// AdvanceClock is a command of the leader, see clock.go. It does nothing unless the state's clock
+// stands at from.
+type AdvanceClock struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          int64                  `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
+	By            int64                  `protobuf:"varint,2,opt,name=by,proto3" json:"by,omitempty"` // ns since the leader applied the entry that set the clock to from
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdvanceClock) Reset() {
+	*x = AdvanceClock{}
+	mi := &file_persistent_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdvanceClock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdvanceClock) ProtoMessage() {}
+
+func (x *AdvanceClock) ProtoReflect() protoreflect.Message {
+	mi := &file_persistent_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdvanceClock.ProtoReflect.Descriptor instead.
+func (*AdvanceClock) Descriptor() ([]byte, []int) {
+	return file_persistent_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *AdvanceClock) GetFrom() int64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *AdvanceClock) GetBy() int64 {
+	if x != nil {
+		return x.By
+	}
+	return 0
+}
+
 type SavedPersistentLock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
@@ -432,13 +764,14 @@ type SavedPersistentLock struct {
 	Holder        *Holder                `protobuf:"bytes,6,opt,name=holder,proto3" json:"holder,omitempty"`
 	Host          string                 `protobuf:"bytes,7,opt,name=host,proto3" json:"host,omitempty"`
 	Since         int64                  `protobuf:"varint,8,opt,name=since,proto3" json:"since,omitempty"`
+	Terms         *SavedTerms            `protobuf:"bytes,9,opt,name=terms,proto3" json:"terms,omitempty"` // from level 5 on
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SavedPersistentLock) Reset() {
 	*x = SavedPersistentLock{}
-	mi := &file_persistent_proto_msgTypes[6]
+	mi := &file_persistent_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -450,7 +783,7 @@ func (x *SavedPersistentLock) String() string {
 func (*SavedPersistentLock) ProtoMessage() {}
 
 func (x *SavedPersistentLock) ProtoReflect() protoreflect.Message {
-	mi := &file_persistent_proto_msgTypes[6]
+	mi := &file_persistent_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -463,7 +796,7 @@ func (x *SavedPersistentLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SavedPersistentLock.ProtoReflect.Descriptor instead.
 func (*SavedPersistentLock) Descriptor() ([]byte, []int) {
-	return file_persistent_proto_rawDescGZIP(), []int{6}
+	return file_persistent_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SavedPersistentLock) GetIno() uint64 {
@@ -522,11 +855,86 @@ func (x *SavedPersistentLock) GetSince() int64 {
 	return 0
 }
 
+func (x *SavedPersistentLock) GetTerms() *SavedTerms {
+	if x != nil {
+		return x.Terms
+	}
+	return nil
+}
+
+type SavedTerms struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Terms         *Terms                 `protobuf:"bytes,1,opt,name=terms,proto3" json:"terms,omitempty"`
+	Revoked       bool                   `protobuf:"varint,2,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	SessionTtl    int64                  `protobuf:"varint,3,opt,name=session_ttl,json=sessionTtl,proto3" json:"session_ttl,omitempty"`
+	Ends          int64                  `protobuf:"varint,4,opt,name=ends,proto3" json:"ends,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SavedTerms) Reset() {
+	*x = SavedTerms{}
+	mi := &file_persistent_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SavedTerms) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SavedTerms) ProtoMessage() {}
+
+func (x *SavedTerms) ProtoReflect() protoreflect.Message {
+	mi := &file_persistent_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SavedTerms.ProtoReflect.Descriptor instead.
+func (*SavedTerms) Descriptor() ([]byte, []int) {
+	return file_persistent_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *SavedTerms) GetTerms() *Terms {
+	if x != nil {
+		return x.Terms
+	}
+	return nil
+}
+
+func (x *SavedTerms) GetRevoked() bool {
+	if x != nil {
+		return x.Revoked
+	}
+	return false
+}
+
+func (x *SavedTerms) GetSessionTtl() int64 {
+	if x != nil {
+		return x.SessionTtl
+	}
+	return 0
+}
+
+func (x *SavedTerms) GetEnds() int64 {
+	if x != nil {
+		return x.Ends
+	}
+	return 0
+}
+
 var File_persistent_proto protoreflect.FileDescriptor
 
 const file_persistent_proto_rawDesc = "" +
 	"\n" +
-	"\x10persistent.proto\x12\x0flockfs.state.v1\"\xbb\x01\n" +
+	"\x10persistent.proto\x12\x0flockfs.state.v1\"\xe9\x01\n" +
 	"\aPersist\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\rR\x02id\x12\x12\n" +
@@ -535,7 +943,12 @@ const file_persistent_proto_rawDesc = "" +
 	"\x06holder\x18\x05 \x01(\v2\x17.lockfs.state.v1.HolderR\x06holder\x12\x14\n" +
 	"\x05limit\x18\x06 \x01(\x04R\x05limit\x12\x1d\n" +
 	"\n" +
-	"user_limit\x18\a \x01(\x04R\tuserLimit\"@\n" +
+	"user_limit\x18\a \x01(\x04R\tuserLimit\x12,\n" +
+	"\x05terms\x18\b \x01(\v2\x16.lockfs.state.v1.TermsR\x05terms\"A\n" +
+	"\x05Terms\x12\x12\n" +
+	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x12\n" +
+	"\x04note\x18\x02 \x01(\fR\x04note\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\x06R\x03key\"@\n" +
 	"\x06Holder\x12\x10\n" +
 	"\x03pid\x18\x01 \x01(\rR\x03pid\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x12\n" +
@@ -545,16 +958,35 @@ const file_persistent_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\rR\x02id\"-\n" +
 	"\tLeaveLock\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\rR\x02id\"\x8d\x01\n" +
+	"\x02id\x18\x02 \x01(\rR\x02id\"\x9f\x01\n" +
 	"\x05Adopt\x12\x12\n" +
 	"\x04path\x18\x01 \x03(\x04R\x04path\x12\x1b\n" +
 	"\torphan_id\x18\x02 \x01(\x04R\borphanId\x12\x12\n" +
 	"\x04mode\x18\x03 \x01(\rR\x04mode\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\rR\x02id\x12/\n" +
-	"\x06holder\x18\x05 \x01(\v2\x17.lockfs.state.v1.HolderR\x06holder\"A\n" +
+	"\x06holder\x18\x05 \x01(\v2\x17.lockfs.state.v1.HolderR\x06holder\x12\x10\n" +
+	"\x03key\x18\x06 \x01(\x06R\x03key\"A\n" +
 	"\x10RevokeOrphanLock\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x1b\n" +
-	"\torphan_id\x18\x02 \x01(\x04R\borphanId\"\xd6\x01\n" +
+	"\torphan_id\x18\x02 \x01(\x04R\borphanId\"i\n" +
+	"\n" +
+	"ChangeHold\x12\x10\n" +
+	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x1b\n" +
+	"\torphan_id\x18\x02 \x01(\x04R\borphanId\x12,\n" +
+	"\x05terms\x18\x03 \x01(\v2\x16.lockfs.state.v1.TermsR\x05terms\"T\n" +
+	"\x11ReleaseOrphanLock\x12\x10\n" +
+	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x1b\n" +
+	"\torphan_id\x18\x02 \x01(\x04R\borphanId\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\x06R\x03key\"u\n" +
+	"\tRevokeKey\x12\x10\n" +
+	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x18\n" +
+	"\asession\x18\x02 \x01(\x04R\asession\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\x04R\x02id\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\fR\x06reason\x12\x14\n" +
+	"\x05force\x18\x05 \x01(\bR\x05force\"2\n" +
+	"\fAdvanceClock\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\x03R\x04from\x12\x0e\n" +
+	"\x02by\x18\x02 \x01(\x03R\x02by\"\x89\x02\n" +
 	"\x13SavedPersistentLock\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x0e\n" +
@@ -563,7 +995,15 @@ const file_persistent_proto_rawDesc = "" +
 	"\x05token\x18\x05 \x01(\x04R\x05token\x12/\n" +
 	"\x06holder\x18\x06 \x01(\v2\x17.lockfs.state.v1.HolderR\x06holder\x12\x12\n" +
 	"\x04host\x18\a \x01(\tR\x04host\x12\x14\n" +
-	"\x05since\x18\b \x01(\x03R\x05sinceB.Z,github.com/lockfs/lockfs/lockd/state/statepbb\x06proto3"
+	"\x05since\x18\b \x01(\x03R\x05since\x121\n" +
+	"\x05terms\x18\t \x01(\v2\x1b.lockfs.state.v1.SavedTermsR\x05terms\"\x89\x01\n" +
+	"\n" +
+	"SavedTerms\x12,\n" +
+	"\x05terms\x18\x01 \x01(\v2\x16.lockfs.state.v1.TermsR\x05terms\x12\x18\n" +
+	"\arevoked\x18\x02 \x01(\bR\arevoked\x12\x1f\n" +
+	"\vsession_ttl\x18\x03 \x01(\x03R\n" +
+	"sessionTtl\x12\x12\n" +
+	"\x04ends\x18\x04 \x01(\x03R\x04endsB.Z,github.com/lockfs/lockfs/lockd/state/statepbb\x06proto3"
 
 var (
 	file_persistent_proto_rawDescOnce sync.Once
@@ -577,25 +1017,35 @@ func file_persistent_proto_rawDescGZIP() []byte {
 	return file_persistent_proto_rawDescData
 }
 
-var file_persistent_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_persistent_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_persistent_proto_goTypes = []any{
 	(*Persist)(nil),             // 0: lockfs.state.v1.Persist
-	(*Holder)(nil),              // 1: lockfs.state.v1.Holder
-	(*EndPersistence)(nil),      // 2: lockfs.state.v1.EndPersistence
-	(*LeaveLock)(nil),           // 3: lockfs.state.v1.LeaveLock
-	(*Adopt)(nil),               // 4: lockfs.state.v1.Adopt
-	(*RevokeOrphanLock)(nil),    // 5: lockfs.state.v1.RevokeOrphanLock
-	(*SavedPersistentLock)(nil), // 6: lockfs.state.v1.SavedPersistentLock
+	(*Terms)(nil),               // 1: lockfs.state.v1.Terms
+	(*Holder)(nil),              // 2: lockfs.state.v1.Holder
+	(*EndPersistence)(nil),      // 3: lockfs.state.v1.EndPersistence
+	(*LeaveLock)(nil),           // 4: lockfs.state.v1.LeaveLock
+	(*Adopt)(nil),               // 5: lockfs.state.v1.Adopt
+	(*RevokeOrphanLock)(nil),    // 6: lockfs.state.v1.RevokeOrphanLock
+	(*ChangeHold)(nil),          // 7: lockfs.state.v1.ChangeHold
+	(*ReleaseOrphanLock)(nil),   // 8: lockfs.state.v1.ReleaseOrphanLock
+	(*RevokeKey)(nil),           // 9: lockfs.state.v1.RevokeKey
+	(*AdvanceClock)(nil),        // 10: lockfs.state.v1.AdvanceClock
+	(*SavedPersistentLock)(nil), // 11: lockfs.state.v1.SavedPersistentLock
+	(*SavedTerms)(nil),          // 12: lockfs.state.v1.SavedTerms
 }
 var file_persistent_proto_depIdxs = []int32{
-	1, // 0: lockfs.state.v1.Persist.holder:type_name -> lockfs.state.v1.Holder
-	1, // 1: lockfs.state.v1.Adopt.holder:type_name -> lockfs.state.v1.Holder
-	1, // 2: lockfs.state.v1.SavedPersistentLock.holder:type_name -> lockfs.state.v1.Holder
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	2,  // 0: lockfs.state.v1.Persist.holder:type_name -> lockfs.state.v1.Holder
+	1,  // 1: lockfs.state.v1.Persist.terms:type_name -> lockfs.state.v1.Terms
+	2,  // 2: lockfs.state.v1.Adopt.holder:type_name -> lockfs.state.v1.Holder
+	1,  // 3: lockfs.state.v1.ChangeHold.terms:type_name -> lockfs.state.v1.Terms
+	2,  // 4: lockfs.state.v1.SavedPersistentLock.holder:type_name -> lockfs.state.v1.Holder
+	12, // 5: lockfs.state.v1.SavedPersistentLock.terms:type_name -> lockfs.state.v1.SavedTerms
+	1,  // 6: lockfs.state.v1.SavedTerms.terms:type_name -> lockfs.state.v1.Terms
+	7,  // [7:7] is the sub-list for method output_type
+	7,  // [7:7] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_persistent_proto_init() }
@@ -609,7 +1059,7 @@ func file_persistent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_persistent_proto_rawDesc), len(file_persistent_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

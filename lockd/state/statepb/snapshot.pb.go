@@ -274,7 +274,7 @@ type Header struct {
 	LastSession uint64                 `protobuf:"varint,4,opt,name=last_session,json=lastSession,proto3" json:"last_session,omitempty"`
 	Raises      uint64                 `protobuf:"varint,5,opt,name=raises,proto3" json:"raises,omitempty"`
 	TokenBase   uint64                 `protobuf:"varint,6,opt,name=token_base,json=tokenBase,proto3" json:"token_base,omitempty"`
-	Clock       int64                  `protobuf:"varint,7,opt,name=clock,proto3" json:"clock,omitempty"` // reserved, 0
+	Clock       int64                  `protobuf:"varint,7,opt,name=clock,proto3" json:"clock,omitempty"` // from level 5 on, see clock.go
 	Limits      *SetLimits             `protobuf:"bytes,8,opt,name=limits,proto3" json:"limits,omitempty"`
 	Level       uint32                 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`                                     // the format level; absent: 1
 	OrphanEnds  []uint64               `protobuf:"varint,10,rep,packed,name=orphan_ends,json=orphanEnds,proto3" json:"orphan_ends,omitempty"` // from level 2 on, see unlinkedEnds in state.View; empty: all 0
@@ -290,6 +290,7 @@ type Header struct {
 	SubtreeFloorKeys  []uint64 `protobuf:"fixed64,27,rep,packed,name=subtree_floor_keys,json=subtreeFloorKeys,proto3" json:"subtree_floor_keys,omitempty"` // ascending
 	SubtreeFloors     []uint64 `protobuf:"varint,28,rep,packed,name=subtree_floors,json=subtreeFloors,proto3" json:"subtree_floors,omitempty"`
 	HighestGeneration uint64   `protobuf:"varint,29,opt,name=highest_generation,json=highestGeneration,proto3" json:"highest_generation,omitempty"`
+	ClockSetAt        int64    `protobuf:"varint,30,opt,name=clock_set_at,json=clockSetAt,proto3" json:"clock_set_at,omitempty"` // from level 5 on: the time of day of the clock's last step
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -460,6 +461,13 @@ func (x *Header) GetSubtreeFloors() []uint64 {
 func (x *Header) GetHighestGeneration() uint64 {
 	if x != nil {
 		return x.HighestGeneration
+	}
+	return 0
+}
+
+func (x *Header) GetClockSetAt() int64 {
+	if x != nil {
+		return x.ClockSetAt
 	}
 	return 0
 }
@@ -1304,7 +1312,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"persistent\x18\f \x01(\v2$.lockfs.state.v1.SavedPersistentLockH\x00R\n" +
 	"persistentB\b\n" +
-	"\x06record\"\x8c\x05\n" +
+	"\x06record\"\xae\x05\n" +
 	"\x06Header\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1c\n" +
 	"\tformatted\x18\x02 \x01(\bR\tformatted\x12\x19\n" +
@@ -1330,7 +1338,9 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x06floors\x18\x1a \x03(\x04R\x06floors\x12,\n" +
 	"\x12subtree_floor_keys\x18\x1b \x03(\x06R\x10subtreeFloorKeys\x12%\n" +
 	"\x0esubtree_floors\x18\x1c \x03(\x04R\rsubtreeFloors\x12-\n" +
-	"\x12highest_generation\x18\x1d \x01(\x04R\x11highestGeneration\"\xc9\x02\n" +
+	"\x12highest_generation\x18\x1d \x01(\x04R\x11highestGeneration\x12 \n" +
+	"\fclock_set_at\x18\x1e \x01(\x03R\n" +
+	"clockSetAt\"\xc9\x02\n" +
 	"\fSavedSession\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x14\n" +

@@ -1,0 +1,48 @@
+package expiry
+
+import (
+	"math"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// The pauses between two steps of the state's clock. Each step loses the time that its commit
+// takes, so there are few of them. A restart of all hosts loses the time since the last one.
+const (
+	minStepPause = int64(200 * time.Millisecond)
+	maxStepPause = int64(time.Minute)
+)
+
+// stateClock decides when the leader advances the clock of the state (lockd/state/clock.go). Every
+// host follows that clock, so a change of leader loses no time.
+type stateClock struct {
+	value     time.Duration
+	appliedAt int64 // when this host first saw the value
+	nextEnd   time.Duration
+	hasEnd    bool  // an orphan lock has a time
+	lastStep  int64 // when this host last proposed a step
+}
+
+func (c *stateClock) observe(now int64, view *state.View) {
+	if view.Clock() != c.value {
+		c.value, c.appliedAt = view.Clock(), now
+	}
+	c.nextEnd, c.hasEnd = view.NextLockEnd()
+}
+
+// stepDue returns the time of the next step, or MaxInt64 if none is needed.
+func (c *stateClock) stepDue() int64 {
+	if !c.hasEnd {
+		return math.MaxInt64
+	}
+	end := c.appliedAt + int64(c.nextEnd-c.value)
+	return min(max(end, c.lastStep+minStepPause), c.lastStep+maxStepPause)
+}
+
+func (c *stateClock) step(now, wall int64) *statepb.Command {
+	c.lastStep = now
+	op := &statepb.AdvanceClock{From: int64(c.value), By: max(now-c.appliedAt, 1)}
+	return &statepb.Command{TimeUnixNs: wall, Op: &statepb.Command_AdvanceClock{AdvanceClock: op}}
+}

@@ -1,0 +1,172 @@
+package state
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// A persistent lock with terms is one of two things:
+//
+//   - A hold has no key. It is an orphan lock from the start, with a note and perhaps a time.
+//   - A keyed lock protects a command that keeps running through an outage. Only the holder knows
+//     the key. As long as the lock is an orphan, the holder may still be at work, so the lock ends
+//     only by its key, by its time (clock.go) or by force.
+
+// The limits of terms.
+const (
+	MaxNote     = 256 // bytes
+	MaxLockTime = 10 * 365 * 24 * time.Hour
+)
+
+// Terms are the time, note and key of a persistent lock. They are immutable.
+type Terms struct {
+	Time      time.Duration // how long the lock lasts as an orphan; 0: until somebody ends it
+	Note      string        // of a revoked lock: the reason
+	Key       uint64        // 0: the lock is a hold
+	IsRevoked bool          // the holder of a keyed lock is asked to release it
+
+	sessionTTL time.Duration // of a keyed lock: the longest session that has had it
+	ends       time.Duration // by the state's clock; 0: the time has not started
+}
+
+// Key returns the key of a lock, or 0 if it has none.
+func (p *PersistentLock) Key() uint64 {
+	if p.Terms == nil {
+		return 0
+	}
+	return p.Terms.Key
+}
+
+// IsHold reports whether the lock has terms and no key.
+func (p *PersistentLock) IsHold() bool { return p.Terms != nil && p.Terms.Key == 0 }
+
+// kind tells plain locks, holds and keyed locks apart.
+func (p *PersistentLock) kind() int {
+	switch {
+	case p.Terms == nil:
+		return 0
+	case p.IsHold():
+		return 1
+	}
+	return 2
+}
+
+// FindKeyedLock returns the lock of a resource with a key, or nil.
+func (v *View) FindKeyedLock(ino, key uint64) *PersistentLock {
+	for p := range v.PersistentLocks(ino) {
+		if key != 0 && p.Key() == key {
+			return p
+		}
+	}
+	return nil
+}
+
+// parseTerms returns the terms of a command or snapshot, which may be nil. ok is false if they are
+// invalid.
+func parseTerms(x *statepb.Terms) (_ *Terms, ok bool) {
+	if x == nil {
+		return nil, true
+	}
+	t := &Terms{Time: time.Duration(x.Time), Note: string(x.Note), Key: x.Key}
+	return t, t.Time >= 0 && t.Time <= MaxLockTime && len(t.Note) <= MaxNote && (t.Key == 0 || t.Time > 0)
+}
+
+// forSession returns the terms, which may be nil, for a lock that a session takes. A keyed lock gets
+// its full time back. A hold keeps its end.
+func (t *Terms) forSession(ttl time.Duration) *Terms {
+	if t == nil || t.Key == 0 {
+		return t
+	}
+	u := *t
+	// The holder may still count on the lease of an earlier session that was longer.
+	u.sessionTTL, u.ends = max(t.sessionTTL, ttl), 0
+	return &u
+}
+
+// replaceTerms gives a lock other terms.
+func (s *State) replaceTerms(p *PersistentLock, t *Terms) {
+	s.spend(stepChange)
+	changed, _ := s.takePersistent(p.PersistentKey)
+	changed.Terms = t
+	s.addPersistent(&changed)
+}
+
+func (s *State) changeHold(op *statepb.ChangeHold, done *Change) {
+	done.Ino = op.Ino
+	p := s.cur.PersistentLock(PersistentKey{Ino: op.Ino, Session: OrphanHolder, ID: op.OrphanId})
+	switch t, ok := parseTerms(op.Terms); {
+	case !ok || t == nil || t.Key != 0:
+		done.Code = Invalid
+	case p == nil || !p.IsHold():
+		done.Code = NotFound
+	default:
+		s.replaceTerms(p, t)
+	}
+}
+
+func (s *State) releaseOrphanLock(op *statepb.ReleaseOrphanLock, done *Change) {
+	done.Ino = op.Ino
+	p := s.cur.PersistentLock(PersistentKey{Ino: op.Ino, Session: OrphanHolder, ID: op.OrphanId})
+	if p == nil || p.Terms == nil || p.Key() != op.Key {
+		done.Code = NotFound
+		return
+	}
+	s.endWithNotice(p, OrphanLockReleased)
+}
+
+func (s *State) endWithNotice(p *PersistentLock, kind Kind) {
+	s.spend(stepChange * int(1+s.cur.depth(p.Ino)))
+	s.emit(Change{Kind: kind, Ino: p.Ino, Mode: p.Mode, Token: p.Token, Host: p.Host, PID: p.PID, Name: p.Comm})
+	s.endOrphanLock(p)
+}
+
+func (s *State) revokeKey(op *statepb.RevokeKey, done *Change) {
+	done.Ino = op.Ino
+	p := s.cur.PersistentLock(PersistentKey{Ino: op.Ino, Session: op.Session, ID: op.Id})
+	switch {
+	case len(op.Reason) > MaxNote:
+		done.Code = Invalid
+		return
+	case p == nil || p.Key() == 0:
+		done.Code = NotFound
+		return
+	case op.Force:
+		s.replaceTerms(p, nil)
+	default:
+		t := *p.Terms
+		t.IsRevoked, t.Note = true, cmp.Or(t.Note, string(op.Reason))
+		s.replaceTerms(p, &t)
+	}
+	if p.Mode.Writes() {
+		s.markInvalid(p.Ino, done.Session)
+	}
+}
+
+// save returns the terms, which may be nil, for a snapshot.
+func (t *Terms) save() *statepb.SavedTerms {
+	if t == nil {
+		return nil
+	}
+	return &statepb.SavedTerms{
+		Terms:   &statepb.Terms{Time: int64(t.Time), Note: []byte(t.Note), Key: t.Key},
+		Revoked: t.IsRevoked, SessionTtl: int64(t.sessionTTL), Ends: int64(t.ends),
+	}
+}
+
+// loadTerms is the reverse of save.
+func loadTerms(x *statepb.SavedTerms) (*Terms, error) {
+	if x == nil {
+		return nil, nil
+	}
+	if err := cmp.Or(checkFields(x), checkFields(x.Terms)); err != nil {
+		return nil, err
+	}
+	t, ok := parseTerms(x.Terms)
+	if !ok || t == nil {
+		return nil, ErrCorrupt
+	}
+	t.IsRevoked, t.sessionTTL, t.ends = x.Revoked, time.Duration(x.SessionTtl), time.Duration(x.Ends)
+	return t, nil
+}
