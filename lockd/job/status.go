@@ -51,10 +51,10 @@ func (f File) Status() Status {
 		s.Outcome = OK
 	case !r.End.IsZero():
 		s.Outcome = Failed
-	case f.IsInvalid:
-		s.Outcome = Interrupted
 	case f.IsLocked:
 		s.Outcome = Running
+	case f.IsInvalid:
+		s.Outcome = Interrupted
 	}
 	// A run with an unknown outcome may have succeeded. Without this, a job that version 0.5 runs
 	// every night would become overdue.

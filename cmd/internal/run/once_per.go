@@ -29,7 +29,7 @@ type periodicJob struct {
 	argv    []string
 	call    time.Time // decides the period
 
-	lastRun job.Status // as last read, assuming that its lock is still held
+	lastRun job.Status // as last read; without an end it counts as running, unless it was killed
 	record  job.Record // of this call's run
 	// a value that this call tried to commit, without learning the outcome; nil: none
 	unconfirmedValue []byte
@@ -178,7 +178,7 @@ func (j *periodicJob) checkUnlocked(fd int) error {
 	if err != nil {
 		return err
 	}
-	file.IsLocked = true
+	file.IsLocked = !file.IsInvalid
 	j.lastRun = file.Status()
 	err = j.check(file, j.now())
 	// the outcome of a run is worth waiting for beyond the end of its period
