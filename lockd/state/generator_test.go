@@ -174,7 +174,7 @@ func (g *commandGenerator) extremeValue(f protoreflect.FieldDescriptor) protoref
 		return protoreflect.ValueOf([]byte(text))
 	case protoreflect.Uint32Kind:
 		return protoreflect.ValueOf(uint32(n))
-	case protoreflect.Uint64Kind:
+	case protoreflect.Uint64Kind, protoreflect.Fixed64Kind:
 		return protoreflect.ValueOf(n)
 	}
 	return protoreflect.ValueOf(int64(n))
