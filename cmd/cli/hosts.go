@@ -2,10 +2,12 @@ package cli
 
 import (
 	"cmp"
+	"os"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/output"
@@ -33,8 +35,10 @@ func hostsCommand() *cobra.Command {
             logs in place of one
   SECRET    fingerprints of its secrets, if a host has one: it uses the first, and accepts both
 
-hosts warns if only two hosts vote, or if a host of another cluster answers. It finds a witness, and
-a daemon that waits for its cluster, by its data directory.`,
+At a terminal, the last line is the failure-tolerance: how many more voters may fail before the
+cluster stops. hosts warns if it is 0 because a voter is down or only two hosts vote, and if a host
+of another cluster answers. It finds a witness, and a daemon that waits for its cluster, by its data
+directory.`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   listed", "64  several mounts and no PATH",
 			"69  PATH is not in a lockfs mount, or its daemon does not run"),
@@ -51,7 +55,8 @@ a daemon that waits for its cluster, by its data directory.`,
 		if err != nil {
 			return err
 		}
-		for _, warning := range hostWarnings(&d, list) {
+		status, _ := d.status("hosts") // the list is of use without it
+		for _, warning := range hostWarnings(&d, status, list) {
 			output.Linef(cmd.ErrOrStderr(), "lockfs: hosts: %s", warning)
 		}
 		if *asJSON {
@@ -69,23 +74,31 @@ a daemon that waits for its cluster, by its data directory.`,
 			}
 			rows = append(rows, row)
 		}
-		return output.Table(cmd.OutOrStdout(), rows)
+		if err := output.Table(cmd.OutOrStdout(), rows); err != nil {
+			return err
+		}
+		// scripts take each line after the first for a host
+		if out, isFile := cmd.OutOrStdout().(*os.File); isFile && term.IsTerminal(int(out.Fd())) && status.Get("failure-tolerance") != "" {
+			output.Linef(out, "failure-tolerance: %s", status.Get("failure-tolerance"))
+		}
+		return nil
 	}
 	return cmd
 }
 
 // hostWarnings returns what an operator must know beside the list of hosts.
-func hostWarnings(d *foundDaemon, hosts []control.Fields) (warnings []string) {
+func hostWarnings(d *foundDaemon, status control.Fields, hosts []control.Fields) (warnings []string) {
 	if text := d.waitText(); text != "" {
 		return []string{text}
 	}
-	if status, err := d.status("hosts"); err == nil {
-		warnings = slices.DeleteFunc([]string{status.Get("address-error"), status.Get("join-error")}, func(text string) bool { return text == "" })
-	}
+	warnings = slices.DeleteFunc([]string{status.Get("address-error"), status.Get("join-error")}, func(text string) bool { return text == "" })
+	var absent []string
 	voters, hasCandidate := 0, false
 	for _, h := range hosts {
 		if role := h.Get("role"); role == "leader" || role == "voter" {
-			voters++
+			if voters++; h.Get("state") != "alive" {
+				absent = append(absent, h.Get("host"))
+			}
 		} else if h.Get("state") == "alive" && h.Get("vote") != "never" { // it gets a vote when it has caught up
 			hasCandidate = true
 		}
@@ -93,6 +106,8 @@ func hostWarnings(d *foundDaemon, hosts []control.Fields) (warnings []string) {
 	if voters == 2 && !hasCandidate {
 		warnings = append(warnings, "only two hosts vote: if either fails, the other one loses its locks too; "+
 			"add a third voter, which can be a small machine with lockfs join --witness")
+	} else if len(absent) > 0 && status.Get("failure-tolerance") == "0" {
+		warnings = append(warnings, "failure-tolerance is 0: no other voter may fail until you start or replace "+strings.Join(absent, ", "))
 	}
 	return warnings
 }

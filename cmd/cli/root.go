@@ -43,6 +43,7 @@ func Main() int {
 	root := build()
 	root.SetArgs(os.Args[1:])
 	err := root.Execute()
+	nameFullDisk(err)
 	if awaited {
 		exit.Report(os.Stdout, err)
 	}

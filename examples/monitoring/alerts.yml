@@ -27,6 +27,20 @@ groups:
             Start the hosts that lockfs hosts shows as failed.
             See the page Troubleshooting of the manual.
 
+      - alert: LockfsNoFailureTolerance
+        expr: >-
+          max by (job) (lockfs_failure_tolerance) == 0
+          and max by (job) (sum by (job, instance) (lockfs_hosts)) >= 3
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The cluster {{ $labels.job }} tolerates no further failure'
+          description: >-
+            The cluster works, but stops if one more voter fails. Do not reboot a voter. Start the voters that lockfs hosts shows as
+            failed or stopped, or add hosts that may vote.
+            See the page Before production of the manual.
+
       - alert: LockfsHostInJeopardy
         expr: sum by (job, instance) (lockfs_session_state{state=~"jeopardy|lost"}) == 1
         for: 30s
@@ -58,8 +72,8 @@ groups:
         annotations:
           summary: 'The disk of {{ $labels.instance }} has room for {{ $value | humanize1024 }}B more'
           description: >-
-            At 0 the host refuses new files and values (ENOSPC), and if it leads, so do all hosts. Free space on the disk of the data
-            directory.
+            At 0 the host refuses new files and values (ENOSPC), as do all hosts if no other voter can lead. Free space on the disk
+            of the data directory.
             See the page Before production of the manual.
 
       - alert: LockfsDiskError

@@ -27,6 +27,12 @@ tests:
         values: 0x1500
       - series: lockfs_sessions_lost_total{job="lockfs", instance="10.0.0.1:7422"}
         values: 3x1500
+      - series: lockfs_failure_tolerance{job="lockfs", instance="10.0.0.1:7422"}
+        values: 0x1500
+      - series: lockfs_hosts{job="lockfs", instance="10.0.0.1:7422", role="leader", state="alive"}
+        values: 2x1500
+      - series: lockfs_hosts{job="lockfs", instance="10.0.0.2:7422", role="leader", state="alive"}
+        values: 2x1500
       - series: lockfs_disk_left_bytes{job="lockfs", instance="10.0.0.1:7422"}
         values: 1073741824x1500
       - series: lockfs_disk_error{job="lockfs", instance="10.0.0.1:7422"}
@@ -101,6 +107,27 @@ tests:
                   Start the hosts that lockfs hosts shows as failed.
                   See the page Troubleshooting of the manual.
 
+  - name: LockfsNoFailureTolerance
+    interval: 1m
+    input_series: # the missing host is not scraped at all
+      - series: lockfs_failure_tolerance{job="lockfs", instance="10.0.0.2:7422"}
+        values: 1 0x10
+      - series: lockfs_hosts{job="lockfs", instance="10.0.0.2:7422", role="leader", state="alive"}
+        values: 3x11
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: LockfsNoFailureTolerance
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              job: lockfs
+            exp_annotations:
+                summary: 'The cluster lockfs tolerates no further failure'
+                description: >-
+                  The cluster works, but stops if one more voter fails. Do not reboot a voter. Start the voters that lockfs hosts shows as
+                  failed or stopped, or add hosts that may vote.
+                  See the page Before production of the manual.
+
   - name: LockfsHostInJeopardy
     interval: 1m
     input_series:
@@ -161,8 +188,8 @@ tests:
             exp_annotations:
                 summary: 'The disk of 10.0.0.2:7422 has room for 512MiB more'
                 description: >-
-                  At 0 the host refuses new files and values (ENOSPC), and if it leads, so do all hosts. Free space on the disk of the data
-                  directory.
+                  At 0 the host refuses new files and values (ENOSPC), as do all hosts if no other voter can lead. Free space on the disk
+                  of the data directory.
                   See the page Before production of the manual.
 
   - name: LockfsDiskError

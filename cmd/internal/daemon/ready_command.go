@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/input"
+	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
@@ -22,24 +23,24 @@ const takeOverGap = 200 * time.Millisecond
 // readyRequest asks whether the daemon is ready for its instance.
 type readyRequest struct{ Instance string }
 
-// readyAnswer is empty if it is.
-type readyAnswer struct{ Reason string }
+// readyAnswer has no reason if it is.
+type readyAnswer struct{ Reason, Warning string }
 
 // answerReady says whether locks are available. An instance that has handed over counts as ready
 // only if it would take the mounts back. The reason is that a service manager may end the instance
 // that serves as soon as the other one is ready.
 func (d *daemon) answerReady(r *readyRequest) readyAnswer {
 	if err := d.Ready(); err != nil {
-		return readyAnswer{err.Error()}
+		return readyAnswer{Reason: err.Error()}
 	}
 	switch {
 	case r.Instance == "" || r.Instance == d.o.Instance:
 	case !d.giver.IsFormer(r.Instance):
-		return readyAnswer{fmt.Sprintf("the instance %s has not taken over yet", r.Instance)}
+		return readyAnswer{Reason: fmt.Sprintf("the instance %s has not taken over yet", r.Instance)}
 	case d.standbys.find(r.Instance) == nil:
-		return readyAnswer{fmt.Sprintf("the instance %s has handed over, and cannot take the mounts back", r.Instance)}
+		return readyAnswer{Reason: fmt.Sprintf("the instance %s has handed over, and cannot take the mounts back", r.Instance)}
 	}
-	return readyAnswer{}
+	return readyAnswer{Warning: d.Warning()}
 }
 
 // ReadyCommand returns `lockfs ready`.
@@ -48,7 +49,8 @@ func ReadyCommand() *cobra.Command {
 		Use:   "ready [FLAGS]",
 		Short: "test whether the daemon of this host grants locks",
 		Long: `ready tells a script or a service manager whether locks are available on this host. With --instance,
-or LOCKFS_INSTANCE in the environment, it fails until the daemon of that instance has taken over.
+or LOCKFS_INSTANCE in the environment, it fails until the daemon of that instance has taken over. It
+warns of full disks even when it succeeds.
 
 ready finds the daemon by its data directory, so it is for root and the daemon's own user. Other
 users have lockfs status.`,
@@ -86,6 +88,9 @@ users have lockfs status.`,
 		}
 		if a.Reason != "" {
 			return &exit.Error{Op: "ready", What: "not yet: " + a.Reason, Code: exit.Busy}
+		}
+		if a.Warning != "" {
+			output.Linef(cmd.ErrOrStderr(), "lockfs: ready: %s", a.Warning)
 		}
 		return nil
 	}

@@ -43,6 +43,7 @@ func (d *daemon) statusFacts() []fs.Fact {
 		{Key: "join-error", Value: d.node.JoinError()}, {Key: "secret", Value: d.secrets.Fingerprints()},
 		{Key: "certificate-ends", Value: d.certificateExpiryText()},
 		{Key: "term", Value: number(s.Term)}, {Key: "voters", Value: strconv.Itoa(s.Voters)}, {Key: "nonvoters", Value: strconv.Itoa(s.Others)},
+		{Key: "failure-tolerance", Value: strconv.Itoa(d.node.FailureTolerance())},
 		{Key: "relay", Value: s.Relay}, {Key: "followers", Value: strconv.Itoa(s.Followers)},
 		{Key: "log", Value: logLocation[s.Durable]},
 		{Key: "log-first", Value: number(s.First)}, {Key: "log-last", Value: number(s.Last)}, {Key: "snapshot", Value: number(s.Snapshot)},

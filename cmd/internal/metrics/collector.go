@@ -225,6 +225,7 @@ func (g collection) sendLog(s *Sources) {
 	g.send(host, 1, n.Name, n.Cluster, n.Address)
 	g.sendBool(leader, n.Role == "leader")
 	g.send(voter, float64(n.Voters))
+	g.send(tolerance, float64(s.Node.FailureTolerance()))
 	for _, x := range []struct {
 		f metric
 		n uint64

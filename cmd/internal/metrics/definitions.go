@@ -102,6 +102,7 @@ var (
 	leader        = gauge("leader", "1 if this host leads the cluster.")
 	leaderKnown   = gauge("leader_known", "1 if this host knows a leader.")
 	voter         = gauge("voters", "Hosts with a vote.")
+	tolerance     = gauge("failure_tolerance", "Further voters that may fail before the cluster stops.")
 	term          = gauge("term", "Raft's term.")
 	committed     = gauge("commit_index", "Last entry that this host knows to be committed.")
 	applied       = gauge("applied_index", "Last entry that this host has applied.")
