@@ -49,7 +49,7 @@ is therefore broken only after the daemon's --deadlock-wait.
 With --slots N, at most N commands run under DIR at a time, on all hosts together. Each holds EX on
 one of the files DIR/1 … DIR/N, its slot; LOCKFS_SLOT is the number. run creates DIR and the files
 as needed, the files with the permissions of DIR, and leaves other names in DIR alone. Commands that
-wait are queued on DIR/.queue, first come, first served (lockfs why DIR/.queue shows the queue). A
+wait are queued on DIR/.queue, which lockfs why shows. Hosts take turns, each in its own order. A
 waiting command that is stopped (SIGSTOP) for some seconds is overtaken. The attribute
 user.lockfs.slots of DIR stores N. Only the owner of DIR and root can change it; --slots with
 another N is an error. The search for deadlocks ignores a wait for a slot, because any free slot
