@@ -128,6 +128,7 @@ stage() {
 	install -m 644 fs/ioc/lockfs.h "$usr/include"
 	sed 's,/usr/local/bin/,/usr/bin/,' examples/lockfs.service >"$usr/lib/systemd/system/lockfs.service"
 	install -m 644 examples/{locks.mount,wait-for-lockfs.service} "$usr/lib/systemd/system"
+	install -D -m 644 examples/lockfs.preset "$usr/lib/systemd/system-preset/90-lockfs.preset"
 	install -m 755 examples/lockfs-path-generator "$usr/lib/systemd/system-generators"
 
 	"$work/lockfs" man "$2/man"

@@ -235,3 +235,20 @@ func (a *httpClient) refusesLargeHeader() {
 		a.t.Errorf("a header of 64 KiB: %q, %v", line, err)
 	}
 }
+
+// TestHTTPOnSeveralAddresses wants each address to follow its own rule for the names of locks.
+func TestHTTPOnSeveralAddresses(t *testing.T) {
+	t.Parallel()
+	d, local := startHTTP(t, "--http", "127.0.0.1:0, 0.0.0.0:0")
+	_, port, err := net.SplitHostPort(httpAddress.FindAllStringSubmatch(d.logText(), -1)[1][1])
+	if err != nil {
+		t.Fatal(err)
+	}
+	public := &httpClient{t: t, http: local.http, at: "127.0.0.1:" + port}
+	for client, wantsNames := range map[*httpClient]bool{local: true, public: false} {
+		if page := client.get("/status.json"); strings.Contains(page, `"locks":{`) != wantsNames {
+			t.Errorf("the page at %s, which should have locks: %v\n%s", client.at, wantsNames, page)
+		}
+		parseMetrics(t, client.get("/metrics"))
+	}
+}

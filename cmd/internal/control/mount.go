@@ -81,12 +81,15 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 		}
 		switch {
 		case len(mounts) == 0:
-			advice := "if its daemon runs, lockfs status says what it waits for"
+			start, advice := "start one with lockfs mount DIR", "if its daemon runs, lockfs status says what it waits for"
+			if hasService() {
+				start = "start the service with systemctl start lockfs"
+			}
 			if op == "status" {
 				advice = "for the service, see systemctl status lockfs"
 			}
 			return Mount{}, "", &exit.Error{Op: op, What: "no lockfs mount on this host",
-				Do: "start one with lockfs mount DIR; " + advice, Code: exit.Unavailable}
+				Do: start + "; " + advice, Code: exit.Unavailable}
 		case len(mounts) > 1 && !haveOneDaemon(op, mounts):
 			if _, err := mounts[0].Status(op); errors.Is(err, syscall.ENOMEM) {
 				return Mount{}, "", err
@@ -115,6 +118,11 @@ func notMountedError(op, path string, mounts []Mount) error {
 		e.What, e.Do = "not in a lockfs mount", "if the path is right, its daemon is not running; otherwise use a path below a mount point, such as "+mounts[0].Point
 	}
 	return e
+}
+
+// hasService reports whether systemd runs this machine, and the settings of the service are there.
+func hasService() bool {
+	return syscall.Access("/run/systemd/system", 0) == nil && syscall.Access("/etc/lockfs/lockfs.toml", 0) == nil
 }
 
 // PreferUnrestricted chooses among the mounts of one daemon: the first one that is neither

@@ -59,14 +59,15 @@ type daemon struct {
 	standbys         standbys // idle processes of earlier containers
 
 	metrics    *prometheus.Registry
-	web        *web.Server // nil without --http
+	web        []*web.Server // one for each address of --http
 	webSources atomic.Pointer[webSources]
 	leaseWatch leaseWatch // for the status page
 	hostList   hostListCache
 
-	leaveRequests  chan *leaveRequest
-	earlierMounts  earlierMounts
-	recordedMounts []mountuse.Mount // mounts of this run, as recorded for the next one
+	leaveRequests   chan *leaveRequest
+	restartRequests chan struct{} // received from while the daemon waits for its cluster
+	earlierMounts   earlierMounts
+	recordedMounts  []mountuse.Mount // mounts of this run, as recorded for the next one
 	// returns when this host's certificate expires; nil without TLS
 	certificateExpiry func() time.Time
 
@@ -85,6 +86,7 @@ const monitorSlack = time.Millisecond
 func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	closeInheritedFiles()
 	d := &daemon{o: o, launcher: launcher, log: newLogger(o, logTo), out: out, leaveRequests: make(chan *leaveRequest), giver: takeover.NewGiver()}
+	d.restartRequests = make(chan struct{})
 	d.metrics = metrics.NewRegistry(d.metricsSources)
 	slog.SetDefault(d.log)
 	for _, name := range o.UnknownVariables {
@@ -120,7 +122,7 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 		}
 		if err != nil {
 			d.refuseTakeOvers()
-			return errors.Join(err, d.stop(closedChannel))
+			return d.finish(err, d.stop(closedChannel), signals)
 		}
 	case sig := <-signals:
 		cancel()

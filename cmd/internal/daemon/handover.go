@@ -56,11 +56,7 @@ func (d *daemon) refuseTakeOvers() bool {
 
 // endAfterHandover closes the log and the ports, which the next run is waiting for.
 func (d *daemon) endAfterHandover() error {
-	var err error
-	if d.web != nil {
-		err = d.web.Close()
-	}
-	err = errors.Join(err, d.node.CloseForNextRun())
+	err := errors.Join(d.closeHTTP(), d.node.CloseForNextRun())
 	d.fence.Close()
 	d.reloads.Wait()
 	return err

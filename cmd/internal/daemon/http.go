@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -12,23 +13,31 @@ import (
 	"github.com/lockfs/lockfs/cmd/web"
 )
 
-// listenHTTP opens the port of --http. It runs before anything else starts, so that a port in use
-// is an error at once.
+// listenHTTP opens the ports of --http, all or none. It runs before anything else starts, so that a
+// port in use is an error at once.
 func (d *daemon) listenHTTP() error {
-	if d.o.HTTP == "" {
-		return nil
-	}
-	l, err := net.Listen("tcp", d.o.HTTP)
-	if err != nil {
-		// by a daemon that has this port, too
-		if inUse := storage.CheckUnused(d.o.DataDir); inUse != nil {
-			return clusterError(fmt.Errorf("open the data directory %s: %w", d.o.DataDir, inUse), exit.NoInput)
+	for _, address := range d.o.HTTP {
+		l, err := net.Listen("tcp", address)
+		if err != nil {
+			_ = d.closeHTTP() // err is the reason
+			// by a daemon that has this port, too
+			if inUse := storage.CheckUnused(d.o.DataDir); inUse != nil {
+				return clusterError(fmt.Errorf("open the data directory %s: %w", d.o.DataDir, inUse), exit.NoInput)
+			}
+			return settings.ListenError("--http", address, err)
 		}
-		return settings.ListenError("--http", d.o.HTTP, err)
+		d.log.Info("HTTP", "address", l.Addr().String())
+		d.web = append(d.web, web.Serve(l, d, d.metrics, d.log))
 	}
-	d.log.Info("HTTP", "address", l.Addr().String())
-	d.web = web.Serve(l, d, d.metrics, d.log)
 	return nil
+}
+
+func (d *daemon) closeHTTP() (err error) {
+	for _, server := range d.web {
+		err = errors.Join(err, server.Close())
+	}
+	d.web = nil
+	return err
 }
 
 // webSources are the started parts of the daemon, for metrics, health checks and the status page.

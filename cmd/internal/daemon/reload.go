@@ -29,6 +29,8 @@ type reloadAnswer struct {
 	Failed string
 	Code   int // exit code of the program that failed
 	Text   string
+	// the daemon starts again in place of a take-over, and the connection ends when it has stopped
+	Restarts bool
 }
 
 // reload starts the installed program with the arguments of this daemon, so that it takes over, and
@@ -39,10 +41,16 @@ func (d *daemon) reload(c *socket.Conn) {
 			"one with it; start the next container"}) // the asking process may have ended
 		return
 	}
-	d.reloads.Add(1)
-	defer d.reloads.Done()
 	// an error comes with the answer, too
 	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout))
+	if a := d.reloadWhileWaiting(); a != nil {
+		if c.Send(a) == nil && a.Restarts {
+			_ = c.Receive(&struct{}{}) // nothing comes, so the connection stays open
+		}
+		return
+	}
+	d.reloads.Add(1)
+	defer d.reloads.Done()
 	text, code, err := d.startNextRun()
 	a := reloadAnswer{Text: text, Code: code}
 	if err != nil {
@@ -70,7 +78,7 @@ func (d *daemon) startNextRun() (text string, code int, err error) {
 		return "", exit.OS, err
 	}
 	defer r.Close()
-	next := exec.Command(program, withTakeOver(os.Args[1:])...)
+	next := exec.Command(program, withFlag(os.Args[1:], "--take-over")...)
 	next.Stdout, next.Stderr = w, os.Stderr
 	next.Env = AwaitedEnvironment()
 	err = next.Start()
@@ -112,16 +120,16 @@ func (d *daemon) startNextRun() (text string, code int, err error) {
 	return "", code, errors.New(text)
 }
 
-// withTakeOver adds --take-over to the arguments of a daemon, behind its other flags.
-func withTakeOver(args []string) []string {
+// withFlag adds a flag to the arguments of a daemon, behind its other flags. It replaces an earlier
+// use of that flag.
+func withFlag(args []string, flag string) []string {
 	end := slices.Index(args, "--")
 	if end < 0 {
 		end = len(args)
 	}
-	if slices.Contains(args[:end], "--take-over") {
-		return args
-	}
-	return slices.Concat(args[:end], []string{"--take-over"}, args[end:])
+	name, _, _ := strings.Cut(flag, "=")
+	others := slices.DeleteFunc(slices.Clone(args[:end]), func(arg string) bool { return arg == name || strings.HasPrefix(arg, name+"=") })
+	return slices.Concat(others, []string{flag}, args[end:])
 }
 
 // ReloadCommand returns `lockfs reload`.
@@ -135,10 +143,13 @@ daemon has the arguments of the old one, and reads its configuration file again.
 a setting cannot work, or no majority of the cluster answers, the old one goes on, and reload says
 why.
 
+A daemon that still waits for its cluster is restarted with the new settings. Unlike systemctl
+reload, which blocks until the service is ready, reload does not wait for the cluster then.
+
 reload finds the daemon by its data directory.`,
 		Example: `  lockfs reload
   lockfs reload --config /etc/lockfs/lockfs.toml`,
-		Annotations: map[string]string{"exit": `  0    the new daemon serves
+		Annotations: map[string]string{"exit": `  0    the new daemon serves, or starts in place of one that waited
   64   the command line, the environment or the file is wrong
   65   the new version cannot read the data of the old one, or the cluster would refuse its settings
   66   the program, the data directory, a certificate or a key cannot be used
@@ -191,6 +202,9 @@ func Reload(dir string) (string, error) {
 	}
 	if a.Failed != "" {
 		return "", &exit.Error{Op: "reload", What: a.Failed, Code: max(a.Code, 1)}
+	}
+	if a.Restarts {
+		_ = c.Receive(&struct{}{}) // so that the next command does not meet the old daemon
 	}
 	return a.Text, nil
 }

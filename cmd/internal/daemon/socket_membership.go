@@ -12,7 +12,7 @@ import (
 // membershipRequest asks for a Membership.
 type membershipRequest struct{}
 
-// Membership is what a daemon tells lockfs invite and join through the socket in its data
+// Membership is what a daemon tells lockfs init, invite and join through the socket in its data
 // directory. Only root and the daemon's own user can connect there, and both can read the secret's
 // file too.
 type Membership struct {
@@ -26,6 +26,8 @@ type Membership struct {
 	Peers    []cluster.Peer // this host comes first
 	WaitsFor string         // why the host is not ready, and what to do; empty: it is
 	Refusal  string         // why other hosts do not admit it
+	// why its cluster is not the one of its --join; empty: it is
+	WrongCluster string
 
 	Secrets            cert.Secrets // nil without --secret-file
 	HasOwnCertificates bool
@@ -58,6 +60,9 @@ func (d *daemon) membershipAnswer() Membership {
 		PID: os.Getpid(), HostID: id.Host, Cluster: id.Cluster, Level: view.Level(), Tree: DescribeTree(view), Peers: d.node.Peers(),
 		Bind: d.o.Bind, Refusal: d.node.Refusal(), Secrets: d.secrets, HasOwnCertificates: d.certificateExpiry != nil,
 		Witness: d.o.Witness,
+	}
+	if text := d.node.WrongCluster(); text != "" {
+		m.WrongCluster = wrongCluster + text
 	}
 	if id.Joined { // its log may be on the way
 		m.Tree.Hosts = max(m.Tree.Hosts, 2)

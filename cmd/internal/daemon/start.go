@@ -58,7 +58,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	d.publishSources(false)
 	d.listenSocket()
 	go d.acceptRequests()
-	if err := d.awaitMembership(ctx); err != nil {
+	if err := d.awaitOrRestart(ctx, d.awaitMembership); err != nil {
 		return err
 	}
 	if err := d.host.Start(ctx); err != nil {

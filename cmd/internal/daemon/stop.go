@@ -62,9 +62,7 @@ func (d *daemon) stop(hurry <-chan struct{}) error {
 	if d.fence != nil {
 		d.fence.Close()
 	}
-	if d.web != nil {
-		errs = append(errs, d.web.Close())
-	}
+	errs = append(errs, d.closeHTTP())
 	if d.node != nil {
 		errs = append(errs, d.node.Close())
 	}

@@ -28,8 +28,8 @@ type port struct {
 // ports returns all ports of the options.
 func (o *Options) ports() []port {
 	list := []port{{"--bind", "tcp", o.Bind}, {"--gossip", "tcp", o.Gossip}, {"--gossip", "udp", o.Gossip}}
-	if o.HTTP != "" {
-		list = append(list, port{"--http", "tcp", o.HTTP})
+	for _, address := range o.HTTP {
+		list = append(list, port{"--http", "tcp", address})
 	}
 	return list
 }

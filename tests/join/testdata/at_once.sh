@@ -13,7 +13,7 @@ echo "- the first host loses its data, and joins its cluster again instead of ma
 cluster=$(status host1 cluster)
 ssh host1 'systemctl stop lockfs; rm -r /var/lib/lockfs; systemctl start --no-block lockfs'
 await prints waiting status host1 state
-prints 'belongs to the cluster' ssh host1 lockfs init
+prints 'belongs to the cluster' ssh host1 lockfs init --timeout 0
 await ssh host2 lockfs leave --force host1
 await ssh host1 'ssh host2 lockfs invite | lockfs join'
 [ "$(status host1 cluster)" = "$cluster" ]
