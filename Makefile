@@ -119,6 +119,10 @@ test-watchdog: ## --watchdog in an emulated machine, which its watchdog resets; 
 test-failover: ## the recipes for PostgreSQL, virtlockd and a service on two Debians that boot, as root: no write may overlap at a fail-over
 	@tests/failover/run.sh
 
+.PHONY: test-ansible
+test-ansible: ## the Ansible playbook on three Debians that boot from one image, as root: a second run changes nothing
+	@tests/ansible/run.sh
+
 .PHONY: test-lvm
 test-lvm: ## the recipe for shared LVM with Debian's lvmlockd on three hosts and a loop device, as root
 	@tests/lvm/run.sh

@@ -7,6 +7,7 @@
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 . tests/packages/common.bash
+. tests/packages/machines.bash
 . tests/failover/steps.bash
 dir=$PWD/build/failover
 root=$dir/root
@@ -41,7 +42,7 @@ unpack_root() {
 # daemon at the bridge, and hosts 2 and 3 are the machines.
 inside() {
 	local n
-	enter_cgroup "$1" && mount -t tmpfs tmpfs /run && mkdir -m 1777 $shared && make_network || exit 1
+	enter_cgroup "$1" && mount -t tmpfs tmpfs /run && mkdir -m 1777 $shared && make_network 2 3 || exit 1
 	settings 1 >/run/host1.toml
 	"$root/usr/local/bin/lockfs" mount --config /run/host1.toml --data-dir /run/data --mkdir /run/locks \
 		>"$dir/host1.log" 2>&1 &
@@ -50,39 +51,11 @@ inside() {
 	run_steps
 }
 
-make_network() {
-	local n
-	ip link set lo up && ip link add switch up type bridge && ip address add 10.77.0.1/24 dev switch || return 1
-	for n in 2 3; do
-		ip netns add host$n && ip link add port$n up master switch type veth peer name eth0 netns host$n &&
-			ip -n host$n address add 10.77.0.$n/24 dev eth0 && ip -n host$n link set eth0 up || return 1
-	done
-}
-
 settings() { # HOST
 	printf '%s\n' "name = 'host$1'" "bind = '10.77.0.$1:7420'" "join = ['10.77.0.1', '10.77.0.2', '10.77.0.3']" \
 		'insecure = true'
 }
 
-# run_machine CGROUP HOST boots a machine, whose changes to its files stay in memory. It cannot
-# change settings of the kernel, and has no devices of this machine but that of FUSE.
-run_machine() {
-	local top=/run/machine$2
-	enter_cgroup "$1/host$2" && mkdir -p "$top"/{changes,work,root} || return 1
-	mount -t overlay overlay -o "lowerdir=$root,upperdir=$top/changes,workdir=$top/work" "$top/root" || return 1
-	settings "$2" >"$top/root/etc/lockfs/lockfs.toml"
-	echo $BASHPID >"$top/pid"
-	SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 exec systemd-nspawn --quiet --directory "$top/root" --machine "host$2" \
-		--register=no --keep-unit --network-namespace-path "/run/netns/host$2" --bind /dev/fuse --bind $shared:/shared \
-		--resolv-conf=off --timezone=off --link-journal=no --console=read-only --boot
-}
-
-# on HOST COMMAND… runs a command on a machine, as from a shell outside its services.
-on() {
-	local - init
-	set +x
-	init=$(pgrep --parent "$(cat "/run/machine$1/pid")" --exact systemd) &&
-		nsenter --target "$init" --all env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root "${@:2}"
-}
+prepare_machine() { settings "$1" >"$2/etc/lockfs/lockfs.toml"; }
 
 if [ "${1:-}" = inside ]; then inside "$2"; else main; fi
