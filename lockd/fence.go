@@ -244,16 +244,20 @@ func (c *heirCloses) mayHaveClosed(x *FencedHolder, since time.Duration) bool {
 func (h *Host) HasFencedHolders() bool { return h.holders.hasFenced.Load() }
 
 // NoteClose tells the guard that the caller closes a descriptor of a file, which has the lock l and
-// the byte ranges of some owners. It may wait for the guard if one of these is fenced.
+// the byte ranges of some owners. It may wait for the guard if one of these is fenced, or if its
+// holder is being ended: that holder can still fork.
 func (h *Host) NoteClose(c *Call, l *Lock, ino uint64, rangeOwners []uint64) {
 	var ids []uint64
 	h.mu.Lock()
 	h.loseIfGraceHasBegun(l, ino, rangeOwners)
 	if x := l.fencedHolder(); x != nil {
 		ids = append(ids, x.ID)
+	} else if e := l.holderEnd(); e != nil && e.id != 0 {
+		ids = append(ids, e.id)
 	}
 	for _, owner := range rangeOwners {
-		if x := h.holders.ranges[rangeHolderKey{ino, owner}]; x != nil && x.isHeld() && !slices.Contains(ids, x.ID) {
+		x := h.holders.ranges[rangeHolderKey{ino, owner}]
+		if x != nil && x.ID != 0 && (x.isHeld() || x.end != nil) && !slices.Contains(ids, x.ID) {
 			ids = append(ids, x.ID)
 		}
 	}

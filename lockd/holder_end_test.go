@@ -233,3 +233,16 @@ func TestDrainWaitsForNoOtherHolder(t *testing.T) {
 		}
 	})
 }
+
+func TestGuardLearnsOfClosesWhileAHolderIsBeingEnded(t *testing.T) {
+	fenceBubble(t, func(r *fenceRig) {
+		l := r.lock(r.file, queue.EX, 1)
+		r.must(r.h.SetGrace(l, time.Second))
+		r.revokeFirst(r.file)
+		r.h.NoteClose(call(1), l, r.file, nil)
+		time.Sleep(2 * time.Second)
+		r.h.NoteClose(call(1), l, r.file, nil)
+		r.guardSaw("hold 1 /vms/a kill", "close 1 /vms/a kill", "kill 1 /vms/a kill", "close 1 /vms/a kill")
+		close(r.g.dead)
+	})
+}

@@ -55,3 +55,27 @@ os.execlp("bash", "bash", "-c", "detach heir-$0; stay holder-$0", sys.argv[2])'`
 	sh.MustRun(`for f in a b; do $BIN revoke $M/kill/$f && await gone $(<$T/heir-$f) && await gone $(<$T/holder-$f); done`)
 	sh.MustRun(`await eval 'test $(fact fence-holders) = 0'; alive $(<$T/sibling) && alive $(<$T/parent) && kill $(<$T/sibling) $(<$T/parent)`)
 }
+
+// The guard is stopped, so the holder is still running after the revocation. It passes its
+// descriptor to a child and exits.
+func TestProcessThatLeavesWhileItsHolderIsBeingKilled(t *testing.T) {
+	t.Parallel()
+	_, sh := startHost(t, withArgs())
+	sh.MustRun(heirFunctions)
+	sh.MustRun(`export HOLDER='import fcntl, os, sys, time
+lock, name = getattr(fcntl, sys.argv[1]), os.environ["T"] + "/" + sys.argv[1]
+def announce(role): open(name + role, "w").write(str(os.getpid()))
+lock(os.open(os.environ["P"] + "/kill/a", os.O_RDWR | os.O_CREAT), fcntl.LOCK_EX)
+announce("-holder")
+while not os.path.exists(name + "-revoked"): time.sleep(0.01)
+if os.fork() == 0:
+    announce("-heir")
+    time.sleep(1000)'`)
+	for _, call := range []string{"flock", "lockf"} {
+		sh.MustRun(`call=` + call + `; job "exec python3 -SIc '$HOLDER' $call"; started $call-holder`)
+		sh.MustRun(`guard=$(fact guard-pid); kill -STOP $guard; $BIN revoke $M/kill/a && touch $T/$call-revoked && started $call-heir`)
+		sh.MustRun(`await eval '! grep -qs VmSize /proc/$(<$T/$call-holder)/status'; kill -CONT $guard`)
+		sh.MustRun(`await eval 'test $(fact fence-holders) = 0'`)
+		sh.MustRun(`! grep -s VmSize /proc/$(<$T/$call-heir)/status`)
+	}
+}

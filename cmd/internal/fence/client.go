@@ -56,6 +56,7 @@ type holder struct {
 	Processes
 
 	isAdmitted bool          // the guard has accepted it
+	lastHeirs  *call         // the last one that named heirs, or nil
 	kill       *guard.Kill   // nil: it was not asked for
 	dead       chan struct{} // closed when the guard has ended it
 }
@@ -183,7 +184,8 @@ func (c *Client) NoteMissedClose(id uint64) {
 	c.addHeirs(id, func(h *holder, known *Processes) []Process { return known.findSharers(&h.FencedHolder) })
 }
 
-// addHeirs calls find without the mutex, and returns when the guard knows of the result.
+// addHeirs calls find without the mutex, and returns when the guard knows of the result. That
+// includes the heirs that find has skipped because a concurrent call had just named them.
 func (c *Client) addHeirs(id uint64, find func(h *holder, known *Processes) []Process) {
 	c.mu.Lock()
 	h := c.holders[id]
@@ -196,14 +198,16 @@ func (c *Client) addHeirs(id uint64, find func(h *holder, known *Processes) []Pr
 	heirs := find(h, &known)
 
 	c.mu.Lock()
-	if len(heirs) == 0 || c.holders[id] != h {
-		c.mu.Unlock()
+	if len(heirs) > 0 && c.holders[id] == h {
+		h.addHeirs(heirs)
+		h.lastHeirs = c.send(guard.Request{Heirs: &guard.Heirs{ID: id, PIDs: listPIDs(heirs)}})
+	}
+	add := h.lastHeirs
+	c.mu.Unlock()
+	if add == nil {
 		return
 	}
-	h.addHeirs(heirs)
-	add := c.send(guard.Request{Heirs: &guard.Heirs{ID: id, PIDs: listPIDs(heirs)}})
-	c.mu.Unlock()
-	if _, err := add.wait(holdTimeout); err != nil {
+	if _, err := add.wait(holdTimeout); err != nil && len(heirs) > 0 {
 		c.config.Logger.Error("the guard may miss a process that has inherited a fenced lock", "path", h.Path, "err", err)
 	}
 }

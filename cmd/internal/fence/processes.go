@@ -127,8 +127,8 @@ func isAlive(p Process) bool {
 
 // findHeirs is called when a process closes a descriptor of the lock. It returns the processes that
 // the guard must be told of, because they will soon not be descendants of that process any more. If
-// the process is being killed, these are all its children. Otherwise they are the children that
-// have the file open, as when a program becomes a daemon.
+// the process is being killed, these are all its children. Otherwise they are the nearest
+// descendants that have the file open, as when a program becomes a daemon.
 func (p *Processes) findHeirs(children *childLister, closer uint32, f *lockd.FencedHolder, isKilled bool) (heirs []Process) {
 	if !isKilled && f.File == (process.File{}) {
 		return nil
@@ -136,10 +136,15 @@ func (p *Processes) findHeirs(children *childLister, closer uint32, f *lockd.Fen
 	if p.HasStrangers && !p.has(closer) && !slices.ContainsFunc(process.Ancestors(closer), p.has) {
 		return nil
 	}
-	for _, child := range children.list(closer) {
-		pid := uint32(child)
-		if !p.has(pid) && (isKilled || process.MayHaveStartedSince(pid, f.Opened) && process.HasOpen(pid, f.File)) {
+	for candidates := children.list(closer); len(candidates) > 0; candidates = candidates[1:] {
+		switch pid := uint32(candidates[0]); {
+		case p.has(pid), !isKilled && !process.MayHaveStartedSince(pid, f.Opened):
+		case isKilled, process.HasOpen(pid, f.File):
 			heirs = append(heirs, Process{pid, boottime.Now()})
+		default:
+			// It may be in the middle of its own close. The guard could finish with the holder
+			// before that close names the heirs.
+			candidates = append(candidates, children.list(pid)...)
 		}
 	}
 	return heirs

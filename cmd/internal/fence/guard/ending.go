@@ -61,7 +61,8 @@ func (g *guard) awaitDeath(h *holder, attempts []*attempt) {
 				e.HasSurvivors = true
 				g.logSurvivors(h)
 			}
-			isOver = len(h.survivors) == 0 || now >= max(began+h.lease.TTL, h.deadBy()) && !g.resetsFor(h)
+			isDead := len(h.survivors) == 0 && !h.hasNewHeirs
+			isOver = isDead || (now >= max(began+h.lease.TTL, h.deadBy()) && !g.resetsFor(h))
 			if isOver {
 				g.finish(h, e)
 			}
@@ -69,7 +70,9 @@ func (g *guard) awaitDeath(h *holder, attempts []*attempt) {
 		if isOver {
 			return
 		}
-		time.Sleep(retryPause)
+		if len(survivors)+len(failures) > 0 { // otherwise only new heirs are left
+			time.Sleep(retryPause)
+		}
 		g.update(func() { attempts = g.attemptAll(h) })
 	}
 }

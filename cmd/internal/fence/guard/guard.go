@@ -223,7 +223,7 @@ func (g *guard) add(spec *Holder) error {
 		h = &holder{lease: g.leases[spec.Session], targets: map[*target]bool{}}
 		g.holders[spec.ID] = h
 	case h.isEnding():
-		return nil
+		return g.addProcesses(h, spec.PIDs)
 	default:
 		g.leaveGroup(h)
 	}

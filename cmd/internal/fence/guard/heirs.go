@@ -92,7 +92,6 @@ func (g *guard) addHeirs(h *holder, pids []int) {
 	if g.holders[h.ID] != h {
 		return
 	}
-	h.hasNewHeirs = true
 	if err := g.addProcesses(h, pids); err != nil {
 		g.log.Error("the guard cannot kill all processes of a holder", "path", h.Path, "err", err)
 	}

@@ -75,7 +75,7 @@ func (g *guard) carryOut(p *peer, r *Request, a *Answer) (err error) {
 	case r.Hold != nil:
 		return g.admit(r.Hold)
 	case r.Heirs != nil:
-		if h := g.holders[r.Heirs.ID]; h != nil && !h.isEnding() {
+		if h := g.holders[r.Heirs.ID]; h != nil {
 			return g.addProcesses(h, r.Heirs.PIDs)
 		}
 	case r.Forget != 0:

@@ -32,11 +32,13 @@ type targetKey struct {
 	cgroup string
 }
 
-// addProcesses adds the processes that have these numbers now, and drops those that have ended.
+// addProcesses adds the processes that have these numbers now, and drops those that have ended. An
+// ending holder keeps all its targets, because its attempts use them.
 func (g *guard) addProcesses(h *holder, pids []int) (failed error) {
+	h.hasNewHeirs = true
 	for t := range h.targets {
 		// While the daemon lives, it names the children of a process before that ends.
-		if t.process != nil && !g.isTracking && errors.Is(unix.Kill(t.key.pid, 0), unix.ESRCH) {
+		if t.process != nil && !g.isTracking && !h.isEnding() && errors.Is(unix.Kill(t.key.pid, 0), unix.ESRCH) {
 			g.dropTarget(h, t)
 		}
 	}
