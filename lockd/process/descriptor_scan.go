@@ -23,6 +23,7 @@ type descriptorScan struct {
 	began     time.Time
 	byFile    map[File]map[uint32][]uint32 // the descriptors of each process
 	unread    []uint32                     // processes beyond the limits
+	extraRead int                          // how many descriptors readMore has counted
 	ancestors map[uint32][]uint32          // of those processes for which they were needed
 }
 
@@ -31,7 +32,7 @@ func scanDescriptors() *descriptorScan {
 	readsLeft := maxReadOfScan
 	for _, pid := range slices.Backward(List()) { // an heir is mostly among the newest
 		if readsLeft > 0 {
-			n := countScanned(pid)
+			n := countScanned(pid, maxReadOfProcess)
 			if readsLeft -= n; n <= maxReadOfProcess {
 				s.add(pid)
 				continue
@@ -42,14 +43,27 @@ func scanDescriptors() *descriptorScan {
 	return s
 }
 
-// countScanned counts up to one more than maxReadOfProcess.
-func countScanned(pid uint32) int {
+// readMore reads the unread processes, up to another maxReadOfScan descriptors, and reports whether
+// it has read any. It is the last step before a lock counts as stuck.
+func (s *descriptorScan) readMore() bool {
+	before := len(s.unread)
+	for len(s.unread) > 0 && s.extraRead <= maxReadOfScan {
+		if s.extraRead += countScanned(s.unread[0], maxReadOfScan-s.extraRead); s.extraRead <= maxReadOfScan {
+			s.add(s.unread[0])
+			s.unread = s.unread[1:]
+		}
+	}
+	return len(s.unread) < before
+}
+
+// countScanned counts up to one more than a limit.
+func countScanned(pid uint32, limit int) int {
 	dir, err := os.Open(processPath(pid, "/fd"))
 	if err != nil {
 		return 0
 	}
 	defer dir.Close()
-	names, _ := dir.Readdirnames(maxReadOfProcess + 1) // none if the process has ended
+	names, _ := dir.Readdirnames(limit + 1) // none if the process has ended
 	return len(names)
 }
 

@@ -399,6 +399,7 @@ func (k knownThreads) ActsAlone(tid uint32) bool { return k.alone != nil && k.al
 
 // TestCanRelease uses a read of a FIFO without a writer in place of a request to the daemon.
 func TestCanRelease(t *testing.T) {
+	const crowd = `ulimit -n 4096; for _ in {1..1100}; do exec {n}</dev/null; done; `
 	tests := []struct {
 		name  string
 		shell string
@@ -417,6 +418,11 @@ func TestCanRelease(t *testing.T) {
 		{"shell reads its child", "bash", `exec 9<>"$1" 8>&1; v=$(echo $BASHPID >&8; read x <"$2")`, 1, false},
 		{"pipeline", "bash", `exec 9<>"$1"; (echo $BASHPID; read x <"$2") | cat; true`, 1, false},
 		{"the pipe has another writer", "bash", `exec 9<>"$1" 8>&1; v=$(sleep 1000 9<&- & echo $BASHPID >&8; read x <"$2")`, 1, true},
+		{
+			"the other writer has many descriptors", "bash",
+			`exec 9<>"$1" 8>&1; v=$(` + crowd + `sleep 1000 9<&- & for ((; n > 9; n--)); do exec {n}<&-; done; echo $BASHPID >&8; read x <"$2")`, 1, true,
+		},
+		{"a bystander has many descriptors", "bash", `(` + crowd + `sleep 1000 &); exec 9<>"$1" 8>&1; v=$(echo $BASHPID >&8; read x <"$2")`, 1, false},
 		{"alarm", "bash", `exec 9<>"$1"; trap exit ALRM; echo $$; read x <"$2"`, 1, true},
 		{"gives way on a signal", "bash", `exec 9<>"$1"; trap 'exec 9<&-' USR1; (echo $BASHPID; read x <"$2") & wait`, 1, true},
 		{"cleans up at its exit", "bash", `exec 9<>"$1"; trap : EXIT; (echo $BASHPID; read x <"$2"); true`, 1, false},

@@ -73,9 +73,13 @@ func (m *Machine) Look(q Question) (isStuck bool, sleeps uint64) {
 		if !all(q.Descriptors, s.isOpenerStuck) || !all(q.Descriptors, s.isLockStuck) {
 			return false, 0
 		}
-		if len(s.free) == known { // else an assumption was wrong
-			return true, s.sleeps
+		if len(s.free) > known || (s.usesScan && m.scan.readMore()) {
+			continue // an assumption was wrong, or there are more processes to consider
 		}
+		if s.usesPipes && q.Rule == Certain && len(m.scan.unread) > 0 {
+			return false, 0 // one of them may have the other end of the pipe
+		}
+		return true, s.sleeps
 	}
 }
 
@@ -85,6 +89,8 @@ type look struct {
 	machine    *Machine
 	seen, free map[any]bool
 	sleeps     uint64 // a hash of how often each thread has gone to sleep
+
+	usesScan, usesPipes bool // the answer depends on the descriptors of other processes; on their pipes
 }
 
 func all[T any](list []T, holds func(T) bool) bool {
@@ -101,6 +107,7 @@ func (s *look) once(key any, isStuck func() bool) bool {
 }
 
 func (s *look) descriptors() *descriptorScan {
+	s.usesScan = true
 	if m := s.machine; m.scan == nil || m.scan.began.Before(s.Since) {
 		m.scan = scanDescriptors()
 	}
@@ -164,7 +171,7 @@ func (s *look) isWaitStuck(pid, tid uint32, kind waitKind) bool {
 		awaited = slices.DeleteFunc(childrenOf(pid), func(child uint32) bool { return !sameMemory(pid, child) })
 	case kind == waitPipe:
 		if pipe, isRead := awaitedPipe(tid); pipe != (File{}) {
-			awaited = s.descriptors().pipeEnds(pipe, isRead)
+			awaited, s.usesPipes = s.descriptors().pipeEnds(pipe, isRead), true
 		}
 	}
 	isStuck := func(other uint32) bool { return !hasEnded(other) && s.isProcessStuck(other) }

@@ -41,3 +41,17 @@ func TestShellThatWakesDuringTheSearchIsNotStuck(t *testing.T) {
 		t.Errorf("the shell counts as stuck, or has no second child: %d", other)
 	}
 }
+
+func TestUnreadProcessMayWriteToThePipe(t *testing.T) {
+	c := start(t, "bash", `exec 8>&1; v=$(echo $BASHPID >&8; exec sleep 1000)`)
+	waiter := c.number()
+	waitUntil(t, "the shell reads", func() bool { return readWaitKind(c.pid()) == waitPipe })
+	m := Machine{scan: scanDescriptors()}
+	m.scan.unread, m.scan.extraRead = []uint32{1}, maxReadOfScan+1
+	for rule, want := range map[Rule]bool{Certain: false, Likely: true} {
+		threads := knownThreads{waits: func(tid uint32) bool { return tid == waiter }}
+		if isStuck, _ := m.Look(Question{Descriptors: []Descriptor{{Opener: c.pid()}}, Waits: threads, Rule: rule}); isStuck != want {
+			t.Errorf("by rule %d the shell is stuck: %v", rule, isStuck)
+		}
+	}
+}
