@@ -1,6 +1,8 @@
 package process
 
 import (
+	"bytes"
+	"os"
 	"runtime"
 	"slices"
 
@@ -53,8 +55,13 @@ func parseOpenFlags(arch string, words [][]byte) (flags int, known bool) {
 	return int(uint32(parseHex(words[1+at]))), true
 }
 
-// renamingCalls are the system calls of the family of rename(2), by architecture.
-var renamingCalls = map[string][]uint64{"amd64": {82, 264, 316}, "arm64": {38, 276}}
+// renamingCalls are the system calls of the family of rename(2), by architecture. /proc does not
+// say whether a number is that of a 32-bit program. So this table and the next have only numbers
+// that cannot be mistaken for another kind of operation on a path.
+var renamingCalls = map[string][]uint64{
+	"amd64": {82, 264, 316 /* 32-bit: */, 38, 302, 353},
+	"arm64": {38, 276 /* 32-bit: */, 329, 382},
+}
 
 // Renames reports whether a thread is known to be in rename(2). The goroutine that reads the FUSE
 // device must not call it.
@@ -63,15 +70,20 @@ func Renames(tid uint32) bool {
 		return false
 	}
 	nr, _, _ := parseSystemCall(readCallerCall(tid))
-	return slices.Contains(renamingCalls[runtime.GOARCH], uint64(nr))
+	if slices.Contains(renamingCalls[runtime.GOARCH], uint64(nr)) {
+		return true
+	}
+	// A worker of io_uring(7) is in no system call, but root can see its stack in the kernel.
+	stack, _ := os.ReadFile(processPath(tid, "/stack"))
+	return bytes.Contains(stack, []byte("renameat"))
 }
 
 // lookingCalls are the system calls that look a path up and change nothing, by architecture: those
 // of the families of stat(2), access(2) and readlink(2), chdir(2), execve(2) and
 // inotify_add_watch(2).
 var lookingCalls = map[string][]uint64{
-	"amd64": {4, 6, 262, 332, 21, 269, 439, 89, 267, 80, 59, 254},
-	"arm64": {79, 291, 48, 439, 78, 49, 221, 27},
+	"amd64": {4, 6, 262, 332, 21, 269, 439, 89, 267, 80, 59, 254 /* 32-bit: */, 195, 196, 300, 383, 33, 307, 305, 12, 11, 292},
+	"arm64": {79, 291, 48, 439, 78, 49, 221, 27 /* 32-bit: */, 195, 196, 327, 397, 334, 85, 332, 12, 11, 317},
 }
 
 // OnlyLooksUp reports whether a thread is known to be in a system call that looks a path up and

@@ -3,6 +3,8 @@ package process
 import (
 	"bytes"
 	"os"
+	"runtime"
+	"slices"
 	"strconv"
 	"time"
 
@@ -17,8 +19,15 @@ func WaitsForOFD(tid uint32) bool {
 	if tid == 0 {
 		return false
 	}
-	nr, _, cmd := parseSystemCall(readCallerCall(tid))
-	return nr == unix.SYS_FCNTL && cmd == unix.F_OFD_SETLKW
+	// Only fcntl(2) sends such a request, and a 32-bit program has other numbers for it.
+	_, _, cmd := parseSystemCall(readCallerCall(tid))
+	return cmd == unix.F_OFD_SETLKW
+}
+
+// watchingCalls are inotify_add_watch(2) and fanotify_mark(2), in the manner of renamingCalls.
+var watchingCalls = map[string][]uint64{
+	"amd64": {254, 301 /* 32-bit: */, 292, 339},
+	"arm64": {27, 263 /* 32-bit: */, 317, 368},
 }
 
 // AddsWatch reports whether a thread is in inotify_add_watch(2) or fanotify_mark(2). It returns
@@ -29,7 +38,7 @@ func AddsWatch(tid uint32) bool {
 		return false
 	}
 	nr, _, _ := parseSystemCall(readCallerCall(tid))
-	return nr == unix.SYS_INOTIFY_ADD_WATCH || nr == unix.SYS_FANOTIFY_MARK
+	return slices.Contains(watchingCalls[runtime.GOARCH], uint64(nr))
 }
 
 // sleepDelay is the longest time that a thread may take from sending a request to sleeping until

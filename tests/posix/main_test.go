@@ -27,6 +27,7 @@ func TestMain(m *testing.M) {
 		"actor":           actor.Program,
 		"compare-calls":   compareCallsProgram,
 		"concurrent-task": concurrentTaskProgram,
+		"uring-rename":    uringRenameProgram,
 	})
 }
 

@@ -8,13 +8,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ring is an io_uring(7) for one read at a time. The kernel reads files through other code there
+// ring is an io_uring(7) for one operation at a time. The kernel reads files through other code there
 // than for read(2).
 type ring struct {
 	fd     int
 	params ringParams
 	queues []byte
-	entry  *readEntry
+	entry  *ringEntry
 }
 
 // ringParams is struct io_uring_params, which has the offsets in the queues.
@@ -24,8 +24,8 @@ type ringParams struct {
 	completion struct{ head, tail, mask, entries, overflow, cqes, flags, _, _, _ uint32 }
 }
 
-// readEntry is struct io_uring_sqe.
-type readEntry struct {
+// ringEntry is struct io_uring_sqe.
+type ringEntry struct {
 	opcode, flags uint8
 	ioprio        uint16
 	fd            int32
@@ -36,7 +36,7 @@ type readEntry struct {
 }
 
 func newRing() (*ring, error) {
-	const opRead, offEntries = 22, 0x10000000
+	const offEntries = 0x10000000
 	r := &ring{}
 	fd, _, errno := unix.Syscall(unix.SYS_IO_URING_SETUP, 1, uintptr(unsafe.Pointer(&r.params)), 0)
 	if errno != 0 {
@@ -51,8 +51,7 @@ func newRing() (*ring, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.entry = (*readEntry)(unsafe.Pointer(&entries[0]))
-	r.entry.opcode = opRead
+	r.entry = (*ringEntry)(unsafe.Pointer(&entries[0]))
 	return r, nil
 }
 
@@ -60,12 +59,33 @@ func (r *ring) at(offset uint32) *uint32 { return (*uint32)(unsafe.Pointer(&r.qu
 
 // pread is pread(2).
 func (r *ring) pread(fd int, buf []byte, off int64) (int, error) {
-	const getEvents, sizeOfCompletion, result = 1, 16, 8
+	const opRead = 22
 	var pinned runtime.Pinner
 	start := unsafe.SliceData(buf) // buf may be empty
 	pinned.Pin(start)
 	defer pinned.Unpin()
-	r.entry.fd, r.entry.off, r.entry.addr, r.entry.len = int32(fd), off, uintptr(unsafe.Pointer(start)), uint32(len(buf))
+	return r.submit(ringEntry{opcode: opRead, fd: int32(fd), off: off, addr: uintptr(unsafe.Pointer(start)), len: uint32(len(buf))})
+}
+
+// rename is rename(2).
+func (r *ring) rename(from, to string) error {
+	const opRenameAt = 35
+	var pinned runtime.Pinner
+	defer pinned.Unpin()
+	address := func(path string) uintptr {
+		start := unsafe.SliceData(append([]byte(path), 0))
+		pinned.Pin(start)
+		return uintptr(unsafe.Pointer(start))
+	}
+	cwd := int32(unix.AT_FDCWD)
+	_, err := r.submit(ringEntry{opcode: opRenameAt, fd: cwd, addr: address(from), len: uint32(cwd), off: int64(address(to))})
+	return err
+}
+
+// submit carries out an operation, and returns its result.
+func (r *ring) submit(e ringEntry) (int, error) {
+	const getEvents, sizeOfCompletion, result = 1, 16, 8
+	*r.entry = e
 	atomic.AddUint32(r.at(r.params.submission.tail), 1)
 	head := r.at(r.params.completion.head)
 	for toSubmit := uintptr(1); atomic.LoadUint32(r.at(r.params.completion.tail)) == *head; {
