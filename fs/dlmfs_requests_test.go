@@ -88,3 +88,27 @@ func TestMakingNameOfOtherHostNeedsPermission(t *testing.T) {
 		}
 	}
 }
+
+func TestFailedMoveInAnotherViewLeavesTheNames(t *testing.T) {
+	r := newRig(t)
+	domain := r.makeDomain(0o666)
+	r.wantStatus("chmod", r.lock.SetAttr(nil, &fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{
+		InHeader: header(domain, 0), Valid: fuse.FATTR_MODE, Mode: 0o777,
+	}}, new(fuse.AttrOut)), fuse.OK)
+	h := header(rootIno, 7)
+	r.wantStatus("lookup", r.dlmfs.Lookup(nil, &h, "domain", new(fuse.EntryOut)), fuse.OK)
+	r.lookup(r.dlmfs, domain, "666")
+
+	move := fuse.RenameIn{InHeader: header(rootIno, 0), Newdir: rootIno}
+	r.wantStatus("rename", r.lock.Rename(nil, &move, "domain", "other"), fuse.EBUSY)
+	if locks := r.host.Locks(domain); !r.dlmfs.isListed(domain) || len(locks) != 1 || locks[0].UID != 7 {
+		t.Errorf("the domain is listed: %v; its locks are %+v", r.dlmfs.isListed(domain), locks)
+	}
+
+	h = header(domain, 0)
+	r.wantStatus("unlink", r.lock.Unlink(nil, &h, "666"), fuse.OK)
+	r.wantStatus("rename", r.lock.Rename(nil, &move, "domain", "other"), fuse.OK)
+	if locks := r.host.Locks(domain); r.dlmfs.isListed(domain) || len(locks) != 0 {
+		t.Errorf("after the move the domain is listed: %v; its locks are %+v", r.dlmfs.isListed(domain), locks)
+	}
+}

@@ -179,7 +179,7 @@ func (f *FS) Rmdir(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status
 	return st
 }
 
-// retryBusy calls operation, and once more if a file was in use that need not be:
+// retryBusy calls operation, and again if a file was in use that need not be:
 //
 //   - A descriptor of another mount was closed, but its RELEASE has not been handled yet. The
 //     kernel does not order the requests of different mounts.
@@ -195,9 +195,14 @@ func (f *FS) retryBusy(h *fuse.InHeader, names []inotify.Name, operation func() 
 			files = append(files, n.Ino)
 		}
 	}
-	waited := f.awaitOtherMounts(f.call(h, nil), files...)
-	if f.hostMounts.dlmfsNames.ReleaseUnused(files) || waited {
-		return operation()
+	if f.awaitOtherMounts(f.call(h, nil), files...) {
+		st = operation()
+	}
+	if st == fuse.Status(syscall.EBUSY) {
+		f.hostMounts.dlmfsNames.RetryUnlocked(f.call(h, nil), files, func() bool {
+			st = operation()
+			return st == fuse.OK
+		})
 	}
 	return st
 }

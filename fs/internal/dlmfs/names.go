@@ -234,16 +234,30 @@ func (d *Names) isCurrent(ino uint64, n *nameEntry) bool {
 	return d.names[ino] == n
 }
 
-// ReleaseUnused releases those of the names that no program of this host uses, so that a program
-// can remove or move them through another view. It reports whether there were any.
-func (d *Names) ReleaseUnused(inos []uint64) (any bool) {
+// RetryUnlocked releases the locks of those names that no program of this host uses, and repeats an
+// operation that removes or moves them through another view. The host keeps the names unless the
+// operation succeeds. If there is no such name, RetryUnlocked does nothing.
+func (d *Names) RetryUnlocked(c *lockd.Call, inos []uint64, operation func() (ok bool)) {
+	users := map[uint64]uint32{}
 	for _, ino := range inos {
-		if d.Has(ino) && !d.IsInUse(ino) {
-			d.Release(ino)
-			any = true
+		d.mu.Lock()
+		n := d.names[ino]
+		d.mu.Unlock()
+		if n != nil && !d.IsInUse(ino) {
+			if lock, isHeld := d.host.DescribeLock(&n.lock); isHeld {
+				users[ino] = lock.UID
+				d.host.Release(&n.lock)
+			}
 		}
 	}
-	return any
+	ok := len(users) > 0 && operation()
+	for ino, uid := range users {
+		if ok {
+			d.Release(ino)
+		} else if d.Has(ino) {
+			d.Acquire(&lockd.Call{UID: uid, Park: c.ParkOnce}, ino, false)
+		}
+	}
 }
 
 // Release ends this host's part in a name, as if it had never looked the name up.
