@@ -1,12 +1,14 @@
 package fs
 
 import (
+	"slices"
 	"strconv"
 	"testing"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
 )
 
 func TestKernelCachesNoNameAfterInvalidationWasDropped(t *testing.T) {
@@ -29,4 +31,44 @@ func TestKernelCachesNoNameAfterInvalidationWasDropped(t *testing.T) {
 		q.Entry(1, rootIno, strconv.Itoa(i), 0)
 	}
 	expect(false)
+}
+
+// See TestInvalidationDoesNotOvertakeTheReplyWithANewInode in package conn for the kernel's side.
+func TestInvalidationOfAttributesWaitsForALookupOfTheNode(t *testing.T) {
+	r := newRig(t)
+	q := invalidation.New(func(*invalidation.Invalidation) {}) // not started, so it writes nothing
+	r.dlmfs.invalidations = q
+	r.hostMounts.add(r.dlmfs)
+	expect := func(change string, node, dir uint64) {
+		t.Helper()
+		r.host.AwaitObservers(func() {})
+		if !slices.ContainsFunc(q.Pending(), func(p invalidation.Pending) bool { return p.Ino == node && p.At.Parent == dir }) {
+			t.Errorf("after %s no invalidation of %#x waits for directory %d: %+v", change, node, dir, q.Pending())
+		}
+	}
+	touch := func(node uint64) {
+		in := fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{InHeader: header(node, 0), Valid: fuse.FATTR_MTIME, Mtime: 1}}
+		r.wantStatus("touch", r.posix.SetAttr(nil, &in, new(fuse.AttrOut)), fuse.OK)
+	}
+	dir := r.makeDomain()
+	before := r.host.View().Node(dir)
+	makeFile := func(name string) uint64 {
+		var out fuse.EntryOut
+		r.wantStatus("mknod", r.posix.Mknod(nil, &fuse.MknodIn{InHeader: header(dir, 0), Mode: 0o644}, name, &out), fuse.OK)
+		return out.NodeId
+	}
+
+	// This change finds the directory unknown, although a LOOKUP has already read it.
+	file := makeFile("a")
+	var reply fuse.EntryOut
+	r.dlmfs.fillEntry(&reply, dir, before)
+	if sec, nsec := splitTime(r.host.View().Node(dir).Mtime); reply.Mtime != sec || reply.Mtimensec != nsec {
+		t.Error("the reply has the time from before a change that caused no invalidation")
+	}
+	makeFile("b")
+	expect("a new name", dir, rootIno)
+	touch(file)
+	expect("touching the file", file, dir)
+	touch(dir)
+	expect("touching the directory", dir|nodeid.LockFileBit, dir)
 }

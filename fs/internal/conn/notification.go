@@ -116,10 +116,8 @@ func (w *notificationWriter) isConnected() bool { return errors.Is(w.dropAttribu
 func (w *notificationWriter) invalidate(v *invalidation.Invalidation) {
 	var err error
 	switch v.Kind {
-	case invalidation.Inode:
-		err = w.InvalInode(v.Ino, v.Offset, v.Length)
-	case invalidation.Value:
-		err = w.invalidateValue(v)
+	case invalidation.Inode, invalidation.Value:
+		err = w.invalidateInode(v)
 	case invalidation.Entry:
 		// If the directory is not cached, neither is the name. That check needs no other thread.
 		if !errors.Is(w.dropAttributes(v.Ino), unix.ENOENT) {
@@ -131,24 +129,25 @@ func (w *notificationWriter) invalidate(v *invalidation.Invalidation) {
 	}
 }
 
-// invalidateValue drops the pages and attributes of a file.
+// invalidateInode drops the attributes and a range of the pages of an inode.
 //
 // The reply to a LOOKUP from before the change may still be on its way. The kernel has not cached
-// the file then, and would afterwards take the old size from that reply. It holds the directory's
-// lock until it has done so, and the invalidation of an entry waits for that lock. So after such an
-// invalidation the file is either cached, or the kernel will get it from a later LOOKUP.
-func (w *notificationWriter) invalidateValue(v *invalidation.Invalidation) error {
+// the inode then, and would afterwards take the old attributes from that reply. It holds the
+// directory's lock until it has done so, and the invalidation of an entry waits for that lock. So
+// after such an invalidation the inode is either cached, or the kernel will get it from a later
+// LOOKUP. The entry "." is never cached, so its invalidation has no other effect.
+func (w *notificationWriter) invalidateInode(v *invalidation.Invalidation) error {
 	var b [outHeaderSize + 24]byte
-	message := putInvalInode(b[:], v.Ino, 0, 0)
+	message := putInvalInode(b[:], v.Ino, v.Offset, v.Length)
 	putOutHeader(message, len(message), codeInvalInode, 0)
 	err := w.device.notify(message)
-	if errors.Is(err, unix.ENOENT) && v.At.Parent != 0 && w.HasInode(v.At.Parent) {
-		if err := w.InvalEntry(v.At.Parent, v.At.Name, ExpireOnly); err != nil {
+	if errors.Is(err, unix.ENOENT) && v.Dir != 0 && w.HasInode(v.Dir) {
+		if err := w.InvalEntry(v.Dir, ".", ExpireOnly); err != nil {
 			return err
 		}
 		err = w.device.notify(message)
 	}
-	if w.valueObserver != nil && errors.Is(err, unix.ENOENT) {
+	if v.Kind == invalidation.Value && w.valueObserver != nil && errors.Is(err, unix.ENOENT) {
 		w.valueObserver.ValueUnknown(v.Ino)
 	}
 	return ignoreNotCached(err)

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -41,5 +42,31 @@ func TestInvalidationAfterUnmountIsNoError(t *testing.T) {
 	}
 	if log.Len() != 0 {
 		t.Errorf("the log after the unmount:\n%s", &log)
+	}
+}
+
+// The attributes change while the reply that gives the kernel the inode is on its way.
+func TestInvalidationDoesNotOvertakeTheReplyWithANewInode(t *testing.T) {
+	gate := make(chan struct{})
+	m := serveTest(t, func(fs *testFS, _ *Options) { fs.valid, fs.mknodGate = time.Hour, gate })
+	maker := m.shell(`python3 -SIc 'import os; os.mknod("new")'`)
+	m.await("mknod new")
+	m.fs.mu.Lock()
+	file := m.fs.file("new")
+	m.fs.mu.Unlock()
+
+	q := m.loop.Invalidations()
+	q.InodeIn(1, fuse.FUSE_ROOT_ID, file.ino, -1, 0)
+	if q.Wait(1, nil, 50*time.Millisecond) {
+		t.Error("the invalidation was written before the kernel had the inode")
+	}
+	close(gate)
+	maker.must()
+	q.Wait(1, nil, limit)
+	m.fs.mu.Lock()
+	file.mtime = 2
+	m.fs.mu.Unlock()
+	if got := m.shell("stat -c %Y new").must(); got != "2\n" {
+		t.Errorf("the kernel shows the time %q", got)
 	}
 }

@@ -100,10 +100,10 @@ func (q *Queue) takeUnmarked(index uint64) map[uint64]bool {
 	if inodes == nil {
 		inodes = make(map[uint64]bool)
 		for _, v := range slices.Concat(q.unwritten, q.queue) {
-			inodes[v.Ino] = true
+			v.addInodes(inodes)
 		}
 		if q.writing != nil {
-			inodes[q.writing.Ino] = true
+			q.writing.addInodes(inodes)
 		}
 	}
 	q.overdue.Store(max(q.overdue.Load(), index))
@@ -111,6 +111,15 @@ func (q *Queue) takeUnmarked(index uint64) map[uint64]bool {
 		q.unmarked = make(map[uint64]bool)
 	}
 	return inodes
+}
+
+// addInodes adds the inodes of an invalidation to a set for MarkOverdue. The kernel cannot drop the
+// attributes of an inode that it is still looking up, but every path to it leads through Dir.
+func (v *Invalidation) addInodes(set map[uint64]bool) {
+	set[v.Ino] = true
+	if v.Dir != 0 {
+		set[v.Dir] = true
+	}
 }
 
 // Overdue returns the highest index of MarkOverdue, or 0 if all invalidations up to it are written.

@@ -52,7 +52,7 @@ type Pending struct {
 	Name           string
 	Offset, Length int64
 	Flags          uint32
-	At             Name
+	At             Name // its Parent is Dir
 	Index          uint64
 	// for dropped invalidations: the time until the kernel's cache has expired
 	ExpiresIn time.Duration
@@ -64,7 +64,7 @@ func (q *Queue) Pending() (list []Pending) {
 	defer q.mu.Unlock()
 	for _, part := range [][]*Invalidation{q.unwritten, q.queue} {
 		for _, v := range part {
-			list = append(list, Pending{v.Kind, v.Ino, v.Name, v.Offset, v.Length, v.Flags, v.At, v.index, 0})
+			list = append(list, Pending{v.Kind, v.Ino, v.Name, v.Offset, v.Length, v.Flags, Name{Parent: v.Dir}, v.index, 0})
 		}
 	}
 	if q.expiry.lowestDropped != noIndex {
@@ -83,7 +83,7 @@ func (q *Queue) Add(list []Pending) {
 			q.drop(p.Index)
 			continue
 		}
-		q.push(&Invalidation{subject: subject{p.Kind, p.Ino, p.Name}, Offset: p.Offset, Length: p.Length, Flags: p.Flags, At: p.At, index: p.Index})
+		q.push(&Invalidation{subject: subject{p.Kind, p.Ino, p.Name, p.At.Parent}, Offset: p.Offset, Length: p.Length, Flags: p.Flags, index: p.Index})
 	}
 	q.endWaits() // the dropped ones may have expired
 }

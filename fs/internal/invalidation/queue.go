@@ -79,6 +79,8 @@ type subject struct {
 	Kind Kind
 	Ino  uint64 // the inode; for Entry the directory
 	Name string // for Entry
+	// for Inode and Value: the directory in which the kernel may be looking the inode up, or 0
+	Dir uint64
 }
 
 // Invalidation is one notification to the kernel.
@@ -87,7 +89,6 @@ type Invalidation struct {
 	// for Inode: the range of pages; Offset -1: only the attributes; Length 0: to the end
 	Offset, Length int64
 	Flags          uint32 // for Entry
-	At             Name   // for Value: a name of the file
 
 	index uint64 // of the log entry that caused it, or 0
 	// the lowest index of those that were taken with it and come after it, or noIndex
@@ -132,14 +133,20 @@ func NewClosed() *Queue {
 // length bytes (0: to the end). Offset -1 leaves the pages. Two different ranges of one inode
 // become the whole file.
 func (q *Queue) Inode(index, ino uint64, offset, length int64) {
-	q.add(&Invalidation{subject: subject{Kind: Inode, Ino: ino}, index: index, Offset: offset, Length: length})
+	q.InodeIn(index, 0, ino, offset, length)
+}
+
+// InodeIn is Inode for an inode that the kernel may be looking up in a directory. The reply to that
+// LOOKUP or READDIRPLUS can have the attributes from before the change, so the invalidation must
+// not overtake it.
+func (q *Queue) InodeIn(index, dir, ino uint64, offset, length int64) {
+	q.add(&Invalidation{subject: subject{Kind: Inode, Ino: ino, Dir: dir}, index: index, Offset: offset, Length: length})
 }
 
 // Value queues the invalidation of the pages and attributes of a file whose value was changed by
-// another host or through another mount. at is a name of the file: a LOOKUP of it may be under way,
-// whose reply carries the attributes before the change.
-func (q *Queue) Value(index, ino uint64, at Name) {
-	q.add(&Invalidation{subject: subject{Kind: Value, Ino: ino}, index: index, At: at})
+// another host or through another mount. dir is as for InodeIn.
+func (q *Queue) Value(index, dir, ino uint64) {
+	q.add(&Invalidation{subject: subject{Kind: Value, Ino: ino, Dir: dir}, index: index})
 }
 
 // Entry queues the invalidation of a name in a directory.
@@ -252,7 +259,7 @@ func (q *Queue) push(v *Invalidation) {
 		q.bySubject[v.subject] = v
 		q.queue = append(q.queue, v)
 		if q.unmarked != nil {
-			q.unmarked[v.Ino] = true
+			v.addInodes(q.unmarked)
 		}
 	}
 	if v.index != 0 {
@@ -278,7 +285,6 @@ func (v *Invalidation) merge(w *Invalidation) {
 		v.index = min(v.index, w.index)
 	}
 	v.Flags &= w.Flags
-	v.At = w.At
 	switch {
 	case w.Offset < 0: // an invalidation of pages drops the attributes too
 	case v.Offset < 0:

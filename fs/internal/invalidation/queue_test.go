@@ -108,6 +108,8 @@ func TestOverdueInodeIsDroppedOnceUntilItMayBeCachedAgain(t *testing.T) {
 		mustDrop(1)
 		gate <- struct{}{} // nothing is overdue after this write
 		mustDrop(3, 8, 9)
+		r.InodeIn(4, 10, 11, -1, 0)
+		mustDrop(4, 10, 11)
 	})
 }
 
