@@ -113,6 +113,8 @@ func topicsOf(cmd *cobra.Command) []string {
 		return []string{"running", "cron"}
 	case "convert", "token", "check", "ls", "top", "why", "revoke", "deadlocks":
 		return []string{"locks"}
+	case "jobs":
+		return []string{"cron"}
 	case "value", "commit", "notices", "events":
 		return []string{"values"}
 	case "mount":

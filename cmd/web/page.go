@@ -19,6 +19,7 @@ type Page struct {
 	Facts    []Fact    `json:"facts"`
 	Hosts    []Host    `json:"hosts"`
 	Locks    *Locks    `json:"locks"` // nil: the page must not show names of files and processes
+	Jobs     *Jobs     `json:"jobs"`  // nil for the same reason
 }
 
 // Fact is one line of the first table.

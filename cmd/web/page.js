@@ -98,6 +98,19 @@ function showHeld(locks) {
 	setText(find("held-text"), text);
 }
 
+function showJobs(jobs) {
+	const when = (time) => (time ? new Date(time).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "short" }) : "");
+	fillTable(find("jobs"), jobs.list.map((j) => ({
+		cells: [pathCell(j), j.state, j.host ?? "", when(j.started), "took-seconds" in j ? formatAge(j["took-seconds"]) : "",
+			String(j.exit ?? ""), when(j["last-success"])],
+		bad: j["needs-attention"],
+	})));
+	const bad = jobs.list.filter((j) => j["needs-attention"]).length;
+	let text = jobs.list.length === 0 ? "None that every user may read." : `${count(bad, "job needs", "jobs need")} attention.`;
+	if (jobs.more) text += " There are more jobs than this page shows; lockfs jobs lists all.";
+	setText(find("jobs-text"), text);
+}
+
 function showHosts(hosts) {
 	fillTable(find("hosts"), hosts.map((h) => {
 		const left = h["lease-seconds"] ?? 0, ttl = h["ttl-seconds"] ?? 0;
@@ -128,6 +141,7 @@ function show(status) {
 		showDeadlocks(locks.deadlocks);
 		showHeld(locks);
 	}
+	if (status.jobs) showJobs(status.jobs);
 	showHosts(status.hosts);
 	fillTable(find("facts"), status.facts.map((f) => ({ cells: [f.name, f.value] })));
 	for (const age of document.querySelectorAll("time")) setText(age, formatAge((Date.parse(status.time) - Date.parse(age.dateTime)) / 1000));

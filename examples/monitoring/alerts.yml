@@ -121,6 +121,21 @@ groups:
             one. The daemon needs no restart.
             See the page Set up a cluster of the manual.
 
+      - alert: LockfsJobNeedsAttention
+        # A host that is cut off still shows old outcomes, so it does not count.
+        expr: >-
+          max by (job, state, uid) (
+            lockfs_jobs{state=~"failed|interrupted|overdue"} unless on (job, instance) lockfs_leader_known == 0
+          ) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Scheduled jobs of user {{ $labels.uid }} in {{ $labels.job }}: {{ $value }} {{ $labels.state }}'
+          description: >-
+            On any host, lockfs jobs shows which job it is, where it ran and its exit code. The alert clears when the job runs again
+            and succeeds. To retire a job, remove its file.
+            See the page Scripts and cron jobs of the manual.
+
       - alert: LockfsLongWait
         expr: lockfs_longest_wait_seconds > 3600
         labels:

@@ -277,6 +277,69 @@ tests:
                   one. The daemon needs no restart.
                   See the page Set up a cluster of the manual.
 
+  - name: LockfsJobNeedsAttention fires for each bad state, and clears although a host that is cut off lags behind
+    interval: 1m
+    input_series:
+      - series: lockfs_jobs{job="lockfs", instance="10.0.0.1:7422", state="failed", uid="0"}
+        values: 1 0 0 0
+      - series: lockfs_jobs{job="lockfs", instance="10.0.0.1:7422", state="interrupted", uid="0"}
+        values: 0 1 0 0
+      - series: lockfs_jobs{job="lockfs", instance="10.0.0.1:7422", state="overdue", uid="0"}
+        values: 0 0 1 0
+      - series: lockfs_jobs{job="lockfs", instance="10.0.0.1:7422", state="unknown", uid="0"}
+        values: 1x3
+      - series: lockfs_jobs{job="lockfs", instance="10.0.0.1:7422", state="ok", uid="0"}
+        values: 0 0 0 1
+      - series: lockfs_jobs{job="lockfs", instance="10.0.0.2:7422", state="failed", uid="0"}
+        values: 1x3
+      - series: lockfs_leader_known{job="lockfs", instance="10.0.0.2:7422"}
+        values: 1 0 0 0
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: LockfsJobNeedsAttention
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              job: lockfs
+              state: failed
+              uid: "0"
+            exp_annotations:
+                summary: 'Scheduled jobs of user 0 in lockfs: 1 failed'
+                description: >-
+                  On any host, lockfs jobs shows which job it is, where it ran and its exit code. The alert clears when the job runs again
+                  and succeeds. To retire a job, remove its file.
+                  See the page Scripts and cron jobs of the manual.
+      - eval_time: 1m
+        alertname: LockfsJobNeedsAttention
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              job: lockfs
+              state: interrupted
+              uid: "0"
+            exp_annotations:
+                summary: 'Scheduled jobs of user 0 in lockfs: 1 interrupted'
+                description: >-
+                  On any host, lockfs jobs shows which job it is, where it ran and its exit code. The alert clears when the job runs again
+                  and succeeds. To retire a job, remove its file.
+                  See the page Scripts and cron jobs of the manual.
+      - eval_time: 2m
+        alertname: LockfsJobNeedsAttention
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              job: lockfs
+              state: overdue
+              uid: "0"
+            exp_annotations:
+                summary: 'Scheduled jobs of user 0 in lockfs: 1 overdue'
+                description: >-
+                  On any host, lockfs jobs shows which job it is, where it ran and its exit code. The alert clears when the job runs again
+                  and succeeds. To retire a job, remove its file.
+                  See the page Scripts and cron jobs of the manual.
+      - eval_time: 3m
+        alertname: LockfsJobNeedsAttention
+
   - name: LockfsLongWait
     interval: 1m
     input_series:

@@ -7,10 +7,12 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // Attribute is the name of the extended attribute that holds the Record.
-const Attribute = "user.lockfs-job"
+const Attribute = state.XattrJob
 
 // MaxText is the largest size of a record, and how much of a value is parsed.
 const MaxText = 1024

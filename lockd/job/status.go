@@ -81,6 +81,14 @@ func (s Status) State(now time.Time) State {
 	return s.Outcome
 }
 
+// Duration returns how long the last run took, or has taken so far.
+func (s Status) Duration(now time.Time) (d time.Duration, isKnown bool) {
+	if s.Outcome == Running {
+		return max(0, now.Sub(s.Start.Time)), true
+	}
+	return max(0, s.End.Sub(s.Start.Time)), !s.End.IsZero()
+}
+
 // NextRecord returns the record for a new run. The caller holds the lock.
 func (f File) NextRecord(period string, start Start, overdueAfter time.Duration) Record {
 	last := f.Status()

@@ -111,7 +111,7 @@ func (g *commandGenerator) randomRemoval() proto.Message {
 
 func (g *commandGenerator) randomAttribute() proto.Message {
 	ino, holdsLock := pick(g, g.busyNode(), g.randomNode()), g.state.Level() >= 4 && g.oneIn(2)
-	name := pick(g, XattrLockDelay, XattrLockDelay, XattrEphemeral, XattrReaderLocks, XattrSlots, XattrFence, "user.x")
+	name := pick(g, XattrLockDelay, XattrLockDelay, XattrEphemeral, XattrReaderLocks, XattrSlots, XattrFence, XattrJob)
 	value := pick(g, "1", "1", "0", "20")
 	if name == XattrFence {
 		value = pick(g, "kill", "reset")

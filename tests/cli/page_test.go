@@ -38,6 +38,8 @@ func TestPage(t *testing.T) {
 		t.Errorf("a name that is not UTF-8 is lost in %s", status)
 	}
 
+	checkJobsOnPage(t, b, d, func(path string) string { return a.get(path) })
+
 	// A child of each of two shells waits for the other shell's lock. The shells could still let
 	// go, so the deadlock lasts.
 	for _, script := range []string{"first=one second=two", "first=two second=one"} {

@@ -43,6 +43,7 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 	}
 	if names {
 		p.Locks = web.PublicLocks(v, a.Mounts, filter, p.Made)
+		p.Jobs = web.PublicJobs(v, a.Mounts, filter, p.Made)
 	}
 	return p
 }

@@ -77,6 +77,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 	g.send(longestWait, s.Host.LongestWait().Seconds())
 	g.sendState(s)
 	g.sendUsers(s.Host)
+	g.sendJobs(s.Host.View())
 	g.sendLog(s)
 	g.sendFencing(s.Fence.Status())
 	for i, m := range s.Mounts {

@@ -15,6 +15,7 @@
 //	control                              command.go
 //	status, digest, metrics, events      status.go
 //	deadlocks, history, snapshot         deadlocks.go, history.go, snapshot.go
+//	jobs                                 jobs.go
 //	hosts/, tree/                        hosts.go, tree.go
 //	the key=value format of the files    key_value.go
 //	what the next daemon takes over      handover.go

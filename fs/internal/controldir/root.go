@@ -47,6 +47,7 @@ func rootEntries(o *Options) []rootEntry {
 		{"history", historyFile{}, true},
 		// hosts/NAME: one file for each host of the cluster
 		{hostsName, hostsDir{}, o.Hosts != nil},
+		{"jobs", jobsFile{}, true},                      // the scheduled jobs
 		{"metrics", metricsFile{}, o.Metrics != nil},    // the metrics of the daemon
 		{"snapshot", snapshotFile{}, o.Snapshot != nil}, // the whole state
 		{"status", statusFile{}, true},                  // the state of this host

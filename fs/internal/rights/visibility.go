@@ -36,6 +36,14 @@ func (v Visibility) CanStat(ino uint64) bool {
 	return true
 }
 
+// CanRead reports whether the user could open a file for reading.
+func (v Visibility) CanRead(n *state.Node) bool {
+	if v.User.UID == everybody {
+		return n.Perm&0o444 == 0o444 && v.CanStat(n.Ino)
+	}
+	return v.User.OnNode(n).Include(Read) && v.CanStat(n.Ino)
+}
+
 // Resolve returns the node of a path in the tree, nil if there is none. isHidden is true if the
 // user may not search a directory on the way; it does not depend on what is below that directory.
 func (v Visibility) Resolve(path string) (n *state.Node, isHidden bool) {

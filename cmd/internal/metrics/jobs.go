@@ -1,0 +1,28 @@
+package metrics
+
+import (
+	"strconv"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/job"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// Anyone may read metrics, so this one names no paths.
+var jobs = gauge("jobs", "Scheduled jobs of the cluster, by their state and the owner of their file.", "state", "uid")
+
+// sendJobs sends a count for every state, for root and for each user that owns a job.
+func (g collection) sendJobs(v *state.View) {
+	counts, now := map[uint32]map[job.State]uint64{0: {}}, time.Now()
+	for n := range v.JobFiles() {
+		if counts[n.UID] == nil {
+			counts[n.UID] = map[job.State]uint64{}
+		}
+		counts[n.UID][job.StatusOf(v, n).State(now)]++
+	}
+	for uid, byState := range counts {
+		for _, s := range job.States {
+			g.sendCount(jobs, byState[s], string(s), strconv.FormatUint(uint64(uid), 10))
+		}
+	}
+}

@@ -1,0 +1,68 @@
+package controldir
+
+import (
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/job"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// jobsFile is .lockfs/jobs: a line `job` for each scheduled job whose file the reader may read. If
+// the jobs of one owner exceed maxJobsText, a line `omitted` stands for the rest of them.
+type jobsFile struct{ publicFile }
+
+// maxJobsText is enough for about 20,000 jobs. It applies to each owner, so that one user cannot
+// crowd out the jobs of another.
+const maxJobsText = 4 << 20
+
+func (jobsFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
+	leave, errno := f.options.Shared.listingTurns.Enter(c)
+	if errno != 0 {
+		return nil, errno
+	}
+	defer leave()
+	var text []byte
+	v, now, reader := f.host.View(), time.Now(), f.options.Rights.VisibilityOf(c)
+	bytesByOwner := map[uint32]int{}
+	for n := range v.JobFiles() {
+		if bytesByOwner[n.UID] > maxJobsText || !reader.CanRead(n) {
+			continue
+		}
+		line := jobLine(v, n, now)
+		if bytesByOwner[n.UID] += len(line); bytesByOwner[n.UID] > maxJobsText {
+			line = keyValueWords("omitted")
+			line.add("uid", strconv.FormatUint(uint64(n.UID), 10))
+		}
+		text = append(append(text, line...), '\n')
+	}
+	return &virtualfile.Text{Bytes: text}, 0
+}
+
+func jobLine(v *state.View, n *state.Node, now time.Time) keyValueWords {
+	s, w := job.StatusOf(v, n), keyValueWords("job")
+	addTime := func(key string, t time.Time) {
+		if !t.IsZero() {
+			w.add(key, t.UTC().Format(time.RFC3339))
+		}
+	}
+	w.add("path", v.Path(n.Ino))
+	w.add("state", string(s.State(now)))
+	w.add("uid", strconv.FormatUint(uint64(n.UID), 10))
+	w.add("period", s.Period)
+	w.add("host", s.Start.Host)
+	addTime("started", s.Start.Time)
+	addTime("ended", s.End)
+	if took, ok := s.Duration(now); ok {
+		w.add("took-seconds", strconv.FormatInt(int64(took/time.Second), 10))
+	}
+	if !s.End.IsZero() {
+		w.add("exit", strconv.Itoa(s.ExitCode))
+	}
+	addTime("last-success", s.LastSuccess)
+	addTime("overdue", s.Overdue)
+	return w
+}

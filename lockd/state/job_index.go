@@ -1,0 +1,60 @@
+package state
+
+import (
+	"errors"
+	"iter"
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/state/internal/ordered"
+)
+
+// XattrJob is the attribute in which `lockfs run --once-per` records a job's outcome; see package
+// job. It is an ordinary attribute. The state only keeps an index of the files that have it, which
+// is not part of snapshots and costs no steps.
+const XattrJob = "user.lockfs-job"
+
+// JobFiles returns the files in the tree that have XattrJob, ordered by inode number.
+func (v *View) JobFiles() iter.Seq[*Node] {
+	return func(yield func(*Node) bool) {
+		for ino := range v.jobFiles.Scan {
+			if !yield(v.Node(ino)) {
+				return
+			}
+		}
+	}
+}
+
+func (n *Node) isJobFile() bool {
+	if n == nil || n.Dir || n.Parent == 0 {
+		return false
+	}
+	_, hasRecord := n.Xattr(XattrJob)
+	return hasRecord
+}
+
+// replaceJobFile updates the index for a node that changes. old is nil for a new node, and n for
+// one that is deleted.
+func (v *View) replaceJobFile(old, n *Node) {
+	switch wasJob, isJob := old.isJobFile(), n.isJobFile(); {
+	case isJob && !wasJob:
+		v.jobFiles.Set(n.Ino, struct{}{})
+	case wasJob && !isJob:
+		v.jobFiles.Delete(old.Ino)
+	}
+}
+
+func (v *View) buildJobFiles() (index ordered.InodeMap[struct{}]) {
+	for ino, n := range v.nodes.Scan {
+		if n.isJobFile() {
+			index.Set(ino, struct{}{})
+		}
+	}
+	return index
+}
+
+func (v *View) checkJobFiles() error {
+	if built := v.buildJobFiles(); !slices.Equal(v.jobFiles.Keys(), built.Keys()) {
+		return errors.New("the index of jobs does not match the attributes")
+	}
+	return nil
+}
