@@ -44,7 +44,7 @@ func TestRoundTrips(t *testing.T) {
 
 // checkRoundTrips compares the round trips on a host of each role with those that are wanted.
 func checkRoundTrips(t *testing.T, voters int, want map[string][]float64) {
-	hosts := startDistantHosts(t, voters)
+	hosts := startDistantHosts(t, voters, new(costMeter))
 	for i, role := range []string{"leader", "follower", "relayed host"} {
 		s := trips.Setting{Here: hosts[[]int{0, 1, voters}[i]], Other: hosts[2], RoundTrip: roundTrip}
 		var got []float64
@@ -60,7 +60,7 @@ func checkRoundTrips(t *testing.T, voters int, want map[string][]float64) {
 }
 
 // startDistantHosts starts the leader, the other voters and one relayed host, in this order.
-func startDistantHosts(t *testing.T, voters int) (hosts []distantHost) {
+func startDistantHosts(t *testing.T, voters int, meter *costMeter) (hosts []distantHost) {
 	network := simnet.New(1, 0)
 	// some goroutines of the libraries end only at their next timeout
 	t.Cleanup(func() { time.Sleep(time.Minute) })
@@ -72,7 +72,7 @@ func startDistantHosts(t *testing.T, voters int) (hosts []distantHost) {
 		process := network.Start(ip)
 		c := Config{
 			Dir: dir, Name: fmt.Sprint("host", i+1), Bind: ip + ":7420", Gossip: ip + ":7421", Voters: voters, Spares: NoSpares,
-			Logger: log, dial: dialWithDelay(process), gossipTransport: process.ListenGossip(ip + ":7421"),
+			Logger: log, dial: dialWithDelay(process, meter), gossipTransport: process.ListenGossip(ip + ":7421"), fault: meter.noteDiskOperation,
 			listenTCP: func(bind string) (net.Listener, error) { return process.Listen(bind, nil), nil },
 		}
 		if i > 0 {
@@ -108,7 +108,7 @@ func startDistantHosts(t *testing.T, voters int) (hosts []distantHost) {
 
 // dialWithDelay returns a function that makes connections with a round trip time of exactly
 // roundTrip.
-func dialWithDelay(p *simnet.Process) func(context.Context, string) (net.Conn, error) {
+func dialWithDelay(p *simnet.Process, meter *costMeter) func(context.Context, string) (net.Conn, error) {
 	line := trips.Line{Delay: roundTrip / 2, Sleep: time.Sleep}
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		c, err := p.Dial(ctx, address)
@@ -116,8 +116,8 @@ func dialWithDelay(p *simnet.Process) func(context.Context, string) (net.Conn, e
 			return nil, err
 		}
 		near, far := net.Pipe()
-		go line.Connect(far, c)
-		return near, nil
+		go line.Connect(meteredConn{far, meter}, c)
+		return meteredConn{near, meter}, nil
 	}
 }
 

@@ -1,0 +1,101 @@
+package cluster
+
+import (
+	"fmt"
+	"net"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lockfs/lockfs/cluster/storage"
+)
+
+// costs are the work of three voters and a relayed host for one operation. They do not depend on the machine,
+// so they show a drift that is too small for a benchmark.
+type costs struct{ allocations, messages, syncs float64 }
+
+// costMeter counts the work of a cluster.
+type costMeter struct{ messages, syncs atomic.Int64 }
+
+func (m *costMeter) noteDiskOperation(op storage.Operation) error {
+	if op.Kind == storage.OpSync {
+		m.syncs.Add(1)
+	}
+	return nil
+}
+
+// meteredConn counts each write as a message.
+type meteredConn struct {
+	net.Conn
+	meter *costMeter
+}
+
+func (c meteredConn) Write(b []byte) (int, error) {
+	c.meter.messages.Add(1)
+	return c.Conn.Write(b)
+}
+
+// measure returns the costs of the cheapest of several rounds, which has no renewal of a session.
+func (m *costMeter) measure(operation func()) costs {
+	const rounds, operations = 5, 10
+	var least costs
+	for round := range rounds {
+		var before, after runtime.MemStats
+		messages, syncs := m.messages.Load(), m.syncs.Load()
+		runtime.ReadMemStats(&before)
+		for range operations {
+			operation()
+		}
+		runtime.ReadMemStats(&after)
+		c := costs{
+			float64(after.Mallocs-before.Mallocs) / operations, float64(m.messages.Load()-messages) / operations,
+			float64(m.syncs.Load()-syncs) / operations,
+		}
+		if round == 0 {
+			least = c
+		}
+		least = costs{min(least.allocations, c.allocations), min(least.messages, c.messages), min(least.syncs, c.syncs)}
+	}
+	return least
+}
+
+// TestCostsOfALock fails when an operation becomes more expensive. Lower a limit when a change makes
+// it cheaper. Allocations include those of the simulated network.
+func TestCostsOfALock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var meter costMeter
+		hosts := startDistantHosts(t, 3, &meter)
+		here, other, names := hosts[1], hosts[2], 0
+		lockOnce := func(name string) {
+			l, err := here.Lock(name)
+			must(t, err)
+			must(t, l.Release())
+		}
+		lockOnce("cached")
+		held, err := other.Lock("passed")
+		must(t, err)
+		for _, c := range []struct {
+			name      string
+			operation func()
+			limit     costs
+		}{
+			{"cached lock", func() { lockOnce("cached") }, costs{3, 0, 0}},
+			{"new lock", func() { names++; lockOnce(fmt.Sprint(names)); time.Sleep(2 * roundTrip) }, costs{500, 9, 3}},
+			{"hand-off", func() {
+				former := held
+				go func() { time.Sleep(2 * roundTrip); must(t, former.Release()) }()
+				held, err = here.Lock("passed")
+				must(t, err)
+				here, other = other, here
+				time.Sleep(2 * roundTrip)
+			}, costs{1090, 18, 6}},
+		} {
+			got := meter.measure(c.operation)
+			if t.Logf("%s: %+v", c.name, got); got.allocations > c.limit.allocations || got.messages > c.limit.messages || got.syncs > c.limit.syncs {
+				t.Errorf("a %s costs %+v, and the limits are %+v", c.name, got, c.limit)
+			}
+		}
+	})
+}
