@@ -120,15 +120,12 @@ func runAtRandom(s *simulation) {
 		}
 		r.recover()
 	}
+	if s.random.IntN(5) == 0 && s.rollBackDisk() {
+		return
+	}
 	check := choose(s.random, promptChecks...)
 	s.logf("check: %s", check.name)
 	check.run(s)
-	if s.random.IntN(4) == 0 {
-		stop := r.supervise(nil)
-		s.settle()
-		stop()
-		s.rollBackDisk()
-	}
 }
 
 // growWithFaults lets a cluster that lacks voters get them at a bad time. A cluster grows only

@@ -72,7 +72,7 @@ func cloneSegments(segments map[string]*segmentOnDisk) map[string]*segmentOnDisk
 // The seeds decide whether the leader is among the absent hosts. If it is, both histories continue
 // in the same term. The fourth host follows a relay.
 func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range numberOf(t, "LOCKFS_CLUSTER_ROLLBACKS", 4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			options := func(o *simOptions) { o.seed, o.spares, o.ttl = seed, NoSpares, 30*time.Second }
 			simulateFault(t, 4, options, func(s *simulation, hosts []*simHost) {

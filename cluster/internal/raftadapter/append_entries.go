@@ -101,7 +101,7 @@ func (t *Transport) sendPart(id raft.ServerID, at raft.ServerAddress, req *raft.
 	if err := t.awaitSendable(id, req); err != nil {
 		return err
 	}
-	if err := t.NetworkTransport.AppendEntries(id, at, t.withCommit(id, req), resp); err != nil {
+	if err := t.sendWithOverlap(id, at, t.withCommit(id, req), resp); err != nil {
 		return err
 	}
 	switch {
@@ -110,8 +110,6 @@ func (t *Transport) sendPart(id raft.ServerID, at raft.ServerAddress, req *raft.
 	case !resp.Success && !resp.NoRetryBackoff && len(req.Entries) > 0:
 		// raft would go back in the log, until it sends a snapshot
 		return errNotWritten
-	case !resp.Success && len(req.Entries) > 0 && resp.LastLog > 0:
-		resp.LastLog-- // raft continues after this entry: see contradiction.go
 	}
 	return nil
 }

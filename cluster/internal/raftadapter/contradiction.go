@@ -14,8 +14,8 @@ import (
 // history of its own. So every message is compared with what this host knows:
 //
 //   - Terms never decrease along a log, so the last applied entry limits the terms on both sides.
-//   - Two entries with the same index and term have the same contents. To give the follower an
-//     entry to compare, a leader or relay that brings it up to date starts one entry early.
+//   - Two entries with the same index and term have the same contents and time. To give the
+//     follower an entry to compare, a leader or relay that contacts it starts one entry early.
 
 // ErrContradiction says that a leader or relay has another history than this host. After it, the
 // transport accepts no more entries.
@@ -77,5 +77,29 @@ func (t *Transport) lastApplied() commit {
 // hasOtherContents reports whether this host has a different entry with the same index and term.
 func (t *Transport) hasOtherContents(l *raft.Log) bool {
 	var own raft.Log
-	return t.log.cache.GetLog(l.Index, &own) == nil && own.Term == l.Term && (own.Type != l.Type || !bytes.Equal(own.Data, l.Data))
+	if t.log.cache.GetLog(l.Index, &own) != nil || own.Term != l.Term {
+		return false
+	}
+	haveTimes := !own.AppendedAt.IsZero() && !l.AppendedAt.IsZero() // a relay passes none on
+	return own.Type != l.Type || !bytes.Equal(own.Data, l.Data) || (haveTimes && own.AppendedAt.UnixNano() != l.AppendedAt.UnixNano())
+}
+
+// maxOverlap is the size of the largest entry that is sent again only to be compared.
+const maxOverlap = 16 << 10
+
+// sendWithOverlap sends a message outside a pipeline, with the previous entry in front of its own.
+func (t *Transport) sendWithOverlap(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse) error {
+	var previous, before raft.Log
+	if len(req.Entries) > 0 && req.PrevLogEntry > 1 && t.log.cache.GetLog(req.PrevLogEntry, &previous) == nil &&
+		t.log.cache.GetLog(req.PrevLogEntry-1, &before) == nil && previous.Term == req.PrevLogTerm && len(previous.Data) <= maxOverlap &&
+		t.leads(req.Term) { // otherwise the next leader may have replaced these entries
+		longer := *req
+		longer.PrevLogEntry, longer.PrevLogTerm, longer.Entries = before.Index, before.Term, append([]*raft.Log{&previous}, req.Entries...)
+		// Before version 0.4, a follower refuses this if a snapshot has replaced the entry before.
+		if err := t.NetworkTransport.AppendEntries(id, at, &longer, resp); err != nil || resp.Success || resp.LastLog != req.PrevLogEntry {
+			return err
+		}
+	}
+	return t.NetworkTransport.AppendEntries(id, at, req, resp)
 }
