@@ -99,6 +99,7 @@ var ioctls = map[uint32]func(h *handle, c *lockd.Call, payload, reply []byte) sy
 	ioc.CmdUpdate:         (*handle).ioctlUpdate,
 	ioc.CmdRelease:        (*handle).ioctlRelease,
 	ioc.CmdLease:          (*handle).ioctlLease,
+	ioc.CmdTerms:          (*handle).ioctlTerms,
 }
 
 // ioctlFlags pairs the flags of package ioc with those of the lock manager. This package handles

@@ -14,20 +14,36 @@ import (
 // was left.
 func (l *LockInfo) IsOrphan() bool { return l.orphanID != 0 }
 
+// HasKey reports whether the lock is a keyed lock.
+func (l *LockInfo) HasKey() bool { return l.record != nil && l.record.Key() != 0 }
+
+// TermsOf returns the terms of a hold or a keyed lock, or nil, and the time at which the lock
+// expires, or the zero time.
+func (h *Host) TermsOf(l *LockInfo) (*state.Terms, time.Time) {
+	if l.record == nil {
+		return nil, time.Time{}
+	}
+	return l.record.Terms, h.View().EndOf(l.record, h.wallTime())
+}
+
 // withPersistentLocks adds to the locks of a resource its orphan locks, and the persistent locks
 // that are missing because they are not reported yet or are about to be left. So a lock is in every
 // listing from its grant to its end.
 func (h *Host) withPersistentLocks(infos []LockInfo, ino uint64) []LockInfo {
-	listed, isFirst := make(map[holderKey]bool), true // a small map needs no allocation
+	listed, isFirst := make(map[holderKey]int), true // a small map needs no allocation
 	for p := range h.View().PersistentLocks(ino) {
 		if isFirst {
 			addHolderKeys(listed, infos)
 			isFirst = false
 		}
-		if !p.IsOrphan() && (listed[holderKey{host: p.Host, pid: p.PID}] || listed[holderKey{host: p.Host, token: p.Token, isToken: true}]) {
-			continue
+		i, hasProcess := listed[holderKey{host: p.Host, pid: p.PID}]
+		_, hasToken := listed[holderKey{host: p.Host, token: p.Token, isToken: true}]
+		switch {
+		case p.IsOrphan() || !hasProcess && !hasToken:
+			infos = append(infos, h.persistentInfo(p))
+		case hasProcess && !infos[i].Here && infos[i].Token == p.Token:
+			infos[i].record = p
 		}
-		infos = append(infos, h.persistentInfo(p))
 	}
 	return infos
 }
@@ -35,7 +51,7 @@ func (h *Host) withPersistentLocks(infos []LockInfo, ino uint64) []LockInfo {
 func (h *Host) persistentInfo(p *state.PersistentLock) LockInfo {
 	info := LockInfo{
 		Ino: p.Ino, Host: p.Host, Mode: p.Mode, Flags: queue.Persistent, PID: p.PID, Tgid: p.PID, UID: p.UID, Comm: p.Comm,
-		Since: time.Unix(0, p.Since), Token: p.Token,
+		Since: time.Unix(0, p.Since), Token: p.Token, record: p,
 		isCurrent: func() bool { return h.View().PersistentLock(p.PersistentKey) == p },
 	}
 	if p.IsOrphan() {
@@ -52,11 +68,11 @@ type holderKey struct {
 	isToken bool
 }
 
-// addHolderKeys adds both keys of each held lock to a set.
-func addHolderKeys(keys map[holderKey]bool, infos []LockInfo) {
+// addHolderKeys enters the index of each held lock under both its keys.
+func addHolderKeys(keys map[holderKey]int, infos []LockInfo) {
 	for i := range infos {
 		if l := &infos[i]; l.Mode != queue.None {
-			keys[holderKey{host: l.Host, pid: l.Tgid}], keys[holderKey{host: l.Host, token: l.Token, isToken: true}] = true, true
+			keys[holderKey{host: l.Host, pid: l.Tgid}], keys[holderKey{host: l.Host, token: l.Token, isToken: true}] = i, i
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // Processes are the functions of package process that a host uses, as an interface for tests. They
@@ -19,7 +20,8 @@ type Processes interface {
 	// Cmdline returns the arguments of a process. It may wait for a request to this very daemon:
 	// see process.Cmdline.
 	Cmdline(pid uint32) string
-	// Comm returns the name of a thread, empty if it has ended.
+	// Comm returns the name of a thread, empty if it has ended. Like the name that Look returns, it
+	// may include a job: see state.SplitProcessName.
 	Comm(tid uint32) string
 	// Owner returns an Owner, which says of many descriptors whether they are the process's own:
 	// see process.InheritanceCache.Owner.
@@ -56,13 +58,26 @@ type Owner interface {
 type localProcesses struct {
 	inheritance *process.InheritanceCache
 	machine     *process.Machine
+	jobs        *process.JobCache
+	view        func() *state.View
 }
 
-func (localProcesses) Look(tid uint32) (process.Info, error) { return process.ReadInfo(tid) }
+func (m localProcesses) Look(tid uint32) (process.Info, error) {
+	info, err := process.ReadInfo(tid)
+	info.Comm = m.withJob(tid, info.Comm)
+	return info, err
+}
 
 func (localProcesses) Tgid(tid uint32) uint32 { return process.Tgid(tid) }
 
-func (localProcesses) Comm(tid uint32) string { return process.Comm(tid) }
+func (m localProcesses) Comm(tid uint32) string { return m.withJob(tid, process.Comm(tid)) }
+
+func (m localProcesses) withJob(tid uint32, comm string) string {
+	if !m.view().HasJobNames() {
+		return comm
+	}
+	return state.JoinProcessName(comm, m.jobs.JobOf(tid, comm))
+}
 
 func (localProcesses) Cmdline(pid uint32) string { return process.Cmdline(pid) }
 

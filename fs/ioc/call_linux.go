@@ -121,6 +121,19 @@ func LeaseOf(fd int, grace time.Duration) (Lease, error) {
 	return DecodeLease(b)
 }
 
+// CallTerms carries out an operation on a hold or a keyed lock: see Terms.
+func CallTerms(fd int, t Terms) (Terms, error) {
+	if len(t.Note) > MaxNote {
+		return Terms{}, syscall.EINVAL
+	}
+	b := make([]byte, TermsSize)
+	t.Encode(b)
+	if err := call(fd, CmdTerms, b); err != nil {
+		return Terms{}, err
+	}
+	return DecodeTerms(b)
+}
+
 // TakeNotice removes and returns the oldest notice of a descriptor. It returns EAGAIN if none is
 // queued.
 func TakeNotice(fd int) (Notice, error) {

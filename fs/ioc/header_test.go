@@ -35,6 +35,7 @@ int main(void) {
 	printf("%u %zu\n", (unsigned)LOCKFS_IOC_RELEASE, offsetof(struct lockfs_request, task));
 	printf("%d %d\n", LOCKFS_IVCLOSE, LOCKFS_NODLCKTIME);
 	printf("%u %zu\n", (unsigned)LOCKFS_IOC_ENTRIES, offsetof(struct lockfs_entries, text));
+	printf("%u %zu %d %d\n", (unsigned)LOCKFS_IOC_TERMS, offsetof(struct lockfs_terms, note), LOCKFS_RELEASE_HOLD, LOCKFS_KEY_REVOKED);
 	return 0;
 }
 `
@@ -56,7 +57,8 @@ int main(void) {
 		fmt.Sprintln(CmdLease, 32, uint32(ThisHost)) +
 		fmt.Sprintln(CmdRelease, 44) +
 		fmt.Sprintln(uint32(IvClose), uint32(NoDlckTime)) +
-		fmt.Sprintln(CmdEntries, entriesHead)
+		fmt.Sprintln(CmdEntries, entriesHead) +
+		fmt.Sprintln(CmdTerms, termsHead, ReleaseHold, KeyRevoked)
 	if string(out) != want {
 		t.Errorf("C says\n%swant\n%s", out, want)
 	}

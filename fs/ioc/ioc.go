@@ -13,6 +13,7 @@ const (
 	TokenSize   = 16
 	AloneSize   = 8
 	LeaseSize   = 40
+	TermsSize   = 312
 	TextSize    = 8192  // structs with a path or a line
 	ValueSize   = 16320 // structs with a piece of a value
 
@@ -29,6 +30,7 @@ const (
 	noticeHead  = 48
 	infoHead    = 64
 	entriesHead = 8
+	termsHead   = 56
 )
 
 // The commands. Their numbers are part of the interface and never change their meaning.
@@ -51,6 +53,7 @@ const (
 	CmdUpdate         uint32 = readWrite | ValueSize<<16 | 'L'<<8 | 14
 	CmdLease          uint32 = readWrite | LeaseSize<<16 | 'L'<<8 | 15
 	CmdEntries        uint32 = readWrite | ValueSize<<16 | 'L'<<8 | 16
+	CmdTerms          uint32 = readWrite | TermsSize<<16 | 'L'<<8 | 18
 
 	readWrite uint32 = 3 << 30
 )
@@ -59,7 +62,7 @@ const (
 func Size(cmd uint32) int {
 	switch cmd {
 	case CmdRelease, CmdRequest, CmdConvert, CmdToken, CmdSequencer, CmdNotice, CmdValueGet, CmdValueSet, CmdInfo, CmdCheck, CmdAlone, CmdCancel, CmdInvalid,
-		CmdEndPersistence, CmdUpdate, CmdLease, CmdEntries:
+		CmdEndPersistence, CmdUpdate, CmdLease, CmdEntries, CmdTerms:
 		return int(cmd >> 16 & 0x3fff)
 	}
 	return 0

@@ -168,6 +168,27 @@ struct lockfs_entries {
 	char text[16312]; /* out: for each lock a line entry=PATH, and the contents of that file */
 };
 
+/* Holds, and keyed locks, which outlast an outage. terms.go has the details. ENOTTY before version
+   0.6, EOPNOTSUPP below format level 5, ENOKEY if the calling user has no such lock. */
+enum lockfs_terms_op {
+	LOCKFS_SET_TERMS = 1, LOCKFS_CHECK_KEY, LOCKFS_RECLAIM, LOCKFS_RELEASE_KEY, LOCKFS_CHANGE_HOLD, LOCKFS_RELEASE_HOLD
+};
+enum lockfs_key_status { LOCKFS_KEY_HELD = 1, LOCKFS_KEY_ORPHANED, LOCKFS_KEY_REVOKED };
+
+struct lockfs_terms {
+	__u32 op;
+	__u32 mode;           /* in: of the hold to change */
+	__u32 flags;          /* in: of the reclaimed lock */
+	__u32 status;         /* out */
+	__u64 key;            /* in: 0 for a hold */
+	__u64 time_ns;        /* in: how long the lock lasts as an orphan lock; 0, only for a hold: no end */
+	__u64 left_ns;        /* out: of the lease, with LOCKFS_KEY_HELD */
+	__u64 session_ttl_ns; /* out */
+	__u32 length;         /* of note */
+	__u32 pad;
+	char note[256];
+};
+
 #define LOCKFS_IOC_REQUEST _IOWR('L', 1, struct lockfs_request)
 #define LOCKFS_IOC_CONVERT _IOWR('L', 2, struct lockfs_request)
 #define LOCKFS_IOC_TOKEN _IOWR('L', 3, struct lockfs_token)
@@ -185,5 +206,6 @@ struct lockfs_entries {
 #define LOCKFS_IOC_UPDATE _IOWR('L', 14, struct lockfs_value)
 #define LOCKFS_IOC_LEASE _IOWR('L', 15, struct lockfs_lease)
 #define LOCKFS_IOC_ENTRIES _IOWR('L', 16, struct lockfs_entries)
+#define LOCKFS_IOC_TERMS _IOWR('L', 18, struct lockfs_terms)
 
 #endif

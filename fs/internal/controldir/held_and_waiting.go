@@ -244,7 +244,7 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 		t.add("unseen", strconv.FormatUint(lock.Unseen, 10))
 	}
 	t.add("uid", strconv.FormatUint(uint64(lock.UID), 10))
-	t.add("comm", lister.Comm(lock))
+	addProcessName(t.add, "", lister.Comm(lock))
 	if c.UID == 0 || c.UID == lock.UID {
 		t.add("command", lister.Cmdline(c, lock))
 	}
@@ -266,6 +266,7 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 	if lock.TTL > 0 {
 		t.add("ttl", lock.TTL.String())
 	}
+	f.describeTerms(t, lock)
 	if fence := f.host.View().FenceOf(lock.Ino, fencedMode(lock)); fence != state.NoFence && !lock.IsOrphan() {
 		t.add("fence", fence.String())
 	}
@@ -280,6 +281,23 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 		t.add("circle", lister.Circle(lock))
 	}
 	t.add("inherits", formatParties(inherits))
+}
+
+// describeTerms adds the lines of a hold or a keyed lock. It never shows the key.
+func (f *FS) describeTerms(t *keyValueLines, lock *lockd.LockInfo) {
+	terms, end := f.host.TermsOf(lock)
+	switch {
+	case terms == nil:
+		return
+	case lock.HasKey():
+		t.add("max-outage", terms.Time.String())
+	default:
+		t.add("hold", "1")
+	}
+	if !end.IsZero() {
+		t.add("ends", formatTime(end))
+	}
+	t.add("note", terms.Note)
 }
 
 // fencedMode returns the mode that decides whether a lock, or the request for it, is fenced.

@@ -1,11 +1,13 @@
 package controldir
 
 import (
+	"cmp"
 	"strings"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // keyValueLines is text with one `key=value` on each line, as most control files have it.
@@ -47,14 +49,21 @@ func modeName(m queue.Mode) string {
 	return m.String()
 }
 
-// formatParties lists processes as host:pid, or host:pid/comm, separated by commas. A process
-// chooses its comm, so a comma in that is shown as an underscore.
+// addProcessName adds the name of a process and that of its job, with a prefix before their keys.
+func addProcessName(add func(key, value string), prefix, name string) {
+	comm, job := state.SplitProcessName(name)
+	add(prefix+"comm", comm)
+	add(prefix+"job", job)
+}
+
+// formatParties lists processes as host:pid, or host:pid/name, separated by commas. The name is that
+// of the job, or else of the process. A process chooses it, so a comma is shown as an underscore.
 func formatParties(list []notice.Party) string {
 	names := make([]string, len(list))
 	for i, p := range list {
 		names[i] = p.String()
-		if p.Comm != "" {
-			names[i] += "/" + strings.ReplaceAll(p.Comm, ",", "_")
+		if comm, job := state.SplitProcessName(p.Comm); comm != "" {
+			names[i] += "/" + strings.ReplaceAll(cmp.Or(job, comm), ",", "_")
 		}
 	}
 	return strings.Join(names, ",")

@@ -3,6 +3,7 @@ package controldir
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -87,6 +88,7 @@ func (l *lockListing) find(file lockInfoFile) (namedLock, bool) {
 // find returns the lock. A lock of the kept listing has its name for as long as it exists, though
 // its position in the queue changes. It does not get the name of an equal lock that has ended.
 func (l lockInfoFile) find(f *FS, c *lockd.Call) (namedLock, bool) {
+	l.name = strings.TrimSuffix(l.name, ForceSuffix)
 	listed := f.listings.listed.Load()
 	if lock, ok := listed.find(l); ok {
 		return lock, true

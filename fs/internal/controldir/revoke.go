@@ -2,11 +2,16 @@ package controldir
 
 import (
 	"fmt"
+	"strings"
 	"syscall"
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
 )
+
+// ForceSuffix may follow the name of a held lock. The removal of that name does not wait for the
+// holder of a keyed lock.
+const ForceSuffix = "@force"
 
 // Revoke answers UNLINK below .lockfs. The removal of the file of a held lock takes the lock from
 // its process. Root, the daemon's own user and the owner of the resource may do this.
@@ -33,7 +38,11 @@ func (f *FS) Revoke(c *lockd.Call, dir uint64, name string) error {
 	if c.UID != 0 {
 		user = fmt.Sprintf("user %d", c.UID)
 	}
-	return f.host.Revoke(c, lock.LockInfo, "revoked by "+user+" on "+f.host.Name())
+	revoke := f.host.Revoke
+	if strings.HasSuffix(name, ForceSuffix) {
+		revoke = f.host.RevokeByForce
+	}
+	return revoke(c, lock.LockInfo, "revoked by "+user+" on "+f.host.Name())
 }
 
 // mayKillHolder reports whether the caller may revoke a lock as far as its fence is concerned. A

@@ -1,0 +1,91 @@
+package process
+
+import (
+	"os"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// A process of lockfs tells the daemon which job it runs by the name of an idle thread. That needs
+// no descriptor, so it works before the first request, and a new daemon finds it too.
+
+const (
+	jobMark = "/" // precedes the job in the name of the thread, which leaves 14 bytes for it
+	// maxJobThreads bounds the threads that are looked at. The marked one is among the first.
+	maxJobThreads = 16
+	// jobCacheTime is how long a job is remembered. The ID of a process is not reused so soon.
+	jobCacheTime = time.Second
+)
+
+// DeclareJob names the job of the calling process. It must come before the first lock request.
+func DeclareJob(name string) { <-StartNamedThread(jobMark + name) }
+
+// StartNamedThread starts a thread that does nothing but show a name in /proc. The channel is closed
+// when it does.
+func StartNamedThread(name string) <-chan struct{} {
+	isNamed := make(chan struct{})
+	var start func()
+	start = func() {
+		runtime.LockOSThread()
+		if unix.Gettid() == unix.Getpid() { // its name is that of the process
+			go start()
+			<-isNamed
+			runtime.UnlockOSThread()
+			return
+		}
+		text := []byte(name + "\x00")
+		_, _, _ = unix.Syscall(unix.SYS_PRCTL, unix.PR_SET_NAME, uintptr(unsafe.Pointer(&text[0])), 0) // fails only for a bad address
+		close(isNamed)
+		select {}
+	}
+	go start()
+	return isNamed
+}
+
+// JobCache finds the jobs that processes have declared. The zero value is ready to use.
+type JobCache struct {
+	mu      sync.Mutex
+	jobs    map[uint32]string // by process
+	cleared time.Time
+}
+
+// JobOf returns the job of the process of a thread with the name comm, or "".
+func (c *JobCache) JobOf(tid uint32, comm string) string {
+	if !strings.HasPrefix(comm, "lockfs") && comm != "run-reaper" {
+		return ""
+	}
+	pid := Tgid(tid)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.cleared) > jobCacheTime {
+		c.jobs, c.cleared = map[uint32]string{}, time.Now()
+	}
+	job, isKnown := c.jobs[pid]
+	if !isKnown {
+		job = findJob(pid)
+		c.jobs[pid] = job
+	}
+	return job
+}
+
+func findJob(pid uint32) string {
+	dir, err := os.Open("/proc/" + strconv.FormatUint(uint64(pid), 10) + "/task")
+	if err != nil {
+		return ""
+	}
+	defer dir.Close()
+	threads, _ := dir.Readdirnames(maxJobThreads) // the process may end meanwhile
+	for _, name := range threads {
+		tid, _ := parseNumber([]byte(name))
+		if job, found := strings.CutPrefix(Comm(uint32(tid)), jobMark); found {
+			return job
+		}
+	}
+	return ""
+}
