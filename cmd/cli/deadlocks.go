@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -47,11 +48,11 @@ func printDeadlocks(w io.Writer, list []control.Deadlock, now time.Time) error {
 	for _, d := range list {
 		get := func(key string) string { return output.Printable(d.Fields.Get(key)) }
 		fmt.Fprintf(b, "%s ago: %s (%s) got EDEADLK for %s\n", control.Age(now, control.ParseTime(d.Fields.Get("time"))), get("victim"),
-			get("comm"),
+			cmp.Or(get("job"), get("comm")),
 			pathText(d.Fields, "path"))
 		for _, wait := range d.Waits {
 			get := func(key string) string { return output.Printable(wait.Get(key)) }
-			fmt.Fprintf(b, "    %s (%s) waited for %s of %s, blocked by %s\n", get("by"), get("comm"), get("wanted"),
+			fmt.Fprintf(b, "    %s (%s) waited for %s of %s, blocked by %s\n", get("by"), cmp.Or(get("job"), get("comm")), get("wanted"),
 				pathText(wait, "path"), blockerText(wait))
 		}
 	}
@@ -71,7 +72,7 @@ func pathText(f control.Fields, key string) string {
 func blockerText(wait control.Fields) string {
 	get := func(key string) string { return output.Printable(wait.Get(key)) }
 	who := get("of")
-	if c := get("of-comm"); c != "" {
+	if c := cmp.Or(get("of-job"), get("of-comm")); c != "" {
 		who += " (" + c + ")"
 	}
 	switch wait.Get("held-up-by") {

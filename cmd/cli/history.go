@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lockfs/lockfs/cmd/internal/control"
+	"github.com/lockfs/lockfs/cmd/internal/input"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/duration"
 )
@@ -42,22 +43,7 @@ func parsePastTime(text string, now time.Time) (time.Time, bool) {
 	if ago, ok := duration.ParseAge(text); ok {
 		return now.Add(-ago), true
 	}
-	for _, layout := range []string{"15:04", time.TimeOnly} {
-		if clock, err := time.Parse(layout, text); err == nil {
-			at := time.Date(year, month, day, clock.Hour(), clock.Minute(), clock.Second(), clock.Nanosecond(), now.Location())
-			if at.After(now) {
-				at = at.AddDate(0, 0, -1)
-			}
-			return at, true
-		}
-	}
-	text = strings.Replace(text, "T", " ", 1)
-	for _, layout := range []string{time.DateOnly, "2006-01-02 15:04", time.DateTime, time.DateTime + "Z07:00", time.DateTime + "Z0700"} {
-		if at, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
-			return at, true
-		}
-	}
-	return time.Time{}, false
+	return input.PastTime(text, now)
 }
 
 // printHistory prints what happened to the locks of a path. Notes on missing parts of the history

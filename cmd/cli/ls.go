@@ -24,9 +24,11 @@ root. If this host has no contact with its cluster, ls says so on standard error
 locks that it knew of before.
 
 A lock in the state orphan has outlived its process. The line names that process, and says for how
-long the lock is left.
+long the lock is left. The state is hold if lockfs hold made the lock, and kept if it waits for a
+command under lockfs run --max-outage to return.
 
-If a lock is fenced, the column FENCE says what ends its holder at a loss: kill or reset.`,
+Three columns appear only when a lock needs them. FENCE says what ends the holder of a fenced lock
+at a loss: kill or reset. ENDS is the time until a lock expires, and NOTE its note.`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   listed, even if there was none", "64  several mounts and no PATH", "65  the caller may not see the locks of PATH",
 			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon does not run"),
@@ -71,15 +73,17 @@ func listLocks(op, path string) (locks []control.Lock, fault string, err error) 
 }
 
 func printLocks(w io.Writer, locks []control.Lock, now time.Time) error {
-	rows := [][]string{{"PATH", "MODE", "STATE", "FOR", "PROCESS", "USER", "COMMAND"}}
-	fences := []string{"FENCE"}
+	rows := [][]string{{"PATH", "MODE", "STATE", "FOR", "PROCESS", "USER", "FENCE", "ENDS", "COMMAND", "NOTE"}}
 	for _, l := range locks {
-		rows = append(rows, []string{l.Path, l.ModeText(), l.StateText(), control.Age(now, l.Since), l.HolderName(), l.User(), l.Command()})
-		fences = append(fences, cmp.Or(l.Fields.Get("fence"), "-"))
+		rows = append(rows, []string{l.Path, l.ModeText(), l.StateText(), control.Age(now, l.Since), l.HolderName(), l.User(),
+			cmp.Or(l.Fields.Get("fence"), "-"), cmp.Or(l.TimeLeft(now), "-"), l.Command(), cmp.Or(l.Fields.Get("note"), "-")})
 	}
-	if slices.ContainsFunc(fences[1:], func(fence string) bool { return fence != "-" }) {
-		for i, row := range rows {
-			rows[i] = slices.Insert(row, len(row)-1, fences[i])
+	for _, optional := range []string{"FENCE", "ENDS", "NOTE"} {
+		column := slices.Index(rows[0], optional)
+		if !slices.ContainsFunc(rows[1:], func(row []string) bool { return row[column] != "-" }) {
+			for i, row := range rows {
+				rows[i] = slices.Delete(row, column, column+1)
+			}
 		}
 	}
 	return output.Table(w, rows)

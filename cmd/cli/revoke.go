@@ -33,16 +33,22 @@ of that host. Other hosts learn of a holder about 50 ms after its grant. Until t
 hosts says that PATH is free.
 
 If the host of the holder does not answer, revoke waits for the end of its session, after which the
-host has no lock. Root and the owner of PATH may do this.`,
+host has no lock. Root and the owner of PATH may do this.
+
+A command under lockfs run --max-outage keeps running through an outage, so revoke asks run to
+terminate it and release the lock. If run does not answer, revoke reports how long the lock is kept,
+and the command is terminated as soon as its host is back. Pass --force only if you know that the
+command is dead: it frees the lock even without an answer.`,
 		Example: `  lockfs revoke /locks/db/orders
   lockfs revoke /locks/db/orders host2:4711
   find /locks/.lockfs/held/db -type f -delete`,
 		Args: argumentCount(1, 2, "PATH"),
 		Annotations: exitCodes("0   HOLDER does not hold the lock any more", "64  several processes hold the lock: name one",
 			"65  the caller may not do this", "66  PATH cannot be opened, or HOLDER does not hold its lock",
-			"69  the host of the holder does not answer, and its session has not ended within a minute"),
+			"69  the host of the holder does not answer, and the lock is still held or kept"),
 	}
 	all := cmd.Flags().Bool("all", false, "take the lock from all its holders")
+	force := cmd.Flags().Bool("force", false, "free a lock of run --max-outage even if its command may still be running")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		r, err := findResource("revoke", args[0])
 		if err != nil {
@@ -58,7 +64,7 @@ host has no lock. Root and the owner of PATH may do this.`,
 		if len(held) == 0 {
 			printUnlocked(cmd.OutOrStdout(), args[0], r)
 		}
-		return r.revokeLocks(cmd, held)
+		return r.revokeLocks(cmd, held, *force)
 	}
 	return cmd
 }
@@ -117,14 +123,21 @@ func chooseHolders(held []control.Lock, args []string, all bool) ([]control.Lock
 // converted, or another lock of its process was taken in its place. So revokeLocks lists the locks
 // again, and goes on with those that are left of these processes. It does not touch their new
 // locks.
-func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock) error {
+func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bool) error {
 	var revoker control.Revoker
 	defer revoker.Close()
 	for isFirst := true; ; isFirst = false {
 		missed := make(map[string][]control.Lock) // by process
 		hasRevoked := false
 		for _, l := range locks {
-			switch err := revokeLock(cmd.ErrOrStderr(), &revoker, l); {
+			err := revokeLock(cmd.ErrOrStderr(), revoker.Revoke, l)
+			if errors.Is(err, unix.EINPROGRESS) {
+				err = r.awaitRelease(cmd.ErrOrStderr(), l)
+			}
+			if errors.Is(err, unix.EINPROGRESS) && force {
+				err = revokeLock(cmd.ErrOrStderr(), revoker.RevokeByForce, l)
+			}
+			switch {
 			case errors.Is(err, os.ErrNotExist):
 				missed[l.HolderName()] = append(missed[l.HolderName()], l)
 			case err != nil:
@@ -170,9 +183,9 @@ const revokeLimit = time.Minute
 
 // revokeLock takes a lock away. It returns when the process does not have it any more, and
 // os.ErrNotExist if it did not have it.
-func revokeLock(log io.Writer, revoker *control.Revoker, l control.Lock) error {
+func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) error {
 	for begin, waits := time.Now(), false; ; waits = true {
-		err := revoker.Revoke(l)
+		err := revoke(l)
 		switch {
 		case err == nil, waits && errors.Is(err, os.ErrNotExist):
 			// the session of its host has ended
@@ -194,6 +207,34 @@ func revokeLock(log io.Writer, revoker *control.Revoker, l control.Lock) error {
 		if !waits {
 			output.Linef(log, "lockfs: revoke %s: %s does not answer; waiting for the end of its session", l.Path,
 				l.Host)
+		}
+		time.Sleep(revokeInterval)
+	}
+}
+
+// awaitRelease waits for the holder of a keyed lock, which was asked to release it. The error
+// matches EINPROGRESS if the holder is out of reach, or takes longer than revokeLimit.
+func (r resource) awaitRelease(log io.Writer, revoked control.Lock) error {
+	e := &exit.Error{Op: "revoke", Path: revoked.Path, Code: exit.Unavailable, Err: unix.EINPROGRESS,
+		Do: "the command is terminated as soon as lockfs run learns of this; if you know that it is dead, pass --force"}
+	for begin, isFirst := time.Now(), true; ; isFirst = false {
+		held, err := r.holders()
+		if err != nil {
+			return exit.Of("revoke", revoked.Path, err)
+		}
+		i := slices.IndexFunc(held, func(l control.Lock) bool { return l.HasKey() && l.HolderName() == revoked.HolderName() })
+		switch {
+		case i < 0:
+			return nil
+		case held[i].IsOrphan():
+			e.What = fmt.Sprintf("%s does not answer, and its command may still be running, so the lock is kept for another %s",
+				revoked.HolderName(), held[i].TimeLeft(time.Now()))
+			return e
+		case time.Since(begin) > revokeLimit:
+			e.What = revoked.HolderName() + " has not released the lock within a minute"
+			return e
+		case isFirst:
+			output.Linef(log, "lockfs: revoke %s: waiting for %s to terminate its command", revoked.Path, revoked.HolderName())
 		}
 		time.Sleep(revokeInterval)
 	}

@@ -162,6 +162,9 @@ func describe(l control.Lock) string {
 
 // describeHeld returns what follows the path of a lock in a sentence.
 func (r lockSituation) describeHeld(now time.Time, l control.Lock) string {
+	if text := l.DescribeTerms(now); text != "" {
+		return text
+	}
 	if l.IsOrphan() && r.mount.IsSlot(l.Path) {
 		host := output.Printable(l.Host)
 		if _, err := os.Stat(r.mount.Control("hosts/" + l.Host)); errors.Is(err, os.ErrNotExist) {
@@ -172,7 +175,7 @@ func (r lockSituation) describeHeld(now time.Time, l control.Lock) string {
 	if l.IsOrphan() {
 		return fmt.Sprintf("has an orphan lock %s, left by %s %s ago; adopt or revoke it", l.ModeText(), describe(l), control.Age(now, l.Since))
 	}
-	return fmt.Sprintf("is held %s by %s%s", l.ModeText(), describe(l), heldSince(now, l))
+	return fmt.Sprintf("is held %s by %s%s%s", l.ModeText(), describe(l), heldSince(now, l), l.NoteSuffix())
 }
 
 func heldSince(now time.Time, l control.Lock) string {

@@ -83,7 +83,10 @@ func (v *View) SeesConversionsFromNL() bool { return v.level >= 4 }
 
 // HasTimedLocks reports whether the state has a clock, and whether a persistent lock can have a
 // time, a note and a key.
-func (v *View) HasTimedLocks() bool { return v.level >= 5 }
+func (v *View) HasTimedLocks() bool { return v.level >= TimedLockLevel }
+
+// TimedLockLevel is the first format level with HasTimedLocks.
+const TimedLockLevel = 5
 
 // carriesUserLimit reports whether a command has a field that only a state with HasUserLimits
 // knows.

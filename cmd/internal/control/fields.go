@@ -63,7 +63,7 @@ func NonUTF8(s string) []byte {
 // textKeys are the fields whose values are names. They are strings also if a name has digits only.
 var textKeys = map[string]bool{
 	"host": true, "leader": true, "relay": true, "missing": true, "disk-full": true, "zone": true, "by": true,
-	"comm": true, "of-comm": true, "command": true,
+	"comm": true, "of-comm": true, "command": true, "job": true, "of-job": true, "note": true,
 }
 
 // MarshalJSON writes the fields as one object in their order, whole numbers as numbers. See NonUTF8

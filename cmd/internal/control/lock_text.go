@@ -24,20 +24,25 @@ func (l Lock) State() string {
 // was left.
 func (l Lock) IsOrphan() bool { return l.Fields.Get("orphan") != "" }
 
-// StateText returns State, or "orphan" for an orphan lock. Programs that ask for State see such a
+// StateText returns State, or the kind of an orphan lock. Programs that ask for State see such a
 // lock as held.
 func (l Lock) StateText() string {
-	if l.IsOrphan() {
-		return "orphan"
+	switch {
+	case !l.IsOrphan():
+		return l.State()
+	case l.IsHold():
+		return "hold"
+	case l.HasKey():
+		return "kept"
 	}
-	return l.State()
+	return "orphan"
 }
 
-// Command returns the command line of the process, or its program name if the caller may not see
-// the command line. For a process that the daemon cannot see it says so, and "-" if nothing is
+// Command returns the command line of the process or, if the caller may not see that, the name of
+// its job or program. For a process that the daemon cannot see it says so, and "-" if nothing is
 // known.
 func (l Lock) Command() string {
-	for _, key := range []string{"command", "comm"} {
+	for _, key := range []string{"command", "job", "comm"} {
 		if c := l.Fields.Get(key); c != "" {
 			return shorten(output.Printable(c))
 		}

@@ -32,6 +32,12 @@ func (r *Revoker) Revoke(l Lock) (err error) {
 	}
 }
 
+// RevokeByForce is Revoke, but does not wait for the holder of a keyed lock.
+func (r *Revoker) RevokeByForce(l Lock) error {
+	l.name += "@force"
+	return r.Revoke(l)
+}
+
 // Close closes the directory.
 func (r *Revoker) Close() {
 	if r.dir != nil {
