@@ -54,7 +54,7 @@ func Main() int {
 func New() *cobra.Command {
 	help := helpCommand()
 	root := newRoot(
-		run.Command(daemon.Version), convertCommand(), valueCommand(), commitCommand(), noticesCommand(), tokenCommand(), checkCommand(),
+		run.Command(daemon.Version), run.HoldCommand(), convertCommand(), valueCommand(), commitCommand(), noticesCommand(), tokenCommand(), checkCommand(),
 		lsCommand(), top.Command(), whyCommand(), revokeCommand(), eventsCommand(), deadlocksCommand(), statusCommand(), hostsCommand(),
 		daemon.Command(), daemon.ReloadCommand(), daemon.ReadyCommand(), initCommand(), leaveCommand(), upgradeCommand(), snapshotCommand(), certCommand(),
 		invite.Command(), invite.JoinCommand(printHosts), keygenCommand(), daemon.WatchdogCommand(), systemd.DependentsCommand(),

@@ -42,7 +42,7 @@ func Read(fd int, grace time.Duration) (Reading, error) {
 		asked := boottime.Now()
 		l, err := ioc.LeaseOf(fd, grace)
 		if err == nil {
-			return Reading{asked, asked + l.Left - l.SessionTTL/marginPart, l.SessionTTL, l.Session, l.State}, nil
+			return ReadingOf(asked, l), nil
 		}
 		if errors.Is(err, unix.EINTR) {
 			continue
@@ -53,6 +53,14 @@ func Read(fd int, grace time.Duration) (Reading, error) {
 		return Reading{Asked: asked, Deadline: boottime.Never, SessionTTL: assumedTTL, State: ioc.Held}, err
 	}
 }
+
+// ReadingOf returns the reading for the answer to a question that was asked at a time.
+func ReadingOf(asked time.Duration, l ioc.Lease) Reading {
+	return Reading{asked, asked + l.Left - l.SessionTTL/marginPart, l.SessionTTL, l.Session, l.State}
+}
+
+// AskInterval returns the time between two questions that keeps a deadline up to date.
+func (r Reading) AskInterval() time.Duration { return r.SessionTTL / askPart }
 
 // Fits reports whether a holder can begin a grace before the deadline, and yet outlast the failure
 // of a leader.

@@ -13,10 +13,17 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
+	"github.com/lockfs/lockfs/lockd/process"
 )
 
 // runCommand takes the lock and runs argv under it.
 func (o *options) runCommand(path string, argv []string) error {
+	process.DeclareJob(jobName(argv, o.shell != nil))
+	if o.outage.limit != 0 {
+		if err := checkTermsLevel(path); err != nil {
+			return err
+		}
+	}
 	acquire := o.acquireLock
 	switch {
 	case !o.schedule.period.IsZero():
@@ -44,6 +51,10 @@ func (o *options) runCommand(path string, argv []string) error {
 		o.undoPersistence(h)
 		return err
 	}
+	if err := o.keepLock(h); err != nil {
+		return err
+	}
+	defer o.outage.releaseKey()
 	return o.execute(h, binary, argv)
 }
 
@@ -52,7 +63,7 @@ func (o *options) execute(h heldLock, binary string, argv []string) error {
 	if o.verbose {
 		output.Linef(os.Stderr, "lockfs: run: executing %s", argv[0])
 	}
-	env := commandEnvironment(h, !o.closeInChild)
+	env := o.commandEnvironment(h)
 	if o.noFork {
 		signal.Stop(o.signals)
 	}
@@ -75,7 +86,11 @@ func (o *options) execute(h heldLock, binary string, argv []string) error {
 	if o.hasGrace {
 		job.Grace = o.grace
 	}
-	isStarted, err := supervise.Run(job, h, o.signals)
+	var lock supervise.Lock = h
+	if k := o.outage.keeper; k != nil {
+		job.Keeper, lock = k, k
+	}
+	isStarted, err := supervise.Run(job, lock, o.signals)
 	if !isStarted {
 		o.undoPersistence(h)
 	}
@@ -91,14 +106,18 @@ func replaceProcess(binary string, argv, env []string) error {
 
 // commandEnvironment returns the environment of CMD: that of this process with the variables
 // LOCKFS_… of the lock. Variables of an outer run are removed.
-func commandEnvironment(h heldLock, inherits bool) []string {
+func (o *options) commandEnvironment(h heldLock) []string {
 	env := slices.DeleteFunc(os.Environ(), func(s string) bool {
 		name, _, _ := strings.Cut(s, "=")
 		return slices.Contains([]string{"LOCKFS_PATH", "LOCKFS_TOKEN", "LOCKFS_MODE", "LOCKFS_FD", "LOCKFS_SLOT", runsVariable}, name)
 	})
 	env = append(env, "LOCKFS_PATH="+h.path, "LOCKFS_TOKEN="+strconv.FormatUint(h.token, 10), "LOCKFS_MODE="+h.mode.String())
-	env = append(env, runsVariable+"="+enclosingRunsWith(h.fd))
-	if inherits {
+	runs := os.Getenv(runsVariable)
+	if o.outage.limit == 0 { // a nested run must not join a descriptor that an outage would take from it
+		runs = enclosingRunsWith(h.fd)
+	}
+	env = append(env, runsVariable+"="+runs)
+	if !o.closeInChild {
 		env = append(env, "LOCKFS_FD="+strconv.Itoa(h.fd))
 	}
 	if h.slot != 0 {

@@ -43,6 +43,10 @@ the descendants that are left are ended as after a loss, and then the lock is re
 by itself or by SIGPIPE, or with --on-loss ignore, they are left alone, unless --end-children is
 given.
 
+With --max-outage, CMD keeps running through a network cut, a lost majority, or a crash or restart
+of the daemon, for about DURATION. The lock is kept for it meanwhile, so other hosts wait that much
+longer if this host dies. The option implies -o and --end-children, and needs write permission.
+
 With --on-blocking, CMD may release its lock when it gets the signal. A deadlock of CMD with others
 is therefore broken only after the daemon's --deadlock-wait.
 
@@ -116,11 +120,11 @@ func newCommand() (*cobra.Command, *options) {
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			o.hasGrace = cmd.Flags().Changed("grace")
 			argv, err := o.parseArguments(args)
 			if err != nil {
 				return err
 			}
-			o.hasGrace = cmd.Flags().Changed("grace")
 			o.catchSignals(o.isPersistent() || o.isAdoption())
 			if argv == nil {
 				return o.endIfCancelled(o.lockDescriptor(strings.TrimSpace(args[0])))
@@ -148,6 +152,7 @@ func newCommand() (*cobra.Command, *options) {
 	})
 	f.DurationVar(&o.ttl, "ttl", 0, "the lock is lost after `DURATION`")
 	o.request.Register(f, false)
+	o.outage.register(f)
 	f.Var(lossFlag{o}, "on-loss", "if the lock is lost, send `SIGNAL` to CMD and its descendants; ignore: do nothing")
 	f.DurationVar(&o.grace, "grace", lease.DefaultGrace, "after --on-loss, wait `DURATION` before SIGKILL; unless given, at most a fifth of the session")
 	f.BoolVar(&o.endsChildren, "end-children", false, "when CMD exits, end its descendants before the lock is released")

@@ -40,9 +40,16 @@ const (
 
 // catchSignals makes the channel of signals, and begins to delay them if that is needed.
 func (c *cancellation) catchSignals(isNeeded bool) {
-	c.signals, c.isCatching = make(chan os.Signal, 16), isNeeded
+	c.signals = make(chan os.Signal, 16)
+	if isNeeded {
+		c.delaySignals()
+	}
+}
+
+func (c *cancellation) delaySignals() {
+	c.isCatching = true
 	for _, sig := range []os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM} {
-		if isNeeded && !signal.Ignored(sig) {
+		if !signal.Ignored(sig) {
 			signal.Notify(c.signals, sig)
 		}
 	}

@@ -1,8 +1,10 @@
 package run
 
 import (
+	"cmp"
 	"fmt"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -20,6 +22,7 @@ func (o *options) reportHolders(path string, describe func() string) (stop func(
 	if o.quiet || o.waiting.NoWait {
 		return func() {}
 	}
+	timeLeft := regexp.MustCompile(`for another \w+`) // its change alone is no news
 	done := make(chan struct{})
 	go func() {
 		last := ""
@@ -29,9 +32,10 @@ func (o *options) reportHolders(path string, describe func() string) (stop func(
 				return
 			case <-time.After(pause):
 			}
-			if now := describe(); now != last && now != "" {
-				output.Linef(os.Stderr, "lockfs: %s %s: waiting for %s", o.commandName, path, now)
-				last = now
+			text := describe()
+			if news := timeLeft.ReplaceAllString(text, ""); news != last && text != "" {
+				output.Linef(os.Stderr, "lockfs: %s %s: waiting for %s", o.commandName, path, text)
+				last = news
 			}
 		}
 	}()
@@ -55,7 +59,7 @@ func describeBlockers(path string) string {
 	}
 	if !isCrowded(m) {
 		if l, ok := m.RequestOf(rel, os.Getpid()); ok && len(l.BlockedBy()) > 0 {
-			return "blocked by " + output.Printable(listHolders(l.BlockedBy())) + l.DescribeCircle() + adviseOnOrphan(m, rel)
+			return "blocked by " + output.Printable(listHolders(l.BlockedBy())) + l.DescribeCircle() + adviseOnOrphan(m, rel, path)
 		}
 	}
 	if locks, err := m.HeldHere(rel); err == nil && len(locks) > 0 {
@@ -66,7 +70,7 @@ func describeBlockers(path string) string {
 			}
 			names = append(names, describeHolder(l))
 		}
-		return "held by " + listHolders(names) + adviseOnOrphan(m, rel)
+		return "held by " + listHolders(names) + adviseOnOrphan(m, rel, path)
 	}
 	return "behind earlier requests"
 }
@@ -89,7 +93,10 @@ func isOwnHost(m control.Mount, host string) bool {
 
 // adviseOnOrphan returns a sentence to append if a resource has an orphan lock, for which a request
 // may wait for ever.
-func adviseOnOrphan(m control.Mount, rel string) string {
+func adviseOnOrphan(m control.Mount, rel, path string) string {
+	if text := describeTermsAround(path); text != "" {
+		return "; " + text
+	}
 	locks, _ := m.HeldHere(rel) // without them there is no advice
 	for _, l := range locks {
 		if l.IsOrphan() {
@@ -116,6 +123,10 @@ func describeSlotHolders(dir string) string {
 	for _, l := range locks {
 		slot, below := strings.CutPrefix(l.Path, strings.TrimSuffix("/"+rel, "/")+"/")
 		if n, err := strconv.Atoi(slot); below && err == nil && n > 0 {
+			if text := l.DescribeTerms(time.Now()); text != "" {
+				names = append(names, slot+" "+text)
+				continue
+			}
 			verb := "held"
 			if l.IsOrphan() {
 				verb = "left"
@@ -128,10 +139,7 @@ func describeSlotHolders(dir string) string {
 
 // describeHolder returns the host, PID and program of a lock's process.
 func describeHolder(l control.Lock) string {
-	comm := l.Fields.Get("comm")
-	if comm == "" {
-		comm = l.Fields.Get("command")
-	}
+	comm := cmp.Or(l.Fields.Get("job"), l.Fields.Get("comm"), l.Fields.Get("command"))
 	return strings.TrimSpace(l.HolderName() + " " + output.Printable(comm))
 }
 

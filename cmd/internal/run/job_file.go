@@ -112,7 +112,9 @@ func (j *periodicJob) recordEnd(h heldLock, exitCode int) {
 	if exitCode == 0 {
 		j.record.Succeed()
 	}
-	err := repeatWhileLocked(h.fd, func() error { return j.writeRecordIfCurrent(h.fd) })
+	err := j.options.outage.underLock(func() error {
+		return repeatWhileLocked(h.fd, func() error { return j.writeRecordIfCurrent(h.fd) })
+	})
 	switch {
 	case err == nil && j.retriesFailed && isStillLocked(h.fd):
 		// The conversion clears ioc.IvClose. If it fails, the recorded end still counts.

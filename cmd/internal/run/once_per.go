@@ -64,6 +64,9 @@ func (o *options) runOncePer(path string, argv []string) error {
 		if err == nil {
 			return j.run(h, binary)
 		}
+		if o.isCancelled() {
+			return errCancelled
+		}
 		if !j.shouldRetry(err) {
 			return j.explain(err)
 		}
@@ -75,6 +78,7 @@ func (o *options) runOncePer(path string, argv []string) error {
 func (j *periodicJob) run(h heldLock, binary string) error {
 	err := j.options.execute(h, binary, j.argv)
 	j.recordEnd(h, exit.Code(err))
+	j.options.outage.releaseKey()
 	if e, ok := errors.AsType[*exit.Error](err); ok && exit.Code(e) == exit.Lost { // before the start
 		e.Do = j.adviseOnUsedPeriod()
 	}
@@ -86,7 +90,8 @@ func (j *periodicJob) tryStart() (h heldLock, binary string, err error) {
 	if h, err = j.acquire(); err != nil {
 		return h, "", err
 	}
-	if binary, err = j.startUnderLock(h.fd); err != nil {
+	if binary, err = j.startUnderLock(h); err != nil {
+		j.options.outage.releaseKey()
 		// A close alone would invalidate the value under --retry-failed. A lost lock needs no release.
 		_, _ = WithSignalsBlocked(func() (any, error) { return nil, ioc.Release(h.fd) })
 		unix.Close(h.fd)
@@ -94,7 +99,8 @@ func (j *periodicJob) tryStart() (h heldLock, binary string, err error) {
 	return h, binary, err
 }
 
-func (j *periodicJob) startUnderLock(fd int) (binary string, err error) {
+func (j *periodicJob) startUnderLock(h heldLock) (binary string, err error) {
+	fd := h.fd
 	file, err := j.read(fd)
 	if err != nil {
 		return "", err
@@ -110,6 +116,9 @@ func (j *periodicJob) startUnderLock(fd int) (binary string, err error) {
 	}
 	j.record = file.NextRecord(j.period.String(), start, cmp.Or(j.overdueAfter, j.period.Twice(start.Time)))
 	if binary, err = findProgram(j.argv[0]); err == nil {
+		err = j.options.keepLock(h)
+	}
+	if err == nil {
 		err = j.recordStart(fd)
 	}
 	if err != nil && !j.isOutage(err) {

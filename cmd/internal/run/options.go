@@ -26,6 +26,7 @@ type options struct {
 	slots       int // --slots; 0 if it is not given
 
 	schedule      schedule
+	outage        outageTolerance
 	isQuietIfBusy bool // the caller reports a lock that is not granted
 
 	reentrant bool
@@ -69,6 +70,9 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 		rest = rest[1:]
 	} else if len(rest) > 0 && isMisplacedOption(rest[0]) {
 		return nil, exit.Usagef("run", "options go before PATH, but %s follows %s", rest[0], args[0])
+	}
+	if err := o.checkMaxOutage(o.shell != nil || len(rest) > 0); err != nil {
+		return nil, err
 	}
 	if err := o.checkSchedule(o.shell != nil || len(rest) > 0); err != nil {
 		return nil, err

@@ -42,6 +42,16 @@ func FuzzParseWait(f *testing.F) {
 	})
 }
 
+func TestJobNameShowsNoArgument(t *testing.T) {
+	for command, want := range map[string]string{
+		"/usr/bin/backup --password x": "backup", " backup|gzip": "sh", "PASSWORD=x backup": "sh", `"my backup"`: "sh", "": "sh",
+	} {
+		if got := jobName([]string{"/bin/sh", "-c", command}, true); got != want {
+			t.Errorf("-c %q is named %q, want %q", command, got, want)
+		}
+	}
+}
+
 func TestCommandLine(t *testing.T) {
 	for _, c := range []struct {
 		args  string
@@ -85,6 +95,18 @@ func TestCommandLine(t *testing.T) {
 		{args: "--once-per 1d --overdue-after 4 /l/a true", fails: true},
 		{args: "--once-per 5m --starting-at 00:02 /l/a true", fails: true},
 		{args: "--retry-failed /l/a true", fails: true},
+		{args: "--max-outage 10m --once-per 1d /l/a true", argv: "true", mode: queue.EX},
+		{args: "--max-outage 1d -s /l/a true", argv: "true", mode: queue.PR},
+		{args: "--max-outage 0 /l/a true", fails: true},
+		{args: "--max-outage 25h /l/a true", fails: true},
+		{args: "--max-outage 1m 9", fails: true},
+		{args: "--max-outage 1m --ttl 1s /l/a true", fails: true},
+		{args: "--max-outage 1m --persistent /l/a true", fails: true},
+		{args: "--max-outage 1m --adopt /l/a true", fails: true},
+		{args: "--max-outage 1m --reentrant /l/a true", fails: true},
+		{args: "--max-outage 1m -F /l/a true", fails: true},
+		{args: "--max-outage 1m --on-loss ignore /l/a true", fails: true},
+		{args: "--max-outage 1m --start 1 /l/a true", fails: true},
 		{args: "/l/a --once-per 1d true", fails: true},
 		{args: "/l/a -- -n", argv: "-n", mode: queue.EX},
 		{args: "--slots 3 9", fails: true},
@@ -126,7 +148,7 @@ func TestEnvironment(t *testing.T) {
 		want     string
 	}{{true, always + " LOCKFS_FD=5"}, {false, always}} {
 		var ours []string
-		for _, s := range commandEnvironment(h, c.inherits) {
+		for _, s := range (&options{closeInChild: !c.inherits}).commandEnvironment(h) {
 			if strings.HasPrefix(s, "LOCKFS_") {
 				ours = append(ours, s)
 			}
@@ -175,7 +197,7 @@ func TestManualHasEveryOptionAndVariable(t *testing.T) {
 			check("--" + f.Name)
 		}
 	})
-	for _, variable := range commandEnvironment(heldLock{slot: 1}, true) {
+	for _, variable := range new(options).commandEnvironment(heldLock{slot: 1}) {
 		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "LOCKFS_") && os.Getenv(name) == "" {
 			check(name)
 		}

@@ -1,6 +1,7 @@
 package supervise
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -31,6 +32,12 @@ type Job struct {
 
 	EndsChildrenOnFailure bool // EndsChildren, but only if the exit code is not 0
 
+	// Keeper is set if the command survives an outage. It implies ClosesFD and EndsChildren. The
+	// reaper does not inherit FD then, and gets a keeper of its own.
+	Keeper    *Keeper
+	maxOutage time.Duration // of the keeper, for the reaper
+	keptFlags ioc.Flags
+
 	lease       lease.Reading // before the start
 	sharesGroup bool          // the command stays in the process group of the caller
 }
@@ -46,11 +53,23 @@ func (j *Job) grace(r lease.Reading) time.Duration {
 	return j.Grace
 }
 
+// isGraceInTime reports whether the grace can be over by the deadline. With a keeper, the grace is
+// taken from the outage.
+func (j *Job) isGraceInTime(r lease.Reading) bool { return j.Keeper != nil || r.Fits(j.grace(r)) }
+
+// readLease returns the deadline of the command.
+func (j *Job) readLease() (lease.Reading, error) {
+	if j.Keeper != nil {
+		return j.Keeper.read()
+	}
+	return lease.Read(j.FD, 0)
+}
+
 // lead returns how long before the deadline the first signal is due. If the grace is too long to
 // end before the deadline, it begins at the deadline.
 func (j *Job) lead(r lease.Reading) time.Duration {
-	if grace := j.grace(r); r.Fits(grace) {
-		return grace
+	if j.isGraceInTime(r) {
+		return j.grace(r)
 	}
 	return 0
 }
@@ -84,7 +103,7 @@ func (j *Job) awaitLease() (err error) {
 		case !isFirst:
 			time.Sleep(renewalPause)
 		}
-		j.lease, err = lease.Read(j.FD, 0)
+		j.lease, err = j.readLease()
 	}
 	return nil
 }
@@ -92,7 +111,8 @@ func (j *Job) awaitLease() (err error) {
 // reaperArgs returns the command line of the reaper. Its environment is that of the command.
 func (j *Job) reaperArgs(socket int) []string {
 	numbers := fmt.Sprintln(socket, j.FD, j.ClosesFD, j.IsJoined, j.EndsChildren, j.sharesGroup, int(j.OnLoss), int(j.OnBlocking),
-		int64(j.Grace), int64(j.lease.Asked), int64(j.lease.Deadline), int64(j.lease.SessionTTL), j.EndsChildrenOnFailure)
+		int64(j.Grace), int64(j.lease.Asked), int64(j.lease.Deadline), int64(j.lease.SessionTTL), j.EndsChildrenOnFailure,
+		int64(j.maxOutage), j.keptFlags)
 	return append([]string{reaperName, numbers[:len(numbers)-1], j.Binary}, j.Argv...)
 }
 
@@ -103,7 +123,7 @@ func parseReaperArgs(args []string) (j *Job, socket int, err error) {
 	}
 	j = &Job{Binary: args[2], Argv: args[3:]}
 	_, err = fmt.Sscan(args[1], &socket, &j.FD, &j.ClosesFD, &j.IsJoined, &j.EndsChildren, &j.sharesGroup, &j.OnLoss, &j.OnBlocking,
-		&j.Grace, &j.lease.Asked, &j.lease.Deadline, &j.lease.SessionTTL, &j.EndsChildrenOnFailure)
+		&j.Grace, &j.lease.Asked, &j.lease.Deadline, &j.lease.SessionTTL, &j.EndsChildrenOnFailure, &j.maxOutage, &j.keptFlags)
 	return j, socket, err
 }
 
@@ -135,6 +155,18 @@ func (p peer) send(kind messageKind, number int) {
 	}
 	for errors.Is(unix.Send(int(p), strconv.AppendInt([]byte{byte(kind)}, int64(number), 10), flags), unix.EINTR) {
 	}
+}
+
+// sendKey sends the key of the lock, as the first message. A command line would show it to others.
+func (p peer) sendKey(key uint64) error {
+	return unix.Send(int(p), binary.NativeEndian.AppendUint64(nil, key), unix.MSG_NOSIGNAL)
+}
+
+// receiveKey returns that key. It was sent before this process started.
+func (p peer) receiveKey() (uint64, error) {
+	var key [8]byte
+	_, err := unix.Read(int(p), key[:])
+	return binary.NativeEndian.Uint64(key[:]), err
 }
 
 // sendSignals tells the other process of each signal of a channel.

@@ -24,12 +24,15 @@ const (
 	reported   lossCause = iota + 1 // the daemon has reported the loss, or has ended
 	notRenewed                      // the deadline is near
 	notWatched                      // this process has no descriptor left for a timer
+	outlasted                       // the deadline of a keyed lock is near
 )
 
 func (c lossCause) Error() string {
 	switch c {
 	case notRenewed:
 		return lease.ErrNotRenewed.Error()
+	case outlasted:
+		return "the outage has lasted longer than --max-outage"
 	case notWatched:
 		return "its lease cannot be watched: too many open files"
 	}
@@ -45,8 +48,8 @@ type loss struct {
 
 // announceGrace tells the daemon that the command is ended after a loss, and reads the lease.
 func (j *Job) announceGrace(before lease.Reading) (lease.Reading, error) {
-	if j.OnLoss == 0 {
-		return lease.Read(j.FD, 0)
+	if j.OnLoss == 0 || j.Keeper != nil { // a keyed lock stays after a loss anyway
+		return j.readLease()
 	}
 	return lease.Read(j.FD, max(j.grace(before), 1))
 }
@@ -56,7 +59,10 @@ func (j *Job) announceGrace(before lease.Reading) (lease.Reading, error) {
 func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	go func() {
-		if isLost(j.FD, -1) {
+		if j.Keeper != nil {
+			<-j.Keeper.ended
+			cancel(reported)
+		} else if isLost(j.FD, -1) {
 			cancel(reported)
 		}
 	}()
@@ -78,14 +84,18 @@ func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 		}
 		return r, err
 	}
+	timeIsUp := notRenewed
+	if j.Keeper != nil {
+		read, timeIsUp = j.Keeper.read, outlasted
+	}
 	result := make(chan loss, 1)
 	go func() {
 		last, err := lease.Watch{Read: read, Lead: j.lead}.Await(ctx, j.lease)
 		l := loss{cause: notWatched, killTime: boottime.Now() + min(j.grace(last), maxGrace), patience: last.SessionTTL}
 		if !errors.As(err, &l.cause) && errors.Is(err, lease.ErrNotRenewed) {
-			l.cause = notRenewed
+			l.cause = timeIsUp
 		}
-		if last.Fits(j.grace(last)) {
+		if j.isGraceInTime(last) {
 			l.killTime = min(l.killTime, last.Deadline)
 		}
 		result <- l

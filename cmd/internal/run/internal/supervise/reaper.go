@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strconv"
@@ -19,6 +20,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/kill"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lease"
+	"github.com/lockfs/lockfs/lockd/process"
 )
 
 // reaperName is the name of the reaper. The name of the program is no part of it, so that
@@ -38,7 +40,13 @@ func init() {
 	if err != nil {
 		os.Exit(exit.Report(os.Stderr, &exit.Error{Op: reaperName, Err: err, Code: exit.Usage}))
 	}
-	(&reaper{job: job, supervisor: peer(socket)}).run()
+	r, parent := &reaper{job: job, supervisor: peer(socket)}, os.Getppid()
+	r.run()
+	if job.Keeper != nil && (r.isAlone || os.Getppid() != parent) {
+		job.Keeper.hasSurvivors = endTree(descendants(), exitTime) != nil
+		signal.Ignore(unix.SIGTTOU)
+		job.Keeper.Release()
+	}
 	os.Exit(0)
 }
 
@@ -52,6 +60,7 @@ type reaper struct {
 
 	stopSignal unix.Signal // the last one that the supervisor has had, of those that end a process
 	stopCount  int
+	isAlone    bool // the command was killed because the supervisor has ended
 
 	signals    chan os.Signal
 	childExits chan os.Signal
@@ -103,7 +112,7 @@ func (r *reaper) run() {
 			return
 		case m, isAlive := <-r.messages:
 			if !isAlive {
-				r.messages = nil
+				r.messages, r.isAlone = nil, true
 				r.killAll(descendants(), r.job.lease.SessionTTL)
 				return
 			}
@@ -163,6 +172,11 @@ func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(los
 func (r *reaper) start() (err error) {
 	setProcessName(reaperName)
 	unix.CloseOnExec(int(r.supervisor))
+	if r.job.maxOutage != 0 {
+		if err := r.startKeeper(); err != nil {
+			return err
+		}
+	}
 	if r.job.ClosesFD {
 		unix.CloseOnExec(r.job.FD)
 	}
@@ -186,6 +200,20 @@ func (r *reaper) start() (err error) {
 		}
 	}()
 	return <-result
+}
+
+// startKeeper begins to follow the keyed lock of the supervisor.
+func (r *reaper) startKeeper() (err error) {
+	j := r.job
+	l := KeyedLock{Path: os.Getenv("LOCKFS_PATH"), MaxOutage: j.maxOutage, Flags: j.keptFlags, IsQuiet: true}
+	if l.Key, err = r.supervisor.receiveKey(); err != nil {
+		return err
+	}
+	process.DeclareJob(filepath.Base(j.Argv[0]))
+	if j.Keeper, err = followKey(l, j.lease); err == nil {
+		j.FD = j.Keeper.FD
+	}
+	return err
 }
 
 // forkCommand starts the command, in another process group than the one that the reaper then has.
@@ -232,7 +260,7 @@ func (j *Job) actAlone() {
 func (r *reaper) checkEnd(status syscall.WaitStatus, results chan<- syscall.WaitStatus, lose func(lossCause)) {
 	isKilled := status.Signaled() && status.Signal() == unix.SIGKILL
 	switch {
-	case r.job.OnLoss == 0:
+	case r.job.OnLoss == 0, r.job.Keeper != nil:
 	case (r.job.IsJoined || isKilled) && isLost(r.job.FD, 0):
 		// the enclosing run or a fence has learned of the loss first
 		lose(reported)

@@ -44,6 +44,7 @@ type supervisor struct {
 
 	loss         loss // zero: none
 	interrupted  bool // this process received SIGINT
+	isAskedToEnd bool // it received a signal that ends a process
 	endsBySIGINT bool
 }
 
@@ -70,6 +71,9 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 	}
 	isStarted, err = s.supervise()
 	s.listener.stop()
+	if job.Keeper != nil {
+		s.prepareRelease()
+	}
 	if s.endsBySIGINT {
 		signal.Reset(unix.SIGINT)
 		signalProcess(os.Getpid(), unix.SIGINT)
@@ -78,9 +82,22 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 	return isStarted, err
 }
 
+// prepareRelease tells the keeper how the command has ended. The caller of Run releases the lock,
+// unless Run does not return.
+func (s *supervisor) prepareRelease() {
+	k := s.job.Keeper
+	k.hasSurvivors = endTree(s.tree, exitTime) != nil
+	if s.isAskedToEnd { // whoever sent the signal does not want to wait for the end of an outage
+		k.giveUpAt = boottime.Now() + s.job.lease.SessionTTL
+	}
+	if s.endsBySIGINT {
+		k.Release()
+	}
+}
+
 // prepare announces the grace, and waits until there is time to start the command.
 func (j *Job) prepare() (err error) {
-	if j.lease, err = lease.Read(j.FD, 0); err == nil {
+	if j.lease, err = j.readLease(); err == nil {
 		j.lease, err = j.announceGrace(j.lease)
 	}
 	r := j.lease
@@ -89,7 +106,7 @@ func (j *Job) prepare() (err error) {
 		return exit.Of("run", j.Path, err)
 	case j.awaitLease() != nil:
 		return j.startError(errLostBeforeStart)
-	case j.OnLoss != 0 && r.Deadline != boottime.Never && !r.Fits(j.grace(r)):
+	case j.OnLoss != 0 && r.Deadline != boottime.Never && !j.isGraceInTime(r):
 		output.Linef(os.Stderr, "lockfs: run %s: with --grace %v, %s may still run when the next holder starts; "+
 			"give at most --grace %v, or start the daemon with --session-ttl %v",
 			j.Path, j.Grace, j.Argv[0], r.SessionTTL/lease.GracePart, min(j.Grace, boottime.Never/lease.GracePart)*lease.GracePart)
@@ -104,8 +121,15 @@ func (s *supervisor) startReaper() error {
 		return err
 	}
 	defer unix.Close(ends[1])
-	for _, inherited := range []int{ends[1], s.job.FD} {
-		if _, err := unix.FcntlInt(uintptr(inherited), unix.F_SETFD, 0); err != nil {
+	inherited := []int{ends[1], s.job.FD}
+	if k := s.job.Keeper; k != nil {
+		inherited, s.job.maxOutage, s.job.keptFlags = inherited[:1], k.MaxOutage, k.Flags
+		if err := peer(ends[0]).sendKey(k.Key); err != nil {
+			return err
+		}
+	}
+	for _, fd := range inherited {
+		if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0); err != nil {
 			return err
 		}
 	}
@@ -181,6 +205,7 @@ func (s *supervisor) supervise() (isStarted bool, err error) {
 			}
 		case sig := <-signals:
 			s.interrupted = s.interrupted || sig == unix.SIGINT
+			s.isAskedToEnd = s.isAskedToEnd || slices.Contains(endingSignals, sig)
 			s.filter.add(bySupervisor, sig.(unix.Signal))
 			s.reaper.send(signalled, int(sig.(unix.Signal)))
 		case m, isAlive := <-s.listener.messages:

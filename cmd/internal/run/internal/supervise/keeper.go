@@ -1,0 +1,343 @@
+package supervise
+
+import (
+	"errors"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/lease"
+	"github.com/lockfs/lockfs/fs/lockfile"
+	"github.com/lockfs/lockfs/lockd/boottime"
+)
+
+// A KeyedLock describes the lock of a command that survives an outage. See ioc.Terms.
+type KeyedLock struct {
+	Path string
+	// FD is a descriptor that the keeper replaces after each loss, so its number stays valid.
+	FD        int
+	Key       uint64
+	MaxOutage time.Duration
+	Flags     ioc.Flags // for a reclaim
+
+	ReportsBlocking bool // Keeper.Blocked is used
+	IsQuiet         bool // an outage is not reported on standard error
+}
+
+// A Keeper follows a keyed lock, and reclaims it after a loss. The supervisor and the reaper each
+// have one, so either may be stopped. The lock is normally the supervisor's. The reaper asks about
+// it by its key, and reclaims it only if the supervisor does not.
+//
+// The deadline moves only when the daemon says that this host has the lock and a lease. Any other
+// answer, and the lack of one, lets it come closer.
+type Keeper struct {
+	KeyedLock
+	reclaimDelay time.Duration
+	last         atomic.Pointer[lease.Reading]
+	hasLock      atomic.Bool // FD has the lock
+	blocked      chan struct{}
+
+	ended  chan struct{} // closed when the lock is revoked or gone
+	reason string        // set before that
+
+	// Only the goroutine that supervises the command uses these.
+	giveUpAt     time.Duration // the latest end of AwaitLock and Release
+	hasSurvivors bool          // Release leaves the lock alone
+
+	mu         sync.Mutex // held during calls on the mount, so nothing that kills may wait for it
+	isOpen     bool       // FD is a descriptor of the lock file, and not of /dev/null
+	isStopped  bool
+	orphanedAt time.Duration // when the lock was first seen as an orphan; 0: it is none
+}
+
+const (
+	retryPause    = 100 * time.Millisecond // between two attempts to reclaim or release
+	maxCheckPause = time.Second            // bounds the time until a revocation is noticed
+	reaperDelay   = time.Second            // the reaper leaves a reclaim to the supervisor for this time
+)
+
+// endingSignals ask run to end.
+var endingSignals = []os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM}
+
+// Keep gives a held lock its key, and follows it until Release.
+func Keep(l KeyedLock) (*Keeper, error) {
+	first, err := lease.Read(l.FD, 0)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := callTerms(l.FD, ioc.Terms{Op: ioc.SetTerms, Key: l.Key, Time: l.MaxOutage}); err != nil {
+		return nil, err
+	}
+	// The lock was still held after this reading, so it becomes an orphan only after that renewal.
+	first.Deadline += l.MaxOutage
+	k := newKeeper(l, first)
+	k.isOpen = true
+	k.hasLock.Store(true)
+	go k.follow()
+	return k, nil
+}
+
+// followKey returns the keeper of the reaper, which has no descriptor yet.
+func followKey(l KeyedLock, first lease.Reading) (k *Keeper, err error) {
+	if l.FD, err = unix.Open(os.DevNull, unix.O_RDONLY|unix.O_CLOEXEC, 0); err != nil {
+		return nil, err
+	}
+	k = newKeeper(l, first)
+	k.reclaimDelay = reaperDelay
+	k.refresh(0) // the reaper needs a descriptor to act alone
+	go k.follow()
+	return k, nil
+}
+
+func newKeeper(l KeyedLock, first lease.Reading) *Keeper {
+	k := &Keeper{KeyedLock: l, blocked: make(chan struct{}, 1), ended: make(chan struct{}), giveUpAt: boottime.Never}
+	k.last.Store(&first)
+	return k
+}
+
+// Blocked is that of Lock.
+func (k *Keeper) Blocked() <-chan struct{} { return k.blocked }
+
+// LossReason is that of Lock. The other process may have learned of the loss first.
+func (k *Keeper) LossReason() string {
+	<-k.ended
+	return k.reason
+}
+
+func (k *Keeper) hasEnded() bool {
+	select {
+	case <-k.ended:
+		return true
+	default:
+		return false
+	}
+}
+
+// read returns the reading with the latest deadline. It makes no call on the mount.
+func (k *Keeper) read() (lease.Reading, error) {
+	r := *k.last.Load()
+	if k.hasEnded() || boottime.Now() >= r.Deadline {
+		r.State = ioc.LostLock
+	}
+	return r, nil
+}
+
+// follow checks the lock from time to time, and at once when its descriptor reports a loss.
+func (k *Keeper) follow() {
+	watched := []unix.PollFd{{Fd: int32(k.FD)}}
+	if k.ReportsBlocking {
+		watched[0].Events = unix.POLLPRI
+	}
+	for {
+		pause, isStopped := k.refresh(watched[0].Revents)
+		if isStopped {
+			return
+		}
+		if _, err := unix.Poll(watched, int(pause.Milliseconds())+1); err != nil {
+			watched[0].Revents = 0
+		}
+	}
+}
+
+// refresh handles the events of the descriptor, asks about the lock, and reclaims it if it is an
+// orphan. It returns the time until the next call.
+func (k *Keeper) refresh(events int16) (pause time.Duration, isStopped bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	switch {
+	case k.isStopped:
+		return 0, true
+	case events&^unix.POLLPRI != 0:
+		k.dropDescriptor()
+	case events != 0:
+		k.takeNotices()
+	}
+	asked := boottime.Now()
+	t, err := k.call(ioc.CheckKey)
+	if err == nil && t.Status == ioc.KeyOrphaned {
+		if k.orphanedAt == 0 {
+			k.orphanedAt = asked
+		}
+		if asked-k.orphanedAt < k.reclaimDelay {
+			return retryPause, false
+		}
+		if t, err = k.call(ioc.Reclaim); err == nil {
+			k.hasLock.Store(true)
+			k.report("the lock is back")
+		}
+	}
+	switch {
+	case errors.Is(err, unix.ENOKEY):
+		k.end("the cluster no longer has it; it was revoked by force, or its time is over")
+	case err != nil:
+	case t.Status == ioc.KeyRevoked:
+		k.end(t.Note)
+	case t.Status == ioc.KeyHeld:
+		k.orphanedAt = 0
+		k.extendDeadline(lease.ReadingOf(asked, ioc.Lease{Left: t.Left + k.MaxOutage, SessionTTL: t.SessionTTL, State: ioc.Held}))
+		return min(k.last.Load().AskInterval(), maxCheckPause), false
+	}
+	return retryPause, false
+}
+
+func (k *Keeper) extendDeadline(r lease.Reading) {
+	if r.Deadline > k.last.Load().Deadline {
+		k.last.Store(&r)
+	}
+}
+
+func (k *Keeper) end(reason string) {
+	if !k.hasEnded() {
+		k.reason = reason
+		close(k.ended)
+	}
+}
+
+// report prints a line. It does not wait for a full pipe.
+func (k *Keeper) report(text string) {
+	if !k.IsQuiet {
+		go output.Linef(os.Stderr, "lockfs: run %s: %s", k.Path, text)
+	}
+}
+
+func (k *Keeper) takeNotices() {
+	for n, err := ioc.TakeNotice(k.FD); err == nil; n, err = ioc.TakeNotice(k.FD) {
+		if n.Kind == ioc.Blocking && len(k.blocked) == 0 {
+			k.blocked <- struct{}{}
+		}
+	}
+}
+
+// call carries out an operation on the key. It opens the lock file if needed, and closes a
+// descriptor that is of no more use.
+func (k *Keeper) call(op ioc.TermsOp) (ioc.Terms, error) {
+	if !k.isOpen {
+		if err := k.reopen(); err != nil {
+			return ioc.Terms{}, err
+		}
+	}
+	t, err := callTerms(k.FD, ioc.Terms{Op: op, Key: k.Key, Flags: k.Flags})
+	if err != nil && !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.ENOKEY) {
+		k.dropDescriptor()
+	}
+	return t, err
+}
+
+func callTerms(fd int, t ioc.Terms) (ioc.Terms, error) {
+	for {
+		if answer, err := ioc.CallTerms(fd, t); !errors.Is(err, unix.EINTR) {
+			return answer, err
+		}
+	}
+}
+
+// dropDescriptor closes the lock file. As long as it is open, a new daemon cannot tell that the
+// session of the old one is unused.
+func (k *Keeper) dropDescriptor() {
+	if null, err := unix.Open(os.DevNull, unix.O_RDONLY|unix.O_CLOEXEC, 0); err == nil {
+		k.isOpen = k.replaceDescriptor(null) != nil
+	}
+	if k.hasLock.Swap(false) && !k.hasEnded() {
+		left := (k.last.Load().Deadline - boottime.Now()).Round(time.Second)
+		k.report("cut off from the cluster; the command may continue for " + max(left, 0).String())
+	}
+}
+
+func (k *Keeper) replaceDescriptor(fd int) error {
+	defer unix.Close(fd)
+	return unix.Dup3(fd, k.FD, unix.O_CLOEXEC)
+}
+
+// reopen opens the lock file. It returns ENOKEY if a daemon says that there is none.
+func (k *Keeper) reopen() error {
+	fd, err := lockfile.OpenExisting(k.Path, unix.O_NONBLOCK)
+	if errors.Is(err, unix.ENOENT) && isRemoved(k.Path) {
+		return unix.ENOKEY
+	}
+	if err == nil {
+		err = k.replaceDescriptor(fd)
+	}
+	k.isOpen = err == nil
+	return err
+}
+
+// isRemoved reports whether a file is missing in a lockfs mount, and not below a bare mount point.
+// It asks both through one descriptor, because a daemon may mount the directory at any moment.
+func isRemoved(path string) bool {
+	parent := filepath.Dir(path)
+	dir, err := unix.Open(parent, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return errors.Is(err, unix.ENOENT) && isRemoved(parent)
+	}
+	defer unix.Close(dir)
+	if _, err := ioc.InfoOf(dir); err != nil {
+		return false
+	}
+	return errors.Is(unix.Faccessat(dir, filepath.Base(path), unix.F_OK, 0), unix.ENOENT)
+}
+
+// AwaitLock waits until FD has the lock again, if an outage has taken it, and reports whether it
+// has.
+func (k *Keeper) AwaitLock() bool {
+	return k.retry(func() bool {
+		k.refresh(0)
+		return k.hasLock.Load() || k.hasEnded()
+	}) && k.hasLock.Load()
+}
+
+// Release releases the lock, or makes it an ordinary one that ends with FD. The command and its
+// descendants must be dead.
+func (k *Keeper) Release() {
+	isReleased := !k.hasSurvivors && k.retry(func() bool {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		k.isStopped = true
+		_, err := k.call(ioc.ReleaseKey)
+		if errors.Is(err, unix.ENOKEY) {
+			_ = ioc.EndPersistence(k.FD) // revoke --force may just have taken the key; else there is no lock
+			return true
+		}
+		return err == nil
+	})
+	if !isReleased {
+		output.Linef(os.Stderr, "lockfs: run %s: the lock was not released, and is kept until its time is over; see lockfs why", k.Path)
+	}
+}
+
+// retry calls try until it returns true. It gives up at the deadline and after a signal, even if
+// try blocks.
+func (k *Keeper) retry(try func() bool) bool {
+	signals, isDone, stop := make(chan os.Signal, 1), make(chan struct{}), make(chan struct{})
+	defer close(stop)
+	for _, sig := range endingSignals {
+		if !signal.Ignored(sig) {
+			signal.Notify(signals, sig)
+		}
+	}
+	defer signal.Stop(signals)
+	go func() {
+		for !try() {
+			select {
+			case <-stop:
+				return
+			case <-time.After(retryPause):
+			}
+		}
+		close(isDone)
+	}()
+	select {
+	case <-isDone:
+		return true
+	case <-signals:
+		k.giveUpAt = 0
+	case <-time.After(max(min(k.last.Load().Deadline, k.giveUpAt)-boottime.Now(), exitTime)):
+	}
+	return false
+}

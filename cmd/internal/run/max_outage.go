@@ -1,0 +1,92 @@
+package run
+
+import (
+	"errors"
+	"math"
+	"math/rand/v2"
+	"time"
+
+	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
+	"github.com/lockfs/lockfs/fs/duration"
+	"github.com/lockfs/lockfs/fs/ioc"
+)
+
+// longestOutage is the limit of --max-outage.
+const longestOutage = 24 * time.Hour
+
+// outageTolerance is the state of --max-outage.
+type outageTolerance struct {
+	limit  time.Duration     // 0 without the option
+	keeper *supervise.Keeper // nil until the lock has its key
+}
+
+func (t *outageTolerance) register(f *pflag.FlagSet) {
+	f.Func("max-outage", "keep CMD running through an outage of up to `DURATION`", func(text string) (err error) {
+		if t.limit, err = duration.Parse(text); err == nil && (t.limit <= 0 || t.limit > longestOutage) {
+			return errors.New("expected more than 0 and at most 24h")
+		}
+		return err
+	})
+}
+
+// checkMaxOutage refuses the flags that do not go with --max-outage, and sets those that it implies.
+func (o *options) checkMaxOutage(hasCommand bool) error {
+	switch {
+	case o.outage.limit == 0:
+		return nil
+	case !hasCommand:
+		return exit.Usagef("run", "--max-outage needs PATH and CMD")
+	case o.ttl != 0 || o.isPersistent() || o.isAdoption() || o.reentrant || o.unlock || o.byteRange.isWanted:
+		return exit.Usagef("run", "--max-outage does not go with --ttl, --persistent, --adopt, --reentrant, -u and byte ranges")
+	case o.noFork || o.onLoss == 0:
+		return exit.Usagef("run", "--max-outage does not go with -F and --on-loss ignore, because run must be able to terminate CMD")
+	case o.hasGrace && o.grace > o.outage.limit:
+		return exit.Usagef("run", "--grace counts as part of --max-outage, so it cannot be longer")
+	}
+	o.closeInChild, o.endsChildren = true, true
+	return nil
+}
+
+// keepLock gives a lock its key, if --max-outage is set. After success the caller must call
+// releaseKey.
+func (o *options) keepLock(h heldLock) error {
+	if o.outage.limit == 0 {
+		return nil
+	}
+	o.delaySignals()
+	fd, err := openWithoutLock(h.path) // as a reclaim must
+	if err == nil {
+		unix.Close(fd)
+		o.outage.keeper, err = supervise.Keep(supervise.KeyedLock{
+			Path: h.path, FD: h.fd, Key: 1 + rand.Uint64N(math.MaxUint64), MaxOutage: o.outage.limit,
+			Flags: o.request.Bits() & (ioc.NoBAST | ioc.NoDlckBlk), ReportsBlocking: o.onBlocking != 0, IsQuiet: o.quiet,
+		})
+	}
+	if err != nil {
+		return termsError(h.path, err)
+	}
+	return nil
+}
+
+// underLock makes a change through the descriptor of the lock. For a keyed lock it waits for the
+// end of an outage, and repeats the change if one begins meanwhile.
+func (t *outageTolerance) underLock(change func() error) error {
+	for attempt := 1; ; attempt++ {
+		hasLock := t.keeper != nil && t.keeper.AwaitLock()
+		if err := change(); err == nil || !hasLock || attempt == 3 {
+			return err
+		}
+	}
+}
+
+// releaseKey ends a keyed lock, at the latest with its descriptor.
+func (t *outageTolerance) releaseKey() {
+	if t.keeper != nil {
+		t.keeper.Release()
+		t.keeper = nil
+	}
+}
