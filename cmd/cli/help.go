@@ -111,7 +111,7 @@ func topicsOf(cmd *cobra.Command) []string {
 	switch name, _, _ := strings.Cut(commandName(cmd), " "); name {
 	case "run":
 		return []string{"running", "cron"}
-	case "convert", "token", "check", "ls", "top", "why", "revoke", "deadlocks":
+	case "convert", "token", "check", "ls", "top", "why", "revoke", "hold", "deadlocks":
 		return []string{"locks"}
 	case "jobs":
 		return []string{"cron"}

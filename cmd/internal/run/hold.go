@@ -20,9 +20,9 @@ import (
 )
 
 const holdHelp = `hold takes the lock on PATH and exits. The lock stays without a process, through reboots too, until
-its time is over or you release it. Everybody who waits for the lock or lists it sees your user name,
-the note and the time left. Like lockfs run, hold waits for the lock, creates PATH if it is missing,
-and locks a directory with everything below it. It needs read and write permission.
+its time is over or you release it. Everybody who waits for the lock or lists it sees your user
+name, the note and the time left. Like lockfs run, hold waits for the lock, creates PATH if it is
+missing, and locks a directory with everything below it. It needs read and write permission.
 
 If you already have a hold on PATH from this host, hold replaces its end and its note. --release
 ends your hold from any host, and leaves the value valid. Use lockfs revoke for the hold of another
