@@ -55,7 +55,7 @@ func New() *cobra.Command {
 	help := helpCommand()
 	root := newRoot(
 		run.Command(daemon.Version), run.HoldCommand(), convertCommand(), valueCommand(), commitCommand(), noticesCommand(), tokenCommand(), checkCommand(),
-		lsCommand(), top.Command(), whyCommand(), revokeCommand(), eventsCommand(), deadlocksCommand(), statusCommand(), hostsCommand(),
+		lsCommand(), top.Command(), whyCommand(), revokeCommand(), eventsCommand(), deadlocksCommand(), jobsCommand(), statusCommand(), hostsCommand(),
 		daemon.Command(), daemon.ReloadCommand(), daemon.ReadyCommand(), initCommand(), leaveCommand(), upgradeCommand(), snapshotCommand(), certCommand(),
 		invite.Command(), invite.JoinCommand(printHosts), keygenCommand(), daemon.WatchdogCommand(), systemd.DependentsCommand(),
 		bench.Command(), versionCommand(), manCommand(), help,

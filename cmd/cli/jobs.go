@@ -1,0 +1,112 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lockfs/lockfs/cmd/internal/control"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/lockd/job"
+)
+
+func jobsCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "jobs [PATH]",
+		Short: "list the scheduled jobs and their outcomes",
+		Long: `jobs lists the jobs of lockfs run --once-per at PATH and below it, with the outcome of each one's
+last run on any host. It lists only files that the caller may read. The states are:
+
+  running       the command has started, and its lock is held
+  ok            the command exited with 0
+  failed        the command exited with another code, or could not be started
+  interrupted   run was killed or lost its lock, for example because its host died
+  overdue       there has been no success for two periods, or for the time of --overdue-after
+  unknown       no outcome was recorded, as after -F or a run by version 0.5
+
+To retire a job, remove its file.`,
+		Args: argumentCount(0, 1, "PATH"),
+		Annotations: exitCodes("0   listed, even if there was none", "1   with --check: a job has failed, was interrupted or is overdue",
+			"64  several mounts and no PATH", "65  the caller may not look at PATH, or the list is incomplete", "66  PATH cannot be opened",
+			"69  PATH is not in a lockfs mount, or its daemon does not run"),
+	}
+	asJSON := jsonFlag(cmd.Flags())
+	isCheck := cmd.Flags().Bool("check", false, "exit with 1 if a job needs attention")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		m, path, err := control.Find("jobs", firstArgument(args))
+		if err != nil {
+			return err
+		}
+		if fault := m.NoContact(); fault != "" {
+			output.Linef(cmd.ErrOrStderr(), "lockfs: jobs: %s; the list may be out of date", fault)
+		} else if _, err := m.IsDir(path); err != nil {
+			return exit.Of("jobs", firstArgument(args), err)
+		}
+		jobs, omittedUIDs, err := m.Jobs("jobs", path)
+		if err != nil {
+			return err
+		}
+		if *asJSON {
+			err = output.JSONList(cmd.OutOrStdout(), jobs)
+		} else {
+			err = printJobs(cmd.OutOrStdout(), jobs, time.Now())
+		}
+		switch {
+		case err != nil:
+			return err
+		case *isCheck && slices.ContainsFunc(jobs, func(j control.Fields) bool { return job.State(j.Get("state")).NeedsAttention() }):
+			return exit.Status(exit.Busy)
+		case omittedUIDs != nil:
+			return &exit.Error{Op: "jobs", What: "the list is incomplete, because the user " + omittedUIDs[0] + " owns too many jobs",
+				Do: "remove the files of retired jobs", Code: exit.Refused}
+		}
+		return nil
+	}
+	return cmd
+}
+
+func printJobs(w io.Writer, jobs []control.Fields, now time.Time) error {
+	rows := [][]string{{"JOB", "STATE", "HOST", "STARTED", "TOOK", "EXIT", "LAST SUCCESS"}}
+	for _, j := range jobs {
+		rows = append(rows, []string{j.Get("path"), j.Get("state"), cmp.Or(j.Get("host"), "-"), formatDay(now, control.ParseTime(j.Get("started"))),
+			formatTook(j.Get("took-seconds")), cmp.Or(j.Get("exit"), "-"), formatDay(now, control.ParseTime(j.Get("last-success")))})
+	}
+	return output.Table(w, rows)
+}
+
+// formatDay returns a time as "today 03:00", "yesterday 03:00" or "2 days ago", in the zone of now.
+func formatDay(now, t time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	t = t.In(now.Location())
+	date := func(t time.Time) time.Time { return time.Date(t.Year(), t.Month(), t.Day(), 0, 0, 0, 0, time.UTC) }
+	switch days := int(date(now).Sub(date(t)).Hours() / 24); {
+	case days == 0:
+		return t.Format("today 15:04")
+	case days == 1:
+		return t.Format("yesterday 15:04")
+	case days > 1 && days < 100:
+		return fmt.Sprintf("%d days ago", days)
+	}
+	return t.Format("2006-01-02 15:04")
+}
+
+// formatTook returns a number of seconds as 2s, 41m or 3h5m.
+func formatTook(seconds string) string {
+	switch d, err := time.ParseDuration(seconds + "s"); {
+	case err != nil:
+		return "-"
+	case d < time.Minute:
+		return d.String()
+	case d < time.Hour:
+		return fmt.Sprintf("%dm", d/time.Minute)
+	default:
+		return fmt.Sprintf("%dh%dm", d/time.Hour, d%time.Hour/time.Minute)
+	}
+}
