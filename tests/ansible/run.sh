@@ -85,7 +85,7 @@ test_first_boot() {
 }
 
 test_first_run() {
-	{ echo '[lockfs]'; printf '10.77.0.%s\n' $hosts; } | on 2 tee /root/ansible/hosts
+	{ echo '[lockfs]'; printf '10.77.0.%s ansible_become=false\n' $hosts; } | on 2 tee /root/ansible/hosts
 	on 2 lockfs keygen /root/ansible/lockfs.secret
 	play
 	await is_one_cluster

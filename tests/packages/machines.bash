@@ -8,7 +8,8 @@ make_network() {
 	ip link set lo up && ip link add switch up type bridge && ip address add 10.77.0.1/24 dev switch || return 1
 	for n; do
 		ip netns add host$n && ip link add port$n up master switch type veth peer name eth0 netns host$n &&
-			ip -n host$n address add 10.77.0.$n/24 dev eth0 && ip -n host$n link set eth0 up || return 1
+			ip -n host$n address add 10.77.0.$n/24 dev eth0 && ip -n host$n link set eth0 up &&
+			ip -n host$n link set lo up || return 1
 	done
 }
 
