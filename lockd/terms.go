@@ -131,6 +131,9 @@ func (h *Host) recordOfLocked(l *Lock) *state.PersistentLock {
 
 // findKeyedLock returns the record of the caller's lock with a key.
 func (h *Host) findKeyedLock(c *Call, l *Lock, ino, key uint64) (*state.PersistentLock, error) {
+	if h.hasDisownedKeys.Load() {
+		return nil, ErrNoKey
+	}
 	p := h.recordOf(l)
 	if p == nil || p.Key() != key {
 		p = h.View().FindKeyedLock(ino, key)
@@ -145,6 +148,27 @@ func (h *Host) findKeyedLock(c *Call, l *Lock, ino, key uint64) (*state.Persiste
 		return nil, ErrNoKey
 	}
 	return p, nil
+}
+
+// DisownKeys makes this host deny that any keyed lock exists, so that their holders stop. It is for
+// a host whose state the cluster does not share, which must drain next.
+func (h *Host) DisownKeys() { h.hasDisownedKeys.Store(true) }
+
+// keyCheckTime is the time in which every holder of a keyed lock asks about it.
+const keyCheckTime = 2 * time.Second
+
+// awaitKeyChecks gives the holders time to learn of DisownKeys. To them, the end of the daemon would
+// be just another outage.
+func (h *Host) awaitKeyChecks() {
+	if !h.hasDisownedKeys.Load() {
+		return
+	}
+	for p := range h.View().AllPersistentLocks() {
+		if p.Key() != 0 && p.Host == h.cfg.Name {
+			time.Sleep(keyCheckTime)
+			return
+		}
+	}
 }
 
 // ChangeHold replaces the terms of the hold that the caller has made on this host. A hold of the

@@ -35,11 +35,11 @@ function collect(waits, verb) {
 	});
 	const named = new Set(chosen.flatMap((w) => (w["blocked-by"] ?? []).map((b) => b.process)));
 	const parents = new Map(chosen.map((w) => [w.process, (w.inherits ?? []).find((name) => named.has(name))]));
-	const box = ({ process, comm = "" }) => {
+	const box = ({ process, comm = "", job = comm }) => {
 		const name = parents.get(process) ?? process;
 		if (!boxes.has(name)) boxes.set(name, { name, comm: "", lines: [], bad: false });
 		const found = boxes.get(name);
-		if (name === process) found.comm = comm;
+		if (name === process) found.comm = job;
 		return found;
 	};
 	const addLine = (to, line) => { if (!to.lines.includes(line)) to.lines.push(line); };

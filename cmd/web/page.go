@@ -1,6 +1,7 @@
 package web
 
 import (
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -63,6 +64,11 @@ func (l *Locks) Truncated() bool {
 	return l.More || l.HeldTotal > len(l.Held) || l.WaitingTotal > len(l.Waiting)
 }
 
+// HasTerms reports whether a held lock has an end or a note.
+func (l *Locks) HasTerms() bool {
+	return slices.ContainsFunc(l.Held, func(l Lock) bool { return !l.Ends.IsZero() || l.Note != "" })
+}
+
 // Path is the path of a file, empty if that is not known or not public.
 type Path struct {
 	Path  string `json:"path,omitempty"`
@@ -96,6 +102,7 @@ func characterStart(s string, i int) int {
 type Process struct {
 	Name string `json:"process"` // HOST:PID
 	Comm string `json:"comm,omitempty"`
+	Job  string `json:"job,omitempty"` // the command of lockfs run
 	// the process has left the lock, which is now an orphan lock
 	Orphan bool `json:"orphan,omitempty"`
 }
@@ -112,6 +119,8 @@ type Lock struct {
 	Process
 	Mode
 	Fence     string        `json:"fence,omitempty"` // kill or reset
+	Ends      time.Time     `json:"ends,omitzero"`   // of an orphan lock with a time
+	Note      string        `json:"note,omitempty"`
 	Since     time.Time     `json:"since"`
 	Age       time.Duration `json:"-"`
 	BlockedBy []Blocker     `json:"blocked-by,omitempty"`

@@ -49,7 +49,7 @@ function makeRow(cells, bad, hasHeading) {
 const pathCell = (x) => ["a", { href: `?path=${encodeURIComponent(x["path-text"])}`, textContent: x["path-text"], title: "show only this path" }];
 const ageCell = (since) => ["time", { dateTime: since }];
 const modeText = (x) => (x.range ? `${x.mode} ${x.range}` : x.mode);
-const processText = (x) => (x.comm ? `${x.process} ${x.comm}` : x.process) + (x.orphan ? " (orphan)" : "");
+const processText = (x) => (x.comm ? `${x.process} ${x.job ?? x.comm}` : x.process) + (x.orphan ? " (orphan)" : "");
 
 // blockerText says what blocks a request. Without blockers it waits for an earlier request of
 // another host.
@@ -91,7 +91,12 @@ function showDeadlocks(list) {
 
 function showHeld(locks) {
 	const total = locks["held-total"];
-	fillTable(find("held"), locks.held.map((l) => ({ cells: [pathCell(l), modeText(l), processText(l), ageCell(l.since), l.fence ?? ""] })));
+	const hasTerms = locks.held.some((l) => l.ends || l.note);
+	const termsCells = (l) => (hasTerms ? [l.ends ? new Date(l.ends).toLocaleString() : "", l.note ?? ""] : []);
+	for (const heading of document.querySelectorAll("#held .terms")) heading.hidden = !hasTerms;
+	fillTable(find("held"), locks.held.map((l) => ({
+		cells: [pathCell(l), modeText(l), processText(l), ageCell(l.since), l.fence ?? "", ...termsCells(l)],
+	})));
 	let text = total === 0 ? "No lock is held." : `${count(total, "lock is held", "locks are held")}.`;
 	if (locks.held.length < total) text += ` The table shows the ${locks.held.length} oldest. Filter by path to see others; lockfs ls lists all.`;
 	if (locks.more) text += " There are more locks than this page reads, so all its numbers are too low.";

@@ -133,6 +133,11 @@ func (p *publicReader) lock(r *state.Report) Lock {
 	if fence := p.view.FenceOf(r.Ino, r.Mode); fence != state.NoFence && r.Session != state.OrphanHolder {
 		l.Fence = fence.String()
 	}
+	if r.Session == state.OrphanHolder {
+		if x := p.view.PersistentLock(state.PersistentKey(r.ReportKey)); x.Terms != nil {
+			l.Ends, l.Note = p.view.EndOf(x, p.now), output.Printable(x.Terms.Note)
+		}
+	}
 	return l
 }
 
@@ -205,7 +210,7 @@ func (p *publicReader) addRange(l *Lock, r *state.Report) {
 		l.Mode = rangeMode(w.Range)
 		if by, ok := p.view.RangeConflict(r.Ino, w.Range); ok {
 			s, _ := p.view.Session(by.Session)
-			holder := Process{Name: notice.Party{Host: s.Host, PID: by.PID}.String(), Comm: output.Printable(by.Comm)}
+			holder := newProcess(notice.Party{Host: s.Host, PID: by.PID, Comm: by.Comm})
 			l.BlockedBy = []Blocker{{Path: l.Path, Process: holder, Mode: rangeMode(by), Deadlock: l.Deadlock}}
 		}
 	}
@@ -263,11 +268,18 @@ func (p *publicReader) hostOf(r *state.Report) string {
 
 // processOf names the process of a report, as listings do.
 func processOf(r *state.Report, host string) Process {
-	party := notice.Party{Host: host, PID: cmp.Or(r.Tgid, r.PID)}
+	party := notice.Party{Host: host, PID: cmp.Or(r.Tgid, r.PID), Comm: r.Comm}
 	if party.PID == 0 {
 		party.Unseen = r.Started
 	}
-	return Process{Name: party.String(), Comm: output.Printable(r.Comm), Orphan: r.Session == state.OrphanHolder}
+	process := newProcess(party)
+	process.Orphan = r.Session == state.OrphanHolder
+	return process
+}
+
+func newProcess(party notice.Party) Process {
+	comm, job := state.SplitProcessName(party.Comm)
+	return Process{Name: party.String(), Comm: output.Printable(comm), Job: output.Printable(job)}
 }
 
 // timeSince returns the time since ns, in nanoseconds since 1970.

@@ -119,7 +119,7 @@ func (r *round) checkWorkers() (restarted bool) {
 	r.t.Helper()
 	if r.lossHost >= 0 && !r.cluster.Hosts[r.lossHost].IsRunning() {
 		for _, w := range r.workers {
-			if w.host == r.lossHost {
+			if w.host == r.lossHost && w.work.name != outageWork {
 				// while it has files of the dead mount open, the next daemon waits for the old
 				// session
 				w.Wait()

@@ -46,6 +46,7 @@ var works = []work{
 	{name: "commit", step: countByUpdate},
 	{name: "libdlm", program: "count"},
 	{name: "run", step: writeUnderRun, rest: restTime, hasJournal: true},
+	{name: outageWork, step: writeThroughOutages, rest: restTime, hasJournal: true},
 	{name: "fenced", step: writeUnderFlock, rest: restTime, hasJournal: true},
 	{name: "holder", step: keepLock, rest: restTime},
 	{name: "names", step: moveNames, rest: restTime},

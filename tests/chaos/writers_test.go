@@ -17,10 +17,10 @@ import (
 // This file has the works whose holders write outside the mount, and never look at their lock. Each
 // write adds a line to the journal of the work: the host, and a name of the holder.
 
-// writerScript LINE JOURNAL FLAG writes its line shortWrites times, and goes on while the file FLAG
-// exists. Only SIGKILL ends it sooner.
+// writerScript LINE JOURNAL FLAG writes its line shortWrites times, and goes on while the file FLAG,
+// or FLAG with the name of the journal, exists. Only SIGKILL ends it sooner.
 const (
-	writerScript = `trap "" TERM; while echo "$0" >>"$1"; [ $((n += 1)) -lt 3 ] || [ -e "$2" ]; do sleep 0.04; done`
+	writerScript = `trap "" TERM; while echo "$0" >>"$1"; [ $((n += 1)) -lt 3 ] || [ -e "$2" ] || [ -e "$2-${1##*/}" ]; do sleep 0.04; done`
 	shortWrites  = 3
 )
 

@@ -30,6 +30,15 @@ func TestPageShowsOrphanLocks(t *testing.T) {
 	a.awaitAnswer("/metrics", http.StatusOK, "lockfs_orphan_locks 1\n")
 }
 
+func TestPageShowsHoldsAndJobs(t *testing.T) {
+	d, a := startHTTP(t)
+	d.shell(t, `lockfs hold $M/deploy --for 4h --note '<b>freeze'`)
+	d.runHolder(t, `lockfs run $M/job sleep 100 & true`)
+	a.awaitAnswer("/status.json", http.StatusOK, `"comm":"lockfs","job":"sleep"`)
+	a.awaitAnswer("/status.json", http.StatusOK, `"ends":"20`)
+	a.awaitAnswer("/", http.StatusOK, `<td>&lt;b&gt;freeze</td>`)
+}
+
 // A request for the top directory waits for locks that not every user may see: one below a private
 // directory, and one below a directory that shuts its group out.
 func TestPageHidesBlockersOfHiddenFiles(t *testing.T) {

@@ -47,6 +47,8 @@ func TestHostStopsWhenTheClusterHasLostItsChanges(t *testing.T) {
 	absent.Kill()
 	holder := actor.Start(t, leader.LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat job", "write f new", "fsync f")
+	job := leader.Shell(t)
+	job.MustRun("$BIN run --max-outage 1h $M/long -c 'touch $T/started; sleep 1000' & until [ -e $T/started ]; do sleep 0.02; done")
 	restored.Kill()
 	restored.RestoreDisk(image)
 
@@ -62,6 +64,7 @@ func TestHostStopsWhenTheClusterHasLostItsChanges(t *testing.T) {
 	if got := holder.Call("pread f 0 3"); got == `"new"` {
 		t.Error("its process still has the lock")
 	}
+	job.MustExit(74, "wait $!")
 	restored.MustRunScript(t, "flock $M/job true")
 
 	t.Log("the host stays out, and its snapshot has the lost value")

@@ -212,6 +212,9 @@ func (d *daemon) awaitEnd(signals chan os.Signal) ending {
 		d.log.Info("leaving the cluster: processes have time to release their locks; a signal ends this time", "drain", d.o.Drain)
 		return ending{leaver: leaver, drains: true}
 	case <-d.node.Failed():
+		if d.host != nil && errors.Is(d.node.Err(), cluster.ErrDiverged) {
+			d.host.DisownKeys()
+		}
 		return ending{err: clusterError(d.node.Err(), exit.Software)}
 	case <-d.giver.Done():
 		return ending{handedOver: true}

@@ -54,6 +54,7 @@ type Keeper struct {
 	mu         sync.Mutex // held during calls on the mount, so nothing that kills may wait for it
 	isOpen     bool       // FD is a descriptor of the lock file, and not of /dev/null
 	isStopped  bool
+	isGone     bool          // a daemon has said that there is no such lock
 	orphanedAt time.Duration // when the lock was first seen as an orphan; 0: it is none
 }
 
@@ -175,7 +176,8 @@ func (k *Keeper) refresh(events int16) (pause time.Duration, isStopped bool) {
 	}
 	switch {
 	case errors.Is(err, unix.ENOKEY):
-		k.end("the cluster no longer has it; it was revoked by force, or its time is over")
+		k.isGone = true
+		k.end("the cluster no longer has it")
 	case err != nil:
 	case t.Status == ioc.KeyRevoked:
 		k.end(t.Note)
@@ -300,7 +302,7 @@ func (k *Keeper) Release() {
 		defer k.mu.Unlock()
 		k.isStopped = true
 		_, err := k.call(ioc.ReleaseKey)
-		if errors.Is(err, unix.ENOKEY) {
+		if k.isGone || errors.Is(err, unix.ENOKEY) {
 			_ = ioc.EndPersistence(k.FD) // revoke --force may just have taken the key; else there is no lock
 			return true
 		}

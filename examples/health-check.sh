@@ -1,0 +1,35 @@
+#!/bin/sh
+# A service that gives up its lock when it is unhealthy. The lock has a time to live, and only a
+# good health check renews it. So if the service hangs, the check fails or the check itself hangs,
+# lockfs run terminates the service, and the standby on another host takes over.
+set -eu
+a=${LOCKS:-/locks} b=${LOCKS2:-$a}
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+export TTL=3s INTERVAL=0.2 # in production, try 30s and 5: several checks must fail in a row
+
+# serve LOCK CHECK SERVICE is the recipe. CHECK and SERVICE are shell commands.
+serve() {
+	lockfs run -q --end-children --ttl $TTL "$1" -- sh -c '
+		while sleep $INTERVAL; do sh -c "$1" && lockfs run --ttl $TTL $LOCKFS_FD; done &
+		exec sh -c "$2"
+	' sh "$2" "$3"
+}
+
+touch "$work/healthy"
+serve "$a/service" "test -e $work/healthy && echo >>$work/checks" "touch $work/started; exec sleep 1000" &
+primary=$!
+until [ -e "$work/started" ]; do sleep 0.05; done
+serve "$b/service" true "touch $work/standby; echo the standby takes over" &
+standby=$!
+
+until [ -e "$work/checks" ] && [ "$(wc -l <"$work/checks")" -gt 16 ]; do sleep 0.1; done
+echo "the healthy service has kept its lock for longer than its time to live"
+test ! -e "$work/standby"
+
+rm "$work/healthy"
+status=0; wait $primary || status=$?
+test "$status" = 74
+wait $standby
+
+until rm "$a/service" 2>/dev/null; do sleep 0.05; done # succeeds once all hosts know that it is free
