@@ -6,7 +6,7 @@ run_steps() {
 	local name
 	for name in install upgrade stop_drains reload stop_in_reload bad_settings from_a_shell going_back \
 		policy released_units sandboxes posix_mount private_mount stop_order slow_stop restart own_end failed_start path_unit crash hang reboot \
-		after_reboot no_majority removal invite failed_join join late_address changed_address once_per reboot_in_turn witness; do
+		after_reboot no_majority removal invite failed_join join late_address changed_address once_per outages reboot_in_turn witness; do
 		step "$name" eval "set -x; test_$name"
 	done
 }
@@ -542,6 +542,49 @@ test_once_per() {
 	await prints timer on cat /run/backups
 	on systemctl stop backup.timer
 	[ "$(on cat /run/backups | cut -d' ' -f2 | uniq | wc -l)$(on cat /run/backups | wc -l)" = 22 ]
+}
+
+# test_outages lets a timer's job and the recipe for a single service run through each kind of outage.
+test_outages() {
+	local invocations peer
+	install /dev/stdin "$root/usr/local/bin/job" <<<$'#!/bin/sh\nuntil [ -e /run/finish ]; do sleep 0.2; done'
+	printf '[Install]\nWantedBy=multi-user.target\n' >"$root/etc/systemd/system/single.service"
+	install -D -m 644 examples/single-service/outage.conf "$root/etc/systemd/system/single.service.d/outage.conf"
+	on systemctl daemon-reload
+	on systemctl start single
+	on systemd-run --unit long --on-active 1 --timer-property AccuracySec=1 --property Wants=lockfs.service --property After=lockfs.service \
+		lockfs run --once-per 1d --max-outage 10m /locks/long -- /usr/local/bin/job
+	await holds_both
+	invocations=$(show single InvocationID)$(show long InvocationID)
+	peer=$(pgrep --oldest --full "^$dir/peers/lockfs mount ")
+
+	survives 1 'on kill -KILL $(daemon_pid)' true
+	survives 2 'on systemctl stop lockfs' 'on systemctl start lockfs'
+	survives 3 'ip -n peer link set eth0 down' 'ip -n peer link set eth0 up'
+	survives 4 "kill -STOP $peer" "kill -CONT $peer"
+
+	[ "$(show single InvocationID)$(show long InvocationID)" = "$invocations" ]
+	on systemctl stop single
+	on touch /run/finish
+	await prints ' ok ' on lockfs jobs /locks/long
+	await fails is_held long
+	await fails is_held single
+}
+
+holds_both() { [ "$(on lockfs ls /locks | grep -cE '^/(single|long) +EX +held ')" = 2 ]; }
+
+# have_said COUNT TEXT succeeds if both jobs have logged a text so many times.
+have_said() { [ "$(on journalctl --unit single --unit long | grep -c "$2")" -ge $((2 * $1)) ]; }
+
+# survives NUMBER BEGIN END causes an outage that takes the locks of both jobs, and ends it.
+survives() {
+	eval "$2"
+	await have_said "$1" 'cut off from the cluster'
+	eval "$3"
+	await have_said "$1" 'the lock is back'
+	await holds_both
+	is_held single
+	is_held long
 }
 
 # test_reboot_in_turn types the recipe for reboots. The other host sees the slot until the machine
