@@ -259,5 +259,6 @@ func (s *Store) segments() (types.PersistentState, error) {
 	if err != nil || b == nil {
 		return list, err
 	}
-	return list, json.Unmarshal(b, &list)
+	err = json.Unmarshal(b, &list)
+	return list, err
 }

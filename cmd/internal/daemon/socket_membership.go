@@ -83,5 +83,6 @@ func (d *daemon) membershipAnswer() Membership {
 // AskMembership asks the daemon that uses a data directory. It returns socket.ErrNoDaemon if there
 // is none.
 func AskMembership(dir string) (m Membership, err error) {
-	return m, ask(dir, request{Membership: &membershipRequest{}}, &m)
+	err = ask(dir, request{Membership: &membershipRequest{}}, &m)
+	return m, err
 }

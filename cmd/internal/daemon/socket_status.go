@@ -45,5 +45,6 @@ func (d *daemon) statusAnswer() (s Status) {
 // AskStatus asks the daemon that uses a data directory. It returns socket.ErrNoDaemon if there is
 // none.
 func AskStatus(dir string) (s Status, err error) {
-	return s, ask(dir, request{Status: &statusRequest{}}, &s)
+	err = ask(dir, request{Status: &statusRequest{}}, &s)
+	return s, err
 }
