@@ -20,7 +20,7 @@
 //     new data directory, and snapshot save reads one that no daemon uses (package storage).
 //
 // cert, keygen, help, man and version need no daemon. arguments.go has the functions that the
-// commands share.
+// commands share. suggest.go answers typos, and completion.go asks the daemon for the shell.
 //
 // The help text of a command says what it does, gives examples and lists the exit codes, in lines
 // of at most 100 columns. `lockfs man DIR` makes manual pages from the same texts. `lockfs help

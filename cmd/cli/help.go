@@ -2,7 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -18,9 +17,11 @@ func helpCommand() *cobra.Command {
 		Short: "print a page of the manual or the help of a command, or list the topics",
 		Long: `help prints the page of the manual for TOPIC, or the help of COMMAND. Without an argument it prints
 the general help and lists the topics. A word that stands in the title of only one page also selects
-that page. Paths in a page, such as examples/lvm, are those of the source tree of lockfs.`,
+that page. Paths in a page, such as examples/lvm, are those of the source tree of lockfs.
+
+At a terminal, a page opens in the pager that PAGER names, or in less. Set PAGER= to turn that off.`,
 		Example: `  lockfs help cron
-  lockfs help troubleshooting | less
+  lockfs help troubleshooting
   lockfs help snapshot save`,
 		Annotations:       exitCodes("0   printed", "64  no such command or topic"),
 		ValidArgsFunction: completeHelp,
@@ -41,12 +42,11 @@ func runHelp(help *cobra.Command, args []string) error {
 	page, ok := manual.Find(args[0])
 	switch {
 	case !ok:
-		return unknownTopicError(args[0])
+		return unknownTopicError(help.Root(), args[0])
 	case len(args) > 1:
 		return exit.Usagef("help", "%q is one argument too many", args[1])
 	}
-	_, err = io.WriteString(help.OutOrStdout(), page.Text())
-	return err
+	return printPaged(help.OutOrStdout(), page.Text())
 }
 
 // listTopics returns the table of contents of the manual, with an empty line before each group.
@@ -63,7 +63,7 @@ func listTopics() string {
 }
 
 // unknownTopicError returns the error for a word that selects neither a command nor a page.
-func unknownTopicError(word string) error {
+func unknownTopicError(root *cobra.Command, word string) error {
 	advice := "lockfs help lists the topics"
 	var topics []string
 	for _, page := range manual.SearchHeadings(word) {
@@ -71,6 +71,8 @@ func unknownTopicError(word string) error {
 	}
 	if len(topics) > 0 {
 		advice = "a heading has this word in " + helpCalls(topics)
+	} else if similar := suggestTopic(root, word); similar != "" {
+		advice = "did you mean " + similar + "?"
 	}
 	return &exit.Error{Op: "help", Path: word, What: "no such command or topic", Do: advice, Code: exit.Usage}
 }

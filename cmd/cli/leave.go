@@ -43,6 +43,7 @@ fails at once.`,
 	force := cmd.Flags().Bool("force", false, "remove NAME even if it seems to be alive; its locks are lost")
 	mount := mountFlag(cmd.Flags())
 	finder := newDaemonFinder("leave", cmd.Flags())
+	cmd.ValidArgsFunction = completeHosts(finder, mount)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 && (args[0] == "" || strings.Contains(args[0], " ") || output.Printable(args[0]) != args[0]) {
 			// the daemon would read a second word as an option

@@ -4,12 +4,14 @@ import (
 	"errors"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
 // resource is the file or directory that a path of the command line names.
@@ -19,9 +21,16 @@ type resource struct {
 	isDir bool
 }
 
-// findResource finds the resource of a path. DIR/.lock stands for the directory.
+// findResource finds the resource of a path, which is in a mount or is one that `lockfs ls` prints.
+// DIR/.lock stands for the directory.
 func findResource(op, path string) (r resource, err error) {
-	if r.mount, r.path, err = control.Find(op, path); err != nil {
+	r.mount, r.path, err = control.Find(op, path)
+	if errors.Is(err, lockfile.ErrNotMounted) {
+		if inMount, exists := findListedPath(op, path); exists {
+			r.mount, r.path, err = control.Find(op, inMount)
+		}
+	}
+	if err != nil {
 		return r, err
 	}
 	if r.isDir, err = r.mount.IsDir(r.path); err != nil {
@@ -31,6 +40,26 @@ func findResource(op, path string) (r resource, err error) {
 		r.path, r.isDir = strings.TrimPrefix(filepath.Dir("/"+r.path), "/"), true
 	}
 	return r, nil
+}
+
+// findListedPath returns where a path from the root of the tree is in the default mount. Listings
+// escape unprintable characters but not backslashes, so it tries the literal name first.
+func findListedPath(op, path string) (inMount string, exists bool) {
+	m, _, err := control.Find(op, "")
+	if err != nil || !filepath.IsAbs(path) {
+		return "", false
+	}
+	names := []string{path}
+	if unescaped, err := strconv.Unquote(`"` + strings.ReplaceAll(path, `"`, `\"`) + `"`); err == nil {
+		names = append(names, unescaped)
+	}
+	for _, name := range names {
+		rel := filepath.Clean(name)[1:]
+		if _, err := m.IsDir(rel); err == nil || errors.Is(err, unix.EACCES) {
+			return m.PathInMount(rel), true
+		}
+	}
+	return "", false
 }
 
 // listing returns the directory below .lockfs/held and .lockfs/waiting that has the locks of the

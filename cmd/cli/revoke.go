@@ -49,6 +49,7 @@ command is dead: it frees the lock even without an answer.`,
 	}
 	all := cmd.Flags().Bool("all", false, "take the lock from all its holders")
 	force := cmd.Flags().Bool("force", false, "free a lock of run --max-outage even if its command may still be running")
+	cmd.ValidArgsFunction = completeHolders
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		r, err := findResource("revoke", args[0])
 		if err != nil {

@@ -94,23 +94,31 @@ that runs. FD is the number of a descriptor that the calling shell has open.`,
 		SilenceErrors:     true,
 		DisableAutoGenTag: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if wanted, _ := cmd.Flags().GetBool("version"); wanted {
+				version := versionCommand()
+				version.SetOut(cmd.OutOrStdout())
+				return version.RunE(version, nil)
+			}
 			return cmd.Help()
 		},
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return nil
 			}
-			advice := "see lockfs --help"
+			e := &exit.Error{Op: args[0], What: "no such command", Do: "see lockfs --help", Code: exit.Usage}
+			suggestion := suggestCommand(cmd, args[0])
 			if page, ok := manual.Find(args[0]); ok && page.Topic == args[0] {
-				advice = "see lockfs help " + page.Topic
+				e.Do = "see lockfs help " + page.Topic
+				if suggestion != "" {
+					suggestion += " or lockfs help " + page.Topic
+				}
 			}
-			return &exit.Error{Op: args[0], What: "no such command", Do: advice, Code: exit.Usage}
+			return withSuggestion(e, suggestion)
 		},
 	}
 	root.SetUsageTemplate(usageTemplate)
-	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		return exit.Usagef(commandName(cmd), "%s", exit.FlagText(err))
-	})
+	root.Flags().BoolP("version", "V", false, "print the version")
+	root.SetFlagErrorFunc(flagError)
 	root.AddCommand(commands...)
 	root.InitDefaultCompletionCmd("mount", "run")
 	if completion, _, err := root.Find([]string{"completion"}); err == nil {
@@ -158,7 +166,7 @@ func commandGroup(cmd *cobra.Command, below ...*cobra.Command) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return cmd.Help() }
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {
-			return exit.Usagef(commandName(cmd), "%q is not a command", args[0])
+			return withSuggestion(exit.Usagef(commandName(cmd), "%q is not a command", args[0]), suggestCommand(cmd, args[0]))
 		}
 		return nil
 	}

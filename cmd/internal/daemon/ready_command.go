@@ -83,6 +83,9 @@ users have lockfs status.`,
 		switch {
 		case errors.Is(err, socket.ErrNoDaemon):
 			return settings.NoDaemonError("ready", dir, cmd.Flags())
+		case errors.Is(err, os.ErrPermission):
+			return &exit.Error{Op: "ready", Path: dir, What: "this command needs root or the daemon's user",
+				Do: "use sudo; any user can run lockfs status", Code: exit.Unavailable}
 		case err != nil:
 			return &exit.Error{Op: "ready", Path: dir, What: err.Error(), Do: "see its log", Code: exit.Unavailable}
 		}

@@ -185,6 +185,9 @@ func Reload(dir string) (string, error) {
 	if errors.Is(err, os.ErrPermission) {
 		return "", &exit.Error{Op: "reload", Path: dir, What: "no permission", Do: "run it as root or as the daemon's user", Code: exit.Unavailable}
 	}
+	if needsRoot := settings.CheckNeedsRoot("reload", dir); needsRoot != nil && errors.Is(err, socket.ErrNoDaemon) {
+		return "", needsRoot
+	}
 	if err != nil {
 		return "", &exit.Error{Op: "reload", Path: dir, What: err.Error(),
 			Do: "give the daemon's --data-dir or --config; during another reload, try again; " +

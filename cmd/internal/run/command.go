@@ -160,5 +160,7 @@ func newCommand() (*cobra.Command, *options) {
 	f.BoolVar(&o.verbose, "verbose", false, "print how long the lock took and which program is executed")
 	f.BoolVarP(&o.quiet, "quiet", "q", false, "do not print the holders while waiting")
 	_ = cmd.RegisterFlagCompletionFunc("mode", cobra.FixedCompletions(Modes, cobra.ShellCompDirectiveNoFileComp))
+	periods := []string{"1m", "5m", "15m", "30m", "1h", "6h", "12h", "1d", "1w", "month"}
+	_ = cmd.RegisterFlagCompletionFunc("once-per", cobra.FixedCompletions(periods, cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveKeepOrder))
 	return cmd, o
 }

@@ -1,0 +1,37 @@
+package cli
+
+import (
+	"slices"
+
+	"github.com/spf13/cobra"
+)
+
+// The completions that ask the daemon. They offer nothing if it does not tell.
+
+// completeHosts offers the hosts of the cluster as the only argument. mount is the value of --mount.
+func completeHosts(finder *daemonFinder, mount *string) cobra.CompletionFunc {
+	return func(_ *cobra.Command, args []string, _ string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
+		if d, err := finder.find(*mount); err == nil && len(args) == 0 {
+			hosts, _ := d.hosts(finder.op)
+			for _, h := range hosts {
+				names = append(names, h.Get("host"))
+			}
+		}
+		return names, cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
+// completeHolders offers a path, and then the processes that hold its lock, and their hosts.
+func completeHolders(cmd *cobra.Command, args []string, _ string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
+	if len(args) == 0 {
+		return nil, cobra.ShellCompDirectiveDefault
+	}
+	if r, err := findResource(cmd.Name(), args[0]); err == nil && len(args) == 1 {
+		held, _ := r.holders()
+		for _, l := range held {
+			names = append(names, l.Host, l.HolderName())
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), cobra.ShellCompDirectiveNoFileComp
+}
