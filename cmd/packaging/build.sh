@@ -9,7 +9,8 @@
 #   DEBFULLNAME=NAME                 the maintainer of the packages (default: git's user.name)
 #   DEBEMAIL=ADDRESS                 the maintainer's address (default: git's user.email)
 #
-# It needs git, GNU tar, Go, make, readelf, and gcc for each architecture.
+# It needs git, GNU tar and Go. The packages also need a maintainer, and those of libdlm need make,
+# readelf, and gcc for their architecture. It builds what it can, and lists what it has skipped.
 set -eu
 cd "$(dirname "$0")/../.."
 export LC_ALL=C TZ=UTC CGO_ENABLED=0 GOFLAGS=-trimpath GOAMD64=v1 GOARM64=v8.0 RELEASE=${RELEASE:-1}
@@ -20,11 +21,11 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 main() {
-	local arch
+	local arch skipped=()
 	[ $# -gt 0 ] || set -- amd64 arm64
 	MAINTAINER=$(maintainer)
 	export MAINTAINER
-	for arch; do compiler "$arch" >/dev/null; done
+	[ -n "$MAINTAINER" ] || skipped+=("all .deb and .rpm packages, which need a maintainer: set DEBFULLNAME and DEBEMAIL, or git's user.name and user.email")
 	SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 	export SOURCE_DATE_EPOCH
 	build "" "$work/lockfs"
@@ -39,13 +40,18 @@ main() {
 	mkdir -p "$out"
 	for arch; do
 		release "$arch"
-		release_libdlm "$arch"
+		if ! compiler "$arch" >/dev/null; then
+			skipped+=("lockfs-libdlm for $arch, which needs a C compiler; on Debian: apt install $(compiler_packages "$arch")")
+		elif [ -n "$MAINTAINER" ]; then
+			release_libdlm "$arch"
+		fi
 	done
 	(cd "$out" && sha256sum -- * >"$work/sums" && mv "$work/sums" SHA256SUMS && cat SHA256SUMS)
+	[ ${#skipped[@]} = 0 ] || printf 'skipped %s\n' "${skipped[@]}" >&2
 }
 
-# maintainer prints the name and address of the person that builds the packages. As for Debian's own
-# tools, DEBEMAIL may have the form "NAME <ADDRESS>".
+# maintainer prints the name and address of the person that builds the packages, if both are known.
+# As for Debian's own tools, DEBEMAIL may have the form "NAME <ADDRESS>".
 maintainer() {
 	local name=${DEBFULLNAME:-} address=${DEBEMAIL:-} both='^(.*[^ ]) *<(.+)>$'
 	if [[ $address =~ $both ]]; then
@@ -53,24 +59,27 @@ maintainer() {
 	fi
 	name=${name:-$(git config --default '' user.name)}
 	address=${address:-$(git config --default '' user.email)}
-	if [ -z "$name" ] || [ -z "$address" ]; then
-		echo "cannot build packages without the name and address of their maintainer: set DEBFULLNAME and DEBEMAIL, or git's user.name and user.email" >&2
-		return 1
-	fi
-	echo "$name <$address>"
+	[ -z "$name" ] || [ -z "$address" ] || echo "$name <$address>"
 }
 
 # build makes the program for an architecture, or for this machine if that is empty.
 build() { GOARCH=$1 go build -buildvcs=true -ldflags="-s -w" -o "$2" ./cmd/lockfs; }
 
-# compiler prints the C compiler for an architecture.
+# machine prints the name that gcc and uname have for an architecture.
+machine() { sed 's/amd64/x86_64/; s/arm64/aarch64/' <<<"$1"; }
+
+is_native() { [ "$(uname -m)" = "$(machine "$1")" ]; }
+
+# compiler prints the C compiler for an architecture. It fails if that or its C library is missing.
 compiler() {
-	local machine=${1/amd64/x86_64}
-	machine=${machine/arm64/aarch64}
-	command -v "$machine-linux-gnu-gcc" && return
-	[ "$(uname -m)" = "$machine" ] && command -v gcc && return
-	echo "cannot build libdlm for $1 without $machine-linux-gnu-gcc; on Debian: apt install gcc-${machine/_/-}-linux-gnu libc6-dev-$1-cross" >&2
-	return 1
+	local cc
+	cc=$(command -v "$(machine "$1")-linux-gnu-gcc" || { is_native "$1" && command -v gcc; }) &&
+		"$cc" -E - <<<'#include <pthread.h>' >/dev/null 2>&1 && echo "$cc"
+}
+
+# compiler_packages prints the packages of Debian that have the compiler for an architecture.
+compiler_packages() {
+	if is_native "$1"; then echo gcc libc6-dev; else echo "gcc-$(machine "$1" | tr _ -)-linux-gnu libc6-dev-$1-cross"; fi
 }
 
 # release writes the files with the program for one architecture.
@@ -80,8 +89,10 @@ release() {
 	stage "$arch" "$work/$arch"
 	tar --create --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" --exclude=./lib --exclude=./sbin \
 		--transform="s,^\.,lockfs-$name,S" --directory="$work/$arch/usr" . | gzip -n >"$out/$base.tar.gz"
-	package "$arch" "$out/$base.deb"
-	package "$arch" "$out/$base.rpm"
+	if [ -n "$MAINTAINER" ]; then
+		package "$arch" "$out/$base.deb"
+		package "$arch" "$out/$base.rpm"
+	fi
 	go run ./cmd/packaging/image --arch "$arch" --name "lockfs:$name" --time "$SOURCE_DATE_EPOCH" --out "$out/$base.image.tar" "$work/$arch/usr/bin/lockfs"
 }
 

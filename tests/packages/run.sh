@@ -18,7 +18,7 @@ built=(amd64 arm64)
 main() {
 	mkdir -p "$dir" && set_maintainer || exit 1
 	step compiler install_compiler
-	step no_maintainer check_no_maintainer
+	step fresh_machine check_fresh_machine
 	step build build_first
 	step reproducible build_elsewhere
 	step contents check_contents
@@ -38,9 +38,15 @@ install_compiler() {
 	command -v aarch64-linux-gnu-gcc || install_packages gcc-aarch64-linux-gnu libc6-dev-arm64-cross
 }
 
-check_no_maintainer() {
-	DEBFULLNAME='' DEBEMAIL='' GIT_CONFIG=/dev/null OUT=$dir/refused prints 'set DEBFULLNAME and DEBEMAIL' cmd/packaging/build.sh "$arch"
-	[ ! -e "$dir/refused" ]
+# check_fresh_machine builds without a working C compiler, and then without a maintainer.
+check_fresh_machine() {
+	local out=$dir/partial
+	mkdir -p "$dir/no-gcc" && ln -sf /bin/false "$dir/no-gcc/$(uname -m)-linux-gnu-gcc" || return 1
+	kinds() { sed -E 's/.*  ([a-z-]+)_.*_[a-z0-9]+/\1/' "$out/SHA256SUMS" | paste -sd' '; }
+	PATH=$dir/no-gcc:$PATH OUT=$out prints "skipped lockfs-libdlm for $arch" cmd/packaging/build.sh "$arch" &&
+		[ "$(kinds)" = 'lockfs.deb lockfs.image.tar lockfs.rpm lockfs.tar.gz' ] || return 1
+	DEBFULLNAME='' DEBEMAIL='' GIT_CONFIG=/dev/null OUT=$out prints 'set DEBFULLNAME and DEBEMAIL' cmd/packaging/build.sh "$arch" &&
+		[ "$(kinds)" = 'lockfs.image.tar lockfs.tar.gz' ] && rm -r "$out"
 }
 
 build_first() { OUT=$dir/first cmd/packaging/build.sh "${built[@]}"; }
