@@ -95,16 +95,16 @@ packages() {
 	[ ${#missing[@]} = 0 ] || { apt-get update -q && apt-get install -q -y --no-install-recommends "${missing[@]}"; } || return 1
 	[ -e /dev/fuse ] || modprobe fuse || mknod /dev/fuse c 10 229 || return 1
 	grep -q ' /sys/fs/fuse/connections ' /proc/mounts || mount -t fusectl fusectl /sys/fs/fuse/connections || return 1
-	[ -x build/tools/promtool ] || unpack_promtool || return 1
+	[ -x build/tools/prometheus ] || unpack_prometheus || return 1
 	go version
 }
 
-# unpack_promtool takes this program out of its package. Installing the package would start a
-# Prometheus.
-unpack_promtool() {
+# unpack_prometheus takes prometheus and promtool out of their package. Installing the package would
+# start a server.
+unpack_prometheus() {
 	mkdir -p build/tools || return 1
 	(cd build/tools && apt-get download -q -o APT::Sandbox::User=root prometheus && dpkg-deb --fsys-tarfile prometheus_*.deb |
-		tar -x --strip-components=3 ./usr/bin/promtool && rm prometheus_*.deb)
+		tar -x --strip-components=3 ./usr/bin/prometheus ./usr/bin/promtool && rm prometheus_*.deb)
 }
 
 clean() {

@@ -88,13 +88,16 @@ func (j *periodicJob) recordStart(fd int) error {
 	value := j.record.Start.Value()
 	err = repeatWhileLocked(fd, func() error {
 		_, err := ioc.SetValue(fd, value)
+		if errors.Is(err, unix.ESTALE) { // an earlier, unconfirmed try was committed after all
+			_, err = ioc.SetValue(fd, value)
+		}
+		if errors.Is(err, unix.EIO) || isDaemonDown(err) {
+			j.unconfirmedValue = value
+		}
 		return err
 	})
 	if err == nil {
 		return nil
-	}
-	if errors.Is(err, unix.EIO) || isDaemonDown(err) {
-		j.unconfirmedValue = value
 	}
 	return exit.Of("run", j.path, err)
 }

@@ -37,6 +37,7 @@ type periodicJob struct {
 	hasSeenDaemon bool
 	outageBegan   time.Time // zero: the last read succeeded
 	firstRefusal  time.Time // under -n
+	showsNotes    bool
 	lastNote      string
 }
 
@@ -59,6 +60,7 @@ const (
 // runOncePer runs a command, unless a host has started it in the present period.
 func (o *options) runOncePer(path string, argv []string) error {
 	j := &periodicJob{schedule: o.schedule, options: o, path: path, argv: argv, call: o.schedule.now()}
+	j.showsNotes = o.verbose || (!o.quiet && term.IsTerminal(unix.Stderr))
 	for {
 		h, binary, err := j.tryStart()
 		if err == nil {
@@ -138,6 +140,7 @@ func (j *periodicJob) acquire() (heldLock, error) {
 	if err := j.checkUnlocked(fd); err != nil {
 		return heldLock{}, err
 	}
+	o.quiet = o.quiet || (j.retriesFailed && j.isLastRunInPeriod()) // a takeover is routine
 	giveUp, stop := make(chan time.Time, 1), make(chan struct{})
 	reason := make(chan error, 1)
 	go func() {
@@ -289,7 +292,7 @@ func (j *periodicJob) explain(err error) error {
 	hasLostRace := waiting.NoWait && errors.Is(err, errRunning) && j.lastRun.Outcome == job.Running
 	switch {
 	case j.unconfirmedValue != nil:
-		return &exit.Error{Op: "run", Path: j.path, What: "the lock was lost while the start was being recorded", Do: j.adviseOnUsedPeriod(), Code: exit.Lost}
+		return &exit.Error{Op: "run", Path: j.path, What: "the cluster has not confirmed the record of the start", Do: j.adviseOnUsedPeriod(), Code: exit.Lost}
 	case errors.Is(err, errHasRun), hasLostRace:
 		j.explainSkip()
 		return nil
@@ -335,7 +338,7 @@ func (j *periodicJob) describeLastStart() string {
 
 // note prints a line at a terminal and with --verbose. cron would mail it otherwise.
 func (j *periodicJob) note(text string) {
-	if text != j.lastNote && (j.options.verbose || (!j.options.quiet && term.IsTerminal(unix.Stderr))) {
+	if text != j.lastNote && j.showsNotes {
 		output.Linef(os.Stderr, "lockfs: run %s: %s", j.path, text)
 	}
 	j.lastNote = text

@@ -1,0 +1,110 @@
+package monitoring
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// TestPrometheusAlertsOnJobs lets a real Prometheus with our rules scrape a daemon. The alert fires
+// for each state that needs attention, and clears after the next success.
+func TestPrometheusAlertsOnJobs(t *testing.T) {
+	t.Parallel()
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{"--http", "127.0.0.1:0"}})
+	d.Start()
+	address := regexp.MustCompile(`msg=HTTP address=(\S+)`).FindStringSubmatch(d.Log())
+	if address == nil {
+		t.Fatalf("the log does not say where the daemon listens:\n%s", d.Log())
+	}
+	prometheus := startPrometheus(t, address[1])
+
+	d.MustRunScript(t, `cd $M; job() { $BIN run --once-per month "$@"; }
+		job good true; job failed false; job --ttl 0.5s interrupted sleep 100; job --overdue-after 1ms overdue true`)
+	fixture.Eventually(t, "the alert for three states", func() bool {
+		return slices.Equal(firingJobStates(t, prometheus), []string{"failed", "interrupted", "overdue"})
+	})
+	d.MustRunScript(t, `cd $M; true >overdue
+		for job in failed interrupted overdue; do $BIN run --once-per month --retry-failed $job true || exit; done`)
+	fixture.Eventually(t, "the end of the alerts", func() bool { return len(firingJobStates(t, prometheus)) == 0 })
+}
+
+// startPrometheus starts a Prometheus that scrapes one target, and returns its address.
+func startPrometheus(t *testing.T, target string) (address string) {
+	t.Helper()
+	if _, err := exec.LookPath("prometheus"); err != nil {
+		t.Skip("NOT TESTED: needs Debian's package prometheus")
+	}
+	dir := t.TempDir()
+	config := fmt.Sprintf(`{global: {scrape_interval: 1s, evaluation_interval: 200ms}, rule_files: [alerts.yml],
+  scrape_configs: [{job_name: lockfs, static_configs: [{targets: [%q]}]}]}`, target)
+	for name, text := range map[string]string{"prometheus.yml": config, "alerts.yml": readExample(t, "alerts.yml")} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	log, err := os.Create(filepath.Join(dir, "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+	cmd := exec.CommandContext(t.Context(), "prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address=127.0.0.1:0")
+	cmd.Dir, cmd.Stderr, cmd.SysProcAttr = dir, log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the context kills it
+	listening := regexp.MustCompile(`msg="Listening on".* address=(\S+)`)
+	fixture.Eventually(t, "the start of Prometheus", func() bool {
+		text, err := os.ReadFile(log.Name())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if found := listening.FindSubmatch(text); found != nil {
+			address = string(found[1])
+		}
+		return address != "" && bytes.Contains(text, []byte("Server is ready"))
+	})
+	return address
+}
+
+// firingJobStates returns the sorted states for which the alert on jobs fires.
+func firingJobStates(t *testing.T, prometheus string) (states []string) {
+	t.Helper()
+	time.Sleep(50 * time.Millisecond) // the caller polls, and each answer costs processor time
+	client := http.Client{Timeout: time.Minute}
+	answer, err := client.Get("http://" + prometheus + "/api/v1/alerts")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer answer.Body.Close()
+	var result struct {
+		Data struct {
+			Alerts []struct {
+				State  string
+				Labels map[string]string
+			}
+		}
+	}
+	if err := json.NewDecoder(answer.Body).Decode(&result); err != nil {
+		t.Fatal(err)
+	}
+	for _, a := range result.Data.Alerts {
+		if a.Labels["alertname"] == "LockfsJobNeedsAttention" && a.State == "firing" {
+			states = append(states, a.Labels["state"])
+		}
+	}
+	slices.Sort(states)
+	return states
+}
