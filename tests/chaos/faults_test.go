@@ -56,7 +56,7 @@ var faults = []fault{
 	{name: "long pause", cause: pauseForLong, kind: losesLocks, whole: 3},
 	{name: "long cut", cause: cutForLong, kind: losesLocks, whole: 3},
 	{name: "long cut with a stopped guard", cause: cutWithStoppedGuard, kind: losesLocks, whole: 3},
-	{name: "killed under a long command", cause: killUnderWriter, kind: losesLocks, short: 1, whole: 6},
+	{name: "killed under a long command", cause: killUnderWriter, kind: losesLocks, whole: 6},
 	{name: "cut just shorter than --max-outage", cause: cutJustShorter, kind: losesLocks, whole: 3},
 	{name: "cut just longer than --max-outage", cause: cutJustLonger, kind: losesLocks, whole: 3},
 	{name: "level raised", cause: raiseLevel, kind: needsOldLevel, whole: 1},
