@@ -123,6 +123,10 @@ test-failover: ## the recipes for PostgreSQL, virtlockd and a service on two Deb
 test-ansible: ## the Ansible playbook on three Debians that boot from one image, as root: a second run changes nothing
 	@tests/ansible/run.sh
 
+.PHONY: test-workers
+test-workers: ## 200 transient hosts come and go under 20 names, as root: each has a lock within 5 s, and all are removed; 12 minutes
+	LOCKFS_TEST_WORKER_NAMES=20 $(GO) test -timeout 0 -count 1 -v -run TestWorkersComeAndGo ./tests/cluster
+
 .PHONY: test-lvm
 test-lvm: ## the recipe for shared LVM with Debian's lvmlockd on three hosts and a loop device, as root
 	@tests/lvm/run.sh

@@ -66,6 +66,8 @@ type Config struct {
 	Vote VoteWish
 	// Witness says that this host serves no programs. It leads only until another voter can.
 	Witness bool
+	// Transient says that this host is disposable (transient_hosts.go). Vote must be VoteNever.
+	Transient bool
 	// Zone is the place whose failure may end all hosts in it, as a rack or a building. The votes
 	// are spread over the zones.
 	Zone string

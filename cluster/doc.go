@@ -35,7 +35,8 @@
 //	relayService      serves the links to a relay              relay_service.go, relay_refusal.go
 //	membership        changes the members, on the leader       membership.go, join_admission.go,
 //	                                                           member_removal.go, voter_change.go,
-//	                                                           spares.go, join_clone.go
+//	                                                           spares.go, join_clone.go,
+//	                                                           transient_hosts.go
 //	memberWatcher     acts on news about other hosts           member_watcher.go, voter_review.go,
 //	                                                           voter_choice.go
 //	creator           creates a cluster                        cluster_creation.go

@@ -25,9 +25,10 @@ type HostStatus struct {
 	Fence   string // see Config.Fence
 	Secrets string // see Config.Secrets
 
-	Witness  bool // see Config.Witness
-	Relayed  bool // it is outside raft's configuration, and follows a relay
-	DiskFull bool // the disk with its data directory is full
+	Witness   bool // see Config.Witness
+	Transient bool // the leader removes it when it is absent
+	Relayed   bool // it is outside raft's configuration, and follows a relay
+	DiskFull  bool // the disk with its data directory is full
 }
 
 // HostState says whether a host seems to be alive.
@@ -46,7 +47,7 @@ func (n *Node) Hosts() []HostStatus {
 	census, leader, view := n.roster.takeCensus(), n.replica.leader(), n.replica.viewWithHosts()
 	all := map[string]HostStatus{}
 	for h := range view.Hosts() {
-		s := HostStatus{ID: h.ID, Name: h.Name, Address: h.Address, Version: h.Version, Durable: h.Durable}
+		s := HostStatus{ID: h.ID, Name: h.Name, Address: h.Address, Version: h.Version, Durable: h.Durable, Transient: h.Transient}
 		if view.HasRelays() {
 			s.Role, s.Relayed = "nonvoter", true
 		}

@@ -62,7 +62,7 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	if g := m.roster.gossip; g != nil && g.IsCopy() && req.Host != m.id() {
 		return refuse(refusal(clusterpb.ErrorKind_NAME_TAKEN, "several hosts still have copies of one data directory; start all but one of them with --reset"))
 	}
-	if e := m.checkAdmissible(req); e != nil {
+	if e := m.checkAdmissible(ctx, req); e != nil {
 		return refuse(e)
 	}
 	if e := m.checkMove(ctx, req); e != nil {
@@ -70,6 +70,7 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	}
 	m.roster.book.NoteAddress(req.Host, req.Address)
 	h := state.Host{ID: req.Host, Name: req.Name, Address: req.Address, Gossip: req.Gossip, Version: req.Version, Durable: req.Durable}
+	h.Transient = req.Transient && m.replica.view().HasTransientHosts()
 	wasMember := m.roster.isMember(req.Host)
 	if err := m.listHost(h); err != nil {
 		return refuse(replication.EncodeError(err))
@@ -85,7 +86,9 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	}
 	signal(m.wakeups.programsChanged)
 	m.replica.hints.Remind(id)
-	return m.describeMember(id)
+	a := m.describeMember(id)
+	a.Transient = h.Transient
+	return a
 }
 
 // describeMember returns the answer for a host that was admitted. The caller has begun a change of
@@ -122,16 +125,20 @@ func (m *membership) checkReads(req *clusterpb.AdmitRequest) *clusterpb.Error {
 	return nil
 }
 
-// checkAdmissible returns an error if a host must not be a member.
-func (m *membership) checkAdmissible(req *clusterpb.AdmitRequest) *clusterpb.Error {
-	view := m.replica.view()
-	if m.isRemoved(req.Host) || req.Cluster != "" && !m.roster.isMember(req.Host) {
+// checkAdmissible returns an error if a host must not be a member. It may remove an absent
+// transient host that has the name.
+func (m *membership) checkAdmissible(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.Error {
+	if m.isRemoved(req.Host) || req.Cluster != "" && !m.roster.isMember(req.Host) && !m.mayReturn(req) {
 		// Another leader may have admitted it. Only the true leader knows that none has.
 		if err := m.replica.raft.VerifyLeader(); err != nil {
 			return replication.EncodeError(fmt.Errorf("%w (%w)", replication.ErrNoLeader, err))
 		}
 		return refusal(clusterpb.ErrorKind_REMOVED, "it left the cluster or was removed from it")
 	}
+	if e := m.freeName(ctx, req); e != nil {
+		return e
+	}
+	view := m.replica.view()
 	if h, taken := view.HostByName(req.Name); taken && h.ID != req.Host {
 		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "%s", describeTakenName(req.Name, h.Address))
 	}

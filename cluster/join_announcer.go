@@ -291,6 +291,7 @@ func (an *announcer) handleAdmitAnswer(a *clusterpb.AdmitAnswer) bool {
 		an.log.Debug("this host cannot join yet", "reason", text)
 		return false
 	}
+	an.noteTransience(a)
 	was := an.Identity()
 	if was.Cluster != "" {
 		an.placement.notePlacement(a)

@@ -20,15 +20,15 @@ type Peer struct {
 	Gossip  string `json:"gossip"`
 }
 
-// Peers returns the addresses of this host, and then those of the members that are alive. Valid
-// after Start.
+// Peers returns the addresses of this host, and then those of the members that are alive and not
+// transient. Valid after Start.
 func (n *Node) Peers() []Peer {
 	peers, census := []Peer{{Address: n.roster.book.Own}}, n.roster.takeCensus()
 	if n.roster.gossip != nil {
 		peers[0].Gossip = n.roster.gossip.Addr()
 	}
 	for h := range n.replica.view().Hosts() {
-		if h.ID != n.id() && h.Gossip != "" && len(peers) < maxTargets &&
+		if h.ID != n.id() && h.Gossip != "" && !h.Transient && len(peers) < maxTargets &&
 			census.hostState(h.ID) == StateAlive {
 			peers = append(peers, Peer{h.Address, h.Gossip})
 		}
@@ -40,6 +40,8 @@ func (n *Node) Peers() []Peer {
 type Returner struct {
 	ID      string
 	Address string // of its daemon, if that runs
+
+	MayBeAbsent bool // the cluster may have removed it for its absence, which is no obstacle
 }
 
 // CheckJoin returns an error if a host with this configuration could not join the cluster of
@@ -58,12 +60,12 @@ func CheckJoin(ctx context.Context, config Config, self Returner, peers []Peer) 
 		return err
 	}
 	id := self.ID
-	if err := cmp.Or(c.checkIsNoCopy(ctx, port, self, members), c.checkJoinsAs(id, members)); err != nil {
+	if err := cmp.Or(c.checkIsNoCopy(ctx, port, self, members), c.checkJoinsAs(self, members)); err != nil {
 		return err
 	}
 	var alive, gossipAddresses []string
 	for _, h := range members.Hosts {
-		if h.State == string(StateAlive) && h.Host != id && len(alive) < maxTargets {
+		if h.State == string(StateAlive) && h.Host != id && !h.Transient && len(alive) < maxTargets {
 			alive = append(alive, h.Address)
 		}
 	}
@@ -169,13 +171,14 @@ func (c Config) checkIsNoCopy(ctx context.Context, port *wire.Port, self Returne
 }
 
 // checkJoinsAs returns an error if the leader would refuse the host's ID or its name.
-func (c Config) checkJoinsAs(id string, members *clusterpb.HostsAnswer) error {
-	if id != "" &&
+func (c Config) checkJoinsAs(self Returner, members *clusterpb.HostsAnswer) error {
+	id := self.ID
+	if id != "" && !self.MayBeAbsent &&
 		!slices.ContainsFunc(members.Hosts, func(h *clusterpb.HostStatus) bool { return h.Host == id }) {
 		return &kindError{ErrRemoved, "this host left that cluster or was removed from it; give --reset to join as a new host"}
 	}
 	for _, h := range members.Hosts {
-		if h.Name == c.Name && h.Host != id {
+		if h.Name == c.Name && h.Host != id && !h.Transient { // else the daemon waits for the name
 			return &kindError{ErrRefused, describeTakenName(c.Name, printable(h.Address))}
 		}
 	}

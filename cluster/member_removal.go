@@ -32,19 +32,23 @@ func (m *membership) removeMember(ctx context.Context, from string, req *cluster
 	if id == "" {
 		return &clusterpb.LeaveAnswer{} // it is not a member
 	}
-	if err := m.demoteLocked(id); err != nil {
-		return refuse(err)
-	}
-	if _, listed := m.replica.view().Host(string(id)); listed {
-		err := m.replica.proposeAndWait(&statepb.Command{Op: &statepb.Command_RemoveHost{RemoveHost: &statepb.RemoveHost{Id: string(id)}}})
-		if err != nil {
-			return refuse(err)
-		}
-	}
-	if err := m.removeFromRaftLocked(id); err != nil {
+	if err := m.removeLocked(&statepb.RemoveHost{Id: string(id)}); err != nil {
 		return refuse(err)
 	}
 	return &clusterpb.LeaveAnswer{}
+}
+
+// removeLocked makes the steps of removeMember. The caller has begun a change of the members.
+func (m *membership) removeLocked(op *statepb.RemoveHost) error {
+	if err := m.demoteLocked(raft.ServerID(op.Id)); err != nil {
+		return err
+	}
+	if _, listed := m.replica.view().Host(op.Id); listed {
+		if err := m.replica.proposeAndWait(&statepb.Command{Op: &statepb.Command_RemoveHost{RemoveHost: op}}); err != nil {
+			return err
+		}
+	}
+	return m.removeFromRaftLocked(raft.ServerID(op.Id))
 }
 
 // findHostToRemove returns the host that a request means, or "" if that is not a member. It returns

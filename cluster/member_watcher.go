@@ -33,7 +33,7 @@ const (
 )
 
 // watchMembers is the goroutine that knows where the other hosts are. On the leader it also looks
-// after the votes.
+// after the votes and the transient hosts.
 func (w *memberWatcher) watchMembers() {
 	var changed <-chan struct{} // of gossip
 	if w.roster.gossip != nil {
@@ -42,6 +42,7 @@ func (w *memberWatcher) watchMembers() {
 	review := time.NewTicker(reviewPeriod)
 	review.Stop()
 	votes, disks := voteReviewer{membership: w.membership}, diskReporter{roster: w.roster}
+	absences := absenceReviewer{membership: w.membership}
 	var pause <-chan time.Time // nil: all news cause a round at once
 	for {
 		heard, followers := changed, w.wakeups.followersChanged
@@ -82,8 +83,11 @@ func (w *memberWatcher) watchMembers() {
 		}
 		if votes.leadership != l {
 			votes = voteReviewer{membership: w.membership, leadership: l, gone: conditionTimes{}, unlisted: conditionTimes{}}
+			absences.absent = conditionTimes{}
 		}
-		if review.Stop(); votes.review() {
+		review.Stop()
+		hasVotesPending := votes.review()
+		if absences.review() || hasVotesPending {
 			review.Reset(reviewPeriod)
 		}
 	}
@@ -130,7 +134,11 @@ func (w *memberWatcher) noteChanges(changes []state.Change) {
 	for _, c := range changes {
 		switch c.Kind {
 		case state.HostRemoved:
-			w.noteRemoved(c.Host)
+			if c.Host == w.id() && c.Absent { // perhaps long ago: the entry may be an old one
+				signal(w.wakeups.reannounce)
+				continue
+			}
+			w.noteRemoved(c.Host, c.Absent)
 			signal(w.wakeups.programsChanged)
 			if c.Host == w.id() {
 				w.stopAsRemoved()
@@ -147,6 +155,9 @@ func (w *memberWatcher) noteChanges(changes []state.Change) {
 			}
 		case state.LevelRaised:
 			signal(w.wakeups.programsChanged)
+			if w.config.Transient && !w.Identity().Transient {
+				signal(w.wakeups.reannounce)
+			}
 		case state.SessionOpened:
 		default:
 			continue

@@ -61,7 +61,7 @@ func (m *membership) listHost(h state.Host) error {
 	}
 	err := m.replica.proposeAndWait(&statepb.Command{Op: &statepb.Command_SetHost{SetHost: &statepb.SetHost{
 		Id: h.ID, Name: h.Name, Address: h.Address, Gossip: h.Gossip, Version: h.Version,
-		Durable: h.Durable,
+		Durable: h.Durable, Transient: h.Transient,
 	}}})
 	if err != nil {
 		return err

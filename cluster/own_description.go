@@ -14,6 +14,7 @@ func (r *roster) admitRequest() *clusterpb.AdmitRequest {
 		Host: id.Host, Name: id.Name, Address: r.book.Own, Durable: r.data.IsLogOnDisk(),
 		CanBeDurable: true, Version: r.config.Version, Commands: state.FirstLevel,
 		Reads: state.NewestLevel, Cluster: id.Cluster, IsRestarted: !r.tookOver && !r.wasAnnounced(),
+		Transient: r.config.Transient, WasTransient: id.Transient,
 	}
 	if r.gossip != nil {
 		req.Gossip = r.gossip.Addr()

@@ -2,11 +2,14 @@ package cluster
 
 import "github.com/lockfs/lockfs/cluster/storage"
 
-// noteRemoved notes that the removal of a host was applied here.
-func (h *localHost) noteRemoved(id string) {
+// noteRemoved notes that the removal of a host was applied here. The connections of a host that
+// may return are ended, but not refused.
+func (h *localHost) noteRemoved(id string, mayReturn bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.removed[id] = true
+	if !mayReturn {
+		h.removed[id] = true
+	}
 	h.toDrop = append(h.toDrop, id)
 }
 

@@ -90,7 +90,7 @@ func (s *service) Hosts(ctx context.Context, _ *clusterpb.HostsRequest) (*cluste
 		a.Hosts = append(a.Hosts, &clusterpb.HostStatus{
 			Host: h.ID, Name: h.Name, Address: h.Address, Suffrage: suffrages[h.Role],
 			Leader: h.Role == "leader", Durable: h.Durable, Version: h.Version, Session: h.Session,
-			State: string(h.State),
+			State: string(h.State), Transient: h.Transient,
 		})
 	}
 	return a, nil

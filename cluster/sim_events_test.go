@@ -294,7 +294,8 @@ func (r *randomRun) startElection(h *simHost) {
 
 func (r *randomRun) changeWish(h *simHost) {
 	h.vote = choose(r.random, VoteNever, VoteNever, VoteIfNeeded, VotePrefer)
-	r.logf("%s", h.vote)
+	h.isTransient = r.random.IntN(3) > 0
+	r.logf("%s, transient %v", h.vote, h.isTransient)
 	h.kill()
 	h.start()
 	r.pause(time.Second) // gossip tells the leader

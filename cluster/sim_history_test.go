@@ -89,7 +89,7 @@ func (h *simHistory) noteApplied(host string, after, last uint64, changes []stat
 			h.checkLease(c.Session)
 		} else if c.Kind == state.SessionOpened {
 			h.written[c.Nonce] = true
-		} else if c.Kind == state.HostRemoved {
+		} else if c.Kind == state.HostRemoved && !c.Absent {
 			h.removed[c.Host] = true
 		}
 	}

@@ -61,14 +61,15 @@ type simOptions struct {
 
 // simHost is a simulated machine.
 type simHost struct {
-	sim       *simulation
-	name      string
-	id        raft.ServerID // empty until it is first seen running
-	ip        string
-	vote      VoteWish
-	isWitness bool
-	disk      *simDisk
-	daemon    *simDaemon // nil: it was killed
+	sim         *simulation
+	name        string
+	id          raft.ServerID // empty until it is first seen running
+	ip          string
+	vote        VoteWish
+	isWitness   bool
+	isTransient bool // only with VoteNever
+	disk        *simDisk
+	daemon      *simDaemon // nil: it was killed
 
 	// When it was last seen running:
 	voters int // in its configuration
@@ -353,7 +354,7 @@ func (h *simHost) start() {
 	d.config = Config{
 		Dir: h.disk.dir, Name: h.name, Bind: h.ip + ":7420", Gossip: h.ip + ":7421", Voters: o.voters, Spares: o.spares, RelayFanout: 2,
 		Vote: h.vote, Logger: slog.New(daemonLog{s.log.With("on", h.name).Handler(), d}), limits: o.limits, goneAfter: o.goneAfter,
-		Witness: h.isWitness, isDiskFull: h.disk.isFull,
+		Witness: h.isWitness, Transient: h.isTransient && h.vote == VoteNever, isDiskFull: h.disk.isFull,
 	}
 	for _, other := range s.hosts {
 		if other != h {

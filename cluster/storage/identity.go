@@ -24,6 +24,8 @@ type Identity struct {
 	Founded bool      `json:"founded"` // the log has its first entry
 	Joined  bool      `json:"joined"`  // the host joined its cluster and did not create it
 	Left    bool      `json:"left"`    // the host left its cluster or was removed from it
+
+	Transient bool `json:"transient,omitempty"` // the leader has listed the host as transient
 }
 
 // NewIdentity returns the identity of a new host, without a cluster.

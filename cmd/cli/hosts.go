@@ -29,7 +29,7 @@ func hostsCommand() *cobra.Command {
             "(disk full)" follows if the disk with its data directory is full
   VOTE      whether it should be a voter: never, if-needed or prefer; witness: it only votes, and
             has no mount. A witness says so itself, so one that is down may be listed like any
-            other host
+            other host; transient: it never votes, and is removed when it is gone
   ZONE      where it is: the votes are spread over the zones
   FENCE     the strongest fence that it grants: none, kill or reset; log: it grants reset, but only
             logs in place of one
@@ -121,6 +121,8 @@ func hostText(h control.Fields, key string) string {
 		return "stopped"
 	case key == "vote" && h.Get("witness") != "":
 		return "witness"
+	case key == "vote" && h.Get("transient") != "":
+		return "transient"
 	case key == "log" && h.Get("disk") == "full":
 		return value + " (disk full)"
 	}

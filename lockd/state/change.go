@@ -175,6 +175,7 @@ type Change struct {
 	MtimeOnly bool // AttrChanged: Mtime was set, and Atime was not
 	Closed    bool // AttrChanged: a writer has closed the file, and set no attribute
 	Symlink   bool // NodeRemoved: the node is a symbolic link
+	Absent    bool // HostRemoved: the host is transient, and may return
 	Event     Event
 	PID       uint32
 
@@ -255,5 +256,6 @@ func (c Change) String() string {
 	flag("converted", c.Converted)
 	flag("unlinked", c.Unlinked)
 	flag("dir", c.Dir)
+	flag("absent", c.Absent)
 	return string(b)
 }

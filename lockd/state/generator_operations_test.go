@@ -63,9 +63,10 @@ func (g *commandGenerator) randomLeaderOperation() proto.Message {
 func (g *commandGenerator) randomRareOperation() proto.Message {
 	switch g.draw(6) {
 	case 0:
-		return &statepb.SetHost{Id: string(g.name()), Name: string(g.name()), Address: string(g.name()), Durable: g.chance()}
+		return &statepb.SetHost{Id: string(g.name()), Name: string(g.name()), Address: string(g.name()), Durable: g.chance(),
+			Transient: g.state.cur.HasTransientHosts() && g.chance()}
 	case 1:
-		return &statepb.RemoveHost{Id: string(g.name())}
+		return &statepb.RemoveHost{Id: string(g.name()), Absent: g.state.cur.HasTransientHosts() && g.chance()}
 	case 2:
 		return &statepb.Watch{Inos: slices.Compact([]uint64{g.randomNode(), g.randomNode()})}
 	case 3:

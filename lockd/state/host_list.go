@@ -15,6 +15,8 @@ type Host struct {
 	Gossip  string // serf, host:port; empty: none
 	Version string // of the program
 	Durable bool   // its log is on disk: it may be a voter
+
+	Transient bool // the leader may remove it for its absence
 }
 
 // The largest length of the list, with relays and without them.
@@ -96,12 +98,14 @@ func (h *Host) check() Code {
 }
 
 func hostFromProto(h *statepb.SetHost) Host {
-	return Host{ID: h.Id, Name: h.Name, Address: h.Address, Gossip: h.Gossip, Version: h.Version, Durable: h.Durable}
+	return Host{ID: h.Id, Name: h.Name, Address: h.Address, Gossip: h.Gossip, Version: h.Version, Durable: h.Durable,
+		Transient: h.Transient}
 }
 
 func (h *Host) toProto() *statepb.SetHost {
 	return &statepb.SetHost{
 		Id: h.ID, Name: h.Name, Address: h.Address, Gossip: h.Gossip, Version: h.Version, Durable: h.Durable,
+		Transient: h.Transient,
 	}
 }
 
@@ -126,6 +130,9 @@ func (s *State) setHost(op *statepb.SetHost) Code {
 // removeHost removes a host from the list, if it is there.
 func (s *State) removeHost(op *statepb.RemoveHost) {
 	if h := s.takeHost(op.Id); h != nil {
-		s.emit(Change{Kind: HostRemoved, Host: op.Id, Name: h.Name})
+		if h.Transient && !op.Absent {
+			s.cur.dismiss(h.ID)
+		}
+		s.emit(Change{Kind: HostRemoved, Host: op.Id, Name: h.Name, Absent: op.Absent})
 	}
 }

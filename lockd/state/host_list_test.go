@@ -43,3 +43,34 @@ func TestRestoredOldClusterHasRoomForMoreSessions(t *testing.T) {
 		t.Errorf("the limit is %d sessions", got)
 	}
 }
+
+func TestDismissedHostsOutlastASnapshot(t *testing.T) {
+	s := New()
+	s.ResetForRestore() // for the newest level
+	remove := func(id string, isTransient, isAbsent bool) {
+		cmds := []*statepb.Command{
+			newCommand(&statepb.SetHost{Id: id, Name: id, Transient: isTransient}), newCommand(&statepb.RemoveHost{Id: id, Absent: isAbsent}),
+		}
+		if _, err := s.Apply(s.cur.index+1, EncodeEntry(cmds)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i := range maxDismissed + 1 {
+		remove(fmt.Sprint(i), true, false)
+	}
+	remove("absent", true, true)
+	remove("permanent", false, false)
+	var snapshot bytes.Buffer
+	_, err := s.View().WriteTo(&snapshot)
+	if err == nil {
+		s, err = ReadSnapshot(&snapshot)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for id, want := range map[string]bool{"0": false, "1": true, fmt.Sprint(maxDismissed): true, "absent": false, "permanent": false} {
+		if s.View().IsDismissed(id) != want {
+			t.Errorf("host %s is dismissed: %v", id, !want)
+		}
+	}
+}

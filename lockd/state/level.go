@@ -98,7 +98,7 @@ func carriesUserLimit(c *statepb.Command) bool {
 
 // levelOf returns the lowest format level of an entry that may contain the command.
 func levelOf(c *statepb.Command) uint32 {
-	if c.GetPersist().GetTerms() != nil || c.GetAdopt().GetKey() != 0 {
+	if c.GetPersist().GetTerms() != nil || c.GetAdopt().GetKey() != 0 || c.GetSetHost().GetTransient() || c.GetRemoveHost().GetAbsent() {
 		return 5
 	}
 	if carriesUserLimit(c) || c.GetSetXattr().GetHoldsLock() || c.GetRemoveXattr().GetHoldsLock() || c.GetRename().GetLocksNewParent() ||

@@ -452,7 +452,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 		c.Op = &statepb.Command_Format{Format: &statepb.Format{Uid: uint32(num("uid")), Gid: uint32(num("gid"))}}
 		return c
 	case "host":
-		op := &statepb.SetHost{Id: string(bytesAt(0)), Name: string(bytesAt(1)), Durable: is("durable")}
+		op := &statepb.SetHost{Id: string(bytesAt(0)), Name: string(bytesAt(1)), Durable: is("durable"), Transient: is("transient")}
 		if len(args) > 2 {
 			op.Address = string(bytesAt(2))
 		}
@@ -462,7 +462,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 		c.Op = &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: uint32(num("to"))}}
 		return c
 	case "unhost":
-		c.Op = &statepb.Command_RemoveHost{RemoveHost: &statepb.RemoveHost{Id: arg(0)}}
+		c.Op = &statepb.Command_RemoveHost{RemoveHost: &statepb.RemoveHost{Id: arg(0), Absent: is("absent")}}
 		return c
 	case "limits":
 		c.Op = &statepb.Command_SetLimits{SetLimits: &statepb.SetLimits{
@@ -650,7 +650,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 }
 
 // flagOptions are the options without a value.
-var flagOptions = []string{"lock", "posix", "drop", "noreplace", "create", "replace", "noqueue", "try", "headque", "quecvt", "altpr", "altcw", "expedite", "convert", "ofd", "first", "stuck", "wrong", "nodlckwt", "nodlckblk", "durable", "held", "force"}
+var flagOptions = []string{"lock", "posix", "drop", "noreplace", "create", "replace", "noqueue", "try", "headque", "quecvt", "altpr", "altcw", "expedite", "convert", "ofd", "first", "stuck", "wrong", "nodlckwt", "nodlckblk", "durable", "transient", "absent", "held", "force"}
 
 // parseFlag returns the flag with a name, as String spells it.
 func parseFlag(name string) (f queue.Flags, ok bool) {

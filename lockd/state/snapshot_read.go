@@ -246,6 +246,7 @@ func (r *snapshotReader) loadHeader(h *statepb.Header) error {
 	v.index, v.formatted, v.nextIno, v.lastSession = h.Index, h.Formatted, h.NextIno, h.LastSession
 	v.lastGrantSeq, v.tokenBase, v.limits, v.unlinkedEnds = h.Raises, h.TokenBase, l, h.OrphanEnds
 	v.nextDelay, v.clock, v.clockSetAt = h.NextDelay, time.Duration(h.Clock), h.ClockSetAt
+	v.dismissed = h.DismissedHosts
 	v.sweep = searchSweep{passes: h.SweepPasses, next: ReportKey{Ino: h.SweepIno, Session: h.SweepSession, ID: h.SweepId}}
 	if !v.loadFloors(h) {
 		return fmt.Errorf("%w: the floors of generations are malformed", ErrCorrupt)

@@ -1343,6 +1343,8 @@ type AdmitRequest struct {
 	Gossip        string                 `protobuf:"bytes,10,opt,name=gossip,proto3" json:"gossip,omitempty"`                                   // address of its gossip; empty: none
 	Reads         uint32                 `protobuf:"varint,11,opt,name=reads,proto3" json:"reads,omitempty"`                                    // newest format level that its program reads; absent: 1
 	IsRestarted   bool                   `protobuf:"varint,12,opt,name=is_restarted,json=isRestarted,proto3" json:"is_restarted,omitempty"`     // no session in its name belongs to this run; absent before version 0.6
+	Transient     bool                   `protobuf:"varint,13,opt,name=transient,proto3" json:"transient,omitempty"`                            // it wants to be listed as transient
+	WasTransient  bool                   `protobuf:"varint,14,opt,name=was_transient,json=wasTransient,proto3" json:"was_transient,omitempty"`  // it was listed as transient when it was last admitted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1461,6 +1463,20 @@ func (x *AdmitRequest) GetIsRestarted() bool {
 	return false
 }
 
+func (x *AdmitRequest) GetTransient() bool {
+	if x != nil {
+		return x.Transient
+	}
+	return false
+}
+
+func (x *AdmitRequest) GetWasTransient() bool {
+	if x != nil {
+		return x.WasTransient
+	}
+	return false
+}
+
 type AdmitAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Error         *Error                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"` // absent: the host is a member
@@ -1468,11 +1484,12 @@ type AdmitAnswer struct {
 	Suffrage      Suffrage               `protobuf:"varint,3,opt,name=suffrage,proto3,enum=lockfs.cluster.v1.Suffrage" json:"suffrage,omitempty"` // its current one
 	Leader        string                 `protobuf:"bytes,4,opt,name=leader,proto3" json:"leader,omitempty"`                                      // address of the leader, to call after NOT_LEADER; empty: unknown
 	LeaderHost    string                 `protobuf:"bytes,5,opt,name=leader_host,json=leaderHost,proto3" json:"leader_host,omitempty"`
-	Index         uint64                 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`         // of the configuration's entry
-	Durable       bool                   `protobuf:"varint,7,opt,name=durable,proto3" json:"durable,omitempty"`     // it is or will be a voter, so it must keep its log on disk
-	Relayed       bool                   `protobuf:"varint,8,opt,name=relayed,proto3" json:"relayed,omitempty"`     // it is outside raft's configuration, and must follow a relay
-	Committed     uint64                 `protobuf:"varint,9,opt,name=committed,proto3" json:"committed,omitempty"` // relayed and roots are true as of this entry
-	Roots         []*Peer                `protobuf:"bytes,10,rep,name=roots,proto3" json:"roots,omitempty"`         // if relayed, the hosts in raft's configuration
+	Index         uint64                 `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`          // of the configuration's entry
+	Durable       bool                   `protobuf:"varint,7,opt,name=durable,proto3" json:"durable,omitempty"`      // it is or will be a voter, so it must keep its log on disk
+	Relayed       bool                   `protobuf:"varint,8,opt,name=relayed,proto3" json:"relayed,omitempty"`      // it is outside raft's configuration, and must follow a relay
+	Committed     uint64                 `protobuf:"varint,9,opt,name=committed,proto3" json:"committed,omitempty"`  // relayed and roots are true as of this entry
+	Roots         []*Peer                `protobuf:"bytes,10,rep,name=roots,proto3" json:"roots,omitempty"`          // if relayed, the hosts in raft's configuration
+	Transient     bool                   `protobuf:"varint,11,opt,name=transient,proto3" json:"transient,omitempty"` // it is listed as transient
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1575,6 +1592,13 @@ func (x *AdmitAnswer) GetRoots() []*Peer {
 		return x.Roots
 	}
 	return nil
+}
+
+func (x *AdmitAnswer) GetTransient() bool {
+	if x != nil {
+		return x.Transient
+	}
+	return false
 }
 
 type LeaveRequest struct {
@@ -2761,6 +2785,7 @@ type HostStatus struct {
 	Version       string                 `protobuf:"bytes,7,opt,name=version,proto3" json:"version,omitempty"`
 	Session       uint64                 `protobuf:"varint,8,opt,name=session,proto3" json:"session,omitempty"`
 	State         string                 `protobuf:"bytes,9,opt,name=state,proto3" json:"state,omitempty"` // alive, suspect, failed, left
+	Transient     bool                   `protobuf:"varint,10,opt,name=transient,proto3" json:"transient,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2856,6 +2881,13 @@ func (x *HostStatus) GetState() string {
 		return x.State
 	}
 	return ""
+}
+
+func (x *HostStatus) GetTransient() bool {
+	if x != nil {
+		return x.Transient
+	}
+	return false
 }
 
 type ReachRequest struct {
@@ -3032,7 +3064,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\aearlier\x18\x03 \x01(\v2!.lockfs.cluster.v1.EarlierSessionR\aearlier\"D\n" +
 	"\x0eEarlierSession\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x18\n" +
-	"\arenewed\x18\x02 \x01(\x04R\arenewed\"\xe6\x02\n" +
+	"\arenewed\x18\x02 \x01(\x04R\arenewed\"\xa9\x03\n" +
 	"\fAdmitRequest\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -3046,7 +3078,9 @@ const file_cluster_proto_rawDesc = "" +
 	"\x06gossip\x18\n" +
 	" \x01(\tR\x06gossip\x12\x14\n" +
 	"\x05reads\x18\v \x01(\rR\x05reads\x12!\n" +
-	"\fis_restarted\x18\f \x01(\bR\visRestarted\"\xe0\x02\n" +
+	"\fis_restarted\x18\f \x01(\bR\visRestarted\x12\x1c\n" +
+	"\ttransient\x18\r \x01(\bR\ttransient\x12#\n" +
+	"\rwas_transient\x18\x0e \x01(\bR\fwasTransient\"\xfe\x02\n" +
 	"\vAdmitAnswer\x12.\n" +
 	"\x05error\x18\x01 \x01(\v2\x18.lockfs.cluster.v1.ErrorR\x05error\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x127\n" +
@@ -3059,7 +3093,8 @@ const file_cluster_proto_rawDesc = "" +
 	"\arelayed\x18\b \x01(\bR\arelayed\x12\x1c\n" +
 	"\tcommitted\x18\t \x01(\x04R\tcommitted\x12-\n" +
 	"\x05roots\x18\n" +
-	" \x03(\v2\x17.lockfs.cluster.v1.PeerR\x05roots\"h\n" +
+	" \x03(\v2\x17.lockfs.cluster.v1.PeerR\x05roots\x12\x1c\n" +
+	"\ttransient\x18\v \x01(\bR\ttransient\"h\n" +
 	"\fLeaveRequest\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -3144,7 +3179,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x05error\x18\x01 \x01(\v2\x18.lockfs.cluster.v1.ErrorR\x05error\x123\n" +
 	"\x05hosts\x18\x02 \x03(\v2\x1d.lockfs.cluster.v1.HostStatusR\x05hosts\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x16\n" +
-	"\x06leader\x18\x04 \x01(\tR\x06leader\"\x83\x02\n" +
+	"\x06leader\x18\x04 \x01(\tR\x06leader\"\xa1\x02\n" +
 	"\n" +
 	"HostStatus\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
@@ -3155,7 +3190,9 @@ const file_cluster_proto_rawDesc = "" +
 	"\adurable\x18\x06 \x01(\bR\adurable\x12\x18\n" +
 	"\aversion\x18\a \x01(\tR\aversion\x12\x18\n" +
 	"\asession\x18\b \x01(\x04R\asession\x12\x14\n" +
-	"\x05state\x18\t \x01(\tR\x05state\"(\n" +
+	"\x05state\x18\t \x01(\tR\x05state\x12\x1c\n" +
+	"\ttransient\x18\n" +
+	" \x01(\bR\ttransient\"(\n" +
 	"\fReachRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\"#\n" +
 	"\vReachAnswer\x12\x14\n" +

@@ -23,8 +23,8 @@ var logSource = map[bool]string{true: "relay", false: "leader"}
 // diskState is the state of a host's disk, by whether it is full.
 var diskState = map[bool]string{true: "full"}
 
-// witnessMark is the value of the line witness, which other hosts do not have.
-var witnessMark = map[bool]string{true: "1"}
+// mark is the value of a line such as witness, which only the hosts of that kind have.
+var mark = map[bool]string{true: "1"}
 
 // statusFacts returns the lines of .lockfs/status about the log and this process. heap is the live
 // heap after the last garbage collection, and gc the number of collections.
@@ -37,7 +37,7 @@ func (d *daemon) statusFacts() []fs.Fact {
 	metrics.Read(heap)
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
 	facts := []fs.Fact{
-		{Key: "cluster", Value: s.Cluster}, {Key: "role", Value: s.Role}, {Key: "witness", Value: witnessMark[d.o.Witness]},
+		{Key: "cluster", Value: s.Cluster}, {Key: "role", Value: s.Role}, {Key: "witness", Value: mark[d.o.Witness]},
 		{Key: "address", Value: s.Address}, {Key: "address-error", Value: d.addressProblem()},
 		{Key: "contact-lost", Value: timeText(contact.Lost)}, {Key: "missing", Value: contact.String()},
 		{Key: "join-error", Value: d.node.JoinError()}, {Key: "secret", Value: d.secrets.Fingerprints()},
@@ -115,7 +115,8 @@ func (d *daemon) listHosts() (list []fs.HostFacts) {
 			{Key: "session", Value: session}, {Key: "renewed", Value: strconv.FormatUint(h.Renewed, 10)},
 			{Key: "log", Value: logLocation[h.Durable]}, {Key: "disk", Value: diskState[h.DiskFull]}, {Key: "version", Value: h.Version},
 			{Key: "vote", Value: string(h.Vote)}, {Key: "zone", Value: h.Zone}, {Key: "log-source", Value: logSource[h.Relayed]},
-			{Key: "witness", Value: witnessMark[h.Witness]}, {Key: "fence", Value: h.Fence}, {Key: "secret", Value: h.Secrets},
+			{Key: "witness", Value: mark[h.Witness]}, {Key: "fence", Value: h.Fence}, {Key: "secret", Value: h.Secrets},
+			{Key: "transient", Value: mark[h.Transient]},
 		}})
 	}
 	return list

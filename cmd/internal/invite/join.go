@@ -37,7 +37,8 @@ member already, it changes nothing.
 A host that has files or locks of its own, or belongs to another cluster, joins only with --reset.
 
 With --witness this host only votes and keeps the log, as the third voter beside two hosts. It
-mounts nothing.`,
+mounts nothing. With --transient it is disposable, like an autoscaled worker: it never votes, and the
+cluster removes it when it is gone.`,
 		Example: "  " + pipeExample + `
   lockfs join --no-start --config /srv/lockfs.toml invitation`,
 		Annotations: map[string]string{"exit": `  0    this host is a member; with --no-start, its settings are stored
@@ -64,6 +65,7 @@ mounts nothing.`,
 	address := f.String("address", "", "other hosts reach this one at `IP` (default the address from which it reaches them)")
 	f.StringVar(&j.name, "name", "", "call this host `NAME` (default the name of the machine)")
 	f.BoolVar(&j.witness, "witness", false, "join as a witness, which votes and has no mount")
+	f.BoolVar(&j.transient, "transient", false, "join as a transient host, which the cluster removes when it is gone")
 	f.BoolVar(&j.reset, "reset", false, "give up this host's own tree or cluster; its data stays in the data directory as old-TIME")
 	f.BoolVar(&j.noStart, "no-start", false, "only check and store, for a daemon that systemd does not start")
 	f.DurationVar(&j.timeout, "timeout", time.Minute, "wait at most `DURATION` for the daemon")
@@ -124,6 +126,7 @@ type joiner struct {
 	address    netip.Addr // zero: not given
 	name       string     // empty: not given
 	witness    bool
+	transient  bool
 	reset      bool
 	noStart    bool
 	timeout    time.Duration
@@ -173,6 +176,9 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 	case j.runsAsMember() && j.witness && !j.running.Witness:
 		return &exit.Error{What: "this host is a member of that cluster already, and no witness", Code: exit.Refused,
 			Do: "write witness = true into " + j.setup.ConfigFile + ", and restart the daemon"}
+	case j.runsAsMember() && j.transient && j.running.Setup.Value("transient") != "true":
+		return &exit.Error{What: "this host is a member of that cluster already, and not transient", Code: exit.Refused,
+			Do: "write transient = true into " + j.setup.ConfigFile + ", and run lockfs reload"}
 	case j.runsAsMember():
 		j.note("this host is a member of that cluster already; nothing is changed")
 		return j.awaitReady(ctx, time.Time{})
@@ -201,7 +207,7 @@ func (j *joiner) change(ctx context.Context) error {
 	if j.noStart {
 		j.reportChanges()
 		command := "lockfs mount --config " + j.setup.ConfigFile
-		if !j.isWitness() {
+		if !j.isKind("witness", j.witness) {
 			command += " MOUNTPOINT"
 		}
 		j.note("start the daemon, and it joins: " + command)

@@ -30,6 +30,7 @@ func (j *joiner) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	self.MayBeAbsent = !j.reset && j.isKind("transient", j.transient)
 	plan := daemon.JoinPlan{Settings: j.settings, Secrets: j.invitation.Secrets, Peers: j.invitation.Hosts, Returner: self, PID: j.service.pid}
 	err = daemon.CheckJoin(ctx, j.setup, plan)
 	if j.reset && (errors.Is(err, cluster.ErrRemoved) || errors.Is(err, cluster.ErrCopied)) {
@@ -67,7 +68,7 @@ func (j *joiner) checkService() (err error) {
 	case m == nil && j.service.pid != 0 && !settings.LacksAddress(j.setup.Value("bind")): // else it waits for that address
 		return &exit.Error{What: unit + " runs, but does not answer in " + j.setup.DataDir, Do: "give its --config, or stop it first",
 			Code: exit.Unavailable}
-	case j.noStart, j.isWitness():
+	case j.noStart, j.isKind("witness", j.witness):
 		return nil
 	}
 	// This host may get a vote as soon as it joins. If it then failed to mount and ended, a cluster
@@ -92,10 +93,12 @@ func (j *joiner) chooseSettings() error {
 	if j.name != "" {
 		j.settings["name"] = j.name
 	}
-	if j.witness || s.Stored["witness"] != "" && s.Own["witness"].Value == "" {
-		j.settings["witness"] = strconv.FormatBool(j.isWitness())
+	for key, isAsked := range map[string]bool{"witness": j.witness, "transient": j.transient} {
+		if isAsked || s.Stored[key] != "" && s.Own[key].Value == "" {
+			j.settings[key] = strconv.FormatBool(j.isKind(key, isAsked))
+		}
 	}
-	for _, key := range []string{"cluster-id", "name", "witness"} {
+	for _, key := range []string{"cluster-id", "name", "witness", "transient"} {
 		if own, isGiven := s.Own[key]; isGiven && j.settings[key] != "" && own.Value != j.settings[key] {
 			return &exit.Error{Path: own.Source, What: fmt.Sprintf("this setting is %s, and join needs %s", own.Value, j.settings[key]),
 				Do: "remove the setting", Code: exit.Usage}
@@ -115,13 +118,13 @@ func (j *joiner) chooseSettings() error {
 	return j.chooseBind()
 }
 
-// isWitness reports whether this host is going to be a witness. With --reset, the choice that an
-// earlier join has stored does not count.
-func (j *joiner) isWitness() bool {
+// isKind reports whether this host is going to have the setting witness or transient. isAsked is the
+// flag of join. With --reset, the choice that an earlier join has stored does not count.
+func (j *joiner) isKind(key string, isAsked bool) bool {
 	if j.reset {
-		return j.witness || j.setup.Own["witness"].Value == "true"
+		return isAsked || j.setup.Own[key].Value == "true"
 	}
-	return j.witness || j.setup.Value("witness") == "true"
+	return isAsked || j.setup.Value(key) == "true"
 }
 
 // chooseBind sets the setting bind. A member keeps its address, if the machine still has it.

@@ -29,6 +29,7 @@ type Network struct {
 	Vote        string
 	Zone        string
 	Witness     bool
+	Transient   bool
 	Reset       bool
 
 	SecretFile    string
@@ -55,6 +56,8 @@ func (n *Network) registerNetwork(f *pflag.FlagSet) {
 	f.IntVar(&n.RelayFanout, "relay-fanout", cluster.DefaultRelayFanout, "pass the log on to at most `N` other hosts")
 	f.StringVar(&n.Vote, "vote", string(cluster.VoteIfNeeded), "let this host vote never, if-needed or prefer: `WISH`")
 	f.BoolVar(&n.Witness, "witness", false, "only vote and keep the log: mount nothing, and ignore mount points")
+	f.BoolVar(&n.Transient, "transient", false,
+		"let the cluster remove this host when it has been gone for 10 minutes, or a new host has its name; implies --vote never")
 	f.StringVar(&n.Zone, "zone", "", "spread the votes over zones; this host is in `NAME`, as a rack or a building")
 	f.StringVar(&n.SecretFile, "secret-file", "",
 		"admit only hosts that have the secret in `FILE`, made by lockfs keygen; it replaces the next four flags")
@@ -151,10 +154,15 @@ func (o *Options) completeNetwork() error {
 			"expected an odd number: one voter more than an odd number does not survive more failures")
 	case !slices.Contains([]cluster.VoteWish{cluster.VoteNever, cluster.VoteIfNeeded, cluster.VotePrefer}, cluster.VoteWish(n.Vote)):
 		return o.settingError("vote", n.Vote, "expected never, if-needed or prefer")
+	case n.Transient && (n.Witness || n.Vote == string(cluster.VotePrefer)):
+		return o.settingError("transient", "true", "a transient host does not vote: remove this setting, or witness and vote")
 	case n.Witness && n.Vote == string(cluster.VoteNever):
 		return o.settingError("vote", n.Vote, "a witness is there to vote: remove this setting or witness")
 	case len(n.Zone) > maxZone || strings.ContainsFunc(n.Zone, func(r rune) bool { return !unicode.IsPrint(r) || r == ' ' }):
 		return o.settingError("zone", n.Zone, "expected a name of at most %d bytes without blanks", maxZone)
+	}
+	if n.Transient {
+		n.Vote = string(cluster.VoteNever)
 	}
 	if err := o.completeJoin(); err != nil {
 		return err

@@ -381,12 +381,13 @@ func (x *Renewal) GetStamp() int64 {
 // repeatedly.
 type SetHost struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`            // as in raft's configuration; never used again for another host
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`        // unique in the cluster
-	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`  // TCP, host:port
-	Gossip        string                 `protobuf:"bytes,4,opt,name=gossip,proto3" json:"gossip,omitempty"`    // serf, host:port; empty: none
-	Durable       bool                   `protobuf:"varint,5,opt,name=durable,proto3" json:"durable,omitempty"` // its log is on disk: it may be a voter
-	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`  // of the program
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`                // as in raft's configuration; never used again for another host
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`            // unique in the cluster
+	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`      // TCP, host:port
+	Gossip        string                 `protobuf:"bytes,4,opt,name=gossip,proto3" json:"gossip,omitempty"`        // serf, host:port; empty: none
+	Durable       bool                   `protobuf:"varint,5,opt,name=durable,proto3" json:"durable,omitempty"`     // its log is on disk: it may be a voter
+	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`      // of the program
+	Transient     bool                   `protobuf:"varint,7,opt,name=transient,proto3" json:"transient,omitempty"` // from level 5 on: the leader may remove it for its absence
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -463,11 +464,19 @@ func (x *SetHost) GetVersion() string {
 	return ""
 }
 
+func (x *SetHost) GetTransient() bool {
+	if x != nil {
+		return x.Transient
+	}
+	return false
+}
+
 // RemoveHost is a command of the leader. It removes a host from the list. A session of the host
 // continues.
 type RemoveHost struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Absent        bool                   `protobuf:"varint,2,opt,name=absent,proto3" json:"absent,omitempty"` // from level 5 on: the host is transient, and may return
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -509,6 +518,13 @@ func (x *RemoveHost) GetId() string {
 	return ""
 }
 
+func (x *RemoveHost) GetAbsent() bool {
+	if x != nil {
+		return x.Absent
+	}
+	return false
+}
+
 var File_session_proto protoreflect.FileDescriptor
 
 const file_session_proto_rawDesc = "" +
@@ -537,17 +553,19 @@ const file_session_proto_rawDesc = "" +
 	"\bsessions\x18\a \x03(\x04R\bsessions\"9\n" +
 	"\aRenewal\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
-	"\x05stamp\x18\x02 \x01(\x03R\x05stamp\"\x93\x01\n" +
+	"\x05stamp\x18\x02 \x01(\x03R\x05stamp\"\xb1\x01\n" +
 	"\aSetHost\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x16\n" +
 	"\x06gossip\x18\x04 \x01(\tR\x06gossip\x12\x18\n" +
 	"\adurable\x18\x05 \x01(\bR\adurable\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\tR\aversion\"\x1c\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\x12\x1c\n" +
+	"\ttransient\x18\a \x01(\bR\ttransient\"4\n" +
 	"\n" +
 	"RemoveHost\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id*0\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06absent\x18\x02 \x01(\bR\x06absent*0\n" +
 	"\tEndReason\x12\v\n" +
 	"\aEXPIRED\x10\x00\x12\t\n" +
 	"\x05LEAVE\x10\x01\x12\v\n" +

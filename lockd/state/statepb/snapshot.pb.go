@@ -290,7 +290,8 @@ type Header struct {
 	SubtreeFloorKeys  []uint64 `protobuf:"fixed64,27,rep,packed,name=subtree_floor_keys,json=subtreeFloorKeys,proto3" json:"subtree_floor_keys,omitempty"` // ascending
 	SubtreeFloors     []uint64 `protobuf:"varint,28,rep,packed,name=subtree_floors,json=subtreeFloors,proto3" json:"subtree_floors,omitempty"`
 	HighestGeneration uint64   `protobuf:"varint,29,opt,name=highest_generation,json=highestGeneration,proto3" json:"highest_generation,omitempty"`
-	ClockSetAt        int64    `protobuf:"varint,30,opt,name=clock_set_at,json=clockSetAt,proto3" json:"clock_set_at,omitempty"` // from level 5 on: the time of day of the clock's last step
+	DismissedHosts    []string `protobuf:"bytes,40,rep,name=dismissed_hosts,json=dismissedHosts,proto3" json:"dismissed_hosts,omitempty"` // from level 5 on, see View.IsDismissed; the oldest first
+	ClockSetAt        int64    `protobuf:"varint,30,opt,name=clock_set_at,json=clockSetAt,proto3" json:"clock_set_at,omitempty"`          // from level 5 on: the time of day of the clock's last step
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -463,6 +464,13 @@ func (x *Header) GetHighestGeneration() uint64 {
 		return x.HighestGeneration
 	}
 	return 0
+}
+
+func (x *Header) GetDismissedHosts() []string {
+	if x != nil {
+		return x.DismissedHosts
+	}
+	return nil
 }
 
 func (x *Header) GetClockSetAt() int64 {
@@ -1312,7 +1320,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"persistent\x18\f \x01(\v2$.lockfs.state.v1.SavedPersistentLockH\x00R\n" +
 	"persistentB\b\n" +
-	"\x06record\"\xae\x05\n" +
+	"\x06record\"\xd7\x05\n" +
 	"\x06Header\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1c\n" +
 	"\tformatted\x18\x02 \x01(\bR\tformatted\x12\x19\n" +
@@ -1338,7 +1346,8 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x06floors\x18\x1a \x03(\x04R\x06floors\x12,\n" +
 	"\x12subtree_floor_keys\x18\x1b \x03(\x06R\x10subtreeFloorKeys\x12%\n" +
 	"\x0esubtree_floors\x18\x1c \x03(\x04R\rsubtreeFloors\x12-\n" +
-	"\x12highest_generation\x18\x1d \x01(\x04R\x11highestGeneration\x12 \n" +
+	"\x12highest_generation\x18\x1d \x01(\x04R\x11highestGeneration\x12'\n" +
+	"\x0fdismissed_hosts\x18( \x03(\tR\x0edismissedHosts\x12 \n" +
 	"\fclock_set_at\x18\x1e \x01(\x03R\n" +
 	"clockSetAt\"\xc9\x02\n" +
 	"\fSavedSession\x12\x0e\n" +

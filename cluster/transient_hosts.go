@@ -1,0 +1,126 @@
+package cluster
+
+import (
+	"context"
+	"maps"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/replication"
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// A transient host is disposable. The leader removes it for its absence when it has had no session
+// for a while, or when it has none and another host brings its name. Unlike any other removal, that
+// is not final: the host keeps its ID and its data, and its next announcement puts it back on the
+// list. So the daemon of a laptop that wakes up keeps running.
+//
+// A host that is not on the list is admitted again only if it knows that it was listed as transient
+// (storage.Identity), and the state does not remember that it left or that an operator removed it
+// (state.View.IsDismissed).
+
+const (
+	// absenceFactor is how long a transient host stays a member without a session, in multiples of
+	// Config.goneAfter: ten minutes.
+	absenceFactor = 10
+	// maxRemovalsPerReview keeps a large scale-in from delaying the review of the voters.
+	maxRemovalsPerReview = 64
+)
+
+// absenceReviewer removes the transient hosts that have been absent for too long, during one
+// leadership.
+type absenceReviewer struct {
+	membership *membership
+	absent     conditionTimes // transient hosts without a session
+}
+
+// review removes the hosts that are due. It reports whether to review again soon, even without
+// news.
+func (r *absenceReviewer) review() (again bool) {
+	m := r.membership
+	view := m.replica.view()
+	hasSession := map[string]bool{m.Name(): true}
+	for s := range view.Sessions() {
+		hasSession[s.Host] = true
+	}
+	maps.DeleteFunc(r.absent, func(id raft.ServerID, _ time.Time) bool { _, listed := view.Host(string(id)); return !listed })
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
+	removals := 0
+	for h := range view.Hosts() {
+		id := raft.ServerID(h.ID)
+		if !r.absent.lasts(id, h.Transient && !hasSession[h.Name], absenceFactor*m.config.goneAfter) || removals == maxRemovalsPerReview {
+			continue
+		}
+		removals++
+		delete(r.absent, id) // if it must stay, its time starts again
+		done, err := m.beginMemberChange(ctx)
+		if err == nil {
+			_, err = m.removeIfAbsentLocked(h.ID)
+			done()
+		}
+		if err != nil {
+			m.rateLog.Warn("absent", "cannot remove an absent transient host", "host", h.Name, "err", err)
+			return true
+		}
+	}
+	return len(r.absent) > 0 || removals > 0
+}
+
+// removeIfAbsentLocked removes a transient host, unless it has a session or has left locks that it
+// may return for. The caller has begun a change of the members.
+func (m *membership) removeIfAbsentLocked(id string) (isRemoved bool, err error) {
+	view := m.replica.view()
+	h, _ := view.Host(id)
+	if !h.Transient || id == m.id() || hasSession(view, h.Name) || view.KeepsLocksFor(h.Name) {
+		return false, nil
+	}
+	if err := m.removeLocked(&statepb.RemoveHost{Id: id, Absent: true}); err != nil {
+		return false, err
+	}
+	m.log.Info("removed an absent transient host", "host", h.Name)
+	return true, nil
+}
+
+// freeName removes the transient host whose name a request brings, if it is absent. It returns the
+// reason if that host must stay. The caller has begun a change of the members.
+func (m *membership) freeName(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.Error {
+	view := m.replica.view()
+	h, _ := view.HostByName(req.Name)
+	switch {
+	case !h.Transient || h.ID == req.Host:
+		return nil
+	case hasSession(view, h.Name):
+		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "the name %s is taken by a transient host, at %s: this one can join when that host's "+
+			"session has ended, or at once with another name (--name)", h.Name, h.Address)
+	// Two hosts that start under one name would otherwise remove each other before either has a session.
+	case m.roster.hostState(h.ID) == StateAlive && m.config.runsAt(ctx, m.roster.port, h.ID, h.Address):
+		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "%s", describeTakenName(h.Name, h.Address))
+	}
+	switch isRemoved, err := m.removeIfAbsentLocked(h.ID); {
+	case err != nil:
+		return replication.EncodeError(err)
+	case !isRemoved:
+		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "a persistent slot or a lock of lockfs run --max-outage is kept for its former host, so %s",
+			describeTakenName(h.Name, h.Address))
+	}
+	return nil
+}
+
+// mayReturn reports whether a former member may be admitted again.
+func (m *membership) mayReturn(req *clusterpb.AdmitRequest) bool {
+	return req.WasTransient && !m.replica.view().IsDismissed(req.Host)
+}
+
+// noteTransience records whether the leader has listed this host as transient.
+func (an *announcer) noteTransience(a *clusterpb.AdmitAnswer) {
+	if an.config.Transient && !a.Transient {
+		an.rateLog.Warn("transient", "until the cluster has format level 5, --transient only means --vote never; see lockfs upgrade")
+	}
+	if err := an.data.UpdateIdentity(func(id *storage.Identity) { id.Transient = a.Transient }); err != nil {
+		an.log.Warn("cannot record whether this host is transient", "err", err)
+	}
+}

@@ -1,0 +1,116 @@
+package cluster
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/harness"
+	"github.com/lockfs/lockfs/tests/loopaddr"
+)
+
+// workers starts transient hosts beside a cluster.
+type workers struct {
+	join    string // gossip address of a voter
+	network string // beginning of their addresses
+}
+
+func newWorkers(c *harness.Cluster) workers {
+	ip, _, _ := strings.Cut(c.Hosts[0].Status()["address"], ":")
+	return workers{fmt.Sprintf("%s:%d", ip, loopaddr.GossipPort), loopaddr.ReserveNet()}
+}
+
+// prepare returns a new machine. As in a cloud, its name follows from its address.
+func (w workers) prepare(t *testing.T, number int) *harness.Daemon {
+	ip := fmt.Sprintf("%s.%d", w.network, number)
+	return harness.Prepare(t, harness.Options{Views: []string{"lock"}, Bind: fmt.Sprintf("%s:%d", ip, loopaddr.Port), Args: []string{
+		"--transient", "--name", fmt.Sprint("worker", number), "--join", w.join, "--gossip", fmt.Sprintf("%s:%d", ip, loopaddr.GossipPort),
+		"--session-ttl", harness.LongTTL.String(),
+	}})
+}
+
+// TestWorkersComeAndGo lets ten machines have each name, one after the other. With
+// LOCKFS_TEST_WORKER_NAMES, as in make test-workers, it also limits the time from a start to the
+// first lock, and waits until the last workers are removed.
+func TestWorkersComeAndGo(t *testing.T) {
+	names, _ := strconv.Atoi(os.Getenv("LOCKFS_TEST_WORKER_NAMES")) // 0: the short run
+	isLong, generations := names > 0, 10
+	if !isLong {
+		t.Parallel()
+		names, generations = 2, 2
+	}
+	c := harness.StartCluster(t, harness.ClusterOptions{})
+	w := newWorkers(c)
+	var (
+		mu    sync.Mutex
+		times []time.Duration
+		all   sync.WaitGroup
+	)
+	for number := 1; number <= names; number++ {
+		all.Go(func() {
+			for generation := range generations {
+				t.Run(fmt.Sprint(number, ".", generation), func(t *testing.T) {
+					d, began := w.prepare(t, number), time.Now()
+					d.Start()
+					d.MustRunScript(t, `flock $M/job true`)
+					mu.Lock()
+					times = append(times, time.Since(began))
+					mu.Unlock()
+					d.Terminate()
+					if code := d.WaitExit(time.Minute); code != 0 {
+						t.Errorf("exit code %d", code)
+					}
+				})
+			}
+		})
+	}
+	all.Wait()
+	awaitMembers := func(limit time.Duration, want int) {
+		harness.WaitUntil(t, limit, fmt.Sprint(want, " members"), func() (string, bool) {
+			list := c.Hosts[0].MustRunScript(t, `ls $M/.lockfs/hosts`)
+			if isLong {
+				time.Sleep(time.Second)
+			}
+			return list, len(strings.Fields(list)) == want
+		})
+	}
+	awaitMembers(time.Minute, 3+names)
+	if facts := c.Hosts[0].HostFacts("worker1"); facts["transient"] != "1" || facts["role"] != "nonvoter" {
+		t.Errorf("a worker is listed as %v", facts)
+	}
+	if !isLong || t.Failed() {
+		return
+	}
+	slices.Sort(times)
+	t.Logf("%d workers had a lock after %v (median), and at most %v", len(times), times[len(times)/2], slices.Max(times))
+	if slices.Max(times) > 5*time.Second {
+		t.Error("that is more than 5 s")
+	}
+	began := time.Now()
+	awaitMembers(11*time.Minute, 3)
+	t.Logf("the last worker was removed after %v", time.Since(began).Round(time.Second))
+}
+
+func TestWorkerIsKeptForItsPersistentSlot(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1})
+	w := newWorkers(c)
+	old := w.prepare(t, 1)
+	old.Start()
+	old.MustRunScript(t, harness.Binary()+` run --slots 1 --persistent $M/reboot true`)
+	old.Terminate()
+	old.WaitExit(time.Minute)
+	next := w.prepare(t, 1)
+	next.Launch()
+	harness.WaitUntil(t, time.Minute, "the refusal", func() (string, bool) {
+		log := next.Log()
+		return log, strings.Contains(log, "a persistent slot")
+	})
+	c.Hosts[0].MustRunScript(t, harness.Binary()+` revoke $M/reboot/1`)
+	next.WaitReady(time.Minute)
+}
