@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/internal/pending"
 	"github.com/lockfs/lockfs/lockd/quota"
+	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
@@ -169,7 +170,15 @@ func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
 	case *statepb.Command_Make, *statepb.Command_SetXattr, *statepb.Command_Barrier: // the steps before a request for a lock
 		limits.endsWithCaller = true
 	}
-	return h.proposer.execute(c, cmd, &pendingCommand{}, limits)
+	x := &pendingCommand{}
+	// A job's record is written under a lock. In a later session it would overwrite the record of
+	// the run that has taken over.
+	if string(cmd.GetSetXattr().GetName()) == state.XattrJob {
+		if x.Session = h.Session(); x.Session == 0 {
+			return Result{}, ErrLost
+		}
+	}
+	return h.proposer.execute(c, cmd, x, limits)
 }
 
 // Barrier waits until this host has applied all entries that a majority had stored before the call.
