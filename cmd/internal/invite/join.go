@@ -37,8 +37,8 @@ member already, it changes nothing.
 A host that has files or locks of its own, or belongs to another cluster, joins only with --reset.
 
 With --witness this host only votes and keeps the log, as the third voter beside two hosts. It
-mounts nothing. With --transient it is disposable, like an autoscaled worker: it never votes, and the
-cluster removes it when it is gone.`,
+mounts nothing. With --transient it is disposable, like an autoscaled worker: it never votes, and
+the cluster removes it when it is gone.`,
 		Example: "  " + pipeExample + `
   lockfs join --no-start --config /srv/lockfs.toml invitation`,
 		Annotations: map[string]string{"exit": `  0    this host is a member; with --no-start, its settings are stored
