@@ -86,7 +86,7 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 		case <-limits.cancel:
 			err = ErrInterrupted
 		case <-look:
-			if caller, _ := p.cfg.Processes.Look(c.PID); caller.IsDoomed {
+			if caller, _ := p.processes().Look(c.PID); caller.IsDoomed {
 				err = ErrInterrupted
 			}
 		}

@@ -275,8 +275,8 @@ func (p *proposer) pendingCount() int {
 }
 
 // addProcessNames fills in the names of processes in a command that shows them to other hosts. It
-// reads /proc, so the caller does not hold the mutex. names keeps the results for the other
-// commands of the entry.
+// reads /proc, so the caller does not hold the mutex, unless the host is suspended. names keeps the
+// results for the other commands of the entry.
 func (p *proposer) addProcessNames(cmd *statepb.Command, names map[uint32][]byte) {
 	name := func(pid uint32) []byte {
 		comm, ok := names[pid]

@@ -82,9 +82,9 @@ type lookLimits struct {
 	uid       uint32 // whose allowance pays for a look at a whole crowd
 }
 
-// lookAtRequester reads what is needed to find the locks of a process. The caller does not hold the
-// mutex.
+// lookAtRequester reads what is needed to find the locks of a process.
 func (rp *reporter) lookAtRequester(owner Owner, limits lookLimits) *requester {
+	rp.mu.AssertNotHeld()
 	by := &requester{process: owner.Process(), crowdSize: limits.crowdSize}
 	for file, count := range owner.Files() {
 		if by.hasMoreFiles = len(by.files) == limits.files; by.hasMoreFiles {
@@ -113,8 +113,9 @@ func (rp *reporter) lockCountOn(file process.File) int {
 }
 
 // openIn returns the held locks whose descriptors are open on the files of a process. Of a crowd it
-// returns only the reported locks of the process's ancestors. The caller holds the mutex.
+// returns only the reported locks of the process's ancestors.
 func (rp *reporter) openIn(by *requester) iter.Seq[*Lock] {
+	rp.mu.AssertHeld()
 	return func(yield func(*Lock) bool) {
 		crowded := make(map[process.File]bool)
 		for _, file := range by.files {
@@ -169,7 +170,7 @@ func (rp *reporter) newestLocks(yield func(*Lock) bool) {
 }
 
 // OwnerOf returns the Owner for the process of a thread.
-func (h *Host) OwnerOf(thread uint32) Owner { return h.cfg.Processes.Owner(thread, process.File{}) }
+func (h *Host) OwnerOf(thread uint32) Owner { return h.processes().Owner(thread, process.File{}) }
 
 // LikelyListeners returns the listeners of those held locks of a resource that a process is likely
 // to have: the locks of its lineage, and the newest ones.

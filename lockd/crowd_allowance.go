@@ -20,8 +20,9 @@ const (
 
 // payForWholeCrowds reports whether a process is to be compared with all locks of its crowded
 // files, and takes that from the allowance of its user. It raises by.crowdSize if the process needs
-// the comparisons that are free. The caller does not hold the mutex.
+// the comparisons that are free.
 func (rp *reporter) payForWholeCrowds(by *requester, lineage []uint32, limits lookLimits) bool {
+	rp.mu.AssertNotHeld()
 	rp.mu.Lock()
 	defer rp.mu.Unlock()
 	largest := rp.largestUnexplainedCrowd(by, lineage)
@@ -79,9 +80,9 @@ func (rp *reporter) isCrowdFor(by *requester, file process.File) bool {
 }
 
 // promiseAllowance reports whether the report of a wait lacks comparisons for which its user can
-// pay by now. promised has, by user, what other waits are about to take. The caller holds the
-// mutex.
+// pay by now. promised has, by user, what other waits are about to take.
 func (rp *reporter) promiseAllowance(t *waitReport, promised map[uint32]int) bool {
+	rp.mu.AssertHeld()
 	if t.unpaid == 0 {
 		return false
 	}

@@ -50,9 +50,9 @@ type deadlocks struct {
 	recentChecks map[processCheck]bool
 }
 
-// startConfirming starts a goroutine that looks after a suspicion, or wakes the one that does. The
-// caller holds the mutex.
+// startConfirming starts a goroutine that looks after a suspicion, or wakes the one that does.
 func (d *deadlocks) startConfirming(id uint64) {
+	d.mu.AssertHeld()
 	if woken := d.suspicions[id]; woken != nil {
 		wake(woken)
 		return
@@ -124,8 +124,9 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 }
 
 // judgeCycle looks at the processes of a cycle that the host has known since begin. It returns the
-// answer, or nil if none is due. The caller does not hold the mutex.
+// answer, or nil if none is due.
 func (d *deadlocks) judgeCycle(x *state.Suspicion, part localPart, begin int64, mayDeny bool) *statepb.Confirm {
+	d.mu.AssertNotHeld()
 	hasTimeLimit := !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0
 	isOld := hasTimeLimit && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
 	switch {
@@ -150,8 +151,9 @@ func (d *deadlocks) judgeCycle(x *state.Suspicion, part localPart, begin int64, 
 // endsByPassing reports whether this host ends a cycle without a victim. It does if its request
 // waits only because of the order of a queue, as a reader behind a writer, which a disk grants. The
 // caller must expect a disk, or the writer must be waiting for the caller's own lock on that file.
-// The request passes once all other hosts have confirmed the cycle. The caller holds the mutex.
+// The request passes once all other hosts have confirmed the cycle.
 func (d *deadlocks) endsByPassing(x *state.Suspicion) bool {
+	d.mu.AssertHeld()
 	v := d.View()
 	i := slices.IndexFunc(x.Links, func(l state.CycleLink) bool {
 		w := v.Report(l.Wait)
@@ -189,8 +191,9 @@ func (d *deadlocks) endsByPassing(x *state.Suspicion) bool {
 }
 
 // answerSuspicion tells the state whether this host's part of a cycle is stuck, or wrong because a
-// wait or lock is over. The caller holds the mutex.
+// wait or lock is over.
 func (d *deadlocks) answerSuspicion(x *state.Suspicion, answer *statepb.Confirm) {
+	d.mu.AssertHeld()
 	answer.Suspicion, answer.Round = x.ID, x.Round
 	d.proposer.queueInternal(&statepb.Command{Op: &statepb.Command_Confirm{Confirm: answer}})
 }
@@ -212,9 +215,9 @@ type localPart struct {
 	isSearching bool
 }
 
-// localPartOf returns this host's part of a cycle, and whether all of it still exists. The caller
-// holds the mutex.
+// localPartOf returns this host's part of a cycle, and whether all of it still exists.
 func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
+	d.mu.AssertHeld()
 	v := d.View()
 	for i := range x.Links {
 		l := &x.Links[i]
@@ -289,14 +292,15 @@ func (d *deadlocks) isStillWaiting(v *state.View, l *state.CycleLink) bool {
 // since IDs are used again.
 func (d *deadlocks) processesUnchanged(p localPart) bool {
 	return !slices.ContainsFunc(p.reports, func(r *state.Report) bool {
-		info, err := d.cfg.Processes.Look(r.Tgid)
+		info, err := d.processes().Look(r.Tgid)
 		return r.Tgid != 0 && err == nil && uint64(info.Started) != r.Started
 	})
 }
 
 // handleVerdict handles the state's decision that a cycle is a deadlock: it sends the notices and
-// ends the wait of the victim. The caller holds the mutex.
+// ends the wait of the victim.
 func (d *deadlocks) handleVerdict(c *state.Change, v *state.View) {
+	d.mu.AssertHeld()
 	cycles := v.Deadlocks()
 	i := slices.IndexFunc(cycles, func(x *state.DeadlockRecord) bool { return x.ID == c.ID })
 	victim := state.ReportKey{Ino: c.Ino, Session: c.Session, ID: c.Owner}

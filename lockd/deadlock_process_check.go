@@ -16,8 +16,9 @@ import (
 const scanAge = suspicionTick / 2
 
 // isStuck reports whether two looks find that no process can release one of the descriptors. The
-// waits of cycle count as stuck. The caller does not hold the mutex.
+// waits of cycle count as stuck.
 func (d *deadlocks) isStuck(uid uint32, rule process.Rule, descriptors []process.Descriptor, cycle []state.CycleLink) bool {
+	d.mu.AssertNotHeld()
 	if len(descriptors) == 0 {
 		return true
 	}
@@ -45,7 +46,7 @@ func (d *deadlocks) look(uid uint32, q process.Question) (isStuck bool, sleeps u
 	select {
 	case d.processCheckTurn <- struct{}{}:
 		defer func() { <-d.processCheckTurn }()
-		return d.cfg.Processes.IsStuck(q)
+		return d.processes().IsStuck(q)
 	case <-d.stopped:
 		return false, 0
 	}
@@ -121,8 +122,9 @@ type processCheck struct {
 }
 
 // isProcessCheckDue reports whether it is time to check which processes can release a lock. If so,
-// it notes that the caller does it. The caller holds the mutex.
+// it notes that the caller does it.
 func (d *deadlocks) isProcessCheckDue(check processCheck) bool {
+	d.mu.AssertHeld()
 	if d.recentChecks[check] {
 		return false
 	}

@@ -56,5 +56,8 @@ func (h *Host) notifyDeferred() {
 }
 
 // mayPause reports whether long work is paced. It is not while a hand-over waits for its end, nor
-// after the host was closed. The caller holds the mutex.
-func (h *Host) mayPause() bool { return h.suspender.Load() == nil && h.phase != closed }
+// after the host was closed.
+func (h *Host) mayPause() bool {
+	h.mu.AssertHeld()
+	return h.suspender.Load() == nil && h.phase != closed
+}

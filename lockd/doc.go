@@ -63,7 +63,12 @@
 // # Locking order
 //
 // One mutex, core.mu, guards the table, the locks and all parts of a Host. It is held for
-// microseconds and never during I/O, a look at a process, a callback or a channel send. Notices go
-// out after it was released, by one goroutine at a time and in the order of the events.
-// observers.mu is locked before core.mu, and the mutex of notice.Hub after it.
+// microseconds, and never during I/O, a look at a process, or anything else that may block. The
+// exception is a suspended host: [Host.Suspend] keeps the mutex for the whole handover, so that
+// nothing changes. The only callbacks under the mutex are those that say so, such as Guard.Check
+// and Call.Idle. Notices go out after it was released, by one goroutine at a time and in the order
+// of the events. observers.mu is locked before core.mu, and the mutex of notice.Hub after it.
+//
+// mutex.go has the two ways to release core.mu, and the assertions by which a function states that
+// its caller must hold it, or must not. The tests of this package check them.
 package lockd

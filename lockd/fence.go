@@ -106,8 +106,9 @@ func (h *Host) checkFence(c *Call, l *Lock, mode queue.Mode) error {
 }
 
 // refuseHolder returns the error for the guard's reason, which may be nil. It logs the reason,
-// since the program gets only an errno. The caller holds the mutex.
+// since the program gets only an errno.
 func (h *Host) refuseHolder(x *FencedHolder, reason error) error {
+	h.mu.AssertHeld()
 	if reason == nil {
 		return nil
 	}
@@ -129,7 +130,7 @@ func (h *Host) ExplainFence(c *Call, ino uint64) (fence state.Fence, refusal err
 		return x.Fence, nil
 	}
 	if c.PID != 0 {
-		x.PID = h.cfg.Processes.Tgid(c.PID)
+		x.PID = h.processes().Tgid(c.PID)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -154,7 +155,7 @@ func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 	x.ID, x.Token, x.Requested = h.holders.nextID(h.cfg.Now()), l.t.Token, cmp.Or(time.Duration(w.report.since), x.Requested)
 	h.goForHolder(func() {
 		if w.converter != 0 {
-			x.PID = cmp.Or(h.cfg.Processes.Tgid(w.converter), x.PID)
+			x.PID = cmp.Or(h.processes().Tgid(w.converter), x.PID)
 		}
 		asked, err := h.registerHolder(&x)
 		h.lockAndUpdateTime()
@@ -176,9 +177,9 @@ func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 	})
 }
 
-// registerHolder calls Guard.Hold, and returns the time of that call. The caller does not hold the
-// mutex.
+// registerHolder calls Guard.Hold, and returns the time of that call.
 func (h *Host) registerHolder(x *FencedHolder) (asked time.Duration, err error) {
+	h.mu.AssertNotHeld()
 	asked = h.Now()
 	x.MayBeDetached = h.holders.closes.mayHaveClosed(x, x.Opened)
 	return asked, askGuard(h.cfg.Guard.Hold, *x)

@@ -77,9 +77,9 @@ func (h *Host) Suspend(ctx context.Context) error {
 
 const holderObstacle = "the former holder of a lock is being ended"
 
-// suspendObstacle returns what must end before the host can be suspended, or "". The caller holds
-// the mutex.
+// suspendObstacle returns what must end before the host can be suspended, or "".
 func (h *Host) suspendObstacle() (obstacle string, err error) {
+	h.mu.AssertHeld()
 	p := &h.proposer
 	switch {
 	case h.phase == draining:

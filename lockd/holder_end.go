@@ -130,6 +130,7 @@ func (h *Host) awaitDeath(e *holderEnd, why string) {
 // endReleasedHolder frees a fenced lock that its holder has released: at once, or when the writers
 // of a dead holder are dead too. The caller holds the mutex, which endReleasedHolder releases.
 func (h *Host) endReleasedHolder(e *holderEnd) {
+	h.mu.AssertHeld()
 	h.beginHolderWork()
 	h.unlock()
 	dead := h.cfg.Guard.Release(e.id)
@@ -160,8 +161,8 @@ func (h *Host) freeLock(e *holderEnd) {
 
 // loseIfGraceHasBegun is called at a close. A holder with a grace ends its work by itself when the
 // lease is about to end, as lockfs run does. That is no release: its other writers must be killed.
-// The caller holds the mutex.
 func (h *Host) loseIfGraceHasBegun(l *Lock, ino uint64, rangeOwners []uint64) {
+	h.mu.AssertHeld()
 	const why = "the session was not renewed in time"
 	ttl := h.SessionTTL()
 	if l.rare == nil || l.rare.grace == 0 || !h.View().IsFenced(ino) || h.LeaseLeft() > min(l.rare.grace, ttl/5)+ttl/20 {
@@ -198,9 +199,9 @@ func (h *Host) LoseUnclosed(l *Lock, ino uint64, rangeOwners []uint64) {
 	}
 }
 
-// goForHolder runs f in a goroutine, for which awaitHolders and Suspend wait. The caller holds the
-// mutex.
+// goForHolder runs f in a goroutine, for which awaitHolders and Suspend wait.
 func (h *Host) goForHolder(f func()) {
+	h.mu.AssertHeld()
 	if h.phase == closed {
 		return // the guard kills the holder by the end of the lease
 	}

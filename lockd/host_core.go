@@ -27,7 +27,7 @@ type core struct {
 	// wakes Host.Suspend and Host.AwaitFreshLease; holds one token. nil: it does not wait
 	suspender atomic.Pointer[chan struct{}]
 
-	mu sync.Mutex
+	mu hostMutex
 
 	// Guarded by mu.
 	phase  phase
@@ -53,6 +53,12 @@ func (c *core) View() *state.View { return c.view.Load() }
 // Memory returns the ledger of the host's client memory.
 func (c *core) Memory() *memory.Ledger { return c.memory }
 
+// processes returns Config.Processes, whose methods read /proc.
+func (c *core) processes() Processes {
+	c.mu.AssertNotHeld()
+	return c.cfg.Processes
+}
+
 // wallTime returns the time of day.
 func (c *core) wallTime() time.Time { return time.Now().Round(0) }
 
@@ -60,9 +66,9 @@ func (c *core) wallTime() time.Time { return time.Now().Round(0) }
 // gives its time of day.
 func (c *core) bootWallTime() time.Time { return c.wallTime().Add(-time.Duration(c.cfg.Now())) }
 
-// runAfter runs f in a goroutine after a time, unless the host is closed before. The caller holds
-// the mutex.
+// runAfter runs f in a goroutine after a time, unless the host is closed before.
 func (c *core) runAfter(d time.Duration, f func()) {
+	c.mu.AssertHeld()
 	if c.phase == closed {
 		return
 	}

@@ -89,7 +89,7 @@ func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) 
 	}
 	g.timer.Stop()
 	if c != nil {
-		h.setRequester(l, c)
+		h.setRequester(l, c, r.process)
 	}
 	if l.unclaimedGrant() == g {
 		l.claimGrant()

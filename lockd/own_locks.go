@@ -49,7 +49,7 @@ func (h *Host) lookUpOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) 
 	for i := range maxLookups {
 		h.unlock()
 		c.ParkOnce()
-		owner := h.cfg.Processes.Owner(pid, w.file(l))
+		owner := h.processes().Owner(pid, w.file(l))
 		if mayBeDetached {
 			owner.AddFormerParents()
 		}

@@ -14,8 +14,9 @@ const fewRivals = 64
 
 // findRivals returns the rivals of a request that may belong to its process. by is nil while that
 // is not known. In a crowd it looks at the locks of the process instead of those of the resource,
-// if they are fewer. The caller holds the mutex.
+// if they are fewer.
 func (h *Host) findRivals(l *Lock, mode queue.Mode, by *requester) []*table.Lock {
+	h.mu.AssertHeld()
 	count := h.table.RivalCount(&l.t, mode)
 	if by == nil {
 		if count > fewRivals {

@@ -94,6 +94,7 @@ func (rp *reporter) beginTally(process, uid uint32) *processTally {
 // memory as it takes. It returns the tally, or nil. The caller holds the mutex, which updateTally
 // releases now and then.
 func (h *Host) updateTally(process, uid uint32) *table.Tally {
+	h.mu.AssertHeld()
 	t, y := &h.reporter.tallies, h.reporter.beginTally(process, uid)
 	count := 0
 	for l := range t.missing[process].All { // a map may change while it is ranged over

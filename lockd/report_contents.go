@@ -29,8 +29,9 @@ type unsentReport struct {
 }
 
 // reportAgain has a lock reported whose process or flags have changed. It keeps its ID, by which
-// waits and verdicts name it. The caller holds the mutex.
+// waits and verdicts name it.
 func (rp *reporter) reportAgain(l *Lock) {
+	rp.mu.AssertHeld()
 	if !l.unreported {
 		l.ensureRare().keepsReportID = l.reportID != 0
 		rp.locks.add(l)
@@ -103,16 +104,16 @@ func (rp *reporter) hasMoved(t *waitReport) bool {
 	return t.lock.t.WaitsAt() != t.at || first != t.first || rank != t.rank
 }
 
-// addProcesses completes reports with what is to be known of the processes. The caller does not
-// hold the mutex.
+// addProcesses completes reports with what is to be known of the processes.
 func (rp *reporter) addProcesses(list []unsentReport) {
+	rp.mu.AssertNotHeld()
 	look := rp.newProcessLookup()
 	for i := range list {
 		x := &list[i]
 		r := x.report
 		p := look(r.Pid)
 		if x.lock != nil && x.lock.Opener != r.Pid {
-			x.opener = rp.cfg.Processes.Tgid(x.lock.Opener)
+			x.opener = rp.processes().Tgid(x.lock.Opener)
 		}
 		if r.Kind != uint32(state.ReportRange) && r.Tgid != 0 {
 			r.Pid = r.Tgid
@@ -134,7 +135,7 @@ func (rp *reporter) addProcesses(list []unsentReport) {
 	for i := range list {
 		r := list[i].report
 		// reports name processes, not threads, as notices do
-		r.Pid = cmp.Or(rp.cfg.Processes.Tgid(r.Pid), r.Pid)
+		r.Pid = cmp.Or(rp.processes().Tgid(r.Pid), r.Pid)
 	}
 }
 
@@ -165,7 +166,7 @@ func (c *core) newProcessLookup() func(tid uint32) process.Info {
 	return func(tid uint32) process.Info {
 		p, ok := seen[tid]
 		if !ok && tid != 0 {
-			p, _ = c.cfg.Processes.Look(tid)
+			p, _ = c.processes().Look(tid)
 			seen[tid] = p
 		}
 		return p

@@ -91,8 +91,9 @@ func (b *delayBudget) giveBack(share *delayShare) {
 }
 
 // nameDelayedLocks puts into the report of a wait as many of its delayed locks as the budget
-// allows. The caller holds the mutex.
+// allows.
 func (rp *reporter) nameDelayedLocks(x *unsentReport) {
+	rp.mu.AssertHeld()
 	r, share := x.report, &x.wait.share
 	rp.delays.giveBack(share)
 	share.uid, x.wait.unpaid = r.Uid, x.delayed.unpaid
@@ -117,8 +118,9 @@ func (rp *reporter) nameDelayedLocks(x *unsentReport) {
 }
 
 // ancestorLocks yields the reported locks that some processes have opened or requested, up to
-// maxDelayedLocks. The caller holds the mutex.
+// maxDelayedLocks.
 func (rp *reporter) ancestorLocks(pids []uint32) iter.Seq[*Lock] {
+	rp.mu.AssertHeld()
 	return func(yield func(*Lock) bool) {
 		left := maxDelayedLocks
 		for _, pid := range pids {
@@ -145,8 +147,9 @@ func (rp *reporter) locksOfAncestors(pids []uint32) (keys []*statepb.ReportKey) 
 const ancestorInterval = time.Second
 
 // hasNewAncestorLocks reports whether an ancestor of a wait's process has got a lock since its
-// report. It looks only at ancestors with few locks. The caller holds the mutex.
+// report. It looks only at ancestors with few locks.
 func (rp *reporter) hasNewAncestorLocks(t *waitReport, now int64) bool {
+	rp.mu.AssertHeld()
 	if now-t.named < int64(ancestorInterval) {
 		return false
 	}
@@ -160,8 +163,9 @@ func (rp *reporter) hasNewAncestorLocks(t *waitReport, now int64) bool {
 }
 
 // parentLockOn returns the first reported lock of a resource if one of the parents has requested
-// it. The list of a parent with very many locks may lack it. The caller holds the mutex.
+// it. The list of a parent with very many locks may lack it.
 func (rp *reporter) parentLockOn(ino uint64, parents []uint32) *statepb.ReportKey {
+	rp.mu.AssertHeld()
 	for t := range rp.table.HeldLocks(ino) {
 		if l := t.User.(*Lock); l.reportID != 0 && slices.Contains(parents, l.tgid) {
 			return &statepb.ReportKey{Ino: ino, Id: l.reportID}
@@ -174,8 +178,9 @@ func (rp *reporter) parentLockOn(ino uint64, parents []uint32) *statepb.ReportKe
 func compareReportIDs(a, b *statepb.ReportKey) int { return cmp.Compare(a.Id, b.Id) }
 
 // findDelayedLocks adds the delayed locks to the unsent reports of waits. It looks at each process
-// once. The caller does not hold the mutex.
+// once.
 func (rp *reporter) findDelayedLocks(list []unsentReport) {
+	rp.mu.AssertNotHeld()
 	inherited := make(map[processLockQuery]delayedLocks)
 	ancestors := make(map[uint32][]uint32)
 	look := func(x *unsentReport) {
@@ -186,7 +191,7 @@ func (rp *reporter) findDelayedLocks(list []unsentReport) {
 			query.converted = x.file
 		}
 		x.delayed = getOrCompute(inherited, query, func() delayedLocks { return rp.locksOfProcess(query, x.file) })
-		x.delayed.ancestors = getOrCompute(ancestors, pid, func() []uint32 { return rp.cfg.Processes.Ancestors(pid) })
+		x.delayed.ancestors = getOrCompute(ancestors, pid, func() []uint32 { return rp.processes().Ancestors(pid) })
 	}
 	spent := make(map[uint32]time.Duration) // by user
 	for i := range list {
@@ -237,7 +242,7 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 		desc process.Descriptor
 	}
 	var locks []candidate
-	owner := rp.cfg.Processes.Owner(of.process, requestFile)
+	owner := rp.processes().Owner(of.process, requestFile)
 	by := rp.lookAtRequester(owner, lookLimits{files: math.MaxInt, crowdSize: reportedCrowd, uid: of.uid})
 	rp.mu.Lock()
 	add := func(from iter.Seq[*Lock], most int) {
@@ -267,8 +272,9 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 	return delayedLocks{inherited: sortKeys(keys), unpaid: by.unpaid, isDetached: by.hasPaid && len(keys) > 0}
 }
 
-// openOn returns the held locks whose descriptors are open on a file. The caller holds the mutex.
+// openOn returns the held locks whose descriptors are open on a file.
 func (rp *reporter) openOn(file process.File) iter.Seq[*Lock] {
+	rp.mu.AssertHeld()
 	return func(yield func(*Lock) bool) {
 		for t := range rp.table.HeldLocks(file.Ino) {
 			if l := t.User.(*Lock); l.File == file && !yield(l) {

@@ -41,7 +41,7 @@ func (rp *reporter) reportHeirs() {
 		if !x.hadEnded { // a lock of a process that has just ended is released in a moment
 			continue
 		}
-		heir := rp.cfg.Processes.Heir(x.descriptor, rp.otherFiles(x.descriptor))
+		heir := rp.processes().Heir(x.descriptor, rp.otherFiles(x.descriptor))
 		rp.mu.Lock()
 		if l.reportID == x.reportID {
 			rp.byRequester.drop(l.tgid, l) // so a lock without an heir is not searched for again
@@ -75,7 +75,7 @@ func (rp *reporter) locksOfEndedProcesses() map[*Lock]endedProcessLock {
 	rp.mu.Unlock()
 	var found map[*Lock]endedProcessLock
 	for _, pid := range pids {
-		if len(found) >= maxHeirs || rp.cfg.Processes.Tgid(pid) != 0 {
+		if len(found) >= maxHeirs || rp.processes().Tgid(pid) != 0 {
 			continue
 		}
 		rp.mu.Lock()

@@ -193,7 +193,7 @@ func (rp *reporter) sendDueReports() (more bool) {
 	}
 	withdrawn, list := rp.takeDue()
 	rp.sending, rp.unsent = len(withdrawn)+len(list) > 0, list
-	rp.mu.Unlock()
+	rp.unlock()
 	if len(withdrawn)+len(list) == 0 {
 		return false
 	}
@@ -207,8 +207,9 @@ func (rp *reporter) sendDueReports() (more bool) {
 	return true
 }
 
-// takeDue takes the reports that are due now. The caller holds the mutex.
+// takeDue takes the reports that are due now.
 func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentReport) {
+	rp.mu.AssertHeld()
 	now := rp.cfg.Now()
 	before := now - int64(reportAfter)
 	if rp.urgent {
@@ -282,8 +283,9 @@ func (rp *reporter) takeNewWaits(before int64, most int) (waits []*waitReport) {
 	return waits
 }
 
-// queueReports proposes the reports that are still true. The caller holds the mutex.
+// queueReports proposes the reports that are still true.
 func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []unsentReport) {
+	rp.mu.AssertHeld()
 	op := &statepb.Report{Gone: withdrawn}
 	for i := range list {
 		x := &list[i]

@@ -10,8 +10,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// handleTableEvent handles one event of the table. The caller holds the mutex.
+// handleTableEvent handles one event of the table.
 func (h *Host) handleTableEvent(e *table.Event) {
+	h.mu.AssertHeld()
 	var l *Lock
 	if e.Lock != nil {
 		l = e.Lock.User.(*Lock)

@@ -116,8 +116,9 @@ func (h *Host) recordOf(l *Lock) *state.PersistentLock {
 	return h.recordOfLocked(l)
 }
 
-// hasKey reports whether a lock of this host is a keyed lock. The caller holds the mutex.
+// hasKey reports whether a lock of this host is a keyed lock.
 func (h *Host) hasKey(l *Lock) bool {
+	h.mu.AssertHeld()
 	p := h.recordOfLocked(l)
 	return p != nil && p.Key() != 0
 }

@@ -31,6 +31,7 @@ type threadWaits struct {
 // beginWait notes that a thread waits in a request to this host. The caller holds core.mu, as that
 // of endWait.
 func (t *threads) beginWait(tid uint32, w *waitReport) {
+	t.mu.AssertHeld()
 	if tid != 0 {
 		t.waits[tid] = threadWaits{t.waits[tid].count + 1, w}
 	}
@@ -58,7 +59,7 @@ func (t *threads) isAlone(tid uint32) bool {
 	if !ok {
 		return false
 	}
-	info, err := t.cfg.Processes.Look(tid)
+	info, err := t.processes().Look(tid)
 	return err == nil && info.Started == began
 }
 
@@ -71,7 +72,7 @@ const minAloneLimit = 64
 // Config.DeadlockWait, even if the process has idle threads. This lasts until the thread calls it
 // with false, or ends. It returns an error if the thread is not visible.
 func (h *Host) ActAlone(c *Call, alone bool) error {
-	info, err := h.cfg.Processes.Look(c.PID)
+	info, err := h.processes().Look(c.PID)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,73 @@
+package lockd
+
+import (
+	"runtime"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/boottime"
+)
+
+// These methods hide those that hostMutex gets from its embedded fields. So they are in force in
+// every test of this package, without a build tag.
+
+// AssertHeld panics if the mutex is free. It cannot tell which goroutine holds it.
+func (m *hostMutex) AssertHeld() {
+	if m.TryLock() {
+		m.Mutex.Unlock()
+		panic("the caller does not hold the host's mutex")
+	}
+}
+
+// AssertNotHeld panics if the mutex does not become free, because then the caller holds it.
+func (m *hostMutex) AssertNotHeld() { m.assertFreeWithin(30 * time.Second) }
+
+func (m *hostMutex) assertFreeWithin(limit time.Duration) {
+	// Package time would stand still in a synctest bubble.
+	for began := boottime.Now(); !m.TryLock(); runtime.Gosched() {
+		if boottime.Now()-began > limit {
+			panic("the caller holds the host's mutex")
+		}
+	}
+	m.Mutex.Unlock()
+}
+
+// Unlock panics if the critical section leaves behind output of the table, notices, or a wake-up of
+// the ticker. A goroutine that is delivering notices takes care of the last two.
+func (m *hostMutex) Unlock() {
+	h := m.host
+	hasOutput := false
+	if h != nil && h.phase != closed {
+		isDue := h.notifier.queuedCount() > 0 || h.ticker.wakeDue
+		hasOutput = h.table.HasOutput() || (isDue && !h.notifier.delivering)
+	}
+	m.Mutex.Unlock()
+	if hasOutput {
+		panic("mu.Unlock leaves output behind: call core.unlock")
+	}
+}
+
+func TestMisuseOfTheMutexPanics(t *testing.T) {
+	for name, misuse := range map[string]func(h *Host){
+		"not held": func(h *Host) { h.runAfter(0, func() {}) },
+		"held": func(h *Host) {
+			h.mu.Lock()
+			h.mu.assertFreeWithin(time.Millisecond)
+		},
+		"notice left behind": func(h *Host) {
+			h.mu.Lock()
+			h.notifier.callLater(func() {})
+			h.mu.Unlock()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := New(Config{Name: "test"})
+			defer func() {
+				if _, isAssertion := recover().(string); !isAssertion {
+					t.Error("no assertion has failed")
+				}
+			}()
+			misuse(h)
+		})
+	}
+}
