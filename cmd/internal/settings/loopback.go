@@ -23,7 +23,10 @@ func (o *Options) checkReachable() error {
 	}
 	remote := slices.IndexFunc(o.Join, func(address string) bool {
 		other, err := net.ResolveTCPAddr("tcp", address)
-		return err == nil && LacksAddress(other.IP.String())
+		if err != nil { // perhaps not yet; only an explicit loopback address may be meant for this machine alone
+			return !isLoopback(own)
+		}
+		return !isOwnIP(other.IP)
 	})
 	if remote < 0 {
 		return nil
@@ -33,4 +36,14 @@ func (o *Options) checkReachable() error {
 		cause = "this name resolves to the loopback address " + resolved.IP.String() + " here (see /etc/hosts)"
 	}
 	return o.settingError(flag, own, "%s, which %s cannot reach: use the IP address of this machine", cause, o.Join[remote])
+}
+
+// isOwnIP reports whether an IP address is one of this machine. A bind does not tell, because it may
+// be permitted for any address.
+func isOwnIP(ip net.IP) bool {
+	addresses, err := net.InterfaceAddrs()
+	return err != nil || ip.IsLoopback() || slices.ContainsFunc(addresses, func(a net.Addr) bool {
+		network, is := a.(*net.IPNet)
+		return is && network.IP.Equal(ip)
+	})
 }

@@ -10,10 +10,13 @@ configure() { # HOST BIND JOIN
 
 echo "- the host's own name is a loopback address, as Debian's installer leaves it"
 printf '%s\n' '127.0.1.1 host1' '10.0.0.2 host2' >host1/etc/hosts
+ssh host1 'echo 1 >/proc/sys/net/ipv4/ip_nonlocal_bind' # as beside keepalived
 configure host1 host1:7420 host1,host2
 exits 64 ssh host1 'lockfs mount --config /etc/lockfs/lockfs.toml --mkdir /run/locks 2>&1' >said
 prints 'resolves to the loopback address 127.0.1.1 here (see /etc/hosts), which host2:7421 cannot reach' cat said
 prints '/etc/hosts' exits 69 ssh host1 lockfs init --timeout 0
+configure host1 host1:7420 host1,not-yet-known
+prints '/etc/hosts' exits 64 ssh host1 'lockfs mount --config /etc/lockfs/lockfs.toml --mkdir /run/locks'
 exits 64 ssh host1 'lockfs mount --join 10.0.0.2 --data-dir /run/data --mkdir /run/locks 2>&1' >said
 prints 'it is a loopback address' cat said
 
