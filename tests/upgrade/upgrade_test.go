@@ -116,6 +116,11 @@ func changeVersionOneByOne(t *testing.T, v released.Version) {
 	if upgrade.Code != 65 || !strings.Contains(upgrade.Out, "an older version of lockfs runs on b, e: install a newer one there") {
 		t.Errorf("exit code %d: %s", upgrade.Code, upgrade.Out)
 	}
+	for _, command := range []string{"hold $M/new", "run --max-outage 1m $M/new true"} {
+		if r := a.RunScript(t, "$BIN "+command+"; code=$?; test ! -e $M/new && exit $code", 0); r.Code != 65 {
+			t.Errorf("%s exits with %d: %s", command, r.Code, r.Out)
+		}
+	}
 	restart(t, b, "")
 	restart(t, fifth, "")
 	if out := b.MustRunScript(t, "$BIN upgrade --now --mount $M"); !strings.Contains(out, fmt.Sprint("The cluster has format level ", state.NewestLevel)) {

@@ -30,6 +30,9 @@ user, and lockfs run --adopt --persistent to run a command under a hold.
 
 A hold never ends early. It can end late if all hosts were down in the meantime.`
 
+// holdJob stands for the process of a hold in listings.
+const holdJob = "hold"
+
 // holdOptions are the parsed flags of `lockfs hold`.
 type holdOptions struct {
 	options
@@ -149,7 +152,7 @@ func (o *holdOptions) run(stdout io.Writer, path string) error {
 
 // takeHold waits for the lock, and leaves it as a hold.
 func (o *holdOptions) takeHold(path string) error {
-	process.DeclareJob("hold")
+	process.DeclareJob(holdJob)
 	if !o.until.IsZero() && (o.waiting.Limit == 0 || o.waiting.Limit > o.until.Sub(began)) {
 		o.waiting.Limit = o.until.Sub(began)
 	}
@@ -170,7 +173,7 @@ func (o *holdOptions) releaseHold(path, file string) error {
 	err := callOnFile(file, ioc.Terms{Op: ioc.ReleaseHold})
 	if errors.Is(err, unix.ENOKEY) {
 		e := &exit.Error{Path: path, What: "you have no hold on it", Do: "it may have expired; see lockfs why", Code: exit.NoInput}
-		if other := describeTermsAround(file); other != "" {
+		if other := describeTermsAround(file, nil); other != "" {
 			e.Do = other + "; lockfs revoke ends the lock of another user"
 		}
 		return e

@@ -59,7 +59,7 @@ func describeBlockers(path string) string {
 	}
 	if !isCrowded(m) {
 		if l, ok := m.RequestOf(rel, os.Getpid()); ok && len(l.BlockedBy()) > 0 {
-			return "blocked by " + output.Printable(listHolders(l.BlockedBy())) + l.DescribeCircle() + adviseOnOrphan(m, rel, path)
+			return "blocked by " + output.Printable(listHolders(l.BlockedBy())) + l.DescribeCircle() + adviseOnOrphan(m, rel, path, l.BlockedBy())
 		}
 	}
 	if locks, err := m.HeldHere(rel); err == nil && len(locks) > 0 {
@@ -70,7 +70,7 @@ func describeBlockers(path string) string {
 			}
 			names = append(names, describeHolder(l))
 		}
-		return "held by " + listHolders(names) + adviseOnOrphan(m, rel, path)
+		return "held by " + listHolders(names) + adviseOnOrphan(m, rel, path, nil)
 	}
 	return "behind earlier requests"
 }
@@ -93,8 +93,8 @@ func isOwnHost(m control.Mount, host string) bool {
 
 // adviseOnOrphan returns a sentence to append if a resource has an orphan lock, for which a request
 // may wait for ever.
-func adviseOnOrphan(m control.Mount, rel, path string) string {
-	if text := describeTermsAround(path); text != "" {
+func adviseOnOrphan(m control.Mount, rel, path string, blockers []string) string {
+	if text := describeTermsAround(path, blockers); text != "" {
 		return "; " + text
 	}
 	locks, _ := m.HeldHere(rel) // without them there is no advice

@@ -5,6 +5,7 @@ package run
 import (
 	"errors"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -32,16 +33,17 @@ func checkTermsLevel(path string) error {
 	return nil
 }
 
-// describeTermsAround returns a sentence about a hold or a keyed orphan lock at a lock file, above
-// it or below it. It returns "" if there is none.
-func describeTermsAround(file string) string {
+// describeTermsAround returns a sentence about a hold or a keyed orphan lock at a lock file or above
+// it, or "" if there is none. A directory may have many locks below it, so these are listed only if
+// a hold is among the blockers of the caller.
+func describeTermsAround(file string, blockers []string) string {
 	m, rel, err := control.Locate("run", file)
 	if err != nil {
 		return ""
 	}
 	// A listing that cannot be read has nothing to tell.
 	locks, _ := m.HeldHere(rel)
-	if control.IsLockFile(file) {
+	if slices.ContainsFunc(blockers, func(b string) bool { return strings.HasSuffix(b, "/"+holdJob) }) && control.IsLockFile(file) {
 		locks, _ = m.Held(strings.TrimPrefix(filepath.Dir("/"+rel), "/"))
 	}
 	for dir := "/" + rel; dir != "/"; {

@@ -1,0 +1,98 @@
+package lockd_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+const testKey = 7
+
+// lockWithKey takes a keyed lock for process 1.
+func (r *rig) lockWithKey(ino uint64) *lockd.Lock {
+	l := r.lock(ino, queue.EX, 1)
+	r.must(r.h.SetTerms(call(1), l, &statepb.Terms{Time: int64(time.Hour), Key: testKey}))
+	return l
+}
+
+func (r *rig) mustFail(err, want error) {
+	r.Helper()
+	if !errors.Is(err, want) {
+		r.Fatalf("the error is %v, want %v", err, want)
+	}
+}
+
+func TestTermsNeedTheirLevel(t *testing.T) {
+	bubbleAtFirstLevel(t, lockd.Config{}, func(r *rig) {
+		ino := r.make("/a")
+		r.mustFail(r.h.SetTerms(call(1), r.lock(ino, queue.EX, 1), &statepb.Terms{}), lockd.ErrFormatLevel)
+		r.mustFail(r.h.ReleaseHold(call(1), ino), lockd.ErrFormatLevel)
+	})
+}
+
+func TestKeyServesOnlyItsUser(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		l := r.lockWithKey(ino)
+		token := l.Token()
+		r.h.Release(l)
+		r.mustHaveRecords(true)
+		r.mustFail(r.h.Reclaim(call(2), l, lockd.Request{Ino: ino}, testKey), lockd.ErrNoKey)
+		r.mustFail(r.h.ReleaseKey(call(2), l, ino, testKey), lockd.ErrNoKey)
+		r.must(r.h.Reclaim(call(1), l, lockd.Request{Ino: ino}, testKey))
+		if l.Token() != token {
+			t.Errorf("the reclaimed lock has the token %d, want %d", l.Token(), token)
+		}
+	})
+}
+
+// Another host may ask for the revocation before it has seen the key.
+func TestStaleRevocationLeavesTheKey(t *testing.T) {
+	bubble(t, func(r *rig) {
+		hosts, _ := r.hosts(2)
+		ino := r.make("/a")
+		l := r.lock(ino, queue.EX, 1)
+		time.Sleep(time.Second) // it is reported
+		listed := hosts[1].Locks(ino)[0]
+		r.must(r.h.SetTerms(call(1), l, &statepb.Terms{Time: int64(time.Hour), Key: testKey}))
+		r.mustFail(hosts[1].Revoke(nil, &listed, "why"), lockd.ErrStillHeld)
+		r.mustHaveRecords(false)
+		if s, err := r.h.CheckKey(call(1), l, ino, testKey); err != nil || !s.IsRevoked || l.Err() != nil {
+			t.Errorf("the holder learns %+v, %v, and its lock has the error %v", s, err, l.Err())
+		}
+	})
+}
+
+// The view of a host that is cut off shows the lock as held for ever.
+func TestKeyHasNoLeaseWithoutRenewals(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		l := r.lockWithKey(ino)
+		r.m.SetDeaf(true)
+		time.Sleep(r.h.SessionTTL())
+		synctest.Wait()
+		if s, err := r.h.CheckKey(call(1), l, ino, testKey); err != nil || s.LeaseLeft != 0 {
+			t.Errorf("the holder learns %+v, %v", s, err)
+		}
+		r.m.SetDeaf(false)
+	})
+}
+
+func TestHoldIsRepeatedOnItsHostAndReleasedOnAny(t *testing.T) {
+	bubble(t, func(r *rig) {
+		hosts, _ := r.hosts(2)
+		ino := r.make("/a")
+		l, terms := r.lock(ino, queue.EX, 1), &statepb.Terms{}
+		r.must(r.h.SetTerms(call(1), l, terms))
+		r.h.Release(l)
+		r.must(r.h.ChangeHold(call(1), ino, queue.EX, terms))
+		r.mustFail(hosts[1].ChangeHold(call(1), ino, queue.EX, terms), lockd.ErrNoKey)
+		r.must(hosts[1].ReleaseHold(call(1), ino))
+		r.mustHaveRecords()
+	})
+}
