@@ -87,19 +87,33 @@ func (t *Transport) hasOtherContents(l *raft.Log) bool {
 // maxOverlap is the size of the largest entry that is sent again only to be compared.
 const maxOverlap = 16 << 10
 
-// sendWithOverlap sends a message outside a pipeline, with the previous entry in front of its own.
+// sendWithOverlap sends a message outside a pipeline, with the previous entry if that is possible.
 func (t *Transport) sendWithOverlap(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
-	var previous, before raft.Log
-	if len(req.Entries) > 0 && req.PrevLogEntry > 1 && t.log.cache.GetLog(req.PrevLogEntry, &previous) == nil &&
-		t.log.cache.GetLog(req.PrevLogEntry-1, &before) == nil && previous.Term == req.PrevLogTerm && len(previous.Data) <= maxOverlap &&
-		t.leads(req.Term) { // otherwise the next leader may have replaced these entries
-		longer := *req
-		longer.PrevLogEntry, longer.PrevLogTerm, longer.Entries = before.Index, before.Term, append([]*raft.Log{&previous}, req.Entries...)
+	if longer := t.addPreviousEntry(req); longer != nil {
 		// Before version 0.4, a follower refuses this if a snapshot has replaced the entry before.
-		if err := t.NetworkTransport.AppendEntries(id, at, &longer, resp); err != nil || resp.Success || resp.LastLog != req.PrevLogEntry {
+		if err := t.NetworkTransport.AppendEntries(id, at, longer, resp); err != nil || resp.Success || resp.LastLog != req.PrevLogEntry {
 			return err
 		}
 	}
 	return t.NetworkTransport.AppendEntries(id, at, req, resp)
+}
+
+// addPreviousEntry returns a message that starts one entry earlier, or nil. Of the messages without
+// entries, only the first ones of a term get it.
+func (t *Transport) addPreviousEntry(req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
+	if req.PrevLogEntry <= 1 || (len(req.Entries) == 0 && req.PrevLogTerm == req.Term) {
+		return nil
+	}
+	var previous, before raft.Log
+	if t.log.cache.GetLog(req.PrevLogEntry, &previous) != nil || t.log.cache.GetLog(req.PrevLogEntry-1, &before) != nil {
+		return nil
+	}
+	// A configuration may have to wait (takesVoteEarly), and the next leader may have replaced the entries.
+	if len(previous.Data) > maxOverlap || isConfiguration(&previous) || !t.leads(req.Term) {
+		return nil
+	}
+	longer := *req
+	longer.PrevLogEntry, longer.PrevLogTerm, longer.Entries = before.Index, before.Term, append([]*raft.Log{&previous}, req.Entries...)
+	return &longer
 }
