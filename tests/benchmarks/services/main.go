@@ -40,6 +40,11 @@ func main() {
 				log.Fatal(err)
 			}
 			return
+		case "floor":
+			if err := followFloor(os.Args[2]); err != nil {
+				log.Fatal(err)
+			}
+			return
 		case "worker":
 			runtime.UnlockOSThread()
 			load.PrepareProcess()
@@ -198,7 +203,7 @@ func (o options) measureAll(ctx context.Context, r *results, all []*service) err
 			for round := range rounds {
 				for i := range all {
 					s := all[(i+round)%len(all)]
-					if reason, not := s.unsupportedReason(w); not {
+					if reason, not := s.unsupportedReason(w, n); not {
 						r.skip(w.Name, n, s, reason)
 						continue
 					}
@@ -229,7 +234,10 @@ func (o options) measureAll(ctx context.Context, r *results, all []*service) err
 
 // unsupportedReason returns the reason why a workload is not measured on a service, if there is
 // one.
-func (s *service) unsupportedReason(w load.Workload) (reason string, not bool) {
+func (s *service) unsupportedReason(w load.Workload, clients int) (reason string, not bool) {
+	if s.Kind == floorKind {
+		return "one commit at a time", w.Name != "W8" && (w.Name != "W6" || clients > 1)
+	}
 	if reason, not = s.unsupported[w.Name]; not {
 		return reason, true
 	}
@@ -244,6 +252,9 @@ func (s *service) unsupportedReason(w load.Workload) (reason string, not bool) {
 
 // measure measures one round of a workload with n clients on a service.
 func (o options) measure(w load.Workload, n int, s *service) (m measurement, err error) {
+	if s.Kind == floorKind {
+		return measureFloor(s.addresses[0], o.duration)
+	}
 	j := load.Job{Workload: w.Name, Clients: n, Addresses: s.addresses, For: o.duration, Locks: o.locks, Unlocked: s.Name == "loopback"}
 	switch w.Name {
 	case "W4":

@@ -40,6 +40,7 @@ const (
 	durable    kind = "durable"    // one node, or several independent ones, fsync
 	volatile   kind = "volatile"   // one node, memory
 	local      kind = "local"      // one kernel
+	floorKind  kind = "limit"      // no lock service, see floor.go
 )
 
 func (s *service) stop() {
@@ -66,7 +67,7 @@ func (s *service) memory() (sum int64, err error) {
 // services returns all services. The programs lockfs and loopback are in the directory bin.
 func services(bin string) []*service {
 	return append(replicatedServices(bin, topology{voters: nodeCount}),
-		consul(), redlock(), redisDurable(), redisVolatile(), loopback(filepath.Join(bin, "loopback")), tmpfs())
+		consul(), redlock(), redisDurable(), redisVolatile(), loopback(filepath.Join(bin, "loopback")), tmpfs(), floor())
 }
 
 // replicatedServices returns the services that can have any topology.

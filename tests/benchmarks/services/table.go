@@ -21,8 +21,8 @@ type row struct {
 type goal struct {
 	reference string // name of the best other service in the table
 	includes  func(*service) bool
-	factor    float64
-	fairOnly  bool // only services count in whose W3 no client waits longer than fairWait turns
+	factor    float64 // 0: the ratio is only reported
+	fairOnly  bool    // only services count in whose W3 no client waits longer than fairWait turns
 }
 
 // atMost is the goal of a row whose value is a ratio to the limit already.
@@ -34,6 +34,11 @@ const fairWait = 5
 func isReplicated(s *service) bool { return s.Kind == replicated }
 func isMemory(s *service) bool     { return s.Kind == volatile }
 func isLoopback(s *service) bool   { return s.Name == "loopback" }
+func isFloor(s *service) bool      { return s.Kind == floorKind }
+
+func isNamed(name string) func(*service) bool {
+	return func(s *service) bool { return s.Name == name }
+}
 
 func perSecond(m measurement) float64 { return m.OpsPerSecond }
 func handOffs(m measurement) float64  { return m.HandOff.PerSecond }
@@ -54,8 +59,12 @@ var rows = []row{
 	{"W5", 4, "to a new lock", func(m measurement) float64 { return float64(m.Outage.NewLock) }, formatDuration, true,
 		[]goal{{"the best replicated peer", isReplicated, 10, false}}},
 	{"W5", 4, "without a warm lock", func(m measurement) float64 { return float64(m.Outage.WarmGap) }, formatDuration, true, nil},
-	{"W6", 1, "pairs/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1.3, false}}},
-	{"W6", 64, "pairs/s", perSecond, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1.3, false}}},
+	{"floor", 1, "commits/s", perSecond, formatNumber, false, nil},
+	{"W6", 1, "pairs/s", perSecond, formatNumber, false, []goal{
+		{"the best replicated peer", isReplicated, 1.3, false}, {"the floor", isFloor, 0.5, false},
+		{"one durable server", isNamed("Redis fsync"), 1, false}}},
+	{"W6", 64, "pairs/s", perSecond, formatNumber, false, []goal{
+		{"the best replicated peer", isReplicated, 1.3, false}, {"three durable servers", isNamed("Redlock"), 2, false}}},
 	{"W7", 64, "reads/s", perSecond, formatNumber, false, nil},
 	{"W7", 64, "write to first read", func(m measurement) float64 { return float64(m.News.P50) }, formatDuration, true, nil},
 	{"kept", 64, "reads/s", perSecond, formatNumber, false, nil},
@@ -63,7 +72,8 @@ var rows = []row{
 	{"sure", 64, "reads/s", perSecond, formatNumber, false, []goal{{"the linearizable get", isReplicated, 2, false}}},
 	{"mixed", 1, "pairs/s", perSecond, formatNumber, false, nil},
 	{"mixed", 64, "pairs/s", perSecond, formatNumber, false, nil},
-	{"W8", 2, "hand-offs/s", handOffs, formatNumber, false, []goal{{"the best replicated peer", isReplicated, 1, false}}},
+	{"W8", 2, "hand-offs/s", handOffs, formatNumber, false, []goal{
+		{"the best replicated peer", isReplicated, 3, false}, {"the floor", isFloor, 0, false}}},
 	{"W8", 2, "release to grant, p50", func(m measurement) float64 { return float64(m.HandOff.P50) }, formatDuration, true,
 		[]goal{{"the best replicated peer", isReplicated, 1, false}}},
 	{"flock", 1, "pairs/s", perSecond, formatNumber, false, []goal{{"the loopback", isLoopback, 1 / 0.7, false}}},
@@ -86,6 +96,9 @@ func (r *results) hasFigures(w row) bool {
 // figure returns the value of a row for a service, if it was measured.
 func (r *results) figure(w row, s *service) (float64, bool) {
 	workload := w.workload
+	if workload == "floor" && isFloor(s) {
+		workload = "W6"
+	}
 	if other, ok := comparedWith[workload]; ok && s.Kind != ownService {
 		workload = other
 	}
@@ -93,7 +106,7 @@ func (r *results) figure(w row, s *service) (float64, bool) {
 	if !ok {
 		return 0, false
 	}
-	return w.value(m), true
+	return w.value(m), !isFloor(s) || !w.lowerIsBetter // the floor has only a rate
 }
 
 // ratio returns how many times as good a is as b.
@@ -195,6 +208,9 @@ func (r *results) formatGoal(w row, g goal) string {
 		return ""
 	}
 	ratio := w.ratio(us, value)
+	if g.factor == 0 {
+		return fmt.Sprintf("| %s, %d: %s | share of %s | %s times | |\n", w.workload, w.clients, w.unit, g.reference, formatRatio(ratio))
+	}
 	return fmt.Sprintf("| %s, %d: %s | at least %s times %s (%s) | %s times | %s |\n", w.workload, w.clients, w.unit, formatRatio(g.factor),
 		g.reference, name,
 		formatRatio(ratio), verdict(ratio >= g.factor))
