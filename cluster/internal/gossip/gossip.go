@@ -6,6 +6,7 @@ import (
 	"log"
 	"log/slog"
 	"net"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -218,11 +219,17 @@ func (g *Gossip) UpdateSelf(self Member) error {
 	return g.serf.SetTags(g.tagsOf(self))
 }
 
-// Forget removes a failed host that will not come back.
+// Forget removes a failed host that will not come back. It does not wait for the broadcast of that,
+// and sends none for any other host: a new host meets all earlier removals in the log.
 func (g *Gossip) Forget(id string) {
-	if err := g.serf.RemoveFailedNode(id); err != nil {
-		g.log.Debug("gossip", "err", err) // it is forgotten after forgetAfter
+	if !slices.ContainsFunc(g.serf.Members(), func(m serf.Member) bool { return m.Name == id && m.Status == serf.StatusFailed }) {
+		return
 	}
+	go func() {
+		if err := g.serf.RemoveFailedNode(id); err != nil {
+			g.log.Debug("gossip", "err", err) // it is forgotten after forgetAfter
+		}
+	}()
 }
 
 // handleEvents turns the events of serf into values of Changed.
