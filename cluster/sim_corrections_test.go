@@ -58,7 +58,7 @@ var removals = []removal{
 	{"failing leader", "election.go", []string{"len(voters) == 1 ||", "true ||"}},
 	{"unknown vote", "election.go", []string{"&clusterpb.VacantAnswer{Missed: missed}", "&clusterpb.VacantAnswer{Missed: missed && slices.Contains(e.roster.voters(), raft.ServerID(e.id()))}"}},
 	{"vote before removal", "member_removal.go", []string{
-		"m.demoteLocked(id)", "checkQuorumWithout(id, m.roster.voters(), func(v raft.ServerID) bool { return !m.roster.isGone(v) })"}},
+		"m.demoteLocked(raft.ServerID(op.Id))", "checkQuorumWithout(id, m.roster.voters(), func(v raft.ServerID) bool { return !m.roster.isGone(v) })"}},
 	{"recovered entries", "storage/disk_log.go", []string{"s.end > 0 || s.torn", "s.torn"}},
 	{"whole vote", "storage/vote_store.go", []string{
 		"v.term = value\n\t\treturn nil", "v.term = value", "if v.term <= voted {", "if v.term < voted {"}},
