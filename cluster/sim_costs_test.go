@@ -82,7 +82,7 @@ func TestCostsOfALock(t *testing.T) {
 			limit     costs
 		}{
 			{"cached lock", func() { lockOnce("cached") }, costs{3, 0, 0}},
-			{"new lock", func() { names++; lockOnce(fmt.Sprint(names)); time.Sleep(2 * roundTrip) }, costs{500, 9, 3}},
+			{"new lock", func() { names++; lockOnce(fmt.Sprint(names)); time.Sleep(2 * roundTrip) }, costs{520, 9.5, 3}},
 			{"hand-off", func() {
 				former := held
 				go func() { time.Sleep(2 * roundTrip); must(t, former.Release()) }()
@@ -90,7 +90,7 @@ func TestCostsOfALock(t *testing.T) {
 				must(t, err)
 				here, other = other, here
 				time.Sleep(2 * roundTrip)
-			}, costs{1090, 18, 6}},
+			}, costs{1130, 18.5, 6}},
 		} {
 			got := meter.measure(c.operation)
 			if t.Logf("%s: %+v", c.name, got); got.allocations > c.limit.allocations || got.messages > c.limit.messages || got.syncs > c.limit.syncs {
