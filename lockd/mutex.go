@@ -11,15 +11,15 @@ import "sync"
 // The assertions are empty here, so the compiler removes them. The tests of this package replace
 // them, and Unlock, with methods that check: see mutex_test.go.
 type hostMutex struct {
-	noAssertions
+	noAssertions //nolint:unused // the tests hide its methods
 	sync.Mutex
 	host *Host // for the checks
 }
 
-type noAssertions struct{}
+type noAssertions struct{} //nolint:unused // as above
 
 // AssertHeld begins a function whose caller must hold the mutex.
-func (noAssertions) AssertHeld() {}
+func (noAssertions) AssertHeld() {} //nolint:unused // as above
 
 // AssertNotHeld begins a function that may block, or that locks the mutex itself.
-func (noAssertions) AssertNotHeld() {}
+func (noAssertions) AssertNotHeld() {} //nolint:unused // as above
