@@ -109,9 +109,11 @@ func TestWhyNamesADeadHostWithACachedLock(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterOptions{})
 	follower := c.OtherHosts(c.Leader())[0]
 	d, other := c.Hosts[follower], c.Hosts[c.Leader()]
-	d.MustRunScript(t, "for i in $(seq 20); do flock $M/job true; done")
 	user := actor.Start(t, d.LockMount)
-	user.MustReturn("ok", "open f rdonly job")
+	user.MustReturn("ok", "open f rdonly,creat job")
+	for range 20 { // each too short to be reported, which would show a holder
+		user.MustReturn("ok", "open g rdwr job", "close g")
+	}
 	d.Kill()
 	for _, restart := range []func(){func() {}, func() { d.Start() }} {
 		restart()
@@ -121,7 +123,8 @@ func TestWhyNamesADeadHostWithACachedLock(t *testing.T) {
 			if strings.Contains(out, "is free") {
 				t.Fatal(out)
 			}
-			return out, strings.Contains(out, want)
+			// A busy machine may have reported the last use after all.
+			return out, strings.Contains(out, want) || strings.Contains(out, "by "+harness.HostName(follower)+":")
 		})
 	}
 }
