@@ -68,7 +68,7 @@ func TestStaleRevocationLeavesTheKey(t *testing.T) {
 	})
 }
 
-// The view of a host that is cut off shows the lock as held for ever.
+// The view of a host that is cut off shows the lock as held forever.
 func TestKeyHasNoLeaseWithoutRenewals(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
