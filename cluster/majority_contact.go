@@ -60,7 +60,7 @@ func (r *replica) contactLost() time.Time {
 	if r.Identity().Cluster == "" || r.raft.State() == raft.Leader {
 		return time.Time{}
 	}
-	last := r.raft.LastContact()
+	last := r.raft.LastLeaderContact()
 	if last.IsZero() {
 		last = r.startTime
 	}

@@ -58,6 +58,7 @@ func (s *logStore) FirstIndex() (first uint64, err error) {
 func (s *logStore) StoreLogs(entries []*raft.Log) error {
 	s.appendStart.Store(new(time.Now()))
 	defer s.appendStart.Store(nil)
+	s.trans.beforeVotes.Store(nil) // there is a leader, which may be this host
 	if s.trans.offerEarly(entries) {
 		// the senders run first, on this thread; else they would wait until another thread has
 		// woken up

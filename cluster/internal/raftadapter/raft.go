@@ -81,6 +81,14 @@ func (r *Raft) LastContact() time.Time {
 	return last
 }
 
+// LastLeaderContact is LastContact without the votes, which may go to candidates that cannot win.
+func (r *Raft) LastLeaderContact() time.Time {
+	if before := r.trans.beforeVotes.Load(); before != nil && r.Leader().ID == "" {
+		return *before
+	}
+	return r.LastContact()
+}
+
 // LastEntry returns the last entry of this host's log, or of its snapshot if that is newer.
 func (r *Raft) LastEntry() (term, index uint64) {
 	stats := r.Stats()

@@ -43,6 +43,9 @@ func (t *Transport) passToRaft(ctx context.Context, rpc raft.RPC) error {
 		if err := t.checkHistory(r); err != nil {
 			return err
 		}
+		if len(r.ID) > 0 && r.Term >= t.raft().CurrentTerm() {
+			t.beforeVotes.Store(nil)
+		}
 		rpc.Command = skipCommitted(limitCommit(r), t.raft().AppliedIndex())
 	case *raft.RequestVoteRequest:
 		t.correctVoteRequest(r)

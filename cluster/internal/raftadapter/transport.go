@@ -41,6 +41,8 @@ type Transport struct {
 	log       *logStore
 	pipelines pipelineSet
 	heard     atomic.Pointer[heartbeat] // the last one that raft was too busy to answer
+	// the last contact before an election; nil: no vote was asked for since a leader was heard
+	beforeVotes atomic.Pointer[time.Time]
 
 	isContradicted atomic.Bool // see ErrContradiction
 

@@ -63,6 +63,9 @@ type voteRequest struct {
 func (t *Transport) correctVoteRequest(r *raft.RequestVoteRequest) {
 	t.book.NoteAddress(string(r.ID), string((*voteRequest)(r).Candidate))
 	r.Addr, r.ID = r.ID, nil
+	if t.raft().State() != raft.Leader {
+		t.beforeVotes.CompareAndSwap(nil, new(t.raft().LastContact()))
+	}
 }
 
 // correctPreVoteRequest makes a request for a pre-vote name its sender by ID. raft still refuses a
