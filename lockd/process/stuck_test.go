@@ -46,12 +46,16 @@ func TestUnreadProcessMayWriteToThePipe(t *testing.T) {
 	c := start(t, "bash", `exec 8>&1; v=$(echo $BASHPID >&8; exec sleep 1000)`)
 	waiter := c.number()
 	waitUntil(t, "the shell reads", func() bool { return readWaitKind(c.pid()) == waitPipe })
-	m := Machine{scan: scanDescriptors()}
-	m.scan.unread, m.scan.extraRead = []uint32{1}, maxReadOfScan+1
-	for rule, want := range map[Rule]bool{Certain: false, Likely: true} {
+	isStuck := func(rule Rule) bool {
+		m := Machine{scan: scanDescriptors()}
+		m.scan.unread, m.scan.extraRead = []uint32{1}, maxReadOfScan+1
 		threads := knownThreads{waits: func(tid uint32) bool { return tid == waiter }}
-		if isStuck, _ := m.Look(Question{Descriptors: []Descriptor{{Opener: c.pid()}}, Waits: threads, Rule: rule}); isStuck != want {
-			t.Errorf("by rule %d the shell is stuck: %v", rule, isStuck)
-		}
+		is, _ := m.Look(Question{Descriptors: []Descriptor{{Opener: c.pid()}}, Waits: threads, Rule: rule})
+		return is
+	}
+	// A look fails if a thread moves meanwhile, and the child may still be starting.
+	waitUntil(t, "the shell is likely stuck", func() bool { return isStuck(Likely) })
+	if isStuck(Certain) {
+		t.Error("the shell counts as certainly stuck")
 	}
 }
