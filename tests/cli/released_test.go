@@ -23,7 +23,7 @@ var corrections = []correction{
 	{"has format level 2, the newest", "has format level 5, the newest", "A new cluster has the newest level"},
 	{"has format level 3, the newest", "has format level 5, the newest", "A new cluster has the newest level"},
 	{"has format level 4, the newest", "has format level 5, the newest", "A new cluster has the newest level"},
-	{"/db/orders is awaited EX by …\n    held up by", "… waits for EX on /db/orders …\n    blocked by", "The sentences of `lockfs why`"},
+	{"/db/orders is awaited EX by …\n    held up by", "… waits for EX on /db/orders …\n    blocked by", "The wording of `lockfs why`"},
 	{"$ exec 9<&-; wait\n", "$ exec 9<&-; wait $!\n", ""}, // with every version that waits for the daemon too
 	// The host that is left says so after one session, in whichever step that falls.
 	{"rm -r data1 data2\n```", "rm -r data1 data2\n… level=ERROR msg=\"session lost, and all its locks with it\" …\n```", ""},

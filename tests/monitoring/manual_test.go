@@ -71,8 +71,8 @@ func readPage(t *testing.T) pageParts {
 		}
 		return before, after
 	}
-	_, rest := cut(string(text), "The fields of status")
-	status, rest := cut(rest, "The files of the hosts")
+	_, rest := cut(string(text), "Status fields")
+	status, rest := cut(rest, "Host files")
 	hosts, metrics := cut(rest, "Metrics")
 	return pageParts{status: status, hosts: hosts, metrics: metrics}
 }
