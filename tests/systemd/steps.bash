@@ -208,7 +208,7 @@ test_sandboxes() {
 
 test_posix_mount() {
 	on mkdir /run/systemd/system/lockfs.service.d
-	sed -n '/^### Add the mount/,/^Then/p' $install_page | grep -E '^(\[|Exec)' | on tee /run/systemd/system/lockfs.service.d/x.conf
+	sed -n '/^### Add the .posix mount/,/^Then/p' $install_page | grep -E '^(\[|Exec)' | on tee /run/systemd/system/lockfs.service.d/x.conf
 	on systemctl daemon-reload
 	on systemctl restart lockfs
 	on systemctl reload lockfs
