@@ -1,4 +1,4 @@
-# make help lists the targets. A visitor needs only those of the first group.
+# make help lists the targets. To get started, you need only the first group.
 
 GO         ?= go
 PREFIX     ?= /usr/local
@@ -17,14 +17,14 @@ LIBDLM     ?= build/libdlm
 
 .DEFAULT_GOAL := build
 
-## Everybody
+## Getting started
 
 .PHONY: build
-build: ## the binary, build/lockfs
+build: ## build the binary, build/lockfs
 	$(GO) build -buildvcs=auto -o build/lockfs ./cmd/lockfs # names its commit, also where GOFLAGS says no
 
 .PHONY: install
-install: ## into PREFIX (/usr/local), and mount.lockfs into SBIN (/sbin), where mount(8) looks for it
+install: ## install into PREFIX (/usr/local), with mount.lockfs in SBIN (/sbin), where mount(8) looks for it
 	@! command -v $(GO) >/dev/null || $(MAKE) build # sudo may not find Go: then what was built before is installed
 	build/lockfs man build/man
 	install -D -m 755 build/lockfs $(DESTDIR)$(PREFIX)/bin/lockfs
@@ -34,70 +34,70 @@ install: ## into PREFIX (/usr/local), and mount.lockfs into SBIN (/sbin), where 
 	install -m 644 build/man/*.8 $(DESTDIR)$(PREFIX)/share/man/man8
 
 .PHONY: demo
-demo: ## a tour that checks itself; mounts in this directory and leaves nothing behind
+demo: ## run a self-checking tour; mounts in this directory and cleans up afterward
 	@examples/demo.sh
 
 .PHONY: test
-test: ## the checks and tests, as CI: installs what they need (as root), allows no skips
+test: ## run all checks and tests as CI does; installs dependencies (as root) and allows no skips
 	@tests/all.sh
 
 .PHONY: help
-help: ## this list
+help: ## show this list
 	@sed -n 's/^## \(.*\)/\1:/p; s/^\([a-z-]*\):.*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
 
-## While you change the code
+## Development
 
 .PHONY: lint
-lint: ## golangci-lint with .golangci.yml: go vet, staticcheck, gofmt and unhandled errors, in tests too
+lint: ## run golangci-lint with .golangci.yml (go vet, staticcheck, gofmt, unhandled errors), including on tests
 	@tests/lint.sh
 
 .PHONY: golden
-golden: ## rewrite the golden help texts
+golden: ## regenerate the golden help texts
 	$(GO) test ./cmd/cli -update
 
 .PHONY: race
-race: ## the race detector with all rounds, and also on the simulations
+race: ## run the race detector with all rounds, including the simulations
 	$(GO) test -race -timeout 0 ./lockd/... ./fs/... ./cluster/... ./cmd/...
 
 .PHONY: check
-check: build ## vet, the Go tests at their full length and the examples, with what is installed
+check: build ## run vet, the full-length Go tests and the examples, without installing anything
 	$(GO) vet ./...
 	$(GO) test -timeout 0 ./...
 	LOCKFS_BIN=build/lockfs examples/run.sh
 
 .PHONY: clean
-clean: ## remove what make makes
+clean: ## remove build output
 	rm -rf build
 
-## Random faults
+## Fault injection and fuzzing
 
 .PHONY: chaos
-chaos: ## every kind of work under every kind of fault, with 1,000 reloads; then leaders killed, trees stormed and names watched; CHAOS (10) sets how often
+chaos: ## run every workload under every fault, with 1,000 reloads, then the leader-kill, tree and inotify stress tests; CHAOS (10) scales the rounds
 	LOCKFS_CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 0 -v ./tests/chaos
 	LOCKFS_CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 0 -v -run 'TestLeaderKilled|TestTree|TestHolderSees|TestInotify|TestExclusion|TestConcurrentNameChanges|TestTakenOverUnderLoad' ./tests/cluster ./tests/posix ./tests/recovery
 
 .PHONY: histories
-histories: ## random logs through the state machine, for HISTORIES (30m) at the newest format level and OLDER (5m) at each other; then the statements that none has reached
+histories: ## fuzz the state machine for HISTORIES (30m) at the newest format level and OLDER (5m) at each older one, then list unreached statements
 	@tests/histories.sh $(HISTORIES) $(OLDER)
 
 .PHONY: sim-long
-sim-long: sim-cluster ## both simulations: that of the cluster, and that of the locks with SEEDS (20000) seeds
+sim-long: sim-cluster ## run the cluster simulation, and the lock simulation with SEEDS (20000) seeds
 	LOCKFS_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -timeout 0 -run TestSim -v ./lockd/internal/sim
 
 .PHONY: sim-cluster
-sim-cluster: ## the real consensus code in simulated time, with CLUSTER_SEEDS (2000) seeds of random faults
+sim-cluster: ## run the real consensus code in simulated time, with CLUSTER_SEEDS (2000) seeds of random faults
 	LOCKFS_CLUSTER_SEEDS=$(CLUSTER_SEEDS) $(GO) test -count=1 -timeout 0 -run TestRandomFaults -v ./cluster
 
 .PHONY: sim-corrections
-sim-corrections: ## that simulation without each correction of raft whose name matches REMOVE (all): it must notice
+sim-corrections: ## check that the simulation detects the removal of each raft correction matching REMOVE (all)
 	LOCKFS_CLUSTER_REMOVE='$(REMOVE)' LOCKFS_CLUSTER_SEEDS=$(CLUSTER_SEEDS) $(GO) test -count=1 -timeout 0 -run TestRemovedCorrections -v ./cluster
 
 .PHONY: deadlocks
-deadlocks: ## 1000 random runs on several hosts in fake time, half of them without a deadlock
+deadlocks: ## run 1000 random multi-host scenarios in simulated time, half of them without a deadlock
 	LOCKFS_DEADLOCK_RUNS=500 $(GO) test -count=1 -timeout 0 -run TestRandomDeadlocks -v ./lockd
 
 .PHONY: fuzz
-fuzz: ## every fuzz target for FUZZTIME (1m)
+fuzz: ## run every fuzz target for FUZZTIME (1m)
 	@for pkg in $$($(GO) list ./...); do \
 		for target in $$($(GO) test -list '^Fuzz' $$pkg | grep '^Fuzz'); do \
 			echo "$$pkg $$target"; \
@@ -108,96 +108,96 @@ fuzz: ## every fuzz target for FUZZTIME (1m)
 ## Other kernels, real programs and installations
 
 .PHONY: kernels
-kernels: ## the tests on real mounts under Linux 5.10, 6.1 and the newest, emulated; RUN names some, LIMIT bounds each kernel's time
+kernels: ## run the mount tests on emulated Linux 5.10, 6.1 and the latest kernel; RUN selects tests, LIMIT caps the time per kernel
 	@tests/kernels/run.sh
 
 .PHONY: test-watchdog
-test-watchdog: ## --watchdog in an emulated machine, which its watchdog resets; also with a killed guard
+test-watchdog: ## check that --watchdog resets an emulated machine, even if the guard is killed
 	@tests/fence/watchdog.sh
 
 .PHONY: test-failover
-test-failover: ## the recipes for PostgreSQL, virtlockd and a service on two Debians that boot, as root: no write may overlap at a fail-over
+test-failover: ## check that writes never overlap during failover in the PostgreSQL, virtlockd and service recipes, on two Debian machines; needs root
 	@tests/failover/run.sh
 
 .PHONY: test-ansible
-test-ansible: ## the Ansible playbook on three Debians that boot from one image, as root: a second run changes nothing
+test-ansible: ## run the Ansible playbook on three Debian machines booted from one image, and check that it is idempotent; needs root
 	@tests/ansible/run.sh
 
 .PHONY: test-workers
-test-workers: ## 200 transient hosts come and go under 20 names, as root: each has a lock within 5 s, and all are removed; 12 minutes
+test-workers: ## cycle 200 transient hosts through 20 names; each must get a lock within 5 s and be removed later; needs root and 12 minutes
 	LOCKFS_TEST_WORKER_NAMES=20 $(GO) test -timeout 0 -count 1 -v -run TestWorkersComeAndGo ./tests/cluster
 
 .PHONY: test-lvm
-test-lvm: ## the recipe for shared LVM with Debian's lvmlockd on three hosts and a loop device, as root
+test-lvm: ## test the shared LVM recipe with Debian's lvmlockd on three hosts and a loop device; needs root
 	@tests/lvm/run.sh
 
 .PHONY: test-systemd
-test-systemd: ## the manual's commands in a Debian that boots with systemd, as root: upgrade, reload, crash, stop and reboot while a lock is held
+test-systemd: ## run the manual's commands on Debian with systemd: upgrade, reload, crash, stop and reboot while holding a lock; needs root
 	@tests/systemd/run.sh
 
 .PHONY: test-dist
-test-dist: ## what make dist writes for this architecture: its contents, and that two builds are equal
+test-dist: ## check the contents and reproducibility of make dist for this architecture
 	@tests/packages/run.sh quick
 
 .PHONY: test-packages
-test-packages: ## the same for both architectures; then install, upgrade and remove the packages in a fresh Debian, as root
+test-packages: ## do the same for both architectures, then install, upgrade and remove the packages on a fresh Debian system; needs root
 	@tests/packages/run.sh
 
 .PHONY: test-containers
-test-containers: ## the daemons of examples/kubernetes in containers, as root with podman: the next one takes over while locks are held
+test-containers: ## run the examples/kubernetes daemons in containers, and hand over while locks are held; needs root and podman
 	@tests/kubernetes/run.sh
 
 .PHONY: test-manifests
-test-manifests: ## the manifests of examples/kubernetes against the types of the Kubernetes API
+test-manifests: ## validate the examples/kubernetes manifests against the Kubernetes API types
 	$(GO) test -C tests/kubernetes -count=1 ./...
 
 .PHONY: test-kubernetes
-test-kubernetes: test-manifests ## the commands of examples/kubernetes on a real node, as root with micromamba: updates, undo, crash and reboot; FAMILY=6 for IPv6
+test-kubernetes: test-manifests ## follow examples/kubernetes on a real node: update, rollback, crash and reboot; needs root and micromamba; FAMILY=6 selects IPv6
 	@tests/kubernetes/cluster.sh
 
-## Measurements
+## Benchmarks
 
 .PHONY: bench
-bench: build ## what calls cost, beside go-fuse's loopback doing the same; then 100,000 locks
+bench: build ## compare system call costs with go-fuse's loopback file system, then take 100,000 locks
 	LOCKFS_BIN=build/lockfs tests/benchmarks/syscalls/run.sh
 
 .PHONY: bench-peers
-bench-peers: ## lockfs beside etcd, ZooKeeper, Redis and flock(2), on this machine in one run; results in build/peers
+bench-peers: ## compare lockfs with etcd, ZooKeeper, Redis and flock(2) in one run on this machine; results go to build/peers
 	tests/benchmarks/services/run.sh $(PEERS)
 
 .PHONY: bench-failover
-bench-failover: ## the time from the death of a host to the next holder of its lock, for several lengths of the session; as root
+bench-failover: ## measure the time from a host's death until its lock has a new holder, for several session TTLs; needs root
 	$(GO) test -timeout 0 -run '^$$' -bench FailOver -benchtime 5x ./tests/run
 
 .PHONY: bench-start
-bench-start: ## the CPU time of lockfs run beside flock(1) and beside empty Go programs; as root
+bench-start: ## compare the CPU time of lockfs run with flock(1) and empty Go programs; needs root
 	$(GO) test -run '^$$' -bench Start -benchtime 300x ./tests/run
 
 .PHONY: scale
-scale: build ## what HOSTS (60) hosts, FILES (1000000) files and WAITERS (10000) processes at one lock cost, on this machine, and what 10,000 hosts would
+scale: build ## measure the cost of HOSTS (60) hosts, FILES (1000000) files and WAITERS (10000) waiters on one lock, and estimate it for 10,000 hosts
 	LOCKFS_BIN=build/lockfs tests/benchmarks/scale/run.sh
 
 .PHONY: limits
-limits: build ## what each limit costs at a tenth and in full, as root; it fails above 15 times the CPU. LOADS names some, DIVIDE (1) makes them smaller
+limits: build ## measure each limit at 10% and 100%, and fail if CPU time grows more than 15-fold; needs root; LOADS selects loads, DIVIDE (1) shrinks them
 	LOCKFS_LIMITS=1 $(GO) test -count=1 -timeout 0 -v ./lockd/internal/steps
 	$(GO) run ./tests/benchmarks/limits -divide $(DIVIDE) build/lockfs $(LOADS)
 
 .PHONY: memory
-memory: ## fill the default limits and compare the daemon's memory with the manual; it needs 8 GiB
+memory: ## fill the default limits and compare the daemon's memory use with the manual; needs 8 GiB
 	LOCKFS_LIMITS_DIVISOR=$${LOCKFS_LIMITS_DIVISOR:-1} $(GO) test -count=1 -timeout 0 -v -run TestFullLimits ./tests/limits
 
 .PHONY: flood
-flood: ## how much a user that floods a mount slows the locks of another user
+flood: ## measure how much one user flooding a mount slows down another user's locks
 	$(GO) test -timeout 0 -run '^$$' -bench Flood -benchtime 1x ./tests/limits
 
-## What is shipped
+## Packaging
 
 .PHONY: dist
-dist: ## packages for Debian and Fedora, archives and images, for amd64 and arm64, into build/dist
+dist: ## build Debian and Fedora packages, archives and images for amd64 and arm64 in build/dist
 	@cmd/packaging/build.sh
 
 .PHONY: libdlm
-libdlm: ## Linux's libdlm.so.3 for locks of lockfs, into LIBDLM (build/libdlm): see fs/libdlm
+libdlm: ## build a libdlm.so.3 backed by lockfs in LIBDLM (build/libdlm); see fs/libdlm
 	mkdir -p $(LIBDLM)
 	for name in libdlm libdlm_lt; do \
 		$(CC) -std=gnu11 -D_GNU_SOURCE -O2 -Wall -Wextra -Werror -fvisibility=hidden -fPIC -shared -pthread $(CPPFLAGS) $(CFLAGS) $(LDFLAGS) -I fs/libdlm \
@@ -206,9 +206,9 @@ libdlm: ## Linux's libdlm.so.3 for locks of lockfs, into LIBDLM (build/libdlm): 
 	done
 
 .PHONY: man
-man: build ## manual pages, build/man
+man: build ## generate the man pages in build/man
 	build/lockfs man build/man
 
 .PHONY: picture
-picture: build ## the picture of the status page in the README, from real daemons; as root with chromium
+picture: build ## take the README's status page screenshot from real daemons; needs root and chromium
 	cmd/web/picture.sh build/lockfs examples/status-page.png

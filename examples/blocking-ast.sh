@@ -1,7 +1,7 @@
 #!/bin/sh
-# The blocking AST: a program holds a lock as long as nobody else needs it. When another request
-# waits, lockfs run sends the program a signal. The program finishes the current item and releases
-# the lock.
+# Blocking notices (OpenVMS calls them blocking ASTs) let a program hold a lock until someone else
+# needs it. When another request starts waiting, lockfs run signals the program, which finishes its
+# current item and releases the lock.
 set -eu
 cd "${LOCKS:-/locks}"
 
@@ -18,7 +18,7 @@ while [ ! -e progress ]; do sleep 0.05; done
 lockfs run -q -w 10 batch -- echo "the other request has the lock"
 wait $holder
 
-# The same with a descriptor: lockfs notices shows the request that waits.
+# The same with a file descriptor: lockfs notices prints the waiting request.
 exec 9<>batch
 flock batch true 9<&- & waiter=$!
 lockfs notices 9 -w 10

@@ -1,10 +1,10 @@
 #!/bin/sh
-# A cache with consistent copies, as OpenVMS programs build it. Every host keeps a copy of a value
-# under a shared lock (PR) and reads the copy without asking another host. To change the value, a
-# program requests EX. The blocking AST tells the other hosts to release their locks. When they hold
-# the lock again, the number of commits (the generation) shows whether the value has changed.
+# A coherent cache, built the way OpenVMS programs do it. Each host keeps a copy of a value under a
+# shared (PR) lock, and reads it without contacting other hosts. A writer requests EX, and a
+# blocking notice tells the other hosts to release their locks. When they reacquire the lock, the
+# generation (the commit count) tells them whether the value has changed.
 set -eu
-a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts of three hosts; to try it, one host is enough
+a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; one host is enough to try it
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -26,7 +26,7 @@ cache() { # MOUNT NAME: keeps the copy work/NAME consistent
 		exec 8<&-
 	done
 }
-# both_have VALUE: waits until both copies are consistent again, and checks them
+# both_have VALUE: waits until both copies are valid again, and checks them
 both_have() {
 	until [ -e "$work/b.true" ] && [ -e "$work/c.true" ]; do sleep 0.02; done
 	echo "the caches: $(cat "$work/b") $(cat "$work/c")"
@@ -34,17 +34,17 @@ both_have() {
 }
 
 printf 100 >"$a/prices"
-touch "$b/prices" "$c/prices"                            # finds a new file of another host before ls shows it
+touch "$b/prices" "$c/prices"                            # finds another host's new file even before ls shows it
 cache "$b" b & first=$!
 cache "$c" c & second=$!
 both_have 100
 
-# set_price VALUE: when it returns, no host uses the old value.
+# set_price VALUE: once this returns, no host is using the old value.
 set_price() { lockfs run -q "$a/prices" -- sh -c 'lockfs value $LOCKFS_FD --set "$1"' sh "$1"; }
 set_price 120
 both_have 120
 
-lockfs run -q "$a/prices" true                           # a lock without a change: no host reads again
+lockfs run -q "$a/prices" true                           # locked but unchanged: no host rereads it
 both_have 120
 
 set_price end

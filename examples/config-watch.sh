@@ -1,9 +1,9 @@
 #!/bin/sh
-# A configuration file that programs on all hosts watch with inotify, like any other file. One host
-# writes it as a whole. A moment later it is the same on all hosts, and no program ever reads a part
-# of it.
+# A configuration file that programs on every host watch with inotify, like any other file. One host
+# writes it atomically. A moment later all hosts have the new version, and no program ever sees a
+# partial write.
 set -eu
-a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts of three hosts; to try it, one host is enough
+a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; one host is enough to try it
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -12,7 +12,7 @@ program() { # MOUNT NAME: loads the file when it starts and whenever it changes
 	inotifywait -m -e modify "$1/app.conf" >"$work/$2.changes" 2>&1 & watch=$!
 	while read -r change; do
 		case $change in
-		*established* | *MODIFY*) load "$@" ;;             # for the first time once inotify reports all changes
+		*established* | *MODIFY*) load "$@" ;;             # the first load waits until the watch is active
 		*) continue ;;
 		esac
 		! grep -q '^version=last' "$work/$2" || break
@@ -23,12 +23,12 @@ load() { # MOUNT NAME
 	cat "$1/app.conf" >"$work/$2"
 	paste -sd' ' "$work/$2" >>"$work/log"
 }
-write() { # VERSION: one commit, at the close
+write() { # VERSION: a single commit, on close
 	printf 'version=%s\nlisten=80\nworkers=4\nend=%s\n' "$1" "$1" >"$a/app.conf"
 }
 
 write 1
-touch "$b/app.conf" "$c/app.conf"                        # finds a new file of another host before ls shows it
+touch "$b/app.conf" "$c/app.conf"                        # finds another host's new file even before ls shows it
 program "$a" one & one=$!
 program "$b" two & two=$!
 program "$c" three & three=$!

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Conversion: a descriptor changes the mode of its lock without releasing it. A conversion to a
-# weaker mode is granted at once. One to a stronger mode waits, ahead of all new requests.
+# Conversion changes the mode of a lock without releasing it. Converting to a weaker mode succeeds
+# immediately. Converting to a stronger mode may wait, but goes ahead of all new requests.
 set -eu
 cd "${LOCKS:-/locks}"
 
@@ -16,7 +16,7 @@ echo "a reader while PR is held: $(flock -n -s catalog cat catalog 9<&-)"
 status=0; flock -n -x catalog true 9<&- || status=$?
 test "$status" = 1
 
-lockfs convert 9 ex -w 5                  # back, if the readers release within 5 s
+lockfs convert 9 ex -w 5                  # back to EX, if the readers release within 5 s
 lockfs value 9 --set again
 exec 9>&-
 test "$(cat catalog)" = again

@@ -1,11 +1,12 @@
 #!/bin/sh
-# A cron job that every host starts and one host does. The line in each crontab is
+# A cron job that is scheduled on every host, but runs on only one. Each crontab contains:
 #
 #   0 3 1 * *  lockfs run --once-per month /locks/report -- /usr/local/bin/report
 #
-# The other hosts exit with 0, whether the job still runs or is done. The value says when it began.
+# The other hosts exit with 0, whether the job is still running or has finished. The file's value
+# records when it started.
 set -eu
-a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts of three hosts; to try it, one host is enough
+a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; one host is enough to try it
 
 runs=$(for mount in "$a" "$b" "$c"; do lockfs run --once-per month "$mount/report" -- echo the job runs & done; wait)
 echo "$runs"

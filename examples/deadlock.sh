@@ -1,10 +1,11 @@
 #!/bin/sh
-# A deadlock between two hosts, and how to resolve it. One job locks x and then y, the other y and
-# then x, so each waits for the other. lockfs finds the deadlock within a second and ends the
-# younger wait with EDEADLK (flock and lockfs run exit with 65). That job must release all its locks
-# and start again. Better avoid deadlocks: take locks in the same order everywhere.
+# A deadlock between two hosts, and how to recover from it. One job locks x and then y, and the
+# other locks y and then x, so each waits for the other. lockfs detects the deadlock within a second
+# and fails the younger request with EDEADLK (flock and lockfs run exit with 65). That job must
+# release all its locks and retry. To avoid deadlocks altogether, always take locks in the same
+# order.
 set -eu
-a=${LOCKS:-/locks} b=${LOCKS2:-$a}                      # mounts of two hosts; to try it, one host is enough
+a=${LOCKS:-/locks} b=${LOCKS2:-$a}                      # mounts on two hosts; one host is enough to try it
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 

@@ -1,16 +1,15 @@
 #!/usr/bin/env bash
-# make demo: shows lockfs step by step, prints every command and checks its output. It starts three
-# hosts on this machine, each with a daemon, a loopback address and a mount in a temporary directory
-# of the checkout. It needs no input, removes everything at the end, and fails if a step has an
-# unexpected result.
+# make demo: a guided tour of lockfs that prints each command and checks its output. It starts three
+# hosts on this machine, each with its own daemon, loopback address and mount, in a temporary
+# directory inside the checkout. It needs no input, cleans up afterward, and fails if any step gives
+# an unexpected result.
 #
-# Three shells A, B and C run on the hosts a, b and c: bash processes that get one command at a
-# time.
+# The shells A, B and C are bash processes on hosts a, b and c, and receive one command at a time.
 #
-#   A 'command'          runs a command in A to its end, and prints its output
+#   A 'command'          runs a command in A to completion, and prints its output
 #   starts A 'command'   starts a command in A without waiting for it
-#   waits A              checks that this command still waits after half a second
-#   goes_on A            waits for the end of this command
+#   waits A              checks that this command is still blocked after half a second
+#   goes_on A            waits for this command to finish
 #   shows TEXT           checks that the last output contains TEXT; `shows_not` checks the opposite, `status N` the exit code
 set -u
 here=$(cd "$(dirname "$0")" && pwd)

@@ -1,6 +1,6 @@
 #!/bin/sh
-# A directory is a resource too: DIR/.lock is its lock file. EX on it excludes all locks below the
-# directory. A lock below the directory implies an intent on it, which need not be requested.
+# Directories can be locked too, through DIR/.lock. An EX lock on a directory excludes all locks
+# below it. Each lock below the directory automatically takes an intent lock on it.
 set -eu
 cd "${LOCKS:-/locks}"
 

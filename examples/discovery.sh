@@ -1,16 +1,16 @@
 #!/bin/sh
-# Service discovery: every service holds the lock of its own file in a directory, with its address
-# as the value. The directory is ephemeral, so a file is removed with its last lock: when the
-# service ends, is killed, or its host fails. Clients list the directory, read the addresses, and
-# watch for changes.
+# Service discovery: each service locks its own file in a directory, and stores its address as the
+# value. The directory is ephemeral, so a file disappears with its last lock, whether the service
+# exits, is killed or loses its host. Clients list the directory, read the addresses and watch for
+# changes.
 set -eu
-a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts of three hosts; to try it, one host is enough
+a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; one host is enough to try it
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 mkdir "$a/web"
 setfattr -n user.lockfs.ephemeral -v 1 "$a/web"
-mkdir -p "$b/web" "$c/web"                              # finds a new file of another host before ls shows it
+mkdir -p "$b/web" "$c/web"                              # finds another host's new file even before ls shows it
 
 service() { # MOUNT NAME ADDRESS
 	exec lockfs run -q "$1/web/$2" -- sh -c '
@@ -21,7 +21,7 @@ service() { # MOUNT NAME ADDRESS
 }
 list() { # MOUNT: prints name and address of all services
 	for f in "$1"/web/*; do
-		address=$(cat "$f" 2>/dev/null) && echo "${f##*/}=$address"    # may have been removed meanwhile
+		address=$(cat "$f" 2>/dev/null) && echo "${f##*/}=$address"    # may have just been removed
 	done | paste -sd' '
 }
 

@@ -1,13 +1,13 @@
 #!/bin/sh
-# Fencing: the token of a lock grows with every grant. A third party (here a file outside the mount)
-# refuses requests whose token is lower than the highest it has seen. So a holder that lost the lock
-# without noticing does no harm.
+# Fencing tokens: a lock's token increases with every grant. An external system (here, a file
+# outside the mount) rejects any request whose token is lower than the highest it has seen, so a
+# holder that has lost its lock without noticing can do no harm.
 set -eu
 cd "${LOCKS:-/locks}"
 store=$(mktemp); echo 0 >"$store"
 trap 'rm -f "$store"' EXIT
 
-write() { # TOKEN DATA: a write request to the third party
+write() { # TOKEN DATA: a write request to the external system
 	if [ "$1" -lt "$(head -n 1 "$store")" ]; then echo "refused: $2"; return 1; fi
 	printf '%s\n%s\n' "$1" "$2" >"$store"
 	echo "stored: $2"
@@ -21,7 +21,7 @@ test "$new" -gt "$old"
 write "$new" "from the holder"
 ! write "$old" "from an earlier holder"
 
-# Or the third party checks a sequencer, which is valid while the lock is held.
+# Alternatively, the external system can check a sequencer, which is valid while the lock is held.
 exec 9<>leader
 sequencer=$(lockfs token 9 --sequencer)
 echo "sequencer $sequencer: $(lockfs check --mount . "$sequencer")"

@@ -1,12 +1,12 @@
 #!/bin/sh
-# A service that gives up its lock when it is unhealthy. The lock has a time to live, and only a
-# good health check renews it. So if the service hangs, the check fails or the check itself hangs,
-# lockfs run terminates the service, and the standby on another host takes over.
+# A service that gives up its lock when it becomes unhealthy. The lock has a TTL, and only a passing
+# health check renews it. If the service hangs, or the check fails or hangs, lockfs run terminates
+# the service and the standby on another host takes over.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-export TTL=3s INTERVAL=0.2 # in production, try 30s and 5: several checks must fail in a row
+export TTL=3s INTERVAL=0.2 # in production, try 30s and 5, so that several checks must fail in a row
 
 # serve LOCK CHECK SERVICE is the recipe. CHECK and SERVICE are shell commands.
 serve() {

@@ -1,10 +1,9 @@
 #!/bin/sh
-# Leader election: the holder of the lock `leader` leads, and the value of the lock is the leader's
-# address. The candidates, one on each host, wait in the queue. When the leader dies, the next
-# candidate leads at once. Followers read the value, and inotify reports every change to them, on
-# all hosts.
+# Leader election: whoever holds the `leader` lock is the leader, and stores its address as the
+# value. One candidate per host waits in the queue, and the next one takes over as soon as the
+# leader dies. Followers on any host read the value, and use inotify to learn of changes.
 set -eu
-a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts of three hosts; to try it, one host is enough
+a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; one host is enough to try it
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 

@@ -1,11 +1,11 @@
-# Hosts for run.sh and demo.sh, with their data and mounts in a temporary directory of the checkout.
-# To be sourced by bash.
+# Source this file from bash. It starts hosts for run.sh and demo.sh, with their data and mounts in
+# a temporary directory inside the checkout.
 #
 #   lockfs_up [N]         builds lockfs, unless LOCKFS_BIN names a binary, and starts N hosts (default 1) named a, b, c. Sets LOCKS, the
 #                         mount of a, and lockfs_dir, where HOST/locks is the mount of HOST. Adds lockfs to PATH.
-#   lockfs_start HOST     starts a host, also after lockfs_kill
+#   lockfs_start HOST     starts a host, or restarts it after lockfs_kill
 #   lockfs_kill HOST      kills the daemon of a host with SIGKILL
-#   lockfs_down           ends all daemons, which unmount, and removes the directory. Fails if something went wrong. Always runs at exit.
+#   lockfs_down           stops all daemons and removes the directory. Fails on any error. Always runs at exit.
 
 # lockfs_needs COMMAND PACKAGE…: installs the packages of missing commands, as root on Debian.
 lockfs_needs() {

@@ -1,7 +1,6 @@
 #!/bin/sh
-# Four processes increment one counter, one at a time, under flock(1): no increment is lost.
-# flock(1) opens the file for reading, which takes no lock. The lock is that of flock(2), and it
-# excludes on all hosts.
+# Four processes increment a counter under flock(1), and no increment is lost. flock(1) opens the
+# file read-only, which takes no lock, and then calls flock(2), which locks it across all hosts.
 set -eu
 cd "${LOCKS:-/locks}"
 
@@ -20,8 +19,8 @@ total=$(cat counter)
 echo "the counter is $total"
 test "$total" = 40
 
-# The idiom from the manual of flock(1) needs 9<file here: 9>file opens for writing, which takes a
-# lock by itself.
+# The idiom from the flock(1) manual needs 9<file here, because 9>file opens the file for writing,
+# which already takes a lock.
 (
 	flock -n 9 || exit 1
 	echo "in the critical section"

@@ -1,7 +1,7 @@
 #!/bin/sh
-# A migration that fails half way must keep others out until it is repaired, also if its host fails.
-# So its lock is persistent, and the command releases it only after success. Another host adopts the
-# lock and completes the work.
+# A migration that fails halfway must keep everyone else out until it is fixed, even if its host
+# goes down. It therefore takes a persistent lock, and releases it only on success. Another host
+# then adopts the lock and finishes the job.
 set -eu
 a=${LOCKS:-/locks}
 b=${LOCKS2:-$a}

@@ -1,7 +1,7 @@
 #!/bin/sh
-# A pool of GPUs or test benches. Each job takes a slot, whose number names its device. A hold on a
-# slot takes that device out of service: it waits for the job that is using it, and then tells
-# everybody why the device is missing.
+# A pool of GPUs or test rigs. Each job takes a slot, and the slot number selects its device. To
+# take a device out of service, put a hold on its slot. The hold waits for the current job to
+# finish, and its note tells everyone why the device is unavailable.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a}
 

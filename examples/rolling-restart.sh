@@ -1,10 +1,9 @@
 #!/bin/sh
-# A rolling restart: every host restarts its servers as soon as it is told to, all at once, and
-# lockfs lets only two run the restart at a time, on all hosts together. A restart holds its slot
-# until the server works again. If a host dies during a restart, its slot is free when its session
-# ends.
+# A rolling restart: all hosts are told to restart their servers at once, and lockfs allows only two
+# restarts at a time across the cluster. Each restart holds its slot until the server is back up. If
+# a host dies during a restart, its slot is freed when its session expires.
 set -eu
-a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts of three hosts; to try it, one host is enough
+a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; one host is enough to try it
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
@@ -29,6 +28,6 @@ cat "$work/log"
 test "$(wc -l <"$work/log")" = 6
 test -z "$(grep -v '[12] in all$' "$work/log")"         # never three
 status=0; lockfs run --slots 3 "$a/restart" true 2>/dev/null || status=$?
-test "$status" = 64                                      # all commands must give the same number of slots
+test "$status" = 64                                      # all commands must pass the same number of slots
 
 until rm -r "$a/restart" 2>/dev/null; do sleep 0.05; done     # succeeds once all hosts know that it is free

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Runs every example, or the given ones, on three hosts that it starts; make test does this. LOCKS,
-# LOCKS2 and LOCKS3 are their mounts. It prints the output of examples that fail. It fails if an
-# example fails or leaves files in the tree.
+# Starts three hosts, mounted at LOCKS, LOCKS2 and LOCKS3, and runs the given examples on them (by
+# default all). make test calls this script. It prints the output of failed examples, and fails if
+# any example fails or leaves files in the tree.
 set -u
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/mount.bash"

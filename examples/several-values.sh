@@ -1,7 +1,7 @@
 #!/bin/sh
-# A host and a port belong together. Two operators change both, from what they have read: one
-# succeeds, and the other is told to read again. No reader sees the host of one with the port of the
-# other.
+# Compare-and-swap on several values: a host and a port must change together. Two operators update
+# both, based on what they last read. One succeeds, and the other must reread. No reader ever sees
+# one operator's host with the other's port.
 set -eu
 a=${LOCKS:-/locks}
 b=${LOCKS2:-$a}
@@ -13,7 +13,7 @@ seen=$(getfattr --absolute-names --only-values -n user.lockfs.generation "$a/pri
 lockfs commit --if host="$seen" "$b/primary" host=db2 port=5432
 if lockfs commit --if host="$seen" "$a/primary" host=db3 port=5433; then exit 1; fi
 
-address=$(lockfs run -s "$a/primary" -- paste -d: "$a/primary/host" "$a/primary/port") # PR: no commit comes between
+address=$(lockfs run -s "$a/primary" -- paste -d: "$a/primary/host" "$a/primary/port") # PR: no commit can intervene
 echo "the primary is $address"
 test "$address" = db2:5432
 

@@ -1,7 +1,7 @@
 #!/bin/sh
-# The six lock modes. Opening NAME@MODE locks NAME in that mode; lockfs run -m MODE does so for a
-# command. CR (concurrent read) is compatible with CW (concurrent write). PR excludes writers. EX
-# excludes all modes but NL.
+# The six lock modes. Opening NAME@MODE locks NAME in that mode, and lockfs run -m MODE does the
+# same for a command. CR (concurrent read) is compatible with CW (concurrent write), PR excludes
+# writers, and EX excludes every mode except NL.
 set -eu
 cd "${LOCKS:-/locks}"
 
@@ -16,7 +16,7 @@ for mode in nl cr cw pr pw ex; do
 done >table
 
 grep -A6 'held pw' table
-test "$(grep -c granted table)" = 20      # the compatibility table has 20 of 36 pairs
+test "$(grep -c granted table)" = 20      # 20 of the 36 pairs are compatible
 test "$(grep -A6 'held ex' table | grep -c granted)" = 1
 
 rm report table

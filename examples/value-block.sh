@@ -1,7 +1,7 @@
 #!/bin/sh
-# The value block: data that a lock protects can be stored in the lock itself, up to 256 KiB. A
-# reader on any host sees the old value or the new one, never a mixture, and does not wait for the
-# lock.
+# The value block: you can store up to 256 KiB of the data that a lock protects in the lock itself.
+# Readers on any host see either the old value or the new one, never a mixture, and do not wait for
+# the lock.
 set -eu
 cd "${LOCKS:-/locks}"
 

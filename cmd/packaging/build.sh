@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# make dist: writes a release to build/dist, for each architecture an archive, a .deb, an .rpm, an
-# image for containers and the two packages of libdlm, and SHA256SUMS. One commit gives the same
-# bytes in every directory and at any time, if the compilers and the maintainer are the same.
+# make dist: builds a release in build/dist. It writes SHA256SUMS and, for each architecture, an
+# archive, a .deb, an .rpm, a container image and the two libdlm packages. Builds are reproducible:
+# a commit yields the same bytes in any directory at any time, given the same compilers and
+# maintainer.
 #
 #   cmd/packaging/build.sh [ARCH…]   as in GOARCH (default: amd64 arm64)
-#   OUT=DIR                          write there instead; what is there is replaced
-#   RELEASE=N                        the Nth packages of this version (default: 1)
+#   OUT=DIR                          write to DIR instead, replacing its contents
+#   RELEASE=N                        the package revision for this version (default: 1)
 #   DEBFULLNAME=NAME                 the maintainer of the packages (default: git's user.name)
 #   DEBEMAIL=ADDRESS                 the maintainer's address (default: git's user.email)
 #

@@ -1,11 +1,11 @@
-# Sets up a cluster on the hosts of the group lockfs, which have the package installed. It is safe to
-# run it again, also to add hosts or change settings: programs keep their locks.
+# Sets up a cluster on the hosts in the lockfs group, which must have the package installed. The
+# playbook is idempotent. Rerun it to add hosts or change settings; programs keep their locks.
 #
-#   lockfs keygen lockfs.secret     # once, beside this file
+#   lockfs keygen lockfs.secret     # once, in this directory
 #   ansible-playbook --inventory INVENTORY lockfs.yml
 #
-# The hosts reach each other at the address of their default route. To use another one, set
-# lockfs_address for each host in the inventory.
+# Each host uses the address of its default route. To use a different one, set lockfs_address for
+# each host in the inventory.
 - name: Set up lockfs
   hosts: lockfs
   become: true

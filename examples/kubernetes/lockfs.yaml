@@ -1,5 +1,5 @@
-# lockfs on every node of a cluster. Before you apply it, create the secret as README.md shows, and
-# set the image.
+# Runs lockfs on every node. Before you apply this manifest, create the secret as described in
+# README.md, and set the image.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -7,8 +7,7 @@ metadata:
   labels:
     pod-security.kubernetes.io/enforce: privileged
 ---
-# The name by which the daemons find each other. It resolves to the addresses of all nodes that run
-# one.
+# The daemons discover each other through this name, which resolves to every node that runs one.
 apiVersion: v1
 kind: Service
 metadata:
@@ -34,7 +33,7 @@ spec:
       app: lockfs
   updateStrategy:
     type: RollingUpdate
-    rollingUpdate: # the next pod of a node takes over from the one that runs there
+    rollingUpdate: # on each node, the new pod takes over from the running one
       maxSurge: 1
       maxUnavailable: 0
   template:
@@ -42,18 +41,18 @@ spec:
       labels:
         app: lockfs
     spec:
-      hostPID: true # the daemon sees the processes of all pods, and hands over to the next pod
+      hostPID: true # lets the daemon see processes in all pods, and hand over to the next pod
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
-      terminationGracePeriodSeconds: 60 # more than --drain
+      terminationGracePeriodSeconds: 60 # must exceed --drain
       priorityClassName: system-node-critical
       tolerations:
         - operator: Exists
       containers:
         - name: lockfs
           image: lockfs:0.6.0-dev
-          # Declare no ports: two pods of a node could not run at the same time. An IPv6
-          # address needs the brackets, and an IPv4 address may have them.
+          # Do not declare ports, or the old and new pods could not run on a node at the same time.
+          # The brackets are required for IPv6 addresses, and allowed for IPv4.
           args:
             - mount
             - --take-over=if-running
@@ -73,11 +72,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
-            - name: LOCKFS_INSTANCE # also for lockfs ready
+            - name: LOCKFS_INSTANCE # also used by lockfs ready
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.uid
-          readinessProbe: # not /readyz: there the daemon of the pod before answers until this one has taken over
+          readinessProbe: # not /readyz: the previous pod answers it until this one has taken over
             exec:
               command: [lockfs, ready]
             timeoutSeconds: 5
@@ -93,7 +92,7 @@ spec:
               cpu: 100m
               memory: 128Mi
           securityContext:
-            privileged: true # to mount for other pods
+            privileged: true # needed to share the mount with other pods
           volumeMounts:
             - name: data
               mountPath: /var/lib/lockfs
@@ -108,7 +107,7 @@ spec:
           hostPath:
             path: /var/lib/lockfs
             type: DirectoryOrCreate
-        - name: mounts # the directory above the mount point: a pod could not start on a mount whose daemon was killed
+        - name: mounts # the mount point's parent, because a pod cannot start on a killed daemon's mount
           hostPath:
             path: /run/lockfs
             type: DirectoryOrCreate

@@ -1,6 +1,6 @@
-# A pod that does its work under a lock: of several such pods, one at a time works. It gets the
-# directory of its node through a claim, since the Pod Security level baseline refuses a hostPath in
-# a pod. Each namespace needs a volume and a claim of its own.
+# A pod that works under a lock, so that only one such pod works at a time. It accesses the node's
+# directory through a PersistentVolumeClaim, because the baseline Pod Security level forbids
+# hostPath volumes in pods. Each namespace needs its own volume and claim.
 apiVersion: v1
 kind: PersistentVolume
 metadata:
@@ -9,7 +9,7 @@ spec:
   storageClassName: ""
   accessModes: [ReadWriteMany]
   capacity:
-    storage: 1Mi # required, and without effect
+    storage: 1Mi # required, but ignored
   claimRef:
     namespace: default
     name: locks
@@ -42,8 +42,8 @@ spec:
       volumeMounts:
         - name: locks
           mountPath: /run/lockfs
-          mountPropagation: HostToContainer # a mount that comes later appears here, too
-          readOnly: true # the directory, not the mount in it: without a daemon no file can be made and locked here
+          mountPropagation: HostToContainer # mounts created later also appear here
+          readOnly: true # affects the directory, not the mount: prevents local lock files while no daemon runs
   volumes:
     - name: locks
       persistentVolumeClaim:

@@ -1,4 +1,4 @@
-# Alert rules for lockfs. lockfs help monitoring says how to use them, and which ones to adapt.
+# Alert rules for lockfs. See lockfs help monitoring for how to use them and which ones to tune.
 groups:
   - name: lockfs
     rules:
@@ -8,12 +8,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.instance }} does not answer'
+          summary: '{{ $labels.instance }} is not responding'
           description: >-
-            The daemon or its machine is down, or the network is cut. Files that it has locked stay locked until its session ends.
-            Without a majority of the voting hosts no lock is granted. Start the daemon. If the host is gone for good, run lockfs
-            leave NAME on another one.
-            See the page Before production of the manual.
+            The daemon or its machine is down or unreachable. Its locks stay held until its session
+            expires, and no locks can be granted without a majority of the voters. Start the daemon,
+            or, if the host is permanently gone, run lockfs leave NAME on another host.
+            See "Before production" in the manual.
 
       - alert: LockfsNoLeader
         expr: max by (job) (lockfs_leader_known) == 0
@@ -21,11 +21,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'The cluster {{ $labels.job }} has no leader'
+          summary: 'Cluster {{ $labels.job }} has no leader'
           description: >-
-            A majority of the voting hosts is down or cut off. No lock is granted, and held locks are lost when the sessions end.
-            Start the hosts that lockfs hosts shows as failed.
-            See the page Troubleshooting of the manual.
+            A majority of the voters is down or unreachable. No locks can be granted, and held locks
+            are lost when their sessions expire. Start the hosts that lockfs hosts shows as failed.
+            See "Troubleshooting" in the manual.
 
       - alert: LockfsNoFailureTolerance
         expr: >-
@@ -35,11 +35,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The cluster {{ $labels.job }} tolerates no further failure'
+          summary: 'Cluster {{ $labels.job }} cannot tolerate another failure'
           description: >-
-            The cluster works, but stops if one more voter fails. Do not reboot a voter. Start the voters that lockfs hosts shows as
-            failed or stopped, or add hosts that may vote.
-            See the page Before production of the manual.
+            The cluster is working, but will lose quorum if one more voter fails. Do not reboot any
+            voter. Start the voters that lockfs hosts shows as failed or stopped, or add hosts that
+            can vote.
+            See "Before production" in the manual.
 
       - alert: LockfsHostInJeopardy
         expr: sum by (job, instance) (lockfs_session_state{state=~"jeopardy|lost"}) == 1
@@ -47,22 +48,22 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: '{{ $labels.instance }} has no contact with its cluster'
+          summary: '{{ $labels.instance }} cannot reach its cluster'
           description: >-
-            The host cannot renew its session. It grants no locks, and loses those that it has. Check its network, its disk and the
-            daemon's log.
-            See the page Troubleshooting of the manual.
+            The host cannot renew its session, so it grants no locks and loses the ones it holds.
+            Check its network, its disk and the daemon's log.
+            See "Troubleshooting" in the manual.
 
       - alert: LockfsSessionLost
         expr: increase(lockfs_sessions_lost_total[15m]) > 0
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.instance }} has lost its session, and all its locks'
+          summary: '{{ $labels.instance }} has lost its session and all its locks'
           description: >-
-            The host was cut off, paused or too slow for longer than --session-ttl. Programs that held locks there got errors: check
-            that they run.
-            See the page Before production of the manual.
+            The host was unreachable, paused or overloaded for longer than --session-ttl. Programs
+            that held locks on it received errors, so check that they are still running.
+            See "Before production" in the manual.
 
       - alert: LockfsDiskNearlyFull
         expr: lockfs_disk_left_bytes < 1024 * 1024 * 1024
@@ -70,11 +71,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The disk of {{ $labels.instance }} has room for {{ $value | humanize1024 }}B more'
+          summary: '{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left'
           description: >-
-            At 0 the host refuses new files and values (ENOSPC), as do all hosts if no other voter can lead. Free space on the disk
-            of the data directory.
-            See the page Before production of the manual.
+            When this reaches 0, the host refuses new files and values (ENOSPC), and so do all other
+            hosts if no other voter can become leader. Free up space on the disk that holds the data
+            directory.
+            See "Before production" in the manual.
 
       - alert: LockfsDiskError
         expr: lockfs_disk_error == 1
@@ -83,18 +85,20 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot write its log'
           description: >-
-            The host takes no part in the cluster until its disk works again. The line disk-error of lockfs status has the reason.
-            See the page Before production of the manual.
+            The host cannot participate in the cluster until its disk works again. The disk-error
+            line of lockfs status gives the reason.
+            See "Before production" in the manual.
 
       - alert: LockfsStateDiffers
         expr: lockfs_state_differs > 0
         labels:
           severity: critical
         annotations:
-          summary: 'The state of {{ $labels.instance }} differs from that of another host'
+          summary: 'The state on {{ $labels.instance }} has diverged from another host'
           description: >-
-            Both may grant the same lock. The line differs-from of lockfs status names the other host.
-            See the page Upgrade, backup and recovery of the manual.
+            The two hosts may grant the same lock. The differs-from line of lockfs status names the
+            other host.
+            See "Upgrade, backup and recovery" in the manual.
 
       - alert: LockfsTreeNearlyFull
         expr: >-
@@ -106,23 +110,23 @@ groups:
         annotations:
           summary: 'The tree of {{ $labels.job }} has reached {{ $value | humanizePercentage }} of a limit'
           description: >-
-            From 95% on only root gets new files or larger values (ENOSPC). Remove files that are not needed, or start a host with a
-            higher --max-nodes or --max-bytes.
-            See the page Security, permissions and limits of the manual.
+            At 95%, only root can create files or grow values; other users get ENOSPC. Remove
+            unneeded files, or start a host with a higher --max-nodes or --max-bytes.
+            See "Security, permissions and limits" in the manual.
 
       - alert: LockfsCertificateEnds
         expr: lockfs_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         labels:
           severity: warning
         annotations:
-          summary: 'The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}'
+          summary: 'The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
           description: >-
-            After that the other hosts refuse this one. Make a certificate with lockfs cert host and put it in the place of the old
-            one. The daemon needs no restart.
-            See the page Set up a cluster of the manual.
+            Once it expires, the other hosts will reject this one. Create a new certificate with
+            lockfs cert host and replace the old one. You do not need to restart the daemon.
+            See "Set up a cluster" in the manual.
 
       - alert: LockfsJobNeedsAttention
-        # A host that is cut off still shows old outcomes, so it does not count.
+        # Ignore partitioned hosts, which still report stale outcomes.
         expr: >-
           max by (job, state, uid) (
             lockfs_jobs{state=~"failed|interrupted|overdue"} unless on (job, instance) lockfs_leader_known == 0
@@ -132,42 +136,44 @@ groups:
         annotations:
           summary: 'Scheduled jobs of user {{ $labels.uid }} in {{ $labels.job }}: {{ $value }} {{ $labels.state }}'
           description: >-
-            On any host, lockfs jobs shows which job it is, where it ran and its exit code. The alert clears when the job runs again
-            and succeeds. To retire a job, remove its file.
-            See the page Scripts and cron jobs of the manual.
+            Run lockfs jobs on any host to see which job is affected, where it ran and its exit
+            code. The alert clears when the job next succeeds. To retire a job, remove its file.
+            See "Scripts and cron jobs" in the manual.
 
       - alert: LockfsLongWait
         expr: lockfs_longest_wait_seconds > 3600
         labels:
           severity: info
         annotations:
-          summary: 'A request on {{ $labels.instance }} has waited for {{ $value | humanizeDuration }}'
+          summary: 'A request on {{ $labels.instance }} has been waiting for {{ $value | humanizeDuration }}'
           description: >-
-            The holder of the lock may hang, or the program may wait on purpose. On that host, lockfs ls shows the locks and requests,
-            and lockfs why PATH the holder.
-            See the page Locks of the manual.
+            The lock's holder may be hung, or the wait may be intentional. On that host, run lockfs
+            ls to list the locks and requests, and lockfs why PATH to find the holder.
+            See "Locks" in the manual.
 
       - alert: LockfsDeadlocks
         expr: increase(lockfs_deadlocks_total[1h]) > 0
         labels:
           severity: warning
         annotations:
-          summary: 'Processes on {{ $labels.instance }} got into a deadlock'
+          summary: 'Processes on {{ $labels.instance }} deadlocked'
           description: >-
-            lockfs has ended it: one request got EDEADLK. Programs that take several locks must take them in the same order. lockfs
-            deadlocks shows the files and processes.
-            See the page Locks of the manual.
+            lockfs broke the deadlock by failing one request with EDEADLK. Programs that take
+            several locks must take them in the same order. Run lockfs deadlocks to see the files
+            and processes involved.
+            See "Locks" in the manual.
 
       - alert: LockfsLateKill
         expr: increase(lockfs_fence_late_kills_total[1h]) > 0
         labels:
           severity: critical
         annotations:
-          summary: 'The holder of a fenced lock on {{ $labels.instance }} was not dead in time'
+          summary: 'The holder of a fenced lock on {{ $labels.instance }} was not killed in time'
           description: >-
-            The guard did not see the holder or its writers dead when the lock could pass on, so two holders may have worked at once.
-            The log of that host names the lock and what was alive.
-            See the page Fencing and the watchdog of the manual.
+            The guard could not confirm that the holder and its writers were dead before the lock
+            became available, so two holders may have run at once. That host's log names the lock
+            and what was still running.
+            See "Fencing and the watchdog" in the manual.
 
       - alert: LockfsUpgradeIncomplete
         expr: max by (job) (lockfs_format_level_readable - lockfs_format_level) > 0
@@ -175,8 +181,8 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: 'An older version or a missing host holds the cluster {{ $labels.job }} back'
+          summary: 'An older version or a missing host is blocking the upgrade of cluster {{ $labels.job }}'
           description: >-
-            Some hosts have a version of lockfs that can do more than the cluster allows. lockfs upgrade names the hosts that are in
-            the way.
-            See the page Upgrade, backup and recovery of the manual.
+            Some hosts run a version of lockfs that supports a higher format level than the cluster
+            uses. Run lockfs upgrade to see which hosts are blocking it.
+            See "Upgrade, backup and recovery" in the manual.

@@ -79,12 +79,13 @@ tests:
               instance: 10.0.0.2:7422
               job: lockfs
             exp_annotations:
-                summary: '10.0.0.2:7422 does not answer'
+                summary: '10.0.0.2:7422 is not responding'
                 description: >-
-                  The daemon or its machine is down, or the network is cut. Files that it has locked stay locked until its session ends.
-                  Without a majority of the voting hosts no lock is granted. Start the daemon. If the host is gone for good, run lockfs
-                  leave NAME on another one.
-                  See the page Before production of the manual.
+                  The daemon or its machine is down or unreachable. Its locks stay held until its
+                  session expires, and no locks can be granted without a majority of the voters.
+                  Start the daemon, or, if the host is permanently gone, run lockfs leave NAME on
+                  another host.
+                  See "Before production" in the manual.
 
   - name: LockfsNoLeader
     interval: 1m
@@ -101,11 +102,12 @@ tests:
               severity: critical
               job: lockfs
             exp_annotations:
-                summary: 'The cluster lockfs has no leader'
+                summary: 'Cluster lockfs has no leader'
                 description: >-
-                  A majority of the voting hosts is down or cut off. No lock is granted, and held locks are lost when the sessions end.
-                  Start the hosts that lockfs hosts shows as failed.
-                  See the page Troubleshooting of the manual.
+                  A majority of the voters is down or unreachable. No locks can be granted, and held
+                  locks are lost when their sessions expire. Start the hosts that lockfs hosts shows
+                  as failed.
+                  See "Troubleshooting" in the manual.
 
   - name: LockfsNoFailureTolerance
     interval: 1m
@@ -122,11 +124,12 @@ tests:
               severity: warning
               job: lockfs
             exp_annotations:
-                summary: 'The cluster lockfs tolerates no further failure'
+                summary: 'Cluster lockfs cannot tolerate another failure'
                 description: >-
-                  The cluster works, but stops if one more voter fails. Do not reboot a voter. Start the voters that lockfs hosts shows as
-                  failed or stopped, or add hosts that may vote.
-                  See the page Before production of the manual.
+                  The cluster is working, but will lose quorum if one more voter fails. Do not
+                  reboot any voter. Start the voters that lockfs hosts shows as failed or stopped,
+                  or add hosts that can vote.
+                  See "Before production" in the manual.
 
   - name: LockfsHostInJeopardy
     interval: 1m
@@ -146,11 +149,11 @@ tests:
               instance: 10.0.0.2:7422
               job: lockfs
             exp_annotations:
-                summary: '10.0.0.2:7422 has no contact with its cluster'
+                summary: '10.0.0.2:7422 cannot reach its cluster'
                 description: >-
-                  The host cannot renew its session. It grants no locks, and loses those that it has. Check its network, its disk and the
-                  daemon's log.
-                  See the page Troubleshooting of the manual.
+                  The host cannot renew its session, so it grants no locks and loses the ones it
+                  holds. Check its network, its disk and the daemon's log.
+                  See "Troubleshooting" in the manual.
 
   - name: LockfsSessionLost
     interval: 1m
@@ -166,11 +169,12 @@ tests:
               instance: 10.0.0.2:7422
               job: lockfs
             exp_annotations:
-                summary: '10.0.0.2:7422 has lost its session, and all its locks'
+                summary: '10.0.0.2:7422 has lost its session and all its locks'
                 description: >-
-                  The host was cut off, paused or too slow for longer than --session-ttl. Programs that held locks there got errors: check
-                  that they run.
-                  See the page Before production of the manual.
+                  The host was unreachable, paused or overloaded for longer than --session-ttl.
+                  Programs that held locks on it received errors, so check that they are still
+                  running.
+                  See "Before production" in the manual.
 
   - name: LockfsDiskNearlyFull
     interval: 1m
@@ -186,11 +190,12 @@ tests:
               instance: 10.0.0.2:7422
               job: lockfs
             exp_annotations:
-                summary: 'The disk of 10.0.0.2:7422 has room for 512MiB more'
+                summary: '10.0.0.2:7422 has 512MiB of disk space left'
                 description: >-
-                  At 0 the host refuses new files and values (ENOSPC), as do all hosts if no other voter can lead. Free space on the disk
-                  of the data directory.
-                  See the page Before production of the manual.
+                  When this reaches 0, the host refuses new files and values (ENOSPC), and so do all
+                  other hosts if no other voter can become leader. Free up space on the disk that
+                  holds the data directory.
+                  See "Before production" in the manual.
 
   - name: LockfsDiskError
     interval: 1m
@@ -208,8 +213,9 @@ tests:
             exp_annotations:
                 summary: '10.0.0.2:7422 cannot write its log'
                 description: >-
-                  The host takes no part in the cluster until its disk works again. The line disk-error of lockfs status has the reason.
-                  See the page Before production of the manual.
+                  The host cannot participate in the cluster until its disk works again. The
+                  disk-error line of lockfs status gives the reason.
+                  See "Before production" in the manual.
 
   - name: LockfsStateDiffers
     interval: 1m
@@ -227,10 +233,11 @@ tests:
               instance: 10.0.0.2:7422
               job: lockfs
             exp_annotations:
-                summary: 'The state of 10.0.0.2:7422 differs from that of another host'
+                summary: 'The state on 10.0.0.2:7422 has diverged from another host'
                 description: >-
-                  Both may grant the same lock. The line differs-from of lockfs status names the other host.
-                  See the page Upgrade, backup and recovery of the manual.
+                  The two hosts may grant the same lock. The differs-from line of lockfs status
+                  names the other host.
+                  See "Upgrade, backup and recovery" in the manual.
 
   - name: LockfsTreeNearlyFull
     interval: 1m
@@ -253,9 +260,9 @@ tests:
             exp_annotations:
                 summary: 'The tree of lockfs has reached 95% of a limit'
                 description: >-
-                  From 95% on only root gets new files or larger values (ENOSPC). Remove files that are not needed, or start a host with a
-                  higher --max-nodes or --max-bytes.
-                  See the page Security, permissions and limits of the manual.
+                  At 95%, only root can create files or grow values; other users get ENOSPC. Remove
+                  unneeded files, or start a host with a higher --max-nodes or --max-bytes.
+                  See "Security, permissions and limits" in the manual.
 
   - name: LockfsCertificateEnds
     interval: 1m
@@ -271,11 +278,12 @@ tests:
               instance: 10.0.0.2:7422
               job: lockfs
             exp_annotations:
-                summary: 'The certificate of 10.0.0.2:7422 ends in 10d 0h 0m 0s'
+                summary: 'The certificate of 10.0.0.2:7422 expires in 10d 0h 0m 0s'
                 description: >-
-                  After that the other hosts refuse this one. Make a certificate with lockfs cert host and put it in the place of the old
-                  one. The daemon needs no restart.
-                  See the page Set up a cluster of the manual.
+                  Once it expires, the other hosts will reject this one. Create a new certificate
+                  with lockfs cert host and replace the old one. You do not need to restart the
+                  daemon.
+                  See "Set up a cluster" in the manual.
 
   - name: LockfsJobNeedsAttention fires for each bad state, and clears although a host that is cut off lags behind
     interval: 1m
@@ -306,9 +314,10 @@ tests:
             exp_annotations:
                 summary: 'Scheduled jobs of user 0 in lockfs: 1 failed'
                 description: >-
-                  On any host, lockfs jobs shows which job it is, where it ran and its exit code. The alert clears when the job runs again
-                  and succeeds. To retire a job, remove its file.
-                  See the page Scripts and cron jobs of the manual.
+                  Run lockfs jobs on any host to see which job is affected, where it ran and its
+                  exit code. The alert clears when the job next succeeds. To retire a job, remove
+                  its file.
+                  See "Scripts and cron jobs" in the manual.
       - eval_time: 1m
         alertname: LockfsJobNeedsAttention
         exp_alerts:
@@ -320,9 +329,10 @@ tests:
             exp_annotations:
                 summary: 'Scheduled jobs of user 0 in lockfs: 1 interrupted'
                 description: >-
-                  On any host, lockfs jobs shows which job it is, where it ran and its exit code. The alert clears when the job runs again
-                  and succeeds. To retire a job, remove its file.
-                  See the page Scripts and cron jobs of the manual.
+                  Run lockfs jobs on any host to see which job is affected, where it ran and its
+                  exit code. The alert clears when the job next succeeds. To retire a job, remove
+                  its file.
+                  See "Scripts and cron jobs" in the manual.
       - eval_time: 2m
         alertname: LockfsJobNeedsAttention
         exp_alerts:
@@ -334,9 +344,10 @@ tests:
             exp_annotations:
                 summary: 'Scheduled jobs of user 0 in lockfs: 1 overdue'
                 description: >-
-                  On any host, lockfs jobs shows which job it is, where it ran and its exit code. The alert clears when the job runs again
-                  and succeeds. To retire a job, remove its file.
-                  See the page Scripts and cron jobs of the manual.
+                  Run lockfs jobs on any host to see which job is affected, where it ran and its
+                  exit code. The alert clears when the job next succeeds. To retire a job, remove
+                  its file.
+                  See "Scripts and cron jobs" in the manual.
       - eval_time: 3m
         alertname: LockfsJobNeedsAttention
 
@@ -354,11 +365,11 @@ tests:
               instance: 10.0.0.2:7422
               job: lockfs
             exp_annotations:
-                summary: 'A request on 10.0.0.2:7422 has waited for 2h 0m 0s'
+                summary: 'A request on 10.0.0.2:7422 has been waiting for 2h 0m 0s'
                 description: >-
-                  The holder of the lock may hang, or the program may wait on purpose. On that host, lockfs ls shows the locks and requests,
-                  and lockfs why PATH the holder.
-                  See the page Locks of the manual.
+                  The lock's holder may be hung, or the wait may be intentional. On that host, run
+                  lockfs ls to list the locks and requests, and lockfs why PATH to find the holder.
+                  See "Locks" in the manual.
 
   - name: LockfsDeadlocks
     interval: 1m
@@ -374,11 +385,12 @@ tests:
               instance: 10.0.0.2:7422
               job: lockfs
             exp_annotations:
-                summary: 'Processes on 10.0.0.2:7422 got into a deadlock'
+                summary: 'Processes on 10.0.0.2:7422 deadlocked'
                 description: >-
-                  lockfs has ended it: one request got EDEADLK. Programs that take several locks must take them in the same order. lockfs
-                  deadlocks shows the files and processes.
-                  See the page Locks of the manual.
+                  lockfs broke the deadlock by failing one request with EDEADLK. Programs that take
+                  several locks must take them in the same order. Run lockfs deadlocks to see the
+                  files and processes involved.
+                  See "Locks" in the manual.
 
   - name: LockfsLateKill
     interval: 1m
@@ -396,11 +408,12 @@ tests:
               instance: 10.0.0.2:7422
               job: lockfs
             exp_annotations:
-                summary: 'The holder of a fenced lock on 10.0.0.2:7422 was not dead in time'
+                summary: 'The holder of a fenced lock on 10.0.0.2:7422 was not killed in time'
                 description: >-
-                  The guard did not see the holder or its writers dead when the lock could pass on, so two holders may have worked at once.
-                  The log of that host names the lock and what was alive.
-                  See the page Fencing and the watchdog of the manual.
+                  The guard could not confirm that the holder and its writers were dead before the
+                  lock became available, so two holders may have run at once. That host's log names
+                  the lock and what was still running.
+                  See "Fencing and the watchdog" in the manual.
 
   - name: LockfsUpgradeIncomplete
     interval: 1m
@@ -417,8 +430,8 @@ tests:
               severity: info
               job: lockfs
             exp_annotations:
-                summary: 'An older version or a missing host holds the cluster lockfs back'
+                summary: 'An older version or a missing host is blocking the upgrade of cluster lockfs'
                 description: >-
-                  Some hosts have a version of lockfs that can do more than the cluster allows. lockfs upgrade names the hosts that are in
-                  the way.
-                  See the page Upgrade, backup and recovery of the manual.
+                  Some hosts run a version of lockfs that supports a higher format level than the
+                  cluster uses. Run lockfs upgrade to see which hosts are blocking it.
+                  See "Upgrade, backup and recovery" in the manual.

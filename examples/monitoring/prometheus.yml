@@ -1,5 +1,5 @@
-# A configuration of Prometheus for one cluster of lockfs. Each daemon needs --http with an address
-# that Prometheus reaches.
+# A Prometheus configuration for one lockfs cluster. Start each daemon with an --http address that
+# Prometheus can reach.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
@@ -8,7 +8,7 @@ rule_files:
   - alerts.yml
 
 scrape_configs:
-  - job_name: lockfs # another cluster gets a job of its own, whose name begins with lockfs too
+  - job_name: lockfs # give each cluster its own job, with a name that starts with lockfs
     static_configs:
       - targets:
           - 10.0.0.1:7422

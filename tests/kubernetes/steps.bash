@@ -72,7 +72,7 @@ test_boot() {
 # type_section FIRST NEXT runs all commands of the page from one heading to the next.
 type_section() { on timeout 600 bash -ec "$(sed -n "/^## $1/,/^## $2/p" $page | sed -n '/^```sh/,/^```$/p' | grep -v '^```')"; }
 
-test_install() { prints 'the job runs' type_section 'Start it' What; }
+test_install() { prints 'the job runs' type_section Deploy What; }
 
 test_update() { keeps_lock replaces_daemon add_argument --max-waiters=1000; }
 
@@ -114,7 +114,7 @@ secret() { on lockfs status $locks | awk '$1 == "secret" {print $2}' | grep .; }
 test_new_secret() {
 	local before
 	before=$(secret)
-	keeps_lock replaces_daemon type_section 'Change the secret' NONE
+	keeps_lock replaces_daemon type_section 'Rotate the secret' NONE
 	[[ $(secret) != "$before" && $(secret) != *,* ]]
 }
 

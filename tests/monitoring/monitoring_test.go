@@ -51,7 +51,7 @@ func TestAlerts(t *testing.T) {
 
 	titles := manualTitles(t)
 	tests := readExample(t, "alerts_test.yml")
-	page := regexp.MustCompile(`See the page ([^.]+) of the manual`)
+	page := regexp.MustCompile(`See "([^"]+)" in the manual`)
 	alerts := strings.Split(readExample(t, "alerts.yml"), "- alert: ")[1:]
 	if len(alerts) == 0 {
 		t.Fatal("there are no alerts")

@@ -1,9 +1,9 @@
 #!/bin/sh
-# Runs when the files of a package are in place. It starts no daemon. After an upgrade the installed
-# version takes over from the running daemon, and no program loses a lock.
+# Runs after the package's files are installed. It never starts a daemon. After an upgrade, the new
+# version takes over from the running daemon, and programs keep their locks.
 #
-# dpkg calls it with "configure" and the version before, if there was one; rpm with the number of
-# versions that are installed by then.
+# dpkg passes "configure" and the previous version, if any. rpm passes the number of installed
+# versions.
 set -e
 case "$1:$2" in
 configure:?* | [2-9]:*) upgraded=yes ;;
@@ -14,7 +14,7 @@ esac
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload || true
 fi
-# A version without locks.mount has enabled the service for the boot only.
+# Versions that predate locks.mount enabled the service only for multi-user.target.
 if [ "$(systemctl is-enabled lockfs.service 2>/dev/null)" = enabled ]; then
 	systemctl --quiet enable lockfs.service || true
 fi

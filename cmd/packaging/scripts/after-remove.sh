@@ -1,8 +1,8 @@
 #!/bin/sh
-# Runs after the files of a package were removed. The log, the snapshots and the identity of this
-# host stay in /var/lib/lockfs until the package is purged, which only dpkg can do. So do the secret
-# and the settings of lockfs invite and join. A purge fails while a daemon uses them, and can then
-# be repeated.
+# Runs after the package's files are removed. The log, snapshots and host identity remain in
+# /var/lib/lockfs until the package is purged, which only dpkg supports. The secret and the settings
+# from lockfs invite and join are kept until then too. A purge fails while a daemon is using them;
+# stop the daemon and purge again.
 set -e
 data=/var/lib/lockfs
 [ "$1" != purge ] || rm -f /etc/systemd/system/multi-user.target.wants/lockfs.service \

@@ -1,8 +1,8 @@
 #!/bin/sh
-# Runs before the files of a package are removed, and before an upgrade, when it does nothing.
-# It stops the service, which stays enabled for the next installation.
+# Runs before the package's files are removed. It stops the service, but leaves it enabled in case
+# the package is reinstalled. It does nothing during an upgrade.
 #
-# dpkg calls it with "remove" or another word; rpm with the number of versions that stay installed.
+# dpkg passes "remove" or another action. rpm passes the number of versions that remain installed.
 set -e
 case "$1" in
 remove | 0) ;;
