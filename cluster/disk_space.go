@@ -37,7 +37,7 @@ func (r *diskRoom) check() error {
 	if now := int64(time.Since(r.start)); now >= r.askAgain.Load() {
 		left, err := r.data.SpaceLeft()
 		if err != nil {
-			return fmt.Errorf("lockfs: ask for the room left in %s: %w", r.config.Dir, err)
+			return fmt.Errorf("lockfs: check the free space in %s: %w", r.config.Dir, err)
 		}
 		if r.config.isDiskFull != nil && r.config.isDiskFull() {
 			left = 0
@@ -53,10 +53,10 @@ func (r *diskRoom) check() error {
 		return fmt.Errorf("lockfs: %w: %w", storage.ErrNoSpace, err)
 	}
 	if r.leaderFull.Load() {
-		return fmt.Errorf("lockfs: %w: that of the host that leads; free some room there", storage.ErrNoSpace)
+		return fmt.Errorf("lockfs: %w: on the leader; free some space there", storage.ErrNoSpace)
 	}
 	if left := r.left.Load(); left <= 0 {
-		return fmt.Errorf("lockfs: %w: %s needs %d MiB more; free some room there", storage.ErrNoSpace, r.config.Dir, (-left>>20)+1)
+		return fmt.Errorf("lockfs: %w: %s needs %d MiB more; free some space there", storage.ErrNoSpace, r.config.Dir, (-left>>20)+1)
 	}
 	return nil
 }
@@ -96,10 +96,10 @@ func (r *diskReporter) report(others []gossip.Member) {
 		switch {
 		case slices.Contains(r.full, name):
 		case name == own:
-			r.roster.log.Warn("the disk of the data directory is full: new files and larger values are refused here, and on all hosts while this one leads; "+
-				"free some room", "dir", r.roster.config.Dir)
+			r.roster.log.Warn("the disk of the data directory is full: new files and larger values are refused here, and on all hosts while this one is the leader; "+
+				"free some space", "dir", r.roster.config.Dir)
 		default:
-			r.roster.log.Warn("the disk of another host is full: new files and larger values are refused there, and here if it leads", "host", name)
+			r.roster.log.Warn("the disk of another host is full: new files and larger values are refused there, and here if it is the leader", "host", name)
 		}
 	}
 	for _, name := range r.full {

@@ -73,7 +73,7 @@ func (u *upgrader) askFormatLevel(ctx context.Context) FormatLevel {
 				p.Version, p.Reads = printable(st.Version), max(st.Reads, state.FirstLevel)
 				p.Running = time.Duration(st.Running).Seconds()
 			} else {
-				u.log.Debug("a member does not say which program it runs", "host", h.Name, "err", err)
+				u.log.Debug("a member does not report its version", "host", h.Name, "err", err)
 			}
 			mu.Lock()
 			defer mu.Unlock()
@@ -151,7 +151,7 @@ func (u *upgrader) raiseLevel(ctx context.Context, now bool) error {
 	if err := u.membership.proposeLevel(f.Next); err != nil {
 		return err
 	}
-	u.log.Info("raised the format level of the cluster: no host can go back to a version of lockfs that does not read it", "level", f.Next)
+	u.log.Info("raised the format level of the cluster: hosts can no longer be downgraded to a version of lockfs that does not read it", "level", f.Next)
 	return nil
 }
 

@@ -36,7 +36,7 @@ func (n *Node) PrepareForNextRun() {
 	if s := n.data.Stats(); s.LastIndex > s.SnapshotIndex+maxRepeatedEntries ||
 		s.LogBytes > maxRepeatedBytes {
 		if err := n.replica.takeSnapshot(); err != nil {
-			n.log.Info("no snapshot could be taken before the take-over, which may take longer", "err", err)
+			n.log.Info("could not take a snapshot before the reload, so the reload may take longer", "err", err)
 		}
 	}
 	n.keeper.transferLeadership()

@@ -24,9 +24,9 @@ func (s *service) Admit(ctx context.Context, req *clusterpb.AdmitRequest) (*clus
 	}
 	if s.node.Identity().Cluster == "" {
 		if req.Cluster != "" && !s.node.creator.deferCreation(req) {
-			return &clusterpb.AdmitAnswer{Error: refusal(clusterpb.ErrorKind_OTHER_CLUSTER, "this host creates a cluster itself")}, nil
+			return &clusterpb.AdmitAnswer{Error: refusal(clusterpb.ErrorKind_OTHER_CLUSTER, "this host is creating a cluster itself")}, nil
 		}
-		return &clusterpb.AdmitAnswer{Error: refusal(clusterpb.ErrorKind_NOT_FOUNDED, "this host waits to join a cluster itself")}, nil
+		return &clusterpb.AdmitAnswer{Error: refusal(clusterpb.ErrorKind_NOT_FOUNDED, "this host is itself waiting to join a cluster")}, nil
 	}
 	return s.node.membership.admit(ctx, req), nil
 }

@@ -148,7 +148,7 @@ func explainJoinDial(address string, err error) error {
 	case refused.Code == wire.Certificate, refused.Code == wire.NoTLS:
 		return &kindError{ErrRefused, "the host at " + address + " does not have the secret of the invitation" + inviteAgain}
 	case refused.Code == wire.OtherCluster:
-		return &kindError{ErrRefused, "the host at " + address + " belongs to another cluster than that of the invitation" + inviteAgain}
+		return &kindError{ErrRefused, "the host at " + address + " belongs to a different cluster from the one in the invitation" + inviteAgain}
 	}
 	return &kindError{ErrRefused, refused.Error()}
 }
@@ -160,11 +160,11 @@ func (c Config) checkIsNoCopy(ctx context.Context, port *wire.Port, self Returne
 		switch {
 		case h.Host != self.ID || h.Address == self.Address:
 		case h.Name != c.Name && h.Address != cmp.Or(c.Advertise, c.Bind):
-			return &kindError{ErrCopied, fmt.Sprintf("the data directory is that of the host %s at %s; if this machine is a copy of it, "+
-				"give --reset to join as a new host; if it takes its place, give --name %[1]s", printable(h.Name), printable(h.Address))}
+			return &kindError{ErrCopied, fmt.Sprintf("the data directory belongs to the host %s at %s; if this machine is a copy of it, "+
+				"pass --reset to join as a new host; if it replaces it, pass --name %[1]s", printable(h.Name), printable(h.Address))}
 		case c.runsAt(ctx, port, h.Host, h.Address):
-			return &kindError{ErrCopied, fmt.Sprintf("the data directory is a copy of that of the host %s, which runs at %s; "+
-				"give --reset to join as a new host", printable(h.Name), printable(h.Address))}
+			return &kindError{ErrCopied, fmt.Sprintf("the data directory is a copy of the one on the host %s, which is running at %s; "+
+				"pass --reset to join as a new host", printable(h.Name), printable(h.Address))}
 		}
 	}
 	return nil
@@ -175,7 +175,7 @@ func (c Config) checkJoinsAs(self Returner, members *clusterpb.HostsAnswer) erro
 	id := self.ID
 	if id != "" && !self.MayBeAbsent &&
 		!slices.ContainsFunc(members.Hosts, func(h *clusterpb.HostStatus) bool { return h.Host == id }) {
-		return &kindError{ErrRemoved, "this host left that cluster or was removed from it; give --reset to join as a new host"}
+		return &kindError{ErrRemoved, "this host left that cluster or was removed from it; pass --reset to join as a new host"}
 	}
 	for _, h := range members.Hosts {
 		if h.Name == c.Name && h.Host != id && !h.Transient { // else the daemon waits for the name
@@ -194,7 +194,7 @@ func (c Config) checkOwnPorts(ctx context.Context, port *wire.Port, members []st
 	}
 	if own.IP.IsLoopback() && slices.ContainsFunc(members, isRemoteAddress) {
 		return &kindError{ErrRefused, fmt.Sprintf("the other hosts cannot connect to the loopback address %s; "+
-			"give another --address, or change the setting bind", own.IP)}
+			"pass a different --address, or change the bind setting", own.IP)}
 	}
 	gossip, err := net.ResolveTCPAddr("tcp", c.Gossip)
 	if err != nil {
@@ -215,7 +215,7 @@ func (c Config) checkOwnPorts(ctx context.Context, port *wire.Port, members []st
 			defer l.Close()
 		}
 		if err := checkReachable(ctx, port, members, p.reached); err != nil {
-			return fmt.Errorf("TCP port %s of this host: %w; open it in the firewalls, or give another --address", p.reached, err)
+			return fmt.Errorf("TCP port %s of this host: %w; open it in the firewalls, or pass a different --address", p.reached, err)
 		}
 	}
 	return nil

@@ -15,8 +15,8 @@ import (
 // at the old address. Silence proves nothing, so it then waits until the earlier session has ended.
 
 // copiedHostText is the message for a host that runs already, at an address.
-const copiedHostText = "the host that has its host id runs already, at %s: one of the two data directories is " +
-	"a copy of the other; let the copy join as a new host, with --reset"
+const copiedHostText = "a host with the same host id is already running, at %s: one of the two data directories " +
+	"is a copy of the other; let the copy join as a new host, with --reset"
 
 // checkMove returns an error if a member must not be admitted at a new address, or not yet. One
 // daemon that can be reached under both addresses is no clone: at the old address it names the new

@@ -98,7 +98,7 @@ func (l *leaver) checkMajority() error {
 	}
 	slices.Sort(missing)
 	return &kindError{replication.ErrQuorum, fmt.Sprintf("no majority of the %d voters answers, and only a majority can remove a host; "+
-		"missing: %s; start them or, if they are gone for good, make a new cluster with lockfs snapshot save and restore",
+		"missing: %s; start them or, if they are permanently lost, make a new cluster with lockfs snapshot save and restore",
 		len(voters), strings.Join(missing, ", "))}
 }
 

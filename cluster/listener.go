@@ -50,7 +50,7 @@ func (c Config) listen() (*listenPort, error) {
 	if s.ip.IsUnspecified() {
 		l.Close()
 		return nil, fmt.Errorf("listen on %s: other hosts cannot reach %s; "+
-			"name an address that they can with --advertise ADDR:PORT", bind, s.advertise)
+			"pass an address that they can reach with --advertise ADDR:PORT", bind, s.advertise)
 	}
 	return s, nil
 }
@@ -60,25 +60,25 @@ func (c Config) listen() (*listenPort, error) {
 func listenError(at, flag string, err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return &kindError{ErrInUse, fmt.Sprintf("listen on %s: another program has this port, perhaps another lockfs daemon; "+
-			"use that one's mount, or name another port with %s ADDR:PORT (port 0: any that is free)", at, flag)}
+		return &kindError{ErrInUse, fmt.Sprintf("listen on %s: another program is using this port, perhaps another lockfs daemon; "+
+			"use that one's mount, or choose another port with %s ADDR:PORT (port 0 picks a free one)", at, flag)}
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return &kindError{ErrNoAddress, fmt.Sprintf("listen on %s: this machine has no such address; name one of its own with %s ADDR:PORT", at, flag)}
+		return &kindError{ErrNoAddress, fmt.Sprintf("listen on %s: this machine has no such address; pass one of its own with %s ADDR:PORT", at, flag)}
 	case errors.Is(err, syscall.EACCES):
-		return fmt.Errorf("listen on %s: not permitted; name a port above 1023 with %s ADDR:PORT", at, flag)
+		return fmt.Errorf("listen on %s: not permitted; choose a port above 1023 with %s ADDR:PORT", at, flag)
 	}
 	if name := (*net.DNSError)(nil); errors.As(err, &name) {
-		return &kindError{ErrNoAddress, fmt.Sprintf("listen on %s: the name %s is not known (%s); name an address of this machine with %s ADDR:PORT",
+		return &kindError{ErrNoAddress, fmt.Sprintf("listen on %s: the name %s does not resolve (%s); pass an address of this machine with %s ADDR:PORT",
 			at, name.Name, name.Err, flag)}
 	}
-	return fmt.Errorf("listen on %s: %w; name an address and port with %s ADDR:PORT", at, err, flag)
+	return fmt.Errorf("listen on %s: %w; pass an address and port with %s ADDR:PORT", at, err, flag)
 }
 
 // listenGossip opens the port of gossip. It returns nil if this host takes no part in gossip.
 func (c Config) listenGossip(l *listenPort) (*gossip.Gossip, error) {
 	if c.Gossip == "" {
 		if len(c.Join) > 0 {
-			return nil, fmt.Errorf("to join others by gossip this host needs an address for it; name one with --gossip ADDR:PORT")
+			return nil, fmt.Errorf("this host needs a gossip address to join others; pass one with --gossip ADDR:PORT")
 		}
 		return nil, nil
 	}

@@ -159,7 +159,7 @@ func (h *localHost) fail(err error) {
 	if h.err == nil {
 		h.err = err
 		close(h.failed)
-		h.log.Error("this host stops", "err", err)
+		h.log.Error("this host is stopping", "err", err)
 	}
 }
 

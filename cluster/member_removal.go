@@ -61,7 +61,7 @@ func (m *membership) findHostToRemove(from string, req *clusterpb.LeaveRequest) 
 	isMember := m.roster.isMember(id)
 	switch {
 	case !req.Operator && from != id:
-		return "", errors.New("a host that leaves asks for itself")
+		return "", errors.New("a host can only ask to leave on its own behalf")
 	case !isMember && req.Host == "":
 		return "", &kindError{replication.ErrUnknown, fmt.Sprintf("no host of the cluster has the name %q; see lockfs hosts",
 			printable(req.Name))}

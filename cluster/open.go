@@ -69,7 +69,7 @@ func open(c Config) (_ *Node, err error) {
 			return nil, err
 		}
 		if to != "" {
-			c.Logger.Info("starting as a new host, as --reset asks", "old data", to)
+			c.Logger.Info("starting as a new host, as requested by --reset", "old data", to)
 		}
 	}
 	if dir.IsNew() {
@@ -77,7 +77,7 @@ func open(c Config) (_ *Node, err error) {
 			return nil, err
 		}
 		if c.joins == "" && !c.awaitsCluster() {
-			c.Logger.Info("created a cluster of this host alone; it shares no locks with other hosts until lockfs invite or lockfs join")
+			c.Logger.Info("created a single-host cluster; it shares no locks with other hosts until lockfs invite or lockfs join")
 		}
 	}
 	return openNode(c, dir, listener, g)
@@ -157,6 +157,6 @@ func (c Config) checkClusterID(own string) error {
 	if own == "" || c.ClusterID == "" || own == c.ClusterID {
 		return nil
 	}
-	return &kindError{ErrRefused, fmt.Sprintf("this host belongs to the cluster %s, but the setting cluster-id names %s; to join that one "+
-		"use lockfs join --reset or lockfs mount --reset; to keep the present one, as after a restore, remove the setting", own, c.ClusterID)}
+	return &kindError{ErrRefused, fmt.Sprintf("this host belongs to the cluster %s, but the cluster-id setting names %s; to join that one use "+
+		"lockfs join --reset or lockfs mount --reset; to keep the current one, for example after a restore, remove the setting", own, c.ClusterID)}
 }

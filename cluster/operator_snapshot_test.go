@@ -124,7 +124,7 @@ func TestRestoreIsRefused(t *testing.T) {
 	must(t, os.WriteFile(filepath.Join(foreign, "thesis.tex"), nil, 0o600))
 	broken := t.TempDir()
 	must(t, os.Mkdir(filepath.Join(broken, logName), 0o700))
-	for dir, word := range map[string]string{used: "data directory already", foreign: "thesis.tex", broken: logName} {
+	for dir, word := range map[string]string{used: "already a host's data directory", foreign: "thesis.tex", broken: logName} {
 		before := fingerprint(t, dir)
 		err := storage.Restore(dir, "", bytes.NewReader(b))
 		if err == nil || !strings.Contains(err.Error(), word) {
@@ -160,7 +160,7 @@ func TestRestoreCutOff(t *testing.T) {
 			copyDir(t, whole, dir)
 			must(t, os.WriteFile(filepath.Join(dir, "restore.tmp"), nil, 0o600))
 			must(t, undo(dir))
-			refused(t, testConfig(t, dir), "cut off", "restore it again")
+			refused(t, testConfig(t, dir), "interrupted", "restore it again")
 			must(t, storage.Restore(dir, "", bytes.NewReader(b)))
 			start(t, testConfig(t, dir))
 		})

@@ -46,7 +46,7 @@ func (r *roster) updateGossip() {
 	}
 	r.goroutines.Go(func() {
 		if err := r.gossip.UpdateSelf(r.gossipMember()); err != nil {
-			r.log.Debug("cannot tell gossip of a change of this host", "err", err)
+			r.log.Debug("cannot announce a change to this host by gossip", "err", err)
 		}
 	})
 }

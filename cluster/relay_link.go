@@ -26,7 +26,7 @@ const searchPausePerHost = 200 * time.Microsecond
 
 var (
 	errReferred   = errors.New("the host is full, or has no contact with a leader")
-	errNotRelayed = errors.New("this host needs no relay any more")
+	errNotRelayed = errors.New("this host no longer needs a relay")
 )
 
 // followRelays follows one relay after another, until this host needs none or stops.
@@ -102,7 +102,7 @@ func (u *uplink) logLinkEnd(relayID string, err error) {
 	u.relayChanges.Add(1)
 	if unlogged, due := u.rateLog.IsDue("relay " + relayID); due {
 		h, _ := u.replica.view().Host(relayID)
-		u.log.Info("this host looks for another relay", "relay", cmp.Or(h.Name, relayID), "reason", err, "unlogged", unlogged)
+		u.log.Info("this host is looking for another relay", "relay", cmp.Or(h.Name, relayID), "reason", err, "unlogged", unlogged)
 	}
 }
 

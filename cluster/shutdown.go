@@ -40,7 +40,7 @@ func (n *Node) Close() error {
 	}
 	if r.raft != nil {
 		if !endsWithin(closeTimeout, r.router.Close) {
-			n.log.Warn("the disk does not answer: stopping all the same", "dir", n.config.Dir)
+			n.log.Warn("the disk does not answer: stopping anyway", "dir", n.config.Dir)
 		}
 		shutdown := r.raft.Shutdown(closeTimeout)
 		r.trans.Close()

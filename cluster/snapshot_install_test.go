@@ -121,7 +121,7 @@ func TestStalledSnapshot(t *testing.T) {
 	broken := make(chan struct{}, 1)
 	c := newTestCluster(t, 2, testOptions{config: func(_ int, c *Config) {
 		c.snapshotStall = 100 * time.Millisecond
-		c.Logger = slog.New(messageWatcher{c.Logger.Handler(), "the leader's snapshot is broken off", broken})
+		c.Logger = slog.New(messageWatcher{c.Logger.Handler(), "the transfer of the leader's snapshot was interrupted", broken})
 	}})
 	w := newWriter(c)
 	w.files(50)

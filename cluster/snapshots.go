@@ -58,7 +58,7 @@ func (n *Node) disconnectLeader(reason string) {
 
 // disconnect breaks the connections with a host whose snapshot is not to continue.
 func (n *Node) disconnect(sender raft.ServerID, reason string) {
-	n.rateLog.Warn("snapshot "+reason, "the leader's snapshot is broken off", "from", n.roster.nameOf(sender), "reason", reason)
+	n.rateLog.Warn("snapshot "+reason, "the transfer of the leader's snapshot was interrupted", "from", n.roster.nameOf(sender), "reason", reason)
 	n.roster.port.Drop(string(sender))
 }
 

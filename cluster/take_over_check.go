@@ -65,16 +65,16 @@ func CheckNextRun(ctx context.Context, config Config, running RunningHost, view 
 		}
 	}
 	if isNew && c.Advertise != "" && len(others) > 0 && !listensAt(c.Bind, own) {
-		return &kindError{ErrRefused, fmt.Sprintf("--advertise %s: this host does not listen there (--bind %s), so a reload cannot "+
-			"tell whether the address leads to it; if it does, stop the daemon and start it again", address, c.Bind)}
+		return &kindError{ErrRefused, fmt.Sprintf("--advertise %s: this host does not listen there (--bind %s), so a reload "+
+			"cannot tell whether the address leads to it; if it does, restart the daemon", address, c.Bind)}
 	}
 	if own.IP.IsLoopback() && slices.ContainsFunc(others, isRemoteAddress) {
-		return &kindError{ErrRefused, fmt.Sprintf("%s %s: the other hosts of the cluster cannot connect "+
-			"to a loopback address; give an address that they reach", flag, address)}
+		return &kindError{ErrRefused, fmt.Sprintf("%s %s: the other hosts of the cluster cannot connect to "+
+			"a loopback address; use an address that they can reach", flag, address)}
 	}
 	if g, err := net.ResolveUDPAddr("udp", c.Gossip); err == nil && g.IP.IsLoopback() && slices.ContainsFunc(others, isRemoteAddress) {
 		return &kindError{ErrRefused, fmt.Sprintf("--gossip %s: the other hosts of the cluster cannot send "+
-			"to a loopback address; give an address that they reach", c.Gossip)}
+			"to a loopback address; use an address that they can reach", c.Gossip)}
 	}
 	port, err := c.newGuestPort("")
 	if err != nil {
@@ -180,7 +180,7 @@ func checkCredentials(ctx context.Context, port *wire.Port, addresses []string, 
 		case wire.IsRefusal(err, wire.Certificate), wire.IsRefusal(err, wire.NeedTLS), wire.IsRefusal(err, wire.NoTLS):
 			refused = &kindError{ErrRefused, "no other host accepts the TLS settings: " + err.Error()}
 		case wire.IsRefusal(err, wire.OtherUser):
-			refused = &kindError{ErrRefused, "this host could talk to no other: " + err.Error()}
+			refused = &kindError{ErrRefused, "this host could not talk to any other: " + err.Error()}
 		}
 	}
 	return refused

@@ -17,7 +17,7 @@ func (k *leadershipKeeper) yieldIfUnreached(l *leadership) {
 		case k.isLinkedToMajority():
 			reached = time.Now()
 		case time.Since(reached) >= unreachedLimit:
-			k.rateLog.Warn("unreached", "the other voters do not connect to this host, so it hands the leadership over; check its firewall",
+			k.rateLog.Warn("unreached", "the other voters are not connecting to this host, so it is transferring the leadership; check its firewall",
 				"address", k.roster.book.Own)
 			k.transferLeadership()
 			reached = time.Now()

@@ -99,8 +99,8 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 // warnOfFlockAfterWrite names the cure for a script that was written for a disk, once for a mount.
 func (h *handle) warnOfFlockAfterWrite() {
 	if h.lock.Mode() == queue.PW && !nodeid.IsAlias(h.nodeID()) && !h.fs.rules.commitsAtOnce && !h.fs.hasWarnedOfFlock.Swap(true) {
-		h.fs.log.Warn("a program calls flock(2) on a file that it has opened for writing, as in `( flock -n 9 ) 9>FILE`; in the view lock "+
-			"the open has waited already, so -n and -w have no effect; use a mount of the view posix for it, or lockfs run",
+		h.fs.log.Warn("a program called flock(2) on a file that it opened for writing, as in `( flock -n 9 ) 9>FILE`; in the lock view the "+
+			"open has already waited for the lock, so -n and -w have no effect; use a mount with the posix view, or lockfs run",
 			"path", h.fs.host.View().Path(h.ino))
 	}
 }

@@ -122,7 +122,7 @@ func (h *Host) awaitDeath(e *holderEnd, why string) {
 	case <-dead:
 	case <-h.stopped:
 	case <-timeout.C:
-		h.log.Error("the former holder of a lock has not ended within one session; the lock passes on",
+		h.log.Error("the previous holder of a lock has not exited within one session; releasing the lock anyway",
 			"path", e.path, "why", why)
 	}
 }

@@ -39,7 +39,7 @@ type LockOptions struct {
 // nothing was changed.
 func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 	if path == "" {
-		return nil, errors.New("no directory is named; use --data-dir DIR")
+		return nil, errors.New("no directory was specified; use --data-dir DIR")
 	}
 	d := &LockedDirectory{Path: path, Contents: &Contents{}}
 	if real, err := filepath.EvalSymlinks(path); err == nil {
@@ -47,7 +47,7 @@ func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 	}
 	if _, err := os.Stat(d.Path); errors.Is(err, os.ErrNotExist) {
 		if err := os.MkdirAll(d.Path, 0o700); err != nil {
-			return nil, fmt.Errorf("%w; make it, or name another one with --data-dir", err)
+			return nil, fmt.Errorf("%w; create it, or choose another one with --data-dir", err)
 		}
 		d.made = true
 	}

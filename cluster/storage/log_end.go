@@ -83,7 +83,7 @@ func (r *Replay) Save(w io.Writer, id Identity) error {
 // lockForReading keeps daemons from using a data directory until the result is closed.
 func lockForReading(dir string) (io.Closer, error) {
 	if _, err := os.Stat(filepath.Join(dir, storeName)); errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("it is no data directory of a lockfs host: %s is missing; name that of the host with --data-dir", storeName)
+		return nil, fmt.Errorf("it is not a lockfs data directory: %s is missing; pass the host's data directory with --data-dir", storeName)
 	} else if err != nil {
 		return nil, err
 	}

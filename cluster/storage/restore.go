@@ -41,7 +41,7 @@ func Restore(dir, name string, r io.Reader) error {
 
 func restore(dir, name string, r io.Reader) error {
 	if dir == "" {
-		return errors.New("no directory is named; use --data-dir DIR")
+		return errors.New("no directory was specified; use --data-dir DIR")
 	}
 	missing, err := checkRestorable(dir)
 	if err != nil {
@@ -87,8 +87,8 @@ func checkRestorable(dir string) (missing bool, err error) {
 		names[e.Name()] = true
 	}
 	if names[storeName] {
-		return false, errors.New("it is a host's data directory already; name one that is missing or empty, " +
-			"and move this one away if it is no longer wanted")
+		return false, errors.New("it is already a host's data directory; choose one that is missing or empty, " +
+			"and move this one away if it is no longer needed")
 	}
 	cutOff := names[restoreName]
 	for name := range names {
@@ -96,10 +96,10 @@ func checkRestorable(dir string) (missing bool, err error) {
 		case lockName, "lost+found", restoreName:
 		case logName, snapsName, storeName + tmpSuffix:
 			if !cutOff {
-				return false, fmt.Errorf("there is %q in it; name a directory that is missing or empty", name)
+				return false, fmt.Errorf("it contains %q; choose a directory that is missing or empty", name)
 			}
 		default:
-			return false, fmt.Errorf("there is %q in it; name a directory that is missing or empty", name)
+			return false, fmt.Errorf("it contains %q; choose a directory that is missing or empty", name)
 		}
 	}
 	return false, nil

@@ -138,7 +138,7 @@ func openStoreFile(path string) (*Store, error) {
 	case errors.Is(err, bbolterrors.ErrTimeout):
 		// the lock file was free: an ending process closes its mapped files last
 		return nil, &kindError{ErrInUse,
-			"a lockfs daemon that was killed has yet to end; if it does not, `umount -f MOUNTPOINT` ends what it waits for"}
+			"a lockfs daemon that was killed has not exited yet; if it stays stuck, `umount -f MOUNTPOINT` unblocks it"}
 	case err != nil:
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}

@@ -98,7 +98,7 @@ func verify(dir string, continued *state.View) (*Contents, error) {
 
 // afterDamage says what to do after damage. An older copy of the directory lacks votes and entries
 // that this host has acknowledged since.
-const afterDamage = "join the other hosts again with --reset or, where there are none, make a new cluster of a snapshot " +
+const afterDamage = "join the other hosts again with --reset or, where there are none, create a new cluster from a snapshot " +
 	"(lockfs snapshot restore); " +
 	"do not put an older copy of the directory in its place"
 

@@ -21,7 +21,7 @@ func argumentCount(least, most int, names string) cobra.PositionalArgs {
 		case len(args) < least:
 			return exit.Usagef(commandName(cmd), "%s is missing", names)
 		case len(args) > most:
-			return exit.Usagef(commandName(cmd), "%q is one argument too many", args[most])
+			return exit.Usagef(commandName(cmd), "unexpected argument %q", args[most])
 		}
 		return nil
 	}
@@ -40,7 +40,7 @@ func jsonFlag(fs *pflag.FlagSet) *bool {
 
 // mountFlag adds --mount.
 func mountFlag(fs *pflag.FlagSet) *string {
-	return fs.String("mount", "", "use the daemon whose mount contains `PATH` (default LOCKFS_MOUNT or the only one)")
+	return fs.String("mount", "", "use the daemon whose mount contains `PATH` (default: LOCKFS_MOUNT, or the only daemon running)")
 }
 
 // firstArgument returns the first argument, or "".
@@ -58,7 +58,7 @@ func createError(op string, err error) error {
 		e.Path, e.What = path.Path, path.Err.Error()
 	}
 	if errors.Is(err, fs.ErrExist) {
-		e.What, e.Do = "it already exists and is not overwritten", "move it away, or name another file"
+		e.What, e.Do = "it already exists and will not be overwritten", "move it away, or choose another file name"
 	}
 	return e
 }

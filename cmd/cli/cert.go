@@ -20,11 +20,11 @@ import (
 func certCommand() *cobra.Command {
 	return commandGroup(&cobra.Command{
 		Use:   "cert",
-		Short: "make the certificates of a cluster's hosts",
-		Long: `cert makes the certificates by which hosts recognize each other (mutual TLS 1.3): once the
-certificate authority (CA) of the cluster, then one certificate for each host. A host with a
-certificate of the CA may join. Use a CA for one cluster only, and keep its key where only the
-operator can read it.`,
+		Short: "create TLS certificates for the hosts of a cluster",
+		Long: `cert creates the certificates that hosts use to authenticate each other (mutual TLS 1.3). Create the
+cluster's certificate authority (CA) once, then one certificate per host. Any host with a
+certificate signed by the CA can join, so use a separate CA for each cluster, and keep its key where
+only the operator can read it.`,
 		Example: `  lockfs cert ca
   lockfs cert host host1 --address 10.0.0.1
   scp ca.pem host1.pem host1-key.pem host1:/etc/lockfs/`,
@@ -33,7 +33,7 @@ operator can read it.`,
 
 // daysFlag adds --days.
 func daysFlag(fs *pflag.FlagSet, usual cert.Days) *int {
-	return fs.Int("days", int(usual), "make it valid for `N` days")
+	return fs.Int("days", int(usual), "make the certificate valid for `N` days")
 }
 
 // checkDays checks the value of --days.
@@ -46,25 +46,25 @@ func checkDays(op string, n int) (cert.Days, error) {
 
 // dirFlag adds --dir.
 func dirFlag(fs *pflag.FlagSet) *string {
-	return fs.String("dir", ".", "write into `DIR`")
+	return fs.String("dir", ".", "write the files to `DIR`")
 }
 
 func certCACommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ca [FLAGS]",
-		Short: "make the certificate authority of a cluster: ca.pem and ca-key.pem",
-		Long: `ca makes the certificate ca.pem and its key ca-key.pem. Copy ca.pem to all hosts (--tls-ca). The key
-signs the certificates of hosts; copy it to none of them. Existing files are never overwritten.
+		Short: "create a cluster's certificate authority: ca.pem and ca-key.pem",
+		Long: `ca creates the certificate ca.pem and its key, ca-key.pem. Copy ca.pem to every host (--tls-ca). The
+key signs host certificates; do not copy it to any host. Existing files are never overwritten.
 
-To replace a CA, first give every host both CA certificates in one file (cat ca.pem new/ca.pem),
-then host certificates of the new CA, then the new CA certificate alone. Daemons read new files
-without a restart.`,
+To rotate the CA, first install both CA certificates in one file on every host (cat ca.pem
+new/ca.pem), then host certificates signed by the new CA, and finally the new CA certificate alone.
+Daemons pick up the new files without a restart.`,
 		Args:        argumentCount(0, 0, ""),
-		Annotations: exitCodes("0   made", "64  the command line is wrong", "73  a file already exists, or cannot be created"),
+		Annotations: exitCodes("0   success", "64  usage error", "73  a file already exists, or cannot be created"),
 	}
 	cmd.Flags().SortFlags = false
 	dir, days := dirFlag(cmd.Flags()), daysFlag(cmd.Flags(), cert.CADays)
-	title := cmd.Flags().String("name", "lockfs", "put `NAME` into the certificate, for people")
+	title := cmd.Flags().String("name", "lockfs", "use `NAME` as the certificate's human-readable name")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		d, err := checkDays("cert ca", *days)
 		if err != nil {
@@ -82,24 +82,24 @@ without a restart.`,
 func certHostCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "host NAME --address ADDR [FLAGS]",
-		Short: "make a host's certificate: NAME.pem and NAME-key.pem",
-		Long: `host makes the certificate NAME.pem and the key NAME-key.pem of a host (--tls-cert, --tls-key),
-signed by the CA. ADDR is the address that other hosts connect to: the host in its --advertise or,
-without that, in its --bind. The certificate ends no later than that of the CA.
+		Short: "create a host certificate: NAME.pem and NAME-key.pem",
+		Long: `host creates a host certificate, NAME.pem, signed by the CA, and its key, NAME-key.pem (--tls-cert,
+--tls-key). ADDR is the address that other hosts connect to: the host part of --advertise, or of
+--bind if --advertise is not set. The certificate never expires later than the CA's.
 
-To renew a certificate, make it in another directory and replace both old files. The daemon reads
-the new files without a restart. It warns during the last 30 days of a certificate.`,
+To renew a certificate, create it in another directory and replace both old files. The daemon picks
+them up without a restart. It logs warnings during the last 30 days before a certificate expires.`,
 		Example: `  lockfs cert host host1 --address 10.0.0.1
   lockfs cert host host2 --address 10.0.0.2,host2.example.com --days 365`,
 		Args: argumentCount(1, 1, "NAME"),
-		Annotations: exitCodes("0   made", "64  the command line is wrong", "66  the CA's files cannot be used",
+		Annotations: exitCodes("0   success", "64  usage error", "66  the CA's files cannot be used",
 			"73  a file already exists, or cannot be created"),
 	}
 	f := cmd.Flags()
 	f.SortFlags = false
-	addresses := f.StringSlice("address", nil, "other hosts connect to `ADDR`, an IP address or DNS name; can be repeated")
-	caCert := f.String("ca", "ca.pem", "certificate of the CA, in `FILE`")
-	caKey := f.String("ca-key", "ca-key.pem", "private key of the CA, in `FILE`")
+	addresses := f.StringSlice("address", nil, "the IP address or DNS name `ADDR` that other hosts connect to; can be repeated")
+	caCert := f.String("ca", "ca.pem", "read the CA certificate from `FILE`")
+	caKey := f.String("ca-key", "ca-key.pem", "read the CA's private key from `FILE`")
 	dir, days := dirFlag(f), daysFlag(f, cert.HostDays)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		const op = "cert host"
@@ -129,7 +129,7 @@ the new files without a restart. It warns during the last 30 days of a certifica
 // readCA reads the certificate and key of a CA.
 func readCA(certFile, keyFile string) (*cert.Authority, error) {
 	wrong := func(file string, err error) error {
-		e := &exit.Error{Op: "cert host", Path: file, What: err.Error(), Do: "lockfs cert ca makes a CA; name its files with --ca and --ca-key",
+		e := &exit.Error{Op: "cert host", Path: file, What: err.Error(), Do: "create a CA with lockfs cert ca, and pass its files with --ca and --ca-key",
 			Code: exit.NoInput}
 		if path := (*fs.PathError)(nil); errors.As(err, &path) {
 			e.What = path.Err.Error()

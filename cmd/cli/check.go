@@ -18,20 +18,19 @@ import (
 func checkCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check SEQUENCER",
-		Short: "ask whether the lock of a sequencer is still held",
-		Long: `check asks the cluster and the host of the lock whether the lock that SEQUENCER names is still held
-with the same token. lockfs token FD --sequencer prints a sequencer, and NAME@sequencer contains
-one.
+		Short: "check whether the lock named by a sequencer is still held",
+		Long: `check asks the cluster and the holder's host whether the lock named by SEQUENCER is still held with
+the same fencing token. To get a sequencer, run lockfs token FD --sequencer or read NAME@sequencer.
 
-Only the host that holds the lock knows whether it is still held. While that host does not answer,
-check exits with 74. When its session has ended, the lock is no longer held. Locks weaker than PW
-that one host grants in succession can have the same token; their sequencers are all valid while one
-of these locks is held.`,
+Only the holder's host knows whether the lock is still held, so check exits with 74 while that host
+is unreachable. Once its session has ended, the lock is no longer held. Locks weaker than PW that
+one host grants in succession can share a token; their sequencers all stay valid as long as any of
+these locks is held.`,
 		Example: `  lockfs check "$sequencer" && apply_change`,
 		Args:    argumentCount(1, 1, "SEQUENCER"),
-		Annotations: exitCodes("0   the lock is held", "1   the lock is not held", "64  not a sequencer",
-			"65  the caller may not search a directory above the lock", "69  no daemon answers",
-			"74  this host has no contact with its cluster, or with the host of the lock"),
+		Annotations: exitCodes("0   the lock is held", "1   the lock is not held", "64  invalid sequencer",
+			"65  no search permission on a directory above the lock", "69  no daemon responds",
+			"74  this host cannot reach its cluster or the holder's host"),
 	}
 	mount := mountFlag(cmd.Flags())
 	asJSON := jsonFlag(cmd.Flags())
@@ -51,11 +50,11 @@ of these locks is held.`,
 			return exit.Usagef("check", "%q is not a sequencer", args[0])
 		case errors.Is(err, unix.EACCES):
 			return &exit.Error{Op: "check", Path: m.Point, Err: err, What: "no permission to see the lock of this sequencer",
-				Do: "ask for permission to search the directories above it"}
+				Do: "you need search permission on the directories above it"}
 		case errors.Is(err, unix.EHOSTUNREACH):
 			return &exit.Error{Op: "check", Path: m.Point, Err: err, Code: exit.Lost,
-				What: "the host of the lock does not answer, so it is unknown whether the lock is held",
-				Do:   "refuse the request that came with the sequencer, or try again; lockfs hosts shows the hosts"}
+				What: "the holder's host does not answer, so it is unknown whether the lock is held",
+				Do:   "reject the request that came with the sequencer, or try again; see lockfs hosts"}
 		}
 		if err != nil {
 			return exit.Of("check", m.Point, err)

@@ -21,20 +21,20 @@ func commitCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "commit [FLAGS] DIR NAME=VALUE…",
-		Short: "set several values of a directory, all or none",
-		Long: `commit sets the values of files in DIR as one: after any failure all of them are stored or none. It
-creates missing files. NAME ends at the first =, and VALUE is stored as it is, without a newline.
-One commit has at most 1024 files and 4 MiB.
+		Short: "set several values in a directory atomically",
+		Long: `commit sets the values of several files in DIR atomically: whatever fails, either all of them are
+stored or none is. Missing files are created. NAME ends at the first =, and VALUE is stored exactly
+as given, with no newline added. A commit is limited to 1024 files and 4 MiB.
 
-commit takes EX on DIR, so it waits for the locks of others in DIR. If its caller holds EX on DIR,
-it uses that lock. A reader that needs values which belong together takes PR on DIR: lockfs run -s
-DIR CMD.
+commit takes an EX lock on DIR, so it waits for other processes' locks in DIR. If the caller already
+holds EX on DIR, that lock is used. To read a consistent set of values, take PR on DIR: lockfs run
+-s DIR CMD.
 
-With --if nothing is stored unless a file has the given generation, a number that grows with each
-commit to its value: getfattr -n user.lockfs.generation FILE. A file that is missing or was never
-written has generation 0.`,
+With --if, nothing is stored unless the file has the given generation, a number that increases with
+every commit to its value. Read it with getfattr -n user.lockfs.generation FILE. A file that is
+missing or has never been written has generation 0.`,
 		Example: `  lockfs commit /locks/db host=db2 port=5433
-  lockfs commit --if host=7 /locks/db host=db3             # only if host is still as it was read
+  lockfs commit --if host=7 /locks/db host=db3             # only if host has not changed
   lockfs commit --file cert=new.pem --file key=- /locks/tls <new.key`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 || args[0] == "" {
@@ -42,11 +42,11 @@ written has generation 0.`,
 			}
 			return nil
 		},
-		Annotations: exitCodes("0   all values are stored", "1   a condition does not hold; the lock was not granted in time (or the code of -E)",
-			"64  wrong usage", "65  no permission, too large, two names of one file, waiting would deadlock, or the format level",
+		Annotations: exitCodes("0   all values were stored", "1   a condition failed, or the lock was not granted in time (or the code set with -E)",
+			"64  usage error", "65  no permission, too large, two names for one file, waiting would deadlock, or the format level",
 			"    is too low",
-			"66  DIR or a FILE cannot be opened, or NAME cannot be a file", "69  DIR is not in a lockfs mount", "73  no space left, or read-only",
-			"74  the lock was lost or no answer came: all values are stored or none"),
+			"66  DIR or a FILE cannot be opened, or NAME is not usable as a file name", "69  DIR is not in a lockfs mount", "73  no space left, or read-only",
+			"74  the lock was lost or the cluster did not respond; either all values were stored or none"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			arguments.values = args[1:]
 			files, err := arguments.parse(cmd.InOrStdin())
@@ -56,8 +56,8 @@ written has generation 0.`,
 			return commitValues(args[0], files, waiting)
 		},
 	}
-	cmd.Flags().StringArrayVar(&arguments.conditions, "if", nil, "store nothing unless `NAME=GENERATION` holds; can be repeated")
-	cmd.Flags().StringArrayVar(&arguments.sources, "file", nil, "`NAME=FILE`: read a value from FILE, - for standard input; can be repeated")
+	cmd.Flags().StringArrayVar(&arguments.conditions, "if", nil, "commit only if the file has this generation (`NAME=GENERATION`); can be repeated")
+	cmd.Flags().StringArrayVar(&arguments.sources, "file", nil, "read a value from a file, or - for standard input (`NAME=FILE`); can be repeated")
 	waiting.Register(cmd.Flags())
 	return cmd
 }
@@ -67,7 +67,7 @@ func commitValues(dir string, files []ioc.FileUpdate, waiting run.WaitFlags) err
 	if info, err := os.Stat(dir); err != nil {
 		return exit.Of("commit", dir, err)
 	} else if !info.IsDir() {
-		return &exit.Error{Op: "commit", Path: dir, What: "not a directory", Do: "give the directory, then NAME=VALUE", Code: exit.NoInput}
+		return &exit.Error{Op: "commit", Path: dir, What: "not a directory", Do: "pass the directory first, then NAME=VALUE", Code: exit.NoInput}
 	}
 	perm, err := lockfile.NewFilePerm()
 	if err != nil {
@@ -94,24 +94,24 @@ func commitError(dir string, err error) error {
 	}
 	switch errno, _ := errors.AsType[unix.Errno](err); {
 	case errno == unix.ESTALE:
-		e.What, e.Do, e.Code = "it has another generation than --if says", "read it again", exit.Busy
+		e.What, e.Do, e.Code = "the value has changed: its generation does not match --if", "read it again", exit.Busy
 	case errno == unix.EACCES:
-		e.What, e.Do = "no permission", "a value needs write permission, a condition read permission"
+		e.What, e.Do = "no permission", "setting a value requires write permission, and a condition requires read permission"
 	case errno == unix.EISDIR:
-		e.Do = "name only files"
+		e.Do = "each NAME must be a regular file"
 	case errno == unix.EMLINK:
-		e.What, e.Do, e.Code = "an earlier NAME is a hard link to the same file", "give only one of its names", exit.Refused
+		e.What, e.Do, e.Code = "an earlier NAME is a hard link to the same file", "use only one of its names", exit.Refused
 	case isOfFile && (errno == unix.EINVAL || errno == unix.EPERM):
-		e.What, e.Do, e.Code = "no file can have this name", "choose another one", exit.NoInput
+		e.What, e.Do, e.Code = "invalid file name", "choose another one", exit.NoInput
 	case errno == unix.EPERM:
-		e.What, e.Do = "the mount has the view dlmfs", "use one with the view lock or posix"
+		e.What, e.Do = "the mount has the dlmfs view", "use one with the lock or posix view"
 	case errno == unix.EBUSY:
 		e.What, e.Do = "a file is in its lock delay, or its name keeps changing", "try again later"
 	case errno == unix.E2BIG:
-		e.What = fmt.Sprintf("more than %d files or %d MiB", ioc.MaxUpdateFiles, ioc.MaxUpdateSize>>20)
+		e.What = fmt.Sprintf("the commit exceeds the limit of %d files or %d MiB", ioc.MaxUpdateFiles, ioc.MaxUpdateSize>>20)
 		e.Do, e.Code = "commit fewer or smaller values", exit.Refused
 	case errno == unix.EIO:
-		e.Do = "all values are stored or none: read them before you try again"
+		e.Do = "either all values were stored or none; read them before you try again"
 	case errno == unix.EOPNOTSUPP, errno == unix.ENOTTY:
 		// an older daemon does not know the request
 		return exit.LevelTooLow("commit", dir)

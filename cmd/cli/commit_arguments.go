@@ -34,7 +34,7 @@ func (a commitArguments) parse(stdin io.Reader) ([]ioc.FileUpdate, error) {
 				return nil, exit.Usagef("commit", "%q: expected %s", word, kind.form)
 			}
 			if strings.Contains(name, "/") {
-				return nil, exit.Usagef("commit", "%q has a slash: all files must be directly in DIR", name)
+				return nil, exit.Usagef("commit", "%q contains a slash: all files must be directly in DIR", name)
 			}
 			if err := kind.apply(p.fileNamed(name), text); err != nil {
 				return nil, err
@@ -62,7 +62,7 @@ func (p *commitParser) fileNamed(name string) *ioc.FileUpdate {
 
 func (p *commitParser) addValue(f *ioc.FileUpdate, value string) error {
 	if f.SetsValue {
-		return exit.Usagef("commit", "%q has two values: give one", f.Name)
+		return exit.Usagef("commit", "%q has two values: pass only one", f.Name)
 	}
 	f.SetsValue, f.Value = true, []byte(value)
 	return nil
@@ -70,7 +70,7 @@ func (p *commitParser) addValue(f *ioc.FileUpdate, value string) error {
 
 func (p *commitParser) addCondition(f *ioc.FileUpdate, generation string) (err error) {
 	if f.ChecksGeneration {
-		return exit.Usagef("commit", "%q has two conditions: give one", f.Name)
+		return exit.Usagef("commit", "%q has two conditions: pass only one", f.Name)
 	}
 	if f.Generation, err = strconv.ParseUint(generation, 10, 64); err != nil {
 		return exit.Usagef("commit", "--if %q: the generation must be a whole number, 0 or more", f.Name+"="+generation)
@@ -85,7 +85,7 @@ func (p *commitParser) addSource(f *ioc.FileUpdate, path string) error {
 	}
 	value, err := p.readSource(path)
 	if err != nil {
-		return &exit.Error{Op: "commit", What: "--file: " + err.Error(), Do: "name a file that can be read", Code: exit.NoInput}
+		return &exit.Error{Op: "commit", What: "--file: " + err.Error(), Do: "pass a readable file", Code: exit.NoInput}
 	}
 	p.room -= int64(len(value))
 	return p.addValue(f, string(value))

@@ -19,17 +19,17 @@ func convertCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "convert FD MODE [-w SECONDS|-n]",
-		Short: "change the mode of a descriptor's lock",
-		Long: `convert changes the mode of the lock on a descriptor that the calling shell has open. MODE is nl,
-cr, cw, pr, pw or ex. While the conversion waits, the lock keeps its mode. Conversions wait ahead of
-all new requests. A conversion to a weaker mode is granted at once. A conversion from PW or EX to
-another mode commits the written value.`,
+		Short: "change the mode of the lock on a file descriptor",
+		Long: `convert changes the mode of the lock on a file descriptor that is open in the calling shell. MODE is
+nl, cr, cw, pr, pw or ex. The lock keeps its current mode while the conversion waits. Conversions
+are queued ahead of all new requests, and a conversion to a weaker mode is granted immediately.
+Converting from PW or EX to another mode commits the value that you have written.`,
 		Example: `  exec 9<>/locks/a || exit      # EX
-  lockfs convert 9 pr           # others may read now
-  lockfs convert 9 ex -w 5      # back, or give up after 5 s and keep PR`,
+  lockfs convert 9 pr           # let other readers in
+  lockfs convert 9 ex -w 5      # back to EX, or give up after 5 s and keep PR`,
 		Args: argumentCount(2, 2, "FD MODE"),
-		Annotations: exitCodes("0   converted", "1   not granted in time; the lock keeps its mode (or the code of -E)",
-			"64  wrong usage, or FD is not open", "65  waiting would deadlock, or no permission", "69  FD is not a file of a lockfs mount",
+		Annotations: exitCodes("0   success", "1   not granted in time; the lock keeps its mode (or the code set with -E)",
+			"64  usage error, or FD is not open", "65  waiting would deadlock, or no permission", "69  FD is not a file in a lockfs mount",
 			"74  the lock was lost"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			mode, ok := queue.ParseMode(args[1])

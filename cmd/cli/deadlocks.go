@@ -16,14 +16,14 @@ import (
 func deadlocksCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "deadlocks [PATH]",
-		Short: "list the last deadlocks",
-		Long: `deadlocks lists the last deadlocks of the cluster, the newest last. For each it shows the request
-that was ended to break the deadlock, and the whole cycle: each process, its request, and what
-blocked it. It lists only deadlocks of which the caller may stat every file. A request that is
-blocked only by locks of its own process is refused at once and not listed.`,
+		Short: "list recent deadlocks",
+		Long: `deadlocks lists the cluster's recent deadlocks, newest last. Each entry shows the request that was
+refused to break the deadlock, and the full cycle: each process, its request, and what blocked it. A
+deadlock is listed only if you can stat every file involved. A request that is blocked only by its
+own process's locks is refused immediately and is not listed.`,
 		Args: argumentCount(0, 1, "PATH"),
-		Annotations: exitCodes("0   listed, even if there was none", "64  several mounts and no PATH",
-			"69  PATH is not in a lockfs mount, or its daemon does not run"),
+		Annotations: exitCodes("0   success, even if the list is empty", "64  PATH is required because there are several mounts",
+			"69  PATH is not in a lockfs mount, or its daemon is not running"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

@@ -25,39 +25,38 @@ func eventsCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "events [-f] [-n COUNT] [-w SECONDS] [--since TIME] [PATH]",
-		Short: "print the notices of a file, or of all files below a directory",
-		Long: `events prints the notices of PATH from now on, one a line. If PATH is a directory, it prints those
-of everything below it, and without PATH those of the whole tree and of the hosts. It ends after one
-notice, after COUNT of them, or with -f never. Notices of locks on other hosts come in the order of
-the log, beginning a moment after the start. Notices of files that the caller may not stat are left
-out.
+		Short: "print the notices for a file or a directory tree",
+		Long: `events prints new notices for PATH, one per line. For a directory it covers everything below it, and
+without PATH it covers the whole tree and the hosts. It exits after one notice, or after COUNT with
+-n; with -f it keeps running. Notices about locks on other hosts arrive in log order, beginning
+shortly after events starts. Notices for files that you cannot stat are omitted.
 
-Kinds: granted blocking converted released deadlock lost value invalid created removed renamed
-jeopardy safe leader host-joined host-left overflow. overflow n=N means that N notices were lost
-because they were not read in time. overflow without n means that an unknown number was lost,
-because this host lost its session or its place in the log.
+The kinds are: granted blocking converted released deadlock lost value invalid created removed
+renamed jeopardy safe leader host-joined host-left overflow. "overflow n=N" means that N notices
+were dropped because they were not read in time. Without n, an unknown number were dropped because
+this host lost its session or its position in the log.
 
-With --since, events prints what has happened: who got, converted, released and lost the locks of
-PATH, on all hosts, and who had them at TIME. Each host keeps its last 16 MiB of this at least, also
-over restarts. If a process uses a lock several times in a second, there is one line with their
-number, n. Byte ranges are not kept.`,
+With --since, events prints history instead: who acquired, converted, released and lost the locks on
+PATH, on all hosts, and who held them at TIME. Each host keeps at least its last 16 MiB of history,
+even across restarts. Repeated uses of a lock by one process within a second are merged into one
+line with a count, n. Byte-range locks are not recorded.`,
 		Example: `  lockfs events -f /locks/db
   lockfs events --since 03:00 /locks/nightly
   grep -m 1 '^value' /locks/orders@events`,
 		Args: argumentCount(0, 1, "PATH"),
-		Annotations: exitCodes("0   COUNT notices were printed", "1   no notice for SECONDS", "64  wrong usage",
-			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon does not run"),
+		Annotations: exitCodes("0   COUNT notices were printed", "1   no notice arrived within SECONDS", "64  usage error",
+			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon is not running"),
 	}
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "continue until interrupted")
-	cmd.Flags().IntVarP(&count, "count", "n", 1, "end after `COUNT` notices")
-	cmd.Flags().VarP(&wait, "wait", "w", "end after `SECONDS` without a notice (also 0.5, 5s, 2m; default: wait for ever)")
-	cmd.Flags().Var(&since, "since", "print what has happened since `TIME`: 2h, 03:00, 2026-01-31, or \"2026-01-31 03:00\"")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep printing until interrupted")
+	cmd.Flags().IntVarP(&count, "count", "n", 1, "exit after `COUNT` notices")
+	cmd.Flags().VarP(&wait, "wait", "w", "exit after `SECONDS` without a notice (such as 0.5, 5s or 2m; default: wait forever)")
+	cmd.Flags().Var(&since, "since", "print the history since `TIME`: 2h, 03:00, 2026-01-31, or \"2026-01-31 03:00\"")
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !since.IsZero() {
 			for _, other := range []string{"follow", "count", "wait"} {
 				if cmd.Flags().Changed(other) {
-					return exit.Usagef("events", "--since prints all until now: leave out --%s", other)
+					return exit.Usagef("events", "--since prints everything up to now: omit --%s", other)
 				}
 			}
 			return printHistory(cmd, firstArgument(args), since.Time, *asJSON)
@@ -67,7 +66,7 @@ number, n. Byte ranges are not kept.`,
 		}
 		if follow {
 			if cmd.Flags().Changed("count") {
-				return exit.Usagef("events", "give either -f or -n, not both")
+				return exit.Usagef("events", "pass either -f or -n, not both")
 			}
 			count = -1
 		}

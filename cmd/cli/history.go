@@ -27,7 +27,7 @@ func (t *pastTime) Set(text string) error {
 	now := time.Now()
 	at, ok := parsePastTime(strings.TrimSpace(text), now)
 	if !ok || at.After(now) {
-		return fmt.Errorf("expected a time in the past, as 2h, 7d, yesterday, 03:00, 2026-01-31 or \"2026-01-31 03:00\"")
+		return fmt.Errorf("expected a time in the past, such as 2h, 7d, yesterday, 03:00, 2026-01-31 or \"2026-01-31 03:00\"")
 	}
 	t.Time = at
 	return nil

@@ -16,32 +16,31 @@ import (
 func hostsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "hosts [PATH]",
-		Short: "list the hosts of the cluster",
-		Long: `hosts lists the hosts of the cluster, as the daemon of the mount that contains PATH sees them
-(.lockfs/hosts).
+		Short: "list the hosts in the cluster",
+		Long: `hosts lists the hosts in the cluster (.lockfs/hosts), as seen by the daemon that serves PATH.
 
-  ROLE      leader, voter or nonvoter; a nonvoter has no vote on what is committed
-  STATE     alive; suspect: does not answer, but its session has not ended;
-            failed: does not answer, and has no session;
-            stopped: its daemon was stopped, and the host is still a member (left in --json)
-  SESSION   number of the session that holds its locks, or -
-  LOG       place of its copy of the log: disk or memory; a voter always has it on disk.
-            "(disk full)" follows if the disk with its data directory is full
-  VOTE      whether it should be a voter: never, if-needed or prefer; witness: it only votes, and
-            has no mount. A witness says so itself, so one that is down may be listed like any
-            other host; transient: it never votes, and is removed when it is gone
-  ZONE      where it is: the votes are spread over the zones
-  FENCE     the strongest fence that it grants: none, kill or reset; log: it grants reset, but only
-            logs in place of one
-  SECRET    fingerprints of its secrets, if a host has one: it uses the first, and accepts both
+  ROLE      leader, voter or nonvoter; a nonvoter does not count toward the quorum
+  STATE     alive; suspect: not responding, but its session has not expired yet;
+            failed: not responding, and has no session;
+            stopped: its daemon was shut down, but it is still a member ("left" in --json)
+  SESSION   the number of the session that holds its locks, or -
+  LOG       where it keeps its copy of the log: disk or memory; voters always use the disk.
+            "(disk full)" is appended if the disk that holds its data directory is full
+  VOTE      whether it should be a voter: never, if-needed or prefer; witness: only votes and has
+            no mount (a witness reports this itself, so one that is down may be listed like any
+            other host); transient: never votes, and is removed once it is gone
+  ZONE      its failure domain; voters are spread across zones
+  FENCE     the strongest fence that it grants: none, kill or reset; log: grants reset, but only
+            logs a message instead of resetting the machine
+  SECRET    fingerprints of its secrets, if any host has one; it uses the first and accepts both
 
-At a terminal, the last line is the failure-tolerance: how many more voters may fail before the
-cluster stops. hosts warns if it is 0 because a voter is down or only two hosts vote, and if a host
-of another cluster answers. It finds a witness, and a daemon that waits for its cluster, by its data
-directory.`,
+On a terminal, the last line shows the failure-tolerance: how many more voters can fail before the
+cluster loses its quorum. hosts prints a warning if that is 0 because a voter is down or there are
+only two voters, and if a host from another cluster responds. A witness, or a daemon that is still
+waiting for its cluster, is located through its data directory.`,
 		Args: argumentCount(0, 1, "PATH"),
-		Annotations: exitCodes("0   listed", "64  several mounts and no PATH",
-			"69  PATH is not in a lockfs mount, or its daemon does not run"),
+		Annotations: exitCodes("0   success", "64  PATH is required because there are several mounts",
+			"69  PATH is not in a lockfs mount, or its daemon is not running"),
 	}
 	cmd.Flags().SortFlags = false
 	finder := newDaemonFinder("hosts", cmd.Flags())
@@ -104,8 +103,8 @@ func hostWarnings(d *foundDaemon, status control.Fields, hosts []control.Fields)
 		}
 	}
 	if voters == 2 && !hasCandidate {
-		warnings = append(warnings, "only two hosts vote: if either fails, the other one loses its locks too; "+
-			"add a third voter, which can be a small machine with lockfs join --witness")
+		warnings = append(warnings, "there are only two voters: if either fails, the other loses its locks too; "+
+			"add a third voter, for example a small machine with lockfs join --witness")
 	} else if len(absent) > 0 && status.Get("failure-tolerance") == "0" {
 		warnings = append(warnings, "failure-tolerance is 0: no other voter may fail until you start or replace "+strings.Join(absent, ", "))
 	}

@@ -11,13 +11,13 @@ import (
 func keygenCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "keygen [FILE]",
-		Short: "make the secret of a cluster, or a gossip key",
-		Long: `keygen writes 32 random bytes, in base64, to FILE, or without FILE to standard output. Only its
-owner can read FILE. An existing file is never overwritten. Copy the same file to all hosts, for
-their --secret-file. Hosts with certificates of their own use it for --gossip-key-file.`,
+		Short: "generate a cluster secret or a gossip key",
+		Long: `keygen writes 32 random bytes, base64-encoded, to FILE or to standard output. FILE is readable only
+by its owner, and an existing file is never overwritten. Copy the same file to every host and pass
+it as --secret-file, or as --gossip-key-file if the hosts have their own certificates.`,
 		Example:     `  lockfs keygen lockfs.secret && scp lockfs.secret host1:/etc/lockfs/`,
 		Args:        argumentCount(0, 1, "FILE"),
-		Annotations: exitCodes("0   made", "64  the command line is wrong", "73  FILE already exists, or cannot be created"),
+		Annotations: exitCodes("0   success", "64  usage error", "73  FILE already exists, or cannot be created"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			key := cert.NewGossipKey()
 			if len(args) == 0 {

@@ -20,27 +20,26 @@ func leaveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "leave [NAME] [FLAGS]",
 		Short: "remove this host, or a dead one, from the cluster",
-		Long: `leave removes this host from its cluster for good. Processes have the time of --drain to release
-their locks, another host takes over if this one is the leader, the number of voters is reduced, and
-the daemon ends. The data directory is then useless: to join again, start the daemon with lockfs
-mount --reset. To stop a host for a while, only stop its daemon; the host stays a member.
+		Long: `leave permanently removes this host from its cluster. Processes get the --drain period to release
+their locks, leadership moves to another host if necessary, the number of voters is reduced, and the
+daemon exits. The data directory cannot be reused: to rejoin, run lockfs mount --reset. To take a
+host down temporarily, just stop its daemon; the host remains a member.
 
-With NAME, leave removes another host, one that is dead and will not return. If it returns, the
-cluster refuses it. A host that is alive must leave by itself, unless --force is given.
+With NAME, leave removes another host that is dead and will not come back. If it does come back, the
+cluster rejects it. To remove a live host, run leave on that host, or pass --force.
 
-leave frees the slots that the host has kept with lockfs run --slots --persistent, also those of a
-host that was removed before. Its other orphan locks stay. Without a majority of the voters leave
-fails at once.`,
+leave frees the slots that the host kept with lockfs run --slots --persistent, even if the host was
+removed earlier. Its other orphan locks remain. Without a quorum, leave fails immediately.`,
 		Example: `  lockfs leave
   lockfs leave host3`,
 		Args: argumentCount(0, 1, "NAME"),
-		Annotations: exitCodes("0   the host is no longer a member", "64  the command line is wrong",
+		Annotations: exitCodes("0   the host is no longer a member", "64  usage error",
 			"65  refused: the cluster has no quorum or would lose it, the host is alive, or there is no",
 			"    such host",
-			"69  no daemon answers"),
+			"69  no daemon responds"),
 	}
 	cmd.Flags().SortFlags = false
-	force := cmd.Flags().Bool("force", false, "remove NAME even if it seems to be alive; its locks are lost")
+	force := cmd.Flags().Bool("force", false, "remove NAME even if it appears to be alive; it loses its locks")
 	mount := mountFlag(cmd.Flags())
 	finder := newDaemonFinder("leave", cmd.Flags())
 	cmd.ValidArgsFunction = completeHosts(finder, mount)
@@ -112,7 +111,7 @@ func leaveSelf(d *foundDaemon, status control.Fields) error {
 		return err
 	}
 	if daemon >= 0 && !awaitExit(daemon, 30*time.Second) {
-		return &exit.Error{Op: "leave", What: "this host left its cluster, but the daemon has not ended", Do: "see the daemon's log",
+		return &exit.Error{Op: "leave", What: "this host left its cluster, but the daemon has not exited", Do: "see the daemon's log",
 			Code: exit.Software}
 	}
 	return nil

@@ -17,21 +17,20 @@ func lsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ls [PATH]",
 		Short: "list held locks and waiting requests",
-		Long: `ls lists the held locks and waiting requests at PATH and below it, on all hosts, one a line. The
-requests for a file follow its holders, in the order of the queue. Without PATH it lists all. It
-shows only files that the caller may stat, and command lines only to the owner of the process and
-root. If this host has no contact with its cluster, ls says so on standard error, and lists the
-locks that it knew of before.
+		Long: `ls lists the held locks and waiting requests at or below PATH (by default, everywhere) on all hosts,
+one per line. For each file, the holders come first, then the requests in queue order. You see only
+files that you can stat, and only root and a process's owner see its command line. If this host is
+cut off from its cluster, ls warns on standard error and lists the last known locks.
 
-A lock in the state orphan has outlived its process. The line names that process, and says for how
-long the lock is left. The state is hold if lockfs hold made the lock, and kept if it waits for a
-command under lockfs run --max-outage to return.
+A lock in the orphan state has outlived its process; the line shows that process and how long ago it
+left the lock. The state is hold for a lock taken with lockfs hold, and kept for a lock that is
+reserved until a command under lockfs run --max-outage reconnects.
 
-Three columns appear only when a lock needs them. FENCE says what ends the holder of a fenced lock
-at a loss: kill or reset. ENDS is the time until a lock expires, and NOTE its note.`,
+Three columns appear only when needed. FENCE shows how the holder of a fenced lock is stopped if the
+lock is lost: kill or reset. ENDS is the time until the lock expires, and NOTE is its note.`,
 		Args: argumentCount(0, 1, "PATH"),
-		Annotations: exitCodes("0   listed, even if there was none", "64  several mounts and no PATH", "65  the caller may not see the locks of PATH",
-			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon does not run"),
+		Annotations: exitCodes("0   success, even if the list is empty", "64  PATH is required because there are several mounts", "65  no permission to see the locks on PATH",
+			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon is not running"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -40,7 +39,7 @@ at a loss: kill or reset. ENDS is the time until a lock expires, and NOTE its no
 			return explainDenial(err)
 		}
 		if fault != "" {
-			output.Linef(cmd.ErrOrStderr(), "lockfs: ls: %s; it lists the locks of then", fault)
+			output.Linef(cmd.ErrOrStderr(), "lockfs: ls: %s; showing the last known locks", fault)
 		}
 		if *asJSON {
 			return output.JSONList(cmd.OutOrStdout(), locks)

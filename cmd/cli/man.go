@@ -20,7 +20,7 @@ import (
 func manCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:    "man DIR",
-		Short:  "write the manual pages into a directory",
+		Short:  "write the man pages to a directory",
 		Hidden: true,
 		Args:   argumentCount(1, 1, "DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {

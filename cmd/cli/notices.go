@@ -22,20 +22,20 @@ func noticesCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "notices FD [-f] [-w SECONDS]",
-		Short: "print the queued notices of a descriptor's lock",
-		Long: `notices prints and removes the notices that are queued for the lock of a descriptor, oldest first,
-one a line: another request waits for the lock (a blocking notice), the lock was granted, lost or
-chosen to break a deadlock, or the value changed. When the lock is released or converted to a weaker
-mode, its blocking notices are dropped. Processes that share the descriptor share the queue: each
-notice goes to one of them.`,
+		Short: "print the queued notices for the lock on a file descriptor",
+		Long: `notices prints and removes the notices queued for the lock on a file descriptor, one per line,
+oldest first. A notice reports that another request is waiting for the lock (a blocking notice),
+that the lock was granted, lost or chosen to break a deadlock, or that the value changed. Releasing
+the lock or converting it to a weaker mode discards its blocking notices. Processes that share the
+descriptor also share the queue, and each notice goes to only one of them.`,
 		Example: `  exec 9<>/locks/a || exit
-  lockfs notices 9 -w 60 && exec 9>&-    # release when another request waits`,
+  lockfs notices 9 -w 60 && exec 9>&-    # release when someone else wants the lock`,
 		Args: argumentCount(1, 1, "FD"),
-		Annotations: exitCodes("0   at least one notice was printed", "1   there was none", "64  wrong usage, or FD is not open",
-			"69  FD is not a file of a lockfs mount", "74  the lock was lost during the wait, or earlier and no notices are left"),
+		Annotations: exitCodes("0   at least one notice was printed", "1   there were no notices", "64  usage error, or FD is not open",
+			"69  FD is not a file in a lockfs mount", "74  the lock was lost while waiting, or was lost earlier and no notices remain"),
 	}
-	cmd.Flags().VarP(&wait, "wait", "w", "wait up to `SECONDS` for the first notice (also 0.5, 5s, 2m)")
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "wait for more until the lock is lost")
+	cmd.Flags().VarP(&wait, "wait", "w", "wait up to `SECONDS` for the first notice (such as 0.5, 5s or 2m)")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep printing notices until the lock is lost")
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		fd, _, err := control.Descriptor("notices", args[0])

@@ -89,7 +89,7 @@ func (r resource) ownLocks(locks []control.Lock) []control.Lock {
 // advice is about the modes of a request. It returns any other error as it is.
 func explainDenial(err error) error {
 	if e := (*exit.Error)(nil); errors.As(err, &e) && e.What == "" && errors.Is(err, unix.EACCES) {
-		e.Do = "to see locks you need search permission for all directories above them, and for a directory also read and search permission for itself"
+		e.Do = "to see locks, you need search permission on all directories above them, and for a directory also read and search permission on the directory itself"
 	}
 	return err
 }

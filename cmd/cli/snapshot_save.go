@@ -26,23 +26,23 @@ func snapshotSaveCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "save FILE [FLAGS]",
 		Short: "write a snapshot of the current state to FILE",
-		Long: `save writes a snapshot of the current state of this host, without stopping anything. It creates or
-replaces FILE only when the snapshot is complete, verified and on disk. Only the owner can read
-FILE. Only root and the daemon's own user may run save.
+		Long: `save writes a snapshot of this host's current state while everything keeps running. FILE is created
+or replaced only once the snapshot is complete, verified and on disk, and is readable only by its
+owner. You must be root or the daemon's user.
 
-With --data-dir or --config, save asks the daemon that uses the data directory, also one that waits
-for its cluster and has no mount yet. If no daemon uses the directory, save reads it and changes
-nothing in it. So the data of a stopped host, or of a dead machine's disk, can be saved.
+With --data-dir or --config, save contacts the daemon that uses the data directory, even if it is
+still waiting for its cluster and has no mount yet. If no daemon is using the directory, save reads
+it without modifying it, so you can rescue the data of a stopped host or a dead machine's disk.
 
-A host without contact to a majority of its cluster does not know which of its last changes the
-cluster has accepted. save then reads the log to its end, and says so: everything is there that the
-host had received, and perhaps changes that failed.`,
+A host that cannot reach a quorum does not know which of its latest changes the cluster accepted. In
+that case, save reads the log to the end and tells you so: the snapshot contains everything that the
+host had received, possibly including changes that failed.`,
 		Example: `  lockfs snapshot save /backup/locks.snap
   lockfs snapshot save --data-dir /var/lib/lockfs /backup/locks.snap`,
 		Args: argumentCount(1, 1, "FILE"),
-		Annotations: exitCodes("0   saved", "64  the command line is wrong", "65  no permission, or a newer version of lockfs wrote the data",
-			"66  the data directory cannot be read", "69  no daemon answers", "73  FILE cannot be written",
-			"74  the daemon sent an incomplete snapshot, or the data is damaged"),
+		Annotations: exitCodes("0   success", "64  usage error", "65  permission denied, or the data was written by a newer version of lockfs",
+			"66  the data directory cannot be read", "69  no daemon responds", "73  FILE cannot be written",
+			"74  the daemon sent an incomplete snapshot, or the data is corrupt"),
 	}
 	cmd.Flags().SortFlags = false
 	mount := mountFlag(cmd.Flags())
@@ -50,8 +50,8 @@ host had received, and perhaps changes that failed.`,
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if old, err := os.Lstat(args[0]); err == nil && !old.Mode().IsRegular() {
-			return &exit.Error{Op: op, Path: args[0], What: "not a regular file, and save would replace it by one",
-				Do: "name a regular file or a new one, not a link, directory, device or pipe", Code: exit.NoCreate}
+			return &exit.Error{Op: op, Path: args[0], What: "not a regular file, and save would replace it with one",
+				Do: "pass a regular file or a new name, not a link, directory, device or pipe", Code: exit.NoCreate}
 		}
 		var source snapshotSource
 		if finder.namesDirectory() && *mount == "" { // no daemon need run there
@@ -83,10 +83,10 @@ host had received, and perhaps changes that failed.`,
 		}
 		output.Linef(cmd.OutOrStdout(), "%s: entry %d of cluster %s, %d files and directories", args[0], info.Index, info.Cluster, info.Nodes)
 		if rest := info.LeftOut; rest != nil {
-			fmt.Fprintf(cmd.OutOrStdout(), "It ends before entry %d, which meets a fault in this version of lockfs. Commands left out: %d.\n"+
-				"A host that did not meet the fault may have confirmed them to its programs.\n", rest.Index, rest.Commands)
+			fmt.Fprintf(cmd.OutOrStdout(), "It ends before entry %d, which triggers a bug in this version of lockfs. Commands left out: %d.\n"+
+				"A host that did not hit the bug may have confirmed them to its programs.\n", rest.Index, rest.Commands)
 		} else if end := info.LogEnd; end != nil {
-			fmt.Fprintf(cmd.OutOrStdout(), "It has the log of this host to its end: entry %d of term %d. Without a majority the host cannot\n"+
+			fmt.Fprintf(cmd.OutOrStdout(), "It contains this host's entire log: entry %d of term %d. Without a majority, the host cannot\n"+
 				"tell whether its cluster has accepted the last changes.\n", end.Index, end.Term)
 		}
 		return nil

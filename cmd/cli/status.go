@@ -10,15 +10,15 @@ func statusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status [PATH]",
 		Short: "show the state of this host and its cluster",
-		Long: `status prints the contents of .lockfs/status: the host, its session and lease, its copy of the log,
-the numbers of files, bytes and locks, the limits, and what each user has. Only root and the
-daemon's own user see what others have.
+		Long: `status prints .lockfs/status: the host, its session and lease, its copy of the log, the number of
+files, bytes and locks, the limits, and per-user usage. Only root and the daemon's user can see
+other users' usage.
 
-A daemon that waits for its cluster has no mount yet. status finds it by its data directory, and
-says what it waits for. It finds a witness in the same way.`,
+A daemon that is waiting for its cluster has no mount yet. status locates it through its data
+directory and reports what it is waiting for. A witness is located in the same way.`,
 		Args: argumentCount(0, 1, "PATH"),
-		Annotations: exitCodes("0   shown", "64  several mounts and no PATH",
-			"69  PATH is not in a lockfs mount, or its daemon does not run"),
+		Annotations: exitCodes("0   success", "64  PATH is required because there are several mounts",
+			"69  PATH is not in a lockfs mount, or its daemon is not running"),
 	}
 	cmd.Flags().SortFlags = false
 	finder := newDaemonFinder("status", cmd.Flags())

@@ -16,17 +16,17 @@ func tokenCommand() *cobra.Command {
 	var sequencer bool
 	cmd := &cobra.Command{
 		Use:   "token FD",
-		Short: "print the fencing token of a descriptor's lock",
-		Long: `token prints the fencing token of the lock of a descriptor. The tokens of a file grow with every
-grant of PW and EX, on all hosts and across restarts. Send the token with each request to a third
-party, which refuses a request whose token is lower than the highest it has seen. With --sequencer,
-token prints the sequencer of the lock (path, mode and token in one word) for lockfs check.`,
+		Short: "print the fencing token of the lock on a file descriptor",
+		Long: `token prints the fencing token of the lock on a file descriptor. A file's token increases with every
+PW or EX grant, across all hosts and restarts. Send it with each request to the service you are
+protecting, which should reject any token lower than the highest it has seen. With --sequencer,
+token prints the lock's sequencer (its path, mode and token in one word) for use with lockfs check.`,
 		Example: `  exec 9<>/locks/a || exit
   curl -H "Lock-Token: $(lockfs token 9)" …
   lockfs check "$(lockfs token 9 --sequencer)"`,
 		Args: argumentCount(1, 1, "FD"),
-		Annotations: exitCodes("0   printed", "64  wrong usage, or FD is not open", "65  the descriptor holds no lock",
-			"69  FD is not a file of a lockfs mount", "74  the lock was lost"),
+		Annotations: exitCodes("0   success", "64  usage error, or FD is not open", "65  the descriptor holds no lock",
+			"69  FD is not a file in a lockfs mount", "74  the lock was lost"),
 	}
 	cmd.Flags().BoolVar(&sequencer, "sequencer", false, "print the sequencer instead")
 	asJSON := jsonFlag(cmd.Flags())

@@ -17,27 +17,27 @@ import (
 func upgradeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "upgrade [FLAGS]",
-		Short: "show or end the time in which hosts can go back to an older version",
-		Long: `upgrade asks every host of the cluster which version of lockfs it runs, and says what the cluster
-waits for. It installs nothing: install the new version on the hosts one by one, and reload their
-daemons.
+		Short: "show the progress of a rolling upgrade, or finalize it",
+		Long: `upgrade asks every host which version of lockfs it is running, and reports what the cluster is
+waiting for. It does not install anything: install the new version on one host at a time, and reload
+each daemon.
 
-The format level of the cluster says what its log may contain. It stays as it is while any host has
-a version that does not read the next level, and then for one more hour. Until then every host can
-go back to its older version, and none can afterwards. --now ends this hour at once.
+The cluster's format level determines what its log may contain. It is raised one hour after all
+hosts support the next level. Until then, any host can be downgraded to its previous version;
+afterward, none can. Pass --now to skip the one-hour wait.
 
-  READS     the newest format level that the host reads; ? if the host does not answer
-  RUNNING   time since its daemon was started`,
+  READS     the newest format level that the host supports, or ? if it is not responding
+  RUNNING   the time since its daemon started`,
 		Example: `  lockfs upgrade
   lockfs upgrade --now`,
 		Args: argumentCount(0, 0, ""),
-		Annotations: exitCodes("0   shown; with --now: the cluster has the newest level that its hosts read", "64  the command line is wrong",
-			"65  refused: a host does not answer or does not read the next level, there is no leader, or the",
-			"    daemon is an older one",
-			"69  no daemon answers"),
+		Annotations: exitCodes("0   success; with --now, the cluster is at the newest level that its hosts support", "64  usage error",
+			"65  refused: a host is unreachable or does not support the next level, there is no leader, or",
+			"    the daemon is too old",
+			"69  no daemon responds"),
 	}
 	cmd.Flags().SortFlags = false
-	now := cmd.Flags().Bool("now", false, "raise the format level at once, if all hosts read the next one")
+	now := cmd.Flags().Bool("now", false, "raise the format level immediately if all hosts support the next one")
 	asJSON := jsonFlag(cmd.Flags())
 	mount := mountFlag(cmd.Flags())
 	finder := newDaemonFinder("upgrade", cmd.Flags())
@@ -52,7 +52,7 @@ go back to its older version, and none can afterwards. --now ends this hour at o
 		}
 		if status.Get("format-level") == "" {
 			return &exit.Error{Op: "upgrade", Path: d.mount.Point, What: "its daemon runs lockfs " + status.Get("version") +
-				", which does not know this command", Do: "restart the daemon with the new version first", Code: exit.Refused}
+				", which does not support this command", Do: "restart the daemon with the new version first", Code: exit.Refused}
 		}
 		line := "upgrade"
 		if *now {
@@ -64,7 +64,7 @@ go back to its older version, and none can afterwards. --now ends this hour at o
 		}
 		var f cluster.FormatLevel
 		if err := json.Unmarshal([]byte(answer), &f); err != nil {
-			return &exit.Error{Op: "upgrade", What: "the answer of the daemon cannot be read: " + err.Error(), Code: exit.Software}
+			return &exit.Error{Op: "upgrade", What: "cannot parse the daemon's response: " + err.Error(), Code: exit.Software}
 		}
 		if *asJSON {
 			return output.JSON(cmd.OutOrStdout(), f)

@@ -20,17 +20,17 @@ func valueCommand() *cobra.Command {
 	var set string
 	cmd := &cobra.Command{
 		Use:   "value FD [--set VALUE|-]",
-		Short: "read or replace the whole value through a descriptor",
-		Long: `value prints the value of the file that a descriptor of the calling shell has open, regardless of
-the descriptor's offset. With --set it replaces the whole value and commits it at once; that needs
-PW or EX. VALUE is stored as it is, without a newline; with - the value is read from standard input.
-A value is invalid if its last writer died. value prints it too, with a warning.`,
+		Short: "read or replace a value through a file descriptor",
+		Long: `value prints the whole value of a file that is open in the calling shell, regardless of the file
+offset. --set replaces the value and commits it immediately, which requires a PW or EX lock. VALUE
+is stored exactly as given, with no newline added; pass - to read it from standard input. If the
+last writer died, the value is marked invalid and is printed with a warning.`,
 		Example: `  exec 9<>/locks/a || exit
   lockfs value 9 --set v42
   lockfs value 9`,
 		Args: argumentCount(1, 1, "FD"),
-		Annotations: exitCodes("0   done", "64  wrong usage, or FD is not open", "65  the mode does not allow it, or the value is too large",
-			"69  FD is not a file of a lockfs mount", "73  no space left", "74  the lock was lost"),
+		Annotations: exitCodes("0   success", "64  usage error, or FD is not open", "65  the lock mode does not allow this, or the value is too large",
+			"69  FD is not a file in a lockfs mount", "73  no space left", "74  the lock was lost"),
 	}
 	cmd.Flags().StringVar(&set, "set", "", "replace the value; - reads it from standard input")
 	asJSON := jsonFlag(cmd.Flags())

@@ -17,7 +17,7 @@ func versionCommand() *cobra.Command {
 		Use:         "version",
 		Short:       "print the version",
 		Args:        argumentCount(0, 0, ""),
-		Annotations: exitCodes("0   printed"),
+		Annotations: exitCodes("0   success"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

@@ -21,17 +21,17 @@ import (
 func whyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "why PATH",
-		Short: "show what blocks the requests for a lock",
-		Long: `why prints the holders of PATH, the requests that wait for it, and what blocks each of them: locks
-of PATH itself, of the directories above it and, for a directory, of the files below it. If a
-blocking process waits too, why prints what it waits for, and so on to the end of the chain. A host
-without contact to its cluster cannot tell whether PATH is free. For a persistent slot, why names
-the host that has left it, and says if that host is no longer in the cluster.`,
+		Short: "show who holds a lock and what is blocking its waiters",
+		Long: `why shows who holds the lock on PATH, which requests are waiting for it, and what blocks each one: a
+lock on PATH itself, on a directory above it or, for a directory, on a file below it. If a blocking
+process is itself waiting, why follows the chain to its end. A host that is cut off from its cluster
+cannot tell whether PATH is free. For a persistent slot, why shows the host that it belongs to, and
+tells you if that host is no longer in the cluster.`,
 		Example: `  lockfs why /locks/db/orders`,
 		Args:    argumentCount(1, 1, "PATH"),
-		Annotations: exitCodes("0   PATH is held or requested", "1   PATH is free", "65  the caller may not see the locks of PATH",
-			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon does not run",
-			"74  no lock is known, and this host has no contact with its cluster"),
+		Annotations: exitCodes("0   PATH is held or requested", "1   PATH is free", "65  no permission to see the locks on PATH",
+			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon is not running",
+			"74  no lock is known, and this host cannot reach its cluster"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -54,7 +54,7 @@ the host that has left it, and says if that host is no longer in the cluster.`,
 		case isFree:
 			return exit.Status(exit.Busy)
 		case r.fault != "":
-			output.Linef(cmd.ErrOrStderr(), "lockfs: why: %s; these are the locks of then", r.fault)
+			output.Linef(cmd.ErrOrStderr(), "lockfs: why: %s; showing the last known locks", r.fault)
 		}
 		return nil
 	}

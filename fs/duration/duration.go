@@ -15,7 +15,7 @@ import (
 )
 
 var (
-	errSyntax = errors.New("expected seconds, as 5 or 0.5, or a duration, as 500ms, 2m, 1h30m or 7d")
+	errSyntax = errors.New("expected seconds, such as 5 or 0.5, or a duration, such as 500ms, 2m, 1h30m or 7d")
 	errRange  = errors.New("the duration is too long")
 )
 

@@ -14,10 +14,10 @@ var (
 	// ErrNotMounted says that a path is not in a lockfs mount.
 	ErrNotMounted = errors.New("not in a lockfs mount")
 	// ErrView says that a path is in a mount with the view dlmfs, where every open takes a lock.
-	ErrView = errors.New("the mount has the view dlmfs")
+	ErrView = errors.New("the mount has the dlmfs view")
 	// ErrPartlyMounted says that .lockfs cannot be reached, as in a container that has a part of
 	// the tree.
-	ErrPartlyMounted = errors.New("only a part of the tree of locks is mounted here")
+	ErrPartlyMounted = errors.New("only part of the lock tree is mounted here")
 )
 
 // CheckMounted returns ErrNotMounted if an existing file or directory is not in a lockfs mount.

@@ -21,7 +21,7 @@ import (
 )
 
 // ErrLimit refuses memory beyond the limit of a user or of the host.
-var ErrLimit = errors.New("the daemon keeps no more for this user; close files, or raise --max-client-memory")
+var ErrLimit = errors.New("this user has reached the daemon's memory limit; close files, or raise --max-client-memory")
 
 // Ledger counts the client memory of one host. Any goroutine may use it, also under a mutex.
 type Ledger struct {

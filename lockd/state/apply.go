@@ -22,7 +22,7 @@ type Crash struct {
 }
 
 func (c *Crash) Error() string {
-	return fmt.Sprintf("lockfs: entry %d of the log meets a fault in this version of lockfs (%v)", c.Index, c.Cause)
+	return fmt.Sprintf("lockfs: entry %d of the log triggers a bug in this version of lockfs (%v)", c.Index, c.Cause)
 }
 
 // Apply applies a log entry and returns its changes in order. The index must grow from entry to

@@ -208,8 +208,8 @@ func TestHTTPStrangers(t *testing.T) {
 	d.shell(t, "flock -n $M/open/seen true; test $? = 1; until ls $M/.lockfs/held/open/seen | grep -q .; do sleep 0.02; done")
 	said := a.get("/") + a.get("/status.json") + a.get("/metrics") + a.get("/healthz") + a.get("/readyz")
 	d.shell(t, "umount -l "+d.point("posix"))
-	a.awaitAnswer("/readyz", http.StatusServiceUnavailable, "a mount with the view posix has ended")
-	a.awaitAnswer("/", http.StatusOK, "a mount with the view posix has ended")
+	a.awaitAnswer("/readyz", http.StatusServiceUnavailable, "a mount with the posix view is gone")
+	a.awaitAnswer("/", http.StatusOK, "a mount with the posix view is gone")
 	said += a.get("/") + a.get("/status.json")
 	for _, name := range []string{"open/", "seen", d.mounts, d.dir, os.TempDir() + "/"} {
 		if at := strings.Index(said, name); at >= 0 {

@@ -139,7 +139,7 @@ func TestResetLocksNeedAWatchdog(t *testing.T) {
 	if d.TryTakeOver("--watchdog", d.Dir+"/data/history") {
 		t.Fatal("a daemon has taken a file for its watchdog")
 	}
-	mustContain(t, d.Log(), "it is no device")
+	mustContain(t, d.Log(), "it is not a device")
 	_, next := d.LaunchNext("--take-over", "--watchdog", "log")
 	<-next.Ready
 	sh.MustRun(`hold $M/reset/a; test $(fact fence) = log`)
@@ -186,7 +186,7 @@ func TestMissingCgroupIsShown(t *testing.T) {
 	d, sh := startHost(t, func(d *harness.Daemon) []string { return []string{"--fence-cgroup", d.LockMount + "/kill=" + cgroup} })
 	sh.MustRun(`flock $M/kill/a true && flock $M/kill/b true && test $(fact fence-missing-cgroups) = ` + cgroup)
 	harness.WaitUntil(t, time.Minute, "the start and the first grant have warned", func() (string, bool) {
-		return d.Log(), strings.Count(d.Log(), "--fence-cgroup does not exist") == 2 && strings.Contains(d.Log(), "/kill/a")
+		return d.Log(), strings.Count(d.Log(), "--fence-cgroup cgroup does not exist") == 2 && strings.Contains(d.Log(), "/kill/a")
 	})
 	sh.MustRun(`mkdir ` + cgroup + `; missing=$(fact fence-missing-cgroups); rmdir ` + cgroup + `; test -z "$missing"`)
 }

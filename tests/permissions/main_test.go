@@ -105,7 +105,7 @@ func TestEveryWayIn(t *testing.T) {
 	// A restricted mount refuses the commands of root too. Without a path they find another mount.
 	for _, command := range []string{"leave", "upgrade --now", "snapshot save $T/snapshot"} {
 		out := shell.MustExit(65, "LOCKFS_MOUNT=$T/lock-read-only $BIN "+command)
-		if !strings.Contains(out, "this mount has --read-only; use a mount point") {
+		if !strings.Contains(out, "this mount has --read-only; use one of the daemon's mount points") {
 			t.Errorf("%s: %s", command, out)
 		}
 	}

@@ -59,7 +59,7 @@ func TestRollingUpdate(t *testing.T) {
 	d.WaitReady(margin)
 	waitUntilIdle(t, d, first)
 	holder.MustRun(ready + `next && ` + ready + `first`)
-	if out := holder.MustExit(69, `$BIN reload --data-dir $T/data 2>&1`); !strings.Contains(out, "start the next container") {
+	if out := holder.MustExit(69, `$BIN reload --data-dir $T/data 2>&1`); !strings.Contains(out, "start a new container") {
 		t.Errorf("reload says %q", out)
 	}
 

@@ -63,7 +63,7 @@ func TestMountPoints(t *testing.T) {
 		if err := os.Symlink(d.LockMount, other.LockMount); err != nil {
 			t.Fatal(err)
 		}
-		mustRefuseStart(t, other, 71, other.LockMount, "a living lockfs is mounted there", "stop its daemon or choose another directory")
+		mustRefuseStart(t, other, 71, other.LockMount, "a running lockfs is mounted there", "stop its daemon or choose another directory")
 		a.MustReturn("ok", "write f x", "close f")
 	})
 	t.Run("not empty", func(t *testing.T) {

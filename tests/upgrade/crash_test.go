@@ -52,7 +52,7 @@ func TestEntryThatCrashesLeavesAWayOut(t *testing.T) {
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: faulty})
 	d.Start()
 	d.MustRunScript(t, "echo kept >$M/before; ! mkdir $M/fatal")
-	message := regexp.MustCompile(`entry (\d+) of the log meets a fault in this version of lockfs \(planted\).* mended.* snapshot save`)
+	message := regexp.MustCompile(`entry (\d+) of the log triggers a bug in this version of lockfs \(planted\).* fixed.* snapshot save`)
 	code := d.WaitExit(exitTime)
 	entry := message.FindStringSubmatch(d.Log())
 	if code != 70 || entry == nil {

@@ -297,7 +297,7 @@ func TestJoinErrorNamesOtherClusterThatKnowsWaitingHost(t *testing.T) {
 	start(t, "127.0.11.62", Member{ID: "w"}, nil, a)
 	waitForMembers(t, a, map[string]string{"w": ""})
 	b := start(t, "127.0.11.61", Member{ID: "b", Cluster: "y"}, nil, a)
-	for end := time.Now().Add(30 * time.Second); !strings.Contains(b.JoinError(), a.Addr()+" is of another cluster"); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(30 * time.Second); !strings.Contains(b.JoinError(), a.Addr()+" belongs to another cluster"); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("the error is %q", b.JoinError())
 		}

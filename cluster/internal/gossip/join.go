@@ -181,13 +181,13 @@ var keyError = regexp.MustCompile(`could decrypt the message|encryption is (not 
 // itself. memberlist wraps no errors.
 func explainJoinError(address string, err error) (stranger, bool) {
 	if strings.Contains(err.Error(), errOtherCluster.Error()) {
-		return stranger{address, otherCluster, "the host at " + address + " is of another cluster, and two clusters never merge: " +
-			"each grants the same locks by itself; start the host that is in the wrong cluster with --reset and --join, " +
+		return stranger{address, otherCluster, "the host at " + address + " belongs to another cluster, and two clusters never merge: " +
+			"each grants the same locks independently; start the host that is in the wrong cluster with --reset and --join, " +
 			"or remove that address from --join"}, true
 	}
 	if keyError.MatchString(err.Error()) {
-		return stranger{address, otherKey, "the host at " + address + " has another secret or gossip key than this one, and may be of " +
-			"another cluster; give both the same --secret-file or --gossip-key-file, or remove that address from --join"}, true
+		return stranger{address, otherKey, "the host at " + address + " has a different secret or gossip key from this one, and may belong " +
+			"to another cluster; give both the same --secret-file or --gossip-key-file, or remove that address from --join"}, true
 	}
 	_, reason, isRefused := strings.Cut(err.Error(), refusedPrefix)
 	return stranger{address, otherUser, "cannot join the host at " + address + ": " + strings.TrimSpace(reason)}, isRefused

@@ -24,7 +24,7 @@ var keyMismatch = regexp.MustCompile(`(?:could decrypt the message|encryption is
 func (w logWriter) Write(b []byte) (int, error) {
 	if from := keyMismatch.FindSubmatch(b); from != nil {
 		w.g.lastOtherKey.Store(&otherKeyMessage{string(from[1]), time.Now()})
-		w.g.ratelog.Warn("key", "received gossip with another key or none; give all hosts the same --secret-file, or the same --gossip-key-file", "from", string(from[1]))
+		w.g.ratelog.Warn("key", "received gossip with a different key or none; give all hosts the same --secret-file, or the same --gossip-key-file", "from", string(from[1]))
 		return len(b), nil
 	}
 	for _, l := range libraryLevels {

@@ -89,9 +89,9 @@ func (g *Gossip) findOriginal() *stranger {
 	}
 	for _, m := range suspects[:min(len(suspects), maxSuspects)] {
 		if g.ConfirmCopy(m.Address) {
-			return &stranger{m.Gossip, original, "this host and the one at " + m.Gossip + " come from copies of one data directory, as when " +
-				"machines are made from one image, and each would grant the same locks by itself; keep the data of one host, " +
-				"and start the others once with --reset"}
+			return &stranger{m.Gossip, original, "this host and the one at " + m.Gossip + " come from copies of one data directory, " +
+				"as when machines are made from one image, and each would grant the same locks independently; keep the data " +
+				"of one host, and start the others once with --reset"}
 		}
 	}
 	return nil

@@ -59,7 +59,7 @@ func CheckAccepted(c net.Conn) error {
 	case errors.Is(err, errNoSocket):
 		return &Stranger{IsRemote: true}
 	case err != nil:
-		return fmt.Errorf("cannot tell which user it is (certificates or --insecure do without that): %w", err)
+		return fmt.Errorf("cannot tell which user it is (certificates or --insecure make this check unnecessary): %w", err)
 	case s.state == stateSynReceived, s.state == stateEstablished && s.inode == 0:
 		return errNotAccepted
 	case s.state != stateEstablished:

@@ -19,7 +19,7 @@ import (
 
 // receiveSnapshot answers a leader that sends a snapshot.
 func (t *Transport) receiveSnapshot(req *raft.InstallSnapshotRequest, data io.Reader) (*raft.InstallSnapshotResponse, error) {
-	data = stallReader{data, t.config.StallTime, func() { t.config.Disconnect(raft.ServerID(req.ID), "nothing more comes of it") }}
+	data = stallReader{data, t.config.StallTime, func() { t.config.Disconnect(raft.ServerID(req.ID), "no more data is arriving") }}
 	err := t.installSnapshot(req, data)
 	if errors.Is(err, ErrClosed) { // raft may still read the data
 		t.config.Port.Drop(string(req.ID))

@@ -17,7 +17,7 @@ import (
 // to send its commands again, since the state applies each command of a session once.
 var (
 	ErrClosed   = raftadapter.ErrClosed
-	ErrNoLeader = errors.New("the cluster has no leader now")
+	ErrNoLeader = errors.New("the cluster currently has no leader")
 	ErrTooMany  = errors.New("too many proposals are waiting")
 	ErrTooBig   = errors.New("the entry is too big")
 )

@@ -15,7 +15,7 @@ type ReadDone func(index uint64, err error)
 
 // ErrNoReadIndex says that a read must go through the log: there is no leader, it has just been
 // elected, or it or a relay runs an older program.
-var ErrNoReadIndex = errors.New("no leader tells how far the log has come")
+var ErrNoReadIndex = errors.New("no leader has confirmed the current log position")
 
 // AskLeader asks the leader for the index of a read. done may be called at once.
 func (r *EntryRouter) AskLeader(done ReadDone) {

@@ -95,11 +95,11 @@ func refusalTexts(c Code, pre preface, self Identity) (dialer, acceptor string) 
 		return "this host was removed from the cluster; to join again start it with --reset",
 			"it was removed from the cluster; to let it join again start it with --reset"
 	case NeedTLS:
-		return "it wants TLS and this host has none: start this host with --secret-file, or with --tls-ca, --tls-cert and --tls-key",
-			"it has no TLS and this host wants it: start it with --secret-file, or with --tls-ca, --tls-cert and --tls-key"
+		return "it requires TLS and this host has none: start this host with --secret-file, or with --tls-ca, --tls-cert and --tls-key",
+			"it has no TLS and this host requires it: start it with --secret-file, or with --tls-ca, --tls-cert and --tls-key"
 	case NoTLS:
-		return "it has no TLS and this host wants it: start it with --secret-file, or with --tls-ca, --tls-cert and --tls-key",
-			"it wants TLS and this host has none: start this host with --secret-file, or with --tls-ca, --tls-cert and --tls-key"
+		return "it has no TLS and this host requires it: start it with --secret-file, or with --tls-ca, --tls-cert and --tls-key",
+			"it requires TLS and this host has none: start this host with --secret-file, or with --tls-ca, --tls-cert and --tls-key"
 	case Busy:
 		return "it has too many connections; try again later", "this host has too many connections"
 	case Starting:

@@ -31,8 +31,8 @@ func TestTLS(t *testing.T) {
 			"it does not accept this host's certificate", "its certificate is not accepted"},
 		{"for another address", ours.with(t), withTLS(ours.issue(t, func(c *x509.Certificate) { c.IPAddresses = nil; c.DNSNames = []string{"elsewhere"} })), Certificate,
 			"valid for its address", "it does not accept this host's certificate"},
-		{"plain to TLS", func(*Config) {}, ours.with(t), NeedTLS, "it wants TLS and this host has none", "it has no TLS and this host wants it"},
-		{"TLS to plain", ours.with(t), func(*Config) {}, NoTLS, "it has no TLS and this host wants it", "it wants TLS and this host has none"},
+		{"plain to TLS", func(*Config) {}, ours.with(t), NeedTLS, "it requires TLS and this host has none", "it has no TLS and this host requires it"},
+		{"TLS to plain", ours.with(t), func(*Config) {}, NoTLS, "it has no TLS and this host requires it", "it requires TLS and this host has none"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			a, b := newPort(t, Identity{"c", "a"}, test.dials), newPort(t, Identity{"c", "b"}, test.takes).echo()

@@ -64,7 +64,7 @@ func mapArena(path string) (a *arena, unmap func(), err error) {
 func (a *arena) noteAcquire(worker int, now int64) (since int64, handOff bool, err error) {
 	me := int64(worker) + 1
 	if !a.holder.CompareAndSwap(0, me) {
-		return 0, false, fmt.Errorf("the lock does not exclude: worker %d was granted it while worker %d held it", worker, a.holder.Load()-1)
+		return 0, false, fmt.Errorf("mutual exclusion violated: worker %d was granted the lock while worker %d held it", worker, a.holder.Load()-1)
 	}
 	last := a.lastHolder.Swap(me)
 	a.grantCount.Store(a.grantCount.Load() + 1)
@@ -75,7 +75,7 @@ func (a *arena) noteAcquire(worker int, now int64) (since int64, handOff bool, e
 func (a *arena) noteRelease(worker int, now int64) error {
 	a.released.Store(now)
 	if me := int64(worker) + 1; !a.holder.CompareAndSwap(me, 0) {
-		return fmt.Errorf("the lock does not exclude: worker %d was granted it while worker %d held it", a.holder.Load()-1, worker)
+		return fmt.Errorf("mutual exclusion violated: worker %d was granted the lock while worker %d held it", a.holder.Load()-1, worker)
 	}
 	return nil
 }

@@ -78,7 +78,7 @@ func summarize(j Job, outcomes []workerResult, a *arena) (Figures, error) {
 	switch strings.ToUpper(j.Workload) {
 	case "W3", "W8":
 		if n := uint64(a.grantCount.Load()); n != all.Ops {
-			return f, fmt.Errorf("the lock does not exclude: %d grants by the clients' own counts, %d by the one that the lock guards", all.Ops, n)
+			return f, fmt.Errorf("mutual exclusion violated: %d grants by the clients' own counts, %d by the one that the lock guards", all.Ops, n)
 		}
 		mean := float64(all.Ops) / float64(j.Clients)
 		f.HandOff = &HandOff{

@@ -179,13 +179,13 @@ func TestBroken(t *testing.T) {
 		flaw     func(*service)
 		want     string
 	}{
-		{"W1", tries, "does not exclude"},
-		{"W2", shares, "does not exclude"},
-		{"W3", shares, "does not exclude"},
-		{"W4", tries, "does not exclude"},
-		{"W6", shares, "does not exclude"},
+		{"W1", tries, "mutual exclusion violated"},
+		{"W2", shares, "mutual exclusion violated"},
+		{"W3", shares, "mutual exclusion violated"},
+		{"W4", tries, "mutual exclusion violated"},
+		{"W6", shares, "mutual exclusion violated"},
 		{"W7", func(s *service) { s.forgets = true }, "went back"},
-		{"W8", shares, "does not exclude"},
+		{"W8", shares, "mutual exclusion violated"},
 	} {
 		t.Run(c.workload, func(t *testing.T) {
 			var err error
@@ -266,7 +266,7 @@ func TestFiles(t *testing.T) {
 	defer c.Close()
 	j := job("W3")
 	j.Addresses = []string{"open:" + dir}
-	if _, err := c.Measure(j); err == nil || !strings.Contains(err.Error(), "does not exclude") {
+	if _, err := c.Measure(j); err == nil || !strings.Contains(err.Error(), "mutual exclusion violated") {
 		t.Errorf("opens of a plain directory pass for locks: %v", err)
 	}
 }

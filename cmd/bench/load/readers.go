@@ -52,7 +52,7 @@ type SureClient interface {
 func (t *workerRound) sureValue(name string) (Value, error) {
 	c, ok := t.client.(SureClient)
 	if !ok {
-		return nil, fmt.Errorf("%T makes no sure reads", t.client)
+		return nil, fmt.Errorf("%T does not support linearizable reads", t.client)
 	}
 	return c.SureValue(name)
 }

@@ -148,4 +148,4 @@ func (w worker) runRound(r round, dial Dial) error {
 	return w.answers.Encode(workerResult{})
 }
 
-var errGranted = errors.New("the lock does not exclude: granted while another client holds it")
+var errGranted = errors.New("mutual exclusion violated: the lock was granted while another client held it")

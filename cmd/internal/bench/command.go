@@ -31,28 +31,28 @@ func Command() *cobra.Command {
 	o := &options{}
 	cmd := &cobra.Command{
 		Use:   "bench [FLAGS] [WORKLOAD…] [DIR…]",
-		Short: "measure the speed of locks",
-		Long: `bench measures the speed of locks. It starts processes that use locks in a new directory below DIR,
-and prints how many operations they do a second and how long each takes. Give several DIRs to use
-several hosts: they must be the same directory, on mounts of different hosts; the processes are
-distributed over them. An argument that is the name of a workload selects it, any other is a DIR.
-Without a workload, bench runs all but W4 and W5.
+		Short: "measure lock throughput and latency",
+		Long: `bench measures lock performance. It starts processes that use locks in a new directory below DIR,
+and prints their throughput and latency. To involve several hosts, pass several DIRs, which must be
+the same directory on different hosts' mounts; the processes are spread across them. An argument
+that names a workload selects it, and any other argument is a DIR. By default, bench runs every
+workload except W4 and W5.
 
 ` + listWorkloads() + `
-If two processes ever hold one lock, or a value goes back to an older one, bench prints an error and
-no results. Times are of an acquire and release (W1, W2, W6), of the wait for the lock (W3, W4, W5,
-W8), or of one call. With --beside, bench also makes the calls in another directory, in alternation,
-and compares the times. That directory can be a tmpfs or another FUSE file system; bench expects no
-locks there. W5 needs --rounds 1 and --outage, a shell command that kills the leader; give DIRs of
-other hosts.`,
+If two processes ever hold the same lock, or a value reverts to an older one, bench prints an error
+instead of results. Times cover one acquire and release (W1, W2, W6), the wait for the lock (W3, W4,
+W5, W8), or a single call. With --beside, bench alternates with the same calls in another directory,
+such as a tmpfs or another FUSE file system, and compares the times; it does not expect locking to
+work there. W5 requires --rounds 1 and --outage, a shell command that kills the leader; pass DIRs on
+the other hosts.`,
 		Example: `  lockfs bench /locks
   lockfs bench W3 W8 /mnt/host1 /mnt/host2 /mnt/host3
   lockfs bench W5 --rounds 1 --outage 'kill -9 4711' /mnt/host2 /mnt/host3
   lockfs bench W1 flock --beside /mnt/loopback --json /locks`,
-		Annotations: map[string]string{"exit": `  0    measured
-  64   wrong usage
-  69   DIR is not in a lockfs mount, or its daemon does not run
-  70   a call failed, or a lock did not exclude`},
+		Annotations: map[string]string{"exit": `  0    success
+  64   usage error
+  69   DIR is not in a lockfs mount, or its daemon is not running
+  70   a call failed, or mutual exclusion was violated`},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.worker {
 				load.PrepareProcess()
@@ -66,10 +66,10 @@ other hosts.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.beside, "beside", "", "also make the calls in `DIR`, and compare")
-	f.IntSliceVar(&o.processes, "processes", nil, "use `N,...` processes instead of the numbers of each workload")
+	f.StringVar(&o.beside, "beside", "", "run the same calls in `DIR` for comparison")
+	f.IntSliceVar(&o.processes, "processes", nil, "use `N,...` processes instead of each workload's defaults")
 	f.DurationVar(&o.duration, "for", 500*time.Millisecond, "run each round for `DURATION`")
-	f.IntVar(&o.rounds, "rounds", 5, "run `N` rounds and print the median one")
+	f.IntVar(&o.rounds, "rounds", 5, "run `N` rounds and report the median")
 	f.IntVar(&o.locks, "locks", 100000, "W4: hold `N` locks at once")
 	f.StringVar(&o.outage, "outage", "", "W5: shell `COMMAND` that kills the leader")
 	f.BoolVar(&o.asJSON, "json", false, "print JSON")
@@ -127,9 +127,9 @@ func (o *options) checkFlags() error {
 		case w.Name == "W5" && o.outage == "":
 			return exit.Usagef("bench", "W5 needs --outage COMMAND, which kills the leader")
 		case w.Name == "W5" && o.rounds > 1:
-			return exit.Usagef("bench", "W5 kills the leader once: give --rounds 1")
+			return exit.Usagef("bench", "W5 kills the leader only once: pass --rounds 1")
 		case o.beside != "" && !w.Beside:
-			return exit.Usagef("bench", "%s is about locks: omit --beside", w.Name)
+			return exit.Usagef("bench", "%s measures locks: omit --beside", w.Name)
 		}
 	}
 	for _, dir := range o.dirs {

@@ -61,7 +61,7 @@ func (p benchDirs) awaitSameDir(dir string) error {
 		}
 	}
 	return &exit.Error{Op: "bench", Path: filepath.Dir(dir), What: "not the same directory as " + filepath.Dir(p.dirs[0]),
-		Do: "give the same directory on mounts of one cluster", Code: exit.Usage}
+		Do: "pass the same directory on mounts of one cluster", Code: exit.Usage}
 }
 
 func inode(i os.FileInfo) uint64 { return i.Sys().(*syscall.Stat_t).Ino }

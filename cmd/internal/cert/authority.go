@@ -63,11 +63,11 @@ func ParseAuthority(p Pair) (*Authority, error) {
 	}
 	ca := certs[0]
 	if !ca.IsCA {
-		return nil, fmt.Errorf("it is not the certificate of a CA but of %s", certName(ca))
+		return nil, fmt.Errorf("it is not a CA certificate, but the certificate of %s", certName(ca))
 	}
 	block, _ := pem.Decode(cleanPEM(p.Key))
 	if block == nil {
-		return nil, fmt.Errorf("the key is not in PEM")
+		return nil, fmt.Errorf("the key is not in PEM format")
 	}
 	k, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
@@ -78,7 +78,7 @@ func ParseAuthority(p Pair) (*Authority, error) {
 		return nil, fmt.Errorf("the key was not made by lockfs cert ca")
 	}
 	if !key.PublicKey.Equal(ca.PublicKey) {
-		return nil, fmt.Errorf("certificate and key do not belong together")
+		return nil, fmt.Errorf("the certificate and the key do not match")
 	}
 	return &Authority{ca, key}, nil
 }

@@ -176,14 +176,14 @@ func TestRenewed(t *testing.T) {
 		t.Fatal(err)
 	}
 	k.put(Pair{next.Cert, old})
-	if s.refresh() != first || !strings.Contains(k.log.String(), "the new certificate is not used") {
+	if s.refresh() != first || !strings.Contains(k.log.String(), "cannot use the new certificate") {
 		t.Errorf("a certificate without its key is used:\n%s", &k.log)
 	}
 	k.put(next)
 	ends := s.Expires() // even without a new connection
 	second := s.refresh()
 	if second == first || ends != second.cert.Leaf.NotAfter {
-		t.Errorf("the new certificate is not used:\n%s", &k.log)
+		t.Errorf("cannot use the new certificate:\n%s", &k.log)
 	}
 	k.put(k.host(k.newCA(), "127.0.0.1"))
 	if s.refresh() != second {
@@ -237,7 +237,7 @@ func TestNewCA(t *testing.T) {
 		t.Error("a certificate of the old CA is accepted")
 	}
 	a.trust(a.ca)
-	if handshake(t, z.TLS(), x.TLS()) == nil || !strings.Contains(a.log.String(), "is not used") {
+	if handshake(t, z.TLS(), x.TLS()) == nil || !strings.Contains(a.log.String(), "cannot use the new certificate") {
 		t.Error("a CA that is not that of the host's own certificate is used")
 	}
 }
@@ -256,8 +256,8 @@ func TestRefused(t *testing.T) {
 		{"clock", func(k *kit) { k.clock = k.clock.AddDate(-3, 0, 0) }, "check the clock of this host"},
 		{"certificate and key exchanged", func(k *kit) { k.files.Cert, k.files.Key = k.files.Key, k.files.Cert }, "the wrong way round?"},
 		{"rights", func(k *kit) { k.chmod(k.files.Key, 0o640) }, "has mode 0640, so other users may read the key; run chmod 600"},
-		{"no CA", func(k *kit) { k.files.CA = k.files.Cert }, "is not that of a CA"},
-		{"no PEM", func(k *kit) { k.write(k.files.CA, []byte("hello")) }, "it contains no certificate"},
+		{"no CA", func(k *kit) { k.files.CA = k.files.Cert }, "is not a CA certificate"},
+		{"no PEM", func(k *kit) { k.write(k.files.CA, []byte("hello")) }, "it contains no PEM certificate"},
 		{"client only", func(k *kit) { k.put(k.use(x509.ExtKeyUsageClientAuth)) }, "as a server certificate"},
 		{"server only", func(k *kit) { k.put(k.use(x509.ExtKeyUsageServerAuth)) }, "as a client certificate"},
 	} {
@@ -294,7 +294,7 @@ func TestWarns(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	count := func() int { s.refresh(); return strings.Count(k.log.String(), "ends soon") }
+	count := func() int { s.refresh(); return strings.Count(k.log.String(), "expires soon") }
 	if n := count(); n != 0 {
 		t.Errorf("%d warnings at the beginning", n)
 	}
@@ -328,7 +328,7 @@ func TestWatch(t *testing.T) {
 		go s.Watch(t.Context())
 		time.Sleep(checkInterval)
 		synctest.Wait()
-		if !strings.Contains(k.log.String(), "ends soon") {
+		if !strings.Contains(k.log.String(), "expires soon") {
 			t.Error("not warned")
 		}
 	})

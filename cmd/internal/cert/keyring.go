@@ -27,8 +27,7 @@ type Own struct {
 // address or name that other hosts connect to.
 func NewKeyring(secrets Secrets, host string, own Own) (_ *Keyring, err error) {
 	if slices.Contains(secrets, OwnCertificates) && (own.Source == nil || len(own.GossipKey) == 0) {
-		return nil, errors.New(`its line "` + ownCertificatesLine + `" stands for --tls-ca, --tls-cert, --tls-key and --gossip-key-file; ` +
-			"give all four, or remove the line")
+		return nil, errors.New(`its line "` + ownCertificatesLine + `" stands for --tls-ca, --tls-cert, --tls-key and --gossip-key-file; set all four, or remove the line`)
 	}
 	k := &Keyring{}
 	for _, s := range secrets {

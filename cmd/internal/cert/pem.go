@@ -52,7 +52,7 @@ func parseCerts(text []byte) ([]*x509.Certificate, error) {
 		return nil, errIsKey
 	}
 	if len(certs) == 0 {
-		return nil, fmt.Errorf("it contains no certificate in PEM (-----BEGIN CERTIFICATE-----)")
+		return nil, fmt.Errorf("it contains no PEM certificate (-----BEGIN CERTIFICATE-----)")
 	}
 	return certs, nil
 }

@@ -85,7 +85,7 @@ func TestReadSecrets(t *testing.T) {
 		{text: "\ufeff" + strings.ReplaceAll(one+"\n\ufeff"+two, "\n", " \r\n"), want: one + two},
 		{text: "# until May\n" + one + one, want: one},
 		{text: "certificates\n" + one, want: "certificates\n" + one},
-		{text: "\n", problem: "has no secret"},
+		{text: "\n", problem: "contains no secret"},
 		{text: one + two + NewGossipKey(), problem: "has 3 secrets"},
 		{text: one + "hunter22\n", problem: ":2: expected the 44 characters"},
 		{text: one[:40], problem: ":1: expected the 44 characters"},

@@ -109,10 +109,10 @@ func (s *Source) refresh() credentials {
 		s.stamps = now
 		switch p, err := s.readFiles(); {
 		case err != nil:
-			s.log.Warn("the new certificate is not used; the old one stays in use", "err", err)
+			s.log.Warn("cannot use the new certificate; the old one stays in use", "err", err)
 		default:
 			s.current, s.warned = p, time.Time{}
-			s.log.Info("a new certificate is used", "file", s.files.Cert, "until", formatDay(p.cert.Leaf.NotAfter), "ca", s.files.CA)
+			s.log.Info("loaded a new certificate", "file", s.files.Cert, "until", formatDay(p.cert.Leaf.NotAfter), "ca", s.files.CA)
 		}
 	}
 	s.warnOfExpiry()
@@ -153,7 +153,7 @@ func (s *Source) readFiles() (p credentials, err error) {
 	}
 	cert, err := tls.X509KeyPair(cleanPEM(text), cleanPEM(key))
 	if err != nil {
-		return p, fmt.Errorf("%s and %s: %s; both must be of one lockfs cert host", s.files.Cert, s.files.Key,
+		return p, fmt.Errorf("%s and %s: %s; both must come from the same run of lockfs cert host", s.files.Cert, s.files.Key,
 			strings.TrimPrefix(err.Error(), "tls: "))
 	}
 	cert.Leaf, p.cert = certs[0], &cert
@@ -176,7 +176,7 @@ func (s *Source) readCA() (*x509.CertPool, error) {
 	roots := x509.NewCertPool()
 	for _, ca := range cas {
 		if !ca.IsCA {
-			return nil, fmt.Errorf("%s: the certificate of %s is not that of a CA; give the one made by lockfs cert ca", s.files.CA, certName(ca))
+			return nil, fmt.Errorf("%s: the certificate of %s is not a CA certificate; use the one created by lockfs cert ca", s.files.CA, certName(ca))
 		}
 		roots.AddCert(ca)
 	}
@@ -226,6 +226,6 @@ func (s *Source) warnOfExpiry() {
 			"file; no restart is needed", "file", s.files.Cert, "expired", formatDay(end))
 		return
 	}
-	s.log.Warn("this host's certificate ends soon: make a new one with lockfs cert host and replace the old file; no restart is needed",
+	s.log.Warn("this host's certificate expires soon: make a new one with lockfs cert host and replace the old file; no restart is needed",
 		"file", s.files.Cert, "ends", formatDay(end))
 }

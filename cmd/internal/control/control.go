@@ -31,7 +31,7 @@ func (m Mount) ask(op, file, line string) (answer string, err error) {
 	text, err := io.ReadAll(f)
 	if err != nil {
 		if errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED) || errors.Is(err, unix.ENODEV) {
-			return "", &exit.Error{Op: op, Path: m.Point, What: "the daemon ended before it answered", Do: "see its result in the daemon's log",
+			return "", &exit.Error{Op: op, Path: m.Point, What: "the daemon exited before it answered", Do: "see the daemon's log for the result",
 				Code: exit.Unavailable, Err: err}
 		}
 		return "", exit.Of(op, m.Point, err)
@@ -81,7 +81,7 @@ func (m Mount) privateFileError(op string, err error) error {
 		e.What, e.Do, e.Code = "no permission", "only root and the daemon's own user may do this", exit.Refused
 		if status, err := m.Status(op); err == nil && status.Get("restrictions") != "" {
 			e.What, e.Do = "this mount has --"+strings.ReplaceAll(status.Get("restrictions"), ",", " and --"),
-				"use a mount point of the daemon that has no such flag"
+				"use one of the daemon's mount points without this restriction"
 		}
 	}
 	return e

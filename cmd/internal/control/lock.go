@@ -66,7 +66,7 @@ func (l Lock) MarshalJSON() ([]byte, error) { return l.AllFields().MarshalJSON()
 func (l Lock) DescribeCircle() string {
 	return map[string]string{
 		"ancestor": "; its own ancestor holds the lock",
-		"cycle":    "; the holder waits for it in a circle",
+		"cycle":    "; the holder is in turn waiting for it",
 	}[l.Fields.Get("circle")]
 }
 

@@ -30,7 +30,7 @@ func (m Mount) PathInMount(path string) string { return filepath.Join(m.Point, p
 func Find(op, path string) (Mount, string, error) {
 	m, rel, err := Locate(op, path)
 	if err == nil && m.Root != "/" {
-		err = &exit.Error{Op: op, Path: m.Point, What: "only a part of the tree of locks is mounted here, as in a container",
+		err = &exit.Error{Op: op, Path: m.Point, What: "only part of the lock tree is mounted here, as in a container",
 			Do: "run the command where the whole tree is mounted", Code: exit.Unavailable}
 	}
 	return m, rel, err
@@ -81,7 +81,7 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 		}
 		switch {
 		case len(mounts) == 0:
-			start, advice := "start one with lockfs mount DIR", "if its daemon runs, lockfs status says what it waits for"
+			start, advice := "start one with lockfs mount DIR", "if its daemon is running, lockfs status shows what it is waiting for"
 			if hasService() {
 				start = "start the service with systemctl start lockfs"
 			}
@@ -94,8 +94,8 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 			if _, err := mounts[0].Status(op); errors.Is(err, syscall.ENOMEM) {
 				return Mount{}, "", err
 			}
-			return Mount{}, "", &exit.Error{Op: op, What: "mounts of several lockfs daemons on this host",
-				Do: "give a path in one of them, or set LOCKFS_MOUNT", Code: exit.Usage}
+			return Mount{}, "", &exit.Error{Op: op, What: "several lockfs daemons have mounts on this host",
+				Do: "pass a path in one of them, or set LOCKFS_MOUNT", Code: exit.Usage}
 		}
 		return PreferUnrestricted(op, mounts), "", nil
 	}

@@ -46,7 +46,7 @@ func (m Mount) ProbeObstacle(path string) string {
 }
 
 func describeSilentHost(name string) string {
-	return "the host " + output.Printable(name) + " has it and does not answer; it passes on when the session of that host ends"
+	return "the host " + output.Printable(name) + " holds it and does not answer; the lock is released when that host's session expires"
 }
 
 // computedAttribute returns an attribute user.lockfs.NAME, or "" if the daemon does not know it.

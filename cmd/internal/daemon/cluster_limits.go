@@ -15,7 +15,7 @@ func (d *daemon) setLimits() error {
 	}
 	d.userLimitsWait.Store(true)
 	if !d.host.View().HasUserLimits() {
-		d.log.Warn("--max-user-nodes and --max-user-bytes count once the cluster has format level 4; see lockfs upgrade")
+		d.log.Warn("--max-user-nodes and --max-user-bytes take effect once the cluster has format level 4; see lockfs upgrade")
 	} else if d.userLimitsWait.Swap(false) {
 		return d.proposeLimits(d.o.UserLimits)
 	}
@@ -43,7 +43,7 @@ func (d *daemon) proposeLimits(l *statepb.SetLimits) error {
 		return fmt.Errorf("set the cluster's limits: %w", err)
 	}
 	if now := d.host.View().Limits(); now != before {
-		d.log.Info("the settings of this host have changed the limits of the cluster", "before", before, "now", now)
+		d.log.Info("this host's settings have changed the cluster's limits", "before", before, "now", now)
 	}
 	return nil
 }

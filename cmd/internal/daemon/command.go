@@ -14,50 +14,50 @@ func Command() *cobra.Command {
 	o := &settings.Options{}
 	cmd := &cobra.Command{
 		Use:   "mount [FLAGS] MOUNTPOINT [VIEW:MOUNTPOINT…]",
-		Short: "mount the tree of locks and serve it",
-		Long: `mount serves the tree of locks at MOUNTPOINT, in the foreground, until SIGTERM or SIGINT. When the
-mounts answer, it prints the line "ready" to standard output and sends READY=1 to systemd. It logs
-to standard error. Without flags it is a cluster of one host with its data in /var/lib/lockfs (root)
-or $XDG_STATE_HOME/lockfs (other users).
+		Short: "run the daemon and mount the lock tree",
+		Long: `mount runs the daemon in the foreground and serves the lock tree at MOUNTPOINT until it receives
+SIGTERM or SIGINT. Once the mounts respond, it prints "ready" to standard output and sends READY=1
+to systemd. It logs to standard error. With no flags, it runs a single-host cluster and keeps its
+data in /var/lib/lockfs (root) or $XDG_STATE_HOME/lockfs (other users).
 
-VIEW selects how programs see the tree at a mount point; MOUNTPOINT alone has the view lock.
+VIEW selects how programs see the tree at a mount point. The default is the lock view.
 
-  lock    open takes a lock: PW for O_WRONLY, EX for O_RDWR, any mode for name@pr and the like;
-          none for O_RDONLY
-  posix   open never locks; flock(2) and fcntl(2) do: for programs with their own lock protocol
-  dlmfs   the interface of the kernel's ocfs2_dlmfs: for libo2dlm programs
+  lock    opening a file locks it: PW for O_WRONLY, EX for O_RDWR, any mode through an alias such
+          as name@pr; O_RDONLY takes no lock
+  posix   only flock(2) and fcntl(2) take locks; for programs that do their own locking
+  dlmfs   the interface of the kernel's ocfs2_dlmfs; for programs that use libo2dlm
 
 Every flag can also be set in the environment (LOCKFS_DATA_DIR for --data-dir) or in the TOML file
-of --config. Flags take precedence over the environment, the environment over the file.
+named by --config. Flags override the environment, which overrides the file.
 
-On SIGTERM or SIGINT the daemon refuses new requests. Processes have the time of --drain to release
-their locks; after that the locks are lost. A second signal ends this time at once.
+On SIGTERM or SIGINT, the daemon refuses new requests and gives processes the --drain period to
+release their locks. Any locks still held after that are lost. A second signal skips the wait.
 
-With --join the host joins a cluster of several: it finds the other hosts by gossip, waits until it
-is a member, and rejoins at every later start, even with another address or name. It never creates a
-cluster by itself. If all hosts have the same settings, run lockfs init once on one of them. Without
---join the daemon creates a cluster of one, which others can join. If --bind or --gossip is not a
-loopback address, the host needs --secret-file, or certificates and a gossip key, or --insecure.
-With none of these, the daemon talks only to daemons of its own user and of root. A stopped host
-stays a member; lockfs leave removes it.
+With --join, the host discovers the other hosts by gossip and waits until it is a member of their
+cluster. It rejoins on every later start, even with a new address or name, and never creates a
+cluster on its own: if all hosts have the same settings, run lockfs init once on one of them.
+Without --join, the daemon creates a single-host cluster that others can join. Unless --bind and
+--gossip are loopback addresses, the host needs --secret-file, certificates and a gossip key, or
+--insecure. Without any of these, the daemon talks only to daemons run by the same user or by root.
+A stopped host remains a member until you remove it with lockfs leave.
 
-With --witness the daemon only votes and keeps the log, as the third voter beside two hosts. It
-needs no MOUNTPOINT, and neither root nor FUSE. It leads only until another voter can.
+With --witness, the daemon only votes and stores the log, as the third voter for two hosts. It needs
+no MOUNTPOINT, root privileges or FUSE, and acts as leader only until another voter can take over.
 
-Limits marked "cluster" apply to all hosts. A limit that is not given keeps its value; the defaults
-are those of a new cluster.`,
+Limits marked "cluster" apply to all hosts. A limit that you do not set keeps its current value; the
+defaults shown are for a new cluster.`,
 		Example: `  lockfs mount /locks
   lockfs mount --data-dir /srv/lockfs /locks posix:/locks-posix dlmfs:/dlm
   lockfs mount --config /etc/lockfs/lockfs.toml /locks`,
-		Annotations: map[string]string{"exit": `  0    ended by a signal, by umount or after lockfs leave; everything is unmounted
-  64   a flag, the environment or the file is wrong
-  65   the cluster refuses this host or has removed it, or a newer version of lockfs wrote the log
+		Annotations: map[string]string{"exit": `  0    stopped by a signal, umount or lockfs leave; everything is unmounted
+  64   invalid flag, environment or configuration file
+  65   the cluster rejected or removed this host, or a newer version of lockfs wrote the log
   66   a mount point, the data directory, the secret, a certificate or a key cannot be used
-  69   the data directory, or the port of --bind, --gossip or --http, is in use
+  69   the data directory, or the port for --bind, --gossip or --http, is in use
   70   internal error
-  71   the system refused a mount, or ended one
-  74   the log or a snapshot is damaged
-  75   this machine lacks an address of the settings, or a name is unknown; both may come later`},
+  71   the system refused or aborted a mount
+  74   the log or a snapshot is corrupt
+  75   a configured address is not on this machine, or a name does not resolve; may be temporary`},
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			_, _ = ownProgram() // a reload reports the error

@@ -115,19 +115,19 @@ func WatchdogCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "watchdog [FLAGS] disarm|arm",
 		Short: "keep the watchdog from resetting this machine during maintenance",
-		Long: `watchdog disarm stops the watchdog of this host (lockfs mount --watchdog) until watchdog arm, also
-across restarts and boots. Meanwhile the host refuses new locks with the fence reset. The holders of
-those that it has are still killed when they lose their locks, but one that does not die goes on
-beside the next holder. lockfs status shows the state.
+		Long: `watchdog disarm disables this host's watchdog (lockfs mount --watchdog) until you run watchdog arm,
+even across restarts and reboots. While it is disarmed, the host refuses new locks that have the
+reset fence. Existing holders are still killed if they lose their locks, but one that does not die
+keeps running alongside the next holder. lockfs status shows the current state.
 
-watchdog finds the host by its data directory. It also works while the daemon is stopped or does not
-run.`,
+watchdog locates the host through its data directory, and works even while the daemon is suspended
+or not running.`,
 		Example: `  lockfs watchdog disarm
   lockfs watchdog arm --config /etc/lockfs/lockfs.toml`,
-		Annotations: map[string]string{"exit": `  0    done
-  64   the command line, the environment or the file is wrong
+		Annotations: map[string]string{"exit": `  0    success
+  64   invalid command line, environment or configuration file
   66   the data directory cannot be used
-  69   the guard does not answer`},
+  69   the guard is not responding`},
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 || args[0] != "disarm" && args[0] != "arm" {
 				return exit.Usagef("watchdog", "expected disarm or arm")
@@ -145,7 +145,7 @@ run.`,
 		if err := guard.SetMaintenance(dir, r.IsDisarmed); errors.Is(err, guard.ErrNoAnswer) {
 			return &exit.Error{Op: "watchdog", What: err.Error(), Do: "try again", Code: exit.Unavailable}
 		} else if err != nil {
-			return &exit.Error{Op: "watchdog", Path: dir, What: err.Error(), Do: "give the daemon's --data-dir or --config, as its user", Code: exit.NoInput}
+			return &exit.Error{Op: "watchdog", Path: dir, What: err.Error(), Do: "pass the daemon's --data-dir or --config, as its user", Code: exit.NoInput}
 		}
 		if err := tellMaintenance(dir, &r); err != nil && !errors.Is(err, socket.ErrNoDaemon) {
 			output.Linef(cmd.ErrOrStderr(), "lockfs: watchdog: done, but the daemon does not answer: %v", err)

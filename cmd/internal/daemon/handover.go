@@ -25,7 +25,7 @@ func (d *daemon) answerNextRun(c *socket.Conn, r *takeover.Request) {
 	if err == nil || errors.Is(err, takeover.ErrTryAgain) {
 		return
 	}
-	d.log.Warn("another run of the program did not take over; this one goes on", "version", r.Version, "pid", c.PeerPID(), "err", err)
+	d.log.Warn("the new daemon did not take over; this one keeps running", "version", r.Version, "pid", c.PeerPID(), "err", err)
 	if c.Close(); openErr == nil && d.startedRuns.Load() > 0 {
 		killUnlessEnded(next, failureTime)
 	}

@@ -63,7 +63,7 @@ func (d *daemon) Ready() error {
 	for _, m := range a.Mounts {
 		select {
 		case <-m.Done():
-			return fmt.Errorf("a mount with the view %v has ended", m.FS().MountView())
+			return fmt.Errorf("a mount with the %v view is gone", m.FS().MountView())
 		default:
 		}
 	}

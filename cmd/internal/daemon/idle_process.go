@@ -24,7 +24,7 @@ type idleRun struct {
 // becomeIdle replaces this process by an idle one. That closes all its descriptors, so that the
 // mounts end with the daemon that serves them. becomeIdle returns nil if a signal has come before.
 func (d *daemon) becomeIdle(signals chan os.Signal) error {
-	d.log.Info("a later container serves the mounts; this one is idle until SIGTERM, or until that one ends")
+	d.log.Info("a newer container is serving the mounts; this one is idle until SIGTERM, or until that one exits")
 	run, err := json.Marshal(idleRun{DataDir: d.o.DataDir, Instance: d.o.Instance, Args: os.Args})
 	if err != nil {
 		return err

@@ -20,7 +20,7 @@ type leaveRequest struct {
 // bound to fail.
 func (d *daemon) requestLeave(ctx context.Context) error {
 	if len(d.node.Hosts()) < 2 {
-		return fmt.Errorf("this host is the only one of its cluster, so the state would be lost; "+
+		return fmt.Errorf("this is the only host in its cluster, so the state would be lost; "+
 			"stop the daemon, and delete %s if it is no longer needed",
 			d.o.DataDir)
 	}
@@ -34,13 +34,13 @@ func (d *daemon) requestLeave(ctx context.Context) error {
 	select {
 	case d.leaveRequests <- l:
 	case <-ctx.Done():
-		return errors.New("the daemon is already ending")
+		return errors.New("the daemon is already shutting down")
 	}
 	select {
 	case <-l.done:
 		return trimPrefix(l.err)
 	case <-ctx.Done():
-		return errors.New("the command has not finished; see its result in the daemon's log")
+		return errors.New("the command has not finished; see the daemon's log for the result")
 	}
 }
 
@@ -53,7 +53,7 @@ const leaveTimeout = 30 * time.Second
 func (d *daemon) leaveCluster(l *leaveRequest, hurry <-chan struct{}) error {
 	d.drain(hurry)
 	if _, err := d.freeSlots(context.Background(), d.host.Name()); err != nil {
-		d.log.Warn("a slot of this host may stay; run lockfs leave with its name on another host", "err", err)
+		d.log.Warn("this host may still have a slot; run lockfs leave with its name on another host", "err", err)
 	}
 	err := d.host.Close()
 	if err == nil {

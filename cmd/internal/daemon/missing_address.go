@@ -17,8 +17,8 @@ func (d *daemon) addressProblem() string {
 	if !settings.LacksAddress(d.o.Bind) {
 		return ""
 	}
-	return "this machine no longer has the address " + d.o.Bind + ", so other hosts cannot reach it; give it back, or correct the " +
-		"setting bind and restart the daemon"
+	return "this machine no longer has the address " + d.o.Bind + ", so other hosts cannot reach it; restore the address, or correct " +
+		"the bind setting and restart the daemon"
 }
 
 const (

@@ -14,7 +14,7 @@ import (
 // A container without shared mounts can serve a mount that it has taken over. But a mount that it
 // makes stays inside it, and programs outside would lock files of the bare mount point.
 
-const shareMount = "give its volume mountPropagation: Bidirectional, or the option rshared"
+const shareMount = "set mountPropagation: Bidirectional on its volume, or use the rshared option"
 
 func unsharedMount(point string) string {
 	return "a mount that this daemon makes at " + point + " would not be seen outside its container"

@@ -47,27 +47,27 @@ func (d *daemon) answerReady(r *readyRequest) readyAnswer {
 func ReadyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "ready [FLAGS]",
-		Short: "test whether the daemon of this host grants locks",
+		Short: "check whether this host's daemon is ready to grant locks",
 		Long: `ready tells a script or a service manager whether locks are available on this host. With --instance,
-or LOCKFS_INSTANCE in the environment, it fails until the daemon of that instance has taken over. It
-warns of full disks even when it succeeds.
+or LOCKFS_INSTANCE in the environment, it fails until that instance's daemon has taken over. It
+warns about full disks even when it succeeds.
 
-ready finds the daemon by its data directory, so it is for root and the daemon's own user. Other
-users have lockfs status.`,
+ready locates the daemon through its data directory, so you must be root or the daemon's user. Other
+users can run lockfs status.`,
 		Example: `  until lockfs ready; do sleep 1; done`,
 		Annotations: map[string]string{"exit": `  0    locks are available
-  1    the daemon runs, and they are not
-  64   the command line, the environment or the file is wrong
-  69   no daemon answers there`},
+  1    the daemon is running, but locks are not available
+  64   invalid command line, environment or configuration file
+  69   no daemon responds`},
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return exit.Usagef("ready", "%q: there are no arguments", args[0])
+				return exit.Usagef("ready", "%q: this command takes no arguments", args[0])
 			}
 			return nil
 		},
 	}
 	data := settings.DataDirFlags(cmd.Flags())
-	instance := cmd.Flags().String("instance", "", "the `ID` that the daemon was given with --instance")
+	instance := cmd.Flags().String("instance", "", "require the daemon that was started with this --instance `ID`")
 	cmd.RunE = func(*cobra.Command, []string) error {
 		dir, err := data()
 		if err != nil {

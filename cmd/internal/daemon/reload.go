@@ -37,8 +37,8 @@ type reloadAnswer struct {
 // answers with the result.
 func (d *daemon) reload(c *socket.Conn) {
 	if d.o.TakeOver == settings.TakeOverIfRunning {
-		_ = c.Send(reloadAnswer{Code: exit.Unavailable, Failed: "the daemon runs with --take-over=if-running, and its container would end the next " +
-			"one with it; start the next container"}) // the asking process may have ended
+		_ = c.Send(reloadAnswer{Code: exit.Unavailable, Failed: "the daemon runs with --take-over=if-running, so a new daemon would die with its container; " +
+			"start a new container instead"}) // the asking process may have ended
 		return
 	}
 	// an error comes with the answer, too
@@ -108,11 +108,11 @@ func (d *daemon) startNextRun() (text string, code int, err error) {
 	}
 	err = next.Wait()
 	if text = strings.TrimPrefix(strings.Join(lines, "\n"), "lockfs: "); text == "" {
-		text = "the program " + program + " ended before it was ready"
+		text = "the program " + program + " exited before it was ready"
 		if err != nil {
 			text += ": " + err.Error()
 		}
-		text += "; see the daemon's log. A version without the command reload needs a restart of the daemon"
+		text += "; see the daemon's log. To switch to a version without the reload command, restart the daemon"
 	}
 	if code = next.ProcessState.ExitCode(); code <= 0 { // it was killed, or is no lockfs
 		code = exit.Unavailable
@@ -136,28 +136,27 @@ func withFlag(args []string, flag string) []string {
 func ReloadCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "reload [FLAGS]",
-		Short: "let the installed version of lockfs take over from the running daemon",
-		Long: `reload replaces the daemon of this host by the version of lockfs that is installed. No process
-notices: open files, locks and waiting requests go on, after a pause that reload prints. The new
-daemon has the arguments of the old one, and reads its configuration file again. If it cannot start,
-a setting cannot work, or no majority of the cluster answers, the old one goes on, and reload says
-why.
+		Short: "switch the running daemon to the installed version without losing locks",
+		Long: `reload replaces this host's daemon with the installed version of lockfs. Open files, locks and
+waiting requests are preserved, so processes see only a pause, whose length reload prints. The new
+daemon inherits the old one's arguments and rereads its configuration file. If it cannot start, a
+setting is unusable, or there is no quorum, the old daemon keeps running and reload reports why.
 
-A daemon that still waits for its cluster is restarted with the new settings. Unlike systemctl
-reload, which blocks until the service is ready, reload does not wait for the cluster then.
+A daemon that is still waiting for its cluster is restarted with the new settings. In that case,
+reload returns without waiting, whereas systemctl reload blocks until the service is ready.
 
-reload finds the daemon by its data directory.`,
+reload locates the daemon through its data directory.`,
 		Example: `  lockfs reload
   lockfs reload --config /etc/lockfs/lockfs.toml`,
-		Annotations: map[string]string{"exit": `  0    the new daemon serves, or starts in place of one that waited
-  64   the command line, the environment or the file is wrong
-  65   the new version cannot read the data of the old one, or the cluster would refuse its settings
+		Annotations: map[string]string{"exit": `  0    the new daemon is serving, or is starting in place of one that was waiting
+  64   invalid command line, environment or configuration file
+  65   the new version cannot read the old one's data, or the cluster would reject its settings
   66   the program, the data directory, a certificate or a key cannot be used
-  69   no daemon answers there, a port is in use, or the new one could not take over
-  75   this machine does not have an address of the settings, or a name is not known`},
+  69   no daemon responds, a port is in use, or the new one could not take over
+  75   a configured address is not on this machine, or a name does not resolve`},
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return exit.Usagef("reload", "%q: there are no arguments", args[0])
+				return exit.Usagef("reload", "%q: this command takes no arguments", args[0])
 			}
 			return nil
 		},
@@ -190,8 +189,8 @@ func Reload(dir string) (string, error) {
 	}
 	if err != nil {
 		return "", &exit.Error{Op: "reload", Path: dir, What: err.Error(),
-			Do: "give the daemon's --data-dir or --config; during another reload, try again; " +
-				"a daemon of an older version must be stopped and started again", Code: exit.Unavailable}
+			Do: "pass the daemon's --data-dir or --config; if another reload is in progress, " +
+				"try again; an older daemon must be restarted instead", Code: exit.Unavailable}
 	}
 	defer c.Close()
 	// an error comes with the next call, too

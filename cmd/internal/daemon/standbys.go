@@ -90,7 +90,7 @@ func (d *daemon) giveBack(signals chan os.Signal) bool {
 	if c == nil {
 		return false
 	}
-	d.log.Info("ending: an earlier container still runs, and takes the mounts back", "pid", c.PeerPID())
+	d.log.Info("exiting: an older container is still running, and is taking the mounts back", "pid", c.PeerPID())
 	d.giver.AdmitFormer()
 	if c.Send(standbyCall{TakeOver: true}) != nil {
 		return false

@@ -64,9 +64,9 @@ func (d *daemon) findObstacle() obstacle {
 		return obstacle{slog.LevelInfo, "for missed log entries", "waiting for the leader to send the log entries that this host missed",
 			[]any{"leader", status.Leader, "name", id.Name}}
 	case id.Cluster != "":
-		return obstacle{slog.LevelWarn, "for the leader of the cluster", "no leader answers: more than half of the cluster's voters must run and " +
-			"be connected; if they are gone for good, save what this host has with lockfs snapshot save --data-dir " + d.o.DataDir +
-			" FILE, and make a new cluster of it",
+		return obstacle{slog.LevelWarn, "for the leader of the cluster", "no leader answers: more than half of the cluster's voters must run and be " +
+			"connected; if they are permanently lost, save what this host has with lockfs snapshot save --data-dir " + d.o.DataDir +
+			" FILE, and create a new cluster from it",
 			[]any{"cluster", id.Cluster, "name", id.Name, "address", status.Address, "missing", d.node.Contact().String(), "found", found}}
 	case found == "":
 		return obstacle{slog.LevelWarn, "for the hosts of --join", "found none of the hosts of --join: check that they run, that UDP and TCP " +
@@ -91,7 +91,7 @@ func joinPortAdvice(o *settings.Options) string {
 	_, gossip, _ := net.SplitHostPort(o.Gossip)
 	for _, a := range o.Join {
 		if _, port, _ := net.SplitHostPort(a); port == bind && port != gossip {
-			return fmt.Sprintf("; --join %s has the port of --bind: was that of --gossip meant, %s?", a, gossip)
+			return fmt.Sprintf("; --join %s uses the --bind port: did you mean the --gossip port, %s?", a, gossip)
 		}
 	}
 	return ""

@@ -67,7 +67,7 @@ func (d *daemon) reportToManager() (stop func()) {
 	reporting.Go(func() {
 		for tick, said := time.Tick(interval), d.servingStatus(); ; {
 			if err := d.Healthy(); err != nil && timeout > 0 {
-				d.log.Error("the daemon does not work; the service manager will end it", "err", err)
+				d.log.Error("the daemon is unhealthy; the service manager will kill it", "err", err)
 			} else if timeout > 0 && !d.giver.IsDecided() {
 				d.notifyManager(fmt.Sprintf("WATCHDOG=1\nWATCHDOG_USEC=%d", timeout.Microseconds()))
 			}

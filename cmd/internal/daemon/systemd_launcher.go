@@ -76,7 +76,7 @@ func launchNextRun() error {
 			if code := next.ProcessState.ExitCode(); code >= 0 {
 				return exit.Status(code)
 			}
-			return notTakenOver("the next daemon has ended: "+err.Error(), "")
+			return notTakenOver("the new daemon has exited: "+err.Error(), "")
 		}
 	}
 }

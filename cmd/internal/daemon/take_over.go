@@ -58,7 +58,7 @@ func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (s *state.Sta
 	}
 	var h takeover.Handover
 	if err := h.Receive(c, answer.Format); err != nil {
-		return nil, 0, notTakenOver("the running daemon has ended the take-over: "+err.Error(), "see its log")
+		return nil, 0, notTakenOver("the running daemon aborted the reload: "+err.Error(), "see its log")
 	}
 	if h.Failed != "" {
 		return nil, 0, notTakenOver("the running daemon could not pause its mounts: "+h.Failed, "try again")
@@ -73,7 +73,7 @@ func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (s *state.Sta
 		return nil, 0, ctx.Err()
 	}
 	if err := c.Send(takeover.Report{}); err != nil {
-		return nil, 0, notTakenOver("the running daemon has ended the take-over: "+err.Error(), "see its log")
+		return nil, 0, notTakenOver("the running daemon aborted the reload: "+err.Error(), "see its log")
 	}
 	var now takeover.Decision
 	if err := c.Receive(&now); err != nil || !now.Serve {
@@ -111,7 +111,7 @@ func (d *daemon) noDaemon(err error) error {
 		return &exit.Error{Op: "mount", Path: "--take-over", What: err.Error(), Code: exit.NoInput}
 	}
 	return notTakenOver("no daemon that can hand its mounts over uses "+d.o.DataDir,
-		"start without --take-over; if a daemon runs there, try again after its reload, or stop it first if it is of an older version")
+		"start without --take-over; if a daemon is running there, try again after its reload, or stop it first if it is an older version")
 }
 
 // requestTakeOver announces this run, loads the state and checks the settings, while the running
@@ -213,12 +213,12 @@ func (d *daemon) serveTakenOver() {
 func (d *daemon) keepSessionSettings() {
 	if name := d.host.Name(); name != d.o.Name {
 		d.takeOverWarnings = append(d.takeOverWarnings,
-			fmt.Sprintf("--name is still %s; stop the daemon and start it again to change it to %s", name, d.o.Name))
+			fmt.Sprintf("--name is still %s; restart the daemon to change it to %s", name, d.o.Name))
 		d.clusterConfig.Name = name
 	}
 	if ttl := d.host.SessionTTL(); ttl != d.o.SessionTTL {
 		d.takeOverWarnings = append(d.takeOverWarnings, fmt.Sprintf(
-			"--session-ttl is still %v; %v counts from the next session, which begins when the daemon is restarted or this host loses its session",
+			"--session-ttl is still %v; %v applies from the next session, which begins when the daemon is restarted or this host loses its session",
 			ttl, d.o.SessionTTL))
 	}
 }
@@ -229,7 +229,7 @@ func (d *daemon) continueLog(s *state.State, log *futureLog, since time.Duration
 	d.keepSessionSettings()
 	if d.o.Reset && d.o.TakeOver == settings.TakeOverIfRunning {
 		d.takeOverWarnings = append(d.takeOverWarnings,
-			"--reset is ignored in a take-over, but would move the data aside when this container starts again; remove it")
+			"--reset is ignored during a reload, but would move the data aside when this container starts again; remove it")
 	}
 	if err := d.openNode(&cluster.Continuation{State: s}); err != nil {
 		return err

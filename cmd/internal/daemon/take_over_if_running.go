@@ -40,7 +40,7 @@ func (d *daemon) takeOverOrStart(ctx context.Context) error {
 			return err
 		}
 		if !waits {
-			d.log.Info("waiting until the other daemon of this data directory is ready or has ended", "reason", err)
+			d.log.Info("waiting until the other daemon using this data directory is ready or has exited", "reason", err)
 		}
 		select {
 		case <-ctx.Done():

@@ -21,14 +21,14 @@ func (d *daemon) warnOfMountPoint(dir string) {
 	if f, err := os.Open(dir); err == nil {
 		defer f.Close()
 		if names, _ := f.Readdirnames(5); len(names) > 0 {
-			d.log.Warn("the mount covers local files; if programs have locked them while no daemon ran, that excluded no other host",
+			d.log.Warn("the mount hides local files; any locks that programs took on them while no daemon was running did not exclude other hosts",
 				"mount", dir, "files", strings.Join(names, " "))
 		}
 	}
 	var fs unix.Statfs_t
 	isProtected := st.Attributes&unix.STATX_ATTR_IMMUTABLE != 0 || unix.Statfs(dir, &fs) == nil && fs.Flags&unix.ST_RDONLY != 0
 	if !isProtected && (len(d.o.Join) > 0 || d.host.View().HostCount() > 1) {
-		d.log.Warn("while no daemon runs, programs can lock local files in the mount point; before the next start run chattr +i on it", "mount", dir)
+		d.log.Warn("while no daemon is running, programs can lock local files in the mount point; run chattr +i on it before the next start", "mount", dir)
 	}
 }
 
@@ -45,8 +45,8 @@ func (d *daemon) warnOfFullTree(uint64, []state.Change, []any) {
 	case percent < emptyPercent:
 		d.isTreeFull.Store(false)
 	case percent >= fullPercent && !d.isTreeFull.Swap(true):
-		d.log.Warn("the tree is filling up, and no new lock can be made once it is full; remove unused files, keep names with the ID of a job "+
-			"in a directory with "+state.XattrEphemeral+"=1, or raise --max-nodes and --max-bytes",
+		d.log.Warn("the tree is filling up, and no new lock files can be created once it is full; remove unused files, keep names that contain job "+
+			"IDs in a directory with "+state.XattrEphemeral+"=1, or raise --max-nodes and --max-bytes",
 			"files", nodes, "max-nodes", l.Nodes, "bytes", bytes, "max-bytes", l.Bytes)
 	}
 }

@@ -67,7 +67,7 @@ func Of(op, path string, err error) *Error { return &Error{Op: op, Path: path, E
 // has.
 func LevelTooLow(op, path string) *Error {
 	return &Error{Op: op, Path: path, What: "the format level of the cluster is too low for this",
-		Do: "lockfs upgrade shows what keeps it from rising", Code: Refused}
+		Do: "run lockfs upgrade to see what is holding it back", Code: Refused}
 }
 
 // FD names an inherited descriptor in messages.
@@ -112,31 +112,31 @@ var meanings = []meaning{
 	{syscall.ETIMEDOUT, Busy, "not granted in time", "see the holder with lockfs why PATH"},
 	{syscall.EINTR, Busy, "interrupted while waiting", "run the command again"},
 	{syscall.EDEADLK, Refused, "waiting would deadlock", "release a lock of this process or of the other one, then try again"},
-	{syscall.EACCES, Refused, "no permission", "NL CR PR need read permission, CW PW EX write permission"},
+	{syscall.EACCES, Refused, "no permission", "NL, CR and PR require read permission; CW, PW and EX require write permission"},
 	{syscall.EPERM, Refused, "not permitted", "ask the owner of the file or root"},
-	{syscall.ENOLCK, Refused, "no lock granted: a limit of locks or of waiting requests is reached, this host is shutting down, or the lock was lost",
+	{syscall.ENOLCK, Refused, "no lock granted: the limit on locks or waiting requests was reached, this host is shutting down, or the lock was lost",
 		"see lockfs status; if the file is fenced, its attribute user.lockfs.fencing says whether this host can fence"},
 	{syscall.EFBIG, Refused, "the value is too large", "the limit is 256 KiB unless the cluster sets another"},
 	{syscall.ESTALE, Refused, "the value changed under the lock, or the file was removed", "read it again"},
 	{syscall.EINVAL, Refused, "not valid for this descriptor", "lockfs token and lockfs convert need one that holds a lock"},
 	{syscall.ENOTEMPTY, Refused, "not empty", "remove its contents first"},
-	{syscall.ENOTTY, Unavailable, "not a file of a lockfs mount", "open a file below the mount point of lockfs mount"},
+	{syscall.ENOTTY, Unavailable, "not a file in a lockfs mount", "open a file below the mount point of lockfs mount"},
 	{syscall.EBADF, Usage, "not open", "open it in the shell first, as in: exec 9<>/locks/a"},
 	{syscall.ENOENT, NoInput, "no such file or directory", "create a lock with touch, or a directory of locks with mkdir"},
 	{syscall.ENOTDIR, NoInput, "a part of the path is not a directory", "name a path below the mount point"},
 	{syscall.EISDIR, NoInput, "is a directory", "to lock a directory, use lockfs run DIR"},
 	{syscall.ENAMETOOLONG, NoInput, "the name is too long",
-		"a name has at most 255 bytes unless the cluster sets another limit, and the kernel opens no path of more than 4095"},
+		"names are limited to 255 bytes unless the cluster sets another limit, and the kernel limits paths to 4095 bytes"},
 	{syscall.ELOOP, NoInput, "the path is too deep, or has a symbolic link that is not followed",
-		"name the target of a link; the limit is 64 directories unless the cluster sets another"},
+		"use the link's target; the depth limit is 64 directories unless the cluster sets another"},
 	{syscall.ENOSPC, NoCreate, "no space left", "the disk is full, or the cluster has reached its limit of files or bytes"},
 	{syscall.EDQUOT, NoCreate, "the owner has reached its limit of files or bytes", "remove files; lockfs status shows usage and limits"},
-	{syscall.EROFS, NoCreate, "read-only", "mount it writable"},
-	{syscall.ENOTCONN, Unavailable, "the daemon of this mount has ended", "start lockfs mount on it again"},
-	{syscall.ECONNABORTED, Unavailable, "the daemon of this mount has ended", "start lockfs mount on it again"},
+	{syscall.EROFS, NoCreate, "read-only", "mount it read-write"},
+	{syscall.ENOTCONN, Unavailable, "the daemon of this mount has exited", "start lockfs mount on it again"},
+	{syscall.ECONNABORTED, Unavailable, "the daemon of this mount has exited", "start lockfs mount on it again"},
 	{syscall.EIO, Lost, "the lock was lost, or the host has no contact with its cluster", "see lockfs status"},
-	{syscall.ENOMEM, OS, "out of memory, or the daemon keeps no more for this user",
-		"close files of the mount; root can see each user's client-memory in lockfs status"},
+	{syscall.ENOMEM, OS, "out of memory, or this user has reached the daemon's memory limit",
+		"close files in the mount; root can see each user's client-memory in lockfs status"},
 	{syscall.EMFILE, OS, "too many open files", "raise ulimit -n"},
 	{syscall.ENFILE, OS, "too many open files in the system", "raise fs.file-max"},
 }

@@ -20,7 +20,7 @@ const LogOnly = "log"
 
 var (
 	errContainer  = errors.New("the guard would die with the container of the daemon; run the daemon on the machine itself")
-	errOtherProc  = errors.New("/proc is not that of the daemon's PID namespace; mount that one")
+	errOtherProc  = errors.New("/proc does not belong to the daemon's PID namespace; mount the one that does")
 	errNoWatchdog = errors.New("it has no watchdog; start its daemon with --watchdog DEVICE")
 )
 
@@ -124,7 +124,7 @@ func (c *Client) CheckWatchdog(sessionTTL time.Duration) error {
 		delay = driver.Delay(timeout)
 	}
 	if timeout > sessionTTL/4 {
-		return fmt.Errorf("its timeout of %v is more than a quarter of the session of %v; give --session-ttl %v or more", timeout, sessionTTL, 4*timeout)
+		return fmt.Errorf("its timeout of %v is more than a quarter of the session of %v; pass --session-ttl %v or more", timeout, sessionTTL, 4*timeout)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -148,8 +148,8 @@ func (c *Client) checkDevice(wanted time.Duration) (timeout time.Duration, err e
 	case err != nil:
 		return 0, err
 	case a.IsBusy:
-		return 0, fmt.Errorf("%w, for another program or for a guard that was killed; if systemd has it, turn RuntimeWatchdogSec off in "+
-			"/etc/systemd/system.conf, or give another device", watchdog.ErrBusy)
+		return 0, fmt.Errorf("%w, for another program or for a guard that was killed; if systemd has it, turn RuntimeWatchdogSec off "+
+			"in /etc/systemd/system.conf, or use another device", watchdog.ErrBusy)
 	case a.Refused != "":
 		return 0, errors.New(a.Refused)
 	}

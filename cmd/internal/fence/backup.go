@@ -18,7 +18,7 @@ import (
 func (c *Client) backGuardUp() {
 	timer, err := boottime.NewTimer()
 	if err != nil {
-		c.config.Logger.Error("this daemon cannot stand in for its guard", "err", err)
+		c.config.Logger.Error("this daemon cannot act as a backup for its guard", "err", err)
 		return
 	}
 	defer timer.Close()

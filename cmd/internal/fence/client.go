@@ -103,7 +103,7 @@ func (c *Client) Hold(f lockd.FencedHolder) error {
 	c.checkCgroups(f.Path)
 	h := &holder{FencedHolder: f, Processes: findProcesses(&f), dead: make(chan struct{})}
 	if len(h.First) == 0 {
-		return errors.New("the process that asked for it has ended")
+		return errors.New("the process that requested it has exited")
 	}
 	c.mu.Lock()
 	c.holders[f.ID] = h

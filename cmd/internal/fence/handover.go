@@ -66,7 +66,7 @@ func (c *Client) Import(x Handover) error {
 	case len(c.holders) > 0 && c.obstacle != nil:
 		return errors.New("fenced locks are held, and " + c.obstacle.Error())
 	case c.countResetHolders() > 0 && x.Watchdog != c.config.Watchdog:
-		return errors.New("--watchdog cannot change while locks with the fence reset are held")
+		return errors.New("--watchdog cannot change while locks with the reset fence are held")
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ func (c *Client) MissingCgroups() []string {
 	return findMissingCgroups(dirs)
 }
 
-const missingCgroupWarning = "a cgroup of --fence-cgroup does not exist; if it is misspelt, a fence leaves its writers alive"
+const missingCgroupWarning = "a --fence-cgroup cgroup does not exist; if the name is misspelled, fencing will leave its writers running"
 
 // warningInterval is the least time between two warnings of grants about one cgroup.
 const warningInterval = time.Minute

@@ -27,32 +27,32 @@ const (
 func Command() *cobra.Command {
 	return &cobra.Command{
 		Use:   Name + " SOURCE DIR [-sfnv] [-o OPTIONS]",
-		Short: "mount a tree of locks for mount(8)",
-		Long: `mount.lockfs is the program that mount(8) runs for file systems of type lockfs, and so for lines of
-/etc/fstab. It starts lockfs mount in the background, waits until the mount answers, and returns. If
-the daemon does not start, it prints the error. SOURCE is only shown in listings; write lockfs.
-umount(8) ends the daemon.
+		Short: "mount helper for lockfs file systems",
+		Long: `mount.lockfs is the helper that mount(8) runs for file systems of type lockfs, including /etc/fstab
+entries. It starts lockfs mount in the background and returns once the mount responds. If the daemon
+fails to start, it prints the error. SOURCE appears only in listings; use lockfs. umount(8) stops
+the daemon.
 
-OPTIONS are the flags of lockfs-mount(1) without --, and these:
+OPTIONS are the flags of lockfs-mount(1) without the leading --, plus the following:
 
-  config=FILE       the configuration file; settings can also be options, as in
+  config=FILE       the configuration file; you can also pass settings as options, such as
                     name=host1,bind=10.0.0.1:7420
-  view=VIEW         view of DIR: lock (default), posix or dlmfs
-  also=VIEW:DIR     one more mount point of the same daemon; can be repeated
-  log=FILE|journal  the daemon's log (default the journal; if there is none, /var/log/lockfs.log)
+  view=VIEW         the view for DIR: lock (default), posix or dlmfs
+  also=VIEW:DIR     an additional mount point served by the same daemon; can be repeated
+  log=FILE|journal  where to log (default: the journal, or /var/log/lockfs.log if there is none)
 
-The value of an option must not contain a comma. Repeat a list option (join=10.0.0.2,join=10.0.0.3),
-or set it in the configuration file. File names are absolute. Options of mount(8) and systemd
-(_netdev, nofail, x-systemd.…) are accepted, except remount. With ro programs can take locks on DIR,
-but not change names and values. noexec holds for DIR only.
+Option values cannot contain commas. For a list, repeat the option (join=10.0.0.2,join=10.0.0.3) or
+use the configuration file. File names must be absolute. The options of mount(8) and systemd
+(_netdev, nofail, x-systemd.…) are accepted, except remount. With ro, programs can take locks in DIR
+but cannot change names or values. noexec applies only to DIR.
 
-A host with join waits until it is a member of a cluster, and a member until a majority answers.
-After five seconds mount.lockfs prints what the daemon waits for. Ctrl-C ends the wait and the
-daemon. With systemd, x-systemd.mount-timeout= limits this time; the default is 90 s.`,
+With join, a host waits until it is a member of a cluster, and a member waits for a quorum. After
+five seconds, mount.lockfs prints what the daemon is waiting for. Ctrl-C cancels the wait and stops
+the daemon. Under systemd, x-systemd.mount-timeout= limits the wait; the default is 90 s.`,
 		Example: `  lockfs /locks lockfs config=/etc/lockfs.toml,_netdev,nofail 0 0
   mount -t lockfs -o data-dir=/srv/lockfs,also=posix:/locks-posix lockfs /locks`,
 		Annotations: map[string]string{"exit": `  0    mounted
-  1    the command line or a setting is wrong
+  1    usage error or invalid setting
   2    the daemon cannot be started
   8    interrupted; not mounted
   32   not mounted; the error is printed`},

@@ -36,7 +36,7 @@ const (
 func (r request) startDaemon(errs io.Writer) int {
 	log, err := openLog(r.log)
 	if err != nil {
-		output.Linef(errs, "%s: %v; give another file with -o log=FILE", Name, err)
+		output.Linef(errs, "%s: %v; choose another file with -o log=FILE", Name, err)
 		return exitUsage
 	}
 	defer log.Close()
@@ -148,7 +148,7 @@ func (o startResult) printErrors(errs io.Writer) int {
 	case o.code == exit.Usage:
 		return exitUsage
 	case len(o.output) == 0:
-		output.Linef(errs, "%s: the daemon ended before it was ready; see its log", Name)
+		output.Linef(errs, "%s: the daemon exited before it was ready; see its log", Name)
 	}
 	return exitNotMounted
 }

@@ -30,7 +30,7 @@ func TestParse(t *testing.T) {
 		{"lockfs /l -o linearizable", "mount --linearizable=true /l", ""},
 		{"lockfs /l -o ro,view=posix", "mount --read-only=/l posix:/l", ""},
 		{"lockfs /l -o read-only,squash-root=5:5:/l", "mount --read-only=true --squash-root=5:5:/l /l", ""},
-		{"lockfs /l -o remount,name=a", "", "umount and mount"},
+		{"lockfs /l -o remount,name=a", "", "unmount and mount"},
 		{"lockfs /l -o reset", "", "reset: no such option"},
 		{"lockfs /l -o bind", "", "bind: not supported by mount.lockfs"},
 		{"lockfs /l -o bind=10.0.0.1:7420", "mount --bind=10.0.0.1:7420 /l", ""},

@@ -123,7 +123,7 @@ func (r *request) addOption(option string) (err error) {
 		r.noExec = option == "noexec"
 		return nil
 	case option == "remount":
-		return fmt.Errorf("remount: to change settings, umount and mount")
+		return fmt.Errorf("remount is not supported: to change settings, unmount and mount again")
 	case slices.Contains([]string{"bind", "rbind", "move"}, option):
 		return fmt.Errorf("%s: not supported by mount.lockfs", name)
 	case name == "log" && value != "":
@@ -146,7 +146,7 @@ func (r *request) addOption(option string) (err error) {
 	case f == nil && input.CheckHost(option) == nil && strings.Contains(option, "."):
 		return fmt.Errorf("%s: no such option; a comma ends an option, so repeat it for each value, as in join=A,join=B", name)
 	case f == nil:
-		return fmt.Errorf("%s: no such option; they are the flags of lockfs mount without --, and view=, also=, log=", name)
+		return fmt.Errorf("%s: no such option; the options are the flags of lockfs mount without --, and view=, also=, log=", name)
 	case !given && f.NoOptDefVal == "":
 		return fmt.Errorf("%s: needs a value, %s=…", name, name)
 	case !given:

@@ -25,7 +25,7 @@ func CheckHost(host string) error {
 	case !dnsName.MatchString(host) || len(host) > 253 || slices.ContainsFunc(strings.Split(host, "."), isLongLabel):
 		return fmt.Errorf("%q is neither an IP address nor a DNS name", host)
 	case endsInNumber.MatchString(host):
-		return fmt.Errorf("%q is no IP address, which has four numbers up to 255 without leading zeros", host)
+		return fmt.Errorf("%q is not an IP address: expected four numbers up to 255 without leading zeros", host)
 	}
 	return nil
 }

@@ -37,11 +37,11 @@ func Path(text string) (string, error) {
 func checkPath(path string) error {
 	switch {
 	case strings.ContainsFunc(path, unicode.IsControl):
-		return errors.New("the path has a control character; if it is meant so, create it first")
+		return errors.New("the path contains a control character; if that is intended, create it first")
 	case shellVariable.MatchString(path):
 		return errors.New("variables are not expanded here: write the whole path, or begin it with ~/")
 	case strings.IndexAny(path, `"'“”‘’„`) == 0:
-		return errors.New("the path begins with a quotation mark; if it is meant so, write ./ before it")
+		return errors.New("the path begins with a quotation mark; if that is intended, prefix it with ./")
 	}
 	return nil
 }

@@ -35,7 +35,7 @@ var sizeSyntax = regexp.MustCompile(`^\+?([0-9][0-9_]*(?:\.[0-9]+)?(?:e\+?[0-9]+
 // Set parses a number with a unit, in any case, as coreutils do: K and KiB are 1024 bytes, KB
 // is 1000.
 func (s *Size) Set(text string) error {
-	errSize := errors.New("expected a number of bytes, as 65536, 64KiB or 1GB")
+	errSize := errors.New("expected a number of bytes, such as 65536, 64KiB or 1GB")
 	m := sizeSyntax.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))
 	if m == nil {
 		return errSize

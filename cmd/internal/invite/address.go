@@ -61,12 +61,12 @@ func chooseAddress(all []localAddress) (netip.Addr, error) {
 	switch len(candidates) {
 	case 0:
 		return netip.Addr{}, &exit.Error{What: "this machine has no address that other machines can reach",
-			Do: "connect it to the network, or give --address IP", Code: exit.TryLater}
+			Do: "connect it to the network, or pass --address IP", Code: exit.TryLater}
 	case 1:
 		return candidates[0].ip, nil
 	}
 	return netip.Addr{}, &exit.Error{What: "this machine has several addresses: " + strings.Join(texts, ", "),
-		Do: "give the one that the other hosts reach, with --address IP", Code: exit.Usage}
+		Do: "pass the one that the other hosts can reach as --address IP", Code: exit.Usage}
 }
 
 // findAddressTowards returns the address from which this machine connects to the first of some
@@ -95,7 +95,7 @@ func parseAddress(text string) (netip.Addr, error) {
 	ip, err := netip.ParseAddr(text)
 	if err != nil || !ip.IsGlobalUnicast() && !ip.IsLoopback() {
 		return netip.Addr{}, &exit.Error{Path: fmt.Sprintf("--address %q", text), What: "expected an IP address of this machine",
-			Do: "for a name, another port or NAT, write the settings bind and advertise", Code: exit.Usage}
+			Do: "to use a DNS name, another port or NAT, configure the bind and advertise settings", Code: exit.Usage}
 	}
 	return ip.Unmap(), nil
 }

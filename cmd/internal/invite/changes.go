@@ -31,9 +31,9 @@ func (c *changeList) undo(cause error) error {
 		errs = append(errs, undo())
 	}
 	if err := errors.Join(errs...); err != nil {
-		return withNote(cause, "the changes could not be taken back: "+err.Error())
+		return withNote(cause, "the changes could not be rolled back: "+err.Error())
 	}
-	return withNote(cause, "this host is as it was before")
+	return withNote(cause, "this host is unchanged")
 }
 
 // withNote appends a note to the message of an error.

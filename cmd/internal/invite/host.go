@@ -31,7 +31,7 @@ const pollInterval = 100 * time.Millisecond
 // configFlag adds --config. The result is that file, else the one of the environment, else that of
 // the package if it exists, else "".
 func configFlag(f *pflag.FlagSet) func() string {
-	config := f.String("config", "", "the daemon's configuration is in the TOML `FILE` (default "+settings.PackagedConfig+")")
+	config := f.String("config", "", "read the daemon's configuration from the TOML `FILE` (default "+settings.PackagedConfig+")")
 	return func() string {
 		if _, err := os.Stat(settings.PackagedConfig); *config == "" && os.Getenv("LOCKFS_CONFIG") == "" && err == nil {
 			return settings.PackagedConfig
@@ -72,7 +72,7 @@ func askDaemon(dir string) (*daemon.Membership, error) {
 		return nil, &exit.Error{Path: dir, What: "permission denied", Code: exit.Refused, Err: err}
 	case err != nil:
 		return nil, &exit.Error{Path: dir, What: err.Error(), Code: exit.Unavailable,
-			Do: "if it is of an older version than this program, let this one take over with lockfs reload"}
+			Do: "if it is older than this program, upgrade it with lockfs reload"}
 	}
 	return &m, nil
 }

@@ -51,7 +51,7 @@ var (
 	invitationStart = regexp.MustCompile(invitationPrefix + `(?:([0-9]{1,4}):)?`)
 	invitationRest  = regexp.MustCompile(`^([\w-]+):([0-9a-f]{8})`)
 
-	errCutInvitation = errors.New("the invitation is cut off or was changed; copy its whole line, or use a pipe: " + pipeExample)
+	errCutInvitation = errors.New("the invitation is truncated or was modified; copy the whole line, or use a pipe: " + pipeExample)
 )
 
 const pipeExample = "ssh HOST sudo lockfs invite | sudo lockfs join"
@@ -65,7 +65,7 @@ func parseInvitation(text []byte) (v invitation, err error) {
 	case len(starts) == 0:
 		return v, errors.New("there is no invitation in the input; if lockfs invite has failed, see its message: " + pipeExample)
 	case len(starts) > 1:
-		return v, errors.New("there are several invitations; give one")
+		return v, errors.New("there are several invitations; pass only one")
 	case starts[0][1] == "":
 		return v, errCutInvitation
 	case starts[0][1] != invitationFormat:

@@ -22,36 +22,35 @@ import (
 func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "invite [FLAGS]",
-		Short: "print the line with which another host joins this cluster",
-		Long: `invite prints an invitation for lockfs join: one line with the cluster's secret, its ID and some
-addresses. Any host of the cluster can invite. An invitation works for any number of hosts, until
-the secret is changed. It gives full control of the cluster, so pass it through a pipe or a private
-file.
+		Short: "print an invitation for another host to join this cluster",
+		Long: `invite prints an invitation for lockfs join: one line containing the cluster's secret, its ID and
+some of its addresses. You can run it on any member. An invitation works for any number of hosts
+until the secret is changed. It grants full control of the cluster, so pass it through a pipe or a
+private file.
 
-The first invite makes the daemon of a single host the first host of a cluster. It makes the secret,
-chooses the address of this machine, stores both beside the daemon's configuration file, and reloads
-the daemon. The tree and the locks stay.`,
+On a standalone host, the first invite prepares the daemon for clustering. It generates the secret,
+picks this machine's address, stores both next to the daemon's configuration file, and reloads the
+daemon. The tree and its locks are preserved.`,
 		Example: "  " + pipeExample + `
   lockfs invite --address 10.0.0.1 > invitation`,
-		Annotations: map[string]string{"exit": `  0    printed
-  64   the command line or a setting is wrong, or this machine has several addresses and --address
-       is missing
-  65   the cluster has no secret and cannot get one in this way, or this user may not use the daemon
+		Annotations: map[string]string{"exit": `  0    success
+  64   usage error, invalid setting, or --address is required because there are several addresses
+  65   the cluster has no secret and invite cannot add one, or you have no access to the daemon
   66   the secret cannot be read
   69   no daemon is ready, or a port is in use
-  73   the settings cannot be stored
-  75   this machine does not have the address`},
+  73   the settings cannot be saved
+  75   the address is not on this machine`},
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return exit.Usagef("invite", "%q: there are no arguments; one invitation is for all hosts", args[0])
+				return exit.Usagef("invite", "%q: this command takes no arguments; one invitation works for all hosts", args[0])
 			}
 			return nil
 		},
 	}
 	cmd.Flags().SortFlags = false
-	address := cmd.Flags().String("address", "", "other hosts reach this one at `IP` (default the only address of this machine)")
+	address := cmd.Flags().String("address", "", "the `IP` address at which other hosts reach this one (default: this machine's only address)")
 	config := configFlag(cmd.Flags())
-	dataDir := cmd.Flags().String("data-dir", "", "the daemon's data directory is `DIR` (default as for lockfs mount)")
+	dataDir := cmd.Flags().String("data-dir", "", "use the daemon whose data directory is `DIR` (default: same as lockfs mount)")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ip, err := parseAddress(*address)
 		if err != nil {
@@ -119,7 +118,7 @@ func (i *inviter) awaitDaemon(ctx context.Context) (*daemon.Membership, error) {
 			return nil, err
 		case m == nil:
 			return nil, &exit.Error{Path: i.dataDir, What: "no daemon answers there", Code: exit.Unavailable,
-				Do: "use sudo for the daemon of root; start it with systemctl enable --now lockfs, or give its --config or --data-dir"}
+				Do: "use sudo for root's daemon; start it with systemctl enable --now lockfs, or pass its --config or --data-dir"}
 		case m.WaitsFor == "":
 			return m, nil
 		case m.Cluster == "" || ctx.Err() != nil:
@@ -135,7 +134,7 @@ func checkCanInvite(m *daemon.Membership) error {
 	switch {
 	case slices.Contains(m.Secrets, cert.OwnCertificates):
 		return &exit.Error{What: "this cluster is moving from its own certificates to a secret",
-			Do: "finish that first: the line certificates must be gone from the secret file", Code: exit.Refused}
+			Do: "finish that first: remove the \"certificates\" line from the secret file", Code: exit.Refused}
 	case m.Secrets != nil:
 		return nil
 	case m.HasOwnCertificates:
@@ -169,7 +168,7 @@ func (i *inviter) openCluster(ctx context.Context, m *daemon.Membership) (*daemo
 	case m.SetupError != "":
 		return nil, &exit.Error{What: "the daemon could not be reloaded: " + m.SetupError, Code: exit.Usage}
 	case m.Setup.ConfigFile == "":
-		return nil, &exit.Error{What: "the daemon has no configuration file, beside which its secret and address could be stored",
+		return nil, &exit.Error{What: "the daemon has no configuration file next to which its secret and address could be stored",
 			Do: "start it again with --config FILE, which may be empty, or with --secret-file and --bind", Code: exit.Usage}
 	}
 	values := map[string]string{"cluster-id": m.Cluster, "secret-file": secretFileOf(m.Setup)}
@@ -211,7 +210,7 @@ func (i *inviter) chooseBind(s settings.Setup) (string, error) {
 	switch {
 	case isGiven && ipOfSetting(own.Value).IsLoopback() && !i.address.IsValid():
 		return "", &exit.Error{Path: own.Source, What: "other machines cannot reach " + own.Value, Code: exit.Usage,
-			Do: "remove this setting; for a cluster on this machine alone give --address " + ipOfSetting(own.Value).String()}
+			Do: "remove this setting; for a cluster on this machine alone pass --address " + ipOfSetting(own.Value).String()}
 	case isGiven:
 		return own.Value, nil
 	case i.address.IsValid():

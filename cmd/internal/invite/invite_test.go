@@ -57,7 +57,7 @@ func TestDamagedInvitationIsRefused(t *testing.T) {
 	later.Level++
 	for text, want := range map[string]string{
 		"": "there is no invitation", line + "\n" + line: "several", invitationPrefix + "2:x": "from a later version",
-		mustLine(t, later): "install version 9.1", mustLine(t, invitation{}): "cut off",
+		mustLine(t, later): "install version 9.1", mustLine(t, invitation{}): "truncated",
 	} {
 		if _, err := parseInvitation([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q", text, err, want)

@@ -27,47 +27,46 @@ import (
 func JoinCommand(printHosts func(cmd *cobra.Command, dataDir string) error) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join [FLAGS] [FILE]",
-		Short: "make this host a member of the cluster that has invited it",
-		Long: `join reads the line of lockfs invite from FILE or standard input. It checks that this host and the
-cluster reach each other, and stores the secret and the settings beside the daemon's configuration
-file. Then it enables and starts the service, waits until this host grants locks, and lists the
-hosts. If the host does not become a member, join takes its changes back. On a host that runs as a
-member already, it changes nothing.
+		Short: "join a cluster using an invitation",
+		Long: `join reads an invitation from lockfs invite, from FILE or standard input. It checks that this host
+and the cluster can reach each other, and stores the secret and the settings next to the daemon's
+configuration file. It then enables and starts the service, waits until this host can grant locks,
+and lists the hosts. If the host fails to become a member, join rolls back its changes. On a host
+that is already a running member, it changes nothing.
 
-A host that has files or locks of its own, or belongs to another cluster, joins only with --reset.
+If the host has its own files or locks, or belongs to another cluster, you must pass --reset.
 
-With --witness this host only votes and keeps the log, as the third voter beside two hosts. It
-mounts nothing. With --transient it is disposable, like an autoscaled worker: it never votes, and
-the cluster removes it when it is gone.`,
+With --witness, this host only votes and stores the log, as the third voter for two hosts, and
+mounts nothing. With --transient, it is disposable, like an autoscaled worker: it never votes, and
+the cluster removes it once it is gone.`,
 		Example: "  " + pipeExample + `
   lockfs join --no-start --config /srv/lockfs.toml invitation`,
-		Annotations: map[string]string{"exit": `  0    this host is a member; with --no-start, its settings are stored
-  64   the command line or a setting is wrong
-  65   the invitation is missing or not valid, the cluster refuses this host, or the host
-       needs --reset
+		Annotations: map[string]string{"exit": `  0    this host is a member; with --no-start, its settings were saved
+  64   usage error or invalid setting
+  65   the invitation is missing or invalid, the cluster rejects this host, or --reset is needed
   66   FILE, the configuration file or the data directory cannot be used
   69   the hosts cannot reach each other, a port is in use, or the service cannot be started
-  73   the settings cannot be stored
-  75   this machine does not have the address, or the daemon was not ready in time`},
+  73   the settings cannot be saved
+  75   the address is not on this machine, or the daemon was not ready in time`},
 		Args: func(_ *cobra.Command, args []string) error {
 			if strings.Contains(strings.Join(args, " "), invitationPrefix+invitationFormat+":") {
-				return &exit.Error{Op: "join", What: "an invitation cannot be an argument, which other users can see",
-					Do: "give it on standard input or in a file", Code: exit.Usage}
+				return &exit.Error{Op: "join", What: "an invitation cannot be passed as an argument, because other users could see it",
+					Do: "pass it on standard input or in a file", Code: exit.Usage}
 			}
 			if len(args) > 1 {
-				return exit.Usagef("join", "%q is one argument too many", args[1])
+				return exit.Usagef("join", "unexpected argument %q", args[1])
 			}
 			return nil
 		},
 	}
 	j, f := &joiner{}, cmd.Flags()
 	f.SortFlags = false
-	address := f.String("address", "", "other hosts reach this one at `IP` (default the address from which it reaches them)")
-	f.StringVar(&j.name, "name", "", "call this host `NAME` (default the name of the machine)")
-	f.BoolVar(&j.witness, "witness", false, "join as a witness, which votes and has no mount")
-	f.BoolVar(&j.transient, "transient", false, "join as a transient host, which the cluster removes when it is gone")
-	f.BoolVar(&j.reset, "reset", false, "give up this host's own tree or cluster; its data stays in the data directory as old-TIME")
-	f.BoolVar(&j.noStart, "no-start", false, "only check and store, for a daemon that systemd does not start")
+	address := f.String("address", "", "the `IP` address at which other hosts reach this one (default: the one it uses to reach them)")
+	f.StringVar(&j.name, "name", "", "use `NAME` as the host name (default: the machine's name)")
+	f.BoolVar(&j.witness, "witness", false, "join as a witness, which votes but has no mount")
+	f.BoolVar(&j.transient, "transient", false, "join as a transient host, which the cluster removes once it is gone")
+	f.BoolVar(&j.reset, "reset", false, "abandon this host's own tree or cluster; the old data is kept in the data directory as old-TIME")
+	f.BoolVar(&j.noStart, "no-start", false, "only run the checks and save the settings, for a daemon not managed by systemd")
 	f.DurationVar(&j.timeout, "timeout", time.Minute, "wait at most `DURATION` for the daemon")
 	config := configFlag(f)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
@@ -99,14 +98,14 @@ func readInvitation(cmd *cobra.Command, args []string) (v invitation, err error)
 		file, err := os.Open(source)
 		if err != nil {
 			return v, &exit.Error{Path: source, What: errors.Unwrap(err).Error(), Code: exit.NoInput,
-				Do: "the argument is a file with the line of lockfs invite; without a file: " + pipeExample}
+				Do: "the argument must be a file that contains the invitation; without a file: " + pipeExample}
 		}
 		defer file.Close()
 		in = file
 	}
 	var text []byte
 	if file, isFile := in.(*os.File); isFile && term.IsTerminal(int(file.Fd())) {
-		fmt.Fprint(cmd.ErrOrStderr(), "Paste the line of lockfs invite: ")
+		fmt.Fprint(cmd.ErrOrStderr(), "Paste the invitation from lockfs invite: ")
 		text, err = bufio.NewReader(in).ReadBytes('\n')
 	} else {
 		text, err = io.ReadAll(io.LimitReader(in, maxInput))
@@ -149,7 +148,7 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 	}
 	if j.setup.ConfigFile == "" {
 		return &exit.Error{Path: settings.PackagedConfig, What: "there is no such configuration file", Code: exit.NoInput,
-			Do: "install the package, or give the daemon's --config FILE, which may be empty"}
+			Do: "install the package, or pass the daemon's --config FILE, which may be empty"}
 	}
 	lock, err := lockSettings(j.setup.ConfigFile)
 	if err != nil {
@@ -174,13 +173,13 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 	}
 	switch {
 	case j.runsAsMember() && j.witness && !j.running.Witness:
-		return &exit.Error{What: "this host is a member of that cluster already, and no witness", Code: exit.Refused,
+		return &exit.Error{What: "this host is already a member of that cluster, but not as a witness", Code: exit.Refused,
 			Do: "write witness = true into " + j.setup.ConfigFile + ", and restart the daemon"}
 	case j.runsAsMember() && j.transient && j.running.Setup.Value("transient") != "true":
-		return &exit.Error{What: "this host is a member of that cluster already, and not transient", Code: exit.Refused,
+		return &exit.Error{What: "this host is already a member of that cluster, but is not transient", Code: exit.Refused,
 			Do: "write transient = true into " + j.setup.ConfigFile + ", and run lockfs reload"}
 	case j.runsAsMember():
-		j.note("this host is a member of that cluster already; nothing is changed")
+		j.note("this host is already a member of that cluster; nothing changed")
 		return j.awaitReady(ctx, time.Time{})
 	case err != nil:
 		return err
@@ -210,7 +209,7 @@ func (j *joiner) change(ctx context.Context) error {
 		if !j.isKind("witness", j.witness) {
 			command += " MOUNTPOINT"
 		}
-		j.note("start the daemon, and it joins: " + command)
+		j.note("start the daemon to join: " + command)
 		return nil
 	}
 	started := time.Now()
@@ -259,7 +258,7 @@ func (j *joiner) store() error {
 	}
 	report := ""
 	if former != "" {
-		report = "moved the former data to " + former
+		report = "moved the old data to " + former
 	}
 	j.changes.add(report, func() error { return storage.PutBack(dir, former) })
 	return nil
@@ -297,7 +296,7 @@ func (j *joiner) awaitReady(ctx context.Context, started time.Time) error {
 			}
 		case m == nil:
 		case m.Cluster != "" && m.Cluster != j.invitation.Cluster:
-			return &exit.Error{What: "the service does not read " + j.setup.ConfigFile, Do: "give its --config", Code: exit.Usage}
+			return &exit.Error{What: "the service does not read " + j.setup.ConfigFile, Do: "pass its --config", Code: exit.Usage}
 		case m.WaitsFor == "":
 			return nil
 		default:

@@ -38,8 +38,8 @@ func (j *joiner) check(ctx context.Context) error {
 		err = daemon.CheckJoin(ctx, j.setup, plan)
 	}
 	if j.isMember = plan.Returner.ID != ""; j.isMember && j.reset && err == nil {
-		return &exit.Error{What: "--reset makes a new host of this one, and the cluster still has it as a member", Code: exit.Refused,
-			Do: "to go on with its present data, omit --reset; if this machine is a copy of that member, start the original and try again; " +
+		return &exit.Error{What: "--reset would turn this into a new host, but the cluster still lists it as a member", Code: exit.Refused,
+			Do: "to keep its current data, omit --reset; if this machine is a copy of that member, start the original and try again; " +
 				"only if it is the member itself, remove it with lockfs leave NAME on another host first"}
 	}
 	return err
@@ -63,10 +63,10 @@ func (j *joiner) checkService() (err error) {
 	}
 	switch m := j.running; {
 	case m != nil && m.PID != j.service.pid:
-		return &exit.Error{What: fmt.Sprintf("a daemon that join cannot stop uses %s (pid %d)", j.setup.DataDir, m.PID),
+		return &exit.Error{What: fmt.Sprintf("a daemon that join cannot stop is using %s (pid %d)", j.setup.DataDir, m.PID),
 			Do: "stop it first; a daemon that /etc/fstab or a script starts needs --no-start as well", Code: exit.Unavailable}
 	case m == nil && j.service.pid != 0 && !settings.LacksAddress(j.setup.Value("bind")): // else it waits for that address
-		return &exit.Error{What: unit + " runs, but does not answer in " + j.setup.DataDir, Do: "give its --config, or stop it first",
+		return &exit.Error{What: unit + " is running, but does not answer in " + j.setup.DataDir, Do: "pass its --config, or stop it first",
 			Code: exit.Unavailable}
 	case j.noStart, j.isKind("witness", j.witness):
 		return nil
@@ -75,7 +75,7 @@ func (j *joiner) checkService() (err error) {
 	// that had only one host would lose its majority.
 	device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 	if err != nil {
-		return &exit.Error{What: "this machine cannot mount: " + err.Error(), Do: "run modprobe fuse, give the device to its container, or join with --witness",
+		return &exit.Error{What: "this machine cannot mount: " + err.Error(), Do: "run modprobe fuse, pass the device to its container, or join with --witness",
 			Code: exit.Unavailable, Err: err}
 	}
 	return device.Close()
@@ -111,8 +111,8 @@ func (j *joiner) chooseSettings() error {
 		if secrets, err := readSecrets(s); err != nil {
 			return err
 		} else if secrets != nil && !v.sharesSecret(secrets) {
-			return &exit.Error{Path: own.Source, What: own.Value + " has another secret than the invitation",
-				Do: "if the inviting host was installed anew, invite it from this one instead; to change the cluster, remove this setting", Code: exit.Refused}
+			return &exit.Error{Path: own.Source, What: own.Value + " has a different secret from the invitation",
+				Do: "if the inviting host was reinstalled, invite it from this one instead; to change the cluster, remove this setting", Code: exit.Refused}
 		}
 	}
 	return j.chooseBind()
@@ -134,7 +134,7 @@ func (j *joiner) chooseBind() (err error) {
 		return err
 	}
 	if ip.IsValid() && settings.LacksAddress(ip.String()) {
-		return &exit.Error{Path: "--address " + ip.String(), What: "this machine has no such address", Do: "give one of its own", Code: exit.TryLater}
+		return &exit.Error{Path: "--address " + ip.String(), What: "this machine has no such address", Do: "use one of its own addresses", Code: exit.TryLater}
 	}
 	_, isGiven := s.Own["bind"]
 	if isGiven || !ip.IsValid() && s.Stored["bind"] != "" && s.Stored["cluster-id"] == j.invitation.Cluster && !settings.LacksAddress(s.Stored["bind"]) {
@@ -163,7 +163,7 @@ func (j *joiner) checkData() (self cluster.Returner, err error) {
 		return self, &exit.Error{Path: dir, What: err.Error(), Code: exit.NoInput, Err: err}
 	}
 	j.isWaiting = own.Cluster == "" && own.HostID != ""
-	const withReset = "give --reset, which keeps the old data in the data directory as old-TIME"
+	const withReset = "pass --reset, which keeps the old data in the data directory as old-TIME"
 	inviter := own.Tree.Names[j.invitation.Hosts[0].Address]
 	switch named := j.setup.Value("cluster-id"); {
 	case j.isOwnCluster(own):
@@ -175,15 +175,15 @@ func (j *joiner) checkData() (self cluster.Returner, err error) {
 		return self, &exit.Error{Code: exit.Refused,
 			What: fmt.Sprintf("the invitation is for another cluster, but comes from the address of %s, a host of this one", inviter),
 			Do: fmt.Sprintf("if %s has lost its data, run lockfs leave --force %[1]s here, and let it join this cluster with --reset; "+
-				"to give this cluster up instead, as after a restore, %s", inviter, withReset)}
+				"to abandon this cluster instead, for example after a restore, %s", inviter, withReset)}
 	case own.Tree.Hosts > 1 || !slices.Contains([]string{"", j.invitation.Cluster}, named):
 		return self, &exit.Error{What: fmt.Sprintf("this host belongs to the cluster %s, and the invitation is for %s", cmp.Or(own.Cluster, named),
 			j.invitation.Cluster), Do: "to move it, run lockfs leave if that cluster has other hosts, and " + withReset, Code: exit.Refused}
 	case own.Tree.Files > 0 || own.Tree.Locks > 0:
 		return self, &exit.Error{Code: exit.Refused,
-			What: fmt.Sprintf("this host has a tree of its own (files and directories: %d, locks: %d), and two trees never merge",
+			What: fmt.Sprintf("this host has its own tree (files and directories: %d, locks: %d), and trees cannot be merged",
 				own.Tree.Files, own.Tree.Locks),
-			Do: "to keep that tree, run lockfs invite here and lockfs join on the other host; to give it up, " + withReset}
+			Do: "to keep that tree, run lockfs invite here and lockfs join on the other host; to abandon it, " + withReset}
 	}
 	return self, nil
 }

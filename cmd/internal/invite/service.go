@@ -42,7 +42,7 @@ func controlService(args ...string) error {
 
 // readService returns the state of the service, or an error if systemd cannot start the daemon.
 func readService() (serviceState, error) {
-	const withoutService = "give --no-start, and start the daemon yourself"
+	const withoutService = "pass --no-start, and start the daemon yourself"
 	out, err := systemctl("show", "--property=LoadState,ActiveState,SubState,UnitFileState,MainPID")
 	properties := map[string]string{}
 	for _, line := range strings.Fields(out) {

@@ -60,7 +60,7 @@ var (
 	fenceHolders     = gauge("fence_holders", "Holders of fenced locks on this host.")
 	fenceKills       = counter("fence_kills", "Holders of fenced locks that the guard has ended.")
 	fenceLateKills   = counter("fence_late_kills", "Holders of fenced locks that were not dead at their deadline.")
-	watchdogArmed    = gauge("watchdog_armed", "1 while the watchdog runs for a lock with the fence reset.")
+	watchdogArmed    = gauge("watchdog_armed", "1 while the watchdog runs for a lock with the reset fence.")
 	watchdogDisarmed = gauge("watchdog_disarmed", "1 while the watchdog is disarmed for maintenance.")
 )
 

@@ -79,7 +79,7 @@ func ListenError(flag, address string, err error) error {
 		err = op.Err
 	}
 	return &exit.Error{Op: "mount", Path: flag + " " + address, What: err.Error(),
-		Do: "give a free port of an address of this host", Code: code}
+		Do: "use a free port on one of this host's addresses", Code: code}
 }
 
 // tryListen opens a port and closes it again.
@@ -156,6 +156,6 @@ func LacksAddress(value string) bool {
 // have.
 func (o *Options) MissingAddressError(flag, address string) *exit.Error {
 	return &exit.Error{Op: "mount", Path: cmp.Or(o.sources[flag], "--"+flag), What: "this machine has no such address: " + address,
-		Do:   "during a boot it may still come; if it has changed, correct this setting and restart the daemon, or run lockfs join again",
+		Do:   "during boot, it may still appear; if it has changed, correct this setting and restart the daemon, or run lockfs join again",
 		Code: exit.TryLater, Err: cluster.ErrNoAddress}
 }

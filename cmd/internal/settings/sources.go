@@ -134,14 +134,14 @@ func readSettings(name string, flags *pflag.FlagSet) (settingsFile, error) {
 	s := settingsFile{name: name, values: map[string]string{}}
 	stat, err := os.Stat(name)
 	if err != nil {
-		return s, &exit.Error{Op: "mount", Path: "--config " + name, Do: "give a TOML file that this user may read", Err: err}
+		return s, &exit.Error{Op: "mount", Path: "--config " + name, Do: "pass a TOML file that this user can read", Err: err}
 	}
 	if !stat.Mode().IsRegular() || stat.Size() > maxSettingsFile {
 		return s, &exit.Error{Op: "mount", Path: "--config " + name, What: "not a regular file of at most 1 MiB",
-			Do: "give a TOML file", Code: exit.Usage}
+			Do: "pass a TOML file", Code: exit.Usage}
 	}
 	if s.text, err = os.ReadFile(name); err != nil {
-		return s, &exit.Error{Op: "mount", Path: "--config " + name, Do: "give a TOML file that this user may read", Err: err}
+		return s, &exit.Error{Op: "mount", Path: "--config " + name, Do: "pass a TOML file that this user can read", Err: err}
 	}
 	s.text = input.FileText(s.text)
 	var raw map[string]any
@@ -192,7 +192,7 @@ func (s settingsFile) sourceOf(key string) string {
 // adviseOnKey returns what to do about a key that is no setting.
 func adviseOnKey(key string, value any, flags *pflag.FlagSet) string {
 	if _, isTable := value.(map[string]any); isTable {
-		return "the file has no sections: write each setting at its top level"
+		return "sections are not supported: write each setting at the top level of the file"
 	}
 	if f := FlagMeantBy(key, flags); f != nil && isSetting(f) {
 		return "write " + f.Name

@@ -118,4 +118,4 @@ func (r fileReader) Read(p []byte) (int, error) {
 }
 
 // errClosed says that the other process has ended or closed the connection.
-var errClosed = errors.New("the other process has ended the connection")
+var errClosed = errors.New("the other process closed the connection")

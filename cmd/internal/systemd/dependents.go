@@ -25,12 +25,12 @@ const stoppedFile = "/run/lockfs-dependents"
 
 // DependentsCommand returns `lockfs dependents`, which is for lockfs.service alone.
 func DependentsCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "dependents", Short: "stop and start the units that need a mount, for lockfs.service", Hidden: true}
+	cmd := &cobra.Command{Use: "dependents", Short: "stop and start the units that depend on a mount (used by lockfs.service)", Hidden: true}
 	cmd.AddCommand(&cobra.Command{
-		Use: "stop MOUNTUNIT…", Short: "stop them, and remember those that should run", Args: cobra.MinimumNArgs(1), Hidden: true,
+		Use: "stop MOUNTUNIT…", Short: "stop the dependent units, and record which ones should be running", Args: cobra.MinimumNArgs(1), Hidden: true,
 		RunE: func(_ *cobra.Command, mounts []string) error { return stopDependents(mounts) },
 	}, &cobra.Command{
-		Use: "start", Short: "start those that were remembered", Args: cobra.NoArgs, Hidden: true,
+		Use: "start", Short: "start the recorded units", Args: cobra.NoArgs, Hidden: true,
 		RunE: func(*cobra.Command, []string) error { return startDependents() },
 	})
 	return cmd

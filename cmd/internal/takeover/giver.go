@@ -54,7 +54,7 @@ func NewGiver() *Giver { return &Giver{done: make(chan struct{})} }
 // on.
 func (g *Giver) HandOver(d Daemon, c *socket.Conn, r *Request) error {
 	if !g.handingOver.TryLock() {
-		return c.Send(Answer{Refused: "another run is taking over already", Do: "wait for it", TryAgain: true})
+		return c.Send(Answer{Refused: "another daemon is already taking over", Do: "wait for it", TryAgain: true})
 	}
 	defer g.handingOver.Unlock()
 	a := attempt{Daemon: d, giver: g}

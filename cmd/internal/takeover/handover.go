@@ -50,9 +50,9 @@ func (a *attempt) handOver(c *socket.Conn, r *Request) error {
 		return err
 	}
 	if _, err := a.Host.Barrier(nil); err != nil {
-		reason := "no majority of the cluster answers, and the next daemon would wait for one"
+		reason := "no majority of the cluster answers, and the new daemon would wait for one"
 		if slices.Contains(a.Node.FullDisks(), a.Node.Name()) {
-			reason = "the disk of this host is full, and the next daemon would wait for room"
+			reason = "the disk of this host is full, and the new daemon would wait for free space"
 		}
 		_ = c.Send(Handover{Failed: reason}) // err is the reason
 		return err
@@ -64,7 +64,7 @@ func (a *attempt) handOver(c *socket.Conn, r *Request) error {
 	a.giver.pausing.Lock()
 	defer a.giver.pausing.Unlock()
 	if a.giver.isClosed {
-		return c.Send(Handover{Failed: "it is ending"})
+		return c.Send(Handover{Failed: "it is shutting down"})
 	}
 	a.Node.PrepareForNextRun()
 	if err := a.awaitFreshLease(); err != nil {
@@ -98,7 +98,7 @@ func (a *attempt) pauseAndDecide(c *socket.Conn, r *Request, format uint32, sent
 		a.Host.Resume()
 		a.resumeMounts()
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			return fmt.Errorf("the pause took over %v, a quarter of the session; lockfs status shows which users have much open: %w", limit, err)
+			return fmt.Errorf("the pause took over %v, a quarter of the session; lockfs status shows which users have many files open: %w", limit, err)
 		}
 		return err
 	}
@@ -110,7 +110,7 @@ func (a *attempt) pauseAndDecide(c *socket.Conn, r *Request, format uint32, sent
 		m.Abandon()
 	}
 	a.Host.Abandon()
-	a.Log.Info("another run of the program has taken over; this one ends", "version", r.Version, "pid", c.PeerPID())
+	a.Log.Info("the new daemon has taken over; this one is exiting", "version", r.Version, "pid", c.PeerPID())
 	a.giver.successor = c.PeerPID()
 	a.AnnounceSuccessor(c.PeerPID(), r.FeedsWatchdog)
 	close(a.giver.done)

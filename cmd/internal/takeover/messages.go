@@ -123,15 +123,15 @@ func (h *Handover) CheckMemory(limit quota.Limit) error {
 	// root may use the reserve, so it comes last
 	for _, uid := range slices.Backward(slices.Sorted(maps.Keys(h.Memory))) {
 		if used := h.Memory[uid]; ledger.Take(uid, used) != nil {
-			return fmt.Errorf("the %d KiB of client memory that user %d has do not fit into the new --max-client-memory and "+
-				"--max-user-client-memory; give more, or end its programs first", used>>10, uid)
+			return fmt.Errorf("the %d KiB of client memory used by user %d exceed the new --max-client-memory or --max-user-client-memory; "+
+				"raise the limits, or stop that user's programs first", used>>10, uid)
 		}
 	}
 	ledger = memory.NewLedger(limit)
 	for _, uid := range slices.Sorted(maps.Keys(h.RemovedValues)) {
 		if used := h.RemovedValues[uid]; ledger.TrySet(&memory.Charge{UID: uid, Kind: memory.RemovedValues}, used) != nil {
-			return fmt.Errorf("the %d KiB of removed files that user %d has open do not fit into their share of the new "+
-				"--max-client-memory and --max-user-client-memory; give more, or end its programs first", used>>10, uid)
+			return fmt.Errorf("the %d KiB of removed files that user %d has open exceed their share of the new --max-client-memory "+
+				"and --max-user-client-memory; raise the limits, or stop that user's programs first", used>>10, uid)
 		}
 	}
 	return nil

@@ -13,26 +13,26 @@ func (a *attempt) answerRequest(r *Request, pid int) Answer {
 	level := a.Host.View().Level()
 	switch own := MountNames(a.Options); {
 	case !a.isReady:
-		answer.Refused, answer.Do, answer.TryAgain = "the running daemon is not ready yet", "try again when its mounts answer; to give it other settings before that, stop it and start it again", true
+		answer.Refused, answer.Do, answer.TryAgain = "the running daemon is not ready yet", "try again when its mounts respond; to change its settings before that, restart it", true
 	case r.Instance != "" && a.giver.IsFormer(r.Instance) && !a.giver.givesBack.Load():
-		answer.Refused, answer.Do = "the instance "+r.Instance+" has handed over before, and the running daemon is a later one", "give another --instance"
+		answer.Refused, answer.Do = "the instance "+r.Instance+" has handed over before, and the running daemon is a later one", "pass a different --instance"
 		answer.Superseded = true
 	case a.IsOutsideService(pid):
-		answer.Refused = "the running daemon is a service of systemd, which could neither watch nor stop a daemon outside the service"
+		answer.Refused = "the running daemon is a systemd service, and systemd could neither monitor nor stop a daemon outside the service"
 		answer.Do = "run lockfs reload or systemctl reload lockfs"
 	case r.Format == 0:
-		answer.Refused, answer.Do = "version "+r.Version+" cannot take over from version "+a.Version, "stop the daemon and start it again"
+		answer.Refused, answer.Do = "version "+r.Version+" cannot take over from version "+a.Version, "restart the daemon"
 	case r.Level < level:
 		answer.Refused = fmt.Sprintf("version %s reads format level %d, and the cluster has level %d, which version %s reads", r.Version, r.Level,
 			level, a.Version)
-		answer.Do = "install a version that reads it; a host cannot go back any more"
+		answer.Do = "install a version that reads it; hosts can no longer be downgraded"
 	case a.Secrets != "" && r.Level < firstLevelWithSecrets:
-		answer.Refused, answer.Do = "version "+r.Version+" knows no secret, and would lose the cluster", "install version 0.4 or a later one"
+		answer.Refused, answer.Do = "version "+r.Version+" does not support secrets, and would be cut off from the cluster", "install version 0.4 or a later one"
 	case a.Options.Witness != (len(r.Mounts) == 0):
-		answer.Refused, answer.Do = "a reload cannot change the setting witness", "stop the daemon and start it again"
+		answer.Refused, answer.Do = "a reload cannot change the witness setting", "restart the daemon"
 	case !slices.Equal(own, r.Mounts):
 		answer.Refused = fmt.Sprintf("the running daemon serves %v, and not %v", own, r.Mounts)
-		answer.Do = "give the same mount points in the same order; to change them, stop the daemon and start it again"
+		answer.Do = "pass the same mount points in the same order; to change them, restart the daemon"
 	default:
 		files := 0
 		for _, m := range a.mounts {
@@ -52,7 +52,7 @@ const sessionPerOpenFile = 20 * time.Microsecond
 // session.
 func checkOpenFiles(files int, session time.Duration) (refusal, cure string) {
 	if most := int(session / sessionPerOpenFile); files > most {
-		return fmt.Sprintf("%d files are open, and a session of %v lasts for a pause with %d at most", files, session, most),
+		return fmt.Sprintf("%d files are open, and a session of %v allows a reload with at most %d", files, session, most),
 			"try again when fewer files are open, or stop the daemon and start it with a longer --session-ttl"
 	}
 	return "", ""

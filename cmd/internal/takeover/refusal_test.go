@@ -12,7 +12,7 @@ func TestTakeOverIsRefusedWithTooManyOpenFilesForTheSession(t *testing.T) {
 		want    string
 	}{
 		{500_000, 10 * time.Second, ""},
-		{500_001, 10 * time.Second, "500001 files are open, and a session of 10s lasts for a pause with 500000 at most"},
+		{500_001, 10 * time.Second, "500001 files are open, and a session of 10s allows a reload with at most 500000"},
 		{1 << 20, time.Minute, ""},
 	} {
 		if got, _ := checkOpenFiles(c.files, c.session); got != c.want {

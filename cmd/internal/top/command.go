@@ -18,47 +18,46 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "top [FLAGS] [PATH]",
 		Short: "watch held locks and waiting requests",
-		Long: `top shows the held locks and waiting requests at PATH and below it, on all hosts, and refreshes
-every second. Without PATH it shows all. On a terminal these keys work:
+		Long: `top shows the held locks and waiting requests at or below PATH (by default, everywhere) on all
+hosts, and refreshes every second. On a terminal, you can use these keys:
 
   a w p m      sort by age (oldest first), waiters (most first), path or mode (strongest first)
   r            reverse the order
-  /            show only rows that contain a text, ignoring case; Enter keeps the filter,
-               Esc removes it
+  /            filter the rows by text, ignoring case; Enter keeps the filter, Esc clears it
   arrows, PgUp, PgDn, Home, End
   q, Ctrl-C    quit
 
-If standard output is not a terminal, or with -n or --once, top prints a table every second; with
---json, one object a line. WAITERS is the number of requests behind a lock or request. BLOCKED-BY is
-the first process that blocks a request; +N means N more. top shows only files that the caller may
-stat, and command lines only to the owner of the process and root. If reading the locks takes long,
-top refreshes less often.`,
+With -n or --once, or if standard output is not a terminal, top prints a table every second; with
+--json, it prints one object per line. WAITERS is the number of requests queued behind a lock or
+request. BLOCKED-BY is the first process blocking a request, and +N means N more. You see only files
+that you can stat, and only root and a process's owner see its command line. top refreshes less
+often if reading the locks is slow.`,
 		Example: `  lockfs top
   lockfs top --sort waiters --filter nightly /locks/db
   lockfs top --once --json | jq '.locks[] | select(.state == "waiting")'`,
-		Annotations: map[string]string{"exit": `  0   ended by q, or N tables were printed
-  64  wrong usage, or several mounts and no PATH
+		Annotations: map[string]string{"exit": `  0   quit with q, or N tables were printed
+  64  usage error, or PATH is required because there are several mounts
   66  PATH cannot be opened
-  69  PATH is not in a lockfs mount, or its daemon does not run`},
+  69  PATH is not in a lockfs mount, or its daemon is not running`},
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) > 1 {
-				return exit.Usagef("top", "%q is one argument too many", args[1])
+				return exit.Usagef("top", "unexpected argument %q", args[1])
 			}
 			return nil
 		},
 	}
 	cmd.Flags().StringVar(&sort, "sort", sortKeys[0].name, "sort by `KEY`: age, waiters, path or mode")
 	cmd.Flags().StringVar(&filter, "filter", "", "show only rows that contain `TEXT`")
-	cmd.Flags().IntVarP(&rounds, "rounds", "n", 0, "print `N` tables and end (default: for ever)")
-	cmd.Flags().BoolVar(&once, "once", false, "print one table, as -n 1")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON, one object a second")
+	cmd.Flags().IntVarP(&rounds, "rounds", "n", 0, "print `N` tables and exit (default: run forever)")
+	cmd.Flags().BoolVar(&once, "once", false, "print one table; same as -n 1")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object per second")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		key := slices.IndexFunc(sortKeys, func(k sortKey) bool { return k.name == sort })
 		switch {
 		case key < 0:
 			return exit.Usagef("top", "--sort %q: expected age, waiters, path or mode", sort)
 		case cmd.Flags().Changed("rounds") && (rounds < 1 || once):
-			return exit.Usagef("top", "-n %d: expected at least 1, and not with --once", rounds)
+			return exit.Usagef("top", "-n %d: must be at least 1, and cannot be combined with --once", rounds)
 		case once:
 			rounds = 1
 		}

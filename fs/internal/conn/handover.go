@@ -49,7 +49,7 @@ func TakeOver(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Option
 	err := l.repeatHandshake(h)
 	for _, r := range h.Requests {
 		if err == nil && (len(r.Bytes) < inHeaderSize || len(r.Bytes) > len(*l.frames.in)) {
-			err = fmt.Errorf("the daemon before handed over a request of %d bytes", len(r.Bytes))
+			err = fmt.Errorf("the previous daemon handed over a request of %d bytes", len(r.Bytes))
 		}
 	}
 	if err != nil {
@@ -80,7 +80,7 @@ const minInitSize = inHeaderSize + 16
 // capabilities that were agreed on then, since the kernel keeps to these.
 func (l *Loop) repeatHandshake(h Handover) error {
 	if len(h.Init) < minInitSize {
-		return errors.New("the daemon before handed over no INIT request")
+		return errors.New("the previous daemon handed over no INIT request")
 	}
 	request := append(make([]byte, 0, sizeOf[fuse.InitIn]()), h.Init...)
 	in := viewAs[fuse.InitIn](request[:cap(request)])
@@ -90,7 +90,7 @@ func (l *Loop) repeatHandshake(h Handover) error {
 	n, _ := l.server.HandleRequest([][]byte{request}, [][]byte{reply})
 	l.handshake.complete(reply[:n])
 	if agreed := l.handshake.capabilities.Load(); agreed != h.Capabilities {
-		return fmt.Errorf("this version of the program cannot serve what the kernel and the daemon before agreed on: capabilities %#x, not %#x; "+
+		return fmt.Errorf("this version of the program cannot serve what the kernel and the previous daemon agreed on: capabilities %#x, not %#x; "+
 			"unmount it and mount it again", agreed, h.Capabilities)
 	}
 	l.handshake.request, l.handshake.requestTimeout = h.Init, h.RequestTimeout

@@ -125,7 +125,7 @@ func (l *Loop) AwaitEarlier(ctx context.Context) error { return l.sendMarker(ctx
 func (l *Loop) sendMarker(ctx context.Context, announce func(thread uint32)) error {
 	root, ok := l.mount.OpenRoot()
 	if !ok {
-		return fmt.Errorf("mount %s: it was unmounted or another mount covers it, but programs still have files open there; end these programs",
+		return fmt.Errorf("mount %s: it was unmounted or another mount covers it, but programs still have files open there; stop those programs",
 			l.mount.MountPoint())
 	}
 	answered := make(chan error, 1)

@@ -121,7 +121,7 @@ func TestRemountAfterKill(t *testing.T) {
 		t.Fatalf("%v %q", err, out)
 	}
 
-	if _, err := fusemount.New(fusemount.Options{MountPoint: dir}); !errors.Is(err, unix.EBUSY) || !strings.Contains(err.Error(), "living") {
+	if _, err := fusemount.New(fusemount.Options{MountPoint: dir}); !errors.Is(err, unix.EBUSY) || !strings.Contains(err.Error(), "a running") {
 		t.Errorf("mounting over a living one: %v", err)
 	}
 	if _, err := fusemount.New(fusemount.Options{MountPoint: dir + "/dir"}); err == nil {

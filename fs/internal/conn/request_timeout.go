@@ -61,8 +61,8 @@ const timeoutRemedy = "sysctl -w fs.fuse.default_request_timeout=0 fs.fuse.max_r
 // warnOfTimeout logs what a request timeout does to locks, if there is one.
 func (h *handshake) warnOfTimeout(log *slog.Logger, mountPoint string) {
 	if h.requestTimeout > 0 {
-		log.Warn("this kernel aborts the mount, which releases every lock held there, when a request waits for a lock for longer than the "+
-			"timeout; to prevent that run the remedy and start lockfs again",
+		log.Warn("this kernel aborts the mount, which releases every lock held there, when a request waits for a lock for longer than the timeout; "+
+			"to prevent this, run the command shown as remedy and restart lockfs",
 			"mountpoint", mountPoint, "timeout", h.requestTimeout, "remedy", timeoutRemedy)
 	}
 }

@@ -36,7 +36,7 @@ func clearMountPoint(o Options) (string, error) {
 					o.MountPoint, o.Subtype, err, p.Path)
 			}
 		default:
-			return "", fmt.Errorf("mount %s: a living %s is mounted there; stop its daemon or choose another directory: %w",
+			return "", fmt.Errorf("mount %s: a running %s is mounted there; stop its daemon or choose another directory: %w",
 				o.MountPoint, o.Subtype, unix.EBUSY)
 		}
 	}

@@ -86,8 +86,8 @@ func checkHandover(h Handover, device int) (id uint64, err error) {
 	case st.Mode&unix.S_IFMT != unix.S_IFCHR || st.Rdev != unix.Mkdev(10, 229):
 		return 0, fmt.Errorf("descriptor %d is not /dev/fuse", device)
 	case pid != h.PIDNamespace:
-		return 0, fmt.Errorf("this process is in the PID namespace %s, but the mount was made in %s, and the kernel keeps to that; "+
-			"start both in one container, or in containers with the PID namespace of the host (hostPID: true, --pid host)", pid, h.PIDNamespace)
+		return 0, fmt.Errorf("this process is in the PID namespace %s, but the mount was made in %s, and the kernel does not allow that to "+
+			"change; start both in one container, or in containers with the PID namespace of the host (hostPID: true, --pid host)", pid, h.PIDNamespace)
 	case mount == h.MountNamespace:
 		return h.ID, nil // also after a lazy unmount, while programs have files open there
 	}

@@ -38,7 +38,7 @@ func (m *Mount) Unmount() error {
 // device with ENODEV. Root can always abort, other users only where fusectl is mounted.
 func (m *Mount) Abort() error {
 	if m.abort == nil {
-		return fmt.Errorf("abort %s: only root may where fusectl is not mounted: %w", m.point, unix.EPERM)
+		return fmt.Errorf("abort %s: only root can do this unless fusectl is mounted: %w", m.point, unix.EPERM)
 	}
 	// If the switch is closed, the connection has ended already.
 	if _, err := m.abort.WriteString("1"); err != nil && !errors.Is(err, os.ErrClosed) {

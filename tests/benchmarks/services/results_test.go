@@ -34,7 +34,7 @@ func exampleResults() *results {
 // missed.
 func TestTable(t *testing.T) {
 	r := exampleResults()
-	r.fail("W3", 16, &service{Name: "memory"}, errors.New("the lock does not exclude"))
+	r.fail("W3", 16, &service{Name: "memory"}, errors.New("mutual exclusion violated"))
 	table := r.table()
 	for _, want := range []string{
 		"| W1 | 1 | pairs/s | 1,000 | 10.0 | 20.0 | 500 |\n",

@@ -24,7 +24,7 @@ release host2
 echo "- a copy with files needs --reset"
 start host4
 ssh host4 touch /run/locks/mine
-refuses 65 'has a tree of its own' host4 'lockfs join invitation'
+refuses 65 'has its own tree' host4 'lockfs join invitation'
 ssh host4 systemctl stop lockfs
 
 # waits_as_copy ADDRESS starts host4 as configuration management would, with one address to join.
@@ -48,7 +48,7 @@ ssh host3 systemctl stop lockfs
 copy host3 host5
 refuses 65 'that of the host host3 at' host5 'lockfs join invitation'
 start host3
-refuses 65 'a copy of that of the host host3' host5 'lockfs join --name host3 invitation'
+refuses 65 'a copy of the one on the host host3' host5 'lockfs join --name host3 invitation'
 ssh host5 lockfs join --reset invitation
 await counts 4 alive host1
 hold host3

@@ -10,8 +10,8 @@ refuses 69 'systemctl enable --now lockfs' host1 'lockfs invite'
 refuses 65 'there is no invitation' host2 'ssh host1 lockfs invite | lockfs join'
 start host1
 ssh host1 ip address add 192.168.7.1/24 dev eth0
-refuses 64 '10.0.0.1 (eth0), 192.168.7.1 (eth0); give the one' host1 'lockfs invite'
-refuses 75 'this host is as it was before' host1 'lockfs invite --address 10.0.0.9'
+refuses 64 '10.0.0.1 (eth0), 192.168.7.1 (eth0); pass the one' host1 'lockfs invite'
+refuses 75 'this host is unchanged' host1 'lockfs invite --address 10.0.0.9'
 add_setting host1 "bind = '127.0.0.1'"
 refuses 64 'bind: other machines cannot reach 127.0.0.1' host1 'lockfs invite'
 remove_setting host1
@@ -20,13 +20,13 @@ refuses 69 'another address with lockfs invite --address' host2 'lockfs join inv
 ssh host1 lockfs invite --address 10.0.0.1 >invitation
 
 echo "- join, before it changes anything"
-refuses 65 'cut off' host2 'head -c 150 invitation | lockfs join'
-refuses 64 'cannot be an argument' host2 'lockfs join $(cat invitation)'
+refuses 65 'truncated' host2 'head -c 150 invitation | lockfs join'
+refuses 64 'cannot be passed as an argument' host2 'lockfs join $(cat invitation)'
 refuses 65 'the name host1 is taken' host2 'lockfs join --name host1 invitation'
 refuses 75 'this machine has no such address' host2 'lockfs join --address 10.0.0.9 invitation'
 ssh host2 touch /run/no-systemd
 exits 69 ssh host2 lockfs join invitation 2>said
-prints 'give --no-start' cat said
+prints 'pass --no-start' cat said
 ssh host2 rm /run/no-systemd
 
 # closed HOST PROTOCOL PORT TEXT checks the message for a port to which a host cannot send.
@@ -45,9 +45,9 @@ closed host1 tcp 7421 'TCP port 10.0.0.2:7421 of this host'
 echo "- a host with a tree"
 start host2
 ssh host2 'echo mine >/run/locks/value'
-refuses 65 'has a tree of its own' host2 'lockfs join invitation'
+refuses 65 'has its own tree' host2 'lockfs join invitation'
 ssh host2 systemctl stop lockfs
-refuses 65 'has a tree of its own' host2 'lockfs join invitation'
+refuses 65 'has its own tree' host2 'lockfs join invitation'
 
 echo "- the tree is back after a daemon that was not admitted, or has failed"
 start host2
@@ -55,7 +55,7 @@ before=$(describe host2 | grep -v MainPID)
 add_setting host2 "join = '10.0.0.2:1'"
 exits 75 ssh host2 lockfs join --reset --timeout 1s invitation 2>said
 prints 'join takes precedence over the hosts of the invitation' cat said
-prints 'this host is as it was before' cat said
+prints 'this host is unchanged' cat said
 remove_setting host2
 await ssh host2 lockfs ready
 diff <(echo "$before") <(describe host2 | grep -v MainPID)
@@ -93,7 +93,7 @@ prints old-2 describe host2
 
 echo "- a host stays in the cluster of its settings"
 add_setting host2 "cluster-id = '$(printf %032d 0)'"
-refuses 65 'but the setting cluster-id names' host2 'lockfs reload'
+refuses 65 'but the cluster-id setting names' host2 'lockfs reload'
 ssh host2 systemctl stop lockfs
 fails start host2
-prints 'but the setting cluster-id names' tail -n 1 host2.log
+prints 'but the cluster-id setting names' tail -n 1 host2.log

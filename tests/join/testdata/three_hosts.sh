@@ -28,7 +28,7 @@ echo "- again, and with --reset, nothing changes"
 changes_nothing host1 changes_nothing host2 type_line 2
 changes_nothing host2 ssh host2 'ssh host3 lockfs invite | lockfs join --reset'
 ssh host2 systemctl stop lockfs
-refuses 65 'still has it as a member' host2 'ssh host3 lockfs invite | lockfs join --reset'
+refuses 65 'still lists it as a member' host2 'ssh host3 lockfs invite | lockfs join --reset'
 type_line 2
 fails prints old-2 describe host2
 
@@ -37,7 +37,7 @@ echo "- a fourth host joins by a file that was saved on Windows, and is removed"
 ssh host4 lockfs join invitation
 ssh host4 systemctl stop lockfs
 ssh host1 lockfs leave --force host4
-refuses 65 'give --reset to join as a new host' host4 'lockfs join invitation'
+refuses 65 'pass --reset to join as a new host' host4 'lockfs join invitation'
 
 echo "- the secret is changed in three rounds"
 hosts='host1 host2 host3'
@@ -58,7 +58,7 @@ ssh host3 systemctl stop lockfs
 cp present host3/etc/lockfs/lockfs.secret
 ssh host3 systemctl start --no-block lockfs
 await prints 'same secret' status host3 waits-for
-fails prints 'make a new cluster' status host3 waits-for
+fails prints 'create a new cluster' status host3 waits-for
 type_line 3
 cmp host1/etc/lockfs/lockfs.secret host3/etc/lockfs/lockfs.secret
 refuses 65 'does not have the secret of the invitation' host4 'lockfs join --reset invitation'

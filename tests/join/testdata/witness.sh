@@ -7,14 +7,14 @@ type_line() { ssh "host$1" "$(sed -n "s/^host$1\\$ //p" "$top/cmd/manual/cluster
 
 type_line 1
 type_line 2
-await prints 'only two hosts vote' ssh host1 'lockfs hosts 2>&1'
-refuses 65 'and no witness' host2 'ssh host1 lockfs invite | lockfs join --witness'
+await prints 'only two voters' ssh host1 'lockfs hosts 2>&1'
+refuses 65 'but not as a witness' host2 'ssh host1 lockfs invite | lockfs join --witness'
 type_line 3 >out 2>said
 fails grep 'only two' said
 grep '^host3 .* witness ' out
 changes_nothing host3 type_line 3
 await counts 3 ' (leader|voter) +alive' host3
-fails prints 'only two hosts vote' ssh host3 'lockfs hosts 2>&1'
+fails prints 'only two voters' ssh host3 'lockfs hosts 2>&1'
 fails ssh host3 mountpoint /run/locks
 
 hold host2

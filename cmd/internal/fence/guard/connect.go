@@ -67,7 +67,7 @@ func start(dataDir, logFormat string) error {
 	_ = r.SetReadDeadline(time.Now().Add(startTimeout)) // a pipe has deadlines
 	text, err := io.ReadAll(r)
 	if err == nil && string(text) != startedLine {
-		err = fmt.Errorf("it has ended: %s", strings.TrimSpace(string(text)))
+		err = fmt.Errorf("it has exited: %s", strings.TrimSpace(string(text)))
 	}
 	return err
 }

@@ -32,7 +32,7 @@ func Check(path string, wanted time.Duration) (timeout time.Duration, err error)
 	}
 	defer func() { err = errors.Join(err, d.Stop()) }()
 	if !d.hasMagicClose() {
-		return 0, errors.New("its driver has no magic close, so a guard that is killed would stop it; use another driver")
+		return 0, errors.New("its driver does not support magic close, so killing the guard would stop it; use another driver")
 	}
 	for ask := wanted; ask <= maxTimeout; ask += time.Second {
 		if timeout, err = d.SetTimeout(ask); err != nil || timeout == ask {
@@ -60,7 +60,7 @@ func findSysfs(path string) (string, error) {
 		return "", fmt.Errorf("%w; load the driver of the machine's watchdog, or softdog", err)
 	}
 	if st.Mode&unix.S_IFMT != unix.S_IFCHR {
-		return "", errors.New("it is no device; give one like /dev/watchdog0")
+		return "", errors.New("it is not a device; use one such as /dev/watchdog0")
 	}
 	dir := fmt.Sprintf("/sys/dev/char/%d:%d", unix.Major(st.Rdev), unix.Minor(st.Rdev))
 	// /dev/watchdog is another name of the first device, unless a driver of the old kind has it.
@@ -81,7 +81,7 @@ func parentDevice(dir string) string {
 func checkSysfs(dir string) error {
 	switch nowayout := readAttribute(dir, "nowayout"); {
 	case nowayout == "":
-		return errors.New("/sys/class/watchdog does not say that it is a watchdog that can be stopped; give a device that is listed there")
+		return errors.New("/sys/class/watchdog does not list it as a watchdog that can be stopped; use a device that is listed there")
 	case nowayout != "0":
 		return errors.New("its driver has nowayout, so it could never be stopped; load the driver with nowayout=0")
 	case readAttribute(dir, "state") != "inactive":

@@ -19,7 +19,7 @@ import (
 )
 
 // ErrBusy says that a device is running for another program.
-var ErrBusy = errors.New("it is running already")
+var ErrBusy = errors.New("it is already running")
 
 // A Device is an open watchdog, which is running.
 type Device struct{ fd int }
