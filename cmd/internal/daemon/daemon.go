@@ -139,7 +139,11 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 		fmt.Fprintf(out, "took over; the longest pause was %v, for requests that need the cluster %v\n", d.pause.Round(time.Millisecond),
 			d.logPause.Round(time.Millisecond))
 	}
-	for _, warning := range append(o.UselessUserLimits(), d.takeOverWarnings...) {
+	warnings := append(o.UselessUserLimits(), d.takeOverWarnings...)
+	if err := o.CheckReachable(); err != nil {
+		warnings = append(warnings, "other machines cannot reach this host: "+err.Error())
+	}
+	for _, warning := range warnings {
 		d.log.Warn(warning)
 		if d.tookOver { // for lockfs reload; mount.lockfs takes any such line for a failure
 			fmt.Fprintln(out, "warning:", warning)

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -93,7 +94,7 @@ func (d *daemon) checkNextSettings() error {
 	if _, err := o.LoadCredentials(d.log); err != nil {
 		return err
 	}
-	return o.CheckPorts(os.Getpid())
+	return cmp.Or(d.checkReachable(o), o.CheckPorts(os.Getpid()))
 }
 
 // finish returns the error of a daemon that has stopped for a reason, or starts it again if the

@@ -32,6 +32,9 @@ func (d *daemon) start(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	if err := d.checkReachable(o); err != nil {
+		return err
+	}
 	if err := d.prepareFencing(o.SessionTTL); err != nil {
 		return err
 	}
@@ -80,6 +83,15 @@ func (d *daemon) start(ctx context.Context) (err error) {
 		go d.watchEarlierMounts(ctx, slices.Clone(d.recordedMounts))
 	}
 	return nil
+}
+
+// checkReachable refuses settings with which other machines cannot reach this host, unless it is in
+// a cluster already.
+func (d *daemon) checkReachable(o *settings.Options) error {
+	if d.node.Identity().Cluster != "" {
+		return nil // serve warns
+	}
+	return o.CheckReachable()
 }
 
 // hostConfig returns the configuration of the lock manager for a host with a name and ID.

@@ -4,12 +4,23 @@ import (
 	"cmp"
 	"net"
 	"slices"
+
+	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// checkReachable returns an error if other hosts would be told a loopback address, although join
+// checkNewHostReachable is CheckReachable for a host that starts with an empty data directory.
+func (o *Options) checkNewHostReachable() error {
+	if (o.Reset && o.TakeOver != TakeOverRequired) || storage.IsUnused(o.DataDir) {
+		return o.CheckReachable()
+	}
+	return nil
+}
+
+// CheckReachable returns an error if other hosts would be told a loopback address, although join
 // names another machine. Each host with such settings would be alone, and lockfs init would create
-// a cluster on each.
-func (o *Options) checkReachable() error {
+// a cluster on each. For a host that is in a cluster already, the error is only a warning, because
+// earlier versions accepted these settings.
+func (o *Options) CheckReachable() error {
 	flag, own := "bind", cmp.Or(o.Advertise, o.Bind)
 	if o.Advertise != "" {
 		flag = "advertise"

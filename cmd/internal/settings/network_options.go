@@ -167,9 +167,6 @@ func (o *Options) completeNetwork() error {
 	if err := o.completeJoin(); err != nil {
 		return err
 	}
-	if err := o.checkReachable(); err != nil {
-		return err
-	}
 	return o.checkNetworkSecurity()
 }
 

@@ -20,6 +20,17 @@ prints '/etc/hosts' exits 64 ssh host1 'lockfs mount --config /etc/lockfs/lockfs
 exits 64 ssh host1 'lockfs mount --join 10.0.0.2 --data-dir /run/data --mkdir /run/locks 2>&1' >said
 prints 'it is a loopback address' cat said
 
+echo "- a host that is in a cluster already only gets a warning, since version 0.5 ran with such settings"
+alone='lockfs mount --data-dir /run/alone --mkdir /run/locks'
+for join in '' '--join 10.0.0.2'; do
+	ssh host1 "exec $alone $join" >said 2>&1 &
+	await ssh host1 lockfs ready --data-dir /run/alone
+	ssh host1 umount /run/locks
+	wait $!
+done
+prints 'other machines cannot reach this host' cat said
+exits 64 ssh host1 "$alone --join 10.0.0.2 --reset"
+
 echo "- a reload corrects the settings of a daemon that waits, or leaves it alone"
 configure host1 10.0.0.1:7420 10.0.0.9
 ssh host1 systemctl start --no-block lockfs
@@ -28,11 +39,15 @@ pid=$(status host1 pid)
 configure host1 10.0.0.1:7420 0.0.0.0
 exits 64 ssh host1 'lockfs reload 2>&1' >said
 prints 'the running daemon goes on' cat said
+configure host1 host1:7420 host1,host2
+prints '/etc/hosts' exits 64 ssh host1 lockfs reload
 configure host1 10.0.0.1:7420
 prints restarted ssh host1 lockfs reload
 await prints 'asking: 10.0.0.1:7421,10.0.0.2' status host1 waits-for
 [ "$(status host1 pid)" = "$pid" ]
 ssh host1 systemctl stop lockfs
+configure host1 host1:7420 host1,host2 # its data directory exists, but has no cluster
+prints '/etc/hosts' exits 64 ssh host1 'lockfs mount --config /etc/lockfs/lockfs.toml --mkdir /run/locks'
 
 echo "- init comes before the daemons, on all hosts at once"
 inits=()
