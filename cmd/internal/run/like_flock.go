@@ -77,8 +77,12 @@ func findProgram(name string) (string, error) {
 	}
 	binary, err := exec.LookPath(file)
 	if err != nil && !errors.Is(err, exec.ErrDot) {
-		return "", &exit.Error{Op: "run", Path: name, What: "cannot be executed", Do: "check the name and its permissions",
+		e := &exit.Error{Op: "run", Path: name, What: "cannot be executed", Do: "check the name and its permissions",
 			Code: exit.Unavailable, Err: err}
+		if strings.HasPrefix(name, "-") {
+			e.What, e.Do = "it follows PATH, so it was taken for CMD", "options go before PATH"
+		}
+		return "", e
 	}
 	return binary, nil
 }

@@ -68,8 +68,6 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 	}
 	if len(rest) > 0 && rest[0] == "--" {
 		rest = rest[1:]
-	} else if len(rest) > 0 && isMisplacedOption(rest[0]) {
-		return nil, exit.Usagef("run", "options go before PATH, but %s follows %s", rest[0], args[0])
 	}
 	if err := o.checkMaxOutage(o.shell != nil || len(rest) > 0); err != nil {
 		return nil, err
@@ -108,15 +106,6 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 		return nil, exit.Usagef("run", "CMD is missing, and %q is not the number of a descriptor", args[0])
 	}
 	return nil, nil
-}
-
-// isMisplacedOption reports whether the word after PATH looks like an option, and names no program.
-func isMisplacedOption(word string) bool {
-	if !strings.HasPrefix(word, "-") {
-		return false
-	}
-	_, err := findProgram(word)
-	return err != nil
 }
 
 // requestedMode returns the mode to request, by default EX.

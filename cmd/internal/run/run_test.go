@@ -107,7 +107,7 @@ func TestCommandLine(t *testing.T) {
 		{args: "--max-outage 1m -F /l/a true", fails: true},
 		{args: "--max-outage 1m --on-loss ignore /l/a true", fails: true},
 		{args: "--max-outage 1m --start 1 /l/a true", fails: true},
-		{args: "/l/a --once-per 1d true", fails: true},
+		{args: "/l/a --once-per 1d true", argv: "--once-per 1d true", mode: queue.EX},
 		{args: "/l/a -- -n", argv: "-n", mode: queue.EX},
 		{args: "--slots 3 9", fails: true},
 		{args: "--slots 3 -u 9", fails: true},
