@@ -14,10 +14,15 @@ var monday = time.Date(2027, 2, 1, 3, 0, 0, 0, time.FixedZone("", 3600))
 
 func startOn(days time.Duration) Start { return Start{monday.Add(days * day), "host1"} }
 
+func textOf(r Record) []byte {
+	text, _ := r.Text() // no text is no record
+	return text
+}
+
 // The steps of a run, as `lockfs run` takes them.
 
 func (f File) announce(s Start) File {
-	f.Attribute = f.NextRecord("1d", s, 2*day).Text()
+	f.Attribute = textOf(f.NextRecord("1d", s, 2*day))
 	return f
 }
 
@@ -30,10 +35,8 @@ func (f File) end(exitCode int) File {
 	if bytes.Equal(f.Value, r.Start.Value()) {
 		r.Previous = nil
 	}
-	if r.End, r.ExitCode = r.Start.Time.Add(time.Minute), exitCode; exitCode == 0 {
-		r.Succeed()
-	}
-	f.Attribute = r.Text()
+	r.Finish(r.Start.Time.Add(time.Minute), exitCode)
+	f.Attribute = textOf(r)
 	return f
 }
 
@@ -82,16 +85,18 @@ func TestStateOfEachHistory(t *testing.T) {
 func TestBadAttributeIsUnknown(t *testing.T) {
 	f := File{}.begin(startOn(0)).end(0)
 	good := string(f.Attribute)
+	with := func(pair string) string { return strings.TrimSuffix(good, "}") + "," + pair + "}" }
 	for _, text := range []string{
-		"", "ok", good + "note=\x1b[2J\n", good + "note=\xff\n", good + "note=" + strings.Repeat("x", MaxText),
-		strings.Replace(good, "exit=0\n", "", 1), strings.Replace(good, "exit=0", "exit=no", 1), good + "overdue-after=-1h\n",
+		"", "ok", "null", with(`"period":"\u001b[2J"`), with("\"period\":\"\xff\""), with("\"note\":\"\x1b[2J\""),
+		with(`"note":"` + strings.Repeat("x", MaxText) + `"`), with(`"exit":null`), with(`"exit":"no"`),
+		with(`"overdue":"2020-01-01T00:00:00Z"`), with(`"last-success":"2020-01-01T00:00:00+24:00"`),
 	} {
 		f.Attribute = []byte(text)
 		if s := f.Status(); s.State(monday.Add(9*day)) != Unknown || !s.Start.Time.Equal(monday) {
 			t.Errorf("%q: %+v", text, s)
 		}
 	}
-	if f.Attribute = []byte(good + "later-key=1\n"); f.Status().Outcome != OK {
+	if f.Attribute = []byte(with(`"later-key":1`)); f.Status().Outcome != OK {
 		t.Error("a key of a later version makes the outcome unknown")
 	}
 }
@@ -100,7 +105,7 @@ func TestValuesThatPeopleWrite(t *testing.T) {
 	if s, err := ParseValue([]byte("\ufeffStarted 2027-02-01t02:00:00z on Alpha\r\n")); err != nil || !s.Time.Equal(monday) || s.Host != "Alpha" {
 		t.Errorf("%+v, %v", s, err)
 	}
-	for _, value := range []string{"started yesterday", "4711"} {
+	for _, value := range []string{"started yesterday", "4711", "started 2020-01-01T00:00:00+24:00 on host1"} {
 		if _, err := ParseValue([]byte(value)); !errors.Is(err, ErrNoStart) {
 			t.Errorf("%q: %v", value, err)
 		}
@@ -115,8 +120,8 @@ func FuzzParseRecord(f *testing.F) {
 		if !ok {
 			return
 		}
-		if again, ok := ParseRecord(r.Text()); ok && !bytes.Equal(again.Text(), r.Text()) {
-			t.Errorf("%q becomes %q", r.Text(), again.Text())
+		if again, ok := ParseRecord(textOf(r)); ok && !bytes.Equal(textOf(again), textOf(r)) {
+			t.Errorf("%q becomes %q", textOf(r), textOf(again))
 		}
 	})
 }

@@ -1,9 +1,9 @@
 package job
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -22,8 +22,8 @@ const timeLayout = "2006-01-02T15:04:05-07:00"
 
 // A Start says when and where a job was started. The zero value means never.
 type Start struct {
-	Time time.Time // in whole seconds, and in the zone of the job's schedule
-	Host string
+	Time time.Time `json:"started"` // in whole seconds, and in the zone of the job's schedule
+	Host string    `json:"host"`
 }
 
 // ErrNoStart means that a value was not written by --once-per.
@@ -39,10 +39,17 @@ func ParseValue(value []byte) (Start, error) {
 		return Start{}, ErrNoStart
 	}
 	t, err := time.Parse(time.RFC3339, strings.ToUpper(words[1]))
-	if err != nil {
+	if err != nil || !isPlausible(t) {
 		return Start{}, ErrNoStart
 	}
 	return Start{Time: t, Host: strings.Join(words[min(3, len(words)):], " ")}, nil
+}
+
+// isPlausible reports whether a time can be written as JSON again. Go parses offsets that it refuses
+// to write, and one such time would break the whole status page.
+func isPlausible(t time.Time) bool {
+	_, err := t.MarshalText()
+	return err == nil
 }
 
 // Value returns the value that names the start.
@@ -50,96 +57,56 @@ func (s Start) Value() []byte {
 	return fmt.Appendf(nil, "started %s on %s\n", s.Time.Format(timeLayout), s.Host)
 }
 
-// A Record describes the last run of a job.
+// A Record describes the last run of a job. The attribute holds it as JSON, in which a later version
+// may add keys.
 type Record struct {
-	Period string // as the command line gives it
-	Start  Start
+	Period string `json:"period"` // as the command line gives it
+	Start
 	// Previous is the time in the value that Start replaces, or the zero time for an empty value.
 	// With it, the record also describes a run that failed before it could write the value. It is
 	// nil once a run that did write the value has ended.
-	Previous *time.Time
+	Previous *time.Time `json:"previous,omitempty"`
 
-	End      time.Time // zero: none is recorded
-	ExitCode int
+	End      time.Time `json:"ended,omitzero"`
+	ExitCode *int      `json:"exit,omitempty"` // nil if End is zero
 
-	LastSuccess  time.Time // the start of that run; zero: none
-	Overdue      time.Time // when the job becomes overdue
-	OverdueAfter time.Duration
+	LastSuccess time.Time `json:"last-success,omitzero"` // the start of that run
+	// The job becomes overdue at Overdue, which is counted from its last success or its first run.
+	CountedFrom time.Time `json:"counted-from"`
+	Overdue     time.Time `json:"overdue"`
 }
 
-// Succeed moves the last success, and with it the overdue time, to the record's own run.
-func (r *Record) Succeed() {
-	r.LastSuccess, r.Overdue = r.Start.Time, r.Start.Time.Add(r.OverdueAfter)
+// Finish records the end of the run.
+func (r *Record) Finish(end time.Time, exitCode int) {
+	r.End, r.ExitCode = end.Truncate(time.Second), &exitCode
+	if exitCode == 0 {
+		r.LastSuccess = r.Start.Time
+		r.countFrom(r.Start.Time)
+	}
 }
 
-// Text returns the attribute: one key=value pair on each line.
-func (r Record) Text() []byte {
-	text := fmt.Appendf(nil, "period=%s\nstarted=%s\nhost=%s\n", r.Period, r.Start.Time.Format(timeLayout), r.Start.Host)
-	switch {
-	case r.Previous == nil:
-	case r.Previous.IsZero():
-		text = append(text, "previous=none\n"...)
-	default:
-		text = fmt.Appendf(text, "previous=%s\n", r.Previous.Format(timeLayout))
-	}
-	if !r.End.IsZero() {
-		text = fmt.Appendf(text, "ended=%s\nexit=%d\n", r.End.Format(timeLayout), r.ExitCode)
-	}
-	if !r.LastSuccess.IsZero() {
-		text = fmt.Appendf(text, "last-success=%s\n", r.LastSuccess.Format(timeLayout))
-	}
-	return fmt.Appendf(text, "overdue=%s\noverdue-after=%v\n", r.Overdue.Format(timeLayout), r.OverdueAfter)
+// countFrom starts the time until the job is overdue again.
+func (r *Record) countFrom(start time.Time) {
+	r.CountedFrom, r.Overdue = start, start.Add(r.Overdue.Sub(r.CountedFrom))
 }
 
-// ParseRecord is the reverse of Text. It ignores keys that it does not know, which a later version
-// may add.
+// Text returns the attribute.
+func (r Record) Text() ([]byte, error) { return json.MarshalIndent(r, "", " ") }
+
+// ParseRecord is the reverse of Text.
 func ParseRecord(text []byte) (r Record, ok bool) {
-	if len(text) > MaxText {
+	if len(text) > MaxText || json.Unmarshal(text, &r) != nil {
 		return Record{}, false
 	}
-	hasExitCode := false
-	for line := range strings.Lines(string(text)) {
-		line = strings.TrimSuffix(line, "\n")
-		key, value, isPair := strings.Cut(line, "=")
-		if !isPair || strings.ContainsFunc(line, isUnprintable) || r.setField(key, value) != nil {
-			return Record{}, false
-		}
-		hasExitCode = hasExitCode || key == "exit"
-	}
-	if r.Period == "" || r.Start.Time.IsZero() || r.Overdue.IsZero() || r.OverdueAfter <= 0 || hasExitCode == r.End.IsZero() {
+	isComplete := r.Period != "" && !r.Start.Time.IsZero() && !r.CountedFrom.IsZero() && r.End.IsZero() == (r.ExitCode == nil)
+	isPrintable := !strings.ContainsFunc(r.Period+r.Host, isUnprintable) && isPlausible(r.Start.Time) && isPlausible(r.LastSuccess)
+	if !isComplete || !isPrintable || !r.Overdue.After(r.CountedFrom) {
 		return Record{}, false
 	}
 	return r, true
 }
 
 func isUnprintable(c rune) bool { return !unicode.IsPrint(c) || c == unicode.ReplacementChar }
-
-func (r *Record) setField(key, value string) (err error) {
-	switch key {
-	case "period":
-		r.Period = value
-	case "started":
-		r.Start.Time, err = time.Parse(time.RFC3339, value)
-	case "host":
-		r.Start.Host = value
-	case "previous":
-		r.Previous = new(time.Time)
-		if value != "none" {
-			*r.Previous, err = time.Parse(time.RFC3339, value)
-		}
-	case "ended":
-		r.End, err = time.Parse(time.RFC3339, value)
-	case "exit":
-		r.ExitCode, err = strconv.Atoi(value)
-	case "last-success":
-		r.LastSuccess, err = time.Parse(time.RFC3339, value)
-	case "overdue":
-		r.Overdue, err = time.Parse(time.RFC3339, value)
-	case "overdue-after":
-		r.OverdueAfter, err = time.ParseDuration(value)
-	}
-	return err
-}
 
 // describes reports whether the record belongs to a value that names this start.
 func (r Record) describes(s Start) bool {

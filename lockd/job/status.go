@@ -1,6 +1,9 @@
 package job
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // A State is what `lockfs jobs` says of a job.
 type State string
@@ -46,10 +49,10 @@ func (f File) Status() Status {
 	s := Status{Record: r, Outcome: Unknown}
 	switch {
 	case !ok || err != nil || !r.describes(start):
-		s.Record = Record{Start: start, LastSuccess: r.LastSuccess, Overdue: r.Overdue, OverdueAfter: r.OverdueAfter}
-	case !r.End.IsZero() && r.ExitCode == 0:
+		s.Record = Record{Start: start, LastSuccess: r.LastSuccess, CountedFrom: r.CountedFrom, Overdue: r.Overdue}
+	case r.ExitCode != nil && *r.ExitCode == 0:
 		s.Outcome = OK
-	case !r.End.IsZero():
+	case r.ExitCode != nil:
 		s.Outcome = Failed
 	case f.IsLocked:
 		s.Outcome = Running
@@ -68,8 +71,8 @@ func (f File) Status() Status {
 }
 
 func (s *Status) postponeOverdue(start time.Time) {
-	if overdue := start.Add(s.OverdueAfter); overdue.After(s.Overdue) {
-		s.Overdue = overdue
+	if start.After(s.CountedFrom) {
+		s.countFrom(start)
 	}
 }
 
@@ -93,10 +96,7 @@ func (s Status) Duration(now time.Time) (d time.Duration, isKnown bool) {
 func (f File) NextRecord(period string, start Start, overdueAfter time.Duration) Record {
 	last := f.Status()
 	previous, _ := ParseValue(f.Value) // the caller has refused any other value
-	countedFrom := start.Time
-	if !last.Overdue.IsZero() {
-		countedFrom = last.Overdue.Add(-last.OverdueAfter)
-	}
+	countedFrom := cmp.Or(last.CountedFrom, start.Time)
 	return Record{Period: period, Start: start, Previous: &previous.Time, LastSuccess: last.LastSuccess,
-		Overdue: countedFrom.Add(overdueAfter), OverdueAfter: overdueAfter}
+		CountedFrom: countedFrom, Overdue: countedFrom.Add(overdueAfter)}
 }

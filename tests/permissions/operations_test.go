@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/job"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -246,6 +247,14 @@ func seesHistory(a *attempt) error {
 	return err
 }
 
+func seesJob(a *attempt) error {
+	text, err := os.ReadFile(a.path("/.lockfs/jobs"))
+	if err == nil && !strings.Contains(string(text), " path=/"+a.dirName+"/job ") {
+		return errRefused
+	}
+	return err
+}
+
 func checkSequencer(name string) step {
 	return func(a *attempt) error {
 		fd, err := a.open(a.path("/.lockfs/status"), read)
@@ -257,6 +266,10 @@ func checkSequencer(name string) step {
 }
 
 // The functions below prepare an attempt, as root.
+
+func makeJobRecord(a *attempt) {
+	must(unix.Setxattr(a.setupPath("job"), job.Attribute, []byte("{}"), 0))
+}
 
 // lockOnce opens an alias and closes it.
 func (a *attempt) lockOnce(alias string) {

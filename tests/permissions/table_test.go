@@ -4,6 +4,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/job"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -126,6 +127,7 @@ var operations = []operation{
 	{"remove an attribute by an alias", writers, aliasViews, changes, nil, removeXattr("job@token")},
 	{"set an attribute of a directory", dirWriters, all, changes, nil, setXattr("", "user.new")},
 	{"set an attribute by .lock", dirWriters, aliasViews, changes, nil, setXattr(".lock", "user.new")},
+	{"record the outcome of a job", writers, all, changes, nil, setXattr("job", job.Attribute)},
 	{"let readers lock", owner, all, changes, nil, setXattr("job", "user.lockfs.readerlocks")},
 
 	// Names.
@@ -162,6 +164,7 @@ var operations = []operation{
 	{"history of a directory that was made again", nobody, all, keeps, makeHistoryOfFormerDir, seesHistory},
 	{"check a sequencer", allButHidden, all, keeps, nil, checkSequencer("job")},
 	{"check the sequencer of no file", allButHidden, all, keeps, nil, checkSequencer("missing")},
+	{"list jobs", readers, all, keeps, makeJobRecord, seesJob},
 	{"why", allButHidden, "lock", keeps, leaveLock, command("why", "./job")},
 
 	// The daemon.

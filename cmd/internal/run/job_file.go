@@ -105,16 +105,14 @@ func (j *periodicJob) recordStart(fd int) error {
 // recordNotStarted records a failure and leaves the value alone, so that another host can still
 // run the job.
 func (j *periodicJob) recordNotStarted(fd int, cause error) {
-	j.record.End, j.record.ExitCode = j.record.Start.Time, exit.Code(cause)
+	j.record.Finish(j.record.Start.Time, exit.Code(cause))
 	_ = repeatWhileLocked(fd, func() error { return j.writeRecord(fd) }) // the caller reports the cause
 }
 
 // recordEnd records the exit code, unless the command has changed the value to ask for another run.
 func (j *periodicJob) recordEnd(h heldLock, exitCode int) {
-	j.record.Previous, j.record.End, j.record.ExitCode = nil, j.now(), exitCode
-	if exitCode == 0 {
-		j.record.Succeed()
-	}
+	j.record.Previous = nil
+	j.record.Finish(j.now(), exitCode)
 	err := j.options.outage.underLock(func() error {
 		return repeatWhileLocked(h.fd, func() error { return j.writeRecordIfCurrent(h.fd) })
 	})
@@ -149,7 +147,11 @@ func (j *periodicJob) writeRecordIfCurrent(lockFD int) error {
 }
 
 func (j *periodicJob) writeRecord(fd int) error {
-	return unix.Fsetxattr(fd, job.Attribute, j.record.Text(), 0)
+	text, err := j.record.Text()
+	if err != nil {
+		return err
+	}
+	return unix.Fsetxattr(fd, job.Attribute, text, 0)
 }
 
 // repeatWhileLocked repeats a change that the cluster has not confirmed, for as long as the lock

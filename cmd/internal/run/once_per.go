@@ -247,11 +247,11 @@ func (j *periodicJob) shouldRetry(err error) bool {
 		return errors.Is(err, unix.ESTALE) // the file was removed
 	}
 	j.outageBegan = cmp.Or(j.outageBegan, time.Now())
-	hasTimeLeft := waiting.Limit > 0 || (time.Since(j.outageBegan) < outagePatience && (j.hasSeenDaemon || !isDaemonDown(err)))
+	j.hasSeenDaemon = j.hasSeenDaemon || !isDaemonDown(err)
+	hasTimeLeft := waiting.Limit > 0 || (j.hasSeenDaemon && time.Since(j.outageBegan) < outagePatience)
 	if !hasTimeLeft || j.period.Between(j.call, j.now()) > 0 {
 		return false
 	}
-	j.hasSeenDaemon = j.hasSeenDaemon || !isDaemonDown(err)
 	if isDaemonDown(err) {
 		j.note("waiting for a daemon to mount it")
 	} else {
@@ -325,7 +325,7 @@ func (j *periodicJob) explainSkip() {
 	case last.Outcome == job.OK:
 		text += ", and succeeded"
 	case last.Outcome == job.Failed:
-		text += fmt.Sprintf(", and failed with exit code %d", last.ExitCode)
+		text += fmt.Sprintf(", and failed with exit code %d", *last.ExitCode)
 	case last.Outcome == job.Interrupted:
 		text += ", and was interrupted"
 	}

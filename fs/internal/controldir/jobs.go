@@ -59,8 +59,8 @@ func jobLine(v *state.View, n *state.Node, now time.Time) keyValueWords {
 	if took, ok := s.Duration(now); ok {
 		w.add("took-seconds", strconv.FormatInt(int64(took/time.Second), 10))
 	}
-	if !s.End.IsZero() {
-		w.add("exit", strconv.Itoa(s.ExitCode))
+	if s.ExitCode != nil {
+		w.add("exit", strconv.Itoa(*s.ExitCode))
 	}
 	addTime("last-success", s.LastSuccess)
 	addTime("overdue", s.Overdue)
