@@ -50,7 +50,7 @@ var removals = []removal{
 	{"broken connection", adapter + "transport.go", []string{"if !isStaleConn(err) {", "if true {"}},
 	{"verified leader", adapter + "raft.go", []string{"r.Await(r.Barrier(0))", "r.Await(r.Raft.VerifyLeader())"}},
 	{"majority of a read", adapter + "read_index.go", []string{"c.missing <= 0 {", "true {"}},
-	{"last entry of a read", "sure_reads.go", []string{"r.raft.LastCommand(l.term)", "0"}},
+	{"last entry of a read", "linearizable_reads.go", []string{"r.raft.LastCommand(l.term)", "0"}},
 	{"transfer", adapter + "transfer.go", []string{"go r.runTransfer(ctx, term, voters)", "r.Raft.LeadershipTransfer()"}},
 	{"late transfer", adapter + "requests.go", []string{"t.checkTransfer(r)", "error(nil)"}},
 	{"working majority", adapter + "writers.go", []string{"if count <= 0 {", "if true {"}},

@@ -35,7 +35,7 @@ type simDaemon struct {
 
 	node      atomic.Pointer[Node] // nil: it starts, or has ended
 	isKilled  atomic.Bool
-	readIndex atomic.Uint64 // of the last sure read that was answered
+	readIndex atomic.Uint64 // of the last linearizable read that was answered
 	stop      context.CancelFunc
 	takeOver  chan struct{} // capacity 1
 	ended     chan struct{}
@@ -221,11 +221,11 @@ func (d *simDaemon) write(node *Node, done func(error)) {
 	})
 }
 
-// readPause is the mean time between two sure reads of a daemon.
+// readPause is the mean time between two linearizable reads of a daemon.
 const readPause = 200 * time.Millisecond
 
-// read checks that a sure read would wait for all that any host has applied, and so for every write
-// that was acknowledged.
+// read checks that a linearizable read would wait for all that any host has applied, and so for
+// every write that was acknowledged.
 func (d *simDaemon) read(node *Node) {
 	applied, _ := d.sim.history.progress()
 	node.ReadIndex(func(index uint64, err error) {

@@ -213,7 +213,7 @@ func (r *randomRun) recover() {
 	r.logf("committed after %v", r.awaitCommit(limit))
 	r.logf("caught up after %v", r.awaitCatchUp(limit, r.hosts...))
 	index, _ := r.history.progress()
-	r.within(limit, "sure reads on all hosts", func() bool {
+	r.within(limit, "linearizable reads on all hosts", func() bool {
 		return !slices.ContainsFunc(r.hosts, func(h *simHost) bool {
 			return (h.daemon == nil || h.daemon.readIndex.Load() < index) && !h.isRemoved()
 		})

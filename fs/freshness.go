@@ -167,20 +167,20 @@ func (f *FS) awaitIfLinearizable(h *fuse.InHeader) fuse.Status {
 	return f.awaitLatestState(h)
 }
 
-// sureDirs has, for some threads, the directory whose GETATTR was their last sure read. On a mount
-// with Options.Linearizable the kernel keeps no attributes. It asks for those of a directory to
-// check the permission, right before each LOOKUP in it. Both requests are of one system call, so
-// the LOOKUP needs no sure read of its own.
-type sureDirs [256]atomic.Uint64
+// freshDirs has, for some threads, the directory whose GETATTR was their last linearizable read. On
+// a mount with Options.Linearizable the kernel keeps no attributes. It asks for those of a
+// directory to check the permission, right before each LOOKUP in it. Both requests are of one
+// system call, so the LOOKUP needs no linearizable read of its own.
+type freshDirs [256]atomic.Uint64
 
-func (s *sureDirs) note(h *fuse.InHeader) { s[h.Pid%uint32(len(s))].Store(sureDirKey(h)) }
+func (s *freshDirs) note(h *fuse.InHeader) { s[h.Pid%uint32(len(s))].Store(freshDirKey(h)) }
 
 // take reports whether note was called for the thread and the directory of a LOOKUP, and undoes it.
-func (s *sureDirs) take(h *fuse.InHeader) bool {
-	return h.Pid != 0 && s[h.Pid%uint32(len(s))].CompareAndSwap(sureDirKey(h), 0)
+func (s *freshDirs) take(h *fuse.InHeader) bool {
+	return h.Pid != 0 && s[h.Pid%uint32(len(s))].CompareAndSwap(freshDirKey(h), 0)
 }
 
-func sureDirKey(h *fuse.InHeader) uint64 { return uint64(h.Pid)<<40 ^ h.NodeId }
+func freshDirKey(h *fuse.InHeader) uint64 { return uint64(h.Pid)<<40 ^ h.NodeId }
 
 // settleTime bounds the wait for the kernel to take in notifications. The kernel takes longer only
 // if it waits for a program itself. The wait for invalidations then goes on until the names and

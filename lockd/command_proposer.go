@@ -37,10 +37,10 @@ type proposer struct {
 	formerQueue *commandQueue
 	// commands that open or end sessions; they have no answer and are repeated until they work
 	control         []*statepb.Command
-	awaitingSession []*pendingCommand // commands for the next session
-	commitCounts    map[*Lock]int     // the running calls of Host.executeUnderLock
-	reads           []*sureRead       // that have their index
-	handledIndex    uint64            // see noteHandled
+	awaitingSession []*pendingCommand   // commands for the next session
+	commitCounts    map[*Lock]int       // the running calls of Host.executeUnderLock
+	reads           []*linearizableRead // that have their index
+	handledIndex    uint64              // see noteHandled
 }
 
 // run is the goroutine that proposes entries.

@@ -56,7 +56,7 @@ const processText = (x) => (x.comm ? `${x.process} ${x.job ?? x.comm}` : x.proce
 function blockerText(wait) {
 	const lines = (wait["blocked-by"] ?? []).map((b) => {
 		const what = b["path-text"] === wait["path-text"] ? modeText(b) : b["path-text"] && describe(b);
-		return `${processText(b)}${what ? `, ${b.waits ? "waits for" : "has"} ${what}` : ""}`;
+		return `${processText(b)}${what ? `, ${b.waits ? "waits for" : "holds"} ${what}` : ""}`;
 	});
 	if (wait["more-blockers"]) lines.push(lines.length ? "and perhaps others" : "locks below it");
 	return lines.join("\n") || "an earlier request";
@@ -68,7 +68,7 @@ function showWaiting(locks) {
 		cells: [pathCell(w), modeText(w), processText(w), ageCell(w.since), blockerText(w)], bad: w.deadlock,
 	})));
 	const drawn = drawGraph(find("waiting-graph"), waiting);
-	let text = total === 0 ? "No request waits." : `${count(total, "request waits", "requests wait")}.`;
+	let text = total === 0 ? "No requests are waiting." : `${count(total, "request is waiting", "requests are waiting")}.`;
 	if (waiting.some((w) => w.deadlock)) text += " There is a deadlock, shown in red.";
 	if (drawn < total) text += ` The graph shows ${drawn} of them`;
 	if (drawn < total && waiting.length < total) text += `, the table ${waiting.length}`;
@@ -84,9 +84,9 @@ function showDeadlocks(list) {
 			d.waits.map((w) => `${processText(w)} waited for ${describe(w)}`).join("\n") +
 				(d["left-out"] ? `\nand ${count(d["left-out"], "request", "requests")} more` : "")],
 	})));
-	setText(find("deadlocks-text"), list.length === 0 ? "None." : "The graph shows the newest one. Its youngest request was refused, so the others went on.");
+	setText(find("deadlocks-text"), list.length === 0 ? "None." : "The graph shows the newest one. Its youngest request was refused, so that the others could continue.");
 	drawGraph(find("deadlock-graph"), list.length > 0 ? list[0].waits : [], "waited for");
-	find("deadlock-graph").setAttribute("aria-label", "The newest deadlock. The first row of the table below has the same.");
+	find("deadlock-graph").setAttribute("aria-label", "The newest deadlock. The first row of the table below describes it.");
 }
 
 function showHeld(locks) {
@@ -97,8 +97,8 @@ function showHeld(locks) {
 	fillTable(find("held"), locks.held.map((l) => ({
 		cells: [pathCell(l), modeText(l), processText(l), ageCell(l.since), l.fence ?? "", ...termsCells(l)],
 	})));
-	let text = total === 0 ? "No lock is held." : `${count(total, "lock is held", "locks are held")}.`;
-	if (locks.held.length < total) text += ` The table shows the ${locks.held.length} oldest. Filter by path to see others; lockfs ls lists all.`;
+	let text = total === 0 ? "No locks are held." : `${count(total, "lock is held", "locks are held")}.`;
+	if (locks.held.length < total) text += ` The table shows the ${locks.held.length} oldest. Filter by path to see others; lockfs ls lists them all.`;
 	if (locks.more) text += " There are more locks than this page reads, so all its numbers are too low.";
 	setText(find("held-text"), text);
 }
@@ -111,8 +111,8 @@ function showJobs(jobs) {
 		bad: j["needs-attention"],
 	})));
 	const bad = jobs.list.filter((j) => j["needs-attention"]).length;
-	let text = jobs.list.length === 0 ? "None that every user may read." : `${count(bad, "job needs", "jobs need")} attention.`;
-	if (jobs.more) text += " There are more jobs than this page shows; lockfs jobs lists all.";
+	let text = jobs.list.length === 0 ? "None that are readable by all users." : `${count(bad, "job needs", "jobs need")} attention.`;
+	if (jobs.more) text += " There are more jobs than this page shows; lockfs jobs lists them all.";
 	setText(find("jobs-text"), text);
 }
 
@@ -166,7 +166,7 @@ async function refresh() {
 		find("live").className = "";
 	} catch (err) {
 		console.error(err);
-		setText(find("ready"), `The daemon does not answer. This page is as of ${lastAnswer.toLocaleTimeString()}.`);
+		setText(find("ready"), `The daemon is not responding. This page was last updated at ${lastAnswer.toLocaleTimeString()}.`);
 		find("ready").className = "bad";
 		find("live").className = "stale";
 	}

@@ -53,7 +53,7 @@ HOME=/run setpriv --bounding-set -sys_nice chromium --headless --no-sandbox --di
 	--disable-dev-shm-usage --no-first-run --user-data-dir=/run/chromium --hide-scrollbars \
 	--disable-lcd-text --window-size=940,470 --virtual-time-budget=500 --screenshot=picture.png \
 	--dump-dom http://127.0.0.1:7480/ >page.html 2>chromium.log || { cat chromium.log >&2; exit 1; }
-if ! grep -q '>Ready<' page.html || ! grep -q '>3 requests wait\.<' page.html; then
+if ! grep -q '>Ready<' page.html || ! grep -q '>3 requests are waiting\.<' page.html; then
 	echo "the page did not show a ready host with three waits; is the machine too busy?" >&2
 	exit 1
 fi

@@ -23,7 +23,7 @@ func TestPage(t *testing.T) {
 	b := startBrowser(t)
 	d, a := startHTTP(t, "--deadlock-wait", "1h")
 	b.open("http://" + a.at + "/")
-	b.await(`document.getElementById("waiting-text").textContent === "No request waits."`)
+	b.await(`document.getElementById("waiting-text").textContent === "No requests are waiting."`)
 	b.await(`document.querySelectorAll("#hosts meter").length === 1`)
 
 	d.runHolder(t, "touch $M/bytes; "+hostileNames)
@@ -77,5 +77,5 @@ sys.stdin.read()`+"' $M/many")
 	b.await(`document.getElementById("held-text").textContent === "1 lock is held."`)
 
 	d.kill()
-	b.await(`document.getElementById("ready").textContent.startsWith("The daemon does not answer.")`)
+	b.await(`document.getElementById("ready").textContent.startsWith("The daemon is not responding.")`)
 }

@@ -142,9 +142,9 @@ func namesAfterProgram(args []string) int {
 	})
 }
 
-// TestSureReadsWriteNothing reads on the leader, a follower and a relayed host, also after a
-// reload. Only renewals and cached locks may make entries meanwhile.
-func TestSureReadsWriteNothing(t *testing.T) {
+// TestLinearizableReadsWriteNothing reads on the leader, a follower and a relayed host, also after
+// a reload. Only renewals and cached locks may make entries meanwhile.
+func TestLinearizableReadsWriteNothing(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 3, Args: func(int, string) []string {
 		return []string{"--spares", "0", "--linearizable"}

@@ -81,7 +81,7 @@ func TestMonitoring(t *testing.T) {
 	}
 	third.WaitUntil("test $(grep -c ^wait deadlocks) = 2")
 	third.MustRun(harness.Binary() + " deadlocks $M | grep -q 'got EDEADLK for /y'")
-	waitForAnswer("/", 200, "waited for EX of /y")
+	waitForAnswer("/", 200, "waited for EX on /y")
 	one.MustRun("flock -u 9")
 	if r := waiting.WaitWithin(limit); r.Code != 0 {
 		t.Errorf("the other flock exits with %d: %s", r.Code, r.Out)

@@ -231,7 +231,7 @@ func (x *ForwardIn) GetRead() *ReadQuestion {
 	return nil
 }
 
-// ReadQuestion asks how far the log has come, for the sure reads that have begun so far.
+// ReadQuestion asks how far the log has come, for the linearizable reads that have begun so far.
 type ReadQuestion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Term          uint64                 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"` // of the caller

@@ -9,7 +9,7 @@
 // An [EntryRouter] holds entries until there is a leader. It gives them to raft if this host leads,
 // else to the [LeaderStream], which sends them to the leader. There the [FollowerStream] proposes
 // them. The [SessionExpirer] does the same for renewals of sessions, and on the leader it ends the
-// sessions that were not renewed in time. The same streams carry the questions of sure reads.
+// sessions that were not renewed in time. The same streams carry linearizable reads.
 //
 // The [StateMachine] applies committed entries to the state. Package raftadapter has the transport
 // and all corrections of raft.

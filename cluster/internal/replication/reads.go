@@ -6,8 +6,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 )
 
-// This file carries the question of a sure read to the leader, and its answer back. A stream has
-// one question in flight. The reads that begin meanwhile share the next one.
+// This file carries the question of a linearizable read to the leader, and its answer back. A
+// stream has one question in flight. The reads that begin meanwhile share the next one.
 
 // ReadDone gets an entry that is not before any entry that a host had applied when the read began.
 // It must be quick.

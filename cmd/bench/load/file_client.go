@@ -212,8 +212,10 @@ func (l *flockLock) Release() error {
 // Value opens the file for reading, once. Each write opens it for writing, which takes the lock.
 func (f *fileClient) Value(name string) (Value, error) { return f.openValue(name, 0) }
 
-// SureValue implements SureClient.
-func (f *fileClient) SureValue(name string) (Value, error) { return f.openValue(name, unix.O_SYNC) }
+// LinearizableValue implements LinearizableClient.
+func (f *fileClient) LinearizableValue(name string) (Value, error) {
+	return f.openValue(name, unix.O_SYNC)
+}
 
 func (f *fileClient) openValue(name string, flags int) (Value, error) {
 	n, err := f.fresh(name)

@@ -26,7 +26,7 @@ func (j Job) Workers() int {
 	if w.HasWriter {
 		return j.Clients + 1
 	}
-	return j.Clients + w.SureReaders
+	return j.Clients + w.LinearizableReaders
 }
 
 // locksPerClient returns the number of locks that each client of W4 holds.

@@ -42,12 +42,12 @@ func newService() *service {
 	return s
 }
 
-func (s *service) dial(string) (Client, error)          { return s, nil }
-func (s *service) Close() error                         { return nil }
-func (s *service) Lock(name string) (Lock, error)       { return memoryLock{s, name}, nil }
-func (s *service) Fresh(name string) (Lock, error)      { return memoryLock{s, name}, nil }
-func (s *service) Value(name string) (Value, error)     { return memoryValue{s, name}, nil }
-func (s *service) SureValue(name string) (Value, error) { return s.Value(name) }
+func (s *service) dial(string) (Client, error)                  { return s, nil }
+func (s *service) Close() error                                 { return nil }
+func (s *service) Lock(name string) (Lock, error)               { return memoryLock{s, name}, nil }
+func (s *service) Fresh(name string) (Lock, error)              { return memoryLock{s, name}, nil }
+func (s *service) Value(name string) (Value, error)             { return memoryValue{s, name}, nil }
+func (s *service) LinearizableValue(name string) (Value, error) { return s.Value(name) }
 func (s *service) take(name string, wait bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -43,23 +43,23 @@ func prepareKeepers(t *workerRound) (workloadSteps, error) {
 	return t.readOrWrite(k.Keep()), nil
 }
 
-// A SureClient is a Client whose reads can be linearizable.
-type SureClient interface {
-	// SureValue is Value, but each Read sees every write that has returned before it.
-	SureValue(name string) (Value, error)
+// A LinearizableClient is a Client whose reads can be linearizable.
+type LinearizableClient interface {
+	// LinearizableValue is Value, but each Read sees every write that has returned before it.
+	LinearizableValue(name string) (Value, error)
 }
 
-func (t *workerRound) sureValue(name string) (Value, error) {
-	c, ok := t.client.(SureClient)
+func (t *workerRound) linearizableValue(name string) (Value, error) {
+	c, ok := t.client.(LinearizableClient)
 	if !ok {
 		return nil, fmt.Errorf("%T does not support linearizable reads", t.client)
 	}
-	return c.SureValue(name)
+	return c.LinearizableValue(name)
 }
 
-// prepareSureReaders prepares W7 with sure reads.
-func prepareSureReaders(t *workerRound) (workloadSteps, error) {
-	v, err := t.sureValue(t.Name)
+// prepareLinearizableReaders prepares W7 with linearizable reads.
+func prepareLinearizableReaders(t *workerRound) (workloadSteps, error) {
+	v, err := t.linearizableValue(t.Name)
 	if err != nil {
 		return workloadSteps{}, err
 	}
@@ -68,12 +68,12 @@ func prepareSureReaders(t *workerRound) (workloadSteps, error) {
 
 const mixedReaders = 64
 
-// prepareMixed prepares W6. The last workers only make sure reads.
+// prepareMixed prepares W6. The last workers only make linearizable reads.
 func prepareMixed(t *workerRound) (workloadSteps, error) {
 	if t.Workers -= mixedReaders; t.Worker < t.Workers {
 		return prepareFresh(t)
 	}
-	v, err := t.sureValue(t.Name + "read")
+	v, err := t.linearizableValue(t.Name + "read")
 	if err != nil {
 		return workloadSteps{}, err
 	}

@@ -7,15 +7,15 @@ import (
 
 // A Workload is one row of the table of workloads.
 type Workload struct {
-	Name         string
-	Description  string
-	Clients      []int // default numbers of clients
-	FixedClients bool  // the number of clients cannot be changed
-	Beside       bool  // can be compared with a file system without locks
-	Files        bool  // measures calls of a file system, which other services do not have
-	Default      bool  // measured by default
-	HasWriter    bool  // needs one more worker, which writes the value that the clients read
-	SureReaders  int   // so many more workers make sure reads meanwhile, which do not count
+	Name                string
+	Description         string
+	Clients             []int // default numbers of clients
+	FixedClients        bool  // the number of clients cannot be changed
+	Beside              bool  // can be compared with a file system without locks
+	Files               bool  // measures calls of a file system, which other services do not have
+	Default             bool  // measured by default
+	HasWriter           bool  // needs one more worker, which writes the value that the clients read
+	LinearizableReaders int   // so many more workers make linearizable reads meanwhile, which do not count
 
 	prepare func(*workerRound) (workloadSteps, error)
 }
@@ -44,8 +44,8 @@ var Workloads = []Workload{
 	{Name: "kept", Description: "W7 with local copies, validated by fstat(2)", Clients: []int{64}, Files: true, Default: true, HasWriter: true,
 		prepare: prepareKeepers},
 	{Name: "sure", Description: "W7 with linearizable reads: the file is opened with O_SYNC", Clients: []int{1, 64}, HasWriter: true,
-		prepare: prepareSureReaders},
-	{Name: "mixed", Description: "W6 alongside 64 clients doing linearizable reads", Clients: []int{1, 64}, SureReaders: mixedReaders,
+		prepare: prepareLinearizableReaders},
+	{Name: "mixed", Description: "W6 alongside 64 clients doing linearizable reads", Clients: []int{1, 64}, LinearizableReaders: mixedReaders,
 		prepare: prepareMixed},
 }
 

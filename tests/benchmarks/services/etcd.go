@@ -212,8 +212,8 @@ func (c *etcdClient) Value(name string) (load.Value, error) {
 	return etcdValue{c, "/value/" + name, []clientv3.OpOption{clientv3.WithSerializable()}}, nil
 }
 
-// SureValue has linearizable reads, which are etcd's default.
-func (c *etcdClient) SureValue(name string) (load.Value, error) {
+// LinearizableValue has linearizable reads, which are etcd's default.
+func (c *etcdClient) LinearizableValue(name string) (load.Value, error) {
 	return etcdValue{c, "/value/" + name, nil}, nil
 }
 

@@ -241,8 +241,8 @@ func (s *service) unsupportedReason(w load.Workload, clients int) (reason string
 	if reason, not = s.unsupported[w.Name]; not {
 		return reason, true
 	}
-	if isSure := w.Name == "sure" || w.SureReaders > 0; isSure && s.Kind != ownService && s.Name != "etcd txn" {
-		return "sure reads are compared with etcd", true
+	if isLinearizable := w.Name == "sure" || w.LinearizableReaders > 0; isLinearizable && s.Kind != ownService && s.Name != "etcd txn" {
+		return "linearizable reads are compared with etcd", true
 	}
 	if w.Files && s.dial != nil {
 		return "no file system", true

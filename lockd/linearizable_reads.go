@@ -1,4 +1,4 @@
-// A sure read waits until the host has applied what the cluster had done when the read began.
+// A linearizable read waits until the host has applied all that was committed when it began.
 
 package lockd
 
@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// A sureRead waits for an entry, and for the commands that this host had queued before it. Its
-// fields are guarded by core.mu.
-type sureRead struct {
+// A linearizableRead waits for an entry, and for the commands that this host had queued before it.
+// Its fields are guarded by core.mu.
+type linearizableRead struct {
 	index uint64
 	queue *commandQueue
 	seq   uint64
-	done  chan bool // gets whether the read is sure; holds one
+	done  chan bool // gets whether the host has caught up; holds one
 }
 
 // readIndexTime limits the wait for an index and its entry, which the next leader may have dropped.
@@ -30,10 +30,10 @@ func (h *Host) AwaitLatest(c *Call) error {
 	return err
 }
 
-// awaitReadIndex reports whether a read has become sure within the limit.
-func (p *proposer) awaitReadIndex(c *Call, limit time.Duration) (isSure bool) {
+// awaitReadIndex reports whether the host has caught up with the read index within the limit.
+func (p *proposer) awaitReadIndex(c *Call, limit time.Duration) (isCaughtUp bool) {
 	p.mu.Lock()
-	r := &sureRead{queue: p.queue, seq: p.lastSeq(), done: make(chan bool, 1)}
+	r := &linearizableRead{queue: p.queue, seq: p.lastSeq(), done: make(chan bool, 1)}
 	p.mu.Unlock()
 	if r.queue == nil {
 		return false
@@ -48,26 +48,26 @@ func (p *proposer) awaitReadIndex(c *Call, limit time.Duration) (isSure bool) {
 		}
 	})
 	select {
-	case isSure = <-r.done:
-		return isSure
+	case isCaughtUp = <-r.done:
+		return isCaughtUp
 	default:
 	}
 	c.ParkOnce()
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {
-	case isSure = <-r.done:
-		return isSure
+	case isCaughtUp = <-r.done:
+		return isCaughtUp
 	case <-timer.C:
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r.queue, p.reads = nil, slices.DeleteFunc(p.reads, func(other *sureRead) bool { return other == r })
+	r.queue, p.reads = nil, slices.DeleteFunc(p.reads, func(other *linearizableRead) bool { return other == r })
 	return false
 }
 
 // finishRead ends a read if it can, and reports whether it has.
-func (p *proposer) finishRead(r *sureRead) bool {
+func (p *proposer) finishRead(r *linearizableRead) bool {
 	isSameSession := r.queue == p.queue
 	if isSameSession && (p.handledIndex < r.index || !p.isAnswered(r.seq)) {
 		return false

@@ -8,7 +8,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-func TestSureReadWaitsForTheEntryAndProposesNothing(t *testing.T) {
+func TestLinearizableReadWaitsForTheEntryAndProposesNothing(t *testing.T) {
 	bubble(t, func(r *rig) {
 		slow, member := r.start(lockd.Config{Name: "slow"})
 		member.SetDelay(100 * time.Millisecond)
@@ -21,7 +21,7 @@ func TestSureReadWaitsForTheEntryAndProposesNothing(t *testing.T) {
 	})
 }
 
-func TestSureReadOfAHostThatHearsNothingFails(t *testing.T) {
+func TestLinearizableReadOfAHostThatHearsNothingFails(t *testing.T) {
 	bubble(t, func(r *rig) {
 		deaf, member := r.start(lockd.Config{Name: "deaf"})
 		member.SetDeaf(true)
