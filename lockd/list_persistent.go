@@ -14,9 +14,6 @@ import (
 // was left.
 func (l *LockInfo) IsOrphan() bool { return l.orphanID != 0 }
 
-// HasKey reports whether the lock is a keyed lock.
-func (l *LockInfo) HasKey() bool { return l.record != nil && l.record.Key() != 0 }
-
 // TermsOf returns the terms of a hold or a keyed lock, or nil, and the time at which the lock
 // expires, or the zero time.
 func (h *Host) TermsOf(l *LockInfo) (*state.Terms, time.Time) {

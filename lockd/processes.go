@@ -58,7 +58,6 @@ type Owner interface {
 type localProcesses struct {
 	inheritance *process.InheritanceCache
 	machine     *process.Machine
-	jobs        *process.JobCache
 	view        func() *state.View
 }
 
@@ -76,7 +75,7 @@ func (m localProcesses) withJob(tid uint32, comm string) string {
 	if !m.view().HasJobNames() {
 		return comm
 	}
-	return state.JoinProcessName(comm, m.jobs.JobOf(tid, comm))
+	return state.JoinProcessName(comm, process.JobOf(tid, comm))
 }
 
 func (localProcesses) Cmdline(pid uint32) string { return process.Cmdline(pid) }

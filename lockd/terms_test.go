@@ -20,6 +20,8 @@ func (r *rig) lockWithKey(ino uint64) *lockd.Lock {
 	return l
 }
 
+func errorOf[T any](_ T, err error) error { return err }
+
 func (r *rig) mustFail(err, want error) {
 	r.Helper()
 	if !errors.Is(err, want) {
@@ -31,7 +33,7 @@ func TestTermsNeedTheirLevel(t *testing.T) {
 	bubbleAtFirstLevel(t, lockd.Config{}, func(r *rig) {
 		ino := r.make("/a")
 		r.mustFail(r.h.SetTerms(call(1), r.lock(ino, queue.EX, 1), &statepb.Terms{}), lockd.ErrFormatLevel)
-		r.mustFail(r.h.ReleaseHold(call(1), ino), lockd.ErrFormatLevel)
+		r.mustFail(errorOf(r.h.FindHold(call(1), ino, true)), lockd.ErrFormatLevel)
 	})
 }
 
@@ -42,9 +44,13 @@ func TestKeyServesOnlyItsUser(t *testing.T) {
 		token := l.Token()
 		r.h.Release(l)
 		r.mustHaveRecords(true)
-		r.mustFail(r.h.Reclaim(call(2), l, lockd.Request{Ino: ino}, testKey), lockd.ErrNoKey)
-		r.mustFail(r.h.ReleaseKey(call(2), l, ino, testKey), lockd.ErrNoKey)
-		r.must(r.h.Reclaim(call(1), l, lockd.Request{Ino: ino}, testKey))
+		_, _, err := r.h.CheckKey(call(2), ino, testKey)
+		r.mustFail(err, lockd.ErrNoKey)
+		r.mustFail(errorOf(r.h.FindHold(call(1), ino, true)), lockd.ErrNoKey)
+		p, _, err := r.h.CheckKey(call(1), ino, testKey)
+		r.must(err)
+		r.must(r.h.Reclaim(call(1), l, p, 0))
+		r.mustFail(r.h.Reclaim(call(1), new(lockd.Lock), p, 0), lockd.ErrBusy)
 		if l.Token() != token {
 			t.Errorf("the reclaimed lock has the token %d, want %d", l.Token(), token)
 		}
@@ -62,7 +68,7 @@ func TestStaleRevocationLeavesTheKey(t *testing.T) {
 		r.must(r.h.SetTerms(call(1), l, &statepb.Terms{Time: int64(time.Hour), Key: testKey}))
 		r.mustFail(hosts[1].Revoke(nil, &listed, "why"), lockd.ErrStillHeld)
 		r.mustHaveRecords(false)
-		if s, err := r.h.CheckKey(call(1), l, ino, testKey); err != nil || !s.IsRevoked || l.Err() != nil {
+		if s, _, err := r.h.CheckKey(call(1), ino, testKey); err != nil || !s.Terms.IsRevoked || l.Err() != nil {
 			t.Errorf("the holder learns %+v, %v, and its lock has the error %v", s, err, l.Err())
 		}
 	})
@@ -72,12 +78,12 @@ func TestStaleRevocationLeavesTheKey(t *testing.T) {
 func TestKeyHasNoLeaseWithoutRenewals(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
-		l := r.lockWithKey(ino)
+		r.lockWithKey(ino)
 		r.m.SetDeaf(true)
 		time.Sleep(r.h.SessionTTL())
 		synctest.Wait()
-		if s, err := r.h.CheckKey(call(1), l, ino, testKey); err != nil || s.LeaseLeft != 0 {
-			t.Errorf("the holder learns %+v, %v", s, err)
+		if _, left, err := r.h.CheckKey(call(1), ino, testKey); err != nil || left != 0 {
+			t.Errorf("the holder learns %v, %v", left, err)
 		}
 		r.m.SetDeaf(false)
 	})
@@ -90,9 +96,20 @@ func TestHoldIsRepeatedOnItsHostAndReleasedOnAny(t *testing.T) {
 		l, terms := r.lock(ino, queue.EX, 1), &statepb.Terms{}
 		r.must(r.h.SetTerms(call(1), l, terms))
 		r.h.Release(l)
-		r.must(r.h.ChangeHold(call(1), ino, queue.EX, terms))
-		r.mustFail(hosts[1].ChangeHold(call(1), ino, queue.EX, terms), lockd.ErrNoKey)
-		r.must(hosts[1].ReleaseHold(call(1), ino))
+		p, err := r.h.FindHold(call(1), ino, false)
+		r.must(err)
+		r.must(r.h.Reclaim(call(1), l, p, 0))
+		r.must(r.h.SetTerms(call(1), l, &statepb.Terms{Note: []byte("new")}))
+		r.mustFail(r.h.SetTerms(call(1), l, &statepb.Terms{Time: 1, Key: testKey}), lockd.ErrFlags)
+		r.h.Release(l)
+		r.mustFail(errorOf(hosts[1].FindHold(call(1), ino, false)), lockd.ErrNoKey)
+		r.mustFail(errorOf(hosts[1].FindHold(call(2), ino, true)), lockd.ErrNoKey)
+		if p, err = hosts[1].FindHold(call(1), ino, true); err != nil || p.Terms.Note != "new" {
+			t.Fatalf("the other host finds %+v, %v", p, err)
+		}
+		l = new(lockd.Lock)
+		r.must(hosts[1].Reclaim(call(1), l, p, 0))
+		r.must(hosts[1].EndPersistence(call(1), l))
 		r.mustHaveRecords()
 	})
 }

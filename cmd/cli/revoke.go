@@ -223,7 +223,8 @@ func (r resource) awaitRelease(log io.Writer, revoked control.Lock) error {
 		if err != nil {
 			return exit.Of("revoke", revoked.Path, err)
 		}
-		i := slices.IndexFunc(held, func(l control.Lock) bool { return l.HasKey() && l.HolderName() == revoked.HolderName() })
+		// Either process of run may have the lock. Its note is the reason for the revocation.
+		i := slices.IndexFunc(held, func(l control.Lock) bool { return l.HasKey() && l.Host == revoked.Host && l.NoteSuffix() != "" })
 		switch {
 		case i < 0:
 			return nil

@@ -35,7 +35,7 @@ int main(void) {
 	printf("%u %zu\n", (unsigned)LOCKFS_IOC_RELEASE, offsetof(struct lockfs_request, task));
 	printf("%d %d\n", LOCKFS_IVCLOSE, LOCKFS_NODLCKTIME);
 	printf("%u %zu\n", (unsigned)LOCKFS_IOC_ENTRIES, offsetof(struct lockfs_entries, text));
-	printf("%u %zu %d %d\n", (unsigned)LOCKFS_IOC_TERMS, offsetof(struct lockfs_terms, note), LOCKFS_RELEASE_HOLD, LOCKFS_KEY_REVOKED);
+	printf("%u %zu %d %d\n", (unsigned)LOCKFS_IOC_TERMS, offsetof(struct lockfs_terms, note), LOCKFS_RECLAIM_LOCAL_HOLD, LOCKFS_KEY_REVOKED);
 	return 0;
 }
 `
@@ -58,7 +58,7 @@ int main(void) {
 		fmt.Sprintln(CmdRelease, 44) +
 		fmt.Sprintln(uint32(IvClose), uint32(NoDlckTime)) +
 		fmt.Sprintln(CmdEntries, entriesHead) +
-		fmt.Sprintln(CmdTerms, termsHead, ReleaseHold, KeyRevoked)
+		fmt.Sprintln(CmdTerms, termsHead, ReclaimLocalHold, KeyRevoked)
 	if string(out) != want {
 		t.Errorf("C says\n%swant\n%s", out, want)
 	}

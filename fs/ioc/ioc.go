@@ -13,7 +13,7 @@ const (
 	TokenSize   = 16
 	AloneSize   = 8
 	LeaseSize   = 40
-	TermsSize   = 312
+	TermsSize   = 304
 	TextSize    = 8192  // structs with a path or a line
 	ValueSize   = 16320 // structs with a piece of a value
 
@@ -30,7 +30,7 @@ const (
 	noticeHead  = 48
 	infoHead    = 64
 	entriesHead = 8
-	termsHead   = 56
+	termsHead   = 48
 )
 
 // The commands. Their numbers are part of the interface and never change their meaning.

@@ -43,7 +43,7 @@ func TestRoundTrip(t *testing.T) {
 		Check{Verdict: Stands, Token: 6, Text: "lockfs1:…"},
 		Alone{Alone: true},
 		Lease{Grace: NoGrace, Left: 2, SessionTTL: 3, Session: 4, State: Held},
-		Terms{Op: Reclaim, Mode: 6, Flags: NoBAST, Key: 1 << 63, Time: 2, Note: "why", Status: KeyRevoked, Left: 3, SessionTTL: 4},
+		Terms{Op: Reclaim, Flags: NoBAST, Key: 1 << 63, Time: 2, Note: "why", Status: KeyRevoked, Left: 3, SessionTTL: 4},
 	} {
 		b := bytes.Repeat([]byte{0xff}, codecs[i].size)
 		want.Encode(b)
@@ -80,9 +80,9 @@ func TestMalformed(t *testing.T) {
 		{"alone 2", 6, edit(Alone{}, AloneSize, 0, 2)},
 		{"padding of alone", 6, edit(Alone{true}, AloneSize, 4, 1)},
 		{"padding of lease", 7, edit(Lease{}, LeaseSize, 36, 1)},
-		{"key without a time", 8, edit(Terms{Op: SetTerms}, TermsSize, 16, 1)},
-		{"reclaim without a key", 8, edit(Terms{}, TermsSize, 0, byte(Reclaim))},
-		{"note too long", 8, edit(Terms{Op: SetTerms}, TermsSize, 49, 2)},
+		{"key without a time", 8, edit(Terms{Op: SetTerms}, TermsSize, 8, 1)},
+		{"check without a key", 8, edit(Terms{}, TermsSize, 0, byte(CheckKey))},
+		{"note too long", 8, edit(Terms{Op: SetTerms}, TermsSize, 45, 2)},
 	} {
 		if got, err := codecs[c.codec].decode(c.in); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: got %+v, %v; want ErrMalformed", c.name, got, err)

@@ -170,22 +170,18 @@ struct lockfs_entries {
 
 /* Holds, and keyed locks, which outlast an outage. terms.go has the details. ENOTTY before version
    0.6, EOPNOTSUPP below format level 5, ENOKEY if the calling user has no such lock. */
-enum lockfs_terms_op {
-	LOCKFS_SET_TERMS = 1, LOCKFS_CHECK_KEY, LOCKFS_RECLAIM, LOCKFS_RELEASE_KEY, LOCKFS_CHANGE_HOLD, LOCKFS_RELEASE_HOLD
-};
-enum lockfs_key_status { LOCKFS_KEY_HELD = 1, LOCKFS_KEY_ORPHANED, LOCKFS_KEY_REVOKED };
+enum lockfs_terms_op { LOCKFS_SET_TERMS = 1, LOCKFS_CHECK_KEY, LOCKFS_RECLAIM, LOCKFS_RECLAIM_LOCAL_HOLD };
+enum lockfs_key_status { LOCKFS_KEY_ORPHANED = 1, LOCKFS_KEY_REVOKED = 2 };
 
 struct lockfs_terms {
 	__u32 op;
-	__u32 mode;           /* in: of the hold to change */
 	__u32 flags;          /* in: of the reclaimed lock */
-	__u32 status;         /* out */
 	__u64 key;            /* in: 0 for a hold */
 	__u64 time_ns;        /* in: how long the lock lasts as an orphan lock; 0, only for a hold: no end */
-	__u64 left_ns;        /* out: of the lease, with LOCKFS_KEY_HELD */
+	__u64 left_ns;        /* out: of the lease if this host has the lock, else 0 */
 	__u64 session_ttl_ns; /* out */
+	__u32 status;         /* out: bits of lockfs_key_status */
 	__u32 length;         /* of note */
-	__u32 pad;
 	char note[256];
 };
 

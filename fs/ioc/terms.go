@@ -12,31 +12,25 @@ const MaxTime = 10 * 365 * 24 * time.Hour
 type TermsOp uint32
 
 const (
-	// SetTerms makes the descriptor's lock persistent, with Time, Note and Key. The lock keeps its
-	// token. The error is EINVAL if it is persistent already, and EPERM for a key on a fenced lock.
+	// SetTerms makes the descriptor's lock persistent, with Time, Note and Key, or replaces the terms
+	// of its hold. The lock keeps its token. The error is EPERM for a key on a fenced lock.
 	SetTerms TermsOp = iota + 1
 	// CheckKey returns the status of the lock with Key.
 	CheckKey
-	// Reclaim gives the orphan lock with Key to a descriptor without a lock, and returns its status.
-	// The error is EAGAIN while a session still has the lock, and during a lock delay.
+	// Reclaim gives the orphan lock with Key to a descriptor without a lock, or for Key 0 a hold. The
+	// lock stays persistent, so EndPersistence must precede its release. The error is EAGAIN while a
+	// session still has the lock, and during a lock delay.
 	Reclaim
-	// ReleaseKey releases the orphan lock with Key. If the descriptor has the lock, it becomes an
-	// ordinary one. The error is EAGAIN while another descriptor or session has it.
-	ReleaseKey
-	// ChangeHold replaces Time and Note of the hold that the caller has made on this host. The error
-	// is EINVAL if its mode is not Mode, and EAGAIN while it is adopted.
-	ChangeHold
-	// ReleaseHold releases a hold of the caller. The error is EAGAIN while it is adopted.
-	ReleaseHold
+	// ReclaimLocalHold is Reclaim for a hold that was made on this host.
+	ReclaimLocalHold
 )
 
-// KeyStatus says where a keyed lock is. It is 0 while the lock waits for the end of a session.
+// KeyStatus is a set of facts about a keyed lock.
 type KeyStatus uint32
 
 const (
-	KeyHeld     KeyStatus = iota + 1 // this host has the lock and a lease
-	KeyOrphaned                      // it can be reclaimed
-	KeyRevoked                       // the holder is asked to release it; Note is the reason
+	KeyOrphaned KeyStatus = 1 << iota // it can be reclaimed
+	KeyRevoked                        // the holder is asked to release it; Note is the reason
 )
 
 // Terms is the struct of CmdTerms, which serves `lockfs hold` and `lockfs run --max-outage`. It needs
@@ -45,20 +39,19 @@ const (
 // A persistent lock with terms expires when it has been an orphan lock for its Time. Without a key
 // it is a hold. With a key, nobody but its holder can adopt or revoke it, except by force. Work
 // under a keyed lock may continue until Time after the end of the lease: add Left and Time to
-// CLOCK_BOOTTIME as read before a call that returns KeyHeld.
+// CLOCK_BOOTTIME as read before a call of CheckKey, unless Left is 0.
 //
 // All operations but SetTerms work on any descriptor of the file, and concern only the locks of the
 // calling user. If there is no such lock, the error is ENOKEY.
 type Terms struct {
 	Op    TermsOp
-	Mode  uint32        // in, for ChangeHold
 	Flags Flags         // in, for Reclaim: NoBAST, NoDlckBlk
 	Key   uint64        // in: a random number; 0 for a hold
 	Time  time.Duration // in: 0, only for a hold: no end
 	Note  string        // in for a hold, out for KeyRevoked
 
 	Status     KeyStatus     // out
-	Left       time.Duration // out, for KeyHeld: the rest of the lease
+	Left       time.Duration // out: the rest of the lease if this host has the lock, else 0
 	SessionTTL time.Duration // out
 }
 
@@ -68,20 +61,19 @@ func DecodeTerms(b []byte) (Terms, error) {
 		return Terms{}, err
 	}
 	t := Terms{
-		Op: TermsOp(order.Uint32(b)), Mode: order.Uint32(b[4:]), Flags: Flags(order.Uint32(b[8:])), Status: KeyStatus(order.Uint32(b[12:])),
-		Key: order.Uint64(b[16:]), Time: time.Duration(order.Uint64(b[24:])),
-		Left: time.Duration(order.Uint64(b[32:])), SessionTTL: time.Duration(order.Uint64(b[40:])),
+		Op: TermsOp(order.Uint32(b)), Flags: Flags(order.Uint32(b[4:])), Key: order.Uint64(b[8:]), Time: time.Duration(order.Uint64(b[16:])),
+		Left: time.Duration(order.Uint64(b[24:])), SessionTTL: time.Duration(order.Uint64(b[32:])), Status: KeyStatus(order.Uint32(b[40:])),
 	}
 	switch {
-	case t.Op < SetTerms || t.Op > ReleaseHold || t.Mode > MaxMode || t.Flags&^(NoBAST|NoDlckBlk) != 0 || order.Uint32(b[52:]) != 0:
-		return Terms{}, malformed("terms with operation %d, mode %d, flags %#x, or padding that is not zero", t.Op, t.Mode, uint32(t.Flags))
+	case t.Op < SetTerms || t.Op > ReclaimLocalHold || t.Flags&^(NoBAST|NoDlckBlk) != 0:
+		return Terms{}, malformed("terms with operation %d and flags %#x", t.Op, uint32(t.Flags))
 	case t.Time < 0 || t.Time > MaxTime || t.Op == SetTerms && t.Key != 0 && t.Time == 0:
 		return Terms{}, malformed("terms with a time of %d ns", t.Time)
-	case t.Op != SetTerms && (t.Key == 0) != (t.Op >= ChangeHold):
+	case t.Op == CheckKey && t.Key == 0, t.Op == ReclaimLocalHold && t.Key != 0:
 		return Terms{}, malformed("the key does not fit operation %d", t.Op)
 	}
 	var err error
-	t.Note, err = text(b, termsHead, order.Uint32(b[48:]), "terms")
+	t.Note, err = text(b, termsHead, order.Uint32(b[44:]), "terms")
 	return t, err
 }
 
@@ -89,13 +81,11 @@ func DecodeTerms(b []byte) (Terms, error) {
 func (t Terms) Encode(b []byte) {
 	_ = b[TermsSize-1]
 	order.PutUint32(b, uint32(t.Op))
-	order.PutUint32(b[4:], t.Mode)
-	order.PutUint32(b[8:], uint32(t.Flags))
-	order.PutUint32(b[12:], uint32(t.Status))
-	order.PutUint64(b[16:], t.Key)
-	order.PutUint64(b[24:], uint64(t.Time))
-	order.PutUint64(b[32:], uint64(t.Left))
-	order.PutUint64(b[40:], uint64(t.SessionTTL))
-	order.PutUint32(b[48:], putText(b, termsHead, t.Note))
-	order.PutUint32(b[52:], 0)
+	order.PutUint32(b[4:], uint32(t.Flags))
+	order.PutUint64(b[8:], t.Key)
+	order.PutUint64(b[16:], uint64(t.Time))
+	order.PutUint64(b[24:], uint64(t.Left))
+	order.PutUint64(b[32:], uint64(t.SessionTTL))
+	order.PutUint32(b[40:], uint32(t.Status))
+	order.PutUint32(b[44:], putText(b, termsHead, t.Note))
 }

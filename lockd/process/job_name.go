@@ -5,8 +5,6 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
-	"sync"
-	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -19,8 +17,6 @@ const (
 	jobMark = "/" // precedes the job in the name of the thread, which leaves 14 bytes for it
 	// maxJobThreads bounds the threads that are looked at. The marked one is among the first.
 	maxJobThreads = 16
-	// jobCacheTime is how long a job is remembered. The ID of a process is not reused so soon.
-	jobCacheTime = time.Second
 )
 
 // DeclareJob names the job of the calling process. It must come before the first lock request.
@@ -48,34 +44,12 @@ func StartNamedThread(name string) <-chan struct{} {
 	return isNamed
 }
 
-// JobCache finds the jobs that processes have declared. The zero value is ready to use.
-type JobCache struct {
-	mu      sync.Mutex
-	jobs    map[uint32]string // by process
-	cleared time.Time
-}
-
-// JobOf returns the job of the process of a thread with the name comm, or "".
-func (c *JobCache) JobOf(tid uint32, comm string) string {
+// JobOf returns the job that the process of a thread with the name comm has declared, or "".
+func JobOf(tid uint32, comm string) string {
 	if !strings.HasPrefix(comm, "lockfs") && comm != "run-reaper" {
 		return ""
 	}
-	pid := Tgid(tid)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if time.Since(c.cleared) > jobCacheTime {
-		c.jobs, c.cleared = map[uint32]string{}, time.Now()
-	}
-	job, isKnown := c.jobs[pid]
-	if !isKnown {
-		job = findJob(pid)
-		c.jobs[pid] = job
-	}
-	return job
-}
-
-func findJob(pid uint32) string {
-	dir, err := os.Open("/proc/" + strconv.FormatUint(uint64(pid), 10) + "/task")
+	dir, err := os.Open("/proc/" + strconv.FormatUint(uint64(tid), 10) + "/task")
 	if err != nil {
 		return ""
 	}

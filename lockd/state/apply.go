@@ -173,10 +173,6 @@ func (s *State) runOperation(c *statepb.Command, done *Change) {
 		s.adoptLock(op.Adopt, done)
 	case *statepb.Command_RevokeOrphanLock:
 		s.revokeOrphanLock(op.RevokeOrphanLock, done)
-	case *statepb.Command_ChangeHold:
-		s.changeHold(op.ChangeHold, done)
-	case *statepb.Command_ReleaseOrphanLock:
-		s.releaseOrphanLock(op.ReleaseOrphanLock, done)
 	case *statepb.Command_RevokeKey:
 		s.revokeKey(op.RevokeKey, done)
 	case *statepb.Command_Update:

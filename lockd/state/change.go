@@ -106,9 +106,8 @@ const (
 	// WorkDeferred says that the end of a session or of lock delays was too much for this entry.
 	// The leader ensures that a next entry comes soon (package expiry).
 	WorkDeferred
-	// OrphanLockReleased and OrphanLockExpired say that an orphan lock with terms has ended: Ino,
-	// Mode, Token, and Host, PID and Name of its process.
-	OrphanLockReleased
+	// OrphanLockExpired says that the time of an orphan lock is over: Ino, Mode, Token, and Host, PID
+	// and Name of its process.
 	OrphanLockExpired
 	numKinds
 )
@@ -122,7 +121,7 @@ var kindNames = [numKinds]string{
 	RangeReleased: "range-released", LockDelayStarted: "delayed", LockDelayEnded: "delay-over", LimitsSet: "limited",
 	CycleSuspected: "suspected", DeadlockFound: "deadlocked", WaitReported: "awaited", WatchesSet: "watched", NoticeRelayed: "told",
 	HostRemovable: "removable", HostSet: "host-set", HostRemoved: "host-removed", SearchDeferred: "put-off", LevelRaised: "level-raised",
-	WorkDeferred: "work-deferred", OrphanLockReleased: "orphan-released", OrphanLockExpired: "orphan-expired",
+	WorkDeferred: "work-deferred", OrphanLockExpired: "orphan-expired",
 }
 
 // ChangesTree reports whether changes of this kind concern names, values or attributes.

@@ -81,7 +81,9 @@ func (s *State) advanceClock(op *statepb.AdvanceClock) {
 		if p.Key() != 0 && p.Mode.Writes() { // its holder never finished
 			s.markInvalid(p.Ino, 0)
 		}
-		s.endWithNotice(p, OrphanLockExpired)
+		s.spend(stepChange * int(1+v.depth(p.Ino)))
+		s.emit(Change{Kind: OrphanLockExpired, Ino: p.Ino, Mode: p.Mode, Token: p.Token, Host: p.Host, PID: p.PID, Name: p.Comm})
+		s.endOrphanLock(p)
 	}
 }
 

@@ -115,8 +115,6 @@ func checkCommand(c *statepb.Command) error {
 		return checkAllFields(op.Update.Files)
 	case *statepb.Command_Persist:
 		return cmp.Or(checkFields(op.Persist.Holder), checkFields(op.Persist.Terms))
-	case *statepb.Command_ChangeHold:
-		return checkFields(op.ChangeHold.Terms)
 	case *statepb.Command_Adopt:
 		return checkFields(op.Adopt.Holder)
 	case *statepb.Command_Keep:

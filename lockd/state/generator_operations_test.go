@@ -317,14 +317,15 @@ func (g *commandGenerator) randomPersistence() proto.Message {
 	p := pick(g, all...)
 	key := p.Key()
 	if v.HasTimedLocks() {
-		switch g.draw(9) {
+		switch g.draw(8) {
 		case 6:
 			key = g.number(2)
 		case 7:
-			return &statepb.ChangeHold{Ino: p.Ino, OrphanId: p.ID, Terms: g.randomTerms()}
+			if !p.IsOrphan() {
+				g.sender = p.Session
+			}
+			return &statepb.Persist{Ino: p.Ino, Id: uint32(p.ID), Mode: uint32(p.Mode), Holder: holder, Terms: g.randomTerms()}
 		case 8:
-			return &statepb.ReleaseOrphanLock{Ino: p.Ino, OrphanId: p.ID, Key: pick(g, key, g.number(2))}
-		case 9:
 			return &statepb.RevokeKey{Ino: p.Ino, Session: p.Session, Id: p.ID, Reason: g.name(), Force: g.chance()}
 		}
 	}

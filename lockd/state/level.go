@@ -113,7 +113,7 @@ func levelOf(c *statepb.Command) uint32 {
 		return 3
 	case *statepb.Command_AskInUse:
 		return 4
-	case *statepb.Command_ChangeHold, *statepb.Command_ReleaseOrphanLock, *statepb.Command_RevokeKey, *statepb.Command_AdvanceClock:
+	case *statepb.Command_RevokeKey, *statepb.Command_AdvanceClock:
 		return 5
 	case *statepb.Command_Make:
 		if op.Make.Link != 0 || len(op.Make.Target) > 0 {

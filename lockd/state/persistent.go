@@ -212,12 +212,15 @@ func (s *State) takePersistent(k PersistentKey) (p PersistentLock, ok bool) {
 func (s *State) persistLock(op *statepb.Persist, done *Change) {
 	done.Ino = op.Ino
 	mode := queue.Mode(min(op.Mode, 255))
+	key := PersistentKey{Ino: op.Ino, Session: done.Session, ID: uint64(op.Id)}
 	terms, areValid := parseTerms(op.Terms)
+	if old := s.cur.PersistentLock(key); old != nil && terms != nil {
+		areValid = areValid && old.IsHold() && terms.Key == 0
+	}
 	if !mode.Valid() || op.Id == 0 || len(op.Holder.GetComm()) > maxComm || !areValid {
 		done.Code = Invalid
 		return
 	}
-	key := PersistentKey{Ino: op.Ino, Session: done.Session, ID: uint64(op.Id)}
 	p, exists := s.takePersistent(key)
 	if !exists {
 		uid, limit := op.Holder.GetUid(), quota.Limit{Total: cmp.Or(op.Limit, s.cur.limits.HostLocks), PerUser: op.UserLimit}
@@ -228,6 +231,8 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 		x := s.writableSession(done.Session)
 		p = PersistentLock{PersistentKey: key, Since: s.commandTime, Terms: terms.forSession(x.TTL)}
 		p.setHolder(x.Host, op.Holder)
+	} else if terms != nil {
+		p.Terms = terms
 	}
 	oldMode := p.Mode
 	p.Mode, p.Token = mode, op.Token

@@ -27,10 +27,6 @@ func (r *script) parsePersistence(verb string, ino uint64, id uint32, mode queue
 	case "adopt":
 		path := r.state.cur.Ancestors(nil, ino)
 		return &statepb.Adopt{Path: path, OrphanId: orphan.ID, Mode: uint32(mode), Id: id, Holder: &statepb.Holder{Pid: 100 + id}, Key: terms.Key}
-	case "rehold":
-		return &statepb.ChangeHold{Ino: ino, OrphanId: orphan.ID, Terms: terms}
-	case "unhold":
-		return &statepb.ReleaseOrphanLock{Ino: ino, OrphanId: orphan.ID, Key: terms.Key}
 	case "unkey":
 		for p := range r.state.cur.PersistentLocks(ino) {
 			return &statepb.RevokeKey{Ino: ino, Session: p.Session, Id: p.ID, Reason: terms.Note}

@@ -32,7 +32,7 @@ import (
 //	HOST truncate PATH SIZE
 //	HOST invalidate PATH    HOST update PATH NAME[@GENERATION][:VALUE]…
 //	HOST persist|adopt PATH id= mode= [key=]    HOST unpersist|close PATH id=    HOST revoke PATH
-//	HOST persist … time=SECONDS [note=]    HOST rehold PATH time= [note=]    HOST unhold PATH [key=]
+//	HOST persist … time=SECONDS [note=]
 //	HOST unkey PATH [note=] [force]    - advance from=SECONDS by=SECONDS
 //	HOST lock PATH OWNER r|w START-END [wait=ID] [ofd]   HOST unlock PATH OWNER START-END|all
 //	HOST rcancel ID
@@ -626,7 +626,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 			Pid: uint32(num("pid")), Token: num("token"), Comm: []byte(opt["comm"]),
 		}
 		c.Op = &statepb.Command_Tell{Tell: &statepb.Tell{Lost: num("lost"), Told: []*statepb.Told{told}}}
-	case "persist", "unpersist", "close", "adopt", "revoke", "rehold", "unhold", "unkey":
+	case "persist", "unpersist", "close", "adopt", "revoke", "unkey":
 		mode, _ := queue.ParseMode(opt["mode"])
 		terms := &statepb.Terms{Time: int64(num("time")) * 1e9, Note: []byte(opt["note"]), Key: num("key")}
 		c.Op = newCommand(r.parsePersistence(verb, ino(), uint32(num("id")), mode, terms)).Op

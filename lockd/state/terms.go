@@ -13,6 +13,8 @@ import (
 //   - A keyed lock protects a command that keeps running through an outage. Only the holder knows
 //     the key. As long as the lock is an orphan, the holder may still be at work, so the lock ends
 //     only by its key, by its time (clock.go) or by force.
+//
+// To change or release either of them, its holder adopts it and acts on its own lock.
 
 // The limits of terms.
 const (
@@ -31,9 +33,9 @@ type Terms struct {
 	ends       time.Duration // by the state's clock; 0: the time has not started
 }
 
-// Key returns the key of a lock, or 0 if it has none.
+// Key returns the key of a lock, which may be nil, or 0 if it has none.
 func (p *PersistentLock) Key() uint64 {
-	if p.Terms == nil {
+	if p == nil || p.Terms == nil {
 		return 0
 	}
 	return p.Terms.Key
@@ -91,35 +93,6 @@ func (s *State) replaceTerms(p *PersistentLock, t *Terms) {
 	changed, _ := s.takePersistent(p.PersistentKey)
 	changed.Terms = t
 	s.addPersistent(&changed)
-}
-
-func (s *State) changeHold(op *statepb.ChangeHold, done *Change) {
-	done.Ino = op.Ino
-	p := s.cur.PersistentLock(PersistentKey{Ino: op.Ino, Session: OrphanHolder, ID: op.OrphanId})
-	switch t, ok := parseTerms(op.Terms); {
-	case !ok || t == nil || t.Key != 0:
-		done.Code = Invalid
-	case p == nil || !p.IsHold():
-		done.Code = NotFound
-	default:
-		s.replaceTerms(p, t)
-	}
-}
-
-func (s *State) releaseOrphanLock(op *statepb.ReleaseOrphanLock, done *Change) {
-	done.Ino = op.Ino
-	p := s.cur.PersistentLock(PersistentKey{Ino: op.Ino, Session: OrphanHolder, ID: op.OrphanId})
-	if p == nil || p.Terms == nil || p.Key() != op.Key {
-		done.Code = NotFound
-		return
-	}
-	s.endWithNotice(p, OrphanLockReleased)
-}
-
-func (s *State) endWithNotice(p *PersistentLock, kind Kind) {
-	s.spend(stepChange * int(1+s.cur.depth(p.Ino)))
-	s.emit(Change{Kind: kind, Ino: p.Ino, Mode: p.Mode, Token: p.Token, Host: p.Host, PID: p.PID, Name: p.Comm})
-	s.endOrphanLock(p)
 }
 
 func (s *State) revokeKey(op *statepb.RevokeKey, done *Change) {

@@ -141,7 +141,7 @@ func TestKeyedLockEndsWithItsCommand(t *testing.T) {
 	}
 	mustContain(t, sh.MustRun("cat revoked.out"), "the lock was lost: revoked by root")
 	sh.MustExit(69, "printf '#!/missing\n' >broken; chmod +x broken; $BIN run --max-outage 1h $M/broken ./broken")
-	sh.MustRun(`$BIN run -n $M/broken true && $BIN run --max-outage 1h $M/variables -c 'test -z "$LOCKFS_FD$LOCKFS_RUNS"'`)
+	sh.MustRun(`$BIN run -n $M/broken true && $BIN run --max-outage 1h $M/variables -c 'test -z "$LOCKFS_FD$LOCKFS_RUNS$LOCKFS_REAPER_KEY"'`)
 	sh.MustRun(`$BIN run --max-outage 1h --on-blocking USR1 $M/batch -c 'trap "exit 0" USR1; touch batch; sleep 1000 & wait' &
 		await test -e batch; $BIN run -q $M/batch true`)
 }
@@ -179,6 +179,24 @@ func TestOnlyForceTakesAKeptLock(t *testing.T) {
 	old.MustExit(66, "$BIN run --slots 1 --adopt $M/pool true")
 	stopDaemon(c.Hosts[first])
 	other.MustRun("$BIN leave --force --mount $M " + harness.HostName(first) + " && is pool kept")
+}
+
+// TestOutageBeforeTheStartLeavesNoLock lets the leader commit the key after run has lost its daemon.
+func TestOutageBeforeTheStartLeavesNoLock(t *testing.T) {
+	t.Parallel()
+	c, first, second := startOutageCluster(t, false)
+	leader := c.Hosts[c.Leader()]
+	s := newSite(t)
+	old, other := s.shell(c.Hosts[first]), s.shell(c.Hosts[second])
+	old.MustRun(`exec 8<>$M/f; $BIN run --max-outage 1h $M/f touch ran 8<&- 2>/dev/null & job=$!
+		await eval 'ls $M/.lockfs/waiting/f | grep -q .'`)
+	leader.Signal(syscall.SIGSTOP)
+	old.MustRun(`exec 8<&-; await eval 'grep -qsi persistent $M/.lockfs/*/f/*'`)
+	c.Hosts[first].Kill()
+	leader.Continue()
+	c.Hosts[first].Start()
+	old.MustRun("! wait $job && test ! -e ran")
+	other.MustRun("$BIN run -q -w 60 $M/f true")
 }
 
 func TestFencedLockRefusesMaxOutage(t *testing.T) {

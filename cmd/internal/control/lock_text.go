@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"os/user"
 	"strconv"
 	"strings"
@@ -84,7 +85,7 @@ var users sync.Map
 
 // BlockedBy returns the processes that block a request, as HOST:PID or HOST:PID/COMMAND.
 func (l Lock) BlockedBy() []string {
-	return strings.FieldsFunc(l.Fields.Get("blocked-by"), func(c rune) bool { return c == ',' })
+	return strings.FieldsFunc(cmp.Or(l.Fields.Get("blocking-jobs"), l.Fields.Get("blocked-by")), func(c rune) bool { return c == ',' })
 }
 
 // Age returns the time from t to now in a suitable unit, or "-" for the zero time.

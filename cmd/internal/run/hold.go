@@ -110,13 +110,12 @@ func (o *holdOptions) setUntil(text string) error {
 	return nil
 }
 
-// terms returns the terms of a hold that begins now.
-func (o *holdOptions) terms(op ioc.TermsOp) ioc.Terms {
-	t := ioc.Terms{Op: op, Mode: uint32(o.requestedMode()), Time: o.length, Note: o.note}
-	if !o.until.IsZero() {
-		t.Time = max(time.Until(o.until), 1)
+// timeLeft returns the time of a hold that begins now, or 0 if it has no end.
+func (o *holdOptions) timeLeft() time.Duration {
+	if o.until.IsZero() {
+		return o.length
 	}
-	return t
+	return max(time.Until(o.until), 1)
 }
 
 func (o *holdOptions) run(stdout io.Writer, path string) error {
@@ -124,69 +123,94 @@ func (o *holdOptions) run(stdout io.Writer, path string) error {
 	if err != nil {
 		return err
 	}
-	if o.release {
-		return o.releaseHold(path, file)
-	}
 	if err := checkTermsLevel(file); err != nil {
 		return err
 	}
-	err = callOnFile(file, o.terms(ioc.ChangeHold))
+	process.DeclareJob(holdJob)
+	fd, err := o.reclaim(file)
 	switch {
-	case errors.Is(err, unix.ENOKEY), errors.Is(err, unix.ENOENT):
-		err = o.takeHold(path)
-	case errors.Is(err, unix.EINVAL):
-		err = &exit.Error{Path: path, What: "you already hold it in another mode", Do: "release that hold first", Code: exit.Refused}
+	case !o.release && (errors.Is(err, unix.ENOKEY) || errors.Is(err, unix.ENOENT)):
+		fd, err = o.awaitLock(path)
 	case err != nil:
-		err = o.holdError(path, err)
+		err = o.reclaimError(path, file, err)
 	}
-	if err != nil || o.quiet {
+	if err != nil {
 		return err
 	}
+	// Unlike a close, this waits for the daemon. If it fails, the exit leaves the lock just as well.
+	defer func() { _ = ioc.Release(fd) }()
+	if _, err := WithSignalsBlocked(func() (any, error) { return nil, o.apply(fd) }); err != nil {
+		return termsError(path, err)
+	}
+	if o.quiet || o.release {
+		return nil
+	}
 	end := "you release it"
-	if length := o.terms(0).Time; length != 0 {
-		end = time.Now().Add(length).Round(time.Second).Format(time.DateTime + " MST")
+	if left := o.timeLeft(); left != 0 {
+		end = time.Now().Add(left).Round(time.Second).Format(time.DateTime + " MST")
 	}
 	output.Linef(stdout, "%s is held %v until %s", path, o.requestedMode(), end)
 	return nil
 }
 
-// takeHold waits for the lock, and leaves it as a hold.
-func (o *holdOptions) takeHold(path string) error {
-	process.DeclareJob(holdJob)
+// errOtherMode says that the caller's hold does not have the requested mode.
+var errOtherMode = errors.New("you already hold it in another mode")
+
+// reclaim returns a descriptor that has the caller's hold. The error is ENOKEY if there is none. Only
+// --release takes a hold from another host, because that may belong to another job of the same user.
+func (o *holdOptions) reclaim(file string) (int, error) {
+	fd, err := openWithoutLock(file)
+	if err != nil {
+		return -1, err
+	}
+	op := ioc.ReclaimLocalHold
+	if o.release {
+		op = ioc.Reclaim
+	}
+	held, err := WithSignalsBlocked(func() (ioc.Token, error) {
+		if _, err := ioc.CallTerms(fd, ioc.Terms{Op: op}); err != nil {
+			return ioc.Token{}, err
+		}
+		return ioc.TokenOf(fd)
+	})
+	if err == nil && !o.release && queue.Mode(held.Mode) != o.requestedMode() {
+		err = errOtherMode
+	}
+	if err != nil {
+		unix.Close(fd)
+	}
+	return fd, err
+}
+
+// awaitLock returns a descriptor with a new lock. It does not wait beyond --until.
+func (o *holdOptions) awaitLock(path string) (int, error) {
 	if !o.until.IsZero() && (o.waiting.Limit == 0 || o.waiting.Limit > o.until.Sub(began)) {
 		o.waiting.Limit = o.until.Sub(began)
 	}
 	h, err := o.acquireLock(path)
-	if err != nil {
-		return err
-	}
-	_, err = WithSignalsBlocked(func() (ioc.Terms, error) { return ioc.CallTerms(h.fd, o.terms(ioc.SetTerms)) })
-	if err != nil {
-		return termsError(path, err)
-	}
-	// Unlike a close, this waits for the daemon. If it fails, the exit leaves the lock just as well.
-	_ = ioc.Release(h.fd)
-	return nil
+	return h.fd, err
 }
 
-func (o *holdOptions) releaseHold(path, file string) error {
-	err := callOnFile(file, ioc.Terms{Op: ioc.ReleaseHold})
-	if errors.Is(err, unix.ENOKEY) {
+// apply decides what becomes of a held lock when its descriptor lets go of it.
+func (o *holdOptions) apply(fd int) error {
+	if o.release {
+		return ioc.EndPersistence(fd)
+	}
+	_, err := ioc.CallTerms(fd, ioc.Terms{Op: ioc.SetTerms, Time: o.timeLeft(), Note: o.note})
+	return err
+}
+
+// reclaimError explains an error of reclaim.
+func (o *holdOptions) reclaimError(path, file string, err error) error {
+	switch {
+	case errors.Is(err, unix.ENOKEY):
 		e := &exit.Error{Path: path, What: "you have no hold on it", Do: "it may have expired; see lockfs why", Code: exit.NoInput}
 		if other := describeTermsAround(file, nil); other != "" {
 			e.Do = other + "; lockfs revoke ends the lock of another user"
 		}
 		return e
-	}
-	if err != nil {
-		return o.holdError(path, err)
-	}
-	return nil
-}
-
-// holdError returns the error for a hold that could not be changed or released.
-func (o *holdOptions) holdError(path string, err error) error {
-	switch {
+	case errors.Is(err, errOtherMode):
+		return &exit.Error{Path: path, What: err.Error(), Do: "release that hold first", Code: exit.Refused}
 	case errors.Is(err, unix.EAGAIN):
 		return &exit.Error{Path: path, What: "a command has adopted your hold", Do: "try again when it has finished",
 			Code: int(o.waiting.ConflictCode), Err: err}
@@ -194,15 +218,4 @@ func (o *holdOptions) holdError(path string, err error) error {
 		return fileError(path, err)
 	}
 	return termsError(path, err)
-}
-
-// callOnFile carries out an operation through a descriptor without a lock.
-func callOnFile(file string, t ioc.Terms) error {
-	fd, err := openWithoutLock(file)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	_, err = WithSignalsBlocked(func() (ioc.Terms, error) { return ioc.CallTerms(fd, t) })
-	return err
 }

@@ -276,11 +276,15 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 		t.add("lock-delay", f.host.View().Path(at))
 	}
 	blockedBy, inherits := lister.Blockers(lock)
-	t.add("blocked-by", formatParties(blockedBy))
+	byComm, byJob := formatParties(blockedBy, false), formatParties(blockedBy, true)
+	t.add("blocked-by", byComm)
+	if byJob != byComm {
+		t.add("blocking-jobs", byJob)
+	}
 	if lock.Wanted != queue.None {
 		t.add("circle", lister.Circle(lock))
 	}
-	t.add("inherits", formatParties(inherits))
+	t.add("inherits", formatParties(inherits, false))
 }
 
 // describeTerms adds the lines of a hold or a keyed lock. It never shows the key.
@@ -289,7 +293,7 @@ func (f *FS) describeTerms(t *keyValueLines, lock *lockd.LockInfo) {
 	switch {
 	case terms == nil:
 		return
-	case lock.HasKey():
+	case terms.Key != 0:
 		t.add("max-outage", terms.Time.String())
 	default:
 		t.add("hold", "1")

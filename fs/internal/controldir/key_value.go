@@ -1,7 +1,6 @@
 package controldir
 
 import (
-	"cmp"
 	"strings"
 	"time"
 
@@ -56,14 +55,19 @@ func addProcessName(add func(key, value string), prefix, name string) {
 	add(prefix+"job", job)
 }
 
-// formatParties lists processes as host:pid, or host:pid/name, separated by commas. The name is that
-// of the job, or else of the process. A process chooses it, so a comma is shown as an underscore.
-func formatParties(list []notice.Party) string {
+// formatParties lists processes as host:pid, or host:pid/comm, separated by commas. With showsJobs
+// the job of a process replaces its comm. A process chooses both, so a comma is shown as an
+// underscore.
+func formatParties(list []notice.Party, showsJobs bool) string {
 	names := make([]string, len(list))
 	for i, p := range list {
 		names[i] = p.String()
-		if comm, job := state.SplitProcessName(p.Comm); comm != "" {
-			names[i] += "/" + strings.ReplaceAll(cmp.Or(job, comm), ",", "_")
+		name, job := state.SplitProcessName(p.Comm)
+		if showsJobs && job != "" {
+			name = job
+		}
+		if name != "" {
+			names[i] += "/" + strings.ReplaceAll(name, ",", "_")
 		}
 	}
 	return strings.Join(names, ",")

@@ -62,8 +62,8 @@ func (t *Table) nextPersistentID() uint32 {
 // PersistentID returns the ID of the lock's record in the state, or 0 for an ordinary lock.
 func (l *Lock) PersistentID() uint32 { return l.persistentID }
 
-// Persist makes a held lock persistent, with terms. The lock must be an ordinary one and must not
-// wait. It keeps its token. The answer is an event, as for a conversion.
+// Persist makes a held lock persistent, with terms, or replaces the terms of a hold. The lock must
+// not wait. It keeps its token. The answer is an event, as for a conversion.
 func (t *Table) Persist(l *Lock, terms *statepb.Terms) {
 	t.mustBeConvertible(l)
 	l.Flags |= queue.Persistent

@@ -37,9 +37,11 @@ type Persist struct {
 	Holder *Holder                `protobuf:"bytes,5,opt,name=holder,proto3" json:"holder,omitempty"` // ignored for a lock that is persistent already
 	// From level 4 on: the limits of the proposing host, for the persistent locks of the whole
 	// cluster.
-	Limit         uint64 `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`                          // 0: the limit of host locks
-	UserLimit     uint64 `protobuf:"varint,7,opt,name=user_limit,json=userLimit,proto3" json:"user_limit,omitempty"` // for each user but root; 0: none
-	Terms         *Terms `protobuf:"bytes,8,opt,name=terms,proto3" json:"terms,omitempty"`                           // from level 5 on; ignored for a lock that is persistent already
+	Limit     uint64 `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`                          // 0: the limit of host locks
+	UserLimit uint64 `protobuf:"varint,7,opt,name=user_limit,json=userLimit,proto3" json:"user_limit,omitempty"` // for each user but root; 0: none
+	// From level 5 on. A lock that is persistent already keeps its terms if there are none. Only a
+	// hold can get others, and no key (otherwise Invalid).
+	Terms         *Terms `protobuf:"bytes,8,opt,name=terms,proto3" json:"terms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -500,128 +502,6 @@ func (x *RevokeOrphanLock) GetOrphanId() uint64 {
 	return 0
 }
 
-// ChangeHold replaces the time and the note of a hold that is an orphan lock.
-type ChangeHold struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
-	OrphanId      uint64                 `protobuf:"varint,2,opt,name=orphan_id,json=orphanId,proto3" json:"orphan_id,omitempty"`
-	Terms         *Terms                 `protobuf:"bytes,3,opt,name=terms,proto3" json:"terms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ChangeHold) Reset() {
-	*x = ChangeHold{}
-	mi := &file_persistent_proto_msgTypes[7]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ChangeHold) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ChangeHold) ProtoMessage() {}
-
-func (x *ChangeHold) ProtoReflect() protoreflect.Message {
-	mi := &file_persistent_proto_msgTypes[7]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ChangeHold.ProtoReflect.Descriptor instead.
-func (*ChangeHold) Descriptor() ([]byte, []int) {
-	return file_persistent_proto_rawDescGZIP(), []int{7}
-}
-
-func (x *ChangeHold) GetIno() uint64 {
-	if x != nil {
-		return x.Ino
-	}
-	return 0
-}
-
-func (x *ChangeHold) GetOrphanId() uint64 {
-	if x != nil {
-		return x.OrphanId
-	}
-	return 0
-}
-
-func (x *ChangeHold) GetTerms() *Terms {
-	if x != nil {
-		return x.Terms
-	}
-	return nil
-}
-
-// ReleaseOrphanLock ends a hold, or an orphan lock with this key. It leaves the value as it is.
-type ReleaseOrphanLock struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
-	OrphanId      uint64                 `protobuf:"varint,2,opt,name=orphan_id,json=orphanId,proto3" json:"orphan_id,omitempty"`
-	Key           uint64                 `protobuf:"fixed64,3,opt,name=key,proto3" json:"key,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReleaseOrphanLock) Reset() {
-	*x = ReleaseOrphanLock{}
-	mi := &file_persistent_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReleaseOrphanLock) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReleaseOrphanLock) ProtoMessage() {}
-
-func (x *ReleaseOrphanLock) ProtoReflect() protoreflect.Message {
-	mi := &file_persistent_proto_msgTypes[8]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReleaseOrphanLock.ProtoReflect.Descriptor instead.
-func (*ReleaseOrphanLock) Descriptor() ([]byte, []int) {
-	return file_persistent_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *ReleaseOrphanLock) GetIno() uint64 {
-	if x != nil {
-		return x.Ino
-	}
-	return 0
-}
-
-func (x *ReleaseOrphanLock) GetOrphanId() uint64 {
-	if x != nil {
-		return x.OrphanId
-	}
-	return 0
-}
-
-func (x *ReleaseOrphanLock) GetKey() uint64 {
-	if x != nil {
-		return x.Key
-	}
-	return 0
-}
-
 // RevokeKey asks the holder of a keyed lock to release it. If the mode is PW or EX, the value
 // becomes invalid.
 type RevokeKey struct {
@@ -637,7 +517,7 @@ type RevokeKey struct {
 
 func (x *RevokeKey) Reset() {
 	*x = RevokeKey{}
-	mi := &file_persistent_proto_msgTypes[9]
+	mi := &file_persistent_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -649,7 +529,7 @@ func (x *RevokeKey) String() string {
 func (*RevokeKey) ProtoMessage() {}
 
 func (x *RevokeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_persistent_proto_msgTypes[9]
+	mi := &file_persistent_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -662,7 +542,7 @@ func (x *RevokeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKey.ProtoReflect.Descriptor instead.
 func (*RevokeKey) Descriptor() ([]byte, []int) {
-	return file_persistent_proto_rawDescGZIP(), []int{9}
+	return file_persistent_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RevokeKey) GetIno() uint64 {
@@ -712,7 +592,7 @@ type AdvanceClock struct {
 
 func (x *AdvanceClock) Reset() {
 	*x = AdvanceClock{}
-	mi := &file_persistent_proto_msgTypes[10]
+	mi := &file_persistent_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -724,7 +604,7 @@ func (x *AdvanceClock) String() string {
 func (*AdvanceClock) ProtoMessage() {}
 
 func (x *AdvanceClock) ProtoReflect() protoreflect.Message {
-	mi := &file_persistent_proto_msgTypes[10]
+	mi := &file_persistent_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -737,7 +617,7 @@ func (x *AdvanceClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdvanceClock.ProtoReflect.Descriptor instead.
 func (*AdvanceClock) Descriptor() ([]byte, []int) {
-	return file_persistent_proto_rawDescGZIP(), []int{10}
+	return file_persistent_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AdvanceClock) GetFrom() int64 {
@@ -771,7 +651,7 @@ type SavedPersistentLock struct {
 
 func (x *SavedPersistentLock) Reset() {
 	*x = SavedPersistentLock{}
-	mi := &file_persistent_proto_msgTypes[11]
+	mi := &file_persistent_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -783,7 +663,7 @@ func (x *SavedPersistentLock) String() string {
 func (*SavedPersistentLock) ProtoMessage() {}
 
 func (x *SavedPersistentLock) ProtoReflect() protoreflect.Message {
-	mi := &file_persistent_proto_msgTypes[11]
+	mi := &file_persistent_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -796,7 +676,7 @@ func (x *SavedPersistentLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SavedPersistentLock.ProtoReflect.Descriptor instead.
 func (*SavedPersistentLock) Descriptor() ([]byte, []int) {
-	return file_persistent_proto_rawDescGZIP(), []int{11}
+	return file_persistent_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SavedPersistentLock) GetIno() uint64 {
@@ -874,7 +754,7 @@ type SavedTerms struct {
 
 func (x *SavedTerms) Reset() {
 	*x = SavedTerms{}
-	mi := &file_persistent_proto_msgTypes[12]
+	mi := &file_persistent_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -886,7 +766,7 @@ func (x *SavedTerms) String() string {
 func (*SavedTerms) ProtoMessage() {}
 
 func (x *SavedTerms) ProtoReflect() protoreflect.Message {
-	mi := &file_persistent_proto_msgTypes[12]
+	mi := &file_persistent_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -899,7 +779,7 @@ func (x *SavedTerms) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SavedTerms.ProtoReflect.Descriptor instead.
 func (*SavedTerms) Descriptor() ([]byte, []int) {
-	return file_persistent_proto_rawDescGZIP(), []int{12}
+	return file_persistent_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SavedTerms) GetTerms() *Terms {
@@ -968,16 +848,7 @@ const file_persistent_proto_rawDesc = "" +
 	"\x03key\x18\x06 \x01(\x06R\x03key\"A\n" +
 	"\x10RevokeOrphanLock\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x1b\n" +
-	"\torphan_id\x18\x02 \x01(\x04R\borphanId\"i\n" +
-	"\n" +
-	"ChangeHold\x12\x10\n" +
-	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x1b\n" +
-	"\torphan_id\x18\x02 \x01(\x04R\borphanId\x12,\n" +
-	"\x05terms\x18\x03 \x01(\v2\x16.lockfs.state.v1.TermsR\x05terms\"T\n" +
-	"\x11ReleaseOrphanLock\x12\x10\n" +
-	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x1b\n" +
-	"\torphan_id\x18\x02 \x01(\x04R\borphanId\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\x06R\x03key\"u\n" +
+	"\torphan_id\x18\x02 \x01(\x04R\borphanId\"u\n" +
 	"\tRevokeKey\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x04R\x03ino\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x0e\n" +
@@ -1017,7 +888,7 @@ func file_persistent_proto_rawDescGZIP() []byte {
 	return file_persistent_proto_rawDescData
 }
 
-var file_persistent_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_persistent_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_persistent_proto_goTypes = []any{
 	(*Persist)(nil),             // 0: lockfs.state.v1.Persist
 	(*Terms)(nil),               // 1: lockfs.state.v1.Terms
@@ -1026,26 +897,23 @@ var file_persistent_proto_goTypes = []any{
 	(*LeaveLock)(nil),           // 4: lockfs.state.v1.LeaveLock
 	(*Adopt)(nil),               // 5: lockfs.state.v1.Adopt
 	(*RevokeOrphanLock)(nil),    // 6: lockfs.state.v1.RevokeOrphanLock
-	(*ChangeHold)(nil),          // 7: lockfs.state.v1.ChangeHold
-	(*ReleaseOrphanLock)(nil),   // 8: lockfs.state.v1.ReleaseOrphanLock
-	(*RevokeKey)(nil),           // 9: lockfs.state.v1.RevokeKey
-	(*AdvanceClock)(nil),        // 10: lockfs.state.v1.AdvanceClock
-	(*SavedPersistentLock)(nil), // 11: lockfs.state.v1.SavedPersistentLock
-	(*SavedTerms)(nil),          // 12: lockfs.state.v1.SavedTerms
+	(*RevokeKey)(nil),           // 7: lockfs.state.v1.RevokeKey
+	(*AdvanceClock)(nil),        // 8: lockfs.state.v1.AdvanceClock
+	(*SavedPersistentLock)(nil), // 9: lockfs.state.v1.SavedPersistentLock
+	(*SavedTerms)(nil),          // 10: lockfs.state.v1.SavedTerms
 }
 var file_persistent_proto_depIdxs = []int32{
 	2,  // 0: lockfs.state.v1.Persist.holder:type_name -> lockfs.state.v1.Holder
 	1,  // 1: lockfs.state.v1.Persist.terms:type_name -> lockfs.state.v1.Terms
 	2,  // 2: lockfs.state.v1.Adopt.holder:type_name -> lockfs.state.v1.Holder
-	1,  // 3: lockfs.state.v1.ChangeHold.terms:type_name -> lockfs.state.v1.Terms
-	2,  // 4: lockfs.state.v1.SavedPersistentLock.holder:type_name -> lockfs.state.v1.Holder
-	12, // 5: lockfs.state.v1.SavedPersistentLock.terms:type_name -> lockfs.state.v1.SavedTerms
-	1,  // 6: lockfs.state.v1.SavedTerms.terms:type_name -> lockfs.state.v1.Terms
-	7,  // [7:7] is the sub-list for method output_type
-	7,  // [7:7] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	2,  // 3: lockfs.state.v1.SavedPersistentLock.holder:type_name -> lockfs.state.v1.Holder
+	10, // 4: lockfs.state.v1.SavedPersistentLock.terms:type_name -> lockfs.state.v1.SavedTerms
+	1,  // 5: lockfs.state.v1.SavedTerms.terms:type_name -> lockfs.state.v1.Terms
+	6,  // [6:6] is the sub-list for method output_type
+	6,  // [6:6] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_persistent_proto_init() }
@@ -1059,7 +927,7 @@ func file_persistent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_persistent_proto_rawDesc), len(file_persistent_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -132,8 +132,6 @@ type Command struct {
 	//	*Command_LeaveLock
 	//	*Command_Adopt
 	//	*Command_RevokeOrphanLock
-	//	*Command_ChangeHold
-	//	*Command_ReleaseOrphanLock
 	//	*Command_RevokeKey
 	//	*Command_AdvanceClock
 	Op            isCommand_Op `protobuf_oneof:"op"`
@@ -541,24 +539,6 @@ func (x *Command) GetRevokeOrphanLock() *RevokeOrphanLock {
 	return nil
 }
 
-func (x *Command) GetChangeHold() *ChangeHold {
-	if x != nil {
-		if x, ok := x.Op.(*Command_ChangeHold); ok {
-			return x.ChangeHold
-		}
-	}
-	return nil
-}
-
-func (x *Command) GetReleaseOrphanLock() *ReleaseOrphanLock {
-	if x != nil {
-		if x, ok := x.Op.(*Command_ReleaseOrphanLock); ok {
-			return x.ReleaseOrphanLock
-		}
-	}
-	return nil
-}
-
 func (x *Command) GetRevokeKey() *RevokeKey {
 	if x != nil {
 		if x, ok := x.Op.(*Command_RevokeKey); ok {
@@ -734,21 +714,13 @@ type Command_RevokeOrphanLock struct {
 	RevokeOrphanLock *RevokeOrphanLock `protobuf:"bytes,94,opt,name=revoke_orphan_lock,json=revokeOrphanLock,proto3,oneof"`
 }
 
-type Command_ChangeHold struct {
-	// From level 5 on:
-	ChangeHold *ChangeHold `protobuf:"bytes,95,opt,name=change_hold,json=changeHold,proto3,oneof"`
-}
-
-type Command_ReleaseOrphanLock struct {
-	ReleaseOrphanLock *ReleaseOrphanLock `protobuf:"bytes,96,opt,name=release_orphan_lock,json=releaseOrphanLock,proto3,oneof"`
-}
-
 type Command_RevokeKey struct {
-	RevokeKey *RevokeKey `protobuf:"bytes,97,opt,name=revoke_key,json=revokeKey,proto3,oneof"`
+	// From level 5 on:
+	RevokeKey *RevokeKey `protobuf:"bytes,95,opt,name=revoke_key,json=revokeKey,proto3,oneof"`
 }
 
 type Command_AdvanceClock struct {
-	AdvanceClock *AdvanceClock `protobuf:"bytes,98,opt,name=advance_clock,json=advanceClock,proto3,oneof"`
+	AdvanceClock *AdvanceClock `protobuf:"bytes,96,opt,name=advance_clock,json=advanceClock,proto3,oneof"`
 }
 
 func (*Command_Format) isCommand_Op() {}
@@ -826,10 +798,6 @@ func (*Command_LeaveLock) isCommand_Op() {}
 func (*Command_Adopt) isCommand_Op() {}
 
 func (*Command_RevokeOrphanLock) isCommand_Op() {}
-
-func (*Command_ChangeHold) isCommand_Op() {}
-
-func (*Command_ReleaseOrphanLock) isCommand_Op() {}
 
 func (*Command_RevokeKey) isCommand_Op() {}
 
@@ -3011,7 +2979,7 @@ const file_state_proto_rawDesc = "" +
 	"\vstate.proto\x12\x0flockfs.state.v1\x1a\x10persistent.proto\x1a\freport.proto\x1a\rsession.proto\x1a\vwatch.proto\"W\n" +
 	"\x05Batch\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x124\n" +
-	"\bcommands\x18\x02 \x03(\v2\x18.lockfs.state.v1.CommandR\bcommands\"\xee\x13\n" +
+	"\bcommands\x18\x02 \x03(\v2\x18.lockfs.state.v1.CommandR\bcommands\"\xd8\x12\n" +
 	"\aCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12 \n" +
@@ -3064,13 +3032,10 @@ const file_state_proto_rawDesc = "" +
 	"\n" +
 	"leave_lock\x18\\ \x01(\v2\x1a.lockfs.state.v1.LeaveLockH\x00R\tleaveLock\x12.\n" +
 	"\x05adopt\x18] \x01(\v2\x16.lockfs.state.v1.AdoptH\x00R\x05adopt\x12Q\n" +
-	"\x12revoke_orphan_lock\x18^ \x01(\v2!.lockfs.state.v1.RevokeOrphanLockH\x00R\x10revokeOrphanLock\x12>\n" +
-	"\vchange_hold\x18_ \x01(\v2\x1b.lockfs.state.v1.ChangeHoldH\x00R\n" +
-	"changeHold\x12T\n" +
-	"\x13release_orphan_lock\x18` \x01(\v2\".lockfs.state.v1.ReleaseOrphanLockH\x00R\x11releaseOrphanLock\x12;\n" +
+	"\x12revoke_orphan_lock\x18^ \x01(\v2!.lockfs.state.v1.RevokeOrphanLockH\x00R\x10revokeOrphanLock\x12;\n" +
 	"\n" +
-	"revoke_key\x18a \x01(\v2\x1a.lockfs.state.v1.RevokeKeyH\x00R\trevokeKey\x12D\n" +
-	"\radvance_clock\x18b \x01(\v2\x1d.lockfs.state.v1.AdvanceClockH\x00R\fadvanceClockB\x04\n" +
+	"revoke_key\x18_ \x01(\v2\x1a.lockfs.state.v1.RevokeKeyH\x00R\trevokeKey\x12D\n" +
+	"\radvance_clock\x18` \x01(\v2\x1d.lockfs.state.v1.AdvanceClockH\x00R\fadvanceClockB\x04\n" +
 	"\x02op\",\n" +
 	"\x06Format\x12\x10\n" +
 	"\x03uid\x18\x01 \x01(\rR\x03uid\x12\x10\n" +
@@ -3274,55 +3239,53 @@ func file_state_proto_rawDescGZIP() []byte {
 
 var file_state_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_state_proto_goTypes = []any{
-	(*Batch)(nil),             // 0: lockfs.state.v1.Batch
-	(*Command)(nil),           // 1: lockfs.state.v1.Command
-	(*Format)(nil),            // 2: lockfs.state.v1.Format
-	(*Barrier)(nil),           // 3: lockfs.state.v1.Barrier
-	(*SetLimits)(nil),         // 4: lockfs.state.v1.SetLimits
-	(*Make)(nil),              // 5: lockfs.state.v1.Make
-	(*Remove)(nil),            // 6: lockfs.state.v1.Remove
-	(*Rename)(nil),            // 7: lockfs.state.v1.Rename
-	(*SetAttr)(nil),           // 8: lockfs.state.v1.SetAttr
-	(*SetXattr)(nil),          // 9: lockfs.state.v1.SetXattr
-	(*RemoveXattr)(nil),       // 10: lockfs.state.v1.RemoveXattr
-	(*Forget)(nil),            // 11: lockfs.state.v1.Forget
-	(*Keep)(nil),              // 12: lockfs.state.v1.Keep
-	(*EndedFile)(nil),         // 13: lockfs.state.v1.EndedFile
-	(*SavedXattr)(nil),        // 14: lockfs.state.v1.SavedXattr
-	(*Acquire)(nil),           // 15: lockfs.state.v1.Acquire
-	(*Step)(nil),              // 16: lockfs.state.v1.Step
-	(*Release)(nil),           // 17: lockfs.state.v1.Release
-	(*Cancel)(nil),            // 18: lockfs.state.v1.Cancel
-	(*InUse)(nil),             // 19: lockfs.state.v1.InUse
-	(*AskInUse)(nil),          // 20: lockfs.state.v1.AskInUse
-	(*SetRemovable)(nil),      // 21: lockfs.state.v1.SetRemovable
-	(*Commit)(nil),            // 22: lockfs.state.v1.Commit
-	(*Write)(nil),             // 23: lockfs.state.v1.Write
-	(*Update)(nil),            // 24: lockfs.state.v1.Update
-	(*FileUpdate)(nil),        // 25: lockfs.state.v1.FileUpdate
-	(*Invalidate)(nil),        // 26: lockfs.state.v1.Invalidate
-	(*RangeLock)(nil),         // 27: lockfs.state.v1.RangeLock
-	(*RangeUnlock)(nil),       // 28: lockfs.state.v1.RangeUnlock
-	(*RangeCancel)(nil),       // 29: lockfs.state.v1.RangeCancel
-	(*RaiseLevel)(nil),        // 30: lockfs.state.v1.RaiseLevel
-	(*OpenSession)(nil),       // 31: lockfs.state.v1.OpenSession
-	(*EndSession)(nil),        // 32: lockfs.state.v1.EndSession
-	(*Renew)(nil),             // 33: lockfs.state.v1.Renew
-	(*SetHost)(nil),           // 34: lockfs.state.v1.SetHost
-	(*RemoveHost)(nil),        // 35: lockfs.state.v1.RemoveHost
-	(*Report)(nil),            // 36: lockfs.state.v1.Report
-	(*Confirm)(nil),           // 37: lockfs.state.v1.Confirm
-	(*Watch)(nil),             // 38: lockfs.state.v1.Watch
-	(*Tell)(nil),              // 39: lockfs.state.v1.Tell
-	(*Persist)(nil),           // 40: lockfs.state.v1.Persist
-	(*EndPersistence)(nil),    // 41: lockfs.state.v1.EndPersistence
-	(*LeaveLock)(nil),         // 42: lockfs.state.v1.LeaveLock
-	(*Adopt)(nil),             // 43: lockfs.state.v1.Adopt
-	(*RevokeOrphanLock)(nil),  // 44: lockfs.state.v1.RevokeOrphanLock
-	(*ChangeHold)(nil),        // 45: lockfs.state.v1.ChangeHold
-	(*ReleaseOrphanLock)(nil), // 46: lockfs.state.v1.ReleaseOrphanLock
-	(*RevokeKey)(nil),         // 47: lockfs.state.v1.RevokeKey
-	(*AdvanceClock)(nil),      // 48: lockfs.state.v1.AdvanceClock
+	(*Batch)(nil),            // 0: lockfs.state.v1.Batch
+	(*Command)(nil),          // 1: lockfs.state.v1.Command
+	(*Format)(nil),           // 2: lockfs.state.v1.Format
+	(*Barrier)(nil),          // 3: lockfs.state.v1.Barrier
+	(*SetLimits)(nil),        // 4: lockfs.state.v1.SetLimits
+	(*Make)(nil),             // 5: lockfs.state.v1.Make
+	(*Remove)(nil),           // 6: lockfs.state.v1.Remove
+	(*Rename)(nil),           // 7: lockfs.state.v1.Rename
+	(*SetAttr)(nil),          // 8: lockfs.state.v1.SetAttr
+	(*SetXattr)(nil),         // 9: lockfs.state.v1.SetXattr
+	(*RemoveXattr)(nil),      // 10: lockfs.state.v1.RemoveXattr
+	(*Forget)(nil),           // 11: lockfs.state.v1.Forget
+	(*Keep)(nil),             // 12: lockfs.state.v1.Keep
+	(*EndedFile)(nil),        // 13: lockfs.state.v1.EndedFile
+	(*SavedXattr)(nil),       // 14: lockfs.state.v1.SavedXattr
+	(*Acquire)(nil),          // 15: lockfs.state.v1.Acquire
+	(*Step)(nil),             // 16: lockfs.state.v1.Step
+	(*Release)(nil),          // 17: lockfs.state.v1.Release
+	(*Cancel)(nil),           // 18: lockfs.state.v1.Cancel
+	(*InUse)(nil),            // 19: lockfs.state.v1.InUse
+	(*AskInUse)(nil),         // 20: lockfs.state.v1.AskInUse
+	(*SetRemovable)(nil),     // 21: lockfs.state.v1.SetRemovable
+	(*Commit)(nil),           // 22: lockfs.state.v1.Commit
+	(*Write)(nil),            // 23: lockfs.state.v1.Write
+	(*Update)(nil),           // 24: lockfs.state.v1.Update
+	(*FileUpdate)(nil),       // 25: lockfs.state.v1.FileUpdate
+	(*Invalidate)(nil),       // 26: lockfs.state.v1.Invalidate
+	(*RangeLock)(nil),        // 27: lockfs.state.v1.RangeLock
+	(*RangeUnlock)(nil),      // 28: lockfs.state.v1.RangeUnlock
+	(*RangeCancel)(nil),      // 29: lockfs.state.v1.RangeCancel
+	(*RaiseLevel)(nil),       // 30: lockfs.state.v1.RaiseLevel
+	(*OpenSession)(nil),      // 31: lockfs.state.v1.OpenSession
+	(*EndSession)(nil),       // 32: lockfs.state.v1.EndSession
+	(*Renew)(nil),            // 33: lockfs.state.v1.Renew
+	(*SetHost)(nil),          // 34: lockfs.state.v1.SetHost
+	(*RemoveHost)(nil),       // 35: lockfs.state.v1.RemoveHost
+	(*Report)(nil),           // 36: lockfs.state.v1.Report
+	(*Confirm)(nil),          // 37: lockfs.state.v1.Confirm
+	(*Watch)(nil),            // 38: lockfs.state.v1.Watch
+	(*Tell)(nil),             // 39: lockfs.state.v1.Tell
+	(*Persist)(nil),          // 40: lockfs.state.v1.Persist
+	(*EndPersistence)(nil),   // 41: lockfs.state.v1.EndPersistence
+	(*LeaveLock)(nil),        // 42: lockfs.state.v1.LeaveLock
+	(*Adopt)(nil),            // 43: lockfs.state.v1.Adopt
+	(*RevokeOrphanLock)(nil), // 44: lockfs.state.v1.RevokeOrphanLock
+	(*RevokeKey)(nil),        // 45: lockfs.state.v1.RevokeKey
+	(*AdvanceClock)(nil),     // 46: lockfs.state.v1.AdvanceClock
 }
 var file_state_proto_depIdxs = []int32{
 	1,  // 0: lockfs.state.v1.Batch.commands:type_name -> lockfs.state.v1.Command
@@ -3364,20 +3327,18 @@ var file_state_proto_depIdxs = []int32{
 	42, // 36: lockfs.state.v1.Command.leave_lock:type_name -> lockfs.state.v1.LeaveLock
 	43, // 37: lockfs.state.v1.Command.adopt:type_name -> lockfs.state.v1.Adopt
 	44, // 38: lockfs.state.v1.Command.revoke_orphan_lock:type_name -> lockfs.state.v1.RevokeOrphanLock
-	45, // 39: lockfs.state.v1.Command.change_hold:type_name -> lockfs.state.v1.ChangeHold
-	46, // 40: lockfs.state.v1.Command.release_orphan_lock:type_name -> lockfs.state.v1.ReleaseOrphanLock
-	47, // 41: lockfs.state.v1.Command.revoke_key:type_name -> lockfs.state.v1.RevokeKey
-	48, // 42: lockfs.state.v1.Command.advance_clock:type_name -> lockfs.state.v1.AdvanceClock
-	13, // 43: lockfs.state.v1.Keep.ended:type_name -> lockfs.state.v1.EndedFile
-	14, // 44: lockfs.state.v1.EndedFile.xattrs:type_name -> lockfs.state.v1.SavedXattr
-	16, // 45: lockfs.state.v1.Acquire.steps:type_name -> lockfs.state.v1.Step
-	23, // 46: lockfs.state.v1.Commit.write:type_name -> lockfs.state.v1.Write
-	25, // 47: lockfs.state.v1.Update.files:type_name -> lockfs.state.v1.FileUpdate
-	48, // [48:48] is the sub-list for method output_type
-	48, // [48:48] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	45, // 39: lockfs.state.v1.Command.revoke_key:type_name -> lockfs.state.v1.RevokeKey
+	46, // 40: lockfs.state.v1.Command.advance_clock:type_name -> lockfs.state.v1.AdvanceClock
+	13, // 41: lockfs.state.v1.Keep.ended:type_name -> lockfs.state.v1.EndedFile
+	14, // 42: lockfs.state.v1.EndedFile.xattrs:type_name -> lockfs.state.v1.SavedXattr
+	16, // 43: lockfs.state.v1.Acquire.steps:type_name -> lockfs.state.v1.Step
+	23, // 44: lockfs.state.v1.Commit.write:type_name -> lockfs.state.v1.Write
+	25, // 45: lockfs.state.v1.Update.files:type_name -> lockfs.state.v1.FileUpdate
+	46, // [46:46] is the sub-list for method output_type
+	46, // [46:46] is the sub-list for method input_type
+	46, // [46:46] is the sub-list for extension type_name
+	46, // [46:46] is the sub-list for extension extendee
+	0,  // [0:46] is the sub-list for field type_name
 }
 
 func init() { file_state_proto_init() }
@@ -3428,8 +3389,6 @@ func file_state_proto_init() {
 		(*Command_LeaveLock)(nil),
 		(*Command_Adopt)(nil),
 		(*Command_RevokeOrphanLock)(nil),
-		(*Command_ChangeHold)(nil),
-		(*Command_ReleaseOrphanLock)(nil),
 		(*Command_RevokeKey)(nil),
 		(*Command_AdvanceClock)(nil),
 	}

@@ -1,7 +1,6 @@
 package supervise
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -116,6 +115,9 @@ func (j *Job) reaperArgs(socket int) []string {
 	return append([]string{reaperName, numbers[:len(numbers)-1], j.Binary}, j.Argv...)
 }
 
+// keyVariable passes the key of the lock to the reaper. Its command line would show it in listings.
+const keyVariable = "LOCKFS_REAPER_KEY"
+
 // parseReaperArgs is the reverse of reaperArgs.
 func parseReaperArgs(args []string) (j *Job, socket int, err error) {
 	if len(args) < 4 {
@@ -155,18 +157,6 @@ func (p peer) send(kind messageKind, number int) {
 	}
 	for errors.Is(unix.Send(int(p), strconv.AppendInt([]byte{byte(kind)}, int64(number), 10), flags), unix.EINTR) {
 	}
-}
-
-// sendKey sends the key of the lock, as the first message. A command line would show it to others.
-func (p peer) sendKey(key uint64) error {
-	return unix.Send(int(p), binary.NativeEndian.AppendUint64(nil, key), unix.MSG_NOSIGNAL)
-}
-
-// receiveKey returns that key. It was sent before this process started.
-func (p peer) receiveKey() (uint64, error) {
-	var key [8]byte
-	_, err := unix.Read(int(p), key[:])
-	return binary.NativeEndian.Uint64(key[:]), err
 }
 
 // sendSignals tells the other process of each signal of a channel.

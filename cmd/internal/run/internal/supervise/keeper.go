@@ -1,6 +1,7 @@
 package supervise
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"os/signal"
@@ -42,6 +43,8 @@ type Keeper struct {
 	reclaimDelay time.Duration
 	last         atomic.Pointer[lease.Reading]
 	hasLock      atomic.Bool // FD has the lock
+	isGone       atomic.Bool // a daemon has said that there is no such lock
+	isStopped    atomic.Bool // Release has returned, so FD may be closed
 	blocked      chan struct{}
 
 	ended  chan struct{} // closed when the lock is revoked or gone
@@ -51,11 +54,10 @@ type Keeper struct {
 	giveUpAt     time.Duration // the latest end of AwaitLock and Release
 	hasSurvivors bool          // Release leaves the lock alone
 
-	mu         sync.Mutex // held during calls on the mount, so nothing that kills may wait for it
-	isOpen     bool       // FD is a descriptor of the lock file, and not of /dev/null
-	isStopped  bool
-	isGone     bool          // a daemon has said that there is no such lock
-	orphanedAt time.Duration // when the lock was first seen as an orphan; 0: it is none
+	mu          sync.Mutex    // held during calls on the mount, so nothing that kills may wait for it
+	isOpen      bool          // FD is a descriptor of the lock file, and not of /dev/null
+	isReleasing bool          // Release has begun
+	orphanedAt  time.Duration // when the lock was first seen as an orphan; 0: it is none
 }
 
 const (
@@ -73,13 +75,17 @@ func Keep(l KeyedLock) (*Keeper, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := callTerms(l.FD, ioc.Terms{Op: ioc.SetTerms, Key: l.Key, Time: l.MaxOutage}); err != nil {
-		return nil, err
-	}
-	// The lock was still held after this reading, so it becomes an orphan only after that renewal.
+	// If the lock is still held after this reading, it becomes an orphan only after that renewal.
 	first.Deadline += l.MaxOutage
 	k := newKeeper(l, first)
 	k.isOpen = true
+	_, err = callTerms(l.FD, ioc.Terms{Op: ioc.SetTerms, Key: l.Key, Time: l.MaxOutage})
+	if errors.Is(err, unix.EIO) || errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED) {
+		k.Release() // the key may be recorded all the same, and would keep the lock for no command
+	}
+	if err != nil {
+		return nil, err
+	}
 	k.hasLock.Store(true)
 	go k.follow()
 	return k, nil
@@ -136,11 +142,8 @@ func (k *Keeper) follow() {
 	if k.ReportsBlocking {
 		watched[0].Events = unix.POLLPRI
 	}
-	for {
-		pause, isStopped := k.refresh(watched[0].Revents)
-		if isStopped {
-			return
-		}
+	for !k.isStopped.Load() {
+		pause := k.refresh(watched[0].Revents)
 		if _, err := unix.Poll(watched, int(pause.Milliseconds())+1); err != nil {
 			watched[0].Revents = 0
 		}
@@ -149,12 +152,12 @@ func (k *Keeper) follow() {
 
 // refresh handles the events of the descriptor, asks about the lock, and reclaims it if it is an
 // orphan. It returns the time until the next call.
-func (k *Keeper) refresh(events int16) (pause time.Duration, isStopped bool) {
+func (k *Keeper) refresh(events int16) (pause time.Duration) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	switch {
-	case k.isStopped:
-		return 0, true
+	case k.isStopped.Load():
+		return 0
 	case events&^unix.POLLPRI != 0:
 		k.dropDescriptor()
 	case events != 0:
@@ -162,37 +165,38 @@ func (k *Keeper) refresh(events int16) (pause time.Duration, isStopped bool) {
 	}
 	asked := boottime.Now()
 	t, err := k.call(ioc.CheckKey)
-	if err == nil && t.Status == ioc.KeyOrphaned {
-		if k.orphanedAt == 0 {
-			k.orphanedAt = asked
-		}
-		if asked-k.orphanedAt < k.reclaimDelay {
-			return retryPause, false
-		}
-		if t, err = k.call(ioc.Reclaim); err == nil {
-			k.hasLock.Store(true)
-			k.report("the lock is back")
-		}
-	}
 	switch {
 	case errors.Is(err, unix.ENOKEY):
-		k.isGone = true
+		k.isGone.Store(true)
 		k.end("the cluster no longer has it")
 	case err != nil:
-	case t.Status == ioc.KeyRevoked:
+	case t.Status&ioc.KeyRevoked != 0 && !k.isReleasing:
 		k.end(t.Note)
-	case t.Status == ioc.KeyHeld:
+	case t.Status&ioc.KeyOrphaned != 0:
+		return k.reclaim(asked)
+	case t.Left > 0:
 		k.orphanedAt = 0
-		k.extendDeadline(lease.ReadingOf(asked, ioc.Lease{Left: t.Left + k.MaxOutage, SessionTTL: t.SessionTTL, State: ioc.Held}))
-		return min(k.last.Load().AskInterval(), maxCheckPause), false
+		r := lease.ReadingOf(asked, ioc.Lease{Left: t.Left + k.MaxOutage, SessionTTL: t.SessionTTL, State: ioc.Held})
+		if r.Deadline > k.last.Load().Deadline {
+			k.last.Store(&r)
+		}
+		return min(r.AskInterval(), maxCheckPause)
 	}
-	return retryPause, false
+	return retryPause
 }
 
-func (k *Keeper) extendDeadline(r lease.Reading) {
-	if r.Deadline > k.last.Load().Deadline {
-		k.last.Store(&r)
+// reclaim tries to take the orphan lock back, and returns the time until the next refresh.
+func (k *Keeper) reclaim(now time.Duration) (pause time.Duration) {
+	k.orphanedAt = cmp.Or(k.orphanedAt, now)
+	if now-k.orphanedAt < k.reclaimDelay && !k.isReleasing {
+		return retryPause
 	}
+	if _, err := k.call(ioc.Reclaim); err != nil {
+		return retryPause
+	}
+	k.hasLock.Store(true)
+	k.report("the lock is back")
+	return 0
 }
 
 func (k *Keeper) end(reason string) {
@@ -204,7 +208,7 @@ func (k *Keeper) end(reason string) {
 
 // report prints a line. It does not wait for a full pipe.
 func (k *Keeper) report(text string) {
-	if !k.IsQuiet {
+	if !k.IsQuiet && !k.isReleasing {
 		go output.Linef(os.Stderr, "lockfs: run %s: %s", k.Path, text)
 	}
 }
@@ -294,19 +298,18 @@ func (k *Keeper) AwaitLock() bool {
 	}) && k.hasLock.Load()
 }
 
-// Release releases the lock, or makes it an ordinary one that ends with FD. The command and its
-// descendants must be dead.
+// Release makes the lock an ordinary one, which ends with FD. After an outage it reclaims the lock
+// first. The command and its descendants must be dead.
 func (k *Keeper) Release() {
+	defer k.isStopped.Store(true)
 	isReleased := !k.hasSurvivors && k.retry(func() bool {
 		k.mu.Lock()
-		defer k.mu.Unlock()
-		k.isStopped = true
-		_, err := k.call(ioc.ReleaseKey)
-		if k.isGone || errors.Is(err, unix.ENOKEY) {
-			_ = ioc.EndPersistence(k.FD) // revoke --force may just have taken the key; else there is no lock
-			return true
-		}
-		return err == nil
+		k.isReleasing = true
+		// The result proves nothing: a repetition succeeds even if the first call is never committed.
+		_ = ioc.EndPersistence(k.FD)
+		k.mu.Unlock()
+		k.refresh(0)
+		return k.isGone.Load()
 	})
 	if !isReleased {
 		output.Linef(os.Stderr, "lockfs: run %s: the lock was not released, and is kept until its time is over; see lockfs why", k.Path)

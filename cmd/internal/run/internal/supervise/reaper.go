@@ -206,7 +206,8 @@ func (r *reaper) start() (err error) {
 func (r *reaper) startKeeper() (err error) {
 	j := r.job
 	l := KeyedLock{Path: os.Getenv("LOCKFS_PATH"), MaxOutage: j.maxOutage, Flags: j.keptFlags, IsQuiet: true}
-	if l.Key, err = r.supervisor.receiveKey(); err != nil {
+	l.Key, err = strconv.ParseUint(os.Getenv(keyVariable), 10, 64)
+	if err := cmp.Or(err, os.Unsetenv(keyVariable)); err != nil {
 		return err
 	}
 	process.DeclareJob(filepath.Base(j.Argv[0]))

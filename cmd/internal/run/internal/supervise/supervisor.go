@@ -124,9 +124,7 @@ func (s *supervisor) startReaper() error {
 	inherited := []int{ends[1], s.job.FD}
 	if k := s.job.Keeper; k != nil {
 		inherited, s.job.maxOutage, s.job.keptFlags = inherited[:1], k.MaxOutage, k.Flags
-		if err := peer(ends[0]).sendKey(k.Key); err != nil {
-			return err
-		}
+		s.job.Env = slices.Insert(s.job.Env, 0, fmt.Sprint(keyVariable, "=", k.Key))
 	}
 	for _, fd := range inherited {
 		if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0); err != nil {
