@@ -114,7 +114,7 @@ func (cr *creator) createCluster() error {
 		return errHasCluster
 	}
 	if id := cr.config.ClusterID; id != "" {
-		return fmt.Errorf("the setting cluster-id says that this host belongs to the cluster %s; to create another one, remove that setting", id)
+		return fmt.Errorf("the cluster-id setting says that this host belongs to the cluster %s; to create another one, remove that setting", id)
 	}
 	if err := cr.checkNoCluster(); err != nil {
 		return err
@@ -145,7 +145,7 @@ func (cr *creator) createCluster() error {
 	if err != nil {
 		return err
 	}
-	cr.log.Info("creating a cluster, as lockfs init asks")
+	cr.log.Info("creating a cluster, as requested by lockfs init")
 	return cr.bootstrapLog()
 }
 

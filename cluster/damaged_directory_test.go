@@ -307,7 +307,7 @@ func TestForeignDirectoryIsRefused(t *testing.T) {
 	c := testConfig(t, t.TempDir())
 	must(t, os.Chmod(c.Dir, 0o700))
 	must(t, os.WriteFile(filepath.Join(c.Dir, "thesis.tex"), []byte("…"), 0o600))
-	refused(t, c, "no data directory of lockfs", "thesis.tex", "--data-dir")
+	refused(t, c, "not a lockfs data directory", "thesis.tex", "--data-dir")
 }
 
 func TestSecondDaemonIsRefused(t *testing.T) {

@@ -20,7 +20,7 @@
 //	localHost         the settings; ready, failed or stopping  local_host.go, removed_hosts.go
 //	diskRoom          the free space on the disk               disk_space.go
 //	replica           raft, the log and the state              replica.go, snapshots.go, log_end.go,
-//	                                                           log_to_disk.go, sure_reads.go
+//	                                                           log_to_disk.go, linearizable_reads.go
 //	roster            the other hosts, and gossip              roster.go, host_census.go,
 //	                                                           own_description.go, join_errors.go
 //	relayState        this host's relay and its followers      relay_state.go

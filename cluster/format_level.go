@@ -75,7 +75,7 @@ func (f *FormatLevel) findObstacle() string {
 		all = append(all, "an older version of lockfs runs on "+listHosts(older)+": install a newer one there")
 	}
 	if len(silent) > 0 {
-		all = append(all, "no answer comes from "+listHosts(silent)+": start it, or remove it with lockfs leave NAME")
+		all = append(all, "no answer from "+listHosts(silent)+": start it, or remove it with lockfs leave NAME")
 	}
 	return strings.Join(all, "; ")
 }

@@ -73,11 +73,11 @@ func TestLevelWaitsForEveryMember(t *testing.T) {
 	c := g.host("c", a).start().ready()
 	a.are("a:voter b:voter c:voter")
 	b.stop()
-	if err := c.Upgrade(testContext(t)); err == nil || !strings.Contains(err.Error(), "no answer comes from b: start") {
+	if err := c.Upgrade(testContext(t)); err == nil || !strings.Contains(err.Error(), "no answer from b: start") {
 		t.Error(err)
 	}
 	fixture.Eventually(t, "gossip tells that b has stopped", func() bool {
-		return strings.Contains(c.FormatLevel().Obstacle, "no answer comes from b")
+		return strings.Contains(c.FormatLevel().Obstacle, "no answer from b")
 	})
 	for _, h := range []*gossiper{a, c} {
 		h.hasLevel(state.FirstLevel)

@@ -124,7 +124,7 @@ func TestAHostLeavesForItselfOnly(t *testing.T) {
 func TestNewLeaderDoesNotAskItself(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
-	itself := &mention{of: "this very host"}
+	itself := &mention{of: "this host itself"}
 	a.config.Logger = slog.New(slog.NewTextHandler(itself, nil))
 	a.start().ready()
 	b := g.host("b", a).start().ready()

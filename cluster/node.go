@@ -199,9 +199,9 @@ func (n *Node) failToApply(err error) {
 		return
 	}
 	if crash, ok := errors.AsType[*state.Crash](err); ok {
-		n.log.Error("please report this fault", "entry", crash.Index, "stack", string(crash.Stack))
-		err = fmt.Errorf("%w; the data is unharmed: install a version in which the fault is mended; if there is none, "+
-			"save the data with lockfs snapshot save --data-dir %s FILE, and make a new cluster of it", crash, n.config.Dir)
+		n.log.Error("please report this bug", "entry", crash.Index, "stack", string(crash.Stack))
+		err = fmt.Errorf("%w; the data is intact: install a version in which the bug is fixed; if there is none, "+
+			"save the data with lockfs snapshot save --data-dir %s FILE, and create a new cluster from it", crash, n.config.Dir)
 	}
 	n.fail(err)
 }

@@ -160,7 +160,7 @@ func TestRestoreCutOff(t *testing.T) {
 			copyDir(t, whole, dir)
 			must(t, os.WriteFile(filepath.Join(dir, "restore.tmp"), nil, 0o600))
 			must(t, undo(dir))
-			refused(t, testConfig(t, dir), "interrupted", "restore it again")
+			refused(t, testConfig(t, dir), "interrupted", "restore the snapshot again")
 			must(t, storage.Restore(dir, "", bytes.NewReader(b)))
 			start(t, testConfig(t, dir))
 		})

@@ -117,7 +117,7 @@ func (d *Directory) openLog(was *Contents, o Options) (err error) {
 		}
 	}
 	if err := d.reserve.refill(); err != nil {
-		d.logger.Warn("no room for the reserve that keeps locks going when the disk is full", "dir", d.Path, "err", err)
+		d.logger.Warn("no space for the reserve that keeps locks working when the disk is full", "dir", d.Path, "err", err)
 	}
 	return nil
 }

@@ -58,8 +58,8 @@ func isNew(dir string) (bool, error) {
 		return false, err
 	}
 	if _, err := os.Lstat(filepath.Join(dir, restoreName)); err == nil {
-		return false, errors.New("the restore of a snapshot to it was cut off; restore it again, " +
-			"or remove what is in the directory to start afresh")
+		return false, errors.New("a snapshot restore into it was interrupted; restore the " +
+			"snapshot again, or empty the directory to start over")
 	}
 	list, err := os.ReadDir(dir)
 	if err != nil {
@@ -79,7 +79,7 @@ func isNew(dir string) (bool, error) {
 				return false, fmt.Errorf("%s is missing, but %s is not empty; %s", storeName, filepath.Join(dir, e.Name()), afterDamage)
 			}
 		default:
-			return false, fmt.Errorf("it is no data directory of lockfs: there is %q in it; name another one with --data-dir", e.Name())
+			return false, fmt.Errorf("it is not a lockfs data directory: it contains %q; choose another one with --data-dir", e.Name())
 		}
 	}
 	return true, nil

@@ -14,16 +14,16 @@ import (
 func helpCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [TOPIC | COMMAND [SUBCOMMAND]]",
-		Short: "print a page of the manual or the help of a command, or list the topics",
-		Long: `help prints the page of the manual for TOPIC, or the help of COMMAND. Without an argument it prints
-the general help and lists the topics. A word that stands in the title of only one page also selects
-that page. Paths in a page, such as examples/lvm, are those of the source tree of lockfs.
+		Short: "show help for a command or a manual topic",
+		Long: `help prints the manual page for TOPIC, or the help for COMMAND. With no argument, it prints the
+general help and lists the topics. You can also select a page by a word that appears in its title
+and in no other. Paths in a page, such as examples/lvm, refer to the lockfs source tree.
 
-At a terminal, a page opens in the pager that PAGER names, or in less. Set PAGER= to turn that off.`,
+On a terminal, pages open in $PAGER, or in less by default. Set PAGER= to disable paging.`,
 		Example: `  lockfs help cron
   lockfs help troubleshooting
   lockfs help snapshot save`,
-		Annotations:       exitCodes("0   printed", "64  no such command or topic"),
+		Annotations:       exitCodes("0   success", "64  no such command or topic"),
 		ValidArgsFunction: completeHelp,
 		RunE:              runHelp,
 	}
@@ -35,7 +35,7 @@ func runHelp(help *cobra.Command, args []string) error {
 		cmd.InitDefaultHelpFlag()
 		cmd.InitDefaultVersionFlag()
 		if !cmd.HasParent() {
-			cmd.Annotations["more"] = "lockfs help TOPIC prints one of these pages of the manual.\n" + listTopics()
+			cmd.Annotations["more"] = "lockfs help TOPIC prints one of the following manual pages.\n" + listTopics()
 		}
 		return cmd.Help()
 	}
@@ -44,7 +44,7 @@ func runHelp(help *cobra.Command, args []string) error {
 	case !ok:
 		return unknownTopicError(help.Root(), args[0])
 	case len(args) > 1:
-		return exit.Usagef("help", "%q is one argument too many", args[1])
+		return exit.Usagef("help", "unexpected argument %q", args[1])
 	}
 	return printPaged(help.OutOrStdout(), page.Text())
 }
@@ -70,7 +70,7 @@ func unknownTopicError(root *cobra.Command, word string) error {
 		topics = append(topics, page.Topic)
 	}
 	if len(topics) > 0 {
-		advice = "a heading has this word in " + helpCalls(topics)
+		advice = "this word appears in a heading of " + helpCalls(topics)
 	} else if similar := suggestTopic(root, word); similar != "" {
 		advice = "did you mean " + similar + "?"
 	}
@@ -102,7 +102,7 @@ func completeHelp(help *cobra.Command, args []string, prefix string) (words []co
 // referToManual lets the help of a command end with the pages that say more, if it has any.
 func referToManual(cmd *cobra.Command) {
 	if !cmd.HasParent() {
-		cmd.Annotations = map[string]string{"more": "lockfs help lists the topics of the manual, and lockfs help COMMAND describes a command."}
+		cmd.Annotations = map[string]string{"more": "lockfs help lists the manual's topics, and lockfs help COMMAND describes a command."}
 	} else if topics := topicsOf(cmd); topics != nil {
 		cmd.Annotations["more"] = helpCalls(topics)
 	}

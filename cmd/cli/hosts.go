@@ -106,7 +106,7 @@ func hostWarnings(d *foundDaemon, status control.Fields, hosts []control.Fields)
 		warnings = append(warnings, "there are only two voters: if either fails, the other loses its locks too; "+
 			"add a third voter, for example a small machine with lockfs join --witness")
 	} else if len(absent) > 0 && status.Get("failure-tolerance") == "0" {
-		warnings = append(warnings, "failure-tolerance is 0: no other voter may fail until you start or replace "+strings.Join(absent, ", "))
+		warnings = append(warnings, "failure-tolerance is 0: the cluster cannot survive another voter failure until you start or replace "+strings.Join(absent, ", "))
 	}
 	return warnings
 }

@@ -18,22 +18,22 @@ import (
 func jobsCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "jobs [PATH]",
-		Short: "list the scheduled jobs and their outcomes",
-		Long: `jobs lists the jobs of lockfs run --once-per at PATH and below it, with the outcome of each one's
-last run on any host. It lists only files that the caller may read. The states are:
+		Short: "list scheduled jobs and their outcomes",
+		Long: `jobs lists the lockfs run --once-per jobs at or below PATH, with the outcome of each job's last run
+on any host. Only files that you can read are listed. The states are:
 
   running       the command has started, and its lock is held
   ok            the command exited with 0
   failed        the command exited with another code, or could not be started
   interrupted   run was killed or lost its lock, for example because its host died
-  overdue       there has been no success for two periods, or for the time of --overdue-after
-  unknown       no outcome was recorded, as after -F or a run by version 0.5
+  overdue       the job has not succeeded for two periods, or within --overdue-after
+  unknown       no outcome was recorded, for example after -F or a run by version 0.5
 
 To retire a job, remove its file.`,
 		Args: argumentCount(0, 1, "PATH"),
-		Annotations: exitCodes("0   listed, even if there was none", "1   with --check: a job has failed, was interrupted or is overdue",
-			"64  several mounts and no PATH", "65  the caller may not look at PATH, or the list is incomplete", "66  PATH cannot be opened",
-			"69  PATH is not in a lockfs mount, or its daemon does not run"),
+		Annotations: exitCodes("0   success, even if the list is empty", "1   with --check: a job has failed, was interrupted or is overdue",
+			"64  PATH is required because there are several mounts", "65  no permission to see PATH, or the list is incomplete", "66  PATH cannot be opened",
+			"69  PATH is not in a lockfs mount, or its daemon is not running"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
 	isCheck := cmd.Flags().Bool("check", false, "exit with 1 if a job needs attention")

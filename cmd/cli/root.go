@@ -69,27 +69,27 @@ func newRoot(commands ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "lockfs",
 		Short: "a distributed lock manager whose API is a file system",
-		Long: `lockfs is a lock manager for a cluster of Linux hosts, and its locks are files. A process that opens
-a file for writing has locked it on every host, until it closes the file. The contents of the file
-are its value, which the next process finds there.
+		Long: `lockfs is a distributed lock manager for Linux hosts, in which locks are files. Opening a file for
+writing locks it on every host until the file is closed. The file's contents are its value, which is
+replicated to all hosts for the next process to read.
 
-With this line in the crontab of every host, the job runs once a day in the cluster:
+With this line in every host's crontab, the job runs once a day across the cluster:
 
   0 3 * * *  lockfs run --once-per 1d /locks/backup -- /usr/local/bin/backup
 
-On a single host, the first of these lines is all the set-up:
+On a single host, the first of these commands is all the setup you need:
 
   lockfs mount /locks &                   start the daemon
   lockfs run /locks/nightly -- ./job.sh   wait for the lock, and hold it while the job runs
   exec 9<>/locks/orders || exit           take a lock in a script
-  cat /locks/orders                       read the value; this never waits
-  lockfs why /locks/orders                see which process has the lock
+  cat /locks/orders                       read the value; this never blocks
+  lockfs why /locks/orders                see which process holds the lock
 
-Several hosts that mount the same tree form a cluster. lockfs invite on one host and lockfs join on
-another one make it, lockfs hosts lists its hosts, and lockfs leave removes one.
+Hosts that mount the same tree form a cluster. To create one, run lockfs invite on one host and
+lockfs join on another. lockfs hosts lists the members, and lockfs leave removes one.
 
-Commands that show locks find the daemon by the given path, by LOCKFS_MOUNT, or use the only one
-that runs. FD is the number of a descriptor that the calling shell has open.`,
+Commands that show locks find the daemon from the path you pass or from LOCKFS_MOUNT, or else use
+the only one running. FD is the number of a file descriptor that is open in the calling shell.`,
 		SilenceUsage:      true,
 		SilenceErrors:     true,
 		DisableAutoGenTag: true,
@@ -122,7 +122,7 @@ that runs. FD is the number of a descriptor that the calling shell has open.`,
 	root.AddCommand(commands...)
 	root.InitDefaultCompletionCmd("mount", "run")
 	if completion, _, err := root.Find([]string{"completion"}); err == nil {
-		completion.Short = "print a script for the shell that completes commands and flags"
+		completion.Short = "print a shell completion script"
 		commandGroup(completion)
 	}
 	for cmd := range allCommands(root) {
@@ -162,7 +162,7 @@ func allCommands(cmd *cobra.Command) iter.Seq[*cobra.Command] {
 // commandGroup turns cmd into a command that has only subcommands.
 func commandGroup(cmd *cobra.Command, below ...*cobra.Command) *cobra.Command {
 	cmd.Use += " COMMAND"
-	cmd.Annotations = exitCodes("0   shown", "64  no such command")
+	cmd.Annotations = exitCodes("0   success", "64  no such command")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error { return cmd.Help() }
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {

@@ -27,7 +27,7 @@ type Start struct {
 }
 
 // ErrNoStart means that a value was not written by --once-per.
-var ErrNoStart = errors.New("its value is no record of --once-per")
+var ErrNoStart = errors.New("its value is not a --once-per record")
 
 // ParseValue parses the value of a job's file. An empty value gives the zero Start.
 func ParseValue(value []byte) (Start, error) {

@@ -143,7 +143,7 @@ func TestProcessOfAnotherUser(t *testing.T) {
 	sh.MustRun(`export job='setsid setpriv --reuid 65534 sleep 1000 & echo $! >pid; until grep -qx sleep /proc/$!/comm; do :; done
 		$BIN revoke $M/a >/dev/null; wait'; run="setpriv --bounding-set -kill $BIN run -o --grace 0 $M/a sh -c"`)
 	out := sh.MustExit(74, `unshare -m sh -c 'mount -t tmpfs none /sys/fs/cgroup 2>/dev/null; exec "$@"' sh $run "$job"`)
-	mustContain(t, out, "sh was not ended completely", sh.MustRun(`printf "may not signal them: $(cat pid) (sleep)"; kill $(cat pid)`))
+	mustContain(t, out, "sh was not ended completely", sh.MustRun(`printf "cannot signal them: $(cat pid) (sleep)"; kill $(cat pid)`))
 
 	if sh.Run(`own=$(findmnt -nfo TARGET -t cgroup2)$(sed -n 's/^0:://p' /proc/self/cgroup)
 		[[ $own = /sys/fs/cgroup* ]] && cgroup=$(mktemp -d -p $own) && { test -e $cgroup/cgroup.kill || ! rmdir $cgroup; }`).Code != 0 {

@@ -81,7 +81,7 @@ func refusalTexts(c Code, pre preface, self Identity) (dialer, acceptor string) 
 			"new host, with --reset"
 		return s, s
 	case Itself:
-		const s = "it is this very host"
+		const s = "it is this host itself"
 		return s, s
 	case OtherCluster:
 		const s = "it belongs to cluster %s and this host to cluster %s, and two clusters never merge: "

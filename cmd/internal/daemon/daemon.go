@@ -90,7 +90,7 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	d.metrics = metrics.NewRegistry(d.metricsSources)
 	slog.SetDefault(d.log)
 	for _, name := range o.UnknownVariables {
-		d.log.Warn("a variable is ignored: no flag of lockfs mount has this name", "variable", name)
+		d.log.Warn("ignoring an environment variable that matches no flag of lockfs mount", "variable", name)
 	}
 	heap.Tune()
 	if err := sysmon.SlowDown(monitorSlack); err != nil {
@@ -127,7 +127,7 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	case sig := <-signals:
 		cancel()
 		if err := <-started; err != nil || !d.tookOver {
-			d.log.Info("ending before the mounts are ready", "signal", sig)
+			d.log.Info("shutting down before the mounts are ready", "signal", sig)
 			d.log.Debug("the start has ended", "err", err)
 			d.refuseTakeOvers()
 			return d.stop(closedChannel)
@@ -165,7 +165,7 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 		if d.isService() && (end.signaled || len(signals) > 0) {
 			err = errors.Join(err, signalAndWait(d.giver.Successor(), unix.SIGTERM))
 		} else if d.isService() && hasEnded(d.giver.Successor()) { // the manager takes no dead main process, and goes by this exit code
-			err = &exit.Error{Op: "mount", What: "the next daemon has ended just after it took over", Do: "start it again", Code: exit.OS}
+			err = &exit.Error{Op: "mount", What: "the new daemon exited just after it took over", Do: "start it again", Code: exit.OS}
 		}
 		return err
 	}
@@ -210,10 +210,10 @@ func (d *daemon) awaitEnd(signals chan os.Signal) ending {
 		if d.giveBack(signals) {
 			return ending{signaled: true}
 		}
-		d.log.Info("ending: processes have time to release their locks; a second signal ends this time", "signal", sig, "drain", d.o.Drain)
+		d.log.Info("shutting down: waiting for processes to release their locks; a second signal skips the wait", "signal", sig, "drain", d.o.Drain)
 		return ending{signaled: true, drains: true}
 	case leaver := <-d.leaveRequests:
-		d.log.Info("leaving the cluster: processes have time to release their locks; a signal ends this time", "drain", d.o.Drain)
+		d.log.Info("leaving the cluster: waiting for processes to release their locks; a signal skips the wait", "drain", d.o.Drain)
 		return ending{leaver: leaver, drains: true}
 	case <-d.node.Failed():
 		if d.host != nil && errors.Is(d.node.Err(), cluster.ErrDiverged) {
@@ -228,9 +228,9 @@ func (d *daemon) awaitEnd(signals chan os.Signal) ending {
 			return ending{handedOver: true}
 		}
 		if err == nil {
-			d.log.Info("ending: everything is unmounted")
+			d.log.Info("shutting down: everything is unmounted")
 		} else {
-			d.log.Error("ending because a mount failed; start the daemon again", "err", err, "drain", d.o.Drain)
+			d.log.Error("shutting down because a mount failed; start the daemon again", "err", err, "drain", d.o.Drain)
 		}
 		return ending{err: err, drains: true}
 	}

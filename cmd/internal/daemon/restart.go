@@ -21,7 +21,7 @@ import (
 // execute the installed program in the same process, which the service manager does not notice.
 
 // errRestart ends a run after which the daemon starts again.
-var errRestart = errors.New("the daemon starts again")
+var errRestart = errors.New("the daemon is restarting")
 
 // restart replaces this process by the installed program. It returns only if that fails. The flags
 // that are meant for one start are turned off.
@@ -53,7 +53,7 @@ func (d *daemon) awaitOrRestart(ctx context.Context, await func(context.Context)
 	case err := <-ended:
 		return err
 	case <-d.restartRequests:
-		d.log.Info("starting again, as lockfs reload asks")
+		d.log.Info("restarting, as requested by lockfs reload")
 		cancel()
 		<-ended
 		return errRestart

@@ -46,7 +46,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	gone, why := d.earlierMounts.areUnused, d.earlierMounts.reason
 	hasFormerHolders := d.fence.HasFormerHolders()
 	if hasFormerHolders {
-		gone, why = false, "the guard has not ended all holders of fenced locks"
+		gone, why = false, "the guard has not killed all holders of fenced locks"
 	}
 	d.log.Debug("checked whether the session of the previous run can end now", "can_end", gone, "why", why)
 	config := d.hostConfig(d.node.Name(), d.node.Identity().Host, d.node)
@@ -108,7 +108,7 @@ func (d *daemon) hostConfig(name, id string, log lockd.Log) lockd.Config {
 func (d *daemon) openHistory() *history.Log {
 	l, err := history.Open(d.o.DataDir)
 	if err != nil {
-		d.log.Warn("what happens to locks is not kept for lockfs events --since", "err", err)
+		d.log.Warn("lock history is not being recorded for lockfs events --since", "err", err)
 		return nil
 	}
 	return l

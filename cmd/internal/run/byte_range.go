@@ -30,8 +30,8 @@ func (r *byteRange) register(f *pflag.FlagSet) {
 			return size.Set(text)
 		}
 	}
-	f.BoolVar(&r.isWanted, "fcntl", false, "lock bytes of the file, by default all")
-	f.Func("start", "lock the bytes from `OFFSET` on", set(&r.start))
+	f.BoolVar(&r.isWanted, "fcntl", false, "take a byte-range lock, by default on the whole file")
+	f.Func("start", "start the byte range at `OFFSET`", set(&r.start))
 	f.Func("length", "lock only `SIZE` bytes", set(&r.length))
 }
 
@@ -66,7 +66,7 @@ func (o *options) acquireRange(path string) (heldLock, error) {
 }
 
 func noBytesError(dir string) error {
-	return exit.Usagef("run", "%s is a directory, which has no bytes to lock: omit --fcntl, --start and --length", dir)
+	return exit.Usagef("run", "%s is a directory, which does not support byte-range locks: omit --fcntl, --start and --length", dir)
 }
 
 // openForRange returns a descriptor with a lock in NL, and with the access mode that fcntl(2)
@@ -120,7 +120,7 @@ func (o *options) lockRange(fd int, name string) error {
 	if _, err := WithSignalsBlocked(cancellable(&o.cancellation, func() (any, error) {
 		return nil, unix.FcntlFlock(uintptr(fd), command, &lock)
 	})); errors.Is(err, unix.EBADF) {
-		return &exit.Error{Op: "run", Path: name, What: "not open for this mode of a byte range", Code: exit.Refused, Err: err,
+		return &exit.Error{Op: "run", Path: name, What: "not open in a mode that allows this byte-range lock", Code: exit.Refused, Err: err,
 			Do: "open the file for reading for -s, and for writing otherwise"}
 	} else if err != nil {
 		return o.requestError(name, err)

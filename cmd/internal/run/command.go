@@ -11,75 +11,74 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-const runHelp = `run takes a lock on PATH, runs CMD and releases the lock when CMD ends. Its options and exit codes
-are those of flock(1). If PATH does not exist, run creates it. If PATH is a directory, run locks the
-directory itself. CMD gets these variables:
+const runHelp = `run takes a lock on PATH, runs CMD, and releases the lock when CMD exits. Its options and exit codes
+follow flock(1). PATH is created if it does not exist; if it is a directory, run locks the directory
+itself. CMD receives these environment variables:
 
-  LOCKFS_PATH    absolute path of the lock file
-  LOCKFS_MODE    granted mode
-  LOCKFS_TOKEN   fencing token of the lock
-  LOCKFS_FD      inherited descriptor of the lock (not with -o)
+  LOCKFS_PATH    the absolute path of the lock file
+  LOCKFS_MODE    the granted mode
+  LOCKFS_TOKEN   the lock's fencing token
+  LOCKFS_FD      the inherited file descriptor of the lock (not set with -o)
 
-While run waits for the lock, it prints the holders to standard error, for the first time after one
-second.
+If run has to wait for more than a second, it reports the lock's holders on standard error.
 
-With --once-per, CMD starts at most once in each PERIOD, on the host that asks first. The others
-exit with 0. The value of PATH records the start, and lockfs jobs shows the outcome. Periods follow
-the time zone of CRON_TZ, TZ or the machine. During an outage of the cluster, run keeps trying for
-five minutes, or as -n and -w say; -w also waits for a daemon that is not up yet. A command that
-fails is not repeated, unless you pass --retry-failed. Then a call that finds the job running waits
-for it, and runs CMD itself if that run fails or is interrupted. See lockfs help cron.
+With --once-per, CMD starts at most once per PERIOD, on whichever host asks first; the others exit
+with 0. The start is recorded in the value of PATH, and lockfs jobs shows the outcome. Periods use
+the time zone from CRON_TZ, TZ or the machine. During a cluster outage, run retries for five minutes
+unless you pass -n or -w; -w also waits for a daemon that is not up yet. A failed command is not
+retried unless you pass --retry-failed. With that flag, a call that finds the job running waits for
+it, and runs CMD itself if that run fails or is interrupted. See lockfs help cron.
 
-Ctrl-C and Ctrl-Z work as under flock(1). A signal to run reaches CMD once. If the caller ignores
-HUP or INT, CMD ignores them too; any other signal CMD must ignore by itself.
+Ctrl-C and Ctrl-Z work as they do under flock(1). A signal sent to run reaches CMD once. If the
+caller ignores HUP or INT, so does CMD; it must ignore any other signal itself.
 
-If the lock is lost, run ends CMD and all its descendants before the next holder starts: it sends
-the signal of --on-loss, and SIGKILL to the processes that are left after --grace. It names those
-that it may not signal. If the host has no contact with its cluster or the daemon hangs, the grace
-begins so early that it is over before the lease ends. That needs a --grace of at most a fifth of
-the daemon's --session-ttl. After lockfs revoke or the end of --ttl, the next holder waits for the
-grace. If run itself is killed, CMD and its descendants are killed at once. If CMD dies of a signal,
-the descendants that are left are ended as after a loss, and then the lock is released. If CMD exits
-by itself or by SIGPIPE, or with --on-loss ignore, they are left alone, unless --end-children is
-given.
+If the lock is lost, run terminates CMD and all its descendants before the next holder starts. It
+sends the --on-loss signal, then SIGKILL to any process still alive after --grace, and reports those
+that it has no permission to signal. If the host is cut off from its cluster or the daemon hangs,
+the grace period starts early enough to finish before the lease expires, provided that --grace is at
+most a fifth of the daemon's --session-ttl. After lockfs revoke, or when --ttl expires, the next
+holder waits for the grace period. If run itself is killed, CMD and its descendants are killed
+immediately. If CMD dies from a signal, its remaining descendants are terminated in the same way as
+after a lost lock, and then the lock is released. If CMD exits normally or from SIGPIPE, or with
+--on-loss ignore, they are left running unless you pass --end-children.
 
-With --max-outage, CMD keeps running through a network cut, a lost majority, or a crash or restart
-of the daemon, for about DURATION. The lock is kept for it meanwhile, so other hosts wait that much
-longer if this host dies. The option implies -o and --end-children, and needs write permission.
+With --max-outage, CMD keeps running for about DURATION through a network partition, a loss of
+quorum, or a daemon crash or restart. The lock stays reserved, so other hosts wait that much longer
+if this host dies. This option implies -o and --end-children, and requires write permission.
 
-With --on-blocking, CMD may release its lock when it gets the signal. A deadlock of CMD with others
-is therefore broken only after the daemon's --deadlock-wait.
+With --on-blocking, CMD may release its lock in response to the signal, so a deadlock that involves
+CMD is broken only after the daemon's --deadlock-wait.
 
-With --slots N, at most N commands run under DIR at a time, on all hosts together. Each holds EX on
-one of the files DIR/1 … DIR/N, its slot; LOCKFS_SLOT is the number. run creates DIR and the files
-as needed, the files with the permissions of DIR, and leaves other names in DIR alone. Commands that
-wait are queued on DIR/.queue, which lockfs why shows. Hosts take turns, each in its own order. A
-waiting command that is stopped (SIGSTOP) for some seconds is overtaken. The attribute
-user.lockfs.slots of DIR stores N. Only the owner of DIR and root can change it; --slots with
-another N is an error. The search for deadlocks ignores a wait for a slot, because any free slot
-ends it: limit the wait with -w.
+With --slots N, DIR is a semaphore: at most N commands run under it at a time across all hosts. Each
+holds EX on one slot, a file from DIR/1 to DIR/N, whose number is in LOCKFS_SLOT. run creates DIR
+and the files as needed, gives the files DIR's permissions, and leaves other names in DIR alone.
+Waiting commands queue on DIR/.queue, which you can inspect with lockfs why. Hosts take turns, and
+each serves its own commands in order. A waiting command that is stopped (SIGSTOP) for a few seconds
+is overtaken. N is stored in DIR's user.lockfs.slots attribute, which only root and DIR's owner can
+change; passing a different N is an error. Deadlock detection ignores waits for a slot, because any
+free slot satisfies them, so set a timeout with -w.
 
-With --reentrant, run joins a lock on PATH that it has inherited or that an enclosing run holds, if
-that lock's mode covers the requested one. CMD gets the token and mode of that lock and is ended if
-it is lost. The lock stays held after CMD, and --ttl and request flags do not change it. Commands
-that have joined one lock do not exclude each other.
+With --reentrant, run shares a lock on PATH that it inherited or that an enclosing run holds, if
+that lock's mode covers the requested one. CMD gets that lock's token and mode, and is terminated if
+the lock is lost. The lock remains held after CMD exits, and --ttl and request flags do not affect
+it. Commands that share a lock in this way do not exclude each other.
 
-With --persistent the lock stays when CMD ends, whatever its exit code, and also if the host fails.
-It is then an orphan lock. --adopt takes over an orphan lock of the same mode, on any host and
-without waiting, and releases it when CMD ends, unless --persistent is given too. If CMD cannot be
-started, or HUP INT QUIT or TERM ends run before that, both leave things as they were. lockfs revoke
-also ends an orphan lock.
+With --persistent, the lock remains as an orphan lock after CMD exits, whatever its exit code, and
+even if the host fails. --adopt takes over an orphan lock of the same mode, from any host and
+without waiting, and releases it when CMD exits unless you also pass --persistent. If CMD cannot be
+started, or run is terminated first by HUP, INT, QUIT or TERM, both options leave the lock as it
+was. You can also remove an orphan lock with lockfs revoke.
 
-With --slots and --persistent the slot stays with this host, for example through a reboot. A host
-has one such slot under DIR: if it asks again, it gets that one at once, or as soon as no other
-process has it. With --slots, --adopt takes only the slot of this host. lockfs leave frees the slots
-of the host that it removes.
+With both --slots and --persistent, the slot stays with this host, for example across a reboot. A
+host has at most one such slot in DIR: if it asks again, it gets the same slot as soon as no other
+process holds it. With --slots, --adopt takes only this host's slot. lockfs leave frees the slots of
+the host that it removes.
 
-With --fcntl, --start or --length, run takes a byte-range lock of the open file instead, as
-F_OFD_SETLK does. It has no token.
+With --fcntl, --start or --length, run takes a byte-range lock on the open file instead, like
+F_OFD_SETLK. Byte-range locks have no fencing token.
 
-To lock a descriptor that the calling shell has open, give its number instead of PATH, and no CMD.
-If the descriptor already holds a lock, run converts it.`
+To lock a file descriptor that is open in the calling shell, pass its number instead of PATH and
+omit CMD. If the descriptor already holds a lock, run converts it.`
 
 // Command returns `lockfs run`.
 func Command(version string) *cobra.Command {
@@ -95,23 +94,23 @@ func newCommand() (*cobra.Command, *options) {
   lockfs run [OPTIONS] PATH -c 'SHELL COMMAND'
   lockfs run [OPTIONS] --slots N DIR [--] CMD [ARG…]
   lockfs run [OPTIONS] FD`,
-		Short: "run a command under a lock, as flock(1) does",
+		Short: "run a command under a lock, like flock(1)",
 		Long:  runHelp,
-		Example: `  lockfs run -n /locks/nightly ./nightly.sh             # as flock -n
-  lockfs run --once-per 1d /locks/backup -- backup      # in the crontab of every host
+		Example: `  lockfs run -n /locks/nightly ./nightly.sh             # like flock -n
+  lockfs run --once-per 1d /locks/backup -- backup      # in every host's crontab
   lockfs run -m pr -w 5 /locks/db/orders -- report      # shared, waits at most 5 s
-  lockfs run --on-blocking USR1 /locks/batch -- batch   # gets USR1 when another request waits
+  lockfs run --on-blocking USR1 /locks/batch -- batch   # gets USR1 when someone else is waiting
   lockfs run /locks/a -c 'echo $LOCKFS_TOKEN'
   lockfs run --slots 2 /locks/restart -- restart-me     # on every host: two at a time`,
-		Annotations: map[string]string{"exit": `  N    exit code of CMD; 128+N if signal N ended it
-  1    the lock was not granted in time, or the orphan lock has another mode (or the code of -E)
-  64   wrong usage, or DIR has another number of slots
+		Annotations: map[string]string{"exit": `  N    CMD's exit code, or 128+N if it was killed by signal N
+  1    not granted in time, or the orphan lock has a different mode (or the code set with -E)
+  64   usage error, or DIR has a different number of slots
   65   waiting would deadlock, no permission for the mode, or the format level is too low
   66   PATH cannot be opened, or has no orphan lock to adopt
   69   CMD cannot be executed, or PATH is not in a lockfs mount
-  71   out of memory or descriptors
+  71   out of memory or file descriptors
   73   PATH cannot be created
-  74   the lock was lost and CMD was ended; with --once-per also: the cluster has no majority`},
+  74   the lock was lost and CMD was terminated, or (with --once-per) the cluster has no quorum`},
 		Args: func(cmd *cobra.Command, args []string) error {
 			// a variable that is not set does not mean the working directory
 			if len(args) == 0 || args[0] == "" {
@@ -135,29 +134,29 @@ func newCommand() (*cobra.Command, *options) {
 	f := cmd.Flags()
 	f.SetInterspersed(false)
 	f.VarP(modeFlag{o}, "mode", "m", "lock in `MODE`: nl cr cw pr pw ex (default ex)")
-	f.VarPF(fixedMode{o, queue.PR}, "shared", "s", "as -m pr").NoOptDefVal = "true"
-	f.VarPF(fixedMode{o, queue.EX}, "exclusive", "x", "as -m ex; also -e").NoOptDefVal = "true"
+	f.VarPF(fixedMode{o, queue.PR}, "shared", "s", "same as -m pr").NoOptDefVal = "true"
+	f.VarPF(fixedMode{o, queue.EX}, "exclusive", "x", "same as -m ex or -e").NoOptDefVal = "true"
 	o.byteRange.register(f)
 	addFlockSpellings(cmd, o)
-	f.Var(slotsFlag{&o.slots}, "slots", "run at most `N` commands at a time under the directory DIR")
+	f.Var(slotsFlag{&o.slots}, "slots", "run at most `N` commands at a time under DIR")
 	o.schedule.register(f)
-	f.BoolVarP(&o.unlock, "unlock", "u", false, "with FD: release its lock; with CMD: take none")
-	f.BoolVar(&o.reentrant, "reentrant", false, "join the lock if the caller holds it already")
+	f.BoolVarP(&o.unlock, "unlock", "u", false, "with FD, release its lock; with CMD, run it without a lock")
+	f.BoolVar(&o.reentrant, "reentrant", false, "share the lock if the caller already holds it")
 	o.waiting.Register(f)
 	f.BoolVarP(&o.closeInChild, "close", "o", false, "do not pass the descriptor to CMD")
-	f.BoolVarP(&o.noFork, "no-fork", "F", false, "execute CMD without a fork; no process then acts if the lock is lost")
+	f.BoolVarP(&o.noFork, "no-fork", "F", false, "execute CMD without forking; nothing stops it if the lock is lost")
 	f.FuncP("command", "c", "run `STRING` in the shell ($SHELL or /bin/sh)", func(s string) error {
 		o.setShellCommand(s)
 		return nil
 	})
-	f.DurationVar(&o.ttl, "ttl", 0, "the lock is lost after `DURATION`")
+	f.DurationVar(&o.ttl, "ttl", 0, "expire the lock after `DURATION`")
 	o.request.Register(f, false)
 	o.outage.register(f)
-	f.Var(lossFlag{o}, "on-loss", "if the lock is lost, send `SIGNAL` to CMD and its descendants; ignore: do nothing")
-	f.DurationVar(&o.grace, "grace", lease.DefaultGrace, "after --on-loss, wait `DURATION` before SIGKILL; unless given, at most a fifth of the session")
-	f.BoolVar(&o.endsChildren, "end-children", false, "when CMD exits, end its descendants before the lock is released")
-	f.Var(signalFlag{&o.onBlocking}, "on-blocking", "send `SIGNAL` to CMD when another request waits for this lock")
-	f.BoolVar(&o.verbose, "verbose", false, "print how long the lock took and which program is executed")
+	f.Var(lossFlag{o}, "on-loss", "if the lock is lost, send `SIGNAL` to CMD and its descendants; \"ignore\" does nothing")
+	f.DurationVar(&o.grace, "grace", lease.DefaultGrace, "wait `DURATION` between --on-loss and SIGKILL; the default is capped at a fifth of the session TTL")
+	f.BoolVar(&o.endsChildren, "end-children", false, "when CMD exits, terminate its descendants before releasing the lock")
+	f.Var(signalFlag{&o.onBlocking}, "on-blocking", "send `SIGNAL` to CMD when another request is waiting for this lock")
+	f.BoolVar(&o.verbose, "verbose", false, "print how long it took to get the lock, and which program is executed")
 	f.BoolVarP(&o.quiet, "quiet", "q", false, "do not print the holders while waiting")
 	_ = cmd.RegisterFlagCompletionFunc("mode", cobra.FixedCompletions(Modes, cobra.ShellCompDirectiveNoFileComp))
 	periods := []string{"1m", "5m", "15m", "30m", "1h", "6h", "12h", "1d", "1w", "month"}

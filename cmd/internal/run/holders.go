@@ -100,7 +100,7 @@ func adviseOnOrphan(m control.Mount, rel, path string, blockers []string) string
 	locks, _ := m.HeldHere(rel) // without them there is no advice
 	for _, l := range locks {
 		if l.IsOrphan() {
-			return "; " + l.HolderName() + " has left an orphan lock, which stays until lockfs run --adopt or lockfs revoke"
+			return "; " + l.HolderName() + " left an orphan lock, which remains until lockfs run --adopt or lockfs revoke"
 		}
 	}
 	return ""

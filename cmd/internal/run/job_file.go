@@ -30,7 +30,7 @@ func (o *options) openJobFile(path string) (int, error) {
 		return 0, err
 	}
 	if control.IsLockFile(file) {
-		return 0, exit.Usagef("run", "%s is a directory, which has no value to record the last start in: name a file", path)
+		return 0, exit.Usagef("run", "%s is a directory, which has no value to record the last start in: pass a file", path)
 	}
 	real, err := filepath.EvalSymlinks(file)
 	if err != nil {
@@ -38,11 +38,11 @@ func (o *options) openJobFile(path string) (int, error) {
 	}
 	var flag [1]byte
 	if _, err := unix.Getxattr(filepath.Dir(real), state.XattrEphemeral, flag[:]); err == nil && flag[0] == '1' {
-		return 0, exit.Usagef("run", "%s is in an ephemeral directory, which would forget the last start: name another file", path)
+		return 0, exit.Usagef("run", "%s is in an ephemeral directory, which would forget the last start: choose another file", path)
 	}
 	fd, err := o.openInTime(func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
 	if info, _ := ioc.InfoOf(fd); errors.Is(err, lockfile.ErrView) || err == nil && info.View == ioc.ViewDlmfs {
-		return 0, exit.Usagef("run", "--once-per needs a mount with the view lock or posix; %s is in a mount with the view dlmfs", path)
+		return 0, exit.Usagef("run", "--once-per needs a mount with the lock or posix view; %s is in a mount with the dlmfs view", path)
 	} else if err != nil {
 		return 0, fileError(file, err)
 	}

@@ -79,13 +79,13 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 	isNumber := err == nil
 	switch {
 	case o.shell != nil && len(rest) > 0:
-		return nil, exit.Usagef("run", "give either -c or CMD, not both")
+		return nil, exit.Usagef("run", "pass either -c or CMD, not both")
 	case o.closeInChild && o.noFork:
 		return nil, exit.Usagef("run", "the --no-fork and --close options are incompatible")
 	case o.noFork && o.onBlocking != 0:
-		return nil, exit.Usagef("run", "--no-fork leaves no process that could send the signal of --on-blocking: omit one of them")
+		return nil, exit.Usagef("run", "--no-fork leaves no process to send the --on-blocking signal: omit one of them")
 	case o.endsChildren && (o.noFork || o.unlock):
-		return nil, exit.Usagef("run", "--no-fork and -u leave no process that could do --end-children: omit one of them")
+		return nil, exit.Usagef("run", "--no-fork and -u leave no process to carry out --end-children: omit one of them")
 	case o.slots > 0 && (o.requestedMode() != queue.EX || o.unlock || o.request.Bits()&flagsRefusedForSlots != 0):
 		return nil, exit.Usagef("run", "a slot is always locked in EX: omit other modes, -u, --expedite, --altpr and --altcw")
 	case o.slots > 0 && o.shell == nil && len(rest) == 0:
@@ -95,7 +95,7 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 	case o.reentrant && o.shell == nil && len(rest) == 0:
 		return nil, exit.Usagef("run", "--reentrant needs PATH and CMD")
 	case o.byteRange.isWanted && !o.suitsByteRange():
-		return nil, exit.Usagef("run", "--fcntl, --start and --length go only with the options of flock(1), --on-loss, --grace and --end-children")
+		return nil, exit.Usagef("run", "--fcntl, --start and --length can be combined only with the options of flock(1), --on-loss, --grace and --end-children")
 	case o.grace < 0 || o.ttl < 0:
 		return nil, exit.Usagef("run", "--grace and --ttl must not be negative")
 	case o.shell != nil:

@@ -29,7 +29,7 @@ func pathInMount(path string) (string, error) {
 		suffix := abs[strings.LastIndexByte(abs, '@'):]
 		word, _, _ := strings.Cut(suffix[1:], ",")
 		if _, ok := queue.ParseMode(word); ok {
-			return "", exit.Usagef("run", "%s names a mode: omit %s and give -m %s", path, suffix, word)
+			return "", exit.Usagef("run", "%s names a mode: omit %s and pass -m %s", path, suffix, word)
 		}
 	}
 	return abs, nil

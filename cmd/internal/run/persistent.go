@@ -23,7 +23,7 @@ func (o *options) checkPersistence() error {
 	case o.isPersistent() && o.ttl != 0:
 		return exit.Usagef("run", "a persistent lock has no time to live: omit --ttl or --persistent")
 	case (o.isPersistent() || o.isAdoption()) && (o.reentrant || o.unlock):
-		return exit.Usagef("run", "--persistent and --adopt do not go with --reentrant and -u")
+		return exit.Usagef("run", "--persistent and --adopt cannot be combined with --reentrant or -u")
 	case o.isAdoption() && (o.waiting.Limit > 0 || o.request.Bits()&(ioc.AltPR|ioc.AltCW) != 0):
 		return exit.Usagef("run", "--adopt takes one mode and never waits: omit -w, --altpr and --altcw")
 	}
@@ -40,7 +40,7 @@ func (o *options) requestError(path string, err error) error {
 		e.What, e.Do = "there is no orphan lock to adopt", "omit --adopt to take a new lock"
 	case o.isAdoption() && isBusy(err) && o.waiting.ConflictCode == exit.Busy:
 		e.What = fmt.Sprintf("no orphan lock in %v can be adopted now", o.requestedMode())
-		e.Do = "give -m with the mode that lockfs ls shows, or try again if its host has just failed"
+		e.Do = "pass -m with the mode that lockfs ls shows, or try again if its host has just failed"
 	case o.isAdoption() && errors.Is(err, unix.EACCES):
 		e.What, e.Do = "no permission to adopt the lock", "ask the user that left it, or the owner of the file"
 	case o.isPersistent() && errors.Is(err, unix.EACCES):

@@ -80,9 +80,9 @@ func within[T any](limit time.Duration, call func() (T, error)) (none T, err err
 
 // Register adds the flags to fs.
 func (w *WaitFlags) Register(fs *pflag.FlagSet) {
-	fs.BoolVarP(&w.NoWait, "nonblock", "n", false, "fail at once instead of waiting")
+	fs.BoolVarP(&w.NoWait, "nonblock", "n", false, "fail immediately instead of waiting")
 	fs.BoolVar(&w.NoWait, "nb", false, "the same")
-	fs.VarP(waitFlag{w, fs}, "wait", "w", "fail after waiting `SECONDS` (also 0.5, 5s, 2m)")
+	fs.VarP(waitFlag{w, fs}, "wait", "w", "fail after waiting `SECONDS` (such as 0.5, 5s or 2m)")
 	fs.Var(waitFlag{w, fs}, "timeout", "the same")
 	fs.Uint8VarP(&w.ConflictCode, "conflict-exit-code", "E", exit.Busy, "exit with `CODE` if the lock is not granted in time")
 	fs.Lookup("nb").Hidden = true
@@ -114,7 +114,7 @@ func (w WaitFlags) Error(op, path string, err error) error {
 	}
 	if errors.Is(err, unix.EINVAL) {
 		e.What = "the flags do not apply to this mode, or the descriptor has no lock to convert, or has lost it"
-		e.Do = "after a loss open the file again; else see lockfs " + op + " --help"
+		e.Do = "after a lost lock, open the file again; otherwise see lockfs " + op + " --help"
 	}
 	return e
 }
@@ -137,15 +137,15 @@ var requestFlags = [...]struct {
 	usage      string
 }{
 
-	{ioc.Expedite, "expedite", false, "for NL only: grant without queueing"},
+	{ioc.Expedite, "expedite", false, "grant without queuing (NL only)"},
 	{ioc.QueCvt, "quecvt", true, "wait behind queued conversions, even if the new mode could be granted"},
 	{ioc.HeadQue, "headque", true, "wait at the head of the queue"},
-	{ioc.NoDlckWt, "nodlckwt", true, "the search for deadlocks ignores this wait"},
-	{ioc.NoDlckBlk, "nodlckblk", true, "the search for deadlocks ignores that this lock blocks others"},
-	{ioc.AltPR, "altpr", true, "take PR if the requested mode cannot be granted at once"},
-	{ioc.AltCW, "altcw", true, "take CW if the requested mode cannot be granted at once"},
-	{ioc.NoBAST, "nobast", true, "no notices of requests that wait for this lock"},
-	{ioc.Persistent, "persistent", true, "the lock stays as an orphan lock after its process"},
+	{ioc.NoDlckWt, "nodlckwt", true, "exclude this wait from deadlock detection"},
+	{ioc.NoDlckBlk, "nodlckblk", true, "make deadlock detection ignore that this lock blocks others"},
+	{ioc.AltPR, "altpr", true, "take PR if the requested mode cannot be granted immediately"},
+	{ioc.AltCW, "altcw", true, "take CW if the requested mode cannot be granted immediately"},
+	{ioc.NoBAST, "nobast", true, "do not send blocking notices for this lock"},
+	{ioc.Persistent, "persistent", true, "keep the lock as an orphan lock after its process exits"},
 	{ioc.Adopt, "adopt", false, "take over an orphan lock of this mode"},
 }
 
@@ -178,7 +178,7 @@ var Modes = []string{"nl", "cr", "cw", "pr", "pw", "ex"}
 // of the permission bits. Otherwise it returns "".
 func permissionAdvice(path string) string {
 	if dir, err := os.Stat(filepath.Dir(path)); err == nil && dir.Mode()&os.ModeSticky != 0 && control.IsLockFile(path) {
-		return "on a sticky directory itself others count as readers: at most NL, CR and PR, no persistent lock, and none at all if " +
+		return "on a sticky directory, other users count as readers: they can take at most NL, CR and PR, no persistent lock, and no lock at all if " +
 			state.XattrReaderLocks + " is 0; use a subdirectory"
 	}
 	for p := path; p != filepath.Dir(p); p = filepath.Dir(p) {

@@ -26,7 +26,7 @@ type schedule struct {
 }
 
 func (s *schedule) register(f *pflag.FlagSet) {
-	f.Func("once-per", "start CMD at most once in each `PERIOD` in the cluster: 5m, 1h, 1d, 1w, month", func(text string) (err error) {
+	f.Func("once-per", "start CMD at most once per `PERIOD` across the cluster: 5m, 1h, 1d, 1w, month", func(text string) (err error) {
 		s.period, err = period.Parse(text)
 		return err
 	})
@@ -35,7 +35,7 @@ func (s *schedule) register(f *pflag.FlagSet) {
 		return nil
 	})
 	f.BoolVar(&s.retriesFailed, "retry-failed", false, "run CMD again if this period's run failed or was interrupted")
-	f.Func("overdue-after", "the job is overdue `DURATION` after its last success (default two periods)", func(text string) (err error) {
+	f.Func("overdue-after", "report the job as overdue `DURATION` after its last success (default: two periods)", func(text string) (err error) {
 		s.overdueAfter, err = duration.Parse(text)
 		if err != nil || s.overdueAfter <= 0 || !strings.ContainsFunc(text, unicode.IsLetter) {
 			return errors.New("expected a duration with a unit, such as 36h or 4d")
@@ -55,9 +55,9 @@ func (o *options) checkSchedule(hasCommand bool) error {
 	case o.requestedMode() != queue.EX || o.request.Bits()&flagsRefusedForSlots != 0:
 		return exit.Usagef("run", "--once-per always locks in EX: omit other modes, --expedite, --altpr and --altcw")
 	case o.unlock || o.slots > 0 || o.byteRange.isWanted || o.isPersistent() || o.isAdoption() || o.reentrant:
-		return exit.Usagef("run", "--once-per does not go with -u, --slots, --fcntl, --persistent, --adopt and --reentrant")
+		return exit.Usagef("run", "--once-per cannot be combined with -u, --slots, --fcntl, --persistent, --adopt or --reentrant")
 	case s.retriesFailed && (o.noFork || o.onLoss == 0):
-		return exit.Usagef("run", "--retry-failed does not go with -F and --on-loss ignore, because a retry could overlap with the run before it")
+		return exit.Usagef("run", "--retry-failed cannot be combined with -F or --on-loss ignore, because a retry could overlap with the previous run")
 	case !hasCommand:
 		return exit.Usagef("run", "--once-per needs PATH and CMD")
 	}

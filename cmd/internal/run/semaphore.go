@@ -63,22 +63,22 @@ func (o *options) slotError(dir string, err error) error {
 	case o.isCancelled():
 		return errCancelled
 	case errors.Is(err, client.ErrNoOrphanLock):
-		return &exit.Error{Op: "run", Path: dir, What: "this host has left no slot to adopt", Code: exit.NoInput, Err: err,
+		return &exit.Error{Op: "run", Path: dir, What: "this host has no persistent slot to adopt", Code: exit.NoInput, Err: err,
 			Do: "omit --adopt to take a new one"}
 	case o.isAdoption() && isBusy(err) && o.waiting.ConflictCode == exit.Busy:
 		return &exit.Error{Op: "run", Path: dir, What: "the slot of this host is still in use, or in its lock delay", Code: exit.Busy, Err: err,
 			Do: "see lockfs why, and try again"}
 	case (o.isPersistent() || o.isAdoption()) && errors.Is(err, unix.EINVAL):
-		return &exit.Error{Op: "run", Path: dir, What: "the daemon does not know persistent slots", Code: exit.Refused, Err: err,
-			Do: "let version 0.4 or later take over with lockfs reload"}
+		return &exit.Error{Op: "run", Path: dir, What: "the daemon does not support persistent slots", Code: exit.Refused, Err: err,
+			Do: "upgrade it to version 0.4 or later with lockfs reload"}
 	case errors.As(err, &count):
 		return &exit.Error{Op: "run", Path: dir, What: count.Error(), Code: exit.Usage,
-			Do: fmt.Sprintf("give --slots %d, or ask its owner to change it: setfattr -n %s -v %d %s", count.Actual, state.XattrSlots, o.slots, dir)}
+			Do: fmt.Sprintf("pass --slots %d, or ask its owner to change it: setfattr -n %s -v %d %s", count.Actual, state.XattrSlots, o.slots, dir)}
 	case errors.Is(err, client.ErrSlotsNotSet):
 		return &exit.Error{Op: "run", Path: dir, What: "the number of slots is not set", Code: exit.Refused, Err: err,
 			Do: fmt.Sprintf("its owner or root can set it: setfattr -n %s -v %d %s", state.XattrSlots, o.slots, dir)}
 	case errors.Is(err, client.ErrView):
-		return exit.Usagef("run", "--slots needs a mount with the view lock or posix; %s is in a mount with the view dlmfs", dir)
+		return exit.Usagef("run", "--slots needs a mount with the lock or posix view; %s is in a mount with the dlmfs view", dir)
 	case errors.Is(err, context.Canceled):
 		return o.waiting.Error("run", dir, unix.ETIMEDOUT)
 	case o.isAdoption() && isFileError(err) && !errors.Is(err, unix.ENOENT):

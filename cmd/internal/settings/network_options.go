@@ -45,29 +45,29 @@ const (
 )
 
 func (n *Network) registerNetwork(f *pflag.FlagSet) {
-	f.StringVar(&n.Bind, "bind", "127.0.0.1:"+bindPort, "listen for other hosts on `ADDR:PORT`; port 0 selects a free one")
-	f.StringVar(&n.Advertise, "advertise", "", "other hosts connect to `ADDR:PORT` (default the address of --bind)")
+	f.StringVar(&n.Bind, "bind", "127.0.0.1:"+bindPort, "listen for other hosts on `ADDR:PORT`; port 0 picks a free port")
+	f.StringVar(&n.Advertise, "advertise", "", "tell other hosts to connect to `ADDR:PORT` (default: the --bind address)")
 	f.StringVar(&n.Gossip, "gossip", "",
-		"find other hosts by gossip on `ADDR:PORT`, UDP and TCP (default the address of --bind, port "+gossipPort+")")
-	f.StringSliceVar(&n.Join, "join", nil, "join the cluster of the hosts with the gossip addresses `ADDR[:PORT],...`; never create one")
-	f.StringVar(&n.ClusterID, "cluster-id", "", "belong only to the cluster with this `ID`, and never create one; lockfs status shows it")
-	f.IntVar(&n.Voters, "voters", 5, "let `N` hosts vote; odd, and the same on all hosts")
-	f.IntVar(&n.Spares, "spares", cluster.DefaultSpares, "let `N` hosts without a vote get the log from the leader, and the others from relays")
-	f.IntVar(&n.RelayFanout, "relay-fanout", cluster.DefaultRelayFanout, "pass the log on to at most `N` other hosts")
-	f.StringVar(&n.Vote, "vote", string(cluster.VoteIfNeeded), "let this host vote never, if-needed or prefer: `WISH`")
-	f.BoolVar(&n.Witness, "witness", false, "only vote and keep the log: mount nothing, and ignore mount points")
+		"discover other hosts by gossip on `ADDR:PORT`, UDP and TCP (default: the --bind address, port "+gossipPort+")")
+	f.StringSliceVar(&n.Join, "join", nil, "join the cluster at the gossip addresses `ADDR[:PORT],...`, and never create one")
+	f.StringVar(&n.ClusterID, "cluster-id", "", "join only the cluster with this `ID` (see lockfs status), and never create one")
+	f.IntVar(&n.Voters, "voters", 5, "use `N` voters; must be odd and the same on all hosts")
+	f.IntVar(&n.Spares, "spares", cluster.DefaultSpares, "let `N` nonvoters replicate the log directly from the leader; the rest use relays")
+	f.IntVar(&n.RelayFanout, "relay-fanout", cluster.DefaultRelayFanout, "relay the log to at most `N` other hosts")
+	f.StringVar(&n.Vote, "vote", string(cluster.VoteIfNeeded), "this host's `PREFERENCE` for being a voter: never, if-needed or prefer")
+	f.BoolVar(&n.Witness, "witness", false, "only vote and store the log; mount points are ignored")
 	f.BoolVar(&n.Transient, "transient", false,
-		"let the cluster remove this host when it has been gone for 10 minutes, or a new host has its name; implies --vote never")
-	f.StringVar(&n.Zone, "zone", "", "spread the votes over zones; this host is in `NAME`, as a rack or a building")
+		"let the cluster remove this host once it has been gone for 10 minutes or a new host takes its name; implies --vote never")
+	f.StringVar(&n.Zone, "zone", "", "place this host in the zone `NAME`, such as a rack or building; voters are spread across zones")
 	f.StringVar(&n.SecretFile, "secret-file", "",
-		"admit only hosts that have the secret in `FILE`, made by lockfs keygen; it replaces the next four flags")
-	f.StringVar(&n.TLS.CA, "tls-ca", "", "certificate of the cluster's CA, in `FILE`; lockfs cert makes these three files")
-	f.StringVar(&n.TLS.Cert, "tls-cert", "", "certificate of this host, in `FILE`")
-	f.StringVar(&n.TLS.Key, "tls-key", "", "private key of --tls-cert, in `FILE`")
-	f.StringVar(&n.GossipKeyFile, "gossip-key-file", "", "encrypt gossip with the key in `FILE`, made by lockfs keygen")
+		"admit only hosts that have the secret in `FILE` (see lockfs keygen); replaces the next four flags")
+	f.StringVar(&n.TLS.CA, "tls-ca", "", "read the cluster's CA certificate from `FILE`; lockfs cert creates this and the next two files")
+	f.StringVar(&n.TLS.Cert, "tls-cert", "", "read this host's certificate from `FILE`")
+	f.StringVar(&n.TLS.Key, "tls-key", "", "read the private key for --tls-cert from `FILE`")
+	f.StringVar(&n.GossipKeyFile, "gossip-key-file", "", "encrypt gossip with the key in `FILE` (see lockfs keygen)")
 	f.BoolVar(&n.Insecure, "insecure", false,
-		"admit other users and machines without a secret or certificates: anyone who can connect can then read and forge the hosts' messages")
-	f.BoolVar(&n.Reset, "reset", false, "move the old data aside and start as a new host (only on the command line)")
+		"admit other users and machines without a secret or certificates; anyone who can connect can then read and forge cluster traffic")
+	f.BoolVar(&n.Reset, "reset", false, "move the old data aside and start as a new host (command line only)")
 }
 
 // maxZone is how long the name of a zone may be. It has a place in the few hundred bytes by which
@@ -142,24 +142,24 @@ func (o *Options) completeNetwork() error {
 	switch {
 	case n.Advertise == "" && isUnspecified(n.Bind):
 		return o.settingError("bind", n.Bind,
-			"other hosts cannot connect to this address: give one that they can connect to with --advertise ADDR:PORT")
+			"other hosts cannot connect to this address: pass one that they can reach with --advertise ADDR:PORT")
 	case n.Advertise != "" && isUnspecified(n.Advertise):
-		return o.settingError("advertise", n.Advertise, "other hosts cannot connect to this address: give one that they can connect to")
+		return o.settingError("advertise", n.Advertise, "other hosts cannot connect to this address: use one that they can reach")
 	case n.Advertise != "" && strings.HasSuffix(n.Advertise, ":0"):
-		return o.settingError("advertise", n.Advertise, "give the port that other hosts connect to")
+		return o.settingError("advertise", n.Advertise, "specify the port that other hosts connect to")
 	case n.ClusterID != "" && !clusterIDPattern.MatchString(n.ClusterID):
-		return o.settingError("cluster-id", n.ClusterID, "expected the 32 characters of the line cluster in lockfs status")
+		return o.settingError("cluster-id", n.ClusterID, "expected the 32-character ID from the cluster line of lockfs status")
 	case n.Voters%2 == 0:
 		return o.settingError("voters", strconv.Itoa(n.Voters),
-			"expected an odd number: one voter more than an odd number does not survive more failures")
+			"expected an odd number: an even number of voters tolerates no more failures than one voter fewer")
 	case !slices.Contains([]cluster.VoteWish{cluster.VoteNever, cluster.VoteIfNeeded, cluster.VotePrefer}, cluster.VoteWish(n.Vote)):
 		return o.settingError("vote", n.Vote, "expected never, if-needed or prefer")
 	case n.Transient && (n.Witness || n.Vote == string(cluster.VotePrefer)):
-		return o.settingError("transient", "true", "a transient host does not vote: remove this setting, or witness and vote")
+		return o.settingError("transient", "true", "a transient host does not vote: remove this setting, or the witness and vote settings")
 	case n.Witness && n.Vote == string(cluster.VoteNever):
-		return o.settingError("vote", n.Vote, "a witness is there to vote: remove this setting or witness")
+		return o.settingError("vote", n.Vote, "a witness must vote: remove this setting or the witness setting")
 	case len(n.Zone) > maxZone || strings.ContainsFunc(n.Zone, func(r rune) bool { return !unicode.IsPrint(r) || r == ' ' }):
-		return o.settingError("zone", n.Zone, "expected a name of at most %d bytes without blanks", maxZone)
+		return o.settingError("zone", n.Zone, "expected a name of at most %d bytes without spaces", maxZone)
 	}
 	if n.Transient {
 		n.Vote = string(cluster.VoteNever)
@@ -181,7 +181,7 @@ func (o *Options) completeJoin() error {
 	for i, a := range o.Join {
 		address := withPort(a, gossipPort)
 		if addressFault(address) != "" || isUnspecified(address) || strings.HasSuffix(address, ":0") {
-			return o.settingError("join", a, "expected ADDR or ADDR:PORT, the --gossip of other hosts, separated by commas")
+			return o.settingError("join", a, "expected ADDR or ADDR:PORT, the other hosts' --gossip addresses, separated by commas")
 		}
 		o.Join[i] = address
 	}
@@ -200,12 +200,12 @@ func (o *Options) checkNetworkSecurity() error {
 		}
 	}
 	if given != 0 && given != 3 {
-		return exit.Usagef("mount", "%s is missing: --tls-ca, --tls-cert and --tls-key go together", missing)
+		return exit.Usagef("mount", "%s is missing: --tls-ca, --tls-cert and --tls-key must be used together", missing)
 	}
 	if o.Insecure || o.SecretFile != "" {
 		return nil
 	}
-	const insecure = "make a secret with lockfs keygen (--secret-file), or %s, or give --insecure if all hosts on that network are trusted"
+	const insecure = "make a secret with lockfs keygen (--secret-file), or %s, or pass --insecure if all hosts on that network are trusted"
 	switch {
 	case given == 0 && !isLoopback(o.Bind):
 		return o.settingError("bind", o.Bind,
@@ -228,7 +228,7 @@ func (o *Options) dialedHost() (string, error) {
 	}
 	a, err := net.ResolveTCPAddr("tcp", o.Bind)
 	if err != nil {
-		return "", &exit.Error{Op: "mount", Path: "--bind " + o.Bind, What: err.Error(), Do: "give an address of this host", Code: addressErrorCode(err)}
+		return "", &exit.Error{Op: "mount", Path: "--bind " + o.Bind, What: err.Error(), Do: "use an address of this host", Code: addressErrorCode(err)}
 	}
 	return a.IP.String(), nil
 }

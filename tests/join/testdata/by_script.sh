@@ -68,6 +68,6 @@ await ssh host3 lockfs ready
 ssh host3 'systemctl stop lockfs; mkdir -p /run/systemd/system'
 prints 'systemctl start lockfs' exits 69 ssh host3 lockfs hosts
 prints 'systemctl start lockfs' exits 64 ssh host3 lockfs mount /run/locks
-await prints 'failure-tolerance is 0: no other voter may fail until you start or replace host3' ssh host1 'lockfs hosts 2>&1'
+await prints 'failure-tolerance is 0: the cluster cannot survive another voter failure until you start or replace host3' ssh host1 'lockfs hosts 2>&1'
 prints 'lockfs_failure_tolerance 0' ssh host1 'grep tolerance /run/locks/.lockfs/metrics'
 prints 'failure-tolerance: 0' ssh host1 'script -qec "lockfs hosts" /dev/null'

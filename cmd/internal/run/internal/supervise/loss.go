@@ -156,11 +156,11 @@ func nameSurvivors(path string, survivors []kill.Survivor) {
 		}
 	}
 	if refused != nil {
-		output.Linef(os.Stderr, "lockfs: run %s: these processes still run, since this user may not signal them: %s; end them as root",
+		output.Linef(os.Stderr, "lockfs: run %s: these processes are still running, because this user cannot signal them: %s; kill them as root",
 			path, strings.Join(refused, ", "))
 	}
 	if slow != nil {
-		output.Linef(os.Stderr, "lockfs: run %s: these processes were killed and still wait in the kernel: %s; their last writes may yet arrive",
+		output.Linef(os.Stderr, "lockfs: run %s: these processes were killed and are still blocked in the kernel: %s; their last writes may still arrive",
 			path, strings.Join(slow, ", "))
 	}
 }
