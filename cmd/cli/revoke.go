@@ -21,34 +21,33 @@ func revokeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "revoke PATH [HOLDER] [FLAGS]",
 		Short: "take a lock away from its holder",
-		Long: `revoke takes the lock of PATH from the process that holds it, on whatever host, so that the next
-request is served. It does not end the process. The process learns that its lock is lost: lockfs run
-ends its command, and reading and writing the descriptor fails with EIO. What it has written and not
-committed is dropped, and a value that it could write becomes invalid. revoke also ends persistent
-locks, and the orphan locks that they become. For a directory it takes only the lock of the
-directory itself. The last example takes all locks below one.
+		Long: `revoke takes the lock on PATH away from its holder, on any host, so that the next request can be
+granted. It does not kill the holder, which learns that its lock is lost: lockfs run terminates its
+command, and reads and writes on the descriptor fail with EIO. Uncommitted writes are discarded, and
+the value is marked invalid if the holder could write it. revoke also removes persistent and orphan
+locks. On a directory, it revokes only the directory's own lock; the last example shows how to
+revoke every lock below it. Only root and the owner of PATH can revoke a lock.
 
-HOLDER is needed if several processes hold the lock: HOST:PID as lockfs ls shows it, or HOST for all
-of that host. Other hosts learn of a holder about 50 ms after its grant. Until then revoke on these
-hosts says that PATH is free.
+If several processes hold the lock, specify HOLDER: either HOST:PID as shown by lockfs ls, or HOST
+for all holders on that host. Other hosts learn of a holder about 50 ms after the grant; until then,
+revoke on those hosts reports that PATH is free.
 
-If the host of the holder does not answer, revoke waits for the end of its session, after which the
-host has no lock. Root and the owner of PATH may do this.
+If the holder's host is unreachable, revoke waits for its session to expire, which frees its locks.
 
 A command under lockfs run --max-outage keeps running through an outage, so revoke asks run to
-terminate it and release the lock. If run does not answer, revoke reports how long the lock is kept,
-and the command is terminated as soon as its host is back. Pass --force only if you know that the
-command is dead: it frees the lock even without an answer.`,
+terminate it and release the lock. If run does not respond, revoke reports how long the lock will be
+kept, and the command is terminated as soon as its host is back. Pass --force only if you know that
+the command is dead: it frees the lock even without a response.`,
 		Example: `  lockfs revoke /locks/db/orders
   lockfs revoke /locks/db/orders host2:4711
   find /locks/.lockfs/held/db -type f -delete`,
 		Args: argumentCount(1, 2, "PATH"),
-		Annotations: exitCodes("0   HOLDER does not hold the lock any more", "64  several processes hold the lock: name one",
-			"65  the caller may not do this", "66  PATH cannot be opened, or HOLDER does not hold its lock",
-			"69  the host of the holder does not answer, and the lock is still held or kept"),
+		Annotations: exitCodes("0   HOLDER no longer holds the lock", "64  several processes hold the lock; specify one",
+			"65  permission denied", "66  PATH cannot be opened, or HOLDER does not hold its lock",
+			"69  the holder's host is not responding, and the lock is still held or kept"),
 	}
-	all := cmd.Flags().Bool("all", false, "take the lock from all its holders")
-	force := cmd.Flags().Bool("force", false, "free a lock of run --max-outage even if its command may still be running")
+	all := cmd.Flags().Bool("all", false, "revoke the lock from all of its holders")
+	force := cmd.Flags().Bool("force", false, "free a run --max-outage lock even if its command may still be running")
 	cmd.ValidArgsFunction = completeHolders
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		r, err := findResource("revoke", args[0])
@@ -102,7 +101,7 @@ func chooseHolders(held []control.Lock, args []string, all bool) ([]control.Lock
 	}
 	switch {
 	case len(args) == 2 && all:
-		return nil, exit.Usagef("revoke", "give HOLDER or --all, not both")
+		return nil, exit.Usagef("revoke", "pass either HOLDER or --all, not both")
 	case len(args) == 2:
 		named := slices.DeleteFunc(slices.Clone(held), func(l control.Lock) bool { return args[1] != l.HolderName() && args[1] != l.Host })
 		if len(named) > 0 {
@@ -115,7 +114,7 @@ func chooseHolders(held []control.Lock, args []string, all bool) ([]control.Lock
 		return nil, e
 	case len(names) > 1 && !all:
 		return nil, &exit.Error{Op: "revoke", Path: args[0], What: fmt.Sprintf("%d processes hold it: %s", len(names), list),
-			Do: "name one of them, or give --all", Code: exit.Usage}
+			Do: "specify one of them, or pass --all", Code: exit.Usage}
 	}
 	return held, nil
 }
@@ -197,8 +196,8 @@ func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) 
 			return &exit.Error{Op: "revoke", Path: l.Path, What: "no permission", Do: "only root and the owner of the file may do this",
 				Code: exit.Refused, Err: err}
 		case errors.Is(err, unix.EOPNOTSUPP):
-			return &exit.Error{Op: "revoke", Path: l.Path, What: l.Host + " runs an older version of lockfs, which does not know this request",
-				Do: "upgrade it, or end the process there", Code: exit.Refused, Err: err}
+			return &exit.Error{Op: "revoke", Path: l.Path, What: l.Host + " runs an older version of lockfs, which does not support this request",
+				Do: "upgrade it, or kill the process on that host", Code: exit.Refused, Err: err}
 		case !errors.Is(err, unix.EHOSTUNREACH):
 			return exit.Of("revoke", l.Path, err)
 		case time.Since(begin) > revokeLimit:
@@ -206,7 +205,7 @@ func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) 
 				Do: "see lockfs hosts", Code: exit.Unavailable, Err: err}
 		}
 		if !waits {
-			output.Linef(log, "lockfs: revoke %s: %s does not answer; waiting for the end of its session", l.Path,
+			output.Linef(log, "lockfs: revoke %s: %s does not answer; waiting for its session to expire", l.Path,
 				l.Host)
 		}
 		time.Sleep(revokeInterval)

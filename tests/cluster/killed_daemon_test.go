@@ -117,7 +117,7 @@ func TestWhyNamesADeadHostWithACachedLock(t *testing.T) {
 	d.Kill()
 	for _, restart := range []func(){func() {}, func() { d.Start() }} {
 		restart()
-		want := "the host " + harness.HostName(follower) + " has it and does not answer"
+		want := "the host " + harness.HostName(follower) + " holds it and does not answer"
 		harness.WaitUntil(t, limit, want, func() (string, bool) {
 			out := other.RunScript(t, "sync $M; $BIN why $M/job", 0).Out
 			if strings.Contains(out, "is free") {

@@ -79,7 +79,7 @@ func TestCommandBehavesAsUnderFlock(t *testing.T) {
 		{"children from before the run stay",
 			`bash -c '(read l <go; echo alive >done) & exec $BIN run $M/a -c "kill -KILL \$PPID; sleep 1000"' 2>/dev/null; echo >go; cat done`,
 			"alive"},
-		{"a grace that does not fit", `$BIN run --grace 1h $M/a true 2>&1 | grep -c 'give at most --grace .* --session-ttl 5h'`, "1"},
+		{"a grace that does not fit", `$BIN run --grace 1h $M/a true 2>&1 | grep -c 'pass at most --grace .* --session-ttl 5h'`, "1"},
 	} {
 		if got := strings.TrimSpace(sh.Run(c.script).Out); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)

@@ -19,16 +19,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-const holdHelp = `hold takes the lock on PATH and exits. The lock stays without a process, through reboots too, until
-its time is over or you release it. Everybody who waits for the lock or lists it sees your user
-name, the note and the time left. Like lockfs run, hold waits for the lock, creates PATH if it is
-missing, and locks a directory with everything below it. It needs read and write permission.
+const holdHelp = `hold takes the lock on PATH and exits. The lock stays held without a process, even across reboots,
+until it expires or you release it. Anyone who waits for the lock or lists it sees your user name,
+the note and the time left. Like lockfs run, hold waits for the lock, creates PATH if it is missing,
+and locks a directory with everything below it. It requires read and write permission.
 
-If you already have a hold on PATH from this host, hold replaces its end and its note. --release
-ends your hold from any host, and leaves the value valid. Use lockfs revoke for the hold of another
-user, and lockfs run --adopt --persistent to run a command under a hold.
+If you already have a hold on PATH from this host, hold replaces its expiry time and note. --release
+releases your hold from any host and leaves the value valid. Use lockfs revoke to remove another
+user's hold, and lockfs run --adopt --persistent to run a command under a hold.
 
-A hold never ends early. It can end late if all hosts were down in the meantime.`
+A hold never expires early, but it can expire late if all hosts were down in the meantime.`
 
 // holdJob stands for the process of a hold in listings.
 const holdJob = "hold"
@@ -48,19 +48,19 @@ func HoldCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: `hold PATH [--for DURATION | --until TIME] [--note TEXT] [FLAGS]
   lockfs hold --release PATH`,
-		Short: "hold a lock without a process, for a time and with a note",
+		Short: "hold a lock without a process, with an expiry time and a note",
 		Long:  holdHelp,
 		Example: `  lockfs hold /locks/deploy --for 4h --note 'release freeze'
   lockfs hold /locks/bench --until 18:00
   lockfs hold --release /locks/deploy`,
-		Annotations: map[string]string{"exit": `  0    PATH is held, or released
-  1    the lock was not granted in time (or the code of -E)
-  64   wrong usage
-  65   no permission, your hold has another mode, or the format level is too low
+		Annotations: map[string]string{"exit": `  0    the hold was taken or released
+  1    the lock was not granted in time (or the code set with -E)
+  64   usage error
+  65   no permission, your hold has a different mode, or the format level is too low
   66   PATH cannot be opened, or you have no hold on it to release
   69   PATH is not in a lockfs mount
   73   PATH cannot be created
-  74   the cluster has no majority`},
+  74   the cluster has no quorum`},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			others := cmd.Flags().NFlag()
 			if cmd.Flags().Changed("quiet") {
@@ -104,7 +104,7 @@ func (o *holdOptions) setLength(text string) (err error) {
 func (o *holdOptions) setUntil(text string) error {
 	until, ok := input.FutureTime(strings.TrimSpace(text), time.Now())
 	if left := time.Until(until); !ok || left <= 0 || left > ioc.MaxTime {
-		return errors.New("expected a time within the next ten years, as 18:00, 2027-01-04 or \"2027-01-04 09:00\"")
+		return errors.New("expected a time within the next ten years, such as 18:00, 2027-01-04 or \"2027-01-04 09:00\"")
 	}
 	o.until = until
 	return nil
@@ -154,7 +154,7 @@ func (o *holdOptions) run(stdout io.Writer, path string) error {
 }
 
 // errOtherMode says that the caller's hold does not have the requested mode.
-var errOtherMode = errors.New("you already hold it in another mode")
+var errOtherMode = errors.New("you already hold it in a different mode")
 
 // reclaim returns a descriptor that has the caller's hold. The error is ENOKEY if there is none. Only
 // --release takes a hold from another host, because that may belong to another job of the same user.

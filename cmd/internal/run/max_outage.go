@@ -41,9 +41,9 @@ func (o *options) checkMaxOutage(hasCommand bool) error {
 	case !hasCommand:
 		return exit.Usagef("run", "--max-outage needs PATH and CMD")
 	case o.ttl != 0 || o.isPersistent() || o.isAdoption() || o.reentrant || o.unlock || o.byteRange.isWanted:
-		return exit.Usagef("run", "--max-outage does not go with --ttl, --persistent, --adopt, --reentrant, -u and byte ranges")
+		return exit.Usagef("run", "--max-outage cannot be combined with --ttl, --persistent, --adopt, --reentrant, -u or byte ranges")
 	case o.noFork || o.onLoss == 0:
-		return exit.Usagef("run", "--max-outage does not go with -F and --on-loss ignore, because run must be able to terminate CMD")
+		return exit.Usagef("run", "--max-outage cannot be combined with -F or --on-loss ignore, because run must be able to terminate CMD")
 	case o.hasGrace && o.grace > o.outage.limit:
 		return exit.Usagef("run", "--grace counts as part of --max-outage, so it cannot be longer")
 	}

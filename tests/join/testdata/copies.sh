@@ -46,7 +46,7 @@ ssh host1 lockfs ready
 echo "- the copy of a member joins with --reset, and its original stays"
 ssh host3 systemctl stop lockfs
 copy host3 host5
-refuses 65 'that of the host host3 at' host5 'lockfs join invitation'
+refuses 65 'belongs to the host host3 at' host5 'lockfs join invitation'
 start host3
 refuses 65 'a copy of the one on the host host3' host5 'lockfs join --name host3 invitation'
 ssh host5 lockfs join --reset invitation
