@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
 )
 
 // A cancellation delays the signals that end run while it takes a persistent lock or adopts one. If
@@ -48,11 +49,7 @@ func (c *cancellation) catchSignals(isNeeded bool) {
 
 func (c *cancellation) delaySignals() {
 	c.isCatching = true
-	for _, sig := range []os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM} {
-		if !signal.Ignored(sig) {
-			signal.Notify(c.signals, sig)
-		}
-	}
+	signal.Notify(c.signals, supervise.EndingSignals...)
 }
 
 // isCancelled reports whether a signal has arrived.

@@ -2,10 +2,12 @@ package supervise
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -43,8 +45,7 @@ type Keeper struct {
 	reclaimDelay time.Duration
 	last         atomic.Pointer[lease.Reading]
 	hasLock      atomic.Bool // FD has the lock
-	isGone       atomic.Bool // a daemon has said that there is no such lock
-	isStopped    atomic.Bool // Release has returned, so FD may be closed
+	isStopped    atomic.Bool // the lock is gone or Release has given up; FD is left alone from then on
 	blocked      chan struct{}
 
 	ended  chan struct{} // closed when the lock is revoked or gone
@@ -66,8 +67,8 @@ const (
 	reaperDelay   = time.Second            // the reaper leaves a reclaim to the supervisor for this time
 )
 
-// endingSignals ask run to end.
-var endingSignals = []os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM}
+// EndingSignals ask run to end. Those that its caller ignores are not among them.
+var EndingSignals = slices.DeleteFunc([]os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM}, signal.Ignored)
 
 // Keep gives a held lock its key, and follows it until Release.
 func Keep(l KeyedLock) (*Keeper, error) {
@@ -167,7 +168,7 @@ func (k *Keeper) refresh(events int16) (pause time.Duration) {
 	t, err := k.call(ioc.CheckKey)
 	switch {
 	case errors.Is(err, unix.ENOKEY):
-		k.isGone.Store(true)
+		k.isStopped.Store(true)
 		k.end("the cluster no longer has it")
 	case err != nil:
 	case t.Status&ioc.KeyRevoked != 0 && !k.isReleasing:
@@ -191,6 +192,7 @@ func (k *Keeper) reclaim(now time.Duration) (pause time.Duration) {
 	if now-k.orphanedAt < k.reclaimDelay && !k.isReleasing {
 		return retryPause
 	}
+	k.orphanedAt = 0
 	if _, err := k.call(ioc.Reclaim); err != nil {
 		return retryPause
 	}
@@ -247,6 +249,7 @@ func callTerms(fd int, t ioc.Terms) (ioc.Terms, error) {
 // dropDescriptor closes the lock file. As long as it is open, a new daemon cannot tell that the
 // session of the old one is unused.
 func (k *Keeper) dropDescriptor() {
+	k.orphanedAt = 0 // a stopping daemon shows an orphan too, and the supervisor goes first with the next one
 	if null, err := unix.Open(os.DevNull, unix.O_RDONLY|unix.O_CLOEXEC, 0); err == nil {
 		k.isOpen = k.replaceDescriptor(null) != nil
 	}
@@ -309,7 +312,7 @@ func (k *Keeper) Release() {
 		_ = ioc.EndPersistence(k.FD)
 		k.mu.Unlock()
 		k.refresh(0)
-		return k.isGone.Load()
+		return k.isStopped.Load()
 	})
 	if !isReleased {
 		output.Linef(os.Stderr, "lockfs: run %s: the lock was not released, and is kept until its time is over; see lockfs why", k.Path)
@@ -319,28 +322,21 @@ func (k *Keeper) Release() {
 // retry calls try until it returns true. It gives up at the deadline and after a signal, even if
 // try blocks.
 func (k *Keeper) retry(try func() bool) bool {
-	signals, isDone, stop := make(chan os.Signal, 1), make(chan struct{}), make(chan struct{})
-	defer close(stop)
-	for _, sig := range endingSignals {
-		if !signal.Ignored(sig) {
-			signal.Notify(signals, sig)
-		}
-	}
-	defer signal.Stop(signals)
+	ctx, stop := signal.NotifyContext(context.Background(), EndingSignals...)
+	defer stop()
+	isDone := make(chan struct{})
 	go func() {
-		for !try() {
-			select {
-			case <-stop:
+		for ; ctx.Err() == nil; time.Sleep(retryPause) {
+			if try() {
+				close(isDone)
 				return
-			case <-time.After(retryPause):
 			}
 		}
-		close(isDone)
 	}()
 	select {
 	case <-isDone:
 		return true
-	case <-signals:
+	case <-ctx.Done():
 		k.giveUpAt = 0
 	case <-time.After(max(min(k.last.Load().Deadline, k.giveUpAt)-boottime.Now(), exitTime)):
 	}

@@ -203,7 +203,7 @@ func (s *supervisor) supervise() (isStarted bool, err error) {
 			}
 		case sig := <-signals:
 			s.interrupted = s.interrupted || sig == unix.SIGINT
-			s.isAskedToEnd = s.isAskedToEnd || slices.Contains(endingSignals, sig)
+			s.isAskedToEnd = s.isAskedToEnd || slices.Contains(EndingSignals, sig)
 			s.filter.add(bySupervisor, sig.(unix.Signal))
 			s.reaper.send(signalled, int(sig.(unix.Signal)))
 		case m, isAlive := <-s.listener.messages:
