@@ -181,22 +181,20 @@ func TestOnlyForceTakesAKeptLock(t *testing.T) {
 	other.MustRun("$BIN leave --force --mount $M " + harness.HostName(first) + " && is pool kept")
 }
 
-// TestOutageBeforeTheStartLeavesNoLock lets the leader commit the key after run has lost its daemon.
+// TestOutageBeforeTheStartLeavesNoLock lets the cluster commit the key after run has lost its lock.
+// The followers find that entry in their sockets when they continue.
 func TestOutageBeforeTheStartLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	c, first, second := startOutageCluster(t, false)
-	leader := c.Hosts[c.Leader()]
-	s := newSite(t)
-	old, other := s.shell(c.Hosts[first]), s.shell(c.Hosts[second])
-	old.MustRun(`exec 8<>$M/f; $BIN run --max-outage 1h $M/f touch ran 8<&- 2>/dev/null & job=$!
+	sh := newSite(t).shell(c.Hosts[c.Leader()])
+	sh.MustRun(`exec 8<>$M/f 9<>$M/canary; $BIN token 9; $BIN run --max-outage 1h $M/f true 8<&- 9<&- 2>/dev/null & job=$!
 		await eval 'ls $M/.lockfs/waiting/f | grep -q .'`)
-	leader.Signal(syscall.SIGSTOP)
-	old.MustRun(`exec 8<&-; await eval 'grep -qsi persistent $M/.lockfs/*/f/*'`)
-	c.Hosts[first].Kill()
-	leader.Continue()
-	c.Hosts[first].Start()
-	old.MustRun("! wait $job && test ! -e ran")
-	other.MustRun("$BIN run -q -w 60 $M/f true")
+	c.Hosts[first].Signal(syscall.SIGSTOP)
+	c.Hosts[second].Signal(syscall.SIGSTOP)
+	sh.MustRun("exec 8<&-; await eval '! $BIN token 9 >/dev/null 2>&1'; exec 9<&-") // until the session is lost
+	c.Hosts[first].Continue()
+	c.Hosts[second].Continue()
+	sh.MustRun("wait $job; await $BIN run -q -w 1 $M/canary true; $BIN run -q -w 20 $M/f true")
 }
 
 func TestFencedLockRefusesMaxOutage(t *testing.T) {
