@@ -24,7 +24,7 @@ var corrections = []correction{
 	{"has format level 3, the newest", "has format level 5, the newest", "A new cluster has the newest level"},
 	{"has format level 4, the newest", "has format level 5, the newest", "A new cluster has the newest level"},
 	{"/db/orders is awaited EX by …\n    held up by", "… waits for EX on /db/orders …\n    blocked by", "The wording of `lockfs why`"},
-	{"the value has changed: its generation does not match --if", "the value has changed: its generation does not match --if", "Many messages were reworded"},
+	{"it has another generation than --if says", "the value has changed: its generation does not match --if", "Many messages were reworded"},
 	{"It has the log of this host to its end: entry … of term …. Without a majority the", "It contains this host's entire log: entry … of term …. Without a majority, the", "Many messages were reworded"},
 	{"$ exec 9<&-; wait\n", "$ exec 9<&-; wait $!\n", ""}, // with every version that waits for the daemon too
 	// The host that is left says so after one session, in whichever step that falls.

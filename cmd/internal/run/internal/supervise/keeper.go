@@ -315,7 +315,7 @@ func (k *Keeper) Release() {
 		return k.isStopped.Load()
 	})
 	if !isReleased {
-		output.Linef(os.Stderr, "lockfs: run %s: the lock was not released, and is kept until its time is over; see lockfs why", k.Path)
+		output.Linef(os.Stderr, "lockfs: run %s: the lock was not released, and is kept until it expires; see lockfs why", k.Path)
 	}
 }
 
