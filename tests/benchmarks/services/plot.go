@@ -4,11 +4,37 @@ import (
 	"fmt"
 	"html"
 	"math"
+	"slices"
 	"strings"
 )
 
-// The plot has a line for each row of the table, with a dot for each service at the ratio of lockfs
-// to this service. The scale is logarithmic; right of 1 lockfs is better.
+// The plot has a line for each of plotLines, with a dot for each service at the ratio of lockfs to
+// this service. The scale is logarithmic; right of 1 lockfs is better.
+
+// plotLine names the first row of the table that has a workload and a number of clients.
+type plotLine struct {
+	workload string
+	clients  int
+	title    string
+}
+
+var plotLines = []plotLine{
+	{"W6", 1, "new lock, 1 client"},
+	{"W6", 64, "new locks, 64 clients"},
+	{"W8", 2, "one lock passed between 2 hosts"},
+	{"W3", 16, "one lock shared by 16 clients"},
+	{"W4", 64, "acquire and hold many locks"},
+	{"W5", 4, "first lock after the leader is killed"},
+	{"sure", 1, "linearizable read, 1 client"},
+	{"sure", 64, "linearizable reads, 64 clients"},
+	{"W1", 1, "cached lock, 1 client"},
+	{"W2", 64, "cached locks, 64 clients"},
+	{"W7", 64, "local reads, 64 clients"},
+}
+
+func (l plotLine) row() row {
+	return rows[slices.IndexFunc(rows, func(w row) bool { return w.workload == l.workload && w.clients == l.clients })]
+}
 
 const (
 	plotLeft   = 250.0
@@ -38,7 +64,7 @@ func (r *results) dots(w row) (dots []dot) {
 		return nil
 	}
 	for i, s := range r.Services {
-		if v, ok := r.figure(w, s); ok && s.Kind != ownService && us > 0 && v > 0 {
+		if v, ok := r.figure(w, s); ok && s.Kind != ownService && s.Kind != local && us > 0 && v > 0 {
 			dots = append(dots, dot{i, w.ratio(us, v)})
 		}
 	}
@@ -48,9 +74,9 @@ func (r *results) dots(w row) (dots []dot) {
 // plot returns the ratios as SVG.
 func (r *results) plot() string {
 	low, high := -1, 1 // powers of ten
-	var shown []row
-	for _, w := range rows {
-		dots := r.dots(w)
+	var shown []plotLine
+	for _, w := range plotLines {
+		dots := r.dots(w.row())
 		if len(dots) == 0 {
 			continue
 		}
@@ -67,7 +93,7 @@ func (r *results) plot() string {
 	fmt.Fprintf(b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %.0f %.0f" font-family="sans-serif" font-size="13">`+"\n",
 		plotLeft+plotWidth+plotRight, max(bottom+30, plotTop+22*float64(len(r.Services))))
 	b.WriteString(`<rect width="100%" height="100%" fill="white"/>` + "\n")
-	fmt.Fprintf(b, `<text x="%.0f" y="20">lockfs is so many times as good as (right of 1: better)</text>`+"\n", plotLeft)
+	fmt.Fprintf(b, `<text x="%.0f" y="20">Speed of lockfs relative to each service (above 1, lockfs is faster)</text>`+"\n", plotLeft)
 	for p := low; p <= high; p++ {
 		at, colour := x(math.Pow10(p)), "#dddddd"
 		if p == 0 {
@@ -79,8 +105,8 @@ func (r *results) plot() string {
 	for i, w := range shown {
 		y := plotTop + lineHeight*(float64(i)+0.5)
 		fmt.Fprintf(b, `<text x="%.0f" y="%.1f" text-anchor="end">%s</text><line x1="%.0f" y1="%.1f" x2="%.0f" y2="%.1f" stroke="#eeeeee"/>`+"\n",
-			plotLeft-10, y+4, html.EscapeString(fmt.Sprintf("%s, %d: %s", w.workload, w.clients, w.unit)), plotLeft, y, plotLeft+plotWidth, y)
-		for _, d := range r.dots(w) {
+			plotLeft-10, y+4, html.EscapeString(w.title), plotLeft, y, plotLeft+plotWidth, y)
+		for _, d := range r.dots(w.row()) {
 			fmt.Fprintf(b, `<circle cx="%.1f" cy="%.1f" r="5" fill="%s"><title>%s: %s</title></circle>`+"\n", x(d.ratio), y,
 				colours[d.service%len(colours)],
 				html.EscapeString(r.Services[d.service].Name), html.EscapeString(formatRatio(d.ratio)))
@@ -88,7 +114,7 @@ func (r *results) plot() string {
 	}
 	y := plotTop
 	for i, s := range r.Services {
-		if s.Kind == ownService {
+		if s.Kind == ownService || s.Kind == local {
 			continue
 		}
 		fmt.Fprintf(b, `<circle cx="%.0f" cy="%.1f" r="5" fill="%s"/><text x="%.0f" y="%.1f">%s</text>`+"\n", plotLeft+plotWidth+25, y,

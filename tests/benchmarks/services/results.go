@@ -116,6 +116,9 @@ func (c *cell) median() (measurement, bool) {
 
 // String returns a round as text for the log.
 func (m measurement) String() string {
+	if m.P99 == 0 && m.HandOff != nil { // the floor has only a rate
+		return fmt.Sprintf("%.0f/s", m.OpsPerSecond)
+	}
 	text := fmt.Sprintf("%.0f/s, p50 %s, p99 %s", m.OpsPerSecond, formatDuration(float64(m.P50)), formatDuration(float64(m.P99)))
 	if h := m.HandOff; h != nil {
 		text += fmt.Sprintf(", %.0f hand-offs/s of %s, longest wait %.1f fair ones, shares %.2f to %.2f", h.PerSecond,

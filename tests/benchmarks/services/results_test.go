@@ -76,10 +76,8 @@ func TestPlot(t *testing.T) {
 			circles++
 		}
 	}
-	// W1: 3 ratios; W3: 2 of hand-offs, 2 of waits, none of shares, which are 0; and 3 in the
-	// legend.
-	if circles != 3+2+2+3 {
-		t.Errorf("%d dots, want 10:\n%s", circles, plot)
+	if circles != 3+2+3 { // W1, W3 and the legend
+		t.Errorf("%d dots, want 8:\n%s", circles, plot)
 	}
 }
 
