@@ -22,9 +22,9 @@ func commitCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "commit [FLAGS] DIR NAME=VALUE…",
 		Short: "set several values in a directory atomically",
-		Long: `commit sets the values of several files in DIR atomically: whatever fails, either all of them are
-stored or none is. Missing files are created. NAME ends at the first =, and VALUE is stored exactly
-as given, with no newline added. A commit is limited to 1024 files and 4 MiB.
+		Long: `commit sets the values of several files in DIR atomically: even after a failure, either all of them
+are stored or none is. Missing files are created. NAME ends at the first =, and VALUE is stored
+exactly as given, with no newline added. A commit is limited to 1024 files and 4 MiB.
 
 commit takes an EX lock on DIR, so it waits for other processes' locks in DIR. If the caller already
 holds EX on DIR, that lock is used. To read a consistent set of values, take PR on DIR: lockfs run

@@ -25,16 +25,16 @@ func eventsCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use:   "events [-f] [-n COUNT] [-w SECONDS] [--since TIME] [PATH]",
-		Short: "print the notices for a file or a directory tree",
-		Long: `events prints new notices for PATH, one per line. For a directory it covers everything below it, and
-without PATH it covers the whole tree and the hosts. It exits after one notice, or after COUNT with
--n; with -f it keeps running. Notices about locks on other hosts arrive in log order, beginning
-shortly after events starts. Notices for files that you cannot stat are omitted.
+		Short: "print the events for a file or a directory tree",
+		Long: `events prints a one-line notice for each new event on PATH. For a directory it covers everything
+below it, and without PATH it covers the whole tree and the hosts. It exits after one notice, or
+after COUNT with -n; with -f it keeps running. Notices about locks on other hosts arrive in log
+order, beginning shortly after events starts. Notices for files that you cannot stat are omitted.
 
-The kinds are: granted blocking converted released deadlock lost value invalid created removed
-renamed jeopardy safe leader host-joined host-left overflow. "overflow n=N" means that N notices
-were dropped because they were not read in time. Without n, an unknown number were dropped because
-this host lost its session or its position in the log.
+The event types are granted, blocking, converted, released, deadlock, lost, value, invalid, created,
+removed, renamed, jeopardy, safe, leader, host-joined, host-left and overflow. "overflow n=N" means
+that N notices were dropped because they were not read in time. If the n field is missing, an
+unknown number were dropped because this host lost its session or its position in the log.
 
 With --since, events prints history instead: who acquired, converted, released and lost the locks on
 PATH, on all hosts, and who held them at TIME. Each host keeps at least its last 16 MiB of history,

@@ -20,11 +20,11 @@ func lsCommand() *cobra.Command {
 		Long: `ls lists the held locks and waiting requests at or below PATH (by default, everywhere) on all hosts,
 one per line. For each file, the holders come first, then the requests in queue order. You see only
 files that you can stat, and only root and a process's owner see its command line. If this host is
-cut off from its cluster, ls warns on standard error and lists the last known locks.
+partitioned from its cluster, ls warns on standard error and lists the last known locks.
 
-A lock in the orphan state has outlived its process; the line shows that process and how long ago it
-left the lock. The state is hold for a lock taken with lockfs hold, and kept for a lock that is
-reserved until a command under lockfs run --max-outage reconnects.
+A lock in the "orphan" state has outlived its process; the line shows that process and how long the
+lock has been an orphan. The state is "hold" for a lock taken with lockfs hold, and "kept" for a
+lock that is reserved until a command under lockfs run --max-outage reconnects.
 
 Three columns appear only when needed. FENCE shows how the holder of a fenced lock is stopped if the
 lock is lost: kill or reset. ENDS is the time until the lock expires, and NOTE is its note.`,

@@ -69,15 +69,15 @@ func newRoot(commands ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "lockfs",
 		Short: "a distributed lock manager whose API is a file system",
-		Long: `lockfs is a distributed lock manager for Linux hosts, in which locks are files. Opening a file for
+		Long: `lockfs is a distributed lock manager for Linux with a file system interface. Opening a file for
 writing locks it on every host until the file is closed. The file's contents are its value, which is
-replicated to all hosts for the next process to read.
+replicated to all hosts.
 
 With this line in every host's crontab, the job runs once a day across the cluster:
 
   0 3 * * *  lockfs run --once-per 1d /locks/backup -- /usr/local/bin/backup
 
-On a single host, the first of these commands is all the setup you need:
+On a single host, starting the daemon is all the setup you need:
 
   lockfs mount /locks &                   start the daemon
   lockfs run /locks/nightly -- ./job.sh   wait for the lock, and hold it while the job runs
@@ -88,8 +88,9 @@ On a single host, the first of these commands is all the setup you need:
 Hosts that mount the same tree form a cluster. To create one, run lockfs invite on one host and
 lockfs join on another. lockfs hosts lists the members, and lockfs leave removes one.
 
-Commands that show locks find the daemon from the path you pass or from LOCKFS_MOUNT, or else use
-the only one running. FD is the number of a file descriptor that is open in the calling shell.`,
+Commands that show locks locate the daemon through the path you pass or through LOCKFS_MOUNT.
+Failing that, they use the only daemon running. FD is the number of a file descriptor that is open
+in the calling shell.`,
 		SilenceUsage:      true,
 		SilenceErrors:     true,
 		DisableAutoGenTag: true,

@@ -20,7 +20,8 @@ func tokenCommand() *cobra.Command {
 		Long: `token prints the fencing token of the lock on a file descriptor. A file's token increases with every
 PW or EX grant, across all hosts and restarts. Send it with each request to the service you are
 protecting, which should reject any token lower than the highest it has seen. With --sequencer,
-token prints the lock's sequencer (its path, mode and token in one word) for use with lockfs check.`,
+token prints the lock's sequencer (a string containing its path, mode and token) for use with lockfs
+check.`,
 		Example: `  exec 9<>/locks/a || exit
   curl -H "Lock-Token: $(lockfs token 9)" …
   lockfs check "$(lockfs token 9 --sequencer)"`,

@@ -32,7 +32,7 @@ last writer died, the value is marked invalid and is printed with a warning.`,
 		Annotations: exitCodes("0   success", "64  usage error, or FD is not open", "65  the lock mode does not allow this, or the value is too large",
 			"69  FD is not a file in a lockfs mount", "73  no space left", "74  the lock was lost"),
 	}
-	cmd.Flags().StringVar(&set, "set", "", "replace the value; - reads it from standard input")
+	cmd.Flags().StringVar(&set, "set", "", "replace the value with `VALUE`; - reads it from standard input")
 	asJSON := jsonFlag(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		fd, _, err := control.Descriptor("value", args[0])

@@ -24,9 +24,9 @@ func whyCommand() *cobra.Command {
 		Short: "show who holds a lock and what is blocking its waiters",
 		Long: `why shows who holds the lock on PATH, which requests are waiting for it, and what blocks each one: a
 lock on PATH itself, on a directory above it or, for a directory, on a file below it. If a blocking
-process is itself waiting, why follows the chain to its end. A host that is cut off from its cluster
-cannot tell whether PATH is free. For a persistent slot, why shows the host that it belongs to, and
-tells you if that host is no longer in the cluster.`,
+process is itself waiting, why follows the chain to its end. A host that is partitioned from its
+cluster cannot tell whether PATH is free. For a persistent slot, why shows the host that it belongs
+to, and tells you if that host is no longer in the cluster.`,
 		Example: `  lockfs why /locks/db/orders`,
 		Args:    argumentCount(1, 1, "PATH"),
 		Annotations: exitCodes("0   PATH is held or requested", "1   PATH is free", "65  no permission to see the locks on PATH",

@@ -41,8 +41,9 @@ Without --join, the daemon creates a single-host cluster that others can join. U
 --insecure. Without any of these, the daemon talks only to daemons run by the same user or by root.
 A stopped host remains a member until you remove it with lockfs leave.
 
-With --witness, the daemon only votes and stores the log, as the third voter for two hosts. It needs
-no MOUNTPOINT, root privileges or FUSE, and acts as leader only until another voter can take over.
+With --witness, the daemon only votes and stores the log, providing the third vote for a two-host
+cluster. It needs no MOUNTPOINT, root privileges or FUSE, and acts as leader only until another
+voter can take over.
 
 Limits marked "cluster" apply to all hosts. A limit that you do not set keeps its current value; the
 defaults shown are for a new cluster.`,

@@ -138,9 +138,10 @@ func ReloadCommand() *cobra.Command {
 		Use:   "reload [FLAGS]",
 		Short: "switch the running daemon to the installed version without losing locks",
 		Long: `reload replaces this host's daemon with the installed version of lockfs. Open files, locks and
-waiting requests are preserved, so processes see only a pause, whose length reload prints. The new
-daemon inherits the old one's arguments and rereads its configuration file. If it cannot start, a
-setting is unusable, or there is no quorum, the old daemon keeps running and reload reports why.
+waiting requests are preserved, so processes notice only a pause, and reload prints how long it
+lasted. The new daemon inherits the old one's arguments and rereads its configuration file. If it
+cannot start, a setting is unusable, or there is no quorum, the old daemon keeps running and reload
+reports why.
 
 A daemon that is still waiting for its cluster is restarted with the new settings. In that case,
 reload returns without waiting, whereas systemctl reload blocks until the service is ready.

@@ -36,9 +36,9 @@ that is already a running member, it changes nothing.
 
 If the host has its own files or locks, or belongs to another cluster, you must pass --reset.
 
-With --witness, this host only votes and stores the log, as the third voter for two hosts, and
-mounts nothing. With --transient, it is disposable, like an autoscaled worker: it never votes, and
-the cluster removes it once it is gone.`,
+With --witness, this host provides the third vote for a two-host cluster: it votes and stores the
+log, but mounts nothing. With --transient, it is disposable, like an autoscaled worker: it never
+votes, and the cluster removes it once it is gone.`,
 		Example: "  " + pipeExample + `
   lockfs join --no-start --config /srv/lockfs.toml invitation`,
 		Annotations: map[string]string{"exit": `  0    this host is a member; with --no-start, its settings were saved
@@ -62,7 +62,7 @@ the cluster removes it once it is gone.`,
 	j, f := &joiner{}, cmd.Flags()
 	f.SortFlags = false
 	address := f.String("address", "", "the `IP` address at which other hosts reach this one (default: the one it uses to reach them)")
-	f.StringVar(&j.name, "name", "", "use `NAME` as the host name (default: the machine's name)")
+	f.StringVar(&j.name, "name", "", "use `NAME` as this host's name (default: the hostname)")
 	f.BoolVar(&j.witness, "witness", false, "join as a witness, which votes but has no mount")
 	f.BoolVar(&j.transient, "transient", false, "join as a transient host, which the cluster removes once it is gone")
 	f.BoolVar(&j.reset, "reset", false, "abandon this host's own tree or cluster; the old data is kept in the data directory as old-TIME")

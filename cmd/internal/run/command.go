@@ -22,25 +22,27 @@ itself. CMD receives these environment variables:
 
 If run has to wait for more than a second, it reports the lock's holders on standard error.
 
-With --once-per, CMD starts at most once per PERIOD, on whichever host asks first; the others exit
-with 0. The start is recorded in the value of PATH, and lockfs jobs shows the outcome. Periods use
-the time zone from CRON_TZ, TZ or the machine. During a cluster outage, run retries for five minutes
-unless you pass -n or -w; -w also waits for a daemon that is not up yet. A failed command is not
-retried unless you pass --retry-failed. With that flag, a call that finds the job running waits for
-it, and runs CMD itself if that run fails or is interrupted. See lockfs help cron.
+With --once-per, CMD starts at most once per PERIOD, on whichever host gets the lock first; the
+others exit with code 0. The start is recorded in the value of PATH, and lockfs jobs shows the
+outcome. Periods use the time zone from CRON_TZ, TZ or the machine. During a cluster outage, run
+retries for five minutes unless you pass -n or -w; -w also waits for a daemon that is not up yet. A
+failed command is not retried unless you pass --retry-failed. With that flag, a call that finds the
+job running waits for it, and runs CMD itself if that run fails or is interrupted. See lockfs help
+cron.
 
 Ctrl-C and Ctrl-Z work as they do under flock(1). A signal sent to run reaches CMD once. If the
-caller ignores HUP or INT, so does CMD; it must ignore any other signal itself.
+caller ignores HUP or INT, so does CMD; other ignored signals are not inherited.
 
 If the lock is lost, run terminates CMD and all its descendants before the next holder starts. It
 sends the --on-loss signal, then SIGKILL to any process still alive after --grace, and reports those
-that it has no permission to signal. If the host is cut off from its cluster or the daemon hangs,
-the grace period starts early enough to finish before the lease expires, provided that --grace is at
-most a fifth of the daemon's --session-ttl. After lockfs revoke, or when --ttl expires, the next
-holder waits for the grace period. If run itself is killed, CMD and its descendants are killed
-immediately. If CMD dies from a signal, its remaining descendants are terminated in the same way as
-after a lost lock, and then the lock is released. If CMD exits normally or from SIGPIPE, or with
---on-loss ignore, they are left running unless you pass --end-children.
+that it has no permission to signal. If the host is partitioned from its cluster or the daemon
+hangs, the grace period starts early enough to finish before the lease expires, provided that
+--grace is at most a fifth of the daemon's --session-ttl. After lockfs revoke, or when --ttl
+expires, the next holder waits for the grace period. If run itself is killed, CMD and its
+descendants are killed immediately. If CMD dies from a signal, its remaining descendants are
+terminated in the same way as after a lost lock, and then the lock is released. If CMD exits
+normally or from SIGPIPE, or with --on-loss ignore, they are left running unless you pass
+--end-children.
 
 With --max-outage, CMD keeps running for about DURATION through a network partition, a loss of
 quorum, or a daemon crash or restart. The lock stays reserved, so other hosts wait that much longer
@@ -53,15 +55,15 @@ With --slots N, DIR is a semaphore: at most N commands run under it at a time ac
 holds EX on one slot, a file from DIR/1 to DIR/N, whose number is in LOCKFS_SLOT. run creates DIR
 and the files as needed, gives the files DIR's permissions, and leaves other names in DIR alone.
 Waiting commands queue on DIR/.queue, which you can inspect with lockfs why. Hosts take turns, and
-each serves its own commands in order. A waiting command that is stopped (SIGSTOP) for a few seconds
-is overtaken. N is stored in DIR's user.lockfs.slots attribute, which only root and DIR's owner can
-change; passing a different N is an error. Deadlock detection ignores waits for a slot, because any
-free slot satisfies them, so set a timeout with -w.
+each serves its own commands in order. If a waiting command is stopped (SIGSTOP) for a few seconds,
+later ones can overtake it. N is stored in DIR's user.lockfs.slots attribute, which only root and
+DIR's owner can change; passing a different N is an error. Deadlock detection ignores waits for a
+slot, because any free slot satisfies them, so set a timeout with -w.
 
 With --reentrant, run shares a lock on PATH that it inherited or that an enclosing run holds, if
-that lock's mode covers the requested one. CMD gets that lock's token and mode, and is terminated if
-the lock is lost. The lock remains held after CMD exits, and --ttl and request flags do not affect
-it. Commands that share a lock in this way do not exclude each other.
+that lock's mode is at least as strong as the requested one. CMD gets that lock's token and mode,
+and is terminated if the lock is lost. The lock remains held after CMD exits, and --ttl and request
+flags do not affect it. Commands that share a lock in this way do not exclude each other.
 
 With --persistent, the lock remains as an orphan lock after CMD exits, whatever its exit code, and
 even if the host fails. --adopt takes over an orphan lock of the same mode, from any host and
@@ -70,9 +72,9 @@ started, or run is terminated first by HUP, INT, QUIT or TERM, both options leav
 was. You can also remove an orphan lock with lockfs revoke.
 
 With both --slots and --persistent, the slot stays with this host, for example across a reboot. A
-host has at most one such slot in DIR: if it asks again, it gets the same slot as soon as no other
-process holds it. With --slots, --adopt takes only this host's slot. lockfs leave frees the slots of
-the host that it removes.
+host has at most one such slot in DIR: if it requests another, it gets the same slot as soon as no
+other process holds it. With --slots, --adopt takes only this host's slot. lockfs leave frees the
+slots of the host that it removes.
 
 With --fcntl, --start or --length, run takes a byte-range lock on the open file instead, like
 F_OFD_SETLK. Byte-range locks have no fencing token.

@@ -141,7 +141,7 @@ var requestFlags = [...]struct {
 	{ioc.QueCvt, "quecvt", true, "wait behind queued conversions, even if the new mode could be granted"},
 	{ioc.HeadQue, "headque", true, "wait at the head of the queue"},
 	{ioc.NoDlckWt, "nodlckwt", true, "exclude this wait from deadlock detection"},
-	{ioc.NoDlckBlk, "nodlckblk", true, "make deadlock detection ignore that this lock blocks others"},
+	{ioc.NoDlckBlk, "nodlckblk", true, "do not count this lock as a blocker in deadlock detection"},
 	{ioc.AltPR, "altpr", true, "take PR if the requested mode cannot be granted immediately"},
 	{ioc.AltCW, "altcw", true, "take CW if the requested mode cannot be granted immediately"},
 	{ioc.NoBAST, "nobast", true, "do not send blocking notices for this lock"},
