@@ -50,7 +50,7 @@ ends() { # NAME [SECONDS]: prints the output of the command until it ends
 		*) output+=$line$'\n' ;;
 		esac
 	done
-	[ -n "$code" ] || fail "the command in shell $1 did not end: $output"
+	[ -n "$code" ] || fail "the command in shell $1 did not finish: $output"
 	while [[ $output == *$'\n' ]]; do output=${output%$'\n'}; done
 	[ -z "$output" ] || printf '%s\n' "$output"
 }
@@ -66,10 +66,10 @@ C() { starts C "$1" && ends C; }
 D() { starts D "$1" && ends D; }
 waits() { # NAME
 	local line
-	if IFS= read -r -t 0.5 -u "${shell_out[$1]}" line; then fail "$1 should wait, but prints: $line"; fi
-	note "($1 waits)"
+	if IFS= read -r -t 0.5 -u "${shell_out[$1]}" line; then fail "$1 should be blocked, but printed: $line"; fi
+	note "($1 is blocked)"
 }
-goes_on() { note "($1 goes on)" && ends "$@"; }
+goes_on() { note "($1 continues)" && ends "$@"; }
 
 shows() { [[ $output == *"$1"* ]] || fail "the output should contain '$1'"; }
 shows_not() { [[ $output != *"$1"* ]] || fail "the output should not contain '$1'"; }
@@ -77,32 +77,32 @@ status() { [ "$code" = "$1" ] || fail "exit code $code instead of $1"; }
 
 began=$SECONDS
 title "Build lockfs and start three hosts: a creates the cluster, b and c join it"
-lockfs_up 3 || fail "no mounts"
+lockfs_up 3 || fail "the hosts did not start"
 for host in a b c; do note "lockfs mount ${lockfs_args[$host]} --data-dir …/$host/data …/$host/locks"; done
 for host in a b c; do new_shell ${host^} $host; done
 A 'until [ "$(cat .lockfs/hosts/* | grep -cE "^role=(leader|voter)")" = 3 ]; do sleep 0.1; done; grep role= .lockfs/hosts/*'
 A 'mkdir db; touch db/orders; cd db; ls -l' && shows orders
-note "A host shows a change of another host a moment later, or at once after it takes a lock on the file."
+note "Other hosts see a change a moment later, or immediately if they lock the file first."
 for shell in B C; do $shell 'until cd db 2>/dev/null; do :; done; until flock orders true 2>/dev/null; do :; done; ls -l' && shows orders; done
 
-title "Mutual exclusion between hosts, with the real flock(1)"
+title "Mutual exclusion across hosts, using the standard flock(1)"
 A 'exec 9<orders; flock 9' && status 0
 B 'flock -n orders true; echo "flock exits $?"' && shows "flock exits 1"
 starts B 'flock orders echo "B has the lock"'
 waits B
 A 'exec 9<&-'
 goes_on B && shows "B has the lock"
-note "The same with open and close only: O_RDWR takes EX. The token grows with every grant, on all hosts."
+note "Opening the file works too: O_RDWR takes an exclusive (EX) lock. Each grant, on any host, gets a higher fencing token."
 A 'exec 9<>orders; lockfs token 9' && one=$output
 starts B 'exec 9<>orders; lockfs token 9'
 waits B
 C 'cd ../.lockfs; until ls waiting/db/orders/*@b:* held/db/orders/*@a:* >/dev/null 2>&1; do :; done; ls held/db/orders waiting/db/orders; cd ../db' && shows "EX@a" && shows "001.EX@b"
 A 'exec 9>&-'
 goes_on B
-[ "$output" -gt "$one" ] || fail "the token did not grow"
+[ "$output" -gt "$one" ] || fail "the token did not increase"
 B 'exec 9>&-'
 
-title "The six modes: A holds the mode of the row, B on another host tries that of the column"
+title "The six lock modes: A holds one mode (row) while B, on another host, requests another (column)"
 expected='NL CR CW PR PW EX
 NL: yes yes yes yes yes yes
 CR: yes yes yes yes yes -
@@ -115,7 +115,7 @@ for held in nl cr cw pr pw ex; do
 	row=
 	A "exec 9<orders@$held" >/dev/null
 	for wanted in nl cr cw pr pw ex; do
-		for _ in 1 2 3; do # a lock is also busy if a host with a slow disk returns its cached lock too late
+		for _ in 1 2 3; do # retry, because a host with a slow disk may release its cached lock too late
 			B "lockfs run -n -m $wanted orders true" >/dev/null
 			[ "$code" = 1 ] || break
 		done
@@ -124,25 +124,25 @@ for held in nl cr cw pr pw ex; do
 	table+=$'\n'${held^^}:$row
 	A 'exec 9<&-' >/dev/null
 done
-note 'exec 9<orders@MODE in A; lockfs run -n -m MODE orders true in B'
+note 'A runs "exec 9<orders@MODE", and B runs "lockfs run -n -m MODE orders true".'
 while read -r first rest; do
 	[ "$first" = NL ] && rest="NL $rest" first=
 	printf '   %-5s' "$first"
 	printf '%-5s' $rest
 	echo
 done <<<"$table"
-[ "$table" = "$expected" ] || fail "the compatibility table differs"
+[ "$table" = "$expected" ] || fail "the compatibility table is wrong"
 
-title "A value in the lock: written on one host, read on another; cat takes no lock and never waits"
+title "Values: write a lock file on one host and read it on another"
 A 'echo v41 > orders'
 B 'flock -s orders cat orders' && shows v41
 A 'exec 9<>orders'
-note "A holds EX; B can read the value nevertheless."
+note "A holds EX, but B can still read the value, because cat takes no lock and never waits."
 B 'cat orders' && shows v41
 A 'lockfs value 9 --set v42; exec 9>&-'
 C 'flock -s orders cat orders; echo; getfattr --only-values -n user.lockfs.generation orders; echo' && shows v42
 
-title "Conversion: A keeps its lock and changes the mode"
+title "Conversion: A changes the mode of its lock without releasing it"
 A 'exec 9<>orders'
 B 'flock -n -s orders true; echo "flock exits $?"' && shows "flock exits 1"
 A 'lockfs convert 9 pr' && status 0
@@ -151,13 +151,13 @@ A 'lockfs convert 9 ex -n; echo "convert exits $?"' && shows "convert exits 1"
 B 'exec 8<&-'
 A 'lockfs convert 9 ex -w 60; echo "convert exits $?"' && shows "convert exits 0"
 
-title "A blocking AST: A gets a notice that a request of another host waits, and releases the lock"
+title "Blocking notices: A learns that another host is waiting, and releases its lock"
 starts B 'lockfs run -q -m pr orders -- echo "B reads"'
 A 'lockfs notices 9 -w 30' && shows "blocking mode=EX wanted=PR" && shows "path=/db/orders"
 A 'exec 9>&-'
 goes_on B && shows "B reads"
 
-title "A killed holder: its lock is released at once, and the value is marked invalid, because a write may be incomplete"
+title "Kill a holder: its lock is released immediately, and the value is marked invalid in case a write was incomplete"
 new_shell D a
 D 'cd db; exec 9<>orders; echo "my pid is $$"'
 starts B 'exec 9<>orders; getfattr --only-values -n user.lockfs.valid orders; echo'
@@ -166,7 +166,7 @@ A "kill -9 ${output##* }" && { wait "${shell_pid[D]}"; } 2>/dev/null
 goes_on B && shows 0
 B 'lockfs value 9 --set v43; exec 9>&-; getfattr --only-values -n user.lockfs.valid orders; echo' && shows 1
 
-title "The leader is killed: no lock and no waiting request is lost"
+title "Kill the leader: the other hosts keep their locks and waiting requests"
 A 'until grep -l role=leader ../.lockfs/hosts/*; do :; done'
 leader=${output##*/} others=()
 for host in a b c; do [ $host = $leader ] || others+=(${host^}); done
@@ -175,38 +175,38 @@ $X 'exec 9<>orders; lockfs value 9 --set v44'
 starts $Y 'flock orders cat orders'
 waits $Y
 end_shell ${leader^}
-note "kill -9 of the daemon of $leader"
+note "Killing the daemon on host $leader with SIGKILL."
 lockfs_kill $leader
 $X "until l=\$(grep -l role=leader ../.lockfs/hosts/*) && [ \${l##*/} != $leader ]; do sleep 0.05; done; grep role= ../.lockfs/hosts/*"
 $X 'lockfs value 9 --set v45; exec 9>&-; echo "$? after the commit through the new leader"' && shows "0 after"
 goes_on $Y && shows v45
-note "start $leader again"
-lockfs_start $leader || fail "the daemon does not start"
+note "Restarting the daemon on host $leader."
+lockfs_start $leader || fail "the daemon did not start"
 new_shell ${leader^} $leader
 ${leader^} 'cd db; flock -s orders cat orders' && shows v45
 
-title "A host that holds a lock is killed: the lock is released when the session of the host ends"
+title "Kill a host that holds a lock: the lock is released when the host's session expires"
 $X 'exec 9<>orders; lockfs value 9 --set v46; lockfs token 9' && one=$output
 starts $Y 'exec 9<>orders; lockfs token 9'
 waits $Y
 host=${X,}
-note "kill -9 of the daemon of $host"
+note "Killing the daemon on host $host with SIGKILL."
 lockfs_kill $host
 killed=$EPOCHREALTIME
 goes_on $Y
-[ "$output" -gt "$one" ] || fail "the token did not grow"
-note "after $(((${EPOCHREALTIME/./} - ${killed/./}) / 1000)) ms, with --session-ttl 8s"
+[ "$output" -gt "$one" ] || fail "the token did not increase"
+note "Failover took $(((${EPOCHREALTIME/./} - ${killed/./}) / 1000)) ms with --session-ttl 8s."
 $Y 'cat <&9; echo; getfattr --only-values -n user.lockfs.valid orders; echo; exec 9>&-' && shows v46 && shows 0
 $X 'lockfs token 9' && shows_not "$one"
 end_shell $X
-lockfs_start $host || fail "the daemon does not start"
+lockfs_start $host || fail "the daemon did not start"
 new_shell $X $host
 $X 'cd db; echo v47 > orders; flock -s orders cat orders' && shows v47
 
-title "Shutdown: SIGTERM drains and unmounts"
+title "Shut down: on SIGTERM, each daemon waits for its locks to be released, then unmounts"
 for name in A B C; do end_shell $name; done
 dir=$lockfs_dir
-lockfs_down || fail "a daemon did not end cleanly"
+lockfs_down || fail "a daemon did not exit cleanly"
 [ ! -e "$dir" ] || fail "$dir still exists"
 ! grep -q " $dir" /proc/mounts || fail "a mount still exists"
-printf '\nAll steps passed in %d s. All temporary files are removed.\n' $((SECONDS - began))
+printf '\nAll steps passed in %d s. All temporary files have been removed.\n' $((SECONDS - began))

@@ -12,10 +12,10 @@ vendor: The lockfs authors
 homepage: https://github.com/lockfs/lockfs
 license: MIT
 description: |-
-  libdlm for the locks of a lockfs mount
-  Programs that are linked against the library of Linux's kernel DLM use lockfs
-  when they run with LD_LIBRARY_PATH=/usr/lib/lockfs. Other programs keep the
-  library of the kernel DLM.
+  libdlm replacement that uses lockfs
+  Programs linked against libdlm, the library for the Linux kernel's
+  distributed lock manager, use lockfs instead when run with
+  LD_LIBRARY_PATH=/usr/lib/lockfs. Other programs are not affected.
 suggests: [lockfs] # a container needs only the mount
 contents:
   - {type: tree, src: usr, dst: /usr}

@@ -12,10 +12,11 @@ vendor: The lockfs authors
 homepage: https://github.com/lockfs/lockfs
 license: MIT
 description: |-
-  distributed lock manager that is a file system
-  All hosts of a cluster mount the same tree. A process that opens a file for
-  writing has it locked until it closes it, on every host. So whatever can open
-  a file can lock: the shell, flock(1), Python, git.
+  distributed lock manager with a file system interface
+  Every host in a cluster mounts the same replicated tree of files. Opening a
+  file for writing locks it across the cluster, and closing it releases the
+  lock. Shell scripts, flock(1), Python and git can therefore take locks
+  without a client library.
 recommends: [fuse3] # ordinary users mount with it; root does not need it
 contents:
   - {type: tree, src: usr, dst: /usr}

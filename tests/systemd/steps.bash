@@ -394,10 +394,10 @@ test_no_majority() {
 	kill -STOP $(cat "$dir"/peers/*.pid)
 	await prints 'not ready: ' show lockfs StatusText
 	prints 'majority' on lockfs reload
-	prints 'the version before goes on' install_version present
+	prints 'the previous version is still running' install_version present
 	reboot_machine
 	has lockfs ActiveState activating
-	prints 'still waits for its cluster' install_version present
+	prints 'still waiting for its cluster' install_version present
 	has job ActiveState inactive
 	kill -CONT $(cat "$dir"/peers/*.pid)
 	await has job ActiveState active

@@ -22,7 +22,7 @@ fi
 if [ -d /run/systemd/system ] && systemctl --quiet is-active lockfs.service; then # a witness has no mount
 	reload='systemctl reload lockfs'
 elif [ -d /run/systemd/system ] && [ "$(systemctl is-active lockfs.service)" = activating ]; then
-	echo 'lockfs: the version before still waits for its cluster. Run "systemctl restart lockfs", or reload it when it is ready.' >&2
+	echo 'lockfs: the previous version is still waiting for its cluster. Run "systemctl restart lockfs", or reload it once it is ready.' >&2
 	exit 0
 elif grep -q ' fuse\.lockfs ' /proc/self/mounts 2>/dev/null; then
 	reload='lockfs reload --config /etc/lockfs/lockfs.toml'
@@ -30,7 +30,7 @@ else
 	exit 0 # no daemon serves here
 fi
 if [ -x /usr/sbin/policy-rc.d ] && { /usr/sbin/policy-rc.d lockfs.service reload; [ $? = 101 ]; }; then
-	echo "lockfs: the version before goes on: policy-rc.d forbids a reload. Run \"$reload\" when it suits." >&2
+	echo "lockfs: the previous version is still running, because policy-rc.d forbids a reload. Run \"$reload\" when convenient." >&2
 	exit 0
 fi
 began=$(date +%s)
@@ -39,7 +39,8 @@ if [ "${reload%% *}" = systemctl ] && journalctl --sync; then
 	journalctl --unit lockfs --since "@$began" --output cat | grep '^lockfs: reload' >&2 || true
 fi
 cat >&2 <<END
-lockfs: the version before goes on: "$reload" failed, for the reason above.
-Correct that and run it again, with the daemon's --data-dir or --config. Or stop the daemon, which ends its locks, and start it.
+lockfs: the previous version is still running, because "$reload" failed with the error above.
+Fix the problem and run the command again, passing the daemon's --data-dir or --config if needed.
+Alternatively, restart the daemon, which releases its locks.
 END
 exit 0

@@ -18,6 +18,6 @@ fi
 code=0
 flock --nonblock --conflict-exit-code 75 "$data/lock" rm -rf "$@" || code=$?
 if [ $code = 75 ]; then
-	echo "lockfs: $data is not removed: a daemon uses it. Unmount its mount points to end it, and purge again." >&2
+	echo "lockfs: $data was not removed, because a daemon is using it. Stop the daemon by unmounting its mount points, then purge again." >&2
 fi
 exit $code
