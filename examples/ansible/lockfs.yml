@@ -42,7 +42,7 @@
         no_block: true
       register: service
 
-    # systemctl reload would block while the daemon waits for its cluster.
+    # systemctl reload would block while the daemon waits for its cluster, and then have no effect.
     - name: Reload a daemon that was running with other settings
       ansible.builtin.command: lockfs reload
       when: (secret is changed or settings is changed) and service.status.MainPID != "0"

@@ -65,7 +65,7 @@ type daemon struct {
 	hostList   hostListCache
 
 	leaveRequests   chan *leaveRequest
-	restartRequests chan struct{} // received from while the daemon waits for its cluster
+	restartRequests chan (<-chan struct{}) // received from while the daemon waits for its cluster
 	earlierMounts   earlierMounts
 	recordedMounts  []mountuse.Mount // mounts of this run, as recorded for the next one
 	// returns when this host's certificate expires; nil without TLS
@@ -86,7 +86,7 @@ const monitorSlack = time.Millisecond
 func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	closeInheritedFiles()
 	d := &daemon{o: o, launcher: launcher, log: newLogger(o, logTo), out: out, leaveRequests: make(chan *leaveRequest), giver: takeover.NewGiver()}
-	d.restartRequests = make(chan struct{})
+	d.restartRequests = make(chan (<-chan struct{}))
 	d.metrics = metrics.NewRegistry(d.metricsSources)
 	slog.SetDefault(d.log)
 	for _, name := range o.UnknownVariables {

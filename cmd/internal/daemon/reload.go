@@ -43,8 +43,11 @@ func (d *daemon) reload(c *socket.Conn) {
 	}
 	// an error comes with the answer, too
 	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout))
-	if a := d.reloadWhileWaiting(); a != nil {
-		if c.Send(a) == nil && a.Restarts {
+	answered := make(chan struct{})
+	if a := d.reloadWhileWaiting(answered); a != nil {
+		err := c.Send(a)
+		close(answered)
+		if err == nil && a.Restarts {
 			_ = c.Receive(&struct{}{}) // nothing comes, so the connection stays open
 		}
 		return
@@ -144,7 +147,7 @@ cannot start, a setting is unusable, or there is no quorum, the old daemon keeps
 reports why.
 
 A daemon that is still waiting for its cluster is restarted with the new settings. In that case,
-reload returns without waiting, whereas systemctl reload blocks until the service is ready.
+reload returns without waiting, whereas systemctl reload blocks and then has no effect.
 
 reload locates the daemon through its data directory.`,
 		Example: `  lockfs reload

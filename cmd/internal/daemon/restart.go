@@ -52,7 +52,8 @@ func (d *daemon) awaitOrRestart(ctx context.Context, await func(context.Context)
 	select {
 	case err := <-ended:
 		return err
-	case <-d.restartRequests:
+	case answered := <-d.restartRequests:
+		<-answered
 		d.log.Info("restarting, as requested by lockfs reload")
 		cancel()
 		<-ended
@@ -64,8 +65,9 @@ func (d *daemon) awaitOrRestart(ctx context.Context, await func(context.Context)
 const restartPatience = time.Second
 
 // reloadWhileWaiting restarts a daemon that waits for its cluster, if its new settings can work. It
-// returns nil if the daemon does not wait.
-func (d *daemon) reloadWhileWaiting() *reloadAnswer {
+// returns nil if the daemon does not wait. The restart would cut off the answer, so it begins only
+// when the caller closes answered.
+func (d *daemon) reloadWhileWaiting(answered <-chan struct{}) *reloadAnswer {
 	if d.isServing() || d.tookOver {
 		return nil
 	}
@@ -73,7 +75,7 @@ func (d *daemon) reloadWhileWaiting() *reloadAnswer {
 		return &reloadAnswer{Failed: strings.TrimPrefix(err.Error(), "lockfs: ") + "; " + goesOn, Code: exit.Code(err)}
 	}
 	select {
-	case d.restartRequests <- struct{}{}:
+	case d.restartRequests <- answered:
 		return &reloadAnswer{Text: "restarted the daemon, which was waiting for its cluster", Restarts: true}
 	case <-time.After(restartPatience):
 		return nil

@@ -42,8 +42,10 @@ prints 'the running daemon goes on' cat said
 configure host1 host1:7420 host1,host2
 prints '/etc/hosts' exits 64 ssh host1 lockfs reload
 configure host1 10.0.0.1:7420
-prints restarted ssh host1 lockfs reload
-await prints 'asking: 10.0.0.1:7421,10.0.0.2' status host1 waits-for
+for _ in {1..10}; do # the restart must not overtake the answer
+	prints restarted ssh host1 lockfs reload
+	await prints 'asking: 10.0.0.1:7421,10.0.0.2' status host1 waits-for
+done
 [ "$(status host1 pid)" = "$pid" ]
 ssh host1 systemctl stop lockfs
 configure host1 host1:7420 host1,host2 # its data directory exists, but has no cluster
