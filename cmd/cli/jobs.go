@@ -2,12 +2,14 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
@@ -44,8 +46,8 @@ To retire a job, remove its file.`,
 		}
 		if fault := m.NoContact(); fault != "" {
 			output.Linef(cmd.ErrOrStderr(), "lockfs: jobs: %s; the list may be out of date", fault)
-		} else if _, err := m.IsDir(path); err != nil {
-			return exit.Of("jobs", firstArgument(args), err)
+		} else if err := checkJobsVisible(m, path); err != nil {
+			return err
 		}
 		jobs, omittedUIDs, err := m.Jobs("jobs", path)
 		if err != nil {
@@ -68,6 +70,23 @@ To retire a job, remove its file.`,
 		return nil
 	}
 	return cmd
+}
+
+// checkJobsVisible returns an error if path is missing, or if its permissions hide every job there.
+// Otherwise, --check would pass for a monitoring user that can see nothing.
+func checkJobsVisible(m control.Mount, path string) error {
+	isDir, err := m.IsDir(path)
+	if err != nil {
+		return exit.Of("jobs", m.PathInMount(path), err)
+	}
+	needed := uint32(unix.R_OK)
+	if isDir {
+		needed = unix.X_OK
+	}
+	if errors.Is(unix.Faccessat(unix.AT_FDCWD, m.PathInMount(path), needed, unix.AT_EACCESS), unix.EACCES) {
+		return &exit.Error{Op: "jobs", Path: m.PathInMount(path), What: "no permission", Do: "ask as a user who can read the job files", Code: exit.Refused}
+	}
+	return nil
 }
 
 func printJobs(w io.Writer, jobs []control.Fields, now time.Time) error {
