@@ -51,6 +51,7 @@ type Event struct {
 	Unseen     uint64
 	Ino, Token uint64
 	Reason     string
+	Holder     *notice.Party // of an orphan lock, which may be from another host; PID is then 0
 }
 
 // recordInterval is the time between two writes to the history.
@@ -96,6 +97,9 @@ func (r *Recorder) Note(e Event) {
 		n = &u.last
 	}
 	n.Kind, n.Mode, n.Token, n.Reason = e.Kind, e.Mode, e.Token, e.Reason
+	if e.Holder != nil {
+		n.By = *e.Holder
+	}
 	if e.Kind == notice.Granted {
 		u.grants++
 	}
