@@ -8,7 +8,7 @@ const gapX = 56, gapY = 12, lineHeight = 18, padding = 12;
 
 // describe names what a process has or wants: the mode, the bytes of a byte-range lock, and the
 // path.
-export const describe = (x) => [x.orphan && "orphan", x.mode, x.range, "on", x["path-text"]].filter(Boolean).join(" ");
+export const describe = (x) => [x.kept ? "kept" : x.orphan && "orphan", x.mode, x.range, "on", x["path-text"]].filter(Boolean).join(" ");
 
 // drawGraph draws requests of status.json into an element and returns how many of them it has
 // drawn. It changes nothing if the element shows the same graph already.

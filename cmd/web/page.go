@@ -105,6 +105,8 @@ type Process struct {
 	Job  string `json:"job,omitempty"` // the command of lockfs run
 	// the process has left the lock, which is now an orphan lock
 	Orphan bool `json:"orphan,omitempty"`
+	// the orphan lock is kept for a command under --max-outage, which may still be running
+	Kept bool `json:"kept,omitempty"`
 }
 
 // Mode is what a process has of a file, or asks for.

@@ -49,7 +49,7 @@ function makeRow(cells, bad, hasHeading) {
 const pathCell = (x) => ["a", { href: `?path=${encodeURIComponent(x["path-text"])}`, textContent: x["path-text"], title: "show only this path" }];
 const ageCell = (since) => ["time", { dateTime: since }];
 const modeText = (x) => (x.range ? `${x.mode} ${x.range}` : x.mode);
-const processText = (x) => (x.comm ? `${x.process} ${x.job ?? x.comm}` : x.process) + (x.orphan ? " (orphan)" : "");
+const processText = (x) => (x.comm ? `${x.process} ${x.job ?? x.comm}` : x.process) + (x.kept ? " (kept; may still be running)" : x.orphan ? " (orphan)" : "");
 
 // blockerText says what blocks a request. Without blockers it waits for an earlier request of
 // another host.

@@ -128,7 +128,7 @@ func compareAge(a, b *state.Report) int { return cmp.Compare(a.Since, b.Since) }
 
 // lock describes a lock, or a request without what blocks it.
 func (p *publicReader) lock(r *state.Report) Lock {
-	l := Lock{Path: NewPath(p.view.Path(r.Ino)), Process: processOf(r, p.hostOf(r)), Mode: Mode{Mode: r.Mode.String()},
+	l := Lock{Path: NewPath(p.view.Path(r.Ino)), Process: p.processOf(r, p.hostOf(r)), Mode: Mode{Mode: r.Mode.String()},
 		Since: time.Unix(0, r.Since), Age: timeSince(p.now, r.Since)}
 	if fence := p.view.FenceOf(r.Ino, r.Mode); fence != state.NoFence && r.Session != state.OrphanHolder {
 		l.Fence = fence.String()
@@ -160,7 +160,7 @@ func (p *publicReader) wait(r *state.Report) Lock {
 	}
 	for _, k := range r.HeldLocks[:min(len(r.HeldLocks), pageInherited)] {
 		if from := p.view.Report(k); from != nil && from.Tgid != r.Tgid && p.from.Public(from.Ino) {
-			l.Inherits = append(l.Inherits, processOf(from, p.hostOf(from)).Name)
+			l.Inherits = append(l.Inherits, p.processOf(from, p.hostOf(from)).Name)
 		}
 	}
 	slices.Sort(l.Inherits)
@@ -234,7 +234,7 @@ func (p *publicReader) isPublicBlocker(l *Lock, ino uint64) bool {
 
 // blocker describes a public lock or request that blocks a request.
 func (p *publicReader) blocker(r *state.Report, host string, inCycle bool) Blocker {
-	b := Blocker{Process: processOf(r, host), Waits: r.IsWait(), Deadlock: inCycle}
+	b := Blocker{Process: p.processOf(r, host), Waits: r.IsWait(), Deadlock: inCycle}
 	if r.Mode != queue.None {
 		b.Path, b.Mode.Mode = NewPath(p.view.Path(r.Ino)), r.Mode.String()
 	}
@@ -245,12 +245,12 @@ func (p *publicReader) deadlock(x *state.DeadlockRecord) Deadlock {
 	d := Deadlock{Time: time.Unix(0, x.Time), Ago: timeSince(p.now, x.Time), LeftOut: x.LeftOut}
 	for i, party := range x.Parties {
 		w := p.lock(party.Wait)
-		w.Process = processOf(party.Wait, party.Host)
+		w.Process = p.processOf(party.Wait, party.Host)
 		w.Deadlock = true
 		w.BlockedBy = []Blocker{p.blocker(party.Blocker, party.BlockerHost, true)}
 		// this process has its blocker, perhaps by inheritance
 		before := x.Parties[(i+len(x.Parties)-1)%len(x.Parties)]
-		if from := processOf(before.Blocker, before.BlockerHost); from.Name != w.Name {
+		if from := p.processOf(before.Blocker, before.BlockerHost); from.Name != w.Name {
 			w.Inherits = []string{from.Name}
 		}
 		d.Waits = append(d.Waits, w)
@@ -267,13 +267,14 @@ func (p *publicReader) hostOf(r *state.Report) string {
 }
 
 // processOf names the process of a report, as listings do.
-func processOf(r *state.Report, host string) Process {
+func (p *publicReader) processOf(r *state.Report, host string) Process {
 	party := notice.Party{Host: host, PID: cmp.Or(r.Tgid, r.PID), Comm: r.Comm}
 	if party.PID == 0 {
 		party.Unseen = r.Started
 	}
 	process := newProcess(party)
 	process.Orphan = r.Session == state.OrphanHolder
+	process.Kept = process.Orphan && p.view.PersistentLock(state.PersistentKey(r.ReportKey)).Key() != 0
 	return process
 }
 

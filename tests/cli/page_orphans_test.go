@@ -2,11 +2,15 @@ package cli
 
 import (
 	"encoding/json"
+	"errors"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/lockfs/lockfs/cmd/web"
+	"github.com/lockfs/lockfs/fs/ioc"
 )
 
 func TestPageShowsOrphanLocks(t *testing.T) {
@@ -37,6 +41,21 @@ func TestPageShowsHoldsAndJobs(t *testing.T) {
 	a.awaitAnswer("/status.json", http.StatusOK, `"comm":"lockfs","job":"sleep"`)
 	a.awaitAnswer("/status.json", http.StatusOK, `"ends":"20`)
 	a.awaitAnswer("/", http.StatusOK, `<td>&lt;b&gt;freeze</td>`)
+
+	// A lock with a key is kept once its descriptor is closed.
+	d.shell(t, `touch $M/backup`)
+	backup, err := os.OpenFile(d.point("lock")+"/backup", os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = ioc.CallTerms(int(backup.Fd()), ioc.Terms{Op: ioc.SetTerms, Key: 1, Time: time.Hour})
+	if err := errors.Join(err, backup.Close()); err != nil {
+		t.Fatal(err)
+	}
+	a.awaitAnswer("/", http.StatusOK, "(kept; may still be running)")
+	if text := a.get("/status.json"); strings.Count(text, `"kept":true`) != 1 {
+		t.Errorf("want the keyed lock to be kept, and not the hold: %s", text)
+	}
 }
 
 // A request for the top directory waits for locks that not every user may see: one below a private
