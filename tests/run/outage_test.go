@@ -69,6 +69,7 @@ func TestCommandSurvivesAnOutage(t *testing.T) {
 			outage.begin(c, first)
 			old.MustExit(74, "wait $canary")
 			old.MustRun("await grep -q 'cut off' early.out; touch end-early; await test -e ended; kill -0 $early")
+			old.MustRun("await grep -q 'waiting for the cluster before releasing the lock' early.out")
 			outage.end(c, first)
 
 			old.MustExit(5, "wait $early")

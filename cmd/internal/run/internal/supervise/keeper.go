@@ -65,6 +65,7 @@ const (
 	retryPause    = 100 * time.Millisecond // between two attempts to reclaim or release
 	maxCheckPause = time.Second            // bounds the time until a revocation is noticed
 	reaperDelay   = time.Second            // the reaper leaves a reclaim to the supervisor for this time
+	reportDelay   = 5 * time.Second        // a longer wait for the cluster is reported
 )
 
 // EndingSignals ask run to end. Those that its caller ignores are not among them.
@@ -324,6 +325,11 @@ func (k *Keeper) Release() {
 func (k *Keeper) retry(try func() bool) bool {
 	ctx, stop := signal.NotifyContext(context.Background(), EndingSignals...)
 	defer stop()
+	if !k.IsQuiet {
+		defer time.AfterFunc(reportDelay, func() {
+			output.Linef(os.Stderr, "lockfs: run %s: the command is not running; waiting for the cluster before releasing the lock", k.Path)
+		}).Stop()
+	}
 	isDone := make(chan struct{})
 	go func() {
 		for ; ctx.Err() == nil; time.Sleep(retryPause) {
