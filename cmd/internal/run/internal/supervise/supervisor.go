@@ -107,7 +107,7 @@ func (j *Job) prepare() (err error) {
 	case j.awaitLease() != nil:
 		return j.startError(errLostBeforeStart)
 	case j.OnLoss != 0 && r.Deadline != boottime.Never && !j.isGraceInTime(r):
-		output.Linef(os.Stderr, "lockfs: run %s: with --grace %v, %s may still run when the next holder starts; " +
+		output.Linef(os.Stderr, "lockfs: run %s: with --grace %v, %s may still run when the next holder starts; "+
 			"pass at most --grace %v, or start the daemon with --session-ttl %v",
 			j.Path, j.Grace, j.Argv[0], r.SessionTTL/lease.GracePart, min(j.Grace, boottime.Never/lease.GracePart)*lease.GracePart)
 	}
