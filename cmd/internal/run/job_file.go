@@ -85,7 +85,7 @@ func (j *periodicJob) recordStart(fd int) error {
 		return exit.Of("run", j.path, err)
 	}
 	// Any other failure to write the attribute must not prevent the start. recordEnd tries again.
-	value := j.record.Start.Value()
+	value := j.record.Value()
 	err = repeatWhileLocked(fd, func() error {
 		_, err := ioc.SetValue(fd, value)
 		if errors.Is(err, unix.ESTALE) { // an earlier, unconfirmed try was committed after all
@@ -105,7 +105,7 @@ func (j *periodicJob) recordStart(fd int) error {
 // recordNotStarted records a failure and leaves the value alone, so that another host can still
 // run the job.
 func (j *periodicJob) recordNotStarted(fd int, cause error) {
-	j.record.Finish(j.record.Start.Time, exit.Code(cause))
+	j.record.Finish(j.record.Time, exit.Code(cause))
 	_ = repeatWhileLocked(fd, func() error { return j.writeRecord(fd) }) // the caller reports the cause
 }
 
@@ -140,7 +140,7 @@ func (j *periodicJob) writeRecordIfCurrent(lockFD int) error {
 	}
 	defer unix.Close(fd)
 	value, err := ioc.GetValue(fd)
-	if err != nil || !bytes.Equal(value.Data, j.record.Start.Value()) {
+	if err != nil || !bytes.Equal(value.Data, j.record.Value()) {
 		return err
 	}
 	return j.writeRecord(fd)
