@@ -32,10 +32,10 @@ func (f File) begin(s Start) File {
 
 func (f File) end(exitCode int) File {
 	r, _ := ParseRecord(f.Attribute)
-	if bytes.Equal(f.Value, r.Start.Value()) {
+	if bytes.Equal(f.Value, r.Value()) {
 		r.Previous = nil
 	}
-	r.Finish(r.Start.Time.Add(time.Minute), exitCode)
+	r.Finish(r.Time.Add(time.Minute), exitCode)
 	f.Attribute = textOf(r)
 	return f
 }
@@ -92,7 +92,7 @@ func TestBadAttributeIsUnknown(t *testing.T) {
 		with(`"overdue":"2020-01-01T00:00:00Z"`), with(`"last-success":"2020-01-01T00:00:00+24:00"`),
 	} {
 		f.Attribute = []byte(text)
-		if s := f.Status(); s.State(monday.Add(9*day)) != Unknown || !s.Start.Time.Equal(monday) {
+		if s := f.Status(); s.State(monday.Add(9*day)) != Unknown || !s.Time.Equal(monday) {
 			t.Errorf("%q: %+v", text, s)
 		}
 	}

@@ -80,8 +80,8 @@ type Record struct {
 func (r *Record) Finish(end time.Time, exitCode int) {
 	r.End, r.ExitCode = end.Truncate(time.Second), &exitCode
 	if exitCode == 0 {
-		r.LastSuccess = r.Start.Time
-		r.countFrom(r.Start.Time)
+		r.LastSuccess = r.Time
+		r.countFrom(r.Time)
 	}
 }
 
@@ -98,8 +98,8 @@ func ParseRecord(text []byte) (r Record, ok bool) {
 	if len(text) > MaxText || json.Unmarshal(text, &r) != nil {
 		return Record{}, false
 	}
-	isComplete := r.Period != "" && !r.Start.Time.IsZero() && !r.CountedFrom.IsZero() && r.End.IsZero() == (r.ExitCode == nil)
-	isPrintable := !strings.ContainsFunc(r.Period+r.Host, isUnprintable) && isPlausible(r.Start.Time) && isPlausible(r.LastSuccess)
+	isComplete := r.Period != "" && !r.Time.IsZero() && !r.CountedFrom.IsZero() && r.End.IsZero() == (r.ExitCode == nil)
+	isPrintable := !strings.ContainsFunc(r.Period+r.Host, isUnprintable) && isPlausible(r.Time) && isPlausible(r.LastSuccess)
 	if !isComplete || !isPrintable || !r.Overdue.After(r.CountedFrom) {
 		return Record{}, false
 	}
@@ -110,6 +110,6 @@ func isUnprintable(c rune) bool { return !unicode.IsPrint(c) || c == unicode.Rep
 
 // describes reports whether the record belongs to a value that names this start.
 func (r Record) describes(s Start) bool {
-	isOwnStart := r.Start.Time.Equal(s.Time) && r.Start.Host == s.Host
+	isOwnStart := r.Time.Equal(s.Time) && r.Host == s.Host
 	return isOwnStart || (r.Previous != nil && r.Previous.Equal(s.Time))
 }

@@ -64,7 +64,7 @@ func (f File) Status() Status {
 	if ok && s.Outcome == Unknown {
 		s.postponeOverdue(start.Time)
 		if r.End.IsZero() {
-			s.postponeOverdue(r.Start.Time)
+			s.postponeOverdue(r.Time)
 		}
 	}
 	return s
@@ -87,9 +87,9 @@ func (s Status) State(now time.Time) State {
 // Duration returns how long the last run took, or has taken so far.
 func (s Status) Duration(now time.Time) (d time.Duration, isKnown bool) {
 	if s.Outcome == Running {
-		return max(0, now.Sub(s.Start.Time)), true
+		return max(0, now.Sub(s.Time)), true
 	}
-	return max(0, s.End.Sub(s.Start.Time)), !s.End.IsZero()
+	return max(0, s.End.Sub(s.Time)), !s.End.IsZero()
 }
 
 // NextRecord returns the record for a new run. The caller holds the lock.

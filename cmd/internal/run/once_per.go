@@ -228,7 +228,7 @@ func (j *periodicJob) check(file job.File, now time.Time) error {
 }
 
 func (j *periodicJob) isLastRunInPeriod() bool {
-	return j.period.Since(j.lastRun.Start.Time, j.call) == 0
+	return j.period.Since(j.lastRun.Time, j.call) == 0
 }
 
 // shouldRetry reports whether another attempt follows one that failed with err.
@@ -333,7 +333,7 @@ func (j *periodicJob) explainSkip() {
 }
 
 func (j *periodicJob) describeLastStart() string {
-	return "on " + j.lastRun.Start.Host + " at " + j.lastRun.Start.Time.In(j.zone).Format(time.DateTime)
+	return "on " + j.lastRun.Host + " at " + j.lastRun.Start.Time.In(j.zone).Format(time.DateTime)
 }
 
 // note prints a line at a terminal and with --verbose. cron would mail it otherwise.

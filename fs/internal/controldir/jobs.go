@@ -53,8 +53,8 @@ func jobLine(v *state.View, n *state.Node, now time.Time) keyValueWords {
 	w.add("state", string(s.State(now)))
 	w.add("uid", strconv.FormatUint(uint64(n.UID), 10))
 	w.add("period", s.Period)
-	w.add("host", s.Start.Host)
-	addTime("started", s.Start.Time)
+	w.add("host", s.Host)
+	addTime("started", s.Time)
 	addTime("ended", s.End)
 	if took, ok := s.Duration(now); ok {
 		w.add("took-seconds", strconv.FormatInt(int64(took/time.Second), 10))
