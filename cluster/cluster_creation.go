@@ -17,7 +17,7 @@ import (
 )
 
 // A host without Config.Join creates a cluster when its directory is new. A host that waits to join
-// one creates a cluster when Node.CreateCluster asks for it.
+// one creates a cluster when storage.RequestInit asks for it.
 
 // creator creates a cluster whose only host is this one.
 type creator struct {
@@ -26,26 +26,7 @@ type creator struct {
 	roster  *roster
 
 	creation creationClaim
-	// The announcer takes these between two requests for admission, so the host never joins and
-	// creates a cluster at once. Each is the channel for the result.
-	requests chan chan<- error
 }
-
-// CreateCluster makes this host, which waits to join a cluster, create one. It returns the reason
-// if the host must not. Valid after Start.
-func (n *Node) CreateCluster(ctx context.Context) error {
-	result := make(chan error, 1)
-	select {
-	case n.creator.requests <- result:
-		return <-result
-	case <-n.ready:
-		return errHasCluster
-	case <-ctx.Done():
-		return fmt.Errorf("this host is busy asking other hosts for admission: %w", ctx.Err())
-	}
-}
-
-var errHasCluster = errors.New("this host is already in a cluster")
 
 // writeFirstEntry writes the first entry of a new cluster, whose only voter is this host. It may be
 // repeated after a crash: the ID of the cluster was on disk before, so it is the same again.
@@ -108,11 +89,9 @@ func errOtherCreates(host string) error {
 	return fmt.Errorf("host %s is already creating a cluster; this host will join it", host)
 }
 
-// createCluster does the work of Node.CreateCluster.
+// createCluster makes this host, which waits to join a cluster, create one. It returns the reason
+// if it must not.
 func (cr *creator) createCluster() error {
-	if cr.Identity().Cluster != "" {
-		return errHasCluster
-	}
 	if id := cr.config.ClusterID; id != "" {
 		return fmt.Errorf("the cluster-id setting says that this host belongs to the cluster %s; to create another one, remove that setting", id)
 	}
@@ -152,7 +131,7 @@ func (cr *creator) createCluster() error {
 // claimCreation asks the other hosts to leave the creation of a cluster to this host. Hosts that
 // cannot be reached do not count.
 func (cr *creator) claimCreation(cluster string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), deferPeriod/2)
+	ctx, cancel := context.WithTimeout(context.Background(), storage.InitTimeout/2)
 	defer cancel()
 	req := cr.roster.admitRequest()
 	req.Cluster = cluster
@@ -201,6 +180,20 @@ func (cr *creator) bootstrapLog() error {
 	cr.roster.updateGossip()
 	signal(cr.wakeups.checkLeader)
 	return nil
+}
+
+// answerInitRequest creates a cluster if storage.RequestInit asks for one, and answers.
+func (cr *creator) answerInitRequest() {
+	if !cr.data.InitRequested() {
+		return
+	}
+	err := cr.createCluster()
+	if err != nil {
+		cr.log.Warn("no cluster is created", "err", err)
+	}
+	if err := cr.data.AnswerInit(err); err != nil {
+		cr.log.Warn("cannot answer lockfs init", "err", err)
+	}
 }
 
 // checkNoCluster returns an error if gossip knows of a cluster, which this host will join, or of a

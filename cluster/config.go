@@ -50,7 +50,7 @@ type Config struct {
 	// Empty: there are none.
 	Secrets string
 	// Join has the gossip addresses of other hosts. If there are any, this host never creates a
-	// cluster by itself. It waits to join one, or for Node.CreateCluster.
+	// cluster by itself. It waits to join one, or for storage.RequestInit.
 	Join []string
 	// ClusterID, if not empty, is the only cluster that this host joins. It never creates one then.
 	ClusterID string

@@ -67,7 +67,7 @@
 // before the host acts on it, so after a crash a host neither creates a second cluster nor forgets
 // the first one.
 //
-//	           Node.CreateCluster
+//	           storage.RequestInit
 //	Waiting ───────────────────────► Creating ──► Member ─────────────► Removed
 //	   │                                ▲           ▲   Leave, RemoveHost
 //	   └── gossip shows a member, ──────┼───────────┘

@@ -47,7 +47,7 @@ func TestNewClusterHasNewestLevel(t *testing.T) {
 	if format := c.Identity().Format; format != state.FirstLevel {
 		t.Errorf("a host that waits to join a cluster has a data directory of format %d", format)
 	}
-	must(t, c.CreateCluster(t.Context()))
+	must(t, storage.RequestInit(c.config.Dir))
 	c.ready().hasLevel(state.NewestLevel)
 }
 

@@ -221,7 +221,7 @@ func TestRemovedLongAgo(t *testing.T) {
 	a.are("a:voter")
 }
 
-// CreateCluster was cut off after each of its steps; the next start goes on, with the same cluster.
+// RequestInit was cut off after each of its steps; the next start goes on, with the same cluster.
 func TestInterruptedCreationGoesOn(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
@@ -229,13 +229,16 @@ func TestInterruptedCreationGoesOn(t *testing.T) {
 	a.start()
 	must(t, a.data.UpdateIdentity(func(id *storage.Identity) { id.Cluster = storage.NewID() }))
 	cluster := a.Identity().Cluster
-	must(t, os.WriteFile(filepath.Join(a.config.Dir, "init"), nil, 0o600)) // as version 0.5 leaves it
+	must(t, os.WriteFile(filepath.Join(a.config.Dir, "init"), nil, 0o600))
 	a.crash()
 	a.start().ready()
 	if id := a.Identity(); id.Cluster != cluster || !id.Founded {
 		t.Error(id)
 	}
 	a.stop()
+	if _, err := os.Stat(filepath.Join(a.config.Dir, "init")); err == nil {
+		t.Error("the request is still there")
+	}
 	a.start().ready()
 	if id := a.Identity(); id.Cluster != cluster {
 		t.Error(id)
@@ -252,7 +255,7 @@ func TestCreationAfterInterruptedAdmission(t *testing.T) {
 	must(t, a.data.KeepLogInMemory())
 	a.crash()
 	a.start()
-	must(t, a.CreateCluster(t.Context()))
+	must(t, storage.RequestInit(a.config.Dir))
 	a.ready().openSession()
 	a.crash()
 	a.start().ready()

@@ -44,7 +44,7 @@ type announcer struct {
 }
 
 // announce is the goroutine that announces this host. While the host waits to join a cluster, it
-// also serves requests to create one.
+// also looks for a request to create one.
 func (an *announcer) announce() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -58,7 +58,11 @@ func (an *announcer) announce() {
 	pause := minAnnouncePause
 	for ctx.Err() == nil {
 		wait := pause
-		if an.Identity().Cluster == "" || an.isAnnouncementUrgent() {
+		if an.Identity().Cluster == "" {
+			an.creator.answerInitRequest()
+			wait = min(pause, storage.InitPollInterval)
+		}
+		if an.isAnnouncementUrgent() {
 			wait = min(pause, nextTargetDelay)
 		}
 		if an.requestAdmission(ctx) {
@@ -72,8 +76,6 @@ func (an *announcer) announce() {
 		select {
 		case <-time.After(wait):
 		case <-an.wakeups.peersChanged:
-		case result := <-an.creator.requests:
-			result <- an.creator.createCluster()
 		case <-ctx.Done():
 		}
 	}

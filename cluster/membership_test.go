@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -20,6 +21,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/gossip"
 	"github.com/lockfs/lockfs/cluster/internal/replication"
+	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/tests/fixture"
@@ -260,7 +262,7 @@ func threeWaiting(t *testing.T) (all []*gossiper) {
 func TestSameConfigurationEverywhereAndInit(t *testing.T) {
 	all := threeWaiting(t)
 	b := all[1]
-	must(t, b.CreateCluster(t.Context()))
+	must(t, storage.RequestInit(b.config.Dir))
 	for _, h := range all {
 		h.ready()
 	}
@@ -280,7 +282,8 @@ func TestInitEverywhere(t *testing.T) {
 	all := threeWaiting(t)
 	answers := make(chan error, len(all))
 	for _, h := range all {
-		go func() { answers <- h.CreateCluster(t.Context()) }()
+		dir := h.config.Dir
+		go func() { answers <- storage.RequestInit(dir) }()
 	}
 	founded := 0
 	for range all {
@@ -307,7 +310,7 @@ func TestInitWhereThereIsAClusterAlready(t *testing.T) {
 	fixture.Eventually(t, "it knows of the cluster", func() bool {
 		return slices.ContainsFunc(taken.roster.otherHosts(), func(m gossip.Member) bool { return m.Cluster != "" })
 	})
-	if err := taken.CreateCluster(t.Context()); err == nil || !strings.Contains(err.Error(), "a cluster already exists") {
+	if err := storage.RequestInit(taken.config.Dir); err == nil || !strings.Contains(err.Error(), "a cluster already exists") {
 		t.Error(err)
 	}
 	if id := taken.Identity(); id.Cluster != "" {
@@ -315,11 +318,20 @@ func TestInitWhereThereIsAClusterAlready(t *testing.T) {
 	}
 }
 
-func TestInitOnAMemberChangesNothing(t *testing.T) {
-	a := newGossipers(t).host("a").start()
-	cluster := a.Identity().Cluster
-	if err := a.CreateCluster(t.Context()); !errors.Is(err, errHasCluster) || a.Identity().Cluster != cluster {
-		t.Error(err, a.Identity())
+func TestInitWithoutWaitingDaemon(t *testing.T) {
+	dir := t.TempDir()
+	if err := storage.RequestInit(dir); err == nil || !strings.Contains(err.Error(), "no daemon has used this directory") {
+		t.Error(err)
+	}
+	g := newGossipers(t)
+	a := g.host("a").start()
+	dir = a.config.Dir
+	a.stop()
+	if err := storage.RequestInit(dir); err == nil || !strings.Contains(err.Error(), "no daemon is running") {
+		t.Error(err)
+	}
+	if _, err := os.Stat(filepath.Join(dir, "init")); err == nil {
+		t.Error("a request is left")
 	}
 }
 

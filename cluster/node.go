@@ -94,7 +94,7 @@ func newNode(c Config, was *storage.Contents) *Node {
 		membership: n.membership,
 	}
 	n.memberWatcher.peers.Store(&was.Peers)
-	n.creator = &creator{localHost: h, replica: replica, roster: roster, requests: make(chan chan<- error)}
+	n.creator = &creator{localHost: h, replica: replica, roster: roster}
 	n.announcer = &announcer{
 		localHost: h, replica: replica, roster: roster, placement: placement,
 		membership: n.membership, creator: n.creator,

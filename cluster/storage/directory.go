@@ -66,7 +66,7 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 			_ = d.closeFiles() // err is the reason
 		}
 	}()
-	if err := errors.Join(l.lock.writePID(), makeDirs(d.Path)); err != nil {
+	if err := errors.Join(l.lock.writePID(), makeDirs(d.Path), clearInitRequest(d.Path)); err != nil {
 		return nil, err
 	}
 	if d.Store, err = OpenStore(d.Path); err != nil {

@@ -21,6 +21,7 @@
 //	             and the snapshot that last replaced the log
 //	log/         the log's segments, 4 MiB each, and a reserve of two more
 //	snapshots/   the newest snapshot
+//	init         RequestInit asks for a new cluster; init.answer says why there is none
 //	old-TIME/    the former contents, moved aside by a reset
 //
 // An entry is on disk before it is applied or answered; entries that are appended together share

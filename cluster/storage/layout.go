@@ -24,9 +24,8 @@ const (
 	reserveName = "reserve"   // in log, see reserve
 	tmpSuffix   = ".tmp"
 
-	// Versions up to 0.5 may have left these behind after lockfs init.
-	initName       = "init"
-	initAnswerName = "init.answer"
+	initName       = "init"        // see RequestInit
+	initAnswerName = "init.answer" // why the request failed
 
 	socketName     = "daemon.sock" // of the running daemon, see cmd/internal/socket
 	historyName    = "history"     // of the locks, see lockd/history

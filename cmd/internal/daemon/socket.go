@@ -68,8 +68,7 @@ func (d *daemon) answerSocket(c *socket.Conn) {
 	case r.Status != nil:
 		_ = c.Send(d.statusAnswer())
 	case r.Membership != nil:
-		_ = c.SetDeadline(time.Time{}) // the creation of a cluster has its own limits
-		_ = c.Send(d.answerMembership(r.Membership))
+		_ = c.Send(d.membershipAnswer())
 	case r.Command != nil:
 		d.answerCommand(c, r.Command)
 	case r.Maintenance != nil:

@@ -1,7 +1,6 @@
 package daemon
 
 import (
-	"context"
 	"os"
 
 	"github.com/lockfs/lockfs/cluster"
@@ -11,9 +10,7 @@ import (
 )
 
 // membershipRequest asks for a Membership.
-type membershipRequest struct {
-	CreatesCluster bool // first, if the host waits to join one
-}
+type membershipRequest struct{}
 
 // Membership is what a daemon tells lockfs init, invite and join through the socket in its data
 // directory. Only root and the daemon's own user can connect there, and both can read the secret's
@@ -31,10 +28,6 @@ type Membership struct {
 	Refusal  string         // why other hosts do not admit it
 	// why its cluster is not the one of its --join; empty: it is
 	WrongCluster string
-
-	// The result of RequestCluster. A daemon of version 0.5 or earlier sets neither.
-	HasCreated      bool
-	CreationRefusal string
 
 	Secrets            cert.Secrets // nil without --secret-file
 	HasOwnCertificates bool
@@ -61,22 +54,7 @@ func DescribeTree(v *state.View) Tree {
 	return t
 }
 
-func (d *daemon) answerMembership(r *membershipRequest) Membership {
-	if !r.CreatesCluster || d.node.Identity().Cluster != "" {
-		return d.describeMembership()
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
-	defer cancel()
-	err := d.node.CreateCluster(ctx)
-	m := d.describeMembership()
-	m.HasCreated = err == nil
-	if err != nil {
-		m.CreationRefusal = err.Error()
-	}
-	return m
-}
-
-func (d *daemon) describeMembership() Membership {
+func (d *daemon) membershipAnswer() Membership {
 	id, view := d.node.Identity(), d.host.View()
 	m := Membership{
 		PID: os.Getpid(), HostID: id.Host, Cluster: id.Cluster, Level: view.Level(), Tree: DescribeTree(view), Peers: d.node.Peers(),
@@ -106,12 +84,5 @@ func (d *daemon) describeMembership() Membership {
 // is none.
 func AskMembership(dir string) (m Membership, err error) {
 	err = ask(dir, request{Membership: &membershipRequest{}}, &m)
-	return m, err
-}
-
-// RequestCluster is AskMembership, but a daemon that waits to join a cluster first tries to create
-// one.
-func RequestCluster(dir string) (m Membership, err error) {
-	err = ask(dir, request{Membership: &membershipRequest{CreatesCluster: true}}, &m)
 	return m, err
 }

@@ -1,0 +1,93 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/lockfs/lockfs/cluster/atomicfile"
+)
+
+// `lockfs init` and the daemon talk through two files in the data directory. RequestInit makes the
+// file init. A daemon that waits to join a cluster finds it, creates a cluster, and removes the
+// file. If it fails, it writes the reason to init.answer first.
+
+// InitTimeout is the time within which a waiting daemon creates a cluster.
+const InitTimeout = 10 * time.Second
+
+// InitPollInterval is how often a waiting daemon looks for a request.
+const InitPollInterval = 200 * time.Millisecond
+
+// RequestInit asks the daemon that uses a data directory to create a cluster. The daemon must be
+// waiting to join one. RequestInit returns when the cluster exists, or returns the reason why there
+// is none.
+func RequestInit(dir string) error {
+	path, answer := filepath.Join(dir, initName), filepath.Join(dir, initAnswerName)
+	if _, err := os.Stat(filepath.Join(dir, storeName)); errors.Is(err, os.ErrNotExist) {
+		return errors.New("no daemon has used this directory; name its data directory with --data-dir or --config")
+	}
+	lock, err := lockDir(dir, false)
+	switch {
+	case err == nil:
+		return errors.Join(errors.New("no daemon is running there; start it with --join first"), lock.drop())
+	case !errors.Is(err, ErrInUse):
+		return err
+	}
+	if err := os.Remove(answer); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	h, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	h.Close()
+	for end := time.Now().Add(InitTimeout); time.Now().Before(end); time.Sleep(InitPollInterval / 4) {
+		if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
+			return readInitAnswer(answer)
+		}
+	}
+	_ = os.Remove(path) // the daemon removes it otherwise
+	return errors.New("the daemon is already in a cluster, or is still starting")
+}
+
+// readInitAnswer returns the error that the daemon wrote, or nil if there is none.
+func readInitAnswer(path string) error {
+	b, err := os.ReadFile(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	_ = os.Remove(path) // the next request removes it otherwise
+	return errors.New(string(b))
+}
+
+// InitRequested reports whether RequestInit asks this daemon to create a cluster.
+func (d *Directory) InitRequested() bool {
+	_, err := os.Lstat(filepath.Join(d.Path, initName))
+	return err == nil
+}
+
+// AnswerInit ends the request of RequestInit. reason says why there is no cluster; nil: it was
+// created.
+func (d *Directory) AnswerInit(reason error) (err error) {
+	if reason != nil {
+		if err = os.WriteFile(filepath.Join(d.Path, initAnswerName), []byte(reason.Error()), 0o600); err != nil {
+			err = fmt.Errorf("write the answer: %w", err)
+		}
+	}
+	return errors.Join(err, os.Remove(filepath.Join(d.Path, initName)), atomicfile.SyncDir(d.Path))
+}
+
+// clearInitRequest removes an old request at the start of a daemon.
+func clearInitRequest(dir string) error {
+	for _, name := range []string{initName, initAnswerName} {
+		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
