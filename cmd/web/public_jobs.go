@@ -66,7 +66,7 @@ func PublicJobs(v *state.View, mounts []*fs.Mounted, filter string, now time.Tim
 
 func newJob(path Path, s job.Status, now time.Time) Job {
 	j := Job{Path: path, State: s.State(now), NeedsAttention: s.State(now).NeedsAttention(), Host: output.Printable(s.Host),
-		Started: s.Time, ExitCode: s.ExitCode, LastSuccess: s.LastSuccess}
+		Started: s.StartTime, ExitCode: s.ExitCode, LastSuccess: s.LastSuccess}
 	if took, ok := s.Duration(now); ok {
 		j.Took = new(int64(took / time.Second))
 	}

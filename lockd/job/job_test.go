@@ -35,7 +35,7 @@ func (f File) end(exitCode int) File {
 	if bytes.Equal(f.Value, r.Value()) {
 		r.Previous = nil
 	}
-	r.Finish(r.Time.Add(time.Minute), exitCode)
+	r.Finish(r.StartTime.Add(time.Minute), exitCode)
 	f.Attribute = textOf(r)
 	return f
 }
@@ -92,7 +92,7 @@ func TestBadAttributeIsUnknown(t *testing.T) {
 		with(`"overdue":"2020-01-01T00:00:00Z"`), with(`"last-success":"2020-01-01T00:00:00+24:00"`),
 	} {
 		f.Attribute = []byte(text)
-		if s := f.Status(); s.State(monday.Add(9*day)) != Unknown || !s.Time.Equal(monday) {
+		if s := f.Status(); s.State(monday.Add(9*day)) != Unknown || !s.StartTime.Equal(monday) {
 			t.Errorf("%q: %+v", text, s)
 		}
 	}
@@ -102,7 +102,7 @@ func TestBadAttributeIsUnknown(t *testing.T) {
 }
 
 func TestValuesThatPeopleWrite(t *testing.T) {
-	if s, err := ParseValue([]byte("\ufeffStarted 2027-02-01t02:00:00z on Alpha\r\n")); err != nil || !s.Time.Equal(monday) || s.Host != "Alpha" {
+	if s, err := ParseValue([]byte("\ufeffStarted 2027-02-01t02:00:00z on Alpha\r\n")); err != nil || !s.StartTime.Equal(monday) || s.Host != "Alpha" {
 		t.Errorf("%+v, %v", s, err)
 	}
 	for _, value := range []string{"started yesterday", "4711", "started 2020-01-01T00:00:00+24:00 on host1"} {

@@ -22,8 +22,8 @@ const timeLayout = "2006-01-02T15:04:05-07:00"
 
 // A Start says when and where a job was started. The zero value means never.
 type Start struct {
-	Time time.Time `json:"started"` // in whole seconds, and in the zone of the job's schedule
-	Host string    `json:"host"`
+	StartTime time.Time `json:"started"` // in whole seconds, and in the zone of the job's schedule
+	Host      string    `json:"host"`
 }
 
 // ErrNoStart means that a value was not written by --once-per.
@@ -42,7 +42,7 @@ func ParseValue(value []byte) (Start, error) {
 	if err != nil || !isPlausible(t) {
 		return Start{}, ErrNoStart
 	}
-	return Start{Time: t, Host: strings.Join(words[min(3, len(words)):], " ")}, nil
+	return Start{StartTime: t, Host: strings.Join(words[min(3, len(words)):], " ")}, nil
 }
 
 // isPlausible reports whether a time can be written as JSON again. Go parses offsets that it refuses
@@ -54,7 +54,7 @@ func isPlausible(t time.Time) bool {
 
 // Value returns the value that names the start.
 func (s Start) Value() []byte {
-	return fmt.Appendf(nil, "started %s on %s\n", s.Time.Format(timeLayout), s.Host)
+	return fmt.Appendf(nil, "started %s on %s\n", s.StartTime.Format(timeLayout), s.Host)
 }
 
 // A Record describes the last run of a job. The attribute holds it as JSON, in which a later version
@@ -80,8 +80,8 @@ type Record struct {
 func (r *Record) Finish(end time.Time, exitCode int) {
 	r.End, r.ExitCode = end.Truncate(time.Second), &exitCode
 	if exitCode == 0 {
-		r.LastSuccess = r.Time
-		r.countFrom(r.Time)
+		r.LastSuccess = r.StartTime
+		r.countFrom(r.StartTime)
 	}
 }
 
@@ -98,8 +98,8 @@ func ParseRecord(text []byte) (r Record, ok bool) {
 	if len(text) > MaxText || json.Unmarshal(text, &r) != nil {
 		return Record{}, false
 	}
-	isComplete := r.Period != "" && !r.Time.IsZero() && !r.CountedFrom.IsZero() && r.End.IsZero() == (r.ExitCode == nil)
-	isPrintable := !strings.ContainsFunc(r.Period+r.Host, isUnprintable) && isPlausible(r.Time) && isPlausible(r.LastSuccess)
+	isComplete := r.Period != "" && !r.StartTime.IsZero() && !r.CountedFrom.IsZero() && r.End.IsZero() == (r.ExitCode == nil)
+	isPrintable := !strings.ContainsFunc(r.Period+r.Host, isUnprintable) && isPlausible(r.StartTime) && isPlausible(r.LastSuccess)
 	if !isComplete || !isPrintable || !r.Overdue.After(r.CountedFrom) {
 		return Record{}, false
 	}
@@ -110,6 +110,6 @@ func isUnprintable(c rune) bool { return !unicode.IsPrint(c) || c == unicode.Rep
 
 // describes reports whether the record belongs to a value that names this start.
 func (r Record) describes(s Start) bool {
-	isOwnStart := r.Time.Equal(s.Time) && r.Host == s.Host
-	return isOwnStart || (r.Previous != nil && r.Previous.Equal(s.Time))
+	isOwnStart := r.StartTime.Equal(s.StartTime) && r.Host == s.Host
+	return isOwnStart || (r.Previous != nil && r.Previous.Equal(s.StartTime))
 }

@@ -62,9 +62,9 @@ func (f File) Status() Status {
 	// A run with an unknown outcome may have succeeded. Without this, a job that version 0.5 runs
 	// every night would become overdue.
 	if ok && s.Outcome == Unknown {
-		s.postponeOverdue(start.Time)
+		s.postponeOverdue(start.StartTime)
 		if r.End.IsZero() {
-			s.postponeOverdue(r.Time)
+			s.postponeOverdue(r.StartTime)
 		}
 	}
 	return s
@@ -87,16 +87,16 @@ func (s Status) State(now time.Time) State {
 // Duration returns how long the last run took, or has taken so far.
 func (s Status) Duration(now time.Time) (d time.Duration, isKnown bool) {
 	if s.Outcome == Running {
-		return max(0, now.Sub(s.Time)), true
+		return max(0, now.Sub(s.StartTime)), true
 	}
-	return max(0, s.End.Sub(s.Time)), !s.End.IsZero()
+	return max(0, s.End.Sub(s.StartTime)), !s.End.IsZero()
 }
 
 // NextRecord returns the record for a new run. The caller holds the lock.
 func (f File) NextRecord(period string, start Start, overdueAfter time.Duration) Record {
 	last := f.Status()
 	previous, _ := ParseValue(f.Value) // the caller has refused any other value
-	countedFrom := cmp.Or(last.CountedFrom, start.Time)
-	return Record{Period: period, Start: start, Previous: &previous.Time, LastSuccess: last.LastSuccess,
+	countedFrom := cmp.Or(last.CountedFrom, start.StartTime)
+	return Record{Period: period, Start: start, Previous: &previous.StartTime, LastSuccess: last.LastSuccess,
 		CountedFrom: countedFrom, Overdue: countedFrom.Add(overdueAfter)}
 }

@@ -105,7 +105,7 @@ func (j *periodicJob) recordStart(fd int) error {
 // recordNotStarted records a failure and leaves the value alone, so that another host can still
 // run the job.
 func (j *periodicJob) recordNotStarted(fd int, cause error) {
-	j.record.Finish(j.record.Time, exit.Code(cause))
+	j.record.Finish(j.record.StartTime, exit.Code(cause))
 	_ = repeatWhileLocked(fd, func() error { return j.writeRecord(fd) }) // the caller reports the cause
 }
 

@@ -112,11 +112,11 @@ func (j *periodicJob) startUnderLock(h heldLock) (binary string, err error) {
 	if err := j.check(file, now); err != nil {
 		return "", err
 	}
-	start := job.Start{Time: now.Truncate(time.Second), Host: hostName(j.path)}
+	start := job.Start{StartTime: now.Truncate(time.Second), Host: hostName(j.path)}
 	if j.period.Between(j.call, now) < 0 { // the clock was set back
-		start.Time = j.call.Truncate(time.Second)
+		start.StartTime = j.call.Truncate(time.Second)
 	}
-	j.record = file.NextRecord(j.period.String(), start, cmp.Or(j.overdueAfter, j.period.Twice(start.Time)))
+	j.record = file.NextRecord(j.period.String(), start, cmp.Or(j.overdueAfter, j.period.Twice(start.StartTime)))
 	if binary, err = findProgram(j.argv[0]); err == nil {
 		err = j.options.keepLock(h)
 	}
@@ -209,11 +209,11 @@ func (j *periodicJob) check(file job.File, now time.Time) error {
 			Do: "give the job a file of its own, or empty this one: true >" + j.path}
 	}
 	mayRepeat := j.retriesFailed && (j.lastRun.Outcome.IsFailure() || j.lastRun.Outcome == job.Running)
-	switch periods := j.period.Since(start.Time, j.call); {
-	case start.Time.IsZero():
-	case j.period.Since(start.Time, now) < -1:
+	switch periods := j.period.Since(start.StartTime, j.call); {
+	case start.StartTime.IsZero():
+	case j.period.Since(start.StartTime, now) < -1:
 		return &exit.Error{Op: "run", Path: j.path, Code: exit.Refused,
-			What: "the last start is recorded for " + start.Time.Format(time.RFC3339) + ", more than a period ahead of this host's clock",
+			What: "the last start is recorded for " + start.StartTime.Format(time.RFC3339) + ", more than a period ahead of this host's clock",
 			Do:   "correct the clock or time zone of the hosts; to forget the record: true >" + j.path}
 	case periods < 0, periods == 0 && !mayRepeat:
 		if !bytes.Equal(file.Value, j.unconfirmedValue) {
@@ -228,7 +228,7 @@ func (j *periodicJob) check(file job.File, now time.Time) error {
 }
 
 func (j *periodicJob) isLastRunInPeriod() bool {
-	return j.period.Since(j.lastRun.Time, j.call) == 0
+	return j.period.Since(j.lastRun.StartTime, j.call) == 0
 }
 
 // shouldRetry reports whether another attempt follows one that failed with err.
@@ -333,7 +333,7 @@ func (j *periodicJob) explainSkip() {
 }
 
 func (j *periodicJob) describeLastStart() string {
-	return "on " + j.lastRun.Host + " at " + j.lastRun.Start.Time.In(j.zone).Format(time.DateTime)
+	return "on " + j.lastRun.Host + " at " + j.lastRun.StartTime.In(j.zone).Format(time.DateTime)
 }
 
 // note prints a line at a terminal and with --verbose. cron would mail it otherwise.

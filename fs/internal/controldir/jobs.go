@@ -54,7 +54,7 @@ func jobLine(v *state.View, n *state.Node, now time.Time) keyValueWords {
 	w.add("uid", strconv.FormatUint(uint64(n.UID), 10))
 	w.add("period", s.Period)
 	w.add("host", s.Host)
-	addTime("started", s.Time)
+	addTime("started", s.StartTime)
 	addTime("ended", s.End)
 	if took, ok := s.Duration(now); ok {
 		w.add("took-seconds", strconv.FormatInt(int64(took/time.Second), 10))
