@@ -26,7 +26,8 @@ granted. It does not kill the holder, which learns that its lock is lost: lockfs
 command, and reads and writes on the descriptor fail with EIO. Uncommitted writes are discarded, and
 the value is marked invalid if the holder could write it. revoke also removes persistent and orphan
 locks. On a directory, it revokes only the directory's own lock; the last example shows how to
-revoke every lock below it. Only root and the owner of PATH can revoke a lock.
+revoke every lock below it. Only root, the daemon's user and the owner of PATH can revoke a lock,
+and only root can revoke another user's fenced lock.
 
 If several processes hold the lock, specify HOLDER: either HOST:PID as shown by lockfs ls, or HOST
 for all holders on that host. Other hosts learn of a holder about 50 ms after the grant; until then,
@@ -193,8 +194,8 @@ func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) 
 		case errors.Is(err, os.ErrNotExist):
 			return err
 		case errors.Is(err, os.ErrPermission):
-			return &exit.Error{Op: "revoke", Path: l.Path, What: "no permission", Do: "only root and the owner of the file may do this",
-				Code: exit.Refused, Err: err}
+			return &exit.Error{Op: "revoke", Path: l.Path, What: "no permission", Code: exit.Refused, Err: err,
+				Do: "only root, the daemon's user and the file's owner can revoke a lock, and only root can revoke another user's fenced lock"}
 		case errors.Is(err, unix.EOPNOTSUPP):
 			return &exit.Error{Op: "revoke", Path: l.Path, What: l.Host + " runs an older version of lockfs, which does not support this request",
 				Do: "upgrade it, or kill the process on that host", Code: exit.Refused, Err: err}
