@@ -132,7 +132,8 @@ func (r *round) checkWorkers() (restarted bool) {
 			continue
 		}
 		if reason := w.LastLine(); w.host != r.lossHost || strings.Contains(reason, wrongPrefix) {
-			r.t.Fatalf("%v has ended after %d reloads: %s\n%s", w, r.reloads, reason, lastLines(r.cluster.Hosts[w.host].Log()))
+			d := r.cluster.Hosts[w.host]
+			r.t.Fatalf("%v has ended after %d reloads: %s\nthe daemon's %s:\n%s", w, r.reloads, reason, d.DescribeProcess(), lastLines(d.Log()))
 		}
 		lines := w.Lines()
 		w.formerLines = append(w.formerLines, lines[:max(len(lines)-1, 0)]...)

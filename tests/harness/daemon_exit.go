@@ -31,6 +31,16 @@ func (d *Daemon) IsRunning() bool {
 	}
 }
 
+// DescribeProcess says whether the daemon's process is running, or how it ended.
+func (d *Daemon) DescribeProcess() string {
+	select {
+	case <-d.exited:
+		return fmt.Sprintf("process %d ended with %v", d.PID(), d.cmd.ProcessState)
+	default:
+		return fmt.Sprintf("process %d is running", d.PID())
+	}
+}
+
 // Terminate sends the daemon SIGTERM, as a service manager does. It does not wait; see WaitExit.
 func (d *Daemon) Terminate() { d.Signal(syscall.SIGTERM) }
 
