@@ -35,16 +35,18 @@ type FeedSender struct {
 	// NewEntries and NewRoute get a value when the results of these two may have changed.
 	NewEntries, NewRoute <-chan struct{}
 
-	next  uint64 // the first entry that the follower lacks
+	next  uint64 // the next entry to send
 	ticks <-chan time.Time
 }
 
 // Run sends everything after an entry, until the stream ends. It starts with the last entry that
-// both hosts have, so that the follower can compare it (raftadapter.ErrContradiction).
+// both hosts have, so that the follower can compare it (raftadapter.ErrContradiction). If this
+// relay has compacted that entry, it sends the snapshot instead, because later entries alone would
+// fit any history.
 func (s *FeedSender) Run(after uint64) error {
 	heartbeat := time.NewTicker(s.Heartbeat)
 	defer heartbeat.Stop()
-	s.next, s.ticks = after+1, heartbeat.C
+	s.next, s.ticks = max(after, 1), heartbeat.C
 	if common := min(after, s.Committed()); s.Log.GetLog(common, new(raft.Log)) == nil {
 		s.next = common
 	}

@@ -1,0 +1,51 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
+)
+
+// firstFeed is a stream that ends at the first entry or snapshot, with an error that names it.
+type firstFeed struct{ clusterpb.Cluster_FollowServer }
+
+func (firstFeed) Context() context.Context { return context.Background() }
+
+func (firstFeed) Send(m *clusterpb.Feed) error {
+	switch {
+	case m.Snapshot != nil:
+		return fmt.Errorf("snapshot %d", m.Snapshot.Index)
+	case len(m.Entries) > 0:
+		return fmt.Errorf("entry %d", m.Entries[0].Index)
+	}
+	return nil
+}
+
+// A follower with another history must get something that it can compare, even if its log ends
+// right before the relay's begins.
+func TestFeedStartsWithSomethingToCompare(t *testing.T) {
+	log, snapshots := raft.NewInmemStore(), raft.NewInmemSnapshotStore()
+	sink, err := snapshots.Create(raft.SnapshotVersionMax, 6, 1, raft.Configuration{}, 1, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(sink.Close(), log.StoreLogs([]*raft.Log{{Index: 5}, {Index: 6}, {Index: 7}})); err != nil {
+		t.Fatal(err)
+	}
+	for after, want := range map[uint64]string{0: "snapshot 6", 4: "snapshot 6", 5: "entry 5", 7: "entry 7", 9: "entry 7"} {
+		sender := FeedSender{
+			Stream: firstFeed{}, Log: log, Snapshots: snapshots, Heartbeat: time.Hour,
+			Term: func() uint64 { return 1 }, Committed: func() uint64 { return 7 },
+			Route: func() (*clusterpb.Route, error) { return &clusterpb.Route{}, nil },
+		}
+		if got := sender.Run(after).Error(); got != want {
+			t.Errorf("a follower that has entry %d first gets %s, want %s", after, got, want)
+		}
+	}
+}
