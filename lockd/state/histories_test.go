@@ -21,9 +21,11 @@ func FuzzHistoriesAtLevel3(f *testing.F) { fuzzHistories(f, 3, 30) }
 func FuzzHistoriesAtLevel4(f *testing.F) { fuzzHistories(f, 4, 30) }
 func FuzzHistoriesAtLevel5(f *testing.F) { fuzzHistories(f, 5, 300) }
 
-// The most entries and steps of searches in one history. They bound its time.
+// The most entries, steps of commands and steps of searches in one history. They bound its time,
+// because the fuzzer reports an input that takes 10 s as a failure.
 const (
 	maxHistoryEntries  = 300
+	maxHistoryCommands = 4 * maxWorkSteps
 	maxHistorySearches = 2 * maxSearch
 )
 
@@ -80,7 +82,8 @@ func runHistory(level uint32, history []byte) error {
 	s.stepsPerEntry, s.queueLimit = pick(g, maxWorkSteps, 20*stepChange, stepChange), pick(g, maxQueuedSearches, 8, 1)
 	copiesAt := uint64(g.draw(2 * len(entries)))
 	var changes, again []Change
-	for index, searchSteps := uint64(1), 0; index < uint64(len(entries)) && searchSteps < maxHistorySearches; index++ {
+	commandSteps, searchSteps := 0, 0
+	for index := uint64(1); index < uint64(len(entries)) && commandSteps < maxHistoryCommands && searchSteps < maxHistorySearches; index++ {
 		g.draw = drawnFromBytes(entries[index])
 		commands := g.drawEntry(index)
 		entry := EncodeEntry(commands)
@@ -88,6 +91,7 @@ func runHistory(level uint32, history []byte) error {
 		if changes, err = s.AppendApplied(changes[:0], index, entry); err != nil {
 			return fmt.Errorf("%w\n%.2000v\n%s", err, fmt.Sprint(commands), stackOf(err))
 		}
+		commandSteps += s.commandSteps
 		if searchSteps += maxSteps - s.searchSteps; replica != nil {
 			if again, err = replica.AppendApplied(again[:0], index, entry); err != nil {
 				return err
