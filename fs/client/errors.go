@@ -36,14 +36,15 @@ var (
 	errRequest      = errors.New("the flags do not apply to the requested mode")
 )
 
-// These tables say what an errno means: requestErrors for a request, heldErrors for a lock that is
-// held, and updateErrors for Update.
+// These tables say what an errno means: requestErrors for a request, connectionErrors for a call
+// that prepares one, heldErrors for a lock that is held, and updateErrors for Update.
 var (
 	requestErrors = map[unix.Errno]error{
 		unix.EAGAIN: ErrBusy, unix.EDEADLK: ErrDeadlock, unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected,
 		unix.ECONNABORTED: ErrDisconnected, unix.ENOTTY: ErrNotMounted, unix.EINVAL: errRequest, unix.EOPNOTSUPP: ErrFormatLevel,
 	}
-	heldErrors = map[unix.Errno]error{
+	connectionErrors = map[unix.Errno]error{unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected, unix.ECONNABORTED: ErrDisconnected}
+	heldErrors       = map[unix.Errno]error{
 		unix.EAGAIN: ErrBusy, unix.EDEADLK: ErrDeadlock, unix.EIO: ErrLost, unix.ENOTCONN: ErrLost, unix.ECONNABORTED: ErrLost,
 		unix.EOPNOTSUPP: ErrFormatLevel,
 	}
@@ -57,8 +58,14 @@ var (
 // pathError returns the error of an operation. If meanings has an entry for the errno, the result
 // matches both that entry and the errno.
 func pathError(op, path string, err error, meanings map[unix.Errno]error) error {
-	if err == nil || errors.As(err, new(*fs.PathError)) {
-		return err
+	if err == nil {
+		return nil
+	}
+	if e, ok := errors.AsType[*fs.PathError](err); ok {
+		if errno, _ := e.Err.(unix.Errno); meanings[errno] != ErrDisconnected {
+			return err
+		}
+		op, path, err = e.Op, e.Path, e.Err
 	}
 	var errno unix.Errno
 	if errors.As(err, &errno) && meanings[errno] != nil {

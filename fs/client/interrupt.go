@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/fs/ioc"
 )
 
 // unlessEnded makes a call that cannot be interrupted, such as creating a file while the cluster
@@ -43,6 +45,26 @@ func unlessEnded[T any](ctx context.Context, call func() (T, error), discard fun
 // openUnlessEnded is unlessEnded for a call that returns a descriptor.
 func openUnlessEnded(ctx context.Context, open func() (int, error)) (int, error) {
 	return unlessEnded(ctx, open, func(fd int) { unix.Close(fd) })
+}
+
+// outagePause is the time between two attempts at a call that fails during an outage.
+const outagePause = 200 * time.Millisecond
+
+// awaitQuorum repeats a call that fails with EIO until ctx ends, unless the flags forbid waiting.
+// The daemon keeps a queued request through a loss of quorum, but the calls around it fail, such as
+// creating the file.
+func awaitQuorum[T any](ctx context.Context, flags ioc.Flags, call func() (T, error)) (T, error) {
+	for {
+		v, err := call()
+		if !errors.Is(err, unix.EIO) || flags&(ioc.NoQueue|ioc.Adopt) != 0 {
+			return v, err
+		}
+		select {
+		case <-time.After(outagePause):
+		case <-ctx.Done():
+			return v, ctx.Err()
+		}
+	}
 }
 
 // signalInterval is the time between two signals to a thread whose system call must be interrupted.

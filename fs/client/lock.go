@@ -52,7 +52,8 @@ type HeldLock struct {
 }
 
 // Lock waits for a lock on path and returns it. If ctx ends first, the request is withdrawn, and
-// the error matches that of ctx.
+// the error matches that of ctx. Lock keeps waiting while the cluster has no quorum, but fails with
+// ErrDisconnected if the daemon exits.
 //
 // A missing file is created. If path is a directory, the lock is on the directory: EX then excludes
 // all locks below it. The caller needs permission to read the file, and for CW, PW and EX also to

@@ -30,7 +30,7 @@ const ownSlotPause = 100 * time.Millisecond
 
 // lockPersistentSlot returns the persistent slot of this host. If the host has none, it waits for a
 // free slot and makes that one persistent.
-func lockPersistentSlot(ctx context.Context, dir string, n int, flags ioc.Flags) (*HeldLock, error) {
+func lockPersistentSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, error) {
 	for {
 		turn, err := awaitTurnOnHost(ctx, dir, flags&ioc.NoQueue)
 		if err != nil {
@@ -38,7 +38,7 @@ func lockPersistentSlot(ctx context.Context, dir string, n int, flags ioc.Flags)
 		}
 		l, err := awaitOwnSlot(ctx, dir, flags)
 		if errors.Is(err, ErrNoOrphanLock) {
-			l, err = lockNewPersistentSlot(ctx, dir, n, flags, turn)
+			l, err = lockNewPersistentSlot(ctx, dir, flags, turn)
 		}
 		if turn.Unlock(); !errors.Is(err, errTurnLost) {
 			return l, err
@@ -49,8 +49,8 @@ func lockPersistentSlot(ctx context.Context, dir string, n int, flags ioc.Flags)
 // errTurnLost says that another request of this host may have taken a slot meanwhile.
 var errTurnLost = errors.New("the turn on this host was lost")
 
-func lockNewPersistentSlot(ctx context.Context, dir string, n int, flags ioc.Flags, turn *HeldLock) (*HeldLock, error) {
-	l, err := lockSlot(ctx, dir, n, flags&^ioc.Persistent)
+func lockNewPersistentSlot(ctx context.Context, dir string, flags ioc.Flags, turn *HeldLock) (*HeldLock, error) {
+	l, err := lockSlot(ctx, dir, flags&^ioc.Persistent)
 	if err != nil {
 		return nil, err
 	}

@@ -28,7 +28,9 @@ func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, e
 		return adoptLock(file, r)
 	}
 	for {
-		fd, err := openUnlessEnded(ctx, func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
+		fd, err := awaitQuorum(ctx, r.Flags, func() (int, error) {
+			return openUnlessEnded(ctx, func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
+		})
 		if err != nil {
 			return -1, grant{}, err
 		}

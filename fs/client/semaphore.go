@@ -54,8 +54,8 @@ func (e *SlotCountError) Error() string {
 // directory. The lock is on the file named after the number of the slot.
 //
 // The first caller creates the directory and sets its number of slots; a call with another number
-// gets a SlotCountError. Waits are served first come, first served. If ctx ends first, nothing is
-// left behind.
+// gets a SlotCountError. A call that is already waiting follows a change of the number. Waits are
+// served first come, first served. If ctx ends first, nothing is left behind.
 //
 // With ioc.Persistent the slot stays with this host through a reboot. A host has one such slot in a
 // directory: if it has left one, LockSlot returns that one at once, and while another process of
@@ -69,53 +69,58 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 	if err := ctx.Err(); err != nil {
 		return nil, pathError("lock slot", dir, err, nil)
 	}
-	name := dir
-	dir, err := unlessEnded(ctx, func() (string, error) { return openSemaphore(name, n) }, func(string) {})
+	name, all := dir, join(flags)
+	dir, err := awaitQuorum(ctx, all, func() (string, error) {
+		return unlessEnded(ctx, func() (string, error) { return openSemaphore(name, n) }, func(string) {})
+	})
 	if err != nil {
-		return nil, pathError("lock slot", name, err, nil)
+		return nil, pathError("lock slot", name, err, connectionErrors)
 	}
-	var l *HeldLock
-	switch flags := join(flags); {
-	case flags&ioc.Adopt != 0:
-		l, _, err = adoptOwnSlot(dir, flags)
-	case flags&ioc.Persistent != 0:
-		l, err = lockPersistentSlot(ctx, dir, n, flags)
-	default:
-		l, err = lockSlot(ctx, dir, n, flags)
-	}
-	if err != nil {
-		return nil, pathError("lock slot", dir, err, requestErrors)
-	}
-	if l.IsAdopted() {
-		return l, nil
-	}
-	if err := checkSlotCount(dir, n); err != nil { // the number may have changed during the wait
-		l.Unlock()
-		return nil, err
-	}
-	return l, nil
+	l, err := awaitQuorum(ctx, all, func() (l *HeldLock, err error) {
+		switch {
+		case all&ioc.Adopt != 0:
+			l, _, err = adoptOwnSlot(dir, all)
+		case all&ioc.Persistent != 0:
+			l, err = lockPersistentSlot(ctx, dir, all)
+		default:
+			l, err = lockSlot(ctx, dir, all)
+		}
+		return l, err
+	})
+	return l, pathError("lock slot", dir, err, requestErrors)
 }
 
-func lockSlot(ctx context.Context, dir string, n int, flags ioc.Flags) (*HeldLock, error) {
-	// waiting for a slot that the parent process holds would never end
-	order := withoutSlots(slotOrder(dir, n), inheritedSlots(dir))
-	if len(order) == 0 && flags&ioc.NoQueue == 0 {
-		return nil, unix.EDEADLK
-	}
-	s := slotSearch{dir: dir, flags: flags, task: taskOf(ctx), pending: map[int]*slotRequest{}, answered: make(chan slotAnswer, n)}
-	defer s.withdraw()
-	if flags&ioc.NoQueue == 0 {
-		place, err := awaitQueueHead(ctx, filepath.Join(dir, queueName), flags)
+// lockSlot queues for a slot. If the number of slots changes, it starts the search again without
+// giving up its place in the queue.
+func lockSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, error) {
+	inherited := inheritedSlots(dir)
+	var place *queuePlace
+	for {
+		n, err := slotCount(dir)
 		if err != nil {
 			return nil, err
 		}
-		defer release(place.fd)
-		s.place = place
+		// waiting for a slot that the parent process holds would never end
+		order := withoutSlots(slotOrder(dir, n), inherited)
+		if len(order) == 0 && flags&ioc.NoQueue == 0 {
+			return nil, unix.EDEADLK
+		}
+		if place == nil && flags&ioc.NoQueue == 0 {
+			if place, err = awaitQueueHead(ctx, filepath.Join(dir, queueName), flags); err != nil {
+				return nil, err
+			}
+			defer release(place.fd)
+			continue // the number may have changed during the wait
+		}
+		s := slotSearch{dir: dir, size: n, flags: flags, task: taskOf(ctx), place: place, pending: map[int]*slotRequest{}, answered: make(chan slotAnswer, n)}
+		s.idle = withoutSlots(order, heldSlots(dir))
+		s.taken = withoutSlots(order, s.idle)
+		l, err := s.run(ctx)
+		s.withdraw()
+		if !errors.Is(err, errResized) {
+			return l, err
+		}
 	}
-	taken := heldSlots(dir)
-	s.idle = withoutSlots(order, taken)
-	s.taken = withoutSlots(order, s.idle)
-	return s.run(ctx)
 }
 
 // openSemaphore finds or creates the directory with the requested number of slots, and returns its
@@ -137,7 +142,10 @@ func openSemaphore(dir string, n int) (string, error) {
 		return "", pathError("open", dir, err, nil)
 	}
 	for {
-		err := checkSlotCount(dir, n)
+		actual, err := slotCount(dir)
+		if err == nil && actual != n {
+			err = pathError("lock slot", dir, &SlotCountError{Requested: n, Actual: actual}, nil)
+		}
 		if !errors.Is(err, unix.ENODATA) {
 			return dir, err
 		}
@@ -154,18 +162,14 @@ func openSemaphore(dir string, n int) (string, error) {
 	}
 }
 
-// checkSlotCount returns an error if a directory does not have n slots, ENODATA if the number is
-// not set.
-func checkSlotCount(dir string, n int) error {
+// slotCount returns the number of slots of a directory. The error is ENODATA if it is not set.
+func slotCount(dir string) (int, error) {
 	var b [16]byte
-	size, err := unix.Getxattr(dir, slotsXattr, b[:])
+	size, err := retryInterrupted(func() (int, error) { return unix.Getxattr(dir, slotsXattr, b[:]) })
 	if err != nil {
-		return pathError("open", dir, err, nil)
+		return 0, pathError("open", dir, err, nil)
 	}
-	if actual, err := strconv.Atoi(string(b[:size])); err != nil || actual != n {
-		return pathError("lock slot", dir, &SlotCountError{Requested: n, Actual: actual}, nil)
-	}
-	return nil
+	return strconv.Atoi(string(b[:size]))
 }
 
 // slotOrder returns the slots in the order in which to request them. Each host begins with a

@@ -27,6 +27,7 @@ const (
 // slotSearch is the search of one process for a slot of a directory.
 type slotSearch struct {
 	dir      string
+	size     int // the number of slots when the search started
 	flags    ioc.Flags
 	task     uint32      // see taskOf
 	place    *queuePlace // nil for a try, which does not queue
@@ -70,16 +71,36 @@ func (s *slotSearch) run(ctx context.Context) (*HeldLock, error) {
 			l, err = s.takeAnswer(ctx, a)
 		case <-renewal.C:
 			s.place.renew()
+			if errors.Is(s.checkSize(), errResized) { // any other error may pass before the grant
+				err = errResized
+			}
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
-		if l != nil || err != nil {
-			return l, err
+		if l != nil {
+			if err = s.checkSize(); err == nil {
+				return l, nil
+			}
+			l.Unlock()
+		}
+		if err != nil {
+			return nil, err
 		}
 		if len(s.pending)+len(s.idle)+len(s.taken) == 0 {
 			return nil, unix.EAGAIN
 		}
 	}
+}
+
+// errResized ends a search whose directory has a different number of slots than at its start.
+var errResized = errors.New("the number of slots has changed")
+
+func (s *slotSearch) checkSize() error {
+	n, err := slotCount(s.dir)
+	if err == nil && n != s.size {
+		return errResized
+	}
+	return err
 }
 
 // requestGroup requests the next slots. It returns one that is granted at once.

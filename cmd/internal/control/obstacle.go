@@ -15,22 +15,38 @@ const NoAnswer = "the cluster has not answered in time"
 
 // Obstacle says what keeps a lock from being granted although no process may hold it: a lock delay,
 // or a host that does not answer. It returns "" if there is nothing of the kind. isUnanswered says
-// that a try has just run out of time, which shows such a host sooner than gossip does.
+// that a try-lock has just timed out. That also happens when it loses a race with a healthy host, so
+// Obstacle then asks the other hosts, as ProbeObstacle does.
 func (m Mount) Obstacle(path string, isUnanswered bool) string {
-	isUnanswered = isUnanswered && strings.Trim(computedAttribute(path, "holders"), "0") == ""
+	if isUnanswered && strings.Trim(computedAttribute(path, "holders"), "0") == "" {
+		if obstacle := m.ProbeObstacle(path); obstacle != "" || isInUse(path) {
+			return obstacle
+		}
+		return NoAnswer
+	}
 	for _, f := range ParseLines(computedAttribute(path, "obstacles")) {
 		if f.Key == "lock-delay" {
 			return "it is in a lock delay after the failure of a host"
 		}
 		text, _ := os.ReadFile(m.Control("hosts", f.Value)) // a container may lack it
-		if state := ParseLines(string(text)).Get("state"); isUnanswered || state != "alive" && state != "" {
+		if state := ParseLines(string(text)).Get("state"); state != "alive" && state != "" {
 			return describeSilentHost(f.Value)
 		}
 	}
-	if isUnanswered {
-		return NoAnswer
-	}
 	return ""
+}
+
+// isInUse reports whether another host has the lock of path, or any lock at or below it is listed.
+func isInUse(path string) bool {
+	if computedAttribute(path, "obstacles") != "" {
+		return true
+	}
+	m, rel, err := Locate("run", path)
+	if err != nil {
+		return false
+	}
+	held, _ := os.ReadDir(m.Control("held", rel)) // it is missing if nothing is held
+	return len(held) > 0
 }
 
 // ProbeObstacle is Obstacle, but it also asks the hosts that have the lock cached, because gossip

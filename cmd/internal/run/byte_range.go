@@ -56,10 +56,12 @@ func (o *options) acquireRange(path string) (heldLock, error) {
 		return heldLock{}, err
 	}
 	if err := o.lockRange(fd, file); err != nil {
+		unix.Close(fd)
 		return heldLock{}, err
 	}
 	l, err := client.Inherited(fd)
 	if err != nil {
+		unix.Close(fd)
 		return heldLock{}, exit.Of("run", file, err)
 	}
 	return heldLock{fd: fd, path: file, mode: o.requestedMode(), events: l}, nil
@@ -98,6 +100,7 @@ func (o *options) openForRange(file string) (int, error) {
 	if _, err := WithSignalsBlocked(func() (ioc.Request, error) {
 		return ioc.Lock(fd, ioc.Request{Mode: uint32(queue.NL), Flags: ioc.Expedite, Wait: cmp.Or(o.waiting.left(), o.waiting.tryLimit())})
 	}); err != nil {
+		unix.Close(fd)
 		return 0, o.requestError(file, err)
 	}
 	return fd, nil

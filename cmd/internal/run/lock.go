@@ -61,6 +61,7 @@ func (o *options) acquireLock(path string) (heldLock, error) {
 	}
 	l, err := client.Inherited(fd)
 	if err != nil {
+		unix.Close(fd)
 		return heldLock{}, exit.Of("run", path, err)
 	}
 	h := heldLock{fd: fd, path: path, mode: queue.Mode(granted.Mode), token: granted.Token, events: l}

@@ -24,13 +24,17 @@ import (
 func JoinOrLock(op, path string, waiting WaitFlags) (fd int, err error) {
 	began = time.Now() // the command may have read its input for long
 	o := options{commandName: op, waiting: waiting}
-	h, err := o.joinOrAcquireLock(path)
-	if errors.Is(err, unix.EACCES) { // as on a sticky directory of another user
-		o.ttl = ioc.UpdateTTL
-		if brief, briefErr := o.acquireLock(path); !errors.Is(briefErr, unix.EACCES) {
-			h, err = brief, briefErr
+	var h heldLock
+	err = o.outlastOutage(path, func() (err error) {
+		h, err = o.joinOrAcquireLock(path)
+		if errors.Is(err, unix.EACCES) { // as on a sticky directory of another user
+			o.ttl = ioc.UpdateTTL
+			if brief, briefErr := o.acquireLock(path); !errors.Is(briefErr, unix.EACCES) {
+				h, err = brief, briefErr
+			}
 		}
-	}
+		return err
+	})
 	if e, ok := errors.AsType[*exit.Error](err); ok {
 		e.Op = op
 	}

@@ -1,6 +1,7 @@
 package run
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -93,8 +94,12 @@ func (w *WaitFlags) Register(fs *pflag.FlagSet) {
 // the exit code is that of -E.
 func (w WaitFlags) Error(op, path string, err error) error {
 	if isBusy(err) {
-		isUnanswered := errors.Is(err, errNoAnswer) || w.NoWait && time.Since(began) > tryTime
-		if fault := explainRefusal(path, isUnanswered); fault != "" {
+		isUnanswered := errors.Is(err, errNoAnswer)
+		fault := explainRefusal(path, !isUnanswered && w.NoWait && time.Since(began) > tryTime)
+		if isUnanswered {
+			fault = cmp.Or(fault, control.NoAnswer)
+		}
+		if fault != "" {
 			output.Linef(os.Stderr, "lockfs: %s %s: not granted: %s", op, path, fault)
 			return exit.Status(int(w.ConflictCode))
 		}

@@ -1,10 +1,12 @@
 package run
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
+	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -36,7 +38,9 @@ func (o *options) acquireSlot(dir string) (heldLock, error) {
 	} else if o.waiting.Limit > 0 {
 		defer time.AfterFunc(o.waiting.left(), cancel).Stop()
 	}
-	stop := o.reportHolders(dir, func() string { return fmt.Sprintf("one of %d slots, %s", o.slots, describeSlotHolders(dir)) })
+	stop := o.reportHolders(dir, func() string {
+		return fmt.Sprintf("one of %d slots, %s", o.currentSlots(dir), describeSlotHolders(dir))
+	})
 	ctx, stopWatching := o.withCancellation(ctx)
 	l, err := client.LockSlot(ctx, dir, o.slots, o.lockRequest().Flags)
 	stopWatching()
@@ -47,13 +51,22 @@ func (o *options) acquireSlot(dir string) (heldLock, error) {
 	if o.ttl > 0 {
 		r := ioc.Request{Mode: uint32(queue.EX), Flags: o.request.Bits() &^ (ioc.HeadQue | ioc.Adopt), TTL: o.ttl}
 		if _, err := WithSignalsBlocked(func() (ioc.Request, error) { return ioc.Convert(l.FD(), r) }); err != nil {
+			l.Unlock()
 			return heldLock{}, exit.Of("run", dir, err)
 		}
 	}
 	if o.verbose {
-		output.Linef(os.Stderr, "lockfs: run %s: slot %d of %d after %.6f seconds", dir, l.Slot(), o.slots, time.Since(began).Seconds())
+		output.Linef(os.Stderr, "lockfs: run %s: slot %d of %d after %.6f seconds", dir, l.Slot(), o.currentSlots(dir), time.Since(began).Seconds())
 	}
 	return heldLock{fd: l.FD(), path: l.Path(), mode: queue.EX, token: l.Token(), slot: l.Slot(), events: l}, nil
+}
+
+// currentSlots returns the number of slots of a directory, which may change during a wait.
+func (o *options) currentSlots(dir string) int {
+	var text [16]byte
+	size, _ := unix.Getxattr(dir, state.XattrSlots, text[:])
+	n, _ := strconv.Atoi(string(text[:max(size, 0)]))
+	return cmp.Or(n, o.slots)
 }
 
 // slotError returns the error for a slot that was not granted.
@@ -79,6 +92,8 @@ func (o *options) slotError(dir string, err error) error {
 			Do: fmt.Sprintf("its owner or root can set it: setfattr -n %s -v %d %s", state.XattrSlots, o.slots, dir)}
 	case errors.Is(err, client.ErrView):
 		return exit.Usagef("run", "--slots needs a mount with the lock or posix view; %s is in a mount with the dlmfs view", dir)
+	case errors.Is(err, context.Canceled) && o.waiting.NoWait:
+		return o.waiting.Error("run", dir, errNoAnswer)
 	case errors.Is(err, context.Canceled):
 		return o.waiting.Error("run", dir, unix.ETIMEDOUT)
 	case o.isAdoption() && isFileError(err) && !errors.Is(err, unix.ENOENT):

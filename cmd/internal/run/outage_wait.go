@@ -1,0 +1,94 @@
+package run
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/control"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/fs/lockfile"
+)
+
+// outlastOutage repeats an attempt to lock path while it fails because the cluster has no quorum or
+// the daemon is restarting, within the limit of -n or -w. The daemon keeps a queued request through
+// a loss of quorum, but the steps around it fail, such as creating the file.
+//
+// Without a limit it waits for a quorum indefinitely, and for the daemon for outagePatience. A
+// daemon that is down from the start is an error. A failed attempt must leave no descriptor open.
+func (o *options) outlastOutage(path string, attempt func() error) error {
+	wasMounted := !o.waiting.NoWait && isMounted(path)
+	patience, reported := outagePatience, ""
+	for {
+		err := attempt()
+		// A failed request for a persistent lock may have left an orphan, which would block the next.
+		mayBeOrphan := o.isPersistent() && o.slots == 0 && !isFileError(err) && !errors.Is(err, lockfile.ErrNotMounted)
+		if err == nil || o.isAdoption() || mayBeOrphan || !isOutage(path, err) || (isDaemonDown(err) && !wasMounted) {
+			return err
+		}
+		fault, pause := noContact(path), retryPause()
+		if fault == "" && o.waiting.Limit == 0 {
+			patience -= pause
+		}
+		switch isOver := o.waiting.NoWait || (o.waiting.Limit > 0 && time.Since(began) >= o.waiting.Limit); {
+		case isOver && isDaemonDown(err), patience < 0:
+			return err
+		case isOver:
+			return o.waiting.Error(o.commandName, path, errNoAnswer)
+		case isDaemonDown(err):
+			fault = "its daemon is not running"
+		}
+		if fault = cmp.Or(fault, control.NoAnswer); fault != reported && !o.quiet {
+			output.Linef(os.Stderr, "lockfs: %s %s: waiting, but %s", o.commandName, path, fault)
+			reported = fault
+		}
+		time.Sleep(pause)
+		if o.isCancelled() {
+			return errCancelled
+		} else if usesDeadMount() {
+			return err
+		}
+	}
+}
+
+// retryPause returns the time to wait before the next attempt. It grows to a second.
+func retryPause() time.Duration {
+	return min(max(time.Since(began)/10, 50*time.Millisecond), time.Second)
+}
+
+// isOutage reports whether an attempt failed because the cluster or the daemon is unavailable.
+func isOutage(path string, err error) bool {
+	if errors.Is(err, unix.ENOLCK) { // a limit is reached, or the daemon is stopping
+		return askMount(path, func(m control.Mount, _ string) string {
+			if m.Root != "/" { // a container cannot read the status
+				return "safe"
+			}
+			status, _ := m.Status("run") // without it, the daemon has stopped
+			return status.Get("state")
+		}) != "safe"
+	}
+	return errors.Is(err, unix.EIO) || errors.Is(err, errNoAnswer) || isDaemonDown(err)
+}
+
+// isMounted reports whether a running daemon serves path, which need not exist.
+func isMounted(path string) bool {
+	err := lockfile.CheckMounted(path)
+	if dir := filepath.Dir(path); errors.Is(err, unix.ENOENT) && dir != path {
+		return isMounted(dir)
+	}
+	return !isDaemonDown(err)
+}
+
+// usesDeadMount reports whether the working directory or an inherited descriptor is in the mount of
+// a daemon that has exited. The caller has then lost its own locks, so the command must not start.
+func usesDeadMount() bool {
+	descriptors, _ := ownDescriptors() // without /proc, no mount is found either
+	return slices.ContainsFunc(append(descriptors, unix.AT_FDCWD), func(fd int) bool {
+		return isDaemonDown(unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_FORCE_SYNC, unix.STATX_MODE, new(unix.Statx_t)))
+	})
+}
