@@ -47,12 +47,13 @@ var stepEdits = map[released.Version][]released.Edit{
 			func (s *State) SpentSteps() [3]int { return [3]int{commandSteps, s.stepsPerEntry - s.workSteps, maxSteps - s.searchSteps} }
 			// spend counts`},
 	},
-	released.V05: {
-		{File: "lockd/state/entry_steps.go", Old: "// spend counts", New: `
-			func (s *State) SpentSteps() [3]int { return [3]int{s.commandSteps, s.stepsPerEntry - s.workSteps, maxSteps - s.searchSteps} }
-			// spend counts`},
-	},
+	released.V05: {exportSpentSteps},
+	released.V06: {exportSpentSteps},
 }
+
+var exportSpentSteps = released.Edit{File: "lockd/state/entry_steps.go", Old: "// spend counts", New: `
+	func (s *State) SpentSteps() [3]int { return [3]int{s.commandSteps, s.stepsPerEntry - s.workSteps, maxSteps - s.searchSteps} }
+	// spend counts`}
 
 // startReleased builds and starts the state machine of the released version.
 func startReleased(t *testing.T, v released.Version) *releasedState {

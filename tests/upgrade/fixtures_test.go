@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/tests/harness"
@@ -46,6 +47,33 @@ mkdir gone; rmdir gone; mv dir/below/'a name with blanks' dir/moved
 ln -s ../text dir/symbolic; ln bytes linked
 setfattr -n user.lockfs.readerlocks -v 1 dir`
 
+// makeHolds adds the holds and job records of format level 5.
+const makeHolds = `set -e
+cd $M
+$BIN hold timed --for 100d --note 'release freeze'
+$BIN hold --shared endless
+$BIN run --once-per month succeeded true
+$BIN run --once-per month failed sh -c 'exit 3' || true`
+
+// checkHolds checks what makeHolds and the keyed lock have left, and prints what is wrong.
+const checkHolds = `cd $M
+for f in timed endless keyed; do flock -n $f true && echo "$f is not locked"; done
+flock -n -s endless true || echo 'the shared hold excludes a reader'
+$BIN ls timed | grep -q 'release freeze' || echo 'the hold has lost its note'
+$BIN jobs --json failed | grep -q '"exit": *3' || echo 'the job has lost its result'
+$BIN hold --quiet --release timed && flock timed true`
+
+// addAndRemoveTransientHosts leaves both kinds of removal in the log of the first host: one for
+// absence, because another host claims the name, and one by lockfs leave.
+func addAndRemoveTransientHosts(t *testing.T, c *harness.Cluster, program string) {
+	t.Helper()
+	for _, worker := range c.Hosts[1:] {
+		worker.Start("--transient", "--name", "worker")
+		stop(t, worker)
+	}
+	c.Hosts[0].MustRunScript(t, program+" leave --force --data-dir $T/data worker")
+}
+
 // showTree prints all that makeTree has made. The times of other files than empty are those of the
 // run.
 const showTree = `cd $P && find . -path ./.lockfs -prune -o -print | sort | while IFS= read -r f; do
@@ -58,9 +86,11 @@ stat -c %.9Y empty`
 // writeFixtures writes the fixtures of the released version.
 func writeFixtures(t *testing.T) {
 	program := released.Last.BuildProgram(t)
-	d := harness.Prepare(t, harness.Options{
-		Views: []string{"posix", "lock"}, Program: program, Args: []string{"--name", "fixture", "--session-ttl", "3s"},
-	})
+	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 3, Views: []string{"posix", "lock"}, TTL: 3 * time.Second})
+	for _, d := range c.Hosts {
+		d.SetProgram(program)
+	}
+	d := c.Hosts[0]
 	save := func(name, text string) {
 		t.Helper()
 		if err := os.WriteFile(filepath.Join(releasedFixtures, name), []byte(text), 0o644); err != nil {
@@ -73,6 +103,10 @@ func writeFixtures(t *testing.T) {
 	data := filepath.Join(d.Dir, "data")
 	d.Start()
 	d.MustRunScript(t, makeTree)
+	addAndRemoveTransientHosts(t, c, program)
+	d.MustRunScript(t, "BIN="+program+"\n"+makeHolds)
+	d.Shell(t).Start(program + " run --max-outage 5m $M/keyed sh -c 'touch $T/running; exec sleep infinity'")
+	d.MustRunScript(t, "until [ -e $T/running ]; do sleep 0.1; done")
 	save("listing", d.MustRunScript(t, showTree))
 	d.MustRunScript(t, program+" run --shared --persistent $M/dir/moved true")
 	d.MustRunScript(t, "mkdir $T/saved && "+program+" snapshot save --mount $P $T/saved/snapshot")
@@ -124,6 +158,11 @@ func TestFixturesOpen(t *testing.T) {
 				// a restored snapshot has no locks
 				if v.Level >= released.V03.Level && name != "snapshot" {
 					d.MustRunScript(t, "$BIN run --shared --adopt $M/dir/moved true")
+				}
+				if v.Level >= released.V06.Level {
+					if wrong := d.MustRunScript(t, checkHolds); wrong != "" {
+						t.Error(wrong)
+					}
 				}
 				want := fmt.Sprint(v.Level)
 				if name == "snapshot" {

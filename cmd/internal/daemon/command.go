@@ -7,7 +7,7 @@ import (
 )
 
 // Version is the released version that the binary is built from.
-const Version = "0.6.0-dev"
+const Version = "0.7.0-dev"
 
 // Command returns `lockfs mount`.
 func Command() *cobra.Command {
