@@ -81,15 +81,23 @@ func splitTime(ns int64) (sec uint64, nsec uint32) {
 	return uint64(s), uint32(rest)
 }
 
-// fillAliasAttr writes the attributes of an alias: those of its file, with the permissions for what
-// the alias asks for.
-func (f *FS) fillAliasAttr(a *fuse.Attr, id uint64, al aliasNode, n *state.Node) {
-	f.fillAttr(a, al.node|lockBitOf(n), n)
-	a.Ino = id
+// fillAliasAttr writes the attributes of an alias, except for its inode number: those of its file,
+// with the permissions for what the alias asks for. It returns false if the alias leads nowhere.
+func (f *FS) fillAliasAttr(a *fuse.Attr, al aliasNode) bool {
+	n := f.node(al.node)
+	if n == nil {
+		dir := f.node(al.target.dir)
+		if dir != nil {
+			f.fillPlaceholderAttr(a, dir)
+		}
+		return dir != nil
+	}
+	f.fillAttr(a, al.node, n)
 	a.Mode = syscall.S_IFREG | rights.AliasPerm(rights.ResourcePerm(n), al.NeededRights())
 	if al.Kind != alias.Lock {
 		virtualfile.ShowSize(a)
 	}
+	return true
 }
 
 // lockBitOf returns the bit that makes a directory's node id that of its .lock file. For a file it
@@ -111,7 +119,10 @@ func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) f
 		return st
 	}
 	if nodeid.IsAlias(in.NodeId) {
-		return f.getAliasAttr(in, out)
+		if !f.aliasAttr(in.NodeId, &out.Attr) {
+			return fuse.Status(syscall.ESTALE)
+		}
+		return fuse.OK
 	}
 	n, links := f.node(in.NodeId), uint32(state.MaxNames)
 	if n == nil {
@@ -129,17 +140,15 @@ func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) f
 	return fuse.OK
 }
 
-func (f *FS) getAliasAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
-	a, ok := f.aliases.Get(in.NodeId)
-	if !ok {
-		return fuse.Status(syscall.ESTALE)
+// aliasAttr writes the attributes of the alias with a node id. It returns false if the id is
+// unknown or leads nowhere.
+func (f *FS) aliasAttr(id uint64, attr *fuse.Attr) bool {
+	a, ok := f.aliases.Get(id)
+	if !ok || !f.fillAliasAttr(attr, a) {
+		return false
 	}
-	n := f.host.View().Node(nodeid.Resource(a.node))
-	if n == nil {
-		return fuse.Status(syscall.ESTALE)
-	}
-	f.fillAliasAttr(&out.Attr, in.NodeId, a, n)
-	return fuse.OK
+	attr.Ino = id
+	return true
 }
 
 // SetAttr changes the mode, owner and times and, through a handle, the size. The kernel has checked
@@ -215,7 +224,7 @@ func (f *FS) mayTouchByAlias(in *fuse.SetAttrIn, a aliasNode) bool {
 		return h.rights.Include(rights.Write)
 	}
 	n := f.node(a.node)
-	return n == nil || in.InHeader.Uid == n.UID || f.rights.OnFile(f.call(&in.InHeader, nil), n, a.NeededRights()).Include(rights.Write)
+	return n == nil || in.InHeader.Uid == n.UID || f.rights.OnFile(f.call(&in.InHeader, nil), n, a.ProvenRights()).Include(rights.Write)
 }
 
 // setAttrCommand returns the command for a SETATTR, or nil if at most the size changes.

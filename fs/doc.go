@@ -24,6 +24,7 @@
 // Locks. A request that must wait sleeps in lockd/lock_wait.go, and lockd/lock_wakeup.go wakes it.
 //
 //	open a file and take its lock         open.go, lock_request.go
+//	create a file through an alias        create.go
 //	open files, and their ids             handle.go, handle_table.go
 //	flock(2), fcntl(2)                    flock.go, range_locks.go
 //	ioctl(2)                              ioctl.go; ioctl_directory.go for a directory's descriptor

@@ -1,6 +1,8 @@
 package fs
 
 import (
+	"syscall"
+
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
@@ -23,6 +25,31 @@ func isEphemeral(v *state.View, n *state.Node) bool {
 	}
 	dir := v.Node(n.Parent)
 	return dir != nil && dir.Ephemeral
+}
+
+// ensureEphemeral implements the alias option ephemeral=, for programs that cannot use extended
+// attributes. It succeeds if the directory has the wanted setting already. It never turns the
+// setting off, and turns it on only for an empty directory, because the directory's other users
+// rely on it one way or the other.
+func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Status {
+	v := f.host.View()
+	switch n := v.Node(dir); {
+	case n == nil:
+		return fuse.Status(syscall.ESTALE)
+	case !n.Dir:
+		return fuse.ENOTDIR
+	case f.rules.hasDomains: // a name of this view keeps its file
+		return fuse.Status(syscall.EOPNOTSUPP)
+	case n.Ephemeral == wanted:
+		return fuse.OK
+	case !wanted:
+		return fuse.Status(syscall.EEXIST)
+	case dir == rootIno || v.HasChildren(dir):
+		return fuse.Status(syscall.ENOTEMPTY)
+	case f.options.Restrictions.ReadOnly:
+		return readOnlyStatus
+	}
+	return f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: *h}, state.XattrEphemeral, []byte("1"))
 }
 
 // isUnlockedEphemeral reports whether a node is an ephemeral file that has no lock yet, such as one

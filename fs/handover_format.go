@@ -33,6 +33,10 @@ type Handover struct {
 	View    string
 
 	Aliases []AliasHandover
+	// ExtendedAliases have an option that version 0.6 would ignore. That version drops the list, so
+	// their waiting OPENs fail instead of getting another lock than they asked for. Locks that were
+	// granted are in Files, and stay.
+	ExtendedAliases []AliasHandover
 	// the counters must go on: an id of the kernel must never stand for another file
 	LastAlias    uint64
 	ControlNodes []ControlNodeHandover
@@ -59,6 +63,13 @@ type AliasHandover struct {
 	Wait        time.Duration
 	Async       bool // also in Flags, which version 0.2 does not have
 	Flags       ioc.Flags
+
+	// Only in Handover.ExtendedAliases.
+	TTL       time.Duration
+	Ephemeral uint8
+	Parent    uint64 // Parent, Name and UID are set if the alias has the option create
+	Name      string
+	UID       uint32
 }
 
 // ControlNodeHandover is a node of .lockfs that the kernel knows.

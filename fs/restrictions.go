@@ -232,6 +232,9 @@ func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
 	if need&permWrite != 0 && r.isReadOnly(&in.InHeader, in.NodeId) {
 		return readOnlyStatus
 	}
+	if alias, _ := r.aliases.Get(in.NodeId); alias.Create {
+		return r.checkPermission(&in.InHeader, alias.target.dir, permExecute) // OPEN checks the rest
+	}
 	a, st := r.attrOf(&in.InHeader, in.NodeId)
 	if a != nil && in.Uid != a.Uid && classBits(a, &in.InHeader)&need != need {
 		return fuse.EACCES

@@ -152,7 +152,7 @@ func (f *FS) hasXattrRights(h *fuse.InHeader, n *state.Node, need rights.Set) bo
 		return true
 	}
 	a, ok := f.aliases.Get(h.NodeId)
-	return ok && f.rights.OnFile(f.call(h, nil), n, a.NeededRights()).Include(need)
+	return ok && f.rights.OnFile(f.call(h, nil), n, a.ProvenRights()).Include(need)
 }
 
 // GetXAttr reads an attribute. For other namespaces it returns EOPNOTSUPP: after that ls(1) asks

@@ -126,6 +126,21 @@ func Groups(tid uint32) ([]uint32, error) {
 	return groups, nil
 }
 
+// Umask returns the umask of a thread. It is unknown if the thread has exited or is in another PID
+// namespace.
+func Umask(tid uint32) (umask uint32, known bool) {
+	var path pathBuffer
+	var buf [4096]byte
+	text, err := readAll(path.format(tid, "/status"), buf[:])
+	if err != nil {
+		return 0, false
+	}
+	line, _ := findField(text, "Umask:")
+	word, _ := nextWord(line)
+	mask, err := strconv.ParseUint(string(word), 8, 32)
+	return uint32(mask), err == nil
+}
+
 // Comm returns the name of a thread, or an empty one if it has ended.
 func Comm(tid uint32) string {
 	var path pathBuffer

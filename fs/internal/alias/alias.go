@@ -3,6 +3,7 @@
 package alias
 
 import (
+	"cmp"
 	"strings"
 	"syscall"
 	"time"
@@ -16,14 +17,28 @@ import (
 // Alias is the request in the part of a name behind its last "@": a lock in some mode, or a text
 // about the file.
 type Alias struct {
-	Kind  Kind
-	Mode  queue.Mode    // of Lock
-	Wait  time.Duration // bounds the wait for the lock; 0: no bound, negative: no wait
-	Flags ioc.Flags     // see flagOptions
+	Kind      Kind
+	Mode      queue.Mode    // of Lock
+	Create    bool          // the open creates the file if it is missing
+	Ephemeral Setting       // the open makes sure that the directory is, or is not, ephemeral
+	Flags     ioc.Flags     // see flagOptions
+	Wait      time.Duration // bounds the wait for the lock; 0: no bound, negative: no wait
+	TTL       time.Duration // the lock is lost this long after the grant; 0: never
 }
 
-// flagOptions are the options of a lock mode that have no value.
-var flagOptions = map[string]ioc.Flags{"async": ioc.Async, "persistent": ioc.Persistent, "adopt": ioc.Adopt}
+// Setting is the value of an option that is followed by "=0" or "=1".
+type Setting uint8
+
+const (
+	Unset Setting = iota
+	Off
+	On
+)
+
+// flagOptions are the options of a lock mode that stand for a flag of the request.
+var flagOptions = map[string]ioc.Flags{
+	"async": ioc.Async, "persistent": ioc.Persistent, "adopt": ioc.Adopt, "nodlckwt": ioc.NoDlckWt,
+}
 
 // Kind is the kind of an alias. 0 is a plain name.
 type Kind uint8
@@ -35,7 +50,7 @@ const (
 	Sequencer                 // name@sequencer
 )
 
-// maxWait bounds wait=; a longer time must be a mistake.
+// maxWait bounds wait= and ttl=; a longer time must be a mistake.
 const maxWait = 10 * 365 * 24 * time.Hour
 
 // words are the words of aliases. Only lower case counts: x@EX is a plain name.
@@ -72,43 +87,56 @@ func Parse(name string) (base string, a Alias, errno syscall.Errno) {
 	return name[:at], a, 0
 }
 
-// parseOptions parses the options behind the first comma: wait=DURATION and flagOptions, each at
-// most once, for lock modes only.
+// parseOptions parses the options behind the first comma. Only lock modes have options, and each
+// may appear once.
 func (a *Alias) parseOptions(options string) bool {
 	if a.Kind != Lock {
 		return false
 	}
-	var hasWait bool
 	for option := range strings.SplitSeq(options, ",") {
-		value, isWait := strings.CutPrefix(option, "wait=")
-		switch {
-		case isWait && !hasWait:
-			d, ok := parseWait(value)
-			if !ok {
-				return false
-			}
-			a.Wait, hasWait = d, true
-		case flagOptions[option]&^a.Flags != 0:
-			a.Flags |= flagOptions[option]
-		default:
+		if !a.parseOption(option) {
 			return false
 		}
+	}
+	// A persistent lock has no TTL, a missing file has no lock to adopt, and create makes no
+	// directories.
+	hasLimitedOrphan := a.TTL != 0 && a.Flags&(ioc.Persistent|ioc.Adopt) != 0
+	createsInVain := a.Create && (a.Flags&ioc.Adopt != 0 || a.Ephemeral != Unset)
+	return !hasLimitedOrphan && !createsInVain
+}
+
+// parseOption returns false if an option is unknown, malformed or repeated.
+func (a *Alias) parseOption(option string) bool {
+	switch name, value, _ := strings.Cut(option, "="); {
+	case name == "wait" && a.Wait == 0:
+		d, ok := parseDuration(value)
+		a.Wait = cmp.Or(d, -1)
+		return ok
+	case name == "ttl" && a.TTL == 0:
+		a.TTL, _ = parseDuration(value)
+		return a.TTL > 0
+	case option == "ephemeral=0" && a.Ephemeral == Unset:
+		a.Ephemeral = Off
+	case option == "ephemeral=1" && a.Ephemeral == Unset:
+		a.Ephemeral = On
+	case option == "create" && !a.Create:
+		a.Create = true
+	case flagOptions[option]&^a.Flags != 0:
+		a.Flags |= flagOptions[option]
+	default:
+		return false
 	}
 	return true
 }
 
-// parseWait parses a duration ("5", "1m30s", "250ms") without a sign. For zero it returns a
-// negative duration: no wait.
-func parseWait(s string) (time.Duration, bool) {
+// parseDuration parses a duration ("5", "1m30s", "250ms") without a sign.
+func parseDuration(s string) (time.Duration, bool) {
 	if s == "" || s[0] == '+' || s[0] == '-' {
 		return 0, false
 	}
 	d, err := duration.Parse(s)
-	switch {
-	case err != nil || d < 0 || d > maxWait:
+	if err != nil || d < 0 || d > maxWait {
 		return 0, false
-	case d == 0:
-		return -1, true
 	}
 	return d, true
 }
@@ -128,4 +156,13 @@ func (a Alias) NeededRights() rights.Set {
 		return rights.ForMode(a.Mode)
 	}
 	return rights.Read
+}
+
+// ProvenRights returns the permission that the kernel has checked before a request on the alias.
+// With Create there is none, because the kernel may have checked an earlier file of that name.
+func (a Alias) ProvenRights() rights.Set {
+	if a.Create {
+		return 0
+	}
+	return a.NeededRights()
 }

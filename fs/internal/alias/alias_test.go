@@ -38,6 +38,22 @@ func TestParseAlias(t *testing.T) {
 		{"a@pr,persistent,adopt", "a", Alias{Kind: Lock, Mode: queue.PR, Flags: ioc.Persistent | ioc.Adopt}, 0},
 		{"a@pw,async,wait=1m30s", "a", Alias{Kind: Lock, Mode: queue.PW, Flags: ioc.Async, Wait: 90 * time.Second}, 0},
 		{"a@pw,wait=0s", "a", Alias{Kind: Lock, Mode: queue.PW, Wait: -1}, 0},
+		{"a@ex,create,ttl=30.000000,nodlckwt", "a", Alias{Kind: Lock, Mode: queue.EX, Create: true, TTL: 30 * time.Second, Flags: ioc.NoDlckWt}, 0},
+		{"a@ex,persistent,create", "a", Alias{Kind: Lock, Mode: queue.EX, Create: true, Flags: ioc.Persistent}, 0},
+		{".lock@nl,ephemeral=1", ".lock", Alias{Kind: Lock, Mode: queue.NL, Ephemeral: On}, 0},
+		{".lock@nl,ephemeral=0", ".lock", Alias{Kind: Lock, Mode: queue.NL, Ephemeral: Off}, 0},
+		{"a@nl,ephemeral", "a", Alias{}, syscall.EINVAL},
+		{"a@nl,ephemeral=0,ephemeral=1", "a", Alias{}, syscall.EINVAL},
+		{"a@nl,ephemeral=1,create", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,create,create", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,create=1", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,create,adopt", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,ttl=0", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,ttl", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,ttl=1,ttl=1", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,ttl=1,persistent", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,wait=0,wait=0", "a", Alias{}, syscall.EINVAL},
+		{"a@token,create", "a", Alias{}, syscall.EINVAL},
 		{"a@events", "a", Alias{Kind: Events}, 0},
 		{"a@token", "a", Alias{Kind: Token}, 0},
 		{"a@sequencer", "a", Alias{Kind: Sequencer}, 0},
@@ -66,7 +82,7 @@ func TestParseAlias(t *testing.T) {
 // FuzzAlias checks the grammar against its wording: the last @, exactly a known word, then the end
 // or a comma.
 func FuzzAlias(f *testing.F) {
-	for _, s := range []string{"a", "a@ex", "a@ex,wait=5s", "a@ex,async", "a@ex,wait=soon", "@", "@@", "a@events,", "a@zz,x"} {
+	for _, s := range []string{"a", "a@ex", "a@ex,wait=5s", "a@ex,async", "a@ex,create,ttl=1", "a@ex,wait=soon", "@", "@@", "a@events,", "a@zz,x"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, name string) {
@@ -94,7 +110,7 @@ func FuzzAlias(f *testing.F) {
 		if base == "" || (a.Kind == Lock) != a.Mode.Valid() || a.Wait > maxWait || a.Wait < -1 {
 			t.Fatalf("%q: base %q, %+v", name, base, a)
 		}
-		if a.Kind != Lock && (a.Wait != 0 || a.Flags != 0) {
+		if a.Kind != Lock && a != (Alias{Kind: a.Kind}) {
 			t.Fatalf("%q has options: %+v", name, a)
 		}
 	})
@@ -109,7 +125,7 @@ func TestGrammarInManualHasTheWordsOfAliases(t *testing.T) {
 	for _, m := range regexp.MustCompile(`"([a-z=]+)"`).FindAllStringSubmatch(string(page), -1) {
 		got = append(got, m[1])
 	}
-	want := slices.AppendSeq([]string{"wait="}, maps.Keys(words))
+	want := slices.AppendSeq([]string{"wait=", "ttl=", "create", "ephemeral="}, maps.Keys(words))
 	want = slices.AppendSeq(want, maps.Keys(flagOptions))
 	slices.Sort(got)
 	slices.Sort(want)

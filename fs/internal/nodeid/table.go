@@ -15,7 +15,7 @@ import (
 // its id for as long as the kernel knows it. The kernel forgets unused nodes only when the machine
 // lacks memory, so it is made to drop the oldest ones: see DropOldNames.
 type Table[T comparable] struct {
-	FileOf func(T) uint64 // the file that a node belongs to; nil if OfFile is not needed
+	FileOf func(T) uint64 // the file that a node belongs to, or 0; nil if OfFile is not needed
 	Memory *memory.Ledger
 
 	mu     sync.Mutex
@@ -29,7 +29,7 @@ type Table[T comparable] struct {
 }
 
 // nodeBytes is the client memory of a node that the kernel knows, without its name.
-const nodeBytes = 352
+const nodeBytes = 448
 
 // nodeName is a name under which the kernel has got a node.
 type nodeName struct {
@@ -144,8 +144,15 @@ func (t *Table[T]) init() {
 
 // set gives a node an id. The caller holds mu.
 func (t *Table[T]) set(id uint64, node T) {
-	t.ids[node], t.nodes[id] = id, &countedNode[T]{node: node}
-	if t.FileOf == nil {
+	t.nodes[id] = &countedNode[T]{node: node}
+	t.index(id, node)
+}
+
+// index makes an id findable by its node and by its file. After Replace, two ids may have equal
+// nodes; LOOKUPs then get the one that was indexed last. The caller holds mu.
+func (t *Table[T]) index(id uint64, node T) {
+	t.ids[node] = id
+	if t.FileOf == nil || t.FileOf(node) == 0 {
 		return
 	}
 	if t.byFile == nil {
@@ -154,6 +161,34 @@ func (t *Table[T]) set(id uint64, node T) {
 	file := t.FileOf(node)
 	i, _ := slices.BinarySearch(t.byFile[file], id)
 	t.byFile[file] = slices.Insert(t.byFile[file], i, id)
+}
+
+// unindex undoes index. The caller holds mu.
+func (t *Table[T]) unindex(id uint64, node T) {
+	if t.ids[node] == id {
+		delete(t.ids, node)
+	}
+	if t.FileOf == nil || t.FileOf(node) == 0 {
+		return
+	}
+	file := t.FileOf(node)
+	i, _ := slices.BinarySearch(t.byFile[file], id)
+	if rest := slices.Delete(t.byFile[file], i, i+1); len(rest) > 0 {
+		t.byFile[file] = rest
+	} else {
+		delete(t.byFile, file)
+	}
+}
+
+// Replace makes an id stand for another node, if the kernel still knows the id.
+func (t *Table[T]) Replace(id uint64, node T) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if n := t.nodes[id]; n != nil {
+		t.unindex(id, n.node)
+		n.node = node
+		t.index(id, node)
+	}
 }
 
 // Each calls yield for every node. It returns the counter of the ids.
@@ -214,17 +249,7 @@ func (t *Table[T]) Forget(id, lookups uint64) {
 	}
 	t.Memory.Set(&n.charge, 0)
 	delete(t.nodes, id)
-	delete(t.ids, n.node)
-	if t.FileOf == nil {
-		return
-	}
-	file := t.FileOf(n.node)
-	i, _ := slices.BinarySearch(t.byFile[file], id)
-	if rest := slices.Delete(t.byFile[file], i, i+1); len(rest) > 0 {
-		t.byFile[file] = rest
-	} else {
-		delete(t.byFile, file)
-	}
+	t.unindex(id, n.node)
 }
 
 // OfFile returns the ids of the nodes that belong to a file.

@@ -27,8 +27,18 @@ func (k *Checker) MayMakeFilesIn(c *lockd.Call, dir *state.Node) bool {
 	return k.on(c, ownershipOf(dir), 0).Include(Write)
 }
 
+// MaySearch reports whether the caller has search permission for a directory.
+func (k *Checker) MaySearch(c *lockd.Call, dir *state.Node) bool {
+	return dir.Perm&0o111 == 0o111 || k.userOf(c).MaySearch(dir)
+}
+
 func (k *Checker) on(c *lockd.Call, file ownership, proven Set) Set {
-	return rightsOf(file, User{UID: c.UID, GID: c.GID, Groups: func() []uint32 {
+	return rightsOf(file, k.userOf(c), proven)
+}
+
+// userOf returns the caller as a user, whose groups can be looked up only during the call.
+func (k *Checker) userOf(c *lockd.Call) User {
+	return User{UID: c.UID, GID: c.GID, Groups: func() []uint32 {
 		if process.InOtherNamespace(c.PID) {
 			return nil
 		}
@@ -37,7 +47,7 @@ func (k *Checker) on(c *lockd.Call, file ownership, proven Set) Set {
 			k.Logger.Debug("cannot read supplementary groups", "thread", c.PID, "err", err)
 		}
 		return groups
-	}}, proven)
+	}}
 }
 
 // VisibilityOf returns what the caller can see. It stays valid after the caller has ended.

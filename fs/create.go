@@ -1,0 +1,221 @@
+package fs
+
+import (
+	"cmp"
+	"errors"
+	"syscall"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/alias"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/stalecall"
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// This file implements the alias option create, as in KEY@ex,create.
+//
+// The kernel locks a directory during MKNOD, so O_CREAT makes one name per commit on each host. An
+// alias with create is made in OPEN instead, which runs in parallel. Its LOOKUP always succeeds and
+// creates nothing.
+//
+// Such an alias stands for a name, not for a file: in an ephemeral directory, the file can be
+// deleted and created again several times during one open(2). The kernel's permission check may
+// therefore have seen another file, or a placeholder, and OPEN does not rely on it. After a
+// successful OPEN, the alias's inode refers to the file that was locked.
+
+// aliasTarget is the name that an alias with the option create stands for.
+type aliasTarget struct {
+	dir  uint64
+	name string
+	// uid keeps users from sharing an inode, and with it cached pages, across files that may have
+	// different permissions.
+	uid uint32
+}
+
+// fallbackUmask is used for a caller whose umask the daemon cannot read.
+const fallbackUmask = 0o022
+
+// lookupCreatingAlias answers the LOOKUP of name, which is an alias of base with the option create.
+func (f *FS) lookupCreatingAlias(h *fuse.InHeader, name, base string, a alias.Alias, out *fuse.EntryOut) fuse.Status {
+	node := aliasNode{Alias: a, target: aliasTarget{dir: h.NodeId, name: base, uid: h.Uid}}
+	if n := f.findTarget(h, node.target); n != nil && !n.Symlink {
+		node.node = n.Ino | lockBitOf(n)
+	}
+	return f.replyAlias(h, name, node, out)
+}
+
+// findTarget returns the file that has the target's name on this mount, or nil.
+func (f *FS) findTarget(h *fuse.InHeader, t aliasTarget) *state.Node {
+	if f.rules.hasDomains && !f.acquireName(h, t.dir, t.name) {
+		return nil
+	}
+	return f.host.View().Lookup(t.dir, t.name)
+}
+
+// fillPlaceholderAttr writes the attributes of an alias whose file does not exist. They let every
+// user through to OPEN. The owner is the directory's, because fs.protected_regular would refuse
+// O_CREAT on anybody else's file in a sticky directory.
+func (f *FS) fillPlaceholderAttr(attr *fuse.Attr, dir *state.Node) {
+	f.fillAttr(attr, dir.Ino, dir)
+	attr.Mode = syscall.S_IFREG | 0o666
+}
+
+// openCreatingAlias answers the OPEN of an alias with the option create. If the file is deleted
+// before the lock is granted, it starts again. That cannot spin, because each deletion means that
+// another process has had the lock.
+func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
+	start := time.Now()
+	remaining := func() time.Duration {
+		if a.Wait <= 0 {
+			return a.Wait
+		}
+		return max(a.Wait-time.Since(start), time.Nanosecond)
+	}
+	for staleIno := uint64(0); ; {
+		o := a.openRequest()
+		o.wait = remaining()
+		ino, isNew, errno := f.findOrCreate(f.call(&in.InHeader, cancel), in, a.target, o)
+		switch {
+		case errno != 0:
+			return fuse.Status(errno)
+		case ino == staleIno: // the deletion of the file was not the reason
+			return fuse.Status(syscall.ESTALE)
+		case isNew:
+			o.proven = rights.All // as with O_CREAT, whatever the file's mode is
+		}
+		o.ino, o.wait = ino, remaining()
+		st := f.openFile(cancel, in, o, out)
+		if st != fuse.Status(syscall.ESTALE) {
+			if st != fuse.OK && isNew {
+				f.deleteUnlockedEphemeral(ino)
+			}
+			return st
+		}
+		f.staleCalls.Remove(in.Pid)() // the kernel does not repeat the call
+		staleIno = ino
+	}
+}
+
+// findOrCreate returns the inode number of the target, which it creates if necessary. The file may
+// have been deleted again by the time it returns.
+func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, o openRequest) (ino uint64, isNew bool, _ syscall.Errno) {
+	dir := f.host.View().Node(t.dir)
+	switch {
+	case dir == nil:
+		return 0, false, syscall.ENOENT
+	case !f.rights.MaySearch(c, dir): // a reopen through /proc/self/fd walks no path
+		return 0, false, syscall.EACCES
+	}
+	if n := f.findTarget(&in.InHeader, t); n != nil {
+		return n.Ino, false, 0
+	}
+	if errno := f.checkCreation(c, dir, t.name); errno != 0 {
+		return 0, false, errno
+	}
+	op := &statepb.Make{Parent: t.dir, Name: []byte(t.name), Perm: newFilePerm(dir, c.PID), Uid: c.UID, Gid: c.GID, Lock: true}
+	if dir.Perm&syscall.S_ISGID != 0 {
+		op.Gid = dir.GID
+	}
+	isBlocking := o.wait >= 0 && o.flags&ioc.Async == 0 && in.Flags&syscall.O_NONBLOCK == 0
+	res, err := f.host.MakeForLock(c, op, creationTimeout(o.wait, isBlocking))
+	switch {
+	case errors.Is(err, state.NotFound):
+		return 0, false, syscall.ENOENT
+	case err != nil && !errors.Is(err, state.Exists):
+		return 0, false, errno(err, forLock)
+	case err == nil:
+		f.emptyFiles.madeSlot(res.Ino).Store(res.Ino)
+	}
+	if n := f.node(res.Ino); f.rules.hasDomains && n != nil {
+		if err != nil && !f.mayOpenExisting(&in.InHeader, n) {
+			return 0, false, syscall.EACCES
+		}
+		f.hostMounts.dlmfsNames.Acquire(c, n.Ino, true)
+	}
+	return res.Ino, err == nil, 0
+}
+
+// creationTimeout returns the timeout for lockd.Host.MakeForLock. Without wait=, only a blocking
+// open waits through an outage, as it would for the lock of an existing file.
+func creationTimeout(wait time.Duration, isBlocking bool) time.Duration {
+	if isBlocking {
+		return cmp.Or(wait, lockd.Forever)
+	}
+	return max(wait, 0)
+}
+
+// checkCreation returns the error that MKNOD, or the kernel before it, would return for a new file.
+func (f *FS) checkCreation(c *lockd.Call, dir *state.Node, name string) syscall.Errno {
+	locks := 1
+	if f.rules.hasDomains {
+		locks++ // for the name
+	}
+	if errno := cmp.Or(f.checkName(dir.Ino, name), f.rules.checkNewName(name, false, dir.Ino == rootIno)); errno != 0 {
+		return errno
+	}
+	switch {
+	case f.options.Restrictions.ReadOnly:
+		return syscall.EROFS
+	case !f.rights.MayMakeFilesIn(c, dir):
+		return syscall.EACCES
+	case !f.host.HasRoomForLocks(c.UID, locks):
+		return syscall.ENOLCK
+	}
+	return errno(f.host.Memory().Check(c.UID, fileBytes), forLock)
+}
+
+// newFilePerm returns the mode of a file that a thread creates through an alias. Whoever may create
+// a key must be able to wait for it too, so the umask applies only in a sticky directory, whose
+// users are meant to be protected from each other.
+func newFilePerm(dir *state.Node, thread uint32) uint32 {
+	perm := dir.Perm & 0o666
+	if !rights.IsSticky(dir) {
+		return perm
+	}
+	umask, known := process.Umask(thread)
+	if !known {
+		umask = fallbackUmask
+	}
+	return perm &^ umask
+}
+
+// deleteUnlockedEphemeral deletes an ephemeral file that was created for a request that then
+// failed. While another host has locked a directory above it, a new file gets no host lock, so no
+// release would ever delete it. Taking and releasing NL does, unless somebody else uses it by then.
+func (f *FS) deleteUnlockedEphemeral(ino uint64) {
+	if v := f.host.View(); !isUnlockedEphemeral(v, v.Node(ino)) {
+		return
+	}
+	done := f.hostMounts.unfinished.Begin(ino)
+	f.background.Go(func() {
+		defer done()
+		if kept, _ := stalecall.Keep(f.host, nil, ino); kept != nil {
+			kept.Release()
+		}
+	})
+}
+
+// bindAlias makes the inode of the handle's alias refer to the handle's file, if it referred to
+// another file or to none when the OPEN started.
+func (h *handle) bindAlias(former uint64) {
+	f, id := h.fs, h.nodeID()
+	file := f.fileOf(h.ino)
+	if !nodeid.IsAlias(id) || file == former {
+		return
+	}
+	if a, ok := f.aliases.Get(id); ok {
+		a.node = file
+		f.aliases.Replace(id, a)
+	}
+	// Later commits find the alias by its file. The kernel has missed the earlier ones.
+	if n := h.currentNode(); former != 0 || n != nil && len(n.Value) > 0 {
+		h.refreshSize()
+	}
+}
