@@ -74,6 +74,11 @@ type Config struct {
 	// Fence returns a word for what this host can fence, which Hosts shows on all hosts. After a
 	// change call AnnounceFence. nil: unknown.
 	Fence func() string
+	// Machine is the UUID of this machine, by which a clone is recognized (moved_voter.go). Empty:
+	// unknown.
+	Machine string
+	// Moved states that this host is no clone, if it equals Machine or is MovedAlways.
+	Moved string
 	// Reset moves the contents of the data directory to Dir/old-TIME and starts as a new host. It
 	// does nothing with Continue, since the next run gets the flags of the first one.
 	Reset bool

@@ -50,6 +50,8 @@
 //
 //	open, start and stop          open.go, config.go, listener.go, raft_start.go, shutdown.go
 //	stop at a lost history        divergence.go
+//	stop when replaced            retirement.go
+//	stay out of Raft as a clone   moved_voter.go
 //	answer other hosts            rpc_service.go
 //	describe the cluster          status.go, host_list.go, majority_contact.go
 //	save an operator's snapshot   operator_snapshot.go

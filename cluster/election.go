@@ -138,7 +138,7 @@ func (e *elector) watchLeader() {
 // again and step down, over and over. So it leaves the election to the others for a while.
 func (e *elector) mayStand() bool {
 	voters := e.roster.voters()
-	return slices.Contains(voters, raft.ServerID(e.id())) &&
+	return slices.Contains(voters, raft.ServerID(e.id())) && !e.IsMoveUnconfirmed() &&
 		(len(voters) == 1 || !e.replica.raft.IsLogFailing(failedLogFactor*e.config.leaderTimeout))
 }
 
@@ -249,7 +249,8 @@ func (e *elector) answerPoll(ctx context.Context, req *clusterpb.VacantRequest) 
 	}
 	from, _ := wire.PeerOf(ctx)
 	missed, _ := e.missesLeader()
-	if missed { // else the leader checks a new address first: see findRunningCopy
+	missed = missed && !e.IsMoveUnconfirmed() // the caller must not count on this vote
+	if missed {                               // else the leader checks a new address first: see findRunningCopy
 		e.roster.book.NoteAddress(from.Host, req.Address)
 	}
 	if !e.mayStand() {

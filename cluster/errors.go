@@ -22,6 +22,8 @@ var (
 
 	// the host has applied entries that the cluster has lost
 	ErrDiverged = errors.New("diverged")
+	// a restored cluster has replaced the host's; it is also an ErrRemoved
+	ErrReplaced = fmt.Errorf("replaced and %w", ErrRemoved)
 
 	// this machine does not have an address, or a name is not known; later it may be
 	ErrNoAddress = errors.New("no such address")

@@ -292,6 +292,7 @@ func (an *announcer) handleAdmitAnswer(a *clusterpb.AdmitAnswer) bool {
 		return false
 	}
 	an.noteTransience(a)
+	an.roster.confirmMachine()
 	was := an.Identity()
 	if was.Cluster != "" {
 		an.placement.notePlacement(a)

@@ -173,6 +173,9 @@ func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, first *c
 	go func() {
 		defer close(caughtUp)
 		u.catchUp(ctx, index)
+		if first.Accepted.GetAnswersReads() && u.replica.stateIndex() > index {
+			u.replica.checkLeaderHasApplied(ctx)
+		}
 	}()
 	u.room.leaderFull.Store(first.Full)
 	u.replica.expirer.RepeatBatches()

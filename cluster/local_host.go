@@ -38,6 +38,8 @@ type localHost struct {
 	isLeaving  atomic.Bool   // Leave was called
 	hasLeft    atomic.Bool   // this host is no longer a member
 
+	isMoveUnconfirmed atomic.Bool // see moved_voter.go
+
 	mu        sync.Mutex // held only to read and write the fields below
 	err       error      // why failed is closed
 	closed    bool

@@ -31,11 +31,21 @@ func (r *replica) viewWithHosts() *state.View {
 // replayLog returns the state with every entry of this host's log. The log must not change
 // meanwhile, which only a leader can cause.
 func (r *replica) replayLog() (*storage.Replay, error) {
-	snapshot := r.data.Stats().SnapshotIndex // before the view, which has at least its entries
-	view, end := r.machine.View(), r.logEnd()
+	end := r.logEnd()
 	if end.index == 0 {
 		return nil, storage.ErrNothingStored
 	}
+	replay, err := r.replayUpTo(end)
+	if err == nil && r.contactLost().IsZero() {
+		return nil, errors.New("lockfs: the cluster has a leader again; try once more")
+	}
+	return replay, err
+}
+
+// replayUpTo returns the state with the entries up to end. It does not change this host's state.
+func (r *replica) replayUpTo(end logEnd) (*storage.Replay, error) {
+	snapshot := r.data.Stats().SnapshotIndex // before the view, which has at least its entries
+	view := r.machine.View()
 	entries, err := r.entriesAfter(max(snapshot, view.Index()), end.index)
 	if err != nil {
 		return nil, err
@@ -53,9 +63,6 @@ func (r *replica) replayLog() (*storage.Replay, error) {
 		if err := replay.Apply(e.Index, e.Data); err != nil {
 			return nil, err
 		}
-	}
-	if r.contactLost().IsZero() {
-		return nil, errors.New("lockfs: the cluster has a leader again; try once more")
 	}
 	return replay, nil
 }

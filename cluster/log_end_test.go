@@ -47,7 +47,7 @@ func TestSaveLogEnd(t *testing.T) {
 			t.Errorf("saved %+v, log end %+v; the host had entry %d, %d nodes, %d bytes", info, info.LogEnd, was.Index(), nodes, size)
 		}
 		dir := filepath.Join(t.TempDir(), "restored")
-		must(t, storage.Restore(dir, "beta", bytes.NewReader(b.Bytes())))
+		must(t, storage.Restore(dir, bytes.NewReader(b.Bytes()), storage.RestoreOptions{Name: "beta"}))
 	}
 	write()
 	check()

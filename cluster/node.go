@@ -141,6 +141,7 @@ func (n *Node) Start(host Host) error {
 	} else {
 		r.machine.Replace(first)
 	}
+	n.isMoveUnconfirmed.Store(n.mayBeClone())
 	err := n.startRaft()
 	if err == nil && roster.gossip != nil {
 		roster.gossip.ConfirmCopy = roster.confirmCopy
@@ -158,6 +159,7 @@ func (n *Node) Start(host Host) error {
 		}
 		return fmt.Errorf("lockfs: start this host's part in the cluster: %w", err)
 	}
+	n.reviewMove()
 	for _, f := range []func(){
 		n.keeper.watchLeadership, r.takeSnapshots, n.uplink.linkToLeaders,
 		n.memberWatcher.watchMembers, n.announcer.announce, n.elector.watchLeader,
@@ -174,6 +176,9 @@ func (n *Node) Start(host Host) error {
 func (n *Node) noteCommit(index, term uint64) {
 	n.replica.hints.Committed(index, term)
 	n.relaying.noteCommit(index)
+	if n.data.IsMarkOutdated() {
+		signal(n.wakeups.markSnapshot)
+	}
 }
 
 // applied handles entries that were applied together, before the host does. The goroutine that
@@ -195,7 +200,7 @@ func (n *Node) applied(b replication.AppliedEntries) {
 // since its state would then differ from that of the other hosts.
 func (n *Node) failToApply(err error) {
 	if errors.Is(err, raftadapter.ErrContradiction) {
-		n.stopAsDiverged(err)
+		n.replica.trans.Contradict(err)
 		return
 	}
 	if crash, ok := errors.AsType[*state.Crash](err); ok {

@@ -105,7 +105,7 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 	n.roster.port, err = wire.New(wire.Config{
 		Listener: listener.Listener, Advertise: listener.advertise, TLS: c.TLS,
 		Self: n.wireIdentity, Removed: n.isRemoved, OwnUserOnly: c.OwnUserOnly, Dial: c.dial,
-		Logger: c.Logger,
+		AvoidsRaft: n.IsMoveUnconfirmed, FoundCluster: n.retireIfReplaced, Logger: c.Logger,
 	})
 	return n, err
 }
@@ -143,7 +143,7 @@ func (c Config) awaitsCluster() bool { return len(c.Join) > 0 || c.ClusterID != 
 func (c Config) checkStage(id *storage.Identity) error {
 	switch {
 	case id.Stage() == storage.Removed:
-		return errLeft()
+		return errLeft(*id)
 	case id.Stage() == storage.Waiting && !c.awaitsCluster():
 		return errors.New("its host waits to join a cluster: start it with --join as before, or with --reset to create a cluster of its own")
 	case c.Continue != nil: // CheckNextRun has checked the rest; an error would cost all locks

@@ -46,7 +46,7 @@ func TestSaveAndRestore(t *testing.T) {
 		t.Errorf("%+v", info)
 	}
 	dir := filepath.Join(t.TempDir(), "new", "data")
-	must(t, storage.Restore(dir, "beta", bytes.NewReader(b)))
+	must(t, storage.Restore(dir, bytes.NewReader(b), storage.RestoreOptions{Name: "beta"}))
 	c := testConfig(t, dir)
 	c.Name = ""
 	n, h := start(t, c)
@@ -91,7 +91,7 @@ func TestDamagedSave(t *testing.T) {
 		step = 1009
 	}
 	try := func(what string, at int, b []byte) {
-		err := storage.Restore(dir, "", bytes.NewReader(b))
+		err := storage.Restore(dir, bytes.NewReader(b), storage.RestoreOptions{})
 		if err == nil {
 			t.Fatalf("%s at byte %d: restored", what, at)
 		}
@@ -112,7 +112,7 @@ func TestDamagedSave(t *testing.T) {
 	}
 	try("more", len(b), append(bytes.Clone(b), 0))
 	b[len("lockfsSV")] = 99
-	if err := storage.Restore(dir, "", bytes.NewReader(b)); err == nil || !strings.Contains(err.Error(), "format 99") {
+	if err := storage.Restore(dir, bytes.NewReader(b), storage.RestoreOptions{}); err == nil || !strings.Contains(err.Error(), "format 99") {
 		t.Fatal(err)
 	}
 }
@@ -126,7 +126,7 @@ func TestRestoreIsRefused(t *testing.T) {
 	must(t, os.Mkdir(filepath.Join(broken, logName), 0o700))
 	for dir, word := range map[string]string{used: "already a host's data directory", foreign: "thesis.tex", broken: logName} {
 		before := fingerprint(t, dir)
-		err := storage.Restore(dir, "", bytes.NewReader(b))
+		err := storage.Restore(dir, bytes.NewReader(b), storage.RestoreOptions{})
 		if err == nil || !strings.Contains(err.Error(), word) {
 			t.Errorf("%s: %v", word, err)
 		}
@@ -141,7 +141,7 @@ func TestRestoreIsRefused(t *testing.T) {
 func TestRestoreCutOff(t *testing.T) {
 	b, _, _ := saved(t)
 	whole := filepath.Join(t.TempDir(), "data")
-	must(t, storage.Restore(whole, "", bytes.NewReader(b)))
+	must(t, storage.Restore(whole, bytes.NewReader(b), storage.RestoreOptions{}))
 	for name, undo := range map[string]func(dir string) error{
 		"marked": func(dir string) error {
 			return errors.Join(os.RemoveAll(filepath.Join(dir, logName)), os.RemoveAll(filepath.Join(dir, snapsName)),
@@ -161,7 +161,7 @@ func TestRestoreCutOff(t *testing.T) {
 			must(t, os.WriteFile(filepath.Join(dir, "restore.tmp"), nil, 0o600))
 			must(t, undo(dir))
 			refused(t, testConfig(t, dir), "interrupted", "restore the snapshot again")
-			must(t, storage.Restore(dir, "", bytes.NewReader(b)))
+			must(t, storage.Restore(dir, bytes.NewReader(b), storage.RestoreOptions{}))
 			start(t, testConfig(t, dir))
 		})
 	}

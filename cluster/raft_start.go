@@ -47,7 +47,7 @@ func (n *Node) startRaft() error {
 		Port: n.roster.port, Book: n.roster.book, Timeout: raftadapter.TransportTimeout,
 		Logger: n.libraryLogger("transport"), HangTime: hangFactor * n.config.leaderTimeout,
 		StallTime: cmp.Or(n.config.snapshotStall, stallTimeout), Disconnect: n.disconnect,
-		Contradicted: n.stopAsDiverged, Deschedule: n.config.deschedule,
+		Mark: n.data.AppliedMark(), Contradicted: n.stopAsDiverged, Deschedule: n.config.deschedule,
 	})
 	r.trans.VoteAnswered = n.elector.voteAnswered
 	if err := n.creator.writeFirstEntry(r.trans, c); err != nil {

@@ -44,12 +44,14 @@ func (h *localHost) stopAsRemoved() {
 	}
 	h.hasLeft.Store(true)
 	if !h.isLeaving.Load() {
-		h.fail(errLeft())
+		h.fail(errLeft(h.Identity()))
 	}
 }
 
 // errLeft returns the error with which a former member does not start, or stops.
-func errLeft() error {
-	return &kindError{ErrRemoved,
-		storage.RemovedText}
+func errLeft(id storage.Identity) error {
+	if id.ReplacedBy != "" {
+		return &kindError{ErrReplaced, id.RemovedText()}
+	}
+	return &kindError{ErrRemoved, id.RemovedText()}
 }

@@ -51,6 +51,7 @@ func (n *Node) Close() error {
 			return fmt.Errorf("lockfs: close %s: the disk does not answer", n.config.Dir)
 		}
 		n.goroutines.Wait()
+		r.markStop()
 	}
 	if n.Err() == nil {
 		if err := n.data.MarkStopped(); err != nil {

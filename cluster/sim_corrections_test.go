@@ -36,6 +36,12 @@ var removals = []removal{
 	{"commit index", adapter + "append_entries.go", []string{"if r.LeaderCommitIndex <= last {", "if true {"}},
 	{"committed entries", adapter + "append_entries.go", []string{"if r.PrevLogEntry > committed {", "if true {"}},
 	{"rolled-back disk", adapter + "contradiction.go", []string{"if index == 0 {", "if true {"}},
+	{"applied before a restart", adapter + "applied_index.go", []string{"return min(applied, end), nil", "return 0 * applied, nil"}},
+	{"applied in another term", adapter + "contradiction.go", []string{
+		"own.Term != entry.term", "false",
+		// checkLeaderHasApplied would notice the same a moment later
+		"if !t.isContradicted.Swap(true) {", `if !bytes.Contains([]byte(err.Error()), []byte("lacks entry")) && !t.isContradicted.Swap(true) {`}},
+	{"leader's log ends early", "divergence.go", []string{"if index < applied {", "if false {"}},
 	{"pause after errors", adapter + "append_entries.go", []string{"if err == nil || len(req.Entries) == 0", "if true || len(req.Entries) == 0"}},
 	{"later term", adapter + "append_entries.go", []string{"if term > t.raft().CurrentTerm() {", "if false {"}},
 	{"vote taken early", adapter + "append_entries.go", []string{"t.takesVoteEarly(to, req);", "false;"}},

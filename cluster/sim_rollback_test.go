@@ -1,16 +1,27 @@
 package cluster
 
 import (
+	"bytes"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
+// lostFile is created after the backup, so only one of the two histories has it.
+const lostFile = "created-after-the-backup"
+
 // rollBackDisk restores a voter from an older disk at the worst time: the voters that were down
-// have missed the same entries, and all other hosts are cut off. No protocol can save those
-// entries, so this must be the last fault of a run. After the partition the hosts that still run
-// must agree, or have no leader.
+// have missed the same entries, and all other hosts are partitioned or down. Both histories go
+// through elections, restarts and snapshots. No protocol can keep the cluster from losing entries,
+// so this must be the last fault of a run. Afterward the hosts that still run must agree or have no
+// leader, and no host may have overwritten its copy of the lost entries.
 func (s *simulation) rollBackDisk() (suits bool) {
 	leader, followers := s.settle()
 	voters := append(followers, leader)
@@ -18,8 +29,12 @@ func (s *simulation) rollBackDisk() (suits bool) {
 		return false
 	}
 	s.random.Shuffle(len(voters), func(i, j int) { voters[i], voters[j] = voters[j], voters[i] })
-	restored, absent := voters[0], voters[1:len(voters)/2+1]
-	s.logf("roll back the disk of %s, while %v are down", restored, absent)
+	side := voters[:len(voters)/2+1]
+	restored, absent := side[0], side[1:]
+	others := slices.DeleteFunc(slices.Clone(s.hosts), func(h *simHost) bool { return slices.Contains(side, h) || h.isRemoved() })
+	present := append(slices.Clone(others), restored)
+
+	s.logf("back up the disk of %s, while %v are down", restored, absent)
 	restored.powerOff()
 	image, err := restored.disk.leave(s.newDirectory())
 	must(s.t, err)
@@ -31,30 +46,120 @@ func (s *simulation) rollBackDisk() (suits bool) {
 	}
 	restored.start()
 	s.writePause.Store(int64(500 * time.Millisecond))
-	s.awaitCommit(commitLimit)
-	s.pause(time.Duration(s.random.Int64N(int64(time.Second))))
+	s.makeHistory(present)
+	lostIndex := s.createLostFile(present)
+	s.makeHistory(present)
+	keepers := slices.DeleteFunc(slices.Clone(others), func(h *simHost) bool { return h.node() == nil || !h.node().data.IsLogOnDisk() })
 
+	s.logf("roll back the disk of %s", restored)
+	for _, h := range others {
+		choose(s.random, func() {}, func() {}, h.powerOff, func() { s.stopCleanly(h) })()
+	}
 	s.history.hasLostEntries.Store(true)
 	restored.powerOff()
 	restored.disk = image
-	side := append([]*simHost{restored}, absent...)
-	s.split(side, slices.DeleteFunc(slices.Clone(s.hosts), func(h *simHost) bool { return slices.Contains(side, h) }))
+	s.split(side, others)
 	for _, h := range side {
 		h.start()
 	}
-	s.pause(choose(s.random, 3*time.Second, 6*time.Second, 20*time.Second))
+	s.makeHistory(side)
+	s.pause(choose(s.random, 0, 3*time.Second, 20*time.Second))
+
+	s.logf("heal the partition")
 	s.network.Heal()
+	for _, h := range others {
+		h.start()
+	}
 	s.pause(commitLimit)
 	s.writePause.Store(0)
 	s.within(commitLimit, "the end of the split", s.haveOneHistory)
+	for _, h := range keepers {
+		s.checkKeepsLostFile(h, lostIndex)
+	}
 	return true
 }
 
-// haveOneHistory reports whether all hosts that lead or have a lease have the same state.
+// makeHistory lets hosts that have a quorum go through a few routine events.
+func (s *simulation) makeHistory(hosts []*simHost) {
+	r := &randomRun{simulation: s}
+	s.awaitProgress(hosts)
+	for range choose(s.random, 0, 0, 1, 1, 2, 5) {
+		h := choose(s.random, hosts...)
+		if leader := s.leaderAmong(hosts); leader != nil && s.random.IntN(2) == 0 {
+			h = leader
+		}
+		choose(s.random, r.restart, r.restart, r.takeOver, r.snapshot, r.burst, r.burst, func(h *simHost) { s.stopCleanly(h); h.start() })(h)
+		s.pause(time.Duration(s.random.Int64N(int64(time.Second))))
+		s.awaitProgress(hosts)
+	}
+}
+
+func (s *simulation) stopCleanly(h *simHost) {
+	if !h.isDown() {
+		h.daemon.stop()
+		s.within(commitLimit, "a clean stop", h.isDown)
+	}
+}
+
+func (s *simulation) leaderAmong(hosts []*simHost) *simHost {
+	for _, h := range hosts {
+		if n := h.node(); n != nil && n.replica.isLeading() {
+			return h
+		}
+	}
+	return nil
+}
+
+// awaitProgress waits until hosts have applied an entry that their leader appends after the call.
+// Unlike awaitCommit, it ignores the hosts that follow another history.
+func (s *simulation) awaitProgress(hosts []*simHost) {
+	var index uint64
+	s.within(movedCommitLimit, fmt.Sprint("an entry applied by ", hosts), func() bool {
+		if leader := s.leaderAmong(hosts); leader != nil && index == 0 {
+			index = leader.node().replica.raft.LastIndex() + 1
+		}
+		return index > 0 && !slices.ContainsFunc(hosts, func(h *simHost) bool {
+			return h.node() == nil || !h.node().IsReady() || h.node().replica.stateIndex() < index
+		})
+	})
+}
+
+// createLostFile creates lostFile, and returns the index of a state that has it.
+func (s *simulation) createLostFile(hosts []*simHost) (index uint64) {
+	s.within(commitLimit, "the creation of a file", func() bool {
+		leader := s.leaderAmong(hosts)
+		if leader == nil {
+			return false
+		}
+		view := leader.node().replica.view()
+		if session := leader.daemon.currentSession(); session != 0 {
+			leader.node().Propose(state.EncodeEntry([]*statepb.Command{makeFile(session, 1, lostFile)}), nil)
+		}
+		index = view.Index()
+		return view.Lookup(state.Root, lostFile) != nil
+	})
+	// A crashed host remembers only what it had applied before its last append.
+	s.awaitProgress(hosts)
+	return index
+}
+
+// checkKeepsLostFile checks that a host that had applied lostFile has not overwritten it.
+func (s *simulation) checkKeepsLostFile(h *simHost, lostIndex uint64) {
+	if n := h.node(); n != nil {
+		if view := n.replica.view(); view.Index() >= lostIndex && view.Lookup(state.Root, lostFile) == nil {
+			s.fail("overwritten: %s has dropped an entry that it had applied", h)
+		}
+	} else if saved, err := os.ReadFile(filepath.Join(h.disk.dir, storage.DivergedName)); err == nil && !bytes.Contains(saved, []byte(lostFile)) {
+		s.fail("overwritten: the snapshot of %s lacks an entry that it had applied", h)
+	}
+}
+
+// haveOneHistory reports whether all hosts that could serve have the same state. While there is a
+// leader, that is every running host, because even one without a lease acknowledges entries.
 func (s *simulation) haveOneHistory() bool {
 	digests := map[[32]byte]bool{}
 	for _, h := range s.hosts {
-		if n := h.node(); n != nil && (n.replica.isLeading() || h.daemon.currentSession() != 0) {
+		if n := h.node(); n != nil && (s.leader() != nil || h.daemon.currentSession() != 0) {
 			digests[n.replica.view().Digest()] = true
 		}
 	}
@@ -69,12 +174,16 @@ func cloneSegments(segments map[string]*segmentOnDisk) map[string]*segmentOnDisk
 	return clones
 }
 
-// The seeds decide whether the leader is among the absent hosts. If it is, both histories continue
-// in the same term. The fourth host follows a relay.
+// The fourth host follows a relay, and restarts without its log.
 func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
-	for seed := range numberOf(t, "LOCKFS_CLUSTER_ROLLBACKS", 4) {
+	for seed := range numberOf(t, "LOCKFS_CLUSTER_ROLLBACKS", 8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			options := func(o *simOptions) { o.seed, o.spares, o.ttl = seed, NoSpares, 30*time.Second }
+			options := func(o *simOptions) {
+				o.seed, o.spares, o.ttl = seed, NoSpares, 30*time.Second
+				if seed%2 == 1 {
+					o.limits.Entries = 20
+				}
+			}
 			simulateFault(t, 4, options, func(s *simulation, hosts []*simHost) {
 				if !s.rollBackDisk() || !slices.ContainsFunc(hosts, (*simHost).isDown) {
 					t.Errorf("no host has stopped:\n%s", s.describe())

@@ -18,6 +18,9 @@ func (r *replica) takeSnapshots() {
 		select {
 		case <-r.stop:
 			return
+		case <-r.wakeups.markSnapshot:
+			r.markSnapshot()
+			continue
 		case <-r.data.SnapshotWanted():
 		}
 		err := r.takeSnapshot()

@@ -15,6 +15,7 @@ type wakeups struct {
 	reannounce   chan struct{}
 	checkLeader  chan struct{} // for watchLeader: the leader may be gone
 	sessionEnded chan struct{} // for stayForQuorum
+	markSnapshot chan struct{} // for takeSnapshots: an entry after the newest snapshot was committed
 	// for watchFormatLevel: a member may run another program, or the level rose
 	programsChanged chan struct{}
 }
@@ -25,6 +26,7 @@ func newWakeups() wakeups {
 		linkChanged: make(chan raft.Observation, 1), peersChanged: newSignal(),
 		reviewMembers: newSignal(), reannounce: newSignal(), checkLeader: newSignal(),
 		sessionEnded: newSignal(), programsChanged: newSignal(), followersChanged: newSignal(),
+		markSnapshot: newSignal(),
 	}
 }
 

@@ -120,8 +120,8 @@ func (h *Host) recordOf(l *Lock) *state.PersistentLock {
 // a host whose state the cluster does not share, which must drain next.
 func (h *Host) DisownKeys() { h.hasDisownedKeys.Store(true) }
 
-// keyCheckTime is the time in which every holder of a keyed lock asks about it.
-const keyCheckTime = 2 * time.Second
+// KeyCheckTime is long enough for every holder of a keyed lock to poll its key once.
+const KeyCheckTime = 2 * time.Second
 
 // awaitKeyChecks gives the holders time to learn of DisownKeys. To them, the end of the daemon would
 // be just another outage.
@@ -131,7 +131,7 @@ func (h *Host) awaitKeyChecks() {
 	}
 	for p := range h.View().AllPersistentLocks() {
 		if p.Key() != 0 && p.Host == h.cfg.Name {
-			time.Sleep(keyCheckTime)
+			time.Sleep(KeyCheckTime)
 			return
 		}
 	}

@@ -31,6 +31,8 @@ type Directory struct {
 	trigger  snapshotTrigger
 	hadLog   bool                  // Open found a log, or a snapshot in its place
 	failure  atomic.Pointer[error] // of the last append to the log on disk; nil if it succeeded
+
+	appliedMark atomic.Pointer[AppliedMark]
 }
 
 // Options configure Open.
@@ -57,6 +59,7 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 	was := l.Contents
 	d := &Directory{Path: l.Path, limits: o.Limits, logger: o.Logger, lock: l.lock, hadLog: was.Snapshot != nil || was.kept != nil}
 	d.identity.current.Store(&was.Identity)
+	d.appliedMark.Store(new(was.applied))
 	d.identity.mu, d.trigger.taking = newIOLock(), newIOLock()
 	d.trigger.limits = o.Limits
 	d.trigger.wanted = make(chan struct{}, 1)

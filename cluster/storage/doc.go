@@ -18,7 +18,7 @@
 //	lock         flock of the running daemon, and its pid
 //	lockfs.db    the host's identity, raft's term and vote, the list of the log's segments, the
 //	             mounts of the last run, addresses of other hosts, whether the log is in memory,
-//	             and the snapshot that last replaced the log
+//	             the snapshot that last replaced the log, and an entry that was applied
 //	log/         the log's segments, 4 MiB each, and a reserve of two more
 //	snapshots/   the newest snapshot
 //	init         RequestInit asks for a new cluster; init.answer says why there is none

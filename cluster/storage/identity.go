@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"os"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -26,6 +27,12 @@ type Identity struct {
 	Left    bool      `json:"left"`    // the host left its cluster or was removed from it
 
 	Transient bool `json:"transient,omitempty"` // the leader has listed the host as transient
+	// ID of the restored cluster that has replaced this one; Left is then set too
+	ReplacedBy string `json:"replaced-by,omitempty"`
+
+	// The machine's UUID and the host's address at the last admission or reload. Empty: unknown.
+	Machine string `json:"machine,omitempty"`
+	Address string `json:"address,omitempty"`
 }
 
 // NewIdentity returns the identity of a new host, without a cluster.
@@ -42,6 +49,15 @@ func NewID() string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // it never fails
 	return hex.EncodeToString(b[:])
+}
+
+// lineageDigits is the number of digits that a cluster's ID takes from the end of the ID of the
+// cluster that it replaces. Every version exchanges cluster IDs when it connects.
+const lineageDigits = 16
+
+// Replaces reports whether the cluster with the ID successor was restored to replace the other one.
+func Replaces(successor, cluster string) bool {
+	return len(successor) > lineageDigits && strings.HasSuffix(cluster, successor[:lineageDigits])
 }
 
 // HostName returns the name for a host: the one asked for, else the stored one, else the machine's.

@@ -23,23 +23,31 @@ const restoreName = "restore" + tmpSuffix
 // restoredTerm is raft's term of a restored snapshot.
 const restoredTerm = 1
 
+// RestoreOptions describe the cluster that Restore creates.
+type RestoreOptions struct {
+	Name string // of its first host; empty: the machine's
+	// Replaces retires each host of the snapshot's cluster that finds the new one at the address of
+	// a member. false: both clusters can run side by side, as in a drill.
+	Replaces bool
+}
+
 // Restore makes dir the data directory of a new cluster, which begins with the state of an
 // operator's snapshot. The cluster has an ID of its own. All sessions, locks and waits have ended
 // in it, and its tokens continue far above the old ones (state.ResetForRestore).
 //
-// The only member is this host, named name or, if that is empty, after the machine. Other hosts
-// join it with empty directories. dir must be missing or empty. Open refuses a directory whose
-// restore was cut off by a crash; Restore can be called on it again.
+// The only member is this host. Other hosts join it with empty directories. dir must be missing or
+// empty. Open refuses a directory whose restore was interrupted by a crash; Restore can be called
+// on it again.
 //
 // Restore reads and verifies the whole snapshot before it writes anything.
-func Restore(dir, name string, r io.Reader) error {
-	if err := restore(dir, name, r); err != nil {
+func Restore(dir string, r io.Reader, o RestoreOptions) error {
+	if err := restore(dir, r, o); err != nil {
 		return fmt.Errorf("lockfs: restore a snapshot to %s: %w", dir, err)
 	}
 	return nil
 }
 
-func restore(dir, name string, r io.Reader) error {
+func restore(dir string, r io.Reader, o RestoreOptions) error {
 	if dir == "" {
 		return errors.New("no directory was specified; use --data-dir DIR")
 	}
@@ -47,11 +55,21 @@ func restore(dir, name string, r io.Reader) error {
 	if err != nil {
 		return err
 	}
-	_, s, err := readOperatorSnapshot(r)
+	info, s, err := readOperatorSnapshot(r)
 	if err != nil {
 		return err
 	}
 	s.ResetForRestore()
+	id := NewIdentity(HostName(o.Name, ""))
+	id.SetNewCluster(NewID())
+	id.Founded = true
+	if o.Replaces {
+		if len(info.Cluster) != len(id.Cluster) {
+			return fmt.Errorf("%w: it does not name the cluster to replace", ErrSnapshot)
+		}
+		id.Cluster = info.Cluster[len(info.Cluster)-lineageDigits:] + id.Cluster[lineageDigits:]
+	}
+
 	if missing {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return err
@@ -69,7 +87,7 @@ func restore(dir, name string, r io.Reader) error {
 	if _, err := checkRestorable(dir); err != nil {
 		return err
 	}
-	return fillRestored(dir, HostName(name, ""), s)
+	return fillRestored(dir, id, s)
 }
 
 // checkRestorable returns an error if a snapshot cannot be restored to a directory. missing reports
@@ -107,7 +125,7 @@ func checkRestorable(dir string) (missing bool, err error) {
 
 // fillRestored makes a data directory of a locked one that is empty or has the rest of a restore
 // that was cut off.
-func fillRestored(dir, name string, s *state.State) error {
+func fillRestored(dir string, id Identity, s *state.State) error {
 	mark := filepath.Join(dir, restoreName)
 	if err := errors.Join(os.WriteFile(mark, nil, 0o600), atomicfile.SyncDir(dir)); err != nil {
 		return err
@@ -120,9 +138,6 @@ func fillRestored(dir, name string, s *state.State) error {
 	if err := makeDirs(dir); err != nil {
 		return err
 	}
-	id := NewIdentity(name)
-	id.SetNewCluster(NewID())
-	id.Founded = true
 	index := max(1, s.View().Index())
 	if err := writeRestored(dir, id, index, s.View()); err != nil {
 		return err

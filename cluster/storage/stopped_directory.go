@@ -39,14 +39,23 @@ func ReadStopped(dir string) (Identity, *state.View, error) {
 	return c.Identity, r.View, nil
 }
 
-// RemovedText is the message for a host that is no member of its cluster any more.
-const RemovedText = "this host left its cluster or was removed from it; to join again run lockfs join --reset with an invitation, " +
-	"or start it with --reset"
+// RemovedText returns the message for a host in the stage Removed.
+func (id *Identity) RemovedText() string {
+	const remedy = " run lockfs join --reset with an invitation, or start it with --reset"
+	if id.ReplacedBy != "" {
+		return "this host's cluster was replaced by the restored cluster " + id.ReplacedBy + "; to join that one" + remedy
+	}
+	return "this host left its cluster or was removed from it; to join again" + remedy
+}
 
-// IsRemoved reports whether a data directory is that of such a host. It changes nothing.
-func IsRemoved(dir string) bool {
+// RemovedText returns why the host of a data directory is no longer a member of its cluster, or ""
+// if it was not removed. It changes nothing.
+func RemovedText(dir string) string {
 	c := &Contents{values: map[string][]byte{}}
-	return c.readStore(filepath.Join(dir, storeName)) == nil && c.Identity.Stage() == Removed
+	if c.readStore(filepath.Join(dir, storeName)) != nil || c.Identity.Stage() != Removed {
+		return ""
+	}
+	return c.Identity.RemovedText()
 }
 
 // SetAside moves the contents of a data directory to a directory old-TIME in it, as a reset does.

@@ -34,7 +34,7 @@ var _ raft.StableStore = (*Store)(nil)
 const (
 	bucketIdentity = "identity" // keyIdentity
 	bucketRaft     = "raft"     // raft's own keys
-	bucketLog      = "log"      // keySegments, keyKept, keyInstalled
+	bucketLog      = "log"      // keySegments, keyKept, keyInstalled, keyApplied
 	bucketDaemon   = "daemon"   // keyMounts, keyPeers, keyRoots, keyStopped
 )
 
@@ -46,6 +46,7 @@ const (
 	keySegments  = "segments"  // types.PersistentState
 	keyKept      = "kept"      // logPlace, once it was decided
 	keyInstalled = "installed" // installed
+	keyApplied   = "applied"   // AppliedMark
 	keyMounts    = "mounts"    // see Directory.SaveMounts
 	keyPeers     = "peers"     // []string: gossip addresses of the other hosts
 	keyRoots     = "roots"     // []string: addresses of the other hosts in raft's configuration

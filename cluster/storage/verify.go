@@ -32,6 +32,7 @@ type Contents struct {
 	stopped   *stopped    // not nil: the run before stopped cleanly
 	kept      *logPlace   // nil: not recorded
 	installed installed
+	applied   AppliedMark
 	list      types.PersistentState
 	values    map[string][]byte // of lockfs.db, by bucket/key
 
@@ -133,6 +134,7 @@ func (c *Contents) readStore(path string) error {
 		bucketLog + "/" + keySegments:      &c.list,
 		bucketLog + "/" + keyKept:          &c.kept,
 		bucketLog + "/" + keyInstalled:     &c.installed,
+		bucketLog + "/" + keyApplied:       &c.applied,
 		bucketDaemon + "/" + keyMounts:     &c.Mounts,
 		bucketDaemon + "/" + keyPeers:      &c.Peers,
 		bucketDaemon + "/" + keyRoots:      &c.Roots,

@@ -6,6 +6,8 @@ import (
 	"fmt"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/storage"
 )
 
 // raft assumes that no voter forgets. A voter that was restored from an older disk has forgotten
@@ -14,12 +16,23 @@ import (
 // history of its own. So every message is compared with what this host knows:
 //
 //   - Terms never decrease along a log, so the last applied entry limits the terms on both sides.
+//   - An applied entry is never replaced, even after a restart (applied_index.go).
 //   - Two entries with the same index and term have the same contents and time. To give the
 //     follower an entry to compare, a leader or relay that contacts it starts one entry early.
+//   - A host that restarts without its log compares the one entry that it has marked.
+//
+// Package cluster covers the cases in which the two logs do not overlap (divergence.go).
 
 // ErrContradiction says that a leader or relay has another history than this host. After it, the
 // transport accepts no more entries.
 var ErrContradiction = errors.New("the cluster's log contradicts this host's")
+
+// Contradict reports an ErrContradiction. Only the first call has an effect.
+func (t *Transport) Contradict(err error) {
+	if !t.isContradicted.Swap(true) {
+		t.config.Contradicted(err)
+	}
+}
 
 // checkHistory returns an ErrContradiction if a message does not fit the entries of this host. The
 // caller has the turn.
@@ -27,36 +40,51 @@ func (t *Transport) checkHistory(r *raft.AppendEntriesRequest) error {
 	if t.isContradicted.Load() {
 		return ErrContradiction
 	}
+	if lastIndex(r) == 0 {
+		return nil // a heartbeat
+	}
+	if err := t.reapply(r); err != nil {
+		return err
+	}
 	index := t.findContradiction(r)
 	if index == 0 {
 		return nil
 	}
 	err := fmt.Errorf("%w at entry %d", ErrContradiction, index)
-	t.isContradicted.Store(true)
-	t.config.Contradicted(err)
+	t.Contradict(err)
 	return err
 }
 
 // findContradiction returns the index of an entry of a message that does not fit, or 0.
 func (t *Transport) findContradiction(r *raft.AppendEntriesRequest) uint64 {
-	if lastIndex(r) == 0 {
-		return 0 // a heartbeat
-	}
 	// In this order: only a leader from before the commit may lack a committed entry.
 	applied := t.lastApplied()
 	if r.Term < t.raft().CurrentTerm() {
 		return 0
 	}
-	if r.PrevLogEntry > 0 && applied.excludes(commit{r.PrevLogEntry, r.PrevLogTerm}) {
+	if r.PrevLogEntry > 0 && t.hasAppliedOtherTerm(commit{r.PrevLogEntry, r.PrevLogTerm}, applied) {
 		return r.PrevLogEntry
 	}
-	stored := t.raft().LastIndex()
+	stored, mark := t.raft().LastIndex(), t.config.Mark
 	for _, l := range r.Entries {
-		if applied.excludes(commit{l.Index, l.Term}) || (l.Index <= stored && t.hasOtherContents(l)) {
+		switch {
+		case t.hasAppliedOtherTerm(commit{l.Index, l.Term}, applied),
+			l.Index <= stored && t.hasOtherContents(l),
+			l.Index == mark.Index && storage.MarkOf(l) != mark:
 			return l.Index
 		}
 	}
 	return 0
+}
+
+// hasAppliedOtherTerm reports whether the term of a leader's entry rules out the entries that this
+// host has applied.
+func (t *Transport) hasAppliedOtherTerm(entry, applied commit) bool {
+	if entry.index >= applied.index {
+		return applied.excludes(entry)
+	}
+	var own raft.Log
+	return applied.excludes(entry) || (t.log.cache.GetLog(entry.index, &own) == nil && own.Term != entry.term)
 }
 
 // excludes reports whether no log can contain both entries.

@@ -37,11 +37,14 @@ const cachedEntries = 256
 
 // Start starts a raft. The caller must close the transport after Shutdown, or after an error.
 func Start(c *raft.Config, p Parts) (*Raft, error) {
-	cache, err := raft.NewLogCache(cachedEntries, p.Log)
+	t := p.Transport
+	cache, err := raft.NewLogCache(cachedEntries, stampedLog{p.Log, t})
 	if err != nil {
 		return nil, err
 	}
-	t := p.Transport
+	if t.appliedBefore, err = findAppliedBefore(p.Log, t.config.Mark); err != nil {
+		return nil, err
+	}
 	t.log = &logStore{cache: cache, trans: t}
 	c.MaxAppendEntries = MaxAppendEntries
 	r, err := raft.NewRaft(c, p.Machine, t.log, p.Votes, p.Snapshots, t)

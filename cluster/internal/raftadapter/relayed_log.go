@@ -45,13 +45,14 @@ func (l RelayedLog) Append(o Origin, entries []*raft.Log) error {
 			return err
 		}
 		if len(entries) > 0 {
-			committed, first := l.Committed(), entries[0].Index
+			first := entries[0].Index
 			if err := validateEntries(&raft.AppendEntriesRequest{Term: o.Term, PrevLogEntry: first - 1, Entries: entries}); err != nil {
 				return err
 			}
-			if err := t.checkHistory(&raft.AppendEntriesRequest{Term: req.Term, Entries: entries}); err != nil {
+			if err := t.checkHistory(&raft.AppendEntriesRequest{RPCHeader: req.RPCHeader, Term: req.Term, Entries: entries}); err != nil {
 				return err
 			}
+			committed := l.Committed()
 			known, follows := relay.CountKnown(committed, first, len(entries))
 			if !follows {
 				return fmt.Errorf("%w: entry %d after entry %d", ErrMalformed, first, committed)

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/internal/wire"
+	"github.com/lockfs/lockfs/cluster/storage"
 )
 
 // TransportTimeout is the usual time within which a message of raft must be answered.
@@ -45,6 +46,7 @@ type Transport struct {
 	beforeVotes atomic.Pointer[time.Time]
 
 	isContradicted atomic.Bool // see ErrContradiction
+	appliedBefore  uint64      // the last entry of the log that an earlier daemon applied
 
 	requests chan raft.RPC // for raft
 	// capacity 1: has a value while one goroutine may give requests to raft
@@ -62,7 +64,8 @@ var (
 	_ raft.WithPreVote = (*Transport)(nil)
 )
 
-// TransportConfig is the configuration of a Transport. All fields but Deschedule are required.
+// TransportConfig is the configuration of a Transport. All fields but Mark and Deschedule are
+// required.
 type TransportConfig struct {
 	Port    *wire.Port
 	Book    *AddressBook
@@ -74,6 +77,8 @@ type TransportConfig struct {
 	StallTime time.Duration
 	// Disconnect breaks the connections with a host whose snapshot stalls.
 	Disconnect func(host raft.ServerID, reason string)
+	// Mark is an entry that an earlier daemon of this host applied.
+	Mark storage.AppliedMark
 	// Contradicted is called once with an ErrContradiction. It must not block.
 	Contradicted func(error)
 	// Deschedule lets a simulation delay a goroutine of raft that is making a message, as a busy

@@ -121,7 +121,11 @@ func (s *FeedSender) sendSnapshot() error {
 	if err != nil {
 		return err
 	}
+	// A follower that skips the snapshot has matched only the term of its last entry.
 	s.next = meta.Index + 1
+	if s.Log.GetLog(meta.Index, new(raft.Log)) == nil {
+		s.next = meta.Index
+	}
 	return s.sendData(data, meta.Size)
 }
 

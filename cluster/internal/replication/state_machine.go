@@ -166,7 +166,7 @@ func (m *StateMachine) Snapshot() (raft.FSMSnapshot, error) {
 // stop: the leader has no other one, and would send it again and again.
 func (m *StateMachine) Restore(r io.ReadCloser) error {
 	s, err := state.ReadSnapshot(r)
-	if err == nil && !canFollow(s.View(), m.View()) {
+	if err == nil && !s.View().CanFollow(m.View()) {
 		err = fmt.Errorf("%w in the snapshot of entry %d", raftadapter.ErrContradiction, s.View().Index())
 	}
 	if err != nil {
@@ -180,22 +180,6 @@ func (m *StateMachine) Restore(r io.ReadCloser) error {
 	}
 	m.events.Installed()
 	return nil
-}
-
-// canFollow reports whether a state can have developed from an earlier one, as far as its sessions
-// tell: those that are old enough existed then, and have lost no command. A snapshot has no entries
-// that could be compared.
-func canFollow(later, earlier *state.View) bool {
-	if later.Index() < earlier.Index() {
-		return true
-	}
-	for s := range later.Sessions() {
-		was, existed := earlier.Session(s.ID)
-		if s.ID <= earlier.Index() && (!existed || was.Nonce != s.Nonce || was.Seq > s.Seq || was.Renewed > s.Renewed) {
-			return false
-		}
-	}
-	return true
 }
 
 // errRepeating refuses a snapshot, which would be newer than raft says.

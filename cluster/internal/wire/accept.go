@@ -197,7 +197,7 @@ func (p *Port) checkPreface(pre preface, self Identity) Code {
 		return Starting
 	case isSameCluster && self.Cluster != "" && p.config.Removed != nil && p.config.Removed(pre.from.Host):
 		return Removed
-	case !p.listeners[pre.purpose].open.Load():
+	case !p.listeners[pre.purpose].open.Load(), pre.purpose.needsMembers() && p.config.AvoidsRaft():
 		return Starting
 	}
 	return accepted

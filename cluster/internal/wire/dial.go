@@ -26,6 +26,9 @@ func (p *Port) Dial(ctx context.Context, address string, purpose Purpose) (*Conn
 	if purpose.needsMembers() && self.Cluster == "" {
 		return nil, &Refused{Code: NoMember, Address: address, Text: "this host is not a member of a cluster yet"}
 	}
+	if purpose.needsMembers() && p.config.AvoidsRaft() {
+		return nil, &Refused{Code: Starting, Address: address, Text: "this host does not take part in Raft yet"}
+	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	stop := context.AfterFunc(p.stop, cancel)
@@ -35,6 +38,9 @@ func (p *Port) Dial(ctx context.Context, address string, purpose Purpose) (*Conn
 	if errors.As(err, &r) && r.Code != Starting && p.stop.Err() == nil {
 		p.log.Warn(r.Code.String()+" "+address, "no connection: "+r.Text, "to", address, "for", purpose,
 			"host", idOrNone(r.Peer.Host), "cluster", idOrNone(r.Peer.Cluster))
+		if r.Code == OtherCluster && p.config.FoundCluster != nil {
+			p.config.FoundCluster(address, r.Peer.Cluster)
+		}
 	}
 	return c, err
 }

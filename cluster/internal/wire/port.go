@@ -33,6 +33,10 @@ type Config struct {
 	Self func() Identity
 	// Removed reports whether a host was removed from the cluster. nil: none was.
 	Removed func(host string) bool
+	// AvoidsRaft reports whether this host refuses raft's connections, in both directions. nil: never.
+	AvoidsRaft func() bool
+	// FoundCluster is called when a host of another cluster answers a dial. It may be nil.
+	FoundCluster func(address, cluster string)
 	// Dial makes TCP connections. nil: a net.Dialer does.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Logger logs refused connections. nil: slog.Default().
@@ -100,6 +104,9 @@ func New(c Config) (*Port, error) {
 		c.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
 		}
+	}
+	if c.AvoidsRaft == nil {
+		c.AvoidsRaft = func() bool { return false }
 	}
 	if c.handshakeTimeout == 0 {
 		c.handshakeTimeout = defaultHandshakeTimeout

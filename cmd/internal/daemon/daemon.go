@@ -216,7 +216,7 @@ func (d *daemon) awaitEnd(signals chan os.Signal) ending {
 		d.log.Info("leaving the cluster: waiting for processes to release their locks; a signal skips the wait", "drain", d.o.Drain)
 		return ending{leaver: leaver, drains: true}
 	case <-d.node.Failed():
-		if d.host != nil && errors.Is(d.node.Err(), cluster.ErrDiverged) {
+		if d.host != nil && d.disownsLocks() {
 			d.host.DisownKeys()
 		}
 		return ending{err: clusterError(d.node.Err(), exit.Software)}

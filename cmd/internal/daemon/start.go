@@ -61,10 +61,10 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	d.publishSources(false)
 	d.listenSocket()
 	go d.acceptRequests()
-	if err := d.awaitOrRestart(ctx, d.awaitMembership); err != nil {
-		return err
-	}
-	if err := d.host.Start(ctx); err != nil {
+	if err := d.openSession(ctx); err != nil {
+		if d.disownsLocks() {
+			d.disownAtStart(shared)
+		}
 		return err
 	}
 	if err := d.setLimits(); err != nil {

@@ -55,6 +55,13 @@ func (d *daemon) findObstacle() obstacle {
 	id, found := d.node.Identity(), strings.Join(d.node.DiscoveredHosts(), ", ")
 	status, refusal := d.node.Status(), d.node.Refusal()
 	switch {
+	case d.node.IsMoveUnconfirmed() && refusal != "":
+		return obstacle{slog.LevelWarn, "to be admitted to the cluster", refusal, []any{"name", id.Name, "found", found}}
+	case d.node.IsMoveUnconfirmed():
+		return obstacle{slog.LevelWarn, "for a leader to confirm its move", "this host has a new address and a new machine UUID, so it may be a " +
+			"clone and does not vote until a leader admits it, but no leader answers; if half of the voters or more have moved, and the " +
+			"original of this machine is gone for good, start it with --moved=" + d.clusterConfig.Machine,
+			[]any{"name", id.Name, "missing", d.node.Contact().String(), "found", found}}
 	case refusal != "" && (id.Cluster == "" || status.Leader != ""):
 		return obstacle{slog.LevelWarn, "to be admitted to the cluster", refusal, []any{"name", id.Name, "found", found}}
 	case refusal != "": // the cluster may well have a leader, so a new cluster is no advice

@@ -2,6 +2,7 @@ package settings
 
 import (
 	"net"
+	"os"
 	"regexp"
 	"slices"
 	"strconv"
@@ -31,6 +32,7 @@ type Network struct {
 	Witness     bool
 	Transient   bool
 	Reset       bool
+	Moved       string
 
 	SecretFile    string
 	TLS           cert.Files
@@ -67,6 +69,8 @@ func (n *Network) registerNetwork(f *pflag.FlagSet) {
 	f.StringVar(&n.GossipKeyFile, "gossip-key-file", "", "encrypt gossip with the key in `FILE` (see lockfs keygen)")
 	f.BoolVar(&n.Insecure, "insecure", false,
 		"admit other users and machines without a secret or certificates; anyone who can connect can then read and forge cluster traffic")
+	f.StringVar(&n.Moved, "moved", "",
+		"confirm that this voter was moved to the machine with this `UUID` and that the original is gone for good; \"always\" trusts any machine")
 	f.BoolVar(&n.Reset, "reset", false, "move the old data aside and start as a new host (command line only)")
 }
 
@@ -75,6 +79,20 @@ func (n *Network) registerNetwork(f *pflag.FlagSet) {
 const maxZone = 32
 
 var clusterIDPattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
+
+var uuidPattern = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
+
+const machineUUIDFile = "/sys/class/dmi/id/product_uuid"
+
+// machineUUID returns the UUID that the firmware or hypervisor has given this machine, or "" if
+// there is none. Only root can read it.
+func machineUUID() string {
+	text, _ := os.ReadFile(machineUUIDFile)
+	if uuid := strings.ToLower(strings.TrimSpace(string(text))); uuidPattern.MatchString(uuid) {
+		return uuid
+	}
+	return ""
+}
 
 // isLoopback reports whether only this machine can connect to an address.
 func isLoopback(address string) bool {
@@ -121,6 +139,7 @@ func withPort(address, port string) string {
 func (o *Options) completeNetwork() error {
 	n := &o.Network
 	n.Bind, n.Gossip, n.Vote = withPort(n.Bind, bindPort), withPort(n.Gossip, gossipPort), strings.ToLower(n.Vote)
+	n.Moved = strings.ToLower(strings.TrimSpace(n.Moved))
 	if _, port, err := net.SplitHostPort(n.Bind); err == nil {
 		n.Advertise = withPort(n.Advertise, port)
 	}
@@ -149,6 +168,8 @@ func (o *Options) completeNetwork() error {
 		return o.settingError("advertise", n.Advertise, "specify the port that other hosts connect to")
 	case n.ClusterID != "" && !clusterIDPattern.MatchString(n.ClusterID):
 		return o.settingError("cluster-id", n.ClusterID, "expected the 32-character ID from the cluster line of lockfs status")
+	case n.Moved != "" && n.Moved != cluster.MovedAlways && !uuidPattern.MatchString(n.Moved):
+		return o.settingError("moved", n.Moved, "expected always, or this machine's UUID from "+machineUUIDFile)
 	case n.Voters%2 == 0:
 		return o.settingError("voters", strconv.Itoa(n.Voters),
 			"expected an odd number: an even number of voters tolerates no more failures than one voter fewer")

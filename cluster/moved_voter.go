@@ -1,0 +1,48 @@
+package cluster
+
+import "github.com/lockfs/lockfs/cluster/storage"
+
+// A voter's clone shares the original's vote, so during a partition each of them can complete a
+// quorum. A host cannot tell whether it was cloned or moved, but both change the machine's UUID and
+// its address. If both have changed, the host stays out of Raft until a leader has admitted it,
+// which takes a quorum without this host and the end of its earlier session (join_clone.go).
+//
+// One change alone is routine: DHCP changes addresses, and some clouds change UUIDs.
+
+// MovedAlways is the value of Config.Moved that gives up the protection against clones.
+const MovedAlways = "always"
+
+// mayBeClone reports whether this host starts on another machine and at another address, and no
+// operator has confirmed that.
+func (n *Node) mayBeClone() bool {
+	c, was := n.config, n.Identity()
+	hasMoved := c.Machine != "" && was.Machine != "" && c.Machine != was.Machine && n.roster.book.Own != was.Address
+	return hasMoved && c.Continue == nil && c.Moved != MovedAlways && c.Moved != c.Machine
+}
+
+// reviewMove lets a host take part in Raft without a confirmation if waiting would be useless. raft
+// must have read its configuration.
+func (n *Node) reviewMove() {
+	// A lone voter has nobody to confirm it, and two voters cannot form two quorums.
+	if voters := len(n.roster.voters()); voters == 1 || voters == 2 {
+		n.isMoveUnconfirmed.Store(false)
+	}
+	if n.isMoveUnconfirmed.Load() {
+		n.log.Info("this host has a new address and a new machine UUID, so it does not vote until a leader admits it", "uuid", n.config.Machine)
+	}
+	if n.tookOver { // a running daemon proves that the machine was migrated, not cloned
+		n.roster.confirmMachine()
+	}
+}
+
+// confirmMachine records this machine and address as the host's own, and lets it take part in Raft.
+func (r *roster) confirmMachine() {
+	err := r.data.UpdateIdentity(func(id *storage.Identity) { id.Machine, id.Address = r.config.Machine, r.book.Own })
+	if err != nil {
+		r.log.Warn("cannot record this machine's UUID", "err", err)
+	}
+	r.isMoveUnconfirmed.Store(false)
+}
+
+// IsMoveUnconfirmed reports whether this host stays out of Raft because it may be a clone.
+func (h *localHost) IsMoveUnconfirmed() bool { return h.isMoveUnconfirmed.Load() }
