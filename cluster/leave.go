@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
-// errLast is the reason why the only host of a cluster cannot leave it.
-var errLast = errors.New("it is the only host of its cluster")
+// errLast is the reason why the only permanent host of a cluster cannot leave it.
+var errLast = errors.New("it is the only permanent host of its cluster")
 
 // leaver asks the leader to remove this host or another one. member_removal.go has the leader's
 // side.
@@ -52,15 +52,27 @@ func (l *leaver) mayLeave() error {
 		return checkQuorumWithout(self, voters, l.roster.askHosts(voters))
 	}
 	var successors []raft.ServerID // one of them gets a vote first
-	for _, h := range l.roster.takeCensus().listMemberFacts(l.roster.book.Configured()) {
-		if h.alive && !h.isSelf && len(successors) < maxTargets {
+	for _, h := range l.listSuccessors() {
+		if h.alive && len(successors) < maxTargets {
 			successors = append(successors, h.id)
 		}
 	}
 	if !slices.ContainsFunc(successors, l.roster.askHosts(successors)) {
-		return fmt.Errorf("%w: this host has the only vote, and no other host answers", replication.ErrQuorum)
+		return fmt.Errorf("%w: this host has the only vote, and no other host answers that is not transient", replication.ErrQuorum)
 	}
 	return nil
+}
+
+// listSuccessors returns the hosts that may take over the only vote, the best one first. A
+// transient host is never among them, because the cluster would be lost when it is discarded.
+func (l *leaver) listSuccessors() []memberFacts {
+	census := l.roster.takeCensus()
+	hosts := slices.DeleteFunc(census.listMemberFacts(l.roster.book.Configured()), func(h memberFacts) bool {
+		listed, _ := census.view.Host(string(h.id))
+		return h.isSelf || listed.Transient
+	})
+	slices.SortStableFunc(hosts, compareVotes)
+	return hosts
 }
 
 // CheckMajority returns a replication.ErrQuorum that names the missing voters, if those that answer
@@ -197,10 +209,7 @@ func (l *leaver) transferBeforeLeaving(ctx context.Context) error {
 // promoteSuccessor gives another host a vote, because this one has the only vote.
 func (l *leaver) promoteSuccessor(ctx context.Context) error {
 	var errs []error
-	for _, h := range l.roster.takeCensus().listMemberFacts(l.roster.book.Configured()) {
-		if h.isSelf {
-			continue
-		}
+	for _, h := range l.listSuccessors() {
 		err := l.membership.promote(ctx, h.id)
 		if err == nil {
 			return nil
