@@ -6,10 +6,11 @@
 // [Record], which is stored in an ordinary extended attribute. A run writes them in this order,
 // while it holds the lock:
 //
-//	attribute (the start) ─► value ─► the command runs ─► attribute (the end)
+//	record (the start) ─► value ─► the command runs ─► record (the end) ─► [History], [Output]
 //
 // A run that is killed or loses its lock records no end, but it leaves the value invalid. That is
-// how an interrupted run differs from a command that has released its lock early.
+// how an interrupted run differs from a command that has released its lock early, and from one that
+// is still running, whoever holds the lock.
 //
 // Anybody who may write the file can put anything into the attribute. A record that cannot be
 // parsed, or that describes another start than the value does, makes the outcome [Unknown].

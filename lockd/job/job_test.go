@@ -35,12 +35,13 @@ func (f File) end(exitCode int) File {
 	if bytes.Equal(f.Value, r.Value()) {
 		r.Previous = nil
 	}
-	r.Finish(r.StartTime.Add(time.Minute), exitCode)
+	r.Finish(r.StartTime, exitCode)
 	f.Attribute = textOf(r)
 	return f
 }
 
 func (f File) locked() File           { f.IsLocked = true; return f }
+func (f File) keyed() File            { f.IsLocked, f.IsKeyed = true, true; return f }
 func (f File) killed() File           { f.IsInvalid = true; return f }
 func (f File) with(value []byte) File { f.Value = value; return f }
 
@@ -58,7 +59,9 @@ func TestStateOfEachHistory(t *testing.T) {
 		"failure":                    {good.begin(startOn(1)).end(3), Failed, 2},
 		"hangs, and never succeeded": {first.end(3).begin(startOn(1)).locked(), Running, 2},
 		"killed":                     {good.begin(startOn(1)).killed(), Interrupted, 2},
-		"invalid, but still locked":  {first.killed().locked(), Running, 2},
+		"killed, and locked again":   {first.killed().locked(), Interrupted, 2},
+		"keyed, during an outage":    {first.killed().keyed(), Running, 2},
+		"starting, with an old mark": {good.announce(startOn(1)).killed().locked(), Running, 2},
 		"killed before the value":    {good.announce(startOn(1)).killed(), Interrupted, 2},
 		"killed after the end":       {good.killed(), OK, 2},
 		"program is missing":         {good.announce(startOn(1)).end(69), Failed, 2},

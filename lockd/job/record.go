@@ -1,6 +1,7 @@
 package job
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -24,6 +25,10 @@ const timeLayout = "2006-01-02T15:04:05-07:00"
 type Start struct {
 	StartTime time.Time `json:"started"` // in whole seconds, and in the zone of the job's schedule
 	Host      string    `json:"host"`
+}
+
+func (s Start) equal(other Start) bool {
+	return s.StartTime.Equal(other.StartTime) && s.Host == other.Host
 }
 
 // ErrNoStart means that a value was not written by --once-per.
@@ -66,12 +71,17 @@ type Record struct {
 	// With it, the record also describes a run that failed before it could write the value. It is
 	// nil once a run that did write the value has ended.
 	Previous *time.Time `json:"previous,omitempty"`
+	// Token is the fencing token of the run's lock, which tells that lock from later ones, and the
+	// run from a retry in the same second. Version 0.6 records none.
+	Token  uint64 `json:"token,omitempty"`
+	NoFork bool   `json:"no-fork,omitempty"` // the run uses -F, so it records no end
 
 	End      time.Time `json:"ended,omitzero"`
 	ExitCode *int      `json:"exit,omitempty"` // nil if End is zero
 
 	LastSuccess time.Time `json:"last-success,omitzero"` // the start of that run
-	// The job becomes overdue at Overdue, which is counted from its last success or its first run.
+	// The job becomes overdue at Overdue, which is counted from the end of its last success, or from
+	// the start of its first run.
 	CountedFrom time.Time `json:"counted-from"`
 	Overdue     time.Time `json:"overdue"`
 }
@@ -81,7 +91,7 @@ func (r *Record) Finish(end time.Time, exitCode int) {
 	r.End, r.ExitCode = end.Truncate(time.Second), &exitCode
 	if exitCode == 0 {
 		r.LastSuccess = r.StartTime
-		r.countFrom(r.StartTime)
+		r.countFrom(r.End)
 	}
 }
 
@@ -90,8 +100,18 @@ func (r *Record) countFrom(start time.Time) {
 	r.CountedFrom, r.Overdue = start, start.Add(r.Overdue.Sub(r.CountedFrom))
 }
 
-// Text returns the attribute.
-func (r Record) Text() ([]byte, error) { return json.MarshalIndent(r, "", " ") }
+// endSize is more than Finish adds to the text of a record.
+const endSize = 128
+
+// Text returns the attribute. Without an end it is padded, so that recording the end never makes it
+// larger, and succeeds even if the command has filled the disk or its user's quota.
+func (r Record) Text() ([]byte, error) {
+	text, err := json.MarshalIndent(r, "", " ")
+	if r.End.IsZero() {
+		text = append(text, bytes.Repeat([]byte{' '}, endSize)...)
+	}
+	return text, err
+}
 
 // ParseRecord is the reverse of Text.
 func ParseRecord(text []byte) (r Record, ok bool) {
@@ -99,7 +119,8 @@ func ParseRecord(text []byte) (r Record, ok bool) {
 		return Record{}, false
 	}
 	isComplete := r.Period != "" && !r.StartTime.IsZero() && !r.CountedFrom.IsZero() && r.End.IsZero() == (r.ExitCode == nil)
-	isPrintable := !strings.ContainsFunc(r.Period+r.Host, isUnprintable) && isPlausible(r.StartTime) && isPlausible(r.LastSuccess)
+	isPrintable := !strings.ContainsFunc(r.Period+r.Host, isUnprintable) && isPlausible(r.StartTime) &&
+		isPlausible(r.LastSuccess) && isPlausible(r.End) && isPlausible(r.Overdue)
 	if !isComplete || !isPrintable || !r.Overdue.After(r.CountedFrom) {
 		return Record{}, false
 	}
@@ -110,6 +131,5 @@ func isUnprintable(c rune) bool { return !unicode.IsPrint(c) || c == unicode.Rep
 
 // describes reports whether the record belongs to a value that names this start.
 func (r Record) describes(s Start) bool {
-	isOwnStart := r.StartTime.Equal(s.StartTime) && r.Host == s.Host
-	return isOwnStart || (r.Previous != nil && r.Previous.Equal(s.StartTime))
+	return r.equal(s) || (r.Previous != nil && r.Previous.Equal(s.StartTime))
 }

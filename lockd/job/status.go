@@ -31,8 +31,12 @@ func (s State) NeedsAttention() bool { return s.IsFailure() || s == Overdue }
 type File struct {
 	Value     []byte
 	Attribute []byte
+	History   []byte
 	IsInvalid bool // the value is marked invalid
-	IsLocked  bool // a run may be holding the lock
+
+	IsLocked bool   // a process may be holding the lock in EX
+	Token    uint64 // of that lock; 0: not known
+	IsKeyed  bool   // it is a --max-outage lock, which never outlasts its command by much
 }
 
 // A Status is a job's record, corrected by the value: if the record does not describe the last
@@ -40,6 +44,25 @@ type File struct {
 type Status struct {
 	Record
 	Outcome State // of the last run, so never Overdue
+	// LastRun is the run in the uncorrected record, or zero if there is none. It keeps its outcome
+	// when somebody empties the file.
+	LastRun Run
+}
+
+// outcomeWithoutEnd returns the outcome of a record's run if it has recorded no end. start is the
+// one in the value.
+func (f File) outcomeWithoutEnd(r Record, start Start) State {
+	mayHoldLock := f.IsLocked && (r.Token == 0 || f.Token <= r.Token)
+	// Until the run writes the value, the mark is that of an earlier holder. And an outage sets it
+	// although a command under a keyed lock continues.
+	isMarkConclusive := r.equal(start) && !f.IsKeyed
+	switch {
+	case mayHoldLock && (!f.IsInvalid || !isMarkConclusive):
+		return Running
+	case f.IsInvalid:
+		return Interrupted
+	}
+	return Unknown
 }
 
 // Status returns what the file says of its job.
@@ -47,17 +70,19 @@ func (f File) Status() Status {
 	start, err := ParseValue(f.Value)
 	r, ok := ParseRecord(f.Attribute)
 	s := Status{Record: r, Outcome: Unknown}
-	switch {
-	case !ok || err != nil || !r.describes(start):
+	if ok {
+		s.LastRun = r.Run(f.outcomeWithoutEnd(r, start))
+	}
+	if ok && err == nil && r.describes(start) {
+		s.Outcome = s.LastRun.Outcome
+	} else {
 		s.Record = Record{Start: start, LastSuccess: r.LastSuccess, CountedFrom: r.CountedFrom, Overdue: r.Overdue}
-	case r.ExitCode != nil && *r.ExitCode == 0:
-		s.Outcome = OK
-	case r.ExitCode != nil:
-		s.Outcome = Failed
-	case f.IsLocked:
-		s.Outcome = Running
-	case f.IsInvalid:
-		s.Outcome = Interrupted
+	}
+	if s.LastRun.Outcome == Unknown && !r.equal(start) && r.Token != 0 && !r.NoFork {
+		s.LastRun.Outcome = Interrupted // it never wrote the value, or a later write has cleared the mark
+	}
+	if s.Outcome == OK {
+		s.postponeOverdue(r.End) // version 0.6 counts from the start
 	}
 	// A run with an unknown outcome may have succeeded. Without this, a job that version 0.5 runs
 	// every night would become overdue.
@@ -86,10 +111,7 @@ func (s Status) State(now time.Time) State {
 
 // Duration returns how long the last run took, or has taken so far.
 func (s Status) Duration(now time.Time) (d time.Duration, isKnown bool) {
-	if s.Outcome == Running {
-		return max(0, now.Sub(s.StartTime)), true
-	}
-	return max(0, s.End.Sub(s.StartTime)), !s.End.IsZero()
+	return s.Run(s.Outcome).Duration(now)
 }
 
 // NextRecord returns the record for a new run. The caller holds the lock.

@@ -6,12 +6,34 @@ import (
 )
 
 // StatusOf returns the status of one of [state.View.JobFiles].
-func StatusOf(v *state.View, n *state.Node) Status {
+func StatusOf(v *state.View, n *state.Node) Status { return fileOf(v, n).Status() }
+
+// RunsOf is [File.Runs] for one of [state.View.JobFiles].
+func RunsOf(v *state.View, n *state.Node) (History, error) { return fileOf(v, n).Runs() }
+
+func fileOf(v *state.View, n *state.Node) File {
 	f := File{Value: n.Value, IsInvalid: n.Invalid}
-	f.Attribute, _ = n.Xattr(state.XattrJob)
+	f.Attribute, _ = n.Xattr(Attribute)
+	f.History, _ = n.Xattr(HistoryAttribute)
 	// A host lock is in the state before the run starts. The report of the process comes later.
 	for l := range v.HostLocks(n.Ino) {
 		f.IsLocked = f.IsLocked || l.Mode == queue.EX
 	}
-	return f.Status()
+	if !f.IsLocked {
+		return f
+	}
+	for p := range v.PersistentLocks(n.Ino) {
+		if p.Mode == queue.EX {
+			// A run's lock is persistent only if it has a key.
+			f.IsLocked, f.IsKeyed, f.Token = p.Key() != 0, p.Key() != 0, p.Token
+			return f
+		}
+	}
+	for r := range v.Reports(n.Ino) {
+		if !r.IsWait() && r.Mode == queue.EX {
+			f.Token = r.Token
+			break
+		}
+	}
+	return f
 }

@@ -64,5 +64,8 @@ func jobLine(v *state.View, n *state.Node, now time.Time) keyValueWords {
 	}
 	addTime("last-success", s.LastSuccess)
 	addTime("overdue", s.Overdue)
+	if s.LastRun.Outcome != s.State(now) {
+		w.add("last-run", string(s.LastRun.Outcome))
+	}
 	return w
 }
