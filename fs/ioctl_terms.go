@@ -42,21 +42,22 @@ func (h *handle) setTerms(c *lockd.Call, t ioc.Terms) error {
 
 // reclaim checks no permissions, because it only returns a lock to the user who has taken it.
 func (h *handle) reclaim(c *lockd.Call, t ioc.Terms) (err error) {
-	var p *state.PersistentLock
 	switch {
 	case h.fs.options.Restrictions.ReadOnly:
 		return syscall.EROFS
 	case h.lock.Mode() != queue.None || h.hasOwnMode():
 		return syscall.EINVAL
 	case t.Key != 0:
-		p, _, err = h.fs.host.CheckKey(c, h.ino, t.Key)
+		var p *state.PersistentLock
+		if p, _, err = h.fs.host.CheckKey(c, h.ino, t.Key); err == nil {
+			err = h.fs.host.Reclaim(c, &h.lock, p, toQueueFlags(t.Flags))
+		}
 	default:
-		p, err = h.fs.host.FindHold(c, h.ino, t.Op == ioc.Reclaim)
+		err = h.fs.host.ReclaimHold(c, &h.lock, lockd.HoldClaim{
+			Ino: h.ino, Label: state.ParseHoldLabel(t.Note), OfAnyHost: t.Op == ioc.Reclaim, Flags: toQueueFlags(t.Flags),
+		})
 	}
 	if err != nil {
-		return err
-	}
-	if err := h.fs.host.Reclaim(c, &h.lock, p, toQueueFlags(t.Flags)); err != nil {
 		return err
 	}
 	h.setOwnMode(true)

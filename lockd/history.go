@@ -21,7 +21,7 @@ func (h *Host) recordEvent(kind notice.Kind, l *Lock, mode queue.Mode, token uin
 	if h.cfg.History != nil {
 		h.recorder.Note(recording.Event{
 			Kind: kind, Ino: l.t.Ino, Mode: mode, Token: token, Reason: reason,
-			PID: cmp.Or(l.tgid, l.t.PID), Unseen: l.unseenNumber(), UID: l.t.UID,
+			PID: cmp.Or(l.tgid, l.t.PID), Unseen: l.unseenNumber(), UID: l.t.UID, Hold: l.holdEvent(kind),
 		})
 	}
 }

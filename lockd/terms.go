@@ -35,6 +35,12 @@ func (h *Host) SetTerms(c *Call, l *Lock, terms *statepb.Terms) error {
 		return err
 	}
 	w := &waiter{done: make(chan struct{}), mode: l.t.Mode, convert: true}
+	if terms.Key == 0 {
+		w.hold = newHoldEvent("taken", c.user(), state.ParseHoldLabel(string(terms.Note)))
+		if l.t.IsPersistent() {
+			w.hold.Action = "changed"
+		}
+	}
 	l.wait, l.async = w, false
 	h.table.Persist(&l.t, terms)
 	h.unlock()
@@ -67,46 +73,6 @@ func (h *Host) CheckKey(c *Call, ino, key uint64) (p *state.PersistentLock, leas
 	return p, leaseLeft, nil
 }
 
-// FindHold returns a hold of the caller on a resource, preferably one that was made on this host.
-// The error is ErrNoKey if there is none. It gives the process that has the hold a short time to
-// leave it, because close(2) does not wait for the daemon.
-func (h *Host) FindHold(c *Call, ino uint64, ofAnyHost bool) (*state.PersistentLock, error) {
-	if !h.View().HasTimedLocks() {
-		return nil, ErrFormatLevel
-	}
-	for start := time.Now(); ; time.Sleep(recordPause) {
-		if _, err := h.Barrier(c); err != nil {
-			return nil, err
-		}
-		var own *state.PersistentLock
-		for p := range h.View().PersistentLocks(ino) {
-			if p.IsHold() && p.UID == c.user() && (p.Host == h.cfg.Name || (ofAnyHost && own == nil)) {
-				own = p
-			}
-		}
-		if own == nil {
-			return nil, ErrNoKey
-		}
-		if own.IsOrphan() || time.Since(start) > leavingTime {
-			return own, nil
-		}
-	}
-}
-
-// Reclaim adopts a lock that CheckKey or FindHold has returned. The lock stays persistent, and a
-// keyed one keeps its token. The error is ErrBusy while a session has it, and during a lock delay.
-func (h *Host) Reclaim(c *Call, l *Lock, p *state.PersistentLock, flags queue.Flags) error {
-	if !p.IsOrphan() {
-		return ErrBusy
-	}
-	c.ParkOnce()
-	err := h.adoptLock(c, l, p, &Adoption{Request: Request{Ino: p.Ino, Mode: p.Mode, Flags: flags | queue.Persistent}})
-	if err == state.NotFound { // another process was faster, or the lock has just ended
-		return ErrBusy
-	}
-	return err
-}
-
 // recordOf returns the record of a persistent lock of this host, or nil.
 func (h *Host) recordOf(l *Lock) *state.PersistentLock {
 	h.mu.AssertHeld()
@@ -135,40 +101,4 @@ func (h *Host) awaitKeyChecks() {
 			return
 		}
 	}
-}
-
-// RevokeByForce is Revoke, but does not wait for the holder of a keyed lock, which may continue to
-// work. That lock loses its key, and is then revoked like any other.
-func (h *Host) RevokeByForce(c *Call, l *LockInfo, reason string) error {
-	if l.record.Key() == 0 {
-		return h.Revoke(c, l, reason)
-	}
-	return h.revokeKeyedLock(c, l.record, reason, true)
-}
-
-// revokeKeyedLock asks the holder of a keyed lock to release it, and waits a short time for that.
-// The request is in the state, so it reaches the holder even after an outage.
-func (h *Host) revokeKeyedLock(c *Call, listed *state.PersistentLock, reason string, force bool) error {
-	c.ParkOnce()
-	for start := time.Now(); time.Since(start) < revokeTimeout; time.Sleep(recordPause) {
-		p := h.View().FindKeyedLock(listed.Ino, listed.Key())
-		if p == nil {
-			return nil
-		}
-		if p.Terms.IsRevoked && !force {
-			continue
-		}
-		op := &statepb.RevokeKey{Ino: p.Ino, Session: p.Session, Id: p.ID, Reason: []byte(reason[:min(len(reason), state.MaxNote)]), Force: force}
-		switch _, err := h.Execute(c, &statepb.Command{Op: &statepb.Command_RevokeKey{RevokeKey: op}}); {
-		case err == nil && force:
-			info := h.persistentInfo(p)
-			info.record = nil
-			// The holder's host refuses the revocation until it has applied this entry too. Then
-			// Revoke returns ErrNoAnswer, and the caller tries again.
-			return h.Revoke(c, &info, reason)
-		case err != nil && err != state.NotFound:
-			return err
-		}
-	}
-	return ErrStillHeld
 }

@@ -20,8 +20,6 @@ func (r *rig) lockWithKey(ino uint64) *lockd.Lock {
 	return l
 }
 
-func errorOf[T any](_ T, err error) error { return err }
-
 func (r *rig) mustFail(err, want error) {
 	r.Helper()
 	if !errors.Is(err, want) {
@@ -33,7 +31,7 @@ func TestTermsNeedTheirLevel(t *testing.T) {
 	bubbleAtFirstLevel(t, lockd.Config{}, func(r *rig) {
 		ino := r.make("/a")
 		r.mustFail(r.h.SetTerms(call(1), r.lock(ino, queue.EX, 1), &statepb.Terms{}), lockd.ErrFormatLevel)
-		r.mustFail(errorOf(r.h.FindHold(call(1), ino, true)), lockd.ErrFormatLevel)
+		r.mustFail(r.h.ReclaimHold(call(1), new(lockd.Lock), lockd.HoldClaim{Ino: ino}), lockd.ErrFormatLevel)
 	})
 }
 
@@ -46,7 +44,7 @@ func TestKeyServesOnlyItsUser(t *testing.T) {
 		r.mustHaveRecords(true)
 		_, _, err := r.h.CheckKey(call(2), ino, testKey)
 		r.mustFail(err, lockd.ErrNoKey)
-		r.mustFail(errorOf(r.h.FindHold(call(1), ino, true)), lockd.ErrNoKey)
+		r.mustFail(r.h.ReclaimHold(call(1), l, lockd.HoldClaim{Ino: ino, OfAnyHost: true}), lockd.ErrNoKey)
 		p, _, err := r.h.CheckKey(call(1), ino, testKey)
 		r.must(err)
 		r.must(r.h.Reclaim(call(1), l, p, 0))
@@ -96,19 +94,18 @@ func TestHoldIsRepeatedOnItsHostAndReleasedOnAny(t *testing.T) {
 		l, terms := r.lock(ino, queue.EX, 1), &statepb.Terms{}
 		r.must(r.h.SetTerms(call(1), l, terms))
 		r.h.Release(l)
-		p, err := r.h.FindHold(call(1), ino, false)
-		r.must(err)
-		r.must(r.h.Reclaim(call(1), l, p, 0))
+		local, anyHost := lockd.HoldClaim{Ino: ino}, lockd.HoldClaim{Ino: ino, OfAnyHost: true}
+		r.must(r.h.ReclaimHold(call(1), l, local))
 		r.must(r.h.SetTerms(call(1), l, &statepb.Terms{Note: []byte("new")}))
 		r.mustFail(r.h.SetTerms(call(1), l, &statepb.Terms{Time: 1, Key: testKey}), lockd.ErrFlags)
 		r.h.Release(l)
-		r.mustFail(errorOf(hosts[1].FindHold(call(1), ino, false)), lockd.ErrNoKey)
-		r.mustFail(errorOf(hosts[1].FindHold(call(2), ino, true)), lockd.ErrNoKey)
-		if p, err = hosts[1].FindHold(call(1), ino, true); err != nil || p.Terms.Note != "new" {
-			t.Fatalf("the other host finds %+v, %v", p, err)
-		}
 		l = new(lockd.Lock)
-		r.must(hosts[1].Reclaim(call(1), l, p, 0))
+		r.mustFail(hosts[1].ReclaimHold(call(1), l, local), lockd.ErrNoKey)
+		r.mustFail(hosts[1].ReclaimHold(call(2), l, anyHost), lockd.ErrNoKey)
+		r.must(hosts[1].ReclaimHold(call(1), l, anyHost))
+		if terms, _ := hosts[1].TermsOf(&hosts[1].Locks(ino)[0]); terms == nil || terms.Note != "new" {
+			t.Fatalf("the other host finds the terms %+v", terms)
+		}
 		r.must(hosts[1].EndPersistence(call(1), l))
 		r.mustHaveRecords()
 	})

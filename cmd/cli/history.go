@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/input"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/duration"
+	"github.com/lockfs/lockfs/lockd/notice"
 )
 
 // pastTime is the value of --since.
@@ -46,6 +47,17 @@ func parsePastTime(text string, now time.Time) (time.Time, bool) {
 	return input.PastTime(text, now)
 }
 
+// withUserName adds the name of the user to a line that has a user ID.
+func withUserName(line string) string {
+	_, fields := control.ParseWords(line)
+	uid := fields.Get("uid")
+	if uid == "" {
+		return line
+	}
+	name := notice.AppendEscaped(nil, control.Lock{Owner: uid}.User())
+	return strings.Replace(line, " uid="+uid, " uid="+uid+" user="+string(name), 1)
+}
+
 // printHistory prints what happened to the locks of a path. Notes on missing parts of the history
 // go to standard error.
 func printHistory(cmd *cobra.Command, path string, since time.Time, asJSON bool) error {
@@ -58,7 +70,7 @@ func printHistory(cmd *cobra.Command, path string, since time.Time, asJSON bool)
 		return err
 	}
 	for _, line := range lines {
-		at, notice, _ := strings.Cut(line, " ")
+		at, notice, _ := strings.Cut(withUserName(line), " ")
 		switch {
 		case at == "#":
 			output.Linef(cmd.ErrOrStderr(), "lockfs: events: %s", notice)

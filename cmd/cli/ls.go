@@ -26,8 +26,9 @@ A lock in the "orphan" state has outlived its process; the line shows that proce
 lock has been an orphan. The state is "hold" for a lock taken with lockfs hold, and "kept" for a
 lock that is reserved until a command under lockfs run --max-outage reconnects.
 
-Three columns appear only when needed. FENCE shows how the holder of a fenced lock is stopped if the
-lock is lost: kill or reset. ENDS is the time until the lock expires, and NOTE is its note.`,
+Some columns appear only when needed. SUDO shows who took a hold with sudo, and OWNER is the hold's
+owner. FENCE shows how the holder of a fenced lock is stopped if the lock is lost: kill or reset.
+ENDS is the time until the lock expires, and NOTE is its note.`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   success, even if the list is empty", "64  PATH is required because there are several mounts", "65  no permission to see the locks on PATH",
 			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon is not running"),
@@ -72,12 +73,13 @@ func listLocks(op, path string) (locks []control.Lock, fault string, err error) 
 }
 
 func printLocks(w io.Writer, locks []control.Lock, now time.Time) error {
-	rows := [][]string{{"PATH", "MODE", "STATE", "FOR", "PROCESS", "USER", "FENCE", "ENDS", "COMMAND", "NOTE"}}
+	rows := [][]string{{"PATH", "MODE", "STATE", "FOR", "PROCESS", "USER", "SUDO", "OWNER", "FENCE", "ENDS", "COMMAND", "NOTE"}}
 	for _, l := range locks {
 		rows = append(rows, []string{l.Path, l.ModeText(), l.StateText(), control.Age(now, l.Since), l.HolderName(), l.User(),
+			cmp.Or(l.Fields.Get("sudo-user"), "-"), cmp.Or(l.HoldOwner(), "-"),
 			cmp.Or(l.Fields.Get("fence"), "-"), cmp.Or(l.TimeLeft(now), "-"), l.Command(), cmp.Or(l.Fields.Get("note"), "-")})
 	}
-	for _, optional := range []string{"FENCE", "ENDS", "NOTE"} {
+	for _, optional := range []string{"SUDO", "OWNER", "FENCE", "ENDS", "NOTE"} {
 		column := slices.Index(rows[0], optional)
 		if !slices.ContainsFunc(rows[1:], func(row []string) bool { return row[column] != "-" }) {
 			for i, row := range rows {

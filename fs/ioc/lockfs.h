@@ -172,6 +172,7 @@ struct lockfs_entries {
    0.6, EOPNOTSUPP below format level 5, ENOKEY if the calling user has no such lock. */
 enum lockfs_terms_op { LOCKFS_SET_TERMS = 1, LOCKFS_CHECK_KEY, LOCKFS_RECLAIM, LOCKFS_RECLAIM_LOCAL_HOLD };
 enum lockfs_key_status { LOCKFS_KEY_ORPHANED = 1, LOCKFS_KEY_REVOKED = 2 };
+#define LOCKFS_HAS_OWNER 0x80000000u /* in flags: the note names an owner; EINVAL before version 0.7 */
 
 struct lockfs_terms {
 	__u32 op;

@@ -25,6 +25,10 @@ const (
 	ReclaimLocalHold
 )
 
+// HasOwner is a flag of Terms whose Note names an owner. It makes a daemon before version 0.7, which
+// would ignore the owner, fail with EINVAL.
+const HasOwner Flags = 1 << 31
+
 // KeyStatus is a set of facts about a keyed lock.
 type KeyStatus uint32
 
@@ -43,9 +47,12 @@ const (
 //
 // All operations but SetTerms work on any descriptor of the file, and concern only the locks of the
 // calling user. If there is no such lock, the error is ENOKEY.
+//
+// The Note of a hold may start with its owner, as a Go string literal: [lockfs owner="job-17"].
+// Only a caller whose Note names the same owner can reclaim that hold, and Adopt ignores it.
 type Terms struct {
 	Op    TermsOp
-	Flags Flags         // in, for Reclaim: NoBAST, NoDlckBlk
+	Flags Flags         // in: HasOwner, and for Reclaim NoBAST and NoDlckBlk
 	Key   uint64        // in: a random number; 0 for a hold
 	Time  time.Duration // in: 0, only for a hold: no end
 	Note  string        // in for a hold, out for KeyRevoked
@@ -65,7 +72,7 @@ func DecodeTerms(b []byte) (Terms, error) {
 		Left: time.Duration(order.Uint64(b[24:])), SessionTTL: time.Duration(order.Uint64(b[32:])), Status: KeyStatus(order.Uint32(b[40:])),
 	}
 	switch {
-	case t.Op < SetTerms || t.Op > ReclaimLocalHold || t.Flags&^(NoBAST|NoDlckBlk) != 0:
+	case t.Op < SetTerms || t.Op > ReclaimLocalHold || t.Flags&^(NoBAST|NoDlckBlk|HasOwner) != 0:
 		return Terms{}, malformed("terms with operation %d and flags %#x", t.Op, uint32(t.Flags))
 	case t.Time < 0 || t.Time > MaxTime || t.Op == SetTerms && t.Key != 0 && t.Time == 0:
 		return Terms{}, malformed("terms with a time of %d ns", t.Time)

@@ -74,8 +74,8 @@ func findNext(tree *btree.BTreeG[*PersistentLock], from PersistentLock) (next *P
 	return next
 }
 
-// OldestOrphanLocks returns, for each mode, host and user, the oldest plain orphan lock, hold and
-// keyed orphan lock of a resource. It may return one more.
+// OldestOrphanLocks returns, for each mode, host and user, the oldest orphan lock of each kind on
+// a resource: plain, keyed, a hold, and a hold with an owner. It may return one more.
 func (v *View) OldestOrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) {
 		oldest := v.firstPersistentLock(ino, OrphanHolder)

@@ -29,6 +29,7 @@ type Terms struct {
 	Key       uint64        // 0: the lock is a hold
 	IsRevoked bool          // the holder of a keyed lock is asked to release it
 
+	owner      string        // of a hold, from Note
 	sessionTTL time.Duration // of a keyed lock: the longest session that has had it
 	ends       time.Duration // by the state's clock; 0: the time has not started
 }
@@ -44,11 +45,21 @@ func (p *PersistentLock) Key() uint64 {
 // IsHold reports whether the lock has terms and no key.
 func (p *PersistentLock) IsHold() bool { return p.Terms != nil && p.Terms.Key == 0 }
 
-// kind tells plain locks, holds and keyed locks apart.
+// Owner returns the owner of a hold, or "" if the lock has none. See HoldLabel.
+func (p *PersistentLock) Owner() string {
+	if p.Terms == nil {
+		return ""
+	}
+	return p.Terms.owner
+}
+
+// kind tells plain locks, holds without and with an owner, and keyed locks apart.
 func (p *PersistentLock) kind() int {
 	switch {
 	case p.Terms == nil:
 		return 0
+	case p.Owner() != "":
+		return 3
 	case p.IsHold():
 		return 1
 	}
@@ -72,6 +83,9 @@ func parseTerms(x *statepb.Terms) (_ *Terms, ok bool) {
 		return nil, true
 	}
 	t := &Terms{Time: time.Duration(x.Time), Note: string(x.Note), Key: x.Key}
+	if t.Key == 0 {
+		t.owner = ParseHoldLabel(t.Note).Owner
+	}
 	return t, t.Time >= 0 && t.Time <= MaxLockTime && len(t.Note) <= MaxNote && (t.Key == 0 || t.Time > 0)
 }
 

@@ -64,6 +64,7 @@ func NonUTF8(s string) []byte {
 var textKeys = map[string]bool{
 	"host": true, "leader": true, "relay": true, "missing": true, "disk-full": true, "zone": true, "by": true,
 	"comm": true, "of-comm": true, "command": true, "job": true, "of-job": true, "note": true,
+	"owner": true, "sudo-user": true, "user": true,
 }
 
 // MarshalJSON writes the fields as one object in their order, whole numbers as numbers. See NonUTF8

@@ -3,18 +3,19 @@ package run
 import (
 	"errors"
 	"io"
+	"os"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/input"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/fs/ioc"
-	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -24,9 +25,15 @@ until it expires or you release it. Anyone who waits for the lock or lists it se
 the note and the time left. Like lockfs run, hold waits for the lock, creates PATH if it is missing,
 and locks a directory with everything below it. It requires read and write permission.
 
-If you already have a hold on PATH from this host, hold replaces its expiry time and note. --release
-releases your hold from any host and leaves the value valid. Use lockfs revoke to remove another
-user's hold, and lockfs run --adopt --persistent to run a command under a hold.
+Pass --owner or set LOCKFS_OWNER wherever jobs or people share an account, as on a CI runner or
+under sudo. A hold with an owner can be extended, released or adopted only by the same user with the
+same owner, from any host. An owner is a label of up to 64 printable bytes, not a credential. sudo
+drops LOCKFS_OWNER, so pass the flag there. A hold without an owner can be extended by its user on
+the host that took it, and released from any host.
+
+Repeating hold replaces the expiry time and the note, and warns if that shortens the hold or drops
+its end or note. --release leaves the value valid. Use lockfs revoke to remove someone else's hold,
+and lockfs run --adopt --persistent to run a command under your own.
 
 A hold never expires early, but it can expire late if all hosts were down in the meantime.`
 
@@ -36,6 +43,7 @@ const holdJob = "hold"
 // holdOptions are the parsed flags of `lockfs hold`.
 type holdOptions struct {
 	options
+	owner   holdOwner
 	length  time.Duration // --for
 	until   time.Time
 	note    string
@@ -46,37 +54,32 @@ type holdOptions struct {
 func HoldCommand() *cobra.Command {
 	o := &holdOptions{options: options{commandName: "hold"}}
 	cmd := &cobra.Command{
-		Use: `hold PATH [--for DURATION | --until TIME] [--note TEXT] [FLAGS]
-  lockfs hold --release PATH`,
+		Use: `hold PATH [--for DURATION | --until TIME] [--note TEXT] [--owner NAME] [FLAGS]
+  lockfs hold --release PATH [--owner NAME]`,
 		Short: "hold a lock without a process, with an expiry time and a note",
 		Long:  holdHelp,
 		Example: `  lockfs hold /locks/deploy --for 4h --note 'release freeze'
-  lockfs hold /locks/bench --until 18:00
+  lockfs hold /locks/bench --until 18:00 --owner alice
   lockfs hold --release /locks/deploy`,
 		Annotations: map[string]string{"exit": `  0    the hold was taken or released
   1    the lock was not granted in time (or the code set with -E)
   64   usage error
-  65   no permission, your hold has a different mode, or the format level is too low
+  65   no permission, your hold has a different mode, or the daemon or format level is too old
   66   PATH cannot be opened, or you have no hold on it to release
   69   PATH is not in a lockfs mount
   73   PATH cannot be created
-  74   the cluster has no quorum`},
+  74   --release cannot reach the cluster`},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			others := cmd.Flags().NFlag()
-			if cmd.Flags().Changed("quiet") {
-				others--
+			if err := o.check(cmd, args); err != nil {
+				return err
 			}
-			switch {
-			case len(args) != 1 || args[0] == "":
-				return exit.Usagef("hold", "expected one PATH; quote a note that contains spaces")
-			case o.release && others > 1:
-				return exit.Usagef("hold", "--release takes only PATH")
-			case o.length != 0 && !o.until.IsZero():
-				return exit.Usagef("hold", "pass either --for or --until, not both")
-			case len(o.note) > ioc.MaxNote:
-				return exit.Usagef("hold", "the note has %d bytes, and the limit is %d", len(o.note), ioc.MaxNote)
+			var err error
+			if o.release {
+				err = o.releaseHold(args[0])
+			} else {
+				o.limitWait()
+				err = o.outlastOutage(args[0], func() error { return o.takeHold(cmd.OutOrStdout(), args[0]) })
 			}
-			err := o.run(cmd.OutOrStdout(), args[0])
 			if e, ok := errors.AsType[*exit.Error](err); ok {
 				e.Op = "hold"
 			}
@@ -86,12 +89,36 @@ func HoldCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.Func("for", "release the lock `DURATION` after it is granted: 90m, 4h, 2d", o.setLength)
 	f.Func("until", "release the lock at `TIME`: 18:00, 2027-01-04, or \"2027-01-04 09:00\"", o.setUntil)
-	f.StringVar(&o.note, "note", "", "show `TEXT` with the lock; at most 256 bytes")
+	f.StringVar(&o.note, "note", "", "show `TEXT` with the lock; at most 256 bytes, shared with the owner")
+	o.owner.register(f, "tell your holds from others of the same user by `NAME`")
 	f.BoolVar(&o.release, "release", false, "release your hold")
 	f.VarPF(fixedMode{&o.options, queue.PR}, "shared", "s", "take a shared lock (PR) instead of EX").NoOptDefVal = "true"
 	o.waiting.Register(f)
 	f.BoolVarP(&o.quiet, "quiet", "q", false, "print only errors")
 	return cmd
+}
+
+func (o *holdOptions) check(cmd *cobra.Command, args []string) error {
+	others := cmd.Flags().NFlag()
+	for _, name := range []string{"release", "quiet", "owner"} {
+		if cmd.Flags().Changed(name) {
+			others--
+		}
+	}
+	if err := o.owner.check("hold"); err != nil {
+		return err
+	}
+	switch excess := len(o.owner.label(o.note)) - ioc.MaxNote; {
+	case len(args) != 1 || args[0] == "":
+		return exit.Usagef("hold", "expected one PATH; quote a note that contains spaces")
+	case o.release && others > 0:
+		return exit.Usagef("hold", "--release takes only PATH and --owner")
+	case o.length != 0 && !o.until.IsZero():
+		return exit.Usagef("hold", "pass either --for or --until, not both")
+	case excess > 0:
+		return exit.Usagef("hold", "the note has %d bytes, and there is room for %d", len(o.note), len(o.note)-excess)
+	}
+	return nil
 }
 
 func (o *holdOptions) setLength(text string) (err error) {
@@ -118,32 +145,44 @@ func (o *holdOptions) timeLeft() time.Duration {
 	return max(time.Until(o.until), 1)
 }
 
-func (o *holdOptions) run(stdout io.Writer, path string) error {
+// limitWait makes sure that the command does not wait beyond --until.
+func (o *holdOptions) limitWait() {
+	if !o.until.IsZero() && (o.waiting.Limit == 0 || o.waiting.Limit > o.until.Sub(began)) {
+		o.waiting.Limit = o.until.Sub(began)
+	}
+}
+
+// holdFileOf returns the lock file of path, if its cluster supports holds.
+func holdFileOf(path string) (string, error) {
+	process.DeclareJob(holdJob)
 	file, err := lockFileOf(path)
 	if err != nil {
-		return err
+		return "", err
 	}
-	if err := checkTermsLevel(file); err != nil {
-		return err
-	}
-	process.DeclareJob(holdJob)
-	fd, err := o.reclaim(file)
-	switch {
-	case !o.release && (errors.Is(err, unix.ENOKEY) || errors.Is(err, unix.ENOENT)):
-		fd, err = o.awaitLock(path)
-	case err != nil:
-		err = o.reclaimError(path, file, err)
-	}
+	return file, checkTermsLevel(file)
+}
+
+// takeHold takes a new hold, or replaces the terms of the caller's.
+func (o *holdOptions) takeHold(stdout io.Writer, path string) error {
+	file, err := holdFileOf(path)
 	if err != nil {
 		return err
 	}
-	// Unlike a close, this waits for the daemon. If it fails, the exit leaves the lock just as well.
-	defer func() { _ = ioc.Release(fd) }()
-	if _, err := WithSignalsBlocked(func() (any, error) { return nil, o.apply(fd) }); err != nil {
+	fd, loss, err := o.reclaimOrAwait(path, file)
+	if err != nil {
+		return err
+	}
+	defer leaveAndClose(fd)
+	if _, err := WithSignalsBlocked(func() (any, error) {
+		return nil, o.owner.callTerms(fd, ioc.Terms{Op: ioc.SetTerms, Time: o.timeLeft(), Note: o.note})
+	}); err != nil {
 		return termsError(path, err)
 	}
-	if o.quiet || o.release {
+	if o.quiet {
 		return nil
+	}
+	if loss != "" {
+		output.Linef(os.Stderr, "lockfs: hold %s: replaced %s", path, loss)
 	}
 	end := "you release it"
 	if left := o.timeLeft(); left != 0 {
@@ -153,22 +192,51 @@ func (o *holdOptions) run(stdout io.Writer, path string) error {
 	return nil
 }
 
-// errOtherMode says that the caller's hold does not have the requested mode.
-var errOtherMode = errors.New("you already hold it in a different mode")
+// releaseHold ends the caller's hold. Parallel jobs of one owner may each have taken a shared one.
+func (o *holdOptions) releaseHold(path string) error {
+	file, err := holdFileOf(path)
+	if err != nil {
+		return err
+	}
+	for isFirst := true; ; isFirst = false {
+		fd, mode, err := o.reclaim(file)
+		if !isFirst && isNoHold(err) {
+			return nil
+		} else if err != nil {
+			return o.reclaimError(path, file, err)
+		}
+		_, err = WithSignalsBlocked(func() (any, error) { return nil, ioc.EndPersistence(fd) })
+		leaveAndClose(fd)
+		if err != nil {
+			return termsError(path, err)
+		} else if mode.Writes() || o.owner.name == "" {
+			return nil
+		}
+	}
+}
 
-// reclaim returns a descriptor that has the caller's hold. The error is ENOKEY if there is none. Only
-// --release takes a hold from another host, because that may belong to another job of the same user.
-func (o *holdOptions) reclaim(file string) (int, error) {
+// leaveAndClose gives up the lock of a descriptor. Unlike a plain close, it waits for the daemon.
+func leaveAndClose(fd int) {
+	_ = ioc.Release(fd) // if it fails, the close does the same
+	unix.Close(fd)
+}
+
+// isNoHold reports whether reclaim has found no hold.
+func isNoHold(err error) bool { return errors.Is(err, unix.ENOKEY) || errors.Is(err, unix.ENOENT) }
+
+// reclaim returns a descriptor that has the caller's hold. Without an owner, only --release takes a
+// hold from another host, because that may belong to another job of the same user.
+func (o *holdOptions) reclaim(file string) (int, queue.Mode, error) {
 	fd, err := openWithoutLock(file)
 	if err != nil {
-		return -1, err
+		return -1, queue.None, err
 	}
 	op := ioc.ReclaimLocalHold
-	if o.release {
+	if o.release || o.owner.name != "" {
 		op = ioc.Reclaim
 	}
 	held, err := WithSignalsBlocked(func() (ioc.Token, error) {
-		if _, err := ioc.CallTerms(fd, ioc.Terms{Op: op}); err != nil {
+		if err := o.owner.callTerms(fd, ioc.Terms{Op: op}); err != nil {
 			return ioc.Token{}, err
 		}
 		return ioc.TokenOf(fd)
@@ -179,43 +247,51 @@ func (o *holdOptions) reclaim(file string) (int, error) {
 	if err != nil {
 		unix.Close(fd)
 	}
-	return fd, err
+	return fd, queue.Mode(held.Mode), err
 }
 
-// awaitLock returns a descriptor with a new lock. It does not wait beyond --until.
-func (o *holdOptions) awaitLock(path string) (int, error) {
-	if !o.until.IsZero() && (o.waiting.Limit == 0 || o.waiting.Limit > o.until.Sub(began)) {
-		o.waiting.Limit = o.until.Sub(began)
-	}
-	h, err := o.acquireLock(path)
-	return h.fd, err
-}
-
-// apply decides what becomes of a held lock when its descriptor lets go of it.
-func (o *holdOptions) apply(fd int) error {
-	if o.release {
-		return ioc.EndPersistence(fd)
-	}
-	_, err := ioc.CallTerms(fd, ioc.Terms{Op: ioc.SetTerms, Time: o.timeLeft(), Note: o.note})
-	return err
-}
-
-// reclaimError explains an error of reclaim.
-func (o *holdOptions) reclaimError(path, file string, err error) error {
-	switch {
-	case errors.Is(err, unix.ENOKEY):
-		e := &exit.Error{Path: path, What: "you have no hold on it", Do: "it may have expired; see lockfs why", Code: exit.NoInput}
-		if other := describeTermsAround(file, nil); other != "" {
-			e.Do = other + "; lockfs revoke ends the lock of another user"
+// reclaimOrAwait returns a descriptor with the caller's hold, or else with a new lock. See
+// describeLoss for loss.
+func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, err error) {
+	for {
+		if fd, _, err = o.reclaim(file); err == nil {
+			return fd, o.describeLoss(file), nil
+		} else if !isNoHold(err) {
+			return -1, "", o.reclaimError(path, file, err)
 		}
-		return e
-	case errors.Is(err, errOtherMode):
-		return &exit.Error{Path: path, What: err.Error(), Do: "release that hold first", Code: exit.Refused}
-	case errors.Is(err, unix.EAGAIN):
-		return &exit.Error{Path: path, What: "a command has adopted your hold", Do: "try again when it has finished",
-			Code: int(o.waiting.ConflictCode), Err: err}
-	case isFileError(err) && !errors.Is(err, lockfile.ErrView):
-		return fileError(path, err)
+		o.explainOwnHold(path, file)
+		stop := o.watchForOwnHold(file)
+		h, err := o.acquireLock(path)
+		stop()
+		if err == nil || !o.isTimeOver {
+			return h.fd, "", err
+		}
 	}
-	return termsError(path, err)
+}
+
+// ownHoldInterval is the time between two checks of watchForOwnHold.
+const ownHoldInterval = time.Second
+
+// watchForOwnHold ends the wait for the lock, and sets isTimeOver, once another job of the same
+// owner has the hold. Otherwise parallel jobs that queued together would wait for each other.
+func (o *holdOptions) watchForOwnHold(file string) (stop func()) {
+	if o.owner.name == "" {
+		return func() {}
+	}
+	found, done := make(chan time.Time, 1), make(chan struct{})
+	o.timeLimit, o.isTimeOver = found, false
+	go func() {
+		for {
+			select {
+			case <-done:
+				return
+			case now := <-time.After(ownHoldInterval):
+				if _, ok := findUsersHold(file, func(_ control.Mount, l control.Lock) bool { return l.HoldOwner() == o.owner.name }); ok {
+					found <- now
+					return
+				}
+			}
+		}
+	}()
+	return func() { close(done) }
 }

@@ -94,8 +94,8 @@ func isOwnHost(m control.Mount, host string) bool {
 // adviseOnOrphan returns a sentence to append if a resource has an orphan lock, for which a request
 // may wait for ever.
 func adviseOnOrphan(m control.Mount, rel, path string, blockers []string) string {
-	if text := describeTermsAround(path, blockers); text != "" {
-		return "; " + text
+	if _, l, ok := findTermsAround(path, blockers); ok {
+		return "; " + describeTerms(l)
 	}
 	locks, _ := m.HeldHere(rel) // without them there is no advice
 	for _, l := range locks {
@@ -161,7 +161,11 @@ func noContact(path string) string {
 
 // explainRefusal says why a lock was not granted, or returns "" if that is due to a holder.
 func explainRefusal(path string, isUnanswered bool) string {
-	return askMount(path, func(m control.Mount, path string) string {
+	limit := askTime
+	if isUnanswered {
+		limit += 2 * tryTime // the daemon gives the holder's host a second to answer
+	}
+	return askMountWithin(limit, path, func(m control.Mount, path string) string {
 		if fault := m.NoContact(); fault != "" {
 			return fault
 		}
@@ -174,10 +178,14 @@ const askTime = 500 * time.Millisecond
 
 // askMount returns what ask says of a name as noContact takes it.
 func askMount(path string, ask func(m control.Mount, path string) string) string {
+	return askMountWithin(askTime, path, ask)
+}
+
+func askMountWithin(limit time.Duration, path string, ask func(m control.Mount, path string) string) string {
 	if fd, is := strings.CutPrefix(path, "FD "); is {
 		path, _ = os.Readlink("/proc/self/fd/" + fd) // "" if it is closed
 	}
-	text, err := within(askTime, func() (string, error) {
+	text, err := within(limit, func() (string, error) {
 		if m, _, err := control.Locate("run", path); path != "" && err == nil {
 			return ask(m, path), nil
 		}

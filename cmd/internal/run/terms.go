@@ -33,13 +33,12 @@ func checkTermsLevel(path string) error {
 	return nil
 }
 
-// describeTermsAround returns a sentence about a hold or a keyed orphan lock at a lock file or above
-// it, or "" if there is none. A directory may have many locks below it, so these are listed only if
-// a hold is among the blockers of the caller.
-func describeTermsAround(file string, blockers []string) string {
+// findTermsAround returns a hold or a keyed orphan lock at a lock file or above it. A directory may
+// have many locks below it, so these are listed only if a hold is among the blockers of the caller.
+func findTermsAround(file string, blockers []string) (control.Mount, control.Lock, bool) {
 	m, rel, err := control.Locate("run", file)
 	if err != nil {
-		return ""
+		return m, control.Lock{}, false
 	}
 	// A listing that cannot be read has nothing to tell.
 	locks, _ := m.HeldHere(rel)
@@ -52,11 +51,16 @@ func describeTermsAround(file string, blockers []string) string {
 		locks = append(locks, above...)
 	}
 	for _, l := range locks {
-		if text := l.DescribeTerms(time.Now()); text != "" {
-			return output.Printable(l.Path) + " " + text
+		if l.DescribeTerms(time.Now()) != "" {
+			return m, l, true
 		}
 	}
-	return ""
+	return m, control.Lock{}, false
+}
+
+// describeTerms returns a sentence about a lock that findTermsAround has found.
+func describeTerms(l control.Lock) string {
+	return output.Printable(l.Path) + " " + l.DescribeTerms(time.Now())
 }
 
 // openWithoutLock opens an existing lock file. It refuses the dlmfs view, where every open locks.
@@ -78,6 +82,8 @@ func termsError(path string, err error) error {
 	switch {
 	case errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.ENOTTY):
 		return exit.LevelTooLow("run", path)
+	case errors.Is(err, errOwnerUnsupported):
+		e.What, e.Do, e.Code = err.Error(), "upgrade it to version 0.7 or later with lockfs reload", exit.Refused
 	case errors.Is(err, lockfile.ErrView):
 		e.What, e.Do, e.Code = lockfile.ErrView.Error(), "use a mount with the lock or posix view", exit.Refused
 	case errors.Is(err, unix.EACCES):

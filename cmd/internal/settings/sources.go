@@ -97,7 +97,7 @@ func EnvName(flag string) string {
 
 // otherVariables matches variables that are no settings: those of `lockfs run` and of tests, and
 // those that Kubernetes sets for a service whose name begins with lockfs.
-var otherVariables = regexp.MustCompile(`^LOCKFS_((MOUNT|PATH|TOKEN|MODE|FD|SLOT)$|TEST_|(.*_)?SERVICE_(HOST|PORT)|(.*_)?PORT(_|$))`)
+var otherVariables = regexp.MustCompile(`^LOCKFS_((MOUNT|PATH|TOKEN|MODE|FD|SLOT|OWNER)$|TEST_|(.*_)?SERVICE_(HOST|PORT)|(.*_)?PORT(_|$))`)
 
 // unknownVariables returns the names of variables that look like settings, and are none.
 func unknownVariables(flags *pflag.FlagSet, environment []string) (names []string) {

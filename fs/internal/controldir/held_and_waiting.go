@@ -287,21 +287,27 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 	t.add("inherits", formatParties(inherits, false))
 }
 
-// describeTerms adds the lines of a hold or a keyed lock. It never shows the key.
+// describeTerms adds the lines of a hold or a keyed lock. It shows only enough of the key to
+// recognize the lock after it has passed to another process.
 func (f *FS) describeTerms(t *keyValueLines, lock *lockd.LockInfo) {
 	terms, end := f.host.TermsOf(lock)
-	switch {
-	case terms == nil:
+	if terms == nil {
 		return
-	case terms.Key != 0:
+	}
+	label := state.HoldLabel{Note: terms.Note}
+	if terms.Key != 0 {
 		t.add("max-outage", terms.Time.String())
-	default:
+		t.add("key-id", strconv.FormatUint(terms.Key>>40, 10))
+	} else {
 		t.add("hold", "1")
+		label = state.ParseHoldLabel(terms.Note)
 	}
 	if !end.IsZero() {
 		t.add("ends", formatTime(end))
 	}
-	t.add("note", terms.Note)
+	t.add("note", label.Note)
+	t.add("owner", label.Owner)
+	t.add("sudo-user", label.SudoUser)
 }
 
 // fencedMode returns the mode that decides whether a lock, or the request for it, is fenced.

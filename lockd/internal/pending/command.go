@@ -27,6 +27,8 @@ type Command[L any] struct {
 	Lock      L      // the lock under which it commits a value, if any
 	Origin    any    // identifies the caller
 	Session   uint64 // the only session in which it makes sense; 0: any
+	// StartsEntry makes the command the first of its entry, so that it shares it with the next one.
+	StartsEntry bool
 	// OnLateAnswer is called with an answer that comes after its caller gave up. It is not called
 	// if the host missed the answer.
 	OnLateAnswer func(Result)

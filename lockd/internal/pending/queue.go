@@ -138,7 +138,7 @@ func (q *Queue[L]) TakeForEntry() (commands []*Command[L]) {
 	size := 0
 	for q.sent < len(q.list) && len(commands) < maxCommands {
 		c := q.list[q.sent]
-		if size += c.size() + commandOverhead; size > maxBytes && len(commands) > 0 {
+		if size += c.size() + commandOverhead; (size > maxBytes || c.StartsEntry) && len(commands) > 0 {
 			break
 		}
 		commands = append(commands, c)

@@ -52,6 +52,7 @@ type Event struct {
 	Ino, Token uint64
 	Reason     string
 	Holder     *notice.Party // of an orphan lock, which may be from another host; PID is then 0
+	Hold       *notice.HoldEvent
 }
 
 // recordInterval is the time between two writes to the history.
@@ -96,7 +97,7 @@ func (r *Recorder) Note(e Event) {
 	if u.last.Kind != 0 {
 		n = &u.last
 	}
-	n.Kind, n.Mode, n.Token, n.Reason = e.Kind, e.Mode, e.Token, e.Reason
+	n.Kind, n.Mode, n.Token, n.Reason, n.Hold = e.Kind, e.Mode, e.Token, e.Reason, e.Hold
 	if e.Holder != nil {
 		n.By = *e.Holder
 	}

@@ -1,0 +1,117 @@
+package run
+
+// What `lockfs hold` and `lockfs run --adopt` say about the holds that they find.
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/control"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/fs/lockfile"
+)
+
+// findUsersHold returns the calling user's hold on a lock file, if it is listed and isMeant accepts it.
+func findUsersHold(file string, isMeant func(control.Mount, control.Lock) bool) (control.Lock, bool) {
+	m, rel, err := control.Locate("hold", file)
+	if err != nil {
+		return control.Lock{}, false
+	}
+	locks, _ := m.HeldHere(rel) // a listing that cannot be read has no holds
+	for _, l := range locks {
+		if l.IsHold() && l.Owner == strconv.Itoa(os.Geteuid()) && isMeant(m, l) {
+			return l, true
+		}
+	}
+	return control.Lock{}, false
+}
+
+// explainOwnHold tells a caller without an owner why it is about to wait for its own hold.
+func (o *holdOptions) explainOwnHold(path, file string) {
+	if o.quiet || o.waiting.NoWait || o.owner.name != "" {
+		return
+	}
+	if l, ok := findUsersHold(file, func(m control.Mount, l control.Lock) bool {
+		return l.HoldOwner() == "" && (l.Mode.Writes() || o.requestedMode().Writes()) && !isOwnHost(m, l.Host)
+	}); ok {
+		output.Linef(os.Stderr, "lockfs: hold %s: you already hold it from %s; repeat the command there to extend that hold, "+
+			"or take holds with --owner to extend them from any host", path, output.Printable(l.Host))
+	}
+}
+
+// describeLoss describes the hold that this process has reclaimed, if the new terms shorten it or
+// drop its end or its note. It may be that of a colleague who uses the same account.
+func (o *holdOptions) describeLoss(file string) string {
+	l, ok := findUsersHold(file, func(m control.Mount, l control.Lock) bool {
+		return l.HoldOwner() == o.owner.name && !l.IsOrphan() && isOwnHost(m, l.Host)
+	})
+	now, end, left := time.Now(), control.ParseTime(l.Fields.Get("ends")), o.timeLeft()
+	// The listed end is an estimate that slips a little, so repeating --until must not count.
+	isShorter := left != 0 && end.Sub(now) > left+left/1000+2*time.Second
+	losesNote := !slices.Contains([]string{"", o.note}, l.Fields.Get("note"))
+	if !ok || (!isShorter && !losesNote && end.IsZero() == (left == 0)) {
+		return ""
+	}
+	rest := "no end"
+	if !end.IsZero() {
+		rest = l.TimeLeft(now) + " left"
+	}
+	return fmt.Sprintf("the hold of %s, which had %s%s", l.DescribeUser(), rest, l.NoteSuffix())
+}
+
+// adviseOnOtherHold describes the hold that the caller has found in place of its own, or returns "".
+func adviseOnOtherHold(file string) string {
+	m, l, ok := findTermsAround(file, nil)
+	if !ok {
+		return ""
+	}
+	text := describeTerms(l)
+	if _, ok := findUsersHold(file, func(_ control.Mount, own control.Lock) bool { return own.IsSameLock(l) }); ok {
+		return fmt.Sprintf("%s; if that hold is yours, pass --owner %q", text, l.HoldOwner())
+	}
+	// Root, the daemon's user and the file's owner may revoke. The last two own these directories.
+	if os.Geteuid() == 0 || isOwnFile(m.Control()) || isOwnFile(m.Control("held", l.Path)) {
+		return text + "; lockfs revoke ends the lock of another user"
+	}
+	return text + "; ask that user or root to end it"
+}
+
+func isOwnFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
+}
+
+// reclaimError explains an error of reclaim.
+func (o *holdOptions) reclaimError(path, file string, err error) error {
+	switch {
+	case errors.Is(err, unix.ENOKEY):
+		return &exit.Error{Path: path, What: o.owner.describeNoHold(), Code: exit.NoInput,
+			Do: cmp.Or(adviseOnOtherHold(file), "it may have expired; see lockfs why")}
+	case errors.Is(err, unix.ENOENT):
+		return &exit.Error{Path: path, Err: err, Do: "check the path; lockfs ls lists all holds"}
+	case errors.Is(err, errOtherMode):
+		return &exit.Error{Path: path, What: err.Error(), Do: "release that hold first", Code: exit.Refused}
+	case errors.Is(err, unix.EAGAIN):
+		return &exit.Error{Path: path, What: "a command has adopted your hold", Do: "try again when it has finished",
+			Code: int(o.waiting.ConflictCode), Err: err}
+	case isFileError(err) && !errors.Is(err, lockfile.ErrView):
+		return fileError(path, err)
+	}
+	return termsError(path, err)
+}
+
+func (w holdOwner) describeNoHold() string {
+	if w.name == "" {
+		return "you have no hold on it"
+	}
+	return "you have no hold on it as owner " + w.name
+}

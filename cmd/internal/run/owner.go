@@ -1,0 +1,91 @@
+package run
+
+import (
+	"errors"
+	"os"
+
+	"github.com/spf13/pflag"
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/input"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// maxOwner is the length of the longest owner, in bytes.
+const maxOwner = 64
+
+var (
+	errOwnerUnsupported = errors.New("the daemon is too old for --owner and LOCKFS_OWNER")
+	errOtherMode        = errors.New("you already hold it in a different mode")
+)
+
+// holdOwner is the value of --owner or LOCKFS_OWNER. It says which holds are the caller's.
+type holdOwner struct {
+	name    string // "": none
+	hasFlag bool
+}
+
+func (w *holdOwner) register(f *pflag.FlagSet, usage string) {
+	w.name = input.Value(os.Getenv("LOCKFS_OWNER"))
+	f.Func("owner", usage+" (default $LOCKFS_OWNER)", func(name string) error {
+		w.name, w.hasFlag = name, true
+		return nil
+	})
+}
+
+func (w holdOwner) check(op string) error {
+	if len(w.name) > maxOwner || output.Printable(w.name) != w.name {
+		return exit.Usagef(op, "--owner and LOCKFS_OWNER take at most %d printable bytes, not %q", maxOwner, w.name)
+	}
+	return nil
+}
+
+// label returns the note to store. It names the person who ran sudo if there is room for that.
+func (w holdOwner) label(note string) string {
+	l := state.HoldLabel{Owner: w.name, SudoUser: os.Getenv("SUDO_USER"), Note: note}
+	if len(l.String()) > ioc.MaxNote {
+		l.SudoUser = ""
+	}
+	return l.String()
+}
+
+// callTerms carries out an operation on a hold in the name of the owner.
+func (w holdOwner) callTerms(fd int, t ioc.Terms) error {
+	if t.Note = w.label(t.Note); w.name != "" {
+		t.Flags |= ioc.HasOwner
+	}
+	_, err := ioc.CallTerms(fd, t)
+	if w.name != "" && (errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOTTY)) {
+		return errOwnerUnsupported
+	}
+	return err
+}
+
+// adopt is ioc.Lock for a request with the Adopt flag. With an owner, it adopts only that owner's
+// hold, and fails with ENOKEY if there is none.
+func (w holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
+	if w.name == "" {
+		return ioc.Lock(fd, r)
+	}
+	r.Flags &= ioc.NoBAST | ioc.NoDlckBlk | ioc.IvClose | ioc.Persistent
+	if err := w.callTerms(fd, ioc.Terms{Op: ioc.Reclaim, Flags: r.Flags & (ioc.NoBAST | ioc.NoDlckBlk)}); err != nil {
+		return r, err
+	}
+	held, err := ioc.TokenOf(fd)
+	switch {
+	case err != nil:
+	case held.Mode != r.Mode:
+		_ = ioc.Release(fd) // the hold stays; if this fails, closing the descriptor does the same
+		err = unix.EAGAIN
+	case r.Flags&ioc.Persistent == 0:
+		err = ioc.EndPersistence(fd)
+	}
+	if err == nil && (r.TTL != 0 || r.Flags&ioc.IvClose != 0) {
+		return ioc.Convert(fd, r)
+	}
+	r.Token = held.Token
+	return r, err
+}

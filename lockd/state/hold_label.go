@@ -1,0 +1,59 @@
+package state
+
+import (
+	"strconv"
+	"strings"
+)
+
+// A HoldLabel is what the note of a hold says. The note is the only free text in the replicated
+// record, so the other fields are tags at its front, which an older host displays as they are:
+//
+//	[lockfs owner="pipeline-17"] [lockfs sudo="alice"] release freeze
+//
+// A label never affects how a command is applied. Hosts match the owner before they adopt a hold.
+type HoldLabel struct {
+	Owner    string // separates jobs and people who share an account; "": none
+	SudoUser string // who ran sudo, for display only
+	Note     string
+}
+
+const (
+	ownerTag = "[lockfs owner="
+	sudoTag  = "[lockfs sudo="
+)
+
+// ParseHoldLabel splits the stored note of a hold.
+func ParseHoldLabel(text string) (l HoldLabel) {
+	l.Owner, text = cutTag(text, ownerTag)
+	l.SudoUser, l.Note = cutTag(text, sudoTag)
+	return l
+}
+
+// String returns the note to store, which can be longer than MaxNote.
+func (l HoldLabel) String() string {
+	return addTag(addTag(l.Note, sudoTag, l.SudoUser), ownerTag, l.Owner)
+}
+
+// cutTag returns the value of the tag at the start of text, if there is one, and the rest.
+func cutTag(text, tag string) (value, rest string) {
+	if after, ok := strings.CutPrefix(text, tag); ok {
+		quoted, err := strconv.QuotedPrefix(after)
+		if rest, ok := strings.CutPrefix(after[len(quoted):], "]"); ok && err == nil {
+			value, _ = strconv.Unquote(quoted) // QuotedPrefix has checked it
+			return value, strings.TrimPrefix(rest, " ")
+		}
+	}
+	return "", text
+}
+
+// addTag is the reverse of cutTag. It omits an empty tag, unless text would be mistaken for one.
+func addTag(text, tag, value string) string {
+	if value == "" && !strings.HasPrefix(text, tag) {
+		return text
+	}
+	tag += strconv.Quote(value) + "]"
+	if text == "" {
+		return tag
+	}
+	return tag + " " + text
+}
