@@ -55,9 +55,9 @@ the command is dead: it frees the lock even without a response.`,
 		if err != nil {
 			return explainDenial(err)
 		}
-		held, err := r.holders()
+		held, err := r.findHolders(func(control.Lock) bool { return true })
 		if err != nil {
-			return explainDenial(exit.Of("revoke", args[0], err))
+			return explainDenial(err)
 		}
 		if held, err = chooseHolders(held, args, *all); err != nil {
 			return err
@@ -132,11 +132,8 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 		hasRevoked := false
 		for _, l := range locks {
 			err := revokeLock(cmd.ErrOrStderr(), revoker.Revoke, l)
-			if errors.Is(err, unix.EINPROGRESS) {
-				err = r.awaitRelease(cmd.ErrOrStderr(), l)
-			}
-			if errors.Is(err, unix.EINPROGRESS) && force {
-				err = revokeLock(cmd.ErrOrStderr(), revoker.RevokeByForce, l)
+			if err == errHostGone || errors.Is(err, unix.EINPROGRESS) || (errors.Is(err, os.ErrNotExist) && (l.HasKey() || l.IsHold())) {
+				err = r.pursueLock(cmd.ErrOrStderr(), &revoker, l, force)
 			}
 			switch {
 			case errors.Is(err, os.ErrNotExist):
@@ -151,12 +148,32 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 		if len(missed) == 0 || !hasRevoked && !isFirst {
 			return nil
 		}
-		held, err := r.holders()
+		held, err := r.findHolders(func(l control.Lock) bool { return len(missed[l.HolderName()]) > 0 })
 		if err != nil {
-			return exit.Of("revoke", "/"+r.path, err)
+			return err
 		}
 		locks = leftLocks(held, locks, missed)
 	}
+}
+
+// findHolders returns the held locks that isMeant accepts. One empty listing proves nothing: it can
+// miss a lock that is passing to another process, and a bare mount point lists no locks at all.
+func (r resource) findHolders(isMeant func(control.Lock) bool) ([]control.Lock, error) {
+	for range 2 {
+		held, err := r.holders()
+		if err != nil {
+			return nil, exit.Of("revoke", "/"+r.path, err)
+		}
+		if held = slices.DeleteFunc(held, func(l control.Lock) bool { return !isMeant(l) }); len(held) > 0 {
+			return held, nil
+		}
+		if _, err := r.mount.Status("revoke"); errors.Is(err, os.ErrNotExist) {
+			return nil, exit.Of("revoke", "/"+r.path, unix.ENOTCONN)
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	return nil, nil
 }
 
 // leftLocks returns those of the held locks that revokeLocks must try again. They belong to a
@@ -179,6 +196,9 @@ func leftLocks(held, tried []control.Lock, missed map[string][]control.Lock) []c
 // clockJitter is by how much the time of one grant may differ between two listings.
 const clockJitter = time.Millisecond
 
+// errHostGone says that a lock's entry disappeared while its host did not answer.
+var errHostGone = fmt.Errorf("the session of its host has ended: %w", os.ErrNotExist)
+
 // revokeLimit limits how long revoke waits for the end of a session.
 const revokeLimit = time.Minute
 
@@ -188,9 +208,10 @@ func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) 
 	for begin, waits := time.Now(), false; ; waits = true {
 		err := revoke(l)
 		switch {
-		case err == nil, waits && errors.Is(err, os.ErrNotExist):
-			// the session of its host has ended
+		case err == nil:
 			return nil
+		case errors.Is(err, os.ErrNotExist) && waits:
+			return errHostGone
 		case errors.Is(err, os.ErrNotExist):
 			return err
 		case errors.Is(err, os.ErrPermission):
@@ -213,32 +234,40 @@ func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) 
 	}
 }
 
-// awaitRelease waits for the holder of a keyed lock, which was asked to release it. The error
-// matches EINPROGRESS if the holder is out of reach, or takes longer than revokeLimit.
-func (r resource) awaitRelease(log io.Writer, revoked control.Lock) error {
-	e := &exit.Error{Op: "revoke", Path: revoked.Path, Code: exit.Unavailable, Err: unix.EINPROGRESS,
-		Do: "the command is terminated as soon as lockfs run learns of this; if you know that it is dead, pass --force"}
-	for begin, isFirst := time.Now(), true; ; isFirst = false {
-		held, err := r.holders()
-		if err != nil {
-			return exit.Of("revoke", revoked.Path, err)
+// pursueLock revokes a lock again, under whatever name it has by then, until it is gone. The holder
+// of a keyed lock is only asked to release it. If that holder is out of reach or takes longer than
+// revokeLimit, pursueLock uses force or fails.
+func (r resource) pursueLock(log io.Writer, revoker *control.Revoker, l control.Lock, force bool) error {
+	for begin, hasReported := time.Now(), false; ; time.Sleep(revokeInterval) {
+		held, err := r.findHolders(l.IsSameLock)
+		if len(held) == 0 {
+			return err
 		}
-		// Either process of run may have the lock. Its note is the reason for the revocation.
-		i := slices.IndexFunc(held, func(l control.Lock) bool { return l.HasKey() && l.Host == revoked.Host && l.NoteSuffix() != "" })
+		l = held[0]
+		isAsked, isLate := l.HasKey() && l.NoteSuffix() != "", time.Since(begin) > revokeLimit // the note is the reason
+		revoke := revoker.Revoke
+		e := &exit.Error{Op: "revoke", Path: l.Path, Code: exit.Unavailable,
+			Do: "the command is terminated as soon as lockfs run learns of this; if you know that it is dead, pass --force"}
 		switch {
-		case i < 0:
-			return nil
-		case held[i].IsOrphan():
+		case isAsked && force && (l.IsOrphan() || isLate):
+			revoke = revoker.RevokeByForce
+		case isAsked && l.IsOrphan():
 			e.What = fmt.Sprintf("%s does not answer, and its command may still be running, so the lock is kept for another %s",
-				revoked.HolderName(), held[i].TimeLeft(time.Now()))
+				l.HolderName(), l.TimeLeft(time.Now()))
 			return e
-		case time.Since(begin) > revokeLimit:
-			e.What = revoked.HolderName() + " has not released the lock within a minute"
+		case isAsked && isLate:
+			e.What = l.HolderName() + " has not released the lock within a minute"
 			return e
-		case isFirst:
-			output.Linef(log, "lockfs: revoke %s: waiting for %s to terminate its command", revoked.Path, revoked.HolderName())
+		case isLate && time.Since(begin) > 2*revokeLimit:
+			e.What, e.Do = l.HolderName()+" still holds the lock", "try again"
+			return e
+		case isAsked && !hasReported:
+			output.Linef(log, "lockfs: revoke %s: waiting for %s to terminate its command", l.Path, l.HolderName())
+			hasReported = true
 		}
-		time.Sleep(revokeInterval)
+		if err := revokeLock(log, revoke, l); !errors.Is(err, unix.EINPROGRESS) && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
 	}
 }
 
