@@ -23,6 +23,7 @@ import (
 // Main runs the command line of this process and returns its exit code. If the program is called as
 // mount.lockfs, it is that command.
 func Main() int {
+	input.UseTZRule()
 	if filepath.Base(os.Args[0]) == fstab.Name {
 		return fstab.Main(os.Args[1:], os.Stdout, os.Stderr)
 	}

@@ -23,10 +23,28 @@ func parseTime(text string, now time.Time, direction int) (time.Time, bool) {
 			return at, true
 		}
 	}
+	if at, ok := parseZonedTime(text, now.Location()); ok {
+		return at, true
+	}
 	text = strings.Replace(text, "T", " ", 1)
-	for _, layout := range []string{time.DateOnly, "2006-01-02 15:04", time.DateTime, time.DateTime + "Z07:00", time.DateTime + "Z0700"} {
+	for _, layout := range []string{time.DateOnly, "2006-01-02 15:04", time.DateTime, time.DateTime + "Z07:00", time.DateTime + "Z0700",
+		time.DateTime + " Z07", time.DateTime + " Z0700"} {
 		if at, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
 			return at, true
+		}
+	}
+	return time.Time{}, false
+}
+
+// parseZonedTime parses a time such as "2027-01-04 09:00:00 CET". It accepts only UTC and the local
+// zone, because abbreviations are ambiguous. Package time would take an unknown one for UTC.
+func parseZonedTime(text string, local *time.Location) (time.Time, bool) {
+	space := strings.LastIndexByte(text, ' ')
+	wall, err := time.Parse(time.DateTime, text[:max(space, 0)])
+	// On the day of a change, the abbreviation tells a repeated hour from the first.
+	for _, near := range []time.Time{wall.AddDate(0, 0, -1).In(local), wall.AddDate(0, 0, 1).In(local), wall} {
+		if name, offset := near.Zone(); err == nil && name == text[space+1:] {
+			return wall.Add(-time.Duration(offset) * time.Second).In(local), true
 		}
 	}
 	return time.Time{}, false

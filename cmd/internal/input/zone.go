@@ -1,0 +1,48 @@
+package input
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"time"
+)
+
+// UseTZRule makes a POSIX rule in TZ the local time zone. Go would take such a rule for UTC.
+func UseTZRule() {
+	if tz := strings.TrimPrefix(os.Getenv("TZ"), ":"); strings.ContainsAny(tz, "0123456789") {
+		if zone, ok := Zone(tz); ok {
+			time.Local = zone
+		}
+	}
+}
+
+// Zone loads a zone by its file, by its name, or from a POSIX rule, as tzset(3) does.
+func Zone(name string) (*time.Location, bool) {
+	if strings.HasPrefix(name, "/") {
+		data, _ := os.ReadFile(name) // the next call rejects an empty file
+		zone, err := time.LoadLocationFromTZData(name, data)
+		return zone, err == nil
+	}
+	if zone, err := time.LoadLocation(name); err == nil {
+		return zone, true
+	}
+	return parsePOSIXRule(name)
+}
+
+// posixRule matches the start of a rule: an abbreviation and an offset. Go is more lenient, and
+// would take a missing zone such as Etc/GMT+15 for a rule.
+var posixRule = regexp.MustCompile(`^([A-Za-z]{3,}|<[^>]+>)[-+]?[0-9]`)
+
+// parsePOSIXRule parses a rule such as CET-1CEST,M3.5.0,M10.5.0/3. Go reads such rules only as the
+// footer of a zone file (RFC 8536), so this builds a file with no transitions and one zone, "?".
+// Go falls back to that zone if the footer is malformed.
+func parsePOSIXRule(rule string) (*time.Location, bool) {
+	header := "TZif2" + strings.Repeat("\x00", 15+4*4) + "\x00\x00\x00\x01" + "\x00\x00\x00\x02"
+	block := header + "\x00\x00\x00\x00\x00\x00" + "?\x00"
+	zone, err := time.LoadLocationFromTZData(rule, []byte(block+block+"\n"+rule+"\n"))
+	if err != nil || !posixRule.MatchString(rule) {
+		return nil, false
+	}
+	abbreviation, _ := time.Unix(0, 0).In(zone).Zone()
+	return zone, abbreviation != "?"
+}
