@@ -1,6 +1,9 @@
 package cluster
 
-import "github.com/lockfs/lockfs/lockd/state"
+import (
+	"github.com/lockfs/lockfs/cluster/internal/replication"
+	"github.com/lockfs/lockfs/lockd/state"
+)
 
 // A host can hand its part in the cluster over to the next run of its daemon, which does not wait
 // for the log to be read again:
@@ -20,7 +23,14 @@ type Entry struct {
 // Continuation is what a run continues with instead of its last snapshot.
 type Continuation struct {
 	State *state.State // with every entry that the run before has applied
+	Clock ClockReading
 }
+
+// ClockReading says how far the clock that times holds has got. See lockd/state/clock.go.
+type ClockReading = replication.ClockReading
+
+// ReadClock returns Continuation.Clock for the next daemon.
+func (n *Node) ReadClock() ClockReading { return n.replica.expirer.ReadClock() }
 
 // The most entries, and bytes of them, that the next run may have to read again.
 const (

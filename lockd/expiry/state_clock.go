@@ -25,6 +25,18 @@ type stateClock struct {
 	lastStep  int64 // when this host last proposed a step
 }
 
+// ClockSeen returns the state's clock, and when this host first saw that value.
+func (t *Tracker) ClockSeen() (value time.Duration, at int64) {
+	return t.stateClock.value, t.stateClock.appliedAt
+}
+
+// ContinueClock gives a new tracker the results of ClockSeen from the daemon that it replaces.
+// Without them, the time since the last step would not count, and every hold would last that much
+// longer.
+func (t *Tracker) ContinueClock(value time.Duration, at int64) {
+	t.stateClock.value, t.stateClock.appliedAt = value, at
+}
+
 func (c *stateClock) observe(now int64, view *state.View) {
 	if view.Clock() != c.value {
 		c.value, c.appliedAt = view.Clock(), now

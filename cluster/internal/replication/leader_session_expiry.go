@@ -54,6 +54,29 @@ func NewSessionExpirer(log *ratelog.Log, propose func([]*statepb.Command), wakeS
 
 func (e *SessionExpirer) now() int64 { return int64(time.Since(e.start)) }
 
+// A ClockReading is a value of the state's clock, and a time by which this host had applied it.
+type ClockReading struct {
+	Value  time.Duration
+	SeenAt time.Time // zero: unknown
+}
+
+// ReadClock returns what the next daemon passes to ContinueClock.
+func (e *SessionExpirer) ReadClock() ClockReading {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	value, at := e.tracker.ClockSeen()
+	return ClockReading{Value: value, SeenAt: e.start.Add(time.Duration(at))}
+}
+
+// ContinueClock must be called before any entry is applied. SeenAt needs a monotonic reading.
+func (e *SessionExpirer) ContinueClock(r ClockReading) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if !r.SeenAt.IsZero() {
+		e.tracker.ContinueClock(r.Value, int64(r.SeenAt.Sub(e.start)))
+	}
+}
+
 // Applied takes the changes of applied entries, and the state after them. The goroutine that
 // applies entries calls it.
 func (e *SessionExpirer) Applied(changes []state.Change, view *state.View) {

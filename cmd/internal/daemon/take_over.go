@@ -29,16 +29,16 @@ import (
 func (d *daemon) takeOver(ctx context.Context) error {
 	d.tookOver = true
 	log := new(futureLog)
-	s, since, err := d.obtainMounts(ctx, log)
+	next, since, err := d.obtainMounts(ctx, log)
 	if err != nil {
 		return err
 	}
-	return d.continueLog(s, log, since)
+	return d.continueLog(next, log, since)
 }
 
-// obtainMounts returns once this run serves the mounts. Its results are the state, and the time at
-// which the calls of programs began to wait.
-func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (s *state.State, since time.Duration, err error) {
+// obtainMounts returns once this run serves the mounts. Its results are what the log continues
+// with, and the time at which the calls of programs began to wait.
+func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (_ *cluster.Continuation, since time.Duration, err error) {
 	serves := false
 	defer func() {
 		if !serves {
@@ -86,7 +86,7 @@ func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (s *state.Sta
 	d.serveTakenOver()
 	since = time.Duration(h.PausedSince)
 	d.pause = d.host.Now() - since
-	return s, since, nil
+	return &cluster.Continuation{State: s, Clock: h.ClockReading()}, since, nil
 }
 
 // dropPrepared gives up what was prepared. The running daemon, which goes on, does not notice.
@@ -225,13 +225,13 @@ func (d *daemon) keepSessionSettings() {
 
 // continueLog opens the log once the daemon before has closed it. Until then requests that need the
 // cluster wait. It fails only if this host cannot continue the log, since an error costs all locks.
-func (d *daemon) continueLog(s *state.State, log *futureLog, since time.Duration) error {
+func (d *daemon) continueLog(next *cluster.Continuation, log *futureLog, since time.Duration) error {
 	d.keepSessionSettings()
 	if d.o.Reset && d.o.TakeOver == settings.TakeOverIfRunning {
 		d.takeOverWarnings = append(d.takeOverWarnings,
 			"--reset is ignored during a reload, but would move the data aside when this container starts again; remove it")
 	}
-	if err := d.openNode(&cluster.Continuation{State: s}); err != nil {
+	if err := d.openNode(next); err != nil {
 		return err
 	}
 	if err := d.node.Start(d.host); err != nil {

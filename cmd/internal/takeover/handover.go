@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 	"github.com/lockfs/lockfs/fs"
+	"github.com/lockfs/lockfs/lockd/boottime"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -174,6 +175,9 @@ func awaitReport(c *socket.Conn) error {
 func (a *attempt) sendHandover(c *socket.Conn, format uint32, sent *state.View, since int64) error {
 	now := a.Host.View()
 	h := Handover{Host: a.Host.Export(), PausedSince: since, Former: a.giver.formerAfter(a.Options.Instance)}
+	clock := a.Node.ReadClock()
+	age := time.Since(clock.SeenAt) // read first, so that a delay can only make ClockSeenAt later
+	h.Clock, h.ClockSeenAt = clock.Value, boottime.Now()-age
 	var err error
 	if h.Fence, err = a.Fence.Export(a.pauseLimit() - (a.Host.Now() - time.Duration(since))); err != nil {
 		return err

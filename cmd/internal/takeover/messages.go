@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/internal/fence"
 	"github.com/lockfs/lockfs/cmd/internal/settings"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/boottime"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -94,10 +96,21 @@ type Handover struct {
 	Fence       fence.Handover
 	PausedSince int64 // CLOCK_BOOTTIME
 	Former      []string
+	// The state's clock, and the CLOCK_BOOTTIME by which it had that value; 0 before version 0.7.
+	Clock, ClockSeenAt time.Duration
 
 	MemoryLimit   quota.Limit    // of client memory
 	Memory        map[uint32]int // in use, by user; nil before version 0.4
 	RemovedValues map[uint32]int // the client memory for removed files, by user
+}
+
+// ClockReading returns the state's clock as the running daemon saw it.
+func (h *Handover) ClockReading() cluster.ClockReading {
+	if h.ClockSeenAt == 0 {
+		return cluster.ClockReading{}
+	}
+	age := boottime.Now() - h.ClockSeenAt // read first, so that a delay can only make SeenAt later
+	return cluster.ClockReading{Value: h.Clock, SeenAt: time.Now().Add(-age)}
 }
 
 // ApplyEntries brings the state up to date.
