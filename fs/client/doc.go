@@ -11,6 +11,7 @@
 // through files, ioctl(2) and epoll(7). So there is no connection to open or to close, and a
 // process that ends releases its locks.
 //
+//   - [Locks] gives an application one lock per key, such as an order ID, with a timeout and a TTL.
 //   - [Lock] waits for a lock, and [TryLock] fails if the lock is busy.
 //   - [LockSlot] lets N processes work at a time.
 //   - [LockReentrant] is for functions that take the same lock and call each other.
@@ -75,9 +76,14 @@
 // The package starts one goroutine that serves all waits and channels of the process, and a few for
 // each mount that follow the lease. They end when the last lock is released.
 //
+// # Tests and other systems
+//
+// [NewFakeLocks] returns a stand-in for [Locks] that needs no mount. The package also compiles on
+// macOS and Windows, where the stand-in works and everything else fails with [ErrUnsupported].
+//
 // # Mounts
 //
-// The mount may have the view lock or posix. It may also be a bind mount of a part of the tree, as
-// in a container. The pages cmd/manual/locks.md and cmd/manual/values.md describe locks, tokens and
-// values in general.
+// The mount may have the lock or posix view, but [Locks] needs the lock view. It may also be a bind
+// mount of a part of the tree, as in a container. The pages cmd/manual/locks.md and
+// cmd/manual/values.md describe locks, tokens and values in general.
 package client

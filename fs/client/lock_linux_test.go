@@ -49,13 +49,6 @@ func mustUnlock(t *testing.T, l *client.HeldLock) {
 	must(t, l.Err(), nil)
 }
 
-func must(t *testing.T, err, want error) {
-	t.Helper()
-	if !errors.Is(err, want) {
-		t.Errorf("the error is %v, want %v", err, want)
-	}
-}
-
 // mustReceive waits for a channel.
 func mustReceive(t *testing.T, c <-chan struct{}, what string) {
 	t.Helper()

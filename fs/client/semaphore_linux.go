@@ -39,16 +39,6 @@ const (
 	flagsEX    = ioc.Expedite | ioc.AltPR | ioc.AltCW
 )
 
-// MaxSlots is the highest number of slots of a directory.
-const MaxSlots = 1 << 20
-
-// A SlotCountError says that a directory does not have the requested number of slots.
-type SlotCountError struct{ Requested, Actual int }
-
-func (e *SlotCountError) Error() string {
-	return fmt.Sprintf("it has %d slots, not %d", e.Actual, e.Requested)
-}
-
 // LockSlot waits for one of the n slots of a directory, so that at most n processes work at a time
 // on all hosts together. It does the same as `lockfs run --slots`, and both may use the same
 // directory. The lock is on the file named after the number of the slot.

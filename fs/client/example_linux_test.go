@@ -26,6 +26,22 @@ func Example() {
 }
 
 // A wait ends with its context, and leaves no request behind.
+func ExampleLocks_Do() {
+	orders, err := client.OpenLocks("/locks/orders-by-id", client.LocksOptions{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	err = orders.Do(context.Background(), "1234", client.LockOptions{Timeout: time.Minute},
+		func(ctx context.Context, lock *client.KeyLock) error {
+			fmt.Println("charging order 1234") // pass ctx and lock.Token() to the payment service
+			return nil
+		})
+	if err != nil {
+		log.Fatal(err)
+	}
+	// Output: charging order 1234
+}
+
 func ExampleLock_timeout() {
 	l, err := client.Lock(context.Background(), "/locks/nightly", client.EX)
 	if err != nil {

@@ -76,6 +76,11 @@ func lockDescriptor(ctx context.Context, fd int, r ioc.Request) (grant, error) {
 	if err != nil || granted.Mode != 0 {
 		return grantOf(granted), err
 	}
+	return awaitAnswer(ctx, fd, r.Flags)
+}
+
+// awaitAnswer waits until an asynchronous request is granted or refused, or ctx ends.
+func awaitAnswer(ctx context.Context, fd int, flags ioc.Flags) (grant, error) {
 	answered := make(chan uint32, 2) // the watch is armed a second time if ctx ends
 	w, err := newWatch(fd, func(events uint32) { answered <- events })
 	if err != nil {
@@ -88,7 +93,7 @@ func lockDescriptor(ctx context.Context, fd int, r ioc.Request) (grant, error) {
 		}
 		select {
 		case <-ended:
-			if r.Flags&ioc.Persistent == 0 || withdrawRequest(fd) {
+			if flags&ioc.Persistent == 0 || withdrawRequest(fd) {
 				return grant{}, ctx.Err()
 			}
 			// The request could not be withdrawn, so wait for its answer. Closing the descriptor

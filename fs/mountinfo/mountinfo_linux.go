@@ -1,8 +1,3 @@
-// Package mountinfo reads which file systems are mounted where, from /proc/self/mountinfo: see
-// proc_pid_mountinfo(5). [Read] lists all mounts that this process sees, [Find] returns the mount
-// that a directory belongs to.
-//
-// The Go API of this package has no compatibility promise.
 package mountinfo
 
 import (
@@ -55,40 +50,4 @@ func Parse(text string) (mounts []Mount) {
 func number(s string) uint32 {
 	n, _ := strconv.ParseUint(s, 10, 32)
 	return uint32(n)
-}
-
-// Unescape replaces each backslash with three octal digits by the byte that they stand for.
-// Mountinfo and the listings of lockfs escape names this way. Any other backslash stays as it is.
-func Unescape(s string) string {
-	text, _ := unescape(s)
-	return text
-}
-
-// UnescapeStrictly is Unescape for text that a user has given. It returns "" and false if a
-// backslash has no three octal digits behind it.
-func UnescapeStrictly(s string) (string, bool) {
-	if text, isValid := unescape(s); isValid {
-		return text, true
-	}
-	return "", false
-}
-
-func unescape(s string) (text string, isValid bool) {
-	if !strings.Contains(s, `\`) {
-		return s, true
-	}
-	isValid = true
-	var b strings.Builder
-	for i := 0; i < len(s); i++ {
-		if s[i] == '\\' && i+4 <= len(s) {
-			if n, err := strconv.ParseUint(s[i+1:i+4], 8, 8); err == nil {
-				b.WriteByte(byte(n))
-				i += 3
-				continue
-			}
-		}
-		isValid = isValid && s[i] != '\\'
-		b.WriteByte(s[i])
-	}
-	return b.String(), isValid
 }

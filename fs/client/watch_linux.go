@@ -17,18 +17,6 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// An Event tells what happened to a lock, a value or a name on any host. The manual's page on
-// events lists the kinds and their fields.
-type Event struct {
-	Kind string // granted, released, blocking, value, created …
-	Path string // in the tree, beginning with "/"; empty for an event of a host
-	Line string // the whole event as text
-}
-
-// Field returns a field of the event, such as "by" or "token". It returns "" if the event has no
-// such field.
-func (e Event) Field(name string) string { return ioc.Field(e.Line, name) }
-
 // Watch yields the events of a file, or of a directory and everything below it. The events begin at
 // the moment of the call. If path is the mount point, Watch also yields the events of the hosts. A
 // slow reader loses events and gets one of the kind overflow. The watch ends with the loop, or with

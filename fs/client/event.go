@@ -1,0 +1,15 @@
+package client
+
+import "github.com/lockfs/lockfs/fs/ioc"
+
+// An Event tells what happened to a lock, a value or a name on any host. The manual's page on
+// events lists the kinds and their fields.
+type Event struct {
+	Kind string // granted, released, blocking, value, created …
+	Path string // in the tree, beginning with "/"; empty for an event of a host
+	Line string // the whole event as text
+}
+
+// Field returns a field of the event, such as "by" or "token". It returns "" if the event has no
+// such field.
+func (e Event) Field(name string) string { return ioc.Field(e.Line, name) }

@@ -1,0 +1,168 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io/fs"
+	"slices"
+	"sync"
+	"time"
+)
+
+// FakeLocks is a stand-in for unit tests, which needs no mount and works on every operating system.
+// Pass its Locks to the code under test. Its locks exist only in memory, so they exclude nobody but
+// other users of the same FakeLocks.
+type FakeLocks struct {
+	*Locks
+	keepsValues bool
+
+	mu        sync.Mutex
+	files     map[string]*fakeFile
+	lastToken uint64
+}
+
+type fakeFile struct {
+	queue     []*fakeLock // the holders, followed by the waiters in order
+	value     []byte
+	isInvalid bool
+}
+
+type fakeLock struct {
+	owner   *FakeLocks
+	name    string
+	file    *fakeFile
+	options LockOptions
+	granted chan struct{}
+	token   uint64          // 0 until granted is closed
+	held    context.Context // its cause is ErrUnlocked, or the loss
+	cancel  context.CancelCauseFunc
+}
+
+// NewFakeLocks returns a stand-in in which every key is free.
+func NewFakeLocks(o LocksOptions) *FakeLocks {
+	f := &FakeLocks{keepsValues: o.KeepValues, files: map[string]*fakeFile{}}
+	f.Locks = &Locks{acquire: f.enqueue}
+	return f
+}
+
+// Revoke makes the holders of a key lose their locks, as `lockfs revoke` or an outage would.
+func (f *FakeLocks) Revoke(key string) {
+	name, _ := KeyName(key) // an invalid key has no holders
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if file := f.files[name]; file != nil {
+		for _, l := range slices.DeleteFunc(slices.Clone(file.queue), func(l *fakeLock) bool { return l.token == 0 }) {
+			f.remove(l, fmt.Errorf("%w: it was revoked", ErrLost))
+		}
+	}
+}
+
+func (f *FakeLocks) enqueue(ctx context.Context, name string, o LockOptions) (heldKey, error) {
+	f.mu.Lock()
+	if f.files[name] == nil {
+		f.files[name] = &fakeFile{}
+	}
+	l := &fakeLock{owner: f, name: name, file: f.files[name], options: o, granted: make(chan struct{})}
+	l.held, l.cancel = context.WithCancelCause(context.Background())
+	l.file.queue = append(l.file.queue, l)
+	f.grantWaiters(l.file)
+	if o.Try && l.token == 0 {
+		defer f.mu.Unlock()
+		f.remove(l, ErrUnlocked)
+		return nil, ErrBusy
+	}
+	f.mu.Unlock()
+	select {
+	case <-l.granted:
+		return l, nil
+	case <-ctx.Done():
+		l.Unlock()
+		return nil, ctx.Err()
+	}
+}
+
+// grantWaiters grants the first request, and the shared ones that follow a shared one. The caller
+// holds f.mu.
+func (f *FakeLocks) grantWaiters(file *fakeFile) {
+	for i, l := range file.queue {
+		if i > 0 && (!l.options.Shared || !file.queue[0].options.Shared) {
+			return
+		}
+		if l.token != 0 {
+			continue
+		}
+		f.lastToken++
+		l.token = f.lastToken
+		close(l.granted)
+		if l.options.TTL > 0 {
+			time.AfterFunc(l.options.TTL, func() { l.end(fmt.Errorf("%w: its time to live is over", ErrLost)) })
+		}
+	}
+}
+
+// remove releases a lock or withdraws a request, unless that has happened. The caller holds f.mu.
+func (f *FakeLocks) remove(l *fakeLock, cause error) {
+	if l.held.Err() != nil {
+		return
+	}
+	l.cancel(cause)
+	l.file.isInvalid = l.file.isInvalid || (cause != ErrUnlocked && !l.options.Shared)
+	l.file.queue = slices.DeleteFunc(l.file.queue, func(other *fakeLock) bool { return other == l })
+	f.grantWaiters(l.file)
+	if len(l.file.queue) == 0 && !f.keepsValues {
+		delete(f.files, l.name)
+	}
+}
+
+func (l *fakeLock) end(cause error) {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	l.owner.remove(l, cause)
+}
+
+func (l *fakeLock) Unlock() { l.end(ErrUnlocked) }
+
+func (l *fakeLock) Token() uint64 { return l.token }
+
+func (l *fakeLock) Err() error {
+	if cause := context.Cause(l.held); cause != ErrUnlocked {
+		return cause
+	}
+	return nil
+}
+
+func (l *fakeLock) Context(parent context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(parent)
+	stop := context.AfterFunc(l.held, func() { cancel(context.Cause(l.held)) })
+	return ctx, func() { stop(); cancel(nil) }
+}
+
+func (l *fakeLock) Valid() bool {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	return !l.file.isInvalid
+}
+
+func (l *fakeLock) Value() ([]byte, error) {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	if err := context.Cause(l.held); err != nil {
+		return nil, &fs.PathError{Op: "read", Path: l.name, Err: err}
+	}
+	return bytes.Clone(l.file.value), nil
+}
+
+func (l *fakeLock) SetValue(value []byte) error {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	err := context.Cause(l.held)
+	if err == nil && l.options.Shared {
+		err = fs.ErrPermission
+	}
+	if err != nil {
+		return &fs.PathError{Op: "write", Path: l.name, Err: err}
+	}
+	l.file.value, l.file.isInvalid = bytes.Clone(value), false
+	return nil
+}

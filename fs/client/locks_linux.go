@@ -1,0 +1,147 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/lockfile"
+)
+
+// maxOpens limits the concurrent opens of one Locks. Each occupies a thread until its file is
+// created, which takes seconds while the cluster has no quorum.
+const maxOpens = 64
+
+// A keyDirectory is the directory behind a Locks.
+type keyDirectory struct {
+	path    string
+	options LocksOptions
+	opens   chan struct{} // has one element for each open in progress
+}
+
+// OpenLocks returns the locks in a directory, which it creates if necessary. The directory must be
+// in a mount with the lock view; otherwise, nothing is created. There is nothing to close.
+//
+// Without KeepValues, OpenLocks makes the directory ephemeral, and refuses one that has files to
+// keep. With KeepValues, it refuses an ephemeral one.
+func OpenLocks(dir string, o LocksOptions) (*Locks, error) {
+	path, err := lockfile.Abs(dir)
+	d := &keyDirectory{path: path, options: o, opens: make(chan struct{}, maxOpens)}
+	if err == nil {
+		err = d.prepare()
+	}
+	if err != nil {
+		return nil, &fs.PathError{Op: "open", Path: dir, Err: explainErrno(err, directoryErrors)}
+	}
+	return &Locks{dir: path, acquire: d.lock}, nil
+}
+
+// directoryErrors says what an errno of prepare means.
+var directoryErrors = map[unix.Errno]error{
+	unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected, unix.ECONNABORTED: ErrDisconnected,
+	unix.EINVAL: ErrOldDaemon, unix.EOPNOTSUPP: ErrView,
+	unix.EPERM:     errors.New("only the directory's owner can make it ephemeral; chown it"),
+	unix.ENOTEMPTY: errors.New("it has files to keep; use a new directory, or set KeepValues"),
+	unix.EEXIST:    errors.New("it is ephemeral and cannot keep values; use a new directory"),
+}
+
+// prepare checks the mount and the daemon's version, and sets up the directory.
+func (d *keyDirectory) prepare() error {
+	ancestor := d.path
+	for errors.Is(lockfile.CheckMounted(ancestor), unix.ENOENT) {
+		ancestor = filepath.Dir(ancestor)
+	}
+	if err := lockfile.CheckMounted(ancestor); err != nil {
+		return err
+	}
+	// An older daemon refuses this option with EINVAL, and the posix view has no aliases.
+	if _, err := os.Stat(ancestor + "/.lock@nl,nodlckwt"); errors.Is(err, unix.ENOENT) {
+		return errors.New("the mount has the posix view; locks by key need the lock view")
+	} else if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(d.path, 0o777); err != nil {
+		return err
+	}
+	setting := "/.lock@nl,ephemeral=1"
+	if d.options.KeepValues {
+		setting = "/.lock@nl,ephemeral=0"
+	}
+	fd, err := lockfile.OpenExisting(d.path+setting, 0)
+	if err == nil {
+		release(fd)
+	}
+	return err
+}
+
+// lock waits for the lock of a file, without occupying a thread.
+func (d *keyDirectory) lock(ctx context.Context, name string, o LockOptions) (heldKey, error) {
+	file := filepath.Join(d.path, name)
+	alias, flags := aliasOf(file, o)
+	for {
+		fd, err := awaitQuorum(ctx, flags, func() (int, error) { return d.open(ctx, alias) })
+		if err != nil {
+			return nil, err
+		}
+		g, err := readAnswer(fd, 0)
+		if errors.Is(err, errWaiting) {
+			g, err = awaitAnswer(ctx, fd, flags)
+		}
+		if err == nil {
+			return newHeldLock(fd, file, g), nil
+		}
+		release(fd)
+		switch {
+		case errors.Is(err, unix.ESTALE): // the last holder's release has deleted the file
+		case errors.Is(err, unix.EIO) && o.TTL > 0:
+			return nil, fmt.Errorf("%w before it could be used (%w)", ErrLost, err)
+		default:
+			return nil, explainErrno(err, requestErrors)
+		}
+	}
+}
+
+// aliasOf returns the name whose open creates a file and requests its lock, and the flags that say
+// whether that request may wait.
+func aliasOf(file string, o LockOptions) (alias string, flags ioc.Flags) {
+	alias = file + "@ex"
+	if o.Shared {
+		alias = file + "@pr"
+	}
+	if o.Try {
+		alias, flags = alias+",wait=0", ioc.NoQueue
+	} else {
+		alias += ",async"
+	}
+	if o.TTL > 0 {
+		alias += fmt.Sprintf(",ttl=%dns", min(o.TTL, ioc.MaxTime))
+	}
+	return alias + ",create,nodlckwt", flags
+}
+
+// open opens an alias as soon as fewer than maxOpens are in progress.
+func (d *keyDirectory) open(ctx context.Context, alias string) (int, error) {
+	select {
+	case d.opens <- struct{}{}:
+	case <-ctx.Done():
+		return -1, ctx.Err()
+	}
+	return unlessEnded(ctx, func() (int, error) {
+		defer func() { <-d.opens }()
+		fd, err := lockfile.OpenExisting(alias, 0)
+		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINVAL) {
+			// The mount or the directory is gone, or the daemon was downgraded.
+			if err := d.prepare(); err != nil {
+				return -1, explainErrno(err, directoryErrors)
+			}
+			fd, err = lockfile.OpenExisting(alias, 0)
+		}
+		return fd, explainErrno(err, requestErrors)
+	}, release)
+}

@@ -1,0 +1,189 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/fs/client"
+)
+
+// A backend returns new locks, and a function that revokes a key.
+type backend func(t *testing.T, o client.LocksOptions) (locks *client.Locks, revoke func(key string))
+
+// backends has the stand-in, and on Linux a real mount. Both must pass the same tests.
+var backends = map[string]backend{
+	"fake": func(_ *testing.T, o client.LocksOptions) (*client.Locks, func(string)) {
+		fake := client.NewFakeLocks(o)
+		return fake.Locks, fake.Revoke
+	},
+}
+
+func onBackends(t *testing.T, o client.LocksOptions, test func(t *testing.T, locks *client.Locks, revoke func(string))) {
+	for name, open := range backends {
+		t.Run(name, func(t *testing.T) {
+			locks, revoke := open(t, o)
+			test(t, locks, revoke)
+		})
+	}
+}
+
+func must(t *testing.T, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Errorf("the error is %v, want %v", err, want)
+	}
+}
+
+func mustLockKey(t *testing.T, locks *client.Locks, key string, o client.LockOptions) *client.KeyLock {
+	t.Helper()
+	l, err := locks.Lock(t.Context(), key, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Unlock() })
+	return l
+}
+
+func mustRefuseKey(t *testing.T, locks *client.Locks, key string, o client.LockOptions, want error) {
+	t.Helper()
+	_, err := locks.Lock(t.Context(), key, o)
+	must(t, err, want)
+}
+
+func TestKeysExcludeOnlyThemselves(t *testing.T) {
+	onBackends(t, client.LocksOptions{}, func(t *testing.T, locks *client.Locks, _ func(string)) {
+		for _, key := range []string{".lock", "bob", "bob@pr", "..", "a/b", "ü", fmt.Sprintf("%300d", 1), fmt.Sprintf("%300d", 2)} {
+			mustLockKey(t, locks, key, client.LockOptions{})
+			mustRefuseKey(t, locks, key, client.LockOptions{Try: true}, client.ErrBusy)
+		}
+		mustRefuseKey(t, locks, "", client.LockOptions{}, fs.ErrInvalid)
+		mustRefuseKey(t, locks, "k", client.LockOptions{Timeout: -1}, fs.ErrInvalid)
+		mustRefuseKey(t, locks, "k", client.LockOptions{TTL: -1}, fs.ErrInvalid)
+	})
+}
+
+func TestKeyWaitEndsAndLeavesNothingBehind(t *testing.T) {
+	onBackends(t, client.LocksOptions{}, func(t *testing.T, locks *client.Locks, _ func(string)) {
+		first := mustLockKey(t, locks, "k", client.LockOptions{Shared: true})
+		second := mustLockKey(t, locks, "k", client.LockOptions{Shared: true})
+		must(t, first.SetValue([]byte("x")), fs.ErrPermission)
+		_, err := locks.Lock(t.Context(), "k", client.LockOptions{Timeout: 20 * time.Millisecond})
+		must(t, err, client.ErrTimeout)
+		must(t, err, context.DeadlineExceeded)
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(20*time.Millisecond, cancel)
+		_, err = locks.Lock(ctx, "k", client.LockOptions{})
+		must(t, err, context.Canceled)
+		must(t, errors.Join(first.Unlock(), second.Unlock()), nil)
+		mustLockKey(t, locks, "k", client.LockOptions{Timeout: time.Minute})
+	})
+}
+
+func TestManyWaitersForOneKeyTakeTurns(t *testing.T) {
+	onBackends(t, client.LocksOptions{}, func(t *testing.T, locks *client.Locks, _ func(string)) {
+		var waiters sync.WaitGroup
+		var isHeld atomic.Bool
+		var lastToken atomic.Uint64
+		for range 200 {
+			waiters.Go(func() {
+				must(t, locks.Do(t.Context(), "k", client.LockOptions{}, func(_ context.Context, l *client.KeyLock) error {
+					defer isHeld.Store(false)
+					if isHeld.Swap(true) {
+						return errors.New("two holders")
+					}
+					if last := lastToken.Swap(l.Token()); l.Token() <= last {
+						return fmt.Errorf("token %d follows %d", l.Token(), last)
+					}
+					_, err := l.Value()
+					return err
+				}), nil)
+			})
+		}
+		waiters.Wait()
+	})
+}
+
+func TestKeyKeepsItsValueOnlyIfAsked(t *testing.T) {
+	for keeps, want := range map[bool]string{true: "v", false: ""} {
+		onBackends(t, client.LocksOptions{KeepValues: keeps}, func(t *testing.T, locks *client.Locks, _ func(string)) {
+			l := mustLockKey(t, locks, "k", client.LockOptions{})
+			must(t, errors.Join(l.SetValue([]byte("v")), l.Unlock()), nil)
+			must(t, l.SetValue(nil), client.ErrUnlocked)
+			l = mustLockKey(t, locks, "k", client.LockOptions{Shared: true})
+			if got, err := l.Value(); string(got) != want || err != nil || !l.Valid() {
+				t.Errorf("with KeepValues=%v, the value is %q, %v, valid=%v, want %q", keeps, got, err, l.Valid(), want)
+			}
+		})
+	}
+}
+
+func TestDoReportsLoss(t *testing.T) {
+	errWork := errors.New("the work failed")
+	onBackends(t, client.LocksOptions{KeepValues: true}, func(t *testing.T, locks *client.Locks, revoke func(string)) {
+		err := locks.Do(t.Context(), "k", client.LockOptions{}, func(ctx context.Context, l *client.KeyLock) error {
+			revoke("k")
+			<-ctx.Done()
+			must(t, context.Cause(ctx), client.ErrLost)
+			must(t, l.SetValue(nil), client.ErrLost)
+			return errWork
+		})
+		must(t, err, client.ErrLost)
+		must(t, err, errWork)
+		if mustLockKey(t, locks, "k", client.LockOptions{}).Valid() {
+			t.Error("the value is valid after its writer was revoked")
+		}
+		err = locks.Do(t.Context(), "ttl", client.LockOptions{TTL: 50 * time.Millisecond}, func(ctx context.Context, _ *client.KeyLock) error {
+			<-ctx.Done()
+			return nil
+		})
+		must(t, err, client.ErrLost)
+	})
+}
+
+func TestDoUnlocksAfterPanic(t *testing.T) {
+	onBackends(t, client.LocksOptions{}, func(t *testing.T, locks *client.Locks, _ func(string)) {
+		defer func() {
+			_ = recover()
+			mustLockKey(t, locks, "k", client.LockOptions{Timeout: time.Minute})
+		}()
+		_ = locks.Do(t.Context(), "k", client.LockOptions{}, func(context.Context, *client.KeyLock) error { panic("a bug") })
+	})
+}
+
+func TestLeadCampaignsAgainAfterLoss(t *testing.T) {
+	onBackends(t, client.LocksOptions{}, func(t *testing.T, locks *client.Locks, revoke func(string)) {
+		terms := 0
+		err := locks.Lead(t.Context(), "leader", func(ctx context.Context, _ *client.KeyLock) error {
+			if terms++; terms == 2 {
+				return client.ErrLost // of some other lock
+			}
+			revoke("leader")
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		if err != client.ErrLost || terms != 2 {
+			t.Errorf("Lead returned %v after %d terms, want the error of the second", err, terms)
+		}
+		mustLockKey(t, locks, "leader", client.LockOptions{})
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+		defer cancel()
+		must(t, locks.Lead(ctx, "leader", nil), context.DeadlineExceeded)
+	})
+}
+
+func ExampleNewFakeLocks() {
+	fake := client.NewFakeLocks(client.LocksOptions{})
+	err := fake.Do(context.Background(), "1234", client.LockOptions{}, func(ctx context.Context, _ *client.KeyLock) error {
+		fake.Revoke("1234")
+		<-ctx.Done()
+		return nil
+	})
+	fmt.Println(err)
+	// Output: the lock was lost: it was revoked
+}
