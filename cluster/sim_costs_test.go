@@ -38,11 +38,14 @@ func (c meteredConn) Write(b []byte) (int, error) {
 }
 
 // measure returns the costs of the cheapest of several rounds, which has no renewal of a session.
+// Allocations are counted for the whole process, so they are rounded down, as by
+// testing.AllocsPerRun.
 func (m *costMeter) measure(operation func()) costs {
 	const rounds, operations = 5, 10
 	var least costs
 	for round := range rounds {
 		var before, after runtime.MemStats
+		synctest.Wait() // for work that earlier operations have left to other goroutines
 		messages, syncs := m.messages.Load(), m.syncs.Load()
 		runtime.ReadMemStats(&before)
 		for range operations {
@@ -50,7 +53,7 @@ func (m *costMeter) measure(operation func()) costs {
 		}
 		runtime.ReadMemStats(&after)
 		c := costs{
-			float64(after.Mallocs-before.Mallocs) / operations, float64(m.messages.Load()-messages) / operations,
+			float64((after.Mallocs - before.Mallocs) / operations), float64(m.messages.Load()-messages) / operations,
 			float64(m.syncs.Load()-syncs) / operations,
 		}
 		if round == 0 {
