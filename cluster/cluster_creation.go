@@ -131,7 +131,7 @@ func (cr *creator) createCluster() error {
 // claimCreation asks the other hosts to leave the creation of a cluster to this host. Hosts that
 // cannot be reached do not count.
 func (cr *creator) claimCreation(cluster string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), storage.InitTimeout/2)
+	ctx, cancel := context.WithTimeout(context.Background(), storage.InitTimeout/3)
 	defer cancel()
 	req := cr.roster.admitRequest()
 	req.Cluster = cluster
@@ -199,10 +199,12 @@ func (cr *creator) answerInitRequest() {
 // checkNoCluster returns an error if gossip knows of a cluster, which this host will join, or of a
 // host that it cannot ask.
 func (cr *creator) checkNoCluster() error {
+	var unasked error
 	if cr.roster.gossip != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), joinCheckTimeout)
+		// If machines are down, both the round in progress and the next one wait for a dial to time out.
+		ctx, cancel := context.WithTimeout(context.Background(), storage.InitTimeout/2)
 		defer cancel()
-		cr.roster.gossip.Rejoin(ctx)
+		unasked = cr.roster.gossip.Rejoin(ctx)
 	}
 	for _, m := range cr.roster.otherHosts() {
 		if m.Cluster != "" {
@@ -211,6 +213,9 @@ func (cr *creator) checkNoCluster() error {
 	}
 	if text := cr.roster.joinError(); text != "" {
 		return errors.New("a cluster may exist already: " + text)
+	}
+	if unasked != nil {
+		return fmt.Errorf("a cluster may exist already: %w", unasked)
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 // file. If it fails, it writes the reason to init.answer first.
 
 // InitTimeout is the time within which a waiting daemon creates a cluster.
-const InitTimeout = 10 * time.Second
+const InitTimeout = 15 * time.Second
 
 // InitPollInterval is how often a waiting daemon looks for a request.
 const InitPollInterval = 200 * time.Millisecond

@@ -75,8 +75,8 @@ type Gossip struct {
 	// a host of Config.Join has answered, or it names no other host
 	isJoinAnswered atomic.Bool
 	check          clusterCheck
-	roundRequests  chan chan struct{} // see Rejoin
-	changed        chan struct{}      // capacity 1
+	roundRequests  chan chan error // see Rejoin
+	changed        chan struct{}   // capacity 1
 	events         chan serf.Event
 	stop           chan struct{}
 	goroutines     sync.WaitGroup
@@ -106,7 +106,7 @@ func Listen(c Config) (*Gossip, error) {
 	g := &Gossip{
 		config: c, log: c.Logger, ratelog: ratelog.New(c.Logger), advertise: c.Advertise,
 		changed: make(chan struct{}, 1), events: make(chan serf.Event, 256), stop: make(chan struct{}),
-		joining: make(chan struct{}, 1), roundRequests: make(chan chan struct{}), check: clusterCheck{done: make(chan struct{})},
+		joining: make(chan struct{}, 1), roundRequests: make(chan chan error), check: clusterCheck{done: make(chan struct{})},
 	}
 	if ip.IP == nil {
 		ip.IP = net.IPv4zero

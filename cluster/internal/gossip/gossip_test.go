@@ -138,7 +138,9 @@ func TestCallerIsNotJoinedWhileNamedHostIsDown(t *testing.T) {
 	}
 	start(t, "127.0.11.62", Member{ID: "caller", Cluster: "y"}, nil, w)
 	waitForMembers(t, w, map[string]string{"caller": "y"})
-	w.Rejoin(t.Context())
+	if err := w.Rejoin(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	if got := w.JoinCandidates(); len(got) != 0 {
 		t.Error(got)
 	}

@@ -2,11 +2,14 @@ package gossip
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -44,20 +47,25 @@ func (g *Gossip) CallerWithOtherKey() string {
 	return ip
 }
 
-// Rejoin makes a round of attempts now, so that JoinError is up to date. It returns when that round
-// or the context has ended.
-func (g *Gossip) Rejoin(ctx context.Context) {
-	ended := make(chan struct{})
+// Rejoin makes a round of attempts now, so that JoinError and Members are up to date. If it returns
+// an error, a reachable host at a join address may be missing from both: the context ended before
+// the round did, or a host accepted the connection but did not respond.
+func (g *Gossip) Rejoin(ctx context.Context) error {
+	ended := make(chan error, 1)
 	select {
 	case g.roundRequests <- ended:
 	case <-ctx.Done():
-		return
+		return errRoundIncomplete
 	}
 	select {
-	case <-ended:
+	case err := <-ended:
+		return err
 	case <-ctx.Done():
+		return errRoundIncomplete
 	}
 }
+
+var errRoundIncomplete = errors.New("not all hosts of --join have been asked yet")
 
 // JoinCandidates returns the living hosts that a host without a cluster may ask to admit it. These
 // are the hosts of the clusters that Config.Join names. A cluster that has only called this host,
@@ -81,7 +89,7 @@ func (g *Gossip) JoinCandidates() []Member {
 // keepJoined joins the gossip of the hosts at the join addresses, as long as one of these addresses
 // belongs to no living member.
 func (g *Gossip) keepJoined() {
-	pause, ended := minJoinPause, make(chan struct{})
+	pause, ended := minJoinPause, make(chan error, 1)
 	for {
 		named, known := g.resolveAll(g.config.Join), g.resolveAll(g.joinAddresses())
 		if g.namesOwnCluster(slices.Concat(named...), slices.Concat(known...)) && !g.mayBeCopy() {
@@ -89,16 +97,16 @@ func (g *Gossip) keepJoined() {
 		}
 		g.named.Store(new(slices.Concat(named...)))
 		missing := g.missingAddresses(slices.Concat(named, known))
-		strangers, joined := g.tryJoin(missing)
+		strangers, joined, err := g.tryJoin(missing)
 		g.noteAnswers(named, joined)
 		g.checkCluster(slices.Concat(named...), slices.Concat(known...), strangers)
-		close(ended)
+		ended <- err
 		if pause = min(2*pause, maxJoinPause); len(missing) == 0 {
 			pause = maxJoinPause
 		}
 		select {
 		case <-time.After(pause):
-			ended = make(chan struct{})
+			ended = make(chan error, 1)
 		case ended = <-g.roundRequests:
 		case <-g.stop:
 			return
@@ -107,21 +115,25 @@ func (g *Gossip) keepJoined() {
 }
 
 // tryJoin joins at each of the addresses, sets joinError, and returns the hosts that cannot be
-// joined and the addresses that were. It may wait long for a host that does not answer, so it
-// checks for the end of the Gossip in between.
-func (g *Gossip) tryJoin(addresses []string) (strangers []stranger, joined []string) {
-	for _, address := range addresses {
+// joined and the addresses that were. silence names a host that accepted the connection but did not
+// respond. Such a host takes long, so tryJoin checks for the end of the Gossip in between.
+func (g *Gossip) tryJoin(addresses []string) (strangers []stranger, joined []string, silence error) {
+	for address := range g.findListening(addresses) {
 		select {
 		case <-g.stop:
-			return strangers, joined
+			return strangers, joined, errRoundIncomplete
 		default:
 		}
+		began := time.Now()
 		err := g.join(address)
 		if err == nil {
 			joined = append(joined, address)
 			continue
 		}
 		g.log.Debug("gossip: cannot join", "at", address, "err", err)
+		if time.Since(began) >= tcpTimeout { // memberlist wraps no errors, so this is how a timeout shows
+			silence = fmt.Errorf("the host at %s accepts connections but does not respond", address)
+		}
 		s, isStranger := explainJoinError(address, err)
 		if !isStranger {
 			continue
@@ -134,7 +146,32 @@ func (g *Gossip) tryJoin(addresses []string) (strangers []stranger, joined []str
 	if len(strangers) == 0 {
 		g.joinError.Store(nil)
 	}
-	return strangers, joined
+	return strangers, joined, silence
+}
+
+// findListening dials all addresses concurrently, and yields those that accept a connection. Serf
+// joins one address at a time, so without this each machine that is down would delay the reachable
+// ones behind it by tcpTimeout.
+func (g *Gossip) findListening(addresses []string) <-chan string {
+	listening := make(chan string, len(addresses))
+	var dials sync.WaitGroup
+	for _, address := range addresses {
+		dials.Go(func() {
+			// The join checks the user at the other end, and reports a stranger.
+			c, err := g.transport.Transport.DialTimeout(address, tcpTimeout)
+			if err != nil {
+				g.log.Debug("gossip: cannot join", "at", address, "err", err)
+				return
+			}
+			_ = c.Close() // it was not used
+			listening <- address
+		})
+	}
+	go func() {
+		dials.Wait()
+		close(listening)
+	}()
+	return listening
 }
 
 // noteAnswers sets isJoinAnswered after a round of joins. named is Config.Join, resolved.
