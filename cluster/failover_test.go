@@ -46,11 +46,16 @@ func hostOf(n *testNode) *lockd.Host                        { return n.host.(*lo
 
 // withLockd puts a lockd.Host on each node.
 func withLockd(o testOptions) testOptions {
+	var lastRuns sync.Map // by node
 	o.host = func(n *testNode) Host {
-		return lockd.New(lockd.Config{
-			Name: n.name(), Log: n.Node, Version: "test", FormerSessionsUnused: true, Logger: n.config.Logger, Processes: noProcesses{},
+		last, _ := lastRuns.Load(n)
+		unused, _ := last.([]uint32)
+		h := lockd.New(lockd.Config{
+			Name: n.name(), Log: n.Node, Version: "test", UnusedRuns: unused, Logger: n.config.Logger, Processes: noProcesses{},
 			SessionTTL: 5 * time.Second, OpTimeout: 5 * time.Second,
 		})
+		lastRuns.Store(n, []uint32{h.RunNumber()})
+		return h
 	}
 	o.started = func(n *testNode) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

@@ -52,11 +52,11 @@ type Config struct {
 	// of the mounter: the owner of the root directory if this is the first session ever
 	UID, GID uint32
 
-	// FormerSessionsUnused says that no process can still work under a session that an earlier run
-	// of the daemon had since the machine booted, because no process uses the mounts of that run.
-	// Start then ends such sessions at once, unless they have fenced locks. It ends the sessions of
-	// another boot only if the cluster has no other host.
-	FormerSessionsUnused bool
+	// UnusedRuns lists earlier runs of the daemon, by Host.RunNumber, under whose sessions no process
+	// can still work, because none uses their mounts. Start ends these sessions immediately, unless
+	// they have fenced locks. It ends the sessions of another boot only if the cluster has no other
+	// host.
+	UnusedRuns []uint32
 
 	// Run names this daemon among those of the machine. It is the same in each run, and two daemons
 	// with one name never run at once. The host notes its locks for writing in a file of this name,

@@ -17,7 +17,7 @@ import (
 func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 	for _, gone := range []bool{true, false} {
 		t.Run(fmt.Sprintf("mounts in use %v", !gone), func(t *testing.T) {
-			cfg := lockd.Config{Name: "host1", Run: fmt.Sprintf("test-%d-%v", os.Getpid(), gone), FormerSessionsUnused: gone}
+			cfg := lockd.Config{Name: "host1", Run: fmt.Sprintf("test-%d-%v", os.Getpid(), gone)}
 			bubbleWith(t, cfg, func(r *rig) {
 				closed, held, read, shared, other := r.make("closed"), r.make("held"), r.make("read"), r.make("shared"), r.make("d/other")
 				for _, ino := range []uint64{closed, read, shared, other} {
@@ -31,6 +31,9 @@ func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 				r.m.SetCut(true)
 				r.m.Detach()
 
+				if gone {
+					cfg.UnusedRuns = []uint32{r.h.RunNumber()}
+				}
 				h, _ := r.start(cfg)
 				if _, lives := h.View().Session(former); lives == gone {
 					t.Errorf("the former session lives: %v", lives)

@@ -209,7 +209,7 @@ func TestSessionWithFencedLocksExpires(t *testing.T) {
 				lock(r)
 				session := r.h.Session()
 				r.must(r.h.CloseWithin(time.Second))
-				r.start(lockd.Config{Name: r.h.Name(), FormerSessionsUnused: true})
+				r.start(lockd.Config{Name: r.h.Name(), UnusedRuns: []uint32{r.h.RunNumber()}})
 				if !r.hasSession(session) {
 					t.Error("the session has ended before its time")
 				}

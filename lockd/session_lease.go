@@ -46,7 +46,7 @@ type session struct {
 	losses     uint64        // sessions lost
 	lossReason string        // why the last locks were lost
 
-	formerAreUnused bool // see Config.FormerSessionsUnused
+	unusedRuns []uint32 // see Config.UnusedRuns
 }
 
 // lease says how long this host may act under its session. All times are of CLOCK_BOOTTIME.

@@ -5,6 +5,7 @@ package lockd
 import (
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -81,7 +82,9 @@ func (s *session) giveUpAttempt() {
 func (s *session) newNonce() uint64 { return s.run | uint64(rand.Uint32()) }
 
 // isSameRun reports whether two nonces are of one run of a daemon.
-func isSameRun(a, b uint64) bool { return a>>32 == b>>32 }
+func isSameRun(a, b uint64) bool { return runOf(a) == runOf(b) }
+
+func runOf(nonce uint64) uint32 { return uint32(nonce >> 32) }
 
 // proposeEnd proposes to end a session of this host.
 func (s *session) proposeEnd(id uint64, reason statepb.EndReason) {
@@ -103,7 +106,7 @@ func (s *session) endFormerSessions() {
 		}
 		isAlone, knowsBoots := v.HostCount() == 1, former.BootID != "" && s.cfg.BootID != ""
 		isSameBoot := former.BootID == s.cfg.BootID
-		isUnused := s.formerAreUnused && !v.HasFencedLocks(former.ID)
+		isUnused := slices.Contains(s.unusedRuns, runOf(former.Nonce)) && !v.HasFencedLocks(former.ID)
 		if (isAlone && isUnused) || (knowsBoots && isSameBoot && isUnused) || (knowsBoots && !isSameBoot && isAlone) {
 			s.lowerFormerLocks(former, v)
 			s.proposeEnd(former.ID, statepb.EndReason_RESTART)
@@ -111,23 +114,26 @@ func (s *session) endFormerSessions() {
 	}
 }
 
-// HasFormerSessions reports whether the state has a session in this host's name other than the
-// present one.
-func (h *Host) HasFormerSessions() bool {
+// RunNumber identifies all sessions that this daemon opens between its start and its exit. A reload
+// preserves the number.
+func (h *Host) RunNumber() uint32 { return runOf(h.session.run) }
+
+// RunsWithSessions returns those of the given runs that still have a session in this host's name.
+func (h *Host) RunsWithSessions(runs []uint32) (alive []uint32) {
 	for s := range h.View().Sessions() {
-		if s.Host == h.cfg.Name && s.ID != h.Session() {
-			return true
+		if run := runOf(s.Nonce); s.Host == h.cfg.Name && slices.Contains(runs, run) && !slices.Contains(alive, run) {
+			alive = append(alive, run)
 		}
 	}
-	return false
+	return alive
 }
 
-// EndUnusedSessions tells a started host that Config.FormerSessionsUnused has become true.
-func (h *Host) EndUnusedSessions() {
+// EndUnusedSessions gives a started host a new value for Config.UnusedRuns.
+func (h *Host) EndUnusedSessions(runs []uint32) {
 	h.mu.Lock()
 	defer h.unlock()
 	if h.phase == running {
-		h.session.formerAreUnused = true
+		h.session.unusedRuns = runs
 		h.session.endFormerSessions()
 	}
 }

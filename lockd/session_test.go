@@ -305,29 +305,30 @@ func TestOnLost(t *testing.T) {
 // TestFormerSessions checks what a restarted daemon does with the sessions of its former runs.
 func TestFormerSessions(t *testing.T) {
 	for _, test := range []struct {
-		name  string
-		boot  string
-		hosts []string
-		gone  bool
-		ends  bool
+		name   string
+		boot   string
+		hosts  []string
+		unused []uint32 // the session is of run 5
+		ends   bool
 	}{
-		{"rebooted or cloned", "another boot", []string{"host1", "host2"}, true, false},
-		{"unknown boot", "", []string{"host1", "host2"}, true, false},
-		{"the only host has rebooted", "another boot", []string{"host1"}, false, true},
-		{"nobody has the old mount", "boot", []string{"host1", "host2"}, true, true},
-		{"somebody has the old mount", "boot", []string{"host1"}, false, false},
+		{"rebooted or cloned", "another boot", []string{"host1", "host2"}, []uint32{5}, false},
+		{"unknown boot", "", []string{"host1", "host2"}, []uint32{5}, false},
+		{"the only host has rebooted", "another boot", []string{"host1"}, nil, true},
+		{"nobody has the old mount", "boot", []string{"host1", "host2"}, []uint32{3, 5}, true},
+		{"somebody has the old mount", "boot", []string{"host1"}, nil, false},
+		{"the record is older than the session", "boot", []string{"host1", "host2"}, []uint32{3}, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				log := lockdtest.New()
 				defer log.Close()
-				log.Command(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host1", Nonce: 7, BootId: test.boot}}})
+				log.Command(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host1", Nonce: 5<<32 | 7, BootId: test.boot}}})
 				log.Command(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host2", Nonce: 8, BootId: "x"}}})
 				for _, name := range test.hosts {
 					log.Command(&statepb.Command{Op: &statepb.Command_SetHost{SetHost: &statepb.SetHost{Id: name, Name: name, Address: name + ":7420"}}})
 				}
 				synctest.Wait()
-				h, _, err := log.Start(lockd.Config{BootID: "boot", FormerSessionsUnused: test.gone, Now: func() int64 { return time.Now().UnixNano() }})
+				h, _, err := log.Start(lockd.Config{BootID: "boot", UnusedRuns: test.unused, Now: func() int64 { return time.Now().UnixNano() }})
 				if err != nil {
 					t.Fatal(err)
 				}

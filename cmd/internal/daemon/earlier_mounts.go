@@ -17,21 +17,24 @@ import (
 type earlierMounts struct {
 	areUnused bool
 	reason    string // why they are unused, or why not
-	inUse     []mountuse.Mount
-	bootID    string // of this run
+	// the earlier runs and those of their mounts that are in use, with this run's boot and directory
+	record mountuse.Record
 }
 
 // checkEarlierMounts looks for the users of the mounts that a node has recorded. It must be called
 // before this run mounts anything. findUsers is mountuse.FindUsers, except in tests.
-func checkEarlierMounts(node *cluster.Node, bootID string, findUsers func([]mountuse.Mount) (mountuse.Users, error)) (earlierMounts, error) {
-	var record mountuse.Record
+func checkEarlierMounts(node *cluster.Node, dataDir, bootID string, findUsers func([]mountuse.Mount) (mountuse.Users, error)) (earlierMounts, error) {
+	var e earlierMounts
 	if stored := node.EarlierMounts(); stored != nil {
-		if err := json.Unmarshal(stored, &record); err != nil {
+		if err := json.Unmarshal(stored, &e.record); err != nil {
 			return earlierMounts{}, fmt.Errorf("read the record of earlier mounts: %w: %w", cluster.ErrDamaged, err)
 		}
 	}
-	e := earlierMounts{bootID: bootID}
-	e.areUnused, e.reason, e.inUse = mountuse.CanEndSessions(record, bootID, findUsers)
+	if err := e.record.SetDirectory(dataDir); err != nil {
+		return earlierMounts{}, err
+	}
+	e.areUnused, e.reason, e.record.Mounts = mountuse.CanEndSessions(e.record, bootID, findUsers)
+	e.record.BootID = bootID
 	return e, nil
 }
 
@@ -41,15 +44,15 @@ const recheckPause = 50 * time.Millisecond
 // watchEarlierMounts ends the sessions of earlier runs as soon as nothing uses their mounts. It
 // gives up when they have expired. own are the mounts of this run.
 func (d *daemon) watchEarlierMounts(ctx context.Context, own []mountuse.Mount) {
-	record := mountuse.Record{BootID: d.earlierMounts.bootID}
+	record := d.earlierMounts.record
 	// The kernel has given a device number to this run only if the earlier mount had ended.
-	record.Mounts = slices.DeleteFunc(slices.Clone(d.earlierMounts.inUse), func(earlier mountuse.Mount) bool {
+	record.Mounts = slices.DeleteFunc(slices.Clone(record.Mounts), func(earlier mountuse.Mount) bool {
 		return slices.ContainsFunc(own, func(m mountuse.Mount) bool { return m.Dev == earlier.Dev })
 	})
-	for areUnused := d.earlierMounts.areUnused; !areUnused && d.host.HasFormerSessions(); {
+	for areUnused := d.earlierMounts.areUnused; !areUnused && len(d.host.RunsWithSessions(record.Runs)) > 0; {
 		began := time.Now()
 		if areUnused, _, record.Mounts = mountuse.CanEndSessions(record, record.BootID, mountuse.FindUsers); areUnused {
-			d.host.EndUnusedSessions()
+			d.host.EndUnusedSessions(record.Runs)
 			return
 		}
 		select {
@@ -60,10 +63,12 @@ func (d *daemon) watchEarlierMounts(ctx context.Context, own []mountuse.Mount) {
 	}
 }
 
-// recordWith records all mounts of this run for the next one, beside those of earlier runs that
-// were still in use at the start. It returns when they are on disk.
-func (e earlierMounts) recordWith(node *cluster.Node, mounts []mountuse.Mount) error {
-	record, err := json.Marshal(mountuse.Record{BootID: e.bootID, Mounts: slices.Concat(e.inUse, mounts)})
+// recordWith records the mounts of this run for the next one, beside those of earlier runs that
+// were still in use at the start. runs are those that have no other mounts. It returns when the
+// record is on disk.
+func (e earlierMounts) recordWith(node *cluster.Node, runs []uint32, mounts []mountuse.Mount) error {
+	e.record.Runs, e.record.Mounts = runs, slices.Concat(e.record.Mounts, mounts)
+	record, err := json.Marshal(e.record)
 	if err != nil {
 		return err
 	}
@@ -79,5 +84,9 @@ func (d *daemon) recordMount(mountPoint string, others bool) error {
 	}
 	m.Others = others
 	d.recordedMounts = append(d.recordedMounts, m)
-	return d.earlierMounts.recordWith(d.node, d.recordedMounts)
+	runs := d.host.RunsWithSessions(d.earlierMounts.record.Runs)
+	if len(d.recordedMounts) == len(d.o.Mounts) { // a copy of an incomplete record must prove nothing
+		runs = append(runs, d.host.RunNumber())
+	}
+	return d.earlierMounts.recordWith(d.node, runs, d.recordedMounts)
 }

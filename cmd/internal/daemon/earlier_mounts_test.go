@@ -18,7 +18,7 @@ func TestMountsInUseStayRecordedOverSeveralRuns(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		earlier, err := checkEarlierMounts(node, boot, func(m []mountuse.Mount) (mountuse.Users, error) {
+		earlier, err := checkEarlierMounts(node, c.Dir, boot, func(m []mountuse.Mount) (mountuse.Users, error) {
 			if inUse[m[0].ID] {
 				return mountuse.Users{PIDs: []int{1}}, nil
 			}
@@ -27,7 +27,7 @@ func TestMountsInUseStayRecordedOverSeveralRuns(t *testing.T) {
 		if earlier.areUnused != want {
 			t.Errorf("unused %v: %s", earlier.areUnused, earlier.reason)
 		}
-		if err := errors.Join(err, earlier.recordWith(node, mounts), node.Close()); err != nil {
+		if err := errors.Join(err, earlier.recordWith(node, nil, mounts), node.Close()); err != nil {
 			t.Fatal(err)
 		}
 	}

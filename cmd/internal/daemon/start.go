@@ -40,7 +40,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	}
 	d.fence.Start(d.node.Name(), o.SessionTTL)
 	bootID, _ := mountuse.BootID()
-	if d.earlierMounts, err = checkEarlierMounts(d.node, bootID, mountuse.FindUsers); err != nil {
+	if d.earlierMounts, err = checkEarlierMounts(d.node, o.DataDir, bootID, mountuse.FindUsers); err != nil {
 		return clusterError(err, exit.NoInput)
 	}
 	gone, why := d.earlierMounts.areUnused, d.earlierMounts.reason
@@ -50,7 +50,9 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	}
 	d.log.Debug("checked whether the session of the previous run can end now", "can_end", gone, "why", why)
 	config := d.hostConfig(d.node.Name(), d.node.Identity().Host, d.node)
-	config.FormerSessionsUnused = gone
+	if gone {
+		config.UnusedRuns = d.earlierMounts.record.Runs
+	}
 	d.host = lockd.New(config)
 	d.host.OnChange(d.setWaitingLimits)
 	d.host.OnChange(d.warnOfFullTree)

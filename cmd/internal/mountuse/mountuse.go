@@ -6,6 +6,10 @@
 // Each run records its mounts in a [Record], and the next run calls [CanEndSessions] with it. A
 // file keeps its mount alive, so the package looks for processes with files of these mounts.
 //
+// A record can be out of date, because the data directory may be a copy or may have been rolled
+// back. It therefore vouches only for the runs that it names, and the numbers of a recorded mount
+// never suffice to abort one.
+//
 // Files that are passed through a socket at that moment, and those of a thread that shares no
 // descriptors with its process, are not found. For these the kernel's list of FUSE connections
 // decides: a mount that still exists has a user.
@@ -15,6 +19,7 @@ import (
 	"bytes"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"slices"
 	"strings"
@@ -31,14 +36,36 @@ import (
 type Record struct {
 	BootID string  `json:"boot_id"` // of the machine, see BootID
 	Mounts []Mount `json:"mounts"`
+	// the runs, by lockd.Host.RunNumber, that have no mount in use other than these; version 0.6
+	// and earlier name none
+	Runs      []uint32 `json:"runs,omitempty"`
+	Directory string   `json:"directory,omitempty"` // device and inode of the data directory
+}
+
+// SetDirectory names the data directory that the record is in, which the caller has locked. That
+// lock proves that the recorded daemons have exited, but only if they used this very directory. In a
+// copy, the mounts lose their serial numbers, so that FindUsers never aborts them.
+func (r *Record) SetDirectory(path string) error {
+	var st unix.Stat_t
+	if err := unix.Stat(path, &st); err != nil {
+		return &fs.PathError{Op: "stat", Path: path, Err: err}
+	}
+	if directory := fmt.Sprintf("%d:%d", st.Dev, st.Ino); directory != r.Directory {
+		r.Directory = directory
+		for i := range r.Mounts {
+			r.Mounts[i].Serial = 0
+		}
+	}
+	return nil
 }
 
 // Mount is one mount of a run.
 type Mount struct {
 	Path   string `json:"path"`
-	ID     uint64 `json:"id"`     // mount ID, as in mountinfo
-	Dev    uint64 `json:"dev"`    // device number (st_dev) of the files in it
-	Others bool   `json:"others"` // other users may use it (allow_other)
+	ID     uint64 `json:"id"`               // mount ID, as in mountinfo
+	Dev    uint64 `json:"dev"`              // device number (st_dev) of the files in it
+	Others bool   `json:"others"`           // other users may use it (allow_other)
+	Serial uint64 `json:"serial,omitempty"` // see serialOf; 0: unknown
 }
 
 // MountOf returns the mount whose root is path. It asks the kernel only, not the daemon that serves
@@ -49,7 +76,20 @@ func MountOf(path string) (Mount, error) {
 	if err := unix.Statx(unix.AT_FDCWD, path, flags, unix.STATX_MNT_ID, &st); err != nil {
 		return Mount{}, &fs.PathError{Op: "statx", Path: path, Err: err}
 	}
-	return Mount{Path: path, ID: st.Mnt_id, Dev: unix.Mkdev(st.Dev_major, st.Dev_minor)}, nil
+	dev := unix.Mkdev(st.Dev_major, st.Dev_minor)
+	return Mount{Path: path, ID: st.Mnt_id, Dev: dev, Serial: serialOf(dev)}, nil
+}
+
+// serialOf returns a number that tells a FUSE file system from later ones with the same device
+// number, or 0 if sysfs is not available. The kernel reuses mount IDs and device numbers
+// immediately, and has unique mount IDs only since Linux 6.8. But each FUSE file system gets a
+// directory in sysfs, whose inode numbers count upward.
+func serialOf(dev uint64) uint64 {
+	var st unix.Stat_t
+	if unix.Stat(fmt.Sprintf("/sys/class/bdi/%d:%d", unix.Major(dev), unix.Minor(dev)), &st) != nil {
+		return 0
+	}
+	return st.Ino
 }
 
 // BootID returns the ID of the machine's current boot.
@@ -142,8 +182,7 @@ func unmountDead(m Mount) {
 	}
 	answered, err := statfs(m.Path)
 	// the rest of the old daemon has released the data directory, but waits for its own mount
-	if !answered {
-		abort(m.Dev)
+	if !answered && abort(m) {
 		_, err = statfs(m.Path)
 	}
 	if err == unix.ENOTCONN {
@@ -171,13 +210,22 @@ func statfs(path string) (answered bool, err error) {
 	}
 }
 
-// abort ends the connection of a FUSE file system: every request that waits for its daemon fails
-// with ECONNABORTED.
-func abort(dev uint64) {
-	if f, err := fusectl.OpenAbortSwitch(unix.Minor(dev)); err == nil {
-		_, _ = f.WriteString("1") // if it fails, the mount stays and counts as used
-		f.Close()
+// abort ends the connection of a recorded mount, so that every request that waits for its daemon
+// fails with ECONNABORTED. It returns false if it cannot, or if the mount may be another daemon's.
+// The mount then stays, and counts as used.
+func abort(m Mount) bool {
+	f, err := fusectl.OpenAbortSwitch(unix.Minor(m.Dev))
+	if err != nil {
+		return false
 	}
+	defer f.Close()
+	// Checked last, because an open switch never acts on a later connection.
+	if m.Serial == 0 || m.Serial != serialOf(m.Dev) {
+		return false
+	}
+	slog.Warn("aborting the unresponsive mount of this host's previous daemon", "mountpoint", m.Path)
+	_, err = f.WriteString("1")
+	return err == nil
 }
 
 // isReused reports whether a live mount has the device number of an earlier one. The kernel reuses

@@ -75,6 +75,11 @@ const abortTimeout = time.Second
 // by another mount. If no file is open there, the connection has ended. Otherwise only an abort
 // ends it.
 func (l *Loop) closeUnreachable() error {
+	select {
+	case <-l.done:
+		return nil
+	default:
+	}
 	abortErr := l.mount.Abort()
 	if abortErr == nil {
 		<-l.done

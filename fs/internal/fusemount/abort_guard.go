@@ -2,6 +2,7 @@ package fusemount
 
 import (
 	"fmt"
+	"log/slog"
 	"os"
 	"os/exec"
 	"syscall"
@@ -36,16 +37,15 @@ type abortGuard struct {
 func (m *Mount) guardAgainstKill() {
 	var err error
 	if m.abort, err = fusectl.OpenAbortSwitch(m.connection); err == nil {
-		m.guard, err = startAbortGuard(m.point, m.abort)
+		m.guard, err = startAbortGuard(m.point, m.abort, m.options.Logger)
 	}
 	if err != nil {
 		m.options.Logger.Warn("cannot prepare for a killed daemon: its clients may then hang until the mount is aborted", "err", err)
 	}
 }
 
-// startAbortGuard starts the process. The process gets the mount point as an argument only so that
-// lists of processes show it.
-func startAbortGuard(mountPoint string, abort *os.File) (*abortGuard, error) {
+// startAbortGuard starts the process. It logs to standard error, in the format of the daemon's log.
+func startAbortGuard(mountPoint string, abort *os.File, log *slog.Logger) (*abortGuard, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil, err
@@ -54,7 +54,10 @@ func startAbortGuard(mountPoint string, abort *os.File) (*abortGuard, error) {
 	defer w.Close()
 	g := &abortGuard{process: exec.Command("/proc/self/exe"), pipe: int(w.Fd())}
 	g.process.Args = []string{guardName, mountPoint}
-	g.process.Stdin, g.process.Stdout = r, abort
+	if _, isJSON := log.Handler().(*slog.JSONHandler); isJSON {
+		g.process.Args = append(g.process.Args, guardLogsJSON)
+	}
+	g.process.Stdin, g.process.Stdout, g.process.Stderr = r, abort, os.Stderr
 	g.process.Dir, g.process.Env = "/", []string{}
 	// The process gets a session of its own, so that closing the terminal does not end it.
 	g.process.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

@@ -1,6 +1,7 @@
 package fusemount
 
 import (
+	"log/slog"
 	"os"
 	"os/signal"
 
@@ -10,6 +11,9 @@ import (
 // The program of the daemon acts as an abortGuard if it is started under guardName. That name does
 // not contain the name of the daemon, so that `pkill -KILL lockfs` leaves the guard alone.
 const guardName = "mount-guard"
+
+// guardLogsJSON is an optional argument of the guard, after the mount point.
+const guardLogsJSON = "--log-format=json"
 
 // init turns a process that startAbortGuard started into the guard, in every program that has this
 // package. So a guard needs no other program, which an image for containers may not have.
@@ -32,4 +36,10 @@ func waitForDaemonEnd() {
 	}
 	_, _ = os.Stdin.Read(armed) // returns at the end of the daemon
 	_, _ = os.Stdout.WriteString("1\n")
+	// Logged afterward, because a write to the log can block.
+	var handler slog.Handler = slog.NewTextHandler(os.Stderr, nil)
+	if os.Args[len(os.Args)-1] == guardLogsJSON {
+		handler = slog.NewJSONHandler(os.Stderr, nil)
+	}
+	slog.New(handler).Warn("aborted the mount, because its daemon has died", "mountpoint", os.Args[1])
 }

@@ -40,6 +40,7 @@ func (m *Mount) Abort() error {
 	if m.abort == nil {
 		return fmt.Errorf("abort %s: only root can do this unless fusectl is mounted: %w", m.point, unix.EPERM)
 	}
+	m.options.Logger.Warn("aborting the mount; calls on files that are still open in it will fail", "mountpoint", m.point)
 	// If the switch is closed, the connection has ended already.
 	if _, err := m.abort.WriteString("1"); err != nil && !errors.Is(err, os.ErrClosed) {
 		return fmt.Errorf("abort %s: %w", m.point, err)
