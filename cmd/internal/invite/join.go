@@ -38,7 +38,9 @@ If the host has its own files or locks, or belongs to another cluster, you must 
 
 With --witness, this host provides the third vote for a two-host cluster: it votes and stores the
 log, but mounts nothing. With --transient, it is disposable, like an autoscaled worker: it never
-votes, and the cluster removes it once it is gone.`,
+votes, and the cluster removes it once it is gone. A host stays a witness or transient when it joins
+again, even with --reset. To change that, pass --reset with the other flag, --witness=false or
+--transient=false.`,
 		Example: "  " + pipeExample + `
   lockfs join --no-start --config /srv/lockfs.toml invitation`,
 		Annotations: map[string]string{"exit": `  0    this host is a member; with --no-start, its settings were saved
@@ -71,6 +73,7 @@ votes, and the cluster removes it once it is gone.`,
 	config := configFlag(f)
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		j.notes = cmd.ErrOrStderr()
+		j.changesKind = j.reset && (f.Changed("witness") || f.Changed("transient"))
 		if j.address, err = parseAddress(*address); err == nil {
 			j.invitation, err = readInvitation(cmd, args)
 		}
@@ -130,6 +133,8 @@ type joiner struct {
 	noStart    bool
 	timeout    time.Duration
 	notes      io.Writer
+	// witness and transient replace what an earlier join has stored
+	changesKind bool
 
 	setup   settings.Setup
 	running *daemon.Membership // the daemon's last answer; nil: none runs

@@ -119,9 +119,9 @@ func (j *joiner) chooseSettings() error {
 }
 
 // isKind reports whether this host is going to have the setting witness or transient. isAsked is the
-// flag of join. With --reset, the choice that an earlier join has stored does not count.
+// flag of join.
 func (j *joiner) isKind(key string, isAsked bool) bool {
-	if j.reset {
+	if j.changesKind {
 		return isAsked || j.setup.Own[key].Value == "true"
 	}
 	return isAsked || j.setup.Value(key) == "true"

@@ -75,9 +75,9 @@ echo "- a host that has left says so"
 ssh host4 lockfs leave
 await prints 'this host left its cluster' ssh host4 lockfs status
 
-echo "- a host that starts anew, as after a restore, warns that its old cluster still runs"
+echo "- a host that starts anew warns that its old cluster still runs"
 ssh host2 systemctl stop lockfs
 ssh host2 'find /var/lib/lockfs -mindepth 1 -delete'
-ssh host2 "$(sed -n 's/^ *sudo \(sed -i .*cluster.toml\)$/\1/p' "$top/cmd/manual/upgrading.md" | grep .)"
+ssh host2 "sed -i '/^cluster-id /d; /^join /d' /etc/lockfs/lockfs.cluster.toml"
 start host2
 await prints 'two clusters may grant the same locks' ssh host2 lockfs hosts

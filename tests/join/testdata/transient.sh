@@ -26,3 +26,11 @@ ssh host2 systemctl stop lockfs
 await ssh host1 lockfs leave host2
 fails start host2
 prints 'was removed from it' tail -n 1 host2.log
+
+echo "- with --reset it returns, and keeps its role unless a flag says otherwise"
+for change in :transient --witness:witness :witness --witness=false:if-needed; do
+	ssh host2 "ssh host1 lockfs invite | lockfs join --reset ${change%:*}" >out
+	grep "^host2 .* ${change#*:} " out
+	ssh host2 lockfs leave
+	await fails ssh host2 lockfs ready
+done
