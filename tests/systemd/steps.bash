@@ -143,6 +143,9 @@ test_bad_settings() {
 	keeps_daemon prints 'lockfs: reload: mount --gossip-key-file' install_version present
 	keeps_daemon exits 66 on lockfs reload
 	sed -i '$d' "$root/etc/lockfs/lockfs.toml"
+	echo "of-a-later-version = 'true'" >"$root/etc/lockfs/lockfs.cluster.toml" # as after a downgrade
+	keeps_daemon prints of-a-later-version install_version present
+	rm "$root/etc/lockfs/lockfs.cluster.toml"
 	replaces_daemon type_from $install_page 'systemctl reload'
 }
 
@@ -546,7 +549,7 @@ test_once_per() {
 
 # test_outages lets a timer's job and the recipe for a single service run through each kind of outage.
 test_outages() {
-	local invocations peer
+	local invocations peer holder
 	install /dev/stdin "$root/usr/local/bin/job" <<<$'#!/bin/sh\nuntil [ -e /run/finish ]; do sleep 0.2; done'
 	printf '[Install]\nWantedBy=multi-user.target\n' >"$root/etc/systemd/system/single.service"
 	install -D -m 644 examples/single-service/outage.conf "$root/etc/systemd/system/single.service.d/outage.conf"
@@ -564,6 +567,11 @@ test_outages() {
 	survives 4 "kill -STOP $peer" "kill -CONT $peer"
 
 	[ "$(show single InvocationID)$(show long InvocationID)" = "$invocations" ]
+
+	# The reaper must outlive run. Otherwise the restarted service waits for its own lock to expire.
+	holder=$(on lockfs ls /locks/single | grep -o 'host1:[0-9]*')
+	on kill -KILL "$(show single MainPID)"
+	await eval "on lockfs ls /locks/single | grep -v '$holder ' | grep -v run-reaper | grep -q ' held '"
 	on systemctl stop single
 	on touch /run/finish
 	await prints ' ok ' on lockfs jobs /locks/long

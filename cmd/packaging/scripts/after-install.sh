@@ -36,7 +36,8 @@ fi
 began=$(date +%s)
 ! $reload || exit 0
 if [ "${reload%% *}" = systemctl ] && journalctl --sync; then
-	journalctl --unit lockfs --since "@$began" --output cat | grep '^lockfs: reload' >&2 || true
+	# An error in the settings names their file instead of the command.
+	journalctl --unit lockfs --since "@$began" --output cat | grep '^lockfs: ' >&2 || true
 fi
 cat >&2 <<END
 lockfs: the previous version is still running, because "$reload" failed with the error above.
