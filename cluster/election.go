@@ -138,7 +138,7 @@ func (e *elector) watchLeader() {
 // again and step down, over and over. So it leaves the election to the others for a while.
 func (e *elector) mayStand() bool {
 	voters := e.roster.voters()
-	return slices.Contains(voters, raft.ServerID(e.id())) && !e.IsMoveUnconfirmed() &&
+	return slices.Contains(voters, raft.ServerID(e.id())) && !e.IsMoveUnconfirmed() && e.Err() == nil &&
 		(len(voters) == 1 || !e.replica.raft.IsLogFailing(failedLogFactor*e.config.leaderTimeout))
 }
 

@@ -65,6 +65,8 @@ type simHost struct {
 	name        string
 	id          raft.ServerID // empty until it is first seen running
 	ip          string
+	machine     string // its UUID; empty: unknown
+	moved       string // see Config.Moved
 	vote        VoteWish
 	isWitness   bool
 	isTransient bool // only with VoteNever
@@ -304,6 +306,7 @@ func (s *simulation) newDirectory() string {
 // addHost starts a new host. The first one creates the cluster, and the others join it.
 func (s *simulation) addHost() *simHost {
 	h := &simHost{sim: s, name: string(rune('a' + len(s.hosts))), ip: s.newAddress(), disk: newSimDisk(s.newDirectory(), s.options.disk)}
+	h.machine = "machine of " + h.name
 	must(s.t, os.Mkdir(h.disk.dir, 0o700))
 	s.hosts = append(s.hosts, h)
 	h.start()
@@ -354,7 +357,7 @@ func (h *simHost) start() {
 	d.config = Config{
 		Dir: h.disk.dir, Name: h.name, Bind: h.ip + ":7420", Gossip: h.ip + ":7421", Voters: o.voters, Spares: o.spares, RelayFanout: 2,
 		Vote: h.vote, Logger: slog.New(daemonLog{s.log.With("on", h.name).Handler(), d}), limits: o.limits, goneAfter: o.goneAfter,
-		Witness: h.isWitness, Transient: h.isTransient && h.vote == VoteNever, isDiskFull: h.disk.isFull,
+		Witness: h.isWitness, Transient: h.isTransient && h.vote == VoteNever, isDiskFull: h.disk.isFull, Machine: h.machine, Moved: h.moved,
 	}
 	for _, other := range s.hosts {
 		if other != h {

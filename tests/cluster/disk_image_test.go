@@ -34,21 +34,114 @@ func TestCloneLeavesTheSessionOfItsOriginal(t *testing.T) {
 	other.MustRunScript(t, "! flock -n $M/job true")
 }
 
+// TestCloneOfAVoterCompletesNoQuorum boots a clone where only one other voter is left. From there,
+// a partition looks the same as the failure of the other hosts.
+func TestCloneOfAVoterCompletesNoQuorum(t *testing.T) {
+	t.Parallel()
+	const originalUUID, cloneUUID = "00000000-0000-4000-8000-00000000000a", "00000000-0000-4000-8000-00000000000B"
+	c := harness.PrepareCluster(t, harness.ClusterOptions{Network: true, TTL: ttl})
+	survivor, original := c.Hosts[0], c.Hosts[1]
+	original.SetMachine(originalUUID)
+	for _, d := range c.Hosts {
+		d.Start()
+	}
+	harness.WaitUntil(t, limit, "three voters", func() (string, bool) {
+		hosts := survivor.MustRunScript(t, "$BIN hosts $M")
+		return hosts, strings.Count(hosts, " leader ")+strings.Count(hosts, " voter ") == 3
+	})
+	survivor.MustRunScript(t, "echo a >$M/value; echo b >$M/value")
+	clone := c.PrepareClone(1, original.SaveDisk())
+	clone.SetMachine(cloneUUID)
+	c.Network.CutLink(1)
+	c.Network.CutLink(2)
+
+	clone.Launch()
+	waitForLog(t, clone, "--moved="+strings.ToLower(cloneUUID))
+	if clone.IsReady() || survivor.RunScript(t, "$BIN run -n $M/job true", limit).Code == 0 {
+		t.Fatalf("the clone has completed a quorum:\n%s", clone.Log())
+	}
+	clone.Kill()
+	if r := clone.MustRefuse("--moved", "yes"); r.Code != 64 || !strings.Contains(r.Out, "this machine's UUID") {
+		t.Errorf("--moved yes exits with %d: %s", r.Code, r.Out)
+	}
+	clone.Launch("--moved", cloneUUID)
+	clone.WaitReady(limit)
+}
+
+// TestRestoredClusterRetiresTheOldOne restarts the old daemons next to a restored host, as a timer
+// would.
+func TestRestoredClusterRetiresTheOldOne(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl})
+	restored, old := c.Hosts[0], c.Hosts[1:]
+	restored.MustRunScript(t, "$BIN snapshot save --data-dir $T/data $T/backup")
+	job := old[0].Shell(t)
+	job.MustRun("$BIN run --max-outage 1h $M/long -c 'touch $T/started; sleep 1000' & until [ -e $T/started ]; do sleep 0.02; done")
+
+	t.Log("a drill leaves the old cluster alone")
+	restored.Kill()
+	restored.MustRunScript(t, "rm -r $T/data && $BIN snapshot restore --data-dir $T/data $T/backup")
+	restored.Start()
+	harness.WaitUntil(t, limit, "an old host dials the restored one", func() (string, bool) {
+		log := old[0].Log() + old[1].Log()
+		return log, strings.Contains(log, "no connection: it belongs to cluster")
+	})
+	old[0].MustRunScript(t, "$BIN run -w 60 $M/job true")
+
+	t.Log("with --replaces, a starting host and a running one both retire")
+	old[0].Kill()
+	restored.Kill()
+	restored.MustRunScript(t, "rm -r $T/data && $BIN snapshot restore --replaces --data-dir $T/data $T/backup")
+	restored.Start()
+	old[0].Launch()
+	for _, d := range old {
+		if code := d.WaitExit(limit); code != 65 || !strings.Contains(d.Log(), "replaced by the restored cluster") {
+			t.Fatalf("an old host exits with %d:\n%s", code, d.Log())
+		}
+	}
+	job.MustExit(74, "wait $!")
+
+	t.Log("the retirement lasts until a reset")
+	restored.Kill()
+	if r := old[1].MustRefuse(); r.Code != 65 || !strings.Contains(r.Out, "replaced by the restored cluster") {
+		t.Errorf("the next start exits with %d: %s", r.Code, r.Out)
+	}
+	restored.Start()
+	old[1].Start("--reset")
+}
+
 // TestHostStopsWhenTheClusterHasLostItsChanges restores one of three voters from an old disk. The
-// third voter has missed the same changes, and the leader is cut off while these two start.
+// third voter has missed the same changes, and the first is away while these two start.
 func TestHostStopsWhenTheClusterHasLostItsChanges(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{Network: true})
+	for _, absence := range []string{"partitioned", "partitioned after an election", "stopped"} {
+		t.Run(absence, func(t *testing.T) { loseChanges(t, absence) })
+	}
+}
+
+func loseChanges(t *testing.T, absence string) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{Network: true, Args: func(int, string) []string { return []string{"--insecure", "--drain", "1s"} }})
 	first := c.Leader()
 	leader, restored, absent := c.Hosts[first], c.Hosts[c.OtherHosts(first)[0]], c.Hosts[c.OtherHosts(first)[1]]
 	restored.MustRunScript(t, "echo old >$M/value")
 	image := restored.SaveDisk()
 	absent.MustRunScript(t, "sync $M")
 	absent.Kill()
+	if absence == "partitioned after an election" { // both histories then end in the same term
+		leader.MustRunScript(t, "for n in $(seq 200); do echo $n >$M/value; done")
+		leader.Kill()
+		leader.Start()
+	}
 	holder := actor.Start(t, leader.LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat job", "write f new", "fsync f")
 	job := leader.Shell(t)
 	job.MustRun("$BIN run --max-outage 1h $M/long -c 'touch $T/started; sleep 1000' & until [ -e $T/started ]; do sleep 0.02; done")
+	if absence == "stopped" {
+		holder.MustReturn("ok", "close f")
+		leader.Terminate()
+		leader.WaitExit(limit)
+	}
 	restored.Kill()
 	restored.RestoreDisk(image)
 
@@ -57,11 +150,20 @@ func TestHostStopsWhenTheClusterHasLostItsChanges(t *testing.T) {
 	absent.Launch()
 	restored.WaitReady(limit)
 	absent.WaitReady(limit)
+	if absence != "stopped" { // two leaders of one term would stop each other's followers too
+		harness.WaitUntil(t, limit, "the old leader steps down", func() (string, bool) {
+			name := leader.Status()["leader"]
+			return name, name != harness.HostName(first)
+		})
+	}
 	c.Network.RestoreLink(first)
+	if absence == "stopped" {
+		leader.Launch()
+	}
 	if code := leader.WaitExit(limit); code != 74 || !strings.Contains(leader.Log(), "restored from an older disk") {
 		t.Fatalf("the host with the other history exits with %d:\n%s", code, leader.Log())
 	}
-	if got := holder.Call("pread f 0 3"); got == `"new"` {
+	if absence != "stopped" && holder.Call("pread f 0 3") == `"new"` {
 		t.Error("its process still has the lock")
 	}
 	job.MustExit(74, "wait $!")

@@ -41,6 +41,14 @@ func (d *Daemon) Reboot() {
 	d.options.CommandPrefix = append(slices.Clone(d.options.CommandPrefix), "unshare", "-m", "--propagation", "slave", "sh", "-c", script, "sh")
 }
 
+// SetMachine gives the later runs of a daemon a machine UUID. As after Reboot, the test cannot use
+// their mounts.
+func (d *Daemon) SetMachine(uuid string) {
+	script := `umount -a -c -l -t fuse.lockfs; mount -t tmpfs class /sys/class && mkdir -p /sys/class/dmi/id &&
+		echo ` + uuid + ` >/sys/class/dmi/id/product_uuid && exec "$@"`
+	d.options.CommandPrefix = append(slices.Clone(d.options.CommandPrefix), "unshare", "-m", "--propagation", "slave", "sh", "-c", script, "sh")
+}
+
 // PrepareClone returns a daemon for a machine that was made from the disk of a host. It has the
 // network of another host, with ports of its own.
 func (c *Cluster) PrepareClone(host int, image string) *Daemon {

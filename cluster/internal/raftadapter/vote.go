@@ -84,6 +84,9 @@ func (t *Transport) RequestVote(id raft.ServerID, at raft.ServerAddress, req *ra
 			t.VoteAnswered(id, req.Term, resp.Granted)
 		}
 	}()
+	if t.isContradicted.Load() { // as the leader, this host would stop all the others
+		return ErrContradiction
+	}
 	named := *req // a copy, since raft reads req meanwhile
 	named.Addr = req.ID
 	if err := retryStaleConn(func() error { return t.NetworkTransport.RequestVote(id, at, &named, resp) }); err != nil {

@@ -59,8 +59,8 @@ func (d *daemon) findObstacle() obstacle {
 		return obstacle{slog.LevelWarn, "to be admitted to the cluster", refusal, []any{"name", id.Name, "found", found}}
 	case d.node.IsMoveUnconfirmed():
 		return obstacle{slog.LevelWarn, "for a leader to confirm its move", "this host has a new address and a new machine UUID, so it may be a " +
-			"clone and does not vote until a leader admits it, but no leader answers; if half of the voters or more have moved, and the " +
-			"original of this machine is gone for good, start it with --moved=" + d.clusterConfig.Machine,
+			"clone and does not vote until a leader admits it, but no leader answers; if the cluster needs this vote for a quorum, and " +
+			"the original of this machine is gone for good, start it with --moved=" + d.clusterConfig.Machine,
 			[]any{"name", id.Name, "missing", d.node.Contact().String(), "found", found}}
 	case refusal != "" && (id.Cluster == "" || status.Leader != ""):
 		return obstacle{slog.LevelWarn, "to be admitted to the cluster", refusal, []any{"name", id.Name, "found", found}}
