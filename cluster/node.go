@@ -137,6 +137,7 @@ func (n *Node) Start(host Host) error {
 	roster.book = &raftadapter.AddressBook{Self: n.id(), Own: roster.port.Addr().String()}
 	roster.book.Update(nil, first.View())
 	if n.config.Continue != nil {
+		r.expirer.ContinueClock(n.config.Continue.Clock)
 		r.machine.Continue(first)
 	} else {
 		r.machine.Replace(first)

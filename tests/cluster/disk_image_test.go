@@ -114,7 +114,7 @@ func TestRestoredClusterRetiresTheOldOne(t *testing.T) {
 // third voter has missed the same changes, and the first is away while these two start.
 func TestHostStopsWhenTheClusterHasLostItsChanges(t *testing.T) {
 	t.Parallel()
-	for _, absence := range []string{"partitioned", "partitioned after an election", "stopped"} {
+	for _, absence := range []string{"partitioned", "stopped", "stopped after an election"} {
 		t.Run(absence, func(t *testing.T) { loseChanges(t, absence) })
 	}
 }
@@ -128,7 +128,7 @@ func loseChanges(t *testing.T, absence string) {
 	image := restored.SaveDisk()
 	absent.MustRunScript(t, "sync $M")
 	absent.Kill()
-	if absence == "partitioned after an election" { // both histories then end in the same term
+	if absence == "stopped after an election" { // both histories then end in the same term
 		leader.MustRunScript(t, "for n in $(seq 200); do echo $n >$M/value; done")
 		leader.Kill()
 		leader.Start()
@@ -137,7 +137,7 @@ func loseChanges(t *testing.T, absence string) {
 	holder.MustReturn("ok", "open f rdwr,creat job", "write f new", "fsync f")
 	job := leader.Shell(t)
 	job.MustRun("$BIN run --max-outage 1h $M/long -c 'touch $T/started; sleep 1000' & until [ -e $T/started ]; do sleep 0.02; done")
-	if absence == "stopped" {
+	if absence != "partitioned" {
 		holder.MustReturn("ok", "close f")
 		leader.Terminate()
 		leader.WaitExit(limit)
@@ -150,20 +150,14 @@ func loseChanges(t *testing.T, absence string) {
 	absent.Launch()
 	restored.WaitReady(limit)
 	absent.WaitReady(limit)
-	if absence != "stopped" { // two leaders of one term would stop each other's followers too
-		harness.WaitUntil(t, limit, "the old leader steps down", func() (string, bool) {
-			name := leader.Status()["leader"]
-			return name, name != harness.HostName(first)
-		})
-	}
 	c.Network.RestoreLink(first)
-	if absence == "stopped" {
+	if absence != "partitioned" {
 		leader.Launch()
 	}
 	if code := leader.WaitExit(limit); code != 74 || !strings.Contains(leader.Log(), "restored from an older disk") {
 		t.Fatalf("the host with the other history exits with %d:\n%s", code, leader.Log())
 	}
-	if absence != "stopped" && holder.Call("pread f 0 3") == `"new"` {
+	if absence == "partitioned" && holder.Call("pread f 0 3") == `"new"` {
 		t.Error("its process still has the lock")
 	}
 	job.MustExit(74, "wait $!")

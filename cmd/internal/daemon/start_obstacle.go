@@ -18,11 +18,11 @@ type obstacle struct {
 	facts []any  // pairs for the log
 }
 
-// String returns the text for a person. It adds only those facts that name other hosts.
+// String returns the text for a person. It adds only the facts about other hosts.
 func (o obstacle) String() string {
 	text := o.text
 	for pair := range slices.Chunk(o.facts, 2) {
-		if key := pair[0]; pair[1] != "" && (key == "missing" || key == "found" || key == "asking") {
+		if key := pair[0]; pair[1] != "" && (key == "refusal" || key == "missing" || key == "found" || key == "asking") {
 			text += fmt.Sprintf("; %s: %v", key, pair[1])
 		}
 	}
@@ -55,13 +55,11 @@ func (d *daemon) findObstacle() obstacle {
 	id, found := d.node.Identity(), strings.Join(d.node.DiscoveredHosts(), ", ")
 	status, refusal := d.node.Status(), d.node.Refusal()
 	switch {
-	case d.node.IsMoveUnconfirmed() && refusal != "":
-		return obstacle{slog.LevelWarn, "to be admitted to the cluster", refusal, []any{"name", id.Name, "found", found}}
 	case d.node.IsMoveUnconfirmed():
 		return obstacle{slog.LevelWarn, "for a leader to confirm its move", "this host has a new address and a new machine UUID, so it may be a " +
-			"clone and does not vote until a leader admits it, but no leader answers; if the cluster needs this vote for a quorum, and " +
+			"clone and does not vote until a leader admits it; if there is no leader because the cluster needs this vote, and " +
 			"the original of this machine is gone for good, start it with --moved=" + d.clusterConfig.Machine,
-			[]any{"name", id.Name, "missing", d.node.Contact().String(), "found", found}}
+			[]any{"name", id.Name, "refusal", refusal, "missing", d.node.Contact().String(), "found", found}}
 	case refusal != "" && (id.Cluster == "" || status.Leader != ""):
 		return obstacle{slog.LevelWarn, "to be admitted to the cluster", refusal, []any{"name", id.Name, "found", found}}
 	case refusal != "": // the cluster may well have a leader, so a new cluster is no advice
