@@ -1,0 +1,128 @@
+package apps
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+const contentionRounds = 3
+
+type vector struct{ Key, Name string }
+
+func vectorsPath() string { return top + "/fs/client/testdata/keys.json" }
+
+func readVectors(path string) (vectors []vector, err error) {
+	text, err := os.ReadFile(path)
+	if err == nil {
+		err = json.Unmarshal(text, &vectors)
+	}
+	return vectors, err
+}
+
+// contendInGo is the contend command of the other languages, with the same arguments.
+func contendInGo(args []string) int {
+	dir, logs := args[0], args[2]
+	vectors, vectorsErr := readVectors(args[1])
+	rounds, roundsErr := strconv.Atoi(args[3])
+	locks, err := client.OpenLocks(dir, client.LocksOptions{})
+	if err := errors.Join(vectorsErr, roundsErr, err); err != nil {
+		fmt.Println(err)
+		return 1
+	}
+	results := make(chan error)
+	for i, v := range vectors {
+		go func() {
+			for range rounds {
+				results <- locks.Do(context.Background(), v.Key, client.LockOptions{}, func(_ context.Context, l *client.KeyLock) error {
+					return recordToken(filepath.Join(logs, strconv.Itoa(i)), l.Token())
+				})
+			}
+		}()
+	}
+	for range rounds * len(vectors) {
+		if err := <-results; err != nil {
+			fmt.Println(err)
+			return 1
+		}
+	}
+	return 0
+}
+
+func recordToken(log string, token uint64) error {
+	file, err := os.OpenFile(log, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	_, first := fmt.Fprintln(file, token)
+	time.Sleep(2 * time.Millisecond) // the work, during which another holder would show up
+	_, second := fmt.Fprintln(file, token)
+	return errors.Join(first, second, file.Close())
+}
+
+// Every holder appends its token twice, so each log must consist of pairs of increasing tokens.
+// `lockfs run` holds each file until all languages wait for it, which proves that they contend for
+// that very file.
+func TestAllLanguagesContendForOddKeys(t *testing.T) {
+	t.Parallel()
+	contenders := []string{"$C contend"}
+	for _, l := range languages(t) {
+		contenders = append(contenders, l.client+" contend")
+	}
+	vectors, err := readVectors(vectorsPath())
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, logs := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1}), t.TempDir()
+	shell := c.Hosts[0].Shell(t)
+	shell.MustRun("cd " + logs + " && mkfifo go && exec 8<>go && mkdir $M/orders && setfattr -n user.lockfs.ephemeral -v 1 $M/orders")
+	for i, v := range vectors {
+		shell.MustRun(fmt.Sprintf(`$BIN run $M/orders/%s -- bash -c 'echo $LOCKFS_TOKEN; read -n 1 -u 8; echo $LOCKFS_TOKEN' >>%d &`, v.Name, i))
+		shell.WaitUntil(fmt.Sprintf("test -s %d", i))
+	}
+	var running []*harness.Pending
+	for i, contender := range contenders {
+		other := c.Hosts[i%2].Shell(t)
+		other.MustRun("sync $M")
+		running = append(running, other.Start(fmt.Sprintf("%s $M/orders %s %s %d", contender, vectorsPath(), logs, contentionRounds)))
+	}
+	for _, v := range vectors {
+		shell.WaitUntil(fmt.Sprintf(`[ "$(getfattr --only-values -n user.lockfs.waiters $M/orders/%s 2>/dev/null)" = %d ]`, v.Name, len(contenders)))
+	}
+	shell.MustRun(fmt.Sprintf("printf %%0%dd 0 >&8; wait", len(vectors)))
+	for i, p := range running {
+		if r := p.Wait(); r.Code != 0 {
+			t.Errorf("%s: exit code %d\n%s", contenders[i], r.Code, r.Out)
+		}
+	}
+
+	for i, v := range vectors {
+		tokens := strings.Fields(readFile(t, filepath.Join(logs, strconv.Itoa(i))))
+		if want := 1 + contentionRounds*len(contenders); len(tokens) != 2*want || !areIncreasingPairs(tokens) {
+			t.Errorf("tokens of key %q = %v, want %d increasing pairs", v.Key, tokens, want)
+		}
+	}
+	shell.WaitUntil(`[ -z "$(ls -A $M/orders)" ]`)
+}
+
+func areIncreasingPairs(tokens []string) bool {
+	var last uint64
+	for i := 0; i < len(tokens); i += 2 {
+		token, err := strconv.ParseUint(tokens[i], 10, 64)
+		if err != nil || token <= last || tokens[i+1] != tokens[i] {
+			return false
+		}
+		last = token
+	}
+	return true
+}

@@ -1,0 +1,129 @@
+// Package apps tests the Python and Node.js packages on real mounts: their own test suites, their
+// installation, their behavior when a daemon or the network fails, and their page in the manual.
+package apps
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// top is the top of the checkout.
+var top string
+
+func TestMain(m *testing.M) {
+	var err error
+	if top, err = filepath.Abs("../.."); err != nil {
+		panic(err)
+	}
+	harness.Main(m, map[string]harness.Program{"contend": contendInGo})
+}
+
+// A language is one way to use a package. Its client program takes these commands, prints "ready"
+// once it has opened DIR, and prints an error with the name of its class:
+//
+//	lock DIR KEY SECONDS START END    once the file START exists, takes the lock and prints "held";
+//	                                  once END exists, releases it and prints "released"
+//	lead DIR KEY                      prints "leader" and "deposed" for each term
+//	contend DIR VECTORS LOGS ROUNDS   locks every key in VECTORS, and appends each token twice to
+//	                                  LOGS/N, where N is the key's index
+type language struct{ name, client string }
+
+// python starts Python with the package of the checkout, and leaves no files there.
+func python() string { return "env PYTHONPATH=" + top + "/fs/python python3 -B" }
+
+func languages(t *testing.T) []language {
+	t.Helper()
+	needPrograms(t, "python3", "node")
+	return []language{
+		{"python", python() + " " + top + "/tests/apps/python/client.py sync"},
+		{"asyncio", python() + " " + top + "/tests/apps/python/client.py async"},
+		{"node", "node " + top + "/tests/apps/node/client.mjs"},
+	}
+}
+
+func needPrograms(t *testing.T, programs ...string) {
+	t.Helper()
+	for _, program := range programs {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skipf("needs %s", program)
+		}
+	}
+}
+
+// clients are the client programs of all languages, running the same command in the background.
+type clients struct {
+	t    *testing.T
+	logs map[string]string // the output file of each language
+}
+
+// startClients starts a command in each language. $L in the command is the language's name.
+func startClients(t *testing.T, d *harness.Daemon, command string) clients {
+	t.Helper()
+	c, dir, shell := clients{t, map[string]string{}}, t.TempDir(), d.Shell(t)
+	for _, l := range languages(t) {
+		c.logs[l.name] = filepath.Join(dir, l.name)
+		shell.MustRun(fmt.Sprintf("L=%s; : >%s; %s %s >>%[2]s 2>&1 &", l.name, c.logs[l.name], l.client, command))
+	}
+	return c
+}
+
+// expect waits until every client has printed as many lines as there are prefixes, and checks that
+// each line begins with its prefix.
+func (c clients) expect(prefixes ...string) {
+	c.t.Helper()
+	for name, log := range c.logs {
+		var text string
+		harness.WaitUntil(c.t, 3*time.Minute, fmt.Sprintf("%s prints %q", name, prefixes), func() (string, bool) {
+			text = readFile(c.t, log)
+			return text, strings.Count(text, "\n") >= len(prefixes)
+		})
+		lines := strings.Split(text, "\n")
+		for i, prefix := range prefixes {
+			if !strings.HasPrefix(lines[i], prefix) {
+				c.t.Fatalf("%s printed\n%swant lines that begin with %q", name, text, prefixes)
+			}
+		}
+	}
+}
+
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+func writeFile(t *testing.T, path, text string) {
+	t.Helper()
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestPythonSuite(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3")
+	out := harness.Start(t, "lock").MustRunScript(t, python()+" -W error "+top+"/tests/apps/python/test_locks.py -v")
+	// Errors in threads and callbacks are only logged.
+	if !strings.HasSuffix(out, "\nOK\n") || strings.Contains(out, "Traceback") {
+		t.Error(out)
+	}
+}
+
+func TestNodeSuite(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "node")
+	out := harness.Start(t, "lock").MustRunScript(t, "node --test-reporter=tap "+top+"/tests/apps/node/locks.test.mjs")
+	if !strings.Contains(out, "\n# fail 0\n# cancelled 0\n# skipped 0\n") {
+		t.Error(out)
+	}
+}

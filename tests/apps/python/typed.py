@@ -1,0 +1,24 @@
+"""Uses the package's types as an application would. make lint checks it; nothing runs it."""
+
+import lockfs
+
+
+def charge(orders: lockfs.Locks) -> int:
+    with orders.lock(1234, timeout=5, ttl=0.5) as lock:
+        lock.set_value(lock.value + b"!")
+        lock.set_value("text")  # type: ignore[arg-type]
+        return lock.token
+
+
+async def read(orders: lockfs.Locks) -> bytes:
+    async with orders.lock("1234", shared=True) as lock:
+        return lock.value
+
+
+async def token_of(lock: lockfs.Lock) -> int:
+    return lock.token
+
+
+async def lead() -> int:
+    locks = lockfs.FakeLocks()
+    return charge(locks) + locks.lead("a", lambda x: x.token) + await locks.alead("b", token_of)
