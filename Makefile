@@ -48,7 +48,7 @@ help: ## show this list
 ## Development
 
 .PHONY: lint
-lint: ## run golangci-lint with .golangci.yml (go vet, staticcheck, gofmt, unhandled errors), including on tests
+lint: ## run the linters (golangci-lint, ruff, eslint), including on tests, and the type checkers (mypy, tsc)
 	@tests/lint.sh
 
 .PHONY: golden

@@ -9,6 +9,7 @@ set -u
 cd "$(dirname "$0")/.." || exit 1
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
 export PATH=$PATH:/usr/local/go/bin:/root/go/bin:$PWD/build/tools
+. tests/tools.bash
 # All steps have the same settings, so each library is compiled twice: with the race detector and
 # without. No debugger is used, and the linter runs go vet.
 GOFLAGS="$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off -p=$(nproc)"
@@ -89,10 +90,9 @@ tests() {
 race_tests() { CGO_ENABLED=1 tests "$1" -race -short "${@:2}"; }
 
 packages() {
-	local want=(make gcc libc6-dev git fuse3 attr sqlite3 ocfs2-tools-dev comerr-dev libdlm-dev inotify-tools util-linux iproute2 procps python3 perl dash bindfs chromium)
-	local missing=() p
-	for p in "${want[@]}"; do dpkg -s "$p" 2>/dev/null | grep -q '^Status: .* installed$' || missing+=("$p"); done
-	[ ${#missing[@]} = 0 ] || { apt-get update -q && apt-get install -q -y --no-install-recommends "${missing[@]}"; } || return 1
+	apt_install make gcc libc6-dev git fuse3 attr sqlite3 ocfs2-tools-dev comerr-dev libdlm-dev inotify-tools util-linux iproute2 procps \
+		python3 python3-pip python3-setuptools python3-wheel perl ruby dash bindfs chromium curl jq || return 1
+	install_node || return 1
 	[ -e /dev/fuse ] || modprobe fuse || mknod /dev/fuse c 10 229 || return 1
 	grep -q ' /sys/fs/fuse/connections ' /proc/mounts || mount -t fusectl fusectl /sys/fs/fuse/connections || return 1
 	[ -x build/tools/prometheus ] || unpack_prometheus || return 1
@@ -127,7 +127,7 @@ pure='/lockd/(queue|state|internal/(table|pending|steps|sim)|expiry)(/|$)'
 raced=$(go list ./lockd/... ./fs/... ./cluster/... ./cmd/... | grep -vE "$pure")
 simulated="^($(sed -n 's/^func \(Test\w*\).*/\1/p' cluster/sim_*_test.go | paste -sd'|')|TestDamagedMessagesCostOnlyThemselves)\$"
 
-# First all that only computes: compilers, the linter, and the tests without a real clock.
+# First all that only computes: compilers, the linters, and the tests without a real clock.
 beside compile step compile compile ./...
 step packages packages # waits for the network most of its time
 CGO_ENABLED=1 beside compile-race step compile-race compile -race $raced

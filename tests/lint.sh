@@ -1,19 +1,62 @@
 #!/usr/bin/env bash
-# make lint: runs golangci-lint on all code. Compiling the linter takes minutes, so it comes from
-# conda-forge if this machine has micromamba.
+# make lint: runs the linters on all Go, Python and JavaScript code, including the tests, and the
+# type checkers on the Python and Node.js packages. It installs them first.
+#
+#   tests/lint.sh              all languages
+#   tests/lint.sh LANGUAGE…    only these: go, python, js
 set -u
 cd "$(dirname "$0")/.." || exit 1
-version=2.12.2
-prefix=$PWD/build/tools/linter-$version
-# The linter's cache keeps findings with their full paths, and applies the exclusions afterwards by
-# reading those files. With a shared cache, a checkout that is gone makes this one fail.
-export GOLANGCI_LINT_CACHE=$PWD/build/tools/linter-cache
+. tests/tools.bash
 
-if [ ! -x "$prefix/bin/golangci-lint" ] && command -v micromamba >/dev/null; then
-	micromamba create --quiet --yes --prefix "$prefix" --channel conda-forge "golangci-lint=$version" ||
-		echo "conda-forge did not deliver golangci-lint $version, so it is compiled" >&2
-fi
-if [ -x "$prefix/bin/golangci-lint" ]; then
-	exec "$prefix/bin/golangci-lint" run ./...
-fi
-exec go run "github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v$version" run ./...
+# sources PATTERN…: lists the files of the checkout, including those that are not committed yet.
+sources() { git ls-files --cached --others --exclude-standard "$@"; }
+
+# Compiling golangci-lint takes minutes, so it comes from conda-forge if possible.
+lint_go() {
+	local version=2.12.2
+	# The linter's cache keeps findings with their full paths, and applies the exclusions afterwards by
+	# reading those files. With a shared cache, a checkout that is gone makes this one fail.
+	export GOLANGCI_LINT_CACHE=$tools/linter-cache
+	if conda_install "linter-$version" golangci-lint "golangci-lint=$version"; then
+		"$tools/linter-$version/bin/golangci-lint" run ./...
+	else
+		go run "github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v$version" run ./...
+	fi
+}
+
+# Debian has no ruff, so without micromamba flake8 checks the rules that the two have in common.
+lint_python() {
+	local ruff=0.16.9 mypy=2.3.0 bin files status=0
+	mapfile -t files < <(sources '*.py')
+	if conda_install "ruff-$ruff-mypy-$mypy" mypy "ruff=$ruff" "mypy=$mypy"; then
+		bin=$tools/ruff-$ruff-mypy-$mypy/bin
+		"$bin/ruff" check --quiet --no-cache --config tests/linters/ruff.toml "${files[@]}" || status=1
+	else
+		bin=/usr/bin
+		apt_install flake8 mypy || return
+		"$bin/flake8" --max-line-length 100 --select E4,E501,E7,E9,F "${files[@]}" || status=1
+	fi
+	"$bin/mypy" --strict --no-error-summary --cache-dir "$tools/mypy-cache" fs/python/lockfs tests/apps/python/typed.py && return $status
+}
+
+lint_js() {
+	local modules=$tools/js/node_modules files status=0
+	mapfile -t files < <(sources '*.js' '*.cjs' '*.mjs')
+	install_node || return
+	if ! cmp -s tests/linters/package-lock.json "$tools/js/installed.json"; then
+		mkdir -p "$tools/js" && cp tests/linters/package{,-lock}.json "$tools/js" &&
+			(cd "$tools/js" && npm ci --loglevel=error --ignore-scripts --no-audit --no-fund && cp package-lock.json installed.json) || return
+	fi
+	NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0 --config tests/linters/eslint.config.cjs "${files[@]}" || status=1
+	"$modules/.bin/tsc" --project tests/linters && return $status
+}
+
+[ $# -gt 0 ] || set -- python js go
+failed=0
+for language; do
+	case $language in
+	go | python | js) "lint_$language" || failed=1 ;;
+	*) echo "no linter for $language; there are: go, python, js" >&2; exit 2 ;;
+	esac
+done
+exit $failed

@@ -1,5 +1,6 @@
 # append.py FILE WHO N: adds N lines to a file that others add to as well.
-import os, sys
+import os
+import sys
 
 path, who, n = sys.argv[1], sys.argv[2], int(sys.argv[3])
 fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND)

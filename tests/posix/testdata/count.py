@@ -1,6 +1,10 @@
 # count.py KIND DIR N: takes a lock as some program does, N times, and adds one to a number each
 # time.
-import errno, fcntl, os, sys, time
+import errno
+import fcntl
+import os
+import sys
+import time
 
 kind, dir, n = sys.argv[1], sys.argv[2], int(sys.argv[3])
 lock, number = dir + "/lock", dir + "/number"
@@ -57,7 +61,7 @@ def softlock():  # Python's filelock: SoftFileLock; git, too
             time.sleep(0.001)
 
 
-take = {"apt": apt, "dpkg": dpkg, "filelock": filelock, "unlinked": unlinked, "softlock": softlock}[kind]
+take = {f.__name__: f for f in (apt, dpkg, filelock, unlinked, softlock)}[kind]
 fd = os.open(number, os.O_RDWR | os.O_CREAT)
 for _ in range(n):
     release = take()

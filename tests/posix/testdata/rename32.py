@@ -8,7 +8,8 @@ import sys
 MAP_32BIT = 0x40
 FROM, TO = 1024, 2048
 
-page = mmap.mmap(-1, 4096, mmap.MAP_PRIVATE | MAP_32BIT, mmap.PROT_READ | mmap.PROT_WRITE | mmap.PROT_EXEC)
+protection = mmap.PROT_READ | mmap.PROT_WRITE | mmap.PROT_EXEC
+page = mmap.mmap(-1, 4096, mmap.MAP_PRIVATE | MAP_32BIT, protection)
 start = ctypes.addressof(ctypes.c_char.from_buffer(page))
 page.write(b"\x53")  # push rbx
 page.write(struct.pack("<BI", 0xB8, 38))  # mov eax, __NR_rename

@@ -1,7 +1,9 @@
 # sqlite.py DATABASE JOURNAL ROWS PAGES: two processes insert rows and count them in one row,
 # transactions and rollbacks mixed; a write-ahead log is checkpointed every so many pages. Exits 1
 # if a writer failed, and 2 if anything is lost.
-import os, sqlite3, sys
+import os
+import sqlite3
+import sys
 
 path, journal, rows, pages = sys.argv[1], sys.argv[2], int(sys.argv[3]), sys.argv[4]
 
@@ -10,7 +12,7 @@ def connect():
     c = sqlite3.connect(path, timeout=60, isolation_level=None)
     got = c.execute("pragma journal_mode=" + journal).fetchone()[0]
     if got != journal:
-        sys.exit("journal mode %s, want %s" % (got, journal))
+        sys.exit(f"journal mode {got}, want {journal}")
     c.execute("pragma wal_autocheckpoint=" + pages)
     return c
 
@@ -56,7 +58,8 @@ for pid, r in children:
     os.waitpid(pid, 0)
     done += int(os.read(r, 20) or b"0")
 c = connect()
-found = [c.execute(q).fetchone()[0] for q in ("pragma integrity_check", "select count(*) from t", "select v from n")]
+queries = ("pragma integrity_check", "select count(*) from t", "select v from n")
+found = [c.execute(q).fetchone()[0] for q in queries]
 print("done", done, "found", *found)
 if found[0] != "ok" or found[1] < done or found[2] != found[1]:
     sys.exit(2)
