@@ -263,10 +263,14 @@ func (h *handle) setOwnMode(ownMode bool) {
 // setInvalidatesAtClose notes whether the last request or conversion had the flag ioc.IvClose.
 func (h *handle) setInvalidatesAtClose(invalidates bool) {
 	h.mu.Lock()
-	defer h.mu.Unlock()
-	if invalidates || h.work != nil {
+	isChanged := invalidates != (h.work != nil && h.work.invalidatesAtClose)
+	if isChanged {
 		h.ensureWork().invalidatesAtClose = invalidates
 		h.updateWorkCharge()
+	}
+	h.mu.Unlock()
+	if isChanged || invalidates {
+		h.fs.host.SetInvalidatesOnLoss(&h.lock, invalidates) // the close of a lost lock cannot mark the value
 	}
 }
 

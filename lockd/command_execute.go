@@ -3,6 +3,7 @@
 package lockd
 
 import (
+	"bytes"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -33,7 +34,7 @@ const callerInterval = 100 * time.Millisecond
 // execute proposes a command and waits for the answer. x says what else matters about the command,
 // such as its lock.
 func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, limits waitLimits) (Result, error) {
-	if needsSpace(cmd) && p.cfg.Log.Room() != nil {
+	if p.needsSpace(cmd) && p.cfg.Log.Room() != nil {
 		return Result{}, ErrNoSpace
 	}
 	if cmd.TimeUnixNs == 0 {
@@ -80,7 +81,7 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 			return x.Answer()
 		case <-timeout:
 			err = ErrNoQuorum
-			if needsSpace(cmd) && p.cfg.Log.Room() != nil {
+			if p.needsSpace(cmd) && p.cfg.Log.Room() != nil {
 				err = ErrNoSpace
 			}
 		case <-limits.cancel:
@@ -149,10 +150,15 @@ func (p *proposer) submit(x *pendingCommand) (done <-chan struct{}, err error) {
 
 // needsSpace reports whether a command makes the state larger, so that it is refused while there is
 // no space.
-func needsSpace(cmd *statepb.Command) bool {
+func (p *proposer) needsSpace(cmd *statepb.Command) bool {
 	switch op := cmd.Op.(type) {
-	case *statepb.Command_Make, *statepb.Command_SetXattr, *statepb.Command_RangeLock, *statepb.Command_Update:
+	case *statepb.Command_Make, *statepb.Command_RangeLock, *statepb.Command_Update:
 		return true
+	case *statepb.Command_SetXattr:
+		// A job that has filled the disk must be able to record its failure, in the space that it
+		// reserved at its start.
+		_, more := p.View().GrowthBy(cmd)
+		return string(op.SetXattr.Name) != state.XattrJob || more.Bytes >= 0
 	case *statepb.Command_Commit:
 		_, truncates := op.Commit.Change.(*statepb.Commit_Truncate)
 		return !truncates || op.Commit.GetTruncate() > 0
@@ -171,9 +177,9 @@ func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
 		limits.endsWithCaller = true
 	}
 	x := &pendingCommand{}
-	// A job's record is written under a lock. In a later session it would overwrite the record of
-	// the run that has taken over.
-	if string(cmd.GetSetXattr().GetName()) == state.XattrJob {
+	// A job's record, history and output are written under a lock. In a later session they would
+	// overwrite those of the run that has taken over.
+	if bytes.HasPrefix(cmd.GetSetXattr().GetName(), []byte(state.XattrJob)) {
 		if x.Session = h.Session(); x.Session == 0 {
 			return Result{}, ErrLost
 		}

@@ -28,18 +28,32 @@ on any host. Only files that you can read are listed. The states are:
   ok            the command exited with 0
   failed        the command exited with another code, or could not be started
   interrupted   run was killed or lost its lock, for example because its host died
-  overdue       the job has not succeeded for two periods, or within --overdue-after
+  overdue       its last success ended more than two periods (or --overdue-after) ago; shown as
+                overdue,running if it has started again
   unknown       no outcome was recorded, for example after -F or a run by version 0.5
 
+--history lists the last 30 runs of each job, newest first. --output prints the last 3 KiB of output
+from the latest run that did not succeed, if it was started with lockfs run --keep-output.
+
 To retire a job, remove its file.`,
+		Example: `  lockfs jobs --check --quiet             # in a crontab: cron mails only if something is wrong
+  lockfs jobs --history /locks/backup
+  lockfs jobs --output /locks/backup`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   success, even if the list is empty", "1   with --check: a job has failed, was interrupted or is overdue",
-			"64  PATH is required because there are several mounts", "65  no permission to see PATH, or the list is incomplete", "66  PATH cannot be opened",
+			"64  PATH is required because there are several mounts", "65  no permission to see PATH, the list is incomplete, or an attribute is malformed",
+			"66  PATH cannot be opened, or has no stored output",
 			"69  PATH is not in a lockfs mount, or its daemon is not running"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
 	isCheck := cmd.Flags().Bool("check", false, "exit with 1 if a job needs attention")
+	isQuiet := cmd.Flags().BoolP("quiet", "q", false, "list only the jobs that need attention, and print nothing if there are none")
+	showsHistory := cmd.Flags().Bool("history", false, "list the recent runs")
+	showsOutput := cmd.Flags().Bool("output", false, "print the stored output of the job at PATH")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *showsOutput && (len(args) == 0 || *showsHistory || *isCheck || *isQuiet || *asJSON) {
+			return exit.Usagef("jobs", "--output needs the PATH of one job, and no other option")
+		}
 		m, path, err := control.Find("jobs", firstArgument(args))
 		if err != nil {
 			return err
@@ -49,19 +63,29 @@ To retire a job, remove its file.`,
 		} else if err := checkJobsVisible(m, path); err != nil {
 			return err
 		}
+		if *showsOutput {
+			return printJobOutput(cmd, m.PathInMount(path))
+		}
 		jobs, omittedUIDs, err := m.Jobs("jobs", path)
 		if err != nil {
 			return err
 		}
-		if *asJSON {
+		if *isQuiet {
+			jobs = slices.DeleteFunc(jobs, func(j control.Fields) bool { return !needsAttention(j) })
+		}
+		switch {
+		case *isQuiet && len(jobs) == 0 && !*asJSON:
+		case *showsHistory:
+			err = printJobHistory(cmd.OutOrStdout(), m, path, jobs, *asJSON)
+		case *asJSON:
 			err = output.JSONList(cmd.OutOrStdout(), jobs)
-		} else {
+		default:
 			err = printJobs(cmd.OutOrStdout(), jobs, time.Now())
 		}
 		switch {
 		case err != nil:
 			return err
-		case *isCheck && slices.ContainsFunc(jobs, func(j control.Fields) bool { return job.State(j.Get("state")).NeedsAttention() }):
+		case *isCheck && slices.ContainsFunc(jobs, needsAttention):
 			return exit.Status(exit.Busy)
 		case omittedUIDs != nil:
 			return &exit.Error{Op: "jobs", What: "the list is incomplete, because the user " + omittedUIDs[0] + " owns too many jobs",
@@ -71,6 +95,8 @@ To retire a job, remove its file.`,
 	}
 	return cmd
 }
+
+func needsAttention(j control.Fields) bool { return job.State(j.Get("state")).NeedsAttention() }
 
 // checkJobsVisible returns an error if path is missing, or if its permissions hide every job there.
 // Otherwise, --check would pass for a monitoring user that can see nothing.
@@ -92,7 +118,11 @@ func checkJobsVisible(m control.Mount, path string) error {
 func printJobs(w io.Writer, jobs []control.Fields, now time.Time) error {
 	rows := [][]string{{"JOB", "STATE", "HOST", "STARTED", "TOOK", "EXIT", "LAST SUCCESS"}}
 	for _, j := range jobs {
-		rows = append(rows, []string{j.Get("path"), j.Get("state"), cmp.Or(j.Get("host"), "-"), formatDay(now, control.ParseTime(j.Get("started"))),
+		state := j.Get("state")
+		if state == string(job.Overdue) && j.Get("last-run") == string(job.Running) {
+			state += "," + string(job.Running) // one word, for awk(1)
+		}
+		rows = append(rows, []string{j.Get("path"), state, cmp.Or(j.Get("host"), "-"), formatDay(now, control.ParseTime(j.Get("started"))),
 			formatTook(j.Get("took-seconds")), cmp.Or(j.Get("exit"), "-"), formatDay(now, control.ParseTime(j.Get("last-success")))})
 	}
 	return output.Table(w, rows)

@@ -38,20 +38,26 @@ func (o *options) runCommand(path string, argv []string) error {
 		permitNestedRuns()
 		acquire = o.joinOrAcquireLock
 	}
-	h, err := acquire(path)
-	if err != nil {
+	var h heldLock
+	var binary string
+	err := o.outlastOutage(path, func() (err error) {
+		if h, err = acquire(path); err != nil {
+			return err
+		}
+		if h.isJoined && isDirectory(h.fd) {
+			return &exit.Error{Op: "run", Path: path, What: "the lock to join is held by a descriptor of the directory, which does not report its loss",
+				Do: "take it with lockfs run DIR CMD instead", Code: exit.Refused}
+		}
+		if binary, err = findProgram(argv[0]); err != nil { // only now: the holder before may have installed it
+			o.undoPersistence(h)
+			return err
+		}
+		if err = o.keepLock(h); err != nil {
+			unix.Close(h.fd)
+		}
 		return err
-	}
-	if h.isJoined && isDirectory(h.fd) {
-		return &exit.Error{Op: "run", Path: path, What: "the lock to join is held by a descriptor of the directory, which does not report its loss",
-			Do: "take it with lockfs run DIR CMD instead", Code: exit.Refused}
-	}
-	binary, err := findProgram(argv[0]) // only now: the holder before may have installed it
+	})
 	if err != nil {
-		o.undoPersistence(h)
-		return err
-	}
-	if err := o.keepLock(h); err != nil {
 		return err
 	}
 	defer o.outage.releaseKey()
@@ -61,7 +67,7 @@ func (o *options) runCommand(path string, argv []string) error {
 // execute runs the command under a lock.
 func (o *options) execute(h heldLock, binary string, argv []string) error {
 	if o.verbose {
-		output.Linef(os.Stderr, "lockfs: run: executing %s", argv[0])
+		output.Linef(supervise.Stderr, "lockfs: run: executing %s", argv[0])
 	}
 	env := o.commandEnvironment(h)
 	if o.noFork {
@@ -78,11 +84,12 @@ func (o *options) execute(h heldLock, binary string, argv []string) error {
 		}
 		return replaceProcess(binary, argv, env)
 	}
-	job := &supervise.Job{
+	job := &o.supervised
+	*job = supervise.Job{
 		Binary: binary, Argv: argv, Env: env, Path: h.path, FD: h.fd, ClosesFD: o.closeInChild, IsJoined: h.isJoined,
 		EndsChildren: o.endsChildren, OnLoss: o.onLoss, OnBlocking: o.onBlocking, Grace: supervise.DefaultGrace,
 	}
-	job.EndsChildrenOnFailure = o.schedule.retriesFailed
+	job.EndsChildrenOnFailure, job.Capture = o.schedule.retriesFailed, o.schedule.capture
 	if o.hasGrace {
 		job.Grace = o.grace
 	}

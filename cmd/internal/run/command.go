@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
 	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -20,15 +21,17 @@ itself. CMD receives these environment variables:
   LOCKFS_TOKEN   the lock's fencing token
   LOCKFS_FD      the inherited file descriptor of the lock (not set with -o)
 
-If run has to wait for more than a second, it reports the lock's holders on standard error.
+If run has to wait for more than a second, it reports the lock's holders on standard error. It keeps
+waiting while the cluster has no quorum, and for up to five minutes while the daemon restarts.
 
 With --once-per, CMD starts at most once per PERIOD, on whichever host gets the lock first; the
 others exit with code 0. The start is recorded in the value of PATH, and lockfs jobs shows the
 outcome. Periods use the time zone from CRON_TZ, TZ or the machine. During a cluster outage, run
 retries for five minutes unless you pass -n or -w; -w also waits for a daemon that is not up yet. A
 failed command is not retried unless you pass --retry-failed. With that flag, a call that finds the
-job running waits for it, and runs CMD itself if that run fails or is interrupted. See lockfs help
-cron.
+job running waits for it, and runs CMD itself if that run fails or is interrupted. --keep-output
+passes CMD's output through pipes, and stores its last 3 KiB if the run does not succeed; anybody
+who can read PATH can read them with lockfs jobs --output. See lockfs help cron.
 
 Ctrl-C and Ctrl-Z work as they do under flock(1). A signal sent to run reaches CMD once. If the
 caller ignores HUP or INT, so does CMD; other ignored signals are not inherited.
@@ -57,8 +60,9 @@ and the files as needed, gives the files DIR's permissions, and leaves other nam
 Waiting commands queue on DIR/.queue, which you can inspect with lockfs why. Hosts take turns, and
 each serves its own commands in order. If a waiting command is stopped (SIGSTOP) for a few seconds,
 later ones can overtake it. N is stored in DIR's user.lockfs.slots attribute, which only root and
-DIR's owner can change; passing a different N is an error. Deadlock detection ignores waits for a
-slot, because any free slot satisfies them, so set a timeout with -w.
+DIR's owner can change; passing a different N is an error, but commands that are already waiting
+follow a change. Deadlock detection ignores waits for a slot, because any free slot satisfies them,
+so set a timeout with -w.
 
 With --reentrant, run shares a lock on PATH that it inherited or that an enclosing run holds, if
 that lock's mode is at least as strong as the requested one. CMD gets that lock's token and mode,
@@ -69,7 +73,8 @@ With --persistent, the lock remains as an orphan lock after CMD exits, whatever 
 even if the host fails. --adopt takes over an orphan lock of the same mode, from any host and
 without waiting, and releases it when CMD exits unless you also pass --persistent. If CMD cannot be
 started, or run is terminated first by HUP, INT, QUIT or TERM, both options leave the lock as it
-was. You can also remove an orphan lock with lockfs revoke.
+was. You can also remove an orphan lock with lockfs revoke. A hold that has an owner can be adopted
+only with the same --owner or LOCKFS_OWNER, and a caller with an owner adopts nothing else.
 
 With both --slots and --persistent, the slot stays with this host, for example across a reboot. A
 host has at most one such slot in DIR: if it requests another, it gets the same slot as soon as no
@@ -111,7 +116,7 @@ func newCommand() (*cobra.Command, *options) {
   66   PATH cannot be opened, or has no orphan lock to adopt
   69   CMD cannot be executed, or PATH is not in a lockfs mount
   71   out of memory or file descriptors
-  73   PATH cannot be created
+  73   PATH cannot be created, or (with --keep-output) the output cannot be written
   74   the lock was lost and CMD was terminated, or (with --once-per) the cluster has no quorum`},
 		Args: func(cmd *cobra.Command, args []string) error {
 			// a variable that is not set does not mean the working directory
@@ -121,6 +126,7 @@ func newCommand() (*cobra.Command, *options) {
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			supervise.SurviveBrokenPipes()
 			o.hasGrace = cmd.Flags().Changed("grace")
 			argv, err := o.parseArguments(args)
 			if err != nil {
@@ -153,6 +159,7 @@ func newCommand() (*cobra.Command, *options) {
 	})
 	f.DurationVar(&o.ttl, "ttl", 0, "expire the lock after `DURATION`")
 	o.request.Register(f, false)
+	o.owner.register(f, "with --adopt, take over only a hold of the owner `NAME`")
 	o.outage.register(f)
 	f.Var(lossFlag{o}, "on-loss", "if the lock is lost, send `SIGNAL` to CMD and its descendants; \"ignore\" does nothing")
 	f.DurationVar(&o.grace, "grace", lease.DefaultGrace, "wait `DURATION` between --on-loss and SIGKILL; the default is capped at a fifth of the session TTL")

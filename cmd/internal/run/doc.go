@@ -17,7 +17,7 @@
 //   - the command and its flags: command.go, options.go, flag_values.go, request_flags.go
 //   - the spellings of flock(1), and the use of flock(2): like_flock.go
 //   - taking the lock: lock.go, paths.go, blocked_signals.go; the message about its holders:
-//     holders.go
+//     holders.go; waiting through an outage: outage_wait.go
 //   - a lock on a range of bytes: byte_range.go
 //   - running the command: child.go; signals, loss of the lock and exit code: package
 //     internal/supervise

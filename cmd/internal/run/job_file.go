@@ -14,6 +14,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/job"
@@ -49,26 +50,32 @@ func (o *options) openJobFile(path string) (int, error) {
 	return fd, nil
 }
 
-// readJobFile reads the value and the attribute as they were at one moment.
+// readJobFile reads the value and the attributes as they were at one moment.
 func readJobFile(fd int) (job.File, error) {
 	return WithSignalsBlocked(func() (job.File, error) {
-		for text := make([]byte, job.MaxText); ; {
+		for {
 			before, err := ioc.GetValue(fd)
 			if err != nil {
 				return job.File{}, err
 			}
-			n, err := unix.Fgetxattr(fd, job.Attribute, text)
-			if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.ERANGE) {
-				n = 0
-			} else if err != nil {
-				return job.File{}, err
-			}
+			record, recordErr := readAttribute(fd, job.Attribute)
+			history, historyErr := readAttribute(fd, job.HistoryAttribute)
 			value, err := ioc.GetValue(fd)
-			if err != nil || value.Generation == before.Generation {
-				return job.File{Value: value.Data, Attribute: text[:n], IsInvalid: !value.Valid}, err
+			if err := cmp.Or(recordErr, historyErr, err); err != nil || value.Generation == before.Generation {
+				return job.File{Value: value.Data, Attribute: record, History: history, IsInvalid: !value.Valid}, err
 			}
 		}
 	})
+}
+
+// readAttribute returns nil for an attribute that is missing or too large to be ours.
+func readAttribute(fd int, name string) ([]byte, error) {
+	text := make([]byte, job.MaxAttribute)
+	n, err := unix.Fgetxattr(fd, name, text)
+	if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.ERANGE) {
+		return nil, nil
+	}
+	return text[:max(n, 0)], err
 }
 
 // isHeldExclusively reports whether a process on any host is known to hold a file in EX.
@@ -106,30 +113,35 @@ func (j *periodicJob) recordStart(fd int) error {
 // run the job.
 func (j *periodicJob) recordNotStarted(fd int, cause error) {
 	j.record.Finish(j.record.StartTime, exit.Code(cause))
-	_ = repeatWhileLocked(fd, func() error { return j.writeRecord(fd) }) // the caller reports the cause
+	if repeatWhileLocked(fd, func() error { return j.writeRecord(fd) }) == nil { // the caller reports the cause
+		j.enterRun(fd, j.record.Run(job.Failed))
+	}
 }
 
-// recordEnd records the exit code, unless the command has changed the value to ask for another run.
-func (j *periodicJob) recordEnd(h heldLock, exitCode int) {
+// recordEnd records the exit code, and reports whether it could.
+func (j *periodicJob) recordEnd(h heldLock, exitCode int) bool {
 	j.record.Previous = nil
 	j.record.Finish(j.now(), exitCode)
 	err := j.options.outage.underLock(func() error {
-		return repeatWhileLocked(h.fd, func() error { return j.writeRecordIfCurrent(h.fd) })
+		return repeatWhileLocked(h.fd, func() error { return j.writeEndIfCurrent(h.fd) })
 	})
 	switch {
-	case err == nil && j.retriesFailed && isStillLocked(h.fd):
+	// A conversion changes the fencing token, which background children may still be using.
+	case err == nil && !j.options.supervised.LeavesHeirs && isStillLocked(h.fd):
 		// The conversion clears ioc.IvClose. If it fails, the recorded end still counts.
 		_, _ = WithSignalsBlocked(func() (ioc.Request, error) {
 			return ioc.Convert(h.fd, ioc.Request{Mode: uint32(h.mode), Flags: j.options.request.Bits() | ioc.NoQueue})
 		})
 	case err != nil && exitCode != exit.Lost && !errors.Is(err, unix.ESTALE):
-		output.Linef(os.Stderr, "lockfs: run %s: cannot record that %s exited with %d: %v", j.path, j.argv[0], exitCode, exit.Of("", "", err))
+		output.Linef(supervise.Stderr, "lockfs: run %s: cannot record that %s exited with %d: %v", j.path, j.argv[0], exitCode, exit.Of("", "", err))
 	}
+	return err == nil
 }
 
-// writeRecordIfCurrent writes the attribute if the value still names this run. After the loss of
-// the lock it writes nothing, because the next run may be starting.
-func (j *periodicJob) writeRecordIfCurrent(lockFD int) error {
+// writeEndIfCurrent writes the record and the history, unless the command has unlocked early and
+// another run has started since. After the loss of the lock it writes nothing, because the next run
+// may be starting.
+func (j *periodicJob) writeEndIfCurrent(lockFD int) error {
 	if info, err := ioc.InfoOf(lockFD); err != nil || info.State == ioc.LostLock {
 		return cmp.Or(err, error(unix.EIO))
 	}
@@ -139,19 +151,59 @@ func (j *periodicJob) writeRecordIfCurrent(lockFD int) error {
 		return err
 	}
 	defer unix.Close(fd)
-	value, err := ioc.GetValue(fd)
-	if err != nil || !bytes.Equal(value.Data, j.record.Value()) {
-		return err
-	}
-	return j.writeRecord(fd)
-}
-
-func (j *periodicJob) writeRecord(fd int) error {
-	text, err := j.record.Text()
+	file, err := readJobFile(fd)
 	if err != nil {
 		return err
 	}
-	return unix.Fsetxattr(fd, job.Attribute, text, 0)
+	// If the start could not be recorded in the attribute, only the value names this run.
+	token := file.Status().LastRun.Token
+	if token > j.record.Token || (token < j.record.Token && !bytes.Equal(file.Value, j.record.Value())) {
+		return nil
+	}
+	if err := j.writeRecord(fd); err != nil {
+		return err
+	}
+	j.enterRun(fd, j.record.Run(job.Unknown))
+	return nil
+}
+
+// enterLastRun reads the history at the start, and adds the previous run if that has not done so.
+func (j *periodicJob) enterLastRun(fd int, file job.File) {
+	j.history, _ = job.ParseHistory(file.History) // a malformed one is replaced
+	if last := j.lastRun.LastRun; !last.StartTime.IsZero() && !j.history.EndsWith(last) {
+		j.enterRun(fd, last)
+	}
+}
+
+// enterRun adds a run to the history. If the write fails, the next one includes the run.
+func (j *periodicJob) enterRun(fd int, r job.Run) {
+	j.history = j.history.With(r)
+	_, _ = WithSignalsBlocked(func() (any, error) { return nil, writeAttribute(fd, job.HistoryAttribute, j.history) })
+}
+
+// keepOutput stores the output of this run. It does so even after the loss of the lock, because the
+// output of a command that hung until its --ttl expired is the only clue to the cause.
+func (j *periodicJob) keepOutput(fd int, tail []byte) {
+	_, err := WithSignalsBlocked(func() (any, error) {
+		text, _ := readAttribute(fd, job.OutputAttribute) // the write reports the error
+		if old, err := job.ParseOutput(text); err == nil && old.Run.StartTime.After(j.record.StartTime) {
+			return nil, nil
+		}
+		return nil, writeAttribute(fd, job.OutputAttribute, job.Output{Run: j.record.Run(job.Interrupted), Bytes: tail})
+	})
+	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) || errors.Is(err, unix.E2BIG) { // an outage has been reported
+		output.Linef(supervise.Stderr, "lockfs: run %s: cannot keep the output of %s: %v", j.path, j.argv[0], exit.Of("", "", err))
+	}
+}
+
+func (j *periodicJob) writeRecord(fd int) error { return writeAttribute(fd, job.Attribute, j.record) }
+
+func writeAttribute(fd int, name string, contents interface{ Text() ([]byte, error) }) error {
+	text, err := contents.Text()
+	if err != nil {
+		return err
+	}
+	return unix.Fsetxattr(fd, name, text, 0)
 }
 
 // repeatWhileLocked repeats a change that the cluster has not confirmed, for as long as the lock

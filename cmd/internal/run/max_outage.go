@@ -83,6 +83,14 @@ func (t *outageTolerance) underLock(change func() error) error {
 	}
 }
 
+// markInterrupted makes the release of a keyed lock mark the value invalid. ioc.IvClose is not enough
+// for that, because a reclaim replaces the descriptor.
+func (t *outageTolerance) markInterrupted() {
+	if t.keeper != nil {
+		t.keeper.MarkInterrupted()
+	}
+}
+
 // releaseKey ends a keyed lock, at the latest with its descriptor.
 func (t *outageTolerance) releaseKey() {
 	if t.keeper != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/job"
@@ -29,8 +30,9 @@ type periodicJob struct {
 	argv    []string
 	call    time.Time // decides the period
 
-	lastRun job.Status // as last read; without an end it counts as running, unless it was killed
-	record  job.Record // of this call's run
+	lastRun job.Status  // as last read; without an end it counts as running, unless it was killed
+	record  job.Record  // of this call's run
+	history job.History // of the earlier runs
 	// a value that this call tried to commit, without learning the outcome; nil: none
 	unconfirmedValue []byte
 
@@ -72,14 +74,29 @@ func (o *options) runOncePer(path string, argv []string) error {
 		if !j.shouldRetry(err) {
 			return j.explain(err)
 		}
-		time.Sleep(min(max(time.Since(began)/10, rereadInterval/4), time.Second))
+		time.Sleep(retryPause())
 	}
 }
 
 // run runs the command, whose start is recorded.
 func (j *periodicJob) run(h heldLock, binary string) error {
 	err := j.options.execute(h, binary, j.argv)
-	j.recordEnd(h, exit.Code(err))
+	var tail []byte
+	if j.capture != nil {
+		var writeErr error
+		if tail, writeErr = j.capture.Result(); writeErr != nil {
+			// The command has not seen the error, so it may have exited with 0.
+			code := exit.Report(supervise.Stderr, &exit.Error{Op: "run", Path: j.path, Code: exit.NoCreate,
+				What: "the output of " + j.argv[0] + " is incomplete: " + writeErr.Error()})
+			err = cmp.Or(err, error(exit.Status(code)))
+		}
+	}
+	if errors.Is(err, supervise.ErrLost) || errors.Is(err, errCancelled) || !j.recordEnd(h, exit.Code(err)) {
+		j.options.outage.markInterrupted()
+	}
+	if j.capture != nil && err != nil {
+		j.keepOutput(h.fd, tail)
+	}
 	j.options.outage.releaseKey()
 	if e, ok := errors.AsType[*exit.Error](err); ok && exit.Code(e) == exit.Lost { // before the start
 		e.Do = j.adviseOnUsedPeriod()
@@ -94,7 +111,7 @@ func (j *periodicJob) tryStart() (h heldLock, binary string, err error) {
 	}
 	if binary, err = j.startUnderLock(h); err != nil {
 		j.options.outage.releaseKey()
-		// A close alone would invalidate the value under --retry-failed. A lost lock needs no release.
+		// A close alone would invalidate the value. A lost lock needs no release.
 		_, _ = WithSignalsBlocked(func() (any, error) { return nil, ioc.Release(h.fd) })
 		unix.Close(h.fd)
 	}
@@ -117,13 +134,15 @@ func (j *periodicJob) startUnderLock(h heldLock) (binary string, err error) {
 		start.StartTime = j.call.Truncate(time.Second)
 	}
 	j.record = file.NextRecord(j.period.String(), start, cmp.Or(j.overdueAfter, j.period.Twice(start.StartTime)))
+	j.record.Token, j.record.NoFork = h.token, j.options.noFork
+	j.enterLastRun(fd, file)
 	if binary, err = findProgram(j.argv[0]); err == nil {
 		err = j.options.keepLock(h)
 	}
 	if err == nil {
 		err = j.recordStart(fd)
 	}
-	if err != nil && !j.isOutage(err) {
+	if err != nil && !isOutage(j.path, err) {
 		j.recordNotStarted(fd, err)
 	}
 	return binary, err
@@ -215,6 +234,8 @@ func (j *periodicJob) check(file job.File, now time.Time) error {
 		return &exit.Error{Op: "run", Path: j.path, Code: exit.Refused,
 			What: "the last start is recorded for " + start.StartTime.Format(time.RFC3339) + ", more than a period ahead of this host's clock",
 			Do:   "correct the clock or time zone of the hosts; to forget the record: true >" + j.path}
+	case periods < 0 && j.hasMissedPeriod(file, now):
+		return errPeriodOver
 	case periods < 0, periods == 0 && !mayRepeat:
 		if !bytes.Equal(file.Value, j.unconfirmedValue) {
 			j.unconfirmedValue = nil // another call has used the period
@@ -225,6 +246,19 @@ func (j *periodicJob) check(file job.File, now time.Time) error {
 		return errPeriodOver
 	}
 	return nil
+}
+
+// hasMissedPeriod reports whether this call's period still needs a run, although the job has been
+// started in a later one.
+func (j *periodicJob) hasMissedPeriod(file job.File, now time.Time) bool {
+	runs, _ := file.Runs() // without a history, the last success decides
+	for _, r := range runs {
+		if j.period.Since(r.StartTime, j.call) == 0 {
+			return j.retriesFailed && r.Outcome.IsFailure()
+		}
+	}
+	// While the period lasts by this host's clock, the other host's clock is merely ahead.
+	return j.period.Between(j.call, now) > 0 && j.period.Since(j.lastRun.LastSuccess, j.call) != 0
 }
 
 func (j *periodicJob) isLastRunInPeriod() bool {
@@ -243,7 +277,7 @@ func (j *periodicJob) shouldRetry(err error) bool {
 	case errors.Is(err, errRunning):
 		j.note("waiting for the outcome of the run " + j.describeLastStart())
 		return true
-	case !j.isOutage(err):
+	case !isOutage(j.path, err):
 		return errors.Is(err, unix.ESTALE) // the file was removed
 	}
 	j.outageBegan = cmp.Or(j.outageBegan, time.Now())
@@ -267,18 +301,7 @@ func (j *periodicJob) mayBeLosingRace(err error) bool {
 	if errors.Is(err, errRunning) {
 		return !isRunning
 	}
-	return isBusy(err) && !j.isOutage(err) && (!isRunning || j.isLastRunInPeriod())
-}
-
-// isOutage reports whether an attempt failed because the cluster or the daemon is unavailable.
-func (j *periodicJob) isOutage(err error) bool {
-	if errors.Is(err, unix.ENOLCK) { // a limit is reached, or the daemon is stopping
-		return askMount(j.path, func(m control.Mount, _ string) string {
-			status, _ := m.Status("run") // without it, the daemon has stopped
-			return status.Get("state")
-		}) != "safe"
-	}
-	return errors.Is(err, unix.EIO) || errors.Is(err, errNoAnswer) || isDaemonDown(err)
+	return isBusy(err) && !isOutage(j.path, err) && (!isRunning || j.isLastRunInPeriod())
 }
 
 func isDaemonDown(err error) bool {
@@ -296,6 +319,9 @@ func (j *periodicJob) explain(err error) error {
 	case errors.Is(err, errHasRun), hasLostRace:
 		j.explainSkip()
 		return nil
+	case errors.Is(err, errPeriodOver) && j.retriesFailed:
+		return &exit.Error{Op: "run", Path: j.path, What: "the period has ended without a successful run", Code: int(waiting.ConflictCode),
+			Do: notStarted + " here; see lockfs jobs --history"}
 	case errors.Is(err, errPeriodOver):
 		return &exit.Error{Op: "run", Path: j.path, What: "the period has ended while the lock was held", Code: int(waiting.ConflictCode),
 			Do: notStarted + "; see the holder with lockfs why"}

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -22,12 +23,14 @@ type options struct {
 	unlock      bool
 	waiting     WaitFlags
 	request     RequestFlags
+	owner       holdOwner
 	ttl         time.Duration
 	slots       int // --slots; 0 if it is not given
 
 	schedule      schedule
 	outage        outageTolerance
-	isQuietIfBusy bool // the caller reports a lock that is not granted
+	supervised    supervise.Job // the command, once it is being executed
+	isQuietIfBusy bool          // the caller reports a lock that is not granted
 
 	reentrant bool
 	byteRange byteRange
@@ -119,7 +122,7 @@ func (o *options) requestedMode() queue.Mode {
 // lockRequest returns the request for the lock.
 func (o *options) lockRequest() ioc.Request {
 	r := ioc.Request{Mode: uint32(o.requestedMode()), Flags: o.request.Bits(), Wait: o.waiting.left(), TTL: o.ttl}
-	if o.schedule.retriesFailed {
+	if !o.schedule.period.IsZero() && !o.noFork {
 		r.Flags |= ioc.IvClose // a run that records no end counts as interrupted, however it ends
 	}
 	if o.waiting.NoWait {

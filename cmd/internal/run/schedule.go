@@ -12,7 +12,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/cmd/internal/run/internal/period"
+	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
 	"github.com/lockfs/lockfs/fs/duration"
+	"github.com/lockfs/lockfs/lockd/job"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -22,6 +24,8 @@ type schedule struct {
 	startingAt    *string       // nil without --starting-at
 	overdueAfter  time.Duration // 0: two periods
 	retriesFailed bool
+	keepsOutput   bool
+	capture       *supervise.Capture // nil without --keep-output
 	zone          *time.Location
 }
 
@@ -35,7 +39,8 @@ func (s *schedule) register(f *pflag.FlagSet) {
 		return nil
 	})
 	f.BoolVar(&s.retriesFailed, "retry-failed", false, "run CMD again if this period's run failed or was interrupted")
-	f.Func("overdue-after", "report the job as overdue `DURATION` after its last success (default: two periods)", func(text string) (err error) {
+	f.BoolVar(&s.keepsOutput, "keep-output", false, "store the end of CMD's output if it does not succeed")
+	f.Func("overdue-after", "report the job as overdue `DURATION` after its last success ended (default: two periods)", func(text string) (err error) {
 		s.overdueAfter, err = duration.Parse(text)
 		if err != nil || s.overdueAfter <= 0 || !strings.ContainsFunc(text, unicode.IsLetter) {
 			return errors.New("expected a duration with a unit, such as 36h or 4d")
@@ -50,6 +55,8 @@ func (o *options) checkSchedule(hasCommand bool) error {
 	switch {
 	case s.period.IsZero() && (s.startingAt != nil || s.retriesFailed || s.overdueAfter != 0):
 		return exit.Usagef("run", "--starting-at, --retry-failed and --overdue-after need --once-per")
+	case s.period.IsZero() && s.keepsOutput:
+		return exit.Usagef("run", "--keep-output needs --once-per")
 	case s.period.IsZero():
 		return nil
 	case o.requestedMode() != queue.EX || o.request.Bits()&flagsRefusedForSlots != 0:
@@ -58,8 +65,13 @@ func (o *options) checkSchedule(hasCommand bool) error {
 		return exit.Usagef("run", "--once-per cannot be combined with -u, --slots, --fcntl, --persistent, --adopt or --reentrant")
 	case s.retriesFailed && (o.noFork || o.onLoss == 0):
 		return exit.Usagef("run", "--retry-failed cannot be combined with -F or --on-loss ignore, because a retry could overlap with the previous run")
+	case s.keepsOutput && o.noFork:
+		return exit.Usagef("run", "--no-fork leaves no process to carry out --keep-output: omit one of them")
 	case !hasCommand:
 		return exit.Usagef("run", "--once-per needs PATH and CMD")
+	}
+	if s.keepsOutput {
+		s.capture = &supervise.Capture{Limit: job.MaxOutput}
 	}
 	return s.resolveCalendar()
 }

@@ -20,7 +20,8 @@
 // other one kills at once. If both die, the kernel kills the command, and its group if
 // that is a new one.
 //
-// With --max-outage the lock has a key, and a loss only starts a countdown: see [Keeper].
+// With --max-outage the lock has a key, and a loss only starts a countdown: see [Keeper]. With
+// --keep-output the command writes to pipes, which the supervisor copies: see [Capture].
 //
 // The loops of both processes make no call on the mount, which blocks while the daemon is stopped.
 // Other goroutines make these calls.

@@ -36,6 +36,13 @@ type Job struct {
 	Keeper    *Keeper
 	maxOutage time.Duration // of the keeper, for the reaper
 	keptFlags ioc.Flags
+	keptInode uint64
+
+	Capture        *Capture // nil: the command inherits standard output and standard error
+	stdout, stderr int      // of the command, as descriptors of the reaper
+
+	// Run sets this if descendants that may have inherited FD outlive the command.
+	LeavesHeirs bool
 
 	lease       lease.Reading // before the start
 	sharesGroup bool          // the command stays in the process group of the caller
@@ -111,7 +118,7 @@ func (j *Job) awaitLease() (err error) {
 func (j *Job) reaperArgs(socket int) []string {
 	numbers := fmt.Sprintln(socket, j.FD, j.ClosesFD, j.IsJoined, j.EndsChildren, j.sharesGroup, int(j.OnLoss), int(j.OnBlocking),
 		int64(j.Grace), int64(j.lease.Asked), int64(j.lease.Deadline), int64(j.lease.SessionTTL), j.EndsChildrenOnFailure,
-		int64(j.maxOutage), j.keptFlags)
+		int64(j.maxOutage), j.keptFlags, j.keptInode, j.stdout, j.stderr)
 	return append([]string{reaperName, numbers[:len(numbers)-1], j.Binary}, j.Argv...)
 }
 
@@ -125,7 +132,8 @@ func parseReaperArgs(args []string) (j *Job, socket int, err error) {
 	}
 	j = &Job{Binary: args[2], Argv: args[3:]}
 	_, err = fmt.Sscan(args[1], &socket, &j.FD, &j.ClosesFD, &j.IsJoined, &j.EndsChildren, &j.sharesGroup, &j.OnLoss, &j.OnBlocking,
-		&j.Grace, &j.lease.Asked, &j.lease.Deadline, &j.lease.SessionTTL, &j.EndsChildrenOnFailure, &j.maxOutage, &j.keptFlags)
+		&j.Grace, &j.lease.Asked, &j.lease.Deadline, &j.lease.SessionTTL, &j.EndsChildrenOnFailure, &j.maxOutage, &j.keptFlags,
+		&j.keptInode, &j.stdout, &j.stderr)
 	return j, socket, err
 }
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -17,7 +16,6 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lease"
-	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
@@ -26,6 +24,7 @@ type KeyedLock struct {
 	Path string
 	// FD is a descriptor that the keeper replaces after each loss, so its number stays valid.
 	FD        int
+	Inode     uint64 // of the lock file, which finds it after a rename; Keep sets it
 	Key       uint64
 	MaxOutage time.Duration
 	Flags     ioc.Flags // for a reclaim
@@ -52,10 +51,13 @@ type Keeper struct {
 	reason string        // set before that
 
 	// Only the goroutine that supervises the command uses these.
-	giveUpAt     time.Duration // the latest end of AwaitLock and Release
-	hasSurvivors bool          // Release leaves the lock alone
+	giveUpAt       time.Duration // the latest end of AwaitLock and Release
+	signalPatience time.Duration // how long they continue after a signal
+	hasSurvivors   bool          // Release leaves the lock alone
+	isInterrupted  bool          // Release marks the value invalid
 
 	mu          sync.Mutex    // held during calls on the mount, so nothing that kills may wait for it
+	currentPath string        // Path, unless the file was renamed
 	isOpen      bool          // FD is a descriptor of the lock file, and not of /dev/null
 	isReleasing bool          // Release has begun
 	orphanedAt  time.Duration // when the lock was first seen as an orphan; 0: it is none
@@ -73,10 +75,12 @@ var EndingSignals = slices.DeleteFunc([]os.Signal{unix.SIGHUP, unix.SIGINT, unix
 
 // Keep gives a held lock its key, and follows it until Release.
 func Keep(l KeyedLock) (*Keeper, error) {
+	var st unix.Stat_t
 	first, err := lease.Read(l.FD, 0)
-	if err != nil {
+	if err := cmp.Or(err, unix.Fstat(l.FD, &st)); err != nil {
 		return nil, err
 	}
+	l.Inode = st.Ino
 	// If the lock is still held after this reading, it becomes an orphan only after that renewal.
 	first.Deadline += l.MaxOutage
 	k := newKeeper(l, first)
@@ -99,7 +103,9 @@ func followKey(l KeyedLock, first lease.Reading) (k *Keeper, err error) {
 		return nil, err
 	}
 	k = newKeeper(l, first)
-	k.reclaimDelay = reaperDelay
+	// The reaper releases the lock only after the supervisor's death, to which a service manager
+	// responds with SIGTERM. Nobody is waiting at a terminal then.
+	k.reclaimDelay, k.signalPatience, k.isInterrupted = reaperDelay, first.SessionTTL, true
 	k.refresh(0) // the reaper needs a descriptor to act alone
 	go k.follow()
 	return k, nil
@@ -107,6 +113,7 @@ func followKey(l KeyedLock, first lease.Reading) (k *Keeper, err error) {
 
 func newKeeper(l KeyedLock, first lease.Reading) *Keeper {
 	k := &Keeper{KeyedLock: l, blocked: make(chan struct{}, 1), ended: make(chan struct{}), giveUpAt: boottime.Never}
+	k.currentPath, k.signalPatience = l.Path, 2*exitTime
 	k.last.Store(&first)
 	return k
 }
@@ -265,32 +272,22 @@ func (k *Keeper) replaceDescriptor(fd int) error {
 	return unix.Dup3(fd, k.FD, unix.O_CLOEXEC)
 }
 
-// reopen opens the lock file. It returns ENOKEY if a daemon says that there is none.
+// reopen opens the lock file, even if it was renamed. It returns ENOKEY if a daemon says that there
+// is none.
 func (k *Keeper) reopen() error {
-	fd, err := lockfile.OpenExisting(k.Path, unix.O_NONBLOCK)
-	if errors.Is(err, unix.ENOENT) && isRemoved(k.Path) {
-		return unix.ENOKEY
+	fd, err := openInode(k.currentPath, k.Inode)
+	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
+		var path string
+		if path, err = findRenamed(k.currentPath, k.Inode); err == nil {
+			k.currentPath = path
+			fd, err = openInode(path, k.Inode)
+		}
 	}
 	if err == nil {
 		err = k.replaceDescriptor(fd)
 	}
 	k.isOpen = err == nil
 	return err
-}
-
-// isRemoved reports whether a file is missing in a lockfs mount, and not below a bare mount point.
-// It asks both through one descriptor, because a daemon may mount the directory at any moment.
-func isRemoved(path string) bool {
-	parent := filepath.Dir(path)
-	dir, err := unix.Open(parent, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return errors.Is(err, unix.ENOENT) && isRemoved(parent)
-	}
-	defer unix.Close(dir)
-	if _, err := ioc.InfoOf(dir); err != nil {
-		return false
-	}
-	return errors.Is(unix.Faccessat(dir, filepath.Base(path), unix.F_OK, 0), unix.ENOENT)
 }
 
 // AwaitLock waits until FD has the lock again, if an outage has taken it, and reports whether it
@@ -302,6 +299,9 @@ func (k *Keeper) AwaitLock() bool {
 	}) && k.hasLock.Load()
 }
 
+// MarkInterrupted makes Release mark the value invalid, as the expiry of the lock would.
+func (k *Keeper) MarkInterrupted() { k.isInterrupted = true }
+
 // Release makes the lock an ordinary one, which ends with FD. After an outage it reclaims the lock
 // first. The command and its descendants must be dead.
 func (k *Keeper) Release() {
@@ -309,21 +309,29 @@ func (k *Keeper) Release() {
 	isReleased := !k.hasSurvivors && k.retry(func() bool {
 		k.mu.Lock()
 		k.isReleasing = true
-		// The result proves nothing: a repetition succeeds even if the first call is never committed.
-		_ = ioc.EndPersistence(k.FD)
+		// EACCES: the mode does not write, or FD has no lock to release yet
+		if !k.isInterrupted || isNilOr(ioc.Invalidate(k.FD), unix.EACCES) {
+			// The result proves nothing: a repetition succeeds even if the first call is never committed.
+			_ = ioc.EndPersistence(k.FD)
+		}
 		k.mu.Unlock()
 		k.refresh(0)
 		return k.isStopped.Load()
 	})
 	if !isReleased {
-		output.Linef(os.Stderr, "lockfs: run %s: the lock was not released, and is kept until it expires; see lockfs why", k.Path)
+		output.Linef(Stderr, "lockfs: run %s: the lock was not released, and is kept until it expires; see lockfs why", k.Path)
 	}
 }
 
-// retry calls try until it returns true. It gives up at the deadline and after a signal, even if
-// try blocks.
+func isNilOr(err, target error) bool { return err == nil || errors.Is(err, target) }
+
+// retry calls try until it returns true. It gives up at the deadline and soon after a signal, even
+// if try blocks. A signal does not stop it immediately, because a healthy cluster is about to answer.
 func (k *Keeper) retry(try func() bool) bool {
-	ctx, stop := signal.NotifyContext(context.Background(), EndingSignals...)
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, EndingSignals...)
+	defer signal.Stop(signals)
+	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	if !k.IsQuiet {
 		defer time.AfterFunc(reportDelay, func() {
@@ -339,12 +347,15 @@ func (k *Keeper) retry(try func() bool) bool {
 			}
 		}
 	}()
-	select {
-	case <-isDone:
-		return true
-	case <-ctx.Done():
-		k.giveUpAt = 0
-	case <-time.After(max(min(k.last.Load().Deadline, k.giveUpAt)-boottime.Now(), exitTime)):
+	for {
+		select {
+		case <-isDone:
+			return true
+		case <-signals:
+			k.giveUpAt = min(k.giveUpAt, boottime.Now()+k.signalPatience)
+			signal.Stop(signals) // further signals must not restart the timer
+		case <-time.After(max(min(k.last.Load().Deadline, k.giveUpAt)-boottime.Now(), exitTime)):
+			return false
+		}
 	}
-	return false
 }

@@ -59,15 +59,20 @@ func listen() {
 	signal.Notify(signals, probeSignal)
 	go supervisor.sendSignals(signals)
 	setProcessName(listenerName)
-	// Else it would count as able to release the locks that the caller has passed on.
-	entries, _ := os.ReadDir("/proc/self/fd") // without /proc there is no listener
+	closeInheritedFiles()
+	<-supervisor.receive()
+}
+
+// closeInheritedFiles closes all inherited descriptors but the standard ones. Otherwise this process
+// would keep the locks that the caller has passed on, and count as able to release them.
+func closeInheritedFiles() {
+	entries, _ := os.ReadDir("/proc/self/fd") // without /proc this process would not have started
 	for _, e := range entries {
 		fd, _ := strconv.Atoi(e.Name())
 		if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); fd > 2 && err == nil && flags&unix.FD_CLOEXEC == 0 {
 			unix.Close(fd)
 		}
 	}
-	<-supervisor.receive()
 }
 
 // setProcessName keeps lists of processes from showing "exe".

@@ -3,7 +3,6 @@ package supervise
 import (
 	"context"
 	"errors"
-	"os"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -156,11 +155,11 @@ func nameSurvivors(path string, survivors []kill.Survivor) {
 		}
 	}
 	if refused != nil {
-		output.Linef(os.Stderr, "lockfs: run %s: these processes are still running, because this user cannot signal them: %s; kill them as root",
+		output.Linef(Stderr, "lockfs: run %s: these processes are still running, because this user cannot signal them: %s; kill them as root",
 			path, strings.Join(refused, ", "))
 	}
 	if slow != nil {
-		output.Linef(os.Stderr, "lockfs: run %s: these processes were killed and are still blocked in the kernel: %s; their last writes may still arrive",
+		output.Linef(Stderr, "lockfs: run %s: these processes were killed and are still blocked in the kernel: %s; their last writes may still arrive",
 			path, strings.Join(slow, ", "))
 	}
 }

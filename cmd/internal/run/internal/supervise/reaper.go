@@ -27,15 +27,20 @@ import (
 // `pkill -KILL lockfs` leaves a process that ends the command.
 const reaperName = "run-reaper"
 
-// init turns a process that Run started into the reaper or the listener.
+// init turns a process that Run started into the reaper, the listener or the relay.
 func init() {
 	if os.Args[0] == listenerName {
 		listen()
 		os.Exit(0)
 	}
+	if os.Args[0] == relayName {
+		relay()
+		os.Exit(0)
+	}
 	if os.Args[0] != reaperName {
 		return
 	}
+	SurviveBrokenPipes()
 	job, socket, err := parseReaperArgs(os.Args)
 	if err != nil {
 		os.Exit(exit.Report(os.Stderr, &exit.Error{Op: reaperName, Err: err, Code: exit.Usage}))
@@ -171,7 +176,11 @@ func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(los
 // start starts the command, and the thread that waits for it.
 func (r *reaper) start() (err error) {
 	setProcessName(reaperName)
-	unix.CloseOnExec(int(r.supervisor))
+	for _, fd := range []int{int(r.supervisor), r.job.stdout, r.job.stderr} {
+		if fd > unix.Stderr {
+			unix.CloseOnExec(fd)
+		}
+	}
 	if r.job.maxOutage != 0 {
 		if err := r.startKeeper(); err != nil {
 			return err
@@ -205,7 +214,7 @@ func (r *reaper) start() (err error) {
 // startKeeper begins to follow the keyed lock of the supervisor.
 func (r *reaper) startKeeper() (err error) {
 	j := r.job
-	l := KeyedLock{Path: os.Getenv("LOCKFS_PATH"), MaxOutage: j.maxOutage, Flags: j.keptFlags, IsQuiet: true}
+	l := KeyedLock{Path: os.Getenv("LOCKFS_PATH"), MaxOutage: j.maxOutage, Flags: j.keptFlags, Inode: j.keptInode, IsQuiet: true}
 	l.Key, err = strconv.ParseUint(os.Getenv(keyVariable), 10, 64)
 	if err := cmp.Or(err, os.Unsetenv(keyVariable)); err != nil {
 		return err
@@ -227,9 +236,10 @@ func (r *reaper) forkCommand() (pid int, err error) {
 		defer awaitChild(sys.Pgid)
 		r.guard.setGroup(sys.Pgid)
 	}
+	files := []uintptr{0, uintptr(r.job.stdout), uintptr(r.job.stderr)}
 	early := len(r.signals) // too early for the command
 	err = ExecuteFile(r.job.Binary, r.job.Argv, func(binary string, argv []string) (err error) {
-		pid, err = syscall.ForkExec(binary, argv, &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{0, 1, 2}, Sys: sys})
+		pid, err = syscall.ForkExec(binary, argv, &syscall.ProcAttr{Env: os.Environ(), Files: files, Sys: sys})
 		return err
 	})
 	if err != nil {

@@ -48,6 +48,10 @@ type supervisor struct {
 	endsBySIGINT bool
 }
 
+// ErrLost is the result of a job that was terminated because its lock was lost. The message has been
+// printed.
+var ErrLost = fmt.Errorf("the lock was lost: %w", exit.Status(exit.Lost))
+
 // Run runs a job and returns its exit status as an error. If isStarted is false, the command has
 // surely not run. The caller may have had signals relayed to the channel already. The process must
 // end after Run.
@@ -71,8 +75,16 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 	}
 	isStarted, err = s.supervise()
 	s.listener.stop()
+	job.LeavesHeirs = !job.ClosesFD && hasChildren() && s.tree.Survivors() != nil
 	if job.Keeper != nil {
 		s.prepareRelease()
+	}
+	if job.Capture != nil {
+		var limit <-chan struct{}
+		if s.loss.cause != 0 { // the next holder must not wait for a stalled reader
+			limit = closedAfter(reportDelay)
+		}
+		job.Capture.finish(limit)
 	}
 	if s.endsBySIGINT {
 		signal.Reset(unix.SIGINT)
@@ -90,6 +102,7 @@ func (s *supervisor) prepareRelease() {
 	if s.isAskedToEnd { // whoever sent the signal does not want to wait for the end of an outage
 		k.giveUpAt = boottime.Now() + s.job.lease.SessionTTL
 	}
+	k.isInterrupted = s.loss.cause != 0 || s.endsBySIGINT
 	if s.endsBySIGINT {
 		k.Release()
 	}
@@ -124,7 +137,19 @@ func (s *supervisor) startReaper() error {
 	inherited := []int{ends[1], s.job.FD}
 	if k := s.job.Keeper; k != nil {
 		inherited, s.job.maxOutage, s.job.keptFlags = inherited[:1], k.MaxOutage, k.Flags
+		s.job.keptInode = k.Inode
 		s.job.Env = slices.Insert(s.job.Env, 0, fmt.Sprint(keyVariable, "=", k.Key))
+	}
+	s.job.stdout, s.job.stderr = unix.Stdout, unix.Stderr
+	if s.job.Capture != nil {
+		writers, err := s.job.Capture.start()
+		for _, fd := range writers {
+			defer unix.Close(fd)
+		}
+		if err != nil {
+			return err
+		}
+		inherited, s.job.stdout, s.job.stderr = append(inherited, writers...), writers[0], writers[len(writers)-1]
 	}
 	for _, fd := range inherited {
 		if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0); err != nil {
@@ -281,7 +306,7 @@ func (s *supervisor) reportLoss(survivors []kill.Survivor) error {
 	if survivors != nil {
 		outcome = " was not ended completely"
 	}
-	code := exit.Report(os.Stderr, &exit.Error{Op: "run", Path: s.job.Path, What: s.describe(cmp.Or(s.loss.cause, reported)),
+	exit.Report(Stderr, &exit.Error{Op: "run", Path: s.job.Path, What: s.describe(cmp.Or(s.loss.cause, reported)),
 		Do: s.job.Argv[0] + outcome + "; see lockfs status", Code: exit.Lost})
 	nameSurvivors(s.job.Path, survivors)
 	signalProcess(s.reaperPID, unix.SIGCONT)
@@ -289,7 +314,7 @@ func (s *supervisor) reportLoss(survivors []kill.Survivor) error {
 	case <-s.reaperExit:
 	case <-time.After(2 * exitTime):
 	}
-	return exit.Status(code)
+	return ErrLost
 }
 
 // reaperDied ends the command after its reaper was killed.
@@ -303,7 +328,7 @@ func (s *supervisor) reaperDied() error {
 		return nil
 	}
 	code := cmp.Or(exitCode(status), exit.Software)
-	exit.Report(os.Stderr, &exit.Error{Op: "run", Path: s.job.Path,
+	exit.Report(Stderr, &exit.Error{Op: "run", Path: s.job.Path,
 		What: fmt.Sprintf("its process %s has died with status %d, so %s was killed", reaperName, code, s.job.Argv[0])})
 	nameSurvivors(s.job.Path, survivors)
 	return exit.Status(code)

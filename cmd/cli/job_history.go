@@ -1,0 +1,146 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+	"golang.org/x/term"
+
+	"github.com/lockfs/lockfs/cmd/internal/control"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/lockd/job"
+)
+
+// A listedRun is a row of `lockfs jobs --history`. Its fields match those of `lockfs jobs --json`.
+type listedRun struct {
+	Path      string    `json:"path"`
+	PathBytes []byte    `json:"path-bytes,omitempty"`
+	State     job.State `json:"state"`
+	Host      string    `json:"host"`
+	Started   time.Time `json:"started"`
+	Ended     time.Time `json:"ended,omitzero"`
+	Took      *int64    `json:"took-seconds,omitempty"`
+	ExitCode  *int      `json:"exit,omitempty"`
+}
+
+// printJobHistory prints the runs of the jobs at or below path. A history that cannot be read does
+// not hide the others.
+func printJobHistory(w io.Writer, m control.Mount, path string, jobs []control.Fields, asJSON bool) error {
+	var list []listedRun
+	var errs []error
+	now, rows := time.Now(), [][]string{{"JOB", "STARTED", "HOST", "TOOK", "RESULT"}}
+	for _, j := range jobs {
+		runs, err := readRuns(m.PathInMount(j.Get("path")), j)
+		errs = append(errs, err)
+		for _, r := range runs {
+			l := listedRun{Path: j.Get("path"), PathBytes: control.NonUTF8(j.Get("path")), State: r.Outcome, Host: r.Host,
+				Started: r.StartTime.UTC(), Ended: r.End.UTC(), ExitCode: r.ExitCode}
+			took := "-"
+			if d, isKnown := r.Duration(now); isKnown {
+				l.Took = new(int64(d / time.Second))
+				took = formatTook(strconv.FormatInt(*l.Took, 10))
+			}
+			list, rows = append(list, l), append(rows, []string{l.Path, formatStart(now, r.StartTime), r.Host, took, describeResult(r)})
+		}
+	}
+	if asJSON {
+		return errors.Join(append(errs, output.JSONList(w, list))...)
+	}
+	if len(jobs) == 1 && jobs[0].Get("path") == "/"+path {
+		for i := range rows {
+			rows[i] = rows[i][1:]
+		}
+	}
+	return errors.Join(append(errs, output.Table(w, rows))...)
+}
+
+// readRuns returns the history of a job, given its line in .lockfs/jobs. Only the daemon can tell
+// whether a run without an end is still running.
+func readRuns(file string, listed control.Fields) (job.History, error) {
+	// The record is read last, so that it is never older than the history.
+	text, historyErr := readJobAttribute(file, job.HistoryAttribute)
+	recordText, recordErr := readJobAttribute(file, job.Attribute)
+	if err := cmp.Or(historyErr, recordErr); err != nil {
+		return nil, exit.Of("jobs", file, err)
+	}
+	history, err := job.ParseHistory(text)
+	if err != nil {
+		err = &exit.Error{Op: "jobs", Path: file, What: err.Error(), Do: "the job's next run starts a new history", Code: exit.Refused}
+	}
+	record, _ := job.ParseRecord(recordText) // the history ignores a zero record
+	outcome := job.State(cmp.Or(listed.Get("last-run"), listed.Get("state")))
+	switch {
+	case outcome == job.OK || outcome == job.Failed:
+		outcome = job.Running // if the record has no end, it has replaced the listed one
+	case outcome == job.Overdue:
+		outcome = job.Unknown // a daemon of version 0.6 does not say
+	}
+	return history.With(record.Run(outcome)), err
+}
+
+// readJobAttribute returns nil for a missing attribute.
+func readJobAttribute(file, name string) ([]byte, error) {
+	text := make([]byte, 64<<10) // XATTR_SIZE_MAX
+	size, err := unix.Getxattr(file, name, text)
+	if errors.Is(err, unix.ENODATA) {
+		return nil, nil
+	}
+	return text[:max(size, 0)], err
+}
+
+// formatStart is formatDay, but always includes the time.
+func formatStart(now, t time.Time) string {
+	if day := formatDay(now, t); !strings.HasSuffix(day, "ago") {
+		return day
+	}
+	return t.In(now.Location()).Format("Jan 2 15:04")
+}
+
+func describeResult(r job.Run) string {
+	if r.Outcome == job.Failed {
+		return fmt.Sprintf("failed (exit %d)", *r.ExitCode)
+	}
+	return string(r.Outcome)
+}
+
+// printJobOutput prints the stored output of a job. Standard error says which run it belongs to,
+// because later runs may have succeeded or stored none.
+func printJobOutput(cmd *cobra.Command, file string) error {
+	text, err := readJobAttribute(file, job.OutputAttribute)
+	if err != nil {
+		return exit.Of("jobs", file, err)
+	}
+	if text == nil {
+		return &exit.Error{Op: "jobs", Path: file, What: "no output is stored", Code: exit.NoInput,
+			Do: "lockfs run --keep-output stores it in the job's file when a run does not succeed"}
+	}
+	kept, err := job.ParseOutput(text)
+	if err != nil {
+		return &exit.Error{Op: "jobs", Path: file, What: err.Error(), Code: exit.Refused,
+			Do: "remove it with setfattr -x " + job.OutputAttribute}
+	}
+	output.Linef(cmd.ErrOrStderr(), "lockfs: jobs %s: output of the run on %s, started %s: %s", file, kept.Run.Host,
+		formatStart(time.Now(), kept.Run.StartTime), describeResult(kept.Run))
+	w := cmd.OutOrStdout()
+	if f, isFile := w.(*os.File); isFile && term.IsTerminal(int(f.Fd())) {
+		for line := range strings.Lines(string(kept.Bytes)) {
+			cells := strings.Split(strings.TrimSuffix(strings.TrimSuffix(line, "\n"), "\r"), "\t")
+			for i := range cells {
+				cells[i] = output.Printable(cells[i])
+			}
+			fmt.Fprintln(w, strings.Join(cells, "\t"))
+		}
+		return nil
+	}
+	_, err = w.Write(kept.Bytes)
+	return err
+}

@@ -1,0 +1,95 @@
+package supervise
+
+import (
+	"errors"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/lockfile"
+)
+
+// This file avoids package os, because the Go runtime polls its files, and a daemon that hangs
+// would then stop the process that has to kill the command.
+
+const directoryFlags = unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC
+
+// openInode opens a lock file without locking it. It returns ENOENT if another file has taken its
+// path.
+func openInode(path string, inode uint64) (int, error) {
+	fd, err := lockfile.OpenExisting(path, unix.O_NONBLOCK)
+	if st := (unix.Stat_t{}); err == nil && unix.Fstat(fd, &st) == nil && st.Ino != inode {
+		unix.Close(fd)
+		return -1, unix.ENOENT
+	}
+	return fd, err
+}
+
+// findRenamed returns the current path of a locked file that is no longer at path. It returns ENOKEY
+// if a daemon shows no lock on that inode, and another error if no daemon has answered.
+func findRenamed(path string, inode uint64) (string, error) {
+	// In the posix view, a directory's lock is in .lockfs/tree, whose directories answer no ioctl.
+	dir, _, isInTree := strings.Cut(filepath.Dir(path)+"/", "/.lockfs/tree/")
+	dir = filepath.Clean(dir)
+	fd, err := unix.Open(dir, directoryFlags, 0)
+	for errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
+		dir = filepath.Dir(dir)
+		fd, err = unix.Open(dir, directoryFlags, 0)
+	}
+	if err != nil {
+		return "", err
+	}
+	defer unix.Close(fd)
+	// A daemon may mount or unmount the directory at any moment, so a search proves nothing unless
+	// this descriptor has worked before and after it.
+	if _, err := ioc.InfoOf(fd); err != nil {
+		return "", err
+	}
+	found := ""
+	if tree, err := lockfile.Locate(dir); err == nil {
+		root := tree.Point
+		if isInTree {
+			root = tree.Control("tree")
+		}
+		found = findInode(tree.Control("held"), root, inode)
+	}
+	if _, err := ioc.InfoOf(fd); err != nil || found != "" {
+		return found, err
+	}
+	var st unix.Stat_t
+	if err := unix.Stat(path, &st); !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ENOTDIR) && (err != nil || st.Ino == inode) {
+		return path, err // it was missing only below the bare mount point
+	}
+	return "", unix.ENOKEY
+}
+
+// findInode returns the path of an inode at or below path, or "". It visits only the files that are
+// locked, which listing, the matching directory in .lockfs/held, names.
+func findInode(listing, path string, inode uint64) string {
+	var st unix.Stat_t
+	if err := unix.Lstat(path, &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
+		if err == nil && st.Ino == inode {
+			return path
+		}
+		return ""
+	}
+	fd, err := unix.Open(listing, directoryFlags, 0)
+	if err != nil {
+		return ""
+	}
+	defer unix.Close(fd)
+	for entries := make([]byte, 4096); ; {
+		n, _ := unix.ReadDirent(fd, entries) // an error ends the list
+		if n <= 0 {
+			return ""
+		}
+		_, _, names := unix.ParseDirent(entries[:n], -1, nil)
+		for _, name := range names {
+			if found := findInode(listing+"/"+name, path+"/"+name, inode); found != "" {
+				return found
+			}
+		}
+	}
+}
