@@ -138,6 +138,8 @@ func (o *options) requestLock(fd int, info ioc.Info) (ioc.Request, error) {
 	act := ioc.Lock
 	if hasLock(info) {
 		act = ioc.Convert
+	} else if o.isAdoption() {
+		act = o.owner.adopt
 	}
 	granted, err := WithSoloThread(fd, cancellable(&o.cancellation, func() (ioc.Request, error) { return act(fd, o.lockRequest()) }))
 	if errors.Is(err, unix.EACCES) && o.suitsFlock(fd, info) {
@@ -149,8 +151,11 @@ func (o *options) requestLock(fd int, info ioc.Info) (ioc.Request, error) {
 func hasLock(info ioc.Info) bool { return info.State == ioc.Held || info.State == ioc.Converting }
 
 // openAlias locks a file by opening its alias PATH@MODE. An alias has no room for most request
-// flags and a time to live.
+// flags, or for an owner.
 func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
+	if o.isAdoption() && o.owner.name != "" {
+		return 0, ioc.Request{}, termsError(path, unix.EACCES)
+	}
 	if o.request.Bits()&^(ioc.Persistent|ioc.Adopt) != 0 || o.ttl != 0 {
 		return 0, ioc.Request{}, &exit.Error{Op: "run", Path: path, What: "--ttl and request flags need read permission",
 			Do: "omit them, or ask the owner for read permission", Code: exit.NoInput, Err: unix.EACCES}
