@@ -44,7 +44,7 @@ func findRenamed(path string, inode uint64) (string, error) {
 	defer unix.Close(fd)
 	// A daemon may mount or unmount the directory at any moment, so a search proves nothing unless
 	// this descriptor has worked before and after it.
-	if _, err := ioc.InfoOf(fd); err != nil {
+	if err := checkDaemon(fd); err != nil {
 		return "", err
 	}
 	found := ""
@@ -55,7 +55,7 @@ func findRenamed(path string, inode uint64) (string, error) {
 		}
 		found = findInode(tree.Control("held"), root, inode)
 	}
-	if _, err := ioc.InfoOf(fd); err != nil || found != "" {
+	if err := checkDaemon(fd); err != nil || found != "" {
 		return found, err
 	}
 	var st unix.Stat_t
@@ -63,6 +63,15 @@ func findRenamed(path string, inode uint64) (string, error) {
 		return path, err // it was missing only below the bare mount point
 	}
 	return "", unix.ENOKEY
+}
+
+// checkDaemon returns nil if a running daemon serves a directory.
+func checkDaemon(dir int) error {
+	_, err := ioc.InfoOf(dir)
+	if errors.Is(err, unix.EOPNOTSUPP) { // its format level is too low; a bare mount point gives ENOTTY
+		return nil
+	}
+	return err
 }
 
 // findInode returns the path of an inode at or below path, or "". It visits only the files that are
