@@ -210,7 +210,9 @@ class Directory {
 		if (timeout < Infinity) alias += `,wait=${Math.ceil(timeout)}ms`;
 		if (ttl < Infinity) alias += `,ttl=${Math.ceil(ttl)}ms`;
 		const open = () => fs.promises.open(alias, shared ? "r" : "r+");
-		return new LockFile(path, await open().catch((error) => {
+		return new LockFile(path, await open().catch(async (error) => {
+			// A try-lock also fails without a lease, and then so does this read.
+			if (codeOf(error) === "EAGAIN") await fs.promises.readFile(`${this.path}/.lock`);
 			if (!["ENOENT", "EINVAL"].includes(codeOf(error))) throw error;
 			this.prepare(); // The mount or the directory is gone, or the daemon was downgraded.
 			return open();

@@ -80,6 +80,9 @@ func TestPartition(t *testing.T) {
 	holders := startClients(t, isolated, "lock $M/orders $L 600 / /never")
 	withTimeout := startClients(t, isolated, "lock $M/orders new-$L 0.2 $T/cut /")
 	tryLocks := startClients(t, isolated, "lock $M/orders try-$L 0 $T/lost /")
+	shell.MustRun("mkdir $M/kept && touch $M/kept/existing")
+	tryLocksOfExisting := startClients(t, isolated, "lock $M/kept existing 0 $T/lost /")
+	tryLocksOfExisting.expect("ready")
 	leaders.expect("ready", "leader")
 	holders.expect("ready", "held")
 	withTimeout.expect("ready")
@@ -93,6 +96,7 @@ func TestPartition(t *testing.T) {
 	leaders.expect("ready", "leader", "deposed")
 	shell.MustRun("touch $T/lost")
 	tryLocks.expect("ready", "DisconnectedError")
+	tryLocksOfExisting.expect("ready", "DisconnectedError")
 	successors.expect("ready", "held", "released")
 	startClients(t, isolated, "lock $M/new $L 0 / /").expect("DisconnectedError")
 
@@ -112,17 +116,17 @@ func TestRelease06IsTooOld(t *testing.T) {
 func TestUnsuitableDirectoriesAreRefused(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix", "dlmfs")
-	d.MustRunScript(t, `cd $M && mkdir used ephemeral && echo value >used/a && setfattr -n user.lockfs.ephemeral -v 1 ephemeral`)
+	d.MustRunScript(t, `cd $M && mkdir used kept && echo value >used/a && setfattr -n user.lockfs.ephemeral -v 1 kept`)
 	for _, l := range languages(t) {
-		for _, c := range []struct{ env, dir, class, text string }{
-			{"", "$T/missing/orders", "NotMountedError", "not on a lockfs mount"},
-			{"", "$P/orders", "NotMountedError", "with the lock view"},
-			{"", "$D/used", "NotMountedError", "with the lock view"},
-			{"", "$M", "LockError", "it has files to keep"},
-			{"", "$M/used", "LockError", "it has files to keep"},
-			{"KEEP_VALUES=1", "$M/ephemeral", "LockError", "cannot keep values"},
+		for _, c := range []struct{ dir, class, text string }{
+			{"$T/missing/orders", "NotMountedError", "not on a lockfs mount"},
+			{"$P/orders", "NotMountedError", "with the lock view"},
+			{"$D/used", "NotMountedError", "with the lock view"},
+			{"$M", "LockError", "it has files to keep"},
+			{"$M/used", "LockError", "it has files to keep"},
+			{"$M/kept", "LockError", "cannot keep values"},
 		} {
-			out := d.RunScript(t, fmt.Sprintf("%s %s lock %s a 5 / /", c.env, l.client, c.dir), 0).Out
+			out := d.RunScript(t, fmt.Sprintf("%s lock %s a 5 / /", l.client, c.dir), 0).Out
 			if !strings.HasPrefix(out, c.class+": ") || !strings.Contains(out, c.text) {
 				t.Errorf("%s in %s printed %q, want a %s with %q", l.name, c.dir, out, c.class, c.text)
 			}

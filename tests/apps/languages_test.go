@@ -26,7 +26,8 @@ func TestMain(m *testing.M) {
 }
 
 // A language is one way to use a package. Its client program takes these commands, prints "ready"
-// once it has opened DIR, and prints an error with the name of its class:
+// once it has opened DIR, and prints an error with the name of its class. A DIR named kept keeps
+// values.
 //
 //	lock DIR KEY SECONDS START END    once the file START exists, takes the lock and prints "held";
 //	                                  once END exists, releases it and prints "released"

@@ -168,6 +168,9 @@ class Locks:
     def _open(self, options: _Options) -> _File | _FakeFile:
         try:
             return _File(options)
+        except BlockingIOError:  # A try-lock also fails without a lease, and then so does this.
+            os.getxattr(self._directory, "user.lockfs.generation")
+            raise
         except OSError as error:
             if error.errno not in (errno.ENOENT, errno.EINVAL):
                 raise
@@ -445,9 +448,12 @@ class _Process:
                 epoll = select.epoll()
                 threading.Thread(None, self._poll, "lockfs-poll", (epoll,), daemon=True).start()
                 self._epoll = epoll
-        arm = self._epoll.modify if fd in self._watches else self._epoll.register
+        is_registered = fd in self._watches
         self._watches[fd] = events, future
-        arm(fd, events | select.EPOLLONESHOT)
+        if is_registered:
+            self._epoll.modify(fd, events | select.EPOLLONESHOT)
+        else:
+            self._epoll.register(fd, events | select.EPOLLONESHOT)
 
     def forget(self, file: _File) -> None:
         self.files.discard(file)

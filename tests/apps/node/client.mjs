@@ -38,7 +38,7 @@ const commands = {
 
 const [command, directory, ...rest] = process.argv.slice(2);
 try {
-	const locks = new Locks(directory, { keepValues: "KEEP_VALUES" in process.env });
+	const locks = new Locks(directory, { keepValues: directory.endsWith("/kept") });
 	console.log("ready");
 	await commands[command](locks, ...rest);
 } catch (error) {

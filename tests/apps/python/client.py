@@ -91,7 +91,7 @@ async def async_contend(locks, vectors, logs, rounds):
 
 style, command, directory, *arguments = sys.argv[1:]
 try:
-    locks = lockfs.Locks(directory, keep_values="KEEP_VALUES" in os.environ)
+    locks = lockfs.Locks(directory, keep_values=directory.endswith("/kept"))
     say("ready")
     result = globals()[f"{style}_{command}"](locks, *arguments)
     if style == "async":
