@@ -1,0 +1,70 @@
+package run
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// The tests in this file would wait for an hour if a keyed lock were left behind.
+
+func startSingleHost(t *testing.T, views ...string) *harness.Daemon {
+	d := harness.Prepare(t, harness.Options{Views: views, Args: []string{"--drain", "0s"}})
+	d.Start()
+	return d
+}
+
+func TestKeyedLockNeedsNoReaderOfStandardError(t *testing.T) {
+	t.Parallel()
+	d := startSingleHost(t, "lock")
+	sh := newSite(t).shell(d)
+	// Descriptor 5 is a pipe without a reader, and 6 a full one.
+	sh.MustRun(outagePrelude + `mkfifo closed full; exec 4<>closed 5>closed 4<&- 6<>full
+		dd if=/dev/zero of=full oflag=nonblock 2>/dev/null; declare -A pid
+		for n in survivor:5 closed-reader:5 stalled-reader:6; do
+			$BIN run --max-outage 1h $M/${n%:*} bash -c "$JOB" ${n%:*} 2>&${n#*:} & pid[${n%:*}]=$!; await test -s ${n%:*}
+		done`)
+	stopDaemon(d)
+	d.Start()
+	sh.MustRun("for n in *-reader; do await is $n held; $BIN revoke $M/$n & done")
+	for _, n := range []string{"closed-reader", "stalled-reader"} {
+		sh.MustExit(74, "wait ${pid["+n+"]}")
+		sh.MustRun("$BIN run -q $M/" + n + " true")
+	}
+	sh.MustExit(3, "touch finish; wait ${pid[survivor]}")
+	// The command must still die of SIGPIPE.
+	sh.MustExit(141, "$BIN run --max-outage 1h $M/pipe yes >&5")
+}
+
+// TestReaperReleasesDespiteSIGTERM does what systemd does when the main process of a service dies.
+func TestReaperReleasesDespiteSIGTERM(t *testing.T) {
+	t.Parallel()
+	sh := newSite(t).shell(startSingleHost(t, "lock"))
+	sh.MustRun(outagePrelude + `$BIN run --max-outage 1h $M/job bash -c "$JOB" job & job=$!; await test -s job
+		reaper=$(reaper_of $job); kill -KILL $job
+		while grep -qs '^State:.[^Z]' /proc/$reaper/status; do kill $reaper; sleep 0.002; done
+		$BIN run -q $M/job true`)
+}
+
+func TestKeyedLockFollowsARename(t *testing.T) {
+	t.Parallel()
+	d := startSingleHost(t, "lock", "posix")
+	sh := newSite(t).shell(d)
+	sh.MustRun(outagePrelude + "mkdir -p $M/old/{directory,posix}; declare -A pid")
+	paths := map[string]string{"file": "$M", "replaced": "$M", "directory": "$M", "posix": "$P", "killed": "$M"}
+	for n, mount := range paths {
+		sh.MustRun(fmt.Sprintf(`n=%s; $BIN run --max-outage 1h %s/old/$n bash -c "$JOB" $n 2>$n.out & pid[$n]=$!; await test -s $n`, n, mount))
+	}
+	sh.MustRun("mv $P/old $P/new; mkdir $M/old; touch $M/old/replaced")
+	stopDaemon(d)
+	sh.MustExit(137, "kill -KILL ${pid[killed]}; wait ${pid[killed]}")
+	d.Start()
+	sh.MustRun("for n in file replaced directory posix; do await is new/$n held; done; touch finish")
+	for n := range paths {
+		if n != "killed" {
+			sh.MustExit(3, "wait ${pid["+n+"]}")
+		}
+		sh.MustRun("$BIN run -q $M/new/" + n + " true")
+	}
+}
