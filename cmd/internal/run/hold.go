@@ -43,7 +43,6 @@ const holdJob = "hold"
 // holdOptions are the parsed flags of `lockfs hold`.
 type holdOptions struct {
 	options
-	owner   holdOwner
 	length  time.Duration // --for
 	until   time.Time
 	note    string

@@ -20,15 +20,11 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// findUsersHold returns the calling user's hold on a lock file, if it is listed and isMeant accepts it.
+// findUsersHold returns a listed hold of the calling user on a lock file that isMeant accepts.
 func findUsersHold(file string, isMeant func(control.Mount, control.Lock) bool) (control.Lock, bool) {
-	m, rel, err := control.Locate("hold", file)
-	if err != nil {
-		return control.Lock{}, false
-	}
-	locks, _ := m.HeldHere(rel) // a listing that cannot be read has no holds
-	for _, l := range locks {
-		if l.IsHold() && l.Owner == strconv.Itoa(os.Geteuid()) && isMeant(m, l) {
+	m, holds := listHolds(file)
+	for _, l := range holds {
+		if l.Owner == strconv.Itoa(os.Geteuid()) && isMeant(m, l) {
 			return l, true
 		}
 	}
@@ -68,14 +64,16 @@ func (o *holdOptions) describeLoss(file string) string {
 	return fmt.Sprintf("the hold of %s, which had %s%s", l.DescribeUser(), rest, l.NoteSuffix())
 }
 
-// adviseOnOtherHold describes the hold that the caller has found in place of its own, or returns "".
-func adviseOnOtherHold(file string) string {
+// adviseOnOtherHold describes the hold that the caller found in place of its own, or returns "".
+func (w *holdOwner) adviseOnOtherHold(file string) string {
 	m, l, ok := findTermsAround(file, nil)
 	if !ok {
 		return ""
 	}
 	text := describeTerms(l)
-	if _, ok := findUsersHold(file, func(_ control.Mount, own control.Lock) bool { return own.IsSameLock(l) }); ok {
+	// sudo may have dropped LOCKFS_OWNER, or a profile may have set it.
+	_, isUsers := findUsersHold(file, func(_ control.Mount, own control.Lock) bool { return own.IsSameLock(l) })
+	if isUsers && (w.name == "") != (l.HoldOwner() == "") {
 		return fmt.Sprintf("%s; if that hold is yours, pass --owner %q", text, l.HoldOwner())
 	}
 	// Root, the daemon's user and the file's owner may revoke. The last two own these directories.
@@ -95,7 +93,7 @@ func (o *holdOptions) reclaimError(path, file string, err error) error {
 	switch {
 	case errors.Is(err, unix.ENOKEY):
 		return &exit.Error{Path: path, What: o.owner.describeNoHold(), Code: exit.NoInput,
-			Do: cmp.Or(adviseOnOtherHold(file), "it may have expired; see lockfs why")}
+			Do: cmp.Or(o.owner.adviseOnOtherHold(file), "it may have expired; see lockfs why")}
 	case errors.Is(err, unix.ENOENT):
 		return &exit.Error{Path: path, Err: err, Do: "check the path; lockfs ls lists all holds"}
 	case errors.Is(err, errOtherMode):
@@ -109,9 +107,22 @@ func (o *holdOptions) reclaimError(path, file string, err error) error {
 	return termsError(path, err)
 }
 
-func (w holdOwner) describeNoHold() string {
+func (w *holdOwner) describeNoHold() string {
 	if w.name == "" {
 		return "you have no hold on it"
 	}
 	return "you have no hold on it as owner " + w.name
+}
+
+// nothingToAdopt returns the error of an adoption that has found no lock for the caller.
+func (w *holdOwner) nothingToAdopt(path string, err error) error {
+	e := &exit.Error{Op: "run", Path: path, What: "there is no orphan lock to adopt", Do: "omit --adopt to take a new lock",
+		Code: exit.NoInput, Err: err}
+	if w.name != "" {
+		e.What, e.Do = w.describeNoHold(), `it may have expired; to adopt a lock that has no owner, pass --owner ""`
+	}
+	if _, l, ok := findTermsAround(path, nil); ok && l.IsHold() {
+		e.What, e.Do = w.describeNoHold(), w.adviseOnOtherHold(path)
+	}
+	return e
 }

@@ -3,10 +3,14 @@ package run
 import (
 	"errors"
 	"os"
+	"slices"
+	"strconv"
+	"time"
 
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/input"
 	"github.com/lockfs/lockfs/cmd/internal/output"
@@ -26,6 +30,8 @@ var (
 type holdOwner struct {
 	name    string // "": none
 	hasFlag bool
+
+	adoptable []control.Lock // the holds on the file before adopt, for restoreHold
 }
 
 func (w *holdOwner) register(f *pflag.FlagSet, usage string) {
@@ -36,7 +42,7 @@ func (w *holdOwner) register(f *pflag.FlagSet, usage string) {
 	})
 }
 
-func (w holdOwner) check(op string) error {
+func (w *holdOwner) check(op string) error {
 	if len(w.name) > maxOwner || output.Printable(w.name) != w.name {
 		return exit.Usagef(op, "--owner and LOCKFS_OWNER take at most %d printable bytes, not %q", maxOwner, w.name)
 	}
@@ -44,7 +50,7 @@ func (w holdOwner) check(op string) error {
 }
 
 // label returns the note to store. It names the person who ran sudo if there is room for that.
-func (w holdOwner) label(note string) string {
+func (w *holdOwner) label(note string) string {
 	l := state.HoldLabel{Owner: w.name, SudoUser: os.Getenv("SUDO_USER"), Note: note}
 	if len(l.String()) > ioc.MaxNote {
 		l.SudoUser = ""
@@ -53,7 +59,7 @@ func (w holdOwner) label(note string) string {
 }
 
 // callTerms carries out an operation on a hold in the name of the owner.
-func (w holdOwner) callTerms(fd int, t ioc.Terms) error {
+func (w *holdOwner) callTerms(fd int, t ioc.Terms) error {
 	if t.Note = w.label(t.Note); w.name != "" {
 		t.Flags |= ioc.HasOwner
 	}
@@ -66,7 +72,11 @@ func (w holdOwner) callTerms(fd int, t ioc.Terms) error {
 
 // adopt is ioc.Lock for a request with the Adopt flag. With an owner, it adopts only that owner's
 // hold, and fails with ENOKEY if there is none.
-func (w holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
+func (w *holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
+	if r.Flags&ioc.Persistent == 0 {
+		file, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd)) // without it, no hold is listed
+		_, w.adoptable = listHolds(file)
+	}
 	if w.name == "" {
 		return ioc.Lock(fd, r)
 	}
@@ -88,4 +98,40 @@ func (w holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
 	}
 	r.Token = held.Token
 	return r, err
+}
+
+// restoreHold makes an adopted lock persistent again. If it was a hold, it gets its owner, note and
+// end back, or else a mistyped command would turn it into an orphan that never expires.
+func (w *holdOwner) restoreHold(h heldLock) error {
+	_, remaining := listHolds(h.path)
+	i := slices.IndexFunc(w.adoptable, func(l control.Lock) bool {
+		return l.HoldOwner() == w.name && l.Mode == h.mode && !slices.ContainsFunc(remaining, l.IsSameLock)
+	})
+	r := ioc.Request{Mode: uint32(h.mode), TTL: ioc.Forever}
+	if i < 0 && w.name == "" {
+		r.Flags = ioc.Persistent
+	}
+	if _, err := ioc.Convert(h.fd, r); err != nil || r.Flags != 0 {
+		return err
+	}
+	var was control.Fields // empty where holds cannot be listed, as in a container
+	if i >= 0 {
+		was = w.adoptable[i].Fields
+	}
+	t := ioc.Terms{Op: ioc.SetTerms, Note: state.HoldLabel{Owner: w.name, SudoUser: was.Get("sudo-user"), Note: was.Get("note")}.String()}
+	if end := control.ParseTime(was.Get("ends")); !end.IsZero() {
+		t.Time = min(max(time.Until(end), 1), ioc.MaxTime)
+	}
+	_, err := ioc.CallTerms(h.fd, t)
+	return err
+}
+
+// listHolds returns the holds on a lock file. A listing that cannot be read has none.
+func listHolds(file string) (control.Mount, []control.Lock) {
+	m, rel, err := control.Locate("hold", file)
+	if err != nil || file == "" {
+		return m, nil
+	}
+	locks, _ := m.HeldHere(rel)
+	return m, slices.DeleteFunc(locks, func(l control.Lock) bool { return !l.IsHold() })
 }

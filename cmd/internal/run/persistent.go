@@ -26,6 +26,10 @@ func (o *options) checkPersistence() error {
 		return exit.Usagef("run", "--persistent and --adopt cannot be combined with --reentrant or -u")
 	case o.isAdoption() && (o.waiting.Limit > 0 || o.request.Bits()&(ioc.AltPR|ioc.AltCW) != 0):
 		return exit.Usagef("run", "--adopt takes one mode and never waits: omit -w, --altpr and --altcw")
+	case o.isAdoption() && o.slots == 0:
+		return o.owner.check("run")
+	case o.owner.hasFlag && o.owner.name != "":
+		return exit.Usagef("run", "only a hold has an owner, so --owner needs --adopt and cannot be combined with --slots")
 	}
 	return nil
 }
@@ -36,8 +40,13 @@ func (o *options) requestError(path string, err error) error {
 	switch {
 	case errors.Is(err, errCancelled), o.isQuietIfBusy && isBusy(err):
 		return err
-	case o.isAdoption() && errors.Is(err, unix.ENOENT):
-		e.What, e.Do = "there is no orphan lock to adopt", "omit --adopt to take a new lock"
+	case errors.Is(err, errOwnerUnsupported):
+		return termsError(path, err)
+	case o.isAdoption() && isNoHold(err):
+		return o.owner.nothingToAdopt(path, err)
+	case o.isAdoption() && isBusy(err) && o.waiting.ConflictCode == exit.Busy && o.owner.name != "":
+		e.What = fmt.Sprintf("your hold is not in %v, or another command has adopted it", o.requestedMode())
+		e.Do = "see lockfs ls"
 	case o.isAdoption() && isBusy(err) && o.waiting.ConflictCode == exit.Busy:
 		e.What = fmt.Sprintf("no orphan lock in %v can be adopted now", o.requestedMode())
 		e.Do = "pass -m with the mode that lockfs ls shows, or try again if its host has just failed"
@@ -58,11 +67,11 @@ func (o *options) undoPersistence(h heldLock) {
 	if isAdopted == o.isPersistent() {
 		return
 	}
-	_, err := WithSignalsBlocked(func() (ioc.Request, error) {
+	_, err := WithSignalsBlocked(func() (any, error) {
 		if isAdopted {
-			return ioc.Convert(h.fd, ioc.Request{Mode: uint32(h.mode), Flags: ioc.Persistent, TTL: ioc.Forever})
+			return nil, o.owner.restoreHold(h)
 		}
-		return ioc.Request{}, ioc.EndPersistence(h.fd)
+		return nil, ioc.EndPersistence(h.fd)
 	})
 	if err != nil {
 		output.Linef(os.Stderr, "lockfs: run %s: cannot leave the lock as it was: %v; see lockfs ls", h.path, err)
