@@ -27,7 +27,7 @@
 //	attributes               attr.go, xattr*.go, fence.go, lock_delay.go
 //	hosts and sessions       host_list.go, session*.go, remote_notices.go
 //	host locks               host_lock_*.go, recall.go, grant_sequence.go
-//	persistent locks         persistent.go, orphan_lock.go, terms.go, clock.go
+//	persistent locks         persistent.go, orphan_lock.go, terms.go, hold_label.go, clock.go
 //	byte-range locks         ranges.go, range_*.go
 //	deadlocks of processes   report*.go, deadlock_*.go, blockers_below.go, digraph.go
 //	snapshots                snapshot*.go

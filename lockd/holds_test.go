@@ -1,0 +1,66 @@
+package lockd_test
+
+import (
+	"testing"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// hold leaves a hold of process 1's user.
+func (r *rig) hold(ino uint64, mode queue.Mode, owner string) {
+	l := r.lock(ino, mode, 1)
+	r.must(r.h.SetTerms(call(1), l, &statepb.Terms{Note: []byte(state.HoldLabel{Owner: owner}.String())}))
+	r.h.Release(l)
+}
+
+func claimOf(ino uint64, owner string) lockd.HoldClaim {
+	return lockd.HoldClaim{Ino: ino, Label: state.HoldLabel{Owner: owner}, OfAnyHost: true}
+}
+
+func TestEachOwnerFindsItsOwnAmongSharedHolds(t *testing.T) {
+	bubble(t, func(r *rig) {
+		hosts, _ := r.hosts(2)
+		ino := r.make("/a")
+		for _, owner := range []string{"a", "b", "c", "", "d"} {
+			r.hold(ino, queue.PR, owner)
+		}
+		r.mustHaveRecords(true, true, true, true, true)
+		adoption := lockd.Adoption{Request: lockd.Request{Ino: ino, Mode: queue.PR}, OfAnyUser: true}
+		r.must(r.h.Adopt(call(1), new(lockd.Lock), adoption))
+		r.mustFail(r.h.Adopt(call(1), new(lockd.Lock), adoption), lockd.ErrNoOrphanLock)
+		r.mustFail(hosts[1].ReclaimHold(call(2), new(lockd.Lock), claimOf(ino, "a")), lockd.ErrNoKey)
+		for _, owner := range []string{"c", "a", "d", "b"} {
+			r.mustFail(r.h.ReclaimHold(call(1), new(lockd.Lock), claimOf(ino, "")), lockd.ErrNoKey)
+			l := new(lockd.Lock)
+			r.must(hosts[1].ReclaimHold(call(1), l, claimOf(ino, owner)))
+			r.must(hosts[1].EndPersistence(call(1), l))
+			r.mustFail(hosts[1].ReclaimHold(call(1), new(lockd.Lock), claimOf(ino, owner)), lockd.ErrNoKey)
+		}
+		r.mustHaveRecords()
+	})
+}
+
+func TestParallelJobsOfOneOwnerAllReclaimTheHold(t *testing.T) {
+	bubble(t, func(r *rig) {
+		hosts, _ := r.hosts(3)
+		ino := r.make("/a")
+		r.hold(ino, queue.EX, "a")
+		results := make(chan error, 2*len(hosts))
+		for i := range cap(results) {
+			go func() {
+				h, l := hosts[i/2], new(lockd.Lock)
+				err := h.ReclaimHold(call(1), l, claimOf(ino, "a"))
+				h.Release(l)
+				results <- err
+			}()
+		}
+		for range cap(results) {
+			if err := <-results; err != nil {
+				r.Errorf("ReclaimHold = %v, want success", err)
+			}
+		}
+	})
+}
