@@ -8,7 +8,6 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/fs/internal/alias"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/rights"
 	"github.com/lockfs/lockfs/fs/internal/stalecall"
@@ -42,21 +41,31 @@ type aliasTarget struct {
 // fallbackUmask is used for a caller whose umask the daemon cannot read.
 const fallbackUmask = 0o022
 
-// lookupCreatingAlias answers the LOOKUP of name, which is an alias of base with the option create.
-func (f *FS) lookupCreatingAlias(h *fuse.InHeader, name, base string, a alias.Alias, out *fuse.EntryOut) fuse.Status {
-	node := aliasNode{Alias: a, target: aliasTarget{dir: h.NodeId, name: base, uid: h.Uid}}
+// lookupCreatingAlias answers the LOOKUP of an alias with the option create.
+func (f *FS) lookupCreatingAlias(cancel <-chan struct{}, h *fuse.InHeader, name string, node aliasNode, out *fuse.EntryOut) fuse.Status {
+	if ino := f.findEphemeral(node.target.dir, node.target.name); ino != 0 {
+		if st := f.await(h, cancel, f.hostMounts.unfinished.DoneOf(ino)); st != fuse.OK {
+			return st
+		}
+	}
 	if n := f.findTarget(h, node.target); n != nil && !n.Symlink {
 		node.node = n.Ino | lockBitOf(n)
 	}
 	return f.replyAlias(h, name, node, out)
 }
 
-// findTarget returns the file that has the target's name on this mount, or nil.
+// findTarget returns the file that has the target's name on this mount, or nil. A file that this
+// host has released lazily counts as deleted, so its successor is created in the same log entry.
 func (f *FS) findTarget(h *fuse.InHeader, t aliasTarget) *state.Node {
 	if f.rules.hasDomains && !f.acquireName(h, t.dir, t.name) {
 		return nil
 	}
-	return f.host.View().Lookup(t.dir, t.name)
+	v := f.host.View()
+	n := v.Lookup(t.dir, t.name)
+	if isEphemeral(v, n) && f.host.IsReleasingLazily(n.Ino) {
+		return nil
+	}
+	return n
 }
 
 // fillPlaceholderAttr writes the attributes of an alias whose file does not exist. They let every
@@ -218,4 +227,11 @@ func (h *handle) bindAlias(former uint64) {
 	if n := h.currentNode(); former != 0 || n != nil && len(n.Value) > 0 {
 		h.refreshSize()
 	}
+}
+
+// mayReleaseLazily reports whether the release that the handle has just made may wait for the
+// host's next log entry. Other ways to lock an ephemeral file have it proposed immediately.
+func (h *handle) mayReleaseLazily() bool {
+	a, _ := h.fs.aliases.Get(h.nodeID())
+	return a.Create && h.fs.host.IsReleasingLazily(h.ino)
 }

@@ -16,7 +16,8 @@ import (
 // the close(2) or LOCK_UN that released the lock. Programs on this host must not see the file after
 // that call. So the kernel caches no names of such directories, and LOOKUP, OPEN, OPENDIR and RMDIR
 // wait for the log. On other hosts the file exists until they apply the entry, as with every
-// change.
+// change. After a lock that was taken with the alias option create, that entry is the host's next
+// one, up to 10 ms later: see lockd/lazy_release.go.
 
 // isEphemeral reports whether a node is a file that is deleted with its last lock.
 func isEphemeral(v *state.View, n *state.Node) bool {
@@ -122,19 +123,29 @@ func (h *handle) wouldDeleteReadOnly() bool {
 // awaitEphemeral waits until the log has decided whether a file of an ephemeral directory is
 // deleted. With an empty name it waits for all files of the directory.
 func (f *FS) awaitEphemeral(h *fuse.InHeader, cancel <-chan struct{}, dir uint64, name string) fuse.Status {
-	if f.hostMounts.unfinished.AllDone() == nil {
+	ino := f.findEphemeral(dir, name)
+	switch {
+	case ino == 0:
 		return fuse.OK
+	case !f.host.AwaitLazyReleases(f.call(h, cancel), ino):
+		return fuse.EINTR
 	}
+	return f.await(h, cancel, f.hostMounts.unfinished.DoneOf(ino))
+}
+
+// findEphemeral returns the inode number of a name in an ephemeral directory, or that of the
+// directory if the name is empty. It returns 0 for a missing name, and for any other directory.
+func (f *FS) findEphemeral(dir uint64, name string) uint64 {
 	v := f.host.View()
 	n := v.Node(dir)
 	if n == nil || !n.Ephemeral {
-		return fuse.OK
+		return 0
 	}
 	if name != "" {
 		n = v.Lookup(dir, name)
 	}
 	if n == nil {
-		return fuse.OK
+		return 0
 	}
-	return f.await(h, cancel, f.hostMounts.unfinished.DoneOf(n.Ino))
+	return n.Ino
 }

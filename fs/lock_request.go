@@ -173,7 +173,7 @@ func (h *handle) releaseLock() {
 	}
 	fileDone, dirDone := f.hostMounts.unfinished.Begin(n.Ino), f.hostMounts.unfinished.Begin(n.Parent)
 	f.host.Release(&h.lock)
-	if f.host.IsHeld(n.Ino) || f.host.IsAwaited(n.Ino) {
+	if h.mayReleaseLazily() || f.host.IsHeld(n.Ino) || f.host.IsAwaited(n.Ino) {
 		fileDone()
 		dirDone()
 		return

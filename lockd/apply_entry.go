@@ -106,6 +106,7 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 	case state.Recall:
 		if c.Session == h.session.id() {
 			h.counts.Recalls++
+			h.proposer.lazy.hurry()
 			h.ticker.tickFast()
 		}
 	case state.CycleSuspected:

@@ -41,6 +41,7 @@ type proposer struct {
 	commitCounts    map[*Lock]int       // the running calls of Host.executeUnderLock
 	reads           []*linearizableRead // that have their index
 	handledIndex    uint64              // see noteHandled
+	lazy            lazyReleases
 }
 
 // run is the goroutine that proposes entries.
@@ -59,7 +60,11 @@ func (p *proposer) run() {
 
 // hasWork reports whether an entry can be proposed now.
 func (p *proposer) hasWork() bool {
-	return len(p.control) > 0 || p.queue != nil && p.queue.CanPropose()
+	return len(p.control) > 0 || p.canProposeQueued()
+}
+
+func (p *proposer) canProposeQueued() bool {
+	return p.queue != nil && p.queue.CanPropose() && !p.lazy.holdBack(p.queue)
 }
 
 // proposeEntry hands one entry to the log. It returns false if there is nothing to propose.
@@ -79,11 +84,11 @@ func (p *proposer) proposeEntry() bool {
 		return true
 	}
 	p.remote.flushDue()
-	q := p.queue
-	if q == nil || !q.CanPropose() {
+	if !p.canProposeQueued() {
 		p.mu.Unlock()
 		return false
 	}
+	q := p.queue
 	commands := q.TakeForEntry()
 	p.counts.Entries++
 	p.counts.Commands += uint64(len(commands))
@@ -152,6 +157,7 @@ func (p *proposer) queueInternal(cmd *statepb.Command) {
 	}
 	p.queue.Add(x)
 	cmd.Session, cmd.Seq = p.queue.Session(), x.Seq
+	p.delayIfLazy(cmd)
 }
 
 // addLimits puts this host's limits of locks into a command for a lock that the state counts.
@@ -215,6 +221,7 @@ func (p *proposer) endSession() {
 		p.endFormerQueue()
 	}
 	p.formerQueue, p.queue = p.queue, nil
+	p.lazy = lazyReleases{timer: p.lazy.timer}
 }
 
 // endFormerQueue is called once the former session has ended in the state: what is not answered was
