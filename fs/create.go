@@ -128,7 +128,8 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, o openR
 	if errno := f.checkCreation(c, dir, t.name); errno != 0 {
 		return 0, false, errno
 	}
-	op := &statepb.Make{Parent: t.dir, Name: []byte(t.name), Perm: newFilePerm(dir, c.PID), Uid: c.UID, Gid: c.GID, Lock: true}
+	perm := newFilePerm(dir, c.PID) | state.KeyHint
+	op := &statepb.Make{Parent: t.dir, Name: []byte(t.name), Perm: perm, Uid: c.UID, Gid: c.GID, Lock: true}
 	if dir.Perm&syscall.S_ISGID != 0 {
 		op.Gid = dir.GID
 	}

@@ -60,6 +60,7 @@
 //	the kernel drops what it has cached   invalidation.go
 //	a reply waits until it has done so    freshness.go
 //	watchers get inotify events           inotify.go
+//	keys too short-lived for either       unannounced_keys.go
 //	the daemon's calls in its own mount   daemon_requests.go
 //
 // The take-over by the next daemon, in the order of its steps:

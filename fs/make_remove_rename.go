@@ -125,6 +125,7 @@ func (f *FS) makeNode(h *fuse.InHeader, op *statepb.Make) (*state.Node, syscall.
 		case err != nil && !f.mayOpenExisting(h, n):
 			f.staleCalls.Add(h.Pid)
 			return nil, syscall.ESTALE
+		case err != nil && !f.unannounced.announceFound(n.Ino, func() { f.park(h) }): // likewise
 		case f.keepUntilOpen(h, n, true):
 			return n, 0
 		}

@@ -58,8 +58,8 @@ func isLargeDir(view *state.View, dir uint64) bool {
 	return false
 }
 
-// OpenDir opens a directory. Unless the directory is large, the kernel caches its listing until an
-// entry changes.
+// OpenDir opens a directory. Unless the directory is large or ephemeral, the kernel caches its
+// listing until an entry changes.
 func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	if nodeid.IsControl(in.NodeId) {
 		return f.openControlDir(cancel, in, out)
@@ -78,7 +78,7 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 		return st
 	}
 	f.awaitInvalidations(&in.InHeader, cancel)
-	if f.validFor() > 0 && !f.rules.hasDomains && !isLargeDir(f.host.View(), n.Ino) {
+	if f.validFor() > 0 && !f.rules.hasDomains && !n.Ephemeral && !isLargeDir(f.host.View(), n.Ino) {
 		out.OpenFlags = fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
 	return f.addFile(in, &dirHandle{ino: n.Ino, opener: in.Pid, opened: f.host.Now(), charge: memory.Charge{UID: in.Uid}}, out)

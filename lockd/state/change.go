@@ -174,6 +174,7 @@ type Change struct {
 	MtimeOnly bool // AttrChanged: Mtime was set, and Atime was not
 	Closed    bool // AttrChanged: a writer has closed the file, and set no attribute
 	Symlink   bool // NodeRemoved: the node is a symbolic link
+	IsKey     bool // NodeMade: the command had KeyHint
 	Absent    bool // HostRemoved: the host is transient, and may return
 	Event     Event
 	PID       uint32

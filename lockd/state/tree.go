@@ -62,6 +62,11 @@ func (s *State) findEntry(parent uint64, name []byte, ino uint64) (*Node, Code) 
 	return n, OK
 }
 
+// KeyHint is a bit in the Perm of a Make command. It tells the hosts that the file is created only
+// to be locked, through an alias. It has no effect on the state, and every release ignores the bits
+// above 0o7777, so it belongs to no format level.
+const KeyHint = 1 << 31
+
 func (s *State) makeNode(op *statepb.Make, done *Change) {
 	if done.Code = s.checkDirectory(op.Parent); done.Code != OK {
 		return
@@ -102,7 +107,7 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 	s.addName(n, name)
 	s.countEntry(n.Parent, 0, 1)
 	s.touchDirectory(op.Parent)
-	s.emit(Change{Kind: NodeMade, Session: done.Session, Parent: op.Parent, Name: name, Ino: n.Ino, Dir: n.Dir})
+	s.emit(Change{Kind: NodeMade, Session: done.Session, Parent: op.Parent, Name: name, Ino: n.Ino, Dir: n.Dir, IsKey: op.Perm&KeyHint != 0})
 	if op.Lock && !isSymlink {
 		s.lockNewNode(n, done.Session)
 	}

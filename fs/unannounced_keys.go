@@ -1,0 +1,160 @@
+package fs
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lockfs/lockfs/fs/internal/inotify"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// announceAfter is how long a key must exist before watchers are told of it.
+const announceAfter = 100 * time.Millisecond
+
+// unannouncedKeys are the ephemeral files that an alias with the option create has just made, on
+// any host, and that this mount's kernel has never heard of.
+//
+// Most such keys are deleted within milliseconds. Telling the kernel of each would cost every host
+// several system calls under the directory's lock, which is more than the lock itself costs. It is
+// also unnecessary: the kernel caches neither the names nor the listing of an ephemeral directory.
+// So a key that comes and goes unnoticed only causes IN_ATTRIB on its directory, whose cached times
+// may lag by a moment.
+//
+// A key is announced, and is an ordinary file from then on, once it is announceAfter old, a program
+// looks it up, or anything about it changes.
+type unannouncedKeys struct {
+	fs *FS
+
+	mu        sync.Mutex // taken before the raiser's
+	keys      map[uint64]unannouncedKey
+	churned   map[uint64]struct{} // directories in which keys were deleted unannounced
+	isTicking bool
+
+	// The results of filter, which only the goroutine that applies the log calls.
+	changes []state.Change
+	from    []any
+}
+
+type unannouncedKey struct {
+	name inotify.Name
+	made time.Duration // by the host's clock
+}
+
+func newUnannouncedKeys(f *FS) *unannouncedKeys {
+	return &unannouncedKeys{fs: f, keys: make(map[uint64]unannouncedKey), churned: make(map[uint64]struct{})}
+}
+
+// filter returns the changes of a log entry, and their origins, without the creations and
+// deletions of unannounced keys. The results are valid until the next call.
+func (u *unannouncedKeys) filter(index uint64, changes []state.Change, from []any) ([]state.Change, []any) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if len(u.keys) == 0 && !slices.ContainsFunc(changes, func(c state.Change) bool { return c.IsKey }) {
+		return changes, from
+	}
+	u.changes, u.from = u.changes[:0], u.from[:0]
+	for i := range changes {
+		if u.absorb(index, &changes[i]) {
+			continue
+		}
+		u.changes = append(u.changes, changes[i])
+		if i < len(from) {
+			u.from = append(u.from, from[i])
+		}
+	}
+	return u.changes, u.from
+}
+
+// absorb reports whether a change needs no further handling. The caller holds mu.
+func (u *unannouncedKeys) absorb(index uint64, c *state.Change) bool {
+	f := u.fs
+	_, isUnannounced := u.keys[c.Ino]
+	switch {
+	case c.IsKey && f.findEphemeral(c.Parent, "") != 0 && !f.absentNames.Has(c.Parent, c.Name, f.host.Now()):
+		u.keys[c.Ino] = unannouncedKey{name: inotify.Name{Parent: c.Parent, Name: c.Name}, made: f.host.Now()}
+		u.startTicking()
+	case isUnannounced && c.Kind == state.NodeRemoved && !c.Unlinked:
+		f.openNodes.NoteEnd(f.hostMounts.endedNode(c.Ino))
+		delete(u.keys, c.Ino)
+		u.churned[c.Parent] = struct{}{}
+	case isUnannounced && c.Kind.ChangesTree():
+		u.announce(c.Ino)
+		return false
+	case c.Kind == state.XattrChanged && c.Name == state.XattrEphemeral:
+		u.announceUntil(f.host.Now())
+		f.invalidateNode(index, c.Ino, 0) // the kernel may have kept the listing
+		return false
+	default:
+		return false
+	}
+	f.invalidateDirSoon(c.Parent)
+	return true
+}
+
+// announceFound is called before a reply gives the kernel a file. It returns false if the file has
+// been deleted in the meantime, possibly without an invalidation.
+func (u *unannouncedKeys) announceFound(ino uint64, park func()) bool {
+	u.fs.host.AwaitObservers(park)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.announce(ino)
+	return u.fs.node(ino) != nil
+}
+
+// announceAll leaves nothing unannounced.
+func (u *unannouncedKeys) announceAll() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.announceUntil(u.fs.host.Now())
+}
+
+// announce raises IN_CREATE for a key, unless that was done before. The caller holds mu.
+func (u *unannouncedKeys) announce(ino uint64) {
+	if key, ok := u.keys[ino]; ok {
+		delete(u.keys, ino)
+		u.raise(func(t *inotify.EntryChanges) { t.AddName(key.name, inotify.Entry{Ino: ino}) })
+	}
+}
+
+// announceUntil announces the keys that were made until a time, oldest first, and raises the event
+// that stands for the deleted ones. The caller holds mu.
+func (u *unannouncedKeys) announceUntil(limit time.Duration) {
+	var due []uint64
+	for ino, key := range u.keys {
+		if key.made <= limit {
+			due = append(due, ino)
+		}
+	}
+	slices.Sort(due)
+	for _, ino := range due {
+		u.announce(ino)
+	}
+	for dir := range u.churned {
+		u.raise(func(t *inotify.EntryChanges) { t.AddEvent(dir, inotify.Attrib) })
+	}
+	clear(u.churned)
+}
+
+func (u *unannouncedKeys) raise(add func(*inotify.EntryChanges)) {
+	if u.fs.raiser != nil {
+		u.fs.raiser.AddChanges(0, add)
+	}
+}
+
+// startTicking makes sure that old keys are announced. The caller holds mu.
+func (u *unannouncedKeys) startTicking() {
+	if u.isTicking {
+		return
+	}
+	u.isTicking = true
+	time.AfterFunc(announceAfter/2, func() {
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		u.announceUntil(u.fs.host.Now() - announceAfter)
+		u.isTicking = false
+		if len(u.keys) > 0 {
+			u.startTicking()
+		}
+	})
+}
