@@ -11,6 +11,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/draft"
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
 	"github.com/lockfs/lockfs/fs/internal/inotify"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/pages"
 	"github.com/lockfs/lockfs/fs/internal/stalecall"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
@@ -37,6 +38,7 @@ type Handover struct {
 	// their waiting OPENs fail instead of getting another lock than they asked for. Locks that were
 	// granted are in Files, and stay.
 	ExtendedAliases []AliasHandover
+	AliasNames      []nodeid.NameHandover
 	// the counters must go on: an id of the kernel must never stand for another file
 	LastAlias    uint64
 	ControlNodes []ControlNodeHandover

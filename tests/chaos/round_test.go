@@ -79,6 +79,7 @@ func startRound(t *testing.T, c *harness.Cluster, kind faultKind) *round {
 	for _, w := range works {
 		script += fmt.Sprintf("; mkdir %s; touch %[1]s/%s", w.name, countFile)
 	}
+	script += fmt.Sprintf("; mkdir keys/%s; : <keys/%[1]s@nl,ephemeral=1", keysDir)
 	if !r.isLevelLow {
 		script += "; setfattr -n user.lockfs.fence -v kill fenced"
 	}
@@ -193,6 +194,10 @@ func (r *round) finish() {
 			return left, strings.Count(left, "\n") <= 1 // the heading
 		})
 	}
+	harness.WaitUntil(r.t, limit, "no key is left", func() (string, bool) {
+		left := r.cluster.Hosts[0].MustRunScript(r.t, "ls $M/keys/"+keysDir)
+		return left, left == ""
+	})
 	r.t.Logf("steps: %s; %d workers were started again", strings.Join(steps, ", "), r.restarts)
 }
 

@@ -40,6 +40,7 @@ var works = []work{
 	{name: "async", step: countByAsyncOpen},
 	{name: "conversion", step: countByConversion},
 	{name: "persistent", step: countByPersistentLock},
+	{name: "keys", step: countUnderKey, rest: restTime},
 	{name: "go-client", step: countByClient},
 	{name: "slots", step: countInSlot},
 	{name: "persistent-slots", step: countInPersistentSlot},

@@ -53,7 +53,7 @@ func TestOpenThatALimitRefusesMakesNoFile(t *testing.T) {
 		d := startDaemon(t, "--max-user-client-memory", "1MiB", "--max-user-locks", "10")
 		take(t, d, userA, thing)
 		got := d.MustRunScript(t, fmt.Sprintf(`setpriv --reuid %d --regid %[1]d --clear-groups bash -C -c '
-			: >$M/new-lock; : >$P/new-posix; flock $M/new-read true; true' 2>/dev/null
+			: >$M/new-lock; cat $M/new-key@ex,create; : >$P/new-posix; flock $M/new-read true; true' 2>/dev/null
 			cd $P; echo $(ls | grep ^new)`, userA))
 		if strings.TrimSpace(got) != want {
 			t.Errorf("without more %s, the user has made %q, want %q", thing, got, want)

@@ -172,6 +172,17 @@ func findsNoAlias(name string) step {
 	}
 }
 
+// findsAlias succeeds if opening a name takes a lock.
+func findsAlias(name string) step {
+	return func(a *attempt) error {
+		fd, err := a.open(a.path(name), read)
+		if err == nil && errorOf(ioc.TokenOf(fd)) != nil {
+			return errRefused
+		}
+		return err
+	}
+}
+
 // findEntry returns the path of the entry of a directory whose name begins with a prefix.
 func findEntry(dir, prefix string) (string, error) {
 	entries, err := os.ReadDir(dir)
@@ -339,4 +350,23 @@ func makeHistoryOfFormerDir(a *attempt) {
 	must(unix.Unlink(a.setupPath("job")))
 	must(unix.Rmdir(a.setupPath("")))
 	must(unix.Mkdir(a.setupPath(""), 0o777))
+}
+
+func removeJob(a *attempt) { must(unix.Unlink(a.setupPath("job"))) }
+
+// lookUpBeforeJobExists keeps a descriptor of an alias with create, which the user has looked up
+// while job was missing. So the kernel checks permissions only on a placeholder.
+func lookUpBeforeJobExists(a *attempt) {
+	must(unix.Chmod(a.setupPath(""), 0o777))
+	removeJob(a)
+	becomeUser(a.caller)
+	_, err := a.open(a.path("job@ex,create"), unix.O_PATH)
+	becomeUser(root)
+	must(errors.Join(err, unix.Mknod(a.setupPath("job"), a.filePerm, 0)))
+	must(errors.Join(unix.Chown(a.setupPath("job"), a.owner, a.owner), unix.Chmod(a.setupPath(""), a.dirPerm)))
+}
+
+// reopenFirst opens the first descriptor of the attempt again, without a path walk.
+func reopenFirst(a *attempt) error {
+	return errorOf(a.open(fmt.Sprint("/proc/self/fd/", a.descriptors[0]), read))
 }

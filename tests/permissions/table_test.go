@@ -70,6 +70,18 @@ var operations = []operation{
 	{"run", writers, aliasViews, keeps, nil, command("run", "./job", "true")},
 	{"run, as flock on a disk", lockers, "posix", keeps, nil, command("run", "./job", "true")},
 
+	// Aliases that create their file.
+	{"create for PR, of an existing file", lockers, aliasViews, keeps, nil, open("job@pr,create", read)},
+	{"create for EX, of an existing file", writers, aliasViews, keeps, nil, open("job@ex,create", read)},
+	{"create for NL", writers, aliasViews, changes, nil, open("new@nl,create", read)},
+	{"create for EX, and write", writers, aliasViews, changes, nil, open("new@ex,create", readWrite, writeValue)},
+	{"create, of a file made since the lookup", writers, "lock", keeps, lookUpBeforeJobExists, reopenFirst},
+	{"create despite a real file of that name", "--y----", "lock", changes, giveFile("new@nl,create"), findsAlias("new@nl,create")},
+	{"get an attribute by an alias with create", readers, aliasViews, keeps, nil, getXattr("job@pr,create")},
+	{"touch by an alias with create", writers, aliasViews, changes, nil, touch("job@pr,create")},
+	{"make a file named as an alias with create", dirWriters, "posix", changes, nil, makeFile("new@ex,create")},
+	{"make a directory ephemeral by an alias", owner, "lock", changes, removeJob, open(".lock@nl,ephemeral=1", read)},
+
 	// Locks of a directory.
 	{"directory's alias for PR", lockers, aliasViews, keeps, nil, open("/DIR@pr", read)},
 	{"directory's alias for EX", dirWriters, aliasViews, keeps, nil, open("/DIR@ex", read)},

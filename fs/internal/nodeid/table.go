@@ -1,6 +1,7 @@
 package nodeid
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 
@@ -40,7 +41,7 @@ type nodeName struct {
 // countedNode is a node that the kernel knows.
 type countedNode[T comparable] struct {
 	node    T
-	name    nodeName      // of the first LOOKUP; empty after a take-over
+	name    nodeName      // of the first LOOKUP; may be empty after a reload
 	lookups uint64        // LOOKUPs that the kernel has not forgotten yet
 	opens   int32         // handles
 	isAside bool          // its name has left Table.names until the last handle is closed
@@ -208,6 +209,38 @@ func (t *Table[T]) Restore(id uint64, node T, lookups uint64) {
 	t.init()
 	t.set(id, node)
 	t.nodes[id].lookups = lookups
+}
+
+// NameHandover is the name under which the kernel has a node.
+type NameHandover struct {
+	ID, Parent uint64
+	Name       string
+}
+
+// ExportNames returns the names that the next daemon may have to drop, the oldest first.
+func (t *Table[T]) ExportNames() (names []NameHandover) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id, n := range t.nodes {
+		if n.name.id != 0 {
+			names = append(names, NameHandover{ID: id, Parent: n.name.parent, Name: n.name.name})
+		}
+	}
+	slices.SortFunc(names, func(a, b NameHandover) int { return cmp.Compare(a.ID, b.ID) })
+	return names
+}
+
+// ImportNames follows the calls of Restore. Without it, each reload would leave the kernel with
+// another maxKeptNames nodes that nothing drops.
+func (t *Table[T]) ImportNames(names []NameHandover) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, x := range names {
+		if n := t.nodes[x.ID]; n != nil {
+			n.name = nodeName{x.ID, x.Parent, x.Name}
+			t.names = append(t.names, n.name)
+		}
+	}
 }
 
 // RestoreCounter sets the counter of the ids to the one that Each returned in the daemon before.

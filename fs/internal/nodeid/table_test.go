@@ -122,3 +122,27 @@ func TestOpenNamesAreSetAside(t *testing.T) {
 		}
 	})
 }
+
+func TestOldNamesAreDroppedAfterAReload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const kept = 10
+		limit := quota.Limit{Total: 1 << 20, PerUser: 8 * kept * nodeBytes}
+		before, after := Table[int]{Memory: memory.NewLedger(limit)}, Table[int]{Memory: memory.NewLedger(limit)}
+		for i := range kept + 2 {
+			if _, err := before.Add(AliasBit, i, &fuse.InHeader{}, strconv.Itoa(i)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		before.Each(after.Restore)
+		after.ImportNames(before.ExportNames())
+		dropped := ""
+		q := invalidation.New(func(v *invalidation.Invalidation) { dropped += v.Name })
+		defer q.Close()
+		after.DropOldNames(q)
+		q.Start()
+		synctest.Wait()
+		if dropped != "01" {
+			t.Errorf("dropped names = %q, want the two oldest", dropped)
+		}
+	})
+}

@@ -1,0 +1,48 @@
+package chaos
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/fs/ioc"
+)
+
+// keysDir is the ephemeral directory in the directory of the work keys.
+const keysDir = "ephemeral"
+
+// countUnderKey locks a new key, and then adds one to the count under a key that all workers share.
+func countUnderKey(p *process) error {
+	dir := filepath.Join(p.lockDir, keysDir)
+	if err := withFile(fmt.Sprintf("%s/%s-%d@ex,create", dir, p.name, p.steps), unix.O_RDONLY, func(int) error { return nil }); err != nil {
+		return err
+	}
+	return withFile(dir+"/shared@ex,create,ttl=1h,nodlckwt", unix.O_RDONLY, func(key int) error {
+		return withFile(p.posixPath(), unix.O_RDWR|unix.O_SYNC, func(count int) error { return addOneUnderKey(key, count) })
+	})
+}
+
+// addOneUnderKey checks that nobody else changes the count while the key is held. It takes the
+// count's own lock only for the write, so that a worker that has lost the key cannot write late.
+func addOneUnderKey(key, count int) error {
+	var before, after [9]byte
+	if _, err := unix.Pread(count, before[:], 0); err != nil {
+		return os.NewSyscallError("read", err)
+	}
+	sleepAbout(holdTime / 2)
+	if err := unix.Flock(count, unix.LOCK_EX); err != nil {
+		return os.NewSyscallError("flock", err)
+	}
+	if _, err := unix.Pread(count, after[:], 0); err != nil {
+		return os.NewSyscallError("read", err)
+	}
+	if _, err := ioc.TokenOf(key); err != nil {
+		return os.NewSyscallError("token", err)
+	}
+	if before != after {
+		return fmt.Errorf("%sthe count has changed from %q to %q under the key", wrongPrefix, before, after)
+	}
+	return addOne(count)
+}
