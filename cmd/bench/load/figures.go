@@ -8,7 +8,7 @@ import (
 )
 
 // Figures are the result of one measurement. The times are those of a pair of acquire and release
-// (W1, W2, W6), of an acquire (W3, W4, W5, W8), or of one call.
+// (W1, W2, W6, W9), of an acquire (W3, W4, W5, W8), or of one call.
 type Figures struct {
 	Ops          uint64        `json:"ops"`
 	Elapsed      time.Duration `json:"elapsed_ns"`

@@ -186,6 +186,7 @@ func TestBroken(t *testing.T) {
 		{"W6", shares, "mutual exclusion violated"},
 		{"W7", func(s *service) { s.forgets = true }, "went back"},
 		{"W8", shares, "mutual exclusion violated"},
+		{"W9", tries, "mutual exclusion violated"},
 	} {
 		t.Run(c.workload, func(t *testing.T) {
 			var err error

@@ -36,15 +36,15 @@ func Command() *cobra.Command {
 and prints their throughput and latency. To involve several hosts, pass several DIRs, which must be
 the same directory on different hosts' mounts; the processes are spread across them. An argument
 that names a workload selects it, and any other argument is a DIR. By default, bench runs every
-workload except W4 and W5.
+workload except ` + listSkipped() + `; with --beside, only those that work without locks.
 
 ` + listWorkloads() + `
 If two processes ever hold the same lock, or a value reverts to an older one, bench prints an error
-instead of results. Times cover one acquire and release (W1, W2, W6), the wait for the lock (W3, W4,
-W5, W8), or a single call. With --beside, bench alternates with the same calls in another directory,
-such as a tmpfs or another FUSE file system, and compares the times; it does not expect locking to
-work there. W5 requires --rounds 1 and --outage, a shell command that kills the leader; pass DIRs on
-the other hosts.`,
+instead of results. Times cover one acquire and release (W1, W2, W6, W9, mixed), the wait for the
+lock (W3, W4, W5, W8), or a single call. With --beside, bench alternates with the same calls in
+another directory, such as a tmpfs or another FUSE file system, and compares the times; it does not
+expect locking to work there. W5 requires --rounds 1 and --outage, a shell command that kills the
+leader; pass DIRs on the other hosts.`,
 		Example: `  lockfs bench /locks
   lockfs bench W3 W8 /mnt/host1 /mnt/host2 /mnt/host3
   lockfs bench W5 --rounds 1 --outage 'kill -9 4711' /mnt/host2 /mnt/host3
@@ -85,6 +85,18 @@ func listWorkloads() string {
 		fmt.Fprintf(b, "  %-6s %s (%s)\n", w.Name, w.Description, strings.Trim(strings.ReplaceAll(fmt.Sprint(w.Clients), " ", ", "), "[]"))
 	}
 	return b.String()
+}
+
+// listSkipped returns the workloads that run only when they are named, for the help text.
+func listSkipped() string {
+	var names []string
+	for _, w := range load.Workloads {
+		if !w.Default {
+			names = append(names, w.Name)
+		}
+	}
+	last := len(names) - 1
+	return strings.Join(names[:last], ", ") + " and " + names[last]
 }
 
 // sortArguments separates workloads from directories.

@@ -12,7 +12,8 @@
 //
 //	trips    the round trips of the operations of package trips, with 3 and 5 voters
 //	         ─► round-trips.md
-//	network  W3, W6 and W8, with 1 ms more for each round trip and each fsync
+//	network  W3, W6, W8 and W9, with 1 ms more for each round trip and each fsync; also on
+//	         Redis with fsync, whose clients are behind the proxy
 //	         ─► network/table.md
 //
 // It is a module of its own, so that the libraries of the other services are no dependencies of

@@ -11,7 +11,8 @@ import (
 // withoutLockWorkloads excludes all workloads but W1 and flock, for a service whose open(2) takes
 // no lock.
 func withoutLockWorkloads(reason string) map[string]string {
-	return map[string]string{"W2": reason, "W3": reason, "W4": reason, "W5": reason, "W6": reason, "W7": reason, "W8": reason, "kept": reason}
+	return map[string]string{"W2": reason, "W3": reason, "W4": reason, "W5": reason, "W6": reason, "W7": reason, "W8": reason,
+		"W9": reason, "kept": reason}
 }
 
 // tmpfs is flock(2) on a tmpfs: the locks of one kernel, without a FUSE file system.

@@ -63,7 +63,7 @@ func main() {
 	flag.StringVar(&o.parts, "parts", "loopback,trips,network", "measure these `PARTS`, separated by commas")
 	flag.DurationVar(&o.roundTrip, "round-trip", 40*time.Millisecond, "count round trips of `DURATION`, at most 200ms")
 	flag.DurationVar(&o.idle, "idle", 15*time.Second, "before a round, wait at most `DURATION` for an idle machine")
-	flag.StringVar(&o.workloads, "workloads", "W1,W2,W3,W4,W5,W6,W7,W8,flock,kept,sure,mixed", "measure these `WORKLOADS` on loopback")
+	flag.StringVar(&o.workloads, "workloads", "W1,W2,W3,W4,W5,W6,W7,W8,W9,flock,kept,sure,mixed", "measure these `WORKLOADS`; the part network has only "+networkWorkloads)
 	flag.IntVar(&o.rounds, "rounds", 5, "make `N` rounds; what is shown is the one in the middle")
 	flag.IntVar(&o.outages, "outages", 3, "take each leader down `N` times (W5)")
 	flag.IntVar(&o.locks, "locks", 100000, "hold `N` locks (W4)")
@@ -98,7 +98,7 @@ func findProgram(program, of string) (string, error) {
 
 // The part network has these workloads, and adds this time to each round trip and to each fsync.
 const (
-	networkWorkloads = "W3,W6,W8"
+	networkWorkloads = "W3,W6,W8,W9"
 	networkDelay     = time.Millisecond
 )
 
@@ -122,9 +122,16 @@ func (o options) measureParts(ctx context.Context) (err error) {
 	if err := delaySyncs(networkDelay); err != nil {
 		return err
 	}
-	o.workloads, o.out = networkWorkloads, filepath.Join(o.out, "network")
+	wanted := slices.DeleteFunc(strings.Split(o.workloads, ","), func(name string) bool {
+		return !slices.Contains(strings.Split(networkWorkloads, ","), strings.ToUpper(name))
+	})
+	if len(wanted) == 0 {
+		return nil
+	}
+	o.workloads, o.out = strings.Join(wanted, ","), filepath.Join(o.out, "network")
 	fmt.Printf("\nWith %v more for each round trip and each fsync:\n\n", networkDelay)
-	return o.measureWorkloads(ctx, replicatedServices(o.bin, topology{voters: nodeCount, roundTrip: networkDelay}))
+	slow := topology{voters: nodeCount, roundTrip: networkDelay}
+	return o.measureWorkloads(ctx, append(replicatedServices(o.bin, slow), redisDurable(slow)))
 }
 
 // measureWorkloads measures the workloads on services, and writes the results.

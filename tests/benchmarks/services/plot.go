@@ -21,6 +21,8 @@ type plotLine struct {
 var plotLines = []plotLine{
 	{"W6", 1, "new lock, 1 client"},
 	{"W6", 64, "new locks, 64 clients"},
+	{"W9", 1, "lock per key, 1 client"},
+	{"W9", 64, "lock per key, 64 clients"},
 	{"W8", 2, "one lock passed between 2 hosts"},
 	{"W3", 16, "one lock shared by 16 clients"},
 	{"W4", 64, "acquire and hold many locks"},

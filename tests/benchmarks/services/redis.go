@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net/netip"
 	"strings"
 	"syscall"
 	"time"
@@ -24,8 +25,24 @@ func redisVolatile() *service {
 	return redisService("Redis", "one server, nothing on disk; SET NX, polled: not fair", volatile, 1, inMemory)
 }
 
-func redisDurable() *service {
-	return redisService("Redis fsync", "one server, appendfsync always; SET NX, polled: not fair", durable, 1, fsyncAlways)
+// redisDurable is one server that syncs every change. Unlike a replicated service, it cannot be on
+// the machine of every client, so the round trip time of the topology applies to its clients.
+func redisDurable(t topology) *service {
+	s := redisService("Redis fsync", "one server, appendfsync always; SET NX, polled: not fair", durable, 1, fsyncAlways)
+	start := s.start
+	s.start = func(s *service, dir string) error {
+		if err := start(s, dir); err != nil {
+			return err
+		}
+		address, err := netip.ParseAddrPort(s.addresses[0])
+		if err != nil {
+			return err
+		}
+		port, err := t.expose(int(address.Port()))
+		s.addresses[0] = loopbackAddress(port)
+		return err
+	}
+	return s
 }
 
 func redlock() *service {

@@ -35,6 +35,11 @@ func exampleResults() *results {
 func TestTable(t *testing.T) {
 	r := exampleResults()
 	r.fail("W3", 16, &service{Name: "memory"}, errors.New("mutual exclusion violated"))
+	for workload, v := range map[string]float64{"W6": 1000, "W9": 750} {
+		for _, clients := range []int{1, 64} {
+			r.addRound(workload, clients, r.Services[0], measurement{Figures: load.Figures{OpsPerSecond: v}})
+		}
+	}
 	table := r.table()
 	for _, want := range []string{
 		"| W1 | 1 | pairs/s | 1,000 | 10.0 | 20.0 | 500 |\n",
@@ -43,6 +48,8 @@ func TestTable(t *testing.T) {
 		"| W1, 1: pairs/s | at least 3 times Redis in memory (memory) | 2 times | **missed** |\n",
 		"| W3, 16: hand-offs/s | at least 10 times the best fair replicated peer (fair) | 10 times | met |\n",
 		"| W3, 16: longest wait, in fair turns | at most 5.00 | 6.00 | **missed** |\n",
+		"| W9, 1: pairs/s | at least 0.8 times W6 | 0.75 times | **missed** |\n",
+		"| W9, 64: pairs/s | at least 0.7 times W6 | 0.75 times | met |\n",
 	} {
 		if !strings.Contains(table, want) {
 			t.Errorf("the table lacks %q:\n%s", want, table)

@@ -67,7 +67,7 @@ func (s *service) memory() (sum int64, err error) {
 // services returns all services. The programs lockfs and loopback are in the directory bin.
 func services(bin string) []*service {
 	return append(replicatedServices(bin, topology{voters: nodeCount}),
-		consul(), redlock(), redisDurable(), redisVolatile(), loopback(filepath.Join(bin, "loopback")), tmpfs(), floor())
+		consul(), redlock(), redisDurable(topology{}), redisVolatile(), loopback(filepath.Join(bin, "loopback")), tmpfs(), floor())
 }
 
 // replicatedServices returns the services that can have any topology.

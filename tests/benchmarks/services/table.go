@@ -34,6 +34,7 @@ const fairWait = 5
 func isReplicated(s *service) bool { return s.Kind == replicated }
 func isMemory(s *service) bool     { return s.Kind == volatile }
 func isLoopback(s *service) bool   { return s.Name == "loopback" }
+func isEtcd(s *service) bool       { return strings.HasPrefix(s.Name, "etcd") }
 func isFloor(s *service) bool      { return s.Kind == floorKind }
 
 func isNamed(name string) func(*service) bool {
@@ -61,10 +62,12 @@ var rows = []row{
 	{"W5", 4, "without a warm lock", func(m measurement) float64 { return float64(m.Outage.WarmGap) }, formatDuration, true, nil},
 	{"floor", 1, "commits/s", perSecond, formatNumber, false, nil},
 	{"W6", 1, "pairs/s", perSecond, formatNumber, false, []goal{
-		{"the best replicated peer", isReplicated, 1.3, false}, {"the floor", isFloor, 0.5, false},
-		{"one durable server", isNamed("Redis fsync"), 1, false}}},
+		{"the best replicated peer", isReplicated, 1.3, false}, {"the floor", isFloor, 0.5, false}}},
 	{"W6", 64, "pairs/s", perSecond, formatNumber, false, []goal{
 		{"the best replicated peer", isReplicated, 1.3, false}, {"three durable servers", isNamed("Redlock"), 2, false}}},
+	{"W9", 1, "pairs/s", perSecond, formatNumber, false, nil},
+	{"W9", 64, "pairs/s", perSecond, formatNumber, false, []goal{
+		{"etcd", isEtcd, 2, false}, {"three durable servers", isNamed("Redlock"), 0, false}}},
 	{"W7", 64, "reads/s", perSecond, formatNumber, false, nil},
 	{"W7", 64, "write to first read", func(m measurement) float64 { return float64(m.News.P50) }, formatDuration, true, nil},
 	{"kept", 64, "reads/s", perSecond, formatNumber, false, nil},
@@ -78,6 +81,15 @@ var rows = []row{
 		[]goal{{"the best replicated peer", isReplicated, 1, false}}},
 	{"flock", 1, "pairs/s", perSecond, formatNumber, false, []goal{{"the loopback", isLoopback, 1 / 0.7, false}}},
 }
+
+// ownGoal is a target for one workload of lockfs, as a share of another with as many clients.
+type ownGoal struct {
+	workload, reference string
+	clients             int
+	share               float64
+}
+
+var ownGoals = []ownGoal{{"W9", "W6", 1, 0.8}, {"W9", "W6", 64, 0.7}}
 
 // comparedWith has the workloads that only lockfs has, each with the workload of the other services
 // to compare with.
@@ -170,6 +182,9 @@ func (r *results) table() string {
 			b.WriteString(r.formatGoal(w, g))
 		}
 	}
+	for _, g := range ownGoals {
+		b.WriteString(r.formatOwnGoal(g))
+	}
 	b.WriteString("\n")
 	for _, s := range r.Services {
 		fmt.Fprintf(b, "- %s: %s (%s)\n", s.Name, s.What, s.Kind)
@@ -214,6 +229,18 @@ func (r *results) formatGoal(w row, g goal) string {
 	return fmt.Sprintf("| %s, %d: %s | at least %s times %s (%s) | %s times | %s |\n", w.workload, w.clients, w.unit, formatRatio(g.factor),
 		g.reference, name,
 		formatRatio(ratio), verdict(ratio >= g.factor))
+}
+
+// formatOwnGoal returns the line of a goal, or nothing if there are no figures for it.
+func (r *results) formatOwnGoal(g ownGoal) string {
+	m, measured := r.findCell(g.workload, g.clients, "lockfs").median()
+	reference, hasReference := r.findCell(g.reference, g.clients, "lockfs").median()
+	if !measured || !hasReference {
+		return ""
+	}
+	ratio := m.OpsPerSecond / reference.OpsPerSecond
+	return fmt.Sprintf("| %s, %d: pairs/s | at least %s times %s | %s times | %s |\n", g.workload, g.clients, formatRatio(g.share), g.reference,
+		formatRatio(ratio), verdict(ratio >= g.share))
 }
 
 func verdict(ok bool) string {

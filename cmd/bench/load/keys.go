@@ -1,0 +1,92 @@
+package load
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// keyName returns the name of key i of a worker. All workers share one directory.
+func (t *workerRound) keyName(worker, i int) string {
+	return fmt.Sprintf("%skeys/%d-%d", t.Name, worker, i)
+}
+
+// prepareKeys prepares W9: every acquire is of a new key, as in an application with a lock per
+// order. Unlike in W6, removing the key is part of the measured time.
+func prepareKeys(t *workerRound) (workloadSteps, error) {
+	newKey := t.client.Fresh
+	if f, ok := t.client.(*fileClient); ok && !f.flock {
+		if err := f.makeEphemeralDir(t.keyName(t.Worker, 0)); err != nil {
+			return workloadSteps{}, err
+		}
+		newKey = f.ephemeralKey
+	}
+	acquire := func(i int) (Lock, error) {
+		l, err := newKey(t.keyName(t.Worker, i))
+		if err != nil {
+			return nil, err
+		}
+		return l, l.Acquire()
+	}
+	release := func(l Lock) error { return errors.Join(l.Release(), l.Remove()) }
+	var held Lock // key 0, for the check
+	used := 0
+	return workloadSteps{
+		run: func(o *workerResult) error {
+			return t.repeat(o, func() error {
+				used++
+				l, err := acquire(used)
+				if err != nil {
+					return err
+				}
+				return release(l)
+			})
+		},
+		hold: func() error {
+			l, err := acquire(0)
+			if err == nil {
+				held = l
+			}
+			return err
+		},
+		check: func() error { return t.checkExclusion(t.keyName(t.neighbor(), 0)) },
+		cleanUp: func() {
+			if held != nil {
+				_ = release(held)
+			}
+		},
+	}, nil
+}
+
+// makeEphemeralDir creates the directory of a key, and checks that the daemon can create keys.
+func (f *fileClient) makeEphemeralDir(key string) error {
+	n, err := f.fresh(key)
+	if err != nil {
+		return err
+	}
+	dir := filepath.Dir(n.name)
+	if err := unix.Setxattr(dir, state.XattrEphemeral, []byte("1"), 0); err != nil {
+		return fmt.Errorf("make %s ephemeral: %w", dir, err)
+	}
+	if err := unix.Stat(n.name+createAlias, new(unix.Stat_t)); err != nil {
+		return fmt.Errorf("%s needs a daemon of version 0.7 or later: %w", createAlias, err)
+	}
+	return nil
+}
+
+const createAlias = "@ex,create"
+
+// ephemeralKey returns the lock of a key in a directory from makeEphemeralDir.
+func (f *fileClient) ephemeralKey(name string) (Lock, error) {
+	n, err := f.fresh(name + createAlias)
+	return &ephemeralLock{openLock{fileName: n, flags: unix.O_RDONLY, fd: noFD}}, err
+}
+
+// An ephemeralLock is an openLock whose file lockfs deletes when it is released.
+type ephemeralLock struct{ openLock }
+
+func (*ephemeralLock) Remove() error { return nil }
