@@ -26,7 +26,8 @@ type keyDirectory struct {
 }
 
 // OpenLocks returns the locks in a directory, which it creates if necessary. The directory must be
-// in a mount with the lock view; otherwise, nothing is created. There is nothing to close.
+// in a mount with the lock view; otherwise, nothing is created. It needs a quorum, and fails with
+// ErrDisconnected without one. There is nothing to close.
 //
 // Without KeepValues, OpenLocks makes the directory ephemeral, and refuses one that has files to
 // keep. With KeepValues, it refuses an ephemeral one.
@@ -69,9 +70,9 @@ func (d *keyDirectory) prepare() error {
 	if err := os.MkdirAll(d.path, 0o777); err != nil {
 		return err
 	}
-	setting := "/.lock@nl,ephemeral=1"
+	setting := "/.lock@nl,async,ephemeral=1"
 	if d.options.KeepValues {
-		setting = "/.lock@nl,ephemeral=0"
+		setting = "/.lock@nl,async,ephemeral=0"
 	}
 	fd, err := lockfile.OpenExisting(d.path+setting, 0)
 	if err == nil {
@@ -84,6 +85,9 @@ func (d *keyDirectory) prepare() error {
 func (d *keyDirectory) lock(ctx context.Context, name string, o LockOptions) (heldKey, error) {
 	file := filepath.Join(d.path, name)
 	alias, flags := aliasOf(file, o)
+	if o.Try && errors.Is(lockfile.CheckMounted(d.path), unix.EIO) { // the open would wait for a quorum
+		return nil, explainErrno(unix.EIO, requestErrors)
+	}
 	for {
 		fd, err := awaitQuorum(ctx, flags, func() (int, error) { return d.open(ctx, alias) })
 		if err != nil {

@@ -121,8 +121,8 @@ func openSemaphore(dir string, n int) (string, error) {
 		return "", err
 	}
 	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
-		if err := lockfile.CheckMounted(filepath.Dir(dir)); errors.Is(err, ErrNotMounted) {
-			return "", pathError("create", dir, err, nil)
+		if err := lockfile.CheckCreation(dir); err != nil {
+			return "", err
 		}
 		if err := unix.Mkdir(dir, 0o777); err != nil && !errors.Is(err, unix.EEXIST) {
 			return "", pathError("create", dir, err, nil)

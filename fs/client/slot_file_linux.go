@@ -24,6 +24,9 @@ func openOrMakeSlot(path string) (int, error) {
 		if !errors.Is(err, unix.ENOENT) {
 			return fd, err
 		}
+		if err := lockfile.CheckCreation(path); err != nil {
+			return -1, err
+		}
 		perm := uint32(0o666)
 		if dir, err := os.Stat(filepath.Dir(path)); err == nil {
 			perm &= uint32(dir.Mode().Perm())

@@ -76,9 +76,8 @@ func Open(path string, flags int) (int, error) {
 	if !errors.Is(err, unix.ENOENT) {
 		return fd, err
 	}
-	// a directory that the caller cannot read has other errors
-	if err := CheckMounted(parentOf(path)); errors.Is(err, ErrNotMounted) {
-		return -1, &fs.PathError{Op: "create", Path: path, Err: err}
+	if err := CheckCreation(path); err != nil {
+		return -1, err
 	}
 	fd, err = open(path, flags|unix.O_CREAT)
 	// another process may have created it
@@ -91,6 +90,17 @@ func Open(path string, flags int) (int, error) {
 		return -1, &fs.PathError{Op: "create", Path: path, Err: err}
 	}
 	return fd, nil
+}
+
+// CheckCreation returns an error if a missing name is outside a lockfs mount, or if the host's lease
+// has expired. Creating it would then lock its directory in the kernel until the call times out, and
+// other processes would queue behind it, where neither a timeout nor a signal can end their wait.
+func CheckCreation(path string) error {
+	// a directory that the caller cannot read has other errors
+	if err := CheckMounted(parentOf(path)); errors.Is(err, ErrNotMounted) || errors.Is(err, unix.EIO) {
+		return &fs.PathError{Op: "create", Path: path, Err: err}
+	}
+	return nil
 }
 
 // OpenExisting is Open for a file that exists.
