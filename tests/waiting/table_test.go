@@ -1,0 +1,238 @@
+package waiting
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// The exit codes of a request.
+const (
+	granted     = 0
+	refused     = 1
+	unavailable = 69
+	noQuorum    = 74
+)
+
+// A way is one way to take a lock. In its scripts, $F is the path and $W the flag for the limit.
+// The script in $GATE returns when the request is due.
+type way struct {
+	name    string
+	command string
+	prepare string // runs before the lock is made busy
+	file    string // the lock file, relative to $F
+}
+
+var ways = []way{
+	{name: "plain", command: "eval $GATE; $BIN run $W $F true"},
+	{name: "slots", command: "eval $GATE; $BIN run $W --slots 1 $F true", prepare: "$BIN run --slots 1 $F true", file: "/1"},
+	{name: "hold", command: "eval $GATE; $BIN hold $W --for 1h $F"},
+	{name: "once-per", command: "eval $GATE; $BIN run $W --once-per month $F true"},
+	{name: "max-outage", command: "eval $GATE; $BIN run $W --max-outage 1m $F true"},
+	{name: "go-lock", command: "eval $GATE; $C go $W lock $F"},
+	{name: "go-slot", command: "eval $GATE; $C go $W slot $F", prepare: "$BIN run --slots 1 $F true", file: "/1"},
+	{name: "go-key", command: "$C go $W key $F"},
+}
+
+// The limits. A long one outlasts the condition, and a short one does not.
+const none, long, short, try = "", "-w 10m", "-w 300ms", "-n"
+
+// A condition is something that keeps a lock from being granted for a while.
+type condition struct {
+	name       string
+	hosts      int
+	start, end func(t *testing.T, c *harness.Cluster) // nil: nothing to do
+
+	// isOutage is set if the condition also blocks requests for free locks and new files.
+	isOutage bool
+	// exceptions lists the exit codes that differ from the rule in want.
+	exceptions map[exception]int
+}
+
+// An exception names requests by a prefix of their way, by whether they are made before or during
+// the condition, and by their limit. The longest prefix counts.
+type exception struct{ way, when, limit string }
+
+var conditions = []condition{
+	{name: "busy", hosts: 1},
+	{
+		name: "no-quorum", hosts: 2, isOutage: true,
+		start: func(t *testing.T, c *harness.Cluster) {
+			c.Hosts[1].Pause(t)
+			c.Hosts[0].Shell(t).WaitUntil("! getfattr -n user.lockfs.generation $M >/dev/null 2>&1") // the lease has expired
+		},
+		end: func(_ *testing.T, c *harness.Cluster) { c.Hosts[1].Continue() },
+		exceptions: map[exception]int{
+			// cron must report a job that could not run anywhere, even with -E 0.
+			{"once-per", "during", short}: noQuorum, {"once-per", "during", try}: noQuorum,
+			{"go", "during", try}: unavailable,
+		},
+	},
+	{
+		name: "reload", hosts: 1,
+		start: func(_ *testing.T, c *harness.Cluster) { c.Hosts[0].TakeOver() },
+	},
+	{
+		name: "crash", hosts: 1, isOutage: true, exceptions: withoutDaemon,
+		start: func(_ *testing.T, c *harness.Cluster) { c.Hosts[0].Kill() },
+		end:   func(_ *testing.T, c *harness.Cluster) { c.Hosts[0].Start() },
+	},
+	{
+		name: "restart", hosts: 1, isOutage: true, exceptions: withoutDaemon,
+		start: func(_ *testing.T, c *harness.Cluster) { c.Hosts[0].Terminate(); c.Hosts[0].WaitExit(3 * time.Minute) },
+		end:   func(_ *testing.T, c *harness.Cluster) { c.Hosts[0].Start() },
+	},
+}
+
+// withoutDaemon says that a request needs a daemon when it starts. A Go program decides for itself
+// whether to try again, and --once-per -w is for jobs that start during boot.
+var withoutDaemon = map[exception]int{
+	{"", "during", none}: unavailable, {"", "during", long}: unavailable,
+	{"", "during", short}: unavailable, {"", "during", try}: unavailable,
+	{"go", "before", none}: unavailable, {"go", "before", long}: unavailable,
+	{"once-per", "during", long}: granted,
+}
+
+// want returns the expected exit code. The rule is that a request is granted if its limit
+// outlasts the condition, and refused otherwise.
+func (c condition) want(way, when, limit string) int {
+	for n := len(way); n >= 0; n-- {
+		if code, ok := c.exceptions[exception{way[:n], when, limit}]; ok {
+			return code
+		}
+	}
+	if limit == none || limit == long {
+		return granted
+	}
+	return refused
+}
+
+// A request is a command of the table that has been started.
+type request struct {
+	name    string
+	want    int
+	pending *harness.Pending
+}
+
+func (r request) check(t *testing.T) {
+	t.Helper()
+	if got := r.pending.Wait(); got.Code != r.want {
+		t.Errorf("%s: exit code %d, want %v\n%s", r.name, got.Code, r.want, got.Out)
+	}
+}
+
+func TestEveryWayWaitsAlike(t *testing.T) {
+	for _, c := range conditions {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			c.test(t)
+		})
+	}
+}
+
+// test queues requests for busy locks before the condition starts, and makes more while it lasts.
+func (c condition) test(t *testing.T) {
+	options := harness.ClusterOptions{Hosts: c.hosts}
+	if c.hosts > 1 {
+		options.TTL = 5 * time.Second
+		// A request that waits for this timeout instead of its own limit hangs the test.
+		options.Args = func(int, string) []string { return []string{"--op-timeout", "10m"} }
+	}
+	cluster := harness.StartCluster(t, options)
+	sh := cluster.Hosts[0].Shell(t)
+	sh.MustRun("mkdir $M/d; exec 9>$T/gate; flock 9")
+	gates := map[string]string{"before": "true", "during": "echo >>$T/arrivals; flock -s $T/gate true"}
+	start := func(w way, when, limit, path string) request {
+		script := fmt.Sprintf("export F=$M/%s W='%s' GATE='%s'; %s", path, limit, gates[when], w.command)
+		return request{fmt.Sprintf("%s [%s] %s", w.name, limit, when), c.want(w.name, when, limit), cluster.Hosts[0].Shell(t).Start(script)}
+	}
+
+	var patient, immediate []request
+	var releases []string
+	gated := 0
+	for _, w := range ways {
+		for i, limit := range []string{none, long} {
+			path := fmt.Sprintf("d/%s-busy%d", w.name, i)
+			releases = append(releases, w.occupy(sh, path))
+			patient = append(patient, start(w, "before", limit, path))
+			sh.WaitUntil("ls $M/.lockfs/waiting/" + path + w.file + " 2>/dev/null | grep -q .")
+		}
+		for i, limit := range []string{none, long, short, try} {
+			path := fmt.Sprintf("d/%s-new%d", w.name, i)
+			if !c.isOutage {
+				path = fmt.Sprintf("d/%s-busy0", w.name)
+			}
+			switch {
+			case c.want(w.name, "during", limit) != granted:
+				immediate = append(immediate, start(w, "during", limit, path))
+			case c.isOutage:
+				patient = append(patient, start(w, "during", limit, path))
+			default:
+				continue // the same as the requests before
+			}
+			gated++
+		}
+	}
+	sh.WaitUntil(fmt.Sprintf("[ $(cat $T/arrivals 2>/dev/null | wc -l) = %d ]", gated))
+	if c.start != nil {
+		c.start(t, cluster)
+	}
+	sh.MustRun("flock -u 9")
+	for _, r := range immediate {
+		r.check(t)
+	}
+	for _, r := range patient {
+		if r.want == granted {
+			r.pending.MustWait(time.Millisecond)
+		}
+	}
+	if c.end != nil {
+		c.end(t, cluster)
+	}
+	sh.MustRun(strings.Join(releases, "\n"))
+	for _, r := range patient {
+		r.check(t)
+	}
+}
+
+// occupy makes a lock busy with an orphan lock, which outlasts every condition. It returns the
+// script that releases it.
+func (w way) occupy(sh *harness.Shell, path string) (release string) {
+	sh.MustRun("F=$M/" + path + "; " + w.prepare)
+	file := "$M/" + path + w.file
+	sh.MustRun("$BIN run --persistent " + file + " true")
+	return "until $BIN run --adopt " + file + " true 2>/dev/null; do sleep 0.05; done"
+}
+
+// TestWaiterThatLostItsOwnLockGivesUp checks that a command does not start after a restart has
+// taken the lock that its caller holds.
+func TestWaiterThatLostItsOwnLockGivesUp(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "lock")
+	sh := d.Shell(t)
+	sh.MustRun("$BIN run --persistent $M/inner true")
+	waiter := d.Shell(t).Start("$BIN run $M/inner true 9<>$M/outer")
+	sh.WaitUntil("ls $M/.lockfs/waiting/inner 2>/dev/null | grep -q .")
+	d.Kill()
+	request{"the waiter", unavailable, waiter}.check(t)
+}
+
+// TestTryThatLosesRaceBlamesNobody lets three hosts try for one persistent slot at the same time.
+// A loser often waits for the whole timeout of a try-lock, although every host is healthy.
+func TestTryThatLosesRaceBlamesNobody(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{})
+	mounts := c.Hosts[0].LockMount + " " + c.Hosts[1].LockMount + " " + c.Hosts[2].LockMount
+	out := c.Hosts[0].MustRunScript(t, fmt.Sprintf(`
+		for m in %s; do $BIN run --slots 1 --persistent $m/reboot true && $BIN run --slots 1 --adopt $m/reboot true || exit; done
+		for round in $(seq %d); do
+			for m in %[1]s; do $BIN run -n -E 0 --slots 1 --persistent $m/reboot true & done; wait
+			for m in %[1]s; do $BIN run --slots 1 --adopt $m/reboot true 2>/dev/null; done
+		done; true`, mounts, harness.Rounds(10)))
+	if strings.Contains(out, "does not answer") {
+		t.Errorf("a healthy host was blamed:\n%s", out)
+	}
+}
