@@ -126,3 +126,22 @@ func areIncreasingPairs(tokens []string) bool {
 	}
 	return true
 }
+
+// A request often arrives just as the other host's release deletes the file, and must start over.
+func TestTwoHostsTakeTurns(t *testing.T) {
+	t.Parallel()
+	const rounds = 15
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1})
+	for _, l := range languages(t) {
+		dir := t.TempDir()
+		command := fmt.Sprintf("%s contend $M/orders %s %s %d", l.client, vectorsPath(), dir, rounds)
+		for _, p := range []*harness.Pending{c.Hosts[0].Shell(t).Start(command), c.Hosts[1].Shell(t).Start(command)} {
+			if r := p.Wait(); r.Code != 0 {
+				t.Fatalf("%s: exit code %d\n%s", l.name, r.Code, r.Out)
+			}
+		}
+		if tokens := strings.Fields(readFile(t, dir+"/0")); len(tokens) != 4*rounds || !areIncreasingPairs(tokens) {
+			t.Errorf("tokens in %s = %v, want %d increasing pairs", l.name, tokens, 2*rounds)
+		}
+	}
+}
