@@ -56,7 +56,13 @@ func TestKeyedLockFollowsARename(t *testing.T) {
 	for n, mount := range paths {
 		sh.MustRun(fmt.Sprintf(`n=%s; $BIN run --max-outage 1h %s/old/$n bash -c "$JOB" $n 2>$n.out & pid[$n]=$!; await test -s $n`, n, mount))
 	}
-	sh.MustRun("mv $P/old $P/new; mkdir $M/old; touch $M/old/replaced")
+	sh.MustRun("mv $P/old $P/0; mkdir $M/old; touch $M/old/replaced")
+	for i := range 5 { // the search for the new path races with the daemon's shutdown
+		stopDaemon(d)
+		d.Start()
+		sh.MustRun(fmt.Sprintf("for n in ${!pid[@]}; do await is %d/$n held; done; mv $P/%[1]d $P/%d", i, i+1))
+	}
+	sh.MustRun("mv $P/5 $P/new")
 	stopDaemon(d)
 	sh.MustExit(137, "kill -KILL ${pid[killed]}; wait ${pid[killed]}")
 	d.Start()

@@ -25,6 +25,7 @@
 //   - --persistent, --adopt: persistent.go, delayed_signals.go
 //   - --once-per: schedule.go, once_per.go, job_file.go; the calendar is in package internal/period,
 //     and the format of the file in package lockd/job
-//   - --max-outage: max_outage.go; `lockfs hold`: hold.go; both use terms.go
+//   - --max-outage: max_outage.go; `lockfs hold`: hold.go, hold_messages.go and owner.go; both use
+//     terms.go
 //   - --slots: semaphore.go; the algorithm is in package fs/client
 package run

@@ -176,6 +176,10 @@ func (f *FS) findLockedBelow(d locksDir) (_ lockedNodes, ok bool) {
 	nodes := lockedNodes{d.ino: lockedBelow}
 	for _, p := range places {
 		held, waits := v.RangeUse(p.ino)
+		for range v.PersistentLocks(p.ino) {
+			held = true // IsHeld misses a lock of this host that is about to become an orphan
+			break
+		}
 		if d.waiting && (waits || f.host.IsAwaited(p.ino)) || !d.waiting && (held || f.host.IsHeld(p.ino)) {
 			nodes[p.ino] |= lockedItself
 			nodes[p.top] |= lockedBelow

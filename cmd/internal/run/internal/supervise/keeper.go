@@ -278,7 +278,10 @@ func (k *Keeper) reopen() error {
 	fd, err := openInode(k.currentPath, k.Inode)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
 		var path string
-		if path, err = findRenamed(k.currentPath, k.Inode); err == nil {
+		if path, err = findRenamed(k.currentPath, k.Inode); errors.Is(err, unix.ENOKEY) {
+			path, err = findRenamed(k.currentPath, k.Inode) // a rename during a search hides the file from it
+		}
+		if err == nil {
 			k.currentPath = path
 			fd, err = openInode(path, k.Inode)
 		}

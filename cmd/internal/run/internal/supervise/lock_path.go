@@ -1,6 +1,7 @@
 package supervise
 
 import (
+	"cmp"
 	"errors"
 	"path/filepath"
 	"strings"
@@ -42,25 +43,31 @@ func findRenamed(path string, inode uint64) (string, error) {
 		return "", err
 	}
 	defer unix.Close(fd)
-	// A daemon may mount or unmount the directory at any moment, so a search proves nothing unless
-	// this descriptor has worked before and after it.
 	if err := checkDaemon(fd); err != nil {
 		return "", err
 	}
 	found := ""
-	if tree, err := lockfile.Locate(dir); err == nil {
-		root := tree.Point
-		if isInTree {
-			root = tree.Control("tree")
-		}
-		found = findInode(tree.Control("held"), root, inode)
+	tree, err := lockfile.Locate(dir)
+	switch {
+	case errors.Is(err, lockfile.ErrPartlyMounted):
+		err = nil // there is no .lockfs to search
+	case err != nil:
+	case isInTree:
+		found, err = findInode(tree.Control("held"), tree.Control("tree"), inode)
+	default:
+		found, err = findInode(tree.Control("held"), tree.Point, inode)
 	}
-	if err := checkDaemon(fd); err != nil || found != "" {
+	if found != "" || err != nil {
 		return found, err
 	}
-	var st unix.Stat_t
-	if err := unix.Stat(path, &st); !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ENOTDIR) && (err != nil || st.Ino == inode) {
-		return path, err // it was missing only below the bare mount point
+	// A daemon may mount or unmount the directory at any moment, and the descriptor keeps working
+	// after an unmount. So the file may have been missing only below the bare mount point.
+	var file, before, after unix.Stat_t
+	if unix.Stat(path, &file) == nil && file.Ino == inode {
+		return path, nil
+	}
+	if err := cmp.Or(unix.Fstat(fd, &before), unix.Stat(dir, &after), checkDaemon(fd)); err != nil || before.Dev != after.Dev {
+		return "", cmp.Or(err, lockfile.ErrNotMounted)
 	}
 	return "", unix.ENOKEY
 }
@@ -76,29 +83,36 @@ func checkDaemon(dir int) error {
 
 // findInode returns the path of an inode at or below path, or "". It visits only the files that are
 // locked, which listing, the matching directory in .lockfs/held, names.
-func findInode(listing, path string, inode uint64) string {
+func findInode(listing, path string, inode uint64) (string, error) {
 	var st unix.Stat_t
-	if err := unix.Lstat(path, &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
-		if err == nil && st.Ino == inode {
-			return path
-		}
-		return ""
+	if err := unix.Lstat(path, &st); err == nil && st.Ino == inode {
+		return path, nil
+	} else if err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
+		return "", unlessInvisible(err)
 	}
 	fd, err := unix.Open(listing, directoryFlags, 0)
 	if err != nil {
-		return ""
+		return "", unlessInvisible(err)
 	}
 	defer unix.Close(fd)
 	for entries := make([]byte, 4096); ; {
-		n, _ := unix.ReadDirent(fd, entries) // an error ends the list
+		n, err := unix.ReadDirent(fd, entries)
 		if n <= 0 {
-			return ""
+			return "", unlessInvisible(err)
 		}
 		_, _, names := unix.ParseDirent(entries[:n], -1, nil)
 		for _, name := range names {
-			if found := findInode(listing+"/"+name, path+"/"+name, inode); found != "" {
-				return found
+			if found, err := findInode(listing+"/"+name, path+"/"+name, inode); found != "" || err != nil {
+				return found, err
 			}
 		}
 	}
+}
+
+// unlessInvisible returns nil for the error of a file that this user cannot find.
+func unlessInvisible(err error) error {
+	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.ENAMETOOLONG) {
+		return nil
+	}
+	return err
 }
