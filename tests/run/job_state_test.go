@@ -48,6 +48,13 @@ type jobAttempt struct {
 	isPaused    bool // a hold is put on the job afterward
 }
 
+// hardCases are part of every round, because each takes a path of its own to mark the value.
+var hardCases = []jobAttempt{
+	{fault: "kill -KILL $run", flags: "--max-outage 1s"},
+	{fault: "[ ! -e long-outage ] || await has_ended $run", flags: "--max-outage 1s"},
+	{fault: ":", flags: "--on-loss ignore"},
+}
+
 func drawAttempt(r *rand.Rand, name string) jobAttempt {
 	pick := func(from ...string) string { return from[r.IntN(len(from))] }
 	return jobAttempt{
@@ -102,6 +109,9 @@ func TestJobsAgreeWithWhatHappened(t *testing.T) {
 		var attempts []jobAttempt
 		for i := range 12 {
 			a := drawAttempt(r, fmt.Sprint("job", i))
+			if i < len(hardCases) {
+				a.step, a.fault, a.flags = "outage", hardCases[i].fault, hardCases[i].flags
+			}
 			attempts = append(attempts, a)
 			sh.MustRun(fmt.Sprintf("attempt %s %d %s %f '%s' '%s' &", a.name, a.exitCode, a.step, a.delay.Seconds(), a.fault, a.flags))
 		}
@@ -111,9 +121,10 @@ func TestJobsAgreeWithWhatHappened(t *testing.T) {
 		} else {
 			stopDaemon(d)
 		}
-		sh.MustRun("touch outage")
 		if round%3 == 2 { // the outage outlasts --max-outage
-			sh.MustRun("wait")
+			sh.MustRun("touch long-outage outage; wait; rm long-outage")
+		} else {
+			sh.MustRun("touch outage")
 		}
 		d.Start()
 		sh.MustRun("wait; for i in {0..11}; do $BIN run -q $M/job$i true & done; wait")
