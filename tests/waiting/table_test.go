@@ -220,19 +220,18 @@ func TestWaiterThatLostItsOwnLockGivesUp(t *testing.T) {
 	request{"the waiter", unavailable, waiter}.check(t)
 }
 
-// TestTryThatLosesRaceBlamesNobody lets three hosts try for one persistent slot at the same time.
-// A loser often waits for the whole timeout of a try-lock, although every host is healthy.
-func TestTryThatLosesRaceBlamesNobody(t *testing.T) {
+// TestSlowTryBlamesNoHealthyHost checks the message of a try-lock that takes its whole timeout, as
+// it can when it loses a race for a persistent slot. Here, its own daemon delays it.
+func TestSlowTryBlamesNoHealthyHost(t *testing.T) {
 	t.Parallel()
-	c := harness.StartCluster(t, harness.ClusterOptions{})
-	mounts := c.Hosts[0].LockMount + " " + c.Hosts[1].LockMount + " " + c.Hosts[2].LockMount
-	out := c.Hosts[0].MustRunScript(t, fmt.Sprintf(`
-		for m in %s; do $BIN run --slots 1 --persistent $m/reboot true && $BIN run --slots 1 --adopt $m/reboot true || exit; done
-		for round in $(seq %d); do
-			for m in %[1]s; do $BIN run -n -E 0 --slots 1 --persistent $m/reboot true & done; wait
-			for m in %[1]s; do $BIN run --slots 1 --adopt $m/reboot true 2>/dev/null; done
-		done; true`, mounts, harness.Rounds(10)))
-	if strings.Contains(out, "does not answer") {
-		t.Errorf("a healthy host was blamed:\n%s", out)
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2})
+	c.Hosts[1].Shell(t).MustRun("$BIN run --slots 1 $M/pool true; exec 9<>$M/pool/1")
+	sh := c.Hosts[0].Shell(t)
+	sh.WaitUntil("ls $M/.lockfs/held/pool/1 2>/dev/null | grep -q .")
+	c.Hosts[0].Pause(t)
+	loser := sh.Start("$BIN run -n --slots 1 $M/pool true")
+	time.AfterFunc(1200*time.Millisecond, c.Hosts[0].Continue)
+	if got := loser.Wait(); got.Code != refused || strings.Contains(got.Out, "does not answer") {
+		t.Errorf("exit code %d, want %d without blaming a host:\n%s", got.Code, refused, got.Out)
 	}
 }

@@ -45,7 +45,7 @@ func isInUse(path string) bool {
 	if err != nil {
 		return false
 	}
-	held, _ := os.ReadDir(m.Control("held", rel)) // it is missing if nothing is held
+	held, _ := os.ReadDir(m.Control("held", rel)) // a container may lack it
 	return len(held) > 0
 }
 
