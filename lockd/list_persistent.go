@@ -5,7 +5,6 @@ package lockd
 import (
 	"time"
 
-	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -72,18 +71,4 @@ func addHolderKeys(keys map[holderKey]int, infos []LockInfo) {
 			keys[holderKey{host: l.Host, pid: l.Tgid}], keys[holderKey{host: l.Host, token: l.Token, isToken: true}] = i, i
 		}
 	}
-}
-
-// orphanBlockers names the processes that left the orphan locks which block a wait.
-func orphanBlockers(v *state.View, w *state.Report) (list []notice.Party) {
-	needed := w.Mode
-	if w.WaitsAt != w.Ino {
-		needed = needed.Intent()
-	}
-	for p := range v.BlockingOrphanLocks(w.WaitsAt, needed) {
-		if list = append(list, notice.Party{Host: p.Host, PID: p.PID, Comm: p.Comm}); len(list) == maxBlockers {
-			break
-		}
-	}
-	return list
 }

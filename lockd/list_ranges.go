@@ -3,7 +3,6 @@
 package lockd
 
 import (
-	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -46,9 +45,9 @@ func (h *Host) rangeInfos(ino uint64) (infos []LockInfo) {
 		info.isCurrent = func() bool { return h.View().HasRangeWait(ino, &w) }
 		info.findBlockers = func() (blockedBy, inherits []notice.Party) {
 			if r := reports()[rangeWaitKey{w.Session, w.ID}]; r != nil {
-				inherits = findParents(v, r)
+				inherits = listProcesses(InheritedLocks(v, r))
 			}
-			return conflictingRanges(v, ino, w), inherits
+			return listProcesses(conflictingRanges(v, ino, w)), inherits
 		}
 		infos = append(infos, info)
 	}
@@ -77,31 +76,6 @@ func rangeMode(r state.Range) queue.Mode {
 		return queue.EX
 	}
 	return queue.PR
-}
-
-// conflictingRanges names the processes that hold or requested before a range that conflicts with a
-// waiting one.
-func conflictingRanges(v *state.View, ino uint64, w state.RangeWait) (list []notice.Party) {
-	add := func(r state.Range) {
-		own := r.Session == w.Session && r.Owner == w.Owner
-		apart := r.Start > w.End || w.Start > r.End || !r.Write && !w.Write
-		if own || apart || len(list) == maxBlockers {
-			return
-		}
-		if p := (notice.Party{Host: v.HostOf(r.Session), PID: r.PID, Unseen: unseenOwner(r), Comm: r.Comm}); !slices.Contains(list, p) {
-			list = append(list, p)
-		}
-	}
-	for r := range v.Ranges(ino) {
-		add(r)
-	}
-	for x := range v.RangeWaits(ino) {
-		if x.ID == w.ID && x.Session == w.Session || len(list) == maxBlockers {
-			break
-		}
-		add(x.Range)
-	}
-	return list
 }
 
 // rangeWaitKey identifies a wait for a byte range.

@@ -34,7 +34,9 @@ func (h *Host) withRemoteLocks(infos []LockInfo, ino uint64, withHeld bool) []Lo
 	for i, r := range waits {
 		info := h.reportedLockInfo(v, r)
 		info.Place = i + 1
-		info.findBlockers = func() (blockedBy, inherits []notice.Party) { return reportedBlockers(v, r, 0), findParents(v, r) }
+		info.findBlockers = func() (blockedBy, inherits []notice.Party) {
+			return reportedBlockers(v, r, 0), listProcesses(InheritedLocks(v, r))
+		}
 		infos = append(infos, info)
 	}
 	return infos

@@ -13,7 +13,6 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs"
 	"github.com/lockfs/lockfs/lockd"
-	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -25,12 +24,9 @@ const (
 	pageCycles    = 20
 	pageQueue     = 8 // requests for one file that come before those for the next one
 	pageBlockers  = 8 // of one request
-	pageInherited = 8 // inherited locks of one request that are looked at
+	pageInherited = 8 // processes that one request is shown to inherit from
 
 	blockersRead = 64 // locks and requests that are looked at as blockers of one request
-	// what blocks the lock of a directory is found among all locks: this limits the sum for one
-	// page
-	dirLocksRead = 500_000
 )
 
 // A publicReader describes the locks and requests that every user of this machine may see.
@@ -40,9 +36,6 @@ type publicReader struct {
 	now    time.Time
 	filter string                              // part of the path, as the page shows it; "": all
 	cycles map[state.ReportKey]state.CycleLink // the requests in suspected deadlocks
-
-	locksRead    int // by find
-	dirLocksRead int
 }
 
 // PublicLocks returns the locks and requests that every user of this machine may see, and whose
@@ -65,11 +58,10 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 	// not nil: JSON shows them
 	l := &Locks{Filter: filter, Held: []Lock{}, Waiting: []Lock{}, Deadlocks: []Deadlock{}}
 	held, waits := p.find(&l.More)
-	held = append(held, p.findOrphans(&l.More)...)
-	l.HeldTotal, l.WaitingTotal = len(held), len(waits)
-	slices.SortFunc(held, compareAge)
-	for _, r := range held[:min(len(held), pageRows)] {
-		l.Held = append(l.Held, p.lock(r))
+	orphans := p.findOrphans(&l.More)
+	l.HeldTotal, l.WaitingTotal = len(held)+len(orphans), len(waits)
+	for _, x := range p.chooseHeld(held, orphans) {
+		l.Held = append(l.Held, p.lock(x))
 	}
 	for _, r := range p.chooseWaits(waits) {
 		l.Waiting = append(l.Waiting, p.wait(r))
@@ -85,9 +77,9 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 // find returns the public locks and requests that match the filter. more is set if there are too
 // many to read.
 func (p *publicReader) find(more *bool) (held, waits []*state.Report) {
-	last, matches := uint64(0), false // reports are ordered by file
+	read, last, matches := 0, uint64(0), false // reports are ordered by file
 	for r := range p.view.AllReports() {
-		if p.locksRead++; p.locksRead > pageLocksRead {
+		if read++; read > pageLocksRead {
 			*more = true
 			break
 		}
@@ -105,8 +97,37 @@ func (p *publicReader) find(more *bool) (held, waits []*state.Report) {
 	return held, waits
 }
 
+// findOrphans is like find for orphan locks, which no host reports.
+func (p *publicReader) findOrphans(more *bool) (orphans []*state.PersistentLock) {
+	read := 0
+	for x := range p.view.AllPersistentLocks() {
+		if read++; read > pageLocksRead {
+			*more = true
+			break
+		}
+		if x.IsOrphan() && p.from.Public(x.Ino) && p.matches(x.Ino) {
+			orphans = append(orphans, x)
+		}
+	}
+	return orphans
+}
+
 func (p *publicReader) matches(ino uint64) bool {
 	return p.filter == "" || strings.Contains(NewPath(p.view.Path(ino)).Text, p.filter)
+}
+
+// chooseHeld returns the oldest held locks.
+func (p *publicReader) chooseHeld(held []*state.Report, orphans []*state.PersistentLock) (oldest []lockd.StateLock) {
+	slices.SortFunc(held, compareAge)
+	for _, r := range firstRows(held) {
+		oldest = append(oldest, lockd.ReportedLock(p.view, r))
+	}
+	slices.SortFunc(orphans, func(a, b *state.PersistentLock) int { return cmp.Compare(a.Since, b.Since) })
+	for _, x := range firstRows(orphans) {
+		oldest = append(oldest, lockd.OrphanLock(x))
+	}
+	slices.SortStableFunc(oldest, func(a, b lockd.StateLock) int { return cmp.Compare(a.Since, b.Since) })
+	return firstRows(oldest)
 }
 
 // chooseWaits returns the requests for the page: those in suspected deadlocks, then the oldest ones
@@ -121,65 +142,53 @@ func (p *publicReader) chooseWaits(waits []*state.Report) []*state.Report {
 		}
 	}
 	slices.SortStableFunc(waits, func(a, b *state.Report) int { return cmp.Compare(rank[a], rank[b]) })
-	return waits[:min(len(waits), pageRows)]
+	return firstRows(waits)
 }
+
+func firstRows[T any](list []T) []T { return list[:min(len(list), pageRows)] }
 
 func compareAge(a, b *state.Report) int { return cmp.Compare(a.Since, b.Since) }
 
 // lock describes a lock, or a request without what blocks it.
-func (p *publicReader) lock(r *state.Report) Lock {
-	l := Lock{Path: NewPath(p.view.Path(r.Ino)), Process: p.processOf(r, p.hostOf(r)), Mode: Mode{Mode: r.Mode.String()},
-		Since: time.Unix(0, r.Since), Age: timeSince(p.now, r.Since)}
-	if fence := p.view.FenceOf(r.Ino, r.Mode); fence != state.NoFence && r.Session != state.OrphanHolder {
+func (p *publicReader) lock(x lockd.StateLock) Lock {
+	l := Lock{Path: NewPath(p.view.Path(x.Ino)), Process: newProcess(x), Mode: newMode(x), Since: time.Unix(0, x.Since), Age: timeSince(p.now, x.Since)}
+	if fence := p.view.FenceOf(x.Ino, x.Mode); fence != state.NoFence && x.Orphan == nil && x.Range == nil {
 		l.Fence = fence.String()
 	}
-	if r.Session == state.OrphanHolder {
-		if x := p.view.PersistentLock(state.PersistentKey(r.ReportKey)); x.Terms != nil {
-			l.Ends, l.Note = p.view.EndOf(x, p.now), output.Printable(x.Terms.Note)
-		}
+	if x.Orphan != nil && x.Orphan.Terms != nil {
+		l.Ends, l.Note = p.view.EndOf(x.Orphan, p.now), output.Printable(x.Orphan.Terms.Note)
 	}
 	return l
 }
 
 // wait describes a request.
 func (p *publicReader) wait(r *state.Report) Lock {
-	l := p.lock(r)
-	if link, ok := p.cycles[r.ReportKey]; ok {
-		l.Deadlock = true
-		if by := p.view.Report(link.Blocker); by != nil {
-			if p.isPublicBlocker(&l, by.Ino) {
-				l.BlockedBy = append(l.BlockedBy, p.blocker(by, p.hostOf(by), true))
-			}
+	l := p.lock(lockd.ReportedLock(p.view, r))
+	link, inCycle := p.cycles[r.ReportKey]
+	l.Deadlock = inCycle
+	if by := p.view.Report(link.Blocker); inCycle && by != nil && p.isPublicBlocker(&l, by.Ino) {
+		l.BlockedBy = append(l.BlockedBy, p.blocker(lockd.ReportedLock(p.view, by), true))
+	}
+	p.addBlockers(&l, r)
+
+	for from := range lockd.InheritedLocks(p.view, r) {
+		if name := from.Party.String(); p.from.Public(from.Ino) && !slices.Contains(l.Inherits, name) {
+			l.Inherits = append(l.Inherits, name)
 		}
-	}
-	if r.Kind == state.ReportRange {
-		p.addRange(&l, r)
-	} else {
-		p.addOrphanBlockers(&l, r)
-		p.addBlockers(&l, r)
-	}
-	for _, k := range r.HeldLocks[:min(len(r.HeldLocks), pageInherited)] {
-		if from := p.view.Report(k); from != nil && from.Tgid != r.Tgid && p.from.Public(from.Ino) {
-			l.Inherits = append(l.Inherits, p.processOf(from, p.hostOf(from)).Name)
+		if len(l.Inherits) == pageInherited {
+			break
 		}
 	}
 	slices.Sort(l.Inherits)
-	l.Inherits = slices.Compact(l.Inherits)
 	return l
 }
 
 // addBlockers adds the processes whose locks block a request or, if there are none, those whose
 // earlier requests do.
 func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
-	if n := p.view.Node(r.WaitsAt); n != nil && n.Dir {
-		if p.dirLocksRead += p.locksRead; p.dirLocksRead > dirLocksRead {
-			l.MoreBlockers = true
-			return
-		}
-	}
 	var earlier []Blocker
-	looks := 0
-	for by := range p.view.Blockers(r) {
+	link, looks := p.cycles[r.ReportKey], 0
+	for by := range lockd.BlockersOf(p.view, r) {
 		if looks++; looks > blockersRead || len(l.BlockedBy) == pageBlockers {
 			l.MoreBlockers = true
 			break
@@ -188,10 +197,11 @@ func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
 			continue
 		}
 		list := &l.BlockedBy
-		if by.IsWait() {
+		if by.IsWait {
 			list = &earlier
 		}
-		b := p.blocker(by, p.hostOf(by), false)
+		// A byte range has no report, so a cycle names it by its process.
+		b := p.blocker(by, by.Range != nil && by.Session == link.Blocker.Session && by.Party.PID == link.BlockerPID)
 		if !slices.ContainsFunc(*list, func(x Blocker) bool { return x.Process == b.Process }) && len(*list) < pageBlockers {
 			*list = append(*list, b)
 		}
@@ -199,29 +209,9 @@ func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
 	if len(l.BlockedBy) == 0 {
 		l.BlockedBy = earlier
 	}
-}
-
-// addRange adds the range of a request for a byte-range lock, and the first lock that blocks it.
-func (p *publicReader) addRange(l *Lock, r *state.Report) {
-	for w := range p.view.RangeWaits(r.Ino) {
-		if w.Session != r.Session || w.ID != r.RangeID {
-			continue
-		}
-		l.Mode = rangeMode(w.Range)
-		if by, ok := p.view.RangeConflict(r.Ino, w.Range); ok {
-			s, _ := p.view.Session(by.Session)
-			holder := newProcess(notice.Party{Host: s.Host, PID: by.PID, Comm: by.Comm})
-			l.BlockedBy = []Blocker{{Path: l.Path, Process: holder, Mode: rangeMode(by), Deadlock: l.Deadlock}}
-		}
+	if n := p.view.Node(r.WaitsAt); looks == 0 && n != nil && n.Dir {
+		l.MoreBlockers = true // the search below a directory is bounded
 	}
-}
-
-func rangeMode(r state.Range) Mode {
-	mode := queue.PR
-	if r.Write {
-		mode = queue.EX
-	}
-	return Mode{Mode: mode.String(), Range: lockd.ByteRange{Start: r.Start, End: r.End}.String()}
 }
 
 // isPublicBlocker reports whether the page may name a process that blocks a request by its lock of
@@ -233,54 +223,47 @@ func (p *publicReader) isPublicBlocker(l *Lock, ino uint64) bool {
 }
 
 // blocker describes a public lock or request that blocks a request.
-func (p *publicReader) blocker(r *state.Report, host string, inCycle bool) Blocker {
-	b := Blocker{Process: p.processOf(r, host), Waits: r.IsWait(), Deadlock: inCycle}
-	if r.Mode != queue.None {
-		b.Path, b.Mode.Mode = NewPath(p.view.Path(r.Ino)), r.Mode.String()
+func (p *publicReader) blocker(x lockd.StateLock, inCycle bool) Blocker {
+	b := Blocker{Process: newProcess(x), Waits: x.IsWait, Deadlock: inCycle}
+	if x.Mode != queue.None {
+		b.Path, b.Mode = NewPath(p.view.Path(x.Ino)), newMode(x)
 	}
 	return b
 }
 
 func (p *publicReader) deadlock(x *state.DeadlockRecord) Deadlock {
+	// The sessions may be gone by now, so the hosts' names come from the record.
+	recorded := func(r *state.Report, host string) lockd.StateLock {
+		l := lockd.ReportedLock(p.view, r)
+		l.Party.Host = host
+		return l
+	}
 	d := Deadlock{Time: time.Unix(0, x.Time), Ago: timeSince(p.now, x.Time), LeftOut: x.LeftOut}
 	for i, party := range x.Parties {
-		w := p.lock(party.Wait)
-		w.Process = p.processOf(party.Wait, party.Host)
+		w := p.lock(recorded(party.Wait, party.Host))
 		w.Deadlock = true
-		w.BlockedBy = []Blocker{p.blocker(party.Blocker, party.BlockerHost, true)}
+		w.BlockedBy = []Blocker{p.blocker(recorded(party.Blocker, party.BlockerHost), true)}
 		// this process has its blocker, perhaps by inheritance
 		before := x.Parties[(i+len(x.Parties)-1)%len(x.Parties)]
-		if from := p.processOf(before.Blocker, before.BlockerHost); from.Name != w.Name {
-			w.Inherits = []string{from.Name}
+		if from := recorded(before.Blocker, before.BlockerHost).Party.String(); from != w.Name {
+			w.Inherits = []string{from}
 		}
 		d.Waits = append(d.Waits, w)
 	}
 	return d
 }
 
-func (p *publicReader) hostOf(r *state.Report) string {
-	if r.Session == state.OrphanHolder {
-		return p.view.PersistentLock(state.PersistentKey{Ino: r.Ino, Session: r.Session, ID: r.ID}).Host
-	}
-	s, _ := p.view.Session(r.Session)
-	return s.Host
+func newProcess(x lockd.StateLock) Process {
+	comm, job := state.SplitProcessName(x.Party.Comm)
+	return Process{Name: x.Party.String(), Comm: output.Printable(comm), Job: output.Printable(job), Orphan: x.Orphan != nil, Kept: x.Orphan.Key() != 0}
 }
 
-// processOf names the process of a report, as listings do.
-func (p *publicReader) processOf(r *state.Report, host string) Process {
-	party := notice.Party{Host: host, PID: cmp.Or(r.Tgid, r.PID), Comm: r.Comm}
-	if party.PID == 0 {
-		party.Unseen = r.Started
+func newMode(x lockd.StateLock) Mode {
+	m := Mode{Mode: x.Mode.String()}
+	if x.Range != nil {
+		m.Range = x.Range.String()
 	}
-	process := newProcess(party)
-	process.Orphan = r.Session == state.OrphanHolder
-	process.Kept = process.Orphan && p.view.PersistentLock(state.PersistentKey(r.ReportKey)).Key() != 0
-	return process
-}
-
-func newProcess(party notice.Party) Process {
-	comm, job := state.SplitProcessName(party.Comm)
-	return Process{Name: party.String(), Comm: output.Printable(comm), Job: output.Printable(job)}
+	return m
 }
 
 // timeSince returns the time since ns, in nanoseconds since 1970.

@@ -3,6 +3,7 @@ package cli
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
 	"os"
 	"strings"
@@ -68,5 +69,29 @@ func TestPageHidesBlockersOfHiddenFiles(t *testing.T) {
 	a.awaitAnswer("/status.json", http.StatusOK, `"more-blockers":true`)
 	if text := a.get("/status.json"); strings.Contains(text, "blocked-by") || strings.Contains(text, "secret") {
 		t.Errorf("the page tells of hidden locks: %s", text)
+	}
+}
+
+func TestPageNamesEveryBlockerOfAByteRange(t *testing.T) {
+	d, a := startHTTP(t)
+	lockBytes := func(start, length int) string {
+		return fmt.Sprintf(`python3 -c 'import fcntl, sys
+file = open(sys.argv[1], "a")
+fcntl.lockf(file, fcntl.LOCK_EX, %d, %d)
+print("there", flush=True)
+sys.stdin.read()' %s/table`, length, start, d.point("posix"))
+	}
+	for _, start := range []int{0, 10, 50} {
+		d.runHolder(t, "exec "+lockBytes(start, 10))
+	}
+	d.runHolder(t, lockBytes(0, 20)+" >/dev/null & true")
+	a.awaitAnswer("/status.json", http.StatusOK, `"blocked-by"`)
+	var page web.Page
+	if err := json.Unmarshal([]byte(a.get("/status.json")), &page); err != nil {
+		t.Fatal(err)
+	}
+	w := page.Locks.Waiting[0]
+	if w.Range != "0-19" || len(w.BlockedBy) != 2 || w.BlockedBy[0].Range != "0-9" || w.BlockedBy[1].Range != "10-19" {
+		t.Errorf("the request is %+v, want bytes 0-19, blocked by 0-9 and 10-19", w)
 	}
 }

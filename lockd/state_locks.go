@@ -1,0 +1,116 @@
+// Who blocks whom, according to the replicated state. Listings and the status page both use this.
+
+package lockd
+
+import (
+	"cmp"
+	"iter"
+
+	"github.com/lockfs/lockfs/lockd/notice"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// A StateLock is a lock or a waiting request as every host sees it: from a host's report, from the
+// record of an orphan lock, or from a file's byte ranges.
+type StateLock struct {
+	Party   notice.Party // the process that holds, requested or left it
+	Session uint64       // state.OrphanHolder for an orphan lock
+	Ino     uint64
+	Mode    queue.Mode // held or requested
+	Since   int64      // ns since 1970
+	IsWait  bool
+	Range   *ByteRange            // nil: a lock on the whole resource
+	Orphan  *state.PersistentLock // nil: not an orphan lock
+}
+
+// ReportedLock returns the lock or request that a report describes.
+func ReportedLock(v *state.View, r *state.Report) StateLock {
+	party := notice.Party{Host: v.HostOf(r.Session), PID: cmp.Or(r.Tgid, r.PID), Unseen: unseenNumber(r), Comm: r.Comm}
+	l := StateLock{Party: party, Session: r.Session, Ino: r.Ino, Mode: r.Mode, Since: r.Since, IsWait: r.IsWait()}
+	if w, ok := findRangeWait(v, r); ok {
+		l.Mode, l.Range = rangeMode(w.Range), &ByteRange{Start: w.Start, End: w.End}
+	}
+	return l
+}
+
+// OrphanLock returns the lock that the record of an orphan lock describes.
+func OrphanLock(p *state.PersistentLock) StateLock {
+	party := notice.Party{Host: p.Host, PID: p.PID, Comm: p.Comm}
+	return StateLock{Party: party, Session: state.OrphanHolder, Ino: p.Ino, Mode: p.Mode, Since: p.Since, Orphan: p}
+}
+
+// BlockersOf yields the locks and earlier requests that block a reported request, orphan locks
+// first. A process can appear several times. The search below a directory is bounded, and can miss
+// some: see [state.View.Blockers].
+func BlockersOf(v *state.View, w *state.Report) iter.Seq[StateLock] {
+	if rangeWait, ok := findRangeWait(v, w); ok {
+		return conflictingRanges(v, w.Ino, rangeWait)
+	}
+	needed := w.Mode
+	if w.WaitsAt != w.Ino {
+		needed = needed.Intent()
+	}
+	return func(yield func(StateLock) bool) {
+		for p := range v.BlockingOrphanLocks(w.WaitsAt, needed) {
+			if !yield(OrphanLock(p)) {
+				return
+			}
+		}
+		for r := range v.Blockers(w) {
+			if !yield(ReportedLock(v, r)) {
+				return
+			}
+		}
+	}
+}
+
+// InheritedLocks yields the locks that a waiting process has inherited from other processes.
+func InheritedLocks(v *state.View, w *state.Report) iter.Seq[StateLock] {
+	return func(yield func(StateLock) bool) {
+		for _, k := range w.HeldLocks {
+			if r := v.Report(k); r != nil && r.Tgid != w.Tgid && !yield(ReportedLock(v, r)) {
+				return
+			}
+		}
+	}
+}
+
+// findRangeWait returns the byte-range request that a report is about, if it is still waiting.
+func findRangeWait(v *state.View, r *state.Report) (state.RangeWait, bool) {
+	if r.Kind == state.ReportRange {
+		for w := range v.RangeWaits(r.Ino) {
+			if w.Session == r.Session && w.ID == r.RangeID {
+				return w, true
+			}
+		}
+	}
+	return state.RangeWait{}, false
+}
+
+// conflictingRanges yields the byte-range locks, and then the earlier requests, that conflict with a
+// waiting request.
+func conflictingRanges(v *state.View, ino uint64, w state.RangeWait) iter.Seq[StateLock] {
+	return func(yield func(StateLock) bool) {
+		visit := func(r state.Range, isWait bool) (wantsMore bool) {
+			isOwn := r.Session == w.Session && r.Owner == w.Owner
+			isCompatible := r.Start > w.End || w.Start > r.End || (!r.Write && !w.Write)
+			if isOwn || isCompatible {
+				return true
+			}
+			party := notice.Party{Host: v.HostOf(r.Session), PID: r.PID, Unseen: unseenOwner(r), Comm: r.Comm}
+			return yield(StateLock{Party: party, Session: r.Session, Ino: ino, Mode: rangeMode(r), Since: r.Since, IsWait: isWait,
+				Range: &ByteRange{Start: r.Start, End: r.End}})
+		}
+		for r := range v.Ranges(ino) {
+			if !visit(r, false) {
+				return
+			}
+		}
+		for x := range v.RangeWaits(ino) {
+			if isSelf := x.ID == w.ID && x.Session == w.Session; isSelf || !visit(x.Range, true) {
+				return
+			}
+		}
+	}
+}
