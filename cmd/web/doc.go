@@ -1,8 +1,9 @@
 // Package web serves HTTP requests to a daemon: /metrics, /healthz, /readyz and a status page for
 // people.
 //
-// The page is page.html with page.css, page.js and graph.js, embedded as they are. It asks for
-// /status.json every second.
+// The page is page.html with its style sheet and scripts, embedded as they are. It fetches
+// /status.json every second. The daemon decides what counts as a problem (health.go), so the page
+// says the same with and without JavaScript.
 //
 // It is read-only and has no authentication. So it shows only what anyone may know: host names,
 // addresses, versions and counts. It shows names of files and processes only on a loopback address,

@@ -8,7 +8,10 @@ const gapX = 56, gapY = 12, lineHeight = 18, padding = 12;
 
 // describe names what a process has or wants: the mode, the bytes of a byte-range lock, and the
 // path.
-export const describe = (x) => [x.kept ? "kept" : x.orphan && "orphan", x.mode, x.range, "on", x["path-text"]].filter(Boolean).join(" ");
+export const describe = (x) => [x.kept ? "kept" : x.orphan && !x.holder && "orphan", x.mode, x.range, "on", x["path-text"]].filter(Boolean).join(" ");
+
+// holderTitle names whoever holds or wants a lock: the person behind a hold, or else a process.
+export const holderTitle = (x) => (x.holder ?? (x.comm ? `${x.job ?? x.comm} (${x.process})` : x.process));
 
 // drawGraph draws requests of status.json into an element and returns how many of them it has
 // drawn. It changes nothing if the element shows the same graph already.
@@ -35,11 +38,11 @@ function collect(waits, verb) {
 	});
 	const named = new Set(chosen.flatMap((w) => (w["blocked-by"] ?? []).map((b) => b.process)));
 	const parents = new Map(chosen.map((w) => [w.process, (w.inherits ?? []).find((name) => named.has(name))]));
-	const box = ({ process, comm = "", job = comm }) => {
-		const name = parents.get(process) ?? process;
-		if (!boxes.has(name)) boxes.set(name, { name, comm: "", lines: [], bad: false });
+	const box = (x) => {
+		const name = parents.get(x.process) ?? x.process;
+		if (!boxes.has(name)) boxes.set(name, { name, title: name, lines: [], bad: false });
 		const found = boxes.get(name);
-		if (name === process) found.comm = job;
+		if (name === x.process) found.title = holderTitle(x);
 		return found;
 	};
 	const addLine = (to, line) => { if (!to.lines.includes(line)) to.lines.push(line); };
@@ -49,7 +52,7 @@ function collect(waits, verb) {
 		drawn++;
 		const from = box(w);
 		from.bad ||= Boolean(w.deadlock);
-		const child = from.name === w.process ? "" : `child ${w.process.slice(w.process.lastIndexOf(":") + 1)} `;
+		const child = from.name === w.process ? "" : `child ${w.job ?? w.process.slice(w.process.lastIndexOf(":") + 1)} `;
 		addLine(from, `${child}${verb} ${describe(w)}`);
 		for (const b of w["blocked-by"] ?? []) {
 			const to = box(b), bad = Boolean(w.deadlock && b.deadlock);
@@ -157,7 +160,7 @@ function drawBox(b, place, width) {
 	const more = b.lines.length - maxLines;
 	const lines = more > 1 ? [...b.lines.slice(0, maxLines), `and ${more} more`] : b.lines;
 	const title = document.createElement("b");
-	title.textContent = `${b.name} ${b.comm}`;
+	title.textContent = b.title;
 	box.append(title, ...lines.map((text) => Object.assign(document.createElement("span"), { textContent: text })));
 	box.title = [title.textContent, ...b.lines].join("\n");
 	return box;

@@ -21,9 +21,12 @@ type Page struct {
 	Hosts    []Host    `json:"hosts"`
 	Locks    *Locks    `json:"locks"` // nil: the page must not show names of files and processes
 	Jobs     *Jobs     `json:"jobs"`  // nil for the same reason
+
+	JobCounts JobCounts `json:"job-counts"`
+	Health    Health    `json:"health"`
 }
 
-// Fact is one line of the first table.
+// A Fact is an item in the section about this host.
 type Fact struct {
 	Key   string `json:"name"`
 	Value string `json:"value"`
@@ -43,7 +46,8 @@ type Host struct {
 	Zone     string  `json:"zone,omitempty"`
 	Fence    string  `json:"fence,omitempty"` // the strongest fence that it grants
 	DiskFull bool    `json:"disk-full,omitempty"`
-	Reports  uint64  `json:"reports"` // locks and waits in its reports
+	Reports  uint64  `json:"reports"`        // locks and waits in its reports
+	Down     bool    `json:"down,omitempty"` // it is not alive, and that is a problem
 }
 
 // Locks are the locks and requests that anyone may see, and whose paths contain the filter.
@@ -57,6 +61,8 @@ type Locks struct {
 	// some of them: those in deadlocks, then the oldest of each file
 	Waiting   []Lock     `json:"waiting"`
 	Deadlocks []Deadlock `json:"deadlocks"`
+
+	hasDeadlock bool // a public request is in a deadlock, whether or not it matches the filter
 }
 
 // Truncated reports whether the page leaves out locks or requests.
@@ -107,6 +113,8 @@ type Process struct {
 	Orphan bool `json:"orphan,omitempty"`
 	// the orphan lock is kept for a command under --max-outage, which may still be running
 	Kept bool `json:"kept,omitempty"`
+	// whose hold it is, for people: its user, with the owner if it has one
+	Holder string `json:"holder,omitempty"`
 }
 
 // Mode is what a process has of a file, or asks for.

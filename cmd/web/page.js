@@ -1,11 +1,19 @@
-// Keeps the status page up to date with status.json. Names go into the page as text alone, in the
-// escaped form that the daemon gives.
+// Keeps the status page up to date with status.json. Names arrive already escaped by the daemon.
 
-import { describe, drawGraph } from "./graph.js";
+import { fill, fillTable, setText } from "./elements.js";
+import { describe, drawGraph, holderTitle } from "./graph.js";
 
 const interval = 1000; // ms between two requests
+const stripLength = 30; // runs in a job's strip
 const find = (id) => document.getElementById(id);
-const count = (n, one, many) => `${n.toLocaleString("en")} ${n === 1 ? one : many}`;
+const number = (n) => n.toLocaleString("en");
+const count = (n, one, many) => `${number(n)} ${n === 1 ? one : many}`;
+
+// The level, and so the color, of each state of a job or host. Other states are gray.
+const levels = {
+	ok: "good", running: "busy", failed: "bad", interrupted: "bad", overdue: "warn",
+	alive: "good", suspect: "warn", "disk full": "bad",
+};
 
 // formatAge returns a time in seconds as commands print it: 4s, 2m10s, 3h5m, 4d.
 function formatAge(seconds) {
@@ -16,40 +24,39 @@ function formatAge(seconds) {
 	return `${Math.floor(s / 86400)}d`;
 }
 
-// fillTable shows rows of cells. A cell is a text, or an element as [name, properties]. Rows that
-// stay the same keep their elements, and so the keyboard's focus.
-function fillTable(table, rows) {
-	const body = table.tBodies[0];
-	const old = new Map(Array.from(body.rows, (row) => [row.cellsText, row]));
-	const shown = rows.map(({ cells, bad }) => {
-		const text = JSON.stringify([cells, bad]);
-		const row = old.get(text) ?? makeRow(cells, bad, table.tHead === null);
-		old.delete(text);
-		row.cellsText = text;
-		return row;
-	});
-	const keep = new Set(shown);
-	for (const row of Array.from(body.rows)) if (!keep.has(row)) row.remove();
-	shown.forEach((row, i) => { if (body.rows[i] !== row) body.insertBefore(row, body.rows[i] ?? null); });
-	(table.closest(".scroll") ?? table).hidden = rows.length === 0;
+// formatDate returns the page's only date format, 2026-03-01 14:05, in the browser's time zone.
+function formatDate(time) {
+	const d = new Date(time), pad = (n) => String(n).padStart(2, "0");
+	return `${d.getFullYear()}-${pad(d.getMonth() + 1)}-${pad(d.getDate())} ${pad(d.getHours())}:${pad(d.getMinutes())}`;
 }
 
-function makeRow(cells, bad, hasHeading) {
-	const row = document.createElement("tr");
-	row.className = bad ? "bad" : "";
-	cells.forEach((cell, i) => {
-		const td = document.createElement(hasHeading && i === 0 ? "th" : "td");
-		if (Array.isArray(cell)) td.append(Object.assign(document.createElement(cell[0]), cell[1]));
-		else td.textContent = cell;
-		row.append(td);
-	});
-	return row;
-}
-
-const pathCell = (x) => ["a", { href: `?path=${encodeURIComponent(x["path-text"])}`, textContent: x["path-text"], title: "show only this path" }];
-const ageCell = (since) => ["time", { dateTime: since }];
+const twoLines = (first, ...second) => ["div", {}, first, ["small", {}, ...second]];
+const fixed = (...parts) => ["span", { className: "fixed" }, ...parts];
+const badge = (state, text = state) => ["span", { className: `badge ${levels[state] ?? "idle"}` }, text];
+const pathLink = (x) => ["a", { href: `?path=${encodeURIComponent(x["path-text"])}`, title: "Show only this path" }, x["path-text"]];
+const date = (time) => ["time", { dateTime: time }, formatDate(time)];
 const modeText = (x) => (x.range ? `${x.mode} ${x.range}` : x.mode);
-const processText = (x) => (x.comm ? `${x.process} ${x.job ?? x.comm}` : x.process) + (x.kept ? " (kept; may still be running)" : x.orphan ? " (orphan)" : "");
+const modeCell = (x) => ["span", { className: "mode" }, modeText(x)];
+
+// updateClocks fills these in, so that a row is not rebuilt just because time has passed.
+const age = (time) => ["time", { dateTime: time, className: "age" }];
+const dateCell = (time) => time && twoLines(date(time), ["time", { dateTime: time, className: "relative" }]);
+
+function updateClocks(now) {
+	for (const clock of document.querySelectorAll("time.age, time.relative")) {
+		const seconds = (Date.parse(now) - Date.parse(clock.dateTime)) / 1000;
+		if (clock.className === "age") setText(clock, formatAge(seconds));
+		else setText(clock, seconds < 0 ? `in ${formatAge(-seconds)}` : `${formatAge(seconds)} ago`);
+	}
+}
+
+const orphanRemark = (x) => (x.kept ? " (kept; may still be running)" : x.orphan && !x.holder ? " (orphan)" : "");
+const processText = (x) => holderTitle(x) + orphanRemark(x);
+
+function processCell(x) {
+	if (x.holder) return twoLines(x.holder, `hold, taken on ${x.process.slice(0, x.process.lastIndexOf(":"))}`);
+	return x.comm ? twoLines(x.job ?? x.comm, x.process + orphanRemark(x)) : processText(x);
+}
 
 // blockerText says what blocks a request. Without blockers it waits for an earlier request of
 // another host.
@@ -58,100 +65,162 @@ function blockerText(wait) {
 		const what = b["path-text"] === wait["path-text"] ? modeText(b) : b["path-text"] && describe(b);
 		return `${processText(b)}${what ? `, ${b.waits ? "waits for" : "holds"} ${what}` : ""}`;
 	});
-	if (wait["more-blockers"]) lines.push(lines.length ? "and perhaps others" : "locks below it");
+	if (wait["more-blockers"]) lines.push(lines.length ? "and perhaps others" : "locks that this page cannot show");
 	return lines.join("\n") || "an earlier request";
 }
+
+const emptyText = (locks, text) => (locks.filter ? "None match the filter." : text);
 
 function showWaiting(locks) {
 	const waiting = locks.waiting, total = locks["waiting-total"];
 	fillTable(find("waiting"), waiting.map((w) => ({
-		cells: [pathCell(w), modeText(w), processText(w), ageCell(w.since), blockerText(w)], bad: w.deadlock,
+		cells: [pathLink(w), modeCell(w), processCell(w), age(w.since), blockerText(w)], bad: w.deadlock,
 	})));
 	const drawn = drawGraph(find("waiting-graph"), waiting);
-	let text = total === 0 ? "No requests are waiting." : `${count(total, "request is waiting", "requests are waiting")}.`;
+	let text = total === 0 ? emptyText(locks, "No requests are waiting.") : `${count(total, "request is waiting", "requests are waiting")}.`;
 	if (waiting.some((w) => w.deadlock)) text += " There is a deadlock, shown in red.";
 	if (drawn < total) text += ` The graph shows ${drawn} of them`;
 	if (drawn < total && waiting.length < total) text += `, the table ${waiting.length}`;
 	if (drawn < total) text += ": deadlocks first, then the oldest of each file. Filter by path to see others.";
 	setText(find("waiting-text"), text);
 	find("waiting-graph").setAttribute("aria-label", `${text} The table below says what blocks each of them.`);
-	find("legend").hidden = drawn === 0;
 }
 
 function showDeadlocks(list) {
 	fillTable(find("deadlocks"), list.map((d) => ({
-		cells: [ageCell(d.time), processText(d.waits[0]), pathCell(d.waits[0]),
+		cells: [pathLink(d.waits[0]), dateCell(d.time), processCell(d.waits[0]),
 			d.waits.map((w) => `${processText(w)} waited for ${describe(w)}`).join("\n") +
 				(d["left-out"] ? `\nand ${count(d["left-out"], "request", "requests")} more` : "")],
 	})));
-	setText(find("deadlocks-text"), list.length === 0 ? "None." : "The graph shows the newest one. Its youngest request was refused, so that the others could continue.");
+	setText(find("deadlocks-text"), list.length === 0 ? "None." : "The youngest request of each was refused, so that the others could continue.");
 	drawGraph(find("deadlock-graph"), list.length > 0 ? list[0].waits : [], "waited for");
 	find("deadlock-graph").setAttribute("aria-label", "The newest deadlock. The first row of the table below describes it.");
 }
 
 function showHeld(locks) {
 	const total = locks["held-total"];
-	const hasTerms = locks.held.some((l) => l.ends || l.note);
-	const termsCells = (l) => (hasTerms ? [l.ends ? new Date(l.ends).toLocaleString() : "", l.note ?? ""] : []);
-	for (const heading of document.querySelectorAll("#held .terms")) heading.hidden = !hasTerms;
 	fillTable(find("held"), locks.held.map((l) => ({
-		cells: [pathCell(l), modeText(l), processText(l), ageCell(l.since), l.fence ?? "", ...termsCells(l)],
+		cells: [pathLink(l), modeCell(l), processCell(l), age(l.since), l.fence, dateCell(l.ends), l.note],
 	})));
-	let text = total === 0 ? "No locks are held." : `${count(total, "lock is held", "locks are held")}.`;
+	let text = total === 0 ? emptyText(locks, "No locks are held.") : `${count(total, "lock is held", "locks are held")}.`;
 	if (locks.held.length < total) text += ` The table shows the ${locks.held.length} oldest. Filter by path to see others; lockfs ls lists them all.`;
 	if (locks.more) text += " There are more locks than this page reads, so all its numbers are too low.";
 	setText(find("held-text"), text);
 }
 
-function showJobs(jobs) {
-	const when = (time) => (time ? new Date(time).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "short" }) : "");
-	fillTable(find("jobs"), jobs.list.map((j) => ({
-		cells: [pathCell(j), j.state, j.host ?? "", when(j.started), "took-seconds" in j ? formatAge(j["took-seconds"]) : "",
-			String(j.exit ?? ""), when(j["last-success"])],
-		bad: j["needs-attention"],
-	})));
-	const bad = jobs.list.filter((j) => j["needs-attention"]).length;
-	let text = jobs.list.length === 0 ? "None that are readable by all users." : `${count(bad, "job needs", "jobs need")} attention.`;
-	if (jobs.more) text += " There are more jobs than this page shows; lockfs jobs lists them all.";
+const resultText = (run) => (run.exit ? `${run.state} (exit ${run.exit})` : run.state);
+
+// tookPart returns how long a run took, or has been running.
+function tookPart(run, isRunning) {
+	return isRunning ? age(run.started) : "took-seconds" in run && formatAge(run["took-seconds"]);
+}
+
+// runStrip draws one bar for each of a job's recent runs, the newest on the right.
+function runStrip(job) {
+	const runs = (job.runs ?? []).slice(0, stripLength).reverse();
+	const bars = runs.map((run) => {
+		const took = run.state !== "running" && "took-seconds" in run ? ` after ${formatAge(run["took-seconds"])}` : "";
+		return ["i", { className: levels[run.state] ?? "idle", title: `${formatDate(run.started)} on ${run.host}: ${resultText(run)}${took}` }];
+	});
+	const ariaLabel = `${runs.filter((run) => run.state === "ok").length} of the last ${count(runs.length, "run", "runs")} succeeded`;
+	return ["div", { className: "runs", role: "img", ariaLabel }, ...Array(stripLength - runs.length).fill(["i", { className: "empty" }]), ...bars];
+}
+
+function jobRow(job) {
+	const took = tookPart(job, job.running);
+	return {
+		cells: [
+			job.period ? twoLines(pathLink(job), `once per ${job.period}`) : pathLink(job),
+			["div", {}, badge(job.state), job.running && job.state !== "running" && badge("running")],
+			runStrip(job),
+			job.started && twoLines(date(job.started), job.host, took && ", ", took, Boolean(job.exit) && `, exit ${job.exit}`),
+			dateCell(job["last-success"]) ?? "never",
+			dateCell(job.overdue),
+		],
+		bad: job["needs-attention"],
+	};
+}
+
+function showJobs(jobs, counts, filter) {
+	const list = jobs?.list ?? [];
+	fillTable(find("jobs"), list.map(jobRow));
+	let text = counts["need-attention"] ? `${count(counts["need-attention"], "job needs", "jobs need")} attention.` : "No job needs attention.";
+	if (counts.total === 0) text = "None yet. A job appears here once it has run under lockfs run --once-per.";
+	else if (jobs && filter) text = `${count(list.length, "job matches", "jobs match")} the filter.`;
+	if (jobs?.more || counts.more) text += " There are more jobs than this page shows; lockfs jobs lists them all.";
 	setText(find("jobs-text"), text);
+
+	const needy = counts["hidden-need-attention"];
+	const reason = jobs ? "because not every user may read the file" : "because this page shows no names";
+	find("hidden-jobs").hidden = counts.hidden === 0;
+	setText(find("hidden-jobs"), `${count(counts.hidden, "job is", "jobs are")} hidden, ${reason}. ` +
+		`${needy ? `${count(needy, "hidden job needs", "hidden jobs need")} attention. ` : ""}Run lockfs jobs as root to list all jobs.`);
+	showHistory(list.find((job) => job["path-text"] === filter));
+}
+
+// showHistory lists the runs of the job that the filter names, if there is one.
+function showHistory(job) {
+	find("history-section").hidden = !job;
+	setText(find("history-text"), job ? `The recent runs of ${job["path-text"]}.` : "");
+	fillTable(find("history"), (job?.runs ?? []).map((run) => ({
+		cells: [date(run.started), badge(run.state, resultText(run)), run.host, tookPart(run, run.state === "running")],
+	})));
 }
 
 function showHosts(hosts) {
 	fillTable(find("hosts"), hosts.map((h) => {
 		const left = h["lease-seconds"] ?? 0, ttl = h["ttl-seconds"] ?? 0;
-		const meter = ["meter", { max: ttl || 1, low: ttl / 2, optimum: ttl, value: left, ariaLabel: "lease left" }];
-		const state = (h.state === "left" ? "stopped" : h.state) + (h["disk-full"] ? ", disk full" : "");
+		const bar = ["i", { style: `width: ${Math.round(100 * left / ttl)}%` }];
+		const meter = ["span", { className: `meter ${left < ttl / 2 ? "bad" : "good"}` }, bar];
 		return {
-			cells: [h.name, h.role, state, h.session ? meter : "", h.session ? `${left.toFixed(1)}s of ${ttl}s` : "no session",
-				String(h.reports), h.address, h.zone ?? "", h.fence ?? "", h.version],
-			bad: h["disk-full"] || h.state !== "left" && left < ttl / 2 || h.state === "failed",
+			cells: [h.name, ["div", {}, badge(h.state === "left" ? "stopped" : h.state), h["disk-full"] && badge("disk full")], fixed(h.role),
+				h.session ? fixed(meter, `${formatAge(left)} of ${formatAge(ttl)}`) : "no session",
+				number(h.reports), h.address, h.zone, h.fence, h.version],
+			bad: h["disk-full"] || h.down,
 		};
 	}));
 }
 
-// setText changes a text only if it is another one, since screen readers announce each change.
-function setText(element, text) {
-	if (element.textContent !== text) element.textContent = text;
+function showTotals({ hosts, locks, "job-counts": jobs }) {
+	const tile = (section, label, value, rest, isBad) => ["a", { href: `#${section}-section`, className: isBad ? "bad" : "" },
+		["small", {}, label], ["b", {}, number(value)], ["span", {}, ` ${rest}`]];
+	const scope = locks?.filter ? "matching" : "";
+	const needy = jobs["need-attention"];
+	fill(find("totals"), [
+		tile("hosts", "Hosts", hosts.filter((h) => h.state === "alive").length, `of ${number(hosts.length)} up`, hosts.some((h) => h.down)),
+		needy ? tile("jobs", "Jobs needing attention", needy, `of ${number(jobs.total)}`, true) : tile("jobs", "Jobs", jobs.total, ""),
+		locks && tile("held", "Locks held", locks["held-total"], scope),
+		locks && tile("waiting", "Requests waiting", locks["waiting-total"], scope, locks.waiting.some((w) => w.deadlock)),
+	].filter(Boolean));
+}
+
+function showHealth({ level, headline, "tolerance-text": tolerance = "", problems }) {
+	find("health").className = level;
+	setText(find("headline"), headline);
+	setText(find("tolerance"), tolerance);
+	fill(find("problems"), problems.map((text) => ["li", {}, text]));
+	document.title = `${headline} · ${document.querySelector("h1").textContent}`;
 }
 
 function show(status) {
-	find("live").hidden = false; // first, since a graph needs to know its width
-	const locks = status.locks, problem = status["not-ready"] ?? status.warning;
-	setText(find("ready"), status["not-ready"] ? `Not ready: ${problem}` : problem ? `Ready, but ${problem}` : "Ready");
-	find("ready").className = problem ? "bad" : "";
+	// This comes first, because a graph needs to know its width. A starting daemon knows nothing yet.
+	find("live").hidden = status.state === "starting";
+	const locks = status.locks;
+	showHealth(status.health);
+	showTotals(status);
 	for (const part of document.querySelectorAll(".locks, #filter")) part.hidden = !locks;
-	setText(find("no-names"), locks ? "" : "Names of files and processes are shown on a loopback address only, and only if every user may use a mount.");
 	if (locks) {
 		showWaiting(locks);
 		showDeadlocks(locks.deadlocks);
 		showHeld(locks);
 	}
-	if (status.jobs) showJobs(status.jobs);
+	showJobs(status.jobs, status["job-counts"], locks?.filter);
 	showHosts(status.hosts);
-	fillTable(find("facts"), status.facts.map((f) => ({ cells: [f.name, f.value] })));
-	for (const age of document.querySelectorAll("time")) setText(age, formatAge((Date.parse(status.time) - Date.parse(age.dateTime)) / 1000));
-	const waits = locks?.["waiting-total"] ? `, ${locks["waiting-total"]} waiting` : "";
-	document.title = `lockfs ${status.host}: ${status["not-ready"] ? "not ready" : status.state}${waits}`;
+	fill(find("facts"), status.facts.map((f) => ["div", { className: f.value.length > 20 ? "wide" : "" }, ["dt", {}, f.name], ["dd", {}, f.value]]));
+	updateClocks(status.time);
+
+	const names = locks ? "" : "Names of files and processes are shown on a loopback address only, and only if every user may use a mount. ";
+	setText(find("footer"), `${names}Updated every second. Times are in ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`);
 }
 
 let wake = () => {}; // ends the pause between two requests
@@ -166,8 +235,7 @@ async function refresh() {
 		find("live").className = "";
 	} catch (err) {
 		console.error(err);
-		setText(find("ready"), `The daemon is not responding. This page was last updated at ${lastAnswer.toLocaleTimeString()}.`);
-		find("ready").className = "bad";
+		showHealth({ level: "bad", headline: "The daemon is not responding", problems: [`This page was last updated at ${formatDate(lastAnswer)}.`] });
 		find("live").className = "stale";
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 // assets are the files of the status page. Only the page itself is a template.
 //
-//go:embed page.html page.css page.js graph.js
+//go:embed page.html page.css page.js elements.js graph.js icon.svg
 var assets embed.FS
 
 var pageTemplate = template.Must(template.ParseFS(assets, "page.html"))

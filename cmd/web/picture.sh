@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # picture.sh PROGRAM PNG: photographs the status page for the README; make picture runs it, as root.
-# It starts three daemons and some jobs that wait for each other. All of them run in namespaces of
-# their own, so they reach no network, and they end with this script.
+# It starts three daemons, some scheduled jobs, and processes that wait for each other. All of them
+# run in namespaces of their own, so they reach no network, and they end with this script.
 set -euo pipefail
 if [ $$ != 1 ]; then
 	command -v chromium >/dev/null || { echo "needs: apt install chromium" >&2; exit 1; }
@@ -22,15 +22,24 @@ start_host() {
 	[ "$line" = ready ]
 }
 
-# start_job NAME HOST MODE PATH [MODE PATH]: starts a process of that name which takes these locks,
-# one after the other, and keeps them. It returns when the last lock is listed as held or awaited.
-start_job() {
-	local name=$1 host=$2
-	shift 2
-	ln -s "$BASH" "$name"
-	"./$name" -c 'while [ $# -gt 0 ]; do exec {fd}<"$0$2@$1"; shift 2; done; kill -STOP $$' \
-		"$host" "$@" &
-	until "$program" ls "host1${*: -1}" | grep -w "$name" >/dev/null; do sleep 0.1; done
+# start_run NAME HOST PATH [OPTION…]: starts a command of that name under a lock, and returns when
+# the lock is listed as held or awaited.
+start_run() {
+	ln -s "$(command -v sleep)" "$1"
+	"$program" run --quiet "${@:4}" "$2$3" "./$1" 1000 &
+	until "$program" ls --json "host1$3" | grep -w "$1" >/dev/null; do sleep 0.1; done
+}
+
+# run_job NAME PERIOD CODES: runs a job once for each digit of CODES, which is its exit code. The
+# hosts take turns, and emptying the file stands in for the start of the next period.
+run_job() {
+	local i
+	for ((i = 0; i < ${#3}; i++)); do
+		local file=host$((i % 3 + 1))/jobs/$1 code=0
+		true >"$file"
+		"$program" run --once-per "$2" "$file" sh -c "exit ${3:i:1}" || code=$?
+		[ "$code" = "${3:i:1}" ]
+	done
 }
 
 start_host 1 --http 127.0.0.1:7480
@@ -41,20 +50,22 @@ until [ "$("$program" hosts --data-dir data1 | grep -c -e ' leader ' -e ' voter 
 done
 
 mkdir host1/db host1/jobs
-touch host1/db/orders host1/jobs/nightly
+touch host1/db/orders
 sync host2 host3
-start_job migrate host1 ex /db/orders
-start_job backup host2 ex /jobs/nightly pr /db/orders
-start_job report host3 pr /db/orders
-start_job cleanup host3 ex /jobs/nightly
+run_job backup 1d 000000000000000000000000000003
+run_job invoices 1w 00000000000
+run_job sync-users 1h 000000000110000000000100000000
+start_run migrate host1 /db/orders
+start_run export host2 /db/orders --shared
+start_run report host3 /db/orders --shared
 
 # The browser must not raise its priority above that of the daemons.
 HOME=/run setpriv --bounding-set -sys_nice chromium --headless --no-sandbox --disable-gpu \
 	--disable-dev-shm-usage --no-first-run --user-data-dir=/run/chromium --hide-scrollbars \
-	--disable-lcd-text --window-size=940,470 --virtual-time-budget=500 --screenshot=picture.png \
+	--disable-lcd-text --window-size=1100,880 --virtual-time-budget=500 --screenshot=picture.png \
 	--dump-dom http://127.0.0.1:7480/ >page.html 2>chromium.log || { cat chromium.log >&2; exit 1; }
-if ! grep -q '>Ready<' page.html || ! grep -q '>3 requests are waiting\.<' page.html; then
-	echo "the page did not show a ready host with three waits; is the machine too busy?" >&2
+if ! grep -q '>1 problem<' page.html || ! grep -q '>2 requests are waiting\.<' page.html; then
+	echo "the page did not show one problem and two waits; is the machine too busy?" >&2
 	exit 1
 fi
 cp picture.png "$picture"

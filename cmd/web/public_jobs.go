@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// pageJobsRead limits the jobs that are read for one page.
+// pageJobsRead limits the public jobs that are read for one page, and separately the hidden ones, so
+// that hidden jobs cannot crowd out public ones.
 const pageJobsRead = 10_000
 
 // Jobs are the scheduled jobs whose files anyone may read, and whose paths contain the filter.
@@ -20,55 +21,125 @@ type Jobs struct {
 	More bool  `json:"more"` // the page leaves some out
 }
 
-// A Job is a row of `lockfs jobs`.
+// JobCounts cover all jobs, including hidden ones. They reveal no more than the metrics do. They
+// must not depend on the filter, or a viewer could guess a hidden path letter by letter.
+type JobCounts struct {
+	Total               int  `json:"total"`
+	NeedAttention       int  `json:"need-attention"`
+	Hidden              int  `json:"hidden"`
+	HiddenNeedAttention int  `json:"hidden-need-attention"`
+	More                bool `json:"more"` // the counts are too low: there are more jobs than one page reads
+
+	firstNeedy []Job // up to maxNamed public jobs that need attention
+}
+
+// A Job is a row of `lockfs jobs`. It never includes the job's output, which can contain secrets.
 type Job struct {
 	Path
-	State          job.State `json:"state"`
+	Run                      // the last one, except that State can also be overdue
 	NeedsAttention bool      `json:"needs-attention"`
-	Host           string    `json:"host,omitempty"`
-	Started        time.Time `json:"started,omitzero"`
-	Took           *int64    `json:"took-seconds,omitempty"`
-	ExitCode       *int      `json:"exit,omitempty"`
+	Running        bool      `json:"running,omitempty"` // also true while State is overdue
+	Period         string    `json:"period,omitempty"`
 	LastSuccess    time.Time `json:"last-success,omitzero"`
+	Overdue        time.Time `json:"overdue,omitzero"` // when it becomes overdue, or became so
+	Runs           []Run     `json:"runs,omitempty"`   // newest first
+
+	file *state.Node
 }
 
-// PublicJobs is PublicLocks for jobs.
-func PublicJobs(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) *Jobs {
-	i := slices.IndexFunc(mounts, isPublic)
-	if i < 0 {
-		return nil
-	}
-	jobs, read := &Jobs{List: []Job{}}, 0 // not nil: JSON shows it
+// A Run is one run of a job.
+type Run struct {
+	State    job.State `json:"state"`
+	Host     string    `json:"host,omitempty"`
+	Started  time.Time `json:"started,omitzero"`
+	Took     *int64    `json:"took-seconds,omitempty"`
+	ExitCode *int      `json:"exit,omitempty"`
+}
+
+// PublicJobs is PublicLocks for jobs. It also counts all jobs; if no mount is open to all users,
+// they are all hidden.
+func PublicJobs(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) (*Jobs, JobCounts) {
+	var counts JobCounts
+	mount, public := slices.IndexFunc(mounts, isPublic), []Job{} // not nil: JSON shows it
 	for n := range v.JobFiles() {
-		if !mounts[i].FS().IsWorldReadable(n) {
+		isHidden := mount < 0 || !mounts[mount].FS().IsWorldReadable(n)
+		if (isHidden && counts.Hidden == pageJobsRead) || (!isHidden && len(public) == pageJobsRead) {
+			counts.More = true
 			continue
 		}
-		if read++; read > pageJobsRead {
-			break
-		}
-		if path := NewPath(v.Path(n.Ino)); strings.Contains(path.Text, filter) {
-			jobs.List = append(jobs.List, newJob(path, job.StatusOf(v, n), now))
+		j := newJob(v, n, now)
+		if counts.add(j, isHidden); !isHidden {
+			j.Path = NewPath(v.Path(n.Ino))
+			public = append(public, j)
 		}
 	}
-	slices.SortFunc(jobs.List, func(a, b Job) int {
-		switch {
-		case a.NeedsAttention == b.NeedsAttention:
-			return strings.Compare(a.Text, b.Text)
-		case a.NeedsAttention:
-			return -1
-		}
-		return 1
-	})
-	jobs.More = read > pageJobsRead || len(jobs.List) > pageRows
-	jobs.List = slices.Clone(jobs.List[:min(len(jobs.List), pageRows)])
-	return jobs
+	if mount < 0 {
+		return nil, counts
+	}
+
+	slices.SortFunc(public, compareJobs)
+	counts.firstNeedy = slices.Clone(public[:min(counts.NeedAttention-counts.HiddenNeedAttention, maxNamed)])
+	isCut := counts.More && len(public) == pageJobsRead
+	public = slices.DeleteFunc(public, func(j Job) bool { return !strings.Contains(j.Text, filter) })
+
+	jobs := &Jobs{List: slices.Clone(firstRows(public)), More: isCut || len(public) > pageRows}
+	for i := range jobs.List {
+		jobs.List[i].addRuns(v, now)
+	}
+	return jobs, counts
 }
 
-func newJob(path Path, s job.Status, now time.Time) Job {
-	j := Job{Path: path, State: s.State(now), NeedsAttention: s.State(now).NeedsAttention(), Host: output.Printable(s.Host),
-		Started: s.StartTime, ExitCode: s.ExitCode, LastSuccess: s.LastSuccess}
-	if took, ok := s.Duration(now); ok {
-		j.Took = new(int64(took / time.Second))
+func (c *JobCounts) add(j Job, isHidden bool) {
+	c.Total++
+	if isHidden {
+		c.Hidden++
 	}
-	return j
+	if j.NeedsAttention {
+		c.NeedAttention++
+	}
+	if j.NeedsAttention && isHidden {
+		c.HiddenNeedAttention++
+	}
+}
+
+func compareJobs(a, b Job) int {
+	switch {
+	case a.NeedsAttention == b.NeedsAttention:
+		return strings.Compare(a.Text, b.Text)
+	case a.NeedsAttention:
+		return -1
+	}
+	return 1
+}
+
+// newJob describes a job, without its path and its history.
+func newJob(v *state.View, n *state.Node, now time.Time) Job {
+	s := job.StatusOf(v, n)
+	last := Run{State: s.State(now), Host: output.Printable(s.Host), Started: s.StartTime, Took: wholeSeconds(s.Duration(now)), ExitCode: s.ExitCode}
+	return Job{Run: last, NeedsAttention: last.State.NeedsAttention(), Running: s.Outcome == job.Running, Period: output.Printable(s.Period),
+		LastSuccess: s.LastSuccess, Overdue: encodableTime(s.Overdue), file: n}
+}
+
+func (j *Job) addRuns(v *state.View, now time.Time) {
+	runs, _ := job.RunsOf(v, j.file) // a malformed history still yields the last run
+	for _, r := range runs {
+		j.Runs = append(j.Runs, Run{State: r.Outcome, Host: output.Printable(r.Host), Started: encodableTime(r.StartTime),
+			Took: wholeSeconds(r.Duration(now)), ExitCode: r.ExitCode})
+	}
+}
+
+func wholeSeconds(d time.Duration, isKnown bool) *int64 {
+	if !isKnown {
+		return nil
+	}
+	return new(int64(d / time.Second))
+}
+
+// encodableTime returns t, or the zero time if JSON cannot represent it. Anybody who can write a
+// job's file chooses its times, and one bad time would make all of status.json fail.
+func encodableTime(t time.Time) time.Time {
+	if _, err := t.MarshalText(); err != nil {
+		return time.Time{}
+	}
+	return t
 }

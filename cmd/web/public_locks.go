@@ -3,8 +3,10 @@ package web
 import (
 	"cmp"
 	"iter"
+	"os/user"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -36,12 +38,13 @@ type publicReader struct {
 	now    time.Time
 	filter string                              // part of the path, as the page shows it; "": all
 	cycles map[state.ReportKey]state.CycleLink // the requests in suspected deadlocks
+	users  map[uint32]string                   // the names that have been looked up
 }
 
 // PublicLocks returns the locks and requests that every user of this machine may see, and whose
 // paths contain a text. It returns nil if no mount is open to all users.
 func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) *Locks {
-	p := publicReader{view: v, now: now, filter: filter, cycles: map[state.ReportKey]state.CycleLink{}}
+	p := publicReader{view: v, now: now, filter: filter, cycles: map[state.ReportKey]state.CycleLink{}, users: map[uint32]string{}}
 	for _, m := range mounts {
 		if isPublic(m) {
 			p.from = m.FS()
@@ -50,13 +53,16 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 	if p.from == nil {
 		return nil
 	}
+
+	// not nil: JSON shows them
+	l := &Locks{Filter: filter, Held: []Lock{}, Waiting: []Lock{}, Deadlocks: []Deadlock{}}
 	for _, x := range v.Suspicions() {
 		for _, link := range x.Links {
 			p.cycles[link.Wait] = link
+			l.hasDeadlock = l.hasDeadlock || p.from.Public(link.Wait.Ino)
 		}
 	}
-	// not nil: JSON shows them
-	l := &Locks{Filter: filter, Held: []Lock{}, Waiting: []Lock{}, Deadlocks: []Deadlock{}}
+
 	held, waits := p.find(&l.More)
 	orphans := p.findOrphans(&l.More)
 	l.HeldTotal, l.WaitingTotal = len(held)+len(orphans), len(waits)
@@ -151,12 +157,16 @@ func compareAge(a, b *state.Report) int { return cmp.Compare(a.Since, b.Since) }
 
 // lock describes a lock, or a request without what blocks it.
 func (p *publicReader) lock(x lockd.StateLock) Lock {
-	l := Lock{Path: NewPath(p.view.Path(x.Ino)), Process: newProcess(x), Mode: newMode(x), Since: time.Unix(0, x.Since), Age: timeSince(p.now, x.Since)}
+	l := Lock{Path: NewPath(p.view.Path(x.Ino)), Process: p.process(x), Mode: newMode(x), Since: time.Unix(0, x.Since), Age: timeSince(p.now, x.Since)}
 	if fence := p.view.FenceOf(x.Ino, x.Mode); fence != state.NoFence && x.Orphan == nil && x.Range == nil {
 		l.Fence = fence.String()
 	}
 	if x.Orphan != nil && x.Orphan.Terms != nil {
-		l.Ends, l.Note = p.view.EndOf(x.Orphan, p.now), output.Printable(x.Orphan.Terms.Note)
+		note := x.Orphan.Terms.Note
+		if !l.Kept {
+			note = state.ParseHoldLabel(note).Note
+		}
+		l.Ends, l.Note = p.view.EndOf(x.Orphan, p.now), output.Printable(note)
 	}
 	return l
 }
@@ -224,7 +234,7 @@ func (p *publicReader) isPublicBlocker(l *Lock, ino uint64) bool {
 
 // blocker describes a public lock or request that blocks a request.
 func (p *publicReader) blocker(x lockd.StateLock, inCycle bool) Blocker {
-	b := Blocker{Process: newProcess(x), Waits: x.IsWait, Deadlock: inCycle}
+	b := Blocker{Process: p.process(x), Waits: x.IsWait, Deadlock: inCycle}
 	if x.Mode != queue.None {
 		b.Path, b.Mode = NewPath(p.view.Path(x.Ino)), newMode(x)
 	}
@@ -253,9 +263,32 @@ func (p *publicReader) deadlock(x *state.DeadlockRecord) Deadlock {
 	return d
 }
 
-func newProcess(x lockd.StateLock) Process {
+func (p *publicReader) process(x lockd.StateLock) Process {
 	comm, job := state.SplitProcessName(x.Party.Comm)
-	return Process{Name: x.Party.String(), Comm: output.Printable(comm), Job: output.Printable(job), Orphan: x.Orphan != nil, Kept: x.Orphan.Key() != 0}
+	process := Process{Name: x.Party.String(), Comm: output.Printable(comm), Job: output.Printable(job), Orphan: x.Orphan != nil, Kept: x.Orphan.Key() != 0}
+	if process.Orphan && !process.Kept && x.Orphan.Terms != nil {
+		process.Holder = output.Printable(p.holderOf(x.Orphan))
+	}
+	return process
+}
+
+// holderOf says whose hold it is: "alice", "alice (as root)" under sudo, or "pipeline-17 (as ci)".
+func (p *publicReader) holderOf(hold *state.PersistentLock) string {
+	name, isKnown := p.users[hold.UID]
+	if !isKnown {
+		name = strconv.FormatUint(uint64(hold.UID), 10)
+		if u, err := user.LookupId(name); err == nil {
+			name = u.Username
+		}
+		p.users[hold.UID] = name
+	}
+
+	// The caller chose the label, so the real user always appears beside it.
+	label := state.ParseHoldLabel(hold.Terms.Note)
+	if who := cmp.Or(label.Owner, label.SudoUser); who != "" {
+		return who + " (as " + name + ")"
+	}
+	return name
 }
 
 func newMode(x lockd.StateLock) Mode {

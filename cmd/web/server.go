@@ -58,7 +58,8 @@ func Serve(l net.Listener, d Daemon, figures prometheus.Gatherer, log *slog.Logg
 	paths.HandleFunc("GET /{$}", s.page.serveHTML)
 	paths.HandleFunc("GET /status.json", s.page.serveJSON)
 	paths.HandleFunc("GET /page.css", serveAsset("page.css", "text/css; charset=utf-8"))
-	for _, script := range []string{"page.js", "graph.js"} {
+	paths.HandleFunc("GET /icon.svg", serveAsset("icon.svg", "image/svg+xml"))
+	for _, script := range []string{"page.js", "elements.js", "graph.js"} {
 		paths.HandleFunc("GET /"+script, serveAsset(script, "text/javascript; charset=utf-8"))
 	}
 	s.http = http.Server{
@@ -107,7 +108,7 @@ func checkRequests(next http.Handler, names bool) http.Handler {
 		h.Set("Content-Type", "text/plain; charset=utf-8")
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Content-Security-Policy", "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; form-action 'self'; "+
-			"base-uri 'none'; frame-ancestors 'none'")
+			"img-src 'self'; base-uri 'none'; frame-ancestors 'none'")
 		h.Set("Cache-Control", "no-store")
 		switch {
 		case names && !isAddressOrLocalhost(r.Host):

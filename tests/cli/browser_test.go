@@ -144,3 +144,9 @@ func (b *browser) texts(selector string) string {
 	b.t.Helper()
 	return fmt.Sprint(b.eval(`Array.from(document.querySelectorAll(` + "`" + strings.TrimSpace(selector) + "`" + `), (e) => e.textContent).join("\n")`))
 }
+
+// awaitTexts waits until texts returns want.
+func (b *browser) awaitTexts(selector, want string) {
+	b.t.Helper()
+	b.await(fmt.Sprintf(`Array.from(document.querySelectorAll(%q), (e) => e.textContent).join("\n") === %q`, selector, want))
+}

@@ -24,7 +24,8 @@ func TestPage(t *testing.T) {
 	d, a := startHTTP(t, "--deadlock-wait", "1h")
 	b.open("http://" + a.at + "/")
 	b.await(`document.getElementById("waiting-text").textContent === "No requests are waiting."`)
-	b.await(`document.querySelectorAll("#hosts meter").length === 1`)
+	b.await(`document.querySelectorAll("#hosts .meter").length === 1`)
+	b.awaitTexts("#headline, #tolerance", "No problems\nWith 1 voter, the cluster cannot tolerate a voter failure.")
 
 	d.runHolder(t, "touch $M/bytes; "+hostileNames)
 	b.await(`document.querySelectorAll("#held tbody tr").length === 5`)
@@ -47,6 +48,7 @@ func TestPage(t *testing.T) {
 	}
 	d.shell(t, "touch $M/both")
 	b.await(`document.querySelectorAll("#waiting tr.bad").length === 2`)
+	b.await(`document.getElementById("problems").textContent.includes("Some requests are deadlocked.")`)
 	if boxes := b.texts("#waiting-graph .bad b"); strings.Count(boxes, "host1:") != 2 {
 		t.Errorf("processes in the deadlock: %q", boxes)
 	}
@@ -77,5 +79,5 @@ sys.stdin.read()`+"' $M/many")
 	b.await(`document.getElementById("held-text").textContent === "1 lock is held."`)
 
 	d.kill()
-	b.await(`document.getElementById("ready").textContent.startsWith("The daemon is not responding.")`)
+	b.await(`document.querySelector("#health.bad #headline").textContent === "The daemon is not responding"`)
 }

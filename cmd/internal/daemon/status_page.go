@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/lockfs/lockfs/cmd/internal/output"
@@ -17,6 +18,7 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 	}
 	a := d.webSources.Load()
 	if a == nil {
+		p.Summarize()
 		return p
 	}
 	p.Warning = d.Warning()
@@ -37,13 +39,42 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 	}
 	for _, h := range a.Node.Hosts() {
 		x, _ := v.Session(h.Session)
-		p.Hosts = append(p.Hosts, web.Host{Name: output.Printable(h.Name), Role: h.Role, State: string(h.State), Address: h.Address,
+		host := web.Host{Name: output.Printable(h.Name), Role: h.Role, State: string(h.State), Address: h.Address,
 			Version: output.Printable(h.Version), Session: h.Session, Lease: leases[h.Session].Round(100 * time.Millisecond).Seconds(),
-			TTL: x.TTL.Seconds(), Zone: output.Printable(h.Zone), Fence: output.Printable(h.Fence), DiskFull: h.DiskFull, Reports: x.Reports})
+			TTL: x.TTL.Seconds(), Zone: output.Printable(h.Zone), Fence: output.Printable(h.Fence), DiskFull: h.DiskFull, Reports: x.Reports}
+		host.SetDown(h.Transient)
+		p.Hosts = append(p.Hosts, host)
 	}
-	if names {
-		p.Locks = web.PublicLocks(v, a.Mounts, filter, p.Made)
-		p.Jobs = web.PublicJobs(v, a.Mounts, filter, p.Made)
+
+	mounts := a.Mounts
+	if !names {
+		mounts = nil // names are shown only through a public mount
 	}
+	p.Locks = web.PublicLocks(v, mounts, filter, p.Made)
+	p.Jobs, p.JobCounts = web.PublicJobs(v, mounts, filter, p.Made)
+
+	if s.Leader != "" {
+		p.Health.Tolerance = new(a.Node.FailureTolerance())
+	}
+	a.addProblems(&p.Health, p.Made)
+	p.Summarize()
 	return p
+}
+
+// addProblems adds the problems that the rest of the page does not reveal. The thresholds are those
+// of examples/monitoring/alerts.yml. Anyone may read the texts, so they contain no paths.
+func (a *webSources) addProblems(h *web.Health, now time.Time) {
+	n, v := a.Node.Status(), a.Host.View()
+	if n.DiskError != "" {
+		h.Fail("This host cannot write its log. See disk-error in lockfs status.")
+	}
+	if len(n.DiffersFrom) > 0 {
+		h.Fail("This host's state differs from that of " + output.Printable(strings.Join(n.DiffersFrom, ", ")) + ".")
+	}
+	if nodes, bytes := v.Counts(); nodes > v.Limits().Nodes/10*9 || bytes > v.Limits().Bytes/10*9 {
+		h.Warn("The tree has reached 90% of max-nodes or max-bytes.")
+	}
+	if a.Expires != nil && a.Expires().Sub(now) < 14*24*time.Hour {
+		h.Warn("This host's certificate is valid for less than 14 more days.")
+	}
 }

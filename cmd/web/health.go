@@ -1,0 +1,163 @@
+package web
+
+import (
+	"fmt"
+
+	"github.com/lockfs/lockfs/lockd/job"
+)
+
+// Health is the first thing on the page, and answers the question "is anything wrong?". It covers
+// the whole cluster, whatever the filter. Its texts are for people, and may change.
+type Health struct {
+	Level    Level    `json:"level"`
+	Headline string   `json:"headline"`
+	Problems []string `json:"problems"`
+	// Tolerance is how many more voters can fail. It is nil while this host knows no leader.
+	Tolerance     *int   `json:"failure-tolerance,omitempty"`
+	ToleranceText string `json:"tolerance-text,omitempty"`
+
+	unlisted int // problems that share an entry of Problems with another one
+}
+
+// A Level says how much is wrong.
+type Level string
+
+// The levels.
+const (
+	Good Level = "good" // there are no problems
+	Warn Level = "warn" // something should be fixed, but locks and jobs work, and the cluster tolerates a failure
+	Bad  Level = "bad"
+)
+
+// maxNamed is how many hosts, and how many jobs, the list of problems names.
+const maxNamed = 3
+
+// Warn adds a problem that does not keep the cluster from working.
+func (h *Health) Warn(problem string) {
+	if h.Problems = append(h.Problems, problem); h.Level != Bad {
+		h.Level = Warn
+	}
+}
+
+// Fail adds a serious problem.
+func (h *Health) Fail(problem string) {
+	h.Problems, h.Level = append(h.Problems, problem), Bad
+}
+
+// Summarize completes p.Health from the rest of the page.
+func (p *Page) Summarize() {
+	h := &p.Health
+	if p.NotReady != "" {
+		h.Fail("This host is not ready: " + p.NotReady + ".")
+	}
+	if p.Warning != "" {
+		h.Warn("This host is ready, but " + p.Warning + ".")
+	}
+	h.addHosts(p.Hosts)
+	h.addJobs(p.JobCounts)
+	if p.Locks != nil && p.Locks.hasDeadlock {
+		h.Warn("Some requests are deadlocked.")
+	}
+
+	h.Headline = countOf(len(h.Problems)+h.unlisted, "problem", "problems")
+	switch {
+	case p.NotReady != "":
+		h.Headline = "Not ready"
+	case len(h.Problems) == 0:
+		h.Level, h.Headline, h.Problems = Good, "No problems", []string{}
+	}
+}
+
+func (h *Health) addHosts(hosts []Host) {
+	var down []string
+	voters, isVoterDown := 0, false
+	for _, host := range hosts {
+		if host.isVoter() {
+			voters++
+			isVoterDown = isVoterDown || host.Down
+		}
+		if host.Down {
+			down = append(down, host.describeOutage())
+		}
+	}
+
+	add := h.Warn
+	switch {
+	case h.Tolerance == nil:
+		h.ToleranceText = "This host knows no leader, so this page may be out of date."
+	case *h.Tolerance > 0:
+		h.ToleranceText = "The cluster can tolerate " + countOf(*h.Tolerance, "voter failure.", "voter failures.")
+	case isVoterDown:
+		h.ToleranceText, add = "The cluster cannot tolerate another voter failure.", h.Fail
+	default:
+		h.ToleranceText = "With " + countOf(voters, "voter", "voters") + ", the cluster cannot tolerate a voter failure."
+	}
+	for _, problem := range down[:min(len(down), maxNamed)] {
+		add(problem)
+	}
+	if rest := len(down) - maxNamed; rest > 0 {
+		add(h.group(rest, "more host is down.", "more hosts are down."))
+	}
+}
+
+func (h *Health) addJobs(c JobCounts) {
+	for _, j := range c.firstNeedy {
+		h.Fail(j.describeProblem())
+	}
+	if rest := c.NeedAttention - c.HiddenNeedAttention - len(c.firstNeedy); rest > 0 {
+		h.Fail(h.group(rest, "more job needs attention.", "more jobs need attention."))
+	}
+	if c.HiddenNeedAttention > 0 {
+		h.Fail(h.group(c.HiddenNeedAttention, "hidden job needs attention.", "hidden jobs need attention."))
+	}
+	if c.More {
+		h.Warn("There are too many jobs to check here. Run lockfs jobs --check.")
+	}
+}
+
+// group returns one entry for n problems, which the headline still counts one by one.
+func (h *Health) group(n int, one, many string) string {
+	h.unlisted += n - 1
+	return countOf(n, one, many)
+}
+
+func (h Host) isVoter() bool { return h.Role == "leader" || h.Role == "voter" }
+
+// SetDown sets Down. A host without a vote is expected to go away if it is transient, or if its
+// daemon was stopped.
+func (h *Host) SetDown(isTransient bool) {
+	h.Down = h.State != "alive" && (h.isVoter() || (h.State != "left" && !isTransient))
+}
+
+func (h Host) describeOutage() string {
+	kind, what := "Host", "is down"
+	if h.isVoter() {
+		kind = "Voter"
+	}
+	switch h.State {
+	case "suspect":
+		what = "is not responding"
+	case "left":
+		what = "is stopped"
+	}
+	return fmt.Sprintf("%s %s %s.", kind, h.Name, what)
+}
+
+func (j Job) describeProblem() string {
+	switch {
+	case j.State == job.Failed && j.ExitCode != nil:
+		return fmt.Sprintf("Job %s failed on %s with exit code %d.", j.Text, j.Host, *j.ExitCode)
+	case j.State == job.Interrupted:
+		return fmt.Sprintf("Job %s was interrupted on %s.", j.Text, j.Host)
+	case j.State == job.Overdue:
+		return fmt.Sprintf("Job %s is overdue.", j.Text)
+	}
+	return fmt.Sprintf("Job %s failed.", j.Text)
+}
+
+func countOf(n int, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return fmt.Sprintf("%d %s", n, many)
+}
