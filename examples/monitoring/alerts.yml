@@ -134,10 +134,13 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'Scheduled jobs of user {{ $labels.uid }} in {{ $labels.job }}: {{ $value }} {{ $labels.state }}'
+          summary: >-
+            Scheduled jobs of user {{ $labels.uid }} in {{ $labels.job }}:
+            {{ $value }} {{ $labels.state }}; list them with lockfs jobs --check --quiet /locks
           description: >-
-            Run lockfs jobs on any host to see which job is affected, where it ran and its exit
-            code. The alert clears when the job next succeeds. To retire a job, remove its file.
+            Run that command on any host, as root or as that user. lockfs jobs --history FILE shows
+            a job's recent runs. The alert clears when the job next succeeds. To retire a job,
+            remove its file.
             See "Scripts and cron jobs" in the manual.
 
       - alert: LockfsLongWait

@@ -312,11 +312,11 @@ tests:
               state: failed
               uid: "0"
             exp_annotations:
-                summary: 'Scheduled jobs of user 0 in lockfs: 1 failed'
+                summary: 'Scheduled jobs of user 0 in lockfs: 1 failed; list them with lockfs jobs --check --quiet /locks'
                 description: >-
-                  Run lockfs jobs on any host to see which job is affected, where it ran and its
-                  exit code. The alert clears when the job next succeeds. To retire a job, remove
-                  its file.
+                  Run that command on any host, as root or as that user. lockfs jobs --history FILE
+                  shows a job's recent runs. The alert clears when the job next succeeds. To retire
+                  a job, remove its file.
                   See "Scripts and cron jobs" in the manual.
       - eval_time: 1m
         alertname: LockfsJobNeedsAttention
@@ -327,11 +327,11 @@ tests:
               state: interrupted
               uid: "0"
             exp_annotations:
-                summary: 'Scheduled jobs of user 0 in lockfs: 1 interrupted'
+                summary: 'Scheduled jobs of user 0 in lockfs: 1 interrupted; list them with lockfs jobs --check --quiet /locks'
                 description: >-
-                  Run lockfs jobs on any host to see which job is affected, where it ran and its
-                  exit code. The alert clears when the job next succeeds. To retire a job, remove
-                  its file.
+                  Run that command on any host, as root or as that user. lockfs jobs --history FILE
+                  shows a job's recent runs. The alert clears when the job next succeeds. To retire
+                  a job, remove its file.
                   See "Scripts and cron jobs" in the manual.
       - eval_time: 2m
         alertname: LockfsJobNeedsAttention
@@ -342,11 +342,11 @@ tests:
               state: overdue
               uid: "0"
             exp_annotations:
-                summary: 'Scheduled jobs of user 0 in lockfs: 1 overdue'
+                summary: 'Scheduled jobs of user 0 in lockfs: 1 overdue; list them with lockfs jobs --check --quiet /locks'
                 description: >-
-                  Run lockfs jobs on any host to see which job is affected, where it ran and its
-                  exit code. The alert clears when the job next succeeds. To retire a job, remove
-                  its file.
+                  Run that command on any host, as root or as that user. lockfs jobs --history FILE
+                  shows a job's recent runs. The alert clears when the job next succeeds. To retire
+                  a job, remove its file.
                   See "Scripts and cron jobs" in the manual.
       - eval_time: 3m
         alertname: LockfsJobNeedsAttention

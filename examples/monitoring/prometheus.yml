@@ -1,8 +1,15 @@
 # A Prometheus configuration for one lockfs cluster. Start each daemon with an --http address that
-# Prometheus can reach.
+# Prometheus can reach. If you already have a configuration, add only the rule file and the job.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s
+
+# Without an Alertmanager, alerts appear only in Prometheus's web interface and notify nobody.
+alerting:
+  alertmanagers:
+    - static_configs:
+        - targets:
+            - localhost:9093
 
 rule_files:
   - alerts.yml

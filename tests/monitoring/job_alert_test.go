@@ -3,13 +3,13 @@ package monitoring
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -18,8 +18,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestPrometheusAlertsOnJobs lets a real Prometheus with our rules scrape a daemon. The alert fires
-// for each state that needs attention, and clears after the next success.
+// TestPrometheusAlertsOnJobs lets a real Prometheus with the example configuration scrape a daemon.
+// The alert fires for each state that needs attention, reaches the Alertmanager with a command that
+// lists the jobs, and clears after the next success.
 func TestPrometheusAlertsOnJobs(t *testing.T) {
 	t.Parallel()
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{"--http", "127.0.0.1:0"}})
@@ -28,27 +29,40 @@ func TestPrometheusAlertsOnJobs(t *testing.T) {
 	if address == nil {
 		t.Fatalf("the log does not say where the daemon listens:\n%s", d.Log())
 	}
-	prometheus := startPrometheus(t, address[1])
+	alertmanager := startMockServer(t)
+	prometheus := startPrometheus(t, address[1], alertmanager.Listener.Addr().String())
 
 	d.MustRunScript(t, `cd $M; job() { $BIN run --once-per month "$@"; }
 		job good true; job failed false; job --ttl 0.5s interrupted sleep 100; job --overdue-after 1ms overdue true`)
 	fixture.Eventually(t, "the alert for three states", func() bool {
 		return slices.Equal(firingJobStates(t, prometheus), []string{"failed", "interrupted", "overdue"})
 	})
+	var command []string
+	fixture.Eventually(t, "an alert at the Alertmanager that names a command", func() bool {
+		command = regexp.MustCompile(`list them with lockfs ([^"]+) /locks`).FindStringSubmatch(strings.Join(alertmanager.take(), ""))
+		return command != nil
+	})
+	if list := d.MustRunScript(t, "$BIN "+command[1]+" $M; test $? = 1"); !strings.Contains(list, "/failed") || strings.Contains(list, "/good") {
+		t.Errorf("the alert's command printed:\n%s\nwant only the jobs that need attention", list)
+	}
+
 	d.MustRunScript(t, `cd $M; true >overdue
 		for job in failed interrupted overdue; do $BIN run --once-per month --retry-failed $job true || exit; done`)
 	fixture.Eventually(t, "the end of the alerts", func() bool { return len(firingJobStates(t, prometheus)) == 0 })
 }
 
 // startPrometheus starts a Prometheus that scrapes one target, and returns its address.
-func startPrometheus(t *testing.T, target string) (address string) {
+func startPrometheus(t *testing.T, target, alertmanager string) (address string) {
 	t.Helper()
 	if _, err := exec.LookPath("prometheus"); err != nil {
 		t.Skip("NOT TESTED: needs Debian's package prometheus")
 	}
 	dir := t.TempDir()
-	config := fmt.Sprintf(`{global: {scrape_interval: 1s, evaluation_interval: 200ms}, rule_files: [alerts.yml],
-  scrape_configs: [{job_name: lockfs, static_configs: [{targets: [%q]}]}]}`, target)
+	config := readExample(t, "prometheus.yml")
+	config = mustReplace(t, config, `(- 10\.0\.0\.\d:7422\s+)+`, "- "+target+"\n")
+	config = mustReplace(t, config, `localhost:9093`, alertmanager)
+	config = mustReplace(t, config, `scrape_interval: 15s`, "scrape_interval: 1s")
+	config = mustReplace(t, config, `evaluation_interval: 15s`, "evaluation_interval: 200ms")
 	for name, text := range map[string]string{"prometheus.yml": config, "alerts.yml": readExample(t, "alerts.yml")} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
