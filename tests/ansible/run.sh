@@ -1,17 +1,19 @@
 #!/usr/bin/env bash
-# make test-ansible: runs the playbook of examples/ansible over ssh on three Debian machines that
-# boot from one image, as root. It prints a line for each step and stops at the first that fails.
-# The logs are in build/ansible.
+# make test-ansible: runs the playbook of examples/ansible over ssh on four Debian machines that
+# boot from one image, as root, and then the manual's restore procedure. It prints a line for each
+# step and stops at the first that fails. The logs are in build/ansible.
+# STEPS selects some of them; all need first_boot and first_run.
 #
-# All runs in namespaces and a control group of its own, and ends within LIMIT seconds (900).
+# All runs in namespaces and a control group of its own, and ends within LIMIT seconds (1800).
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 . tests/packages/common.bash
 . tests/packages/machines.bash
+. tests/ansible/restore.bash
 dir=$PWD/build/ansible
 root=$dir/root
 shared=/run/shared
-hosts='2 3 4' # the first one also runs Ansible
+hosts='2 3 4 5' # the first one also runs Ansible, and the last one is transient
 
 main() {
 	mkdir -p "$dir" || exit 1
@@ -19,7 +21,7 @@ main() {
 	step debian make_debian "$dir/root.tar" ansible-core,dbus,e2fsprogs,iproute2,mount,openssh-client,openssh-server,procps,systemd,systemd-sysv
 	trap 'remove_cgroup "lockfs-ansible-$$"; rm -rf "$root"' EXIT
 	step image make_image
-	timeout --foreground -k 10 "${LIMIT:-900}" unshare --mount --net --ipc --pid --fork --kill-child --mount-proc \
+	timeout --foreground -k 10 "${LIMIT:-1800}" unshare --mount --net --ipc --pid --fork --kill-child --mount-proc \
 		--propagation private tests/ansible/run.sh inside "lockfs-ansible-$$"
 }
 
@@ -53,7 +55,9 @@ inside() {
 		run_machine "$1" $n >"$dir/console$n.log" 2>&1 &
 	done
 	trap 'for n in $hosts; do on $n journalctl --no-pager --output short-unix >"$dir/journal$n.log" 2>&1; done' EXIT
-	for name in first_boot first_run second_run new_setting waiting_host; do step $name eval "set -x; test_$name"; done
+	for name in ${STEPS:-first_boot first_run second_run new_setting bad_setting host_down waiting_host timers restore invite missed_host}; do
+		step $name eval "set -x; test_$name"
+	done
 }
 
 # play [FLAG…] runs the playbook, and keeps its output.
@@ -64,12 +68,12 @@ play() {
 }
 
 # changed COUNT checks that so many tasks have changed something, on each host.
-changed() { [ "$(grep -c " changed=$1 " $shared/play)" = 3 ]; }
+changed() { [ "$(grep -c " changed=$1 " $shared/play)" = 4 ]; }
 
 is_one_cluster() {
 	local n
-	for n in $hosts; do prints 'failure-tolerance=1' on $n cat /locks/.lockfs/status || return 1; done
-	[ "$(for n in $hosts; do on $n grep ^cluster= /locks/.lockfs/status; done | sort -u | wc -l)" = 1 ]
+	for n in $hosts; do on $n lockfs ready && on $n lockfs status | grep -E '^failure-tolerance +1$' || return 1; done
+	[ "$(for n in $hosts; do on $n lockfs status | awk '$1 == "cluster" {print $2}'; done | sort -u | wc -l)" = 1 ]
 }
 
 is_held() { exits 9 on 4 flock --nonblock --conflict-exit-code 9 /locks/held true; }
@@ -85,27 +89,60 @@ test_first_boot() {
 }
 
 test_first_run() {
-	{ echo '[lockfs]'; printf '10.77.0.%s ansible_become=false\n' $hosts; } | on 2 tee /root/ansible/hosts
+	{ echo '[lockfs]'; printf '10.77.0.%s ansible_become=false\n' $hosts; } | sed '$s/$/ lockfs_transient=true/' | on 2 tee /root/ansible/hosts
 	on 2 lockfs keygen /root/ansible/lockfs.secret
-	play
+	play --extra-vars lockfs_session_ttl=20s
 	await is_one_cluster
+	is_listed 5 transient
+	prints 'join = ["10.77.0.2", "10.77.0.3", "10.77.0.4"] ' on 5 cat /etc/lockfs/lockfs.toml
 	on 3 systemd-run --unit holder lockfs run /locks/held sleep infinity
 	await is_held
 }
 
 test_second_run() {
-	play
+	play --extra-vars lockfs_session_ttl=20s
 	changed 0
 	is_one_cluster
 	is_held
 }
 
+# host3 has settings that were added by hand, in a file as an editor on Windows saves it.
 test_new_setting() {
-	play --extra-vars lockfs_session_ttl=20s
+	printf '\xef\xbb\xbfsession-ttl = "15s"\r\nhttp = "127.0.0.1:7422"\r\njoin = [\r\n  "[::1]:7421", # [old]\r\n]\r\n' |
+		on 3 tee /etc/lockfs/lockfs.toml
+	play --extra-vars '{"lockfs_session_ttl": "30s", "lockfs_settings": {"zone": "rack\"1", "max-locks": 5000}}'
 	changed 2
 	is_one_cluster
 	is_held
 	on 3 systemctl is-active holder
+	prints 'rack"1' on 3 lockfs hosts
+	prints 127.0.0.1:7422 on 3 ss -ltn
+}
+
+test_bad_setting() {
+	local before
+	before=$(on 3 cat /etc/lockfs/lockfs.toml)
+	fails play --extra-vars '{"lockfs_settings": {"no-such-thing": 1}}'
+	grep 'no-such-thing: no such setting' $shared/play
+	[ "$(on 3 cat /etc/lockfs/lockfs.toml)" = "$before" ]
+	is_held
+}
+
+# While host4 is down, the others drop a setting, and the worker is replaced with --limit.
+test_host_down() {
+	on 2 sh -c 'rm -f /root/.ansible/cp/*' # a cached ssh connection to a dead machine would hang
+	ip link set port4 down
+	fails play --extra-vars lockfs_session_ttl=20s
+	[ "$(grep -c ' changed=2 .* unreachable=0 .* failed=0 ' $shared/play)" = 3 ]
+	fails on 3 grep '^zone' /etc/lockfs/lockfs.toml
+	prints 127.0.0.1:7422 on 3 ss -ltn
+	on 5 sh -c 'systemctl stop lockfs && rm -r /var/lib/lockfs /etc/lockfs/*'
+	play --extra-vars lockfs_session_ttl=20s --limit 10.77.0.3,10.77.0.5
+	grep '^10.77.0.3 .* changed=0 ' $shared/play
+	grep -A 2 'Create the cluster' $shared/play | grep 'skipping: .10.77.0.3' # it is a minority
+	ip link set port4 up
+	await is_one_cluster
+	await is_held
 }
 
 # A daemon waits because its settings are wrong, and the playbook corrects them.
