@@ -63,7 +63,7 @@ func (d *keyDirectory) prepare() error {
 	}
 	// An older daemon refuses this option with EINVAL, and the posix view has no aliases.
 	if _, err := os.Stat(ancestor + "/.lock@nl,nodlckwt"); errors.Is(err, unix.ENOENT) {
-		return errors.New("the mount has the posix view; locks by key need the lock view")
+		return fmt.Errorf("%w with the lock view, which locks by key need", ErrNotMounted)
 	} else if err != nil {
 		return err
 	}

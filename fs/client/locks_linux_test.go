@@ -52,7 +52,7 @@ func TestKeyIsAFileThatGoesWithItsLock(t *testing.T) {
 }
 
 func TestOpenLocksRefusesWrongDirectory(t *testing.T) {
-	for dir, want := range map[string]string{t.TempDir() + "/orders": client.ErrNotMounted.Error(), posixView + "/no-keys": "need the lock view"} {
+	for dir, want := range map[string]string{t.TempDir() + "/orders": client.ErrNotMounted.Error(), posixView + "/no-keys": client.ErrNotMounted.Error() + " with the lock view"} {
 		if _, err := client.OpenLocks(dir, client.LocksOptions{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("OpenLocks(%q): %v, want %q", dir, err, want)
 		}
