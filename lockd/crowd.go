@@ -157,7 +157,7 @@ func (rp *reporter) reportedBy(pids []uint32) iter.Seq[*Lock] {
 
 // newestLocks yields the locks that may be missing in the indexes of reported locks.
 func (rp *reporter) newestLocks(yield func(*Lock) bool) {
-	for l := rp.locks.first; l != nil; l = l.next {
+	for l := rp.locks.First(); l != nil; l = l.links.Next() {
 		if !yield(l) {
 			return
 		}

@@ -2,55 +2,41 @@
 
 package lockd
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/internal/intrusive"
+)
 
 // unreportedLocks is a list of the locks that are not reported yet, in the order of their grants.
 // It is guarded by core.mu.
-type unreportedLocks struct{ first, last *Lock }
+type unreportedLocks struct{ intrusive.List[Lock] }
+
+func unreportedLinks(l *Lock) *intrusive.Links[Lock] { return &l.links }
 
 // add appends a lock, or moves it to the end.
 func (u *unreportedLocks) add(l *Lock) {
-	if l.unreported {
-		if u.last == l {
-			return
-		}
-		u.drop(l)
-	}
-	l.unreported, l.prev = true, u.last
-	if u.last != nil {
-		u.last.next = l
-	} else {
-		u.first = l
-	}
-	u.last = l
+	u.drop(l)
+	u.PushBack(l, &l.links)
+	l.unreported = true
 }
 
 // drop removes a lock if it is in the list.
 func (u *unreportedLocks) drop(l *Lock) {
-	if !l.unreported {
-		return
+	if l.unreported {
+		u.Remove(&l.links, unreportedLinks)
+		l.unreported = false
 	}
-	if l.prev != nil {
-		l.prev.next = l.next
-	} else {
-		u.first = l.next
-	}
-	if l.next != nil {
-		l.next.prev = l.prev
-	} else {
-		u.last = l.prev
-	}
-	l.unreported, l.prev, l.next = false, nil, nil
 }
 
 // takeOlder removes and returns the locks that are to be reported. It returns none unless the
 // oldest lock was granted at or before the time first. Otherwise it returns those that were granted
 // at or before the time before.
 func (u *unreportedLocks) takeOlder(first, before int64) (list []*Lock) {
-	if u.first == nil || u.first.t.Since > first {
+	if u.First() == nil || u.First().t.Since > first {
 		return nil
 	}
-	for l := u.first; l != nil && len(list) < maxLockReports && l.t.Since <= before; l = u.first {
+	for l := u.First(); l != nil && len(list) < maxLockReports && l.t.Since <= before; l = u.First() {
 		u.drop(l)
 		list = append(list, l)
 	}
@@ -60,11 +46,10 @@ func (u *unreportedLocks) takeOlder(first, before int64) (list []*Lock) {
 // waitReport is the report of a wait, and its place in a list. It is part of a waiter or of a
 // rangeWait.
 type waitReport struct {
-	lock *Lock      // that waits; nil: wait is set
-	wait *rangeWait // for a byte range
-	list *waitReportList
-	prev *waitReport
-	next *waitReport
+	lock  *Lock      // that waits; nil: wait is set
+	wait  *rangeWait // for a byte range
+	list  *waitReportList
+	links intrusive.Links[waitReport]
 
 	since int64 // when the wait began
 	// the last command that was queued then; the wait is not reported before its answer
@@ -105,9 +90,9 @@ type unreportedWaits struct {
 }
 
 func (u *unreportedWaits) add(t *waitReport) {
-	i := slices.IndexFunc(u.lists, func(w *waitReportList) bool { return w.first != nil && w.first.uid() == t.uid() })
+	i := slices.IndexFunc(u.lists, func(w *waitReportList) bool { return w.First() != nil && w.First().uid() == t.uid() })
 	if i < 0 {
-		i = slices.IndexFunc(u.lists, func(w *waitReportList) bool { return w.first == nil })
+		i = slices.IndexFunc(u.lists, func(w *waitReportList) bool { return w.First() == nil })
 	}
 	if i < 0 {
 		i, u.lists = len(u.lists), append(u.lists, new(waitReportList))
@@ -117,13 +102,13 @@ func (u *unreportedWaits) add(t *waitReport) {
 
 // hasOlder reports whether the first wait of any user began at or before a time.
 func (u *unreportedWaits) hasOlder(before int64) bool {
-	return slices.ContainsFunc(u.lists, func(w *waitReportList) bool { return w.first != nil && w.first.since <= before })
+	return slices.ContainsFunc(u.lists, func(w *waitReportList) bool { return w.First() != nil && w.First().since <= before })
 }
 
 // take removes and returns the first wait of the next user for which that is due, or nil.
 func (u *unreportedWaits) take(isDue func(*waitReport) bool) *waitReport {
 	for i, w := range u.lists {
-		if t := w.first; t != nil && isDue(t) {
+		if t := w.First(); t != nil && isDue(t) {
 			t.drop()
 			u.lists = append(slices.Delete(u.lists, i, i+1), w)
 			return t
@@ -134,18 +119,13 @@ func (u *unreportedWaits) take(isDue func(*waitReport) bool) *waitReport {
 
 // waitReportList is a list of waits in the order in which they began. It is guarded by core.mu.
 type waitReportList struct {
-	first, last *waitReport
-	cursor      *waitReport // where a pass over the list continues; nil: none is under way
+	intrusive.List[waitReport]
+	cursor *waitReport // where a pass over the list continues; nil: none is under way
 }
 
 func (w *waitReportList) add(t *waitReport) {
-	t.list, t.prev, t.next = w, w.last, nil
-	if w.last != nil {
-		w.last.next = t
-	} else {
-		w.first = t
-	}
-	w.last = t
+	w.PushBack(t, &t.links)
+	t.list = w
 }
 
 // drop removes a wait from its list, if it is in one.
@@ -155,17 +135,8 @@ func (t *waitReport) drop() {
 		return
 	}
 	if w.cursor == t {
-		w.cursor = t.next
+		w.cursor = t.links.Next()
 	}
-	if t.prev != nil {
-		t.prev.next = t.next
-	} else {
-		w.first = t.next
-	}
-	if t.next != nil {
-		t.next.prev = t.prev
-	} else {
-		w.last = t.prev
-	}
-	t.list, t.prev, t.next = nil, nil, nil
+	w.Remove(&t.links, func(t *waitReport) *intrusive.Links[waitReport] { return &t.links })
+	t.list = nil
 }

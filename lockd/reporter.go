@@ -95,14 +95,14 @@ type reporter struct {
 
 // hasUnreported reports whether something is to be reported soon.
 func (rp *reporter) hasUnreported() bool {
-	return rp.locks.first != nil || rp.waits.hasOlder(math.MaxInt64) || len(rp.withdrawn) > 0
+	return rp.locks.First() != nil || rp.waits.hasOlder(math.MaxInt64) || len(rp.withdrawn) > 0
 }
 
 // isDue reports whether something may have to be reported now.
 func (rp *reporter) isDue(now int64) bool {
 	before := now - int64(reportAfter)
-	return rp.urgent || len(rp.withdrawn) > 0 || rp.reportedWaits.first != nil ||
-		rp.locks.first != nil && rp.locks.first.t.Since <= before || rp.waits.hasOlder(before)
+	return rp.urgent || len(rp.withdrawn) > 0 || rp.reportedWaits.First() != nil ||
+		rp.locks.First() != nil && rp.locks.First().t.Since <= before || rp.waits.hasOlder(before)
 }
 
 // beginWait adds a wait that has just begun.
@@ -133,7 +133,7 @@ func (rp *reporter) waitLists() []*waitReportList {
 func (rp *reporter) longestWait(now int64) time.Duration {
 	oldest := now
 	for _, list := range rp.waitLists() {
-		for t := list.first; t != nil; t = t.next {
+		for t := list.First(); t != nil; t = t.links.Next() {
 			oldest = min(oldest, t.since)
 		}
 	}
@@ -155,7 +155,7 @@ func (rp *reporter) reset() {
 	clear(rp.waitsByID)
 	var waits []*waitReport
 	for _, y := range rp.waitLists() {
-		for t := y.first; t != nil; t = y.first {
+		for t := y.First(); t != nil; t = y.First() {
 			t.drop()
 			t.id, t.seq = 0, 0
 			rp.delays.giveBack(&t.share)
@@ -248,10 +248,10 @@ func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 	checked := &rp.reportedWaits
 	pause := int64(recheckTick) * int64(max(1, len(rp.waitsByID)/fewRechecks))
 	if checked.cursor == nil && (rp.urgent || now-rp.checkedAt >= pause) {
-		checked.cursor, rp.checkedAt = checked.first, now
+		checked.cursor, rp.checkedAt = checked.First(), now
 	}
 	promised := make(map[uint32]int)
-	for ; checked.cursor != nil && len(waits) < maxOutdatedWaits; checked.cursor = checked.cursor.next {
+	for ; checked.cursor != nil && len(waits) < maxOutdatedWaits; checked.cursor = checked.cursor.links.Next() {
 		t := checked.cursor
 		if t.lock != nil && !t.lock.t.Waits() {
 			continue

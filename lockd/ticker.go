@@ -82,7 +82,7 @@ func (h *Host) tickPeriod(now int64) time.Duration {
 	if h.session.id() == 0 || now < h.ticker.fastUntil || h.reporter.hasUnreported() || h.table.NeedsTick() {
 		period = min(period, fastTick)
 	}
-	if h.reporter.reportedWaits.first != nil {
+	if h.reporter.reportedWaits.First() != nil {
 		period = min(period, recheckTick)
 	}
 	if l := &h.session.lease; l.session != 0 {

@@ -31,7 +31,7 @@ const (
 func TestStepsAreBounded(t *testing.T) {
 	program := filepath.Join(t.TempDir(), "steps")
 	build := exec.Command("go", "build", "-buildvcs=false", "-o", program, "-cover", "-covermode=atomic",
-		"-coverpkg=.,../../state,../../state/internal/...,../../queue,../../internal/table,github.com/google/btree", ".")
+		"-coverpkg=.,../../state,../../state/internal/...,../../queue,../../internal/table,../../internal/intrusive,github.com/google/btree", ".")
 	build.Env = append(build.Environ(), "GOGC=400") // the compiler is faster with it
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)

@@ -112,7 +112,7 @@ func (t *Table) applyEphemeral(ino uint64) {
 	}
 	r.ephemeral = t.cfg.Tree.Ephemeral(ino)
 	// a lock that is in use is looked at when it is released
-	for c := t.firstIdle; c != nil && r.ephemeral; c = c.nextIdle {
+	for c := t.idle.First(); c != nil && r.ephemeral; c = c.idleLinks.Next() {
 		if c.parent == r {
 			t.markDirty(c)
 		}

@@ -19,7 +19,7 @@ func (t *Table) RestoreView(v *state.View) {
 		return
 	}
 	grants := t.dropAnswered(session.Seq)
-	for r := t.firstResource; r != nil; r = r.next {
+	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		r.host.mode = queue.None
 		r.recall.removable = r.recall.unansweredRemovable > 0
 		t.endRecall(r)
@@ -39,7 +39,7 @@ func (t *Table) RestoreView(v *state.View) {
 			r.host.raiseMode = queue.None
 		}
 	}
-	for r := t.firstResource; r != nil; r = r.next {
+	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		for c := range v.Recalls(r.ino, t.session) {
 			t.applyRecall(c)
 		}
@@ -87,7 +87,7 @@ func (t *Table) dropAnswered(seq uint64) (grants []pendingCommand) {
 // removes missing ones from the leaves up.
 func (t *Table) rebuildTree() {
 	var known, missing []*resource
-	for r := t.firstResource; r != nil; r = r.next {
+	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		known = append(known, r)
 	}
 	for _, r := range known {

@@ -74,26 +74,13 @@ func (t *Table) isUncacheable(r *resource) bool {
 	return r.recall.bounces >= maxBounces || r.usage.isWrittenOnce() || r.parent != nil && r.parent.ephemeral
 }
 
-// idleEntry is the entry of a resource in the idle list, which has the resources that no process
-// uses. The least recently used one is first.
-type idleEntry struct {
-	prevIdle *resource
-	nextIdle *resource
-}
-
 // addIdle appends a resource to the idle list.
 func (t *Table) addIdle(r *resource) {
 	if r.isIdle {
 		return
 	}
 	r.isIdle = true
-	r.prevIdle, r.nextIdle = t.lastIdle, nil
-	if t.lastIdle != nil {
-		t.lastIdle.nextIdle = r
-	} else {
-		t.firstIdle = r
-	}
-	t.lastIdle = r
+	t.idle.PushBack(r, &r.idleLinks)
 	t.idleCount++
 }
 
@@ -102,17 +89,8 @@ func (t *Table) removeIdle(r *resource) {
 	if !r.isIdle {
 		return
 	}
-	if r.prevIdle != nil {
-		r.prevIdle.nextIdle = r.nextIdle
-	} else {
-		t.firstIdle = r.nextIdle
-	}
-	if r.nextIdle != nil {
-		r.nextIdle.prevIdle = r.prevIdle
-	} else {
-		t.lastIdle = r.prevIdle
-	}
-	r.isIdle, r.prevIdle, r.nextIdle = false, nil, nil
+	t.idle.Remove(&r.idleLinks, idleLinks)
+	r.isIdle = false
 	t.idleCount--
 }
 
@@ -127,7 +105,7 @@ func (t *Table) ReleaseIdle() { t.releaseIdleBefore = t.now + int64(time.Millise
 // NeedsTick reports whether host locks may have to be released or lowered within
 // Config.ShortIdleTimeout, so that the next Tick should come soon.
 func (t *Table) NeedsTick() bool {
-	return t.session != 0 && (t.isLoweringNear() || t.firstIdle != nil && t.isIdleExpired(t.firstIdle))
+	return t.session != 0 && (t.isLoweringNear() || t.idle.First() != nil && t.isIdleExpired(t.idle.First()))
 }
 
 // releaseExpiredIdle releases a part of the idle locks that are too many or idle for too long. It
@@ -137,7 +115,7 @@ func (t *Table) releaseExpiredIdle() {
 	if len(t.unanswered) >= room {
 		return
 	}
-	for r := t.firstIdle; r != nil && t.isIdleExpired(r) && room > 0; r = t.firstIdle {
+	for r := t.idle.First(); r != nil && t.isIdleExpired(r) && room > 0; r = t.idle.First() {
 		t.removeIdle(r)
 		r.recall.bounces, r.usage = 0, usage{}
 		if r.host.effectiveMode() != queue.None {

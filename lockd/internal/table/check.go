@@ -20,7 +20,7 @@ func (t *Table) Check() error {
 	c.checkLocks()
 	c.countUnanswered()
 	n := 0
-	for r := t.firstResource; r != nil && c.err == nil; r = r.next {
+	for r := t.allResources.First(); r != nil && c.err == nil; r = r.links.Next() {
 		n++
 		c.checkResource(r)
 	}
@@ -54,7 +54,7 @@ func (c *checker) require(ok bool, format string, args ...any) {
 
 // checkLocks visits each lock once.
 func (c *checker) checkLocks() {
-	for r := c.t.firstResource; r != nil; r = r.next {
+	for r := c.t.allResources.First(); r != nil; r = r.links.Next() {
 		for e := range r.q.All() {
 			l := e.Holder
 			if l.resource == r && e.Mode != queue.None {
@@ -63,11 +63,9 @@ func (c *checker) checkLocks() {
 			}
 		}
 	}
-	var last *Lock
+	c.require(c.t.waitingLocks.IsIntact(waitLinks), "the list of waiting locks is broken")
 	waitIntents := make(map[*resource][2]int)
-	for l := c.t.firstWaiting; l != nil; l = l.waiting.next {
-		c.require(l.waiting.prev == last, "the list of waiting locks is broken")
-		last = l
+	for l := c.t.waitingLocks.First(); l != nil; l = l.waiting.links.Next() {
 		c.waits.Add(l.UID, 1)
 		if l.isTry() {
 			_, isListed := c.t.tries[l.waitResource()][l]
@@ -94,13 +92,12 @@ func (c *checker) checkLocks() {
 	c.checkWriteCounts()
 	c.checkIntentHolders()
 	c.checkTallies()
-	c.require(last == c.t.lastWaiting, "the end of the list of waiting locks is wrong")
 }
 
 // checkIntentHolders checks that the short walk to the holders of intents finds the same locks as
 // the whole one.
 func (c *checker) checkIntentHolders() {
-	for r := c.t.firstResource; r != nil; r = r.next {
+	for r := c.t.allResources.First(); r != nil; r = r.links.Next() {
 		missed := 0
 		for l := range c.t.locksBelow(r) {
 			if l.intentsAt(r) != [2]uint32{} {

@@ -29,7 +29,7 @@ type HostLockHandover struct {
 
 // ExportHostLocks returns the host locks for TakeOver.
 func (t *Table) ExportHostLocks() (list []HostLockHandover) {
-	for r := t.firstResource; r != nil; r = r.next {
+	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		if r.host.mode == queue.None && r.host.ignoredRaises == 0 {
 			continue
 		}
@@ -70,7 +70,7 @@ func (t *Table) TakeOver(session uint64, v *state.View, locks []HostLockHandover
 	for _, cmd := range unanswered {
 		t.restoreUnanswered(cmd)
 	}
-	for r := t.firstResource; r != nil; r = r.next {
+	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: no request waits
 	}
 }
@@ -170,7 +170,7 @@ func (l *Lock) Export() HeldLock {
 // FinishTakeOver ends the take-over, once every request that waited has been requested again.
 func (t *Table) FinishTakeOver(v *state.View) {
 	t.isTakingOver = false
-	for r := t.firstResource; r != nil; r = r.next {
+	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		for c := range v.Recalls(r.ino, t.session) {
 			t.applyRecall(c)
 		}

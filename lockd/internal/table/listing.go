@@ -85,14 +85,14 @@ func (t *Table) HeldCount(ino uint64) int {
 // The table must not change during the iteration.
 func (t *Table) AllLocks() iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
-		for r := t.firstResource; r != nil; r = r.next {
+		for r := t.allResources.First(); r != nil; r = r.links.Next() {
 			for e := range r.q.All() {
 				if e.Holder.resource == r && !yield(e.Holder) {
 					return
 				}
 			}
 		}
-		for l := t.firstWaiting; l != nil; l = l.waiting.next {
+		for l := t.waitingLocks.First(); l != nil; l = l.waiting.links.Next() {
 			if l.waitResource() != l.resource && l.Mode == queue.None && !yield(l) {
 				return
 			}
@@ -220,7 +220,7 @@ func (t *Table) HostLockOf(ino uint64) HostLockInfo {
 // HostLocks returns the host locks, in order of the first use of each resource.
 func (t *Table) HostLocks() iter.Seq[HostLockInfo] {
 	return func(yield func(HostLockInfo) bool) {
-		for r := t.firstResource; r != nil; r = r.next {
+		for r := t.allResources.First(); r != nil; r = r.links.Next() {
 			if !yield(r.info()) {
 				return
 			}
@@ -230,7 +230,7 @@ func (t *Table) HostLocks() iter.Seq[HostLockInfo] {
 
 // CachedCount returns the number of host locks that no process uses.
 func (t *Table) CachedCount() (n int) {
-	for r := t.firstIdle; r != nil; r = r.nextIdle {
+	for r := t.idle.First(); r != nil; r = r.idleLinks.Next() {
 		// otherwise the resource is only kept for its usage and its count of recalls
 		if r.host.effectiveMode() != queue.None {
 			n++

@@ -1,6 +1,9 @@
 package table
 
-import "github.com/lockfs/lockfs/lockd/queue"
+import (
+	"github.com/lockfs/lockfs/lockd/internal/intrusive"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
 
 // Lock is the lock of one open descriptor, or its request. The caller allocates it, usually inside
 // its handle, and sets the first five fields before the first request. It does not change or move
@@ -42,13 +45,12 @@ type waitState struct {
 	rank     uint64 // order of arrival among all requests
 	// order in the queue where it waits, which it may have reached late, see Place
 	place        int64
-	ownLocks     []*Lock     // other locks of the same owner, as far as the caller knows
-	tally        *Tally      // more of them; may be nil
-	exemptions   *exemptions // by the own locks; nil: not known
-	tryDeadline  int64       // for a try: time at which it is refused
-	prev         *Lock       // list of waiting locks, by rank
-	next         *Lock
-	prevSame     *Lock // ring of the waiting locks of the same Ino, by rank
+	ownLocks     []*Lock               // other locks of the same owner, as far as the caller knows
+	tally        *Tally                // more of them; may be nil
+	exemptions   *exemptions           // by the own locks; nil: not known
+	tryDeadline  int64                 // for a try: time at which it is refused
+	links        intrusive.Links[Lock] // in Table.waitingLocks
+	prevSame     *Lock                 // ring of the waiting locks of the same Ino, by rank
 	nextSame     *Lock
 	alternates   queue.Flags // modes to try after the present attempt
 	mainMode     queue.Mode  // the mode requested, while an alternate is tried
@@ -57,6 +59,8 @@ type waitState struct {
 	passes       bool // see LetPass
 	isTry        bool // refused if the lock is in use
 }
+
+func waitLinks(l *Lock) *intrusive.Links[Lock] { return &l.waiting.links }
 
 // Held reports whether the lock is granted in some mode.
 func (l *Lock) Held() bool { return l.Mode != queue.None }

@@ -19,7 +19,7 @@ func IsShort(mode queue.Mode, flags queue.Flags) bool {
 // conversions to a mode that the lock covers. A request can still be refused or cancelled.
 func (t *Table) SetPaused(paused bool) {
 	t.isPaused = paused
-	for r := t.firstResource; r != nil && t.WaitingCount() > 0; r = r.next {
+	for r := t.allResources.First(); r != nil && t.WaitingCount() > 0; r = r.links.Next() {
 		if r.q.WaiterCount() > 0 {
 			t.noteGrants(r, r.q.SetPaused(func(l *Lock) bool { return t.isPausedAt(l, r) }))
 			t.markDirty(r)

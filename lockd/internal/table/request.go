@@ -306,13 +306,7 @@ func (t *Table) refuseRequest(l *Lock, reason Reason) {
 
 // addWaiting appends l to the list of waiting locks.
 func (t *Table) addWaiting(l *Lock) {
-	l.waiting.prev, l.waiting.next = t.lastWaiting, nil
-	if t.lastWaiting != nil {
-		t.lastWaiting.waiting.next = l
-	} else {
-		t.firstWaiting = l
-	}
-	t.lastWaiting = l
+	t.waitingLocks.PushBack(l, &l.waiting.links)
 	if first := t.firstWaitingFor[l.Ino]; first == nil {
 		t.firstWaitingFor[l.Ino], l.waiting.prevSame, l.waiting.nextSame = l, l, l
 	} else {
@@ -325,16 +319,7 @@ func (t *Table) addWaiting(l *Lock) {
 
 // removeWaiting removes l from the list of waiting locks.
 func (t *Table) removeWaiting(l *Lock) {
-	if l.waiting.prev != nil {
-		l.waiting.prev.waiting.next = l.waiting.next
-	} else {
-		t.firstWaiting = l.waiting.next
-	}
-	if l.waiting.next != nil {
-		l.waiting.next.waiting.prev = l.waiting.prev
-	} else {
-		t.lastWaiting = l.waiting.prev
-	}
+	t.waitingLocks.Remove(&l.waiting.links, waitLinks)
 	prev, next := l.waiting.prevSame, l.waiting.nextSame
 	prev.waiting.nextSame, next.waiting.prevSame = next, prev
 	if next == l {
@@ -342,6 +327,6 @@ func (t *Table) removeWaiting(l *Lock) {
 	} else if t.firstWaitingFor[l.Ino] == l {
 		t.firstWaitingFor[l.Ino] = next
 	}
-	l.waiting.prev, l.waiting.next, l.waiting.prevSame, l.waiting.nextSame = nil, nil, nil, nil
+	l.waiting.prevSame, l.waiting.nextSame = nil, nil
 	t.waitCount.Add(l.UID, -1)
 }

@@ -1,6 +1,9 @@
 package table
 
-import "github.com/lockfs/lockfs/lockd/queue"
+import (
+	"github.com/lockfs/lockfs/lockd/internal/intrusive"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
 
 // resource is one resource as this host knows it: the queue of its local locks, its host lock, and
 // its place in the tree. There is one for each file that is locked or cached, so it is one
@@ -9,19 +12,22 @@ type resource struct {
 	ino uint64
 	q   queue.Queue[*Lock]
 	treeLinks
-	host   hostLock
-	recall recallState
-	usage  usage
-	idleEntry
+	host      hostLock
+	recall    recallState
+	usage     usage
+	idleLinks intrusive.Links[resource] // in Table.idle
 
 	lockCount  int32 // locks and requests for this resource, wherever they wait
-	isIdle     bool  // in the idle list; kept here since idleEntry would need 8 bytes for it
+	isIdle     bool  // in Table.idle
 	isDirty    bool  // in Table.dirtyResources
 	isDeferred bool  // in Table.deferred
 	isRemoved  bool  // no longer in the table
 
-	prev, next *resource // all resources, in order of creation
+	links intrusive.Links[resource] // in Table.allResources
 }
+
+func resourceLinks(r *resource) *intrusive.Links[resource] { return &r.links }
+func idleLinks(r *resource) *intrusive.Links[resource]     { return &r.idleLinks }
 
 // findResource returns the resource of a node. It creates the resource and its ancestors if they
 // are missing, and returns nil if the node is not in the tree.
@@ -44,13 +50,7 @@ func (t *Table) findResource(ino uint64) *resource {
 	}
 	r.ephemeral = t.cfg.Tree.Ephemeral(ino)
 	t.resources[ino] = r
-	r.prev = t.lastResource
-	if t.lastResource != nil {
-		t.lastResource.next = r
-	} else {
-		t.firstResource = r
-	}
-	t.lastResource = r
+	t.allResources.PushBack(r, &r.links)
 	return r
 }
 
@@ -60,15 +60,6 @@ func (t *Table) removeResource(r *resource) {
 	t.endRecall(r)
 	r.unlink()
 	delete(t.resources, r.ino)
-	if r.prev != nil {
-		r.prev.next = r.next
-	} else {
-		t.firstResource = r.next
-	}
-	if r.next != nil {
-		r.next.prev = r.prev
-	} else {
-		t.lastResource = r.prev
-	}
-	r.prev, r.next, r.isRemoved = nil, nil, true
+	t.allResources.Remove(&r.links, resourceLinks)
+	r.isRemoved = true
 }

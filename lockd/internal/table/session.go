@@ -3,6 +3,7 @@ package table
 import (
 	"math"
 
+	"github.com/lockfs/lockfs/lockd/internal/intrusive"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/quota"
 )
@@ -15,7 +16,7 @@ func (t *Table) BeginSession(id, tokenBase uint64) {
 	t.resetWriteCounts(id)
 	t.inJeopardy, t.grantsFrozen = false, false
 	t.jeopardyStart, t.leaseEnd = 0, 0
-	for r := t.firstResource; r != nil; r = r.next {
+	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		t.markDirty(r)
 	}
 	t.processChanges()
@@ -36,20 +37,20 @@ func (t *Table) EndSession() {
 	t.refuseAdoptions()
 	t.leaving, t.hindered = nil, nil
 	var lost, waiting []*Lock
-	for r := t.firstResource; r != nil; r = r.next {
+	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		for e := range r.q.All() {
 			if e.Holder.resource == r && e.Holder.Mode != queue.None {
 				lost = append(lost, e.Holder)
 			}
 		}
 	}
-	for l := t.firstWaiting; l != nil; l = l.waiting.next {
+	for l := t.waitingLocks.First(); l != nil; l = l.waiting.links.Next() {
 		if l.Mode == queue.None {
 			waiting = append(waiting, l)
 		}
 	}
-	t.firstWaiting, t.lastWaiting, t.waitCount, t.lockCount = nil, nil, quota.Counter{}, quota.Counter{}
-	for r := t.firstResource; r != nil; r = r.next {
+	t.waitingLocks, t.waitCount, t.lockCount = intrusive.List[Lock]{}, quota.Counter{}, quota.Counter{}
+	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		r.isRemoved = true
 	}
 	clear(t.resources)
@@ -57,7 +58,7 @@ func (t *Table) EndSession() {
 	clear(t.ownLockUsers)
 	clear(t.tries)
 	clear(t.waitIntents)
-	t.firstResource, t.lastResource, t.firstIdle, t.lastIdle, t.idleCount = nil, nil, nil, nil, 0
+	t.allResources, t.idle, t.idleCount = intrusive.List[resource]{}, intrusive.List[resource]{}, 0
 	t.unanswered, t.passedLocks, t.deferred, t.dirtyResources, t.recalled = nil, nil, nil, nil, nil
 	t.unusedModes, t.lowerChecksLeft = nil, 0
 	t.recallCount, t.pinCount = 0, 0
@@ -129,7 +130,7 @@ func (t *Table) checkLease() {
 // setGrantsFrozen begins or ends jeopardy: while grants are frozen every ceiling is None.
 func (t *Table) setGrantsFrozen(frozen bool) {
 	t.inJeopardy, t.grantsFrozen = frozen, frozen
-	for r := t.firstResource; r != nil; r = r.next {
+	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		if r.q.WaiterCount() == 0 && r.recall.details == nil {
 			r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: no request waits
 			continue

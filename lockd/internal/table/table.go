@@ -1,6 +1,7 @@
 package table
 
 import (
+	"github.com/lockfs/lockfs/lockd/internal/intrusive"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/quota"
 )
@@ -10,24 +11,24 @@ type Table struct {
 	cfg       Config
 	resources map[uint64]*resource
 
-	firstResource, lastResource *resource // all resources, in order of creation
-	firstIdle, lastIdle         *resource // resources in the idle list, least recently used first
-	idleCount                   int
+	allResources intrusive.List[resource] // in order of creation
+	idle         intrusive.List[resource] // those that no process uses, least recently used first
+	idleCount    int
 	// idle resources last used before this time are to be released
 	releaseIdleBefore int64
 
-	firstWaiting, lastWaiting *Lock            // waiting locks, by rank
-	firstWaitingFor           map[uint64]*Lock // the first of them for each Ino
-	waitCount                 quota.Counter
-	pinCount                  int
-	lockCount                 quota.Counter // held or waiting
-	lastRank                  uint64
-	lastPlace                 int64       // last place given to a waiting lock, see Place
-	recallCount               int         // resources recalled for a waiting request
-	unusedModes               []*resource // the mode of their host lock may be unused
-	lastLowering              int64       // time at which the last check of unusedModes began
-	lastModeChange            int64       // last time at which a mode may have become unused
-	lowerChecksLeft           int         // entries of unusedModes still to be checked this time
+	waitingLocks    intrusive.List[Lock] // by rank
+	firstWaitingFor map[uint64]*Lock     // the first of them for each Ino
+	waitCount       quota.Counter
+	pinCount        int
+	lockCount       quota.Counter // held or waiting
+	lastRank        uint64
+	lastPlace       int64       // last place given to a waiting lock, see Place
+	recallCount     int         // resources recalled for a waiting request
+	unusedModes     []*resource // the mode of their host lock may be unused
+	lastLowering    int64       // time at which the last check of unusedModes began
+	lastModeChange  int64       // last time at which a mode may have become unused
+	lowerChecksLeft int         // entries of unusedModes still to be checked this time
 	// every recalled resource, and some whose recall has ended
 	recalled []*resource
 

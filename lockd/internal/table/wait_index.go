@@ -23,7 +23,7 @@ func (t *Table) waitsWithin(r *resource) (waits []*Lock) {
 	if r.intentCount() < t.WaitingCount() {
 		return sortByRank(t.appendWaitsWithin(nil, r))
 	}
-	for l := t.firstWaiting; l != nil; l = l.waiting.next {
+	for l := t.waitingLocks.First(); l != nil; l = l.waiting.links.Next() {
 		if l.resource == r || l.resource.isBelow(r) {
 			waits = append(waits, l)
 		}
@@ -56,7 +56,7 @@ func (t *Table) waitsWithIntentAt(r *resource) (waits []*Lock) {
 		}
 		return sortByRank(waits)
 	}
-	for l := t.firstWaiting; l != nil; l = l.waiting.next {
+	for l := t.waitingLocks.First(); l != nil; l = l.waiting.links.Next() {
 		if l.intentsAt(r) != [2]uint32{} {
 			waits = append(waits, l)
 		}
