@@ -37,6 +37,10 @@ install: ## install into PREFIX (/usr/local), with mount.lockfs in SBIN (/sbin),
 demo: ## run a self-checking tour; mounts in this directory and cleans up afterward
 	@examples/demo.sh
 
+.PHONY: quick
+quick: ## build, run gofmt and vet, run the tests of the pure packages, and smoke-test real mounts; takes about a minute
+	@tests/quick.sh
+
 .PHONY: test
 test: ## run all checks and tests as CI does; installs dependencies (as root) and allows no skips
 	@tests/all.sh
@@ -54,6 +58,10 @@ lint: ## run the linters (golangci-lint, ruff, eslint), including on tests, and 
 .PHONY: golden
 golden: ## regenerate the golden help texts
 	$(GO) test ./cmd/cli -update
+
+.PHONY: proto
+proto: ## regenerate the .pb.go files; installs the generators (protoc as root)
+	@tests/proto.sh
 
 .PHONY: race
 race: ## run the race detector with all rounds, including the simulations
