@@ -13,10 +13,12 @@ export PATH=$PATH:/usr/local/go/bin:/root/go/bin:$PWD/build/tools
 # All steps have the same settings, so each library is compiled twice: with the race detector and
 # without. No debugger is used, and the linter runs go vet.
 GOFLAGS="$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off -p=$(nproc)"
-# These packages have no loops whose speed matters here. Without inlining they compile in half the
-# time.
-for top in cmd cluster tests; do
-	GOFLAGS+=" '-gcflags=github.com/lockfs/lockfs/$top/...=-l -dwarf=false'"
+# These packages have no loops whose speed matters here. Without inlining they compile in about half
+# the time, and so do the packages that call them.
+for tree in github.com/lockfs/lockfs/{cmd,cluster,tests} \
+	github.com/{BurntSushi,hashicorp,miekg,prometheus,rogpeppe,spf13} go.etcd.io golang.org/x/{net,text} google.golang.org/grpc \
+	archive crypto/{tls,x509} database encoding/{asn1,xml} go html image mime net/http text vendor/golang.org/x/{net,text}; do
+	GOFLAGS+=" '-gcflags=$tree/...=-l -dwarf=false'"
 done
 export GOFLAGS CGO_ENABLED=0 GORACE=atexit_sleep_ms=0
 
@@ -123,33 +125,44 @@ compile() { compiling go list -export -test -deps "$@" >/dev/null; }
 
 # The packages that tests/layout keeps pure have no goroutines. All others run under the race
 # detector, except those below tests.
-pure='/lockd/(queue|state|internal/(table|pending|steps|sim)|expiry)(/|$)'
+pure='/lockd/(queue|state|internal/(intrusive|table|pending|steps|sim)|expiry)(/|$)'
 raced=$(go list ./lockd/... ./fs/... ./cluster/... ./cmd/... | grep -vE "$pure")
 simulated="^($(sed -n 's/^func \(Test\w*\).*/\1/p' cluster/sim_*_test.go | paste -sd'|')|TestDamagedMessagesCostOnlyThemselves)\$"
 
-# First all that only computes: compilers, the linters, and the tests without a real clock.
+# First all that only computes: the compilers, and the tests without a real clock.
 beside compile step compile compile ./...
 step packages packages # waits for the network most of its time
 CGO_ENABLED=1 beside compile-race step compile-race compile -race $raced
 joined compile
 step build make build
+export LOCKFS_TEST_PROGRAMS=$out # see tests/released
 before=$(git status --porcelain) mounted=$(mounts)
-beside lint step lint compiling nice -n 19 make lint # it fills the gaps that the others leave
+# The linters run only on a core that is otherwise idle, so they may continue during the tests in real
+# time.
+beside lint step lint env GOGC=400 chrt --idle 0 make lint
 tests pure -short ./tests/{released,layout,tally} $(go list ./lockd/... | grep -E "$pure")
 LOCKFS_CLUSTER_SEEDS=12 tests simulated -short -run "$simulated" ./cluster ./cluster/internal/gossip
 joined compile-race
 beside race-lockd race_tests race-lockd $(grep -E '/lockfs/lockd(/|$)' <<<"$raced")
 race_tests race-cmd $(grep -E '/(cmd|fs)(/|$)' <<<"$raced")
 joined race-lockd
-joined lint
 
-# Then the tests in real time, which wait most of their time. The longest begin first.
-beside race-cluster race_tests race-cluster -p 2 -skip "$simulated" ./cluster/...
+# Then the tests in real time, which wait most of their time. The longest begin first. Those of
+# package cluster check for leaked goroutines, so a process runs only one of them at a time.
+first_half='^Test[A-L]'
+beside race-cluster-1 race_tests race-cluster-1 -run "$first_half" -skip "$simulated" ./cluster
+beside race-cluster-2 race_tests race-cluster-2 -skip "$first_half|$simulated" ./cluster
 chmod 755 "$out" && cp build/lockfs "$out" && export LOCKFS_TEST_BINARY=$out/lockfs # other users run it too
-tests hosts -short -p 3 -parallel 4 ./tests/{cli,cluster} $(go list ./tests/... | grep -vE '/tests/(cli|cluster|released|layout|tally)$')
+longest=(cli cluster recovery run chaos fence)
+others=$(go list ./tests/... | grep -vE "/tests/($(IFS='|' && echo "${longest[*]}")|released|layout|tally)\$")
+beside hosts tests hosts -short -p 3 -parallel 4 "${longest[@]/#/./tests/}" $others
+joined race-cluster-1
+race_tests race-parts -p 1 -skip "$simulated" $(grep /lockfs/cluster/ <<<"$raced")
+joined race-cluster-2
+joined lint # it must not search the mounts that the next steps create in the checkout
 step examples env LOCKFS_BIN=build/lockfs examples/run.sh
-step demo make demo
-joined race-cluster
+joined hosts
+step demo env LOCKFS_BIN=build/lockfs make demo
 [ -n "$before" ] || step clean clean
 
 if [ $failed -gt 0 ] || [ $skipped -gt 0 ]; then
