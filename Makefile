@@ -119,6 +119,12 @@ fuzz: ## run every fuzz target for FUZZTIME (1m)
 kernels: ## run the mount tests on emulated Linux 5.10, 6.1 and the latest kernel; RUN selects tests, LIMIT caps the time per kernel
 	@tests/kernels/run.sh
 
+.PHONY: test-releases
+test-releases: ## run the mixed-version tests, manuals and examples of every release, not only the last; needs root
+	$(GO) test -tags oldreleases -count=1 -timeout 0 ./tests/released
+	$(GO) test -tags oldreleases -count=1 -timeout 0 -p 1 -run TestReleased ./lockd/state ./tests/cli
+	$(GO) test -tags oldreleases -count=1 -timeout 0 ./tests/upgrade
+
 .PHONY: test-watchdog
 test-watchdog: ## check that --watchdog resets an emulated machine, even if the guard is killed
 	@tests/fence/watchdog.sh

@@ -150,7 +150,7 @@ func (g *commandGenerator) damage(entry []byte) []byte {
 // TestReleasedVersionComesToSameDigests applies the same logs with this version and with each
 // released one: the seed history and random ones. Hosts of both versions may be in one cluster.
 func TestReleasedVersionComesToSameDigests(t *testing.T) {
-	for _, v := range released.All {
+	for _, v := range released.Tested {
 		t.Run(v.Name, func(t *testing.T) { compareWithReleased(t, v) })
 	}
 }

@@ -78,7 +78,7 @@ func TestReleasedManuals(t *testing.T) {
 	for _, p := range manualPages(t, "../..") {
 		seen[fmt.Sprint(p)] = true
 	}
-	for _, v := range slices.Backward(released.All) {
+	for _, v := range slices.Backward(released.Tested) {
 		for name, p := range manualPages(t, correctedCheckout(t, v, "*.md")) {
 			if !seen[fmt.Sprint(p)] {
 				seen[fmt.Sprint(p)] = true
@@ -91,7 +91,7 @@ func TestReleasedManuals(t *testing.T) {
 func TestReleasedExamples(t *testing.T) {
 	t.Parallel()
 	harness.NeedMounts(t)
-	for _, v := range released.All {
+	for _, v := range released.Tested {
 		t.Run(v.Name, func(t *testing.T) {
 			t.Parallel()
 			run := exec.Command(filepath.Join(correctedCheckout(t, v, "examples"), "examples/run.sh"))

@@ -36,11 +36,11 @@ var (
 	Last = All[len(All)-1]
 )
 
-// BuildProgram builds the program lockfs and returns its path. The file is removed at the end of
-// the test.
+// BuildProgram builds the program lockfs and returns its path, which is valid until the end of the
+// test.
 func (v Version) BuildProgram(t testing.TB) string {
 	t.Helper()
-	return build(t, v.sources(t), "./cmd/lockfs")
+	return buildOnce(v.Name, func() string { return build(t, v.sources(t), "./cmd/lockfs") })
 }
 
 // BuildMain builds a main package from files of the present version, with the packages of the
@@ -91,6 +91,27 @@ func (e Edit) apply(t testing.TB, dir string) {
 // BuildFaulty builds the present program with a planted fault, and returns its path. Its state
 // machine panics with "planted" when it has made a node with the name "fatal".
 func BuildFaulty(t testing.TB) string {
+	t.Helper()
+	return buildOnce("faulty", func() string { return buildFaulty(t) })
+}
+
+// buildOnce shares a program between test processes through the directory LOCKFS_TEST_PROGRAMS, if
+// that is set. The go command caches compiled packages, but would link the program for every test.
+func buildOnce(name string, build func() string) string {
+	dir := os.Getenv("LOCKFS_TEST_PROGRAMS")
+	if dir == "" {
+		return build()
+	}
+	shared := filepath.Join(dir, "released-"+name)
+	if _, err := os.Stat(shared); err == nil {
+		return shared
+	}
+	program := build()
+	_ = os.Link(program, shared) // if this fails, the next test builds its own
+	return program
+}
+
+func buildFaulty(t testing.TB) string {
 	t.Helper()
 	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), t.TempDir()
 	mustRun(t, top, "cp", "-r", "cluster", "cmd", "fs", "lockd", "go.mod", "go.sum", dir)

@@ -10,7 +10,7 @@ import (
 // compiler runs beside the tests that use these programs in real time.
 func TestProgramsBuild(t *testing.T) {
 	builds := map[string]func(testing.TB) string{"faulty": BuildFaulty}
-	for _, v := range All {
+	for _, v := range Tested {
 		builds[v.Name] = v.BuildProgram
 	}
 	for name, build := range builds {

@@ -15,7 +15,10 @@ import (
 // a removed file open, and another one waits for the lock.
 func TestVersionsTakeOverFromEachOther(t *testing.T) {
 	t.Parallel()
-	for _, v := range released.All[1:] { // the first release cannot hand over
+	for _, v := range released.Tested {
+		if v == released.V01 { // the first release cannot hand over
+			continue
+		}
 		t.Run(v.Name, func(t *testing.T) {
 			t.Parallel()
 			takeOverFromEachOther(t, v)

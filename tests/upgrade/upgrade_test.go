@@ -42,7 +42,7 @@ func stop(t *testing.T, d *harness.Daemon) {
 // the present version while another one holds a lock.
 func TestHostsChangeVersionOneByOne(t *testing.T) {
 	t.Parallel()
-	for _, v := range released.All {
+	for _, v := range released.Tested {
 		t.Run(v.Name, func(t *testing.T) {
 			t.Parallel()
 			changeVersionOneByOne(t, v)

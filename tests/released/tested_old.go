@@ -1,0 +1,5 @@
+//go:build oldreleases
+
+package released
+
+func init() { Tested = All }
