@@ -55,7 +55,7 @@ func liveThread(pid uint32) uint32 {
 	if hasMemory(pid) { // a thread gives up its memory before its descriptors
 		return pid
 	}
-	threads, _ := readNumbers(fmt.Sprintf("/proc/%d/task", pid)) // none if the process has ended
+	threads, _ := ReadNumbersAt(unix.AT_FDCWD, fmt.Sprintf("/proc/%d/task", pid)) // none if the process has ended
 	if i := slices.IndexFunc(threads, hasMemory); i >= 0 {
 		return threads[i]
 	}

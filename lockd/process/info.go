@@ -104,26 +104,12 @@ func InOtherNamespace(tid uint32) bool { return tid == 0 }
 func Groups(tid uint32) ([]uint32, error) {
 	var path pathBuffer
 	var buf [4096]byte
-	text, err := readAll(path.format(tid, "/status"), buf[:])
+	text, err := readAll(unix.AT_FDCWD, path.format(tid, "/status"), buf[:])
 	if err != nil {
 		return nil, err
 	}
-	line, ok := findField(text, "Groups:")
-	if !ok {
-		return nil, nil
-	}
-	var groups []uint32
-	for len(line) > 0 {
-		var word []byte
-		word, line = nextWord(line)
-		if len(word) == 0 {
-			break
-		}
-		if g, ok := parseNumber(word); ok {
-			groups = append(groups, uint32(g))
-		}
-	}
-	return groups, nil
+	line, _ := FindField(text, "Groups:")
+	return ParseNumbers(line), nil
 }
 
 // Umask returns the umask of a thread. It is unknown if the thread has exited or is in another PID
@@ -131,11 +117,11 @@ func Groups(tid uint32) ([]uint32, error) {
 func Umask(tid uint32) (umask uint32, known bool) {
 	var path pathBuffer
 	var buf [4096]byte
-	text, err := readAll(path.format(tid, "/status"), buf[:])
+	text, err := readAll(unix.AT_FDCWD, path.format(tid, "/status"), buf[:])
 	if err != nil {
 		return 0, false
 	}
-	line, _ := findField(text, "Umask:")
+	line, _ := FindField(text, "Umask:")
 	word, _ := nextWord(line)
 	mask, err := strconv.ParseUint(string(word), 8, 32)
 	return uint32(mask), err == nil

@@ -122,7 +122,7 @@ func TestTgid(t *testing.T) {
 	if got := Tgid(uint32(unix.Gettid())); got != self {
 		t.Errorf("Tgid of this thread is %d, want %d", got, self)
 	}
-	tids, err := readNumbers("/proc/self/task")
+	tids, err := ReadNumbersAt(unix.AT_FDCWD, "/proc/self/task")
 	if err != nil || len(tids) < 2 {
 		t.Fatalf("threads %v: %v", tids, err)
 	}
@@ -373,7 +373,7 @@ func TestOwnerIgnoresRequestFile(t *testing.T) {
 // TestOwnerThreads compares two threads of one process.
 func TestOwnerThreads(t *testing.T) {
 	_, file := newFile(t)
-	tids, err := readNumbers("/proc/self/task")
+	tids, err := ReadNumbersAt(unix.AT_FDCWD, "/proc/self/task")
 	if err != nil || len(tids) < 2 {
 		t.Fatalf("threads %v: %v", tids, err)
 	}
@@ -571,7 +571,7 @@ func FuzzStat(f *testing.F) {
 		var st stat
 		_ = st.parse(text) // any error will do, but no panic
 		appendNumbers(nil, text)
-		findField(text, "Groups:")
+		FindField(text, "Groups:")
 	})
 }
 

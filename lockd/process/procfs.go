@@ -39,7 +39,7 @@ func threadPath(tgid, tid uint32, file string) string {
 // daemon. A raw call would keep the processor meanwhile, and stop all goroutines at the next
 // garbage collection.
 func readFile(path *byte, buf []byte) (int, error) {
-	fd, err := rawOpen(path)
+	fd, err := rawOpen(unix.AT_FDCWD, path)
 	if err != nil {
 		return 0, err
 	}
@@ -51,9 +51,17 @@ func readFile(path *byte, buf []byte) (int, error) {
 	return int(n), nil
 }
 
-// readAll reads a whole file of /proc: into buf if it fits, otherwise into a larger buffer.
-func readAll(path *byte, buf []byte) ([]byte, error) {
-	fd, err := rawOpen(path)
+// ReadFileAt reads a whole file of /proc or of a cgroup. A relative name is resolved in the open
+// directory dir. After an error, it returns what it has read so far. A missing file is [ErrGone].
+func ReadFileAt(dir int, name string) ([]byte, error) {
+	path := append([]byte(name), 0)
+	return readAll(dir, &path[0], make([]byte, 2048))
+}
+
+// readAll is ReadFileAt that allocates only if the file does not fit into buf. As in readFile, the
+// read is not a raw system call, because it may block.
+func readAll(dir int, path *byte, buf []byte) ([]byte, error) {
+	fd, err := rawOpen(dir, path)
 	if err != nil {
 		return nil, err
 	}
@@ -63,12 +71,12 @@ func readAll(path *byte, buf []byte) ([]byte, error) {
 		if got == len(buf) {
 			buf = append(buf, make([]byte, len(buf))...)
 		}
-		n, _, errno := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&buf[got])), uintptr(len(buf)-got))
+		n, _, errno := syscall.Syscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&buf[got])), uintptr(len(buf)-got))
 		if errno == syscall.EINTR {
 			continue
 		}
 		if errno != 0 {
-			return nil, errorOf(errno)
+			return buf[:got], errorOf(errno)
 		}
 		if n == 0 {
 			return buf[:got], nil
@@ -78,9 +86,8 @@ func readAll(path *byte, buf []byte) ([]byte, error) {
 }
 
 // rawOpen opens a file of /proc for reading.
-func rawOpen(path *byte) (uintptr, error) {
-	const atFdcwd = ^uintptr(99) // AT_FDCWD, -100
-	fd, _, errno := syscall.RawSyscall6(syscall.SYS_OPENAT, atFdcwd, uintptr(unsafe.Pointer(path)),
+func rawOpen(dir int, path *byte) (uintptr, error) {
+	fd, _, errno := syscall.RawSyscall6(syscall.SYS_OPENAT, uintptr(dir), uintptr(unsafe.Pointer(path)),
 		syscall.O_RDONLY|syscall.O_CLOEXEC, 0, 0, 0)
 	if errno != 0 {
 		return 0, errorOf(errno)
@@ -99,9 +106,10 @@ func errorOf(errno syscall.Errno) error {
 	return errno
 }
 
-// readNumbers returns the entries of a directory of /proc that are numbers.
-func readNumbers(path string) ([]uint32, error) {
-	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+// ReadNumbersAt returns the names in a directory of /proc that are numbers. A relative name is
+// resolved in the open directory dir.
+func ReadNumbersAt(dir int, name string) ([]uint32, error) {
+	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -150,18 +158,18 @@ func appendNumbers(numbers []uint32, block []byte) []uint32 {
 func readStatusField(tid uint32, name string) (uint32, error) {
 	var path pathBuffer
 	var buf [4096]byte
-	text, err := readAll(path.format(tid, "/status"), buf[:])
+	text, err := readAll(unix.AT_FDCWD, path.format(tid, "/status"), buf[:])
 	if err != nil {
 		return 0, err
 	}
-	line, _ := findField(text, name)
+	line, _ := FindField(text, name)
 	word, _ := nextWord(line)
 	n, _ := parseNumber(word)
 	return uint32(n), nil
 }
 
-// findField returns the rest of the line that begins with name.
-func findField(text []byte, name string) ([]byte, bool) {
+// FindField returns the rest of the line that starts with name, such as "Tgid:".
+func FindField(text []byte, name string) ([]byte, bool) {
 	for len(text) > 0 {
 		line := text
 		if i := bytes.IndexByte(text, '\n'); i >= 0 {
@@ -174,6 +182,16 @@ func findField(text []byte, name string) ([]byte, bool) {
 		}
 	}
 	return nil, false
+}
+
+// ParseNumbers returns the decimal numbers in a list that is separated by white space.
+func ParseNumbers(text []byte) (numbers []uint32) {
+	for word, rest := nextWord(text); len(word) > 0; word, rest = nextWord(rest) {
+		if n, ok := parseNumber(word); ok {
+			numbers = append(numbers, uint32(n))
+		}
+	}
+	return numbers
 }
 
 // nextWord cuts the next word off a line of words separated by blanks.

@@ -38,7 +38,7 @@ func (r Reference) IsDisconnected() bool {
 
 // List returns all processes, or none if /proc cannot be read.
 func List() []uint32 {
-	pids, _ := readNumbers("/proc")
+	pids, _ := ReadNumbersAt(unix.AT_FDCWD, "/proc")
 	return pids
 }
 

@@ -133,7 +133,7 @@ func (s *look) isLockStuck(d Descriptor) bool {
 
 func (s *look) isProcessStuck(pid uint32) bool {
 	return s.once(pid, func() bool {
-		tids, err := readNumbers(processPath(pid, "/task"))
+		tids, err := ReadNumbersAt(unix.AT_FDCWD, processPath(pid, "/task"))
 		if slices.ContainsFunc(tids, s.Waits.ActsAlone) {
 			tids = slices.DeleteFunc(tids, func(tid uint32) bool { return !s.Waits.ActsAlone(tid) })
 		}
@@ -252,17 +252,10 @@ func awaitedPipe(tid uint32) (pipe File, isRead bool) {
 
 // childrenOf returns the children of all threads of a process.
 func childrenOf(pid uint32) (children []uint32) {
-	tids, _ := readNumbers(processPath(pid, "/task")) // none if it has ended
+	tids, _ := ReadNumbersAt(unix.AT_FDCWD, processPath(pid, "/task")) // none if it has ended
 	for _, tid := range tids {
-		path := append([]byte(threadPath(pid, tid, "/children")), 0)
-		text, _ := readAll(&path[0], make([]byte, 256)) // as above
-		for len(text) > 0 {
-			var word []byte
-			word, text = nextWord(text)
-			if n, ok := parseNumber(word); ok {
-				children = append(children, uint32(n))
-			}
-		}
+		text, _ := ReadFileAt(unix.AT_FDCWD, threadPath(pid, tid, "/children")) // as above
+		children = append(children, ParseNumbers(text)...)
 	}
 	return children
 }

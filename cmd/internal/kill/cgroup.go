@@ -8,26 +8,29 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/process"
 )
 
 // readCgroup returns the processes that have a thread in a cgroup or in one below it. After an
 // error there may be more. A cgroup that is missing has none. Children in other cgroups are not
 // included.
 func readCgroup(dir string) (pids []int, err error) {
-	text, err := tryReadFile(unix.AT_FDCWD, dir+"/cgroup.procs")
+	text, err := process.ReadFileAt(unix.AT_FDCWD, dir+"/cgroup.procs")
 	isThreaded := errors.Is(err, unix.EOPNOTSUPP)
 	if isThreaded {
-		text, err = tryReadFile(unix.AT_FDCWD, dir+"/cgroup.threads")
+		text, err = process.ReadFileAt(unix.AT_FDCWD, dir+"/cgroup.threads")
 	}
-	words := strings.Fields(text)
-	if pids = parseNumbers(words); len(pids) < len(words) {
+	numbers := process.ParseNumbers(text)
+	if pids = toPIDs(numbers); len(pids) < len(numbers) {
 		err = errors.New("it has processes outside this PID namespace")
 	}
 	for i := 0; isThreaded && i < len(pids); i++ {
 		pids[i] = cmp.Or(readFields(unix.AT_FDCWD, "/proc/"+strconv.Itoa(pids[i])+"/status").number("Tgid"), pids[i])
 	}
 	entries, listErr := os.ReadDir(dir)
-	if err = cmp.Or(err, listErr); errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) {
+	err = cmp.Or(err, listErr)
+	if errors.Is(err, process.ErrGone) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) {
 		return pids, nil
 	}
 	for _, entry := range entries {

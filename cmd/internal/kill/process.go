@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/lockd/process"
 )
 
 // A Process is an open directory of /proc. That is a pidfd: it never stands for another process
@@ -43,7 +45,7 @@ func (p *Process) Close() { unix.Close(p.dir) }
 // Children returns the PIDs of the children of all threads of the process.
 func (p *Process) Children() (pids []int) {
 	if !hasChildrenFiles() {
-		for _, pid := range readNumbers(unix.AT_FDCWD, "/proc") {
+		for _, pid := range readPIDs(unix.AT_FDCWD, "/proc") {
 			if readFields(unix.AT_FDCWD, "/proc/"+strconv.Itoa(pid)+"/status").number("PPid") == p.PID {
 				pids = append(pids, pid)
 			}
@@ -51,7 +53,8 @@ func (p *Process) Children() (pids []int) {
 		return pids
 	}
 	for _, thread := range p.threadDirs() {
-		pids = append(pids, parseNumbers(strings.Fields(readFile(p.dir, thread+"children")))...)
+		text, _ := process.ReadFileAt(p.dir, thread+"children") // the thread may have exited
+		pids = append(pids, toPIDs(process.ParseNumbers(text))...)
 	}
 	return pids
 }
@@ -106,7 +109,7 @@ func (p *Process) threadDirs() (dirs []string) {
 	if p.CountThreads() == 1 { // the first thread counts until all have ended
 		return []string{"task/" + strconv.Itoa(p.PID) + "/"}
 	}
-	for _, tid := range readNumbers(p.dir, "task") {
+	for _, tid := range readPIDs(p.dir, "task") {
 		dirs = append(dirs, "task/"+strconv.Itoa(tid)+"/")
 	}
 	return dirs
@@ -134,9 +137,8 @@ func readFields(dir int, name string) fields { return fields(readFile(dir, name)
 
 // text returns the value of a field, or "".
 func (f fields) text(name string) string {
-	_, rest, _ := strings.Cut("\n"+string(f), "\n"+name+":")
-	line, _, _ := strings.Cut(rest, "\n")
-	return strings.TrimSpace(line)
+	line, _ := process.FindField([]byte(f), name+":")
+	return strings.TrimSpace(string(line))
 }
 
 // number returns the value of a field, or 0.
@@ -162,44 +164,23 @@ func (f fields) hasSignal(name string, sig unix.Signal) bool {
 
 // readFile returns the contents of a file, or "" if it cannot be read.
 func readFile(dir int, name string) string {
-	text, _ := tryReadFile(dir, name)
-	return text
+	text, _ := process.ReadFileAt(dir, name)
+	return string(text)
 }
 
-func tryReadFile(dir int, name string) (string, error) {
-	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return "", err
-	}
-	defer unix.Close(fd)
-	var text strings.Builder
-	var block [4096]byte
-	for {
-		n, err := unix.Read(fd, block[:])
-		if n <= 0 && !errors.Is(err, unix.EINTR) {
-			return text.String(), err
-		}
-		text.Write(block[:max(n, 0)])
-	}
+// readPIDs returns the names in a directory that are PIDs, or none if the process has exited.
+func readPIDs(dir int, name string) []int {
+	numbers, _ := process.ReadNumbersAt(dir, name)
+	return toPIDs(numbers)
 }
 
-// readNumbers returns the names in a directory that are numbers.
-func readNumbers(dir int, name string) []int {
-	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
-	if err != nil {
-		return nil
-	}
-	f := os.NewFile(uintptr(fd), name)
-	defer f.Close()
-	names, _ := f.Readdirnames(0) // fails if the process ends meanwhile
-	return parseNumbers(names)
-}
-
-func parseNumbers(words []string) (numbers []int) {
-	for _, word := range words {
-		if n, err := strconv.Atoi(word); err == nil && n > 0 {
-			numbers = append(numbers, n)
+// toPIDs omits 0, which stands for a process in another PID namespace. To kill(2) it would mean the
+// caller's own process group.
+func toPIDs(numbers []uint32) (pids []int) {
+	for _, n := range numbers {
+		if n > 0 {
+			pids = append(pids, int(n))
 		}
 	}
-	return numbers
+	return pids
 }
