@@ -174,7 +174,8 @@ func (s *look) isWaitStuck(pid, tid uint32, kind waitKind) bool {
 			awaited, s.usesPipes = s.descriptors().pipeEnds(pipe, isRead), true
 		}
 	}
-	isStuck := func(other uint32) bool { return !hasEnded(other) && s.isProcessStuck(other) }
+	// A process that exits while it is examined looks stuck, but is about to wake this thread.
+	isStuck := func(other uint32) bool { return !hasEnded(other) && s.isProcessStuck(other) && !hasEnded(other) }
 	if s.Rule == OpenerOnly {
 		return slices.ContainsFunc(awaited, isStuck)
 	}
