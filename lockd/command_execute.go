@@ -180,7 +180,8 @@ func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
 	// A job's record, history and output are written under a lock. In a later session they would
 	// overwrite those of the run that has taken over.
 	if bytes.HasPrefix(cmd.GetSetXattr().GetName(), []byte(state.XattrJob)) {
-		if x.Session = h.Session(); x.Session == 0 {
+		x.Session = h.Session()
+		if x.Session == 0 {
 			return Result{}, ErrLost
 		}
 	}
@@ -214,7 +215,8 @@ func (h *Host) countCommit(l *Lock, by int) {
 	h.mu.Lock()
 	defer h.unlock()
 	counts := h.proposer.commitCounts
-	if counts[l] += by; counts[l] == 0 {
+	counts[l] += by
+	if counts[l] == 0 {
 		delete(counts, l)
 		h.revokeExpired(l)
 	}

@@ -55,10 +55,12 @@ func (u *userWindows) leave(t *windowTicket) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	w := u.byUser[t.uid]
-	if t.hasLeft = true; t.isAdmitted {
+	t.hasLeft = true
+	if t.isAdmitted {
 		w.bytes -= t.bytes
 	}
-	if w.admit(); w.bytes == 0 {
+	w.admit()
+	if w.bytes == 0 {
 		delete(u.byUser, t.uid)
 	}
 }

@@ -28,7 +28,8 @@ func (h *Host) IsCrowded(ino uint64) bool {
 func hasMany[T any](locks iter.Seq[T]) bool {
 	count := 0
 	for range locks {
-		if count++; count == ManyLocks {
+		count++
+		if count == ManyLocks {
 			return true
 		}
 	}
@@ -87,7 +88,8 @@ func (rp *reporter) lookAtRequester(owner Owner, limits lookLimits) *requester {
 	rp.mu.AssertNotHeld()
 	by := &requester{process: owner.Process(), crowdSize: limits.crowdSize}
 	for file, count := range owner.Files() {
-		if by.hasMoreFiles = len(by.files) == limits.files; by.hasMoreFiles {
+		by.hasMoreFiles = len(by.files) == limits.files
+		if by.hasMoreFiles {
 			return by
 		}
 		by.files, by.descriptors = append(by.files, file), append(by.descriptors, count)
@@ -99,7 +101,8 @@ func (rp *reporter) lookAtRequester(owner Owner, limits lookLimits) *requester {
 		return by
 	}
 	lineage := owner.Lineage()
-	if by.hasCrowd = !rp.payForWholeCrowds(by, lineage, limits); by.hasCrowd {
+	by.hasCrowd = !rp.payForWholeCrowds(by, lineage, limits)
+	if by.hasCrowd {
 		by.ancestors = slices.DeleteFunc(lineage, func(pid uint32) bool { return pid == by.process })
 	} else {
 		by.hasPaid = true

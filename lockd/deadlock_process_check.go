@@ -24,7 +24,8 @@ func (d *deadlocks) isStuck(uid uint32, rule process.Rule, descriptors []process
 	}
 	q := d.newQuestion(rule, descriptors, cycle)
 	isStuck, first := d.look(uid, q)
-	if q.Since = time.Now(); !isStuck {
+	q.Since = time.Now()
+	if !isStuck {
 		return false
 	}
 	isStuck, second := d.look(uid, q)

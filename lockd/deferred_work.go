@@ -29,7 +29,8 @@ func (h *Host) scheduleDeferredWork() {
 func (h *Host) runDeferredWork() {
 	h.mu.Lock()
 	defer h.unlock()
-	if h.isPartScheduled = false; h.phase == closed {
+	h.isPartScheduled = false
+	if h.phase == closed {
 		return
 	}
 	h.updateTime()

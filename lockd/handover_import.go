@@ -160,7 +160,8 @@ func (h *Host) importHeld(l *Lock, x LockHandover) {
 	}
 	l.mode.Store(uint32(l.t.Mode))
 	l.token.Store(l.t.Token)
-	if l.reportID = x.ReportID; l.reportID == 0 {
+	l.reportID = x.ReportID
+	if l.reportID == 0 {
 		h.reporter.locks.add(l)
 	} else {
 		h.reporter.byRequester.add(l.tgid, l)
@@ -201,7 +202,8 @@ func (h *Host) FormerRange(thread uint32, ino uint64, r Range) (former Range, ok
 	}
 	for _, w := range h.takingOver.waitsOf[thread] {
 		if w.Ino == ino && w.Range != nil {
-			if r.OFD = w.Range.Want.OFD; r == w.Range.Want {
+			r.OFD = w.Range.Want.OFD
+			if r == w.Range.Want {
 				return r, true
 			}
 		}
@@ -277,7 +279,8 @@ func (h *Host) StartProposing() {
 func (rp *reporter) resumeReport(t *waitReport, w *FormerWait) {
 	t.drop()
 	t.since = w.Since
-	if t.id = w.ReportID; t.id == 0 {
+	t.id = w.ReportID
+	if t.id == 0 {
 		rp.waits.add(t)
 		return
 	}

@@ -118,7 +118,8 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 		}
 	}
 	h.notifier.remote.flush()
-	if h.collectTableOutput(); h.notifier.queuedCount() > 0 {
+	h.collectTableOutput()
+	if h.notifier.queuedCount() > 0 {
 		return "notices are being delivered", nil
 	}
 	return "", nil

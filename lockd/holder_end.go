@@ -73,7 +73,8 @@ func (l *Lock) isEndableOrEnding() bool { return l.isEndable() || l.holderEnd() 
 // takes its place.
 func (h *Host) beginHolderEnd(l *Lock) *holderEnd {
 	e := h.newHolderEnd(l.t.Ino, 0, func() {})
-	if e.grace = l.rare.grace; l.rare.fenced != nil {
+	e.grace = l.rare.grace
+	if l.rare.fenced != nil {
 		e.id = l.rare.fenced.ID
 	}
 	if !l.t.Held() {
@@ -215,13 +216,15 @@ func (h *Host) goForHolder(f func()) {
 }
 
 func (h *Host) beginHolderWork() {
-	if h.holders.workCount++; h.holders.workCount == 1 {
+	h.holders.workCount++
+	if h.holders.workCount == 1 {
 		h.holders.workDone = make(chan struct{})
 	}
 }
 
 func (h *Host) endHolderWork() {
-	if h.holders.workCount--; h.holders.workCount == 0 {
+	h.holders.workCount--
+	if h.holders.workCount == 0 {
 		close(h.holders.workDone)
 		h.holders.workDone = nil
 		h.session.opening.awaitsHolders = false

@@ -41,7 +41,8 @@ func (p *proposer) awaitReadIndex(c *Call, limit time.Duration) (isCaughtUp bool
 	p.cfg.Log.ReadIndex(func(index uint64, err error) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if r.index = index; err != nil || r.queue == nil {
+		r.index = index
+		if err != nil || r.queue == nil {
 			r.done <- false
 		} else if !p.finishRead(r) {
 			p.reads = append(p.reads, r)

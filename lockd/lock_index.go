@@ -25,7 +25,8 @@ func (b locksBy[K]) add(key K, l *Lock) {
 
 func (b locksBy[K]) drop(key K, l *Lock) {
 	s := b[key]
-	if delete(s.several, l); s.only == l || s.several != nil && len(s.several) == 0 {
+	delete(s.several, l)
+	if s.only == l || s.several != nil && len(s.several) == 0 {
 		delete(b, key)
 	}
 }

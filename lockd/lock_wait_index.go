@@ -72,7 +72,8 @@ func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, p
 		}
 		count := 0
 		for o := range own {
-			if count++; process == 0 || count > maxOwnWaits {
+			count++
+			if process == 0 || count > maxOwnWaits {
 				w.noteCutList(process)
 				break
 			}
@@ -88,7 +89,8 @@ func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, p
 		for _, file := range files {
 			left := maxOwnWaits
 			for o := range w.byFile[file].All {
-				if left--; left < 0 {
+				left--
+				if left < 0 {
 					break
 				}
 				if count > fewWaits && !isAbove(v, o.t.Ino, l.t.Ino) && !isAbove(v, l.t.Ino, o.t.Ino) {

@@ -105,7 +105,8 @@ func (h *Host) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
 	if !h.View().HasChildren(l.t.Ino) {
 		own, w.hasSample = h.table.SampleOwnLocks(&l.t, own), true
 	}
-	if w.charge.UID = l.t.UID; h.memory.TrySet(&w.charge, len(own)*ownLockBytes) != nil {
+	w.charge.UID = l.t.UID
+	if h.memory.TrySet(&w.charge, len(own)*ownLockBytes) != nil {
 		h.withdrawLock(l, w, memory.ErrLimit)
 	}
 	return own

@@ -51,7 +51,8 @@ func (h *Host) findPassing(l *Lock, process uint32) (_ iter.Seq[*Lock], count in
 	return func(yield func(*Lock) bool) {
 		left := count
 		for o := range all.All {
-			if left--; left < 0 || o.t.Ino != l.t.Ino && !yield(o) {
+			left--
+			if left < 0 || o.t.Ino != l.t.Ino && !yield(o) {
 				return
 			}
 		}
@@ -74,7 +75,8 @@ func (h *Host) mayInheritMore(by *requester, most int) bool {
 		if l.tgid == by.process {
 			continue
 		}
-		if most--; most < 0 {
+		most--
+		if most < 0 {
 			return true
 		}
 	}

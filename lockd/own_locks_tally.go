@@ -36,7 +36,8 @@ func (t *tallies) addLock(l *Lock) {
 func (t *tallies) dropLock(l *Lock) {
 	if y := t.byProcess[l.tgid]; y != nil {
 		t.missing.drop(l.tgid, l)
-		if t.updateCharge(y); y.Size()+t.missing[l.tgid].Len() == 0 {
+		t.updateCharge(y)
+		if y.Size()+t.missing[l.tgid].Len() == 0 {
 			delete(t.byProcess, l.tgid)
 		}
 	}
@@ -108,7 +109,8 @@ func (h *Host) updateTally(process, uid uint32) *table.Tally {
 		if h.table.TallyOf(&l.t) == &y.Tally {
 			t.missing.drop(process, l)
 		}
-		if count++; count%ManyLocks == 0 {
+		count++
+		if count%ManyLocks == 0 {
 			h.unlock()
 			h.mu.Lock()
 		}

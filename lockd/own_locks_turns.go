@@ -52,18 +52,21 @@ func (h *Host) searchOwnLocks(l *Lock) {
 	if w == nil || h.phase == closed || l.t.PID == 0 {
 		return
 	}
-	if w.searchAgain = true; w.endSearch != nil {
+	w.searchAgain = true
+	if w.endSearch != nil {
 		return
 	}
 	w.endSearch = make(chan struct{})
 	wait := awaitTurnUntil(w.endSearch)
 	isWaiting := func() bool { return l.wait == w && l.t.Waits() && h.phase != closed }
 	search := func(maxRivals int) {
-		if w.searchAgain = false; !isWaiting() {
+		w.searchAgain = false
+		if !isWaiting() {
 			return
 		}
 		own, isComplete := h.lookUpOwnLocks(nil, l, l.t.Wanted, maxRivals)
-		if w.searchAgain = w.searchAgain || !isComplete; isComplete && isWaiting() {
+		w.searchAgain = w.searchAgain || !isComplete
+		if isComplete && isWaiting() {
 			h.table.SetOwnLocks(&l.t, own)
 			h.collectTableOutput()
 		}
@@ -119,7 +122,8 @@ func (h *Host) runInTurn(c *Call, l *Lock, turns *pace.Turns, wait pace.Wait, se
 	h.unlock()
 	c.ParkOnce()
 	turn := turns.Enter(uid, wait)
-	if h.mu.Lock(); turn == nil {
+	h.mu.Lock()
+	if turn == nil {
 		return
 	}
 	if l.wait == w {

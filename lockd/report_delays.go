@@ -84,7 +84,8 @@ func (b *delayBudget) giveBack(share *delayShare) {
 		return
 	}
 	b.total -= int(share.locks)
-	if b.byUser[share.uid] -= int(share.locks); b.byUser[share.uid] == 0 {
+	b.byUser[share.uid] -= int(share.locks)
+	if b.byUser[share.uid] == 0 {
 		delete(b.byUser, share.uid)
 	}
 	share.locks = 0
@@ -126,7 +127,8 @@ func (rp *reporter) ancestorLocks(pids []uint32) iter.Seq[*Lock] {
 		for _, pid := range pids {
 			for _, set := range [...]lockSet{rp.byRequester[pid], rp.byOpener[pid]} {
 				for l := range set.All {
-					if left--; left < 0 || l.reportID != 0 && !yield(l) {
+					left--
+					if left < 0 || l.reportID != 0 && !yield(l) {
 						return
 					}
 				}
@@ -155,7 +157,8 @@ func (rp *reporter) hasNewAncestorLocks(t *waitReport, now int64) bool {
 	}
 	looks := 0
 	for l := range rp.ancestorLocks(t.ancestors) {
-		if looks++; looks > fewDelayedLocks || l.t.Since > t.named-2*int64(reportAfter) {
+		looks++
+		if looks > fewDelayedLocks || l.t.Since > t.named-2*int64(reportAfter) {
 			return looks <= fewDelayedLocks
 		}
 	}
@@ -199,7 +202,8 @@ func (rp *reporter) findDelayedLocks(list []unsentReport) {
 		if x.wait == nil || x.report.Pid == 0 {
 			continue
 		}
-		if x.isPostponed = spent[uid] >= maxLookTime; !x.isPostponed {
+		x.isPostponed = spent[uid] >= maxLookTime
+		if !x.isPostponed {
 			begin := time.Now()
 			look(x)
 			spent[uid] += time.Since(begin)
@@ -250,7 +254,8 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 			if l.reportID != 0 && (l.tgid == 0 || l.tgid != of.except) {
 				locks = append(locks, candidate{&statepb.ReportKey{Ino: l.t.Ino, Id: l.reportID}, descriptorOf(&l.t)})
 			}
-			if most--; most == 0 {
+			most--
+			if most == 0 {
 				return
 			}
 		}

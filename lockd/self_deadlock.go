@@ -60,7 +60,8 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 		}
 		old := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
 		if own == nil {
-			if l.selfDeadlock = false; l.wait != nil && l.wait.hasSample {
+			l.selfDeadlock = false
+			if l.wait != nil && l.wait.hasSample {
 				d.host.searchOwnLocks(l)
 			}
 			d.unlock()

@@ -43,7 +43,8 @@ func (h *Host) extendLease(stamp int64) {
 		return
 	}
 	// The table judges the new lease by the time that it was last told.
-	if h.advanceTime(h.cfg.Now()); h.session.id() == 0 {
+	h.advanceTime(h.cfg.Now())
+	if h.session.id() == 0 {
 		return
 	}
 	h.session.setLease(stamp)

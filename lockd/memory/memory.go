@@ -210,12 +210,14 @@ func (l *Ledger) Share(s *Share, uid uint32, value []byte) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if s.first != nil {
-		if l.shares[*s]--; l.shares[*s] == 0 {
+		l.shares[*s]--
+		if l.shares[*s] == 0 {
 			delete(l.shares, *s)
 			l.bytes.Add(s.uid, -s.bytes)
 		}
 	}
-	if *s = (Share{}); next.first == nil {
+	*s = (Share{})
+	if next.first == nil {
 		return nil
 	}
 	if l.shares[next] == 0 {

@@ -76,7 +76,8 @@ func (h *Hub) remove(s *Subscription) {
 	if _, ok := same[s]; !ok {
 		return
 	}
-	if delete(same, s); len(same) == 0 {
+	delete(same, s)
+	if len(same) == 0 {
 		delete(h.byResource, s.filter.Ino)
 	}
 	h.count.Add(-1)

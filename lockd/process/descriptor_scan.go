@@ -48,7 +48,8 @@ func scanDescriptors() *descriptorScan {
 func (s *descriptorScan) readMore() bool {
 	before := len(s.unread)
 	for len(s.unread) > 0 && s.extraRead <= maxReadOfScan {
-		if s.extraRead += countScanned(s.unread[0], maxReadOfScan-s.extraRead); s.extraRead <= maxReadOfScan {
+		s.extraRead += countScanned(s.unread[0], maxReadOfScan-s.extraRead)
+		if s.extraRead <= maxReadOfScan {
 			s.add(s.unread[0])
 			s.unread = s.unread[1:]
 		}

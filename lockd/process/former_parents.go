@@ -51,7 +51,8 @@ func (o *Owner) AddFormerParents() {
 			continue
 		}
 		for _, fd := range o.unmatchedOf(file) {
-			if left--; left < 0 {
+			left--
+			if left < 0 {
 				return
 			}
 			i := slices.IndexFunc(origins, func(x origin) bool { return sameOpenFile(o.pid, fd, x.pid, x.fd) })

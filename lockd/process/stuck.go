@@ -99,7 +99,8 @@ func all[T any](list []T, holds func(T) bool) bool {
 
 func (s *look) once(key any, isStuck func() bool) bool {
 	if !s.free[key] && !s.seen[key] {
-		if s.seen[key] = true; !isStuck() {
+		s.seen[key] = true
+		if !isStuck() {
 			s.free[key] = true
 		}
 	}

@@ -307,7 +307,8 @@ type ownEntrySet[H comparable] struct {
 }
 
 func (s *ownEntrySet[H]) has(h H) bool {
-	if s.lookups++; min(s.lookups, len(s.list)) <= indexAbove {
+	s.lookups++
+	if min(s.lookups, len(s.list)) <= indexAbove {
 		return slices.Contains(s.list, h)
 	}
 	if s.index == nil {
@@ -413,7 +414,8 @@ func (q *Queue[H]) firstOfEachMode(m Mode, by func(*waiter[H]) bool) (holders []
 			if line[i].mode != mode {
 				continue
 			}
-			if left--; by(line[i]) {
+			left--
+			if by(line[i]) {
 				found = append(found, i)
 				break
 			}

@@ -214,7 +214,8 @@ func (w *waiter[H]) countOwner(c *ownerCounts) {
 // uncountOwner undoes countOwner.
 func (w *waiter[H]) uncountOwner(c *ownerCounts) {
 	if len(w.ownEntries) > 0 {
-		if c.withEntries--; c.withEntries == 0 {
+		c.withEntries--
+		if c.withEntries == 0 {
 			c.mostEntries = 0
 		}
 	}
@@ -269,7 +270,8 @@ func (q *Queue[H]) insertWaiter(request waiter[H]) {
 		l.conversions++
 	}
 	w.countOwner(&l.owners)
-	if l.modeCounts[w.mode]++; l.modeCounts[w.mode] == 1 || w.order < l.firstOrders[w.mode] {
+	l.modeCounts[w.mode]++
+	if l.modeCounts[w.mode] == 1 || w.order < l.firstOrders[w.mode] {
 		l.firstOrders[w.mode] = w.order
 	}
 	switch {
@@ -293,7 +295,8 @@ func (q *Queue[H]) removeWaiter(i int) {
 		l.conversions--
 	}
 	w.uncountOwner(&l.owners)
-	if l.modeCounts[w.mode]--; l.modeCounts[w.mode] > 0 && w.order == l.firstOrders[w.mode] {
+	l.modeCounts[w.mode]--
+	if l.modeCounts[w.mode] > 0 && w.order == l.firstOrders[w.mode] {
 		behind := l.waiters[at+1:]
 		l.firstOrders[w.mode] = behind[slices.IndexFunc(behind, func(x *waiter[H]) bool { return x.mode == w.mode })].order
 	}

@@ -62,7 +62,8 @@ func (v *View) reportsAtAndBelow(wait *Report) iter.Seq[*Report] {
 				return w.goesOn(wantsMore)
 			})
 		}
-		if w.below(wait.WaitsAt); wantsMore {
+		w.below(wait.WaitsAt)
+		if wantsMore {
 			v.locksAndOwnWaits(wait)(yield)
 		}
 	}
@@ -78,7 +79,8 @@ type boundedWalk struct {
 
 // goesOn counts one look, and ends the walk unless more is wanted.
 func (w *boundedWalk) goesOn(wantsMore bool) bool {
-	if w.looks++; !wantsMore {
+	w.looks++
+	if !wantsMore {
 		w.looks = maxLooksBelow + 1
 	}
 	return w.looks <= maxLooksBelow

@@ -67,7 +67,8 @@ func (s *State) checkPersistentIndexes() error {
 	v, indexed, timed := &s.cur, 0, 0
 	for p := range v.AllPersistentLocks() {
 		if p.isTimed() {
-			if timed++; !v.orphans.byEnd.Has(p) {
+			timed++
+			if !v.orphans.byEnd.Has(p) {
 				return fmt.Errorf("orphan lock %+v would never expire", *p)
 			}
 		}

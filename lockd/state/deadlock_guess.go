@@ -88,7 +88,8 @@ func (g *cycleGuess) findPartner(from *Report, k ReportKey) (*Report, CycleLink)
 		slices.Reverse(partners[:])
 	}
 	for _, to := range partners {
-		if g.state.searchSteps--; to == nil {
+		g.state.searchSteps--
+		if to == nil {
 			continue
 		}
 		if l, counts := g.link(from, to); counts {

@@ -100,12 +100,14 @@ func (f *cycleFinder) firstBlockingLock(of *Report, p resourceMode) *Report {
 	}
 	looks := 0
 	f.state.reportIndex.eachAcquiredLock(of, func(h *Report) bool {
-		if looks++; h.blocksByIntent(&f.state.cur, p) {
+		looks++
+		if h.blocksByIntent(&f.state.cur, p) {
 			first = h
 		}
 		return first == nil && looks < f.stepsLeft
 	})
-	if f.stepsLeft -= looks; looks > 1 {
+	f.stepsLeft -= looks
+	if looks > 1 {
 		f.firstLocks[key] = first
 	}
 	return first

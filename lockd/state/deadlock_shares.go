@@ -55,7 +55,8 @@ func (u *userSuspicions) hasRoom(v *View, uid uint32) bool {
 	}
 	for _, x := range v.suspicions[u.counted:] {
 		first, last := v.usersOf(x)
-		if u.byUser[first]++; last != first {
+		u.byUser[first]++
+		if last != first {
 			u.byUser[last]++
 		}
 	}

@@ -203,7 +203,8 @@ func (s *State) rejectedEdges() (rejected map[waitEdge]bool) {
 			}
 			for _, i := range x.rejectedLinks(a) {
 				edge := x.edge(i)
-				if rejected[edge] = true; a.FreeLinks != 0 {
+				rejected[edge] = true
+				if a.FreeLinks != 0 {
 					// else the cycle would return by a place in the queue, and be ended at once
 					rejected[waitEdge{x.Links[i].Wait, edge.to}] = true
 				}

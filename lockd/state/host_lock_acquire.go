@@ -58,7 +58,8 @@ func (s *State) acquireLocks(op *statepb.Acquire, done *Change) {
 	for _, step := range op.Steps {
 		done.Ino = step.GetIno()
 		done.Wanted = queue.Mode(min(step.GetWant(), 255))
-		if done.Code = s.acquireLock(step, op, done.Session); done.Code != OK {
+		done.Code = s.acquireLock(step, op, done.Session)
+		if done.Code != OK {
 			return
 		}
 	}

@@ -68,7 +68,8 @@ func (s *State) promoteBlockedBy(ino uint64, c *contendedLock, mode queue.Mode) 
 		return
 	}
 	for e := range c.q.WaitingEntries() {
-		if s.spend(1); !e.Convert {
+		s.spend(1)
+		if !e.Convert {
 			return
 		}
 		if !queue.Compatible(mode, e.Wanted) && s.promoteConversion(ino, c, e.Holder) {

@@ -77,7 +77,8 @@ func (s *State) adoptLock(op *statepb.Adopt, done *Change) {
 	}
 	done.Ino = op.Path[len(op.Path)-1]
 	orphan := s.cur.PersistentLock(PersistentKey{Ino: done.Ino, Session: OrphanHolder, ID: op.OrphanId})
-	if done.Code = s.checkAdoption(op, orphan, done.Session); done.Code != OK {
+	done.Code = s.checkAdoption(op, orphan, done.Session)
+	if done.Code != OK {
 		return
 	}
 	for ino, mode := range s.cur.modesOnPath(orphan) {

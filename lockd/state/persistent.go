@@ -101,7 +101,8 @@ func (v *View) FirstPersistentLocks(ino uint64, count int) iter.Seq[*PersistentL
 				seen = 0
 			}
 			from = PersistentKey{Ino: ino, Session: p.Session, ID: p.ID + 1}
-			if seen++; seen == count {
+			seen++
+			if seen == count {
 				from.ID = math.MaxUint64
 			}
 		}
@@ -160,7 +161,8 @@ func (m persistentModes) add(v *View, p *PersistentLock, by int32) {
 		key := resourceSession{ino, p.Session}
 		counts := m[key]
 		counts[mode] += by
-		if m[key] = counts; slices.Max(counts[:]) == 0 {
+		m[key] = counts
+		if slices.Max(counts[:]) == 0 {
 			delete(m, key)
 		}
 	}
@@ -236,7 +238,8 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 	}
 	oldMode := p.Mode
 	p.Mode, p.Token = mode, op.Token
-	if done.Code = s.checkPersistable(&p); done.Code != OK {
+	done.Code = s.checkPersistable(&p)
+	if done.Code != OK {
 		p.Mode = queue.Meet(oldMode, mode)
 	}
 	if p.Mode != queue.None {

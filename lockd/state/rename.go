@@ -34,7 +34,8 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 	if target != nil {
 		w.checkRemoved(target, replaced)
 	}
-	if done.Code = w.result(); done.Code != OK {
+	done.Code = w.result()
+	if done.Code != OK {
 		return
 	}
 	if target != nil {

@@ -73,7 +73,8 @@ func (t *reportTree) Copy() reportTree {
 
 // Set stores a report in place of one with the same key.
 func (t *reportTree) Set(r *Report) {
-	if t.unlistWait(r.ReportKey); r.Kind == ReportWait {
+	t.unlistWait(r.ReportKey)
+	if r.Kind == ReportWait {
 		t.waits.ReplaceOrInsert(r.byMode())
 	}
 	switch other := t.keyedTree.Set(r); {

@@ -38,7 +38,8 @@ func (v *View) GrowthBy(c *statepb.Command) (n *Node, more Usage) {
 	case *statepb.Command_SetXattr:
 		if n = v.Node(op.SetXattr.Ino); n != nil {
 			old, exists := n.Xattr(string(op.SetXattr.Name))
-			if more.Bytes = len(op.SetXattr.Value) - len(old); !exists {
+			more.Bytes = len(op.SetXattr.Value) - len(old)
+			if !exists {
 				more.Bytes += len(op.SetXattr.Name) + attributeBytes
 			}
 		}

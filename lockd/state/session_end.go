@@ -112,7 +112,8 @@ func (s *State) continueSessionEnds() {
 		s.spend(stepChange)
 		switch ino := s.sessionIndex.nextNode(x.ID, x.end.nextNode); {
 		case ino != 0:
-			if x.end.nextNode = ino; s.continueStage(x, ino) {
+			x.end.nextNode = ino
+			if s.continueStage(x, ino) {
 				x.end.nextNode++
 			}
 		case x.end.stage < stageRelease:

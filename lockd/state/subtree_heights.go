@@ -65,7 +65,8 @@ func (s *State) countEntry(dir uint64, height, by int32) {
 	x, c := s.subtreeHeights, heightCount{dir: dir, height: height}
 	before := x.height(dir)
 	old, _ := x.counts.Get(c)
-	if c.entries = old.entries + by; c.entries == 0 {
+	c.entries = old.entries + by
+	if c.entries == 0 {
 		x.counts.Delete(c)
 	} else {
 		x.counts.ReplaceOrInsert(c)

@@ -12,7 +12,8 @@ import (
 // before it changes the first.
 func (s *State) updateValues(op *statepb.Update, done *Change) {
 	done.Ino = op.Dir
-	if done.Code = s.checkUpdate(op, done.Session); done.Code != OK {
+	done.Code = s.checkUpdate(op, done.Session)
+	if done.Code != OK {
 		return
 	}
 	for _, f := range op.Files {

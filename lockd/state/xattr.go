@@ -82,7 +82,8 @@ func (s *State) setXattr(op *statepb.SetXattr, done *Change) {
 		return
 	}
 	changed := Node{Contents: &Contents{Value: n.Value, Xattrs: xs}}
-	if done.Code = s.cur.CheckRoom(n.UID, 0, s.cur.countedBytes(&changed)-s.cur.countedBytes(n)); done.Code != OK {
+	done.Code = s.cur.CheckRoom(n.UID, 0, s.cur.countedBytes(&changed)-s.cur.countedBytes(n))
+	if done.Code != OK {
 		return
 	}
 	s.storeXattrs(n, name, xs, done)
@@ -101,7 +102,8 @@ func (s *State) removeXattr(op *statepb.RemoveXattr, done *Change) {
 		return
 	}
 	if name == XattrFence {
-		if done.Code = s.checkFenceChange(n, done.Session, op.HoldsLock); done.Code != OK {
+		done.Code = s.checkFenceChange(n, done.Session, op.HoldsLock)
+		if done.Code != OK {
 			return
 		}
 	}

@@ -52,7 +52,8 @@ const commandsPerEntry = 1024
 // the changes of the commands.
 func (c *cluster) send(session uint64, cmds ...*statepb.Command) (changes []state.Change) {
 	for _, cmd := range cmds {
-		if cmd.Session = session; session != 0 {
+		cmd.Session = session
+		if session != 0 {
 			c.seqs[session]++
 			cmd.Seq = c.seqs[session]
 		}

@@ -42,7 +42,8 @@ func (t *Table) ApplyChange(c state.Change) {
 		t.applyOwnCommit(c.Ino)
 	case state.HostLowered:
 		if r := t.resources[c.Ino]; r != nil {
-			if r.host.mode = c.Mode; r.host.mode == queue.None {
+			r.host.mode = c.Mode
+			if r.host.mode == queue.None {
 				t.endRecall(r)
 				r.recall.clearTries()
 			}

@@ -116,7 +116,8 @@ func (c *checker) checkTallies() {
 	want, sizes := make(map[*resource]intentCounts), make(map[*Tally]int)
 	for l, place := range c.t.tallyPlaces {
 		list := place.tally.locks[heldKind{l.resource, l.Mode}]
-		if c.require(l.Held() && slices.Index(list, l) == place.index, "inode %d: a lock is not at its place in a tally", l.Ino); c.err != nil {
+		c.require(l.Held() && slices.Index(list, l) == place.index, "inode %d: a lock is not at its place in a tally", l.Ino)
+		if c.err != nil {
 			return
 		}
 		sizes[place.tally]++

@@ -17,7 +17,8 @@ func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own Own) {
 	}
 	switch {
 	case t.convertDown(l, mode):
-		if l.Flags = flags; needsRecord {
+		l.Flags = flags
+		if needsRecord {
 			t.beginRecording(l, oldMode)
 			break
 		}

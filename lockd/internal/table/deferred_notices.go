@@ -62,7 +62,8 @@ func (t *Table) NotifyDeferred() {
 		case len(d.resources)+d.locksLeft == 0 || !d.cause.isAwaited():
 			d.beginNextWalk()
 		case d.locksLeft > 0:
-			if d.locksLeft = min(d.locksLeft, d.current.q.HolderCount()); d.locksLeft > 0 {
+			d.locksLeft = min(d.locksLeft, d.current.q.HolderCount())
+			if d.locksLeft > 0 {
 				d.locksLeft--
 				t.notifyOfCause(d.current.q.HolderAt(d.locksLeft))
 			}
@@ -76,7 +77,8 @@ func (t *Table) NotifyDeferred() {
 }
 
 func (d *deferredNotices) beginNextWalk() {
-	if d.resources, d.locksLeft = nil, 0; len(d.due) == 0 {
+	d.resources, d.locksLeft = nil, 0
+	if len(d.due) == 0 {
 		return
 	}
 	d.cause, d.due = d.due[0], d.due[1:]

@@ -144,7 +144,8 @@ func (t *Table) RestoreLock(l *Lock, held HeldLock) bool {
 	l.Mode, l.Flags, l.Since, l.Token = held.Mode, held.Flags, held.Since, held.Token
 	t.byToken.add(l)
 	l.persistentID, t.lastPersistentID = held.PersistentID, max(t.lastPersistentID, held.PersistentID)
-	if l.isLeaving = held.IsLeaving; l.isLeaving {
+	l.isLeaving = held.IsLeaving
+	if l.isLeaving {
 		t.leaving = append(t.leaving, l)
 	}
 	t.markDirty(r)

@@ -55,7 +55,8 @@ func (w *intentWalk) below(dir *resource) bool {
 	var lastMoved *resource
 	for c, left := dir.firstChild, dir.intentCount(); c != nil && left > 0; {
 		next := c.nextSibling
-		if w.looksLeft--; w.looksLeft < 0 {
+		w.looksLeft--
+		if w.looksLeft < 0 {
 			return false
 		}
 		if c.q.GroupMode() > queue.NL || c.q.WaiterCount() > 0 {

@@ -41,7 +41,8 @@ func (l *Lock) IsLeaving() bool { return l.isLeaving }
 // setFlags sets the flags of a held lock. Persistent is among them exactly if the lock is
 // persistent.
 func (l *Lock) setFlags(flags queue.Flags) {
-	if l.Flags = flags &^ queue.Persistent; l.IsPersistent() {
+	l.Flags = flags &^ queue.Persistent
+	if l.IsPersistent() {
 		l.Flags |= queue.Persistent
 	}
 }

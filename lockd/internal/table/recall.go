@@ -161,7 +161,8 @@ func (t *Table) countGrant(r *resource, mode queue.Mode) {
 	if r.recall.mode == queue.None || r.recall.cohortEnded || queue.Compatible(mode, r.recall.mode) {
 		return
 	}
-	if r.recall.details.cohortLeft--; r.recall.details.cohortLeft <= 0 {
+	r.recall.details.cohortLeft--
+	if r.recall.details.cohortLeft <= 0 {
 		r.recall.cohortEnded = true
 		// the ceiling falls, unless an answer has just raised the host lock
 		t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r)))
@@ -192,7 +193,8 @@ func (t *Table) answerRecalls() {
 			}
 		}
 		r.recall.clearTries()
-		if r.recall.isListed = r.recall.mode != queue.None; r.recall.isListed {
+		r.recall.isListed = r.recall.mode != queue.None
+		if r.recall.isListed {
 			kept = append(kept, r)
 		}
 	}

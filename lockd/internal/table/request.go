@@ -193,7 +193,8 @@ func (t *Table) assignPlace(l *Lock, r *resource) {
 		grants, isFirst = r.q.Promote(l)
 		t.noteGrants(r, grants)
 	}
-	if l.waiting.place = t.lastPlace; isFirst {
+	l.waiting.place = t.lastPlace
+	if isFirst {
 		l.waiting.place = -t.lastPlace
 	}
 }

@@ -63,7 +63,8 @@ func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiti
 				retreating = t.countRetreatingIntents(r, conversion)
 			}
 			i := intentIndex(b.Mode)
-			if blocking[i] = b.Count == retreating[i]; !blocking[i] {
+			blocking[i] = b.Count == retreating[i]
+			if !blocking[i] {
 				return false
 			}
 		}
@@ -87,7 +88,8 @@ func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 	for i := range blocking {
 		m := queue.CR + queue.Mode(i)
 		if n := r.q.IntentCount(m); n > 0 && !queue.Compatible(m, wanted) {
-			if blocking[i] = int(retreating[i]) == n; !blocking[i] {
+			blocking[i] = int(retreating[i]) == n
+			if !blocking[i] {
 				return false
 			}
 		}

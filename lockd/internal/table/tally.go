@@ -85,7 +85,8 @@ func (t *Table) leaveTally(l *Lock) *Tally {
 	last := len(list) - 1
 	list[place.index], t.tallyPlaces[list[last]] = list[last], place
 	delete(t.tallyPlaces, l)
-	if y.locks[kind] = slices.Delete(list, last, last+1); last == 0 {
+	y.locks[kind] = slices.Delete(list, last, last+1)
+	if last == 0 {
 		delete(y.locks, kind)
 	}
 	y.lockCount--
@@ -108,10 +109,12 @@ func (t *Table) countTallied(dir *resource, part tallyPart, intents [2]uint32, s
 			t.talliedIntents[dir] = counts
 		}
 		before := len(counts)
-		if counts[part] = addIntents(counts[part], intents, sign); counts[part] == [2]uint32{} {
+		counts[part] = addIntents(counts[part], intents, sign)
+		if counts[part] == [2]uint32{} {
 			delete(counts, part)
 		}
-		if part.tally.partCount += len(counts) - before; len(counts) == 0 {
+		part.tally.partCount += len(counts) - before
+		if len(counts) == 0 {
 			delete(t.talliedIntents, dir)
 		}
 	}

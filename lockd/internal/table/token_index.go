@@ -34,7 +34,8 @@ func (x tokenIndex) remove(l *Lock) {
 		return
 	}
 	key := l.tokenKey()
-	if delete(x[key], l); len(x[key]) == 0 {
+	delete(x[key], l)
+	if len(x[key]) == 0 {
 		delete(x, key)
 	}
 }
@@ -46,7 +47,8 @@ func (t *Table) HasLock(ino uint64, mode queue.Mode, token uint64, passes func(*
 		if l.tokenKey() == key && passes(l) {
 			return true
 		}
-		if looks++; looks == fewHolders {
+		looks++
+		if looks == fewHolders {
 			break
 		}
 	}

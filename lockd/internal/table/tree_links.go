@@ -32,12 +32,14 @@ func (r *resource) link(p *resource) {
 // moveBehind moves r behind another child of its directory, or with nil to the front.
 func (r *resource) moveBehind(sibling *resource) {
 	p := r.parent
-	if r.unlink(); sibling == nil {
+	r.unlink()
+	if sibling == nil {
 		r.link(p)
 		return
 	}
 	r.parent, r.prevSibling, r.nextSibling = p, sibling, sibling.nextSibling
-	if sibling.nextSibling = r; r.nextSibling != nil {
+	sibling.nextSibling = r
+	if r.nextSibling != nil {
 		r.nextSibling.prevSibling = r
 	}
 }

@@ -46,7 +46,8 @@ func (t *Table) applyAskAnswer(l *Lock, ino uint64, isBusy bool) {
 	if l.WaitsAt() != ino || l.waiting.ask != askProposed {
 		return
 	}
-	if l.waiting.ask = askApplied; isBusy && l.isTryBehindRaise() {
+	l.waiting.ask = askApplied
+	if isBusy && l.isTryBehindRaise() {
 		t.refuseRequest(l, Busy)
 	}
 }
@@ -87,7 +88,8 @@ func (t *Table) refuseTries(tries []*Lock, matches func(*Lock) bool) {
 // moveTry records that a try waits at r, or with nil that it has ended.
 func (t *Table) moveTry(l *Lock, r *resource) {
 	from := l.waitResource()
-	if delete(t.tries[from], l); len(t.tries[from]) == 0 {
+	delete(t.tries[from], l)
+	if len(t.tries[from]) == 0 {
 		delete(t.tries, from)
 	}
 	if r == nil {

@@ -64,7 +64,8 @@ func (t *Table) lowerUnusedModes() {
 			t.markDirty(r)
 			room--
 		}
-		if r.host.inUnusedModes = !r.isRemoved && r.hasUnusedMode(); r.host.inUnusedModes {
+		r.host.inUnusedModes = !r.isRemoved && r.hasUnusedMode()
+		if r.host.inUnusedModes {
 			t.unusedModes = append(t.unusedModes, r)
 		}
 	}

@@ -66,7 +66,8 @@ func (t *Table) waitsWithIntentAt(r *resource) (waits []*Lock) {
 
 // removeOwnLockUser records that the request of l does not list o among its own locks any more.
 func (t *Table) removeOwnLockUser(o, l *Lock) {
-	if delete(t.ownLockUsers[o], l); len(t.ownLockUsers[o]) == 0 {
+	delete(t.ownLockUsers[o], l)
+	if len(t.ownLockUsers[o]) == 0 {
 		delete(t.ownLockUsers, o)
 	}
 }
@@ -103,7 +104,8 @@ func countWaitIntents(counts map[*resource][2]int, l *Lock, by int) {
 	}
 	for a := l.waitResource().parent; a != nil; a = a.parent {
 		n := counts[a]
-		if n[intentIndex(intent)] += by; n == [2]int{} {
+		n[intentIndex(intent)] += by
+		if n == [2]int{} {
 			delete(counts, a)
 		} else {
 			counts[a] = n
