@@ -63,7 +63,8 @@ func (t *handleTable) link(index uint32) {
 	if t.firstOf == nil {
 		t.firstOf = make(map[uint64]uint32)
 	}
-	if s.prev, s.next = 0, t.firstOf[h.ino]; s.next != 0 {
+	s.prev, s.next = 0, t.firstOf[h.ino]
+	if s.next != 0 {
 		t.slots[s.next-1].prev = index + 1
 	}
 	t.firstOf[h.ino] = index + 1

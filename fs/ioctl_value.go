@@ -52,7 +52,8 @@ func (h *handle) ioctlValueSet(c *lockd.Call, payload, reply []byte) syscall.Err
 		return limit.Errno
 	}
 	value, isComplete, errno := h.addPiece(c, v)
-	if v.Data = nil; !isComplete {
+	v.Data = nil
+	if !isComplete {
 		v.Encode(reply)
 		return errno
 	}

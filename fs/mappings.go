@@ -174,7 +174,8 @@ func (h *handle) commitStores(c *lockd.Call, in *fuse.WriteIn, data []byte) erro
 				errs[i] = h.commitAtOnce(&call, 0, &statepb.Commit{Change: &statepb.Commit_Write{Write: write}})
 			})
 		}
-		if commits.Wait(); errors.Join(errs...) != nil {
+		commits.Wait()
+		if errors.Join(errs...) != nil {
 			return errs[slices.IndexFunc(errs, func(err error) bool { return err != nil })]
 		}
 	}

@@ -140,7 +140,8 @@ func (h *handle) setPartialRead(r partialRead) syscall.Errno {
 		kept = nil
 	}
 	err := h.fs.host.Memory().Share(&w.share, h.lock.OpenerUID, kept)
-	if w.reading = r; err != nil {
+	w.reading = r
+	if err != nil {
 		w.reading = partialRead{}
 	}
 	return errno(err, forTree)

@@ -91,7 +91,8 @@ func (l *HeldLock) setAlarm(isEarly bool, ring func(error)) (stop func()) {
 	return func() {
 		deadlines.mu.Lock()
 		defer deadlines.mu.Unlock()
-		if delete(w.alarms, a); len(w.alarms) == 0 {
+		delete(w.alarms, a)
+		if len(w.alarms) == 0 {
 			w.end()
 		}
 	}

@@ -163,7 +163,8 @@ func (o *observer) handle(event Event) (err error) {
 func (o *observer) setLeader(now leader) error {
 	before := o.leader
 	isSame := o.hasYielded && bytes.Equal(before.value, now.value) && (now.value == nil || before.generation == now.generation)
-	if o.leader, o.hasYielded = now, true; !isSame && !o.yield(now.value, nil) {
+	o.leader, o.hasYielded = now, true
+	if !isSame && !o.yield(now.value, nil) {
 		return errLoopEnded
 	}
 	return nil

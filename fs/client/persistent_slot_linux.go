@@ -40,7 +40,8 @@ func lockPersistentSlot(ctx context.Context, dir string, flags ioc.Flags) (*Held
 		if errors.Is(err, ErrNoOrphanLock) {
 			l, err = lockNewPersistentSlot(ctx, dir, flags, turn)
 		}
-		if turn.Unlock(); !errors.Is(err, errTurnLost) {
+		turn.Unlock()
+		if !errors.Is(err, errTurnLost) {
 			return l, err
 		}
 	}
@@ -54,7 +55,8 @@ func lockNewPersistentSlot(ctx context.Context, dir string, flags ioc.Flags, tur
 	if err != nil {
 		return nil, err
 	}
-	if turn.checkLoss(); turn.Err() != nil {
+	turn.checkLoss()
+	if turn.Err() != nil {
 		err = errTurnLost
 	} else { // ctx must not interrupt this: the caller has to learn that the slot is persistent
 		err = l.Convert(context.Background(), EX, flags&^(ioc.HeadQue|ioc.NoQueue))

@@ -80,7 +80,8 @@ func openEvents(path string) (*eventStream, error) {
 		return nil, err
 	}
 	s := &eventStream{only: only, fd: fd, ready: make(chan struct{}, 1), chunk: make([]byte, 64<<10)}
-	if s.watch, err = newWatch(fd, func(uint32) { s.ready <- struct{}{} }); err != nil {
+	s.watch, err = newWatch(fd, func(uint32) { s.ready <- struct{}{} })
+	if err != nil {
 		unix.Close(fd)
 		return nil, err
 	}

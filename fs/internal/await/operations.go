@@ -39,7 +39,8 @@ func (c *Operations) Begin(ino uint64) (end func()) {
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if file.count--; file.count == 0 {
+		file.count--
+		if file.count == 0 {
 			delete(c.files, ino)
 			close(file.done)
 		}

@@ -147,7 +147,8 @@ func (o *Owners) countProcess(k Owner, by int) {
 		owners = make(map[Process]int)
 		o.processes[g.Session] = owners
 	}
-	if owners[p] += by; owners[p] == 0 {
+	owners[p] += by
+	if owners[p] == 0 {
 		delete(owners, p)
 	}
 	if len(owners) == 0 {

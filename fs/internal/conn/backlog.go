@@ -75,7 +75,8 @@ func (s *suspension) putAside(r Request, isOwn bool) bool {
 		return false
 	}
 	s.backlog = append(s.backlog, Request{Bytes: slices.Clone(request), Interrupted: r.Interrupted})
-	if s.backlogBytes += len(request); s.backlogBytes > maxBacklogBytes && s.giveUp != nil {
+	s.backlogBytes += len(request)
+	if s.backlogBytes > maxBacklogBytes && s.giveUp != nil {
 		s.giveUp(errLargeBacklog)
 	}
 	return true

@@ -98,7 +98,8 @@ func (l *Loop) beginNotifications() {
 
 func (l *Loop) openDirectoryNotifier() {
 	var err error
-	if l.directories, err = newDirectoryNotifier(l.device.fd); err != nil {
+	l.directories, err = newDirectoryNotifier(l.device.fd)
+	if err != nil {
 		l.logger.Warn("cannot prepare for a killed daemon: its clients may then hang until the mount is aborted", "err", err)
 	}
 }

@@ -82,7 +82,8 @@ func (l *Loop) ParkedCount() int { return int(l.parked.count.Load()) }
 func (p *parkedRequests) add(f *frame) (mustCancel bool) {
 	p.count.Add(1)
 	uid := header(f.in[0]).Uid
-	if f.isOverLimit = !f.isPrepaid && p.memory.Take(uid, f.size) != nil; f.isOverLimit {
+	f.isOverLimit = !f.isPrepaid && p.memory.Take(uid, f.size) != nil
+	if f.isOverLimit {
 		// a request that is not idle ends soon, and must not be cut short
 		p.memory.AddDebt(uid, f.size)
 	}

@@ -56,7 +56,10 @@ func (f *FS) answerHistory(line string, reader rights.Visibility) (string, error
 	var err error
 	if ago, ok := duration.ParseAge(since); ok {
 		q.Since = time.Now().Add(-ago)
-	} else if q.Since, err = time.Parse(time.RFC3339, since); err != nil {
+	} else {
+		q.Since, err = time.Parse(time.RFC3339, since)
+	}
+	if err != nil {
 		return "", fmt.Errorf("expected a time as in 2026-01-31T03:00:00Z or 2h, then a path, and not %q", line)
 	}
 	if resource != "" && resource[0] != '/' {

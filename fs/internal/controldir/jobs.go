@@ -33,7 +33,8 @@ func (jobsFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.
 			continue
 		}
 		line := jobLine(v, n, now)
-		if bytesByOwner[n.UID] += len(line); bytesByOwner[n.UID] > maxJobsText {
+		bytesByOwner[n.UID] += len(line)
+		if bytesByOwner[n.UID] > maxJobsText {
 			line = keyValueWords("omitted")
 			line.add("uid", strconv.FormatUint(uint64(n.UID), 10))
 		}

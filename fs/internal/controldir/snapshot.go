@@ -120,7 +120,8 @@ func (s *SnapshotStream) ReadAhead(ctx context.Context) error {
 			if !ok {
 				return nil
 			}
-			if s.rest = append(s.rest, piece...); len(s.rest) > maxHandedOver {
+			s.rest = append(s.rest, piece...)
+			if len(s.rest) > maxHandedOver {
 				return errLargeSnapshot
 			}
 		case <-ctx.Done():

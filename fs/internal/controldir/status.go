@@ -46,7 +46,8 @@ func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscal
 	number("sessions-lost", s.Losses)
 	number("client-memory", uint64(f.host.Memory().Total()))
 	for _, l := range f.host.SharedLimits() {
-		if number("max-"+l.Name, l.Total); l.PerUser != 0 {
+		number("max-"+l.Name, l.Total)
+		if l.PerUser != 0 {
 			number("max-user-"+l.Name, l.PerUser)
 		}
 	}

@@ -107,7 +107,8 @@ func (q *Queue) takeUnmarked(index uint64) map[uint64]bool {
 		}
 	}
 	q.overdue.Store(max(q.overdue.Load(), index))
-	if q.unmarked = nil; q.Overdue() != 0 {
+	q.unmarked = nil
+	if q.Overdue() != 0 {
 		q.unmarked = make(map[uint64]bool)
 	}
 	return inodes

@@ -66,7 +66,8 @@ func (o *Table) Add(ino uint64, uid uint32, isWriter bool) {
 	if !isOpen {
 		c.uid = uid
 	}
-	if c.uses++; isWriter {
+	c.uses++
+	if isWriter {
 		c.uses |= hadWriter
 	}
 	o.counts[ino] = c
@@ -78,7 +79,8 @@ func (o *Table) Add(ino uint64, uid uint32, isWriter bool) {
 // countOther counts descriptors of a user that is not the first opener. The caller holds mu.
 func (o *Table) countOther(ino uint64, uid uint32, by int) {
 	others := o.others[ino]
-	if others.Add(uid, by); others.Total() > 0 {
+	others.Add(uid, by)
+	if others.Total() > 0 {
 		o.others[ino] = others
 	} else {
 		delete(o.others, ino)
@@ -122,7 +124,8 @@ func (o *Table) CountBarred(ino uint64, by int) {
 	if o.barred == nil {
 		o.barred = make(map[uint64]uint32)
 	}
-	if o.barred[ino] += uint32(by); o.barred[ino] == 0 {
+	o.barred[ino] += uint32(by)
+	if o.barred[ino] == 0 {
 		delete(o.barred, ino)
 	}
 }

@@ -34,11 +34,13 @@ func Parse(text string) (s Sequencer, ok bool) {
 	if len(fields) != 4 || fields[0] != version {
 		return s, false
 	}
-	if s.Mode, ok = queue.ParseMode(fields[1]); !ok {
+	s.Mode, ok = queue.ParseMode(fields[1])
+	if !ok {
 		return s, false
 	}
 	var err error
-	if s.Token, err = strconv.ParseUint(fields[2], 10, 64); err != nil {
+	s.Token, err = strconv.ParseUint(fields[2], 10, 64)
+	if err != nil {
 		return s, false
 	}
 	s.Path, ok = mountinfo.UnescapeStrictly(fields[3])
