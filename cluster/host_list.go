@@ -74,7 +74,8 @@ func (n *Node) Hosts() []HostStatus {
 	for id, h := range all {
 		h.State, h.DiskFull = census.hostState(id), slices.Contains(full, h.Name)
 		h.Vote, h.Zone = census.voteWishOf(id)
-		if h.Fence, h.Secrets = census.members[id].Fence, census.members[id].Secrets; id == n.id() {
+		h.Fence, h.Secrets = census.members[id].Fence, census.members[id].Secrets
+		if id == n.id() {
 			h.Fence, h.Secrets = n.ownFence(), n.config.Secrets
 		}
 		h.Vote, h.Witness = cmp.Or(h.Vote, VoteIfNeeded), census.isWitness(id)

@@ -74,7 +74,8 @@ const cloneRenewals = 3
 func (d *cloneDetector) check(s *clusterpb.EarlierSession) error {
 	if s.GetRenewed() > d.lastRenewal {
 		d.lastRenewal = s.Renewed
-		if d.renewals++; d.renewals >= cloneRenewals {
+		d.renewals++
+		if d.renewals >= cloneRenewals {
 			return &kindError{ErrRefused, refusedPrefix + fmt.Sprintf(copiedHostText, printable(s.Address))}
 		}
 	}

@@ -135,7 +135,8 @@ func (l *relayLink) run(to *clusterpb.Peer) error {
 		return err
 	}
 	defer c.Close()
-	if l.feed, err = clusterpb.NewClusterClient(c).Follow(ctx, &clusterpb.FollowRequest{After: u.replica.relayedLog.Committed()}); err != nil {
+	l.feed, err = clusterpb.NewClusterClient(c).Follow(ctx, &clusterpb.FollowRequest{After: u.replica.relayedLog.Committed()})
+	if err != nil {
 		return err
 	}
 	first, err := l.receive()

@@ -64,7 +64,8 @@ func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []memberFacts) (a
 	}
 	for _, h := range next {
 		err := m.addSpare(ctx, h.id)
-		if v.report("cannot make a host a spare yet", err); err == nil || ctx.Err() != nil {
+		v.report("cannot make a host a spare yet", err)
+		if err == nil || ctx.Err() != nil {
 			break
 		}
 	}

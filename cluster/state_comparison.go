@@ -160,7 +160,8 @@ func (c *stateComparer) compare(id string, own, other *clusterpb.StateDigest) bo
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if delete(c.differing, id); differs {
+	delete(c.differing, id)
+	if differs {
 		c.differing[id] = true
 	}
 	return true

@@ -232,7 +232,8 @@ func (l *DiskLog) dropFrom(index uint64) error {
 		return err
 	}
 	end := l.last
-	if l.last = 0; index > first {
+	l.last = 0
+	if index > first {
 		l.last = index - 1
 	}
 	l.broken = l.drop(index, end)

@@ -63,14 +63,17 @@ func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 	if _, err := isNew(d.Path); err != nil {
 		return nil, err
 	}
-	if d.lock, err = lockDir(d.Path, o.Continued != nil); err != nil {
+	d.lock, err = lockDir(d.Path, o.Continued != nil)
+	if err != nil {
 		return nil, err
 	}
-	if d.isNew, err = isNew(d.Path); err != nil {
+	d.isNew, err = isNew(d.Path)
+	if err != nil {
 		return nil, err
 	}
 	if !d.isNew && !o.Reset {
-		if d.Contents, err = verify(d.Path, o.Continued); err != nil {
+		d.Contents, err = verify(d.Path, o.Continued)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -126,7 +126,8 @@ func (c *Contents) replayLog(dir string) (*Replay, error) {
 				if l.Index <= r.End.Index || !info.SealTime.IsZero() && l.Index > info.MaxIndex {
 					return nil
 				}
-				if r.End = (LogPosition{l.Term, l.Index}); l.Type != raft.LogCommand {
+				r.End = (LogPosition{l.Term, l.Index})
+				if l.Type != raft.LogCommand {
 					return nil
 				}
 				return r.Apply(l.Index, l.Data)

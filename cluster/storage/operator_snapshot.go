@@ -197,7 +197,8 @@ func (c *chunkReader) Read(b []byte) (int, error) {
 		return 0, c.err
 	}
 	n := min(len(b), int(c.left))
-	if c.err = c.take(b[:n]); c.err != nil {
+	c.err = c.take(b[:n])
+	if c.err != nil {
 		return 0, c.err
 	}
 	c.left -= uint32(n)

@@ -20,7 +20,8 @@ type scannedFile struct {
 }
 
 func (f *scannedFile) OpenWriter(dir, name string) (_ types.WritableFile, err error) {
-	if f.WritableFile, err = f.logFiles.OpenWriter(dir, name); err != nil {
+	f.WritableFile, err = f.logFiles.OpenWriter(dir, name)
+	if err != nil {
 		return nil, err
 	}
 	f.ahead = make([]byte, 0, scanBytes)
@@ -35,7 +36,8 @@ func (f *scannedFile) ReadAt(b []byte, offset int64) (int, error) {
 	}
 	if offset < f.aheadAt || offset+int64(len(b)) > f.aheadAt+int64(len(f.ahead)) {
 		n, err := f.WritableFile.ReadAt(f.ahead[:scanBytes], offset)
-		if f.ahead, f.aheadAt = f.ahead[:n], offset; err != nil && (err != io.EOF || n < len(b)) {
+		f.ahead, f.aheadAt = f.ahead[:n], offset
+		if err != nil && (err != io.EOF || n < len(b)) {
 			return copy(b, f.ahead), err
 		}
 	}

@@ -48,7 +48,8 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 		}
 	}
 	n, err := s.SnapshotSink.Write(b)
-	if s.unsynced += n; err == nil && s.local && s.unsynced >= syncStep {
+	s.unsynced += n
+	if err == nil && s.local && s.unsynced >= syncStep {
 		s.unsynced = 0
 		err = s.sync()
 	}

@@ -174,7 +174,8 @@ func (p *pipeline) receiveAnswers() {
 		if a == nil {
 			return
 		}
-		if a.err = err; err == nil {
+		a.err = err
+		if err == nil {
 			*a.resp = decodeAppendAnswer(buf)
 		}
 		if a.resp.Term > a.req.Term {
@@ -201,7 +202,8 @@ func (p *pipeline) receiveAnswers() {
 func (p *pipeline) addUnanswered(a *pendingAppend) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.unanswered = append(p.unanswered, a); len(p.unanswered) == 1 {
+	p.unanswered = append(p.unanswered, a)
+	if len(p.unanswered) == 1 {
 		_ = p.conn.SetReadDeadline(a.start.Add(p.trans.config.Timeout))
 	}
 }
@@ -214,7 +216,8 @@ func (p *pipeline) takeUnanswered() *pendingAppend {
 		return nil
 	}
 	a, deadline := p.unanswered[0], time.Time{}
-	if p.unanswered = slices.Delete(p.unanswered, 0, 1); len(p.unanswered) > 0 {
+	p.unanswered = slices.Delete(p.unanswered, 0, 1)
+	if len(p.unanswered) > 0 {
 		deadline = time.Now().Add(p.trans.config.Timeout)
 	}
 	_ = p.conn.SetReadDeadline(deadline)

@@ -66,11 +66,13 @@ func (r *Raft) ConfirmLeader(term uint64, asker Asker, done func(error)) {
 		if s.Suffrage != raft.Voter {
 			continue
 		}
-		if voters++; s.ID != asker.ID && string(s.ID) != r.trans.book.Self {
+		voters++
+		if s.ID != asker.ID && string(s.ID) != r.trans.book.Self {
 			c.voters = append(c.voters, s.ID)
 		}
 	}
-	if c.missing = voters/2 + 1 - (voters - len(c.voters)); c.missing <= 0 {
+	c.missing = voters/2 + 1 - (voters - len(c.voters))
+	if c.missing <= 0 {
 		done(nil)
 		return
 	}

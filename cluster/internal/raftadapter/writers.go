@@ -25,7 +25,8 @@ func (r *Raft) AwaitWriters(count int, followers []raft.ServerID, limit time.Dur
 	ctx, cancel := context.WithTimeout(r.trans.running, limit)
 	defer cancel()
 	for range r.findWriters(ctx, term, followers) {
-		if count--; count == 0 {
+		count--
+		if count == 0 {
 			return true
 		}
 	}

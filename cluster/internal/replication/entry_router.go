@@ -345,7 +345,8 @@ func (r *EntryRouter) takeForStream(s *LeaderStream, entries, bytes int) []propo
 	}
 	r.forwarded += uint64(n)
 	batch := r.queue[:n:n]
-	if r.queue = r.queue[n:]; len(r.queue) == 0 {
+	r.queue = r.queue[n:]
+	if len(r.queue) == 0 {
 		r.queue = nil
 	}
 	return batch

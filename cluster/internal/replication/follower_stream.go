@@ -84,7 +84,8 @@ func (f *FollowerStream) Receive(over <-chan struct{}) error {
 			f.expirer.addBatch(sender, in.Batch)
 		}
 		for _, e := range in.Entries {
-			if id++; e.GetId() != id {
+			id++
+			if e.GetId() != id {
 				return status.Errorf(codes.InvalidArgument, "entry %d comes where %d should", e.GetId(), id)
 			}
 			select {
@@ -177,7 +178,8 @@ func (f *FollowerStream) takeAnswers() *clusterpb.ForwardOut {
 		f.answers = f.answers[1:]
 		<-f.slots
 	}
-	if out.Answered = f.sent; len(f.answers) == 0 {
+	out.Answered = f.sent
+	if len(f.answers) == 0 {
 		f.answers = nil
 	}
 	return out

@@ -112,7 +112,8 @@ func (s *LeaderStream) nextMessage() *clusterpb.ForwardIn {
 		}
 		s.inFlight = append(s.inFlight, batch...)
 	}
-	if s.askForReads(in); len(in.Entries)+len(in.Renewals) == 0 && in.Batch == nil && in.Read == nil {
+	s.askForReads(in)
+	if len(in.Entries)+len(in.Renewals) == 0 && in.Batch == nil && in.Read == nil {
 		return nil
 	}
 	return in

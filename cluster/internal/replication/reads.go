@@ -33,7 +33,8 @@ func (s *LeaderStream) addRead(done ReadDone) (isAdded bool) {
 	if s.Term == nil || s.hasEnded || len(s.reads) >= maxWaiting {
 		return false
 	}
-	if s.reads = append(s.reads, done); len(s.askedReads) == 0 {
+	s.reads = append(s.reads, done)
+	if len(s.askedReads) == 0 {
 		s.wakeSender()
 	}
 	return true
@@ -51,7 +52,8 @@ func (s *LeaderStream) askForReads(in *clusterpb.ForwardIn) {
 func (s *LeaderStream) finishReads(answer *clusterpb.ReadAnswer) {
 	s.mu.Lock()
 	asked := s.askedReads
-	if s.askedReads = nil; len(s.reads) > 0 {
+	s.askedReads = nil
+	if len(s.reads) > 0 {
 		s.wakeSender()
 	}
 	s.mu.Unlock()
