@@ -72,7 +72,8 @@ func (p *commitParser) addCondition(f *ioc.FileUpdate, generation string) (err e
 	if f.ChecksGeneration {
 		return exit.Usagef("commit", "%q has two conditions: pass only one", f.Name)
 	}
-	if f.Generation, err = strconv.ParseUint(generation, 10, 64); err != nil {
+	f.Generation, err = strconv.ParseUint(generation, 10, 64)
+	if err != nil {
 		return exit.Usagef("commit", "--if %q: the generation must be a whole number, 0 or more", f.Name+"="+generation)
 	}
 	f.ChecksGeneration = true

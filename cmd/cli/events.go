@@ -95,7 +95,8 @@ line with a count, n. Byte-range locks are not recorded.`,
 			if err != nil {
 				return err
 			}
-			if count--; count == 0 {
+			count--
+			if count == 0 {
 				return nil
 			}
 			timer.Reset(limit)

@@ -95,7 +95,8 @@ func hostWarnings(d *foundDaemon, status control.Fields, hosts []control.Fields)
 	voters, hasCandidate := 0, false
 	for _, h := range hosts {
 		if role := h.Get("role"); role == "leader" || role == "voter" {
-			if voters++; h.Get("state") != "alive" {
+			voters++
+			if h.Get("state") != "alive" {
 				absent = append(absent, h.Get("host"))
 			}
 		} else if h.Get("state") == "alive" && h.Get("vote") != "never" { // it gets a vote when it has caught up

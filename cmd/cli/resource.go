@@ -33,7 +33,8 @@ func findResource(op, path string) (r resource, err error) {
 	if err != nil {
 		return r, err
 	}
-	if r.isDir, err = r.mount.IsDir(r.path); err != nil {
+	r.isDir, err = r.mount.IsDir(r.path)
+	if err != nil {
 		return r, exit.Of(op, path, err)
 	}
 	if control.IsLockFile(r.mount.PathInMount(r.path)) {

@@ -90,7 +90,8 @@ func findBlockers(op, path string) (r lockSituation, err error) {
 	r = lockSituation{Path: "/" + rel, Bytes: control.NonUTF8("/" + rel), fault: m.NoContact(), Above: []control.Lock{}, Below: []control.Lock{}}
 	r.mount, r.Obstacle = m, m.Obstacle(m.PathInMount(rel), false)
 	if about.isDir {
-		if r.Below, err = m.Held(rel); err != nil {
+		r.Below, err = m.Held(rel)
+		if err != nil {
 			return r, exit.Of(op, path, err)
 		}
 		// the listing DIR/.lock also has the locks of DIR
@@ -99,14 +100,17 @@ func findBlockers(op, path string) (r lockSituation, err error) {
 			return path == r.Path || path == filepath.Dir(r.Path)
 		})
 	}
-	if r.Held, err = about.holders(); err != nil {
+	r.Held, err = about.holders()
+	if err != nil {
 		return r, exit.Of(op, path, err)
 	}
-	if r.Waiting, err = m.WaitingHere(about.listing()); err != nil {
+	r.Waiting, err = m.WaitingHere(about.listing())
+	if err != nil {
 		return r, exit.Of(op, path, err)
 	}
 	r.Waiting = about.ownLocks(r.Waiting)
-	if r.allWaiting, err = m.Waiting(""); err != nil {
+	r.allWaiting, err = m.Waiting("")
+	if err != nil {
 		return r, exit.Of(op, path, err)
 	}
 	for up := rel; up != ""; {

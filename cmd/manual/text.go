@@ -71,7 +71,8 @@ func wrapParagraphs(text string) string {
 	for line, isCode := range markedLines(text) {
 		switch trimmed := strings.TrimSpace(line); {
 		case !isCode && trimmed == "":
-			if flush(); !strings.HasSuffix(out.String(), "\n\n") {
+			flush()
+			if !strings.HasSuffix(out.String(), "\n\n") {
 				out.WriteString("\n")
 			}
 		case isCode || trimmed[0] == '#' || trimmed[0] == '|':

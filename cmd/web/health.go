@@ -34,7 +34,8 @@ const maxNamed = 3
 
 // Warn adds a problem that does not keep the cluster from working.
 func (h *Health) Warn(problem string) {
-	if h.Problems = append(h.Problems, problem); h.Level != Bad {
+	h.Problems = append(h.Problems, problem)
+	if h.Level != Bad {
 		h.Level = Warn
 	}
 }

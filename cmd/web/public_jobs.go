@@ -68,7 +68,8 @@ func PublicJobs(v *state.View, mounts []*fs.Mounted, filter string, now time.Tim
 			continue
 		}
 		j := newJob(v, n, now)
-		if counts.add(j, isHidden); !isHidden {
+		counts.add(j, isHidden)
+		if !isHidden {
 			j.Path = NewPath(v.Path(n.Ino))
 			public = append(public, j)
 		}

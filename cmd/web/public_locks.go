@@ -85,7 +85,8 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 func (p *publicReader) find(more *bool) (held, waits []*state.Report) {
 	read, last, matches := 0, uint64(0), false // reports are ordered by file
 	for r := range p.view.AllReports() {
-		if read++; read > pageLocksRead {
+		read++
+		if read > pageLocksRead {
 			*more = true
 			break
 		}
@@ -107,7 +108,8 @@ func (p *publicReader) find(more *bool) (held, waits []*state.Report) {
 func (p *publicReader) findOrphans(more *bool) (orphans []*state.PersistentLock) {
 	read := 0
 	for x := range p.view.AllPersistentLocks() {
-		if read++; read > pageLocksRead {
+		read++
+		if read > pageLocksRead {
 			*more = true
 			break
 		}
@@ -199,7 +201,8 @@ func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
 	var earlier []Blocker
 	link, looks := p.cycles[r.ReportKey], 0
 	for by := range lockd.BlockersOf(p.view, r) {
-		if looks++; looks > blockersRead || len(l.BlockedBy) == pageBlockers {
+		looks++
+		if looks > blockersRead || len(l.BlockedBy) == pageBlockers {
 			l.MoreBlockers = true
 			break
 		}

@@ -65,10 +65,12 @@ func Load(f Files, host string, log *slog.Logger) (*Source, error) {
 func loadAt(f Files, host string, log *slog.Logger, now func() time.Time) (*Source, error) {
 	s := &Source{files: f, host: host, log: log, now: now}
 	var err error
-	if s.stamps, err = s.readStamp(); err != nil {
+	s.stamps, err = s.readStamp()
+	if err != nil {
 		return nil, err
 	}
-	if s.current, err = s.readFiles(); err != nil {
+	s.current, err = s.readFiles()
+	if err != nil {
 		return nil, err
 	}
 	s.warnOfExpiry()
@@ -133,7 +135,8 @@ func (s *Source) readStamp() (st fileStamps, err error) {
 
 // readFiles reads and verifies the files.
 func (s *Source) readFiles() (p credentials, err error) {
-	if p.roots, err = s.readCA(); err != nil {
+	p.roots, err = s.readCA()
+	if err != nil {
 		return p, err
 	}
 	text, err := os.ReadFile(s.files.Cert)

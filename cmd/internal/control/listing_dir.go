@@ -146,7 +146,8 @@ func (d openListing) newLock(entry string, fields Fields) (Lock, bool) {
 	if !ok {
 		return Lock{}, false
 	}
-	if l.Path, l.dir, l.name = d.path, d.file.Name(), entry; file != "" {
+	l.Path, l.dir, l.name = d.path, d.file.Name(), entry
+	if file != "" {
 		l.Path = filepath.Join(d.path, file)
 	}
 	l.Fields = make(Fields, len(fields))

@@ -89,7 +89,8 @@ func parseEntry(name string) (l Lock, ok bool) {
 	name, number, _ := strings.Cut(name, "#")
 	mode, who, found := strings.Cut(name, "@")
 	mode, l.Range, _ = strings.Cut(mode, ".")
-	if l.Mode, ok = queue.ParseMode(mode); !ok || !found {
+	l.Mode, ok = queue.ParseMode(mode)
+	if !ok || !found {
 		return Lock{}, false
 	}
 	colon := strings.LastIndexByte(who, ':')

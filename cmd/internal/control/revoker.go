@@ -15,7 +15,8 @@ type Revoker struct{ dir *os.File }
 func (r *Revoker) Revoke(l Lock) (err error) {
 	if r.dir == nil || r.dir.Name() != l.dir {
 		r.Close()
-		if r.dir, err = openLongPath(l.dir, unix.O_PATH|unix.O_DIRECTORY); err != nil {
+		r.dir, err = openLongPath(l.dir, unix.O_PATH|unix.O_DIRECTORY)
+		if err != nil {
 			return err
 		}
 	}

@@ -57,7 +57,8 @@ func (d *daemon) reportLastReset() {
 	if r == nil {
 		return
 	}
-	if d.lastReset = r.String(); isNew {
+	d.lastReset = r.String()
+	if isNew {
 		d.log.Error("this machine went down while its watchdog was armed for a fenced lock", "why", r.Reason, "path", r.Path, "pid", r.PID,
 			"comm", r.Comm, "recorded", timeText(r.Time), "device", r.Device, "driver_reports_reset", watchdog.HasReset(r.Device))
 	}

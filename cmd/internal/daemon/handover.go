@@ -26,7 +26,8 @@ func (d *daemon) answerNextRun(c *socket.Conn, r *takeover.Request) {
 		return
 	}
 	d.log.Warn("the new daemon did not take over; this one keeps running", "version", r.Version, "pid", c.PeerPID(), "err", err)
-	if c.Close(); openErr == nil && d.startedRuns.Load() > 0 {
+	c.Close()
+	if openErr == nil && d.startedRuns.Load() > 0 {
 		killUnlessEnded(next, failureTime)
 	}
 }

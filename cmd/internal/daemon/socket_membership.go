@@ -74,7 +74,8 @@ func (d *daemon) membershipAnswer() Membership {
 		m.WaitsFor = err.Error()
 	}
 	var err error
-	if m.Setup, err = settings.ReadSetupOf(os.Args[1:]); err != nil {
+	m.Setup, err = settings.ReadSetupOf(os.Args[1:])
+	if err != nil {
 		m.SetupError = err.Error()
 	}
 	return m

@@ -42,7 +42,8 @@ func (d *daemon) answerCommand(c *socket.Conn, r *commandRequest) {
 	defer cancel()
 	var a commandAnswer
 	var err error
-	if a.Text, err = d.runControlCommand(ctx, r.Line); err != nil {
+	a.Text, err = d.runControlCommand(ctx, r.Line)
+	if err != nil {
 		a.Failed = err.Error()
 	}
 	_ = c.SetDeadline(time.Now().Add(requestTimeout)) // an error comes with the answer, too

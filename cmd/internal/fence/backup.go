@@ -69,7 +69,8 @@ func stopProcesses(processes []Process, cgroups []string, spared []int) {
 		}
 		if root, err := kill.Open(int(p.PID)); err == nil {
 			defer root.Close()
-			if isOpen[p.PID] = p.exists(); isOpen[p.PID] {
+			isOpen[p.PID] = p.exists()
+			if isOpen[p.PID] {
 				trees[0].Roots = append(trees[0].Roots, root)
 			}
 		}

@@ -82,7 +82,8 @@ func (c *Client) keepLink() {
 		default:
 		}
 		c.config.Logger.Warn("the guard of fenced locks does not answer; another one starts when it is needed", "err", err)
-		if failures++; time.Since(began) > reconnectPause {
+		failures++
+		if time.Since(began) > reconnectPause {
 			failures = 0
 		} else if failures > 2 {
 			time.Sleep(reconnectPause)
@@ -221,7 +222,8 @@ func (c *Client) handleMessage(m *guard.Message) error {
 	call := c.calls[0]
 	c.calls = c.calls[1:]
 	defer close(call.done)
-	if call.answer = *m.Answer; m.Answer.Refused != "" {
+	call.answer = *m.Answer
+	if m.Answer.Refused != "" {
 		call.err = errors.New(m.Answer.Refused)
 	}
 	r := &call.request
@@ -266,7 +268,8 @@ func (c *Client) awaitSilence(ctx context.Context, pid int, answers *atomic.Uint
 		}
 		c.mu.Unlock()
 		now := answers.Load()
-		if silent++; !isAwaited || now != before {
+		silent++
+		if !isAwaited || now != before {
 			silent, before = 0, now
 		}
 	}

@@ -55,7 +55,8 @@ func findProcesses(f *lockd.FencedHolder) (p Processes) {
 	}
 	opener := Process{process.Tgid(f.Opener), f.Opened}
 	hasOpener := opener.PID == f.PID && opener.exists()
-	if p.HasStrangers = f.IsOfProcess && !hasOpener; p.HasStrangers || f.File == (process.File{}) {
+	p.HasStrangers = f.IsOfProcess && !hasOpener
+	if p.HasStrangers || f.File == (process.File{}) {
 		return p
 	}
 	if !hasOpener {

@@ -71,7 +71,8 @@ func Main(args []string, out, errs io.Writer) int {
 		output.Linef(errs, "%s: %v; see man mount.lockfs", Name, err)
 		return exitUsage
 	}
-	if r.dir, err = filepath.Abs(r.dir); err != nil {
+	r.dir, err = filepath.Abs(r.dir)
+	if err != nil {
 		output.Linef(errs, "%s: %v", Name, err)
 		return exitSystem
 	}

@@ -103,7 +103,8 @@ func (r request) tryStart(log *os.File, errs io.Writer, signals <-chan os.Signal
 			o.interrupted = true
 			_ = d.Process.Signal(unix.SIGTERM) // fails if the daemon has already ended
 		case o.output = <-output:
-			if o.ready = slices.Equal(o.output, []string{readyLine}); o.ready && !o.interrupted {
+			o.ready = slices.Equal(o.output, []string{readyLine})
+			if o.ready && !o.interrupted {
 				return o, nil
 			}
 			_ = d.Wait() // the exit code has the result

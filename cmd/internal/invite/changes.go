@@ -19,7 +19,8 @@ type changeList struct {
 
 // add records a change. An empty report is not shown.
 func (c *changeList) add(report string, undo func() error) {
-	if c.undos = append(c.undos, undo); report != "" {
+	c.undos = append(c.undos, undo)
+	if report != "" {
 		c.reports = append(c.reports, report)
 	}
 }

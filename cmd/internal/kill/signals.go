@@ -57,7 +57,8 @@ func Await(ctx context.Context, trees []*Tree, done func(index int, left []Survi
 			left, isExiting := t.examine()
 			mayEnd := isExiting || slices.ContainsFunc(left, func(s Survivor) bool { return !s.IsRefused })
 			// A process that refuses signals may be dying in a cgroup.
-			if isDone[i] = ctx.Err() != nil || !mayEnd && (len(left) == 0 || pause == lastPause); isDone[i] {
+			isDone[i] = ctx.Err() != nil || !mayEnd && (len(left) == 0 || pause == lastPause)
+			if isDone[i] {
 				done(i, left)
 			} else {
 				alive = append(alive, t)

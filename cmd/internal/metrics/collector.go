@@ -214,7 +214,8 @@ func (g collection) sendUsers(h *lockd.Host) {
 		}
 	}
 	for _, l := range h.SharedLimits() {
-		if g.sendCount(totalLimit, l.Total, l.Name); l.PerUser != 0 {
+		g.sendCount(totalLimit, l.Total, l.Name)
+		if l.PerUser != 0 {
 			g.sendCount(userLimit, l.PerUser, l.Name)
 		}
 	}

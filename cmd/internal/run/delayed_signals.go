@@ -80,7 +80,8 @@ func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, erro
 		}()
 		v, err = wait()
 		close(returned)
-		if <-ended; err != nil && c.isCancelled() {
+		<-ended
+		if err != nil && c.isCancelled() {
 			err = errCancelled
 		} else if errors.Is(err, unix.EINTR) && c.isTimeOver {
 			err = unix.ETIMEDOUT
@@ -113,7 +114,8 @@ func forbidRestart(sig unix.Signal) error {
 		mask                     uint64
 	}
 	_, _, errno := unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig), 0, uintptr(unsafe.Pointer(&action)), sigsetSize, 0, 0)
-	if action.flags &^= saRestart; errno == 0 {
+	action.flags &^= saRestart
+	if errno == 0 {
 		_, _, errno = unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig), uintptr(unsafe.Pointer(&action)), 0, sigsetSize, 0, 0)
 	}
 	if errno != 0 {

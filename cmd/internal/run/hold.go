@@ -121,7 +121,8 @@ func (o *holdOptions) check(cmd *cobra.Command, args []string) error {
 }
 
 func (o *holdOptions) setLength(text string) (err error) {
-	if o.length, err = duration.Parse(text); err == nil && (o.length <= 0 || o.length > ioc.MaxTime) {
+	o.length, err = duration.Parse(text)
+	if err == nil && (o.length <= 0 || o.length > ioc.MaxTime) {
 		return errors.New("expected more than 0 and at most ten years")
 	}
 	return err

@@ -26,7 +26,8 @@ type outageTolerance struct {
 
 func (t *outageTolerance) register(f *pflag.FlagSet) {
 	f.Func("max-outage", "keep CMD running through an outage of up to `DURATION`", func(text string) (err error) {
-		if t.limit, err = duration.Parse(text); err == nil && (t.limit <= 0 || t.limit > longestOutage) {
+		t.limit, err = duration.Parse(text)
+		if err == nil && (t.limit <= 0 || t.limit > longestOutage) {
 			return errors.New("expected more than 0 and at most 24h")
 		}
 		return err

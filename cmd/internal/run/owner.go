@@ -60,7 +60,8 @@ func (w *holdOwner) label(note string) string {
 
 // callTerms carries out an operation on a hold in the name of the owner.
 func (w *holdOwner) callTerms(fd int, t ioc.Terms) error {
-	if t.Note = w.label(t.Note); w.name != "" {
+	t.Note = w.label(t.Note)
+	if w.name != "" {
 		t.Flags |= ioc.HasOwner
 	}
 	_, err := ioc.CallTerms(fd, t)

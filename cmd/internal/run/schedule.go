@@ -85,7 +85,8 @@ func (s *schedule) resolveCalendar() (err error) {
 	case err != nil:
 		output.Linef(os.Stderr, "lockfs: run: %v, so the period follows %s; correct the name, or install tzdata", err, s.now().Format("MST"))
 	case s.startingAt != nil:
-		if s.period, err = s.period.StartingAt(*s.startingAt); err != nil {
+		s.period, err = s.period.StartingAt(*s.startingAt)
+		if err != nil {
 			return exit.Usagef("run", "--starting-at %q: %v", *s.startingAt, err)
 		}
 	}

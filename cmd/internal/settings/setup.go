@@ -64,7 +64,8 @@ func ReadSetupOf(args []string) (Setup, error) {
 	if err != nil {
 		return s, exit.Usagef("mount", "%s", exit.FlagText(err))
 	}
-	if s.options.sources, err = loadSettings(s.flags, os.Getenv); err != nil {
+	s.options.sources, err = loadSettings(s.flags, os.Getenv)
+	if err != nil {
 		return s, err
 	}
 	if err := s.options.completeDataDir(); err != nil {

@@ -140,7 +140,8 @@ func readSettings(name string, flags *pflag.FlagSet) (settingsFile, error) {
 		return s, &exit.Error{Op: "mount", Path: "--config " + name, What: "not a regular file of at most 1 MiB",
 			Do: "pass a TOML file", Code: exit.Usage}
 	}
-	if s.text, err = os.ReadFile(name); err != nil {
+	s.text, err = os.ReadFile(name)
+	if err != nil {
 		return s, &exit.Error{Op: "mount", Path: "--config " + name, Do: "pass a TOML file that this user can read", Err: err}
 	}
 	s.text = input.FileText(s.text)

@@ -179,10 +179,12 @@ func (a *attempt) sendHandover(c *socket.Conn, format uint32, sent *state.View, 
 	age := time.Since(clock.SeenAt) // read first, so that a delay can only make ClockSeenAt later
 	h.Clock, h.ClockSeenAt = clock.Value, boottime.Now()-age
 	var err error
-	if h.Fence, err = a.Fence.Export(a.pauseLimit() - (a.Host.Now() - time.Duration(since))); err != nil {
+	h.Fence, err = a.Fence.Export(a.pauseLimit() - (a.Host.Now() - time.Duration(since)))
+	if err != nil {
 		return err
 	}
-	if h.Entries, err = a.Node.EntriesAfter(sent.Index(), now.Index()); err != nil {
+	h.Entries, err = a.Node.EntriesAfter(sent.Index(), now.Index())
+	if err != nil {
 		a.Log.Debug("sending the whole state", "err", err)
 		var b bytes.Buffer
 		if _, err := now.WriteTo(&b); err != nil {

@@ -25,7 +25,8 @@ func newWatch(args []string, s selection) (*monitor, error) {
 		w.givenPath = args[0]
 	}
 	var err error
-	if w.mount, w.path, err = control.Find("top", w.givenPath); err != nil {
+	w.mount, w.path, err = control.Find("top", w.givenPath)
+	if err != nil {
 		return nil, err
 	}
 	if _, err := w.mount.IsDir(w.path); err != nil {

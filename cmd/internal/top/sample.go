@@ -27,7 +27,8 @@ type row struct {
 func readLocks(m control.Mount, path string) (sample, error) {
 	r := sample{time: time.Now()}
 	var err error
-	if r.hosts, err = m.Hosts("top"); err != nil {
+	r.hosts, err = m.Hosts("top")
+	if err != nil {
 		return r, err
 	}
 	held, err := m.Held(path)

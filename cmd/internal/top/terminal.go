@@ -36,7 +36,8 @@ func isTerminal(in io.Reader, out io.Writer) (i, o *os.File, ok bool) {
 // start switches the terminal to raw mode and the alternate screen.
 func (t *terminal) start() error {
 	var err error
-	if t.before, err = term.MakeRaw(int(t.in.Fd())); err != nil {
+	t.before, err = term.MakeRaw(int(t.in.Fd()))
+	if err != nil {
 		return err
 	}
 	_, err = t.out.WriteString(enterScreen)

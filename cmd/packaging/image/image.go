@@ -111,7 +111,8 @@ func (a *archive) add(h *tar.Header, content []byte) {
 		return
 	}
 	h.ModTime, h.Size = a.time, int64(len(content))
-	if a.err = a.tar.WriteHeader(h); a.err == nil {
+	a.err = a.tar.WriteHeader(h)
+	if a.err == nil {
 		_, a.err = a.tar.Write(content)
 	}
 }

@@ -35,7 +35,8 @@ func main() {
 // writeFile writes an image with a program to a file.
 func writeFile(i Image, program, out string) error {
 	var err error
-	if i.Program, err = os.ReadFile(program); err != nil {
+	i.Program, err = os.ReadFile(program)
+	if err != nil {
 		return err
 	}
 	f, err := os.Create(out)

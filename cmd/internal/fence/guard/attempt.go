@@ -23,7 +23,8 @@ func (g *guard) attemptAll(h *holder) (all []*attempt) {
 	for t := range h.targets {
 		if t.attempt == nil {
 			t.attempt = &attempt{done: make(chan struct{})}
-			if g.dueTargets = append(g.dueTargets, t); len(g.dueTargets) == 1 {
+			g.dueTargets = append(g.dueTargets, t)
+			if len(g.dueTargets) == 1 {
 				g.killer.add(g.killDueTargets)
 			}
 		}

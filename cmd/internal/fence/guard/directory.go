@@ -146,7 +146,8 @@ type recordWriter struct {
 
 // set replaces the record, or removes it if r is nil. It does not wait.
 func (w *recordWriter) set(r *Reset) {
-	if w.latest.Store(r); !w.isPending.Swap(true) {
+	w.latest.Store(r)
+	if !w.isPending.Swap(true) {
 		w.disk.add(w.write)
 	}
 }

@@ -134,7 +134,8 @@ func (g *guard) update(change func()) bool {
 	}
 	if len(g.holders) == 0 {
 		clear(g.leases) // each holder comes with its lease
-		if g.hasEnded = len(g.peers) == 0 && !g.isExpecting && !g.resetter.isRunning; g.hasEnded {
+		g.hasEnded = len(g.peers) == 0 && !g.isExpecting && !g.resetter.isRunning
+		if g.hasEnded {
 			close(g.idle)
 		}
 	}
@@ -239,7 +240,8 @@ func (g *guard) add(spec *Holder) error {
 
 func (g *guard) leaveGroup(h *holder) {
 	key := h.groupKey()
-	if delete(g.groups[key], h); len(g.groups[key]) == 0 {
+	delete(g.groups[key], h)
+	if len(g.groups[key]) == 0 {
 		delete(g.groups, key)
 	}
 }

@@ -173,7 +173,8 @@ func (t *tracker) findHeirs() map[*holder][]int {
 	before, found := t.examined, map[*search][]process.Reference{}
 	t.examined = map[uint32]bool{}
 	for _, pid := range process.List() {
-		if t.examined[pid] = true; before[pid] || pid == 1 {
+		t.examined[pid] = true
+		if before[pid] || pid == 1 {
 			continue
 		}
 		for file, references := range process.ReadReferences(pid) {

@@ -142,7 +142,8 @@ func (r *resetter) stop() (err error) {
 		return nil
 	}
 	if r.device == nil {
-		if r.device, err = r.open(r.settings.Device); err != nil {
+		r.device, err = r.open(r.settings.Device)
+		if err != nil {
 			return err
 		}
 	}

@@ -99,7 +99,8 @@ func (g *guard) useTarget(h *holder, t *target) {
 
 func (g *guard) dropTarget(h *holder, t *target) {
 	delete(h.targets, t)
-	if t.users--; t.users > 0 {
+	t.users--
+	if t.users > 0 {
 		return
 	}
 	if g.targets[t.key] == t {
@@ -107,7 +108,8 @@ func (g *guard) dropTarget(h *holder, t *target) {
 	}
 	go t.useTree(func() {
 		t.isClosed = true
-		if t.tree.Close(); t.process != nil {
+		t.tree.Close()
+		if t.process != nil {
 			t.process.Close()
 		}
 	})

@@ -99,7 +99,8 @@ func Keep(l KeyedLock) (*Keeper, error) {
 
 // followKey returns the keeper of the reaper, which has no descriptor yet.
 func followKey(l KeyedLock, first lease.Reading) (k *Keeper, err error) {
-	if l.FD, err = unix.Open(os.DevNull, unix.O_RDONLY|unix.O_CLOEXEC, 0); err != nil {
+	l.FD, err = unix.Open(os.DevNull, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
 		return nil, err
 	}
 	k = newKeeper(l, first)

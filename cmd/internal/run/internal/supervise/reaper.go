@@ -99,7 +99,8 @@ func (r *reaper) run() {
 			reapReparented()
 		case status := <-r.commandEnd:
 			r.commandEnd = nil
-			if reapReparented(); r.job.endsChildrenAfter(status) && hasChildren() {
+			reapReparented()
+			if r.job.endsChildrenAfter(status) && hasChildren() {
 				if l, isLost := r.awaitCleanUp(status.Signal(), losses, lose); isLost {
 					r.handleLoss(l)
 					return
@@ -162,7 +163,8 @@ func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(los
 			}
 			r.handleMessage(m, lose)
 		case <-tick:
-			if reapReparented(); count < 0 && r.stopSignal == sig {
+			reapReparented()
+			if count < 0 && r.stopSignal == sig {
 				count = r.stopCount
 			}
 			mayBeReported := count < 0 && time.Since(began) < signalReportTime
@@ -189,7 +191,8 @@ func (r *reaper) start() (err error) {
 	if r.job.ClosesFD {
 		unix.CloseOnExec(r.job.FD)
 	}
-	if r.guard, err = newGroupGuard(); err != nil {
+	r.guard, err = newGroupGuard()
+	if err != nil {
 		return err
 	}
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
@@ -203,7 +206,8 @@ func (r *reaper) start() (err error) {
 	go func() {
 		runtime.LockOSThread()
 		pid, err := r.forkCommand()
-		if result <- err; err == nil {
+		result <- err
+		if err == nil {
 			r.job.actAlone()
 			end <- awaitChild(pid)
 		}
@@ -220,7 +224,8 @@ func (r *reaper) startKeeper() (err error) {
 		return err
 	}
 	process.DeclareJob(filepath.Base(j.Argv[0]))
-	if j.Keeper, err = followKey(l, j.lease); err == nil {
+	j.Keeper, err = followKey(l, j.lease)
+	if err == nil {
 		j.FD = j.Keeper.FD
 	}
 	return err
@@ -230,7 +235,8 @@ func (r *reaper) startKeeper() (err error) {
 func (r *reaper) forkCommand() (pid int, err error) {
 	sys := &syscall.SysProcAttr{Setpgid: !r.job.sharesGroup, Pdeathsig: unix.SIGKILL}
 	if sys.Setpgid {
-		if sys.Pgid, err = newProcessGroup(); err != nil {
+		sys.Pgid, err = newProcessGroup()
+		if err != nil {
 			return 0, err
 		}
 		defer awaitChild(sys.Pgid)

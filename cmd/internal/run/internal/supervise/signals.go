@@ -78,7 +78,8 @@ func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
 		return false
 	}
 	for by, pid := range map[receiver]int{byReaper: reaper, byListener: listener} {
-		if f.isSilent[by] = pid != 0; pid != 0 {
+		f.isSilent[by] = pid != 0
+		if pid != 0 {
 			signalProcess(pid, probeSignal)
 		}
 	}
@@ -90,7 +91,8 @@ func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
 // add notes that a process has had a signal.
 func (f *signalFilter) add(by receiver, sig unix.Signal) {
 	if sig == probeSignal {
-		if f.isSilent[by] = false; !slices.Contains(f.isSilent[:], true) {
+		f.isSilent[by] = false
+		if !slices.Contains(f.isSilent[:], true) {
 			for _, r := range f.probed {
 				time.AfterFunc(threadLag, func() { f.due <- r })
 			}

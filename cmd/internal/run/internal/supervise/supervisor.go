@@ -110,7 +110,8 @@ func (s *supervisor) prepareRelease() {
 
 // prepare announces the grace, and waits until there is time to start the command.
 func (j *Job) prepare() (err error) {
-	if j.lease, err = j.readLease(); err == nil {
+	j.lease, err = j.readLease()
+	if err == nil {
 		j.lease, err = j.announceGrace(j.lease)
 	}
 	r := j.lease
@@ -175,7 +176,8 @@ func (s *supervisor) startReaper() error {
 			// a stopped reaper must act then
 			Sys: &syscall.SysProcAttr{Setpgid: !s.job.sharesGroup, Pdeathsig: unix.SIGCONT},
 		})
-		if result <- err; err == nil {
+		result <- err
+		if err == nil {
 			s.job.actAlone()
 			s.reaperExit <- awaitChild(s.reaperPID)
 		}
@@ -324,7 +326,8 @@ func (s *supervisor) reaperDied() error {
 	if s.loss.cause != 0 {
 		return s.reportLoss(survivors)
 	}
-	if s.noteInterrupt(status); s.endsBySIGINT { // Ctrl-C during its start
+	s.noteInterrupt(status)
+	if s.endsBySIGINT { // Ctrl-C during its start
 		return nil
 	}
 	code := cmp.Or(exitCode(status), exit.Software)
