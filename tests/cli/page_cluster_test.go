@@ -38,7 +38,7 @@ func TestPageSaysWhatIsWrong(t *testing.T) {
 
 	// A hold is shown by its owner, and a waiting lockfs run by its command.
 	hosts[1].shell(t, `lockfs hold $M/deploy --for 4h --owner '<i>pipeline' --note freeze`)
-	hosts[0].runHolder(t, `lockfs run -q $M/deploy uname & true`)
+	hosts[0].runHolder(t, `lockfs run -q $M/deploy uname & trap "kill $!; wait" EXIT`)
 	b.await(`/^<i>pipeline \(as root\)\nuname \(host1:\d+\)$/.test(Array.from(document.querySelectorAll("#waiting-graph b"), (e) => e.textContent).sort().join("\n"))`)
 	b.awaitTexts("#held td:nth-child(3), #held td:last-child", "<i>pipeline (as root)hold, taken on host2\nfreeze")
 
