@@ -67,7 +67,11 @@ func TestAbortGuard(t *testing.T) {
 				}
 				return link
 			}
-			if !strings.HasPrefix(has("fd/0"), "pipe:") || !strings.HasSuffix(has("fd/1"), "/abort") || has("fd/2") != "/dev/null" || has("cwd") != "/" {
+			log, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/2", s.cmd.Process.Pid))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if !strings.HasPrefix(has("fd/0"), "pipe:") || !strings.HasSuffix(has("fd/1"), "/abort") || has("fd/2") != log || has("cwd") != "/" {
 				t.Errorf("it has %s, %s, %s; in %s", has("fd/0"), has("fd/1"), has("fd/2"), has("cwd"))
 			}
 			// some may come from the process that started the test
