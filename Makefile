@@ -134,7 +134,7 @@ test-failover: ## check that writes never overlap during failover in the Postgre
 	@tests/failover/run.sh
 
 .PHONY: test-ansible
-test-ansible: ## run the Ansible playbook on three Debian machines booted from one image, and check that it is idempotent; needs root
+test-ansible: ## run the Ansible playbook on four Debian machines, then the restore procedure with timers running; needs root
 	@tests/ansible/run.sh
 
 .PHONY: test-workers

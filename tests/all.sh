@@ -13,8 +13,7 @@ export PATH=$PATH:/usr/local/go/bin:/root/go/bin:$PWD/build/tools
 # All steps have the same settings, so each library is compiled twice: with the race detector and
 # without. No debugger is used, and the linter runs go vet.
 GOFLAGS="$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off -p=$(nproc)"
-# These packages have no loops whose speed matters here. Without inlining they compile in about half
-# the time, and so do the packages that call them.
+# These packages have no loops whose speed matters here. They compile faster without inlining.
 for tree in github.com/lockfs/lockfs/{cmd,cluster,tests} \
 	github.com/{BurntSushi,hashicorp,miekg,prometheus,rogpeppe,spf13} go.etcd.io golang.org/x/{net,text} google.golang.org/grpc \
 	archive crypto/{tls,x509} database encoding/{asn1,xml} go html image mime net/http text vendor/golang.org/x/{net,text}; do
