@@ -209,7 +209,8 @@ func (e *elector) pollVoters() (majority, isCandidate bool) {
 				continue
 			}
 			isCandidate = isCandidate && !c.precedes(self)
-			if missing++; missing == needed {
+			missing++
+			if missing == needed {
 				late = time.After(stragglerTime)
 			}
 		case <-late:

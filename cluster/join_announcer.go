@@ -159,7 +159,8 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 		}
 		select {
 		case o := <-outcomes:
-			if pending--; o.err != nil && an.stopIfRefused(o) {
+			pending--
+			if o.err != nil && an.stopIfRefused(o) {
 				return false
 			} else if o.err == nil && o.answer.GetError().GetKind() != clusterpb.ErrorKind_NOT_LEADER {
 				return an.handleAdmitAnswer(o.answer)

@@ -139,7 +139,8 @@ func (h *localHost) setReady(condition *bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	was := h.caughtUp && h.announced
-	if *condition = true; !was && h.caughtUp && h.announced {
+	*condition = true
+	if !was && h.caughtUp && h.announced {
 		close(h.ready)
 	}
 }

@@ -71,7 +71,8 @@ func (o *openAttempt) retireNonce() {
 func (s *session) giveUpAttempt() {
 	o := &s.opening
 	o.retireNonce()
-	if o.attempts++; o.attempts&(o.attempts-1) == 0 {
+	o.attempts++
+	if o.attempts&(o.attempts-1) == 0 {
 		s.notifier.logLater(slog.LevelWarn, "cannot open a session yet: the cluster has no majority, or its limit of sessions is reached",
 			"attempts", o.attempts)
 	}

@@ -72,7 +72,8 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 	if err := errors.Join(l.lock.writePID(), makeDirs(d.Path), clearInitRequest(d.Path)); err != nil {
 		return nil, err
 	}
-	if d.Store, err = OpenStore(d.Path); err != nil {
+	d.Store, err = OpenStore(d.Path)
+	if err != nil {
 		return nil, err
 	}
 	if err := os.Remove(filepath.Join(d.Path, restoreName)); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -101,7 +102,8 @@ func (d *Directory) openLog(was *Contents, o Options) (err error) {
 	d.reserve = newReserve(dir, d.limits.SegmentBytes)
 	files := &logFiles{dir: dir, reserve: d.reserve, fault: o.Fault}
 	list := &segmentList{store: d.Store, files: files}
-	if d.Log, err = openDiskLog(list, d.limits.SegmentBytes, was.stopped != nil, o.LibraryLogger("wal")); err != nil {
+	d.Log, err = openDiskLog(list, d.limits.SegmentBytes, was.stopped != nil, o.LibraryLogger("wal"))
+	if err != nil {
 		return err
 	}
 	d.Log.onAppend, d.Log.onGrowth, d.Log.onDamage = d.noteAppend, d.trigger.addEntries, o.Fail
@@ -134,7 +136,8 @@ func (d *Directory) openSnapshots(was *Contents, o Options) (err error) {
 	if err := clearSnapshots(filepath.Join(d.Path, snapsName), keep); err != nil {
 		return err
 	}
-	if d.Snapshots, err = openSnapshotStore(d.Path, o.LibraryLogger("snapshot")); err != nil {
+	d.Snapshots, err = openSnapshotStore(d.Path, o.LibraryLogger("snapshot"))
+	if err != nil {
 		return err
 	}
 	s := d.Snapshots

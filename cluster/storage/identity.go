@@ -110,7 +110,8 @@ func (i *storedIdentity) change(s *Store, change func(*Identity)) error {
 	defer i.mu.Unlock()
 	id := *i.current.Load()
 	was := id
-	if change(&id); id == was {
+	change(&id)
+	if id == was {
 		return nil
 	}
 	if err := s.putJSON(bucketIdentity, keyIdentity, id); err != nil {

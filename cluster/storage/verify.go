@@ -63,7 +63,8 @@ func VerifyInUse(dir string, view *state.View) error {
 		if err.Error() != last {
 			last, count = err.Error(), 0
 		}
-		if count++; count == repeats {
+		count++
+		if count == repeats {
 			return err
 		}
 		time.Sleep(changeTime)

@@ -169,7 +169,8 @@ func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 	m.DeadNodeReclaimTime = time.Nanosecond
 	if keys := g.config.Keys; len(keys) > 0 {
 		var err error
-		if m.Keyring, err = memberlist.NewKeyring(keys, keys[0]); err != nil {
+		m.Keyring, err = memberlist.NewKeyring(keys, keys[0])
+		if err != nil {
 			return err
 		}
 	}

@@ -42,7 +42,8 @@ func Start(c *raft.Config, p Parts) (*Raft, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t.appliedBefore, err = findAppliedBefore(p.Log, t.config.Mark); err != nil {
+	t.appliedBefore, err = findAppliedBefore(p.Log, t.config.Mark)
+	if err != nil {
 		return nil, err
 	}
 	t.log = &logStore{cache: cache, trans: t}

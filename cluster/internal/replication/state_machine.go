@@ -120,7 +120,8 @@ const keptChanges = 1024
 // clearChanges empties the list of changes.
 func (m *StateMachine) clearChanges() {
 	clear(m.changes)
-	if m.changes = m.changes[:0]; cap(m.changes) > keptChanges {
+	m.changes = m.changes[:0]
+	if cap(m.changes) > keptChanges {
 		m.changes = nil
 	}
 }
@@ -134,7 +135,8 @@ func (m *StateMachine) notePublished(view *state.View) {
 // applyEntry applies an entry and adds its changes to those of the batch.
 func (m *StateMachine) applyEntry(l *raft.Log) (err error) {
 	level := m.state.Level()
-	if m.changes, err = m.state.AppendApplied(m.changes, l.Index, l.Data); err != nil {
+	m.changes, err = m.state.AppendApplied(m.changes, l.Index, l.Data)
+	if err != nil {
 		return fmt.Errorf("%w (this host stops here, so as not to diverge from the others)", err)
 	}
 	if at := m.keepsAt.Load(); at != 0 && l.Index >= at && m.keepsAt.CompareAndSwap(at, 0) {

@@ -227,7 +227,8 @@ func (p *Port) removePending(c net.Conn) {
 		return
 	}
 	delete(p.pending, c)
-	if p.pendingPerIP[ip]--; p.pendingPerIP[ip] == 0 {
+	p.pendingPerIP[ip]--
+	if p.pendingPerIP[ip] == 0 {
 		delete(p.pendingPerIP, ip)
 	}
 }

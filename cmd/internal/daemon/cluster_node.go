@@ -35,7 +35,8 @@ func (d *daemon) loadClusterConfig(ctx context.Context) error {
 func (d *daemon) openNode(next *cluster.Continuation) (err error) {
 	c := d.clusterConfig
 	c.Continue = next
-	if d.node, err = cluster.Open(c); err != nil {
+	d.node, err = cluster.Open(c)
+	if err != nil {
 		return clusterError(err, exit.NoInput)
 	}
 	return nil

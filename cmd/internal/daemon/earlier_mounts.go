@@ -51,7 +51,8 @@ func (d *daemon) watchEarlierMounts(ctx context.Context, own []mountuse.Mount) {
 	})
 	for areUnused := d.earlierMounts.areUnused; !areUnused && len(d.host.RunsWithSessions(record.Runs)) > 0; {
 		began := time.Now()
-		if areUnused, _, record.Mounts = mountuse.CanEndSessions(record, record.BootID, mountuse.FindUsers); areUnused {
+		areUnused, _, record.Mounts = mountuse.CanEndSessions(record, record.BootID, mountuse.FindUsers)
+		if areUnused {
 			d.host.EndUnusedSessions(record.Runs)
 			return
 		}

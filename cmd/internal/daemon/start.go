@@ -40,7 +40,8 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	}
 	d.fence.Start(d.node.Name(), o.SessionTTL)
 	bootID, _ := mountuse.BootID()
-	if d.earlierMounts, err = checkEarlierMounts(d.node, o.DataDir, bootID, mountuse.FindUsers); err != nil {
+	d.earlierMounts, err = checkEarlierMounts(d.node, o.DataDir, bootID, mountuse.FindUsers)
+	if err != nil {
 		return clusterError(err, exit.NoInput)
 	}
 	gone, why := d.earlierMounts.areUnused, d.earlierMounts.reason

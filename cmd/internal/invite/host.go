@@ -136,7 +136,8 @@ func commandError(command string, err error) error {
 		return nil
 	}
 	e := *asExitError(err)
-	if e.Op = command; errors.Is(err, os.ErrPermission) && os.Geteuid() != 0 {
+	e.Op = command
+	if errors.Is(err, os.ErrPermission) && os.Geteuid() != 0 {
 		e.Do, e.Code = "run it as root, or as the user of the daemon", exit.Refused
 	}
 	return &e

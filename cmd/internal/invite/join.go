@@ -74,7 +74,8 @@ again, even with --reset. To change that, pass --reset with the other flag, --wi
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		j.notes = cmd.ErrOrStderr()
 		j.changesKind = j.reset && (f.Changed("witness") || f.Changed("transient"))
-		if j.address, err = parseAddress(*address); err == nil {
+		j.address, err = parseAddress(*address)
+		if err == nil {
 			j.invitation, err = readInvitation(cmd, args)
 		}
 		if err == nil {
@@ -148,7 +149,8 @@ type joiner struct {
 }
 
 func (j *joiner) run(ctx context.Context, config string) (err error) {
-	if j.setup, err = settings.ReadSetup(config, ""); err != nil {
+	j.setup, err = settings.ReadSetup(config, "")
+	if err != nil {
 		return err
 	}
 	if j.setup.ConfigFile == "" {
@@ -161,10 +163,12 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 	}
 	defer lock.Close()
 	// another command may have changed it before the lock
-	if j.setup, err = settings.ReadSetup(config, ""); err != nil {
+	j.setup, err = settings.ReadSetup(config, "")
+	if err != nil {
 		return err
 	}
-	if j.running, err = askDaemon(j.setup.DataDir); err != nil {
+	j.running, err = askDaemon(j.setup.DataDir)
+	if err != nil {
 		return err
 	}
 	if !j.runsAsMember() {

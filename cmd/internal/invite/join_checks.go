@@ -37,7 +37,8 @@ func (j *joiner) check(ctx context.Context) error {
 		plan.Returner = cluster.Returner{}
 		err = daemon.CheckJoin(ctx, j.setup, plan)
 	}
-	if j.isMember = plan.Returner.ID != ""; j.isMember && j.reset && err == nil {
+	j.isMember = plan.Returner.ID != ""
+	if j.isMember && j.reset && err == nil {
 		return &exit.Error{What: "--reset would turn this into a new host, but the cluster still lists it as a member", Code: exit.Refused,
 			Do: "to keep its current data, omit --reset; if this machine is a copy of that member, start the original and try again; " +
 				"only if it is the member itself, remove it with lockfs leave NAME on another host first"}
@@ -57,7 +58,8 @@ func (j *joiner) isOwnCluster(own daemon.Membership) bool {
 // checkService returns an error unless join can stop and start the daemon, or need not.
 func (j *joiner) checkService() (err error) {
 	if !j.noStart {
-		if j.service, err = readService(); err != nil {
+		j.service, err = readService()
+		if err != nil {
 			return err
 		}
 	}
@@ -167,7 +169,8 @@ func (j *joiner) checkData() (self cluster.Returner, err error) {
 	inviter := own.Tree.Names[j.invitation.Hosts[0].Address]
 	switch named := j.setup.Value("cluster-id"); {
 	case j.isOwnCluster(own):
-		if self.ID = own.HostID; len(own.Peers) > 0 {
+		self.ID = own.HostID
+		if len(own.Peers) > 0 {
 			self.Address = own.Peers[0].Address
 		}
 	case j.reset:

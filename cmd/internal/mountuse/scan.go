@@ -67,7 +67,8 @@ func (s *scan) usedBy(dir string) (bool, error) {
 		return false, err
 	}
 	for _, fd := range fds {
-		if s.readsLeft--; s.readsLeft < 0 {
+		s.readsLeft--
+		if s.readsLeft < 0 {
 			return false, errTooMany
 		}
 		var st unix.Statx_t
@@ -104,7 +105,8 @@ func (s *scan) mappedBy(dir string) (bool, error) {
 	lines := bufio.NewScanner(h)
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() { // address perms offset major:minor inode path
-		if s.readsLeft--; s.readsLeft < 0 {
+		s.readsLeft--
+		if s.readsLeft < 0 {
 			return false, errTooMany
 		}
 		if slices.ContainsFunc(devices, func(d []byte) bool { return bytes.Contains(lines.Bytes(), d) }) {

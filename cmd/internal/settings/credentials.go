@@ -71,7 +71,8 @@ func (o *Options) loadOwnCertificates(log *slog.Logger) (c Credentials, err erro
 		if err != nil {
 			return c, err
 		}
-		if c.Source, err = cert.Load(o.TLS, host, log); err != nil {
+		c.Source, err = cert.Load(o.TLS, host, log)
+		if err != nil {
 			return c, fileError("TLS", err)
 		}
 		c.tls = c.Source.TLS

@@ -36,7 +36,8 @@ type abortGuard struct {
 // cannot, it logs a warning.
 func (m *Mount) guardAgainstKill() {
 	var err error
-	if m.abort, err = fusectl.OpenAbortSwitch(m.connection); err == nil {
+	m.abort, err = fusectl.OpenAbortSwitch(m.connection)
+	if err == nil {
 		m.guard, err = startAbortGuard(m.point, m.abort, m.options.Logger)
 	}
 	if err != nil {
@@ -61,7 +62,8 @@ func startAbortGuard(mountPoint string, abort *os.File, log *slog.Logger) (*abor
 	g.process.Dir, g.process.Env = "/", []string{}
 	// The process gets a session of its own, so that closing the terminal does not end it.
 	g.process.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if g.lifeline, err = thread.New(g.pipe); err != nil {
+	g.lifeline, err = thread.New(g.pipe)
+	if err != nil {
 		return nil, fmt.Errorf("a thread that ends with the daemon: %w", err)
 	}
 	if err := g.process.Start(); err != nil {
