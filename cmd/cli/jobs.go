@@ -43,7 +43,8 @@ To retire a job, remove its file.`,
 		Annotations: exitCodes("0   success, even if the list is empty", "1   with --check: a job has failed, was interrupted or is overdue",
 			"64  PATH is required because there are several mounts", "65  no permission to see PATH, the list is incomplete, or an attribute is malformed",
 			"66  PATH cannot be opened, or has no stored output",
-			"69  PATH is not in a lockfs mount, or its daemon is not running"),
+			"69  PATH is not in a lockfs mount, or its daemon is not running",
+			"74  with --check, --history or --output: this host cannot reach its cluster"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
 	isCheck := cmd.Flags().Bool("check", false, "exit with 1 if a job needs attention")
@@ -58,7 +59,8 @@ To retire a job, remove its file.`,
 		if err != nil {
 			return err
 		}
-		if fault := m.NoContact(); fault != "" {
+		fault := m.NoContact()
+		if fault != "" {
 			output.Linef(cmd.ErrOrStderr(), "lockfs: jobs: %s; the list may be out of date", fault)
 		} else if err := checkJobsVisible(m, path); err != nil {
 			return err
@@ -87,6 +89,8 @@ To retire a job, remove its file.`,
 			return err
 		case *isCheck && slices.ContainsFunc(jobs, needsAttention):
 			return exit.Status(exit.Busy)
+		case *isCheck && fault != "": // a job may have failed on another host since
+			return exit.Status(exit.Lost)
 		case omittedUIDs != nil:
 			return &exit.Error{Op: "jobs", What: "the list is incomplete, because the user " + omittedUIDs[0] + " owns too many jobs",
 				Do: "remove the files of retired jobs", Code: exit.Refused}

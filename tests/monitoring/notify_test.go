@@ -159,4 +159,12 @@ func TestNotifyRecipe(t *testing.T) {
 	if got := server.take(); len(got) != 0 {
 		t.Errorf("requests without a quorum = %q, want none", got)
 	}
+
+	// A check that had started before the outage sees only healthy jobs, but they may be out of date.
+	first.WaitUntil(`grep -q ^contact-lost= $M/.lockfs/status`)
+	first.MustExit(74, `lockfs jobs --check $M/good`)
+	first.MustRun(`check-jobs $M/good`)
+	if text := server.takeMessage(t); !strings.Contains(text, "no contact") {
+		t.Errorf("the message of a host without contact does not say so:\n%s", text)
+	}
 }
