@@ -25,7 +25,7 @@ enum lockfs_flag {
 	LOCKFS_THIS_HOST = 1 << 12,  /* with LOCKFS_ADOPT: only one that this host has left; EAGAIN while a process here has a persistent lock */
 
 	/* These are EINVAL before version 0.4. */
-	LOCKFS_IVCLOSE = 1 << 13,    /* a close in PW or EX makes the value invalid, unless the lock is persistent; until the next conversion */
+	LOCKFS_IVCLOSE = 1 << 13,    /* a close or a loss in PW or EX makes the value invalid, unless the lock is persistent; until the next conversion */
 	LOCKFS_NODLCKTIME = 1 << 14, /* a cycle with this wait is a deadlock only if no thread can release a lock, however long it lasts */
 };
 

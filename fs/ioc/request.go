@@ -29,8 +29,8 @@ const (
 	// with Adopt: only one that this host has left; EAGAIN while a process of this host has a
 	// persistent lock
 	ThisHost
-	// a close in PW or EX makes the value invalid, unless the lock is persistent; until the next
-	// conversion
+	// a close or a loss in PW or EX makes the value invalid, unless the lock is persistent;
+	// until the next conversion
 	IvClose
 	// a cycle with this wait is a deadlock only if no thread can release a lock, however long it
 	// lasts
