@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -115,6 +116,11 @@ func TestMembers(t *testing.T) {
 			dead = c.OtherHosts(c.Leader())[1]
 		}
 		name, rest := harness.HostName(dead), h[c.Leader()]
+		jobs := h[dead].Shell(t)
+		jobs.MustRun(`job() { $BIN run --once-per month --retry-failed --keep-output $M/job sh -c "$1"; }`)
+		jobs.MustExit(3, `job 'echo no route to db; exit 3'`)
+		jobs.MustRun(`job ": >$T/started; exec sleep 600" &>/dev/null &`)
+		jobs.WaitUntil(`test -e $T/started`)
 		h[dead].Kill()
 		harness.WaitUntil(t, limit, "the operator's command succeeds", func() (string, bool) {
 			r := rest.RunScript(t, `LOCKFS_MOUNT=$M $BIN leave `+name, limit)
@@ -123,6 +129,13 @@ func TestMembers(t *testing.T) {
 		if roles := rest.HostFacts(name); len(roles) > 0 {
 			t.Errorf("the removed host is still listed: %v", roles)
 		}
+		// The history and the output of its job outlive it.
+		history := regexp.MustCompile(` ` + name + ` +- +interrupted\n.* ` + name + ` +\d+s +failed \(exit 3\)\n`)
+		harness.WaitUntil(t, limit, "the history has both runs of the removed host", func() (string, bool) {
+			out := rest.MustRunScript(t, `$BIN jobs --history $M/job`)
+			return out, history.MatchString(out)
+		})
+		rest.MustRunScript(t, `$BIN jobs --output $M/job | grep -x 'no route to db'`)
 		waitForRoles(t, rest, 3, 0)
 		if r := h[dead].MustRefuse(); !strings.Contains(r.Out, "removed") || !strings.Contains(r.Out, "--reset") {
 			t.Errorf("a removed host starts again: %+v", r)
