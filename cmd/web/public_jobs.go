@@ -124,7 +124,7 @@ func newJob(v *state.View, n *state.Node, now time.Time) Job {
 func (j *Job) addRuns(v *state.View, now time.Time) {
 	runs, _ := job.RunsOf(v, j.file) // a malformed history still yields the last run
 	for _, r := range runs {
-		j.Runs = append(j.Runs, Run{State: r.Outcome, Host: output.Printable(r.Host), Started: encodableTime(r.StartTime),
+		j.Runs = append(j.Runs, Run{State: r.Outcome, Host: output.Printable(r.Host), Started: r.StartTime,
 			Took: wholeSeconds(r.Duration(now)), ExitCode: r.ExitCode})
 	}
 }
