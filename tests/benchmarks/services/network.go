@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"runtime"
+	"sync"
 	"time"
 	"unsafe"
 
@@ -48,11 +50,35 @@ func (t topology) expose(port int) (int, error) {
 	return ports[0], nil
 }
 
-// sleepExactly sleeps in the kernel, since time.Sleep may round up to a millisecond.
+// timerFile is a timerfd(2) that Go's poller waits for.
+type timerFile struct {
+	fd   int
+	file *os.File
+}
+
+var timerFiles = sync.Pool{New: func() any {
+	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
+	if err != nil {
+		panic(fmt.Sprint("create a timer: ", err))
+	}
+	return timerFile{fd, os.NewFile(uintptr(fd), "timer")}
+}}
+
+// sleepExactly waits for a timer of the kernel. time.Sleep may round up to a millisecond, and
+// nanosleep(2) keeps one of Go's processors for a while, which slows a proxy with many connections.
 func sleepExactly(d time.Duration) {
-	for end := time.Now().Add(d); d > 0; d = time.Until(end) {
-		left := unix.NsecToTimespec(int64(d))
-		_ = unix.Nanosleep(&left, nil) // a signal may end it early
+	if d <= 0 {
+		return
+	}
+	t := timerFiles.Get().(timerFile)
+	defer timerFiles.Put(t)
+	var expirations [8]byte
+	err := unix.TimerfdSettime(t.fd, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(d))}, nil)
+	if err == nil {
+		_, err = t.file.Read(expirations[:])
+	}
+	if err != nil {
+		panic(fmt.Sprint("wait for a timer: ", err))
 	}
 }
 
