@@ -77,8 +77,8 @@ func findProgram(name string) (string, error) {
 	}
 	binary, err := exec.LookPath(file)
 	if err != nil && !errors.Is(err, exec.ErrDot) {
-		e := &exit.Error{Op: "run", Path: name, What: "cannot be executed", Do: "check the name and its permissions",
-			Code: exit.Unavailable, Err: err}
+		// It does not wrap err, because isOutage would take another file system's errno for ours.
+		e := &exit.Error{Op: "run", Path: name, What: "cannot be executed", Do: "check the name and its permissions", Code: exit.Unavailable}
 		if strings.HasPrefix(name, "-") {
 			e.What, e.Do = "it follows PATH, so it was taken for CMD", "options go before PATH"
 		}
