@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/lockfs/lockfs/tests/clientproc"
 	"github.com/lockfs/lockfs/tests/fixture"
 	"github.com/lockfs/lockfs/tests/harness"
@@ -24,7 +26,15 @@ const (
 	shortWrites  = 3
 )
 
-func writeUnderRun(p *process) error { return p.write(harness.Binary(), "run", "-qo", p.lockPath()) }
+// writeUnderRun lets run inherit the work's directory, so that it gives up when the daemon dies.
+// Otherwise it would wait for the next daemon, which checkWorkers starts only after this process has
+// exited.
+func writeUnderRun(p *process) error {
+	if _, err := unix.FcntlInt(uintptr(p.dirFD), unix.F_SETFD, 0); err != nil {
+		return err
+	}
+	return p.write(harness.Binary(), "run", "-qo", p.lockPath())
+}
 
 func writeUnderFlock(p *process) error { return p.write("flock", "-o", p.posixPath()) }
 
