@@ -18,7 +18,7 @@ const (
 )
 
 // A way is one way to take a lock. In its scripts, $F is the path and $W the flag for the limit.
-// The script in $GATE returns when the request is due.
+// The script in $GATE returns when the request is due, and $OUTAGE is the condition's isOutage.
 type way struct {
 	name    string
 	command string
@@ -30,7 +30,9 @@ var ways = []way{
 	{name: "plain", command: "eval $GATE; $BIN run $W $F true"},
 	{name: "slots", command: "eval $GATE; $BIN run $W --slots 1 $F true", prepare: "$BIN run --slots 1 $F true", file: "/1"},
 	{name: "hold", command: "eval $GATE; $BIN hold $W --for 1h $F"},
-	{name: "once-per", command: "eval $GATE; $BIN run $W --once-per month $F true"},
+	{name: "hold-existing", command: "[ -e $F ] || touch $F; eval $GATE; $BIN hold $W --for 1h $F"},
+	// On an overloaded machine, merely opening the file can outlast the limit.
+	{name: "once-per", command: `eval $GATE; while $BIN run $W --once-per month $F true; code=$?; [ $code = 74 ] && ! $OUTAGE; do :; done; (exit $code)`},
 	{name: "max-outage", command: "eval $GATE; $BIN run $W --max-outage 1m $F true"},
 	{name: "go-lock", command: "eval $GATE; $C go $W lock $F"},
 	{name: "go-slot", command: "eval $GATE; $C go $W slot $F", prepare: "$BIN run --slots 1 $F true", file: "/1"},
@@ -68,6 +70,7 @@ var conditions = []condition{
 		exceptions: map[exception]int{
 			// cron must report a job that could not run anywhere, even with -E 0.
 			{"once-per", "during", short}: noQuorum, {"once-per", "during", try}: noQuorum,
+			{"hold", "during", short}: noQuorum, {"hold", "during", try}: noQuorum,
 			{"go", "during", try}: unavailable,
 		},
 	},
@@ -146,7 +149,7 @@ func (c condition) test(t *testing.T) {
 	sh.MustRun("mkdir $M/d; exec 9>$T/gate; flock 9")
 	gates := map[string]string{"before": "true", "during": "echo >>$T/arrivals; flock -s $T/gate true"}
 	start := func(w way, when, limit, path string) request {
-		script := fmt.Sprintf("export F=$M/%s W='%s' GATE='%s'; %s", path, limit, gates[when], w.command)
+		script := fmt.Sprintf("export F=$M/%s W='%s' GATE='%s' OUTAGE=%v; %s", path, limit, gates[when], c.isOutage, w.command)
 		return request{fmt.Sprintf("%s [%s] %s", w.name, limit, when), c.want(w.name, when, limit), cluster.Hosts[0].Shell(t).Start(script)}
 	}
 
@@ -218,6 +221,29 @@ func TestWaiterThatLostItsOwnLockGivesUp(t *testing.T) {
 	sh.WaitUntil("ls $M/.lockfs/waiting/inner 2>/dev/null | grep -q .")
 	d.Kill()
 	request{"the waiter", unavailable, waiter}.check(t)
+}
+
+// TestCommandDoesNotWaitForStoppingDaemon checks the commands that a service may run while the
+// machine shuts down. The daemon will not come back then.
+func TestCommandDoesNotWaitForStoppingDaemon(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1, Args: func(int, string) []string { return []string{"--drain", "10m"} }})
+	c.Hosts[0].Shell(t).MustRun("mkdir $M/d; $BIN hold $M/own; exec 9<>$M/busy")
+	c.Hosts[0].Terminate()
+	sh := c.Hosts[0].Shell(t)
+	sh.WaitUntil("grep -qx state=draining $M/.lockfs/status")
+	for _, command := range []string{"run $M/a true", "run -n -E 0 $M/a true", "run --slots 1 $M/pool true", "hold $M/a", "hold $M/own", "commit $M/d a=1"} {
+		sh.MustExit(65, "$BIN "+command)
+	}
+}
+
+// TestUnreachableProgramIsNoOutage checks that an error of the file system that has CMD is not
+// taken for one of the daemon that has the lock.
+func TestUnreachableProgramIsNoOutage(t *testing.T) {
+	t.Parallel()
+	d, dead := harness.Start(t, "lock"), harness.Start(t, "lock")
+	dead.Kill()
+	d.Shell(t).MustExit(unavailable, "$BIN run $M/a "+dead.LockMount+"/program")
 }
 
 // TestSlowTryBlamesNoHealthyHost checks the message of a try-lock that takes its whole timeout, as

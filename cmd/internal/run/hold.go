@@ -16,6 +16,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -67,7 +68,7 @@ func HoldCommand() *cobra.Command {
   66   PATH cannot be opened, or you have no hold on it to release
   69   PATH is not in a lockfs mount
   73   PATH cannot be created
-  74   --release cannot reach the cluster`},
+  74   the cluster has no quorum`},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := o.check(cmd, args); err != nil {
 				return err
@@ -167,6 +168,10 @@ func (o *holdOptions) takeHold(stdout io.Writer, path string) error {
 	file, err := holdFileOf(path)
 	if err != nil {
 		return err
+	}
+	// The lease has expired, so a reclaim would wait for the daemon's timeout despite -n or -w.
+	if err := lockfile.CheckMounted(file); isCutOff(err) {
+		return exit.Of("hold", path, err)
 	}
 	fd, loss, err := o.reclaimOrAwait(path, file)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/cmd/internal/control"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
@@ -20,15 +21,16 @@ import (
 // a loss of quorum, but the steps around it fail, such as creating the file.
 //
 // Without a limit it waits for a quorum indefinitely, and for the daemon for outagePatience. A
-// daemon that is down from the start is an error. A failed attempt must leave no descriptor open.
+// daemon that is down or stopping from the start is an error, or else a service's stop command could
+// delay a shutdown. A failed attempt must leave no descriptor open.
 func (o *options) outlastOutage(path string, attempt func() error) error {
-	wasMounted := !o.waiting.NoWait && isMounted(path)
+	wasRunning := !o.waiting.NoWait && isMounted(path) && hostState(path) != "draining"
 	patience, reported := outagePatience, ""
 	for {
 		err := attempt()
 		// A failed request for a persistent lock may have left an orphan, which would block the next.
 		mayBeOrphan := o.isPersistent() && o.slots == 0 && !isFileError(err) && !errors.Is(err, lockfile.ErrNotMounted)
-		if err == nil || o.isAdoption() || mayBeOrphan || !isOutage(path, err) || (isDaemonDown(err) && !wasMounted) {
+		if err == nil || o.isAdoption() || mayBeOrphan || !isOutage(path, err) || (!isCutOff(err) && !wasRunning) {
 			return err
 		}
 		fault, pause := noContact(path), retryPause()
@@ -36,8 +38,10 @@ func (o *options) outlastOutage(path string, attempt func() error) error {
 			patience -= pause
 		}
 		switch isOver := o.waiting.NoWait || (o.waiting.Limit > 0 && time.Since(began) >= o.waiting.Limit); {
-		case isOver && isDaemonDown(err), patience < 0:
+		case isOver && !isCutOff(err), patience < 0:
 			return err
+		case isOver && o.commandName == "hold" && errors.Is(err, unix.EIO): // it has an exit code for that
+			return &exit.Error{Path: path, What: cmp.Or(fault, control.NoAnswer), Do: "see lockfs status", Code: exit.Lost}
 		case isOver:
 			return o.waiting.Error(o.commandName, path, errNoAnswer)
 		case isDaemonDown(err):
@@ -64,15 +68,23 @@ func retryPause() time.Duration {
 // isOutage reports whether an attempt failed because the cluster or the daemon is unavailable.
 func isOutage(path string, err error) bool {
 	if errors.Is(err, unix.ENOLCK) { // a limit is reached, or the daemon is stopping
-		return askMount(path, func(m control.Mount, _ string) string {
-			if m.Root != "/" { // a container cannot read the status
-				return "safe"
-			}
-			status, _ := m.Status("run") // without it, the daemon has stopped
-			return status.Get("state")
-		}) != "safe"
+		return hostState(path) != "safe"
 	}
-	return errors.Is(err, unix.EIO) || errors.Is(err, errNoAnswer) || isDaemonDown(err)
+	return isCutOff(err) || isDaemonDown(err)
+}
+
+// isCutOff reports whether an attempt failed because the cluster did not answer.
+func isCutOff(err error) bool { return errors.Is(err, unix.EIO) || errors.Is(err, errNoAnswer) }
+
+// hostState returns the state in the status of the daemon that serves path, or "" if none answers.
+func hostState(path string) string {
+	return askMount(path, func(m control.Mount, _ string) string {
+		if m.Root != "/" { // a container cannot read the status
+			return "safe"
+		}
+		status, _ := m.Status("run") // without it, the daemon has stopped
+		return status.Get("state")
+	})
 }
 
 // isMounted reports whether a running daemon serves path, which need not exist.
