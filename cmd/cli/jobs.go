@@ -109,11 +109,12 @@ func checkJobsVisible(m control.Mount, path string) error {
 	if err != nil {
 		return exit.Of("jobs", m.PathInMount(path), err)
 	}
-	needed := uint32(unix.R_OK)
 	if isDir {
-		needed = unix.X_OK
+		err = unix.Faccessat(unix.AT_FDCWD, m.PathInMount(path), unix.X_OK, unix.AT_EACCESS)
+	} else {
+		_, err = readJobAttribute(m.PathInMount(path), job.Attribute) // access(2) does not know about squash-root
 	}
-	if errors.Is(unix.Faccessat(unix.AT_FDCWD, m.PathInMount(path), needed, unix.AT_EACCESS), unix.EACCES) {
+	if errors.Is(err, unix.EACCES) {
 		return &exit.Error{Op: "jobs", Path: m.PathInMount(path), What: "no permission", Do: "ask as a user who can read the job files", Code: exit.Refused}
 	}
 	return nil

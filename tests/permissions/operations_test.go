@@ -282,6 +282,13 @@ func makeJobRecord(a *attempt) {
 	must(unix.Setxattr(a.setupPath("job"), job.Attribute, []byte("{}"), 0))
 }
 
+func makeFailedRun(a *attempt) {
+	const run = `{"started":"2026-03-01T03:00:00Z","host":"a","state":"failed","ended":"2026-03-01T03:02:00Z","exit":3}`
+	makeJobRecord(a)
+	must(unix.Setxattr(a.setupPath("job"), job.HistoryAttribute, []byte("["+run+"]"), 0))
+	must(unix.Setxattr(a.setupPath("job"), job.OutputAttribute, []byte(run+"\nsecret"), 0))
+}
+
 // lockOnce opens an alias and closes it.
 func (a *attempt) lockOnce(alias string) {
 	fd, err := a.open(a.setupPath(alias), read)

@@ -177,6 +177,8 @@ var operations = []operation{
 	{"check a sequencer", allButHidden, all, keeps, nil, checkSequencer("job")},
 	{"check the sequencer of no file", allButHidden, all, keeps, nil, checkSequencer("missing")},
 	{"list jobs", readers, all, keeps, makeJobRecord, seesJob},
+	{"list the runs of a job", readers, all, keeps, makeFailedRun, command("jobs", "--history", "./job")},
+	{"print the output of a job", readers, all, keeps, makeFailedRun, command("jobs", "--output", "./job")},
 	{"why", allButHidden, "lock", keeps, leaveLock, command("why", "./job")},
 
 	// The daemon.
