@@ -49,6 +49,7 @@ var works = []work{
 	{name: "run", step: writeUnderRun, rest: restTime, hasJournal: true},
 	{name: outageWork, step: writeThroughOutages, rest: restTime, hasJournal: true},
 	{name: "fenced", step: writeUnderFlock, rest: restTime, hasJournal: true},
+	{name: "jobs", step: failJob, rest: 5 * restTime}, // each step starts five processes
 	{name: "holder", step: keepLock, rest: restTime},
 	{name: "names", step: moveNames, rest: restTime},
 	{name: "lock-file", step: useLockFile, rest: restTime},
@@ -78,6 +79,7 @@ type process struct {
 	steps             int
 	fd                int    // a descriptor that the work keeps from step to step; 0: none yet
 	token             uint64 // of the lock of fd
+	exitCodes         []int  // of the runs of its job, newest first
 }
 
 // The workers leave the daemons a part of the processors. A work with a lock takes its time under

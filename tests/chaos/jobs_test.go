@@ -1,0 +1,54 @@
+package chaos
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"github.com/lockfs/lockfs/lockd/job"
+	"github.com/lockfs/lockfs/tests/clientproc"
+	"github.com/lockfs/lockfs/tests/harness"
+)
+
+// failJob retries the process's own job, which fails each time with another exit code. The history
+// must then list exactly these runs, and the stored output must be that of the last one.
+func failJob(p *process) error {
+	file, code := filepath.Join(p.lockDir, p.name), 100+p.steps%25
+	printed, err := lockfsOutput("run", "-n", "--once-per", "month", "--retry-failed", "--keep-output", file,
+		"sh", "-c", `printf $0; exit $0`, strconv.Itoa(code))
+	switch failure, hasExited := errors.AsType[*exec.ExitError](err); {
+	case !hasExited:
+		return fmt.Errorf("the job has not failed: %v", err)
+	case printed == "" && (failure.ExitCode() == 1 || failure.ExitCode() == 74):
+		_, err = lockfsOutput("jobs", p.lockDir) // -n gives up during an election, but the daemon must be there
+		return err
+	case failure.ExitCode() != code:
+		return err
+	}
+	p.exitCodes = slices.Insert(p.exitCodes[:min(len(p.exitCodes), job.MaxRuns-1)], 0, code)
+
+	history, historyErr := lockfsOutput("jobs", "--history", "--json", file)
+	kept, outputErr := lockfsOutput("jobs", "--output", file)
+	var runs []struct{ Exit int }
+	if err := errors.Join(historyErr, outputErr, json.Unmarshal([]byte(history), &runs)); err != nil {
+		return err
+	}
+	if kept != printed || !slices.EqualFunc(runs, p.exitCodes, func(r struct{ Exit int }, code int) bool { return r.Exit == code }) {
+		return fmt.Errorf("after the exit codes %v, the output is %q and the history %s", p.exitCodes, kept, history)
+	}
+	clientproc.Print(doneLine)
+	return nil
+}
+
+// lockfsOutput runs lockfs and returns its standard output. An error includes its standard error.
+func lockfsOutput(args ...string) (string, error) {
+	out, err := exec.Command(harness.Binary(), args...).Output()
+	if failure, hasExited := errors.AsType[*exec.ExitError](err); hasExited {
+		err = fmt.Errorf("%w: %s", err, failure.Stderr)
+	}
+	return string(out), err
+}
