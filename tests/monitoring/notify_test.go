@@ -18,7 +18,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// A mockServer records the requests that it accepts. It refuses those for /broken.
+// A mockServer records the requests that it accepts. It refuses those for /broken, and redirects
+// those for /moved.
 type mockServer struct {
 	*httptest.Server
 
@@ -29,6 +30,10 @@ type mockServer struct {
 func startMockServer(t *testing.T) *mockServer {
 	s := &mockServer{}
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/moved" {
+			http.Redirect(w, r, "/login", http.StatusFound)
+			return
+		}
 		body, err := io.ReadAll(r.Body)
 		if err != nil || r.URL.Path == "/broken" || (len(body) > 0 && r.Header.Get("Content-Type") != "application/json") {
 			w.WriteHeader(http.StatusBadGateway)
@@ -137,6 +142,7 @@ func TestNotifyRecipe(t *testing.T) {
 
 	// The first host cannot deliver the message, so exactly one of the others does.
 	first.MustRun(`true >$M/check-jobs; ! WEBHOOK_URL=` + server.URL + `/broken ` + line)
+	first.MustRun(`! WEBHOOK_URL=` + server.URL + `/moved ` + line)
 	for _, sh := range shells[1:] {
 		sh.MustRun(line)
 	}
