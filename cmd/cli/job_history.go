@@ -121,7 +121,7 @@ func printJobOutput(cmd *cobra.Command, file string) error {
 	}
 	if text == nil {
 		return &exit.Error{Op: "jobs", Path: file, What: "no output is stored", Code: exit.NoInput,
-			Do: "lockfs run --keep-output stores it in the job's file when a run does not succeed"}
+			Do: "lockfs run --keep-output stores it when the command starts but does not succeed, unless run itself is killed"}
 	}
 	kept, err := job.ParseOutput(text)
 	if err != nil {

@@ -33,7 +33,7 @@ on any host. Only files that you can read are listed. The states are:
   unknown       no outcome was recorded, for example after -F or a run by version 0.5
 
 --history lists the last 30 runs of each job, newest first. --output prints the last 3 KiB of output
-from the latest run that did not succeed, if it was started with lockfs run --keep-output.
+from the latest unsuccessful run that stored any; see lockfs run --keep-output.
 
 To retire a job, remove its file.`,
 		Example: `  lockfs jobs --check --quiet             # in a crontab: cron mails only if something is wrong

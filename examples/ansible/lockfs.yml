@@ -1,8 +1,9 @@
 # Sets up a cluster on the hosts in the lockfs group, which must have the package installed. The
 # playbook is idempotent. Rerun it to add hosts or change settings; programs keep their locks. It
-# also works with --limit, and while some hosts are down.
+# also works with --limit, and while some hosts are down. Before the first run, open TCP port 7420,
+# and TCP and UDP port 7421, between all hosts.
 #
-#   lockfs keygen lockfs.secret     # once, in this directory
+#   lockfs keygen lockfs.secret     # once, in this directory; keep it out of version control
 #   ansible-playbook --inventory INVENTORY lockfs.yml
 #
 # Optional variables, for a host or a group:
@@ -10,7 +11,7 @@
 #   lockfs_address: 10.0.0.1        # default: the address of the default route
 #   lockfs_transient: true          # a disposable worker, which never votes and is not in join
 #   lockfs_settings:                # any other settings; see lockfs help settings
-#     http: ["127.0.0.1:7422"]
+#     http: ["127.0.0.1:7422", "{{ ansible_facts.default_ipv4.address }}:7422"]
 #     session-ttl: 30s
 #
 # The playbook marks its own lines in lockfs.toml, and keeps the settings that you add by hand.

@@ -139,8 +139,8 @@ groups:
             {{ $value }} {{ $labels.state }}; list them with lockfs jobs --check --quiet /locks
           description: >-
             Run that command on any host, as root or as that user. lockfs jobs --history FILE shows
-            a job's recent runs. The alert clears when the job next succeeds. To retire a job,
-            remove its file.
+            a job's recent runs. The alert clears when the job starts again, unless it is overdue.
+            To retire a job, remove its file.
             See "Scripts and cron jobs" in the manual.
 
       - alert: LockfsLongWait

@@ -315,8 +315,8 @@ tests:
                 summary: 'Scheduled jobs of user 0 in lockfs: 1 failed; list them with lockfs jobs --check --quiet /locks'
                 description: >-
                   Run that command on any host, as root or as that user. lockfs jobs --history FILE
-                  shows a job's recent runs. The alert clears when the job next succeeds. To retire
-                  a job, remove its file.
+                  shows a job's recent runs. The alert clears when the job starts again, unless it
+                  is overdue. To retire a job, remove its file.
                   See "Scripts and cron jobs" in the manual.
       - eval_time: 1m
         alertname: LockfsJobNeedsAttention
@@ -330,8 +330,8 @@ tests:
                 summary: 'Scheduled jobs of user 0 in lockfs: 1 interrupted; list them with lockfs jobs --check --quiet /locks'
                 description: >-
                   Run that command on any host, as root or as that user. lockfs jobs --history FILE
-                  shows a job's recent runs. The alert clears when the job next succeeds. To retire
-                  a job, remove its file.
+                  shows a job's recent runs. The alert clears when the job starts again, unless it
+                  is overdue. To retire a job, remove its file.
                   See "Scripts and cron jobs" in the manual.
       - eval_time: 2m
         alertname: LockfsJobNeedsAttention
@@ -345,8 +345,8 @@ tests:
                 summary: 'Scheduled jobs of user 0 in lockfs: 1 overdue; list them with lockfs jobs --check --quiet /locks'
                 description: >-
                   Run that command on any host, as root or as that user. lockfs jobs --history FILE
-                  shows a job's recent runs. The alert clears when the job next succeeds. To retire
-                  a job, remove its file.
+                  shows a job's recent runs. The alert clears when the job starts again, unless it
+                  is overdue. To retire a job, remove its file.
                   See "Scripts and cron jobs" in the manual.
       - eval_time: 3m
         alertname: LockfsJobNeedsAttention
