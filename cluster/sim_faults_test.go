@@ -78,6 +78,18 @@ func TestVoterThatStoresNothingKeepsNoLeaderInOffice(t *testing.T) {
 	}
 }
 
+// As above, but the voter's disk fails when it stores a term, so it never attempts an append.
+func TestVoterThatCannotStoreItsTermKeepsNoLeaderInOffice(t *testing.T) {
+	simulateFault(t, 5, fiveVoters, func(s *simulation, _ []*simHost) {
+		leader, followers := s.settle()
+		s.split([]*simHost{leader, followers[2]}, followers[:2])
+		followers[2].disk.setTrouble(diskHangs)
+		followers[2].node().elector.startElection("")
+		s.pause(s.promptly(0))
+		s.awaitCommit(commitLimit)
+	})
+}
+
 // The leader has the longest log and cannot read it, so it can bring no follower up to date.
 func TestHostThatCannotReadItsLogDoesNotStand(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {

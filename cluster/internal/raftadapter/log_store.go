@@ -28,7 +28,7 @@ type logStore struct {
 	trans *Transport
 
 	wasCut      atomic.Bool               // the end of the log was dropped since the last append
-	appendStart atomic.Pointer[time.Time] // of the append under way; nil: there is none
+	appendStart atomic.Pointer[time.Time] // of the append or vote being stored; nil: there is none
 	failedAt    atomic.Pointer[time.Time] // of the last append, if that has failed
 	failing     atomic.Int32              // operations that are being repeated
 	lastCommand atomic.Pointer[commit]    // see Raft.LastCommand
@@ -56,8 +56,7 @@ func (s *logStore) FirstIndex() (first uint64, err error) {
 
 // StoreLogs is called by raft's main goroutine.
 func (s *logStore) StoreLogs(entries []*raft.Log) error {
-	s.appendStart.Store(new(time.Now()))
-	defer s.appendStart.Store(nil)
+	defer s.timeWrite()()
 	s.trans.beforeVotes.Store(nil) // there is a leader, which may be this host
 	if s.trans.offerEarly(entries) {
 		// the senders run first, on this thread; else they would wait until another thread has
@@ -141,6 +140,29 @@ func (s *logStore) repeat(operation func() error) {
 		}
 	}
 	runtime.Goexit()
+}
+
+// timedVotes makes a term or vote that cannot be stored count as a hanging disk. raft's main
+// goroutine waits for it, so this host stores no entries meanwhile and must keep no leader in office.
+type timedVotes struct {
+	raft.StableStore
+	log *logStore
+}
+
+func (v timedVotes) Set(key, value []byte) error {
+	defer v.log.timeWrite()()
+	return v.StableStore.Set(key, value)
+}
+
+func (v timedVotes) SetUint64(key []byte, value uint64) error {
+	defer v.log.timeWrite()()
+	return v.StableStore.SetUint64(key, value)
+}
+
+// timeWrite records the start of a write by raft's main goroutine, until done is called.
+func (s *logStore) timeWrite() (done func()) {
+	s.appendStart.Store(new(time.Now()))
+	return func() { s.appendStart.Store(nil) }
 }
 
 // hangs reports whether the disk keeps this host from leading.

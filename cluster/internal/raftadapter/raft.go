@@ -48,7 +48,7 @@ func Start(c *raft.Config, p Parts) (*Raft, error) {
 	}
 	t.log = &logStore{cache: cache, trans: t}
 	c.MaxAppendEntries = MaxAppendEntries
-	r, err := raft.NewRaft(c, p.Machine, t.log, p.Votes, p.Snapshots, t)
+	r, err := raft.NewRaft(c, p.Machine, t.log, timedVotes{p.Votes, t.log}, p.Snapshots, t)
 	if err != nil {
 		return nil, err
 	}
