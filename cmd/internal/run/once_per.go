@@ -311,7 +311,6 @@ func isDaemonDown(err error) bool {
 // explain returns the result of a call that has not started the command.
 func (j *periodicJob) explain(err error) error {
 	waiting, notStarted := j.options.waiting, j.argv[0]+" was not started"
-	isCutOff := errors.Is(err, unix.EIO) || errors.Is(err, errNoAnswer)
 	hasLostRace := waiting.NoWait && errors.Is(err, errRunning) && j.lastRun.Outcome == job.Running
 	switch {
 	case j.unconfirmedValue != nil:
@@ -325,7 +324,7 @@ func (j *periodicJob) explain(err error) error {
 	case errors.Is(err, errPeriodOver):
 		return &exit.Error{Op: "run", Path: j.path, What: "the period has ended while the lock was held", Code: int(waiting.ConflictCode),
 			Do: notStarted + "; see the holder with lockfs why"}
-	case isCutOff:
+	case isCutOff(err):
 		return &exit.Error{Op: "run", Path: j.path, What: cmp.Or(noContact(j.path), control.NoAnswer),
 			Do: notStarted + " here; see lockfs status", Code: exit.Lost}
 	case errors.Is(err, errRunning):
