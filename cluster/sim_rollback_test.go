@@ -192,3 +192,50 @@ func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 		})
 	}
 }
+
+// The host restarts from a snapshot that has the lost file. Both histories have the same term at
+// that index, and the other one is longer, so only the marked entry tells them apart.
+func TestHostWithoutItsLogNoticesLostHistory(t *testing.T) {
+	simulateFault(t, 4, func(o *simOptions) { o.spares, o.ttl = NoSpares, 30*time.Second }, func(s *simulation, hosts []*simHost) {
+		absent, followers := s.settle()
+		restored, keeper, worker := followers[0], followers[1], hosts[3]
+		restored.powerOff()
+		absent.powerOff()
+		image, err := restored.disk.leave(s.newDirectory())
+		must(t, err)
+		restored.disk, err = restored.disk.leave(s.newDirectory())
+		must(t, err)
+		image.segments = cloneSegments(image.segments)
+		restored.start()
+		s.writePause.Store(int64(500 * time.Millisecond))
+		s.createLostFile([]*simHost{restored, keeper, worker})
+		must(t, worker.node().Snapshot())
+		s.pause(3 * time.Second)
+		lost := worker.node().replica.logEnd()
+		if worker.node().data.IsLogOnDisk() {
+			s.fail("%s keeps its log on disk", worker)
+		}
+
+		s.history.hasLostEntries.Store(true)
+		for _, h := range []*simHost{worker, keeper, restored} {
+			h.powerOff()
+		}
+		restored.disk = image
+		side := []*simHost{restored, absent}
+		restored.start()
+		absent.start()
+		s.awaitProgress(side)
+		proposeEmpty(s.leaderAmong(side).node(), int(lost.index))
+		s.awaitProgress(side)
+		if end := restored.node().replica.logEnd(); end.term != lost.term {
+			s.fail("the histories end in the terms %d and %d, want the same", lost.term, end.term)
+		}
+
+		worker.start()
+		s.within(commitLimit, "the stop of the host with the lost history", worker.isDown)
+		saved, err := os.ReadFile(filepath.Join(worker.disk.dir, storage.DivergedName))
+		if !bytes.Contains(saved, []byte(lostFile)) {
+			s.fail("%s has not saved the lost file (%v)", worker, err)
+		}
+	})
+}
