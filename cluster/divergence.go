@@ -82,7 +82,7 @@ func (r *replica) checkLeaderHasApplied(ctx context.Context) {
 // markSnapshot marks the first distinctive entry from the newest snapshot on. A host whose log is
 // in memory restarts from that snapshot, and has nothing else to compare with the cluster's log.
 func (r *replica) markSnapshot() {
-	for index := r.data.Stats().SnapshotIndex; r.data.IsMarkOutdated() && index <= r.machine.AppliedIndex(); index++ {
+	for index := r.data.Stats().SnapshotIndex; r.data.IsMarkOutdated() && index <= r.committed.Load(); index++ {
 		// Two histories may well have the same empty entry at the same index.
 		var l raft.Log
 		if r.data.Log.GetLog(index, &l) == nil && l.Type == raft.LogCommand && len(l.Data) > len(state.EncodeEntry(nil)) {
@@ -95,7 +95,7 @@ func (r *replica) markSnapshot() {
 // markStop records how much of a log on disk was applied. raft must have stopped.
 func (r *replica) markStop() {
 	var l raft.Log
-	if r.Err() == nil && r.data.IsLogOnDisk() && r.data.Log.GetLog(r.trans.AppliedIndex(), &l) == nil {
+	if r.Err() == nil && r.data.IsLogOnDisk() && r.data.Log.GetLog(r.committed.Load(), &l) == nil {
 		r.saveMark(&l)
 	}
 }

@@ -176,7 +176,8 @@ func (n *Node) Start(host Host) error {
 // applied.
 func (n *Node) noteCommit(index, term uint64) {
 	n.replica.hints.Committed(index, term)
-	n.relaying.noteCommit(index)
+	n.replica.committed.Store(index)
+	n.relaying.noteCommit()
 	if n.data.IsMarkOutdated() {
 		signal(n.wakeups.markSnapshot)
 	}

@@ -32,7 +32,7 @@ func (s *relayService) sendLog(req *clusterpb.FollowRequest, stream clusterpb.Cl
 	sender := replication.FeedSender{
 		Stream: stream, Log: s.replica.raft.Log(), Snapshots: s.data.Snapshots,
 		Term: s.replica.raft.CurrentTerm, Heartbeat: s.config.leaderTimeout / relay.Heartbeats,
-		Committed: s.relaying.committed.Load, NewEntries: f.newEntries, NewRoute: f.newRoute,
+		Committed: s.replica.committed.Load, NewEntries: f.newEntries, NewRoute: f.newRoute,
 		Route: func() (*clusterpb.Route, error) {
 			_, err := s.checkFollower(stream.Context()) // the host may have been removed since
 			return s.routeMessage(), err

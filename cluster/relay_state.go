@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"github.com/lockfs/lockfs/cluster/relay"
 )
@@ -13,8 +12,7 @@ import (
 type relayState struct {
 	local *localHost
 
-	stop      chan struct{} // closed when this host takes no more entries of followers
-	committed atomic.Uint64 // see replication.FeedSender.Committed
+	stop chan struct{} // closed when this host takes no more entries of followers
 
 	mu sync.Mutex
 	// of this host's relay, empty while it searches for one; nil: this host is a root
@@ -29,8 +27,7 @@ type relayFollower struct {
 }
 
 // noteCommit wakes the followers for an entry that is about to be applied.
-func (r *relayState) noteCommit(index uint64) {
-	r.committed.Store(index)
+func (r *relayState) noteCommit() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, f := range r.followers {

@@ -31,6 +31,7 @@ type replica struct {
 	appliedWaiters   replication.AppliedWaiters
 	hostsAtLogEnd    atomic.Pointer[state.View] // see viewWithHosts
 	renewals, leases atomic.Uint64              // see relay.Progress
+	committed        atomic.Uint64              // see replication.FeedSender.Committed
 }
 
 // view returns the state as applied here.
