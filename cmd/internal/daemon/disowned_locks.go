@@ -43,8 +43,9 @@ func (d *daemon) openSession(ctx context.Context) error {
 }
 
 // disownAtStart mounts the tree for a moment, only to deny that any keyed lock exists. The mounts
-// grant no locks, because the host has no session.
+// grant no locks.
 func (d *daemon) disownAtStart(shared *fs.HostMounts) {
+	d.drain(closedChannel) // a replaced cluster may still have a quorum, and open this host's session
 	d.host.DisownKeys()
 	for _, m := range d.o.Mounts {
 		if err := d.mount(shared, m); err != nil {
