@@ -157,7 +157,7 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 
 // describe names the process of a lock, with its user and command, and a circle in which it waits.
 func describe(l control.Lock) string {
-	who := l.HolderName() + " (" + l.User()
+	who := l.HolderName() + " (" + l.DescribeUser()
 	if c := l.Command(); c != "-" {
 		who += ", " + c
 	}

@@ -35,12 +35,21 @@ func TestOwnersSeparateJobsOfOneAccount(t *testing.T) {
 	a.MustExit(69, "await count 1 staging hold; as one run --adopt --ttl 1m $M/staging ./missing")
 	mustContain(t, a.MustRun("await count 0 staging held; $BIN why $M/staging"), "(owner one) for another ", ": first")
 	a.MustRun(`as one run --adopt --persistent $M/staging -c '[ $LOCKFS_TOKEN = $($BIN token $LOCKFS_FD) ]'`)
+	a.MustRun(`as one run --adopt --persistent $M/staging -c 'until [ -e $T/finish ]; do sleep 0.02; done' & await count 1 staging held`)
+	extension := b.Start("as one hold -w 10m $M/staging --for 3h --note first")
+	a.MustExit(1, "as one hold -w 2 $M/staging")
+	a.MustRun("touch $T/finish; wait $!")
+	if r := extension.Wait(); r.Code != 0 {
+		t.Errorf("extending an adopted hold: exit code %d, want 0\n%s", r.Code, r.Out)
+	}
 	b.MustRun("SUDO_USER=bob as one hold --release $M/staging")
 	b.MustRun("as two hold -w 60 $M/staging && as two run --adopt --ttl 1h $M/staging true && $BIN run $M/staging true")
 	history := a.MustRun("$BIN events --since 1h $M/staging")
 	for _, event := range []string{"taken uid=0 user=root owner=one", "changed uid=0 user=root owner=one", "released uid=0 user=root owner=one sudo-user=bob"} {
 		mustContain(t, history, " hold="+event)
 	}
+
+	mustContain(t, a.MustRun("as one hold -q $M/bench; await count 1 bench hold; $BIN revoke $M/bench"), "(owner one)")
 
 	t.Log("an owner adopts nothing else")
 	a.MustRun("$BIN run --persistent $M/volume true; $BIN hold $M/freeze --for 1h --note thaw")

@@ -261,6 +261,10 @@ func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, er
 	for {
 		if fd, _, err = o.reclaim(file); err == nil {
 			return fd, o.describeLoss(file), nil
+		} else if errors.Is(err, unix.EAGAIN) && !o.waiting.NoWait && time.Since(began) < o.waiting.Limit {
+			// A command has adopted the hold. It may be waiting for this process, so that needs a limit.
+			time.Sleep(retryPause())
+			continue
 		} else if !isNoHold(err) {
 			return -1, "", o.reclaimError(path, file, err)
 		}

@@ -74,7 +74,7 @@ func (w *holdOwner) adviseOnOtherHold(file string) string {
 	// sudo may have dropped LOCKFS_OWNER, or a profile may have set it.
 	_, isUsers := findUsersHold(file, func(_ control.Mount, own control.Lock) bool { return own.IsSameLock(l) })
 	if isUsers && (w.name == "") != (l.HoldOwner() == "") {
-		return fmt.Sprintf("%s; if that hold is yours, pass --owner %q", text, l.HoldOwner())
+		return fmt.Sprintf("%s; if that hold is yours, pass --owner %q before PATH", text, l.HoldOwner())
 	}
 	// Root, the daemon's user and the file's owner may revoke. The last two own these directories.
 	if os.Geteuid() == 0 || isOwnFile(m.Control()) || isOwnFile(m.Control("held", l.Path)) {

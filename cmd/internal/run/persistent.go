@@ -40,7 +40,7 @@ func (o *options) requestError(path string, err error) error {
 	switch {
 	case errors.Is(err, errCancelled), o.isQuietIfBusy && isBusy(err):
 		return err
-	case errors.Is(err, errOwnerUnsupported):
+	case errors.Is(err, errOwnerUnsupported), o.isAdoption() && errors.Is(err, unix.EIO):
 		return termsError(path, err)
 	case o.isAdoption() && isNoHold(err):
 		return o.owner.nothingToAdopt(path, err)

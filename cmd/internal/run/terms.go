@@ -82,6 +82,8 @@ func termsError(path string, err error) error {
 	switch {
 	case errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.ENOTTY):
 		return exit.LevelTooLow("run", path)
+	case errors.Is(err, unix.EIO):
+		e.What = noContact(path) // "": the usual text
 	case errors.Is(err, errOwnerUnsupported):
 		e.What, e.Do, e.Code = err.Error(), "upgrade it to version 0.7 or later with lockfs reload", exit.Refused
 	case errors.Is(err, lockfile.ErrView):
