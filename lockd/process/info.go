@@ -48,6 +48,9 @@ func ReadInfo(tid uint32) (Info, error) {
 	if info.Tgid == 0 {
 		return Info{}, ErrGone
 	}
+	if info.Comm == WatcherThread { // Go reuses threads, so this one may have made a request before
+		info.Comm = Comm(info.Tgid)
+	}
 	return info, nil
 }
 

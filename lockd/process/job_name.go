@@ -13,6 +13,10 @@ import (
 // A process of lockfs tells the daemon which job it runs by the name of an idle thread. That needs
 // no descriptor, so it works before the first request, and a new daemon finds it too.
 
+// WatcherThread is the name of the idle thread by which a process of lockfs run says that it only
+// watches its command.
+const WatcherThread = "lockfs-watcher"
+
 const (
 	jobMark = "/" // precedes the job in the name of the thread, which leaves 14 bytes for it
 	// maxJobThreads bounds the threads that are looked at. The marked one is among the first.

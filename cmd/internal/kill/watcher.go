@@ -6,23 +6,19 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-const (
-	// watcherThread is the name of the thread that marks a watcher.
-	watcherThread = "lockfs-watcher"
-	// maxWatcherThreads spares a pass the names of all threads of a large program.
-	maxWatcherThreads = 128
-)
+// maxWatcherThreads spares a pass the names of all threads of a large program.
+const maxWatcherThreads = 128
 
 // DeclareWatcher says that the calling process only watches its descendants until it exits: it does
 // no work under their lock, and starts no more processes. A Tree with SparesWatchers then leaves it
 // alive, so that it can report their end. Children do not inherit that.
-func DeclareWatcher() { process.StartNamedThread(watcherThread) }
+func DeclareWatcher() { process.StartNamedThread(process.WatcherThread) }
 
 // isWatcher reports whether the process has called DeclareWatcher.
 func (p *Process) isWatcher() bool {
 	if n := p.CountThreads(); !p.hasDeclared && n > 1 && n <= maxWatcherThreads {
 		p.hasDeclared = slices.ContainsFunc(p.threadDirs(), func(thread string) bool {
-			return readFile(p.dir, thread+"comm") == watcherThread+"\n"
+			return readFile(p.dir, thread+"comm") == process.WatcherThread+"\n"
 		})
 	}
 	return p.hasDeclared

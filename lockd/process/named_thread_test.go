@@ -1,0 +1,23 @@
+package process
+
+import (
+	"os"
+	"testing"
+)
+
+func TestWatcherThreadIsListedUnderTheNameOfItsProcess(t *testing.T) {
+	<-StartNamedThread(WatcherThread)
+	threads, err := os.ReadDir("/proc/self/task")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, thread := range threads {
+		if tid, _ := parseNumber([]byte(thread.Name())); Comm(uint32(tid)) == WatcherThread {
+			if info, err := ReadInfo(uint32(tid)); err != nil || info.Comm != Comm(uint32(os.Getpid())) {
+				t.Errorf("ReadInfo = %+v, %v, want the name of the process", info, err)
+			}
+			return
+		}
+	}
+	t.Error("no thread has the watcher's name")
+}
