@@ -33,6 +33,7 @@ type Group struct {
 // Groups returns the table of contents.
 func Groups() []Group {
 	return []Group{
+		{"Start", readPages("tutorial", "faq")},
 		{"Use", readPages("cron", "concepts", "running", "locks", "applications", "values", "views")},
 		{"Operate", readPages("install", "cluster", "production", "fencing", "security", "upgrading", "troubleshooting")},
 		{"Look up", readPages("settings", "monitoring", "reference")},
