@@ -21,6 +21,8 @@ func deadlocksCommand() *cobra.Command {
 refused to break the deadlock, and the full cycle: each process, its request, and what blocked it. A
 deadlock is listed only if you can stat every file involved. A process that deadlocks with itself is
 listed too, unless the cluster cannot record the deadlock promptly, for example without a quorum.`,
+		Example: `  lockfs deadlocks
+  lockfs deadlocks --json /locks`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   success, even if the list is empty", "64  PATH is required because there are several mounts",
 			"69  PATH is not in a lockfs mount, or its daemon is not running"),

@@ -48,14 +48,14 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// TestEveryCommandIsDocumented checks that each command has a short text and exit codes.
+// TestEveryCommandIsDocumented checks that each command has a short text, examples and exit codes.
 func TestEveryCommandIsDocumented(t *testing.T) {
 	for cmd := range allCommands(New()) {
-		if cmd.Hidden || !cmd.HasParent() || strings.Contains(cmd.CommandPath(), " completion") {
+		if cmd.Hidden || !cmd.HasParent() || cmd.Parent().Hidden || strings.Contains(cmd.CommandPath(), " completion") {
 			continue
 		}
-		if cmd.Short == "" || cmd.Annotations["exit"] == "" {
-			t.Errorf("%s: no short text or no exit codes", cmd.CommandPath())
+		if cmd.Short == "" || cmd.Example == "" || cmd.Annotations["exit"] == "" {
+			t.Errorf("%s: no short text, no examples or no exit codes", cmd.CommandPath())
 		}
 	}
 }
@@ -82,6 +82,15 @@ func helpTexts(t *testing.T) map[string]string {
 		texts[cmd.CommandPath()] = outputOf(t, append(strings.Fields(commandName(cmd)), "--help")...)
 	}
 	return texts
+}
+
+func TestHelpStartsWithUsageAndExamples(t *testing.T) {
+	for name, text := range helpTexts(t) {
+		usage, rest, _ := strings.Cut(text, "\n\n")
+		if !strings.HasPrefix(usage, "Usage:\n") || strings.Index(rest, "Examples:\n") > 0 {
+			t.Errorf("the help of %s does not start with its usage and examples:\n%s", name, text)
+		}
+	}
 }
 
 func TestHelpFitsTheWidth(t *testing.T) {

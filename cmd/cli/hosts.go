@@ -38,6 +38,8 @@ On a terminal, the last line shows the failure-tolerance: how many more voters c
 cluster loses its quorum. hosts prints a warning if that is 0 because a voter is down or there are
 only two voters, and if a host from another cluster responds. A witness, or a daemon that is still
 waiting for its cluster, is located through its data directory.`,
+		Example: `  lockfs hosts
+  lockfs hosts --data-dir /var/lib/lockfs   # on a witness, which has no mount`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   success", "64  PATH is required because there are several mounts",
 			"69  PATH is not in a lockfs mount, or its daemon is not running"),

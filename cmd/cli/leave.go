@@ -22,8 +22,8 @@ func leaveCommand() *cobra.Command {
 		Short: "remove this host, or a dead one, from the cluster",
 		Long: `leave permanently removes this host from its cluster. Processes get the --drain period to release
 their locks, leadership moves to another host if necessary, the number of voters is reduced, and the
-daemon exits. The data directory cannot be reused: to rejoin, run lockfs mount --reset. To take a
-host down temporarily, just stop its daemon; the host remains a member.
+daemon exits. The data directory cannot be reused: to rejoin, run lockfs join --reset with an
+invitation. To take a host down temporarily, just stop its daemon; the host remains a member.
 
 With NAME, leave removes another host that is dead and will not come back. If it does come back, the
 cluster rejects it. To remove a live host, run leave on that host, or pass --force.

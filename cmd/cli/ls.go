@@ -29,6 +29,8 @@ lock that is reserved until a command under lockfs run --max-outage reconnects.
 Some columns appear only when needed. SUDO shows who took a hold with sudo, and OWNER is the hold's
 owner. FENCE shows how the holder of a fenced lock is stopped if the lock is lost: kill or reset.
 ENDS is the time until the lock expires, and NOTE is its note.`,
+		Example: `  lockfs ls
+  lockfs ls --json /locks/db`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   success, even if the list is empty", "64  PATH is required because there are several mounts", "65  no permission to see the locks on PATH",
 			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon is not running"),

@@ -74,24 +74,20 @@ func newRoot(commands ...*cobra.Command) *cobra.Command {
 writing locks it on every host until the file is closed. The file's contents are its value, which is
 replicated to all hosts.
 
-With this line in every host's crontab, the job runs once a day across the cluster:
-
-  0 3 * * *  lockfs run --once-per 1d /locks/backup -- /usr/local/bin/backup
-
-On a single host, starting the daemon is all the setup you need:
-
-  lockfs mount /locks &                   start the daemon
-  lockfs run /locks/nightly -- ./job.sh   wait for the lock, and hold it while the job runs
-  exec 9<>/locks/orders || exit           take a lock in a script
-  cat /locks/orders                       read the value; this never blocks
-  lockfs why /locks/orders                see which process holds the lock
-
-Hosts that mount the same tree form a cluster. To create one, run lockfs invite on one host and
-lockfs join on another. lockfs hosts lists the members, and lockfs leave removes one.
+On a single host, starting the daemon is all the setup you need. To form a cluster, run
+lockfs invite on one host and lockfs join on another. lockfs help tutorial shows a failover.
 
 Commands that show locks locate the daemon through the path you pass or through LOCKFS_MOUNT.
 Failing that, they use the only daemon running. FD is the number of a file descriptor that is open
 in the calling shell.`,
+		Example: `  lockfs mount /locks &                   # start the daemon
+  lockfs run /locks/nightly -- ./job.sh   # wait for the lock, and hold it while the job runs
+  exec 9<>/locks/orders || exit           # take a lock in a script
+  cat /locks/orders                       # read the value; this never blocks
+  lockfs why /locks/orders                # see which process holds the lock
+
+  # in every host's crontab, this runs the job once a day across the cluster:
+  0 3 * * *  lockfs run --once-per 1d /locks/backup -- /usr/local/bin/backup`,
 		SilenceUsage:      true,
 		SilenceErrors:     true,
 		DisableAutoGenTag: true,
@@ -118,7 +114,7 @@ in the calling shell.`,
 			return withSuggestion(e, suggestion)
 		},
 	}
-	root.SetUsageTemplate(usageTemplate)
+	root.SetHelpTemplate(helpTemplate)
 	root.Flags().BoolP("version", "V", false, "print the version")
 	root.SetFlagErrorFunc(flagError)
 	root.AddCommand(commands...)
@@ -181,14 +177,15 @@ func commandName(cmd *cobra.Command) string {
 	return strings.TrimPrefix(strings.TrimPrefix(cmd.CommandPath(), "lockfs"), " ")
 }
 
-// usageTemplate is cobra's template with the exit codes and the pages that say more. It wraps the
-// descriptions of flags at manual.Width.
-const usageTemplate = `Usage:{{if and .Runnable .HasParent}}
-  {{.UseLine}}{{end}}{{if not .HasParent}}
-  lockfs COMMAND [FLAGS] [ARGUMENTS]{{end}}{{if .HasExample}}
+// helpTemplate lays out the help of every command. Usage and examples come first, so that a long
+// description does not push them off the first screen. Flag descriptions wrap at manual.Width.
+const helpTemplate = `Usage:
+  {{if .HasParent}}{{.UseLine}}{{else}}lockfs COMMAND [FLAGS] [ARGUMENTS]{{end}}{{if .HasExample}}
 
 Examples:
-{{.Example}}{{end}}{{if .HasAvailableSubCommands}}
+{{.Example}}{{end}}
+
+{{or .Long .Short | trimTrailingWhitespaces}}{{if .HasAvailableSubCommands}}
 
 Commands:{{range .Commands}}{{if or .IsAvailableCommand (eq .Name "help")}}
   {{rpad .Name .NamePadding }} {{.Short}}{{end}}{{end}}{{end}}{{if .HasAvailableLocalFlags}}

@@ -16,6 +16,8 @@ other users' usage.
 
 A daemon that is waiting for its cluster has no mount yet. status locates it through its data
 directory and reports what it is waiting for. A witness is located in the same way.`,
+		Example: `  lockfs status
+  lockfs status --json /locks`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   success", "64  PATH is required because there are several mounts",
 			"69  PATH is not in a lockfs mount, or its daemon is not running"),

@@ -16,6 +16,8 @@ func versionCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:         "version",
 		Short:       "print the version",
+		Long:        "version prints the version of this binary. lockfs status shows that of the running daemon.",
+		Example:     `  lockfs version --json`,
 		Args:        argumentCount(0, 0, ""),
 		Annotations: exitCodes("0   success"),
 	}

@@ -63,7 +63,8 @@ the daemon. Under systemd, x-systemd.mount-timeout= limits the wait; the default
 // Main runs mount.lockfs and returns its exit code.
 func Main(args []string, out, errs io.Writer) int {
 	if len(args) == 1 && (args[0] == "-h" || args[0] == "--help") {
-		fmt.Fprintf(out, "%s\n\nUsage:\n  %s\n", Command().Long, Command().Use)
+		cmd := Command()
+		fmt.Fprintf(out, "Usage:\n  %s\n\nExamples:\n%s\n\n%s\n", cmd.Use, cmd.Example, cmd.Long)
 		return 0
 	}
 	r, err := parse(args)
