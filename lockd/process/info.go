@@ -48,8 +48,8 @@ func ReadInfo(tid uint32) (Info, error) {
 	if info.Tgid == 0 {
 		return Info{}, ErrGone
 	}
-	if info.Comm == WatcherThread { // Go reuses threads, so this one may have made a request before
-		info.Comm = Comm(info.Tgid)
+	if info.Comm == WatcherThread {
+		info.Comm = Comm(tid)
 	}
 	return info, nil
 }
@@ -130,8 +130,17 @@ func Umask(tid uint32) (umask uint32, known bool) {
 	return uint32(mask), err == nil
 }
 
-// Comm returns the name of a thread, or an empty one if it has ended.
+// Comm returns the name of a thread, or an empty one if it has ended. For a WatcherThread it returns
+// the name of the process: Go reuses threads, so that one may have requested a lock before.
 func Comm(tid uint32) string {
+	comm := readComm(tid)
+	if comm == WatcherThread {
+		return readComm(Tgid(tid))
+	}
+	return comm
+}
+
+func readComm(tid uint32) string {
 	var path pathBuffer
 	var buf [64]byte
 	n, err := readFile(path.format(tid, "/comm"), buf[:])
