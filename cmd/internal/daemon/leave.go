@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/lockfs/lockfs/cluster"
@@ -19,9 +20,10 @@ type leaveRequest struct {
 // requestLeave hands the command to serve and waits for its result. It refuses a command that is
 // bound to fail.
 func (d *daemon) requestLeave(ctx context.Context) error {
-	if len(d.node.Hosts()) < 2 {
-		return fmt.Errorf("this is the only host in its cluster, so the state would be lost; "+
-			"stop the daemon, and delete %s if it is no longer needed",
+	isOtherPermanent := func(h cluster.HostStatus) bool { return h.ID != d.node.Identity().Host && !h.Transient }
+	if !slices.ContainsFunc(d.node.Hosts(), isOtherPermanent) {
+		return fmt.Errorf("this is the only host in its cluster that is not transient, so the state would be lost; "+
+			"add a permanent host first, or stop the daemon and delete %s if it is no longer needed",
 			d.o.DataDir)
 	}
 	if err := d.node.CheckMajority(); err != nil {
