@@ -112,9 +112,12 @@ func TestRestoredClusterRetiresTheOldOne(t *testing.T) {
 
 // TestHostStopsWhenTheClusterHasLostItsChanges restores one of three voters from an old disk. The
 // third voter has missed the same changes, and the first is away while these two start.
+//
+// The first host's log ends in an earlier term than theirs, so it cannot win an election. Otherwise
+// either side might be the one that stops; TestNoSplitOutlastsARolledBackDisk covers that.
 func TestHostStopsWhenTheClusterHasLostItsChanges(t *testing.T) {
 	t.Parallel()
-	for _, absence := range []string{"partitioned", "stopped", "stopped after an election"} {
+	for _, absence := range []string{"partitioned", "killed"} {
 		t.Run(absence, func(t *testing.T) { loseChanges(t, absence) })
 	}
 }
@@ -128,19 +131,13 @@ func loseChanges(t *testing.T, absence string) {
 	image := restored.SaveDisk()
 	absent.MustRunScript(t, "sync $M")
 	absent.Kill()
-	if absence == "stopped after an election" { // both histories then end in the same term
-		leader.MustRunScript(t, "for n in $(seq 200); do echo $n >$M/value; done")
-		leader.Kill()
-		leader.Start()
-	}
 	holder := actor.Start(t, leader.LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat job", "write f new", "fsync f")
 	job := leader.Shell(t)
 	job.MustRun("$BIN run --max-outage 1h $M/long -c 'touch $T/started; sleep 1000' & until [ -e $T/started ]; do sleep 0.02; done")
 	if absence != "partitioned" {
 		holder.MustReturn("ok", "close f")
-		leader.Terminate()
-		leader.WaitExit(limit)
+		leader.Kill()
 	}
 	restored.Kill()
 	restored.RestoreDisk(image)
