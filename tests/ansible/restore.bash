@@ -4,7 +4,7 @@
 # block_of STEP prints the commands of a step of the procedure, for root.
 block_of() {
 	sed -n '/^## Restore$/,/^## Recover/p' cmd/manual/upgrading.md | sed -n "/^$1\. /,/^$(($1 + 1))\. /p" |
-		sed -n '/```sh/,/```$/{/```/d; s/sudo //g; s/RESTORED/10.77.0.2/; p}' | grep .
+		sed -n '/```sh/,/```$/{/```/d; s/sudo //g; s/ &&$//; s/RESTORED/10.77.0.2/; p}' | grep .
 }
 
 show() { on "$1" systemctl show --value --property "$3" "$2"; } # HOST UNIT PROPERTY
@@ -66,7 +66,7 @@ is_listed() { on 2 lockfs hosts | grep -E "^host$1 .* $2 "; }
 # cluster, and that only the job that the snapshot lacks has run again.
 check_restore() {
 	local n
-	for n in $hosts; do on $n systemctl start jobs.timer wants.timer; done # step 4
+	for n in $hosts; do on $n systemctl start jobs.timer wants.timer; done # step 5
 	await is_one_cluster
 	await has_run "$1-lost" 2
 	has_run "$1-saved" 1
