@@ -42,7 +42,7 @@ func (u *uplink) followRelays() {
 	var pause time.Duration
 	for lastLink := time.Now(); u.placement.isRelayed(); {
 		began := time.Now()
-		if id, err := u.followNextRelay(lastRelay); id != "" {
+		if id, err := u.followNextRelay(lastRelay, lastLink); id != "" {
 			lastRelay, lastLink = id, time.Now()
 			if time.Since(began) > u.config.leaderTimeout {
 				pause = 0
@@ -64,7 +64,7 @@ func (u *uplink) followRelays() {
 
 // followNextRelay searches for a relay and follows it until the link ends. It returns the ID of
 // that relay, or "" and the last error if no host has taken this one.
-func (u *uplink) followNextRelay(lastRelay string) (id string, err error) {
+func (u *uplink) followNextRelay(lastRelay string, lastLink time.Time) (id string, err error) {
 	search := relay.NewSearch(relay.SearchOptions{
 		Self:      u.id(),
 		Leader:    cmp.Or(string(u.replica.leader().ID), u.placement.admission.Load().GetLeaderHost()),
@@ -91,6 +91,13 @@ func (u *uplink) followNextRelay(lastRelay string) (id string, err error) {
 			return id, nil
 		}
 		next = link.referral.GetFollowers()
+
+		// A host that refuses without naming followers has no leader. Just after a link has broken,
+		// an election is probably under way, and the old leader is dead. Waiting for its silence would
+		// take longer than the election, and could cost a short session.
+		if errors.Is(err, errReferred) && len(next) == 0 && lastRelay != "" && time.Since(lastLink) < u.config.leaderTimeout {
+			search.DropReserves()
+		}
 	}
 	return "", err
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -159,5 +160,21 @@ func TestDisksThatFillInTurnLetSessionsExpire(t *testing.T) {
 		if leader.node().roster.hasSession(string(h[3].id)) {
 			s.fail("the dead host has a session")
 		}
+	})
+}
+
+// The relayed host loses its relay together with the leader. It must not wait for that dead host
+// again while the others elect a new leader.
+func TestRelayedHostFollowsTheNextLeaderPromptly(t *testing.T) {
+	simulateFault(t, 4, func(o *simOptions) { o.spares = NoSpares }, func(s *simulation, h []*simHost) {
+		s.settle()
+		relay := h[slices.IndexFunc(h, func(o *simHost) bool { return string(o.id) == h[3].node().relaying.relayID() })]
+		if leader := s.leader(); leader != relay {
+			must(t, leader.node().replica.raft.LeadershipTransferToServer(transferTimeout, relay.id))
+		}
+		s.settle()
+		relay.powerOff()
+		s.awaitCommit(commitLimit)
+		s.awaitCatchUp(s.promptly(2*maxLinkPause), h[3])
 	})
 }

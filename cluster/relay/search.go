@@ -45,6 +45,9 @@ func (s *Search) Add(hosts []string) {
 	}
 }
 
+// DropReserves gives up on the leader and the last relay for this search.
+func (s *Search) DropReserves() { s.reserves = nil }
+
 // Next returns the next host to ask. exists is false if all were asked.
 func (s *Search) Next() (host string, exists bool) {
 	for _, list := range []*[]string{&s.candidates, &s.reserves} {
