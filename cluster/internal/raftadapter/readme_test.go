@@ -31,12 +31,14 @@ func TestLibrariesAreThoseThatWereRead(t *testing.T) {
 
 func TestEachCorrectionHasItsTest(t *testing.T) {
 	var tests strings.Builder
-	must(t, filepath.WalkDir("../..", func(path string, _ fs.DirEntry, err error) error {
-		if strings.HasSuffix(path, "_test.go") {
-			tests.WriteString(readFile(t, path))
-		}
-		return err
-	}))
+	for _, dir := range []string{"../..", "../../../tests/cluster"} {
+		must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+			if strings.HasSuffix(path, "_test.go") {
+				tests.WriteString(readFile(t, path))
+			}
+			return err
+		}))
+	}
 	for _, name := range regexp.MustCompile(`\bTest[A-Z]\w+`).FindAllString(readFile(t, "README.md"), -1) {
 		if !strings.Contains(tests.String(), "func "+name+"(") {
 			t.Errorf("README.md names %s, which does not exist", name)
