@@ -86,7 +86,7 @@ func (g *commandGenerator) randomMake() proto.Message {
 	op := &statepb.Make{Parent: g.randomDirectory(), Name: g.name(), Uid: g.small(2)}
 	switch n := g.state.cur.Node(g.randomNode()); {
 	case n == nil || !g.state.cur.HasLinks() || !g.chance():
-		op.Dir, op.Lock, op.Perm = g.oneIn(3), g.chance(), pick[uint32](g, 0o644, 0o1777, 0o600)
+		op.Dir, op.Lock, op.Perm = g.oneIn(3), g.chance(), pick[uint32](g, 0o644, 0o1777, 0o600|KeyHint)
 	case g.chance():
 		op.Target = g.name()
 	case g.chance():
