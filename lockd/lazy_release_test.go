@@ -114,6 +114,19 @@ func TestReleaseOfAKeyWithAValueIsNotLazy(t *testing.T) {
 	})
 }
 
+func TestTryLockOfANewKeyFailsImmediatelyWithoutALease(t *testing.T) {
+	bubble(t, func(r *rig) {
+		op := &statepb.Make{Parent: r.makeEphemeralDir(), Name: []byte("key"), Lock: true}
+		r.m.SetCut(true)
+		time.Sleep(r.h.SessionTTL())
+		start := time.Now()
+		if _, err := r.h.MakeForLock(call(1), op, 0); !errors.Is(err, lockd.ErrNoQuorum) || time.Since(start) != 0 {
+			r.Errorf("error = %v after %v, want ErrNoQuorum immediately", err, time.Since(start))
+		}
+		r.m.SetCut(false)
+	})
+}
+
 // Processes on three hosts contend for a few keys, over a slow log that one host sometimes loses.
 func TestKeysExcludeAndLeaveNothing(t *testing.T) {
 	for seed := range uint64(20) {
