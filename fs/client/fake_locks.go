@@ -23,9 +23,8 @@ type FakeLocks struct {
 }
 
 type fakeFile struct {
-	queue     []*fakeLock // the holders, followed by the waiters in order
-	value     []byte
-	isInvalid bool
+	queue []*fakeLock // the holders, followed by the waiters in order
+	value []byte
 }
 
 type fakeLock struct {
@@ -107,7 +106,6 @@ func (f *FakeLocks) remove(l *fakeLock, cause error) {
 		return
 	}
 	l.cancel(cause)
-	l.file.isInvalid = l.file.isInvalid || (cause != ErrUnlocked && !l.options.Shared)
 	l.file.queue = slices.DeleteFunc(l.file.queue, func(other *fakeLock) bool { return other == l })
 	f.grantWaiters(l.file)
 	if len(l.file.queue) == 0 && !f.keepsValues {
@@ -138,12 +136,6 @@ func (l *fakeLock) Context(parent context.Context) (context.Context, context.Can
 	return ctx, func() { stop(); cancel(nil) }
 }
 
-func (l *fakeLock) Valid() bool {
-	l.owner.mu.Lock()
-	defer l.owner.mu.Unlock()
-	return !l.file.isInvalid
-}
-
 func (l *fakeLock) Value() ([]byte, error) {
 	l.owner.mu.Lock()
 	defer l.owner.mu.Unlock()
@@ -163,6 +155,6 @@ func (l *fakeLock) SetValue(value []byte) error {
 	if err != nil {
 		return &fs.PathError{Op: "write", Path: l.name, Err: err}
 	}
-	l.file.value, l.file.isInvalid = bytes.Clone(value), false
+	l.file.value = bytes.Clone(value)
 	return nil
 }

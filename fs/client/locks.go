@@ -59,7 +59,7 @@ func (s *Locks) Lock(ctx context.Context, key string, o LockOptions) (*KeyLock, 
 	if err != nil {
 		return nil, &fs.PathError{Op: "lock", Path: path.Join(s.dir, name), Err: err}
 	}
-	return &KeyLock{held}, nil
+	return &KeyLock{held: held, isShared: o.Shared}, nil
 }
 
 // Do calls work while it holds the lock of a key, and returns work's error. The context of work is
@@ -101,30 +101,35 @@ func (s *Locks) Lead(ctx context.Context, key string, work func(context.Context,
 }
 
 // A KeyLock is the held lock of a key. Goroutines may share it.
-type KeyLock struct{ held heldKey }
+type KeyLock struct {
+	held     heldKey
+	isShared bool
+}
 
 // heldKey is a *HeldLock, or a lock of FakeLocks.
 type heldKey interface {
 	Token() uint64
 	Value() ([]byte, error)
 	SetValue([]byte) error
-	Valid() bool
 	Context(context.Context) (context.Context, context.CancelFunc)
 	Err() error
 	Unlock()
 }
 
-// Token returns the fencing token, as [HeldLock.Token] does.
-func (l *KeyLock) Token() uint64 { return l.held.Token() }
+// Token returns the fencing token, which is higher than that of every earlier holder. It is 0 for a
+// shared lock.
+func (l *KeyLock) Token() uint64 {
+	if l.isShared {
+		return 0
+	}
+	return l.held.Token()
+}
 
 // Value returns the key's value. It outlasts the last lock only with KeepValues.
 func (l *KeyLock) Value() ([]byte, error) { return l.held.Value() }
 
 // SetValue replaces the key's value. It needs an exclusive lock.
 func (l *KeyLock) SetValue(value []byte) error { return l.held.SetValue(value) }
-
-// Valid returns false if an exclusive holder has died since the value was last set.
-func (l *KeyLock) Valid() bool { return l.held.Valid() }
 
 // Context returns a context that is canceled when the lock is released, lost or about to be lost.
 // See [HeldLock.Context].

@@ -43,10 +43,12 @@ func OpenLocks(dir string, o LocksOptions) (*Locks, error) {
 	return &Locks{dir: path, acquire: d.lock}, nil
 }
 
+var errNoLockView = fmt.Errorf("%w with the lock view, which locks by key need", ErrNotMounted)
+
 // directoryErrors says what an errno of prepare means.
 var directoryErrors = map[unix.Errno]error{
 	unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected, unix.ECONNABORTED: ErrDisconnected,
-	unix.EINVAL: ErrOldDaemon, unix.EOPNOTSUPP: ErrView,
+	unix.EINVAL: ErrOldDaemon, unix.EOPNOTSUPP: errNoLockView,
 	unix.EPERM:     errors.New("only the directory's owner can make it ephemeral; chown it"),
 	unix.ENOTEMPTY: errors.New("it has files to keep; use a new directory, or set KeepValues"),
 	unix.EEXIST:    errors.New("it is ephemeral and cannot keep values; use a new directory"),
@@ -63,7 +65,7 @@ func (d *keyDirectory) prepare() error {
 	}
 	// An older daemon refuses this option with EINVAL, and the posix view has no aliases.
 	if _, err := os.Stat(ancestor + "/.lock@nl,nodlckwt"); errors.Is(err, unix.ENOENT) {
-		return fmt.Errorf("%w with the lock view, which locks by key need", ErrNotMounted)
+		return errNoLockView
 	} else if err != nil {
 		return err
 	}

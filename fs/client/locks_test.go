@@ -73,6 +73,9 @@ func TestKeyWaitEndsAndLeavesNothingBehind(t *testing.T) {
 		first := mustLockKey(t, locks, "k", client.LockOptions{Shared: true})
 		second := mustLockKey(t, locks, "k", client.LockOptions{Shared: true})
 		must(t, first.SetValue([]byte("x")), fs.ErrPermission)
+		if token := first.Token(); token != 0 {
+			t.Errorf("token of a shared lock = %d, want 0", token)
+		}
 		_, err := locks.Lock(t.Context(), "k", client.LockOptions{Timeout: 20 * time.Millisecond})
 		must(t, err, client.ErrTimeout)
 		must(t, err, context.DeadlineExceeded)
@@ -116,8 +119,8 @@ func TestKeyKeepsItsValueOnlyIfAsked(t *testing.T) {
 			must(t, errors.Join(l.SetValue([]byte("v")), l.Unlock()), nil)
 			must(t, l.SetValue(nil), client.ErrUnlocked)
 			l = mustLockKey(t, locks, "k", client.LockOptions{Shared: true})
-			if got, err := l.Value(); string(got) != want || err != nil || !l.Valid() {
-				t.Errorf("with KeepValues=%v, the value is %q, %v, valid=%v, want %q", keeps, got, err, l.Valid(), want)
+			if got, err := l.Value(); string(got) != want || err != nil {
+				t.Errorf("with KeepValues=%v, the value is %q, %v, want %q", keeps, got, err, want)
 			}
 		})
 	}
@@ -135,9 +138,6 @@ func TestDoReportsLoss(t *testing.T) {
 		})
 		must(t, err, client.ErrLost)
 		must(t, err, errWork)
-		if mustLockKey(t, locks, "k", client.LockOptions{}).Valid() {
-			t.Error("the value is valid after its writer was revoked")
-		}
 		err = locks.Do(t.Context(), "ttl", client.LockOptions{TTL: 50 * time.Millisecond}, func(ctx context.Context, _ *client.KeyLock) error {
 			<-ctx.Done()
 			return nil

@@ -68,6 +68,7 @@ type (
 type commonMethods interface {
 	heldKey
 	Mode() Mode
+	Valid() bool
 	Lost() <-chan struct{}
 	Blocked() <-chan struct{}
 }
