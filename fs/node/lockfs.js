@@ -19,7 +19,8 @@ const { setTimeout: sleep } = require("node:timers/promises");
 
 const maxGrantPoll = 50; // ms; a waiter polls sooner at first
 const lossPoll = 100; // ms
-const campaignPause = 500; // ms before a candidate tries again
+const maxSilence = 5000; // ms; half the default session TTL, because the lease needs ioctl(2)
+const outagePause = 200; // ms between two attempts during an outage
 const maxDelay = 2 ** 31 - 1; // ms; the limit of setTimeout
 
 class LockError extends Error {
@@ -45,7 +46,6 @@ const noMount = "not on a lockfs mount with the lock view; is the daemon running
 const directoryErrors = {
 	...requestErrors,
 	ENOENT: [NotMountedError, noMount],
-	ENOTCONN: [NotMountedError, noMount],
 	ENOTSUP: [NotMountedError, noMount],
 	EINVAL: [LockError, "the lockfs daemon is too old; upgrade it to 0.7 or later"],
 	EPERM: [LockError, "only the directory's owner can make it ephemeral; chown it"],
@@ -85,6 +85,7 @@ function keyName(key) {
 class Limiter {
 	/** @type {Set<(_?: unknown) => void>} */ #waiters = new Set();
 	running = 0;
+	finished = 0;
 
 	constructor(/** @type {number} */ limit) {
 		this.limit = Math.max(1, Math.floor(limit));
@@ -100,6 +101,7 @@ class Limiter {
 		try {
 			return await job();
 		} finally {
+			this.finished++;
 			const [next] = this.#waiters;
 			if (next && this.#waiters.delete(next)) next();
 			else this.running--;
@@ -112,6 +114,25 @@ class Limiter {
 const threads = Number(process.env.UV_THREADPOOL_SIZE) || 4;
 const slowCalls = new Limiter(threads / 2);
 const quickCalls = new Limiter(threads / 4);
+
+/**
+ * Resolves to true once the daemon has answered no poll for maxSilence, and to false once isDone()
+ * does. A stopped daemon reports no loss, although other hosts get its locks when its lease ends.
+ *
+ * A busy process must not be mistaken for that. So the time is counted in ticks of the event loop,
+ * and a tick counts only if the shared threads have had time for another call.
+ */
+async function isDaemonSilent(/** @type {() => boolean} */ isDone) {
+	const tick = maxSilence / 10;
+	for (let silence = 0; silence < maxSilence; ) {
+		const answers = quickCalls.finished;
+		await sleep(tick, undefined, { ref: false });
+		if (isDone()) return false;
+		if (answers === quickCalls.finished) await fs.promises.stat("/").catch(() => {});
+		silence = answers === quickCalls.finished ? silence + tick : 0;
+	}
+	return true;
+}
 
 /** Something that one loop polls. wake() cuts the pause between two polls short. */
 class Polled {
@@ -236,10 +257,11 @@ function holdLock(file, { value, token }, { shared, signal }) {
 	/** @type {LostError | undefined} */ let loss;
 	/** @type {Promise<void> | undefined} */ let released;
 
-	const isHeld = () => file.check().then(() => !loss, () => {
-		stop.abort((loss ??= new LostError(`${file.path}: the lock was lost`)));
-		return false;
-	});
+	const lose = () => stop.abort((loss ??= new LostError(`${file.path}: the lock was lost`)));
+	const isHeld = () => file.check().catch(lose).then(() => !loss);
+	if (file instanceof LockFile) {
+		void isDaemonSilent(() => Boolean(released ?? loss)).then((isSilent) => isSilent && lose());
+	}
 	void (async () => {
 		do await file.pause(lossPoll);
 		while (!released && (await isHeld()) && !released);
@@ -341,7 +363,7 @@ class Locks {
 				const mayRetry = lock ? await lock.release().then(() => false, () => true) : isOutage;
 				if (!mayRetry) throw error;
 			}
-			await sleep(campaignPause, undefined, { signal }).catch(() => signal?.throwIfAborted());
+			await sleep(outagePause, undefined, { signal }).catch(() => signal?.throwIfAborted());
 		}
 	}
 
@@ -373,7 +395,11 @@ class Locks {
 				}
 			} catch (error) {
 				await file?.close();
-				if (codeOf(error) !== "ESTALE") throw error; // else a release has just deleted the file
+				if (codeOf(error) === "EIO" && !file && options.timeout > 0) {
+					await sleep(outagePause); // A queued request outlasts an outage, but an open fails.
+				} else if (codeOf(error) === "EIO" && file && options.ttl < Infinity) {
+					throw new LostError(`${path}: the TTL was too short`);
+				} else if (codeOf(error) !== "ESTALE") throw error; // else a release deleted the file
 			} finally {
 				unlisten();
 			}

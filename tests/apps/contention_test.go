@@ -1,7 +1,6 @@
 package apps
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
@@ -28,35 +26,6 @@ func readVectors(path string) (vectors []vector, err error) {
 		err = json.Unmarshal(text, &vectors)
 	}
 	return vectors, err
-}
-
-// contendInGo is the contend command of the other languages, with the same arguments.
-func contendInGo(args []string) int {
-	dir, logs := args[0], args[2]
-	vectors, vectorsErr := readVectors(args[1])
-	rounds, roundsErr := strconv.Atoi(args[3])
-	locks, err := client.OpenLocks(dir, client.LocksOptions{})
-	if err := errors.Join(vectorsErr, roundsErr, err); err != nil {
-		fmt.Println(err)
-		return 1
-	}
-	results := make(chan error)
-	for i, v := range vectors {
-		go func() {
-			for range rounds {
-				results <- locks.Do(context.Background(), v.Key, client.LockOptions{}, func(_ context.Context, l *client.KeyLock) error {
-					return recordToken(filepath.Join(logs, strconv.Itoa(i)), l.Token())
-				})
-			}
-		}()
-	}
-	for range rounds * len(vectors) {
-		if err := <-results; err != nil {
-			fmt.Println(err)
-			return 1
-		}
-	}
-	return 0
 }
 
 func recordToken(log string, token uint64) error {
@@ -75,7 +44,7 @@ func recordToken(log string, token uint64) error {
 // that very file.
 func TestAllLanguagesContendForOddKeys(t *testing.T) {
 	t.Parallel()
-	contenders := []string{"$C contend"}
+	var contenders []string
 	for _, l := range languages(t) {
 		contenders = append(contenders, l.client+" contend")
 	}

@@ -57,7 +57,7 @@ func TestDaemonRestart(t *testing.T) {
 	holders.expect("ready", "held", "LostError")
 	waiters.expect("ready", "DisconnectedError")
 	onDeadMount.expect("ready", "DisconnectedError")
-	startClients(t, d, "lock $M/orders $L 600 / /").expect("NotMountedError")
+	startClients(t, d, "lock $M/orders $L 600 / /").expect("DisconnectedError")
 
 	shell.MustRun("umount -l $M && touch $T/unmounted")
 	onBareDirectory.expect("ready", "NotMountedError")
@@ -80,6 +80,8 @@ func TestPartition(t *testing.T) {
 	holders := startClients(t, isolated, "lock $M/orders $L 600 / /never")
 	withTimeout := startClients(t, isolated, "lock $M/orders new-$L 0.2 $T/cut /")
 	tryLocks := startClients(t, isolated, "lock $M/orders try-$L 0 $T/lost /")
+	patient := startClients(t, isolated, "lock $M/orders patient-$L inf $T/lost /")
+	patient.expect("ready")
 	shell.MustRun("mkdir $M/kept && touch $M/kept/existing")
 	tryLocksOfExisting := startClients(t, isolated, "lock $M/kept existing 0 $T/lost /")
 	tryLocksOfExisting.expect("ready")
@@ -102,6 +104,30 @@ func TestPartition(t *testing.T) {
 
 	c.Network.RestoreLink(1)
 	leaders.expect("ready", "leader", "deposed", "leader")
+	patient.expect("ready", "held", "released")
+}
+
+// A stopped daemon reports nothing, but the other hosts take over its locks.
+func TestStoppedDaemonLosesItsLocks(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: 10 * time.Second})
+	leaders := startClients(t, c.Hosts[1], "lead $M/leaders $L")
+	leaders.expect("ready", "leader")
+
+	c.Hosts[1].Pause(t)
+	leaders.expect("ready", "leader", "deposed")
+	c.Hosts[1].Continue()
+	leaders.expect("ready", "leader", "deposed", "leader")
+}
+
+// A holder that was paused has not heard from the daemon either, but has lost nothing.
+func TestPausedHolderKeepsItsLock(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "lock")
+	holders := startClients(t, d, "lock $M/orders $L 600 / $T/end")
+	holders.expect("ready", "held")
+	d.MustRunScript(t, "kill -STOP "+holders.pids+"; sleep 10; kill -CONT "+holders.pids+"; sleep 1; touch $T/end")
+	holders.expect("ready", "held", "released")
 }
 
 func TestRelease06IsTooOld(t *testing.T) {
@@ -109,7 +135,9 @@ func TestRelease06IsTooOld(t *testing.T) {
 	harness.NeedMounts(t)
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V06.BuildProgram(t)})
 	d.Start()
-	startClients(t, d, "lock $M/orders $L 5 / /").expect("LockError: " + d.LockMount + "/orders: the lockfs daemon is too old")
+	for _, l := range languages(t) {
+		d.MustRunScript(t, l.client+" lock $M/orders a 5 / / | grep '^LockError: .*/orders: the lockfs daemon is too old'")
+	}
 	d.MustRunScript(t, "test ! -e $M/orders")
 }
 
@@ -119,7 +147,7 @@ func TestUnsuitableDirectoriesAreRefused(t *testing.T) {
 	d.MustRunScript(t, `cd $M && mkdir used kept && echo value >used/a && setfattr -n user.lockfs.ephemeral -v 1 kept`)
 	for _, l := range languages(t) {
 		for _, c := range []struct{ dir, class, text string }{
-			{"$T/missing/orders", "NotMountedError", "not on a lockfs mount"},
+			{"$T/missing/orders", "NotMountedError", "lockfs mount"},
 			{"$P/orders", "NotMountedError", "with the lock view"},
 			{"$D/used", "NotMountedError", "with the lock view"},
 			{"$M", "LockError", "it has files to keep"},

@@ -1,5 +1,6 @@
 // Package apps tests the Python and Node.js packages on real mounts: their own test suites, their
-// installation, their behavior when a daemon or the network fails, and their page in the manual.
+// installation, and their page in the manual. It also checks that they and Go's Locks behave alike
+// when a daemon or the network fails.
 package apps
 
 import (
@@ -22,12 +23,12 @@ func TestMain(m *testing.M) {
 	if top, err = filepath.Abs("../.."); err != nil {
 		panic(err)
 	}
-	harness.Main(m, map[string]harness.Program{"contend": contendInGo})
+	harness.Main(m, map[string]harness.Program{"client": runGoClient})
 }
 
 // A language is one way to use a package. Its client program takes these commands, prints "ready"
 // once it has opened DIR, and prints an error with the name of its class. A DIR named kept keeps
-// values.
+// values, and SECONDS may be inf.
 //
 //	lock DIR KEY SECONDS START END    once the file START exists, takes the lock and prints "held";
 //	                                  once END exists, releases it and prints "released"
@@ -46,6 +47,7 @@ func languages(t *testing.T) []language {
 		{"python", python() + " " + top + "/tests/apps/python/client.py sync"},
 		{"asyncio", python() + " " + top + "/tests/apps/python/client.py async"},
 		{"node", "node " + top + "/tests/apps/node/client.mjs"},
+		{"go", "$C client"},
 	}
 }
 
@@ -62,15 +64,16 @@ func needPrograms(t *testing.T, programs ...string) {
 type clients struct {
 	t    *testing.T
 	logs map[string]string // the output file of each language
+	pids string            // separated by spaces
 }
 
 // startClients starts a command in each language. $L in the command is the language's name.
 func startClients(t *testing.T, d *harness.Daemon, command string) clients {
 	t.Helper()
-	c, dir, shell := clients{t, map[string]string{}}, t.TempDir(), d.Shell(t)
+	c, dir, shell := clients{t: t, logs: map[string]string{}}, t.TempDir(), d.Shell(t)
 	for _, l := range languages(t) {
 		c.logs[l.name] = filepath.Join(dir, l.name)
-		shell.MustRun(fmt.Sprintf("L=%s; : >%s; %s %s >>%[2]s 2>&1 &", l.name, c.logs[l.name], l.client, command))
+		c.pids += shell.MustRun(fmt.Sprintf("L=%s; : >%s; %s %s >>%[2]s 2>&1 & printf '%%s ' $!", l.name, c.logs[l.name], l.client, command))
 	}
 	return c
 }

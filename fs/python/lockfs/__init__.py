@@ -30,9 +30,10 @@ __all__ = [
 ]  # fmt: skip
 
 _T = TypeVar("_T")
-_IOC_TOKEN, _IOC_RELEASE = 0xC0104C03, 0xC0104C11  # see fs/ioc/lockfs.h
+_IOC_TOKEN, _IOC_RELEASE, _IOC_LEASE = 0xC0104C03, 0xC0104C11, 0xC0284C0F  # see fs/ioc/lockfs.h
 _MAX_SECONDS = 10**8  # three years; a longer timeout or TTL counts as none
-_CAMPAIGN_PAUSE = 0.5  # seconds before a candidate tries again
+_OUTAGE_PAUSE = 0.2  # seconds between two attempts during an outage
+_TICK, _SILENT_TICKS = 0.25, 4  # a daemon that does not answer for 4 times 0.25 s may be stopped
 
 
 class LockError(Exception):
@@ -71,7 +72,7 @@ _REQUEST_ERRORS: dict[int | None, tuple[type[LockError], str]] = {
 _NO_MOUNT = (NotMountedError, "not on a lockfs mount with the lock view; is the daemon running?")
 _DIRECTORY_ERRORS: dict[int | None, tuple[type[LockError], str]] = {
     **_REQUEST_ERRORS,
-    **dict.fromkeys([errno.ENOENT, errno.ENOTCONN, errno.EOPNOTSUPP], _NO_MOUNT),
+    **dict.fromkeys([errno.ENOENT, errno.EOPNOTSUPP], _NO_MOUNT),
     errno.EINVAL: (LockError, "the lockfs daemon is too old; upgrade it to 0.7 or later"),
     errno.EPERM: (LockError, "only the directory's owner can make it ephemeral; chown it"),
     errno.ENOTEMPTY: (LockError, "it has files to keep; use a new directory, or keep_values=True"),
@@ -139,7 +140,7 @@ class Locks:
             request = self.lock(key)
             with request._suppress_outage(), request as lock:
                 return work(lock)
-            time.sleep(_CAMPAIGN_PAUSE)
+            time.sleep(_OUTAGE_PAUSE)
 
     async def alead(self, key: str | int, work: Callable[[Lock], Awaitable[_T]]) -> _T:
         """Like lead, for a coroutine function, which is canceled if the lock is lost."""
@@ -148,7 +149,7 @@ class Locks:
             with request._suppress_outage():
                 async with request as lock:
                     return await work(lock)
-            await asyncio.sleep(_CAMPAIGN_PAUSE)
+            await asyncio.sleep(_OUTAGE_PAUSE)
 
     def _prepare(self) -> None:
         with _explain(self._directory, _DIRECTORY_ERRORS):
@@ -285,7 +286,7 @@ class LockRequest:
         """Return None for a try-lock too, because the daemon bounds its wait."""
         if not self._options.timeout or self._began is None:
             return None
-        return max(self._began + self._options.timeout - time.monotonic(), 0.001)
+        return max(self._began + self._options.timeout - time.monotonic(), 0.0)
 
     def _timeout_error(self) -> LockTimeoutError:
         return LockTimeoutError(f"{self._options.path}: {_REQUEST_ERRORS[errno.ETIMEDOUT][1]}")
@@ -306,13 +307,19 @@ class LockRequest:
         with _explain(self._options.path, _REQUEST_ERRORS):
             try:
                 if not self._file:
-                    timeout = self._time_left() or self._options.timeout
+                    if (left := self._time_left()) == 0:
+                        raise self._timeout_error()
+                    timeout = left or self._options.timeout
                     self._file = self._locks._open(self._options._replace(timeout=timeout))
                 grant = self._file.read_grant()
             except OSError as error:
-                if error.errno != errno.ESTALE:
+                if error.errno == errno.EIO and not self._file and self._options.timeout != 0:
+                    time.sleep(_OUTAGE_PAUSE)  # A queued request outlasts an outage; an open fails.
+                elif error.errno == errno.EIO and self._file and self._options.ttl:
+                    raise LostError(f"{self._options.path}: the TTL was too short") from None
+                elif error.errno != errno.ESTALE:  # The last holder's release deleted the file.
                     raise
-                self._close()  # The last holder's release has deleted the file, so start over.
+                self._close()
                 _complete(changed)
                 return None
             if grant is None:
@@ -376,6 +383,8 @@ class _File:
             if seconds is not None:
                 alias += f",{name}={seconds and max(seconds, 0.001):.3f}"
         self.fd = os.open(alias, os.O_RDONLY if options.shared else os.O_RDWR)
+        self.loss: Future[None] | None = None  # once the lock is granted
+        self.deadline = self._next_question = 0.0
         _process.files.add(self)
 
     def read_grant(self) -> tuple[int, bytes] | None:
@@ -386,10 +395,19 @@ class _File:
                 value += part
         except BlockingIOError:
             return None
-        return self._ioctl(_IOC_TOKEN), value
+        self.read_lease()
+        return self._ioctl(_IOC_TOKEN)[0], value
+
+    def read_lease(self) -> None:
+        """Move the deadline, which leaves the holder a fifth of the session TTL to stop."""
+        if (asked := time.monotonic()) >= self._next_question:
+            left, session_ttl = (ns / 1e9 for ns in self._ioctl(_IOC_LEASE, "8xQQ16x"))
+            self.deadline = asked + left - session_ttl / 5
+            self._next_question = asked + session_ttl / 10
 
     def watch(self, future: Future[None], for_grant: bool) -> None:
         """Complete the future if the request fails or the lock is lost, or also on the grant."""
+        self.loss = None if for_grant else future
         _process.watch(self.fd, select.POLLIN if for_grant else 0, future)
 
     def commit(self, value: bytes) -> None:
@@ -422,12 +440,13 @@ class _File:
             os.close(self.fd)
         return was_held
 
-    def _ioctl(self, request: int) -> int:
+    def _ioctl(self, request: int, layout: str = "Q8x") -> tuple[int, ...]:
         import fcntl  # Windows has no such module, but must be able to import FakeLocks.
 
         while True:
             with suppress(InterruptedError):
-                return int(struct.unpack("Q8x", fcntl.ioctl(self.fd, request, bytes(16)))[0])
+                reply = fcntl.ioctl(self.fd, request, bytes(struct.calcsize(layout)))
+                return struct.unpack(layout, reply)
 
 
 class _Process:
@@ -441,12 +460,15 @@ class _Process:
         self._watches: dict[int, tuple[int, Future[None]]] = {}
         self._mutex = threading.Lock()
         self._epoll: select.epoll | None = None
+        self._silent_ticks = 0
 
     def watch(self, fd: int, events: int, future: Future[None]) -> None:
         with self._mutex:
             if self._epoll is None:
                 epoll = select.epoll()
                 threading.Thread(None, self._poll, "lockfs-poll", (epoll,), daemon=True).start()
+                threading.Thread(None, self._read_leases, "lockfs-lease", daemon=True).start()
+                threading.Thread(None, self._expire_locks, "lockfs-expire", daemon=True).start()
                 self._epoll = epoll
         is_registered = fd in self._watches
         self._watches[fd] = events, future
@@ -470,6 +492,28 @@ class _Process:
                     probe.register(fd, watch[0])
                     if probe.poll(0):
                         _complete(watch[1])
+
+    def _read_leases(self) -> None:
+        while True:
+            for file in self.files.copy():
+                with suppress(OSError, ValueError):  # It was closed, or _poll reports the error.
+                    if file.loss:
+                        file.read_lease()
+            self._silent_ticks = 0
+            time.sleep(_TICK)
+
+    def _expire_locks(self) -> None:
+        """Report the losses that a stopped daemon cannot, before other hosts get the locks.
+
+        Silence is counted in ticks, so that a pause of this process is not blamed on the daemon.
+        """
+        while True:
+            time.sleep(_TICK)
+            self._silent_ticks += 1
+            if self._silent_ticks > _SILENT_TICKS:
+                for file in self.files.copy():
+                    if file.loss and time.monotonic() > file.deadline:
+                        _complete(file.loss)
 
 
 def _reset_after_fork() -> None:

@@ -12,7 +12,7 @@ async function waitForFile(path, signal) {
 const commands = {
 	async lock(locks, key, timeout, start, end) {
 		await waitForFile(start);
-		await locks.using(key, { timeout: timeout * 1000 }, async ({ signal }) => {
+		await locks.using(key, { timeout: timeout === "inf" ? Infinity : timeout * 1000 }, async ({ signal }) => {
 			console.log("held");
 			await waitForFile(end, signal);
 		});
