@@ -128,11 +128,8 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, o openR
 	if errno := f.checkCreation(c, dir, t.name); errno != 0 {
 		return 0, false, errno
 	}
-	perm := newFilePerm(dir, c.PID) | state.KeyHint
-	op := &statepb.Make{Parent: t.dir, Name: []byte(t.name), Perm: perm, Uid: c.UID, Gid: c.GID, Lock: true}
-	if dir.Perm&syscall.S_ISGID != 0 {
-		op.Gid = dir.GID
-	}
+	op := &statepb.Make{Parent: t.dir, Name: []byte(t.name), Perm: newFilePerm(dir, c.PID) | state.KeyHint, Lock: true}
+	op.Uid, op.Gid = newFileOwner(dir, c)
 	isBlocking := o.wait >= 0 && o.flags&ioc.Async == 0 && in.Flags&syscall.O_NONBLOCK == 0
 	res, err := f.host.MakeForLock(c, op, creationTimeout(o.wait, isBlocking))
 	switch {
@@ -194,6 +191,19 @@ func newFilePerm(dir *state.Node, thread uint32) uint32 {
 		umask = fallbackUmask
 	}
 	return perm &^ umask
+}
+
+// newFileOwner returns the owner of such a file. The directory's mode admits the directory's users
+// only if the file also has the directory's group, and does not belong to root.
+func newFileOwner(dir *state.Node, c *lockd.Call) (uid, gid uint32) {
+	uid, gid = c.UID, c.GID
+	if !rights.IsSticky(dir) || dir.Perm&syscall.S_ISGID != 0 {
+		gid = dir.GID
+	}
+	if !rights.IsSticky(dir) && uid == 0 {
+		uid = dir.UID
+	}
+	return uid, gid
 }
 
 // deleteUnlockedEphemeral deletes an ephemeral file that was created for a request that then

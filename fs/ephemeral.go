@@ -29,23 +29,33 @@ func isEphemeral(v *state.View, n *state.Node) bool {
 }
 
 // ensureEphemeral implements the alias option ephemeral=, for programs that cannot use extended
-// attributes. It succeeds if the directory has the wanted setting already. It never turns the
-// setting off, and turns it on only for an empty directory, because the directory's other users
-// rely on it one way or the other.
+// attributes. It succeeds if the directory has the wanted setting already. It decides the setting
+// only for an empty directory that has none, because the directory's other users rely on it one way
+// or the other.
 func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Status {
 	v := f.host.View()
-	switch n := v.Node(dir); {
+	n := v.Node(dir)
+	switch {
 	case n == nil:
 		return fuse.Status(syscall.ESTALE)
 	case !n.Dir:
 		return fuse.ENOTDIR
 	case f.rules.hasDomains: // a name of this view keeps its file
 		return fuse.Status(syscall.EOPNOTSUPP)
-	case n.Ephemeral == wanted:
+	case n.Ephemeral && wanted:
 		return fuse.OK
-	case !wanted:
+	case n.Ephemeral:
 		return fuse.Status(syscall.EEXIST)
-	case dir == rootIno || v.HasChildren(dir):
+	}
+	_, hasSetting := n.Xattr(state.XattrEphemeral)
+	isDecided := hasSetting || dir == rootIno || v.HasChildren(dir)
+	switch {
+	case !wanted && (isDecided || f.options.Restrictions.ReadOnly):
+		return fuse.OK
+	case !wanted: // only the owner can record this, but every user may keep values
+		f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: *h}, state.XattrEphemeral, []byte("0"))
+		return fuse.OK
+	case isDecided:
 		return fuse.Status(syscall.ENOTEMPTY)
 	case f.options.Restrictions.ReadOnly:
 		return readOnlyStatus

@@ -133,6 +133,18 @@ func TestModeOfANewKey(t *testing.T) {
 	}
 }
 
+// Otherwise the directory's users would get EACCES instead of waiting for root's lock.
+func TestKeyOfRootBelongsToTheDirectorysOwner(t *testing.T) {
+	t.Parallel()
+	_, s, _ := startKeyHosts(t)
+	for mode, want := range map[string]string{"750": "1000:50", "1777": "0:0", "3770": "0:50"} {
+		got := s.MustRun(fmt.Sprintf("install -d -o 1000 -g 50 -m %s $M/%[1]s; cat $M/%[1]s/k@ex,create; stat -c %%u:%%g $M/%[1]s/k", mode))
+		if got != want+"\n" {
+			t.Errorf("owner in a directory with mode %s = %q, want %s", mode, got, want)
+		}
+	}
+}
+
 func TestNamesThatCannotBeKeys(t *testing.T) {
 	t.Parallel()
 	hosts, s, _ := startKeyHosts(t)
@@ -158,7 +170,9 @@ func TestAliasMakesOnlyAnEmptyDirectoryEphemeral(t *testing.T) {
 	t.Parallel()
 	_, s, _ := startKeyHosts(t)
 	s.MustRun("mkdir $M/values; echo v >$M/values/a; exec 9<$M/e/k@ex,create; : <$M/e@nl,ephemeral=1 <$M/values@nl,ephemeral=0")
+	s.MustRun("mkdir $M/unused; : <$M/unused@nl,ephemeral=0")
 	for alias, want := range map[string]string{
+		"unused@nl,ephemeral=1": "not empty",
 		"values@nl,ephemeral=1": "not empty", "e@nl,ephemeral=0": "exists", "values/a@nl,ephemeral=1": "Not a directory",
 	} {
 		s.MustRun(fmt.Sprintf("cat $M/%s 2>&1 | grep '%s'", alias, want))
