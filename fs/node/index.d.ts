@@ -30,7 +30,7 @@ export interface Lock {
 	readonly signal: AbortSignal;
 	/** The key's value, which nobody else can change while the lock is held. */
 	readonly value: Buffer;
-	/** Commits a new value, which needs an exclusive lock. */
+	/** Commits a new value, which needs an exclusive lock. After a failure, lock the key again. */
 	setValue(value: string | Uint8Array): Promise<void>;
 	/** Releases the lock, and rejects with a LostError if it was lost. */
 	release(): Promise<void>;

@@ -11,6 +11,7 @@ const fs = require("node:fs");
 const { constants } = require("node:os");
 const { dirname, resolve } = require("node:path");
 const { setTimeout: sleep } = require("node:timers/promises");
+const { inspect } = require("node:util");
 
 /** @import * as api from "./index.js" */
 /** @typedef {{shared: boolean, timeout: number, ttl: number}} Options Infinity means no limit. */
@@ -279,7 +280,7 @@ function holdLock(file, { value, token }, { shared, signal }) {
 		async setValue(next) {
 			const bytes = Buffer.from(next);
 			if (shared || released) {
-				throw new LockError(`${file.path}: setting the value needs an exclusive lock`);
+				throw new LockError(`${file.path}: the lock is shared or was released`);
 			}
 			await turns.run(() => file.commit(bytes)).catch(async (error) => {
 				throw released || (await isHeld()) ? explain(error, file.path) : loss;
@@ -302,15 +303,18 @@ class Locks {
 	// Only one request per key waits in the daemon, so that a crowd costs no descriptors or polls.
 	/** @type {Map<string, Limiter>} */ #queues = new Map();
 
-	constructor(/** @type {string | FakeDirectory} */ path, { keepValues = false } = {}) {
-		this.#directory = path instanceof FakeDirectory ? path : new Directory(path, keepValues);
+	constructor(/** @type {string | FakeDirectory} */ path, /** @type {api.LocksOptions} */ options = {}) {
+		checkOptions(options, ["keepValues"]);
+		this.#directory = path instanceof FakeDirectory ? path : new Directory(path, options.keepValues ?? false);
 	}
 
 	/** @type {(key: api.Key, options?: api.LockOptions) => Promise<api.Lock>} */
-	async acquire(key, { shared = false, timeout = Infinity, ttl = Infinity, signal } = {}) {
+	async acquire(key, options = {}) {
+		checkOptions(options, ["shared", "timeout", "ttl", "signal"]);
+		const { shared = false, timeout = Infinity, ttl = Infinity, signal } = options;
 		for (const [name, ms, least] of /** @type {const} */ ([["timeout", timeout, 0], ["ttl", ttl, 1]])) {
 			if (typeof ms !== "number" || !(ms === Infinity || (ms >= least && ms <= maxDelay))) {
-				throw new RangeError(`${name} must be from ${least} to ${maxDelay} milliseconds, not ${ms}`);
+				throw new RangeError(`${name} must be a number from ${least} to ${maxDelay} (ms), not ${inspect(ms)}`);
 			}
 		}
 		const path = `${this.#directory.path}/${keyName(key)}`;
@@ -353,7 +357,9 @@ class Locks {
 
 	/** @type {(key: api.Key, ...rest: any[]) => Promise<any>} */
 	async lead(key, ...rest) {
-		const [{ signal }, work] = splitArguments(rest);
+		const [options, work] = splitArguments(rest);
+		checkOptions(options, ["signal"]);
+		const { signal } = options;
 		for (;;) {
 			/** @type {api.Lock | undefined} */ let lock;
 			try {
@@ -407,6 +413,13 @@ class Locks {
 	}
 }
 
+/** Refuses unknown options, because a misspelled timeout would mean waiting indefinitely. */
+function checkOptions(/** @type {object} */ options, /** @type {string[]} */ names) {
+	if (typeof options !== "object" || Object.keys(options).some((name) => !names.includes(name))) {
+		throw new TypeError(`the options can be { ${names.join(", ")} }, not ${inspect(options)}`);
+	}
+}
+
 /** @type {(rest: any[]) => [api.LockOptions, (lock: api.Lock) => unknown]} */
 function splitArguments(rest) {
 	const [options = {}, work] = rest.length === 1 ? [{}, rest[0]] : rest;
@@ -418,9 +431,9 @@ function splitArguments(rest) {
 class FakeLocks extends Locks {
 	#directory;
 
-	constructor({ keepValues = false } = {}) {
-		const directory = new FakeDirectory(keepValues);
-		super(directory);
+	constructor(/** @type {api.LocksOptions} */ options = {}) {
+		const directory = new FakeDirectory(options.keepValues ?? false);
+		super(directory, options);
 		this.#directory = directory;
 	}
 

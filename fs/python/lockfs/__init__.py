@@ -337,7 +337,7 @@ class LockRequest:
     def _commit(self, lock: Lock, value: bytes) -> None:
         with self._mutex, _explain(self._options.path, _REQUEST_ERRORS):
             if not self._file or self._options.shared:
-                raise LockError(f"{self._options.path}: setting the value needs an exclusive lock")
+                raise LockError(f"{self._options.path}: the lock is shared or was released")
             try:
                 self._file.commit(value)
             except OSError:
@@ -414,11 +414,13 @@ class _File:
         try:
             os.pwrite(self.fd, value, 0)
             os.ftruncate(self.fd, len(value))
+            os.fsync(self.fd)
         except BaseException:  # After Ctrl-C, for example, the release would commit half a value.
             with suppress(OSError):
                 os.ftruncate(self.fd, 1 << 62)  # A refused write discards the earlier ones.
+            with suppress(OSError):
+                os.close(os.dup(self.fd))  # Until a close, all later writes would fail too.
             raise
-        os.fsync(self.fd)
 
     def is_held(self) -> bool:
         with suppress(OSError, ValueError):  # In a forked child, fd is -1.

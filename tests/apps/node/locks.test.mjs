@@ -45,7 +45,7 @@ function contract(it) {
 		await locks.using("a", { shared: true }, async (lock) => {
 			assert.equal(await isFree(locks, "a"), false);
 			assert.equal(lock.token, 0n);
-			await assert.rejects(lock.setValue("x"), /exclusive/);
+			await assert.rejects(lock.setValue("x"), /shared/);
 		});
 	}));
 
@@ -63,6 +63,9 @@ function contract(it) {
 			await assert.rejects(locks.acquire("a", options), RangeError);
 		}
 		await assert.rejects(locks.using("a", {}), TypeError);
+		for (const options of [300, { retryCount: 0 }]) {
+			await assert.rejects(locks.using("a", options, () => {}), /TypeError: the options can be/);
+		}
 	});
 
 	it("an error of the callback releases the lock", async ({ locks }) => {

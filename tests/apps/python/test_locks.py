@@ -65,7 +65,7 @@ class Contract:
         with self.locks.lock("a", shared=True) as lock, self.locks.lock("a", shared=True):
             self.assertFalse(is_free(self.locks, "a"))
             self.assertEqual(lock.token, 0)
-            self.assertRaisesRegex(lockfs.LockError, "exclusive", lock.set_value, b"x")
+            self.assertRaisesRegex(lockfs.LockError, "shared", lock.set_value, b"x")
 
     def test_timeout(self):
         with self.locks.lock("a"):
@@ -289,6 +289,7 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
     def test_failed_commit_keeps_the_old_value(self):
         locks = self.make_locks(keep_values=True)
         with locks.lock("a") as lock:
+            self.assertRaisesRegex(OSError, "too large", lock.set_value, bytes(300_000))
             lock.set_value(b"old value")
             self.assertRaisesRegex(OSError, "too large", lock.set_value, bytes(300_000))
         with locks.lock("a") as lock:
