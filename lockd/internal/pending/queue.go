@@ -58,6 +58,10 @@ func ContinueQueue[L any](session, next uint64, list []*Command[L]) *Queue[L] {
 // Next returns the number of the next command.
 func (q *Queue[L]) Next() uint64 { return q.next }
 
+// FirstWaiting returns the number of the first command that is not proposed yet, or Next if there
+// is none.
+func (q *Queue[L]) FirstWaiting() uint64 { return q.next - uint64(len(q.list)-q.sent) }
+
 // Session returns the session to which the queue belongs.
 func (q *Queue[L]) Session() uint64 { return q.session }
 
