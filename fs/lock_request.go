@@ -54,7 +54,8 @@ func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) e
 // serves ioctl(2). The caller has the handle's lockTurn.
 func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) error {
 	err := h.checkRequest(r.Mode, flags)
-	if r.Ino = h.ino; err == syscall.EACCES && h.isBriefLockForUpdate(c, r, flags) {
+	r.Ino = h.ino
+	if err == syscall.EACCES && h.isBriefLockForUpdate(c, r, flags) {
 		err = nil
 	}
 	switch {

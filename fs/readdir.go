@@ -51,7 +51,8 @@ const maxCachedEntries = 200
 func isLargeDir(view *state.View, dir uint64) bool {
 	entries := 0
 	for range view.Entries(dir, "") {
-		if entries++; entries > maxCachedEntries {
+		entries++
+		if entries > maxCachedEntries {
 			return true
 		}
 	}

@@ -68,10 +68,12 @@ func (s *State) findEntry(parent uint64, name []byte, ino uint64) (*Node, Code) 
 const KeyHint = 1 << 31
 
 func (s *State) makeNode(op *statepb.Make, done *Change) {
-	if done.Code = s.checkDirectory(op.Parent); done.Code != OK {
+	done.Code = s.checkDirectory(op.Parent)
+	if done.Code != OK {
 		return
 	}
-	if done.Code = s.cur.checkName(op.Parent, op.Name); done.Code != OK {
+	done.Code = s.cur.checkName(op.Parent, op.Name)
+	if done.Code != OK {
 		return
 	}
 	name := string(op.Name)
@@ -157,7 +159,8 @@ func (s *State) removeNode(op *statepb.Remove, done *Change) {
 	r := removal{session: done.Session, posix: op.Posix, isUnused: op.Drop}
 	w := s.newRemovalCheck(done.Session)
 	w.checkRemoved(n, r)
-	if done.Code = w.result(); done.Code != OK {
+	done.Code = w.result()
+	if done.Code != OK {
 		return
 	}
 	s.unlinkNode(n, string(op.Name), r)

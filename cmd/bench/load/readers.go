@@ -70,7 +70,8 @@ const mixedReaders = 64
 
 // prepareMixed prepares W6. The last workers only make linearizable reads.
 func prepareMixed(t *workerRound) (workloadSteps, error) {
-	if t.Workers -= mixedReaders; t.Worker < t.Workers {
+	t.Workers -= mixedReaders
+	if t.Worker < t.Workers {
 		return prepareFresh(t)
 	}
 	v, err := t.linearizableValue(t.Name + "read")

@@ -100,11 +100,13 @@ func (w worker) runRound(r round, dial Dial) error {
 	t := &workerRound{round: r, dial: dial}
 	var err error
 	var unmap func()
-	if t.arena, unmap, err = mapArena(r.Arena); err != nil {
+	t.arena, unmap, err = mapArena(r.Arena)
+	if err != nil {
 		return err
 	}
 	defer unmap()
-	if t.client, err = dial(r.Address); err != nil {
+	t.client, err = dial(r.Address)
+	if err != nil {
 		return err
 	}
 	defer t.client.Close()

@@ -95,7 +95,8 @@ func (t *Table[T]) CountOpen(id uint64, by int) {
 	if n == nil {
 		return
 	}
-	if n.opens += int32(by); n.opens == 0 && n.isAside {
+	n.opens += int32(by)
+	if n.opens == 0 && n.isAside {
 		t.names, n.isAside = append(t.names, n.name), false
 	}
 }
@@ -277,7 +278,8 @@ func (t *Table[T]) Forget(id, lookups uint64) {
 	if !ok {
 		return
 	}
-	if n.lookups -= min(lookups, n.lookups); n.lookups > 0 {
+	n.lookups -= min(lookups, n.lookups)
+	if n.lookups > 0 {
 		return
 	}
 	t.Memory.Set(&n.charge, 0)
