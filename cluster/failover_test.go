@@ -28,14 +28,16 @@ type noProcesses struct{}
 
 type noOwner struct{}
 
-func (noOwner) Has(process.Descriptor) bool                 { return false }
-func (noOwner) Process() uint32                             { return 0 }
-func (noOwner) CompareWithAll()                             {}
-func (noOwner) AddFormerParents()                           {}
-func (noOwner) Lineage() []uint32                           { return nil }
-func (noOwner) Complete() bool                              { return true }
-func (noOwner) Files() iter.Seq2[process.File, int]         { return func(func(process.File, int) bool) {} }
-func (noProcesses) Look(uint32) (process.Info, error)       { return process.Info{}, errors.New("unknown") }
+func (noOwner) Has(process.Descriptor) bool         { return false }
+func (noOwner) Process() uint32                     { return 0 }
+func (noOwner) CompareWithAll()                     {}
+func (noOwner) AddFormerParents()                   {}
+func (noOwner) Lineage() []uint32                   { return nil }
+func (noOwner) Complete() bool                      { return true }
+func (noOwner) Files() iter.Seq2[process.File, int] { return func(func(process.File, int) bool) {} }
+func (noProcesses) Look(uint32) (process.Info, error) {
+	return process.Info{}, errors.New("unknown")
+}
 func (noProcesses) Tgid(uint32) uint32                      { return 0 }
 func (noProcesses) Cmdline(uint32) string                   { return "" }
 func (noProcesses) Comm(uint32) string                      { return "" }

@@ -129,7 +129,9 @@ func (h *Host) mayBeOwn(l *Lock, mode queue.Mode, rival *Lock) bool {
 }
 
 // isEnding reports whether a lock has outlasted its descriptor, and so belongs to no process.
-func (l *Lock) isEnding() bool { return l.t.IsLeaving() || l.holderEnd() != nil }
+func (l *Lock) isEnding() bool {
+	return l.t.IsLeaving() || l.holderEnd() != nil
+}
 
 // areRivalTasks reports whether two tasks of one process exclude each other through a directory:
 // one has or wants the directory in a mode that conflicts with the lock of the other one below it.

@@ -67,7 +67,9 @@ func (t *tallies) sweepEnded() {
 	})
 }
 
-func (t *tallies) updateCharge(y *processTally) { t.memory.Set(&y.charge, y.Size()*ownLockBytes) }
+func (t *tallies) updateCharge(y *processTally) {
+	t.memory.Set(&y.charge, y.Size()*ownLockBytes)
+}
 
 // beginTally gives a process a tally if it has many locks, and returns it, or nil.
 func (rp *reporter) beginTally(process, uid uint32) *processTally {

@@ -51,7 +51,9 @@ func (v *View) EndOf(p *PersistentLock, now time.Time) time.Time {
 }
 
 // isTimed reports whether the clock can end the lock.
-func (p *PersistentLock) isTimed() bool { return p.IsOrphan() && p.Terms != nil && p.Terms.Time > 0 }
+func (p *PersistentLock) isTimed() bool {
+	return p.IsOrphan() && p.Terms != nil && p.Terms.Time > 0
+}
 
 // span returns how long an orphan lock lasts. The holder of a keyed lock works until Time after the
 // end of its lease. That lease may have almost a whole session left when the lock becomes an

@@ -16,7 +16,9 @@ import (
 
 // Command sends a command to the daemon through .lockfs/control and returns its answer. If the
 // daemon ends before it answers, the error says so.
-func (m Mount) Command(op, line string) (answer string, err error) { return m.ask(op, "control", line) }
+func (m Mount) Command(op, line string) (answer string, err error) {
+	return m.ask(op, "control", line)
+}
 
 // ask writes a line to a control file and returns the answer.
 func (m Mount) ask(op, file, line string) (answer string, err error) {

@@ -18,7 +18,9 @@ import (
 type Mount mountinfo.Mount
 
 // Control returns the path of a file below .lockfs; it joins elem.
-func (m Mount) Control(elem ...string) string { return lockfile.Tree{Point: m.Point}.Control(elem...) }
+func (m Mount) Control(elem ...string) string {
+	return lockfile.Tree{Point: m.Point}.Control(elem...)
+}
 
 // PathInMount returns the path below the mount point for a path of the tree.
 func (m Mount) PathInMount(path string) string { return filepath.Join(m.Point, path) }

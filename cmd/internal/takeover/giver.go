@@ -85,7 +85,9 @@ func (g *Giver) Successor() int { return g.successor }
 func (g *Giver) SetFormer(instances []string) { g.former = instances }
 
 // IsFormer reports whether an instance has handed over before this run.
-func (g *Giver) IsFormer(instance string) bool { return slices.Contains(g.former, instance) }
+func (g *Giver) IsFormer(instance string) bool {
+	return slices.Contains(g.former, instance)
+}
 
 // AdmitFormer lets the former instances take over again.
 func (g *Giver) AdmitFormer() { g.givesBack.Store(true) }

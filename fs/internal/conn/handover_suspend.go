@@ -117,7 +117,9 @@ func (l *Loop) stopReader(ctx context.Context) error {
 
 // AwaitEarlier waits until all requests that the kernel sent before the call are answered or have
 // parked, as CatchUp does for those of a file. It fails if the mount is not at its mount point.
-func (l *Loop) AwaitEarlier(ctx context.Context) error { return l.sendMarker(ctx, func(uint32) {}) }
+func (l *Loop) AwaitEarlier(ctx context.Context) error {
+	return l.sendMarker(ctx, func(uint32) {})
+}
 
 // sendMarker makes the kernel send a STATFS and waits for its answer. The reader has then handled
 // all requests before it, or they have parked. Before the STATFS is sent, announce is called with

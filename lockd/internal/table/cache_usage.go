@@ -28,7 +28,9 @@ const (
 )
 
 // packTime returns a time as in modeUsage.
-func packTime(ns int64) modeUsage { return modeUsage(ns/int64(time.Millisecond))<<timeShift | hasTime }
+func packTime(ns int64) modeUsage {
+	return modeUsage(ns/int64(time.Millisecond))<<timeShift | hasTime
+}
 
 // age returns the time since the last use. It is longer than any timeout if there was none.
 func (m modeUsage) age(now int64) time.Duration {

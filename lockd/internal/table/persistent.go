@@ -196,7 +196,9 @@ type obstacle struct {
 }
 
 // holds reports whether the host lock cannot be lowered until it is compatible with the mode.
-func (o obstacle) holds() bool { return o.at.q.HasOverlap(o.mode) || o.at.adoptions > 0 }
+func (o obstacle) holds() bool {
+	return o.at.q.HasOverlap(o.mode) || o.at.adoptions > 0
+}
 
 // findObstacle returns the first obstacle of a lock on the way to the root.
 func (l *Lock) findObstacle() (_ obstacle, ok bool) {

@@ -61,7 +61,9 @@ func (j *Job) grace(r lease.Reading) time.Duration {
 
 // isGraceInTime reports whether the grace can be over by the deadline. With a keeper, the grace is
 // taken from the outage.
-func (j *Job) isGraceInTime(r lease.Reading) bool { return j.Keeper != nil || r.Fits(j.grace(r)) }
+func (j *Job) isGraceInTime(r lease.Reading) bool {
+	return j.Keeper != nil || r.Fits(j.grace(r))
+}
 
 // readLease returns the deadline of the command.
 func (j *Job) readLease() (lease.Reading, error) {
