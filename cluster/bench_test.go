@@ -160,13 +160,13 @@ func parallel(b *testing.B, f func()) {
 // appliedHost says when an entry was applied and keeps nothing.
 type appliedHost struct{ ch chan struct{} }
 
-func (h appliedHost) Applied(uint64, []state.Change, *state.View) {
+func (h appliedHost) HandleEntry(uint64, []state.Change, *state.View) {
 	select {
 	case h.ch <- struct{}{}:
 	default:
 	}
 }
-func (h appliedHost) Restored(*state.View) {}
+func (h appliedHost) HandleSnapshot(*state.View) {}
 
 func BenchmarkApplied(b *testing.B) {
 	c := testConfig(b, filepath.Join(b.TempDir(), "data"))
@@ -263,6 +263,6 @@ func BenchmarkSnapshot(b *testing.B) {
 func BenchmarkRoom(b *testing.B) {
 	n, _ := benchNode(b)
 	for b.Loop() {
-		must(b, n.Room())
+		must(b, n.CheckSpace())
 	}
 }

@@ -54,10 +54,10 @@ func soleVoter(id raft.ServerID, trans raft.Transport) raft.Configuration {
 // creates no cluster itself for deferPeriod. It refuses only if it is making a claim itself and its
 // own ID is smaller.
 type creationClaim struct {
-	mu       sync.Mutex
-	claiming bool      // this host is about to create a cluster
-	other    string    // name and address of the host that has the claim
-	until    time.Time // that host has it until then
+	mu         sync.Mutex
+	isClaiming bool      // this host is about to create a cluster
+	claimant   string    // name and address of the host that has the claim
+	expiresAt  time.Time // that host has it until then
 }
 
 // deferPeriod is how long a host creates no cluster after it has agreed to the claim of another
@@ -70,22 +70,22 @@ func (cr *creator) deferCreation(req *clusterpb.AdmitRequest) bool {
 	c := &cr.creation
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.claiming && cr.id() < req.Host || cr.Identity().Cluster != "" {
+	if c.isClaiming && cr.id() < req.Host || cr.Identity().Cluster != "" {
 		return false
 	}
-	c.other, c.until = printable(req.Name)+" at "+printable(req.Address), time.Now().Add(deferPeriod)
+	c.claimant, c.expiresAt = printable(req.Name)+" at "+printable(req.Address), time.Now().Add(deferPeriod)
 	return true
 }
 
 // checkLocked returns an error if another host has the claim. The caller holds mu.
 func (c *creationClaim) checkLocked() error {
-	if time.Now().After(c.until) {
+	if time.Now().After(c.expiresAt) {
 		return nil
 	}
-	return errOtherCreates(c.other)
+	return errCreatedElsewhere(c.claimant)
 }
 
-func errOtherCreates(host string) error {
+func errCreatedElsewhere(host string) error {
 	return fmt.Errorf("host %s is already creating a cluster; this host will join it", host)
 }
 
@@ -106,14 +106,14 @@ func (cr *creator) createCluster() error {
 	c.mu.Lock()
 	err := c.checkLocked()
 	// set before the claims are sent, or several hosts might all give way, each to another one
-	c.claiming = err == nil
+	c.isClaiming = err == nil
 	c.mu.Unlock()
 	if err != nil {
 		return err
 	}
 	err = cr.claimCreation(cluster)
 	c.mu.Lock()
-	c.claiming = false
+	c.isClaiming = false
 	if err == nil {
 		err = c.checkLocked()
 	}
@@ -163,7 +163,7 @@ func (cr *creator) claimCreationFrom(ctx context.Context, m gossip.Member, req *
 			printable(m.Address), err)
 	}
 	if a.GetError().GetKind() != clusterpb.ErrorKind_NOT_FOUNDED {
-		return errOtherCreates(printable(m.Name) + " at " + printable(m.Address))
+		return errCreatedElsewhere(printable(m.Name) + " at " + printable(m.Address))
 	}
 	return nil
 }
@@ -182,8 +182,8 @@ func (cr *creator) bootstrapLog() error {
 	return nil
 }
 
-// answerInitRequest creates a cluster if storage.RequestInit asks for one, and answers.
-func (cr *creator) answerInitRequest() {
+// handleInitRequest creates a cluster if storage.RequestInit asks for one, and answers.
+func (cr *creator) handleInitRequest() {
 	if !cr.data.InitRequested() {
 		return
 	}
@@ -191,7 +191,7 @@ func (cr *creator) answerInitRequest() {
 	if err != nil {
 		cr.log.Warn("no cluster is created", "err", err)
 	}
-	if err := cr.data.AnswerInit(err); err != nil {
+	if err := cr.data.ReplyToInit(err); err != nil {
 		cr.log.Warn("cannot answer lockfs init", "err", err)
 	}
 }

@@ -63,7 +63,7 @@ type Config struct {
 	// RelayFanout is the most hosts that may follow this one. 0: DefaultRelayFanout.
 	RelayFanout int
 	// Vote is the wish of this host. Empty: VoteIfNeeded.
-	Vote VoteWish
+	Vote VotePreference
 	// Witness says that this host serves no programs. It leads only until another voter can.
 	Witness bool
 	// Transient says that this host is disposable (transient_hosts.go). Vote must be VoteNever.
@@ -84,7 +84,7 @@ type Config struct {
 	Reset bool
 	// Continue, if not nil, makes this run continue where another run of this host is about to end.
 	// Open then waits for the data directory.
-	Continue *Continuation
+	Handover *Handover
 	// Version is that of the program, for listings.
 	Version string
 	// OpTimeout is how long a proposal waits for a leader before it fails with
@@ -95,22 +95,22 @@ type Config struct {
 
 	// The rest is for tests.
 
-	limits        storage.Limits // zero: storage.DefaultLimits
-	snapshotStall time.Duration  // 0: stallTimeout
-	fault         storage.Fault  // nil: the disk is the real one
-	isDiskFull    func() bool    // nil: only the real disk can be
-	goneAfter     time.Duration  // 0: goneAfter
-	raiseAfter    time.Duration  // 0: raiseAfter
-	comparePeriod time.Duration  // 0: comparePeriod
-	leaderTimeout time.Duration  // 0: defaultLeaderTimeout
-	raftTimeout   time.Duration  // 0: defaultRaftTimeout
-	copyTimeout   time.Duration  // 0: oldAddressTimeout
-	fastGossip    bool           // gossip notices failures at once
-	noHints       bool           // followers are not told of commits at once
+	limits          storage.Limits // zero: storage.DefaultLimits
+	snapshotStall   time.Duration  // 0: stallTimeout
+	fault           storage.Fault  // nil: the disk is the real one
+	isDiskFull      func() bool    // nil: only the real disk can be
+	goneAfter       time.Duration  // 0: goneAfter
+	levelRaiseDelay time.Duration  // 0: raiseAfter
+	comparePeriod   time.Duration  // 0: comparePeriod
+	leaderTimeout   time.Duration  // 0: defaultLeaderTimeout
+	raftTimeout     time.Duration  // 0: defaultRaftTimeout
+	copyTimeout     time.Duration  // 0: oldAddressTimeout
+	fastGossip      bool           // gossip notices failures at once
+	noHints         bool           // followers are not told of commits at once
 
 	// ID of the cluster whose member a new host is; that cluster knows it
-	joins string
-	dial  func(ctx context.Context, address string) (net.Conn, error) // see wire.Config
+	memberOf string
+	dial     func(ctx context.Context, address string) (net.Conn, error) // see wire.Config
 
 	listenTCP       func(bind string) (net.Listener, error) // nil: net.Listen
 	gossipTransport memberlist.Transport                    // see gossip.Config.Transport
@@ -133,8 +133,8 @@ func (c Config) withDefaults() Config {
 	if c.goneAfter == 0 {
 		c.goneAfter = goneAfter
 	}
-	if c.raiseAfter == 0 {
-		c.raiseAfter = raiseAfter
+	if c.levelRaiseDelay == 0 {
+		c.levelRaiseDelay = defaultLevelRaiseDelay
 	}
 	if c.comparePeriod == 0 {
 		c.comparePeriod = comparePeriod

@@ -10,31 +10,31 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// diskRoom is how much the state may grow before growth is refused. It asks the file system at most
+// diskSpace is how much the state may grow before growth is refused. It asks the file system at most
 // every roomPeriod, and counts proposed bytes in between.
-type diskRoom struct {
+type diskSpace struct {
 	*localHost
 
-	start      time.Time    // of a clock that does not jump when the time of day is set
-	askAgain   atomic.Int64 // when, in ns since start
-	left       atomic.Int64 // bytes
-	leaderFull atomic.Bool  // another host leads, and its disk is full
-	full       atomic.Bool  // the disk of this host is full
+	start       time.Time    // of a clock that does not jump when the time of day is set
+	nextCheckAt atomic.Int64 // when, in ns since start
+	freeBytes   atomic.Int64 // bytes
+	leaderFull  atomic.Bool  // another host leads, and its disk is full
+	full        atomic.Bool  // the disk of this host is full
 }
 
-const roomPeriod = 250 * time.Millisecond
+const spaceCheckPeriod = 250 * time.Millisecond
 
-// spend counts the bytes of an entry twice: in the log and in the next snapshot.
-func (r *diskRoom) spend(n int) { r.left.Add(-2 * int64(n)) }
+// deduct counts the bytes of an entry twice: in the log and in the next snapshot.
+func (r *diskSpace) deduct(n int) { r.freeBytes.Add(-2 * int64(n)) }
 
-// Room returns an error (storage.ErrNoSpace) if commands that make the state grow must be refused,
+// CheckSpace returns an error (storage.ErrNoSpace) if commands that make the state grow must be refused,
 // because the disk of this host or of the leader is full. Space for the next segment of the log,
 // the next snapshot and the reserve stays free, so that renewals, releases and removals continue.
 // Room is cheap enough to be called before every such command.
-func (n *Node) Room() error { return n.room.check() }
+func (n *Node) CheckSpace() error { return n.space.check() }
 
-func (r *diskRoom) check() error {
-	if now := int64(time.Since(r.start)); now >= r.askAgain.Load() {
+func (r *diskSpace) check() error {
+	if now := int64(time.Since(r.start)); now >= r.nextCheckAt.Load() {
 		left, err := r.data.SpaceLeft()
 		if err != nil {
 			return fmt.Errorf("lockfs: check the free space in %s: %w", r.config.Dir, err)
@@ -42,9 +42,9 @@ func (r *diskRoom) check() error {
 		if r.config.isDiskFull != nil && r.config.isDiskFull() {
 			left = 0
 		}
-		r.left.Store(left)
+		r.freeBytes.Store(left)
 		// not before, or another caller would find no room at first
-		r.askAgain.Store(now + int64(roomPeriod))
+		r.nextCheckAt.Store(now + int64(spaceCheckPeriod))
 		if full := left <= 0 || r.data.FullError() != nil; r.full.Swap(full) != full {
 			signal(r.wakeups.reviewMembers) // reports it
 		}
@@ -55,7 +55,7 @@ func (r *diskRoom) check() error {
 	if r.leaderFull.Load() {
 		return fmt.Errorf("lockfs: %w: on the leader; free some space there", storage.ErrNoSpace)
 	}
-	if left := r.left.Load(); left <= 0 {
+	if left := r.freeBytes.Load(); left <= 0 {
 		return fmt.Errorf("lockfs: %w: %s needs %d MiB more; free some space there", storage.ErrNoSpace, r.config.Dir, (-left>>20)+1)
 	}
 	return nil
@@ -67,7 +67,7 @@ func (n *Node) FullDisks() []string { return n.roster.fullDisks(n.roster.otherHo
 
 func (r *roster) fullDisks(others []gossip.Member) []string {
 	var names []string
-	if r.room.full.Load() {
+	if r.space.full.Load() {
 		names = append(names, r.Name())
 	}
 	for _, m := range others {

@@ -60,13 +60,13 @@ func TestFullDisk(t *testing.T) {
 	for i := range 100 {
 		must(t, touch())
 		if i == 50 {
-			must(t, n.Room())
+			must(t, n.CheckSpace())
 		}
 	}
 	filler := filepath.Join(disk, "filler")
 	fill(t, filler)
-	n.room.askAgain.Store(0) // ask now
-	if err := n.Room(); !errors.Is(err, storage.ErrNoSpace) {
+	n.space.nextCheckAt.Store(0) // ask now
+	if err := n.CheckSpace(); !errors.Is(err, storage.ErrNoSpace) {
 		t.Fatalf("room on a full disk: %v", err)
 	}
 	if err := n.Snapshot(); err == nil {
@@ -111,8 +111,8 @@ func TestFullDisk(t *testing.T) {
 		}
 	}
 	t.Logf("went on %v after there was room", time.Since(freed).Round(time.Millisecond))
-	n.room.askAgain.Store(0)
-	must(t, n.Room())
+	n.space.nextCheckAt.Store(0)
+	must(t, n.CheckSpace())
 	n.data.RefillReserve()
 	if fi, err := os.Stat(filepath.Join(c.Dir, logName, "reserve")); err != nil || fi.Size() != 2*c.limits.SegmentBytes {
 		t.Error("the reserve was not filled again")
@@ -138,15 +138,15 @@ func TestLeadersDiskIsFull(t *testing.T) {
 	}})
 	other := c.join((*raft.Raft).AddNonvoter)
 	insist(t, func() error { return propose(other.Node, openSession("x", 1)) })
-	must(t, other.Room())
+	must(t, other.CheckSpace())
 	filler := filepath.Join(disk, "filler")
 	fill(t, filler)
 	fixture.Eventually(t, "it hears of the full disk", func() bool {
 		_ = propose(other.Node, openSession("x", 1)) // which is no growth, and answered
-		return errors.Is(other.Room(), storage.ErrNoSpace)
+		return errors.Is(other.CheckSpace(), storage.ErrNoSpace)
 	})
 	must(t, os.Remove(filler))
-	fixture.Eventually(t, "it hears that there is room", func() bool { return other.Room() == nil })
+	fixture.Eventually(t, "it hears that there is room", func() bool { return other.CheckSpace() == nil })
 }
 
 // TestStartOnFullDisk starts where there is no room at all: it waits for some.
@@ -163,7 +163,7 @@ func TestStartOnFullDisk(t *testing.T) {
 	fill(t, filepath.Join(disk, "filler"))
 	n, h = start(t, c)
 	h.await(t, "the files", func(v *state.View) bool { return v.Lookup(state.Root, "f49") != nil })
-	if err := n.Room(); !errors.Is(err, storage.ErrNoSpace) {
+	if err := n.CheckSpace(); !errors.Is(err, storage.ErrNoSpace) {
 		t.Errorf("room: %v", err)
 	}
 	stop(t, n)
@@ -173,7 +173,7 @@ func TestStartOnFullDisk(t *testing.T) {
 func TestFirstCallersAtOnceHaveRoom(t *testing.T) {
 	data := newGossipers(t).host("a").start().ready().data
 	for range 20000 {
-		room := &diskRoom{localHost: &localHost{data: data}, start: time.Now()}
+		room := &diskSpace{localHost: &localHost{data: data}, start: time.Now()}
 		var callers errgroup.Group
 		for range 4 {
 			callers.Go(room.check)

@@ -60,7 +60,7 @@ const maxReadPause = 10 * time.Second
 func (r *replica) checkLeaderHasApplied(ctx context.Context) {
 	for pause := firstCatchUpPause; pause < maxReadPause; pause *= 2 {
 		applied, answered := r.stateIndex(), make(chan struct{})
-		r.router.AskLeader(func(index uint64, err error) {
+		r.router.RequestReadIndex(func(index uint64, err error) {
 			if err != nil {
 				return
 			}

@@ -42,8 +42,8 @@ import (
 // answered.
 const stragglerTime = 30 * time.Millisecond
 
-// minRetry is the pause before the next election after two lost ones. It is doubled each time.
-const minRetry = 20 * time.Millisecond
+// minElectionBackoff is the pause before the next election after two lost ones. It is doubled each time.
+const minElectionBackoff = 20 * time.Millisecond
 
 // elector notices that the leader is gone, and starts an election if this host is the best
 // candidate.
@@ -52,9 +52,9 @@ type elector struct {
 	replica *replica
 	roster  *roster
 
-	leaderStopped atomic.Pointer[leaderStop]
-	tally         electionTally
-	silent        hostSet // voters that did not answer this host's last poll
+	lastLeaderStop atomic.Pointer[leaderStop]
+	refusals       refusalCounter
+	unresponsive   hostSet // voters that did not answer this host's last poll
 }
 
 // leaderStop is the end of a leader's daemon, as a host that followed it noticed it.
@@ -66,9 +66,9 @@ type leaderStop struct {
 // noteLeaderStopped notes that the daemon of a leader has ended, unless that is noted already and
 // the leader was not heard since.
 func (e *elector) noteLeaderStopped(l raftadapter.Leader) {
-	if was := e.leaderStopped.Load(); was == nil || was.leader != l ||
+	if was := e.lastLeaderStop.Load(); was == nil || was.leader != l ||
 		e.replica.raft.LastContact().After(was.at) {
-		e.leaderStopped.Store(&leaderStop{l, time.Now()})
+		e.lastLeaderStop.Store(&leaderStop{l, time.Now()})
 		signal(e.wakeups.checkLeader)
 	}
 }
@@ -89,17 +89,17 @@ func (e *elector) watchLeader() {
 		case <-e.wakeups.checkLeader:
 		case <-next.C:
 		}
-		missed, again := e.missesLeader()
+		missed, again := e.isLeaderMissing()
 		if !slices.Contains(e.roster.voters(), raft.ServerID(e.id())) {
 			again = 4 * e.config.leaderTimeout
 		}
 		next.Reset(again)
-		if !missed || !e.mayStand() {
+		if !missed || !e.mayCampaign() {
 			missing, pause, retry = time.Time{}, 0, 0
 			continue
 		}
 		wait := pause
-		if e.tally.isLost() {
+		if e.refusals.isLost() {
 			wait = retry
 		}
 		if left := wait - time.Since(started); left > 0 {
@@ -122,21 +122,21 @@ func (e *elector) watchLeader() {
 			missing = started
 		}
 		// If another voter is the candidate, this host waits for it first.
-		if missed, _ = e.missesLeader(); !missed ||
+		if missed, _ = e.isLeaderMissing(); !missed ||
 			!isCandidate && time.Since(missing) < e.config.leaderTimeout {
 			continue
 		}
 		e.startElection(oldLeader)
 		if pause > 0 {
-			retry = min(max(2*retry, minRetry), e.config.leaderTimeout)
+			retry = min(max(2*retry, minElectionBackoff), e.config.leaderTimeout)
 		}
 		started, pause = time.Now(), max(2*pause, e.config.leaderTimeout)
 	}
 }
 
-// mayStand reports whether this host may start an election. A host whose log fails would win, fail
+// mayCampaign reports whether this host may start an election. A host whose log fails would win, fail
 // again and step down, over and over. So it leaves the election to the others for a while.
-func (e *elector) mayStand() bool {
+func (e *elector) mayCampaign() bool {
 	voters := e.roster.voters()
 	return slices.Contains(voters, raft.ServerID(e.id())) && !e.IsMoveUnconfirmed() && e.Err() == nil &&
 		(len(voters) == 1 || !e.replica.raft.IsLogFailing(failedLogFactor*e.config.leaderTimeout))
@@ -146,10 +146,10 @@ func (e *elector) mayStand() bool {
 // Config.leaderTimeout.
 const failedLogFactor = 3
 
-// missesLeader reports whether this host takes the leader for gone, and when to check again. A host
+// isLeaderMissing reports whether this host takes the leader for gone, and when to check again. A host
 // that has just started waits only a quarter of the timeout, because a living leader would contact
 // it at once.
-func (e *elector) missesLeader() (missed bool, again time.Duration) {
+func (e *elector) isLeaderMissing() (missed bool, again time.Duration) {
 	soon, late := e.config.leaderTimeout/2, 4*e.config.leaderTimeout
 	switch state := e.replica.raft.State(); {
 	case state != raft.Follower && state != raft.Candidate:
@@ -158,7 +158,7 @@ func (e *elector) missesLeader() (missed bool, again time.Duration) {
 		return true, soon
 	}
 	contact := e.replica.raft.LastContact()
-	if s, l := e.leaderStopped.Load(), e.replica.leader(); s != nil &&
+	if s, l := e.lastLeaderStop.Load(), e.replica.leader(); s != nil &&
 		(s.leader == l || l == raftadapter.Leader{}) && !contact.After(s.at) {
 		return true, soon
 	}
@@ -177,9 +177,9 @@ type candidate struct {
 	logEnd
 }
 
-// precedes reports whether c should be the candidate rather than o. The longer log wins, because a
+// outranks reports whether c should be the candidate rather than o. The longer log wins, because a
 // voter with a shorter log would not get the other one's vote. The IDs decide between equal logs.
-func (c candidate) precedes(o candidate) bool {
+func (c candidate) outranks(o candidate) bool {
 	return cmp.Or(cmp.Compare(c.term, o.term), cmp.Compare(c.index, o.index), cmp.Compare(c.id, o.id)) > 0
 }
 
@@ -194,10 +194,10 @@ func (e *elector) pollVoters() (majority, isCandidate bool) {
 		switch {
 		case string(id) == self.id:
 		case id == oldLeader: // no election waits for it; its answer only shows whether it is silent
-			e.goroutines.Go(func() { e.askVoter(string(id), self.logEnd) })
+			e.goroutines.Go(func() { e.pollVoter(string(id), self.logEnd) })
 		default:
 			asked++
-			e.goroutines.Go(func() { answers <- e.askVoter(string(id), self.logEnd) })
+			e.goroutines.Go(func() { answers <- e.pollVoter(string(id), self.logEnd) })
 		}
 	}
 	isCandidate = true
@@ -208,7 +208,7 @@ func (e *elector) pollVoters() (majority, isCandidate bool) {
 			if c == nil {
 				continue
 			}
-			isCandidate = isCandidate && !c.precedes(self)
+			isCandidate = isCandidate && !c.outranks(self)
 			missing++
 			if missing == needed {
 				late = time.After(stragglerTime)
@@ -220,45 +220,45 @@ func (e *elector) pollVoters() (majority, isCandidate bool) {
 	return missing >= needed, isCandidate
 }
 
-// askVoter asks one voter whether it misses the leader. It returns nil if it does not, or does not
+// pollVoter asks one voter whether it misses the leader. It returns nil if it does not, or does not
 // answer. end is the end of this host's log.
-func (e *elector) askVoter(id string, end logEnd) *candidate {
+func (e *elector) pollVoter(id string, end logEnd) *candidate {
 	ctx, cancel := context.WithTimeout(context.Background(), e.config.leaderTimeout/2)
 	defer cancel()
 	c, err := e.roster.connect(ctx, id)
 	if err != nil {
-		e.silent.set(id, true)
+		e.unresponsive.set(id, true)
 		return nil
 	}
 	defer c.Close()
 	a, err := clusterpb.NewClusterClient(c).Vacant(ctx, &clusterpb.VacantRequest{
 		LastTerm: end.term, LastIndex: end.index, Address: e.roster.book.Own,
 	})
-	e.silent.set(id, err != nil)
+	e.unresponsive.set(id, err != nil)
 	if err != nil || !a.Missed {
 		return nil
 	}
 	return &candidate{id, logEnd{a.LastTerm, a.LastIndex}}
 }
 
-// answerPoll tells another voter whether this host misses the leader too. It answers also if this
+// handlePoll tells another voter whether this host misses the leader too. It answers also if this
 // host knows of no vote of its own, since the caller may have a newer configuration. If this host
 // may not stand, the answer lacks the end of its log, so that no voter waits for it.
-func (e *elector) answerPoll(ctx context.Context, req *clusterpb.VacantRequest) (*clusterpb.VacantAnswer, error) {
+func (e *elector) handlePoll(ctx context.Context, req *clusterpb.VacantRequest) (*clusterpb.VacantAnswer, error) {
 	if err := e.checkMember(ctx); err != nil {
 		return nil, err
 	}
 	from, _ := wire.PeerOf(ctx)
-	missed, _ := e.missesLeader()
+	missed, _ := e.isLeaderMissing()
 	missed = missed && !e.IsMoveUnconfirmed() // the caller must not count on this vote
 	if missed {                               // else the leader checks a new address first: see findRunningCopy
 		e.roster.book.NoteAddress(from.Host, req.Address)
 	}
-	if !e.mayStand() {
+	if !e.mayCampaign() {
 		return &clusterpb.VacantAnswer{Missed: missed}, nil
 	}
 	self := candidate{e.id(), e.replica.logEnd()}
-	if missed && self.precedes(candidate{from.Host, logEnd{req.LastTerm, req.LastIndex}}) {
+	if missed && self.outranks(candidate{from.Host, logEnd{req.LastTerm, req.LastIndex}}) {
 		signal(e.wakeups.checkLeader)
 	}
 	return &clusterpb.VacantAnswer{Missed: missed, LastTerm: self.term, LastIndex: self.index}, nil
@@ -270,12 +270,12 @@ func (e *elector) startElection(oldLeader raft.ServerID) {
 	if len(voters) > 1 {
 		e.log.Info("there is no leader: this host starts an election")
 	}
-	e.replica.raft.StartElection(e.config.leaderTimeout/4, func(term uint64) { e.tally.begin(term, voters, oldLeader) })
+	e.replica.raft.StartElection(e.config.leaderTimeout/4, func(term uint64) { e.refusals.start(term, voters, oldLeader) })
 }
 
-// voteAnswered gets the answer to each request for a vote.
-func (e *elector) voteAnswered(voter raft.ServerID, term uint64, granted bool) {
-	if !granted && e.tally.addRefusal(term, voter) {
+// handleVoteResponse gets the answer to each request for a vote.
+func (e *elector) handleVoteResponse(voter raft.ServerID, term uint64, granted bool) {
+	if !granted && e.refusals.addRefusal(term, voter) {
 		signal(e.wakeups.checkLeader)
 	}
 }

@@ -51,7 +51,7 @@ func TestVoterWithLongestLogStartsElection(t *testing.T) {
 	// as if the leader's port refused connections, even if its messages still arrive; no goroutine
 	// is woken
 	misses := func(n *testNode) {
-		n.elector.leaderStopped.Store(&leaderStop{n.replica.leader(), time.Now().Add(time.Hour)})
+		n.elector.lastLeaderStop.Store(&leaderStop{n.replica.leader(), time.Now().Add(time.Hour)})
 	}
 	misses(ahead)
 	if most, _ := ahead.elector.pollVoters(); most {
@@ -125,7 +125,7 @@ func TestLostElection(t *testing.T) {
 	c.agree()
 	leader, stands, refuses := c.leader(), c.followers()[0], c.followers()[1]
 	c.net.Freeze(leader.ip())
-	if (candidate{string(refuses.id), refuses.replica.logEnd()}).precedes(candidate{string(stands.id), stands.replica.logEnd()}) {
+	if (candidate{string(refuses.id), refuses.replica.logEnd()}).outranks(candidate{string(stands.id), stands.replica.logEnd()}) {
 		stands, refuses = refuses, stands
 	}
 	term, last := stands.replica.raft.CurrentTerm()+1, leader.replica.raft.LastIndex()
@@ -140,7 +140,7 @@ func TestLostElection(t *testing.T) {
 	}
 	for _, n := range []*testNode{refuses, stands} {
 		// as if the port of the leader refused it
-		n.elector.leaderStopped.Store(&leaderStop{n.replica.leader(), time.Now().Add(time.Hour)})
+		n.elector.lastLeaderStop.Store(&leaderStop{n.replica.leader(), time.Now().Add(time.Hour)})
 	}
 	signal(stands.wakeups.checkLeader)
 	// the other voter wins if it has stored a last entry since

@@ -30,7 +30,7 @@ var (
 )
 
 // ErrUnknownHost is the kind of the error of Node.RemoveHost for a name that no host has.
-var ErrUnknownHost = replication.ErrUnknown
+var ErrUnknownHost = replication.ErrUnknownHost
 
 // kindError is an error of a kind. Its text alone tells the user everything.
 type kindError struct {

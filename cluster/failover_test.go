@@ -33,18 +33,18 @@ func (noOwner) Process() uint32                     { return 0 }
 func (noOwner) CompareWithAll()                     {}
 func (noOwner) AddFormerParents()                   {}
 func (noOwner) Lineage() []uint32                   { return nil }
-func (noOwner) Complete() bool                      { return true }
+func (noOwner) HasAllFiles() bool                   { return true }
 func (noOwner) Files() iter.Seq2[process.File, int] { return func(func(process.File, int) bool) {} }
-func (noProcesses) Look(uint32) (process.Info, error) {
+func (noProcesses) ReadInfo(uint32) (process.Info, error) {
 	return process.Info{}, errors.New("unknown")
 }
-func (noProcesses) Tgid(uint32) uint32                      { return 0 }
-func (noProcesses) Cmdline(uint32) string                   { return "" }
-func (noProcesses) Comm(uint32) string                      { return "" }
-func (noProcesses) Owner(uint32, process.File) lockd.Owner  { return noOwner{} }
-func (noProcesses) Ancestors(uint32) []uint32               { return nil }
-func (noProcesses) IsStuck(process.Question) (bool, uint64) { return false, 0 }
-func hostOf(n *testNode) *lockd.Host                        { return n.host.(*lockd.Host) }
+func (noProcesses) Tgid(uint32) uint32                        { return 0 }
+func (noProcesses) Cmdline(uint32) string                     { return "" }
+func (noProcesses) Comm(uint32) string                        { return "" }
+func (noProcesses) Owner(uint32, process.File) lockd.Owner    { return noOwner{} }
+func (noProcesses) Ancestors(uint32) []uint32                 { return nil }
+func (noProcesses) IsStuck(process.StuckQuery) (bool, uint64) { return false, 0 }
+func hostOf(n *testNode) *lockd.Host                          { return n.host.(*lockd.Host) }
 
 // withLockd puts a lockd.Host on each node.
 func withLockd(o testOptions) testOptions {
@@ -53,10 +53,10 @@ func withLockd(o testOptions) testOptions {
 		last, _ := lastRuns.Load(n)
 		unused, _ := last.([]uint32)
 		h := lockd.New(lockd.Config{
-			Name: n.name(), Log: n.Node, Version: "test", UnusedRuns: unused, Logger: n.config.Logger, Processes: noProcesses{},
+			Name: n.name(), Log: n.Node, Version: "test", UnusedInstances: unused, Logger: n.config.Logger, Processes: noProcesses{},
 			SessionTTL: 5 * time.Second, OpTimeout: 5 * time.Second,
 		})
-		lastRuns.Store(n, []uint32{h.RunNumber()})
+		lastRuns.Store(n, []uint32{h.InstanceID()})
 		return h
 	}
 	o.started = func(n *testNode) {
@@ -329,4 +329,4 @@ func TestFollowerDiskFails(t *testing.T) {
 		c.agree()
 	}
 }
-func (noProcesses) Heir(process.Descriptor, []process.Descriptor) uint32 { return 0 }
+func (noProcesses) FindHeir(process.Descriptor, []process.Descriptor) uint32 { return 0 }

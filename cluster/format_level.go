@@ -56,11 +56,11 @@ func newFormatLevel(level uint32, hosts []HostProgram) FormatLevel {
 		f.Next = max(f.Next, slices.MinFunc(hosts, func(a, b HostProgram) int { return cmp.Compare(a.Reads, b.Reads) }).Reads)
 	}
 	slices.SortFunc(f.Hosts, func(a, b HostProgram) int { return cmp.Compare(a.Host, b.Host) })
-	f.Obstacle = f.findObstacle()
+	f.Obstacle = f.describeBlockers()
 	return f
 }
 
-func (f *FormatLevel) findObstacle() string {
+func (f *FormatLevel) describeBlockers() string {
 	var older, silent, all []string
 	for _, h := range f.Hosts {
 		switch {
@@ -80,17 +80,17 @@ func (f *FormatLevel) findObstacle() string {
 	return strings.Join(all, "; ")
 }
 
-// maxNames is the number of hosts that listHosts names.
-const maxNames = 16
+// maxListedHosts is the number of hosts that listHosts names.
+const maxListedHosts = 16
 
 func listHosts(hosts []string) string {
-	if more := len(hosts) - maxNames; more > 0 {
-		hosts = append(hosts[:maxNames:maxNames], fmt.Sprintf("%d more", more))
+	if more := len(hosts) - maxListedHosts; more > 0 {
+		hosts = append(hosts[:maxListedHosts:maxListedHosts], fmt.Sprintf("%d more", more))
 	}
 	return strings.Join(hosts, ", ")
 }
 
-// obstacleError returns Obstacle as an error.
-func (f *FormatLevel) obstacleError() error {
+// blockerError returns Obstacle as an error.
+func (f *FormatLevel) blockerError() error {
 	return fmt.Errorf("the cluster stays at format level %d, as not all hosts read level %d: %s", f.Level, f.Next, f.Obstacle)
 }

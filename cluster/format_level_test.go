@@ -83,7 +83,7 @@ func TestLevelWaitsForEveryMember(t *testing.T) {
 		h.hasLevel(state.FirstLevel)
 	}
 	b.start().ready()
-	if f := a.AskFormatLevel(testContext(t)); f.Obstacle != "" || f.Next != state.NewestLevel || f.Wait < 3000 || len(f.Hosts) != 3 {
+	if f := a.QueryFormatLevel(testContext(t)); f.Obstacle != "" || f.Next != state.NewestLevel || f.Wait < 3000 || len(f.Hosts) != 3 {
 		t.Errorf("an hour after the last start the level can rise, but: %+v", f)
 	}
 	must(t, b.Upgrade(testContext(t)))
@@ -99,10 +99,10 @@ func TestLevelWaitsForEveryMember(t *testing.T) {
 func TestLeaderRaisesLevelByItself(t *testing.T) {
 	g := newGossipers(t)
 	a, b := g.host("a").createOldCluster(), (*gossiper)(nil)
-	a.config.raiseAfter = 500 * time.Millisecond
+	a.config.levelRaiseDelay = 500 * time.Millisecond
 	a.start().ready()
 	b = g.host("b", a)
-	b.config.raiseAfter = a.config.raiseAfter
+	b.config.levelRaiseDelay = a.config.levelRaiseDelay
 	b.start().ready()
 	a.hasLevel(state.NewestLevel)
 	b.hasLevel(state.NewestLevel)

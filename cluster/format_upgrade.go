@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// raiseAfter is the default of Config.raiseAfter.
-const raiseAfter = time.Hour
+// defaultLevelRaiseDelay is the default of Config.raiseAfter.
+const defaultLevelRaiseDelay = time.Hour
 
 // levelReviewPeriod is how often the leader looks whether the level can rise, unless
 // Config.raiseAfter is shorter.
@@ -37,7 +37,7 @@ func (u *upgrader) formatLevel() FormatLevel {
 	reads := map[string]uint32{u.id(): state.NewestLevel}
 	for _, m := range u.roster.otherHosts() {
 		if m.State == gossip.Alive {
-			reads[m.ID] = m.Reads
+			reads[m.ID] = m.MaxFormatLevel
 		}
 	}
 	var hosts []HostProgram
@@ -50,12 +50,12 @@ func (u *upgrader) formatLevel() FormatLevel {
 // maxProgramRequests is how many members are asked at the same time.
 const maxProgramRequests = 32
 
-// AskFormatLevel asks every member which program it runs. It needs no leader.
-func (n *Node) AskFormatLevel(ctx context.Context) FormatLevel {
-	return n.upgrader.askFormatLevel(ctx)
+// QueryFormatLevel asks every member which program it runs. It needs no leader.
+func (n *Node) QueryFormatLevel(ctx context.Context) FormatLevel {
+	return n.upgrader.queryFormatLevel(ctx)
 }
 
-func (u *upgrader) askFormatLevel(ctx context.Context) FormatLevel {
+func (u *upgrader) queryFormatLevel(ctx context.Context) FormatLevel {
 	var (
 		requests sync.WaitGroup
 		slots    = make(chan struct{}, maxProgramRequests)
@@ -69,7 +69,7 @@ func (u *upgrader) askFormatLevel(ctx context.Context) FormatLevel {
 			p := HostProgram{Host: h.Name, Version: h.Version}
 			if id == u.id() {
 				p = HostProgram{h.Name, u.config.Version, state.NewestLevel, time.Since(u.startTime).Seconds()}
-			} else if st, err := u.roster.askStatus(ctx, id); err == nil {
+			} else if st, err := u.roster.fetchStatus(ctx, id); err == nil {
 				p.Version, p.Reads = printable(st.Version), max(st.Reads, state.FirstLevel)
 				p.Running = time.Duration(st.Running).Seconds()
 			} else {
@@ -84,7 +84,7 @@ func (u *upgrader) askFormatLevel(ctx context.Context) FormatLevel {
 	f := newFormatLevel(u.replica.view().Level(), hosts)
 	if f.Next != 0 && f.Obstacle == "" {
 		for _, h := range hosts {
-			f.Wait = max(f.Wait, u.config.raiseAfter.Seconds()-h.Running)
+			f.Wait = max(f.Wait, u.config.levelRaiseDelay.Seconds()-h.Running)
 		}
 	}
 	return f
@@ -113,13 +113,13 @@ func (u *upgrader) watchFormatLevel() {
 // to review it again if no host is admitted before. Where gossip knows of an obstacle, no member is
 // asked.
 func (u *upgrader) reviewFormatLevel() time.Duration {
-	period := min(levelReviewPeriod, u.config.raiseAfter)
+	period := min(levelReviewPeriod, u.config.levelRaiseDelay)
 	if f := u.formatLevel(); u.roster.gossip != nil && f.Obstacle != "" {
 		return period
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
-	f := u.askFormatLevel(ctx)
+	f := u.queryFormatLevel(ctx)
 	switch {
 	case f.Next == 0 || f.Obstacle != "":
 		return period
@@ -136,15 +136,15 @@ func (u *upgrader) reviewFormatLevel() time.Duration {
 // is set, they must have run their programs for long enough.
 func (u *upgrader) raiseLevel(ctx context.Context, now bool) error {
 	// no host is admitted between the answers of the members and the entry
-	done, err := u.membership.beginMemberChange(ctx)
+	done, err := u.membership.startMemberChange(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
-	f := u.askFormatLevel(ctx)
+	f := u.queryFormatLevel(ctx)
 	switch {
 	case f.Obstacle != "":
-		return f.obstacleError()
+		return f.blockerError()
 	case f.Next == 0 || f.Wait > 0 && !now:
 		return nil
 	}
@@ -178,10 +178,10 @@ func (n *Node) Upgrade(ctx context.Context) error { return n.upgrader.upgrade(ct
 func (u *upgrader) upgrade(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	switch f := u.askFormatLevel(ctx); {
+	switch f := u.queryFormatLevel(ctx); {
 	case f.Obstacle != "":
 		// the leader may be the host with the older program, which does not know this request
-		return f.obstacleError()
+		return f.blockerError()
 	case f.Next == 0:
 		return nil
 	}

@@ -23,15 +23,15 @@ const (
 
 // yieldIfFull transfers the leadership while this host's disk is full and another voter has room.
 // It returns when the leadership is over.
-func (k *leadershipKeeper) yieldIfFull(l *leadership) {
+func (k *leadershipManager) yieldIfFull(l *leadership) {
 	census := k.roster.takeCensus()
 	if slices.ContainsFunc(k.roster.voters(), census.hasFullDisk) { // that voter may have just yielded
-		k.lastYield.Store(&l.began)
+		k.lastYield.Store(&l.startedAt)
 	}
-	for wasFull := false; k.pauseWhileLeading(l, fullCheckPeriod); wasFull = k.room.full.Load() {
-		_ = k.room.check() // notes whether the disk is full
+	for wasFull := false; k.sleepWhileLeading(l, fullCheckPeriod); wasFull = k.space.full.Load() {
+		_ = k.space.check() // notes whether the disk is full
 		// The second check gives gossip the time to tell the next leader.
-		if !wasFull || !k.room.full.Load() {
+		if !wasFull || !k.space.full.Load() {
 			continue
 		}
 		if last := k.lastYield.Load(); last != nil && time.Since(*last) < sessionsPerYield*longestTTL(k.replica.view()) {

@@ -20,8 +20,8 @@ type Entry struct {
 	Data  []byte
 }
 
-// Continuation is what a run continues with instead of its last snapshot.
-type Continuation struct {
+// Handover is what a run continues with instead of its last snapshot.
+type Handover struct {
 	State *state.State // with every entry that the run before has applied
 	Clock ClockReading
 }
@@ -34,26 +34,26 @@ func (n *Node) ReadClock() ClockReading { return n.replica.expirer.ReadClock() }
 
 // The most entries, and bytes of them, that the next run may have to read again.
 const (
-	maxRepeatedEntries = 1024
-	maxRepeatedBytes   = 1 << 20
+	maxReplayedEntries = 1024
+	maxReplayedBytes   = 1 << 20
 )
 
-// PrepareForNextRun does beforehand the work that would lengthen the pause of a take-over. It takes
+// PrepareForReload does beforehand the work that would lengthen the pause of a take-over. It takes
 // a snapshot if the log is long, since raft reads all entries after the last snapshot when it
 // starts. It also transfers the leadership to another voter, if there is one, so that the other
 // hosts need not wait for this one.
-func (n *Node) PrepareForNextRun() {
-	if s := n.data.Stats(); s.LastIndex > s.SnapshotIndex+maxRepeatedEntries ||
-		s.LogBytes > maxRepeatedBytes {
+func (n *Node) PrepareForReload() {
+	if s := n.data.Stats(); s.LastIndex > s.SnapshotIndex+maxReplayedEntries ||
+		s.LogBytes > maxReplayedBytes {
 		if err := n.replica.takeSnapshot(); err != nil {
 			n.log.Info("could not take a snapshot before the reload, so the reload may take longer", "err", err)
 		}
 	}
-	n.keeper.transferLeadership()
+	n.leadershipManager.transferLeadership()
 }
 
-// CloseForNextRun is Close for a host whose next run is already waiting for the data directory.
-func (n *Node) CloseForNextRun() error {
-	n.hasNextRun.Store(true)
+// CloseForReload is Close for a host whose next run is already waiting for the data directory.
+func (n *Node) CloseForReload() error {
+	n.isReloading.Store(true)
 	return n.Close()
 }

@@ -33,7 +33,7 @@ func TestNextRunContinues(t *testing.T) {
 			writeLimits(leader)
 			early := n.view()
 			writeLimits(leader)
-			n.PrepareForNextRun()
+			n.PrepareForReload()
 			last := n.view()
 			entries, err := n.EntriesAfter(early.Index(), last.Index())
 			must(t, err)
@@ -52,7 +52,7 @@ func TestNextRunContinues(t *testing.T) {
 
 			opened := make(chan *Node, 1)
 			next := n.config
-			next.Continue = &Continuation{State: s}
+			next.Handover = &Handover{State: s}
 			go func() {
 				node, err := Open(next) // waits for the data directory
 				if err != nil {
@@ -65,7 +65,7 @@ func TestNextRunContinues(t *testing.T) {
 				t.Fatal("two runs use one data directory")
 			case <-time.After(50 * time.Millisecond):
 			}
-			must(t, n.CloseForNextRun())
+			must(t, n.CloseForReload())
 			began := time.Now()
 			n.Node = <-opened
 			if n.Node == nil {
@@ -83,7 +83,7 @@ func TestNextRunContinues(t *testing.T) {
 // The next run reads neither the entries that its state has, nor the snapshot of them.
 func TestNextRunReadsNoOldEntries(t *testing.T) {
 	simulateFault(t, 1, nil, func(s *simulation, h []*simHost) {
-		proposeEmpty(h[0].node(), 2*maxRepeatedEntries)
+		proposeEmpty(h[0].node(), 2*maxReplayedEntries)
 		s.awaitCommit(commitLimit)
 		before, reads := h[0].node(), h[0].disk.countReads()
 		signal(h[0].daemon.takeOver)

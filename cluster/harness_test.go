@@ -88,7 +88,7 @@ func (c *testCluster) join(as func(*raft.Raft, raft.ServerID, raft.ServerAddress
 	}
 	n.config.dial = func(ctx context.Context, address string) (net.Conn, error) { return c.net.Dial(ctx, ip, address) }
 	if i > 0 {
-		n.config.joins = c.nodes[0].Identity().Cluster
+		n.config.memberOf = c.nodes[0].Identity().Cluster
 	}
 	if c.config != nil {
 		c.config(i, &n.config)

@@ -55,13 +55,13 @@ func (c *census) isGone(id string) bool {
 	return state == StateFailed || state == StateLeft
 }
 
-// voteWishOf returns the wish and zone of a host, as far as gossip knows them.
-func (c *census) voteWishOf(id string) (VoteWish, string) {
+// votePreferenceOf returns the wish and zone of a host, as far as gossip knows them.
+func (c *census) votePreferenceOf(id string) (VotePreference, string) {
 	if id == c.roster.id() {
 		return c.roster.config.Vote, c.roster.config.Zone
 	}
 	if m, found := c.members[id]; found {
-		return VoteWish(m.Vote), m.Zone
+		return VotePreference(m.Vote), m.Zone
 	}
 	return VoteIfNeeded, ""
 }

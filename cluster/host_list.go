@@ -20,7 +20,7 @@ type HostStatus struct {
 	Renewed uint64 // entry that last renewed the session
 	Version string
 	Durable bool // its log is on disk
-	Vote    VoteWish
+	Vote    VotePreference
 	Zone    string
 	Fence   string // see Config.Fence
 	Secrets string // see Config.Secrets
@@ -73,7 +73,7 @@ func (n *Node) Hosts() []HostStatus {
 	full := n.FullDisks()
 	for id, h := range all {
 		h.State, h.DiskFull = census.hostState(id), slices.Contains(full, h.Name)
-		h.Vote, h.Zone = census.voteWishOf(id)
+		h.Vote, h.Zone = census.votePreferenceOf(id)
 		h.Fence, h.Secrets = census.members[id].Fence, census.members[id].Secrets
 		if id == n.id() {
 			h.Fence, h.Secrets = n.ownFence(), n.config.Secrets

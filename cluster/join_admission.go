@@ -43,7 +43,7 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	if err := checkAdmitRequest(req); err != nil {
 		return refuse(refusal(clusterpb.ErrorKind_INVALID, "%v", err))
 	}
-	done, err := m.beginMemberChange(ctx)
+	done, err := m.startMemberChange(ctx)
 	if err != nil {
 		return refuse(replication.EncodeError(err))
 	}
@@ -51,7 +51,7 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	if err := m.raiseNewCluster(); err != nil {
 		return refuse(replication.EncodeError(err))
 	}
-	if e := m.checkReads(req); e != nil {
+	if e := m.checkReadableLevel(req); e != nil {
 		return refuse(e)
 	}
 	// A later leader would take this host for a removed one.
@@ -72,7 +72,7 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	h := state.Host{ID: req.Host, Name: req.Name, Address: req.Address, Gossip: req.Gossip, Version: req.Version, Durable: req.Durable}
 	h.Transient = req.Transient && m.replica.view().HasTransientHosts()
 	wasMember := m.roster.isMember(req.Host)
-	if err := m.listHost(h); err != nil {
+	if err := m.registerHost(h); err != nil {
 		return refuse(replication.EncodeError(err))
 	}
 	id := raft.ServerID(req.Host)
@@ -85,7 +85,7 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 		m.log.Info("a host has joined the cluster", "host", id, "address", req.Address)
 	}
 	signal(m.wakeups.programsChanged)
-	m.replica.hints.Remind(id)
+	m.replica.hints.ResendHint(id)
 	a := m.describeMember(id)
 	a.Transient = h.Transient
 	return a
@@ -98,7 +98,7 @@ func (m *membership) describeMember(id raft.ServerID) *clusterpb.AdmitAnswer {
 		Cluster: m.Identity().Cluster, Suffrage: clusterpb.Suffrage_NONVOTER,
 		Index: m.replica.stateIndex(), Committed: m.replica.raft.CommitIndex(),
 	}
-	switch s, configured := m.roster.configured(id); {
+	switch s, configured := m.roster.configuredServer(id); {
 	case !configured:
 		a.Relayed, a.Roots = true, m.placement.roots()
 	case s.Suffrage == raft.Voter:
@@ -111,8 +111,8 @@ func (m *membership) describeMember(id raft.ServerID) *clusterpb.AdmitAnswer {
 	return a
 }
 
-// checkReads returns an error if the program of a host cannot read what the cluster writes.
-func (m *membership) checkReads(req *clusterpb.AdmitRequest) *clusterpb.Error {
+// checkReadableLevel returns an error if the program of a host cannot read what the cluster writes.
+func (m *membership) checkReadableLevel(req *clusterpb.AdmitRequest) *clusterpb.Error {
 	level, reads := m.replica.view().Level(), max(req.Reads, state.FirstLevel)
 	switch {
 	case req.Commands != state.FirstLevel:
@@ -128,7 +128,7 @@ func (m *membership) checkReads(req *clusterpb.AdmitRequest) *clusterpb.Error {
 // checkAdmissible returns an error if a host must not be a member. It may remove an absent
 // transient host that has the name.
 func (m *membership) checkAdmissible(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.Error {
-	if m.isRemoved(req.Host) || req.Cluster != "" && !m.roster.isMember(req.Host) && !m.mayReturn(req) {
+	if m.isRemoved(req.Host) || req.Cluster != "" && !m.roster.isMember(req.Host) && !m.mayRejoin(req) {
 		// Another leader may have admitted it. Only the true leader knows that none has.
 		if err := m.replica.raft.VerifyLeader(); err != nil {
 			return replication.EncodeError(fmt.Errorf("%w (%w)", replication.ErrNoLeader, err))

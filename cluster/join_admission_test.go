@@ -93,7 +93,7 @@ func TestAnotherVersion(t *testing.T) {
 	if err != nil || answer.GetError().GetKind() != clusterpb.ErrorKind_VERSION || !strings.Contains(answer.Error.Text, "version") {
 		t.Fatal(answer, err)
 	}
-	if w.announcer.handleAdmitAnswer(answer) {
+	if w.announcer.handleAdmitResponse(answer) {
 		t.Error("admitted")
 	}
 	<-w.Failed()
@@ -134,7 +134,7 @@ func TestNewLeaderDoesNotAskItself(t *testing.T) {
 	if a.announcer.requestAdmission(testContext(t)) {
 		t.Error("b answers for the leader")
 	}
-	a.replica.leadership.set(&leadership{term: a.replica.raft.CurrentTerm(), over: make(chan struct{})})
+	a.replica.leadership.set(&leadership{term: a.replica.raft.CurrentTerm(), done: make(chan struct{})})
 	if itself.seen.Load() {
 		t.Error("it connects to itself")
 	}
@@ -184,7 +184,7 @@ func TestAdmittedAndNothingCame(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
 	w := g.host("w", a)
-	w.config.joins = a.Identity().Cluster
+	w.config.memberOf = a.Identity().Cluster
 	n, err := Open(w.config)
 	must(t, err)
 	must(t, n.Close())
@@ -192,7 +192,7 @@ func TestAdmittedAndNothingCame(t *testing.T) {
 		t.Fatal(id)
 	}
 	h := state.Host{ID: n.id(), Name: "w", Address: "127.0.11.11:9"}
-	must(t, a.membership.listHost(h))
+	must(t, a.membership.registerHost(h))
 	must(t, a.membership.addNonvoter(raft.ServerID(h.ID), raft.ServerAddress(h.Address)))
 	w.start().ready()
 	fixture.Eventually(t, "the host notes that it has log entries", func() bool { return w.Identity().Founded })
@@ -208,7 +208,7 @@ func TestRemovedLongAgo(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
 	w := g.host("w", a)
-	w.config.joins = a.Identity().Cluster
+	w.config.memberOf = a.Identity().Cluster
 	w.start()
 	select {
 	case <-w.Failed():

@@ -59,7 +59,7 @@ func (an *announcer) announce() {
 	for ctx.Err() == nil {
 		wait := pause
 		if an.Identity().Cluster == "" {
-			an.creator.answerInitRequest()
+			an.creator.handleInitRequest()
 			wait = min(pause, storage.InitPollInterval)
 		}
 		if an.isAnnouncementUrgent() {
@@ -85,7 +85,7 @@ func (an *announcer) announce() {
 // If this run has a new address, a new leader cannot contact it. So it must ask the other hosts
 // often.
 func (an *announcer) isAnnouncementUrgent() bool {
-	return an.tookOver && !an.wasAnnounced()
+	return an.isReloaded && !an.wasAnnounced()
 }
 
 // awaitReannouncement waits until this host must announce itself again. A loss of contact is one
@@ -99,7 +99,7 @@ func (an *announcer) awaitReannouncement(ctx context.Context) {
 		case <-an.wakeups.reannounce:
 		case <-ctx.Done():
 		case <-check.C:
-			if an.replica.contactLost().IsZero() {
+			if an.replica.contactLostAt().IsZero() {
 				continue
 			}
 		}
@@ -114,9 +114,9 @@ const nextTargetDelay = 200 * time.Millisecond
 
 // admitOutcome is the result of a request to the host at an address.
 type admitOutcome struct {
-	address string
-	answer  *clusterpb.AdmitAnswer
-	err     error
+	address  string
+	response *clusterpb.AdmitAnswer
+	err      error
 }
 
 // requestAdmission makes one attempt and reports whether the leader has agreed.
@@ -127,7 +127,7 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 	defer cancel()
 	req := an.roster.admitRequest()
 	if an.replica.isLeading() && req.Cluster != "" {
-		return an.handleAdmitAnswer(an.membership.admit(ctx, req))
+		return an.handleAdmitResponse(an.membership.admit(ctx, req))
 	}
 	cluster, targets := an.admissionTargets()
 	// A former host had this address, or this host was elected and does not know it yet.
@@ -162,12 +162,12 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 			pending--
 			if o.err != nil && an.stopIfRefused(o) {
 				return false
-			} else if o.err == nil && o.answer.GetError().GetKind() != clusterpb.ErrorKind_NOT_LEADER {
-				return an.handleAdmitAnswer(o.answer)
+			} else if o.err == nil && o.response.GetError().GetKind() != clusterpb.ErrorKind_NOT_LEADER {
+				return an.handleAdmitResponse(o.response)
 			} else if o.err == nil {
 				followers = append(followers, o.address)
 			}
-			if leader := o.answer.GetLeader(); raftadapter.CheckAddress(leader) == nil {
+			if leader := o.response.GetLeader(); raftadapter.CheckAddress(leader) == nil {
 				targets = slices.Insert(targets, 0, leader)
 			}
 		case <-time.After(nextTargetDelay):
@@ -203,8 +203,8 @@ func (an *announcer) stopIfRefused(o admitOutcome) bool {
 		// the host that was there first continues
 		an.fail(&kindError{ErrRefused, refusedPrefix + fmt.Sprintf(copiedHostText, o.address)})
 	default:
-		if refused, ok := errors.AsType[*wire.Refused](o.err); ok &&
-			refused.Code != wire.Starting && refused.Code != wire.Itself {
+		if refused, ok := errors.AsType[*wire.RefusedError](o.err); ok &&
+			refused.Code != wire.Starting && refused.Code != wire.DialedSelf {
 			an.noteRefusal(refused.Error())
 		}
 		return false
@@ -269,8 +269,8 @@ func (an *announcer) sendAdmitRequest(ctx context.Context, address, cluster stri
 // refusedPrefix begins the message of a host that the cluster refuses.
 const refusedPrefix = "the cluster refuses this host: "
 
-// handleAdmitAnswer handles the leader's answer and reports whether the leader has agreed.
-func (an *announcer) handleAdmitAnswer(a *clusterpb.AdmitAnswer) bool {
+// handleAdmitResponse handles the leader's answer and reports whether the leader has agreed.
+func (an *announcer) handleAdmitResponse(a *clusterpb.AdmitAnswer) bool {
 	text := printable(a.GetError().GetText())
 	switch a.GetError().GetKind() {
 	case clusterpb.ErrorKind_REMOVED:

@@ -37,7 +37,7 @@ func (n *Node) Peers() []Peer {
 }
 
 // A Returner is a host that has joined a cluster before. The zero value stands for a new host.
-type Returner struct {
+type ReturningHost struct {
 	ID      string
 	Address string // of its daemon, if that runs
 
@@ -47,7 +47,7 @@ type Returner struct {
 // CheckJoin returns an error if a host with this configuration could not join the cluster of
 // Config.ClusterID, of which peers are members. For a Returner, ErrRemoved says that it is no
 // member any more, and ErrCopied that it is a copy of another host. CheckJoin changes nothing.
-func CheckJoin(ctx context.Context, config Config, self Returner, peers []Peer) error {
+func CheckJoin(ctx context.Context, config Config, self ReturningHost, peers []Peer) error {
 	c := config.withDefaults()
 	c.Logger = slog.New(slog.DiscardHandler)
 	port, err := c.newGuestPort(c.ClusterID)
@@ -55,12 +55,12 @@ func CheckJoin(ctx context.Context, config Config, self Returner, peers []Peer) 
 		return err
 	}
 	defer port.Close()
-	members, err := askForHosts(ctx, port, peers)
+	members, err := fetchHosts(ctx, port, peers)
 	if err != nil {
 		return err
 	}
 	id := self.ID
-	if err := cmp.Or(c.checkIsNoCopy(ctx, port, self, members), c.checkJoinsAs(self, members)); err != nil {
+	if err := cmp.Or(c.checkNotClone(ctx, port, self, members), c.checkJoinIdentity(self, members)); err != nil {
 		return err
 	}
 	var alive, gossipAddresses []string
@@ -95,16 +95,16 @@ func (c Config) newGuestPort(cluster string) (*wire.Port, error) {
 	})
 }
 
-// askForHosts returns the members of the cluster, from the first peer that answers and knows a
+// fetchHosts returns the members of the cluster, from the first peer that answers and knows a
 // leader.
-func askForHosts(ctx context.Context, port *wire.Port, peers []Peer) (*clusterpb.HostsAnswer, error) {
+func fetchHosts(ctx context.Context, port *wire.Port, peers []Peer) (*clusterpb.HostsAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	answers, errs := make(chan *clusterpb.HostsAnswer, len(peers)), make([]error, len(peers))
 	for i, p := range peers {
 		go func() {
 			var a *clusterpb.HostsAnswer
-			a, errs[i] = askPeerForHosts(ctx, port, p.Address)
+			a, errs[i] = fetchHostsFromPeer(ctx, port, p.Address)
 			answers <- a
 		}()
 	}
@@ -119,7 +119,7 @@ func askForHosts(ctx context.Context, port *wire.Port, peers []Peer) (*clusterpb
 	return nil, cmp.Or(errs...)
 }
 
-func askPeerForHosts(ctx context.Context, port *wire.Port, address string) (*clusterpb.HostsAnswer, error) {
+func fetchHostsFromPeer(ctx context.Context, port *wire.Port, address string) (*clusterpb.HostsAnswer, error) {
 	c, err := port.Connect(ctx, address)
 	if err != nil {
 		return nil, explainJoinDial(address, err)
@@ -138,7 +138,7 @@ func askPeerForHosts(ctx context.Context, port *wire.Port, address string) (*clu
 // explainJoinDial returns the error for a member to which a new host cannot connect.
 func explainJoinDial(address string, err error) error {
 	const inviteAgain = "; run lockfs invite again, on a host of the cluster"
-	refused, isRefused := errors.AsType[*wire.Refused](err)
+	refused, isRefused := errors.AsType[*wire.RefusedError](err)
 	switch {
 	case !isRefused:
 		if op, ok := errors.AsType[*net.OpError](err); ok {
@@ -153,16 +153,16 @@ func explainJoinDial(address string, err error) error {
 	return &kindError{ErrRefused, refused.Error()}
 }
 
-// checkIsNoCopy returns an error if another daemon than this host's own answers with its ID,
+// checkNotClone returns an error if another daemon than this host's own answers with its ID,
 // or if the member with that ID has both another name and another address.
-func (c Config) checkIsNoCopy(ctx context.Context, port *wire.Port, self Returner, members *clusterpb.HostsAnswer) error {
+func (c Config) checkNotClone(ctx context.Context, port *wire.Port, self ReturningHost, members *clusterpb.HostsAnswer) error {
 	for _, h := range members.Hosts {
 		switch {
 		case h.Host != self.ID || h.Address == self.Address:
 		case h.Name != c.Name && h.Address != cmp.Or(c.Advertise, c.Bind):
 			return &kindError{ErrCopied, fmt.Sprintf("the data directory belongs to the host %s at %s; if this machine is a copy of it, "+
 				"pass --reset to join as a new host; if it replaces it, pass --name %[1]s", printable(h.Name), printable(h.Address))}
-		case c.runsAt(ctx, port, h.Host, h.Address):
+		case c.isRunningAt(ctx, port, h.Host, h.Address):
 			return &kindError{ErrCopied, fmt.Sprintf("the data directory is a copy of the one on the host %s, which is running at %s; "+
 				"pass --reset to join as a new host", printable(h.Name), printable(h.Address))}
 		}
@@ -170,8 +170,8 @@ func (c Config) checkIsNoCopy(ctx context.Context, port *wire.Port, self Returne
 	return nil
 }
 
-// checkJoinsAs returns an error if the leader would refuse the host's ID or its name.
-func (c Config) checkJoinsAs(self Returner, members *clusterpb.HostsAnswer) error {
+// checkJoinIdentity returns an error if the leader would refuse the host's ID or its name.
+func (c Config) checkJoinIdentity(self ReturningHost, members *clusterpb.HostsAnswer) error {
 	id := self.ID
 	if id != "" && !self.MayBeAbsent &&
 		!slices.ContainsFunc(members.Hosts, func(h *clusterpb.HostStatus) bool { return h.Host == id }) {

@@ -26,7 +26,7 @@ func (m *membership) checkMove(ctx context.Context, req *clusterpb.AdmitRequest)
 	if !isListed || was.Address == req.Address {
 		return nil
 	}
-	if req.Host != m.id() && m.config.runsAt(ctx, m.roster.port, req.Host, was.Address) {
+	if req.Host != m.id() && m.config.isRunningAt(ctx, m.roster.port, req.Host, was.Address) {
 		return refusal(clusterpb.ErrorKind_INVALID, copiedHostText, was.Address)
 	}
 	view, renewed := m.replica.view(), uint64(0)
@@ -43,8 +43,8 @@ func (m *membership) checkMove(ctx context.Context, req *clusterpb.AdmitRequest)
 	return e
 }
 
-// runsAt reports whether a daemon with a host ID answers at an address, and names it as its own.
-func (c Config) runsAt(ctx context.Context, port *wire.Port, id, address string) bool {
+// isRunningAt reports whether a daemon with a host ID answers at an address, and names it as its own.
+func (c Config) isRunningAt(ctx context.Context, port *wire.Port, id, address string) bool {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.copyTimeout, oldAddressTimeout))
 	defer cancel()
 	conn, err := port.Connect(ctx, address)

@@ -41,13 +41,13 @@ func (r *roster) joinError() string {
 	if r.gossip == nil {
 		return ""
 	}
-	return printable(cmp.Or(r.gossip.WrongCluster(), r.gossip.JoinError(), r.describeCaller()))
+	return printable(cmp.Or(r.gossip.WrongCluster(), r.gossip.JoinError(), r.describeForeignCaller()))
 }
 
-// describeCaller returns a JoinError for a cluster of one host, which may have taken the place of a
+// describeForeignCaller returns a JoinError for a cluster of one host, which may have taken the place of a
 // member of another cluster. This host has no address of the other cluster. It learns of that
 // cluster only when one of its hosts connects to this host, or tries to join its gossip.
-func (r *roster) describeCaller() string {
+func (r *roster) describeForeignCaller() string {
 	text := ""
 	if ip := r.gossip.CallerWithOtherKey(); ip != "" {
 		text = "the host at " + ip + " looks for its cluster here, with another secret or gossip key; if this host was a member of that " +
@@ -103,7 +103,7 @@ func (n *Node) AwaitRightCluster(ctx context.Context) error {
 		return nil
 	}
 	select {
-	case <-n.roster.gossip.Checked():
+	case <-n.roster.gossip.ClusterCheckDone():
 	case <-time.After(time.Until(n.startTime.Add(joinCheckTimeout))):
 	case <-ctx.Done():
 		return ctx.Err()

@@ -159,9 +159,9 @@ type killedHost struct {
 	restored int
 }
 
-func (h *killedHost) Applied(index uint64, _ []state.Change, view *state.View) { h.say(view) }
+func (h *killedHost) HandleEntry(index uint64, _ []state.Change, view *state.View) { h.say(view) }
 
-func (h *killedHost) Restored(view *state.View) {
+func (h *killedHost) HandleSnapshot(view *state.View) {
 	if h.restored++; h.restored == 2 && h.mode == installing { // the first is from this disk
 		_ = unix.Kill(os.Getpid(), unix.SIGKILL)
 		select {}
@@ -182,7 +182,7 @@ func follow(dir string) {
 		}
 	}
 	c := killConfig(dir)
-	c.Name, c.Bind, c.joins, c.limits = "beta", os.Getenv(followBind), os.Getenv(followCluster), tinyLog
+	c.Name, c.Bind, c.memberOf, c.limits = "beta", os.Getenv(followBind), os.Getenv(followCluster), tinyLog
 	mode := os.Getenv(followMode)
 	n, err := Open(c)
 	check(err)

@@ -18,13 +18,13 @@ type moment struct {
 	at    time.Time
 }
 
-func (m moments) Applied(index uint64, _ []state.Change, _ *state.View) {
+func (m moments) HandleEntry(index uint64, _ []state.Change, _ *state.View) {
 	select {
 	case m.applied <- moment{index, time.Now()}:
 	default:
 	}
 }
-func (moments) Restored(*state.View) {}
+func (moments) HandleSnapshot(*state.View) {}
 
 func (m moments) drain() {
 	for len(m.applied) > 0 {

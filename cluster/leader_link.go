@@ -35,12 +35,12 @@ const (
 // uplink keeps this host linked to the leader or to a relay.
 type uplink struct {
 	*localHost
-	replica   *replica
-	roster    *roster
-	room      *diskRoom
-	relaying  *relayState
-	placement *placement
-	elector   *elector
+	replica    *replica
+	roster     *roster
+	space      *diskSpace
+	relayState *relayState
+	placement  *placement
+	elector    *elector
 
 	relayChanges atomic.Uint64 // links to a relay that have failed
 }
@@ -160,8 +160,8 @@ func (u *uplink) runLink(ctx context.Context, to raftadapter.Leader) (worked boo
 		return false, fmt.Errorf("%s does not say that it accepts entries", to.Address)
 	}
 	u.log.Debug("sending entries to the leader", "leader", accepted.Name, "address", to.Address, "term", accepted.Term)
-	u.relaying.reportLeader(accepted.Name)
-	defer u.relaying.reportLeader("")
+	u.relayState.reportLeader(accepted.Name)
+	defer u.relayState.reportLeader("")
 	return true, u.forwardEntries(stream, first, accepted.Index)
 }
 
@@ -177,9 +177,9 @@ func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, first *c
 			u.replica.checkLeaderHasApplied(ctx)
 		}
 	}()
-	u.room.leaderFull.Store(first.Full)
-	u.replica.expirer.RepeatBatches()
-	s := replication.NewLeaderStream(u.replica.router, u.replica.expirer, &u.room.leaderFull)
+	u.space.leaderFull.Store(first.Full)
+	u.replica.expirer.ResendBatches()
+	s := replication.NewLeaderStream(u.replica.router, u.replica.expirer, &u.space.leaderFull)
 	if first.Accepted.GetAnswersReads() {
 		s.Term = u.replica.raft.CurrentTerm
 	}

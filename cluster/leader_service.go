@@ -21,7 +21,7 @@ type leaderService struct {
 	*localHost
 	replica        *replica
 	roster         *roster
-	room           *diskRoom
+	space          *diskSpace
 	forwardStreams *streamSet
 
 	received atomic.Uint64 // entries that other hosts forwarded
@@ -39,21 +39,21 @@ func (s *leaderService) serveForward(stream clusterpb.Cluster_ForwardServer) err
 	from, _ := wire.PeerOf(stream.Context())
 	// The stream is added before the check, so that no dismissal is missed.
 	ctx := s.forwardStreams.add(stream.Context(), from.Host)
-	if _, is := s.roster.configured(raft.ServerID(from.Host)); !is {
+	if _, is := s.roster.configuredServer(raft.ServerID(from.Host)); !is {
 		return status.Error(codes.PermissionDenied, "the host is neither a voter nor a spare")
 	}
 	accepted := &clusterpb.Accepted{Term: l.term, Index: s.replica.stateIndex(), Name: s.Name()}
-	return s.replica.serveFollower(ctx, stream, l.over, accepted, replication.FollowerStreamConfig{
-		Propose: s.proposeForwarded, IsFull: func() bool { return s.room.check() != nil },
+	return s.replica.serveFollower(ctx, stream, l.done, accepted, replication.FollowerStreamConfig{
+		Propose: s.proposeForwarded, IsFull: func() bool { return s.space.check() != nil },
 		Read: func(term uint64, done replication.ReadDone) {
-			s.replica.confirmRead(l, raftadapter.Asker{ID: raft.ServerID(from.Host), Term: term}, done)
+			s.replica.confirmRead(l, raftadapter.ReadRequester{ID: raft.ServerID(from.Host), Term: term}, done)
 		},
 	})
 }
 
 // proposeForwarded proposes an entry of a follower.
 func (s *leaderService) proposeForwarded(entry []byte, done func(error)) error {
-	s.room.spend(len(entry))
+	s.space.deduct(len(entry))
 	err := s.replica.router.ProposeAsLeader(entry, done)
 	if err == nil {
 		s.received.Add(1)
@@ -119,7 +119,7 @@ func (s *streamSet) has(host string) bool {
 	return false
 }
 
-func (s *streamSet) end(host string) {
+func (s *streamSet) cancel(host string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for cancel, h := range s.hosts {

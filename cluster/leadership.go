@@ -14,9 +14,9 @@ import (
 // leadership is a time in which this host leads. It begins at a barrier: by then this host has
 // applied all entries of earlier leaders.
 type leadership struct {
-	term  uint64
-	began time.Time
-	over  chan struct{} // closed at its end
+	term      uint64
+	startedAt time.Time
+	done      chan struct{} // closed at its end
 }
 
 // leadershipState is the present leadership of this host, if it leads.
@@ -31,7 +31,7 @@ func (s *leadershipState) set(l *leadership) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.current != nil {
-		close(s.current.over)
+		close(s.current.done)
 	}
 	s.current = l
 	close(s.changed)
@@ -71,17 +71,17 @@ func (r *replica) awaitLeadership(ctx context.Context) (*leadership, error) {
 	}
 }
 
-// leadershipKeeper begins and ends the leaderships of this host, and transfers them to other
+// leadershipManager begins and ends the leaderships of this host, and transfers them to other
 // voters.
-type leadershipKeeper struct {
+type leadershipManager struct {
 	*localHost
 	replica        *replica
 	roster         *roster
-	room           *diskRoom
-	relaying       *relayState
+	space          *diskSpace
+	relayState     *relayState
 	forwardStreams *streamSet
 
-	leads     chan bool                 // from raft: whether this host leads
+	leaderCh  chan bool                 // from raft: whether this host leads
 	lastYield atomic.Pointer[time.Time] // of a leader with a full disk; nil: none is known
 }
 
@@ -90,14 +90,14 @@ const reserveCheckPeriod = 10 * time.Second
 
 // watchLeadership is the goroutine that begins and ends leaderships when raft does. It also looks
 // after the reserve on the disk.
-func (k *leadershipKeeper) watchLeadership() {
+func (k *leadershipManager) watchLeadership() {
 	reserveCheck := time.NewTicker(reserveCheckPeriod)
 	defer reserveCheck.Stop()
 	var barrier chan error // of the leadership that is about to begin
 	var term uint64        // from before the barrier: while it lasts, the barrier is of this term
 	for {
 		select {
-		case leads := <-k.leads:
+		case leads := <-k.leaderCh:
 			barrier = nil
 			if !leads {
 				signal(k.wakeups.checkLeader)
@@ -114,7 +114,7 @@ func (k *leadershipKeeper) watchLeadership() {
 			}
 		case <-reserveCheck.C:
 			k.data.RefillReserve()
-			_ = k.room.check() // notes whether the disk is full
+			_ = k.space.check() // notes whether the disk is full
 		case <-k.stop:
 			return
 		}
@@ -123,28 +123,28 @@ func (k *leadershipKeeper) watchLeadership() {
 
 // startLeading begins a leadership. From now on the leases of all sessions run, and entries go to
 // this host's raft.
-func (k *leadershipKeeper) startLeading(term uint64) {
+func (k *leadershipManager) startLeading(term uint64) {
 	k.replica.hints.SetLeading(!k.config.noHints)
 	k.replica.expirer.StartLeading(k.replica.machine.View)
 	k.replica.router.SetLeading(true)
-	l := &leadership{term: term, began: time.Now(), over: make(chan struct{})}
+	l := &leadership{term: term, startedAt: time.Now(), done: make(chan struct{})}
 	k.replica.leadership.set(l)
-	k.goroutines.Go(func() { k.yieldIfUnreached(l) })
+	k.goroutines.Go(func() { k.yieldIfUnreachable(l) })
 	if k.config.Witness {
 		k.goroutines.Go(func() { k.yieldAsWitness(l) })
 	} else {
 		k.goroutines.Go(func() { k.yieldIfFull(l) })
 	}
-	k.relaying.reportLeader(k.Name())
+	k.relayState.reportLeader(k.Name())
 	k.noteCaughtUp()
 	signal(k.wakeups.reannounce) // to itself
 	signal(k.wakeups.reviewMembers)
 }
 
 // stopLeading ends a leadership, or one that was about to begin.
-func (k *leadershipKeeper) stopLeading() {
+func (k *leadershipManager) stopLeading() {
 	if k.replica.isLeading() {
-		k.relaying.reportLeader("")
+		k.relayState.reportLeader("")
 	}
 	k.replica.router.SetLeading(false)
 	k.replica.leadership.set(nil)

@@ -12,12 +12,12 @@ const transferTimeout = time.Second
 
 // transferLeadership makes another voter the leader if this host leads. So the others need not
 // notice first that it is gone.
-func (k *leadershipKeeper) transferLeadership() {
+func (k *leadershipManager) transferLeadership() {
 	if k.replica.raft.State() != raft.Leader || len(k.roster.voters()) < 2 {
 		return
 	}
 	// A witness or a host with a full disk gets the leadership only if no other voter takes it.
-	if voters := k.roster.servingVoters(); len(voters) > 0 && k.roster.hasPoorLeader() &&
+	if voters := k.roster.servingVoters(); len(voters) > 0 && k.roster.hasWitnessOrFullDisk() &&
 		k.replica.raft.LeadershipTransferToServer(transferTimeout, voters...) == nil {
 		return
 	}
@@ -29,7 +29,7 @@ func (k *leadershipKeeper) transferLeadership() {
 
 // yieldTo makes one of some voters the leader, and reports whether it has. A transfer holds all
 // proposals back, so it begins only if it can succeed. reason is for the log.
-func (k *leadershipKeeper) yieldTo(voters []raft.ServerID, reason string) bool {
+func (k *leadershipManager) yieldTo(voters []raft.ServerID, reason string) bool {
 	if len(voters) == 0 || !k.replica.raft.AwaitWriters(1, voters, writerTimeout) {
 		return false
 	}
@@ -41,12 +41,12 @@ func (k *leadershipKeeper) yieldTo(voters []raft.ServerID, reason string) bool {
 	return true
 }
 
-// pauseWhileLeading waits for a time, and reports whether the leadership has lasted that long.
-func (k *leadershipKeeper) pauseWhileLeading(l *leadership, pause time.Duration) bool {
+// sleepWhileLeading waits for a time, and reports whether the leadership has lasted that long.
+func (k *leadershipManager) sleepWhileLeading(l *leadership, pause time.Duration) bool {
 	select {
 	case <-time.After(pause):
 		return true
-	case <-l.over:
+	case <-l.done:
 	case <-k.stop:
 	}
 	return false

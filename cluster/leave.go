@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
-// errLast is the reason why the only permanent host of a cluster cannot leave it.
-var errLast = errors.New("it is the only permanent host of its cluster")
+// errLastPermanentHost is the reason why the only permanent host of a cluster cannot leave it.
+var errLastPermanentHost = errors.New("it is the only permanent host of its cluster")
 
 // leaver asks the leader to remove this host or another one. member_removal.go has the leader's
 // side.
@@ -41,23 +41,23 @@ func (n *Node) Leave(ctx context.Context) error {
 	return nil
 }
 
-// MayLeave returns an error if the leader would not let this host leave now. The caller asks before
+// CheckLeave returns an error if the leader would not let this host leave now. The caller asks before
 // it ends the host's session, because a host without a session must restart if it stays. MayLeave
 // asks the other hosts, since gossip needs seconds to miss one.
-func (n *Node) MayLeave() error { return n.leaver.mayLeave() }
+func (n *Node) CheckLeave() error { return n.leaver.checkLeave() }
 
-func (l *leaver) mayLeave() error {
+func (l *leaver) checkLeave() error {
 	self, voters := raft.ServerID(l.id()), l.roster.voters()
 	if !slices.Equal(voters, []raft.ServerID{self}) {
-		return checkQuorumWithout(self, voters, l.roster.askHosts(voters))
+		return checkQuorumWithout(self, voters, l.roster.probeHosts(voters))
 	}
 	var successors []raft.ServerID // one of them gets a vote first
 	for _, h := range l.listSuccessors() {
-		if h.alive && len(successors) < maxTargets {
+		if h.isAlive && len(successors) < maxTargets {
 			successors = append(successors, h.id)
 		}
 	}
-	if !slices.ContainsFunc(successors, l.roster.askHosts(successors)) {
+	if !slices.ContainsFunc(successors, l.roster.probeHosts(successors)) {
 		return fmt.Errorf("%w: this host has the only vote, and no other host answers that is not transient", replication.ErrQuorum)
 	}
 	return nil
@@ -65,13 +65,13 @@ func (l *leaver) mayLeave() error {
 
 // listSuccessors returns the hosts that may take over the only vote, the best one first. A
 // transient host is never among them, because the cluster would be lost when it is discarded.
-func (l *leaver) listSuccessors() []memberFacts {
+func (l *leaver) listSuccessors() []memberInfo {
 	census := l.roster.takeCensus()
-	hosts := slices.DeleteFunc(census.listMemberFacts(l.roster.book.Configured()), func(h memberFacts) bool {
+	hosts := slices.DeleteFunc(census.listMembers(l.roster.book.Configured()), func(h memberInfo) bool {
 		listed, _ := census.view.Host(string(h.id))
 		return h.isSelf || listed.Transient
 	})
-	slices.SortStableFunc(hosts, compareVotes)
+	slices.SortStableFunc(hosts, compareVoterFitness)
 	return hosts
 }
 
@@ -82,7 +82,7 @@ func (n *Node) CheckMajority() error { return n.leaver.checkMajority() }
 func (l *leaver) checkMajority() error {
 	voters := l.roster.voters()
 	answers, answered := make(chan raft.ServerID, len(voters)), map[raft.ServerID]bool{}
-	isAnswering := l.roster.askHosts(voters)
+	isAnswering := l.roster.probeHosts(voters)
 	for _, id := range voters {
 		go func() {
 			if string(id) != l.id() && !isAnswering(id) {
@@ -122,7 +122,7 @@ func (l *leaver) leave(ctx context.Context) error {
 		}
 		if l.replica.isLeading() {
 			if err := l.transferBeforeLeaving(ctx); err != nil {
-				return !errors.Is(err, errLast), err
+				return !errors.Is(err, errLastPermanentHost), err
 			}
 			return true, replication.ErrNoLeader
 		}
@@ -217,7 +217,7 @@ func (l *leaver) promoteSuccessor(ctx context.Context) error {
 		errs = append(errs, err)
 	}
 	if len(errs) == 0 {
-		return fmt.Errorf("%w: no other host can take over; stop it instead, and remove its data directory if it is no longer wanted", errLast)
+		return fmt.Errorf("%w: no other host can take over; stop it instead, and remove its data directory if it is no longer wanted", errLastPermanentHost)
 	}
 	return fmt.Errorf("give another host a vote: %w", errors.Join(errs...))
 }

@@ -22,14 +22,14 @@ import (
 // localHost is this host during one run: its settings, its data directory, and whether it is ready,
 // has failed or stops. The parts of a Node embed it.
 type localHost struct {
-	config    Config
-	log       *slog.Logger
-	rateLog   *ratelog.Log
-	data      *storage.Directory // set by Open
-	host      Host               // the lock manager; set by Start
-	startTime time.Time          // set by Start
-	wakeups   wakeups
-	tookOver  bool // this run continues the session of the previous one
+	config     Config
+	log        *slog.Logger
+	rateLog    *ratelog.Log
+	data       *storage.Directory // set by Open
+	host       Host               // the lock manager; set by Start
+	startTime  time.Time          // set by Start
+	wakeups    wakeups
+	isReloaded bool // this run continues the session of the previous one
 
 	stop       chan struct{} // closed by Close
 	goroutines sync.WaitGroup
@@ -40,18 +40,18 @@ type localHost struct {
 
 	isMoveUnconfirmed atomic.Bool // see moved_voter.go
 
-	mu        sync.Mutex // held only to read and write the fields below
-	err       error      // why failed is closed
-	closed    bool
-	caughtUp  bool            // this host's state was up to date once
-	announced bool            // the leader knows this host as it is now
-	removed   map[string]bool // IDs of hosts whose removal was applied here
-	toDrop    []string        // the removed hosts whose connections must still be ended
+	mu          sync.Mutex // held only to read and write the fields below
+	err         error      // why failed is closed
+	closed      bool
+	caughtUp    bool            // this host's state was up to date once
+	announced   bool            // the leader knows this host as it is now
+	removed     map[string]bool // IDs of hosts whose removal was applied here
+	hostsToDrop []string        // the removed hosts whose connections must still be ended
 }
 
 func newLocalHost(c Config) *localHost {
 	return &localHost{
-		config: c, log: c.Logger, rateLog: ratelog.New(c.Logger), wakeups: newWakeups(), tookOver: c.Continue != nil,
+		config: c, log: c.Logger, rateLog: ratelog.New(c.Logger), wakeups: newWakeups(), isReloaded: c.Handover != nil,
 		stop: make(chan struct{}), ready: make(chan struct{}), failed: make(chan struct{}),
 		removed: map[string]bool{},
 	}

@@ -14,11 +14,11 @@ import (
 // lockHolder is an optional interface of a Host.
 type lockHolder interface {
 	// HoldsLock reports whether a process of this host has a lock.
-	HoldsLock(ctx context.Context, l lockd.HeldLock) (bool, error)
+	HoldsLock(ctx context.Context, l lockd.LockRef) (bool, error)
 }
 
 // ConfirmLock asks another host whether one of its processes has a lock.
-func (n *Node) ConfirmLock(ctx context.Context, host string, l lockd.HeldLock) (held bool, err error) {
+func (n *Node) ConfirmLock(ctx context.Context, host string, l lockd.LockRef) (held bool, err error) {
 	err = n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
 		a, err := c.ConfirmLock(ctx, &clusterpb.ConfirmLockRequest{Ino: l.Ino, Mode: uint32(l.Mode), Token: l.Token})
 		held = a.GetHeld()
@@ -40,7 +40,7 @@ func (s *service) ConfirmLock(ctx context.Context, req *clusterpb.ConfirmLockReq
 	if !is {
 		return nil, status.Error(codes.Unavailable, "this host has no locks")
 	}
-	held, err := h.HoldsLock(ctx, lockd.HeldLock{Ino: req.Ino, Mode: mode, Token: req.Token})
+	held, err := h.HoldsLock(ctx, lockd.LockRef{Ino: req.Ino, Mode: mode, Token: req.Token})
 	if err != nil {
 		return nil, status.FromContextError(err).Err()
 	}

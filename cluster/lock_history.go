@@ -12,13 +12,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/history"
 )
 
-// historian is an optional interface of a Host.
-type historian interface {
-	ReadHistory(q history.Query) (history.Answer, error)
+// historyReader is an optional interface of a Host.
+type historyReader interface {
+	ReadHistory(q history.Query) (history.Result, error)
 }
 
 // History asks another host what happened to its locks.
-func (n *Node) History(ctx context.Context, host string, q history.Query) (a history.Answer, err error) {
+func (n *Node) History(ctx context.Context, host string, q history.Query) (a history.Result, err error) {
 	var x *clusterpb.HistoryAnswer
 	err = n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) (err error) {
 		x, err = c.History(ctx, &clusterpb.HistoryRequest{SinceUnixNs: q.Since.UnixNano(), Path: q.Path})
@@ -30,9 +30,9 @@ func (n *Node) History(ctx context.Context, host string, q history.Query) (a his
 	if err != nil {
 		return a, err
 	}
-	a = history.Answer{Lines: x.Lines, Cut: x.Cut}
+	a = history.Result{Lines: x.Lines, IsTruncated: x.Cut}
 	if x.FirstUnixNs != 0 {
-		a.First = time.Unix(0, x.FirstUnixNs)
+		a.Oldest = time.Unix(0, x.FirstUnixNs)
 	}
 	return a, nil
 }
@@ -42,7 +42,7 @@ func (s *service) History(ctx context.Context, req *clusterpb.HistoryRequest) (*
 	if err := s.node.checkMember(ctx); err != nil {
 		return nil, err
 	}
-	h, is := s.node.host.(historian)
+	h, is := s.node.host.(historyReader)
 	if !is {
 		return nil, status.Error(codes.Unavailable, "this host has no locks")
 	}
@@ -50,9 +50,9 @@ func (s *service) History(ctx context.Context, req *clusterpb.HistoryRequest) (*
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}
-	x := &clusterpb.HistoryAnswer{Lines: a.Lines, Cut: a.Cut}
-	if !a.First.IsZero() {
-		x.FirstUnixNs = a.First.UnixNano()
+	x := &clusterpb.HistoryAnswer{Lines: a.Lines, Cut: a.IsTruncated}
+	if !a.Oldest.IsZero() {
+		x.FirstUnixNs = a.Oldest.UnixNano()
 	}
 	return x, nil
 }

@@ -14,14 +14,14 @@ import (
 // lockRevoker is an optional interface of a Host.
 type lockRevoker interface {
 	// RevokeHere takes a lock from a process of this host. It reports whether the process had it.
-	RevokeHere(r lockd.Revocation) (held bool)
+	RevokeLocal(r lockd.Revocation) (held bool)
 }
 
 // RevokeLock takes a lock from a process of another host.
 func (n *Node) RevokeLock(ctx context.Context, host string, r lockd.Revocation) (held bool, err error) {
 	err = n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
 		a, err := c.RevokeLock(ctx, &clusterpb.RevokeLockRequest{
-			Ino: r.Ino, Mode: uint32(r.Mode), Token: r.Token, Pid: r.PID, Unseen: r.Unseen,
+			Ino: r.Ino, Mode: uint32(r.Mode), Token: r.Token, Pid: r.PID, Unseen: r.PseudoPID,
 			RangeOwner: r.RangeOwner, Reason: r.Reason, ReportId: r.ReportID,
 		})
 		held = a.GetHeld()
@@ -42,9 +42,9 @@ func (s *service) RevokeLock(ctx context.Context, req *clusterpb.RevokeLockReque
 	if !is {
 		return nil, status.Error(codes.Unavailable, "this host has no locks")
 	}
-	lock := lockd.HeldLock{Ino: req.Ino, Mode: queue.Mode(min(req.Mode, 255)), Token: req.Token}
-	return &clusterpb.RevokeLockAnswer{Held: h.RevokeHere(lockd.Revocation{
-		HeldLock: lock, PID: req.Pid, Unseen: req.Unseen, RangeOwner: req.RangeOwner,
+	lock := lockd.LockRef{Ino: req.Ino, Mode: queue.Mode(min(req.Mode, 255)), Token: req.Token}
+	return &clusterpb.RevokeLockAnswer{Held: h.RevokeLocal(lockd.Revocation{
+		LockRef: lock, PID: req.Pid, PseudoPID: req.Unseen, RangeOwner: req.RangeOwner,
 		Reason: req.Reason, ReportID: req.ReportId,
 	})}, nil
 }

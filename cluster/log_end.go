@@ -15,7 +15,7 @@ func (r *replica) viewWithHosts() *state.View {
 	for range view.Hosts() {
 		return view
 	}
-	if r.contactLost().IsZero() {
+	if r.contactLostAt().IsZero() {
 		return view
 	}
 	if cached := r.hostsAtLogEnd.Load(); cached != nil {
@@ -36,7 +36,7 @@ func (r *replica) replayLog() (*storage.Replay, error) {
 		return nil, storage.ErrNothingStored
 	}
 	replay, err := r.replayUpTo(end)
-	if err == nil && r.contactLost().IsZero() {
+	if err == nil && r.contactLostAt().IsZero() {
 		return nil, errors.New("lockfs: the cluster has a leader again; try once more")
 	}
 	return replay, err

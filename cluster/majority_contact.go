@@ -14,7 +14,7 @@ import (
 // Contact says whether this host hears of a majority of the voters.
 type Contact struct {
 	// since when it does not, at first since the start of the daemon; zero: it does
-	Lost time.Time
+	LostAt time.Time
 	// the voters that do not answer, as NAME (ADDRESS); those that failed a moment ago may be
 	// missing here
 	Missing []string
@@ -26,8 +26,8 @@ const lostContactFactor = 2
 
 // Contact returns the present contact. Valid after Start.
 func (n *Node) Contact() Contact {
-	c := Contact{Lost: n.replica.contactLost()}
-	if c.Lost.IsZero() {
+	c := Contact{LostAt: n.replica.contactLostAt()}
+	if c.LostAt.IsZero() {
 		return c
 	}
 	others := map[string]gossip.Member{}
@@ -38,7 +38,7 @@ func (n *Node) Contact() Contact {
 	for _, s := range n.roster.book.Configured() {
 		id := string(s.ID)
 		m, found := others[id]
-		answers := found && m.State == gossip.Alive && !n.elector.silent.has(id)
+		answers := found && m.State == gossip.Alive && !n.elector.unresponsive.has(id)
 		if id == n.id() || s.Suffrage != raft.Voter || answers {
 			continue
 		}
@@ -54,9 +54,9 @@ func (n *Node) Contact() Contact {
 // String returns the missing hosts, for a sentence.
 func (c Contact) String() string { return strings.Join(c.Missing, ", ") }
 
-// contactLost returns since when this host has no contact with a majority, or the zero time if it
+// contactLostAt returns since when this host has no contact with a majority, or the zero time if it
 // has.
-func (r *replica) contactLost() time.Time {
+func (r *replica) contactLostAt() time.Time {
 	if r.Identity().Cluster == "" || r.raft.State() == raft.Leader {
 		return time.Time{}
 	}
@@ -91,7 +91,7 @@ func (n *Node) LacksQuorum() bool {
 // FailureTolerance returns how many more voters may fail before the others are no majority. Valid
 // after Start.
 func (n *Node) FailureTolerance() int {
-	if !n.replica.contactLost().IsZero() {
+	if !n.replica.contactLostAt().IsZero() {
 		return 0
 	}
 	census, voters, alive := n.roster.takeCensus(), n.roster.voters(), 0

@@ -20,7 +20,7 @@ func (m *membership) removeMember(ctx context.Context, from string, req *cluster
 	refuse := func(err error) *clusterpb.LeaveAnswer {
 		return &clusterpb.LeaveAnswer{Error: replication.EncodeError(err), Leader: string(m.replica.leader().Address)}
 	}
-	done, err := m.beginMemberChange(ctx)
+	done, err := m.startMemberChange(ctx)
 	if err != nil {
 		return refuse(err)
 	}
@@ -63,7 +63,7 @@ func (m *membership) findHostToRemove(from string, req *clusterpb.LeaveRequest) 
 	case !req.Operator && from != id:
 		return "", errors.New("a host can only ask to leave on its own behalf")
 	case !isMember && req.Host == "":
-		return "", &kindError{replication.ErrUnknown, fmt.Sprintf("no host of the cluster has the name %q; see lockfs hosts",
+		return "", &kindError{replication.ErrUnknownHost, fmt.Sprintf("no host of the cluster has the name %q; see lockfs hosts",
 			printable(req.Name))}
 	case !isMember: // the caller knows that it was one
 		// under another leader it may still be one

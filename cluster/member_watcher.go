@@ -82,8 +82,8 @@ func (w *memberWatcher) watchMembers() {
 			continue
 		}
 		if votes.leadership != l {
-			votes = voteReviewer{membership: w.membership, leadership: l, gone: conditionTimes{}, unlisted: conditionTimes{}}
-			absences.absent = conditionTimes{}
+			votes = voteReviewer{membership: w.membership, leadership: l, goneSince: conditionTimes{}, unlistedSince: conditionTimes{}}
+			absences.absentSince = conditionTimes{}
 		}
 		review.Stop()
 		hasVotesPending := votes.review()
@@ -172,7 +172,7 @@ func (w *memberWatcher) noteChanges(changes []state.Change) {
 
 // isUrgent reports whether a change of the members must not wait for a pause.
 func (w *memberWatcher) isUrgent(c *state.Change) bool {
-	_, isConfigured := w.roster.configured(raft.ServerID(c.Host))
+	_, isConfigured := w.roster.configuredServer(raft.ServerID(c.Host))
 	return isConfigured || c.Host == w.id() || c.Kind == state.HostRemoved || c.Kind == state.LevelRaised
 }
 

@@ -27,18 +27,18 @@ import (
 // (member_removal.go).
 type membership struct {
 	*localHost
-	replica        *replica
-	roster         *roster
-	placement      *placement
-	keeper         *leadershipKeeper
-	forwardStreams *streamSet
+	replica           *replica
+	roster            *roster
+	placement         *placement
+	leadershipManager *leadershipManager
+	forwardStreams    *streamSet
 
 	memberChange chan struct{} // capacity 1: has a value during a change of the members
 }
 
-// beginMemberChange begins a change of the members. There is one at a time, and only while this
+// startMemberChange begins a change of the members. There is one at a time, and only while this
 // host leads. The caller must call done at its end.
-func (m *membership) beginMemberChange(ctx context.Context) (done func(), err error) {
+func (m *membership) startMemberChange(ctx context.Context) (done func(), err error) {
 	if _, err := m.replica.awaitLeadership(ctx); err != nil {
 		return nil, fmt.Errorf("%w: this host is not the leader", replication.ErrNoLeader)
 	}
@@ -52,9 +52,9 @@ func (m *membership) beginMemberChange(ctx context.Context) (done func(), err er
 	}
 }
 
-// listHost puts a host on the list in the state, or changes its entry there. It returns when that
+// registerHost puts a host on the list in the state, or changes its entry there. It returns when that
 // is applied.
-func (m *membership) listHost(h state.Host) error {
+func (m *membership) registerHost(h state.Host) error {
 	was, listed := m.replica.view().Host(h.ID)
 	if listed && was == h {
 		return nil
@@ -81,7 +81,7 @@ func (m *membership) listHost(h state.Host) error {
 // it replicates; the AddressBook knows newer ones. raft accepts no two hosts at one address. So a
 // host that comes to the former address of another one gets a placeholder.
 func (m *membership) addNonvoter(id raft.ServerID, address raft.ServerAddress) error {
-	if _, is := m.roster.configured(id); is {
+	if _, is := m.roster.configuredServer(id); is {
 		return nil
 	}
 	label := address
@@ -98,7 +98,7 @@ func placeholderAddress(id raft.ServerID) raft.ServerAddress {
 
 // removeFromRaft takes a host out of raft's configuration.
 func (m *membership) removeFromRaft(ctx context.Context, id raft.ServerID) error {
-	done, err := m.beginMemberChange(ctx)
+	done, err := m.startMemberChange(ctx)
 	if err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func (m *membership) removeFromRaft(ctx context.Context, id raft.ServerID) error
 
 // removeFromRaftLocked is removeFromRaft for a caller that has begun a change of the members.
 func (m *membership) removeFromRaftLocked(id raft.ServerID) error {
-	if _, configured := m.roster.configured(id); !configured {
+	if _, configured := m.roster.configuredServer(id); !configured {
 		return nil
 	}
 	if err := m.replica.raft.Await(m.replica.raft.RemoveServer(id, 0, 0)); err != nil {

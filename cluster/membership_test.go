@@ -618,7 +618,7 @@ func TestLeaderLeaves(t *testing.T) {
 	next.stop()
 	last := g.leader()
 	fixture.Eventually(t, "one is left", func() bool { return len(last.Hosts()) == 1 && len(last.roster.voters()) == 1 })
-	if err := last.Leave(testContext(t)); !errors.Is(err, errLast) {
+	if err := last.Leave(testContext(t)); !errors.Is(err, errLastPermanentHost) {
 		t.Error(err)
 	}
 	last.openSession()
@@ -669,7 +669,7 @@ func TestRemovedByAnOperator(t *testing.T) {
 			t.Error(name, err)
 		}
 	}
-	if err := b.RemoveHost(testContext(t), "nobody", true); !errors.Is(err, replication.ErrUnknown) {
+	if err := b.RemoveHost(testContext(t), "nobody", true); !errors.Is(err, replication.ErrUnknownHost) {
 		t.Error(err)
 	}
 	c.crash()
@@ -775,7 +775,7 @@ func TestRemovedByHalf(t *testing.T) {
 	a.config.goneAfter = 10 * time.Millisecond
 	a.start().ready()
 	must(t, a.replica.raft.AddNonvoter("left", raft.ServerAddress(g.loop+".200:1"), 0, 0).Error())
-	fixture.Eventually(t, "it is no member", func() bool { _, is := a.roster.configured("left"); return !is })
+	fixture.Eventually(t, "it is no member", func() bool { _, is := a.roster.configuredServer("left"); return !is })
 	a.are("a:voter")
 }
 
@@ -783,13 +783,13 @@ func TestRemovedByHalf(t *testing.T) {
 func TestMayLeave(t *testing.T) {
 	g := newGossipers(t)
 	a, b, c := g.three()
-	fixture.Eventually(t, "all have heard of each other", func() bool { return a.MayLeave() == nil && b.MayLeave() == nil })
+	fixture.Eventually(t, "all have heard of each other", func() bool { return a.CheckLeave() == nil && b.CheckLeave() == nil })
 	c.stop()
-	if errA, errB := a.MayLeave(), b.MayLeave(); !errors.Is(errA, replication.ErrQuorum) || !errors.Is(errB, replication.ErrQuorum) {
+	if errA, errB := a.CheckLeave(), b.CheckLeave(); !errors.Is(errA, replication.ErrQuorum) || !errors.Is(errB, replication.ErrQuorum) {
 		t.Errorf("right after c has stopped, a is told %v and b %v", errA, errB)
 	}
 	c.start().ready()
-	fixture.Eventually(t, "c is there", func() bool { return a.MayLeave() == nil && b.MayLeave() == nil })
+	fixture.Eventually(t, "c is there", func() bool { return a.CheckLeave() == nil && b.CheckLeave() == nil })
 }
 
 func TestOnlyVoterMayLeaveWhileAnotherHostAnswers(t *testing.T) {
@@ -799,9 +799,9 @@ func TestOnlyVoterMayLeaveWhileAnotherHostAnswers(t *testing.T) {
 	b.config.Vote = VoteNever
 	b.start().ready()
 	a.are("a:voter b:nonvoter")
-	fixture.Eventually(t, "a has heard of b", func() bool { return a.MayLeave() == nil })
+	fixture.Eventually(t, "a has heard of b", func() bool { return a.CheckLeave() == nil })
 	b.stop()
-	if err := a.MayLeave(); !errors.Is(err, replication.ErrQuorum) {
+	if err := a.CheckLeave(); !errors.Is(err, replication.ErrQuorum) {
 		t.Errorf("right after b has stopped, a is told %v", err)
 	}
 }

@@ -17,7 +17,7 @@ const MovedAlways = "always"
 func (n *Node) mayBeClone() bool {
 	c, was := n.config, n.Identity()
 	hasMoved := c.Machine != "" && was.Machine != "" && c.Machine != was.Machine && n.roster.book.Own != was.Address
-	return hasMoved && c.Continue == nil && c.Moved != MovedAlways && c.Moved != c.Machine
+	return hasMoved && c.Handover == nil && c.Moved != MovedAlways && c.Moved != c.Machine
 }
 
 // reviewMove lets a host take part in Raft without a confirmation if waiting would be useless. raft
@@ -30,7 +30,7 @@ func (n *Node) reviewMove() {
 	if n.isMoveUnconfirmed.Load() {
 		n.log.Info("this host has a new address and a new machine UUID, so it does not vote until a leader admits it", "uuid", n.config.Machine)
 	}
-	if n.tookOver { // a running daemon proves that the machine was migrated, not cloned
+	if n.isReloaded { // a running daemon proves that the machine was migrated, not cloned
 		n.roster.confirmMachine()
 	}
 }

@@ -29,64 +29,64 @@ type Node struct {
 	*localHost
 
 	// The parts that hold what this host knows.
-	room      *diskRoom
-	replica   *replica
-	roster    *roster
-	relaying  *relayState
-	placement *placement
+	space      *diskSpace
+	replica    *replica
+	roster     *roster
+	relayState *relayState
+	placement  *placement
 
 	// The parts that act.
-	elector       *elector
-	keeper        *leadershipKeeper
-	uplink        *uplink
-	leaderService *leaderService
-	relayService  *relayService
-	membership    *membership
-	memberWatcher *memberWatcher
-	creator       *creator
-	announcer     *announcer
-	leaver        *leaver
-	upgrader      *upgrader
-	comparer      *stateComparer
-	hostCaller    *hostCaller
+	elector           *elector
+	leadershipManager *leadershipManager
+	uplink            *uplink
+	leaderService     *leaderService
+	relayService      *relayService
+	membership        *membership
+	memberWatcher     *memberWatcher
+	creator           *creator
+	announcer         *announcer
+	leaver            *leaver
+	upgrader          *upgrader
+	comparer          *stateComparer
+	hostCaller        *hostCaller
 
-	start         *storage.Contents // of the data directory, until Start
-	earlierMounts []byte            // see EarlierMounts
-	rpc           *grpc.Server
-	hasNextRun    atomic.Bool // the next run of this host continues at once
+	storedContents *storage.Contents // of the data directory, until Start
+	previousMounts []byte            // see EarlierMounts
+	rpc            *grpc.Server
+	isReloading    atomic.Bool // the next run of this host continues at once
 }
 
 // newNode makes all parts and connects them. Open and Start add the files, the ports and raft.
 func newNode(c Config, was *storage.Contents) *Node {
 	h := newLocalHost(c)
-	room := &diskRoom{localHost: h, start: time.Now()}
+	room := &diskSpace{localHost: h, start: time.Now()}
 	replica := &replica{localHost: h, leadership: leadershipState{changed: make(chan struct{})}}
-	roster := &roster{localHost: h, replica: replica, room: room}
+	roster := &roster{localHost: h, replica: replica, space: room}
 	relaying := &relayState{local: h, stop: make(chan struct{}), followers: map[string]*relayFollower{}}
 	placement := &placement{localHost: h, replica: replica, roster: roster}
 	placement.savedRoots.Store(&was.Roots)
 	streams := &streamSet{}
 	n := &Node{
-		localHost: h, room: room, replica: replica, roster: roster, relaying: relaying,
-		placement: placement, start: was, earlierMounts: was.Mounts,
+		localHost: h, space: room, replica: replica, roster: roster, relayState: relaying,
+		placement: placement, storedContents: was, previousMounts: was.Mounts,
 	}
 	n.elector = &elector{localHost: h, replica: replica, roster: roster}
-	n.keeper = &leadershipKeeper{
-		localHost: h, replica: replica, roster: roster, room: room, relaying: relaying,
-		forwardStreams: streams, leads: make(chan bool, 8),
+	n.leadershipManager = &leadershipManager{
+		localHost: h, replica: replica, roster: roster, space: room, relayState: relaying,
+		forwardStreams: streams, leaderCh: make(chan bool, 8),
 	}
 	n.uplink = &uplink{
-		localHost: h, replica: replica, roster: roster, room: room, relaying: relaying,
+		localHost: h, replica: replica, roster: roster, space: room, relayState: relaying,
 		placement: placement, elector: n.elector,
 	}
 	n.leaderService = &leaderService{
-		localHost: h, replica: replica, roster: roster, room: room, forwardStreams: streams,
+		localHost: h, replica: replica, roster: roster, space: room, forwardStreams: streams,
 	}
 	n.relayService = &relayService{
-		localHost: h, replica: replica, roster: roster, room: room, relaying: relaying,
+		localHost: h, replica: replica, roster: roster, space: room, relayState: relaying,
 	}
 	n.membership = &membership{
-		localHost: h, replica: replica, roster: roster, placement: placement, keeper: n.keeper,
+		localHost: h, replica: replica, roster: roster, placement: placement, leadershipManager: n.leadershipManager,
 		forwardStreams: streams, memberChange: make(chan struct{}, 1),
 	}
 	n.memberWatcher = &memberWatcher{
@@ -101,7 +101,7 @@ func newNode(c Config, was *storage.Contents) *Node {
 	}
 	n.leaver = &leaver{localHost: h, replica: replica, roster: roster, membership: n.membership}
 	n.upgrader = &upgrader{localHost: h, replica: replica, roster: roster, membership: n.membership}
-	n.comparer = &stateComparer{localHost: h, replica: replica, roster: roster, differing: map[string]bool{}}
+	n.comparer = &stateComparer{localHost: h, replica: replica, roster: roster, divergentIDs: map[string]bool{}}
 	n.hostCaller = &hostCaller{replica: replica, roster: roster}
 	return n
 }
@@ -120,25 +120,25 @@ func (n *Node) Start(host Host) error {
 	}, r.router.WakeStream)
 	r.expirer.RenewLease = r.renewLease
 	r.machine = replication.NewStateMachine(replication.StateEvents{
-		Host: host, Committed: n.noteCommit, Applied: n.applied, Restored: n.restored,
-		Published: r.expirer.Published, Raised: n.data.RaiseFormat,
-		Installed: n.data.SnapshotInstalled, Kept: n.comparer.hash, Fail: n.failToApply,
+		Host: host, OnCommitted: n.noteCommit, OnApplied: n.handleApplied, OnRestored: n.handleRestored,
+		OnPublished: r.expirer.HandlePublishedView, OnLevelRaised: n.data.RaiseFormat,
+		OnInstalled: n.data.SnapshotInstalled, OnViewCaptured: n.comparer.hash, Fail: n.failToApply,
 	})
 	first := state.New()
-	if n.start.Snapshot != nil && n.start.Snapshot.State != nil {
-		first = n.start.Snapshot.State
+	if n.storedContents.Snapshot != nil && n.storedContents.Snapshot.State != nil {
+		first = n.storedContents.Snapshot.State
 	}
-	n.start = nil
-	if c := n.config.Continue; c != nil && c.State.View().Index() >= first.View().Index() {
+	n.storedContents = nil
+	if c := n.config.Handover; c != nil && c.State.View().Index() >= first.View().Index() {
 		first = c.State
 	} else {
-		n.config.Continue = nil
+		n.config.Handover = nil
 	}
 	roster.book = &raftadapter.AddressBook{Self: n.id(), Own: roster.port.Addr().String()}
 	roster.book.Update(nil, first.View())
-	if n.config.Continue != nil {
-		r.expirer.ContinueClock(n.config.Continue.Clock)
-		r.machine.Continue(first)
+	if n.config.Handover != nil {
+		r.expirer.ImportClock(n.config.Handover.Clock)
+		r.machine.ImportState(first)
 	} else {
 		r.machine.Replace(first)
 	}
@@ -162,7 +162,7 @@ func (n *Node) Start(host Host) error {
 	}
 	n.reviewMove()
 	for _, f := range []func(){
-		n.keeper.watchLeadership, r.takeSnapshots, n.uplink.linkToLeaders,
+		n.leadershipManager.watchLeadership, r.takeSnapshots, n.uplink.linkToLeaders,
 		n.memberWatcher.watchMembers, n.announcer.announce, n.elector.watchLeader,
 		n.upgrader.watchFormatLevel, n.comparer.compareStates,
 	} {
@@ -175,17 +175,17 @@ func (n *Node) Start(host Host) error {
 // noteCommit tells the hosts that get the log from this one of an entry that is about to be
 // applied.
 func (n *Node) noteCommit(index, term uint64) {
-	n.replica.hints.Committed(index, term)
+	n.replica.hints.NoteCommit(index, term)
 	n.replica.committed.Store(index)
-	n.relaying.noteCommit()
+	n.relayState.noteCommit()
 	if n.data.IsMarkOutdated() {
 		signal(n.wakeups.markSnapshot)
 	}
 }
 
-// applied handles entries that were applied together, before the host does. The goroutine that
+// handleApplied handles entries that were applied together, before the host does. The goroutine that
 // applies entries calls it.
-func (n *Node) applied(b replication.AppliedEntries) {
+func (n *Node) handleApplied(b replication.AppliedEntries) {
 	if b.MembersChanged {
 		n.replica.hints.MembersChanged()
 		signal(n.wakeups.reviewMembers)
@@ -194,7 +194,7 @@ func (n *Node) applied(b replication.AppliedEntries) {
 	}
 	n.memberWatcher.noteChanges(b.Changes)
 	n.comparer.noteChanges(b.Changes)
-	n.replica.expirer.Applied(b.Changes, n.replica.view())
+	n.replica.expirer.HandleChanges(b.Changes, n.replica.view())
 	n.replica.appliedWaiters.Wake(n.replica.stateIndex())
 }
 
@@ -213,9 +213,9 @@ func (n *Node) failToApply(err error) {
 	n.fail(err)
 }
 
-// restored handles a whole new state, before the host does.
-func (n *Node) restored(view *state.View) {
-	n.replica.expirer.Restored(view)
+// handleRestored handles a whole new state, before the host does.
+func (n *Node) handleRestored(view *state.View) {
+	n.replica.expirer.HandleSnapshot(view)
 	signal(n.wakeups.reviewMembers)
 	n.replica.appliedWaiters.Wake(view.Index())
 }
@@ -228,7 +228,7 @@ func (n *Node) restored(view *state.View) {
 // been applied and an earlier one not; the state accepts the commands of a session in their order
 // only. While there is no leader, entries wait, at most Config.OpTimeout.
 func (n *Node) Propose(entry []byte, done func(error)) {
-	n.room.spend(len(entry))
+	n.space.deduct(len(entry))
 	n.replica.router.Propose(entry, done)
 }
 

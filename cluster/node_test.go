@@ -40,7 +40,7 @@ type testHost struct {
 
 func newTestHost() *testHost { return &testHost{changed: make(chan struct{})} }
 
-func (h *testHost) Applied(index uint64, changes []state.Change, view *state.View) {
+func (h *testHost) HandleEntry(index uint64, changes []state.Change, view *state.View) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.index, h.view = index, view
@@ -49,7 +49,7 @@ func (h *testHost) Applied(index uint64, changes []state.Change, view *state.Vie
 	h.changed = make(chan struct{})
 }
 
-func (h *testHost) Restored(view *state.View) {
+func (h *testHost) HandleSnapshot(view *state.View) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.view = view

@@ -35,8 +35,8 @@ func open(c Config) (_ *Node, err error) {
 		}
 	}
 	options := storage.LockOptions{Reset: c.Reset}
-	if c.Continue != nil {
-		c.Reset, options = false, storage.LockOptions{Continued: c.Continue.State.View()}
+	if c.Handover != nil {
+		c.Reset, options = false, storage.LockOptions{HandedOverState: c.Handover.State.View()}
 	}
 	dir, err := storage.Lock(c.Dir, options)
 	if err != nil {
@@ -76,7 +76,7 @@ func open(c Config) (_ *Node, err error) {
 		if err := dir.Create(c.newIdentity()); err != nil {
 			return nil, err
 		}
-		if c.joins == "" && !c.awaitsCluster() {
+		if c.memberOf == "" && !c.awaitsCluster() {
 			c.Logger.Info("created a single-host cluster; it shares no locks with other hosts until lockfs invite or lockfs join")
 		}
 	}
@@ -104,14 +104,14 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 	}
 	n.roster.port, err = wire.New(wire.Config{
 		Listener: listener.Listener, Advertise: listener.advertise, TLS: c.TLS,
-		Self: n.wireIdentity, Removed: n.isRemoved, OwnUserOnly: c.OwnUserOnly, Dial: c.dial,
-		AvoidsRaft: n.IsMoveUnconfirmed, FoundCluster: n.retireIfReplaced, Logger: c.Logger,
+		Self: n.wireIdentity, IsRemoved: n.isRemoved, OwnUserOnly: c.OwnUserOnly, Dial: c.dial,
+		AvoidsRaft: n.IsMoveUnconfirmed, OnOtherCluster: n.retireIfReplaced, Logger: c.Logger,
 	})
 	return n, err
 }
 
-// EarlierMounts returns what an earlier run of this host has last given to SaveMounts, or nil.
-func (n *Node) EarlierMounts() []byte { return n.earlierMounts }
+// PreviousMounts returns what an earlier run of this host has last given to SaveMounts, or nil.
+func (n *Node) PreviousMounts() []byte { return n.previousMounts }
 
 // SaveMounts keeps the daemon's record of its mounts for the next run. The record is any JSON text.
 // SaveMounts returns when it is on disk.
@@ -127,8 +127,8 @@ func (n *Node) SaveMounts(record []byte) error {
 func (c Config) newIdentity() storage.Identity {
 	id := storage.NewIdentity(storage.HostName(c.Name, ""))
 	switch {
-	case c.joins != "":
-		id.Cluster, id.Joined = c.joins, true
+	case c.memberOf != "":
+		id.Cluster, id.Joined = c.memberOf, true
 	case !c.awaitsCluster():
 		id.SetNewCluster(storage.NewID())
 	}
@@ -143,10 +143,10 @@ func (c Config) awaitsCluster() bool { return len(c.Join) > 0 || c.ClusterID != 
 func (c Config) checkStage(id *storage.Identity) error {
 	switch {
 	case id.Stage() == storage.Removed:
-		return errLeft(*id)
+		return errNoLongerMember(*id)
 	case id.Stage() == storage.Waiting && !c.awaitsCluster():
 		return errors.New("its host waits to join a cluster: start it with --join as before, or with --reset to create a cluster of its own")
-	case c.Continue != nil: // CheckNextRun has checked the rest; an error would cost all locks
+	case c.Handover != nil: // CheckNextRun has checked the rest; an error would cost all locks
 		return nil
 	}
 	return c.checkClusterID(id.Cluster)

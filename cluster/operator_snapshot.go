@@ -27,7 +27,7 @@ func (n *Node) SaveSnapshot(w io.Writer) error {
 		n.awaitCommitted()
 	}
 	switch {
-	case !n.replica.contactLost().IsZero():
+	case !n.replica.contactLostAt().IsZero():
 		replay, err := n.replica.replayLog()
 		if err != nil {
 			return err
@@ -53,7 +53,7 @@ func (n *Node) awaitCommitted() {
 		applied := make(chan error, 1)
 		n.Propose(barrier, func(err error) { applied <- err })
 		err = <-applied
-		return errors.Is(err, replication.ErrNoLeader) && n.replica.contactLost().IsZero(), err
+		return errors.Is(err, replication.ErrNoLeader) && n.replica.contactLostAt().IsZero(), err
 	})
 	if err == nil { // the leader's answer may come before the entry
 		err = n.replica.appliedWaiters.Wait(ctx, n.replica.leaderIndex(), n.replica.stateIndex)

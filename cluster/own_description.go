@@ -13,7 +13,7 @@ func (r *roster) admitRequest() *clusterpb.AdmitRequest {
 	req := &clusterpb.AdmitRequest{
 		Host: id.Host, Name: id.Name, Address: r.book.Own, Durable: r.data.IsLogOnDisk(),
 		CanBeDurable: true, Version: r.config.Version, Commands: state.FirstLevel,
-		Reads: state.NewestLevel, Cluster: id.Cluster, IsRestarted: !r.tookOver && !r.wasAnnounced(),
+		Reads: state.NewestLevel, Cluster: id.Cluster, IsRestarted: !r.isReloaded && !r.wasAnnounced(),
 		Transient: r.config.Transient, WasTransient: id.Transient,
 	}
 	if r.gossip != nil {
@@ -28,7 +28,7 @@ func (r *roster) gossipMember() gossip.Member {
 	id := r.Identity()
 	m := gossip.Member{
 		ID: id.Host, Name: id.Name, Address: r.book.Own, Version: r.config.Version,
-		Reads: state.NewestLevel, Durable: r.data.IsLogOnDisk(), DiskFull: r.room.full.Load(),
+		MaxFormatLevel: state.NewestLevel, Durable: r.data.IsLogOnDisk(), DiskFull: r.space.full.Load(),
 		Vote: string(r.config.Vote), Zone: r.config.Zone, Fence: r.ownFence(),
 		Witness: r.config.Witness,
 	}

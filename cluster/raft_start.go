@@ -41,23 +41,23 @@ func (n *Node) startRaft() error {
 	c.NoSnapshotRestoreOnStart = true // Start has restored it
 	c.ShutdownOnRemove = false
 	c.NoLegacyTelemetry = true
-	c.NotifyCh = n.keeper.leads
+	c.NotifyCh = n.leadershipManager.leaderCh
 	c.Logger = n.libraryLogger("raft")
 	r.trans = raftadapter.NewTransport(raftadapter.TransportConfig{
 		Port: n.roster.port, Book: n.roster.book, Timeout: raftadapter.TransportTimeout,
 		Logger: n.libraryLogger("transport"), HangTime: hangFactor * n.config.leaderTimeout,
 		StallTime: cmp.Or(n.config.snapshotStall, stallTimeout), Disconnect: n.disconnect,
-		Mark: n.data.AppliedMark(), Contradicted: n.stopAsDiverged, Deschedule: n.config.deschedule,
+		Mark: n.data.AppliedMark(), OnContradiction: n.stopAsDiverged, Deschedule: n.config.deschedule,
 	})
-	r.trans.VoteAnswered = n.elector.voteAnswered
+	r.trans.OnVoteResponse = n.elector.handleVoteResponse
 	if err := n.creator.writeFirstEntry(r.trans, c); err != nil {
 		return err
 	}
 	r.hints = raftadapter.NewCommitHinter(r.trans, c.LocalID)
 	if !n.config.noHints {
-		r.trans.CommitSent = r.hints.CommitSent
+		r.trans.OnCommitSent = r.hints.CommitSent
 	}
-	started, err := raftadapter.Start(c, raftadapter.Parts{
+	started, err := raftadapter.Start(c, raftadapter.Components{
 		Machine: r.machine, Log: n.data.Log, Snapshots: n.data.Snapshots, Transport: r.trans,
 		Votes: n.data.NewVoteStore(c.LocalID, r.trans.EncodePeer(c.LocalID, r.trans.LocalAddr()), n.stop),
 	})

@@ -31,11 +31,11 @@ var (
 
 // followRelays follows one relay after another, until this host needs none or stops.
 func (u *uplink) followRelays() {
-	u.relaying.setUpstream(&relay.Route{})
-	defer u.relaying.setUpstream(nil)
+	u.relayState.setUpstream(&relay.Route{})
+	defer u.relayState.setUpstream(nil)
 	defer func() {
 		if !u.replica.isLeading() {
-			u.relaying.reportLeader("")
+			u.relayState.reportLeader("")
 		}
 	}()
 	var lastRelay string
@@ -48,7 +48,7 @@ func (u *uplink) followRelays() {
 				pause = 0
 			}
 		} else {
-			u.relaying.reportLeader("")
+			u.relayState.reportLeader("")
 			if time.Since(lastLink) > linkWarnAfter {
 				u.rateLog.Warn("no relay", "cannot find a relay that has contact with a leader", "err", err)
 			}
@@ -86,7 +86,7 @@ func (u *uplink) followNextRelay(lastRelay string, lastLink time.Time) (id strin
 		link := relayLink{uplink: u}
 		err = link.run(peers[id])
 		u.reannounceIfUnknown(err)
-		if link.wasTaken {
+		if link.wasAccepted {
 			u.logLinkEnd(id, err)
 			return id, nil
 		}
@@ -115,13 +115,13 @@ func (u *uplink) logLinkEnd(relayID string, err error) {
 
 // relayLink is one attempt to follow a relay.
 type relayLink struct {
-	uplink  *uplink
-	feed    clusterpb.Cluster_FollowClient
-	silence *time.Timer // ends the link; it runs only while this host waits for the relay
+	uplink    *uplink
+	feed      clusterpb.Cluster_FollowClient
+	idleTimer *time.Timer // ends the link; it runs only while this host waits for the relay
 
 	// The result.
-	wasTaken bool
-	referral *clusterpb.Referral
+	wasAccepted bool
+	referral    *clusterpb.Referral
 }
 
 // run asks a host to be the relay. If that host agrees, run follows it. It returns the reason why
@@ -129,8 +129,8 @@ type relayLink struct {
 func (l *relayLink) run(to *clusterpb.Peer) error {
 	u := l.uplink
 	ctx, cancel := context.WithCancelCause(context.Background())
-	l.silence = time.AfterFunc(u.config.leaderTimeout, func() { cancel(relay.ErrSilent) })
-	defer l.silence.Stop()
+	l.idleTimer = time.AfterFunc(u.config.leaderTimeout, func() { cancel(relay.ErrUnresponsive) })
+	defer l.idleTimer.Stop()
 	defer cancel(nil)
 	addresses := u.roster.book.Addresses(to.Host)
 	if !slices.Contains(addresses, to.Address) {
@@ -154,7 +154,7 @@ func (l *relayLink) run(to *clusterpb.Peer) error {
 		l.referral = first.Referral
 		return errReferred
 	}
-	l.wasTaken = true
+	l.wasAccepted = true
 	var sender sync.WaitGroup
 	sender.Go(func() { cancel(l.forward(ctx, c)) })
 	cancel(l.follow(first))
@@ -164,15 +164,15 @@ func (l *relayLink) run(to *clusterpb.Peer) error {
 
 // receive returns the next message of the relay.
 func (l *relayLink) receive() (*clusterpb.Feed, error) {
-	l.silence.Reset(l.uplink.config.leaderTimeout)
-	defer l.silence.Stop()
+	l.idleTimer.Reset(l.uplink.config.leaderTimeout)
+	defer l.idleTimer.Stop()
 	return l.feed.Recv()
 }
 
 // follow handles a message and all later ones, until there is a reason to leave the relay.
 func (l *relayLink) follow(m *clusterpb.Feed) (err error) {
 	u := l.uplink
-	defer u.relaying.setUpstream(&relay.Route{})
+	defer u.relayState.setUpstream(&relay.Route{})
 	receiver := replication.FeedReceiver{Log: u.replica.relayedLog, Receive: l.receive}
 	watch := relay.NewWatch(int64(time.Since(u.startTime)), u.id(), u.config.leaderTimeout, u.replica.progress())
 	var route relay.Route
@@ -182,9 +182,9 @@ func (l *relayLink) follow(m *clusterpb.Feed) (err error) {
 		}
 		if m.Route != nil {
 			route = relay.Route{Path: m.Route.Path, HasContact: m.Route.HasContact}
-			u.relaying.setUpstream(new(route))
-			if _, name := u.relaying.position(); name != m.Route.LeaderName {
-				u.relaying.reportLeader(printable(m.Route.LeaderName))
+			u.relayState.setUpstream(new(route))
+			if _, name := u.relayState.position(); name != m.Route.LeaderName {
+				u.relayState.reportLeader(printable(m.Route.LeaderName))
 			}
 		}
 		if !u.placement.isRelayed() {

@@ -48,7 +48,7 @@ func (p *placement) isRelayed() bool {
 	case p.isAhead(a):
 		return a.Relayed
 	default:
-		_, configured := p.roster.configured(raft.ServerID(p.id()))
+		_, configured := p.roster.configuredServer(raft.ServerID(p.id()))
 		return !configured && (a.Relayed || p.replica.view().HasRelays())
 	}
 }

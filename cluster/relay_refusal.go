@@ -11,8 +11,8 @@ import (
 )
 
 var (
-	errRelayStops = status.Error(codes.Unavailable, "this host is stopping")
-	errNoMember   = status.Error(codes.PermissionDenied, "the host is not a member of the cluster")
+	errRelayStopping = status.Error(codes.Unavailable, "this host is stopping")
+	errNotMember     = status.Error(codes.PermissionDenied, "the host is not a member of the cluster")
 )
 
 // checkFollower returns the ID of the caller, or an error if this host cannot be its relay.
@@ -21,15 +21,15 @@ func (s *relayService) checkFollower(ctx context.Context) (id string, err error)
 		return "", err
 	}
 	select {
-	case <-s.relaying.stop:
-		return "", errRelayStops
+	case <-s.relayState.stop:
+		return "", errRelayStopping
 	case <-s.failed:
-		return "", errRelayStops
+		return "", errRelayStopping
 	default:
 	}
 	from, _ := wire.PeerOf(ctx)
 	if !s.roster.mayBeRelayed(from.Host) {
-		return "", errNoMember
+		return "", errNotMember
 	}
 	return from.Host, nil
 }
@@ -42,9 +42,9 @@ func (s *relayService) acceptFollower(id string) (*relayFollower, *clusterpb.Ref
 	if route, _ := s.route(); !route.Admits(id) || !s.IsReady() {
 		return nil, referral
 	}
-	f := s.relaying.addFollower(id, s.config.RelayFanout)
+	f := s.relayState.addFollower(id, s.config.RelayFanout)
 	if f == nil {
-		for _, other := range s.relaying.followerIDs() {
+		for _, other := range s.relayState.followerIDs() {
 			referral.Followers = append(referral.Followers, s.roster.peer(other))
 		}
 		return nil, referral

@@ -12,10 +12,10 @@ import (
 // relayService is a relay's end of the links of its followers. Any host can be a relay.
 type relayService struct {
 	*localHost
-	replica  *replica
-	roster   *roster
-	room     *diskRoom
-	relaying *relayState
+	replica    *replica
+	roster     *roster
+	space      *diskSpace
+	relayState *relayState
 }
 
 // sendLog sends the committed log to a host, unless this host refuses it (relay_refusal.go).
@@ -28,10 +28,10 @@ func (s *relayService) sendLog(req *clusterpb.FollowRequest, stream clusterpb.Cl
 	if f == nil {
 		return stream.Send(&clusterpb.Feed{Referral: referral})
 	}
-	defer s.relaying.removeFollower(id, f)
+	defer s.relayState.removeFollower(id, f)
 	sender := replication.FeedSender{
 		Stream: stream, Log: s.replica.raft.Log(), Snapshots: s.data.Snapshots,
-		Term: s.replica.raft.CurrentTerm, Heartbeat: s.config.leaderTimeout / relay.Heartbeats,
+		Term: s.replica.raft.CurrentTerm, Heartbeat: s.config.leaderTimeout / relay.HeartbeatsPerTimeout,
 		Committed: s.replica.committed.Load, NewEntries: f.newEntries, NewRoute: f.newRoute,
 		Route: func() (*clusterpb.Route, error) {
 			_, err := s.checkFollower(stream.Context()) // the host may have been removed since
@@ -41,26 +41,26 @@ func (s *relayService) sendLog(req *clusterpb.FollowRequest, stream clusterpb.Cl
 	return sender.Run(req.After)
 }
 
-// takeEntries takes the entries and renewals of a follower, for whichever host leads.
-func (s *relayService) takeEntries(stream clusterpb.Cluster_RelayServer) error {
+// receiveEntries takes the entries and renewals of a follower, for whichever host leads.
+func (s *relayService) receiveEntries(stream clusterpb.Cluster_RelayServer) error {
 	if _, err := s.checkFollower(stream.Context()); err != nil {
 		return err
 	}
 	accepted := &clusterpb.Accepted{Index: s.replica.leaderIndex()}
-	err := s.replica.serveFollower(stream.Context(), stream, s.relaying.stop, accepted, replication.FollowerStreamConfig{
+	err := s.replica.serveFollower(stream.Context(), stream, s.relayState.stop, accepted, replication.FollowerStreamConfig{
 		Propose: s.proposeRelayed,
 		Read:    func(_ uint64, done replication.ReadDone) { s.replica.findReadIndex(done) },
-		IsFull:  func() bool { return s.room.leaderFull.Load() || s.replica.isLeading() && s.room.check() != nil },
+		IsFull:  func() bool { return s.space.leaderFull.Load() || s.replica.isLeading() && s.space.check() != nil },
 	})
 	if errors.Is(err, replication.ErrNotLeading) {
-		return errRelayStops
+		return errRelayStopping
 	}
 	return err
 }
 
 // proposeRelayed proposes an entry of a follower.
 func (s *relayService) proposeRelayed(entry []byte, done func(error)) error {
-	s.room.spend(len(entry))
+	s.space.deduct(len(entry))
 	return s.replica.router.ProposeAsRelay(entry, done)
 }
 
@@ -72,7 +72,7 @@ func (s *relayService) route() (_ relay.Route, leaderName string) {
 	if s.replica.isLeading() {
 		return relay.Route{HasContact: logWorks}.Extend(s.id()), s.Name()
 	}
-	upstream, leaderName := s.relaying.position()
+	upstream, leaderName := s.relayState.position()
 	if upstream == nil {
 		upstream = &relay.Route{HasContact: leaderName != ""}
 	}

@@ -115,7 +115,7 @@ func TestRelayedHostsRestartLeaveAndAreRemoved(t *testing.T) {
 	e.hasRoots("a")
 	g.mustWork(g.hosts...)
 	for _, h := range g.hosts {
-		if s := h.Status(); s.Followers > 1 || s.Others != 4 || s.Durable != (h == a) {
+		if s := h.Status(); s.Followers > 1 || s.Nonvoters != 4 || s.Durable != (h == a) {
 			t.Errorf("%+v", s)
 		}
 	}
@@ -158,7 +158,7 @@ func TestHostLeavesSilentRelay(t *testing.T) {
 	g, silent, d := startInnerRelay(t)
 	g.net.Freeze(silent.ip())
 	g.mustWork(d)
-	fixture.Eventually(t, "the host that is cut off knows it", func() bool { return !silent.Contact().Lost.IsZero() })
+	fixture.Eventually(t, "the host that is cut off knows it", func() bool { return !silent.Contact().LostAt.IsZero() })
 	g.net.Thaw(silent.ip())
 	g.mustWork(silent)
 }
@@ -229,13 +229,13 @@ func TestHostsStayInConfigurationUntilLevelHasRelays(t *testing.T) {
 }
 
 func TestChooseSpares(t *testing.T) {
-	voter, spare := memberFacts{id: "voter", votes: true}, memberFacts{id: "spare", alive: true}
-	late, gone := memberFacts{id: "late"}, memberFacts{id: "gone", isGone: true}
-	unwilling := memberFacts{id: "unwilling", alive: true, wish: VoteNever}
-	relayed := []memberFacts{
-		{id: "laptop", alive: true, wish: VoteNever, isRelayed: true}, {id: "dead", isRelayed: true}, {id: "server", alive: true, isRelayed: true},
+	voter, spare := memberInfo{id: "voter", isVoter: true}, memberInfo{id: "spare", isAlive: true}
+	late, gone := memberInfo{id: "late"}, memberInfo{id: "gone", isGone: true}
+	unwilling := memberInfo{id: "unwilling", isAlive: true, preference: VoteNever}
+	relayed := []memberInfo{
+		{id: "laptop", isAlive: true, preference: VoteNever, isRelayed: true}, {id: "dead", isRelayed: true}, {id: "server", isAlive: true, isRelayed: true},
 	}
-	for want, cases := range map[string][][]memberFacts{
+	for want, cases := range map[string][][]memberInfo{
 		"out= in=[]":              {{voter, spare}, {voter, late}, {voter, voter, voter}},
 		"out= in=[server laptop]": {{voter}, {voter, gone}},
 		"out= in=[server]":        {{voter, unwilling}},

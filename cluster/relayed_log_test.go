@@ -30,7 +30,7 @@ func sessionEntries(first uint64, terms ...uint64) (list []*raft.Log) {
 // knows that the first one is committed.
 func startWithUncommittedEntries(t *testing.T) *Node {
 	config := testConfig(t, t.TempDir()+"/data")
-	config.joins = storage.NewID()
+	config.memberOf = storage.NewID()
 	n, err := Open(config)
 	must(t, err)
 	t.Cleanup(func() { must(t, n.Close()) })

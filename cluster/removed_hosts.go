@@ -10,7 +10,7 @@ func (h *localHost) noteRemoved(id string, mayReturn bool) {
 	if !mayReturn {
 		h.removed[id] = true
 	}
-	h.toDrop = append(h.toDrop, id)
+	h.hostsToDrop = append(h.hostsToDrop, id)
 }
 
 // noteListed notes that a host was put on the list of hosts. It no longer counts as removed.
@@ -32,8 +32,8 @@ func (h *localHost) isRemoved(id string) bool {
 func (h *localHost) takeHostsToDrop() []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	ids := h.toDrop
-	h.toDrop = nil
+	ids := h.hostsToDrop
+	h.hostsToDrop = nil
 	return ids
 }
 
@@ -44,12 +44,12 @@ func (h *localHost) stopAsRemoved() {
 	}
 	h.hasLeft.Store(true)
 	if !h.isLeaving.Load() {
-		h.fail(errLeft(h.Identity()))
+		h.fail(errNoLongerMember(h.Identity()))
 	}
 }
 
-// errLeft returns the error with which a former member does not start, or stops.
-func errLeft(id storage.Identity) error {
+// errNoLongerMember returns the error with which a former member does not start, or stops.
+func errNoLongerMember(id storage.Identity) error {
 	if id.ReplacedBy != "" {
 		return &kindError{ErrReplaced, id.RemovedText()}
 	}

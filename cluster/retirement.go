@@ -24,5 +24,5 @@ func (n *Node) retireIfReplaced(address, cluster string) {
 	if err := n.data.UpdateIdentity(func(id *storage.Identity) { id.Left, id.ReplacedBy = true, cluster }); err != nil {
 		n.log.Warn("cannot record that this host's cluster was replaced", "err", err)
 	}
-	n.fail(errLeft(storage.Identity{ReplacedBy: cluster}))
+	n.fail(errNoLongerMember(storage.Identity{ReplacedBy: cluster}))
 }

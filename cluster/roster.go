@@ -18,7 +18,7 @@ import (
 type roster struct {
 	*localHost
 	replica *replica
-	room    *diskRoom
+	space   *diskSpace
 
 	port   *wire.Port               // set by Open
 	gossip *gossip.Gossip           // set by Open; nil: this host takes no part in gossip
@@ -28,7 +28,7 @@ type roster struct {
 // isMember reports whether a host is on the list or in raft's configuration.
 func (r *roster) isMember(id string) bool {
 	_, listed := r.replica.view().Host(id)
-	_, configured := r.configured(raft.ServerID(id))
+	_, configured := r.configuredServer(raft.ServerID(id))
 	return listed || configured
 }
 
@@ -45,8 +45,8 @@ func (r *roster) members() map[string]state.Host {
 	return members
 }
 
-// configured returns a host as raft's configuration has it.
-func (r *roster) configured(id raft.ServerID) (s raft.Server, exists bool) {
+// configuredServer returns a host as raft's configuration has it.
+func (r *roster) configuredServer(id raft.ServerID) (s raft.Server, exists bool) {
 	for _, s := range r.book.Configured() {
 		if s.ID == id {
 			return s, true
@@ -140,8 +140,8 @@ func (r *roster) connect(ctx context.Context, id string) (*wire.Client, error) {
 // statusTimeout limits the wait for the status of another member.
 const statusTimeout = 3 * time.Second
 
-// askStatus asks another member for its status.
-func (r *roster) askStatus(ctx context.Context, id string) (*clusterpb.StatusAnswer, error) {
+// fetchStatus asks another member for its status.
+func (r *roster) fetchStatus(ctx context.Context, id string) (*clusterpb.StatusAnswer, error) {
 	return r.requestStatus(ctx, id, &clusterpb.StatusRequest{})
 }
 
@@ -156,10 +156,10 @@ func (r *roster) requestStatus(ctx context.Context, id string, request *clusterp
 	return clusterpb.NewClusterClient(c).Status(ctx, request)
 }
 
-// askHosts asks some hosts for their status, all at once. It leaves out this host. The returned
+// probeHosts asks some hosts for their status, all at once. It leaves out this host. The returned
 // function waits for the result of one of the asked hosts, and reports whether that host has
 // answered.
-func (r *roster) askHosts(ids []raft.ServerID) (answers func(raft.ServerID) bool) {
+func (r *roster) probeHosts(ids []raft.ServerID) (answers func(raft.ServerID) bool) {
 	type result struct {
 		done        chan struct{}
 		hasAnswered bool
@@ -171,7 +171,7 @@ func (r *roster) askHosts(ids []raft.ServerID) (answers func(raft.ServerID) bool
 			results[id] = res
 			go func() {
 				defer close(res.done)
-				_, err := r.askStatus(context.Background(), string(id))
+				_, err := r.fetchStatus(context.Background(), string(id))
 				res.hasAnswered = err == nil
 			}()
 		}

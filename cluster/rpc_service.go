@@ -37,19 +37,19 @@ func (s *service) Follow(req *clusterpb.FollowRequest, stream clusterpb.Cluster_
 
 // Relay takes the entries and renewals of a host that follows this one.
 func (s *service) Relay(stream clusterpb.Cluster_RelayServer) error {
-	return s.node.relayService.takeEntries(stream)
+	return s.node.relayService.receiveEntries(stream)
 }
 
 // Vacant answers the poll of a voter that misses the leader. Its name is fixed by the protocol.
 func (s *service) Vacant(ctx context.Context, req *clusterpb.VacantRequest) (*clusterpb.VacantAnswer, error) {
-	return s.node.elector.answerPoll(ctx, req)
+	return s.node.elector.handlePoll(ctx, req)
 }
 
 // Status returns the state of this host's part in the cluster.
 func (s *service) Status(ctx context.Context, req *clusterpb.StatusRequest) (*clusterpb.StatusAnswer, error) {
 	var digest *clusterpb.StateDigest
 	if from, _ := wire.PeerOf(ctx); s.node.checkMember(ctx) == nil {
-		digest = s.node.comparer.answer(from.Host, req)
+		digest = s.node.comparer.handleDigestRequest(from.Host, req)
 	}
 	st := s.node.Status()
 	id := s.node.replica.leader().ID

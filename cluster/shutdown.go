@@ -20,15 +20,15 @@ func (n *Node) Close() error {
 		return nil
 	}
 	if r.raft != nil {
-		if !n.hasNextRun.Load() {
-			n.stayForQuorum()
+		if !n.isReloading.Load() {
+			n.lingerForQuorum()
 		}
-		close(n.relaying.stop)
+		close(n.relayState.stop)
 		r.expirer.Stop()
-		n.keeper.transferLeadership()
+		n.leadershipManager.transferLeadership()
 		r.router.Stop()
 	}
-	if roster.gossip != nil && n.Err() == nil && !n.hasNextRun.Load() {
+	if roster.gossip != nil && n.Err() == nil && !n.isReloading.Load() {
 		roster.gossip.Leave()
 	}
 	close(n.stop)
@@ -39,7 +39,7 @@ func (n *Node) Close() error {
 		}
 	}
 	if r.raft != nil {
-		if !endsWithin(closeTimeout, r.router.Close) {
+		if !finishesWithin(closeTimeout, r.router.Close) {
 			n.log.Warn("the disk does not answer: stopping anyway", "dir", n.config.Dir)
 		}
 		shutdown := r.raft.Shutdown(closeTimeout)
@@ -47,7 +47,7 @@ func (n *Node) Close() error {
 		roster.port.Close() // ends every wait for another host
 		n.rpc.Stop()
 		r.hints.Close()
-		if !endsWithin(closeTimeout, func() { _ = shutdown.Error() }) { // it is always nil
+		if !finishesWithin(closeTimeout, func() { _ = shutdown.Error() }) { // it is always nil
 			return fmt.Errorf("lockfs: close %s: the disk does not answer", n.config.Dir)
 		}
 		n.goroutines.Wait()
@@ -72,8 +72,8 @@ func (n *Node) closeFiles() error {
 	return err
 }
 
-// endsWithin calls f and reports whether it returned in time.
-func endsWithin(d time.Duration, f func()) bool {
+// finishesWithin calls f and reports whether it returned in time.
+func finishesWithin(d time.Duration, f func()) bool {
 	done := make(chan struct{})
 	go func() { f(); close(done) }()
 	select {
@@ -84,29 +84,29 @@ func endsWithin(d time.Duration, f func()) bool {
 	}
 }
 
-// maxStay limits how long a stopping host stays because the other hosts need it. A leader or a
+// maxLinger limits how long a stopping host stays because the other hosts need it. A leader or a
 // relay stays for lastEndDelay after the last other host has ended its session, so that the other
 // host learns of that commit.
 const (
-	maxStay      = time.Second
-	lastEndDelay = 100 * time.Millisecond
+	maxLinger        = time.Second
+	finalCommitDelay = 100 * time.Millisecond
 )
 
-// stayForQuorum waits for a moment if the other voters with a session would be no majority without
+// lingerForQuorum waits for a moment if the other voters with a session would be no majority without
 // this host. Often all hosts are stopped at once, and the others have yet to end their sessions.
 // The log puts the ends of the sessions into one order, so all hosts agree on which of them must
 // stay. A relay stays likewise, because its followers would otherwise go from one stopping host to
 // the next.
-func (n *Node) stayForQuorum() {
-	for late := time.After(maxStay); n.Err() == nil; {
+func (n *Node) lingerForQuorum() {
+	for late := time.After(maxLinger); n.Err() == nil; {
 		needed, othersHaveSessions := n.isNeededForQuorum()
-		isRelay := len(n.relaying.followerIDs()) > 0
+		isRelay := len(n.relayState.followerIDs()) > 0
 		if !needed && !isRelay {
 			return
 		}
 		if !othersHaveSessions {
 			if n.replica.raft.State() == raft.Leader || isRelay {
-				time.Sleep(lastEndDelay)
+				time.Sleep(finalCommitDelay)
 			}
 			return
 		}

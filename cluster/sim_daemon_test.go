@@ -66,7 +66,7 @@ func (d *simDaemon) run(ctx context.Context) {
 		c.dial, c.fault, c.deschedule = d.process.Dial, d.disk.operate, d.sim.deschedule
 		node, err := Open(c)
 		if err == nil {
-			c.Continue, err = d.serve(ctx, node)
+			c.Handover, err = d.serve(ctx, node)
 			d.disk.setClosing(true)
 			err = errors.Join(err, node.Close())
 			d.disk.setClosing(false)
@@ -80,7 +80,7 @@ func (d *simDaemon) run(ctx context.Context) {
 		default:
 			d.sim.logf("%s ends: %v", d.name, err)
 		}
-		if err != nil || c.Continue == nil {
+		if err != nil || c.Handover == nil {
 			return
 		}
 		if d.nextIP != "" {
@@ -92,7 +92,7 @@ func (d *simDaemon) run(ctx context.Context) {
 
 // serve runs a node until it must end. It returns what the next run continues with, if there is
 // one.
-func (d *simDaemon) serve(ctx context.Context, node *Node) (*Continuation, error) {
+func (d *simDaemon) serve(ctx context.Context, node *Node) (*Handover, error) {
 	d.mu.Lock()
 	d.isSuspended = false
 	d.mu.Unlock()
@@ -196,16 +196,16 @@ func (d *simDaemon) checkNewLeader(node *Node) {
 }
 
 // prepareNextRun prepares the end of a node whose next run keeps the state and the session.
-func (d *simDaemon) prepareNextRun(node *Node) (*Continuation, error) {
-	node.PrepareForNextRun()
+func (d *simDaemon) prepareNextRun(node *Node) (*Handover, error) {
+	node.PrepareForReload()
 	d.mu.Lock()
 	d.isSuspended = true
 	view := d.view
 	d.applied = view.Index()
 	d.mu.Unlock()
-	node.hasNextRun.Store(true)
+	node.isReloading.Store(true)
 	s, err := copyState(view)
-	return &Continuation{State: s}, err
+	return &Handover{State: s}, err
 }
 
 // write proposes an entry that all hosts can tell from every other one. done may be nil.
@@ -285,7 +285,7 @@ func (d *simDaemon) setLease(start time.Time) {
 	}
 }
 
-func (d *simDaemon) Applied(index uint64, changes []state.Change, view *state.View) {
+func (d *simDaemon) HandleEntry(index uint64, changes []state.Change, view *state.View) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.isKilled.Load() {
@@ -309,7 +309,7 @@ func (d *simDaemon) Applied(index uint64, changes []state.Change, view *state.Vi
 	}
 }
 
-func (d *simDaemon) Restored(view *state.View) {
+func (d *simDaemon) HandleSnapshot(view *state.View) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.isKilled.Load() || d.isSuspended {

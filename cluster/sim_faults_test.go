@@ -100,7 +100,7 @@ func TestHostThatCannotReadItsLogDoesNotStand(t *testing.T) {
 		h[0].disk.setTrouble(diskFailsRead)
 		h[1].start()
 		h[2].start()
-		s.within(commitLimit, "the host stands back", func() bool { return !h[0].node().elector.mayStand() })
+		s.within(commitLimit, "the host stands back", func() bool { return !h[0].node().elector.mayCampaign() })
 		s.awaitCommit(commitLimit)
 	})
 }
@@ -110,7 +110,7 @@ func TestLeaderBehindFirewallHandsOver(t *testing.T) {
 		shutLeaderIn(s)
 		s.pause(s.promptly(0))
 		next := s.leader()
-		s.pause(5 * unreachedLimit)
+		s.pause(5 * unreachableTimeout)
 		if s.leader() != next {
 			s.fail("%s has not stayed the leader", next)
 		}
@@ -295,7 +295,7 @@ func TestLeaderLeadsAfterAFailedTransfer(t *testing.T) {
 		proposeEmpty(leader, 1) // so that its log is the longest
 		for range 2 {
 			s.pause(defaultLeaderTimeout / 4)
-			s.goroutines.Go(leader.keeper.transferLeadership)
+			s.goroutines.Go(leader.leadershipManager.transferLeadership)
 		}
 		s.within(commitLimit, "the end of the leadership", func() bool { return !leader.replica.isLeading() })
 		s.network.Heal()

@@ -36,14 +36,14 @@ func fillLeadersDisk(s *simulation) bool {
 		return false
 	}
 	limit := s.promptly(2 * fullCheckPeriod)
-	if last := full.node().keeper.lastYield.Load(); last != nil { // earlier in a random run
+	if last := full.node().leadershipManager.lastYield.Load(); last != nil { // earlier in a random run
 		limit += max(time.Until(last.Add(sessionsPerYield*s.options.ttl)), 0)
 	}
 	s.within(limit, "another leader", func() bool { return s.leader() != nil && s.leader() != full })
 	s.pause(s.promptly(0))
 	for _, h := range s.hosts {
-		if n := h.node(); h != full && n != nil && !h.isRemoved() && n.Room() != nil {
-			s.fail("%s has no room: %v", h, n.Room())
+		if n := h.node(); h != full && n != nil && !h.isRemoved() && n.CheckSpace() != nil {
+			s.fail("%s has no room: %v", h, n.CheckSpace())
 		}
 	}
 	return true
@@ -108,7 +108,7 @@ func TestFormerLeaderThatAnswersIsNotMissing(t *testing.T) {
 	simulateFault(t, 4, fiveVoters, func(s *simulation, h []*simHost) {
 		h[2].powerOff()
 		h[3].powerOff()
-		s.within(commitLimit, "the loss of contact", func() bool { return !h[1].node().Contact().Lost.IsZero() })
+		s.within(commitLimit, "the loss of contact", func() bool { return !h[1].node().Contact().LostAt.IsZero() })
 		for range 50 {
 			if c := h[1].node().Contact(); len(c.Missing) != 2 || strings.HasPrefix(c.String(), "a ") || h[1].node().FailureTolerance() != 0 {
 				s.fail("b misses %s", c)
@@ -128,8 +128,8 @@ func TestFullLeaderStaysIfNoVoterHasRoom(t *testing.T) {
 		term := h[0].node().replica.raft.CurrentTerm()
 		h[0].disk.setTrouble(diskLacksRoom)
 		s.pause(time.Minute)
-		if h[0].node().replica.raft.CurrentTerm() != term || h[3].node().Room() == nil {
-			s.fail("%s leads, and the spare has room: %v", s.leader(), h[3].node().Room())
+		if h[0].node().replica.raft.CurrentTerm() != term || h[3].node().CheckSpace() == nil {
+			s.fail("%s leads, and the spare has room: %v", s.leader(), h[3].node().CheckSpace())
 		}
 		h[1].disk.setTrouble(diskWorks)
 		s.within(2*reserveCheckPeriod, "the leader with room", func() bool { return s.leader() == h[1] })
@@ -168,7 +168,7 @@ func TestDisksThatFillInTurnLetSessionsExpire(t *testing.T) {
 func TestRelayedHostFollowsTheNextLeaderPromptly(t *testing.T) {
 	simulateFault(t, 4, func(o *simOptions) { o.spares = NoSpares }, func(s *simulation, h []*simHost) {
 		s.settle()
-		relay := h[slices.IndexFunc(h, func(o *simHost) bool { return string(o.id) == h[3].node().relaying.relayID() })]
+		relay := h[slices.IndexFunc(h, func(o *simHost) bool { return string(o.id) == h[3].node().relayState.relayID() })]
 		if leader := s.leader(); leader != relay {
 			must(t, leader.node().replica.raft.LeadershipTransferToServer(transferTimeout, relay.id))
 		}

@@ -95,11 +95,11 @@ func TestLastVoteNeverGoesToATransientHost(t *testing.T) {
 	simulateFault(t, 1, nil, func(s *simulation, h []*simHost) {
 		worker := s.startWorker("worker")
 		s.within(commitLimit, "a session", worker.hasSession)
-		if err := h[0].node().MayLeave(); err == nil {
+		if err := h[0].node().CheckLeave(); err == nil {
 			s.fail("the last permanent host may leave")
 		}
-		if err := h[0].node().Leave(context.Background()); !errors.Is(err, errLast) {
-			s.fail("Leave = %v, want %v", err, errLast)
+		if err := h[0].node().Leave(context.Background()); !errors.Is(err, errLastPermanentHost) {
+			s.fail("Leave = %v, want %v", err, errLastPermanentHost)
 		}
 		if voters := h[0].node().roster.voters(); len(voters) != 1 {
 			s.fail("the voters are %v, want only the first host", voters)

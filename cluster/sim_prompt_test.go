@@ -142,7 +142,7 @@ func transferBesideDeadVoter(s *simulation) bool {
 	leader.daemon.process.ResetConnections() // the others still have those of earlier elections
 	s.pause(s.promptly(3 * time.Second))
 	followers[0].powerOff()
-	s.goroutines.Go(leader.node().keeper.transferLeadership)
+	s.goroutines.Go(leader.node().leadershipManager.transferLeadership)
 	s.within(s.promptly(transferTimeout), "another leader", func() bool { return s.leader() != nil && s.leader() != leader })
 	s.awaitCommit(s.promptly(0))
 	return true
@@ -155,7 +155,7 @@ func shutLeaderIn(s *simulation) bool {
 	}
 	leader.daemon.process.Shut()
 	leader.daemon.process.ResetConnections()
-	s.within(s.promptly(unreachedLimit+2*time.Second), "another leader", func() bool { return s.leader() != nil && s.leader() != leader })
+	s.within(s.promptly(unreachableTimeout+2*time.Second), "another leader", func() bool { return s.leader() != nil && s.leader() != leader })
 	return true
 }
 
@@ -163,7 +163,7 @@ func shutLeaderIn(s *simulation) bool {
 func putSpareAhead(s *simulation) bool {
 	leader, followers := s.settle()
 	for _, h := range s.hosts {
-		if _, isConfigured := leader.node().roster.configured(h.id); isConfigured && h != leader && !slices.Contains(followers, h) {
+		if _, isConfigured := leader.node().roster.configuredServer(h.id); isConfigured && h != leader && !slices.Contains(followers, h) {
 			_, err := h.node().replica.trans.InjectRequest(&raft.AppendEntriesRequest{
 				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: leader.node().replica.raft.CurrentTerm() + 30,
 			}, time.Second)

@@ -20,7 +20,7 @@ func TestRelayedHostsLeaveALeaderWhoseDiskHangs(t *testing.T) {
 		// Only the old leader is left for this host.
 		s.split(h[6:], h[1:6])
 		s.pause(20 * time.Second)
-		if followers := h[0].node().relaying.followerIDs(); len(followers) > 0 {
+		if followers := h[0].node().relayState.followerIDs(); len(followers) > 0 {
 			s.t.Errorf("the old leader is the relay of %v", followers)
 		}
 		s.network.Heal()

@@ -67,7 +67,7 @@ type simHost struct {
 	ip          string
 	machine     string // its UUID; empty: unknown
 	moved       string // see Config.Moved
-	vote        VoteWish
+	vote        VotePreference
 	isWitness   bool
 	isTransient bool // only with VoteNever
 	disk        *simDisk
@@ -281,7 +281,7 @@ func (s *simulation) describe() string {
 		}
 		members := ""
 		for _, o := range s.hosts {
-			if m, is := n.roster.configured(o.id); is && m.Suffrage == raft.Voter {
+			if m, is := n.roster.configuredServer(o.id); is && m.Suffrage == raft.Voter {
 				members += strings.ToUpper(o.name)
 			} else if is {
 				members += o.name

@@ -53,7 +53,7 @@ func TestAbsentTransientHostsAreRemovedAndReturn(t *testing.T) {
 		}
 		s.within(commitLimit, "the removals", func() bool { return !spare.isListed() && !laptop.isListed() })
 		s.pause(limit / 2)
-		if _, isConfigured := h[0].node().roster.configured(spare.id); isConfigured || !permanent.isListed() {
+		if _, isConfigured := h[0].node().roster.configuredServer(spare.id); isConfigured || !permanent.isListed() {
 			s.fail("the spare has stayed, or the permanent host was removed")
 		}
 		s.network.Heal()

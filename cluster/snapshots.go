@@ -56,7 +56,7 @@ func (r *replica) takeSnapshot() error {
 // disconnectLeader breaks the connections with the leader or the relay, whose snapshot is not to
 // continue.
 func (n *Node) disconnectLeader(reason string) {
-	n.disconnect(cmp.Or(raft.ServerID(n.relaying.relayID()), n.replica.trans.Leader().ID), reason)
+	n.disconnect(cmp.Or(raft.ServerID(n.relayState.relayID()), n.replica.trans.Leader().ID), reason)
 }
 
 // disconnect breaks the connections with a host whose snapshot is not to continue.

@@ -21,38 +21,38 @@ func (c Config) rootCount() int { return c.Voters + max(c.Spares, 0) }
 // one first, of which one should become a spare. A spare that is gone or must never vote is
 // replaced if there is a better host. The better host is added first, and a later call returns the
 // surplus spare.
-func chooseSpares(hosts []memberFacts, rootCount int) (surplus raft.ServerID, next []memberFacts) {
+func chooseSpares(hosts []memberInfo, rootCount int) (surplus raft.ServerID, next []memberInfo) {
 	countZones(hosts)
-	var worst memberFacts
+	var worst memberInfo
 	roots, isReplaceable := 0, false
 	for _, h := range hosts {
 		if h.isRelayed {
-			if h.alive {
+			if h.isAlive {
 				next = append(next, h)
 			}
 			continue
 		}
 		roots++
-		if !h.votes && (worst.id == "" || isWorse(h, worst)) {
+		if !h.isVoter && (worst.id == "" || isWorse(h, worst)) {
 			worst = h
 		}
-		isReplaceable = isReplaceable || !h.votes && h.isGone
+		isReplaceable = isReplaceable || !h.isVoter && h.isGone
 	}
 	if roots > rootCount {
 		return worst.id, nil
 	}
-	slices.SortStableFunc(next, compareVotes)
+	slices.SortStableFunc(next, compareVoterFitness)
 	switch {
 	case roots < rootCount, isReplaceable:
 		return "", next
-	case worst.alive && worst.wish == VoteNever:
-		return "", slices.DeleteFunc(next, func(h memberFacts) bool { return h.wish == VoteNever })
+	case worst.isAlive && worst.preference == VoteNever:
+		return "", slices.DeleteFunc(next, func(h memberInfo) bool { return h.preference == VoteNever })
 	}
 	return "", nil
 }
 
 // reviewSpares makes the next change of the spares, if one is due. It reports whether one was.
-func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []memberFacts) (again bool) {
+func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []memberInfo) (again bool) {
 	m := v.membership
 	if !m.replica.view().HasRelays() || m.isLeaving.Load() {
 		return false
@@ -74,10 +74,10 @@ func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []memberFacts) (a
 
 // addSpare takes a relayed host into raft's configuration, if the leader can reach it.
 func (m *membership) addSpare(ctx context.Context, id raft.ServerID) error {
-	if _, err := m.roster.askStatus(ctx, string(id)); err != nil {
+	if _, err := m.roster.fetchStatus(ctx, string(id)); err != nil {
 		return err
 	}
-	done, err := m.beginMemberChange(ctx)
+	done, err := m.startMemberChange(ctx)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (m *membership) addSpare(ctx context.Context, id raft.ServerID) error {
 // addSpareLocked is addSpare for a caller that has begun a change of the members. It does nothing
 // for a host in the configuration.
 func (m *membership) addSpareLocked(id raft.ServerID) error {
-	if _, configured := m.roster.configured(id); configured {
+	if _, configured := m.roster.configuredServer(id); configured {
 		return nil
 	}
 	h, listed := m.replica.view().Host(string(id))
@@ -104,12 +104,12 @@ func (m *membership) addSpareLocked(id raft.ServerID) error {
 
 // dismissSpare takes a spare out of raft's configuration. It stays a member of the cluster.
 func (m *membership) dismissSpare(ctx context.Context, id raft.ServerID) error {
-	done, err := m.beginMemberChange(ctx)
+	done, err := m.startMemberChange(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
-	if s, configured := m.roster.configured(id); !configured || s.Suffrage == raft.Voter ||
+	if s, configured := m.roster.configuredServer(id); !configured || s.Suffrage == raft.Voter ||
 		!m.roster.mayBeRelayed(string(id)) {
 		return nil
 	}
@@ -118,7 +118,7 @@ func (m *membership) dismissSpare(ctx context.Context, id raft.ServerID) error {
 	}
 	// raft may not tell the host of the change. Its next link is refused, so it announces itself
 	// and learns of it.
-	m.forwardStreams.end(string(id))
+	m.forwardStreams.cancel(string(id))
 	m.log.Info("a host is no longer a spare, and follows a relay", "host", m.roster.nameOf(id))
 	return nil
 }

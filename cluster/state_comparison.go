@@ -42,9 +42,9 @@ type stateComparer struct {
 	hasChanged atomic.Bool  // an entry did more than to renew sessions
 	hashTime   atomic.Int64 // of the last digest
 
-	mu        sync.Mutex
-	digest    *clusterpb.StateDigest // the last one of this host, or nil
-	differing map[string]bool        // IDs of the hosts whose last digest was another one
+	mu           sync.Mutex
+	digest       *clusterpb.StateDigest // the last one of this host, or nil
+	divergentIDs map[string]bool        // IDs of the hosts whose last digest was another one
 }
 
 // noteChanges is called with the changes of all entries.
@@ -97,13 +97,13 @@ func (c *stateComparer) compareAsLeader(l *leadership) {
 		period := max(c.config.comparePeriod, periodsPerHash*time.Duration(c.hashTime.Load()))
 		select {
 		case <-time.After(period):
-		case <-l.over:
+		case <-l.done:
 			return
 		case <-c.stop:
 			return
 		}
 		if own := c.lastDigest(); named != 0 && own.GetIndex() >= named {
-			due = c.askNextHosts(due, &clusterpb.StatusRequest{Digest: own})
+			due = c.queryNextHosts(due, &clusterpb.StatusRequest{Digest: own})
 		}
 		if len(due) == 0 && c.hasChanged.Swap(false) {
 			due = slices.DeleteFunc(slices.Sorted(maps.Keys(c.roster.members())), func(id string) bool { return id == c.id() })
@@ -111,15 +111,15 @@ func (c *stateComparer) compareAsLeader(l *leadership) {
 		last := c.replica.logEnd().index
 		if named = 0; len(due) > 0 {
 			named = last + 2 + (last-before)/20 // at the present rate the hosts have some seconds to learn of it
-			c.replica.machine.KeepViewAt(named)
-			c.askNextHosts(due, &clusterpb.StatusRequest{HashAt: named})
+			c.replica.machine.CaptureViewAt(named)
+			c.queryNextHosts(due, &clusterpb.StatusRequest{HashAt: named})
 		}
 		before = last
 	}
 }
 
-// askNextHosts sends a request to the hosts of the present round, and returns the other hosts.
-func (c *stateComparer) askNextHosts(due []string, request *clusterpb.StatusRequest) (rest []string) {
+// queryNextHosts sends a request to the hosts of the present round, and returns the other hosts.
+func (c *stateComparer) queryNextHosts(due []string, request *clusterpb.StatusRequest) (rest []string) {
 	var calls sync.WaitGroup
 	round := min(len(due), maxComparedHosts)
 	for _, id := range due[:round] {
@@ -133,16 +133,16 @@ func (c *stateComparer) askNextHosts(due []string, request *clusterpb.StatusRequ
 	return due[round:]
 }
 
-// answer does what the leader asks in a request for the status, and returns this host's digest.
-func (c *stateComparer) answer(leader string, request *clusterpb.StatusRequest) *clusterpb.StateDigest {
+// handleDigestRequest does what the leader asks in a request for the status, and returns this host's digest.
+func (c *stateComparer) handleDigestRequest(leader string, request *clusterpb.StatusRequest) *clusterpb.StateDigest {
 	if request.HashAt > c.replica.stateIndex() {
-		c.replica.machine.KeepViewAt(request.HashAt)
+		c.replica.machine.CaptureViewAt(request.HashAt)
 	}
 	own := c.lastDigest()
 	if c.compare(leader, own, request.Digest) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		maps.DeleteFunc(c.differing, func(id string, _ bool) bool { return id != leader }) // from earlier leaderships
+		maps.DeleteFunc(c.divergentIDs, func(id string, _ bool) bool { return id != leader }) // from earlier leaderships
 	}
 	return own
 }
@@ -160,9 +160,9 @@ func (c *stateComparer) compare(id string, own, other *clusterpb.StateDigest) bo
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.differing, id)
+	delete(c.divergentIDs, id)
 	if differs {
-		c.differing[id] = true
+		c.divergentIDs[id] = true
 	}
 	return true
 }
@@ -170,7 +170,7 @@ func (c *stateComparer) compare(id string, own, other *clusterpb.StateDigest) bo
 // differingHosts returns the names of the members whose state was found to differ from this one.
 func (c *stateComparer) differingHosts() (names []string) {
 	c.mu.Lock()
-	ids := slices.Collect(maps.Keys(c.differing))
+	ids := slices.Collect(maps.Keys(c.divergentIDs))
 	c.mu.Unlock()
 	for _, id := range ids {
 		if c.roster.isMember(id) {

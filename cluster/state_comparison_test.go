@@ -45,7 +45,7 @@ func TestHostThatDiffersIsNoticed(t *testing.T) {
 	must(t, err)
 	faulty.stop()
 	wrong.View().Lookup(state.Root, "1").Perm = 0o600
-	faulty.config.Continue = &Continuation{State: wrong}
+	faulty.config.Handover = &Handover{State: wrong}
 	faulty.again()
 	changeUntil("the leader and the faulty host name each other", func() bool {
 		leader := c.leader()
@@ -54,7 +54,7 @@ func TestHostThatDiffersIsNoticed(t *testing.T) {
 	})
 
 	faulty.stop()
-	faulty.config.Continue = nil
+	faulty.config.Handover = nil
 	faulty.again()
 	changeUntil("no host differs after the state was read again", func() bool {
 		return !slices.ContainsFunc(c.nodes, func(n *testNode) bool { return n.Status().DiffersFrom != nil })

@@ -4,15 +4,15 @@ import "github.com/hashicorp/raft"
 
 // Status describes this host's part in the cluster, for listings.
 type Status struct {
-	Cluster string // id
-	Host    string // id
-	Name    string
-	Role    string // leader, follower, candidate or shutdown
-	Address string // as the other hosts use it
-	Leader  string // address of the leader, empty if there is none
-	Term    uint64
-	Voters  int
-	Others  int // members without a vote
+	Cluster   string // id
+	Host      string // id
+	Name      string
+	Role      string // leader, follower, candidate or shutdown
+	Address   string // as the other hosts use it
+	Leader    string // address of the leader, empty if there is none
+	Term      uint64
+	Voters    int
+	Nonvoters int // members without a vote
 
 	Relay     string // name of the host that this one follows; empty: it has no relay
 	Followers int    // hosts that have this one as their relay
@@ -43,7 +43,7 @@ var roles = map[raft.RaftState]string{
 // Status returns the present status. Valid after Start.
 func (n *Node) Status() Status {
 	r := n.replica
-	_ = n.room.check() // updates n.room
+	_ = n.space.check() // updates n.room
 	leader := r.leader().Address
 	id, disk := n.Identity(), n.data.Stats()
 	s := Status{
@@ -52,7 +52,7 @@ func (n *Node) Status() Status {
 		Committed: r.raft.CommitIndex(), Applied: r.machine.AppliedIndex(), First: disk.FirstIndex,
 		Last: disk.LastIndex, LogBytes: disk.LogBytes, Snapshot: disk.SnapshotIndex,
 		SnapBytes: disk.SnapshotBytes, Snapshots: disk.Snapshots, Durable: n.data.IsLogOnDisk(),
-		Free: max(0, n.room.left.Load()), DiffersFrom: n.comparer.differingHosts(),
+		Free: max(0, n.space.freeBytes.Load()), DiffersFrom: n.comparer.differingHosts(),
 	}
 	s.Appended, s.Forwarded = r.router.Counts()
 	s.Received = n.leaderService.received.Load()
@@ -64,14 +64,14 @@ func (n *Node) Status() Status {
 			if m.Suffrage == raft.Voter {
 				s.Voters++
 			} else {
-				s.Others++
+				s.Nonvoters++
 			}
 		}
 	}
 	if view := r.view(); view.HasRelays() {
-		s.Others = max(s.Others, view.HostCount()-s.Voters)
+		s.Nonvoters = max(s.Nonvoters, view.HostCount()-s.Voters)
 	}
-	s.Relay, s.Followers = printable(n.roster.nameOf(raft.ServerID(n.relaying.relayID()))), len(n.relaying.followerIDs())
+	s.Relay, s.Followers = printable(n.roster.nameOf(raft.ServerID(n.relayState.relayID()))), len(n.relayState.followerIDs())
 	s.RelayChanges = n.uplink.relayChanges.Load()
 	return s
 }

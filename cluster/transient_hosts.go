@@ -33,8 +33,8 @@ const (
 // absenceReviewer removes the transient hosts that have been absent for too long, during one
 // leadership.
 type absenceReviewer struct {
-	membership *membership
-	absent     conditionTimes // transient hosts without a session
+	membership  *membership
+	absentSince conditionTimes // transient hosts without a session
 }
 
 // review removes the hosts that are due. It reports whether to review again soon, even without
@@ -46,18 +46,18 @@ func (r *absenceReviewer) review() (again bool) {
 	for s := range view.Sessions() {
 		hasSession[s.Host] = true
 	}
-	maps.DeleteFunc(r.absent, func(id raft.ServerID, _ time.Time) bool { _, listed := view.Host(string(id)); return !listed })
+	maps.DeleteFunc(r.absentSince, func(id raft.ServerID, _ time.Time) bool { _, listed := view.Host(string(id)); return !listed })
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	removals := 0
 	for h := range view.Hosts() {
 		id := raft.ServerID(h.ID)
-		if !r.absent.lasts(id, h.Transient && !hasSession[h.Name], absenceFactor*m.config.goneAfter) || removals == maxRemovalsPerReview {
+		if !r.absentSince.hasLasted(id, h.Transient && !hasSession[h.Name], absenceFactor*m.config.goneAfter) || removals == maxRemovalsPerReview {
 			continue
 		}
 		removals++
-		delete(r.absent, id) // if it must stay, its time starts again
-		done, err := m.beginMemberChange(ctx)
+		delete(r.absentSince, id) // if it must stay, its time starts again
+		done, err := m.startMemberChange(ctx)
 		if err == nil {
 			_, err = m.removeIfAbsentLocked(h.ID)
 			done()
@@ -67,7 +67,7 @@ func (r *absenceReviewer) review() (again bool) {
 			return true
 		}
 	}
-	return len(r.absent) > 0 || removals > 0
+	return len(r.absentSince) > 0 || removals > 0
 }
 
 // removeIfAbsentLocked removes a transient host, unless it has a session or has left locks that it
@@ -75,7 +75,7 @@ func (r *absenceReviewer) review() (again bool) {
 func (m *membership) removeIfAbsentLocked(id string) (isRemoved bool, err error) {
 	view := m.replica.view()
 	h, _ := view.Host(id)
-	if !h.Transient || id == m.id() || hasSession(view, h.Name) || view.KeepsLocksFor(h.Name) {
+	if !h.Transient || id == m.id() || hasSession(view, h.Name) || view.HasReclaimableLocks(h.Name) {
 		return false, nil
 	}
 	if err := m.removeLocked(&statepb.RemoveHost{Id: id, Absent: true}); err != nil {
@@ -97,7 +97,7 @@ func (m *membership) freeName(ctx context.Context, req *clusterpb.AdmitRequest) 
 		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "the name %s is taken by a transient host, at %s: this one can join when that host's "+
 			"session has ended, or at once with another name (--name)", h.Name, h.Address)
 	// Two hosts that start under one name would otherwise remove each other before either has a session.
-	case m.roster.hostState(h.ID) == StateAlive && m.config.runsAt(ctx, m.roster.port, h.ID, h.Address):
+	case m.roster.hostState(h.ID) == StateAlive && m.config.isRunningAt(ctx, m.roster.port, h.ID, h.Address):
 		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "%s", describeTakenName(h.Name, h.Address))
 	}
 	switch isRemoved, err := m.removeIfAbsentLocked(h.ID); {
@@ -110,8 +110,8 @@ func (m *membership) freeName(ctx context.Context, req *clusterpb.AdmitRequest) 
 	return nil
 }
 
-// mayReturn reports whether a former member may be admitted again.
-func (m *membership) mayReturn(req *clusterpb.AdmitRequest) bool {
+// mayRejoin reports whether a former member may be admitted again.
+func (m *membership) mayRejoin(req *clusterpb.AdmitRequest) bool {
 	return req.WasTransient && !m.replica.view().IsDismissed(req.Host)
 }
 

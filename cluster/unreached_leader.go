@@ -6,17 +6,17 @@ import "time"
 // entries and renewals over connections that they make. So a leader behind a firewall that lets
 // nothing in would keep its followers, and serve none of them.
 
-// unreachedLimit is how long a leader goes on while the voters with a link to it are no majority.
-const unreachedLimit = 4 * time.Second
+// unreachableTimeout is how long a leader goes on while the voters with a link to it are no majority.
+const unreachableTimeout = 4 * time.Second
 
-// yieldIfUnreached makes another voter the leader whenever too few have had a link to this host for
+// yieldIfUnreachable makes another voter the leader whenever too few have had a link to this host for
 // unreachedLimit. It returns when the leadership is over.
-func (k *leadershipKeeper) yieldIfUnreached(l *leadership) {
-	for reached := time.Now(); k.pauseWhileLeading(l, unreachedLimit/4); {
+func (k *leadershipManager) yieldIfUnreachable(l *leadership) {
+	for reached := time.Now(); k.sleepWhileLeading(l, unreachableTimeout/4); {
 		switch {
 		case k.isLinkedToMajority():
 			reached = time.Now()
-		case time.Since(reached) >= unreachedLimit:
+		case time.Since(reached) >= unreachableTimeout:
 			k.rateLog.Warn("unreached", "the other voters are not connecting to this host, so it is transferring the leadership; check its firewall",
 				"address", k.roster.book.Own)
 			k.transferLeadership()
@@ -25,7 +25,7 @@ func (k *leadershipKeeper) yieldIfUnreached(l *leadership) {
 	}
 }
 
-func (k *leadershipKeeper) isLinkedToMajority() bool {
+func (k *leadershipManager) isLinkedToMajority() bool {
 	voters, linked := k.roster.voters(), 0
 	for _, id := range voters {
 		if string(id) == k.id() || k.forwardStreams.has(string(id)) {

@@ -41,7 +41,7 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	case !p.Durable:
 		return fmt.Errorf("host %s does not keep its log on disk", st.Name)
 	}
-	done, err := m.beginMemberChange(ctx)
+	done, err := m.startMemberChange(ctx)
 	if err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	if err := m.addSpareLocked(id); err != nil {
 		return err
 	}
-	s, configured := m.roster.configured(id)
+	s, configured := m.roster.configuredServer(id)
 	h, listed := m.replica.view().Host(string(id))
 	if !configured || !listed {
 		return fmt.Errorf("host %s is no longer a member", st.Name)
@@ -63,7 +63,7 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	m.log.Info("gave a host a vote", "host", st.Name)
 	if !h.Durable {
 		h.Durable = true
-		return m.listHost(h)
+		return m.registerHost(h)
 	}
 	return nil
 }
@@ -76,12 +76,12 @@ const minLeadership = 2 * time.Second
 // demote takes the vote of a host, if the other live voters are a quorum.
 func (m *membership) demote(ctx context.Context, id raft.ServerID) error {
 	if string(id) == m.id() { // the next leader takes its vote
-		if l, _ := m.replica.leadership.get(); l != nil && time.Since(l.began) >= minLeadership {
-			m.keeper.transferLeadership()
+		if l, _ := m.replica.leadership.get(); l != nil && time.Since(l.startedAt) >= minLeadership {
+			m.leadershipManager.transferLeadership()
 		}
 		return nil
 	}
-	done, err := m.beginMemberChange(ctx)
+	done, err := m.startMemberChange(ctx)
 	if err != nil {
 		return err
 	}

@@ -30,29 +30,29 @@ func TestVoteChoice(t *testing.T) {
 		{1, "a:* a:* b:*", "0"},
 		{3, "a:prefer* a:prefer* a:prefer* b:", "0 1 2"},
 	} {
-		var hosts []memberFacts
+		var hosts []memberInfo
 		for i, text := range strings.Fields(test.hosts) {
 			zone, wish, _ := strings.Cut(strings.TrimRight(text, "*!"), ":")
-			hosts = append(hosts, memberFacts{
-				id: raft.ServerID(fmt.Sprint(i)), zone: zone, wish: VoteWish(wish), votes: strings.Contains(text, "*"), alive: !strings.Contains(text, "!"),
+			hosts = append(hosts, memberInfo{
+				id: raft.ServerID(fmt.Sprint(i)), zone: zone, preference: VotePreference(wish), isVoter: strings.Contains(text, "*"), isAlive: !strings.Contains(text, "!"),
 				isSelf: i == 0,
 			})
 		}
 		set := func(id raft.ServerID, votes bool) {
-			i := slices.IndexFunc(hosts, func(h memberFacts) bool { return h.id == id })
-			hosts[i].votes = votes
+			i := slices.IndexFunc(hosts, func(h memberInfo) bool { return h.id == id })
+			hosts[i].isVoter = votes
 		}
 		changes := 0
 		for ; changes < 50; changes++ {
 			voters := 0
 			for _, h := range hosts {
-				if h.votes {
+				if h.isVoter {
 					voters++
 				}
 			}
 			if voters > test.voters {
 				set(worstVoter(hosts).id, false)
-			} else if id := unwillingVoter(hosts); id != "" {
+			} else if id := findUnwillingVoter(hosts); id != "" {
 				set(id, false)
 			} else if next := nextVoters(hosts); len(next) > 0 && (voters < test.voters || hasBetterVoter(hosts)) {
 				set(next[0].id, true)
@@ -62,7 +62,7 @@ func TestVoteChoice(t *testing.T) {
 		}
 		var got []string
 		for _, h := range hosts {
-			if h.votes {
+			if h.isVoter {
 				got = append(got, string(h.id))
 			}
 		}

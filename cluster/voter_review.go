@@ -36,20 +36,20 @@ const goneAfter = 60 * time.Second
 //     it began with a later snapshot. It is taken out of the configuration.
 //   - If no vote changes, the spares are reviewed (spares.go).
 type voteReviewer struct {
-	membership *membership
-	leadership *leadership
-	gone       conditionTimes // voters and spares that are gone
-	unlisted   conditionTimes // hosts that are not on the list
-	failing    time.Time      // since when changes fail; zero: they do not
+	membership    *membership
+	leadership    *leadership
+	goneSince     conditionTimes // voters and spares that are gone
+	unlistedSince conditionTimes // hosts that are not on the list
+	failingSince  time.Time      // since when changes fail; zero: they do not
 }
 
 // conditionTimes records since when each host has met some condition. It has only the hosts that
 // meet the condition at present.
 type conditionTimes map[raft.ServerID]time.Time
 
-// lasts notes whether a host meets the condition, and reports whether it has met it for the given
+// hasLasted notes whether a host meets the condition, and reports whether it has met it for the given
 // time.
-func (s conditionTimes) lasts(id raft.ServerID, met bool, period time.Duration) bool {
+func (s conditionTimes) hasLasted(id raft.ServerID, met bool, period time.Duration) bool {
 	if !met {
 		delete(s, id)
 		return false
@@ -71,29 +71,29 @@ func (v *voteReviewer) review() (again bool) {
 		_, listed := m.replica.view().Host(string(s.ID))
 		// the host that creates a cluster is its first member, and on the list after that
 		listed = listed || string(s.ID) == m.id()
-		if v.unlisted.lasts(s.ID, !listed, m.config.goneAfter) || m.isRemoved(string(s.ID)) {
+		if v.unlistedSince.hasLasted(s.ID, !listed, m.config.goneAfter) || m.isRemoved(string(s.ID)) {
 			v.report("cannot take a removed host out of the configuration", m.removeFromRaft(ctx, s.ID))
 			return true
 		}
 	}
 	census := m.roster.takeCensus()
-	hosts := census.listMemberFacts(servers)
+	hosts := census.listMembers(servers)
 	voters, gone := 0, []raft.ServerID(nil)
 	for i := range servers {
 		h := &hosts[i]
-		isReplaceable := h.votes || len(hosts) > len(servers)
-		h.isGone = v.gone.lasts(h.id, isReplaceable && census.isGone(string(h.id)), m.config.goneAfter)
-		if h.votes {
+		isReplaceable := h.isVoter || len(hosts) > len(servers)
+		h.isGone = v.goneSince.hasLasted(h.id, isReplaceable && census.isGone(string(h.id)), m.config.goneAfter)
+		if h.isVoter {
 			voters++
 		}
-		if h.votes && h.isGone {
+		if h.isVoter && h.isGone {
 			gone = append(gone, h.id)
 		}
 	}
-	for _, s := range []conditionTimes{v.gone, v.unlisted} {
-		maps.DeleteFunc(s, func(id raft.ServerID, _ time.Time) bool { _, is := m.roster.configured(id); return !is })
+	for _, s := range []conditionTimes{v.goneSince, v.unlistedSince} {
+		maps.DeleteFunc(s, func(id raft.ServerID, _ time.Time) bool { _, is := m.roster.configuredServer(id); return !is })
 	}
-	again = len(v.gone)+len(v.unlisted) > 0
+	again = len(v.goneSince)+len(v.unlistedSince) > 0
 	if !m.isLeaving.Load() { // a host that leaves may have given another one a vote
 		if voters > m.config.Voters {
 			surplus := worstVoter(hosts).id
@@ -103,7 +103,7 @@ func (v *voteReviewer) review() (again bool) {
 			v.report("there are more voters than --voters asks for", m.demote(ctx, surplus))
 			return true
 		}
-		if id := unwillingVoter(hosts); id != "" {
+		if id := findUnwillingVoter(hosts); id != "" {
 			v.report("cannot take the vote of a host that should have none", m.demote(ctx, id))
 			return true
 		}
@@ -131,23 +131,23 @@ func (v *voteReviewer) review() (again bool) {
 	return v.reviewSpares(ctx, hosts) || again
 }
 
-// listMemberFacts returns the facts about all members: first about the servers of raft's
+// listMembers returns the facts about all members: first about the servers of raft's
 // configuration, then about the relayed hosts.
-func (c *census) listMemberFacts(servers []raft.Server) (list []memberFacts) {
+func (c *census) listMembers(servers []raft.Server) (list []memberInfo) {
 	configured := map[string]bool{}
 	for _, s := range servers {
 		configured[string(s.ID)] = true
-		list = append(list, memberFacts{id: s.ID, votes: s.Suffrage == raft.Voter})
+		list = append(list, memberInfo{id: s.ID, isVoter: s.Suffrage == raft.Voter})
 	}
 	for h := range c.view.Hosts() {
 		if !configured[h.ID] && c.view.HasRelays() {
-			list = append(list, memberFacts{id: raft.ServerID(h.ID), isRelayed: true})
+			list = append(list, memberInfo{id: raft.ServerID(h.ID), isRelayed: true})
 		}
 	}
 	for i := range list {
 		h, id := &list[i], string(list[i].id)
-		h.alive, h.isSelf = c.hostState(id) == StateAlive, id == c.roster.id()
-		h.wish, h.zone = c.voteWishOf(id)
+		h.isAlive, h.isSelf = c.hostState(id) == StateAlive, id == c.roster.id()
+		h.preference, h.zone = c.votePreferenceOf(id)
 	}
 	return list
 }
@@ -157,12 +157,12 @@ func (c *census) listMemberFacts(servers []raft.Server) (list []memberFacts) {
 func (v *voteReviewer) report(msg string, err error) {
 	switch {
 	case err == nil:
-		v.failing = time.Time{}
-	case v.failing.IsZero():
-		v.failing = time.Now()
-	case time.Since(v.failing) > reportAfter:
+		v.failingSince = time.Time{}
+	case v.failingSince.IsZero():
+		v.failingSince = time.Now()
+	case time.Since(v.failingSince) > warnAfter:
 		v.membership.rateLog.Warn(msg, msg, "err", err)
 	}
 }
 
-const reportAfter = 10 * time.Second
+const warnAfter = 10 * time.Second

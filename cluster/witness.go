@@ -14,8 +14,8 @@ import (
 
 // yieldAsWitness makes a voter that is no witness the leader. It returns when the leadership is
 // over.
-func (k *leadershipKeeper) yieldAsWitness(l *leadership) {
-	for k.pauseWhileLeading(l, minLeadership) {
+func (k *leadershipManager) yieldAsWitness(l *leadership) {
+	for k.sleepWhileLeading(l, minLeadership) {
 		k.yieldTo(k.roster.servingVoters(), "it is a witness")
 	}
 }
@@ -36,7 +36,7 @@ func (r *roster) servingVoters() (list []raft.ServerID) {
 	return list
 }
 
-// hasPoorLeader reports whether another host would hand the leadership on if it got it.
-func (r *roster) hasPoorLeader() bool {
+// hasWitnessOrFullDisk reports whether another host would hand the leadership on if it got it.
+func (r *roster) hasWitnessOrFullDisk() bool {
 	return slices.ContainsFunc(r.otherHosts(), func(m gossip.Member) bool { return m.Witness || m.DiskFull })
 }

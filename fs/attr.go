@@ -9,7 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/alias"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/quota"
@@ -22,15 +22,15 @@ const (
 	// subdirectories are not counted, which find(1) understands.
 	oneLink = 1
 
-	// maxValid bounds the time for which the kernel may keep names and attributes, however long the
+	// maxCacheTime bounds the time for which the kernel may keep names and attributes, however long the
 	// lease is.
-	maxValid = time.Minute
+	maxCacheTime = time.Minute
 )
 
-// validFor returns for how long the kernel may keep the names and attributes of a reply: at most
+// cacheTime returns for how long the kernel may keep the names and attributes of a reply: at most
 // for the rest of the lease.
-func (f *FS) validFor() time.Duration {
-	valid := f.invalidations.CacheTime(min(max(f.host.LeaseLeft(), 0), maxValid))
+func (f *FS) cacheTime() time.Duration {
+	valid := f.invalidations.CacheTime(min(max(f.host.LeaseLeft(), 0), maxCacheTime))
 	if f.options.Linearizable {
 		return 0
 	}
@@ -56,7 +56,7 @@ func (f *FS) fillAttr(a *fuse.Attr, node uint64, n *state.Node) {
 	}
 	switch {
 	case nodeid.IsLockFile(node):
-		a.Mode = syscall.S_IFREG | rights.ResourcePerm(n)
+		a.Mode = syscall.S_IFREG | permission.ResourcePerm(n)
 	case n.Dir:
 		a.Mode = syscall.S_IFDIR | n.Perm
 		return
@@ -93,7 +93,7 @@ func (f *FS) fillAliasAttr(a *fuse.Attr, al aliasNode) bool {
 		return dir != nil
 	}
 	f.fillAttr(a, al.node, n)
-	a.Mode = syscall.S_IFREG | rights.AliasPerm(rights.ResourcePerm(n), al.NeededRights())
+	a.Mode = syscall.S_IFREG | permission.AliasPerm(permission.ResourcePerm(n), al.NeededPermissions())
 	if al.Kind != alias.Lock {
 		virtualfile.ShowSize(a)
 	}
@@ -135,7 +135,7 @@ func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) f
 	f.fillAttr(&out.Attr, in.NodeId, n)
 	out.Nlink = min(out.Nlink, links)
 	if _, uncommitted := f.sizeOf(n); !uncommitted {
-		out.SetTimeout(f.validFor())
+		out.SetTimeout(f.cacheTime())
 	}
 	return fuse.OK
 }
@@ -186,12 +186,12 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 			// the attributes of the directory change too, and the kernel does not know that
 			c.Origin = nil
 		}
-		err := f.retryAsKeeper(c, op.Ino, func() error {
+		err := f.retryWithRetention(c, op.Ino, func() error {
 			_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetAttr{SetAttr: op}})
 			return err
 		})
 		if err != nil {
-			return status(err, forTree)
+			return status(err, treeCall)
 		}
 		if in.NodeId != op.Ino {
 			f.dropCachedAttr(op.Ino)
@@ -221,10 +221,10 @@ func (f *FS) dropCachedAttr(ino uint64) {
 // alias. The kernel has asked the permission bits of the alias, which let a reader write.
 func (f *FS) mayTouchByAlias(in *fuse.SetAttrIn, a aliasNode) bool {
 	if h, ok := f.handles.get(in.Fh).(*handle); ok && in.Valid&fuse.FATTR_FH != 0 {
-		return h.rights.Include(rights.Write)
+		return h.permissions.Includes(permission.Write)
 	}
 	n := f.node(a.node)
-	return n == nil || in.InHeader.Uid == n.UID || f.rights.OnFile(f.call(&in.InHeader, nil), n, a.ProvenRights()).Include(rights.Write)
+	return n == nil || in.InHeader.Uid == n.UID || f.permissions.OnFile(f.call(&in.InHeader, nil), n, a.KernelCheckedPermissions()).Includes(permission.Write)
 }
 
 // setAttrCommand returns the command for a SETATTR, or nil if at most the size changes.
@@ -275,7 +275,7 @@ func (f *FS) setSize(cancel <-chan struct{}, in *fuse.SetAttrIn, ino uint64) fus
 	switch {
 	case f.rules.truncate == ignoreTruncate:
 		return fuse.OK
-	case f.rules.truncate == truncateInDraft && h == nil:
+	case f.rules.truncate == truncateInBuffer && h == nil:
 		return fuse.EACCES
 	}
 	c := f.call(&in.InHeader, nil)
@@ -284,8 +284,8 @@ func (f *FS) setSize(cancel <-chan struct{}, in *fuse.SetAttrIn, ino uint64) fus
 		return fuse.Status(errno)
 	case h == nil:
 		return f.truncate(c, ino, in.Size)
-	case f.rules.truncate == truncateAtOnce:
-		return h.resizeAtOnce(c, in)
+	case f.rules.truncate == truncateImmediately:
+		return h.resizeUnbuffered(c, in)
 	}
 	return h.resize(cancel, in)
 }
@@ -325,7 +325,7 @@ func (f *FS) dropSetIDBits(c *lockd.Call, ino uint64) syscall.Errno {
 		return 0
 	}
 	perm := n.Perm &^ syscall.S_ISUID
-	if perm&syscall.S_IXGRP != 0 || !f.rights.VisibilityOf(c).User.IsInGroup(n.GID) {
+	if perm&syscall.S_IXGRP != 0 || !f.permissions.VisibilityOf(c).User.IsInGroup(n.GID) {
 		perm &^= syscall.S_ISGID
 	}
 	if perm == n.Perm {
@@ -335,12 +335,12 @@ func (f *FS) dropSetIDBits(c *lockd.Call, ino uint64) syscall.Errno {
 		return errno
 	}
 	command := &statepb.Command{Op: &statepb.Command_SetAttr{SetAttr: &statepb.SetAttr{Ino: ino, Perm: &perm}}}
-	err := f.retryAsKeeper(c, ino, func() error {
+	err := f.retryWithRetention(c, ino, func() error {
 		_, err := f.host.Execute(c, command)
 		return err
 	})
 	f.dropCachedAttr(ino)
-	return errno(err, forTree)
+	return errno(err, treeCall)
 }
 
 // dropsOnlySetIDBits reports whether a new mode is the old one without one or both of these bits.

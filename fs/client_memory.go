@@ -6,8 +6,8 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/fs/internal/draft"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
+	"github.com/lockfs/lockfs/fs/internal/writebuffer"
 	"github.com/lockfs/lockfs/lockd/memory"
 )
 
@@ -42,28 +42,28 @@ func (l *fixedListing) size() (bytes int) {
 // entryBytes returns the memory of one entry of a listing, with room for the growth of its slice.
 func entryBytes(name string) int { return int(unsafe.Sizeof(fuse.DirEntry{}))*5/4 + len(name) }
 
-// isAdmitted reports whether an OPEN had the memory for its file already: in the daemon before, or
+// hasReservedMemory reports whether an OPEN had the memory for its file already: in the daemon before, or
 // at the MKNOD that has just made the file.
-func (f *FS) isAdmitted(in *fuse.OpenIn, ino uint64) bool {
-	if f.kernel.IsPrepaid(in.Unique) {
+func (f *FS) hasReservedMemory(in *fuse.OpenIn, ino uint64) bool {
+	if f.kernel.HasReservedMemory(in.Unique) {
 		return true
 	}
 	n := f.node(ino)
-	return n != nil && n.UID == in.Uid && f.emptyFiles.madeSlot(ino).Load() == ino
+	return n != nil && n.UID == in.Uid && f.emptyFiles.createdSlot(ino).Load() == ino
 }
 
 // checkWriteMayWait returns ENOMEM if a user has used up its last credit. The loop refuses no write
 // to a draft, so the few that must wait, each with a large buffer, are limited here.
 func (f *FS) checkWriteMayWait(uid uint32) syscall.Errno {
 	const maxRequestBytes = 1 << 20
-	return errno(f.host.Memory().CheckCredit(uid, maxRequestBytes, memory.LastCredit), forTree)
+	return errno(f.host.Memory().CheckCredit(uid, maxRequestBytes, memory.MaxCredit), treeCall)
 }
 
 // addFile answers an OPEN or OPENDIR with a file, or closes the file if its opener gets no memory.
 func (f *FS) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Status {
 	if err := f.host.Memory().Check(in.Uid, fixedBytes(file)); err != nil {
 		f.closeFile(file)
-		return status(err, forTree)
+		return status(err, treeCall)
 	}
 	out.Fh = f.handles.add(file, in.Uid)
 	return fuse.OK
@@ -71,7 +71,7 @@ func (f *FS) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Sta
 
 // size returns the memory of the values that a handle writes.
 func (w *handleWork) size() int {
-	bytes := w.draft.Memory()
+	bytes := w.writeBuffer.Memory()
 	for i := range w.pieces {
 		bytes += cap(w.pieces[i].Bytes)
 	}
@@ -81,7 +81,7 @@ func (w *handleWork) size() int {
 // chargeWork charges the user after the handle's work has grown. After ENOMEM the caller must drop
 // what it has added, and call updateWorkCharge. The caller holds mu.
 func (h *handle) chargeWork() syscall.Errno {
-	return errno(h.fs.host.Memory().TrySet(&h.work.charge, h.work.size()), forTree)
+	return errno(h.fs.host.Memory().TrySet(&h.work.charge, h.work.size()), treeCall)
 }
 
 // updateWorkCharge corrects the charge after any other change of the handle's work. It cannot fail.
@@ -92,11 +92,11 @@ func (h *handle) updateWorkCharge() {
 	}
 }
 
-// chargeDraft charges the user after a write to the draft, and returns the errno of that write. If
+// chargeWriteBuffer charges the user after a write to the draft, and returns the errno of that write. If
 // the user gets no memory, the draft fails instead. The caller holds mu.
-func (h *handle) chargeDraft(errno syscall.Errno) syscall.Errno {
+func (h *handle) chargeWriteBuffer(errno syscall.Errno) syscall.Errno {
 	if refusal := h.chargeWork(); refusal != 0 {
-		errno = h.work.draft.Fail(refusal)
+		errno = h.work.writeBuffer.Fail(refusal)
 		h.updateWorkCharge()
 	}
 	return errno
@@ -107,8 +107,8 @@ func (h *handle) releaseMemory() {
 	h.countAliasOpen(-1)
 	h.mu.Lock()
 	if w := h.work; w != nil {
-		w.draft, w.pieces = draft.Draft{}, nil
-		h.endPartialRead()
+		w.writeBuffer, w.pieces = writebuffer.Buffer{}, nil
+		h.resetPartialRead()
 		h.updateWorkCharge()
 	}
 	h.mu.Unlock()

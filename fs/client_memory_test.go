@@ -90,7 +90,7 @@ func TestDirectoryThatWasTooLargeIsNotMeasuredAgain(t *testing.T) {
 		if r.lock.chargeListing(&memory.Charge{UID: 7}, view, rootIno) == nil {
 			t.Error("a user without memory gets a copy")
 		}
-		r.lock.listingCopies.until += time.Hour
+		r.lock.listingCopies.resetAt += time.Hour
 	}
 	if err := r.lock.chargeListing(&memory.Charge{UID: 8}, r.host.View(), rootIno); err != nil {
 		t.Errorf("another user: %v", err)
@@ -109,9 +109,9 @@ func TestUserWithoutMemoryReadsAMappingAndCannotWaitToWrite(t *testing.T) {
 		r.wantStatus("a partial read", st, want)
 	}
 
-	r.host.Memory().AddDebt(0, int(memory.LastCredit))
+	r.host.Memory().AddDebt(0, int(memory.MaxCredit))
 	h, cancel := r.lock.handles.get(fh).(*handle), make(chan struct{})
 	close(cancel)
-	h.work.committing = make(chan struct{})
+	h.work.commitDoneCh = make(chan struct{})
 	r.wantStatus("a write during a commit", h.lockToWrite(&fuse.InHeader{}, cancel, 0), refused)
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/byterange"
-	"github.com/lockfs/lockfs/fs/internal/draft"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
+	"github.com/lockfs/lockfs/fs/internal/writebuffer"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -52,14 +52,14 @@ func (h *handle) needsFlush() bool {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.work.draftState() != draft.None
+	return h.work.writeBufferState() != writebuffer.None
 }
 
 func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
 	h.mu.Lock()
-	wrote := h.work != nil && h.work.draft.HasWriter(owner)
+	wrote := h.work != nil && h.work.writeBuffer.HasWriter(owner)
 	h.mu.Unlock()
-	if process.Killed(c.PID) {
+	if process.IsDyingOfSignal(c.PID) {
 		return h.flushKilled(c, wrote)
 	}
 	if !wrote {
@@ -67,25 +67,25 @@ func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
 	}
 	errno := h.commit(c)
 	if errno == 0 && process.InOtherNamespace(c.PID) {
-		h.invalidateIfUnsure(c)
+		h.invalidateIfPossiblyKilled(c)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.work.draftState() == draft.Failed {
-		h.work.draft.Discard()
+	if h.work.writeBufferState() == writebuffer.Failed {
+		h.work.writeBuffer.Discard()
 		h.updateWorkCharge()
 	}
 	return fuse.Status(errno)
 }
 
-// invalidateIfUnsure marks the value invalid that was committed at the close by a process in
+// invalidateIfPossiblyKilled marks the value invalid that was committed at the close by a process in
 // another PID namespace. Such a process may have closed the file itself, or it was killed between
 // two writes and the kernel closed the file: nothing tells the two apart.
 //
 // Where an invalid value reads as empty, this would drop everything that such processes write. So
 // there it happens only after an INTERRUPT. The kernel sends one at once if the process has a
 // signal pending, as after SIGKILL, SIGTERM or SIGINT.
-func (h *handle) invalidateIfUnsure(c *lockd.Call) {
+func (h *handle) invalidateIfPossiblyKilled(c *lockd.Call) {
 	if h.fs.rules.fixedSize != 0 {
 		select {
 		case <-c.Cancel:
@@ -102,9 +102,9 @@ func (h *handle) invalidateIfUnsure(c *lockd.Call) {
 func (h *handle) flushKilled(c *lockd.Call, wrote bool) fuse.Status {
 	killed := process.Tgid(c.PID)
 	h.mu.Lock()
-	held := killed != 0 && killed == h.holder
+	held := killed != 0 && killed == h.holderPID
 	if h.work != nil && (wrote || held) {
-		h.work.draft.Discard()
+		h.work.writeBuffer.Discard()
 		h.updateWorkCharge()
 	}
 	h.mu.Unlock()
@@ -150,9 +150,9 @@ func (h *handle) close() {
 		owners, h.work.rangeOwners = h.work.rangeOwners, nil
 	}
 	h.mu.Unlock()
-	h.endKeeping()
+	h.releasePinnedFile()
 	h.fs.dropHandleRanges(h.ino, owners)
-	if h.rights.Include(rights.LocksBarred) {
+	if h.permissions.Includes(permission.LocksBarred) {
 		h.fs.openNodes.CountBarred(h.ino, -1)
 	}
 	if !commit && !invalidates {
@@ -168,13 +168,13 @@ func (h *handle) close() {
 	if !nodeid.IsAlias(h.nodeID()) {
 		c.Origin = h.fs
 	}
-	done := h.fs.hostMounts.unfinished.Begin(h.ino)
+	done := h.fs.hostMounts.pendingOps.Start(h.ino)
 	h.fs.background.Go(func() {
 		defer done()
 		if errno := h.commit(c); errno != 0 {
 			h.fs.log.Warn("cannot commit the value written before close", "ino", h.ino, "err", errno)
 		} else if !invalidates && process.InOtherNamespace(h.lock.Opener) {
-			h.invalidateIfUnsure(c)
+			h.invalidateIfPossiblyKilled(c)
 		}
 		if invalidates {
 			h.invalidateUnlessPersistent(c)

@@ -5,7 +5,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/fs/internal/draft"
+	"github.com/lockfs/lockfs/fs/internal/writebuffer"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -29,35 +29,35 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 	h.lockAfterCommit(c)
 	defer h.mu.Unlock()
 	w, over := h.ensureWork(), make(chan struct{})
-	w.committing = over
+	w.commitDoneCh = over
 	done = func() {
 		h.fs.writingHandles.remove(h)
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		w.committing = nil
+		w.commitDoneCh = nil
 		h.updateWorkCharge()
 		close(over)
 	}
-	switch w.draftState() {
-	case draft.None:
+	switch w.writeBufferState() {
+	case writebuffer.None:
 		return done, 0
-	case draft.Failed:
-		return done, w.draft.Failure()
+	case writebuffer.Failed:
+		return done, w.writeBuffer.Failure()
 	}
 	if n := h.currentNode(); n != nil {
-		w.draft.Begin(n.Value, n.Generation)
-		w.draft.FollowGeneration(n.Value, n.Generation)
+		w.writeBuffer.Start(n.Value, n.Generation)
+		w.writeBuffer.FollowGeneration(n.Value, n.Generation)
 	}
-	op := w.draft.Command(h.ino)
+	op := w.writeBuffer.Command(h.ino)
 	h.mu.Unlock()
 	_, err := h.fs.host.Commit(c, &h.lock, op)
 	h.mu.Lock()
-	h.endPartialRead()
+	h.resetPartialRead()
 	if err != nil {
 		h.refreshSize()
-		return done, w.draft.Fail(commitErrno(err))
+		return done, w.writeBuffer.Fail(commitErrno(err))
 	}
-	w.draft.Discard()
+	w.writeBuffer.Discard()
 	return done, 0
 }
 
@@ -78,7 +78,7 @@ func (h *handle) lockAfterCommit(c *lockd.Call) {
 
 // commitErrno returns the errno of a failed commit. The old value stands.
 func commitErrno(err error) syscall.Errno {
-	if e := errno(err, forTree); e == syscall.ENOSPC || e == syscall.EDQUOT || e == syscall.EFBIG || e == syscall.ESTALE {
+	if e := errno(err, treeCall); e == syscall.ENOSPC || e == syscall.EDQUOT || e == syscall.EFBIG || e == syscall.ESTALE {
 		return e
 	}
 	return syscall.EIO
@@ -103,8 +103,8 @@ func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 	if errno := h.fs.dropSetIDBits(c, h.ino); errno != 0 {
 		return errno
 	}
-	if h.fs.rules.commitsAtOnce && !h.hasOwnMode() {
-		return errno(h.commitAtOnce(c, 0, &statepb.Commit{Change: &statepb.Commit_Whole{Whole: value}}), forTree)
+	if h.fs.rules.isWriteThrough && !h.hasOwnMode() {
+		return errno(h.commitUnbuffered(c, 0, &statepb.Commit{Change: &statepb.Commit_Whole{Whole: value}}), treeCall)
 	}
 	h.lockAfterCommit(c)
 	n := h.currentNode()
@@ -117,16 +117,16 @@ func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 		h.mu.Unlock()
 		return syscall.EACCES
 	}
-	h.ensureWork().draft.Replace(value, n.Generation)
+	h.ensureWork().writeBuffer.Replace(value, n.Generation)
 	h.mu.Unlock()
 	return h.commit(c)
 }
 
-// commitAtOnce commits a change to the newest value, without a draft. If the program holds a
+// commitUnbuffered commits a change to the newest value, without a draft. If the program holds a
 // flock(2) or byte-range locks, the change is valid only in the session of these.
-func (h *handle) commitAtOnce(c *lockd.Call, owner uint64, commit *statepb.Commit) error {
+func (h *handle) commitUnbuffered(c *lockd.Call, owner uint64, commit *statepb.Commit) error {
 	commit.Ino, commit.Posix = h.ino, true
-	return h.fs.retryAsKeeper(c, h.ino, func() error {
+	return h.fs.retryWithRetention(c, h.ino, func() error {
 		session, err := h.checkRanges(owner)
 		switch {
 		case err != nil:

@@ -14,11 +14,11 @@ import (
 
 // This file passes the requests for .lockfs and the nodes below it to package controldir.
 
-// Fact is one key=value line of .lockfs/status. One with an empty value is left out.
-type Fact = controldir.Fact
+// StatusField is one key=value line of .lockfs/status. One with an empty value is left out.
+type StatusField = controldir.StatusField
 
-// HostFacts are the contents of .lockfs/hosts/NAME: facts on one host of the cluster.
-type HostFacts = controldir.HostFacts
+// HostStatus are the contents of .lockfs/hosts/NAME: facts on one host of the cluster.
+type HostStatus = controldir.HostStatus
 
 // HiddenDirName is the name below .lockfs/held/DIR/.lock and .lockfs/waiting/DIR/.lock that stands
 // for a directory DIR/.lock of the tree.
@@ -28,13 +28,13 @@ const HiddenDirName = controldir.HiddenDirName
 func (f *FS) newControlDir() *controldir.FS {
 	o := &f.options
 	return controldir.New(controldir.Options{
-		Host: f.host, Shared: &f.hostMounts.control, Rights: &f.rights, Kernel: kernelNotifier{f}, Logger: f.log,
+		Host: f.host, Shared: &f.hostMounts.control, Permissions: &f.permissions, Kernel: kernelNotifier{f}, Logger: f.log,
 		Context: f.ctx, Background: &f.background,
 
 		MountView: f.rules.name, Restrictions: o.Restrictions.String(), Linearizable: o.Linearizable,
 		ReadOnly: o.Restrictions.ReadOnly, HasTree: o.MountView == ViewPosix,
 
-		Facts: o.Facts, Hosts: o.Hosts, Snapshot: o.Snapshot, Metrics: o.Metrics, Control: o.Control,
+		StatusFields: o.StatusFields, Hosts: o.Hosts, Snapshot: o.Snapshot, Metrics: o.Metrics, Control: o.Control,
 	})
 }
 
@@ -49,7 +49,7 @@ func (k kernelNotifier) Invalidations() *invalidation.Queue { return k.fs.invali
 func (f *FS) lookupControl(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	dir, err := f.control.Lookup(f.call(h, nil), h, name, out)
 	if dir == 0 {
-		return status(err, forTree)
+		return status(err, treeCall)
 	}
 	n := f.host.View().Node(dir)
 	if n == nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/stalecall"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
@@ -44,7 +44,7 @@ const fallbackUmask = 0o022
 // lookupCreatingAlias answers the LOOKUP of an alias with the option create.
 func (f *FS) lookupCreatingAlias(cancel <-chan struct{}, h *fuse.InHeader, name string, node aliasNode, out *fuse.EntryOut) fuse.Status {
 	if ino := f.findEphemeral(node.target.dir, node.target.name); ino != 0 {
-		if st := f.await(h, cancel, f.hostMounts.unfinished.DoneOf(ino)); st != fuse.OK {
+		if st := f.await(h, cancel, f.hostMounts.pendingOps.DoneOf(ino)); st != fuse.OK {
 			return st
 		}
 	}
@@ -97,7 +97,7 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 		case ino == staleIno: // the deletion of the file was not the reason
 			return fuse.Status(syscall.ESTALE)
 		case isNew:
-			o.proven = rights.All // as with O_CREAT, whatever the file's mode is
+			o.kernelChecked = permission.All // as with O_CREAT, whatever the file's mode is
 		}
 		o.ino, o.wait = ino, remaining()
 		st := f.openFile(cancel, in, o, out)
@@ -119,7 +119,7 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, o openR
 	switch {
 	case dir == nil:
 		return 0, false, syscall.ENOENT
-	case !f.rights.MaySearch(c, dir): // a reopen through /proc/self/fd walks no path
+	case !f.permissions.MaySearch(c, dir): // a reopen through /proc/self/fd walks no path
 		return 0, false, syscall.EACCES
 	}
 	if n := f.findTarget(&in.InHeader, t); n != nil {
@@ -136,9 +136,9 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, o openR
 	case errors.Is(err, state.NotFound):
 		return 0, false, syscall.ENOENT
 	case err != nil && !errors.Is(err, state.Exists):
-		return 0, false, errno(err, forLock)
+		return 0, false, errno(err, lockCall)
 	case err == nil:
-		f.emptyFiles.madeSlot(res.Ino).Store(res.Ino)
+		f.emptyFiles.createdSlot(res.Ino).Store(res.Ino)
 	}
 	if n := f.node(res.Ino); f.rules.hasDomains && n != nil {
 		if err != nil && !f.mayOpenExisting(&in.InHeader, n) {
@@ -170,12 +170,12 @@ func (f *FS) checkCreation(c *lockd.Call, dir *state.Node, name string) syscall.
 	switch {
 	case f.options.Restrictions.ReadOnly:
 		return syscall.EROFS
-	case !f.rights.MayMakeFilesIn(c, dir):
+	case !f.permissions.MayMakeFilesIn(c, dir):
 		return syscall.EACCES
-	case !f.host.HasRoomForLocks(c.UID, locks):
+	case !f.host.HasCapacityForLocks(c.UID, locks):
 		return syscall.ENOLCK
 	}
-	return errno(f.host.Memory().Check(c.UID, fileBytes), forLock)
+	return errno(f.host.Memory().Check(c.UID, fileBytes), lockCall)
 }
 
 // newFilePerm returns the mode of a file that a thread creates through an alias. Whoever may create
@@ -183,7 +183,7 @@ func (f *FS) checkCreation(c *lockd.Call, dir *state.Node, name string) syscall.
 // users are meant to be protected from each other.
 func newFilePerm(dir *state.Node, thread uint32) uint32 {
 	perm := dir.Perm & 0o666
-	if !rights.IsSticky(dir) {
+	if !permission.IsSticky(dir) {
 		return perm
 	}
 	umask, known := process.Umask(thread)
@@ -197,10 +197,10 @@ func newFilePerm(dir *state.Node, thread uint32) uint32 {
 // only if the file also has the directory's group, and does not belong to root.
 func newFileOwner(dir *state.Node, c *lockd.Call) (uid, gid uint32) {
 	uid, gid = c.UID, c.GID
-	if !rights.IsSticky(dir) || dir.Perm&syscall.S_ISGID != 0 {
+	if !permission.IsSticky(dir) || dir.Perm&syscall.S_ISGID != 0 {
 		gid = dir.GID
 	}
-	if !rights.IsSticky(dir) && uid == 0 {
+	if !permission.IsSticky(dir) && uid == 0 {
 		uid = dir.UID
 	}
 	return uid, gid
@@ -213,10 +213,10 @@ func (f *FS) deleteUnlockedEphemeral(ino uint64) {
 	if v := f.host.View(); !isUnlockedEphemeral(v, v.Node(ino)) {
 		return
 	}
-	done := f.hostMounts.unfinished.Begin(ino)
+	done := f.hostMounts.pendingOps.Start(ino)
 	f.background.Go(func() {
 		defer done()
-		if kept, _ := stalecall.Keep(f.host, nil, ino); kept != nil {
+		if kept, _ := stalecall.Pin(f.host, nil, ino); kept != nil {
 			kept.Release()
 		}
 	})

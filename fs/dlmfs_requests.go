@@ -7,7 +7,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/dlmfs"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -36,8 +36,8 @@ func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 // outlasts the process, as a persistent lock does. So it needs write permission too, and a mount
 // that is not read-only.
 func (f *FS) mayKeepName(c *lockd.Call, n *state.Node) bool {
-	v := f.rights.VisibilityOf(c)
-	return !f.options.Restrictions.ReadOnly && v.CanStat(n.Ino) && v.User.OnNode(n).Include(rights.Write)
+	v := f.permissions.VisibilityOf(c)
+	return !f.options.Restrictions.ReadOnly && v.CanStat(n.Ino) && v.User.OnNode(n).Includes(permission.Write)
 }
 
 // mayAcquireName reports whether the next look at a node must reach the daemon, since it may give

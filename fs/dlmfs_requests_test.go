@@ -67,7 +67,7 @@ func TestOnlyWriterGivesTheHostAName(t *testing.T) {
 		h, out := header(c.parent, c.uid), fuse.EntryOut{}
 		r.wantStatus("lookup", c.fs.Lookup(nil, &h, c.name, &out), fuse.OK)
 		locks := r.host.Locks(r.host.View().Lookup(c.parent, Resource(c.name)).Ino)
-		isKept := len(locks) == 1 && locks[0].UID == c.uid && locks[0].PID == 0 && locks[0].Unseen == 0
+		isKept := len(locks) == 1 && locks[0].UID == c.uid && locks[0].PID == 0 && locks[0].PseudoPID == 0
 		if isKept != c.isKept || !isKept && len(locks) > 0 || (out.EntryTimeout() > 0) != c.isCached {
 			t.Errorf("%s of user %d: cached for %v, locks %+v", c.name, c.uid, out.EntryTimeout(), locks)
 		}

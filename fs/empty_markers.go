@@ -26,7 +26,7 @@ const emptyCloseInterval = time.Second
 
 // emptyFiles is what a mount knows of the files without a value.
 type emptyFiles struct {
-	justMade [64]atomic.Uint64 // files that were made here and not opened since, by inode modulo 64
+	justCreated [64]atomic.Uint64 // files that were made here and not opened since, by inode modulo 64
 
 	mu      sync.Mutex
 	markers map[uint64]*marker // by inode, while announceEmptyCloses runs for it
@@ -35,15 +35,15 @@ type emptyFiles struct {
 // marker is a file without a value that was closed a moment ago.
 type marker struct {
 	ino        uint64
-	announcing sync.Mutex // held until the log has a close that was taken
+	announceMu sync.Mutex // held until the log has a close that was taken
 
 	// The close of which the log has not been told yet. emptyFiles.mu guards these.
 	hasClose bool
 	origin   any // for lockd.Call
 }
 
-func (e *emptyFiles) madeSlot(ino uint64) *atomic.Uint64 {
-	return &e.justMade[ino%uint64(len(e.justMade))]
+func (e *emptyFiles) createdSlot(ino uint64) *atomic.Uint64 {
+	return &e.justCreated[ino%uint64(len(e.justCreated))]
 }
 
 // noteClose holds a close back. If the marker is new, the caller must start announceEmptyCloses.
@@ -94,14 +94,14 @@ func (e *emptyFiles) allMarkers() []*marker {
 // touchEmptyFile is O_TRUNC for a file without a value, in a mount view that truncates at once.
 // Like a disk it sets the time of the last change, unless the open has just made the file.
 func (f *FS) touchEmptyFile(c *lockd.Call, ino uint64) syscall.Errno {
-	if f.emptyFiles.madeSlot(ino).Load() == ino {
+	if f.emptyFiles.createdSlot(ino).Load() == ino {
 		return 0
 	}
 	op := &statepb.SetAttr{Ino: ino, Mtime: new(time.Now().UnixNano())}
-	return errno(f.retryAsKeeper(c, ino, func() error {
+	return errno(f.retryWithRetention(c, ino, func() error {
 		_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetAttr{SetAttr: op}})
 		return err
-	}), forTree)
+	}), treeCall)
 }
 
 // marksFile reports whether the flags of open(2) are those of a program that makes a marker. Plain
@@ -147,8 +147,8 @@ func (f *FS) announceEmptyCloses(m *marker) {
 
 // announceClose returns when the log has been told of all closes of a marker so far.
 func (f *FS) announceClose(m *marker) {
-	m.announcing.Lock()
-	defer m.announcing.Unlock()
+	m.announceMu.Lock()
+	defer m.announceMu.Unlock()
 	origin, ok := f.emptyFiles.takeClose(m)
 	if !ok || f.ctx.Err() != nil || !f.isEmptyMarker(m.ino) {
 		return
@@ -159,21 +159,21 @@ func (f *FS) announceClose(m *marker) {
 	}
 }
 
-// announceHeldClose tells the log of a close that is held back, before a request takes the name of
+// announcePendingClose tells the log of a close that is held back, before a request takes the name of
 // the file away.
-func (f *FS) announceHeldClose(h *fuse.InHeader, ino uint64) {
+func (f *FS) announcePendingClose(h *fuse.InHeader, ino uint64) {
 	if m := f.emptyFiles.findMarker(ino); m != nil {
 		f.park(h)
 		f.announceClose(m)
 	}
 }
 
-// announceHeldCloses tells the log of all closes that are held back, before the daemon leaves the
+// announcePendingCloses tells the log of all closes that are held back, before the daemon leaves the
 // mount. It waits for one interval at most.
-func (f *FS) announceHeldCloses() {
+func (f *FS) announcePendingCloses() {
 	var announcing await.Operations
 	for _, m := range f.emptyFiles.allMarkers() {
-		done := announcing.Begin(m.ino)
+		done := announcing.Start(m.ino)
 		go func() {
 			defer done()
 			f.announceClose(m)

@@ -88,10 +88,10 @@ func (f *FS) precedesEphemeralFlock(n *state.Node, flags int) bool {
 		(flags&unix.O_ACCMODE == unix.O_RDONLY || !isUnlockedEphemeral(v, n))
 }
 
-// keepForFlock keeps an ephemeral file from the open that makes it until its first lock. Otherwise
+// pinForFlock keeps an ephemeral file from the open that makes it until its first lock. Otherwise
 // the end of another lock would delete it in between. It returns false if that has happened
 // already.
-func (h *handle) keepForFlock(c *lockd.Call, in *fuse.OpenIn) bool {
+func (h *handle) pinForFlock(c *lockd.Call, in *fuse.OpenIn) bool {
 	n := h.currentNode()
 	if n == nil || !isEphemeral(h.fs.host.View(), n) || h.isBarredReader() {
 		return true
@@ -100,19 +100,19 @@ func (h *handle) keepForFlock(c *lockd.Call, in *fuse.OpenIn) bool {
 	if flags, _ := process.OpenFlags(in.Pid); !h.fs.precedesEphemeralFlock(n, int(flags)) {
 		return true
 	}
-	kept, exists := stalecall.Keep(h.fs.host, c, h.ino)
+	kept, exists := stalecall.Pin(h.fs.host, c, h.ino)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.ensureWork().kept = kept
+	h.ensureWork().pinnedFile = kept
 	return exists
 }
 
-// endKeeping ends keepForFlock.
-func (h *handle) endKeeping() {
-	var kept *stalecall.KeptFile
+// releasePinnedFile ends keepForFlock.
+func (h *handle) releasePinnedFile() {
+	var kept *stalecall.PinnedFile
 	h.mu.Lock()
 	if h.work != nil {
-		kept, h.work.kept = h.work.kept, nil
+		kept, h.work.pinnedFile = h.work.pinnedFile, nil
 	}
 	h.mu.Unlock()
 	if kept != nil {
@@ -140,7 +140,7 @@ func (f *FS) awaitEphemeral(h *fuse.InHeader, cancel <-chan struct{}, dir uint64
 	case !f.host.AwaitLazyReleases(f.call(h, cancel), ino):
 		return fuse.EINTR
 	}
-	return f.await(h, cancel, f.hostMounts.unfinished.DoneOf(ino))
+	return f.await(h, cancel, f.hostMounts.pendingOps.DoneOf(ino))
 }
 
 // findEphemeral returns the inode number of a name in an ephemeral directory, or that of the

@@ -16,12 +16,12 @@ import (
 type callKind uint8
 
 const (
-	forTree callKind = iota // names, attributes, the value
-	forLock                 // OPEN, and ioctl(2) requests for a lock
+	treeCall callKind = iota // names, attributes, the value
+	lockCall                 // OPEN, and ioctl(2) requests for a lock
 	// flock(2): never EIO, because flock(1) would then open the file again
-	forFlock
-	forRange  // fcntl(2) byte-range locks
-	callKinds // the number of purposes
+	flockCall
+	rangeCall     // fcntl(2) byte-range locks
+	callKindCount // the number of purposes
 )
 
 // errnos turns errors of the layers below into errnos, everywhere except in busyErrno
@@ -29,7 +29,7 @@ const (
 // counts.
 var errnos = []struct {
 	err   error
-	errno [callKinds]syscall.Errno
+	errno [callKindCount]syscall.Errno
 }{
 	//                          tree             lock               flock              range
 	{lockd.ErrBusy, errnoRow(syscall.EBUSY, syscall.EAGAIN, syscall.EAGAIN, syscall.EAGAIN)},
@@ -38,7 +38,7 @@ var errnos = []struct {
 	{lockd.ErrDeadlock, errnoRow(syscall.EDEADLK, syscall.EDEADLK, syscall.EDEADLK, syscall.EDEADLK)},
 	{lockd.ErrLost, errnoRow(syscall.EIO, syscall.EIO, syscall.ENOLCK, syscall.ENOLCK)},
 	{lockd.ErrNoQuorum, errnoRow(syscall.EIO, syscall.EIO, syscall.EAGAIN, syscall.EAGAIN)},
-	{lockd.ErrNoAnswer, errnoRow(syscall.EHOSTUNREACH, syscall.EHOSTUNREACH, syscall.ENOLCK, syscall.ENOLCK)},
+	{lockd.ErrHostUnreachable, errnoRow(syscall.EHOSTUNREACH, syscall.EHOSTUNREACH, syscall.ENOLCK, syscall.ENOLCK)},
 	{lockd.ErrNotHeld, errnoRow(syscall.ENOENT, syscall.ENOENT, syscall.ENOENT, syscall.ENOENT)},
 	{lockd.ErrOlderVersion, errnoRow(syscall.EOPNOTSUPP, syscall.EOPNOTSUPP, syscall.EOPNOTSUPP, syscall.EOPNOTSUPP)},
 	{lockd.ErrFormatLevel, errnoRow(syscall.EOPNOTSUPP, syscall.EOPNOTSUPP, syscall.EOPNOTSUPP, syscall.EOPNOTSUPP)},
@@ -73,7 +73,7 @@ var errnos = []struct {
 	{state.TooDeep, errnoRow(syscall.ELOOP, syscall.ELOOP, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.NoAttr, errnoRow(syscall.ENODATA, syscall.ENODATA, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.Reserved, errnoRow(syscall.EPERM, syscall.EPERM, syscall.ENOLCK, syscall.ENOLCK)},
-	{state.NotOfRoot, errnoRow(syscall.EPERM, syscall.EPERM, syscall.ENOLCK, syscall.ENOLCK)},
+	{state.NotOwnedByRoot, errnoRow(syscall.EPERM, syscall.EPERM, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.Loop, errnoRow(syscall.EINVAL, syscall.EINVAL, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.IsSymlink, errnoRow(syscall.ELOOP, syscall.ELOOP, syscall.ENOLCK, syscall.ENOLCK)},
 	{state.OtherDirectory, errnoRow(syscall.EXDEV, syscall.EXDEV, syscall.ENOLCK, syscall.ENOLCK)},
@@ -82,8 +82,8 @@ var errnos = []struct {
 	{state.Deadlock, errnoRow(syscall.EDEADLK, syscall.EDEADLK, syscall.EDEADLK, syscall.EDEADLK)},
 }
 
-func errnoRow(tree, lock, flock, ranges syscall.Errno) [callKinds]syscall.Errno {
-	return [callKinds]syscall.Errno{tree, lock, flock, ranges}
+func errnoRow(tree, lock, flock, ranges syscall.Errno) [callKindCount]syscall.Errno {
+	return [callKindCount]syscall.Errno{tree, lock, flock, ranges}
 }
 
 // unknownErrno is the row for errors that are not in the table.

@@ -36,9 +36,9 @@ func (f *FS) changeFence(c *lockd.Call, ino uint64, command *statepb.Command) er
 	return err
 }
 
-// takesFenceAway reports whether a user other than root would remove, replace or move a node that
+// wouldRemoveFence reports whether a user other than root would remove, replace or move a node that
 // has the attribute, or has it below. A new file of the same name would have no fence. n may be
 // nil.
-func (f *FS) takesFenceAway(h *fuse.InHeader, n *state.Node) bool {
+func (f *FS) wouldRemoveFence(h *fuse.InHeader, n *state.Node) bool {
 	return h.Uid != 0 && n != nil && f.host.View().ContainsFence(n)
 }

@@ -32,7 +32,7 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 	if !ok {
 		return fuse.EBADF
 	}
-	if st := f.await(&in.InHeader, cancel, f.hostMounts.unfinished.DoneOf(h.ino)); st != fuse.OK {
+	if st := f.await(&in.InHeader, cancel, f.hostMounts.pendingOps.DoneOf(h.ino)); st != fuse.OK {
 		return st
 	}
 	if in.LkFlags&fuse.LK_FLOCK == 0 {
@@ -41,7 +41,7 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 	st := h.flock(cancel, in, wait)
 	if st == fuse.OK && in.Lk.Typ != syscall.F_UNLCK {
 		f.awaitKernel(&in.InHeader, cancel)
-		st = status(f.host.CheckLock(&h.lock), forFlock)
+		st = status(f.host.CheckLock(&h.lock), flockCall)
 	}
 	return st
 }
@@ -54,9 +54,9 @@ var flockModes = map[uint32]struct{ take, convert queue.Mode }{
 	syscall.F_UNLCK: {queue.None, queue.NL},
 }
 
-// restartTime is the time for which a flock(2) that was interrupted by a signal keeps its place in
+// flockRestartWindow is the time for which a flock(2) that was interrupted by a signal keeps its place in
 // the queue. After the signal's handler the kernel restarts the call as a new request.
-const restartTime = 50 * time.Millisecond
+const flockRestartWindow = 50 * time.Millisecond
 
 func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {
 	modes, ok := flockModes[in.Lk.Typ]
@@ -65,7 +65,7 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 	}
 	c := h.fs.call(&in.InHeader, cancel)
 	for {
-		busy := h.lockTurn.TryEnter()
+		busy := h.lockTurnstile.TryEnter()
 		if busy == nil {
 			break
 		}
@@ -75,12 +75,12 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 		if !wait {
 			return fuse.EAGAIN
 		}
-		if !await.DoneIdly(c, busy) {
+		if !await.DoneWhileIdle(c, busy) {
 			return fuse.EINTR
 		}
 	}
-	defer h.lockTurn.Leave()
-	r := lockd.Request{Ino: h.ino, Mode: modes.take, ResumeWithin: restartTime}
+	defer h.lockTurnstile.Leave()
+	r := lockd.Request{Ino: h.ino, Mode: modes.take, ResumeWithin: flockRestartWindow}
 	if !wait {
 		r.Flags, r.ResumeWithin = queue.NoQueue, 0
 	}
@@ -91,14 +91,14 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 		if err == nil && in.Lk.Typ == syscall.F_UNLCK {
 			err = h.fs.host.EndPersistence(c, &h.lock)
 		}
-		return status(err, forFlock)
+		return status(err, flockCall)
 	}
-	return status(h.flockPlain(c, r), forFlock)
+	return status(h.flockPlain(c, r), flockCall)
 }
 
 // warnOfFlockAfterWrite names the cure for a script that was written for a disk, once for a mount.
 func (h *handle) warnOfFlockAfterWrite() {
-	if h.lock.Mode() == queue.PW && !nodeid.IsAlias(h.nodeID()) && !h.fs.rules.commitsAtOnce && !h.fs.hasWarnedOfFlock.Swap(true) {
+	if h.lock.Mode() == queue.PW && !nodeid.IsAlias(h.nodeID()) && !h.fs.rules.isWriteThrough && !h.fs.hasWarnedOfFlock.Swap(true) {
 		h.fs.log.Warn("a program called flock(2) on a file that it opened for writing, as in `( flock -n 9 ) 9>FILE`; in the lock view the "+
 			"open has already waited for the lock, so -n and -w have no effect; use a mount with the posix view, or lockfs run",
 			"path", h.fs.host.View().Path(h.ino))
@@ -108,7 +108,7 @@ func (h *handle) warnOfFlockAfterWrite() {
 // checkFlock returns the error if the handle has no permission for a plain flock(2). In the view
 // posix any descriptor of a file may take either mode, as on other file systems.
 func (h *handle) checkFlock(mode queue.Mode) error {
-	if h.fs.rules.commitsAtOnce && !nodeid.IsLockFile(h.nodeID()) && h.mayLockAsReader(mode) && !h.wouldDeleteReadOnly() {
+	if h.fs.rules.isWriteThrough && !nodeid.IsLockFile(h.nodeID()) && h.mayLockAsReader(mode) && !h.wouldDeleteReadOnly() {
 		return nil
 	}
 	return h.checkRequest(mode, 0)
@@ -118,7 +118,7 @@ func (h *handle) checkFlock(mode queue.Mode) error {
 func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
 	var lost error
 	if h.lock.Mode().Writes() && !r.Mode.Writes() {
-		lost = h.saveStores(c)
+		lost = h.flushMappedWrites(c)
 	}
 	if r.Mode == queue.None {
 		h.releaseLock()

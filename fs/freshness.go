@@ -43,9 +43,9 @@ var kernelTick = sync.OnceValue(func() time.Duration {
 	return time.Duration(step.Nano())
 })
 
-// absentTime returns for how long the kernel may keep that a name does not exist: whole ticks of
+// negativeCacheTime returns for how long the kernel may keep that a name does not exist: whole ticks of
 // about 4 ms. A program that asks all the time still gets nearly all answers from the kernel.
-func absentTime() time.Duration {
+func negativeCacheTime() time.Duration {
 	return max(1, (4*time.Millisecond+kernelTick()/2)/kernelTick()) * kernelTick()
 }
 
@@ -62,7 +62,7 @@ func kernelTime() time.Duration {
 // first case.
 func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
 	for !f.invalidations.IsWritten(index) {
-		if kernelTime()-since > absentTime()+kernelTick()/2 {
+		if kernelTime()-since > negativeCacheTime()+kernelTick()/2 {
 			return false
 		}
 		tick, cancel := context.WithTimeout(context.Background(), kernelTick()/2)
@@ -72,8 +72,8 @@ func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
 	return true
 }
 
-// outdateCaches is awaitInvalidations for a request under the lock of a directory.
-func (f *FS) outdateCaches(h *fuse.InHeader) {
+// expireCaches is awaitInvalidations for a request under the lock of a directory.
+func (f *FS) expireCaches(h *fuse.InHeader) {
 	f.host.AwaitObservers(func() { f.park(h) })
 	index, since := f.host.View().Index(), kernelTime()
 	for _, g := range f.hostMounts.all() {
@@ -89,15 +89,15 @@ func (f *FS) outdateCaches(h *fuse.InHeader) {
 	}
 }
 
-// outdateAbsentName is for a LOOKUP that has found a name. The kernel may make EEXIST of that by
+// expireAbsentName is for a LOOKUP that has found a name. The kernel may make EEXIST of that by
 // itself, so no other mount may say any longer that the name is absent.
-func (f *FS) outdateAbsentName(h *fuse.InHeader, name string) {
+func (f *FS) expireAbsentName(h *fuse.InHeader, name string) {
 	for _, g := range f.hostMounts.all() {
 		if g == f || !g.absentNames.Has(h.NodeId, name, f.host.Now()) {
 			continue
 		}
 		if !g.invalidations.IsWritten(f.host.View().Index()) {
-			f.outdateCaches(h)
+			f.expireCaches(h)
 			return
 		}
 	}
@@ -111,9 +111,9 @@ func (f *FS) awaitOverdue(h *fuse.InHeader) {
 		return
 	}
 	f.park(h)
-	if !f.awaitAbsentNames(index, kernelTime()) && process.OnlyLooksUp(h.Pid) {
+	if !f.awaitAbsentNames(index, kernelTime()) && process.IsInLookupOnly(h.Pid) {
 		// a suspension waits for this request
-		f.invalidations.Wait(index, f.invalidations.Paused(), settleTime)
+		f.invalidations.Wait(index, f.invalidations.Paused(), invalidationTimeout)
 	}
 }
 
@@ -122,7 +122,7 @@ func (f *FS) awaitOverdue(h *fuse.InHeader) {
 func (f *FS) refreshAfterRefusal(h *fuse.InHeader, st fuse.Status) fuse.Status {
 	switch syscall.Errno(st) {
 	case syscall.EEXIST, syscall.ENOTEMPTY, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR:
-		f.outdateCaches(h)
+		f.expireCaches(h)
 	}
 	return st
 }
@@ -130,7 +130,7 @@ func (f *FS) refreshAfterRefusal(h *fuse.InHeader, st fuse.Status) fuse.Status {
 // refreshAfterNewName is refreshAfterRefusal for an operation that makes a name.
 func (f *FS) refreshAfterNewName(h *fuse.InHeader, parent uint64, name string, st fuse.Status) fuse.Status {
 	if errno := syscall.Errno(f.refreshAfterRefusal(h, st)); errno == syscall.EEXIST || errno == syscall.ENOTEMPTY {
-		f.noteFound(parent, name)
+		f.noteNameSeen(parent, name)
 	}
 	return st
 }
@@ -143,7 +143,7 @@ func (f *FS) FsyncDir(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	}
 	st := f.awaitLatestState(&in.InHeader)
 	if st == fuse.OK {
-		f.outdateCaches(&in.InHeader)
+		f.expireCaches(&in.InHeader)
 	}
 	return st
 }
@@ -152,7 +152,7 @@ func (f *FS) FsyncDir(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 // the call. It ends within the timeout for operations. A signal does not end it, since programs
 // expect no EINTR here.
 func (f *FS) awaitLatestState(h *fuse.InHeader) fuse.Status {
-	return status(f.host.AwaitLatest(f.call(h, nil)), forTree)
+	return status(f.host.AwaitLinearizable(f.call(h, nil)), treeCall)
 }
 
 // awaitIfLinearizable is awaitLatestState on a mount with Options.Linearizable. .lockfs needs no
@@ -182,10 +182,10 @@ func (s *freshDirs) take(h *fuse.InHeader) bool {
 
 func freshDirKey(h *fuse.InHeader) uint64 { return uint64(h.Pid)<<40 ^ h.NodeId }
 
-// settleTime bounds the wait for the kernel to take in notifications. The kernel takes longer only
+// invalidationTimeout bounds the wait for the kernel to take in notifications. The kernel takes longer only
 // if it waits for a program itself. The wait for invalidations then goes on until the names and
 // attributes in its cache have expired.
-const settleTime = time.Second
+const invalidationTimeout = time.Second
 
 // awaitInvalidations waits until the kernel has been told, at all mounts of the host, of every
 // change that this host has applied. After its reply the caller then finds nothing older in the
@@ -197,7 +197,7 @@ func (f *FS) awaitInvalidations(h *fuse.InHeader, cancel <-chan struct{}) {
 	for _, g := range f.hostMounts.all() {
 		if !g.invalidations.IsWritten(index) {
 			f.park(h)
-			g.invalidations.Wait(index, cancel, settleTime)
+			g.invalidations.Wait(index, cancel, invalidationTimeout)
 		}
 	}
 }
@@ -218,7 +218,7 @@ func (f *FS) awaitOtherMounts(c *lockd.Call, inos ...uint64) (waited bool) {
 	for _, g := range f.hostMounts.all() {
 		for i := 0; g != f && i < len(inos); i++ {
 			c.ParkOnce()
-			if g.kernel.CatchUp(g.fileOf(inos[i]), c.Cancel, settleTime) {
+			if g.kernel.CatchUp(g.fileOf(inos[i]), c.Cancel, invalidationTimeout) {
 				waited = true
 				break
 			}

@@ -9,10 +9,10 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/await"
-	"github.com/lockfs/lockfs/fs/internal/draft"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/stalecall"
+	"github.com/lockfs/lockfs/fs/internal/writebuffer"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/process"
@@ -29,12 +29,12 @@ import (
 // Locking order: mu, the Host's own mutex, noticesMu. Neither mu nor noticesMu is held while a
 // request waits.
 type handle struct {
-	fs       *FS
-	lock     lockd.Lock
-	ino      uint64          // of the resource
-	lockTurn await.Turnstile // admits one request at a time that changes the lock
-	rights   rights.Set
-	openKind openKind
+	fs            *FS
+	lock          lockd.Lock
+	ino           uint64          // of the resource
+	lockTurnstile await.Turnstile // admits one request at a time that changes the lock
+	permissions   permission.Set
+	openKind      openKind
 
 	// Guarded by mu, which stands behind them so that no bytes are wasted: see TestHandleIsSmall.
 	// the lock has a mode that flock(2) converts; false: flock(2) takes and releases the lock
@@ -42,9 +42,9 @@ type handle struct {
 	isClosed bool // guarded by noticesMu instead: later notices are dropped
 	// the process that opened, determined by the first grant of a mode that permits writing; 0
 	// before
-	holder uint32
-	work   *handleWork // nil before the first read, write or byte-range lock
-	mu     sync.Mutex
+	holderPID uint32
+	work      *handleWork // nil before the first read, write or byte-range lock
+	mu        sync.Mutex
 
 	noticesMu sync.Mutex
 	notices   *notices // nil before the first notice or poll
@@ -70,19 +70,19 @@ func (h *handle) isSync() bool { return h.openKind&openedSync != 0 }
 
 // handleWork is the work in progress of a handle.
 type handleWork struct {
-	reading    partialRead
-	draft      draft.Draft
-	committing chan struct{} // closed at the end of the commit in progress; nil if there is none
-	pieces     partialValues
-	charge     memory.Charge // for draft and pieces
-	share      memory.Share  // for reading
+	partialRead  partialRead
+	writeBuffer  writebuffer.Buffer
+	commitDoneCh chan struct{} // closed at the end of the commit in progress; nil if there is none
+	pieces       partialValues
+	charge       memory.Charge // for draft and pieces
+	readMemory   memory.Share  // for reading
 	// owners that took byte-range locks through this handle and have not closed it yet
 	rangeOwners []uint64
 
-	kept *stalecall.KeptFile // see keepForFlock
+	pinnedFile *stalecall.PinnedFile // see keepForFlock
 
-	invalidatesAtClose bool // see ioc.IvClose
-	hasLostStores      bool // see saveStores
+	invalidatesAtClose  bool // see ioc.IvClose
+	hasLostMappedWrites bool // see saveStores
 }
 
 // ensureWork returns the handle's work, to change it. The caller holds mu.
@@ -99,15 +99,15 @@ func (w *handleWork) uncommittedValue() (value []byte, ok bool) {
 	if w == nil {
 		return nil, false
 	}
-	return w.draft.Value()
+	return w.writeBuffer.Value()
 }
 
-// draftState returns the state of the draft.
-func (w *handleWork) draftState() draft.State {
+// writeBufferState returns the state of the draft.
+func (w *handleWork) writeBufferState() writebuffer.State {
 	if w == nil {
-		return draft.None
+		return writebuffer.None
 	}
-	return w.draft.State()
+	return w.writeBuffer.State()
 }
 
 // commitDone returns a channel that is closed at the end of the commit in progress, or nil if there
@@ -116,7 +116,7 @@ func (w *handleWork) commitDone() chan struct{} {
 	if w == nil {
 		return nil
 	}
-	return w.committing
+	return w.commitDoneCh
 }
 
 // newHandle returns a handle for an OPEN. The caller adds it to the table of handles.
@@ -151,13 +151,13 @@ func (h *handle) nodeID() uint64 { return h.lock.File.Ino }
 // makes the value invalid. In a mount view that commits at once, programs have protocols of their
 // own, so a plain flock(2) does not do that.
 func (h *handle) noteGrant() {
-	writes := h.lock.Mode().Writes() && (!h.fs.rules.commitsAtOnce || h.hasOwnMode())
+	writes := h.lock.Mode().Writes() && (!h.fs.rules.isWriteThrough || h.hasOwnMode())
 	h.mu.Lock()
-	h.endPartialRead()
-	known := h.holder != 0
+	h.resetPartialRead()
+	known := h.holderPID != 0
 	h.mu.Unlock()
 	if h.lock.Mode() != queue.None {
-		h.endKeeping()
+		h.releasePinnedFile()
 	}
 	if known || !writes {
 		return
@@ -165,7 +165,7 @@ func (h *handle) noteGrant() {
 	holder := h.fs.host.ProcessOf(&h.lock, h.lock.Opener)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.holder = holder
+	h.holderPID = holder
 }
 
 // currentNode returns the resource's node, or nil if it was removed.
@@ -181,13 +181,13 @@ func (h *handle) currentValue() (n *state.Node, generation uint64) {
 }
 
 // writeLimit returns the limit for writes through the handle.
-func (h *handle) writeLimit() draft.Limit {
+func (h *handle) writeLimit() writebuffer.Limit {
 	rules := h.fs.rules
 	size := int(h.fs.host.View().Limits().ValueLen)
 	if rules.fixedSize != 0 {
 		size = min(size, rules.fixedSize)
 	}
-	return draft.Limit{Size: size, Errno: rules.fullErrno}
+	return writebuffer.Limit{Size: size, Errno: rules.fullErrno}
 }
 
 // isLost reports whether the handle's lock is lost, or byte-range locks that were taken through it
@@ -206,7 +206,7 @@ func (h *handle) isLost(owner uint64) bool {
 func (h *handle) checkRead(owner uint64) syscall.Errno {
 	mode, ownMode := h.lock.Mode(), h.hasOwnMode()
 	switch {
-	case h.rights&rights.Read == 0:
+	case h.permissions&permission.Read == 0:
 		return syscall.EACCES
 	case h.isLost(owner), h.fs.host.CheckLease() != nil:
 		return syscall.EIO
@@ -223,11 +223,11 @@ func (h *handle) checkRead(owner uint64) syscall.Errno {
 func (h *handle) checkWrite(owner uint64) syscall.Errno {
 	mode := h.lock.Mode()
 	switch {
-	case h.rights&rights.Write == 0:
+	case h.permissions&permission.Write == 0:
 		return syscall.EACCES
 	case h.isLost(owner):
 		return syscall.EIO
-	case h.fs.rules.commitsAtOnce && !h.hasOwnMode():
+	case h.fs.rules.isWriteThrough && !h.hasOwnMode():
 		return 0
 	case mode == queue.None && h.hasOwnMode():
 		return h.notGrantedErrno()
@@ -242,8 +242,8 @@ func (h *handle) checkWrite(owner uint64) syscall.Errno {
 func (h *handle) notGrantedErrno() syscall.Errno {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
-	if h.notices != nil && h.notices.failed != nil {
-		return errno(h.notices.failed, forLock)
+	if h.notices != nil && h.notices.requestErr != nil {
+		return errno(h.notices.requestErr, lockCall)
 	}
 	return syscall.EAGAIN
 }
@@ -288,16 +288,16 @@ func (h *handle) setTime(mtime int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.work != nil {
-		h.work.draft.SetTime(mtime)
+		h.work.writeBuffer.SetTime(mtime)
 	}
 }
 
-// discardDraft drops the uncommitted writes.
-func (h *handle) discardDraft() {
+// discardWriteBuffer drops the uncommitted writes.
+func (h *handle) discardWriteBuffer() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.work != nil {
-		h.work.draft.Discard()
+		h.work.writeBuffer.Discard()
 		h.updateWorkCharge()
 	}
 }

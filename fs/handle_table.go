@@ -22,7 +22,7 @@ type handleTable struct {
 	free  []uint32 // slots without a file
 	count int
 	// by inode: 1 + the index of the first slot in the list of the resource's handles
-	firstOf map[uint64]uint32
+	listHeads map[uint64]uint32
 }
 
 type handleSlot struct {
@@ -60,14 +60,14 @@ func (t *handleTable) link(index uint32) {
 	if !ok {
 		return
 	}
-	if t.firstOf == nil {
-		t.firstOf = make(map[uint64]uint32)
+	if t.listHeads == nil {
+		t.listHeads = make(map[uint64]uint32)
 	}
-	s.prev, s.next = 0, t.firstOf[h.ino]
+	s.prev, s.next = 0, t.listHeads[h.ino]
 	if s.next != 0 {
 		t.slots[s.next-1].prev = index + 1
 	}
-	t.firstOf[h.ino] = index + 1
+	t.listHeads[h.ino] = index + 1
 }
 
 // unlink undoes link.
@@ -80,23 +80,23 @@ func (t *handleTable) unlink(s *handleSlot) {
 	case s.prev != 0:
 		t.slots[s.prev-1].next = s.next
 	case s.next != 0:
-		t.firstOf[h.ino] = s.next
+		t.listHeads[h.ino] = s.next
 	default:
-		delete(t.firstOf, h.ino)
+		delete(t.listHeads, h.ino)
 	}
 	if s.next != 0 {
 		t.slots[s.next-1].prev = s.prev
 	}
 }
 
-// of returns the handles of a resource.
-func (t *handleTable) of(ino uint64) []*handle { return t.firstOfResource(ino, math.MaxInt) }
+// ofResource returns the handles of a resource.
+func (t *handleTable) ofResource(ino uint64) []*handle { return t.firstOfResource(ino, math.MaxInt) }
 
 // firstOfResource returns at most so many handles of a resource.
 func (t *handleTable) firstOfResource(ino uint64, most int) (handles []*handle) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for n := t.firstOf[ino]; n != 0 && len(handles) < most; n = t.slots[n-1].next {
+	for n := t.listHeads[ino]; n != 0 && len(handles) < most; n = t.slots[n-1].next {
 		handles = append(handles, t.slots[n-1].file.(*handle))
 	}
 	return handles
@@ -208,7 +208,7 @@ func (f *FS) descriptorsOf(file process.File) (open []process.Descriptor) {
 	if file.Dev != f.dev {
 		return nil
 	}
-	for _, h := range f.handles.of(f.inoOf(file.Ino)) {
+	for _, h := range f.handles.ofResource(f.inoOf(file.Ino)) {
 		if h.lock.File == file { // not another alias
 			open = append(open, process.Descriptor{Opener: h.lock.Opener, File: file, Opened: h.lock.Opened})
 		}

@@ -50,12 +50,12 @@ func TestHandlesAreFoundByResource(t *testing.T) {
 		closed := table.remove(ids[i])
 		table.add("in the free slot", 0)
 		open = slices.DeleteFunc(open, func(h *handle) bool { return h == closed })
-		if !slices.Equal(table.of(7), open) || !slices.Equal(table.of(8), []*handle{other}) {
-			t.Fatalf("after the close of handle %d: %d handles, want %d", i, len(table.of(7)), len(open))
+		if !slices.Equal(table.ofResource(7), open) || !slices.Equal(table.ofResource(8), []*handle{other}) {
+			t.Fatalf("after the close of handle %d: %d handles, want %d", i, len(table.ofResource(7)), len(open))
 		}
 	}
-	if len(table.firstOf) != 1 {
-		t.Errorf("%d resources have a list, want 1", len(table.firstOf))
+	if len(table.listHeads) != 1 {
+		t.Errorf("%d resources have a list, want 1", len(table.listHeads))
 	}
 }
 

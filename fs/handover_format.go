@@ -8,13 +8,13 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/fs/internal/controldir"
 	"github.com/lockfs/lockfs/fs/internal/dlmfs"
-	"github.com/lockfs/lockfs/fs/internal/draft"
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
 	"github.com/lockfs/lockfs/fs/internal/inotify"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/pages"
 	"github.com/lockfs/lockfs/fs/internal/stalecall"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
+	"github.com/lockfs/lockfs/fs/internal/writebuffer"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/notice"
@@ -118,7 +118,7 @@ type HandleHandover struct {
 }
 
 // BatchHandover is the draft of a handle.
-type BatchHandover draft.Handover
+type BatchHandover writebuffer.Handover
 
 // DirHandover is an open directory.
 type DirHandover struct {

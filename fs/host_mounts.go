@@ -23,7 +23,7 @@ type HostMounts struct {
 	// unfinished are the operations that go on after the call of a program has returned: last
 	// commits of closed descriptors (close(2) does not wait for RELEASE), ends of unlinked files,
 	// and removals.
-	unfinished   await.Operations
+	pendingOps   await.Operations
 	mappedCount  atomic.Int64 // see pages.Table
 	leaseReaders leaseReaders
 	control      controldir.Shared
@@ -41,7 +41,7 @@ func NewHostMounts(host *lockd.Host) *HostMounts {
 		for _, f := range m.all() {
 			f.queueInvalidations(index, changes, from)
 		}
-		m.resignForClosedFiles(changes)
+		m.stopRetainingClosedFiles(changes)
 		m.previousView = host.View()
 	})
 	host.OnConfirm(m.awaitClosed)
@@ -62,12 +62,12 @@ func NewHostMounts(host *lockd.Host) *HostMounts {
 	return m
 }
 
-// endedNode returns a node that has ended with the changes that are being passed on.
-func (m *HostMounts) endedNode(ino uint64) opennodes.EndedNode {
-	if n, index := m.host.View().EndedNode(ino); n != nil {
-		return opennodes.EndedNode{Node: n, Index: index}
+// deletedNode returns a node that has ended with the changes that are being passed on.
+func (m *HostMounts) deletedNode(ino uint64) opennodes.DeletedNode {
+	if n, index := m.host.View().DeletedNode(ino); n != nil {
+		return opennodes.DeletedNode{Node: n, Index: index}
 	}
-	return opennodes.EndedNode{Node: m.previousView.Node(ino)} // a snapshot replaced the entry
+	return opennodes.DeletedNode{Node: m.previousView.Node(ino)} // a snapshot replaced the entry
 }
 
 // all returns the mounts that are served.
@@ -90,13 +90,13 @@ func (m *HostMounts) add(f *FS) (remove func()) {
 	}
 }
 
-// raiseBlocking raises the inotify event of a blocking notice on the lock's file, if the lock still
+// emitBlockingEvent raises the inotify event of a blocking notice on the lock's file, if the lock still
 // blocks a request a moment later.
-func (m *HostMounts) raiseBlocking(h *handle) {
+func (m *HostMounts) emitBlockingEvent(h *handle) {
 	blocks := func() bool { return m.host.IsBlocking(&h.lock) }
 	for _, f := range m.all() {
-		if f.raiser != nil {
-			f.raiser.RaiseIfStillBlocking(f.fileOf(h.ino), blocks)
+		if f.emitter != nil {
+			f.emitter.EmitIfStillBlocking(f.fileOf(h.ino), blocks)
 		}
 	}
 }
@@ -107,14 +107,14 @@ func (m *HostMounts) raiseBlocking(h *handle) {
 func (m *HostMounts) awaitClosed(ctx context.Context, ino uint64) error {
 	for _, f := range m.all() {
 		// nothing is mounted there any more, but files may still be open
-		if f.kernel.AwaitEarlier(ctx) != nil && ctx.Err() == nil {
-			f.kernel.CatchUp(f.fileOf(ino), ctx.Done(), settleTime)
+		if f.kernel.AwaitEarlierRequests(ctx) != nil && ctx.Err() == nil {
+			f.kernel.CatchUp(f.fileOf(ino), ctx.Done(), invalidationTimeout)
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 	}
-	done := m.unfinished.DoneOf(ino)
+	done := m.pendingOps.DoneOf(ino)
 	if done == nil {
 		return nil
 	}

@@ -15,9 +15,9 @@ import (
 // elsewhere. Package inotify raises them by system calls in the mount. This file tells its Raiser
 // of the changes; daemon_requests.go answers the requests of its calls.
 
-// newRaiser returns the raiser of a mount, or nil if it cannot be made.
-func (f *FS) newRaiser(m *fusemount.Mount, l *conn.Loop) *inotify.Raiser {
-	r, err := inotify.New(inotify.Options{Mount: raiserMount{m, l}, Tree: raiserTree{f}, Logger: f.log})
+// newEmitter returns the raiser of a mount, or nil if it cannot be made.
+func (f *FS) newEmitter(m *fusemount.Mount, l *conn.Loop) *inotify.Emitter {
+	r, err := inotify.New(inotify.Options{Mount: emitterMount{m, l}, Tree: emitterTree{f}, Logger: f.log})
 	if err != nil {
 		f.log.Warn("inotify will not report changes made on other hosts", "err", err)
 		return nil
@@ -25,32 +25,32 @@ func (f *FS) newRaiser(m *fusemount.Mount, l *conn.Loop) *inotify.Raiser {
 	return r
 }
 
-// raiserMount implements [inotify.Mount].
-type raiserMount struct {
+// emitterMount implements [inotify.Mount].
+type emitterMount struct {
 	*fusemount.Mount
 	loop *conn.Loop
 }
 
-func (m raiserMount) PathByNumber(node uint64) string { return pathByNumber(node) }
+func (m emitterMount) PathByNumber(node uint64) string { return pathByNumber(node) }
 
-func (m raiserMount) UnwatchedPath() string { return controlName + "/" + unwatchedName }
+func (m emitterMount) UnwatchedPath() string { return controlName + "/" + unwatchedName }
 
-func (m raiserMount) HasNode(node uint64) bool { return m.loop.HasInode(node) }
+func (m emitterMount) HasNode(node uint64) bool { return m.loop.HasInode(node) }
 
-func (m raiserMount) DropName(parent uint64, name string) {
+func (m emitterMount) DropName(parent uint64, name string) {
 	_ = m.loop.InvalEntry(parent, name, 0) // fails only if the mount has ended
 }
 
-func (m raiserMount) AwaitInvalidations(index uint64, stop <-chan struct{}) {
+func (m emitterMount) AwaitInvalidations(index uint64, stop <-chan struct{}) {
 	m.loop.Invalidations().Wait(index, stop, time.Duration(math.MaxInt64))
 }
 
-// raiserTree implements [inotify.Tree].
-type raiserTree struct{ fs *FS }
+// emitterTree implements [inotify.Tree].
+type emitterTree struct{ fs *FS }
 
-func (t raiserTree) Root() uint64 { return rootIno }
+func (t emitterTree) Root() uint64 { return rootIno }
 
-func (t raiserTree) NameOf(node uint64) (inotify.Name, bool) {
+func (t emitterTree) NameOf(node uint64) (inotify.Name, bool) {
 	n := t.fs.host.View().Node(nodeid.Resource(node))
 	switch {
 	case n == nil:
@@ -63,7 +63,7 @@ func (t raiserTree) NameOf(node uint64) (inotify.Name, bool) {
 	return inotify.Name{Parent: n.Parent, Name: n.Name}, true
 }
 
-func (t raiserTree) LinksOf(node uint64) (names []inotify.Name) {
+func (t emitterTree) LinksOf(node uint64) (names []inotify.Name) {
 	if n := t.fs.host.View().Node(nodeid.Resource(node)); n != nil {
 		for _, name := range n.Links {
 			if !t.fs.isLockName(name) {
@@ -74,14 +74,14 @@ func (t raiserTree) LinksOf(node uint64) (names []inotify.Name) {
 	return names
 }
 
-func (t raiserTree) IsDir(node uint64) bool { return !nodeid.IsLockFile(node) && t.fs.isDir(node) }
+func (t emitterTree) IsDir(node uint64) bool { return !nodeid.IsLockFile(node) && t.fs.isDir(node) }
 
-func (t raiserTree) AwaitChanges() { t.fs.host.AwaitObservers(func() {}) }
+func (t emitterTree) AwaitChanges() { t.fs.host.AwaitObservers(func() {}) }
 
-// noteFound tells the raiser that a program knows of a name.
-func (f *FS) noteFound(parent uint64, name string) {
-	if f.raiser != nil {
-		f.raiser.NoteFound(inotify.Name{Parent: parent, Name: name})
+// noteNameSeen tells the raiser that a program knows of a name.
+func (f *FS) noteNameSeen(parent uint64, name string) {
+	if f.emitter != nil {
+		f.emitter.NoteSeen(inotify.Name{Parent: parent, Name: name})
 	}
 }
 
@@ -90,11 +90,11 @@ func isVisibleChange(c *state.Change) bool {
 	return c.Kind.ChangesTree() || c.Kind == state.DeadlockFound
 }
 
-// raiseChanges tells the raiser of the changes of one log entry. For changes by requests of this
+// emitChanges tells the raiser of the changes of one log entry. For changes by requests of this
 // mount the kernel has raised the events itself, so the raiser only has to know the names.
-func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from []any) {
-	f.raiseSnapshotMoves(t, changes)
-	former := formerNames(changes, f.presentNames)
+func (f *FS) emitChanges(t *inotify.EntryChanges, changes []state.Change, from []any) {
+	f.emitSnapshotMoves(t, changes)
+	former := formerNames(changes, f.currentNames)
 	var replaced *state.Change // the removal of the target of the next move
 	for i := range changes {
 		c, own := &changes[i], f.isOwnChange(i, from)
@@ -104,24 +104,24 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 		name, newName := inotify.Name{Parent: c.Parent, Name: c.Name}, inotify.Name{Parent: c.NewParent, Name: c.NewName}
 		entry := inotify.Entry{Ino: c.Ino, Dir: c.Dir}
 		if !own && !c.Dir && changesNames(changes, i) {
-			t.EndWrites(former[i], c.Ino)
+			t.FinishWrites(former[i], c.Ino)
 		}
 		switch {
 		case c.Kind == state.DeadlockFound:
-			f.raiseDeadlock(t, c.ID)
+			f.emitDeadlock(t, c.ID)
 		case own && c.Kind == state.NodeMoved:
-			t.MarkShown(name)
-			t.MarkShown(newName)
-		case own && (c.Kind == state.NodeMade || c.Kind == state.NodeRemoved || c.Kind == state.LinkRemoved):
-			t.MarkShown(name)
+			t.MarkEmitted(name)
+			t.MarkEmitted(newName)
+		case own && (c.Kind == state.NodeCreated || c.Kind == state.NodeRemoved || c.Kind == state.LinkRemoved):
+			t.MarkEmitted(name)
 		case own, f.isInUnknownDir(c):
-		case c.Kind == state.NodeMade:
+		case c.Kind == state.NodeCreated:
 			t.AddName(name, entry)
 		case c.Kind == state.NodeRemoved, c.Kind == state.LinkRemoved:
 			if isReplaced(c, changes[i+1:]) {
 				replaced = c
 			} else {
-				f.raiseRemoved(t, c, false)
+				f.emitRemoval(t, c, false)
 			}
 		case c.Kind == state.NodeMoved:
 			if c.Session == 0 {
@@ -129,7 +129,7 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 			}
 			t.MoveName(name, newName, entry, replaced != nil)
 			if replaced != nil {
-				f.raiseRemoved(t, replaced, true)
+				f.emitRemoval(t, replaced, true)
 				replaced = nil
 			}
 		case c.Kind == state.AttrChanged && c.Closed:
@@ -137,7 +137,7 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 		case changesLinkCount(changes, i):
 			t.AddLinkCount(c.Ino)
 		case c.Kind == state.AttrChanged, c.Kind == state.XattrChanged:
-			f.raiseAttrChange(t, c, former[i])
+			f.emitAttrChange(t, c, former[i])
 		case c.Kind == state.ValueInvalidated:
 			t.AddEventUnder(former[i], f.fileOf(c.Ino), inotify.Attrib)
 		case c.Kind == state.ValueCommitted && c.InPlace:
@@ -148,9 +148,9 @@ func (f *FS) raiseChanges(t *inotify.EntryChanges, changes []state.Change, from 
 	}
 }
 
-// raiseAttrChange raises the events of new attributes. A writer that sets the times, as touch(1)
+// emitAttrChange raises the events of new attributes. A writer that sets the times, as touch(1)
 // does, closes the file next.
-func (f *FS) raiseAttrChange(t *inotify.EntryChanges, c *state.Change, names []inotify.Name) {
+func (f *FS) emitAttrChange(t *inotify.EntryChanges, c *state.Change, names []inotify.Name) {
 	events := inotify.Attrib
 	if c.MtimeOnly {
 		events |= inotify.Modify
@@ -163,9 +163,9 @@ func (f *FS) raiseAttrChange(t *inotify.EntryChanges, c *state.Change, names []i
 	}
 }
 
-// raiseSnapshotMoves adds the old names of the moves that a snapshot has brought. These have no
+// emitSnapshotMoves adds the old names of the moves that a snapshot has brought. These have no
 // session, and no order: two files may have swapped their names. So all old names go first.
-func (f *FS) raiseSnapshotMoves(t *inotify.EntryChanges, changes []state.Change) {
+func (f *FS) emitSnapshotMoves(t *inotify.EntryChanges, changes []state.Change) {
 	for i := range changes {
 		if c := &changes[i]; c.Kind == state.NodeMoved && c.Session == 0 && !f.isLockName(c.Name) && !f.isLockName(c.NewName) {
 			t.RemoveName(inotify.Name{Parent: c.Parent, Name: c.Name}, inotify.Entry{Ino: c.Ino, Dir: c.Dir})
@@ -180,7 +180,7 @@ func isReplaced(removal *state.Change, later []state.Change) bool {
 		switch c := &later[i]; c.Kind {
 		case state.NodeMoved:
 			return c.NewParent == removal.Parent && c.NewName == removal.Name && c.Name != lockName && c.NewName != lockName
-		case state.NodeMade, state.NodeRemoved, state.LinkRemoved, state.CommandDone:
+		case state.NodeCreated, state.NodeRemoved, state.LinkRemoved, state.CommandDone:
 			return false
 		}
 	}
@@ -193,29 +193,29 @@ func (f *FS) changeWithoutHiddenName(c state.Change) *state.Change {
 	from, to := f.isLockName(c.Name), f.isLockName(c.NewName)
 	switch {
 	case c.Kind == state.NodeMoved && from && !to:
-		c.Kind, c.Parent, c.Name = state.NodeMade, c.NewParent, c.NewName
+		c.Kind, c.Parent, c.Name = state.NodeCreated, c.NewParent, c.NewName
 	case c.Kind == state.NodeMoved && to && !from:
 		c.Kind, c.Unlinked = state.NodeRemoved, true
-	case from && (c.Kind == state.NodeMoved || c.Kind == state.NodeMade || c.Kind == state.NodeRemoved || c.Kind == state.LinkRemoved):
+	case from && (c.Kind == state.NodeMoved || c.Kind == state.NodeCreated || c.Kind == state.NodeRemoved || c.Kind == state.LinkRemoved):
 		c.Kind = 0
 	}
 	return &c
 }
 
-// raiseDeadlock raises an event on each file of a deadlock.
-func (f *FS) raiseDeadlock(t *inotify.EntryChanges, id uint64) {
+// emitDeadlock raises an event on each file of a deadlock.
+func (f *FS) emitDeadlock(t *inotify.EntryChanges, id uint64) {
 	for _, cycle := range f.host.View().Deadlocks() {
 		if cycle.ID == id {
-			for i := range cycle.Parties {
-				t.AddEvent(f.fileOf(cycle.Parties[i].Wait.Ino), inotify.Attrib)
+			for i := range cycle.Members {
+				t.AddEvent(f.fileOf(cycle.Members[i].Wait.Ino), inotify.Attrib)
 			}
 		}
 	}
 }
 
-// raiseRemoved raises the events of a removal. A name that a move has replaced gets no IN_DELETE. A
+// emitRemoval raises the events of a removal. A name that a move has replaced gets no IN_DELETE. A
 // file that is open here has only lost its name; raiseClosed later raises the event of its end.
-func (f *FS) raiseRemoved(t *inotify.EntryChanges, c *state.Change, isReplaced bool) {
+func (f *FS) emitRemoval(t *inotify.EntryChanges, c *state.Change, isReplaced bool) {
 	entry := inotify.Entry{Ino: c.Ino, Dir: c.Dir}
 	if c.Parent != 0 && !isReplaced {
 		t.RemoveName(inotify.Name{Parent: c.Parent, Name: c.Name}, entry)
@@ -226,13 +226,13 @@ func (f *FS) raiseRemoved(t *inotify.EntryChanges, c *state.Change, isReplaced b
 		t.AddEvent(c.Ino, inotify.Attrib)
 	default:
 		entry.Symlink = c.Symlink
-		t.EndNode(entry)
+		t.DeleteNode(entry)
 	}
 }
 
-// raiseClosed raises the event for the end of a removed file whose last descriptor here was closed.
-func (f *FS) raiseClosed(ino uint64) {
-	if f.raiser != nil {
-		f.raiser.AddChanges(0, func(t *inotify.EntryChanges) { t.EndNode(inotify.Entry{Ino: ino}) })
+// emitLastClose raises the event for the end of a removed file whose last descriptor here was closed.
+func (f *FS) emitLastClose(ino uint64) {
+	if f.emitter != nil {
+		f.emitter.AddChanges(0, func(t *inotify.EntryChanges) { t.DeleteNode(inotify.Entry{Ino: ino}) })
 	}
 }

@@ -40,10 +40,10 @@ func formerNames(changes []state.Change, presentNames func(ino uint64) []inotify
 	return former
 }
 
-// presentNames returns the names of a file that this mount shows.
-func (f *FS) presentNames(ino uint64) []inotify.Name {
-	links := raiserTree{f}.LinksOf(ino)
-	if n, ok := (raiserTree{f}).NameOf(ino); ok {
+// currentNames returns the names of a file that this mount shows.
+func (f *FS) currentNames(ino uint64) []inotify.Name {
+	links := emitterTree{f}.LinksOf(ino)
+	if n, ok := (emitterTree{f}).NameOf(ino); ok {
 		return slices.Insert(links, 0, n)
 	}
 	return links
@@ -52,7 +52,7 @@ func (f *FS) presentNames(ino uint64) []inotify.Name {
 // namesBefore returns the names that a file had before a change, from those after it.
 func namesBefore(c *state.Change, after []inotify.Name) (names []inotify.Name) {
 	name, added := inotify.Name{Parent: c.Parent, Name: c.Name}, inotify.Name{Parent: c.NewParent, Name: c.NewName}
-	if c.Kind == state.NodeMade {
+	if c.Kind == state.NodeCreated {
 		added = name
 	} else if c.Name != lockName { // which some views hide
 		names = append(names, name)
@@ -71,7 +71,7 @@ func changesNames(changes []state.Change, i int) bool {
 	switch c := &changes[i]; c.Kind {
 	case state.NodeMoved, state.NodeRemoved, state.LinkRemoved:
 		return c.Parent != 0
-	case state.NodeMade:
+	case state.NodeCreated:
 		return i+1 < len(changes) && changesLinkCount(changes, i+1)
 	}
 	return false
@@ -83,5 +83,5 @@ func changesLinkCount(changes []state.Change, i int) bool {
 	if i == 0 || changes[i].Kind != state.AttrChanged || changes[i-1].Ino != changes[i].Ino {
 		return false
 	}
-	return changes[i-1].Kind == state.NodeMade || changes[i-1].Kind == state.LinkRemoved
+	return changes[i-1].Kind == state.NodeCreated || changes[i-1].Kind == state.LinkRemoved
 }

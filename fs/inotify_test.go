@@ -12,7 +12,7 @@ func TestCommitKeepsItsNamesThroughLaterChanges(t *testing.T) {
 	commit, count := state.Change{Kind: state.ValueCommitted, Ino: 5}, state.Change{Kind: state.AttrChanged, Ino: 5}
 	former := formerNames([]state.Change{
 		commit, {Kind: state.NodeMoved, Ino: 5, Parent: 1, Name: "a", NewParent: 1, NewName: "b"},
-		commit, {Kind: state.NodeMade, Ino: 5, Parent: 1, Name: "c"}, count,
+		commit, {Kind: state.NodeCreated, Ino: 5, Parent: 1, Name: "c"}, count,
 		commit, {Kind: state.LinkRemoved, Ino: 5, Parent: 1, Name: "b"}, count,
 		commit,
 	}, func(uint64) []inotify.Name { return []inotify.Name{{Parent: 1, Name: "c"}} })

@@ -27,14 +27,14 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 		return fuse.Status(errno)
 	}
 	if in.Cmd == ioc.CmdLease { // its answer depends neither on a commit nor on invalidations
-		return f.answerIoctl(nil, in.Cmd, h, payload, reply)
+		return f.dispatchIoctl(nil, in.Cmd, h, payload, reply)
 	}
 	if h != nil {
-		if st := f.await(&in.InHeader, cancel, f.hostMounts.unfinished.DoneOf(h.ino)); st != fuse.OK {
+		if st := f.await(&in.InHeader, cancel, f.hostMounts.pendingOps.DoneOf(h.ino)); st != fuse.OK {
 			return st
 		}
 	}
-	if st := f.answerIoctl(c, in.Cmd, h, payload, reply); st != fuse.OK {
+	if st := f.dispatchIoctl(c, in.Cmd, h, payload, reply); st != fuse.OK {
 		// the kernel copies the reply only with an error in Result
 		if in.Cmd == ioc.CmdUpdate && h != nil && len(payload) == ioc.ValueSize {
 			out.Result, st = -int32(st), fuse.OK
@@ -60,9 +60,9 @@ func needsLock(cmd uint32) bool {
 	return true
 }
 
-// answerIoctl decodes the payload, answers the request, and encodes the answer into reply. h is nil
+// dispatchIoctl decodes the payload, answers the request, and encodes the answer into reply. h is nil
 // if the descriptor is not one of the tree.
-func (f *FS) answerIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply []byte) fuse.Status {
+func (f *FS) dispatchIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply []byte) fuse.Status {
 	size := ioc.Size(cmd)
 	if size == 0 {
 		return fuse.Status(syscall.ENOTTY)
@@ -75,7 +75,7 @@ func (f *FS) answerIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply []
 	case ioc.CmdCheck:
 		return fuse.Status(f.ioctlCheck(c, payload, reply))
 	case ioc.CmdAlone:
-		return fuse.Status(f.ioctlAlone(c, payload, reply))
+		return fuse.Status(f.ioctlSoleReleaser(c, payload, reply))
 	}
 	if h == nil {
 		return fuse.Status(syscall.ENOTTY)
@@ -99,7 +99,7 @@ var ioctls = map[uint32]func(h *handle, c *lockd.Call, payload, reply []byte) sy
 	ioc.CmdUpdate:         (*handle).ioctlUpdate,
 	ioc.CmdRelease:        (*handle).ioctlRelease,
 	ioc.CmdLease:          (*handle).ioctlLease,
-	ioc.CmdTerms:          (*handle).ioctlTerms,
+	ioc.CmdTerms:          (*handle).ioctlHoldOptions,
 }
 
 // ioctlFlags pairs the flags of package ioc with those of the lock manager. This package handles
@@ -144,14 +144,14 @@ func (h *handle) ioctlRequest(c *lockd.Call, payload, reply []byte) syscall.Errn
 	if err != nil || r.Mode == 0 {
 		return syscall.EINVAL
 	}
-	if errno := h.lockTurn.Enter(c, r.Flags&ioc.NoQueue != 0); errno != 0 {
+	if errno := h.lockTurnstile.Enter(c, r.Flags&ioc.NoQueue != 0); errno != 0 {
 		return errno
 	}
-	defer h.lockTurn.Leave()
+	defer h.lockTurnstile.Leave()
 	request := toLockRequest(r)
 	request.Task = r.Task
 	if err := h.requestMode(c, request, r.Flags); err != nil {
-		return errno(err, forLock)
+		return errno(err, lockCall)
 	}
 	h.setInvalidatesAtClose(r.Flags&ioc.IvClose != 0)
 	h.encodeGrant(r, reply)
@@ -163,17 +163,17 @@ func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errn
 	if err != nil || r.Mode == 0 || r.Flags&ioc.Adopt != 0 {
 		return syscall.EINVAL
 	}
-	if errno := h.lockTurn.Enter(c, r.Flags&ioc.NoQueue != 0); errno != 0 {
+	if errno := h.lockTurnstile.Enter(c, r.Flags&ioc.NoQueue != 0); errno != 0 {
 		return errno
 	}
-	defer h.lockTurn.Leave()
+	defer h.lockTurnstile.Leave()
 	err = h.convert(c, toLockRequest(r), r.Flags&ioc.Async != 0)
 	var failed commitFailure
 	if errors.As(err, &failed) {
 		return failed.errno
 	}
 	if err != nil {
-		return errno(err, forLock)
+		return errno(err, lockCall)
 	}
 	h.setOwnMode(true)
 	h.setInvalidatesAtClose(r.Flags&ioc.IvClose != 0)
@@ -187,10 +187,10 @@ func (h *handle) ioctlCancel(c *lockd.Call, payload, reply []byte) syscall.Errno
 	if _, err := ioc.DecodeToken(payload); err != nil {
 		return syscall.EINVAL
 	}
-	if errno := h.lockTurn.Enter(c, false); errno != 0 {
+	if errno := h.lockTurnstile.Enter(c, false); errno != 0 {
 		return errno
 	}
-	defer h.lockTurn.Leave()
+	defer h.lockTurnstile.Leave()
 	if !h.fs.host.Cancel(&h.lock) {
 		return syscall.EINVAL
 	}
@@ -204,14 +204,14 @@ func (h *handle) ioctlCancel(c *lockd.Call, payload, reply []byte) syscall.Errno
 
 // ioctlEndPersistence makes the lock one that ends with its descriptor.
 func (h *handle) ioctlEndPersistence(c *lockd.Call, payload, reply []byte) syscall.Errno {
-	if errno := h.lockTurn.Enter(c, false); errno != 0 {
+	if errno := h.lockTurnstile.Enter(c, false); errno != 0 {
 		return errno
 	}
-	defer h.lockTurn.Leave()
+	defer h.lockTurnstile.Leave()
 	if errno := h.ioctlToken(c, payload, reply); errno != 0 {
 		return errno
 	}
-	return errno(h.fs.host.EndPersistence(c, &h.lock), forLock)
+	return errno(h.fs.host.EndPersistence(c, &h.lock), lockCall)
 }
 
 // ioctlRelease commits what was written and releases the lock, as the last close does.
@@ -219,15 +219,15 @@ func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errn
 	if _, err := ioc.DecodeToken(payload); err != nil {
 		return syscall.EINVAL
 	}
-	if errno := h.lockTurn.Enter(c, false); errno != 0 {
+	if errno := h.lockTurnstile.Enter(c, false); errno != 0 {
 		return errno
 	}
-	defer h.lockTurn.Leave()
+	defer h.lockTurnstile.Leave()
 	if h.isLost(0) { // the lock is not released, so that later requests report the loss too
 		return syscall.EIO
 	}
 	if h.lock.Mode().Writes() {
-		if failed, is := errors.AsType[commitFailure](h.saveStores(c)); is {
+		if failed, is := errors.AsType[commitFailure](h.flushMappedWrites(c)); is {
 			return failed.errno
 		}
 		done, errno := h.commitExclusively(c)
@@ -291,7 +291,7 @@ func (f *FS) ioctlCheck(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	}
 	held, newest, err := f.checkSequencer(c, s)
 	if err != nil {
-		return errno(err, forTree)
+		return errno(err, treeCall)
 	}
 	q.Verdict, q.Token = ioc.Passed, newest
 	if held {
@@ -301,13 +301,13 @@ func (f *FS) ioctlCheck(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	return 0
 }
 
-// ioctlAlone notes whether the calling thread acts alone for its process: see ioc.Alone.
-func (f *FS) ioctlAlone(c *lockd.Call, payload, reply []byte) syscall.Errno {
+// ioctlSoleReleaser notes whether the calling thread acts alone for its process: see ioc.Alone.
+func (f *FS) ioctlSoleReleaser(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	a, err := ioc.DecodeAlone(payload)
 	if err != nil {
 		return syscall.EINVAL
 	}
-	if f.host.ActAlone(c, a.Alone) != nil {
+	if f.host.SetSoleReleaser(c, a.Alone) != nil {
 		return syscall.ESRCH
 	}
 	a.Encode(reply)
@@ -335,8 +335,8 @@ func (h *handle) ioctlNotice(c *lockd.Call, payload, reply []byte) syscall.Errno
 	}
 	a := ioc.Notice{
 		Kind: noticeKinds[n.Kind], Mode: uint32(n.Mode), Wanted: uint32(n.Wanted), Token: n.Token, Time: n.Time.UnixNano(),
-		Lost: uint32(min(n.dropped, math.MaxUint32)), Left: uint32(n.left), Line: n.String(),
-		Errno: uint32(errno(n.Err, forLock)),
+		Lost: uint32(min(n.dropped, math.MaxUint32)), Left: uint32(n.remaining), Line: n.String(),
+		Errno: uint32(errno(n.Err, lockCall)),
 	}
 	if n.Kind == notice.Blocking && n.By.Host == h.fs.host.Name() {
 		a.PID = n.By.PID

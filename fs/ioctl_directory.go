@@ -16,8 +16,8 @@ import (
 // The kernel sends neither POLL nor FLUSH for a directory. So such a lock has no notices to wait
 // for, and cannot write the directory's value.
 
-// suitsDirectory reports whether the descriptor of a directory takes a request.
-func suitsDirectory(cmd uint32) bool {
+// isDirectoryIoctl reports whether the descriptor of a directory takes a request.
+func isDirectoryIoctl(cmd uint32) bool {
 	switch cmd {
 	case ioc.CmdInfo, ioc.CmdRequest, ioc.CmdConvert, ioc.CmdCancel, ioc.CmdRelease, ioc.CmdEndPersistence,
 		ioc.CmdToken, ioc.CmdSequencer, ioc.CmdUpdate:
@@ -32,7 +32,7 @@ func (f *FS) ioctlHandle(c *lockd.Call, in *fuse.IoctlIn) (*handle, syscall.Errn
 	case *handle:
 		return file, 0
 	case *dirHandle:
-		if suitsDirectory(in.Cmd) && !f.rules.hasDomains {
+		if isDirectoryIoctl(in.Cmd) && !f.rules.hasDomains {
 			return file.ensureLockHandle(f, c)
 		}
 	}
@@ -55,14 +55,14 @@ func (d *dirHandle) ensureLockHandle(f *FS, c *lockd.Call) (*handle, syscall.Err
 		return nil, syscall.EOPNOTSUPP
 	case n == nil:
 		return nil, syscall.ESTALE
-	case !f.rights.VisibilityOf(c).User.MaySearch(n): // as for the name DIR/.lock
+	case !f.permissions.VisibilityOf(c).User.MaySearch(n): // as for the name DIR/.lock
 		return nil, syscall.EACCES
 	}
 	if err := f.host.Memory().Check(c.UID, fileBytes); err != nil {
-		return nil, errno(err, forLock)
+		return nil, errno(err, lockCall)
 	}
-	h := &handle{fs: f, ino: d.ino, rights: f.rights.OnFile(c, n, 0)}
-	h.initLock(d.ino, d.opener, d.opened)
+	h := &handle{fs: f, ino: d.ino, permissions: f.permissions.OnFile(c, n, 0)}
+	h.initLock(d.ino, d.opener, d.openedAt)
 	h.lock.OpenerUID = c.UID
 	f.host.NoteHeirClose(&h.lock) // other processes may close the descriptor unnoticed
 	f.openNodes.Add(d.ino, c.UID, false)

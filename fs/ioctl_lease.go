@@ -40,9 +40,9 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 // processors at once. So the more holders there are, the shorter is the lease that each one is
 // told.
 type leaseReaders struct {
-	mu      sync.Mutex
-	handles map[*handle]struct{}
-	pruned  time.Duration // when those without a lock were last removed
+	mu       sync.Mutex
+	handles  map[*handle]struct{}
+	prunedAt time.Duration // when those without a lock were last removed
 }
 
 const (
@@ -58,9 +58,9 @@ const (
 func (r *leaseReaders) add(h *handle, now, sessionTTL time.Duration) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if now-r.pruned >= readersPruneInterval {
+	if now-r.prunedAt >= readersPruneInterval {
 		maps.DeleteFunc(r.handles, func(h *handle, _ struct{}) bool { return h.lock.Mode() == queue.None })
-		r.pruned = now
+		r.prunedAt = now
 	}
 	if r.handles == nil {
 		r.handles = map[*handle]struct{}{}

@@ -10,34 +10,34 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// ioctlTerms serves holds and keyed locks: see ioc.Terms.
-func (h *handle) ioctlTerms(c *lockd.Call, payload, reply []byte) syscall.Errno {
+// ioctlHoldOptions serves holds and keyed locks: see ioc.Terms.
+func (h *handle) ioctlHoldOptions(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	t, err := ioc.DecodeTerms(payload)
 	if err != nil {
 		return syscall.EINVAL
 	}
 	if t.Op == ioc.CheckKey {
-		return errno(h.checkKey(c, t, reply), forLock)
+		return errno(h.checkKey(c, t, reply), lockCall)
 	}
-	if errno := h.lockTurn.Enter(c, false); errno != 0 {
+	if errno := h.lockTurnstile.Enter(c, false); errno != 0 {
 		return errno
 	}
-	defer h.lockTurn.Leave()
+	defer h.lockTurnstile.Leave()
 	t.Encode(reply)
 	if t.Op == ioc.SetTerms {
-		return errno(h.setTerms(c, t), forLock)
+		return errno(h.setHoldOptions(c, t), lockCall)
 	}
-	return errno(h.reclaim(c, t), forLock)
+	return errno(h.reclaim(c, t), lockCall)
 }
 
-func (h *handle) setTerms(c *lockd.Call, t ioc.Terms) error {
+func (h *handle) setHoldOptions(c *lockd.Call, t ioc.Terms) error {
 	if h.lock.Mode() == queue.None && !h.isLost(0) {
 		return syscall.EINVAL
 	}
 	if err := h.checkRequest(h.lock.Mode(), ioc.Persistent); err != nil {
 		return err
 	}
-	return h.fs.host.SetTerms(c, &h.lock, &statepb.Terms{Time: int64(t.Time), Note: []byte(t.Note), Key: t.Key})
+	return h.fs.host.SetHoldOptions(c, &h.lock, &statepb.Terms{Time: int64(t.Time), Note: []byte(t.Note), Key: t.Key})
 }
 
 // reclaim checks no permissions, because it only returns a lock to the user who has taken it.
@@ -54,7 +54,7 @@ func (h *handle) reclaim(c *lockd.Call, t ioc.Terms) (err error) {
 		}
 	default:
 		err = h.fs.host.ReclaimHold(c, &h.lock, lockd.HoldClaim{
-			Ino: h.ino, Label: state.ParseHoldLabel(t.Note), OfAnyHost: t.Op == ioc.Reclaim, Flags: toQueueFlags(t.Flags),
+			Ino: h.ino, Label: state.ParseHoldLabel(t.Note), AllowsAnyHost: t.Op == ioc.Reclaim, Flags: toQueueFlags(t.Flags),
 		})
 	}
 	if err != nil {
@@ -70,11 +70,11 @@ func (h *handle) checkKey(c *lockd.Call, t ioc.Terms, reply []byte) error {
 	if err != nil {
 		return err
 	}
-	t.Status, t.Note, t.Left, t.SessionTTL = 0, p.Terms.Note, left, h.fs.host.SessionTTL()
+	t.Status, t.Note, t.Left, t.SessionTTL = 0, p.Options.Note, left, h.fs.host.SessionTTL()
 	if p.IsOrphan() {
 		t.Status |= ioc.KeyOrphaned
 	}
-	if p.Terms.IsRevoked {
+	if p.Options.IsRevoked {
 		t.Status |= ioc.KeyRevoked
 	}
 	t.Encode(reply)

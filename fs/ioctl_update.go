@@ -4,7 +4,7 @@ import (
 	"errors"
 	"syscall"
 
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -29,10 +29,10 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 	case v.Size > ioc.MaxUpdateSize:
 		return syscall.E2BIG
 	}
-	if errno := h.lockTurn.Enter(c, false); errno != 0 { // the lock keeps its mode
+	if errno := h.lockTurnstile.Enter(c, false); errno != 0 { // the lock keeps its mode
 		return errno
 	}
-	defer h.lockTurn.Leave()
+	defer h.lockTurnstile.Leave()
 	switch {
 	case h.isLost(0):
 		return syscall.EIO
@@ -60,8 +60,8 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 func (h *handle) isBriefLockForUpdate(c *lockd.Call, r lockd.Request, flags ioc.Flags) bool {
 	v := h.fs.host.View()
 	dir := v.Node(h.ino)
-	return r.Mode == queue.EX && flags&^(ioc.NoQueue|ioc.Async) == 0 && r.TTL > 0 && r.TTL <= ioc.UpdateTTL && rights.IsSticky(dir) &&
-		h.checkRequest(queue.PR, 0) == nil && v.FenceOf(h.ino, queue.EX) == state.NoFence && h.fs.rights.MayMakeFilesIn(c, dir)
+	return r.Mode == queue.EX && flags&^(ioc.NoQueue|ioc.Async) == 0 && r.TTL > 0 && r.TTL <= ioc.UpdateTTL && permission.IsSticky(dir) &&
+		h.checkRequest(queue.PR, 0) == nil && v.FenceOf(h.ino, queue.EX) == state.NoFence && h.fs.permissions.MayMakeFilesIn(c, dir)
 }
 
 // commitUpdate commits an update. position is that of the file to which an error is due, from 1; 0:
@@ -71,19 +71,19 @@ func (h *handle) commitUpdate(c *lockd.Call, u ioc.Update) (position int, e sysc
 	c.Origin = nil
 	// Names, and values in the view posix, change without a lock. So a refusal counts only if this
 	// host has applied all earlier changes.
-	for attempt := range maxRepeats {
+	for attempt := range maxRetries {
 		op, position, e := h.prepareUpdate(c, u)
 		if e == 0 {
 			if e := h.fs.dropSetIDBitsOfUpdate(c, op); e != 0 {
 				return 0, e
 			}
 			if err := h.fs.host.Update(c, &h.lock, op); !errors.Is(err, state.Stale) {
-				return 0, errno(err, forTree)
+				return 0, errno(err, treeCall)
 			}
 		} else if attempt > 0 {
 			return position, e
-		} else if err := h.fs.host.AwaitLatest(c); err != nil {
-			return 0, errno(err, forTree)
+		} else if err := h.fs.host.AwaitLinearizable(c); err != nil {
+			return 0, errno(err, treeCall)
 		}
 	}
 	return 0, syscall.EBUSY
@@ -111,7 +111,7 @@ func (h *handle) prepareUpdate(c *lockd.Call, u ioc.Update) (op *statepb.Update,
 		return nil, 0, syscall.ENOTDIR
 	case h.fs.rules.hasDomains:
 		return nil, 0, syscall.EPERM
-	case !h.fs.rights.VisibilityOf(c).User.MaySearch(dir):
+	case !h.fs.permissions.VisibilityOf(c).User.MaySearch(dir):
 		return nil, 0, syscall.EACCES
 	}
 	op = &statepb.Update{Dir: dir.Ino, Perm: u.Perm, Uid: c.UID, Gid: c.GID}
@@ -139,9 +139,9 @@ func (f *FS) prepareFileUpdate(c *lockd.Call, v *state.View, dir *state.Node, fi
 	if errno := f.checkName(dir.Ino, file.Name); errno != 0 {
 		return nil, errno
 	}
-	part, needed := &statepb.FileUpdate{Name: []byte(file.Name)}, rights.Read
+	part, needed := &statepb.FileUpdate{Name: []byte(file.Name)}, permission.Read
 	if file.SetsValue {
-		part.Value, needed = file.Value, rights.Write
+		part.Value, needed = file.Value, permission.Write
 	}
 	if file.ChecksGeneration {
 		part.Generation = &file.Generation
@@ -149,14 +149,14 @@ func (f *FS) prepareFileUpdate(c *lockd.Call, v *state.View, dir *state.Node, fi
 	var isPermitted bool
 	switch n := v.Lookup(dir.Ino, file.Name); {
 	case n != nil:
-		part.Ino, isPermitted = n.Ino, f.rights.OnFile(c, n, 0).Include(needed)
+		part.Ino, isPermitted = n.Ino, f.permissions.OnFile(c, n, 0).Includes(needed)
 	case file.SetsValue:
-		isPermitted = f.rights.MayMakeFilesIn(c, dir)
+		isPermitted = f.permissions.MayMakeFilesIn(c, dir)
 	default:
-		isPermitted = f.rights.OnFile(c, dir, 0).Include(needed)
+		isPermitted = f.permissions.OnFile(c, dir, 0).Includes(needed)
 	}
 	if !isPermitted {
 		return nil, syscall.EACCES
 	}
-	return part, errno(v.CheckFileUpdate(dir.Ino, part).Err(), forTree)
+	return part, errno(v.CheckFileUpdate(dir.Ino, part).Err(), treeCall)
 }

@@ -83,7 +83,7 @@ func (h *handle) ioctlInvalid(c *lockd.Call, payload, reply []byte) syscall.Errn
 		return syscall.EACCES
 	}
 	if err := h.fs.host.Invalidate(c, &h.lock, h.ino); err != nil {
-		return errno(err, forLock)
+		return errno(err, lockCall)
 	}
 	ioc.Token{Token: h.lock.Token(), Mode: uint32(h.lock.Mode())}.Encode(reply)
 	return 0

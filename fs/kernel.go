@@ -14,12 +14,12 @@ type kernel interface {
 	Park(unique uint64)
 	SetIdle(unique uint64, idle bool)
 	Interrupt(unique uint64)
-	IsPrepaid(unique uint64) bool
-	AwaitEarlier(ctx context.Context) error
+	HasReservedMemory(unique uint64) bool
+	AwaitEarlierRequests(ctx context.Context) error
 	CatchUp(file uint64, cancel <-chan struct{}, timeout time.Duration) bool
 	InvalInode(node uint64, offset, length int64) error
 	HasInode(node uint64) bool
-	SharesDirectFiles() bool
+	AllowsDirectIOMmap() bool
 }
 
 // nullKernel is the kernel of a file system that is not mounted, as in tests and benchmarks.
@@ -29,9 +29,9 @@ func (nullKernel) NotifyPoll(uint64)                                   {}
 func (nullKernel) Park(uint64)                                         {}
 func (nullKernel) SetIdle(uint64, bool)                                {}
 func (nullKernel) Interrupt(uint64)                                    {}
-func (nullKernel) IsPrepaid(uint64) bool                               { return false }
-func (nullKernel) AwaitEarlier(context.Context) error                  { return nil }
+func (nullKernel) HasReservedMemory(uint64) bool                       { return false }
+func (nullKernel) AwaitEarlierRequests(context.Context) error          { return nil }
 func (nullKernel) CatchUp(uint64, <-chan struct{}, time.Duration) bool { return false }
 func (nullKernel) InvalInode(uint64, int64, int64) error               { return nil }
 func (nullKernel) HasInode(uint64) bool                                { return false }
-func (nullKernel) SharesDirectFiles() bool                             { return true }
+func (nullKernel) AllowsDirectIOMmap() bool                            { return true }

@@ -6,7 +6,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -54,15 +54,15 @@ func (f *FS) mayLink(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	switch dir := view.Node(n.Parent); {
 	case h.Uid == 0 || h.Uid == n.UID:
 		return true
-	case rights.IsSticky(dir) && h.Uid != dir.UID, n.Symlink, n.Perm&syscall.S_ISUID != 0, n.Perm&setGID == setGID:
+	case permission.IsSticky(dir) && h.Uid != dir.UID, n.Symlink, n.Perm&syscall.S_ISUID != 0, n.Perm&setGID == setGID:
 		return false
 	}
-	return f.rights.OnFile(f.call(h, nil), n, 0) == rights.All
+	return f.permissions.OnFile(f.call(h, nil), n, 0) == permission.All
 }
 
 // Symlink makes a symbolic link.
 func (f *FS) Symlink(_ <-chan struct{}, h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
-	if view := f.host.View(); !f.makesLinks(view) || view.KeepsNamesIn(h.NodeId) {
+	if view := f.host.View(); !f.makesLinks(view) || view.LocksProtectNamesIn(h.NodeId) {
 		return fuse.EPERM
 	}
 	return f.makeName(h, name, &statepb.Make{Target: []byte(target), Perm: 0o777}, out)
@@ -80,8 +80,8 @@ func (f *FS) Readlink(_ <-chan struct{}, h *fuse.InHeader) ([]byte, fuse.Status)
 		return nil, fuse.Status(syscall.ESTALE)
 	case !n.Symlink:
 		return nil, fuse.EINVAL
-	case !f.rules.hasLinks || view.KeepsNamesIn(n.Parent):
-		return nil, status(state.IsSymlink, forTree)
+	case !f.rules.hasLinks || view.LocksProtectNamesIn(n.Parent):
+		return nil, status(state.IsSymlink, treeCall)
 	}
 	return n.Value, fuse.OK
 }

@@ -5,7 +5,7 @@ import (
 	"syscall"
 
 	"github.com/lockfs/lockfs/fs/internal/await"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -14,7 +14,7 @@ import (
 
 // requestLock requests a lock, with the retries of requestWithRetry and retryAsKeeper.
 func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
-	return f.retryAsKeeper(c, r.Ino, func() error {
+	return f.retryWithRetention(c, r.Ino, func() error {
 		return f.requestWithRetry(c, r.Ino, func() error { return f.host.Lock(c, l, r) })
 	})
 }
@@ -25,7 +25,7 @@ func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
 // these and tries again.
 func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) error {
 	for retried := false; ; {
-		closing := f.hostMounts.unfinished.AllDone()
+		closing := f.hostMounts.pendingOps.AllDone()
 		err := request()
 		c.Proceed()
 		switch {
@@ -66,7 +66,7 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) er
 		err = h.adoptLock(c, r, flags)
 	case flags&ioc.Async != 0:
 		// if it was removed; the answer to LockAsync would come too late for that
-		h.fs.becomeKeeper(c, h.ino)
+		h.fs.retainUnlinkedFile(c, h.ino)
 		err = h.fs.host.LockAsync(c, &h.lock, r)
 	default:
 		err = h.fs.requestLock(c, &h.lock, r)
@@ -84,7 +84,7 @@ func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 	switch {
 	case h.fs.options.Restrictions.ReadOnly && flags&(ioc.Persistent|ioc.Adopt) != 0, h.wouldDeleteReadOnly():
 		return syscall.EROFS
-	case !h.rights.Include(rights.ForRequest(mode, flags)):
+	case !h.permissions.Includes(permission.ForRequest(mode, flags)):
 		return syscall.EACCES
 	case h.lock.Mode() != queue.None && h.lock.Mode().Covers(mode):
 		// a holder may always convert to a weaker mode
@@ -97,20 +97,20 @@ func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 // mayLockAsReader reports whether a lock that needs no write permission as such may be taken. A
 // fenced one does need it: the end of its holder can kill a cgroup, or reset the machine.
 func (h *handle) mayLockAsReader(mode queue.Mode) bool {
-	return !h.isBarredReader() && (h.rights.Include(rights.Write) || h.fs.host.View().FenceOf(h.ino, mode) == state.NoFence)
+	return !h.isBarredReader() && (h.permissions.Includes(permission.Write) || h.fs.host.View().FenceOf(h.ino, mode) == state.NoFence)
 }
 
 // isBarredReader reports whether the handle may not lock at all: it has no write permission, and an
 // owner has turned the locks of readers off. That counts also for files that are open already, and
 // lasts until the close for those that were opened then.
 func (h *handle) isBarredReader() bool {
-	return h.rights.Include(rights.LocksBarred) || !h.rights.Include(rights.Write) && !h.fs.host.View().LetsReadersLock(h.ino)
+	return h.permissions.Includes(permission.LocksBarred) || !h.permissions.Includes(permission.Write) && !h.fs.host.View().AllowsReaderLocks(h.ino)
 }
 
 // adoptLock takes over an orphan lock.
 func (h *handle) adoptLock(c *lockd.Call, r lockd.Request, flags ioc.Flags) error {
 	return h.fs.host.Adopt(c, &h.lock, lockd.Adoption{
-		Request: r, OfAnyUser: h.mayAdoptAny(c.UID), OfThisHost: flags&ioc.ThisHost != 0, Notify: flags&ioc.Async != 0,
+		Request: r, AllowsAnyUser: h.mayAdoptAny(c.UID), ThisHostOnly: flags&ioc.ThisHost != 0, Notify: flags&ioc.Async != 0,
 	})
 }
 
@@ -120,11 +120,11 @@ func (h *handle) adoptLock(c *lockd.Call, r lockd.Request, flags ioc.Flags) erro
 func (h *handle) mayAdoptAny(uid uint32) bool {
 	view := h.fs.host.View()
 	n := view.Node(h.ino)
-	if n == nil || !h.rights.Include(rights.Write) {
+	if n == nil || !h.permissions.Includes(permission.Write) {
 		return false
 	}
 	dir := view.Node(n.Parent)
-	return !rights.IsSticky(dir) || uid == 0 || uid == n.UID || uid == dir.UID
+	return !permission.IsSticky(dir) || uid == 0 || uid == n.UID || uid == dir.UID
 }
 
 // convert changes the mode of the handle's lock. If the new mode does not permit writing, it first
@@ -141,7 +141,7 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 		return syscall.EINVAL // an asynchronous request for the lock still waits
 	}
 	if h.lock.Mode().Writes() && !r.Mode.Writes() {
-		if err := h.saveStores(c); err != nil {
+		if err := h.flushMappedWrites(c); err != nil {
 			return err
 		}
 		done, errno := h.commitExclusively(c)
@@ -172,9 +172,9 @@ func (h *handle) releaseLock() {
 		f.host.Release(&h.lock)
 		return
 	}
-	fileDone, dirDone := f.hostMounts.unfinished.Begin(n.Ino), f.hostMounts.unfinished.Begin(n.Parent)
+	fileDone, dirDone := f.hostMounts.pendingOps.Start(n.Ino), f.hostMounts.pendingOps.Start(n.Parent)
 	f.host.Release(&h.lock)
-	if h.mayReleaseLazily() || f.host.IsHeld(n.Ino) || f.host.IsAwaited(n.Ino) {
+	if h.mayReleaseLazily() || f.host.IsHeld(n.Ino) || f.host.HasWaiters(n.Ino) {
 		fileDone()
 		dirDone()
 		return

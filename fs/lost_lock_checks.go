@@ -29,7 +29,7 @@ func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 		return fuse.OK
 	}
 	if pid := process.Tgid(in.Pid); pid != 0 && f.hasLostLock(ino, pid) {
-		return status(lockd.ErrLost, forTree)
+		return status(lockd.ErrLost, treeCall)
 	}
 	return fuse.OK
 }
@@ -38,7 +38,7 @@ func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 // that it has opened. Inherited locks do not count: cat(1) of coreutils 9.1 crashes if fstat(2)
 // fails.
 func (f *FS) hasLostLock(ino uint64, pid uint32) bool {
-	for _, h := range f.handles.of(ino) {
+	for _, h := range f.handles.ofResource(ino) {
 		if f.host.CheckLock(&h.lock) != nil && f.host.ProcessOf(&h.lock, h.lock.Opener) == pid {
 			return true
 		}
@@ -52,9 +52,9 @@ func (f *FS) hasLostRanges(p byterange.Process) bool {
 		f.rangeOwners.HasLost(f.host.CheckSession, p, byterange.Process{Ino: p.Ino, PID: process.Parent(p.PID)})
 }
 
-// unlessRangesLost runs a request for a byte range. It returns ErrLost if the process or its parent
+// runUnlessRangesLost runs a request for a byte range. It returns ErrLost if the process or its parent
 // has lost byte ranges of the file, before the request or while it waits.
-func (f *FS) unlessRangesLost(unique uint64, p byterange.Process, request func() error) error {
+func (f *FS) runUnlessRangesLost(unique uint64, p byterange.Process, request func() error) error {
 	f.rangeRequests.Add(unique, p)
 	err := lockd.ErrLost
 	if !f.hasLostRanges(p) {
@@ -66,10 +66,10 @@ func (f *FS) unlessRangesLost(unique uint64, p byterange.Process, request func()
 	return err
 }
 
-// endLostRangeRequests interrupts the requests of processes that have lost their byte ranges with
+// cancelLostRangeRequests interrupts the requests of processes that have lost their byte ranges with
 // the session. A periodic check has often begun before the loss, and would wait for as long as the
 // host is cut off.
-func (f *FS) endLostRangeRequests() {
+func (f *FS) cancelLostRangeRequests() {
 	for unique, p := range f.rangeRequests.All() {
 		if f.hasLostRanges(p) && f.rangeRequests.Remove(unique) {
 			f.kernel.Interrupt(unique)

@@ -171,7 +171,7 @@ func TestRequestsAfterLeaseEnd(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			l := newLeaseRig(t)
-			l.member.SetCut(true)
+			l.member.SetPartitioned(true)
 			l.clockAhead.Store(int64(time.Hour))
 			for range 2 {
 				if st := test.do(l); st != test.want {
@@ -202,7 +202,7 @@ func TestNothingKeptAfterLease(t *testing.T) {
 			t.Errorf("%s is kept for %v, attributes for %v, of a lease of less than 10 s", name, e, a)
 		}
 	}
-	l.member.SetCut(true)
+	l.member.SetPartitioned(true)
 	l.clockAhead.Store(int64(9 * time.Second))
 	for _, name := range []string{"a", "absent"} {
 		if e, a := look(name); max(e, a) > time.Second {
@@ -247,7 +247,7 @@ func TestFlockLostBeforeCommit(t *testing.T) {
 	l.write(l.posix, l.flocked, 0, "under", writer, fuse.OK)
 	l.replaceSession()
 	h, request := l.posix.handles.get(l.flocked).(*handle), header(0, 0)
-	err := h.commitAtOnce(l.posix.call(&request, nil), writer, &statepb.Commit{Change: &statepb.Commit_Whole{Whole: []byte("late")}})
+	err := h.commitUnbuffered(l.posix.call(&request, nil), writer, &statepb.Commit{Change: &statepb.Commit_Whole{Whole: []byte("late")}})
 	if !errors.Is(err, lockd.ErrLost) {
 		t.Errorf("the commit returns %v, want %v", err, lockd.ErrLost)
 	}

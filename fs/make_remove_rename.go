@@ -9,7 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/inotify"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -21,17 +21,17 @@ import (
 // directory during these operations. So they end within the timeout for operations, are not
 // interrupted, and never wait for an invalidation.
 
-// maxRepeats bounds how often an operation is repeated because other processes change its names
+// maxRetries bounds how often an operation is repeated because other processes change its names
 // each time.
-const maxRepeats = 100
+const maxRetries = 100
 
 // Mknod makes a file. The kernel sends it for O_CREAT too, since CREATE is not implemented.
 func (f *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {
 	if in.Mode&syscall.S_IFMT != syscall.S_IFREG && in.Mode&syscall.S_IFMT != 0 {
 		return fuse.EPERM
 	}
-	if err := f.checkRoomForOpen(&in.InHeader); err != nil {
-		return status(err, forLock)
+	if err := f.checkCapacityForOpen(&in.InHeader); err != nil {
+		return status(err, lockCall)
 	}
 	if f.rules.hasDomains {
 		return f.makeDlmfsName(&in.InHeader, name, in.Mode&07777, false, out)
@@ -39,14 +39,14 @@ func (f *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.E
 	return f.makeName(&in.InHeader, name, &statepb.Make{Perm: in.Mode & 0o7777}, out)
 }
 
-// checkRoomForOpen refuses a new file if a limit would refuse the OPEN that follows. The caller
+// checkCapacityForOpen refuses a new file if a limit would refuse the OPEN that follows. The caller
 // would not know of the file, which would then block all programs that lock by O_EXCL.
-func (f *FS) checkRoomForOpen(h *fuse.InHeader) error {
+func (f *FS) checkCapacityForOpen(h *fuse.InHeader) error {
 	locks := 1
 	if f.rules.hasDomains {
 		locks++ // for the name
 	}
-	if err := f.host.Memory().Check(h.Uid, fileBytes); err != nil || f.host.HasRoomForLocks(h.Uid, locks) {
+	if err := f.host.Memory().Check(h.Uid, fileBytes); err != nil || f.host.HasCapacityForLocks(h.Uid, locks) {
 		return err
 	}
 	f.park(h)
@@ -83,7 +83,7 @@ func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse
 		return fuse.EPERM
 	}
 	op.Parent, op.Name, op.Uid, op.Gid = parent, []byte(name), h.Uid, h.Gid
-	op.Lock = !dir && !f.rules.commitsAtOnce
+	op.Lock = !dir && !f.rules.isWriteThrough
 	if in.Perm&syscall.S_ISGID != 0 {
 		op.Gid = in.GID
 		if dir {
@@ -96,7 +96,7 @@ func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse
 		return fuse.Status(errno)
 	}
 	f.staleCalls.NoteLookup(h.Pid, inotify.Name{Parent: parent, Name: name}, n.Ino)
-	f.emptyFiles.madeSlot(n.Ino).Store(n.Ino)
+	f.emptyFiles.createdSlot(n.Ino).Store(n.Ino)
 	f.fillEntry(out, n.Ino, n)
 	if in.Ephemeral && !dir {
 		out.SetEntryTimeout(0)
@@ -113,20 +113,20 @@ func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse
 //     looks the name up again and returns EEXIST to an open(2) with O_EXCL itself.
 func (f *FS) makeNode(h *fuse.InHeader, op *statepb.Make) (*state.Node, syscall.Errno) {
 	isLink := op.Link != 0 || len(op.Target) > 0
-	for range maxRepeats {
+	for range maxRetries {
 		res, err := f.host.Execute(f.call(h, nil), &statepb.Command{Op: &statepb.Command_Make{Make: op}})
 		n := f.host.View().Node(res.Ino)
 		switch {
 		case err != nil && (op.Dir || isLink || !errors.Is(err, state.Exists)):
-			return nil, errno(err, forTree)
+			return nil, errno(err, treeCall)
 		case err != nil && !f.acceptsExisting(h):
 			return nil, f.errnoForExistingName(h)
 		case n == nil: // another process has removed it again
 		case err != nil && !f.mayOpenExisting(h, n):
 			f.staleCalls.Add(h.Pid)
 			return nil, syscall.ESTALE
-		case err != nil && !f.unannounced.announceFound(n.Ino, func() { f.park(h) }): // likewise
-		case f.keepUntilOpen(h, n, true):
+		case err != nil && !f.unannounced.announceBeforeReply(n.Ino, func() { f.park(h) }): // likewise
+		case f.pinUntilOpen(h, n, true):
 			return n, 0
 		}
 	}
@@ -155,14 +155,14 @@ func (f *FS) errnoForExistingName(h *fuse.InHeader) syscall.Errno {
 // instead. The kernel takes it for a new file and checks no permission, so the caller needs all
 // rights.
 func (f *FS) mayOpenExisting(h *fuse.InHeader, n *state.Node) bool {
-	return !n.Dir && !n.Symlink && f.rights.OnFile(f.call(h, nil), n, 0) == rights.All
+	return !n.Dir && !n.Symlink && f.permissions.OnFile(f.call(h, nil), n, 0) == permission.All
 }
 
 // Unlink removes a file. In the view posix a file that is open here continues to exist without a
 // name until its last close.
 func (f *FS) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
 	if nodeid.IsControl(h.NodeId) {
-		return status(f.control.Revoke(f.call(h, cancel), h.NodeId, name), forTree)
+		return status(f.control.Revoke(f.call(h, cancel), h.NodeId, name), treeCall)
 	}
 	if f.rules.hasDomains {
 		return f.removeDlmfsName(h, name, false)
@@ -214,15 +214,15 @@ func (f *FS) removeName(h *fuse.InHeader, name string, dir bool) fuse.Status {
 	if errno := f.checkName(parent, name); errno != 0 && !hidden {
 		return fuse.Status(errno)
 	}
-	return f.repeatStale(func() error { return f.removeNode(h, name, dir) })
+	return f.retryStale(func() error { return f.removeNode(h, name, dir) })
 }
 
-// repeatStale repeats an operation on names for as long as other processes change their meaning
+// retryStale repeats an operation on names for as long as other processes change their meaning
 // during the operation.
-func (f *FS) repeatStale(operation func() error) fuse.Status {
-	for range maxRepeats {
+func (f *FS) retryStale(operation func() error) fuse.Status {
+	for range maxRetries {
 		if err := operation(); !errors.Is(err, state.Stale) {
-			return status(err, forTree)
+			return status(err, treeCall)
 		}
 	}
 	return fuse.Status(syscall.ESTALE)
@@ -244,10 +244,10 @@ func (f *FS) removeNode(h *fuse.InHeader, name string, dir bool) error {
 	if f.isLockName(name) {
 		dir = n.Dir // the program sees a file, whatever the entry is
 	}
-	if f.takesFenceAway(h, n) {
+	if f.wouldRemoveFence(h, n) {
 		return syscall.EPERM
 	}
-	f.announceHeldClose(h, n.Ino)
+	f.announcePendingClose(h, n.Ino)
 	op := &statepb.Remove{Parent: parent, Name: []byte(name), Dir: dir, Ino: n.Ino}
 	removal, done, errno := f.planRemoval(n)
 	if errno != 0 {
@@ -283,7 +283,7 @@ func (f *FS) renameOnce(in *fuse.RenameIn, oldName, newName string) fuse.Status 
 	if f.rules.hasDomains || isAliasOfOtherUser(f.host.View(), to.Parent, to.Name, in.Uid) {
 		return fuse.EPERM
 	}
-	return f.repeatStale(func() error { return f.renameNode(in, from, to) })
+	return f.retryStale(func() error { return f.renameNode(in, from, to) })
 }
 
 func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
@@ -298,13 +298,13 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 			return errno
 		}
 	}
-	if f.takesFenceAway(&in.InHeader, n) || f.takesFenceAway(&in.InHeader, target) {
+	if f.wouldRemoveFence(&in.InHeader, n) || f.wouldRemoveFence(&in.InHeader, target) {
 		return syscall.EPERM
 	}
 	if !n.Dir && n != target && f.rules.hasUnlinkedFiles && f.host.IsNameLocked(n.Ino) {
 		return syscall.EBUSY
 	}
-	f.announceHeldClose(&in.InHeader, n.Ino)
+	f.announcePendingClose(&in.InHeader, n.Ino)
 	op := &statepb.Rename{
 		Parent: from.Parent, Name: []byte(from.Name), NewParent: to.Parent, NewName: []byte(to.Name),
 		Noreplace: in.Flags&unix.RENAME_NOREPLACE != 0, Ino: n.Ino,

@@ -46,18 +46,18 @@ func (h *handle) writeBack(c *lockd.Call, except uint64) {
 	}
 }
 
-// saveStores commits the stores to the file before a lock of the handle is released. It returns an
+// flushMappedWrites commits the stores to the file before a lock of the handle is released. It returns an
 // error if stores were lost since its last call. Programs seldom see the error of the close,
 // because the first close of any duplicate takes it.
-func (h *handle) saveStores(c *lockd.Call) error {
+func (h *handle) flushMappedWrites(c *lockd.Call) error {
 	if h.fs.hostMounts.mappedCount.Load() == 0 {
 		return nil
 	}
 	h.writeBack(c, 0)
 	h.mu.Lock()
 	w := h.ensureWork()
-	hasPages, hasLost := w.draft.HasPages(), w.hasLostStores
-	w.hasLostStores = false
+	hasPages, hasLost := w.writeBuffer.HasMappedWrites(), w.hasLostMappedWrites
+	w.hasLostMappedWrites = false
 	h.mu.Unlock()
 	if hasPages {
 		if errno := h.commit(c); errno != 0 {
@@ -70,12 +70,12 @@ func (h *handle) saveStores(c *lockd.Call) error {
 	return nil
 }
 
-// noteLostStores tells the handles of a file, at all mounts, that stores were not committed.
-func (f *FS) noteLostStores(ino uint64) {
+// noteLostMappedWrites tells the handles of a file, at all mounts, that stores were not committed.
+func (f *FS) noteLostMappedWrites(ino uint64) {
 	for _, g := range f.hostMounts.all() {
-		for _, h := range g.handles.of(ino) {
+		for _, h := range g.handles.ofResource(ino) {
 			h.mu.Lock()
-			h.ensureWork().hasLostStores = true
+			h.ensureWork().hasLostMappedWrites = true
 			h.mu.Unlock()
 		}
 	}
@@ -84,7 +84,7 @@ func (f *FS) noteLostStores(ino uint64) {
 // pageHolder returns the handle that stands for the pages of this one's file: the one with a lock
 // for writing, else one that has lost its lock, so that the pages are refused.
 func (h *handle) pageHolder() *handle {
-	all := append([]*handle{h}, h.fs.handles.of(h.ino)...)
+	all := append([]*handle{h}, h.fs.handles.ofResource(h.ino)...)
 	for _, matches := range []func(*handle) bool{
 		func(o *handle) bool { return o.lock.Mode().Writes() },
 		func(o *handle) bool { session, err := o.checkRanges(0); return session != 0 && err == nil },
@@ -99,12 +99,12 @@ func (h *handle) pageHolder() *handle {
 
 // readPages answers a READ of pages that may get stores.
 func (h *handle) readPages(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
-	n, hasStores := h.pageHolder().readStores(buf, in.Offset)
+	n, hasStores := h.pageHolder().readMappedWrites(buf, in.Offset)
 	st := fuse.OK
 	if !hasStores {
 		if in.Flags&syscall.O_ACCMODE == syscall.O_RDWR { // a reader may be in sendfile(2)
 			h.mu.Lock()
-			h.endPartialRead()
+			h.resetPartialRead()
 			h.mu.Unlock()
 		}
 		n, st = h.readValue(buf, in)
@@ -115,11 +115,11 @@ func (h *handle) readPages(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	return n, st
 }
 
-// readStores reads from the draft if it has pages that the kernel has written back.
-func (h *handle) readStores(buf []byte, off uint64) (n int, ok bool) {
+// readMappedWrites reads from the draft if it has pages that the kernel has written back.
+func (h *handle) readMappedWrites(buf []byte, off uint64) (n int, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if v, ok := h.work.uncommittedValue(); ok && h.work.draft.HasPages() {
+	if v, ok := h.work.uncommittedValue(); ok && h.work.writeBuffer.HasMappedWrites() {
 		return copyFrom(buf, v, off), true
 	}
 	return 0, false
@@ -131,14 +131,14 @@ func (h *handle) writePages(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 	switch errno := holder.checkWrite(0); {
 	case errno != 0:
 		st = fuse.Status(errno)
-	case h.fs.rules.commitsAtOnce:
-		n, st = uint32(len(data)), status(holder.commitStores(h.fs.call(&in.InHeader, cancel), in, data), forTree)
+	case h.fs.rules.isWriteThrough:
+		n, st = uint32(len(data)), status(holder.commitMappedWrites(h.fs.call(&in.InHeader, cancel), in, data), treeCall)
 	default:
 		in.Flags &^= syscall.O_APPEND
 		n, st = holder.write(cancel, in, data)
 	}
 	if st != fuse.OK {
-		h.fs.noteLostStores(h.ino)
+		h.fs.noteLostMappedWrites(h.ino)
 		h.fs.mappingWarnings.Do(func() {
 			h.fs.log.Warn("stores to a shared mapping are lost; they need a majority, and in the lock view PW or EX through the same mount",
 				"path", h.fs.host.View().Path(h.ino), "err", syscall.Errno(st))
@@ -147,12 +147,12 @@ func (h *handle) writePages(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 	return n, st
 }
 
-// maxParallelStores is how many parts of a page are committed at a time.
-const maxParallelStores = 64
+// maxParallelPageCommits is how many parts of a page are committed at a time.
+const maxParallelPageCommits = 64
 
-// commitStores commits only the bytes of some pages that have changed. Another host may be storing
+// commitMappedWrites commits only the bytes of some pages that have changed. Another host may be storing
 // to other bytes of the same page, under a byte range of its own.
-func (h *handle) commitStores(c *lockd.Call, in *fuse.WriteIn, data []byte) error {
+func (h *handle) commitMappedWrites(c *lockd.Call, in *fuse.WriteIn, data []byte) error {
 	v, session := h.fs.host.View(), h.fs.host.Session()
 	hasRanges, _ := v.RangeUse(h.ino)
 	isOwn := func(gap pages.Span) bool {
@@ -165,13 +165,13 @@ func (h *handle) commitStores(c *lockd.Call, in *fuse.WriteIn, data []byte) erro
 	}
 	file := pages.File{Ino: h.ino, Node: in.NodeId}
 	c.ParkOnce()
-	for spans := range slices.Chunk(h.fs.pages.Changes(file, in.Offset, data, isOwn), maxParallelStores) {
+	for spans := range slices.Chunk(h.fs.pages.Changes(file, in.Offset, data, isOwn), maxParallelPageCommits) {
 		var commits sync.WaitGroup
 		errs := make([]error, len(spans))
 		for i, s := range spans {
 			call, write := *c, &statepb.Write{Offset: s.Start, Bytes: data[s.Start-in.Offset : s.End-in.Offset]}
 			commits.Go(func() {
-				errs[i] = h.commitAtOnce(&call, 0, &statepb.Commit{Change: &statepb.Commit_Write{Write: write}})
+				errs[i] = h.commitUnbuffered(&call, 0, &statepb.Commit{Change: &statepb.Commit_Write{Write: write}})
 			})
 		}
 		commits.Wait()

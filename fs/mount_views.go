@@ -40,7 +40,7 @@ type mountViewRules struct {
 	openModes [3]queue.Mode
 	busyErrno syscall.Errno // of an open with O_NONBLOCK whose lock is busy
 	// each write commits at once to the newest value, without a lock; false: writes go to a draft
-	commitsAtOnce    bool
+	isWriteThrough   bool
 	hasUnlinkedFiles bool // a file can be removed while it is open
 	hasLinks         bool // links can be made, and symbolic links are followed
 	// a name like orders@ex asks for something of orders, unless a file has this very name
@@ -65,9 +65,9 @@ type truncation uint8
 
 const (
 	// O_TRUNC and ftruncate(2) go to the draft, truncate(2) by path is EACCES
-	truncateInDraft truncation = iota
-	truncateAtOnce             // each commits at once
-	ignoreTruncate             // all are ignored, as by dlmfs_file_setattr
+	truncateInBuffer    truncation = iota
+	truncateImmediately            // each commits at once
+	ignoreTruncate                 // all are ignored, as by dlmfs_file_setattr
 )
 
 var rulesByMountView = [...]mountViewRules{
@@ -77,16 +77,16 @@ var rulesByMountView = [...]mountViewRules{
 		hasLockFiles: true,
 		openModes:    [3]queue.Mode{queue.None, queue.PW, queue.EX},
 		busyErrno:    syscall.EAGAIN,
-		truncate:     truncateInDraft,
+		truncate:     truncateInBuffer,
 		fullErrno:    syscall.EFBIG,
 	},
 	ViewPosix: {
 		name: "posix", ioc: ioc.ViewPosix,
 		busyErrno:        syscall.EAGAIN,
-		commitsAtOnce:    true,
+		isWriteThrough:   true,
 		hasUnlinkedFiles: true,
 		hasLinks:         true,
-		truncate:         truncateAtOnce,
+		truncate:         truncateImmediately,
 		fullErrno:        syscall.EFBIG,
 	},
 	ViewDlmfs: { // as Linux's fs/ocfs2/dlmfs/dlmfs.c

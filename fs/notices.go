@@ -20,8 +20,8 @@ type notices struct {
 	hasLoss bool // the notice of a loss was delivered; it may have been taken since
 
 	// view dlmfs: there was a blocking notice, and the lock may still block a request
-	blocking bool
-	failed   error // the error of an asynchronous request, after which the handle has no lock
+	isBlocking bool
+	requestErr error // the error of an asynchronous request, after which the handle has no lock
 
 	pollWaiters conn.PollWaiters
 }
@@ -67,8 +67,8 @@ func (h *handle) updateNoticesCharge() {
 // takenNotice is a notice with what ioctl(2) tells about the others.
 type takenNotice struct {
 	notice.Notice
-	dropped uint64 // notices dropped before it
-	left    int    // notices after it
+	dropped   uint64 // notices dropped before it
+	remaining int    // notices after it
 }
 
 // take removes the oldest notice. ok is false if there is none.
@@ -76,11 +76,11 @@ func (n *notices) take() (t takenNotice, ok bool) {
 	if len(n.queue) == 0 {
 		return takenNotice{}, false
 	}
-	t = takenNotice{Notice: n.queue[0], dropped: n.dropped, left: len(n.queue) - 1}
+	t = takenNotice{Notice: n.queue[0], dropped: n.dropped, remaining: len(n.queue) - 1}
 	copy(n.queue, n.queue[1:])
-	n.queue[t.left] = notice.Notice{}
-	n.queue = n.queue[:t.left]
-	if t.left == 0 {
+	n.queue[t.remaining] = notice.Notice{}
+	n.queue = n.queue[:t.remaining]
+	if t.remaining == 0 {
 		n.queue = nil
 	}
 	n.dropped = 0
@@ -111,13 +111,13 @@ func (h *handle) Notice(n notice.Notice) {
 	switch n.Kind {
 	case notice.Failed:
 		if h.lock.Mode() == queue.None { // else a conversion failed
-			h.notices.failed = n.Err
+			h.notices.requestErr = n.Err
 		}
 		h.notices.add(n)
 	case notice.Blocking:
-		h.notices.blocking = true
+		h.notices.isBlocking = true
 		h.notices.add(n)
-		h.fs.hostMounts.raiseBlocking(h)
+		h.fs.hostMounts.emitBlockingEvent(h)
 	case notice.Lost:
 		h.notices.hasLoss = true
 		h.notices.add(n)

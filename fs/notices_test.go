@@ -43,8 +43,8 @@ func TestBlockedAfterConversion(t *testing.T) {
 	}
 	r.blockRequest(node, queue.EX)()
 	h.dropBlockingNotices()
-	if n, ok := h.takeNotice(); !ok || n.left != 0 || n.Mode != queue.PR || n.Wanted != queue.EX {
-		t.Errorf("notice %v, and %d more", n.Notice, n.left)
+	if n, ok := h.takeNotice(); !ok || n.remaining != 0 || n.Mode != queue.PR || n.Wanted != queue.EX {
+		t.Errorf("notice %v, and %d more", n.Notice, n.remaining)
 	}
 }
 

@@ -44,7 +44,7 @@ func (h *handle) pollEvents() uint32 {
 	mode, ownMode, lost := h.lock.Mode(), h.hasOwnMode(), h.isLost(0)
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
-	if lost || h.notices != nil && h.notices.failed != nil {
+	if lost || h.notices != nil && h.notices.requestErr != nil {
 		return conn.PollLost
 	}
 	if mode == queue.None && !ownMode {
@@ -66,10 +66,10 @@ func (h *handle) pollEvents() uint32 {
 // pollBlocking returns POLLIN while the lock blocks a request, as dlmfs_file_poll does.
 func (h *handle) pollBlocking() uint32 {
 	h.noticesMu.Lock()
-	blocking := h.notices != nil && h.notices.blocking
+	blocking := h.notices != nil && h.notices.isBlocking
 	if blocking {
 		// before the call of IsBlocking, since the next request may come right after it
-		h.notices.blocking = false
+		h.notices.isBlocking = false
 	}
 	h.noticesMu.Unlock()
 	if h.isLost(0) {
@@ -80,6 +80,6 @@ func (h *handle) pollBlocking() uint32 {
 	}
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
-	h.notices.blocking = true
+	h.notices.isBlocking = true
 	return conn.PollReadable
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/byterange"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -23,7 +23,7 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 		End:   in.Lk.End,
 		PID:   in.Lk.Pid,
 	}
-	if !r.Write && h.fs.rangeOwners.Session(byterange.Owner{Ino: h.ino, ID: in.Owner}) != 0 && h.saveStores(c) != nil {
+	if !r.Write && h.fs.rangeOwners.Session(byterange.Owner{Ino: h.ino, ID: in.Owner}) != 0 && h.flushMappedWrites(c) != nil {
 		if in.Lk.Typ == syscall.F_UNLCK {
 			h.unlockRange(c, r) // a program may ignore the error
 		}
@@ -39,14 +39,14 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 		return fuse.EPERM // programs take EACCES for a range that is held
 	}
 	if _, err := h.checkRanges(in.Owner); err != nil {
-		return status(err, forRange)
+		return status(err, rangeCall)
 	}
 	if h.fs.hasSharedMemoryConflict(h.ino, r) {
 		return fuse.EAGAIN
 	}
 	if wait {
 		var waited bool // then it must not park before it has its wait again
-		if r, waited = h.fs.host.FormerRange(in.Pid, h.ino, r); !waited {
+		if r, waited = h.fs.host.HandedOverRange(in.Pid, h.ino, r); !waited {
 			c.ParkOnce() // the request waits for the log in any case
 			r.OFD = process.WaitsForOFD(in.Pid)
 		}
@@ -59,19 +59,19 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	h.addRangeOwner(in.Owner)
 	h.fs.rangeOwners.Add(byterange.Owner{Ino: h.ino, ID: in.Owner})
 	var session uint64
-	err := h.fs.unlessRangesLost(in.Unique, byterange.Process{Ino: h.ino, PID: r.PID}, func() error {
-		return h.fs.retryAsKeeper(c, h.ino, func() (err error) {
+	err := h.fs.runUnlessRangesLost(in.Unique, byterange.Process{Ino: h.ino, PID: r.PID}, func() error {
+		return h.fs.retryWithRetention(c, h.ino, func() (err error) {
 			session, err = h.fs.host.LockRange(c, h.ino, r, wait)
 			return err
 		})
 	})
 	if err != nil {
-		return status(err, forRange)
+		return status(err, rangeCall)
 	}
 	grant := byterange.Grant{Session: session, PID: r.PID, Handle: in.Fh}
 	if !h.fs.rangeOwners.NoteGrant(byterange.Owner{Ino: h.ino, ID: in.Owner}, grant) {
 		_ = h.fs.host.UnlockRange(c, h.ino, r) // whatever the answer, the range will be unlocked
-		return status(lockd.ErrLost, forRange)
+		return status(lockd.ErrLost, rangeCall)
 	}
 	// another host got its lock before or at the same time; in the latter case neither keeps it
 	if h.fs.hasSharedMemoryConflict(h.ino, r) {
@@ -80,16 +80,16 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	}
 	h.addRangeOwner(in.Owner)
 	h.fs.awaitKernel(&in.InHeader, cancel)
-	return status(h.fs.host.CheckSession(session), forRange)
+	return status(h.fs.host.CheckSession(session), rangeCall)
 }
 
 // mayLockRange reports whether the handle has permission for a byte-range lock. The kernel has
 // checked the access mode of the descriptor, but an alias can be opened with any.
 func (h *handle) mayLockRange(r lockd.Range) bool {
 	if r.Write {
-		return h.rights.Include(rights.Write)
+		return h.permissions.Includes(permission.Write)
 	}
-	return h.rights.Include(rights.Read) && h.mayLockAsReader(queue.PR)
+	return h.permissions.Includes(permission.Read) && h.mayLockAsReader(queue.PR)
 }
 
 // unlockRange answers F_UNLCK. Lost locks need no unlocking. When the owner unlocks the whole file
@@ -101,7 +101,7 @@ func (h *handle) unlockRange(c *lockd.Call, r lockd.Range) fuse.Status {
 		h.fs.rangeOwners.NoteUnlock(k, func(session uint64) bool {
 			return err == nil && !h.fs.host.HasRanges(h.ino, r.Owner) && h.fs.host.CheckSession(session) == nil
 		})
-		return status(err, forRange)
+		return status(err, rangeCall)
 	}
 	if r.Start == 0 && r.End >= state.MaxOffset {
 		h.fs.rangeOwners.Remove(k)
@@ -148,10 +148,10 @@ func (f *FS) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) f
 		return fuse.EBADF
 	}
 	if err := f.host.CheckLease(); err != nil {
-		return status(lockd.ErrLost, forRange)
+		return status(lockd.ErrLost, rangeCall)
 	}
-	if err := f.host.AwaitLatest(f.call(&in.InHeader, cancel)); err != nil {
-		return status(err, forRange)
+	if err := f.host.AwaitLinearizable(f.call(&in.InHeader, cancel)); err != nil {
+		return status(err, rangeCall)
 	}
 	r := lockd.Range{Owner: in.Owner, Write: in.Lk.Typ == syscall.F_WRLCK, Start: in.Lk.Start, End: in.Lk.End}
 	held, host, ok := f.host.TestRange(h.ino, r)
@@ -175,7 +175,7 @@ func (f *FS) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) f
 // would seem to hang. The owner of OFD locks never sends a FLUSH of its own.
 func (f *FS) dropRanges(c *lockd.Call, h *handle, owner uint64) {
 	h.removeRangeOwner(owner)
-	if f.rangeOwners.Remove(byterange.Owner{Ino: h.ino, ID: owner}) && f.host.DropRanges(h.ino, owner) && !process.Killed(c.PID) {
+	if f.rangeOwners.Remove(byterange.Owner{Ino: h.ino, ID: owner}) && f.host.DropRanges(h.ino, owner) && !process.IsDyingOfSignal(c.PID) {
 		_, _ = f.host.Barrier(c) // without quorum the locks are released later
 	}
 }

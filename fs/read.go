@@ -5,7 +5,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
 
@@ -52,7 +52,7 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 	isMapped := isPageRead(in) && h.fs.mayBeMapped(h.ino)
 	check := func() syscall.Errno {
 		errno := h.checkRead(owner)
-		if errno == syscall.EACCES && isMapped && int(in.Size)%syscall.Getpagesize() == 0 && h.rights.Include(rights.Read) {
+		if errno == syscall.EACCES && isMapped && int(in.Size)%syscall.Getpagesize() == 0 && h.permissions.Includes(permission.Read) {
 			return 0 // under NL, a program that touches its mapping would get SIGBUS
 		}
 		return errno
@@ -60,12 +60,12 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 	if errno := check(); errno != 0 {
 		return 0, fuse.Status(errno)
 	}
-	if st := h.fs.await(&in.InHeader, cancel, h.fs.hostMounts.unfinished.DoneOf(h.ino)); st != fuse.OK {
+	if st := h.fs.await(&in.InHeader, cancel, h.fs.hostMounts.pendingOps.DoneOf(h.ino)); st != fuse.OK {
 		return 0, st
 	}
 	if (h.isSync() || h.fs.options.Linearizable) && !h.continuesRead(in.Offset) {
-		if err := h.fs.host.AwaitLatest(h.fs.call(&in.InHeader, cancel)); err != nil {
-			return 0, status(err, forTree)
+		if err := h.fs.host.AwaitLinearizable(h.fs.call(&in.InHeader, cancel)); err != nil {
+			return 0, status(err, treeCall)
 		}
 	}
 	read := h.readValue
@@ -90,7 +90,7 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 func (h *handle) continuesRead(offset uint64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return offset != 0 && h.work != nil && h.work.reading.value != nil && h.work.reading.next == offset
+	return offset != 0 && h.work != nil && h.work.partialRead.value != nil && h.work.partialRead.next == offset
 }
 
 // readValue reads from the draft, else from the value of the read in progress, else from the newest
@@ -102,12 +102,12 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	if v, ok := h.work.uncommittedValue(); ok {
 		return copyFrom(buf, h.fs.rules.shownValue(v, false), off), fuse.OK
 	}
-	reading := h.ensureWork().reading
+	reading := h.ensureWork().partialRead
 	v := reading.value
 	if off == 0 || off != reading.next || off >= uint64(len(v)) {
 		// the end of the value of the read in progress
 		if off != 0 && off == reading.next && v != nil {
-			h.endPartialRead()
+			h.resetPartialRead()
 			return 0, fuse.OK
 		}
 		n := h.currentNode()
@@ -117,8 +117,8 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 		v = h.fs.rules.shownValue(n.Value, n.Invalid)
 	}
 	n := copyFrom(buf, v, off)
-	if n == 0 || h.fs.rules.commitsAtOnce {
-		h.endPartialRead()
+	if n == 0 || h.fs.rules.isWriteThrough {
+		h.resetPartialRead()
 		return n, fuse.OK
 	}
 	next := partialRead{value: v, next: off + uint64(n)}
@@ -139,17 +139,17 @@ func (h *handle) setPartialRead(r partialRead) syscall.Errno {
 	if len(kept) <= len(finishedValue) {
 		kept = nil
 	}
-	err := h.fs.host.Memory().Share(&w.share, h.lock.OpenerUID, kept)
-	w.reading = r
+	err := h.fs.host.Memory().Share(&w.readMemory, h.lock.OpenerUID, kept)
+	w.partialRead = r
 	if err != nil {
-		w.reading = partialRead{}
+		w.partialRead = partialRead{}
 	}
-	return errno(err, forTree)
+	return errno(err, treeCall)
 }
 
-// endPartialRead makes the next READ return the newest value, whatever its offset. The caller holds
+// resetPartialRead makes the next READ return the newest value, whatever its offset. The caller holds
 // mu.
-func (h *handle) endPartialRead() {
+func (h *handle) resetPartialRead() {
 	if h.work != nil {
 		_ = h.setPartialRead(partialRead{}) // it needs no memory
 	}

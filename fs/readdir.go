@@ -18,22 +18,22 @@ import (
 // A view keeps all values of its time in memory. So after maxViewTime the handle copies the listing
 // and drops the view.
 type dirHandle struct {
-	ino    uint64
-	opener uint32        // the thread
-	opened time.Duration // by the clock of the host
+	ino      uint64
+	opener   uint32        // the thread
+	openedAt time.Duration // by the clock of the host
 
 	mu     sync.Mutex
 	lockID uint64 // of the handle for the directory's lock, see ioctl_directory.go; 0: none
 
-	view  *state.View
-	next  uint64 // the offset of the entry that follows the last name listed
-	after string // the last name listed
+	view       *state.View
+	nextOffset uint64 // the offset of the entry that follows the last name listed
+	lastName   string // the last name listed
 
 	viewTimer *time.Timer // calls dropView; nil before the first listing
 	// in place of the view, also if the listing began in the daemon before; nil: none
-	copied    *fixedListing
-	charge    memory.Charge // for copied
-	isDropped bool          // the user got no memory for the copy, so the listing cannot go on
+	listingCopy *fixedListing
+	charge      memory.Charge // for copied
+	isDropped   bool          // the user got no memory for the copy, so the listing cannot go on
 }
 
 // maxViewTime is how long a listing keeps its view.
@@ -79,10 +79,10 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 		return st
 	}
 	f.awaitInvalidations(&in.InHeader, cancel)
-	if f.validFor() > 0 && !f.rules.hasDomains && !n.Ephemeral && !isLargeDir(f.host.View(), n.Ino) {
+	if f.cacheTime() > 0 && !f.rules.hasDomains && !n.Ephemeral && !isLargeDir(f.host.View(), n.Ino) {
 		out.OpenFlags = fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
-	return f.addFile(in, &dirHandle{ino: n.Ino, opener: in.Pid, opened: f.host.Now(), charge: memory.Charge{UID: in.Uid}}, out)
+	return f.addFile(in, &dirHandle{ino: n.Ino, opener: in.Pid, openedAt: f.host.Now(), charge: memory.Charge{UID: in.Uid}}, out)
 }
 
 // ReadDir lists a directory. It never lists .lockfs and aliases, and .lock only if the tree has
@@ -129,7 +129,7 @@ func (f *FS) readEntries(in *fuse.ReadIn, add addEntry) fuse.Status {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if d.isDropped && in.Offset > 0 {
-			return status(memory.ErrLimit, forTree)
+			return status(memory.ErrLimit, treeCall)
 		}
 		d.list(f, in.Offset, add)
 		return fuse.OK
@@ -141,14 +141,14 @@ func (f *FS) readEntries(in *fuse.ReadIn, add addEntry) fuse.Status {
 }
 
 func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
-	if offset > 0 && d.copied != nil {
-		d.copied.readDir(offset, add)
+	if offset > 0 && d.listingCopy != nil {
+		d.listingCopy.readDir(offset, add)
 		return
 	}
 	if offset == 0 || d.view == nil {
-		d.endListing(f)
+		d.resetListing(f)
 		view := f.host.View()
-		d.view, d.next, d.after = view, firstEntry, ""
+		d.view, d.nextOffset, d.lastName = view, firstEntry, ""
 		d.viewTimer = time.AfterFunc(maxViewTime, func() { d.dropView(f, view) })
 	}
 	dir := d.view.Node(d.ino)
@@ -162,36 +162,36 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 		return
 	}
 	d.seek(max(offset, firstEntry))
-	for name, n := range d.view.Entries(d.ino, d.after) {
+	for name, n := range d.view.Entries(d.ino, d.lastName) {
 		if !f.isListed(n.Ino) {
-			d.next++
-			d.after = name
+			d.nextOffset++
+			d.lastName = name
 			continue
 		}
 		ino, mode := n.Ino, fileType(n)
 		if f.isLockName(name) {
 			ino, mode = d.ino|nodeid.LockFileBit, syscall.S_IFREG
 		}
-		if !add(fuse.DirEntry{Name: name, Ino: ino, Mode: mode, Off: d.next + 1}) {
+		if !add(fuse.DirEntry{Name: name, Ino: ino, Mode: mode, Off: d.nextOffset + 1}) {
 			return
 		}
-		d.next++
-		d.after = name
+		d.nextOffset++
+		d.lastName = name
 	}
 }
 
-// endListing drops what the handle keeps of a listing. The caller holds mu.
-func (d *dirHandle) endListing(f *FS) {
+// resetListing drops what the handle keeps of a listing. The caller holds mu.
+func (d *dirHandle) resetListing(f *FS) {
 	if d.viewTimer != nil {
 		d.viewTimer.Stop()
 	}
-	d.view, d.copied, d.isDropped = nil, nil, false
+	d.view, d.listingCopy, d.isDropped = nil, nil, false
 	f.host.Memory().Set(&d.charge, 0)
 }
 
 func (d *dirHandle) close(f *FS) {
 	d.mu.Lock()
-	d.endListing(f)
+	d.resetListing(f)
 	lockID := d.lockID
 	d.mu.Unlock()
 	f.closeFile(f.handles.remove(lockID))
@@ -201,22 +201,22 @@ func (d *dirHandle) close(f *FS) {
 func (d *dirHandle) isFarSeek(offset uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return offset > maxCachedEntries && d.copied == nil && (d.view == nil || offset != d.next)
+	return offset > maxCachedEntries && d.listingCopy == nil && (d.view == nil || offset != d.nextOffset)
 }
 
 // seek moves to the entry at an offset. If the program reads on in order, the handle is there
 // already.
 func (d *dirHandle) seek(offset uint64) {
-	if offset == d.next {
+	if offset == d.nextOffset {
 		return
 	}
-	d.next, d.after = firstEntry, ""
+	d.nextOffset, d.lastName = firstEntry, ""
 	for name := range d.view.Entries(d.ino, "") {
-		if d.next == offset {
+		if d.nextOffset == offset {
 			return
 		}
-		d.next++
-		d.after = name
+		d.nextOffset++
+		d.lastName = name
 	}
 }
 

@@ -15,9 +15,9 @@ import (
 // listingCopies bounds the work of a mount for such copies. A program can begin thousands of
 // listings of a large directory in one second, and has the memory for only a few of them.
 type listingCopies struct {
-	mu      sync.Mutex     // held while a copy is made
-	refused map[uint64]int // by directory: the size of a copy for which there was no memory
-	until   time.Duration  // when refused is emptied, by the clock of the host
+	mu           sync.Mutex     // held while a copy is made
+	refusedSizes map[uint64]int // by directory: the size of a copy for which there was no memory
+	resetAt      time.Duration  // when refused is emptied, by the clock of the host
 }
 
 // dropView replaces the view of a listing by a copy of the entries. It does not hold the handle's
@@ -38,7 +38,7 @@ func (d *dirHandle) dropView(f *FS, view *state.View) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.view == view {
-		d.view, d.copied, d.isDropped = nil, copied, copied == nil
+		d.view, d.listingCopy, d.isDropped = nil, copied, copied == nil
 		if copied != nil {
 			d.charge = charge
 			return
@@ -51,10 +51,10 @@ func (d *dirHandle) dropView(f *FS, view *state.View) {
 // a moment ago is not measured again. The caller holds the mutex of listingCopies.
 func (f *FS) chargeListing(charge *memory.Charge, view *state.View, dir uint64) error {
 	c, ledger := &f.listingCopies, f.host.Memory()
-	if c.refused == nil || f.host.Now() > c.until {
-		c.refused, c.until = make(map[uint64]int), f.host.Now()+maxViewTime
+	if c.refusedSizes == nil || f.host.Now() > c.resetAt {
+		c.refusedSizes, c.resetAt = make(map[uint64]int), f.host.Now()+maxViewTime
 	}
-	if err := ledger.Check(charge.UID, c.refused[dir]); err != nil {
+	if err := ledger.Check(charge.UID, c.refusedSizes[dir]); err != nil {
 		return err
 	}
 	bytes, began := 0, f.host.Now()
@@ -63,8 +63,8 @@ func (f *FS) chargeListing(charge *memory.Charge, view *state.View, dir uint64) 
 	}
 	err := ledger.TrySet(charge, bytes)
 	if err != nil {
-		c.refused[dir] = bytes
-		c.until += f.host.Now() - began // so that it outlasts a slow measurement
+		c.refusedSizes[dir] = bytes
+		c.resetAt += f.host.Now() - began // so that it outlasts a slow measurement
 	}
 	return err
 }
@@ -73,7 +73,7 @@ func (f *FS) chargeListing(charge *memory.Charge, view *state.View, dir uint64) 
 // out has no name.
 func (f *FS) copyListing(view *state.View, dir uint64) *fixedListing {
 	var list []fuse.DirEntry
-	all := dirHandle{ino: dir, view: view, next: firstEntry}
+	all := dirHandle{ino: dir, view: view, nextOffset: firstEntry}
 	all.list(f, 1, func(e fuse.DirEntry) bool {
 		list = append(list, make([]fuse.DirEntry, int(e.Off)-1-len(list))...)
 		list = append(list, e)

@@ -24,9 +24,9 @@ import (
 
 // movedNodes has the nodes that have lost a name elsewhere, of which the kernel may not know yet.
 type movedNodes struct {
-	observed    atomic.Uint64 // the changes up to this entry are known here
-	lastIndex   atomic.Uint64 // the highest of indexes and takenOverAt
-	takenOverAt uint64        // up to this entry any file may have moved
+	observedIndex atomic.Uint64 // the changes up to this entry are known here
+	lastIndex     atomic.Uint64 // the highest of indexes and takenOverAt
+	reloadIndex   uint64        // up to this entry any file may have moved
 
 	mu      sync.Mutex
 	indexes map[uint64]uint64 // of the last move, by inode number
@@ -53,7 +53,7 @@ func (f *FS) noteMove(index, ino uint64) {
 // needsStandIn reports whether a LOOKUP that has found a node in a view gets a stand-in for it.
 func (f *FS) needsStandIn(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	m := &f.movedNodes
-	if m.observed.Load() < view.Index() {
+	if m.observedIndex.Load() < view.Index() {
 		f.host.AwaitObservers(func() { f.park(h) })
 	}
 	if f.invalidations.IsWritten(m.lastIndex.Load()) {
@@ -63,13 +63,13 @@ func (f *FS) needsStandIn(h *fuse.InHeader, view *state.View, n *state.Node) boo
 	index := m.indexes[n.Ino]
 	m.mu.Unlock()
 	if !n.Dir { // else every path would be refused, also in a call that the kernel repeats no more
-		index = max(index, m.takenOverAt)
+		index = max(index, m.reloadIndex)
 	}
 	if index == 0 || f.invalidations.IsWritten(index) {
 		return false
 	}
 	f.park(h)
-	return process.Renames(h.Pid)
+	return process.IsInRename(h.Pid)
 }
 
 // The node id of a stand-in is that of a staged node with standInBit. It has the inode number in
@@ -102,8 +102,8 @@ func (f *FS) standInAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 // the call. The kernel repeats the call once, and must then get the node itself.
 func (f *FS) refuseStandIn(h *fuse.InHeader) fuse.Status {
 	f.park(h)
-	limit, cancel := context.WithTimeout(context.Background(), settleTime) // the caller may hold the lock that they need
+	limit, cancel := context.WithTimeout(context.Background(), invalidationTimeout) // the caller may hold the lock that they need
 	defer cancel()
-	f.invalidations.Wait(f.movedNodes.lastIndex.Load(), limit.Done(), settleTime)
+	f.invalidations.Wait(f.movedNodes.lastIndex.Load(), limit.Done(), invalidationTimeout)
 	return fuse.Status(syscall.ESTALE)
 }

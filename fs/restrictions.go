@@ -7,7 +7,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 )
@@ -151,7 +151,7 @@ func (r restrictedFS) canStat(h *fuse.InHeader, node uint64) bool {
 		}
 	}
 	n := r.host.View().Node(ino)
-	return n == nil || n.IsUnlinked() || r.rights.VisibilityOf(r.call(h, nil)).CanStat(ino)
+	return n == nil || n.IsUnlinked() || r.permissions.VisibilityOf(r.call(h, nil)).CanStat(ino)
 }
 
 // classBits returns the permission bits that apply to the user of a request.
@@ -176,7 +176,7 @@ func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) f
 	}
 	view := r.host.View()
 	n, parent := view.Lookup(dir, removed), view.Node(dir)
-	if n != nil && rights.IsSticky(parent) && h.Uid != n.UID && h.Uid != parent.UID {
+	if n != nil && permission.IsSticky(parent) && h.Uid != n.UID && h.Uid != parent.UID {
 		return fuse.EPERM
 	}
 	return fuse.OK
@@ -388,7 +388,7 @@ func (r restrictedFS) checkXattrChange(h *fuse.InHeader) fuse.Status {
 	if r.isReadOnly(h, h.NodeId) {
 		return readOnlyStatus
 	}
-	if n := r.host.View().Node(h.NodeId); r.isSquashed(h.Uid) && rights.IsSticky(n) && h.Uid != n.UID {
+	if n := r.host.View().Node(h.NodeId); r.isSquashed(h.Uid) && permission.IsSticky(n) && h.Uid != n.UID {
 		return fuse.EPERM
 	}
 	return r.checkPermission(h, h.NodeId, permWrite)

@@ -50,8 +50,8 @@ func newRig(tb testing.TB) *rig {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() {
-		r.member.SetCut(false)
-		r.member.SetDeaf(false)
+		r.member.SetPartitioned(false)
+		r.member.SetDeliveryPaused(false)
 		r.host.Close()
 	})
 	view := func(v MountView) *FS {

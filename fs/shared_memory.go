@@ -18,7 +18,7 @@ import (
 
 // isSharedMemory reports whether a file is one of these.
 func (f *FS) isSharedMemory(ino uint64) bool {
-	if !f.rules.commitsAtOnce {
+	if !f.rules.isWriteThrough {
 		return false
 	}
 	v := f.host.View()
@@ -44,7 +44,7 @@ func isLMDB(n *state.Node) bool {
 // mappings of files with FOPEN_DIRECT_IO. So there the index goes through the page cache for
 // read(2) and write(2) too, and these see the pages that SQLite maps.
 func (f *FS) openFlags(ino uint64) uint32 {
-	if !f.kernel.SharesDirectFiles() && f.isSharedMemory(ino) {
+	if !f.kernel.AllowsDirectIOMmap() && f.isSharedMemory(ino) {
 		return 0
 	}
 	return fuse.FOPEN_DIRECT_IO

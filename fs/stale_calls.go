@@ -44,7 +44,7 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 		return nil, syscall.ESTALE
 	}
 	f.park(h)
-	if !process.AddsWatch(h.Pid) {
+	if !process.IsAddingWatch(h.Pid) {
 		return nil, syscall.ESTALE
 	}
 	f.staleCalls.Remove(h.Pid)()
@@ -80,11 +80,11 @@ func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, 
 	return n, h.fs.staleCalls.HoldDuringOpen(in.Pid)
 }
 
-// keepUntilOpen protects a file from removal until a repeated call has opened it. It does so only
+// pinUntilOpen protects a file from removal until a repeated call has opened it. It does so only
 // for opens that take a lock, since these cannot open a removed file. A removal in between finds
 // the file in use. It returns false if the file was removed before. made says that the call has
 // made the file.
-func (f *FS) keepUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
+func (f *FS) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 	if _, repeated := f.staleCalls.Get(h.Pid); !repeated || n.Dir {
 		return true
 	}
@@ -98,9 +98,9 @@ func (f *FS) keepUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 	if !locks && !f.precedesEphemeralFlock(n, int(flags)) {
 		return true
 	}
-	kept, exists := stalecall.Keep(f.host, f.call(h, nil), n.Ino)
+	kept, exists := stalecall.Pin(f.host, f.call(h, nil), n.Ino)
 	if kept != nil {
-		f.staleCalls.KeepFile(h.Pid, kept)
+		f.staleCalls.SetPinnedFile(h.Pid, kept)
 	}
 	return exists
 }

@@ -47,7 +47,7 @@ func TestRepeatedRmdirMayWaitForItsDirectory(t *testing.T) {
 	r, h := newRigWithStaleRmdir(t)
 
 	calls := r.posix.staleCalls.Export()
-	calls[0].Age += 2 * stalecall.MaxTime
+	calls[0].Age += 2 * stalecall.MaxRetryTime
 	r.posix.staleCalls.Import(r.posix.host, calls)
 	r.lookup(r.posix, rootIno, "dir")
 	r.wantStatus("the repeated rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.OK)

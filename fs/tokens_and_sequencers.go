@@ -52,7 +52,7 @@ func (f *FS) ownLock(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
 		return nil, errno
 	}
 	defer leave()
-	if handles := f.handles.firstOfResource(ino, lockd.ManyLocks); len(handles) < lockd.ManyLocks {
+	if handles := f.handles.firstOfResource(ino, lockd.CrowdSize); len(handles) < lockd.CrowdSize {
 		return f.ownLockAmong(f.host.OwnerOf(c.PID), handles)
 	}
 	var likely []*handle
@@ -65,7 +65,7 @@ func (f *FS) ownLock(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
 	if own, errno := f.ownLockAmong(owner, likely); errno == 0 {
 		return own, 0
 	}
-	return f.ownLockAmong(f.host.OwnerOf(c.PID), f.handles.of(ino))
+	return f.ownLockAmong(f.host.OwnerOf(c.PID), f.handles.ofResource(ino))
 }
 
 func (f *FS) ownLockAmong(owner lockd.Owner, handles []*handle) (own *handle, _ syscall.Errno) {
@@ -111,16 +111,16 @@ func (h *handle) sequencer() (sequencer.Sequencer, syscall.Errno) {
 // newest is the highest token of the resource that this host knows. The error is EACCES if the
 // caller could not stat(2) the path.
 func (f *FS) checkSequencer(c *lockd.Call, s sequencer.Sequencer) (held bool, newest uint64, err error) {
-	if err := f.host.AwaitLatest(c); err != nil {
+	if err := f.host.AwaitLinearizable(c); err != nil {
 		return false, 0, err
 	}
-	n, isHidden := f.rights.VisibilityOf(c).Resolve(s.Path)
+	n, isHidden := f.permissions.VisibilityOf(c).Resolve(s.Path)
 	switch {
 	case isHidden:
 		return false, 0, syscall.EACCES
 	case n == nil:
 		return false, 0, nil
 	}
-	held, err = f.host.ConfirmLock(c, lockd.HeldLock{Ino: n.Ino, Mode: s.Mode, Token: s.Token})
+	held, err = f.host.ConfirmLock(c, lockd.LockRef{Ino: n.Ino, Mode: s.Mode, Token: s.Token})
 	return held, f.summarizeLocks(c, n.Ino).token, err
 }

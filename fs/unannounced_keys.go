@@ -26,23 +26,23 @@ const announceAfter = 100 * time.Millisecond
 type unannouncedKeys struct {
 	fs *FS
 
-	mu        sync.Mutex // taken before the raiser's
-	keys      map[uint64]unannouncedKey
-	churned   map[uint64]struct{} // directories in which keys were deleted unannounced
-	isTicking bool
+	mu          sync.Mutex // taken before the raiser's
+	keys        map[uint64]unannouncedKey
+	churnedDirs map[uint64]struct{} // directories in which keys were deleted unannounced
+	isTicking   bool
 
 	// The results of filter, which only the goroutine that applies the log calls.
 	changes []state.Change
-	from    []any
+	origins []any
 }
 
 type unannouncedKey struct {
-	name inotify.Name
-	made time.Duration // by the host's clock
+	name      inotify.Name
+	createdAt time.Duration // by the host's clock
 }
 
 func newUnannouncedKeys(f *FS) *unannouncedKeys {
-	return &unannouncedKeys{fs: f, keys: make(map[uint64]unannouncedKey), churned: make(map[uint64]struct{})}
+	return &unannouncedKeys{fs: f, keys: make(map[uint64]unannouncedKey), churnedDirs: make(map[uint64]struct{})}
 }
 
 // filter returns the changes of a log entry, and their origins, without the creations and
@@ -53,17 +53,17 @@ func (u *unannouncedKeys) filter(index uint64, changes []state.Change, from []an
 	if len(u.keys) == 0 && !slices.ContainsFunc(changes, func(c state.Change) bool { return c.IsKey }) {
 		return changes, from
 	}
-	u.changes, u.from = u.changes[:0], u.from[:0]
+	u.changes, u.origins = u.changes[:0], u.origins[:0]
 	for i := range changes {
 		if u.absorb(index, &changes[i]) {
 			continue
 		}
 		u.changes = append(u.changes, changes[i])
 		if i < len(from) {
-			u.from = append(u.from, from[i])
+			u.origins = append(u.origins, from[i])
 		}
 	}
-	return u.changes, u.from
+	return u.changes, u.origins
 }
 
 // absorb reports whether a change needs no further handling. The caller holds mu.
@@ -72,12 +72,12 @@ func (u *unannouncedKeys) absorb(index uint64, c *state.Change) bool {
 	_, isUnannounced := u.keys[c.Ino]
 	switch {
 	case c.IsKey && f.findEphemeral(c.Parent, "") != 0 && !f.absentNames.Has(c.Parent, c.Name, f.host.Now()):
-		u.keys[c.Ino] = unannouncedKey{name: inotify.Name{Parent: c.Parent, Name: c.Name}, made: f.host.Now()}
+		u.keys[c.Ino] = unannouncedKey{name: inotify.Name{Parent: c.Parent, Name: c.Name}, createdAt: f.host.Now()}
 		u.startTicking()
 	case isUnannounced && c.Kind == state.NodeRemoved && !c.Unlinked:
-		f.openNodes.NoteEnd(f.hostMounts.endedNode(c.Ino))
+		f.openNodes.NoteDeletion(f.hostMounts.deletedNode(c.Ino))
 		delete(u.keys, c.Ino)
-		u.churned[c.Parent] = struct{}{}
+		u.churnedDirs[c.Parent] = struct{}{}
 	case isUnannounced && c.Kind.ChangesTree():
 		u.announce(c.Ino)
 		return false
@@ -92,9 +92,9 @@ func (u *unannouncedKeys) absorb(index uint64, c *state.Change) bool {
 	return true
 }
 
-// announceFound is called before a reply gives the kernel a file. It returns false if the file has
+// announceBeforeReply is called before a reply gives the kernel a file. It returns false if the file has
 // been deleted in the meantime, possibly without an invalidation.
-func (u *unannouncedKeys) announceFound(ino uint64, park func()) bool {
+func (u *unannouncedKeys) announceBeforeReply(ino uint64, park func()) bool {
 	u.fs.host.AwaitObservers(park)
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -113,7 +113,7 @@ func (u *unannouncedKeys) announceAll() {
 func (u *unannouncedKeys) announce(ino uint64) {
 	if key, ok := u.keys[ino]; ok {
 		delete(u.keys, ino)
-		u.raise(func(t *inotify.EntryChanges) { t.AddName(key.name, inotify.Entry{Ino: ino}) })
+		u.emit(func(t *inotify.EntryChanges) { t.AddName(key.name, inotify.Entry{Ino: ino}) })
 	}
 }
 
@@ -122,7 +122,7 @@ func (u *unannouncedKeys) announce(ino uint64) {
 func (u *unannouncedKeys) announceUntil(limit time.Duration) {
 	var due []uint64
 	for ino, key := range u.keys {
-		if key.made <= limit {
+		if key.createdAt <= limit {
 			due = append(due, ino)
 		}
 	}
@@ -130,15 +130,15 @@ func (u *unannouncedKeys) announceUntil(limit time.Duration) {
 	for _, ino := range due {
 		u.announce(ino)
 	}
-	for dir := range u.churned {
-		u.raise(func(t *inotify.EntryChanges) { t.AddEvent(dir, inotify.Attrib) })
+	for dir := range u.churnedDirs {
+		u.emit(func(t *inotify.EntryChanges) { t.AddEvent(dir, inotify.Attrib) })
 	}
-	clear(u.churned)
+	clear(u.churnedDirs)
 }
 
-func (u *unannouncedKeys) raise(add func(*inotify.EntryChanges)) {
-	if u.fs.raiser != nil {
-		u.fs.raiser.AddChanges(0, add)
+func (u *unannouncedKeys) emit(add func(*inotify.EntryChanges)) {
+	if u.fs.emitter != nil {
+		u.fs.emitter.AddChanges(0, add)
 	}
 }
 

@@ -31,19 +31,19 @@ func (f *FS) planRemoval(n *state.Node) (r removalPlan, done func(), errno sysca
 	if n == nil || n.Dir {
 		return removalPlan{posix: true, drop: true}, doNothing, 0
 	}
-	done = f.hostMounts.unfinished.Begin(n.Ino)
+	done = f.hostMounts.pendingOps.Start(n.Ino)
 	if f.host.IsNameLocked(n.Ino) {
 		done()
 		return removalPlan{}, nil, syscall.EBUSY
 	}
-	return removalPlan{posix: true, drop: !f.mayBeUsedHere(n.Ino)}, done, 0
+	return removalPlan{posix: true, drop: !f.hasUsableDescriptor(n.Ino)}, done, 0
 }
 
 func doNothing() {}
 
-// mayBeUsedHere reports whether a descriptor at any mount of this host can lock or write a file.
+// hasUsableDescriptor reports whether a descriptor at any mount of this host can lock or write a file.
 // The others read a copy, which counts for their user and not for the owner of the file.
-func (f *FS) mayBeUsedHere(ino uint64) bool {
+func (f *FS) hasUsableDescriptor(ino uint64) bool {
 	if f.openNodes.MayBeUsed(ino) {
 		return true
 	}
@@ -55,38 +55,38 @@ func (f *FS) mayBeUsedHere(ino uint64) bool {
 	return false
 }
 
-// retryAsKeeper carries out an operation that locks or changes a file. If the state refuses that
+// retryWithRetention carries out an operation that locks or changes a file. If the state refuses that
 // because the file was removed and this host is not a keeper of it, the host becomes one, and the
 // operation is repeated.
-func (f *FS) retryAsKeeper(c *lockd.Call, ino uint64, operation func() error) error {
-	for range maxRepeats {
+func (f *FS) retryWithRetention(c *lockd.Call, ino uint64, operation func() error) error {
+	for range maxRetries {
 		err := operation()
-		if !errors.Is(err, state.NotFound) && !errors.Is(err, state.Stale) || !f.becomeKeeper(c, ino) {
+		if !errors.Is(err, state.NotFound) && !errors.Is(err, state.Stale) || !f.retainUnlinkedFile(c, ino) {
 			return err
 		}
 	}
 	return state.Stale
 }
 
-// becomeKeeper makes this host a keeper of a removed file that is open here. It returns false if
+// retainUnlinkedFile makes this host a keeper of a removed file that is open here. It returns false if
 // that is not possible or not needed. Then the file can be read, and nothing else.
-func (f *FS) becomeKeeper(c *lockd.Call, ino uint64) bool {
+func (f *FS) retainUnlinkedFile(c *lockd.Call, ino uint64) bool {
 	view := f.host.View()
 	n := view.Node(ino)
 	switch {
 	case !f.rules.hasUnlinkedFiles || !view.SharesUnlinkedFiles() || n != nil && !n.IsUnlinked():
 		return false
-	case view.IsKeeper(ino, f.host.Session()):
+	case view.IsRetainedBy(ino, f.host.Session()):
 		return true // the host has become one since the caller's operation failed
 	}
 	op := &statepb.Keep{Ino: ino}
 	if n == nil {
 		f.host.AwaitObservers(c.ParkOnce) // openNodes may not have been told of the end yet
-		ended := f.openNodes.Ended(ino)
+		ended := f.openNodes.Deleted(ino)
 		if ended.Index == 0 {
 			return false
 		}
-		op.Ended = state.CopyEndedFile(ended.Node, ended.Index)
+		op.Ended = state.CopyDeletedFile(ended.Node, ended.Index)
 	}
 	_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_Keep{Keep: op}})
 	// with these errors the file has just ended again, so the caller repeats
@@ -102,42 +102,42 @@ func (f *FS) noteClose(ino uint64, uid uint32) {
 		}
 		view := f.host.View()
 		// else the log brings the end of the file
-		if n := view.Node(ino); n == nil || n.IsUnlinked() && len(view.Keepers(ino)) > 1 {
-			f.raiseClosed(ino)
+		if n := view.Node(ino); n == nil || n.IsUnlinked() && len(view.RetainingSessions(ino)) > 1 {
+			f.emitLastClose(ino)
 		}
 	} else if f.openNodes.MayBeUsed(ino) {
 		return
 	}
-	f.resignAsKeeper(ino)
+	f.stopRetaining(ino)
 }
 
-// resignAsKeeper ends the host's part in an unlinked file that cannot be used here. It does nothing
+// stopRetaining ends the host's part in an unlinked file that cannot be used here. It does nothing
 // if the host is not a keeper of it.
-func (f *FS) resignAsKeeper(ino uint64) {
-	if !f.host.View().IsKeeper(ino, f.host.Session()) {
+func (f *FS) stopRetaining(ino uint64) {
+	if !f.host.View().IsRetainedBy(ino, f.host.Session()) {
 		return
 	}
-	done := f.hostMounts.unfinished.Begin(ino)
-	if f.mayBeUsedHere(ino) {
+	done := f.hostMounts.pendingOps.Start(ino)
+	if f.hasUsableDescriptor(ino) {
 		done()
 		return
 	}
 	f.background.Go(func() {
 		defer done()
 		_, err := f.host.Execute(nil, &statepb.Command{Op: &statepb.Command_Forget{Forget: &statepb.Forget{Ino: ino}}})
-		if err != nil && f.host.View().IsKeeper(ino, f.host.Session()) {
+		if err != nil && f.host.View().IsRetainedBy(ino, f.host.Session()) {
 			f.log.Warn("cannot delete a removed file after its last close", "ino", ino, "err", err)
 		}
 	})
 }
 
-// resignForClosedFiles calls resignAsKeeper for the files that some changes have unlinked. The log
+// stopRetainingClosedFiles calls resignAsKeeper for the files that some changes have unlinked. The log
 // can make this host the keeper of a file that is closed here already, because the close was under
 // way when another host removed the file.
-func (m *HostMounts) resignForClosedFiles(changes []state.Change) {
+func (m *HostMounts) stopRetainingClosedFiles(changes []state.Change) {
 	for i := range changes {
 		if c := &changes[i]; c.Kind == state.NodeRemoved && c.Unlinked && len(m.all()) > 0 {
-			m.all()[0].resignAsKeeper(c.Ino)
+			m.all()[0].stopRetaining(c.Ino)
 		}
 	}
 }

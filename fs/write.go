@@ -5,8 +5,8 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/lockfs/lockfs/fs/internal/draft"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
+	"github.com/lockfs/lockfs/fs/internal/writebuffer"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -48,8 +48,8 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 		}
 		data = data[:min(len(data), limit.Size-int(off))]
 	}
-	if h.fs.rules.commitsAtOnce {
-		return h.writeAtOnce(h.fs.call(&in.InHeader, cancel), writeOwner(in), writtenBytes{off, atEnd, data}, limit)
+	if h.fs.rules.isWriteThrough {
+		return h.writeUnbuffered(h.fs.call(&in.InHeader, cancel), writeOwner(in), writtenBytes{off, atEnd, data}, limit)
 	}
 	if st := h.lockToWrite(&in.InHeader, cancel, writeOwner(in)); st != fuse.OK {
 		return 0, st
@@ -60,14 +60,14 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 		return 0, fuse.Status(syscall.ESTALE)
 	}
 	h.fs.writingHandles.add(h)
-	d := &h.ensureWork().draft
-	d.Begin(n.Value, n.Generation)
+	d := &h.ensureWork().writeBuffer
+	d.Start(n.Value, n.Generation)
 	d.AddWriter(in.LockOwner, in.WriteFlags&fuse.WRITE_LOCKOWNER != 0)
 	errno := d.Write(data, off, atEnd, limit)
 	if err := h.fs.host.CheckSpace(in.Uid, n, d.Len()); errno == 0 && err != nil {
 		errno = d.Fail(commitErrno(err)) // at once, because shells ignore an error of the close
 	}
-	if errno = h.chargeDraft(errno); errno != 0 {
+	if errno = h.chargeWriteBuffer(errno); errno != 0 {
 		h.refreshSize()
 		return 0, fuse.Status(errno)
 	}
@@ -89,8 +89,8 @@ type writtenBytes struct {
 	data  []byte
 }
 
-// writeAtOnce commits a write to the newest value.
-func (h *handle) writeAtOnce(c *lockd.Call, owner uint64, w writtenBytes, limit draft.Limit) (uint32, fuse.Status) {
+// writeUnbuffered commits a write to the newest value.
+func (h *handle) writeUnbuffered(c *lockd.Call, owner uint64, w writtenBytes, limit writebuffer.Limit) (uint32, fuse.Status) {
 	commit := &statepb.Commit{}
 	switch {
 	case w.atEnd:
@@ -100,8 +100,8 @@ func (h *handle) writeAtOnce(c *lockd.Call, owner uint64, w writtenBytes, limit 
 	default:
 		commit.Change = &statepb.Commit_Write{Write: &statepb.Write{Offset: w.off, Bytes: w.data}}
 	}
-	if err := h.commitAtOnce(c, owner, commit); err != nil {
-		return 0, status(err, forTree)
+	if err := h.commitUnbuffered(c, owner, commit); err != nil {
+		return 0, status(err, treeCall)
 	}
 	if n := h.currentNode(); w.atEnd && n != nil && uint64(len(n.Value)) != w.off+uint64(len(w.data)) {
 		h.refreshSize() // the end was not where the kernel believes
@@ -145,10 +145,10 @@ func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status 
 		return fuse.Status(syscall.ESTALE)
 	}
 	h.fs.writingHandles.add(h)
-	d := &h.ensureWork().draft
-	d.Begin(n.Value, n.Generation)
+	d := &h.ensureWork().writeBuffer
+	d.Start(n.Value, n.Generation)
 	d.AddWriter(in.LockOwner, in.Valid&fuse.FATTR_LOCKOWNER != 0)
-	return fuse.Status(h.chargeDraft(d.Resize(in.Size, h.writeLimit())))
+	return fuse.Status(h.chargeWriteBuffer(d.Resize(in.Size, h.writeLimit())))
 }
 
 // resizeOwner returns the owner of byte-range locks that an ftruncate(2) names, 0 if it names none.
@@ -159,10 +159,10 @@ func resizeOwner(in *fuse.SetAttrIn) uint64 {
 	return in.LockOwner
 }
 
-// resizeAtOnce answers ftruncate(2) in a mount view without drafts.
-func (h *handle) resizeAtOnce(c *lockd.Call, in *fuse.SetAttrIn) fuse.Status {
+// resizeUnbuffered answers ftruncate(2) in a mount view without drafts.
+func (h *handle) resizeUnbuffered(c *lockd.Call, in *fuse.SetAttrIn) fuse.Status {
 	owner := resizeOwner(in)
-	return status(h.commitAtOnce(c, owner, &statepb.Commit{Change: &statepb.Commit_Truncate{Truncate: in.Size}}), forTree)
+	return status(h.commitUnbuffered(c, owner, &statepb.Commit{Change: &statepb.Commit_Truncate{Truncate: in.Size}}), treeCall)
 }
 
 // Fallocate is not supported. Programs such as posix_fallocate(3) then write zeros instead.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -36,10 +36,10 @@ var computedXattrs = []computedXattr{
 		return strconv.Itoa(f.summarizeLocks(c, n.Ino).holders)
 	}},
 	{"mode", func(f *FS, c *lockd.Call, n *state.Node) string { return f.summarizeLocks(c, n.Ino).mode.String() }},
-	{"obstacles", func(f *FS, _ *lockd.Call, n *state.Node) string { return f.describeObstacles(n) }},
+	{"obstacles", func(f *FS, _ *lockd.Call, n *state.Node) string { return f.describeBlockers(n) }},
 	{"silent", func(f *FS, c *lockd.Call, n *state.Node) string {
 		for _, session := range f.blockingSessions(n) {
-			if f.host.IsSilent(c, session) {
+			if f.host.IsUnresponsive(c, session) {
 				return f.host.View().HostOf(session)
 			}
 		}
@@ -59,12 +59,12 @@ var computedXattrs = []computedXattr{
 	}},
 }
 
-// maxObstacles bounds the result of blockingSessions.
-const maxObstacles = 16
+// maxBlockers bounds the result of blockingSessions.
+const maxBlockers = 16
 
-// describeObstacles returns a line for each thing that a request for EX would wait for, apart from
+// describeBlockers returns a line for each thing that a request for EX would wait for, apart from
 // processes: a lock delay, and the other hosts that have the resource or a directory above it.
-func (f *FS) describeObstacles(n *state.Node) (text string) {
+func (f *FS) describeBlockers(n *state.Node) (text string) {
 	v := f.host.View()
 	if at := v.FindLockDelay(n.Ino, queue.EX); at != 0 {
 		text = "lock-delay=1\n"
@@ -83,7 +83,7 @@ func (f *FS) blockingSessions(n *state.Node) (sessions []uint64) {
 	for mode := queue.EX; n != nil; n, mode = v.Node(n.Parent), mode.Intent() {
 		for x := range v.HostLocks(n.Ino) {
 			if v.HostOf(x.Session) != "" && x.Session != f.host.Session() && x.Mode != queue.None && !queue.Compatible(x.Mode, mode) {
-				if sessions = append(sessions, x.Session); len(sessions) == maxObstacles {
+				if sessions = append(sessions, x.Session); len(sessions) == maxBlockers {
 					return sessions
 				}
 			}
@@ -112,7 +112,7 @@ func (f *FS) summarizeLocks(c *lockd.Call, ino uint64) *lockSummary {
 		return s
 	}
 	s, began := new(lockSummary), time.Now()
-	f.host.LocksOf(ino, func(mode, wanted queue.Mode, token uint64) {
+	f.host.EachLockMode(ino, func(mode, wanted queue.Mode, token uint64) {
 		if mode != queue.None {
 			s.holders++
 		}
@@ -121,7 +121,7 @@ func (f *FS) summarizeLocks(c *lockd.Call, ino uint64) *lockSummary {
 		}
 		s.mode, s.token = queue.Join(s.mode, mode), max(s.token, token)
 	})
-	if s.holders+s.waiters >= lockd.ManyLocks {
+	if s.holders+s.waiters >= lockd.CrowdSize {
 		f.summaries.Keep(ino, s, began)
 	}
 	return s
@@ -144,15 +144,15 @@ func (f *FS) xattrNode(h *fuse.InHeader) *state.Node {
 	return f.removedNode(h, nodeid.Resource(node))
 }
 
-// hasXattrRights reports whether the caller has rights on the node of a request for an extended
+// hasXattrPermission reports whether the caller has rights on the node of a request for an extended
 // attribute. The kernel has checked them, except for an alias: its permission bits say who may open
 // it, and nothing else.
-func (f *FS) hasXattrRights(h *fuse.InHeader, n *state.Node, need rights.Set) bool {
+func (f *FS) hasXattrPermission(h *fuse.InHeader, n *state.Node, need permission.Set) bool {
 	if !nodeid.IsAlias(h.NodeId) {
 		return true
 	}
 	a, ok := f.aliases.Get(h.NodeId)
-	return ok && f.rights.OnFile(f.call(h, nil), n, a.ProvenRights()).Include(need)
+	return ok && f.permissions.OnFile(f.call(h, nil), n, a.KernelCheckedPermissions()).Includes(need)
 }
 
 // GetXAttr reads an attribute. For other namespaces it returns EOPNOTSUPP: after that ls(1) asks
@@ -184,7 +184,7 @@ func (f *FS) GetXAttr(_ <-chan struct{}, h *fuse.InHeader, name string, dest []b
 			}
 		}
 	}
-	if !f.hasXattrRights(h, n, rights.Read) {
+	if !f.hasXattrPermission(h, n, permission.Read) {
 		return 0, fuse.EACCES
 	}
 	v, ok := n.Xattr(name)
@@ -246,7 +246,7 @@ func (f *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, data 
 		data = secondsOf(data)
 	case name != state.XattrFence && !f.host.View().LevelPermitsXattr(name):
 		// Host.ChangeFence checks the level itself
-		return status(lockd.ErrFormatLevel, forTree)
+		return status(lockd.ErrFormatLevel, treeCall)
 	}
 	return f.changeXattr(&in.InHeader, name, func(ino uint64) *statepb.Command {
 		return &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: &statepb.SetXattr{
@@ -287,7 +287,7 @@ func (f *FS) changeXattr(h *fuse.InHeader, name string, command func(ino uint64)
 	if n == nil {
 		return fuse.Status(syscall.ESTALE)
 	}
-	if !f.hasXattrRights(h, n, rights.Write) {
+	if !f.hasXattrPermission(h, n, permission.Write) {
 		return fuse.EACCES
 	}
 	if errno := checkXattr(h, n, name); errno != 0 {
@@ -298,12 +298,12 @@ func (f *FS) changeXattr(h *fuse.InHeader, name string, command func(ino uint64)
 		// the attributes of the directory change too, and the kernel does not know that
 		c.Origin = nil
 	}
-	err := f.retryAsKeeper(c, n.Ino, func() error {
+	err := f.retryWithRetention(c, n.Ino, func() error {
 		if name == state.XattrFence {
 			return f.changeFence(c, n.Ino, command(n.Ino))
 		}
 		_, err := f.host.Execute(c, command(n.Ino))
 		return err
 	})
-	return status(err, forTree)
+	return status(err, treeCall)
 }

@@ -4,11 +4,11 @@ package lockd
 
 import "github.com/lockfs/lockfs/lockd/state"
 
-// Applied handles an applied entry: its changes, and the state after it. Package cluster calls it
+// HandleEntry handles an applied entry: its changes, and the state after it. Package cluster calls it
 // for every entry, in order, from the goroutine that applies. It is quick and never waits.
-func (h *Host) Applied(index uint64, changes []state.Change, view *state.View) {
-	h.applying.Lock()
-	defer h.applying.Unlock()
+func (h *Host) HandleEntry(index uint64, changes []state.Change, view *state.View) {
+	h.applyMu.Lock()
+	defer h.applyMu.Unlock()
 	h.observers.mu.Lock()
 	old := h.view.Swap(view)
 	from := h.originsOf(changes)
@@ -18,7 +18,7 @@ func (h *Host) Applied(index uint64, changes []state.Change, view *state.View) {
 	h.observers.mu.Unlock()
 	clear(from)
 	h.mu.Lock()
-	if h.phase == fresh || h.phase == closed {
+	if h.phase == phaseNew || h.phase == phaseClosed {
 		h.proposer.noteHandled(index)
 		h.mu.Unlock()
 		return
@@ -35,7 +35,7 @@ func (h *Host) Applied(index uint64, changes []state.Change, view *state.View) {
 				h.ticker.wakeDue = true
 			}
 		}
-		h.handleChange(c, applyContext{rest: changes[i+1:], old: old, view: view})
+		h.handleChange(c, applyContext{laterChanges: changes[i+1:], oldView: old, view: view})
 	}
 	if renewals {
 		if h.session.alignWithRenewals(h.cfg.Now(), own) {
@@ -51,7 +51,7 @@ func (h *Host) Applied(index uint64, changes []state.Change, view *state.View) {
 // Log.Renew got. A lease that has ended is not revived.
 func (h *Host) RenewLease(session uint64, stamp int64) {
 	h.mu.Lock()
-	if h.phase == fresh || h.phase == closed || session != h.session.id() || stamp <= h.session.lease.start {
+	if h.phase == phaseNew || h.phase == phaseClosed || session != h.session.id() || stamp <= h.session.lease.start {
 		h.mu.Unlock()
 		return
 	}
@@ -62,9 +62,9 @@ func (h *Host) RenewLease(session uint64, stamp int64) {
 
 // applyContext is the context of a change in its entry.
 type applyContext struct {
-	rest         []state.Change // the changes that follow in the entry
-	old, view    *state.View    // the state before and after the entry
-	isOwnSession bool           // the ended session was of this run of the daemon
+	laterChanges  []state.Change // the changes that follow in the entry
+	oldView, view *state.View    // the state before and after the entry
+	isOwnSession  bool           // the ended session was of this run of the daemon
 }
 
 // handleChange handles one change.
@@ -72,14 +72,14 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 	switch c.Kind {
 	case state.CommandDone:
 		if q := h.proposer.queue; q != nil && q.Session() == c.Session {
-			h.notifier.remote.noteAnswer(c.Seq)
+			h.notifier.remote.noteResult(c.Seq)
 		}
-		h.proposer.answer(c)
+		h.proposer.deliverResult(c)
 	case state.SeqGap:
 		h.proposer.resendAll(c.Session)
 	case state.SessionOpened:
 		if c.Host == h.cfg.Name {
-			h.sessionOpened(c, at.view)
+			h.handleSessionOpened(c, at.view)
 		}
 	case state.SessionRenewed:
 		if c.Session == h.session.id() {
@@ -87,7 +87,7 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 		}
 	case state.SessionEnded:
 		at.isOwnSession = h.session.isOwn(c.Session)
-		h.sessionEnded(c)
+		h.handleSessionEnded(c)
 		h.notifier.remote.updateWatched(at.view, h.session.id())
 	case state.WatchesSet:
 		h.notifier.remote.updateWatched(at.view, h.session.id())
@@ -102,17 +102,17 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 			h.forgetUnlockedOwner(rangeHolderKey{c.Ino, c.Owner})
 		}
 	case state.HostRefused, state.HostLowered, state.HostRemovable:
-		h.recallAnswered(c, at.view)
+		h.handleRecallResponse(c, at.view)
 	case state.Recall:
 		if c.Session == h.session.id() {
 			h.counts.Recalls++
-			h.proposer.lazy.hurry()
+			h.proposer.lazy.stopDelaying()
 			h.ticker.tickFast()
 		}
 	case state.CycleSuspected:
 		h.deadlocks.startConfirming(c.ID)
 	case state.DeadlockFound:
-		h.deadlocks.handleVerdict(c, at.view)
+		h.deadlocks.handleDeadlockFound(c, at.view)
 	}
 	h.table.ApplyChange(*c)
 	h.notifier.publishChange(c, at)

@@ -50,16 +50,16 @@ func (h *Host) originsOf(changes []state.Change) []any {
 		case c.Kind.ChangesTree():
 			made = true
 		case c.Kind == state.CommandDone && made:
-			o.origins = addOrigin(h.proposer.originOf(session, c.Seq), session, changes[:i], o.origins)
+			o.origins = appendOrigins(h.proposer.originOf(session, c.Seq), session, changes[:i], o.origins)
 			made = false
 		}
 	}
 	return o.origins
 }
 
-// addOrigin extends from up to the given changes: it stores the origin for all changes of the
+// appendOrigins extends from up to the given changes: it stores the origin for all changes of the
 // session's tree, and nil for the others.
-func addOrigin(origin any, session uint64, changes []state.Change, from []any) []any {
+func appendOrigins(origin any, session uint64, changes []state.Change, from []any) []any {
 	for i := len(from); i < len(changes); i++ {
 		if c := &changes[i]; c.Session == session && c.Kind.ChangesTree() {
 			from = append(from, origin)

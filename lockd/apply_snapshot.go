@@ -7,15 +7,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Restored replaces the state by that of a snapshot: at the start, or after the host was so far
+// HandleSnapshot replaces the state by that of a snapshot: at the start, or after the host was so far
 // behind that the entries are not available. The session continues if the snapshot has it. OnChange
 // functions and subscriptions get all changes of the tree at once (state.View.ChangesSince). The
 // table finds in the state what was granted to this host, what it waits for and what is recalled.
 // Answers in the missed entries are not known: their callers get ErrNoQuorum. Restored takes time
 // in proportion to the size of the state.
-func (h *Host) Restored(view *state.View) {
-	h.applying.Lock()
-	defer h.applying.Unlock()
+func (h *Host) HandleSnapshot(view *state.View) {
+	h.applyMu.Lock()
+	defer h.applyMu.Unlock()
 	h.observers.mu.Lock()
 	old := h.view.Swap(view)
 	if !h.isRunning() {
@@ -29,7 +29,7 @@ func (h *Host) Restored(view *state.View) {
 	h.observers.mu.Unlock()
 	h.mu.Lock()
 	defer h.unlock()
-	if h.phase == closed {
+	if h.phase == phaseClosed {
 		return
 	}
 	h.updateTime()
@@ -38,7 +38,7 @@ func (h *Host) Restored(view *state.View) {
 	own := h.session.id()
 	for _, q := range []*commandQueue{h.proposer.queue, h.proposer.formerQueue} {
 		if q != nil && !h.proposer.restore(q, view) {
-			h.sessionEnded(&state.Change{Kind: state.SessionEnded, Session: q.Session()})
+			h.handleSessionEnded(&state.Change{Kind: state.SessionEnded, Session: q.Session()})
 		}
 	}
 	h.ranges.restore(view)
@@ -46,13 +46,13 @@ func (h *Host) Restored(view *state.View) {
 		h.forgetUnlockedOwner(key)
 	}
 	h.table.RestoreView(view)
-	h.restoreSessions(own, applyContext{old: old, view: view})
+	h.restoreSessions(own, applyContext{oldView: old, view: view})
 	h.deadlocks.restore(view)
 	h.proposer.noteHandled(view.Index())
-	h.notifier.remote.noteAnswer(h.notifier.remote.lastTell)
+	h.notifier.remote.noteResult(h.notifier.remote.lastTell)
 	h.notifier.remote.updateWatched(view, h.session.id())
 	for i := range changes {
-		h.notifier.publishChange(&changes[i], applyContext{old: old, view: view})
+		h.notifier.publishChange(&changes[i], applyContext{oldView: old, view: view})
 	}
 }
 
@@ -60,29 +60,29 @@ func (h *Host) Restored(view *state.View) {
 func (h *Host) isRunning() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.phase != fresh && h.phase != closed
+	return h.phase != phaseNew && h.phase != phaseClosed
 }
 
 // restoreSessions handles the sessions that were opened and ended meanwhile, also those of this
 // host.
 func (h *Host) restoreSessions(own uint64, at applyContext) {
-	old, v := at.old, at.view
+	old, v := at.oldView, at.view
 	for s := range old.Sessions() {
 		if _, lives := v.Session(s.ID); !lives {
 			// the reason is not known
-			h.notifier.publishLocally(notice.Notice{Kind: notice.HostLeft, Time: h.wallTime(), Index: v.Index(), By: notice.Party{Host: s.Host}})
+			h.notifier.publishLocally(notice.Notice{Kind: notice.HostLeft, Time: h.wallTime(), Index: v.Index(), By: notice.ProcessIdentity{Host: s.Host}})
 			if s.ID != own {
-				h.notifier.publishReleasedWith(s, "", at)
+				h.notifier.publishSessionReleases(s, "", at)
 			}
 		}
 	}
 	for s := range v.Sessions() {
 		c := &state.Change{Kind: state.SessionOpened, Index: v.Index(), Session: s.ID, Host: s.Host, Nonce: s.Nonce, TTL: s.TTL}
 		if s.Host == h.cfg.Name && s.ID != h.session.id() {
-			h.sessionOpened(c, v)
+			h.handleSessionOpened(c, v)
 		}
 		if _, existed := old.Session(s.ID); !existed {
-			h.notifier.publishChange(c, applyContext{old: old, view: v})
+			h.notifier.publishChange(c, applyContext{oldView: old, view: v})
 		}
 	}
 }

@@ -19,7 +19,7 @@ func TestRestored(t *testing.T) {
 		ino := r.make("/a")
 		l := r.lock(ino, queue.EX, 1)
 		session := r.h.Session()
-		r.m.SetDeaf(true)
+		r.m.SetDeliveryPaused(true)
 		under := r.callAsync(1, nil, func(c *lockd.Call, _ *lockd.Lock) error {
 			_, err := r.h.Execute(c, appendTo(ino, "x"))
 			return err
@@ -35,7 +35,7 @@ func TestRestored(t *testing.T) {
 		if _, err := r.h.Execute(nil, appendTo(ino, "y")); err != nil || r.value(ino) != "xy" {
 			t.Errorf("the next: %v, %q", err, r.value(ino))
 		}
-		r.m.SetDeaf(true)
+		r.m.SetDeliveryPaused(true)
 		r.log.EndSession(session)
 		synctest.Wait()
 		r.m.Restore()
@@ -52,7 +52,7 @@ func TestRestored(t *testing.T) {
 // gap lets a host miss the entries of f, and gives it a snapshot instead.
 func (r *rig) gap(f func()) {
 	r.Helper()
-	r.m.SetDeaf(true)
+	r.m.SetDeliveryPaused(true)
 	f()
 	synctest.Wait()
 	r.m.Restore()
@@ -225,13 +225,13 @@ func TestRestoredSession(t *testing.T) {
 		if second == first || second == 0 {
 			t.Fatalf("session %d after %d", second, first)
 		}
-		r.m.SetCut(true)
+		r.m.SetPartitioned(true)
 		time.Sleep(11 * time.Second)
 		if s := r.h.Session(); s != 0 {
 			t.Fatalf("session %d of a host that is cut off", s)
 		}
 		r.gap(func() {
-			r.m.SetCut(false)
+			r.m.SetPartitioned(false)
 			time.Sleep(time.Second) // the opening gets through, its answer does not
 		})
 		third := r.h.Session()

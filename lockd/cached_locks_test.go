@@ -35,8 +35,8 @@ func TestIdleLockDoesNotOutliveItsUse(t *testing.T) {
 				r.Errorf("%+v: the lock is released too early", c)
 			}
 			time.Sleep(c.gone - c.kept)
-			r.m.SetCut(true)
-			defer r.m.SetCut(false)
+			r.m.SetPartitioned(true)
+			defer r.m.SetPartitioned(false)
 			try := lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoQueue}
 			if err := hosts[1].Lock(call(2), new(lockd.Lock), try); err != nil {
 				r.Errorf("%+v: %v", c, err)
@@ -60,8 +60,8 @@ func TestWeakerLockDoesNotKeepStrongerMode(t *testing.T) {
 		if mode := r.h.View().HostLock(read, r.h.Session()); mode != queue.PR {
 			r.Errorf("the host has %v of the file that it reads often", mode)
 		}
-		r.m.SetCut(true)
-		defer r.m.SetCut(false)
+		r.m.SetPartitioned(true)
+		defer r.m.SetPartitioned(false)
 		for _, ino := range []uint64{r.h.View().Node(read).Parent, written} {
 			try := lockd.Request{Ino: ino, Mode: queue.PR, Flags: queue.NoQueue}
 			if err := hosts[1].Lock(call(2), new(lockd.Lock), try); err != nil {

@@ -63,7 +63,7 @@ var chaosConfig = lockd.Config{SessionTTL: 2 * time.Second, OpTimeout: time.Seco
 
 // begin adds two hosts and a leader.
 func (c *chaos) begin() {
-	c.log.Lead()
+	c.log.StartExpiringSessions()
 	c.hosts, c.members = []*lockd.Host{c.h}, []*lockdtest.Member{c.m}
 	for _, name := range []string{"host2", "host3"} {
 		cfg := chaosConfig
@@ -125,9 +125,9 @@ func (c *chaos) trouble(seed uint64) {
 		time.Sleep(time.Duration(rnd.IntN(800)) * time.Millisecond)
 	}
 	for _, m := range c.members {
-		m.SetCut(false)
-		m.SetDeaf(false)
-		m.SetFate(nil)
+		m.SetPartitioned(false)
+		m.SetDeliveryPaused(false)
+		m.SetOutcomeFunc(nil)
 		m.SetDelay(0)
 	}
 	time.Sleep(10 * time.Second)
@@ -154,12 +154,12 @@ func (c *chaos) disturb(rnd *rand.Rand) {
 	m := c.members[rnd.IntN(len(c.members))]
 	switch rnd.IntN(9) {
 	case 0:
-		m.SetCut(true)
+		m.SetPartitioned(true)
 	case 1:
-		m.SetDeaf(true)
+		m.SetDeliveryPaused(true)
 	case 2, 3:
-		m.SetCut(false)
-		m.SetDeaf(false)
+		m.SetPartitioned(false)
+		m.SetDeliveryPaused(false)
 	case 4:
 		m.SetDelay(time.Duration(rnd.IntN(50)) * time.Millisecond)
 	case 5:
@@ -168,13 +168,13 @@ func (c *chaos) disturb(rnd *rand.Rand) {
 		seed := rnd.Uint64()
 		var mu sync.Mutex
 		fates := rand.New(rand.NewPCG(seed, 0))
-		m.SetFate(func([]byte) lockdtest.Outcome {
+		m.SetOutcomeFunc(func([]byte) lockdtest.Outcome {
 			mu.Lock()
 			defer mu.Unlock()
 			return []lockdtest.Outcome{lockdtest.Store, lockdtest.Drop, lockdtest.StoreAndFail}[fates.IntN(3)]
 		})
 	case 7:
-		m.SetFate(nil)
+		m.SetOutcomeFunc(nil)
 	case 8:
 		m.Restore()
 	}

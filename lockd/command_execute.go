@@ -22,19 +22,19 @@ type waitLimits struct {
 	timeout time.Duration   // then ErrNoQuorum; 0: without end
 	cancel  <-chan struct{} // then ErrInterrupted
 	// if the caller gives up, its lock excludes others until the fate of the command is known
-	holdsLock bool
+	holdsLockUntilApplied bool
 	// the wait ends with ErrInterrupted if the caller cannot exit because of it
-	endsWithCaller bool
-	keep           bool // the command stays in the queue when its caller gives up
+	abortsIfCallerDies bool
+	staysQueued        bool // the command stays in the queue when its caller gives up
 }
 
-// callerInterval is the time between two looks at a caller that waits.
-const callerInterval = 100 * time.Millisecond
+// callerPollInterval is the time between two looks at a caller that waits.
+const callerPollInterval = 100 * time.Millisecond
 
 // execute proposes a command and waits for the answer. x says what else matters about the command,
 // such as its lock.
 func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, limits waitLimits) (Result, error) {
-	if p.needsSpace(cmd) && p.cfg.Log.Room() != nil {
+	if p.needsSpace(cmd) && p.cfg.Log.CheckSpace() != nil {
 		return Result{}, ErrNoSpace
 	}
 	if cmd.TimeUnixNs == 0 {
@@ -48,7 +48,7 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 		timeout = timer.C
 	}
 	// a command that is kept must be queued whatever happens
-	if c.user() != quota.Root && !limits.keep {
+	if c.user() != quota.Root && !limits.staysQueued {
 		ticket := p.windows.enter(c.UID, proto.Size(cmd))
 		defer p.windows.leave(ticket)
 		if !awaitAdmission(c, ticket, timeout) {
@@ -73,21 +73,21 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 	c.ParkOnce()
 	for err == nil {
 		var look <-chan time.Time
-		if limits.endsWithCaller && c != nil && c.PID != 0 {
-			look = time.After(callerInterval)
+		if limits.abortsIfCallerDies && c != nil && c.PID != 0 {
+			look = time.After(callerPollInterval)
 		}
 		select {
 		case <-done:
-			return x.Answer()
+			return x.Result()
 		case <-timeout:
 			err = ErrNoQuorum
-			if p.needsSpace(cmd) && p.cfg.Log.Room() != nil {
+			if p.needsSpace(cmd) && p.cfg.Log.CheckSpace() != nil {
 				err = ErrNoSpace
 			}
 		case <-limits.cancel:
 			err = ErrInterrupted
 		case <-look:
-			if caller, _ := p.processes().Look(c.PID); caller.IsDoomed {
+			if caller, _ := p.processes().ReadInfo(c.PID); caller.HasPendingKill {
 				err = ErrInterrupted
 			}
 		}
@@ -95,17 +95,17 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 	p.mu.Lock()
 	defer p.unlock()
 	if !x.IsAwaited() {
-		return x.Answer()
+		return x.Result()
 	}
 	x.Abandon()
 	if x.Lock != nil {
 		// the commit may still be applied, but not under the next holder
-		p.table.RequireLoggedGrant(&x.Lock.t)
+		p.table.RequireLoggedGrant(&x.Lock.entry)
 	}
-	if limits.holdsLock && x.Lock.t.Held() && p.phase != closed {
+	if limits.holdsLockUntilApplied && x.Lock.entry.IsHeld() && p.phase != phaseClosed {
 		p.host.holdUntilApplied(x.Lock, newBarrier())
 	}
-	if !limits.keep {
+	if !limits.staysQueued {
 		p.withdraw(x)
 	}
 	return Result{}, err
@@ -132,7 +132,7 @@ func (p *proposer) submit(x *pendingCommand) (done <-chan struct{}, err error) {
 	p.mu.Lock()
 	defer p.unlock()
 	switch {
-	case p.phase == fresh || p.phase == closed:
+	case p.phase == phaseNew || p.phase == phaseClosed:
 		return nil, ErrClosed
 	case x.Lock != nil && x.Lock.lost.Load():
 		return nil, ErrLost
@@ -174,7 +174,7 @@ func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
 	limits := waitLimits{timeout: h.cfg.OpTimeout}
 	switch cmd.Op.(type) {
 	case *statepb.Command_Make, *statepb.Command_SetXattr, *statepb.Command_Barrier: // the steps before a request for a lock
-		limits.endsWithCaller = true
+		limits.abortsIfCallerDies = true
 	}
 	x := &pendingCommand{}
 	// A job's record, history and output are written under a lock. In a later session they would

@@ -29,24 +29,24 @@ type proposer struct {
 	wake         chan struct{} // wakes run; holds one token
 	pendingBytes atomic.Int64  // length of all commands for which callers wait
 	windows      userWindows
-	proposing    atomic.Bool // an entry is being encoded and handed to the log
+	isProposing  atomic.Bool // an entry is being encoded and handed to the log
 
 	// Guarded by core.mu.
 	queue *commandQueue // of the present session; nil: there is none
 	// of a session that is lost here but may not have ended in the state; nil: there is none
 	formerQueue *commandQueue
 	// commands that open or end sessions; they have no answer and are repeated until they work
-	control         []*statepb.Command
-	awaitingSession []*pendingCommand   // commands for the next session
-	commitCounts    map[*Lock]int       // the running calls of Host.executeUnderLock
-	reads           []*linearizableRead // that have their index
-	handledIndex    uint64              // see noteHandled
-	lazy            lazyReleases
+	control             []*statepb.Command
+	sessionlessCommands []*pendingCommand   // commands for the next session
+	commitCounts        map[*Lock]int       // the running calls of Host.executeUnderLock
+	reads               []*linearizableRead // that have their index
+	handledIndex        uint64              // see noteHandled
+	lazy                lazyReleases
 }
 
 // run is the goroutine that proposes entries.
 func (p *proposer) run() {
-	defer p.work.Done()
+	defer p.goroutines.Done()
 	for {
 		select {
 		case <-p.stopped:
@@ -64,15 +64,15 @@ func (p *proposer) hasWork() bool {
 }
 
 func (p *proposer) canProposeQueued() bool {
-	return p.queue != nil && p.queue.CanPropose() && !p.lazy.holdBack(p.queue)
+	return p.queue != nil && p.queue.CanPropose() && !p.lazy.shouldDelay(p.queue)
 }
 
 // proposeEntry hands one entry to the log. It returns false if there is nothing to propose.
 func (p *proposer) proposeEntry() bool {
 	p.mu.Lock()
-	p.proposing.Store(true)
+	p.isProposing.Store(true)
 	defer func() {
-		p.proposing.Store(false)
+		p.isProposing.Store(false)
 		p.noteProgress()
 	}()
 	control := p.control
@@ -101,13 +101,13 @@ func (p *proposer) proposeEntry() bool {
 		}
 	}
 	start := p.cfg.Now()
-	p.cfg.Log.Propose(q.EncodeEntry(commands, p.View().Level()), func(err error) { p.entryDone(q, start, err) })
+	p.cfg.Log.Propose(q.EncodeEntry(commands, p.View().Level()), func(err error) { p.handleProposalResult(q, start, err) })
 	return true
 }
 
-// entryDone is called when the proposal of an entry has ended. start is the time at which it was
+// handleProposalResult is called when the proposal of an entry has ended. start is the time at which it was
 // proposed.
-func (p *proposer) entryDone(q *commandQueue, start int64, err error) {
+func (p *proposer) handleProposalResult(q *commandQueue, start int64, err error) {
 	took := time.Duration(p.cfg.Now() - start)
 	p.mu.Lock()
 	if err == nil {
@@ -118,7 +118,7 @@ func (p *proposer) entryDone(q *commandQueue, start int64, err error) {
 	if pause := q.EntryDone(err); pause > 0 {
 		p.runAfter(pause, func() {
 			p.mu.Lock()
-			q.EndPause()
+			q.FinishBackoff()
 			p.unlock()
 		})
 	}
@@ -129,7 +129,7 @@ func (p *proposer) entryDone(q *commandQueue, start int64, err error) {
 func (p *proposer) queueCommand(x *pendingCommand) {
 	if p.queue == nil {
 		if !x.Internal {
-			p.awaitingSession = append(p.awaitingSession, x)
+			p.sessionlessCommands = append(p.sessionlessCommands, x)
 		}
 		return
 	}
@@ -183,51 +183,51 @@ func (p *proposer) queueControl(cmd *statepb.Command) { p.control = append(p.con
 // not be applied; one that was proposed may be. The numbers of a session must have no gap, so a
 // barrier takes its place.
 func (p *proposer) withdraw(x *pendingCommand) {
-	if p.removeAwaiting(x) || p.queue == nil {
+	if p.removeSessionlessCommand(x) || p.queue == nil {
 		return
 	}
-	p.queue.Replace(x, &pendingCommand{Internal: true, OnLateAnswer: x.OnLateAnswer, Body: pending.EncodeCommand(&statepb.Command{
+	p.queue.Replace(x, &pendingCommand{Internal: true, OnLateResult: x.OnLateResult, Body: pending.EncodeCommand(&statepb.Command{
 		TimeUnixNs: p.wallTime().UnixNano(),
 		Op:         &statepb.Command_Barrier{Barrier: &statepb.Barrier{}},
 	})})
 }
 
-// removeAwaiting removes a command that waits for a session, and reports whether it did.
-func (p *proposer) removeAwaiting(x *pendingCommand) bool {
-	i := slices.Index(p.awaitingSession, x)
+// removeSessionlessCommand removes a command that waits for a session, and reports whether it did.
+func (p *proposer) removeSessionlessCommand(x *pendingCommand) bool {
+	i := slices.Index(p.sessionlessCommands, x)
 	if i < 0 {
 		return false
 	}
-	p.awaitingSession = slices.Delete(p.awaitingSession, i, i+1)
+	p.sessionlessCommands = slices.Delete(p.sessionlessCommands, i, i+1)
 	return true
 }
 
-// beginSession starts the queue of a new session.
-func (p *proposer) beginSession(id uint64) { p.queue = pending.NewQueue[*Lock](id) }
+// startQueue starts the queue of a new session.
+func (p *proposer) startQueue(id uint64) { p.queue = pending.NewQueue[*Lock](id) }
 
-// queueAwaiting queues the commands that waited for a session.
-func (p *proposer) queueAwaiting() {
-	list := p.awaitingSession
-	p.awaitingSession = nil
+// queueSessionlessCommands queues the commands that waited for a session.
+func (p *proposer) queueSessionlessCommands() {
+	list := p.sessionlessCommands
+	p.sessionlessCommands = nil
 	for _, x := range list {
 		p.queueCommand(x)
 	}
 }
 
-// endSession keeps the queue of a lost session, since its commands may still be answered until the
+// retireQueue keeps the queue of a lost session, since its commands may still be answered until the
 // session ends in the state.
-func (p *proposer) endSession() {
+func (p *proposer) retireQueue() {
 	if p.formerQueue != nil {
-		p.endFormerQueue()
+		p.resolveFormerQueue()
 	}
 	p.formerQueue, p.queue = p.queue, nil
 	p.lazy = lazyReleases{timer: p.lazy.timer}
 }
 
-// endFormerQueue is called once the former session has ended in the state: what is not answered was
+// resolveFormerQueue is called once the former session has ended in the state: what is not answered was
 // not applied. Commands that need the locks of that session fail, the others are proposed again in
 // the next session.
-func (p *proposer) endFormerQueue() {
+func (p *proposer) resolveFormerQueue() {
 	q := p.formerQueue
 	p.formerQueue = nil
 	for x := range q.All() {
@@ -257,16 +257,16 @@ func (p *proposer) queueNotices(cmd *statepb.Command) (seq uint64) {
 // hasSession reports whether there is a session whose queue takes commands.
 func (p *proposer) hasSession() bool { return p.queue != nil }
 
-// isAnswered reports whether the command with a number has been answered in the present session.
+// hasResult reports whether the command with a number has been answered in the present session.
 // For the number 0 it returns true.
-func (p *proposer) isAnswered(seq uint64) bool { return p.queue.IsAnswered(seq) }
+func (p *proposer) hasResult(seq uint64) bool { return p.queue.HasResult(seq) }
 
 // lastSeq returns the number of the last command of the present session, 0 if there is none.
 func (p *proposer) lastSeq() uint64 {
 	if p.queue == nil {
 		return 0
 	}
-	return p.queue.Next() - 1
+	return p.queue.NextSeq() - 1
 }
 
 // hasPending reports whether a command of the present session is not answered yet.
@@ -274,7 +274,7 @@ func (p *proposer) hasPending() bool { return p.queue != nil && p.queue.Len() > 
 
 // pendingCount returns the number of commands that are not answered yet.
 func (p *proposer) pendingCount() int {
-	n := len(p.awaitingSession)
+	n := len(p.sessionlessCommands)
 	if p.queue != nil {
 		n += p.queue.Len()
 	}

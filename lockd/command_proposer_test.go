@@ -38,7 +38,7 @@ func TestFailedProposalsAreAppliedOnce(t *testing.T) {
 		var mu sync.Mutex
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		fates := map[lockdtest.Outcome]int{}
-		r.m.SetFate(func([]byte) lockdtest.Outcome {
+		r.m.SetOutcomeFunc(func([]byte) lockdtest.Outcome {
 			mu.Lock()
 			defer mu.Unlock()
 			fate := []lockdtest.Outcome{lockdtest.Store, lockdtest.Store, lockdtest.Drop, lockdtest.StoreAndFail}[rnd.IntN(4)]
@@ -102,7 +102,7 @@ func TestNoQuorum(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		warm := r.lock(ino, queue.EX, 1)
-		r.m.SetCut(true)
+		r.m.SetPartitioned(true)
 		start := time.Now()
 		a := r.callAsync(1, nil, func(c *lockd.Call, _ *lockd.Lock) error {
 			_, err := r.h.Execute(c, appendTo(ino, "lost"))
@@ -115,7 +115,7 @@ func TestNoQuorum(t *testing.T) {
 		if err := r.h.CheckLock(warm); err != nil {
 			t.Errorf("a lock within the lease: %v", err)
 		}
-		r.m.SetCut(false)
+		r.m.SetPartitioned(false)
 		if _, err := r.h.Execute(nil, appendTo(ino, "kept")); err != nil {
 			t.Fatal(err)
 		}
@@ -130,7 +130,7 @@ func TestNoQuorum(t *testing.T) {
 func TestNoQuorumTries(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
-		r.m.SetCut(true)
+		r.m.SetPartitioned(true)
 		start := time.Now()
 		r.request(1, lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
 		if d := time.Since(start); d > 1100*time.Millisecond {
@@ -139,7 +139,7 @@ func TestNoQuorumTries(t *testing.T) {
 		a := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		time.Sleep(time.Minute)
 		a.mustWait()
-		r.m.SetCut(false)
+		r.m.SetPartitioned(false)
 		a.mustEnd(nil)
 		r.h.Release(a.l)
 		r.mustBeEmpty()
@@ -184,7 +184,7 @@ func TestCommit(t *testing.T) {
 		if gen, err := commit(1, "two"); gen != 2 || err != nil || r.h.View().Node(ino).Invalid {
 			t.Errorf("second: %d, %v", gen, err)
 		}
-		r.log.SetRoom(errors.New("disk full"))
+		r.log.SetSpaceError(errors.New("disk full"))
 		if _, err := commit(2, "three"); err != lockd.ErrNoSpace {
 			t.Errorf("without room: %v", err)
 		}
@@ -217,11 +217,11 @@ func TestCommitUnderLostLock(t *testing.T) {
 			return err
 		}
 		// One is under way when the session ends: nothing gets to the log but the end.
-		r.m.SetCut(true)
+		r.m.SetPartitioned(true)
 		under := r.callAsync(1, l, func(*lockd.Call, *lockd.Lock) error { return commit(l, ino) }).mustWaitUnparked()
 		r.log.EndSession(r.h.Session())
 		synctest.Wait()
-		r.m.SetCut(false)
+		r.m.SetPartitioned(false)
 		under.mustEnd(lockd.ErrLost)
 		if err := commit(m, other); err != lockd.ErrLost {
 			t.Errorf("after the loss: %v", err)
@@ -248,14 +248,14 @@ func (a *pendingCall) mustWaitUnparked() *pendingCall {
 func TestNamespaceOutlastsSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
-		r.m.SetFate(func([]byte) lockdtest.Outcome { return lockdtest.Drop })
+		r.m.SetOutcomeFunc(func([]byte) lockdtest.Outcome { return lockdtest.Drop })
 		a := r.callAsync(1, nil, func(c *lockd.Call, _ *lockd.Lock) error {
 			_, err := r.h.Execute(c, appendTo(ino, "x"))
 			return err
 		}).mustWait()
 		r.log.EndSession(r.h.Session())
 		synctest.Wait()
-		r.m.SetFate(nil)
+		r.m.SetOutcomeFunc(nil)
 		a.mustEnd(nil)
 		if got := r.value(ino); got != "x" {
 			t.Errorf("value %q", got)

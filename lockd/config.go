@@ -30,15 +30,15 @@ type Log interface {
 	ReadIndex(done func(index uint64, err error))
 	// Room returns an error if the log and state cannot grow now, for instance because a disk is
 	// full. It returns at once.
-	Room() error
+	CheckSpace() error
 	// ConfirmLock asks another host for the result of its [Host.HoldsLock]. It returns an error if
 	// there is no answer.
-	ConfirmLock(ctx context.Context, host string, l HeldLock) (held bool, err error)
+	ConfirmLock(ctx context.Context, host string, l LockRef) (held bool, err error)
 	// RevokeLock asks another host for its [Host.RevokeHere]. It returns ErrOlderVersion if that
 	// does not know the request, and another error if there is no answer.
 	RevokeLock(ctx context.Context, host string, r Revocation) (held bool, err error)
 	// History asks another host for its [Host.ReadHistory]. Its errors are those of RevokeLock.
-	History(ctx context.Context, host string, q history.Query) (history.Answer, error)
+	History(ctx context.Context, host string, q history.Query) (history.Result, error)
 }
 
 // Config is the configuration of a Host. Name and Log must be set; the zero value of every other
@@ -56,16 +56,16 @@ type Config struct {
 	// can still work, because none uses their mounts. Start ends these sessions immediately, unless
 	// they have fenced locks. It ends the sessions of another boot only if the cluster has no other
 	// host.
-	UnusedRuns []uint32
+	UnusedInstances []uint32
 
 	// Run names this daemon among those of the machine. It is the same in each run, and two daemons
 	// with one name never run at once. The host notes its locks for writing in a file of this name,
 	// which the next run reads after a crash. Empty: the host notes nothing.
-	Run string
+	DaemonName string
 
 	// TakesOver says that this run continues the session of a run that has not ended yet: see
 	// Host.TakeOver.
-	TakesOver bool
+	IsReload bool
 
 	// Guard ends the holders of fenced locks. nil: the host refuses these locks.
 	Guard Guard
@@ -80,8 +80,8 @@ type Config struct {
 	// end
 	DeadlockWait time.Duration
 	// how long an unseen process waits for an unseen process (unseen_processes.go); 0: without end
-	UnseenWait time.Duration
-	TryTimeout time.Duration // how long a try waits for the recall of cached locks; default 1 s
+	OtherNamespaceWait time.Duration
+	TryLockTimeout     time.Duration // how long a try waits for the recall of cached locks; default 1 s
 
 	Limits Limits
 
@@ -120,7 +120,7 @@ func (c Config) withDefaults() Config {
 	c.SessionTTL = min(c.SessionTTL, state.MaxTTL)
 	setDefault(&c.OpTimeout, 5*time.Second)
 	setDefault(&c.DeadlockWait, 10*time.Second)
-	setDefault(&c.TryTimeout, time.Second)
+	setDefault(&c.TryLockTimeout, time.Second)
 	if c.Limits.Notices <= 0 {
 		c.Limits.Notices = 1024
 	}

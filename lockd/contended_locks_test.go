@@ -124,7 +124,7 @@ func TestListingNeverShowsFormerHolder(t *testing.T) {
 		}
 		r.h.Release(held)
 		next.mustEnd(nil)
-		if list := hosts[1].Locks(ino); len(list) != 1 || !list[0].Here {
+		if list := hosts[1].Locks(ino); len(list) != 1 || !list[0].IsLocal {
 			t.Errorf("when it is granted: %+v", list)
 		}
 	})
@@ -233,8 +233,8 @@ func TestWithoutQuorum(t *testing.T) {
 		r.h.Release(r.lock(warm, queue.EX, 1))
 		hosts, _ := r.hosts(2)
 		hosts[1].Release(r.requestOn(hosts[1], 1, lockd.Request{Ino: cold, Mode: queue.EX}).mustEnd(nil).l)
-		r.m.SetCut(true)
-		r.m.SetDeaf(true)
+		r.m.SetPartitioned(true)
+		r.m.SetDeliveryPaused(true)
 		r.h.Release(r.lock(warm, queue.EX, 1))
 		waits := r.request(2, lockd.Request{Ino: cold, Mode: queue.EX}).mustWait()
 		timed := func(want error, most time.Duration, f func() error) {
@@ -262,8 +262,8 @@ func TestWithoutQuorum(t *testing.T) {
 			return r.h.Lock(call(3), new(lockd.Lock), lockd.Request{Ino: warm, Mode: queue.PR, Wait: 2 * time.Second})
 		})
 		waits.mustWait()
-		r.m.SetCut(false)
-		r.m.SetDeaf(false)
+		r.m.SetPartitioned(false)
+		r.m.SetDeliveryPaused(false)
 		waits.mustEnd(nil)
 		r.h.Release(waits.l)
 		r.h.Release(r.lock(warm, queue.EX, 1))
@@ -276,15 +276,15 @@ func TestWithoutQuorum(t *testing.T) {
 // ends. New names are made at once.
 func TestCachedLocksOfIsolatedHostKeepNamesBusy(t *testing.T) {
 	bubble(t, func(r *rig) {
-		r.log.Lead()
+		r.log.StartExpiringSessions()
 		hosts, members := r.hosts(2)
 		dir, file, sub := r.make("/d/"), r.make("/d/f"), r.make("/d/sub/")
 		target := r.make("/d/target")
 		for _, ino := range []uint64{file, sub, target} {
 			hosts[1].Release(r.requestOn(hosts[1], 2, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil).l)
 		}
-		members[1].SetCut(true)
-		members[1].SetDeaf(true)
+		members[1].SetPartitioned(true)
+		members[1].SetDeliveryPaused(true)
 		remove := func(name string, dirs bool) error {
 			_, err := r.h.Remove(nil, &statepb.Remove{Parent: dir, Name: []byte(name), Dir: dirs})
 			return err
@@ -324,14 +324,14 @@ func TestCachedLocksOfIsolatedHostKeepNamesBusy(t *testing.T) {
 // host gets them, whatever isolates it.
 func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 	for name, cut := range map[string]func(m *lockdtest.Member){
-		"cut off":               func(m *lockdtest.Member) { m.SetCut(true); m.SetDeaf(true) },
-		"hears nothing":         func(m *lockdtest.Member) { m.SetDeaf(true) },
-		"is not heard":          func(m *lockdtest.Member) { m.SetCut(true) },
+		"cut off":               func(m *lockdtest.Member) { m.SetPartitioned(true); m.SetDeliveryPaused(true) },
+		"hears nothing":         func(m *lockdtest.Member) { m.SetDeliveryPaused(true) },
+		"is not heard":          func(m *lockdtest.Member) { m.SetPartitioned(true) },
 		"hears everything late": func(m *lockdtest.Member) { m.SetDelay(3 * time.Second) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(r *rig) {
-				r.log.Lead()
+				r.log.StartExpiringSessions()
 				hosts, members := r.hosts(2)
 				for n := range 10 {
 					ino := r.make(fmt.Sprintf("/a%d", n))
@@ -354,8 +354,8 @@ func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 						t.Errorf("it took %v", d)
 					}
 					hosts[1].Release(other)
-					members[0].SetCut(false)
-					members[0].SetDeaf(false)
+					members[0].SetPartitioned(false)
+					members[0].SetDeliveryPaused(false)
 					members[0].SetDelay(0)
 					r.h.Release(l)
 					// it is back by itself
@@ -371,7 +371,7 @@ func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 // holder's session has expired, but not after the host has left.
 func TestLockDelayBetweenHosts(t *testing.T) {
 	bubble(t, func(r *rig) {
-		r.log.Lead()
+		r.log.StartExpiringSessions()
 		hosts, members := r.hosts(3)
 		ino := r.make("/a")
 		if _, err := r.h.Execute(nil, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: &statepb.SetXattr{
@@ -381,8 +381,8 @@ func TestLockDelayBetweenHosts(t *testing.T) {
 		}
 		held := r.requestOn(hosts[1], 2, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil)
 		waiting := r.request(1, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		members[1].SetCut(true)
-		members[1].SetDeaf(true)
+		members[1].SetPartitioned(true)
+		members[1].SetDeliveryPaused(true)
 		for hosts[1].CheckLock(held.l) == nil {
 			time.Sleep(10 * time.Millisecond)
 		}

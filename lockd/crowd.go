@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// ManyLocks is the number of locks from which on they are a crowd.
-const ManyLocks = 1024
+// CrowdSize is the number of locks from which on they are a crowd.
+const CrowdSize = 1024
 
 // IsCrowded reports whether a resource has many locks or requests of one kind, on any host.
 func (h *Host) IsCrowded(ino uint64) bool {
@@ -21,7 +21,7 @@ func (h *Host) IsCrowded(ino uint64) bool {
 	count := h.table.LockCount(ino)
 	h.mu.Unlock()
 	v := h.View()
-	return count >= ManyLocks || hasMany(v.Reports(ino)) || hasMany(v.PersistentLocks(ino)) ||
+	return count >= CrowdSize || hasMany(v.Reports(ino)) || hasMany(v.PersistentLocks(ino)) ||
 		hasMany(v.Ranges(ino)) || hasMany(v.RangeWaits(ino))
 }
 
@@ -29,21 +29,21 @@ func hasMany[T any](locks iter.Seq[T]) bool {
 	count := 0
 	for range locks {
 		count++
-		if count == ManyLocks {
+		if count == CrowdSize {
 			return true
 		}
 	}
 	return false
 }
 
-// visitInParts calls begin with the number of some locks of the table, and then visit for each of
+// visitInBatches calls begin with the number of some locks of the table, and then visit for each of
 // them, under the mutex. In a crowd it releases the mutex now and then, and leaves out the locks
 // that have ended meanwhile.
-func (h *Host) visitInParts(locks iter.Seq[*table.Lock], begin func(count int), visit func(*table.Lock)) {
+func (h *Host) visitInBatches(locks iter.Seq[*table.Lock], begin func(count int), visit func(*table.Lock)) {
 	h.lockAndUpdateTime()
 	defer h.unlock()
 	list := slices.Collect(locks)
-	if len(list) < ManyLocks {
+	if len(list) < CrowdSize {
 		begin(len(list))
 	} else {
 		h.unlock()
@@ -51,11 +51,11 @@ func (h *Host) visitInParts(locks iter.Seq[*table.Lock], begin func(count int), 
 		h.mu.Lock()
 	}
 	for i, t := range list {
-		if i > 0 && i%ManyLocks == 0 {
+		if i > 0 && i%CrowdSize == 0 {
 			h.unlock()
 			h.mu.Lock()
 		}
-		if t.Held() || t.Waits() {
+		if t.IsHeld() || t.IsWaiting() {
 			visit(t)
 		}
 	}
@@ -63,28 +63,28 @@ func (h *Host) visitInParts(locks iter.Seq[*table.Lock], begin func(count int), 
 
 // requester is the process that makes a request.
 type requester struct {
-	process      uint32
-	files        []process.File // see Owner.Files
-	descriptors  []int          // their number for each file
-	hasMoreFiles bool           // files is not complete
-	crowdSize    int            // the number of locks from which a file has a crowd
-	hasCrowd     bool           // on one of the files, and it is not looked at as a whole
-	hasPaid      bool           // for a look at the whole crowds
-	unpaid       int            // the comparisons with its crowds, if the allowance was too small
-	ancestors    []uint32       // see Owner.Lineage; nil without a crowd
-	tally        *table.Tally   // of its request; may be nil
+	process           uint32
+	files             []process.File      // see Owner.Files
+	descriptors       []int               // their number for each file
+	hasMoreFiles      bool                // files is not complete
+	crowdSize         int                 // the number of locks from which a file has a crowd
+	hasCrowd          bool                // on one of the files, and it is not looked at as a whole
+	isFullScanCharged bool                // for a look at the whole crowds
+	comparisonDeficit int                 // the comparisons with its crowds, if the allowance was too small
+	ancestors         []uint32            // see Owner.Lineage; nil without a crowd
+	processIndex      *table.ProcessIndex // of its request; may be nil
 }
 
-// lookLimits bound the look at a process.
-type lookLimits struct {
-	files     int    // the most that are read
-	crowdSize int    // see requester
-	freeSize  int    // a look at a whole crowd is free below this number of locks
-	uid       uint32 // whose allowance pays for a look at a whole crowd
+// inspectLimits bound the look at a process.
+type inspectLimits struct {
+	files        int    // the most that are read
+	crowdSize    int    // see requester
+	freeScanSize int    // a look at a whole crowd is free below this number of locks
+	uid          uint32 // whose allowance pays for a look at a whole crowd
 }
 
-// lookAtRequester reads what is needed to find the locks of a process.
-func (rp *reporter) lookAtRequester(owner Owner, limits lookLimits) *requester {
+// inspectRequester reads what is needed to find the locks of a process.
+func (rp *reporter) inspectRequester(owner Owner, limits inspectLimits) *requester {
 	rp.mu.AssertNotHeld()
 	by := &requester{process: owner.Process(), crowdSize: limits.crowdSize}
 	for file, count := range owner.Files() {
@@ -101,11 +101,11 @@ func (rp *reporter) lookAtRequester(owner Owner, limits lookLimits) *requester {
 		return by
 	}
 	lineage := owner.Lineage()
-	by.hasCrowd = !rp.payForWholeCrowds(by, lineage, limits)
+	by.hasCrowd = !rp.chargeForFullScan(by, lineage, limits)
 	if by.hasCrowd {
 		by.ancestors = slices.DeleteFunc(lineage, func(pid uint32) bool { return pid == by.process })
 	} else {
-		by.hasPaid = true
+		by.isFullScanCharged = true
 		owner.CompareWithAll()
 	}
 	return by
@@ -115,9 +115,9 @@ func (rp *reporter) lockCountOn(file process.File) int {
 	return rp.table.HeldCount(file.Ino) + rp.byOtherFile[file].Len()
 }
 
-// openIn returns the held locks whose descriptors are open on the files of a process. Of a crowd it
+// locksOpenInProcess returns the held locks whose descriptors are open on the files of a process. Of a crowd it
 // returns only the reported locks of the process's ancestors.
-func (rp *reporter) openIn(by *requester) iter.Seq[*Lock] {
+func (rp *reporter) locksOpenInProcess(by *requester) iter.Seq[*Lock] {
 	rp.mu.AssertHeld()
 	return func(yield func(*Lock) bool) {
 		crowded := make(map[process.File]bool)
@@ -126,13 +126,13 @@ func (rp *reporter) openIn(by *requester) iter.Seq[*Lock] {
 				crowded[file] = true
 				continue
 			}
-			for l := range rp.openOn(file) {
+			for l := range rp.locksOpenOnFile(file) {
 				if !yield(l) {
 					return
 				}
 			}
 		}
-		for l := range rp.reportedBy(by.ancestors) {
+		for l := range rp.reportedLocksOf(by.ancestors) {
 			if crowded[l.File] && !yield(l) {
 				return
 			}
@@ -140,8 +140,8 @@ func (rp *reporter) openIn(by *requester) iter.Seq[*Lock] {
 	}
 }
 
-// reportedBy returns the reported locks that some processes have requested or opened, each once.
-func (rp *reporter) reportedBy(pids []uint32) iter.Seq[*Lock] {
+// reportedLocksOf returns the reported locks that some processes have requested or opened, each once.
+func (rp *reporter) reportedLocksOf(pids []uint32) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		for _, pid := range pids {
 			for l := range rp.byRequester[pid].All {
@@ -181,9 +181,9 @@ func (h *Host) LikelyListeners(owner Owner, ino uint64) map[notice.Listener]stru
 	lineage, listeners := owner.Lineage(), make(map[notice.Listener]struct{})
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, locks := range [...]iter.Seq[*Lock]{h.reporter.reportedBy(lineage), h.reporter.newestLocks} {
+	for _, locks := range [...]iter.Seq[*Lock]{h.reporter.reportedLocksOf(lineage), h.reporter.newestLocks} {
 		for l := range locks {
-			if l.t.Ino == ino && l.Listener != nil {
+			if l.entry.Ino == ino && l.Listener != nil {
 				listeners[l.Listener] = struct{}{}
 			}
 		}

@@ -93,7 +93,7 @@ func TestWaitForDirectoryNamesHolderAmongManyOthers(t *testing.T) {
 }
 
 // crowdSize is large enough for all that is done in parts.
-const crowdSize = lockd.ManyLocks + 100
+const crowdSize = lockd.CrowdSize + 100
 
 func TestEachLockOfACrowdGetsOneBlockingNotice(t *testing.T) {
 	for _, path := range []string{"/d/sub/a", "/d/"} {
@@ -158,7 +158,7 @@ func TestCrowdIsListedAndItsTokensAreConfirmed(t *testing.T) {
 			t.Errorf("%d locks are listed, want a crowd of %d", got, crowdSize)
 		}
 		for i, l := range locks {
-			named := lockd.HeldLock{Ino: ino, Mode: queue.CR, Token: l.Token()}
+			named := lockd.LockRef{Ino: ino, Mode: queue.CR, Token: l.Token()}
 			for _, want := range []bool{true, false} {
 				if held, err := r.h.ConfirmLock(nil, named); held != want || err != nil {
 					t.Fatalf("lock %d is confirmed: %v, %v; want %v", i, held, err, want)
@@ -243,7 +243,7 @@ func TestHeirIsFoundInACrowd(t *testing.T) {
 }
 
 func TestReaderIsNotComparedWithAllOtherReaders(t *testing.T) {
-	const readers = lockd.ManyLocks / 2
+	const readers = lockd.CrowdSize / 2
 	procs := &countingProcesses{processes: newProcesses()}
 	bubbleWith(t, lockd.Config{Processes: procs}, func(r *rig) {
 		dir, file := r.make("/d/"), r.make("/d/a")

@@ -29,52 +29,52 @@ const (
 	fewSuspicions = 64
 )
 
-// deadlocks looks after the waits of this host that may be deadlocks.
-type deadlocks struct {
+// deadlockDetector looks after the waits of this host that may be deadlocks.
+type deadlockDetector struct {
 	*core
 	session  *session
 	proposer *proposer
 	notifier *notifier
 	reporter *reporter
 	table    *table.Table
-	threads  *threads
+	threads  *threadRegistry
 
 	processCheckTurn chan struct{} // holds one token, see isStuck
 	userCheckTurns   pace.Turns
 
 	// Guarded by core.mu.
-	suspicions map[uint64]chan struct{} // by ID; a send wakes the goroutine that confirms it
-	count      uint64                   // waits that were ended
-	unseen     unseenCounts
+	suspicions     map[uint64]chan struct{} // by ID; a send wakes the goroutine that confirms it
+	brokenCount    uint64                   // waits that were ended
+	otherNamespace otherNamespaceCounts
 
 	recentChecks map[processCheck]bool
 }
 
 // startConfirming starts a goroutine that looks after a suspicion, or wakes the one that does.
-func (d *deadlocks) startConfirming(id uint64) {
+func (d *deadlockDetector) startConfirming(id uint64) {
 	d.mu.AssertHeld()
 	if woken := d.suspicions[id]; woken != nil {
 		wake(woken)
 		return
 	}
 	x := d.View().Suspicion(id)
-	if x == nil || d.phase == closed || !slices.ContainsFunc(x.Links, d.concernsHost) {
+	if x == nil || d.phase == phaseClosed || !slices.ContainsFunc(x.Links, d.concernsHost) {
 		return
 	}
 	woken := make(chan struct{}, 1)
 	d.suspicions[id] = woken
-	d.work.Add(1)
+	d.goroutines.Add(1)
 	go d.confirmSuspicion(id, woken)
 }
 
 // concernsHost reports whether a link of a cycle is about this host.
-func (d *deadlocks) concernsHost(l state.CycleLink) bool {
+func (d *deadlockDetector) concernsHost(l state.CycleLink) bool {
 	return d.session.id() != 0 && (l.Wait.Session == d.session.id() || l.Blocker.Session == d.session.id())
 }
 
 // confirmSuspicion confirms a suspicion in each of its rounds until it is over.
-func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
-	defer d.work.Done()
+func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
+	defer d.goroutines.Done()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	begin := d.cfg.Now()
@@ -82,7 +82,7 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 	for {
 		d.mu.Lock()
 		x := d.View().Suspicion(id)
-		if x == nil || d.phase == closed || !slices.ContainsFunc(x.Links, d.concernsHost) {
+		if x == nil || d.phase == phaseClosed || !slices.ContainsFunc(x.Links, d.concernsHost) {
 			delete(d.suspicions, id)
 			d.mu.Unlock()
 			return
@@ -95,7 +95,7 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 		if confirmed < x.Round && (!stands || !part.isSearching) {
 			answer := &statepb.Confirm{Wrong: true}
 			if stands {
-				answer = d.judgeCycle(x, part, begin, denied < x.Round)
+				answer = d.evaluateCycle(x, part, begin, denied < x.Round)
 			}
 			d.mu.Lock()
 			if answer.GetStuck() {
@@ -103,13 +103,13 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 			}
 			switch {
 			case answer == nil, d.session.id() != session, d.View().Suspicion(id) == nil:
-			case answer.Stuck && d.endsByPassing(x):
+			case answer.Stuck && d.breakCycleByOvertaking(x):
 			case answer.Stuck:
 				confirmed = x.Round
-				d.answerSuspicion(x, answer)
+				d.replyToSuspicion(x, answer)
 			case denied < x.Round:
 				denied = x.Round
-				d.answerSuspicion(x, answer)
+				d.replyToSuspicion(x, answer)
 			}
 			d.unlock()
 		}
@@ -123,36 +123,36 @@ func (d *deadlocks) confirmSuspicion(id uint64, woken chan struct{}) {
 	}
 }
 
-// judgeCycle looks at the processes of a cycle that the host has known since begin. It returns the
+// evaluateCycle looks at the processes of a cycle that the host has known since begin. It returns the
 // answer, or nil if none is due.
-func (d *deadlocks) judgeCycle(x *state.Suspicion, part localPart, begin int64, mayDeny bool) *statepb.Confirm {
+func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart, begin int64, mayDeny bool) *statepb.Confirm {
 	d.mu.AssertNotHeld()
 	hasTimeLimit := !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0
 	isOld := hasTimeLimit && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
 	switch {
 	case !d.processesUnchanged(part):
 		return &statepb.Confirm{}
-	case part.hasVerdict,
-		isOld && d.isStuck(part.uid, process.Likely, part.ofAncestors, x.Links),
-		!isOld && !part.endsByItself && d.isStuck(part.uid, process.Certain, part.descriptors, x.Links):
+	case part.isSelfDeadlock,
+		isOld && d.isStuck(part.uid, process.Likely, part.ancestorDescriptors, x.Links),
+		!isOld && !part.hasTimeLimit && d.isStuck(part.uid, process.Certain, part.descriptors, x.Links):
 		return &statepb.Confirm{Stuck: true}
 	case !mayDeny || d.View().Suspicion(x.ID) == nil:
 		return nil
-	case hasTimeLimit && len(part.ofAncestors) == 0 && d.View().HasManySuspicions(part.uid):
+	case hasTimeLimit && len(part.ancestorDescriptors) == 0 && d.View().HasManySuspicions(part.uid):
 		// A denial makes all hosts search for other cycles, and in a crowd each of these would be
 		// denied too. So the host waits for the time limit.
 		return nil
-	case len(x.Links) > state.MaxNamedLinks || !d.View().BoundsEntryWork():
+	case len(x.Links) > state.MaxReleasableLinks || !d.View().BoundsEntryWork():
 		return &statepb.Confirm{}
 	}
-	return &statepb.Confirm{FreeLinks: d.findFreeLinks(x, part)}
+	return &statepb.Confirm{FreeLinks: d.findReleasableLinks(x, part)}
 }
 
-// endsByPassing reports whether this host ends a cycle without a victim. It does if its request
+// breakCycleByOvertaking reports whether this host ends a cycle without a victim. It does if its request
 // waits only because of the order of a queue, as a reader behind a writer, which a disk grants. The
 // caller must expect a disk, or the writer must be waiting for the caller's own lock on that file.
 // The request passes once all other hosts have confirmed the cycle.
-func (d *deadlocks) endsByPassing(x *state.Suspicion) bool {
+func (d *deadlockDetector) breakCycleByOvertaking(x *state.Suspicion) bool {
 	d.mu.AssertHeld()
 	v := d.View()
 	i := slices.IndexFunc(x.Links, func(l state.CycleLink) bool {
@@ -171,52 +171,52 @@ func (d *deadlocks) endsByPassing(x *state.Suspicion) bool {
 		return false
 	}
 	_, t := d.reporter.find(x.Links[i].Wait)
-	isOwnLock := x.Links[(i+len(x.Links)-1)%len(x.Links)].Blocker.Ino == t.lock.t.Ino
-	if !isOwnLock && !t.lock.wait.expectsDisk {
+	isOwnLock := x.Links[(i+len(x.Links)-1)%len(x.Links)].Blocker.Ino == t.lock.entry.Ino
+	if !isOwnLock && !t.lock.wait.expectsLocalFS {
 		return false
 	}
-	if t.lock.async || t.lock.t.Flags&queue.HeadQue != 0 {
+	if t.lock.async || t.lock.entry.Flags&queue.HeadQue != 0 {
 		return !t.lock.async // its report follows
 	}
 	hasConfirmed := func(session uint64) bool {
-		return session == d.session.id() || slices.ContainsFunc(x.Answers, func(a state.Answer) bool { return a.Session == session && a.Stuck })
+		return session == d.session.id() || slices.ContainsFunc(x.Replies, func(a state.SuspicionReply) bool { return a.Session == session && a.Stuck })
 	}
 	if !slices.ContainsFunc(x.Links, func(l state.CycleLink) bool { return !hasConfirmed(l.Wait.Session) }) {
 		t.isOutdated = true
 		d.table.SetTime(d.cfg.Now())
-		d.table.LetPass(&t.lock.t)
+		d.table.LetOvertake(&t.lock.entry)
 		d.host.collectTableOutput()
 	}
 	return true
 }
 
-// answerSuspicion tells the state whether this host's part of a cycle is stuck, or wrong because a
+// replyToSuspicion tells the state whether this host's part of a cycle is stuck, or wrong because a
 // wait or lock is over.
-func (d *deadlocks) answerSuspicion(x *state.Suspicion, answer *statepb.Confirm) {
+func (d *deadlockDetector) replyToSuspicion(x *state.Suspicion, answer *statepb.Confirm) {
 	d.mu.AssertHeld()
 	answer.Suspicion, answer.Round = x.ID, x.Round
 	d.proposer.queueInternal(&statepb.Command{Op: &statepb.Command_Confirm{Confirm: answer}})
 }
 
-// localPart is this host's part of a cycle: the locks that its processes would have to release.
-type localPart struct {
+// localCyclePart is this host's part of a cycle: the locks that its processes would have to release.
+type localCyclePart struct {
 	descriptors []process.Descriptor
 	links       []int           // the place of each descriptor in the cycle
 	reports     []*state.Report // of these locks
 	uid         uint32          // of one of the waits
 	// those of the descriptors that no waiting process has, but one of its ancestors. Time alone
 	// does not make a deadlock of these.
-	ofAncestors         []process.Descriptor
+	ancestorDescriptors []process.Descriptor
 	ignoresDeadlockWait bool // a request has asked for that
-	endsByItself        bool // a wait has a time limit, or a lock a time to live
-	hasVerdict          bool // see waiter.selfVerdict
+	hasTimeLimit        bool // a wait has a time limit, or a lock a time to live
+	isSelfDeadlock      bool // see waiter.selfVerdict
 	// isSearching says that a request has yet to get its own locks, by which it may pass others.
 	// The answer waits for that, since a denial would make all hosts search for other cycles.
 	isSearching bool
 }
 
 // localPartOf returns this host's part of a cycle, and whether all of it still exists.
-func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
+func (d *deadlockDetector) localPartOf(x *state.Suspicion) (p localCyclePart, exists bool) {
 	d.mu.AssertHeld()
 	v := d.View()
 	for i := range x.Links {
@@ -228,8 +228,8 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 			p.uid = v.Report(l.Wait).UID
 			if _, waits := d.reporter.find(l.Wait); waits.lock != nil && waits.lock.wait != nil {
 				w := waits.lock.wait
-				p.ignoresDeadlockWait, p.endsByItself = p.ignoresDeadlockWait || w.ignoresDeadlockWait, p.endsByItself || w.bounded
-				p.isSearching, p.hasVerdict = p.isSearching || w.endSearch != nil, w.selfVerdict != 0 && len(x.Links) == 1
+				p.ignoresDeadlockWait, p.hasTimeLimit = p.ignoresDeadlockWait || w.ignoresDeadlockWait, p.hasTimeLimit || w.hasTimeout
+				p.isSearching, p.isSelfDeadlock = p.isSearching || w.stopSearch != nil, w.selfDeadlockSince != 0 && len(x.Links) == 1
 			} else if waits.wait != nil {
 				p.ignoresDeadlockWait = p.ignoresDeadlockWait || waits.wait.ignoresDeadlockWait
 			}
@@ -241,15 +241,15 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 		case state.CauseLock:
 			held, _ := d.reporter.find(l.Blocker)
 			r := v.Report(l.Blocker)
-			if held == nil || r == nil || held.t.Mode != r.Mode {
+			if held == nil || r == nil || held.entry.Mode != r.Mode {
 				return p, false
 			}
 			if !held.convertsAsync() {
-				p.descriptors, p.links = append(p.descriptors, descriptorOf(&held.t)), append(p.links, i)
+				p.descriptors, p.links = append(p.descriptors, descriptorOf(&held.entry)), append(p.links, i)
 			}
-			p.reports, p.endsByItself = append(p.reports, r), p.endsByItself || held.ttl() != nil
+			p.reports, p.hasTimeLimit = append(p.reports, r), p.hasTimeLimit || held.ttl() != nil
 			if next := v.Report(x.Links[(i+1)%len(x.Links)].Wait); next != nil && slices.Contains(next.HeldByParents, l.Blocker) {
-				p.ofAncestors = append(p.ofAncestors, descriptorOf(&held.t))
+				p.ancestorDescriptors = append(p.ancestorDescriptors, descriptorOf(&held.entry))
 			}
 		case state.CauseRange:
 			p.descriptors, p.links = append(p.descriptors, process.Descriptor{Opener: l.BlockerPID}), append(p.links, i)
@@ -260,7 +260,7 @@ func (d *deadlocks) localPartOf(x *state.Suspicion) (p localPart, exists bool) {
 
 // isStillWaiting reports whether a wait of this host still exists, and is still blocked as the link
 // of a cycle says.
-func (d *deadlocks) isStillWaiting(v *state.View, l *state.CycleLink) bool {
+func (d *deadlockDetector) isStillWaiting(v *state.View, l *state.CycleLink) bool {
 	_, waits := d.reporter.find(l.Wait)
 	r := v.Report(l.Wait)
 	switch {
@@ -269,14 +269,14 @@ func (d *deadlocks) isStillWaiting(v *state.View, l *state.CycleLink) bool {
 	case waits.lock == nil:
 		return !waits.wait.finished // the state has the queues of byte ranges
 	}
-	w := &waits.lock.t
-	if !w.Waits() || w.WaitsAt() != r.WaitsAt || w.Wanted != r.Mode {
+	w := &waits.lock.entry
+	if !w.IsWaiting() || w.WaitsAt() != r.WaitsAt || w.Wanted != r.Mode {
 		return false
 	}
 	if l.Cause == state.CauseLock && l.Blocker.Session == d.session.id() {
 		// the process may have inherited the lock, although its report had no room to name it
 		held, _ := d.reporter.find(l.Blocker)
-		return held != nil && d.table.IsBlockedBy(w, &held.t)
+		return held != nil && d.table.IsBlockedBy(w, &held.entry)
 	}
 	if l.Cause != state.CauseWait {
 		return true // two incompatible locks are incompatible in every queue
@@ -285,40 +285,40 @@ func (d *deadlocks) isStillWaiting(v *state.View, l *state.CycleLink) bool {
 		return w.WaitsForHostLock()
 	}
 	_, other := d.reporter.find(l.Blocker)
-	return other != nil && other.lock != nil && d.table.IsBlockedBy(w, &other.lock.t)
+	return other != nil && other.lock != nil && d.table.IsBlockedBy(w, &other.lock.entry)
 }
 
 // processesUnchanged reports whether the IDs in the reports still belong to the same processes,
 // since IDs are used again.
-func (d *deadlocks) processesUnchanged(p localPart) bool {
+func (d *deadlockDetector) processesUnchanged(p localCyclePart) bool {
 	return !slices.ContainsFunc(p.reports, func(r *state.Report) bool {
-		info, err := d.processes().Look(r.Tgid)
+		info, err := d.processes().ReadInfo(r.Tgid)
 		return r.Tgid != 0 && err == nil && uint64(info.Started) != r.Started
 	})
 }
 
-// handleVerdict handles the state's decision that a cycle is a deadlock: it sends the notices and
+// handleDeadlockFound handles the state's decision that a cycle is a deadlock: it sends the notices and
 // ends the wait of the victim.
-func (d *deadlocks) handleVerdict(c *state.Change, v *state.View) {
+func (d *deadlockDetector) handleDeadlockFound(c *state.Change, v *state.View) {
 	d.mu.AssertHeld()
 	cycles := v.Deadlocks()
 	i := slices.IndexFunc(cycles, func(x *state.DeadlockRecord) bool { return x.ID == c.ID })
 	victim := state.ReportKey{Ino: c.Ino, Session: c.Session, ID: c.Owner}
 	if i >= 0 {
-		d.notifyParties(cycles[i], c.Index, v)
+		d.notifyCycleMembers(cycles[i], c.Index, v)
 	}
 	if c.Session == d.session.id() {
-		d.endVictimWait(victim)
+		d.failVictimWait(victim)
 	}
 }
 
-// notifyParties sends the notices of a deadlock to the locks and waits of this host in the cycle,
+// notifyCycleMembers sends the notices of a deadlock to the locks and waits of this host in the cycle,
 // and to the subscriptions.
-func (d *deadlocks) notifyParties(x *state.DeadlockRecord, index uint64, v *state.View) {
-	victim := x.Parties[0]
+func (d *deadlockDetector) notifyCycleMembers(x *state.DeadlockRecord, index uint64, v *state.View) {
+	victim := x.Members[0]
 	n := notice.Notice{
 		Kind: notice.Deadlock, Time: d.wallTime(), Ino: victim.Wait.Ino, Path: v.Path(victim.Wait.Ino), Index: index,
-		By:     notice.Party{Host: victim.Host, PID: victim.Wait.PID, Comm: victim.Wait.Comm},
+		By:     notice.ProcessIdentity{Host: victim.Host, PID: victim.Wait.PID, Comm: victim.Wait.Comm},
 		Wanted: victim.Wait.Mode, Reason: "victim",
 	}
 	if victim.Wait.Kind == state.ReportConversion && len(victim.Wait.HeldLocks) > 0 {
@@ -336,7 +336,7 @@ func (d *deadlocks) notifyParties(x *state.DeadlockRecord, index uint64, v *stat
 		mine.By, mine.Wanted, mine.Reason, mine.Index = n.By, n.Wanted, reason, index
 		d.notifier.notifyListener(l, mine)
 	}
-	for _, p := range x.Parties {
+	for _, p := range x.Members {
 		for _, k := range []state.ReportKey{p.Wait.ReportKey, p.Blocker.ReportKey} {
 			if k.Session != d.session.id() || k.ID == 0 {
 				continue
@@ -355,25 +355,25 @@ func (d *deadlocks) notifyParties(x *state.DeadlockRecord, index uint64, v *stat
 	d.notifier.publish(n)
 }
 
-// endVictimWait ends the wait of this host that is the victim of a deadlock.
-func (d *deadlocks) endVictimWait(k state.ReportKey) {
+// failVictimWait ends the wait of this host that is the victim of a deadlock.
+func (d *deadlockDetector) failVictimWait(k state.ReportKey) {
 	_, waits := d.reporter.find(k)
 	switch {
 	case waits == nil:
 		return
 	case waits.lock != nil:
-		d.host.withdrawLock(waits.lock, waits.lock.wait, ErrDeadlock)
+		d.host.withdrawRequest(waits.lock, waits.lock.wait, ErrDeadlock)
 	default:
 		waits.wait.finish(ErrDeadlock)
 	}
-	d.count++
+	d.brokenCount++
 }
 
 // restore handles the verdicts and suspicions of a snapshot.
-func (d *deadlocks) restore(v *state.View) {
+func (d *deadlockDetector) restore(v *state.View) {
 	for _, x := range v.Deadlocks() {
-		if k := x.Parties[0].Wait.ReportKey; k.Session == d.session.id() && d.session.id() != 0 {
-			d.endVictimWait(k)
+		if k := x.Members[0].Wait.ReportKey; k.Session == d.session.id() && d.session.id() != 0 {
+			d.failVictimWait(k)
 		}
 	}
 	// The state keeps only the last verdicts. It finds the cycle of an older one again.

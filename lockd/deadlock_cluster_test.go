@@ -149,7 +149,7 @@ func TestTwoHostsDeadlock(t *testing.T) {
 		if n := m.verdicts(); n != 1 {
 			t.Errorf("%d deadlocks", n)
 		}
-		for _, p := range m.hosts[0].View().Deadlocks()[0].Parties {
+		for _, p := range m.hosts[0].View().Deadlocks()[0].Members {
 			if p.Wait.Comm == "" || p.Blocker.Comm == "" || p.Wait.Tgid == p.Blocker.Tgid || p.Host == p.BlockerHost {
 				t.Errorf("party %+v", p)
 			}
@@ -398,7 +398,7 @@ func TestReaderPassesToEndACycle(t *testing.T) {
 				x := m.requestFrom(on[1], 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 				time.Sleep(time.Second)
 				y := m.callAsync(3, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
-					c.ExpectsDisk = true
+					c.ExpectsLocalFS = true
 					return m.hosts[on[2]].Lock(c, l, lockd.Request{Ino: a, Mode: queue.PR})
 				})
 				time.Sleep(time.Second)
@@ -481,8 +481,8 @@ func TestDeadlockCutOff(t *testing.T) {
 		m.has(1, 2, b, queue.EX)
 		y := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 		time.Sleep(time.Second)
-		m.members[1].SetDeaf(true)
-		m.members[1].SetCut(true)
+		m.members[1].SetDeliveryPaused(true)
+		m.members[1].SetPartitioned(true)
 		session := m.hosts[1].Session()
 		x := m.requestFrom(0, 1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
 		time.Sleep(5 * time.Second)
@@ -495,8 +495,8 @@ func TestDeadlockCutOff(t *testing.T) {
 		if n := len(m.hosts[0].View().Suspicions()); n != 0 {
 			t.Errorf("%d suspicions are left", n)
 		}
-		m.members[1].SetCut(false)
-		m.members[1].SetDeaf(false)
+		m.members[1].SetPartitioned(false)
+		m.members[1].SetDeliveryPaused(false)
 		y.mustWait()
 	})
 }
@@ -512,7 +512,7 @@ func TestDeadlockAfterSnapshot(t *testing.T) {
 				x := m.requestFrom(0, 1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
 				y := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 				if asked {
-					m.members[1].SetDeaf(true)
+					m.members[1].SetDeliveryPaused(true)
 					time.Sleep(time.Second)
 					y.mustWait()
 				} else {
@@ -638,7 +638,7 @@ func TestVerdictThatASnapshotLacksIsFoundAgain(t *testing.T) {
 		for len(m.hosts[0].View().Deadlocks()) == 0 {
 			time.Sleep(time.Millisecond)
 		}
-		m.members[1].SetDeaf(true)
+		m.members[1].SetDeliveryPaused(true)
 		for i := range files {
 			m.requestFrom(0, uint32(100+i), lockd.Request{Ino: files[i^1], Mode: queue.EX})
 		}

@@ -12,33 +12,33 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// scanAge is the age up to which a first look uses the list of descriptors of an earlier one.
-const scanAge = suspicionTick / 2
+// maxScanAge is the age up to which a first look uses the list of descriptors of an earlier one.
+const maxScanAge = suspicionTick / 2
 
 // isStuck reports whether two looks find that no process can release one of the descriptors. The
 // waits of cycle count as stuck.
-func (d *deadlocks) isStuck(uid uint32, rule process.Rule, descriptors []process.Descriptor, cycle []state.CycleLink) bool {
+func (d *deadlockDetector) isStuck(uid uint32, rule process.StuckRule, descriptors []process.Descriptor, cycle []state.CycleLink) bool {
 	d.mu.AssertNotHeld()
 	if len(descriptors) == 0 {
 		return true
 	}
-	q := d.newQuestion(rule, descriptors, cycle)
-	isStuck, first := d.look(uid, q)
+	q := d.newStuckQuery(rule, descriptors, cycle)
+	isStuck, first := d.runStuckQuery(uid, q)
 	q.Since = time.Now()
 	if !isStuck {
 		return false
 	}
-	isStuck, second := d.look(uid, q)
+	isStuck, second := d.runStuckQuery(uid, q)
 	return isStuck && first == second
 }
 
-func (d *deadlocks) newQuestion(rule process.Rule, descriptors []process.Descriptor, cycle []state.CycleLink) process.Question {
-	return process.Question{Descriptors: descriptors, Waits: cycleWaits{d.threads, d, rule, cycle}, Rule: rule, Since: time.Now().Add(-scanAge)}
+func (d *deadlockDetector) newStuckQuery(rule process.StuckRule, descriptors []process.Descriptor, cycle []state.CycleLink) process.StuckQuery {
+	return process.StuckQuery{Descriptors: descriptors, Waits: cycleWaits{d.threads, d, rule, cycle}, Rule: rule, Since: time.Now().Add(-maxScanAge)}
 }
 
-// look is one look at the processes. A thousand at once would leave no processor for the renewal of
+// runStuckQuery is one look at the processes. A thousand at once would leave no processor for the renewal of
 // the lease. So they take turns, and each waits for only one of every other user.
-func (d *deadlocks) look(uid uint32, q process.Question) (isStuck bool, sleeps uint64) {
+func (d *deadlockDetector) runStuckQuery(uid uint32, q process.StuckQuery) (isStuck bool, sleeps uint64) {
 	turn := d.userCheckTurns.Enter(uid, awaitTurnUntil(d.stopped))
 	if turn == nil {
 		return false, 0
@@ -53,12 +53,12 @@ func (d *deadlocks) look(uid uint32, q process.Question) (isStuck bool, sleeps u
 	}
 }
 
-// findFreeLinks returns state.Answer.FreeLinks for a part of a cycle that is not stuck. Its other
+// findReleasableLinks returns state.Answer.FreeLinks for a part of a cycle that is not stuck. Its other
 // locks may still be in a deadlock. It looks for heirs only if no opener can release its lock.
-func (d *deadlocks) findFreeLinks(x *state.Suspicion, part localPart) (free uint64) {
-	for _, rule := range []process.Rule{process.OpenerOnly, process.Certain} {
+func (d *deadlockDetector) findReleasableLinks(x *state.Suspicion, part localCyclePart) (free uint64) {
+	for _, rule := range []process.StuckRule{process.OpenerOnly, process.Certain} {
 		for i := 0; i < len(part.links) && len(part.links) > 1; i++ {
-			if isStuck, _ := d.look(part.uid, d.newQuestion(rule, part.descriptors[i:i+1], x.Links)); !isStuck {
+			if isStuck, _ := d.runStuckQuery(part.uid, d.newStuckQuery(rule, part.descriptors[i:i+1], x.Links)); !isStuck {
 				free |= 1 << part.links[i]
 			}
 		}
@@ -71,9 +71,9 @@ func (d *deadlocks) findFreeLinks(x *state.Suspicion, part localPart) (free uint
 
 // cycleWaits is the process.Waits for one check.
 type cycleWaits struct {
-	*threads
-	deadlocks *deadlocks
-	rule      process.Rule
+	*threadRegistry
+	deadlocks *deadlockDetector
+	rule      process.StuckRule
 	cycle     []state.CycleLink
 }
 
@@ -86,14 +86,14 @@ func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	t, v, session := c.waits[tid].last, c.View(), c.deadlocks.session.id()
-	if t == nil || t.lock != nil && (t.lock.wait == nil || t.lock.wait.bounded && c.rule != process.OpenerOnly) {
+	if t == nil || t.lock != nil && (t.lock.wait == nil || t.lock.wait.hasTimeout && c.rule != process.OpenerOnly) {
 		return w
 	}
 	l := t.lock
 	isOwn := func(link state.CycleLink) bool { return link.Wait.Session == session && link.Wait.ID == t.id }
 	isInWay := func(link state.CycleLink) bool {
 		r := v.Report(link.Blocker)
-		return l != nil && link.Cause == state.CauseLock && r != nil && r.Ino == l.t.Ino && !queue.Compatible(r.Mode, l.t.Wanted) &&
+		return l != nil && link.Cause == state.CauseLock && r != nil && r.Ino == l.entry.Ino && !queue.Compatible(r.Mode, l.entry.Wanted) &&
 			(r.Session != session || r.ID != l.reportID)
 	}
 	isSuspected := func(x *state.Suspicion) bool { return slices.ContainsFunc(x.Links, isOwn) }
@@ -102,13 +102,13 @@ func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	if w.IsStuck || l == nil {
 		return w
 	}
-	if own := c.deadlocks.table.SelfDeadlock(&l.t); own != nil {
+	if own := c.deadlocks.table.SelfDeadlock(&l.entry); own != nil {
 		w.Blockers = append(w.Blockers, descriptorOf(own))
 	}
-	for b := range c.deadlocks.table.ConflictingLocks(l.t.Ino, l.t.Wanted) {
+	for b := range c.deadlocks.table.ConflictingLocks(l.entry.Ino, l.entry.Wanted) {
 		if len(w.Blockers) == maxWaitBlockers {
 			break
-		} else if b != &l.t {
+		} else if b != &l.entry {
 			w.Blockers = append(w.Blockers, descriptorOf(b))
 		}
 	}
@@ -124,7 +124,7 @@ type processCheck struct {
 
 // isProcessCheckDue reports whether it is time to check which processes can release a lock. If so,
 // it notes that the caller does it.
-func (d *deadlocks) isProcessCheckDue(check processCheck) bool {
+func (d *deadlockDetector) isProcessCheckDue(check processCheck) bool {
 	d.mu.AssertHeld()
 	if d.recentChecks[check] {
 		return false

@@ -311,7 +311,7 @@ func reaches(edges [][]int, from, to int, seen []bool) bool {
 // judge checks that all waits and locks of a deadlock existed at the time of its verdict.
 func (c *crowd) judge(x *state.DeadlockRecord) {
 	if c.ordered {
-		for _, p := range x.Parties {
+		for _, p := range x.Members {
 			c.Logf("wait %+v\nby %d %+v", *p.Wait, p.Cause, *p.Blocker)
 		}
 		for l := range c.hosts[0].View().AllHostLocks() {
@@ -333,9 +333,9 @@ func (c *crowd) judge(x *state.DeadlockRecord) {
 		}
 		return nil
 	}
-	for i, p := range x.Parties {
+	for i, p := range x.Members {
 		wait, key := find(p.Host, p.Wait.Tgid, p.Wait), find(p.BlockerHost, p.Blocker.Tgid, p.Blocker)
-		next := x.Parties[(i+1)%len(x.Parties)].Wait
+		next := x.Members[(i+1)%len(x.Members)].Wait
 		switch {
 		case wait == nil || key == nil:
 			c.fail("party %d of %+v did not stand: %+v, %+v", i, *x, *p.Wait, *p.Blocker)
@@ -343,9 +343,9 @@ func (c *crowd) judge(x *state.DeadlockRecord) {
 			c.fail("%+v has a time limit", *wait)
 		case p.Cause == state.CauseLock && !c.conflict(wait, key):
 			c.fail("%+v is not held up by %+v", *wait, *key)
-		case p.Blocker.Tgid != next.Tgid || p.BlockerHost != x.Parties[(i+1)%len(x.Parties)].Host:
+		case p.Blocker.Tgid != next.Tgid || p.BlockerHost != x.Members[(i+1)%len(x.Members)].Host:
 			c.fail("%+v is not of who waits next, %+v", *p.Blocker, *next)
-		case p.Wait.Since > x.Parties[0].Wait.Since:
+		case p.Wait.Since > x.Members[0].Wait.Since:
 			c.fail("%+v is younger than the victim", *p.Wait)
 		}
 	}

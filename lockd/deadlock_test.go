@@ -332,7 +332,7 @@ func TestCrowdWithThreadsEndsAfterOneDeadlockWait(t *testing.T) {
 		time.Sleep(7 * time.Second)
 		denials := 0
 		for _, x := range r.h.View().Suspicions() {
-			denials += len(x.Answers)
+			denials += len(x.Replies)
 		}
 		if n := r.h.Status().Deadlocks; n > 0 || denials == 0 || denials > 32 {
 			t.Errorf("%d verdicts and %d denials before the time limit, want only a few denials", n, denials)

@@ -14,23 +14,23 @@ func (h *Host) hasDeferredWork() bool {
 }
 
 func (h *Host) canNotifyDeferred() bool {
-	return h.table.HasDeferredNotices() && !h.isNoticePause && len(h.notifier.outbox) < maxQueuedNotices
+	return h.table.HasDeferredNotices() && !h.areNoticesPaused && len(h.notifier.outbox) < maxQueuedNotices
 }
 
 // scheduleDeferredWork starts a goroutine for the next part, if work is left. The caller is about
 // to release the mutex.
 func (h *Host) scheduleDeferredWork() {
-	if (h.table.HasDeferredGrants() || h.canNotifyDeferred()) && !h.isPartScheduled && h.phase != closed {
-		h.isPartScheduled = true
-		h.work.Go(h.runDeferredWork)
+	if (h.table.HasDeferredGrants() || h.canNotifyDeferred()) && !h.isDeferredBatchScheduled && h.phase != phaseClosed {
+		h.isDeferredBatchScheduled = true
+		h.goroutines.Go(h.runDeferredWork)
 	}
 }
 
 func (h *Host) runDeferredWork() {
 	h.mu.Lock()
 	defer h.unlock()
-	h.isPartScheduled = false
-	if h.phase == closed {
+	h.isDeferredBatchScheduled = false
+	if h.phase == phaseClosed {
 		return
 	}
 	h.updateTime()
@@ -46,19 +46,19 @@ func (h *Host) notifyDeferred() {
 	began := time.Now()
 	h.table.NotifyDeferred()
 	h.collectTableOutput()
-	if pause := h.noticePacer.PauseAfter(began); pause > 0 && h.mayPause() {
-		h.isNoticePause = true
+	if pause := h.noticePacer.PauseAfter(began); pause > 0 && h.isPacingAllowed() {
+		h.areNoticesPaused = true
 		h.runAfter(pause, func() {
 			h.mu.Lock()
 			defer h.unlock()
-			h.isNoticePause = false
+			h.areNoticesPaused = false
 		})
 	}
 }
 
-// mayPause reports whether long work is paced. It is not while a hand-over waits for its end, nor
+// isPacingAllowed reports whether long work is paced. It is not while a hand-over waits for its end, nor
 // after the host was closed.
-func (h *Host) mayPause() bool {
+func (h *Host) isPacingAllowed() bool {
 	h.mu.AssertHeld()
-	return h.suspender.Load() == nil && h.phase != closed
+	return h.progressSignal.Load() == nil && h.phase != phaseClosed
 }

@@ -20,18 +20,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// endableHolders has what a host knows of the holders that end when they lose their lock: the guard
+// holderRegistry has what a host knows of the holders that end when they lose their lock: the guard
 // kills them, or they have announced a grace.
-type endableHolders struct {
+type holderRegistry struct {
 	hasFenced atomic.Bool // there has been a fenced holder; for readers without the mutex
-	closes    heirCloses
+	closes    heirCloseTimes
 
 	// Guarded by core.mu.
 	lastID uint64
 	ranges map[rangeHolderKey]*rangeHolder
 	// calls of the guard that are under way, and holders that are being ended
-	workCount   int
-	workDone    chan struct{} // closed when pending falls to 0
+	taskCount   int
+	tasksDone   chan struct{} // closed when pending falls to 0
 	lastRefusal string        // the last reason in the log, and when it was logged
 	refusedAt   int64
 }
@@ -39,7 +39,7 @@ type endableHolders struct {
 // refusalLogInterval is the time between two log lines with the same reason for a refusal.
 const refusalLogInterval = time.Minute
 
-var errUnseenHolder = errors.New("its daemon cannot see the process; run the daemon in the PID namespace of the host")
+var errHolderInOtherNamespace = errors.New("its daemon cannot see the process; run the daemon in the PID namespace of the host")
 
 // fencedHolder returns the holder that the guard knows for a lock, or nil. The caller holds
 // core.mu.
@@ -47,7 +47,7 @@ func (l *Lock) fencedHolder() *FencedHolder {
 	if l.rare == nil {
 		return nil
 	}
-	return l.rare.fenced
+	return l.rare.fencedHolder
 }
 
 // isFencing reports whether the table has granted the lock, and the grant waits for the guard.
@@ -55,7 +55,7 @@ func (l *Lock) isFencing() bool { return l.wait != nil && l.wait.isFencing }
 
 // needsGuard reports whether the guard has to learn of the holder before a lock gets a mode.
 func (h *Host) needsGuard(l *Lock, mode queue.Mode) bool {
-	return h.View().FenceOf(l.t.Ino, mode) != state.NoFence && (l.rare == nil || l.rare.fenced == nil && !l.rare.isInternal)
+	return h.View().FenceOf(l.entry.Ino, mode) != state.NoFence && (l.rare == nil || l.rare.fencedHolder == nil && !l.rare.isInternal)
 }
 
 // describeHolder returns a holder of a resource, without its ID and its process.
@@ -72,23 +72,23 @@ func (h *Host) describeHolder(ino uint64, mode queue.Mode, uid uint32) FencedHol
 
 // describeLockHolder is describeHolder for a lock and its first requester.
 func (h *Host) describeLockHolder(l *Lock, mode queue.Mode) FencedHolder {
-	x := h.describeHolder(l.t.Ino, mode, l.t.UID)
+	x := h.describeHolder(l.entry.Ino, mode, l.entry.UID)
 	x.File, x.PID, x.Opener, x.Opened = l.File, l.tgid, l.Opener, l.Opened
 	return x
 }
 
 // nextID returns the ID of a new holder. The ID is never below the present time, so it differs from
 // those of earlier runs.
-func (hs *endableHolders) nextID(now int64) uint64 {
+func (hs *holderRegistry) nextID(now int64) uint64 {
 	hs.hasFenced.Store(true)
 	hs.lastID = max(hs.lastID+1, uint64(now))
 	return hs.lastID
 }
 
-// askGuard calls Guard.Check or Guard.Hold, unless the host cannot see the process.
-func askGuard(ask func(FencedHolder) error, x FencedHolder) error {
+// callGuard calls Guard.Check or Guard.Hold, unless the host cannot see the process.
+func callGuard(ask func(FencedHolder) error, x FencedHolder) error {
 	if x.PID == 0 {
-		return errUnseenHolder
+		return errHolderInOtherNamespace
 	}
 	return ask(x)
 }
@@ -102,7 +102,7 @@ func (h *Host) checkFence(c *Call, l *Lock, mode queue.Mode) error {
 	if c == nil || c.PID == 0 {
 		x.PID = 0
 	}
-	return h.refuseHolder(&x, askGuard(h.cfg.Guard.Check, x))
+	return h.refuseHolder(&x, callGuard(h.cfg.Guard.Check, x))
 }
 
 // refuseHolder returns the error for the guard's reason, which may be nil. It logs the reason,
@@ -134,7 +134,7 @@ func (h *Host) ExplainFence(c *Call, ino uint64) (fence state.Fence, refusal err
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return x.Fence, askGuard(h.cfg.Guard.Check, x)
+	return x.Fence, callGuard(h.cfg.Guard.Check, x)
 }
 
 // fenceGrant tells the guard of a lock that the table has granted, and then ends its wait. Until
@@ -142,18 +142,18 @@ func (h *Host) ExplainFence(c *Call, ino uint64) (fence state.Fence, refusal err
 func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 	w := l.wait
 	switch {
-	case !l.t.Held(): // the event Lost follows
+	case !l.entry.IsHeld(): // the event Lost follows
 		return
 	case w.interrupted != nil: // the guard could kill a process that never claims the grant
 		h.undoGrant(l, ErrInterrupted)
 		return
 	}
 	w.isFencing, l.ensureRare().isAdopting = true, w.isAdoption
-	w.endIdle()
-	h.reporter.endWait(&w.report)
-	x := h.describeLockHolder(l, l.t.Mode)
-	x.ID, x.Token, x.Requested = h.holders.nextID(h.cfg.Now()), l.t.Token, cmp.Or(time.Duration(w.report.since), x.Requested)
-	h.goForHolder(func() {
+	w.markActive()
+	h.reporter.removeWait(&w.report)
+	x := h.describeLockHolder(l, l.entry.Mode)
+	x.ID, x.Token, x.Requested = h.holders.nextID(h.cfg.Now()), l.entry.Token, cmp.Or(time.Duration(w.report.since), x.Requested)
+	h.goHolderTask(func() {
 		if w.converter != 0 {
 			x.PID = cmp.Or(h.processes().Tgid(w.converter), x.PID)
 		}
@@ -164,13 +164,13 @@ func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 		case l.wait == w && err != nil:
 			h.undoGrant(l, h.refuseHolder(&x, err))
 		case l.wait == w:
-			l.ensureRare().fenced, l.rare.isAdopting = &x, false
+			l.ensureRare().fencedHolder, l.rare.isAdopting = &x, false
 			h.checkMissedClose(&x, asked)
 			if w.isAdoption && !w.isPersistent {
-				h.table.EndPersistence(&l.t)
+				h.table.EndPersistence(&l.entry)
 			}
 			h.finishGrant(l, isConversion)
-			h.table.NotifyBlocking(&l.t) // there were no notices meanwhile
+			h.table.NotifyBlocking(&l.entry) // there were no notices meanwhile
 		case err == nil: // released or lost meanwhile
 			h.forgetHolder(x.ID)
 		}
@@ -182,14 +182,14 @@ func (h *Host) registerHolder(x *FencedHolder) (asked time.Duration, err error) 
 	h.mu.AssertNotHeld()
 	asked = h.Now()
 	x.MayBeDetached = h.holders.closes.mayHaveClosed(x, x.Opened)
-	return asked, askGuard(h.cfg.Guard.Hold, *x)
+	return asked, callGuard(h.cfg.Guard.Register, *x)
 }
 
 // checkMissedClose tells the guard if an heir may have closed the holder's descriptor since the
 // guard was asked. NoteClose did not know the holder during that time.
 func (h *Host) checkMissedClose(x *FencedHolder, asked time.Duration) {
 	if id := x.ID; h.holders.closes.mayHaveClosed(x, asked) {
-		h.goForHolder(func() { h.cfg.Guard.NoteMissedClose(id) })
+		h.goHolderTask(func() { h.cfg.Guard.NoteMissedClose(id) })
 	}
 }
 
@@ -199,45 +199,45 @@ func (h *Host) undoGrant(l *Lock, err error) {
 	held, wasPersistent := l.Mode(), l.wait.isPersistent
 	h.finishWait(l, err)
 	if held == queue.None {
-		h.releaseOrLeave(l)
+		h.releaseOrOrphan(l)
 		l.ensureRare().isAdopting = false
 		return
 	}
 	if !wasPersistent {
-		h.table.EndPersistence(&l.t)
+		h.table.EndPersistence(&l.entry)
 	}
-	h.table.Convert(&l.t, queue.Meet(held, l.t.Mode), l.t.Flags&^queue.QueCvt, table.Own{})
+	h.table.Convert(&l.entry, queue.Meet(held, l.entry.Mode), l.entry.Flags&^queue.QueCvt, table.OwnLocks{})
 }
 
 // dropUnneededFence lets the guard forget a holder whose lock was converted to a mode without a
 // fence.
 func (h *Host) dropUnneededFence(l *Lock) {
-	if x := l.fencedHolder(); x != nil && h.View().FenceOf(l.t.Ino, l.t.Mode) == state.NoFence {
-		l.rare.fenced = nil
+	if x := l.fencedHolder(); x != nil && h.View().FenceOf(l.entry.Ino, l.entry.Mode) == state.NoFence {
+		l.rare.fencedHolder = nil
 		h.forgetHolder(x.ID)
 	}
 }
 
 // forgetHolder tells the guard of a holder that has given its lock up, or never got it.
 func (h *Host) forgetHolder(id uint64) {
-	h.goForHolder(func() { h.cfg.Guard.Release(id) })
+	h.goHolderTask(func() { h.cfg.Guard.Release(id) })
 }
 
 // NoteHeirClose says that a thread closes the descriptor of a lock that it has not opened. The lock
 // need not be held. NoteHeirClose comes before NoteClose, and takes no lock.
 func (h *Host) NoteHeirClose(l *Lock) { h.holders.closes.slot(l.Opened).Store(int64(h.Now())) }
 
-// heirCloses has the time of the last NoteHeirClose for each descriptor, by the time of its open. A
+// heirCloseTimes has the time of the last NoteHeirClose for each descriptor, by the time of its open. A
 // field for that would make every Lock larger. Several descriptors may share an element, which at
 // worst causes a needless search.
-type heirCloses [1021]atomic.Int64
+type heirCloseTimes [1021]atomic.Int64
 
-func (c *heirCloses) slot(opened time.Duration) *atomic.Int64 {
+func (c *heirCloseTimes) slot(opened time.Duration) *atomic.Int64 {
 	return &c[uint64(opened)%uint64(len(c))]
 }
 
 // mayHaveClosed reports whether an heir may have closed the descriptor of a holder since a time.
-func (c *heirCloses) mayHaveClosed(x *FencedHolder, since time.Duration) bool {
+func (c *heirCloseTimes) mayHaveClosed(x *FencedHolder, since time.Duration) bool {
 	return x.Opened != 0 && time.Duration(c.slot(x.Opened).Load()) >= since
 }
 
@@ -250,15 +250,15 @@ func (h *Host) HasFencedHolders() bool { return h.holders.hasFenced.Load() }
 func (h *Host) NoteClose(c *Call, l *Lock, ino uint64, rangeOwners []uint64) {
 	var ids []uint64
 	h.mu.Lock()
-	h.loseIfGraceHasBegun(l, ino, rangeOwners)
+	h.revokeIfInGracePeriod(l, ino, rangeOwners)
 	if x := l.fencedHolder(); x != nil {
 		ids = append(ids, x.ID)
-	} else if e := l.holderEnd(); e != nil && e.id != 0 {
+	} else if e := l.termination(); e != nil && e.id != 0 {
 		ids = append(ids, e.id)
 	}
 	for _, owner := range rangeOwners {
 		x := h.holders.ranges[rangeHolderKey{ino, owner}]
-		if x != nil && x.ID != 0 && (x.isHeld() || x.end != nil) && !slices.Contains(ids, x.ID) {
+		if x != nil && x.ID != 0 && (x.isRegistered() || x.termination != nil) && !slices.Contains(ids, x.ID) {
 			ids = append(ids, x.ID)
 		}
 	}
@@ -269,8 +269,8 @@ func (h *Host) NoteClose(c *Call, l *Lock, ino uint64, rangeOwners []uint64) {
 	}
 }
 
-// continueHolder takes a fenced holder over from the run before.
-func (h *Host) continueHolder(x FencedHolder) {
+// importFencedHolder takes a fenced holder over from the run before.
+func (h *Host) importFencedHolder(x FencedHolder) {
 	h.holders.nextID(int64(x.ID))
-	h.cfg.Guard.Continue(x)
+	h.cfg.Guard.ImportHolder(x)
 }

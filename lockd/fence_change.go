@@ -30,7 +30,7 @@ func (h *Host) ChangeFence(c *Call, ino uint64, cmd *statepb.Command) error {
 		cmd.GetRemoveXattr().HoldsLock = true
 	}
 	_, err = h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, waitLimits{timeout: h.cfg.OpTimeout})
-	h.runWhenDecided(err, func() { h.Release(l) })
+	h.runWhenOutcomeKnown(err, func() { h.Release(l) })
 	return err
 }
 
@@ -41,8 +41,8 @@ func (h *Host) tryInternalLock(c *Call, ino uint64, mode queue.Mode) (*Lock, err
 	return l, h.Lock(nil, l, Request{Ino: ino, Mode: mode, Flags: queue.NoQueue})
 }
 
-// runWhenDecided calls f once a command that has ended with err cannot be applied any more.
-func (h *Host) runWhenDecided(err error, f func()) {
+// runWhenOutcomeKnown calls f once a command that has ended with err cannot be applied any more.
+func (h *Host) runWhenOutcomeKnown(err error, f func()) {
 	session := h.Session()
 	if err != ErrNoQuorum || session == 0 {
 		f()
@@ -50,12 +50,12 @@ func (h *Host) runWhenDecided(err error, f func()) {
 	}
 	h.mu.Lock()
 	defer h.unlock()
-	if h.phase == closed {
+	if h.phase == phaseClosed {
 		return
 	}
-	h.work.Go(func() {
+	h.goroutines.Go(func() {
 		defer f()
 		// An error means that the session has ended, and its commands with it.
-		_, _ = h.proposer.execute(nil, newBarrier(), &pendingCommand{Session: session}, waitLimits{cancel: h.stopped, keep: true})
+		_, _ = h.proposer.execute(nil, newBarrier(), &pendingCommand{Session: session}, waitLimits{cancel: h.stopped, staysQueued: true})
 	})
 }

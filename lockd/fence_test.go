@@ -49,7 +49,7 @@ func (g *fakeGuard) Check(lockd.FencedHolder) (err error) {
 	return err
 }
 
-func (g *fakeGuard) Hold(x lockd.FencedHolder) (err error) {
+func (g *fakeGuard) Register(x lockd.FencedHolder) (err error) {
 	var gate chan struct{}
 	g.set(func() {
 		g.holders[x.ID], gate, err = x, g.holdGate, g.holdErr
@@ -61,7 +61,7 @@ func (g *fakeGuard) Hold(x lockd.FencedHolder) (err error) {
 	return err
 }
 
-func (g *fakeGuard) Continue(x lockd.FencedHolder) { g.set(func() { g.note("continue", x.ID) }) }
+func (g *fakeGuard) ImportHolder(x lockd.FencedHolder) { g.set(func() { g.note("continue", x.ID) }) }
 
 func (g *fakeGuard) SetLeaseEnd(_ uint64, end time.Duration) { g.set(func() { g.leaseEnd = end }) }
 
@@ -101,7 +101,7 @@ func fenceBubbleWith(t *testing.T, cfg lockd.Config, f func(r *fenceRig)) {
 	bubbleWith(t, cfg, func(base *rig) {
 		g.dead = make(chan struct{}) // a channel of the bubble
 		r := &fenceRig{rig: base, g: g}
-		r.log.Lead()
+		r.log.StartExpiringSessions()
 		r.other, _ = r.start(lockd.Config{Name: "host2", Guard: newFakeGuard()})
 		r.dir, r.file = r.make("/vms/"), r.make("/vms/a")
 		r.must(setFence(r.h, r.dir, "kill"))
@@ -294,7 +294,7 @@ func TestAdoptionOfAFencedLock(t *testing.T) {
 		r.must(r.h.Lock(call(1), l, lockd.Request{Ino: r.file, Mode: queue.EX, Flags: queue.Persistent}))
 		r.g.hasDied = true
 		r.h.Release(l)
-		adoption := lockd.Adoption{Request: lockd.Request{Ino: r.file, Mode: queue.EX}, OfAnyUser: true}
+		adoption := lockd.Adoption{Request: lockd.Request{Ino: r.file, Mode: queue.EX}, AllowsAnyUser: true}
 		// the writers of the holder live
 		r.mustFail(r.other.Adopt(call(2), l, adoption), lockd.ErrBusy)
 		close(r.g.dead)

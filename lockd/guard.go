@@ -24,11 +24,11 @@ type Guard interface {
 	// Hold returns nil once the holder is sure to be dead at the end of the lease. The grant waits
 	// for that, so Hold needs a time limit. After an error the lock is refused and the ID is
 	// unused.
-	Hold(FencedHolder) error
+	Register(FencedHolder) error
 
 	// Continue names a holder that the run before has passed to Hold, during a take-over. That may
 	// still fail. Continue is called under a mutex and must not block.
-	Continue(FencedHolder)
+	ImportHolder(FencedHolder)
 
 	// SetLeaseEnd gives each new end of the lease, also while there is no holder. It is called
 	// under a mutex and must not block. At the loss of the session Kill follows for each holder.
@@ -95,8 +95,8 @@ type noGuard struct{}
 var errNoGuard = errors.New("its daemon has no guard")
 
 func (noGuard) Check(FencedHolder) error          { return errNoGuard }
-func (noGuard) Hold(FencedHolder) error           { return errNoGuard }
-func (noGuard) Continue(FencedHolder)             {}
+func (noGuard) Register(FencedHolder) error       { return errNoGuard }
+func (noGuard) ImportHolder(FencedHolder)         {}
 func (noGuard) SetLeaseEnd(uint64, time.Duration) {}
 func (noGuard) NoteClose(uint64, uint32)          {}
 func (noGuard) NoteMissedClose(uint64)            {}

@@ -16,18 +16,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// takeOver is the state of a take-over, from TakeOver to FinishTakeOver.
-type takeOver struct {
-	waits   []FormerWait             // empty if the request was made again
-	waitsOf map[uint32][]*FormerWait // those that are not empty, by thread
-	waiting []*Lock                  // requests that were made again and wait
-	async   []asyncImport
+// reloadState is the state of a take-over, from TakeOver to FinishTakeOver.
+type reloadState struct {
+	waits           []WaitHandover             // empty if the request was made again
+	waitsByThread   map[uint32][]*WaitHandover // those that are not empty, by thread
+	replayedWaiters []*Lock                    // requests that were made again and wait
+	async           []asyncImport
 }
 
-func newTakeOver(waits []FormerWait) *takeOver {
-	t := &takeOver{waits: slices.Clone(waits), waitsOf: make(map[uint32][]*FormerWait)}
+func newReloadState(waits []WaitHandover) *reloadState {
+	t := &reloadState{waits: slices.Clone(waits), waitsByThread: make(map[uint32][]*WaitHandover)}
 	for i, w := range waits {
-		t.waitsOf[w.Thread] = append(t.waitsOf[w.Thread], &t.waits[i])
+		t.waitsByThread[w.Thread] = append(t.waitsByThread[w.Thread], &t.waits[i])
 	}
 	return t
 }
@@ -38,51 +38,51 @@ type asyncImport struct {
 	request *AsyncHandover
 }
 
-// TakeOver continues the session of the run before, in place of Start. v is the state in which that
+// ImportSession continues the session of the run before, in place of Start. v is the state in which that
 // run was suspended. Until StartProposing the host only grants what it has, and its commands wait.
 // Config.TakesOver must be set.
-func (h *Host) TakeOver(v *state.View, x Handover) error {
-	list, cmds, err := x.unansweredCommands()
+func (h *Host) ImportSession(v *state.View, x Handover) error {
+	list, cmds, err := x.pendingCommands()
 	if err != nil {
 		return err
 	}
 	h.mu.Lock()
 	defer h.unlock()
-	if h.phase != fresh {
+	if h.phase != phaseNew {
 		return ErrClosed
 	}
 	h.view.Store(v)
-	h.phase = running
+	h.phase = phaseRunning
 	now := h.cfg.Now()
 
 	s := &h.session
-	s.run = x.Run
-	s.opening.staleNonces = make(map[uint64]bool)
+	s.instance = x.Run
+	s.openAttempt.staleNonces = make(map[uint64]bool)
 	for _, nonce := range x.Stale {
-		s.opening.staleNonces[nonce] = true
+		s.openAttempt.staleNonces[nonce] = true
 	}
 	s.currentID.Store(x.Session)
-	s.lease = lease{session: x.Session, ttl: int64(h.SessionTTL()), renewalSent: x.LeaseStart, due: now}
+	s.lease = lease{session: x.Session, ttl: int64(h.SessionTTL()), renewalSent: x.LeaseStart, renewalDue: now}
 	s.setLease(x.LeaseStart)
 	close(s.opened)
 
-	h.proposer.queue = pending.ContinueQueue(x.Session, x.NextSeq, list)
+	h.proposer.queue = pending.RestoreQueue(x.Session, x.NextSeq, list)
 	h.proposer.noteHandled(h.View().Index())
 	h.lastOrder, h.reporter.lastID, h.ranges.lastID = x.LastOrder, x.LastReport, x.LastRange
 	for _, k := range x.Withdrawn {
 		h.reporter.withdrawn = append(h.reporter.withdrawn, &statepb.ReportKey{Ino: k.Ino, Id: k.ID})
 	}
-	h.deadlocks.unseen.lastNumber = x.LastUnseen
-	h.notifier.remote.watching, h.notifier.lastJoined = x.Watching, x.LastJoined
+	h.deadlocks.otherNamespace.lastPseudoPID = x.LastUnseen
+	h.notifier.remote.ownWatches, h.notifier.lastJoined = x.Watching, x.LastJoined
 	h.notifier.remote.updateWatched(v, x.Session)
-	h.threads.alone = x.ActingAlone
+	h.threads.soleReleasers = x.ActingAlone
 
 	h.importRangeHolders(x.FencedRanges)
 
-	h.takingOver = newTakeOver(x.Waits)
+	h.reload = newReloadState(x.Waits)
 	h.table.SetTime(now)
-	h.table.TakeOver(x.Session, v, x.HostLocks, cmds)
-	h.table.RenewLease(s.lease.halfway, s.lease.end)
+	h.table.ImportSession(x.Session, v, x.HostLocks, cmds)
+	h.table.RenewLease(s.lease.jeopardyStart, s.lease.end)
 	for ino, locks := range x.Leaving {
 		for _, l := range locks {
 			h.importLockLocked(new(Lock), ino, l)
@@ -107,10 +107,10 @@ func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 	if x.Held.Mode == 0 && x.Async == nil {
 		return
 	}
-	l.t.Ino, l.t.PID, l.t.UID, l.t.User, l.t.OutlivesName, l.tgid = ino, x.PID, x.UID, l, l.OutlivesName, x.Process
-	l.t.Task = x.Task
+	l.entry.Ino, l.entry.PID, l.entry.UID, l.entry.User, l.entry.OutlivesName, l.tgid = ino, x.PID, x.UID, l, l.OutlivesName, x.Process
+	l.entry.Task = x.Task
 	if x.Unseen != 0 {
-		l.ensureRare().unseen = x.Unseen
+		l.ensureRare().pseudoPID = x.Unseen
 	}
 	if x.Held.Mode != 0 {
 		h.importHeld(l, x)
@@ -119,7 +119,7 @@ func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 		return
 	}
 	if a := cmp.Or(x.Async, x.AsyncConversion); a != nil {
-		h.takingOver.async = append(h.takingOver.async, asyncImport{l, a})
+		h.reload.async = append(h.reload.async, asyncImport{l, a})
 	}
 }
 
@@ -128,38 +128,38 @@ func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 func (h *Host) FinishImport() {
 	h.mu.Lock()
 	defer h.unlock()
-	list := h.takingOver.async
-	h.takingOver.async = nil
+	list := h.reload.async
+	h.reload.async = nil
 	slices.SortStableFunc(list, func(a, b asyncImport) int { return cmp.Compare(a.request.Since, b.request.Since) })
 	for _, x := range list {
 		l, a := x.lock, x.request
-		w := &waiter{mode: a.Mode, ttl: a.TTL, accepted: true, convert: l.t.Held(), isPersistent: l.t.IsPersistent()}
-		w.ignoresDeadlockWait, w.expectsDisk = a.IgnoresDeadlockWait, a.ExpectsDisk
+		w := &waiter{mode: a.Mode, ttl: a.TTL, accepted: true, isConversion: l.entry.IsHeld(), isPersistent: l.entry.IsPersistent()}
+		w.ignoresDeadlockWait, w.expectsLocalFS = a.IgnoresDeadlockWait, a.ExpectsDisk
 		l.async, l.wait = true, w
-		h.beginWait(l, a.Since)
+		h.startWait(l, a.Since)
 		if !a.End.IsZero() {
-			h.boundWait(l, w, max(1, time.Until(a.End)))
+			h.setWaitTimeout(l, w, max(1, time.Until(a.End)))
 		}
-		if w.convert {
-			h.table.Convert(&l.t, a.Mode, a.Flags, table.Own{})
+		if w.isConversion {
+			h.table.Convert(&l.entry, a.Mode, a.Flags, table.OwnLocks{})
 		} else {
-			h.table.Request(&l.t, a.Mode, a.Flags, table.Own{})
+			h.table.Request(&l.entry, a.Mode, a.Flags, table.OwnLocks{})
 		}
-		h.takingOver.waiting = append(h.takingOver.waiting, l)
+		h.reload.replayedWaiters = append(h.reload.replayedWaiters, l)
 	}
 }
 
 func (h *Host) importHeld(l *Lock, x LockHandover) {
 	if x.Fenced != nil {
-		l.ensureRare().fenced = x.Fenced
-		h.continueHolder(*x.Fenced)
+		l.ensureRare().fencedHolder = x.Fenced
+		h.importFencedHolder(*x.Fenced)
 	}
-	if !h.table.RestoreLock(&l.t, x.Held) {
+	if !h.table.RestoreLock(&l.entry, x.Held) {
 		h.markLost(l, h.lockNotice(notice.Lost, l), "the next daemon could not take it over")
 		return
 	}
-	l.mode.Store(uint32(l.t.Mode))
-	l.token.Store(l.t.Token)
+	l.mode.Store(uint32(l.entry.Mode))
+	l.token.Store(l.entry.Token)
 	l.reportID = x.ReportID
 	if l.reportID == 0 {
 		h.reporter.locks.add(l)
@@ -172,35 +172,35 @@ func (h *Host) importHeld(l *Lock, x LockHandover) {
 	}
 }
 
-// takeFormerWait returns the wait of a thread in the run before, nil if it is not known. want is
+// takeHandedOverWait returns the wait of a thread in the run before, nil if it is not known. want is
 // the byte range that it waits for, nil for a lock.
-func (h *Host) takeFormerWait(thread uint32, ino uint64, want *Range) *FormerWait {
-	if h.takingOver == nil {
+func (h *Host) takeHandedOverWait(thread uint32, ino uint64, want *Range) *WaitHandover {
+	if h.reload == nil {
 		return nil
 	}
-	waits := h.takingOver.waitsOf[thread]
-	i := slices.IndexFunc(waits, func(w *FormerWait) bool {
+	waits := h.reload.waitsByThread[thread]
+	i := slices.IndexFunc(waits, func(w *WaitHandover) bool {
 		return w.Ino == ino && (w.Range == nil) == (want == nil) && (want == nil || w.Range.Want == *want)
 	})
 	if i < 0 {
 		return nil
 	}
 	w := *waits[i]
-	*waits[i] = FormerWait{}
-	h.takingOver.waitsOf[thread] = slices.Delete(waits, i, i+1)
+	*waits[i] = WaitHandover{}
+	h.reload.waitsByThread[thread] = slices.Delete(waits, i, i+1)
 	return &w
 }
 
-// FormerRange reports whether the thread waited for a byte range in the run before. If it did,
+// HandedOverRange reports whether the thread waited for a byte range in the run before. If it did,
 // FormerRange returns r with the field OFD of that wait. LockRange continues that wait if it is
 // called before FinishTakeOver.
-func (h *Host) FormerRange(thread uint32, ino uint64, r Range) (former Range, ok bool) {
+func (h *Host) HandedOverRange(thread uint32, ino uint64, r Range) (former Range, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.takingOver == nil {
+	if h.reload == nil {
 		return r, false
 	}
-	for _, w := range h.takingOver.waitsOf[thread] {
+	for _, w := range h.reload.waitsByThread[thread] {
 		if w.Ino == ino && w.Range != nil {
 			r.OFD = w.Range.Want.OFD
 			if r == w.Range.Want {
@@ -214,14 +214,14 @@ func (h *Host) FormerRange(thread uint32, ino uint64, r Range) (former Range, ok
 // resumeWait gives a wait the age and the report that it had in the run before. It shortens the
 // time limit of the request by that age.
 func (h *Host) resumeWait(l *Lock, r *Request) {
-	if h.takingOver == nil || !l.t.Waits() {
+	if h.reload == nil || !l.entry.IsWaiting() {
 		return
 	}
-	h.takingOver.waiting = append(h.takingOver.waiting, l)
-	if f := h.takeFormerWait(l.wait.tid, l.t.Ino, nil); f != nil {
+	h.reload.replayedWaiters = append(h.reload.replayedWaiters, l)
+	if f := h.takeHandedOverWait(l.wait.tid, l.entry.Ino, nil); f != nil {
 		h.reporter.resumeReport(&l.wait.report, f)
-		if !l.t.Held() {
-			l.t.Since = f.Since
+		if !l.entry.IsHeld() {
+			l.entry.Since = f.Since
 		}
 		if r.Wait > 0 {
 			r.Wait = max(1, r.Wait-time.Duration(h.cfg.Now()-f.Since))
@@ -229,18 +229,18 @@ func (h *Host) resumeWait(l *Lock, r *Request) {
 	}
 }
 
-// FinishTakeOver is called when every request that waited in the run before was made again. The
+// FinishReload is called when every request that waited in the run before was made again. The
 // host then proposes what the waiting requests need, and withdraws what none of them needs.
-func (h *Host) FinishTakeOver() {
+func (h *Host) FinishReload() {
 	h.mu.Lock()
 	defer h.unlock()
-	t := h.takingOver
+	t := h.reload
 	if t == nil {
 		return
 	}
-	h.takingOver = nil
-	if h.writesFile != nil {
-		if err := os.Rename(nextWritesPath(h.cfg.Run), writesPath(h.cfg.Run)); err != nil {
+	h.reload = nil
+	if h.writeCountsFile != nil {
+		if err := os.Rename(nextWriteCountsPath(h.cfg.DaemonName), writeCountsPath(h.cfg.DaemonName)); err != nil {
 			h.notifier.logLater(slog.LevelWarn, "a crash of this daemon will invalidate values that were closed shortly before", "err", err)
 		}
 	}
@@ -254,11 +254,11 @@ func (h *Host) FinishTakeOver() {
 	}
 	v := h.View()
 	h.reporter.withdrawUnclaimed(v)
-	h.table.FinishTakeOver(v)
+	h.table.FinishReload(v)
 	h.collectTableOutput()
-	for _, l := range t.waiting {
-		if l.wait != nil && h.table.OwnersMatter(&l.t, l.t.Wanted) {
-			h.searchOwnLocks(l)
+	for _, l := range t.replayedWaiters {
+		if l.wait != nil && h.table.DependsOnOwners(&l.entry, l.entry.Wanted) {
+			h.startOwnLockSearch(l)
 		}
 	}
 	h.deadlocks.restore(v)
@@ -267,7 +267,7 @@ func (h *Host) FinishTakeOver() {
 // StartProposing starts the exchange with the log, which must be ready.
 func (h *Host) StartProposing() {
 	h.mu.Lock()
-	if h.phase == closed {
+	if h.phase == phaseClosed {
 		h.mu.Unlock()
 		return
 	}
@@ -276,7 +276,7 @@ func (h *Host) StartProposing() {
 }
 
 // resumeReport continues the report of a wait of the run before.
-func (rp *reporter) resumeReport(t *waitReport, w *FormerWait) {
+func (rp *reporter) resumeReport(t *waitReport, w *WaitHandover) {
 	t.drop()
 	t.since = w.Since
 	t.id = w.ReportID

@@ -14,13 +14,13 @@ import (
 // see their renewals, and the session would be lost. It also waits for the holders that are being
 // ended, which may need the mounts for that. It must not be called during Suspend.
 func (h *Host) AwaitFreshLease(ctx context.Context) error {
-	if !h.awaitHolders(ctx) {
-		return fmt.Errorf("%s: %w", holderObstacle, context.Cause(ctx))
+	if !h.awaitHolderTasks(ctx) {
+		return fmt.Errorf("%s: %w", terminationInProgress, context.Cause(ctx))
 	}
 	progress := make(chan struct{}, 1)
-	h.suspender.Store(&progress)
-	defer h.suspender.Store(nil)
-	for ttl := h.SessionTTL(); h.LeaseLeft() < ttl-ttl/marginPart-ttl/3; {
+	h.progressSignal.Store(&progress)
+	defer h.progressSignal.Store(nil)
+	for ttl := h.SessionTTL(); h.LeaseLeft() < ttl-ttl/leaseMarginDivisor-ttl/3; {
 		select {
 		case <-progress:
 		case <-ctx.Done():
@@ -49,21 +49,21 @@ func (h *Host) setPaused(paused bool) {
 // goes on, and the error says what it waited for.
 func (h *Host) Suspend(ctx context.Context) error {
 	progress := make(chan struct{}, 1)
-	h.suspender.Store(&progress)
-	defer h.suspender.Store(nil)
-	h.reporter.isHeldBack.Store(true)
-	defer h.reporter.isHeldBack.Store(false)
+	h.progressSignal.Store(&progress)
+	defer h.progressSignal.Store(nil)
+	h.reporter.isPaused.Store(true)
+	defer h.reporter.isPaused.Store(false)
 	for {
-		h.applying.Lock()
+		h.applyMu.Lock()
 		h.mu.Lock()
-		obstacle, err := h.suspendObstacle()
+		obstacle, err := h.suspendBlocker()
 		if obstacle == "" && err == nil {
 			h.recorder.WriteLocked() // the next run goes on with it
 			return nil
 		}
 		h.isSuspending = true // so that the next line does not wake this loop
 		h.unlock()
-		h.applying.Unlock()
+		h.applyMu.Unlock()
 		if err != nil {
 			return err
 		}
@@ -75,36 +75,36 @@ func (h *Host) Suspend(ctx context.Context) error {
 	}
 }
 
-const holderObstacle = "the former holder of a lock is being ended"
+const terminationInProgress = "the former holder of a lock is being ended"
 
-// suspendObstacle returns what must end before the host can be suspended, or "".
-func (h *Host) suspendObstacle() (obstacle string, err error) {
+// suspendBlocker returns what must end before the host can be suspended, or "".
+func (h *Host) suspendBlocker() (obstacle string, err error) {
 	h.mu.AssertHeld()
 	p := &h.proposer
 	switch {
-	case h.phase == draining:
+	case h.phase == phaseDraining:
 		return "", ErrDraining
-	case h.phase != running:
+	case h.phase != phaseRunning:
 		return "", ErrClosed
-	case h.session.id() == 0 || p.formerQueue != nil || len(p.awaitingSession) > 0 || h.cfg.Now() >= h.session.lease.end:
+	case h.session.id() == 0 || p.formerQueue != nil || len(p.sessionlessCommands) > 0 || h.cfg.Now() >= h.session.lease.end:
 		return "the host waits for a session", nil
-	case len(p.control) > 0 || p.proposing.Load():
+	case len(p.control) > 0 || p.isProposing.Load():
 		return "commands are being proposed", nil
-	case h.notifier.queuedCount() > 0 || h.notifier.delivering:
+	case h.notifier.queuedCount() > 0 || h.notifier.isDelivering:
 		return "notices are being delivered", nil
 	case h.hasDeferredWork():
 		return "many locks are being granted or notified", nil
 	case h.revocations > 0:
 		return "a lock is being taken away", nil
-	case h.holders.workCount > 0:
-		return holderObstacle, nil
+	case h.holders.taskCount > 0:
+		return terminationInProgress, nil
 	case h.table.IsChangingRecords():
 		return "a persistent lock is being recorded", nil
-	case h.reporter.sending:
+	case h.reporter.isSending:
 		return "locks are being reported", nil
 	}
 	for x := range p.queue.All() {
-		if x.IsAwaited() || x.OnLateAnswer != nil {
+		if x.IsAwaited() || x.OnLateResult != nil {
 			return "a request waits for the cluster", nil
 		}
 	}
@@ -112,9 +112,9 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 	for t := range h.table.AllLocks() {
 		l := t.User.(*Lock)
 		if g := l.unclaimedGrant(); g != nil {
-			h.endInterrupted(l, g)
+			h.cancelInterrupted(l, g)
 		} else if l.wait != nil && l.wait.interrupted != nil {
-			h.endInterrupted(l, l.wait.interrupted)
+			h.cancelInterrupted(l, l.wait.interrupted)
 		}
 	}
 	h.notifier.remote.flush()
@@ -128,18 +128,18 @@ func (h *Host) suspendObstacle() (obstacle string, err error) {
 // Resume ends a suspension, after which this host continues its work.
 func (h *Host) Resume() {
 	h.unlock()
-	h.applying.Unlock()
+	h.applyMu.Unlock()
 }
 
 // Abandon ends a suspended host for good: another run continues its session. It proposes nothing
 // any more, and every method fails.
 func (h *Host) Abandon() {
-	h.closing.Do(func() {
-		h.phase = closed
-		h.proposer.queue, h.proposer.control, h.proposer.awaitingSession = nil, nil, nil
+	h.closeOnce.Do(func() {
+		h.phase = phaseClosed
+		h.proposer.queue, h.proposer.control, h.proposer.sessionlessCommands = nil, nil, nil
 		h.session.leaseEnd.Store(0)
 		close(h.stopped)
 	})
 	h.mu.Unlock()
-	h.applying.Unlock()
+	h.applyMu.Unlock()
 }

@@ -43,11 +43,11 @@ func (r *rig) takeOverWithGuard(ttl time.Duration, guard lockd.Guard, locks []*l
 	r.must(old.Suspend(context.Background()))
 	x := reencode(r, old.Export())
 	cfg := lockd.Config{
-		Name: old.Name(), Log: r.m, TakesOver: true, Processes: r.procs, BootID: "boot", Now: func() int64 { return time.Now().UnixNano() },
+		Name: old.Name(), Log: r.m, IsReload: true, Processes: r.procs, BootID: "boot", Now: func() int64 { return time.Now().UnixNano() },
 		Logger: slog.New(slog.NewTextHandler(r.Output(), nil)), SessionTTL: ttl, Guard: guard,
 	}
 	r.h = lockd.New(cfg)
-	r.must(r.h.TakeOver(old.View(), x))
+	r.must(r.h.ImportSession(old.View(), x))
 	for _, l := range locks {
 		ino := l.Ino()
 		x := reencode(r, l.Export())
@@ -58,7 +58,7 @@ func (r *rig) takeOverWithGuard(ttl time.Duration, guard lockd.Guard, locks []*l
 	r.m.Replace(r.h)
 	old.Abandon()
 	again()
-	r.h.FinishTakeOver()
+	r.h.FinishReload()
 	r.h.StartProposing()
 	r.Cleanup(func() { r.h.Close() })
 	synctest.Wait()
@@ -209,7 +209,7 @@ func TestSuspendedHostResumes(t *testing.T) {
 		waits := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		r.must(r.h.Suspend(context.Background()))
 		r.h.Resume()
-		r.m.SetCut(true)
+		r.m.SetPartitioned(true)
 		stuck := r.callAsync(3, nil, func(c *lockd.Call, _ *lockd.Lock) error {
 			_, err := r.h.Commit(c, held, &statepb.Commit{Ino: ino, Change: &statepb.Commit_Whole{Whole: []byte("x")}})
 			return err
@@ -219,7 +219,7 @@ func TestSuspendedHostResumes(t *testing.T) {
 		if err := r.h.Suspend(ctx); err == nil {
 			t.Fatal("suspended while a commit waits for the cluster")
 		}
-		r.m.SetCut(false)
+		r.m.SetPartitioned(false)
 		stuck.mustEnd(nil)
 		r.h.Release(held)
 		waits.mustEnd(nil)
@@ -279,12 +279,12 @@ func TestHandOverWaitsForARenewal(t *testing.T) {
 			return r.h.AwaitFreshLease(ctx)
 		}
 		r.must(await(0))
-		r.m.SetCut(true)
+		r.m.SetPartitioned(true)
 		time.Sleep(4 * time.Second)
 		if await(time.Second) == nil {
 			t.Error("a lease that was not renewed counts as fresh")
 		}
-		r.m.SetCut(false)
+		r.m.SetPartitioned(false)
 		r.must(await(2 * time.Second))
 	})
 }

@@ -20,19 +20,19 @@ import (
 func (h *Host) recordEvent(kind notice.Kind, l *Lock, mode queue.Mode, token uint64, reason string) {
 	if h.cfg.History != nil {
 		h.recorder.Note(recording.Event{
-			Kind: kind, Ino: l.t.Ino, Mode: mode, Token: token, Reason: reason,
-			PID: cmp.Or(l.tgid, l.t.PID), Unseen: l.unseenNumber(), UID: l.t.UID, Hold: l.holdEvent(kind),
+			Kind: kind, Ino: l.entry.Ino, Mode: mode, Token: token, Reason: reason,
+			PID: cmp.Or(l.tgid, l.entry.PID), PseudoPID: l.pseudoPID(), UID: l.entry.UID, Hold: l.holdEvent(kind),
 		})
 	}
 }
 
 // ReadHistory returns what happened to the locks of this host.
-func (h *Host) ReadHistory(q history.Query) (history.Answer, error) { return h.recorder.Read(q) }
+func (h *Host) ReadHistory(q history.Query) (history.Result, error) { return h.recorder.Read(q) }
 
 // HostHistory is the answer of one host to a question for its history.
 type HostHistory struct {
 	Host string
-	history.Answer
+	history.Result
 	Err error // the host did not answer
 }
 
@@ -57,9 +57,9 @@ func (h *Host) History(q history.Query) []HostHistory {
 		a := &answers[i]
 		asking.Go(func() {
 			if a.Host == h.cfg.Name {
-				a.Answer, a.Err = h.ReadHistory(q)
+				a.Result, a.Err = h.ReadHistory(q)
 			} else {
-				a.Answer, a.Err = h.cfg.Log.History(ctx, a.Host, q)
+				a.Result, a.Err = h.cfg.Log.History(ctx, a.Host, q)
 			}
 		})
 	}

@@ -12,10 +12,10 @@ import (
 
 // A HoldClaim says which of the calling user's holds ReclaimHold takes.
 type HoldClaim struct {
-	Ino       uint64
-	Label     state.HoldLabel // of the caller; its owner must be that of the hold
-	OfAnyHost bool            // false: only a hold that was made on this host
-	Flags     queue.Flags
+	Ino           uint64
+	Label         state.HoldLabel // of the caller; its owner must be that of the hold
+	AllowsAnyHost bool            // false: only a hold that was made on this host
+	Flags         queue.Flags
 }
 
 // ReclaimHold adopts a hold of the caller, preferably one that was made on this host. The hold
@@ -40,21 +40,21 @@ func (h *Host) findHold(c *Call, claim HoldClaim) (*state.PersistentLock, error)
 	if !h.View().HasTimedLocks() {
 		return nil, ErrFormatLevel
 	}
-	for start := time.Now(); ; time.Sleep(recordPause) {
+	for start := time.Now(); ; time.Sleep(recordPollInterval) {
 		if _, err := h.Barrier(c); err != nil {
 			return nil, err
 		}
 		var own *state.PersistentLock
 		for p := range h.View().PersistentLocks(claim.Ino) {
 			isCallers := p.IsHold() && p.UID == c.user() && p.Owner() == claim.Label.Owner
-			if isCallers && (p.Host == h.cfg.Name || (claim.OfAnyHost && own == nil)) {
+			if isCallers && (p.Host == h.cfg.Name || (claim.AllowsAnyHost && own == nil)) {
 				own = p
 			}
 		}
 		if own == nil {
 			return nil, ErrNoKey
 		}
-		if own.IsOrphan() || time.Since(start) > leavingTime {
+		if own.IsOrphan() || time.Since(start) > orphanWaitTimeout {
 			return own, nil
 		}
 	}

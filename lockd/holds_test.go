@@ -12,12 +12,12 @@ import (
 // hold leaves a hold of process 1's user.
 func (r *rig) hold(ino uint64, mode queue.Mode, owner string) {
 	l := r.lock(ino, mode, 1)
-	r.must(r.h.SetTerms(call(1), l, &statepb.Terms{Note: []byte(state.HoldLabel{Owner: owner}.String())}))
+	r.must(r.h.SetHoldOptions(call(1), l, &statepb.Terms{Note: []byte(state.HoldLabel{Owner: owner}.String())}))
 	r.h.Release(l)
 }
 
 func claimOf(ino uint64, owner string) lockd.HoldClaim {
-	return lockd.HoldClaim{Ino: ino, Label: state.HoldLabel{Owner: owner}, OfAnyHost: true}
+	return lockd.HoldClaim{Ino: ino, Label: state.HoldLabel{Owner: owner}, AllowsAnyHost: true}
 }
 
 func TestEachOwnerFindsItsOwnAmongSharedHolds(t *testing.T) {
@@ -28,7 +28,7 @@ func TestEachOwnerFindsItsOwnAmongSharedHolds(t *testing.T) {
 			r.hold(ino, queue.PR, owner)
 		}
 		r.mustHaveRecords(true, true, true, true, true)
-		adoption := lockd.Adoption{Request: lockd.Request{Ino: ino, Mode: queue.PR}, OfAnyUser: true}
+		adoption := lockd.Adoption{Request: lockd.Request{Ino: ino, Mode: queue.PR}, AllowsAnyUser: true}
 		r.must(r.h.Adopt(call(1), new(lockd.Lock), adoption))
 		r.mustFail(r.h.Adopt(call(1), new(lockd.Lock), adoption), lockd.ErrNoOrphanLock)
 		r.mustFail(hosts[1].ReclaimHold(call(2), new(lockd.Lock), claimOf(ino, "a")), lockd.ErrNoKey)

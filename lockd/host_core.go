@@ -21,27 +21,27 @@ type core struct {
 	memory *memory.Ledger
 	view   atomic.Pointer[state.View] // the state after the last applied entry
 
-	stopped chan struct{}  // closed by Close
-	work    sync.WaitGroup // all goroutines of the host
+	stopped    chan struct{}  // closed by Close
+	goroutines sync.WaitGroup // all goroutines of the host
 
 	// wakes Host.Suspend and Host.AwaitFreshLease; holds one token. nil: it does not wait
-	suspender atomic.Pointer[chan struct{}]
+	progressSignal atomic.Pointer[chan struct{}]
 
 	mu hostMutex
 
 	// Guarded by mu.
-	phase  phase
+	phase  hostPhase
 	counts Counters
 }
 
-// phase is a stage in the life of a Host.
-type phase uint8
+// hostPhase is a stage in the life of a Host.
+type hostPhase uint8
 
 const (
-	fresh phase = iota // before Start
-	running
-	draining
-	closed
+	phaseNew hostPhase = iota // before Start
+	phaseRunning
+	phaseDraining
+	phaseClosed
 )
 
 // unlock releases mu, and passes on the commands and notices that the parts have put out.
@@ -69,12 +69,12 @@ func (c *core) bootWallTime() time.Time { return c.wallTime().Add(-time.Duration
 // runAfter runs f in a goroutine after a time, unless the host is closed before.
 func (c *core) runAfter(d time.Duration, f func()) {
 	c.mu.AssertHeld()
-	if c.phase == closed {
+	if c.phase == phaseClosed {
 		return
 	}
-	c.work.Add(1)
+	c.goroutines.Add(1)
 	go func() {
-		defer c.work.Done()
+		defer c.goroutines.Done()
 		timer := time.NewTimer(d)
 		defer timer.Stop()
 		select {
@@ -87,7 +87,7 @@ func (c *core) runAfter(d time.Duration, f func()) {
 
 // noteProgress is called when something has ended for which Host.Suspend may wait.
 func (c *core) noteProgress() {
-	if s := c.suspender.Load(); s != nil {
+	if s := c.progressSignal.Load(); s != nil {
 		wake(*s)
 	}
 }

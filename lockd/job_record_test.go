@@ -20,13 +20,13 @@ func TestJobRecordEndsWithItsSession(t *testing.T) {
 				return err
 			})
 		}
-		r.m.SetCut(true)
+		r.m.SetPartitioned(true)
 		record, ordinary := set(state.XattrJob), set("user.other")
 		for r.h.Session() != 0 {
 			time.Sleep(10 * time.Millisecond)
 		}
 		set(state.XattrJob).mustEnd(lockd.ErrLost)
-		r.m.SetCut(false)
+		r.m.SetPartitioned(false)
 		time.Sleep(time.Minute)
 		record.mustEnd(lockd.ErrLost)
 		ordinary.mustEnd(nil)

@@ -28,7 +28,7 @@ const lazyReleaseDelay = 10 * time.Millisecond
 type lazyReleases struct {
 	first, last uint64        // the numbers of the latest run of lazy releases; 0: none may wait
 	timer       *time.Timer   // ends the wait of that run
-	unanswered  []lazyRelease // oldest first; may start with answered ones
+	pending     []lazyRelease // oldest first; may start with answered ones
 }
 
 type lazyRelease struct {
@@ -66,8 +66,8 @@ func (p *proposer) delayIfLazy(cmd *statepb.Command) {
 		return
 	}
 	z := &p.lazy
-	z.unanswered = append(p.unansweredLazyReleases(), lazyRelease{seq: cmd.Seq, file: n.Ino, dir: n.Parent, queuedAt: p.cfg.Now()})
-	if z.first != 0 && z.last == cmd.Seq-1 && z.first >= p.queue.FirstWaiting() {
+	z.pending = append(p.pendingLazyReleases(), lazyRelease{seq: cmd.Seq, file: n.Ino, dir: n.Parent, queuedAt: p.cfg.Now()})
+	if z.first != 0 && z.last == cmd.Seq-1 && z.first >= p.queue.FirstUnproposedSeq() {
 		z.last = cmd.Seq
 		return
 	}
@@ -79,26 +79,26 @@ func (p *proposer) delayIfLazy(cmd *statepb.Command) {
 	z.timer = time.AfterFunc(lazyReleaseDelay, func() {
 		p.mu.Lock()
 		defer p.unlock()
-		z.hurry()
+		z.stopDelaying()
 	})
 }
 
-// hurry lets the lazy releases that are queued cause an entry.
-func (z *lazyReleases) hurry() { z.first, z.last = 0, 0 }
+// stopDelaying lets the lazy releases that are queued cause an entry.
+func (z *lazyReleases) stopDelaying() { z.first, z.last = 0, 0 }
 
-// holdBack reports whether all commands that wait in a queue are lazy releases that may go on
+// shouldDelay reports whether all commands that wait in a queue are lazy releases that may go on
 // waiting.
-func (z *lazyReleases) holdBack(q *commandQueue) bool {
-	return z.first != 0 && z.first <= q.FirstWaiting() && z.last == q.Next()-1
+func (z *lazyReleases) shouldDelay(q *commandQueue) bool {
+	return z.first != 0 && z.first <= q.FirstUnproposedSeq() && z.last == q.NextSeq()-1
 }
 
-// unansweredLazyReleases drops the lazy releases that were answered, and returns the rest.
-func (p *proposer) unansweredLazyReleases() []lazyRelease {
+// pendingLazyReleases drops the lazy releases that were answered, and returns the rest.
+func (p *proposer) pendingLazyReleases() []lazyRelease {
 	z := &p.lazy
-	for len(z.unanswered) > 0 && (p.queue == nil || p.queue.IsAnswered(z.unanswered[0].seq)) {
-		z.unanswered = z.unanswered[1:]
+	for len(z.pending) > 0 && (p.queue == nil || p.queue.HasResult(z.pending[0].seq)) {
+		z.pending = z.pending[1:]
 	}
-	return z.unanswered
+	return z.pending
 }
 
 // findLazyRelease returns the latest unanswered lazy release of a file, or of any file in a
@@ -106,7 +106,7 @@ func (p *proposer) unansweredLazyReleases() []lazyRelease {
 func (h *Host) findLazyRelease(ino uint64) (lazyRelease, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	for _, r := range slices.Backward(h.proposer.unansweredLazyReleases()) {
+	for _, r := range slices.Backward(h.proposer.pendingLazyReleases()) {
 		if r.file == ino || r.dir == ino {
 			return r, true
 		}

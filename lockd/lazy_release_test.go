@@ -117,13 +117,13 @@ func TestReleaseOfAKeyWithAValueIsNotLazy(t *testing.T) {
 func TestTryLockOfANewKeyFailsImmediatelyWithoutALease(t *testing.T) {
 	bubble(t, func(r *rig) {
 		op := &statepb.Make{Parent: r.makeEphemeralDir(), Name: []byte("key"), Lock: true}
-		r.m.SetCut(true)
+		r.m.SetPartitioned(true)
 		time.Sleep(r.h.SessionTTL())
 		start := time.Now()
 		if _, err := r.h.MakeForLock(call(1), op, 0); !errors.Is(err, lockd.ErrNoQuorum) || time.Since(start) != 0 {
 			r.Errorf("error = %v after %v, want ErrNoQuorum immediately", err, time.Since(start))
 		}
-		r.m.SetCut(false)
+		r.m.SetPartitioned(false)
 	})
 }
 
@@ -161,9 +161,9 @@ func TestKeysExcludeAndLeaveNothing(t *testing.T) {
 			}
 			for range 3 {
 				time.Sleep(50 * time.Millisecond)
-				members[seed%3].SetCut(true)
+				members[seed%3].SetPartitioned(true)
 				time.Sleep(30 * time.Millisecond)
-				members[seed%3].SetCut(false)
+				members[seed%3].SetPartitioned(false)
 			}
 			processes.Wait()
 			time.Sleep(time.Second)
@@ -186,8 +186,8 @@ func TestCreationForALockWaitsLikeTheLock(t *testing.T) {
 		{lockd.Forever, 3 * opTimeout, lockd.ErrInterrupted},
 	} {
 		bubbleWith(t, lockd.Config{OpTimeout: opTimeout}, func(r *rig) {
-			r.m.SetCut(true)
-			defer r.m.SetCut(false)
+			r.m.SetPartitioned(true)
+			defer r.m.SetPartitioned(false)
 			cancel, start := make(chan struct{}), time.Now()
 			defer time.AfterFunc(3*opTimeout, func() { close(cancel) }).Stop()
 			_, err := r.h.MakeForLock(&lockd.Call{UID: 7, Cancel: cancel}, &statepb.Make{Parent: state.Root, Name: []byte("key")}, c.timeout)

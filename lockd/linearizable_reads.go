@@ -16,17 +16,17 @@ type linearizableRead struct {
 	done  chan bool // gets whether the host has caught up; holds one
 }
 
-// readIndexTime limits the wait for an index and its entry, which the next leader may have dropped.
-const readIndexTime = time.Second
+// readIndexTimeout limits the wait for an index and its entry, which the next leader may have dropped.
+const readIndexTimeout = time.Second
 
-// AwaitLatest is Barrier without an entry in the log, unless the leader is new, old or lost.
-func (h *Host) AwaitLatest(c *Call) error {
+// AwaitLinearizable is Barrier without an entry in the log, unless the leader is new, old or lost.
+func (h *Host) AwaitLinearizable(c *Call) error {
 	began, limit := time.Now(), h.cfg.OpTimeout
-	if h.proposer.awaitReadIndex(c, min(readIndexTime, limit/2)) {
+	if h.proposer.awaitReadIndex(c, min(readIndexTimeout, limit/2)) {
 		return nil
 	}
 	limit = max(limit-time.Since(began), limit/2)
-	_, err := h.proposer.execute(c, newBarrier(), &pendingCommand{}, waitLimits{timeout: limit, endsWithCaller: true})
+	_, err := h.proposer.execute(c, newBarrier(), &pendingCommand{}, waitLimits{timeout: limit, abortsIfCallerDies: true})
 	return err
 }
 
@@ -70,7 +70,7 @@ func (p *proposer) awaitReadIndex(c *Call, limit time.Duration) (isCaughtUp bool
 // finishRead ends a read if it can, and reports whether it has.
 func (p *proposer) finishRead(r *linearizableRead) bool {
 	isSameSession := r.queue == p.queue
-	if isSameSession && (p.handledIndex < r.index || !p.isAnswered(r.seq)) {
+	if isSameSession && (p.handledIndex < r.index || !p.hasResult(r.seq)) {
 		return false
 	}
 	r.done <- isSameSession

@@ -14,7 +14,7 @@ func TestLinearizableReadWaitsForTheEntryAndProposesNothing(t *testing.T) {
 		member.SetDelay(100 * time.Millisecond)
 		proposals := member.Proposals()
 		ino := r.make("new")
-		r.must(slow.AwaitLatest(nil))
+		r.must(slow.AwaitLinearizable(nil))
 		if slow.View().Node(ino) == nil || member.Proposals() != proposals {
 			t.Errorf("the new file is %v, after %d proposals", slow.View().Node(ino), member.Proposals()-proposals)
 		}
@@ -24,11 +24,11 @@ func TestLinearizableReadWaitsForTheEntryAndProposesNothing(t *testing.T) {
 func TestLinearizableReadOfAHostThatHearsNothingFails(t *testing.T) {
 	bubble(t, func(r *rig) {
 		deaf, member := r.start(lockd.Config{Name: "deaf"})
-		member.SetDeaf(true)
+		member.SetDeliveryPaused(true)
 		r.make("new")
-		if err := deaf.AwaitLatest(nil); !errors.Is(err, lockd.ErrNoQuorum) {
+		if err := deaf.AwaitLinearizable(nil); !errors.Is(err, lockd.ErrNoQuorum) {
 			t.Errorf("the read: %v", err)
 		}
-		member.SetDeaf(false)
+		member.SetDeliveryPaused(false)
 	})
 }

@@ -13,13 +13,13 @@ import (
 // was left.
 func (l *LockInfo) IsOrphan() bool { return l.orphanID != 0 }
 
-// TermsOf returns the terms of a hold or a keyed lock, or nil, and the time at which the lock
+// HoldOptionsOf returns the terms of a hold or a keyed lock, or nil, and the time at which the lock
 // expires, or the zero time.
-func (h *Host) TermsOf(l *LockInfo) (*state.Terms, time.Time) {
+func (h *Host) HoldOptionsOf(l *LockInfo) (*state.HoldOptions, time.Time) {
 	if l.record == nil {
 		return nil, time.Time{}
 	}
-	return l.record.Terms, h.View().EndOf(l.record, h.wallTime())
+	return l.record.Options, h.View().ExpiryOf(l.record, h.wallTime())
 }
 
 // withPersistentLocks adds to the locks of a resource its orphan locks, and the persistent locks
@@ -37,7 +37,7 @@ func (h *Host) withPersistentLocks(infos []LockInfo, ino uint64) []LockInfo {
 		switch {
 		case p.IsOrphan() || !hasProcess && !hasToken:
 			infos = append(infos, h.persistentInfo(p))
-		case hasProcess && !infos[i].Here && infos[i].Token == p.Token:
+		case hasProcess && !infos[i].IsLocal && infos[i].Token == p.Token:
 			infos[i].record = p
 		}
 	}

@@ -43,7 +43,7 @@ func (h *Host) rangeInfos(ino uint64) (infos []LockInfo) {
 		info := rangeInfo(v, ino, w.Range, own)
 		info.Wanted, info.Place = rangeMode(w.Range), waits
 		info.isCurrent = func() bool { return h.View().HasRangeWait(ino, &w) }
-		info.findBlockers = func() (blockedBy, inherits []notice.Party) {
+		info.findBlockers = func() (blockedBy, inherits []notice.ProcessIdentity) {
 			if r := reports()[rangeWaitKey{w.Session, w.ID}]; r != nil {
 				inherits = listProcesses(InheritedLocks(v, r))
 			}
@@ -56,14 +56,14 @@ func (h *Host) rangeInfos(ino uint64) (infos []LockInfo) {
 
 func rangeInfo(v *state.View, ino uint64, r state.Range, own uint64) LockInfo {
 	return LockInfo{
-		Ino: ino, Host: v.HostOf(r.Session), Here: r.Session == own, PID: r.PID, Tgid: r.PID, Unseen: unseenOwner(r), UID: r.UID,
+		Ino: ino, Host: v.HostOf(r.Session), IsLocal: r.Session == own, PID: r.PID, Tgid: r.PID, PseudoPID: pseudoPIDOfRange(r), UID: r.UID,
 		Comm: r.Comm, Since: time.Unix(0, r.Since), Range: &ByteRange{Start: r.Start, End: r.End}, rangeOwner: r.Owner,
 	}
 }
 
-// unseenOwner returns a number for the owner of a range if that is an unseen process, else 0. It is
+// pseudoPIDOfRange returns a number for the owner of a range if that is an unseen process, else 0. It is
 // made of the kernel's number of the owner, so all ranges of the process have the same.
-func unseenOwner(r state.Range) uint64 {
+func pseudoPIDOfRange(r state.Range) uint64 {
 	if r.PID != 0 {
 		return 0
 	}

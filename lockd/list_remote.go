@@ -34,7 +34,7 @@ func (h *Host) withRemoteLocks(infos []LockInfo, ino uint64, withHeld bool) []Lo
 	for i, r := range waits {
 		info := h.reportedLockInfo(v, r)
 		info.Place = i + 1
-		info.findBlockers = func() (blockedBy, inherits []notice.Party) {
+		info.findBlockers = func() (blockedBy, inherits []notice.ProcessIdentity) {
 			return reportedBlockers(v, r, 0), listProcesses(InheritedLocks(v, r))
 		}
 		infos = append(infos, info)
@@ -46,7 +46,7 @@ func (h *Host) reportedLockInfo(v *state.View, r *state.Report) LockInfo {
 	listedAt := v.Index()
 	info := LockInfo{
 		Ino: r.Ino, Host: v.HostOf(r.Session), Convert: r.Kind == state.ReportConversion, Flags: r.Flags, PID: r.PID, Tgid: r.Tgid,
-		Unseen: unseenNumber(r), UID: r.UID, Comm: r.Comm, Since: time.Unix(0, r.Since), Token: r.Token, reportID: r.ID, session: r.Session,
+		PseudoPID: pseudoPIDOfReport(r), UID: r.UID, Comm: r.Comm, Since: time.Unix(0, r.Since), Token: r.Token, reportID: r.ID, session: r.Session,
 		isCurrent: func() bool {
 			now := h.View()
 			return now.Index() == listedAt || now.Report(r.ReportKey) == r && !isReleased(now, r)
@@ -60,8 +60,8 @@ func (h *Host) reportedLockInfo(v *state.View, r *state.Report) LockInfo {
 	return info
 }
 
-// unseenNumber returns the number of an unseen process that a report is about, else 0.
-func unseenNumber(r *state.Report) uint64 {
+// pseudoPIDOfReport returns the number of an unseen process that a report is about, else 0.
+func pseudoPIDOfReport(r *state.Report) uint64 {
 	if r.PID != 0 || r.Tgid != 0 {
 		return 0
 	}

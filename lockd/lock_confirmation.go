@@ -24,8 +24,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// HeldLock names a lock by its resource, mode and token, as a sequencer does.
-type HeldLock struct {
+// LockRef names a lock by its resource, mode and token, as a sequencer does.
+type LockRef struct {
 	Ino   uint64
 	Mode  queue.Mode
 	Token uint64
@@ -34,7 +34,7 @@ type HeldLock struct {
 // ConfirmLock reports whether a process of any host holds a lock, or has left it as an orphan lock.
 // The caller must have passed a [Host.Barrier]. It waits for the answers of other hosts for at most
 // Config.OpTimeout, and then returns ErrNoAnswer. Like a Barrier it is not interrupted.
-func (h *Host) ConfirmLock(c *Call, l HeldLock) (held bool, err error) {
+func (h *Host) ConfirmLock(c *Call, l LockRef) (held bool, err error) {
 	if h.View().FindOrphanLock(l.Ino, l.Mode, l.Token, 0) != nil {
 		return true, nil
 	}
@@ -44,7 +44,7 @@ func (h *Host) ConfirmLock(c *Call, l HeldLock) (held bool, err error) {
 	hosts := h.possibleHolders(l)
 	answers := make(chan error, len(hosts))
 	for _, host := range hosts {
-		go func() { answers <- h.confirmOn(ctx, host, l) }()
+		go func() { answers <- h.confirmOnHost(ctx, host, l) }()
 	}
 	for range hosts {
 		switch answer := <-answers; {
@@ -63,7 +63,7 @@ func (h *Host) ConfirmLock(c *Call, l HeldLock) (held bool, err error) {
 
 // possibleHolders returns the hosts that may have a lock: their host lock covers it and is not
 // older than its grant.
-func (h *Host) possibleHolders(l HeldLock) (hosts []string) {
+func (h *Host) possibleHolders(l LockRef) (hosts []string) {
 	v := h.View()
 	for x := range v.HostLocks(l.Ino) {
 		if x.Session != state.OrphanHolder && x.Mode.Covers(l.Mode) && x.Token(v.TokenBase()) >= l.Token&^table.MaxTokenCount {
@@ -73,9 +73,9 @@ func (h *Host) possibleHolders(l HeldLock) (hosts []string) {
 	return hosts
 }
 
-// confirmOn asks a host, which may be this one, whether it holds the lock: nil, ErrNotHeld, or
+// confirmOnHost asks a host, which may be this one, whether it holds the lock: nil, ErrNotHeld, or
 // ErrNoAnswer.
-func (h *Host) confirmOn(ctx context.Context, host string, l HeldLock) error {
+func (h *Host) confirmOnHost(ctx context.Context, host string, l LockRef) error {
 	var held bool
 	var err error
 	if host == h.cfg.Name {
@@ -86,19 +86,19 @@ func (h *Host) confirmOn(ctx context.Context, host string, l HeldLock) error {
 	switch {
 	case err != nil:
 		h.log.Debug("cannot confirm a lock", "host", host, "err", err)
-		return fmt.Errorf("%w: %s", ErrNoAnswer, host)
+		return fmt.Errorf("%w: %s", ErrHostUnreachable, host)
 	case !held:
 		return ErrNotHeld
 	}
 	return nil
 }
 
-// silenceTimeout is how long IsSilent waits for another host.
-const silenceTimeout = time.Second
+// unresponsiveTimeout is how long IsSilent waits for another host.
+const unresponsiveTimeout = time.Second
 
-// IsSilent reports whether a session would leave a recall unanswered: its daemon has been replaced,
+// IsUnresponsive reports whether a session would leave a recall unanswered: its daemon has been replaced,
 // or does not answer a question.
-func (h *Host) IsSilent(c *Call, session uint64) bool {
+func (h *Host) IsUnresponsive(c *Call, session uint64) bool {
 	v := h.View()
 	host := v.HostOf(session)
 	for s := range v.Sessions() {
@@ -107,9 +107,9 @@ func (h *Host) IsSilent(c *Call, session uint64) bool {
 		}
 	}
 	c.ParkOnce()
-	ctx, cancel := context.WithTimeout(context.Background(), silenceTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), unresponsiveTimeout)
 	defer cancel()
-	return errors.Is(h.confirmOn(ctx, host, HeldLock{Ino: state.Root, Mode: queue.EX}), ErrNoAnswer)
+	return errors.Is(h.confirmOnHost(ctx, host, LockRef{Ino: state.Root, Mode: queue.EX}), ErrHostUnreachable)
 }
 
 // OnConfirm adds a function that is called before this host says whether it holds a lock of a
@@ -121,7 +121,7 @@ func (h *Host) OnConfirm(f func(ctx context.Context, ino uint64) error) {
 
 // HoldsLock reports whether a process of this host holds a lock now. It returns an error if that
 // cannot be known.
-func (h *Host) HoldsLock(ctx context.Context, l HeldLock) (bool, error) {
+func (h *Host) HoldsLock(ctx context.Context, l LockRef) (bool, error) {
 	for _, awaitCloses := range h.onConfirm {
 		if err := awaitCloses(ctx, l.Ino); err != nil {
 			return false, err
@@ -133,6 +133,6 @@ func (h *Host) HoldsLock(ctx context.Context, l HeldLock) (bool, error) {
 }
 
 // isHeldBy reports whether a lock in the table is the named one, and a process has it.
-func (l HeldLock) isHeldBy(held *Lock) bool {
-	return held.t.Mode == l.Mode && held.t.Token == l.Token && held.unclaimedGrant() == nil && !held.lost.Load()
+func (l LockRef) isHeldBy(held *Lock) bool {
+	return held.entry.Mode == l.Mode && held.entry.Token == l.Token && held.unclaimedGrant() == nil && !held.lost.Load()
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // confirm asks a host whether a lock is held.
-func (r *rig) confirm(on *lockd.Host, l lockd.HeldLock, held bool, want error) {
+func (r *rig) confirm(on *lockd.Host, l lockd.LockRef, held bool, want error) {
 	r.Helper()
 	if _, err := on.Barrier(nil); err != nil {
 		r.Fatal(err)
@@ -28,29 +28,29 @@ func TestConfirmLockAsksTheHolder(t *testing.T) {
 		host2, m2 := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
 		l := r.requestOn(host2, 1, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil).l
-		first := lockd.HeldLock{Ino: ino, Mode: queue.EX, Token: l.Token()}
+		first := lockd.LockRef{Ino: ino, Mode: queue.EX, Token: l.Token()}
 		r.confirm(r.h, first, true, nil)
 		r.confirm(host2, first, true, nil)
-		r.confirm(r.h, lockd.HeldLock{Ino: ino, Mode: queue.PR, Token: first.Token}, false, nil)
+		r.confirm(r.h, lockd.LockRef{Ino: ino, Mode: queue.PR, Token: first.Token}, false, nil)
 
-		m2.SetCut(true)
-		r.confirm(r.h, first, false, lockd.ErrNoAnswer)
-		m2.SetCut(false)
+		m2.SetPartitioned(true)
+		r.confirm(r.h, first, false, lockd.ErrHostUnreachable)
+		m2.SetPartitioned(false)
 		host2.Release(l)
 		r.confirm(r.h, first, false, nil)
 
 		// Another process of that host gets it without an entry in the log.
 		next := r.requestOn(host2, 2, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil).l
-		second := lockd.HeldLock{Ino: ino, Mode: queue.EX, Token: next.Token()}
+		second := lockd.LockRef{Ino: ino, Mode: queue.EX, Token: next.Token()}
 		r.confirm(r.h, first, false, nil)
 		r.confirm(r.h, second, true, nil)
 		host2.Release(next)
 
 		// The host lock is gone: no host needs to be asked.
 		mine := r.lock(ino, queue.EX, 3)
-		m2.SetCut(true)
+		m2.SetPartitioned(true)
 		r.confirm(r.h, second, false, nil)
-		r.confirm(r.h, lockd.HeldLock{Ino: ino, Mode: queue.EX, Token: mine.Token()}, true, nil)
+		r.confirm(r.h, lockd.LockRef{Ino: ino, Mode: queue.EX, Token: mine.Token()}, true, nil)
 	})
 }
 
@@ -62,13 +62,13 @@ func TestConfirmSharedLock(t *testing.T) {
 		ino := r.make("/a")
 		a := r.requestOn(host2, 1, lockd.Request{Ino: ino, Mode: queue.PR}).mustEnd(nil).l
 		b := r.requestOn(host3, 2, lockd.Request{Ino: ino, Mode: queue.PR}).mustEnd(nil).l
-		ofA, ofB := lockd.HeldLock{Ino: ino, Mode: queue.PR, Token: a.Token()}, lockd.HeldLock{Ino: ino, Mode: queue.PR, Token: b.Token()}
+		ofA, ofB := lockd.LockRef{Ino: ino, Mode: queue.PR, Token: a.Token()}, lockd.LockRef{Ino: ino, Mode: queue.PR, Token: b.Token()}
 		r.confirm(r.h, ofA, true, nil)
 		r.confirm(r.h, ofB, true, nil)
-		m2.SetCut(true)
+		m2.SetPartitioned(true)
 		r.confirm(r.h, ofB, true, nil)
 		host3.Release(b)
-		r.confirm(r.h, ofA, false, lockd.ErrNoAnswer)
+		r.confirm(r.h, ofA, false, lockd.ErrHostUnreachable)
 	})
 }
 
@@ -79,11 +79,11 @@ func TestHoldsLockWaitsForClosedDescriptors(t *testing.T) {
 		var settled error
 		h := lockd.New(lockd.Config{Name: "host1"})
 		h.OnConfirm(func(context.Context, uint64) error { return settled })
-		if held, err := h.HoldsLock(t.Context(), lockd.HeldLock{Ino: 1, Mode: queue.EX}); held || err != nil {
+		if held, err := h.HoldsLock(t.Context(), lockd.LockRef{Ino: 1, Mode: queue.EX}); held || err != nil {
 			t.Errorf("no lock: %v, %v", held, err)
 		}
 		settled = context.DeadlineExceeded
-		if held, err := h.HoldsLock(t.Context(), lockd.HeldLock{Ino: 1, Mode: queue.EX}); held || !errors.Is(err, settled) {
+		if held, err := h.HoldsLock(t.Context(), lockd.LockRef{Ino: 1, Mode: queue.EX}); held || !errors.Is(err, settled) {
 			t.Errorf("a descriptor that is being closed: %v, %v", held, err)
 		}
 	})

@@ -36,38 +36,38 @@ func (g *interruptedWait) matches(r *Request, held queue.Mode) bool {
 // that would give up a part of the held mode, as from CW to PR, keeps no place, since its grant
 // could not be undone at once. Neither does a request of a persistent lock.
 func (h *Host) keepPlace(l *Lock, w *waiter, r *Request) bool {
-	if r.ResumeWithin <= 0 || w.finished || l.wait != w || h.phase != running || !r.Mode.Covers(l.t.Mode) || l.t.IsPersistent() {
+	if r.ResumeWithin <= 0 || w.finished || l.wait != w || h.phase != phaseRunning || !r.Mode.Covers(l.entry.Mode) || l.entry.IsPersistent() {
 		return false
 	}
 	g := &interruptedWait{request: *r}
-	if w.convert {
-		g.heldMode = l.t.Mode
+	if w.isConversion {
+		g.heldMode = l.entry.Mode
 	}
 	w.done, w.interrupted = nil, g
-	w.endIdle()
-	h.threads.endWait(w.tid)
+	w.markActive()
+	h.threads.removeWait(w.tid)
 	w.tid = 0
 	g.timer = time.AfterFunc(r.ResumeWithin, func() {
 		h.mu.Lock()
-		h.endInterrupted(l, g)
+		h.cancelInterrupted(l, g)
 		h.unlock()
 	})
 	return true
 }
 
-// endInterrupted withdraws an interrupted request, or releases its unclaimed grant.
-func (h *Host) endInterrupted(l *Lock, g *interruptedWait) {
+// cancelInterrupted withdraws an interrupted request, or releases its unclaimed grant.
+func (h *Host) cancelInterrupted(l *Lock, g *interruptedWait) {
 	g.timer.Stop()
 	switch {
 	case l.wait != nil && l.wait.interrupted == g:
-		h.withdrawLock(l, l.wait, ErrInterrupted)
+		h.withdrawRequest(l, l.wait, ErrInterrupted)
 	case l.unclaimedGrant() != g:
 	case g.heldMode == queue.None:
 		l.claimGrant()
-		h.table.Release(&l.t)
+		h.table.Release(&l.entry)
 	default:
 		l.claimGrant()
-		h.table.Convert(&l.t, g.heldMode, 0, table.Own{})
+		h.table.Convert(&l.entry, g.heldMode, 0, table.OwnLocks{})
 	}
 }
 
@@ -83,7 +83,7 @@ func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) 
 		return nil, false
 	}
 	if r == nil || !g.matches(r, held) {
-		h.endInterrupted(l, g)
+		h.cancelInterrupted(l, g)
 		h.collectTableOutput()
 		return nil, false
 	}
@@ -94,15 +94,15 @@ func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) 
 	if l.unclaimedGrant() == g {
 		l.claimGrant()
 		h.noteGrant(l, r.TTL, held != queue.None)
-		h.table.NotifyBlocking(&l.t) // there were no notices at the grant
+		h.table.NotifyBlocking(&l.entry) // there were no notices at the grant
 		return nil, true
 	}
 	w = l.wait
 	w.interrupted, w.done, w.ttl = nil, make(chan struct{}), r.TTL
 	if c != nil {
 		w.tid = c.PID
-		h.threads.beginWait(w.tid, &w.report)
+		h.threads.addWait(w.tid, &w.report)
 	}
-	w.beginIdle(c, l)
+	w.markIdle(c, l)
 	return w, false
 }

@@ -16,15 +16,15 @@ import (
 // the requester instead.
 func (c *core) lockNotice(kind notice.Kind, l *Lock) notice.Notice {
 	return notice.Notice{
-		Kind: kind, Time: c.wallTime(), Ino: l.t.Ino, Mode: l.t.Mode, Token: l.t.Token,
-		By:   c.partyOf(l),
-		Path: c.View().Path(l.t.Ino),
+		Kind: kind, Time: c.wallTime(), Ino: l.entry.Ino, Mode: l.entry.Mode, Token: l.entry.Token,
+		By:   c.identityOf(l),
+		Path: c.View().Path(l.entry.Ino),
 	}
 }
 
-// partyOf returns the process that requested a lock of this host.
-func (c *core) partyOf(l *Lock) notice.Party {
-	return notice.Party{Host: c.cfg.Name, PID: cmp.Or(l.tgid, l.t.PID), Unseen: l.unseenNumber()}
+// identityOf returns the process that requested a lock of this host.
+func (c *core) identityOf(l *Lock) notice.ProcessIdentity {
+	return notice.ProcessIdentity{Host: c.cfg.Name, PID: cmp.Or(l.tgid, l.entry.PID), Unseen: l.pseudoPID()}
 }
 
 // notifyBlocking sends the blocking notices for one request that a lock blocks. Subscriptions get
@@ -42,12 +42,12 @@ func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 	n := nf.lockNotice(notice.Blocking, l)
 	n.Wanted = e.Mode
 	if e.Waiter != nil {
-		n.By = nf.partyOf(e.Waiter.User.(*Lock))
+		n.By = nf.identityOf(e.Waiter.User.(*Lock))
 	} else {
 		s, _ := nf.View().Session(e.Requester.Session)
-		n.By = notice.Party{Host: s.Host, PID: e.Requester.PID, Comm: e.Requester.Comm}
+		n.By = notice.ProcessIdentity{Host: s.Host, PID: e.Requester.PID, Comm: e.Requester.Comm}
 	}
-	if mode && l.Listener != nil && l.t.Flags&queue.NoBAST == 0 {
+	if mode && l.Listener != nil && l.entry.Flags&queue.NoBAST == 0 {
 		nf.counts.Blocking++
 		nf.notifyListener(l, n)
 	}
@@ -58,12 +58,12 @@ func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 
 // blockingNotice remembers a blocking notice: the requested mode and the wait.
 type blockingNotice struct {
-	mode      queue.Mode
-	ino       uint64 // where the request waits
-	by        *Lock  // the waiting lock; nil: it is of another host
-	order     uint64 // of its wait
-	requester table.Requester
-	since     uint64 // when the wait of the requester's host began
+	mode        queue.Mode
+	ino         uint64 // where the request waits
+	waitingLock *Lock  // the waiting lock; nil: it is of another host
+	order       uint64 // of its wait
+	requester   table.Requester
+	since       uint64 // when the wait of the requester's host began
 }
 
 // maxBlockingNotices bounds the blocking notices that are remembered for one lock.
@@ -79,8 +79,8 @@ func (nf *notifier) noteBlocked(l *Lock, e *table.Event) (newMode, newRequest bo
 	}
 	now := blockingNotice{mode: e.Mode, ino: e.Ino, requester: e.Requester}
 	if e.Waiter != nil {
-		now.by = e.Waiter.User.(*Lock)
-		if w := now.by.wait; w != nil {
+		now.waitingLock = e.Waiter.User.(*Lock)
+		if w := now.waitingLock.wait; w != nil {
 			now.order = w.order
 		}
 	} else {
@@ -94,7 +94,7 @@ func (nf *notifier) noteBlocked(l *Lock, e *table.Event) (newMode, newRequest bo
 		func(t blockingNotice) bool { return t.mode == e.Mode && !nf.stillBlocked(&t) })
 	newMode = !slices.ContainsFunc(extra.blockingNotices, func(t blockingNotice) bool { return t.mode == e.Mode })
 	newRequest = !slices.ContainsFunc(extra.blockingNotices, func(t blockingNotice) bool {
-		return t.by == now.by && t.order == now.order && t.requester.Session == now.requester.Session && t.requester.PID == now.requester.PID &&
+		return t.waitingLock == now.waitingLock && t.order == now.order && t.requester.Session == now.requester.Session && t.requester.PID == now.requester.PID &&
 			t.mode == now.mode && t.ino == now.ino
 	})
 	if newRequest {
@@ -105,8 +105,8 @@ func (nf *notifier) noteBlocked(l *Lock, e *table.Event) (newMode, newRequest bo
 
 // stillBlocked reports whether the wait of an earlier blocking notice may still last.
 func (nf *notifier) stillBlocked(t *blockingNotice) bool {
-	if t.by != nil {
-		return t.by.wait != nil && t.by.wait.order == t.order
+	if t.waitingLock != nil {
+		return t.waitingLock.wait != nil && t.waitingLock.wait.order == t.order
 	}
 	return t.since != 0 && nf.View().HostWaitSince(t.ino, t.requester.Session) == t.since
 }

@@ -425,7 +425,7 @@ func TestTTLDuringCommit(t *testing.T) {
 		if err := r.h.Lock(call(1), l, lockd.Request{Ino: ino, Mode: queue.EX, TTL: time.Second}); err != nil {
 			t.Fatal(err)
 		}
-		r.m.SetDeaf(true)
+		r.m.SetDeliveryPaused(true)
 		commit := r.callAsync(1, l, func(c *lockd.Call, l *lockd.Lock) error {
 			_, err := r.h.Commit(c, l, &statepb.Commit{Ino: ino, Change: &statepb.Commit_Whole{Whole: []byte("new")}})
 			return err
@@ -433,7 +433,7 @@ func TestTTLDuringCommit(t *testing.T) {
 		next := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX})
 		time.Sleep(2 * time.Second)
 		next.mustWait()
-		r.m.SetDeaf(false)
+		r.m.SetDeliveryPaused(false)
 		commit.mustEnd(nil)
 		next.mustEnd(nil)
 		if v := r.h.View().Node(ino).Value; string(v) != "new" || l.Err() != lockd.ErrLost {
@@ -448,14 +448,14 @@ func TestAbandonedCommitPrecedesTheNextHolder(t *testing.T) {
 	bubbleWith(t, lockd.Config{OpTimeout: time.Second}, func(r *rig) {
 		ino := r.make("/a")
 		l := r.lock(ino, queue.EX, 1)
-		r.m.SetDeaf(true)
+		r.m.SetDeliveryPaused(true)
 		_, err := r.h.Commit(nil, l, &statepb.Commit{Ino: ino, Change: &statepb.Commit_Whole{Whole: []byte("late")}})
 		if err != lockd.ErrNoQuorum {
 			t.Error(err)
 		}
 		r.h.Release(l)
 		next := r.request(2, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
-		r.m.SetDeaf(false)
+		r.m.SetDeliveryPaused(false)
 		next.mustEnd(nil)
 		if v := r.h.View().Node(ino).Value; string(v) != "late" {
 			t.Errorf("the next one has the lock and sees %q", v)

@@ -6,9 +6,9 @@ import "time"
 
 // ttl is the time to live of a lock.
 type ttl struct {
-	timer *time.Timer
-	end   time.Time
-	over  bool // the lock is lost as soon as its commits are answered, see revokeExpired
+	timer     *time.Timer
+	expiresAt time.Time
+	isExpired bool // the lock is lost as soon as its commits are answered, see revokeExpired
 }
 
 // setTTL sets the time to live of a lock. 0 leaves it as it is.
@@ -20,12 +20,12 @@ func (h *Host) setTTL(l *Lock, d time.Duration) {
 	if d == Forever {
 		return
 	}
-	t := &ttl{end: h.wallTime().Add(d)}
+	t := &ttl{expiresAt: h.wallTime().Add(d)}
 	l.ensureRare().ttl = t
 	t.timer = time.AfterFunc(d, func() {
 		h.mu.Lock()
-		if l.ttl() == t && h.phase != closed {
-			t.over = true
+		if l.ttl() == t && h.phase != phaseClosed {
+			t.isExpired = true
 			h.revokeExpired(l)
 		}
 		h.unlock()
@@ -36,7 +36,7 @@ func (h *Host) setTTL(l *Lock, d time.Duration) {
 // answered it does nothing: else the next holder on this host would have the lock at once, and the
 // value would change under it.
 func (h *Host) revokeExpired(l *Lock) {
-	if t := l.ttl(); t == nil || !t.over {
+	if t := l.ttl(); t == nil || !t.isExpired {
 		return
 	}
 	if h.proposer.commitCounts[l] == 0 {

@@ -19,7 +19,7 @@ type waitingLocks struct {
 	byProcess locksByProcess // the process of the requester
 	byTarget  locksBy[waitTarget]
 	// the processes with a request that has met maxOwnWaits; true: searchAgainAfterGrant is due
-	cutLists map[uint32]bool
+	truncatedLists map[uint32]bool
 }
 
 // waitTarget is a process with the resource that it requests.
@@ -38,46 +38,46 @@ const (
 )
 
 func (w *waitingLocks) add(l *Lock) {
-	if !l.wait.opens {
+	if !l.wait.isFromOpen {
 		w.byFile.add(l.File, l)
 	}
 	l.wait.process = l.tgid
 	w.byProcess.add(l.wait.process, l)
-	w.byTarget.add(waitTarget{l.wait.process, l.t.Ino}, l)
+	w.byTarget.add(waitTarget{l.wait.process, l.entry.Ino}, l)
 }
 
 func (w *waitingLocks) drop(l *Lock) {
 	w.byFile.drop(l.File, l)
 	w.byProcess.drop(l.wait.process, l)
-	w.byTarget.drop(waitTarget{l.wait.process, l.t.Ino}, l)
+	w.byTarget.drop(waitTarget{l.wait.process, l.entry.Ino}, l)
 	if w.byProcess[l.wait.process].Len() == 0 {
-		delete(w.cutLists, l.wait.process)
+		delete(w.truncatedLists, l.wait.process)
 	}
 }
 
-// noteCutList notes that a request of a process does not list all its other ones.
-func (w *waitingLocks) noteCutList(process uint32) {
-	if _, isKnown := w.cutLists[process]; !isKnown && process != 0 {
-		w.cutLists[process] = false
+// noteTruncatedList notes that a request of a process does not list all its other ones.
+func (w *waitingLocks) noteTruncatedList(process uint32) {
+	if _, isKnown := w.truncatedLists[process]; !isKnown && process != 0 {
+		w.truncatedLists[process] = false
 	}
 }
 
-// ofProcess yields the waiting locks that may be of the process that requests l. It may have
+// waitersOfProcess yields the waiting locks that may be of the process that requests l. It may have
 // inherited the descriptors that are open on files.
-func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, process uint32) iter.Seq[*table.Lock] {
+func (w *waitingLocks) waitersOfProcess(v *state.View, l *Lock, files []process.File, process uint32) iter.Seq[*table.Lock] {
 	return func(yield func(*table.Lock) bool) {
 		own := w.byProcess[process].All
 		if w.byProcess[process].Len() > fewWaits {
-			own = w.onSamePath(v, waitTarget{process, l.t.Ino})
+			own = w.waitersOnSamePath(v, waitTarget{process, l.entry.Ino})
 		}
 		count := 0
 		for o := range own {
 			count++
 			if process == 0 || count > maxOwnWaits {
-				w.noteCutList(process)
+				w.noteTruncatedList(process)
 				break
 			}
-			if !yield(&o.t) {
+			if !yield(&o.entry) {
 				return
 			}
 		}
@@ -93,10 +93,10 @@ func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, p
 				if left < 0 {
 					break
 				}
-				if count > fewWaits && !isAbove(v, o.t.Ino, l.t.Ino) && !isAbove(v, l.t.Ino, o.t.Ino) {
+				if count > fewWaits && !isAbove(v, o.entry.Ino, l.entry.Ino) && !isAbove(v, l.entry.Ino, o.entry.Ino) {
 					break // the others request the same resource
 				}
-				if !yield(&o.t) {
+				if !yield(&o.entry) {
 					return
 				}
 			}
@@ -104,9 +104,9 @@ func (w *waitingLocks) ofProcess(v *state.View, l *Lock, files []process.File, p
 	}
 }
 
-// onSamePath yields the waiting locks of a process for the directories above a resource, and for
+// waitersOnSamePath yields the waiting locks of a process for the directories above a resource, and for
 // the nodes below it.
-func (w *waitingLocks) onSamePath(v *state.View, of waitTarget) iter.Seq[*Lock] {
+func (w *waitingLocks) waitersOnSamePath(v *state.View, of waitTarget) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		for _, dir := range dirsAbove(v, of.ino) {
 			for l := range w.byTarget[waitTarget{of.process, dir.Ino}].All {
@@ -119,7 +119,7 @@ func (w *waitingLocks) onSamePath(v *state.View, of waitTarget) iter.Seq[*Lock] 
 			return
 		}
 		for l := range w.byProcess[of.process].All {
-			if isAbove(v, of.ino, l.t.Ino) && !yield(l) {
+			if isAbove(v, of.ino, l.entry.Ino) && !yield(l) {
 				return
 			}
 		}

@@ -14,7 +14,7 @@ import (
 // handleGrant ends the wait of a request that is granted now.
 func (h *Host) handleGrant(l *Lock, e *table.Event) {
 	w := l.wait
-	l.t.Since = h.cfg.Now()
+	l.entry.Since = h.cfg.Now()
 	switch {
 	case w == nil && l.unclaimedGrant() == nil && l.Mode() == e.Mode:
 		// the lock is back in its former mode, after a grant that its requester never saw
@@ -43,12 +43,12 @@ func (h *Host) finishGrant(l *Lock, isConversion bool) {
 	h.finishWait(l, nil)
 }
 
-// withdrawLock withdraws a request unless it is finished, or is being granted at this moment.
-func (h *Host) withdrawLock(l *Lock, w *waiter, err error) {
-	if w.finished || l.wait != w || w.order != 0 && !l.t.Waits() || l.t.IsRecording() || w.isFencing {
+// withdrawRequest withdraws a request unless it is finished, or is being granted at this moment.
+func (h *Host) withdrawRequest(l *Lock, w *waiter, err error) {
+	if w.finished || l.wait != w || w.order != 0 && !l.entry.IsWaiting() || l.entry.IsPersisting() || w.isFencing {
 		return
 	}
-	h.table.Cancel(&l.t)
+	h.table.Cancel(&l.entry)
 	h.finishWait(l, err)
 }
 
@@ -59,21 +59,21 @@ func (h *Host) finishWait(l *Lock, err error) {
 	h.memory.Set(&w.charge, 0)
 	l.wait = nil
 	if w.isBeyondLimit {
-		l.t.Flags &^= queue.NoQueue
+		l.entry.Flags &^= queue.NoQueue
 		if err == ErrBusy {
 			err = ErrNoLocks
 		}
 	}
 	w.finished, w.err = true, err
-	w.endIdle()
-	if w.endSearch != nil {
-		close(w.endSearch)
+	w.markActive()
+	if w.stopSearch != nil {
+		close(w.stopSearch)
 	}
 	if w.timeout != nil {
 		w.timeout.Stop()
 	}
-	h.reporter.endWait(&w.report)
-	h.threads.endWait(w.tid)
+	h.reporter.removeWait(&w.report)
+	h.threads.removeWait(w.tid)
 	switch err {
 	case ErrBusy:
 		h.counts.Busy++

@@ -29,7 +29,7 @@ func (h *Host) MakeForLock(c *Call, op *statepb.Make, timeout time.Duration) (Re
 		limits, attempted := waitLimits{timeout: min(left, h.cfg.OpTimeout), cancel: c.Done()}, time.Now()
 		res, err := h.proposer.execute(c, &statepb.Command{Op: &statepb.Command_Make{Make: op}}, &pendingCommand{}, limits)
 		timedOut := errors.Is(err, ErrNoQuorum) && time.Since(attempted) >= limits.timeout
-		if !timedOut && !errors.Is(err, errAnswerMissed) {
+		if !timedOut && !errors.Is(err, errResultMissed) {
 			return res, err
 		}
 	}

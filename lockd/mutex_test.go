@@ -37,9 +37,9 @@ func (m *hostMutex) assertFreeWithin(limit time.Duration) {
 func (m *hostMutex) Unlock() {
 	h := m.host
 	hasOutput := false
-	if h != nil && h.phase != closed {
+	if h != nil && h.phase != phaseClosed {
 		isDue := h.notifier.queuedCount() > 0 || h.ticker.wakeDue
-		hasOutput = h.table.HasOutput() || (isDue && !h.notifier.delivering)
+		hasOutput = h.table.HasOutput() || (isDue && !h.notifier.isDelivering)
 	}
 	m.Mutex.Unlock()
 	if hasOutput {

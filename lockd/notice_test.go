@@ -91,9 +91,9 @@ func TestEventStream(t *testing.T) {
 		synctest.Wait()
 		expect(t, lines(all), "leader by=host1", "leader", "host-joined by=host2", "host-left by=host2 reason=leave")
 
-		r.m.SetDeaf(true)
+		r.m.SetDeliveryPaused(true)
 		time.Sleep(6 * time.Second)
-		r.m.SetDeaf(false)
+		r.m.SetDeliveryPaused(false)
 		expect(t, lines(all), "jeopardy by=host1", "safe by=host1")
 		expect(t, lines(inDir))
 	})
@@ -181,7 +181,7 @@ func TestSubscriptionWait(t *testing.T) {
 		s = r.h.Subscribe(notice.Filter{})
 		a = wait().mustWait()
 		r.h.Close()
-		for s.Waiting() {
+		for s.HasNotice() {
 			lines(s)
 			a = wait()
 		}
@@ -271,7 +271,7 @@ func TestLocksListing(t *testing.T) {
 			t.Fatalf("%d locks: %+v", len(list), list)
 		}
 		held, first, second := list[0], list[1], list[2]
-		blockers := func(l lockd.LockInfo) []notice.Party {
+		blockers := func(l lockd.LockInfo) []notice.ProcessIdentity {
 			blockedBy, _ := r.h.NewLister().Blockers(&l)
 			return blockedBy
 		}
@@ -280,20 +280,20 @@ func TestLocksListing(t *testing.T) {
 			t.Errorf("held: %+v", held)
 		}
 		if first.Wanted != queue.PR || first.Mode != queue.None || first.Place != 1 || !first.Since.Equal(start.Add(time.Second)) ||
-			len(blockers(first)) == 0 || blockers(first)[0] != (notice.Party{Host: "host1", PID: 1, Comm: "commB"}) {
+			len(blockers(first)) == 0 || blockers(first)[0] != (notice.ProcessIdentity{Host: "host1", PID: 1, Comm: "commB"}) {
 			t.Errorf("first: %+v", first)
 		}
 		if second.Wanted != queue.CW || second.Place != 2 || len(blockers(second)) != 2 {
 			t.Errorf("second: %+v", second)
 		}
 		for _, x := range list[3:] {
-			if x.Here || x.Host != "host2" || x.Wanted != queue.PW || x.PID != 9 || x.UID != 1009 || x.Comm != "commJ" || x.Place != 1 ||
-				!x.Since.Equal(start.Add(time.Second)) || !slices.Contains(blockers(x), notice.Party{Host: "host1", PID: 1, Comm: "commB"}) {
+			if x.IsLocal || x.Host != "host2" || x.Wanted != queue.PW || x.PID != 9 || x.UID != 1009 || x.Comm != "commJ" || x.Place != 1 ||
+				!x.Since.Equal(start.Add(time.Second)) || !slices.Contains(blockers(x), notice.ProcessIdentity{Host: "host1", PID: 1, Comm: "commB"}) {
 				t.Errorf("of another host: %+v", x)
 			}
 		}
 		list = host2.Locks(ino)
-		if len(list) != 4 || !list[0].Here || list[0].Wanted != queue.PW || list[1].Here || list[1].Mode != queue.EX || list[1].Tgid != 1 ||
+		if len(list) != 4 || !list[0].IsLocal || list[0].Wanted != queue.PW || list[1].IsLocal || list[1].Mode != queue.EX || list[1].Tgid != 1 ||
 			list[1].Token != l.Token() || list[2].Wanted != queue.PR || list[2].Place != 1 || list[3].Place != 2 {
 			t.Errorf("on the other host: %+v", list)
 		}

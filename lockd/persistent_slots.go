@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// slotPause is the time between two looks at a slot that a session still has.
-const slotPause = 100 * time.Millisecond
+// slotPollInterval is the time between two looks at a slot that a session still has.
+const slotPollInterval = 100 * time.Millisecond
 
 // FreeSlots ends the orphan locks that a host has left on slots, and returns their paths. The other
 // orphan locks of the host stay, since they may protect things that still exist. If another host
@@ -36,7 +36,7 @@ func (h *Host) FreeSlots(ctx context.Context, host string) (paths []string, err 
 			return paths, nil
 		}
 		select {
-		case <-time.After(slotPause):
+		case <-time.After(slotPollInterval):
 		case <-ctx.Done():
 			return paths, errors.New("its session has not ended yet")
 		}

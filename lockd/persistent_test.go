@@ -53,12 +53,12 @@ func TestPersistentGrantWaitsForItsRecord(t *testing.T) {
 	bubble(t, func(r *rig) {
 		req := persistent(r.make("/a"))
 		r.h.Release(r.lock(req.Ino, queue.EX, 1))
-		r.m.SetDeaf(true)
+		r.m.SetDeliveryPaused(true)
 		req.Wait = 100 * time.Millisecond
 		a := r.request(1, req)
 		time.Sleep(time.Second)
 		r.mode(a.mustWait().l, queue.None)
-		r.m.SetDeaf(false)
+		r.m.SetDeliveryPaused(false)
 		r.mode(a.mustEnd(nil).l, queue.EX)
 		r.mustHaveRecords(false)
 		r.h.Release(a.l)
@@ -71,11 +71,11 @@ func TestRequestClosedBeforeItsRecordLeavesNothing(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino, notices := r.make("/a"), new(recorder)
 		r.h.Release(r.lock(ino, queue.EX, 1))
-		r.m.SetDeaf(true)
+		r.m.SetDeliveryPaused(true)
 		l := &lockd.Lock{Listener: notices}
 		r.must(r.h.LockAsync(call(1), l, persistent(ino)))
 		r.h.Release(l)
-		r.m.SetDeaf(false)
+		r.m.SetDeliveryPaused(false)
 		r.mustHaveRecords()
 		if got := notices.kinds(); got != "" {
 			t.Errorf("notices: %s", got)
@@ -117,7 +117,7 @@ func TestWaitForDirectoryNamesOrphanLockAmongOthers(t *testing.T) {
 			synctest.Wait()
 			lister := r.h.NewLister()
 			info := lister.Locks(r.make("/d/"))[0]
-			var blockedBy []notice.Party
+			var blockedBy []notice.ProcessIdentity
 			allocations := testing.AllocsPerRun(1, func() { blockedBy, _ = lister.Blockers(&info) })
 			if len(blockedBy) != 1 || blockedBy[0].PID != 1 || allocations > 100 {
 				t.Errorf("blocked by %v, found with %v allocations; want process 1, with at most 100", blockedBy, allocations)
@@ -139,14 +139,14 @@ func TestUnansweredUpdateExcludesLaterLocks(t *testing.T) {
 		dirIno, ino := r.make("/d/"), r.make("/d/f")
 		r.h.Release(r.lock(ino, queue.PR, 2))
 		dir := r.lock(dirIno, queue.EX, 1)
-		r.m.SetDeaf(true)
+		r.m.SetDeliveryPaused(true)
 		op := &statepb.Update{Dir: dirIno, Files: []*statepb.FileUpdate{{Name: []byte("f"), Ino: ino, Value: []byte("new")}}}
 		if err := r.h.Update(call(1), dir, op); err != lockd.ErrNoQuorum {
 			t.Fatalf("update: %v", err)
 		}
 		r.h.Release(dir)
 		reader := r.request(2, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
-		r.m.SetDeaf(false)
+		r.m.SetDeliveryPaused(false)
 		reader.mustEnd(nil)
 		if value := r.h.View().Node(ino).Value; string(value) != "new" {
 			t.Errorf("the reader sees %q", value)
@@ -179,7 +179,7 @@ func TestAdoptionTakesTheOldestOrphanLockOfItsHostFirst(t *testing.T) {
 			synctest.Wait()
 		}
 		for _, want := range []uint32{4, 2, 6, 5, 3, 1} {
-			r.must(r.h.Adopt(call(9), new(lockd.Lock), lockd.Adoption{Request: lockd.Request{Ino: ino, Mode: queue.PR}, OfAnyUser: true}))
+			r.must(r.h.Adopt(call(9), new(lockd.Lock), lockd.Adoption{Request: lockd.Request{Ino: ino, Mode: queue.PR}, AllowsAnyUser: true}))
 			for p := range r.h.View().OrphanLocks(ino) {
 				if p.PID == want || r.h.View().FindOrphanLock(ino, p.Mode, p.Token, p.PID) != p {
 					t.Fatalf("the lock of %d was to be adopted; that of %d is left, or is not found by its token", want, p.PID)
@@ -194,7 +194,7 @@ func TestAdoptionCountsAgainstTheLimitOfItsUser(t *testing.T) {
 		own, other := persistent(r.make("/a")), persistent(r.make("/b"))
 		r.h.Release(r.request(1, own).mustEnd(nil).l)
 		r.h.Release(r.request(2, other).mustEnd(nil).l)
-		if err := r.h.Adopt(call(1), new(lockd.Lock), lockd.Adoption{Request: other, OfAnyUser: true}); err != lockd.ErrNoLocks {
+		if err := r.h.Adopt(call(1), new(lockd.Lock), lockd.Adoption{Request: other, AllowsAnyUser: true}); err != lockd.ErrNoLocks {
 			t.Errorf("a second persistent lock: %v, want ErrNoLocks", err)
 		}
 		r.must(r.h.Adopt(call(1), new(lockd.Lock), lockd.Adoption{Request: own}))

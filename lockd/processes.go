@@ -14,7 +14,7 @@ import (
 // Processes are the functions of package process that a host uses, as an interface for tests. They
 // may block for a short time.
 type Processes interface {
-	Look(tid uint32) (process.Info, error)
+	ReadInfo(tid uint32) (process.Info, error)
 	// Tgid returns the process of a thread, 0 if it has ended.
 	Tgid(tid uint32) uint32
 	// Cmdline returns the arguments of a process. It may wait for a request to this very daemon:
@@ -28,11 +28,11 @@ type Processes interface {
 	Owner(tid uint32, through process.File) Owner
 	// Heir returns a process that has inherited an open file whose process has ended: see
 	// process.FindHeir.
-	Heir(lost process.Descriptor, strangers []process.Descriptor) uint32
+	FindHeir(lost process.Descriptor, strangers []process.Descriptor) uint32
 	// Ancestors returns the parent of a thread's process, the parent of that, and so on.
 	Ancestors(tid uint32) []uint32
 	// IsStuck: see process.Machine.Look. One goroutine at a time calls it.
-	IsStuck(q process.Question) (isStuck bool, sleeps uint64)
+	IsStuck(q process.StuckQuery) (isStuck bool, sleeps uint64)
 }
 
 // Owner says which descriptors belong to one process.
@@ -51,17 +51,17 @@ type Owner interface {
 	Lineage() []uint32
 	// Complete reports whether Files yields all that it has open, except the descriptor of the
 	// look-up.
-	Complete() bool
+	HasAllFiles() bool
 }
 
 // localProcesses looks at the processes of this machine.
 type localProcesses struct {
 	inheritance *process.InheritanceCache
-	machine     *process.Machine
+	machine     *process.StuckChecker
 	view        func() *state.View
 }
 
-func (m localProcesses) Look(tid uint32) (process.Info, error) {
+func (m localProcesses) ReadInfo(tid uint32) (process.Info, error) {
 	info, err := process.ReadInfo(tid)
 	info.Comm = m.withJob(tid, info.Comm)
 	return info, err
@@ -84,13 +84,13 @@ func (m localProcesses) Owner(tid uint32, through process.File) Owner {
 	return m.inheritance.Owner(tid, through)
 }
 
-func (localProcesses) Heir(lost process.Descriptor, strangers []process.Descriptor) uint32 {
+func (localProcesses) FindHeir(lost process.Descriptor, strangers []process.Descriptor) uint32 {
 	return process.FindHeir(lost, strangers)
 }
 
 func (localProcesses) Ancestors(tid uint32) []uint32 { return process.Ancestors(tid) }
 
-func (m localProcesses) IsStuck(q process.Question) (bool, uint64) { return m.machine.Look(q) }
+func (m localProcesses) IsStuck(q process.StuckQuery) (bool, uint64) { return m.machine.IsStuck(q) }
 
 // mounts holds, for each mount of this daemon, a function that finds its open files.
 type mounts struct {

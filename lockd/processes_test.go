@@ -13,7 +13,7 @@ type begun struct {
 	at map[uint32]time.Duration
 }
 
-func (b begun) Look(tid uint32) (process.Info, error) {
+func (b begun) ReadInfo(tid uint32) (process.Info, error) {
 	at, ok := b.at[tid]
 	if !ok {
 		return process.Info{}, process.ErrGone
@@ -26,17 +26,17 @@ func TestActAlone(t *testing.T) {
 	h := New(Config{Processes: all})
 	says := func(tid uint32, alone bool) {
 		t.Helper()
-		if err := h.ActAlone(&Call{PID: tid}, alone); err != nil {
+		if err := h.SetSoleReleaser(&Call{PID: tid}, alone); err != nil {
 			t.Fatal(err)
 		}
 	}
 	is := func(tid uint32, want bool) {
 		t.Helper()
-		if got := h.threads.ActsAlone(tid); got != want {
+		if got := h.threads.IsSoleReleaser(tid); got != want {
 			t.Errorf("%d acts alone: %v, want %v", tid, got, want)
 		}
 	}
-	for tid := uint32(1); tid <= 10*minAloneLimit; tid++ {
+	for tid := uint32(1); tid <= 10*minSoleReleaserLimit; tid++ {
 		all.at[tid] = time.Duration(tid)
 		says(tid, true)
 		is(tid, true)
@@ -44,7 +44,7 @@ func TestActAlone(t *testing.T) {
 			delete(all.at, tid) // it ends, and says nothing
 		}
 	}
-	if n := len(h.threads.alone); n > 2*minAloneLimit {
+	if n := len(h.threads.soleReleasers); n > 2*minSoleReleaserLimit {
 		t.Errorf("%d are kept, of which 3 have not ended", n)
 	}
 	says(1, false)
@@ -52,7 +52,7 @@ func TestActAlone(t *testing.T) {
 	all.at[2]++ // another thread of that number
 	is(2, false)
 	is(3, true)
-	if err := h.ActAlone(&Call{}, true); err == nil {
+	if err := h.SetSoleReleaser(&Call{}, true); err == nil {
 		t.Error("a thread that cannot be seen acts alone")
 	}
 }

@@ -74,12 +74,12 @@ func TestRangeInterruptRacesGrant(t *testing.T) {
 		ino := r.make("/a")
 		r.lockRange(ino, lockd.Range{Owner: 1, Start: 0, End: 9}, false).mustEnd(nil)
 		two := r.lockRange(ino, lockd.Range{Owner: 2, Write: true, Start: 0, End: 9, PID: 2}, true).mustWait()
-		r.m.SetDeaf(true)
+		r.m.SetDeliveryPaused(true)
 		r.h.DropRanges(ino, 1)
 		synctest.Wait()
 		close(two.cancel)
 		synctest.Wait()
-		r.m.SetDeaf(false)
+		r.m.SetDeliveryPaused(false)
 		two.mustEnd(nil)
 		n := 0
 		for range r.h.View().Ranges(ino) {
@@ -96,11 +96,11 @@ func TestRangeInterruptRacesGrant(t *testing.T) {
 func TestRangeInterruptedBeforeAnswer(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
-		r.m.SetDeaf(true)
+		r.m.SetDeliveryPaused(true)
 		a := r.lockRange(ino, lockd.Range{Owner: 1, Write: true, Start: 0, End: 9, PID: 2}, true).mustWait()
 		close(a.cancel)
 		a.mustEnd(lockd.ErrInterrupted)
-		r.m.SetDeaf(false)
+		r.m.SetDeliveryPaused(false)
 		synctest.Wait()
 		time.Sleep(time.Second)
 		for x := range r.h.View().Ranges(ino) {
@@ -114,11 +114,11 @@ func TestRangeInterruptedBeforeAnswer(t *testing.T) {
 func TestRangeInterruptedAtTheAnswer(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
-		r.m.SetDeaf(true)
+		r.m.SetDeliveryPaused(true)
 		a := r.lockRange(ino, lockd.Range{Owner: 1, Write: true, Start: 0, End: 9, PID: 2}, true).mustWait()
 		close(a.cancel)
 		synctest.Wait()
-		r.m.SetDeaf(false)
+		r.m.SetDeliveryPaused(false)
 		a.mustEnd(nil)
 		if n := len(slices.Collect(r.h.View().Ranges(ino))); n != 1 {
 			t.Errorf("%d ranges", n)
@@ -136,12 +136,12 @@ func TestRangeGrantedBeforeWithdrawal(t *testing.T) {
 			t.Fatal(err)
 		}
 		a := r.lockRange(ino, lockd.Range{Owner: 1, Write: true, Start: 0, End: 9, PID: 2}, true).mustWait()
-		r.m.SetCut(true)
+		r.m.SetPartitioned(true)
 		close(a.cancel)
 		synctest.Wait()
 		other.DropRanges(ino, 1)
 		a.mustEnd(nil)
-		r.m.SetCut(false)
+		r.m.SetPartitioned(false)
 		time.Sleep(time.Second)
 		if n := len(slices.Collect(r.h.View().Ranges(ino))); n != 1 {
 			t.Errorf("%d ranges", n)
@@ -156,12 +156,12 @@ func TestRangeGrantedAfterInterrupt(t *testing.T) {
 		ino := r.make("/a")
 		r.lockRange(ino, lockd.Range{Owner: 1, Start: 0, End: 9}, false).mustEnd(nil)
 		two := r.lockRange(ino, lockd.Range{Owner: 2, Write: true, Start: 0, End: 9, PID: 2}, true).mustWait()
-		r.m.SetDeaf(true)
+		r.m.SetDeliveryPaused(true)
 		r.h.DropRanges(ino, 1)
 		synctest.Wait()
 		close(two.cancel)
 		two.mustEnd(lockd.ErrInterrupted)
-		r.m.SetDeaf(false)
+		r.m.SetDeliveryPaused(false)
 		synctest.Wait()
 		for x := range r.h.View().Ranges(ino) {
 			t.Errorf("granted to nobody: %+v", x)

@@ -161,13 +161,13 @@ func TestDroppedRemoteNoticesAreCounted(t *testing.T) {
 		host2.Release(warm)
 		s := r.h.Subscribe(notice.Filter{Limit: 1 << 20})
 		synctest.Wait()
-		m2.SetCut(true)
+		m2.SetPartitioned(true)
 		const times = 5000
 		for range times {
 			r.must(host2.Lock(call(2), warm, lockd.Request{Ino: ino, Mode: queue.EX}))
 			host2.Release(warm)
 		}
-		m2.SetCut(false)
+		m2.SetPartitioned(false)
 		time.Sleep(2 * time.Second)
 		got := lines(s)
 		told, dropped := 0, 0
@@ -199,14 +199,14 @@ func TestWatchEndOfSession(t *testing.T) {
 		r.must(host2.Lock(call(2), &l, lockd.Request{Ino: ino, Mode: queue.EX}))
 		token := l.Token()
 		time.Sleep(time.Second) // until it is reported
-		m2.SetCut(true)
-		m2.SetDeaf(true)
+		m2.SetPartitioned(true)
+		m2.SetDeliveryPaused(true)
 		lines(s)
 		r.log.EndSession(host2.Session())
 		expect(t, lines(s), "host-left by=host2 reason=expired",
 			fmt.Sprintf("released mode=EX by=host2:2 comm=commC path=/a token=%d reason=expired", token), "invalid by=host2 path=/a")
-		m2.SetCut(false)
-		m2.SetDeaf(false)
+		m2.SetPartitioned(false)
+		m2.SetDeliveryPaused(false)
 		time.Sleep(2 * time.Second)
 		if got := lines(s); !strings.HasPrefix(got, "host-joined by=host2") || strings.Contains(got, "lost") {
 			t.Errorf("healed:\n%s", got)

@@ -25,7 +25,7 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 	var r removalTargets
 	v := h.View()
 	n := v.Lookup(op.Parent, string(op.Name))
-	if n != nil && v.KeepsName(n) {
+	if n != nil && v.LocksProtectName(n) {
 		op.Posix, op.Drop = false, false
 	}
 	if n != nil {
@@ -52,7 +52,7 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 	if from != nil && v.ForbidsPosixRename(from, to, op.NewParent) {
 		op.Posix, op.Drop = false, false
 	}
-	if from != nil && from.Dir && from != to && h.holdsLockOf(from.Ino) {
+	if from != nil && from.Dir && from != to && h.hasLockAboveNL(from.Ino) {
 		return Result{}, ErrBusy
 	}
 	if from != nil && op.Parent != op.NewParent && v.ContainsFence(from) {
@@ -60,7 +60,7 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 		if lockErr != nil {
 			return Result{}, lockErr
 		}
-		defer func() { h.runWhenDecided(err, func() { h.Release(l) }) }()
+		defer func() { h.runWhenOutcomeKnown(err, func() { h.Release(l) }) }()
 		op.LocksNewParent = true
 	}
 	r.mayGainFence = v.IsFenced(op.NewParent)
@@ -80,8 +80,8 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 	return h.proposeWithRecalls(c, r, &statepb.Command{Op: &statepb.Command_Rename{Rename: op}})
 }
 
-// holdsLockOf reports whether a process of this host has a lock of a resource in a mode above NL.
-func (h *Host) holdsLockOf(ino uint64) bool {
+// hasLockAboveNL reports whether a process of this host has a lock of a resource in a mode above NL.
+func (h *Host) hasLockAboveNL(ino uint64) bool {
 	h.lockAndUpdateTime()
 	defer h.unlock()
 	for t := range h.table.HeldLocks(ino) {
@@ -147,7 +147,7 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 	}
 	defer func() {
 		if r.mayGainFence {
-			h.runWhenDecided(err, unpin)
+			h.runWhenOutcomeKnown(err, unpin)
 		} else {
 			unpin()
 		}
@@ -156,7 +156,7 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 	// the only session for the command; 0 in the first attempt, which may go to the next session
 	var only uint64
 	for {
-		answered := h.awaitRecall(r.inos)
+		answered := h.watchRecalls(r.inos)
 		res, err := h.proposer.execute(c, command, &pendingCommand{Session: only}, waitLimits{timeout: h.cfg.OpTimeout})
 		lost := err == ErrLost || err == state.Recalling && session != 0 && res.Session != session
 		if lost || err != state.Recalling {
@@ -176,7 +176,7 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 			err = ErrBusy
 		case <-h.stopped:
 			err = ErrClosed
-		case <-answered.ended:
+		case <-answered.done:
 			err = answered.err
 		case <-retry.C:
 			err = nil
@@ -192,25 +192,25 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 
 // recallWatch waits for the result of the recalls for a command.
 type recallWatch struct {
-	h     *Host
-	inos  []uint64
-	ended chan struct{} // closed when a host has answered
-	err   error         // ErrBusy: it uses a lock; nil: it lowered it, or permits the removal
+	h    *Host
+	inos []uint64
+	done chan struct{} // closed when a host has answered
+	err  error         // ErrBusy: it uses a lock; nil: it lowered it, or permits the removal
 }
 
-// awaitRecall begins to watch the recalls of some resources and of everything below them.
-func (h *Host) awaitRecall(inos []uint64) *recallWatch {
-	w := &recallWatch{h: h, inos: inos, ended: make(chan struct{})}
+// watchRecalls begins to watch the recalls of some resources and of everything below them.
+func (h *Host) watchRecalls(inos []uint64) *recallWatch {
+	w := &recallWatch{h: h, inos: inos, done: make(chan struct{})}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.recalls[w] = struct{}{}
 	return w
 }
 
-// end records the answer. The caller holds the host's mutex.
-func (w *recallWatch) end(err error) {
+// finish records the answer. The caller holds the host's mutex.
+func (w *recallWatch) finish(err error) {
 	w.err = err
-	close(w.ended)
+	close(w.done)
 	delete(w.h.recalls, w)
 }
 
@@ -220,9 +220,9 @@ func (w *recallWatch) stop() {
 	delete(w.h.recalls, w)
 }
 
-// recallAnswered handles the change that a host lock was lowered or permits the removal, or that a
+// handleRecallResponse handles the change that a host lock was lowered or permits the removal, or that a
 // command of this host was refused.
-func (h *Host) recallAnswered(c *state.Change, v *state.View) {
+func (h *Host) handleRecallResponse(c *state.Change, v *state.View) {
 	if len(h.recalls) == 0 {
 		return
 	}
@@ -231,10 +231,10 @@ func (h *Host) recallAnswered(c *state.Change, v *state.View) {
 		switch {
 		case !slices.ContainsFunc(w.inos, func(ino uint64) bool { return slices.Contains(above, ino) }):
 		case c.Kind != state.HostRefused:
-			w.end(nil)
+			w.finish(nil)
 		case c.Session == h.session.id() && c.Wanted == queue.None:
 			// else a try for the lock was refused
-			w.end(ErrBusy)
+			w.finish(ErrBusy)
 		}
 	}
 }

@@ -77,14 +77,14 @@ func TestRemoveRecalls(t *testing.T) {
 		if err := host2.CheckLock(a.l); err != nil {
 			t.Errorf("its lock: %v", err)
 		}
-		m2.SetDeaf(true)
-		m2.SetCut(true)
+		m2.SetDeliveryPaused(true)
+		m2.SetPartitioned(true)
 		host2.Release(a.l) // after the cut, so that the host cannot give up its host lock
 		if d, err := remove(); err != lockd.ErrBusy || d < 900*time.Millisecond || d > 1100*time.Millisecond {
 			t.Errorf("the other host is cut off: %v after %v", err, d)
 		}
-		m2.SetCut(false)
-		m2.SetDeaf(false)
+		m2.SetPartitioned(false)
+		m2.SetDeliveryPaused(false)
 		synctest.Wait()
 		if d, err := remove(); err != nil || d > time.Second {
 			t.Errorf("idle elsewhere: %v after %v", err, d)
@@ -159,8 +159,8 @@ func TestLocksOfOtherHostOutliveName(t *testing.T) {
 		if err := remove(); err != nil {
 			t.Errorf("with a lock that outlives the name: %v", err)
 		}
-		if err := other.CheckLock(l); err != nil || !r.h.View().IsKeeper(ino, other.Session()) {
-			t.Errorf("the lock of the removed file: %v, its keepers: %v", err, r.h.View().Keepers(ino))
+		if err := other.CheckLock(l); err != nil || !r.h.View().IsRetainedBy(ino, other.Session()) {
+			t.Errorf("the lock of the removed file: %v, its keepers: %v", err, r.h.View().RetainingSessions(ino))
 		}
 		other.Release(l)
 		r.mustBeEmpty()
@@ -278,7 +278,7 @@ func TestRemoveInAnotherSession(t *testing.T) {
 			t.Fatal(err)
 		}
 		other.Release(l)
-		m.SetDeaf(true) // it does not answer its recall
+		m.SetDeliveryPaused(true) // it does not answer its recall
 		remove := r.callAsync(1, nil, func(c *lockd.Call, _ *lockd.Lock) error {
 			_, err := r.h.Remove(c, &statepb.Remove{Parent: dir, Name: []byte("a")})
 			return err
@@ -286,7 +286,7 @@ func TestRemoveInAnotherSession(t *testing.T) {
 		next := r.request(2, lockd.Request{Ino: ino, Mode: queue.CW}).mustWait()
 		r.log.EndSession(r.h.Session())
 		time.Sleep(300 * time.Millisecond)
-		m.SetDeaf(false)
+		m.SetDeliveryPaused(false)
 		next.mustEnd(nil)
 		remove.mustEnd(lockd.ErrBusy)
 		if err := r.h.CheckLock(next.l); err != nil {
@@ -320,8 +320,8 @@ func TestSessionEndsElsewhere(t *testing.T) {
 		ino := r.make("/a")
 		l := r.lock(ino, queue.EX, 1)
 		a := r.requestOn(host2, 2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		r.m.SetDeaf(true)
-		r.m.SetCut(true)
+		r.m.SetDeliveryPaused(true)
+		r.m.SetPartitioned(true)
 		session := r.h.Session()
 		time.Sleep(9800 * time.Millisecond)
 		if err := r.h.CheckLock(l); err != lockd.ErrLost {

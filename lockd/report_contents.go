@@ -48,16 +48,16 @@ func (rp *reporter) newLockReport(l *Lock, base time.Time) unsentReport {
 	}
 	rp.indexOpenFile(l)
 	return unsentReport{lock: l, replaces: old, report: &statepb.Reported{
-		Ino: l.t.Ino, Id: l.reportID, Kind: uint32(state.ReportHeld), Mode: uint32(l.t.Mode), Flags: uint32(l.t.Flags),
-		Pid: l.t.PID, Tgid: l.tgid, Uid: l.t.UID, Since: base.Add(time.Duration(l.t.Since)).UnixNano(), Token: l.t.Token,
-		Started: l.unseenNumber(),
+		Ino: l.entry.Ino, Id: l.reportID, Kind: uint32(state.ReportHeld), Mode: uint32(l.entry.Mode), Flags: uint32(l.entry.Flags),
+		Pid: l.entry.PID, Tgid: l.tgid, Uid: l.entry.UID, Since: base.Add(time.Duration(l.entry.Since)).UnixNano(), Token: l.entry.Token,
+		Started: l.pseudoPID(),
 	}}
 }
 
 // indexOpenFile notes the file on which the descriptor of a reported lock is open.
 func (rp *reporter) indexOpenFile(l *Lock) {
 	rp.devices[l.File.Dev] = true
-	if l.File.Ino != l.t.Ino {
+	if l.File.Ino != l.entry.Ino {
 		rp.byOtherFile.add(l.File, l)
 	}
 }
@@ -72,36 +72,36 @@ func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 		if w.want.Write {
 			r.Mode = uint32(queue.EX)
 		}
-		t.at = w.ino
+		t.waitsAt = w.ino
 		return x
 	}
 	l := t.lock
 	x.file = l.wait.file(l)
-	r.Ino, r.Kind, r.Mode, r.Flags = l.t.Ino, uint32(state.ReportWait), uint32(l.t.Wanted), uint32(l.t.Flags)
-	r.Pid, r.Uid, r.Started = l.t.PID, l.t.UID, l.unseenNumber()
+	r.Ino, r.Kind, r.Mode, r.Flags = l.entry.Ino, uint32(state.ReportWait), uint32(l.entry.Wanted), uint32(l.entry.Flags)
+	r.Pid, r.Uid, r.Started = l.entry.PID, l.entry.UID, l.pseudoPID()
 	if l.wait.tid != 0 {
 		r.Pid = l.wait.tid
 	}
-	if r.Pid == l.t.PID {
+	if r.Pid == l.entry.PID {
 		r.Tgid = l.tgid // the thread may have ended
 	}
-	if l.t.Converts() {
+	if l.entry.IsConverting() {
 		r.Kind = uint32(state.ReportConversion)
 		if l.reportID != 0 {
-			r.Holds = []*statepb.ReportKey{{Ino: l.t.Ino, Id: l.reportID}}
+			r.Holds = []*statepb.ReportKey{{Ino: l.entry.Ino, Id: l.reportID}}
 		}
 	}
-	t.at = l.t.WaitsAt()
-	t.first, t.rank = rp.table.Place(&l.t)
-	r.At, r.First, r.Rank = t.at, t.first, t.rank
+	t.waitsAt = l.entry.WaitsAt()
+	t.isAmongConversions, t.rank = rp.table.Place(&l.entry)
+	r.At, r.First, r.Rank = t.waitsAt, t.isAmongConversions, t.rank
 	return x
 }
 
 // hasMoved reports whether a wait has another place than was reported. It may have retreated to a
 // directory and come back behind others.
 func (rp *reporter) hasMoved(t *waitReport) bool {
-	first, rank := rp.table.Place(&t.lock.t)
-	return t.lock.t.WaitsAt() != t.at || first != t.first || rank != t.rank
+	first, rank := rp.table.Place(&t.lock.entry)
+	return t.lock.entry.WaitsAt() != t.waitsAt || first != t.isAmongConversions || rank != t.rank
 }
 
 // addProcesses completes reports with what is to be known of the processes.
@@ -146,7 +146,7 @@ func (rp *reporter) noteOwners(list []unsentReport) {
 	for i := range list {
 		if l := list[i].lock; l != nil && l.reportID == list[i].report.Id {
 			rp.byRequester.drop(l.tgid, l)
-			rp.tallies.setProcess(l, list[i].report.Tgid)
+			rp.processIndexes.setProcess(l, list[i].report.Tgid)
 			rp.byRequester.add(l.tgid, l)
 			if opener := list[i].opener; opener != 0 && opener != l.tgid {
 				l.ensureRare().opener = opener
@@ -166,7 +166,7 @@ func (c *core) newProcessLookup() func(tid uint32) process.Info {
 	return func(tid uint32) process.Info {
 		p, ok := seen[tid]
 		if !ok && tid != 0 {
-			p, _ = c.processes().Look(tid)
+			p, _ = c.processes().ReadInfo(tid)
 			seen[tid] = p
 		}
 		return p

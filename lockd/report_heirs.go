@@ -27,7 +27,7 @@ func (rp *reporter) watchHeirs() {
 		case <-ticker.C:
 			rp.reportHeirs()
 			rp.mu.Lock()
-			rp.tallies.sweepEnded()
+			rp.processIndexes.sweepExited()
 			rp.mu.Unlock()
 		}
 	}
@@ -36,35 +36,35 @@ func (rp *reporter) watchHeirs() {
 // reportHeirs finds the processes that have inherited reported locks, and has these locks reported
 // again.
 func (rp *reporter) reportHeirs() {
-	locks := rp.locksOfEndedProcesses()
+	locks := rp.locksOfExitedProcesses()
 	for l, x := range locks {
-		if !x.hadEnded { // a lock of a process that has just ended is released in a moment
+		if !x.hadExited { // a lock of a process that has just ended is released in a moment
 			continue
 		}
-		heir := rp.processes().Heir(x.descriptor, rp.otherFiles(x.descriptor))
+		heir := rp.processes().FindHeir(x.descriptor, rp.otherFiles(x.descriptor))
 		rp.mu.Lock()
 		if l.reportID == x.reportID {
 			rp.byRequester.drop(l.tgid, l) // so a lock without an heir is not searched for again
 			if heir != 0 {
-				rp.tallies.setProcess(l, heir)
+				rp.processIndexes.setProcess(l, heir)
 				rp.byRequester.add(heir, l)
 				rp.reportAgain(l)
 			}
 		}
 		rp.unlock()
 	}
-	rp.ofEndedProcesses = locks
+	rp.exitedProcessLocks = locks
 }
 
-// endedProcessLock is a reported lock whose process has ended.
-type endedProcessLock struct {
+// exitedProcessLock is a reported lock whose process has ended.
+type exitedProcessLock struct {
 	reportID   uint64
 	descriptor process.Descriptor
-	hadEnded   bool // the process had ended already at the previous check
+	hadExited  bool // the process had ended already at the previous check
 }
 
-// locksOfEndedProcesses returns some of the reported locks whose processes have ended.
-func (rp *reporter) locksOfEndedProcesses() map[*Lock]endedProcessLock {
+// locksOfExitedProcesses returns some of the reported locks whose processes have ended.
+func (rp *reporter) locksOfExitedProcesses() map[*Lock]exitedProcessLock {
 	rp.mu.Lock()
 	pids := make([]uint32, 0, len(rp.byRequester))
 	for pid := range rp.byRequester {
@@ -73,18 +73,18 @@ func (rp *reporter) locksOfEndedProcesses() map[*Lock]endedProcessLock {
 		}
 	}
 	rp.mu.Unlock()
-	var found map[*Lock]endedProcessLock
+	var found map[*Lock]exitedProcessLock
 	for _, pid := range pids {
 		if len(found) >= maxHeirs || rp.processes().Tgid(pid) != 0 {
 			continue
 		}
 		rp.mu.Lock()
 		for l := range rp.byRequester[pid].All {
-			if l.t.Held() && l.reportID != 0 && len(found) < maxHeirs {
+			if l.entry.IsHeld() && l.reportID != 0 && len(found) < maxHeirs {
 				if found == nil {
-					found = make(map[*Lock]endedProcessLock)
+					found = make(map[*Lock]exitedProcessLock)
 				}
-				found[l] = endedProcessLock{reportID: l.reportID, descriptor: descriptorOf(&l.t), hadEnded: rp.ofEndedProcesses[l].reportID == l.reportID}
+				found[l] = exitedProcessLock{reportID: l.reportID, descriptor: descriptorOf(&l.entry), hadExited: rp.exitedProcessLocks[l].reportID == l.reportID}
 			}
 		}
 		rp.mu.Unlock()

@@ -33,10 +33,10 @@ func (u *unreportedLocks) drop(l *Lock) {
 // oldest lock was granted at or before the time first. Otherwise it returns those that were granted
 // at or before the time before.
 func (u *unreportedLocks) takeOlder(first, before int64) (list []*Lock) {
-	if u.First() == nil || u.First().t.Since > first {
+	if u.First() == nil || u.First().entry.Since > first {
 		return nil
 	}
-	for l := u.First(); l != nil && len(list) < maxLockReports && l.t.Since <= before; l = u.First() {
+	for l := u.First(); l != nil && len(list) < maxLockReports && l.entry.Since <= before; l = u.First() {
 		u.drop(l)
 		list = append(list, l)
 	}
@@ -53,32 +53,32 @@ type waitReport struct {
 
 	since int64 // when the wait began
 	// the last command that was queued then; the wait is not reported before its answer
-	seq    uint64
-	id     uint64 // of the report; 0: not reported yet
-	share  delayShare
-	unpaid int // see requester; the wait is reported again when the allowance suffices
+	seq               uint64
+	id                uint64 // of the report; 0: not reported yet
+	share             delayShare
+	comparisonDeficit int // see requester; the wait is reported again when the allowance suffices
 	// the state lacks the present report, although the wait has an ID
 	isOutdated bool
 
 	// What was last reported of its place:
-	at    uint64 // resource at which it waits
-	first bool
-	rank  int64
+	waitsAt            uint64 // resource at which it waits
+	isAmongConversions bool
+	rank               int64
 
-	ancestors []uint32 // of its process
-	named     int64    // when the locks of these were last named
+	ancestors             []uint32 // of its process
+	ancestorLocksListedAt int64    // when the locks of these were last named
 }
 
 func (t *waitReport) ino() uint64 {
 	if t.lock != nil {
-		return t.lock.t.Ino
+		return t.lock.entry.Ino
 	}
 	return t.wait.ino
 }
 
 func (t *waitReport) uid() uint32 {
 	if t.lock != nil {
-		return t.lock.t.UID
+		return t.lock.entry.UID
 	}
 	return t.wait.uid
 }

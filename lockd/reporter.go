@@ -55,10 +55,10 @@ type reporter struct {
 	mounts   *mounts
 	table    *table.Table
 
-	wake             chan struct{}              // wakes run; holds one token
-	ofEndedProcesses map[*Lock]endedProcessLock // see reportHeirs, which alone uses it
+	wake               chan struct{}               // wakes run; holds one token
+	exitedProcessLocks map[*Lock]exitedProcessLock // see reportHeirs, which alone uses it
 
-	isHeldBack atomic.Bool // sendDueReports does nothing, since the host is about to be suspended
+	isPaused atomic.Bool // sendDueReports does nothing, since the host is about to be suspended
 
 	// Guarded by core.mu.
 	locks         unreportedLocks
@@ -75,8 +75,8 @@ type reporter struct {
 	reportSeq uint64
 	delays    delayBudget
 	lastID    uint64
-	urgent    bool // report everything at once, however new
-	sending   bool // sendDueReports is adding the processes to the reports in unsent
+	isUrgent  bool // report everything at once, however new
+	isSending bool // sendDueReports is adding the processes to the reports in unsent
 	unsent    []unsentReport
 
 	// Reported locks.
@@ -86,8 +86,8 @@ type reporter struct {
 	byOtherFile locksByFile
 	devices     map[uint64]bool // of their open files
 
-	tallies    tallies
-	allowances map[uint32]*rate.Limiter // by user, see payForWholeCrowds
+	processIndexes     processIndexSet
+	comparisonLimiters map[uint32]*rate.Limiter // by user, see payForWholeCrowds
 
 	// those of crowded resources, see findHeld; entries may be out of date
 	byReportID map[uint64]*Lock
@@ -101,20 +101,20 @@ func (rp *reporter) hasUnreported() bool {
 // isDue reports whether something may have to be reported now.
 func (rp *reporter) isDue(now int64) bool {
 	before := now - int64(reportAfter)
-	return rp.urgent || len(rp.withdrawn) > 0 || rp.reportedWaits.First() != nil ||
-		rp.locks.First() != nil && rp.locks.First().t.Since <= before || rp.waits.hasOlder(before)
+	return rp.isUrgent || len(rp.withdrawn) > 0 || rp.reportedWaits.First() != nil ||
+		rp.locks.First() != nil && rp.locks.First().entry.Since <= before || rp.waits.hasOlder(before)
 }
 
-// beginWait adds a wait that has just begun.
-func (rp *reporter) beginWait(t *waitReport, now int64) {
+// addWait adds a wait that has just begun.
+func (rp *reporter) addWait(t *waitReport, now int64) {
 	t.since, t.id = now, 0
 	rp.waits.add(t)
 }
 
-// endWait removes a wait that has ended, and withdraws its report.
-func (rp *reporter) endWait(t *waitReport) {
+// removeWait removes a wait that has ended, and withdraws its report.
+func (rp *reporter) removeWait(t *waitReport) {
 	t.drop()
-	rp.delays.giveBack(&t.share)
+	rp.delays.refund(&t.share)
 	if t.id == 0 {
 		return
 	}
@@ -158,7 +158,7 @@ func (rp *reporter) reset() {
 		for t := y.First(); t != nil; t = y.First() {
 			t.drop()
 			t.id, t.seq = 0, 0
-			rp.delays.giveBack(&t.share)
+			rp.delays.refund(&t.share)
 			waits = append(waits, t)
 		}
 	}
@@ -169,8 +169,8 @@ func (rp *reporter) reset() {
 
 // run is the goroutine that sends the reports. It looks at processes, which may block.
 func (rp *reporter) run() {
-	defer rp.work.Done()
-	rp.work.Go(rp.watchHeirs)
+	defer rp.goroutines.Done()
+	rp.goroutines.Go(rp.watchHeirs)
 	for {
 		select {
 		case <-rp.stopped:
@@ -187,19 +187,19 @@ func (rp *reporter) run() {
 func (rp *reporter) sendDueReports() (more bool) {
 	rp.mu.Lock()
 	session := rp.session.id()
-	if session == 0 || rp.phase == closed || rp.isHeldBack.Load() {
+	if session == 0 || rp.phase == phaseClosed || rp.isPaused.Load() {
 		rp.mu.Unlock()
 		return false
 	}
 	withdrawn, list := rp.takeDue()
-	rp.sending, rp.unsent = len(withdrawn)+len(list) > 0, list
+	rp.isSending, rp.unsent = len(withdrawn)+len(list) > 0, list
 	rp.unlock()
 	if len(withdrawn)+len(list) == 0 {
 		return false
 	}
 	rp.addProcesses(list)
 	rp.mu.Lock()
-	rp.sending, rp.unsent = false, nil
+	rp.isSending, rp.unsent = false, nil
 	if rp.session.id() == session {
 		rp.queueReports(withdrawn, list)
 	}
@@ -212,34 +212,34 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentRepo
 	rp.mu.AssertHeld()
 	now := rp.cfg.Now()
 	before := now - int64(reportAfter)
-	if rp.urgent {
+	if rp.isUrgent {
 		before += int64(reportAfter)
 	}
 	base := rp.bootWallTime()
-	if rp.proposer.isAnswered(rp.withdrawalSeq) {
+	if rp.proposer.hasResult(rp.withdrawalSeq) {
 		n := min(len(rp.withdrawn), maxWithdrawals)
 		withdrawn, rp.withdrawn = rp.withdrawn[:n:n], rp.withdrawn[n:]
 	}
 	// After a grant to many requests, the reports of their waits are withdrawn before their locks
 	// are reported. Else all hosts would search for deadlocks between the new locks and waits that
 	// are over.
-	if !rp.proposer.isAnswered(rp.reportSeq) || len(rp.withdrawn) > maxWithdrawals && !rp.urgent {
+	if !rp.proposer.hasResult(rp.reportSeq) || len(rp.withdrawn) > maxWithdrawals && !rp.isUrgent {
 		return withdrawn, nil
 	}
 	due := rp.locks.takeOlder(before, before+int64(reportAfter-reportTogetherAfter))
 	list = slices.Grow(list, len(due))
 	for _, l := range due {
-		if !l.t.Held() {
+		if !l.entry.IsHeld() {
 			continue
 		}
 		list = append(list, rp.newLockReport(l, base))
-		rp.table.NotifyOfReportedWaits(&l.t, rp.View())
+		rp.table.NotifyOfReportedWaits(&l.entry, rp.View())
 	}
 	outdated := rp.findOutdatedWaits(now)
 	for _, t := range append(outdated, rp.takeNewWaits(before, maxWaitReports-len(outdated))...) {
 		list = append(list, rp.newWaitReport(t, base))
 	}
-	rp.urgent = rp.urgent && (len(list) >= maxOutdatedWaits)
+	rp.isUrgent = rp.isUrgent && (len(list) >= maxOutdatedWaits)
 	return withdrawn, list
 }
 
@@ -247,16 +247,16 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentRepo
 func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 	checked := &rp.reportedWaits
 	pause := int64(recheckTick) * int64(max(1, len(rp.waitsByID)/fewRechecks))
-	if checked.cursor == nil && (rp.urgent || now-rp.checkedAt >= pause) {
+	if checked.cursor == nil && (rp.isUrgent || now-rp.checkedAt >= pause) {
 		checked.cursor, rp.checkedAt = checked.First(), now
 	}
 	promised := make(map[uint32]int)
 	for ; checked.cursor != nil && len(waits) < maxOutdatedWaits; checked.cursor = checked.cursor.links.Next() {
 		t := checked.cursor
-		if t.lock != nil && !t.lock.t.Waits() {
+		if t.lock != nil && !t.lock.entry.IsWaiting() {
 			continue
 		}
-		if t.isOutdated || t.lock != nil && rp.hasMoved(t) || rp.promiseAllowance(t, promised) || rp.hasNewAncestorLocks(t, now) {
+		if t.isOutdated || t.lock != nil && rp.hasMoved(t) || rp.reserveComparisons(t, promised) || rp.hasNewAncestorLocks(t, now) {
 			waits = append(waits, t)
 		}
 	}
@@ -267,7 +267,7 @@ func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 func (rp *reporter) takeNewWaits(before int64, most int) (waits []*waitReport) {
 	isDue := func(t *waitReport) bool {
 		// the wait may be caused only by a slow log, which a report would slow down further
-		return t.since <= before && (rp.urgent || rp.proposer.isAnswered(t.seq))
+		return t.since <= before && (rp.isUrgent || rp.proposer.hasResult(t.seq))
 	}
 	for len(waits) < most {
 		t := rp.waits.take(isDue)
@@ -306,7 +306,7 @@ func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []unsentRe
 			continue
 		default:
 			x.wait.isOutdated = false
-			rp.nameDelayedLocks(x)
+			rp.addDelayedLocks(x)
 			if x.delayed.isDetached && x.wait.lock != nil {
 				rp.host.searchAsDetachedHeir(x.wait.lock)
 			}
@@ -340,20 +340,20 @@ func (rp *reporter) find(k state.ReportKey) (held *Lock, waits *waitReport) {
 // The locks of a resource that has at least minCrowd are in reporter.byReportID for up to crowdTime
 // after a search.
 const (
-	minCrowd  = 64
-	crowdTime = 2 * time.Second
+	minIndexedCrowd = 64
+	crowdIndexTTL   = 2 * time.Second
 )
 
 // findHeld returns the held lock of a resource that was reported under an ID, or nil. Searches come
 // in series, as when all locks of a file are revoked, so the first search builds an index for the
 // following ones.
 func (rp *reporter) findHeld(ino, id uint64) *Lock {
-	if l := rp.byReportID[id]; l != nil && l.reportID == id && l.t.Ino == ino && l.t.Held() {
+	if l := rp.byReportID[id]; l != nil && l.reportID == id && l.entry.Ino == ino && l.entry.IsHeld() {
 		return l
 	}
 	for t := range rp.table.HeldLocks(ino) {
 		if l := t.User.(*Lock); l.reportID == id {
-			if rp.table.HeldCount(ino) >= minCrowd {
+			if rp.table.HeldCount(ino) >= minIndexedCrowd {
 				rp.indexCrowd(ino)
 			}
 			return l
@@ -365,7 +365,7 @@ func (rp *reporter) findHeld(ino, id uint64) *Lock {
 func (rp *reporter) indexCrowd(ino uint64) {
 	if rp.byReportID == nil {
 		rp.byReportID = make(map[uint64]*Lock, rp.table.HeldCount(ino))
-		rp.runAfter(crowdTime, func() {
+		rp.runAfter(crowdIndexTTL, func() {
 			rp.mu.Lock()
 			defer rp.mu.Unlock()
 			rp.byReportID = nil
@@ -379,6 +379,6 @@ func (rp *reporter) indexCrowd(ino uint64) {
 
 // reportNow has all locks and waits reported at once, since one of them is in a deadlock.
 func (rp *reporter) reportNow() {
-	rp.urgent = true
+	rp.isUrgent = true
 	rp.ticker.wakeDue = true
 }

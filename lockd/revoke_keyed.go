@@ -27,7 +27,7 @@ func (h *Host) RevokeByForce(c *Call, l *LockInfo, reason string) error {
 // then removes together with its key.
 func (h *Host) revokeKeyedLock(c *Call, listed *state.PersistentLock, reason string, force bool) error {
 	c.ParkOnce()
-	for markedAt := time.Now(); ; time.Sleep(recordPause) {
+	for markedAt := time.Now(); ; time.Sleep(recordPollInterval) {
 		p := h.View().FindKeyedLock(listed.Ino, listed.Key())
 		if p == nil {
 			return nil
@@ -37,7 +37,7 @@ func (h *Host) revokeKeyedLock(c *Call, listed *state.PersistentLock, reason str
 		switch {
 		case force && p.IsOrphan():
 			err = h.revokeOrphanLock(c, &info, reason)
-		case !p.Terms.IsRevoked:
+		case !p.Options.IsRevoked:
 			_, err = h.Execute(c, newRevokeKey(p, reason, false))
 			markedAt = time.Now()
 		case !force && isLate:

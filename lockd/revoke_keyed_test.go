@@ -18,7 +18,7 @@ func TestRevocationFollowsAReclaimedLock(t *testing.T) {
 		l := r.lockWithKey(ino)
 		synctest.Wait()
 		listed, result := revoker.Locks(ino)[0], make(chan error)
-		link.SetCut(true)
+		link.SetPartitioned(true)
 		go func() { result <- revoker.Revoke(nil, &listed, "why") }()
 		synctest.Wait()
 		r.h.Release(l)
@@ -27,9 +27,9 @@ func TestRevocationFollowsAReclaimedLock(t *testing.T) {
 		r.must(err)
 		r.must(r.h.Reclaim(call(1), l, p, 0))
 		time.Sleep(3 * time.Second)
-		link.SetCut(false)
+		link.SetPartitioned(false)
 		r.mustFail(<-result, lockd.ErrStillHeld)
-		if p := r.h.View().FindKeyedLock(ino, testKey); !p.Terms.IsRevoked {
+		if p := r.h.View().FindKeyedLock(ino, testKey); !p.Options.IsRevoked {
 			r.Error("the holder was not asked to release the lock")
 		}
 	})
@@ -48,9 +48,9 @@ func TestFailedForceLeavesNoLockWithoutATime(t *testing.T) {
 						r.h.Release(l)
 					}
 					synctest.Wait()
-					links[0].SetCut(holder == "unreachable")
+					links[0].SetPartitioned(holder == "unreachable")
 					left := entries
-					links[1].SetFate(func([]byte) lockdtest.Outcome {
+					links[1].SetOutcomeFunc(func([]byte) lockdtest.Outcome {
 						if left--; left < 0 {
 							return lockdtest.Drop
 						}
@@ -59,15 +59,15 @@ func TestFailedForceLeavesNoLockWithoutATime(t *testing.T) {
 					err := hosts[1].RevokeByForce(nil, &hosts[1].Locks(ino)[0], "why")
 					synctest.Wait()
 					for p := range hosts[1].View().PersistentLocks(ino) {
-						if p.Terms == nil || err == nil {
+						if p.Options == nil || err == nil {
 							r.Errorf("the result is %v, and the lock remains as %+v", err, p)
 						}
 					}
 					if entries == 3 && holder != "unreachable" {
 						r.must(err)
 					}
-					links[0].SetCut(false)
-					links[1].SetFate(nil)
+					links[0].SetPartitioned(false)
+					links[1].SetOutcomeFunc(nil)
 				})
 			})
 		}

@@ -100,10 +100,10 @@ func TestRevokedValueIsInvalidBeforeTheNextGrant(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		holder := r.lock(ino, queue.EX, 1)
-		held := lockd.HeldLock{Ino: ino, Mode: queue.EX, Token: holder.Token()}
+		held := lockd.LockRef{Ino: ino, Mode: queue.EX, Token: holder.Token()}
 		next := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		locks := r.h.Locks(ino)
-		r.m.SetCut(true)
+		r.m.SetPartitioned(true)
 		r.must(r.h.Revoke(nil, &locks[0], ""))
 		next.mustWait()
 		if err := r.h.Revoke(nil, &locks[0], ""); err != lockd.ErrNotHeld {
@@ -114,7 +114,7 @@ func TestRevokedValueIsInvalidBeforeTheNextGrant(t *testing.T) {
 		}
 		r.h.Release(holder)
 		next.mustWait()
-		r.m.SetCut(false)
+		r.m.SetPartitioned(false)
 		time.Sleep(time.Second)
 		next.mustEnd(nil)
 		if !r.h.View().Node(ino).Invalid {
@@ -127,13 +127,13 @@ func TestRevokedValueIsInvalidBeforeTheNextGrant(t *testing.T) {
 // session.
 func TestRevokeOnSilentHost(t *testing.T) {
 	bubble(t, func(r *rig) {
-		r.log.Lead()
+		r.log.StartExpiringSessions()
 		host2, m2 := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
 		l := r.requestOn(host2, 1, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil).l
 		time.Sleep(time.Second)
-		m2.SetCut(true)
-		r.revoke(r.h, ino, lockd.ErrNoAnswer)
+		m2.SetPartitioned(true)
+		r.revoke(r.h, ino, lockd.ErrHostUnreachable)
 		if err := l.Err(); err != nil {
 			t.Errorf("the holder sees %v", err)
 		}
@@ -184,11 +184,11 @@ func TestRangesStayForTheGrace(t *testing.T) {
 			r.must(r.h.SetGrace(l, time.Second))
 			try(1, nil)
 			if isUnmounted {
-				r.h.LoseUnclosed(l, ino, []uint64{1})
+				r.h.RevokeUnclosed(l, ino, []uint64{1})
 				r.h.DropRanges(ino, 1)
 				r.h.Release(l)
 			} else {
-				r.h.RevokeHere(lockd.Revocation{HeldLock: lockd.HeldLock{Ino: ino}, RangeOwner: 1})
+				r.h.RevokeLocal(lockd.Revocation{LockRef: lockd.LockRef{Ino: ino}, RangeOwner: 1})
 			}
 			time.Sleep(r.h.SessionTTL() - time.Second)
 			try(2, lockd.ErrBusy)

@@ -258,7 +258,7 @@ func (p *processes) set(f func(p *processes)) {
 	f(p)
 }
 
-func (p *processes) Look(tid uint32) (process.Info, error) {
+func (p *processes) ReadInfo(tid uint32) (process.Info, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.gone[tid] {
@@ -277,7 +277,7 @@ func (p *processes) Tgid(tid uint32) uint32 {
 }
 
 func (p *processes) Comm(tid uint32) string {
-	info, _ := p.Look(tid)
+	info, _ := p.ReadInfo(tid)
 	return info.Comm
 }
 
@@ -313,7 +313,7 @@ func (o owner) Process() uint32 { return o.p.Tgid(o.tid) }
 func (o owner) CompareWithAll() {}
 
 func (o owner) AddFormerParents() {}
-func (o owner) Complete() bool    { return true }
+func (o owner) HasAllFiles() bool { return true }
 
 // Processes from firstDetached on have left their parents.
 const firstDetached = 1 << 20
@@ -357,7 +357,7 @@ func (p *processes) Ancestors(tid uint32) (pids []uint32) {
 	return pids
 }
 
-func (p *processes) IsStuck(q process.Question) (bool, uint64) {
+func (p *processes) IsStuck(q process.StuckQuery) (bool, uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.asked++
@@ -374,7 +374,7 @@ func (p *processes) IsStuck(q process.Question) (bool, uint64) {
 	return true, 0
 }
 
-func (p *processes) Heir(lost process.Descriptor, _ []process.Descriptor) uint32 {
+func (p *processes) FindHeir(lost process.Descriptor, _ []process.Descriptor) uint32 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, heir := range p.heirs[lost.Opener] {

@@ -11,21 +11,21 @@ import (
 )
 
 // handleSelfDeadlock begins to look after a request that waits for a lock of its own process.
-func (d *deadlocks) handleSelfDeadlock(l *Lock) {
-	if d.phase != closed && !l.selfDeadlock {
-		l.selfDeadlock = true
-		d.work.Add(1)
+func (d *deadlockDetector) handleSelfDeadlock(l *Lock) {
+	if d.phase != phaseClosed && !l.isSelfDeadlockWatched {
+		l.isSelfDeadlockWatched = true
+		d.goroutines.Add(1)
 		go d.watchSelfDeadlock(l)
 	}
 }
 
 // findSelfDeadlock returns the lock of the same process for which a request waits, nil if there is
 // none. orders says which waits of the two locks these are; 0: the lock does not wait.
-func (d *deadlocks) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint64) {
+func (d *deadlockDetector) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint64) {
 	if l.wait == nil {
 		return nil, orders
 	}
-	t := d.table.SelfDeadlock(&l.t)
+	t := d.table.SelfDeadlock(&l.entry)
 	if t == nil {
 		return nil, orders
 	}
@@ -43,8 +43,8 @@ func (d *deadlocks) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint64) {
 // a long time while another thread waits for it. If only heirs of the descriptor can release it,
 // they get Config.DeadlockWait for that. So do other threads if two conversions wait for each
 // other.
-func (d *deadlocks) watchSelfDeadlock(l *Lock) {
-	defer d.work.Done()
+func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
+	defer d.goroutines.Done()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	begin := d.cfg.Now()
@@ -55,39 +55,39 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 		if own != before {
 			before, begin = own, d.cfg.Now()
 			if l.wait != nil {
-				l.wait.selfVerdict = 0
+				l.wait.selfDeadlockSince = 0
 			}
 		}
 		old := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
 		if own == nil {
-			l.selfDeadlock = false
+			l.isSelfDeadlockWatched = false
 			if l.wait != nil && l.wait.hasSample {
-				d.host.searchOwnLocks(l)
+				d.host.startOwnLockSearch(l)
 			}
 			d.unlock()
 			return
 		}
 		old = old && !l.wait.ignoresDeadlockWait
-		isOldCycle := old && own.t.Converts() && own.t.WaitsFor(&l.t) && own.t.Flags&queue.NoDlckWt == 0 &&
+		isOldCycle := old && own.entry.IsConverting() && own.entry.WaitsFor(&l.entry) && own.entry.Flags&queue.NoDlckWt == 0 &&
 			own.wait != nil && !own.wait.ignoresDeadlockWait
 		var descs []process.Descriptor
 		// a conversion that waits only for others ends, and the process can release the lock then
-		if !own.convertsAsync() || !own.t.WaitsFor(&l.t) {
-			descs = append(descs, descriptorOf(&own.t))
+		if !own.convertsAsync() || !own.entry.WaitsFor(&l.entry) {
+			descs = append(descs, descriptorOf(&own.entry))
 		}
-		if l.t.Held() && !l.convertsAsync() {
-			descs = append(descs, descriptorOf(&l.t))
+		if l.entry.IsHeld() && !l.convertsAsync() {
+			descs = append(descs, descriptorOf(&l.entry))
 		}
 		waits := d.host.waiting.byProcess[l.wait.process].Len()
 		shared := processCheck{lock: own}
 		if waits > fewWaits {
 			shared = processCheck{process: l.wait.process}
 		}
-		looks := l.t.Held() && waits <= fewWaits || d.isProcessCheckDue(shared)
-		uid, rule := l.t.UID, process.Certain
+		looks := l.entry.IsHeld() && waits <= fewWaits || d.isProcessCheckDue(shared)
+		uid, rule := l.entry.UID, process.Certain
 		if old {
 			rule = process.OpenerOnly
-		} else if l.wait.bounded || own.ttl() != nil {
+		} else if l.wait.hasTimeout || own.ttl() != nil {
 			looks = false
 		}
 		d.unlock()
@@ -96,7 +96,7 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 			d.mu.Lock()
 			delete(d.recentChecks, shared) // the other waits may be deadlocks too
 			if again, now := d.findSelfDeadlock(l); again == own && now == orders {
-				d.endSelfDeadlock(l, own)
+				d.breakSelfDeadlock(l, own)
 			}
 			d.unlock()
 		}
@@ -112,33 +112,33 @@ func (d *deadlocks) watchSelfDeadlock(l *Lock) {
 // waitsPerTick is about how many waits of one process are looked at in a suspicionTick.
 const waitsPerTick = 256
 
-// recordTime is how long a deadlock of a process with itself is left to the state.
-const recordTime = time.Second
+// selfDeadlockReportTimeout is how long a deadlock of a process with itself is left to the state.
+const selfDeadlockReportTimeout = time.Second
 
-// endSelfDeadlock has the state end a wait, so that every host lists the deadlock. If that takes
+// breakSelfDeadlock has the state end a wait, so that every host lists the deadlock. If that takes
 // too long, as without a majority or in a crowd, the host ends the wait itself.
-func (d *deadlocks) endSelfDeadlock(l, own *Lock) {
+func (d *deadlockDetector) breakSelfDeadlock(l, own *Lock) {
 	switch victim := youngerWait(l, own); {
-	case victim.wait.selfVerdict == 0 && d.table.SelfDeadlock(&victim.t) != nil && len(d.suspicions) < fewSuspicions:
-		victim.wait.selfVerdict, victim.wait.report.isOutdated = max(d.cfg.Now(), 1), true
+	case victim.wait.selfDeadlockSince == 0 && d.table.SelfDeadlock(&victim.entry) != nil && len(d.suspicions) < fewSuspicions:
+		victim.wait.selfDeadlockSince, victim.wait.report.isOutdated = max(d.cfg.Now(), 1), true
 		d.reporter.reportNow()
-	case victim.wait.selfVerdict == 0 || d.cfg.Now()-victim.wait.selfVerdict >= int64(recordTime):
-		d.endYoungerWait(l, own)
+	case victim.wait.selfDeadlockSince == 0 || d.cfg.Now()-victim.wait.selfDeadlockSince >= int64(selfDeadlockReportTimeout):
+		d.failYoungerWait(l, own)
 	}
 }
 
 // youngerWait returns the one of two locks of a process that began to wait later.
 func youngerWait(l, own *Lock) *Lock {
-	if own.wait != nil && own.t.Flags&queue.NoDlckWt == 0 && own.wait.order > l.wait.order {
+	if own.wait != nil && own.entry.Flags&queue.NoDlckWt == 0 && own.wait.order > l.wait.order {
 		return own
 	}
 	return l
 }
 
-// endYoungerWait ends the younger wait of two locks of one process.
-func (d *deadlocks) endYoungerWait(l, own *Lock) {
+// failYoungerWait ends the younger wait of two locks of one process.
+func (d *deadlockDetector) failYoungerWait(l, own *Lock) {
 	victim := youngerWait(l, own)
-	by, wanted := d.partyOf(victim), victim.wait.mode
+	by, wanted := d.identityOf(victim), victim.wait.mode
 	for _, x := range []*Lock{l, own} {
 		n := d.lockNotice(notice.Deadlock, x)
 		n.By, n.Wanted, n.Reason = by, wanted, "victim"
@@ -150,6 +150,6 @@ func (d *deadlocks) endYoungerWait(l, own *Lock) {
 			d.notifier.publish(n)
 		}
 	}
-	d.count++
-	d.host.withdrawLock(victim, victim.wait, ErrDeadlock)
+	d.brokenCount++
+	d.host.withdrawRequest(victim, victim.wait, ErrDeadlock)
 }

@@ -14,9 +14,9 @@ import (
 // How a session's time to live is divided. A healthy host has at least seven tenths of its session
 // left at any moment, and keeps its locks if the cluster recovers within that time.
 const (
-	renewalsPerTTL = 5  // renewals in one time to live
-	retriesPerTTL  = 10 // a renewal that was not applied is repeated after this part of it
-	marginPart     = 40 // the lease ends this part of it earlier than the cluster's session: 2.5%
+	renewalsPerTTL     = 5  // renewals in one time to live
+	retriesPerTTL      = 10 // a renewal that was not applied is repeated after this part of it
+	leaseMarginDivisor = 40 // the lease ends this part of it earlier than the cluster's session: 2.5%
 )
 
 // reopenAfter is the time between two attempts to open a session.
@@ -30,8 +30,8 @@ type session struct {
 	notifier *notifier
 
 	// locks for writing that the former run of this daemon held at its end; nil: not known
-	formerWrites *table.WriteCounts
-	run          uint64 // number of this run of the daemon, the high half of its nonces
+	formerWriteCounts *table.WriteCounts
+	instance          uint64 // number of this run of the daemon, the high half of its nonces
 
 	// The present session and the end of its lease, for readers without the mutex; 0: there is no
 	// session.
@@ -39,14 +39,14 @@ type session struct {
 	leaseEnd  atomic.Int64
 
 	// Guarded by core.mu.
-	lease      lease
-	opening    openAttempt
-	opened     chan struct{} // closed when a session is open; replaced when it is lost
-	leaving    bool          // Close ends the session
-	losses     uint64        // sessions lost
-	lossReason string        // why the last locks were lost
+	lease       lease
+	openAttempt openAttempt
+	opened      chan struct{} // closed when a session is open; replaced when it is lost
+	isClosing   bool          // Close ends the session
+	losses      uint64        // sessions lost
+	lossReason  string        // why the last locks were lost
 
-	unusedRuns []uint32 // see Config.UnusedRuns
+	unusedInstances []uint32 // see Config.UnusedRuns
 }
 
 // lease says how long this host may act under its session. All times are of CLOCK_BOOTTIME.
@@ -54,19 +54,19 @@ type lease struct {
 	session uint64 // 0: there is no session
 	// of the session, as the cluster counts it; after a take-over it may differ from
 	// Config.SessionTTL
-	ttl     int64
-	start   int64 // when the last renewal that was applied here was sent
-	halfway int64 // the lease is in jeopardy from then on
-	end     int64
+	ttl           int64
+	start         int64 // when the last renewal that was applied here was sent
+	jeopardyStart int64 // the lease is in jeopardy from then on
+	end           int64
 	// halfway or end, whichever comes next; before it a request need not check the lease
 	nextCheck int64
 	jeopardy  bool
 
 	renewalSent int64 // when a renewal was last sent
-	due         int64 // when the next one is to be sent
+	renewalDue  int64 // when the next one is to be sent
 	// when the one after that is due, if other hosts set the rhythm; 0: an interval after the next
 	// is applied
-	dueNext int64
+	nextRenewalDue int64
 }
 
 // id returns the present session, 0 if there is none.
@@ -83,8 +83,8 @@ func (s *session) clear() {
 func (s *session) setLease(start int64) {
 	ttl := s.lease.ttl
 	s.lease.start = start
-	s.lease.halfway = start + ttl/2
-	s.lease.end = start + ttl - ttl/marginPart
+	s.lease.jeopardyStart = start + ttl/2
+	s.lease.end = start + ttl - ttl/leaseMarginDivisor
 	s.lease.setNextCheck(s.cfg.Now())
 	s.leaseEnd.Store(s.lease.end)
 	s.cfg.Guard.SetLeaseEnd(s.lease.session, time.Duration(s.lease.end))
@@ -95,8 +95,8 @@ func (l *lease) setNextCheck(now int64) {
 	switch {
 	case l.session == 0:
 		l.nextCheck = math.MaxInt64
-	case now < l.halfway:
-		l.nextCheck = l.halfway
+	case now < l.jeopardyStart:
+		l.nextCheck = l.jeopardyStart
 	default:
 		l.nextCheck = l.end
 	}
@@ -106,10 +106,10 @@ func (l *lease) setNextCheck(now int64) {
 // part of the daemon does not answer.
 func (s *session) takeRenewal(now int64, alive bool) uint64 {
 	l := &s.lease
-	if l.session == 0 || !alive || now < l.due {
+	if l.session == 0 || !alive || now < l.renewalDue {
 		return 0
 	}
-	l.renewalSent, l.due = now, now+l.ttl/retriesPerTTL
+	l.renewalSent, l.renewalDue = now, now+l.ttl/retriesPerTTL
 	return l.session
 }
 
@@ -123,14 +123,14 @@ func (s *session) alignWithRenewals(now int64, own bool) (renewNow bool) {
 	interval := l.ttl / renewalsPerTTL
 	switch {
 	case l.session == 0:
-	case own && l.dueNext != 0:
-		l.due, l.dueNext = l.dueNext, 0
+	case own && l.nextRenewalDue != 0:
+		l.renewalDue, l.nextRenewalDue = l.nextRenewalDue, 0
 	case own:
-		l.due = now + interval
+		l.renewalDue = now + interval
 	case l.renewalSent > l.start: // a renewal is under way
-		l.dueNext = now + interval
-	case l.due-now <= interval/2:
-		l.due, l.dueNext = now, now+interval
+		l.nextRenewalDue = now + interval
+	case l.renewalDue-now <= interval/2:
+		l.renewalDue, l.nextRenewalDue = now, now+interval
 		return true
 	}
 	return false
@@ -148,11 +148,11 @@ func (s *session) alignWithBatch(now int64, index uint64, view *state.View) (ren
 	if oldestSession(view, own.TTL).Renewed != index {
 		return false
 	}
-	l.dueNext = now + l.ttl/renewalsPerTTL
+	l.nextRenewalDue = now + l.ttl/renewalsPerTTL
 	if l.renewalSent > l.start { // a renewal is under way
 		return false
 	}
-	l.due = now
+	l.renewalDue = now
 	return true
 }
 

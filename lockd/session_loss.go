@@ -48,7 +48,7 @@ func (h *Host) extendLease(stamp int64) {
 		return
 	}
 	h.session.setLease(stamp)
-	h.table.RenewLease(h.session.lease.halfway, h.session.lease.end)
+	h.table.RenewLease(h.session.lease.jeopardyStart, h.session.lease.end)
 }
 
 // loseSession ends the session on this host: it takes all locks and begins to open a new session.
@@ -65,26 +65,26 @@ func (h *Host) loseSession(why string) {
 	s.clear()
 	h.table.EndSession()
 	h.collectTableOutput()
-	h.proposer.endSession()
+	h.proposer.retireQueue()
 	s.opened = make(chan struct{})
-	h.loseRangeHolders(why)
-	s.opening.formerSession, s.opening.awaitsHolders = old, h.holders.workCount > 0
+	h.revokeRangeHolders(why)
+	s.openAttempt.formerSession, s.openAttempt.awaitsHolders = old, h.holders.taskCount > 0
 	h.ranges.loseSession()
 	h.notifier.remote.clear()
 	h.reporter.reset()
 	for _, f := range h.onLost {
 		h.notifier.callLater(f)
 	}
-	if h.phase != closed && !s.leaving {
+	if h.phase != phaseClosed && !s.isClosing {
 		s.open()
 	}
 }
 
-// sessionEnded handles the end of a session of this host in the state. Commands of that session
+// handleSessionEnded handles the end of a session of this host in the state. Commands of that session
 // that are not answered yet never will be.
-func (h *Host) sessionEnded(c *state.Change) {
+func (h *Host) handleSessionEnded(c *state.Change) {
 	s := &h.session
-	if c.Session == s.id() && s.leaving {
+	if c.Session == s.id() && s.isClosing {
 		s.clear()
 		return
 	}
@@ -92,9 +92,9 @@ func (h *Host) sessionEnded(c *state.Change) {
 		h.loseSession("the cluster ended the session: " + c.Reason.String())
 	}
 	if h.proposer.isFormerSession(c.Session) {
-		h.proposer.endFormerQueue()
+		h.proposer.resolveFormerQueue()
 	}
-	if s.opening.formerSession == c.Session {
-		s.opening.formerSession = 0
+	if s.openAttempt.formerSession == c.Session {
+		s.openAttempt.formerSession = 0
 	}
 }

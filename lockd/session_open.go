@@ -26,16 +26,16 @@ type openAttempt struct {
 	attempts    uint64 // attempts that were given up
 }
 
-// maxStale bounds the nonces that are remembered. A session that was opened by a forgotten one
+// maxStaleNonces bounds the nonces that are remembered. A session that was opened by a forgotten one
 // expires.
-const maxStale = 256
+const maxStaleNonces = 256
 
 // open proposes to open a session. The ticker calls it until there is one. A lease counts from the
 // first attempt with a nonce. So after a quarter of the time to live a new nonce is used, or the
 // lease would begin with too little time left.
 func (s *session) open() {
 	now := s.cfg.Now()
-	o := &s.opening
+	o := &s.openAttempt
 	if o.formerSession != 0 && o.awaitsHolders {
 		return
 	}
@@ -47,7 +47,7 @@ func (s *session) open() {
 	}
 	o.sent = now
 	if o.formerSession != 0 {
-		s.proposeEnd(o.formerSession, statepb.EndReason_RESTART)
+		s.proposeClose(o.formerSession, statepb.EndReason_RESTART)
 	}
 	s.proposer.queueControl(&statepb.Command{
 		TimeUnixNs: s.wallTime().UnixNano(),
@@ -61,7 +61,7 @@ func (s *session) open() {
 // retireNonce remembers the nonce of an ended attempt: its command may have been proposed more than
 // once, and may open another session later.
 func (o *openAttempt) retireNonce() {
-	if o.staleNonces == nil || len(o.staleNonces) >= maxStale {
+	if o.staleNonces == nil || len(o.staleNonces) >= maxStaleNonces {
 		o.staleNonces = make(map[uint64]bool)
 	}
 	o.staleNonces[o.nonce] = true
@@ -69,7 +69,7 @@ func (o *openAttempt) retireNonce() {
 
 // giveUpAttempt ends an attempt to open a session. It logs the first, second, fourth … one.
 func (s *session) giveUpAttempt() {
-	o := &s.opening
+	o := &s.openAttempt
 	o.retireNonce()
 	o.attempts++
 	if o.attempts&(o.attempts-1) == 0 {
@@ -80,26 +80,26 @@ func (s *session) giveUpAttempt() {
 
 // newNonce returns a number for one attempt to open a session. Its high half names the run of the
 // daemon, see isSameRun.
-func (s *session) newNonce() uint64 { return s.run | uint64(rand.Uint32()) }
+func (s *session) newNonce() uint64 { return s.instance | uint64(rand.Uint32()) }
 
-// isSameRun reports whether two nonces are of one run of a daemon.
-func isSameRun(a, b uint64) bool { return runOf(a) == runOf(b) }
+// isSameInstance reports whether two nonces are of one run of a daemon.
+func isSameInstance(a, b uint64) bool { return instanceOf(a) == instanceOf(b) }
 
-func runOf(nonce uint64) uint32 { return uint32(nonce >> 32) }
+func instanceOf(nonce uint64) uint32 { return uint32(nonce >> 32) }
 
-// proposeEnd proposes to end a session of this host.
-func (s *session) proposeEnd(id uint64, reason statepb.EndReason) {
+// proposeClose proposes to end a session of this host.
+func (s *session) proposeClose(id uint64, reason statepb.EndReason) {
 	s.proposer.queueControl(&statepb.Command{
 		TimeUnixNs: s.wallTime().UnixNano(),
 		Op:         &statepb.Command_EndSession{EndSession: &statepb.EndSession{Session: id, Reason: reason}},
 	})
 }
 
-// endFormerSessions ends the sessions of former runs of this daemon that are provably dead. The
+// closeFormerSessions ends the sessions of former runs of this daemon that are provably dead. The
 // others expire. The writers of a fenced holder need not use the mount, so they may live until the
 // end of the lease. A different boot ID is no proof, because this machine may be a clone whose
 // original still runs. But the clone of a cluster's only host is a cluster of its own.
-func (s *session) endFormerSessions() {
+func (s *session) closeFormerSessions() {
 	v := s.View()
 	for former := range v.Sessions() {
 		if former.Host != s.cfg.Name || former.ID == s.id() {
@@ -107,67 +107,67 @@ func (s *session) endFormerSessions() {
 		}
 		isAlone, knowsBoots := v.HostCount() == 1, former.BootID != "" && s.cfg.BootID != ""
 		isSameBoot := former.BootID == s.cfg.BootID
-		isUnused := slices.Contains(s.unusedRuns, runOf(former.Nonce)) && !v.HasFencedLocks(former.ID)
+		isUnused := slices.Contains(s.unusedInstances, instanceOf(former.Nonce)) && !v.HasFencedLocks(former.ID)
 		if (isAlone && isUnused) || (knowsBoots && isSameBoot && isUnused) || (knowsBoots && !isSameBoot && isAlone) {
 			s.lowerFormerLocks(former, v)
-			s.proposeEnd(former.ID, statepb.EndReason_RESTART)
+			s.proposeClose(former.ID, statepb.EndReason_RESTART)
 		}
 	}
 }
 
-// RunNumber identifies all sessions that this daemon opens between its start and its exit. A reload
+// InstanceID identifies all sessions that this daemon opens between its start and its exit. A reload
 // preserves the number.
-func (h *Host) RunNumber() uint32 { return runOf(h.session.run) }
+func (h *Host) InstanceID() uint32 { return instanceOf(h.session.instance) }
 
-// RunsWithSessions returns those of the given runs that still have a session in this host's name.
-func (h *Host) RunsWithSessions(runs []uint32) (alive []uint32) {
+// InstancesWithSessions returns those of the given runs that still have a session in this host's name.
+func (h *Host) InstancesWithSessions(runs []uint32) (alive []uint32) {
 	for s := range h.View().Sessions() {
-		if run := runOf(s.Nonce); s.Host == h.cfg.Name && slices.Contains(runs, run) && !slices.Contains(alive, run) {
+		if run := instanceOf(s.Nonce); s.Host == h.cfg.Name && slices.Contains(runs, run) && !slices.Contains(alive, run) {
 			alive = append(alive, run)
 		}
 	}
 	return alive
 }
 
-// EndUnusedSessions gives a started host a new value for Config.UnusedRuns.
-func (h *Host) EndUnusedSessions(runs []uint32) {
+// CloseUnusedSessions gives a started host a new value for Config.UnusedRuns.
+func (h *Host) CloseUnusedSessions(runs []uint32) {
 	h.mu.Lock()
 	defer h.unlock()
-	if h.phase == running {
-		h.session.unusedRuns = runs
-		h.session.endFormerSessions()
+	if h.phase == phaseRunning {
+		h.session.unusedInstances = runs
+		h.session.closeFormerSessions()
 	}
 }
 
-// sessionOpened handles the opening of a session in the name of this host.
-func (h *Host) sessionOpened(c *state.Change, v *state.View) {
+// handleSessionOpened handles the opening of a session in the name of this host.
+func (h *Host) handleSessionOpened(c *state.Change, v *state.View) {
 	s := &h.session
-	o := &s.opening
+	o := &s.openAttempt
 	if c.Session == 0 {
 		return // refused; the ticker tries again
 	}
 	if c.Nonce != o.nonce || o.nonce == 0 {
 		if o.staleNonces[c.Nonce] && !h.session.isOwn(c.Session) {
-			s.proposeEnd(c.Session, statepb.EndReason_LEAVE)
+			s.proposeClose(c.Session, statepb.EndReason_LEAVE)
 		}
 		return
 	}
-	if h.phase == fresh || h.phase == closed {
+	if h.phase == phaseNew || h.phase == phaseClosed {
 		return
 	}
 	start := o.stamp
 	o.retireNonce()
 	*o = openAttempt{staleNonces: o.staleNonces}
 	ttl := int64(h.cfg.SessionTTL)
-	s.lease = lease{session: c.Session, ttl: ttl, renewalSent: start, due: start + ttl/renewalsPerTTL}
+	s.lease = lease{session: c.Session, ttl: ttl, renewalSent: start, renewalDue: start + ttl/renewalsPerTTL}
 	s.currentID.Store(c.Session)
 	s.setLease(start)
-	h.proposer.beginSession(c.Session)
+	h.proposer.startQueue(c.Session)
 	h.table.Tick(h.cfg.Now())
-	h.table.BeginSession(c.Session, v.TokenBase())
-	h.table.RenewLease(s.lease.halfway, s.lease.end)
-	h.proposer.queueAwaiting()
-	s.endFormerSessions()
+	h.table.StartSession(c.Session, v.TokenBase())
+	h.table.RenewLease(s.lease.jeopardyStart, s.lease.end)
+	h.proposer.queueSessionlessCommands()
+	s.closeFormerSessions()
 	h.notifier.remote.updateWatched(v, s.id())
 	h.notifier.renewWatches(v)
 	close(s.opened)
@@ -176,5 +176,5 @@ func (h *Host) sessionOpened(c *state.Change, v *state.View) {
 
 // isOwn reports whether a session belongs or belonged to this run of the daemon.
 func (s *session) isOwn(id uint64) bool {
-	return id == s.id() || s.proposer.isFormerSession(id) || id == s.opening.formerSession
+	return id == s.id() || s.proposer.isFormerSession(id) || id == s.openAttempt.formerSession
 }

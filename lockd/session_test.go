@@ -75,9 +75,9 @@ func TestManyNotices(t *testing.T) {
 			}
 		}
 		session := r.h.Session()
-		r.m.SetDeaf(true)
+		r.m.SetDeliveryPaused(true)
 		time.Sleep(6 * time.Second)
-		r.m.SetDeaf(false)
+		r.m.SetDeliveryPaused(false)
 		time.Sleep(time.Minute)
 		if n := all.heard.Load(); n == 0 || n >= locks {
 			t.Fatalf("%d have been told by now", n)
@@ -109,7 +109,7 @@ func TestLease(t *testing.T) {
 			r.h.Release(r.lock(cold, queue.PR, 2))
 		}
 		first := r.h.Session()
-		r.m.SetDeaf(true) // renewals get there, but their answers do not
+		r.m.SetDeliveryPaused(true) // renewals get there, but their answers do not
 		time.Sleep(6 * time.Second)
 		if got := rec.kinds(); got != "jeopardy" {
 			t.Errorf("half-way: told %q", got)
@@ -119,14 +119,14 @@ func TestLease(t *testing.T) {
 		}
 		// cached, but nothing is granted
 		warm := r.request(3, lockd.Request{Ino: cold, Mode: queue.PR}).mustWait()
-		r.m.SetDeaf(false)
+		r.m.SetDeliveryPaused(false)
 		warm.mustEnd(nil)
 		if got := rec.kinds(); got != "safe" {
 			t.Errorf("renewed: told %q", got)
 		}
 		r.h.Release(warm.l)
 		var lost atomic.Int32
-		r.m.SetDeaf(true)
+		r.m.SetDeliveryPaused(true)
 		start := time.Now()
 		waiting := r.request(4, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		for r.h.CheckLock(l) == nil {
@@ -144,7 +144,7 @@ func TestLease(t *testing.T) {
 			t.Errorf("at the end: told %q", got)
 		}
 		waiting.mustWait()
-		r.m.SetDeaf(false)
+		r.m.SetDeliveryPaused(false)
 		waiting.mustEnd(nil)
 		if r.h.Session() == first || r.h.Session() == 0 || r.h.CheckLease() != nil {
 			t.Errorf("session %d after %d, fresh %v", r.h.Session(), first, r.h.CheckLease())
@@ -193,12 +193,12 @@ func TestStoppedClock(t *testing.T) {
 				r := &rig{T: t, log: log, h: h, m: m, procs: newProcesses()}
 				ino := r.make("/a")
 				l, other := r.lock(ino, queue.PR, 1), new(lockd.Lock)
-				m.SetCut(true)
+				m.SetPartitioned(true)
 				ahead.Store(int64(time.Hour))
 				if err := test.f(r, l, other, ino); err != test.want {
 					t.Errorf("%v, want %v", err, test.want)
 				}
-				m.SetCut(false)
+				m.SetPartitioned(false)
 				h.Release(l)
 			})
 		})
@@ -221,12 +221,12 @@ func TestStoppedRelease(t *testing.T) {
 		ino := r.make("/a")
 		l := r.lock(ino, queue.EX, 1)
 		waiting := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		m.SetCut(true)
+		m.SetPartitioned(true)
 		ahead.Store(int64(time.Hour))
 		h.Release(l)
 		waiting.mustWait()
 		old := waiting.l.Token()
-		m.SetCut(false)
+		m.SetPartitioned(false)
 		waiting.mustEnd(nil)
 		if waiting.l.Token() <= old || h.CheckLock(waiting.l) != nil {
 			t.Errorf("token %d, %v", waiting.l.Token(), h.CheckLock(waiting.l))
@@ -246,12 +246,12 @@ func TestProbe(t *testing.T) {
 		if err := r.h.CheckLock(l); err != nil {
 			t.Fatal(err)
 		}
-		if s := r.h.SilentFor(); s > time.Second {
+		if s := r.h.StalledFor(); s > time.Second {
 			t.Errorf("all answer, silent for %v", s)
 		}
 		alive.Store(false)
 		time.Sleep(11 * time.Second)
-		if s := r.h.SilentFor(); s < 10*time.Second {
+		if s := r.h.StalledFor(); s < 10*time.Second {
 			t.Errorf("one does not answer, silent for %v", s)
 		}
 		if err := r.h.CheckLock(l); err != lockd.ErrLost {
@@ -328,7 +328,7 @@ func TestFormerSessions(t *testing.T) {
 					log.Command(&statepb.Command{Op: &statepb.Command_SetHost{SetHost: &statepb.SetHost{Id: name, Name: name, Address: name + ":7420"}}})
 				}
 				synctest.Wait()
-				h, _, err := log.Start(lockd.Config{BootID: "boot", UnusedRuns: test.unused, Now: func() int64 { return time.Now().UnixNano() }})
+				h, _, err := log.Start(lockd.Config{BootID: "boot", UnusedInstances: test.unused, Now: func() int64 { return time.Now().UnixNano() }})
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -365,7 +365,7 @@ func TestSessionTTL(t *testing.T) {
 			if s, _ := h.View().Session(h.Session()); s.TTL != test.session {
 				t.Errorf("%v asked for: %v", test.asked, s.TTL)
 			}
-			m.SetCut(true)
+			m.SetPartitioned(true)
 			for h.Session() != 0 {
 				time.Sleep(test.lease / 1000)
 			}
@@ -385,13 +385,13 @@ func TestLateOpen(t *testing.T) {
 		m := log.Member()
 		h := lockd.New(lockd.Config{Name: "host1", Log: m, Now: func() int64 { return time.Now().UnixNano() }})
 		m.Attach(h)
-		m.SetDeaf(true)
+		m.SetDeliveryPaused(true)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		started := make(chan error, 1)
 		go func() { started <- h.Start(ctx) }()
 		time.Sleep(20 * time.Second)
-		m.SetDeaf(false)
+		m.SetDeliveryPaused(false)
 		if err := <-started; err != nil {
 			t.Fatal(err)
 		}
@@ -462,11 +462,11 @@ func TestLostSessionOpenedTwice(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, _ := r.h.View().Session(r.h.Session())
 		l := r.lock(r.make("/a"), queue.EX, 1)
-		r.m.SetCut(true)
+		r.m.SetPartitioned(true)
 		for r.h.Session() != 0 {
 			time.Sleep(10 * time.Millisecond)
 		}
-		r.m.SetCut(false)
+		r.m.SetPartitioned(false)
 		r.log.Command(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host1", Nonce: first.Nonce}}})
 		time.Sleep(time.Second)
 		if _, lives := r.log.View().Session(first.ID); lives || r.h.Session() == 0 {
@@ -487,7 +487,7 @@ func TestStartErrors(t *testing.T) {
 			t.Error("started without a log")
 		}
 		m := log.Member()
-		m.SetCut(true)
+		m.SetPartitioned(true)
 		h := lockd.New(lockd.Config{Name: "host1", Log: m, Now: func() int64 { return time.Now().UnixNano() }})
 		m.Attach(h)
 		var l lockd.Lock
@@ -594,7 +594,7 @@ func TestDrainGrants(t *testing.T) {
 func TestCloseWithoutQuorum(t *testing.T) {
 	bubble(t, func(r *rig) {
 		l := r.lock(r.make("/a"), queue.EX, 1)
-		r.m.SetCut(true)
+		r.m.SetPartitioned(true)
 		start := time.Now()
 		if err := r.h.Close(); err != lockd.ErrNoQuorum {
 			t.Errorf("close: %v", err)

@@ -14,8 +14,8 @@ import (
 // A StateLock is a lock or a waiting request as every host sees it: from a host's report, from the
 // record of an orphan lock, or from a file's byte ranges.
 type StateLock struct {
-	Party   notice.Party // the process that holds, requested or left it
-	Session uint64       // state.OrphanHolder for an orphan lock
+	Party   notice.ProcessIdentity // the process that holds, requested or left it
+	Session uint64                 // state.OrphanHolder for an orphan lock
 	Ino     uint64
 	Mode    queue.Mode // held or requested
 	Since   int64      // ns since 1970
@@ -26,7 +26,7 @@ type StateLock struct {
 
 // ReportedLock returns the lock or request that a report describes.
 func ReportedLock(v *state.View, r *state.Report) StateLock {
-	party := notice.Party{Host: v.HostOf(r.Session), PID: cmp.Or(r.Tgid, r.PID), Unseen: unseenNumber(r), Comm: r.Comm}
+	party := notice.ProcessIdentity{Host: v.HostOf(r.Session), PID: cmp.Or(r.Tgid, r.PID), Unseen: pseudoPIDOfReport(r), Comm: r.Comm}
 	l := StateLock{Party: party, Session: r.Session, Ino: r.Ino, Mode: r.Mode, Since: r.Since, IsWait: r.IsWait()}
 	if w, ok := findRangeWait(v, r); ok {
 		l.Mode, l.Range = rangeMode(w.Range), &ByteRange{Start: w.Start, End: w.End}
@@ -36,7 +36,7 @@ func ReportedLock(v *state.View, r *state.Report) StateLock {
 
 // OrphanLock returns the lock that the record of an orphan lock describes.
 func OrphanLock(p *state.PersistentLock) StateLock {
-	party := notice.Party{Host: p.Host, PID: p.PID, Comm: p.Comm}
+	party := notice.ProcessIdentity{Host: p.Host, PID: p.PID, Comm: p.Comm}
 	return StateLock{Party: party, Session: state.OrphanHolder, Ino: p.Ino, Mode: p.Mode, Since: p.Since, Orphan: p}
 }
 
@@ -98,7 +98,7 @@ func conflictingRanges(v *state.View, ino uint64, w state.RangeWait) iter.Seq[St
 			if isOwn || isCompatible {
 				return true
 			}
-			party := notice.Party{Host: v.HostOf(r.Session), PID: r.PID, Unseen: unseenOwner(r), Comm: r.Comm}
+			party := notice.ProcessIdentity{Host: v.HostOf(r.Session), PID: r.PID, Unseen: pseudoPIDOfRange(r), Comm: r.Comm}
 			return yield(StateLock{Party: party, Session: r.Session, Ino: ino, Mode: rangeMode(r), Since: r.Since, IsWait: isWait,
 				Range: &ByteRange{Start: r.Start, End: r.End}})
 		}

@@ -74,9 +74,9 @@ func (h *Host) Status() Status {
 	s.Nodes, s.Bytes = v.Counts()
 	h.lockAndUpdateTime()
 	defer h.unlock()
-	s.Session, s.Jeopardy, s.Draining, s.Leader = h.session.id(), h.session.lease.jeopardy, h.phase == draining, h.leader
+	s.Session, s.Jeopardy, s.Draining, s.Leader = h.session.id(), h.session.lease.jeopardy, h.phase == phaseDraining, h.leader
 	s.Locks, s.Waiting, s.Cached = h.table.Len(), h.table.WaitingCount(), h.table.CachedCount()
-	s.Deadlocks, s.Losses, s.Counters = h.deadlocks.count, h.session.losses, h.counts
+	s.Deadlocks, s.Losses, s.Counters = h.deadlocks.brokenCount, h.session.losses, h.counts
 	s.Counters.Subscribers = h.notifier.subs.Len()
 	s.Pending = h.proposer.pendingCount()
 	return s
@@ -105,7 +105,7 @@ func (h *Host) SetLeader(name string) {
 	if h.leader != name {
 		h.leader = name
 		h.hasLostLeader.Store(name == "")
-		h.notifier.publish(notice.Notice{Kind: notice.Leader, Time: h.wallTime(), By: notice.Party{Host: name}})
+		h.notifier.publish(notice.Notice{Kind: notice.Leader, Time: h.wallTime(), By: notice.ProcessIdentity{Host: name}})
 	}
 	h.unlock()
 }

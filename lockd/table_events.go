@@ -21,15 +21,15 @@ func (h *Host) handleTableEvent(e *table.Event) {
 	case table.Granted:
 		h.handleGrant(l, e)
 		h.searchAgainAfterGrant(l.tgid)
-	case table.Recording:
+	case table.Persisting:
 		if l.wait != nil {
-			h.reporter.endWait(&l.wait.report)
-			l.wait.endIdle() // it is granted, so it cannot be made again
+			h.reporter.removeWait(&l.wait.report)
+			l.wait.markActive() // it is granted, so it cannot be made again
 		}
-	case table.Left:
+	case table.Orphaned:
 		h.clearLock(l)
 	case table.Refused:
-		if l.t.Held() && l.t.Mode != l.Mode() { // see table.Refused
+		if l.entry.IsHeld() && l.entry.Mode != l.Mode() { // see table.Refused
 			h.noteGrant(l, 0, true)
 		}
 		if l.wait != nil {
@@ -40,7 +40,7 @@ func (h *Host) handleTableEvent(e *table.Event) {
 			h.notifier.notifyBlocking(l, e)
 		}
 	case table.Waiting:
-		h.searchOwnLocks(l)
+		h.startOwnLockSearch(l)
 	case table.Deadlock:
 		h.deadlocks.handleSelfDeadlock(l)
 	case table.Lost:
@@ -79,7 +79,7 @@ func (h *Host) setJeopardy(on bool) {
 	} else {
 		h.notifier.logLater(slog.LevelInfo, "lease renewed: locks are granted from the cache again", "session", h.session.id())
 	}
-	n := notice.Notice{Kind: kind, Time: h.wallTime(), By: notice.Party{Host: h.cfg.Name}}
+	n := notice.Notice{Kind: kind, Time: h.wallTime(), By: notice.ProcessIdentity{Host: h.cfg.Name}}
 	h.notifier.notifyAllListeners(n)
 	h.notifier.publish(n)
 }

@@ -20,9 +20,9 @@ const (
 // ticker says when the host looks at the time next.
 type ticker struct {
 	*core
-	wake       chan struct{} // wakes runTicker; holds one token
-	probes     probes
-	answeredAt atomic.Int64 // when all probes last answered
+	wake        chan struct{} // wakes runTicker; holds one token
+	probes      probes
+	lastAliveAt atomic.Int64 // when all probes last answered
 
 	// Guarded by core.mu.
 	fastUntil int64 // until then it ticks each fastTick
@@ -40,7 +40,7 @@ func (t *ticker) tickFast() {
 // runTicker is the goroutine that tells the table the time, renews the session and opens a new one
 // after a loss.
 func (h *Host) runTicker() {
-	defer h.work.Done()
+	defer h.goroutines.Done()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -50,15 +50,15 @@ func (h *Host) runTicker() {
 		case <-h.ticker.wake:
 		case <-timer.C:
 		}
-		alive := h.ticker.probes.allAnswer()
+		alive := h.ticker.probes.allAlive()
 		now := h.cfg.Now()
 		if alive {
-			h.ticker.answeredAt.Store(now)
+			h.ticker.lastAliveAt.Store(now)
 		}
 		h.mu.Lock()
 		h.advanceTime(now)
 		session := h.session.takeRenewal(now, alive)
-		if h.session.id() == 0 && h.phase != closed && !h.session.leaving && now-h.session.opening.sent >= int64(reopenAfter) {
+		if h.session.id() == 0 && h.phase != phaseClosed && !h.session.isClosing && now-h.session.openAttempt.sent >= int64(reopenAfter) {
 			h.session.open()
 		}
 		period := h.tickPeriod(now)
@@ -87,7 +87,7 @@ func (h *Host) tickPeriod(now int64) time.Duration {
 	}
 	if l := &h.session.lease; l.session != 0 {
 		period = min(period, time.Duration(l.nextCheck-now))
-		if left := time.Duration(l.due - now); left > 0 {
+		if left := time.Duration(l.renewalDue - now); left > 0 {
 			period = min(period, left)
 		} else { // a part of the daemon does not answer
 			period = min(period, fastTick)
@@ -118,8 +118,8 @@ func (h *Host) AddProbe(alive func() bool) (remove func()) {
 	}
 }
 
-// allAnswer reports whether all probes return true.
-func (p *probes) allAnswer() bool {
+// allAlive reports whether all probes return true.
+func (p *probes) allAlive() bool {
 	p.mu.Lock()
 	list := p.list
 	p.mu.Unlock()
@@ -130,10 +130,10 @@ func (p *probes) allAnswer() bool {
 	return alive
 }
 
-// SilentFor returns how long a part of the daemon, a FUSE loop or the ticker itself, has not
+// StalledFor returns how long a part of the daemon, a FUSE loop or the ticker itself, has not
 // answered. It takes no lock, so it works whatever hangs. It returns 0 before Start.
-func (h *Host) SilentFor() time.Duration {
-	answered := h.ticker.answeredAt.Load()
+func (h *Host) StalledFor() time.Duration {
+	answered := h.ticker.lastAliveAt.Load()
 	if answered == 0 {
 		return 0
 	}

@@ -40,11 +40,11 @@ func (h *Host) UsageByUser() map[uint32]*Usage {
 	return byUser
 }
 
-// HasRoomForLocks reports whether the limits of this host let a user have n more locks.
-func (h *Host) HasRoomForLocks(uid uint32, n int) bool {
+// HasCapacityForLocks reports whether the limits of this host let a user have n more locks.
+func (h *Host) HasCapacityForLocks(uid uint32, n int) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.table.HasRoomForLocks(uid, n)
+	return h.table.HasCapacityForLocks(uid, n)
 }
 
 // SharedLimit is a limit that users share.

@@ -12,11 +12,11 @@ import (
 // CheckSpace returns an error if a user cannot give a node a value of this size. So a write can be
 // refused that would otherwise fail at its commit, where many programs do not check.
 func (h *Host) CheckSpace(uid uint32, n *state.Node, size int) error {
-	if h.cfg.Log.Room() != nil {
+	if h.cfg.Log.CheckSpace() != nil {
 		return ErrNoSpace
 	}
 	v, more := h.View(), size-len(n.Value)
-	return cmp.Or(v.CheckRoom(n.UID, 0, more).Err(), v.CheckReserve(uid, n, state.Usage{Bytes: more}).Err())
+	return cmp.Or(v.CheckCapacity(n.UID, 0, more).Err(), v.CheckReserve(uid, n, state.Usage{Bytes: more}).Err())
 }
 
 // Commit stores or changes a value and returns its new generation. The lock is that of the
@@ -45,7 +45,7 @@ func (h *Host) Update(c *Call, l *Lock, op *statepb.Update) error {
 		return err
 	}
 	cmd := &statepb.Command{Op: &statepb.Command_Update{Update: op}}
-	_, err := h.executeUnderLock(c, l, cmd, waitLimits{timeout: h.cfg.OpTimeout, holdsLock: true})
+	_, err := h.executeUnderLock(c, l, cmd, waitLimits{timeout: h.cfg.OpTimeout, holdsLockUntilApplied: true})
 	return err
 }
 
@@ -62,7 +62,7 @@ func (h *Host) CommitInSession(c *Call, session uint64, commit *statepb.Commit) 
 // killed. It does nothing if the lock is lost, since the end of the session invalidates the value.
 func (h *Host) Invalidate(c *Call, l *Lock, ino uint64) error {
 	cmd := &statepb.Command{Op: &statepb.Command_Invalidate{Invalidate: &statepb.Invalidate{Ino: ino}}}
-	_, err := h.executeUnderLock(c, l, cmd, waitLimits{timeout: h.cfg.OpTimeout, keep: true})
+	_, err := h.executeUnderLock(c, l, cmd, waitLimits{timeout: h.cfg.OpTimeout, staysQueued: true})
 	if err == ErrLost {
 		return nil
 	}

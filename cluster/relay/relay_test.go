@@ -54,8 +54,8 @@ func TestWatch(t *testing.T) {
 		{"idle", root, idle, nil, 100},
 		{"always a little behind", root, func(now uint64) Progress { return Progress{Committed: now, LeaderIndex: now + 5} }, nil, 100},
 		{"each renewal twice", root, func(now uint64) Progress { return Progress{Renewals: now / 10, Leases: (now + 19) / 20} }, nil, 100},
-		{"cut off", cutOff, idle, ErrCutOff, 6},
-		{"cut off further up", cutOff.Extend("x"), idle, ErrCutOff, 12},
+		{"cut off", cutOff, idle, ErrPartitioned, 6},
+		{"cut off further up", cutOff.Extend("x"), idle, ErrPartitioned, 12},
 		{"behind", root, func(now uint64) Progress { return Progress{LeaderIndex: now / 50} }, ErrBehind, 62},
 		{"slow", root, unanswered, ErrSlow, 30},
 		{"slow further up", root.Extend("x"), unanswered, ErrSlow, 40},
@@ -73,7 +73,7 @@ func TestWatch(t *testing.T) {
 		if err != c.want || now != c.at {
 			t.Errorf("%s: %v at %d, want %v at %d", c.name, err, now, c.want, c.at)
 		}
-		if err == nil && w.Check(now+12, c.progress(100)) != ErrSilent {
+		if err == nil && w.Check(now+12, c.progress(100)) != ErrUnresponsive {
 			t.Errorf("%s: silence is not noticed", c.name)
 		}
 	}

@@ -7,7 +7,7 @@ import "slices"
 type Search struct {
 	options    SearchOptions
 	candidates []string // the next one is at the end
-	reserves   []string // are asked when there is no candidate
+	fallbacks  []string // are asked when there is no candidate
 	isKnown    map[string]bool
 }
 
@@ -35,9 +35,9 @@ func (s *Search) Add(hosts []string) {
 		switch {
 		case s.isKnown[h]:
 		case h == s.options.LastRelay:
-			s.reserves = slices.Insert(s.reserves, 0, h)
+			s.fallbacks = slices.Insert(s.fallbacks, 0, h)
 		case h == s.options.Leader:
-			s.reserves = append(s.reserves, h)
+			s.fallbacks = append(s.fallbacks, h)
 		default:
 			s.candidates = append(s.candidates, h)
 		}
@@ -46,11 +46,11 @@ func (s *Search) Add(hosts []string) {
 }
 
 // DropReserves gives up on the leader and the last relay for this search.
-func (s *Search) DropReserves() { s.reserves = nil }
+func (s *Search) DropReserves() { s.fallbacks = nil }
 
 // Next returns the next host to ask. exists is false if all were asked.
 func (s *Search) Next() (host string, exists bool) {
-	for _, list := range []*[]string{&s.candidates, &s.reserves} {
+	for _, list := range []*[]string{&s.candidates, &s.fallbacks} {
 		if last := len(*list) - 1; last >= 0 {
 			host, *list = (*list)[last], (*list)[:last]
 			return host, true

@@ -7,15 +7,15 @@ import (
 
 // The reasons to leave a relay.
 var (
-	ErrSilent = errors.New("the relay is silent")
-	ErrCutOff = errors.New("the relay has no contact with a leader")
-	ErrBehind = errors.New("the relay does not send entries that are committed")
-	ErrSlow   = errors.New("renewals through the relay take too long")
-	ErrRoute  = errors.New("the route of the relay has a cycle, or is too long")
+	ErrUnresponsive = errors.New("the relay is silent")
+	ErrPartitioned  = errors.New("the relay has no contact with a leader")
+	ErrBehind       = errors.New("the relay does not send entries that are committed")
+	ErrSlow         = errors.New("renewals through the relay take too long")
+	ErrRoute        = errors.New("the route of the relay has a cycle, or is too long")
 )
 
-// Heartbeats is how many heartbeats a relay sends within the timeout of a Watch.
-const Heartbeats = 3
+// HeartbeatsPerTimeout is how many heartbeats a relay sends within the timeout of a Watch.
+const HeartbeatsPerTimeout = 3
 
 // maxRenewals is how many renewals a host sends without success before it leaves its relay. Two are
 // ordinary if the leader is busy.
@@ -75,9 +75,9 @@ func (w *Watch) Check(now int64, p Progress) error {
 	case !w.route.canReach(w.self):
 		return ErrRoute
 	case now-w.lastMessage >= w.timeout:
-		return ErrSilent
+		return ErrUnresponsive
 	case !w.route.HasContact && now-w.lastContact >= patience:
-		return ErrCutOff
+		return ErrPartitioned
 	case now-w.lastProgress >= w.timeout/2+patience:
 		return ErrBehind
 	case p.Renewals-w.renewalsDone >= uint64(maxRenewals+depth/2):

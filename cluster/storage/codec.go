@@ -35,7 +35,7 @@ const entryHeader = 8
 // entrySize returns the number of bytes that the entry at the start of b claims to have.
 func entrySize(b []byte) int64 { return int64(binary.LittleEndian.Uint32(b[4:])) }
 
-var errEntry = errors.New("the entry's checksum does not match its data")
+var errEntryChecksum = errors.New("the entry's checksum does not match its data")
 
 func (entryCodec) ID() uint64 { return codecID }
 
@@ -65,7 +65,7 @@ func (entryCodec) Encode(l *raft.Log, w io.Writer) error {
 // Decode checks the CRC and fills l, which shares no memory with b.
 func (entryCodec) Decode(b []byte, l *raft.Log) error {
 	if len(b) < entryHeader || entrySize(b) != int64(len(b)) || crc32.Checksum(b[4:], castagnoli) != binary.LittleEndian.Uint32(b) {
-		return errEntry
+		return errEntryChecksum
 	}
 	d := varints{b: b[entryHeader:]}
 	index, term, kind := d.next(), d.next(), d.next()

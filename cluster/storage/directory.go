@@ -57,10 +57,10 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 		o.Limits = DefaultLimits
 	}
 	was := l.Contents
-	d := &Directory{Path: l.Path, limits: o.Limits, logger: o.Logger, lock: l.lock, hadLog: was.Snapshot != nil || was.kept != nil}
+	d := &Directory{Path: l.Path, limits: o.Limits, logger: o.Logger, lock: l.lock, hadLog: was.Snapshot != nil || was.logLocation != nil}
 	d.identity.current.Store(&was.Identity)
-	d.appliedMark.Store(new(was.applied))
-	d.identity.mu, d.trigger.taking = newIOLock(), newIOLock()
+	d.appliedMark.Store(new(was.appliedMark))
+	d.identity.mu, d.trigger.snapshotMu = newIOLock(), newIOLock()
 	d.trigger.limits = o.Limits
 	d.trigger.wanted = make(chan struct{}, 1)
 	d.trigger.addEntries(was.entries, was.bytes)
@@ -80,7 +80,7 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 		return nil, err
 	}
 	d.Store.fault = o.Fault
-	if was.stopped != nil {
+	if was.cleanStop != nil {
 		err = d.Store.delete(bucketDaemon, keyStopped)
 	} else { // the run before may have been killed before it synced what this run has just read
 		err = errors.Join(d.Store.db.Sync(), atomicfile.SyncDir(filepath.Join(d.Path, snapsName)))
@@ -102,7 +102,7 @@ func (d *Directory) openLog(was *Contents, o Options) (err error) {
 	d.reserve = newReserve(dir, d.limits.SegmentBytes)
 	files := &logFiles{dir: dir, reserve: d.reserve, fault: o.Fault}
 	list := &segmentList{store: d.Store, files: files}
-	d.Log, err = openDiskLog(list, d.limits.SegmentBytes, was.stopped != nil, o.LibraryLogger("wal"))
+	d.Log, err = openDiskLog(list, d.limits.SegmentBytes, was.cleanStop != nil, o.LibraryLogger("wal"))
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (d *Directory) openSnapshots(was *Contents, o Options) (err error) {
 	}
 	s := d.Snapshots
 	s.beforeInstall, s.checkSpace, s.onNewerVersion = d.noteInstall, d.checkSpaceToInstall, o.Fail
-	s.disconnect, s.onUnreadable, s.fault = o.Disconnect, d.trigger.want, o.Fault
+	s.disconnect, s.onUnreadable, s.fault = o.Disconnect, d.trigger.request, o.Fault
 	return nil
 }
 
@@ -223,7 +223,7 @@ func (d *Directory) MarkStopped() error {
 	if last, err := d.Log.LastIndex(); err != nil || d.Log.GetLog(last, &end) != nil {
 		return nil
 	}
-	return d.Store.putJSON(bucketDaemon, keyStopped, stopped{end.Index, end.Term})
+	return d.Store.putJSON(bucketDaemon, keyStopped, cleanStop{end.Index, end.Term})
 }
 
 // IsLogOnDisk reports whether the entries that this host acknowledges are on its disk. Once they
@@ -236,7 +236,7 @@ func (d *Directory) KeepLogInMemory() error {
 	if d.hadLog {
 		return nil
 	}
-	err := d.Log.toMemory(newMemoryLog(&d.trigger), func() error { return d.Store.putJSON(bucketLog, keyKept, logPlace{Memory: true}) })
+	err := d.Log.toMemory(newMemoryLog(&d.trigger), func() error { return d.Store.putJSON(bucketLog, keyLogLocation, logLocation{Memory: true}) })
 	if err != nil {
 		return fmt.Errorf("lockfs: keep the log in memory: %w", err)
 	}
@@ -248,7 +248,7 @@ func (d *Directory) KeepLogInMemory() error {
 //
 // A crash in between leaves entries on disk that do not count: the log's place is recorded last.
 func (d *Directory) MoveLogToDisk() error {
-	err := d.Log.toDisk(func() error { return d.Store.putJSON(bucketLog, keyKept, logPlace{}) })
+	err := d.Log.toDisk(func() error { return d.Store.putJSON(bucketLog, keyLogLocation, logLocation{}) })
 	if err != nil {
 		return fmt.Errorf("lockfs: take the log to disk: %w", err)
 	}
@@ -323,8 +323,8 @@ func (d *Directory) RetrySnapshot() { d.trigger.addEntries(0, 0) }
 // log before it.
 func (d *Directory) TakeSnapshot(take func(trailing uint64) error) error {
 	t := &d.trigger
-	t.taking.Lock()
-	defer t.taking.Unlock()
+	t.snapshotMu.Lock()
+	defer t.snapshotMu.Unlock()
 	entries, bytes := t.entries.Load(), t.bytes.Load()
 	started := time.Now()
 	if err := take(t.trailingEntries()); err != nil {
@@ -351,7 +351,7 @@ func (d *Directory) checkSpaceToInstall() error {
 }
 
 // noteInstall records that a snapshot of a format level is about to replace the log.
-func (d *Directory) noteInstall(by installed, level uint32) error {
+func (d *Directory) noteInstall(by installedSnapshot, level uint32) error {
 	if err := d.RaiseFormat(level); err != nil {
 		return err
 	}

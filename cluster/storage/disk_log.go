@@ -35,12 +35,12 @@ type DiskLog struct {
 	// gets the error for an entry that is not as it was written; may be nil
 	onDamage func(error)
 
-	mu     ioLock     // held for writing by every method that changes wal or memory
-	memory *memoryLog // not nil: it has the entries, and those in wal do not count
-	wal    *wal.WAL   // nil while it cannot be opened
-	broken error      // not nil: why the next append must reopen wal
-	last   uint64     // last entry of the log in wal; while that is broken, it may have later ones
-	isUsed bool       // a snapshot has replaced the log
+	mu                   ioLock     // held for writing by every method that changes wal or memory
+	memory               *memoryLog // not nil: it has the entries, and those in wal do not count
+	wal                  *wal.WAL   // nil while it cannot be opened
+	repairReason         error      // not nil: why the next append must reopen wal
+	last                 uint64     // last entry of the log in wal; while that is broken, it may have later ones
+	hasInstalledSnapshot bool       // a snapshot has replaced the log
 }
 
 var (
@@ -52,9 +52,9 @@ var (
 // disk, so that it needs no repair.
 func openDiskLog(list *segmentList, segmentSize int64, isWhole bool, logger hclog.Logger) (*DiskLog, error) {
 	l := &DiskLog{dir: list.files.dir, segmentSize: segmentSize, list: list, logger: logger, mu: newIOLock()}
-	l.broken = l.open(isWhole)
-	if l.wal == nil || l.broken != nil && !isFull(l.broken) {
-		return nil, errors.Join(l.broken, l.Close())
+	l.repairReason = l.open(isWhole)
+	if l.wal == nil || l.repairReason != nil && !isFull(l.repairReason) {
+		return nil, errors.Join(l.repairReason, l.Close())
 	}
 	var err error
 	l.last, err = l.wal.LastIndex()
@@ -158,17 +158,17 @@ func (l *DiskLog) StoreLogs(logs []*raft.Log) error {
 func (l *DiskLog) appendWithRetry(logs []*raft.Log) error {
 	err := l.append(logs)
 	if err != nil {
-		l.broken = err
+		l.repairReason = err
 		err = l.append(logs)
 	}
 	if err != nil {
-		l.broken = err
+		l.repairReason = err
 	}
 	return err
 }
 
 func (l *DiskLog) append(logs []*raft.Log) error {
-	if l.broken != nil {
+	if l.repairReason != nil {
 		if err := l.reopen(); err != nil {
 			return err
 		}
@@ -204,7 +204,7 @@ func (l *DiskLog) reopen() error {
 	if err != nil {
 		return err
 	}
-	l.broken = nil
+	l.repairReason = nil
 	return nil
 }
 
@@ -222,7 +222,7 @@ func (l *DiskLog) drop(first, last uint64) error {
 // dropFrom drops the entries of wal from an index on. If that fails, these entries still count as
 // dropped, and the next append removes them.
 func (l *DiskLog) dropFrom(index uint64) error {
-	if l.wal == nil || l.broken != nil {
+	if l.wal == nil || l.repairReason != nil {
 		if err := l.reopen(); err != nil {
 			return err
 		}
@@ -236,15 +236,15 @@ func (l *DiskLog) dropFrom(index uint64) error {
 	if index > first {
 		l.last = index - 1
 	}
-	l.broken = l.drop(index, end)
-	return l.broken
+	l.repairReason = l.drop(index, end)
+	return l.repairReason
 }
 
 // noteInstall notes that a snapshot is about to replace the log.
 func (l *DiskLog) noteInstall() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.isUsed = true
+	l.hasInstalledSnapshot = true
 }
 
 // clear drops all entries of a log that a snapshot has replaced.
@@ -268,7 +268,7 @@ func (l *DiskLog) FirstIndex() (uint64, error) {
 	case l.memory != nil:
 		return l.memory.first(), nil
 	case l.wal == nil:
-		return 0, l.broken
+		return 0, l.repairReason
 	}
 	return l.wal.FirstIndex()
 }
@@ -299,7 +299,7 @@ func (l *DiskLog) lockForReading() {
 	l.mu.Lock()
 	if l.needsReopen() {
 		if err := l.reopen(); err != nil {
-			l.broken = err
+			l.repairReason = err
 		}
 	}
 	l.mu.Unlock()
@@ -316,7 +316,7 @@ func (l *DiskLog) GetLog(index uint64, e *raft.Log) error {
 	case index > l.last:
 		return raft.ErrLogNotFound
 	case l.wal == nil:
-		return l.broken
+		return l.repairReason
 	}
 	return l.read(index, e)
 }
@@ -330,8 +330,8 @@ func (l *DiskLog) read(index uint64, e *raft.Log) error {
 	if err == nil && e.Index != index {
 		err = fmt.Errorf("entry %d is in its place: %w", e.Index, wal.ErrCorrupt)
 	}
-	if errors.Is(err, errEntry) || errors.Is(err, wal.ErrCorrupt) {
-		err = &damageError{fmt.Sprintf("entry %d of the log in %s is damaged (%v); check the disk; %s", index, l.dir, err, afterDamage), err}
+	if errors.Is(err, errEntryChecksum) || errors.Is(err, wal.ErrCorrupt) {
+		err = &damageError{fmt.Sprintf("entry %d of the log in %s is damaged (%v); check the disk; %s", index, l.dir, err, damageAdvice), err}
 		if l.onDamage != nil {
 			l.onDamage(err)
 		}
@@ -361,7 +361,7 @@ func (l *DiskLog) DeleteRange(first, last uint64) error {
 		}
 	}
 	if err := l.drop(first, last); err != nil {
-		l.broken = err
+		l.repairReason = err
 		return err
 	}
 	return nil
@@ -369,14 +369,14 @@ func (l *DiskLog) DeleteRange(first, last uint64) error {
 
 // needsReopen reports whether the log on disk is needed and not open.
 func (l *DiskLog) needsReopen() bool {
-	return l.memory == nil && l.wal == nil && !errors.Is(l.broken, wal.ErrClosed)
+	return l.memory == nil && l.wal == nil && !errors.Is(l.repairReason, wal.ErrClosed)
 }
 
 // isBroken reports whether the files need a repair before the next append.
 func (l *DiskLog) isBroken() bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return l.broken != nil
+	return l.repairReason != nil
 }
 
 func (l *DiskLog) inMemory() bool {
@@ -397,7 +397,7 @@ func (l *DiskLog) useMemory(m *memoryLog) {
 func (l *DiskLog) toMemory(m *memoryLog, record func() error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.memory != nil || l.last > 0 || l.isUsed {
+	if l.memory != nil || l.last > 0 || l.hasInstalledSnapshot {
 		return nil
 	}
 	if err := record(); err != nil {
@@ -438,6 +438,6 @@ func (l *DiskLog) Close() error {
 	}
 	l.list.rotation.await()
 	err := l.wal.Close()
-	l.wal, l.broken = nil, wal.ErrClosed
+	l.wal, l.repairReason = nil, wal.ErrClosed
 	return err
 }

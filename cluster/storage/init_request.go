@@ -24,7 +24,7 @@ const InitPollInterval = 200 * time.Millisecond
 // waiting to join one. RequestInit returns when the cluster exists, or returns the reason why there
 // is none.
 func RequestInit(dir string) error {
-	path, answer := filepath.Join(dir, initName), filepath.Join(dir, initAnswerName)
+	path, answer := filepath.Join(dir, initName), filepath.Join(dir, initReplyName)
 	if _, err := os.Stat(filepath.Join(dir, storeName)); errors.Is(err, os.ErrNotExist) {
 		return errors.New("no daemon has used this directory; name its data directory with --data-dir or --config")
 	}
@@ -45,15 +45,15 @@ func RequestInit(dir string) error {
 	h.Close()
 	for end := time.Now().Add(InitTimeout); time.Now().Before(end); time.Sleep(InitPollInterval / 4) {
 		if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
-			return readInitAnswer(answer)
+			return readInitReply(answer)
 		}
 	}
 	_ = os.Remove(path) // the daemon removes it otherwise
 	return errors.New("the daemon is already in a cluster, or is still starting")
 }
 
-// readInitAnswer returns the error that the daemon wrote, or nil if there is none.
-func readInitAnswer(path string) error {
+// readInitReply returns the error that the daemon wrote, or nil if there is none.
+func readInitReply(path string) error {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -71,11 +71,11 @@ func (d *Directory) InitRequested() bool {
 	return err == nil
 }
 
-// AnswerInit ends the request of RequestInit. reason says why there is no cluster; nil: it was
+// ReplyToInit ends the request of RequestInit. reason says why there is no cluster; nil: it was
 // created.
-func (d *Directory) AnswerInit(reason error) (err error) {
+func (d *Directory) ReplyToInit(reason error) (err error) {
 	if reason != nil {
-		if err = os.WriteFile(filepath.Join(d.Path, initAnswerName), []byte(reason.Error()), 0o600); err != nil {
+		if err = os.WriteFile(filepath.Join(d.Path, initReplyName), []byte(reason.Error()), 0o600); err != nil {
 			err = fmt.Errorf("write the answer: %w", err)
 		}
 	}
@@ -84,7 +84,7 @@ func (d *Directory) AnswerInit(reason error) (err error) {
 
 // clearInitRequest removes an old request at the start of a daemon.
 func clearInitRequest(dir string) error {
-	for _, name := range []string{initName, initAnswerName} {
+	for _, name := range []string{initName, initReplyName} {
 		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}

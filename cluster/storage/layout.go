@@ -24,8 +24,8 @@ const (
 	reserveName = "reserve"   // in log, see reserve
 	tmpSuffix   = ".tmp"
 
-	initName       = "init"        // see RequestInit
-	initAnswerName = "init.answer" // why the request failed
+	initName      = "init"        // see RequestInit
+	initReplyName = "init.answer" // why the request failed
 
 	socketName     = "daemon.sock" // of the running daemon, see cmd/internal/socket
 	historyName    = "history"     // of the locks, see lockd/history
@@ -67,7 +67,7 @@ func isNew(dir string) (bool, error) {
 	for _, e := range list {
 		switch name := e.Name(); {
 		case slices.Contains([]string{
-			lockName, storeName + tmpSuffix, initName, initAnswerName, socketName, historyName, oldHistoryName, guardName, "lost+found",
+			lockName, storeName + tmpSuffix, initName, initReplyName, socketName, historyName, oldHistoryName, guardName, "lost+found",
 		}, name), isOld(name):
 		case name == logName, name == snapsName:
 			below, err := os.ReadDir(filepath.Join(dir, e.Name()))
@@ -75,7 +75,7 @@ func isNew(dir string) (bool, error) {
 				return false, err
 			}
 			if len(below) > 0 {
-				return false, fmt.Errorf("%s is missing, but %s is not empty; %s", storeName, filepath.Join(dir, e.Name()), afterDamage)
+				return false, fmt.Errorf("%s is missing, but %s is not empty; %s", storeName, filepath.Join(dir, e.Name()), damageAdvice)
 			}
 		default:
 			return false, fmt.Errorf("it is not a lockfs data directory: it contains %q; choose another one with --data-dir", e.Name())
@@ -84,10 +84,10 @@ func isNew(dir string) (bool, error) {
 	return true, nil
 }
 
-// checkRights returns an error if the owner or mode of a data directory, or of a file in it, is
+// checkPermissions returns an error if the owner or mode of a data directory, or of a file in it, is
 // wrong. Values may be secret, so no other user may read the log and the snapshots; and a user that
 // can write here could forge the log. The modes of files further inside follow the umask.
-func checkRights(dir string) error {
+func checkPermissions(dir string) error {
 	uid := uint32(os.Geteuid())
 	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil {
@@ -133,7 +133,7 @@ func isOwnFile(dir, path string) bool {
 	}
 	top, _, _ := strings.Cut(rel, string(filepath.Separator))
 	switch top {
-	case lockName, storeName, storeName + tmpSuffix, logName, snapsName, initName, initAnswerName:
+	case lockName, storeName, storeName + tmpSuffix, logName, snapsName, initName, initReplyName:
 		return true
 	}
 	return isOld(top)

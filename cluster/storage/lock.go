@@ -19,9 +19,9 @@ type LockedDirectory struct {
 	Path     string    // without symbolic links
 	Contents *Contents // empty for a new directory, and for one to be reset
 
-	lock  *dirLock
-	made  bool // Lock made the directory
-	isNew bool
+	lock       *dirLock
+	wasCreated bool // Lock made the directory
+	isNew      bool
 }
 
 // LockOptions are the options of Lock.
@@ -31,7 +31,7 @@ type LockOptions struct {
 	// Continued, if not nil, is the state of a daemon that uses the directory and is about to end.
 	// Lock then waits for it, and does not read again what that daemon had in use until this
 	// moment.
-	Continued *state.View
+	HandedOverState *state.View
 }
 
 // Lock locks a data directory against other daemons and verifies everything in it. It makes the
@@ -49,21 +49,21 @@ func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 		if err := os.MkdirAll(d.Path, 0o700); err != nil {
 			return nil, fmt.Errorf("%w; create it, or choose another one with --data-dir", err)
 		}
-		d.made = true
+		d.wasCreated = true
 	}
 	defer func() {
 		if err != nil {
 			d.Release()
 		}
 	}()
-	if err := checkRights(d.Path); err != nil {
+	if err := checkPermissions(d.Path); err != nil {
 		return nil, err
 	}
 	// before this makes a lock file in another program's directory
 	if _, err := isNew(d.Path); err != nil {
 		return nil, err
 	}
-	d.lock, err = lockDir(d.Path, o.Continued != nil)
+	d.lock, err = lockDir(d.Path, o.HandedOverState != nil)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 		return nil, err
 	}
 	if !d.isNew && !o.Reset {
-		d.Contents, err = verify(d.Path, o.Continued)
+		d.Contents, err = verify(d.Path, o.HandedOverState)
 		if err != nil {
 			return nil, err
 		}
@@ -94,7 +94,7 @@ func (d *LockedDirectory) Release() {
 	if d.lock != nil {
 		_ = d.lock.drop()
 	}
-	if d.made {
+	if d.wasCreated {
 		_ = os.Remove(d.Path) // it fails if the directory was used
 	}
 }
@@ -122,8 +122,8 @@ func (d *LockedDirectory) Create(id Identity) error {
 // dirLock is the flock on the lock file of a data directory. The daemon holds it as long as it
 // runs.
 type dirLock struct {
-	h    *os.File
-	made bool // lockDir made the file
+	h          *os.File
+	wasCreated bool // lockDir made the file
 }
 
 // lockDir takes the lock of a data directory, and waits for it if wait is set. It makes the lock
@@ -204,7 +204,7 @@ func (l *dirLock) Close() error { return l.h.Close() }
 
 // drop releases the lock and removes the lock file if lockDir made it.
 func (l *dirLock) drop() error {
-	if l.made {
+	if l.wasCreated {
 		_ = os.Remove(l.h.Name())
 	}
 	return l.Close()

@@ -45,7 +45,7 @@ type Replay struct {
 	End  LogPosition // of the last entry that it was given
 
 	state   *state.State
-	leftOut *LeftOut
+	omitted *OmittedEntries
 }
 
 // NewReplay begins with a state that has all entries up to a position.
@@ -55,19 +55,19 @@ func NewReplay(s *state.State, at LogPosition) *Replay {
 
 // Apply applies the next command entry.
 func (r *Replay) Apply(index uint64, entry []byte) error {
-	if r.leftOut == nil {
+	if r.omitted == nil {
 		_, err := r.state.Apply(index, entry)
 		if _, hasCrashed := errors.AsType[*state.Crash](err); !hasCrashed {
 			r.View = r.state.View()
 			return err
 		}
-		r.leftOut = &LeftOut{Index: index}
+		r.omitted = &OmittedEntries{Index: index}
 	}
 	var batch statepb.Batch
 	err := proto.Unmarshal(entry, &batch)
 	for _, c := range batch.Commands {
 		if c.Session != 0 {
-			r.leftOut.Commands++
+			r.omitted.Commands++
 		}
 	}
 	return err
@@ -76,7 +76,7 @@ func (r *Replay) Apply(index uint64, entry []byte) error {
 // Save writes an operator's snapshot of the result.
 func (r *Replay) Save(w io.Writer, id Identity) error {
 	return SaveSnapshot(w, r.View, SnapshotInfo{
-		Cluster: id.Cluster, Host: id.Name, Index: r.View.Index(), Created: time.Now().UTC(), LogEnd: &r.End, LeftOut: r.leftOut,
+		Cluster: id.Cluster, Host: id.Name, Index: r.View.Index(), Created: time.Now().UTC(), LogEnd: &r.End, LeftOut: r.omitted,
 	})
 }
 

@@ -49,7 +49,7 @@ func (f *logFiles) prepare(info types.SegmentInfo) error {
 	}
 	path := filepath.Join(f.dir, segment.FileName(info))
 	err := f.makeFile(path, int64(info.SizeLimit))
-	if isFull(err) && f.reserve.giveUp(int64(info.SizeLimit)) {
+	if isFull(err) && f.reserve.release(int64(info.SizeLimit)) {
 		err = f.makeFile(path, int64(info.SizeLimit))
 	}
 	if err != nil {
@@ -136,7 +136,7 @@ func (f *segmentFile) WriteAt(b []byte, off int64) (int, error) {
 		return 0, err
 	}
 	n, err := f.File.WriteAt(b, off)
-	if isFull(err) && f.files.reserve.giveUp(int64(len(b))+blockSlack) {
+	if isFull(err) && f.files.reserve.release(int64(len(b))+blockSlack) {
 		n, err = f.File.WriteAt(b, off) // past the allocated size
 	}
 	return n, err

@@ -14,7 +14,7 @@ type memoryLog struct {
 	entries []*raft.Log // without gaps
 	bytes   int64       // of them, with entryOverhead
 	// the end was dropped; raft cannot go on, nor take a snapshot, before its next append
-	wasCut bool
+	wasTruncated bool
 
 	// The bounds. Snapshots normally keep the log far below them. The leader sends entries again
 	// that the log refuses.
@@ -33,7 +33,7 @@ func newMemoryLog(t *snapshotTrigger) *memoryLog {
 	return &memoryLog{
 		maxEntries: func() int { return memorySlack * int(t.maxLogEntries()+t.limits.TrailingEntries) },
 		maxBytes:   func() int64 { return memorySlack * (t.maxLogBytes() + t.limits.TrailingBytes) },
-		onFull:     t.want,
+		onFull:     t.request,
 	}
 }
 
@@ -52,13 +52,13 @@ func (m *memoryLog) last() uint64 {
 }
 
 func (m *memoryLog) append(logs []*raft.Log) error {
-	if !m.wasCut && (len(m.entries) >= m.maxEntries() || m.bytes >= m.maxBytes()) {
+	if !m.wasTruncated && (len(m.entries) >= m.maxEntries() || m.bytes >= m.maxBytes()) {
 		if m.onFull != nil {
 			m.onFull()
 		}
 		return errMemoryFull
 	}
-	m.wasCut = false
+	m.wasTruncated = false
 	last := m.last()
 	for _, l := range logs {
 		if last > 0 && l.Index != last+1 {
@@ -96,7 +96,7 @@ func (m *memoryLog) drop(first, last uint64) error {
 	}
 	left := m.entries[to:]
 	if from > 0 {
-		left, m.wasCut = m.entries[:from], true
+		left, m.wasTruncated = m.entries[:from], true
 	}
 	// a new array, so that the dropped entries are freed
 	m.entries = append([]*raft.Log(nil), left...)

@@ -24,7 +24,7 @@ func TestMemoryModel(t *testing.T) {
 		bounds := func() *memoryLog {
 			return &memoryLog{maxEntries: func() int { return 1 << 20 }, maxBytes: func() int64 { return 1 << 40 }}
 		}
-		must(r, j.store.putJSON(bucketLog, keyKept, logPlace{Memory: true}))
+		must(r, j.store.putJSON(bucketLog, keyLogLocation, logLocation{Memory: true}))
 		j.useMemory(bounds())
 		var model []*raft.Log
 		first := rapid.Uint64Range(1, 1000).Draw(r, "first")
@@ -70,7 +70,7 @@ func TestMemoryModel(t *testing.T) {
 					if op == "commit" {
 						return unix.EIO
 					}
-					return j.store.putJSON(bucketLog, keyKept, logPlace{})
+					return j.store.putJSON(bucketLog, keyLogLocation, logLocation{})
 				})
 				j.fails.Clear()
 				if err != nil && op == "" || err == nil && op == "commit" && inMemory {

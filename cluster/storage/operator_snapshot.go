@@ -42,15 +42,15 @@ type SnapshotInfo struct {
 
 	// LogEnd is set if the host had no contact with a majority. Then the snapshot has every entry
 	// of its log, committed or not.
-	LogEnd  *LogPosition `json:"log-end,omitempty"`
-	LeftOut *LeftOut     `json:"left-out,omitempty"` // nil: the snapshot lacks no entry up to LogEnd
+	LogEnd  *LogPosition    `json:"log-end,omitempty"`
+	LeftOut *OmittedEntries `json:"left-out,omitempty"` // nil: the snapshot lacks no entry up to LogEnd
 
 	Nodes uint64 `json:"-"` // number of files and directories in it
 	Bytes uint64 `json:"-"` // size of their values and attributes
 }
 
-// LeftOut is the part of a log that could not be applied, see [state.Crash].
-type LeftOut struct {
+// OmittedEntries is the part of a log that could not be applied, see [state.Crash].
+type OmittedEntries struct {
 	Index    uint64 `json:"index"`    // of its first entry
 	Commands int    `json:"commands"` // that hosts have sent for their processes
 }

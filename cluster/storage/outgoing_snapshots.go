@@ -50,8 +50,8 @@ func (o *outgoingSnapshots) addOpening(n int) {
 	o.opening += n
 }
 
-// areNone reports whether no snapshot is being read.
-func (o *outgoingSnapshots) areNone() bool {
+// isEmpty reports whether no snapshot is being read.
+func (o *outgoingSnapshots) isEmpty() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.opening == 0 && len(o.open) == 0

@@ -16,8 +16,8 @@ type reserve struct {
 	path string
 	size int64
 
-	mu   sync.Mutex
-	have int64
+	mu        sync.Mutex
+	allocated int64
 }
 
 // reserveSegments is the size of the reserve in segments. With one renewal a second, of 64 bytes,
@@ -27,20 +27,20 @@ const reserveSegments = 2
 func newReserve(dir string, segment int64) *reserve {
 	r := &reserve{path: filepath.Join(dir, reserveName), size: reserveSegments * segment}
 	if fi, err := os.Stat(r.path); err == nil {
-		r.have = min(fi.Size(), r.size)
+		r.allocated = min(fi.Size(), r.size)
 	}
 	return r
 }
 
-// giveUp frees at least n bytes of the reserve, or the rest of it. It reports whether it freed any.
-func (r *reserve) giveUp(n int64) bool {
+// release frees at least n bytes of the reserve, or the rest of it. It reports whether it freed any.
+func (r *reserve) release(n int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.have == 0 {
+	if r.allocated == 0 {
 		return false
 	}
-	r.have = max(0, r.have-n)
-	if err := os.Truncate(r.path, r.have); err != nil {
+	r.allocated = max(0, r.allocated-n)
+	if err := os.Truncate(r.path, r.allocated); err != nil {
 		return false
 	}
 	return true
@@ -50,7 +50,7 @@ func (r *reserve) giveUp(n int64) bool {
 func (r *reserve) refill() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.have == r.size {
+	if r.allocated == r.size {
 		return nil
 	}
 	h, err := os.OpenFile(r.path, os.O_RDWR|os.O_CREATE, 0o600)
@@ -58,9 +58,9 @@ func (r *reserve) refill() error {
 		return err
 	}
 	if err = allocate(h, r.size); err != nil {
-		err = errors.Join(err, h.Truncate(r.have))
+		err = errors.Join(err, h.Truncate(r.allocated))
 	} else {
-		r.have = r.size
+		r.allocated = r.size
 	}
 	return errors.Join(err, h.Close())
 }
@@ -69,7 +69,7 @@ func (r *reserve) refill() error {
 func (r *reserve) missing() int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.size - r.have
+	return r.size - r.allocated
 }
 
 // isFull reports whether an error means that the disk is full, or the user's quota.

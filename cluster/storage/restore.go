@@ -75,7 +75,7 @@ func restore(dir string, r io.Reader, o RestoreOptions) error {
 			return err
 		}
 	}
-	if err := checkRights(dir); err != nil {
+	if err := checkPermissions(dir); err != nil {
 		return err
 	}
 	lock, err := lockDir(dir, false)
@@ -144,7 +144,7 @@ func fillRestored(dir string, id Identity, s *state.State) error {
 	}
 	err := createStore(dir, id, func(to *Store) error {
 		return errors.Join(
-			to.putJSON(bucketLog, keyInstalled, installed{index, restoredTerm}),
+			to.putJSON(bucketLog, keyInstalled, installedSnapshot{index, restoredTerm}),
 			to.put(bucketRaft, keyCurrentTerm, binary.LittleEndian.AppendUint64(nil, restoredTerm)))
 	})
 	if err != nil {

@@ -28,7 +28,7 @@ func (f *scannedFile) OpenWriter(dir, name string) (_ types.WritableFile, err er
 	return f, nil
 }
 
-func (f *scannedFile) endScan() { f.ahead = nil }
+func (f *scannedFile) finishScan() { f.ahead = nil }
 
 func (f *scannedFile) ReadAt(b []byte, offset int64) (int, error) {
 	if f.ahead == nil || len(b) > scanBytes {

@@ -33,7 +33,7 @@ func (m *segmentList) Load(string) (types.PersistentState, error) {
 
 // CommitState makes the file of a new segment, then stores the list.
 func (m *segmentList) CommitState(list types.PersistentState) error {
-	defer m.rotation.end()
+	defer m.rotation.finish()
 	var withFile []string
 	list.Segments = slices.Clone(list.Segments)
 	for i, s := range list.Segments {
@@ -80,7 +80,7 @@ func (f segmentFiler) Create(info types.SegmentInfo) (types.SegmentWriter, error
 // RecoverTail reads a segment from start to end. raft-wal makes two small reads for each entry.
 func (f segmentFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, error) {
 	scanned := &scannedFile{logFiles: f.files}
-	defer scanned.endScan()
+	defer scanned.finishScan()
 	w, err := segment.NewFiler(f.files.dir, scanned).RecoverTail(info)
 	return tailSegment{w, f.rotation}, err
 }
@@ -102,7 +102,7 @@ type tailSegment struct {
 func (t tailSegment) Sealed() (bool, uint64, error) {
 	sealed, index, err := t.SegmentWriter.Sealed()
 	if sealed {
-		t.rotation.begin()
+		t.rotation.start()
 	}
 	return sealed, index, err
 }
@@ -115,7 +115,7 @@ type rotation struct {
 	done chan struct{} // closed at the end of the rotation under way; nil: there is none
 }
 
-func (r *rotation) begin() {
+func (r *rotation) start() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.done == nil {
@@ -123,8 +123,8 @@ func (r *rotation) begin() {
 	}
 }
 
-// end is called when the rotation has changed the list of segments. raft-wal still holds its lock.
-func (r *rotation) end() {
+// finish is called when the rotation has changed the list of segments. raft-wal still holds its lock.
+func (r *rotation) finish() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.done != nil {

@@ -17,8 +17,8 @@ import (
 // The most bytes that a snapshot from the leader may have, and the step in which the free space is
 // checked.
 const (
-	maxInstalled = 16 << 30
-	spaceStep    = 1 << 20
+	maxInstalledBytes = 16 << 30
+	spaceStep         = 1 << 20
 )
 
 // snapshotSink is a snapshot that is being written. It comes from the leader, unless
@@ -26,7 +26,7 @@ const (
 type snapshotSink struct {
 	raft.SnapshotSink
 	store    *SnapshotStore
-	snapshot installed
+	snapshot installedSnapshot
 	local    bool // this host writes its own state
 
 	unsynced int // for a local one: bytes that may not be on disk
@@ -74,8 +74,8 @@ func (s *snapshotSink) sync() error {
 // verify passes bytes from the leader to the verifier, within the bounds of size and free space.
 func (s *snapshotSink) verify(b []byte) error {
 	s.size += int64(len(b))
-	if s.size > maxInstalled {
-		return fmt.Errorf("the leader's snapshot has more than %d bytes", maxInstalled)
+	if s.size > maxInstalledBytes {
+		return fmt.Errorf("the leader's snapshot has more than %d bytes", maxInstalledBytes)
 	}
 	if s.size-s.checkedSize >= spaceStep {
 		if err := s.store.checkSpace(); err != nil {

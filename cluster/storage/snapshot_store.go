@@ -21,7 +21,7 @@ type SnapshotStore struct {
 	outgoing outgoingSnapshots
 
 	// called just before a snapshot from the leader takes its place
-	beforeInstall func(by installed, level uint32) error
+	beforeInstall func(by installedSnapshot, level uint32) error
 	// returns an error if there is no space for more of one
 	checkSpace func() error
 	// called when a newer version of lockfs wrote one
@@ -50,7 +50,7 @@ func (s *SnapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 		}
 		return nil, err
 	}
-	return &snapshotSink{SnapshotSink: to, store: s, snapshot: installed{index, term}}, nil
+	return &snapshotSink{SnapshotSink: to, store: s, snapshot: installedSnapshot{index, term}}, nil
 }
 
 // freeStep is how much of a replaced snapshot is freed at once. Freeing a large file at once would
@@ -70,7 +70,7 @@ func (s *SnapshotStore) openReplaced() (free func()) {
 	}
 	return func() {
 		for _, h := range files {
-			if s.outgoing.areNone() { // no reader can begin either, as the files have no names
+			if s.outgoing.isEmpty() { // no reader can begin either, as the files have no names
 				freeUnlinked(h)
 			}
 			h.Close()

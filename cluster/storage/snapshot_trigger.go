@@ -9,26 +9,26 @@ import (
 // snapshotTrigger decides when to take a snapshot: after so many entries, or so many bytes of them.
 // raft counts entries only, and one entry may have 256 KiB.
 type snapshotTrigger struct {
-	limits  Limits
-	wanted  chan struct{} // capacity 1: a snapshot should be taken
-	taking  ioLock        // held while a snapshot is taken
-	entries atomic.Uint64 // since the last snapshot
-	bytes   atomic.Int64  // of these entries
-	size    atomic.Int64  // of the last snapshot, 0 if there is none
-	index   atomic.Uint64 // last entry in that snapshot
-	count   atomic.Uint64 // snapshots taken here or received from a leader
+	limits     Limits
+	wanted     chan struct{} // capacity 1: a snapshot should be taken
+	snapshotMu ioLock        // held while a snapshot is taken
+	entries    atomic.Uint64 // since the last snapshot
+	bytes      atomic.Int64  // of these entries
+	size       atomic.Int64  // of the last snapshot, 0 if there is none
+	index      atomic.Uint64 // last entry in that snapshot
+	count      atomic.Uint64 // snapshots taken here or received from a leader
 }
 
 // addEntries counts entries that were appended.
 func (t *snapshotTrigger) addEntries(entries uint64, bytes int64) {
 	e, b := t.entries.Add(entries), t.bytes.Add(bytes)
 	if e >= t.maxLogEntries() || b >= t.maxLogBytes() {
-		t.want()
+		t.request()
 	}
 }
 
-// want asks for a snapshot.
-func (t *snapshotTrigger) want() {
+// request asks for a snapshot.
+func (t *snapshotTrigger) request() {
 	select {
 	case t.wanted <- struct{}{}:
 	default:

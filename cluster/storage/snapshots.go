@@ -61,9 +61,9 @@ func newestSnapshot(dir string, continued *state.View) (*Snapshot, error) {
 	return s, nil
 }
 
-// raftTrial is a file that raft makes at each start, to test whether it may, and removes at once. A
+// raftProbeFile is a file that raft makes at each start, to test whether it may, and removes at once. A
 // daemon that is killed in between leaves it.
-const raftTrial = "permTest"
+const raftProbeFile = "permTest"
 
 // listSnapshots lists the complete snapshots, oldest first.
 func listSnapshots(dir string) ([]snapshotName, error) {
@@ -73,7 +73,7 @@ func listSnapshots(dir string) ([]snapshotName, error) {
 	}
 	var names []snapshotName
 	for _, e := range list {
-		if strings.HasSuffix(e.Name(), tmpSuffix) || e.Name() == raftTrial {
+		if strings.HasSuffix(e.Name(), tmpSuffix) || e.Name() == raftProbeFile {
 			continue
 		}
 		n := snapshotName{name: e.Name()}

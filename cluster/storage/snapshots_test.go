@@ -74,7 +74,7 @@ func TestSinkBounds(t *testing.T) {
 	must(t, sink.Cancel())
 	d.Snapshots.checkSpace = d.checkSpaceToInstall
 	sink = begin()
-	sink.size = maxInstalled
+	sink.size = maxInstalledBytes
 	if _, err := sink.Write(make([]byte, 1)); err == nil || !strings.Contains(err.Error(), "more than") {
 		t.Error(err)
 	}

@@ -69,9 +69,9 @@ func SetAside(dir string) (former string, err error) {
 	return d.MoveAside()
 }
 
-// PutBack reverses SetAside, whose result is former. It removes the contents that the data
+// UndoSetAside reverses SetAside, whose result is former. It removes the contents that the data
 // directory has got since.
-func PutBack(dir, former string) error {
+func UndoSetAside(dir, former string) error {
 	d, err := Lock(dir, LockOptions{Reset: true})
 	if err != nil {
 		return err

@@ -42,15 +42,15 @@ var buckets = []string{bucketIdentity, bucketRaft, bucketLog, bucketDaemon}
 
 // The keys that are not raft's. Their values are JSON.
 const (
-	keyIdentity  = "identity"  // Identity
-	keySegments  = "segments"  // types.PersistentState
-	keyKept      = "kept"      // logPlace, once it was decided
-	keyInstalled = "installed" // installed
-	keyApplied   = "applied"   // AppliedMark
-	keyMounts    = "mounts"    // see Directory.SaveMounts
-	keyPeers     = "peers"     // []string: gossip addresses of the other hosts
-	keyRoots     = "roots"     // []string: addresses of the other hosts in raft's configuration
-	keyStopped   = "stopped"   // stopped, only after a clean stop
+	keyIdentity    = "identity"  // Identity
+	keySegments    = "segments"  // types.PersistentState
+	keyLogLocation = "kept"      // logPlace, once it was decided
+	keyInstalled   = "installed" // installed
+	keyApplied     = "applied"   // AppliedMark
+	keyMounts      = "mounts"    // see Directory.SaveMounts
+	keyPeers       = "peers"     // []string: gossip addresses of the other hosts
+	keyRoots       = "roots"     // []string: addresses of the other hosts in raft's configuration
+	keyStopped     = "stopped"   // stopped, only after a clean stop
 )
 
 // raft's keys (its api.go and raft.go).
@@ -60,22 +60,22 @@ const (
 	keyVoteCandidate = "LastVoteCand"
 )
 
-// stopped marks a clean stop: this was the last entry of the log. If the log ends elsewhere at the
+// cleanStop marks a clean stop: this was the last entry of the log. If the log ends elsewhere at the
 // next start, it is damaged.
-type stopped struct {
+type cleanStop struct {
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
 }
 
-// logPlace says where the log is kept. As long as it is not recorded, the log is on disk if there
+// logLocation says where the log is kept. As long as it is not recorded, the log is on disk if there
 // is one. A log on disk stays there.
-type logPlace struct {
+type logLocation struct {
 	Memory bool `json:"memory"` // the files of the log do not count
 }
 
-// installed names the newest snapshot that replaced this host's log: the leader's, or an
+// installedSnapshot names the newest snapshot that replaced this host's log: the leader's, or an
 // operator's. It is recorded before that snapshot is in its place.
-type installed struct {
+type installedSnapshot struct {
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
 }
@@ -84,7 +84,7 @@ type installed struct {
 // that no vote and no change of segments ever waits for space on the disk.
 const storeSize = 256 << 10
 
-var errSum = errors.New("the value's checksum does not match it")
+var errValueChecksum = errors.New("the value's checksum does not match it")
 
 // createStore makes lockfs.db completely or not at all. fill, which may be nil, puts further values
 // into it.
@@ -157,7 +157,7 @@ func seal(bucket, key string, value []byte) []byte {
 // unseal returns the value that seal got. It shares the memory of b.
 func unseal(bucket, key string, b []byte) ([]byte, error) {
 	if len(b) < 4 || sealSum(bucket, key, b[4:]) != binary.LittleEndian.Uint32(b) {
-		return nil, errSum
+		return nil, errValueChecksum
 	}
 	return b[4:], nil
 }

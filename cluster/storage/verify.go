@@ -28,13 +28,13 @@ type Contents struct {
 	Last     uint64          // last entry of the log, 0 if there is none
 	Obsolete bool            // the snapshot replaces the log, which a crash kept from being dropped
 
-	continued *state.View // see LockOptions.Continued
-	stopped   *stopped    // not nil: the run before stopped cleanly
-	kept      *logPlace   // nil: not recorded
-	installed installed
-	applied   AppliedMark
-	list      types.PersistentState
-	values    map[string][]byte // of lockfs.db, by bucket/key
+	handedOverState   *state.View  // see LockOptions.Continued
+	cleanStop         *cleanStop   // not nil: the run before stopped cleanly
+	logLocation       *logLocation // nil: not recorded
+	installedSnapshot installedSnapshot
+	appliedMark       AppliedMark
+	list              types.PersistentState
+	values            map[string][]byte // of lockfs.db, by bucket/key
 
 	first    uint64 // first entry of the log, 0 if there is none
 	lastTerm uint64
@@ -78,14 +78,14 @@ const changeTime = 200 * time.Millisecond
 // verify is Verify, but see LockOptions.Continued. Locks wait for it in a take-over. Entries and
 // snapshots have checksums, which are checked whenever they are read later.
 func verify(dir string, continued *state.View) (*Contents, error) {
-	c := &Contents{values: map[string][]byte{}, continued: continued}
+	c := &Contents{values: map[string][]byte{}, handedOverState: continued}
 	for _, step := range []struct {
 		name, advice string
 		check        func(path string) error
 	}{
-		{storeName, afterDamage, c.readStore},
-		{snapsName, afterDamage, c.readSnapshots},
-		{logName, "check the disk; " + afterDamage, c.readLog},
+		{storeName, damageAdvice, c.readStore},
+		{snapsName, damageAdvice, c.readSnapshots},
+		{logName, "check the disk; " + damageAdvice, c.readLog},
 	} {
 		if err := step.check(filepath.Join(dir, step.name)); err != nil {
 			if v := (*versionError)(nil); errors.As(err, &v) {
@@ -98,21 +98,21 @@ func verify(dir string, continued *state.View) (*Contents, error) {
 	return c, nil
 }
 
-// afterDamage says what to do after damage. An older copy of the directory lacks votes and entries
+// damageAdvice says what to do after damage. An older copy of the directory lacks votes and entries
 // that this host has acknowledged since.
-const afterDamage = "join the other hosts again with --reset or, where there are none, create a new cluster from a snapshot " +
+const damageAdvice = "join the other hosts again with --reset or, where there are none, create a new cluster from a snapshot " +
 	"(lockfs snapshot restore); " +
 	"do not put an older copy of the directory in its place"
 
-// maxStore is the largest lockfs.db that is read.
-const maxStore = 64 << 20
+// maxStoreBytes is the largest lockfs.db that is read.
+const maxStoreBytes = 64 << 20
 
 func (c *Contents) readStore(path string) error {
 	fi, err := os.Stat(path)
 	if err != nil {
 		return err
 	}
-	if fi.Size() > maxStore {
+	if fi.Size() > maxStoreBytes {
 		return fmt.Errorf("%s is damaged: it has %d bytes", path, fi.Size())
 	}
 	b, err := os.ReadFile(path)
@@ -133,13 +133,13 @@ func (c *Contents) readStore(path string) error {
 	for name, to := range map[string]any{
 		bucketIdentity + "/" + keyIdentity: &c.Identity,
 		bucketLog + "/" + keySegments:      &c.list,
-		bucketLog + "/" + keyKept:          &c.kept,
-		bucketLog + "/" + keyInstalled:     &c.installed,
-		bucketLog + "/" + keyApplied:       &c.applied,
+		bucketLog + "/" + keyLogLocation:   &c.logLocation,
+		bucketLog + "/" + keyInstalled:     &c.installedSnapshot,
+		bucketLog + "/" + keyApplied:       &c.appliedMark,
 		bucketDaemon + "/" + keyMounts:     &c.Mounts,
 		bucketDaemon + "/" + keyPeers:      &c.Peers,
 		bucketDaemon + "/" + keyRoots:      &c.Roots,
-		bucketDaemon + "/" + keyStopped:    &c.stopped,
+		bucketDaemon + "/" + keyStopped:    &c.cleanStop,
 	} {
 		b, ok := c.values[name]
 		if !ok {
@@ -161,7 +161,7 @@ func (c *Contents) readStore(path string) error {
 
 func (c *Contents) readSnapshots(dir string) error {
 	var err error
-	c.Snapshot, err = newestSnapshot(dir, c.continued)
+	c.Snapshot, err = newestSnapshot(dir, c.handedOverState)
 	if errors.Is(err, fs.ErrNotExist) && !c.Identity.Founded {
 		return nil
 	}
@@ -171,8 +171,8 @@ func (c *Contents) readSnapshots(dir string) error {
 // readLog verifies every segment that lockfs.db lists, and that the log and the snapshot together
 // have every entry.
 func (c *Contents) readLog(dir string) error {
-	if c.continued != nil && c.stopped != nil {
-		c.Last, c.entries = c.stopped.Index, c.stopped.Index
+	if c.handedOverState != nil && c.cleanStop != nil {
+		c.Last, c.entries = c.cleanStop.Index, c.cleanStop.Index
 		if c.Snapshot != nil {
 			c.entries -= min(c.entries, c.Snapshot.Index)
 		}
@@ -208,11 +208,11 @@ func (c *Contents) ignoreLog() { c.first, c.Last, c.lastTerm, c.entries, c.bytes
 
 // wasInstalled reports whether the snapshot replaced this host's own log.
 func (c *Contents) wasInstalled() bool {
-	return c.Snapshot != nil && c.installed == installed{c.Snapshot.Index, c.Snapshot.Term}
+	return c.Snapshot != nil && c.installedSnapshot == installedSnapshot{c.Snapshot.Index, c.Snapshot.Term}
 }
 
 // InMemory reports whether the log was kept in memory, and so is lost.
-func (c *Contents) InMemory() bool { return c.kept != nil && c.kept.Memory }
+func (c *Contents) InMemory() bool { return c.logLocation != nil && c.logLocation.Memory }
 
 // readSegments verifies every listed segment, and that each continues the one before.
 func (c *Contents) readSegments(dir string) error {
@@ -344,9 +344,9 @@ func (c *Contents) checkContinuity() error {
 		(!ok || len(term) != 8 || binary.LittleEndian.Uint64(term) < c.lastTerm) {
 		return fmt.Errorf("%s is older than the log: it does not know term %d", storeName, c.lastTerm)
 	}
-	if c.stopped != nil && (c.stopped.Index != c.Last && c.first != 0) {
+	if c.cleanStop != nil && (c.cleanStop.Index != c.Last && c.first != 0) {
 		return fmt.Errorf("the end of the log is missing: it ends with entry %d, and with entry %d when lockfs was stopped",
-			c.Last, c.stopped.Index)
+			c.Last, c.cleanStop.Index)
 	}
 	return nil
 }

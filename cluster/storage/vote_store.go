@@ -75,7 +75,7 @@ func (v *VoteStore) retry(write func() error) error {
 		if err == nil {
 			return nil
 		}
-		if isFull(err) && v.reserve != nil && v.reserve.giveUp(v.reserve.size) {
+		if isFull(err) && v.reserve != nil && v.reserve.release(v.reserve.size) {
 			continue
 		}
 		select {

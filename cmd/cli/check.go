@@ -39,7 +39,7 @@ these locks is held.`,
 		if err != nil {
 			return err
 		}
-		fd, err := unix.Open(m.Control("status"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
+		fd, err := unix.Open(m.ControlPath("status"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return exit.Of("check", m.Point, err)
 		}

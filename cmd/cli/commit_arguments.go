@@ -22,7 +22,7 @@ func (a commitArguments) parse(stdin io.Reader) ([]ioc.FileUpdate, error) {
 	if len(a.values)+len(a.sources) == 0 {
 		return nil, exit.Usagef("commit", "NAME=VALUE is missing")
 	}
-	p := commitParser{positions: map[string]int{}, stdin: stdin, room: ioc.MaxUpdateSize}
+	p := commitParser{positions: map[string]int{}, stdin: stdin, bytesLeft: ioc.MaxUpdateSize}
 	for _, kind := range []struct {
 		form  string
 		words []string
@@ -49,7 +49,7 @@ type commitParser struct {
 	files     []ioc.FileUpdate
 	positions map[string]int // in files, by name
 	stdin     io.Reader      // nil once it was read
-	room      int64          // bytes that sources may still have
+	bytesLeft int64          // bytes that sources may still have
 }
 
 func (p *commitParser) fileNamed(name string) *ioc.FileUpdate {
@@ -88,7 +88,7 @@ func (p *commitParser) addSource(f *ioc.FileUpdate, path string) error {
 	if err != nil {
 		return &exit.Error{Op: "commit", What: "--file: " + err.Error(), Do: "pass a readable file", Code: exit.NoInput}
 	}
-	p.room -= int64(len(value))
+	p.bytesLeft -= int64(len(value))
 	return p.addValue(f, string(value))
 }
 
@@ -105,5 +105,5 @@ func (p *commitParser) readSource(path string) ([]byte, error) {
 		defer file.Close()
 		source = file
 	}
-	return io.ReadAll(io.LimitReader(source, p.room+1))
+	return io.ReadAll(io.LimitReader(source, p.bytesLeft+1))
 }

@@ -44,7 +44,7 @@ Converting from PW or EX to another mode commits the value that you have written
 			if w.NoWait {
 				r.Flags |= ioc.NoQueue
 			}
-			if r, err = run.WithSoloThread(fd, func() (ioc.Request, error) { return ioc.Convert(fd, r) }); err != nil {
+			if r, err = run.WithSoleReleaser(fd, func() (ioc.Request, error) { return ioc.Convert(fd, r) }); err != nil {
 				return w.Error("convert", exit.FD(fd), err)
 			}
 			if got := queue.Mode(r.Mode); got != mode {

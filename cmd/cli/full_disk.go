@@ -10,9 +10,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
-// nameFullDisk makes an error name the host whose full disk has caused it. The kernel passes on
+// explainFullDisk makes an error name the host whose full disk has caused it. The kernel passes on
 // only an errno, so the daemon's status must tell.
-func nameFullDisk(err error) {
+func explainFullDisk(err error) {
 	e, is := errors.AsType[*exit.Error](err)
 	if !is || e.What != "" || !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.ENOLCK) {
 		return

@@ -54,7 +54,7 @@ func withUserName(line string) string {
 	if uid == "" {
 		return line
 	}
-	name := notice.AppendEscaped(nil, control.Lock{Owner: uid}.User())
+	name := notice.AppendEscaped(nil, control.Lock{UID: uid}.User())
 	return strings.Replace(line, " uid="+uid, " uid="+uid+" user="+string(name), 1)
 }
 

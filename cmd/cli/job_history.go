@@ -47,7 +47,7 @@ func printJobHistory(w io.Writer, m control.Mount, path string, jobs []control.F
 			took := "-"
 			if d, isKnown := r.Duration(now); isKnown {
 				l.Took = new(int64(d / time.Second))
-				took = formatTook(strconv.FormatInt(*l.Took, 10))
+				took = formatElapsed(strconv.FormatInt(*l.Took, 10))
 			}
 			list, rows = append(list, l), append(rows, []string{l.Path, formatStart(now, r.StartTime), r.Host, took, describeResult(r)})
 		}

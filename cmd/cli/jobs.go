@@ -59,7 +59,7 @@ To retire a job, remove its file.`,
 		if err != nil {
 			return err
 		}
-		fault := m.NoContact()
+		fault := m.DescribeLostContact()
 		if fault != "" {
 			output.Linef(cmd.ErrOrStderr(), "lockfs: jobs: %s; the list may be out of date", fault)
 		} else if err := checkJobsVisible(m, path); err != nil {
@@ -128,7 +128,7 @@ func printJobs(w io.Writer, jobs []control.Fields, now time.Time) error {
 			state += "," + string(job.Running) // one word, for awk(1)
 		}
 		rows = append(rows, []string{j.Get("path"), state, cmp.Or(j.Get("host"), "-"), formatDay(now, control.ParseTime(j.Get("started"))),
-			formatTook(j.Get("took-seconds")), cmp.Or(j.Get("exit"), "-"), formatDay(now, control.ParseTime(j.Get("last-success")))})
+			formatElapsed(j.Get("took-seconds")), cmp.Or(j.Get("exit"), "-"), formatDay(now, control.ParseTime(j.Get("last-success")))})
 	}
 	return output.Table(w, rows)
 }
@@ -151,8 +151,8 @@ func formatDay(now, t time.Time) string {
 	return t.Format("2006-01-02 15:04")
 }
 
-// formatTook returns a number of seconds as 2s, 41m or 3h5m.
-func formatTook(seconds string) string {
+// formatElapsed returns a number of seconds as 2s, 41m or 3h5m.
+func formatElapsed(seconds string) string {
 	switch d, err := time.ParseDuration(seconds + "s"); {
 	case err != nil:
 		return "-"

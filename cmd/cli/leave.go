@@ -57,7 +57,7 @@ removed earlier. Its other orphan locks remain. Without a quorum, leave fails im
 			return err
 		}
 		if len(args) == 0 || args[0] == status.Get("host") {
-			if d.unmounted == nil {
+			if d.socketStatus == nil {
 				reportHolders(cmd.ErrOrStderr(), d.mount, status)
 			}
 			return leaveSelf(&d, status)
@@ -91,7 +91,7 @@ func reportHolders(w io.Writer, m control.Mount, status control.Fields) {
 	output.Linef(w, "lockfs: leave: waiting for the holders of this host's locks, at most %s (--drain):", status.Get("drain"))
 	const most = 10
 	for _, l := range held[:min(len(held), most)] {
-		output.Linef(w, "  %s is held %s by %s%s", l.Path, l.ModeText(), describe(l), heldSince(time.Now(), l))
+		output.Linef(w, "  %s is held %s by %s%s", l.Path, l.ModeText(), describeHolder(l), heldSince(time.Now(), l))
 	}
 	if len(held) > most {
 		fmt.Fprintf(w, "  and %d more\n", len(held)-most)

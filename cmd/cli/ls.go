@@ -59,7 +59,7 @@ func listLocks(op, path string) (locks []control.Lock, fault string, err error) 
 	if err != nil {
 		return nil, "", err
 	}
-	fault = m.NoContact()
+	fault = m.DescribeLostContact()
 	if _, err := m.IsDir(rel); err != nil {
 		return nil, "", exit.Of(op, path, err)
 	}

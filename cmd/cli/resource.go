@@ -74,7 +74,7 @@ func (r resource) listing() string {
 
 // holders returns the held locks of the resource.
 func (r resource) holders() ([]control.Lock, error) {
-	held, err := r.mount.HeldHere(r.listing())
+	held, err := r.mount.HeldAt(r.listing())
 	return r.ownLocks(held), err
 }
 

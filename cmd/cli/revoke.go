@@ -132,8 +132,8 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 		hasRevoked := false
 		for _, l := range locks {
 			err := revokeLock(cmd.ErrOrStderr(), revoker.Revoke, l)
-			if err == errHostGone || errors.Is(err, unix.EINPROGRESS) || (errors.Is(err, os.ErrNotExist) && (l.HasKey() || l.IsHold())) {
-				err = r.pursueLock(cmd.ErrOrStderr(), &revoker, l, force)
+			if err == errSessionExpired || errors.Is(err, unix.EINPROGRESS) || (errors.Is(err, os.ErrNotExist) && (l.HasKey() || l.IsHold())) {
+				err = r.revokeUntilGone(cmd.ErrOrStderr(), &revoker, l, force)
 			}
 			switch {
 			case errors.Is(err, os.ErrNotExist):
@@ -142,7 +142,7 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 				return err
 			default:
 				hasRevoked = true
-				output.Linef(cmd.OutOrStdout(), "/%s: took %s from %s", r.path, l.ModeText(), describe(l))
+				output.Linef(cmd.OutOrStdout(), "/%s: took %s from %s", r.path, l.ModeText(), describeHolder(l))
 			}
 		}
 		if len(missed) == 0 || !hasRevoked && !isFirst {
@@ -152,7 +152,7 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 		if err != nil {
 			return err
 		}
-		locks = leftLocks(held, locks, missed)
+		locks = locksToRetry(held, locks, missed)
 	}
 }
 
@@ -176,10 +176,10 @@ func (r resource) findHolders(isMeant func(control.Lock) bool) ([]control.Lock, 
 	return nil, nil
 }
 
-// leftLocks returns those of the held locks that revokeLocks must try again. They belong to a
+// locksToRetry returns those of the held locks that revokeLocks must try again. They belong to a
 // process of which a lock was missed, and are either converted or no newer than the tried locks of
 // that process.
-func leftLocks(held, tried []control.Lock, missed map[string][]control.Lock) []control.Lock {
+func locksToRetry(held, tried []control.Lock, missed map[string][]control.Lock) []control.Lock {
 	newest := make(map[string]time.Time)
 	for _, l := range tried {
 		if name := l.HolderName(); l.Since.After(newest[name]) {
@@ -196,11 +196,11 @@ func leftLocks(held, tried []control.Lock, missed map[string][]control.Lock) []c
 // clockJitter is by how much the time of one grant may differ between two listings.
 const clockJitter = time.Millisecond
 
-// errHostGone says that a lock's entry disappeared while its host did not answer.
-var errHostGone = fmt.Errorf("the session of its host has ended: %w", os.ErrNotExist)
+// errSessionExpired says that a lock's entry disappeared while its host did not answer.
+var errSessionExpired = fmt.Errorf("the session of its host has ended: %w", os.ErrNotExist)
 
-// revokeLimit limits how long revoke waits for the end of a session.
-const revokeLimit = time.Minute
+// revokeTimeout limits how long revoke waits for the end of a session.
+const revokeTimeout = time.Minute
 
 // revokeLock takes a lock away. It returns when the process does not have it any more, and
 // os.ErrNotExist if it did not have it.
@@ -211,7 +211,7 @@ func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) 
 		case err == nil:
 			return nil
 		case errors.Is(err, os.ErrNotExist) && waits:
-			return errHostGone
+			return errSessionExpired
 		case errors.Is(err, os.ErrNotExist):
 			return err
 		case errors.Is(err, os.ErrPermission):
@@ -222,7 +222,7 @@ func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) 
 				Do: "upgrade it, or kill the process on that host", Code: exit.Refused, Err: err}
 		case !errors.Is(err, unix.EHOSTUNREACH):
 			return exit.Of("revoke", l.Path, err)
-		case time.Since(begin) > revokeLimit:
+		case time.Since(begin) > revokeTimeout:
 			return &exit.Error{Op: "revoke", Path: l.Path, What: l.Host + " does not answer, and its session has not ended",
 				Do: "see lockfs hosts", Code: exit.Unavailable, Err: err}
 		}
@@ -234,17 +234,17 @@ func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) 
 	}
 }
 
-// pursueLock revokes a lock again, under whatever name it has by then, until it is gone. The holder
+// revokeUntilGone revokes a lock again, under whatever name it has by then, until it is gone. The holder
 // of a keyed lock is only asked to release it. If that holder is out of reach or takes longer than
 // revokeLimit, pursueLock uses force or fails.
-func (r resource) pursueLock(log io.Writer, revoker *control.Revoker, l control.Lock, force bool) error {
+func (r resource) revokeUntilGone(log io.Writer, revoker *control.Revoker, l control.Lock, force bool) error {
 	for begin, hasReported := time.Now(), false; ; time.Sleep(revokeInterval) {
 		held, err := r.findHolders(l.IsSameLock)
 		if len(held) == 0 {
 			return err
 		}
 		l = held[0]
-		isAsked, isLate := l.HasKey() && l.NoteSuffix() != "", time.Since(begin) > revokeLimit // the note is the reason
+		isAsked, isLate := l.HasKey() && l.NoteSuffix() != "", time.Since(begin) > revokeTimeout // the note is the reason
 		revoke := revoker.Revoke
 		e := &exit.Error{Op: "revoke", Path: l.Path, Code: exit.Unavailable,
 			Do: "the command is terminated as soon as lockfs run learns of this; if you know that it is dead, pass --force"}
@@ -258,7 +258,7 @@ func (r resource) pursueLock(log io.Writer, revoker *control.Revoker, l control.
 		case isAsked && isLate:
 			e.What = l.HolderName() + " has not released the lock within a minute"
 			return e
-		case isLate && time.Since(begin) > 2*revokeLimit:
+		case isLate && time.Since(begin) > 2*revokeTimeout:
 			e.What, e.Do = l.HolderName()+" still holds the lock", "try again"
 			return e
 		case isAsked && !hasReported:

@@ -44,7 +44,7 @@ func Main() int {
 	root := build()
 	root.SetArgs(os.Args[1:])
 	err := root.Execute()
-	nameFullDisk(err)
+	explainFullDisk(err)
 	if awaited {
 		exit.Report(os.Stdout, err)
 	}

@@ -54,7 +54,7 @@ host had received, possibly including changes that failed.`,
 				Do: "pass a regular file or a new name, not a link, directory, device or pipe", Code: exit.NoCreate}
 		}
 		var source snapshotSource
-		if finder.namesDirectory() && *mount == "" { // no daemon need run there
+		if finder.hasDirectoryFlag() && *mount == "" { // no daemon need run there
 			dir, err := finder.dir()
 			if err != nil {
 				return err
@@ -65,7 +65,7 @@ host had received, possibly including changes that failed.`,
 			if err != nil {
 				return err
 			}
-			if source = saveFromMount(op, d.mount); d.unmounted != nil {
+			if source = saveFromMount(op, d.mount); d.socketStatus != nil {
 				source = saveFromDirectory(op, d.dir)
 			}
 		}

@@ -43,18 +43,18 @@ to, and tells you if that host is no longer in the cluster.`,
 		switch {
 		case *asJSON:
 			err = output.JSON(cmd.OutOrStdout(), r)
-		case !isFree || r.fault == "":
+		case !isFree || r.staleReason == "":
 			err = r.print(cmd.OutOrStdout(), time.Now())
 		}
 		switch {
 		case err != nil:
 			return err
-		case isFree && r.fault != "":
-			return &exit.Error{Op: "why", Path: args[0], What: "no lock is known, but " + r.fault, Code: exit.Lost}
+		case isFree && r.staleReason != "":
+			return &exit.Error{Op: "why", Path: args[0], What: "no lock is known, but " + r.staleReason, Code: exit.Lost}
 		case isFree:
 			return exit.Status(exit.Busy)
-		case r.fault != "":
-			output.Linef(cmd.ErrOrStderr(), "lockfs: why: %s; showing the last known locks", r.fault)
+		case r.staleReason != "":
+			output.Linef(cmd.ErrOrStderr(), "lockfs: why: %s; showing the last known locks", r.staleReason)
 		}
 		return nil
 	}
@@ -62,7 +62,7 @@ to, and tells you if that host is no longer in the cluster.`,
 }
 
 // A lockSituation is everything that can block a request for one resource.
-type lockSituation struct {
+type lockReport struct {
 	Path     string         `json:"path"`
 	Bytes    []byte         `json:"path-bytes,omitempty"` // see control.NonUTF8
 	Held     []control.Lock `json:"held"`
@@ -71,24 +71,24 @@ type lockSituation struct {
 	Below    []control.Lock `json:"below"` // locks below it, if it is a directory
 	Obstacle string         `json:"obstacle,omitempty"`
 
-	mount      control.Mount
-	allWaiting []control.Lock // all waiting requests of the tree
-	fault      string         // why all this may be old, or empty
+	mount       control.Mount
+	allWaiting  []control.Lock // all waiting requests of the tree
+	staleReason string         // why all this may be old, or empty
 }
 
-func (r lockSituation) isFree() bool {
+func (r lockReport) isFree() bool {
 	return len(r.Held)+len(r.Waiting)+len(r.Above)+len(r.Below) == 0
 }
 
 // findBlockers reads the locks and requests that concern a path.
-func findBlockers(op, path string) (r lockSituation, err error) {
+func findBlockers(op, path string) (r lockReport, err error) {
 	about, err := findResource(op, path)
 	if err != nil {
 		return r, err
 	}
 	m, rel := about.mount, about.path
-	r = lockSituation{Path: "/" + rel, Bytes: control.NonUTF8("/" + rel), fault: m.NoContact(), Above: []control.Lock{}, Below: []control.Lock{}}
-	r.mount, r.Obstacle = m, m.Obstacle(m.PathInMount(rel), false)
+	r = lockReport{Path: "/" + rel, Bytes: control.NonUTF8("/" + rel), staleReason: m.DescribeLostContact(), Above: []control.Lock{}, Below: []control.Lock{}}
+	r.mount, r.Obstacle = m, m.DescribeBlocker(m.PathInMount(rel), false)
 	if about.isDir {
 		r.Below, err = m.Held(rel)
 		if err != nil {
@@ -104,7 +104,7 @@ func findBlockers(op, path string) (r lockSituation, err error) {
 	if err != nil {
 		return r, exit.Of(op, path, err)
 	}
-	r.Waiting, err = m.WaitingHere(about.listing())
+	r.Waiting, err = m.WaitingAt(about.listing())
 	if err != nil {
 		return r, exit.Of(op, path, err)
 	}
@@ -121,13 +121,13 @@ func findBlockers(op, path string) (r lockSituation, err error) {
 		}
 		r.Above = append(r.Above, above...)
 	}
-	if r.isFree() && r.fault == "" {
-		r.Obstacle = m.ProbeObstacle(m.PathInMount(rel))
+	if r.isFree() && r.staleReason == "" {
+		r.Obstacle = m.ProbeBlocker(m.PathInMount(rel))
 	}
 	return r, nil
 }
 
-func (r lockSituation) print(w io.Writer, now time.Time) error {
+func (r lockReport) print(w io.Writer, now time.Time) error {
 	b := bufio.NewWriter(w)
 	path := output.Printable(r.Path)
 	for _, l := range r.Held {
@@ -135,7 +135,7 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 	}
 	chains := newChainPrinter(b, now, r)
 	for _, l := range r.Waiting {
-		fmt.Fprintf(b, "%s waits for %s on %s%s\n", describe(l), l.ModeText(), path, heldSince(now, l))
+		fmt.Fprintf(b, "%s waits for %s on %s%s\n", describeHolder(l), l.ModeText(), path, heldSince(now, l))
 		if at := l.Fields.Get("lock-delay"); at != "" {
 			fmt.Fprintf(b, "  %s is in a lock delay after the failure of a host\n", output.Printable(at))
 		}
@@ -155,31 +155,31 @@ func (r lockSituation) print(w io.Writer, now time.Time) error {
 	return b.Flush()
 }
 
-// describe names the process of a lock, with its user and command, and a circle in which it waits.
-func describe(l control.Lock) string {
+// describeHolder names the process of a lock, with its user and command, and a circle in which it waits.
+func describeHolder(l control.Lock) string {
 	who := l.HolderName() + " (" + l.DescribeUser()
 	if c := l.Command(); c != "-" {
 		who += ", " + c
 	}
-	return who + l.DescribeCircle() + ")"
+	return who + l.DescribeCycle() + ")"
 }
 
 // describeHeld returns what follows the path of a lock in a sentence.
-func (r lockSituation) describeHeld(now time.Time, l control.Lock) string {
-	if text := l.DescribeTerms(now); text != "" {
+func (r lockReport) describeHeld(now time.Time, l control.Lock) string {
+	if text := l.DescribeHold(now); text != "" {
 		return text
 	}
 	if l.IsOrphan() && r.mount.IsSlot(l.Path) {
 		host := output.Printable(l.Host)
-		if _, err := os.Stat(r.mount.Control("hosts/" + l.Host)); errors.Is(err, os.ErrNotExist) {
+		if _, err := os.Stat(r.mount.ControlPath("hosts/" + l.Host)); errors.Is(err, os.ErrNotExist) {
 			return fmt.Sprintf("is the slot of %s, which is no longer a host of the cluster; lockfs leave %[1]s frees it", host)
 		}
-		return fmt.Sprintf("is the slot of %s, left by %s %s ago; that host can adopt it", host, describe(l), control.Age(now, l.Since))
+		return fmt.Sprintf("is the slot of %s, left by %s %s ago; that host can adopt it", host, describeHolder(l), control.Age(now, l.Since))
 	}
 	if l.IsOrphan() {
-		return fmt.Sprintf("has an orphan lock %s, left by %s %s ago; adopt or revoke it", l.ModeText(), describe(l), control.Age(now, l.Since))
+		return fmt.Sprintf("has an orphan lock %s, left by %s %s ago; adopt or revoke it", l.ModeText(), describeHolder(l), control.Age(now, l.Since))
 	}
-	return fmt.Sprintf("is held %s by %s%s%s", l.ModeText(), describe(l), heldSince(now, l), l.NoteSuffix())
+	return fmt.Sprintf("is held %s by %s%s%s", l.ModeText(), describeHolder(l), heldSince(now, l), l.NoteSuffix())
 }
 
 func heldSince(now time.Time, l control.Lock) string {

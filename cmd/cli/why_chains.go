@@ -41,7 +41,7 @@ type requestKey struct {
 	place int
 }
 
-func newChainPrinter(out *bufio.Writer, now time.Time, r lockSituation) *chainPrinter {
+func newChainPrinter(out *bufio.Writer, now time.Time, r lockReport) *chainPrinter {
 	p := &chainPrinter{
 		out: out, now: now, waitsOf: map[string][]control.Lock{},
 		holders: map[string]bool{}, ahead: map[string]bool{}, followed: map[string]bool{}, explained: map[requestKey]bool{},
@@ -61,7 +61,7 @@ func newChainPrinter(out *bufio.Writer, now time.Time, r lockSituation) *chainPr
 		p.holders[l.HolderName()] = true
 	}
 	for _, l := range r.Waiting {
-		p.explained[requestKey{l.Path, l.Place}] = true
+		p.explained[requestKey{l.Path, l.QueuePosition}] = true
 	}
 	return p
 }
@@ -112,7 +112,7 @@ func (p *chainPrinter) printChains(blockers []string, level int) {
 		for _, next := range p.waitsOf[name] {
 			p.followed[name] = true
 			p.printLine(level+1, "%s waits for %s on %s%s", next.HolderName(), next.ModeText(), output.Printable(next.Path), heldSince(p.now, next))
-			if key := (requestKey{next.Path, next.Place}); !p.explained[key] {
+			if key := (requestKey{next.Path, next.QueuePosition}); !p.explained[key] {
 				p.explained[key] = true
 				p.printChains(next.BlockedBy(), level+2)
 			}

@@ -12,22 +12,22 @@ import (
 // A Page is what the status page shows. As JSON it is /status.json, whose field names are promised
 // to users.
 type Page struct {
-	Made     time.Time `json:"time"`
-	Host     string    `json:"host"`
-	State    string    `json:"state"`
-	NotReady string    `json:"not-ready,omitempty"` // reason; "" if the host is ready
-	Warning  string    `json:"warning,omitempty"`   // what is wrong although the host is ready
-	Facts    []Fact    `json:"facts"`
-	Hosts    []Host    `json:"hosts"`
-	Locks    *Locks    `json:"locks"` // nil: the page must not show names of files and processes
-	Jobs     *Jobs     `json:"jobs"`  // nil for the same reason
+	Made     time.Time     `json:"time"`
+	Host     string        `json:"host"`
+	State    string        `json:"state"`
+	NotReady string        `json:"not-ready,omitempty"` // reason; "" if the host is ready
+	Warning  string        `json:"warning,omitempty"`   // what is wrong although the host is ready
+	Facts    []StatusField `json:"facts"`
+	Hosts    []Host        `json:"hosts"`
+	Locks    *Locks        `json:"locks"` // nil: the page must not show names of files and processes
+	Jobs     *Jobs         `json:"jobs"`  // nil for the same reason
 
 	JobCounts JobCounts `json:"job-counts"`
 	Health    Health    `json:"health"`
 }
 
 // A Fact is an item in the section about this host.
-type Fact struct {
+type StatusField struct {
 	Key   string `json:"name"`
 	Value string `json:"value"`
 }

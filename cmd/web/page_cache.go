@@ -21,23 +21,23 @@ var assets embed.FS
 var pageTemplate = template.Must(template.ParseFS(assets, "page.html"))
 
 const (
-	pageTime = time.Second // how long the contents of a page are used
+	pageTTL  = time.Second // how long the contents of a page are used
 	maxPages = 8           // contents that are kept, one for each filter
 )
 
 // A pageCache makes the contents of the status page, one at a time, and at most once in pageTime
 // for each filter.
 type pageCache struct {
-	make func(filter string) *Page
+	build func(filter string) *Page
 
 	mu     sync.Mutex
 	recent []cachedPage // the newest last
 }
 
 type cachedPage struct {
-	filter string
-	made   time.Time
-	page   *Page
+	filter  string
+	builtAt time.Time
+	page    *Page
 }
 
 // get returns the contents for a filter, made anew if they are too old. Concurrent requests wait
@@ -45,14 +45,14 @@ type cachedPage struct {
 func (c *pageCache) get(filter string) *Page {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.recent = slices.DeleteFunc(c.recent, func(p cachedPage) bool { return time.Since(p.made) >= pageTime })
+	c.recent = slices.DeleteFunc(c.recent, func(p cachedPage) bool { return time.Since(p.builtAt) >= pageTTL })
 	if i := slices.IndexFunc(c.recent, func(p cachedPage) bool { return p.filter == filter }); i >= 0 {
 		return c.recent[i].page
 	}
 	if len(c.recent) == maxPages {
 		c.recent = slices.Delete(c.recent, 0, 1)
 	}
-	page := c.make(filter)
+	page := c.build(filter)
 	c.recent = append(c.recent, cachedPage{filter, time.Now(), page})
 	return page
 }

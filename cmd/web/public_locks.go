@@ -33,12 +33,12 @@ const (
 
 // A publicReader describes the locks and requests that every user of this machine may see.
 type publicReader struct {
-	view   *state.View
-	from   *fs.FS
-	now    time.Time
-	filter string                              // part of the path, as the page shows it; "": all
-	cycles map[state.ReportKey]state.CycleLink // the requests in suspected deadlocks
-	users  map[uint32]string                   // the names that have been looked up
+	view    *state.View
+	mountFS *fs.FS
+	now     time.Time
+	filter  string                              // part of the path, as the page shows it; "": all
+	cycles  map[state.ReportKey]state.CycleLink // the requests in suspected deadlocks
+	users   map[uint32]string                   // the names that have been looked up
 }
 
 // PublicLocks returns the locks and requests that every user of this machine may see, and whose
@@ -47,10 +47,10 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 	p := publicReader{view: v, now: now, filter: filter, cycles: map[state.ReportKey]state.CycleLink{}, users: map[uint32]string{}}
 	for _, m := range mounts {
 		if isPublic(m) {
-			p.from = m.FS()
+			p.mountFS = m.FS()
 		}
 	}
-	if p.from == nil {
+	if p.mountFS == nil {
 		return nil
 	}
 
@@ -59,30 +59,30 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 	for _, x := range v.Suspicions() {
 		for _, link := range x.Links {
 			p.cycles[link.Wait] = link
-			l.hasDeadlock = l.hasDeadlock || p.from.Public(link.Wait.Ino)
+			l.hasDeadlock = l.hasDeadlock || p.mountFS.IsPublic(link.Wait.Ino)
 		}
 	}
 
-	held, waits := p.find(&l.More)
+	held, waits := p.findLocks(&l.More)
 	orphans := p.findOrphans(&l.More)
 	l.HeldTotal, l.WaitingTotal = len(held)+len(orphans), len(waits)
 	for _, x := range p.chooseHeld(held, orphans) {
-		l.Held = append(l.Held, p.lock(x))
+		l.Held = append(l.Held, p.describeLock(x))
 	}
-	for _, r := range p.chooseWaits(waits) {
-		l.Waiting = append(l.Waiting, p.wait(r))
+	for _, r := range p.chooseWaiters(waits) {
+		l.Waiting = append(l.Waiting, p.describeWaiter(r))
 	}
 	for x := range newestFirst(v.Deadlocks(), pageCycles) {
-		if p.from.PublicCycle(x) && slices.ContainsFunc(x.Parties, func(w state.Party) bool { return p.matches(w.Wait.Ino) }) {
-			l.Deadlocks = append(l.Deadlocks, p.deadlock(x))
+		if p.mountFS.IsPublicCycle(x) && slices.ContainsFunc(x.Members, func(w state.DeadlockMember) bool { return p.matches(w.Wait.Ino) }) {
+			l.Deadlocks = append(l.Deadlocks, p.describeDeadlock(x))
 		}
 	}
 	return l
 }
 
-// find returns the public locks and requests that match the filter. more is set if there are too
+// findLocks returns the public locks and requests that match the filter. more is set if there are too
 // many to read.
-func (p *publicReader) find(more *bool) (held, waits []*state.Report) {
+func (p *publicReader) findLocks(more *bool) (held, waits []*state.Report) {
 	read, last, matches := 0, uint64(0), false // reports are ordered by file
 	for r := range p.view.AllReports() {
 		read++
@@ -91,7 +91,7 @@ func (p *publicReader) find(more *bool) (held, waits []*state.Report) {
 			break
 		}
 		if r.Ino != last {
-			last, matches = r.Ino, p.from.Public(r.Ino) && p.matches(r.Ino)
+			last, matches = r.Ino, p.mountFS.IsPublic(r.Ino) && p.matches(r.Ino)
 		}
 		switch {
 		case !matches:
@@ -113,7 +113,7 @@ func (p *publicReader) findOrphans(more *bool) (orphans []*state.PersistentLock)
 			*more = true
 			break
 		}
-		if x.IsOrphan() && p.from.Public(x.Ino) && p.matches(x.Ino) {
+		if x.IsOrphan() && p.mountFS.IsPublic(x.Ino) && p.matches(x.Ino) {
 			orphans = append(orphans, x)
 		}
 	}
@@ -138,9 +138,9 @@ func (p *publicReader) chooseHeld(held []*state.Report, orphans []*state.Persist
 	return firstRows(oldest)
 }
 
-// chooseWaits returns the requests for the page: those in suspected deadlocks, then the oldest ones
+// chooseWaiters returns the requests for the page: those in suspected deadlocks, then the oldest ones
 // of each file, then the others.
-func (p *publicReader) chooseWaits(waits []*state.Report) []*state.Report {
+func (p *publicReader) chooseWaiters(waits []*state.Report) []*state.Report {
 	slices.SortFunc(waits, compareAge)
 	rank, queued := make(map[*state.Report]int, len(waits)), map[uint64]int{}
 	for _, r := range waits {
@@ -157,34 +157,34 @@ func firstRows[T any](list []T) []T { return list[:min(len(list), pageRows)] }
 
 func compareAge(a, b *state.Report) int { return cmp.Compare(a.Since, b.Since) }
 
-// lock describes a lock, or a request without what blocks it.
-func (p *publicReader) lock(x lockd.StateLock) Lock {
+// describeLock describes a lock, or a request without what blocks it.
+func (p *publicReader) describeLock(x lockd.StateLock) Lock {
 	l := Lock{Path: NewPath(p.view.Path(x.Ino)), Process: p.process(x), Mode: newMode(x), Since: time.Unix(0, x.Since), Age: timeSince(p.now, x.Since)}
 	if fence := p.view.FenceOf(x.Ino, x.Mode); fence != state.NoFence && x.Orphan == nil && x.Range == nil {
 		l.Fence = fence.String()
 	}
-	if x.Orphan != nil && x.Orphan.Terms != nil {
-		note := x.Orphan.Terms.Note
+	if x.Orphan != nil && x.Orphan.Options != nil {
+		note := x.Orphan.Options.Note
 		if !l.Kept {
 			note = state.ParseHoldLabel(note).Note
 		}
-		l.Ends, l.Note = p.view.EndOf(x.Orphan, p.now), output.Printable(note)
+		l.Ends, l.Note = p.view.ExpiryOf(x.Orphan, p.now), output.Printable(note)
 	}
 	return l
 }
 
-// wait describes a request.
-func (p *publicReader) wait(r *state.Report) Lock {
-	l := p.lock(lockd.ReportedLock(p.view, r))
+// describeWaiter describes a request.
+func (p *publicReader) describeWaiter(r *state.Report) Lock {
+	l := p.describeLock(lockd.ReportedLock(p.view, r))
 	link, inCycle := p.cycles[r.ReportKey]
 	l.Deadlock = inCycle
 	if by := p.view.Report(link.Blocker); inCycle && by != nil && p.isPublicBlocker(&l, by.Ino) {
-		l.BlockedBy = append(l.BlockedBy, p.blocker(lockd.ReportedLock(p.view, by), true))
+		l.BlockedBy = append(l.BlockedBy, p.describeBlocker(lockd.ReportedLock(p.view, by), true))
 	}
 	p.addBlockers(&l, r)
 
 	for from := range lockd.InheritedLocks(p.view, r) {
-		if name := from.Party.String(); p.from.Public(from.Ino) && !slices.Contains(l.Inherits, name) {
+		if name := from.Party.String(); p.mountFS.IsPublic(from.Ino) && !slices.Contains(l.Inherits, name) {
 			l.Inherits = append(l.Inherits, name)
 		}
 		if len(l.Inherits) == pageInherited {
@@ -214,7 +214,7 @@ func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
 			list = &earlier
 		}
 		// A byte range has no report, so a cycle names it by its process.
-		b := p.blocker(by, by.Range != nil && by.Session == link.Blocker.Session && by.Party.PID == link.BlockerPID)
+		b := p.describeBlocker(by, by.Range != nil && by.Session == link.Blocker.Session && by.Party.PID == link.BlockerPID)
 		if !slices.ContainsFunc(*list, func(x Blocker) bool { return x.Process == b.Process }) && len(*list) < pageBlockers {
 			*list = append(*list, b)
 		}
@@ -230,13 +230,13 @@ func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
 // isPublicBlocker reports whether the page may name a process that blocks a request by its lock of
 // a resource. If not, the request only says that it has more blockers.
 func (p *publicReader) isPublicBlocker(l *Lock, ino uint64) bool {
-	isPublic := p.from.Public(ino)
+	isPublic := p.mountFS.IsPublic(ino)
 	l.MoreBlockers = l.MoreBlockers || !isPublic
 	return isPublic
 }
 
-// blocker describes a public lock or request that blocks a request.
-func (p *publicReader) blocker(x lockd.StateLock, inCycle bool) Blocker {
+// describeBlocker describes a public lock or request that blocks a request.
+func (p *publicReader) describeBlocker(x lockd.StateLock, inCycle bool) Blocker {
 	b := Blocker{Process: p.process(x), Waits: x.IsWait, Deadlock: inCycle}
 	if x.Mode != queue.None {
 		b.Path, b.Mode = NewPath(p.view.Path(x.Ino)), newMode(x)
@@ -244,20 +244,20 @@ func (p *publicReader) blocker(x lockd.StateLock, inCycle bool) Blocker {
 	return b
 }
 
-func (p *publicReader) deadlock(x *state.DeadlockRecord) Deadlock {
+func (p *publicReader) describeDeadlock(x *state.DeadlockRecord) Deadlock {
 	// The sessions may be gone by now, so the hosts' names come from the record.
 	recorded := func(r *state.Report, host string) lockd.StateLock {
 		l := lockd.ReportedLock(p.view, r)
 		l.Party.Host = host
 		return l
 	}
-	d := Deadlock{Time: time.Unix(0, x.Time), Ago: timeSince(p.now, x.Time), LeftOut: x.LeftOut}
-	for i, party := range x.Parties {
-		w := p.lock(recorded(party.Wait, party.Host))
+	d := Deadlock{Time: time.Unix(0, x.Time), Ago: timeSince(p.now, x.Time), LeftOut: x.OmittedCount}
+	for i, party := range x.Members {
+		w := p.describeLock(recorded(party.Wait, party.Host))
 		w.Deadlock = true
-		w.BlockedBy = []Blocker{p.blocker(recorded(party.Blocker, party.BlockerHost), true)}
+		w.BlockedBy = []Blocker{p.describeBlocker(recorded(party.Blocker, party.BlockerHost), true)}
 		// this process has its blocker, perhaps by inheritance
-		before := x.Parties[(i+len(x.Parties)-1)%len(x.Parties)]
+		before := x.Members[(i+len(x.Members)-1)%len(x.Members)]
 		if from := recorded(before.Blocker, before.BlockerHost).Party.String(); from != w.Name {
 			w.Inherits = []string{from}
 		}
@@ -269,7 +269,7 @@ func (p *publicReader) deadlock(x *state.DeadlockRecord) Deadlock {
 func (p *publicReader) process(x lockd.StateLock) Process {
 	comm, job := state.SplitProcessName(x.Party.Comm)
 	process := Process{Name: x.Party.String(), Comm: output.Printable(comm), Job: output.Printable(job), Orphan: x.Orphan != nil, Kept: x.Orphan.Key() != 0}
-	if process.Orphan && !process.Kept && x.Orphan.Terms != nil {
+	if process.Orphan && !process.Kept && x.Orphan.Options != nil {
 		process.Holder = output.Printable(p.holderOf(x.Orphan))
 	}
 	return process
@@ -287,7 +287,7 @@ func (p *publicReader) holderOf(hold *state.PersistentLock) string {
 	}
 
 	// The caller chose the label, so the real user always appears beside it.
-	label := state.ParseHoldLabel(hold.Terms.Note)
+	label := state.ParseHoldLabel(hold.Options.Note)
 	if who := cmp.Or(label.Owner, label.SudoUser); who != "" {
 		return who + " (as " + name + ")"
 	}

@@ -19,10 +19,10 @@ const (
 	maxConnections = 256
 	maxHeader      = 16 << 10
 	maxGatherings  = 4 // concurrent requests for metrics
-	headerTime     = 5 * time.Second
-	writeTime      = 20 * time.Second
-	idleTime       = time.Minute
-	closeTime      = time.Second // for requests in progress when the server ends
+	headerTimeout  = 5 * time.Second
+	writeTimeout   = 20 * time.Second
+	idleTimeout    = time.Minute
+	closeTimeout   = time.Second // for requests in progress when the server ends
 )
 
 // A Daemon provides the answers. Several goroutines call its methods, from the start of the daemon
@@ -42,15 +42,15 @@ type Daemon interface {
 
 // A Server answers HTTP requests.
 type Server struct {
-	http  http.Server
-	ended chan error
-	page  pageCache
+	http        http.Server
+	serveResult chan error
+	page        pageCache
 }
 
 // Serve answers requests on a listener until Close is called.
 func Serve(l net.Listener, d Daemon, figures prometheus.Gatherer, log *slog.Logger) *Server {
 	names := isLoopback(l.Addr())
-	s := &Server{ended: make(chan error, 1), page: pageCache{make: func(filter string) *Page { return d.Page(names, filter) }}}
+	s := &Server{serveResult: make(chan error, 1), page: pageCache{build: func(filter string) *Page { return d.Page(names, filter) }}}
 	paths := http.NewServeMux()
 	paths.Handle("GET /metrics", promhttp.HandlerFor(figures, promhttp.HandlerOpts{MaxRequestsInFlight: maxGatherings}))
 	paths.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeCheck(w, d.Healthy(), "") })
@@ -63,22 +63,22 @@ func Serve(l net.Listener, d Daemon, figures prometheus.Gatherer, log *slog.Logg
 		paths.HandleFunc("GET /"+script, serveAsset(script, "text/javascript; charset=utf-8"))
 	}
 	s.http = http.Server{
-		Handler: checkRequests(paths, names), MaxHeaderBytes: maxHeader, ReadHeaderTimeout: headerTime, ReadTimeout: headerTime,
-		WriteTimeout: writeTime, IdleTimeout: idleTime, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+		Handler: checkRequests(paths, names), MaxHeaderBytes: maxHeader, ReadHeaderTimeout: headerTimeout, ReadTimeout: headerTimeout,
+		WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
-	go func() { s.ended <- s.http.Serve(netutil.LimitListener(l, maxConnections)) }()
+	go func() { s.serveResult <- s.http.Serve(netutil.LimitListener(l, maxConnections)) }()
 	return s
 }
 
 // Close ends the server. It waits up to closeTime for requests in progress.
 func (s *Server) Close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	err := s.http.Shutdown(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = s.http.Close()
 	}
-	if serving := <-s.ended; !errors.Is(serving, http.ErrServerClosed) {
+	if serving := <-s.serveResult; !errors.Is(serving, http.ErrServerClosed) {
 		err = errors.Join(err, serving)
 	}
 	return err

@@ -21,17 +21,17 @@ import (
 func (l *HeldLock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, end := context.WithCancelCause(parent)
 	l.Lost()
-	stopLoss := context.AfterFunc(l.losing, func() { end(context.Cause(l.losing)) })
-	stopUnlock := context.AfterFunc(l.unlocking, func() { end(ErrUnlocked) })
+	stopLoss := context.AfterFunc(l.lostCtx, func() { end(context.Cause(l.lostCtx)) })
+	stopUnlock := context.AfterFunc(l.unlockedCtx, func() { end(ErrUnlocked) })
 	stopAlarm := l.setAlarm(true, end)
 	context.AfterFunc(ctx, func() {
 		stopLoss()
 		stopUnlock()
 		stopAlarm()
 	})
-	if l.losing.Err() != nil { // no work must begin before the functions above have run
-		end(context.Cause(l.losing))
-	} else if l.unlocking.Err() != nil {
+	if l.lostCtx.Err() != nil { // no work must begin before the functions above have run
+		end(context.Cause(l.lostCtx))
+	} else if l.unlockedCtx.Err() != nil {
 		end(ErrUnlocked)
 	}
 	return ctx, func() { end(nil) }
@@ -93,13 +93,13 @@ func (l *HeldLock) setAlarm(isEarly bool, ring func(error)) (stop func()) {
 		defer deadlines.mu.Unlock()
 		delete(w.alarms, a)
 		if len(w.alarms) == 0 {
-			w.end()
+			w.close()
 		}
 	}
 }
 
-// end ends the watch. The caller holds deadlines.mu.
-func (w *deadlineWatch) end() {
+// close ends the watch. The caller holds deadlines.mu.
+func (w *deadlineWatch) close() {
 	w.stop()
 	w.alarms = nil
 	if deadlines.watches[w.key] == w {
@@ -116,7 +116,7 @@ func (w *deadlineWatch) run(ctx context.Context, first lease.Reading) {
 	_, err := lease.Watch{Read: w.read, Lead: lead}.Await(ctx, first)
 	deadlines.mu.Lock()
 	alarms := w.alarms // none if ctx has ended
-	w.end()
+	w.close()
 	deadlines.mu.Unlock()
 	for a := range alarms {
 		a.ring(fmt.Errorf("%w: %w", ErrLost, err))

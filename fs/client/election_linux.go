@@ -28,7 +28,7 @@ func Campaign(ctx context.Context, path string, value []byte) (*HeldLock, error)
 		l.Unlock()
 		return nil, err
 	}
-	l.leads = true
+	l.isLeader = true
 	return l, nil
 }
 
@@ -52,7 +52,7 @@ func Observe(ctx context.Context, path string) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		o := observer{path: path, yield: yield}
 		for {
-			if err := o.follow(ctx); errors.Is(err, errLoopEnded) {
+			if err := o.follow(ctx); errors.Is(err, errIterationStopped) {
 				return
 			} else if err != nil {
 				yield(nil, err)
@@ -62,8 +62,8 @@ func Observe(ctx context.Context, path string) iter.Seq2[[]byte, error] {
 	}
 }
 
-// errLoopEnded says that the caller of Observe wants no more values.
-var errLoopEnded = errors.New("the loop has ended")
+// errIterationStopped says that the caller of Observe wants no more values.
+var errIterationStopped = errors.New("the loop has ended")
 
 // An observer follows the leader of an election. A value that it reads may be newer than the event
 // that made it read. Events that are older than that value may then still arrive. They say nothing
@@ -75,7 +75,7 @@ type observer struct {
 	leader     leader
 	// told is the generation of the newest value that an event has reported. Before the first event
 	// it is the generation that the file had when the watch began.
-	told uint64
+	reportedGeneration uint64
 }
 
 // follow yields the leaders of the file that has the path. It returns nil when another file may
@@ -89,13 +89,13 @@ func (o *observer) follow(ctx context.Context) error {
 	} else if before.isMissing {
 		return o.awaitFile(ctx)
 	}
-	o.told = before.generation
+	o.reportedGeneration = before.generation
 	events := Watch(ctx, o.path)
 	now, err := readLeader(o.path)
 	if err != nil || now.isMissing {
 		return err
 	}
-	if now.value != nil && isVacant(o.path) {
+	if now.value != nil && hasNoLeader(o.path) {
 		now.value = nil
 	}
 	if err := o.setLeader(now); err != nil {
@@ -144,7 +144,7 @@ func (o *observer) handle(event Event) (err error) {
 	switch event.Kind {
 	case "value", "invalid":
 		generation, _ := strconv.ParseUint(event.Field("generation"), 10, 64)
-		o.told = max(o.told, generation)
+		o.reportedGeneration = max(o.reportedGeneration, generation)
 		if event.Kind == "value" && generation <= now.generation || generation < now.generation {
 			return nil
 		}
@@ -152,7 +152,7 @@ func (o *observer) handle(event Event) (err error) {
 			return err
 		}
 	case "released", "lost": // the leader may have exited without Unlock
-		if event.Field("mode") == EX.String() && o.told >= now.generation {
+		if event.Field("mode") == EX.String() && o.reportedGeneration >= now.generation {
 			now.value = nil
 		}
 	}
@@ -165,13 +165,13 @@ func (o *observer) setLeader(now leader) error {
 	isSame := o.hasYielded && bytes.Equal(before.value, now.value) && (now.value == nil || before.generation == now.generation)
 	o.leader, o.hasYielded = now, true
 	if !isSame && !o.yield(now.value, nil) {
-		return errLoopEnded
+		return errIterationStopped
 	}
 	return nil
 }
 
-// isVacant reports whether no process has EX on a file. It returns false if it cannot find out.
-func isVacant(path string) bool {
+// hasNoLeader reports whether no process has EX on a file. It returns false if it cannot find out.
+func hasNoLeader(path string) bool {
 	fd, err := lockfile.OpenExisting(path, unix.O_NONBLOCK)
 	if err != nil {
 		return false

@@ -12,10 +12,10 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// unlessEnded makes a call that cannot be interrupted, such as creating a file while the cluster
+// callUnlessCanceled makes a call that cannot be interrupted, such as creating a file while the cluster
 // has no majority. If ctx ends first, the call goes on in the background, and discard gets its
 // result.
-func unlessEnded[T any](ctx context.Context, call func() (T, error), discard func(T)) (v T, err error) {
+func callUnlessCanceled[T any](ctx context.Context, call func() (T, error), discard func(T)) (v T, err error) {
 	if ctx.Done() == nil {
 		return call()
 	}
@@ -42,13 +42,13 @@ func unlessEnded[T any](ctx context.Context, call func() (T, error), discard fun
 	}
 }
 
-// openUnlessEnded is unlessEnded for a call that returns a descriptor.
-func openUnlessEnded(ctx context.Context, open func() (int, error)) (int, error) {
-	return unlessEnded(ctx, open, func(fd int) { unix.Close(fd) })
+// openUnlessCanceled is unlessEnded for a call that returns a descriptor.
+func openUnlessCanceled(ctx context.Context, open func() (int, error)) (int, error) {
+	return callUnlessCanceled(ctx, open, func(fd int) { unix.Close(fd) })
 }
 
-// outagePause is the time between two attempts at a call that fails during an outage.
-const outagePause = 200 * time.Millisecond
+// outageRetryInterval is the time between two attempts at a call that fails during an outage.
+const outageRetryInterval = 200 * time.Millisecond
 
 // awaitQuorum repeats a call that fails with EIO until ctx ends, unless the flags forbid waiting.
 // The daemon keeps a queued request through a loss of quorum, but the calls around it fail, such as
@@ -60,7 +60,7 @@ func awaitQuorum[T any](ctx context.Context, flags ioc.Flags, call func() (T, er
 			return v, err
 		}
 		select {
-		case <-time.After(outagePause):
+		case <-time.After(outageRetryInterval):
 		case <-ctx.Done():
 			return v, ctx.Err()
 		}

@@ -18,26 +18,26 @@ import (
 // A HeldLock is a lock that this process holds until it calls Unlock, ends, or loses the lock.
 // Several goroutines may use it at once.
 type HeldLock struct {
-	path  string
-	slot  int  // of LockSlot, else 0
-	leads bool // Campaign returned it
-	fd    int
-	task  uint32        // see taskOf
-	lease lease.Reading // at the grant
+	path     string
+	slot     int  // of LockSlot, else 0
+	isLeader bool // Campaign returned it
+	fd       int
+	task     uint32        // see taskOf
+	lease    lease.Reading // at the grant
 
 	isAdopted bool // it was an orphan lock
 
 	isPersistent atomic.Bool // this process made it persistent, and Unlock must undo that
 	isShared     atomic.Bool // other processes may have the descriptor on purpose
 
-	unlocking context.Context // ends with Unlock
-	unlock    context.CancelFunc
-	uses      sync.WaitGroup // calls that use fd
+	unlockedCtx context.Context // ends with Unlock
+	unlock      context.CancelFunc
+	uses        sync.WaitGroup // calls that use fd
 
-	losing   context.Context // ends when the lock is lost; its cause says why
+	lostCtx  context.Context // ends when the lock is lost; its cause says why
 	markLost context.CancelCauseFunc
 
-	taking     sync.Mutex // held while notices are taken
+	noticesMu  sync.Mutex // held while notices are taken
 	lossReason string     // from the notice of the loss, which only one goroutine gets
 
 	mu    sync.Mutex
@@ -46,9 +46,9 @@ type HeldLock struct {
 	watchLoss, watchBlocking sync.Once
 	blocked                  chan struct{}
 
-	watching sync.Mutex // held while the watch changes
-	watch    *watch     // nil: neither Lost nor Blocked was called
-	events   uint32     // the epoll events that the watch reports
+	watchMu sync.Mutex // held while the watch changes
+	watch   *watch     // nil: neither Lost nor Blocked was called
+	events  uint32     // the epoll events that the watch reports
 }
 
 // Lock waits for a lock on path and returns it. If ctx ends first, the request is withdrawn, and
@@ -59,27 +59,27 @@ type HeldLock struct {
 // all locks below it. The caller needs permission to read the file, and for CW, PW and EX also to
 // write it. The flags are those of package ioc, such as ioc.HeadQue.
 func Lock(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (*HeldLock, error) {
-	return lockFor(ctx, path, mode, 0, flags)
+	return lockWithTTL(ctx, path, mode, 0, flags)
 }
 
-// lockFor is Lock for a lock that ends after a time, unless that is 0.
-func lockFor(ctx context.Context, path string, mode Mode, ttl time.Duration, flags []ioc.Flags) (*HeldLock, error) {
+// lockWithTTL is Lock for a lock that ends after a time, unless that is 0.
+func lockWithTTL(ctx context.Context, path string, mode Mode, ttl time.Duration, flags []ioc.Flags) (*HeldLock, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
 	}
 	task := taskOf(ctx)
-	file, err := unlessEnded(ctx, func() (string, error) { return lockfile.Of(path) }, func(string) {})
+	file, err := callUnlessCanceled(ctx, func() (string, error) { return lockfile.Of(path) }, func(string) {})
 	if err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
 	}
-	fd, g, err := requestLock(ctx, file, ioc.Request{Mode: uint32(mode), Flags: join(flags), Task: task, TTL: ttl})
+	fd, g, err := requestLock(ctx, file, ioc.Request{Mode: uint32(mode), Flags: joinFlags(flags), Task: task, TTL: ttl})
 	if err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
 	}
 	l := newHeldLock(fd, file, g)
 	l.task = task
-	l.isPersistent.Store(join(flags)&ioc.Persistent != 0)
-	l.isAdopted = join(flags)&ioc.Adopt != 0
+	l.isPersistent.Store(joinFlags(flags)&ioc.Persistent != 0)
+	l.isAdopted = joinFlags(flags)&ioc.Adopt != 0
 	return l, nil
 }
 
@@ -110,7 +110,7 @@ func Inherited(fd int) (*HeldLock, error) {
 	return l, nil
 }
 
-func join(flags []ioc.Flags) (all ioc.Flags) {
+func joinFlags(flags []ioc.Flags) (all ioc.Flags) {
 	for _, f := range flags {
 		all |= f
 	}
@@ -119,8 +119,8 @@ func join(flags []ioc.Flags) (all ioc.Flags) {
 
 func newHeldLock(fd int, path string, g grant) *HeldLock {
 	l := &HeldLock{path: path, fd: fd, grant: g, blocked: make(chan struct{}, 1)}
-	l.unlocking, l.unlock = context.WithCancel(context.Background())
-	l.losing, l.markLost = context.WithCancelCause(context.Background())
+	l.unlockedCtx, l.unlock = context.WithCancel(context.Background())
+	l.lostCtx, l.markLost = context.WithCancelCause(context.Background())
 	l.lease, _ = lease.Read(fd, 0) // fails if the daemon has ended, which poll(2) reports
 	return l
 }
@@ -130,7 +130,7 @@ func newHeldLock(fd int, path string, g grant) *HeldLock {
 // and Err reports it if that fails. Use Leave to keep such a lock. Calls after the first do
 // nothing.
 func (l *HeldLock) Unlock() {
-	if l.leads {
+	if l.isLeader {
 		_ = l.SetValue(nil) // fails if the lock was released or lost; close notes a loss
 	}
 	l.close()
@@ -139,7 +139,7 @@ func (l *HeldLock) Unlock() {
 // close ends all calls on the descriptor and closes it.
 func (l *HeldLock) close() {
 	l.mu.Lock()
-	if l.unlocking.Err() != nil {
+	if l.unlockedCtx.Err() != nil {
 		l.mu.Unlock()
 		return
 	}
@@ -152,11 +152,11 @@ func (l *HeldLock) close() {
 			l.markLost(fmt.Errorf("%w, and may stay as an orphan lock: %w", ErrLost, err))
 		}
 	}
-	l.watching.Lock()
+	l.watchMu.Lock()
 	if l.watch != nil {
 		l.watch.stop()
 	}
-	l.watching.Unlock()
+	l.watchMu.Unlock()
 	if l.isShared.Load() {
 		unix.Close(l.fd)
 	} else {
@@ -168,7 +168,7 @@ func (l *HeldLock) close() {
 func (l *HeldLock) use() (done func(), err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.unlocking.Err() != nil {
+	if l.unlockedCtx.Err() != nil {
 		return nil, ErrUnlocked
 	}
 	l.uses.Add(1)
@@ -218,9 +218,9 @@ func (l *HeldLock) Convert(ctx context.Context, mode Mode, flags ...ioc.Flags) e
 	defer done()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(l.unlocking, cancel)()
+	defer context.AfterFunc(l.unlockedCtx, cancel)()
 	granted, err := callInterruptibly(ctx, func() (ioc.Request, error) {
-		return ioc.Convert(l.fd, ioc.Request{Mode: uint32(mode), Flags: join(flags)})
+		return ioc.Convert(l.fd, ioc.Request{Mode: uint32(mode), Flags: joinFlags(flags)})
 	})
 	if err != nil {
 		return pathError("convert", l.path, err, heldErrors)
@@ -228,7 +228,7 @@ func (l *HeldLock) Convert(ctx context.Context, mode Mode, flags ...ioc.Flags) e
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.grant = grantOf(granted)
-	if join(flags)&ioc.Persistent != 0 {
+	if joinFlags(flags)&ioc.Persistent != 0 {
 		l.isPersistent.Store(true)
 	}
 	return nil

@@ -95,9 +95,9 @@ func (d *keyDirectory) lock(ctx context.Context, name string, o LockOptions) (he
 		if err != nil {
 			return nil, err
 		}
-		g, err := readAnswer(fd, 0)
+		g, err := readResult(fd, 0)
 		if errors.Is(err, errWaiting) {
-			g, err = awaitAnswer(ctx, fd, flags)
+			g, err = awaitResult(ctx, fd, flags)
 		}
 		if err == nil {
 			return newHeldLock(fd, file, g), nil
@@ -138,7 +138,7 @@ func (d *keyDirectory) open(ctx context.Context, alias string) (int, error) {
 	case <-ctx.Done():
 		return -1, ctx.Err()
 	}
-	return unlessEnded(ctx, func() (int, error) {
+	return callUnlessCanceled(ctx, func() (int, error) {
 		defer func() { <-d.opens }()
 		fd, err := lockfile.OpenExisting(alias, 0)
 		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINVAL) {

@@ -21,10 +21,10 @@ import (
 // earlier. A daemon before version 0.4 does not report a deadline.
 func (l *HeldLock) Lost() <-chan struct{} {
 	l.watchLoss.Do(func() {
-		context.AfterFunc(l.unlocking, l.setAlarm(false, l.markLost))
+		context.AfterFunc(l.unlockedCtx, l.setAlarm(false, l.markLost))
 		go l.watchFor(0)
 	})
-	return l.losing.Done()
+	return l.lostCtx.Done()
 }
 
 // Blocked returns a channel that receives a value when a request of another process begins to wait
@@ -39,8 +39,8 @@ func (l *HeldLock) Blocked() <-chan struct{} {
 // the lock was held until then. If the daemon is stopped, Err waits until it answers. If Lost was
 // called before, Err waits only until that channel is closed.
 func (l *HeldLock) Err() error {
-	if l.losing.Err() != nil {
-		return context.Cause(l.losing)
+	if l.lostCtx.Err() != nil {
+		return context.Cause(l.lostCtx)
 	}
 	if done, err := l.use(); err == nil {
 		checked := make(chan struct{})
@@ -51,10 +51,10 @@ func (l *HeldLock) Err() error {
 		}()
 		select {
 		case <-checked:
-		case <-l.losing.Done():
+		case <-l.lostCtx.Done():
 		}
 	}
-	return context.Cause(l.losing)
+	return context.Cause(l.lostCtx)
 }
 
 // checkLoss asks the daemon whether the lock is lost.
@@ -62,26 +62,26 @@ func (l *HeldLock) checkLoss() {
 	_, err := retryInterrupted(func() (ioc.Token, error) { return ioc.TokenOf(l.fd) })
 	// ESTALE: the file was removed, which the view posix permits
 	if err != nil && !errors.Is(err, unix.ESTALE) {
-		l.lose()
+		l.handleLoss()
 	}
 }
 
-// firstPolls lets one call of watchFor run at a time. Each would block a thread while the daemon is
+// firstPollMu lets one call of watchFor run at a time. Each would block a thread while the daemon is
 // stopped.
-var firstPolls sync.Mutex
+var firstPollMu sync.Mutex
 
 // watchFor begins to watch the lock for its loss and for more events. It waits while the daemon is
 // stopped, so it has a goroutine of its own.
 func (l *HeldLock) watchFor(events uint32) {
-	firstPolls.Lock()
-	defer firstPolls.Unlock()
+	firstPollMu.Lock()
+	defer firstPollMu.Unlock()
 	done, err := l.use()
 	if err != nil {
 		return
 	}
 	defer done()
-	l.watching.Lock()
-	defer l.watching.Unlock()
+	l.watchMu.Lock()
+	defer l.watchMu.Unlock()
 	if l.watch == nil {
 		l.watch, err = newWatch(l.fd, l.handleEvents)
 	} else if l.events&events == events {
@@ -104,7 +104,7 @@ func (l *HeldLock) handleEvents(events uint32) {
 	}
 	defer done()
 	if events&pollFailed != 0 {
-		l.lose()
+		l.handleLoss()
 		return
 	}
 	if blocking, _ := l.takeNotices(); blocking {
@@ -113,8 +113,8 @@ func (l *HeldLock) handleEvents(events uint32) {
 		default:
 		}
 	}
-	l.watching.Lock()
-	defer l.watching.Unlock()
+	l.watchMu.Lock()
+	defer l.watchMu.Unlock()
 	if err := l.watch.arm(l.events); err != nil {
 		l.markLost(err)
 	}
@@ -123,8 +123,8 @@ func (l *HeldLock) handleEvents(events uint32) {
 // takeNotices takes all notices of the lock. It reports whether a request waits for the lock, and
 // the reason of a loss, also if an earlier call has taken that notice.
 func (l *HeldLock) takeNotices() (blocking bool, reason string) {
-	l.taking.Lock()
-	defer l.taking.Unlock()
+	l.noticesMu.Lock()
+	defer l.noticesMu.Unlock()
 	for {
 		n, err := retryInterrupted(func() (ioc.Notice, error) { return ioc.TakeNotice(l.fd) })
 		if err != nil {
@@ -139,8 +139,8 @@ func (l *HeldLock) takeNotices() (blocking bool, reason string) {
 	}
 }
 
-// lose handles a loss that the daemon reports.
-func (l *HeldLock) lose() {
+// handleLoss handles a loss that the daemon reports.
+func (l *HeldLock) handleLoss() {
 	err := ErrLost
 	if _, reason := l.takeNotices(); reason != "" {
 		err = fmt.Errorf("%w: %s", ErrLost, reason)

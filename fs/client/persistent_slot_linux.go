@@ -24,9 +24,9 @@ import (
 //	LockSlot ──► DIR/.queue.HOST EX ──► adopt the slot of this host ──► none: wait for a slot,
 //	                                                                    and make it persistent
 
-// ownSlotPause is the time between two attempts to adopt a slot that a process of this host still
+// ownSlotPollInterval is the time between two attempts to adopt a slot that a process of this host still
 // has. No request can wait for a lock to become an orphan lock.
-const ownSlotPause = 100 * time.Millisecond
+const ownSlotPollInterval = 100 * time.Millisecond
 
 // lockPersistentSlot returns the persistent slot of this host. If the host has none, it waits for a
 // free slot and makes that one persistent.
@@ -89,7 +89,7 @@ func hostName(dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	status, err := os.ReadFile(tree.Control("status"))
+	status, err := os.ReadFile(tree.ControlPath("status"))
 	if err != nil {
 		return "", err
 	}
@@ -98,7 +98,7 @@ func hostName(dir string) (string, error) {
 			return strings.TrimSpace(name), nil
 		}
 	}
-	return "", fmt.Errorf("%s names no host", tree.Control("status"))
+	return "", fmt.Errorf("%s names no host", tree.ControlPath("status"))
 }
 
 // awaitOwnSlot adopts the slot of this host, as adoptOwnSlot does. While another process of this
@@ -113,7 +113,7 @@ func awaitOwnSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, 
 			return nil, unix.EDEADLK
 		}
 		select {
-		case <-time.After(ownSlotPause):
+		case <-time.After(ownSlotPollInterval):
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}

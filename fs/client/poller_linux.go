@@ -19,8 +19,8 @@ type poller struct {
 	watches map[uint64]*watch // guarded by polling.mu
 }
 
-// polling has the poller of this process.
-var polling struct {
+// processPoller has the poller of this process.
+var processPoller struct {
 	mu      sync.Mutex
 	current *poller // nil: there are no watches
 	last    uint64  // number of the last watch
@@ -40,17 +40,17 @@ const pollFailed = unix.EPOLLERR | unix.EPOLLHUP
 // newWatch watches a descriptor until stop is called, which must happen before the descriptor is
 // closed. onEvent runs in the goroutine of the poller and must not wait.
 func newWatch(fd int, onEvent func(events uint32)) (*watch, error) {
-	polling.mu.Lock()
-	defer polling.mu.Unlock()
-	if polling.current == nil {
+	processPoller.mu.Lock()
+	defer processPoller.mu.Unlock()
+	if processPoller.current == nil {
 		p, err := startPoller()
 		if err != nil {
 			return nil, err
 		}
-		polling.current = p
+		processPoller.current = p
 	}
-	polling.last++
-	w := &watch{poller: polling.current, number: polling.last, fd: fd, onEvent: onEvent}
+	processPoller.last++
+	w := &watch{poller: processPoller.current, number: processPoller.last, fd: fd, onEvent: onEvent}
 	w.poller.watches[w.number] = w
 	return w, nil
 }
@@ -69,11 +69,11 @@ func (w *watch) arm(events uint32) error {
 // stop ends the watch. A call of onEvent may still be running.
 func (w *watch) stop() {
 	_ = unix.EpollCtl(w.poller.epoll, unix.EPOLL_CTL_DEL, w.fd, nil) // ENOENT if it was never armed
-	polling.mu.Lock()
-	defer polling.mu.Unlock()
+	processPoller.mu.Lock()
+	defer processPoller.mu.Unlock()
 	delete(w.poller.watches, w.number)
 	if len(w.poller.watches) == 0 {
-		polling.current = nil
+		processPoller.current = nil
 		// cannot fail: the counter is 0
 		_, _ = unix.Write(w.poller.wake, binary.NativeEndian.AppendUint64(nil, 1))
 	}
@@ -111,9 +111,9 @@ func (p *poller) run() {
 			if number == 0 {
 				return
 			}
-			polling.mu.Lock()
+			processPoller.mu.Lock()
 			w := p.watches[number]
-			polling.mu.Unlock()
+			processPoller.mu.Unlock()
 			if w != nil {
 				w.onEvent(e.Events)
 			}

@@ -47,7 +47,7 @@ func LockReentrant(ctx context.Context, path string, mode Mode, flags ...ioc.Fla
 		if outer.isUnlocked.Load() || !outer.lock.isLockOf(path) {
 			continue
 		}
-		leave, err := outer.enter(ctx, mode, join(flags))
+		leave, err := outer.enter(ctx, mode, joinFlags(flags))
 		if err != nil {
 			return ctx, nil, pathError("lock", path, err, requestErrors)
 		}

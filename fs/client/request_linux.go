@@ -29,13 +29,13 @@ func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, e
 	}
 	for {
 		fd, err := awaitQuorum(ctx, r.Flags, func() (int, error) {
-			return openUnlessEnded(ctx, func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
+			return openUnlessCanceled(ctx, func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
 		})
 		if err != nil {
 			return -1, grant{}, err
 		}
 		g, err := lockDescriptor(ctx, fd, r)
-		if err == nil && !isNamed(fd, file) {
+		if err == nil && !isStillAtPath(fd, file) {
 			err = unix.ESTALE
 			if r.Flags&ioc.Persistent != 0 {
 				err = cmp.Or(endPersistence(fd), err)
@@ -59,9 +59,9 @@ func release(fd int) {
 	unix.Close(fd)
 }
 
-// isNamed reports whether a file still has its name. In the view posix a locked file can be removed
+// isStillAtPath reports whether a file still has its name. In the view posix a locked file can be removed
 // and replaced.
-func isNamed(fd int, file string) bool {
+func isStillAtPath(fd int, file string) bool {
 	var open, named unix.Stat_t
 	return unix.Fstat(fd, &open) == nil && unix.Stat(file, &named) == nil && open.Ino == named.Ino && open.Dev == named.Dev
 }
@@ -76,11 +76,11 @@ func lockDescriptor(ctx context.Context, fd int, r ioc.Request) (grant, error) {
 	if err != nil || granted.Mode != 0 {
 		return grantOf(granted), err
 	}
-	return awaitAnswer(ctx, fd, r.Flags)
+	return awaitResult(ctx, fd, r.Flags)
 }
 
-// awaitAnswer waits until an asynchronous request is granted or refused, or ctx ends.
-func awaitAnswer(ctx context.Context, fd int, flags ioc.Flags) (grant, error) {
+// awaitResult waits until an asynchronous request is granted or refused, or ctx ends.
+func awaitResult(ctx context.Context, fd int, flags ioc.Flags) (grant, error) {
 	answered := make(chan uint32, 2) // the watch is armed a second time if ctx ends
 	w, err := newWatch(fd, func(events uint32) { answered <- events })
 	if err != nil {
@@ -88,7 +88,7 @@ func awaitAnswer(ctx context.Context, fd int, flags ioc.Flags) (grant, error) {
 	}
 	defer w.stop()
 	for ended := ctx.Done(); ; {
-		if err := w.arm(pollAnswer); err != nil {
+		if err := w.arm(pollResult); err != nil {
 			return grant{}, err
 		}
 		select {
@@ -100,7 +100,7 @@ func awaitAnswer(ctx context.Context, fd int, flags ioc.Flags) (grant, error) {
 			// now would leave an orphan lock.
 			ended = nil
 		case events := <-answered:
-			if g, err := readAnswer(fd, events); !errors.Is(err, errWaiting) {
+			if g, err := readResult(fd, events); !errors.Is(err, errWaiting) {
 				return g, err
 			}
 		}
@@ -123,15 +123,15 @@ func sendRequest(fd int, r ioc.Request) (ioc.Request, error) {
 	return granted, err
 }
 
-// pollAnswer are the events of a descriptor whose request was granted: the value can be read, or in
+// pollResult are the events of a descriptor whose request was granted: the value can be read, or in
 // mode NL there is the notice of the grant.
-const pollAnswer = unix.EPOLLIN | unix.EPOLLPRI
+const pollResult = unix.EPOLLIN | unix.EPOLLPRI
 
 // errWaiting says that a request still waits.
 var errWaiting = errors.New("the request waits")
 
-// readAnswer returns the answer to an asynchronous request after some events of its descriptor.
-func readAnswer(fd int, events uint32) (grant, error) {
+// readResult returns the answer to an asynchronous request after some events of its descriptor.
+func readResult(fd int, events uint32) (grant, error) {
 	if events&pollFailed != 0 {
 		// The read fails, and its error says why the request has failed.
 		_, err := retryInterrupted(func() (int, error) { return unix.Read(fd, make([]byte, 1)) })

@@ -53,15 +53,15 @@ const (
 // left and never waits; the error matches ErrNoOrphanLock if there is none. Unlock releases the
 // slot in both cases.
 func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*HeldLock, error) {
-	if n < 1 || n > MaxSlots || join(flags)&flagsEX != 0 {
+	if n < 1 || n > MaxSlots || joinFlags(flags)&flagsEX != 0 {
 		return nil, pathError("lock slot", dir, fmt.Errorf("%w: 1 to %d slots, always in EX", unix.EINVAL, MaxSlots), nil)
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, pathError("lock slot", dir, err, nil)
 	}
-	name, all := dir, join(flags)
+	name, all := dir, joinFlags(flags)
 	dir, err := awaitQuorum(ctx, all, func() (string, error) {
-		return unlessEnded(ctx, func() (string, error) { return openSemaphore(name, n) }, func(string) {})
+		return callUnlessCanceled(ctx, func() (string, error) { return openSemaphore(name, n) }, func(string) {})
 	})
 	if err != nil {
 		return nil, pathError("lock slot", name, err, connectionErrors)
@@ -102,9 +102,9 @@ func lockSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, erro
 			defer release(place.fd)
 			continue // the number may have changed during the wait
 		}
-		s := slotSearch{dir: dir, size: n, flags: flags, task: taskOf(ctx), place: place, pending: map[int]*slotRequest{}, answered: make(chan slotAnswer, n)}
-		s.idle = withoutSlots(order, heldSlots(dir))
-		s.taken = withoutSlots(order, s.idle)
+		s := slotSearch{dir: dir, size: n, flags: flags, task: taskOf(ctx), place: place, pending: map[int]*slotRequest{}, results: make(chan slotResult, n)}
+		s.freeSlots = withoutSlots(order, heldSlots(dir))
+		s.busySlots = withoutSlots(order, s.freeSlots)
 		l, err := s.run(ctx)
 		s.withdraw()
 		if !errors.Is(err, errResized) {
@@ -219,7 +219,7 @@ func heldSlots(dir string) (taken []int) {
 	if err != nil {
 		return nil
 	}
-	entries, _ := os.ReadDir(tree.Control("held", tree.Path))
+	entries, _ := os.ReadDir(tree.ControlPath("held", tree.Path))
 	for _, entry := range entries {
 		if slot, err := strconv.Atoi(entry.Name()); err == nil {
 			taken = append(taken, slot)

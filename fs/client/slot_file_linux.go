@@ -15,7 +15,7 @@ import (
 // openSlot opens a lock file of a semaphore without locking it. It creates a missing file with the
 // permissions of the directory, so that all users of the directory can use the slot.
 func openSlot(ctx context.Context, path string) (int, error) {
-	return openUnlessEnded(ctx, func() (int, error) { return openOrMakeSlot(path) })
+	return openUnlessCanceled(ctx, func() (int, error) { return openOrMakeSlot(path) })
 }
 
 func openOrMakeSlot(path string) (int, error) {

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// placeTTL is the time to live of the first place in the queue, and of a granted slot until the
+	// queuePlaceTTL is the time to live of the first place in the queue, and of a granted slot until the
 	// process has confirmed it. A slow process that loses such a lock requests it again.
-	placeTTL = 3 * time.Second
+	queuePlaceTTL = 3 * time.Second
 	// groupInterval is how long the search waits for the requested slots before it requests more. A
 	// free slot is granted in less time. So the other files need not be created, and other hosts
 	// keep the slots in their caches.
@@ -26,20 +26,20 @@ const (
 
 // slotSearch is the search of one process for a slot of a directory.
 type slotSearch struct {
-	dir      string
-	size     int // the number of slots when the search started
-	flags    ioc.Flags
-	task     uint32      // see taskOf
-	place    *queuePlace // nil for a try, which does not queue
-	idle     []int       // not requested yet, and free as far as this host knows
-	taken    []int       // not requested yet, and held
-	pending  map[int]*slotRequest
-	answered chan slotAnswer // has room for one answer for each slot
+	dir       string
+	size      int // the number of slots when the search started
+	flags     ioc.Flags
+	task      uint32      // see taskOf
+	place     *queuePlace // nil for a try, which does not queue
+	freeSlots []int       // not requested yet, and free as far as this host knows
+	busySlots []int       // not requested yet, and held
+	pending   map[int]*slotRequest
+	results   chan slotResult // has room for one answer for each slot
 }
 
 // A slotAnswer has the epoll events of the request for a slot. They mean that the request was
 // probably granted or refused.
-type slotAnswer struct {
+type slotResult struct {
 	slot   int
 	events uint32
 }
@@ -53,7 +53,7 @@ type slotRequest struct {
 // run requests one free slot, and then further free slots in groups that double in size. At last it
 // also requests the slots that are held. It returns the first slot that is granted.
 func (s *slotSearch) run(ctx context.Context) (*HeldLock, error) {
-	renewal := time.NewTicker(placeTTL / 3)
+	renewal := time.NewTicker(queuePlaceTTL / 3)
 	defer renewal.Stop()
 	next := time.NewTimer(0)
 	defer next.Stop()
@@ -64,11 +64,11 @@ func (s *slotSearch) run(ctx context.Context) (*HeldLock, error) {
 		case <-next.C:
 			l, err = s.requestGroup(ctx, group)
 			group *= 2
-			if len(s.idle)+len(s.taken) > 0 {
+			if len(s.freeSlots)+len(s.busySlots) > 0 {
 				next.Reset(groupInterval)
 			}
-		case a := <-s.answered:
-			l, err = s.takeAnswer(ctx, a)
+		case a := <-s.results:
+			l, err = s.handleResult(ctx, a)
 		case <-renewal.C:
 			s.place.renew()
 			if errors.Is(s.checkSize(), errResized) { // any other error may pass before the grant
@@ -86,7 +86,7 @@ func (s *slotSearch) run(ctx context.Context) (*HeldLock, error) {
 		if err != nil {
 			return nil, err
 		}
-		if len(s.pending)+len(s.idle)+len(s.taken) == 0 {
+		if len(s.pending)+len(s.freeSlots)+len(s.busySlots) == 0 {
 			return nil, unix.EAGAIN
 		}
 	}
@@ -105,12 +105,12 @@ func (s *slotSearch) checkSize() error {
 
 // requestGroup requests the next slots. It returns one that is granted at once.
 func (s *slotSearch) requestGroup(ctx context.Context, size int) (*HeldLock, error) {
-	group := s.taken
-	if len(s.idle) > 0 {
-		size = min(size, len(s.idle))
-		group, s.idle = s.idle[:size], s.idle[size:]
+	group := s.busySlots
+	if len(s.freeSlots) > 0 {
+		size = min(size, len(s.freeSlots))
+		group, s.freeSlots = s.freeSlots[:size], s.freeSlots[size:]
 	} else {
-		s.taken = nil
+		s.busySlots = nil
 	}
 	for _, slot := range group {
 		s.place.renew()
@@ -123,7 +123,7 @@ func (s *slotSearch) requestGroup(ctx context.Context, size int) (*HeldLock, err
 
 // requestSlot requests one slot. It returns the slot if it is granted at once.
 func (s *slotSearch) requestSlot(ctx context.Context, slot int) (*HeldLock, error) {
-	r := ioc.Request{Mode: uint32(EX), TTL: placeTTL, Flags: s.flags&^ioc.HeadQue | ioc.Async | ioc.NoDlckWt, Task: s.task}
+	r := ioc.Request{Mode: uint32(EX), TTL: queuePlaceTTL, Flags: s.flags&^ioc.HeadQue | ioc.Async | ioc.NoDlckWt, Task: s.task}
 	for {
 		fd, err := openSlot(ctx, s.path(slot))
 		if err != nil {
@@ -143,18 +143,18 @@ func (s *slotSearch) requestSlot(ctx context.Context, slot int) (*HeldLock, erro
 		}
 		release(fd)
 		if !shouldRetry(err) {
-			return nil, s.refusal(err)
+			return nil, s.refusalError(err)
 		}
 	}
 }
 
 // await watches a request that waits. Its events are sent to s.answered.
 func (s *slotSearch) await(slot, fd int) error {
-	w, err := newWatch(fd, func(events uint32) { s.answered <- slotAnswer{slot, events} })
+	w, err := newWatch(fd, func(events uint32) { s.results <- slotResult{slot, events} })
 	if err != nil {
 		return err
 	}
-	if err := w.arm(pollAnswer); err != nil {
+	if err := w.arm(pollResult); err != nil {
 		w.stop()
 		return err
 	}
@@ -162,12 +162,12 @@ func (s *slotSearch) await(slot, fd int) error {
 	return nil
 }
 
-// takeAnswer handles a request that was granted or refused.
-func (s *slotSearch) takeAnswer(ctx context.Context, a slotAnswer) (*HeldLock, error) {
+// handleResult handles a request that was granted or refused.
+func (s *slotSearch) handleResult(ctx context.Context, a slotResult) (*HeldLock, error) {
 	slot, r := a.slot, s.pending[a.slot]
-	_, err := readAnswer(r.fd, a.events)
+	_, err := readResult(r.fd, a.events)
 	if errors.Is(err, errWaiting) {
-		return nil, r.watch.arm(pollAnswer)
+		return nil, r.watch.arm(pollResult)
 	}
 	r.watch.stop()
 	delete(s.pending, slot)
@@ -181,7 +181,7 @@ func (s *slotSearch) takeAnswer(ctx context.Context, a slotAnswer) (*HeldLock, e
 	if shouldRetry(err) {
 		return s.requestSlot(ctx, slot)
 	}
-	return nil, s.refusal(err)
+	return nil, s.refusalError(err)
 }
 
 // confirm makes a granted slot the caller's: it removes the time to live of the request. It returns
@@ -190,7 +190,7 @@ func (s *slotSearch) takeAnswer(ctx context.Context, a slotAnswer) (*HeldLock, e
 func (s *slotSearch) confirm(slot, fd int) (*HeldLock, error) {
 	r := ioc.Request{Mode: uint32(EX), TTL: ioc.Forever, Flags: s.flags &^ (ioc.HeadQue | ioc.NoQueue)}
 	granted, err := retryInterrupted(func() (ioc.Request, error) { return ioc.Convert(fd, r) })
-	if err == nil && !isNamed(fd, s.path(slot)) {
+	if err == nil && !isStillAtPath(fd, s.path(slot)) {
 		err = unix.ESTALE
 	}
 	if err != nil {
@@ -208,8 +208,8 @@ func (s *slotSearch) path(slot int) string { return filepath.Join(s.dir, strconv
 // happen during a slow reload.
 func shouldRetry(err error) bool { return errors.Is(err, unix.ESTALE) || errors.Is(err, unix.EIO) }
 
-// refusal returns the error of a refused request, or nil if a try found the slot busy.
-func (s *slotSearch) refusal(err error) error {
+// refusalError returns the error of a refused request, or nil if a try found the slot busy.
+func (s *slotSearch) refusalError(err error) error {
 	if s.flags&ioc.NoQueue != 0 && errors.Is(err, unix.EAGAIN) {
 		return nil
 	}
@@ -226,8 +226,8 @@ func (s *slotSearch) withdraw() {
 
 // A queuePlace is the first place in the queue of a semaphore.
 type queuePlace struct {
-	fd      int
-	renewed time.Time // time of the last renewal
+	fd        int
+	renewedAt time.Time // time of the last renewal
 }
 
 // awaitQueueHead waits until this process is the first in the queue.
@@ -237,9 +237,9 @@ func awaitQueueHead(ctx context.Context, path string, flags ioc.Flags) (*queuePl
 		if err != nil {
 			return nil, err
 		}
-		_, err = lockDescriptor(ctx, fd, ioc.Request{Mode: uint32(EX), Flags: flags & ioc.HeadQue, TTL: placeTTL})
+		_, err = lockDescriptor(ctx, fd, ioc.Request{Mode: uint32(EX), Flags: flags & ioc.HeadQue, TTL: queuePlaceTTL})
 		if err == nil {
-			return &queuePlace{fd: fd, renewed: time.Now()}, nil
+			return &queuePlace{fd: fd, renewedAt: time.Now()}, nil
 		}
 		release(fd)
 		if !shouldRetry(err) {
@@ -252,8 +252,8 @@ func awaitQueueHead(ctx context.Context, path string, flags ioc.Flags) (*queuePl
 // matter: if the place is lost, the next process in the queue also requests the slots, but behind
 // this one.
 func (p *queuePlace) renew() {
-	if p != nil && time.Since(p.renewed) >= placeTTL/3 {
-		_, _ = ioc.Convert(p.fd, ioc.Request{Mode: uint32(EX), TTL: placeTTL})
-		p.renewed = time.Now()
+	if p != nil && time.Since(p.renewedAt) >= queuePlaceTTL/3 {
+		_, _ = ioc.Convert(p.fd, ioc.Request{Mode: uint32(EX), TTL: queuePlaceTTL})
+		p.renewedAt = time.Now()
 	}
 }

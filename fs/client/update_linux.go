@@ -46,7 +46,7 @@ func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 	_, l, err := LockReentrant(ctx, dir, EX)
 	if errors.Is(err, unix.EACCES) {
 		var brief *HeldLock
-		if brief, err = lockFor(ctx, dir, EX, ioc.UpdateTTL, nil); err == nil {
+		if brief, err = lockWithTTL(ctx, dir, EX, ioc.UpdateTTL, nil); err == nil {
 			_, l = brief.Reentrant(ctx)
 		}
 	}

@@ -60,9 +60,9 @@ func Watch(ctx context.Context, path string) iter.Seq2[Event, error] {
 // eventStream reads events line by line, from NAME@events or, where the view has no such names,
 // from .lockfs/events.
 type eventStream struct {
-	only  *subtree // the filter; nil lets all events pass
-	watch *watch
-	ready chan struct{} // receives a value when there is something to read
+	filter *subtree // the filter; nil lets all events pass
+	watch  *watch
+	ready  chan struct{} // receives a value when there is something to read
 
 	mu       sync.Mutex // guards fd against close
 	fd       int        // -1: closed
@@ -79,7 +79,7 @@ func openEvents(path string) (*eventStream, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &eventStream{only: only, fd: fd, ready: make(chan struct{}, 1), chunk: make([]byte, 64<<10)}
+	s := &eventStream{filter: only, fd: fd, ready: make(chan struct{}, 1), chunk: make([]byte, 64<<10)}
 	s.watch, err = newWatch(fd, func(uint32) { s.ready <- struct{}{} })
 	if err != nil {
 		unix.Close(fd)
@@ -107,20 +107,20 @@ func eventsFile(path string) (name string, only *subtree, err error) {
 	}
 	tree, err := lockfile.Locate(dir)
 	if err == nil && info.IsDir() && tree.Path == "/" {
-		return tree.Control("events"), nil, nil
+		return tree.ControlPath("events"), nil, nil
 	}
-	if isEvents(alias) {
+	if isEventsFile(alias) {
 		return alias, nil, nil
 	}
 	only = &subtree{path: tree.Path}
 	if !info.IsDir() {
 		only.path = filepath.Join(tree.Path, filepath.Base(path))
 	}
-	return tree.Control("events"), only, err
+	return tree.ControlPath("events"), only, err
 }
 
-// isEvents reports whether a name stands for events. In the view posix it may be an ordinary file.
-func isEvents(name string) bool {
+// isEventsFile reports whether a name stands for events. In the view posix it may be an ordinary file.
+func isEventsFile(name string) bool {
 	fd, err := lockfile.OpenExisting(name, unix.O_NONBLOCK)
 	if err != nil {
 		return false
@@ -148,7 +148,7 @@ func (s *eventStream) next(ctx context.Context) (string, error) {
 		}
 		if line, rest, found := bytes.Cut(s.buffered, []byte{'\n'}); found {
 			s.buffered = rest
-			if s.only == nil || s.only.matches(string(line)) {
+			if s.filter == nil || s.filter.matches(string(line)) {
 				return string(line), nil
 			}
 			continue

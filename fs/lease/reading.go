@@ -12,11 +12,11 @@ import (
 
 // How a session's time to live is divided.
 const (
-	// GracePart is the part that a grace may take. Renewals and a new leader need the rest.
-	GracePart  = 5
-	marginPart = 40  // the deadline is this part before the end of the lease
-	askPart    = 10  // the daemon is asked at this interval
-	tickPart   = 200 // and at this one when time is nearly up
+	// GraceDivisor is the part that a grace may take. Renewals and a new leader need the rest.
+	GraceDivisor    = 5
+	marginDivisor   = 40  // the deadline is this part before the end of the lease
+	pollDivisor     = 10  // the daemon is asked at this interval
+	fastPollDivisor = 200 // and at this one when time is nearly up
 )
 
 // DefaultGrace is the grace of a holder that names none, if it fits the session.
@@ -28,7 +28,7 @@ const assumedTTL = 10 * time.Second
 
 // A Reading is one answer of the daemon. Its times are of package boottime.
 type Reading struct {
-	Asked      time.Duration
+	PolledAt   time.Duration
 	Deadline   time.Duration // boottime.Never if the daemon is too old to tell
 	SessionTTL time.Duration
 	Session    uint64
@@ -50,21 +50,21 @@ func Read(fd int, grace time.Duration) (Reading, error) {
 		if errors.Is(err, unix.ENOTTY) {
 			err = nil
 		}
-		return Reading{Asked: asked, Deadline: boottime.Never, SessionTTL: assumedTTL, State: ioc.Held}, err
+		return Reading{PolledAt: asked, Deadline: boottime.Never, SessionTTL: assumedTTL, State: ioc.Held}, err
 	}
 }
 
 // ReadingOf returns the reading for the answer to a question that was asked at a time.
 func ReadingOf(asked time.Duration, l ioc.Lease) Reading {
-	return Reading{asked, asked + l.Left - l.SessionTTL/marginPart, l.SessionTTL, l.Session, l.State}
+	return Reading{asked, asked + l.Left - l.SessionTTL/marginDivisor, l.SessionTTL, l.Session, l.State}
 }
 
-// AskInterval returns the time between two questions that keeps a deadline up to date.
-func (r Reading) AskInterval() time.Duration { return r.SessionTTL / askPart }
+// PollInterval returns the time between two questions that keeps a deadline up to date.
+func (r Reading) PollInterval() time.Duration { return r.SessionTTL / pollDivisor }
 
-// Fits reports whether a holder can begin a grace before the deadline, and yet outlast the failure
+// AllowsGrace reports whether a holder can begin a grace before the deadline, and yet outlast the failure
 // of a leader.
-func (r Reading) Fits(grace time.Duration) bool { return grace <= r.SessionTTL/GracePart }
+func (r Reading) AllowsGrace(grace time.Duration) bool { return grace <= r.SessionTTL/GraceDivisor }
 
 // DefaultGrace returns the constant DefaultGrace, or the longest grace that fits.
-func (r Reading) DefaultGrace() time.Duration { return min(DefaultGrace, r.SessionTTL/GracePart) }
+func (r Reading) DefaultGrace() time.Duration { return min(DefaultGrace, r.SessionTTL/GraceDivisor) }

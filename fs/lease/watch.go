@@ -45,7 +45,7 @@ func (w Watch) Await(ctx context.Context, first Reading) (Reading, error) {
 				r, err := w.Read()
 				answers <- func() {
 					if err == nil {
-						c.note(r)
+						c.update(r)
 					}
 				}
 			}()
@@ -67,21 +67,21 @@ type countdown struct {
 	lead func(Reading) time.Duration
 	last Reading // with the latest deadline
 
-	nextQuestion time.Duration
-	extendedTo   time.Duration // the process was late, and waits for an answer until then
-	extensions   int           // since the deadline last moved
+	nextPollAt    time.Duration
+	extendedUntil time.Duration // the process was late, and waits for an answer until then
+	extensions    int           // since the deadline last moved
 }
 
 // maxExtensions limits how often a process that is stopped again and again waits for an answer.
 const maxExtensions = 3
 
 func newCountdown(first Reading, lead func(Reading) time.Duration) *countdown {
-	return &countdown{lead: lead, last: first, nextQuestion: first.Asked + first.SessionTTL/askPart}
+	return &countdown{lead: lead, last: first, nextPollAt: first.PolledAt + first.SessionTTL/pollDivisor}
 }
 
-// note takes an answer. A slow one has an earlier deadline than the lease has, so the later one
+// update takes an answer. A slow one has an earlier deadline than the lease has, so the later one
 // of two deadlines counts.
-func (c *countdown) note(r Reading) {
+func (c *countdown) update(r Reading) {
 	if r.Deadline > c.last.Deadline || c.last.Deadline == boottime.Never {
 		c.last, c.extensions = r, 0
 	}
@@ -89,25 +89,25 @@ func (c *countdown) note(r Reading) {
 
 // advance returns when to call it again, whether a question is due, and whether time is up.
 func (c *countdown) advance(now time.Duration) (wakeAt time.Duration, isDue, isOver bool) {
-	interval, tick := c.last.SessionTTL/askPart, c.last.SessionTTL/tickPart
+	interval, tick := c.last.SessionTTL/pollDivisor, c.last.SessionTTL/fastPollDivisor
 	end := c.last.Deadline - c.lead(c.last)
-	if isDue = now >= c.nextQuestion; isDue {
-		late := now - c.nextQuestion
+	if isDue = now >= c.nextPollAt; isDue {
+		late := now - c.nextPollAt
 		mayExtend := c.extensions == 0 && late > tick || c.extensions < maxExtensions && late > interval
-		if until := now + c.patience(now, late); mayExtend && until > end {
-			c.extendedTo = until
+		if until := now + c.extraWait(now, late); mayExtend && until > end {
+			c.extendedUntil = until
 			c.extensions++
 		}
-		c.nextQuestion = now + min(interval, max((end-now)/2, tick))
+		c.nextPollAt = now + min(interval, max((end-now)/2, tick))
 	}
-	end = max(end, c.extendedTo)
-	return min(c.nextQuestion, end), isDue, now >= end
+	end = max(end, c.extendedUntil)
+	return min(c.nextPollAt, end), isDue, now >= end
 }
 
-// patience returns how long a process that is late waits for an answer. While it can still end its
+// extraWait returns how long a process that is late waits for an answer. While it can still end its
 // work within the lease, it does not wait beyond that.
-func (c *countdown) patience(now, late time.Duration) time.Duration {
-	patience, margin := min(late, c.last.SessionTTL/askPart), c.last.SessionTTL/marginPart
+func (c *countdown) extraWait(now, late time.Duration) time.Duration {
+	patience, margin := min(late, c.last.SessionTTL/pollDivisor), c.last.SessionTTL/marginDivisor
 	if now-margin < c.last.Deadline {
 		return min(patience, max(c.last.Deadline-now, margin/2))
 	}

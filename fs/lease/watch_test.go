@@ -29,13 +29,13 @@ type history struct {
 // reading returns the answer to a question that the daemon handles now.
 func (h history) reading(asked, now time.Duration) Reading {
 	if h.oldDaemon.has(now) {
-		return Reading{Asked: asked, Deadline: boottime.Never, SessionTTL: assumedTTL}
+		return Reading{PolledAt: asked, Deadline: boottime.Never, SessionTTL: assumedTTL}
 	}
 	renewed := now.Truncate(2000 * ms)
 	if h.outage.has(now) {
 		renewed = h.outage[0].Truncate(2000 * ms)
 	}
-	return Reading{Asked: asked, Deadline: asked + max(0, renewed+9750*ms-now) - 250*ms, SessionTTL: sessionTTL}
+	return Reading{PolledAt: asked, Deadline: asked + max(0, renewed+9750*ms-now) - 250*ms, SessionTTL: sessionTTL}
 }
 
 // play returns when the holder gives up, or 0 if it does not within 100 s. An answer takes 3 ms.
@@ -50,7 +50,7 @@ ticks:
 			}
 		}
 		if asked != 0 && now >= asked+3*ms && !h.daemonStopped.has(now) {
-			c.note(h.reading(asked, now))
+			c.update(h.reading(asked, now))
 			asked = 0
 		} else if now < wakeAt {
 			continue
@@ -95,7 +95,7 @@ func TestWhenAHolderGivesUp(t *testing.T) {
 
 func TestDefaultGraceShrinksWithTheSession(t *testing.T) {
 	for ttl, want := range map[time.Duration]time.Duration{time.Minute: 2000 * ms, sessionTTL: 2000 * ms, time.Second: 200 * ms} {
-		if r := (Reading{SessionTTL: ttl}); r.DefaultGrace() != want || !r.Fits(want) || r.Fits(ttl/4) {
+		if r := (Reading{SessionTTL: ttl}); r.DefaultGrace() != want || !r.AllowsGrace(want) || r.AllowsGrace(ttl/4) {
 			t.Errorf("session of %v: default grace %v, want %v", ttl, r.DefaultGrace(), want)
 		}
 	}

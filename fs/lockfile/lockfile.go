@@ -53,7 +53,7 @@ func Of(path string) (string, error) {
 		return file, nil
 	}
 	tree, err := Locate(abs)
-	return tree.Control("tree", tree.Path, dirLock), err
+	return tree.ControlPath("tree", tree.Path, dirLock), err
 }
 
 // isDirectoryLock reports whether a file named .lock is the lock of its directory. In the view

@@ -55,8 +55,8 @@ type Tree struct {
 	Path  string // of the directory in the tree, beginning with "/"
 }
 
-// Control returns the path of a file below .lockfs.
-func (t Tree) Control(elem ...string) string {
+// ControlPath returns the path of a file below .lockfs.
+func (t Tree) ControlPath(elem ...string) string {
 	return filepath.Join(append([]string{t.Point, ".lockfs"}, elem...)...)
 }
 

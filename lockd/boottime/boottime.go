@@ -32,9 +32,9 @@ type Timer struct {
 	// receiver compares Now with its deadline.
 	C <-chan struct{}
 
-	fd    int
-	file  *os.File
-	ended chan struct{}
+	fd   int
+	file *os.File
+	done chan struct{}
 }
 
 // NewTimer returns a timer that is not set. It has a descriptor and a goroutine until Close.
@@ -44,8 +44,8 @@ func NewTimer() (*Timer, error) {
 		return nil, os.NewSyscallError("timerfd_create", err)
 	}
 	fired := make(chan struct{}, 1)
-	t := &Timer{C: fired, fd: fd, file: os.NewFile(uintptr(fd), "timer"), ended: make(chan struct{})}
-	go t.report(fired)
+	t := &Timer{C: fired, fd: fd, file: os.NewFile(uintptr(fd), "timer"), done: make(chan struct{})}
+	go t.forwardExpirations(fired)
 	return t, nil
 }
 
@@ -63,11 +63,11 @@ func (t *Timer) Set(at time.Duration) {
 // Close ends the timer.
 func (t *Timer) Close() {
 	t.file.Close()
-	<-t.ended
+	<-t.done
 }
 
-func (t *Timer) report(fired chan<- struct{}) {
-	defer close(t.ended)
+func (t *Timer) forwardExpirations(fired chan<- struct{}) {
+	defer close(t.done)
 	for count := make([]byte, 8); ; {
 		if _, err := t.file.Read(count); err != nil {
 			return

@@ -16,8 +16,8 @@ type Batch struct {
 
 // BatchID names a batch in the whole cluster.
 type BatchID struct {
-	Run   uint64 // the clock number of the tracker that made it
-	Count uint64 // counts the batches of that tracker, from 1 on
+	TrackerID uint64 // the clock number of the tracker that made it
+	Count     uint64 // counts the batches of that tracker, from 1 on
 }
 
 // Receipt says that the entry Index was made after a batch was sent, and so after all earlier
@@ -44,15 +44,15 @@ type Renewal struct {
 
 // batches remembers which renewals went into which batch of this tracker.
 type batches struct {
-	count      uint64          // of the last batch
-	sessions   map[uint64]bool // of the next one
-	parts      []batchPart     // without a receipt, oldest first
-	renewals   []ownRenewal    // not applied yet, oldest first
-	deliveries []Delivery
+	count           uint64          // of the last batch
+	sessions        map[uint64]bool // of the next one
+	followerBatches []followerBatch // without a receipt, oldest first
+	renewals        []ownRenewal    // not applied yet, oldest first
+	deliveries      []Delivery
 }
 
-// batchPart is a follower's batch that went into a batch of this tracker.
-type batchPart struct {
+// followerBatch is a follower's batch that went into a batch of this tracker.
+type followerBatch struct {
 	count  uint64 // of this tracker's batch
 	sender Sender
 	batch  Batch
@@ -68,8 +68,8 @@ type ownRenewal struct {
 // The most parts and own renewals that wait. Beyond that the oldest are forgotten: their hosts have
 // sent newer ones.
 const (
-	maxParts       = 1 << 12
-	maxOwnRenewals = 16
+	maxFollowerBatches = 1 << 12
+	maxOwnRenewals     = 16
 )
 
 // RenewOwn adds a renewal of this host, whose state is the view. If the format level has batches,
@@ -88,13 +88,13 @@ func (t *Tracker) RenewOwn(now int64, r Renewal, view *state.View) {
 func (t *Tracker) AddBatch(now int64, sender Sender, batch Batch) {
 	b := &t.batches
 	t.addSessions(now, batch.Sessions...)
-	b.parts = keepLast(append(b.parts, batchPart{count: b.count + 1, sender: sender, batch: batch}), maxParts)
+	b.followerBatches = keepLast(append(b.followerBatches, followerBatch{count: b.count + 1, sender: sender, batch: batch}), maxFollowerBatches)
 }
 
-// RepeatBatches puts all renewals without a receipt into the next batch. The caller has a new link
+// ResendBatches puts all renewals without a receipt into the next batch. The caller has a new link
 // towards the leader, and the old one may have lost the renewals of many hosts.
-func (t *Tracker) RepeatBatches(now int64) {
-	for _, p := range t.batches.parts {
+func (t *Tracker) ResendBatches(now int64) {
+	for _, p := range t.batches.followerBatches {
 		t.addSessions(now, p.batch.Sessions...)
 	}
 	for _, own := range t.batches.renewals {
@@ -118,11 +118,11 @@ func keepLast[T any](list []T, n int) []T { return list[max(0, len(list)-n):] }
 // no renewals.
 func (t *Tracker) TakeBatch() (batch Batch, exists bool) {
 	b := &t.batches
-	if t.leading || len(b.sessions) == 0 {
+	if t.isLeader || len(b.sessions) == 0 {
 		return Batch{}, false
 	}
 	b.count++
-	batch = Batch{ID: BatchID{Run: t.clock, Count: b.count}, Sessions: slices.Sorted(maps.Keys(b.sessions))}
+	batch = Batch{ID: BatchID{TrackerID: t.clock, Count: b.count}, Sessions: slices.Sorted(maps.Keys(b.sessions))}
 	clear(b.sessions)
 	return batch, true
 }
@@ -155,11 +155,11 @@ func (t *Tracker) encodeBatch(op *statepb.Renew) {
 // made.
 func (t *Tracker) AddReceipt(r Receipt) {
 	b := &t.batches
-	if r.Batch.Run != t.clock || r.Batch.Count > b.count {
+	if r.Batch.TrackerID != t.clock || r.Batch.Count > b.count {
 		return
 	}
-	for ; len(b.parts) > 0 && b.parts[0].count <= r.Batch.Count; b.parts = b.parts[1:] {
-		p := b.parts[0]
+	for ; len(b.followerBatches) > 0 && b.followerBatches[0].count <= r.Batch.Count; b.followerBatches = b.followerBatches[1:] {
+		p := b.followerBatches[0]
 		b.deliveries = append(b.deliveries, Delivery{Sender: p.sender, Receipt: Receipt{Batch: p.batch.ID, Index: r.Index}})
 	}
 	for i := range b.renewals {

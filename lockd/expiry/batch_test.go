@@ -47,13 +47,13 @@ func (l *testLeader) apply(cmds ...*statepb.Command) []state.Change {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	l.Applied(l.now, changes, l.state.View())
+	l.HandleChanges(l.now, changes, l.state.View())
 	return changes
 }
 
 // takeNext returns the next commands that are due.
 func (l *testLeader) takeNext() []*statepb.Command {
-	l.now, _ = l.Next()
+	l.now, _ = l.NextDue()
 	cmds, _ := l.TakeDue(l.now, 0)
 	return cmds
 }
@@ -118,7 +118,7 @@ func TestLeaseCountsOnlyFromRenewalInEntry(t *testing.T) {
 	want("before the entry is applied", before)
 	want("after that", l.state.View(), 10)
 
-	host.AddReceipt(Receipt{Batch: BatchID{Run: 4, Count: 2}, Index: l.state.View().Index()})
+	host.AddReceipt(Receipt{Batch: BatchID{TrackerID: 4, Count: 2}, Index: l.state.View().Index()})
 	want("after a receipt for another run", l.state.View())
 
 	relay.TakeBatch() // it is lost, with the second renewal
@@ -129,7 +129,7 @@ func TestLeaseCountsOnlyFromRenewalInEntry(t *testing.T) {
 
 	renew(30)
 	relay.TakeBatch()
-	relay.RepeatBatches(l.now)
+	relay.ResendBatches(l.now)
 	sendUp(relay, l.Tracker)
 	applyDue()
 	want("after a lost batch was repeated", l.state.View(), 30)
@@ -153,7 +153,7 @@ func BenchmarkLeader(b *testing.B) {
 		for b.Loop() {
 			seq++
 			l.apply(&statepb.Command{Session: l.ids[0], Seq: seq, Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}})
-			l.Next()
+			l.NextDue()
 		}
 	})
 }

@@ -51,7 +51,7 @@ type script struct {
 // until applies what is due up to a time.
 func (r *script) until(t *testing.T, end int64) {
 	for {
-		at, ok := r.d.Next()
+		at, ok := r.d.NextDue()
 		if !ok || at > end {
 			break
 		}
@@ -91,7 +91,7 @@ func (r *script) apply(t *testing.T, cmds ...*statepb.Command) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.d.Applied(r.now, changes, r.s.View())
+	r.d.HandleChanges(r.now, changes, r.s.View())
 }
 
 func (r *script) hold(t *testing.T, length time.Duration) {
@@ -141,7 +141,7 @@ func (r *script) line(t *testing.T, line string) {
 		}
 		r.hold(t, length)
 	case "put-off":
-		r.d.Applied(r.now, []state.Change{{Kind: state.SearchDeferred}}, r.s.View())
+		r.d.HandleChanges(r.now, []state.Change{{Kind: state.SearchDeferred}}, r.s.View())
 	case "lose", "find":
 		r.lost = verb == "lose"
 	default:

@@ -18,22 +18,22 @@ const (
 // stateClock decides when the leader advances the clock of the state (lockd/state/clock.go). Every
 // host follows that clock, so a change of leader loses no time.
 type stateClock struct {
-	value     time.Duration
-	appliedAt int64 // when this host first saw the value
-	nextEnd   time.Duration
-	hasEnd    bool  // an orphan lock has a time
-	lastStep  int64 // when this host last proposed a step
+	value      time.Duration
+	appliedAt  int64 // when this host first saw the value
+	nextExpiry time.Duration
+	hasExpiry  bool  // an orphan lock has a time
+	lastStep   int64 // when this host last proposed a step
 }
 
-// ClockSeen returns the state's clock, and when this host first saw that value.
-func (t *Tracker) ClockSeen() (value time.Duration, at int64) {
+// ExportClock returns the state's clock, and when this host first saw that value.
+func (t *Tracker) ExportClock() (value time.Duration, at int64) {
 	return t.stateClock.value, t.stateClock.appliedAt
 }
 
-// ContinueClock gives a new tracker the results of ClockSeen from the daemon that it replaces.
+// ImportClock gives a new tracker the results of ClockSeen from the daemon that it replaces.
 // Without them, the time since the last step would not count, and every hold would last that much
 // longer.
-func (t *Tracker) ContinueClock(value time.Duration, at int64) {
+func (t *Tracker) ImportClock(value time.Duration, at int64) {
 	t.stateClock.value, t.stateClock.appliedAt = value, at
 }
 
@@ -41,15 +41,15 @@ func (c *stateClock) observe(now int64, view *state.View) {
 	if view.Clock() != c.value {
 		c.value, c.appliedAt = view.Clock(), now
 	}
-	c.nextEnd, c.hasEnd = view.NextLockEnd()
+	c.nextExpiry, c.hasExpiry = view.NextLockExpiry()
 }
 
 // stepDue returns the time of the next step, or MaxInt64 if none is needed.
 func (c *stateClock) stepDue() int64 {
-	if !c.hasEnd {
+	if !c.hasExpiry {
 		return math.MaxInt64
 	}
-	end := c.appliedAt + int64(c.nextEnd-c.value)
+	end := c.appliedAt + int64(c.nextExpiry-c.value)
 	return min(max(end, c.lastStep+minStepPause), c.lastStep+maxStepPause)
 }
 

@@ -26,38 +26,38 @@ const (
 	maxSearchPause = int64(2 * time.Second)
 )
 
-// workAfter is the pause between two parts of deferred work, in which other entries are applied.
-const workAfter = int64(2 * time.Millisecond)
+// deferredWorkPause is the pause between two parts of deferred work, in which other entries are applied.
+const deferredWorkPause = int64(2 * time.Millisecond)
 
 // Tracker holds the sessions and pending renewals of one host, which may lead or not. Only one
 // goroutine may use it at a time.
 type Tracker struct {
-	clock        uint64 // number of the clock that the times belong to
-	leading      bool
-	sessions     map[uint64]session // empty unless this host leads
-	pending      map[uint64]int64   // renewals not proposed yet: stamps by session
-	first        int64              // when the first of these arrived
-	lastProposed int64              // when an entry of renewals was last proposed
+	clock          uint64 // number of the clock that the times belong to
+	isLeader       bool
+	sessions       map[uint64]session // empty unless this host leads
+	pending        map[uint64]int64   // renewals not proposed yet: stamps by session
+	firstPendingAt int64              // when the first of these arrived
+	lastProposed   int64              // when an entry of renewals was last proposed
 	// when an entry is due to continue deferred work or a deferred search, 0: never
-	nextPart   int64
-	lastPart   int64 // when the last such entry was proposed
-	needsClock bool  // that entry must carry the time
-	hasBatches bool  // the format level permits batches
-	batches    batches
-	stateClock stateClock
+	nextDeferredAt int64
+	lastDeferredAt int64 // when the last such entry was proposed
+	needsClock     bool  // that entry must carry the time
+	hasBatches     bool  // the format level permits batches
+	batches        batches
+	stateClock     stateClock
 
 	// These follow from sessions and the pending renewals. With them, an entry that concerns no
 	// session costs the same for any number of hosts.
-	firstEnd    int64         // when the first session expires
+	firstExpiry int64         // when the first session expires
 	shortestTTL time.Duration // of the sessions with a pending renewal
 }
 
 // session is a session as the leader times it.
 type session struct {
-	ends    int64  // when it expires unless it is renewed
-	renewed uint64 // index of the entry that last renewed it
-	ttl     time.Duration
-	host    string
+	expiresAt int64  // when it expires unless it is renewed
+	renewed   uint64 // index of the entry that last renewed it
+	ttl       time.Duration
+	host      string
 }
 
 // New returns the tracker of a host that does not lead. Each tracker in a cluster needs a clock
@@ -65,8 +65,8 @@ type session struct {
 func New(clock uint64) *Tracker {
 	return &Tracker{
 		clock: clock, sessions: map[uint64]session{}, pending: map[uint64]int64{}, lastProposed: math.MinInt64 / 2,
-		lastPart: math.MinInt64 / 2,
-		batches:  batches{sessions: map[uint64]bool{}}, stateClock: stateClock{lastStep: math.MinInt64 / 2},
+		lastDeferredAt: math.MinInt64 / 2,
+		batches:        batches{sessions: map[uint64]bool{}}, stateClock: stateClock{lastStep: math.MinInt64 / 2},
 	}
 }
 
@@ -74,56 +74,56 @@ func New(clock uint64) *Tracker {
 // session gets its full time to live again. On a host that leads already it only replaces the
 // sessions, for a state that was replaced.
 func (t *Tracker) StartLeading(now int64, view *state.View) {
-	t.leading, t.hasBatches = true, view.HasRelays()
+	t.isLeader, t.hasBatches = true, view.HasRelays()
 	t.stateClock.observe(now, view)
 	clear(t.sessions)
 	for s := range view.Sessions() {
-		t.sessions[s.ID] = session{ends: now + int64(s.TTL), renewed: s.Renewed, ttl: s.TTL, host: s.Host}
+		t.sessions[s.ID] = session{expiresAt: now + int64(s.TTL), renewed: s.Renewed, ttl: s.TTL, host: s.Host}
 	}
 	t.recount()
-	t.RepeatBatches(now)
-	t.nextPart = 0
+	t.ResendBatches(now)
+	t.nextDeferredAt = 0
 	if view.HasDeferredSearch() || view.HasDeferredWork() {
-		t.planNextPart(now, view)
+		t.scheduleDeferredWork(now, view)
 	}
 }
 
-// planNextPart sets the time of an entry that continues deferred work or a deferred search.
-func (t *Tracker) planNextPart(now int64, view *state.View) {
+// scheduleDeferredWork sets the time of an entry that continues deferred work or a deferred search.
+func (t *Tracker) scheduleDeferredWork(now int64, view *state.View) {
 	t.needsClock = view.HasDeferredDelays()
 	due := now + minSearchPause
-	if took := now - t.lastPart; took <= 2*maxSearchPause { // else it was a part of another search
+	if took := now - t.lastDeferredAt; took <= 2*maxSearchPause { // else it was a part of another search
 		due = max(due, now+min(took, maxSearchPause))
 	}
 	if view.HasDeferredWork() {
-		due = now + workAfter
+		due = now + deferredWorkPause
 	}
-	if t.nextPart == 0 || t.nextPart > due {
-		t.nextPart = due
+	if t.nextDeferredAt == 0 || t.nextDeferredAt > due {
+		t.nextDeferredAt = due
 	}
 }
 
 // StopLeading ends a leadership. It keeps the pending renewals for TakeRenewals and TakeBatch.
 func (t *Tracker) StopLeading() {
-	t.leading = false
+	t.isLeader = false
 	clear(t.sessions)
 }
 
-// Leading reports whether this host leads.
-func (t *Tracker) Leading() bool { return t.leading }
+// IsLeader reports whether this host leads.
+func (t *Tracker) IsLeader() bool { return t.isLeader }
 
-// Applied takes note of applied changes, which must come in order. The view is the state after
+// HandleChanges takes note of applied changes, which must come in order. The view is the state after
 // them.
-func (t *Tracker) Applied(now int64, changes []state.Change, view *state.View) {
+func (t *Tracker) HandleChanges(now int64, changes []state.Change, view *state.View) {
 	t.hasBatches = view.HasRelays()
 	t.stateClock.observe(now, view)
 	sessionsChanged := false
 	for i := range changes {
 		c := &changes[i]
 		if c.Kind == state.BatchRenewed {
-			t.AddReceipt(Receipt{Batch: BatchID{Run: c.Nonce, Count: c.ID}, Index: c.Index})
+			t.AddReceipt(Receipt{Batch: BatchID{TrackerID: c.Nonce, Count: c.ID}, Index: c.Index})
 		}
-		if t.leading && t.timeChange(now, c, view) {
+		if t.isLeader && t.applyChange(now, c, view) {
 			sessionsChanged = true
 		}
 	}
@@ -131,18 +131,18 @@ func (t *Tracker) Applied(now int64, changes []state.Change, view *state.View) {
 		t.recount()
 	}
 	// the last part was lost
-	if t.leading && t.nextPart == 0 && view.HasDeferredSearch() && now-t.lastPart > 2*maxSearchPause {
-		t.planNextPart(now, view)
+	if t.isLeader && t.nextDeferredAt == 0 && view.HasDeferredSearch() && now-t.lastDeferredAt > 2*maxSearchPause {
+		t.scheduleDeferredWork(now, view)
 	}
 }
 
-// timeChange updates the leader's times by one change. It reports whether the change concerns
+// applyChange updates the leader's times by one change. It reports whether the change concerns
 // sessions.
-func (t *Tracker) timeChange(now int64, c *state.Change, view *state.View) bool {
+func (t *Tracker) applyChange(now int64, c *state.Change, view *state.View) bool {
 	switch c.Kind {
 	case state.SessionOpened:
 		if c.Code == state.OK {
-			t.sessions[c.Session] = session{ends: now + int64(c.TTL), renewed: c.Index, ttl: c.TTL, host: c.Host}
+			t.sessions[c.Session] = session{expiresAt: now + int64(c.TTL), renewed: c.Index, ttl: c.TTL, host: c.Host}
 		}
 	case state.SessionRenewed:
 		t.extendSession(now, state.Session{ID: c.Session, Renewed: c.Index})
@@ -155,7 +155,7 @@ func (t *Tracker) timeChange(now int64, c *state.Change, view *state.View) bool 
 	case state.SessionEnded:
 		delete(t.sessions, c.Session)
 	case state.SearchDeferred, state.WorkDeferred:
-		t.planNextPart(now, view)
+		t.scheduleDeferredWork(now, view)
 		return false
 	default:
 		return false
@@ -166,16 +166,16 @@ func (t *Tracker) timeChange(now int64, c *state.Change, view *state.View) bool 
 // extendSession gives a renewed session its full time to live.
 func (t *Tracker) extendSession(now int64, x state.Session) {
 	if s, ok := t.sessions[x.ID]; ok {
-		s.ends, s.renewed = now+int64(s.ttl), x.Renewed
+		s.expiresAt, s.renewed = now+int64(s.ttl), x.Renewed
 		t.sessions[x.ID] = s
 	}
 }
 
 // recount sets firstEnd and shortestTTL.
 func (t *Tracker) recount() {
-	t.firstEnd, t.shortestTTL = math.MaxInt64, state.MaxTTL
+	t.firstExpiry, t.shortestTTL = math.MaxInt64, state.MaxTTL
 	for id, s := range t.sessions {
-		t.firstEnd = min(t.firstEnd, s.ends)
+		t.firstExpiry = min(t.firstExpiry, s.expiresAt)
 		if _, isPending := t.pending[id]; isPending || t.batches.sessions[id] {
 			t.shortestTTL = min(t.shortestTTL, s.ttl)
 		}
@@ -190,7 +190,7 @@ func (t *Tracker) hasPending() bool {
 // notePending is called before the renewal of a session is added.
 func (t *Tracker) notePending(now int64, session uint64) {
 	if !t.hasPending() {
-		t.first = now
+		t.firstPendingAt = now
 	}
 	if s, ok := t.sessions[session]; ok {
 		t.shortestTTL = min(t.shortestTTL, s.ttl)
@@ -209,7 +209,7 @@ func (t *Tracker) Renew(now int64, session uint64, stamp int64) {
 // TakeRenewals returns the renewals that another host must propose, since this one does not lead:
 // stamps by session.
 func (t *Tracker) TakeRenewals() map[uint64]int64 {
-	if t.leading || len(t.pending) == 0 {
+	if t.isLeader || len(t.pending) == 0 {
 		return nil
 	}
 	all := t.pending
@@ -217,18 +217,18 @@ func (t *Tracker) TakeRenewals() map[uint64]int64 {
 	return all
 }
 
-// Next returns the time at which TakeDue will return something if nothing happens before; ok is
+// NextDue returns the time at which TakeDue will return something if nothing happens before; ok is
 // false if there is no such time.
-func (t *Tracker) Next() (at int64, ok bool) {
-	if !t.leading {
+func (t *Tracker) NextDue() (at int64, ok bool) {
+	if !t.isLeader {
 		return 0, false
 	}
-	at = min(t.firstEnd, t.stateClock.stepDue())
+	at = min(t.firstExpiry, t.stateClock.stepDue())
 	if t.hasPending() {
 		at = min(at, t.renewalsDue())
 	}
-	if t.nextPart != 0 {
-		at = min(at, t.nextPart)
+	if t.nextDeferredAt != 0 {
+		at = min(at, t.nextDeferredAt)
 	}
 	return at, at != math.MaxInt64
 }
@@ -241,30 +241,30 @@ func (t *Tracker) renewalsDue() int64 {
 	if t.hasBatches {
 		pause = int64(t.shortestTTL) / batchPausesPerTTL
 	}
-	return max(t.first+int64(t.shortestTTL)/gatherTimesPerTTL, t.lastProposed+pause)
+	return max(t.firstPendingAt+int64(t.shortestTTL)/gatherTimesPerTTL, t.lastProposed+pause)
 }
 
 // TakeDue returns the commands to propose now, in one entry, and the sessions that they end. wall
 // is the time of day in nanoseconds, for the commands.
 func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []ExpiredSession) {
-	if !t.leading {
+	if !t.isLeader {
 		return nil, nil
 	}
 	if t.hasPending() && now >= t.renewalsDue() {
 		cmds = append(cmds, t.takePending(now, wall))
 		t.lastProposed = now
 	}
-	if t.nextPart != 0 && now >= t.nextPart {
+	if t.nextDeferredAt != 0 && now >= t.nextDeferredAt {
 		cmd := &statepb.Command{TimeUnixNs: wall, Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}}
 		if t.needsClock {
 			cmd.Op = &statepb.Command_Renew{Renew: &statepb.Renew{Clock: t.clock, Now: now}}
 		}
-		cmds, t.nextPart, t.lastPart = append(cmds, cmd), 0, now
+		cmds, t.nextDeferredAt, t.lastDeferredAt = append(cmds, cmd), 0, now
 	}
 	if now >= t.stateClock.stepDue() {
 		cmds = append(cmds, t.stateClock.step(now, wall))
 	}
-	cmds, ended = t.endExpiredSessions(cmds, now, wall)
+	cmds, ended = t.appendExpiryCommands(cmds, now, wall)
 	t.recount()
 	return cmds, ended
 }

@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	name    = "history"
-	oldName = "history.old" // the lines before those of the other file
+	fileName    = "history"
+	oldFileName = "history.old" // the lines before those of the other file
 
 	// maxSize limits each of the two files.
 	maxSize = 16 << 20
@@ -72,7 +72,7 @@ func Open(dir string) (*Log, error) {
 }
 
 func (l *Log) open() (err error) {
-	l.file, err = os.OpenFile(filepath.Join(l.dir, name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	l.file, err = os.OpenFile(filepath.Join(l.dir, fileName), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	return err
 }
 
@@ -100,8 +100,8 @@ func (l *Log) Append(lines []byte) error {
 	return err
 }
 
-// AppendIn adds whole lines to the history in a directory, for a process beside its daemon.
-func AppendIn(dir string, lines []byte) error {
+// AppendToDir adds whole lines to the history in a directory, for a process beside its daemon.
+func AppendToDir(dir string, lines []byte) error {
 	l := &Log{dir: dir}
 	if err := l.open(); err != nil {
 		return err
@@ -113,7 +113,7 @@ func AppendIn(dir string, lines []byte) error {
 
 // rotate begins a new file. The present one replaces the old one.
 func (l *Log) rotate() error {
-	err := os.Rename(filepath.Join(l.dir, name), filepath.Join(l.dir, oldName))
+	err := os.Rename(filepath.Join(l.dir, fileName), filepath.Join(l.dir, oldFileName))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("begin a new file for the history: %w", err)
 	}

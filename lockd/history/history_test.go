@@ -101,7 +101,7 @@ func TestSizeIsBounded(t *testing.T) {
 		write(t, l, fmt.Sprintf("01:00 granted mode=EX by=h:%d path=/a", i))
 	}
 	var size int64
-	for _, name := range []string{name, oldName} {
+	for _, name := range []string{fileName, oldFileName} {
 		info, err := os.Stat(filepath.Join(dir, name))
 		if err != nil {
 			t.Fatal(err)
@@ -126,7 +126,7 @@ func TestAnswerIsCut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !a.Cut || len(a.Lines) > maxAnswer || !strings.Contains(string(a.Lines), "by=h:09999") || !strings.HasPrefix(string(a.Lines), "2026-12-21T") {
-		t.Errorf("%d bytes, cut: %t", len(a.Lines), a.Cut)
+	if !a.IsTruncated || len(a.Lines) > maxResultSize || !strings.Contains(string(a.Lines), "by=h:09999") || !strings.HasPrefix(string(a.Lines), "2026-12-21T") {
+		t.Errorf("%d bytes, cut: %t", len(a.Lines), a.IsTruncated)
 	}
 }

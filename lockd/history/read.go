@@ -18,23 +18,23 @@ type Query struct {
 	Path string
 }
 
-// Answer is what one host knows.
-type Answer struct {
-	Lines []byte
-	First time.Time // of the oldest line that is left, whatever the query; zero: there is none
+// Result is what one host knows.
+type Result struct {
+	Lines  []byte
+	Oldest time.Time // of the oldest line that is left, whatever the query; zero: there is none
 	// there were more lines than an answer has room for, and only the last ones are here
-	Cut bool
+	IsTruncated bool
 }
 
-// maxAnswer limits the lines of an Answer.
-const maxAnswer = 2 << 20
+// maxResultSize limits the lines of an Answer.
+const maxResultSize = 2 << 20
 
 // Read returns the lines that a query chooses. Before those since its time come the grants of the
 // locks that were held then.
-func (l *Log) Read(q Query) (a Answer, err error) {
+func (l *Log) Read(q Query) (a Result, err error) {
 	var files []io.Reader
 	l.mu.Lock() // so that no line is missing because its file is renamed meanwhile
-	for _, file := range []string{oldName, name} {
+	for _, file := range []string{oldFileName, fileName} {
 		f, openErr := os.Open(filepath.Join(l.dir, file))
 		if openErr != nil {
 			if !errors.Is(openErr, os.ErrNotExist) {
@@ -54,10 +54,10 @@ func (l *Log) Read(q Query) (a Answer, err error) {
 	for in.Scan() {
 		r.add(in.Bytes())
 	}
-	r.begin()
+	r.addHeldLocks()
 	r.trim()
-	a.Lines, a.Cut = r.lines, r.cut
-	a.First, _ = time.Parse(timeLayout, string(r.first)) // zero if there is no line
+	a.Lines, a.IsTruncated = r.lines, r.isTruncated
+	a.Oldest, _ = time.Parse(timeLayout, string(r.first)) // zero if there is no line
 	return a, in.Err()
 }
 
@@ -66,11 +66,11 @@ type reader struct {
 	since []byte
 	path  []byte // see pathWord
 	// before since: the grant of each lock that is held, by path and process
-	held  map[string][]byte
-	first []byte
-	begun bool // since has passed
-	lines []byte
-	cut   bool
+	held         map[string][]byte
+	first        []byte
+	hasAddedHeld bool // since has passed
+	lines        []byte
+	isTruncated  bool
 }
 
 // pathWord returns what precedes a path in a line, and the path. It returns nil for the path of the
@@ -98,7 +98,7 @@ func (r *reader) add(line []byte) {
 		r.noteHeld(line, notice)
 		return
 	}
-	r.begin()
+	r.addHeldLocks()
 	r.append(line)
 }
 
@@ -124,7 +124,7 @@ func (r *reader) matches(notice []byte) bool {
 // noteHeld notes what a notice says about the locks that are held.
 func (r *reader) noteHeld(line, notice []byte) {
 	kind, _, _ := bytes.Cut(notice, []byte{' '})
-	holder := string(word(notice, " by=")) + string(word(notice, " path="))
+	holder := string(fieldValue(notice, " by=")) + string(fieldValue(notice, " path="))
 	switch string(kind) {
 	case "granted", "converted":
 		r.held[holder] = slices.Clone(line)
@@ -135,19 +135,19 @@ func (r *reader) noteHeld(line, notice []byte) {
 	}
 }
 
-// word returns the value of a word in a notice.
-func word(notice []byte, key string) []byte {
+// fieldValue returns the value of a word in a notice.
+func fieldValue(notice []byte, key string) []byte {
 	_, value, _ := bytes.Cut(notice, []byte(key))
 	value, _, _ = bytes.Cut(value, []byte{' '})
 	return value
 }
 
-// begin adds the locks that were held at the time of the query, once.
-func (r *reader) begin() {
-	if r.begun {
+// addHeldLocks adds the locks that were held at the time of the query, once.
+func (r *reader) addHeldLocks() {
+	if r.hasAddedHeld {
 		return
 	}
-	r.begun = true
+	r.hasAddedHeld = true
 	held := make([][]byte, 0, len(r.held))
 	for _, line := range r.held {
 		held = append(held, line)
@@ -161,15 +161,15 @@ func (r *reader) begin() {
 // append adds a line to the answer. If there are too many it drops the oldest ones.
 func (r *reader) append(line []byte) {
 	r.lines = append(append(r.lines, line...), '\n')
-	if len(r.lines) > 2*maxAnswer {
+	if len(r.lines) > 2*maxResultSize {
 		r.trim()
 	}
 }
 
 func (r *reader) trim() {
-	if len(r.lines) <= maxAnswer {
+	if len(r.lines) <= maxResultSize {
 		return
 	}
-	rest := r.lines[len(r.lines)-maxAnswer:]
-	r.lines, r.cut = append(r.lines[:0], rest[bytes.IndexByte(rest, '\n')+1:]...), true
+	rest := r.lines[len(r.lines)-maxResultSize:]
+	r.lines, r.isTruncated = append(r.lines[:0], rest[bytes.IndexByte(rest, '\n')+1:]...), true
 }

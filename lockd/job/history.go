@@ -81,14 +81,14 @@ func ParseHistory(text []byte) (History, error) {
 	return h[:min(len(h), MaxRuns)], nil
 }
 
-// EndsWith reports whether the run is the newest one in the history.
-func (h History) EndsWith(r Run) bool {
+// IsNewest reports whether the run is the newest one in the history.
+func (h History) IsNewest(r Run) bool {
 	return len(h) > 0 && h[0].Token == r.Token && h[0].Start.equal(r.Start)
 }
 
 // With returns a history whose newest run is r. It ignores the zero Run.
 func (h History) With(r Run) History {
-	if r.StartTime.IsZero() || h.EndsWith(r) {
+	if r.StartTime.IsZero() || h.IsNewest(r) {
 		return h
 	}
 	all := append(History{r}, h[:min(len(h), MaxRuns-1)]...)

@@ -91,12 +91,12 @@ func (r *Record) Finish(end time.Time, exitCode int) {
 	r.End, r.ExitCode = end.Truncate(time.Second), &exitCode
 	if exitCode == 0 {
 		r.LastSuccess = r.StartTime
-		r.countFrom(r.End)
+		r.restartOverdueTimer(r.End)
 	}
 }
 
-// countFrom starts the time until the job is overdue again.
-func (r *Record) countFrom(start time.Time) {
+// restartOverdueTimer starts the time until the job is overdue again.
+func (r *Record) restartOverdueTimer(start time.Time) {
 	r.CountedFrom, r.Overdue = start, start.Add(r.Overdue.Sub(r.CountedFrom))
 }
 

@@ -97,7 +97,7 @@ func (f File) Status() Status {
 
 func (s *Status) postponeOverdue(start time.Time) {
 	if start.After(s.CountedFrom) {
-		s.countFrom(start)
+		s.restartOverdueTimer(start)
 	}
 }
 

@@ -7,10 +7,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Lead makes the log end sessions that are not renewed in time, as a leader does, until Close. A
+// StartExpiringSessions makes the log end sessions that are not renewed in time, as a leader does, until Close. A
 // session is timed from the application of its opening or renewal, by its own time to live. Its end
 // names the last renewal, and does nothing if there was a later one.
-func (l *Log) Lead() {
+func (l *Log) StartExpiringSessions() {
 	l.work.Add(1)
 	go func() {
 		defer l.work.Done()

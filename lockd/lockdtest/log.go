@@ -29,13 +29,13 @@ var ErrNoLeader = errors.New("no leader")
 
 // Log is the log of any number of hosts.
 type Log struct {
-	mu      sync.Mutex
-	entries []entry
-	members []*Member
-	state   *state.State
-	index   uint64
-	err     error
-	room    error
+	mu       sync.Mutex
+	entries  []entry
+	members  []*Member
+	state    *state.State
+	index    uint64
+	err      error
+	spaceErr error
 
 	wake    chan struct{}
 	stopped chan struct{}
@@ -70,11 +70,11 @@ func (l *Log) View() *state.View {
 	return l.state.View()
 }
 
-// SetRoom makes Room of all members return err.
-func (l *Log) SetRoom(err error) {
+// SetSpaceError makes Room of all members return err.
+func (l *Log) SetSpaceError(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.room = err
+	l.spaceErr = err
 }
 
 // Command appends commands of no host, as a leader does.
@@ -134,7 +134,7 @@ func (l *Log) applyNext() bool {
 		l.mu.Unlock()
 		panic(err)
 	}
-	a := applied{index: l.index, changes: changes, view: l.state.View()}
+	a := appliedEntry{index: l.index, changes: changes, view: l.state.View()}
 	members, isLast := l.members, len(l.entries) == 0
 	l.mu.Unlock()
 	e.done()
@@ -152,8 +152,8 @@ func (l *Log) applyNext() bool {
 	return true
 }
 
-// applied is an applied entry.
-type applied struct {
+// appliedEntry is an applied entry.
+type appliedEntry struct {
 	index   uint64
 	changes []state.Change
 	view    *state.View
@@ -164,17 +164,17 @@ type Member struct {
 	log *Log
 
 	// held during calls of Host.Applied and Host.Restored; locked before log.mu and mu
-	feedMu    sync.Mutex
-	mu        sync.Mutex
-	host      *lockd.Host
-	outbox    []applied
-	cut       bool          // nothing reaches the log
-	deaf      bool          // nothing reaches the host
-	delay     time.Duration // of applied entries
-	fate      func(entry []byte) Outcome
-	proposals int
-	renewals  int
-	wake      chan struct{}
+	feedMu           sync.Mutex
+	mu               sync.Mutex
+	host             *lockd.Host
+	outbox           []appliedEntry
+	partitioned      bool          // nothing reaches the log
+	isDeliveryPaused bool          // nothing reaches the host
+	delay            time.Duration // of applied entries
+	outcomeFunc      func(entry []byte) Outcome
+	proposals        int
+	renewals         int
+	wake             chan struct{}
 }
 
 var _ lockd.Log = (*Member)(nil)
@@ -204,7 +204,7 @@ func (m *Member) Attach(h *lockd.Host) {
 	m.host = h
 	m.mu.Unlock()
 	if v := m.log.state.View(); v.Index() > 0 {
-		h.Restored(v)
+		h.HandleSnapshot(v)
 	}
 	m.log.members = append(m.log.members, m)
 }
@@ -219,22 +219,22 @@ func (m *Member) Replace(h *lockd.Host) {
 
 // Detach disconnects the host for good.
 func (m *Member) Detach() {
-	m.SetDeaf(true)
-	m.SetCut(true)
+	m.SetDeliveryPaused(true)
+	m.SetPartitioned(true)
 }
 
-// SetCut cuts the connection to the log, or restores it. While it is cut, proposals fail and
+// SetPartitioned cuts the connection to the log, or restores it. While it is cut, proposals fail and
 // renewals are lost.
-func (m *Member) SetCut(cut bool) {
+func (m *Member) SetPartitioned(cut bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.cut = cut
+	m.partitioned = cut
 }
 
-// SetDeaf holds applied entries back, or delivers them.
-func (m *Member) SetDeaf(deaf bool) {
+// SetDeliveryPaused holds applied entries back, or delivers them.
+func (m *Member) SetDeliveryPaused(deaf bool) {
 	m.mu.Lock()
-	m.deaf = deaf
+	m.isDeliveryPaused = deaf
 	m.mu.Unlock()
 	wake(m.wake)
 }
@@ -247,11 +247,11 @@ func (m *Member) Restore() {
 	m.log.mu.Lock()
 	m.mu.Lock()
 	m.outbox = nil
-	m.deaf = false
+	m.isDeliveryPaused = false
 	v, h := m.log.state.View(), m.host
 	m.mu.Unlock()
 	m.log.mu.Unlock()
-	h.Restored(v)
+	h.HandleSnapshot(v)
 }
 
 // SetDelay delays applied entries.
@@ -261,11 +261,11 @@ func (m *Member) SetDelay(d time.Duration) {
 	m.delay = d
 }
 
-// SetFate sets the function that decides the fate of each proposal; nil: all are stored.
-func (m *Member) SetFate(f func(entry []byte) Outcome) {
+// SetOutcomeFunc sets the function that decides the fate of each proposal; nil: all are stored.
+func (m *Member) SetOutcomeFunc(f func(entry []byte) Outcome) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.fate = f
+	m.outcomeFunc = f
 }
 
 // Proposals returns how many entries the host has proposed.
@@ -286,10 +286,10 @@ func (m *Member) Renewals() int {
 func (m *Member) Propose(data []byte, done func(error)) {
 	m.mu.Lock()
 	fate := Store
-	if m.fate != nil {
-		fate = m.fate(data)
+	if m.outcomeFunc != nil {
+		fate = m.outcomeFunc(data)
 	}
-	if m.cut {
+	if m.partitioned {
 		fate = Drop
 	}
 	m.proposals++
@@ -316,7 +316,7 @@ func (m *Member) callAsync(f func()) {
 // Renew implements lockd.Log.
 func (m *Member) Renew(session uint64, stamp int64) {
 	m.mu.Lock()
-	cut := m.cut
+	cut := m.partitioned
 	m.renewals++
 	m.mu.Unlock()
 	if !cut {
@@ -327,8 +327,8 @@ func (m *Member) Renew(session uint64, stamp int64) {
 }
 
 // ConfirmLock implements lockd.Log.
-func (m *Member) ConfirmLock(ctx context.Context, host string, l lockd.HeldLock) (bool, error) {
-	h, err := m.reach(host)
+func (m *Member) ConfirmLock(ctx context.Context, host string, l lockd.LockRef) (bool, error) {
+	h, err := m.reachableHost(host)
 	if err != nil {
 		return false, err
 	}
@@ -337,45 +337,45 @@ func (m *Member) ConfirmLock(ctx context.Context, host string, l lockd.HeldLock)
 
 // RevokeLock implements lockd.Log.
 func (m *Member) RevokeLock(_ context.Context, host string, r lockd.Revocation) (bool, error) {
-	h, err := m.reach(host)
+	h, err := m.reachableHost(host)
 	if err != nil {
 		return false, err
 	}
-	return h.RevokeHere(r), nil
+	return h.RevokeLocal(r), nil
 }
 
 // History implements lockd.Log.
-func (m *Member) History(_ context.Context, host string, q history.Query) (history.Answer, error) {
-	h, err := m.reach(host)
+func (m *Member) History(_ context.Context, host string, q history.Query) (history.Result, error) {
+	h, err := m.reachableHost(host)
 	if err != nil {
-		return history.Answer{}, err
+		return history.Result{}, err
 	}
 	return h.ReadHistory(q)
 }
 
-// reach returns another host. Hosts that are cut off from the log cannot reach each other either.
-func (m *Member) reach(host string) (*lockd.Host, error) {
+// reachableHost returns another host. Hosts that are cut off from the log cannot reach each other either.
+func (m *Member) reachableHost(host string) (*lockd.Host, error) {
 	m.log.mu.Lock()
 	members := m.log.members
 	m.log.mu.Unlock()
-	if m.isCut() {
+	if m.isPartitioned() {
 		return nil, ErrNoLeader
 	}
 	for _, other := range members {
-		if h := other.attached(); h != nil && h.Name() == host && !other.isCut() {
+		if h := other.attachedHost(); h != nil && h.Name() == host && !other.isPartitioned() {
 			return h, nil
 		}
 	}
 	return nil, ErrNoLeader
 }
 
-func (m *Member) isCut() bool {
+func (m *Member) isPartitioned() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.cut
+	return m.partitioned
 }
 
-func (m *Member) attached() *lockd.Host {
+func (m *Member) attachedHost() *lockd.Host {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.host
@@ -383,7 +383,7 @@ func (m *Member) attached() *lockd.Host {
 
 // ReadIndex implements lockd.Log.
 func (m *Member) ReadIndex(done func(index uint64, err error)) {
-	if m.isCut() {
+	if m.isPartitioned() {
 		done(0, errors.New("the host is cut off"))
 		return
 	}
@@ -393,14 +393,14 @@ func (m *Member) ReadIndex(done func(index uint64, err error)) {
 	done(index, nil)
 }
 
-// Room implements lockd.Log.
-func (m *Member) Room() error {
+// CheckSpace implements lockd.Log.
+func (m *Member) CheckSpace() error {
 	m.log.mu.Lock()
 	defer m.log.mu.Unlock()
-	return m.log.room
+	return m.log.spaceErr
 }
 
-func (m *Member) feed(a applied) {
+func (m *Member) feed(a appliedEntry) {
 	m.mu.Lock()
 	m.outbox = append(m.outbox, a)
 	m.mu.Unlock()
@@ -423,7 +423,7 @@ func (m *Member) run() {
 
 func (m *Member) deliverNext() bool {
 	m.mu.Lock()
-	delay, hasEntry := m.delay, !m.deaf && len(m.outbox) > 0
+	delay, hasEntry := m.delay, !m.isDeliveryPaused && len(m.outbox) > 0
 	m.mu.Unlock()
 	if !hasEntry {
 		return false // an entry that comes after this look must get its delay too
@@ -438,14 +438,14 @@ func (m *Member) deliverNext() bool {
 	m.feedMu.Lock()
 	defer m.feedMu.Unlock()
 	m.mu.Lock()
-	if m.deaf || len(m.outbox) == 0 {
+	if m.isDeliveryPaused || len(m.outbox) == 0 {
 		m.mu.Unlock()
 		return false
 	}
 	a, h := m.outbox[0], m.host
 	m.outbox = m.outbox[1:]
 	m.mu.Unlock()
-	h.Applied(a.index, a.changes, a.view)
+	h.HandleEntry(a.index, a.changes, a.view)
 	return true
 }
 

@@ -39,9 +39,9 @@ type Ledger struct {
 type Credit int
 
 const (
-	UsualCredit Credit = 1 << 20
-	// LastCredit is for a request whose failure the program cannot see as a plain error.
-	LastCredit Credit = 32 << 20
+	DefaultCredit Credit = 1 << 20
+	// MaxCredit is for a request whose failure the program cannot see as a plain error.
+	MaxCredit Credit = 32 << 20
 )
 
 // Kind tells apart the things that other users can make a user pay for.
@@ -125,7 +125,7 @@ func (l *Ledger) TrySet(c *Charge, bytes int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if more > 0 && !l.isRestoring.Load() &&
-		(l.bytes.Check(l.limit, c.UID, more) != nil || c.Kind != Requested && !l.hasRoomForKind(c, more)) {
+		(l.bytes.Check(l.limit, c.UID, more) != nil || c.Kind != Requested && !l.hasCapacityForKind(c, more)) {
 		return ErrLimit
 	}
 	l.setLocked(c, bytes)
@@ -140,9 +140,9 @@ func (l *Ledger) Restore(charge func()) {
 	charge()
 }
 
-// hasRoomForKind limits each kind that others can cause to a quarter of what a user may have, and
+// hasCapacityForKind limits each kind that others can cause to a quarter of what a user may have, and
 // to a third of all memory. It gets nothing of root's reserve.
-func (l *Ledger) hasRoomForKind(c *Charge, more int) bool {
+func (l *Ledger) hasCapacityForKind(c *Charge, more int) bool {
 	used, perUser := &l.byKind[c.Kind], l.limit.Total
 	if c.UID != quota.Root && l.limit.PerUser != 0 {
 		perUser = min(perUser, l.limit.PerUser)

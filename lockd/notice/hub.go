@@ -15,10 +15,10 @@ import (
 // Hub has the subscriptions of a host, by resource, so that a notice costs nothing for those of
 // other resources. All exported fields must be set before its first use.
 type Hub struct {
-	Memory  *memory.Ledger  // is charged for unread notices
-	Limit   int             // the default of Filter.Limit
-	Stopped <-chan struct{} // ends each Wait when it is closed
-	Changed func()          // called under no mutex when a subscription has begun or ended
+	Memory   *memory.Ledger  // is charged for unread notices
+	Limit    int             // the default of Filter.Limit
+	Stopped  <-chan struct{} // ends each Wait when it is closed
+	OnChange func()          // called under no mutex when a subscription has begun or ended
 
 	count atomic.Int64
 
@@ -33,7 +33,7 @@ func (h *Hub) Subscribe(f Filter) *Subscription {
 	}
 	s := &Subscription{hub: h, filter: f, charge: memory.Charge{UID: f.UID, Kind: memory.Notices}, ready: make(chan struct{})}
 	h.add(s)
-	h.Changed()
+	h.OnChange()
 	return s
 }
 

@@ -14,15 +14,15 @@ func TestNoticeText(t *testing.T) {
 		want string
 	}{
 		{notice.Notice{
-			Kind: notice.Blocking, Mode: queue.EX, Wanted: queue.PR, By: notice.Party{Host: "host2", PID: 4711, Comm: "backup"},
+			Kind: notice.Blocking, Mode: queue.EX, Wanted: queue.PR, By: notice.ProcessIdentity{Host: "host2", PID: 4711, Comm: "backup"},
 			Path: "/db/orders", Token: 77,
 		}, "blocking mode=EX wanted=PR by=host2:4711 comm=backup path=/db/orders token=77"},
 		{notice.Notice{Kind: notice.Overflow, Count: 3}, "overflow n=3"},
-		{notice.Notice{Kind: notice.Value, Path: "/a", Generation: 9, By: notice.Party{Host: "h"}}, "value by=h path=/a generation=9"},
+		{notice.Notice{Kind: notice.Value, Path: "/a", Generation: 9, By: notice.ProcessIdentity{Host: "h"}}, "value by=h path=/a generation=9"},
 		{notice.Notice{Kind: notice.Renamed, Path: "/a b", To: "/c\n=d", Dir: true}, `renamed path=/a\040b to=/c\012=d dir=1`},
 		{notice.Notice{Kind: notice.Lost, Path: "/ä\xff\\\x7f", Reason: "its time"}, `lost path=/ä\377\134\177 reason=its\040time`},
 		{notice.Notice{Kind: notice.Created, Path: "/\u2028\u00a0"}, `created path=/\342\200\250\302\240`},
-		{notice.Notice{Kind: notice.HostLeft, By: notice.Party{Host: "a b"}}, `host-left by=a\040b`},
+		{notice.Notice{Kind: notice.HostLeft, By: notice.ProcessIdentity{Host: "a b"}}, `host-left by=a\040b`},
 		{notice.Notice{Kind: 99}, "kind-99"},
 	} {
 		if got := test.n.String(); got != test.want {

@@ -42,16 +42,16 @@ type Turns struct {
 
 // A Turn is the right to make the next request of one user.
 type Turn struct {
-	free    chan struct{} // holds a token while no request is admitted
-	waiting atomic.Int32
+	free        chan struct{} // holds a token while no request is admitted
+	waiterCount atomic.Int32
 
 	// These belong to the admitted request.
-	began time.Time
-	pacer Pacer
+	startedAt time.Time
+	pacer     Pacer
 }
 
 // A Wait receives from the channel and returns true, or gives up and returns false.
-type Wait func(free <-chan struct{}) bool
+type WaitFunc func(free <-chan struct{}) bool
 
 // IsTaken reports whether a request of a user would have to wait.
 func (t *Turns) IsTaken(uid uint32) bool {
@@ -61,36 +61,36 @@ func (t *Turns) IsTaken(uid uint32) bool {
 
 // Enter returns the turn of a user, which the caller must leave. If the turn is taken, it calls
 // wait, and returns nil if that gives up.
-func (t *Turns) Enter(uid uint32, wait Wait) *Turn {
+func (t *Turns) Enter(uid uint32, wait WaitFunc) *Turn {
 	stored, isKnown := t.byUser.LoadOrStore(uid, &Turn{free: make(chan struct{}, 1)})
 	turn := stored.(*Turn)
 	if isKnown && !turn.await(wait) {
 		return nil
 	}
-	turn.began = time.Now()
+	turn.startedAt = time.Now()
 	return turn
 }
 
-func (t *Turn) await(wait Wait) bool {
+func (t *Turn) await(wait WaitFunc) bool {
 	select {
 	case <-t.free:
 		return true
 	default:
 	}
-	t.waiting.Add(1)
-	defer t.waiting.Add(-1)
+	t.waiterCount.Add(1)
+	defer t.waiterCount.Add(-1)
 	return wait(t.free)
 }
 
-// Waiting returns the number of requests that wait for the turn.
-func (t *Turn) Waiting() int { return int(t.waiting.Load()) }
+// WaiterCount returns the number of requests that wait for the turn.
+func (t *Turn) WaiterCount() int { return int(t.waiterCount.Load()) }
 
 // Leave admits the next request: at once, or after the pause of a Pacer. It does not block.
 func (t *Turn) Leave(isPaced bool) {
 	admit := func() { t.free <- struct{}{} }
 	if !isPaced {
 		admit()
-	} else if pause := t.pacer.PauseAfter(t.began); pause == 0 {
+	} else if pause := t.pacer.PauseAfter(t.startedAt); pause == 0 {
 		admit()
 	} else {
 		time.AfterFunc(pause, admit)

@@ -20,7 +20,7 @@ const (
 
 // A descriptorScan has the descriptors of the processes of the machine.
 type descriptorScan struct {
-	began     time.Time
+	startedAt time.Time
 	byFile    map[File]map[uint32][]uint32 // the descriptors of each process
 	unread    []uint32                     // processes beyond the limits
 	extraRead int                          // how many descriptors readMore has counted
@@ -28,7 +28,7 @@ type descriptorScan struct {
 }
 
 func scanDescriptors() *descriptorScan {
-	s := &descriptorScan{began: time.Now(), byFile: map[File]map[uint32][]uint32{}, ancestors: map[uint32][]uint32{}}
+	s := &descriptorScan{startedAt: time.Now(), byFile: map[File]map[uint32][]uint32{}, ancestors: map[uint32][]uint32{}}
 	readsLeft := maxReadOfScan
 	for _, pid := range slices.Backward(List()) { // an heir is mostly among the newest
 		if readsLeft > 0 {

@@ -27,8 +27,8 @@ func matchAmong(pid uint32, fds []uint32, opener uint32, theirs []uint32) (same 
 	return same, len(theirs) == 1
 }
 
-// without returns the descriptors that are not among some of them. Both lists have the same order.
-func without(fds, some []uint32) (rest []uint32) {
+// subtractDescriptors returns the descriptors that are not among some of them. Both lists have the same order.
+func subtractDescriptors(fds, some []uint32) (rest []uint32) {
 	for _, fd := range fds {
 		if len(some) > 0 && some[0] == fd {
 			some = some[1:]

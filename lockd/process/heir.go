@@ -26,7 +26,7 @@ func FindHeir(d Descriptor, strangers []Descriptor) uint32 {
 				break
 			}
 			matched, _ := matchAmong(pid, fds, opener, theirs)
-			fds = without(fds, matched)
+			fds = subtractDescriptors(fds, matched)
 		}
 		if len(fds) > 0 {
 			return pid

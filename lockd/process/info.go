@@ -20,11 +20,11 @@ const maxCmdline = 4096
 
 // Info is the information on a thread that listings show.
 type Info struct {
-	PID      uint32        // of the thread
-	Tgid     uint32        // of its process
-	Comm     string        // name of the thread: at most 15 bytes of any value
-	Started  time.Duration // since boot, in steps of 10 ms
-	IsDoomed bool          // it ends as soon as its system call returns
+	PID            uint32        // of the thread
+	Tgid           uint32        // of its process
+	Comm           string        // name of the thread: at most 15 bytes of any value
+	Started        time.Duration // since boot, in steps of 10 ms
+	HasPendingKill bool          // it ends as soon as its system call returns
 }
 
 // ReadInfo returns the information on a thread that listings show, except its user and its command
@@ -44,7 +44,7 @@ func ReadInfo(tid uint32) (Info, error) {
 		return Info{}, err
 	}
 	info := Info{PID: tid, Tgid: Tgid(tid), Comm: string(parseComm(buf[:n])), Started: time.Duration(st.start) * clockTick}
-	info.IsDoomed = st.pending&(1<<(unix.SIGKILL-1)) != 0
+	info.HasPendingKill = st.pending&(1<<(unix.SIGKILL-1)) != 0
 	if info.Tgid == 0 {
 		return Info{}, ErrGone
 	}

@@ -38,7 +38,7 @@ func TestInheritanceOfManyDescriptors(t *testing.T) {
 	if n := asks(true); n > 200 {
 		t.Errorf("%d descriptors read for 100 more questions", n)
 	}
-	if in.Owner(child, File{}).Complete() || !in.Owner(parent.pid(), File{}).Complete() {
+	if in.Owner(child, File{}).HasAllFiles() || !in.Owner(parent.pid(), File{}).HasAllFiles() {
 		t.Error("Complete must be true for a process with few descriptors only")
 	}
 	parent.send("\n")

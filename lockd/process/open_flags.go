@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openingCalls are the system calls that open a file, by architecture and number, with the index of
+// openCalls are the system calls that open a file, by architecture and number, with the index of
 // their flags argument.
-var openingCalls = map[string]map[uint64]int{
+var openCalls = map[string]map[uint64]int{
 	// the last three belong to 32-bit programs
 	"amd64": {2: 1, 85: creat, 257: 2, 5: 1, 8: creat, 295: 2},
 	"arm64": {56: 2, 5: 1, 8: creat, 322: 2},
@@ -33,7 +33,7 @@ func OpenFlags(tid uint32) (flags int, known bool) {
 	if tid == 0 {
 		return 0, false
 	}
-	return parseOpenFlags(runtime.GOARCH, readCallerCall(tid))
+	return parseOpenFlags(runtime.GOARCH, readCallerSyscall(tid))
 }
 
 // parseOpenFlags parses the words of /proc/TID/syscall: a number and six arguments.
@@ -45,7 +45,7 @@ func parseOpenFlags(arch string, words [][]byte) (flags int, known bool) {
 	if !ok {
 		return 0, false
 	}
-	at, ok := openingCalls[arch][nr]
+	at, ok := openCalls[arch][nr]
 	switch {
 	case !ok, at <= 1 && parseHex(words[1]) < lowestAddress:
 		return 0, false
@@ -55,22 +55,22 @@ func parseOpenFlags(arch string, words [][]byte) (flags int, known bool) {
 	return int(uint32(parseHex(words[1+at]))), true
 }
 
-// renamingCalls are the system calls of the family of rename(2), by architecture. /proc does not
+// renameCalls are the system calls of the family of rename(2), by architecture. /proc does not
 // say whether a number is that of a 32-bit program. So this table and the next have only numbers
 // that cannot be mistaken for another kind of operation on a path.
-var renamingCalls = map[string][]uint64{
+var renameCalls = map[string][]uint64{
 	"amd64": {82, 264, 316 /* 32-bit: */, 38, 302, 353},
 	"arm64": {38, 276 /* 32-bit: */, 329, 382},
 }
 
-// Renames reports whether a thread is known to be in rename(2). The goroutine that reads the FUSE
+// IsInRename reports whether a thread is known to be in rename(2). The goroutine that reads the FUSE
 // device must not call it.
-func Renames(tid uint32) bool {
+func IsInRename(tid uint32) bool {
 	if tid == 0 {
 		return false
 	}
-	nr, _, _ := parseSystemCall(readCallerCall(tid))
-	if slices.Contains(renamingCalls[runtime.GOARCH], uint64(nr)) {
+	nr, _, _ := parseSystemCall(readCallerSyscall(tid))
+	if slices.Contains(renameCalls[runtime.GOARCH], uint64(nr)) {
 		return true
 	}
 	// A worker of io_uring(7) is in no system call, but root can see its stack in the kernel.
@@ -78,24 +78,24 @@ func Renames(tid uint32) bool {
 	return bytes.Contains(stack, []byte("renameat"))
 }
 
-// lookingCalls are the system calls that look a path up and change nothing, by architecture: those
+// lookupCalls are the system calls that look a path up and change nothing, by architecture: those
 // of the families of stat(2), access(2) and readlink(2), chdir(2), execve(2) and
 // inotify_add_watch(2).
-var lookingCalls = map[string][]uint64{
+var lookupCalls = map[string][]uint64{
 	"amd64": {4, 6, 262, 332, 21, 269, 439, 89, 267, 80, 59, 254 /* 32-bit: */, 195, 196, 300, 383, 33, 307, 305, 12, 11, 292},
 	"arm64": {79, 291, 48, 439, 78, 49, 221, 27 /* 32-bit: */, 195, 196, 327, 397, 334, 85, 332, 12, 11, 317},
 }
 
-// OnlyLooksUp reports whether a thread is known to be in a system call that looks a path up and
+// IsInLookupOnly reports whether a thread is known to be in a system call that looks a path up and
 // changes no name. Such a call holds no lock of a directory while it checks permissions.
-func OnlyLooksUp(tid uint32) bool {
-	return tid != 0 && onlyLooksUp(runtime.GOARCH, readCallerCall(tid))
+func IsInLookupOnly(tid uint32) bool {
+	return tid != 0 && isLookupOnlyCall(runtime.GOARCH, readCallerSyscall(tid))
 }
 
-func onlyLooksUp(arch string, words [][]byte) bool {
+func isLookupOnlyCall(arch string, words [][]byte) bool {
 	if flags, known := parseOpenFlags(arch, words); known {
 		return flags&(unix.O_CREAT|unix.O_TRUNC) == 0
 	}
 	nr, _, _ := parseSystemCall(words)
-	return slices.Contains(lookingCalls[arch], uint64(nr))
+	return slices.Contains(lookupCalls[arch], uint64(nr))
 }

@@ -42,7 +42,7 @@ func TestOnlyLooksUp(t *testing.T) {
 		"300 0xffffff9c 0xffc 0xffd 0x0 0x0 0x0 0xffc 0xf00":       true,  // fstatat64 of a 32-bit program
 		"running": false,
 	} {
-		if got := onlyLooksUp("amd64", bytes.Fields([]byte(text))); got != want {
+		if got := isLookupOnlyCall("amd64", bytes.Fields([]byte(text))); got != want {
 			t.Errorf("%s: %v", text, got)
 		}
 	}

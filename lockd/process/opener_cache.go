@@ -17,9 +17,9 @@ type openerFiles struct {
 	hasMany bool // else they are read for each question
 }
 
-// openerTime is how long the descriptors of an opener are kept. Questions about one opener come in
+// openerCacheTTL is how long the descriptors of an opener are kept. Questions about one opener come in
 // bursts: one for each of its locks that another process waits for.
-const openerTime = 2 * time.Second
+const openerCacheTTL = 2 * time.Second
 
 // openerDescriptors returns the descriptors of a file that another process may have inherited from
 // an opener. That process began at heirStart, in clock ticks. It can have inherited only what was
@@ -53,7 +53,7 @@ func (t *InheritanceCache) openerOf(pid uint32) *openerFiles {
 		t.openers = make(map[uint32]*openerFiles)
 	}
 	t.openers[pid] = new(openerFiles)
-	time.AfterFunc(openerTime, func() {
+	time.AfterFunc(openerCacheTTL, func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		delete(t.openers, pid)

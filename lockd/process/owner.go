@@ -24,7 +24,7 @@ type Descriptor struct {
 // holderProcess returns a process that is known to have the descriptor, or 0 if none is left.
 func (d Descriptor) holderProcess() uint32 {
 	for _, tid := range [...]uint32{d.Opener, d.FallbackThread} {
-		if pid := Tgid(tid); pid != 0 && !hasEnded(pid) {
+		if pid := Tgid(tid); pid != 0 && !hasExited(pid) {
 			return pid
 		}
 	}
@@ -53,7 +53,7 @@ type Owner struct {
 	// when the process began, in clock ticks since boot; 0: not read yet
 	startTick uint64
 	// all openers are compared until the cache has read this many descriptors
-	thoroughUntil uint64
+	fullScanLimit uint64
 }
 
 // Owner returns the Owner for the process of a thread. requestFile is the file on whose
@@ -106,7 +106,7 @@ func (o *Owner) Has(d Descriptor) bool {
 func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	o.readFiles()
 	fds := o.unmatchedOf(d.File)
-	if len(fds) == 0 || len(o.holders) >= fewOpeners && o.cache.lookups.Load() >= o.thoroughUntil && !o.isLikelyHeir(d, fds) {
+	if len(fds) == 0 || len(o.holders) >= fewOpeners && o.cache.lookups.Load() >= o.fullScanLimit && !o.isLikelyHeir(d, fds) {
 		return false, false
 	}
 	opener := o.holderOf(d)
@@ -128,11 +128,11 @@ func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	o.verified[d.File] = true
 	theirs := o.cache.openerDescriptors(opener, d.File, o.startTick)
 	matched, sure := matchAmong(o.pid, fds, opener, theirs)
-	if len(matched) > 0 && o.thoroughUntil != 0 && !o.isOfLineage(opener) {
+	if len(matched) > 0 && o.fullScanLimit != 0 && !o.isOfLineage(opener) {
 		o.noteOrigin(d.File, matched[0], opener, theirs)
 	}
 	if sure {
-		o.keepUnmatched(d.File, without(fds, matched))
+		o.keepUnmatched(d.File, subtractDescriptors(fds, matched))
 	}
 	return len(matched) > 0, sure
 }
@@ -141,12 +141,12 @@ func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 // share one.
 const fewOpeners = 8
 
-// maxThoroughLookups is the number of descriptors that CompareWithAll may cost.
-const maxThoroughLookups = 1 << 15
+// maxFullScanLookups is the number of descriptors that CompareWithAll may cost.
+const maxFullScanLookups = 1 << 15
 
 // CompareWithAll lets Has read the descriptors of more than fewOpeners. So it also finds a
 // descriptor that the process has moved to another number after it left its parents.
-func (o *Owner) CompareWithAll() { o.thoroughUntil = o.cache.lookups.Load() + maxThoroughLookups }
+func (o *Owner) CompareWithAll() { o.fullScanLimit = o.cache.lookups.Load() + maxFullScanLookups }
 
 // isLikelyHeir reports whether d's opener is an ancestor, or has one of the process's descriptors
 // under the same number. It takes a few µs.
@@ -213,9 +213,9 @@ func (o *Owner) Lineage() []uint32 {
 	return slices.Clone(o.lineage)
 }
 
-// Complete reports whether Files returns all open files. It does not for a process with many
+// HasAllFiles reports whether Files returns all open files. It does not for a process with many
 // descriptors.
-func (o *Owner) Complete() bool {
+func (o *Owner) HasAllFiles() bool {
 	if o.pid != 0 {
 		o.readFiles()
 	}

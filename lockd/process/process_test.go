@@ -249,27 +249,27 @@ func TestKilled(t *testing.T) {
 			c := start(t, "sh", script)
 			if test.signal != 0 {
 				c.line()
-				if Killed(c.pid()) {
+				if IsDyingOfSignal(c.pid()) {
 					t.Error("Killed is true for a living process")
 				}
 				if err := syscall.Kill(int(c.pid()), test.signal); err != nil {
 					t.Fatal(err)
 				}
 			}
-			waitUntil(t, "ended", func() bool { return hasEnded(c.pid()) })
-			if got := Killed(c.pid()); got != test.want {
+			waitUntil(t, "ended", func() bool { return hasExited(c.pid()) })
+			if got := IsDyingOfSignal(c.pid()); got != test.want {
 				t.Errorf("Killed = %v, want %v", got, test.want)
 			}
 		})
 	}
-	if Killed(uint32(os.Getpid())) || Killed(0) || Killed(1<<30) {
+	if IsDyingOfSignal(uint32(os.Getpid())) || IsDyingOfSignal(0) || IsDyingOfSignal(1<<30) {
 		t.Error("Killed is true for this process or a missing one")
 	}
 }
 
 func TestKilledAllocatesNothing(t *testing.T) {
 	pid := uint32(os.Getpid())
-	if n := testing.AllocsPerRun(100, func() { Killed(pid) }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() { IsDyingOfSignal(pid) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 }
@@ -390,12 +390,12 @@ func TestOwnerThreads(t *testing.T) {
 type knownThreads struct{ waits, alone func(tid uint32) bool }
 
 func canRelease(d []Descriptor, k knownThreads) bool {
-	isStuck, _ := new(Machine).Look(Question{Descriptors: d, Waits: k})
+	isStuck, _ := new(StuckChecker).IsStuck(StuckQuery{Descriptors: d, Waits: k})
 	return !isStuck
 }
 
-func (k knownThreads) WaitOf(tid uint32) Wait    { return Wait{IsStuck: k.waits != nil && k.waits(tid)} }
-func (k knownThreads) ActsAlone(tid uint32) bool { return k.alone != nil && k.alone(tid) }
+func (k knownThreads) WaitOf(tid uint32) Wait         { return Wait{IsStuck: k.waits != nil && k.waits(tid)} }
+func (k knownThreads) IsSoleReleaser(tid uint32) bool { return k.alone != nil && k.alone(tid) }
 
 // TestCanRelease uses a read of a FIFO without a writer in place of a request to the daemon.
 func TestCanRelease(t *testing.T) {
@@ -579,7 +579,7 @@ func BenchmarkKilled(b *testing.B) {
 	pid := uint32(os.Getpid())
 	b.ReportAllocs()
 	for b.Loop() {
-		Killed(pid)
+		IsDyingOfSignal(pid)
 	}
 }
 
@@ -592,7 +592,7 @@ func BenchmarkKilledOther(b *testing.B) {
 	pid := uint32(c.Process.Pid)
 	b.ReportAllocs()
 	for b.Loop() {
-		Killed(pid)
+		IsDyingOfSignal(pid)
 	}
 }
 

@@ -101,8 +101,8 @@ func parseComm(text []byte) []byte {
 	return text[begin+1 : end]
 }
 
-// hasEnded reports whether a process has ended: it is a zombie or does not exist.
-func hasEnded(pid uint32) bool {
+// hasExited reports whether a process has ended: it is a zombie or does not exist.
+func hasExited(pid uint32) bool {
 	var st stat
 	return st.read(pid) != nil || st.state == 'Z'
 }

@@ -20,25 +20,25 @@ func WaitsForOFD(tid uint32) bool {
 		return false
 	}
 	// Only fcntl(2) sends such a request, and a 32-bit program has other numbers for it.
-	_, _, cmd := parseSystemCall(readCallerCall(tid))
+	_, _, cmd := parseSystemCall(readCallerSyscall(tid))
 	return cmd == unix.F_OFD_SETLKW
 }
 
-// watchingCalls are inotify_add_watch(2) and fanotify_mark(2), in the manner of renamingCalls.
-var watchingCalls = map[string][]uint64{
+// addWatchCalls are inotify_add_watch(2) and fanotify_mark(2), in the manner of renamingCalls.
+var addWatchCalls = map[string][]uint64{
 	"amd64": {254, 301 /* 32-bit: */, 292, 339},
 	"arm64": {27, 263 /* 32-bit: */, 317, 368},
 }
 
-// AddsWatch reports whether a thread is in inotify_add_watch(2) or fanotify_mark(2). It returns
+// IsAddingWatch reports whether a thread is in inotify_add_watch(2) or fanotify_mark(2). It returns
 // false if the thread cannot be examined. The goroutine that reads the FUSE device must not call
 // it.
-func AddsWatch(tid uint32) bool {
+func IsAddingWatch(tid uint32) bool {
 	if tid == 0 {
 		return false
 	}
-	nr, _, _ := parseSystemCall(readCallerCall(tid))
-	return slices.Contains(watchingCalls[runtime.GOARCH], uint64(nr))
+	nr, _, _ := parseSystemCall(readCallerSyscall(tid))
+	return slices.Contains(addWatchCalls[runtime.GOARCH], uint64(nr))
 }
 
 // sleepDelay is the longest time that a thread may take from sending a request to sleeping until
@@ -48,9 +48,9 @@ const (
 	sleepPoll  = 50 * time.Microsecond
 )
 
-// readCallerCall returns the words of /proc/TID/syscall for a thread whose request waits for this
+// readCallerSyscall returns the words of /proc/TID/syscall for a thread whose request waits for this
 // daemon, or nil if they cannot be read. The file says only "running" until the thread sleeps.
-func readCallerCall(tid uint32) (words [][]byte) {
+func readCallerSyscall(tid uint32) (words [][]byte) {
 	for began := time.Now(); ; time.Sleep(sleepPoll) {
 		// may block on exec_update_lock
 		text, err := os.ReadFile("/proc/" + strconv.FormatUint(uint64(tid), 10) + "/syscall")

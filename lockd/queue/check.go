@@ -37,15 +37,15 @@ func (q *Queue[H]) checkCounts() error {
 			present |= Mode(m).bit()
 		}
 	}
-	if count != q.modeCounts || present != q.presentModes {
-		return fmt.Errorf("counts are %v (%b), want %v (%b)", q.modeCounts, q.presentModes, count, present)
+	if count != q.modeCounts || present != q.grantedModes {
+		return fmt.Errorf("counts are %v (%b), want %v (%b)", q.modeCounts, q.grantedModes, count, present)
 	}
 	return nil
 }
 
 // checkIndex checks the index of granted locks.
 func (q *Queue[H]) checkIndex() error {
-	if q.index == nil && len(q.granted) > indexAbove || q.index != nil && len(q.index.byHolder) != len(q.granted) {
+	if q.index == nil && len(q.granted) > indexThreshold || q.index != nil && len(q.index.byHolder) != len(q.granted) {
 		return fmt.Errorf("the index does not have %d locks", len(q.granted))
 	}
 	seen := make(map[H]bool)

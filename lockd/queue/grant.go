@@ -103,7 +103,7 @@ func (q *Queue[H]) isPermitted(w *waiter[H], had, m Mode) bool {
 	if !q.ceilingFor(w).Covers(m) {
 		return false
 	}
-	bad := q.presentModes & conflictingModes[m]
+	bad := q.grantedModes & conflictingModes[m]
 	if bad == 0 {
 		return true
 	}
@@ -144,7 +144,7 @@ func (q *Queue[H]) grantLock(w *waiter[H], m Mode) {
 	i := q.lockIndex(w.holder)
 	if i < 0 {
 		i = len(q.granted)
-		own := q.presentModes&conflictingModes[m] != 0
+		own := q.grantedModes&conflictingModes[m] != 0
 		q.granted = append(q.granted, grantedLock[H]{holder: w.holder, mode: m, overlapsOwn: own, flags: w.flags})
 		q.addToIndex(i)
 		q.countGrants(m, 1)
@@ -152,7 +152,7 @@ func (q *Queue[H]) grantLock(w *waiter[H], m Mode) {
 	}
 	q.setMode(i, m)
 	q.granted[i].flags = w.flags
-	if bad := conflictingModes[m]; q.presentModes&bad&^m.bit() != 0 || bad&m.bit() != 0 && q.modeCounts[m] > 1 {
+	if bad := conflictingModes[m]; q.grantedModes&bad&^m.bit() != 0 || bad&m.bit() != 0 && q.modeCounts[m] > 1 {
 		q.granted[i].overlapsOwn = true
 	}
 }

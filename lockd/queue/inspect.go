@@ -36,7 +36,7 @@ type Blocker[H comparable] struct {
 func (q *Queue[H]) GroupMode() Mode {
 	m := None
 	for x := NL; x <= EX; x++ {
-		if q.presentModes&x.bit() != 0 {
+		if q.grantedModes&x.bit() != 0 {
 			m = Join(m, x)
 		}
 	}
@@ -46,7 +46,7 @@ func (q *Queue[H]) GroupMode() Mode {
 // HasOverlap reports whether a granted lock or intent of mode m is incompatible with another one
 // here, which is then of the same owner.
 func (q *Queue[H]) HasOverlap(m Mode) bool {
-	conflicts := q.presentModes & conflictingModes[m]
+	conflicts := q.grantedModes & conflictingModes[m]
 	if q.modeCounts[m] == 1 {
 		conflicts &^= m.bit()
 	}
@@ -81,7 +81,7 @@ func (q *Queue[H]) IsConverting(h H) bool {
 // HasHoldingConversion reports whether a conversion waits whose holder has CR or more, or whose
 // owner has other entries or intents here.
 func (q *Queue[H]) HasHoldingConversion() bool {
-	return q.waitList != nil && q.waitList.owners.holding > 0
+	return q.waitList != nil && q.waitList.owners.holdingConversions > 0
 }
 
 // WaitersConflict reports whether the mode that some waiter requests is incompatible with m, or
@@ -139,7 +139,7 @@ func (q *Queue[H]) Overtakers() iter.Seq[Entry[H]] {
 }
 
 // Empty reports whether nothing is granted, including intents, and nothing waits.
-func (q *Queue[H]) Empty() bool { return q.presentModes == 0 && q.WaiterCount() == 0 }
+func (q *Queue[H]) Empty() bool { return q.grantedModes == 0 && q.WaiterCount() == 0 }
 
 // Head returns the first waiter, which is the next to be granted.
 func (q *Queue[H]) Head() (Entry[H], bool) {
@@ -261,7 +261,7 @@ func (q *Queue[H]) Blockers(h H) iter.Seq[Blocker[H]] {
 // conversion. It returns nothing if the request would be granted at once.
 func (q *Queue[H]) BlockersOf(r Request[H], convert bool) iter.Seq[Blocker[H]] {
 	return func(yield func(Blocker[H]) bool) {
-		w := q.waiter(&r)
+		w := q.newWaiter(&r)
 		w.replacesMode, w.isConversion = convert, w.isConversion || convert
 		if q.grantableMode(&w) == None {
 			q.yieldBlockers(&w, q.waiters()[:q.insertionIndex(&w)], yield)
@@ -308,7 +308,7 @@ type ownEntrySet[H comparable] struct {
 
 func (s *ownEntrySet[H]) has(h H) bool {
 	s.lookups++
-	if min(s.lookups, len(s.list)) <= indexAbove {
+	if min(s.lookups, len(s.list)) <= indexThreshold {
 		return slices.Contains(s.list, h)
 	}
 	if s.index == nil {

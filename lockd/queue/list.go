@@ -32,7 +32,7 @@ func (q *Queue[H]) addToIndex(i int) {
 		q.index.add(i, &q.granted[i])
 		return
 	}
-	if len(q.granted) <= indexAbove {
+	if len(q.granted) <= indexThreshold {
 		return
 	}
 	q.index = &longListIndex[H]{byHolder: make(map[H]int32, 2*len(q.granted))}
@@ -65,7 +65,7 @@ func (q *Queue[H]) removeLock(i int) {
 // reuseList returns an empty list with the capacity of an emptied one. It drops a large one, so
 // that a resource does not keep the memory of its busiest time.
 func reuseList[E any](emptied []E) []E {
-	if cap(emptied) > 4*indexAbove {
+	if cap(emptied) > 4*indexThreshold {
 		return nil
 	}
 	return emptied[:0]
@@ -87,7 +87,7 @@ func (q *Queue[H]) setMode(i int, m Mode) {
 // nextConflict returns the first index in granted, from i on, whose lock is incompatible with m.
 // Without such a lock it returns the length of the list.
 func (q *Queue[H]) nextConflict(i int, m Mode) int {
-	modes := q.presentModes & conflictingModes[m]
+	modes := q.grantedModes & conflictingModes[m]
 	switch {
 	case modes == 0:
 		return len(q.granted)
@@ -120,14 +120,14 @@ func (q *Queue[H]) conflictingLocks(m Mode) iter.Seq[*grantedLock[H]] {
 // countGrants adds n granted locks or intents in mode m to the counts.
 func (q *Queue[H]) countGrants(m Mode, n uint32) {
 	q.modeCounts[m] += n
-	q.presentModes |= m.bit()
+	q.grantedModes |= m.bit()
 }
 
 // uncountGrants removes n locks or intents in mode m from the counts.
 func (q *Queue[H]) uncountGrants(m Mode, n uint32) {
 	q.modeCounts[m] -= n
 	if q.modeCounts[m] == 0 {
-		q.presentModes &^= m.bit()
+		q.grantedModes &^= m.bit()
 	}
 }
 
@@ -207,7 +207,7 @@ func (w *waiter[H]) countOwner(c *ownerCounts) {
 		c.newRequests++
 	}
 	if w.isHolding() {
-		c.holding++
+		c.holdingConversions++
 	}
 }
 
@@ -223,7 +223,7 @@ func (w *waiter[H]) uncountOwner(c *ownerCounts) {
 		c.newRequests--
 	}
 	if w.isHolding() {
-		c.holding--
+		c.holdingConversions--
 	}
 }
 
@@ -251,7 +251,7 @@ func (q *Queue[H]) insertWaiter(request waiter[H]) {
 	var w *waiter[H]
 	if q.waitList == nil {
 		q.waitList = new(waitList[H])
-		q.waitList.waiters, w = q.waitList.firstRoom[:0], &q.waitList.firstWaiter
+		q.waitList.waiters, w = q.waitList.inlineWaiters[:0], &q.waitList.firstWaiter
 	} else {
 		w = new(waiter[H])
 	}
@@ -277,7 +277,7 @@ func (q *Queue[H]) insertWaiter(request waiter[H]) {
 	switch {
 	case l.orders != nil:
 		l.orders[w.holder] = w.order
-	case q.WaiterCount() > indexAbove:
+	case q.WaiterCount() > indexThreshold:
 		l.orders = make(map[H]int64)
 		for _, x := range q.waiters() {
 			l.orders[x.holder] = x.order

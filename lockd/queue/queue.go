@@ -41,7 +41,7 @@ type Request[H comparable] struct {
 	// requests can share one count. The caller calls Recheck when the result has grown.
 	MoreOwnIntents func() [2]uint32
 	// IsOfHolder lets the request count as a conversion, like one whose owner holds a lock here.
-	IsOfHolder bool
+	CountsAsConversion bool
 	// Paused makes the request wait even if it could be granted, see [Queue.SetPaused].
 	Paused bool
 }
@@ -64,7 +64,7 @@ type Queue[H comparable] struct {
 	waitList     *waitList[H]      // nil: no request waits
 	modeCounts   [modeCount]uint32 // granted locks and intents by mode
 	intents      [2]uint32         // those of them that are intents: CR, CW
-	presentModes modeSet           // modes with a count above 0
+	grantedModes modeSet           // modes with a count above 0
 	// modes of intents that may overlap locks of their own owner (for Check)
 	overlappingIntents modeSet
 	ceiling            Mode
@@ -74,26 +74,26 @@ type Queue[H comparable] struct {
 // waitList is the list of waiting requests.
 type waitList[H comparable] struct {
 	// from start on: first conversions, then new requests; pointers, since a removal moves many
-	waiters     []*waiter[H]
-	start       uint32 // entries before it are free
-	yieldsTo    Mode   // see YieldTo
-	conversions uint32 // number of conversions
-	owners      ownerCounts
-	modeCounts  [modeCount]uint32 // waiters by the mode that they request
-	firstOrders [modeCount]int64  // of the first waiter for each mode that has one
-	lastOrder   int64
-	orders      map[H]int64 // holder → order of its waiter; nil for a short list
-	firstRoom   [1]*waiter[H]
-	firstWaiter waiter[H] // the one that began the list, so that it needs no allocation of its own
+	waiters       []*waiter[H]
+	start         uint32 // entries before it are free
+	yieldedMode   Mode   // see YieldTo
+	conversions   uint32 // number of conversions
+	owners        ownerCounts
+	modeCounts    [modeCount]uint32 // waiters by the mode that they request
+	firstOrders   [modeCount]int64  // of the first waiter for each mode that has one
+	lastOrder     int64
+	orders        map[H]int64 // holder → order of its waiter; nil for a short list
+	inlineWaiters [1]*waiter[H]
+	firstWaiter   waiter[H] // the one that began the list, so that it needs no allocation of its own
 }
 
 // ownerCounts describes the waiters whose owners have other entries or intents in the queue. It
 // bounds how far a search for such a waiter must go.
 type ownerCounts struct {
-	withEntries uint32 // waiters with own entries
-	mostEntries uint32 // none of them has more
-	newRequests uint32 // waiters with own entries or intents that are no conversions
-	holding     uint32 // see HasHoldingConversion
+	withEntries        uint32 // waiters with own entries
+	mostEntries        uint32 // none of them has more
+	newRequests        uint32 // waiters with own entries or intents that are no conversions
+	holdingConversions uint32 // see HasHoldingConversion
 }
 
 // grantedLock is a granted lock.
@@ -122,8 +122,8 @@ type waiter[H comparable] struct {
 	order        int64 // grows from each waiter to the next one
 }
 
-// indexAbove is the number of granted locks, or of waiters, above which the queue keeps an index.
-const indexAbove = 16
+// indexThreshold is the number of granted locks, or of waiters, above which the queue keeps an index.
+const indexThreshold = 16
 
 // New returns an empty queue with the given ceiling.
 func New[H comparable](ceiling Mode) Queue[H] { return Queue[H]{ceiling: ceiling} }
@@ -142,7 +142,7 @@ func (q *Queue[H]) SetCeiling(m Mode) []Grant[H] {
 // The queue forgets the mode when no request waits.
 func (q *Queue[H]) YieldTo(m Mode) {
 	if q.waitList != nil {
-		q.waitList.yieldsTo = m
+		q.waitList.yieldedMode = m
 	}
 }
 
@@ -151,7 +151,7 @@ func (q *Queue[H]) YieldedMode() Mode {
 	if q.waitList == nil {
 		return None
 	}
-	return q.waitList.yieldsTo
+	return q.waitList.yieldedMode
 }
 
 // ceilingFor returns the strongest mode that w may be granted.
@@ -181,14 +181,14 @@ func (q *Queue[H]) SetMaxGrants(n uint8) { q.maxGrants = n }
 // A holder must not call Request while it waits here, but Cancel first. Only Check detects this.
 // TryGrant may grant it NL during its wait.
 func (q *Queue[H]) Request(r Request[H]) (Outcome, Mode) {
-	w := q.waiter(&r)
+	w := q.newWaiter(&r)
 	return q.grantOrQueue(&w)
 }
 
 // TryGrant grants a request at once, or changes nothing. It returns the mode and whether it was
 // granted. It allocates only when the queue holds more locks than ever before.
 func (q *Queue[H]) TryGrant(r Request[H]) (Mode, bool) {
-	w := q.waiter(&r)
+	w := q.newWaiter(&r)
 	m := q.grantableMode(&w)
 	if m == None {
 		return None, false
@@ -200,7 +200,7 @@ func (q *Queue[H]) TryGrant(r Request[H]) (Mode, bool) {
 // RestoreGrant grants a lock without any check: it was granted in another queue, which this one
 // replaces.
 func (q *Queue[H]) RestoreGrant(r Request[H]) {
-	w := q.waiter(&r)
+	w := q.newWaiter(&r)
 	q.grantLock(&w, r.Mode)
 }
 
@@ -216,7 +216,7 @@ func (q *Queue[H]) Convert(r Request[H]) (Outcome, Mode, []Grant[H]) {
 	if had == None || r.Intent {
 		panic(fmt.Sprintf("queue: convert %v to %v: no lock to convert", r.Holder, r.Mode))
 	}
-	w := q.waiter(&r)
+	w := q.newWaiter(&r)
 	w.replacesMode, w.isConversion = true, true
 	out, m := q.grantOrQueue(&w)
 	if out != Granted || m.Covers(had) {
@@ -256,13 +256,13 @@ func (q *Queue[H]) Promote(h H) (grants []Grant[H], isMoved bool) {
 	return q.grantWaiters(), true
 }
 
-// waiter returns the entry under which a request would wait.
-func (q *Queue[H]) waiter(r *Request[H]) waiter[H] {
+// newWaiter returns the entry under which a request would wait.
+func (q *Queue[H]) newWaiter(r *Request[H]) waiter[H] {
 	w := waiter[H]{
-		holder: r.Holder, mode: r.Mode, flags: r.Flags, intent: r.Intent, isPaused: r.Paused, keepsLock: r.IsOfHolder,
+		holder: r.Holder, mode: r.Mode, flags: r.Flags, intent: r.Intent, isPaused: r.Paused, keepsLock: r.CountsAsConversion,
 		ownEntries: r.OwnEntries, fixedIntents: r.OwnIntents, moreIntents: r.MoreOwnIntents,
 	}
-	w.isConversion = r.IsOfHolder || q.ownerHoldsLock(&w)
+	w.isConversion = r.CountsAsConversion || q.ownerHoldsLock(&w)
 	q.mustBeRequestable(&w)
 	return w
 }
@@ -358,7 +358,7 @@ func (q *Queue[H]) AddIntent(m Mode) { q.AddIntents(m, 1) }
 
 // AddIntents is AddIntent for n intents, at least one.
 func (q *Queue[H]) AddIntents(m Mode, n uint32) {
-	if q.presentModes&conflictingModes[m] != 0 {
+	if q.grantedModes&conflictingModes[m] != 0 {
 		q.overlappingIntents |= m.bit()
 	}
 	q.intents[intentIndex(m)] += n

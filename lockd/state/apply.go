@@ -158,7 +158,7 @@ func (s *State) runOperation(c *statepb.Command, done *Change) {
 	case *statepb.Command_Cancel:
 		s.cancelWait(op.Cancel, done)
 	case *statepb.Command_InUse:
-		s.refuseTry(op.InUse, done)
+		s.refuseTryLock(op.InUse, done)
 	case *statepb.Command_AskInUse:
 		s.askInUse(op.AskInUse, done)
 	case *statepb.Command_SetRemovable:

@@ -6,7 +6,7 @@ import "github.com/lockfs/lockfs/lockd/state/statepb"
 // changed and locked only by its keepers.
 func (s *State) writableNode(ino, session uint64) *Node {
 	n := s.cur.Node(ino)
-	if n == nil || n.IsUnlinked() && !s.cur.IsKeeper(ino, session) {
+	if n == nil || n.IsUnlinked() && !s.cur.IsRetainedBy(ino, session) {
 		return nil
 	}
 	return n
@@ -19,7 +19,7 @@ func (s *State) setAttr(op *statepb.SetAttr, done *Change) {
 		return
 	}
 	if op.GetUid() != 0 && old.ownProtection().fence != NoFence {
-		done.Code = NotOfRoot
+		done.Code = NotOwnedByRoot
 		return
 	}
 	n := *old

@@ -27,7 +27,7 @@ const (
 	// nothing; the host must send all commands from NextSeq on again, in order.
 	SeqGap
 
-	NodeMade // Parent, Name, Ino, Session. For a further name of a file AttrChanged follows
+	NodeCreated // Parent, Name, Ino, Session. For a further name of a file AttrChanged follows
 	// Parent, Name, Ino, Session; Unlinked: the file lives on without a name for its keepers.
 	// Parent 0: an unlinked file ended
 	NodeRemoved
@@ -113,7 +113,7 @@ const (
 )
 
 var kindNames = [numKinds]string{
-	CommandDone: "done", SeqGap: "gap", NodeMade: "made", NodeRemoved: "removed", NodeMoved: "moved",
+	CommandDone: "done", SeqGap: "gap", NodeCreated: "made", NodeRemoved: "removed", NodeMoved: "moved",
 	LinkRemoved: "link-removed", AttrChanged: "attr", XattrChanged: "xattr",
 	ValueCommitted: "value", ValueInvalidated: "invalidated", HostGranted: "granted", HostLowered: "lowered", HostRefused: "refused",
 	Recall: "recall", RecallCancelled: "recall-cancelled", SessionOpened: "session-opened",
@@ -125,7 +125,7 @@ var kindNames = [numKinds]string{
 }
 
 // ChangesTree reports whether changes of this kind concern names, values or attributes.
-func (k Kind) ChangesTree() bool { return k >= NodeMade && k <= ValueInvalidated }
+func (k Kind) ChangesTree() bool { return k >= NodeCreated && k <= ValueInvalidated }
 
 // String returns the kind's name.
 func (k Kind) String() string {
@@ -164,7 +164,7 @@ type Change struct {
 	Mode      queue.Mode
 	Wanted    queue.Mode
 	Reason    Reason
-	Try       bool
+	IsTryLock bool
 	Converted bool
 	Unlinked  bool
 	Dir       bool // NodeMade, NodeRemoved, NodeMoved: the node is a directory
@@ -252,7 +252,7 @@ func (c Change) String() string {
 	number("stamp", uint64(c.Stamp))
 	word("ttl", c.TTL.String(), c.TTL != 0)
 	word("reason", c.Reason.String(), c.Kind == SessionEnded)
-	flag("try", c.Try)
+	flag("try", c.IsTryLock)
 	flag("converted", c.Converted)
 	flag("unlinked", c.Unlinked)
 	flag("dir", c.Dir)

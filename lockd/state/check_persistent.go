@@ -22,7 +22,7 @@ func (v *View) checkPersistentLocks() error {
 				return fmt.Errorf("persistent lock %+v does not have %v of node %d", *p, mode, ino)
 			}
 		}
-		if err := v.checkTerms(p); err != nil {
+		if err := v.checkHoldOptions(p); err != nil {
 			return err
 		}
 		modes.add(v, p, 1)
@@ -38,19 +38,19 @@ func (v *View) checkPersistentLocks() error {
 	return nil
 }
 
-// checkTerms checks that the time of a keyed lock stands still while a session has the lock, and
+// checkHoldOptions checks that the time of a keyed lock stands still while a session has the lock, and
 // covers the length of that session.
-func (v *View) checkTerms(p *PersistentLock) error {
-	t := p.Terms
+func (v *View) checkHoldOptions(p *PersistentLock) error {
+	t := p.Options
 	if t == nil {
 		return nil
 	}
-	isValid := v.HasTimedLocks() && t.ends >= 0 && t.sessionTTL <= MaxTTL && t.ends <= v.clock+t.span()
+	isValid := v.HasTimedLocks() && t.expiresAt >= 0 && t.sessionTTL <= MaxTTL && t.expiresAt <= v.clock+t.orphanLifetime()
 	switch x := v.findSession(p.Session); {
 	case t.Key == 0:
 		isValid = isValid && !t.IsRevoked && t.sessionTTL == 0
 	case x != nil:
-		isValid = isValid && t.ends == 0 && t.sessionTTL >= x.TTL
+		isValid = isValid && t.expiresAt == 0 && t.sessionTTL >= x.TTL
 	default:
 		isValid = isValid && t.sessionTTL >= MinTTL
 	}
@@ -68,7 +68,7 @@ func (s *State) checkPersistentIndexes() error {
 	for p := range v.AllPersistentLocks() {
 		if p.isTimed() {
 			timed++
-			if !v.orphans.byEnd.Has(p) {
+			if !v.orphans.byExpiry.Has(p) {
 				return fmt.Errorf("orphan lock %+v would never expire", *p)
 			}
 		}
@@ -80,7 +80,7 @@ func (s *State) checkPersistentIndexes() error {
 			return fmt.Errorf("orphan lock %+v is not in the index", *p)
 		}
 	}
-	if v.orphans.byKind.Len() != indexed || v.orphans.byToken.Len() != indexed || v.orphans.byEnd.Len() != timed {
+	if v.orphans.byKind.Len() != indexed || v.orphans.byToken.Len() != indexed || v.orphans.byExpiry.Len() != timed {
 		return errors.New("the index has orphan locks that have ended")
 	}
 	return nil

@@ -61,10 +61,10 @@ func (c *contendedLock) checkWaiters() error {
 			e.Convert && e.Mode == queue.None {
 			return fmt.Errorf("the wait %+v is %+v in the queue", *w, e)
 		}
-		tries += w.tryCount()
+		tries += w.tryLockCount()
 	}
-	if tries != c.tries {
-		return fmt.Errorf("%d tries, counted %d", tries, c.tries)
+	if tries != c.tryLockCount {
+		return fmt.Errorf("%d tries, counted %d", tries, c.tryLockCount)
 	}
 	return nil
 }

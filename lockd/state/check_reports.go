@@ -60,7 +60,7 @@ func (v *View) checkSuspicions() error {
 				return fmt.Errorf("suspicion %d: link %+v", x.ID, *l)
 			}
 		}
-		for _, a := range x.Answers {
+		for _, a := range x.Replies {
 			if !slices.Contains(x.sessions(), a.Session) {
 				return fmt.Errorf("suspicion %d: an answer of session %d", x.ID, a.Session)
 			}
@@ -70,7 +70,7 @@ func (v *View) checkSuspicions() error {
 		}
 	}
 	for i, c := range v.deadlocks {
-		if i > 0 && v.deadlocks[i-1].ID == c.ID || c.Index > v.index || len(c.Parties) == 0 || len(c.Parties) > maxParties {
+		if i > 0 && v.deadlocks[i-1].ID == c.ID || c.Index > v.index || len(c.Members) == 0 || len(c.Members) > maxDeadlockMembers {
 			return fmt.Errorf("deadlock %d of index %d", c.ID, c.Index)
 		}
 	}
@@ -92,7 +92,7 @@ func (v *View) checkSuspicions() error {
 func (s *State) checkReportIndex() error {
 	g := buildReportIndex(&s.cur)
 	has := func(g *reportIndex) [7]int {
-		return [...]int{g.waits.Len(), g.byProcess.Len(), g.heirs.Len(), g.allWaits.Len(), len(g.rangeWaits), g.blocking.Len(), g.runHeads.Len()}
+		return [...]int{g.waits.Len(), g.byProcess.Len(), g.delayedReleases.Len(), g.allWaits.Len(), len(g.rangeWaits), g.blockingWaits.Len(), g.streakHeads.Len()}
 	}
 	if has(&s.reportIndex) != has(&g) {
 		return fmt.Errorf("the report index has the sizes %d instead of %d", has(&s.reportIndex), has(&g))

@@ -37,11 +37,11 @@ func (s *State) guessCycle(w *Report, rejected map[waitEdge]bool, releasable map
 		return nil
 	}
 	g := cycleGuess{state: s, wait: w, releasable: releasable}
-	if links := g.tryModels(); links == nil || len(rejected) == 0 || !s.isSuspected(w) {
+	if links := g.tryKnownPatterns(); links == nil || len(rejected) == 0 || !s.isSuspected(w) {
 		return links
 	}
 	g.rejected = rejected
-	return g.tryModels()
+	return g.tryKnownPatterns()
 }
 
 // isSuspected reports whether a wait is in the cycle of a suspicion.
@@ -51,7 +51,7 @@ func (s *State) isSuspected(w *Report) bool {
 	return slices.ContainsFunc(s.cur.suspicions, func(x *Suspicion) bool { return x.includes(w.ReportKey) })
 }
 
-func (g *cycleGuess) tryModels() []CycleLink {
+func (g *cycleGuess) tryKnownPatterns() []CycleLink {
 	links, known := g.followQueues([]CycleLink{{Wait: g.wait.ReportKey}}), g.state.cur.suspicions
 	if n := len(known); links == nil && n > 0 && len(known[n-1].Links) <= maxGuessedLinks {
 		return g.followQueues(known[n-1].Links)
@@ -142,7 +142,7 @@ func (s *State) findBlocker(w, other *Report) (blocker *Report) {
 		if blocks && isOwnLock(other, h) && !isOwnLock(w, h) && !slices.Contains(w.HeldByParents, h.ReportKey) {
 			blocker = h
 		}
-		return blocker == nil && looks < maxJudgedLocks
+		return blocker == nil && looks < maxInspectedLocks
 	}
 	if other.Kind == ReportConversion && len(other.HeldLocks) > 0 {
 		if h := s.cur.Report(other.HeldLocks[0]); h != nil && !h.IsWait() {

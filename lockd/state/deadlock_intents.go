@@ -71,7 +71,7 @@ func (f *cycleFinder) visitByLocksBelow(w, to *Report, p resourceMode) (hasSkipp
 	switch first := f.firstBlockingLock(to, p); {
 	case to.Flags&queue.NoDlckWt != 0, first != nil && !visit(first):
 	case first == nil || isSameProcess(w, to):
-		eachNamedLock(v, to, visit)
+		eachListedLock(v, to, visit)
 	default:
 		f.state.reportIndex.eachDelayedLock(v, to, visit)
 	}

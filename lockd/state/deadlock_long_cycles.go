@@ -20,7 +20,7 @@ func (c longCycles) add(v *View, links []CycleLink, isUndenied bool) {
 // addDenied adds the denied suspicions that cannot be out of date, since only locks link them.
 func (c longCycles) addDenied(v *View) {
 	for _, x := range v.suspicions {
-		if len(x.Links) > maxGuessedLinks && slices.ContainsFunc(x.Answers, Answer.canRelease) &&
+		if len(x.Links) > maxGuessedLinks && slices.ContainsFunc(x.Replies, SuspicionReply.canRelease) &&
 			!slices.ContainsFunc(x.Links, func(l CycleLink) bool { return l.Cause != CauseLock }) {
 			c.add(v, x.Links, false)
 		}

@@ -4,16 +4,16 @@ package state
 
 // DeadlockRecord describes a confirmed deadlock. It is immutable.
 type DeadlockRecord struct {
-	ID      uint64
-	Index   uint64 // of the entry that confirmed it
-	Time    int64  // the time of that entry's command
-	LeftOut int    // the number of parties beyond maxParties, which are omitted
-	Parties []Party
+	ID           uint64
+	Index        uint64 // of the entry that confirmed it
+	Time         int64  // the time of that entry's command
+	OmittedCount int    // the number of parties beyond maxParties, which are omitted
+	Members      []DeadlockMember
 }
 
-// Party is a wait in a deadlock, with the lock or wait that blocks it. The blocker belongs to the
+// DeadlockMember is a wait in a deadlock, with the lock or wait that blocks it. The blocker belongs to the
 // next party, and for the last party to the first one. The first party is the victim.
-type Party struct {
+type DeadlockMember struct {
 	Wait        *Report
 	Host        string
 	Cause       Cause
@@ -39,17 +39,17 @@ func (r *Report) withoutHeldLocks() *Report {
 
 // describeDeadlock returns the record of a deadlock, with the victim first.
 func (v *View) describeDeadlock(x *Suspicion, victim int) *DeadlockRecord {
-	c := &DeadlockRecord{ID: x.ID, LeftOut: max(0, len(x.Links)-maxParties)}
-	for i := range min(len(x.Links), maxParties) {
+	c := &DeadlockRecord{ID: x.ID, OmittedCount: max(0, len(x.Links)-maxDeadlockMembers)}
+	for i := range min(len(x.Links), maxDeadlockMembers) {
 		l := &x.Links[(victim+i)%len(x.Links)]
-		p := Party{Wait: v.Report(l.Wait).withoutHeldLocks(), Host: v.HostOf(l.Wait.Session), Cause: l.Cause,
+		p := DeadlockMember{Wait: v.Report(l.Wait).withoutHeldLocks(), Host: v.HostOf(l.Wait.Session), Cause: l.Cause,
 			Blocker: v.Report(l.Blocker).withoutHeldLocks(), BlockerHost: v.HostOf(l.Blocker.Session)}
 		if l.Cause == CauseRange {
 			p.Blocker = &Report{ReportKey: l.Blocker, ReportDetails: &ReportDetails{
 				Kind: ReportHeld, Process: Process{Tgid: l.BlockerPID}, WaitDetails: &noWaitDetails, PID: l.BlockerPID,
 			}}
 		}
-		c.Parties = append(c.Parties, p)
+		c.Members = append(c.Members, p)
 	}
 	return c
 }

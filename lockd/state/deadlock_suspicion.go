@@ -51,29 +51,29 @@ type Suspicion struct {
 	ID      uint64
 	Round   uint64
 	Links   []CycleLink // beginning with the wait that has the lowest key
-	Answers []Answer
+	Replies []SuspicionReply
 }
 
-// Answer is the answer of a host in the current round.
-type Answer struct {
+// SuspicionReply is the answer of a host in the current round.
+type SuspicionReply struct {
 	Session uint64
 	// all links of the host are correct, and none of its processes in the cycle can release its
 	// lock
 	Stuck bool
 	Wrong bool // a link of the host is not correct, such as the order in a queue
 	// Bit i is set if the lock of link i can be released. With 0, any lock of the host may be.
-	FreeLinks uint64
+	ReleasableLinks uint64
 }
 
-// MaxNamedLinks is the length of the longest cycle for which a host sets FreeLinks.
-const MaxNamedLinks = 64
+// MaxReleasableLinks is the length of the longest cycle for which a host sets FreeLinks.
+const MaxReleasableLinks = 64
 
-func (a Answer) canRelease() bool { return !a.Stuck && !a.Wrong }
+func (a SuspicionReply) canRelease() bool { return !a.Stuck && !a.Wrong }
 
 const (
-	maxSuspicions = 1024
-	maxDeadlocks  = 32  // records that the state keeps
-	maxParties    = 256 // of one record
+	maxSuspicions      = 1024
+	maxDeadlocks       = 32  // records that the state keeps
+	maxDeadlockMembers = 256 // of one record
 )
 
 // Suspicions returns the suspicions, ordered by ID.
@@ -109,13 +109,13 @@ func (x *Suspicion) includes(k ReportKey) bool {
 	return slices.ContainsFunc(x.Links, func(l CycleLink) bool { return l.Wait == k || l.Cause != CauseRange && l.Blocker == k })
 }
 
-// answerOf returns the answer of a session in the current round, if there is one.
-func (x *Suspicion) answerOf(session uint64) (a Answer, given bool) {
-	i := slices.IndexFunc(x.Answers, func(a Answer) bool { return a.Session == session })
+// replyOf returns the answer of a session in the current round, if there is one.
+func (x *Suspicion) replyOf(session uint64) (a SuspicionReply, given bool) {
+	i := slices.IndexFunc(x.Replies, func(a SuspicionReply) bool { return a.Session == session })
 	if i < 0 {
-		return Answer{}, false
+		return SuspicionReply{}, false
 	}
-	return x.Answers[i], true
+	return x.Replies[i], true
 }
 
 // addSuspicion adds a suspicion for a cycle, unless there is one already.
@@ -153,10 +153,10 @@ func (s *State) replaceSuspicion(x *Suspicion) {
 	s.setSuspicions(list)
 }
 
-// endSuspicionsWith ends the suspicions that include a removed report, and schedules searches for
+// dropSuspicionsWith ends the suspicions that include a removed report, and schedules searches for
 // other cycles through their remaining waits.
-func (s *State) endSuspicionsWith(k ReportKey) {
-	s.spend(s.cur.linkCount())
+func (s *State) dropSuspicionsWith(k ReportKey) {
+	s.spendSteps(s.cur.linkCount())
 	if !slices.ContainsFunc(s.cur.suspicions, func(x *Suspicion) bool { return x.includes(k) }) {
 		return
 	}
@@ -194,7 +194,7 @@ func (s *State) searchOtherCycles(x *Suspicion) {
 // really ahead of it.
 func (s *State) rejectedEdges() (rejected map[waitEdge]bool) {
 	for _, x := range s.cur.suspicions {
-		for _, a := range x.Answers {
+		for _, a := range x.Replies {
 			if a.Stuck {
 				continue
 			}
@@ -204,7 +204,7 @@ func (s *State) rejectedEdges() (rejected map[waitEdge]bool) {
 			for _, i := range x.rejectedLinks(a) {
 				edge := x.edge(i)
 				rejected[edge] = true
-				if a.FreeLinks != 0 {
+				if a.ReleasableLinks != 0 {
 					// else the cycle would return by a place in the queue, and be ended at once
 					rejected[waitEdge{x.Links[i].Wait, edge.to}] = true
 				}
@@ -226,7 +226,7 @@ func (x *Suspicion) selfWaitLock() (lock ReportKey, ok bool) {
 // wait.
 func (s *State) releasableLocks() (releasable map[ReportKey]bool) {
 	for _, x := range s.cur.suspicions {
-		if lock, ok := x.selfWaitLock(); ok && slices.ContainsFunc(x.Answers, Answer.canRelease) {
+		if lock, ok := x.selfWaitLock(); ok && slices.ContainsFunc(x.Replies, SuspicionReply.canRelease) {
 			if releasable == nil {
 				releasable = make(map[ReportKey]bool)
 			}
@@ -262,10 +262,10 @@ func (x *Suspicion) edge(i int) waitEdge {
 //  2. the links that it has named
 //  3. the links to its locks and byte ranges
 //  4. all links with its waits, of which the host will soon send new reports
-func (x *Suspicion) rejectedLinks(a Answer) (links []int) {
+func (x *Suspicion) rejectedLinks(a SuspicionReply) (links []int) {
 	for _, denies := range []func(i int, l *CycleLink) bool{
 		func(_ int, l *CycleLink) bool { return a.Wrong && l.Cause == CauseWait && l.Wait.Session == a.Session },
-		func(i int, _ *CycleLink) bool { return a.FreeLinks>>i&1 != 0 },
+		func(i int, _ *CycleLink) bool { return a.ReleasableLinks>>i&1 != 0 },
 		func(_ int, l *CycleLink) bool { return l.Cause != CauseWait && l.Blocker.Session == a.Session },
 		func(_ int, l *CycleLink) bool { return l.Wait.Session == a.Session || l.Blocker.Session == a.Session },
 	} {
@@ -296,21 +296,21 @@ func (s *State) confirmSuspicion(op *statepb.Confirm, done *Change) {
 		done.Code = Stale // a new round has begun
 		return
 	}
-	was, given := old.answerOf(done.Session)
+	was, given := old.replyOf(done.Session)
 	if given && (was.Stuck || !op.Stuck) {
 		return
 	}
 	x := *old
-	answer := Answer{Session: done.Session, Stuck: op.Stuck, Wrong: op.Wrong && !op.Stuck}
+	answer := SuspicionReply{Session: done.Session, Stuck: op.Stuck, Wrong: op.Wrong && !op.Stuck}
 	if answer.canRelease() && s.cur.BoundsEntryWork() {
-		answer.FreeLinks = op.FreeLinks
+		answer.ReleasableLinks = op.FreeLinks
 	}
 	if given {
 		x.Round++
-		x.Answers = []Answer{answer}
+		x.Replies = []SuspicionReply{answer}
 		s.searchReleasedLocks(old)
 	} else {
-		x.Answers = append(slices.Clone(old.Answers), answer)
+		x.Replies = append(slices.Clone(old.Replies), answer)
 	}
 	s.replaceSuspicion(&x)
 	switch {
@@ -327,7 +327,7 @@ func (s *State) confirmSuspicion(op *statepb.Confirm, done *Change) {
 // another host's at a resource where the session has just gained a lock. The host may have
 // confirmed its part before it knew of the grant, and the wait may be over.
 func (s *State) restartRounds(ino, session uint64) {
-	s.spend(s.cur.linkCount())
+	s.spendSteps(s.cur.linkCount())
 	doubtful := func(l CycleLink) bool {
 		return l.Cause == CauseWait && l.Wait.Session == session && l.Blocker.Session != session && s.cur.Report(l.Wait).WaitsAt == ino
 	}
@@ -337,7 +337,7 @@ func (s *State) restartRounds(ino, session uint64) {
 		}
 		x := *old
 		x.Round++
-		x.Answers = slices.DeleteFunc(slices.Clone(old.Answers), func(a Answer) bool { return a.Stuck })
+		x.Replies = slices.DeleteFunc(slices.Clone(old.Replies), func(a SuspicionReply) bool { return a.Stuck })
 		s.replaceSuspicion(&x)
 		s.emit(Change{Kind: CycleSuspected, ID: x.ID})
 	}
@@ -346,7 +346,7 @@ func (s *State) restartRounds(ino, session uint64) {
 // isConfirmed reports whether all hosts have answered "stuck" in the current round.
 func (x *Suspicion) isConfirmed() bool {
 	return !slices.ContainsFunc(x.sessions(), func(session uint64) bool {
-		a, _ := x.answerOf(session)
+		a, _ := x.replyOf(session)
 		return !a.Stuck
 	})
 }

@@ -31,7 +31,7 @@ func (s *State) chooseVictim(x *Suspicion) {
 	s.cur.deadlocks = append(slices.Clone(keep), c)
 	s.changedParts |= partRest
 	k := x.Links[victim].Wait
-	s.emit(Change{Kind: DeadlockFound, ID: x.ID, Session: k.Session, Ino: k.Ino, Owner: k.ID, Wanted: c.Parties[0].Wait.Mode})
+	s.emit(Change{Kind: DeadlockFound, ID: x.ID, Session: k.Session, Ino: k.Ino, Owner: k.ID, Wanted: c.Members[0].Wait.Mode})
 	s.dropReport(k)
 }
 

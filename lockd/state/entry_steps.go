@@ -23,7 +23,7 @@ const (
 func (v *View) BoundsEntryWork() bool { return v.level >= 4 }
 
 // HasDeferredWork reports whether the state waits for further entries, see [WorkDeferred].
-func (v *View) HasDeferredWork() bool { return v.endingSessions.Len() > 0 || v.HasDeferredDelays() }
+func (v *View) HasDeferredWork() bool { return v.closingSessions.Len() > 0 || v.HasDeferredDelays() }
 
 // HasDeferredDelays reports whether deferred work needs the leader's clock, which a Renew carries.
 func (v *View) HasDeferredDelays() bool { return v.nextDelay != 0 }
@@ -32,8 +32,8 @@ func (v *View) HasDeferredDelays() bool { return v.nextDelay != 0 }
 // All states that apply one log need the same number, also one that was read from a snapshot.
 func (s *State) SetStepsPerEntry(steps int) { s.stepsPerEntry = steps }
 
-// spend counts steps of the entry.
-func (s *State) spend(steps int) { s.workSteps -= steps }
+// spendSteps counts steps of the entry.
+func (s *State) spendSteps(steps int) { s.workSteps -= steps }
 
 // hasSteps reports whether the entry may begin more work.
 func (s *State) hasSteps() bool { return s.workSteps > 0 || !s.cur.BoundsEntryWork() }
@@ -41,7 +41,7 @@ func (s *State) hasSteps() bool { return s.workSteps > 0 || !s.cur.BoundsEntryWo
 // continueWork does the next part of the work that earlier commands have left.
 func (s *State) continueWork() {
 	s.commandSteps, s.workSteps = s.stepsPerEntry-s.workSteps, s.stepsPerEntry
-	s.continueSessionEnds()
+	s.continueTeardowns()
 	if s.cur.HasDeferredWork() {
 		s.emit(Change{Kind: WorkDeferred})
 	}

@@ -296,7 +296,7 @@ func TestUnknownFields(t *testing.T) {
 	rec := new(statepb.Record)
 	each(rec.ProtoReflect(), func() error {
 		r := &snapshotReader{s: New(), count: 1}
-		r.s.cur.sessions.Set(1, &session{}) // the loader of locks needs a session
+		r.s.cur.sessions.Set(1, &sessionState{}) // the loader of locks needs a session
 		if h := rec.GetHeader(); h != nil {
 			r.count = 0
 			if h.Limits == nil {

@@ -84,19 +84,19 @@ func (v *View) noteGeneration(n *Node) {
 	}
 }
 
-// leavePath notes that the value of a node leaves a path.
-func (s *State) leavePath(n *Node, p pathFloor) {
+// raiseFloorOfOldPath notes that the value of a node leaves a path.
+func (s *State) raiseFloorOfOldPath(n *Node, p pathFloor) {
 	if s.cur.HasGenerationFloors() && n.Generation != 0 {
-		s.spend(stepChange)
+		s.spendSteps(stepChange)
 		s.cur.floors.raise(p.hash, p.lift(n.Generation))
 		s.changedParts |= partRest
 	}
 }
 
-// enterPath raises the generation of a node that has come to a path. The generation gets above the
+// raiseGenerationForNewPath raises the generation of a node that has come to a path. The generation gets above the
 // floor of that path, and is at least the one that the node had before. It reports whether the node
 // has changed.
-func (s *State) enterPath(n *Node, p pathFloor, before uint64) bool {
+func (s *State) raiseGenerationForNewPath(n *Node, p pathFloor, before uint64) bool {
 	needed := max(before, s.cur.floorAt(p)+1)
 	if n.Generation == 0 || p.lift(n.Generation) >= needed {
 		return false
@@ -129,8 +129,8 @@ func (s *State) changePaths(top movedNode) {
 		s.changedParts |= partRest
 	}
 	for i, x := range nodes {
-		s.leavePath(x.Node, x.from)
-		if s.enterPath(v.Node(x.Ino), x.to, x.from.lift(x.Generation)) && i > 0 {
+		s.raiseFloorOfOldPath(x.Node, x.from)
+		if s.raiseGenerationForNewPath(v.Node(x.Ino), x.to, x.from.lift(x.Generation)) && i > 0 {
 			s.emit(Change{Kind: AttrChanged, Ino: x.Ino})
 		}
 	}
@@ -149,7 +149,7 @@ func (s *State) listMovedNodes(top movedNode) (nodes []movedNode, isSmall bool) 
 			if len(nodes) > s.stepsPerEntry/stepsPerMovedNode {
 				return nodes[:1], false
 			}
-			s.spend(stepLookup)
+			s.spendSteps(stepLookup)
 			nodes = append(nodes, movedNode{child, from.withName(name), to.withName(name)})
 		}
 	}

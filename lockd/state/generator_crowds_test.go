@@ -117,7 +117,7 @@ func (c crowd) addReports(i int, reports ...*statepb.Reported) {
 func (c crowd) addHeirs() {
 	ino, other := c.busyNode(), c.busyNode()
 	var inherited []*statepb.ReportKey
-	for i := range min(c.size, maxHolds) {
+	for i := range min(c.size, maxListedLocks) {
 		lock := c.report(-1, ReportHeld, ino, queue.PR)
 		lock.Id = 1<<20 + uint64(i)
 		c.addReports(0, lock)

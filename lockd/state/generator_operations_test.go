@@ -293,7 +293,7 @@ func (g *commandGenerator) randomKeeperOperation() proto.Message {
 		return &statepb.Keep{Ino: ino}
 	}
 	e := pick(g, g.ended...)
-	return &statepb.Keep{Ino: e.node.Ino, Ended: CopyEndedFile(e.node, e.index)}
+	return &statepb.Keep{Ino: e.node.Ino, Ended: CopyDeletedFile(e.node, e.index)}
 }
 
 func (g *commandGenerator) randomTerms() *statepb.Terms {

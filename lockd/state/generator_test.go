@@ -43,7 +43,7 @@ type commandGenerator struct {
 	lastSeqs map[uint64]uint64  // the last sequence number of each session in this entry
 	sender   uint64             // of the present command
 	time     int64
-	ended    []endedNode // as hosts have them
+	ended    []deletedNode // as hosts have them
 }
 
 // drawnByRapid returns the draw function of a generator whose failures rapid shrinks. It draws bit
@@ -81,8 +81,8 @@ func (g *commandGenerator) drawEntry(index uint64) []*statepb.Command {
 
 // noteEnded remembers the files that have ended. The state forgets them with its next view.
 func (g *commandGenerator) noteEnded() {
-	for _, ino := range slices.Sorted(maps.Keys(g.state.cur.ended)) {
-		if e := g.state.cur.ended[ino]; !slices.Contains(g.ended, e) && len(g.ended) < 16 {
+	for _, ino := range slices.Sorted(maps.Keys(g.state.cur.deletedNodes)) {
+		if e := g.state.cur.deletedNodes[ino]; !slices.Contains(g.ended, e) && len(g.ended) < 16 {
 			g.ended = append(g.ended, e)
 		}
 	}

@@ -73,8 +73,8 @@ func (v *View) addHost(h Host) {
 	v.hostIDs.Set(h.Name, h.ID)
 }
 
-// takeHost removes a host from the list and returns it, or nil. Afterwards no view shares the list.
-func (s *State) takeHost(id string) *Host {
+// deleteHostEntry removes a host from the list and returns it, or nil. Afterwards no view shares the list.
+func (s *State) deleteHostEntry(id string) *Host {
 	v := &s.cur
 	v.hosts, v.hostIDs = v.hosts.Fork(), v.hostIDs.Fork()
 	s.changedParts |= partRest
@@ -120,7 +120,7 @@ func (s *State) setHost(op *statepb.SetHost) Code {
 		code = TooMany
 	}
 	if code == OK {
-		s.takeHost(h.ID)
+		s.deleteHostEntry(h.ID)
 		s.cur.addHost(h)
 	}
 	s.emit(Change{Kind: HostSet, Host: h.ID, Name: h.Name, Code: code})
@@ -129,7 +129,7 @@ func (s *State) setHost(op *statepb.SetHost) Code {
 
 // removeHost removes a host from the list, if it is there.
 func (s *State) removeHost(op *statepb.RemoveHost) {
-	if h := s.takeHost(op.Id); h != nil {
+	if h := s.deleteHostEntry(op.Id); h != nil {
 		if h.Transient && !op.Absent {
 			s.cur.dismiss(h.ID)
 		}

@@ -5,7 +5,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-func (s *State) setLock(ino uint64, l lock) {
+func (s *State) setLock(ino uint64, l resourceLock) {
 	s.cur.locks.Set(ino, l)
 	s.changedParts |= partRest
 }
@@ -18,7 +18,7 @@ func (s *State) deleteLock(ino uint64) {
 // addLockCount counts a host lock of a session that begins (1) or ends (-1).
 func (s *State) addLockCount(session, ino uint64, by int) {
 	s.sessionIndex.add(session, ino, by)
-	s.setMark(ino, markLock|mark(session), by > 0)
+	s.setMark(ino, markLock|subtreeMark(session), by > 0)
 	if x := s.writableSession(session); x != nil {
 		x.Locks += uint64(by)
 	}
@@ -118,7 +118,7 @@ func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest
 	had := c.involves(session)
 	try := a.flags&queue.Try != 0
 	if w := c.findWaiter(session); w != nil {
-		if c.q.WantedMode(session) == a.want && w.convert == op.Convert && w.try == try {
+		if c.q.WantedMode(session) == a.want && w.convert == op.Convert && w.isTryLock == try {
 			repeated := *w
 			repeated.pid, repeated.comm = a.pid, a.comm
 			c.setWaiter(repeated)
@@ -145,12 +145,12 @@ func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest
 	case queue.Granted:
 		s.recordGrant(op.Ino, c, session, mode, convert)
 	case queue.Waiting:
-		c.setWaiter(lockWaiter{session: session, since: s.entryIndex, try: try, convert: convert, pid: a.pid, comm: a.comm})
+		c.setWaiter(lockWaiter{session: session, since: s.entryIndex, isTryLock: try, convert: convert, pid: a.pid, comm: a.comm})
 		if convert && a.flags&queue.QueCvt == 0 {
 			s.promoteConversion(op.Ino, c, session)
 		}
 		s.scheduleSearchesAt(op.Ino, session)
-		if try && s.mustRefuseTry(c, session) {
+		if try && s.mustRefuseTryLock(c, session) {
 			c.dropWaiter(session)
 			gs, _ = c.q.Cancel(session)
 			out = queue.Refused
@@ -213,16 +213,16 @@ func (s *State) storeRequest(ino uint64, c *contendedLock, session uint64, had b
 	s.storeContended(ino, c)
 }
 
-// mustRefuseTry reports whether a try would have to wait for more than recalls: for a conflicting
+// mustRefuseTryLock reports whether a try would have to wait for more than recalls: for a conflicting
 // request ahead of it that is not a try, for an orphan lock, or for the end of a lock delay.
-func (s *State) mustRefuseTry(c *contendedLock, session uint64) bool {
+func (s *State) mustRefuseTryLock(c *contendedLock, session uint64) bool {
 	want := c.q.WantedMode(session)
-	s.spend(c.holders.Len() + c.waiters.Len())
+	s.spendSteps(c.holders.Len() + c.waiters.Len())
 	for b := range c.q.Blockers(session) {
 		switch {
 		case b.Ceiling, b.Holder == OrphanHolder:
 			return true
-		case b.Waiting && !queue.Compatible(b.Mode, want) && !c.findWaiter(b.Holder).try:
+		case b.Waiting && !queue.Compatible(b.Mode, want) && !c.findWaiter(b.Holder).isTryLock:
 			return true
 		}
 	}
@@ -239,7 +239,7 @@ func (s *State) canRaise(ino, session uint64, mode queue.Mode) bool {
 		return l.holder == session || queue.Compatible(l.mode, mode)
 	}
 	for range l.contended.q.BlockersOf(queue.Request[uint64]{Holder: session, Mode: mode}, false) {
-		s.spend(l.contended.holders.Len())
+		s.spendSteps(l.contended.holders.Len())
 		return false
 	}
 	return true
@@ -273,6 +273,6 @@ func (s *State) setSoleLock(ino, session uint64, mode queue.Mode) {
 		s.addLockCount(session, ino, 1)
 	}
 	seq := s.nextGrantSeq()
-	s.setLock(ino, lock{holder: session, grantSeq: seq, mode: mode, removable: old.removable})
+	s.setLock(ino, resourceLock{holder: session, grantSeq: seq, mode: mode, removable: old.removable})
 	s.emit(Change{Kind: HostGranted, Session: session, Ino: ino, Mode: mode, GrantSeq: seq})
 }

@@ -15,11 +15,11 @@ type HostLock struct {
 	Mode    queue.Mode // the mode held, or None
 	Wanted  queue.Mode // the mode for which it waits, or None
 	// sequence number of the last grant, without the token base; 0 if nothing is held
-	GrantSeq uint64
-	Since    uint64 // index of the entry with the request for Wanted
-	Place    int    // place among the waiting requests, from 1; 0 if it does not wait
-	Convert  bool   // the request waits in the conversion queue
-	Try      bool   // the request is a try: it only waits for the answer to its recalls
+	GrantSeq  uint64
+	Since     uint64 // index of the entry with the request for Wanted
+	Place     int    // place among the waiting requests, from 1; 0 if it does not wait
+	Convert   bool   // the request waits in the conversion queue
+	IsTryLock bool   // the request is a try: it only waits for the answer to its recalls
 
 	// the lock permits other hosts to unlink the file, see SetRemovable in state.proto
 	Removable bool
@@ -62,7 +62,7 @@ func (v *View) HostLocks(ino uint64) iter.Seq[HostLock] {
 // number.
 func (v *View) AllHostLocks() iter.Seq[HostLock] {
 	return func(yield func(HostLock) bool) {
-		v.locks.Scan(func(ino uint64, l lock) bool { return l.eachHostLock(ino, yield) })
+		v.locks.Scan(func(ino uint64, l resourceLock) bool { return l.eachHostLock(ino, yield) })
 	}
 }
 
@@ -93,7 +93,7 @@ func (v *View) Recalls(ino, session uint64) iter.Seq[Change] {
 }
 
 // eachHostLock yields the host locks of a resource. It returns false once yield did.
-func (l *lock) eachHostLock(ino uint64, yield func(HostLock) bool) bool {
+func (l *resourceLock) eachHostLock(ino uint64, yield func(HostLock) bool) bool {
 	c := l.contended
 	if c == nil {
 		return yield(HostLock{Ino: ino, Session: l.holder, Mode: l.mode, GrantSeq: l.grantSeq, Removable: l.removable})
@@ -123,5 +123,5 @@ func (l *lock) eachHostLock(ino uint64, yield func(HostLock) bool) bool {
 }
 
 func (x *HostLock) setWait(w *lockWaiter, place int) {
-	x.Wanted, x.Place, x.Since, x.Convert, x.Try = w.wanted, place, w.since, w.convert, w.try
+	x.Wanted, x.Place, x.Since, x.Convert, x.IsTryLock = w.wanted, place, w.since, w.convert, w.isTryLock
 }

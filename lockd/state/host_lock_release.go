@@ -68,7 +68,7 @@ func (s *State) promoteBlockedBy(ino uint64, c *contendedLock, mode queue.Mode) 
 		return
 	}
 	for e := range c.q.WaitingEntries() {
-		s.spend(1)
+		s.spendSteps(1)
 		if !e.Convert {
 			return
 		}
@@ -114,7 +114,7 @@ func (s *State) dropSessionLock(ino, session uint64, reason Reason) {
 		return
 	}
 	s.addLockCount(session, ino, -1)
-	c := s.protectResource(ino, session, reason)
+	c := s.invalidateAndDelay(ino, session, reason)
 	switch {
 	case c != nil:
 	case l.contended == nil:
@@ -130,10 +130,10 @@ func (s *State) dropSessionLock(ino, session uint64, reason Reason) {
 	s.storeContended(ino, c)
 }
 
-// protectResource marks the value invalid and begins the lock delay, as far as the locks of a
+// invalidateAndDelay marks the value invalid and begins the lock delay, as far as the locks of a
 // session that ended call for that. If it returns a lock, the caller must pass that to
 // storeContended.
-func (s *State) protectResource(ino, session uint64, reason Reason) *contendedLock {
+func (s *State) invalidateAndDelay(ino, session uint64, reason Reason) *contendedLock {
 	mode := s.cur.HostLock(ino, session)
 	if reason == ReasonLeft {
 		return nil

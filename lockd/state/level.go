@@ -53,9 +53,9 @@ func (v *View) HasGenerationFloors() bool { return v.level >= 4 }
 // directory's lock. Below this level some daemons do not know such a lock.
 func (v *View) HasDirectoryDescriptorLocks() bool { return v.level >= 4 }
 
-// KeepsLockedNames reports whether a Rename with posix is refused also within one directory, if
+// RefusesRenameOfLockedNames reports whether a Rename with posix is refused also within one directory, if
 // another session has a lock that stands for the name of the node.
-func (v *View) KeepsLockedNames() bool { return v.level >= 4 }
+func (v *View) RefusesRenameOfLockedNames() bool { return v.level >= 4 }
 
 // HasSetAttrByWriter reports whether a SetAttr can say that its file is open for writing.
 func (v *View) HasSetAttrByWriter() bool { return v.level >= 4 }
@@ -67,9 +67,9 @@ func (v *View) HasLinks() bool { return v.level >= 4 }
 // of their own: see Usage.
 func (v *View) HasUserLimits() bool { return v.level >= 4 }
 
-// RevokesRecordsAtOnce reports whether every host answers the revocation of a persistent lock only
+// HasSynchronousRevoke reports whether every host answers the revocation of a persistent lock only
 // after the state has dropped its record.
-func (v *View) RevokesRecordsAtOnce() bool { return v.level >= 4 }
+func (v *View) HasSynchronousRevoke() bool { return v.level >= 4 }
 
 // HasAskInUse reports whether a waiting session can ask if the locks that block it are in use.
 func (v *View) HasAskInUse() bool { return v.level >= 4 }

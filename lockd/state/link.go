@@ -45,23 +45,23 @@ func (s *State) linkNode(op *statepb.Make, done *Change) {
 	case 1+len(n.Links) >= MaxNames:
 		done.Code = TooManyNames
 	default:
-		done.Code = s.cur.CheckRoom(n.UID, 1, 0)
+		done.Code = s.cur.CheckCapacity(n.UID, 1, 0)
 	}
 	if done.Code != OK {
 		return
 	}
 	name := string(op.Name)
 	n = s.setNames(n, n.Parent, append(n.Names(), name))
-	s.enterPath(n, s.cur.pathFloorIn(n.Parent, name), 0)
+	s.raiseGenerationForNewPath(n, s.cur.pathFloorIn(n.Parent, name), 0)
 	s.touchDirectory(n.Parent)
-	s.emit(Change{Kind: NodeMade, Session: done.Session, Parent: n.Parent, Name: name, Ino: n.Ino})
+	s.emit(Change{Kind: NodeCreated, Session: done.Session, Parent: n.Parent, Name: name, Ino: n.Ino})
 	s.emit(Change{Kind: AttrChanged, Session: done.Session, Ino: n.Ino})
 	done.Ino = n.Ino
 }
 
 // removeLink takes a name from a file that has others, and returns the changed file.
 func (s *State) removeLink(n *Node, name string, session uint64) *Node {
-	s.leavePath(n, s.cur.pathFloorIn(n.Parent, name))
+	s.raiseFloorOfOldPath(n, s.cur.pathFloorIn(n.Parent, name))
 	s.emit(Change{Kind: LinkRemoved, Session: session, Parent: n.Parent, Name: name, Ino: n.Ino})
 	s.emit(Change{Kind: AttrChanged, Session: session, Ino: n.Ino})
 	return s.setNames(n, n.Parent, slices.DeleteFunc(n.Names(), func(x string) bool { return x == name }))
@@ -77,7 +77,7 @@ func (s *State) setNames(old *Node, parent uint64, names []string) *Node {
 	}
 	if len(old.Links)+len(contents.Links) > 0 {
 		n.SetContents(contents)
-		s.spend(stepLookup * len(names))
+		s.spendSteps(stepLookup * len(names))
 	}
 	n.advanceCtime(s.commandTime)
 	for _, name := range old.Names() {

@@ -16,7 +16,7 @@ import (
 type orphanIndex struct {
 	byKind, byToken *btree.BTreeG[*PersistentLock]
 	// all orphan locks that have a time, in the order of their ends; those not yet started come first
-	byEnd *btree.BTreeG[*PersistentLock]
+	byExpiry *btree.BTreeG[*PersistentLock]
 }
 
 func buildOrphanIndex(v *View) orphanIndex {
@@ -25,8 +25,8 @@ func buildOrphanIndex(v *View) orphanIndex {
 			return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Mode, b.Mode), cmp.Compare(a.Host, b.Host),
 				cmp.Compare(a.UID, b.UID), cmp.Compare(a.kind(), b.kind()), cmp.Compare(a.ID, b.ID)) < 0
 		}),
-		byEnd: btree.NewG(ordered.Degree, func(a, b *PersistentLock) bool {
-			return cmp.Or(cmp.Compare(a.Terms.ends, b.Terms.ends), cmp.Compare(a.ID, b.ID), cmp.Compare(a.Ino, b.Ino)) < 0
+		byExpiry: btree.NewG(ordered.Degree, func(a, b *PersistentLock) bool {
+			return cmp.Or(cmp.Compare(a.Options.expiresAt, b.Options.expiresAt), cmp.Compare(a.ID, b.ID), cmp.Compare(a.Ino, b.Ino)) < 0
 		}),
 		byToken: btree.NewG(ordered.Degree, func(a, b *PersistentLock) bool {
 			return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Token, b.Token), cmp.Compare(a.Mode, b.Mode),
@@ -39,7 +39,7 @@ func buildOrphanIndex(v *View) orphanIndex {
 			x.add(p)
 		}
 		if p.isTimed() {
-			x.byEnd.ReplaceOrInsert(p)
+			x.byExpiry.ReplaceOrInsert(p)
 		}
 		last = p
 	}
@@ -47,7 +47,7 @@ func buildOrphanIndex(v *View) orphanIndex {
 }
 
 func (x orphanIndex) clone() orphanIndex {
-	return orphanIndex{x.byKind.Clone(), x.byToken.Clone(), x.byEnd.Clone()}
+	return orphanIndex{x.byKind.Clone(), x.byToken.Clone(), x.byExpiry.Clone()}
 }
 
 func (x orphanIndex) add(p *PersistentLock) {
@@ -59,7 +59,7 @@ func (x orphanIndex) remove(p *PersistentLock) {
 	x.byKind.Delete(p)
 	x.byToken.Delete(p)
 	if p.isTimed() {
-		x.byEnd.Delete(p)
+		x.byExpiry.Delete(p)
 	}
 }
 

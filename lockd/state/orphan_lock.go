@@ -12,14 +12,14 @@ import (
 
 func (s *State) leaveLock(op *statepb.LeaveLock, done *Change) {
 	done.Ino = op.Ino
-	if !s.leavePersistentLock(PersistentKey{Ino: op.Ino, Session: done.Session, ID: uint64(op.Id)}) {
+	if !s.orphanPersistentLock(PersistentKey{Ino: op.Ino, Session: done.Session, ID: uint64(op.Id)}) {
 		done.Code = NotFound
 	}
 }
 
-// leavePersistentLock makes an orphan lock of a persistent lock, and lowers the host locks of its
+// orphanPersistentLock makes an orphan lock of a persistent lock, and lowers the host locks of its
 // session until they are compatible with it. It reports whether the lock exists.
-func (s *State) leavePersistentLock(key PersistentKey) bool {
+func (s *State) orphanPersistentLock(key PersistentKey) bool {
 	p := s.makeOrphanLock(key)
 	if p == nil {
 		return false
@@ -30,14 +30,14 @@ func (s *State) leavePersistentLock(key PersistentKey) bool {
 		s.lowerLock(ino, c, key.Session, have, queue.Meet(have, mode.StrongestCompatible()))
 		s.storeContended(ino, c)
 	}
-	s.refuseTriesFor(p)
+	s.refuseTryLocksFor(p)
 	return true
 }
 
 // makeOrphanLock gives a persistent lock to OrphanHolder and returns it, or nil if there is none.
 // The caller lowers the session's host locks.
 func (s *State) makeOrphanLock(key PersistentKey) *PersistentLock {
-	p, ok := s.takePersistent(key)
+	p, ok := s.deletePersistent(key)
 	if !ok {
 		return nil
 	}
@@ -55,16 +55,16 @@ func (s *State) makeOrphanLock(key PersistentKey) *PersistentLock {
 	return &p
 }
 
-// refuseTriesFor refuses the waiting tries that a new orphan lock blocks, since no host answers for
+// refuseTryLocksFor refuses the waiting tries that a new orphan lock blocks, since no host answers for
 // it.
-func (s *State) refuseTriesFor(p *PersistentLock) {
+func (s *State) refuseTryLocksFor(p *PersistentLock) {
 	for ino := range s.cur.modesOnPath(p) {
-		if l, _ := s.cur.locks.Get(ino); l.contended == nil || l.contended.tries == 0 {
+		if l, _ := s.cur.locks.Get(ino); l.contended == nil || l.contended.tryLockCount == 0 {
 			continue
 		}
 		for _, x := range slices.Collect(s.cur.HostLocks(ino)) {
-			if x.Try && s.cur.HostWaitSince(ino, x.Session) != 0 {
-				s.refuseTry(&statepb.InUse{Ino: ino, Waiter: x.Session}, &Change{Session: OrphanHolder})
+			if x.IsTryLock && s.cur.HostWaitSince(ino, x.Session) != 0 {
+				s.refuseTryLock(&statepb.InUse{Ino: ino, Waiter: x.Session}, &Change{Session: OrphanHolder})
 			}
 		}
 	}
@@ -92,10 +92,10 @@ func (s *State) adoptLock(op *statepb.Adopt, done *Change) {
 		s.storeRequest(ino, c, done.Session, have != queue.None)
 	}
 	p, x := *orphan, s.writableSession(done.Session)
-	p.Session, p.ID, p.Since, p.Terms = done.Session, uint64(op.Id), s.commandTime, p.Terms.forSession(x.TTL)
+	p.Session, p.ID, p.Since, p.Options = done.Session, uint64(op.Id), s.commandTime, p.Options.forSession(x.TTL)
 	p.setHolder(x.Host, op.Holder)
 	s.addPersistent(&p)
-	s.endOrphanLock(orphan)
+	s.removeOrphanLock(orphan)
 }
 
 // checkAdoption returns OK if the session may have an orphan lock, which may be nil.
@@ -130,12 +130,12 @@ func (s *State) revokeOrphanLock(op *statepb.RevokeOrphanLock, done *Change) {
 	if p.Mode.Writes() {
 		s.markInvalid(p.Ino, done.Session)
 	}
-	s.endOrphanLock(p)
+	s.removeOrphanLock(p)
 }
 
-// endOrphanLock removes an orphan lock and grants the requests that waited for it.
-func (s *State) endOrphanLock(p *PersistentLock) {
-	s.takePersistent(p.PersistentKey)
+// removeOrphanLock removes an orphan lock and grants the requests that waited for it.
+func (s *State) removeOrphanLock(p *PersistentLock) {
+	s.deletePersistent(p.PersistentKey)
 	for ino := range s.cur.modesOnPath(p) {
 		c := s.writableLock(ino)
 		s.recordGrants(ino, c, c.lower(OrphanHolder, s.persistentModes.neededMode(ino, OrphanHolder)))

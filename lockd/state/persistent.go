@@ -33,10 +33,10 @@ type PersistentKey struct{ Ino, Session, ID uint64 }
 // PersistentLock is a persistent lock of a process, or an orphan lock.
 type PersistentLock struct {
 	PersistentKey
-	Mode  queue.Mode
-	Token uint64
-	Since int64  // when it became persistent or, for an orphan lock, when it was left: ns since 1970
-	Terms *Terms // nil: it is neither a hold nor a keyed lock
+	Mode    queue.Mode
+	Token   uint64
+	Since   int64        // when it became persistent or, for an orphan lock, when it was left: ns since 1970
+	Options *HoldOptions // nil: it is neither a hold nor a keyed lock
 
 	// The process that has the lock or left it.
 	Host     string
@@ -183,7 +183,7 @@ func (s *State) addPersistent(p *PersistentLock) {
 		s.cur.orphans.add(p)
 	}
 	if p.isTimed() {
-		s.cur.orphans.byEnd.ReplaceOrInsert(p)
+		s.cur.orphans.byExpiry.ReplaceOrInsert(p)
 	}
 	s.cur.persistent.Set(p)
 	s.persistentModes.add(&s.cur, p, 1)
@@ -193,9 +193,9 @@ func (s *State) addPersistent(p *PersistentLock) {
 	s.changedParts |= partPersistent
 }
 
-// takePersistent removes the record of a lock and returns a copy of it. ok is false if there is
+// deletePersistent removes the record of a lock and returns a copy of it. ok is false if there is
 // none.
-func (s *State) takePersistent(k PersistentKey) (p PersistentLock, ok bool) {
+func (s *State) deletePersistent(k PersistentKey) (p PersistentLock, ok bool) {
 	old, _ := s.cur.persistent.Delete(ReportKey(k))
 	if old == nil {
 		return p, false
@@ -215,7 +215,7 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 	done.Ino = op.Ino
 	mode := queue.Mode(min(op.Mode, 255))
 	key := PersistentKey{Ino: op.Ino, Session: done.Session, ID: uint64(op.Id)}
-	terms, areValid := parseTerms(op.Terms)
+	terms, areValid := parseHoldOptions(op.Terms)
 	if old := s.cur.PersistentLock(key); old != nil && terms != nil {
 		areValid = areValid && old.IsHold() && terms.Key == 0
 	}
@@ -223,7 +223,7 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 		done.Code = Invalid
 		return
 	}
-	p, exists := s.takePersistent(key)
+	p, exists := s.deletePersistent(key)
 	if !exists {
 		uid, limit := op.Holder.GetUid(), quota.Limit{Total: cmp.Or(op.Limit, s.cur.limits.HostLocks), PerUser: op.UserLimit}
 		if s.cur.checkLimit(limit, uid, uint64(s.cur.persistent.Len()), s.cur.UsageOf(uid).PersistentLocks, 1) != OK {
@@ -231,10 +231,10 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 			return
 		}
 		x := s.writableSession(done.Session)
-		p = PersistentLock{PersistentKey: key, Since: s.commandTime, Terms: terms.forSession(x.TTL)}
+		p = PersistentLock{PersistentKey: key, Since: s.commandTime, Options: terms.forSession(x.TTL)}
 		p.setHolder(x.Host, op.Holder)
 	} else if terms != nil {
-		p.Terms = terms
+		p.Options = terms
 	}
 	oldMode := p.Mode
 	p.Mode, p.Token = mode, op.Token
@@ -267,7 +267,7 @@ func (s *State) checkPersistable(p *PersistentLock) Code {
 
 func (s *State) endPersistence(op *statepb.EndPersistence, done *Change) {
 	done.Ino = op.Ino
-	if _, ok := s.takePersistent(PersistentKey{Ino: op.Ino, Session: done.Session, ID: uint64(op.Id)}); !ok {
+	if _, ok := s.deletePersistent(PersistentKey{Ino: op.Ino, Session: done.Session, ID: uint64(op.Id)}); !ok {
 		done.Code = NotFound
 	}
 }

@@ -59,7 +59,7 @@ func TestRandomHistories(t *testing.T) {
 			if err := checkCtimes(before, s.View()); err != nil {
 				t.Fatalf("%v: %v", cmds, err)
 			}
-			if !s.View().CanFollow(before) || (old != nil && !s.View().CanFollow(old)) {
+			if !s.View().CanDescendFrom(before) || (old != nil && !s.View().CanDescendFrom(old)) {
 				t.Fatalf("%v: the state is said not to follow from an earlier one", cmds)
 			}
 			if err := generations.check(s.View()); err != nil {

@@ -12,8 +12,8 @@ import (
 // apply to a holder that has made the blocked request itself.
 type modeRecalls [queue.EX + 1][2]recall
 
-// of returns the recalls for a mode. m may be nil.
-func (m *modeRecalls) of(mode queue.Mode) (r [2]recall) {
+// forMode returns the recalls for a mode. m may be nil.
+func (m *modeRecalls) forMode(mode queue.Mode) (r [2]recall) {
 	if m != nil {
 		r = m[mode]
 	}
@@ -26,8 +26,8 @@ func (c *contendedLock) updateRecalls(notify func(h *lockHolder, before [2]recal
 	old := c.modeRecalls
 	c.modeRecalls, steps = c.findModeRecalls()
 	for _, h := range c.holdersToRecheck(old) {
-		now := c.modeRecalls.of(h.mode)
-		if steps += 4; now[recallWait].waiter == h.session || now[recallTry].waiter == h.session {
+		now := c.modeRecalls.forMode(h.mode)
+		if steps += 4; now[recallWait].waiter == h.session || now[recallTryLock].waiter == h.session {
 			var more int
 			now, more = c.firstRecalls(c.q.BlockedBy(h.session))
 			steps += more
@@ -65,7 +65,7 @@ func (c *contendedLock) findModeRecalls() (m *modeRecalls, steps int) {
 func (c *contendedLock) holdersToRecheck(old *modeRecalls) (list []*lockHolder) {
 	sessions := c.changed
 	for mode := queue.CR; mode <= queue.EX; mode++ {
-		for _, r := range c.modeRecalls.of(mode) {
+		for _, r := range c.modeRecalls.forMode(mode) {
 			if r.waiter != 0 {
 				sessions = append(sessions, r.waiter)
 			}
@@ -80,7 +80,7 @@ func (c *contendedLock) holdersToRecheck(old *modeRecalls) (list []*lockHolder) 
 		}
 	}
 	for mode := queue.CR; mode <= queue.EX; mode++ {
-		if old.of(mode) != c.modeRecalls.of(mode) && byMode[mode] < c.q.GrantCount(mode) {
+		if old.forMode(mode) != c.modeRecalls.forMode(mode) && byMode[mode] < c.q.GrantCount(mode) {
 			return slices.Collect(c.holders.Values)
 		}
 	}
@@ -102,7 +102,7 @@ func (s *State) emitRecalls(ino uint64, c *contendedLock, h *lockHolder, before 
 
 // recallChange returns the change by which a holder learns of a recall, or of its end.
 func (c *contendedLock) recallChange(ino, holder uint64, kind int, r recall) Change {
-	change := Change{Kind: Recall, Session: holder, Ino: ino, OtherSession: r.waiter, Wanted: r.wanted, Try: kind == recallTry}
+	change := Change{Kind: Recall, Session: holder, Ino: ino, OtherSession: r.waiter, Wanted: r.wanted, IsTryLock: kind == recallTryLock}
 	if r.waiter == 0 {
 		change.Kind = RecallCancelled
 	} else if w := c.findWaiter(r.waiter); w != nil {
@@ -118,21 +118,21 @@ func (c *contendedLock) firstRecalls(blocked iter.Seq[uint64]) (r [2]recall, ste
 	for session := range blocked {
 		steps += stepLookup
 		w, k := c.findWaiter(session), recallWait
-		if w.try {
-			k = recallTry
+		if w.isTryLock {
+			k = recallTryLock
 		}
 		if r[k].waiter == 0 {
 			r[k] = recall{waiter: session, wanted: w.wanted}
 		}
-		if (r[recallWait].waiter != 0 || c.tries == c.waiters.Len()) && (r[recallTry].waiter != 0 || c.tries == 0) {
+		if (r[recallWait].waiter != 0 || c.tryLockCount == c.waiters.Len()) && (r[recallTryLock].waiter != 0 || c.tryLockCount == 0) {
 			break
 		}
 	}
 	return r, steps
 }
 
-// refuseTry refuses a try that the session's host lock blocks.
-func (s *State) refuseTry(op *statepb.InUse, done *Change) {
+// refuseTryLock refuses a try that the session's host lock blocks.
+func (s *State) refuseTryLock(op *statepb.InUse, done *Change) {
 	done.Ino = op.Ino
 	l, _ := s.cur.locks.Get(op.Ino)
 	if l.grantedMode(done.Session) == queue.None {
@@ -144,8 +144,8 @@ func (s *State) refuseTry(op *statepb.InUse, done *Change) {
 		s.emit(refused) // for a Remove or Rename, which does not wait in the queue
 		return
 	}
-	s.spend(l.contended.holders.Len())
-	isTry := l.contended.findWaiter(op.Waiter).try
+	s.spendSteps(l.contended.holders.Len())
+	isTry := l.contended.findWaiter(op.Waiter).isTryLock
 	if !isTry && !s.cur.HasAskInUse() || !lockBlocks(l.contended, done.Session, op.Waiter) {
 		return // it is not a try any longer, or another lock blocks it
 	}
@@ -165,14 +165,14 @@ func (s *State) askInUse(op *statepb.AskInUse, done *Change) {
 	if c == nil || c.findWaiter(done.Session) == nil {
 		return
 	}
-	if s.mustRefuseTry(c, done.Session) {
+	if s.mustRefuseTryLock(c, done.Session) {
 		done.Code = Busy
 		return
 	}
 	try := recall{waiter: done.Session, wanted: c.q.WantedMode(done.Session)}
 	for h := range c.holders.Values { // the order in the queue is another one after a snapshot
 		if h.session != done.Session && !queue.Compatible(h.mode, try.wanted) {
-			s.emit(c.recallChange(op.Ino, h.session, recallTry, try))
+			s.emit(c.recallChange(op.Ino, h.session, recallTryLock, try))
 		}
 	}
 }

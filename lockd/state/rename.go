@@ -25,7 +25,7 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 	switch {
 	case !op.Posix || op.Parent != op.NewParent:
 		w.checkTree(n, op.Posix)
-	case !s.cur.KeepsLockedNames():
+	case !s.cur.RefusesRenameOfLockedNames():
 	case n.Dir:
 		w.checkDirectoryLock(n.Ino)
 	default:
@@ -58,7 +58,7 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 
 // moveSubtree updates the indexes of the tree for a node that has moved into another directory.
 func (s *State) moveSubtree(from, to *Node) {
-	s.spend(stepLookup * int(s.cur.depth(from.Parent)+s.cur.depth(to.Parent)))
+	s.spendSteps(stepLookup * int(s.cur.depth(from.Parent)+s.cur.depth(to.Parent)))
 	height := s.subtreeHeights.height(from.Ino)
 	s.countEntry(from.Parent, height, -1)
 	s.countEntry(to.Parent, height, 1)

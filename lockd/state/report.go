@@ -101,8 +101,8 @@ func (r *Report) neededMode() queue.Mode {
 
 // Upper bounds for a report: the length of a thread's name, and the length of each list of locks.
 const (
-	maxComm  = 64
-	maxHolds = 4096
+	maxComm        = 64
+	maxListedLocks = 4096
 )
 
 // parseReport returns the report that a host sent, or false if it is not valid. near, which may be
@@ -126,7 +126,7 @@ func parseReport(session uint64, p *statepb.Reported, near *ReportDetails) (*Rep
 		r.HeldLocks, r.HeldByParents = parseKeys(session, p.Holds), parseKeys(session, p.Stalls)
 	}
 	ok := r.ID != 0 && r.Kind >= ReportHeld && r.Kind <= ReportRange && r.Mode <= queue.EX && r.Mode.Valid() &&
-		p.Flags <= 1<<16-1 && len(r.Comm) <= maxComm && len(r.HeldLocks) <= maxHolds && len(r.HeldByParents) <= maxHolds
+		p.Flags <= 1<<16-1 && len(r.Comm) <= maxComm && len(r.HeldLocks) <= maxListedLocks && len(r.HeldByParents) <= maxListedLocks
 	return r, ok
 }
 
@@ -175,7 +175,7 @@ func (v *View) AllReports() iter.Seq[*Report] {
 
 // applyReport stores and removes reports of a host's locks and waits.
 func (s *State) applyReport(op *statepb.Report, done *Change) {
-	s.spend(stepChange * (len(op.Gone) + len(op.Set)))
+	s.spendSteps(stepChange * (len(op.Gone) + len(op.Set)))
 	for _, k := range op.Gone {
 		s.dropReport(ReportKey{Ino: k.GetIno(), Session: done.Session, ID: k.GetId()})
 	}
@@ -216,7 +216,7 @@ func (s *State) setReport(r *Report) {
 	s.writableSession(r.Session).Reports++
 	s.sessionIndex.add(r.Session, r.Ino, 1)
 	s.reportIndex.add(r)
-	s.spend(r.indexSteps())
+	s.spendSteps(r.indexSteps())
 	if r.IsWait() {
 		if r.Kind != ReportRange && (old == nil || old.WaitsAt != r.WaitsAt) {
 			s.emit(Change{Kind: WaitReported, Session: r.Session, Ino: r.WaitsAt, Wanted: r.neededMode(), PID: r.PID, Name: r.Comm, ID: r.ID})
@@ -238,11 +238,11 @@ func (s *State) dropReport(k ReportKey) {
 	s.sessionIndex.add(k.Session, k.Ino, -1)
 	wasFirst := r.IsWait() && r.Kind != ReportRange && s.reportIndex.isFirstWait(r)
 	s.reportIndex.remove(r)
-	s.spend(r.indexSteps())
+	s.spendSteps(r.indexSteps())
 	if wasFirst {
 		s.scheduleSearchesBehind(r)
 	}
-	s.endSuspicionsWith(k)
+	s.dropSuspicionsWith(k)
 }
 
 // firstReport returns the first report of a session about a resource, or nil.
@@ -258,7 +258,7 @@ func (v *View) firstReport(ino, session uint64) *Report {
 func (s *State) dropNodeReports(ino uint64) {
 	first := ReportKey{Ino: ino}
 	for r := s.cur.reports.Next(first); r != nil && s.hasSteps(); r = s.cur.reports.Next(first) {
-		s.spend(stepChange)
+		s.spendSteps(stepChange)
 		s.dropReport(r.ReportKey)
 	}
 }

@@ -16,17 +16,17 @@ type reportIndex struct {
 	// waits, by the resource at which they wait, session, and order there
 	waits *btree.BTreeG[*Report]
 	// reports with a known process, by session and process, locks before waits
-	byProcess *btree.BTreeG[*Report]
-	heirs     *btree.BTreeG[heir]    // see heir
-	allWaits  *btree.BTreeG[*Report] // by key, with the waits for byte ranges
+	byProcess       *btree.BTreeG[*Report]
+	delayedReleases *btree.BTreeG[delayedRelease] // see heir
+	allWaits        *btree.BTreeG[*Report]        // by key, with the waits for byte ranges
 
 	// the reports of each wait for a byte range, by key; a correct host sends one
 	rangeWaits map[rangeWaitAt][]*Report
 
 	// A run is a series of waits of one process in the queue of a host. Waits with NoDlckBlk do not
 	// count.
-	blocking *btree.BTreeG[*Report] // the waits that count, in the order of waits
-	runHeads *btree.BTreeG[*Report] // the first wait of each run, in the same order
+	blockingWaits *btree.BTreeG[*Report] // the waits that count, in the order of waits
+	streakHeads   *btree.BTreeG[*Report] // the first wait of each run, in the same order
 
 	searchKey     Report // returned by processKey
 	searchDetails ReportDetails
@@ -40,7 +40,7 @@ type rangeWaitAt struct {
 
 // An heir links a lock to a wait that delays its release: the waiting process inherited the lock,
 // is converting it, or is a process for whose exit the holder waits.
-type heir struct {
+type delayedRelease struct {
 	lock ReportKey
 	wait *Report
 }
@@ -48,13 +48,13 @@ type heir struct {
 func newReportIndex() reportIndex {
 	isAhead := func(a, b *Report) bool { return a.comparePlace(b) < 0 }
 	return reportIndex{
-		waits:      btree.NewG(ordered.Degree, isAhead),
-		blocking:   btree.NewG(ordered.Degree, isAhead),
-		runHeads:   btree.NewG(ordered.Degree, isAhead),
-		rangeWaits: map[rangeWaitAt][]*Report{},
-		allWaits:   btree.NewG(ordered.Degree, func(a, b *Report) bool { return a.compare(b.ReportKey) < 0 }),
-		byProcess:  btree.NewG(ordered.Degree, func(a, b *Report) bool { return a.compareProcess(b) < 0 }),
-		heirs: btree.NewG(ordered.Degree, func(a, b heir) bool {
+		waits:         btree.NewG(ordered.Degree, isAhead),
+		blockingWaits: btree.NewG(ordered.Degree, isAhead),
+		streakHeads:   btree.NewG(ordered.Degree, isAhead),
+		rangeWaits:    map[rangeWaitAt][]*Report{},
+		allWaits:      btree.NewG(ordered.Degree, func(a, b *Report) bool { return a.compare(b.ReportKey) < 0 }),
+		byProcess:     btree.NewG(ordered.Degree, func(a, b *Report) bool { return a.compareProcess(b) < 0 }),
+		delayedReleases: btree.NewG(ordered.Degree, func(a, b delayedRelease) bool {
 			return cmp.Or(a.lock.compare(b.lock), a.wait.compare(b.wait.ReportKey)) < 0
 		}),
 	}
@@ -123,10 +123,10 @@ func (g *reportIndex) add(r *Report) {
 		slices.SortFunc(g.rangeWaits[at], func(a, b *Report) int { return a.compare(b.ReportKey) })
 	} else {
 		g.waits.ReplaceOrInsert(r)
-		g.addToRun(r)
+		g.addToStreak(r)
 	}
 	for k := range r.delayedKeys() {
-		g.heirs.ReplaceOrInsert(heir{k, r})
+		g.delayedReleases.ReplaceOrInsert(delayedRelease{k, r})
 	}
 }
 
@@ -146,10 +146,10 @@ func (g *reportIndex) remove(r *Report) {
 		}
 	} else {
 		g.waits.Delete(r)
-		g.removeFromRun(r)
+		g.removeFromStreak(r)
 	}
 	for k := range r.delayedKeys() {
-		g.heirs.Delete(heir{k, r})
+		g.delayedReleases.Delete(delayedRelease{k, r})
 	}
 }
 
@@ -204,7 +204,7 @@ func (g *reportIndex) waitsOfHolders(h *Report) iter.Seq[*Report] {
 				return
 			}
 		}
-		g.heirs.AscendGreaterOrEqual(heir{lock: h.ReportKey, wait: &minReport}, func(x heir) bool {
+		g.delayedReleases.AscendGreaterOrEqual(delayedRelease{lock: h.ReportKey, wait: &minReport}, func(x delayedRelease) bool {
 			return x.lock == h.ReportKey && (h.Tgid != 0 && x.wait.Tgid == h.Tgid || yield(x.wait))
 		})
 	}
@@ -255,7 +255,7 @@ func (g *reportIndex) waitsOfProcess(session uint64, tgid uint32) iter.Seq[*Repo
 // those of its process, and those of delayedKeys.
 func (g *reportIndex) eachDelayedLock(v *View, w *Report, f func(*Report) bool) {
 	if g.eachAcquiredLock(w, f) {
-		eachNamedLock(v, w, f)
+		eachListedLock(v, w, f)
 	}
 }
 
@@ -277,8 +277,8 @@ func (g *reportIndex) eachAcquiredLock(w *Report, f func(*Report) bool) (more bo
 	return more
 }
 
-// eachNamedLock is eachDelayedLock for the other locks.
-func eachNamedLock(v *View, w *Report, f func(*Report) bool) {
+// eachListedLock is eachDelayedLock for the other locks.
+func eachListedLock(v *View, w *Report, f func(*Report) bool) {
 	for k := range w.delayedKeys() {
 		if h := v.Report(k); h != nil && !h.IsWait() && (h.Tgid != w.Tgid || w.Tgid == 0) && !f(h) {
 			return

@@ -60,64 +60,64 @@ func (g *reportIndex) hasWaitsOfOthers(at, session uint64) bool {
 	return found
 }
 
-// hasFollowers reports whether w may block another wait: one behind it in the queue of its host or,
+// hasWaitsBehind reports whether w may block another wait: one behind it in the queue of its host or,
 // if w is the first of its host there, one of another host.
-func (g *reportIndex) hasFollowers(w *Report) bool {
+func (g *reportIndex) hasWaitsBehind(w *Report) bool {
 	return waitBehind(g.waits, w) != nil || waitAhead(g.waits, w) == nil && g.hasWaitsOfOthers(w.WaitsAt, w.Session)
 }
 
 // isFirstWait reports whether no wait in the queue of its host blocks w.
 func (g *reportIndex) isFirstWait(w *Report) bool {
-	head := waitAhead(g.runHeads, w)
-	return head == nil || isSameRun(head, w) && waitAhead(g.runHeads, head) == nil
+	head := waitAhead(g.streakHeads, w)
+	return head == nil || isSameStreak(head, w) && waitAhead(g.streakHeads, head) == nil
 }
 
-// isSameRun reports whether two neighbours in a queue belong to one process. Each may be nil.
-func isSameRun(a, b *Report) bool { return a != nil && b != nil && a.Tgid != 0 && a.Tgid == b.Tgid }
+// isSameStreak reports whether two neighbours in a queue belong to one process. Each may be nil.
+func isSameStreak(a, b *Report) bool { return a != nil && b != nil && a.Tgid != 0 && a.Tgid == b.Tgid }
 
-func (g *reportIndex) addToRun(w *Report) {
+func (g *reportIndex) addToStreak(w *Report) {
 	if w.Flags&queue.NoDlckBlk != 0 {
 		return
 	}
-	g.blocking.ReplaceOrInsert(w)
-	g.updateRunHead(waitAhead(g.blocking, w), w)
-	g.updateRunHead(w, waitBehind(g.blocking, w))
+	g.blockingWaits.ReplaceOrInsert(w)
+	g.updateStreakHead(waitAhead(g.blockingWaits, w), w)
+	g.updateStreakHead(w, waitBehind(g.blockingWaits, w))
 }
 
-func (g *reportIndex) removeFromRun(w *Report) {
-	if _, found := g.blocking.Delete(w); found {
-		g.runHeads.Delete(w)
-		g.updateRunHead(waitAhead(g.blocking, w), waitBehind(g.blocking, w))
+func (g *reportIndex) removeFromStreak(w *Report) {
+	if _, found := g.blockingWaits.Delete(w); found {
+		g.streakHeads.Delete(w)
+		g.updateStreakHead(waitAhead(g.blockingWaits, w), waitBehind(g.blockingWaits, w))
 	}
 }
 
-// updateRunHead records whether w, which is directly behind another wait, begins a run. Each may be
+// updateStreakHead records whether w, which is directly behind another wait, begins a run. Each may be
 // nil.
-func (g *reportIndex) updateRunHead(ahead, w *Report) {
+func (g *reportIndex) updateStreakHead(ahead, w *Report) {
 	switch {
 	case w == nil:
-	case isSameRun(ahead, w):
-		g.runHeads.Delete(w)
+	case isSameStreak(ahead, w):
+		g.streakHeads.Delete(w)
 	default:
-		g.runHeads.ReplaceOrInsert(w)
+		g.streakHeads.ReplaceOrInsert(w)
 	}
 }
 
 // waitAhead returns the nearest wait of a tree that is ahead of w in the queue of its host, or nil.
 func waitAhead(waits *btree.BTreeG[*Report], w *Report) (ahead *Report) {
-	waits.DescendLessOrEqual(w, findNeighbour(w, &ahead))
+	waits.DescendLessOrEqual(w, findNeighbor(w, &ahead))
 	return ahead
 }
 
 // waitBehind returns the nearest wait of a tree that is behind w in the queue of its host, or nil.
 func waitBehind(waits *btree.BTreeG[*Report], w *Report) (behind *Report) {
-	waits.AscendGreaterOrEqual(w, findNeighbour(w, &behind))
+	waits.AscendGreaterOrEqual(w, findNeighbor(w, &behind))
 	return behind
 }
 
-// findNeighbour returns an iterator that stores the first wait other than w, if that is in its
+// findNeighbor returns an iterator that stores the first wait other than w, if that is in its
 // queue.
-func findNeighbour(w *Report, neighbour **Report) btree.ItemIteratorG[*Report] {
+func findNeighbor(w *Report, neighbour **Report) btree.ItemIteratorG[*Report] {
 	return func(r *Report) bool {
 		if r != w && r.WaitsAt == w.WaitsAt && r.Session == w.Session {
 			*neighbour = r

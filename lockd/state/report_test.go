@@ -91,14 +91,14 @@ func (r *script) showReports(out *strings.Builder, what string) {
 			for _, l := range x.Links {
 				fmt.Fprintf(out, "  %s: %s\n", key(l.Wait), link(l.Cause, l.Blocker, l.BlockerPID))
 			}
-			for _, a := range x.Answers {
+			for _, a := range x.Replies {
 				fmt.Fprintf(out, "  session %d: stuck=%v wrong=%v\n", a.Session, a.Stuck, a.Wrong)
 			}
 		}
 	case "deadlocks":
 		for _, c := range v.Deadlocks() {
 			fmt.Fprintf(out, "index %d:\n", c.Index)
-			for _, p := range c.Parties {
+			for _, p := range c.Members {
 				fmt.Fprintf(out, "  %s pid %d wants %v of %s: %s of %s pid %d\n", p.Host, p.Wait.Tgid, p.Wait.Mode, key(p.Wait.ReportKey),
 					link(p.Cause, p.Blocker.ReportKey, p.Blocker.Tgid), p.BlockerHost, p.Blocker.Tgid)
 			}

@@ -26,7 +26,7 @@ func (*Report) withKey(k ReportKey) *Report { return &Report{ReportKey: k} }
 
 // waitByMode orders the waits at a resource by the mode that they need there.
 type waitByMode struct {
-	at   uint64
+	ino  uint64
 	mode queue.Mode
 	key  ReportKey
 }
@@ -34,26 +34,26 @@ type waitByMode struct {
 func (r *Report) byMode() waitByMode { return waitByMode{r.WaitsAt, r.neededMode(), r.ReportKey} }
 
 func (a waitByMode) less(b waitByMode) bool {
-	return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.mode, b.mode), cmp.Compare(a.key.Session, b.key.Session), a.key.compare(b.key)) < 0
+	return cmp.Or(cmp.Compare(a.ino, b.ino), cmp.Compare(a.mode, b.mode), cmp.Compare(a.key.Session, b.key.Session), a.key.compare(b.key)) < 0
 }
 
 // WaitsBlockedBy returns reported waits at a resource that a lock or intent of a session blocks:
 // one of another session for each mode, with that mode.
 func (v *View) WaitsBlockedBy(ino, session uint64, held queue.Mode) iter.Seq2[queue.Mode, *Report] {
 	return func(yield func(queue.Mode, *Report) bool) {
-		for from := (waitByMode{at: ino}); v.reports.waits.Len() > 0; {
+		for from := (waitByMode{ino: ino}); v.reports.waits.Len() > 0; {
 			var w waitByMode
 			v.reports.waits.AscendGreaterOrEqual(from, func(next waitByMode) bool {
 				w = next
 				return false
 			})
 			switch {
-			case w.at != ino:
+			case w.ino != ino:
 				return
 			case w.key.Session == session:
 				from = waitByMode{ino, w.mode, ReportKey{Session: session + 1}}
 			case queue.Compatible(held, w.mode) || yield(w.mode, v.Report(w.key)):
-				from = waitByMode{at: ino, mode: w.mode + 1}
+				from = waitByMode{ino: ino, mode: w.mode + 1}
 			default:
 				return
 			}

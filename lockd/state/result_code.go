@@ -36,7 +36,7 @@ const (
 	// other
 	Deadlock
 	OverQuota      // the owner of the file has reached its own limit of nodes or bytes
-	NotOfRoot      // a node with a fence must belong to root
+	NotOwnedByRoot // a node with a fence must belong to root
 	IsSymlink      // the node is a symbolic link
 	OtherDirectory // the names of a file must be in one directory
 	TooManyNames   // the file has MaxNames
@@ -49,7 +49,7 @@ var codeNames = [numCodes]string{
 	TooBig: "too big", Stale: "stale", NotHolder: "not the holder", NoSession: "session ended", Invalid: "invalid",
 	NameTooLong: "name too long", TooDeep: "path too deep", NoAttr: "no such attribute", Reserved: "reserved name",
 	Loop: "directory into itself", TooMany: "too many", Deadlock: "deadlock", OverQuota: "over quota",
-	NotOfRoot: "not of root", IsSymlink: "is a symbolic link", OtherDirectory: "other directory", TooManyNames: "too many names",
+	NotOwnedByRoot: "not of root", IsSymlink: "is a symbolic link", OtherDirectory: "other directory", TooManyNames: "too many names",
 }
 
 // String returns the code in words.

@@ -105,15 +105,15 @@ func (r *script) run(t *testing.T, d *datadriven.TestData) string {
 			if l.Convert {
 				out.WriteString(" convert")
 			}
-			if l.Try {
+			if l.IsTryLock {
 				out.WriteString(" try")
 			}
 			out.WriteByte('\n')
 		}
 		for p := range v.AllPersistentLocks() {
 			fmt.Fprintf(&out, "%s persistent mode=%v by=%s:%d since=%d orphan=%v", v.Path(p.Ino), p.Mode, p.Host, p.PID, p.Since/1e9, p.IsOrphan())
-			if t := p.Terms; t != nil {
-				fmt.Fprintf(&out, " key=%d note=%q revoked=%v time=%v ends=%v clock=%v", t.Key, t.Note, t.IsRevoked, t.Time, t.ends, v.Clock())
+			if t := p.Options; t != nil {
+				fmt.Fprintf(&out, " key=%d note=%q revoked=%v time=%v ends=%v clock=%v", t.Key, t.Note, t.IsRevoked, t.Duration, t.expiresAt, v.Clock())
 			}
 			out.WriteByte('\n')
 		}
@@ -237,7 +237,7 @@ func (r *script) showTree(out *strings.Builder, ino uint64) {
 		out.WriteString(" invalid")
 	}
 	if n.IsUnlinked() {
-		fmt.Fprintf(out, " keepers=%s", strings.ReplaceAll(strings.Trim(fmt.Sprint(v.Keepers(ino)), "[]"), " ", ","))
+		fmt.Fprintf(out, " keepers=%s", strings.ReplaceAll(strings.Trim(fmt.Sprint(v.RetainingSessions(ino)), "[]"), " ", ","))
 	}
 	for _, x := range n.Xattrs {
 		fmt.Fprintf(out, " %s=%q", x.Name, x.Value)
@@ -317,7 +317,7 @@ func (r *script) applyEntry(out *strings.Builder, cmds []*statepb.Command) {
 	}
 	v := r.state.View()
 	for _, c := range changes {
-		if n, index := v.EndedNode(c.Ino); c.Kind == NodeRemoved && n != nil {
+		if n, index := v.DeletedNode(c.Ino); c.Kind == NodeRemoved && n != nil {
 			r.copies[endedCopy{c.Ino, index}] = n
 		}
 	}
@@ -533,7 +533,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 			if n == nil {
 				r.t.Fatalf("line %q: node %d did not end in entry %d", line, op.Ino, index)
 			}
-			op.Ended = CopyEndedFile(n, index)
+			op.Ended = CopyDeletedFile(n, index)
 		}
 		c.Op = &statepb.Command_Keep{Keep: op}
 	case "removable", "fixed":

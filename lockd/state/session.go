@@ -60,7 +60,7 @@ func (s *State) openSession(op *statepb.OpenSession) Code {
 	id := max(s.entryIndex, s.cur.lastSession+1)
 	s.cur.lastSession = id
 	s.sessionIDs[request] = id
-	s.cur.sessions.Set(id, &session{epoch: s.epoch, Session: Session{
+	s.cur.sessions.Set(id, &sessionState{epoch: s.epoch, Session: Session{
 		ID: id, Host: op.Host, Nonce: op.Nonce, Version: op.Version, BootID: op.BootId, Renewed: s.entryIndex,
 		TTL: sessionTTL(op.Ttl),
 	}})

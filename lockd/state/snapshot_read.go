@@ -75,7 +75,7 @@ func (r *snapshotReader) read() (*State, error) {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	r.s.buildIndexes()
-	if err := r.s.checkEndProgress(); err != nil {
+	if err := r.s.checkTeardownProgress(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	return r.s, nil
@@ -244,7 +244,7 @@ func (r *snapshotReader) loadHeader(h *statepb.Header) error {
 	v := &r.s.cur
 	v.level = max(h.Level, FirstLevel)
 	v.index, v.formatted, v.nextIno, v.lastSession = h.Index, h.Formatted, h.NextIno, h.LastSession
-	v.lastGrantSeq, v.tokenBase, v.limits, v.unlinkedEnds = h.Raises, h.TokenBase, l, h.OrphanEnds
+	v.lastGrantSeq, v.tokenBase, v.limits, v.unlinkedDeletions = h.Raises, h.TokenBase, l, h.OrphanEnds
 	v.nextDelay, v.clock, v.clockSetAt = h.NextDelay, time.Duration(h.Clock), h.ClockSetAt
 	v.dismissed = h.DismissedHosts
 	v.sweep = searchSweep{passes: h.SweepPasses, next: ReportKey{Ino: h.SweepIno, Session: h.SweepSession, ID: h.SweepId}}

@@ -40,7 +40,7 @@ func (b *recordBuffer) nodeRecord(v *View, n *Node) *statepb.Record {
 		s.Links = append(s.Links, []byte(name))
 	}
 	if n.IsUnlinked() {
-		keepers := v.Keepers(n.Ino)
+		keepers := v.RetainingSessions(n.Ino)
 		s.Orphan, s.Keepers = keepers[0], keepers[1:]
 	}
 	for _, x := range n.Xattrs {
@@ -50,7 +50,7 @@ func (b *recordBuffer) nodeRecord(v *View, n *Node) *statepb.Record {
 	return &b.record
 }
 
-func (b *recordBuffer) lockRecord(ino uint64, l lock) *statepb.Record {
+func (b *recordBuffer) lockRecord(ino uint64, l resourceLock) *statepb.Record {
 	if l.contended != nil {
 		return contendedLockRecord(ino, l.contended)
 	}
@@ -65,7 +65,7 @@ func (b *recordBuffer) persistentRecord(p *PersistentLock) *statepb.Record {
 	b.holder = statepb.Holder{Pid: p.PID, Uid: p.UID, Comm: b.bytesOf(p.Comm)}
 	b.persistent = statepb.SavedPersistentLock{
 		Ino: p.Ino, Session: p.Session, Id: p.ID, Mode: uint32(p.Mode), Token: p.Token, Since: p.Since, Host: p.Host, Holder: &b.holder,
-		Terms: p.Terms.save(),
+		Terms: p.Options.save(),
 	}
 	b.asPersistent.Persistent, b.record.Record = &b.persistent, &b.asPersistent
 	return &b.record

@@ -45,16 +45,16 @@ func (x *Suspicion) toProto() *statepb.SavedSuspicion {
 			By: uint32(l.Cause), BySession: l.Blocker.Session, ByIno: l.Blocker.Ino, ById: l.Blocker.ID, ByPid: l.BlockerPID,
 		})
 	}
-	for _, a := range x.Answers {
-		p.Answers = append(p.Answers, &statepb.SavedAnswer{Session: a.Session, Stuck: a.Stuck, Wrong: a.Wrong, FreeLinks: a.FreeLinks})
+	for _, a := range x.Replies {
+		p.Answers = append(p.Answers, &statepb.SavedAnswer{Session: a.Session, Stuck: a.Stuck, Wrong: a.Wrong, FreeLinks: a.ReleasableLinks})
 	}
 	return p
 }
 
 func (c *DeadlockRecord) toProto() *statepb.SavedDeadlock {
-	p := &statepb.SavedDeadlock{Id: c.ID, Index: c.Index, Time: c.Time, LeftOut: uint32(c.LeftOut)}
-	for i := range c.Parties {
-		x := &c.Parties[i]
+	p := &statepb.SavedDeadlock{Id: c.ID, Index: c.Index, Time: c.Time, LeftOut: uint32(c.OmittedCount)}
+	for i := range c.Members {
+		x := &c.Members[i]
 		p.Parties = append(p.Parties, &statepb.SavedParty{
 			Wait: reportToProto(x.Wait), Host: x.Host, By: uint32(x.Cause), Blocker: reportToProto(x.Blocker), ByHost: x.BlockerHost,
 		})
@@ -137,14 +137,14 @@ func (v *View) loadSuspicion(p *statepb.SavedSuspicion) error {
 		})
 	}
 	for _, a := range p.Answers {
-		x.Answers = append(x.Answers, Answer{Session: a.Session, Stuck: a.Stuck, Wrong: a.Wrong, FreeLinks: a.FreeLinks})
+		x.Replies = append(x.Replies, SuspicionReply{Session: a.Session, Stuck: a.Stuck, Wrong: a.Wrong, ReleasableLinks: a.FreeLinks})
 	}
 	v.suspicions = append(v.suspicions, x)
 	return nil
 }
 
 func (v *View) loadDeadlock(p *statepb.SavedDeadlock) error {
-	c := &DeadlockRecord{ID: p.Id, Index: p.Index, Time: p.Time, LeftOut: int(p.LeftOut)}
+	c := &DeadlockRecord{ID: p.Id, Index: p.Index, Time: p.Time, OmittedCount: int(p.LeftOut)}
 	for _, x := range p.Parties {
 		if err := checkFields(x); err != nil {
 			return err
@@ -160,7 +160,7 @@ func (v *View) loadDeadlock(p *statepb.SavedDeadlock) error {
 		if err != nil {
 			return err
 		}
-		c.Parties = append(c.Parties, Party{Wait: wait, Host: x.Host, Cause: Cause(min(x.By, 255)), Blocker: key, BlockerHost: x.ByHost})
+		c.Members = append(c.Members, DeadlockMember{Wait: wait, Host: x.Host, Cause: Cause(min(x.By, 255)), Blocker: key, BlockerHost: x.ByHost})
 	}
 	v.deadlocks = append(v.deadlocks, c)
 	return nil

@@ -13,7 +13,7 @@ import (
 // Otherwise no host could start from it.
 func TestLargestRecordsCanBeRead(t *testing.T) {
 	s, q := newFilledState(t, 2, false)
-	keys := make([]ReportKey, maxHolds)
+	keys := make([]ReportKey, maxListedLocks)
 	for i := range keys {
 		keys[i] = ReportKey{Ino: 3, Session: 1, ID: 1<<64 - 1 - uint64(i)}
 	}
@@ -25,7 +25,7 @@ func TestLargestRecordsCanBeRead(t *testing.T) {
 		},
 	}
 	q.apply(t, s, 1, &statepb.Report{Set: []*statepb.Reported{wait.ToProto()}})
-	x := &Suspicion{Links: slices.Repeat([]CycleLink{{Wait: wait.ReportKey, Cause: CauseWait, Blocker: wait.ReportKey}}, maxParties)}
+	x := &Suspicion{Links: slices.Repeat([]CycleLink{{Wait: wait.ReportKey, Cause: CauseWait, Blocker: wait.ReportKey}}, maxDeadlockMembers)}
 	s.cur.deadlocks = []*DeadlockRecord{s.cur.describeDeadlock(x, 0)}
 	comm := bytes.Repeat([]byte("c"), maxRecord)
 	for _, comm := range [][]byte{comm, comm[:maxComm]} {

@@ -61,7 +61,7 @@ func (s *State) countEntry(dir uint64, height, by int32) {
 	if dir == Root {
 		return
 	}
-	s.spend(stepLookup)
+	s.spendSteps(stepLookup)
 	x, c := s.subtreeHeights, heightCount{dir: dir, height: height}
 	before := x.height(dir)
 	old, _ := x.counts.Get(c)

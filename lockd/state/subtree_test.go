@@ -68,11 +68,11 @@ func TestMoveRecallsInParts(t *testing.T) {
 	s, q := newFilledState(t, 0, false)
 	q.apply(t, s, 0, &statepb.RaiseLevel{Level: NewestLevel})
 	q.apply(t, s, 1, &statepb.Make{Parent: Root, Name: []byte("old"), Dir: true})
-	for i := range uint64(recallsAtOnce + 10) {
+	for i := range uint64(maxRecallsPerAttempt + 10) {
 		q.apply(t, s, 1, &statepb.Make{Parent: 2, Name: fmt.Append(nil, i)})
 		q.apply(t, s, 2, &statepb.Acquire{Steps: []*statepb.Step{{Ino: 3 + i, Want: uint32(queue.NL)}}})
 	}
-	for _, want := range []int{recallsAtOnce, 10, 0} {
+	for _, want := range []int{maxRecallsPerAttempt, 10, 0} {
 		changes := q.apply(t, s, 1, &statepb.Rename{Parent: Root, Name: []byte("old"), NewParent: Root, NewName: []byte("new")})
 		code := changes[len(changes)-1].Code
 		recalls := slices.DeleteFunc(changes, func(c Change) bool { return c.Kind != Recall })

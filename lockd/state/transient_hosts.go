@@ -17,9 +17,9 @@ func (v *View) dismiss(id string) {
 	v.dismissed = slices.Concat(v.dismissed[max(len(v.dismissed)+1-maxDismissed, 0):], []string{id})
 }
 
-// KeepsLocksFor reports whether a host has a persistent slot or a lock with a key. It may return for
+// HasReclaimableLocks reports whether a host has a persistent slot or a lock with a key. It may return for
 // these after its session has ended.
-func (v *View) KeepsLocksFor(host string) bool {
+func (v *View) HasReclaimableLocks(host string) bool {
 	for p := range v.AllPersistentLocks() {
 		if p.Host == host && !p.IsHold() && (p.Key() != 0 || v.isSlot(v.Node(p.Ino))) {
 			return true

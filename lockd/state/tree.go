@@ -91,7 +91,7 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 	case isSymlink && !isValidTarget(op.Target):
 		done.Code = Invalid
 	default:
-		done.Code = s.cur.CheckRoom(op.Uid, 1, len(op.Target))
+		done.Code = s.cur.CheckCapacity(op.Uid, 1, len(op.Target))
 	}
 	if done.Code != OK {
 		return
@@ -109,7 +109,7 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 	s.addName(n, name)
 	s.countEntry(n.Parent, 0, 1)
 	s.touchDirectory(op.Parent)
-	s.emit(Change{Kind: NodeMade, Session: done.Session, Parent: op.Parent, Name: name, Ino: n.Ino, Dir: n.Dir, IsKey: op.Perm&KeyHint != 0})
+	s.emit(Change{Kind: NodeCreated, Session: done.Session, Parent: op.Parent, Name: name, Ino: n.Ino, Dir: n.Dir, IsKey: op.Perm&KeyHint != 0})
 	if op.Lock && !isSymlink {
 		s.lockNewNode(n, done.Session)
 	}
@@ -148,7 +148,7 @@ func (s *State) removeNode(op *statepb.Remove, done *Change) {
 	if code == OK {
 		code = s.checkRemovable(n, op.Dir)
 	}
-	if code == OK && op.Posix && s.cur.KeepsName(n) {
+	if code == OK && op.Posix && s.cur.LocksProtectName(n) {
 		code = Stale
 	}
 	if code != OK {
@@ -189,7 +189,7 @@ func (s *State) unlinkNode(n *Node, name string, r removal) {
 		s.removeLink(n, name, r.session)
 		return
 	}
-	keepers := s.keepersOf(n, r)
+	keepers := s.findRetainingSessions(n, r)
 	s.emit(Change{
 		Kind: NodeRemoved, Session: r.session, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Unlinked: len(keepers) > 0,
 	})
@@ -204,14 +204,14 @@ func (s *State) unlinkNode(n *Node, name string, r removal) {
 	o.Parent, o.Name = 0, ""
 	o.advanceCtime(s.commandTime)
 	s.setNode(&o)
-	s.setKeepers(o.Ino, keepers)
+	s.setRetainingSessions(o.Ino, keepers)
 }
 
 // removeEntry takes a file or an empty directory out of its directory, and out of the indexes of
 // the tree.
 func (s *State) removeEntry(n *Node) {
 	if n.Generation != 0 {
-		s.leavePath(n, s.cur.pathFloorIn(n.Parent, n.Name))
+		s.raiseFloorOfOldPath(n, s.cur.pathFloorIn(n.Parent, n.Name))
 	}
 	for _, m := range s.cur.ownMarks(n.Ino) {
 		s.setMark(n.Ino, m, false)
@@ -232,8 +232,8 @@ func (s *State) destroyNode(n *Node) {
 		s.removeEntry(n)
 		s.touchDirectory(n.Parent)
 	} else {
-		s.setKeepers(n.Ino, nil)
-		s.noteUnlinkedEnd(n.Ino)
+		s.setRetainingSessions(n.Ino, nil)
+		s.noteUnlinkedDeletion(n.Ino)
 	}
 	s.deleteNode(n.Ino)
 	s.dropNodeLocks(n.Ino)

@@ -48,7 +48,7 @@ func (d *treeDiff) addCreation(n *Node) {
 		return
 	}
 	for _, name := range n.Names() {
-		d.others = append(d.others, Change{Kind: NodeMade, Parent: n.Parent, Name: name, Ino: n.Ino, Dir: n.Dir})
+		d.others = append(d.others, Change{Kind: NodeCreated, Parent: n.Parent, Name: name, Ino: n.Ino, Dir: n.Dir})
 	}
 }
 
@@ -68,7 +68,7 @@ func (d *treeDiff) addNameChanges(a, b *Node) {
 		d.removals = append(d.removals, Change{Kind: LinkRemoved, Parent: a.Parent, Name: name, Ino: a.Ino})
 	}
 	for _, name := range gained {
-		d.others = append(d.others, Change{Kind: NodeMade, Parent: b.Parent, Name: name, Ino: b.Ino})
+		d.others = append(d.others, Change{Kind: NodeCreated, Parent: b.Parent, Name: name, Ino: b.Ino})
 	}
 }
 

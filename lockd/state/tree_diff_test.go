@@ -50,7 +50,7 @@ func (t namedTree) apply(changes []Change, v *View) {
 		case NodeMoved:
 			delete(t.names, from)
 			set = append(set, dirent{parent: c.NewParent, name: c.NewName, ino: c.Ino})
-		case NodeMade:
+		case NodeCreated:
 			set = append(set, from)
 			t.nodes[c.Ino] = describeNode(v.Node(c.Ino))
 		default:

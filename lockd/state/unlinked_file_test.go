@@ -23,8 +23,8 @@ func TestRemovedFileKeepsItsCommits(t *testing.T) {
 		var copies []*statepb.EndedFile
 		commits := 0
 		for range rapid.IntRange(10, 60).Draw(t, "commands") {
-			if n, index := s.View().EndedNode(2); n != nil {
-				copies = append(copies, CopyEndedFile(n, index))
+			if n, index := s.View().DeletedNode(2); n != nil {
+				copies = append(copies, CopyDeletedFile(n, index))
 			}
 			session := uint64(rapid.IntRange(1, 3).Draw(t, "session"))
 			switch rapid.IntRange(0, 2).Draw(t, "command") {

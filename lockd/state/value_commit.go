@@ -60,7 +60,7 @@ func (s *State) newValue(op *statepb.Commit, n *Node) ([]byte, Code) {
 	if !ok {
 		return nil, TooBig
 	}
-	if code := s.cur.CheckRoom(n.UID, 0, int(size)-len(old)); code != OK {
+	if code := s.cur.CheckCapacity(n.UID, 0, int(size)-len(old)); code != OK {
 		return nil, code
 	}
 	if op.Change == nil {

@@ -67,7 +67,7 @@ func (s *State) checkUpdate(op *statepb.Update, session uint64) Code {
 		bytes += u.Bytes
 	}
 	for _, uid := range slices.Sorted(maps.Keys(growth)) {
-		if code := s.cur.checkRoom(uid, growth[uid], bytes-growth[uid].Bytes); code != OK {
+		if code := s.cur.checkCapacityWithOthers(uid, growth[uid], bytes-growth[uid].Bytes); code != OK {
 			return code
 		}
 	}

@@ -50,7 +50,7 @@ func TestViewReaders(t *testing.T) {
 		t.Error("host locks of 3")
 	}
 	recalls := slices.Collect(v.Recalls(3, 1))
-	if len(recalls) != 1 || recalls[0].OtherSession != 2 || recalls[0].Wanted != queue.PR || recalls[0].Try {
+	if len(recalls) != 1 || recalls[0].OtherSession != 2 || recalls[0].Wanted != queue.PR || recalls[0].IsTryLock {
 		t.Errorf("recalls %v", recalls)
 	}
 	for l := range v.HostLocks(3) {
@@ -61,7 +61,7 @@ func TestViewReaders(t *testing.T) {
 	if n, bytes := v.Counts(); n != 7 || bytes != 0 {
 		t.Errorf("%d nodes, %d bytes", n, bytes)
 	}
-	if !v.Formatted() || v.Limits() != DefaultLimits() || v.Index() != q.index {
+	if !v.IsFormatted() || v.Limits() != DefaultLimits() || v.Index() != q.index {
 		t.Error("formatted, limits or index")
 	}
 }

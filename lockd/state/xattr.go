@@ -82,7 +82,7 @@ func (s *State) setXattr(op *statepb.SetXattr, done *Change) {
 		return
 	}
 	changed := Node{Contents: &Contents{Value: n.Value, Xattrs: xs}}
-	done.Code = s.cur.CheckRoom(n.UID, 0, s.cur.countedBytes(&changed)-s.cur.countedBytes(n))
+	done.Code = s.cur.CheckCapacity(n.UID, 0, s.cur.countedBytes(&changed)-s.cur.countedBytes(n))
 	if done.Code != OK {
 		return
 	}

@@ -189,13 +189,13 @@ func cutWithStoppedGuard(r *round, host int) {
 func awaitSessionEnd(r *round, host int) {
 	other := r.cluster.Hosts[r.cluster.OtherHosts(host)[0]]
 	harness.WaitUntil(r.t, limit, "the end of the session", func() (string, bool) {
-		facts := other.HostFacts(harness.HostName(host))
+		facts := other.HostStatus(harness.HostName(host))
 		return fmt.Sprint(facts), len(facts) > 0 && (facts["session"] == "" || facts["session"] == "0")
 	})
 }
 
 // launchAndWait starts a take-over, and returns at a random moment of it or soon after it.
-func launchAndWait(r *round, host int) (before, next harness.Run) {
+func launchAndWait(r *round, host int) (before, next harness.Process) {
 	r.expectLoss(host)
 	before, next = r.cluster.Hosts[host].LaunchTakeOver()
 	time.Sleep(rand.N(300 * time.Millisecond))
@@ -206,7 +206,7 @@ func killNext(r *round, host int) {
 	before, _ := launchAndWait(r, host)
 	d := r.cluster.Hosts[host]
 	d.Kill()
-	d.Follow(before) // if it has handed over it ends, and the round starts the daemon again
+	d.SwitchTo(before) // if it has handed over it ends, and the round starts the daemon again
 }
 
 func killBefore(r *round, host int) {

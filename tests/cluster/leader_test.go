@@ -65,7 +65,7 @@ func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 	t.Run("roles", func(t *testing.T) {
 		roles := map[string]int{}
 		for i := range c.Hosts {
-			roles[c.Hosts[0].HostFacts(harness.HostName(i))["role"]]++
+			roles[c.Hosts[0].HostStatus(harness.HostName(i))["role"]]++
 		}
 		if roles["leader"] != 1 || roles["voter"] != 2 || roles["nonvoter"] != 1 {
 			t.Errorf("of four hosts with --voters 3: %v", roles)

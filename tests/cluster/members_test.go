@@ -91,7 +91,7 @@ func TestMembers(t *testing.T) {
 		}
 		left.WaitExit(limit)
 		waitForRoles(t, rest, 3, 0)
-		if roles := rest.HostFacts(name); len(roles) > 0 {
+		if roles := rest.HostStatus(name); len(roles) > 0 {
 			t.Errorf("the host that left is still listed: %v", roles)
 		}
 		y := actor.Start(t, rest.LockMount)
@@ -112,7 +112,7 @@ func TestMembers(t *testing.T) {
 
 	t.Run("removed", func(t *testing.T) { // a dead host, by an operator
 		dead := c.OtherHosts(c.Leader())[0]
-		if h[c.Leader()].HostFacts(harness.HostName(dead))["role"] != "voter" {
+		if h[c.Leader()].HostStatus(harness.HostName(dead))["role"] != "voter" {
 			dead = c.OtherHosts(c.Leader())[1]
 		}
 		name, rest := harness.HostName(dead), h[c.Leader()]
@@ -126,7 +126,7 @@ func TestMembers(t *testing.T) {
 			r := rest.RunScript(t, `LOCKFS_MOUNT=$M $BIN leave `+name, limit)
 			return r.Out, r.Code == 0
 		})
-		if roles := rest.HostFacts(name); len(roles) > 0 {
+		if roles := rest.HostStatus(name); len(roles) > 0 {
 			t.Errorf("the removed host is still listed: %v", roles)
 		}
 		// The history and the output of its job outlive it.
@@ -150,7 +150,7 @@ func TestMembers(t *testing.T) {
 	t.Run("moves", func(t *testing.T) {
 		moved, before := 0, "" // the number and the address of a host that is still a member
 		for _, moved = range c.OtherHosts(c.Leader()) {
-			if before = h[c.Leader()].HostFacts(harness.HostName(moved))["address"]; before != "" {
+			if before = h[c.Leader()].HostStatus(harness.HostName(moved))["address"]; before != "" {
 				break
 			}
 		}
@@ -159,7 +159,7 @@ func TestMembers(t *testing.T) {
 		address := d.ChangeAddress(t)
 		d.Start()
 		harness.WaitUntil(t, limit, "the cluster knows the new address", func() (string, bool) {
-			got := h[c.Leader()].HostFacts(name)["address"]
+			got := h[c.Leader()].HostStatus(name)["address"]
 			return got, got != before && strings.HasPrefix(got, address)
 		})
 		x := actor.Start(t, d.LockMount)

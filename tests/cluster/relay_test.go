@@ -95,7 +95,7 @@ func TestRelayedHostKeepsLockUntilItIsCutOff(t *testing.T) {
 	}})
 	relay, host := findInnerRelay(t, c)
 	d := c.Hosts[host]
-	if facts := d.HostFacts(harness.HostName(host)); facts["role"] != "nonvoter" || facts["log-source"] != "relay" {
+	if facts := d.HostStatus(harness.HostName(host)); facts["role"] != "nonvoter" || facts["log-source"] != "relay" {
 		t.Errorf("the host shows itself as %v", facts)
 	}
 	holder, next := actor.Start(t, d.LockMount), actor.Start(t, c.Hosts[relay].LockMount)

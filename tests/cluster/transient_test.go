@@ -80,7 +80,7 @@ func TestWorkersComeAndGo(t *testing.T) {
 		})
 	}
 	awaitMembers(time.Minute, 3+names)
-	if facts := c.Hosts[0].HostFacts("worker1"); facts["transient"] != "1" || facts["role"] != "nonvoter" {
+	if facts := c.Hosts[0].HostStatus("worker1"); facts["transient"] != "1" || facts["role"] != "nonvoter" {
 		t.Errorf("a worker is listed as %v", facts)
 	}
 	if !isLong || t.Failed() {

@@ -79,7 +79,7 @@ func TestStoppedGuardIsReplacedBeforeAReload(t *testing.T) {
 	t.Parallel()
 	d, sh := startHost(t, withArgs())
 	sh.MustRun(`hold $M/kill/a; guard=$(fact guard-pid); kill -STOP $guard`)
-	_, next := d.LaunchNext("--take-over")
+	_, next := d.LaunchSuccessor("--take-over")
 	<-next.Ready
 	sh.MustRun(`gone $guard && alive $child && $BIN revoke $M/kill/a && flock $M/kill/a true && gone $child`)
 }
@@ -95,7 +95,7 @@ func TestWritersEndWhenRunGivesUpOnAHostThatIsCutOff(t *testing.T) {
 	})
 	d := c.Hosts[1]
 	d.ExpectFenceGuard()
-	_, next := d.LaunchNext("--take-over", "--fence-cgroup", d.LockMount+"/kill/whole="+cgroups["whole"], "--fence-cgroup", d.LockMount+"/kill/range="+cgroups["range"])
+	_, next := d.LaunchSuccessor("--take-over", "--fence-cgroup", d.LockMount+"/kill/whole="+cgroups["whole"], "--fence-cgroup", d.LockMount+"/kill/range="+cgroups["range"])
 	<-next.Ready
 	sh := d.Shell(t)
 	sh.MustRun(functions + "\nfence kill")
@@ -121,7 +121,7 @@ func TestHolderStaysFencedThroughReloadsAndNewGuards(t *testing.T) {
 	d, sh := startHost(t, withArgs("--session-ttl", "4s"))
 	// Only the daemon that saw the parent exit can know this holder.
 	sh.MustRun(`flock $M/kill/a setsid -f sh -c 'echo $$ >$T/heir; exec sleep 1000'; await test -s $T/heir; guard=$(fact guard-pid)`)
-	_, next := d.LaunchNext("--take-over", "--session-ttl", "4s")
+	_, next := d.LaunchSuccessor("--take-over", "--session-ttl", "4s")
 	<-next.Ready
 	sh.MustRun(`flock $M/kill/b true; test $(fact guard-pid) = $guard`)
 	for _, signal := range []string{"KILL", "STOP"} {
@@ -140,7 +140,7 @@ func TestResetLocksNeedAWatchdog(t *testing.T) {
 		t.Fatal("a daemon has taken a file for its watchdog")
 	}
 	mustContain(t, d.Log(), "it is not a device")
-	_, next := d.LaunchNext("--take-over", "--watchdog", "log")
+	_, next := d.LaunchSuccessor("--take-over", "--watchdog", "log")
 	<-next.Ready
 	sh.MustRun(`hold $M/reset/a; test $(fact fence) = log`)
 	if d.TryTakeOver() {

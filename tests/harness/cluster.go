@@ -102,7 +102,7 @@ func StartCluster(t testing.TB, o ClusterOptions) *Cluster {
 		d.Launch()
 	}
 	for _, d := range c.Hosts {
-		d.WaitReady(clusterTime)
+		d.WaitReady(clusterTimeout)
 	}
 	c.WaitForMembers()
 	return c
@@ -133,7 +133,7 @@ func (c *Cluster) WaitForMembers() {
 	}
 	condition := fmt.Sprintf("%d members, %d of them voters, one the leader", len(running), wantVoters)
 	for _, d := range running {
-		WaitUntil(c.t, clusterTime, condition, func() (string, bool) {
+		WaitUntil(c.t, clusterTimeout, condition, func() (string, bool) {
 			hosts := d.RunScript(c.t, `cd $M/.lockfs/hosts && grep -H . *`, 0).Out
 			leaders, voters := strings.Count(hosts, ":role=leader\n"), strings.Count(hosts, ":role=voter\n")
 			members := leaders + voters + strings.Count(hosts, ":role=nonvoter\n")
@@ -149,7 +149,7 @@ func (c *Cluster) WaitForMembers() {
 func (c *Cluster) Leader() int {
 	c.t.Helper()
 	leader := -1
-	WaitUntil(c.t, clusterTime, "one leader that all hosts know", func() (string, bool) {
+	WaitUntil(c.t, clusterTimeout, "one leader that all hosts know", func() (string, bool) {
 		var state strings.Builder
 		leader = -1
 		for i, d := range c.Hosts {

@@ -130,7 +130,7 @@ func (d *Daemon) makeMountPoints(suffix string) {
 func (d *Daemon) Start(args ...string) {
 	d.t.Helper()
 	d.Launch(args...)
-	d.WaitReady(startTime)
+	d.WaitReady(startTimeout)
 }
 
 // Launch starts the daemon without waiting. WaitReady or MustNotBeReady must follow.
@@ -176,8 +176,8 @@ func (d *Daemon) MustRefuse(args ...string) Result {
 	case <-ready:
 		d.t.Fatalf("the daemon is ready, should refuse to start:\n%s", d.log)
 	case <-d.exited:
-	case <-time.After(startTime):
-		d.t.Fatalf("the daemon neither starts nor exits within %v:\n%s", startTime, d.log)
+	case <-time.After(startTimeout):
+		d.t.Fatalf("the daemon neither starts nor exits within %v:\n%s", startTimeout, d.log)
 	}
 	return Result{Out: d.Log()[before:], Code: d.cmd.ProcessState.ExitCode()}
 }

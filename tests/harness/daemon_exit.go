@@ -65,8 +65,8 @@ func (d *Daemon) Kill() {
 	d.Signal(syscall.SIGKILL)
 	select {
 	case <-d.exited:
-	case <-time.After(stopTime):
-		d.t.Errorf("the daemon still exists %v after it was killed", stopTime)
+	case <-time.After(stopTimeout):
+		d.t.Errorf("the daemon still exists %v after it was killed", stopTimeout)
 		d.abortConnections()
 		<-d.exited
 	}
@@ -80,7 +80,7 @@ func (d *Daemon) Pause(t testing.TB) {
 	t.Cleanup(d.Continue)
 	d.paused = true
 	d.Signal(syscall.SIGSTOP)
-	WaitUntil(t, commandTime, "all threads of the daemon are stopped", func() (string, bool) {
+	WaitUntil(t, commandTimeout, "all threads of the daemon are stopped", func() (string, bool) {
 		state, stopped := "", true
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", d.PID()))
 		for _, stat := range threads {
@@ -109,8 +109,8 @@ func (d *Daemon) cleanUp() {
 			d.Terminate()
 			select {
 			case <-d.exited:
-			case <-time.After(stopTime):
-				d.t.Errorf("the daemon did not exit within %v of SIGTERM", stopTime)
+			case <-time.After(stopTimeout):
+				d.t.Errorf("the daemon did not exit within %v of SIGTERM", stopTimeout)
 				d.killWithStacks(time.Second)
 			}
 		}

@@ -10,25 +10,25 @@ import (
 // Status returns the keys and values of .lockfs/status in the mount of view lock.
 func (d *Daemon) Status() map[string]string {
 	d.t.Helper()
-	return d.readFacts(".lockfs/status")
+	return d.readFields(".lockfs/status")
 }
 
 // Digest returns the index of the host's state and the hash of this state, from .lockfs/digest.
 func (d *Daemon) Digest() map[string]string {
 	d.t.Helper()
-	return d.readFacts(".lockfs/digest")
+	return d.readFields(".lockfs/digest")
 }
 
-// HostFacts returns what this daemon shows of a host of its cluster. It is empty if the daemon
+// HostStatus returns what this daemon shows of a host of its cluster. It is empty if the daemon
 // shows no host with this name.
-func (d *Daemon) HostFacts(name string) map[string]string {
+func (d *Daemon) HostStatus(name string) map[string]string {
 	d.t.Helper()
-	return d.readFacts(".lockfs/hosts/" + name)
+	return d.readFields(".lockfs/hosts/" + name)
 }
 
-// readFacts reads the lines KEY=VALUE of a file in the mount of view lock. A file that cannot be
+// readFields reads the lines KEY=VALUE of a file in the mount of view lock. A file that cannot be
 // read has none.
-func (d *Daemon) readFacts(path string) map[string]string {
+func (d *Daemon) readFields(path string) map[string]string {
 	d.t.Helper()
 	facts := map[string]string{}
 	for line := range strings.Lines(d.RunScript(d.t, `cat $M/`+path+` 2>/dev/null`, 0).Out) {

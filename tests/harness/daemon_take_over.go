@@ -19,18 +19,18 @@ func (d *Daemon) takeOverProgram() {
 // stands for the run before.
 func (d *Daemon) TryTakeOver(args ...string) bool {
 	d.t.Helper()
-	before, next := d.LaunchNext(append([]string{"--take-over"}, args...)...)
+	before, next := d.LaunchSuccessor(append([]string{"--take-over"}, args...)...)
 	select {
 	case <-next.Ready:
 	case <-next.Exited:
-		d.Follow(before)
+		d.SwitchTo(before)
 		return false
-	case <-time.After(startTime):
+	case <-time.After(startTimeout):
 		d.failHung("the take-over")
 	}
 	select {
 	case <-before.Exited:
-	case <-time.After(startTime):
+	case <-time.After(startTimeout):
 		d.t.Fatalf("the daemon has handed its mounts over and does not end:\n%s", d.log)
 	}
 	if code := before.cmd.ProcessState.ExitCode(); code != 0 {
@@ -39,8 +39,8 @@ func (d *Daemon) TryTakeOver(args ...string) bool {
 	return true
 }
 
-// Run is one process of a daemon.
-type Run struct {
+// Process is one process of a daemon.
+type Process struct {
 	cmd    *exec.Cmd
 	Ready  <-chan struct{} // receives a token when the process serves
 	Exited chan struct{}   // closed when it has exited
@@ -48,34 +48,34 @@ type Run struct {
 
 // LaunchTakeOver starts the next run of the daemon, which takes the mounts over, and does not wait
 // for that. The Daemon stands for the next run then.
-func (d *Daemon) LaunchTakeOver() (before, next Run) {
+func (d *Daemon) LaunchTakeOver() (before, next Process) {
 	d.t.Helper()
-	return d.LaunchNext("--take-over")
+	return d.LaunchSuccessor("--take-over")
 }
 
-// LaunchNext starts another run of the daemon with more flags, and does not wait. The Daemon stands
+// LaunchSuccessor starts another run of the daemon with more flags, and does not wait. The Daemon stands
 // for that run then.
-func (d *Daemon) LaunchNext(args ...string) (before, next Run) {
+func (d *Daemon) LaunchSuccessor(args ...string) (before, next Process) {
 	d.t.Helper()
-	before = Run{cmd: d.cmd, Exited: d.exited}
+	before = Process{cmd: d.cmd, Exited: d.exited}
 	d.Launch(args...)
-	return before, Run{cmd: d.cmd, Ready: d.ready, Exited: d.exited}
+	return before, Process{cmd: d.cmd, Ready: d.ready, Exited: d.exited}
 }
 
 // PID returns the process ID of the run.
-func (r Run) PID() int { return r.cmd.Process.Pid }
+func (r Process) PID() int { return r.cmd.Process.Pid }
 
 // Terminate sends the run SIGTERM, as a service manager does.
-func (r Run) Terminate() { _ = r.cmd.Process.Signal(syscall.SIGTERM) } // it may have exited
+func (r Process) Terminate() { _ = r.cmd.Process.Signal(syscall.SIGTERM) } // it may have exited
 
 // ExitCode returns the exit code of a run that has exited, -1 if a signal ended it.
-func (r Run) ExitCode() int { return r.cmd.ProcessState.ExitCode() }
+func (r Process) ExitCode() int { return r.cmd.ProcessState.ExitCode() }
 
 // Kill kills the process with SIGKILL and does not wait for its end.
-func (r Run) Kill() { _ = r.cmd.Process.Signal(syscall.SIGKILL) } // it may have exited
+func (r Process) Kill() { _ = r.cmd.Process.Signal(syscall.SIGKILL) } // it may have exited
 
 // IsRunning reports whether the process exists.
-func (r Run) IsRunning() bool {
+func (r Process) IsRunning() bool {
 	select {
 	case <-r.Exited:
 		return false
@@ -84,5 +84,5 @@ func (r Run) IsRunning() bool {
 	}
 }
 
-// Follow makes the Daemon stand for one of its runs.
-func (d *Daemon) Follow(r Run) { d.cmd, d.exited = r.cmd, r.Exited }
+// SwitchTo makes the Daemon stand for one of its runs.
+func (d *Daemon) SwitchTo(r Process) { d.cmd, d.exited = r.cmd, r.Exited }

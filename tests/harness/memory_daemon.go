@@ -96,7 +96,7 @@ func serveHosts(hosts []string, logger *slog.Logger) error {
 	signal.Notify(stop, syscall.SIGTERM, syscall.SIGINT)
 	log := lockdtest.New()
 	defer log.Close()
-	log.Lead()
+	log.StartExpiringSessions()
 	served := make([]*servedHost, 0, len(hosts))
 	defer func() {
 		for _, s := range served {
@@ -182,7 +182,7 @@ func startServedHost(log *lockdtest.Log, name string, logger *slog.Logger, mount
 	s.host = lockd.New(s.config)
 	s.member.Attach(s.host)
 	shared := fs.NewHostMounts(s.host)
-	ctx, cancel := context.WithTimeout(context.Background(), startTime)
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	if err := s.host.Start(ctx); err != nil {
 		return s, err
@@ -219,10 +219,10 @@ func durationOf(name string) (time.Duration, error) {
 func (s *servedHost) runCommand(command string) error {
 	switch command {
 	case disconnectLog, reconnectLog:
-		s.member.SetCut(command == disconnectLog)
-		s.member.SetDeaf(command == disconnectLog)
+		s.member.SetPartitioned(command == disconnectLog)
+		s.member.SetDeliveryPaused(command == disconnectLog)
 	case holdLog:
-		s.member.SetDeaf(true)
+		s.member.SetDeliveryPaused(true)
 	case restoreLog:
 		s.member.Restore()
 	case raiseLevel:
@@ -256,9 +256,9 @@ func (s *servedHost) close(logger *slog.Logger) {
 // sessions as the list of hosts, the state as the snapshot, and a control command that returns its
 // own text.
 func fakeClusterOptions(o fs.Options) fs.Options {
-	o.Hosts = func() (hosts []fs.HostFacts) {
+	o.Hosts = func() (hosts []fs.HostStatus) {
 		for s := range o.Host.View().Sessions() {
-			hosts = append(hosts, fs.HostFacts{Name: s.Host, Facts: []fs.Fact{{Key: "session", Value: strconv.FormatUint(s.ID, 10)}}})
+			hosts = append(hosts, fs.HostStatus{Name: s.Host, Facts: []fs.StatusField{{Key: "session", Value: strconv.FormatUint(s.ID, 10)}}})
 		}
 		return hosts
 	}

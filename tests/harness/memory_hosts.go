@@ -65,9 +65,9 @@ func (d *Daemon) RaiseLevel() {
 	d.sendCommand(raiseLevel)
 }
 
-// BeginTakeOver suspends the mounts of a host of StartHosts. The host goes on with the log until
+// SuspendMounts suspends the mounts of a host of StartHosts. The host goes on with the log until
 // TakeOver does the rest.
-func (d *Daemon) BeginTakeOver() {
+func (d *Daemon) SuspendMounts() {
 	d.t.Helper()
 	d.sendCommand(suspendMounts)
 }
@@ -94,7 +94,7 @@ func (d *Daemon) sendCommand(command string) {
 	case <-d.commandDone:
 	case <-d.exited:
 		d.t.Fatalf("the daemon exited before it had done: %s", command)
-	case <-time.After(commandTime):
+	case <-time.After(commandTimeout):
 		d.failHung(command)
 	}
 }

@@ -15,15 +15,15 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// takeOverTime is how long the requests of programs may take that have begun before a take-over.
-var takeOverTime = 10 * time.Second * timeScale
+// takeOverTimeout is how long the requests of programs may take that have begun before a take-over.
+var takeOverTimeout = 10 * time.Second * timeScale
 
 // suspendMounts is the first step of a take-over. The host still applies entries afterwards.
 func (s *servedHost) suspendMounts() error {
 	if s.isSuspended {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), takeOverTime)
+	ctx, cancel := context.WithTimeout(context.Background(), takeOverTimeout)
 	defer cancel()
 	err := fs.Suspend(ctx, s.mounts)
 	s.isSuspended = err == nil
@@ -37,7 +37,7 @@ func (s *servedHost) takeOver() (err error) {
 		return err
 	}
 	s.isSuspended = false
-	ctx, cancel := context.WithTimeout(context.Background(), takeOverTime)
+	ctx, cancel := context.WithTimeout(context.Background(), takeOverTimeout)
 	defer cancel()
 	defer func() {
 		for i := 0; err != nil && i < len(s.mounts); i++ {
@@ -53,14 +53,14 @@ func (s *servedHost) takeOver() (err error) {
 		}
 	}()
 	config := s.config
-	config.TakesOver = true
+	config.IsReload = true
 	next := lockd.New(config)
 	shared := fs.NewHostMounts(next)
 	session, err := reencode(s.host.Export())
 	if err != nil {
 		return err
 	}
-	if err := next.TakeOver(s.host.View(), session); err != nil {
+	if err := next.ImportSession(s.host.View(), session); err != nil {
 		return err
 	}
 	mounts := make([]*fs.Mounted, len(s.mounts))
@@ -81,7 +81,7 @@ func (s *servedHost) takeOver() (err error) {
 		m.Serve(caughtUp.Done)
 	}
 	caughtUp.Wait()
-	next.FinishTakeOver()
+	next.FinishReload()
 	next.StartProposing()
 	s.host, s.mounts = next, mounts
 	return nil
@@ -98,7 +98,7 @@ func takeOverMount(m *fs.Mounted, o fs.Options) (*fs.Mounted, error) {
 	if device, err = unix.FcntlInt(uintptr(device), unix.F_DUPFD_CLOEXEC, 0); err != nil {
 		return nil, err
 	}
-	return fs.TakeOver(fs.MountOptions{Options: fakeClusterOptions(o)}, h, device)
+	return fs.Import(fs.MountOptions{Options: fakeClusterOptions(o)}, h, device)
 }
 
 // reencode returns what the next daemon decodes.

@@ -12,7 +12,7 @@ import (
 func (d *Daemon) RunScript(t testing.TB, script string, limit time.Duration) Result {
 	t.Helper()
 	if limit == 0 {
-		limit = commandTime
+		limit = commandTimeout
 	}
 	cmd := exec.Command("bash", "--norc", "--noprofile", "-c", script)
 	cmd.Env = d.shellEnv()

@@ -174,7 +174,7 @@ func (s *Shell) Kill() {
 	}()
 	select {
 	case <-exited:
-	case <-time.After(commandTime):
+	case <-time.After(commandTimeout):
 		s.t.Errorf("shell %d cannot be killed", s.PID())
 	}
 }
@@ -182,7 +182,7 @@ func (s *Shell) Kill() {
 // Wait waits for the end of the command.
 func (p *Pending) Wait() Result {
 	p.shell.t.Helper()
-	return p.waitUnscaled(commandTime)
+	return p.waitUnscaled(commandTimeout)
 }
 
 // WaitWithin is Wait with another limit. The limit is longer on an emulated machine.
@@ -210,8 +210,8 @@ func (p *Pending) WaitSoon() Result {
 	p.shell.t.Helper()
 	begin := time.Now()
 	r := p.Wait()
-	if took := time.Since(begin); took > soonTime {
-		p.shell.t.Errorf("%s: took %v, want less than %v", p.command, took, soonTime)
+	if took := time.Since(begin); took > soonLimit {
+		p.shell.t.Errorf("%s: took %v, want less than %v", p.command, took, soonLimit)
 	}
 	return r
 }
@@ -235,7 +235,7 @@ func WaitFirst(all ...*Pending) (i int, r Result) {
 	for i, p := range all {
 		cases[i] = reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(p.result)}
 	}
-	timeout := reflect.ValueOf(time.After(commandTime))
+	timeout := reflect.ValueOf(time.After(commandTimeout))
 	i, result, _ := reflect.Select(append(cases, reflect.SelectCase{Dir: reflect.SelectRecv, Chan: timeout}))
 	if i == len(all) {
 		shell.daemon.failHung(all[0].command)

@@ -10,11 +10,11 @@ import (
 // These limits end a wait that would never end by itself. They are far above what a busy machine
 // with a slow disk needs.
 var (
-	startTime   = 3 * time.Minute * timeScale  // for a daemon to become ready
-	commandTime = 3 * time.Minute * timeScale  // for a command of a shell
-	stopTime    = 60 * time.Second * timeScale // for a daemon to exit
+	startTimeout   = 3 * time.Minute * timeScale  // for a daemon to become ready
+	commandTimeout = 3 * time.Minute * timeScale  // for a command of a shell
+	stopTimeout    = 60 * time.Second * timeScale // for a daemon to exit
 	// for a cluster to form, to elect a leader or to take a host back
-	clusterTime = 3 * time.Minute * timeScale
+	clusterTimeout = 3 * time.Minute * timeScale
 )
 
 // LongTTL is the time to live of a session that must not end, also on a busy machine.
@@ -27,9 +27,9 @@ func UseLongSessions() {
 	}
 }
 
-// soonTime is shorter than the sessions of the tests that use it: a command that ends within it did
+// soonLimit is shorter than the sessions of the tests that use it: a command that ends within it did
 // not wait for the end of a session.
-var soonTime = 20 * time.Second * timeScale
+var soonLimit = 20 * time.Second * timeScale
 
 // timeScale multiplies the limits of this file. LOCKFS_TEST_PATIENCE sets it on emulated machines, which are
 // many times slower.

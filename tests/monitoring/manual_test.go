@@ -38,7 +38,7 @@ func TestStatusPage(t *testing.T) {
 	for _, file := range []struct {
 		name, part string
 		facts      map[string]string
-	}{{"status", page.status, d.Status()}, {"hosts/a", page.hosts, d.HostFacts("a")}} {
+	}{{"status", page.status, d.Status()}, {"hosts/a", page.hosts, d.HostStatus("a")}} {
 		if len(file.facts) == 0 {
 			t.Fatalf(".lockfs/%s has no fields", file.name)
 		}

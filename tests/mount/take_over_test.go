@@ -247,7 +247,7 @@ func TestGrantDuringATakeOver(t *testing.T) {
 	holder.MustRun("echo two >&9; touch $M/later")
 	// the invalidations are written, and stat(2) brings no size up to date
 	hosts[0].Shell(t).WaitUntil("test -e $M/later")
-	hosts[0].BeginTakeOver()
+	hosts[0].SuspendMounts()
 	holder.MustRun("exec 9>&-; touch $M/released")
 	hosts[0].TakeOver()
 	if r := open.Wait(); r.Code != 0 || r.Out != "one\ntwo\nthree\n" {
@@ -286,7 +286,7 @@ func TestEachKindOfWaitEndsDuringATakeOver(t *testing.T) {
 		s.WaitUntil("ls $M/.lockfs/waiting/" + k.file + " | grep -q @host1:")
 		waiters = append(waiters, w)
 	}
-	hosts[0].BeginTakeOver()
+	hosts[0].SuspendMounts()
 	for _, k := range kinds {
 		holder.MustReturn("ok", "close "+k.file)
 	}

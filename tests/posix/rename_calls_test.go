@@ -41,7 +41,7 @@ func TestEveryKindOfRenameIsRecognized(t *testing.T) {
 				fixture.Must(t, err)
 				return slices.ContainsFunc(threads, func(thread os.DirEntry) bool {
 					tid, err := strconv.Atoi(thread.Name())
-					return err == nil && process.Renames(uint32(tid))
+					return err == nil && process.IsInRename(uint32(tid))
 				})
 			})
 			d.Continue()

@@ -17,19 +17,19 @@ func containerArgs(instance string) []string {
 }
 
 // isIdle reports whether a run has handed over and waits for its end.
-func isIdle(r harness.Run) bool {
+func isIdle(r harness.Process) bool {
 	command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", r.PID())) // empty if it has exited
 	return string(command) == "lockfs\x00idle\x00"
 }
 
-func waitUntilIdle(t *testing.T, d *harness.Daemon, r harness.Run) {
+func waitUntilIdle(t *testing.T, d *harness.Daemon, r harness.Process) {
 	t.Helper()
 	harness.WaitUntil(t, margin, "the run that has handed over is idle", func() (string, bool) { return d.Log(), isIdle(r) })
 }
 
 // mustEnd ends an idle run. If it has just become idle, the signal itself ends it, else it must
 // exit with 0.
-func mustEnd(t *testing.T, r harness.Run) {
+func mustEnd(t *testing.T, r harness.Process) {
 	t.Helper()
 	r.Terminate()
 	select {
@@ -55,7 +55,7 @@ func TestRollingUpdate(t *testing.T) {
 	waits := waiter.Start(`flock $M/held cat $M/held`)
 	waits.MustWait(100 * time.Millisecond)
 
-	first, next := d.LaunchNext(containerArgs("next")...)
+	first, next := d.LaunchSuccessor(containerArgs("next")...)
 	d.WaitReady(margin)
 	waitUntilIdle(t, d, first)
 	holder.MustRun(ready + `next && ` + ready + `first`)
@@ -65,9 +65,9 @@ func TestRollingUpdate(t *testing.T) {
 
 	first.Kill()
 	<-first.Exited
-	_, first = d.LaunchNext(containerArgs("first")...)
+	_, first = d.LaunchSuccessor(containerArgs("first")...)
 	waitUntilIdle(t, d, first)
-	d.Follow(next)
+	d.SwitchTo(next)
 	mustEnd(t, first)
 
 	waits.MustWait(100 * time.Millisecond)
@@ -100,13 +100,13 @@ func TestKilledContainerIsReplaced(t *testing.T) {
 func TestContainersStartAtOnce(t *testing.T) {
 	d := prepareApart(t)
 	d.Launch(containerArgs("a")...)
-	a, b := d.LaunchNext(containerArgs("b")...)
+	a, b := d.LaunchSuccessor(containerArgs("b")...)
 	harness.WaitUntil(t, margin, "one of two daemons is idle", func() (string, bool) { return d.Log(), isIdle(a) || isIdle(b) })
 	idle, serves := a, b
 	if isIdle(b) {
 		idle, serves = b, a
 	}
-	d.Follow(serves)
+	d.SwitchTo(serves)
 	mustEnd(t, idle)
 	d.Shell(t).MustRun(`until $BIN ready --data-dir $T/data; do sleep 0.02; done; flock -n $M/x true`)
 }
@@ -120,7 +120,7 @@ func TestContainerStartsWhileAnotherEnds(t *testing.T) {
 	holder.MustRun(`exec 9<>$M/held`)
 	d.Terminate()
 	s.WaitUntil(`! flock -n $M/other true`)
-	first, next := d.LaunchNext(containerArgs("next")...)
+	first, next := d.LaunchSuccessor(containerArgs("next")...)
 	d.MustNotBeReady(500 * time.Millisecond)
 	holder.MustRun(`exec 9>&-`)
 	d.WaitReady(margin)

@@ -96,7 +96,7 @@ func TestTakenOverUnderLoad(t *testing.T) {
 		victim := []string{"none", "before", "next"}[round%3]
 		if victim != "none" {
 			time.Sleep(time.Duration(rnd.IntN(250)) * time.Millisecond)
-			killed := map[string]harness.Run{"before": before, "next": next}[victim]
+			killed := map[string]harness.Process{"before": before, "next": next}[victim]
 			killed.Kill()
 			<-killed.Exited
 		}
@@ -113,7 +113,7 @@ func TestTakenOverUnderLoad(t *testing.T) {
 			case <-before.Exited:
 			case <-time.After(ttl / 2):
 				server = "before"
-				d.Follow(before)
+				d.SwitchTo(before)
 			}
 		}
 		if server == "nothing" && next.IsRunning() {

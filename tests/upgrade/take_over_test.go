@@ -89,7 +89,7 @@ func takeOverFromEachOther(t *testing.T, v released.Version) {
 		if code := a.WaitExit(exitTime); code == 0 || !strings.Contains(a.Log(), fmt.Sprint("the cluster has level ", state.NewestLevel)) {
 			t.Errorf("exit code %d:\n%s", code, a.Log())
 		}
-		a.Follow(before)
+		a.SwitchTo(before)
 	}
 	mustHold("last")
 	holder.MustRun("exec 9>&-")

@@ -69,21 +69,21 @@ type Gossip struct {
 	self         atomic.Pointer[Member]
 	joinError    atomic.Pointer[string] // see JoinError
 	lastOtherKey atomic.Pointer[otherKeyMessage]
-	twin         atomic.Pointer[Member] // the last one with this host's ID and another address
+	duplicate    atomic.Pointer[Member] // the last one with this host's ID and another address
 	lastAttempt  atomic.Pointer[joinAttempt]
-	named        atomic.Pointer[[]string] // Config.Join, resolved
+	resolvedJoin atomic.Pointer[[]string] // Config.Join, resolved
 	// a host of Config.Join has answered, or it names no other host
-	isJoinAnswered atomic.Bool
-	check          clusterCheck
-	roundRequests  chan chan error // see Rejoin
-	changed        chan struct{}   // capacity 1
-	events         chan serf.Event
-	stop           chan struct{}
-	goroutines     sync.WaitGroup
-	serf           *serf.Serf // nil until Start
-	joinAddresses  func() []string
+	hasJoinResponse atomic.Bool
+	check           clusterCheck
+	roundRequests   chan chan error // see Rejoin
+	changed         chan struct{}   // capacity 1
+	events          chan serf.Event
+	stop            chan struct{}
+	goroutines      sync.WaitGroup
+	serf            *serf.Serf // nil until Start
+	joinAddresses   func() []string
 	// capacity 1: has a value while this host joins, and while it leaves
-	joining chan struct{}
+	joinSlot chan struct{}
 }
 
 // Listen opens the port. No gossip is sent or received before Start. The caller must call Close.
@@ -106,7 +106,7 @@ func Listen(c Config) (*Gossip, error) {
 	g := &Gossip{
 		config: c, log: c.Logger, ratelog: ratelog.New(c.Logger), advertise: c.Advertise,
 		changed: make(chan struct{}, 1), events: make(chan serf.Event, 256), stop: make(chan struct{}),
-		joining: make(chan struct{}, 1), roundRequests: make(chan chan error), check: clusterCheck{done: make(chan struct{})},
+		joinSlot: make(chan struct{}, 1), roundRequests: make(chan chan error), check: clusterCheck{done: make(chan struct{})},
 	}
 	if ip.IP == nil {
 		ip.IP = net.IPv4zero

@@ -110,7 +110,7 @@ func TestNamedClusterIsJoinedAndNotACaller(t *testing.T) {
 		}
 		return ids
 	}
-	w.joining <- struct{}{} // the caller comes first
+	w.joinSlot <- struct{}{} // the caller comes first
 	if err := w.Start(Member{ID: "w"}, func() []string { return nil }); err != nil {
 		t.Fatal(err)
 	}
@@ -119,9 +119,9 @@ func TestNamedClusterIsJoinedAndNotACaller(t *testing.T) {
 	if got := candidates(); got != nil {
 		t.Error("before the named host has answered:", got)
 	}
-	<-w.joining
+	<-w.joinSlot
 	waitForMembers(t, w, map[string]string{"caller": "y", "named": "x"})
-	<-w.Checked()
+	<-w.ClusterCheckDone()
 	if got := candidates(); !slices.Equal(got, []string{"named"}) {
 		t.Error("after it has answered:", got)
 	}

@@ -72,7 +72,7 @@ var errRoundIncomplete = errors.New("not all hosts of --join have been asked yet
 // or that it has heard of, counts only if a host of Config.Join has answered and has no cluster.
 func (g *Gossip) JoinCandidates() []Member {
 	// before the members that they explain
-	isAnswered, named := g.isJoinAnswered.Load(), g.named.Load()
+	isAnswered, named := g.hasJoinResponse.Load(), g.resolvedJoin.Load()
 	members := slices.DeleteFunc(g.Members(), func(m Member) bool { return m.Cluster == "" || m.State != Alive })
 	isNamed := map[string]bool{}
 	for _, m := range members {
@@ -92,13 +92,13 @@ func (g *Gossip) keepJoined() {
 	pause, ended := minJoinPause, make(chan error, 1)
 	for {
 		named, known := g.resolveAll(g.config.Join), g.resolveAll(g.joinAddresses())
-		if g.namesOwnCluster(slices.Concat(named...), slices.Concat(known...)) && !g.mayBeCopy() {
+		if g.joinPointsAtOwnCluster(slices.Concat(named...), slices.Concat(known...)) && !g.mayBeCopy() {
 			g.check.finish() // a host that is down does not delay the start
 		}
-		g.named.Store(new(slices.Concat(named...)))
+		g.resolvedJoin.Store(new(slices.Concat(named...)))
 		missing := g.missingAddresses(slices.Concat(named, known))
-		strangers, joined, err := g.tryJoin(missing)
-		g.noteAnswers(named, joined)
+		strangers, joined, err := g.joinEach(missing)
+		g.noteJoinResponses(named, joined)
 		g.checkCluster(slices.Concat(named...), slices.Concat(known...), strangers)
 		ended <- err
 		if pause = min(2*pause, maxJoinPause); len(missing) == 0 {
@@ -114,10 +114,10 @@ func (g *Gossip) keepJoined() {
 	}
 }
 
-// tryJoin joins at each of the addresses, sets joinError, and returns the hosts that cannot be
+// joinEach joins at each of the addresses, sets joinError, and returns the hosts that cannot be
 // joined and the addresses that were. silence names a host that accepted the connection but did not
 // respond. Such a host takes long, so tryJoin checks for the end of the Gossip in between.
-func (g *Gossip) tryJoin(addresses []string) (strangers []stranger, joined []string, silence error) {
+func (g *Gossip) joinEach(addresses []string) (strangers []unjoinableHost, joined []string, silence error) {
 	for address := range g.findListening(addresses) {
 		select {
 		case <-g.stop:
@@ -174,9 +174,9 @@ func (g *Gossip) findListening(addresses []string) <-chan string {
 	return listening
 }
 
-// noteAnswers sets isJoinAnswered after a round of joins. named is Config.Join, resolved.
-func (g *Gossip) noteAnswers(named [][]string, joined []string) {
-	if g.isJoinAnswered.Load() {
+// noteJoinResponses sets isJoinAnswered after a round of joins. named is Config.Join, resolved.
+func (g *Gossip) noteJoinResponses(named [][]string, joined []string) {
+	if g.hasJoinResponse.Load() {
 		return
 	}
 	for _, m := range g.Members() {
@@ -187,7 +187,7 @@ func (g *Gossip) noteAnswers(named [][]string, joined []string) {
 	others := slices.DeleteFunc(slices.Concat(named...), func(address string) bool { return address == g.Addr() })
 	namesOnlyItself := len(others) == 0 && len(named) == len(g.config.Join)
 	if namesOnlyItself || slices.ContainsFunc(others, func(address string) bool { return slices.Contains(joined, address) }) {
-		g.isJoinAnswered.Store(true)
+		g.hasJoinResponse.Store(true)
 	}
 }
 
@@ -200,8 +200,8 @@ type joinAttempt struct {
 // join joins the gossip of the host at an address. Serf reports no error for a host of another
 // cluster that knows a host without a cluster; it only leaves the other cluster's members out.
 func (g *Gossip) join(address string) error {
-	g.joining <- struct{}{}
-	defer func() { <-g.joining }()
+	g.joinSlot <- struct{}{}
+	defer func() { <-g.joinSlot }()
 	attempt := &joinAttempt{address: address}
 	g.lastAttempt.Store(attempt)
 	_, err := g.serf.Join([]string{address}, true)
@@ -216,18 +216,18 @@ var keyError = regexp.MustCompile(`could decrypt the message|encryption is (not 
 
 // explainJoinError describes the host at an address. It returns false for an error that may pass by
 // itself. memberlist wraps no errors.
-func explainJoinError(address string, err error) (stranger, bool) {
+func explainJoinError(address string, err error) (unjoinableHost, bool) {
 	if strings.Contains(err.Error(), errOtherCluster.Error()) {
-		return stranger{address, otherCluster, "the host at " + address + " belongs to another cluster, and two clusters never merge: " +
+		return unjoinableHost{address, otherCluster, "the host at " + address + " belongs to another cluster, and two clusters never merge: " +
 			"each grants the same locks independently; start the host that is in the wrong cluster with --reset and --join, " +
 			"or remove that address from --join"}, true
 	}
 	if keyError.MatchString(err.Error()) {
-		return stranger{address, otherKey, "the host at " + address + " has a different secret or gossip key from this one, and may belong " +
+		return unjoinableHost{address, otherKey, "the host at " + address + " has a different secret or gossip key from this one, and may belong " +
 			"to another cluster; give both the same --secret-file or --gossip-key-file, or remove that address from --join"}, true
 	}
 	_, reason, isRefused := strings.Cut(err.Error(), refusedPrefix)
-	return stranger{address, otherUser, "cannot join the host at " + address + ": " + strings.TrimSpace(reason)}, isRefused
+	return unjoinableHost{address, otherUser, "cannot join the host at " + address + ": " + strings.TrimSpace(reason)}, isRefused
 }
 
 // resolveAll returns the IP addresses of each address.

@@ -29,8 +29,8 @@ func (g *Gossip) Leave() {
 	if g.serf == nil {
 		return
 	}
-	g.joining <- struct{}{}
-	defer func() { <-g.joining }()
+	g.joinSlot <- struct{}{}
+	defer func() { <-g.joinSlot }()
 	// not memberlist's own list, which changes while it is read
 	others := slices.DeleteFunc(g.serf.Members(), func(m serf.Member) bool {
 		return m.Status != serf.StatusAlive || m.Name == g.self.Load().ID

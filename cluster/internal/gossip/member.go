@@ -21,17 +21,17 @@ const (
 
 // Member is a host as the gossip knows it.
 type Member struct {
-	ID      string // of the host
-	Cluster string // ID of its cluster; empty if it is not in one yet
-	Name    string
-	Address string // TCP address for raft and forwarding
-	Version string // of the program
-	Reads   uint32 // newest format level that the program reads
-	Durable bool   // its log is on disk
-	Vote    string // whether it should have a vote
-	Zone    string // where it is
-	Fence   string // what it can fence
-	Witness bool   // it serves no programs
+	ID             string // of the host
+	Cluster        string // ID of its cluster; empty if it is not in one yet
+	Name           string
+	Address        string // TCP address for raft and forwarding
+	Version        string // of the program
+	MaxFormatLevel uint32 // newest format level that the program reads
+	Durable        bool   // its log is on disk
+	Vote           string // whether it should have a vote
+	Zone           string // where it is
+	Fence          string // what it can fence
+	Witness        bool   // it serves no programs
 	// DiskFull says that the disk with its data directory is full.
 	DiskFull bool
 	Gossip   string // ADDR:PORT of its gossip; only set by Members
@@ -43,7 +43,7 @@ type Member struct {
 func (g *Gossip) tagsOf(m Member) map[string]string {
 	tags := map[string]string{
 		"cluster": m.Cluster, "name": m.Name, "addr": m.Address, "version": m.Version, "durable": strconv.FormatBool(m.Durable),
-		"reads": strconv.FormatUint(uint64(m.Reads), 10), "vote": m.Vote, "zone": m.Zone, "fence": m.Fence,
+		"reads": strconv.FormatUint(uint64(m.MaxFormatLevel), 10), "vote": m.Vote, "zone": m.Zone, "fence": m.Fence,
 	}
 	if m.Witness {
 		tags["witness"] = "true"
@@ -66,7 +66,7 @@ func memberOf(m serf.Member) Member {
 		reads = 1 // the first level: the program is older than this tag
 	}
 	return Member{
-		ID: m.Name, Cluster: m.Tags["cluster"], Name: m.Tags["name"], Address: m.Tags["addr"], Version: m.Tags["version"], Reads: uint32(reads),
+		ID: m.Name, Cluster: m.Tags["cluster"], Name: m.Tags["name"], Address: m.Tags["addr"], Version: m.Tags["version"], MaxFormatLevel: uint32(reads),
 		Durable: m.Tags["durable"] == "true", DiskFull: m.Tags["disk"] == diskFullTag,
 		Gossip: net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))), State: states[m.Status],
 		Vote: m.Tags["vote"], Zone: m.Tags["zone"], Fence: m.Tags["fence"], Secrets: m.Tags["secrets"], Witness: m.Tags["witness"] == "true",
@@ -114,7 +114,7 @@ func (g *Gossip) NotifyMerge(members []*serf.Member) error {
 	}
 	for _, m := range members {
 		if self := g.self.Load(); m.Name == self.ID && m.Tags["addr"] != self.Address {
-			g.twin.Store(new(memberOf(*m)))
+			g.duplicate.Store(new(memberOf(*m)))
 		}
 	}
 	for _, m := range members {

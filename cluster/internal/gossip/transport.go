@@ -85,7 +85,7 @@ func (t *checkedTransport) DialTimeout(address string, timeout time.Duration) (n
 	}
 	if err != nil {
 		_ = c.Close() // it was not used
-		if stranger, ok := errors.AsType[*peeruser.Stranger](err); ok {
+		if stranger, ok := errors.AsType[*peeruser.UntrustedPeerError](err); ok {
 			return nil, errors.New(refusedPrefix + stranger.Error())
 		}
 		return nil, err
@@ -169,7 +169,7 @@ func (t *checkedTransport) refuse(c net.Conn, reason error) {
 	if !errors.Is(reason, peeruser.ErrClosed) {
 		t.log.Warn("stranger", "a gossip connection is refused: "+reason.Error(), "from", c.RemoteAddr())
 	}
-	stranger, ok := errors.AsType[*peeruser.Stranger](reason)
+	stranger, ok := errors.AsType[*peeruser.UntrustedPeerError](reason)
 	if !ok || len(t.refusals) == cap(t.refusals) {
 		_ = c.Close()
 		return
@@ -179,7 +179,7 @@ func (t *checkedTransport) refuse(c net.Conn, reason error) {
 		// The stranger may be gone, so errors mean nothing. The connection stays open until the
 		// stranger hangs up, since it checks the user of this end before it reads.
 		_ = c.SetDeadline(time.Now().Add(refusalTimeout))
-		_, _ = c.Write(encodeRemoteError(refusedPrefix + stranger.Answer()))
+		_, _ = c.Write(encodeRemoteError(refusedPrefix + stranger.MessageForPeer()))
 		_, _ = io.CopyN(io.Discard, c, refusalBytes)
 		_ = c.Close()
 		<-t.refusals

@@ -15,26 +15,26 @@ import (
 // raises that suspicion, since it also has the former addresses of this host.
 
 // A stranger is a host that answers at a join address, and cannot be joined.
-type stranger struct {
+type unjoinableHost struct {
 	address string
-	kind    strangerKind
+	kind    unjoinableReason
 	text    string // for JoinError
 }
 
-type strangerKind uint8
+type unjoinableReason uint8
 
 const (
-	otherUser strangerKind = iota
+	otherUser unjoinableReason = iota
 	otherKey
 	otherCluster
-	original // this host is a copy of it, or of a host of its cluster
+	copiedFrom // this host is a copy of it, or of a host of its cluster
 )
 
 // clusterCheck is what the rounds of joins have shown about Config.Join.
 type clusterCheck struct {
-	stranger atomic.Pointer[stranger] // nil: this host is not known to be in the wrong cluster
-	once     sync.Once
-	done     chan struct{} // see Checked
+	wrongClusterHost atomic.Pointer[unjoinableHost] // nil: this host is not known to be in the wrong cluster
+	once             sync.Once
+	done             chan struct{} // see Checked
 }
 
 func (c *clusterCheck) finish() { c.once.Do(func() { close(c.done) }) }
@@ -43,7 +43,7 @@ func (c *clusterCheck) finish() { c.once.Do(func() { close(c.done) }) }
 // reason stays when the host that showed it is gone, because the other cluster may go on without
 // that host.
 func (g *Gossip) WrongCluster() string {
-	if s := g.check.stranger.Load(); s != nil {
+	if s := g.check.wrongClusterHost.Load(); s != nil {
 		return s.text
 	}
 	return ""
@@ -51,16 +51,16 @@ func (g *Gossip) WrongCluster() string {
 
 // IsCopy reports whether WrongCluster says that this host is a copy of another one.
 func (g *Gossip) IsCopy() bool {
-	s := g.check.stranger.Load()
-	return s != nil && s.kind == original
+	s := g.check.wrongClusterHost.Load()
+	return s != nil && s.kind == copiedFrom
 }
 
-// Checked returns a channel that is closed once WrongCluster has its first result.
-func (g *Gossip) Checked() <-chan struct{} { return g.check.done }
+// ClusterCheckDone returns a channel that is closed once WrongCluster has its first result.
+func (g *Gossip) ClusterCheckDone() <-chan struct{} { return g.check.done }
 
-// namesOwnCluster reports whether the resolved addresses of Config.Join agree with this host's
+// joinPointsAtOwnCluster reports whether the resolved addresses of Config.Join agree with this host's
 // cluster. known are the addresses of its other members.
-func (g *Gossip) namesOwnCluster(named, known []string) bool {
+func (g *Gossip) joinPointsAtOwnCluster(named, known []string) bool {
 	own := g.self.Load().Cluster
 	if own == "" || own == g.config.Cluster || len(g.config.Join) == 0 {
 		return true
@@ -79,17 +79,17 @@ func (g *Gossip) mayBeCopy() bool {
 }
 
 // findOriginal returns a host that proves this one to be a copy, or nil.
-func (g *Gossip) findOriginal() *stranger {
+func (g *Gossip) findOriginal() *unjoinableHost {
 	if !g.mayBeCopy() {
 		return nil
 	}
 	suspects := slices.DeleteFunc(g.Members(), func(m Member) bool { return m.Cluster == "" || m.State != Alive })
-	if twin := g.twin.Load(); twin != nil {
+	if twin := g.duplicate.Load(); twin != nil {
 		suspects = slices.Insert(suspects, 0, *twin)
 	}
 	for _, m := range suspects[:min(len(suspects), maxSuspects)] {
 		if g.ConfirmCopy(m.Address) {
-			return &stranger{m.Gossip, original, "this host and the one at " + m.Gossip + " come from copies of one data directory, " +
+			return &unjoinableHost{m.Gossip, copiedFrom, "this host and the one at " + m.Gossip + " come from copies of one data directory, " +
 				"as when machines are made from one image, and each would grant the same locks independently; keep the data " +
 				"of one host, and start the others once with --reset"}
 		}
@@ -102,28 +102,28 @@ const maxSuspects = 4
 
 // checkCluster updates WrongCluster with the strangers of a round of joins. Another key counts only
 // for a host that is alone, because the members of a cluster change their key one after the other.
-func (g *Gossip) checkCluster(named, known []string, strangers []stranger) {
+func (g *Gossip) checkCluster(named, known []string, strangers []unjoinableHost) {
 	defer g.check.finish()
 	if s := g.findOriginal(); s != nil {
-		g.check.stranger.Store(s)
+		g.check.wrongClusterHost.Store(s)
 		g.ratelog.Warn("copy", s.text)
 		return
 	}
-	was := g.check.stranger.Load()
+	was := g.check.wrongClusterHost.Load()
 	hasJoined := was != nil && slices.ContainsFunc(g.Members(), func(m Member) bool { return m.Gossip == was.address })
 	if hasJoined {
-		g.check.stranger.Store(nil)
+		g.check.wrongClusterHost.Store(nil)
 	}
-	if was != nil && was.kind == original && g.mayBeCopy() && !hasJoined {
+	if was != nil && was.kind == copiedFrom && g.mayBeCopy() && !hasJoined {
 		return
 	}
-	if g.namesOwnCluster(named, known) {
-		g.check.stranger.Store(nil)
+	if g.joinPointsAtOwnCluster(named, known) {
+		g.check.wrongClusterHost.Store(nil)
 		return
 	}
 	for _, s := range strangers {
 		if slices.Contains(named, s.address) && (s.kind == otherCluster || s.kind == otherKey && len(known) == 0) {
-			g.check.stranger.Store(&s)
+			g.check.wrongClusterHost.Store(&s)
 			return
 		}
 	}

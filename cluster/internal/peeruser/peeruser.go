@@ -15,15 +15,15 @@ import (
 	"time"
 )
 
-// Stranger is the error for a connection whose other end belongs neither to the user of this
+// UntrustedPeerError is the error for a connection whose other end belongs neither to the user of this
 // process nor to root.
-type Stranger struct {
+type UntrustedPeerError struct {
 	UID      uint32
 	IsRemote bool // the other end is outside this network namespace, so UID is not known
 }
 
 // Error returns the reason and the remedy, for the log of this host. "It" is the other end.
-func (s *Stranger) Error() string {
+func (s *UntrustedPeerError) Error() string {
 	if s.IsRemote {
 		return "it is not on this machine, and this host has no certificates: " + remedy
 	}
@@ -31,8 +31,8 @@ func (s *Stranger) Error() string {
 		s.UID, os.Geteuid(), remedy)
 }
 
-// Answer returns the reason and the remedy, for the stranger. "It" is this host.
-func (s *Stranger) Answer() string {
+// MessageForPeer returns the reason and the remedy, for the stranger. "It" is this host.
+func (s *UntrustedPeerError) MessageForPeer() string {
 	return fmt.Sprintf("it runs as user %d, and a daemon without certificates talks only to its own user and root: %s",
 		os.Geteuid(), remedy)
 }
@@ -57,7 +57,7 @@ func CheckAccepted(c net.Conn) error {
 	case errors.Is(err, errNoSocket) && remote.Addr().IsLoopback():
 		return ErrClosed
 	case errors.Is(err, errNoSocket):
-		return &Stranger{IsRemote: true}
+		return &UntrustedPeerError{IsRemote: true}
 	case err != nil:
 		return fmt.Errorf("cannot tell which user it is (certificates or --insecure make this check unnecessary): %w", err)
 	case s.state == stateSynReceived, s.state == stateEstablished && s.inode == 0:
@@ -65,7 +65,7 @@ func CheckAccepted(c net.Conn) error {
 	case s.state != stateEstablished:
 		return ErrClosed
 	case s.uid != 0 && s.uid != uint32(os.Geteuid()):
-		return &Stranger{UID: s.uid}
+		return &UntrustedPeerError{UID: s.uid}
 	}
 	return nil
 }

@@ -41,7 +41,7 @@ func TestEachEndLearnsTheUserOfTheOther(t *testing.T) {
 			err  error
 			peer int
 		}{{CheckAccepted(accepted), users.dialer}, {CheckDialed(t.Context(), dialed), users.acceptor}} {
-			stranger, _ := errors.AsType[*Stranger](end.err)
+			stranger, _ := errors.AsType[*UntrustedPeerError](end.err)
 			if end.peer == 0 && end.err != nil || end.peer != 0 && (stranger == nil || stranger.UID != otherUser) {
 				t.Errorf("%+v: the check of the end of user %d returns %v", users, end.peer, end.err)
 			}
@@ -78,14 +78,14 @@ func TestEndWithoutSocketIsNotBelieved(t *testing.T) {
 		t.Errorf("only a listener of root has the address: %v", err)
 	}
 	err := CheckAccepted(madeUpConn{remote: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 7420}})
-	if stranger, ok := errors.AsType[*Stranger](err); !ok || !stranger.IsRemote {
+	if stranger, ok := errors.AsType[*UntrustedPeerError](err); !ok || !stranger.IsRemote {
 		t.Errorf("another machine has the address: %v", err)
 	}
 }
 
 func TestSockDiagAndProcAgree(t *testing.T) {
 	_, c := dialAs(t, otherUser)
-	for name, find := range map[string]func(local, remote netip.AddrPort) (socket, error){"sock_diag": askSockDiag, "/proc": searchProc} {
+	for name, find := range map[string]func(local, remote netip.AddrPort) (socket, error){"sock_diag": querySockDiag, "/proc": searchProc} {
 		s, err := find(addressOf(c.LocalAddr()), addressOf(c.RemoteAddr()))
 		if err != nil || s.state != stateEstablished || s.uid != otherUser || s.inode == 0 {
 			t.Errorf("%s: %+v, %v", name, s, err)

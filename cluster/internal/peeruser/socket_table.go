@@ -28,7 +28,7 @@ var errNoSocket = errors.New("no such socket")
 // time, but a kernel may lack it, and then gives the same error as for a missing socket. So /proc
 // has the last word.
 func findSocket(local, remote netip.AddrPort) (socket, error) {
-	if s, err := askSockDiag(local, remote); err == nil {
+	if s, err := querySockDiag(local, remote); err == nil {
 		return s, nil
 	}
 	return searchProc(local, remote)
@@ -50,16 +50,16 @@ type diagRequest struct {
 	ID                              socketID
 }
 
-// diagAnswer is a netlink message with struct inet_diag_msg.
-type diagAnswer struct {
+// diagResponse is a netlink message with struct inet_diag_msg.
+type diagResponse struct {
 	Header                                       unix.NlMsghdr
 	Family, State, Timer, Retransmits            uint8
 	ID                                           socketID
 	Expires, ReceiveQueue, SendQueue, UID, Inode uint32
 }
 
-// askSockDiag looks one socket up. If only a listener has the local address, it returns that.
-func askSockDiag(local, remote netip.AddrPort) (socket, error) {
+// querySockDiag looks one socket up. If only a listener has the local address, it returns that.
+func querySockDiag(local, remote netip.AddrPort) (socket, error) {
 	const all = ^uint32(0)
 	request := diagRequest{Family: unix.AF_INET6, Protocol: unix.IPPROTO_TCP, States: all, ID: socketID{Cookie: [2]uint32{all, all}}}
 	request.Header = unix.NlMsghdr{Len: uint32(binary.Size(request)), Type: unix.SOCK_DIAG_BY_FAMILY, Flags: unix.NLM_F_REQUEST}
@@ -77,7 +77,7 @@ func askSockDiag(local, remote netip.AddrPort) (socket, error) {
 	if message, err = callKernel(message); err != nil {
 		return socket{}, err
 	}
-	var answer diagAnswer
+	var answer diagResponse
 	if _, err := binary.Decode(message, binary.NativeEndian, &answer); err != nil || answer.Header.Type != unix.SOCK_DIAG_BY_FAMILY {
 		return socket{}, errNoSocket
 	}

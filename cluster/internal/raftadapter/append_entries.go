@@ -65,7 +65,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, at raft.ServerAddress, req *
 	resp *raft.AppendEntriesResponse) error {
 	for pause := minSendPause; ; pause = min(2*pause, maxSendPause) {
 		err := t.sendParts(id, at, req, resp)
-		if err == nil || len(req.Entries) == 0 || !t.pause(pause) || !t.leads(req.Term) || !t.book.isConfigured(id) {
+		if err == nil || len(req.Entries) == 0 || !t.pause(pause) || !t.isLeaderIn(req.Term) || !t.book.isConfigured(id) {
 			return err
 		}
 		// a snapshot can make room for it, of the entries that it knows to be committed
@@ -81,10 +81,10 @@ func (t *Transport) AppendEntries(id raft.ServerID, at raft.ServerAddress, req *
 func (t *Transport) sendParts(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
 	start := time.Now()
-	part, rest := cutMessage(req)
+	part, rest := splitMessage(req)
 	err := t.sendPart(id, at, part, resp)
 	for sent := len(part.Entries); len(rest) > 0 && err == nil && resp.Success; sent += len(part.Entries) {
-		part, rest = cutMessage(nextMessage(part, rest))
+		part, rest = splitMessage(nextMessage(part, rest))
 		var next raft.AppendEntriesResponse
 		if time.Since(start) > t.config.Timeout || t.sendPart(id, at, part, &next) != nil || !next.Success && next.Term <= req.Term {
 			req.Entries = req.Entries[:sent]
@@ -131,7 +131,7 @@ func (t *Transport) adoptTerm(term uint64) error {
 // awaitSendable returns when a message may be sent, or returns the reason why it must not.
 func (t *Transport) awaitSendable(to raft.ServerID, req *raft.AppendEntriesRequest) error {
 	for pause := time.Millisecond; t.takesVoteEarly(to, req); pause = min(2*pause, maxSendPause) {
-		if !t.pause(pause) || !t.leads(req.Term) {
+		if !t.pause(pause) || !t.isLeaderIn(req.Term) {
 			return errDeposed
 		}
 	}
@@ -162,9 +162,9 @@ func (t *Transport) takesVoteEarly(to raft.ServerID, req *raft.AppendEntriesRequ
 	return false
 }
 
-// cutMessage returns the message with as many of its entries as fit, at least one, and the other
+// splitMessage returns the message with as many of its entries as fit, at least one, and the other
 // entries.
-func cutMessage(req *raft.AppendEntriesRequest) (part *raft.AppendEntriesRequest, rest []*raft.Log) {
+func splitMessage(req *raft.AppendEntriesRequest) (part *raft.AppendEntriesRequest, rest []*raft.Log) {
 	bytes := 0
 	for i, l := range req.Entries {
 		if l != nil {

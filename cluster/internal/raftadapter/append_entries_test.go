@@ -19,7 +19,7 @@ func TestCutMessage(t *testing.T) {
 		}
 		var all []*raft.Log
 		index, term := req.PrevLogEntry, req.PrevLogTerm
-		for part, rest := cutMessage(req); ; part, rest = cutMessage(nextMessage(part, rest)) {
+		for part, rest := splitMessage(req); ; part, rest = splitMessage(nextMessage(part, rest)) {
 			if part.PrevLogEntry != index || part.PrevLogTerm != term || part.Term != req.Term || part.LeaderCommitIndex != req.LeaderCommitIndex {
 				t.Fatalf("after entry %d of term %d comes %+v", index, term, part)
 			}

@@ -21,20 +21,20 @@ import (
 // wire.Purpose.
 
 const (
-	maxAppendMessage = MaxEntry + MessageBytes // see cutMessage
-	appendAnswerSize = 17
+	maxAppendMessage   = MaxEntry + MessageBytes // see cutMessage
+	appendResponseSize = 17
 )
 
 // appendMessage is a request of the leader to a follower.
 type appendMessage struct {
 	*raft.AppendEntriesRequest
-	wantsAnswer bool
+	wantsResponse bool
 }
 
 // encode appends the message to b.
 func (m appendMessage) encode(b []byte) []byte {
 	start := len(b)
-	b = append(b, 0, 0, 0, 0, encodeBool(m.wantsAnswer), byte(m.ProtocolVersion))
+	b = append(b, 0, 0, 0, 0, encodeBool(m.wantsResponse), byte(m.ProtocolVersion))
 	b = appendBytes(appendBytes(b, m.ID), m.Addr)
 	for _, n := range [...]uint64{m.Term, m.PrevLogEntry, m.PrevLogTerm, m.LeaderCommitIndex} {
 		b = binary.BigEndian.AppendUint64(b, n)
@@ -77,19 +77,19 @@ func readAppendMessage(r io.Reader) (appendMessage, error) {
 		l.Extensions, l.Data = f.bytes(), f.bytes()
 		m.Entries = append(m.Entries, l)
 	}
-	if f.isCutOff || len(f.rest) > 0 {
+	if f.isTruncated || len(f.rest) > 0 {
 		return appendMessage{}, fmt.Errorf("%w: it does not end with its last entry", ErrMalformed)
 	}
 	return m, nil
 }
 
-// encodeAppendAnswer appends the answer to a message to b.
-func encodeAppendAnswer(b []byte, a *raft.AppendEntriesResponse) []byte {
+// encodeAppendResponse appends the answer to a message to b.
+func encodeAppendResponse(b []byte, a *raft.AppendEntriesResponse) []byte {
 	b = append(b, encodeBool(a.Success))
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, a.Term), a.LastLog)
 }
 
-func decodeAppendAnswer(b *[appendAnswerSize]byte) raft.AppendEntriesResponse {
+func decodeAppendResponse(b *[appendResponseSize]byte) raft.AppendEntriesResponse {
 	f := fieldReader{rest: b[:]}
 	return raft.AppendEntriesResponse{Success: f.number(1) == 1, Term: f.number(8), LastLog: f.number(8)}
 }
@@ -107,8 +107,8 @@ func appendBytes(b, field []byte) []byte {
 
 // fieldReader takes fields from the front of a message. After the end they are all zero.
 type fieldReader struct {
-	rest     []byte
-	isCutOff bool
+	rest        []byte
+	isTruncated bool
 }
 
 // number takes a number of so many bytes.
@@ -124,7 +124,7 @@ func (f *fieldReader) bytes() []byte { return f.take(f.number(4)) }
 
 func (f *fieldReader) take(size uint64) (field []byte) {
 	if size > uint64(len(f.rest)) {
-		f.rest, f.isCutOff = nil, true
+		f.rest, f.isTruncated = nil, true
 	} else if size > 0 {
 		field, f.rest = f.rest[:size:size], f.rest[size:]
 	}

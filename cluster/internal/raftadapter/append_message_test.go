@@ -11,7 +11,7 @@ import (
 )
 
 func sampleMessage() appendMessage {
-	return appendMessage{wantsAnswer: true, AppendEntriesRequest: &raft.AppendEntriesRequest{
+	return appendMessage{wantsResponse: true, AppendEntriesRequest: &raft.AppendEntriesRequest{
 		RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("a"), Addr: []byte("h:1")},
 		Term:      9, PrevLogEntry: 4, PrevLogTerm: 2, LeaderCommitIndex: 3,
 		Entries: []*raft.Log{
@@ -35,8 +35,8 @@ func TestLayoutOfAppendMessages(t *testing.T) {
 		t.Errorf("it is read as %+v, %v", got.AppendEntriesRequest, err)
 	}
 	answer := raft.AppendEntriesResponse{Success: true, Term: 9, LastLog: 6}
-	b := encodeAppendAnswer(nil, &answer)
-	if string(b) != "\x01"+zeros+"\x09"+zeros+"\x06" || !reflect.DeepEqual(decodeAppendAnswer((*[appendAnswerSize]byte)(b)), answer) {
+	b := encodeAppendResponse(nil, &answer)
+	if string(b) != "\x01"+zeros+"\x09"+zeros+"\x06" || !reflect.DeepEqual(decodeAppendResponse((*[appendResponseSize]byte)(b)), answer) {
 		t.Errorf("the answer is %q", b)
 	}
 }

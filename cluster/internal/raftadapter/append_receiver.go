@@ -19,7 +19,7 @@ func (t *Transport) acceptPipelines() {
 		if err != nil {
 			return
 		}
-		t.ended.Go(func() { t.servePipeline(conn) })
+		t.goroutines.Go(func() { t.servePipeline(conn) })
 	}
 }
 
@@ -28,9 +28,9 @@ func (t *Transport) acceptPipelines() {
 // whose answer has the reason.
 func (t *Transport) servePipeline(conn net.Conn) {
 	defer conn.Close()
-	defer t.closeAtStop(conn)()
+	defer t.closeOnStop(conn)()
 	messages, results := bufio.NewReaderSize(conn, receiveBuffer), make(chan raft.RPCResponse, 1)
-	buf := make([]byte, 0, appendAnswerSize)
+	buf := make([]byte, 0, appendResponseSize)
 	for {
 		m, err := readAppendMessage(messages)
 		if err != nil || t.validateRequest(m.AppendEntriesRequest) != nil {
@@ -49,8 +49,8 @@ func (t *Transport) servePipeline(conn net.Conn) {
 		if result.Error != nil || !isAnswer {
 			return
 		}
-		if m.wantsAnswer {
-			if _, err := conn.Write(encodeAppendAnswer(buf, answer)); err != nil {
+		if m.wantsResponse {
+			if _, err := conn.Write(encodeAppendResponse(buf, answer)); err != nil {
 				return
 			}
 		}

@@ -77,6 +77,6 @@ func (t *Transport) reapply(r *raft.AppendEntriesRequest) error {
 	if err := t.log.cache.GetLog(t.appliedBefore, &last); err != nil {
 		return err
 	}
-	_, err := call(t.running, t.send, raft.RPC{Command: newHint(r.RPCHeader, r.Term, commit{last.Index, last.Term})})
+	_, err := call(t.running, t.send, raft.RPC{Command: newHint(r.RPCHeader, r.Term, entryID{last.Index, last.Term})})
 	return err
 }

@@ -36,12 +36,12 @@ type CommitHinter struct {
 	trans raft.Transport
 	self  raft.ServerID
 
-	newest atomic.Pointer[commit]
-	active atomic.Bool // there are followers to tell
-	ended  sync.WaitGroup
+	newest     atomic.Pointer[entryID]
+	active     atomic.Bool // there are followers to tell
+	goroutines sync.WaitGroup
 
 	mu        sync.Mutex
-	leading   bool
+	isLeader  bool
 	followers map[raft.ServerID]*hintedFollower
 	list      atomic.Pointer[[]*hintedFollower] // the followers, for readers without mu
 }
@@ -53,20 +53,20 @@ type Leadership interface {
 	GetConfiguration() raft.ConfigurationFuture
 }
 
-// commit names an entry, usually one that raft applies here.
-type commit struct{ index, term uint64 }
+// entryID names an entry, usually one that raft applies here.
+type entryID struct{ index, term uint64 }
 
 // hintedFollower is a follower that gets hints.
 type hintedFollower struct {
-	server raft.Server
-	wake   chan struct{} // capacity 1
-	stop   context.CancelFunc
-	again  atomic.Bool            // send the last hint again
-	sent   atomic.Pointer[commit] // see CommitSent; nil: none
+	server     raft.Server
+	wake       chan struct{} // capacity 1
+	stop       context.CancelFunc
+	mustResend atomic.Bool             // send the last hint again
+	sent       atomic.Pointer[entryID] // see CommitSent; nil: none
 }
 
 // needsHint reports whether no message has told the follower of a commit yet.
-func (f *hintedFollower) needsHint(c *commit) bool {
+func (f *hintedFollower) needsHint(c *entryID) bool {
 	sent := f.sent.Load()
 	return sent == nil || sent.term != c.term || sent.index < c.index
 }
@@ -88,13 +88,13 @@ func NewCommitHinter(trans raft.Transport, self raft.ServerID) *CommitHinter {
 // SetRaft sets the raft whose leadership counts.
 func (h *CommitHinter) SetRaft(r Leadership) { h.raft = r }
 
-// Committed tells the followers of an entry that is about to be applied. The goroutine that applies
+// NoteCommit tells the followers of an entry that is about to be applied. The goroutine that applies
 // entries calls it.
-func (h *CommitHinter) Committed(index, term uint64) {
+func (h *CommitHinter) NoteCommit(index, term uint64) {
 	if !h.active.Load() {
 		return
 	}
-	c := &commit{index, term}
+	c := &entryID{index, term}
 	h.newest.Store(c)
 	for _, f := range *h.list.Load() {
 		if f.needsHint(c) {
@@ -111,7 +111,7 @@ func (h *CommitHinter) CommitSent(to raft.ServerID, index, term uint64) {
 	}
 	for _, f := range *h.list.Load() {
 		if f.server.ID == to {
-			f.sent.Store(&commit{index, term})
+			f.sent.Store(&entryID{index, term})
 		}
 	}
 }
@@ -127,7 +127,7 @@ func (h *CommitHinter) SetLeading(leading bool) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.leading = leading
+	h.isLeader = leading
 	wanted := map[raft.ServerID]raft.Server{}
 	for _, s := range servers {
 		if s.ID != h.self {
@@ -145,7 +145,7 @@ func (h *CommitHinter) SetLeading(leading bool) {
 			ctx, stop := context.WithCancel(context.Background())
 			f := &hintedFollower{server: s, wake: make(chan struct{}, 1), stop: stop}
 			h.followers[id] = f
-			h.ended.Go(func() { h.sendHints(ctx, f) })
+			h.goroutines.Go(func() { h.sendHints(ctx, f) })
 		}
 	}
 	list := slices.Collect(maps.Values(h.followers))
@@ -153,13 +153,13 @@ func (h *CommitHinter) SetLeading(leading bool) {
 	h.active.Store(len(list) > 0)
 }
 
-// Remind sends a follower the last hint again. A follower that has just started learns from it
+// ResendHint sends a follower the last hint again. A follower that has just started learns from it
 // which host leads, up to a second before raft would tell.
-func (h *CommitHinter) Remind(id raft.ServerID) {
+func (h *CommitHinter) ResendHint(id raft.ServerID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if f := h.followers[id]; f != nil {
-		f.again.Store(true)
+		f.mustResend.Store(true)
 		signal(f.wake)
 	}
 }
@@ -167,7 +167,7 @@ func (h *CommitHinter) Remind(id raft.ServerID) {
 // MembersChanged updates the followers.
 func (h *CommitHinter) MembersChanged() {
 	h.mu.Lock()
-	leading := h.leading
+	leading := h.isLeader
 	h.mu.Unlock()
 	if leading {
 		h.SetLeading(true)
@@ -178,7 +178,7 @@ func (h *CommitHinter) MembersChanged() {
 // may take long.
 func (h *CommitHinter) Close() {
 	h.SetLeading(false)
-	h.ended.Wait()
+	h.goroutines.Wait()
 }
 
 // leaderTerm returns the term in which this host leads. leads is false if it does not.
@@ -191,7 +191,7 @@ func leaderTerm(r Leadership) (term uint64, leads bool) {
 }
 
 // newHint returns the message that commits the log up to an entry, if the follower has that entry.
-func newHint(from raft.RPCHeader, term uint64, c commit) *raft.AppendEntriesRequest {
+func newHint(from raft.RPCHeader, term uint64, c entryID) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{RPCHeader: from, Term: term, PrevLogEntry: c.index, PrevLogTerm: c.term, LeaderCommitIndex: c.index}
 }
 
@@ -205,12 +205,12 @@ func (h *CommitHinter) sendHints(ctx context.Context, f *hintedFollower) {
 			return
 		case <-f.wake:
 		}
-		var refused *commit
+		var refused *entryID
 		var since time.Time // when it was first refused
 		pause := minHintPause
 		for {
 			c := h.newest.Load()
-			if again := f.again.Swap(false); c == nil || (c.index <= done || !f.needsHint(c)) && !again {
+			if again := f.mustResend.Swap(false); c == nil || (c.index <= done || !f.needsHint(c)) && !again {
 				break
 			}
 			if h.sendHint(f.server, c) != hintEarly {
@@ -243,7 +243,7 @@ const (
 	hintUseless              // it makes no sense to repeat it
 )
 
-func (h *CommitHinter) sendHint(to raft.Server, c *commit) hintOutcome {
+func (h *CommitHinter) sendHint(to raft.Server, c *entryID) hintOutcome {
 	term, leads := leaderTerm(h.raft)
 	if !leads {
 		return hintUseless

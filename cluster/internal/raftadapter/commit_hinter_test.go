@@ -95,7 +95,7 @@ func hintTest(t *testing.T, answer func(int, *raft.AppendEntriesRequest, *raft.A
 
 func TestHintIsSafe(t *testing.T) {
 	hintTest(t, nil, func(h *CommitHinter, _ *fakeLeads, trans *fakeTransport) {
-		h.Committed(20, 5) // an entry of an older term
+		h.NoteCommit(20, 5) // an entry of an older term
 		synctest.Wait()
 		if len(trans.sent) != 1 || trans.to[0] != "f" {
 			t.Fatalf("%d hints, to %v: one follower, and never this host", len(trans.sent), trans.to)
@@ -112,7 +112,7 @@ func TestHintIsSafe(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			hintTest(t, nil, func(h *CommitHinter, r *fakeLeads, trans *fakeTransport) {
 				change(r)
-				h.Committed(20, 7)
+				h.NoteCommit(20, 7)
 				synctest.Wait()
 				if len(trans.sent) != 0 {
 					t.Errorf("hinted: %+v", trans.sent)
@@ -130,7 +130,7 @@ func TestHintNewestWins(t *testing.T) {
 	}
 	hintTest(t, answer, func(h *CommitHinter, _ *fakeLeads, trans *fakeTransport) {
 		for i := uint64(1); i <= 10; i++ {
-			h.Committed(i, 7)
+			h.NoteCommit(i, 7)
 			time.Sleep(time.Millisecond)
 		}
 		time.Sleep(time.Second)
@@ -161,7 +161,7 @@ func TestHintRefused(t *testing.T) {
 			}
 			hintTest(t, answer, func(h *CommitHinter, _ *fakeLeads, trans *fakeTransport) {
 				started := time.Now()
-				h.Committed(20, 7)
+				h.NoteCommit(20, 7)
 				time.Sleep(2 * hintPeriod)
 				synctest.Wait()
 				if n := len(trans.sent); n < x.min || n > x.max || last.Sub(started) > hintPeriod+maxHintPause {
@@ -177,14 +177,14 @@ func TestHintStops(t *testing.T) {
 	hintTest(t, nil, func(h *CommitHinter, r *fakeLeads, trans *fakeTransport) {
 		r.servers = append(r.servers, raft.Server{ID: "g", Address: "g:1", Suffrage: raft.Nonvoter})
 		h.MembersChanged()
-		h.Committed(1, 7)
+		h.NoteCommit(1, 7)
 		synctest.Wait()
 		r.servers = r.servers[:1]
 		h.MembersChanged()
-		h.Committed(2, 7)
+		h.NoteCommit(2, 7)
 		synctest.Wait()
 		h.SetLeading(false)
-		h.Committed(3, 7)
+		h.NoteCommit(3, 7)
 		synctest.Wait()
 		if got := trans.indexes(); !slices.Equal(got, []uint64{1, 1}) {
 			t.Errorf("hints of %v to %v", got, trans.to)

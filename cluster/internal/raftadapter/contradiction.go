@@ -30,7 +30,7 @@ var ErrContradiction = errors.New("the cluster's log contradicts this host's")
 // Contradict reports an ErrContradiction. Only the first call has an effect.
 func (t *Transport) Contradict(err error) {
 	if !t.isContradicted.Swap(true) {
-		t.config.Contradicted(err)
+		t.config.OnContradiction(err)
 	}
 }
 
@@ -62,13 +62,13 @@ func (t *Transport) findContradiction(r *raft.AppendEntriesRequest) uint64 {
 	if r.Term < t.raft().CurrentTerm() {
 		return 0
 	}
-	if r.PrevLogEntry > 0 && t.hasAppliedOtherTerm(commit{r.PrevLogEntry, r.PrevLogTerm}, applied) {
+	if r.PrevLogEntry > 0 && t.hasAppliedOtherTerm(entryID{r.PrevLogEntry, r.PrevLogTerm}, applied) {
 		return r.PrevLogEntry
 	}
 	stored, mark := t.raft().LastIndex(), t.config.Mark
 	for _, l := range r.Entries {
 		switch {
-		case t.hasAppliedOtherTerm(commit{l.Index, l.Term}, applied),
+		case t.hasAppliedOtherTerm(entryID{l.Index, l.Term}, applied),
 			l.Index <= stored && t.hasOtherContents(l),
 			l.Index == mark.Index && storage.MarkOf(l) != mark:
 			return l.Index
@@ -79,7 +79,7 @@ func (t *Transport) findContradiction(r *raft.AppendEntriesRequest) uint64 {
 
 // hasAppliedOtherTerm reports whether the term of a leader's entry rules out the entries that this
 // host has applied.
-func (t *Transport) hasAppliedOtherTerm(entry, applied commit) bool {
+func (t *Transport) hasAppliedOtherTerm(entry, applied entryID) bool {
 	if entry.index >= applied.index {
 		return applied.excludes(entry)
 	}
@@ -88,16 +88,16 @@ func (t *Transport) hasAppliedOtherTerm(entry, applied commit) bool {
 }
 
 // excludes reports whether no log can contain both entries.
-func (c commit) excludes(other commit) bool {
+func (c entryID) excludes(other entryID) bool {
 	return (other.index <= c.index && other.term > c.term) || (other.index >= c.index && other.term < c.term)
 }
 
 // lastApplied returns the last entry that raft has applied. If the log does not have that entry, it
 // returns the last entry of the snapshot.
-func (t *Transport) lastApplied() commit {
+func (t *Transport) lastApplied() entryID {
 	var l raft.Log
 	if t.log.cache.GetLog(t.raft().AppliedIndex(), &l) == nil {
-		return commit{l.Index, l.Term}
+		return entryID{l.Index, l.Term}
 	}
 	return entryInStats(t.raft().Stats(), "last_snapshot")
 }
@@ -138,7 +138,7 @@ func (t *Transport) addPreviousEntry(req *raft.AppendEntriesRequest) *raft.Appen
 		return nil
 	}
 	// A configuration may have to wait (takesVoteEarly), and the next leader may have replaced the entries.
-	if len(previous.Data) > maxOverlap || isConfiguration(&previous) || !t.leads(req.Term) {
+	if len(previous.Data) > maxOverlap || isConfiguration(&previous) || !t.isLeaderIn(req.Term) {
 		return nil
 	}
 	longer := *req

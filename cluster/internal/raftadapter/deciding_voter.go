@@ -48,11 +48,11 @@ func decidesCommit(r Leadership, to raft.ServerID, req *raft.AppendEntriesReques
 // withCommit returns a message for a follower with the highest commit index that the follower may
 // use.
 func (t *Transport) withCommit(to raft.ServerID, req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
-	if t.CommitSent == nil || !decidesCommit(t.raft(), to, req) {
+	if t.OnCommitSent == nil || !decidesCommit(t.raft(), to, req) {
 		return limitCommit(req) // also here, for followers of older versions
 	}
 	deciding := *req
 	deciding.LeaderCommitIndex = lastIndex(req)
-	t.CommitSent(to, deciding.LeaderCommitIndex, req.Term)
+	t.OnCommitSent(to, deciding.LeaderCommitIndex, req.Term)
 	return &deciding
 }

@@ -51,7 +51,7 @@ func (t *Transport) offerEarly(entries []*raft.Log) (isOffered bool) {
 	defer s.mu.Unlock()
 	for _, p := range s.list {
 		// a busy follower would delay its answer, and a spare has no disk to wait for
-		if p.countUnanswered() > 0 || !hasVote(t.book.Configured(), p.to) {
+		if p.countInFlight() > 0 || !hasVote(t.book.Configured(), p.to) {
 			continue
 		}
 		select {
@@ -69,11 +69,11 @@ func (p *pipeline) sendEarlyEntries() {
 	for {
 		select {
 		case entries := <-p.early:
-			p.writing.Lock()
+			p.writeMu.Lock()
 			if req := earlyMessage(p.last, entries); req != nil && p.write(appendMessage{req, false}) == nil {
 				p.earlyEnd = lastIndex(req)
 			}
-			p.writing.Unlock()
+			p.writeMu.Unlock()
 		case <-p.closed:
 			return
 		}
@@ -90,7 +90,7 @@ func earlyMessage(last *raft.AppendEntriesRequest, entries []*raft.Log) *raft.Ap
 	}
 	req := *dropEntries(last, lastIndex(last))
 	req.Entries, req.LeaderCommitIndex = entries[:min(len(entries), MaxAppendEntries)], 0
-	part, _ := cutMessage(&req)
+	part, _ := splitMessage(&req)
 	return part
 }
 

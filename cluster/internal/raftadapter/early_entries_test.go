@@ -24,9 +24,9 @@ func startIdleCluster(t *testing.T, size int) (e *electorate, leader *elector) {
 	must(t, leader.raft.Barrier(0).Error())
 	for _, p := range leader.pipelines() {
 		fixture.Eventually(t, "an idle pipeline", func() bool {
-			p.writing.Lock()
-			defer p.writing.Unlock()
-			return p.last != nil && lastIndex(p.last) == leader.raft.LastIndex() && p.countUnanswered() == 0 &&
+			p.writeMu.Lock()
+			defer p.writeMu.Unlock()
+			return p.last != nil && lastIndex(p.last) == leader.raft.LastIndex() && p.countInFlight() == 0 &&
 				len(p.early) == 0 // else the next offer finds no room
 		})
 	}

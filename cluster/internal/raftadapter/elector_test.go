@@ -138,9 +138,9 @@ func (h *elector) start(ip string, calm time.Duration) {
 		h.book.raft.Store(h.raft)
 	} else {
 		d := NewTransport(config)
-		d.CommitSent = func(raft.ServerID, uint64, uint64) {}
+		d.OnCommitSent = func(raft.ServerID, uint64, uint64) {}
 		h.trans, h.in = d, d.requests
-		h.adapted, err = Start(c, Parts{
+		h.adapted, err = Start(c, Components{
 			Machine: h.values, Log: faultyLog{h.log, h}, Votes: h.newVoteStore(stop), Snapshots: raft.NewDiscardSnapshotStore(), Transport: d,
 		})
 		must(t, err)

@@ -34,19 +34,19 @@ type heartbeat struct {
 // SetHeartbeatHandler ignores raft's function for heartbeats.
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// answerHeartbeat answers a heartbeat within heartbeatWait. A host that stores no entries answers
+// handleHeartbeat answers a heartbeat within heartbeatWait. A host that stores no entries answers
 // with an error. Its answers might otherwise keep a leader in office that can commit nothing,
 // although another majority of the voters could.
-func (t *Transport) answerHeartbeat(rpc raft.RPC) {
-	response, err := t.takeHeartbeat(rpc.Command.(*raft.AppendEntriesRequest))
+func (t *Transport) handleHeartbeat(rpc raft.RPC) {
+	response, err := t.processHeartbeat(rpc.Command.(*raft.AppendEntriesRequest))
 	if err == nil && t.log.isFailing(t.config.HangTime) {
 		response, err = nil, errNotWritten
 	}
 	rpc.Respond(response, err)
 }
 
-// takeHeartbeat returns raft's answer to a heartbeat, or one in its place.
-func (t *Transport) takeHeartbeat(req *raft.AppendEntriesRequest) (response any, err error) {
+// processHeartbeat returns raft's answer to a heartbeat, or one in its place.
+func (t *Transport) processHeartbeat(req *raft.AppendEntriesRequest) (response any, err error) {
 	if err := t.validateRequest(req); err != nil {
 		return nil, err
 	}
@@ -55,11 +55,11 @@ func (t *Transport) takeHeartbeat(req *raft.AppendEntriesRequest) (response any,
 		return response, err
 	}
 	term := t.raft().CurrentTerm()
-	if h := t.heard.Load(); h != nil {
+	if h := t.missedHeartbeat.Load(); h != nil {
 		term = max(term, h.term)
 	}
 	if req.Term >= term {
-		t.heard.Store(&heartbeat{Leader{raft.ServerID(req.ID), raft.ServerAddress(req.Addr)}, req.Term, time.Now()})
+		t.missedHeartbeat.Store(&heartbeat{Leader{raft.ServerID(req.ID), raft.ServerAddress(req.Addr)}, req.Term, time.Now()})
 	}
 	return &raft.AppendEntriesResponse{RPCHeader: t.header(), Term: max(term, req.Term), Success: req.Term >= term}, nil
 }
@@ -71,9 +71,9 @@ type Leader struct {
 	Address raft.ServerAddress
 }
 
-// unseenLeader returns the leader of a later term than raft's, if raft was too busy to learn of it.
-func (t *Transport) unseenLeader() (l Leader, exists bool) {
-	if h := t.heard.Load(); h != nil && h.term > t.raft().CurrentTerm() {
+// missedLeader returns the leader of a later term than raft's, if raft was too busy to learn of it.
+func (t *Transport) missedLeader() (l Leader, exists bool) {
+	if h := t.missedHeartbeat.Load(); h != nil && h.term > t.raft().CurrentTerm() {
 		return h.leader, true
 	}
 	return Leader{}, false
@@ -81,7 +81,7 @@ func (t *Transport) unseenLeader() (l Leader, exists bool) {
 
 // Leader returns the leader as this host knows it.
 func (t *Transport) Leader() Leader {
-	if l, exists := t.unseenLeader(); exists {
+	if l, exists := t.missedLeader(); exists {
 		return l
 	}
 	address, id := t.raft().LeaderWithID()

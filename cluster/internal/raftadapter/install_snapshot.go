@@ -39,7 +39,7 @@ func (t *Transport) installSnapshot(req *raft.InstallSnapshotRequest, data io.Re
 	}
 	defer func() { <-t.snapshotTurn }()
 	return t.withIdleRaft(func() error {
-		hint := newHint(req.RPCHeader, req.Term, commit{req.LastLogIndex, req.LastLogTerm})
+		hint := newHint(req.RPCHeader, req.Term, entryID{req.LastLogIndex, req.LastLogTerm})
 		if err := t.checkHistory(hint); err != nil {
 			return err
 		}

@@ -34,8 +34,8 @@ func NewLibraryLogger(to *slog.Logger, name string, rate *ratelog.Log, stop <-ch
 
 var _ hclog.Logger = (*LibraryLogger)(nil)
 
-// ordinary are messages at Warn or Error that belong to ordinary operation.
-var ordinary = map[string]bool{
+// routineMessages are messages at Warn or Error that belong to ordinary operation.
+var routineMessages = map[string]bool{
 	"heartbeat timeout reached, starting election":        true,
 	"Election timeout reached, restarting election":       true,
 	"not part of stable configuration, aborting election": true,
@@ -70,7 +70,7 @@ func (l *LibraryLogger) isDue(level hclog.Level, msg string, args []any) (unlogg
 // level returns the level for slog.
 func (l *LibraryLogger) level(level hclog.Level, msg string) slog.Level {
 	switch {
-	case level <= hclog.Info, ordinary[msg]:
+	case level <= hclog.Info, routineMessages[msg]:
 		return slog.LevelDebug
 	case level == hclog.Warn:
 		return slog.LevelInfo

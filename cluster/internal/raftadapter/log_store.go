@@ -30,8 +30,8 @@ type logStore struct {
 	wasCut      atomic.Bool               // the end of the log was dropped since the last append
 	appendStart atomic.Pointer[time.Time] // of the append or vote being stored; nil: there is none
 	failedAt    atomic.Pointer[time.Time] // of the last append, if that has failed
-	failing     atomic.Int32              // operations that are being repeated
-	lastCommand atomic.Pointer[commit]    // see Raft.LastCommand
+	retryCount  atomic.Int32              // operations that are being repeated
+	lastCommand atomic.Pointer[entryID]   // see Raft.LastCommand
 }
 
 var (
@@ -47,7 +47,7 @@ func (s *logStore) LastIndex() (uint64, error)     { return s.cache.LastIndex() 
 func (s *logStore) StoreLog(entry *raft.Log) error { return s.StoreLogs([]*raft.Log{entry}) }
 
 func (s *logStore) FirstIndex() (first uint64, err error) {
-	s.repeat(func() error {
+	s.retry(func() error {
 		first, err = s.cache.FirstIndex()
 		return err
 	})
@@ -57,7 +57,7 @@ func (s *logStore) FirstIndex() (first uint64, err error) {
 // StoreLogs is called by raft's main goroutine.
 func (s *logStore) StoreLogs(entries []*raft.Log) error {
 	defer s.timeWrite()()
-	s.trans.beforeVotes.Store(nil) // there is a leader, which may be this host
+	s.trans.contactBeforeVotes.Store(nil) // there is a leader, which may be this host
 	if s.trans.offerEarly(entries) {
 		// the senders run first, on this thread; else they would wait until another thread has
 		// woken up
@@ -74,7 +74,7 @@ func (s *logStore) StoreLogs(entries []*raft.Log) error {
 		return err
 	}
 	if s.wasCut.Swap(false) || slices.ContainsFunc(entries, isConfiguration) && s.trans.raft().State() == raft.Leader {
-		s.repeat(store)
+		s.retry(store)
 		return nil
 	}
 	return store()
@@ -83,7 +83,7 @@ func (s *logStore) StoreLogs(entries []*raft.Log) error {
 func (s *logStore) noteLastCommand(entries []*raft.Log) {
 	for _, l := range slices.Backward(entries) {
 		if l.Type == raft.LogCommand {
-			s.lastCommand.Store(&commit{l.Index, l.Term})
+			s.lastCommand.Store(&entryID{l.Index, l.Term})
 			return
 		}
 	}
@@ -96,7 +96,7 @@ func (s *logStore) DeleteRange(first, last uint64) error {
 	if end, err := s.cache.LastIndex(); err == nil && last < end {
 		return s.cache.DeleteRange(first, last)
 	}
-	s.repeat(func() error { return s.cache.DeleteRange(first, last) })
+	s.retry(func() error { return s.cache.DeleteRange(first, last) })
 	s.wasCut.Store(true)
 	return nil
 }
@@ -108,7 +108,7 @@ func (s *logStore) DeleteRange(first, last uint64) error {
 // sends others in their place. Without an answer it would refuse the new entries for good. So
 // GetLog answers with entries of a term that no leader has. raft then drops them and continues.
 func (s *logStore) GetLog(index uint64, entry *raft.Log) (err error) {
-	s.repeat(func() error {
+	s.retry(func() error {
 		if err = s.cache.GetLog(index, entry); errors.Is(err, raft.ErrLogNotFound) {
 			return nil
 		}
@@ -126,14 +126,14 @@ func (s *logStore) isEmpty() bool {
 	return err == nil && last == 0
 }
 
-// repeat repeats an operation until it succeeds. If the transport is closed before, it ends the
+// retry repeats an operation until it succeeds. If the transport is closed before, it ends the
 // calling goroutine of raft.
-func (s *logStore) repeat(operation func() error) {
+func (s *logStore) retry(operation func() error) {
 	if operation() == nil {
 		return
 	}
-	s.failing.Add(1)
-	defer s.failing.Add(-1)
+	s.retryCount.Add(1)
+	defer s.retryCount.Add(-1)
 	for s.trans.pause(diskRetryPause) {
 		if operation() == nil {
 			return
@@ -168,7 +168,7 @@ func (s *logStore) timeWrite() (done func()) {
 // hangs reports whether the disk keeps this host from leading.
 func (s *logStore) hangs() bool {
 	start := s.appendStart.Load()
-	return s.failing.Load() > 0 || start != nil && time.Since(*start) > s.trans.config.HangTime
+	return s.retryCount.Load() > 0 || start != nil && time.Since(*start) > s.trans.config.HangTime
 }
 
 // isFailing reports whether the disk hangs, or the last append has failed at most so long ago.

@@ -27,11 +27,11 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, _ raft.ServerAddress
 		return nil, err
 	}
 	p := &pipeline{
-		trans: t, to: id, conn: conn, answers: make(chan raft.AppendFuture), early: make(chan []*raft.Log, 1),
+		trans: t, to: id, conn: conn, responses: make(chan raft.AppendFuture), early: make(chan []*raft.Log, 1),
 		progress: make(chan struct{}, 1), broken: make(chan struct{}), closed: make(chan struct{}),
 	}
 	t.pipelines.add(p)
-	p.goroutines.Go(p.receiveAnswers)
+	p.goroutines.Go(p.receiveResponses)
 	p.goroutines.Go(p.sendEarlyEntries)
 	return p, nil
 }
@@ -43,7 +43,7 @@ type pipeline struct {
 	to    raft.ServerID
 	conn  net.Conn
 
-	answers chan raft.AppendFuture
+	responses chan raft.AppendFuture
 	// capacity 1: entries that the leader is storing, see early_entries.go
 	early      chan []*raft.Log
 	progress   chan struct{} // capacity 1: a message was answered
@@ -54,13 +54,13 @@ type pipeline struct {
 	stored     uint64 // the last entry that the follower has acknowledged; receiveAnswers writes it
 
 	// held during a write, so that each message follows the one that it was made for
-	writing  sync.Mutex
+	writeMu  sync.Mutex
 	buf      []byte
 	last     *raft.AppendEntriesRequest // raft's last message; nil: there was none
 	earlyEnd uint64                     // the last entry that was sent early
 
-	mu         sync.Mutex
-	unanswered []*pendingAppend // the oldest first
+	mu       sync.Mutex
+	inFlight []*pendingAppend // the oldest first
 }
 
 // pendingAppend is a message of raft and its answer.
@@ -92,7 +92,7 @@ var errPipelineBroken = errors.New("the follower has refused entries before thes
 // in req, from which raft learns where to continue.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	end := p.trans.raft().LastIndex()
-	part, rest := cutMessage(new(*req))
+	part, rest := splitMessage(new(*req))
 	isFull := len(req.Entries) == MaxAppendEntries
 	for {
 		sent, err := p.send(part, resp)
@@ -103,7 +103,7 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 			req.Entries = part.Entries
 			return sent, err
 		}
-		part, rest = cutMessage(nextMessage(part, rest))
+		part, rest = splitMessage(nextMessage(part, rest))
 		resp = new(raft.AppendEntriesResponse)
 	}
 }
@@ -128,7 +128,7 @@ func (p *pipeline) send(req *raft.AppendEntriesRequest, resp *raft.AppendEntries
 	if err := p.writeRequest(a); err != nil {
 		return nil, err
 	}
-	for p.countUnanswered() > 1 {
+	for p.countInFlight() > 1 {
 		select {
 		case <-p.progress:
 		case <-p.broken:
@@ -140,10 +140,10 @@ func (p *pipeline) send(req *raft.AppendEntriesRequest, resp *raft.AppendEntries
 
 // writeRequest writes a message of raft, without the entries that the follower has got early.
 func (p *pipeline) writeRequest(a *pendingAppend) error {
-	p.writing.Lock()
-	defer p.writing.Unlock()
+	p.writeMu.Lock()
+	defer p.writeMu.Unlock()
 	p.last = a.req
-	p.addUnanswered(a)
+	p.addInFlight(a)
 	return p.write(appendMessage{dropEntries(p.trans.withCommit(p.to, a.req), p.earlyEnd), true})
 }
 
@@ -162,21 +162,21 @@ func (p *pipeline) write(m appendMessage) error {
 	return nil
 }
 
-// receiveAnswers is the goroutine that gives the answers to raft. It ends after a refusal, since
+// receiveResponses is the goroutine that gives the answers to raft. It ends after a refusal, since
 // raft (v1.8.0) takes no answers after one.
-func (p *pipeline) receiveAnswers() {
+func (p *pipeline) receiveResponses() {
 	defer close(p.broken)
 	defer p.conn.Close()
-	defer p.trans.closeAtStop(p.conn)()
-	for buf := new([appendAnswerSize]byte); ; {
+	defer p.trans.closeOnStop(p.conn)()
+	for buf := new([appendResponseSize]byte); ; {
 		_, err := io.ReadFull(p.conn, buf[:])
-		a := p.takeUnanswered()
+		a := p.takeInFlight()
 		if a == nil {
 			return
 		}
 		a.err = err
 		if err == nil {
-			*a.resp = decodeAppendAnswer(buf)
+			*a.resp = decodeAppendResponse(buf)
 		}
 		if a.resp.Term > a.req.Term {
 			a.err = p.trans.adoptTerm(a.resp.Term)
@@ -186,7 +186,7 @@ func (p *pipeline) receiveAnswers() {
 		}
 		close(a.done)
 		select {
-		case p.answers <- a:
+		case p.responses <- a:
 		case <-p.closed:
 			return
 		}
@@ -197,41 +197,41 @@ func (p *pipeline) receiveAnswers() {
 	}
 }
 
-// addUnanswered notes a message that is about to be sent. The oldest such message must be answered
+// addInFlight notes a message that is about to be sent. The oldest such message must be answered
 // in time.
-func (p *pipeline) addUnanswered(a *pendingAppend) {
+func (p *pipeline) addInFlight(a *pendingAppend) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.unanswered = append(p.unanswered, a)
-	if len(p.unanswered) == 1 {
+	p.inFlight = append(p.inFlight, a)
+	if len(p.inFlight) == 1 {
 		_ = p.conn.SetReadDeadline(a.start.Add(p.trans.config.Timeout))
 	}
 }
 
-// takeUnanswered removes and returns the oldest message without an answer, or nil if there is none.
-func (p *pipeline) takeUnanswered() *pendingAppend {
+// takeInFlight removes and returns the oldest message without an answer, or nil if there is none.
+func (p *pipeline) takeInFlight() *pendingAppend {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.unanswered) == 0 {
+	if len(p.inFlight) == 0 {
 		return nil
 	}
-	a, deadline := p.unanswered[0], time.Time{}
-	p.unanswered = slices.Delete(p.unanswered, 0, 1)
-	if len(p.unanswered) > 0 {
+	a, deadline := p.inFlight[0], time.Time{}
+	p.inFlight = slices.Delete(p.inFlight, 0, 1)
+	if len(p.inFlight) > 0 {
 		deadline = time.Now().Add(p.trans.config.Timeout)
 	}
 	_ = p.conn.SetReadDeadline(deadline)
 	return a
 }
 
-func (p *pipeline) countUnanswered() int {
+func (p *pipeline) countInFlight() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.unanswered)
+	return len(p.inFlight)
 }
 
 // Consumer returns the answered messages, in order.
-func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answers }
+func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.responses }
 
 // Close ends the connection and waits for the goroutines of the pipeline.
 //
@@ -245,7 +245,7 @@ func (p *pipeline) Close() error {
 	// logStore may have ended the goroutine of raft that ends the taker of the answers
 	if p.trans.running.Err() != nil {
 		select {
-		case p.answers <- &pendingAppend{req: new(raft.AppendEntriesRequest), resp: new(raft.AppendEntriesResponse)}:
+		case p.responses <- &pendingAppend{req: new(raft.AppendEntriesRequest), resp: new(raft.AppendEntriesResponse)}:
 		default:
 		}
 	}

@@ -23,8 +23,8 @@ type Raft struct {
 	futures sync.WaitGroup // the goroutines of Await
 }
 
-// Parts are what a Raft is made of.
-type Parts struct {
+// Components are what a Raft is made of.
+type Components struct {
 	Machine   raft.FSM
 	Log       raft.LogStore
 	Votes     raft.StableStore
@@ -36,7 +36,7 @@ type Parts struct {
 const cachedEntries = 256
 
 // Start starts a raft. The caller must close the transport after Shutdown, or after an error.
-func Start(c *raft.Config, p Parts) (*Raft, error) {
+func Start(c *raft.Config, p Components) (*Raft, error) {
 	t := p.Transport
 	cache, err := raft.NewLogCache(cachedEntries, stampedLog{p.Log, t})
 	if err != nil {
@@ -53,7 +53,7 @@ func Start(c *raft.Config, p Parts) (*Raft, error) {
 		return nil, err
 	}
 	t.start(r)
-	return &Raft{Raft: r, trans: t, closed: make(chan struct{}), confirmations: confirmations{isAsked: map[raft.ServerID]bool{}}}, nil
+	return &Raft{Raft: r, trans: t, closed: make(chan struct{}), confirmations: confirmations{isProbing: map[raft.ServerID]bool{}}}, nil
 }
 
 // Log returns the log, for reading.
@@ -79,7 +79,7 @@ func (r *Raft) State() raft.RaftState {
 // LastContact returns when this host last heard of a leader or gave a vote.
 func (r *Raft) LastContact() time.Time {
 	last := r.Raft.LastContact()
-	if h := r.trans.heard.Load(); h != nil && h.at.After(last) {
+	if h := r.trans.missedHeartbeat.Load(); h != nil && h.at.After(last) {
 		return h.at
 	}
 	return last
@@ -87,7 +87,7 @@ func (r *Raft) LastContact() time.Time {
 
 // LastLeaderContact is LastContact without the votes, which may go to candidates that cannot win.
 func (r *Raft) LastLeaderContact() time.Time {
-	if before := r.trans.beforeVotes.Load(); before != nil && r.Leader().ID == "" {
+	if before := r.trans.contactBeforeVotes.Load(); before != nil && r.Leader().ID == "" {
 		return *before
 	}
 	return r.LastContact()
@@ -105,7 +105,7 @@ func (r *Raft) LastEntry() (term, index uint64) {
 }
 
 // entryInStats returns the entry that raft's statistics have under a name.
-func entryInStats(stats map[string]string, name string) (e commit) {
+func entryInStats(stats map[string]string, name string) (e entryID) {
 	e.term, _ = strconv.ParseUint(stats[name+"_term"], 10, 64) // raft writes numbers
 	e.index, _ = strconv.ParseUint(stats[name+"_index"], 10, 64)
 	return e

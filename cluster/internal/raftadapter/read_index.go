@@ -20,7 +20,7 @@ import (
 // Each voter has one heartbeat in flight, which serves all reads that began before it.
 
 // An Asker is a host with the term that it was in after a read began. The zero value is no host.
-type Asker struct {
+type ReadRequester struct {
 	ID   raft.ServerID
 	Term uint64
 }
@@ -36,10 +36,10 @@ type confirmation struct {
 
 // confirmations are those of a leader.
 type confirmations struct {
-	mu      sync.Mutex
-	last    uint64 // the number of the newest
-	waiting []*confirmation
-	isAsked map[raft.ServerID]bool // a goroutine asks this voter
+	mu        sync.Mutex
+	last      uint64 // the number of the newest
+	waiting   []*confirmation
+	isProbing map[raft.ServerID]bool // a goroutine asks this voter
 }
 
 // LastCommand returns the last entry with commands that this host has stored, if that is of the
@@ -55,9 +55,9 @@ func (r *Raft) LastCommand(term uint64) uint64 {
 // ConfirmLeader was called. This host must have committed an entry of that term: before that, its
 // configuration may be one that no later leader knows. done must be quick, and may be called at
 // once.
-func (r *Raft) ConfirmLeader(term uint64, asker Asker, done func(error)) {
+func (r *Raft) ConfirmLeader(term uint64, asker ReadRequester, done func(error)) {
 	servers := r.trans.book.Configured()
-	if !r.trans.leads(term) || asker.Term > term {
+	if !r.trans.isLeaderIn(term) || asker.Term > term {
 		done(raft.ErrNotLeader)
 		return
 	}
@@ -82,36 +82,36 @@ func (r *Raft) ConfirmLeader(term uint64, asker Asker, done func(error)) {
 	cs.last++
 	c.number, cs.waiting = cs.last, append(cs.waiting, c)
 	for _, id := range c.voters {
-		if !cs.isAsked[id] {
-			cs.isAsked[id] = true
-			go r.askVoter(id)
+		if !cs.isProbing[id] {
+			cs.isProbing[id] = true
+			go r.probeVoter(id)
 		}
 	}
 }
 
-// askVoter sends heartbeats to a voter for as long as a read waits for it.
-func (r *Raft) askVoter(id raft.ServerID) {
+// probeVoter sends heartbeats to a voter for as long as a read waits for it.
+func (r *Raft) probeVoter(id raft.ServerID) {
 	for pause := minSendPause; ; {
-		upTo, term := r.confirmations.findWork(id)
+		upTo, term := r.confirmations.newestPendingFor(id)
 		if upTo == 0 {
 			return
 		}
 		var resp raft.AppendEntriesResponse
 		err := r.trans.sendPart(id, "", &raft.AppendEntriesRequest{RPCHeader: r.trans.header(), Term: term}, &resp)
 		if err == nil && resp.Success && resp.Term == term {
-			r.confirmations.settle(term, nil, func(c *confirmation) bool { return c.number <= upTo && c.confirm(id) })
+			r.confirmations.complete(term, nil, func(c *confirmation) bool { return c.number <= upTo && c.confirm(id) })
 			pause = minSendPause
-		} else if !r.trans.leads(term) || !r.trans.pause(pause) {
-			r.confirmations.settle(term, raft.ErrLeadershipLost, func(*confirmation) bool { return true })
+		} else if !r.trans.isLeaderIn(term) || !r.trans.pause(pause) {
+			r.confirmations.complete(term, raft.ErrLeadershipLost, func(*confirmation) bool { return true })
 		} else {
 			pause = min(2*pause, maxSendPause)
 		}
 	}
 }
 
-// findWork returns the newest read that waits for a voter, with its term. If there is none, it
+// newestPendingFor returns the newest read that waits for a voter, with its term. If there is none, it
 // returns 0, and the caller asks that voter no more.
-func (cs *confirmations) findWork(id raft.ServerID) (number, term uint64) {
+func (cs *confirmations) newestPendingFor(id raft.ServerID) (number, term uint64) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	for _, c := range slices.Backward(cs.waiting) {
@@ -119,12 +119,12 @@ func (cs *confirmations) findWork(id raft.ServerID) (number, term uint64) {
 			return c.number, c.term
 		}
 	}
-	delete(cs.isAsked, id)
+	delete(cs.isProbing, id)
 	return 0, 0
 }
 
-// settle ends those reads of a term for which isOver returns true.
-func (cs *confirmations) settle(term uint64, outcome error, isOver func(*confirmation) bool) {
+// complete ends those reads of a term for which isOver returns true.
+func (cs *confirmations) complete(term uint64, outcome error, isOver func(*confirmation) bool) {
 	var over []*confirmation
 	cs.mu.Lock()
 	cs.waiting = slices.DeleteFunc(cs.waiting, func(c *confirmation) bool {

@@ -34,17 +34,17 @@ func (t *Transport) receive() {
 
 // passToRaft gives raft a valid request, with its corrections. After an error raft has not got it.
 func (t *Transport) passToRaft(ctx context.Context, rpc raft.RPC) error {
-	if err := takeTurn(ctx, t.turn); err != nil {
+	if err := takeTurn(ctx, t.requestTurn); err != nil {
 		return err
 	}
-	defer func() { <-t.turn }()
+	defer func() { <-t.requestTurn }()
 	switch r := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
 		if err := t.checkHistory(r); err != nil {
 			return err
 		}
 		if len(r.ID) > 0 && r.Term >= t.raft().CurrentTerm() {
-			t.beforeVotes.Store(nil)
+			t.contactBeforeVotes.Store(nil)
 		}
 		rpc.Command = skipCommitted(limitCommit(r), t.raft().AppliedIndex())
 	case *raft.RequestVoteRequest:
@@ -106,10 +106,10 @@ func (t *Transport) InjectRequest(command any, within time.Duration) (response a
 // withIdleRaft calls f when raft is done with all requests. While f runs, raft gets no requests but
 // those that f sends.
 func (t *Transport) withIdleRaft(f func() error) error {
-	if err := takeTurn(t.running, t.turn); err != nil {
+	if err := takeTurn(t.running, t.requestTurn); err != nil {
 		return err
 	}
-	defer func() { <-t.turn }()
+	defer func() { <-t.requestTurn }()
 	// raft ignores a request of term 0. Its answer shows that raft is done with the request before.
 	if _, err := call(t.running, t.send, raft.RPC{Command: emptyRequest(0)}); err != nil {
 		return err

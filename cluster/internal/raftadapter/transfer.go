@@ -56,7 +56,7 @@ func (r *Raft) LeadershipTransferToServer(limit time.Duration, voters ...raft.Se
 	r.RegisterObserver(observer)
 	defer r.DeregisterObserver(observer)
 	go r.runTransfer(ctx, term, voters)
-	for r.trans.leads(term) {
+	for r.trans.isLeaderIn(term) {
 		select {
 		case <-changes:
 		case <-ctx.Done():

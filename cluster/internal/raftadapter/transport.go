@@ -34,29 +34,29 @@ type Transport struct {
 
 	// VoteAnswered, if not nil, gets the answer to each request for a vote. It must be set before
 	// raft starts.
-	VoteAnswered func(voter raft.ServerID, term uint64, granted bool)
+	OnVoteResponse func(voter raft.ServerID, term uint64, granted bool)
 	// CommitSent is told of each message that commits its own entries (deciding_voter.go); nil:
 	// none does. It must be set before raft starts.
-	CommitSent func(to raft.ServerID, index, term uint64)
+	OnCommitSent func(to raft.ServerID, index, term uint64)
 
-	log       *logStore
-	pipelines pipelineSet
-	heard     atomic.Pointer[heartbeat] // the last one that raft was too busy to answer
+	log             *logStore
+	pipelines       pipelineSet
+	missedHeartbeat atomic.Pointer[heartbeat] // the last one that raft was too busy to answer
 	// the last contact before an election; nil: no vote was asked for since a leader was heard
-	beforeVotes atomic.Pointer[time.Time]
+	contactBeforeVotes atomic.Pointer[time.Time]
 
 	isContradicted atomic.Bool // see ErrContradiction
 	appliedBefore  uint64      // the last entry of the log that an earlier daemon applied
 
 	requests chan raft.RPC // for raft
 	// capacity 1: has a value while one goroutine may give requests to raft
-	turn chan struct{}
+	requestTurn chan struct{}
 	// capacity 1: has a value while a snapshot is taken or installed; taken before turn
 	snapshotTurn chan struct{}
 	started      chan struct{}   // closed when the book has the raft
 	running      context.Context // done when the transport is closed
 	stop         context.CancelFunc
-	ended        sync.WaitGroup
+	goroutines   sync.WaitGroup
 }
 
 var (
@@ -80,7 +80,7 @@ type TransportConfig struct {
 	// Mark is an entry that an earlier daemon of this host applied.
 	Mark storage.AppliedMark
 	// Contradicted is called once with an ErrContradiction. It must not block.
-	Contradicted func(error)
+	OnContradiction func(error)
 	// Deschedule lets a simulation delay a goroutine of raft that is making a message, as a busy
 	// machine does.
 	Deschedule func()
@@ -90,7 +90,7 @@ type TransportConfig struct {
 func NewTransport(c TransportConfig) *Transport {
 	t := &Transport{
 		config: c, appends: c.Port.AppendLayer(c.Book.Addresses), book: c.Book, requests: make(chan raft.RPC),
-		turn: make(chan struct{}, 1), snapshotTurn: make(chan struct{}, 1), started: make(chan struct{}),
+		requestTurn: make(chan struct{}, 1), snapshotTurn: make(chan struct{}, 1), started: make(chan struct{}),
 	}
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		ServerAddressProvider: c.Book, Stream: c.Port.StreamLayer(c.Book.Addresses), MaxPool: transportPool, Timeout: c.Timeout, Logger: c.Logger,
@@ -103,9 +103,9 @@ func NewTransport(c TransportConfig) *Transport {
 func (t *Transport) start(r *raft.Raft) {
 	t.book.raft.Store(r)
 	close(t.started)
-	t.NetworkTransport.SetHeartbeatHandler(t.answerHeartbeat)
-	t.ended.Go(t.receive)
-	t.ended.Go(t.acceptPipelines)
+	t.NetworkTransport.SetHeartbeatHandler(t.handleHeartbeat)
+	t.goroutines.Go(t.receive)
+	t.goroutines.Go(t.acceptPipelines)
 }
 
 // raft returns the raft. Its goroutines run a moment before it is known, and wait here.
@@ -119,8 +119,8 @@ func (t *Transport) header() raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(t.book.Self), Addr: []byte(t.book.Own)}
 }
 
-// leads reports whether this host leads in a term.
-func (t *Transport) leads(term uint64) bool {
+// isLeaderIn reports whether this host leads in a term.
+func (t *Transport) isLeaderIn(term uint64) bool {
 	current, leads := leaderTerm(t.raft())
 	return leads && current == term
 }
@@ -150,12 +150,12 @@ func (t *Transport) Consumer() <-chan raft.RPC { return t.requests }
 func (t *Transport) Close() error {
 	err := errors.Join(t.NetworkTransport.Close(), t.appends.Close())
 	t.stop()
-	t.ended.Wait()
+	t.goroutines.Wait()
 	return err
 }
 
-// closeAtStop closes a connection when the transport is closed, unless cancel is called before.
-func (t *Transport) closeAtStop(conn io.Closer) (cancel func() bool) {
+// closeOnStop closes a connection when the transport is closed, unless cancel is called before.
+func (t *Transport) closeOnStop(conn io.Closer) (cancel func() bool) {
 	return context.AfterFunc(t.running, func() { _ = conn.Close() })
 }
 

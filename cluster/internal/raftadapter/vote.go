@@ -64,7 +64,7 @@ func (t *Transport) correctVoteRequest(r *raft.RequestVoteRequest) {
 	t.book.NoteAddress(string(r.ID), string((*voteRequest)(r).Candidate))
 	r.Addr, r.ID = r.ID, nil
 	if t.raft().State() != raft.Leader {
-		t.beforeVotes.CompareAndSwap(nil, new(t.raft().LastContact()))
+		t.contactBeforeVotes.CompareAndSwap(nil, new(t.raft().LastContact()))
 	}
 }
 
@@ -80,8 +80,8 @@ func (t *Transport) correctPreVoteRequest(r *raft.RequestPreVoteRequest) {
 func (t *Transport) RequestVote(id raft.ServerID, at raft.ServerAddress, req *raft.RequestVoteRequest,
 	resp *raft.RequestVoteResponse) error {
 	defer func() {
-		if t.VoteAnswered != nil {
-			t.VoteAnswered(id, req.Term, resp.Granted)
+		if t.OnVoteResponse != nil {
+			t.OnVoteResponse(id, req.Term, resp.Granted)
 		}
 	}()
 	if t.isContradicted.Load() { // as the leader, this host would stop all the others

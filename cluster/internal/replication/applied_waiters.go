@@ -8,7 +8,7 @@ import (
 
 // AppliedWaiters wakes goroutines when an entry was applied here. Its zero value is ready for use.
 type AppliedWaiters struct {
-	exist atomic.Bool // some goroutine waits
+	hasWaiters atomic.Bool // some goroutine waits
 
 	mu    sync.Mutex
 	wakes map[chan struct{}]uint64 // by the channel to close: the entry
@@ -17,7 +17,7 @@ type AppliedWaiters struct {
 // Wake wakes the goroutines that wait for entries up to index. The goroutine that applies entries
 // calls it.
 func (w *AppliedWaiters) Wake(index uint64) {
-	if !w.exist.Load() {
+	if !w.hasWaiters.Load() {
 		return
 	}
 	w.mu.Lock()
@@ -28,7 +28,7 @@ func (w *AppliedWaiters) Wake(index uint64) {
 			delete(w.wakes, wake)
 		}
 	}
-	w.exist.Store(len(w.wakes) > 0)
+	w.hasWaiters.Store(len(w.wakes) > 0)
 }
 
 // Wait waits until the applied index is at least index. applied returns the present one.
@@ -39,7 +39,7 @@ func (w *AppliedWaiters) Wait(ctx context.Context, index uint64, applied func() 
 		w.wakes = map[chan struct{}]uint64{}
 	}
 	w.wakes[wake] = index
-	w.exist.Store(true)
+	w.hasWaiters.Store(true)
 	w.mu.Unlock()
 	w.Wake(applied()) // the entry may have been applied before
 	select {

@@ -23,7 +23,7 @@ const (
 type proposal struct {
 	entry     []byte
 	done      func(error) // gets the outcome; may be nil
-	since     time.Time   // when it was queued
+	queuedAt  time.Time   // when it was queued
 	forwarded bool        // another host forwarded it: it fails if this host does not lead
 	future    raft.ApplyFuture
 }
@@ -46,20 +46,20 @@ type EntryRouter struct {
 	explain func(error) error // adds a reason to an error of raft
 	timeout time.Duration     // how long an entry waits for a leader
 
-	wake  chan struct{} // capacity 1: queue or leading changed
-	sent  chan proposal
-	ended sync.WaitGroup
+	wake       chan struct{} // capacity 1: queue or leading changed
+	sent       chan proposal
+	goroutines sync.WaitGroup
 
 	leaderIndex atomic.Uint64 // see LeaderIndex; the LeaderStream sets it
 
-	mu       sync.Mutex
-	queue    []proposal
-	bytes    int           // of the entries in queue
-	leading  bool          // entries may go to raft
-	stream   *LeaderStream // not nil: it takes the entries; nil while leading
-	feeding  bool          // feed is giving entries to raft
-	inFlight int           // entries that raft has, or whose outcome is about to be reported
-	closed   bool
+	mu        sync.Mutex
+	queue     []proposal
+	bytes     int           // of the entries in queue
+	isLeader  bool          // entries may go to raft
+	stream    *LeaderStream // not nil: it takes the entries; nil while leading
+	isFeeding bool          // feed is giving entries to raft
+	inFlight  int           // entries that raft has, or whose outcome is about to be reported
+	closed    bool
 
 	appended  uint64 // entries given to raft here
 	forwarded uint64 // entries sent to the leader
@@ -69,8 +69,8 @@ type EntryRouter struct {
 // may add a reason to raft's errors, and timeout is how long an entry waits for a leader.
 func NewEntryRouter(apply func([]byte) raft.ApplyFuture, explain func(error) error, timeout time.Duration) *EntryRouter {
 	r := &EntryRouter{apply: apply, explain: explain, timeout: timeout, wake: make(chan struct{}, 1), sent: make(chan proposal, 1024)}
-	r.ended.Go(r.feed)
-	r.ended.Go(r.report)
+	r.goroutines.Go(r.feed)
+	r.goroutines.Go(r.report)
 	return r
 }
 
@@ -105,20 +105,20 @@ func (r *EntryRouter) enqueue(e proposal) error {
 	switch {
 	case r.closed:
 		return ErrClosed
-	case e.forwarded && !r.leading:
+	case e.forwarded && !r.isLeader:
 		return ErrNoLeader
 	case len(e.entry) > raftadapter.MaxEntry:
 		return ErrTooBig
 	case len(r.queue) >= maxWaiting || r.bytes+len(e.entry) > maxWaitingBytes:
 		return ErrTooMany
-	case r.leading && !r.feeding && len(r.queue) == 0 && r.inFlight < fewInFlight:
+	case r.isLeader && !r.isFeeding && len(r.queue) == 0 && r.inFlight < fewInFlight:
 		r.inFlight++
 		r.appended++
 		e.future = r.apply(e.entry)
 		r.sent <- e // neither call blocks: both have space for more than fewInFlight
 		return nil
 	}
-	e.since = time.Now()
+	e.queuedAt = time.Now()
 	r.queue = append(r.queue, e)
 	r.bytes += len(e.entry)
 	if r.stream != nil {
@@ -145,7 +145,7 @@ func signal(ch chan struct{}) {
 // SetLeading says whether this host leads, so that entries may go to raft.
 func (r *EntryRouter) SetLeading(leading bool) {
 	r.mu.Lock()
-	r.leading = leading
+	r.isLeader = leading
 	if leading {
 		r.stream = nil
 	}
@@ -164,7 +164,7 @@ func (r *EntryRouter) Stop() {
 // Close stops the EntryRouter and returns when the outcomes of all entries were reported.
 func (r *EntryRouter) Close() {
 	r.Stop()
-	r.ended.Wait()
+	r.goroutines.Wait()
 }
 
 // feed is the goroutine that gives queued entries to raft.
@@ -189,7 +189,7 @@ func (r *EntryRouter) feed() {
 		for _, e := range fail {
 			r.sent <- e
 		}
-		r.endFeeding()
+		r.finishFeeding()
 		if closed {
 			return
 		}
@@ -208,17 +208,17 @@ func (r *EntryRouter) takeQueue() (send, fail []proposal, wait time.Duration, cl
 	all := r.queue
 	switch {
 	case r.closed:
-		r.queue, r.bytes, r.feeding = nil, 0, true
+		r.queue, r.bytes, r.isFeeding = nil, 0, true
 		r.inFlight += len(all)
 		return nil, all, 0, true
-	case r.leading:
-		r.queue, r.bytes, r.feeding = nil, 0, len(all) > 0
+	case r.isLeader:
+		r.queue, r.bytes, r.isFeeding = nil, 0, len(all) > 0
 		r.inFlight += len(all)
 		r.appended += uint64(len(all))
 		return all, nil, 0, false
 	}
 	now := time.Now()
-	isLate := func(e proposal) bool { return e.forwarded || now.Sub(e.since) >= r.timeout }
+	isLate := func(e proposal) bool { return e.forwarded || now.Sub(e.queuedAt) >= r.timeout }
 	if slices.ContainsFunc(all, isLate) {
 		r.queue = nil
 		for _, e := range all {
@@ -232,7 +232,7 @@ func (r *EntryRouter) takeQueue() (send, fail []proposal, wait time.Duration, cl
 	}
 	r.inFlight += len(fail)
 	if len(r.queue) > 0 {
-		wait = r.timeout - now.Sub(r.queue[0].since)
+		wait = r.timeout - now.Sub(r.queue[0].queuedAt)
 		if r.stream != nil {
 			r.stream.wakeSender()
 		}
@@ -240,9 +240,9 @@ func (r *EntryRouter) takeQueue() (send, fail []proposal, wait time.Duration, cl
 	return nil, fail, wait, false
 }
 
-func (r *EntryRouter) endFeeding() {
+func (r *EntryRouter) finishFeeding() {
 	r.mu.Lock()
-	r.feeding = false
+	r.isFeeding = false
 	r.mu.Unlock()
 }
 
@@ -298,7 +298,7 @@ func (r *EntryRouter) awaitOutcome(f raft.ApplyFuture) error {
 func (r *EntryRouter) attachStream(s *LeaderStream) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.leading || r.closed {
+	if r.isLeader || r.closed {
 		return false
 	}
 	r.stream = s

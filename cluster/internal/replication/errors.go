@@ -24,9 +24,9 @@ var (
 
 // The reasons why a host cannot leave or be removed.
 var (
-	ErrAlive   = errors.New("the host seems to be alive")
-	ErrUnknown = errors.New("no host of the cluster has that name")
-	ErrQuorum  = errors.New("the cluster would be without a quorum")
+	ErrAlive       = errors.New("the host seems to be alive")
+	ErrUnknownHost = errors.New("no host of the cluster has that name")
+	ErrQuorum      = errors.New("the cluster would be without a quorum")
 )
 
 // wireKinds are the errors that keep their kind when they are sent to another host.
@@ -39,7 +39,7 @@ var wireKinds = []struct {
 	{ErrTooBig, clusterpb.ErrorKind_TOO_BIG},
 	{ErrNoLeader, clusterpb.ErrorKind_NOT_LEADER},
 	{ErrAlive, clusterpb.ErrorKind_ALIVE},
-	{ErrUnknown, clusterpb.ErrorKind_UNKNOWN_HOST},
+	{ErrUnknownHost, clusterpb.ErrorKind_UNKNOWN_HOST},
 	{ErrQuorum, clusterpb.ErrorKind_QUORUM},
 	{ErrClosed, clusterpb.ErrorKind_NOT_LEADER}, // the sender is stopping, not the receiver
 }

@@ -24,19 +24,19 @@ type FollowerStream struct {
 	isFull  func() bool
 	level   func() uint32
 
-	toldFull bool          // the follower knows that the disk is full; used by Send only
-	wake     chan struct{} // capacity 1: the first of answers has arrived, or a receipt
-	slots    chan struct{} // has a value for each of answers; capacity maxInFlight
+	hasReportedFull bool          // the follower knows that the disk is full; used by Send only
+	wake            chan struct{} // capacity 1: the first of answers has arrived, or a receipt
+	slots           chan struct{} // has a value for each of answers; capacity maxInFlight
 
-	mu         sync.Mutex
-	sent       uint64                      // ID of the last entry whose answer was sent
-	answers    []answer                    // to the entries after it
-	receipts   []*clusterpb.RenewalReceipt // not sent yet
-	readAnswer *clusterpb.ReadAnswer       // likewise
+	mu           sync.Mutex
+	sent         uint64                      // ID of the last entry whose answer was sent
+	results      []entryResult               // to the entries after it
+	receipts     []*clusterpb.RenewalReceipt // not sent yet
+	readResponse *clusterpb.ReadAnswer       // likewise
 }
 
-// answer is the outcome of an entry.
-type answer struct {
+// entryResult is the outcome of an entry.
+type entryResult struct {
 	arrived bool
 	err     *clusterpb.Error // nil: the entry was applied
 }
@@ -55,7 +55,7 @@ type FollowerStreamConfig struct {
 // disk is full.
 func NewFollowerStream(stream clusterpb.Cluster_ForwardServer, full bool, c FollowerStreamConfig) *FollowerStream {
 	return &FollowerStream{
-		stream: stream, propose: c.Propose, read: c.Read, expirer: c.Expirer, index: c.Index, isFull: c.IsFull, level: c.Level, toldFull: full,
+		stream: stream, propose: c.Propose, read: c.Read, expirer: c.Expirer, index: c.Index, isFull: c.IsFull, level: c.Level, hasReportedFull: full,
 		wake: make(chan struct{}, 1), slots: make(chan struct{}, maxInFlight),
 	}
 }
@@ -75,7 +75,7 @@ func (f *FollowerStream) Receive(over <-chan struct{}) error {
 			return err
 		}
 		if in.Read != nil {
-			f.read(in.Read.Term, f.queueReadAnswer)
+			f.read(in.Read.Term, f.queueReadResponse)
 		}
 		for _, r := range in.Renewals {
 			f.expirer.Renew(r.GetSession(), r.GetStamp())
@@ -102,25 +102,25 @@ func (f *FollowerStream) Receive(over <-chan struct{}) error {
 
 func (f *FollowerStream) proposeEntry(id uint64, entry []byte) {
 	f.mu.Lock()
-	f.answers = append(f.answers, answer{})
+	f.results = append(f.results, entryResult{})
 	f.mu.Unlock()
 	err := state.CheckEntry(entry, f.level()) // an invalid entry in the log would stop all hosts
 	if err == nil {
-		err = f.propose(entry, func(err error) { f.setAnswer(id, err) })
+		err = f.propose(entry, func(err error) { f.setResult(id, err) })
 	}
 	if err != nil {
-		f.setAnswer(id, err)
+		f.setResult(id, err)
 	}
 }
 
-// setAnswer notes the outcome of an entry.
-func (f *FollowerStream) setAnswer(id uint64, err error) {
+// setResult notes the outcome of an entry.
+func (f *FollowerStream) setResult(id uint64, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	i := id - f.sent - 1
-	f.answers[i].arrived = true
+	f.results[i].arrived = true
 	if err != nil {
-		f.answers[i].err = EncodeError(err)
+		f.results[i].err = EncodeError(err)
 	}
 	if i == 0 {
 		signal(f.wake)
@@ -133,7 +133,7 @@ func (f *FollowerStream) queueReceipt(r expiry.Receipt) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if len(f.receipts) < maxInFlight {
-		f.receipts = append(f.receipts, &clusterpb.RenewalReceipt{Run: r.Batch.Run, Count: r.Batch.Count, Index: r.Index})
+		f.receipts = append(f.receipts, &clusterpb.RenewalReceipt{Run: r.Batch.TrackerID, Count: r.Batch.Count, Index: r.Index})
 	}
 	signal(f.wake)
 }
@@ -146,7 +146,7 @@ const fullUpdatePeriod = time.Second
 func (f *FollowerStream) Send() error {
 	for {
 		var update <-chan time.Time
-		if f.toldFull {
+		if f.hasReportedFull {
 			update = time.After(fullUpdatePeriod)
 		}
 		select {
@@ -155,32 +155,32 @@ func (f *FollowerStream) Send() error {
 		case <-f.stream.Context().Done():
 			return f.stream.Context().Err()
 		}
-		out := f.takeAnswers()
-		f.toldFull = f.isFull()
-		out.Full, out.Index = f.toldFull, f.index()
+		out := f.takeResults()
+		f.hasReportedFull = f.isFull()
+		out.Full, out.Index = f.hasReportedFull, f.index()
 		if err := f.stream.Send(out); err != nil {
 			return err
 		}
 	}
 }
 
-// takeAnswers takes the answers that have arrived, up to the first gap.
-func (f *FollowerStream) takeAnswers() *clusterpb.ForwardOut {
+// takeResults takes the answers that have arrived, up to the first gap.
+func (f *FollowerStream) takeResults() *clusterpb.ForwardOut {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out := &clusterpb.ForwardOut{Receipts: f.receipts, Read: f.readAnswer}
-	f.receipts, f.readAnswer = nil, nil
-	for len(f.answers) > 0 && f.answers[0].arrived {
+	out := &clusterpb.ForwardOut{Receipts: f.receipts, Read: f.readResponse}
+	f.receipts, f.readResponse = nil, nil
+	for len(f.results) > 0 && f.results[0].arrived {
 		f.sent++
-		if err := f.answers[0].err; err != nil {
+		if err := f.results[0].err; err != nil {
 			out.Failed = append(out.Failed, &clusterpb.ForwardFailure{Id: f.sent, Error: err})
 		}
-		f.answers = f.answers[1:]
+		f.results = f.results[1:]
 		<-f.slots
 	}
 	out.Answered = f.sent
-	if len(f.answers) == 0 {
-		f.answers = nil
+	if len(f.results) == 0 {
+		f.results = nil
 	}
 	return out
 }

@@ -64,25 +64,25 @@ type ClockReading struct {
 func (e *SessionExpirer) ReadClock() ClockReading {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	value, at := e.tracker.ClockSeen()
+	value, at := e.tracker.ExportClock()
 	return ClockReading{Value: value, SeenAt: e.start.Add(time.Duration(at))}
 }
 
-// ContinueClock must be called before any entry is applied. SeenAt needs a monotonic reading.
-func (e *SessionExpirer) ContinueClock(r ClockReading) {
+// ImportClock must be called before any entry is applied. SeenAt needs a monotonic reading.
+func (e *SessionExpirer) ImportClock(r ClockReading) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !r.SeenAt.IsZero() {
-		e.tracker.ContinueClock(r.Value, int64(r.SeenAt.Sub(e.start)))
+		e.tracker.ImportClock(r.Value, int64(r.SeenAt.Sub(e.start)))
 	}
 }
 
-// Applied takes the changes of applied entries, and the state after them. The goroutine that
+// HandleChanges takes the changes of applied entries, and the state after them. The goroutine that
 // applies entries calls it.
-func (e *SessionExpirer) Applied(changes []state.Change, view *state.View) {
+func (e *SessionExpirer) HandleChanges(changes []state.Change, view *state.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.tracker.Applied(e.now(), changes, view)
+	e.tracker.HandleChanges(e.now(), changes, view)
 	e.logExpired(changes)
 	e.proposeDue()
 }
@@ -120,13 +120,13 @@ func (e *SessionExpirer) StopLeading() {
 	e.wake()
 }
 
-// Restored gives every session a full TTL from now, if this host leads, because a snapshot replaced
+// HandleSnapshot gives every session a full TTL from now, if this host leads, because a snapshot replaced
 // the state.
-func (e *SessionExpirer) Restored(view *state.View) {
+func (e *SessionExpirer) HandleSnapshot(view *state.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	clear(e.expiring)
-	if e.tracker.Leading() {
+	if e.tracker.IsLeader() {
 		e.tracker.StartLeading(e.now(), view)
 		e.proposeDue()
 	}
@@ -137,7 +137,7 @@ func (e *SessionExpirer) Renew(session uint64, stamp int64) {
 	e.mu.Lock()
 	e.tracker.Renew(e.now(), session, stamp)
 	e.proposeDue()
-	leading := e.tracker.Leading()
+	leading := e.tracker.IsLeader()
 	e.mu.Unlock()
 	if !leading {
 		e.wake()
@@ -166,7 +166,7 @@ func (e *SessionExpirer) proposeDue() {
 		e.timer = nil
 	}
 	for !e.stopped {
-		at, ok := e.tracker.Next()
+		at, ok := e.tracker.NextDue()
 		if !ok {
 			return
 		}

@@ -65,7 +65,7 @@ func (d *expirerTest) apply(cmds ...*statepb.Command) {
 	if err != nil {
 		panic(err)
 	}
-	d.Applied(changes, d.state.View())
+	d.HandleChanges(changes, d.state.View())
 }
 
 func (d *expirerTest) want(t *testing.T, lines ...string) {

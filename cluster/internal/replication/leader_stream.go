@@ -34,13 +34,13 @@ type LeaderStream struct {
 	full    *atomic.Bool  // the leader's disk is full
 	wake    chan struct{} // capacity 1: there may be something to send, and space to send it
 
-	mu       sync.Mutex // locked before the mu of the EntryRouter
-	inFlight []proposal // sent and not answered, in order
-	bytes    int        // of inFlight
-	answered uint64     // ID of the last entry answered; inFlight[0] has the next one
+	mu              sync.Mutex // locked before the mu of the EntryRouter
+	inFlight        []proposal // sent and not answered, in order
+	bytes           int        // of inFlight
+	lastCompletedID uint64     // ID of the last entry answered; inFlight[0] has the next one
 
-	reads, askedReads []ReadDone // see reads.go
-	hasEnded          bool
+	reads, inFlightReads []ReadDone // see reads.go
+	isClosed             bool
 }
 
 // NewLeaderStream returns a stream that takes entries from p and renewals from e once it runs. It
@@ -102,7 +102,7 @@ func (s *LeaderStream) nextMessage() *clusterpb.ForwardIn {
 	entries := min(maxInFlight-len(s.inFlight), messageEntries)
 	if entries > 0 && s.bytes < maxInFlightBytes {
 		batch := s.router.takeForStream(s, entries, raftadapter.MessageBytes)
-		id := s.answered + uint64(len(s.inFlight))
+		id := s.lastCompletedID + uint64(len(s.inFlight))
 		list := make([]clusterpb.ForwardEntry, len(batch))
 		for i, e := range batch {
 			id++
@@ -112,7 +112,7 @@ func (s *LeaderStream) nextMessage() *clusterpb.ForwardIn {
 		}
 		s.inFlight = append(s.inFlight, batch...)
 	}
-	s.askForReads(in)
+	s.addReadRequest(in)
 	if len(in.Entries)+len(in.Renewals) == 0 && in.Batch == nil && in.Read == nil {
 		return nil
 	}
@@ -126,14 +126,14 @@ func (s *LeaderStream) receive(stream clusterpb.Cluster_ForwardClient) error {
 		if err != nil {
 			return err
 		}
-		if err := s.handleAnswer(out); err != nil {
+		if err := s.handleResponse(out); err != nil {
 			return err
 		}
 	}
 }
 
-// handleAnswer reports the outcomes that the leader sent.
-func (s *LeaderStream) handleAnswer(out *clusterpb.ForwardOut) error {
+// handleResponse reports the outcomes that the leader sent.
+func (s *LeaderStream) handleResponse(out *clusterpb.ForwardOut) error {
 	s.full.Store(out.Full)
 	s.router.leaderIndex.Store(max(out.Index, s.router.LeaderIndex()))
 	s.expirer.addReceipts(out.Receipts)
@@ -141,16 +141,16 @@ func (s *LeaderStream) handleAnswer(out *clusterpb.ForwardOut) error {
 		s.finishReads(out.Read)
 	}
 	s.mu.Lock()
-	n := int64(out.Answered - s.answered)
+	n := int64(out.Answered - s.lastCompletedID)
 	if n < 0 || n > int64(len(s.inFlight)) {
 		defer s.mu.Unlock()
 		return fmt.Errorf("the leader answered entry %d, but only %d to %d are in flight",
-			out.Answered, s.answered+1, s.answered+uint64(len(s.inFlight)))
+			out.Answered, s.lastCompletedID+1, s.lastCompletedID+uint64(len(s.inFlight)))
 	}
-	first := s.answered + 1
+	first := s.lastCompletedID + 1
 	done := s.inFlight[:n:n]
 	s.inFlight = s.inFlight[n:]
-	s.answered = out.Answered
+	s.lastCompletedID = out.Answered
 	for _, e := range done {
 		s.bytes -= len(e.entry)
 	}

@@ -17,8 +17,8 @@ type ReadDone func(index uint64, err error)
 // elected, or it or a relay runs an older program.
 var ErrNoReadIndex = errors.New("no leader has confirmed the current log position")
 
-// AskLeader asks the leader for the index of a read. done may be called at once.
-func (r *EntryRouter) AskLeader(done ReadDone) {
+// RequestReadIndex asks the leader for the index of a read. done may be called at once.
+func (r *EntryRouter) RequestReadIndex(done ReadDone) {
 	r.mu.Lock()
 	s := r.stream
 	r.mu.Unlock()
@@ -30,20 +30,20 @@ func (r *EntryRouter) AskLeader(done ReadDone) {
 func (s *LeaderStream) addRead(done ReadDone) (isAdded bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.Term == nil || s.hasEnded || len(s.reads) >= maxWaiting {
+	if s.Term == nil || s.isClosed || len(s.reads) >= maxWaiting {
 		return false
 	}
 	s.reads = append(s.reads, done)
-	if len(s.askedReads) == 0 {
+	if len(s.inFlightReads) == 0 {
 		s.wakeSender()
 	}
 	return true
 }
 
-// askForReads adds the question to a message, if one is due. The caller holds mu.
-func (s *LeaderStream) askForReads(in *clusterpb.ForwardIn) {
-	if len(s.askedReads) == 0 && len(s.reads) > 0 {
-		s.askedReads, s.reads = s.reads, nil
+// addReadRequest adds the question to a message, if one is due. The caller holds mu.
+func (s *LeaderStream) addReadRequest(in *clusterpb.ForwardIn) {
+	if len(s.inFlightReads) == 0 && len(s.reads) > 0 {
+		s.inFlightReads, s.reads = s.reads, nil
 		in.Read = &clusterpb.ReadQuestion{Term: s.Term()}
 	}
 }
@@ -51,8 +51,8 @@ func (s *LeaderStream) askForReads(in *clusterpb.ForwardIn) {
 // finishReads passes the answer on to the reads that were asked for.
 func (s *LeaderStream) finishReads(answer *clusterpb.ReadAnswer) {
 	s.mu.Lock()
-	asked := s.askedReads
-	s.askedReads = nil
+	asked := s.inFlightReads
+	s.inFlightReads = nil
 	if len(s.reads) > 0 {
 		s.wakeSender()
 	}
@@ -69,15 +69,15 @@ func (s *LeaderStream) finishReads(answer *clusterpb.ReadAnswer) {
 // failReads fails all reads of a stream that has ended.
 func (s *LeaderStream) failReads() {
 	s.mu.Lock()
-	s.askedReads, s.reads, s.hasEnded = append(s.askedReads, s.reads...), nil, true
+	s.inFlightReads, s.reads, s.isClosed = append(s.inFlightReads, s.reads...), nil, true
 	s.mu.Unlock()
 	s.finishReads(nil)
 }
 
-// queueReadAnswer is the ReadDone of a follower's question.
-func (f *FollowerStream) queueReadAnswer(index uint64, err error) {
+// queueReadResponse is the ReadDone of a follower's question.
+func (f *FollowerStream) queueReadResponse(index uint64, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.readAnswer = &clusterpb.ReadAnswer{Index: index, IsKnown: err == nil}
+	f.readResponse = &clusterpb.ReadAnswer{Index: index, IsKnown: err == nil}
 	signal(f.wake)
 }

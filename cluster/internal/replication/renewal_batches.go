@@ -24,16 +24,16 @@ func (e *SessionExpirer) RenewOwn(r expiry.Renewal, view *state.View) {
 	e.wake()
 }
 
-// RepeatBatches makes the next LeaderStream send the renewals again that have no receipt.
-func (e *SessionExpirer) RepeatBatches() {
+// ResendBatches makes the next LeaderStream send the renewals again that have no receipt.
+func (e *SessionExpirer) ResendBatches() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.tracker.RepeatBatches(e.now())
+	e.tracker.ResendBatches(e.now())
 	e.proposeDue()
 }
 
-// Published takes a view that the host has got. The goroutine that applies entries calls it.
-func (e *SessionExpirer) Published(view *state.View) {
+// HandlePublishedView takes a view that the host has got. The goroutine that applies entries calls it.
+func (e *SessionExpirer) HandlePublishedView(view *state.View) {
 	e.mu.Lock()
 	e.hostView = view
 	e.deliverAndUnlock()
@@ -59,9 +59,9 @@ func (e *SessionExpirer) removeSender(s expiry.Sender) {
 func (e *SessionExpirer) addBatch(s expiry.Sender, b *clusterpb.RenewalBatch) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.tracker.AddBatch(e.now(), s, expiry.Batch{ID: expiry.BatchID{Run: b.Run, Count: b.Count}, Sessions: b.Sessions})
+	e.tracker.AddBatch(e.now(), s, expiry.Batch{ID: expiry.BatchID{TrackerID: b.Run, Count: b.Count}, Sessions: b.Sessions})
 	e.proposeDue()
-	if e.tracker.Leading() || e.isGathering {
+	if e.tracker.IsLeader() || e.isGathering {
 		return
 	}
 	e.isGathering = true
@@ -81,7 +81,7 @@ func (e *SessionExpirer) takeBatch() *clusterpb.RenewalBatch {
 	if !exists {
 		return nil
 	}
-	return &clusterpb.RenewalBatch{Run: b.ID.Run, Count: b.ID.Count, Sessions: b.Sessions}
+	return &clusterpb.RenewalBatch{Run: b.ID.TrackerID, Count: b.ID.Count, Sessions: b.Sessions}
 }
 
 // addReceipts takes the receipts that the leader or the relay has sent.
@@ -91,7 +91,7 @@ func (e *SessionExpirer) addReceipts(list []*clusterpb.RenewalReceipt) {
 	}
 	e.mu.Lock()
 	for _, r := range list {
-		e.tracker.AddReceipt(expiry.Receipt{Batch: expiry.BatchID{Run: r.Run, Count: r.Count}, Index: r.Index})
+		e.tracker.AddReceipt(expiry.Receipt{Batch: expiry.BatchID{TrackerID: r.Run, Count: r.Count}, Index: r.Index})
 	}
 	e.deliverAndUnlock()
 }

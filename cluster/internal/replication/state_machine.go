@@ -18,10 +18,10 @@ type Host interface {
 	// Applied is called after each group of entries was applied to this host's state, in order, by
 	// the goroutine that applies. index is the last entry of the group; changes are those of the
 	// whole group, and valid only during the call. It must be quick and never block.
-	Applied(index uint64, changes []state.Change, view *state.View)
+	HandleEntry(index uint64, changes []state.Change, view *state.View)
 	// Restored is called instead when the whole state was replaced: at the start, and by a snapshot
 	// from the leader.
-	Restored(view *state.View)
+	HandleSnapshot(view *state.View)
 }
 
 // StateMachine is raft's FSM. It applies committed entries to the state and tells the host.
@@ -29,11 +29,11 @@ type StateMachine struct {
 	events StateEvents
 	state  *state.State
 	// set and read by the applying goroutine only; nothing is applied after it
-	failure error
-	changes []state.Change // of the entries that are being applied
-	applied atomic.Uint64
-	view    atomic.Pointer[state.View]
-	keepsAt atomic.Uint64 // see KeepViewAt; 0: no view is wanted
+	failure      error
+	changes      []state.Change // of the entries that are being applied
+	applied      atomic.Uint64
+	view         atomic.Pointer[state.View]
+	captureIndex atomic.Uint64 // see KeepViewAt; 0: no view is wanted
 
 	// skipUntil is the last entry that the state had when this run began, or when raft offered an
 	// older snapshot. raft delivers the entries up to that one again, and they are skipped. It is 0
@@ -43,16 +43,16 @@ type StateMachine struct {
 
 // StateEvents are called by the goroutine that applies entries. They must be quick and never block.
 type StateEvents struct {
-	Host      Host
-	Committed func(index, term uint64) // before entries are applied, with the last one
-	Applied   func(AppliedEntries)     // after that, before Host.Applied
-	Restored  func(*state.View)        // before Host.Restored
-	Published func(*state.View)        // after the host has got the view; may be nil
-	Kept      func(*state.View)        // see KeepViewAt
-	Installed func()                   // after Host.Restored, if the snapshot came from the leader
+	Host           Host
+	OnCommitted    func(index, term uint64) // before entries are applied, with the last one
+	OnApplied      func(AppliedEntries)     // after that, before Host.Applied
+	OnRestored     func(*state.View)        // before Host.Restored
+	OnPublished    func(*state.View)        // after the host has got the view; may be nil
+	OnViewCaptured func(*state.View)        // see KeepViewAt
+	OnInstalled    func()                   // after Host.Restored, if the snapshot came from the leader
 	// an entry raises the format level; before that entry is published
-	Raised func(level uint32) error
-	Fail   func(error) // an entry or snapshot cannot be applied: the node must stop
+	OnLevelRaised func(level uint32) error
+	Fail          func(error) // an entry or snapshot cannot be applied: the node must stop
 }
 
 // AppliedEntries describes entries that were applied together.
@@ -73,9 +73,9 @@ func (m *StateMachine) View() *state.View { return m.view.Load() }
 // not.
 func (m *StateMachine) AppliedIndex() uint64 { return m.applied.Load() }
 
-// KeepViewAt asks for one call of StateEvents.Kept, with the state after the first command entry
+// CaptureViewAt asks for one call of StateEvents.Kept, with the state after the first command entry
 // from an index on. It replaces an earlier request.
-func (m *StateMachine) KeepViewAt(index uint64) { m.keepsAt.Store(index) }
+func (m *StateMachine) CaptureViewAt(index uint64) { m.captureIndex.Store(index) }
 
 // Apply applies one entry, as ApplyBatch.
 func (m *StateMachine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
@@ -84,9 +84,9 @@ func (m *StateMachine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{
 func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 	answers := make([]any, len(logs))
 	last := logs[len(logs)-1]
-	m.events.Committed(last.Index, last.Term)
+	m.events.OnCommitted(last.Index, last.Term)
 	if last.Index <= m.skipUntil {
-		m.events.Applied(AppliedEntries{MembersChanged: true})
+		m.events.OnApplied(AppliedEntries{MembersChanged: true})
 		return answers
 	}
 	defer m.clearChanges()
@@ -107,28 +107,28 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 		view, changes := m.state.View(), m.changes
 		m.view.Store(view)
 		m.applied.Store(last.Index)
-		m.events.Applied(AppliedEntries{membersChanged, changes})
-		m.events.Host.Applied(last.Index, changes, view)
+		m.events.OnApplied(AppliedEntries{membersChanged, changes})
+		m.events.Host.HandleEntry(last.Index, changes, view)
 		m.notePublished(view)
 	}
 	return answers
 }
 
-// keptChanges is the greatest capacity of the list of changes that is kept for the next entries.
-const keptChanges = 1024
+// maxReusedChanges is the greatest capacity of the list of changes that is kept for the next entries.
+const maxReusedChanges = 1024
 
 // clearChanges empties the list of changes.
 func (m *StateMachine) clearChanges() {
 	clear(m.changes)
 	m.changes = m.changes[:0]
-	if cap(m.changes) > keptChanges {
+	if cap(m.changes) > maxReusedChanges {
 		m.changes = nil
 	}
 }
 
 func (m *StateMachine) notePublished(view *state.View) {
-	if m.events.Published != nil {
-		m.events.Published(view)
+	if m.events.OnPublished != nil {
+		m.events.OnPublished(view)
 	}
 }
 
@@ -139,11 +139,11 @@ func (m *StateMachine) applyEntry(l *raft.Log) (err error) {
 	if err != nil {
 		return fmt.Errorf("%w (this host stops here, so as not to diverge from the others)", err)
 	}
-	if at := m.keepsAt.Load(); at != 0 && l.Index >= at && m.keepsAt.CompareAndSwap(at, 0) {
-		m.events.Kept(m.state.View())
+	if at := m.captureIndex.Load(); at != 0 && l.Index >= at && m.captureIndex.CompareAndSwap(at, 0) {
+		m.events.OnViewCaptured(m.state.View())
 	}
 	if raised := m.state.Level(); raised > level {
-		return m.events.Raised(raised)
+		return m.events.OnLevelRaised(raised)
 	}
 	return nil
 }
@@ -159,7 +159,7 @@ func (m *StateMachine) Snapshot() (raft.FSMSnapshot, error) {
 		return nil, m.failure
 	}
 	if m.skipUntil != 0 {
-		return nil, errRepeating
+		return nil, errReplaying
 	}
 	return storage.StateSnapshot{View: m.state.View()}, nil
 }
@@ -168,7 +168,7 @@ func (m *StateMachine) Snapshot() (raft.FSMSnapshot, error) {
 // stop: the leader has no other one, and would send it again and again.
 func (m *StateMachine) Restore(r io.ReadCloser) error {
 	s, err := state.ReadSnapshot(r)
-	if err == nil && !s.View().CanFollow(m.View()) {
+	if err == nil && !s.View().CanDescendFrom(m.View()) {
 		err = fmt.Errorf("%w in the snapshot of entry %d", raftadapter.ErrContradiction, s.View().Index())
 	}
 	if err != nil {
@@ -180,21 +180,21 @@ func (m *StateMachine) Restore(r io.ReadCloser) error {
 	} else {
 		m.Replace(s)
 	}
-	m.events.Installed()
+	m.events.OnInstalled()
 	return nil
 }
 
-// errRepeating refuses a snapshot, which would be newer than raft says.
-var errRepeating = errors.New("entries that the state has already are still being read")
+// errReplaying refuses a snapshot, which would be newer than raft says.
+var errReplaying = errors.New("entries that the state has already are still being read")
 
-// Continue begins with the state of the run before, which the host has already.
-func (m *StateMachine) Continue(s *state.State) {
+// ImportState begins with the state of the run before, which the host has already.
+func (m *StateMachine) ImportState(s *state.State) {
 	m.state = s
 	view := s.View()
 	m.skipUntil = view.Index()
 	m.view.Store(view)
 	m.applied.Store(view.Index())
-	m.events.Restored(view)
+	m.events.OnRestored(view)
 	m.notePublished(view)
 }
 
@@ -204,7 +204,7 @@ func (m *StateMachine) Replace(s *state.State) {
 	view := s.View()
 	m.view.Store(view)
 	m.applied.Store(view.Index())
-	m.events.Restored(view)
-	m.events.Host.Restored(view)
+	m.events.OnRestored(view)
+	m.events.Host.HandleSnapshot(view)
 	m.notePublished(view)
 }

@@ -37,8 +37,8 @@ func TestUnknownSnapshotStopsTheNode(t *testing.T) {
 // levelHost notes the newest format level that it has seen.
 type levelHost struct{ level uint32 }
 
-func (h *levelHost) Applied(_ uint64, _ []state.Change, view *state.View) { h.level = view.Level() }
-func (h *levelHost) Restored(view *state.View)                            { h.level = view.Level() }
+func (h *levelHost) HandleEntry(_ uint64, _ []state.Change, view *state.View) { h.level = view.Level() }
+func (h *levelHost) HandleSnapshot(view *state.View)                          { h.level = view.Level() }
 
 // The host must not see a level that its data directory does not record. If the record cannot be
 // written, the node stops.
@@ -51,9 +51,9 @@ func TestRaisedLevelIsRecordedFirst(t *testing.T) {
 		var failed error
 		var m *StateMachine
 		m = NewStateMachine(StateEvents{
-			Host: host, Committed: func(uint64, uint64) {}, Applied: func(AppliedEntries) {}, Restored: func(*state.View) {}, Installed: func() {},
+			Host: host, OnCommitted: func(uint64, uint64) {}, OnApplied: func(AppliedEntries) {}, OnRestored: func(*state.View) {}, OnInstalled: func() {},
 			Fail: func(err error) { failed = err },
-			Raised: func(level uint32) error {
+			OnLevelRaised: func(level uint32) error {
 				if host.level != state.FirstLevel || m.View().Level() != state.FirstLevel {
 					t.Error("the new level is visible already")
 				}

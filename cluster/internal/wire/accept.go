@@ -85,7 +85,7 @@ func (p *Port) acceptConnections() {
 			_ = c.Close()
 			continue
 		}
-		p.work.Go(func() { p.acceptConnection(c, userErr) })
+		p.goroutines.Go(func() { p.acceptConnection(c, userErr) })
 	}
 }
 
@@ -167,7 +167,7 @@ func (p *Port) handshake(ctx context.Context, raw net.Conn) (*Conn, error) {
 	if !p.add(c) {
 		return nil, p.refuse(conn, Busy, pre, self)
 	}
-	a := answer{version: Version, from: self}
+	a := prefaceReply{version: Version, from: self}
 	if p.listeners[Appends].open.Load() {
 		a.text = appendsOffer
 	}
@@ -184,18 +184,18 @@ func (p *Port) checkPreface(pre preface, self Identity) Code {
 	switch {
 	case pre.version != Version:
 		return OtherVersion
-	case pre.from.Host == self.Host && pre.run == p.run:
-		return Itself
+	case pre.from.Host == self.Host && pre.portID == p.portID:
+		return DialedSelf
 	case pre.from.Host == self.Host:
 		return SameHost
 	case !isSameCluster && pre.from.Cluster != "" && self.Cluster != "":
 		return OtherCluster
 	case pre.purpose.needsMembers() && pre.from.Cluster == "":
-		return NoMember
+		return NotMember
 	case pre.purpose.needsMembers() && self.Cluster == "":
 		// the leader's connection came before its message that this host has joined
 		return Starting
-	case isSameCluster && self.Cluster != "" && p.config.Removed != nil && p.config.Removed(pre.from.Host):
+	case isSameCluster && self.Cluster != "" && p.config.IsRemoved != nil && p.config.IsRemoved(pre.from.Host):
 		return Removed
 	case !p.listeners[pre.purpose].open.Load(), pre.purpose.needsMembers() && p.config.AvoidsRaft():
 		return Starting
@@ -207,29 +207,29 @@ func (p *Port) checkPreface(pre preface, self Identity) Code {
 // host's log.
 func (p *Port) refuse(c net.Conn, code Code, pre preface, self Identity) error {
 	dialerText, acceptorText := refusalTexts(code, pre, self)
-	a := answer{version: Version, code: code, text: dialerText}
+	a := prefaceReply{version: Version, code: code, text: dialerText}
 	if code != Malformed && code != NoTLS && code != NeedTLS {
 		a.from = self
 	}
 	if _, err := c.Write(a.encode()); err == nil {
 		awaitHangup(c)
 	}
-	return &Refused{Code: code, Address: c.RemoteAddr().String(), Peer: pre.from, Text: acceptorText}
+	return &RefusedError{Code: code, Address: c.RemoteAddr().String(), Peer: pre.from, Text: acceptorText}
 }
 
 // refuseUser tells a stranger why this host refuses it, and nothing else. It returns the error for
 // this host's log.
 func refuseUser(c net.Conn, userErr error) error {
-	stranger, ok := errors.AsType[*peeruser.Stranger](userErr)
+	stranger, ok := errors.AsType[*peeruser.UntrustedPeerError](userErr)
 	if !ok {
 		return userErr
 	}
 	// the dialer sends it once it has checked the user of this end, which must be open until then
 	_, _ = readPreface(c)
-	if _, err := c.Write(answer{version: Version, code: OtherUser, text: stranger.Answer()}.encode()); err == nil {
+	if _, err := c.Write(prefaceReply{version: Version, code: OtherUser, text: stranger.MessageForPeer()}.encode()); err == nil {
 		awaitHangup(c)
 	}
-	return &Refused{Code: OtherUser, Address: c.RemoteAddr().String(), Text: stranger.Error()}
+	return &RefusedError{Code: OtherUser, Address: c.RemoteAddr().String(), Text: stranger.Error()}
 }
 
 // awaitHangup gives the other side time to read what was written, before the caller closes the
@@ -244,7 +244,7 @@ func awaitHangup(c net.Conn) {
 // logFailure logs why a handshake failed. It does not log a connection that the other side just
 // closed, as port scans and health checks do, nor a refusal because this host is still starting.
 func (p *Port) logFailure(c net.Conn, err error) {
-	var r *Refused
+	var r *RefusedError
 	switch {
 	case p.stop.Err() != nil || errors.Is(err, io.EOF) || errors.Is(err, peeruser.ErrClosed) || IsRefusal(err, Starting):
 	case errors.As(err, &r):

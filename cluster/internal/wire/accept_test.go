@@ -39,7 +39,7 @@ func TestInvalidPrefaces(t *testing.T) {
 			if ne, ok := err.(net.Error); ok && ne.Timeout() {
 				t.Fatal("it was not closed in time")
 			}
-			if a, err := readAnswer(strings.NewReader(string(got))); err == nil && a.code == accepted {
+			if a, err := readPrefaceReply(strings.NewReader(string(got))); err == nil && a.code == accepted {
 				t.Errorf("it was accepted: %+v", a)
 			}
 		})

@@ -24,22 +24,22 @@ const dialTimeout = 3 * time.Second
 func (p *Port) Dial(ctx context.Context, address string, purpose Purpose) (*Conn, error) {
 	self := p.config.Self()
 	if purpose.needsMembers() && self.Cluster == "" {
-		return nil, &Refused{Code: NoMember, Address: address, Text: "this host is not a member of a cluster yet"}
+		return nil, &RefusedError{Code: NotMember, Address: address, Text: "this host is not a member of a cluster yet"}
 	}
 	if purpose.needsMembers() && p.config.AvoidsRaft() {
-		return nil, &Refused{Code: Starting, Address: address, Text: "this host does not take part in Raft yet"}
+		return nil, &RefusedError{Code: Starting, Address: address, Text: "this host does not take part in Raft yet"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	stop := context.AfterFunc(p.stop, cancel)
 	defer stop()
 	c, err := p.dial(ctx, address, purpose, self)
-	var r *Refused
+	var r *RefusedError
 	if errors.As(err, &r) && r.Code != Starting && p.stop.Err() == nil {
 		p.log.Warn(r.Code.String()+" "+address, "no connection: "+r.Text, "to", address, "for", purpose,
 			"host", idOrNone(r.Peer.Host), "cluster", idOrNone(r.Peer.Cluster))
-		if r.Code == OtherCluster && p.config.FoundCluster != nil {
-			p.config.FoundCluster(address, r.Peer.Cluster)
+		if r.Code == OtherCluster && p.config.OnOtherCluster != nil {
+			p.config.OnOtherCluster(address, r.Peer.Cluster)
 		}
 	}
 	return c, err
@@ -79,14 +79,14 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 		}
 		conn = t
 	}
-	if _, err := conn.Write((preface{Version, purpose, self, p.run}).encode()); err != nil {
+	if _, err := conn.Write((preface{Version, purpose, self, p.portID}).encode()); err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", address, err)
 	}
-	a, err := readAnswer(conn)
+	a, err := readPrefaceReply(conn)
 	if err != nil {
-		return nil, p.missingAnswerError(ctx, address, err)
+		return nil, p.missingReplyError(ctx, address, err)
 	}
-	if err := checkAnswer(a, address, purpose, self); err != nil {
+	if err := checkPrefaceReply(a, address, purpose, self); err != nil {
 		return nil, err
 	}
 	if !stopDeadline() {
@@ -107,16 +107,16 @@ func (p *Port) checkAcceptorUser(ctx context.Context, raw net.Conn, address stri
 		return nil
 	}
 	err := peeruser.CheckDialed(ctx, raw)
-	if stranger, ok := errors.AsType[*peeruser.Stranger](err); ok {
-		return &Refused{Code: OtherUser, Address: address, Text: stranger.Error()}
+	if stranger, ok := errors.AsType[*peeruser.UntrustedPeerError](err); ok {
+		return &RefusedError{Code: OtherUser, Address: address, Text: stranger.Error()}
 	} else if err != nil {
 		return fmt.Errorf("connect to %s: %w", address, err)
 	}
 	return nil
 }
 
-// missingAnswerError returns the error for a preface that got no valid answer.
-func (p *Port) missingAnswerError(ctx context.Context, address string, err error) error {
+// missingReplyError returns the error for a preface that got no valid answer.
+func (p *Port) missingReplyError(ctx context.Context, address string, err error) error {
 	var foreign *foreignBytes
 	switch {
 	case ctx.Err() != nil:
@@ -124,17 +124,17 @@ func (p *Port) missingAnswerError(ctx context.Context, address string, err error
 	case isRemoteAlert(err):
 		return p.certificateRefused(address, err)
 	case errors.As(err, &foreign), errors.Is(err, errMalformed):
-		return &Refused{Code: NotLockfs, Address: address, Text: "no lockfs daemon answers there"}
+		return &RefusedError{Code: NotLockfs, Address: address, Text: "no lockfs daemon answers there"}
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("connect to %s: it closed the connection without an answer", address)
 	}
 	return fmt.Errorf("connect to %s: %w", address, err)
 }
 
-// checkAnswer returns nil if the acceptor accepts the connection and is a host that this one may
+// checkPrefaceReply returns nil if the acceptor accepts the connection and is a host that this one may
 // talk to.
-func checkAnswer(a answer, address string, purpose Purpose, self Identity) error {
-	refused := &Refused{Code: a.code, Address: address, Peer: a.from, Text: a.text}
+func checkPrefaceReply(a prefaceReply, address string, purpose Purpose, self Identity) error {
+	refused := &RefusedError{Code: a.code, Address: address, Peer: a.from, Text: a.text}
 	switch {
 	case a.code != accepted:
 		if a.text == "" {
@@ -150,7 +150,7 @@ func checkAnswer(a answer, address string, purpose Purpose, self Identity) error
 	case a.from.Cluster != self.Cluster && a.from.Cluster != "" && self.Cluster != "":
 		refused.Code = OtherCluster
 	case purpose.needsMembers() && a.from.Cluster == "":
-		refused.Code = NoMember
+		refused.Code = NotMember
 	default:
 		return nil
 	}

@@ -28,7 +28,7 @@ func serveHealth(t *testing.T, p *testPort) healthService {
 	s := p.NewServer()
 	grpc_health_v1.RegisterHealthServer(s, service)
 	l := p.Listen(RPC)
-	p.work.Go(func() { _ = s.Serve(l) })
+	p.goroutines.Go(func() { _ = s.Serve(l) })
 	t.Cleanup(s.Stop)
 	return service
 }

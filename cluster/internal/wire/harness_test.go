@@ -74,13 +74,13 @@ func newPort(t testing.TB, self Identity, change ...func(*Config)) *testPort {
 func (p *testPort) echo() *testPort {
 	for _, purpose := range []Purpose{Raft, RPC} {
 		l := p.Listen(purpose)
-		p.work.Go(func() {
+		p.goroutines.Go(func() {
 			for {
 				c, err := l.Accept()
 				if err != nil {
 					return
 				}
-				p.work.Go(func() { _, _ = io.Copy(c, c); _ = c.Close() })
+				p.goroutines.Go(func() { _, _ = io.Copy(c, c); _ = c.Close() })
 			}
 		})
 	}

@@ -32,11 +32,11 @@ type Config struct {
 	// Self returns the current identity of this host.
 	Self func() Identity
 	// Removed reports whether a host was removed from the cluster. nil: none was.
-	Removed func(host string) bool
+	IsRemoved func(host string) bool
 	// AvoidsRaft reports whether this host refuses raft's connections, in both directions. nil: never.
 	AvoidsRaft func() bool
 	// FoundCluster is called when a host of another cluster answers a dial. It may be nil.
-	FoundCluster func(address, cluster string)
+	OnOtherCluster func(address, cluster string)
 	// Dial makes TCP connections. nil: a net.Dialer does.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Logger logs refused connections. nil: slog.Default().
@@ -71,16 +71,16 @@ type Port struct {
 	config    Config
 	log       *ratelog.Log
 	listeners map[Purpose]*listener
-	run       uint64 // random number that identifies this Port
+	portID    uint64 // random number that identifies this Port
 
 	// by host ID, a bool: Conn.offersAppends of the last connection that raft made to the host
 	appendOffers sync.Map
 	// the last dialer that was refused because it belongs to another cluster
 	foreignCaller atomic.Pointer[ForeignCaller]
 
-	stop   context.Context // done when the port is closed
-	cancel context.CancelFunc
-	work   sync.WaitGroup
+	stop       context.Context // done when the port is closed
+	cancel     context.CancelFunc
+	goroutines sync.WaitGroup
 
 	mu       sync.Mutex
 	closed   bool
@@ -115,7 +115,7 @@ func New(c Config) (*Port, error) {
 		c.limits = defaultLimits
 	}
 	p := &Port{
-		config: c, log: ratelog.New(c.Logger), run: rand.Uint64(),
+		config: c, log: ratelog.New(c.Logger), portID: rand.Uint64(),
 		conns: map[*Conn]struct{}{}, pending: map[net.Conn]netip.Addr{}, pendingPerIP: map[netip.Addr]int{},
 	}
 	p.stop, p.cancel = context.WithCancel(context.Background())
@@ -125,7 +125,7 @@ func New(c Config) (*Port, error) {
 		}
 	}
 	p.listeners = map[Purpose]*listener{Raft: newListener(p), RPC: newListener(p), Appends: newListener(p)}
-	p.work.Go(p.acceptConnections)
+	p.goroutines.Go(p.acceptConnections)
 	return p, nil
 }
 
@@ -160,7 +160,7 @@ func (p *Port) Close() error {
 	for _, c := range conns {
 		_ = c.Close()
 	}
-	p.work.Wait()
+	p.goroutines.Wait()
 	return err
 }
 

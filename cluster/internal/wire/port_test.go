@@ -72,7 +72,7 @@ func TestRefusals(t *testing.T) {
 			dialer: "same host id", acceptor: "same host id"},
 		{name: "removed", from: Identity{"c1", "a"}, to: member, purpose: Raft, code: Removed,
 			dialer: "this host was removed from the cluster", acceptor: "it was removed from the cluster",
-			change: func(c *Config) { c.Removed = func(host string) bool { return host == "a" } }},
+			change: func(c *Config) { c.IsRemoved = func(host string) bool { return host == "a" } }},
 		{name: "busy", from: Identity{"c1", "a"}, to: member, purpose: Raft, code: Busy,
 			dialer: "it has too many connections", acceptor: "this host has too many connections",
 			change: func(c *Config) { c.limits = limits{pending: 8, perIP: 8, open: -1} }},
@@ -113,13 +113,13 @@ func TestRefusals(t *testing.T) {
 	}
 	t.Run("raft of a new host", func(t *testing.T) {
 		a, b := newPort(t, Identity{"", "a"}), newPort(t, member).echo()
-		if err := dial(t, a, b, Raft); !IsRefusal(err, NoMember) {
+		if err := dial(t, a, b, Raft); !IsRefusal(err, NotMember) {
 			t.Error(err)
 		}
 	})
 	t.Run("itself", func(t *testing.T) {
 		a := newPort(t, member).echo()
-		if err := dial(t, a, a, RPC); !IsRefusal(err, Itself) {
+		if err := dial(t, a, a, RPC); !IsRefusal(err, DialedSelf) {
 			t.Error(err)
 		}
 	})
@@ -145,12 +145,12 @@ func TestInvalidAnswers(t *testing.T) {
 		answer string
 		code   Code
 	}{
-		{"newer version", string(answer{version: Version + 1, code: OtherVersion, from: id, text: "too old"}.encode()), OtherVersion},
-		{"newer version says yes", string(answer{version: Version + 1, from: id}.encode()), OtherVersion},
-		{"unknown code", string(answer{version: Version, code: 200, from: id}.encode()), 200},
-		{"yes from another cluster", string(answer{version: Version, from: Identity{"c2", "b"}}.encode()), OtherCluster},
-		{"yes without a host ID", string(answer{version: Version}.encode()), Malformed},
-		{"yes from this host", string(answer{version: Version, from: Identity{"c1", "a"}}.encode()), SameHost},
+		{"newer version", string(prefaceReply{version: Version + 1, code: OtherVersion, from: id, text: "too old"}.encode()), OtherVersion},
+		{"newer version says yes", string(prefaceReply{version: Version + 1, from: id}.encode()), OtherVersion},
+		{"unknown code", string(prefaceReply{version: Version, code: 200, from: id}.encode()), 200},
+		{"yes from another cluster", string(prefaceReply{version: Version, from: Identity{"c2", "b"}}.encode()), OtherCluster},
+		{"yes without a host ID", string(prefaceReply{version: Version}.encode()), Malformed},
+		{"yes from this host", string(prefaceReply{version: Version, from: Identity{"c1", "a"}}.encode()), SameHost},
 		{"SSH", "SSH-2.0-OpenSSH_9.6\r\n", NotLockfs},
 		{"too long", magic + "\x01\x00\xff\xff" + strings.Repeat("x", 1<<16), NotLockfs},
 		{"malformed", magic + "\x01\x00\x00\x02\xff\xff", NotLockfs},

@@ -87,10 +87,10 @@ func (id Identity) validate() error {
 const magic = "lockfs"
 
 const (
-	prefaceHead = len(magic) + 3
-	answerHead  = len(magic) + 4
-	maxText     = 512
-	maxAnswer   = 2 + 2*maxID + maxText
+	prefaceHead  = len(magic) + 3
+	replyHead    = len(magic) + 4
+	maxText      = 512
+	maxReplySize = 2 + 2*maxID + maxText
 )
 
 // preface is the first message of a connection, from the dialer.
@@ -98,11 +98,11 @@ type preface struct {
 	version uint8
 	purpose Purpose
 	from    Identity
-	run     uint64
+	portID  uint64
 }
 
 func (p preface) encode() []byte {
-	body := binary.BigEndian.AppendUint64(appendIdentity(nil, p.from), p.run)
+	body := binary.BigEndian.AppendUint64(appendIdentity(nil, p.from), p.portID)
 	b := append([]byte(magic), p.version, byte(p.purpose), byte(len(body)))
 	return append(b, body...)
 }
@@ -146,40 +146,40 @@ func readPreface(r io.Reader) (preface, error) {
 	if err != nil || len(body) != 8 || p.purpose < Raft || p.purpose > Appends {
 		return p, errMalformed
 	}
-	p.run = binary.BigEndian.Uint64(body)
+	p.portID = binary.BigEndian.Uint64(body)
 	if err := p.from.validate(); err != nil {
 		return p, fmt.Errorf("%w: %w", errMalformed, err)
 	}
 	return p, nil
 }
 
-// answer is the acceptor's reply to a preface.
-type answer struct {
+// prefaceReply is the acceptor's reply to a preface.
+type prefaceReply struct {
 	version uint8
 	code    Code
 	from    Identity
 	text    string
 }
 
-func (a answer) encode() []byte {
+func (a prefaceReply) encode() []byte {
 	body := append(appendIdentity(nil, a.from), sanitize(a.text)...)
 	b := append([]byte(magic), a.version, byte(a.code))
 	b = binary.BigEndian.AppendUint16(b, uint16(len(body)))
 	return append(b, body...)
 }
 
-// readAnswer reads an answer, and no byte after it.
-func readAnswer(r io.Reader) (answer, error) {
-	var head [answerHead]byte
+// readPrefaceReply reads an answer, and no byte after it.
+func readPrefaceReply(r io.Reader) (prefaceReply, error) {
+	var head [replyHead]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
-		return answer{}, err
+		return prefaceReply{}, err
 	}
 	if string(head[:len(magic)]) != magic {
-		return answer{}, &foreignBytes{bytes.Clone(head[:])}
+		return prefaceReply{}, &foreignBytes{bytes.Clone(head[:])}
 	}
-	a := answer{version: head[len(magic)], code: Code(head[len(magic)+1])}
+	a := prefaceReply{version: head[len(magic)], code: Code(head[len(magic)+1])}
 	n := binary.BigEndian.Uint16(head[len(magic)+2:])
-	if n > maxAnswer {
+	if n > maxReplySize {
 		return a, errMalformed
 	}
 	body := make([]byte, n)

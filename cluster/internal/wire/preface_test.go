@@ -27,17 +27,17 @@ func FuzzPreface(f *testing.F) {
 }
 
 func FuzzAnswer(f *testing.F) {
-	f.Add(answer{Version, accepted, Identity{"c", "a"}, ""}.encode())
-	f.Add(answer{Version, OtherCluster, Identity{"c", "a"}, "no"}.encode())
+	f.Add(prefaceReply{Version, accepted, Identity{"c", "a"}, ""}.encode())
+	f.Add(prefaceReply{Version, OtherCluster, Identity{"c", "a"}, "no"}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		a, err := readAnswer(strings.NewReader(string(b)))
+		a, err := readPrefaceReply(strings.NewReader(string(b)))
 		if err != nil {
 			return
 		}
 		if len(a.text) > maxText || sanitize(a.text) != a.text {
 			t.Fatalf("text %q", a.text)
 		}
-		again, err := readAnswer(strings.NewReader(string(a.encode())))
+		again, err := readPrefaceReply(strings.NewReader(string(a.encode())))
 		if err != nil || again != a {
 			t.Fatalf("%+v is read back as %+v, %v", a, again, err)
 		}

@@ -14,24 +14,24 @@ const (
 	OtherVersion Code = 2 // the hosts use different versions of the protocol
 	OtherCluster Code = 3 // the hosts belong to different clusters
 	// raft connections are only for members, and one of the hosts is not a member yet
-	NoMember Code = 4
-	Removed  Code = 5  // the dialer was removed from the cluster
-	SameHost Code = 6  // another daemon has the same host ID: a data directory was copied
-	NeedTLS  Code = 7  // the acceptor uses TLS, the dialer does not
-	NoTLS    Code = 8  // the dialer uses TLS, the acceptor does not
-	Busy     Code = 9  // the acceptor has too many connections
-	Starting Code = 10 // the acceptor is still starting
+	NotMember Code = 4
+	Removed   Code = 5  // the dialer was removed from the cluster
+	SameHost  Code = 6  // another daemon has the same host ID: a data directory was copied
+	NeedTLS   Code = 7  // the acceptor uses TLS, the dialer does not
+	NoTLS     Code = 8  // the dialer uses TLS, the acceptor does not
+	Busy      Code = 9  // the acceptor has too many connections
+	Starting  Code = 10 // the acceptor is still starting
 	// one host does not accept the other's certificate; TLS reports it, not an answer
 	Certificate Code = 11
 	NotLockfs   Code = 12 // the other side is not a lockfs daemon
-	Itself      Code = 13 // the dialer is the acceptor
+	DialedSelf  Code = 13 // the dialer is the acceptor
 	OtherUser   Code = 14 // one host talks only to its own user and root, and the other is neither
 )
 
 var codeNames = map[Code]string{
-	accepted: "ok", Malformed: "malformed preface", OtherVersion: "another version", OtherCluster: "another cluster", NoMember: "no member",
+	accepted: "ok", Malformed: "malformed preface", OtherVersion: "another version", OtherCluster: "another cluster", NotMember: "no member",
 	Removed: "removed", SameHost: "the same host id", NeedTLS: "TLS needed", NoTLS: "no TLS here", Busy: "busy",
-	Starting: "starting", Certificate: "certificate", NotLockfs: "not lockfs", Itself: "this host", OtherUser: "another user",
+	Starting: "starting", Certificate: "certificate", NotLockfs: "not lockfs", DialedSelf: "this host", OtherUser: "another user",
 }
 
 func (c Code) String() string {
@@ -41,20 +41,20 @@ func (c Code) String() string {
 	return fmt.Sprintf("code %d", uint8(c))
 }
 
-// Refused is the error of a refused connection. Either side may have refused it. It has been logged
+// RefusedError is the error of a refused connection. Either side may have refused it. It has been logged
 // already, unless the other host is only starting.
-type Refused struct {
+type RefusedError struct {
 	Code    Code
 	Address string   // of the other side
 	Peer    Identity // of the other side, as far as it is known
 	Text    string   // the reason and the remedy
 }
 
-func (e *Refused) Error() string { return fmt.Sprintf("connect to %s: %s", e.Address, e.Text) }
+func (e *RefusedError) Error() string { return fmt.Sprintf("connect to %s: %s", e.Address, e.Text) }
 
 // IsRefusal reports whether err is a refusal for a reason.
 func IsRefusal(err error, c Code) bool {
-	r := (*Refused)(nil)
+	r := (*RefusedError)(nil)
 	return errors.As(err, &r) && r.Code == c
 }
 
@@ -80,7 +80,7 @@ func refusalTexts(c Code, pre preface, self Identity) (dialer, acceptor string) 
 		const s = "it has the same host id as this host: one of the two data directories is a copy of the other; let the copy join as a " +
 			"new host, with --reset"
 		return s, s
-	case Itself:
+	case DialedSelf:
 		const s = "it is this host itself"
 		return s, s
 	case OtherCluster:
@@ -89,7 +89,7 @@ func refusalTexts(c Code, pre preface, self Identity) (dialer, acceptor string) 
 				self.Cluster, pre.from.Cluster),
 			fmt.Sprintf(s+"to let it join this cluster start it with --reset, else remove this host's address from its --join",
 				pre.from.Cluster, self.Cluster)
-	case NoMember:
+	case NotMember:
 		return "this host is not a member of a cluster yet", "it is not a member of a cluster yet"
 	case Removed:
 		return "this host was removed from the cluster; to join again start it with --reset",

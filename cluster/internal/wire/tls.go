@@ -44,7 +44,7 @@ func (p *Port) acceptorTLSError(raw net.Conn, err error) error {
 		if string(header.RecordHeader[:]) == magic[:len(header.RecordHeader)] {
 			return p.refuse(raw, NeedTLS, preface{}, Identity{})
 		}
-		return &Refused{Code: NotLockfs, Address: raw.RemoteAddr().String(), Text: errNotLockfs.Error()}
+		return &RefusedError{Code: NotLockfs, Address: raw.RemoteAddr().String(), Text: errNotLockfs.Error()}
 	}
 	text := ""
 	switch {
@@ -56,7 +56,7 @@ func (p *Port) acceptorTLSError(raw net.Conn, err error) error {
 	default:
 		text = fmt.Sprintf("its certificate is not accepted (%v): it must have one of the cluster's CA, or the same secret", err)
 	}
-	return &Refused{Code: Certificate, Address: raw.RemoteAddr().String(), Text: text}
+	return &RefusedError{Code: Certificate, Address: raw.RemoteAddr().String(), Text: text}
 }
 
 // dialerTLSError returns the error for a failed TLS handshake with an acceptor.
@@ -66,22 +66,22 @@ func (p *Port) dialerTLSError(address string, err error) error {
 	case errors.As(err, &header):
 		if string(header.RecordHeader[:]) == magic[:len(header.RecordHeader)] {
 			text, _ := refusalTexts(NoTLS, preface{}, Identity{})
-			return &Refused{Code: NoTLS, Address: address, Text: text}
+			return &RefusedError{Code: NoTLS, Address: address, Text: text}
 		}
-		return &Refused{Code: NotLockfs, Address: address, Text: errNotLockfs.Error()}
+		return &RefusedError{Code: NotLockfs, Address: address, Text: errNotLockfs.Error()}
 	case isRemoteAlert(err):
 		return p.certificateRefused(address, err)
 	case errors.Is(err, io.EOF) || isConnectionError(err) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled):
 		return fmt.Errorf("connect to %s: TLS: %w", address, err)
 	}
-	return &Refused{Code: Certificate, Address: address, Text: fmt.Sprintf("its certificate is not accepted (%v): it must have one of "+
+	return &RefusedError{Code: Certificate, Address: address, Text: fmt.Sprintf("its certificate is not accepted (%v): it must have one of "+
 		"the cluster's CA, valid for its address, or the same secret", err)}
 }
 
 // certificateRefused returns the error for an alert in which the other side rejects this host's
 // certificate. In TLS 1.3 the dialer gets it only after the handshake.
 func (p *Port) certificateRefused(address string, err error) error {
-	return &Refused{Code: Certificate, Address: address, Text: fmt.Sprintf("it does not accept this host's certificate (%v): %s", alertOf(err),
+	return &RefusedError{Code: Certificate, Address: address, Text: fmt.Sprintf("it does not accept this host's certificate (%v): %s", alertOf(err),
 		p.certificateAdvice("both must have the same secret, or certificates of the cluster's CA"))}
 }
 

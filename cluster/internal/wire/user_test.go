@@ -52,7 +52,7 @@ func TestOwnUserOnlyRefusesOthersInBothDirections(t *testing.T) {
 func TestRefusalOfOtherUserIsNotBelieved(t *testing.T) {
 	fixture.NeedRoot(t)
 	host := newPort(t, Identity{"x", "host"}, ownUserOnly)
-	other := newPort(t, Identity{"x", "other"}, ofOtherUser, func(c *Config) { c.Removed = func(string) bool { return true } }).echo()
+	other := newPort(t, Identity{"x", "other"}, ofOtherUser, func(c *Config) { c.IsRemoved = func(string) bool { return true } }).echo()
 	if err := dial(t, host, other, RPC); !IsRefusal(err, OtherUser) {
 		t.Error(err)
 	}

@@ -15,7 +15,7 @@ import (
 type arena struct {
 	holder     atomic.Int64 // number of the holder + 1; 0: free
 	lastHolder atomic.Int64 // number of the last holder + 1
-	released   atomic.Int64 // clock at the beginning of the last release
+	releasedAt atomic.Int64 // clock at the beginning of the last release
 	grantCount atomic.Int64 // incremented by load and store, which is only correct under the lock
 
 	// W5: clock before and after the leader was killed; [1] is set last
@@ -68,12 +68,12 @@ func (a *arena) noteAcquire(worker int, now int64) (since int64, handOff bool, e
 	}
 	last := a.lastHolder.Swap(me)
 	a.grantCount.Store(a.grantCount.Load() + 1)
-	return now - a.released.Load(), last != 0 && last != me, nil
+	return now - a.releasedAt.Load(), last != 0 && last != me, nil
 }
 
 // noteRelease notes that a worker is about to release the lock.
 func (a *arena) noteRelease(worker int, now int64) error {
-	a.released.Store(now)
+	a.releasedAt.Store(now)
 	if me := int64(worker) + 1; !a.holder.CompareAndSwap(me, 0) {
 		return fmt.Errorf("mutual exclusion violated: worker %d was granted the lock while worker %d held it", a.holder.Load()-1, worker)
 	}

@@ -19,7 +19,7 @@ type Figures struct {
 	Max          uint64        `json:"max_ns"`
 	HandOff      *HandOff      `json:"hand_off,omitempty"` // W3, W8
 	Outage       *Outage       `json:"outage,omitempty"`   // W5
-	News         *News         `json:"news,omitempty"`     // W7
+	News         *Propagation  `json:"news,omitempty"`     // W7
 }
 
 // HandOff says how a contended lock moves from client to client.
@@ -42,8 +42,8 @@ type Outage struct {
 	Failures int           `json:"failures"`    // failed calls
 }
 
-// News says how fast readers see a new value.
-type News struct {
+// Propagation says how fast readers see a new value.
+type Propagation struct {
 	Changes int `json:"changes"`
 	// time from the beginning of the write to a client's first read of the value
 	P50 uint64 `json:"p50_ns"`
@@ -94,7 +94,7 @@ func summarize(j Job, outcomes []workerResult, a *arena) (Figures, error) {
 		f.Outage = &Outage{NewLock: sum.NewLockAfter, WarmGap: sum.WarmGap, Failures: sum.Failures}
 	}
 	if sum.Changes > 0 {
-		f.News = &News{Changes: sum.Changes, P50: second.quantile(0.50), Max: second.Max}
+		f.News = &Propagation{Changes: sum.Changes, P50: second.quantile(0.50), Max: second.Max}
 	}
 	return f, nil
 }

@@ -45,17 +45,17 @@ func CollectGarbage() { runtime.GC() }
 
 // A fileClient uses locks in one directory.
 type fileClient struct {
-	dir   string
-	flock bool
-	open  []uintptr // descriptors to close with the client
-	made  []string  // created directories; the client removes the empty ones when it closes
+	dir         string
+	flock       bool
+	open        []uintptr // descriptors to close with the client
+	createdDirs []string  // created directories; the client removes the empty ones when it closes
 }
 
 func (f *fileClient) Close() error {
 	for _, fd := range f.open {
 		closeFD(fd)
 	}
-	for _, dir := range f.made {
+	for _, dir := range f.createdDirs {
 		_ = unix.Rmdir(dir) // fails if another client still uses the directory
 	}
 	return nil
@@ -68,7 +68,7 @@ const (
 )
 
 func (f *fileClient) Lock(name string) (Lock, error) {
-	l, err := f.fresh(name)
+	l, err := f.pathOf(name)
 	if err != nil {
 		return nil, err
 	}
@@ -86,24 +86,24 @@ func (f *fileClient) Lock(name string) (Lock, error) {
 }
 
 func (f *fileClient) Fresh(name string) (Lock, error) {
-	l, err := f.fresh(name)
+	l, err := f.pathOf(name)
 	if err != nil {
 		return nil, err
 	}
 	if f.flock {
-		return &flockLock{fileName: l, fd: noFD, fresh: true}, nil
+		return &flockLock{fileName: l, fd: noFD, isFresh: true}, nil
 	}
 	return &openLock{fileName: l, flags: unix.O_RDWR | unix.O_CREAT, fd: noFD}, nil
 }
 
-// fresh returns the path of a name, and creates its directory.
-func (f *fileClient) fresh(name string) (fileName, error) {
+// pathOf returns the path of a name, and creates its directory.
+func (f *fileClient) pathOf(name string) (fileName, error) {
 	full := filepath.Join(f.dir, name)
-	if dir := filepath.Dir(full); dir != f.dir && !slices.Contains(f.made, dir) {
+	if dir := filepath.Dir(full); dir != f.dir && !slices.Contains(f.createdDirs, dir) {
 		if err := unix.Mkdir(dir, dirMode); err != nil && err != unix.EEXIST {
 			return fileName{}, fmt.Errorf("mkdir %s: %w", dir, err)
 		}
-		f.made = append(f.made, dir)
+		f.createdDirs = append(f.createdDirs, dir)
 	}
 	path, err := unix.BytePtrFromString(full)
 	return fileName{path, full}, err
@@ -159,8 +159,8 @@ func (l *openLock) Release() error {
 // and Release closes it.
 type flockLock struct {
 	fileName
-	fd    uintptr
-	fresh bool
+	fd      uintptr
+	isFresh bool
 }
 
 func (l *flockLock) Acquire() error {
@@ -182,8 +182,8 @@ func (l *flockLock) lock(how uintptr) (bool, error) {
 	if errno == 0 {
 		return true, nil
 	}
-	if l.fresh {
-		l.shut()
+	if l.isFresh {
+		l.closeFile()
 	}
 	if errno == unix.EAGAIN {
 		return false, nil
@@ -191,7 +191,7 @@ func (l *flockLock) lock(how uintptr) (bool, error) {
 	return false, fmt.Errorf("flock %s: %w", l.name, errno)
 }
 
-func (l *flockLock) shut() {
+func (l *flockLock) closeFile() {
 	if l.fd != noFD {
 		closeFD(l.fd)
 		l.fd = noFD
@@ -199,8 +199,8 @@ func (l *flockLock) shut() {
 }
 
 func (l *flockLock) Release() error {
-	if l.fresh {
-		l.shut()
+	if l.isFresh {
+		l.closeFile()
 		return nil
 	}
 	if _, _, errno := unix.RawSyscall(unix.SYS_FLOCK, l.fd, unix.LOCK_UN, 0); errno != 0 {
@@ -218,7 +218,7 @@ func (f *fileClient) LinearizableValue(name string) (Value, error) {
 }
 
 func (f *fileClient) openValue(name string, flags int) (Value, error) {
-	n, err := f.fresh(name)
+	n, err := f.pathOf(name)
 	if err != nil {
 		return nil, err
 	}
@@ -258,11 +258,11 @@ func (v *fileValue) Write(p []byte) error {
 	return nil
 }
 
-// Keep returns the value with a copy in memory.
-func (v *fileValue) Keep() Value { return &keptValue{fileValue: v} }
+// Cached returns the value with a copy in memory.
+func (v *fileValue) Cached() Value { return &cachedValue{fileValue: v} }
 
 // A keptValue is read from its copy while the ctime of the file stays the same.
-type keptValue struct {
+type cachedValue struct {
 	*fileValue
 	ctime unix.Timespec
 	copy  []byte
@@ -270,7 +270,7 @@ type keptValue struct {
 }
 
 // Read gets the ctime before it reads the value, so that the copy is at least as new as the ctime.
-func (k *keptValue) Read(p []byte) (int, error) {
+func (k *cachedValue) Read(p []byte) (int, error) {
 	if _, _, errno := unix.RawSyscall(unix.SYS_FSTAT, k.fd, uintptr(unsafe.Pointer(&k.st)), 0); errno != 0 {
 		return 0, fmt.Errorf("stat %s: %w", k.name, errno)
 	}

@@ -46,9 +46,9 @@ func (p *Pool) Measure(j Job) (Figures, error) {
 	defer drop()
 	p.seq++
 	name := fmt.Sprintf("%s-%s-%d-", strings.ToLower(j.Workload), p.namePrefix, p.seq)
-	limit := j.For + stepLimit
+	limit := j.For + stepTimeout
 	if strings.EqualFold(j.Workload, "W4") {
-		limit += time.Duration(j.Locks) * lockLimit
+		limit += time.Duration(j.Locks) * timeoutPerLock
 	}
 	if _, err := runStep(workers, limit, func(i int) any { return j.round(i, n, name, path) }); err != nil {
 		return Figures{}, err

@@ -64,7 +64,7 @@ func prepareKeys(t *workerRound) (workloadSteps, error) {
 
 // makeEphemeralDir creates the directory of a key, and checks that the daemon can create keys.
 func (f *fileClient) makeEphemeralDir(key string) error {
-	n, err := f.fresh(key)
+	n, err := f.pathOf(key)
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ const createAlias = "@ex,create"
 
 // ephemeralKey returns the lock of a key in a directory from makeEphemeralDir.
 func (f *fileClient) ephemeralKey(name string) (Lock, error) {
-	n, err := f.fresh(name + createAlias)
+	n, err := f.pathOf(name + createAlias)
 	return &ephemeralLock{openLock{fileName: n, flags: unix.O_RDONLY, fd: noFD}}, err
 }
 

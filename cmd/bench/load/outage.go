@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// outageLimit limits the wait for a new lock in W5. retryAfter is the pause after a new lock, and
+// outageTimeout limits the wait for a new lock in W5. retryAfter is the pause after a new lock, and
 // after a failed call.
 const (
-	outageLimit = 45 * time.Second
-	retryAfter  = 2 * time.Millisecond
+	outageTimeout = 45 * time.Second
+	retryAfter    = 2 * time.Millisecond
 )
 
 // prepareOutage prepares W5. Clients with an even number acquire and release a lock of their own
@@ -54,7 +54,7 @@ func prepareOutage(t *workerRound) (workloadSteps, error) {
 					time.Sleep(retryAfter)
 				}
 				if done, late := t.outageEnded(now); late {
-					return fmt.Errorf("no grant of a warm lock within %v of the outage: %w", outageLimit, err)
+					return fmt.Errorf("no grant of a warm lock within %v of the outage: %w", outageTimeout, err)
 				} else if done && err == nil {
 					o.Elapsed = time.Duration(now - began)
 					return nil
@@ -69,7 +69,7 @@ func prepareOutage(t *workerRound) (workloadSteps, error) {
 // lock.
 func (t *workerRound) outageEnded(now int64) (done, late bool) {
 	down, granted := t.arena.outage[1].Load(), t.arena.firstNewLock.Load()
-	return granted != 0 && now > granted+int64(t.For), down != 0 && now > down+int64(t.For+outageLimit)
+	return granted != 0 && now > granted+int64(t.For), down != 0 && now > down+int64(t.For+outageTimeout)
 }
 
 // prepareNewLocks prepares a client of W5 that acquires new locks.
@@ -104,7 +104,7 @@ func prepareNewLocks(t *workerRound) workloadSteps {
 				}
 				time.Sleep(retryAfter)
 				if done, late := t.outageEnded(now); late {
-					return fmt.Errorf("no new lock within %v of the outage: %w", outageLimit, err)
+					return fmt.Errorf("no new lock within %v of the outage: %w", outageTimeout, err)
 				} else if done && o.NewLockAfter != 0 {
 					o.Elapsed = time.Duration(now - began)
 					return nil

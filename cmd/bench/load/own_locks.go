@@ -7,8 +7,8 @@ import (
 
 // The limits of a warm-up: calls and duration.
 const (
-	warmOps = 200
-	warmFor = 50 * time.Millisecond
+	warmOps    = 200
+	warmUpTime = 50 * time.Millisecond
 )
 
 // repeat repeats a call for the duration of the round and records the time of each.
@@ -29,7 +29,7 @@ func (t *workerRound) repeat(o *workerResult, op func() error) error {
 
 // warmUp repeats a call before the measurement, so that locks are cached.
 func warmUp(op func() error) error {
-	for i, began := 0, time.Now(); i < warmOps && time.Since(began) < warmFor; i++ {
+	for i, began := 0, time.Now(); i < warmOps && time.Since(began) < warmUpTime; i++ {
 		if err := op(); err != nil {
 			return err
 		}
@@ -118,8 +118,8 @@ func prepareFresh(t *workerRound) (workloadSteps, error) {
 	}, t.makeOwnDir()
 }
 
-// sampled is how many held locks of its neighbor a client of W4 tries to take.
-const sampled = 4
+// exclusionSamples is how many held locks of its neighbor a client of W4 tries to take.
+const exclusionSamples = 4
 
 // prepareHeld prepares W4: the clients acquire locks and keep them.
 func prepareHeld(t *workerRound) (workloadSteps, error) {
@@ -145,7 +145,7 @@ func prepareHeld(t *workerRound) (workloadSteps, error) {
 			return nil
 		},
 		check: func() error {
-			for i := 0; i < t.Locks; i += max(1, t.Locks/sampled) {
+			for i := 0; i < t.Locks; i += max(1, t.Locks/exclusionSamples) {
 				if err := t.checkExclusion(t.numberedName(t.neighbor(), i)); err != nil {
 					return err
 				}

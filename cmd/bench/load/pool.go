@@ -10,12 +10,12 @@ import (
 	"time"
 )
 
-// stepLimit is how long a step of the workers may take in addition to the duration of the round.
+// stepTimeout is how long a step of the workers may take in addition to the duration of the round.
 // lockLimit is added for each lock of W4. A step that takes longer is taken for a lock that is
 // never granted.
 const (
-	stepLimit = 3 * time.Minute
-	lockLimit = time.Millisecond
+	stepTimeout    = 3 * time.Minute
+	timeoutPerLock = time.Millisecond
 )
 
 // A Pool is a number of workers. It runs one measurement after another until one fails.
@@ -79,13 +79,13 @@ func StartGoroutines(n int, dial Dial) *Pool {
 	return p
 }
 
-// quitLimit is how long Close waits for a worker. A goroutine cannot be killed.
-const quitLimit = 10 * time.Second
+// quitTimeout is how long Close waits for a worker. A goroutine cannot be killed.
+const quitTimeout = 10 * time.Second
 
 func waitFor(done <-chan struct{}) {
 	select {
 	case <-done:
-	case <-time.After(quitLimit):
+	case <-time.After(quitTimeout):
 	}
 }
 
@@ -95,7 +95,7 @@ func (p *Pool) Close() {
 		w.in.Close()
 	}
 	for _, w := range p.workers {
-		late := time.AfterFunc(quitLimit, w.kill)
+		late := time.AfterFunc(quitTimeout, w.kill)
 		w.wait()
 		late.Stop()
 	}

@@ -9,11 +9,11 @@ import (
 // valueSize is the size of W7's value: its number, the time of the write, and padding.
 const valueSize = 64
 
-// changeEvery is the time between two writes of W7. newsLimit limits the wait of a reader for the
+// writeInterval is the time between two writes of W7. newsLimit limits the wait of a reader for the
 // second value.
 const (
-	changeEvery = 100 * time.Millisecond
-	newsLimit   = 30 * time.Second
+	writeInterval      = 100 * time.Millisecond
+	propagationTimeout = 30 * time.Second
 )
 
 // prepareReaders prepares W7. The last worker writes a growing number. The others read it, check
@@ -28,19 +28,19 @@ func prepareReaders(t *workerRound) (workloadSteps, error) {
 }
 
 // A keeper is a Value of which a client can keep a copy.
-type keeper interface{ Keep() Value }
+type cacheableValue interface{ Cached() Value }
 
-// prepareKeepers prepares W7 with readers that keep copies.
-func prepareKeepers(t *workerRound) (workloadSteps, error) {
+// prepareCachingReaders prepares W7 with readers that keep copies.
+func prepareCachingReaders(t *workerRound) (workloadSteps, error) {
 	v, err := t.client.Value(t.Name)
 	if err != nil {
 		return workloadSteps{}, err
 	}
-	k, ok := v.(keeper)
+	k, ok := v.(cacheableValue)
 	if !ok {
 		return workloadSteps{}, fmt.Errorf("%T cannot be kept", v)
 	}
-	return t.readOrWrite(k.Keep()), nil
+	return t.readOrWrite(k.Cached()), nil
 }
 
 // A LinearizableClient is a Client whose reads can be linearizable.
@@ -104,7 +104,7 @@ func (t *workerRound) writeValue(o *workerResult, v Value) error {
 			return fmt.Errorf("write: %w", err)
 		}
 		o.Changes++
-		time.Sleep(changeEvery - time.Duration(clock()-now))
+		time.Sleep(writeInterval - time.Duration(clock()-now))
 	}
 	o.Elapsed = time.Since(began)
 	return nil
@@ -135,7 +135,7 @@ func (t *workerRound) readValue(o *workerResult, v Value) error {
 		case number > seen:
 			seen = number
 			o.Second.add(uint64(max(0, clock()-int64(binary.LittleEndian.Uint64(p[8:])))))
-		case last > t.For+newsLimit:
+		case last > t.For+propagationTimeout:
 			return fmt.Errorf("the reader has seen number %d of the value and no later one", seen)
 		}
 	}

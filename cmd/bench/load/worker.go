@@ -69,7 +69,7 @@ func RunWorker(in io.Reader, out io.Writer, dial Dial, between func()) error {
 			return err
 		}
 		if err := w.runRound(r, dial); err != nil {
-			if err := w.answers.Encode(workerResult{Error: err.Error()}); err != nil {
+			if err := w.results.Encode(workerResult{Error: err.Error()}); err != nil {
 				return err
 			}
 		}
@@ -79,7 +79,7 @@ func RunWorker(in io.Reader, out io.Writer, dial Dial, between func()) error {
 
 type worker struct {
 	lines   *bufio.Reader
-	answers *json.Encoder
+	results *json.Encoder
 }
 
 func (w worker) readLine(v any) error {
@@ -125,7 +125,7 @@ func (w worker) runRound(r round, dial Dial) error {
 		a.hold,
 		a.check,
 	} {
-		if err := w.answers.Encode(workerResult{}); err != nil {
+		if err := w.results.Encode(workerResult{}); err != nil {
 			return err
 		}
 		if _, err := w.lines.ReadBytes('\n'); err != nil {
@@ -140,14 +140,14 @@ func (w worker) runRound(r round, dial Dial) error {
 	}
 	o.pack()
 	o.Second.pack()
-	if err := w.answers.Encode(o); err != nil {
+	if err := w.results.Encode(o); err != nil {
 		return err
 	}
 	if _, err := w.lines.ReadBytes('\n'); err != nil {
 		return err
 	}
 	undo()
-	return w.answers.Encode(workerResult{})
+	return w.results.Encode(workerResult{})
 }
 
 var errGranted = errors.New("mutual exclusion violated: the lock was granted while another client held it")

@@ -44,7 +44,7 @@ var Workloads = []Workload{
 		Default: true, prepare: prepareCat},
 	{Name: "stat", Description: "stat of a lock", Clients: []int{1, 8}, Beside: true, Files: true, Default: true, prepare: prepareStat},
 	{Name: "kept", Description: "W7 with local copies, validated by fstat(2)", Clients: []int{64}, Files: true, Default: true, HasWriter: true,
-		prepare: prepareKeepers},
+		prepare: prepareCachingReaders},
 	{Name: "sure", Description: "W7 with linearizable reads: the file is opened with O_SYNC", Clients: []int{1, 64}, HasWriter: true,
 		prepare: prepareLinearizableReaders},
 	{Name: "mixed", Description: "W6 alongside 64 clients doing linearizable reads", Clients: []int{1, 64}, LinearizableReaders: mixedReaders,

@@ -14,16 +14,16 @@ import (
 
 // options are the flags and arguments of `lockfs bench`.
 type options struct {
-	beside    string
-	workloads []load.Workload
-	dirs      []string
-	processes []int
-	duration  time.Duration
-	rounds    int
-	locks     int
-	outage    string
-	asJSON    bool
-	worker    bool
+	baselineDir string
+	workloads   []load.Workload
+	dirs        []string
+	processes   []int
+	duration    time.Duration
+	rounds      int
+	locks       int
+	outage      string
+	asJSON      bool
+	worker      bool
 }
 
 // Command returns `lockfs bench`.
@@ -58,7 +58,7 @@ leader; pass DIRs on the other hosts.`,
 				load.PrepareProcess()
 				return load.RunWorker(cmd.InOrStdin(), cmd.OutOrStdout(), load.Files, load.CollectGarbage)
 			}
-			o.sortArguments(args)
+			o.classifyArguments(args)
 			if err := o.checkFlags(); err != nil {
 				return err
 			}
@@ -66,7 +66,7 @@ leader; pass DIRs on the other hosts.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.beside, "beside", "", "run the same calls in `DIR` for comparison")
+	f.StringVar(&o.baselineDir, "beside", "", "run the same calls in `DIR` for comparison")
 	f.IntSliceVar(&o.processes, "processes", nil, "use `N,...` processes instead of each workload's defaults")
 	f.DurationVar(&o.duration, "for", 500*time.Millisecond, "run each round for `DURATION`")
 	f.IntVar(&o.rounds, "rounds", 5, "run `N` rounds and report the median")
@@ -99,8 +99,8 @@ func listSkipped() string {
 	return strings.Join(names[:last], ", ") + " and " + names[last]
 }
 
-// sortArguments separates workloads from directories.
-func (o *options) sortArguments(args []string) {
+// classifyArguments separates workloads from directories.
+func (o *options) classifyArguments(args []string) {
 	for _, arg := range args {
 		if w, ok := load.Find(arg); ok {
 			o.workloads = append(o.workloads, w)
@@ -112,7 +112,7 @@ func (o *options) sortArguments(args []string) {
 		return
 	}
 	for _, w := range load.Workloads {
-		if w.Default && (o.beside == "" || w.Beside) {
+		if w.Default && (o.baselineDir == "" || w.Beside) {
 			o.workloads = append(o.workloads, w)
 		}
 	}
@@ -140,7 +140,7 @@ func (o *options) checkFlags() error {
 			return exit.Usagef("bench", "W5 needs --outage COMMAND, which kills the leader")
 		case w.Name == "W5" && o.rounds > 1:
 			return exit.Usagef("bench", "W5 kills the leader only once: pass --rounds 1")
-		case o.beside != "" && !w.Beside:
+		case o.baselineDir != "" && !w.Beside:
 			return exit.Usagef("bench", "%s measures locks: omit --beside", w.Name)
 		}
 	}

@@ -48,7 +48,7 @@ func daemonHeapSize(m control.Mount) (bytes int64, err error) {
 		heap, err1 := strconv.ParseInt(status.Get("heap"), 10, 64)
 		cycles, err2 := strconv.ParseInt(status.Get("gc"), 10, 64)
 		if err1 != nil || err2 != nil {
-			return 0, fmt.Errorf("%s: heap=%q, gc=%q", m.Control("status"), status.Get("heap"), status.Get("gc"))
+			return 0, fmt.Errorf("%s: heap=%q, gc=%q", m.ControlPath("status"), status.Get("heap"), status.Get("gc"))
 		}
 		if first < 0 {
 			first = cycles
@@ -66,9 +66,9 @@ func daemonHeapSize(m control.Mount) (bytes int64, err error) {
 // causeGarbage makes a daemon allocate memory, so that its next garbage collection comes sooner.
 // The metrics take much more than the listing of a few locks, but not every user may read them.
 func causeGarbage(m control.Mount) error {
-	_, err := os.ReadFile(m.Control("metrics"))
+	_, err := os.ReadFile(m.ControlPath("metrics"))
 	if errors.Is(err, os.ErrPermission) || errors.Is(err, os.ErrNotExist) {
-		_, err = os.ReadDir(m.Control("held"))
+		_, err = os.ReadDir(m.ControlPath("held"))
 	}
 	return err
 }

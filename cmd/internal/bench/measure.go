@@ -20,9 +20,9 @@ func (o *options) measureAll(w io.Writer) error {
 	}
 	defer p.remove()
 	beside := ""
-	if o.beside != "" {
-		if beside, err = os.MkdirTemp(o.beside, "bench."); err != nil {
-			return exit.Of("bench", o.beside, err)
+	if o.baselineDir != "" {
+		if beside, err = os.MkdirTemp(o.baselineDir, "bench."); err != nil {
+			return exit.Of("bench", o.baselineDir, err)
 		}
 		defer os.RemoveAll(beside)
 	}

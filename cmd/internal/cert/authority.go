@@ -32,7 +32,7 @@ const (
 // certificate.
 const clockSkew = time.Hour
 
-func (d Days) endingFrom(now time.Time) time.Time { return now.Add(time.Duration(d) * 24 * time.Hour) }
+func (d Days) expiryFrom(now time.Time) time.Time { return now.Add(time.Duration(d) * 24 * time.Hour) }
 
 // NewCA makes the certificate authority of a cluster. It can only sign certificates.
 func NewCA(name string, days Days, now time.Time) (Pair, error) {
@@ -42,7 +42,7 @@ func NewCA(name string, days Days, now time.Time) (Pair, error) {
 	}
 	c := &x509.Certificate{
 		Subject:   pkix.Name{CommonName: name},
-		NotBefore: now.Add(-clockSkew), NotAfter: days.endingFrom(now),
+		NotBefore: now.Add(-clockSkew), NotAfter: days.expiryFrom(now),
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 		BasicConstraintsValid: true, IsCA: true, MaxPathLenZero: true,
 	}
@@ -93,7 +93,7 @@ func (a *Authority) NewHostCert(name string, addresses []string, days Days, now 
 	if err != nil {
 		return Pair{}, err
 	}
-	end := days.endingFrom(now)
+	end := days.expiryFrom(now)
 	if end.After(a.cert.NotAfter) {
 		end = a.cert.NotAfter
 	}

@@ -17,15 +17,15 @@ type Keyring struct {
 	own         *Source // nil unless OwnCertificates is among the secrets
 }
 
-// Own are a host's own certificates and gossip key, for which OwnCertificates stands.
-type Own struct {
+// HostCredentials are a host's own certificates and gossip key, for which OwnCertificates stands.
+type HostCredentials struct {
 	Source    *Source
 	GossipKey []byte
 }
 
 // NewKeyring derives the keys of the secrets, and makes a certificate for host, which is the IP
 // address or name that other hosts connect to.
-func NewKeyring(secrets Secrets, host string, own Own) (_ *Keyring, err error) {
+func NewKeyring(secrets Secrets, host string, own HostCredentials) (_ *Keyring, err error) {
 	if slices.Contains(secrets, OwnCertificates) && (own.Source == nil || len(own.GossipKey) == 0) {
 		return nil, errors.New(`its line "` + ownCertificatesLine + `" stands for --tls-ca, --tls-cert, --tls-key and --gossip-key-file; set all four, or remove the line`)
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-func newKeyring(t *testing.T, own Own, secrets ...Secret) *Keyring {
+func newKeyring(t *testing.T, own HostCredentials, secrets ...Secret) *Keyring {
 	t.Helper()
 	k, err := NewKeyring(secrets, "127.0.0.1", own)
 	if err != nil {
@@ -22,7 +22,7 @@ func newKeyring(t *testing.T, own Own, secrets ...Secret) *Keyring {
 // TestDerivationNeverChanges has figures from another implementation of HKDF and Ed25519.
 func TestDerivationNeverChanges(t *testing.T) {
 	s := Secret([]byte("0123456789abcdef0123456789abcdef"))
-	k := newKeyring(t, Own{}, s)
+	k := newKeyring(t, HostCredentials{}, s)
 	got := []string{s.Fingerprint(), hex.EncodeToString(k.GossipKeys[0]), hex.EncodeToString(k.authorities[0].RawSubjectPublicKeyInfo)}
 	want := []string{
 		"f7cef94c", "224929257bd9b1c5a6fc4b1bfb244091c7f195e850a52d9acb473971a1f8dc70",
@@ -45,7 +45,7 @@ func TestHostsOneRoundApartAcceptEachOther(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	own, next := Own{source, make([]byte, 16)}, NewSecret()
+	own, next := HostCredentials{source, make([]byte, 16)}, NewSecret()
 	for _, old := range []Secret{NewSecret(), OwnCertificates} {
 		rounds := []Secrets{{old}, {old, next}, {next, old}, {next}}
 		for i, a := range rounds {
@@ -62,14 +62,14 @@ func TestHostsOneRoundApartAcceptEachOther(t *testing.T) {
 			}
 		}
 	}
-	if _, err := NewKeyring(Secrets{OwnCertificates, next}, "127.0.0.1", Own{Source: source}); err == nil {
+	if _, err := NewKeyring(Secrets{OwnCertificates, next}, "127.0.0.1", HostCredentials{Source: source}); err == nil {
 		t.Error("own certificates are accepted without a gossip key")
 	}
 }
 
 func TestSecretWorksWhateverTheClocksSay(t *testing.T) {
 	s := NewSecret()
-	a, b := newKeyring(t, Own{}, s).TLS(), newKeyring(t, Own{}, s).TLS()
+	a, b := newKeyring(t, HostCredentials{}, s).TLS(), newKeyring(t, HostCredentials{}, s).TLS()
 	a.Time = func() time.Time { return time.Unix(0, 0) }
 	b.Time = func() time.Time { return time.Date(2500, 1, 1, 0, 0, 0, 0, time.UTC) }
 	if err := handshake(t, a, b); err != nil {

@@ -37,10 +37,10 @@ type Source struct {
 	log   *slog.Logger
 	now   func() time.Time
 
-	mu      sync.Mutex
-	current credentials
-	stamps  fileStamps // of the files last read, even if they were refused
-	warned  time.Time
+	mu       sync.Mutex
+	current  credentials
+	stamps   fileStamps // of the files last read, even if they were refused
+	warnedAt time.Time
 }
 
 // credentials are the certificate that a host presents and the CAs that it trusts.
@@ -113,7 +113,7 @@ func (s *Source) refresh() credentials {
 		case err != nil:
 			s.log.Warn("cannot use the new certificate; the old one stays in use", "err", err)
 		default:
-			s.current, s.warned = p, time.Time{}
+			s.current, s.warnedAt = p, time.Time{}
 			s.log.Info("loaded a new certificate", "file", s.files.Cert, "until", formatDay(p.cert.Leaf.NotAfter), "ca", s.files.CA)
 		}
 	}
@@ -220,10 +220,10 @@ func (s *Source) verify(certs []*x509.Certificate, roots *x509.CertPool) error {
 func (s *Source) warnOfExpiry() {
 	now, end := s.now(), s.current.cert.Leaf.NotAfter
 	hasEnded := now.After(end)
-	if end.Sub(now) > warnBefore || now.Sub(s.warned) < warnInterval && (!hasEnded || s.warned.After(end)) {
+	if end.Sub(now) > warnBefore || now.Sub(s.warnedAt) < warnInterval && (!hasEnded || s.warnedAt.After(end)) {
 		return
 	}
-	s.warned = now
+	s.warnedAt = now
 	if hasEnded {
 		s.log.Error("this host's certificate has expired, and the other hosts refuse it: make a new one with lockfs cert host and replace the old "+
 			"file; no restart is needed", "file", s.files.Cert, "expired", formatDay(end))

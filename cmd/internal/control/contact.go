@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// NoContact says since when the daemon has had no contact with a majority of its cluster, and which
+// DescribeLostContact says since when the daemon has had no contact with a majority of its cluster, and which
 // hosts are missing. It returns "" if the daemon has contact, or cannot be asked.
-func (m Mount) NoContact() string {
+func (m Mount) DescribeLostContact() string {
 	status, err := m.Status("status")
 	if err != nil {
 		return ""

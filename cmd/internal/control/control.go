@@ -17,12 +17,12 @@ import (
 // Command sends a command to the daemon through .lockfs/control and returns its answer. If the
 // daemon ends before it answers, the error says so.
 func (m Mount) Command(op, line string) (answer string, err error) {
-	return m.ask(op, "control", line)
+	return m.query(op, "control", line)
 }
 
-// ask writes a line to a control file and returns the answer.
-func (m Mount) ask(op, file, line string) (answer string, err error) {
-	f, err := os.OpenFile(m.Control(file), os.O_RDWR, 0)
+// query writes a line to a control file and returns the answer.
+func (m Mount) query(op, file, line string) (answer string, err error) {
+	f, err := os.OpenFile(m.ControlPath(file), os.O_RDWR, 0)
 	if err != nil {
 		return "", m.privateFileError(op, err)
 	}
@@ -68,7 +68,7 @@ func writeCommand(f *os.File, line string) error {
 // History asks all hosts what happened to the locks of a path, and of all below it. Each line
 // begins with its time. A line that begins with # says what is missing.
 func (m Mount) History(op string, since time.Time, path string) (lines []string, err error) {
-	answer, err := m.ask(op, "history", since.UTC().Format(time.RFC3339Nano)+" "+string(notice.AppendEscaped(nil, path)))
+	answer, err := m.query(op, "history", since.UTC().Format(time.RFC3339Nano)+" "+string(notice.AppendEscaped(nil, path)))
 	if answer == "" || err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func (m Mount) privateFileError(op string, err error) error {
 // OpenSnapshot opens a snapshot of the whole state. The caller reads it once, from the beginning to
 // the end.
 func (m Mount) OpenSnapshot(op string) (*os.File, error) {
-	f, err := os.Open(m.Control("snapshot"))
+	f, err := os.Open(m.ControlPath("snapshot"))
 	if err != nil {
 		return nil, m.privateFileError(op, err)
 	}

@@ -13,10 +13,10 @@ import (
 func TestMountsOfOneDaemon(t *testing.T) {
 	mount := func(pid string) Mount {
 		m := Mount{Point: t.TempDir()}
-		if err := os.MkdirAll(m.Control(), 0o700); err != nil {
+		if err := os.MkdirAll(m.ControlPath(), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(m.Control("status"), []byte("host=a\npid="+pid+"\n"), 0o600); err != nil {
+		if err := os.WriteFile(m.ControlPath("status"), []byte("host=a\npid="+pid+"\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		return m
@@ -71,7 +71,7 @@ func TestParseEntry(t *testing.T) {
 		{"orders", 0, 0, "", false},
 	} {
 		l, ok := parseEntry(c.name)
-		if ok != c.ok || ok && (l.Place != c.place || l.Mode != c.mode || l.HolderName() != c.who) {
+		if ok != c.ok || ok && (l.QueuePosition != c.place || l.Mode != c.mode || l.HolderName() != c.who) {
 			t.Errorf("%s: got %+v, %v", c.name, l, ok)
 		}
 	}

@@ -17,7 +17,7 @@ type Deadlock struct {
 
 // Deadlocks reads .lockfs/deadlocks, the newest last.
 func (m Mount) Deadlocks(op string) ([]Deadlock, error) {
-	text, err := os.ReadFile(m.Control("deadlocks"))
+	text, err := os.ReadFile(m.ControlPath("deadlocks"))
 	if err != nil {
 		return nil, exit.Of(op, m.Point, err)
 	}

@@ -12,7 +12,7 @@ import (
 // Jobs reads .lockfs/jobs, and returns the jobs at a path of the tree and below it, sorted by path.
 // omittedUIDs are the users that own more jobs than the daemon lists.
 func (m Mount) Jobs(op, path string) (jobs []Fields, omittedUIDs []string, err error) {
-	text, err := os.ReadFile(m.Control("jobs"))
+	text, err := os.ReadFile(m.ControlPath("jobs"))
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil, &exit.Error{Op: op, Path: m.Point, What: "the daemon is too old to list jobs",
 			Do: "switch it to this version with lockfs reload, or ask on another host", Code: exit.Unavailable}

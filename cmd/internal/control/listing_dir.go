@@ -21,9 +21,9 @@ import (
 // from its descriptor: the kernel caches no name there, so a whole path would cost two requests to
 // the daemon for each of its names.
 type openListing struct {
-	file  *os.File
-	path  string // in the tree, beginning with "/"
-	isOwn bool   // it is the `.lock` of a directory, with the locks of that directory
+	file      *os.File
+	path      string // in the tree, beginning with "/"
+	isDirLock bool   // it is the `.lock` of a directory, with the locks of that directory
 }
 
 // listingDir returns the directory of a listing for a path of the tree. A last name `.lock` stands
@@ -35,12 +35,12 @@ func (m Mount) listingDir(list, path string) string {
 			names[i] += "/" + lockfs.HiddenDirName
 		}
 	}
-	return m.Control(list, strings.Join(names, "/"))
+	return m.ControlPath(list, strings.Join(names, "/"))
 }
 
 func (m Mount) openListing(list, path string) (openListing, error) {
 	file, err := openLongPath(m.listingDir(list, path), unix.O_RDONLY|unix.O_DIRECTORY)
-	return openListing{file: file, path: filepath.Join("/", path), isOwn: filepath.Base(path) == state.LockName}, err
+	return openListing{file: file, path: filepath.Join("/", path), isDirLock: filepath.Base(path) == state.LockName}, err
 }
 
 func (d openListing) open(name string, flags int) (*os.File, error) {
@@ -117,8 +117,8 @@ func (d openListing) appendLocksBelow(locks []Lock, name string) ([]Lock, error)
 		return locks, err
 	}
 	defer file.Close()
-	sub := openListing{file: file, path: filepath.Join(d.path, name), isOwn: name == state.LockName}
-	if d.isOwn {
+	sub := openListing{file: file, path: filepath.Join(d.path, name), isDirLock: name == state.LockName}
+	if d.isDirLock {
 		sub.path = d.path // the name is HiddenDirName
 	}
 	return sub.appendLocks(locks, true)
@@ -153,16 +153,16 @@ func (d openListing) newLock(entry string, fields Fields) (Lock, bool) {
 	l.Fields = make(Fields, len(fields))
 	// a lock keeps neither the text nor a copy of its path, which can have many KiB
 	for i, f := range fields {
-		l.Fields[i] = Field{unique.Make(f.Key).Value(), share(l.Path, f.Value)}
+		l.Fields[i] = Field{unique.Make(f.Key).Value(), copyOrShare(l.Path, f.Value)}
 	}
-	l.Owner = l.Fields.Get("uid")
+	l.UID = l.Fields.Get("uid")
 	l.Since = ParseTime(l.Fields.Get("since"))
 	return l, true
 }
 
-// share returns a text without a reference to its original memory. If the path begins with the
+// copyOrShare returns a text without a reference to its original memory. If the path begins with the
 // text, the result shares the memory of the path. Otherwise it is a copy.
-func share(path, text string) string {
+func copyOrShare(path, text string) string {
 	if strings.HasPrefix(path, text) {
 		return path[:len(text)]
 	}

@@ -19,7 +19,7 @@ import (
 
 // Status reads .lockfs/status.
 func (m Mount) Status(op string) (Fields, error) {
-	text, err := os.ReadFile(m.Control("status"))
+	text, err := os.ReadFile(m.ControlPath("status"))
 	if err != nil {
 		return nil, exit.Of(op, m.Point, err)
 	}
@@ -42,13 +42,13 @@ func (m Mount) IsDir(path string) (bool, error) {
 
 // Hosts reads .lockfs/hosts: the fields of each host of the cluster, sorted by name.
 func (m Mount) Hosts(op string) ([]Fields, error) {
-	list, err := os.ReadDir(m.Control("hosts"))
+	list, err := os.ReadDir(m.ControlPath("hosts"))
 	if err != nil {
 		return nil, exit.Of(op, m.Point, err)
 	}
 	hosts := []Fields{} // not nil: JSON shows it
 	for _, e := range list {
-		text, err := os.ReadFile(filepath.Join(m.Control("hosts"), e.Name()))
+		text, err := os.ReadFile(filepath.Join(m.ControlPath("hosts"), e.Name()))
 		if errors.Is(err, os.ErrNotExist) {
 			continue // the host was removed meanwhile
 		}
@@ -68,11 +68,11 @@ func (m Mount) Held(path string) ([]Lock, error) { return m.readListing("held", 
 // each queue.
 func (m Mount) Waiting(path string) ([]Lock, error) { return m.readListing("waiting", path, true) }
 
-// HeldHere returns the held locks at path only, not below it.
-func (m Mount) HeldHere(path string) ([]Lock, error) { return m.readListing("held", path, false) }
+// HeldAt returns the held locks at path only, not below it.
+func (m Mount) HeldAt(path string) ([]Lock, error) { return m.readListing("held", path, false) }
 
-// WaitingHere returns the waiting requests at path only, not below it.
-func (m Mount) WaitingHere(path string) ([]Lock, error) { return m.readListing("waiting", path, false) }
+// WaitingAt returns the waiting requests at path only, not below it.
+func (m Mount) WaitingAt(path string) ([]Lock, error) { return m.readListing("waiting", path, false) }
 
 // RequestOf returns the first waiting request of a process at path, on any host. It reads no other
 // entry.
@@ -104,7 +104,7 @@ func (m Mount) readListing(list, path string, below bool) ([]Lock, error) {
 		return nil, err
 	}
 	slices.SortStableFunc(locks, func(a, b Lock) int {
-		return cmp.Or(strings.Compare(a.Path, b.Path), cmp.Compare(a.Place, b.Place), a.Since.Compare(b.Since))
+		return cmp.Or(strings.Compare(a.Path, b.Path), cmp.Compare(a.QueuePosition, b.QueuePosition), a.Since.Compare(b.Since))
 	})
 	return locks, nil
 }
@@ -117,7 +117,7 @@ func MergeQueues(held, waiting []Lock) []Lock {
 	}
 	all := slices.Concat(held, waiting)
 	slices.SortStableFunc(all, func(a, b Lock) int {
-		return cmp.Or(strings.Compare(a.Path, b.Path), cmp.Compare(a.Place, b.Place))
+		return cmp.Or(strings.Compare(a.Path, b.Path), cmp.Compare(a.QueuePosition, b.QueuePosition))
 	})
 	return all
 }

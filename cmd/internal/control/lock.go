@@ -10,31 +10,31 @@ import (
 
 // A Lock is one entry of .lockfs/held or .lockfs/waiting.
 type Lock struct {
-	Path  string // path of the resource in the tree, beginning with "/"
-	Place int    // place in the queue, from 1; 0 for a held lock
-	Mode  queue.Mode
-	Range string // bytes of a byte-range lock, as "0-99" or "100-"; empty for other locks
-	Host  string
-	PID   int
+	Path          string // path of the resource in the tree, beginning with "/"
+	QueuePosition int    // place in the queue, from 1; 0 for a held lock
+	Mode          queue.Mode
+	Range         string // bytes of a byte-range lock, as "0-99" or "100-"; empty for other locks
+	Host          string
+	PID           int
 	// number of a process whose PID is 0 because it is in another PID namespace than the daemon;
 	// empty for others
-	Unseen string
-	Owner  string    // user ID of the process; empty if unknown
-	Since  time.Time // time of the grant, or of a waiting request
-	Fields Fields    // contents of the entry
+	PseudoPID string
+	UID       string    // user ID of the process; empty if unknown
+	Since     time.Time // time of the grant, or of a waiting request
+	Fields    Fields    // contents of the entry
 
 	dir, name string // of the entry
 }
 
-// Waiting reports whether the lock is requested and not granted.
-func (l Lock) Waiting() bool { return l.Place > 0 }
+// IsWaiting reports whether the lock is requested and not granted.
+func (l Lock) IsWaiting() bool { return l.QueuePosition > 0 }
 
 // HolderName returns HOST:PID of the process, or HOST:0#NUMBER if its PID is not known.
 // "blocked-by" names processes in the same way.
 func (l Lock) HolderName() string {
 	name := l.Host + ":" + strconv.Itoa(l.PID)
-	if l.Unseen != "" {
-		name += "#" + l.Unseen
+	if l.PseudoPID != "" {
+		name += "#" + l.PseudoPID
 	}
 	return name
 }
@@ -42,14 +42,14 @@ func (l Lock) HolderName() string {
 // AllFields returns the fields from the name of the entry, then those of its contents.
 func (l Lock) AllFields() Fields {
 	all := Fields{{"path", l.Path}, {"state", l.State()}, {"mode", l.Mode.String()}, {"host", l.Host}, {"pid", strconv.Itoa(l.PID)}}
-	if l.Owner != "" {
-		all = append(all, Field{"uid", l.Owner})
+	if l.UID != "" {
+		all = append(all, Field{"uid", l.UID})
 	}
 	if !l.Since.IsZero() {
 		all = append(all, Field{"since", l.Since.Format(time.RFC3339Nano)})
 	}
-	if l.Waiting() {
-		all = append(all, Field{"place", strconv.Itoa(l.Place)})
+	if l.IsWaiting() {
+		all = append(all, Field{"place", strconv.Itoa(l.QueuePosition)})
 	}
 	for _, f := range l.Fields {
 		if all.Get(f.Key) == "" {
@@ -62,8 +62,8 @@ func (l Lock) AllFields() Fields {
 // MarshalJSON writes AllFields as one object.
 func (l Lock) MarshalJSON() ([]byte, error) { return l.AllFields().MarshalJSON() }
 
-// DescribeCircle says why a request may wait for ever, as a further clause, or returns "".
-func (l Lock) DescribeCircle() string {
+// DescribeCycle says why a request may wait for ever, as a further clause, or returns "".
+func (l Lock) DescribeCycle() string {
 	return map[string]string{
 		"ancestor": "; its own ancestor holds the lock",
 		"cycle":    "; the holder is in turn waiting for it",
@@ -83,7 +83,7 @@ func (l Lock) ModeText() string {
 // second entry with the same name ends in #2.
 func parseEntry(name string) (l Lock, ok bool) {
 	if place, rest, found := strings.Cut(name, "."); found && len(place) >= 3 && strings.Trim(place, "0123456789") == "" {
-		l.Place, _ = strconv.Atoi(place)
+		l.QueuePosition, _ = strconv.Atoi(place)
 		name = rest
 	}
 	name, number, _ := strings.Cut(name, "#")
@@ -103,7 +103,7 @@ func parseEntry(name string) (l Lock, ok bool) {
 	}
 	l.Host, l.PID = who[:colon], pid
 	if pid == 0 {
-		l.Unseen, _, _ = strings.Cut(number, "#")
+		l.PseudoPID, _, _ = strings.Cut(number, "#")
 	}
 	return l, true
 }

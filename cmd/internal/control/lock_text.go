@@ -15,7 +15,7 @@ import (
 
 // State returns "held" or "waiting".
 func (l Lock) State() string {
-	if l.Waiting() {
+	if l.IsWaiting() {
 		return "waiting"
 	}
 	return "held"
@@ -48,7 +48,7 @@ func (l Lock) Command() string {
 			return shorten(output.Printable(c))
 		}
 	}
-	if l.Unseen != "" {
+	if l.PseudoPID != "" {
 		return "in another PID namespace"
 	}
 	return "-"
@@ -66,17 +66,17 @@ func shorten(s string) string {
 // User returns the name of the process's user, or the user ID if it has no name, or "-" if it is
 // unknown.
 func (l Lock) User() string {
-	if l.Owner == "" {
+	if l.UID == "" {
 		return "-"
 	}
-	if name, known := users.Load(l.Owner); known {
+	if name, known := users.Load(l.UID); known {
 		return name.(string)
 	}
-	name := l.Owner
-	if u, err := user.LookupId(l.Owner); err == nil {
+	name := l.UID
+	if u, err := user.LookupId(l.UID); err == nil {
 		name = output.Printable(u.Username)
 	}
-	users.Store(l.Owner, name)
+	users.Store(l.UID, name)
 	return name
 }
 

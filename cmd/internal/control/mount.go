@@ -17,9 +17,9 @@ import (
 // A Mount is one mount point of a daemon.
 type Mount mountinfo.Mount
 
-// Control returns the path of a file below .lockfs; it joins elem.
-func (m Mount) Control(elem ...string) string {
-	return lockfile.Tree{Point: m.Point}.Control(elem...)
+// ControlPath returns the path of a file below .lockfs; it joins elem.
+func (m Mount) ControlPath(elem ...string) string {
+	return lockfile.Tree{Point: m.Point}.ControlPath(elem...)
 }
 
 // PathInMount returns the path below the mount point for a path of the tree.

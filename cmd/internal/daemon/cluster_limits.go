@@ -13,19 +13,19 @@ func (d *daemon) setLimits() error {
 	if err := d.proposeLimits(d.o.ClusterLimits); err != nil || d.o.UserLimits == nil {
 		return err
 	}
-	d.userLimitsWait.Store(true)
+	d.hasPendingUserLimits.Store(true)
 	if !d.host.View().HasUserLimits() {
 		d.log.Warn("--max-user-nodes and --max-user-bytes take effect once the cluster has format level 4; see lockfs upgrade")
-	} else if d.userLimitsWait.Swap(false) {
+	} else if d.hasPendingUserLimits.Swap(false) {
 		return d.proposeLimits(d.o.UserLimits)
 	}
 	return nil
 }
 
-// setWaitingLimits is called with every applied entry. It sets the limits for each user as soon as
+// setPendingLimits is called with every applied entry. It sets the limits for each user as soon as
 // the cluster can have them. Its goroutine ends within --op-timeout.
-func (d *daemon) setWaitingLimits(uint64, []state.Change, []any) {
-	if d.userLimitsWait.Load() && d.host.View().HasUserLimits() && d.userLimitsWait.Swap(false) {
+func (d *daemon) setPendingLimits(uint64, []state.Change, []any) {
+	if d.hasPendingUserLimits.Load() && d.host.View().HasUserLimits() && d.hasPendingUserLimits.Swap(false) {
 		go func() {
 			if err := d.proposeLimits(d.o.UserLimits); err != nil {
 				d.log.Error("--max-user-nodes and --max-user-bytes are not set; run lockfs reload", "err", err)

@@ -20,7 +20,7 @@ func (d *daemon) loadClusterConfig(ctx context.Context) error {
 		return err
 	}
 	d.secrets, d.clusterConfig = c.Secrets, d.o.ClusterConfig(c, Version)
-	d.clusterConfig.Fence, d.clusterConfig.Logger = d.fenceAbility, d.log
+	d.clusterConfig.Fence, d.clusterConfig.Logger = d.fenceCapability, d.log
 	if d.o.Witness {
 		d.clusterConfig.Fence = nil
 	}
@@ -32,9 +32,9 @@ func (d *daemon) loadClusterConfig(ctx context.Context) error {
 }
 
 // openNode opens this host's part of the cluster. next is nil unless this run takes over.
-func (d *daemon) openNode(next *cluster.Continuation) (err error) {
+func (d *daemon) openNode(next *cluster.Handover) (err error) {
 	c := d.clusterConfig
-	c.Continue = next
+	c.Handover = next
 	d.node, err = cluster.Open(c)
 	if err != nil {
 		return clusterError(err, exit.NoInput)
@@ -86,9 +86,9 @@ func (d *daemon) awaitMembership(ctx context.Context) error {
 			}
 			return err
 		}
-		o := d.findObstacle()
+		o := d.findStartBlocker()
 		d.notifyManager("STATUS=waiting " + o.brief)
-		d.log.Log(ctx, o.level, o.text, o.facts...)
+		d.log.Log(ctx, o.level, o.text, o.logAttrs...)
 		if IsAwaited() {
 			fmt.Fprintln(d.out, WaitingPrefix+o.String())
 		}

@@ -64,7 +64,7 @@ defaults shown are for a new cluster.`,
 			_, _ = ownProgram() // a reload reports the error
 			launcher := takeLauncherPID()
 			if launcher == 0 && needsLauncher(o) {
-				return launchNextRun()
+				return launchSuccessor()
 			}
 			if err := o.Load(cmd.Flags(), args); err != nil {
 				return err

@@ -38,7 +38,7 @@ func (d *daemon) upgrade(ctx context.Context, now bool) (string, error) {
 			return "", err
 		}
 	}
-	answer, err := json.Marshal(d.node.AskFormatLevel(ctx))
+	answer, err := json.Marshal(d.node.QueryFormatLevel(ctx))
 	return string(answer), err
 }
 

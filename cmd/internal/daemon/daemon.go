@@ -45,18 +45,18 @@ type daemon struct {
 	clusterConfig cluster.Config
 	secrets       cert.Secrets // nil without --secret-file
 
-	socket      *socket.Listener // nil: there is none
-	giver       *takeover.Giver  // hands over to the next run
-	tookOver    bool             // this run took over
-	reloads     sync.WaitGroup   // callers of lockfs reload that wait for the answer
-	startedRuns atomic.Int32     // that a reload has started, and that are not ready yet
-	commands    sync.RWMutex     // read-locked by each command that has come through the socket
-	pause       time.Duration    // the longest pause of a caller when this run took over
-	logPause    time.Duration    // the longest pause of a caller that needs the cluster
+	socket             *socket.Listener // nil: there is none
+	handoverSource     *takeover.Source // hands over to the next run
+	isReloaded         bool             // this run took over
+	reloads            sync.WaitGroup   // callers of lockfs reload that wait for the answer
+	startingSuccessors atomic.Int32     // that a reload has started, and that are not ready yet
+	commands           sync.RWMutex     // read-locked by each command that has come through the socket
+	pause              time.Duration    // the longest pause of a caller when this run took over
+	logPause           time.Duration    // the longest pause of a caller that needs the cluster
 
-	launcher         int      // process ID of the launcher of this run; 0: none
-	takeOverWarnings []string // what has failed after the run before had let go
-	standbys         standbys // idle processes of earlier containers
+	launcher       int      // process ID of the launcher of this run; 0: none
+	reloadWarnings []string // what has failed after the run before had let go
+	standbys       standbys // idle processes of earlier containers
 
 	metrics    *prometheus.Registry
 	web        []*web.Server // one for each address of --http
@@ -66,15 +66,15 @@ type daemon struct {
 
 	leaveRequests   chan *leaveRequest
 	restartRequests chan (<-chan struct{}) // received from while the daemon waits for its cluster
-	earlierMounts   earlierMounts
+	previousMounts  previousMounts
 	recordedMounts  []mountuse.Mount // mounts of this run, as recorded for the next one
 	// returns when this host's certificate expires; nil without TLS
 	certificateExpiry func() time.Time
 
 	lastReset string // why the watchdog last reset this machine; empty: not known
 
-	userLimitsWait atomic.Bool // Options.UserLimits wait for the format level
-	isTreeFull     atomic.Bool // see warnOfFullTree
+	hasPendingUserLimits atomic.Bool // Options.UserLimits wait for the format level
+	isTreeFull           atomic.Bool // see warnOfFullTree
 }
 
 // monitorSlack is how late the monitor thread of the Go runtime may wake up. Without this slack
@@ -85,7 +85,7 @@ const monitorSlack = time.Millisecond
 // it stops the daemon. launcher is the process ID of the launcher of this run, or 0.
 func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	closeInheritedFiles()
-	d := &daemon{o: o, launcher: launcher, log: newLogger(o, logTo), out: out, leaveRequests: make(chan *leaveRequest), giver: takeover.NewGiver()}
+	d := &daemon{o: o, launcher: launcher, log: newLogger(o, logTo), out: out, leaveRequests: make(chan *leaveRequest), handoverSource: takeover.NewSource()}
 	d.restartRequests = make(chan (<-chan struct{}))
 	d.metrics = metrics.NewRegistry(d.metricsSources)
 	slog.SetDefault(d.log)
@@ -121,31 +121,31 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 			return d.becomeIdle(signals)
 		}
 		if err != nil {
-			d.refuseTakeOvers()
+			d.refuseHandovers()
 			return d.finish(err, d.stop(closedChannel), signals)
 		}
 	case sig := <-signals:
 		cancel()
-		if err := <-started; err != nil || !d.tookOver {
+		if err := <-started; err != nil || !d.isReloaded {
 			d.log.Info("shutting down before the mounts are ready", "signal", sig)
 			d.log.Debug("the start has ended", "err", err)
-			d.refuseTakeOvers()
+			d.refuseHandovers()
 			return d.stop(closedChannel)
 		}
 		go func() { signals <- sig }() // processes hold locks, so this run ends like any other
 	}
 	d.log.Info("ready", "host", d.host.Name(), "data", o.DataDir, "mounts", len(d.mounts))
-	if d.tookOver {
+	if d.isReloaded {
 		fmt.Fprintf(out, "took over; the longest pause was %v, for requests that need the cluster %v\n", d.pause.Round(time.Millisecond),
 			d.logPause.Round(time.Millisecond))
 	}
-	warnings := append(o.UselessUserLimits(), d.takeOverWarnings...)
+	warnings := append(o.UselessUserLimits(), d.reloadWarnings...)
 	if err := o.CheckReachable(); err != nil {
 		warnings = append(warnings, "other machines cannot reach this host: "+err.Error())
 	}
 	for _, warning := range warnings {
 		d.log.Warn(warning)
-		if d.tookOver { // for lockfs reload; mount.lockfs takes any such line for a failure
+		if d.isReloaded { // for lockfs reload; mount.lockfs takes any such line for a failure
 			fmt.Fprintln(out, "warning:", warning)
 		}
 	}
@@ -153,25 +153,25 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	d.notifyManager("READY=1\nSTATUS=" + d.servingStatus())
 
 	stopReports := d.reportToManager()
-	end := d.awaitEnd(signals)
+	end := d.awaitShutdown(signals)
 	stopReports()
 	idles := end.handedOver && o.TakeOver == settings.TakeOverIfRunning
-	if d.refuseTakeOvers() {
-		err := d.endAfterHandover()
+	if d.refuseHandovers() {
+		err := d.closeAfterHandover()
 		if idles && err == nil {
 			err = d.becomeIdle(signals)
 		}
 		// the manager stops the service and knows this process only
 		if d.isService() && (end.signaled || len(signals) > 0) {
-			err = errors.Join(err, signalAndWait(d.giver.Successor(), unix.SIGTERM))
-		} else if d.isService() && hasEnded(d.giver.Successor()) { // the manager takes no dead main process, and goes by this exit code
+			err = errors.Join(err, signalAndWait(d.handoverSource.Successor(), unix.SIGTERM))
+		} else if d.isService() && hasExited(d.handoverSource.Successor()) { // the manager takes no dead main process, and goes by this exit code
 			err = &exit.Error{Op: "mount", What: "the new daemon exited just after it took over", Do: "start it again", Code: exit.OS}
 		}
 		return err
 	}
 	d.notifyManager("STOPPING=1\nSTATUS=draining")
 	hurry := make(chan struct{})
-	if !end.drains {
+	if !end.shouldDrain {
 		close(hurry)
 	} else {
 		go func() {
@@ -179,8 +179,8 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 			close(hurry)
 		}()
 	}
-	if end.leaver != nil {
-		end.err = d.leaveCluster(end.leaver, hurry)
+	if end.leaveRequest != nil {
+		end.err = d.leaveCluster(end.leaveRequest, hurry)
 	}
 	return errors.Join(end.err, d.stop(hurry))
 }
@@ -189,50 +189,50 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 const readyLine = "ready"
 
 // An ending says why and how a daemon ends.
-type ending struct {
-	err    error         // nil after a signal, umount or `lockfs leave`
-	leaver *leaveRequest // the request of `lockfs leave`, or nil
-	drains bool          // processes have time to release their locks
+type shutdownReason struct {
+	err          error         // nil after a signal, umount or `lockfs leave`
+	leaveRequest *leaveRequest // the request of `lockfs leave`, or nil
+	shouldDrain  bool          // processes have time to release their locks
 
 	signaled   bool // a signal has ended the daemon
 	handedOver bool // another run of the program serves
 }
 
-// awaitEnd waits until a signal, `lockfs leave`, the end of the log or the end of a mount ends the
+// awaitShutdown waits until a signal, `lockfs leave`, the end of the log or the end of a mount ends the
 // daemon.
-func (d *daemon) awaitEnd(signals chan os.Signal) ending {
+func (d *daemon) awaitShutdown(signals chan os.Signal) shutdownReason {
 	var mountsEnded <-chan error
 	if !d.o.Witness {
 		mountsEnded = d.watchMounts()
 	}
 	select {
 	case sig := <-signals:
-		if d.giveBack(signals) {
-			return ending{signaled: true}
+		if d.handBack(signals) {
+			return shutdownReason{signaled: true}
 		}
 		d.log.Info("shutting down: waiting for processes to release their locks; a second signal skips the wait", "signal", sig, "drain", d.o.Drain)
-		return ending{signaled: true, drains: true}
+		return shutdownReason{signaled: true, shouldDrain: true}
 	case leaver := <-d.leaveRequests:
 		d.log.Info("leaving the cluster: waiting for processes to release their locks; a signal skips the wait", "drain", d.o.Drain)
-		return ending{leaver: leaver, drains: true}
+		return shutdownReason{leaveRequest: leaver, shouldDrain: true}
 	case <-d.node.Failed():
-		if d.host != nil && d.disownsLocks() {
-			d.host.DisownKeys()
+		if d.host != nil && d.mustDenyKeyedLocks() {
+			d.host.DenyKeyedLocks()
 		}
-		return ending{err: clusterError(d.node.Err(), exit.Software)}
-	case <-d.giver.Done():
-		return ending{handedOver: true}
+		return shutdownReason{err: clusterError(d.node.Err(), exit.Software)}
+	case <-d.handoverSource.Done():
+		return shutdownReason{handedOver: true}
 	case err := <-mountsEnded:
-		if d.giver.IsDecided() { // the mounts end here because another run serves them
-			<-d.giver.Done()
-			return ending{handedOver: true}
+		if d.handoverSource.IsCommitted() { // the mounts end here because another run serves them
+			<-d.handoverSource.Done()
+			return shutdownReason{handedOver: true}
 		}
 		if err == nil {
 			d.log.Info("shutting down: everything is unmounted")
 		} else {
 			d.log.Error("shutting down because a mount failed; start the daemon again", "err", err, "drain", d.o.Drain)
 		}
-		return ending{err: err, drains: true}
+		return shutdownReason{err: err, shouldDrain: true}
 	}
 }
 

@@ -26,7 +26,7 @@ func (d *daemon) prepareFencing(sessionTTL time.Duration) error {
 	d.reportLastReset() // first, since a guard replaces the record
 	d.fence = fence.NewClient(fence.Config{
 		DataDir: d.o.DataDir, Cgroups: o.Cgroups, Commands: o.Commands, Watchdog: o.Watchdog,
-		LogFormat: d.o.LogFormat, Logger: d.log, IsServing: func() bool { return d.isServing() && !d.giver.IsDecided() },
+		LogFormat: d.o.LogFormat, Logger: d.log, IsServing: func() bool { return d.isServing() && !d.handoverSource.IsCommitted() },
 	})
 	err := d.fence.CheckWatchdog(sessionTTL)
 	if err == nil {
@@ -64,21 +64,21 @@ func (d *daemon) reportLastReset() {
 	}
 }
 
-// fenceFacts returns the lines of .lockfs/status about fencing.
-func (d *daemon) fenceFacts() []fs.Fact {
+// fenceFields returns the lines of .lockfs/status about fencing.
+func (d *daemon) fenceFields() []fs.StatusField {
 	s := d.fence.Status()
-	facts := []fs.Fact{
-		{Key: "fence", Value: s.Ability}, {Key: "fence-holders", Value: strconv.Itoa(s.Holders)},
+	facts := []fs.StatusField{
+		{Key: "fence", Value: s.Capability}, {Key: "fence-holders", Value: strconv.Itoa(s.Holders)},
 		{Key: "fence-kills", Value: strconv.FormatUint(s.Kills, 10)}, {Key: "last-reset", Value: d.lastReset},
 	}
-	if s.Ability == "none" {
-		facts = append(facts, fs.Fact{Key: "fence-obstacle", Value: s.Obstacle})
+	if s.Capability == "none" {
+		facts = append(facts, fs.StatusField{Key: "fence-obstacle", Value: s.Reason})
 	}
 	if missing := d.fence.MissingCgroups(); missing != nil {
-		facts = append(facts, fs.Fact{Key: "fence-missing-cgroups", Value: strings.Join(missing, ",")})
+		facts = append(facts, fs.StatusField{Key: "fence-missing-cgroups", Value: strings.Join(missing, ",")})
 	}
 	if s.GuardPID != 0 {
-		facts = append(facts, fs.Fact{Key: "guard-pid", Value: strconv.Itoa(s.GuardPID)})
+		facts = append(facts, fs.StatusField{Key: "guard-pid", Value: strconv.Itoa(s.GuardPID)})
 	}
 	if d.o.Fence.Watchdog == "" {
 		return facts
@@ -89,16 +89,16 @@ func (d *daemon) fenceFacts() []fs.Fact {
 	} else if s.IsArmed {
 		watchdogState = "armed"
 	}
-	return append(facts, fs.Fact{Key: "watchdog", Value: d.o.Fence.Watchdog}, fs.Fact{Key: "watchdog-state", Value: watchdogState},
-		fs.Fact{Key: "watchdog-timeout", Value: s.WatchdogTimeout.String()})
+	return append(facts, fs.StatusField{Key: "watchdog", Value: d.o.Fence.Watchdog}, fs.StatusField{Key: "watchdog-state", Value: watchdogState},
+		fs.StatusField{Key: "watchdog-timeout", Value: s.WatchdogTimeout.String()})
 }
 
-// fenceAbility returns the strongest fence that this host grants, or "" while that is not known.
-func (d *daemon) fenceAbility() string {
+// fenceCapability returns the strongest fence that this host grants, or "" while that is not known.
+func (d *daemon) fenceCapability() string {
 	if d.fence == nil {
 		return ""
 	}
-	return d.fence.Status().Ability
+	return d.fence.Status().Capability
 }
 
 // maintenanceRequest tells a daemon of guard.SetMaintenance. It is also the answer.
@@ -143,12 +143,12 @@ or not running.`,
 			return err
 		}
 		r := maintenanceRequest{IsDisarmed: args[0] == "disarm"}
-		if err := guard.SetMaintenance(dir, r.IsDisarmed); errors.Is(err, guard.ErrNoAnswer) {
+		if err := guard.SetMaintenance(dir, r.IsDisarmed); errors.Is(err, guard.ErrNoResponse) {
 			return &exit.Error{Op: "watchdog", What: err.Error(), Do: "try again", Code: exit.Unavailable}
 		} else if err != nil {
 			return &exit.Error{Op: "watchdog", Path: dir, What: err.Error(), Do: "pass the daemon's --data-dir or --config, as its user", Code: exit.NoInput}
 		}
-		if err := tellMaintenance(dir, &r); err != nil && !errors.Is(err, socket.ErrNoDaemon) {
+		if err := sendMaintenance(dir, &r); err != nil && !errors.Is(err, socket.ErrNoDaemon) {
 			output.Linef(cmd.ErrOrStderr(), "lockfs: watchdog: done, but the daemon does not answer: %v", err)
 		}
 		return nil
@@ -159,7 +159,7 @@ or not running.`,
 // maintenanceTimeout limits the wait for a daemon that may be stopped. It reads the request later.
 const maintenanceTimeout = 2 * time.Second
 
-func tellMaintenance(dir string, r *maintenanceRequest) error {
+func sendMaintenance(dir string, r *maintenanceRequest) error {
 	c, err := socket.Dial(dir)
 	if err != nil {
 		return err

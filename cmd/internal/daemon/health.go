@@ -10,9 +10,9 @@ import (
 // Health and readiness for --http. Anyone who can connect may read the errors, so they contain no
 // paths.
 
-// maxSilence is how long a mount may leave the host's ticker without an answer before the daemon is
+// maxMountStall is how long a mount may leave the host's ticker without an answer before the daemon is
 // unhealthy.
-const maxSilence = 5 * time.Second
+const maxMountStall = 5 * time.Second
 
 // Healthy returns nil while the FUSE loops answer and the log can continue. A daemon that waits for
 // its cluster is healthy.
@@ -24,7 +24,7 @@ func (d *daemon) Healthy() error {
 	if a.Node.Err() != nil {
 		return errors.New("this host cannot continue its copy of the log; see the daemon's log")
 	}
-	if silent := a.Host.SilentFor(); silent > maxSilence {
+	if silent := a.Host.StalledFor(); silent > maxMountStall {
 		return fmt.Errorf("a mount has not answered for %v", silent.Round(time.Second))
 	}
 	return nil
@@ -40,7 +40,7 @@ func (d *daemon) Ready() error {
 		return errors.New("starting")
 	}
 	if text := a.Node.WrongCluster(); text != "" {
-		return errors.New(wrongCluster + text)
+		return errors.New(wrongClusterPrefix + text)
 	}
 	missing := ""
 	if c := a.Node.Contact(); len(c.Missing) > 0 {

@@ -17,12 +17,12 @@ const (
 // hostListCache keeps the files of .lockfs/hosts for a moment, if they are many.
 type hostListCache struct {
 	mu      sync.Mutex
-	list    []fs.HostFacts
+	list    []fs.HostStatus
 	expires time.Time
 }
 
 // get returns the list, which the caller must not change. makeList makes a new one.
-func (c *hostListCache) get(makeList func() []fs.HostFacts) []fs.HostFacts {
+func (c *hostListCache) get(makeList func() []fs.HostStatus) []fs.HostStatus {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.list) < manyHosts || time.Now().After(c.expires) {

@@ -13,7 +13,7 @@ func TestOnlyLongHostListIsCached(t *testing.T) {
 		var cache hostListCache
 		check := func(hosts, want int) {
 			t.Helper()
-			if got := len(cache.get(func() []fs.HostFacts { return make([]fs.HostFacts, hosts) })); got != want {
+			if got := len(cache.get(func() []fs.HostStatus { return make([]fs.HostStatus, hosts) })); got != want {
 				t.Errorf("%d hosts are listed, want %d", got, want)
 			}
 		}

@@ -15,8 +15,8 @@ import (
 // idleEnv is set in the environment of a process that is idle. Its value is an idleRun as JSON.
 const idleEnv = "LOCKFS_IDLE"
 
-// idleRun is what an idle process keeps of the daemon that it was.
-type idleRun struct {
+// idleDaemon is what an idle process keeps of the daemon that it was.
+type idleDaemon struct {
 	DataDir, Instance string
 	Args              []string
 }
@@ -25,7 +25,7 @@ type idleRun struct {
 // mounts end with the daemon that serves them. becomeIdle returns nil if a signal has come before.
 func (d *daemon) becomeIdle(signals chan os.Signal) error {
 	d.log.Info("a newer container is serving the mounts; this one is idle until SIGTERM, or until that one exits")
-	run, err := json.Marshal(idleRun{DataDir: d.o.DataDir, Instance: d.o.Instance, Args: os.Args})
+	run, err := json.Marshal(idleDaemon{DataDir: d.o.DataDir, Instance: d.o.Instance, Args: os.Args})
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func IsIdle() bool { return os.Getenv(idleEnv) != "" }
 func WaitIdle() error {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, unix.SIGTERM, unix.SIGINT)
-	var run idleRun
+	var run idleDaemon
 	if err := json.Unmarshal([]byte(os.Getenv(idleEnv)), &run); err != nil {
 		return fmt.Errorf("%s: %w", idleEnv, err)
 	}
@@ -74,7 +74,7 @@ func WaitIdle() error {
 
 // standBy waits on the socket of the daemon that serves. It reports whether that daemon has called
 // this process to take over.
-func (r idleRun) standBy() bool {
+func (r idleDaemon) standBy() bool {
 	c, err := socket.Dial(r.DataDir)
 	if err != nil {
 		return false

@@ -15,9 +15,9 @@ import (
 type JoinPlan struct {
 	Settings map[string]string // to be stored
 	Secrets  cert.Secrets
-	Peers    []cluster.Peer   // members of the cluster
-	Returner cluster.Returner // this host, if it has joined that cluster before
-	PID      int              // of the daemon that runs until then; 0: none
+	Peers    []cluster.Peer        // members of the cluster
+	Returner cluster.ReturningHost // this host, if it has joined that cluster before
+	PID      int                   // of the daemon that runs until then; 0: none
 }
 
 // CheckJoin returns an error if a daemon with this setup and plan could not start, or could not

@@ -17,8 +17,8 @@ type leaseWatch struct {
 
 // renewal is the last renewal of a session.
 type renewal struct {
-	index uint64 // of the log entry
-	seen  time.Time
+	index  uint64 // of the log entry
+	seenAt time.Time
 }
 
 // leases returns the time left of the lease of each session.
@@ -31,7 +31,7 @@ func (w *leaseWatch) leases(v *state.View, now time.Time) map[uint64]time.Durati
 		if !known || r.index != s.Renewed {
 			r = renewal{s.Renewed, now}
 		}
-		renewals[s.ID], left[s.ID] = r, max(0, s.TTL-now.Sub(r.seen))
+		renewals[s.ID], left[s.ID] = r, max(0, s.TTL-now.Sub(r.seenAt))
 	}
 	w.renewals = renewals
 	return left

@@ -29,7 +29,7 @@ func (d *daemon) requestLeave(ctx context.Context) error {
 	if err := d.node.CheckMajority(); err != nil {
 		return err
 	}
-	if err := d.node.MayLeave(); err != nil {
+	if err := d.node.CheckLeave(); err != nil {
 		return fmt.Errorf("%w; first start the hosts that are down, or remove them with lockfs leave NAME", err)
 	}
 	l := &leaveRequest{done: make(chan struct{})}
@@ -109,8 +109,8 @@ func (d *daemon) freeSlots(ctx context.Context, host string) (paths []string, er
 	return paths, err
 }
 
-// answerTimeout limits the time in which a command must read its answer before the mounts end.
-const answerTimeout = 5 * time.Second
+// responseReadTimeout limits the time in which a command must read its answer before the mounts end.
+const responseReadTimeout = 5 * time.Second
 
 // unmount unmounts everything. It waits for programs that still read an answer from
 // .lockfs/control.
@@ -123,6 +123,6 @@ func (d *daemon) unmount() {
 	select {
 	case err := <-d.watchMounts():
 		d.log.Debug("the mounts have ended", "err", err)
-	case <-time.After(answerTimeout):
+	case <-time.After(responseReadTimeout):
 	}
 }

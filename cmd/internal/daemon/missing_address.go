@@ -22,8 +22,8 @@ func (d *daemon) addressProblem() string {
 }
 
 const (
-	// addressPatience is how long a daemon waits for an address, unless it runs as a service.
-	addressPatience = 5 * time.Second
+	// addressTimeout is how long a daemon waits for an address, unless it runs as a service.
+	addressTimeout  = 5 * time.Second
 	addressInterval = 250 * time.Millisecond
 )
 
@@ -39,7 +39,7 @@ func (d *daemon) awaitAddress(ctx context.Context, open func() error) error {
 		if settings.LacksAddress(d.o.Bind) {
 			err = d.o.MissingAddressError("bind", d.o.Bind)
 		}
-		if IsAwaited() || !systemd.IsListening() && time.Since(began) > addressPatience {
+		if IsAwaited() || !systemd.IsListening() && time.Since(began) > addressTimeout {
 			return err
 		}
 		if said == "" {

@@ -16,31 +16,31 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// takeOverGap is how long it may take after a take-over until the new daemon has its socket and
+// reloadGap is how long it may take after a take-over until the new daemon has its socket and
 // knows the leader. So the command asks a second time before it fails.
-const takeOverGap = 200 * time.Millisecond
+const reloadGap = 200 * time.Millisecond
 
 // readyRequest asks whether the daemon is ready for its instance.
 type readyRequest struct{ Instance string }
 
-// readyAnswer has no reason if it is.
-type readyAnswer struct{ Reason, Warning string }
+// readyResponse has no reason if it is.
+type readyResponse struct{ Reason, Warning string }
 
-// answerReady says whether locks are available. An instance that has handed over counts as ready
+// handleReady says whether locks are available. An instance that has handed over counts as ready
 // only if it would take the mounts back. The reason is that a service manager may end the instance
 // that serves as soon as the other one is ready.
-func (d *daemon) answerReady(r *readyRequest) readyAnswer {
+func (d *daemon) handleReady(r *readyRequest) readyResponse {
 	if err := d.Ready(); err != nil {
-		return readyAnswer{Reason: err.Error()}
+		return readyResponse{Reason: err.Error()}
 	}
 	switch {
 	case r.Instance == "" || r.Instance == d.o.Instance:
-	case !d.giver.IsFormer(r.Instance):
-		return readyAnswer{Reason: fmt.Sprintf("the instance %s has not taken over yet", r.Instance)}
+	case !d.handoverSource.IsPreviousInstance(r.Instance):
+		return readyResponse{Reason: fmt.Sprintf("the instance %s has not taken over yet", r.Instance)}
 	case d.standbys.find(r.Instance) == nil:
-		return readyAnswer{Reason: fmt.Sprintf("the instance %s has handed over, and cannot take the mounts back", r.Instance)}
+		return readyResponse{Reason: fmt.Sprintf("the instance %s has handed over, and cannot take the mounts back", r.Instance)}
 	}
-	return readyAnswer{Warning: d.Warning()}
+	return readyResponse{Warning: d.Warning()}
 }
 
 // ReadyCommand returns `lockfs ready`.
@@ -73,12 +73,12 @@ users can run lockfs status.`,
 		if err != nil {
 			return err
 		}
-		var a readyAnswer
+		var a readyResponse
 		r := request{Ready: &readyRequest{cmp.Or(*instance, input.Value(os.Getenv(settings.EnvName("instance"))))}}
-		if err = ask(dir, r, &a); err != nil || a.Reason != "" {
-			time.Sleep(takeOverGap)
-			a = readyAnswer{}
-			err = ask(dir, r, &a)
+		if err = queryDaemon(dir, r, &a); err != nil || a.Reason != "" {
+			time.Sleep(reloadGap)
+			a = readyResponse{}
+			err = queryDaemon(dir, r, &a)
 		}
 		switch {
 		case errors.Is(err, socket.ErrNoDaemon):

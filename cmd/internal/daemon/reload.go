@@ -24,8 +24,8 @@ const reloadTimeout = takeover.LoadTimeout + 30*time.Second
 // reloadRequest asks the daemon to start the installed program, which takes over.
 type reloadRequest struct{}
 
-// reloadAnswer is the result of a reload.
-type reloadAnswer struct {
+// reloadResponse is the result of a reload.
+type reloadResponse struct {
 	Failed string
 	Code   int // exit code of the program that failed
 	Text   string
@@ -37,7 +37,7 @@ type reloadAnswer struct {
 // answers with the result.
 func (d *daemon) reload(c *socket.Conn) {
 	if d.o.TakeOver == settings.TakeOverIfRunning {
-		_ = c.Send(reloadAnswer{Code: exit.Unavailable, Failed: "the daemon runs with --take-over=if-running, so a new daemon would die with its container; " +
+		_ = c.Send(reloadResponse{Code: exit.Unavailable, Failed: "the daemon runs with --take-over=if-running, so a new daemon would die with its container; " +
 			"start a new container instead"}) // the asking process may have ended
 		return
 	}
@@ -54,12 +54,12 @@ func (d *daemon) reload(c *socket.Conn) {
 	}
 	d.reloads.Add(1)
 	defer d.reloads.Done()
-	text, code, err := d.startNextRun()
-	a := reloadAnswer{Text: text, Code: code}
+	text, code, err := d.startSuccessor()
+	a := reloadResponse{Text: text, Code: code}
 	if err != nil {
 		a.Failed = err.Error()
-		if !d.giver.IsDecided() && !strings.Contains(a.Failed, goesOn) {
-			a.Failed += "; " + goesOn
+		if !d.handoverSource.IsCommitted() && !strings.Contains(a.Failed, stillRunningText) {
+			a.Failed += "; " + stillRunningText
 		}
 	}
 	if err := c.Send(a); err != nil {
@@ -67,11 +67,11 @@ func (d *daemon) reload(c *socket.Conn) {
 	}
 }
 
-// startNextRun starts the installed program and waits until it serves or has ended. It returns what
+// startSuccessor starts the installed program and waits until it serves or has ended. It returns what
 // the program printed, and its exit code.
-func (d *daemon) startNextRun() (text string, code int, err error) {
-	d.startedRuns.Add(1)
-	defer d.startedRuns.Add(-1)
+func (d *daemon) startSuccessor() (text string, code int, err error) {
+	d.startingSuccessors.Add(1)
+	defer d.startingSuccessors.Add(-1)
 	program, err := ownProgram()
 	if err != nil {
 		return "", exit.OS, err
@@ -103,7 +103,7 @@ func (d *daemon) startNextRun() (text string, code int, err error) {
 		lines = append(lines, in.Text())
 	}
 	if in.Err() != nil {
-		if !d.giver.IsDecided() {
+		if !d.handoverSource.IsCommitted() {
 			_ = next.Process.Kill() // it may have ended, or hang where it handles no signal
 		}
 		go func() { _ = next.Wait() }()
@@ -199,7 +199,7 @@ func Reload(dir string) (string, error) {
 	defer c.Close()
 	// an error comes with the next call, too
 	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout))
-	var a reloadAnswer
+	var a reloadResponse
 	if err = c.Send(request{Reload: &reloadRequest{}}); err == nil {
 		err = c.Receive(&a)
 	}

@@ -61,23 +61,23 @@ func (d *daemon) awaitOrRestart(ctx context.Context, await func(context.Context)
 	}
 }
 
-// restartPatience is how long a reload waits for a starting daemon to wait for its cluster.
-const restartPatience = time.Second
+// restartWaitTimeout is how long a reload waits for a starting daemon to wait for its cluster.
+const restartWaitTimeout = time.Second
 
 // reloadWhileWaiting restarts a daemon that waits for its cluster, if its new settings can work. It
 // returns nil if the daemon does not wait. The restart would cut off the answer, so it begins only
 // when the caller closes answered.
-func (d *daemon) reloadWhileWaiting(answered <-chan struct{}) *reloadAnswer {
-	if d.isServing() || d.tookOver {
+func (d *daemon) reloadWhileWaiting(answered <-chan struct{}) *reloadResponse {
+	if d.isServing() || d.isReloaded {
 		return nil
 	}
 	if err := d.checkNextSettings(); err != nil {
-		return &reloadAnswer{Failed: strings.TrimPrefix(err.Error(), "lockfs: ") + "; " + goesOn, Code: exit.Code(err)}
+		return &reloadResponse{Failed: strings.TrimPrefix(err.Error(), "lockfs: ") + "; " + stillRunningText, Code: exit.Code(err)}
 	}
 	select {
 	case d.restartRequests <- answered:
-		return &reloadAnswer{Text: "restarted the daemon, which was waiting for its cluster", Restarts: true}
-	case <-time.After(restartPatience):
+		return &reloadResponse{Text: "restarted the daemon, which was waiting for its cluster", Restarts: true}
+	case <-time.After(restartWaitTimeout):
 		return nil
 	}
 }

@@ -41,14 +41,14 @@ func (d *daemon) acceptRequests() {
 		if err != nil {
 			return
 		}
-		go d.answerSocket(c)
+		go d.handleSocket(c)
 	}
 }
 
 // requestTimeout limits how long the first message of a connection may take.
 const requestTimeout = 5 * time.Second
 
-func (d *daemon) answerSocket(c *socket.Conn) {
+func (d *daemon) handleSocket(c *socket.Conn) {
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(requestTimeout)) // an error comes with the next call, too
 	var r request
@@ -57,20 +57,20 @@ func (d *daemon) answerSocket(c *socket.Conn) {
 	}
 	switch {
 	case r.TakeOver != nil:
-		d.answerNextRun(c, r.TakeOver)
+		d.handleHandoverRequest(c, r.TakeOver)
 	case r.Reload != nil:
 		d.reload(c)
 	case r.Ready != nil:
 		_ = c.SetDeadline(time.Now().Add(standbyDelay + requestTimeout))
-		_ = c.Send(d.answerReady(r.Ready)) // the asking process may have ended
+		_ = c.Send(d.handleReady(r.Ready)) // the asking process may have ended
 	case r.Snapshot != nil:
 		d.sendSnapshot(c)
 	case r.Status != nil:
-		_ = c.Send(d.statusAnswer())
+		_ = c.Send(d.describeStatus())
 	case r.Membership != nil:
-		_ = c.Send(d.membershipAnswer())
+		_ = c.Send(d.describeMembership())
 	case r.Command != nil:
-		d.answerCommand(c, r.Command)
+		d.handleCommand(c, r.Command)
 	case r.Maintenance != nil:
 		d.noteMaintenance(r.Maintenance)
 		_ = c.Send(r.Maintenance)
@@ -79,9 +79,9 @@ func (d *daemon) answerSocket(c *socket.Conn) {
 	}
 }
 
-// ask sends a request to the daemon that uses a data directory, and receives the answer. It returns
+// queryDaemon sends a request to the daemon that uses a data directory, and receives the answer. It returns
 // socket.ErrNoDaemon if there is none.
-func ask(dir string, r request, answer any) error {
+func queryDaemon(dir string, r request, answer any) error {
 	c, err := socket.Dial(dir)
 	if err != nil {
 		return err

@@ -54,7 +54,7 @@ func DescribeTree(v *state.View) Tree {
 	return t
 }
 
-func (d *daemon) membershipAnswer() Membership {
+func (d *daemon) describeMembership() Membership {
 	id, view := d.node.Identity(), d.host.View()
 	m := Membership{
 		PID: os.Getpid(), HostID: id.Host, Cluster: id.Cluster, Level: view.Level(), Tree: DescribeTree(view), Peers: d.node.Peers(),
@@ -62,14 +62,14 @@ func (d *daemon) membershipAnswer() Membership {
 		Witness: d.o.Witness,
 	}
 	if text := d.node.WrongCluster(); text != "" {
-		m.WrongCluster = wrongCluster + text
+		m.WrongCluster = wrongClusterPrefix + text
 	}
 	if id.Joined { // its log may be on the way
 		m.Tree.Hosts = max(m.Tree.Hosts, 2)
 	}
 	m.Tree.Locks = d.host.Status().Locks
 	if !d.isServing() || !d.node.IsReady() {
-		m.WaitsFor = d.findObstacle().String()
+		m.WaitsFor = d.findStartBlocker().String()
 	} else if err := d.Ready(); err != nil {
 		m.WaitsFor = err.Error()
 	}
@@ -81,9 +81,9 @@ func (d *daemon) membershipAnswer() Membership {
 	return m
 }
 
-// AskMembership asks the daemon that uses a data directory. It returns socket.ErrNoDaemon if there
+// QueryMembership asks the daemon that uses a data directory. It returns socket.ErrNoDaemon if there
 // is none.
-func AskMembership(dir string) (m Membership, err error) {
-	err = ask(dir, request{Membership: &membershipRequest{}}, &m)
+func QueryMembership(dir string) (m Membership, err error) {
+	err = queryDaemon(dir, request{Membership: &membershipRequest{}}, &m)
 	return m, err
 }

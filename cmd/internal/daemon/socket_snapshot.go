@@ -14,10 +14,10 @@ type snapshotRequest struct{}
 // partTimeout limits how long a part of a snapshot may take.
 const partTimeout = time.Minute
 
-// patientWriter gives each part its own time.
-type patientWriter struct{ socket.PartWriter }
+// deadlineWriter gives each part its own time.
+type deadlineWriter struct{ socket.PartWriter }
 
-func (w patientWriter) Write(p []byte) (int, error) {
+func (w deadlineWriter) Write(p []byte) (int, error) {
 	if err := w.Conn.SetDeadline(time.Now().Add(partTimeout)); err != nil {
 		return 0, err
 	}
@@ -25,7 +25,7 @@ func (w patientWriter) Write(p []byte) (int, error) {
 }
 
 func (d *daemon) sendSnapshot(c *socket.Conn) {
-	w := bufio.NewWriterSize(patientWriter{socket.PartWriter{Conn: c}}, socket.PartSize)
+	w := bufio.NewWriterSize(deadlineWriter{socket.PartWriter{Conn: c}}, socket.PartSize)
 	err := d.saveSnapshot(w)
 	if err == nil {
 		err = w.Flush()

@@ -14,8 +14,8 @@ type Status struct {
 	// what it waits for before it serves them, and what to do; empty: it serves them
 	WaitsFor string
 	Witness  bool // it never has a mount
-	Facts    []fs.Fact
-	Hosts    []fs.HostFacts
+	Facts    []fs.StatusField
+	Hosts    []fs.HostStatus
 }
 
 func (d *daemon) isServing() bool {
@@ -23,7 +23,7 @@ func (d *daemon) isServing() bool {
 	return a != nil && a.mounted
 }
 
-func (d *daemon) statusAnswer() (s Status) {
+func (d *daemon) describeStatus() (s Status) {
 	for _, m := range d.o.Mounts {
 		s.Mounts = append(s.Mounts, m.Dir)
 	}
@@ -31,20 +31,20 @@ func (d *daemon) statusAnswer() (s Status) {
 	case !d.hasLog():
 		return s
 	case !d.isServing():
-		s.WaitsFor = d.findObstacle().String()
-		s.Facts = []fs.Fact{{Key: "host", Value: d.node.Name()}, {Key: "state", Value: "waiting"}, {Key: "waits-for", Value: s.WaitsFor}}
+		s.WaitsFor = d.findStartBlocker().String()
+		s.Facts = []fs.StatusField{{Key: "host", Value: d.node.Name()}, {Key: "state", Value: "waiting"}, {Key: "waits-for", Value: s.WaitsFor}}
 	case d.o.Witness:
-		s.Facts = d.witnessFacts()
+		s.Facts = d.witnessFields()
 	default:
 		return s
 	}
-	s.Witness, s.Facts, s.Hosts = d.o.Witness, append(s.Facts, d.statusFacts()...), d.hostFacts()
+	s.Witness, s.Facts, s.Hosts = d.o.Witness, append(s.Facts, d.statusFields()...), d.hostStatuses()
 	return s
 }
 
-// AskStatus asks the daemon that uses a data directory. It returns socket.ErrNoDaemon if there is
+// QueryStatus asks the daemon that uses a data directory. It returns socket.ErrNoDaemon if there is
 // none.
-func AskStatus(dir string) (s Status, err error) {
-	err = ask(dir, request{Status: &statusRequest{}}, &s)
+func QueryStatus(dir string) (s Status, err error) {
+	err = queryDaemon(dir, request{Status: &statusRequest{}}, &s)
 	return s, err
 }

@@ -19,9 +19,9 @@ type standbyCall struct{ TakeOver bool }
 const (
 	// standbyDelay is how long the run before may take to become idle and to connect.
 	standbyDelay = 5 * time.Second
-	// giveBackTimeout is how long a daemon that must end waits until an idle process has taken
+	// handBackTimeout is how long a daemon that must end waits until an idle process has taken
 	// over.
-	giveBackTimeout = 10 * time.Second
+	handBackTimeout = 10 * time.Second
 )
 
 // standbys are the idle processes of earlier containers that are connected to this daemon. They can
@@ -30,8 +30,8 @@ type standbys struct {
 	mu        sync.Mutex
 	instances map[*socket.Conn]string
 	// closed when the run before has connected or is too late; nil: none is expected
-	expected chan struct{}
-	arrive   func() // closes expected
+	expected    chan struct{}
+	markArrived func() // closes expected
 }
 
 // expect makes find wait for the run that has just handed over.
@@ -39,8 +39,8 @@ func (s *standbys) expect() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	expected := make(chan struct{})
-	s.expected, s.arrive = expected, sync.OnceFunc(func() { close(expected) })
-	time.AfterFunc(standbyDelay, s.arrive)
+	s.expected, s.markArrived = expected, sync.OnceFunc(func() { close(expected) })
+	time.AfterFunc(standbyDelay, s.markArrived)
 }
 
 // serve keeps an idle process on the list until its connection ends.
@@ -51,8 +51,8 @@ func (s *standbys) serve(c *socket.Conn, r *standbyRequest) {
 		s.instances = map[*socket.Conn]string{}
 	}
 	s.instances[c] = r.Instance
-	if s.arrive != nil {
-		s.arrive()
+	if s.markArrived != nil {
+		s.markArrived()
 	}
 	s.mu.Unlock()
 	_ = c.Receive(new(request)) // the process sends nothing more
@@ -80,9 +80,9 @@ func (s *standbys) find(instance string) *socket.Conn {
 	return nil
 }
 
-// giveBack lets an idle process take over from a daemon that was told to end, and reports whether
+// handBack lets an idle process take over from a daemon that was told to end, and reports whether
 // one has. Another signal ends the wait, and stays in signals.
-func (d *daemon) giveBack(signals chan os.Signal) bool {
+func (d *daemon) handBack(signals chan os.Signal) bool {
 	if d.o.TakeOver != settings.TakeOverIfRunning {
 		return false
 	}
@@ -91,16 +91,16 @@ func (d *daemon) giveBack(signals chan os.Signal) bool {
 		return false
 	}
 	d.log.Info("exiting: an older container is still running, and is taking the mounts back", "pid", c.PeerPID())
-	d.giver.AdmitFormer()
+	d.handoverSource.AllowHandBack()
 	if c.Send(standbyCall{TakeOver: true}) != nil {
 		return false
 	}
 	select {
-	case <-d.giver.Done():
+	case <-d.handoverSource.Done():
 		return true
 	case sig := <-signals:
 		go func() { signals <- sig }()
-	case <-time.After(giveBackTimeout):
+	case <-time.After(handBackTimeout):
 	}
 	return false
 }

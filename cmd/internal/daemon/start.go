@@ -40,11 +40,11 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	}
 	d.fence.Start(d.node.Name(), o.SessionTTL)
 	bootID, _ := mountuse.BootID()
-	d.earlierMounts, err = checkEarlierMounts(d.node, o.DataDir, bootID, mountuse.FindUsers)
+	d.previousMounts, err = checkPreviousMounts(d.node, o.DataDir, bootID, mountuse.FindUsers)
 	if err != nil {
 		return clusterError(err, exit.NoInput)
 	}
-	gone, why := d.earlierMounts.areUnused, d.earlierMounts.reason
+	gone, why := d.previousMounts.areUnused, d.previousMounts.reason
 	hasFormerHolders := d.fence.HasFormerHolders()
 	if hasFormerHolders {
 		gone, why = false, "the guard has not killed all holders of fenced locks"
@@ -52,10 +52,10 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	d.log.Debug("checked whether the session of the previous run can end now", "can_end", gone, "why", why)
 	config := d.hostConfig(d.node.Name(), d.node.Identity().Host, d.node)
 	if gone {
-		config.UnusedRuns = d.earlierMounts.record.Runs
+		config.UnusedInstances = d.previousMounts.record.Runs
 	}
 	d.host = lockd.New(config)
-	d.host.OnChange(d.setWaitingLimits)
+	d.host.OnChange(d.setPendingLimits)
 	d.host.OnChange(d.warnOfFullTree)
 	shared := fs.NewHostMounts(d.host)
 	if err := d.node.Start(d.host); err != nil {
@@ -65,8 +65,8 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	d.listenSocket()
 	go d.acceptRequests()
 	if err := d.openSession(ctx); err != nil {
-		if d.disownsLocks() {
-			d.disownAtStart(shared)
+		if d.mustDenyKeyedLocks() {
+			d.denyKeyedLocksAtStart(shared)
 		}
 		return err
 	}
@@ -83,7 +83,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	}
 	d.publishSources(true)
 	if !hasFormerHolders {
-		go d.watchEarlierMounts(ctx, slices.Clone(d.recordedMounts))
+		go d.watchPreviousMounts(ctx, slices.Clone(d.recordedMounts))
 	}
 	return nil
 }
@@ -101,8 +101,8 @@ func (d *daemon) checkReachable(o *settings.Options) error {
 func (d *daemon) hostConfig(name, id string, log lockd.Log) lockd.Config {
 	o := d.o
 	return lockd.Config{
-		Name: name, Log: log, Version: Version, UID: uint32(os.Getuid()), GID: uint32(os.Getgid()), Run: id, TakesOver: d.tookOver,
-		History: d.openHistory(), SessionTTL: o.SessionTTL, OpTimeout: o.OpTimeout, DeadlockWait: o.HostDeadlockWait(), UnseenWait: o.UnseenWait,
+		Name: name, Log: log, Version: Version, UID: uint32(os.Getuid()), GID: uint32(os.Getgid()), DaemonName: id, IsReload: d.isReloaded,
+		History: d.openHistory(), SessionTTL: o.SessionTTL, OpTimeout: o.OpTimeout, DeadlockWait: o.HostDeadlockWait(), OtherNamespaceWait: o.OtherNamespaceWait,
 		Limits: o.HostLimits(), Guard: d.fence, Logger: d.log,
 	}
 }
@@ -120,7 +120,7 @@ func (d *daemon) openHistory() *history.Log {
 // mount serves one mount point.
 func (d *daemon) mount(shared *fs.HostMounts, m settings.MountPoint) error {
 	options := d.mountOptions(shared, m)
-	options.Mounted = d.recordMount
+	options.OnMounted = d.recordMount
 	d.warnOfMountPoint(m.Dir)
 	mounted, err := fs.Mount(options)
 	if err != nil {
@@ -134,8 +134,8 @@ func (d *daemon) mountOptions(shared *fs.HostMounts, m settings.MountPoint) fs.M
 	return fs.MountOptions{
 		Options: fs.Options{
 			Host: d.host, MountView: m.View, HostMounts: shared, Logger: d.log, Restrictions: d.o.RestrictionsAt(m.Dir),
-			Linearizable: d.o.IsLinearizableAt(m.Dir), HasDeadlockWait: d.o.UnseenWait > 0,
-			Facts: d.statusFacts, Hosts: d.hostFacts, Snapshot: d.saveSnapshot, Control: d.runControlCommand, Metrics: d.writeMetrics,
+			Linearizable: d.o.IsLinearizableAt(m.Dir), HasDeadlockWait: d.o.OtherNamespaceWait > 0,
+			StatusFields: d.statusFields, Hosts: d.hostStatuses, Snapshot: d.saveSnapshot, Control: d.runControlCommand, Metrics: d.writeMetrics,
 		},
 		MountPoint: m.Dir,
 		AllowOther: true,

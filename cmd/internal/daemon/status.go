@@ -23,12 +23,12 @@ var logSource = map[bool]string{true: "relay", false: "leader"}
 // diskState is the state of a host's disk, by whether it is full.
 var diskState = map[bool]string{true: "full"}
 
-// mark is the value of a line such as witness, which only the hosts of that kind have.
-var mark = map[bool]string{true: "1"}
+// flagValue is the value of a line such as witness, which only the hosts of that kind have.
+var flagValue = map[bool]string{true: "1"}
 
-// statusFacts returns the lines of .lockfs/status about the log and this process. heap is the live
+// statusFields returns the lines of .lockfs/status about the log and this process. heap is the live
 // heap after the last garbage collection, and gc the number of collections.
-func (d *daemon) statusFacts() []fs.Fact {
+func (d *daemon) statusFields() []fs.StatusField {
 	if !d.hasLog() {
 		return nil
 	}
@@ -36,13 +36,13 @@ func (d *daemon) statusFacts() []fs.Fact {
 	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/cycles/total:gc-cycles"}}
 	metrics.Read(heap)
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
-	facts := []fs.Fact{
-		{Key: "cluster", Value: s.Cluster}, {Key: "role", Value: s.Role}, {Key: "witness", Value: mark[d.o.Witness]},
+	facts := []fs.StatusField{
+		{Key: "cluster", Value: s.Cluster}, {Key: "role", Value: s.Role}, {Key: "witness", Value: flagValue[d.o.Witness]},
 		{Key: "address", Value: s.Address}, {Key: "address-error", Value: d.addressProblem()},
-		{Key: "contact-lost", Value: timeText(contact.Lost)}, {Key: "missing", Value: contact.String()},
+		{Key: "contact-lost", Value: timeText(contact.LostAt)}, {Key: "missing", Value: contact.String()},
 		{Key: "join-error", Value: d.node.JoinError()}, {Key: "secret", Value: d.secrets.Fingerprints()},
 		{Key: "certificate-ends", Value: d.certificateExpiryText()},
-		{Key: "term", Value: number(s.Term)}, {Key: "voters", Value: strconv.Itoa(s.Voters)}, {Key: "nonvoters", Value: strconv.Itoa(s.Others)},
+		{Key: "term", Value: number(s.Term)}, {Key: "voters", Value: strconv.Itoa(s.Voters)}, {Key: "nonvoters", Value: strconv.Itoa(s.Nonvoters)},
 		{Key: "failure-tolerance", Value: strconv.Itoa(d.node.FailureTolerance())},
 		{Key: "relay", Value: s.Relay}, {Key: "followers", Value: strconv.Itoa(s.Followers)},
 		{Key: "log", Value: logLocation[s.Durable]},
@@ -54,13 +54,13 @@ func (d *daemon) statusFacts() []fs.Fact {
 		{Key: "version", Value: Version}, {Key: "pid", Value: strconv.Itoa(os.Getpid())},
 		{Key: "format-level", Value: number(uint64(d.host.View().Level()))}, {Key: "format-waits-for", Value: d.formatWaitText()},
 		// requests of processes in other PID namespaces
-		{Key: "unseen-requests", Value: number(d.host.UnseenRequests())},
+		{Key: "unseen-requests", Value: number(d.host.OtherNamespaceRequests())},
 		{Key: "heap", Value: number(heap[0].Value.Uint64())}, {Key: "gc", Value: number(heap[1].Value.Uint64())},
 	}
 	if d.o.Witness {
 		return facts
 	}
-	return append(facts, d.fenceFacts()...)
+	return append(facts, d.fenceFields()...)
 }
 
 // formatWaitText says what keeps the format level of the cluster from rising, or "" if this program
@@ -92,15 +92,15 @@ func timeText(t time.Time) string {
 	return t.UTC().Format(time.RFC3339)
 }
 
-// hostFacts returns the files of .lockfs/hosts.
-func (d *daemon) hostFacts() []fs.HostFacts {
+// hostStatuses returns the files of .lockfs/hosts.
+func (d *daemon) hostStatuses() []fs.HostStatus {
 	if !d.hasLog() {
 		return nil
 	}
 	return d.hostList.get(d.listHosts)
 }
 
-func (d *daemon) listHosts() (list []fs.HostFacts) {
+func (d *daemon) listHosts() (list []fs.HostStatus) {
 	for _, h := range d.node.Hosts() {
 		name := h.Name
 		if name == "" {
@@ -110,13 +110,13 @@ func (d *daemon) listHosts() (list []fs.HostFacts) {
 		if h.Session != 0 {
 			session = strconv.FormatUint(h.Session, 10)
 		}
-		list = append(list, fs.HostFacts{Name: name, Facts: []fs.Fact{
+		list = append(list, fs.HostStatus{Name: name, Facts: []fs.StatusField{
 			{Key: "id", Value: h.ID}, {Key: "role", Value: h.Role}, {Key: "state", Value: string(h.State)}, {Key: "address", Value: h.Address},
 			{Key: "session", Value: session}, {Key: "renewed", Value: strconv.FormatUint(h.Renewed, 10)},
 			{Key: "log", Value: logLocation[h.Durable]}, {Key: "disk", Value: diskState[h.DiskFull]}, {Key: "version", Value: h.Version},
 			{Key: "vote", Value: string(h.Vote)}, {Key: "zone", Value: h.Zone}, {Key: "log-source", Value: logSource[h.Relayed]},
-			{Key: "witness", Value: mark[h.Witness]}, {Key: "fence", Value: h.Fence}, {Key: "secret", Value: h.Secrets},
-			{Key: "transient", Value: mark[h.Transient]},
+			{Key: "witness", Value: flagValue[h.Witness]}, {Key: "fence", Value: h.Fence}, {Key: "secret", Value: h.Secrets},
+			{Key: "transient", Value: flagValue[h.Transient]},
 		}})
 	}
 	return list

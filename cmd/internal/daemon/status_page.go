@@ -12,7 +12,7 @@ import (
 // Page returns the contents of the status page. names permits names of files and processes; filter
 // selects locks by their paths.
 func (d *daemon) Page(names bool, filter string) *web.Page {
-	p := &web.Page{Host: output.Printable(d.o.Name), State: "starting", Made: time.Now(), Facts: []web.Fact{}, Hosts: []web.Host{}}
+	p := &web.Page{Host: output.Printable(d.o.Name), State: "starting", Made: time.Now(), Facts: []web.StatusField{}, Hosts: []web.Host{}}
 	if err := d.Ready(); err != nil {
 		p.NotReady = err.Error()
 	}
@@ -25,7 +25,7 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 	s, n, v := a.Host.Status(), a.Node.Status(), a.Host.View()
 	p.Host, p.State = output.Printable(s.Name), s.State()
 	number := strconv.Itoa
-	p.Facts = []web.Fact{
+	p.Facts = []web.StatusField{
 		{Key: "State", Value: s.State()}, {Key: "Cluster", Value: n.Cluster}, {Key: "Role", Value: n.Role}, {Key: "Leader", Value: output.Printable(s.Leader)},
 		{Key: "Lease left", Value: s.Lease.Round(10 * time.Millisecond).String()},
 		{Key: "Entries applied", Value: strconv.FormatUint(n.Applied, 10)},

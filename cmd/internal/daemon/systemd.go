@@ -68,7 +68,7 @@ func (d *daemon) reportToManager() (stop func()) {
 		for tick, said := time.Tick(interval), d.servingStatus(); ; {
 			if err := d.Healthy(); err != nil && timeout > 0 {
 				d.log.Error("the daemon is unhealthy; the service manager will kill it", "err", err)
-			} else if timeout > 0 && !d.giver.IsDecided() {
+			} else if timeout > 0 && !d.handoverSource.IsCommitted() {
 				d.notifyManager(fmt.Sprintf("WATCHDOG=1\nWATCHDOG_USEC=%d", timeout.Microseconds()))
 			}
 			select {
@@ -80,7 +80,7 @@ func (d *daemon) reportToManager() (stop func()) {
 			if err := d.Ready(); err != nil {
 				status = "not ready: " + err.Error()
 			}
-			if status != said && !d.giver.IsDecided() {
+			if status != said && !d.handoverSource.IsCommitted() {
 				said = status
 				d.notifyManager("STATUS=" + status)
 			}

@@ -47,8 +47,8 @@ func needsLauncher(o *settings.Options) bool {
 	return o.TakeOver == settings.TakeOverRequired && IsAwaited() && systemd.IsListening()
 }
 
-// launchNextRun runs this program again, and returns when it ends or dismisses this process.
-func launchNextRun() error {
+// launchSuccessor runs this program again, and returns when it ends or dismisses this process.
+func launchSuccessor() error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, dismissSignal, unix.SIGTERM)
 	program, err := ownProgram() // not /proc/self/exe, which would be the name of the process
@@ -76,7 +76,7 @@ func launchNextRun() error {
 			if code := next.ProcessState.ExitCode(); code >= 0 {
 				return exit.Status(code)
 			}
-			return notTakenOver("the new daemon has exited: "+err.Error(), "")
+			return reloadFailedError("the new daemon has exited: "+err.Error(), "")
 		}
 	}
 }
@@ -90,8 +90,8 @@ func dismissLauncher(pid int) error {
 	return signalAndWait(pid, dismissSignal)
 }
 
-// killUnlessEnded waits for the end of the process of a pidfd, and kills it if that takes too long.
-func killUnlessEnded(pidfd int, patience time.Duration) {
+// killUnlessExited waits for the end of the process of a pidfd, and kills it if that takes too long.
+func killUnlessExited(pidfd int, patience time.Duration) {
 	if !awaitExit(pidfd, patience) {
 		_ = unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0) // it may have ended since
 	}
@@ -107,8 +107,8 @@ func awaitExit(pidfd int, limit time.Duration) bool {
 	}
 }
 
-// hasEnded reports whether a process is known to have ended, or to have begun its exit.
-func hasEnded(pid int) bool {
+// hasExited reports whether a process is known to have ended, or to have begun its exit.
+func hasExited(pid int) bool {
 	p, err := kill.Open(pid)
 	if err != nil {
 		return errors.Is(unix.Kill(pid, 0), unix.ESRCH)

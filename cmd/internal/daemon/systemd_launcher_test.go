@@ -19,11 +19,11 @@ func TestNextRunThatHangsIsKilled(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer unix.Close(pidfd)
-	if hasEnded(next.Process.Pid) {
+	if hasExited(next.Process.Pid) {
 		t.Error("it has ended while it runs")
 	}
-	killUnlessEnded(pidfd, 0)
-	if !awaitExit(pidfd, failureTime) || !hasEnded(next.Process.Pid) {
+	killUnlessExited(pidfd, 0)
+	if !awaitExit(pidfd, successorExitTimeout) || !hasExited(next.Process.Pid) {
 		t.Error("it has not ended")
 	}
 }

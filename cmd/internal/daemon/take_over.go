@@ -27,18 +27,18 @@ import (
 // decision everything that could keep this run from serving, since nothing can be given back
 // afterwards.
 func (d *daemon) takeOver(ctx context.Context) error {
-	d.tookOver = true
-	log := new(futureLog)
+	d.isReloaded = true
+	log := new(pendingLog)
 	next, since, err := d.obtainMounts(ctx, log)
 	if err != nil {
 		return err
 	}
-	return d.continueLog(next, log, since)
+	return d.reopenLog(next, log, since)
 }
 
 // obtainMounts returns once this run serves the mounts. Its results are what the log continues
 // with, and the time at which the calls of programs began to wait.
-func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (_ *cluster.Continuation, since time.Duration, err error) {
+func (d *daemon) obtainMounts(ctx context.Context, log *pendingLog) (_ *cluster.Handover, since time.Duration, err error) {
 	serves := false
 	defer func() {
 		if !serves {
@@ -47,24 +47,24 @@ func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (_ *cluster.C
 	}()
 	c, err := socket.Dial(d.o.DataDir)
 	if err != nil {
-		return nil, 0, d.noDaemon(err)
+		return nil, 0, d.noDaemonError(err)
 	}
 	defer c.Close()
 	keepOpen := context.AfterFunc(ctx, func() { c.Close() })
 	defer keepOpen()
-	answer, s, err := d.requestTakeOver(ctx, c)
+	answer, s, err := d.requestHandover(ctx, c)
 	if err != nil {
 		return nil, 0, err
 	}
 	var h takeover.Handover
 	if err := h.Receive(c, answer.Format); err != nil {
-		return nil, 0, notTakenOver("the running daemon aborted the reload: "+err.Error(), "see its log")
+		return nil, 0, reloadFailedError("the running daemon aborted the reload: "+err.Error(), "see its log")
 	}
 	if h.Failed != "" {
-		return nil, 0, notTakenOver("the running daemon could not pause its mounts: "+h.Failed, "try again")
+		return nil, 0, reloadFailedError("the running daemon could not pause its mounts: "+h.Failed, "try again")
 	}
 	if s, err = h.ApplyEntries(s); err == nil {
-		err = d.prepareTakeOver(c, answer, &h, s.View(), log)
+		err = d.importHandover(c, answer, &h, s.View(), log)
 	}
 	if err != nil {
 		return nil, 0, d.reportFailure(c, err)
@@ -73,20 +73,20 @@ func (d *daemon) obtainMounts(ctx context.Context, log *futureLog) (_ *cluster.C
 		return nil, 0, ctx.Err()
 	}
 	if err := c.Send(takeover.Report{}); err != nil {
-		return nil, 0, notTakenOver("the running daemon aborted the reload: "+err.Error(), "see its log")
+		return nil, 0, reloadFailedError("the running daemon aborted the reload: "+err.Error(), "see its log")
 	}
 	var now takeover.Decision
 	if err := c.Receive(&now); err != nil || !now.Serve {
-		return nil, 0, notTakenOver(goesOn+": it took too long, or it failed", "see its log and try again")
+		return nil, 0, reloadFailedError(stillRunningText+": it took too long, or it failed", "see its log and try again")
 	}
 	serves = true
 	d.listenSocket() // requests wait there until the log is open
-	d.giver.SetFormer(slices.DeleteFunc(h.Former, func(instance string) bool { return instance == d.o.Instance }))
+	d.handoverSource.SetPreviousInstances(slices.DeleteFunc(h.Former, func(instance string) bool { return instance == d.o.Instance }))
 	d.fence.Start(answer.Name, d.findSessionTTL(s.View(), answer.Name))
-	d.serveTakenOver()
+	d.serveImportedMounts()
 	since = time.Duration(h.PausedSince)
 	d.pause = d.host.Now() - since
-	return &cluster.Continuation{State: s, Clock: h.ClockReading()}, since, nil
+	return &cluster.Handover{State: s, Clock: h.ClockReading()}, since, nil
 }
 
 // dropPrepared gives up what was prepared. The running daemon, which goes on, does not notice.
@@ -94,36 +94,36 @@ func (d *daemon) dropPrepared() {
 	for _, m := range d.mounts {
 		m.Abandon()
 	}
-	d.mounts, d.host, d.fence, d.tookOver = nil, nil, nil, false
+	d.mounts, d.host, d.fence, d.isReloaded = nil, nil, nil, false
 }
 
-// goesOn tells the operator that a failed take-over has cost nothing.
-const goesOn = "the running daemon goes on"
+// stillRunningText tells the operator that a failed take-over has cost nothing.
+const stillRunningText = "the running daemon goes on"
 
-// notTakenOver is the error of a take-over after which the running daemon goes on.
-func notTakenOver(what, do string) error {
+// reloadFailedError is the error of a take-over after which the running daemon goes on.
+func reloadFailedError(what, do string) error {
 	return &exit.Error{Op: "mount", Path: "--take-over", What: what, Do: do, Code: exit.Unavailable}
 }
 
-// noDaemon returns the error for a data directory whose daemon does not answer.
-func (d *daemon) noDaemon(err error) error {
+// noDaemonError returns the error for a data directory whose daemon does not answer.
+func (d *daemon) noDaemonError(err error) error {
 	if !errors.Is(err, socket.ErrNoDaemon) {
 		return &exit.Error{Op: "mount", Path: "--take-over", What: err.Error(), Code: exit.NoInput}
 	}
-	return notTakenOver("no daemon that can hand its mounts over uses "+d.o.DataDir,
+	return reloadFailedError("no daemon that can hand its mounts over uses "+d.o.DataDir,
 		"start without --take-over; if a daemon is running there, try again after its reload, or stop it first if it is an older version")
 }
 
-// requestTakeOver announces this run, loads the state and checks the settings, while the running
+// requestHandover announces this run, loads the state and checks the settings, while the running
 // daemon serves.
-func (d *daemon) requestTakeOver(ctx context.Context, c *socket.Conn) (a takeover.Answer, s *state.State, err error) {
+func (d *daemon) requestHandover(ctx context.Context, c *socket.Conn) (a takeover.Response, s *state.State, err error) {
 	r := takeover.Request{Version: Version, Format: takeover.Format, Level: state.NewestLevel, Mounts: takeover.MountNames(d.o), Instance: d.o.Instance,
 		FeedsWatchdog: true}
 	if err := c.Send(request{TakeOver: &r}); err != nil {
-		return a, nil, notTakenOver(err.Error(), "")
+		return a, nil, reloadFailedError(err.Error(), "")
 	}
 	if err := c.Receive(&a); err != nil {
-		return a, nil, notTakenOver("the running daemon does not answer: "+err.Error(), "see its log")
+		return a, nil, reloadFailedError("the running daemon does not answer: "+err.Error(), "see its log")
 	}
 	if a.Refused != "" {
 		return a, nil, &exit.Error{Op: "mount", Path: "--take-over", What: a.Refused, Do: a.Do, Code: exit.Refused, Err: a.Reason()}
@@ -143,15 +143,15 @@ func (d *daemon) requestTakeOver(ctx context.Context, c *socket.Conn) (a takeove
 
 // checkSettings returns an error if this run could not continue for the running daemon, which has
 // this process ID and state, and has given this answer.
-func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeover.Answer, v *state.View) error {
+func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeover.Response, v *state.View) error {
 	if err := d.o.CheckPorts(pid); err != nil {
 		return err
 	}
 	if point := findUnsharedMount(d.o); point != "" && isInOtherMountNamespace(pid) {
-		return notTakenOver(unsharedMount(point)+"; "+goesOn, shareMount)
+		return reloadFailedError(unsharedMount(point)+"; "+stillRunningText, shareMount)
 	}
 	running := cluster.RunningHost{ID: a.Host, Cluster: a.Cluster, Secrets: a.Secrets}
-	if err := cluster.CheckNextRun(ctx, d.clusterConfig, running, v); err != nil {
+	if err := cluster.CheckReload(ctx, d.clusterConfig, running, v); err != nil {
 		return clusterError(err, exit.NoInput)
 	}
 	return d.prepareFencing(d.findSessionTTL(v, a.Name))
@@ -160,11 +160,11 @@ func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeover.Answer,
 // reportFailure tells the running daemon that it must go on, and returns the error.
 func (d *daemon) reportFailure(c *socket.Conn, err error) error {
 	_ = c.Send(takeover.Report{Failed: err.Error()}) // the end of the connection says the same
-	return notTakenOver(err.Error()+"; "+goesOn, "")
+	return reloadFailedError(err.Error()+"; "+stillRunningText, "")
 }
 
-// prepareTakeOver makes the host and the mounts from what was handed over. They do nothing yet.
-func (d *daemon) prepareTakeOver(c *socket.Conn, a takeover.Answer, h *takeover.Handover, v *state.View, log *futureLog) error {
+// importHandover makes the host and the mounts from what was handed over. They do nothing yet.
+func (d *daemon) importHandover(c *socket.Conn, a takeover.Response, h *takeover.Handover, v *state.View, log *pendingLog) error {
 	devices := c.TakeFiles()
 	defer func() {
 		for _, fd := range devices { // of mounts that were not made
@@ -178,16 +178,16 @@ func (d *daemon) prepareTakeOver(c *socket.Conn, a takeover.Answer, h *takeover.
 	if err := h.CheckMemory(d.host.Memory().Limit()); err != nil {
 		return err
 	}
-	d.host.OnChange(d.setWaitingLimits)
+	d.host.OnChange(d.setPendingLimits)
 	d.host.OnChange(d.warnOfFullTree)
-	if err := d.host.TakeOver(v, h.Host); err != nil {
+	if err := d.host.ImportSession(v, h.Host); err != nil {
 		return err
 	}
 	shared := fs.NewHostMounts(d.host)
 	for i, m := range d.o.Mounts {
 		device := devices[0]
 		devices = devices[1:]
-		mounted, err := fs.TakeOver(d.mountOptions(shared, m), h.Mounts[i], device)
+		mounted, err := fs.Import(d.mountOptions(shared, m), h.Mounts[i], device)
 		if err != nil {
 			return err
 		}
@@ -197,38 +197,38 @@ func (d *daemon) prepareTakeOver(c *socket.Conn, a takeover.Answer, h *takeover.
 	return d.fence.Import(h.Fence)
 }
 
-// serveTakenOver begins to answer: first the requests that waited.
-func (d *daemon) serveTakenOver() {
+// serveImportedMounts begins to answer: first the requests that waited.
+func (d *daemon) serveImportedMounts() {
 	var caughtUp sync.WaitGroup
 	caughtUp.Add(len(d.mounts))
 	for _, m := range d.mounts {
 		m.Serve(caughtUp.Done)
 	}
 	caughtUp.Wait()
-	d.host.FinishTakeOver()
+	d.host.FinishReload()
 }
 
 // keepSessionSettings keeps the settings with which the session was opened, and warns if others
 // are given.
 func (d *daemon) keepSessionSettings() {
 	if name := d.host.Name(); name != d.o.Name {
-		d.takeOverWarnings = append(d.takeOverWarnings,
+		d.reloadWarnings = append(d.reloadWarnings,
 			fmt.Sprintf("--name is still %s; restart the daemon to change it to %s", name, d.o.Name))
 		d.clusterConfig.Name = name
 	}
 	if ttl := d.host.SessionTTL(); ttl != d.o.SessionTTL {
-		d.takeOverWarnings = append(d.takeOverWarnings, fmt.Sprintf(
+		d.reloadWarnings = append(d.reloadWarnings, fmt.Sprintf(
 			"--session-ttl is still %v; %v applies from the next session, which begins when the daemon is restarted or this host loses its session",
 			ttl, d.o.SessionTTL))
 	}
 }
 
-// continueLog opens the log once the daemon before has closed it. Until then requests that need the
+// reopenLog opens the log once the daemon before has closed it. Until then requests that need the
 // cluster wait. It fails only if this host cannot continue the log, since an error costs all locks.
-func (d *daemon) continueLog(next *cluster.Continuation, log *futureLog, since time.Duration) error {
+func (d *daemon) reopenLog(next *cluster.Handover, log *pendingLog, since time.Duration) error {
 	d.keepSessionSettings()
 	if d.o.Reset && d.o.TakeOver == settings.TakeOverIfRunning {
-		d.takeOverWarnings = append(d.takeOverWarnings,
+		d.reloadWarnings = append(d.reloadWarnings,
 			"--reset is ignored during a reload, but would move the data aside when this container starts again; remove it")
 	}
 	if err := d.openNode(next); err != nil {
@@ -246,37 +246,37 @@ func (d *daemon) continueLog(next *cluster.Continuation, log *futureLog, since t
 		if err := d.node.Err(); err != nil {
 			return clusterError(err, exit.Software)
 		}
-		d.takeOverWarnings = append(d.takeOverWarnings, "the cluster has not answered yet; see lockfs status")
+		d.reloadWarnings = append(d.reloadWarnings, "the cluster has not answered yet; see lockfs status")
 	}
 	d.host.StartProposing()
 	if d.o.TakeOver == settings.TakeOverIfRunning {
 		d.standbys.expect()
 	}
 	if err := d.listenHTTP(); err != nil {
-		d.takeOverWarnings = append(d.takeOverWarnings, err.Error()+", and reload again")
+		d.reloadWarnings = append(d.reloadWarnings, err.Error()+", and reload again")
 	}
 	d.publishSources(true)
 	go d.acceptRequests()
 	d.logPause = d.host.Now() - since
 	if err := d.setLimits(); err != nil {
-		d.takeOverWarnings = append(d.takeOverWarnings, err.Error()+"; reload again")
+		d.reloadWarnings = append(d.reloadWarnings, err.Error()+"; reload again")
 	}
 	return nil
 }
 
-// futureLog is the log of a host whose node is not open yet. Until then the host proposes nothing.
-type futureLog struct{ node atomic.Pointer[cluster.Node] }
+// pendingLog is the log of a host whose node is not open yet. Until then the host proposes nothing.
+type pendingLog struct{ node atomic.Pointer[cluster.Node] }
 
 var errNotOpen = errors.New("this daemon is taking over and has not opened its log yet")
 
 // Propose implements lockd.Log.
-func (l *futureLog) Propose(entry []byte, done func(error)) { l.node.Load().Propose(entry, done) }
+func (l *pendingLog) Propose(entry []byte, done func(error)) { l.node.Load().Propose(entry, done) }
 
 // Renew implements lockd.Log.
-func (l *futureLog) Renew(session uint64, stamp int64) { l.node.Load().Renew(session, stamp) }
+func (l *pendingLog) Renew(session uint64, stamp int64) { l.node.Load().Renew(session, stamp) }
 
 // ReadIndex implements lockd.Log.
-func (l *futureLog) ReadIndex(done func(index uint64, err error)) {
+func (l *pendingLog) ReadIndex(done func(index uint64, err error)) {
 	if n := l.node.Load(); n != nil {
 		n.ReadIndex(done)
 	} else {
@@ -284,16 +284,16 @@ func (l *futureLog) ReadIndex(done func(index uint64, err error)) {
 	}
 }
 
-// Room implements lockd.Log.
-func (l *futureLog) Room() error {
+// CheckSpace implements lockd.Log.
+func (l *pendingLog) CheckSpace() error {
 	if n := l.node.Load(); n != nil {
-		return n.Room()
+		return n.CheckSpace()
 	}
 	return nil
 }
 
 // ConfirmLock implements lockd.Log.
-func (l *futureLog) ConfirmLock(ctx context.Context, host string, held lockd.HeldLock) (bool, error) {
+func (l *pendingLog) ConfirmLock(ctx context.Context, host string, held lockd.LockRef) (bool, error) {
 	if n := l.node.Load(); n != nil {
 		return n.ConfirmLock(ctx, host, held)
 	}
@@ -301,15 +301,15 @@ func (l *futureLog) ConfirmLock(ctx context.Context, host string, held lockd.Hel
 }
 
 // History implements lockd.Log.
-func (l *futureLog) History(ctx context.Context, host string, q history.Query) (history.Answer, error) {
+func (l *pendingLog) History(ctx context.Context, host string, q history.Query) (history.Result, error) {
 	if n := l.node.Load(); n != nil {
 		return n.History(ctx, host, q)
 	}
-	return history.Answer{}, errNotOpen
+	return history.Result{}, errNotOpen
 }
 
 // RevokeLock implements lockd.Log.
-func (l *futureLog) RevokeLock(ctx context.Context, host string, r lockd.Revocation) (bool, error) {
+func (l *pendingLog) RevokeLock(ctx context.Context, host string, r lockd.Revocation) (bool, error) {
 	if n := l.node.Load(); n != nil {
 		return n.RevokeLock(ctx, host, r)
 	}

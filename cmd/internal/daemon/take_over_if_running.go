@@ -32,7 +32,7 @@ func (d *daemon) takeOverOrStart(ctx context.Context) error {
 		var err error
 		if isServed(d.o.DataDir) {
 			err = d.takeOver(ctx)
-			otherEnded := err != nil && !d.tookOver && !isServed(d.o.DataDir)
+			otherEnded := err != nil && !d.isReloaded && !isServed(d.o.DataDir)
 			if !otherEnded && !errors.Is(err, takeover.ErrTryAgain) {
 				return err
 			}

@@ -13,11 +13,11 @@ import (
 // A witness is a daemon without mounts. It has a session like every host, so that the others judge
 // it by the same rules. The commands reach it through the socket in its data directory.
 
-// witnessFacts returns the first lines of the status of a witness, which a mount has from package
+// witnessFields returns the first lines of the status of a witness, which a mount has from package
 // fs.
-func (d *daemon) witnessFacts() []fs.Fact {
+func (d *daemon) witnessFields() []fs.StatusField {
 	s := d.host.Status()
-	return []fs.Fact{
+	return []fs.StatusField{
 		{Key: "host", Value: s.Name}, {Key: "state", Value: s.State()}, {Key: "session", Value: strconv.FormatUint(s.Session, 10)},
 		{Key: "leader", Value: s.Leader}, {Key: "index", Value: strconv.FormatUint(d.host.View().Index(), 10)},
 	}
@@ -26,7 +26,7 @@ func (d *daemon) witnessFacts() []fs.Fact {
 // commandRequest is a line for .lockfs/control.
 type commandRequest struct{ Line string }
 
-type commandAnswer struct {
+type commandResponse struct {
 	Text   string
 	Failed string // empty: it has succeeded
 }
@@ -34,13 +34,13 @@ type commandAnswer struct {
 // commandTimeout limits a command, as package fs does for .lockfs/control.
 const commandTimeout = time.Minute
 
-// answerCommand carries out a command that has come through the socket.
-func (d *daemon) answerCommand(c *socket.Conn, r *commandRequest) {
+// handleCommand carries out a command that has come through the socket.
+func (d *daemon) handleCommand(c *socket.Conn, r *commandRequest) {
 	d.commands.RLock()
 	defer d.commands.RUnlock()
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
-	var a commandAnswer
+	var a commandResponse
 	var err error
 	a.Text, err = d.runControlCommand(ctx, r.Line)
 	if err != nil {
@@ -59,8 +59,8 @@ func (d *daemon) awaitCommands() {
 // RunCommand sends a line for .lockfs/control to the daemon that uses a data directory, and returns
 // the answer. op is the command of the user.
 func RunCommand(op, dir, line string) (string, error) {
-	var a commandAnswer
-	if err := ask(dir, request{Command: &commandRequest{line}}, &a); err != nil {
+	var a commandResponse
+	if err := queryDaemon(dir, request{Command: &commandRequest{line}}, &a); err != nil {
 		return "", &exit.Error{Op: op, Path: dir, What: err.Error(), Do: "see the result in its log", Code: exit.Unavailable}
 	}
 	if a.Failed != "" {

@@ -13,9 +13,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// backGuardUp stops the holders that still exist shortly after the guard was due to kill them. It
+// runGuardBackup stops the holders that still exist shortly after the guard was due to kill them. It
 // returns after Close.
-func (c *Client) backGuardUp() {
+func (c *Client) runGuardBackup() {
 	timer, err := boottime.NewTimer()
 	if err != nil {
 		c.config.Logger.Error("this daemon cannot act as a backup for its guard", "err", err)
@@ -46,9 +46,9 @@ func (c *Client) stopOverdueHolders() (next time.Duration) {
 	var processes []Process
 	var cgroups []string
 	for _, h := range c.holders {
-		if isServing && h.isAdmitted && h.Session == lease.Session {
+		if isServing && h.isRegistered && h.Session == lease.Session {
 			c.kill(h, guard.ReasonNotRenewed, lease.End)
-			processes, cgroups = append(processes, h.all()...), append(cgroups, c.config.Cgroups.of(h.Path)...)
+			processes, cgroups = append(processes, h.all()...), append(cgroups, c.config.Cgroups.forPath(h.Path)...)
 		}
 	}
 	c.mu.Unlock()

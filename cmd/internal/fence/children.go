@@ -26,7 +26,7 @@ type childLister struct {
 
 type childList struct {
 	pids    []int
-	read    time.Duration
+	readAt  time.Duration
 	lastPID int // before the reading
 }
 
@@ -34,9 +34,9 @@ const (
 	// fewThreads is the number of threads up to which it is as cheap to read a new list as to
 	// complete an old one.
 	fewThreads = 32
-	// listLife is how long a list is kept. In so short a time the kernel cannot run through all
+	// childListTTL is how long a list is kept. In so short a time the kernel cannot run through all
 	// PIDs, so it gives out no PID twice.
-	listLife = 250 * time.Millisecond
+	childListTTL = 250 * time.Millisecond
 	// maxNewPIDs limits a completion.
 	maxNewPIDs = 4096
 	// unfinishedForks is how far a completion looks back: a child has its PID before its parent
@@ -63,7 +63,7 @@ func (l *childLister) read(parent *kill.Process, now time.Duration) (known child
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for pid, old := range l.lists {
-		if now-old.read > listLife {
+		if now-old.readAt > childListTTL {
 			delete(l.lists, pid)
 		}
 	}
@@ -75,7 +75,7 @@ func (l *childLister) read(parent *kill.Process, now time.Duration) (known child
 	if l.lists == nil {
 		l.lists = map[int]childList{}
 	}
-	l.lists[parent.PID] = childList{pids: parent.Children(), read: boottime.Now(), lastPID: lastPID}
+	l.lists[parent.PID] = childList{pids: parent.Children(), readAt: boottime.Now(), lastPID: lastPID}
 	return l.lists[parent.PID], 0
 }
 

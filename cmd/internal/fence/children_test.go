@@ -19,14 +19,14 @@ func TestListOfChildrenIsCompletedWithoutAnotherReading(t *testing.T) {
 		var l childLister
 		first, _ := l.read(self, boottime.Now())
 		child := startChild(t)
-		second, lastPID := l.read(self, first.read+listLife)
-		if second.read != first.read {
+		second, lastPID := l.read(self, first.readAt+childListTTL)
+		if second.readAt != first.readAt {
 			continue
 		}
 		if got := second.complete(uint32(self.PID), lastPID); !slices.Contains(got, child) {
 			t.Errorf("the children are %v, without the new one %d", got, child)
 		}
-		if third, _ := l.read(self, first.read+listLife+1); !slices.Contains(third.pids, child) {
+		if third, _ := l.read(self, first.readAt+childListTTL+1); !slices.Contains(third.pids, child) {
 			t.Error("an old list was not read again")
 		}
 		return

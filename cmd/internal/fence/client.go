@@ -29,12 +29,12 @@ type Config struct {
 // A Client is a daemon's connection to the guard of its data directory. It starts the guard at the
 // first fenced lock. Any goroutine may call its methods.
 type Client struct {
-	config   Config
-	obstacle error         // why this host cannot fence at all
-	wake     chan struct{} // gets a token when there is a call to send
-	renewed  chan struct{} // gets a token when the lease has changed
-	closed   chan struct{}
-	children childLister
+	config         Config
+	unsupportedErr error         // why this host cannot fence at all
+	wake           chan struct{} // gets a token when there is a call to send
+	renewed        chan struct{} // gets a token when the lease has changed
+	closed         chan struct{}
+	children       childLister
 
 	mu              sync.Mutex
 	host            string
@@ -47,7 +47,7 @@ type Client struct {
 	mayBeArmed      bool    // at its last answer the guard ran the watchdog for this daemon
 	guardPID        int     // 0: not connected
 	counts          Counts
-	warned          map[string]time.Time // of each missing cgroup
+	warnedAt        map[string]time.Time // of each missing cgroup
 }
 
 // A holder is a lockd.FencedHolder as the guard knows it.
@@ -55,22 +55,22 @@ type holder struct {
 	lockd.FencedHolder
 	Processes
 
-	isAdmitted bool          // the guard has accepted it
-	lastHeirs  *call         // the last one that named heirs, or nil
-	kill       *guard.Kill   // nil: it was not asked for
-	dead       chan struct{} // closed when the guard has ended it
+	isRegistered bool          // the guard has accepted it
+	lastHeirs    *call         // the last one that named heirs, or nil
+	kill         *guard.Kill   // nil: it was not asked for
+	dead         chan struct{} // closed when the guard has ended it
 }
 
 var _ lockd.Guard = (*Client)(nil)
 
-// holdTimeout limits how long a grant waits for the guard, which may have to start.
-const holdTimeout = 10 * time.Second
+// registerTimeout limits how long a grant waits for the guard, which may have to start.
+const registerTimeout = 10 * time.Second
 
 // NewClient returns a client that tells the guard nothing until Start.
 func NewClient(config Config) *Client {
 	return &Client{
-		config: config, obstacle: findObstacle(), wake: make(chan struct{}, 1), renewed: make(chan struct{}, 1), closed: make(chan struct{}),
-		holders: map[uint64]*holder{}, isDisarmed: guard.IsDisarmed(config.DataDir), warned: map[string]time.Time{},
+		config: config, unsupportedErr: checkCanFence(), wake: make(chan struct{}, 1), renewed: make(chan struct{}, 1), closed: make(chan struct{}),
+		holders: map[uint64]*holder{}, isDisarmed: guard.IsDisarmed(config.DataDir), warnedAt: map[string]time.Time{},
 	}
 }
 
@@ -83,20 +83,20 @@ func (c *Client) Start(host string, sessionTTL time.Duration) {
 	defer c.mu.Unlock()
 	c.host, c.lease.TTL = host, sessionTTL
 	go c.keepLink()
-	go c.backGuardUp()
+	go c.runGuardBackup()
 }
 
 // Close sends what is left to send, and ends the connection. The guard goes on while it has
 // holders.
 func (c *Client) Close() {
-	if err := c.flush(holdTimeout); err != nil {
+	if err := c.flush(registerTimeout); err != nil {
 		c.config.Logger.Warn("the guard may kill processes that have released their locks", "err", err)
 	}
 	close(c.closed)
 }
 
-// Hold implements lockd.Guard.
-func (c *Client) Hold(f lockd.FencedHolder) error {
+// Register implements lockd.Guard.
+func (c *Client) Register(f lockd.FencedHolder) error {
 	if err := c.Check(f); err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (c *Client) Hold(f lockd.FencedHolder) error {
 	c.holders[f.ID] = h
 	hold := c.send(guard.Request{Lease: new(c.lease), Hold: new(c.describe(h))})
 	c.mu.Unlock()
-	_, err := hold.wait(holdTimeout)
+	_, err := hold.wait(registerTimeout)
 	if err != nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -121,7 +121,7 @@ func (c *Client) Hold(f lockd.FencedHolder) error {
 // describe returns a holder for the guard, with the settings of this daemon.
 func (c *Client) describe(h *holder) guard.Holder {
 	g := guard.Holder{
-		ID: h.ID, Session: h.Session, PIDs: listPIDs(h.all()), Cgroups: c.config.Cgroups.of(h.Path), Commands: c.config.Commands.of(h.Path),
+		ID: h.ID, Session: h.Session, PIDs: listPIDs(h.all()), Cgroups: c.config.Cgroups.forPath(h.Path), Commands: c.config.Commands.forPath(h.Path),
 		Host: c.host, Comm: h.Comm, Path: h.Path, PID: h.PID, Mode: h.Mode, Token: h.Token, Parent: h.Parent, File: h.File, Opened: h.Opened,
 	}
 	if h.HasStrangers {
@@ -169,8 +169,8 @@ func (c *Client) setLease(l guard.Lease) {
 // NoteClose implements lockd.Guard.
 func (c *Client) NoteClose(id uint64, thread uint32) {
 	c.addHeirs(id, func(h *holder, known *Processes) []Process {
-		pid, isKilled := process.Tgid(thread), process.Killed(thread)
-		if isKilled && known.dependOn(pid) {
+		pid, isKilled := process.Tgid(thread), process.IsDyingOfSignal(thread)
+		if isKilled && known.diesWith(pid) {
 			c.mu.Lock()
 			h.HasDied = true
 			c.mu.Unlock()
@@ -207,7 +207,7 @@ func (c *Client) addHeirs(id uint64, find func(h *holder, known *Processes) []Pr
 	if add == nil {
 		return
 	}
-	if _, err := add.wait(holdTimeout); err != nil && len(heirs) > 0 {
+	if _, err := add.wait(registerTimeout); err != nil && len(heirs) > 0 {
 		c.config.Logger.Error("the guard may miss a process that has inherited a fenced lock", "path", h.Path, "err", err)
 	}
 }
@@ -249,8 +249,8 @@ func (c *Client) kill(h *holder, reason string, deadline time.Duration) (dead <-
 	return h.dead
 }
 
-// noteEnding handles the guard's report that it has finished with a holder.
-func (c *Client) noteEnding(e *guard.Ending) {
+// handleTermination handles the guard's report that it has finished with a holder.
+func (c *Client) handleTermination(e *guard.Termination) {
 	if e.HasKilled {
 		c.counts.Kills++
 	}

@@ -20,21 +20,21 @@ type call struct {
 	request guard.Request
 	isSent  bool // on the present connection; guarded by Client.mu
 
-	done   chan struct{}
-	answer guard.Answer
-	err    error
+	done     chan struct{}
+	response guard.Response
+	err      error
 }
 
 func newCall(r guard.Request) *call { return &call{request: r, done: make(chan struct{})} }
 
-func (c *call) wait(limit time.Duration) (guard.Answer, error) {
+func (c *call) wait(limit time.Duration) (guard.Response, error) {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {
 	case <-c.done:
-		return c.answer, c.err
+		return c.response, c.err
 	case <-timer.C:
-		return guard.Answer{}, fmt.Errorf("the guard has not answered within %v", limit)
+		return guard.Response{}, fmt.Errorf("the guard has not answered within %v", limit)
 	}
 }
 
@@ -72,7 +72,7 @@ func (c *Client) keepLink() {
 		began := time.Now()
 		conn, err := guard.Connect(c.config.DataDir, c.config.LogFormat)
 		if err == nil {
-			err = c.talk(conn)
+			err = c.serveConnection(conn)
 		} else {
 			c.failCalls(err)
 		}
@@ -119,8 +119,8 @@ func (c *Client) failCalls(err error) {
 	c.calls = nil
 }
 
-// talk sends the calls and handles the answers until the connection ends, and returns why it has.
-func (c *Client) talk(conn *socket.Conn) error {
+// serveConnection sends the calls and handles the answers until the connection ends, and returns why it has.
+func (c *Client) serveConnection(conn *socket.Conn) error {
 	hello := newCall(c.makeHello())
 	c.mu.Lock()
 	c.calls = slices.DeleteFunc(c.calls, func(old *call) bool { return old.request.Hello != nil })
@@ -138,7 +138,7 @@ func (c *Client) talk(conn *socket.Conn) error {
 	helpers.Go(func() { c.sendCalls(ctx, conn) })
 	helpers.Go(func() {
 		// The next guard must be there before a request gives up.
-		c.awaitSilence(ctx, conn.PeerPID(), &answers, min(max(ttl/4, 2*time.Second), holdTimeout/2))
+		c.killIfUnresponsive(ctx, conn.PeerPID(), &answers, min(max(ttl/4, 2*time.Second), registerTimeout/2))
 		_ = conn.SetDeadline(time.Now()) // ends Send and Receive
 	})
 	var err error
@@ -169,10 +169,10 @@ func (c *Client) makeHello() guard.Request {
 	c.mu.Lock()
 	lease := c.lease
 	for _, h := range c.holders {
-		if h.isAdmitted {
+		if h.isRegistered {
 			hello.Holders, processes = append(hello.Holders, c.describe(h)), append(processes, h.all())
 		}
-		if h.isAdmitted && h.kill != nil {
+		if h.isRegistered && h.kill != nil {
 			hello.Kills = append(hello.Kills, *h.kill)
 		}
 	}
@@ -214,7 +214,7 @@ func (c *Client) handleMessage(m *guard.Message) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if m.Ending != nil {
-		c.noteEnding(m.Ending)
+		c.handleTermination(m.Ending)
 	}
 	if m.Answer == nil || len(c.calls) == 0 {
 		return nil
@@ -222,7 +222,7 @@ func (c *Client) handleMessage(m *guard.Message) error {
 	call := c.calls[0]
 	c.calls = c.calls[1:]
 	defer close(call.done)
-	call.answer = *m.Answer
+	call.response = *m.Answer
 	if m.Answer.Refused != "" {
 		call.err = errors.New(m.Answer.Refused)
 	}
@@ -236,15 +236,15 @@ func (c *Client) handleMessage(m *guard.Message) error {
 	case r.Hello != nil && m.Answer.Warning != "":
 		c.config.Logger.Warn("the guard of fenced locks may be late on a busy machine", "why", m.Answer.Warning)
 	case isAdmitted && c.holders[r.Hold.ID] != nil:
-		c.holders[r.Hold.ID].isAdmitted = true
+		c.holders[r.Hold.ID].isRegistered = true
 	}
 	return nil
 }
 
-// awaitSilence kills a guard that has answered no call for some time, and then returns. It also
+// killIfUnresponsive kills a guard that has answered no call for some time, and then returns. It also
 // returns after Close, or when ctx ends. It counts ticks instead of reading the clock, because this
 // process may have been stopped itself, and not the guard.
-func (c *Client) awaitSilence(ctx context.Context, pid int, answers *atomic.Uint64, limit time.Duration) {
+func (c *Client) killIfUnresponsive(ctx context.Context, pid int, answers *atomic.Uint64, limit time.Duration) {
 	const ticks = 4
 	// fails if the guard has ended, or is in another PID namespace
 	pidfd, err := unix.PidfdOpen(pid, 0)

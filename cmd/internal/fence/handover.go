@@ -24,7 +24,7 @@ func (c *Client) AwaitGuard() error {
 	if c.guardPID != 0 {
 		c.send(guard.Request{})
 	}
-	limit := holdTimeout + c.lease.TTL/2
+	limit := registerTimeout + c.lease.TTL/2
 	c.mu.Unlock()
 	return c.flush(limit)
 }
@@ -44,11 +44,11 @@ func (c *Client) Export(limit time.Duration) (Handover, error) {
 	return x, nil
 }
 
-// Continue implements lockd.Guard.
-func (c *Client) Continue(f lockd.FencedHolder) {
+// ImportHolder implements lockd.Guard.
+func (c *Client) ImportHolder(f lockd.FencedHolder) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.holders[f.ID] = &holder{FencedHolder: f, isAdmitted: true, dead: make(chan struct{})}
+	c.holders[f.ID] = &holder{FencedHolder: f, isRegistered: true, dead: make(chan struct{})}
 }
 
 // Import completes the holders of Continue. It returns an error if this daemon cannot fence them as
@@ -63,8 +63,8 @@ func (c *Client) Import(x Handover) error {
 		h.Processes = x.Holders[id]
 	}
 	switch {
-	case len(c.holders) > 0 && c.obstacle != nil:
-		return errors.New("fenced locks are held, and " + c.obstacle.Error())
+	case len(c.holders) > 0 && c.unsupportedErr != nil:
+		return errors.New("fenced locks are held, and " + c.unsupportedErr.Error())
 	case c.countResetHolders() > 0 && x.Watchdog != c.config.Watchdog:
 		return errors.New("--watchdog cannot change while locks with the reset fence are held")
 	}
@@ -80,7 +80,7 @@ func (c *Client) HasFormerHolders() bool {
 		return false
 	}
 	if err == nil {
-		if a, err := guard.Ask(conn, guard.Request{}); err == nil && a.Holders == 0 {
+		if a, err := guard.Call(conn, guard.Request{}); err == nil && a.Holders == 0 {
 			return false
 		}
 	}

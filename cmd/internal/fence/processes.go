@@ -79,10 +79,10 @@ func findProcesses(f *lockd.FencedHolder) (p Processes) {
 	return p
 }
 
-// searchTurn is held while all processes are examined, so that many grants at once leave a
+// searchMu is held while all processes are examined, so that many grants at once leave a
 // processor for the lease. No close waits for it: the search may wait for the close in an
 // execve(2).
-var searchTurn sync.Mutex
+var searchMu sync.Mutex
 
 // findSharers returns the other processes of this machine that have the descriptor of a holder. It
 // is needed if a process other than the opener has closed the descriptor before the request, as
@@ -95,8 +95,8 @@ func (p *Processes) findSharers(f *lockd.FencedHolder) (heirs []Process) {
 	for _, x := range p.all() {
 		known = append(known, x.PID)
 	}
-	searchTurn.Lock()
-	defer searchTurn.Unlock()
+	searchMu.Lock()
+	defer searchMu.Unlock()
 	for _, pid := range process.FindSharers(known, f.File, f.Opened) {
 		if pid != 1 {
 			heirs = append(heirs, Process{pid, boottime.Now()})
@@ -111,9 +111,9 @@ func (p *Processes) has(pid uint32) bool {
 	return slices.ContainsFunc(p.all(), func(x Process) bool { return x.PID == pid && x.exists() })
 }
 
-// dependOn reports whether the death of a process means the death of the holder. It does not while
+// diesWith reports whether the death of a process means the death of the holder. It does not while
 // another of the first processes lives, such as the shell of a subshell that dies.
-func (p *Processes) dependOn(pid uint32) bool {
+func (p *Processes) diesWith(pid uint32) bool {
 	return p.has(pid) && !slices.ContainsFunc(p.First, func(x Process) bool { return x.PID != pid && isAlive(x) })
 }
 

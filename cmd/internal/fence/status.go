@@ -6,14 +6,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Abilities are the values of Status.Ability: the strongest fence that a host grants. With LogOnly
+// Capabilities are the values of Status.Ability: the strongest fence that a host grants. With LogOnly
 // it grants reset locks, but is never reset.
-var Abilities = []string{"none", "kill", LogOnly, "reset"}
+var Capabilities = []string{"none", "kill", LogOnly, "reset"}
 
 // Status describes the fencing of a host.
 type Status struct {
-	Ability  string
-	Obstacle string // why Ability is not stronger; empty if the host grants all locks
+	Capability string
+	Reason     string // why Ability is not stronger; empty if the host grants all locks
 
 	Holders         int // of fenced locks on this host
 	GuardPID        int // 0: the daemon has no connection to a guard
@@ -31,17 +31,17 @@ type Counts struct {
 
 // Status returns the status of this host's fencing.
 func (c *Client) Status() Status {
-	s := Status{Ability: "reset"}
-	if err := c.refuse(state.FenceKill); err != nil {
-		s.Ability, s.Obstacle = "none", err.Error()
-	} else if err := c.refuse(state.FenceReset); err != nil {
-		s.Ability, s.Obstacle = "kill", err.Error()
+	s := Status{Capability: "reset"}
+	if err := c.checkFenceSupported(state.FenceKill); err != nil {
+		s.Capability, s.Reason = "none", err.Error()
+	} else if err := c.checkFenceSupported(state.FenceReset); err != nil {
+		s.Capability, s.Reason = "kill", err.Error()
 	} else if c.config.Watchdog == LogOnly {
-		s.Ability = LogOnly
+		s.Capability = LogOnly
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s.Holders, s.GuardPID, s.WatchdogTimeout, s.Counts = len(c.holders), c.guardPID, c.watchdogTimeout, c.counts
-	s.IsArmed, s.IsDisarmed = s.Ability == "reset" && c.countResetHolders() > 0, c.isDisarmed
+	s.IsArmed, s.IsDisarmed = s.Capability == "reset" && c.countResetHolders() > 0, c.isDisarmed
 	return s
 }

@@ -17,8 +17,8 @@ type Writer struct {
 // Writers are all settings of one kind.
 type Writers []Writer
 
-// of returns the values for the locks of a file.
-func (w Writers) of(file string) (values []string) {
+// forPath returns the values for the locks of a file.
+func (w Writers) forPath(file string) (values []string) {
 	for at := path.Join("/", file); ; at = path.Dir(at) {
 		for _, writer := range w {
 			if writer.Path == at && !slices.Contains(values, writer.Value) {
@@ -58,11 +58,11 @@ const warningInterval = time.Minute
 
 // checkCgroups warns of the missing cgroups of a lock that is being granted.
 func (c *Client) checkCgroups(file string) {
-	for _, dir := range findMissingCgroups(c.config.Cgroups.of(file)) {
+	for _, dir := range findMissingCgroups(c.config.Cgroups.forPath(file)) {
 		c.mu.Lock()
-		isDue := time.Since(c.warned[dir]) >= warningInterval
+		isDue := time.Since(c.warnedAt[dir]) >= warningInterval
 		if isDue {
-			c.warned[dir] = time.Now()
+			c.warnedAt[dir] = time.Now()
 		}
 		c.mu.Unlock()
 		if isDue {

@@ -26,7 +26,7 @@ import (
 const (
 	previousRunTimeout = 15 * time.Second
 	networkTimeout     = 2 * time.Minute
-	networkPatience    = 5 * time.Second
+	networkWarnAfter   = 5 * time.Second
 	retryInterval      = 100 * time.Millisecond
 	networkInterval    = time.Second
 )
@@ -46,7 +46,7 @@ func (r request) startDaemon(errs io.Writer) int {
 	said := false
 	pause := retryInterval
 	for began := time.Now(); ; time.Sleep(pause) {
-		o, err := r.tryStart(log, errs, signals)
+		o, err := r.startOnce(log, errs, signals)
 		if err != nil {
 			output.Linef(errs, "%s: %v", Name, err)
 			return exitSystem
@@ -59,7 +59,7 @@ func (r request) startDaemon(errs io.Writer) int {
 		case o.code == exit.TryLater:
 			pause = networkInterval
 		}
-		if o.code == exit.TryLater && waited > networkPatience && !said {
+		if o.code == exit.TryLater && waited > networkWarnAfter && !said {
 			said = true
 			output.Linef(errs, "%s: %s%s", Name, daemon.WaitingPrefix, strings.Join(o.output, "; "))
 		}
@@ -74,8 +74,8 @@ type startResult struct {
 	output      []string // standard output
 }
 
-// tryStart starts a daemon and waits until it is ready or has ended.
-func (r request) tryStart(log *os.File, errs io.Writer, signals <-chan os.Signal) (o startResult, err error) {
+// startOnce starts a daemon and waits until it is ready or has ended.
+func (r request) startOnce(log *os.File, errs io.Writer, signals <-chan os.Signal) (o startResult, err error) {
 	self, err := os.Executable() // the lockfs binary, even if mount.lockfs is a link to it
 	if err != nil {
 		return o, err

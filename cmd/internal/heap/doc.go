@@ -6,6 +6,6 @@ package heap
 // Tune adjusts the collector at once and after each collection, until the process ends. A process
 // calls it once.
 func Tune() {
-	keepHeapRoom()
+	tuneGCPercent()
 	keepHeapInHugePages()
 }

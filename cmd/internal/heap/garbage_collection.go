@@ -7,10 +7,10 @@ import (
 	"runtime/metrics"
 )
 
-// heapRoom is how much a daemon with a small heap may allocate before the next garbage collection.
+// smallHeapHeadroom is how much a daemon with a small heap may allocate before the next garbage collection.
 // By default that is as much as it has, and a daemon with few locks has so little that it would
 // collect garbage many times a second.
-const heapRoom = 32 << 20
+const smallHeapHeadroom = 32 << 20
 
 // defaultGCPercent is the default of the Go runtime.
 const defaultGCPercent = 100
@@ -24,9 +24,9 @@ const minGCPercent = 50
 // cost for each lock the same however many locks there are. That growth is between largeHeapRoom
 // and maxHeapRoom, and at least leastGCPercent of the heap.
 const (
-	largeHeapRoom  = 256 << 20
-	maxHeapRoom    = 768 << 20
-	leastGCPercent = 15
+	largeHeapHeadroom = 256 << 20
+	maxHeapHeadroom   = 768 << 20
+	leastGCPercent    = 15
 )
 
 // gcPercent returns the percentage by which the heap may grow before the next collection. live is
@@ -34,16 +34,16 @@ const (
 // heap is subtracted from heapRoom, so that the first locks of a daemon fill memory that the daemon
 // has anyway.
 func gcPercent(live, withPointers uint64) int {
-	if live > largeHeapRoom*100/minGCPercent {
-		room := min(max(largeHeapRoom, min(withPointers, live)*minGCPercent/100), maxHeapRoom)
+	if live > largeHeapHeadroom*100/minGCPercent {
+		room := min(max(largeHeapHeadroom, min(withPointers, live)*minGCPercent/100), maxHeapHeadroom)
 		return max(leastGCPercent, int(room*100/live))
 	}
-	return max(minGCPercent, int(heapRoom*100/max(live, heapRoom/16))-25)
+	return max(minGCPercent, int(smallHeapHeadroom*100/max(live, smallHeapHeadroom/16))-25)
 }
 
-// keepHeapRoom sets the percentage after each garbage collection. A GOGC in the environment comes
+// tuneGCPercent sets the percentage after each garbage collection. A GOGC in the environment comes
 // first.
-func keepHeapRoom() {
+func tuneGCPercent() {
 	if os.Getenv("GOGC") != "" {
 		return
 	}

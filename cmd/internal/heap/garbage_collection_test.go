@@ -25,7 +25,7 @@ func TestHeapRoom(t *testing.T) {
 	os.Unsetenv("GOGC")
 	before := debug.SetGCPercent(defaultGCPercent)
 	defer debug.SetGCPercent(before)
-	keepHeapRoom()
+	tuneGCPercent()
 	set := func() int {
 		percent := []metrics.Sample{{Name: "/gc/gogc:percent"}}
 		metrics.Read(percent)

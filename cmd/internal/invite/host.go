@@ -62,9 +62,9 @@ func deferSignals(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGPIPE)
 }
 
-// askDaemon asks the daemon that uses a data directory. It returns nil if there is none.
-func askDaemon(dir string) (*daemon.Membership, error) {
-	m, err := daemon.AskMembership(dir)
+// queryMembership asks the daemon that uses a data directory. It returns nil if there is none.
+func queryMembership(dir string) (*daemon.Membership, error) {
+	m, err := daemon.QueryMembership(dir)
 	switch {
 	case errors.Is(err, socket.ErrNoDaemon):
 		return nil, nil

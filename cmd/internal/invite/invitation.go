@@ -51,7 +51,7 @@ var (
 	invitationStart = regexp.MustCompile(invitationPrefix + `(?:([0-9]{1,4}):)?`)
 	invitationRest  = regexp.MustCompile(`^([\w-]+):([0-9a-f]{8})`)
 
-	errCutInvitation = errors.New("the invitation is truncated or was modified; copy the whole line, or use a pipe: " + pipeExample)
+	errTruncatedInvitation = errors.New("the invitation is truncated or was modified; copy the whole line, or use a pipe: " + pipeExample)
 )
 
 const pipeExample = "ssh HOST sudo lockfs invite | sudo lockfs join"
@@ -67,18 +67,18 @@ func parseInvitation(text []byte) (v invitation, err error) {
 	case len(starts) > 1:
 		return v, errors.New("there are several invitations; pass only one")
 	case starts[0][1] == "":
-		return v, errCutInvitation
+		return v, errTruncatedInvitation
 	case starts[0][1] != invitationFormat:
 		return v, fmt.Errorf("the invitation is from a later version of lockfs than this one (%s); install that version here", daemon.Version)
 	}
 	_, rest, _ := strings.Cut(compact, starts[0][0])
 	parts := invitationRest.FindStringSubmatch(rest)
 	if parts == nil || checksum(parts[1]) != parts[2] {
-		return v, errCutInvitation
+		return v, errTruncatedInvitation
 	}
 	body, err := base64.RawURLEncoding.DecodeString(parts[1])
 	if err != nil || json.Unmarshal(body, &v) != nil || !v.isComplete() {
-		return v, errCutInvitation
+		return v, errTruncatedInvitation
 	}
 	if v.Level > state.NewestLevel {
 		return v, fmt.Errorf("the cluster has format level %d, which this version of lockfs (%s) cannot read; install version %s here",

@@ -112,7 +112,7 @@ func (i *inviter) awaitDaemon(ctx context.Context) (*daemon.Membership, error) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for {
-		m, err := askDaemon(i.dataDir)
+		m, err := queryMembership(i.dataDir)
 		switch {
 		case err != nil:
 			return nil, err
@@ -184,7 +184,7 @@ func (i *inviter) openCluster(ctx context.Context, m *daemon.Membership) (*daemo
 	}
 	if _, err := daemon.Reload(i.dataDir); err != nil {
 		// else the next daemon may have the new settings
-		if now, _ := askDaemon(i.dataDir); now != nil && now.PID == m.PID {
+		if now, _ := queryMembership(i.dataDir); now != nil && now.PID == m.PID {
 			err = i.changes.undo(err)
 		}
 		return nil, err

@@ -48,7 +48,7 @@ func TestDamagedInvitationIsRefused(t *testing.T) {
 	line := mustLine(t, newInvitation())
 	for i := len(invitationPrefix); i < len(line); i++ {
 		for _, text := range []string{line[:i], line[:i] + line[i+1:]} {
-			if _, err := parseInvitation([]byte(text)); !errors.Is(err, errCutInvitation) {
+			if _, err := parseInvitation([]byte(text)); !errors.Is(err, errTruncatedInvitation) {
 				t.Fatalf("%s: %v", text, err)
 			}
 		}

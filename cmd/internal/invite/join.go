@@ -81,7 +81,7 @@ again, even with --reset. To change that, pass --reset with the other flag, --wi
 		if err == nil {
 			err = j.run(cmd.Context(), config())
 		}
-		if err != nil || j.running == nil {
+		if err != nil || j.daemonInfo == nil {
 			return commandError("join", err)
 		}
 		return printHosts(cmd, j.setup.DataDir)
@@ -137,9 +137,9 @@ type joiner struct {
 	// witness and transient replace what an earlier join has stored
 	changesKind bool
 
-	setup   settings.Setup
-	running *daemon.Membership // the daemon's last answer; nil: none runs
-	service serviceState       // before the changes
+	setup      settings.Setup
+	daemonInfo *daemon.Membership // the daemon's last answer; nil: none runs
+	service    serviceState       // before the changes
 	// the data directory belongs to a member of the inviting cluster, and stays
 	isMember bool
 	// it waits to join. It stays too, since the cluster may admit it at any moment
@@ -167,7 +167,7 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 	if err != nil {
 		return err
 	}
-	j.running, err = askDaemon(j.setup.DataDir)
+	j.daemonInfo, err = queryMembership(j.setup.DataDir)
 	if err != nil {
 		return err
 	}
@@ -175,16 +175,16 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 		err = j.check(ctx)
 	}
 	// it may have joined during the checks, which then take it for another host
-	if j.isWaiting && j.running != nil {
-		if now, _ := askDaemon(j.setup.DataDir); now != nil {
-			j.running = now
+	if j.isWaiting && j.daemonInfo != nil {
+		if now, _ := queryMembership(j.setup.DataDir); now != nil {
+			j.daemonInfo = now
 		}
 	}
 	switch {
-	case j.runsAsMember() && j.witness && !j.running.Witness:
+	case j.runsAsMember() && j.witness && !j.daemonInfo.Witness:
 		return &exit.Error{What: "this host is already a member of that cluster, but not as a witness", Code: exit.Refused,
 			Do: "write witness = true into " + j.setup.ConfigFile + ", and restart the daemon"}
-	case j.runsAsMember() && j.transient && j.running.Setup.Value("transient") != "true":
+	case j.runsAsMember() && j.transient && j.daemonInfo.Setup.Value("transient") != "true":
 		return &exit.Error{What: "this host is already a member of that cluster, but is not transient", Code: exit.Refused,
 			Do: "write transient = true into " + j.setup.ConfigFile + ", and run lockfs reload"}
 	case j.runsAsMember():
@@ -195,20 +195,20 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 	}
 	ctx, stop := deferSignals(ctx)
 	defer stop()
-	return j.change(ctx)
+	return j.applyChanges(ctx)
 }
 
 // runsAsMember reports whether the running daemon is a member of the inviting cluster, with its
 // secret and at an address that the machine still has.
 func (j *joiner) runsAsMember() bool {
-	m := j.running
+	m := j.daemonInfo
 	return m != nil && j.isOwnCluster(*m) && j.invitation.sharesSecret(m.Secrets) && !settings.LacksAddress(m.Bind)
 }
 
 func (j *joiner) note(text string) { output.Linef(j.notes, "lockfs: join: %s", text) }
 
-// change makes all changes, or takes them back.
-func (j *joiner) change(ctx context.Context) error {
+// applyChanges makes all changes, or takes them back.
+func (j *joiner) applyChanges(ctx context.Context) error {
 	if err := j.store(); err != nil {
 		return j.changes.undo(err)
 	}
@@ -248,7 +248,7 @@ func (j *joiner) store() error {
 		if err := controlService("stop", "--job-mode=replace-irreversibly"); err != nil {
 			return err
 		}
-		j.running = nil
+		j.daemonInfo = nil
 		j.changes.add("", func() error { return controlService("start", "--no-block") })
 	}
 	// a damaged file is replaced
@@ -269,7 +269,7 @@ func (j *joiner) store() error {
 	if former != "" {
 		report = "moved the old data to " + former
 	}
-	j.changes.add(report, func() error { return storage.PutBack(dir, former) })
+	j.changes.add(report, func() error { return storage.UndoSetAside(dir, former) })
 	return nil
 }
 
@@ -297,8 +297,8 @@ func (j *joiner) awaitReady(ctx context.Context, started time.Time) error {
 	defer cancel()
 	for said := ""; ; time.Sleep(pollInterval) {
 		waitsFor := "no daemon answers in " + j.setup.DataDir + "; the service must read " + j.setup.ConfigFile
-		j.running, _ = askDaemon(j.setup.DataDir) // an error comes from a daemon that ends
-		switch m := j.running; {
+		j.daemonInfo, _ = queryMembership(j.setup.DataDir) // an error comes from a daemon that ends
+		switch m := j.daemonInfo; {
 		case m == nil && !started.IsZero():
 			if s, err := readService(); err == nil && s.hasFailed {
 				return serviceFailure(started)
@@ -325,7 +325,7 @@ func (j *joiner) awaitReady(ctx context.Context, started time.Time) error {
 // stopUnlessAdmitted reports whether the cluster has admitted this host. If it has not,
 // stopUnlessAdmitted stops the service, so that no admission can follow.
 func (j *joiner) stopUnlessAdmitted() bool {
-	if j.running != nil && j.running.Cluster == j.invitation.Cluster {
+	if j.daemonInfo != nil && j.daemonInfo.Cluster == j.invitation.Cluster {
 		return true
 	}
 	if controlService("stop") != nil {

@@ -34,7 +34,7 @@ func (j *joiner) check(ctx context.Context) error {
 	plan := daemon.JoinPlan{Settings: j.settings, Secrets: j.invitation.Secrets, Peers: j.invitation.Hosts, Returner: self, PID: j.service.pid}
 	err = daemon.CheckJoin(ctx, j.setup, plan)
 	if j.reset && (errors.Is(err, cluster.ErrRemoved) || errors.Is(err, cluster.ErrCopied)) {
-		plan.Returner = cluster.Returner{}
+		plan.Returner = cluster.ReturningHost{}
 		err = daemon.CheckJoin(ctx, j.setup, plan)
 	}
 	j.isMember = plan.Returner.ID != ""
@@ -63,7 +63,7 @@ func (j *joiner) checkService() (err error) {
 			return err
 		}
 	}
-	switch m := j.running; {
+	switch m := j.daemonInfo; {
 	case m != nil && m.PID != j.service.pid:
 		return &exit.Error{What: fmt.Sprintf("a daemon that join cannot stop is using %s (pid %d)", j.setup.DataDir, m.PID),
 			Do: "stop it first; a daemon that /etc/fstab or a script starts needs --no-start as well", Code: exit.Unavailable}
@@ -151,11 +151,11 @@ func (j *joiner) chooseBind() (err error) {
 
 // checkData returns an error if joining would give up a tree or a cluster without --reset. It
 // returns this host if its data directory belongs to the inviting cluster.
-func (j *joiner) checkData() (self cluster.Returner, err error) {
+func (j *joiner) checkData() (self cluster.ReturningHost, err error) {
 	dir := j.setup.DataDir
 	var own daemon.Membership
-	if j.running != nil {
-		own = *j.running
+	if j.daemonInfo != nil {
+		own = *j.daemonInfo
 	} else if id, view, err := storage.ReadStopped(dir); err == nil {
 		own = daemon.Membership{Cluster: id.Cluster, HostID: id.Host, Tree: daemon.DescribeTree(view)}
 		if id.Joined { // its log may have been in memory

@@ -76,7 +76,7 @@ func awaitEmptyCgroup(dir string) {
 	defer unix.Close(fd)
 	text := make([]byte, 256)
 	if n, _ := unix.Read(fd, text); strings.Contains(string(text[:max(n, 0)]), "populated 1") {
-		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLPRI}}, int(stopTime.Milliseconds()))
+		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLPRI}}, int(stopTimeout.Milliseconds()))
 	}
 }
 

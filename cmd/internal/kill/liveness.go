@@ -34,13 +34,13 @@ type thread struct {
 	hasMemory bool
 	isKilled  bool // SIGKILL is pending
 
-	place          func() string // the function of the kernel in which it sleeps; "": not known
+	sleepFunction  func() string // the function of the kernel in which it sleeps; "": not known
 	isFrozen       func() bool   // by a freezer of cgroup version 1
 	mayAwaitOthers func() bool   // it may be waiting for a FUSE mount that is not of lockfs
 }
 
-// judge is the rule. A thread is alive unless a line proves something else.
-func (t thread) judge() liveness {
+// classify is the rule. A thread is alive unless a line proves something else.
+func (t thread) classify() liveness {
 	switch {
 	case t.state == 'Z' || t.state == 'X':
 		return dead
@@ -51,7 +51,7 @@ func (t thread) judge() liveness {
 	case t.state != 'S' && t.state != 'D':
 		return alive // it may be in the midst of write(2)
 	}
-	place := t.place()
+	place := t.sleepFunction()
 	sleepsIn := func(functions ...string) bool {
 		return slices.ContainsFunc(functions, func(f string) bool { return strings.Contains(place, f) })
 	}
@@ -75,7 +75,7 @@ func (p *Process) IsDying() bool {
 	if status := p.status(); status != "" {
 		return status.isDying()
 	}
-	return p.hasEnded()
+	return p.hasExited()
 }
 
 func (p *Process) liveness() (l liveness) {
@@ -88,16 +88,16 @@ func (p *Process) liveness() (l liveness) {
 		if t.state == 0 && unix.Faccessat(p.dir, dir, unix.F_OK, 0) == unix.ENOENT {
 			continue // it has ended since, unless the process is hidden
 		}
-		seen, l = seen+1, max(l, t.judge())
+		seen, l = seen+1, max(l, t.classify())
 	}
-	if seen == 0 && !p.hasEnded() {
+	if seen == 0 && !p.hasExited() {
 		return alive
 	}
 	return l
 }
 
-// hasEnded reports whether all threads of the process have exited. It needs no file of /proc.
-func (p *Process) hasEnded() bool {
+// hasExited reports whether all threads of the process have exited. It needs no file of /proc.
+func (p *Process) hasExited() bool {
 	if !p.exists() {
 		return true
 	}
@@ -117,7 +117,7 @@ func (p *Process) readThread(dir string) thread {
 	status := readFields(p.dir, dir+"status")
 	return thread{
 		state: status.state(), hasMemory: status.text("VmSize") != "", isKilled: status.hasSignal("SigPnd", unix.SIGKILL),
-		place: func() string {
+		sleepFunction: func() string {
 			if place := readFile(p.dir, dir+"wchan"); place != "0" && place != "" {
 				return place
 			}

@@ -28,10 +28,10 @@ func TestJudge(t *testing.T) {
 		{name: "PID 1 of a container waits for strangers", state: 'S', place: "zap_pid_ns_processes", want: dead},
 	} {
 		th := thread{
-			state: c.state, hasMemory: c.hasMemory, isKilled: c.isKilled, place: func() string { return c.place },
+			state: c.state, hasMemory: c.hasMemory, isKilled: c.isKilled, sleepFunction: func() string { return c.place },
 			isFrozen: func() bool { return c.isFrozen }, mayAwaitOthers: func() bool { return c.mayAwaitOthers },
 		}
-		if got := th.judge(); got != c.want {
+		if got := th.classify(); got != c.want {
 			t.Errorf("%s: %d, want %d", c.name, got, c.want)
 		}
 	}

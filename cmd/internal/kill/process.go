@@ -22,7 +22,7 @@ type Process struct {
 	PID int
 	dir int // hiddenDir: it cannot be opened, and the process is known by its number alone
 
-	hasDeclared bool // see isWatcher
+	isKnownWatcher bool // see isWatcher
 }
 
 const hiddenDir = -1

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// stopTime limits how long Kill waits for the members to stop. One that has SIGSTOP pending
+	// stopTimeout limits how long Kill waits for the members to stop. One that has SIGSTOP pending
 	// executes no instruction of its program meanwhile.
-	stopTime = 50 * time.Millisecond
+	stopTimeout = 50 * time.Millisecond
 	// The kernel does not report that a process hangs in its exit, so Await looks at these
 	// intervals.
 	firstPause, lastPause = 500 * time.Microsecond, 20 * time.Millisecond
@@ -54,7 +54,7 @@ func Await(ctx context.Context, trees []*Tree, done func(index int, left []Survi
 			if isDone[i] {
 				continue
 			}
-			left, isExiting := t.examine()
+			left, isExiting := t.findSurvivors()
 			mayEnd := isExiting || slices.ContainsFunc(left, func(s Survivor) bool { return !s.IsRefused })
 			// A process that refuses signals may be dying in a cgroup.
 			isDone[i] = ctx.Err() != nil || !mayEnd && (len(left) == 0 || pause == lastPause)
@@ -72,41 +72,41 @@ func Await(ctx context.Context, trees []*Tree, done func(index int, left []Survi
 }
 
 // A stopping is a tree that may have members that run.
-type stopping struct {
-	tree    *Tree
-	members map[int]bool // of the last pass
-	isStill bool         // in that pass no member may have been starting another
+type stopProgress struct {
+	tree        *Tree
+	members     map[int]bool // of the last pass
+	isQuiescent bool         // in that pass no member may have been starting another
 }
 
 // Stop is the first step of Kill. It sends SIGSTOP to the members until a pass finds no new one and
 // none that may be starting one.
 func Stop(trees ...*Tree) {
-	var all []*stopping
+	var all []*stopProgress
 	for _, t := range trees {
 		t.walk(func(p *Process) { _ = p.signal(unix.SIGSTOP) }, nil) // Survivors tells of refusals
-		all = append(all, &stopping{tree: t})
+		all = append(all, &stopProgress{tree: t})
 	}
 	for began := time.Now(); ; {
-		all = slices.DeleteFunc(all, (*stopping).stopAgain)
-		if len(all) == 0 || time.Since(began) > stopTime {
+		all = slices.DeleteFunc(all, (*stopProgress).stopAgain)
+		if len(all) == 0 || time.Since(began) > stopTimeout {
 			return
 		}
-		if slices.ContainsFunc(all, func(s *stopping) bool { return !s.isStill }) {
+		if slices.ContainsFunc(all, func(s *stopProgress) bool { return !s.isQuiescent }) {
 			time.Sleep(firstPause)
 		}
 	}
 }
 
 // stopAgain makes a pass, and reports whether it was the last one that is needed.
-func (s *stopping) stopAgain() (isStopped bool) {
-	before, wasStill := s.members, s.isStill
-	s.isStill = true
+func (s *stopProgress) stopAgain() (isStopped bool) {
+	before, wasStill := s.members, s.isQuiescent
+	s.isQuiescent = true
 	s.members = s.tree.walk(func(p *Process) {
 		if p.signal(unix.SIGSTOP) == nil && !wasStill && p.isRunning() && !p.status().isDying() {
-			s.isStill = false
+			s.isQuiescent = false
 		}
 	}, nil)
 	isStopped = wasStill && maps.Equal(before, s.members)
-	s.isStill = s.isStill && !wasStill // a new member may run
+	s.isQuiescent = s.isQuiescent && !wasStill // a new member may run
 	return isStopped
 }

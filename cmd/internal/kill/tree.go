@@ -100,9 +100,9 @@ func (t *Tree) HasHandler(sig unix.Signal, groups []int) (has bool) {
 	return has
 }
 
-// End kills the members and waits until all are dead, all others refuse the signal, or ctx ends. It
+// KillAndWait kills the members and waits until all are dead, all others refuse the signal, or ctx ends. It
 // returns the survivors.
-func (t *Tree) End(ctx context.Context) (survivors []Survivor) {
+func (t *Tree) KillAndWait(ctx context.Context) (survivors []Survivor) {
 	Kill(t)
 	Await(ctx, []*Tree{t}, func(_ int, left []Survivor) { survivors = left })
 	return survivors
@@ -110,12 +110,12 @@ func (t *Tree) End(ctx context.Context) (survivors []Survivor) {
 
 // Survivors returns the members that can still write.
 func (t *Tree) Survivors() []Survivor {
-	left, _ := t.examine()
+	left, _ := t.findSurvivors()
 	return left
 }
 
-// examine returns the survivors, and reports whether another member is still exiting.
-func (t *Tree) examine() (left []Survivor, isExiting bool) {
+// findSurvivors returns the survivors, and reports whether another member is still exiting.
+func (t *Tree) findSurvivors() (left []Survivor, isExiting bool) {
 	note := func(p *Process) {
 		l := p.liveness()
 		if isExiting = isExiting || l == exiting; l == alive {
@@ -138,7 +138,7 @@ func (t *Tree) examine() (left []Survivor, isExiting bool) {
 }
 
 // A pass visits each member once.
-type pass struct {
+type treeWalk struct {
 	tree          *Tree
 	before, after func(*Process) // called before and after the children of a process; may be nil
 	visited       map[int]bool
@@ -149,7 +149,7 @@ type pass struct {
 func (t *Tree) walk(before, after func(*Process)) map[int]bool {
 	var limit unix.Rlimit
 	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) // after an error nothing is remembered
-	w := pass{t, before, after, map[int]bool{}, int(min(limit.Cur, 1<<30)) - spareDescriptors}
+	w := treeWalk{t, before, after, map[int]bool{}, int(min(limit.Cur, 1<<30)) - spareDescriptors}
 	if t.seen == nil {
 		t.seen = map[int]*Process{}
 	}
@@ -171,13 +171,13 @@ func (t *Tree) walk(before, after func(*Process)) map[int]bool {
 		var pids []int
 		pids, t.cgroupErr = readCgroup(t.Cgroup)
 		for _, pid := range pids {
-			w.visitNumber(pid, nil)
+			w.visitPID(pid, nil)
 		}
 	}
 	return w.visited
 }
 
-func (w *pass) visit(p *Process) {
+func (w *treeWalk) visit(p *Process) {
 	isMember := p.PID != ownPID() && !slices.Contains(w.tree.Parents, p)
 	if w.visited[p.PID] || isMember && w.isSpared(p.PID) {
 		return
@@ -189,7 +189,7 @@ func (w *pass) visit(p *Process) {
 	}
 	if w.tree.Cgroup == "" {
 		for _, child := range p.Children() {
-			w.visitNumber(child, p)
+			w.visitPID(child, p)
 		}
 	}
 	if w.after != nil && isMember {
@@ -197,10 +197,10 @@ func (w *pass) visit(p *Process) {
 	}
 }
 
-func (w *pass) isSpared(pid int) bool { return pid == 1 || slices.Contains(w.tree.Spared, pid) }
+func (w *treeWalk) isSpared(pid int) bool { return pid == 1 || slices.Contains(w.tree.Spared, pid) }
 
-// visitNumber visits the process that has a number, if it is a child of parent or parent is nil.
-func (w *pass) visitNumber(pid int, parent *Process) {
+// visitPID visits the process that has a number, if it is a child of parent or parent is nil.
+func (w *treeWalk) visitPID(pid int, parent *Process) {
 	if w.visited[pid] || w.isSpared(pid) || pid == ownPID() {
 		return
 	}

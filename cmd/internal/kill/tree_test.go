@@ -62,7 +62,7 @@ func startScript(t *testing.T, text string) (s script, line string) {
 func (s script) end(t *testing.T, tree *Tree) {
 	t.Helper()
 	defer tree.Close()
-	if left := tree.End(t.Context()); left != nil {
+	if left := tree.KillAndWait(t.Context()); left != nil {
 		t.Fatalf("survivors: %v", left)
 	}
 	_, err := io.Copy(io.Discard, s.output)

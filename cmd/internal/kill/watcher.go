@@ -16,10 +16,10 @@ func DeclareWatcher() { process.StartNamedThread(process.WatcherThread) }
 
 // isWatcher reports whether the process has called DeclareWatcher.
 func (p *Process) isWatcher() bool {
-	if n := p.CountThreads(); !p.hasDeclared && n > 1 && n <= maxWatcherThreads {
-		p.hasDeclared = slices.ContainsFunc(p.threadDirs(), func(thread string) bool {
+	if n := p.CountThreads(); !p.isKnownWatcher && n > 1 && n <= maxWatcherThreads {
+		p.isKnownWatcher = slices.ContainsFunc(p.threadDirs(), func(thread string) bool {
 			return readFile(p.dir, thread+"comm") == process.WatcherThread+"\n"
 		})
 	}
-	return p.hasDeclared
+	return p.isKnownWatcher
 }

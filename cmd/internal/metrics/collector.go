@@ -84,10 +84,10 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 		// Anyone may read metrics, so they contain the number of the mount point on the command
 		// line, not its path.
 		at, view := strconv.Itoa(i+1), m.FS().MountView().String()
-		for op, n := range m.Requests() {
+		for op, n := range m.RequestCounts() {
 			g.send(fuseRequests, float64(n), at, view, op)
 		}
-		g.send(fuseWaiting, float64(m.Parked()), at, view)
+		g.send(fuseWaiting, float64(m.ParkedCount()), at, view)
 	}
 }
 
@@ -112,8 +112,8 @@ func (g collection) sendBool(f metric, yes bool, labels ...string) {
 }
 
 func (g collection) sendFencing(s fence.Status) {
-	for _, ability := range fence.Abilities {
-		g.sendBool(fenceAbility, ability == s.Ability, ability)
+	for _, ability := range fence.Capabilities {
+		g.sendBool(fenceAbility, ability == s.Capability, ability)
 	}
 	g.send(fenceHolders, float64(s.Holders))
 	g.sendCount(fenceKills, s.Kills)

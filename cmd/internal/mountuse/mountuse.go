@@ -104,10 +104,10 @@ type Users struct {
 	Hidden int // number of processes that may have one, but that this process may not inspect
 	// a process has one that /proc does not show: hidepid hides it, or it is in another PID
 	// namespace
-	Unseen bool
+	HasInvisible bool
 }
 
-func (u Users) exist() bool { return len(u.PIDs)+u.Hidden > 0 || u.Unseen }
+func (u Users) exist() bool { return len(u.PIDs)+u.Hidden > 0 || u.HasInvisible }
 
 // String names the first process.
 func (u Users) String() string {
@@ -117,16 +117,16 @@ func (u Users) String() string {
 		return fmt.Sprintf("pid %d (%s)", u.PIDs[0], bytes.TrimSpace(comm))
 	case u.Hidden > 0:
 		return fmt.Sprintf("%d processes that this one may not look at", u.Hidden)
-	case u.Unseen:
+	case u.HasInvisible:
 		return "a process that /proc does not show"
 	}
 	return "nobody"
 }
 
-// CanEndSessions reports whether the sessions of the recorded runs can end at once. It returns the
+// CanCloseSessions reports whether the sessions of the recorded runs can end at once. It returns the
 // reason either way, and the mounts that are still in use. bootID is the current one; findUsers is
 // FindUsers, or a replacement in tests.
-func CanEndSessions(r Record, bootID string, findUsers func([]Mount) (Users, error)) (canEnd bool, reason string, inUse []Mount) {
+func CanCloseSessions(r Record, bootID string, findUsers func([]Mount) (Users, error)) (canEnd bool, reason string, inUse []Mount) {
 	if r.BootID == "" && len(r.Mounts) == 0 {
 		return true, "it had no mount yet", nil
 	}
@@ -166,7 +166,7 @@ func FindUsers(mounts []Mount) (Users, error) {
 	users, err := scanProcesses(left, maxReads)
 	if err == nil && !users.exist() {
 		// checked again: the last file may have been closed meanwhile
-		users.Unseen = slices.ContainsFunc(left, stillExists)
+		users.HasInvisible = slices.ContainsFunc(left, stillExists)
 	}
 	return users, err
 }
@@ -191,8 +191,8 @@ func unmountDead(m Mount) {
 	}
 }
 
-// answerTime is the time within which the daemon of a live mount answers.
-const answerTime = time.Second
+// statfsTimeout is the time within which the daemon of a live mount answers.
+const statfsTimeout = time.Second
 
 // statfs calls statfs(2) for a mount. answered is false if the daemon did not answer within
 // answerTime.
@@ -205,7 +205,7 @@ func statfs(path string) (answered bool, err error) {
 	select {
 	case err := <-answer:
 		return true, err
-	case <-time.After(answerTime):
+	case <-time.After(statfsTimeout):
 		return false, nil
 	}
 }

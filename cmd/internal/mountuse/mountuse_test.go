@@ -113,7 +113,7 @@ func TestCanEndSessions(t *testing.T) {
 		{"nobody", two, use(Users{}, nil), true, "nobody", 0},
 		{"somebody", two, use(Users{PIDs: []int{1}}, nil), false, "pid 1 ", 2},
 		{"hidden", two, use(Users{Hidden: 3}, nil), false, "3 processes", 2},
-		{"unseen", two, use(Users{Unseen: true}, nil), false, "does not show", 2},
+		{"unseen", two, use(Users{HasInvisible: true}, nil), false, "does not show", 2},
 		{"unknown", two, use(Users{}, errors.New("no /proc")), false, "cannot tell which processes have /b open (no /proc)", 2},
 		{"somebody in one", two, func(m []Mount) (Users, error) {
 			if m[0].ID == 2 {
@@ -122,7 +122,7 @@ func TestCanEndSessions(t *testing.T) {
 			return Users{}, nil
 		}, false, "/b", 1},
 	} {
-		gone, why, stay := CanEndSessions(x.record, "b1", x.findUsers)
+		gone, why, stay := CanCloseSessions(x.record, "b1", x.findUsers)
 		if gone != x.gone || !strings.Contains(why, x.why) || len(stay) != x.stay {
 			t.Errorf("%s: %v, %q, stay %v", x.name, gone, why, stay)
 		}
@@ -132,7 +132,7 @@ func TestCanEndSessions(t *testing.T) {
 func TestSearchThatGivesUpLetsTheSessionExpire(t *testing.T) {
 	hold(t, "sh", "-c", "echo held; read x")
 	record := Record{BootID: "boot", Mounts: []Mount{{Path: "/locks", Dev: math.MaxUint64}}}
-	canEnd, reason, _ := CanEndSessions(record, "boot", func(m []Mount) (Users, error) { return scanProcesses(m, 1) })
+	canEnd, reason, _ := CanCloseSessions(record, "boot", func(m []Mount) (Users, error) { return scanProcesses(m, 1) })
 	if canEnd || !strings.Contains(reason, errTooMany.Error()) {
 		t.Errorf("the session can end: %v, since %s", canEnd, reason)
 	}

@@ -12,20 +12,20 @@ import (
 // Waits in the kernel that survive signals. A signal that interrupts a wait costs the request its
 // place in the queue, and the Go runtime sends signals to its own threads.
 
-// WithSoloThread runs f, a lock request through fd, with signals blocked. It also tells the daemon
+// WithSoleReleaser runs f, a lock request through fd, with signals blocked. It also tells the daemon
 // that no other thread of this process releases a lock meanwhile.
-func WithSoloThread[T any](fd int, f func() (T, error)) (T, error) {
+func WithSoleReleaser[T any](fd int, f func() (T, error)) (T, error) {
 	return WithSignalsBlocked(func() (T, error) {
-		defer beginSoloThread(fd)()
+		defer declareSoleReleaser(fd)()
 		return f()
 	})
 }
 
-// beginSoloThread tells the daemon that no other thread of this process releases a lock while the
+// declareSoleReleaser tells the daemon that no other thread of this process releases a lock while the
 // calling thread waits, until end is called. The daemon then breaks a deadlock at once. Otherwise
 // it waits for --deadlock-wait, because the idle threads of the Go runtime might resolve it. The
 // caller must have locked the goroutine to its thread.
-func beginSoloThread(fd int) (end func()) {
+func declareSoleReleaser(fd int) (end func()) {
 	if ioc.ActAlone(fd, true) != nil {
 		return func() {} // the daemon does not see this process; breaking a deadlock takes longer
 	}

@@ -43,28 +43,28 @@ func (o *options) suitsByteRange() bool {
 
 // acquireRange is acquireLock for a byte range. The descriptor also gets a lock in NL, which
 // excludes nothing: by that lock the command is watched like any other.
-func (o *options) acquireRange(path string) (heldLock, error) {
+func (o *options) acquireRange(path string) (acquiredLock, error) {
 	file, err := lockFileOf(path)
 	if err != nil {
-		return heldLock{}, err
+		return acquiredLock{}, err
 	}
 	if control.IsLockFile(file) {
-		return heldLock{}, noBytesError(path)
+		return acquiredLock{}, noBytesError(path)
 	}
 	fd, err := o.openForRange(file)
 	if err != nil {
-		return heldLock{}, err
+		return acquiredLock{}, err
 	}
 	if err := o.lockRange(fd, file); err != nil {
 		unix.Close(fd)
-		return heldLock{}, err
+		return acquiredLock{}, err
 	}
 	l, err := client.Inherited(fd)
 	if err != nil {
 		unix.Close(fd)
-		return heldLock{}, exit.Of("run", file, err)
+		return acquiredLock{}, exit.Of("run", file, err)
 	}
-	return heldLock{fd: fd, path: file, mode: o.requestedMode(), events: l}, nil
+	return acquiredLock{fd: fd, path: file, mode: o.requestedMode(), events: l}, nil
 }
 
 func noBytesError(dir string) error {
@@ -74,8 +74,8 @@ func noBytesError(dir string) error {
 // openForRange returns a descriptor with a lock in NL, and with the access mode that fcntl(2)
 // demands.
 func (o *options) openForRange(file string) (int, error) {
-	fd, err := o.openInTime(func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
-	if errors.Is(err, errNoAnswer) {
+	fd, err := o.openWithTimeout(func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
+	if errors.Is(err, errNoResponse) {
 		return 0, o.requestError(file, err)
 	} else if err != nil {
 		return 0, fileError(file, err)
@@ -86,10 +86,10 @@ func (o *options) openForRange(file string) (int, error) {
 		if control.IsAlias(file + "@nl") { // in this view an open for writing would take EX
 			name += "@nl"
 		}
-		fd, err = o.openInTime(func() (int, error) {
+		fd, err = o.openWithTimeout(func() (int, error) {
 			return WithSignalsBlocked(func() (int, error) { return unix.Open(name, unix.O_RDWR|unix.O_CLOEXEC, 0) })
 		})
-		if errors.Is(err, errNoAnswer) {
+		if errors.Is(err, errNoResponse) {
 			return 0, o.requestError(file, err)
 		} else if err != nil {
 			return 0, openError(file, err)
@@ -98,7 +98,7 @@ func (o *options) openForRange(file string) (int, error) {
 		}
 	}
 	if _, err := WithSignalsBlocked(func() (ioc.Request, error) {
-		return ioc.Lock(fd, ioc.Request{Mode: uint32(queue.NL), Flags: ioc.Expedite, Wait: cmp.Or(o.waiting.left(), o.waiting.tryLimit())})
+		return ioc.Lock(fd, ioc.Request{Mode: uint32(queue.NL), Flags: ioc.Expedite, Wait: cmp.Or(o.waitFlags.remaining(), o.waitFlags.tryLockLimit())})
 	}); err != nil {
 		unix.Close(fd)
 		return 0, o.requestError(file, err)
@@ -115,10 +115,10 @@ func (o *options) lockRange(fd int, name string) error {
 		lock.Type = unix.F_RDLCK
 	}
 	command := unix.F_OFD_SETLKW
-	if o.waiting.NoWait {
+	if o.waitFlags.NoWait {
 		command = unix.F_OFD_SETLK
-	} else if o.waiting.Limit > 0 {
-		o.timeLimit = time.After(o.waiting.left())
+	} else if o.waitFlags.Limit > 0 {
+		o.timeLimit = time.After(o.waitFlags.remaining())
 	}
 	if _, err := WithSignalsBlocked(cancellable(&o.cancellation, func() (any, error) {
 		return nil, unix.FcntlFlock(uintptr(fd), command, &lock)

@@ -20,7 +20,7 @@ import (
 func (o *options) runCommand(path string, argv []string) error {
 	process.DeclareJob(jobName(argv, o.shell != nil))
 	if o.outage.limit != 0 {
-		if err := checkTermsLevel(path); err != nil {
+		if err := checkHoldLevel(path); err != nil {
 			return err
 		}
 	}
@@ -38,9 +38,9 @@ func (o *options) runCommand(path string, argv []string) error {
 		permitNestedRuns()
 		acquire = o.joinOrAcquireLock
 	}
-	var h heldLock
+	var h acquiredLock
 	var binary string
-	err := o.outlastOutage(path, func() (err error) {
+	err := o.retryThroughOutage(path, func() (err error) {
 		if h, err = acquire(path); err != nil {
 			return err
 		}
@@ -52,7 +52,7 @@ func (o *options) runCommand(path string, argv []string) error {
 			o.undoPersistence(h)
 			return err
 		}
-		if err = o.keepLock(h); err != nil {
+		if err = o.makeKeyedLock(h); err != nil {
 			unix.Close(h.fd)
 		}
 		return err
@@ -65,7 +65,7 @@ func (o *options) runCommand(path string, argv []string) error {
 }
 
 // execute runs the command under a lock.
-func (o *options) execute(h heldLock, binary string, argv []string) error {
+func (o *options) execute(h acquiredLock, binary string, argv []string) error {
 	if o.verbose {
 		output.Linef(supervise.Stderr, "lockfs: run: executing %s", argv[0])
 	}
@@ -87,15 +87,15 @@ func (o *options) execute(h heldLock, binary string, argv []string) error {
 	job := &o.supervised
 	*job = supervise.Job{
 		Binary: binary, Argv: argv, Env: env, Path: h.path, FD: h.fd, ClosesFD: o.closeInChild, IsJoined: h.isJoined,
-		EndsChildren: o.endsChildren, OnLoss: o.onLoss, OnBlocking: o.onBlocking, Grace: supervise.DefaultGrace,
+		TerminatesChildren: o.terminatesChildren, OnLoss: o.onLoss, OnBlocking: o.onBlocking, Grace: supervise.DefaultGrace,
 	}
-	job.EndsChildrenOnFailure, job.Capture = o.schedule.retriesFailed, o.schedule.capture
+	job.TerminatesChildrenOnFailure, job.Capture = o.schedule.retriesFailed, o.schedule.capture
 	if o.hasGrace {
 		job.Grace = o.grace
 	}
 	var lock supervise.Lock = h
-	if k := o.outage.keeper; k != nil {
-		job.Keeper, lock = k, k
+	if k := o.outage.reclaimer; k != nil {
+		job.Reclaimer, lock = k, k
 	}
 	isStarted, err := supervise.Run(job, lock, o.signals)
 	if !isStarted {
@@ -113,7 +113,7 @@ func replaceProcess(binary string, argv, env []string) error {
 
 // commandEnvironment returns the environment of CMD: that of this process with the variables
 // LOCKFS_… of the lock. Variables of an outer run are removed.
-func (o *options) commandEnvironment(h heldLock) []string {
+func (o *options) commandEnvironment(h acquiredLock) []string {
 	env := slices.DeleteFunc(os.Environ(), func(s string) bool {
 		name, _, _ := strings.Cut(s, "=")
 		return slices.Contains([]string{"LOCKFS_PATH", "LOCKFS_TOKEN", "LOCKFS_MODE", "LOCKFS_FD", "LOCKFS_SLOT", runsVariable}, name)

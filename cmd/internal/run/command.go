@@ -134,9 +134,9 @@ func newCommand() (*cobra.Command, *options) {
 			}
 			o.catchSignals(o.isPersistent() || o.isAdoption())
 			if argv == nil {
-				return o.endIfCancelled(o.lockDescriptor(strings.TrimSpace(args[0])))
+				return o.exitIfCancelled(o.lockDescriptor(strings.TrimSpace(args[0])))
 			}
-			return o.endIfCancelled(o.runCommand(args[0], argv))
+			return o.exitIfCancelled(o.runCommand(args[0], argv))
 		},
 	}
 	f := cmd.Flags()
@@ -150,7 +150,7 @@ func newCommand() (*cobra.Command, *options) {
 	o.schedule.register(f)
 	f.BoolVarP(&o.unlock, "unlock", "u", false, "with FD, release its lock; with CMD, run it without a lock")
 	f.BoolVar(&o.reentrant, "reentrant", false, "share the lock if the caller already holds it")
-	o.waiting.Register(f)
+	o.waitFlags.Register(f)
 	f.BoolVarP(&o.closeInChild, "close", "o", false, "do not pass the descriptor to CMD")
 	f.BoolVarP(&o.noFork, "no-fork", "F", false, "execute CMD without forking; nothing stops it if the lock is lost")
 	f.FuncP("command", "c", "run `STRING` in the shell ($SHELL or /bin/sh)", func(s string) error {
@@ -163,7 +163,7 @@ func newCommand() (*cobra.Command, *options) {
 	o.outage.register(f)
 	f.Var(lossFlag{o}, "on-loss", "if the lock is lost, send `SIGNAL` to CMD and its descendants; \"ignore\" does nothing")
 	f.DurationVar(&o.grace, "grace", lease.DefaultGrace, "wait `DURATION` between --on-loss and SIGKILL; the default is capped at a fifth of the session TTL")
-	f.BoolVar(&o.endsChildren, "end-children", false, "when CMD exits, terminate its descendants before releasing the lock")
+	f.BoolVar(&o.terminatesChildren, "end-children", false, "when CMD exits, terminate its descendants before releasing the lock")
 	f.Var(signalFlag{&o.onBlocking}, "on-blocking", "send `SIGNAL` to CMD when another request is waiting for this lock")
 	f.BoolVar(&o.verbose, "verbose", false, "print how long it took to get the lock, and which program is executed")
 	f.BoolVarP(&o.quiet, "quiet", "q", false, "do not print the holders while waiting")

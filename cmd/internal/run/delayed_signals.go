@@ -20,11 +20,11 @@ import (
 // the process died right after the grant, it would leave an orphan lock of a command that never
 // ran, or release an adopted one.
 type cancellation struct {
-	signals    chan os.Signal
-	isCatching bool
-	caught     os.Signal        // nil: none
-	timeLimit  <-chan time.Time // ends a wait that has no limit of its own; nil: none
-	isTimeOver bool
+	signals     chan os.Signal
+	isCatching  bool
+	caught      os.Signal        // nil: none
+	timeLimit   <-chan time.Time // ends a wait that has no limit of its own; nil: none
+	hasTimedOut bool
 }
 
 // errCancelled says that a signal has ended run before it started its command.
@@ -49,7 +49,7 @@ func (c *cancellation) catchSignals(isNeeded bool) {
 
 func (c *cancellation) delaySignals() {
 	c.isCatching = true
-	signal.Notify(c.signals, supervise.EndingSignals...)
+	signal.Notify(c.signals, supervise.TerminationSignals...)
 }
 
 // isCancelled reports whether a signal has arrived.
@@ -83,7 +83,7 @@ func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, erro
 		<-ended
 		if err != nil && c.isCancelled() {
 			err = errCancelled
-		} else if errors.Is(err, unix.EINTR) && c.isTimeOver {
+		} else if errors.Is(err, unix.EINTR) && c.hasTimedOut {
 			err = unix.ETIMEDOUT
 		}
 		return v, err
@@ -132,7 +132,7 @@ func (c *cancellation) interruptAfterSignal(thread int, returned <-chan struct{}
 		case c.caught = <-signals:
 			signals = nil
 		case <-c.timeLimit:
-			c.isTimeOver = true
+			c.hasTimedOut = true
 		case <-again:
 		case <-returned:
 			return
@@ -142,9 +142,9 @@ func (c *cancellation) interruptAfterSignal(thread int, returned <-chan struct{}
 	}
 }
 
-// endIfCancelled lets a delayed signal end this process if err is errCancelled. It returns other
+// exitIfCancelled lets a delayed signal end this process if err is errCancelled. It returns other
 // errors.
-func (c *cancellation) endIfCancelled(err error) error {
+func (c *cancellation) exitIfCancelled(err error) error {
 	if !errors.Is(err, errCancelled) {
 		return err
 	}

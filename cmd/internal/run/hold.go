@@ -78,7 +78,7 @@ func HoldCommand() *cobra.Command {
 				err = o.releaseHold(args[0])
 			} else {
 				o.limitWait()
-				err = o.outlastOutage(args[0], func() error { return o.takeHold(cmd.OutOrStdout(), args[0]) })
+				err = o.retryThroughOutage(args[0], func() error { return o.takeHold(cmd.OutOrStdout(), args[0]) })
 			}
 			if e, ok := errors.AsType[*exit.Error](err); ok {
 				e.Op = "hold"
@@ -93,7 +93,7 @@ func HoldCommand() *cobra.Command {
 	o.owner.register(f, "tell your holds from others of the same user by `NAME`")
 	f.BoolVar(&o.release, "release", false, "release your hold")
 	f.VarPF(fixedMode{&o.options, queue.PR}, "shared", "s", "take a shared lock (PR) instead of EX").NoOptDefVal = "true"
-	o.waiting.Register(f)
+	o.waitFlags.Register(f)
 	f.BoolVarP(&o.quiet, "quiet", "q", false, "print only errors")
 	return cmd
 }
@@ -148,8 +148,8 @@ func (o *holdOptions) timeLeft() time.Duration {
 
 // limitWait makes sure that the command does not wait beyond --until.
 func (o *holdOptions) limitWait() {
-	if !o.until.IsZero() && (o.waiting.Limit == 0 || o.waiting.Limit > o.until.Sub(began)) {
-		o.waiting.Limit = o.until.Sub(began)
+	if !o.until.IsZero() && (o.waitFlags.Limit == 0 || o.waitFlags.Limit > o.until.Sub(commandStart)) {
+		o.waitFlags.Limit = o.until.Sub(commandStart)
 	}
 }
 
@@ -160,7 +160,7 @@ func holdFileOf(path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return file, checkTermsLevel(file)
+	return file, checkHoldLevel(file)
 }
 
 // takeHold takes a new hold, or replaces the terms of the caller's.
@@ -177,11 +177,11 @@ func (o *holdOptions) takeHold(stdout io.Writer, path string) error {
 	if err != nil {
 		return err
 	}
-	defer leaveAndClose(fd)
+	defer releaseAndClose(fd)
 	if _, err := WithSignalsBlocked(func() (any, error) {
-		return nil, o.owner.callTerms(fd, ioc.Terms{Op: ioc.SetTerms, Time: o.timeLeft(), Note: o.note})
+		return nil, o.owner.callHoldOp(fd, ioc.Terms{Op: ioc.SetTerms, Time: o.timeLeft(), Note: o.note})
 	}); err != nil {
-		return termsError(path, err)
+		return holdError(path, err)
 	}
 	if o.quiet {
 		return nil
@@ -211,17 +211,17 @@ func (o *holdOptions) releaseHold(path string) error {
 			return o.reclaimError(path, file, err)
 		}
 		_, err = WithSignalsBlocked(func() (any, error) { return nil, ioc.EndPersistence(fd) })
-		leaveAndClose(fd)
+		releaseAndClose(fd)
 		if err != nil {
-			return termsError(path, err)
+			return holdError(path, err)
 		} else if mode.Writes() || o.owner.name == "" {
 			return nil
 		}
 	}
 }
 
-// leaveAndClose gives up the lock of a descriptor. Unlike a plain close, it waits for the daemon.
-func leaveAndClose(fd int) {
+// releaseAndClose gives up the lock of a descriptor. Unlike a plain close, it waits for the daemon.
+func releaseAndClose(fd int) {
 	_ = ioc.Release(fd) // if it fails, the close does the same
 	unix.Close(fd)
 }
@@ -241,7 +241,7 @@ func (o *holdOptions) reclaim(file string) (int, queue.Mode, error) {
 		op = ioc.Reclaim
 	}
 	held, err := WithSignalsBlocked(func() (ioc.Token, error) {
-		if err := o.owner.callTerms(fd, ioc.Terms{Op: op}); err != nil {
+		if err := o.owner.callHoldOp(fd, ioc.Terms{Op: op}); err != nil {
 			return ioc.Token{}, err
 		}
 		return ioc.TokenOf(fd)
@@ -260,8 +260,8 @@ func (o *holdOptions) reclaim(file string) (int, queue.Mode, error) {
 func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, err error) {
 	for {
 		if fd, _, err = o.reclaim(file); err == nil {
-			return fd, o.describeLoss(file), nil
-		} else if errors.Is(err, unix.EAGAIN) && !o.waiting.NoWait && time.Since(began) < o.waiting.Limit {
+			return fd, o.describeReplacedHold(file), nil
+		} else if errors.Is(err, unix.EAGAIN) && !o.waitFlags.NoWait && time.Since(commandStart) < o.waitFlags.Limit {
 			// A command has adopted the hold. It may be waiting for this process, so that needs a limit.
 			time.Sleep(retryPause())
 			continue
@@ -272,7 +272,7 @@ func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, er
 		stop := o.watchForOwnHold(file)
 		h, err := o.acquireLock(path)
 		stop()
-		if err == nil || !o.isTimeOver {
+		if err == nil || !o.hasTimedOut {
 			return h.fd, "", err
 		}
 	}
@@ -288,7 +288,7 @@ func (o *holdOptions) watchForOwnHold(file string) (stop func()) {
 		return func() {}
 	}
 	found, done := make(chan time.Time, 1), make(chan struct{})
-	o.timeLimit, o.isTimeOver = found, false
+	o.timeLimit, o.hasTimedOut = found, false
 	go func() {
 		for {
 			select {

@@ -24,7 +24,7 @@ import (
 func findUsersHold(file string, isMeant func(control.Mount, control.Lock) bool) (control.Lock, bool) {
 	m, holds := listHolds(file)
 	for _, l := range holds {
-		if l.Owner == strconv.Itoa(os.Geteuid()) && isMeant(m, l) {
+		if l.UID == strconv.Itoa(os.Geteuid()) && isMeant(m, l) {
 			return l, true
 		}
 	}
@@ -33,7 +33,7 @@ func findUsersHold(file string, isMeant func(control.Mount, control.Lock) bool) 
 
 // explainOwnHold tells a caller without an owner why it is about to wait for its own hold.
 func (o *holdOptions) explainOwnHold(path, file string) {
-	if o.quiet || o.waiting.NoWait || o.owner.name != "" {
+	if o.quiet || o.waitFlags.NoWait || o.owner.name != "" {
 		return
 	}
 	if l, ok := findUsersHold(file, func(m control.Mount, l control.Lock) bool {
@@ -44,9 +44,9 @@ func (o *holdOptions) explainOwnHold(path, file string) {
 	}
 }
 
-// describeLoss describes the hold that this process has reclaimed, if the new terms shorten it or
+// describeReplacedHold describes the hold that this process has reclaimed, if the new terms shorten it or
 // drop its end or its note. It may be that of a colleague who uses the same account.
-func (o *holdOptions) describeLoss(file string) string {
+func (o *holdOptions) describeReplacedHold(file string) string {
 	l, ok := findUsersHold(file, func(m control.Mount, l control.Lock) bool {
 		return l.HoldOwner() == o.owner.name && !l.IsOrphan() && isOwnHost(m, l.Host)
 	})
@@ -66,18 +66,18 @@ func (o *holdOptions) describeLoss(file string) string {
 
 // adviseOnOtherHold describes the hold that the caller found in place of its own, or returns "".
 func (w *holdOwner) adviseOnOtherHold(file string) string {
-	m, l, ok := findTermsAround(file, nil)
+	m, l, ok := findHoldAround(file, nil)
 	if !ok {
 		return ""
 	}
-	text := describeTerms(l)
+	text := describeHold(l)
 	// sudo may have dropped LOCKFS_OWNER, or a profile may have set it.
 	_, isUsers := findUsersHold(file, func(_ control.Mount, own control.Lock) bool { return own.IsSameLock(l) })
 	if isUsers && (w.name == "") != (l.HoldOwner() == "") {
 		return fmt.Sprintf("%s; if that hold is yours, pass --owner %q before PATH", text, l.HoldOwner())
 	}
 	// Root, the daemon's user and the file's owner may revoke. The last two own these directories.
-	if os.Geteuid() == 0 || isOwnFile(m.Control()) || isOwnFile(m.Control("held", l.Path)) {
+	if os.Geteuid() == 0 || isOwnFile(m.ControlPath()) || isOwnFile(m.ControlPath("held", l.Path)) {
 		return text + "; lockfs revoke ends the lock of another user"
 	}
 	return text + "; ask that user or root to end it"
@@ -100,11 +100,11 @@ func (o *holdOptions) reclaimError(path, file string, err error) error {
 		return &exit.Error{Path: path, What: err.Error(), Do: "release that hold first", Code: exit.Refused}
 	case errors.Is(err, unix.EAGAIN):
 		return &exit.Error{Path: path, What: "a command has adopted your hold", Do: "try again when it has finished",
-			Code: int(o.waiting.ConflictCode), Err: err}
+			Code: int(o.waitFlags.ConflictCode), Err: err}
 	case isFileError(err) && !errors.Is(err, lockfile.ErrView):
 		return fileError(path, err)
 	}
-	return termsError(path, err)
+	return holdError(path, err)
 }
 
 func (w *holdOwner) describeNoHold() string {
@@ -121,7 +121,7 @@ func (w *holdOwner) nothingToAdopt(path string, err error) error {
 	if w.name != "" {
 		e.What, e.Do = w.describeNoHold(), `it may have expired; to adopt a lock that has no owner, pass --owner ""`
 	}
-	if _, l, ok := findTermsAround(path, nil); ok && l.IsHold() {
+	if _, l, ok := findHoldAround(path, nil); ok && l.IsHold() {
 		e.What, e.Do = w.describeNoHold(), w.adviseOnOtherHold(path)
 	}
 	return e

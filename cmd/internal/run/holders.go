@@ -19,7 +19,7 @@ import (
 // second, then at intervals that double up to a minute. It leaves out empty texts and those that
 // have not changed.
 func (o *options) reportHolders(path string, describe func() string) (stop func()) {
-	if o.quiet || o.waiting.NoWait {
+	if o.quiet || o.waitFlags.NoWait {
 		return func() {}
 	}
 	timeLeft := regexp.MustCompile(`for another \w+`) // its change alone is no news
@@ -51,18 +51,18 @@ func describeBlockers(path string) string {
 	if err != nil {
 		return "holders unknown"
 	}
-	if fault := m.NoContact(); fault != "" {
+	if fault := m.DescribeLostContact(); fault != "" {
 		return "but " + fault
 	}
-	if obstacle := m.Obstacle(path, false); obstacle != "" {
+	if obstacle := m.DescribeBlocker(path, false); obstacle != "" {
 		return "since " + obstacle
 	}
-	if !isCrowded(m) {
+	if !hasManyWaiters(m) {
 		if l, ok := m.RequestOf(rel, os.Getpid()); ok && len(l.BlockedBy()) > 0 {
-			return "blocked by " + output.Printable(listHolders(l.BlockedBy())) + l.DescribeCircle() + adviseOnOrphan(m, rel, path, l.BlockedBy())
+			return "blocked by " + output.Printable(listHolders(l.BlockedBy())) + l.DescribeCycle() + adviseOnOrphan(m, rel, path, l.BlockedBy())
 		}
 	}
-	if locks, err := m.HeldHere(rel); err == nil && len(locks) > 0 {
+	if locks, err := m.HeldAt(rel); err == nil && len(locks) > 0 {
 		var names []string
 		for _, l := range locks {
 			if l.PID == os.Getpid() && isOwnHost(m, l.Host) {
@@ -80,7 +80,7 @@ func describeBlockers(path string) string {
 // others, they would keep the daemon busy.
 const maxListedWaiters = 100
 
-func isCrowded(m control.Mount) bool {
+func hasManyWaiters(m control.Mount) bool {
 	status, _ := m.Status("run") // without it there is no number
 	waiting, _ := strconv.Atoi(status.Get("waiting"))
 	return waiting > maxListedWaiters
@@ -94,10 +94,10 @@ func isOwnHost(m control.Mount, host string) bool {
 // adviseOnOrphan returns a sentence to append if a resource has an orphan lock, for which a request
 // may wait for ever.
 func adviseOnOrphan(m control.Mount, rel, path string, blockers []string) string {
-	if _, l, ok := findTermsAround(path, blockers); ok {
-		return "; " + describeTerms(l)
+	if _, l, ok := findHoldAround(path, blockers); ok {
+		return "; " + describeHold(l)
 	}
-	locks, _ := m.HeldHere(rel) // without them there is no advice
+	locks, _ := m.HeldAt(rel) // without them there is no advice
 	for _, l := range locks {
 		if l.IsOrphan() {
 			return "; " + l.HolderName() + " left an orphan lock, which remains until lockfs run --adopt or lockfs revoke"
@@ -112,7 +112,7 @@ func describeSlotHolders(dir string) string {
 	if err != nil {
 		return "holders unknown"
 	}
-	if fault := m.NoContact(); fault != "" {
+	if fault := m.DescribeLostContact(); fault != "" {
 		return "but " + fault
 	}
 	locks, err := m.Held(rel)
@@ -123,7 +123,7 @@ func describeSlotHolders(dir string) string {
 	for _, l := range locks {
 		slot, below := strings.CutPrefix(l.Path, strings.TrimSuffix("/"+rel, "/")+"/")
 		if n, err := strconv.Atoi(slot); below && err == nil && n > 0 {
-			if text := l.DescribeTerms(time.Now()); text != "" {
+			if text := l.DescribeHold(time.Now()); text != "" {
 				names = append(names, slot+" "+text)
 				continue
 			}
@@ -154,45 +154,45 @@ func listHolders(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// noContact returns Mount.NoContact for a path, or for an inherited descriptor as exit.FD names it.
-func noContact(path string) string {
-	return askMount(path, func(m control.Mount, _ string) string { return m.NoContact() })
+// describeNoContact returns Mount.NoContact for a path, or for an inherited descriptor as exit.FD names it.
+func describeNoContact(path string) string {
+	return queryMount(path, func(m control.Mount, _ string) string { return m.DescribeLostContact() })
 }
 
 // explainRefusal says why a lock was not granted, or returns "" if that is due to a holder.
 func explainRefusal(path string, isUnanswered bool) string {
-	limit := askTime
+	limit := mountQueryTimeout
 	if isUnanswered {
-		limit += 2 * tryTime // the daemon gives the holder's host a second to answer
+		limit += 2 * tryLockTimeout // the daemon gives the holder's host a second to answer
 	}
-	return askMountWithin(limit, path, func(m control.Mount, path string) string {
-		if fault := m.NoContact(); fault != "" {
+	return queryMountWithin(limit, path, func(m control.Mount, path string) string {
+		if fault := m.DescribeLostContact(); fault != "" {
 			return fault
 		}
-		return m.Obstacle(path, isUnanswered)
+		return m.DescribeBlocker(path, isUnanswered)
 	})
 }
 
-// askTime limits askMount. Its lookups wait while the cluster is asked for a new name.
-const askTime = 500 * time.Millisecond
+// mountQueryTimeout limits askMount. Its lookups wait while the cluster is asked for a new name.
+const mountQueryTimeout = 500 * time.Millisecond
 
-// askMount returns what ask says of a name as noContact takes it.
-func askMount(path string, ask func(m control.Mount, path string) string) string {
-	return askMountWithin(askTime, path, ask)
+// queryMount returns what ask says of a name as noContact takes it.
+func queryMount(path string, ask func(m control.Mount, path string) string) string {
+	return queryMountWithin(mountQueryTimeout, path, ask)
 }
 
-func askMountWithin(limit time.Duration, path string, ask func(m control.Mount, path string) string) string {
+func queryMountWithin(limit time.Duration, path string, ask func(m control.Mount, path string) string) string {
 	if fd, is := strings.CutPrefix(path, "FD "); is {
 		path, _ = os.Readlink("/proc/self/fd/" + fd) // "" if it is closed
 	}
-	text, err := within(limit, func() (string, error) {
+	text, err := callWithTimeout(limit, func() (string, error) {
 		if m, _, err := control.Locate("run", path); path != "" && err == nil {
 			return ask(m, path), nil
 		}
 		return "", nil
 	})
 	if err != nil {
-		return control.NoAnswer
+		return control.NoResponseReason
 	}
 	return text
 }

@@ -41,7 +41,7 @@ func (o *options) openJobFile(path string) (int, error) {
 	if _, err := unix.Getxattr(filepath.Dir(real), state.XattrEphemeral, flag[:]); err == nil && flag[0] == '1' {
 		return 0, exit.Usagef("run", "%s is in an ephemeral directory, which would forget the last start: choose another file", path)
 	}
-	fd, err := o.openInTime(func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
+	fd, err := o.openWithTimeout(func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
 	if info, _ := ioc.InfoOf(fd); errors.Is(err, lockfile.ErrView) || err == nil && info.View == ioc.ViewDlmfs {
 		return 0, exit.Usagef("run", "--once-per needs a mount with the lock or posix view; %s is in a mount with the dlmfs view", path)
 	} else if err != nil {
@@ -114,12 +114,12 @@ func (j *periodicJob) recordStart(fd int) error {
 func (j *periodicJob) recordNotStarted(fd int, cause error) {
 	j.record.Finish(j.record.StartTime, exit.Code(cause))
 	if repeatWhileLocked(fd, func() error { return j.writeRecord(fd) }) == nil { // the caller reports the cause
-		j.enterRun(fd, j.record.Run(job.Failed))
+		j.appendToHistory(fd, j.record.Run(job.Failed))
 	}
 }
 
 // recordEnd records the exit code, and reports whether it could.
-func (j *periodicJob) recordEnd(h heldLock, exitCode int) bool {
+func (j *periodicJob) recordEnd(h acquiredLock, exitCode int) bool {
 	j.record.Previous = nil
 	j.record.Finish(j.now(), exitCode)
 	err := j.options.outage.underLock(func() error {
@@ -163,20 +163,20 @@ func (j *periodicJob) writeEndIfCurrent(lockFD int) error {
 	if err := j.writeRecord(fd); err != nil {
 		return err
 	}
-	j.enterRun(fd, j.record.Run(job.Unknown))
+	j.appendToHistory(fd, j.record.Run(job.Unknown))
 	return nil
 }
 
-// enterLastRun reads the history at the start, and adds the previous run if that has not done so.
-func (j *periodicJob) enterLastRun(fd int, file job.File) {
+// loadHistory reads the history at the start, and adds the previous run if that has not done so.
+func (j *periodicJob) loadHistory(fd int, file job.File) {
 	j.history, _ = job.ParseHistory(file.History) // a malformed one is replaced
-	if last := j.lastRun.LastRun; !last.StartTime.IsZero() && !j.history.EndsWith(last) {
-		j.enterRun(fd, last)
+	if last := j.lastRun.LastRun; !last.StartTime.IsZero() && !j.history.IsNewest(last) {
+		j.appendToHistory(fd, last)
 	}
 }
 
-// enterRun adds a run to the history. If the write fails, the next one includes the run.
-func (j *periodicJob) enterRun(fd int, r job.Run) {
+// appendToHistory adds a run to the history. If the write fails, the next one includes the run.
+func (j *periodicJob) appendToHistory(fd int, r job.Run) {
 	j.history = j.history.With(r)
 	_, _ = WithSignalsBlocked(func() (any, error) { return nil, writeAttribute(fd, job.HistoryAttribute, j.history) })
 }
@@ -211,7 +211,7 @@ func writeAttribute(fd int, name string, contents interface{ Text() ([]byte, err
 func repeatWhileLocked(fd int, change func() error) error {
 	for began := time.Now(); ; time.Sleep(rereadInterval) {
 		_, err := WithSignalsBlocked(func() (any, error) { return nil, change() })
-		if !errors.Is(err, unix.EIO) || !isStillLocked(fd) || time.Since(began) > outagePatience {
+		if !errors.Is(err, unix.EIO) || !isStillLocked(fd) || time.Since(began) > outageRetryTimeout {
 			return err
 		}
 	}

@@ -107,12 +107,12 @@ func (o *options) suitsFlock(fd int, info ioc.Info) bool {
 // lockByFlock takes EX with flock(2). Like that call it releases a weaker lock first.
 func (o *options) lockByFlock(fd int, info ioc.Info) (ioc.Request, error) {
 	how := unix.LOCK_EX
-	if o.waiting.NoWait {
+	if o.waitFlags.NoWait {
 		how |= unix.LOCK_NB
-	} else if o.waiting.Limit > 0 {
-		o.timeLimit = time.After(o.waiting.left())
+	} else if o.waitFlags.Limit > 0 {
+		o.timeLimit = time.After(o.waitFlags.remaining())
 	}
-	wait := func(f func() (ioc.Request, error)) (ioc.Request, error) { return WithSoloThread(fd, f) }
+	wait := func(f func() (ioc.Request, error)) (ioc.Request, error) { return WithSoleReleaser(fd, f) }
 	if o.timeLimit != nil { // another thread ends the wait
 		wait = WithSignalsBlocked
 	}

@@ -20,7 +20,7 @@ import (
 )
 
 // A heldLock is a lock that this process holds through a descriptor.
-type heldLock struct {
+type acquiredLock struct {
 	fd    int
 	path  string // absolute path of the lock file
 	mode  queue.Mode
@@ -32,10 +32,10 @@ type heldLock struct {
 }
 
 // Blocked is that of supervise.Lock.
-func (h heldLock) Blocked() <-chan struct{} { return h.events.Blocked() }
+func (h acquiredLock) Blocked() <-chan struct{} { return h.events.Blocked() }
 
 // LossReason is that of supervise.Lock.
-func (h heldLock) LossReason() string {
+func (h acquiredLock) LossReason() string {
 	if err := h.events.Err(); err != nil {
 		return strings.TrimPrefix(strings.TrimPrefix(err.Error(), client.ErrLost.Error()), ": ")
 	}
@@ -43,10 +43,10 @@ func (h heldLock) LossReason() string {
 }
 
 // acquireLock opens the lock file of path, which it creates if needed, and waits for the lock.
-func (o *options) acquireLock(path string) (heldLock, error) {
+func (o *options) acquireLock(path string) (acquiredLock, error) {
 	path, err := lockFileOf(path)
 	if err != nil {
-		return heldLock{}, err
+		return acquiredLock{}, err
 	}
 	stop := o.reportHolders(path, func() string {
 		if blockers := describeBlockers(path); blockers != "" {
@@ -57,16 +57,16 @@ func (o *options) acquireLock(path string) (heldLock, error) {
 	fd, granted, err := o.openAndLock(path)
 	stop()
 	if err != nil {
-		return heldLock{}, err
+		return acquiredLock{}, err
 	}
 	l, err := client.Inherited(fd)
 	if err != nil {
 		unix.Close(fd)
-		return heldLock{}, exit.Of("run", path, err)
+		return acquiredLock{}, exit.Of("run", path, err)
 	}
-	h := heldLock{fd: fd, path: path, mode: queue.Mode(granted.Mode), token: granted.Token, events: l}
+	h := acquiredLock{fd: fd, path: path, mode: queue.Mode(granted.Mode), token: granted.Token, events: l}
 	if o.verbose {
-		output.Linef(os.Stderr, "lockfs: run %s: %v after %.6f seconds", path, h.mode, time.Since(began).Seconds())
+		output.Linef(os.Stderr, "lockfs: run %s: %v after %.6f seconds", path, h.mode, time.Since(commandStart).Seconds())
 	}
 	return h, nil
 }
@@ -91,24 +91,24 @@ func lockFileOf(path string) (string, error) {
 // again if another process removed the file in between.
 func (o *options) openAndLock(path string) (int, ioc.Request, error) {
 	for {
-		fd, granted, err := o.tryOpenAndLock(path)
+		fd, granted, err := o.openAndLockOnce(path)
 		if !errors.Is(err, unix.ESTALE) {
 			return fd, granted, err
 		}
 	}
 }
 
-// tryOpenAndLock opens the file without a lock and then requests the lock. A user with write
+// openAndLockOnce opens the file without a lock and then requests the lock. A user with write
 // permission only cannot open the file for reading. Then CW, PW and EX are requested through the
 // alias path@MODE; without aliases, as in the view posix, the file is opened for writing, which
 // does not lock it there.
-func (o *options) tryOpenAndLock(path string) (int, ioc.Request, error) {
+func (o *options) openAndLockOnce(path string) (int, ioc.Request, error) {
 	open := lockfile.Open
 	if o.isAdoption() {
 		open = lockfile.OpenExisting
 	}
-	fd, err := o.openInTime(func() (int, error) { return open(path, 0) })
-	if o.isAdoption() && errors.Is(err, unix.ENOENT) || errors.Is(err, errNoAnswer) {
+	fd, err := o.openWithTimeout(func() (int, error) { return open(path, 0) })
+	if o.isAdoption() && errors.Is(err, unix.ENOENT) || errors.Is(err, errNoResponse) {
 		return 0, ioc.Request{}, o.requestError(path, err)
 	}
 	if isRefusedOpen(err) && (o.requestedMode().Writes() || o.requestedMode() == queue.CW) {
@@ -141,7 +141,7 @@ func (o *options) requestLock(fd int, info ioc.Info) (ioc.Request, error) {
 	} else if o.isAdoption() {
 		act = o.owner.adopt
 	}
-	granted, err := WithSoloThread(fd, cancellable(&o.cancellation, func() (ioc.Request, error) { return act(fd, o.lockRequest()) }))
+	granted, err := WithSoleReleaser(fd, cancellable(&o.cancellation, func() (ioc.Request, error) { return act(fd, o.lockRequest()) }))
 	if errors.Is(err, unix.EACCES) && o.suitsFlock(fd, info) {
 		return o.lockByFlock(fd, info)
 	}
@@ -154,7 +154,7 @@ func hasLock(info ioc.Info) bool { return info.State == ioc.Held || info.State =
 // flags, or for an owner.
 func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 	if o.isAdoption() && o.owner.name != "" {
-		return 0, ioc.Request{}, termsError(path, unix.EACCES)
+		return 0, ioc.Request{}, holdError(path, unix.EACCES)
 	}
 	if o.request.Bits()&^(ioc.Persistent|ioc.Adopt) != 0 || o.ttl != 0 {
 		return 0, ioc.Request{}, &exit.Error{Op: "run", Path: path, What: "--ttl and request flags need read permission",
@@ -168,10 +168,10 @@ func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 	}
 	flags := unix.O_RDONLY | unix.O_NOCTTY | unix.O_CLOEXEC
 	switch {
-	case o.waiting.NoWait:
+	case o.waitFlags.NoWait:
 		flags |= unix.O_NONBLOCK
-	case o.waiting.Limit > 0:
-		name += ",wait=" + o.waiting.left().Round(time.Microsecond).String()
+	case o.waitFlags.Limit > 0:
+		name += ",wait=" + o.waitFlags.remaining().Round(time.Microsecond).String()
 	}
 	fd, err := WithSignalsBlocked(cancellable(&o.cancellation, func() (int, error) { return unix.Open(name, flags, 0) }))
 	if err != nil {
@@ -220,7 +220,7 @@ func openError(path string, err error) error {
 	case errors.Is(err, unix.ENOTCONN), errors.Is(err, unix.ECONNABORTED):
 		e.Code = exit.Unavailable
 	case errors.Is(err, unix.EIO):
-		e.What = noContact(path) // "": the usual text
+		e.What = describeNoContact(path) // "": the usual text
 	}
 	return e
 }

@@ -20,8 +20,8 @@ const longestOutage = 24 * time.Hour
 
 // outageTolerance is the state of --max-outage.
 type outageTolerance struct {
-	limit  time.Duration     // 0 without the option
-	keeper *supervise.Keeper // nil until the lock has its key
+	limit     time.Duration        // 0 without the option
+	reclaimer *supervise.Reclaimer // nil until the lock has its key
 }
 
 func (t *outageTolerance) register(f *pflag.FlagSet) {
@@ -48,13 +48,13 @@ func (o *options) checkMaxOutage(hasCommand bool) error {
 	case o.hasGrace && o.grace > o.outage.limit:
 		return exit.Usagef("run", "--grace counts as part of --max-outage, so it cannot be longer")
 	}
-	o.closeInChild, o.endsChildren = true, true
+	o.closeInChild, o.terminatesChildren = true, true
 	return nil
 }
 
-// keepLock gives a lock its key, if --max-outage is set. After success the caller must call
+// makeKeyedLock gives a lock its key, if --max-outage is set. After success the caller must call
 // releaseKey.
-func (o *options) keepLock(h heldLock) error {
+func (o *options) makeKeyedLock(h acquiredLock) error {
 	if o.outage.limit == 0 {
 		return nil
 	}
@@ -62,13 +62,13 @@ func (o *options) keepLock(h heldLock) error {
 	fd, err := openWithoutLock(h.path) // as a reclaim must
 	if err == nil {
 		unix.Close(fd)
-		o.outage.keeper, err = supervise.Keep(supervise.KeyedLock{
+		o.outage.reclaimer, err = supervise.StartReclaimer(supervise.KeyedLock{
 			Path: h.path, FD: h.fd, Key: 1 + rand.Uint64N(math.MaxUint64), MaxOutage: o.outage.limit,
 			Flags: o.request.Bits() & (ioc.NoBAST | ioc.NoDlckBlk), ReportsBlocking: o.onBlocking != 0, IsQuiet: o.quiet,
 		})
 	}
 	if err != nil {
-		return termsError(h.path, err)
+		return holdError(h.path, err)
 	}
 	return nil
 }
@@ -77,7 +77,7 @@ func (o *options) keepLock(h heldLock) error {
 // end of an outage, and repeats the change if one begins meanwhile.
 func (t *outageTolerance) underLock(change func() error) error {
 	for attempt := 1; ; attempt++ {
-		hasLock := t.keeper != nil && t.keeper.AwaitLock()
+		hasLock := t.reclaimer != nil && t.reclaimer.AwaitLock()
 		if err := change(); err == nil || !hasLock || attempt == 3 {
 			return err
 		}
@@ -87,15 +87,15 @@ func (t *outageTolerance) underLock(change func() error) error {
 // markInterrupted makes the release of a keyed lock mark the value invalid. ioc.IvClose is not enough
 // for that, because a reclaim replaces the descriptor.
 func (t *outageTolerance) markInterrupted() {
-	if t.keeper != nil {
-		t.keeper.MarkInterrupted()
+	if t.reclaimer != nil {
+		t.reclaimer.MarkInterrupted()
 	}
 }
 
 // releaseKey ends a keyed lock, at the latest with its descriptor.
 func (t *outageTolerance) releaseKey() {
-	if t.keeper != nil {
-		t.keeper.Release()
-		t.keeper = nil
+	if t.reclaimer != nil {
+		t.reclaimer.Release()
+		t.reclaimer = nil
 	}
 }

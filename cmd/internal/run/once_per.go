@@ -25,10 +25,10 @@ import (
 // of the daemon.
 type periodicJob struct {
 	schedule
-	options *options
-	path    string
-	argv    []string
-	call    time.Time // decides the period
+	options  *options
+	path     string
+	argv     []string
+	calledAt time.Time // decides the period
 
 	lastRun job.Status  // as last read; without an end it counts as running, unless it was killed
 	record  job.Record  // of this call's run
@@ -37,7 +37,7 @@ type periodicJob struct {
 	unconfirmedValue []byte
 
 	hasSeenDaemon bool
-	outageBegan   time.Time // zero: the last read succeeded
+	outageStart   time.Time // zero: the last read succeeded
 	firstRefusal  time.Time // under -n
 	showsNotes    bool
 	lastNote      string
@@ -53,18 +53,18 @@ var (
 const (
 	// rereadInterval is the time between two looks at the file and the clock during a wait.
 	rereadInterval = 200 * time.Millisecond
-	// outagePatience is how long a call without -n or -w keeps trying during an outage.
-	outagePatience = 5 * time.Minute
-	// raceTime is how long a call under -n gives the lock's holder to record a start.
-	raceTime = 2 * time.Second
+	// outageRetryTimeout is how long a call without -n or -w keeps trying during an outage.
+	outageRetryTimeout = 5 * time.Minute
+	// raceTimeout is how long a call under -n gives the lock's holder to record a start.
+	raceTimeout = 2 * time.Second
 )
 
 // runOncePer runs a command, unless a host has started it in the present period.
 func (o *options) runOncePer(path string, argv []string) error {
-	j := &periodicJob{schedule: o.schedule, options: o, path: path, argv: argv, call: o.schedule.now()}
+	j := &periodicJob{schedule: o.schedule, options: o, path: path, argv: argv, calledAt: o.schedule.now()}
 	j.showsNotes = o.verbose || (!o.quiet && term.IsTerminal(unix.Stderr))
 	for {
-		h, binary, err := j.tryStart()
+		h, binary, err := j.attemptStart()
 		if err == nil {
 			return j.run(h, binary)
 		}
@@ -72,14 +72,14 @@ func (o *options) runOncePer(path string, argv []string) error {
 			return errCancelled
 		}
 		if !j.shouldRetry(err) {
-			return j.explain(err)
+			return j.notStartedError(err)
 		}
 		time.Sleep(retryPause())
 	}
 }
 
 // run runs the command, whose start is recorded.
-func (j *periodicJob) run(h heldLock, binary string) error {
+func (j *periodicJob) run(h acquiredLock, binary string) error {
 	err := j.options.execute(h, binary, j.argv)
 	var tail []byte
 	if j.capture != nil {
@@ -104,8 +104,8 @@ func (j *periodicJob) run(h heldLock, binary string) error {
 	return err
 }
 
-// tryStart takes the lock and records the start, if the job is still to be run.
-func (j *periodicJob) tryStart() (h heldLock, binary string, err error) {
+// attemptStart takes the lock and records the start, if the job is still to be run.
+func (j *periodicJob) attemptStart() (h acquiredLock, binary string, err error) {
 	if h, err = j.acquire(); err != nil {
 		return h, "", err
 	}
@@ -118,7 +118,7 @@ func (j *periodicJob) tryStart() (h heldLock, binary string, err error) {
 	return h, binary, err
 }
 
-func (j *periodicJob) startUnderLock(h heldLock) (binary string, err error) {
+func (j *periodicJob) startUnderLock(h acquiredLock) (binary string, err error) {
 	fd := h.fd
 	file, err := j.read(fd)
 	if err != nil {
@@ -126,18 +126,18 @@ func (j *periodicJob) startUnderLock(h heldLock) (binary string, err error) {
 	}
 	now := j.now()
 	j.lastRun = file.Status()
-	if err := j.check(file, now); err != nil {
+	if err := j.checkMayStart(file, now); err != nil {
 		return "", err
 	}
 	start := job.Start{StartTime: now.Truncate(time.Second), Host: hostName(j.path)}
-	if j.period.Between(j.call, now) < 0 { // the clock was set back
-		start.StartTime = j.call.Truncate(time.Second)
+	if j.period.Between(j.calledAt, now) < 0 { // the clock was set back
+		start.StartTime = j.calledAt.Truncate(time.Second)
 	}
 	j.record = file.NextRecord(j.period.String(), start, cmp.Or(j.overdueAfter, j.period.Twice(start.StartTime)))
 	j.record.Token, j.record.NoFork = h.token, j.options.noFork
-	j.enterLastRun(fd, file)
+	j.loadHistory(fd, file)
 	if binary, err = findProgram(j.argv[0]); err == nil {
-		err = j.options.keepLock(h)
+		err = j.options.makeKeyedLock(h)
 	}
 	if err == nil {
 		err = j.recordStart(fd)
@@ -149,15 +149,15 @@ func (j *periodicJob) startUnderLock(h heldLock) (binary string, err error) {
 }
 
 // acquire returns the lock, unless the file shows, before or during the wait, that it is not needed.
-func (j *periodicJob) acquire() (heldLock, error) {
+func (j *periodicJob) acquire() (acquiredLock, error) {
 	o := j.options
 	fd, err := o.openJobFile(j.path)
 	if err != nil {
-		return heldLock{}, err
+		return acquiredLock{}, err
 	}
 	defer unix.Close(fd)
 	if err := j.checkUnlocked(fd); err != nil {
-		return heldLock{}, err
+		return acquiredLock{}, err
 	}
 	o.quiet = o.quiet || (j.retriesFailed && j.isLastRunInPeriod()) // a takeover is routine
 	giveUp, stop := make(chan time.Time, 1), make(chan struct{})
@@ -177,7 +177,7 @@ func (j *periodicJob) acquire() (heldLock, error) {
 			}
 		}
 	}()
-	o.timeLimit, o.isTimeOver, o.isQuietIfBusy = giveUp, false, true
+	o.timeLimit, o.hasTimedOut, o.isQuietIfBusy = giveUp, false, true
 	h, err := o.acquireLock(j.path)
 	close(stop)
 	if gaveUp := <-reason; err == nil {
@@ -185,8 +185,8 @@ func (j *periodicJob) acquire() (heldLock, error) {
 	} else if gaveUp != nil {
 		return h, gaveUp
 	}
-	if isBusy(err) && noContact(j.path) != "" {
-		err = errNoAnswer
+	if isBusy(err) && describeNoContact(j.path) != "" {
+		err = errNoResponse
 	}
 	return h, cmp.Or(j.checkUnlocked(fd), err)
 }
@@ -196,7 +196,7 @@ func (j *periodicJob) read(fd int) (job.File, error) {
 	if err != nil {
 		return file, exit.Of("run", j.path, err)
 	}
-	j.hasSeenDaemon, j.outageBegan = true, time.Time{}
+	j.hasSeenDaemon, j.outageStart = true, time.Time{}
 	return file, nil
 }
 
@@ -211,7 +211,7 @@ func (j *periodicJob) checkUnlocked(fd int) error {
 	}
 	file.IsLocked = !file.IsInvalid
 	j.lastRun = file.Status()
-	err = j.check(file, j.now())
+	err = j.checkMayStart(file, j.now())
 	// the outcome of a run is worth waiting for beyond the end of its period
 	mayWait := err == nil || (errors.Is(err, errPeriodOver) && j.lastRun.Outcome == job.Running)
 	if j.retriesFailed && mayWait && j.isLastRunInPeriod() && isHeldExclusively(fd) {
@@ -220,15 +220,15 @@ func (j *periodicJob) checkUnlocked(fd int) error {
 	return err
 }
 
-// check returns an error if the file or the clock forbids a start.
-func (j *periodicJob) check(file job.File, now time.Time) error {
+// checkMayStart returns an error if the file or the clock forbids a start.
+func (j *periodicJob) checkMayStart(file job.File, now time.Time) error {
 	start, err := job.ParseValue(file.Value)
 	if err != nil {
 		return &exit.Error{Op: "run", Path: j.path, What: err.Error(), Code: exit.Refused,
 			Do: "give the job a file of its own, or empty this one: true >" + j.path}
 	}
 	mayRepeat := j.retriesFailed && (j.lastRun.Outcome.IsFailure() || j.lastRun.Outcome == job.Running)
-	switch periods := j.period.Since(start.StartTime, j.call); {
+	switch periods := j.period.Since(start.StartTime, j.calledAt); {
 	case start.StartTime.IsZero():
 	case j.period.Since(start.StartTime, now) < -1:
 		return &exit.Error{Op: "run", Path: j.path, Code: exit.Refused,
@@ -242,7 +242,7 @@ func (j *periodicJob) check(file job.File, now time.Time) error {
 		}
 		return errHasRun
 	}
-	if j.period.Between(j.call, now) > 0 {
+	if j.period.Between(j.calledAt, now) > 0 {
 		return errPeriodOver
 	}
 	return nil
@@ -253,26 +253,26 @@ func (j *periodicJob) check(file job.File, now time.Time) error {
 func (j *periodicJob) hasMissedPeriod(file job.File, now time.Time) bool {
 	runs, _ := file.Runs() // without a history, the last success decides
 	for _, r := range runs {
-		if j.period.Since(r.StartTime, j.call) == 0 {
+		if j.period.Since(r.StartTime, j.calledAt) == 0 {
 			return j.retriesFailed && r.Outcome.IsFailure()
 		}
 	}
 	// While the period lasts by this host's clock, the other host's clock is merely ahead.
-	return j.period.Between(j.call, now) > 0 && j.period.Since(j.lastRun.LastSuccess, j.call) != 0
+	return j.period.Between(j.calledAt, now) > 0 && j.period.Since(j.lastRun.LastSuccess, j.calledAt) != 0
 }
 
 func (j *periodicJob) isLastRunInPeriod() bool {
-	return j.period.Since(j.lastRun.StartTime, j.call) == 0
+	return j.period.Since(j.lastRun.StartTime, j.calledAt) == 0
 }
 
 // shouldRetry reports whether another attempt follows one that failed with err.
 func (j *periodicJob) shouldRetry(err error) bool {
-	waiting := j.options.waiting
+	waiting := j.options.waitFlags
 	switch {
 	case waiting.NoWait:
 		j.firstRefusal = cmp.Or(j.firstRefusal, time.Now())
-		return j.mayBeLosingRace(err) && time.Since(j.firstRefusal) < raceTime
-	case waiting.Limit > 0 && time.Since(began) >= waiting.Limit:
+		return j.mayBeLosingRace(err) && time.Since(j.firstRefusal) < raceTimeout
+	case waiting.Limit > 0 && time.Since(commandStart) >= waiting.Limit:
 		return false
 	case errors.Is(err, errRunning):
 		j.note("waiting for the outcome of the run " + j.describeLastStart())
@@ -280,10 +280,10 @@ func (j *periodicJob) shouldRetry(err error) bool {
 	case !isOutage(j.path, err):
 		return errors.Is(err, unix.ESTALE) // the file was removed
 	}
-	j.outageBegan = cmp.Or(j.outageBegan, time.Now())
+	j.outageStart = cmp.Or(j.outageStart, time.Now())
 	j.hasSeenDaemon = j.hasSeenDaemon || !isDaemonDown(err)
-	hasTimeLeft := waiting.Limit > 0 || (j.hasSeenDaemon && time.Since(j.outageBegan) < outagePatience)
-	if !hasTimeLeft || j.period.Between(j.call, j.now()) > 0 {
+	hasTimeLeft := waiting.Limit > 0 || (j.hasSeenDaemon && time.Since(j.outageStart) < outageRetryTimeout)
+	if !hasTimeLeft || j.period.Between(j.calledAt, j.now()) > 0 {
 		return false
 	}
 	if isDaemonDown(err) {
@@ -308,9 +308,9 @@ func isDaemonDown(err error) bool {
 	return errors.Is(err, lockfile.ErrNotMounted) || errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED)
 }
 
-// explain returns the result of a call that has not started the command.
-func (j *periodicJob) explain(err error) error {
-	waiting, notStarted := j.options.waiting, j.argv[0]+" was not started"
+// notStartedError returns the result of a call that has not started the command.
+func (j *periodicJob) notStartedError(err error) error {
+	waiting, notStarted := j.options.waitFlags, j.argv[0]+" was not started"
 	hasLostRace := waiting.NoWait && errors.Is(err, errRunning) && j.lastRun.Outcome == job.Running
 	switch {
 	case j.unconfirmedValue != nil:
@@ -325,7 +325,7 @@ func (j *periodicJob) explain(err error) error {
 		return &exit.Error{Op: "run", Path: j.path, What: "the period has ended while the lock was held", Code: int(waiting.ConflictCode),
 			Do: notStarted + "; see the holder with lockfs why"}
 	case isCutOff(err):
-		return &exit.Error{Op: "run", Path: j.path, What: cmp.Or(noContact(j.path), control.NoAnswer),
+		return &exit.Error{Op: "run", Path: j.path, What: cmp.Or(describeNoContact(j.path), control.NoResponseReason),
 			Do: notStarted + " here; see lockfs status", Code: exit.Lost}
 	case errors.Is(err, errRunning):
 		return waiting.Error("run", j.path, unix.ETIMEDOUT)

@@ -21,7 +21,7 @@ type options struct {
 	mode        queue.Mode
 	hasModeFlag bool // -m was given
 	unlock      bool
-	waiting     WaitFlags
+	waitFlags   WaitFlags
 	request     RequestFlags
 	owner       holdOwner
 	ttl         time.Duration
@@ -35,12 +35,12 @@ type options struct {
 	reentrant bool
 	byteRange byteRange
 
-	closeInChild bool // -o
-	endsChildren bool
-	noFork       bool     // -F
-	shell        []string // command line for -c, else nil
-	verbose      bool
-	quiet        bool
+	closeInChild       bool // -o
+	terminatesChildren bool
+	noFork             bool     // -F
+	shell              []string // command line for -c, else nil
+	verbose            bool
+	quiet              bool
 
 	onLoss     unix.Signal // 0: ignore
 	grace      time.Duration
@@ -87,7 +87,7 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 		return nil, exit.Usagef("run", "the --no-fork and --close options are incompatible")
 	case o.noFork && o.onBlocking != 0:
 		return nil, exit.Usagef("run", "--no-fork leaves no process to send the --on-blocking signal: omit one of them")
-	case o.endsChildren && (o.noFork || o.unlock):
+	case o.terminatesChildren && (o.noFork || o.unlock):
 		return nil, exit.Usagef("run", "--no-fork and -u leave no process to carry out --end-children: omit one of them")
 	case o.slots > 0 && (o.requestedMode() != queue.EX || o.unlock || o.request.Bits()&flagsRefusedForSlots != 0):
 		return nil, exit.Usagef("run", "a slot is always locked in EX: omit other modes, -u, --expedite, --altpr and --altcw")
@@ -121,11 +121,11 @@ func (o *options) requestedMode() queue.Mode {
 
 // lockRequest returns the request for the lock.
 func (o *options) lockRequest() ioc.Request {
-	r := ioc.Request{Mode: uint32(o.requestedMode()), Flags: o.request.Bits(), Wait: o.waiting.left(), TTL: o.ttl}
+	r := ioc.Request{Mode: uint32(o.requestedMode()), Flags: o.request.Bits(), Wait: o.waitFlags.remaining(), TTL: o.ttl}
 	if !o.schedule.period.IsZero() && !o.noFork {
 		r.Flags |= ioc.IvClose // a run that records no end counts as interrupted, however it ends
 	}
-	if o.waiting.NoWait {
+	if o.waitFlags.NoWait {
 		r.Flags, r.Wait = r.Flags|ioc.NoQueue, 0
 	}
 	return r

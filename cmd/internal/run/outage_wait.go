@@ -16,16 +16,16 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// outlastOutage repeats an attempt to lock path while it fails because the cluster has no quorum or
+// retryThroughOutage repeats an attempt to lock path while it fails because the cluster has no quorum or
 // the daemon is restarting, within the limit of -n or -w. The daemon keeps a queued request through
 // a loss of quorum, but the steps around it fail, such as creating the file.
 //
 // Without a limit it waits for a quorum indefinitely, and for the daemon for outagePatience. A
 // daemon that is down or stopping from the start is an error, or else a service's stop command could
 // delay a shutdown. A failed attempt must leave no descriptor open.
-func (o *options) outlastOutage(path string, attempt func() error) error {
-	wasRunning := !o.waiting.NoWait && isMounted(path) && hostState(path) != "draining"
-	patience, reported := outagePatience, ""
+func (o *options) retryThroughOutage(path string, attempt func() error) error {
+	wasRunning := !o.waitFlags.NoWait && isMounted(path) && hostState(path) != "draining"
+	patience, reported := outageRetryTimeout, ""
 	for {
 		err := attempt()
 		// A failed request for a persistent lock may have left an orphan, which would block the next.
@@ -33,21 +33,21 @@ func (o *options) outlastOutage(path string, attempt func() error) error {
 		if err == nil || o.isAdoption() || mayBeOrphan || !isOutage(path, err) || (!isCutOff(err) && !wasRunning) {
 			return err
 		}
-		fault, pause := noContact(path), retryPause()
-		if fault == "" && o.waiting.Limit == 0 {
+		fault, pause := describeNoContact(path), retryPause()
+		if fault == "" && o.waitFlags.Limit == 0 {
 			patience -= pause
 		}
-		switch isOver := o.waiting.NoWait || (o.waiting.Limit > 0 && time.Since(began) >= o.waiting.Limit); {
+		switch isOver := o.waitFlags.NoWait || (o.waitFlags.Limit > 0 && time.Since(commandStart) >= o.waitFlags.Limit); {
 		case isOver && !isCutOff(err), patience < 0:
 			return err
 		case isOver && o.commandName == "hold" && errors.Is(err, unix.EIO): // it has an exit code for that
-			return &exit.Error{Path: path, What: cmp.Or(fault, control.NoAnswer), Do: "see lockfs status", Code: exit.Lost}
+			return &exit.Error{Path: path, What: cmp.Or(fault, control.NoResponseReason), Do: "see lockfs status", Code: exit.Lost}
 		case isOver:
-			return o.waiting.Error(o.commandName, path, errNoAnswer)
+			return o.waitFlags.Error(o.commandName, path, errNoResponse)
 		case isDaemonDown(err):
 			fault = "its daemon is not running"
 		}
-		if fault = cmp.Or(fault, control.NoAnswer); fault != reported && !o.quiet {
+		if fault = cmp.Or(fault, control.NoResponseReason); fault != reported && !o.quiet {
 			output.Linef(os.Stderr, "lockfs: %s %s: waiting, but %s", o.commandName, path, fault)
 			reported = fault
 		}
@@ -62,7 +62,7 @@ func (o *options) outlastOutage(path string, attempt func() error) error {
 
 // retryPause returns the time to wait before the next attempt. It grows to a second.
 func retryPause() time.Duration {
-	return min(max(time.Since(began)/10, 50*time.Millisecond), time.Second)
+	return min(max(time.Since(commandStart)/10, 50*time.Millisecond), time.Second)
 }
 
 // isOutage reports whether an attempt failed because the cluster or the daemon is unavailable.
@@ -74,11 +74,11 @@ func isOutage(path string, err error) bool {
 }
 
 // isCutOff reports whether an attempt failed because the cluster did not answer.
-func isCutOff(err error) bool { return errors.Is(err, unix.EIO) || errors.Is(err, errNoAnswer) }
+func isCutOff(err error) bool { return errors.Is(err, unix.EIO) || errors.Is(err, errNoResponse) }
 
 // hostState returns the state in the status of the daemon that serves path, or "" if none answers.
 func hostState(path string) string {
-	return askMount(path, func(m control.Mount, _ string) string {
+	return queryMount(path, func(m control.Mount, _ string) string {
 		if m.Root != "/" { // a container cannot read the status
 			return "safe"
 		}

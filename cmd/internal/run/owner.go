@@ -58,8 +58,8 @@ func (w *holdOwner) label(note string) string {
 	return l.String()
 }
 
-// callTerms carries out an operation on a hold in the name of the owner.
-func (w *holdOwner) callTerms(fd int, t ioc.Terms) error {
+// callHoldOp carries out an operation on a hold in the name of the owner.
+func (w *holdOwner) callHoldOp(fd int, t ioc.Terms) error {
 	t.Note = w.label(t.Note)
 	if w.name != "" {
 		t.Flags |= ioc.HasOwner
@@ -82,7 +82,7 @@ func (w *holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
 		return ioc.Lock(fd, r)
 	}
 	r.Flags &= ioc.NoBAST | ioc.NoDlckBlk | ioc.IvClose | ioc.Persistent
-	if err := w.callTerms(fd, ioc.Terms{Op: ioc.Reclaim, Flags: r.Flags & (ioc.NoBAST | ioc.NoDlckBlk)}); err != nil {
+	if err := w.callHoldOp(fd, ioc.Terms{Op: ioc.Reclaim, Flags: r.Flags & (ioc.NoBAST | ioc.NoDlckBlk)}); err != nil {
 		return r, err
 	}
 	held, err := ioc.TokenOf(fd)
@@ -103,7 +103,7 @@ func (w *holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
 
 // restoreHold makes an adopted lock persistent again. If it was a hold, it gets its owner, note and
 // end back, or else a mistyped command would turn it into an orphan that never expires.
-func (w *holdOwner) restoreHold(h heldLock) error {
+func (w *holdOwner) restoreHold(h acquiredLock) error {
 	_, remaining := listHolds(h.path)
 	i := slices.IndexFunc(w.adoptable, func(l control.Lock) bool {
 		return l.HoldOwner() == w.name && l.Mode == h.mode && !slices.ContainsFunc(remaining, l.IsSameLock)
@@ -133,6 +133,6 @@ func listHolds(file string) (control.Mount, []control.Lock) {
 	if err != nil || file == "" {
 		return m, nil
 	}
-	locks, _ := m.HeldHere(rel)
+	locks, _ := m.HeldAt(rel)
 	return m, slices.DeleteFunc(locks, func(l control.Lock) bool { return !l.IsHold() })
 }

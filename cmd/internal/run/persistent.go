@@ -24,7 +24,7 @@ func (o *options) checkPersistence() error {
 		return exit.Usagef("run", "a persistent lock has no time to live: omit --ttl or --persistent")
 	case (o.isPersistent() || o.isAdoption()) && (o.reentrant || o.unlock):
 		return exit.Usagef("run", "--persistent and --adopt cannot be combined with --reentrant or -u")
-	case o.isAdoption() && (o.waiting.Limit > 0 || o.request.Bits()&(ioc.AltPR|ioc.AltCW) != 0):
+	case o.isAdoption() && (o.waitFlags.Limit > 0 || o.request.Bits()&(ioc.AltPR|ioc.AltCW) != 0):
 		return exit.Usagef("run", "--adopt takes one mode and never waits: omit -w, --altpr and --altcw")
 	case o.isAdoption() && o.slots == 0:
 		return o.owner.check("run")
@@ -41,13 +41,13 @@ func (o *options) requestError(path string, err error) error {
 	case errors.Is(err, errCancelled), o.isQuietIfBusy && isBusy(err):
 		return err
 	case errors.Is(err, errOwnerUnsupported), o.isAdoption() && errors.Is(err, unix.EIO):
-		return termsError(path, err)
+		return holdError(path, err)
 	case o.isAdoption() && isNoHold(err):
 		return o.owner.nothingToAdopt(path, err)
-	case o.isAdoption() && isBusy(err) && o.waiting.ConflictCode == exit.Busy && o.owner.name != "":
+	case o.isAdoption() && isBusy(err) && o.waitFlags.ConflictCode == exit.Busy && o.owner.name != "":
 		e.What = fmt.Sprintf("your hold is not in %v, or another command has adopted it", o.requestedMode())
 		e.Do = "see lockfs ls"
-	case o.isAdoption() && isBusy(err) && o.waiting.ConflictCode == exit.Busy:
+	case o.isAdoption() && isBusy(err) && o.waitFlags.ConflictCode == exit.Busy:
 		e.What = fmt.Sprintf("no orphan lock in %v can be adopted now", o.requestedMode())
 		e.Do = "pass -m with the mode that lockfs ls shows, or try again if its host has just failed"
 	case o.isAdoption() && errors.Is(err, unix.EACCES):
@@ -55,14 +55,14 @@ func (o *options) requestError(path string, err error) error {
 	case o.isPersistent() && errors.Is(err, unix.EACCES):
 		e.What, e.Do = "no permission", cmp.Or(permissionAdvice(path), "a persistent lock needs write permission, in every mode")
 	default:
-		return o.waiting.Error(o.commandName, path, err)
+		return o.waitFlags.Error(o.commandName, path, err)
 	}
 	return e
 }
 
 // undoPersistence is called if the command could not be started. An adopted lock then stays as an
 // orphan lock, and a new lock is released.
-func (o *options) undoPersistence(h heldLock) {
+func (o *options) undoPersistence(h acquiredLock) {
 	isAdopted := o.isAdoption() || h.events.IsAdopted()
 	if isAdopted == o.isPersistent() {
 		return

@@ -22,10 +22,10 @@ import (
 // JoinOrLock returns a descriptor with EX on path, as `lockfs run --reentrant` gets it. Messages
 // name the command op.
 func JoinOrLock(op, path string, waiting WaitFlags) (fd int, err error) {
-	began = time.Now() // the command may have read its input for long
-	o := options{commandName: op, waiting: waiting}
-	var h heldLock
-	err = o.outlastOutage(path, func() (err error) {
+	commandStart = time.Now() // the command may have read its input for long
+	o := options{commandName: op, waitFlags: waiting}
+	var h acquiredLock
+	err = o.retryThroughOutage(path, func() (err error) {
 		h, err = o.joinOrAcquireLock(path)
 		if errors.Is(err, unix.EACCES) { // as on a sticky directory of another user
 			o.ttl = ioc.UpdateTTL
@@ -43,14 +43,14 @@ func JoinOrLock(op, path string, waiting WaitFlags) (fd int, err error) {
 
 // joinOrAcquireLock is acquireLock for --reentrant. It first looks for the lock among the
 // descriptors of this process and of the runs that enclose it.
-func (o *options) joinOrAcquireLock(path string) (heldLock, error) {
+func (o *options) joinOrAcquireLock(path string) (acquiredLock, error) {
 	file, err := lockFileOf(path)
 	if err != nil {
-		return heldLock{}, err
+		return acquiredLock{}, err
 	}
 	descriptors, err := ownDescriptors()
 	if err != nil {
-		return heldLock{}, &exit.Error{Op: "run", Path: path, What: "cannot list the descriptors of this process: " + err.Error(),
+		return acquiredLock{}, &exit.Error{Op: "run", Path: path, What: "cannot list the descriptors of this process: " + err.Error(),
 			Code: exit.OS}
 	}
 	copies := copyEnclosingDescriptors()
@@ -62,13 +62,13 @@ func (o *options) joinOrAcquireLock(path string) (heldLock, error) {
 	}
 	switch {
 	case err != nil:
-		return heldLock{}, err
+		return acquiredLock{}, err
 	case fd < 0:
 		return o.acquireLock(path)
 	}
 	l, err := client.Inherited(fd)
 	if err != nil {
-		return heldLock{}, exit.Of("run", file, err)
+		return acquiredLock{}, exit.Of("run", file, err)
 	}
 	if o.closeInChild {
 		unix.CloseOnExec(fd)
@@ -76,7 +76,7 @@ func (o *options) joinOrAcquireLock(path string) (heldLock, error) {
 	if o.verbose {
 		output.Linef(os.Stderr, "lockfs: run %s: joined the lock in %v", file, l.Mode())
 	}
-	return heldLock{fd: fd, path: file, mode: queue.Mode(l.Mode()), token: l.Token(), isJoined: true, events: l}, nil
+	return acquiredLock{fd: fd, path: file, mode: queue.Mode(l.Mode()), token: l.Token(), isJoined: true, events: l}, nil
 }
 
 // findCoveringLock returns the descriptor whose lock on path covers the requested mode, or -1.

@@ -25,24 +25,24 @@ type WaitFlags struct {
 	ConflictCode uint8         // -E
 }
 
-// began is when the command has started. Its waits count from then.
-var began = time.Now()
+// commandStart is when the command has started. Its waits count from then.
+var commandStart = time.Now()
 
-// tryTime is about how long the daemon waits for other hosts to answer a try.
-const tryTime = 950 * time.Millisecond
+// tryLockTimeout is about how long the daemon waits for other hosts to answer a try.
+const tryLockTimeout = 950 * time.Millisecond
 
-// left returns how long a request may still wait. 0 means no limit.
-func (w WaitFlags) left() time.Duration {
+// remaining returns how long a request may still wait. 0 means no limit.
+func (w WaitFlags) remaining() time.Duration {
 	if w.Limit == 0 {
 		return 0
 	}
-	return max(w.Limit-time.Since(began), min(w.Limit, minWait))
+	return max(w.Limit-time.Since(commandStart), min(w.Limit, minWait))
 }
 
-// tryLimit returns the time of a try under -n, and otherwise 0.
-func (w WaitFlags) tryLimit() time.Duration {
+// tryLockLimit returns the time of a try under -n, and otherwise 0.
+func (w WaitFlags) tryLockLimit() time.Duration {
 	if w.NoWait {
-		return tryTime
+		return tryLockTimeout
 	}
 	return 0
 }
@@ -50,20 +50,20 @@ func (w WaitFlags) tryLimit() time.Duration {
 // minWait is left to a request whose earlier steps have used up -w.
 const minWait = 100 * time.Millisecond
 
-// errNoAnswer ends a step before the request for the lock, under -n or -w.
-var errNoAnswer = fmt.Errorf("%s: %w", control.NoAnswer, unix.ETIMEDOUT)
+// errNoResponse ends a step before the request for the lock, under -n or -w.
+var errNoResponse = fmt.Errorf("%s: %w", control.NoResponseReason, unix.ETIMEDOUT)
 
-// openInTime limits the making of a file, which needs the cluster, by -n and -w. It always gives it
+// openWithTimeout limits the making of a file, which needs the cluster, by -n and -w. It always gives it
 // the time of a try. The call goes on until the process exits.
-func (o *options) openInTime(open func() (int, error)) (int, error) {
-	if !o.waiting.NoWait && o.waiting.Limit == 0 {
+func (o *options) openWithTimeout(open func() (int, error)) (int, error) {
+	if !o.waitFlags.NoWait && o.waitFlags.Limit == 0 {
 		return open()
 	}
-	return within(max(o.waiting.left(), tryTime), open)
+	return callWithTimeout(max(o.waitFlags.remaining(), tryLockTimeout), open)
 }
 
-// within returns errNoAnswer if a call takes longer than a time.
-func within[T any](limit time.Duration, call func() (T, error)) (none T, err error) {
+// callWithTimeout returns errNoAnswer if a call takes longer than a time.
+func callWithTimeout[T any](limit time.Duration, call func() (T, error)) (none T, err error) {
 	var v T
 	result := make(chan error, 1)
 	go func() {
@@ -75,7 +75,7 @@ func within[T any](limit time.Duration, call func() (T, error)) (none T, err err
 	case err := <-result:
 		return v, err
 	case <-time.After(limit):
-		return none, errNoAnswer
+		return none, errNoResponse
 	}
 }
 
@@ -94,10 +94,10 @@ func (w *WaitFlags) Register(fs *pflag.FlagSet) {
 // the exit code is that of -E.
 func (w WaitFlags) Error(op, path string, err error) error {
 	if isBusy(err) {
-		isUnanswered := errors.Is(err, errNoAnswer)
-		fault := explainRefusal(path, !isUnanswered && w.NoWait && time.Since(began) > tryTime)
+		isUnanswered := errors.Is(err, errNoResponse)
+		fault := explainRefusal(path, !isUnanswered && w.NoWait && time.Since(commandStart) > tryLockTimeout)
 		if isUnanswered {
-			fault = cmp.Or(fault, control.NoAnswer)
+			fault = cmp.Or(fault, control.NoResponseReason)
 		}
 		if fault != "" {
 			output.Linef(os.Stderr, "lockfs: %s %s: not granted: %s", op, path, fault)

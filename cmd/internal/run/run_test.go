@@ -123,8 +123,8 @@ func TestCommandLine(t *testing.T) {
 			t.Errorf("%s: %v", c.args, err)
 			continue
 		}
-		if err == nil && (strings.Join(argv, " ") != c.argv || o.requestedMode() != c.mode || o.waiting.NoWait != c.never) {
-			t.Errorf("%s: %q, %v, never %v", c.args, argv, o.requestedMode(), o.waiting.NoWait)
+		if err == nil && (strings.Join(argv, " ") != c.argv || o.requestedMode() != c.mode || o.waitFlags.NoWait != c.never) {
+			t.Errorf("%s: %q, %v, never %v", c.args, argv, o.requestedMode(), o.waitFlags.NoWait)
 		}
 	}
 }
@@ -141,7 +141,7 @@ func TestEnvironment(t *testing.T) {
 	t.Setenv("LOCKFS_TOKEN", "of an outer run")
 	t.Setenv("LOCKFS_FD", "99")
 	t.Setenv("LOCKFS_RUNS", "12:99")
-	h := heldLock{fd: 5, path: "/l/a", mode: queue.PR, token: 7}
+	h := acquiredLock{fd: 5, path: "/l/a", mode: queue.PR, token: 7}
 	always := fmt.Sprintf("LOCKFS_PATH=/l/a LOCKFS_TOKEN=7 LOCKFS_MODE=PR LOCKFS_RUNS=12:99 %d:5", os.Getpid())
 	for _, c := range []struct {
 		inherits bool
@@ -197,7 +197,7 @@ func TestManualHasEveryOptionAndVariable(t *testing.T) {
 			check("--" + f.Name)
 		}
 	})
-	for _, variable := range new(options).commandEnvironment(heldLock{slot: 1}) {
+	for _, variable := range new(options).commandEnvironment(acquiredLock{slot: 1}) {
 		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "LOCKFS_") && os.Getenv(name) == "" {
 			check(name)
 		}

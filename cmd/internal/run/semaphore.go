@@ -21,22 +21,22 @@ import (
 
 // acquireSlot takes one slot of a directory, which it creates if needed. With -n it does not queue,
 // and fails if it has found every slot busy.
-func (o *options) acquireSlot(dir string) (heldLock, error) {
+func (o *options) acquireSlot(dir string) (acquiredLock, error) {
 	dir, err := pathInMount(dir)
 	if err != nil {
-		return heldLock{}, err
+		return acquiredLock{}, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	if o.waiting.NoWait {
+	if o.waitFlags.NoWait {
 		// The tries of many slots may take longer, if their last holders do not answer.
-		defer time.AfterFunc(tryTime, func() {
-			if _, err := within(askTime, func() (int, error) { return unix.Getxattr(dir, state.XattrSlots, nil) }); err != nil || noContact(dir) != "" {
+		defer time.AfterFunc(tryLockTimeout, func() {
+			if _, err := callWithTimeout(mountQueryTimeout, func() (int, error) { return unix.Getxattr(dir, state.XattrSlots, nil) }); err != nil || describeNoContact(dir) != "" {
 				cancel()
 			}
 		}).Stop()
-	} else if o.waiting.Limit > 0 {
-		defer time.AfterFunc(o.waiting.left(), cancel).Stop()
+	} else if o.waitFlags.Limit > 0 {
+		defer time.AfterFunc(o.waitFlags.remaining(), cancel).Stop()
 	}
 	stop := o.reportHolders(dir, func() string {
 		return fmt.Sprintf("one of %d slots, %s", o.currentSlots(dir), describeSlotHolders(dir))
@@ -46,19 +46,19 @@ func (o *options) acquireSlot(dir string) (heldLock, error) {
 	stopWatching()
 	stop()
 	if err != nil {
-		return heldLock{}, o.slotError(dir, err)
+		return acquiredLock{}, o.slotError(dir, err)
 	}
 	if o.ttl > 0 {
 		r := ioc.Request{Mode: uint32(queue.EX), Flags: o.request.Bits() &^ (ioc.HeadQue | ioc.Adopt), TTL: o.ttl}
 		if _, err := WithSignalsBlocked(func() (ioc.Request, error) { return ioc.Convert(l.FD(), r) }); err != nil {
 			l.Unlock()
-			return heldLock{}, exit.Of("run", dir, err)
+			return acquiredLock{}, exit.Of("run", dir, err)
 		}
 	}
 	if o.verbose {
-		output.Linef(os.Stderr, "lockfs: run %s: slot %d of %d after %.6f seconds", dir, l.Slot(), o.currentSlots(dir), time.Since(began).Seconds())
+		output.Linef(os.Stderr, "lockfs: run %s: slot %d of %d after %.6f seconds", dir, l.Slot(), o.currentSlots(dir), time.Since(commandStart).Seconds())
 	}
-	return heldLock{fd: l.FD(), path: l.Path(), mode: queue.EX, token: l.Token(), slot: l.Slot(), events: l}, nil
+	return acquiredLock{fd: l.FD(), path: l.Path(), mode: queue.EX, token: l.Token(), slot: l.Slot(), events: l}, nil
 }
 
 // currentSlots returns the number of slots of a directory, which may change during a wait.
@@ -78,7 +78,7 @@ func (o *options) slotError(dir string, err error) error {
 	case errors.Is(err, client.ErrNoOrphanLock):
 		return &exit.Error{Op: "run", Path: dir, What: "this host has no persistent slot to adopt", Code: exit.NoInput, Err: err,
 			Do: "omit --adopt to take a new one"}
-	case o.isAdoption() && isBusy(err) && o.waiting.ConflictCode == exit.Busy:
+	case o.isAdoption() && isBusy(err) && o.waitFlags.ConflictCode == exit.Busy:
 		return &exit.Error{Op: "run", Path: dir, What: "the slot of this host is still in use, or in its lock delay", Code: exit.Busy, Err: err,
 			Do: "see lockfs why, and try again"}
 	case (o.isPersistent() || o.isAdoption()) && errors.Is(err, unix.EINVAL):
@@ -92,15 +92,15 @@ func (o *options) slotError(dir string, err error) error {
 			Do: fmt.Sprintf("its owner or root can set it: setfattr -n %s -v %d %s", state.XattrSlots, o.slots, dir)}
 	case errors.Is(err, client.ErrView):
 		return exit.Usagef("run", "--slots needs a mount with the lock or posix view; %s is in a mount with the dlmfs view", dir)
-	case errors.Is(err, context.Canceled) && o.waiting.NoWait:
-		return o.waiting.Error("run", dir, errNoAnswer)
+	case errors.Is(err, context.Canceled) && o.waitFlags.NoWait:
+		return o.waitFlags.Error("run", dir, errNoResponse)
 	case errors.Is(err, context.Canceled):
-		return o.waiting.Error("run", dir, unix.ETIMEDOUT)
+		return o.waitFlags.Error("run", dir, unix.ETIMEDOUT)
 	case o.isAdoption() && isFileError(err) && !errors.Is(err, unix.ENOENT):
 		// The exit code of a failed open would say that this host has no slot.
 		return exit.Of("run", dir, err)
 	case isFileError(err):
 		return fileError(dir, err)
 	}
-	return o.waiting.Error("run", dir, err)
+	return o.waitFlags.Error("run", dir, err)
 }

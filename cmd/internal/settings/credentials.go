@@ -50,7 +50,7 @@ func (o *Options) DeriveCredentials(secrets cert.Secrets, own Credentials) (Cred
 	if err != nil {
 		return Credentials{}, err
 	}
-	keyring, err := cert.NewKeyring(secrets, host, cert.Own{Source: own.Source, GossipKey: slices.Concat(own.gossipKeys...)})
+	keyring, err := cert.NewKeyring(secrets, host, cert.HostCredentials{Source: own.Source, GossipKey: slices.Concat(own.gossipKeys...)})
 	if err != nil {
 		return Credentials{}, fileError("--secret-file "+o.SecretFile, err)
 	}
@@ -91,7 +91,7 @@ func (o *Options) ClusterConfig(c Credentials, version string) cluster.Config {
 	return cluster.Config{
 		Dir: o.DataDir, Name: o.Name, Bind: o.Bind, Advertise: o.Advertise, Gossip: o.Gossip,
 		TLS: c.tls, GossipKeys: c.gossipKeys, Secrets: c.Secrets.Fingerprints(), OwnUserOnly: c.tls == nil && !o.Insecure,
-		Join: o.Join, ClusterID: o.ClusterID, Voters: o.Voters, Vote: cluster.VoteWish(o.Vote), Zone: o.Zone, Reset: o.Reset,
+		Join: o.Join, ClusterID: o.ClusterID, Voters: o.Voters, Vote: cluster.VotePreference(o.Vote), Zone: o.Zone, Reset: o.Reset,
 		Spares: cmp.Or(o.Spares, cluster.NoSpares), RelayFanout: o.RelayFanout, OpTimeout: o.OpTimeout, Version: version,
 		Witness: o.Witness, Transient: o.Transient, Machine: machineUUID(), Moved: o.Moved,
 	}

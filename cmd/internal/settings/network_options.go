@@ -109,8 +109,8 @@ func isUnspecified(address string) bool {
 	return host == "" || ip != nil && ip.IsUnspecified()
 }
 
-// addressFault says what is wrong with ADDR:PORT, or returns "".
-func addressFault(address string) string {
+// describeAddressError says what is wrong with ADDR:PORT, or returns "".
+func describeAddressError(address string) string {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return "expected ADDR:PORT"
@@ -143,7 +143,7 @@ func (o *Options) completeNetwork() error {
 	if _, port, err := net.SplitHostPort(n.Bind); err == nil {
 		n.Advertise = withPort(n.Advertise, port)
 	}
-	if n.Gossip == "" && addressFault(n.Bind) == "" {
+	if n.Gossip == "" && describeAddressError(n.Bind) == "" {
 		host, port, _ := net.SplitHostPort(n.Bind)
 		if port != "0" {
 			port = gossipPort
@@ -154,7 +154,7 @@ func (o *Options) completeNetwork() error {
 		if a.value == "" && a.flag == "advertise" {
 			continue
 		}
-		if what := addressFault(a.value); what != "" {
+		if what := describeAddressError(a.value); what != "" {
 			return o.settingError(a.flag, a.value, "%s", what)
 		}
 	}
@@ -173,7 +173,7 @@ func (o *Options) completeNetwork() error {
 	case n.Voters%2 == 0:
 		return o.settingError("voters", strconv.Itoa(n.Voters),
 			"expected an odd number: an even number of voters tolerates no more failures than one voter fewer")
-	case !slices.Contains([]cluster.VoteWish{cluster.VoteNever, cluster.VoteIfNeeded, cluster.VotePrefer}, cluster.VoteWish(n.Vote)):
+	case !slices.Contains([]cluster.VotePreference{cluster.VoteNever, cluster.VoteIfNeeded, cluster.VotePrefer}, cluster.VotePreference(n.Vote)):
 		return o.settingError("vote", n.Vote, "expected never, if-needed or prefer")
 	case n.Transient && (n.Witness || n.Vote == string(cluster.VotePrefer)):
 		return o.settingError("transient", "true", "a transient host does not vote: remove this setting, or the witness and vote settings")
@@ -201,7 +201,7 @@ func (o *Options) completeJoin() error {
 	o.Join = addresses
 	for i, a := range o.Join {
 		address := withPort(a, gossipPort)
-		if addressFault(address) != "" || isUnspecified(address) || strings.HasSuffix(address, ":0") {
+		if describeAddressError(address) != "" || isUnspecified(address) || strings.HasSuffix(address, ":0") {
 			return o.settingError("join", a, "expected ADDR or ADDR:PORT, the other hosts' --gossip addresses, separated by commas")
 		}
 		o.Join[i] = address

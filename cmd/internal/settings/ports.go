@@ -50,7 +50,7 @@ func (o *Options) CheckPorts(pid int) error {
 				return ListenError(p.flag, p.address, fmt.Errorf("%w by %s", unix.EADDRINUSE, earlier.flag))
 			}
 		}
-		err = tryListen(p.network, a.String())
+		err = probePort(p.network, a.String())
 		if errors.Is(err, unix.EADDRNOTAVAIL) {
 			return o.MissingAddressError(strings.TrimPrefix(p.flag, "--"), p.address)
 		}
@@ -65,7 +65,7 @@ func (o *Options) CheckPorts(pid int) error {
 // would not.
 func (o *Options) checkAdvertisedPort(bind *net.TCPAddr, pid int) error {
 	a, err := net.ResolveTCPAddr("tcp", o.Advertise)
-	if err != nil || a.Port == 0 || overlap(a, bind) || !errors.Is(tryListen("tcp", a.String()), unix.EADDRINUSE) || isUsedByOthers("tcp", a, pid) {
+	if err != nil || a.Port == 0 || overlap(a, bind) || !errors.Is(probePort("tcp", a.String()), unix.EADDRINUSE) || isUsedByOthers("tcp", a, pid) {
 		return nil
 	}
 	return &exit.Error{Op: "mount", Path: "--advertise " + o.Advertise, What: "this host does not listen there (--bind " + o.Bind + ")",
@@ -82,8 +82,8 @@ func ListenError(flag, address string, err error) error {
 		Do: "use a free port on one of this host's addresses", Code: code}
 }
 
-// tryListen opens a port and closes it again.
-func tryListen(network, address string) (err error) {
+// probePort opens a port and closes it again.
+func probePort(network, address string) (err error) {
 	var socket io.Closer
 	if network == "udp" {
 		socket, err = net.ListenPacket(network, address)
@@ -149,7 +149,7 @@ func LacksAddress(value string) bool {
 		value = host
 	}
 	ip, err := netip.ParseAddr(value)
-	return err == nil && errors.Is(tryListen("udp", netip.AddrPortFrom(ip, 0).String()), unix.EADDRNOTAVAIL)
+	return err == nil && errors.Is(probePort("udp", netip.AddrPortFrom(ip, 0).String()), unix.EADDRNOTAVAIL)
 }
 
 // MissingAddressError returns the error for a setting with an address that this machine does not

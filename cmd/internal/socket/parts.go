@@ -29,13 +29,13 @@ func (w PartWriter) Write(p []byte) (int, error) {
 
 // PartReader reads what a PartWriter has sent.
 type PartReader struct {
-	Conn *Conn
-	rest []byte
-	end  bool
+	Conn   *Conn
+	rest   []byte
+	isDone bool
 }
 
 func (r *PartReader) Read(p []byte) (int, error) {
-	if len(r.rest) == 0 && !r.end {
+	if len(r.rest) == 0 && !r.isDone {
 		var part Part
 		if err := r.Conn.Receive(&part); err != nil {
 			return 0, err
@@ -43,9 +43,9 @@ func (r *PartReader) Read(p []byte) (int, error) {
 		if part.Failed != "" {
 			return 0, errors.New(part.Failed)
 		}
-		r.rest, r.end = part.Data, len(part.Data) == 0
+		r.rest, r.isDone = part.Data, len(part.Data) == 0
 	}
-	if r.end {
+	if r.isDone {
 		return 0, io.EOF
 	}
 	n := copy(p, r.rest)

@@ -23,16 +23,16 @@ const LoadTimeout = 2 * time.Minute
 const failureTimeout = 5 * time.Second
 
 // An attempt is the answer of the running daemon to one Request.
-type attempt struct {
+type handoverAttempt struct {
 	Daemon
-	giver   *Giver
+	source  *Source
 	isReady bool          // all mounts answer
 	mounts  []*fs.Mounted // nil unless isReady
 }
 
 // handOver sends all messages of the running daemon.
-func (a *attempt) handOver(c *socket.Conn, r *Request) error {
-	answer := a.answerRequest(r, c.PeerPID())
+func (a *handoverAttempt) handOver(c *socket.Conn, r *Request) error {
+	answer := a.checkRequest(r, c.PeerPID())
 	_ = c.SetDeadline(time.Now().Add(LoadTimeout))
 	if err := c.Send(answer); err != nil {
 		return err
@@ -62,23 +62,23 @@ func (a *attempt) handOver(c *socket.Conn, r *Request) error {
 		_ = c.Send(Handover{Failed: err.Error()}) // err is the reason
 		return err
 	}
-	a.giver.pausing.Lock()
-	defer a.giver.pausing.Unlock()
-	if a.giver.isClosed {
+	a.source.pauseMu.Lock()
+	defer a.source.pauseMu.Unlock()
+	if a.source.isClosed {
 		return c.Send(Handover{Failed: "it is shutting down"})
 	}
-	a.Node.PrepareForNextRun()
+	a.Node.PrepareForReload()
 	if err := a.awaitFreshLease(); err != nil {
 		_ = c.Send(Handover{Failed: err.Error()}) // err is the reason
 		return err
 	}
-	return a.pauseAndDecide(c, r, answer.Format, sent)
+	return a.pauseAndCommit(c, r, answer.Format, sent)
 }
 
-// pauseAndDecide suspends everything, sends it, and lets the next run serve. After an error the
+// pauseAndCommit suspends everything, sends it, and lets the next run serve. After an error the
 // daemon has resumed. Programs wait meanwhile. sent is the state that the next run has.
-func (a *attempt) pauseAndDecide(c *socket.Conn, r *Request, format uint32, sent *state.View) error {
-	limit := a.pauseLimit()
+func (a *handoverAttempt) pauseAndCommit(c *socket.Conn, r *Request, format uint32, sent *state.View) error {
+	limit := a.pauseTimeout()
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	_ = c.SetDeadline(time.Now().Add(limit))
@@ -104,32 +104,32 @@ func (a *attempt) pauseAndDecide(c *socket.Conn, r *Request, format uint32, sent
 		return err
 	}
 	for _, m := range a.mounts {
-		m.DisarmGuard()
+		m.DisarmAborter()
 	}
-	a.giver.decided.Store(true)
+	a.source.isCommitted.Store(true)
 	for _, m := range a.mounts {
 		m.Abandon()
 	}
 	a.Host.Abandon()
 	a.Log.Info("the new daemon has taken over; this one is exiting", "version", r.Version, "pid", c.PeerPID())
-	a.giver.successor = c.PeerPID()
+	a.source.successor = c.PeerPID()
 	a.AnnounceSuccessor(c.PeerPID(), r.FeedsWatchdog)
-	close(a.giver.done)
+	close(a.source.done)
 	return nil
 }
 
-// pauseLimit is the longest time for which a take-over makes programs wait.
-func (a *attempt) pauseLimit() time.Duration { return a.Host.SessionTTL() / 4 }
+// pauseTimeout is the longest time for which a take-over makes programs wait.
+func (a *handoverAttempt) pauseTimeout() time.Duration { return a.Host.SessionTTL() / 4 }
 
 // awaitFreshLease waits until the lease is long enough for a pause. Programs do not wait meanwhile.
-func (a *attempt) awaitFreshLease() error {
+func (a *handoverAttempt) awaitFreshLease() error {
 	ctx, cancel := context.WithTimeout(context.Background(), min(a.Host.SessionTTL()/2, LoadTimeout/2))
 	defer cancel()
 	return a.Host.AwaitFreshLease(ctx)
 }
 
 // suspend stops the mounts, then the host.
-func (a *attempt) suspend(ctx context.Context) error {
+func (a *handoverAttempt) suspend(ctx context.Context) error {
 	if err := fs.Suspend(ctx, a.mounts); err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (a *attempt) suspend(ctx context.Context) error {
 	return err
 }
 
-func (a *attempt) resumeMounts() {
+func (a *handoverAttempt) resumeMounts() {
 	for _, m := range a.mounts {
 		m.Resume()
 	}
@@ -172,14 +172,14 @@ func awaitReport(c *socket.Conn) error {
 }
 
 // sendHandover sends what is suspended, and the changes of the state since the one that was sent.
-func (a *attempt) sendHandover(c *socket.Conn, format uint32, sent *state.View, since int64) error {
+func (a *handoverAttempt) sendHandover(c *socket.Conn, format uint32, sent *state.View, since int64) error {
 	now := a.Host.View()
-	h := Handover{Host: a.Host.Export(), PausedSince: since, Former: a.giver.formerAfter(a.Options.Instance)}
+	h := Handover{Host: a.Host.Export(), PausedSince: since, Former: a.source.previousInstancesWith(a.Options.Instance)}
 	clock := a.Node.ReadClock()
 	age := time.Since(clock.SeenAt) // read first, so that a delay can only make ClockSeenAt later
 	h.Clock, h.ClockSeenAt = clock.Value, boottime.Now()-age
 	var err error
-	h.Fence, err = a.Fence.Export(a.pauseLimit() - (a.Host.Now() - time.Duration(since)))
+	h.Fence, err = a.Fence.Export(a.pauseTimeout() - (a.Host.Now() - time.Duration(since)))
 	if err != nil {
 		return err
 	}

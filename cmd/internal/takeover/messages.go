@@ -48,8 +48,8 @@ func MountNames(o *settings.Options) (list []MountName) {
 	return list
 }
 
-// Answer accepts or refuses the next run.
-type Answer struct {
+// Response accepts or refuses the next run.
+type Response struct {
 	Refused string // why; empty: accepted
 	Do      string // what the user can do
 
@@ -71,7 +71,7 @@ var (
 )
 
 // Reason returns the error that a refusal wraps, or nil.
-func (a *Answer) Reason() error {
+func (a *Response) Reason() error {
 	switch {
 	case a.Superseded:
 		return ErrSuperseded

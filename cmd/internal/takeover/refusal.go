@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// answerRequest decides whether another run, the process pid, may take over.
-func (a *attempt) answerRequest(r *Request, pid int) Answer {
-	answer := Answer{Version: a.Version, Name: a.Node.Name(), Host: a.Node.Identity().Host, Format: min(Format, r.Format),
+// checkRequest decides whether another run, the process pid, may take over.
+func (a *handoverAttempt) checkRequest(r *Request, pid int) Response {
+	answer := Response{Version: a.Version, Name: a.Node.Name(), Host: a.Node.Identity().Host, Format: min(Format, r.Format),
 		Cluster: a.Node.Identity().Cluster, Secrets: a.Secrets}
 	level := a.Host.View().Level()
 	switch own := MountNames(a.Options); {
 	case !a.isReady:
 		answer.Refused, answer.Do, answer.TryAgain = "the running daemon is not ready yet", "try again when its mounts respond; to change its settings before that, restart it", true
-	case r.Instance != "" && a.giver.IsFormer(r.Instance) && !a.giver.givesBack.Load():
+	case r.Instance != "" && a.source.IsPreviousInstance(r.Instance) && !a.source.allowsHandBack.Load():
 		answer.Refused, answer.Do = "the instance "+r.Instance+" has handed over before, and the running daemon is a later one", "pass a different --instance"
 		answer.Superseded = true
 	case a.IsOutsideService(pid):

@@ -61,7 +61,7 @@ often if reading the locks is slow.`,
 		case once:
 			rounds = 1
 		}
-		w, err := newWatch(args, selection{key: key, filter: filter})
+		w, err := newMonitor(args, selection{key: key, filter: filter})
 		if err != nil {
 			return err
 		}

@@ -19,7 +19,7 @@ type monitor struct {
 	selection
 }
 
-func newWatch(args []string, s selection) (*monitor, error) {
+func newMonitor(args []string, s selection) (*monitor, error) {
 	w := &monitor{selection: s}
 	if len(args) > 0 {
 		w.givenPath = args[0]

@@ -44,7 +44,7 @@ func readLocks(m control.Mount, path string) (sample, error) {
 		queue[l.Path]++
 	}
 	for _, l := range control.MergeQueues(held, waiting) {
-		r.rows = append(r.rows, row{l, max(0, queue[l.Path]-l.Place)})
+		r.rows = append(r.rows, row{l, max(0, queue[l.Path]-l.QueuePosition)})
 	}
 	r.readTime = time.Since(r.time)
 	return r, nil
@@ -53,7 +53,7 @@ func readLocks(m control.Mount, path string) (sample, error) {
 // count returns the numbers of held locks and waiting requests.
 func (r *sample) count() (held, waiting int) {
 	for _, x := range r.rows {
-		if x.Waiting() {
+		if x.IsWaiting() {
 			waiting++
 		}
 	}

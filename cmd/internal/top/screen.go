@@ -9,9 +9,9 @@ import (
 // A screen is the state of the interactive display.
 type screen struct {
 	selection
-	last    sample
-	first   int  // index of the first visible row
-	editing bool // the user is typing a filter
+	last            sample
+	first           int  // index of the first visible row
+	isEditingFilter bool // the user is typing a filter
 }
 
 // A key is a typed character or one of the constants below.
@@ -37,7 +37,7 @@ func (s *screen) handleKey(k key, height int) (quit bool) {
 	if k == keyInterrupt {
 		return true
 	}
-	if s.editing {
+	if s.isEditingFilter {
 		s.editFilter(k)
 		return false
 	}
@@ -46,7 +46,7 @@ func (s *screen) handleKey(k key, height int) (quit bool) {
 	case 'q':
 		return true
 	case '/':
-		s.editing = true
+		s.isEditingFilter = true
 	case keyEscape:
 		s.filter = ""
 	case 'r':
@@ -79,9 +79,9 @@ const maxFilter = 200
 func (s *screen) editFilter(k key) {
 	switch {
 	case k == keyEnter || k == '\n':
-		s.editing = false
+		s.isEditingFilter = false
 	case k == keyEscape:
-		s.editing, s.filter = false, ""
+		s.isEditingFilter, s.filter = false, ""
 	case k == keyRubout || k == '\b':
 		if r := []rune(s.filter); len(r) > 0 {
 			s.filter = string(r[:len(r)-1])
@@ -118,7 +118,7 @@ func (s *screen) render(width, height int, now time.Time) []string {
 
 // keyLine returns the line at the bottom: the keys, the order, the filter and the position.
 func (s *screen) keyLine(rows int) string {
-	if s.editing {
+	if s.isEditingFilter {
 		return "filter: " + s.filter + "▏  Enter keeps it, Esc removes it"
 	}
 	var b strings.Builder

@@ -19,7 +19,7 @@ var sortKeys = []sortKey{
 	{"age", 'a', func(a, b row) int { return a.startTime().Compare(b.startTime()) }},
 	{"waiters", 'w', func(a, b row) int { return cmp.Compare(b.waiters, a.waiters) }},
 	{"path", 'p', func(a, b row) int {
-		return cmp.Or(strings.Compare(a.Path, b.Path), cmp.Compare(a.Place, b.Place))
+		return cmp.Or(strings.Compare(a.Path, b.Path), cmp.Compare(a.QueuePosition, b.QueuePosition))
 	}},
 	{"mode", 'm', func(a, b row) int { return cmp.Compare(b.Mode, a.Mode) }},
 }

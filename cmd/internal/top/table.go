@@ -60,14 +60,14 @@ func table(rows []row, now time.Time, width int) []string {
 			rest += w + 2
 		}
 		for _, line := range cells {
-			line[0] = cutStart(line[0], min(output.MaxColumnWidth, max(minResource, width-rest-2-len("COMMAND"))))
+			line[0] = truncateStart(line[0], min(output.MaxColumnWidth, max(minResource, width-rest-2-len("COMMAND"))))
 		}
 	}
 	return output.TableLines(cells)
 }
 
-// cutStart shortens a text at its beginning.
-func cutStart(s string, most int) string {
+// truncateStart shortens a text at its beginning.
+func truncateStart(s string, most int) string {
 	r := []rune(s)
 	if len(r) <= most {
 		return s

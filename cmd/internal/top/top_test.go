@@ -16,7 +16,7 @@ var now = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 // some returns a sample with three locks and two requests.
 func some() sample {
 	lock := func(path string, mode queue.Mode, place, pid int, age time.Duration, waiters int, by string) row {
-		l := control.Lock{Path: path, Mode: mode, Place: place, Host: "h", PID: pid, Owner: "4000000", Since: now.Add(-age)}
+		l := control.Lock{Path: path, Mode: mode, QueuePosition: place, Host: "h", PID: pid, UID: "4000000", Since: now.Add(-age)}
 		l.Fields = control.Fields{{Key: "comm", Value: fmt.Sprint("cmd", pid)}, {Key: "blocked-by", Value: by}}
 		return row{l, waiters}
 	}

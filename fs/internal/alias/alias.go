@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/fs/duration"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -53,8 +53,8 @@ const (
 // maxWait bounds wait= and ttl=; a longer time must be a mistake.
 const maxWait = 10 * 365 * 24 * time.Hour
 
-// words are the words of aliases. Only lower case counts: x@EX is a plain name.
-var words = map[string]Alias{
+// suffixes are the words of aliases. Only lower case counts: x@EX is a plain name.
+var suffixes = map[string]Alias{
 	"nl":        {Kind: Lock, Mode: queue.NL},
 	"cr":        {Kind: Lock, Mode: queue.CR},
 	"cw":        {Kind: Lock, Mode: queue.CW},
@@ -75,7 +75,7 @@ func Parse(name string) (base string, a Alias, errno syscall.Errno) {
 		return name, Alias{}, 0
 	}
 	word, options, hasOptions := strings.Cut(name[at+1:], ",")
-	a, known := words[word]
+	a, known := suffixes[word]
 	switch {
 	case !known:
 		return name, Alias{}, 0
@@ -150,19 +150,19 @@ func Resource(name string) string {
 	return name
 }
 
-// NeededRights returns the permission that is needed to open the alias.
-func (a Alias) NeededRights() rights.Set {
+// NeededPermissions returns the permission that is needed to open the alias.
+func (a Alias) NeededPermissions() permission.Set {
 	if a.Kind == Lock {
-		return rights.ForMode(a.Mode)
+		return permission.ForMode(a.Mode)
 	}
-	return rights.Read
+	return permission.Read
 }
 
-// ProvenRights returns the permission that the kernel has checked before a request on the alias.
+// KernelCheckedPermissions returns the permission that the kernel has checked before a request on the alias.
 // With Create there is none, because the kernel may have checked an earlier file of that name.
-func (a Alias) ProvenRights() rights.Set {
+func (a Alias) KernelCheckedPermissions() permission.Set {
 	if a.Create {
 		return 0
 	}
-	return a.NeededRights()
+	return a.NeededPermissions()
 }

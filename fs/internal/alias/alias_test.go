@@ -93,7 +93,7 @@ func FuzzAlias(f *testing.F) {
 			}
 			at := strings.LastIndexByte(name, '@')
 			word, _, _ := strings.Cut(name[at+1:], ",")
-			if _, known := words[word]; at >= 0 && known {
+			if _, known := suffixes[word]; at >= 0 && known {
 				t.Fatalf("%q was taken for plain", name)
 			}
 			return
@@ -125,7 +125,7 @@ func TestGrammarInManualHasTheWordsOfAliases(t *testing.T) {
 	for _, m := range regexp.MustCompile(`"([a-z=]+)"`).FindAllStringSubmatch(string(page), -1) {
 		got = append(got, m[1])
 	}
-	want := slices.AppendSeq([]string{"wait=", "ttl=", "create", "ephemeral="}, maps.Keys(words))
+	want := slices.AppendSeq([]string{"wait=", "ttl=", "create", "ephemeral="}, maps.Keys(suffixes))
 	want = slices.AppendSeq(want, maps.Keys(flagOptions))
 	slices.Sort(got)
 	slices.Sort(want)

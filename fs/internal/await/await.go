@@ -17,9 +17,9 @@ func Done(c *lockd.Call, done <-chan struct{}) bool {
 	}
 }
 
-// DoneIdly is Done for something that another program must do first. The request is idle meanwhile,
+// DoneWhileIdle is Done for something that another program must do first. The request is idle meanwhile,
 // so a suspension does not wait for it. The caller must have changed nothing yet.
-func DoneIdly(c *lockd.Call, done <-chan struct{}) bool {
+func DoneWhileIdle(c *lockd.Call, done <-chan struct{}) bool {
 	if c.Idle != nil {
 		c.Idle(true)
 		defer c.Proceed()

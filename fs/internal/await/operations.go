@@ -20,8 +20,8 @@ type fileOperations struct {
 	done  chan struct{} // closed when count is 0
 }
 
-// Begin notes an operation on a file. The caller calls end when it is complete.
-func (c *Operations) Begin(ino uint64) (end func()) {
+// Start notes an operation on a file. The caller calls end when it is complete.
+func (c *Operations) Start(ino uint64) (end func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.files == nil {

@@ -43,7 +43,7 @@ func (t *Turnstile) Enter(c *lockd.Call, try bool) syscall.Errno {
 		if try {
 			return syscall.EAGAIN
 		}
-		if !DoneIdly(c, busy) {
+		if !DoneWhileIdle(c, busy) {
 			return syscall.EINTR
 		}
 	}

@@ -31,7 +31,7 @@ func mayWaitLong(request []byte) bool {
 	case opOpen, opOpendir, opSetlk, opSetlkw, opIoctl:
 		return true
 	case opRead:
-		return len(request) >= sizeOf[fuse.ReadIn]() && viewAs[fuse.ReadIn](request).ReadFlags&fuse.READ_LOCKOWNER != 0
+		return len(request) >= sizeOf[fuse.ReadIn]() && castTo[fuse.ReadIn](request).ReadFlags&fuse.READ_LOCKOWNER != 0
 	}
 	return false
 }
@@ -59,12 +59,12 @@ var errLargeBacklog = fmt.Errorf("programs have sent over %d MiB of requests dur
 func (s *suspension) limitBacklog(giveUp context.CancelCauseFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.backlogBytes, s.giveUp = 0, giveUp
+	s.backlogBytes, s.abort = 0, giveUp
 }
 
-// putAside adds a request to the backlog if the stage demands that, or if the requests in the
+// addToBacklog adds a request to the backlog if the stage demands that, or if the requests in the
 // backlog must be served first. It reports whether it has added the request.
-func (s *suspension) putAside(r Request, isOwn bool) bool {
+func (s *suspension) addToBacklog(r Request, isOwn bool) bool {
 	request := r.Bytes
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,8 +76,8 @@ func (s *suspension) putAside(r Request, isOwn bool) bool {
 	}
 	s.backlog = append(s.backlog, Request{Bytes: slices.Clone(request), Interrupted: r.Interrupted})
 	s.backlogBytes += len(request)
-	if s.backlogBytes > maxBacklogBytes && s.giveUp != nil {
-		s.giveUp(errLargeBacklog)
+	if s.backlogBytes > maxBacklogBytes && s.abort != nil {
+		s.abort(errLargeBacklog)
 	}
 	return true
 }
@@ -109,7 +109,7 @@ func (s *suspension) takeRequest() (r Request, ok bool) {
 		return r, true
 	}
 	s.backlog = nil
-	s.isOn.Store(false)
+	s.isActive.Store(false)
 	if s.caughtUp != nil {
 		close(s.caughtUp)
 		s.caughtUp = nil
@@ -121,8 +121,8 @@ func (s *suspension) takeRequest() (r Request, ok bool) {
 // backlog. The results are those of serveRequest.
 func (l *Loop) serveSuspended(r Request) (holdsRole bool) {
 	s := &l.suspension
-	if !s.putAside(r, l.isOwnThread != nil && l.isOwnThread(header(r.Bytes).Pid)) {
-		stops := s.isStopper(r.Bytes)
+	if !s.addToBacklog(r, l.isOwnThread != nil && l.isOwnThread(header(r.Bytes).Pid)) {
+		stops := s.isStopRequest(r.Bytes)
 		if !l.serveRequest(r) {
 			return false
 		}
@@ -138,7 +138,7 @@ func (l *Loop) pauseReader() {
 	resumed := false
 	defer func() {
 		if !resumed {
-			close(l.role.ended)
+			close(l.role.done)
 		}
 	}()
 	l.suspension.awaitResume()
@@ -151,7 +151,7 @@ func (l *Loop) pauseReader() {
 // the backlog. So handlers that enter a queue before they park enter it in the order of their
 // requests, and no handler can hold up the backlog.
 func (l *Loop) serveBacklog() (holdsRole bool) {
-	for l.suspension.isOn.Load() {
+	for l.suspension.isActive.Load() {
 		r, ok := l.suspension.takeRequest()
 		if !ok {
 			break

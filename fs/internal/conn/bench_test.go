@@ -338,7 +338,7 @@ func BenchmarkHandle(b *testing.B) {
 	b.Run("conn", func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			f := l.beginRequest(request)
+			f := l.startRequest(request)
 			if l.handleRequest(f) == nil || !l.role.current.CompareAndSwap(f.unique, 0) {
 				b.Fatal("no reply")
 			}

@@ -45,13 +45,13 @@ func (l *Loop) CatchUp(file uint64, cancel <-chan struct{}, timeout time.Duratio
 		return true
 	case <-cancel:
 	case <-timer.C:
-	case <-l.role.ended:
+	case <-l.role.done:
 	}
 	return false
 }
 
-// arrive ends the CatchUp that waits for a mark. A mark has no reply.
-func (m *catchUpMarks) arrive(unique uint64) {
+// noteArrival ends the CatchUp that waits for a mark. A mark has no reply.
+func (m *catchUpMarks) noteArrival(unique uint64) {
 	if arrived, ok := m.pending.LoadAndDelete(unique); ok {
 		close(arrived.(chan struct{}))
 	}

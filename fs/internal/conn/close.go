@@ -12,9 +12,9 @@ import (
 // process, or by the kernel. The mount point then answers ENOTCONN.
 var ErrAborted = errors.New("its connection was aborted")
 
-// endReason returns why the connection has ended: nil after Close and after an unmount, else an
+// disconnectReason returns why the connection has ended: nil after Close and after an unmount, else an
 // ErrAborted.
-func (l *Loop) endReason() error {
+func (l *Loop) disconnectReason() error {
 	if l.closing.Load() || l.mount.AwaitUnmount() {
 		return nil
 	}
@@ -98,6 +98,6 @@ func (l *Loop) closeUnreachable() error {
 func (l *Loop) closeDevice() {
 	l.closeOnce.Do(func() {
 		l.device.close()
-		l.mount.StopGuard()
+		l.mount.StopAborter()
 	})
 }

@@ -61,7 +61,7 @@ func TestCloseWhileParked(t *testing.T) {
 		t.Errorf("a descriptor of a mount that is gone: %v %q %q", err, out, holder.stderr.String())
 	}
 	// the second asks what the first began
-	if first, second := m.loop.Alive(), m.loop.Alive(); !first || !second {
+	if first, second := m.loop.IsAlive(), m.loop.IsAlive(); !first || !second {
 		t.Error("a loop that has ended is alive")
 	}
 }

@@ -29,11 +29,11 @@ var directHandlers = [opSetlkw + 1]directHandler{
 			if !ok {
 				return 0, fuse.EIO
 			}
-			return sizeOf[fuse.EntryOut](), fs.Lookup(nil, header(f.in[0]), name, viewAs[fuse.EntryOut](body))
+			return sizeOf[fuse.EntryOut](), fs.Lookup(nil, header(f.in[0]), name, castTo[fuse.EntryOut](body))
 		}},
 	opGetattr: {sizeOf[fuse.GetAttrIn](), sizeOf[fuse.AttrOut](), false,
 		func(fs fuse.RawFileSystem, f *frame, body []byte) (int, fuse.Status) {
-			return sizeOf[fuse.AttrOut](), fs.GetAttr(nil, viewAs[fuse.GetAttrIn](f.in[0]), viewAs[fuse.AttrOut](body))
+			return sizeOf[fuse.AttrOut](), fs.GetAttr(nil, castTo[fuse.GetAttrIn](f.in[0]), castTo[fuse.AttrOut](body))
 		}},
 	opMknod: {sizeOf[fuse.MknodIn]() + 1, sizeOf[fuse.EntryOut](), true,
 		func(fs fuse.RawFileSystem, f *frame, body []byte) (int, fuse.Status) {
@@ -41,7 +41,7 @@ var directHandlers = [opSetlkw + 1]directHandler{
 			if !ok {
 				return 0, fuse.EIO
 			}
-			return sizeOf[fuse.EntryOut](), fs.Mknod(f.cancel, viewAs[fuse.MknodIn](f.in[0]), name, viewAs[fuse.EntryOut](body))
+			return sizeOf[fuse.EntryOut](), fs.Mknod(f.cancel, castTo[fuse.MknodIn](f.in[0]), name, castTo[fuse.EntryOut](body))
 		}},
 	opUnlink: {inHeaderSize + 1, 0, true,
 		func(fs fuse.RawFileSystem, f *frame, _ []byte) (int, fuse.Status) {
@@ -53,11 +53,11 @@ var directHandlers = [opSetlkw + 1]directHandler{
 		}},
 	opOpen: {sizeOf[fuse.OpenIn](), sizeOf[fuse.OpenOut](), true,
 		func(fs fuse.RawFileSystem, f *frame, body []byte) (int, fuse.Status) {
-			return sizeOf[fuse.OpenOut](), fs.Open(f.cancel, viewAs[fuse.OpenIn](f.in[0]), viewAs[fuse.OpenOut](body))
+			return sizeOf[fuse.OpenOut](), fs.Open(f.cancel, castTo[fuse.OpenIn](f.in[0]), castTo[fuse.OpenOut](body))
 		}},
 	opRead: {sizeOf[fuse.ReadIn](), 0, true,
 		func(fs fuse.RawFileSystem, f *frame, body []byte) (int, fuse.Status) {
-			in := viewAs[fuse.ReadIn](f.in[0])
+			in := castTo[fuse.ReadIn](f.in[0])
 			if int(in.Size) > len(body) {
 				return 0, fuse.EIO
 			}
@@ -70,20 +70,20 @@ var directHandlers = [opSetlkw + 1]directHandler{
 		}},
 	opRelease: {sizeOf[fuse.ReleaseIn](), 0, false,
 		func(fs fuse.RawFileSystem, f *frame, _ []byte) (int, fuse.Status) {
-			fs.Release(nil, viewAs[fuse.ReleaseIn](f.in[0]))
+			fs.Release(nil, castTo[fuse.ReleaseIn](f.in[0]))
 			return 0, fuse.OK
 		}},
 	opFlush: {sizeOf[fuse.FlushIn](), 0, true,
 		func(fs fuse.RawFileSystem, f *frame, _ []byte) (int, fuse.Status) {
-			return 0, fs.Flush(f.cancel, viewAs[fuse.FlushIn](f.in[0]))
+			return 0, fs.Flush(f.cancel, castTo[fuse.FlushIn](f.in[0]))
 		}},
 	opSetlk: {sizeOf[fuse.LkIn](), 0, true,
 		func(fs fuse.RawFileSystem, f *frame, _ []byte) (int, fuse.Status) {
-			return 0, fs.SetLk(f.cancel, viewAs[fuse.LkIn](f.in[0]))
+			return 0, fs.SetLk(f.cancel, castTo[fuse.LkIn](f.in[0]))
 		}},
 	opSetlkw: {sizeOf[fuse.LkIn](), 0, true,
 		func(fs fuse.RawFileSystem, f *frame, _ []byte) (int, fuse.Status) {
-			return 0, fs.SetLkw(f.cancel, viewAs[fuse.LkIn](f.in[0]))
+			return 0, fs.SetLkw(f.cancel, castTo[fuse.LkIn](f.in[0]))
 		}},
 }
 
@@ -99,8 +99,8 @@ func findDirectHandler(f *frame) *directHandler {
 	return h
 }
 
-// answer calls the file system and returns the reply.
-func (h *directHandler) answer(fs fuse.RawFileSystem, f *frame) []byte {
+// handle calls the file system and returns the reply.
+func (h *directHandler) handle(fs fuse.RawFileSystem, f *frame) []byte {
 	if h.mayWait {
 		// The channel of an earlier request cannot be used again: its handler may have left it to a
 		// goroutine.

@@ -103,14 +103,14 @@ func TestDirectAsGoFuse(t *testing.T) {
 				request = append(request[:len(request)-1], rapid.StringMatching(`[a-z]{1,255}`).Draw(t, "name")+"\x00"...)
 			}
 			if op == opRead {
-				viewAs[fuse.ReadIn](request).Size = uint32(rapid.IntRange(0, 128<<10).Draw(t, "size"))
+				castTo[fuse.ReadIn](request).Size = uint32(rapid.IntRange(0, 128<<10).Draw(t, "size"))
 			}
 			h := header(request)
 			h.Length, h.Opcode, h.TotalExtlen, h.Padding = uint32(len(request)), op, 0, 0
 			h.NodeId |= 2 // neither the root, where go-fuse has a name of its own
 			h.NodeId &^= 1 << 63
 
-			f := l.beginRequest(request)
+			f := l.startRequest(request)
 			if findDirectHandler(f) == nil {
 				t.Fatalf("opcode %d is not answered directly", op)
 			}

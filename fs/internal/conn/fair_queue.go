@@ -17,22 +17,22 @@ import (
 //
 // A fairQueue belongs to the reading role.
 type fairQueue struct {
-	memory      *memory.Ledger
-	byUser      map[uint32][]*queuedRequest
-	byUnique    map[uint64]*queuedRequest
-	users       []uint32 // the users that have requests, in the order of their turns
-	readCount   int      // requests that were read since one was taken
-	unpaidBytes int      // of the requests for which their users had no memory
+	memory         *memory.Ledger
+	byUser         map[uint32][]*queuedRequest
+	byUnique       map[uint64]*queuedRequest
+	users          []uint32 // the users that have requests, in the order of their turns
+	readCount      int      // requests that were read since one was taken
+	unchargedBytes int      // of the requests for which their users had no memory
 }
 
 type queuedRequest struct {
 	Request
-	isPaid bool // with its user's memory
+	isCharged bool // with its user's memory
 }
 
-// maxUnpaidBytes is the room for the requests of users that have no memory left. A request that
+// maxUnchargedBytes is the room for the requests of users that have no memory left. A request that
 // cannot be queued is begun at once, ahead of all other users.
-const maxUnpaidBytes = 16 << 20
+const maxUnchargedBytes = 16 << 20
 
 // maxReadAhead is how many requests are read at most before one of the queue is begun.
 const maxReadAhead = 256
@@ -48,10 +48,10 @@ func (q *fairQueue) add(request []byte) bool {
 	h := header(request)
 	isPaid := q.memory.Take(h.Uid, len(request)) == nil
 	if !isPaid {
-		if q.unpaidBytes+len(request) > maxUnpaidBytes {
+		if q.unchargedBytes+len(request) > maxUnchargedBytes {
 			return false
 		}
-		q.unpaidBytes += len(request)
+		q.unchargedBytes += len(request)
 	}
 	r := &queuedRequest{Request{Bytes: slices.Clone(request)}, isPaid}
 	if len(q.byUser[h.Uid]) == 0 {
@@ -74,10 +74,10 @@ func (q *fairQueue) take() Request {
 		q.byUser[uid], q.users = list[1:], append(q.users, uid)
 	}
 	delete(q.byUnique, header(r.Bytes).Unique)
-	if r.isPaid {
+	if r.isCharged {
 		q.memory.Add(uid, -len(r.Bytes))
 	} else {
-		q.unpaidBytes -= len(r.Bytes)
+		q.unchargedBytes -= len(r.Bytes)
 	}
 	return r.Request
 }
@@ -100,7 +100,7 @@ func (l *Loop) nextRequest() (r Request, err error) {
 		switch {
 		case q.isEmpty():
 			n, err = l.role.busyPoll.read(l.device.fd, buf)
-		case q.readCount >= maxReadAhead || l.suspension.isOn.Load():
+		case q.readCount >= maxReadAhead || l.suspension.isActive.Load():
 			err = unix.EAGAIN
 		default:
 			n, err = l.role.busyPoll.poll(l.device.fd, buf, 0)
@@ -123,7 +123,7 @@ func (l *Loop) nextRequest() (r Request, err error) {
 // Taking turns has a cost. So while the queue is empty, the requests of root and of the only client
 // of a mount do not enter it.
 func (l *Loop) mustQueue(request []byte) bool {
-	if len(request) < inHeaderSize || l.suspension.isOn.Load() {
+	if len(request) < inHeaderSize || l.suspension.isActive.Load() {
 		return false
 	}
 	h := header(request)

@@ -82,8 +82,8 @@ func TestUserWithoutMemoryTakesTurnsToo(t *testing.T) {
 	if got := l.ledger.Total(); got != limit {
 		t.Errorf("%d bytes are charged, want %d", got, limit)
 	}
-	if q := &l.role.queue; !q.add(make([]byte, maxUnpaidBytes)) || q.add(make([]byte, inHeaderSize)) {
-		t.Errorf("the room for such requests is not %d bytes", maxUnpaidBytes)
+	if q := &l.role.queue; !q.add(make([]byte, maxUnchargedBytes)) || q.add(make([]byte, inHeaderSize)) {
+		t.Errorf("the room for such requests is not %d bytes", maxUnchargedBytes)
 	}
 }
 
@@ -95,7 +95,7 @@ func TestQueuedRequestKeepsItsInterruptAndPrecedesASuspension(t *testing.T) {
 	if !l.role.queue.interrupt(2) || l.role.queue.interrupt(1) {
 		t.Fatal("only the second request is in the queue")
 	}
-	l.suspension.isOn.Store(true)
+	l.suspension.isActive.Store(true)
 	l.send(3, 0, opStatfs)
 	if r, err := l.nextRequest(); err != nil || header(r.Bytes).Unique != 2 || !r.Interrupted {
 		t.Errorf("got %+v, %v", r, err)

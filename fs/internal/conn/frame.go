@@ -8,14 +8,14 @@ import "sync"
 // that parks keeps only those that it uses. Most requests use none, so many requests can be parked
 // with little memory.
 type frame struct {
-	unique, node uint64
-	opcode       uint32
-	in, out      [1][]byte     // the request; room for the reply
-	cancel       chan struct{} // for a request that a directHandler answers
-	interrupted  bool          // cancel is closed; guarded by parkedRequests.mu
-	size         int           // the memory of the request if it parks
-	isPrepaid    bool          // see Request.PaidBytes
-	isOverLimit  bool          // it exceeded its user's limit of memory when it parked
+	unique, node      uint64
+	opcode            uint32
+	in, out           [1][]byte     // the request; room for the reply
+	cancel            chan struct{} // for a request that a directHandler answers
+	interrupted       bool          // cancel is closed; guarded by parkedRequests.mu
+	size              int           // the memory of the request if it parks
+	hasReservedMemory bool          // see Request.PaidBytes
+	isOverLimit       bool          // it exceeded its user's limit of memory when it parked
 
 	largeIn, largeOut bool    // in, out are in the large buffers of the reading role
 	keptIn, keptOut   *[]byte // these buffers, after the request has parked

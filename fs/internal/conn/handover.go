@@ -41,10 +41,10 @@ func (l *Loop) Export() Handover {
 // maxLateMarks is larger than the number of marks that the previous Loop may still send.
 const maxLateMarks = 1 << 32
 
-// TakeOver returns the loop of a mount that another Loop has served. The new loop sends the kernel
+// ImportLoop returns the loop of a mount that another Loop has served. The new loop sends the kernel
 // nothing until Serve is called. Serve first handles the requests of the Handover: see CaughtUp. A
 // caller that decides not to call Serve must call Abandon.
-func TakeOver(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Options, h Handover) (*Loop, error) {
+func ImportLoop(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Options, h Handover) (*Loop, error) {
 	l := NewLoop(m, fs, poller, o)
 	err := l.repeatHandshake(h)
 	for _, r := range h.Requests {
@@ -63,14 +63,14 @@ func TakeOver(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Option
 	l.marks.last.Store(h.LastMark + maxLateMarks)
 	l.invalidations.Add(h.Invalidations)
 	l.suspension.backlog, l.suspension.caughtUp = h.Requests, make(chan struct{})
-	l.suspension.isOn.Store(true)
+	l.suspension.isActive.Store(true)
 	return l, nil
 }
 
-// IsPrepaid reports whether a request has waited in the daemon before, so that it must not fail for
+// HasReservedMemory reports whether a request has waited in the daemon before, so that it must not fail for
 // lack of memory. Its handler may ask until it parks.
-func (l *Loop) IsPrepaid(unique uint64) bool {
-	return unique != 0 && l.role.current.Load() == unique && l.role.frame.isPrepaid
+func (l *Loop) HasReservedMemory(unique uint64) bool {
+	return unique != 0 && l.role.current.Load() == unique && l.role.frame.hasReservedMemory
 }
 
 // minInitSize is the size of INIT before Linux 5.17, which has no second word of flags.
@@ -83,7 +83,7 @@ func (l *Loop) repeatHandshake(h Handover) error {
 		return errors.New("the previous daemon handed over no INIT request")
 	}
 	request := append(make([]byte, 0, sizeOf[fuse.InitIn]()), h.Init...)
-	in := viewAs[fuse.InitIn](request[:cap(request)])
+	in := castTo[fuse.InitIn](request[:cap(request)])
 	in.Flags &= uint32(h.Capabilities) | fuse.CAP_INIT_EXT
 	in.Flags2 &= uint32(h.Capabilities >> 32)
 	reply := make([]byte, outHeaderSize+maxOutStruct)

@@ -33,13 +33,13 @@ func Suspend(ctx context.Context, loops []*Loop, endNotifications func(context.C
 		l.suspension.limitBacklog(giveUp)
 	}
 	each(func(l *Loop) error { return l.awaitBacklog(ctx) })
-	each(func(l *Loop) error { return l.beginStage(ctx, serveShort) })
+	each(func(l *Loop) error { return l.startStage(ctx, serveShort) })
 	each(func(l *Loop) error { return l.awaitHandlers(ctx, mayWaitLong) })
 	if err == nil {
 		err = endNotifications(ctx)
 	}
 	each(func(l *Loop) error { return l.invalidations.Pause(ctx) })
-	each(func(l *Loop) error { return l.beginStage(ctx, serveUrgent) })
+	each(func(l *Loop) error { return l.startStage(ctx, serveUrgent) })
 	each(func(l *Loop) error { return l.awaitHandlers(ctx, isAnyRequest) })
 	each(func(l *Loop) error { return l.stopReader(ctx) })
 	if err != nil {
@@ -67,32 +67,32 @@ const (
 type suspension struct {
 	// isOn says that the stage is not serveAll, or that there is a backlog. In normal operation a
 	// request looks at no other field.
-	isOn atomic.Bool
+	isActive atomic.Bool
 
-	mu        sync.Mutex
-	stage     stage
-	backlog   []Request
-	caughtUp  chan struct{} // closed when the whole backlog has been begun; nil: there was none
-	resumed   chan struct{} // closed by Resume and Abandon; nil: the loop is not suspended
-	stopper   uint32        // thread whose STATFS stops the reader; 0: none
-	abandoned bool
+	mu         sync.Mutex
+	stage      stage
+	backlog    []Request
+	caughtUp   chan struct{} // closed when the whole backlog has been begun; nil: there was none
+	resumed    chan struct{} // closed by Resume and Abandon; nil: the loop is not suspended
+	stopThread uint32        // thread whose STATFS stops the reader; 0: none
+	abandoned  bool
 
 	backlogBytes int                     // that were put aside since limitBacklog
-	giveUp       context.CancelCauseFunc // makes Suspend fail; nil before the first suspension
+	abort        context.CancelCauseFunc // makes Suspend fail; nil before the first suspension
 }
 
-// beginStage sets the stage. It returns when the reader has handled all requests from before that,
+// startStage sets the stage. It returns when the reader has handled all requests from before that,
 // or they have parked.
-func (l *Loop) beginStage(ctx context.Context, next stage) error {
+func (l *Loop) startStage(ctx context.Context, next stage) error {
 	s := &l.suspension
 	s.mu.Lock()
 	s.stage = next
 	if s.resumed == nil {
 		s.resumed = make(chan struct{})
 	}
-	s.isOn.Store(true)
+	s.isActive.Store(true)
 	s.mu.Unlock()
-	return l.AwaitEarlier(ctx)
+	return l.AwaitEarlierRequests(ctx)
 }
 
 // stopReader stops the reader, and with it all replies.
@@ -105,7 +105,7 @@ func (l *Loop) stopReader(ctx context.Context) error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.resumed == resumed { // else Suspend has failed meanwhile
-			s.stopper = thread
+			s.stopThread = thread
 		}
 	})
 	if err != nil {
@@ -115,9 +115,9 @@ func (l *Loop) stopReader(ctx context.Context) error {
 	return nil
 }
 
-// AwaitEarlier waits until all requests that the kernel sent before the call are answered or have
+// AwaitEarlierRequests waits until all requests that the kernel sent before the call are answered or have
 // parked, as CatchUp does for those of a file. It fails if the mount is not at its mount point.
-func (l *Loop) AwaitEarlier(ctx context.Context) error {
+func (l *Loop) AwaitEarlierRequests(ctx context.Context) error {
 	return l.sendMarker(ctx, func(uint32) {})
 }
 
@@ -153,7 +153,7 @@ func (l *Loop) sendMarker(ctx context.Context, announce func(thread uint32)) err
 // Resume ends a suspension in this process. The handlers go on, and the requests that were put
 // aside follow in their order. Without a suspension it does nothing.
 func (l *Loop) Resume() {
-	if l.endSuspension(false) {
+	if l.finishSuspension(false) {
 		l.invalidations.Resume()
 		// A reader that has not stopped may sleep in read(2). This request wakes it, so that it
 		// serves the backlog.
@@ -169,19 +169,19 @@ func (l *Loop) Abandon() {
 	if !l.serving.Load() && l.directories != nil {
 		l.directories.close()
 	}
-	l.endSuspension(true)
+	l.finishSuspension(true)
 	l.parked.cancelAll()
 }
 
-// endSuspension returns false if the loop is not suspended.
-func (l *Loop) endSuspension(abandon bool) bool {
+// finishSuspension returns false if the loop is not suspended.
+func (l *Loop) finishSuspension(abandon bool) bool {
 	s := &l.suspension
 	s.mu.Lock()
 	if s.resumed == nil {
 		s.mu.Unlock()
 		return false
 	}
-	s.stage, s.stopper, s.abandoned = serveAll, 0, abandon
+	s.stage, s.stopThread, s.abandoned = serveAll, 0, abandon
 	if s.caughtUp == nil {
 		s.caughtUp = make(chan struct{})
 	}
@@ -214,10 +214,10 @@ func (s *suspension) isAbandoned() bool {
 	return s.abandoned
 }
 
-// isStopper reports whether the reader stops after a request.
-func (s *suspension) isStopper(request []byte) bool {
+// isStopRequest reports whether the reader stops after a request.
+func (s *suspension) isStopRequest(request []byte) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	h := header(request)
-	return s.stopper != 0 && h.Opcode == opStatfs && h.Pid == s.stopper
+	return s.stopThread != 0 && h.Opcode == opStatfs && h.Pid == s.stopThread
 }

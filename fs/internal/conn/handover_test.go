@@ -185,7 +185,7 @@ func init() {
 		if err := gob.NewDecoder(os.Stdin).Decode(&h); err != nil {
 			return err
 		}
-		if _, err := fusemount.TakeOver(h, 3, nil); err != nil {
+		if _, err := fusemount.Import(h, 3, nil); err != nil {
 			return err
 		}
 		fmt.Println("ready")
@@ -246,12 +246,12 @@ func (s *scene) prepareNext() (*Loop, *testFS) {
 	if err != nil {
 		s.Fatal(err)
 	}
-	mount, err := fusemount.TakeOver(identity, device, before.logger)
+	mount, err := fusemount.Import(identity, device, before.logger)
 	if err != nil {
 		s.Fatal(err)
 	}
 	fs := s.fs.copy()
-	loop, err := TakeOver(mount, fs, fs, Options{Logger: before.logger}, throughGob(s.T, before.Export()))
+	loop, err := ImportLoop(mount, fs, fs, Options{Logger: before.logger}, throughGob(s.T, before.Export()))
 	if err != nil {
 		s.Fatal(err)
 	}

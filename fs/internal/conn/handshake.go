@@ -74,9 +74,9 @@ func (h *handshake) complete(reply []byte) {
 	h.capabilities.Store(capabilities)
 }
 
-// SharesDirectFiles reports whether the kernel permits shared mappings of files that are opened
+// AllowsDirectIOMmap reports whether the kernel permits shared mappings of files that are opened
 // with FOPEN_DIRECT_IO, as it does since Linux 6.6.
-func (l *Loop) SharesDirectFiles() bool {
+func (l *Loop) AllowsDirectIOMmap() bool {
 	return l.handshake.capabilities.Load()&fuse.CAP_DIRECT_IO_ALLOW_MMAP != 0
 }
 
@@ -87,11 +87,11 @@ func (l *Loop) finishHandshake() {
 	}
 	l.openDirectoryNotifier()
 	l.handshake.warnOfTimeout(l.logger, l.mount.MountPoint())
-	l.beginNotifications()
+	l.startNotifications()
 }
 
-// beginNotifications begins the invalidations. From here on the daemon itself may use the mount.
-func (l *Loop) beginNotifications() {
+// startNotifications begins the invalidations. From here on the daemon itself may use the mount.
+func (l *Loop) startNotifications() {
 	l.invalidations.Start()
 	close(l.ready)
 }

@@ -12,8 +12,8 @@ import (
 // idleRequests is the part of parkedRequests that a suspension needs. The mutex of parkedRequests
 // guards it.
 type idleRequests struct {
-	lastPlace uint64              // the place of the newest idleWait
-	idle      map[uint64]idleWait // by unique
+	lastSeq uint64              // the place of the newest idleWait
+	idle    map[uint64]idleWait // by unique
 	// gate holds back idle handlers, and is closed at the end of the suspension. It is nil while
 	// they may go on.
 	gate      chan struct{}
@@ -26,8 +26,8 @@ type idleRequests struct {
 
 // idleWait is a wait of an idle handler.
 type idleWait struct {
-	place uint64 // grows with each wait
-	over  bool   // the handler was woken and is held back by the gate
+	seq     uint64 // grows with each wait
+	isWoken bool   // the handler was woken and is held back by the gate
 }
 
 // SetIdle notes that the handler of a request becomes idle, or stops being idle. An idle handler
@@ -49,11 +49,11 @@ func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 	wait, wasIdle := p.idle[unique]
 	switch {
 	case idle && !wasIdle:
-		p.lastPlace++
-		p.idle[unique] = idleWait{place: p.lastPlace}
+		p.lastSeq++
+		p.idle[unique] = idleWait{seq: p.lastSeq}
 		p.noteChange()
 	case idle || wasIdle && p.gate != nil:
-		wait.over = !idle
+		wait.isWoken = !idle
 		p.idle[unique] = wait
 	default:
 		delete(p.idle, unique)
@@ -65,7 +65,7 @@ func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 // awaitResume blocks a handler that was idle, for as long as the loop is suspended. After Abandon
 // it ends the goroutine.
 func (l *Loop) awaitResume(unique uint64) {
-	if l.suspension.isOn.Load() {
+	if l.suspension.isActive.Load() {
 		l.parked.awaitGate(unique)
 	}
 }
@@ -151,7 +151,7 @@ func (p *parkedRequests) release(abandon bool) {
 		close(p.gate)
 		p.gate = nil
 	}
-	maps.DeleteFunc(p.idle, func(_ uint64, wait idleWait) bool { return wait.over })
+	maps.DeleteFunc(p.idle, func(_ uint64, wait idleWait) bool { return wait.isWoken })
 }
 
 // listIdle returns the requests whose handlers are idle, in the order in which they became idle.
@@ -164,11 +164,11 @@ func (p *parkedRequests) listIdle() []Request {
 			uniques = append(uniques, unique)
 		}
 	}
-	slices.SortFunc(uniques, func(a, b uint64) int { return cmp.Compare(p.idle[a].place, p.idle[b].place) })
+	slices.SortFunc(uniques, func(a, b uint64) int { return cmp.Compare(p.idle[a].seq, p.idle[b].seq) })
 	requests := make([]Request, len(uniques))
 	for i, unique := range uniques {
 		f := p.byUnique[unique]
-		requests[i] = Request{Bytes: slices.Clone(f.in[0]), Interrupted: f.interrupted, Waited: !p.idle[unique].over}
+		requests[i] = Request{Bytes: slices.Clone(f.in[0]), Interrupted: f.interrupted, Waited: !p.idle[unique].isWoken}
 		if !f.isOverLimit {
 			requests[i].PaidBytes = f.size
 		}

@@ -15,13 +15,13 @@ const interruptRetryDelay = 200 * time.Microsecond
 // The handler must not answer EINTR then, which the kernel expects only after a signal.
 func (l *Loop) Interrupt(unique uint64) { l.parked.cancel(unique) }
 
-// answerInterrupt cancels the request that an INTERRUPT names, and returns the reply.
+// handleInterrupt cancels the request that an INTERRUPT names, and returns the reply.
 //
 // That request has parked in most cases: while a handler that does not park runs, no INTERRUPT is
 // read. If the request is not among the parked ones, its handler has just returned and its reply is
 // being written. The kernel then gets EAGAIN, after a delay, and sends the INTERRUPT again. While
 // the loop is suspended there is no delay, and the request may be in the backlog.
-func (l *Loop) answerInterrupt(request, out []byte) []byte {
+func (l *Loop) handleInterrupt(request, out []byte) []byte {
 	unique := header(request).Unique
 	if len(request) < interruptSize {
 		return errorReply(out, fuse.EIO, unique)
@@ -30,7 +30,7 @@ func (l *Loop) answerInterrupt(request, out []byte) []byte {
 		return errorReply(out, fuse.OK, unique)
 	}
 	l.interruptRetries.Add(1)
-	if l.suspension.isOn.Load() {
+	if l.suspension.isActive.Load() {
 		if l.suspension.interrupt(native.Uint64(request[inHeaderSize:])) {
 			return errorReply(out, fuse.OK, unique)
 		}

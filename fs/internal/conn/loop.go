@@ -40,7 +40,7 @@ type Options struct {
 	// SparesProcessor reports whether other work needs the processor urgently. The loop then does
 	// not poll the device. It is called for each request of a sole client, and must be quick. If it
 	// is nil, the loop may always poll.
-	SparesProcessor func() bool
+	IsCPUNeeded func() bool
 
 	// Memory is charged for the requests that wait. A request that is beyond the limit of its user
 	// fails with ENOMEM as soon as it is idle: see [Loop.SetIdle]. Of many large ones at a time,
@@ -121,7 +121,7 @@ func newLoop(fd, maxWrite int, fs fuse.RawFileSystem, poller Poller, o Options) 
 		poller:      poller,
 		replaceUser: o.ReplaceUser,
 		isOwnThread: o.IsOwnThread,
-		role:        readingRole{handover: make(chan struct{}), ended: make(chan struct{}), queue: newFairQueue(o.Memory)},
+		role:        readingRole{handover: make(chan struct{}), done: make(chan struct{}), queue: newFairQueue(o.Memory)},
 		parked:      parkedRequests{server: server, memory: o.Memory, byUnique: make(map[uint64]*frame), idleRequests: idleRequests{idle: make(map[uint64]idleWait)}},
 		handshake:   handshake{settingsDir: o.settingsDir},
 		ready:       make(chan struct{}),
@@ -130,7 +130,7 @@ func newLoop(fd, maxWrite int, fs fuse.RawFileSystem, poller Poller, o Options) 
 	l.notificationWriter = notificationWriter{device: newDevice(fd), logger: o.Logger}
 	l.valueObserver, _ = fs.(ValueObserver)
 	l.servesAllWrites = o.ServesAllWrites
-	l.role.busyPoll.isForbidden = o.SparesProcessor
+	l.role.busyPoll.isForbidden = o.IsCPUNeeded
 	l.frames.init(maxWrite)
 	l.invalidations = invalidation.New(l.invalidate)
 	return l
@@ -153,9 +153,9 @@ func (l *Loop) Serve() error {
 	}
 	defer close(l.done)
 	if l.handshake.request != nil { // another Loop has answered INIT
-		l.mount.ArmGuard()
+		l.mount.ArmAborter()
 		l.role.busyPoll.reset(l.device.fd)
-		l.beginNotifications()
+		l.startNotifications()
 	}
 	l.goroutines.Add(1)
 	go l.runReader() // in a new goroutine, because Abandon ends the goroutines of readers
@@ -185,14 +185,14 @@ func (l *Loop) readRequests() (parked bool) {
 		switch err {
 		case nil:
 			if l.closing.Load() {
-				close(l.role.ended)
+				close(l.role.done)
 				return false
 			}
 			if len(r.Bytes) < inHeaderSize {
 				l.logger.Error("read a request that is too short", "bytes", len(r.Bytes))
 				continue
 			}
-			if l.suspension.isOn.Load() {
+			if l.suspension.isActive.Load() {
 				if !l.serveSuspended(r) {
 					return true
 				}
@@ -203,12 +203,12 @@ func (l *Loop) readRequests() (parked bool) {
 			// ENOENT: the request was withdrawn while it was being read
 		case unix.ENODEV, unix.ECONNABORTED:
 			// ECONNABORTED: the connection ended while a request was being read
-			close(l.role.ended)
+			close(l.role.done)
 			l.parked.cancelAll()
-			l.role.err = l.endReason()
+			l.role.err = l.disconnectReason()
 			return false
 		default:
-			close(l.role.ended)
+			close(l.role.done)
 			l.role.err = fmt.Errorf("cannot read the requests of %s: %w", l.mount.MountPoint(), err)
 			l.parked.cancelAll()
 			return false
@@ -225,8 +225,8 @@ func (l *Loop) serveRequest(r Request) (holdsRole bool) {
 	if r.PaidBytes != 0 {
 		defer l.parked.memory.Add(header(r.Bytes).Uid, -r.PaidBytes)
 	}
-	f := l.beginRequest(r.Bytes)
-	f.isPrepaid = r.PaidBytes != 0
+	f := l.startRequest(r.Bytes)
+	f.hasReservedMemory = r.PaidBytes != 0
 	reply := l.handleRequest(f)
 	holdsRole = l.role.current.CompareAndSwap(f.unique, 0)
 	opcode := f.opcode
@@ -266,8 +266,8 @@ var mayWake = [opcodes]bool{
 	opIoctl: true,
 }
 
-// beginRequest makes a request the current one and returns its frame.
-func (l *Loop) beginRequest(request []byte) *frame {
+// startRequest makes a request the current one and returns its frame.
+func (l *Loop) startRequest(request []byte) *frame {
 	if l.replaceUser != nil {
 		l.replaceUser(header(request))
 	}
@@ -284,11 +284,11 @@ func (l *Loop) handleRequest(f *frame) []byte {
 	request, out := f.in[0], f.out[0]
 	switch {
 	case f.opcode == opPoll && l.poller != nil:
-		return l.answerPoll(request, out)
+		return l.handlePoll(request, out)
 	case f.opcode == opInterrupt:
-		return l.answerInterrupt(request, out)
+		return l.handleInterrupt(request, out)
 	case f.opcode == opNotifyReply:
-		l.marks.arrive(f.unique)
+		l.marks.noteArrival(f.unique)
 		return nil
 	case f.opcode == opLookup && f.node == 1 && string(request[inHeaderSize:]) == reservedName:
 		return errorReply(out, fuse.ENOENT, f.unique)
@@ -296,7 +296,7 @@ func (l *Loop) handleRequest(f *frame) []byte {
 		return errorReply(out, fuse.Status(unix.ENOMEM), f.unique)
 	}
 	if h := findDirectHandler(f); h != nil {
-		return h.answer(l.fs, f)
+		return h.handle(l.fs, f)
 	}
 	n, status := l.server.HandleRequest(f.in[:], f.out[:])
 	switch {

@@ -73,7 +73,7 @@ func TestParkedOpen(t *testing.T) {
 		}
 	}
 	// the second asks what the first began
-	if first, second := m.loop.Alive(), m.loop.Alive(); !first || !second {
+	if first, second := m.loop.IsAlive(), m.loop.IsAlive(); !first || !second {
 		t.Error("the loop is idle, which is alive")
 	}
 	for _, c := range parked {
@@ -100,13 +100,13 @@ func TestAlive(t *testing.T) {
 	for m.loop.role.current.Load() == 0 {
 		time.Sleep(time.Millisecond)
 	}
-	first, second := m.loop.Alive(), m.loop.Alive()
+	first, second := m.loop.IsAlive(), m.loop.IsAlive()
 	m.fs.mu.Unlock()
 	if !first || second {
 		t.Errorf("alive %v at the first look, %v at the second; it is stuck", first, second)
 	}
 	c.must()
-	if !m.loop.Alive() {
+	if !m.loop.IsAlive() {
 		t.Error("not alive when it went on")
 	}
 }

@@ -22,7 +22,7 @@ type notificationWriter struct {
 type ValueObserver interface {
 	// ValueUnknown is called if the kernel has not cached a file whose value has changed. The
 	// kernel will request the current attributes.
-	ValueUnknown(ino uint64)
+	OnValueNotCached(ino uint64)
 }
 
 // NotifyPoll wakes all programs that poll the open file kh, because its events have changed. It is
@@ -148,7 +148,7 @@ func (w *notificationWriter) invalidateInode(v *invalidation.Invalidation) error
 		err = w.device.notify(message)
 	}
 	if v.Kind == invalidation.Value && w.valueObserver != nil && errors.Is(err, unix.ENOENT) {
-		w.valueObserver.ValueUnknown(v.Ino)
+		w.valueObserver.OnValueNotCached(v.Ino)
 	}
 	return ignoreNotCached(err)
 }

@@ -58,16 +58,16 @@ func (l *Loop) Park(unique uint64) {
 // pay for the large buffers with which it may park. Small requests are never refused: they include
 // all those by which a program gives something back.
 func (l *Loop) refusesForMemory(f *frame) bool {
-	if f.size == parkedBytes || f.isPrepaid || isUrgent(f.in[0]) || f.opcode == opWrite && l.servesAllWrites {
+	if f.size == parkedBytes || f.hasReservedMemory || isUrgent(f.in[0]) || f.opcode == opWrite && l.servesAllWrites {
 		return false
 	}
-	credit := memory.UsualCredit
+	credit := memory.DefaultCredit
 	if f.opcode == opRead {
 		// The error of a READ for a mapping is SIGBUS. If a later part of a long read(2) fails, the
 		// kernel returns the earlier ones without an error.
-		in := viewAs[fuse.ReadIn](f.in[0])
+		in := castTo[fuse.ReadIn](f.in[0])
 		if in.ReadFlags&fuse.READ_LOCKOWNER == 0 || in.Offset >= uint64(len(*l.frames.out)/2) {
-			credit = memory.LastCredit
+			credit = memory.MaxCredit
 		}
 	}
 	return l.parked.memory.CheckCredit(header(f.in[0]).Uid, f.size, credit) != nil
@@ -82,7 +82,7 @@ func (l *Loop) ParkedCount() int { return int(l.parked.count.Load()) }
 func (p *parkedRequests) add(f *frame) (mustCancel bool) {
 	p.count.Add(1)
 	uid := header(f.in[0]).Uid
-	f.isOverLimit = !f.isPrepaid && p.memory.Take(uid, f.size) != nil
+	f.isOverLimit = !f.hasReservedMemory && p.memory.Take(uid, f.size) != nil
 	if f.isOverLimit {
 		// a request that is not idle ends soon, and must not be cut short
 		p.memory.AddDebt(uid, f.size)
@@ -111,7 +111,7 @@ func replaceInterruption(f *frame, reply []byte) {
 func (p *parkedRequests) remove(f *frame) {
 	if uid := header(f.in[0]).Uid; f.isOverLimit {
 		p.memory.AddDebt(uid, -f.size)
-	} else if !f.isPrepaid {
+	} else if !f.hasReservedMemory {
 		p.memory.Add(uid, -f.size)
 	}
 	p.mu.Lock()

@@ -21,7 +21,7 @@ func TestRequestsBeyondTheLimitAreFewAndCostOthersNothing(t *testing.T) {
 		request := make([]byte, bytes)
 		h := header(request)
 		h.Length, h.Opcode, h.Unique, h.Uid = uint32(bytes), opWrite, uint64(len(parked)+1), uid
-		f := l.beginRequest(request)
+		f := l.startRequest(request)
 		if -native.Uint32(l.handleRequest(f)[4:]) == uint32(unix.ENOMEM) {
 			return false
 		}
@@ -42,15 +42,15 @@ func TestRequestsBeyondTheLimitAreFewAndCostOthersNothing(t *testing.T) {
 	for in, want := range map[fuse.ReadIn]bool{{ReadFlags: byCall}: true, {ReadFlags: byCall, Offset: 124 << 10}: false, {}: false} {
 		in.Opcode, in.Uid, in.Size = opRead, 7, 4096
 		request := make([]byte, sizeOf[fuse.ReadIn]())
-		*viewAs[fuse.ReadIn](request) = in
-		if got := l.refusesForMemory(l.beginRequest(request)); got != want {
+		*castTo[fuse.ReadIn](request) = in
+		if got := l.refusesForMemory(l.startRequest(request)); got != want {
 			t.Errorf("a READ at %d with the flags %d is refused: %v", in.Offset, in.ReadFlags, got)
 		}
-		l.ledger.AddDebt(7, int(memory.LastCredit))
-		if !l.refusesForMemory(l.beginRequest(request)) {
+		l.ledger.AddDebt(7, int(memory.MaxCredit))
+		if !l.refusesForMemory(l.startRequest(request)) {
 			t.Errorf("a READ at %d with the flags %d goes past the last credit", in.Offset, in.ReadFlags)
 		}
-		l.ledger.AddDebt(7, -int(memory.LastCredit))
+		l.ledger.AddDebt(7, -int(memory.MaxCredit))
 	}
 	if l.servesAllWrites = true; !isBegun(7, 4096) {
 		t.Error("a write to a draft is refused without the file system")
@@ -58,7 +58,7 @@ func TestRequestsBeyondTheLimitAreFewAndCostOthersNothing(t *testing.T) {
 	for _, f := range parked {
 		l.parked.remove(f)
 	}
-	if l.ledger.Total() != 0 || l.ledger.CheckCredit(7, 2*limit, memory.UsualCredit) != nil {
+	if l.ledger.Total() != 0 || l.ledger.CheckCredit(7, 2*limit, memory.DefaultCredit) != nil {
 		t.Errorf("%d bytes are still charged, or a debt is left", l.ledger.Total())
 	}
 }

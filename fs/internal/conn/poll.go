@@ -50,8 +50,8 @@ func (w *PollWaiters) Wake(l PollNotifier) {
 // PollNotifier is the part of a [Loop] that wakes polls.
 type PollNotifier interface{ NotifyPoll(kh uint64) }
 
-// answerPoll calls the Poller and returns the reply to a POLL request.
-func (l *Loop) answerPoll(request, reply []byte) []byte {
+// handlePoll calls the Poller and returns the reply to a POLL request.
+func (l *Loop) handlePoll(request, reply []byte) []byte {
 	unique := header(request).Unique
 	if len(request) < inHeaderSize+24 {
 		return errorReply(reply, fuse.EIO, unique)

@@ -72,11 +72,11 @@ const (
 var native = binary.NativeEndian
 
 // header returns the header of a request, which must have at least inHeaderSize bytes.
-func header(request []byte) *fuse.InHeader { return viewAs[fuse.InHeader](request) }
+func header(request []byte) *fuse.InHeader { return castTo[fuse.InHeader](request) }
 
-// viewAs returns a buffer as one of the protocol's structures, without a copy. The buffer must be
+// castTo returns a buffer as one of the protocol's structures, without a copy. The buffer must be
 // at least as large.
-func viewAs[T any](b []byte) *T {
+func castTo[T any](b []byte) *T {
 	return (*T)(unsafe.Pointer(unsafe.SliceData(b)))
 }
 

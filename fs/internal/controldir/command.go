@@ -13,7 +13,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/await"
 	"github.com/lockfs/lockfs/fs/internal/conn"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"
@@ -22,11 +22,11 @@ import (
 
 // Limits of .lockfs/control.
 const (
-	maxCommandLine   = 4096 // bytes of a command, including the newline
-	maxCommands      = 8    // running commands of one mount
-	maxQuestions     = 8    // to the history, of one mount; root has its own beside these
-	maxUserQuestions = 4
-	commandTimeout   = time.Minute // for one command
+	maxCommandLine        = 4096 // bytes of a command, including the newline
+	maxCommands           = 8    // running commands of one mount
+	maxHistoryQueries     = 8    // to the history, of one mount; root has its own beside these
+	maxUserHistoryQueries = 4
+	commandTimeout        = time.Minute // for one command
 )
 
 // commandFile is .lockfs/control, which takes commands to the daemon.
@@ -40,7 +40,7 @@ func (commandFile) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {
 func (commandFile) checkOpen(c *lockd.Call, _ uint32) syscall.Errno { return checkDaemonUser(c) }
 
 func (commandFile) open(f *FS, _ *lockd.Call, flags uint32) (virtualfile.File, syscall.Errno) {
-	return &CommandStream{fs: f, block: flags&syscall.O_NONBLOCK == 0, run: f.options.Control}, 0
+	return &CommandStream{fs: f, isBlocking: flags&syscall.O_NONBLOCK == 0, run: f.options.Control}, 0
 }
 
 // CommandStream is an open .lockfs/control or .lockfs/history. A program writes a command, which is
@@ -59,11 +59,11 @@ func (commandFile) open(f *FS, _ *lockd.Call, flags uint32) (virtualfile.File, s
 // A write fails with EINVAL if it is not a line of text, with E2BIG if the line is too long, and
 // with EAGAIN if too many commands run.
 type CommandStream struct {
-	fs      *FS
-	block   bool // reads wait
-	run     func(ctx context.Context, line string) (answer string, err error)
-	reader  *rights.User // of .lockfs/history; nil: it is .lockfs/control
-	waiters conn.PollWaiters
+	fs         *FS
+	isBlocking bool // reads wait
+	run        func(ctx context.Context, line string) (answer string, err error)
+	reader     *permission.User // of .lockfs/history; nil: it is .lockfs/control
+	waiters    conn.PollWaiters
 
 	mu       sync.Mutex
 	line     []byte          // the beginning of a command
@@ -74,8 +74,8 @@ type CommandStream struct {
 
 // runningCommand is a command that has started, and its answer.
 type runningCommand struct {
-	done   chan struct{} // closed when the answer is there
-	answer []byte        // the part that was not read yet; guarded by CommandStream.mu
+	done     chan struct{} // closed when the answer is there
+	response []byte        // the part that was not read yet; guarded by CommandStream.mu
 }
 
 var _ virtualfile.WritableFile = (*CommandStream)(nil)
@@ -112,33 +112,33 @@ func isPrintable(line []byte) bool {
 // commandCounts limits the commands that run. Questions to the history have room of their own, of
 // which one user cannot take all.
 type commandCounts struct {
-	mu        sync.Mutex
-	control   int
-	questions quota.Counter
+	mu             sync.Mutex
+	control        int
+	historyQueries quota.Counter
 }
 
 // add counts a command, unless there are too many. reader is as in CommandStream.
-func (c *commandCounts) add(reader *rights.User) bool {
+func (c *commandCounts) add(reader *permission.User) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
 	case reader == nil && c.control < maxCommands:
 		c.control++
-	case reader != nil && c.questions.ByUser()[reader.UID] < maxUserQuestions && (reader.UID == quota.Root || c.questions.Total() < maxQuestions):
-		c.questions.Add(reader.UID, 1)
+	case reader != nil && c.historyQueries.ByUser()[reader.UID] < maxUserHistoryQueries && (reader.UID == quota.Root || c.historyQueries.Total() < maxHistoryQueries):
+		c.historyQueries.Add(reader.UID, 1)
 	default:
 		return false
 	}
 	return true
 }
 
-func (c *commandCounts) remove(reader *rights.User) {
+func (c *commandCounts) remove(reader *permission.User) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if reader == nil {
 		c.control--
 	} else {
-		c.questions.Add(reader.UID, -1)
+		c.historyQueries.Add(reader.UID, -1)
 	}
 }
 
@@ -148,7 +148,7 @@ func (s *CommandStream) start(line string) syscall.Errno {
 	if !f.commandCounts.add(s.reader) {
 		return syscall.EAGAIN
 	}
-	end := f.commands.Begin(0)
+	end := f.commands.Start(0)
 	command := &runningCommand{done: make(chan struct{})}
 	s.command = command
 	f.options.Background.Go(func() {
@@ -165,7 +165,7 @@ func (s *CommandStream) start(line string) syscall.Errno {
 		}
 		f.commandCounts.remove(s.reader)
 		s.mu.Lock()
-		command.answer = s.chargeAnswer(text)
+		command.response = s.chargeResponse(text)
 		close(command.done)
 		s.mu.Unlock()
 		s.WakePollers()
@@ -173,9 +173,9 @@ func (s *CommandStream) start(line string) syscall.Errno {
 	return 0
 }
 
-// chargeAnswer returns an answer, or an error in its place if the reader gets no memory for it. The
+// chargeResponse returns an answer, or an error in its place if the reader gets no memory for it. The
 // caller holds mu.
-func (s *CommandStream) chargeAnswer(text []byte) []byte {
+func (s *CommandStream) chargeResponse(text []byte) []byte {
 	if s.isClosed {
 		return nil
 	}
@@ -209,15 +209,15 @@ func (s *CommandStream) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.
 	case command == nil:
 		return 0, 0
 	case !command.isRunning():
-	case !s.block:
+	case !s.isBlocking:
 		return 0, syscall.EAGAIN
 	case !await.Done(c, command.done):
 		return 0, syscall.EINTR
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := copy(buf, command.answer)
-	command.answer = command.answer[n:]
+	n := copy(buf, command.response)
+	command.response = command.response[n:]
 	return n, 0
 }
 

@@ -25,20 +25,20 @@ var causeNames = map[state.Cause]string{state.CauseLock: "lock", state.CauseWait
 func (deadlocksFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
 	var text []byte
 	v := f.host.View()
-	reader := f.options.Rights.VisibilityOf(c)
+	reader := f.options.Permissions.VisibilityOf(c)
 	for _, cycle := range v.Deadlocks() {
 		if !reader.CanStatAll(cycle) {
 			continue
 		}
-		victim := cycle.Parties[0]
+		victim := cycle.Members[0]
 		w := keyValueWords("deadlock")
 		w.add("time", formatTime(time.Unix(0, cycle.Time)))
-		w.add("victim", notice.Party{Host: victim.Host, PID: victim.Wait.Tgid}.String())
+		w.add("victim", notice.ProcessIdentity{Host: victim.Host, PID: victim.Wait.Tgid}.String())
 		addProcessName(w.add, "", victim.Wait.Comm)
 		w.add("path", v.Path(victim.Wait.Ino))
-		w.add("waits", strconv.Itoa(len(cycle.Parties)+cycle.LeftOut))
+		w.add("waits", strconv.Itoa(len(cycle.Members)+cycle.OmittedCount))
 		text = append(append(text, w...), '\n')
-		for _, p := range cycle.Parties {
+		for _, p := range cycle.Members {
 			text = append(append(text, waitLine(v, p)...), '\n')
 		}
 	}
@@ -46,16 +46,16 @@ func (deadlocksFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, sys
 }
 
 // waitLine describes one wait of a deadlock.
-func waitLine(v *state.View, p state.Party) keyValueWords {
+func waitLine(v *state.View, p state.DeadlockMember) keyValueWords {
 	w := keyValueWords("wait")
-	w.add("by", notice.Party{Host: p.Host, PID: p.Wait.Tgid}.String())
+	w.add("by", notice.ProcessIdentity{Host: p.Host, PID: p.Wait.Tgid}.String())
 	addProcessName(w.add, "", p.Wait.Comm)
 	w.add("uid", strconv.FormatUint(uint64(p.Wait.UID), 10))
 	w.add("wanted", p.Wait.Mode.String())
 	w.add("path", v.Path(p.Wait.Ino))
 	w.add("since", formatTime(time.Unix(0, p.Wait.Since)))
 	w.add("held-up-by", causeNames[p.Cause])
-	w.add("of", notice.Party{Host: p.BlockerHost, PID: p.Blocker.Tgid}.String())
+	w.add("of", notice.ProcessIdentity{Host: p.BlockerHost, PID: p.Blocker.Tgid}.String())
 	addProcessName(w.add, "of-", p.Blocker.Comm)
 	w.add("of-mode", modeName(p.Blocker.Mode))
 	w.add("of-path", v.Path(p.Blocker.Ino))

@@ -26,11 +26,11 @@ func TestHostFiles(t *testing.T) {
 		t.Errorf("without hosts: %v", names)
 	}
 	r.lookupIn(r.plain, r.lookup(r.plain, ""), "hosts", fuse.ENOENT)
-	hosts := []HostFacts{
-		{Name: "alpha", Facts: []Fact{{"role", "leader"}, {"address", "10.0.0.1:7420"}, {"left", ""}}},
+	hosts := []HostStatus{
+		{Name: "alpha", Facts: []StatusField{{"role", "leader"}, {"address", "10.0.0.1:7420"}, {"left", ""}}},
 		{Name: "a/b\n"}, {Name: "a/b\n"}, {Name: ""}, {Name: ".."},
 	}
-	f := r.newMount(Options{Hosts: func() []HostFacts { return hosts }})
+	f := r.newMount(Options{Hosts: func() []HostStatus { return hosts }})
 	if got, want := r.list(f, "hosts"), []string{"alpha", "a_b\n", "a_b\n#2", "__"}; !slices.Equal(got, want) {
 		t.Errorf("hosts: %q, want %q", got, want)
 	}

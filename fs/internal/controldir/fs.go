@@ -13,7 +13,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/await"
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -21,11 +21,11 @@ import (
 
 // Options are the arguments of [New]. All pointers and interfaces must be set.
 type Options struct {
-	Host   *lockd.Host
-	Shared *Shared // the same for all mounts of the host
-	Rights *rights.Checker
-	Kernel Kernel
-	Logger *slog.Logger
+	Host        *lockd.Host
+	Shared      *Shared // the same for all mounts of the host
+	Permissions *permission.Checker
+	Kernel      Kernel
+	Logger      *slog.Logger
 
 	Context    context.Context // ends with the mount, and ends the commands that run
 	Background *sync.WaitGroup // counts the goroutines of commands and snapshots
@@ -37,11 +37,11 @@ type Options struct {
 	HasTree      bool   // .lockfs/tree exists
 
 	// These functions provide the data of files. Each may be nil. fs.Options describes them.
-	Facts    func() []Fact
-	Hosts    func() []HostFacts
-	Snapshot func(w io.Writer) error
-	Metrics  func(w io.Writer) error
-	Control  func(ctx context.Context, line string) (answer string, err error)
+	StatusFields func() []StatusField
+	Hosts        func() []HostStatus
+	Snapshot     func(w io.Writer) error
+	Metrics      func(w io.Writer) error
+	Control      func(ctx context.Context, line string) (answer string, err error)
 }
 
 // Kernel sends the kernel the notifications of a mount.
@@ -81,7 +81,7 @@ func New(o Options) *FS {
 	return &FS{
 		options: o,
 		host:    o.Host,
-		notices: virtualfile.NoticeSource{Host: o.Host, Rights: o.Rights, Waker: o.Kernel},
+		notices: virtualfile.NoticeSource{Host: o.Host, Permissions: o.Permissions, Waker: o.Kernel},
 		root:    rootEntries(&o),
 		nodes:   nodeid.Table[controlNode]{Memory: o.Host.Memory()},
 	}

@@ -4,7 +4,7 @@ import (
 	"io"
 
 	"github.com/lockfs/lockfs/fs/internal/conn"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 )
 
 // This file has what the next daemon gets of .lockfs. The fields of its types follow the rules of
@@ -41,7 +41,7 @@ type SnapshotHandover struct {
 // ExportNodes returns the nodes that the kernel knows, and the counter of their ids.
 func (f *FS) ExportNodes() (nodes []NodeHandover, counter uint64) {
 	counter = f.nodes.Each(func(id uint64, n controlNode, lookups uint64) {
-		x := f.describeNode(n)
+		x := f.exportNode(n)
 		x.ID, x.Lookups = id, lookups
 		nodes = append(nodes, x)
 	})
@@ -50,7 +50,7 @@ func (f *FS) ExportNodes() (nodes []NodeHandover, counter uint64) {
 
 // ImportNode takes over a node of the daemon before, unless this version has no such node.
 func (f *FS) ImportNode(x NodeHandover) {
-	if n := f.describedNode(x); n != nil {
+	if n := f.nodeFromHandover(x); n != nil {
 		f.nodes.Restore(x.ID, n, x.Lookups)
 	}
 }
@@ -58,11 +58,11 @@ func (f *FS) ImportNode(x NodeHandover) {
 // ImportNodeCounter takes over the counter of the ids, so that no id is given out twice.
 func (f *FS) ImportNodeCounter(counter uint64) { f.nodes.RestoreCounter(counter) }
 
-// describeNode returns the place of a node below .lockfs.
-func (f *FS) describeNode(n controlNode) (x NodeHandover) {
+// exportNode returns the place of a node below .lockfs.
+func (f *FS) exportNode(n controlNode) (x NodeHandover) {
 	setLocks := func(d locksDir) {
-		x.Entry, x.Ino, x.Own = heldName, d.ino, d.own
-		if d.waiting {
+		x.Entry, x.Ino, x.Own = heldName, d.ino, d.isDirLock
+		if d.showsWaiters {
 			x.Entry = waitingName
 		}
 	}
@@ -87,9 +87,9 @@ func (f *FS) describeNode(n controlNode) (x NodeHandover) {
 	return x
 }
 
-// describedNode returns the node that describeNode has described, or nil if this version has none.
-func (f *FS) describedNode(x NodeHandover) controlNode {
-	dir := locksDir{ino: x.Ino, waiting: x.Entry == waitingName, own: x.Own}
+// nodeFromHandover returns the node that describeNode has described, or nil if this version has none.
+func (f *FS) nodeFromHandover(x NodeHandover) controlNode {
+	dir := locksDir{ino: x.Ino, showsWaiters: x.Entry == waitingName, isDirLock: x.Own}
 	switch {
 	case x.Entry == "":
 		return rootDir{}
@@ -110,9 +110,9 @@ func (f *FS) describedNode(x NodeHandover) controlNode {
 func (s *CommandStream) Export() *CommandHandover {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	x := &CommandHandover{NonBlocking: !s.block, PollKey: s.waiters.Key(), Line: s.line, HasAnswer: s.command != nil}
+	x := &CommandHandover{NonBlocking: !s.isBlocking, PollKey: s.waiters.Key(), Line: s.line, HasAnswer: s.command != nil}
 	if s.command != nil {
-		x.Answer = s.command.answer
+		x.Answer = s.command.response
 	}
 	if s.reader != nil {
 		x.IsHistory, x.UID, x.GID, x.Groups = true, s.reader.UID, s.reader.GID, s.reader.ListGroups()
@@ -127,14 +127,14 @@ func (s *SnapshotStream) Export() *SnapshotHandover {
 
 // ImportCommand returns a stream that the daemon before has exported.
 func (f *FS) ImportCommand(x *CommandHandover) *CommandStream {
-	s := &CommandStream{fs: f, block: !x.NonBlocking, run: f.options.Control}
+	s := &CommandStream{fs: f, isBlocking: !x.NonBlocking, run: f.options.Control}
 	if x.IsHistory {
-		s = f.newHistoryStream(!x.NonBlocking, rights.NewUser(x.UID, x.GID, x.Groups))
+		s = f.newHistoryStream(!x.NonBlocking, permission.NewUser(x.UID, x.GID, x.Groups))
 	}
 	s.line = x.Line
 	s.waiters.NotePoll(x.PollKey, conn.PollScheduleNotify)
 	if x.HasAnswer {
-		s.command = &runningCommand{done: make(chan struct{}), answer: s.chargeAnswer(x.Answer)}
+		s.command = &runningCommand{done: make(chan struct{}), response: s.chargeResponse(x.Answer)}
 		close(s.command.done)
 	}
 	return s

@@ -25,14 +25,14 @@ import (
 //   - If the entry named `.lock` is a directory, its locksDir is `.lock/dir` instead: see
 //     HiddenDirName.
 type locksDir struct {
-	ino     uint64 // of the resource
-	waiting bool   // part of .lockfs/waiting
-	own     bool   // the `.lock` of a directory
+	ino          uint64 // of the resource
+	showsWaiters bool   // part of .lockfs/waiting
+	isDirLock    bool   // the `.lock` of a directory
 }
 
 // hiddenDir returns the directory that has the name of d in the tree, or nil.
 func (d locksDir) hiddenDir(v *state.View) *state.Node {
-	if entry := v.Lookup(d.ino, state.LockName); d.own && entry != nil && entry.Dir {
+	if entry := v.Lookup(d.ino, state.LockName); d.isDirLock && entry != nil && entry.Dir {
 		return entry
 	}
 	return nil
@@ -40,7 +40,7 @@ func (d locksDir) hiddenDir(v *state.View) *state.Node {
 
 // hiddenFile returns the file that has the name of d in the tree, or nil.
 func (d locksDir) hiddenFile(v *state.View) *state.Node {
-	if !d.own {
+	if !d.isDirLock {
 		return nil
 	}
 	if entry := v.Lookup(d.ino, state.LockName); entry != nil && !entry.Dir {
@@ -64,9 +64,9 @@ func (d locksDir) attr(f *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	}
 	a.Uid, a.Gid = n.UID, n.GID
 	switch {
-	case n.Dir && !d.own:
+	case n.Dir && !d.isDirLock:
 		a.Mode = syscall.S_IFDIR | n.Perm&0o555
-	case d.waiting:
+	case d.showsWaiters:
 		a.Mode = syscall.S_IFDIR | 0o555
 	default:
 		a.Mode = syscall.S_IFDIR | 0o755 // the owner can take locks away, see Revoke
@@ -81,19 +81,19 @@ func (d locksDir) lookup(f *FS, name string) (controlNode, bool) {
 		return nil, false
 	}
 	if hidden := d.hiddenDir(v); hidden != nil && name == HiddenDirName {
-		return locksDir{ino: hidden.Ino, waiting: d.waiting}, true
+		return locksDir{ino: hidden.Ino, showsWaiters: d.showsWaiters}, true
 	}
-	if !n.Dir || d.own {
+	if !n.Dir || d.isDirLock {
 		return lockInfoFile{dir: d, name: name}, true // its attr tells whether it exists
 	}
 	if name == state.LockName {
-		return locksDir{ino: d.ino, waiting: d.waiting, own: true}, true
+		return locksDir{ino: d.ino, showsWaiters: d.showsWaiters, isDirLock: true}, true
 	}
 	child := v.Lookup(d.ino, name)
 	if child == nil {
 		return nil, false
 	}
-	return locksDir{ino: child.Ino, waiting: d.waiting}, true
+	return locksDir{ino: child.Ino, showsWaiters: d.showsWaiters}, true
 }
 
 func (d locksDir) list(f *FS) (entries []fuse.DirEntry) {
@@ -102,7 +102,7 @@ func (d locksDir) list(f *FS) (entries []fuse.DirEntry) {
 	if n == nil {
 		return nil
 	}
-	if !n.Dir || d.own {
+	if !n.Dir || d.isDirLock {
 		if d.isCrowded(f) {
 			f.options.Shared.crowdMu.Lock()
 			defer f.options.Shared.crowdMu.Unlock()
@@ -146,7 +146,7 @@ type namedLock struct {
 // unseen process (see package lockd) `EX@host1:0#7`. Equal names get "#2", "#3" and so on.
 func (d locksDir) locks(f *FS, lister *lockd.Lister) []namedLock {
 	describe := lister.Locks
-	if d.waiting {
+	if d.showsWaiters {
 		describe = lister.Requests
 	}
 	locks := describe(d.ino)
@@ -159,20 +159,20 @@ func (d locksDir) locks(f *FS, lister *lockd.Lister) []namedLock {
 	for i := range locks {
 		l := &locks[i]
 		mode, prefix := l.Mode, ""
-		if d.waiting {
+		if d.showsWaiters {
 			mode = l.Wanted
 		}
 		if mode == queue.None {
 			continue
 		}
-		if d.waiting {
+		if d.showsWaiters {
 			position++
 			prefix = fmt.Sprintf("%03d.", position)
 		}
 		name := prefix + mode.String() + rangeSuffix(l.Range) + "@" + strings.ReplaceAll(l.Host, "/", "_") + ":" +
 			strconv.FormatUint(uint64(processID(l)), 10)
-		if l.Unseen != 0 {
-			name += "#" + strconv.FormatUint(l.Unseen, 10)
+		if l.PseudoPID != 0 {
+			name += "#" + strconv.FormatUint(l.PseudoPID, 10)
 		}
 		count[name]++
 		n := count[name]
@@ -240,8 +240,8 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 	t.add("path", f.host.View().Path(lock.Ino))
 	t.add("host", lock.Host)
 	t.add("pid", strconv.FormatUint(uint64(processID(lock)), 10))
-	if lock.Unseen != 0 {
-		t.add("unseen", strconv.FormatUint(lock.Unseen, 10))
+	if lock.PseudoPID != 0 {
+		t.add("unseen", strconv.FormatUint(lock.PseudoPID, 10))
 	}
 	t.add("uid", strconv.FormatUint(uint64(lock.UID), 10))
 	addProcessName(t.add, "", lister.Comm(lock))
@@ -266,7 +266,7 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 	if lock.TTL > 0 {
 		t.add("ttl", lock.TTL.String())
 	}
-	f.describeTerms(t, lock)
+	f.describeHoldOptions(t, lock)
 	if fence := f.host.View().FenceOf(lock.Ino, fencedMode(lock)); fence != state.NoFence && !lock.IsOrphan() {
 		t.add("fence", fence.String())
 	}
@@ -276,27 +276,27 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 		t.add("lock-delay", f.host.View().Path(at))
 	}
 	blockedBy, inherits := lister.Blockers(lock)
-	byComm, byJob := formatParties(blockedBy, false), formatParties(blockedBy, true)
+	byComm, byJob := formatProcesses(blockedBy, false), formatProcesses(blockedBy, true)
 	t.add("blocked-by", byComm)
 	if byJob != byComm {
 		t.add("blocking-jobs", byJob)
 	}
 	if lock.Wanted != queue.None {
-		t.add("circle", lister.Circle(lock))
+		t.add("circle", lister.CycleKind(lock))
 	}
-	t.add("inherits", formatParties(inherits, false))
+	t.add("inherits", formatProcesses(inherits, false))
 }
 
-// describeTerms adds the lines of a hold or a keyed lock. It shows only enough of the key to
+// describeHoldOptions adds the lines of a hold or a keyed lock. It shows only enough of the key to
 // recognize the lock after it has passed to another process.
-func (f *FS) describeTerms(t *keyValueLines, lock *lockd.LockInfo) {
-	terms, end := f.host.TermsOf(lock)
+func (f *FS) describeHoldOptions(t *keyValueLines, lock *lockd.LockInfo) {
+	terms, end := f.host.HoldOptionsOf(lock)
 	if terms == nil {
 		return
 	}
 	label := state.HoldLabel{Note: terms.Note}
 	if terms.Key != 0 {
-		t.add("max-outage", terms.Time.String())
+		t.add("max-outage", terms.Duration.String())
 		t.add("key-id", strconv.FormatUint(terms.Key>>40, 10))
 	} else {
 		t.add("hold", "1")

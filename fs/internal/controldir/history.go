@@ -15,7 +15,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/duration"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/fs/mountinfo"
 	"github.com/lockfs/lockfs/lockd"
@@ -41,16 +41,16 @@ func (historyFile) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {
 func (historyFile) checkOpen(*lockd.Call, uint32) syscall.Errno { return 0 }
 
 func (historyFile) open(f *FS, c *lockd.Call, flags uint32) (virtualfile.File, syscall.Errno) {
-	return f.newHistoryStream(flags&syscall.O_NONBLOCK == 0, f.options.Rights.VisibilityOf(c).User), 0
+	return f.newHistoryStream(flags&syscall.O_NONBLOCK == 0, f.options.Permissions.VisibilityOf(c).User), 0
 }
 
-func (f *FS) newHistoryStream(block bool, reader rights.User) *CommandStream {
-	return &CommandStream{fs: f, block: block, reader: &reader, run: func(_ context.Context, line string) (string, error) {
-		return f.answerHistory(line, rights.Visibility{Host: f.host, User: reader})
+func (f *FS) newHistoryStream(block bool, reader permission.User) *CommandStream {
+	return &CommandStream{fs: f, isBlocking: block, reader: &reader, run: func(_ context.Context, line string) (string, error) {
+		return f.queryHistory(line, permission.Visibility{Host: f.host, User: reader})
 	}}
 }
 
-func (f *FS) answerHistory(line string, reader rights.Visibility) (string, error) {
+func (f *FS) queryHistory(line string, reader permission.Visibility) (string, error) {
 	since, resource, _ := strings.Cut(line, " ")
 	q := history.Query{Path: strings.TrimSuffix(resource, "/")}
 	var err error
@@ -70,14 +70,14 @@ func (f *FS) answerHistory(line string, reader rights.Visibility) (string, error
 	asked, _ := mountinfo.UnescapeStrictly(q.Path)
 	_, isHidden := reader.Resolve(asked)
 	for _, a := range f.host.History(q) {
-		a.Cut = a.Cut && !isHidden
+		a.IsTruncated = a.IsTruncated && !isHidden
 		lines = append(lines, bytes.SplitAfter(a.Lines, []byte{'\n'})...)
 		remarks.WriteString(missingHistory(&a, q.Since))
 	}
 	slices.SortStableFunc(lines, bytes.Compare) // they begin with the time
 	var text strings.Builder
 	for _, line := range lines {
-		if line, parent := history.CutParent(line); seesNotice(reader, line, parent) {
+		if line, parent := history.CutParent(line); canSeeNotice(reader, line, parent) {
 			text.Write(line)
 		}
 	}
@@ -92,21 +92,21 @@ func missingHistory(a *lockd.HostHistory, since time.Time) string {
 		return fmt.Sprintf("%s runs an older version of lockfs, which keeps no history\n", host)
 	case a.Err != nil:
 		return fmt.Sprintf("%s does not answer\n", host)
-	case a.Cut:
+	case a.IsTruncated:
 		return fmt.Sprintf("%s has more than it can send at once: ask for a later time, or for a path\n", host)
-	case a.First.IsZero():
+	case a.Oldest.IsZero():
 		return fmt.Sprintf("%s has no history\n", host)
-	case a.First.After(since):
-		return fmt.Sprintf("%s knows nothing from before %s\n", host, a.First.UTC().Format(time.RFC3339))
+	case a.Oldest.After(since):
+		return fmt.Sprintf("%s knows nothing from before %s\n", host, a.Oldest.UTC().Format(time.RFC3339))
 	}
 	return ""
 }
 
-// seesNotice reports whether the user may see a line, whose resource was in the directory parent.
+// canSeeNotice reports whether the user may see a line, whose resource was in the directory parent.
 // That very directory must still be on the path, and the user must be able to search it and all
 // above it. The permissions of a removed directory are not known, and those of a later one with the
 // same name do not count.
-func seesNotice(v rights.Visibility, line []byte, parent uint64) bool {
+func canSeeNotice(v permission.Visibility, line []byte, parent uint64) bool {
 	if v.User.UID == 0 {
 		return true
 	}

@@ -11,10 +11,10 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// HostFacts are the contents of .lockfs/hosts/NAME: facts on one host of the cluster.
-type HostFacts struct {
+// HostStatus are the contents of .lockfs/hosts/NAME: facts on one host of the cluster.
+type HostStatus struct {
 	Name  string
-	Facts []Fact // in the order of the lines
+	Facts []StatusField // in the order of the lines
 }
 
 // hostsDir is .lockfs/hosts: a file for each host of the cluster.
@@ -61,7 +61,7 @@ func (h hostFile) open(f *FS, _ *lockd.Call, _ uint32) (virtualfile.File, syscal
 // namedHost is a host with the name of its file.
 type namedHost struct {
 	fileName string
-	HostFacts
+	HostStatus
 }
 
 // namedHosts returns the hosts of the cluster that have a name. In the name of the file "/" becomes

@@ -55,10 +55,10 @@ func addProcessName(add func(key, value string), prefix, name string) {
 	add(prefix+"job", job)
 }
 
-// formatParties lists processes as host:pid, or host:pid/comm, separated by commas. With showsJobs
+// formatProcesses lists processes as host:pid, or host:pid/comm, separated by commas. With showsJobs
 // the job of a process replaces its comm. A process chooses both, so a comma is shown as an
 // underscore.
-func formatParties(list []notice.Party, showsJobs bool) string {
+func formatProcesses(list []notice.ProcessIdentity, showsJobs bool) string {
 	names := make([]string, len(list))
 	for i, p := range list {
 		names[i] = p.String()

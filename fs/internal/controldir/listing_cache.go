@@ -16,9 +16,9 @@ import (
 // that walks them makes several requests for each lock, and none of these may look at all locks.
 type listingCache struct {
 	// the last one that was read and kept; nil: none
-	listed    atomic.Pointer[lockListing]
-	looked    recent.Results[locksDir, lockListing] // that lookups have made
-	lockedSet recent.Results[bool, lockedTree]      // by whether it is about waiting requests
+	lastListing    atomic.Pointer[lockListing]
+	lookupListings recent.Results[locksDir, lockListing] // that lookups have made
+	lockedTrees    recent.Results[bool, lockedTree]      // by whether it is about waiting requests
 }
 
 // minLockListing is the number of locks from which on a listing is kept.
@@ -29,20 +29,20 @@ type lockListing struct {
 	dir   locksDir
 	locks map[string]namedLock // by file name
 	// the names of held locks that got a number because an equal lock was listed before them
-	numbered map[lockd.LockIdentity]string
+	numberedNames map[lockd.LockIdentity]string
 }
 
 // newLockListing returns the listing to keep: one that is long, or has held locks whose numbers
 // would change with the end of another lock. For any other it returns nil.
 func newLockListing(d locksDir, locks []namedLock) *lockListing {
-	isNumbered := func(l namedLock) bool { return l.hasNumber && !d.waiting }
+	isNumbered := func(l namedLock) bool { return l.hasNumber && !d.showsWaiters }
 	if len(locks) < minLockListing && !slices.ContainsFunc(locks, isNumbered) {
 		return nil
 	}
-	l := &lockListing{dir: d, locks: byFileName(locks), numbered: map[lockd.LockIdentity]string{}}
+	l := &lockListing{dir: d, locks: byFileName(locks), numberedNames: map[lockd.LockIdentity]string{}}
 	for _, lock := range locks {
 		if isNumbered(lock) {
-			l.numbered[lock.Identity()] = lock.fileName
+			l.numberedNames[lock.Identity()] = lock.fileName
 		}
 	}
 	return l
@@ -59,10 +59,10 @@ func byFileName(locks []namedLock) map[string]namedLock {
 // noteListing keeps the listing of a directory that was read. A listing that is not worth keeping
 // leaves that of another directory in place.
 func (c *listingCache) noteListing(d locksDir, locks []namedLock) {
-	if l, last := newLockListing(d, locks), c.listed.Load(); l != nil || last != nil && last.dir == d {
-		c.listed.Store(l)
+	if l, last := newLockListing(d, locks), c.lastListing.Load(); l != nil || last != nil && last.dir == d {
+		c.lastListing.Store(l)
 	}
-	c.looked.Forget(d) // it may lack locks of this listing
+	c.lookupListings.Forget(d) // it may lack locks of this listing
 }
 
 // hasOtherName reports whether the listing has a lock of a directory under another number. The
@@ -71,7 +71,7 @@ func (l *lockListing) hasOtherName(d locksDir, lock *namedLock) bool {
 	if l == nil || l.dir != d {
 		return false
 	}
-	name, ok := l.numbered[lock.Identity()]
+	name, ok := l.numberedNames[lock.Identity()]
 	listed := l.locks[name]
 	return ok && name != lock.fileName && listed.IsCurrent()
 }
@@ -89,31 +89,31 @@ func (l *lockListing) find(file lockInfoFile) (namedLock, bool) {
 // its position in the queue changes. It does not get the name of an equal lock that has ended.
 func (l lockInfoFile) find(f *FS, c *lockd.Call) (namedLock, bool) {
 	l.name = strings.TrimSuffix(l.name, ForceSuffix)
-	listed := f.listings.listed.Load()
+	listed := f.listings.lastListing.Load()
 	if lock, ok := listed.find(l); ok {
 		return lock, true
 	}
-	lock, ok := l.findByPresentName(f, c)
+	lock, ok := l.findByCurrentName(f, c)
 	return lock, ok && !listed.hasOtherName(l.dir, &lock)
 }
 
-// findByPresentName returns the lock that would have the name in a new listing.
-func (l lockInfoFile) findByPresentName(f *FS, c *lockd.Call) (namedLock, bool) {
-	looked := f.listings.looked.Get(l.dir)
+// findByCurrentName returns the lock that would have the name in a new listing.
+func (l lockInfoFile) findByCurrentName(f *FS, c *lockd.Call) (namedLock, bool) {
+	looked := f.listings.lookupListings.Get(l.dir)
 	isCrowded := looked == nil && l.dir.isCrowded(f)
 	if isCrowded {
 		c.ParkOnce()
 		f.options.Shared.crowdMu.Lock()
 		defer f.options.Shared.crowdMu.Unlock()
-		looked = f.listings.looked.Get(l.dir)
+		looked = f.listings.lookupListings.Get(l.dir)
 	}
 	if looked != nil {
 		return looked.find(l)
 	}
 	began := time.Now()
 	locks := l.dir.locks(f, f.host.NewLister())
-	if isCrowded || len(locks) >= lockd.ManyLocks {
-		f.listings.looked.Keep(l.dir, &lockListing{dir: l.dir, locks: byFileName(locks)}, began)
+	if isCrowded || len(locks) >= lockd.CrowdSize {
+		f.listings.lookupListings.Keep(l.dir, &lockListing{dir: l.dir, locks: byFileName(locks)}, began)
 	}
 	for _, lock := range locks {
 		if lock.fileName == l.name {
@@ -133,8 +133,8 @@ const (
 
 // lockedTree is the lockedNodes that one walk through the directories uses.
 type lockedTree struct {
-	nodes  lockedNodes
-	listed sync.Map // the directories that were listed from it, by inode number
+	nodes      lockedNodes
+	listedDirs sync.Map // the directories that were listed from it, by inode number
 }
 
 // lockedNodesFor returns the locked nodes for the listing of a directory. The second listing of a
@@ -143,20 +143,20 @@ func (f *FS) lockedNodesFor(d locksDir) lockedNodes {
 	if nodes, ok := f.findLockedBelow(d); ok {
 		return nodes
 	}
-	if t := f.listings.lockedSet.Get(d.waiting); t != nil && t.nodes[d.ino] != 0 {
-		if _, again := t.listed.LoadOrStore(d.ino, true); !again {
+	if t := f.listings.lockedTrees.Get(d.showsWaiters); t != nil && t.nodes[d.ino] != 0 {
+		if _, again := t.listedDirs.LoadOrStore(d.ino, true); !again {
 			return t.nodes
 		}
 	}
 	began := time.Now()
-	nodes, locks := f.findLockedNodes(d.waiting)
+	nodes, locks := f.findLockedNodes(d.showsWaiters)
 	t := &lockedTree{nodes: nodes}
-	if max(len(nodes), locks) < lockd.ManyLocks {
-		f.listings.lockedSet.Forget(d.waiting)
+	if max(len(nodes), locks) < lockd.CrowdSize {
+		f.listings.lockedTrees.Forget(d.showsWaiters)
 		return t.nodes
 	}
-	t.listed.Store(d.ino, true)
-	f.listings.lockedSet.Keep(d.waiting, t, began)
+	t.listedDirs.Store(d.ino, true)
+	f.listings.lockedTrees.Keep(d.showsWaiters, t, began)
 	return t.nodes
 }
 
@@ -168,7 +168,7 @@ func (f *FS) findLockedBelow(d locksDir) (_ lockedNodes, ok bool) {
 	places := []place{{ino: d.ino}}
 	for i := 0; i < len(places); i++ {
 		for _, child := range v.Entries(places[i].ino, "") {
-			if places = append(places, place{child.Ino, cmp.Or(places[i].top, child.Ino)}); len(places) > lockd.ManyLocks {
+			if places = append(places, place{child.Ino, cmp.Or(places[i].top, child.Ino)}); len(places) > lockd.CrowdSize {
 				return nil, false
 			}
 		}
@@ -180,7 +180,7 @@ func (f *FS) findLockedBelow(d locksDir) (_ lockedNodes, ok bool) {
 			held = true // IsHeld misses a lock of this host that is about to become an orphan
 			break
 		}
-		if d.waiting && (waits || f.host.IsAwaited(p.ino)) || !d.waiting && (held || f.host.IsHeld(p.ino)) {
+		if d.showsWaiters && (waits || f.host.HasWaiters(p.ino)) || !d.showsWaiters && (held || f.host.IsHeld(p.ino)) {
 			nodes[p.ino] |= lockedItself
 			nodes[p.top] |= lockedBelow
 		}

@@ -18,7 +18,7 @@ const ForceSuffix = "@force"
 func (f *FS) Revoke(c *lockd.Call, dir uint64, name string) error {
 	node, _ := f.nodes.Get(dir)
 	locks, ok := node.(locksDir)
-	if !ok || locks.waiting {
+	if !ok || locks.showsWaiters {
 		return syscall.EPERM
 	}
 	lock, ok := lockInfoFile{dir: locks, name: name}.find(f, c)

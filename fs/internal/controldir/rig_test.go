@@ -11,7 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/lockdtest"
@@ -52,7 +52,7 @@ func (noKernel) Invalidations() *invalidation.Queue { return invalidation.NewClo
 // newMount returns .lockfs of one more mount of the host, with the functions of the options.
 func (r *rig) newMount(o Options) *FS {
 	o.Host, o.Shared, o.Kernel, o.Logger = r.host, &r.shared, noKernel{}, slog.New(slog.DiscardHandler)
-	o.Rights = &rights.Checker{Host: r.host, Logger: o.Logger, GroupsOf: func(*lockd.Call) ([]uint32, error) { return nil, nil }}
+	o.Permissions = &permission.Checker{Host: r.host, Logger: o.Logger, GroupsOf: func(*lockd.Call) ([]uint32, error) { return nil, nil }}
 	o.Context, o.Background = r.t.Context(), new(sync.WaitGroup)
 	r.t.Cleanup(o.Background.Wait)
 	return New(o)

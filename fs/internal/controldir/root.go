@@ -54,7 +54,7 @@ func rootEntries(o *Options) []rootEntry {
 		// tree/DIR…/.lock: the lock files of the directories
 		{treeName, treeDir{ino: state.Root}, o.HasTree},
 		// waiting/PATH…/: one file for each waiting request
-		{waitingName, locksDir{ino: state.Root, waiting: true}, true},
+		{waitingName, locksDir{ino: state.Root, showsWaiters: true}, true},
 	}
 	return slices.DeleteFunc(entries, func(e rootEntry) bool { return !e.exists })
 }

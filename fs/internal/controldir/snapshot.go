@@ -20,7 +20,7 @@ const (
 	// bytes of a snapshot that are written before a reader asks for them
 	snapshotBuffer = 256 << 10
 	// bytes of a snapshot that are kept in memory for the next daemon
-	maxHandedOver = 64 << 20
+	maxHandoverBytes = 64 << 20
 )
 
 var errLargeSnapshot = errors.New("a large snapshot is being read; try again when it is saved")
@@ -111,7 +111,7 @@ func (s *SnapshotStream) Read(c *lockd.Call, off uint64, buf []byte) (int, sysca
 // ReadAhead reads the rest of the snapshot into memory, so that the next daemon can continue the
 // stream. No program reads meanwhile.
 func (s *SnapshotStream) ReadAhead(ctx context.Context) error {
-	if len(s.rest) > maxHandedOver {
+	if len(s.rest) > maxHandoverBytes {
 		return errLargeSnapshot
 	}
 	for {
@@ -121,7 +121,7 @@ func (s *SnapshotStream) ReadAhead(ctx context.Context) error {
 				return nil
 			}
 			s.rest = append(s.rest, piece...)
-			if len(s.rest) > maxHandedOver {
+			if len(s.rest) > maxHandoverBytes {
 				return errLargeSnapshot
 			}
 		case <-ctx.Done():

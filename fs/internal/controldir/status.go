@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Fact is one key=value line of .lockfs/status. One with an empty value is left out.
-type Fact struct{ Key, Value string }
+// StatusField is one key=value line of .lockfs/status. One with an empty value is left out.
+type StatusField struct{ Key, Value string }
 
 // statusFile is .lockfs/status: key=value lines on this host.
 type statusFile struct{ publicFile }
@@ -52,8 +52,8 @@ func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscal
 		}
 	}
 	number("max-value", limits.ValueLen)
-	if f.options.Facts != nil {
-		for _, fact := range f.options.Facts() {
+	if f.options.StatusFields != nil {
+		for _, fact := range f.options.StatusFields() {
 			t.add(fact.Key, fact.Value)
 		}
 	}

@@ -46,13 +46,13 @@ func ownNamespaces() (pid, mount string, err error) {
 	return pid, mount, err
 }
 
-// TakeOver returns a mount that another process serves until now. The device belongs to the Mount
+// Import returns a mount that another process serves until now. The device belongs to the Mount
 // from then on; after an error it is closed. ArmGuard must follow when this process begins to serve
 // the mount.
 //
 // The two processes may be in different mount namespaces, for example in two containers, if both
 // have the mount at the same mount point.
-func TakeOver(h Handover, device int, logger *slog.Logger) (*Mount, error) {
+func Import(h Handover, device int, logger *slog.Logger) (*Mount, error) {
 	o, err := Options{
 		MountPoint: h.MountPoint, FSName: h.FSName, Subtype: h.Subtype, AllowOther: h.AllowOther, AllowAll: h.AllowAll, MaxWrite: h.MaxWrite,
 		Logger: logger,
@@ -67,7 +67,7 @@ func TakeOver(h Handover, device int, logger *slog.Logger) (*Mount, error) {
 	m := &Mount{
 		options: o, point: h.MountPoint, id: h.ID, connection: h.Connection, allowOther: h.AllowOther, helper: h.Helper, device: device,
 	}
-	m.guardAgainstKill()
+	m.setUpAborter()
 	return m, nil
 }
 

@@ -70,16 +70,16 @@ func isValidSubtype(s string) bool {
 
 // Mount is a mounted FUSE file system.
 type Mount struct {
-	options    Options
-	point      string // absolute, without symbolic links
-	id         uint64 // in mountinfo
-	connection uint32 // its number below /sys/fs/fuse/connections
-	allowOther bool
-	helper     string      // path of the fusermount3 that mounted it; "": mount(2) did
-	device     int         // descriptor of /dev/fuse
-	abort      *os.File    // see fusectl.OpenAbortSwitch; nil if this process may not abort
-	guard      *abortGuard // nil if it could not be started
-	hasEnded   atomic.Bool // AwaitUnmount has seen that; another mount may have its numbers
+	options     Options
+	point       string // absolute, without symbolic links
+	id          uint64 // in mountinfo
+	connection  uint32 // its number below /sys/fs/fuse/connections
+	allowOther  bool
+	helper      string      // path of the fusermount3 that mounted it; "": mount(2) did
+	device      int         // descriptor of /dev/fuse
+	abortSwitch *os.File    // see fusectl.OpenAbortSwitch; nil if this process may not abort
+	aborter     *aborter    // nil if it could not be started
+	isUnmounted atomic.Bool // AwaitUnmount has seen that; another mount may have its numbers
 }
 
 // New mounts a file system. It uses mount(2) as root, and fusermount3 otherwise or if root may not
@@ -113,8 +113,8 @@ func New(o Options) (*Mount, error) {
 		_ = unix.Close(m.device)
 		return nil, err
 	}
-	m.guardAgainstKill()
-	m.ArmGuard()
+	m.setUpAborter()
+	m.ArmAborter()
 	return m, nil
 }
 

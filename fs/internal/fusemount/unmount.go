@@ -16,7 +16,7 @@ import (
 // if another file system covers it. Bind mounts of this one that cover it are unmounted too, since
 // they would be dead afterwards.
 func (m *Mount) Unmount() error {
-	if m.hasEnded.Load() {
+	if m.isUnmounted.Load() {
 		return nil
 	}
 	for range maxDeadMounts {
@@ -37,12 +37,12 @@ func (m *Mount) Unmount() error {
 // Abort ends the connection by force: all its requests fail with ECONNABORTED, and reads of the
 // device with ENODEV. Root can always abort, other users only where fusectl is mounted.
 func (m *Mount) Abort() error {
-	if m.abort == nil {
+	if m.abortSwitch == nil {
 		return fmt.Errorf("abort %s: only root can do this unless fusectl is mounted: %w", m.point, unix.EPERM)
 	}
 	m.options.Logger.Warn("aborting the mount; calls on files that are still open in it will fail", "mountpoint", m.point)
 	// If the switch is closed, the connection has ended already.
-	if _, err := m.abort.WriteString("1"); err != nil && !errors.Is(err, os.ErrClosed) {
+	if _, err := m.abortSwitch.WriteString("1"); err != nil && !errors.Is(err, os.ErrClosed) {
 		return fmt.Errorf("abort %s: %w", m.point, err)
 	}
 	return nil
@@ -56,8 +56,8 @@ const forcedUnmountTime = time.Second
 // that. The connection must have ended: a mount that outlives its connection was aborted, not
 // unmounted.
 func (m *Mount) AwaitUnmount() bool {
-	m.hasEnded.Store(m.awaitUnlisted() || m.isReplaced())
-	return m.hasEnded.Load()
+	m.isUnmounted.Store(m.awaitUnlisted() || m.isReplaced())
+	return m.isUnmounted.Load()
 }
 
 // awaitUnlisted reports whether mountinfo ceases to list the mount within forcedUnmountTime.

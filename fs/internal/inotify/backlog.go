@@ -9,7 +9,7 @@ import (
 const (
 	// A Backlog with at least maxExact steps is long, and merges the changes of one name. Showing
 	// that many steps takes about a second.
-	maxExact = 1024
+	maxUnmergedSteps = 1024
 	// A Backlog with maxPending steps drops further changes. The kernel queues the same number of
 	// events for a watcher (fs.inotify.max_queued_events).
 	maxPending = 16384
@@ -27,29 +27,29 @@ const (
 // gets IN_MOVED_TO. No step ever moves towards the end of the backlog, so a name that changes all
 // the time is shown too.
 type Backlog struct {
-	steps   list.List // of *pendingStep
-	byName  map[Name][]*pendingStep
-	touches map[uint64]*pendingStep // the last Touch of each node
-	ends    map[uint64]Entry        // the nodes that have a DeleteSelf
+	steps        list.List // of *pendingStep
+	byName       map[Name][]*pendingStep
+	touches      map[uint64]*pendingStep // the last Touch of each node
+	deletedNodes map[uint64]Entry        // the nodes that have a DeleteSelf
 	// the events of the nodes that came when touches was full; they become steps as it empties
 	overflow map[uint64]Events
 
-	current   *Step // the step that is being shown
-	isRaised  bool  // the call for current was permitted, so its events cannot be dropped
-	mergeFrom int   // tests set it to replace maxExact; 0 means maxExact
+	current        *Step // the step that is being shown
+	isEmitted      bool  // the call for current was permitted, so its events cannot be dropped
+	mergeThreshold int   // tests set it to replace maxExact; 0 means maxExact
 }
 
 // pendingStep is a step in a Backlog.
 type pendingStep struct {
 	Step
-	element  *list.Element
-	wasFound bool // a program has found the name that the step gives to its node
+	element *list.Element
+	wasSeen bool // a program has found the name that the step gives to its node
 }
 
 // Len returns the number of steps that have not begun.
 func (b *Backlog) Len() int { return b.steps.Len() }
 
-func (b *Backlog) isLong() bool { return b.Len() >= cmp.Or(b.mergeFrom, maxExact) }
+func (b *Backlog) isLong() bool { return b.Len() >= cmp.Or(b.mergeThreshold, maxUnmergedSteps) }
 
 // AddName records that a name was created.
 func (b *Backlog) AddName(n Name, e Entry) { b.add(Step{Kind: Create, Name: n, Entry: e}) }
@@ -81,8 +81,8 @@ func (b *Backlog) MoveName(from, to Name, e Entry, replaces bool) {
 	}
 }
 
-// EndNode records that a node has ended for good.
-func (b *Backlog) EndNode(e Entry) {
+// DeleteNode records that a node has ended for good.
+func (b *Backlog) DeleteNode(e Entry) {
 	delete(b.overflow, e.Ino)
 	b.add(Step{Kind: DeleteSelf, Entry: e})
 }
@@ -138,26 +138,26 @@ func (b *Backlog) MarkMovedSelf(s *Step) {
 	}
 }
 
-// NoteFound notes that a program has found a name. That program may now wait for the removal of the
+// NoteSeen notes that a program has found a name. That program may now wait for the removal of the
 // name.
-func (b *Backlog) NoteFound(n Name) {
+func (b *Backlog) NoteSeen(n Name) {
 	if last := b.lastChange(n); last != nil {
-		last.wasFound = true
+		last.wasSeen = true
 	}
 }
 
-// MarkShown drops the pending events of a name: the kernel has raised newer ones, for a call that
+// MarkEmitted drops the pending events of a name: the kernel has raised newer ones, for a call that
 // was not the Raiser's.
-func (b *Backlog) MarkShown(n Name) {
+func (b *Backlog) MarkEmitted(n Name) {
 	if n.isNone() {
 		return
 	}
 	for _, p := range slices.Clone(b.byName[n]) {
 		b.dropName(p, n)
 	}
-	if c := b.current; c != nil && !b.isRaised && (c.Name == n || c.To == n) {
+	if c := b.current; c != nil && !b.isEmitted && (c.Name == n || c.To == n) {
 		b.current = nil
-		if rest, ok := c.without(n); ok {
+		if rest, ok := c.withoutName(n); ok {
 			p := &pendingStep{Step: rest}
 			p.element = b.steps.PushFront(p)
 			for _, name := range p.names() {
@@ -167,20 +167,20 @@ func (b *Backlog) MarkShown(n Name) {
 	}
 }
 
-// BeginStep returns the next step, which EndStep ends. It returns false if there is none.
-func (b *Backlog) BeginStep() (Step, bool) {
+// StartStep returns the next step, which EndStep ends. It returns false if there is none.
+func (b *Backlog) StartStep() (Step, bool) {
 	if b.Len() == 0 {
 		return Step{}, false
 	}
 	p := b.steps.Front().Value.(*pendingStep)
 	b.remove(p)
 	b.takeOverflow()
-	b.current, b.isRaised = &p.Step, false
+	b.current, b.isEmitted = &p.Step, false
 	return p.Step, true
 }
 
-// EndStep ends the step that BeginStep returned.
-func (b *Backlog) EndStep() { b.current = nil }
+// FinishStep ends the step that BeginStep returned.
+func (b *Backlog) FinishStep() { b.current = nil }
 
 // CurrentStep returns the step that has begun and not ended, or nil.
 func (b *Backlog) CurrentStep() *Step { return b.current }
@@ -190,10 +190,10 @@ func (b *Backlog) CurrentStep() *Step { return b.current }
 // pending events of the node under that name, and returns them.
 func (b *Backlog) cancelArrival(n Name, e Entry) (events Events, ok bool) {
 	last := b.lastChange(n)
-	if !b.isLong() || last == nil || !last.arrivesAt(n) || last.Replaces {
+	if !b.isLong() || last == nil || !last.addsName(n) || last.Replaces {
 		return 0, false
 	}
-	if last.wasFound && !slices.ContainsFunc(b.byName[n], func(p *pendingStep) bool { return p.leaves(n) }) {
+	if last.wasSeen && !slices.ContainsFunc(b.byName[n], func(p *pendingStep) bool { return p.removesName(n) }) {
 		return 0, false
 	}
 	for _, p := range slices.Clone(b.byName[n][slices.Index(b.byName[n], last):]) {
@@ -224,12 +224,12 @@ func (b *Backlog) add(s Step) {
 	if b.Len()-len(b.touches) < maxPending {
 		b.push(s)
 	} else {
-		b.addSubstitute(&s)
+		b.addFallbackEvent(&s)
 	}
 }
 
-// addSubstitute adds IN_ATTRIB in place of a step, so that watchers read the directory again.
-func (b *Backlog) addSubstitute(s *Step) {
+// addFallbackEvent adds IN_ATTRIB in place of a step, so that watchers read the directory again.
+func (b *Backlog) addFallbackEvent(s *Step) {
 	if s.Kind == DeleteSelf {
 		b.AddEvents(Name{}, s.Entry.Ino, Attrib)
 	}
@@ -243,7 +243,7 @@ func (s *Step) names() []Name { return slices.DeleteFunc([]Name{s.Name, s.To}, N
 
 func (b *Backlog) push(s Step) {
 	if b.byName == nil {
-		b.byName, b.touches, b.ends = make(map[Name][]*pendingStep), make(map[uint64]*pendingStep), make(map[uint64]Entry)
+		b.byName, b.touches, b.deletedNodes = make(map[Name][]*pendingStep), make(map[uint64]*pendingStep), make(map[uint64]Entry)
 	}
 	p := &pendingStep{Step: s}
 	p.element = b.steps.PushBack(p)
@@ -254,13 +254,13 @@ func (b *Backlog) push(s Step) {
 	case Touch:
 		b.touches[s.Entry.Ino] = p
 	case DeleteSelf:
-		b.ends[s.Entry.Ino] = s.Entry
+		b.deletedNodes[s.Entry.Ino] = s.Entry
 	}
 }
 
 // dropName changes a step so that it raises no event of a name.
 func (b *Backlog) dropName(p *pendingStep, n Name) {
-	if rest, ok := p.without(n); ok {
+	if rest, ok := p.withoutName(n); ok {
 		b.unlist(p, n)
 		p.Step = rest
 	} else {
@@ -277,7 +277,7 @@ func (b *Backlog) remove(p *pendingStep) {
 		delete(b.touches, p.Entry.Ino)
 	}
 	if p.Kind == DeleteSelf {
-		delete(b.ends, p.Entry.Ino)
+		delete(b.deletedNodes, p.Entry.Ino)
 	}
 }
 

@@ -19,8 +19,8 @@ type tree map[Name]Entry
 func TestStepsLeadToTheActualTree(t *testing.T) { rapid.Check(t, checkSteps) }
 
 func checkSteps(t *rapid.T) {
-	mergeFrom := rapid.SampledFrom([]int{1, 3, maxExact}).Draw(t, "merge from")
-	names := &Backlog{mergeFrom: mergeFrom}
+	mergeFrom := rapid.SampledFrom([]int{1, 3, maxUnmergedSteps}).Draw(t, "merge from")
+	names := &Backlog{mergeThreshold: mergeFrom}
 	found, awaited := map[Name]bool{}, map[Name]bool{}
 	leave := func(n Name) {
 		if found[n] {
@@ -74,17 +74,17 @@ func checkSteps(t *rapid.T) {
 		},
 		"find": func(*rapid.T) {
 			if n := name("name"); !actual[n].isNone() {
-				names.NoteFound(n)
+				names.NoteSeen(n)
 				found[n] = true
 			}
 		},
 		"remove here": func(*rapid.T) {
 			if n := name("name"); !actual[n].isNone() && actual.isEmpty(actual[n].Ino) {
-				if names.BeginStep(); names.current != nil && !slices.Contains(names.current.names(), n) {
+				if names.StartStep(); names.current != nil && !slices.Contains(names.current.names(), n) {
 					ended = shown.apply(t, *names.current, ended, awaited)
 				}
-				names.MarkShown(n)
-				names.EndStep()
+				names.MarkEmitted(n)
+				names.FinishStep()
 				delete(actual, n)
 				delete(shown, n)
 				delete(found, n)
@@ -94,16 +94,16 @@ func checkSteps(t *rapid.T) {
 		"show": func(t *rapid.T) { ended = shown.show(t, names, ended, awaited) },
 		"hand over": func(t *rapid.T) {
 			if rapid.Bool().Draw(t, "during a step") {
-				names.BeginStep()
+				names.StartStep()
 			}
 			list := names.Export()
-			names = &Backlog{mergeFrom: mergeFrom}
+			names = &Backlog{mergeThreshold: mergeFrom}
 			names.Import(list)
 		},
 		"end": func(*rapid.T) {
 			next++
 			ended = append(ended, next)
-			names.EndNode(Entry{Ino: next})
+			names.DeleteNode(Entry{Ino: next})
 		},
 	}
 	t.Repeat(changes)
@@ -123,16 +123,16 @@ func checkSteps(t *rapid.T) {
 
 // show takes a step. It returns the ended nodes that are still to be shown.
 func (shown tree) show(t *rapid.T, names *Backlog, ended []uint64, awaited map[Name]bool) []uint64 {
-	s, ok := names.BeginStep()
+	s, ok := names.StartStep()
 	if !ok {
 		return ended
 	}
-	defer names.EndStep()
+	defer names.FinishStep()
 	return shown.apply(t, s, ended, awaited)
 }
 
 func (shown tree) apply(t *rapid.T, s Step, ended []uint64, awaited map[Name]bool) []uint64 {
-	if s.leaves(s.Name) {
+	if s.removesName(s.Name) {
 		delete(awaited, s.Name)
 	}
 	switch s.Kind {
@@ -201,20 +201,20 @@ func TestSteps(t *testing.T) {
 		{"made, found and removed twice", func(l *Backlog) {
 			for _, e := range []Entry{file, other} {
 				l.AddName(a, e)
-				l.NoteFound(a)
+				l.NoteSeen(a)
 				l.RemoveName(a, e)
 			}
 		}, "+a -a +a -a", "+a -a ~"},
 		{"written and moved", func(l *Backlog) { publish(l, file, false) }, "+a ~a a>b", "~ >b ~b"},
 		{"replaced twice", func(l *Backlog) { publish(l, file, true); publish(l, other, true) }, "+a ~a a>b +a ~a a>b", "~ >b ~b ~b"},
-		{"moved, and the old name made here", func(l *Backlog) { l.MoveName(a, b, file, false); l.MarkShown(a) }, ">b", ">b"},
-		{"moved, and the new name removed here", func(l *Backlog) { l.MoveName(a, b, file, false); l.MarkShown(b) }, "-a", "-a"},
+		{"moved, and the old name made here", func(l *Backlog) { l.MoveName(a, b, file, false); l.MarkEmitted(a) }, ">b", ">b"},
+		{"moved, and the new name removed here", func(l *Backlog) { l.MoveName(a, b, file, false); l.MarkEmitted(b) }, "-a", "-a"},
 	} {
-		for mergeFrom, want := range map[int]string{maxExact: test.short, 1: test.long} {
-			l := &Backlog{mergeFrom: mergeFrom}
+		for mergeFrom, want := range map[int]string{maxUnmergedSteps: test.short, 1: test.long} {
+			l := &Backlog{mergeThreshold: mergeFrom}
 			test.add(l)
 			var steps []string
-			for s, ok := l.BeginStep(); ok; s, ok = l.BeginStep() {
+			for s, ok := l.StartStep(); ok; s, ok = l.StartStep() {
 				steps = append(steps, map[Kind]string{
 					Create: "+" + s.Name.Name, Delete: "-" + s.Name.Name, Move: s.Name.Name + ">" + s.To.Name, Touch: "~" + s.Name.Name,
 				}[s.Kind])
@@ -235,7 +235,7 @@ func TestBacklogIsBounded(t *testing.T) {
 		l.AddEvents(n, e.Ino, Modify)
 		l.RemoveName(n, e)
 	}
-	if l.Len() > maxExact+3 {
+	if l.Len() > maxUnmergedSteps+3 {
 		t.Errorf("%d steps for names that came and went", l.Len())
 	}
 	for i := range uint64(3 * maxPending) {
@@ -255,7 +255,7 @@ func TestFullBacklogLosesNoEventOfAFile(t *testing.T) {
 	next.Import(old.Export())
 	for _, b := range []*Backlog{&old, &next} {
 		shown := map[uint64]bool{}
-		for s, ok := b.BeginStep(); ok; s, ok = b.BeginStep() {
+		for s, ok := b.StartStep(); ok; s, ok = b.StartStep() {
 			if shown[s.Entry.Ino] = true; s.Events != CloseWrite || b.Len() > maxPending {
 				t.Fatalf("the step %+v, with %d more", s, b.Len())
 			}
@@ -267,12 +267,12 @@ func TestFullBacklogLosesNoEventOfAFile(t *testing.T) {
 }
 
 func TestLinkThatCameAndWentHasNoEvents(t *testing.T) {
-	b := Backlog{mergeFrom: 1}
+	b := Backlog{mergeThreshold: 1}
 	link, file := Name{1, "link"}, Entry{Ino: 2}
 	b.AddName(link, file)
 	b.AddLinkEvents(link, Modify)
 	b.RemoveName(link, file)
-	if s, _ := b.BeginStep(); s != (Step{Kind: Touch, Entry: Entry{Ino: 1}, Events: Attrib}) || b.Len() > 0 {
+	if s, _ := b.StartStep(); s != (Step{Kind: Touch, Entry: Entry{Ino: 1}, Events: Attrib}) || b.Len() > 0 {
 		t.Errorf("the step %+v and %d more, want only IN_ATTRIB of the directory", s, b.Len())
 	}
 }
@@ -287,8 +287,8 @@ func TestHandoverKeepsEventsBeforeTheMoveOfTheirFile(t *testing.T) {
 	old.AddEvents(to, file.Ino, MoveSelf)
 	next.Import(old.Export())
 	for old.Len() > 0 {
-		want, _ := old.BeginStep()
-		if got, _ := next.BeginStep(); got != want {
+		want, _ := old.StartStep()
+		if got, _ := next.StartStep(); got != want {
 			t.Fatalf("got %+v, want %+v", got, want)
 		}
 	}

@@ -16,7 +16,7 @@ const maxDepth = 1024
 
 // pathTo returns the names on the way from the root to a directory, the last one first. A removed
 // directory is reached by its number.
-func (r *Raiser) pathTo(dir uint64) (names []string) {
+func (r *Emitter) pathTo(dir uint64) (names []string) {
 	for range maxDepth {
 		if dir == r.tree.Root() {
 			return names
@@ -31,22 +31,22 @@ func (r *Raiser) pathTo(dir uint64) (names []string) {
 	return append(names, r.mount.PathByNumber(dir))
 }
 
-// place is the way to a name from the root.
-type place struct {
+// namePath is the way to a name from the root.
+type namePath struct {
 	dir  []string // as from pathTo
 	name string   // relative to dir
 }
 
-func (r *Raiser) placeOf(n Name) place {
+func (r *Emitter) pathOfName(n Name) namePath {
 	if n.isNone() {
-		return place{name: r.mount.UnwatchedPath()}
+		return namePath{name: r.mount.UnwatchedPath()}
 	}
-	return place{r.pathTo(n.Parent), n.Name}
+	return namePath{r.pathTo(n.Parent), n.Name}
 }
 
 // callAt runs a function on the Raiser's thread, with descriptors of the root and of the directory
 // of a place.
-func (r *Raiser) callAt(p place, call func(root, dir int) error) (err error) {
+func (r *Emitter) callAt(p namePath, call func(root, dir int) error) (err error) {
 	r.thread.Do(func() {
 		root, ok := r.mount.OpenRoot()
 		if !ok {
@@ -64,7 +64,7 @@ func (r *Raiser) callAt(p place, call func(root, dir int) error) (err error) {
 }
 
 // hasCurrentStep reports whether the step that has begun is still to be shown.
-func (r *Raiser) hasCurrentStep() bool {
+func (r *Emitter) hasCurrentStep() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.backlog.CurrentStep() != nil
@@ -74,8 +74,8 @@ func (r *Raiser) hasCurrentStep() bool {
 // between.
 const maxAttempts = 3
 
-// show makes the system call of a step.
-func (r *Raiser) show(s *Step) (err error) {
+// emitNameChange makes the system call of a step.
+func (r *Emitter) emitNameChange(s *Step) (err error) {
 	first := 0
 	if r.movesActualDir(s) {
 		first = -maxAttempts // if these attempts fail, the others move a staged node
@@ -90,11 +90,11 @@ func (r *Raiser) show(s *Step) (err error) {
 			// it under the old one. It forgets the new name unless that is still in use.
 			r.mount.DropName(s.To.Parent, s.To.Name)
 		}
-		from, to := r.placeOf(s.Name), r.placeOf(s.To)
+		from, to := r.pathOfName(s.Name), r.pathOfName(s.To)
 		r.mu.Lock()
 		r.lookedUp, r.movesActual, r.isRenaming = [2]bool{}, attempt < 0, false
 		r.mu.Unlock()
-		err = r.callAt(from, func(root, dir int) error { return r.callFor(s, root, dir, to) })
+		err = r.callAt(from, func(root, dir int) error { return r.makeStepCall(s, root, dir, to) })
 		if err == nil || r.isStopped() || !r.hasCurrentStep() {
 			break
 		}
@@ -104,7 +104,7 @@ func (r *Raiser) show(s *Step) (err error) {
 		if r.movesActual {
 			r.backlog.MarkMovedSelf(s)
 		}
-		r.backlog.EndStep()
+		r.backlog.FinishStep()
 		r.mu.Unlock()
 		if n, ok := r.tree.NameOf(s.Entry.Ino); ok && (n == s.To || r.isBehind()) {
 			r.lookUp(n)
@@ -114,7 +114,7 @@ func (r *Raiser) show(s *Step) (err error) {
 }
 
 // isBehind reports whether a further move of a directory may be too far away to wait for.
-func (r *Raiser) isBehind() bool {
+func (r *Emitter) isBehind() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.backlog.Len() > maxAheadOfMove
@@ -127,7 +127,7 @@ func (r *Raiser) isBehind() bool {
 // The call must not take the directory back to a parent that it has left, since ".." would lead
 // there again. In a move between two directories the kernel refuses that itself with ESTALE
 // (__d_unalias).
-func (r *Raiser) movesActualDir(s *Step) bool {
+func (r *Emitter) movesActualDir(s *Step) bool {
 	if s.Kind != Move || !s.Entry.Dir || s.Name.isNone() || s.To.isNone() || !r.mount.HasNode(s.Entry.Ino) {
 		return false
 	}
@@ -137,8 +137,8 @@ func (r *Raiser) movesActualDir(s *Step) bool {
 
 // lookUp makes the kernel look up a directory that was moved, under its new name. Until then
 // getcwd(2) fails in it, and ".." leads to its former parent. No step may be under way.
-func (r *Raiser) lookUp(n Name) {
-	_ = r.callAt(r.placeOf(n), func(_, dir int) error { // only the LOOKUP of this call matters
+func (r *Emitter) lookUp(n Name) {
+	_ = r.callAt(r.pathOfName(n), func(_, dir int) error { // only the LOOKUP of this call matters
 		return unix.Fstatat(dir, n.Name, new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW)
 	})
 }
@@ -148,13 +148,13 @@ func (r *Raiser) lookUp(n Name) {
 const maxAheadOfMove = 32
 
 // lookUpMovedDirs looks up the directories that cannot wait for their steps.
-func (r *Raiser) lookUpMovedDirs() {
+func (r *Emitter) lookUpMovedDirs() {
 	r.mu.Lock()
 	dirs, index := r.movedDirs, r.index
 	r.movedDirs = nil
 	r.mu.Unlock()
 	for _, dir := range dirs {
-		r.work(index, func() {
+		r.runAfterInvalidations(index, func() {
 			if n, ok := r.tree.NameOf(dir); ok && r.mount.HasNode(dir) {
 				r.lookUp(n)
 			}
@@ -162,9 +162,9 @@ func (r *Raiser) lookUpMovedDirs() {
 	}
 }
 
-// callFor makes the system call of a step. It runs on the Raiser's thread. dir is the directory of
+// makeStepCall makes the system call of a step. It runs on the Raiser's thread. dir is the directory of
 // its Name.
-func (r *Raiser) callFor(s *Step, root, dir int, to place) error {
+func (r *Emitter) makeStepCall(s *Step, root, dir int, to namePath) error {
 	switch {
 	case s.Kind == DeleteSelf:
 		return unix.Unlinkat(root, r.mount.PathByNumber(s.Entry.Ino), removeFlags(s.Entry.Dir))

@@ -3,11 +3,11 @@ package inotify
 import "time"
 
 // EntryChanges adds the changes of one log entry to a Raiser: see [Raiser.AddChanges].
-type EntryChanges struct{ r *Raiser }
+type EntryChanges struct{ r *Emitter }
 
 // AddChanges calls a function that adds the changes of one log entry. The Raiser shows none of them
 // before the function has returned. AddChanges does not block.
-func (r *Raiser) AddChanges(index uint64, add func(c *EntryChanges)) {
+func (r *Emitter) AddChanges(index uint64, add func(c *EntryChanges)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.index = max(r.index, index)
@@ -31,11 +31,11 @@ func (c *EntryChanges) MoveName(from, to Name, e Entry, replaces bool) {
 	c.r.backlog.AddEvents(to, e.Ino, MoveSelf)
 }
 
-// EndNode records that a node has ended. No descriptor of this mount may be open on it.
-func (c *EntryChanges) EndNode(e Entry) { c.r.backlog.EndNode(e) }
+// DeleteNode records that a node has ended. No descriptor of this mount may be open on it.
+func (c *EntryChanges) DeleteNode(e Entry) { c.r.backlog.DeleteNode(e) }
 
-// MarkShown drops the pending changes of a name: the kernel has raised its events by itself.
-func (c *EntryChanges) MarkShown(n Name) { c.r.backlog.MarkShown(n) }
+// MarkEmitted drops the pending changes of a name: the kernel has raised its events by itself.
+func (c *EntryChanges) MarkEmitted(n Name) { c.r.backlog.MarkEmitted(n) }
 
 // AddEvent adds events of a node.
 func (c *EntryChanges) AddEvent(node uint64, e Events) { c.AddEventUnder(nil, node, e) }
@@ -55,7 +55,7 @@ func (c *EntryChanges) AddEventUnder(names []Name, node uint64, e Events) {
 
 // splitNames returns the first and the further ones of some names. Without any it returns those
 // that the node has.
-func (r *Raiser) splitNames(names []Name, node uint64) (first Name, links []Name) {
+func (r *Emitter) splitNames(names []Name, node uint64) (first Name, links []Name) {
 	if len(names) > 0 {
 		return names[0], names[1:]
 	}
@@ -66,7 +66,7 @@ func (r *Raiser) splitNames(names []Name, node uint64) (first Name, links []Name
 // AddValue records that the whole value of a file was replaced while it had some names. Here and
 // below, nil stands for its present names.
 func (c *EntryChanges) AddValue(names []Name, node uint64) {
-	c.EndWrites(names, node)
+	c.FinishWrites(names, node)
 	c.AddEventUnder(names, node, Modify|CloseWrite)
 }
 
@@ -91,16 +91,16 @@ func (c *EntryChanges) AddWrite(names []Name, node uint64, e Events) {
 	timer = time.AfterFunc(quietTime, func() {
 		r.AddChanges(0, func(c *EntryChanges) {
 			if r.writtenFiles[node] == timer {
-				c.EndWrites(nil, node)
+				c.FinishWrites(nil, node)
 			}
 		})
 	})
 	r.writtenFiles[node] = timer
 }
 
-// EndWrites adds the IN_CLOSE_WRITE that AddWrite has put off, if there is one. It must be called
+// FinishWrites adds the IN_CLOSE_WRITE that AddWrite has put off, if there is one. It must be called
 // before a change of the file's names is added.
-func (c *EntryChanges) EndWrites(names []Name, node uint64) {
+func (c *EntryChanges) FinishWrites(names []Name, node uint64) {
 	if timer := c.r.writtenFiles[node]; timer != nil {
 		timer.Stop()
 		delete(c.r.writtenFiles, node)
@@ -108,12 +108,12 @@ func (c *EntryChanges) EndWrites(names []Name, node uint64) {
 	}
 }
 
-// NoteFound notes that a program has found a name: see [Backlog]. Without pending changes it costs
+// NoteSeen notes that a program has found a name: see [Backlog]. Without pending changes it costs
 // one atomic load.
-func (r *Raiser) NoteFound(n Name) {
+func (r *Emitter) NoteSeen(n Name) {
 	if r.isBusy.Load() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.backlog.NoteFound(n)
+		r.backlog.NoteSeen(n)
 	}
 }

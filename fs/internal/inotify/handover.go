@@ -33,7 +33,7 @@ type NodeEvents struct {
 
 // Pause stops the Raiser after the system call that is under way. If that does not end before the
 // context, the Raiser goes on.
-func (r *Raiser) Pause(ctx context.Context) error {
+func (r *Emitter) Pause(ctx context.Context) error {
 	if err := r.gate.Pause(ctx); err != nil {
 		return fmt.Errorf("inotify: a system call in the mount does not return: %w", err)
 	}
@@ -41,11 +41,11 @@ func (r *Raiser) Pause(ctx context.Context) error {
 }
 
 // Resume ends a Pause. Without one it does nothing.
-func (r *Raiser) Resume() { r.gate.Resume() }
+func (r *Emitter) Resume() { r.gate.Resume() }
 
 // Export returns what a paused Raiser has not raised. The blocking locks are not in it: see
 // RaiseIfStillBlocking.
-func (r *Raiser) Export() Handover {
+func (r *Emitter) Export() Handover {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	h := r.backlog.Export()
@@ -61,7 +61,7 @@ func (r *Raiser) Export() Handover {
 
 // Import adds what the previous Raiser has not raised. It must be called before any change is
 // added.
-func (r *Raiser) Import(h Handover) {
+func (r *Emitter) Import(h Handover) {
 	r.AddChanges(h.Index, func(*EntryChanges) { r.backlog.Import(h) })
 }
 
@@ -113,7 +113,7 @@ func (b *Backlog) Import(h Handover) {
 			b.push(Step{Kind: Move, Name: from, To: d.Name, Entry: d.Actual, Replaces: d.Replaces})
 			from = Name{}
 		case d.Name.isNone():
-			b.EndNode(d.Shown)
+			b.DeleteNode(d.Shown)
 		default: // a Difference of version 0.3 may have both Shown and Actual
 			if !d.Shown.isNone() {
 				b.push(Step{Kind: Delete, Name: d.Name, Entry: d.Shown})
@@ -124,7 +124,7 @@ func (b *Backlog) Import(h Handover) {
 		}
 	}
 	for n := range b.byName {
-		b.NoteFound(n) // it is not known which names programs have found
+		b.NoteSeen(n) // it is not known which names programs have found
 	}
 	for _, e := range h.Events {
 		b.importEvents(e)

@@ -5,12 +5,12 @@ import (
 )
 
 // touch raises the events of a Touch, for watches on its node and on the directory of its name.
-func (r *Raiser) touch(s *Step, cached cachedNodes) error {
+func (r *Emitter) touch(s *Step, cached cachedNodes) error {
 	node, events := s.Entry.Ino, s.Events
 	var err error
 	if events&LinkCount != 0 {
 		if events &^= LinkCount; r.mount.HasNode(node) {
-			_ = r.raiseByNumber(node, Attrib) // fails if this mount has removed the node
+			_ = r.emitByNumber(node, Attrib) // fails if this mount has removed the node
 		}
 	}
 	if events&MoveSelf != 0 {
@@ -26,46 +26,46 @@ func (r *Raiser) touch(s *Step, cached cachedNodes) error {
 	return err
 }
 
-func (r *Raiser) touchOnce(s *Step, events Events, cached cachedNodes) error {
+func (r *Emitter) touchOnce(s *Step, events Events, cached cachedNodes) error {
 	node := s.Entry.Ino
 	name, hasName := r.tree.NameOf(node)
 	switch {
 	case events == 0:
 		return nil
 	case node == r.tree.Root():
-		return r.raiseAt(place{name: "."}, events)
+		return r.emitAt(namePath{name: "."}, events)
 	case !s.Name.isNone() && s.Name != name:
 		if r.mount.HasNode(node) {
 			// This fails for a directory that still exists. It gets IN_ATTRIB with its move.
-			_ = r.raiseByNumber(node, events)
+			_ = r.emitByNumber(node, events)
 		}
 		if r.isCached(cached, s.Name.Parent) {
-			return r.raiseAtStagedName(s.Name, r.entryOf(node), events)
+			return r.emitAtStagedName(s.Name, r.entryOf(node), events)
 		}
 	case hasName && (r.isCached(cached, name.Parent) || r.mount.HasNode(node)):
-		return r.raiseAt(r.placeOf(name), events)
+		return r.emitAt(r.pathOfName(name), events)
 	case r.mount.HasNode(node):
-		_ = r.raiseByNumber(node, events) // fails if this mount has removed the node
+		_ = r.emitByNumber(node, events) // fails if this mount has removed the node
 	}
 	return nil
 }
 
 // entryOf returns the entry of a node that exists, or whose end is pending.
-func (r *Raiser) entryOf(node uint64) Entry {
+func (r *Emitter) entryOf(node uint64) Entry {
 	isDir := r.tree.IsDir(node)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return Entry{Ino: node, Dir: isDir || r.backlog.ends[node].Dir}
+	return Entry{Ino: node, Dir: isDir || r.backlog.deletedNodes[node].Dir}
 }
 
-// raiseByNumber raises events for the watches on a node alone.
-func (r *Raiser) raiseByNumber(node uint64, events Events) error {
-	return r.callByNumber(node, func(uint64) error { return r.raiseAt(place{name: r.mount.PathByNumber(node)}, events) })
+// emitByNumber raises events for the watches on a node alone.
+func (r *Emitter) emitByNumber(node uint64, events Events) error {
+	return r.callByNumber(node, func(uint64) error { return r.emitAt(namePath{name: r.mount.PathByNumber(node)}, events) })
 }
 
 // callByNumber makes a call that reaches a node by its number. A removed node is found only once
 // its end is in the backlog, which may be a moment after it has left the tree.
-func (r *Raiser) callByNumber(node uint64, call func(node uint64) error) error {
+func (r *Emitter) callByNumber(node uint64, call func(node uint64) error) error {
 	err := call(node)
 	if _, hasName := r.tree.NameOf(node); err != nil && !hasName {
 		r.tree.AwaitChanges()
@@ -74,9 +74,9 @@ func (r *Raiser) callByNumber(node uint64, call func(node uint64) error) error {
 	return err
 }
 
-// raiseAtStagedName raises events of a name for the watchers of its directory alone. The name leads
+// emitAtStagedName raises events of a name for the watchers of its directory alone. The name leads
 // to a staged node, so its file may have lost it since.
-func (r *Raiser) raiseAtStagedName(n Name, e Entry, events Events) error {
+func (r *Emitter) emitAtStagedName(n Name, e Entry, events Events) error {
 	setStaged := func(e *Entry) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -85,16 +85,16 @@ func (r *Raiser) raiseAtStagedName(n Name, e Entry, events Events) error {
 	r.mount.DropName(n.Parent, n.Name)
 	setStaged(&e)
 	defer setStaged(nil)
-	return r.raiseAt(r.placeOf(n), events)
+	return r.emitAt(r.pathOfName(n), events)
 }
 
 // moveSelf raises IN_MOVE_SELF and IN_ATTRIB for watches on a file. It moves the file from its
 // number to a place without watchers. That fails for a directory that still exists, since the
 // kernel knows it by one name only.
-func (r *Raiser) moveSelf(node uint64) error {
-	return r.callAt(place{}, func(root, _ int) error {
+func (r *Emitter) moveSelf(node uint64) error {
+	return r.callAt(namePath{}, func(root, _ int) error {
 		path := r.mount.PathByNumber(node)
-		if err := raiseEvents(root, path, Attrib); err != nil {
+		if err := emitEvents(root, path, Attrib); err != nil {
 			return err
 		}
 		err := unix.Renameat(root, path, root, r.mount.UnwatchedPath())
@@ -104,14 +104,14 @@ func (r *Raiser) moveSelf(node uint64) error {
 	})
 }
 
-func (r *Raiser) raiseAt(p place, events Events) error {
-	return r.callAt(p, func(_, dir int) error { return raiseEvents(dir, p.name, events) })
+func (r *Emitter) emitAt(p namePath, events Events) error {
+	return r.callAt(p, func(_, dir int) error { return emitEvents(dir, p.name, events) })
 }
 
-// raiseEvents raises events of a name in a directory. It runs on the Raiser's thread. The kernel
+// emitEvents raises events of a name in a directory. It runs on the Raiser's thread. The kernel
 // raises IN_ATTRIB if both times are set, and IN_MODIFY if only the modification time is set
 // (fsnotify_change).
-func raiseEvents(dir int, name string, events Events) (err error) {
+func emitEvents(dir int, name string, events Events) (err error) {
 	now, omit := unix.Timespec{Nsec: unix.UTIME_NOW}, unix.Timespec{Nsec: unix.UTIME_OMIT}
 	if events&Modify != 0 {
 		err = unix.UtimesNanoAt(dir, name, []unix.Timespec{omit, now}, unix.AT_SYMLINK_NOFOLLOW)
@@ -125,7 +125,7 @@ func raiseEvents(dir int, name string, events Events) (err error) {
 	// With O_NONBLOCK the call does not wait for a lease of fcntl(2).
 	fd, err := unix.Openat(dir, name, unix.O_WRONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil { // the file is being executed, for example
-		return raiseEvents(dir, name, Attrib)
+		return emitEvents(dir, name, Attrib)
 	}
 	return unix.Close(fd)
 }

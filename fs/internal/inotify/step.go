@@ -52,18 +52,18 @@ type Step struct {
 	Replaces bool   // of a Move: To led to another node before
 }
 
-// arrivesAt reports whether the step gives a name to its node.
-func (s *Step) arrivesAt(n Name) bool {
+// addsName reports whether the step gives a name to its node.
+func (s *Step) addsName(n Name) bool {
 	return s.Kind == Create && s.Name == n || s.Kind == Move && s.To == n
 }
 
-// leaves reports whether the step takes a name from its node.
-func (s *Step) leaves(n Name) bool { return (s.Kind == Delete || s.Kind == Move) && s.Name == n }
+// removesName reports whether the step takes a name from its node.
+func (s *Step) removesName(n Name) bool { return (s.Kind == Delete || s.Kind == Move) && s.Name == n }
 
-// without returns what is left of the step when its events of the name n are taken out. It returns
+// withoutName returns what is left of the step when its events of the name n are taken out. It returns
 // false if nothing is left. The other half of a move stays, and so do the events for watches on a
 // node.
-func (s Step) without(n Name) (Step, bool) {
+func (s Step) withoutName(n Name) (Step, bool) {
 	switch {
 	case s.Kind == Move && s.To == n:
 		return Step{Kind: Delete, Name: s.Name, Entry: s.Entry}, !s.Name.isNone()

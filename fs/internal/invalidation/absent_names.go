@@ -15,8 +15,8 @@ import (
 type AbsentNames struct {
 	mu sync.Mutex
 	// by slot: the second of the host's clock until which a name may be cached
-	ends     []uint32
-	allUntil time.Duration // see AddAll
+	expirySeconds []uint32
+	allUntil      time.Duration // see AddAll
 }
 
 const (
@@ -36,10 +36,10 @@ func absentSlot(parent uint64, name string) uint64 {
 func (a *AbsentNames) Add(parent uint64, name string, now, valid time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.ends == nil {
-		a.ends = make([]uint32, absentSlots)
+	if a.expirySeconds == nil {
+		a.expirySeconds = make([]uint32, absentSlots)
 	}
-	end := &a.ends[absentSlot(parent, name)]
+	end := &a.expirySeconds[absentSlot(parent, name)]
 	*end = max(*end, uint32((now+valid+absentMargin)/time.Second))
 }
 
@@ -51,5 +51,5 @@ func (a *AbsentNames) AddAll(now, valid time.Duration) { a.allUntil = now + vali
 func (a *AbsentNames) Has(parent uint64, name string, now time.Duration) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return now < a.allUntil || a.ends != nil && uint32(now/time.Second) < a.ends[absentSlot(parent, name)]
+	return now < a.allUntil || a.expirySeconds != nil && uint32(now/time.Second) < a.expirySeconds[absentSlot(parent, name)]
 }

@@ -21,7 +21,7 @@ const (
 
 // expiry is what a Queue knows of the times in the kernel's cache.
 type expiry struct {
-	end           time.Time // all cached names and attributes have expired then
+	expiresAt     time.Time // all cached names and attributes have expired then
 	isBehind      bool      // nothing may be cached, so end stays as it is
 	lowestDropped uint64    // the lowest index that was dropped and has not expired yet, or noIndex
 }
@@ -34,8 +34,8 @@ func (q *Queue) CacheTime(most time.Duration) time.Duration {
 	if q.expiry.isBehind || most <= 0 || q.Overdue() != 0 {
 		return 0
 	}
-	if end := time.Now().Add(most + replyMargin); end.After(q.expiry.end) {
-		q.expiry.end = end
+	if end := time.Now().Add(most + replyMargin); end.After(q.expiry.expiresAt) {
+		q.expiry.expiresAt = end
 	}
 	return most
 }
@@ -52,7 +52,7 @@ func (q *Queue) fallBehind(index uint64) time.Duration {
 		return 0
 	}
 	q.expiry.isBehind = true
-	return time.Until(q.expiry.end)
+	return time.Until(q.expiry.expiresAt)
 }
 
 // drop notes an invalidation for which there is no room. It counts as unwritten until the kernel's
@@ -62,7 +62,7 @@ func (q *Queue) drop(index uint64) {
 		return // no reply waits for it
 	}
 	q.expiry.isBehind = true
-	left := time.Until(q.expiry.end)
+	left := time.Until(q.expiry.expiresAt)
 	if left <= 0 {
 		return
 	}
@@ -78,15 +78,15 @@ func (q *Queue) forgetDropped() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.expiry.lowestDropped = noIndex
-	q.endWaits()
+	q.wakeWaiters()
 }
 
 // MarkOverdue notes that a reply has overtaken the invalidations up to an index. Nothing may be
 // cached until they are written. It calls dropAttributes for the inodes of the unwritten ones: for
 // a name its directory. It leaves out those of an earlier call if nothing was cached since.
 func (q *Queue) MarkOverdue(index uint64, dropAttributes func(ino uint64)) {
-	q.marking.Lock()
-	defer q.marking.Unlock()
+	q.markMu.Lock()
+	defer q.markMu.Unlock()
 	for ino := range q.takeUnmarked(index) {
 		dropAttributes(ino)
 	}
@@ -96,20 +96,20 @@ func (q *Queue) MarkOverdue(index uint64, dropAttributes func(ino uint64)) {
 func (q *Queue) takeUnmarked(index uint64) map[uint64]bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	inodes := q.unmarked
+	inodes := q.unmarkedInodes
 	if inodes == nil {
 		inodes = make(map[uint64]bool)
 		for _, v := range slices.Concat(q.unwritten, q.queue) {
 			v.addInodes(inodes)
 		}
-		if q.writing != nil {
-			q.writing.addInodes(inodes)
+		if q.currentWrite != nil {
+			q.currentWrite.addInodes(inodes)
 		}
 	}
 	q.overdue.Store(max(q.overdue.Load(), index))
-	q.unmarked = nil
+	q.unmarkedInodes = nil
 	if q.Overdue() != 0 {
-		q.unmarked = make(map[uint64]bool)
+		q.unmarkedInodes = make(map[uint64]bool)
 	}
 	return inodes
 }

@@ -68,7 +68,7 @@ func (q *Queue) Pending() (list []Pending) {
 		}
 	}
 	if q.expiry.lowestDropped != noIndex {
-		list = append(list, Pending{Kind: dropped, Index: q.expiry.lowestDropped, ExpiresIn: time.Until(q.expiry.end)})
+		list = append(list, Pending{Kind: dropped, Index: q.expiry.lowestDropped, ExpiresIn: time.Until(q.expiry.expiresAt)})
 	}
 	return list
 }
@@ -79,11 +79,11 @@ func (q *Queue) Add(list []Pending) {
 	defer q.mu.Unlock()
 	for _, p := range list {
 		if p.Kind == dropped {
-			q.expiry.end = time.Now().Add(p.ExpiresIn)
+			q.expiry.expiresAt = time.Now().Add(p.ExpiresIn)
 			q.drop(p.Index)
 			continue
 		}
 		q.push(&Invalidation{subject: subject{p.Kind, p.Ino, p.Name, p.At.Parent}, Offset: p.Offset, Length: p.Length, Flags: p.Flags, index: p.Index})
 	}
-	q.endWaits() // the dropped ones may have expired
+	q.wakeWaiters() // the dropped ones may have expired
 }

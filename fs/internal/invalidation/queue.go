@@ -33,23 +33,23 @@ type Queue struct {
 	lowestUnwritten atomic.Uint64 // the lowest index that is not written yet, or noIndex
 	overdue         atomic.Uint64 // see MarkOverdue
 
-	marking sync.Mutex // held during MarkOverdue
+	markMu sync.Mutex // held during MarkOverdue
 
 	mu           sync.Mutex
 	queue        []*Invalidation
 	lowestQueued uint64 // the lowest index in queue, or noIndex
 	// the invalidations in queue, without the taken ones, which are being written
-	bySubject map[subject]*Invalidation
-	waiters   []waiter // by index
-	closed    bool
-	paused    chan struct{}   // see Paused; nil: there was no call since the last Resume
-	unwritten []*Invalidation // the taken invalidations whose write has not begun
-	writing   *Invalidation   // the one that is being written, or nil
+	bySubject    map[subject]*Invalidation
+	waiters      []waiter // by index
+	closed       bool
+	paused       chan struct{}   // see Paused; nil: there was no call since the last Resume
+	unwritten    []*Invalidation // the taken invalidations whose write has not begun
+	currentWrite *Invalidation   // the one that is being written, or nil
 	// the lowest index of a taken invalidation that is not written yet, or noIndex
-	lowestTaken uint64
-	expiry      expiry
-	unused      []Name          // see DropUnused
-	unmarked    map[uint64]bool // inodes that were queued since MarkOverdue, while some are overdue
+	lowestTaken    uint64
+	expiry         expiry
+	unusedNames    []Name          // see DropUnused
+	unmarkedInodes map[uint64]bool // inodes that were queued since MarkOverdue, while some are overdue
 
 	gate pause.Gate    // passed before each write
 	wake chan struct{} // capacity 1
@@ -167,10 +167,10 @@ func (q *Queue) Len() int {
 func (q *Queue) DropUnused(name Name) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.closed || len(q.unused) >= MaxLen {
+	if q.closed || len(q.unusedNames) >= MaxLen {
 		return false
 	}
-	q.unused = append(q.unused, name)
+	q.unusedNames = append(q.unusedNames, name)
 	q.wakeWriter()
 	return true
 }
@@ -258,8 +258,8 @@ func (q *Queue) push(v *Invalidation) {
 	} else {
 		q.bySubject[v.subject] = v
 		q.queue = append(q.queue, v)
-		if q.unmarked != nil {
-			v.addInodes(q.unmarked)
+		if q.unmarkedInodes != nil {
+			v.addInodes(q.unmarkedInodes)
 		}
 	}
 	if v.index != 0 {
@@ -307,10 +307,10 @@ func (q *Queue) run() {
 			if !q.gate.Enter(q.stop) {
 				return
 			}
-			isOpen := q.beginWrite(v, taken[i+1:])
+			isOpen := q.startWrite(v, taken[i+1:])
 			if isOpen {
 				q.write(v)
-				q.endWrite(v)
+				q.finishWrite(v)
 			}
 			q.gate.Leave()
 			if !isOpen {
@@ -327,9 +327,9 @@ func (q *Queue) takeAll() []*Invalidation {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	taken := q.queue
-	if len(q.unused) > 0 {
-		name := q.unused[0]
-		q.unused = q.unused[1:]
+	if len(q.unusedNames) > 0 {
+		name := q.unusedNames[0]
+		q.unusedNames = q.unusedNames[1:]
 		taken = append(taken, &Invalidation{subject: subject{Kind: Entry, Ino: name.Parent, Name: name.Name}})
 		q.wakeWriter() // for the next one
 	}
@@ -349,31 +349,31 @@ func (q *Queue) takeAll() []*Invalidation {
 	return taken
 }
 
-// beginWrite notes the next write, and what follows it. It returns false if the queue is closed.
-func (q *Queue) beginWrite(v *Invalidation, rest []*Invalidation) bool {
+// startWrite notes the next write, and what follows it. It returns false if the queue is closed.
+func (q *Queue) startWrite(v *Invalidation, rest []*Invalidation) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.writing, q.unwritten = v, rest
+	q.currentWrite, q.unwritten = v, rest
 	return !q.closed
 }
 
-// endWrite notes that v has been written.
-func (q *Queue) endWrite(v *Invalidation) {
+// finishWrite notes that v has been written.
+func (q *Queue) finishWrite(v *Invalidation) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.writing, q.lowestTaken = nil, v.lowestNext
-	q.endWaits()
+	q.currentWrite, q.lowestTaken = nil, v.lowestNext
+	q.wakeWaiters()
 }
 
-// endWaits ends the waits for which nothing is left to do. The caller holds mu.
-func (q *Queue) endWaits() {
+// wakeWaiters ends the waits for which nothing is left to do. The caller holds mu.
+func (q *Queue) wakeWaiters() {
 	if q.closed {
 		return
 	}
 	lowest := min(q.lowestTaken, q.lowestQueued, q.expiry.lowestDropped)
 	q.lowestUnwritten.Store(lowest)
 	if q.Overdue() == 0 {
-		q.unmarked = nil
+		q.unmarkedInodes = nil
 	}
 	if lowest == noIndex && len(q.queue)+len(q.unwritten) == 0 {
 		q.expiry.isBehind = false

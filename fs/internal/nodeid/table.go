@@ -25,8 +25,8 @@ type Table[T comparable] struct {
 	nodes  map[uint64]*countedNode[T]
 	byFile map[uint64][]uint64 // ids in ascending order, by the result of FileOf
 	// of the first LOOKUPs, the oldest first; the kernel may have forgotten some
-	names   []nodeName
-	surplus []nodeName // see maxNamesOfFile
+	names        []nodeName
+	surplusNames []nodeName // see maxNamesOfFile
 }
 
 // nodeBytes is the client memory of a node that the kernel knows, without its name.
@@ -40,12 +40,12 @@ type nodeName struct {
 
 // countedNode is a node that the kernel knows.
 type countedNode[T comparable] struct {
-	node    T
-	name    nodeName      // of the first LOOKUP; may be empty after a reload
-	lookups uint64        // LOOKUPs that the kernel has not forgotten yet
-	opens   int32         // handles
-	isAside bool          // its name has left Table.names until the last handle is closed
-	charge  memory.Charge // to the user that looked it up first
+	node           T
+	name           nodeName      // of the first LOOKUP; may be empty after a reload
+	lookups        uint64        // LOOKUPs that the kernel has not forgotten yet
+	opens          int32         // handles
+	isDropDeferred bool          // its name has left Table.names until the last handle is closed
+	charge         memory.Charge // to the user that looked it up first
 }
 
 // Add counts a LOOKUP of a node and returns its id, which has the given bit. It fails if the node
@@ -82,7 +82,7 @@ func (t *Table[T]) noteSurplus(node T) {
 	}
 	if ids := t.byFile[t.FileOf(node)]; len(ids) > maxNamesOfFile {
 		if n := t.nodes[ids[len(ids)-maxNamesOfFile-1]]; n.opens == 0 && n.name.id != 0 {
-			t.surplus = append(t.surplus, n.name)
+			t.surplusNames = append(t.surplusNames, n.name)
 		}
 	}
 }
@@ -96,8 +96,8 @@ func (t *Table[T]) CountOpen(id uint64, by int) {
 		return
 	}
 	n.opens += int32(by)
-	if n.opens == 0 && n.isAside {
-		t.names, n.isAside = append(t.names, n.name), false
+	if n.opens == 0 && n.isDropDeferred {
+		t.names, n.isDropDeferred = append(t.names, n.name), false
 	}
 }
 
@@ -120,16 +120,16 @@ func (t *Table[T]) DropOldNames(q *invalidation.Queue) {
 	kept := min(maxKeptNames, int(t.Memory.Limit().PerUser/nodeBytes/8))
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, old := range t.surplus {
+	for _, old := range t.surplusNames {
 		// or else when it is among the oldest
 		q.DropUnused(invalidation.Name{Parent: old.parent, Name: old.name})
 	}
-	t.surplus = nil
+	t.surplusNames = nil
 	for i := 0; i < dropsPerLookup && len(t.names) > kept; i++ {
 		switch old, n := t.names[0], t.nodes[t.names[0].id]; {
 		case n == nil:
 		case n.opens > 0:
-			n.isAside = true
+			n.isDropDeferred = true
 		case !q.DropUnused(invalidation.Name{Parent: old.parent, Name: old.name}):
 			return
 		}

@@ -9,8 +9,8 @@ import (
 // unless there are too many.
 type recentNodes struct {
 	mu         sync.Mutex
-	young, old map[uint64]EndedNode // by inode
-	bytes      int                  // of the values in young
+	young, old map[uint64]DeletedNode // by inode
+	bytes      int                    // of the values in young
 }
 
 const (
@@ -19,14 +19,14 @@ const (
 	recentBytes = 16 << 20 // bytes of values that are kept in recentTime
 )
 
-func (r *recentNodes) add(e EndedNode) {
+func (r *recentNodes) add(e DeletedNode) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.young) >= recentCount || r.bytes+len(e.Node.Value) > recentBytes {
 		return
 	}
 	if r.young == nil {
-		r.young = make(map[uint64]EndedNode)
+		r.young = make(map[uint64]DeletedNode)
 		if r.old == nil {
 			time.AfterFunc(recentTime, r.rotate)
 		}
@@ -46,7 +46,7 @@ func (r *recentNodes) rotate() {
 }
 
 // get returns a node, or the zero value if it is not kept.
-func (r *recentNodes) get(ino uint64) EndedNode {
+func (r *recentNodes) get(ino uint64) DeletedNode {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if e, ok := r.young[ino]; ok {

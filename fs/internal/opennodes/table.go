@@ -22,12 +22,12 @@ import (
 type Table struct {
 	Memory *memory.Ledger
 
-	mu      sync.Mutex
-	counts  map[uint64]openCount     // by inode
-	others  map[uint64]quota.Counter // by inode: the descriptors of users other than the first opener
-	barred  map[uint64]uint32        // by inode: the descriptors that can neither lock nor write
-	removed map[uint64]removedNode   // removed nodes that are open
-	recent  recentNodes              // removed nodes that are not
+	mu           sync.Mutex
+	counts       map[uint64]openCount     // by inode
+	others       map[uint64]quota.Counter // by inode: the descriptors of users other than the first opener
+	barredCounts map[uint64]uint32        // by inode: the descriptors that can neither lock nor write
+	removed      map[uint64]removedNode   // removed nodes that are open
+	recent       recentNodes              // removed nodes that are not
 }
 
 type openCount struct {
@@ -42,12 +42,12 @@ const hadWriter = 1 << 31
 func (c openCount) descriptors() uint32 { return c.uses &^ hadWriter }
 
 type removedNode struct {
-	EndedNode
+	DeletedNode
 	charge memory.Charge
 }
 
-// EndedNode is a node as it was when it ended in the state.
-type EndedNode struct {
+// DeletedNode is a node as it was when it ended in the state.
+type DeletedNode struct {
 	Node *state.Node
 	// of the log entry; 0: not known, because the host has missed that entry, and the node may have
 	// been changed before
@@ -105,7 +105,7 @@ func (o *Table) Remove(ino uint64, uid uint32) (last bool) {
 		c.uses--
 		o.counts[ino] = c
 		if e, ok := o.removed[ino]; ok && !o.isOpenBy(ino, e.charge.UID) {
-			o.keepRemoved(e.EndedNode)
+			o.keepRemoved(e.DeletedNode)
 		}
 		return false
 	}
@@ -121,12 +121,12 @@ func (o *Table) Remove(ino uint64, uid uint32) (last bool) {
 func (o *Table) CountBarred(ino uint64, by int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.barred == nil {
-		o.barred = make(map[uint64]uint32)
+	if o.barredCounts == nil {
+		o.barredCounts = make(map[uint64]uint32)
 	}
-	o.barred[ino] += uint32(by)
-	if o.barred[ino] == 0 {
-		delete(o.barred, ino)
+	o.barredCounts[ino] += uint32(by)
+	if o.barredCounts[ino] == 0 {
+		delete(o.barredCounts, ino)
 	}
 }
 
@@ -134,7 +134,7 @@ func (o *Table) CountBarred(ino uint64, by int) {
 func (o *Table) MayBeUsed(ino uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.counts[ino].descriptors() > o.barred[ino]
+	return o.counts[ino].descriptors() > o.barredCounts[ino]
 }
 
 // IsOpen reports whether a node has a descriptor.
@@ -151,8 +151,8 @@ func (o *Table) HasWriter(ino uint64) bool {
 	return o.counts[ino].uses&hadWriter != 0
 }
 
-// NoteEnd keeps a node that has ended. It is nil if the host never had it.
-func (o *Table) NoteEnd(e EndedNode) {
+// NoteDeletion keeps a node that has ended. It is nil if the host never had it.
+func (o *Table) NoteDeletion(e DeletedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	switch {
@@ -166,7 +166,7 @@ func (o *Table) NoteEnd(e EndedNode) {
 
 // keepRemoved keeps a removed node for as long as it is open, in place of an earlier copy. The
 // caller holds mu.
-func (o *Table) keepRemoved(e EndedNode) {
+func (o *Table) keepRemoved(e DeletedNode) {
 	ino := e.Node.Ino
 	o.dropRemoved(ino)
 	if o.keepFor(o.counts[ino].uid, e) {
@@ -181,7 +181,7 @@ func (o *Table) keepRemoved(e EndedNode) {
 }
 
 // keepFor keeps a removed node if the user has it open and can pay for it. The caller holds mu.
-func (o *Table) keepFor(uid uint32, e EndedNode) (isKept bool) {
+func (o *Table) keepFor(uid uint32, e DeletedNode) (isKept bool) {
 	charge := memory.Charge{UID: uid, Kind: memory.RemovedValues}
 	if !o.isOpenBy(e.Node.Ino, uid) || o.Memory.TrySet(&charge, int(e.Node.Size())) != nil {
 		return false
@@ -191,21 +191,21 @@ func (o *Table) keepFor(uid uint32, e EndedNode) (isKept bool) {
 }
 
 // dropRemoved forgets the copy of a node, if there is one, and returns it. The caller holds mu.
-func (o *Table) dropRemoved(ino uint64) EndedNode {
+func (o *Table) dropRemoved(ino uint64) DeletedNode {
 	e := o.removed[ino]
 	delete(o.removed, ino)
 	o.Memory.Set(&e.charge, 0)
-	return e.EndedNode
+	return e.DeletedNode
 }
 
 // Removed returns a removed node that is open here, or nil.
-func (o *Table) Removed(ino uint64) *state.Node { return o.Ended(ino).Node }
+func (o *Table) Removed(ino uint64) *state.Node { return o.Deleted(ino).Node }
 
-// Ended returns what Removed returns, with the entry in which it ended.
-func (o *Table) Ended(ino uint64) EndedNode {
+// Deleted returns what Removed returns, with the entry in which it ended.
+func (o *Table) Deleted(ino uint64) DeletedNode {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.removed[ino].EndedNode
+	return o.removed[ino].DeletedNode
 }
 
 // RemovedOrRecent returns a removed node that is open here or was removed a moment ago, or nil. If
@@ -234,23 +234,23 @@ func (o *Table) Truncate(ino uint64) syscall.Errno {
 	}
 	empty := *e.Node
 	empty.SetContents(state.Contents{Generation: empty.Generation, Xattrs: empty.Xattrs})
-	o.keepRemoved(EndedNode{Node: &empty}) // not the one that ended
+	o.keepRemoved(DeletedNode{Node: &empty}) // not the one that ended
 	return 0
 }
 
 // ExportedNode is a removed node on its way to the next daemon.
 type ExportedNode struct {
-	EndedNode
-	Payer uint32 // the user that is charged for it, if it is open
+	DeletedNode
+	ChargedUID uint32 // the user that is charged for it, if it is open
 }
 
 // Import keeps a node of the daemon before, for the same user. The descriptors must be counted.
 func (o *Table) Import(x ExportedNode) {
 	o.mu.Lock()
-	isKept := x.Node != nil && (o.removed[x.Node.Ino].Node != nil || o.keepFor(x.Payer, x.EndedNode))
+	isKept := x.Node != nil && (o.removed[x.Node.Ino].Node != nil || o.keepFor(x.ChargedUID, x.DeletedNode))
 	o.mu.Unlock()
 	if !isKept {
-		o.NoteEnd(x.EndedNode)
+		o.NoteDeletion(x.DeletedNode)
 	}
 }
 
@@ -260,11 +260,11 @@ func (o *Table) Export(further []uint64) (list []ExportedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, e := range o.removed {
-		list = append(list, ExportedNode{e.EndedNode, e.charge.UID})
+		list = append(list, ExportedNode{e.DeletedNode, e.charge.UID})
 	}
 	for _, ino := range further {
 		if e := o.recent.get(ino); e.Node != nil {
-			list = append(list, ExportedNode{EndedNode: e})
+			list = append(list, ExportedNode{DeletedNode: e})
 		}
 	}
 	return list

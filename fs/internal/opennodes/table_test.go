@@ -23,10 +23,10 @@ func openedBy(uids ...uint32) *Table {
 	return o
 }
 
-func endedWith(bytes int) EndedNode {
+func endedWith(bytes int) DeletedNode {
 	n := &state.Node{Ino: ino}
 	n.SetContents(state.Contents{Value: make([]byte, bytes)})
-	return EndedNode{Node: n}
+	return DeletedNode{Node: n}
 }
 
 func expect(t *testing.T, o *Table, kept *state.Node, charges map[uint32]int) {
@@ -39,7 +39,7 @@ func expect(t *testing.T, o *Table, kept *state.Node, charges map[uint32]int) {
 func TestUserWithoutMemoryDoesNotCostAnotherReaderItsCopy(t *testing.T) {
 	o, e := openedBy(1, 2), endedWith(100)
 	o.Memory.Add(1, userLimit)
-	o.NoteEnd(e)
+	o.NoteDeletion(e)
 	expect(t, o, e.Node, map[uint32]int{1: userLimit, 2: 100})
 	next := openedBy(1, 2)
 	next.Import(o.Export(nil)[0])
@@ -51,7 +51,7 @@ func TestUserWithoutMemoryDoesNotCostAnotherReaderItsCopy(t *testing.T) {
 func TestUserPaysOnlyWhileItHasTheFileOpen(t *testing.T) {
 	o, e := openedBy(1, 2, 2), endedWith(100)
 	o.Remove(ino, 1)
-	o.NoteEnd(e)
+	o.NoteDeletion(e)
 	o.Add(ino, 3, false)
 	o.Remove(ino, 2)
 	expect(t, o, e.Node, map[uint32]int{2: 100})
@@ -67,7 +67,7 @@ func TestUserPaysOnlyWhileItHasTheFileOpen(t *testing.T) {
 // A keeper can bring a file back and change it, after which it ends a second time.
 func TestOldCopyIsDroppedIfTheNewOneDoesNotFit(t *testing.T) {
 	o := openedBy(1)
-	o.NoteEnd(endedWith(100))
-	o.NoteEnd(endedWith(userLimit))
+	o.NoteDeletion(endedWith(100))
+	o.NoteDeletion(endedWith(userLimit))
 	expect(t, o, nil, nil)
 }

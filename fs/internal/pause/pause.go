@@ -9,10 +9,10 @@ import (
 
 // Gate is passed before each piece of work. The zero value is open.
 type Gate struct {
-	mu      sync.Mutex
-	working int
-	left    chan struct{} // closed when working is 0 again; nil: nothing waits for that
-	resumed chan struct{} // closed by Resume; nil: the gate is open
+	mu          sync.Mutex
+	activeCount int
+	drained     chan struct{} // closed when working is 0 again; nil: nothing waits for that
+	resumed     chan struct{} // closed by Resume; nil: the gate is open
 }
 
 // Enter waits while the gate is closed. It returns false if stop is closed before.
@@ -30,7 +30,7 @@ func (g *Gate) Enter(stop <-chan struct{}) bool {
 		}
 		g.mu.Lock()
 	}
-	g.working++
+	g.activeCount++
 	return true
 }
 
@@ -38,10 +38,10 @@ func (g *Gate) Enter(stop <-chan struct{}) bool {
 func (g *Gate) Leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.working--
-	if g.working == 0 && g.left != nil {
-		close(g.left)
-		g.left = nil
+	g.activeCount--
+	if g.activeCount == 0 && g.drained != nil {
+		close(g.drained)
+		g.drained = nil
 	}
 }
 
@@ -52,14 +52,14 @@ func (g *Gate) Pause(ctx context.Context) error {
 	if g.resumed == nil {
 		g.resumed = make(chan struct{})
 	}
-	if g.working == 0 {
+	if g.activeCount == 0 {
 		g.mu.Unlock()
 		return nil
 	}
-	if g.left == nil {
-		g.left = make(chan struct{})
+	if g.drained == nil {
+		g.drained = make(chan struct{})
 	}
-	left := g.left
+	left := g.drained
 	g.mu.Unlock()
 	select {
 	case <-left:

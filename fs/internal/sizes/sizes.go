@@ -24,9 +24,9 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/thread"
 )
 
-// Stale has the files of one mount whose size the kernel may have wrong. Until Start it only
+// StaleSet has the files of one mount whose size the kernel may have wrong. Until Start it only
 // collects them.
-type Stale struct {
+type StaleSet struct {
 	Gate pause.Gate // passed before each round
 
 	// Set by Start.
@@ -42,28 +42,28 @@ type Stale struct {
 	due      map[uint64]struct{} // node ids of files that are open here
 	deferred map[uint64]struct{} // node ids of files that are not
 	// closed at the end of the present round of updates; nil between rounds
-	round    chan struct{}
-	updating map[uint64]struct{} // the nodes of that round
-	closed   bool
+	round      chan struct{}
+	roundNodes map[uint64]struct{} // the nodes of that round
+	closed     bool
 }
 
 // Start starts the thread that makes the calls. pathOf returns the path of a node, relative to the
 // root of the mount. stop is closed when the mount has ended.
-func (s *Stale) Start(mount *fusemount.Mount, pathOf func(node uint64) string, stop <-chan struct{}) (err error) {
+func (s *StaleSet) Start(mount *fusemount.Mount, pathOf func(node uint64) string, stop <-chan struct{}) (err error) {
 	s.mount, s.pathOf, s.stop = mount, pathOf, stop
 	s.thread, err = thread.New()
 	return err
 }
 
 // IsDue reports whether a file that is open here waits for a round, or a round is in progress.
-func (s *Stale) IsDue() bool { return s.thread != nil && s.dueCount.Load() != 0 }
+func (s *StaleSet) IsDue() bool { return s.thread != nil && s.dueCount.Load() != 0 }
 
 // IsThread reports whether a request comes from the thread that makes the calls.
-func (s *Stale) IsThread(thread uint32) bool { return s.thread != nil && s.thread.ID() == thread }
+func (s *StaleSet) IsThread(thread uint32) bool { return s.thread != nil && s.thread.ID() == thread }
 
 // Add notes that the kernel may have the size of a file wrong. isOpen reports whether the file is
 // open here.
-func (s *Stale) Add(node uint64, isOpen func() bool) {
+func (s *StaleSet) Add(node uint64, isOpen func() bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.due == nil {
@@ -81,7 +81,7 @@ func (s *Stale) Add(node uint64, isOpen func() bool) {
 }
 
 // FileOpened notes that a file is open here.
-func (s *Stale) FileOpened(node uint64) {
+func (s *StaleSet) FileOpened(node uint64) {
 	if s.deferredCount.Load() == 0 {
 		return
 	}
@@ -95,7 +95,7 @@ func (s *Stale) FileOpened(node uint64) {
 }
 
 // Forget drops a file that the kernel does not have.
-func (s *Stale) Forget(node uint64) {
+func (s *StaleSet) Forget(node uint64) {
 	if s.dueCount.Load()+s.deferredCount.Load() == 0 {
 		return
 	}
@@ -106,7 +106,7 @@ func (s *Stale) Forget(node uint64) {
 	s.updateCounts()
 }
 
-func (s *Stale) updateCounts() {
+func (s *StaleSet) updateCounts() {
 	n := int64(len(s.due))
 	if s.round != nil {
 		n++
@@ -116,7 +116,7 @@ func (s *Stale) updateCounts() {
 }
 
 // Close ends the thread after the present round.
-func (s *Stale) Close() {
+func (s *StaleSet) Close() {
 	s.mu.Lock()
 	round := s.round
 	s.closed = true
@@ -132,7 +132,7 @@ func (s *Stale) Close() {
 // StartRound starts a round of updates, unless one is in progress. It returns a channel that is
 // closed at the end of the round, or nil if nothing is due. last is false if the caller has to wait
 // for one more round. IsDue must have been true before.
-func (s *Stale) StartRound() (done <-chan struct{}, last bool) {
+func (s *StaleSet) StartRound() (done <-chan struct{}, last bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.round != nil {
@@ -142,7 +142,7 @@ func (s *Stale) StartRound() (done <-chan struct{}, last bool) {
 		return nil, true
 	}
 	nodes, round := s.due, make(chan struct{})
-	s.due, s.round, s.updating = make(map[uint64]struct{}), round, nodes
+	s.due, s.round, s.roundNodes = make(map[uint64]struct{}), round, nodes
 	s.updateCounts()
 	go func() {
 		if s.Gate.Enter(s.stop) {
@@ -151,7 +151,7 @@ func (s *Stale) StartRound() (done <-chan struct{}, last bool) {
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.round, s.updating = nil, nil
+		s.round, s.roundNodes = nil, nil
 		s.updateCounts()
 		close(round)
 	}()
@@ -163,7 +163,7 @@ func (s *Stale) StartRound() (done <-chan struct{}, last bool) {
 // It changes the time of the last access only, so that programs that watch the file get IN_ACCESS,
 // which they must expect from readers on other hosts anyway. If the daemon runs as an ordinary user
 // it may not do this with other users' files; then a statx(2) has to do.
-func (s *Stale) update(nodes map[uint64]struct{}) {
+func (s *StaleSet) update(nodes map[uint64]struct{}) {
 	root, ok := s.mount.OpenRoot()
 	if !ok {
 		return
@@ -182,8 +182,8 @@ func (s *Stale) update(nodes map[uint64]struct{}) {
 }
 
 // Export returns all files for the next run of the daemon, which passes them to Add.
-func (s *Stale) Export() []uint64 {
+func (s *StaleSet) Export() []uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Concat(slices.Collect(maps.Keys(s.due)), slices.Collect(maps.Keys(s.deferred)), slices.Collect(maps.Keys(s.updating)))
+	return slices.Concat(slices.Collect(maps.Keys(s.due)), slices.Collect(maps.Keys(s.deferred)), slices.Collect(maps.Keys(s.roundNodes)))
 }

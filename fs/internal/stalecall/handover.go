@@ -25,7 +25,7 @@ func (t *Table) Export() (list []Handover) {
 	defer t.mu.Unlock()
 	for thread, call := range t.calls {
 		x := Handover{Thread: thread, Age: call.age(), AwaitedName: call.awaitedName, Lookups: call.Lookups}
-		if k := call.kept; k != nil && k.lock.Mode() != queue.None {
+		if k := call.pinnedFile; k != nil && k.lock.Mode() != queue.None {
 			x.KeptIno, x.KeptLock = k.lock.Ino(), k.lock.Export()
 		}
 		list = append(list, x)
@@ -39,9 +39,9 @@ func (t *Table) Import(host *lockd.Host, list []Handover) {
 	for _, x := range list {
 		call := Call{since: time.Now().Add(-x.Age), awaitedName: x.AwaitedName, Lookups: x.Lookups}
 		if x.KeptIno != 0 {
-			call.kept = new(KeptFile)
-			host.ImportLock(&call.kept.lock, x.KeptIno, x.KeptLock)
-			call.kept.limitTime(host)
+			call.pinnedFile = new(PinnedFile)
+			host.ImportLock(&call.pinnedFile.lock, x.KeptIno, x.KeptLock)
+			call.pinnedFile.startReleaseTimer(host)
 		}
 		t.calls[x.Thread] = call
 	}

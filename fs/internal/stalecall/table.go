@@ -36,32 +36,32 @@ type Call struct {
 	since       time.Time
 	awaitedName inotify.Name // see ExpectLookup; zero: none
 	// the results of its last LOOKUPs and MKNODs of different names, the newest last
-	Lookups   [2]Lookup
-	kept      *KeptFile // see KeepFile; nil: none
-	isOpening bool      // see HoldDuringOpen
+	Lookups    [2]Lookup
+	pinnedFile *PinnedFile // see KeepFile; nil: none
+	isOpening  bool        // see HoldDuringOpen
 }
 
-// KeptFile is a lock in NL that keeps a file from being removed.
-type KeptFile struct {
+// PinnedFile is a lock in NL that keeps a file from being removed.
+type PinnedFile struct {
 	lock    lockd.Lock
 	Release func() // may be called more than once
 	timer   *time.Timer
 }
 
-// Keep takes NL on a file, for MaxTime at most. kept is nil if that fails.
-func Keep(host *lockd.Host, c *lockd.Call, ino uint64) (kept *KeptFile, exists bool) {
-	kept = new(KeptFile)
-	if err := host.Lock(c, &kept.lock, lockd.Request{Ino: ino, Mode: queue.NL, Flags: queue.Expedite, Wait: MaxTime}); err != nil {
+// Pin takes NL on a file, for MaxTime at most. kept is nil if that fails.
+func Pin(host *lockd.Host, c *lockd.Call, ino uint64) (kept *PinnedFile, exists bool) {
+	kept = new(PinnedFile)
+	if err := host.Lock(c, &kept.lock, lockd.Request{Ino: ino, Mode: queue.NL, Flags: queue.Expedite, Wait: MaxRetryTime}); err != nil {
 		return nil, !errors.Is(err, state.NotFound)
 	}
-	kept.limitTime(host)
+	kept.startReleaseTimer(host)
 	return kept, true
 }
 
-// limitTime arranges that the lock is released after MaxTime at the latest.
-func (k *KeptFile) limitTime(host *lockd.Host) {
+// startReleaseTimer arranges that the lock is released after MaxTime at the latest.
+func (k *PinnedFile) startReleaseTimer(host *lockd.Host) {
 	k.Release = sync.OnceFunc(func() { host.Release(&k.lock) })
-	k.timer = time.AfterFunc(MaxTime, k.Release)
+	k.timer = time.AfterFunc(MaxRetryTime, k.Release)
 }
 
 // Lookup is the node that a name was found to be, also in a [Handover]. The zero value is no
@@ -72,10 +72,10 @@ type Lookup struct {
 }
 
 const (
-	// MaxTime bounds the time that the kernel needs to repeat a path walk. After it the entry
+	// MaxRetryTime bounds the time that the kernel needs to repeat a path walk. After it the entry
 	// belongs to a call that has ended. The walk may wait for the lock of a directory during an
 	// election, or during a take-over.
-	MaxTime = 5 * time.Second
+	MaxRetryTime = 5 * time.Second
 
 	// maxCalls is the number of entries from which on expired ones are deleted.
 	maxCalls = 64
@@ -158,19 +158,19 @@ func (t *Table) Remove(thread uint32) (releaseFile func()) {
 	call := t.calls[thread]
 	delete(t.calls, thread)
 	t.count.Store(int64(len(t.calls)))
-	if call.kept == nil {
+	if call.pinnedFile == nil {
 		return doNothing
 	}
-	return call.kept.Release
+	return call.pinnedFile.Release
 }
 
-// KeepFile notes that a file is kept for a thread, in place of any other one.
-func (t *Table) KeepFile(thread uint32, kept *KeptFile) {
+// SetPinnedFile notes that a file is kept for a thread, in place of any other one.
+func (t *Table) SetPinnedFile(thread uint32, kept *PinnedFile) {
 	t.mu.Lock()
 	call, ok := t.calls[thread]
-	former := call.kept
+	former := call.pinnedFile
 	if ok {
-		call.kept, call.since = kept, time.Now()
+		call.pinnedFile, call.since = kept, time.Now()
 		t.calls[thread] = call
 	}
 	t.mu.Unlock()
@@ -193,8 +193,8 @@ func (t *Table) HoldDuringOpen(thread uint32) (opened func()) {
 	if !repeated {
 		return t.Remove(thread)
 	}
-	if call.kept != nil {
-		call.kept.timer.Stop()
+	if call.pinnedFile != nil {
+		call.pinnedFile.timer.Stop()
 	}
 	call.isOpening = true
 	t.mu.Lock()
@@ -216,7 +216,7 @@ func (c Call) age() time.Duration {
 	return time.Since(c.since)
 }
 
-func (c Call) isExpired() bool { return c.age() > MaxTime }
+func (c Call) isExpired() bool { return c.age() > MaxRetryTime }
 
 // IsFor reports whether the call is about this resource: it found the resource by the last name, or
 // looked up no name at all, as by /proc/self/fd.

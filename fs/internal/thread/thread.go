@@ -27,10 +27,10 @@ import (
 // A Thread does not have the device. It is closed when the other threads end, the unanswered
 // requests fail, and the Thread ends too.
 type Thread struct {
-	id   uint32
-	jobs chan func()
-	done chan struct{} // receives a value after each job
-	gone chan struct{} // closed when the thread ends
+	id     uint32
+	jobs   chan func()
+	done   chan struct{} // receives a value after each job
+	exited chan struct{} // closed when the thread ends
 }
 
 // New starts a thread, which Close ends. The thread gets copies of the given descriptors, with the
@@ -47,7 +47,7 @@ func New(descriptors ...int) (*Thread, error) {
 		own = append(own, uint(fd))
 	}
 	slices.Sort(own)
-	t := &Thread{jobs: make(chan func()), done: make(chan struct{}), gone: make(chan struct{})}
+	t := &Thread{jobs: make(chan func()), done: make(chan struct{}), exited: make(chan struct{})}
 	began := make(chan error, 1)
 	go t.run(own, began)
 	if err := <-began; err != nil {
@@ -70,8 +70,8 @@ func (t *Thread) Do(f func()) {
 // Close ends the thread after its current call. It does not wait. Do must not be called afterwards.
 func (t *Thread) Close() { close(t.jobs) }
 
-// Gone returns a channel that is closed when the thread has ended after Close.
-func (t *Thread) Gone() <-chan struct{} { return t.gone }
+// Exited returns a channel that is closed when the thread has ended after Close.
+func (t *Thread) Exited() <-chan struct{} { return t.exited }
 
 // run is the goroutine of the thread. It stays locked to the thread, so the thread ends with it,
 // and Go creates no other threads from this one.
@@ -87,7 +87,7 @@ func (t *Thread) run(own []uint, began chan<- error) {
 		runtime.UnlockOSThread()
 		return
 	}
-	defer close(t.gone)
+	defer close(t.exited)
 	if err := unshareDescriptors(own); err != nil {
 		began <- err
 		return

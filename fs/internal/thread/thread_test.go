@@ -45,7 +45,7 @@ func TestDescriptorsAreSeparate(t *testing.T) {
 		t.Errorf("the thread's descriptor %d is the process's, or %v", own, err)
 	}
 	thread.Close()
-	<-thread.Gone()
+	<-thread.Exited()
 	for begin := time.Now(); ; time.Sleep(time.Millisecond) {
 		if _, err := os.Stat(fmt.Sprintf("/proc/self/task/%d", thread.ID())); err != nil {
 			break

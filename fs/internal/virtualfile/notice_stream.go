@@ -5,26 +5,26 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/await"
 	"github.com/lockfs/lockfs/fs/internal/conn"
-	"github.com/lockfs/lockfs/fs/internal/rights"
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/notice"
 )
 
 // NoticeSource opens the streams of notices of one mount.
 type NoticeSource struct {
-	Host   *lockd.Host
-	Rights *rights.Checker
-	Waker  Waker
+	Host        *lockd.Host
+	Permissions *permission.Checker
+	Waker       Waker
 }
 
 // NoticeStream is an open name@events or .lockfs/events: the notices since its OPEN, one on each
 // line. A READ consumes what it returns, and its offset does not matter.
 type NoticeStream struct {
 	source       *NoticeSource
-	ino          uint64      // of the resource; 0: the whole tree
-	reader       rights.User // that opened it
+	ino          uint64          // of the resource; 0: the whole tree
+	reader       permission.User // that opened it
 	subscription *notice.Subscription
-	block        bool // reads wait
+	isBlocking   bool // reads wait
 	waiters      conn.PollWaiters
 
 	turn await.Turnstile // admits one reader at a time; guards rest
@@ -39,7 +39,7 @@ var _ File = (*NoticeStream)(nil)
 // Subscribe opens a stream of notices. It contains those of resources that the caller could
 // stat(2).
 func (n *NoticeSource) Subscribe(c *lockd.Call, ino uint64, flags uint32) *NoticeStream {
-	s := &NoticeStream{source: n, ino: ino, reader: n.Rights.VisibilityOf(c).User, block: flags&syscall.O_NONBLOCK == 0}
+	s := &NoticeStream{source: n, ino: ino, reader: n.Permissions.VisibilityOf(c).User, isBlocking: flags&syscall.O_NONBLOCK == 0}
 	s.subscription = n.Host.Subscribe(s.filter())
 	n.Host.AwaitWatches(c)
 	return s
@@ -47,12 +47,12 @@ func (n *NoticeSource) Subscribe(c *lockd.Call, ino uint64, flags uint32) *Notic
 
 // filter returns the filter of the stream's subscription.
 func (s *NoticeStream) filter() notice.Filter {
-	return notice.Filter{Ino: s.ino, UID: s.reader.UID, IsVisible: rights.Visibility{Host: s.source.Host, User: s.reader}.CanSearchAll, Wake: s.WakePollers}
+	return notice.Filter{Ino: s.ino, UID: s.reader.UID, IsVisible: permission.Visibility{Host: s.source.Host, User: s.reader}.CanSearchAll, Wake: s.WakePollers}
 }
 
 // Read returns as many whole lines as fit. It waits for the first one.
 func (s *NoticeStream) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.Errno) {
-	if errno := s.turn.Enter(c, !s.block); errno != 0 {
+	if errno := s.turn.Enter(c, !s.isBlocking); errno != 0 {
 		return 0, errno
 	}
 	defer s.turn.Leave()
@@ -60,7 +60,7 @@ func (s *NoticeStream) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.E
 		if n := s.readLines(buf); n > 0 {
 			return n, 0
 		}
-		if !s.block {
+		if !s.isBlocking {
 			return 0, syscall.EAGAIN
 		}
 		err := s.subscription.Wait(c)
@@ -97,7 +97,7 @@ func (s *NoticeStream) readLines(buf []byte) (n int) {
 
 func (s *NoticeStream) Poll(kh uint64, flags uint32) uint32 {
 	s.waiters.NotePoll(kh, flags)
-	if s.subscription.Waiting() {
+	if s.subscription.HasNotice() {
 		return conn.PollReadable
 	}
 	return 0
@@ -125,15 +125,15 @@ type StreamHandover struct {
 // Export returns the stream for the next daemon. For noticesByUser see notice.Subscription.Export.
 func (s *NoticeStream) Export(noticesByUser map[uint32]int) *StreamHandover {
 	return &StreamHandover{
-		Ino: s.ino, UID: s.reader.UID, GID: s.reader.GID, NonBlocking: !s.block, PollKey: s.waiters.Key(), Rest: s.rest,
+		Ino: s.ino, UID: s.reader.UID, GID: s.reader.GID, NonBlocking: !s.isBlocking, PollKey: s.waiters.Key(), Rest: s.rest,
 		Groups: s.reader.ListGroups(), Subscription: s.subscription.Export(noticesByUser),
 	}
 }
 
 // Import returns a stream that the daemon before has exported.
 func (n *NoticeSource) Import(x *StreamHandover) *NoticeStream {
-	reader := rights.NewUser(x.UID, x.GID, x.Groups)
-	s := &NoticeStream{source: n, ino: x.Ino, reader: reader, block: !x.NonBlocking, rest: x.Rest}
+	reader := permission.NewUser(x.UID, x.GID, x.Groups)
+	s := &NoticeStream{source: n, ino: x.Ino, reader: reader, isBlocking: !x.NonBlocking, rest: x.Rest}
 	s.waiters.NotePoll(x.PollKey, conn.PollScheduleNotify)
 	s.subscription = n.Host.ImportSubscription(s.filter(), x.Subscription)
 	return s

@@ -31,7 +31,7 @@ type Command[L any] struct {
 	StartsEntry bool
 	// OnLateAnswer is called with an answer that comes after its caller gave up. It is not called
 	// if the host missed the answer.
-	OnLateAnswer func(Result)
+	OnLateResult func(Result)
 
 	done   chan struct{} // closed with the answer; nil: no caller waits
 	result Result
@@ -54,8 +54,8 @@ func (c *Command[L]) Abandon() { c.done = nil }
 // Finish gives the answer, or an error instead of it, to the caller.
 func (c *Command[L]) Finish(res Result, err error) {
 	if c.done == nil {
-		if c.OnLateAnswer != nil && err == nil {
-			c.OnLateAnswer(res)
+		if c.OnLateResult != nil && err == nil {
+			c.OnLateResult(res)
 		}
 		return
 	}
@@ -64,9 +64,9 @@ func (c *Command[L]) Finish(res Result, err error) {
 	c.done = nil
 }
 
-// Answer returns the answer of a finished command. If the state refused the command, the error is
+// Result returns the answer of a finished command. If the state refused the command, the error is
 // its code.
-func (c *Command[L]) Answer() (Result, error) {
+func (c *Command[L]) Result() (Result, error) {
 	if c.err != nil {
 		return c.result, c.err
 	}

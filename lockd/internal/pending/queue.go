@@ -22,10 +22,10 @@ const (
 	maxEntries   = 4
 )
 
-// maxUnanswered is the number of proposed commands from which on the next entry waits for answers.
+// maxInFlightCommands is the number of proposed commands from which on the next entry waits for answers.
 // A host may apply entries more slowly than a majority stores them, and its renewals wait behind
 // them.
-const maxUnanswered = maxEntries * maxCommands
+const maxInFlightCommands = maxEntries * maxCommands
 
 // The pause after a failed proposal doubles from the first to the second.
 const (
@@ -35,32 +35,32 @@ const (
 
 // Queue holds the unanswered commands of one session in the order of their numbers.
 type Queue[L any] struct {
-	session uint64
-	next    uint64 // number of the next command
-	list    []*Command[L]
-	sent    int  // how many commands at the start of the list are proposed
-	entries int  // entries under way
-	failed  bool // one of them failed: propose all again once none is under way
-	pausing bool
-	pause   time.Duration
+	session      uint64
+	next         uint64 // number of the next command
+	list         []*Command[L]
+	sent         int  // how many commands at the start of the list are proposed
+	entries      int  // entries under way
+	failed       bool // one of them failed: propose all again once none is under way
+	isBackingOff bool
+	backoff      time.Duration
 }
 
 // NewQueue returns the empty queue of a new session.
 func NewQueue[L any](session uint64) *Queue[L] { return &Queue[L]{session: session, next: 1} }
 
-// ContinueQueue returns a queue for a session that another run of the daemon began. next is the
+// RestoreQueue returns a queue for a session that another run of the daemon began. next is the
 // number of the next command. The commands in the list have their numbers, and are all proposed
 // again.
-func ContinueQueue[L any](session, next uint64, list []*Command[L]) *Queue[L] {
+func RestoreQueue[L any](session, next uint64, list []*Command[L]) *Queue[L] {
 	return &Queue[L]{session: session, next: next, list: list}
 }
 
-// Next returns the number of the next command.
-func (q *Queue[L]) Next() uint64 { return q.next }
+// NextSeq returns the number of the next command.
+func (q *Queue[L]) NextSeq() uint64 { return q.next }
 
-// FirstWaiting returns the number of the first command that is not proposed yet, or Next if there
+// FirstUnproposedSeq returns the number of the first command that is not proposed yet, or Next if there
 // is none.
-func (q *Queue[L]) FirstWaiting() uint64 { return q.next - uint64(len(q.list)-q.sent) }
+func (q *Queue[L]) FirstUnproposedSeq() uint64 { return q.next - uint64(len(q.list)-q.sent) }
 
 // Session returns the session to which the queue belongs.
 func (q *Queue[L]) Session() uint64 { return q.session }
@@ -103,12 +103,12 @@ func (q *Queue[L]) Replace(old, c *Command[L]) {
 	}
 }
 
-// IsAnswered reports whether the command with a number has been answered. For the number 0 it
+// HasResult reports whether the command with a number has been answered. For the number 0 it
 // returns true.
-func (q *Queue[L]) IsAnswered(seq uint64) bool { return len(q.list) == 0 || q.list[0].Seq > seq }
+func (q *Queue[L]) HasResult(seq uint64) bool { return len(q.list) == 0 || q.list[0].Seq > seq }
 
-// TakeAnswered removes and returns the first command if it has this number, else it returns nil.
-func (q *Queue[L]) TakeAnswered(seq uint64) *Command[L] {
+// TakeCompleted removes and returns the first command if it has this number, else it returns nil.
+func (q *Queue[L]) TakeCompleted(seq uint64) *Command[L] {
 	if len(q.list) == 0 || q.list[0].Seq != seq {
 		return nil
 	}
@@ -133,7 +133,7 @@ func (q *Queue[L]) CanPropose() bool {
 	case waiting < q.sent:
 		most = 1
 	}
-	return waiting > 0 && q.entries < most && q.sent < maxUnanswered && !q.failed && !q.pausing
+	return waiting > 0 && q.entries < most && q.sent < maxInFlightCommands && !q.failed && !q.isBackingOff
 }
 
 // TakeForEntry returns the commands for the next entry. EntryDone must be called when the proposal
@@ -175,19 +175,19 @@ func (q *Queue[L]) EntryDone(err error) (pause time.Duration) {
 	case err != nil:
 		q.failed = true
 	case !q.failed:
-		q.pause = 0
+		q.backoff = 0
 	}
-	if !q.failed || q.entries > 0 || q.pausing {
+	if !q.failed || q.entries > 0 || q.isBackingOff {
 		return 0
 	}
 	q.failed, q.sent = false, 0
-	q.pause = min(max(2*q.pause, minPause), maxPause)
-	q.pausing = true
-	return q.pause
+	q.backoff = min(max(2*q.backoff, minPause), maxPause)
+	q.isBackingOff = true
+	return q.backoff
 }
 
-// EndPause ends the pause after a failure.
-func (q *Queue[L]) EndPause() { q.pausing = false }
+// FinishBackoff ends the pause after a failure.
+func (q *Queue[L]) FinishBackoff() { q.isBackingOff = false }
 
 // ResendAll has all unanswered commands proposed again, as soon as no entry is under way.
 func (q *Queue[L]) ResendAll() {

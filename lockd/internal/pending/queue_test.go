@@ -4,7 +4,7 @@ import "testing"
 
 func TestEntriesWaitForTheAnswersToStoredOnes(t *testing.T) {
 	q := NewQueue[int](1)
-	for range 2 * maxUnanswered {
+	for range 2 * maxInFlightCommands {
 		q.Add(new(Command[int]))
 	}
 	sent := 0
@@ -12,10 +12,10 @@ func TestEntriesWaitForTheAnswersToStoredOnes(t *testing.T) {
 		sent += len(q.TakeForEntry())
 		q.EntryDone(nil)
 	}
-	if sent != maxUnanswered {
-		t.Fatalf("%d commands are proposed without an answer, want %d", sent, maxUnanswered)
+	if sent != maxInFlightCommands {
+		t.Fatalf("%d commands are proposed without an answer, want %d", sent, maxInFlightCommands)
 	}
-	if q.TakeAnswered(1); !q.CanPropose() {
+	if q.TakeCompleted(1); !q.CanPropose() {
 		t.Error("no entry follows an answer")
 	}
 }

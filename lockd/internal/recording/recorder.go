@@ -48,10 +48,10 @@ type Event struct {
 	Kind       notice.Kind
 	Mode       queue.Mode
 	PID, UID   uint32
-	Unseen     uint64
+	PseudoPID  uint64
 	Ino, Token uint64
 	Reason     string
-	Holder     *notice.Party // of an orphan lock, which may be from another host; PID is then 0
+	Holder     *notice.ProcessIdentity // of an orphan lock, which may be from another host; PID is then 0
 	Hold       *notice.HoldEvent
 }
 
@@ -59,8 +59,8 @@ type Event struct {
 const recordInterval = time.Second
 
 type lockUseKey struct {
-	ino, unseen uint64
-	process     uint32
+	ino, pseudoPID uint64
+	process        uint32
 }
 
 // lockUse is what one process did with one resource since the last write.
@@ -76,7 +76,7 @@ type lockUse struct {
 
 // Note notes an event for the next write. The caller holds Mu.
 func (r *Recorder) Note(e Event) {
-	key := lockUseKey{ino: e.Ino, unseen: e.Unseen, process: e.PID}
+	key := lockUseKey{ino: e.Ino, pseudoPID: e.PseudoPID, process: e.PID}
 	if !r.isDue {
 		r.isDue = true
 		r.RunAfter(recordInterval, r.Write)
@@ -90,7 +90,7 @@ func (r *Recorder) Note(e Event) {
 		r.dropped++
 		return
 	default:
-		u = r.beginUse(key)
+		u = r.addUse(key)
 		u.uid = e.UID
 	}
 	n := &u.first
@@ -106,14 +106,14 @@ func (r *Recorder) Note(e Event) {
 	}
 }
 
-// beginUse adds a use.
-func (r *Recorder) beginUse(key lockUseKey) *lockUse {
+// addUse adds a use.
+func (r *Recorder) addUse(key lockUseKey) *lockUse {
 	if r.uses == nil {
 		r.uses, r.comms = make(map[lockUseKey]*lockUse), make(map[uint32]*atomic.Pointer[string])
 	}
 	n := notice.Notice{
 		Time: wallTime(), Ino: key.ino, Path: shortenPath(r.View().Path(key.ino)),
-		By: notice.Party{Host: r.HostName, PID: key.process, Unseen: key.unseen},
+		By: notice.ProcessIdentity{Host: r.HostName, PID: key.process, Unseen: key.pseudoPID},
 	}
 	u := &lockUse{first: n, comm: r.comms[key.process]}
 	if node := r.View().Node(key.ino); node != nil {
@@ -149,10 +149,10 @@ func (r *Recorder) WriteLocked() { r.append(r.takeLines()) }
 func (r *Recorder) takeLines() []byte {
 	lines := r.takeUses()
 	if r.dropped > 0 {
-		lines = appendRecord(lines, &notice.Notice{Kind: notice.Overflow, Time: wallTime(), Count: r.dropped, By: notice.Party{Host: r.HostName}}, 0)
+		lines = appendRecord(lines, &notice.Notice{Kind: notice.Overflow, Time: wallTime(), Count: r.dropped, By: notice.ProcessIdentity{Host: r.HostName}}, 0)
 	}
 	r.dropped, r.isDue = 0, false
-	r.shares.beginInterval(r.Now())
+	r.shares.startInterval(r.Now())
 	return lines
 }
 
@@ -210,15 +210,15 @@ func (r *Recorder) append(lines []byte) {
 // NoteStart writes that this run of the daemon begins, without any lock.
 func (r *Recorder) NoteStart() {
 	if r.History != nil {
-		n := notice.Notice{Kind: notice.HostJoined, Time: wallTime(), By: notice.Party{Host: r.HostName}, Reason: "the daemon was started"}
+		n := notice.Notice{Kind: notice.HostJoined, Time: wallTime(), By: notice.ProcessIdentity{Host: r.HostName}, Reason: "the daemon was started"}
 		r.append(appendRecord(nil, &n, 0))
 	}
 }
 
 // Read writes what was noted, and answers a query from the history. The caller does not hold Mu.
-func (r *Recorder) Read(q history.Query) (history.Answer, error) {
+func (r *Recorder) Read(q history.Query) (history.Result, error) {
 	if r.History == nil {
-		return history.Answer{}, nil
+		return history.Result{}, nil
 	}
 	r.Mu.Lock()
 	// without the overflow line, which counts against no user's share

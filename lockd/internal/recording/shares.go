@@ -82,8 +82,8 @@ func (s *userShares) admitBytes(uid uint32, bytes int, now int64) bool {
 	return true
 }
 
-// beginInterval forgets the uses, and the users whose share is whole again.
-func (s *userShares) beginInterval(now int64) {
+// startInterval forgets the uses, and the users whose share is whole again.
+func (s *userShares) startInterval(now int64) {
 	s.uses, s.sharedUses = nil, 0
 	maps.DeleteFunc(s.fullAt, func(_ uint32, fullAt int64) bool { return fullAt <= now })
 }

@@ -61,7 +61,7 @@ func (h *host) applyEntries(n int) {
 		h.view = h.state.View()
 		h.checkLevel()
 		h.tickIfDue()
-		h.tracker.Applied(h.monotonicTime(), changes, h.view)
+		h.tracker.HandleChanges(h.monotonicTime(), changes, h.view)
 		h.handleChanges(changes)
 		h.handleReceipts()
 		if s.chance(0.01) {
@@ -133,7 +133,7 @@ func (h *host) beginSession(id uint64) {
 	h.s.tracef("%s: session %d", h.name, id)
 	h.session, h.seq, h.leaseEnd, h.guardedLease = id, 0, 0, new(guardedLease)
 	h.reported, h.answers = nil, nil
-	h.table.BeginSession(id, h.view.TokenBase())
+	h.table.StartSession(id, h.view.TokenBase())
 	h.extendLease(h.nonceSent)
 }
 
@@ -191,14 +191,14 @@ func (h *host) catchUpBySnapshot(source *state.View) {
 	}
 	h.table.RestoreView(h.view)
 	for _, x := range h.view.Deadlocks() {
-		k := x.Parties[0].Wait.ReportKey
+		k := x.Members[0].Wait.ReportKey
 		h.cancelVictim(&state.Change{Session: k.Session, Owner: k.ID})
 	}
 	if !lives {
 		h.rejoin()
 	} else {
 		for ino := range h.view.UnlinkedFiles() {
-			if h.view.IsKeeper(ino, h.session) {
+			if h.view.IsRetainedBy(ino, h.session) {
 				h.unlinked = append(h.unlinked, ino)
 			}
 		}

@@ -13,10 +13,10 @@ func (h *host) checkBlockingNotices() {
 	var held, waiting []*lock
 	for l := range h.table.AllLocks() {
 		k := l.User.(*lock)
-		if k.Mode > queue.NL && !k.ended && !k.IsRecording() {
+		if k.Mode > queue.NL && !k.ended && !k.IsPersisting() {
 			held = append(held, k)
 		}
-		if k.Waits() {
+		if k.IsWaiting() {
 			waiting = append(waiting, k)
 		}
 	}

@@ -278,7 +278,7 @@ func (k *lock) isBehind(o *lock) bool {
 		return false
 	}
 	at := k.WaitsAt()
-	plain := o.proc.h == k.proc.h && !k.Converts() && !k.ownerHoldsAt(at)
+	plain := o.proc.h == k.proc.h && !k.IsConverting() && !k.ownerHoldsAt(at)
 	passed := o.proc.h.view.Ancestors(nil, o.WaitsAt())
 	if len(passed) == 0 || !slices.Contains(passed[:len(passed)-1], at) || !plain && !o.ownerHoldsAt(at) {
 		return false

@@ -143,7 +143,7 @@ func (p *proc) changeFence() {
 		})
 	}
 	k.startWaiting(queue.EX)
-	h.table.Request(&k.Lock, queue.EX, queue.NoQueue, table.Own{})
+	h.table.Request(&k.Lock, queue.EX, queue.NoQueue, table.OwnLocks{})
 }
 
 // mayEndSession reports whether a daemon ends a former session of its host, or lets it expire. A

@@ -55,7 +55,7 @@ func (h *host) takeOver() {
 	s.tracef("%s: a new daemon takes over", h.name)
 	type heldLock struct {
 		*lock
-		held table.HeldLock
+		held table.HeldLockHandover
 	}
 	type request struct {
 		*lock
@@ -66,11 +66,11 @@ func (h *host) takeOver() {
 	var waiting []request
 	for l := range h.table.AllLocks() {
 		k := l.User.(*lock)
-		if l.Held() {
+		if l.IsHeld() {
 			held = append(held, heldLock{k, l.Export()})
 		}
-		if l.Waits() {
-			waiting = append(waiting, request{k, l.Flags, l.Held()})
+		if l.IsWaiting() {
+			waiting = append(waiting, request{k, l.Flags, l.IsHeld()})
 		}
 	}
 	slices.SortFunc(waiting, func(a, b request) int { return cmp.Compare(a.since, b.since) })
@@ -82,7 +82,7 @@ func (h *host) takeOver() {
 
 	h.newTable()
 	h.isHandingOver = false
-	h.table.TakeOver(h.session, h.view, hostLocks, unanswered)
+	h.table.ImportSession(h.session, h.view, hostLocks, unanswered)
 	start := h.leaseEnd - h.ttl + h.ttl/40
 	h.table.RenewLease(start+h.ttl/2, h.leaseEnd)
 	for _, x := range held {
@@ -102,7 +102,7 @@ func (h *host) takeOver() {
 			h.table.Request(&x.Lock, x.wantedMode, x.flags, own)
 		}
 	}
-	h.table.FinishTakeOver(h.view)
+	h.table.FinishReload(h.view)
 	h.needsCheck = true
 	h.flush()
 }

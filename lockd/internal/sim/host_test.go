@@ -118,7 +118,7 @@ func (h *host) start() {
 	h.repeat(10*ms, h.tick)
 	h.repeat(100*ms, h.renew)
 	if s.cfg.voters < s.cfg.hosts {
-		h.repeat(relayTimeout/relay.Heartbeats, h.tendLinks)
+		h.repeat(relayTimeout/relay.HeartbeatsPerTimeout, h.tendLinks)
 	}
 	h.repeat(200*ms, h.resend)
 	h.repeat(h.s.cfg.reportInterval, h.sendReports)

@@ -25,8 +25,8 @@ func (k *lock) leave() {
 	h.s.tracef("%s: %v leaves %v", h.name, k, k.Mode)
 	substitute := &lock{proc: k.proc, name: k.name + "(left)", ended: true, job: k.job}
 	substitute.Ino, substitute.User = k.Ino, substitute
-	h.table.Leave(&k.Lock, &substitute.Lock)
-	if substitute.IsLeaving() {
+	h.table.MakeOrphan(&k.Lock, &substitute.Lock)
+	if substitute.IsBecomingOrphan() {
 		h.s.LeftLate++
 	}
 }
@@ -68,13 +68,13 @@ func (s *sim) revokeLeftLocks() {
 			continue
 		}
 		for _, p := range orphanLocks(h.view) {
-			if p.Terms == nil {
+			if p.Options == nil {
 				h.propose(revokeCommand(p), nil)
 				h.sendFrom(h.seq)
 			}
 		}
 		for _, l := range slices.Collect(h.table.AllLocks()) {
-			if l.IsLeaving() {
+			if l.IsBecomingOrphan() {
 				l.User.(*lock).stopJob()
 				h.tickIfDue()
 				h.table.Release(l)
@@ -89,7 +89,7 @@ func (s *sim) revokeLeftLocks() {
 // process learns of the grant, and that no lock is held beside an orphan lock that excludes it.
 func (s *sim) checkPersistence(held heldLock) {
 	k, v := held.lock, s.raft.view
-	if k.IsPersistent() && !k.IsRecording() {
+	if k.IsPersistent() && !k.IsPersisting() {
 		p := v.PersistentLock(state.PersistentKey{Ino: k.Ino, Session: k.proc.h.session, ID: uint64(k.Export().PersistentID)})
 		if p == nil || !p.Mode.Covers(k.Mode) {
 			s.failf("%v is persistent in %v, and the state has %+v", k, k.Mode, p)

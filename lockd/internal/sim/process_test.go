@@ -19,7 +19,7 @@ type proc struct {
 	owner        int
 	isPosix      bool // its locks outlive the name of their file, as in the mount view posix
 	locks        []*lock
-	tally        *table.Tally
+	tally        *table.ProcessIndex
 	tallyTable   *table.Table // that has the tally; a take-over brings another one
 	openFiles    []uint64     // files that it has locked before and has still open
 	waitingLock  *lock        // the lock for which it waits, or nil
@@ -200,30 +200,30 @@ func (p *proc) requestLockOf(n *state.Node) {
 	h.s.tracef("%s: %v asks for %v %v of inode %d", h.name, k, mode, flags, k.Ino)
 	own := k.findOwn(mode)
 	k.startWaiting(mode)
-	k.isPausable = !table.IsShort(mode, flags)
+	k.isPausable = !table.NeverWaitsForHolder(mode, flags)
 	h.table.Request(&k.Lock, mode, flags, own)
 }
 
 // findOwn returns the rivals that belong to the same process. Every second process has a tally.
-func (k *lock) findOwn(mode queue.Mode) (own table.Own) {
+func (k *lock) findOwn(mode queue.Mode) (own table.OwnLocks) {
 	p, t := k.proc, k.proc.h.table
 	isStranger := func(l *table.Lock) bool {
 		rival := l.User.(*lock)
 		return rival.proc != p || rival.ended || rival.onGrant != nil || k.onGrant != nil
 	}
-	own.Locks = slices.DeleteFunc(t.Rivals(&k.Lock, mode, t.AllLocks()), isStranger)
+	own.Locks = slices.DeleteFunc(t.PotentialConflicts(&k.Lock, mode, t.AllLocks()), isStranger)
 	if p.owner%2 == 0 || len(own.Locks) == 0 {
 		return own
 	}
 	if p.tallyTable != t {
-		p.tally, p.tallyTable = new(table.Tally), t
+		p.tally, p.tallyTable = new(table.ProcessIndex), t
 	}
 	for _, l := range own.Locks {
-		if l.Held() && t.TallyOf(l) == nil {
-			t.AddToTally(p.tally, l)
+		if l.IsHeld() && t.ProcessIndexOf(l) == nil {
+			t.AddToProcessIndex(p.tally, l)
 		}
 	}
-	return table.Own{Locks: t.OmitTallied(p.tally, &k.Lock, mode, 0, own.Locks), Tally: p.tally}
+	return table.OwnLocks{Locks: t.OmitIndexed(p.tally, &k.Lock, mode, 0, own.Locks), Index: p.tally}
 }
 
 // startWaiting records that the process waits, and schedules the end of its patience.
@@ -244,7 +244,7 @@ func (k *lock) startWaiting(mode queue.Mode) {
 }
 
 func (k *lock) cancel() {
-	if k.proc.waitingLock != k || k.IsRecording() {
+	if k.proc.waitingLock != k || k.IsPersisting() {
 		return
 	}
 	h := k.proc.h
@@ -284,7 +284,7 @@ func (k *lock) convert() {
 	}
 	own := k.findOwn(mode)
 	k.startWaiting(mode)
-	k.isPausable = !table.IsShort(mode, flags) && !k.Mode.Covers(mode)
+	k.isPausable = !table.NeverWaitsForHolder(mode, flags) && !k.Mode.Covers(mode)
 	h.table.Convert(&k.Lock, mode, flags, own)
 }
 
@@ -383,7 +383,7 @@ func (k *lock) abandonCommit(commit *pendingCommand) {
 func (k *lock) handleEvent(e table.Event) {
 	h := k.proc.h
 	switch e.Kind {
-	case table.Recording:
+	case table.Persisting:
 		k.checkPause()
 	case table.Granted:
 		k.checkPause()
@@ -416,10 +416,10 @@ func (k *lock) handleEvent(e table.Event) {
 		k.waitEnded()
 	case table.Blocking:
 		k.toldModes[e.Mode] = true
-	case table.Left:
+	case table.Orphaned:
 		h.s.Left++
 	case table.Waiting:
-		if k.proc.waitingLock == k && k.Waits() {
+		if k.proc.waitingLock == k && k.IsWaiting() {
 			h.table.SetOwnLocks(&k.Lock, k.findOwn(k.Wanted))
 		}
 	case table.Deadlock:
@@ -566,7 +566,7 @@ func (p *proc) removeNode(n *state.Node, posix bool) {
 	if n.Parent == 0 || n.Name == "slow" || n.Name == "tmp" {
 		return
 	}
-	posix = posix && !n.Dir && !h.view.KeepsName(n) && !h.namesFile(n)
+	posix = posix && !n.Dir && !h.view.LocksProtectName(n) && !h.namesFile(n)
 	if !posix && !h.table.Pin(n.Ino) {
 		return
 	}
@@ -601,7 +601,7 @@ func (p *proc) moveNode(n *state.Node, posix bool) {
 	if n.Parent == 0 || n.Name == "slow" || n.Name == "tmp" {
 		return
 	}
-	posix = posix && !h.view.KeepsName(n)
+	posix = posix && !h.view.LocksProtectName(n)
 	if !posix && !h.table.Pin(n.Ino) {
 		return
 	}
@@ -625,7 +625,7 @@ func (p *proc) replaceFile(n *state.Node, posix bool) {
 	if over == nil || over == n || n.Dir || over.Dir || n.Name == "slow" || over.Name == "slow" {
 		return
 	}
-	posix = posix && !h.view.KeepsName(n) && !h.view.KeepsName(over) && !h.namesFile(over)
+	posix = posix && !h.view.LocksProtectName(n) && !h.view.LocksProtectName(over) && !h.namesFile(over)
 	if !posix && !h.table.Pin(n.Ino) {
 		return
 	}

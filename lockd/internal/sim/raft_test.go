@@ -221,7 +221,7 @@ func (r *raft) checkRefusal(entry []byte, c *state.Change) {
 func (r *raft) mayComeLate(cmd *statepb.Command) bool {
 	if release := cmd.GetRelease(); release != nil {
 		n := r.view.Node(release.Ino)
-		return n == nil || n.IsUnlinked() && !r.view.IsKeeper(n.Ino, cmd.Session)
+		return n == nil || n.IsUnlinked() && !r.view.IsRetainedBy(n.Ino, cmd.Session)
 	}
 	return cmd.GetInUse() != nil || cmd.GetSetRemovable() != nil
 }
@@ -332,7 +332,7 @@ func (h *host) startLeading() {
 // proposeDue proposes the due renewals and ends of sessions, if this host leads or believes to.
 func (h *host) proposeDue() {
 	for {
-		at, ok := h.tracker.Next()
+		at, ok := h.tracker.NextDue()
 		if !ok {
 			return
 		}

@@ -82,7 +82,7 @@ func (h *host) leaveRelay(reason error) {
 	s := h.s
 	s.tracef("%s: leaves %s: %v", h.name, h.link.relay.name, reason)
 	counters := map[error]*int{
-		relay.ErrSilent: &s.SilentRelays, relay.ErrCutOff: &s.CutOffRelays, relay.ErrBehind: &s.LaggingRelays, relay.ErrSlow: &s.SlowRelays,
+		relay.ErrUnresponsive: &s.SilentRelays, relay.ErrPartitioned: &s.CutOffRelays, relay.ErrBehind: &s.LaggingRelays, relay.ErrSlow: &s.SlowRelays,
 		errGap: &s.FeedGaps,
 	}
 	if n := counters[reason]; n != nil {
@@ -110,7 +110,7 @@ func (h *host) searchRelay() {
 				watch: relay.NewWatch(h.monotonicTime(), h.name, time.Duration(relayTimeout), h.progress),
 			}
 			r.sendFeed(h)
-			h.tracker.RepeatBatches(h.monotonicTime())
+			h.tracker.ResendBatches(h.monotonicTime())
 			h.sendRenewals()
 			return
 		}

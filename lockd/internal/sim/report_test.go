@@ -28,7 +28,7 @@ type reportedItem struct {
 // isCurrent reports whether the lock or wait still exists as reported.
 func (x *reportedItem) isCurrent() bool {
 	if x.requestCount > 0 {
-		return x.lock.proc.waitingLock == x.lock && x.lock.requestCount == x.requestCount && x.lock.Waits()
+		return x.lock.proc.waitingLock == x.lock && x.lock.requestCount == x.requestCount && x.lock.IsWaiting()
 	}
 	return !x.lock.ended && x.lock.Mode == x.mode
 }
@@ -62,7 +62,7 @@ func (h *host) sendReports() {
 		}
 	}
 	for _, p := range h.procs {
-		if k := p.waitingLock; k != nil && k.Waits() {
+		if k := p.waitingLock; k != nil && k.IsWaiting() {
 			i := slices.IndexFunc(h.reported, func(x *reportedItem) bool { return x.lock == k && x.requestCount == k.requestCount })
 			switch {
 			case i < 0:
@@ -107,7 +107,7 @@ func (h *host) newReport(x *reportedItem) *statepb.Reported {
 	r.WaitsAt = x.waitsAt
 	x.amongConversions, x.rank = h.table.Place(&k.Lock)
 	r.AmongConversions, r.Rank = x.amongConversions, x.rank
-	if k.Converts() {
+	if k.IsConverting() {
 		r.Kind = state.ReportConversion
 		if i := slices.IndexFunc(h.reported, func(y *reportedItem) bool { return y.lock == k && y.requestCount == 0 }); i >= 0 {
 			r.HeldLocks = []state.ReportKey{{Ino: k.Ino, ID: h.reported[i].id}}
@@ -170,7 +170,7 @@ func (h *host) checkLinks(x *state.Suspicion) (stands bool, free uint64) {
 			return false, 0
 		}
 		if held.lock.proc.waitingLock == nil {
-			free |= 1 << min(i, state.MaxNamedLinks-1)
+			free |= 1 << min(i, state.MaxReleasableLinks-1)
 		}
 	}
 	return true, free
@@ -259,7 +259,7 @@ func (s *sim) checkVictim(c *state.Change) {
 		s.failf("a verdict on what was no cycle: %+v", x.links)
 	}
 	all := s.raft.view.Deadlocks()
-	parties := all[slices.IndexFunc(all, func(y *state.DeadlockRecord) bool { return y.ID == c.ID })].Parties
+	parties := all[slices.IndexFunc(all, func(y *state.DeadlockRecord) bool { return y.ID == c.ID })].Members
 	for _, p := range parties {
 		if p.Wait.Since > parties[0].Wait.Since {
 			s.failf("a verdict on %+v, and %+v is younger", *parties[0].Wait, *p.Wait)

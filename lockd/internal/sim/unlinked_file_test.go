@@ -17,7 +17,7 @@ func (p *proc) lockOpenFile() {
 	switch {
 	case h.session == 0:
 		return
-	case n != nil && !n.IsUnlinked() || h.view.IsKeeper(ino, h.session):
+	case n != nil && !n.IsUnlinked() || h.view.IsRetainedBy(ino, h.session):
 		p.openFiles = p.openFiles[1:]
 		p.requestLockOf(n)
 		return
@@ -52,14 +52,14 @@ func (h *host) noteRemoval(c *state.Change) {
 	if c.Unlinked && c.Session != h.session {
 		h.checkOutlivesName(c.Ino)
 	}
-	if h.view.IsKeeper(c.Ino, h.session) {
+	if h.view.IsRetainedBy(c.Ino, h.session) {
 		h.unlinked = append(h.unlinked, c.Ino)
-		if len(h.view.Keepers(c.Ino)) > 1 {
+		if len(h.view.RetainingSessions(c.Ino)) > 1 {
 			h.s.SharedUnlinked++
 		}
 	}
-	if n, index := h.view.EndedNode(c.Ino); n != nil && !n.Dir {
-		h.ended[c.Ino] = state.CopyEndedFile(n, index)
+	if n, index := h.view.DeletedNode(c.Ino); n != nil && !n.Dir {
+		h.ended[c.Ino] = state.CopyDeletedFile(n, index)
 	}
 }
 
@@ -78,7 +78,7 @@ func (h *host) forgetUnlinkedFiles() {
 	kept := h.unlinked[:0]
 	for _, ino := range h.unlinked {
 		switch {
-		case h.session == 0 || !h.view.IsKeeper(ino, h.session):
+		case h.session == 0 || !h.view.IsRetainedBy(ino, h.session):
 		case h.isOpen(ino):
 			kept = append(kept, ino)
 		default:

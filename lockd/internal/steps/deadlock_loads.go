@@ -17,16 +17,16 @@ func crowdInDeadlock(c *cluster, size int) {
 	host := c.open("host")
 	dir := c.makeDirectories(host, 1)[0]
 	file, others := c.makeFiles(host, dir, 1)[0], c.makeFiles(host, state.Root, 2)
-	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return reportedReader(file, i+1, i+1) }))
-	c.reportDeadlocks(host, each(size, func(i int) *statepb.Reported { return reported(state.ReportWait, dir, i+1, i+1) }))
+	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return newReaderReport(file, i+1, i+1) }))
+	c.reportDeadlocks(host, each(size, func(i int) *statepb.Reported { return newReport(state.ReportWait, dir, i+1, i+1) }))
 	before := len(c.state.View().Suspicions())
 	for i := range others {
-		wait := reported(state.ReportWait, others[1-i], 2, size+i+1)
+		wait := newReport(state.ReportWait, others[1-i], 2, size+i+1)
 		wait.Uid = 7
-		c.report(host, 2, []*statepb.Reported{reported(state.ReportHeld, others[i], 1, size+i+1), wait})
+		c.report(host, 2, []*statepb.Reported{newReport(state.ReportHeld, others[i], 1, size+i+1), wait})
 	}
 	c.requireSuspicions(before + 1)
-	c.endDeadlocks(host)
+	c.breakDeadlocks(host)
 	if left := c.countWaits(dir); left != 1 {
 		log.Fatalf("%d waits are left, want 1", left)
 	}
@@ -38,11 +38,11 @@ func crowdsInRing(count int) func(*cluster, int) {
 		host := c.open("host")
 		files := c.makeFiles(host, state.Root, count)
 		crowdOf := func(i int) int { return i * count / size }
-		c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return reportedReader(files[crowdOf(i)], i+1, i+1) }))
+		c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return newReaderReport(files[crowdOf(i)], i+1, i+1) }))
 		c.reportDeadlocks(host, each(size, func(i int) *statepb.Reported {
-			return reported(state.ReportWait, files[(crowdOf(i)+1)%count], size+i+1, i+1)
+			return newReport(state.ReportWait, files[(crowdOf(i)+1)%count], size+i+1, i+1)
 		}))
-		c.endDeadlocks(host)
+		c.breakDeadlocks(host)
 		if !slices.ContainsFunc(files, func(ino uint64) bool { return c.countWaits(ino) == 0 }) {
 			log.Fatal("a deadlock is left")
 		}
@@ -60,13 +60,13 @@ func familiesInDeadlock(c *cluster, size int) {
 	dir := c.makeDirectories(host, 1)[0]
 	families := size / children
 	files := c.makeFiles(host, dir, families*locks)
-	c.report(host, locksPerReport, each(len(files), func(i int) *statepb.Reported { return reportedReader(files[i], 1, size+i/locks+1) }))
+	c.report(host, locksPerReport, each(len(files), func(i int) *statepb.Reported { return newReaderReport(files[i], 1, size+i/locks+1) }))
 	c.reportDeadlocks(host, each(size, func(i int) *statepb.Reported {
-		w := reported(state.ReportWait, dir, i+1, i+1)
+		w := newReport(state.ReportWait, dir, i+1, i+1)
 		w.Holds = each(locks, func(j int) *statepb.ReportKey { return &statepb.ReportKey{Ino: files[i/children*locks+j], Id: 1} })
 		return w
 	}))
-	c.endDeadlocks(host)
+	c.breakDeadlocks(host)
 	if left := c.countWaits(dir); left != children {
 		log.Fatalf("%d waits are left, want those of one family", left)
 	}
@@ -76,19 +76,19 @@ func familiesInDeadlock(c *cluster, size int) {
 // suspicions.
 func (c *cluster) reportDeadlocks(host uint64, waits []*statepb.Reported) {
 	const first = 16
-	c.reportInOneGo(host, waits[:first])
+	c.reportInBurst(host, waits[:first])
 	c.denyFewSuspicions(host)
-	c.reportInOneGo(host, waits[first:])
+	c.reportInBurst(host, waits[first:])
 	c.denyFewSuspicions(host)
 }
 
-// endDeadlocks confirms suspicions until none is left.
-func (c *cluster) endDeadlocks(host uint64) {
+// breakDeadlocks confirms suspicions until none is left.
+func (c *cluster) breakDeadlocks(host uint64) {
 	const answersAtOnce = 64
 	c.expected = state.NotFound // a victim may end several suspicions
 	for len(c.state.View().Suspicions()) > 0 {
 		for part := range slices.Chunk(c.state.View().Suspicions(), answersAtOnce) {
-			c.answer(host, part, true)
+			c.replyToSuspicions(host, part, true)
 			c.denyFewSuspicions(host)
 		}
 	}
@@ -97,15 +97,15 @@ func (c *cluster) endDeadlocks(host uint64) {
 // denyFewSuspicions denies the new suspicions unless there is a crowd of them, as a host does.
 func (c *cluster) denyFewSuspicions(host uint64) {
 	for !c.state.View().HasManySuspicions(0) {
-		list := slices.DeleteFunc(slices.Clone(c.state.View().Suspicions()), func(x *state.Suspicion) bool { return len(x.Answers) > 0 })
+		list := slices.DeleteFunc(slices.Clone(c.state.View().Suspicions()), func(x *state.Suspicion) bool { return len(x.Replies) > 0 })
 		if len(list) == 0 {
 			return
 		}
-		c.answer(host, list, false)
+		c.replyToSuspicions(host, list, false)
 	}
 }
 
-func (c *cluster) answer(host uint64, list []*state.Suspicion, isStuck bool) {
+func (c *cluster) replyToSuspicions(host uint64, list []*state.Suspicion, isStuck bool) {
 	c.send(host, each(len(list), func(i int) *statepb.Command {
 		op := &statepb.Confirm{Suspicion: list[i].ID, Round: list[i].Round, Stuck: isStuck}
 		return &statepb.Command{Op: &statepb.Command_Confirm{Confirm: op}}
@@ -121,8 +121,8 @@ func (c *cluster) countWaits(ino uint64) (count int) {
 	return count
 }
 
-func reportedReader(ino uint64, id, pid int) *statepb.Reported {
-	r := reported(state.ReportHeld, ino, id, pid)
+func newReaderReport(ino uint64, id, pid int) *statepb.Reported {
+	r := newReport(state.ReportHeld, ino, id, pid)
 	r.Mode = uint32(queue.PR)
 	return r
 }

@@ -39,7 +39,7 @@ var loads = map[string]load{
 	"hosts":                 {run: hosts, limit: 1 << 14, shortSize: 1000},
 	"hosts-in-a-queue":      {run: hostsInQueue, limit: 1 << 14, shortSize: 1000},
 	"table-with-owners":     {run: tableWithOwners, limit: 60_000, shortSize: 2000},
-	"table-with-tally":      {run: tableWithTally, limit: 60_000, shortSize: 2000},
+	"table-with-tally":      {run: tableWithProcessIndex, limit: 60_000, shortSize: 2000},
 	"table-with-moves":      {run: tableWithMoves, limit: 60_000, shortSize: 2000},
 	"table-with-conversion": {run: tableWithConversion, limit: 60_000, shortSize: 2000},
 	"table-with-own-wait":   {run: tableWithOwnWait, limit: 60_000, shortSize: 2000},
@@ -52,8 +52,8 @@ var loads = map[string]load{
 	"table-with-busy-dir":   {run: tableWithBusyDirectory, limit: 60_000, shortSize: 2000},
 	"table-with-impatience": {run: tableWithImpatientWriter, limit: 200_000, shortSize: 11_000},
 	"table-with-null-crowd": {run: tableWithNullReaders, limit: 60_000, shortSize: 2000},
-	"table-with-tries":      {run: tableWithTries, limit: 60_000, shortSize: 2000},
-	"table-with-leaving":    {run: tableWithLeavingLocks, limit: 60_000, shortSize: 2000},
+	"table-with-tries":      {run: tableWithTryLocks, limit: 60_000, shortSize: 2000},
+	"table-with-leaving":    {run: tableWithPendingOrphans, limit: 60_000, shortSize: 2000},
 }
 
 // Reports in one command, as a host sends them.
@@ -68,11 +68,11 @@ const (
 func waitsOfOneProcess(c *cluster, size int) {
 	holder, waiter, other := c.open("holder"), c.open("waiter"), c.open("other")
 	file := c.makeFiles(holder, state.Root, 1)[0]
-	c.report(holder, 1, []*statepb.Reported{reported(state.ReportHeld, file, 1, 1)})
+	c.report(holder, 1, []*statepb.Reported{newReport(state.ReportHeld, file, 1, 1)})
 	c.send(other, acquire(file, queue.EX))
-	c.report(other, 1, []*statepb.Reported{reported(state.ReportWait, file, 1, 1)})
+	c.report(other, 1, []*statepb.Reported{newReport(state.ReportWait, file, 1, 1)})
 	c.send(waiter, acquire(file, queue.EX))
-	waits := each(size, func(i int) *statepb.Reported { return reported(state.ReportWait, file, i+1, 1) })
+	waits := each(size, func(i int) *statepb.Reported { return newReport(state.ReportWait, file, i+1, 1) })
 	c.report(waiter, waitsPerReport, waits)
 	c.withdraw(waiter, waits)
 }
@@ -81,9 +81,9 @@ func waitsOfOneProcess(c *cluster, size int) {
 func waitsForDirectory(c *cluster, size int) {
 	host := c.open("host")
 	file := c.makeFiles(host, state.Root, 1)[0]
-	c.report(host, 1, []*statepb.Reported{reported(state.ReportHeld, state.Root, 1, 1)})
+	c.report(host, 1, []*statepb.Reported{newReport(state.ReportHeld, state.Root, 1, 1)})
 	c.report(host, waitsPerReport, each(size, func(i int) *statepb.Reported {
-		w := reported(state.ReportWait, file, i+2, i+2)
+		w := newReport(state.ReportWait, file, i+2, i+2)
 		w.At = state.Root
 		return w
 	}))
@@ -98,7 +98,7 @@ func sessionWithLocks(c *cluster, size int) {
 		op := &statepb.SetXattr{Ino: files[i], Name: []byte(state.XattrLockDelay), Value: []byte("1")}
 		return &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: op}}
 	})...)
-	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return reported(state.ReportHeld, files[i], i+1, 1) }))
+	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return newReport(state.ReportHeld, files[i], i+1, 1) }))
 	c.expire(host)
 	for range 3 {
 		c.send(0, c.renewal())
@@ -115,7 +115,7 @@ func persistentLocks(c *cluster, size int) {
 		op := &statepb.Persist{Ino: files[i], Id: uint32(i + 1), Mode: uint32(queue.EX), Holder: &statepb.Holder{Pid: 1}}
 		return &statepb.Command{Op: &statepb.Command_Persist{Persist: op}}
 	})...)
-	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return reported(state.ReportHeld, files[i], i+1, 1) }))
+	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return newReport(state.ReportHeld, files[i], i+1, 1) }))
 	c.expire(host)
 	orphans := slices.Collect(c.state.View().AllPersistentLocks())
 	c.send(other, each(size, func(i int) *statepb.Command {
@@ -282,7 +282,7 @@ func (c *cluster) requireNoLocks() {
 	}
 }
 
-func reported(kind state.ReportKind, ino uint64, id, pid int) *statepb.Reported {
+func newReport(kind state.ReportKind, ino uint64, id, pid int) *statepb.Reported {
 	r := &statepb.Reported{Ino: ino, Id: uint64(id), Kind: uint32(kind), Mode: uint32(queue.EX), Pid: uint32(pid), Tgid: uint32(pid)}
 	if kind == state.ReportWait {
 		r.At, r.Rank = ino, int64(id)

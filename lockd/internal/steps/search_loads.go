@@ -16,11 +16,11 @@ func queueBehindReaders(c *cluster, size int) {
 	host := c.open("host")
 	dir := c.makeDirectories(host, 1)[0]
 	file, other := c.makeFiles(host, dir, 1)[0], c.makeFiles(host, state.Root, 1)[0]
-	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return reportedReader(file, i+1, i+1) }))
-	c.report(host, 1, []*statepb.Reported{reported(state.ReportWait, dir, 1, 3*size), reported(state.ReportHeld, other, 1, 2*size)})
-	c.reportInOneGo(host, each(size, func(i int) *statepb.Reported { return reported(state.ReportWait, file, size+i+1, size+i+1) }))
+	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return newReaderReport(file, i+1, i+1) }))
+	c.report(host, 1, []*statepb.Reported{newReport(state.ReportWait, dir, 1, 3*size), newReport(state.ReportHeld, other, 1, 2*size)})
+	c.reportInBurst(host, each(size, func(i int) *statepb.Reported { return newReport(state.ReportWait, file, size+i+1, size+i+1) }))
 	c.requireSuspicions(0)
-	c.report(host, 1, []*statepb.Reported{reported(state.ReportWait, other, 2, size)})
+	c.report(host, 1, []*statepb.Reported{newReport(state.ReportWait, other, 2, size)})
 	c.requireSuspicions(1)
 }
 
@@ -31,16 +31,16 @@ func heirsAboveTheirLocks(c *cluster, size int) {
 	host := c.open("host")
 	dir := c.makeDirectories(host, 1)[0]
 	files, other := c.makeFiles(host, dir, locks+1), c.makeFiles(host, state.Root, 1)[0]
-	c.report(host, locks, each(locks, func(i int) *statepb.Reported { return reported(state.ReportHeld, files[i], 1, parent) }))
-	c.report(host, 1, []*statepb.Reported{reported(state.ReportHeld, files[locks], 1, reader), reported(state.ReportHeld, other, 1, firstHeir+size-1)})
+	c.report(host, locks, each(locks, func(i int) *statepb.Reported { return newReport(state.ReportHeld, files[i], 1, parent) }))
+	c.report(host, 1, []*statepb.Reported{newReport(state.ReportHeld, files[locks], 1, reader), newReport(state.ReportHeld, other, 1, firstHeir+size-1)})
 	inherited := each(locks, func(i int) *statepb.ReportKey { return &statepb.ReportKey{Ino: files[i], Id: 1} })
-	c.reportInOneGo(host, each(size, func(i int) *statepb.Reported {
-		w := reported(state.ReportWait, dir, i+1, firstHeir+i)
+	c.reportInBurst(host, each(size, func(i int) *statepb.Reported {
+		w := newReport(state.ReportWait, dir, i+1, firstHeir+i)
 		w.Holds = inherited
 		return w
 	}))
 	c.requireSuspicions(0)
-	c.report(host, 1, []*statepb.Reported{reported(state.ReportWait, other, 2, reader)})
+	c.report(host, 1, []*statepb.Reported{newReport(state.ReportWait, other, 2, reader)})
 	c.requireSuspicions(1)
 }
 
@@ -49,8 +49,8 @@ func heirsAboveTheirLocks(c *cluster, size int) {
 func queueAboveOwnLocks(c *cluster, size int) {
 	host := c.open("host")
 	files := c.makeFiles(host, state.Root, size)
-	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return reported(state.ReportHeld, files[i], i+1, 1) }))
-	c.reportInOneGo(host, each(size, func(i int) *statepb.Reported { return reported(state.ReportWait, state.Root, i+1, 1) }))
+	c.report(host, locksPerReport, each(size, func(i int) *statepb.Reported { return newReport(state.ReportHeld, files[i], i+1, 1) }))
+	c.reportInBurst(host, each(size, func(i int) *statepb.Reported { return newReport(state.ReportWait, state.Root, i+1, 1) }))
 	c.requireSuspicions(0)
 }
 
@@ -59,15 +59,15 @@ func queueAboveOwnLocks(c *cluster, size int) {
 func chainOfProcesses(c *cluster, size int) {
 	host := c.open("host")
 	files := c.makeFiles(host, state.Root, size+1)
-	c.report(host, locksPerReport, each(size+1, func(i int) *statepb.Reported { return reported(state.ReportHeld, files[i], 1, i+1) }))
-	c.report(host, 1, []*statepb.Reported{reported(state.ReportWait, state.Root, 1, 2*size)})
-	c.reportInOneGo(host, each(size, func(i int) *statepb.Reported { return reported(state.ReportWait, files[i], 2, i+2) }))
-	c.report(host, 1, []*statepb.Reported{reported(state.ReportWait, files[size], 2, size+2)})
+	c.report(host, locksPerReport, each(size+1, func(i int) *statepb.Reported { return newReport(state.ReportHeld, files[i], 1, i+1) }))
+	c.report(host, 1, []*statepb.Reported{newReport(state.ReportWait, state.Root, 1, 2*size)})
+	c.reportInBurst(host, each(size, func(i int) *statepb.Reported { return newReport(state.ReportWait, files[i], 2, i+2) }))
+	c.report(host, 1, []*statepb.Reported{newReport(state.ReportWait, files[size], 2, size+2)})
 	c.requireSuspicions(0)
 }
 
-// reportInOneGo reports waits faster than the leader continues the searches.
-func (c *cluster) reportInOneGo(session uint64, waits []*statepb.Reported) {
+// reportInBurst reports waits faster than the leader continues the searches.
+func (c *cluster) reportInBurst(session uint64, waits []*statepb.Reported) {
 	var cmds []*statepb.Command
 	for part := range slices.Chunk(waits, waitsPerReport) {
 		cmds = append(cmds, &statepb.Command{Op: &statepb.Command_Report{Report: &statepb.Report{Set: part}}})

@@ -27,31 +27,31 @@ func tableWithOwners(c *cluster, size int) {
 		h.requireWaits(size)
 		for i := range own {
 			l := own[len(own)-1-i]
-			h.table.Convert(l, queue.CR, 0, table.Own{})
+			h.table.Convert(l, queue.CR, 0, table.OwnLocks{})
 			h.table.Release(l)
-			h.answerCommands()
+			h.applyProposals()
 		}
 	})
 }
 
-// tableWithTally lets an owner of many locks request their directory as often, behind a stranger.
+// tableWithProcessIndex lets an owner of many locks request their directory as often, behind a stranger.
 // Then it releases the locks.
-func tableWithTally(c *cluster, size int) {
+func tableWithProcessIndex(c *cluster, size int) {
 	c.onTable(func(h *host) {
-		dir, tally := h.makeNode(state.Root), new(table.Tally)
+		dir, tally := h.makeNode(state.Root), new(table.ProcessIndex)
 		stranger := h.request(h.makeNode(dir), queue.EX)
 		held := each(size, func(int) *table.Lock { return h.request(h.makeNode(dir), queue.EX) })
 		for _, l := range held {
-			h.table.AddToTally(tally, l)
+			h.table.AddToProcessIndex(tally, l)
 		}
 		for range size {
-			h.table.Request(&table.Lock{Ino: dir}, queue.EX, 0, table.Own{Tally: tally})
-			h.answerCommands()
+			h.table.Request(&table.Lock{Ino: dir}, queue.EX, 0, table.OwnLocks{Index: tally})
+			h.applyProposals()
 		}
 		for _, l := range append(held[1:], stranger) {
 			h.requireWaits(size)
 			h.table.Release(l)
-			h.answerCommands()
+			h.applyProposals()
 		}
 		h.requireWaits(size - 1)
 	})
@@ -68,11 +68,11 @@ func tableWithMoves(c *cluster, size int) {
 			l := h.request(file, queue.PR)
 			h.parents[file] = to
 			h.table.ApplyChange(state.Change{Kind: state.NodeMoved, Ino: file, Parent: from, NewParent: to})
-			if !l.Held() || !h.table.Pin(unused) {
+			if !l.IsHeld() || !h.table.Pin(unused) {
 				log.Fatal("a moved lock is lost, or an unused file is busy")
 			}
 			h.table.Unpin(unused)
-			h.answerCommands()
+			h.applyProposals()
 		}
 	})
 }
@@ -85,11 +85,11 @@ func tableWithConversion(c *cluster, size int) {
 		dir := h.makeNode(state.Root)
 		converting := h.request(dir, queue.CR)
 		below := each(size, func(int) *table.Lock { return h.request(h.makeNode(dir), queue.PR) })
-		h.table.Convert(converting, queue.EX, 0, table.Own{})
+		h.table.Convert(converting, queue.EX, 0, table.OwnLocks{})
 		h.requireWaits(size + 1)
 		for _, l := range below {
 			h.table.Release(l)
-			h.answerCommands()
+			h.applyProposals()
 		}
 		h.requireWaits(size)
 	})
@@ -116,10 +116,10 @@ func tableWithOneWriter(c *cluster, size int) {
 			if i == size {
 				mode = queue.EX
 			}
-			h.table.Request(&table.Lock{Ino: file}, mode, 0, table.Own{})
+			h.table.Request(&table.Lock{Ino: file}, mode, 0, table.OwnLocks{})
 		}
 		h.requireWaits(2*size + 1)
-		for h.answerCommands(); h.table.HasDeferredGrants(); h.answerCommands() {
+		for h.applyProposals(); h.table.HasDeferredGrants(); h.applyProposals() {
 			h.table.GrantDeferred()
 		}
 		h.requireWaits(size + 1)
@@ -132,8 +132,8 @@ func tableWithConverters(c *cluster, size int) {
 		file := h.makeNode(state.Root)
 		h.request(file, queue.PW)
 		for _, l := range each(size, func(int) *table.Lock { return h.request(file, queue.CR) }) {
-			h.table.Convert(l, queue.PW, 0, table.Own{})
-			h.answerCommands()
+			h.table.Convert(l, queue.PW, 0, table.OwnLocks{})
+			h.applyProposals()
 		}
 		h.requireWaits(size)
 	})
@@ -165,7 +165,7 @@ func tableWithRetreats(c *cluster, size int) {
 			file := h.makeNode(dir)
 			own := h.request(file, queue.EX)
 			h.request(file, queue.EX)
-			if !h.request(dir, queue.EX, own).Held() {
+			if !h.request(dir, queue.EX, own).IsHeld() {
 				log.Fatal("a request has not retreated")
 			}
 		}
@@ -179,7 +179,7 @@ func tableWithUpgrades(c *cluster, size int) {
 		dir := h.makeNode(state.Root)
 		h.request(dir, queue.PR)
 		for _, l := range each(size, func(int) *table.Lock { return h.request(h.makeNode(dir), queue.PR) }) {
-			h.table.Convert(l, queue.EX, 0, table.Own{})
+			h.table.Convert(l, queue.EX, 0, table.OwnLocks{})
 			h.request(dir, queue.PR)
 		}
 		h.requireWaits(2 * size)
@@ -194,9 +194,9 @@ func tableWithBusyOwner(c *cluster, size int) {
 		own := each(size, func(int) *table.Lock { return h.request(h.makeNode(dir), queue.EX) })
 		h.request(dir, queue.EX, own...)
 		for _, l := range own {
-			h.table.Convert(l, queue.PR, 0, table.Own{})
+			h.table.Convert(l, queue.PR, 0, table.OwnLocks{})
 			h.table.Release(l)
-			h.answerCommands()
+			h.applyProposals()
 		}
 		h.requireWaits(1)
 	})
@@ -217,17 +217,17 @@ func tableWithBusyDirectory(c *cluster, size int) {
 			h.table.ApplyChange(state.Change{Kind: state.XattrChanged, Ino: dir, Name: state.XattrEphemeral})
 			from, to = to, from
 		}
-		if !locks[0].Held() {
+		if !locks[0].IsHeld() {
 			log.Fatal("a moved lock is lost")
 		}
 	})
 }
 
-// tableWithTries lets time pass while one try waits beside the crowd.
-func tableWithTries(c *cluster, size int) {
+// tableWithTryLocks lets time pass while one try waits beside the crowd.
+func tableWithTryLocks(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)
-		h.table.Request(&table.Lock{Ino: h.makeNode(state.Root)}, queue.EX, queue.NoQueue, table.Own{})
+		h.table.Request(&table.Lock{Ino: h.makeNode(state.Root)}, queue.EX, queue.NoQueue, table.OwnLocks{})
 		for now := range int64(size) {
 			h.table.Tick(now)
 		}
@@ -235,9 +235,9 @@ func tableWithTries(c *cluster, size int) {
 	})
 }
 
-// tableWithLeavingLocks closes persistent locks below a directory that their process holds, and
+// tableWithPendingOrphans closes persistent locks below a directory that their process holds, and
 // at which as many requests wait. They become orphan locks when it releases the directory.
-func tableWithLeavingLocks(c *cluster, size int) {
+func tableWithPendingOrphans(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
 		above := h.request(dir, queue.EX)
@@ -246,17 +246,17 @@ func tableWithLeavingLocks(c *cluster, size int) {
 		}
 		substitutes := each(size, func(int) *table.Lock {
 			l := &table.Lock{Ino: h.makeNode(dir)}
-			h.table.Request(l, queue.EX, queue.Persistent, table.Own{Locks: []*table.Lock{above}})
-			h.answerCommands()
+			h.table.Request(l, queue.EX, queue.Persistent, table.OwnLocks{Locks: []*table.Lock{above}})
+			h.applyProposals()
 			substitute := &table.Lock{Ino: l.Ino}
-			h.table.Leave(l, substitute)
+			h.table.MakeOrphan(l, substitute)
 			return substitute
 		})
-		if !substitutes[0].IsLeaving() {
+		if !substitutes[0].IsBecomingOrphan() {
 			log.Fatal("a lock is left below a lock that excludes it")
 		}
 		h.table.Release(above)
-		if slices.ContainsFunc(substitutes, (*table.Lock).Held) {
+		if slices.ContainsFunc(substitutes, (*table.Lock).IsHeld) {
 			log.Fatal("a lock is not left")
 		}
 	})
@@ -276,7 +276,7 @@ func tableWithImpatientWriter(c *cluster, size int) {
 			h.table.NotifyDeferred()
 			h.table.Release(writer)
 			h.table.NotifyDeferred()
-			if h.table.HasLock(file, queue.PR, 1, (*table.Lock).Held) || h.table.HasDeferredNotices() {
+			if h.table.HasLock(file, queue.PR, 1, (*table.Lock).IsHeld) || h.table.HasDeferredNotices() {
 				log.Fatal("a wrong token is confirmed, or notices are due for no request")
 			}
 		}
@@ -311,7 +311,7 @@ const hostSession = 1
 func (c *cluster) onTable(load func(h *host)) {
 	h := &host{parents: map[uint64]uint64{state.Root: 0}}
 	h.table = table.New(table.Config{Tree: h})
-	h.table.BeginSession(hostSession, 0)
+	h.table.StartSession(hostSession, 0)
 	steps, err := countSteps(func() { load(h) })
 	if err != nil {
 		log.Fatal(err)
@@ -336,8 +336,8 @@ func (h *host) makeNode(dir uint64) uint64 {
 
 func (h *host) request(ino uint64, mode queue.Mode, own ...*table.Lock) *table.Lock {
 	l := &table.Lock{Ino: ino}
-	h.table.Request(l, mode, 0, table.Own{Locks: own})
-	h.answerCommands()
+	h.table.Request(l, mode, 0, table.OwnLocks{Locks: own})
+	h.applyProposals()
 	return l
 }
 
@@ -356,7 +356,7 @@ func (h *host) requireWaits(want int) {
 	}
 }
 
-func (h *host) answerCommands() {
+func (h *host) applyProposals() {
 	for h.table.HasOutput() {
 		cmds := h.table.TakeOutput().Proposals
 		for _, cmd := range cmds {
@@ -364,12 +364,12 @@ func (h *host) answerCommands() {
 			cmd.Session, cmd.Seq = hostSession, h.seq
 		}
 		for _, cmd := range cmds {
-			h.answer(cmd)
+			h.applyCommand(cmd)
 		}
 	}
 }
 
-func (h *host) answer(cmd *statepb.Command) {
+func (h *host) applyCommand(cmd *statepb.Command) {
 	for _, s := range cmd.GetAcquire().GetSteps() {
 		h.table.ApplyChange(state.Change{Kind: state.HostGranted, Session: hostSession, Ino: s.Ino, Mode: queue.Mode(s.Want), GrantSeq: cmd.Seq})
 	}

@@ -26,8 +26,8 @@ func (t *Table) Adopt(l *Lock, orphan *state.PersistentLock, flags queue.Flags) 
 	if r.recall.removable {
 		t.proposeRemovable(r, false)
 	}
-	l.Flags, l.isRecording = flags, true
-	g := &unrecordedGrant{lock: l, ino: l.Ino, id: t.nextPersistentID(), mode: orphan.Mode, isAdoption: true}
+	l.Flags, l.isPersisting = flags, true
+	g := &unpersistedGrant{lock: l, ino: l.Ino, id: t.nextPersistentID(), mode: orphan.Mode, isAdoption: true}
 	op := &statepb.Adopt{OrphanId: orphan.ID, Mode: uint32(orphan.Mode), Id: g.id, Holder: &statepb.Holder{Pid: l.PID, Uid: l.UID}}
 	if orphan.Key() != 0 {
 		op.Key, g.token = orphan.Key(), orphan.Token
@@ -61,18 +61,18 @@ func (t *Table) checkAdoption(l *Lock, r *resource) Reason {
 	switch {
 	case t.grantsFrozen:
 		return NoLease
-	case !t.HasRoomForLocks(l.UID, 1) || t.adoptionCount == maxAdoptions:
+	case !t.HasCapacityForLocks(l.UID, 1) || t.adoptionCount == maxAdoptions:
 		return NoLocks
-	case t.isPinned(r) || t.isTakingOver:
+	case t.isPinned(r) || t.isReloading:
 		return Busy
 	}
 	return 0
 }
 
 // finishAdoption grants or refuses an adoption that the state has answered.
-func (t *Table) finishAdoption(g *unrecordedGrant, steps []commandStep, code state.Code) {
+func (t *Table) finishAdoption(g *unpersistedGrant, steps []commandStep, code state.Code) {
 	l, r := g.lock, steps[0].resource
-	l.isRecording = false
+	l.isPersisting = false
 	t.adoptionCount--
 	for _, s := range steps {
 		s.resource.adoptions--
@@ -90,7 +90,7 @@ func (t *Table) finishAdoption(g *unrecordedGrant, steps []commandStep, code sta
 	if g.mode.Writes() { // the raise followed all earlier commands, as RequireLoggedGrant demands
 		r.host.tokenCount, r.host.ignoredRaises = 1, 0
 	}
-	if !t.RestoreLock(l, HeldLock{Mode: g.mode, Flags: l.Flags, Since: t.now, Token: cmp.Or(g.token, t.currentToken(r)), PersistentID: g.id}) {
+	if !t.RestoreLock(l, HeldLockHandover{Mode: g.mode, Flags: l.Flags, Since: t.now, Token: cmp.Or(g.token, t.currentToken(r)), PersistentID: g.id}) {
 		panic("table: the host locks do not cover an adopted lock")
 	}
 	if l.Flags&queue.Persistent != 0 {
@@ -104,7 +104,7 @@ func (t *Table) finishAdoption(g *unrecordedGrant, steps []commandStep, code sta
 // refuseAdoptions refuses the adoptions of a session that ends. A lock that was adopted all the
 // same becomes an orphan lock again.
 func (t *Table) refuseAdoptions() {
-	for _, pending := range t.unanswered {
+	for _, pending := range t.pendingCommands {
 		if g := pending.grant; g != nil && g.isAdoption {
 			resetLock(g.lock)
 			t.emit(Event{Kind: Refused, Lock: g.lock, Reason: NoLease})

@@ -35,7 +35,7 @@ func (t *Table) ApplyChange(c state.Change) {
 	}
 	switch c.Kind {
 	case state.CommandDone:
-		t.applyAnswer(c)
+		t.applyResult(c)
 	case state.HostGranted:
 		t.applyHostGranted(c)
 	case state.ValueCommitted:
@@ -44,8 +44,8 @@ func (t *Table) ApplyChange(c state.Change) {
 		if r := t.resources[c.Ino]; r != nil {
 			r.host.mode = c.Mode
 			if r.host.mode == queue.None {
-				t.endRecall(r)
-				r.recall.clearTries()
+				t.clearRecall(r)
+				r.recall.clearTryLocks()
 			}
 			t.markDirty(r)
 		}
@@ -93,14 +93,14 @@ func (t *Table) applyHostRefused(c state.Change) {
 	if r == nil || r.host.pendingRaises > 0 || r.host.raiseMode == queue.None {
 		return
 	}
-	if !r.host.raiseIsTry {
-		t.refuseAskedTries(r)
+	if !r.host.raiseIsTryLock {
+		t.refuseQueriedTryLocks(r)
 		return
 	}
 	l := r.host.raiseWaiter
 	r.host.raiseMode, r.host.raiseWaiter = queue.None, nil
 	if l != nil {
-		t.endRefusedRequest(l, r, state.Busy)
+		t.failRefusedRequest(l, r, state.Busy)
 	}
 	t.markDirty(r)
 }

@@ -18,12 +18,12 @@ func (t *Table) RestoreView(v *state.View) {
 		t.processChanges()
 		return
 	}
-	grants := t.dropAnswered(session.Seq)
+	grants := t.dropAppliedCommands(session.Seq)
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		r.host.mode = queue.None
-		r.recall.removable = r.recall.unansweredRemovable > 0
-		t.endRecall(r)
-		r.recall.clearTries()
+		r.recall.removable = r.recall.pendingRemovable > 0
+		t.clearRecall(r)
+		r.recall.clearTryLocks()
 		if r.host.pendingRaises == 0 {
 			r.host.raiseMode, r.host.raiseWaiter = queue.None, nil
 		}
@@ -34,7 +34,7 @@ func (t *Table) RestoreView(v *state.View) {
 			t.restoreHostLock(h)
 		}
 	}
-	for _, pending := range t.unanswered { // the view still has the waits that these withdraw
+	for _, pending := range t.pendingCommands { // the view still has the waits that these withdraw
 		if r := t.resources[pending.command.GetCancel().GetIno()]; r != nil && r.host.pendingRaises == 0 {
 			r.host.raiseMode = queue.None
 		}
@@ -50,17 +50,17 @@ func (t *Table) RestoreView(v *state.View) {
 		for _, s := range pending.steps {
 			s.resource.host.pendingLowers--
 		}
-		t.finishRecording(pending, pending.grant.findAnswer(v, t.session))
+		t.finishPersisting(pending, pending.grant.findResult(v, t.session))
 		t.processChanges()
 	}
 }
 
-// dropAnswered drops the pending commands that the state has applied. It returns those for which a
+// dropAppliedCommands drops the pending commands that the state has applied. It returns those for which a
 // grant waits, with their steps still counted.
-func (t *Table) dropAnswered(seq uint64) (grants []pendingCommand) {
-	for len(t.unanswered) > 0 && t.unanswered[0].command.Seq != 0 && t.unanswered[0].command.Seq <= seq {
-		pending := t.unanswered[0]
-		t.unanswered = t.unanswered[1:]
+func (t *Table) dropAppliedCommands(seq uint64) (grants []pendingCommand) {
+	for len(t.pendingCommands) > 0 && t.pendingCommands[0].command.Seq != 0 && t.pendingCommands[0].command.Seq <= seq {
+		pending := t.pendingCommands[0]
+		t.pendingCommands = t.pendingCommands[1:]
 		if pending.grant != nil {
 			grants = append(grants, pending)
 			continue
@@ -71,7 +71,7 @@ func (t *Table) dropAnswered(seq uint64) (grants []pendingCommand) {
 				continue
 			}
 			if s.setsRemovable {
-				s.resource.recall.removableAnswered()
+				s.resource.recall.handleRemovableResult()
 				continue
 			}
 			s.resource.host.pendingLowers--
@@ -134,7 +134,7 @@ func (t *Table) restoreHostLock(h state.HostLock) {
 		r.recall.usedElsewhere = true
 	}
 	if r.host.pendingRaises == 0 && h.Wanted != queue.None {
-		r.host.raiseMode, r.host.raiseIsTry, r.host.raiseIsConversion = h.Wanted, h.Try, h.Convert
+		r.host.raiseMode, r.host.raiseIsTryLock, r.host.raiseIsConversion = h.Wanted, h.IsTryLock, h.Convert
 	}
 	t.markDirty(r)
 }

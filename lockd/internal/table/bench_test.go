@@ -52,9 +52,9 @@ func newCachedTable(tb testing.TB, depth int) (*Table, *Lock) {
 		tree[i+2] = i + 1
 	}
 	t := New(Config{Tree: tree})
-	t.BeginSession(7, 0)
+	t.StartSession(7, 0)
 	l := &Lock{Ino: uint64(depth) + 1}
-	t.Request(l, queue.EX, 0, Own{})
+	t.Request(l, queue.EX, 0, OwnLocks{})
 	var seq uint64
 	grantAll(t, &seq)
 	if l.Mode != queue.EX {
@@ -91,12 +91,12 @@ func TestIdleLocksAreReleasedInParts(t *testing.T) {
 		tree[i+2] = 1
 	}
 	tab := New(Config{Tree: tree, MaxIdle: most})
-	tab.BeginSession(7, 0)
+	tab.StartSession(7, 0)
 	var seq uint64
 	locks := make([]Lock, files)
 	for i := range locks {
 		locks[i].Ino = uint64(i) + 2
-		tab.Request(&locks[i], queue.EX, 0, Own{})
+		tab.Request(&locks[i], queue.EX, 0, OwnLocks{})
 		grantAll(tab, &seq)
 	}
 	for i := range locks {
@@ -107,7 +107,7 @@ func TestIdleLocksAreReleasedInParts(t *testing.T) {
 		before := tab.CachedCount()
 		tab.Tick(now)
 		n := len(tab.output.Proposals)
-		if tab.Tick(now); n == 0 || n > minReleasesAtOnce || len(tab.output.Proposals) != n {
+		if tab.Tick(now); n == 0 || n > minReleaseBatch || len(tab.output.Proposals) != n {
 			t.Fatalf("%d released at once, and %d more before their answers", n, len(tab.output.Proposals)-n)
 		}
 		grantAll(tab, &seq)
@@ -129,7 +129,7 @@ func BenchmarkOpenRelease(b *testing.B) {
 			for b.Loop() {
 				// once in a million times, when the token's counter is full
 				if !tab.TryRequest(l, queue.EX, 0) {
-					tab.Request(l, queue.EX, 0, Own{})
+					tab.Request(l, queue.EX, 0, OwnLocks{})
 					grantAll(tab, &seq)
 				}
 				tab.Release(l)
@@ -146,7 +146,7 @@ func BenchmarkConvert(b *testing.B) {
 	tab.TryRequest(l, queue.PR, 0)
 	for b.Loop() {
 		if !tab.TryConvert(l, queue.EX, 0) {
-			tab.Convert(l, queue.EX, 0, Own{})
+			tab.Convert(l, queue.EX, 0, OwnLocks{})
 			grantAll(tab, &seq)
 		}
 		tab.TryConvert(l, queue.PR, 0)
@@ -161,7 +161,7 @@ func BenchmarkHandOff(b *testing.B) {
 	seq := uint64(100)
 	tab.TryRequest(first, queue.EX, 0)
 	for b.Loop() {
-		tab.Request(second, queue.EX, 0, Own{})
+		tab.Request(second, queue.EX, 0, OwnLocks{})
 		tab.Release(first)
 		grantAll(tab, &seq)
 		if second.Mode != queue.EX {
@@ -180,12 +180,12 @@ func BenchmarkWaitReported(b *testing.B) {
 		tree[i+3] = 2
 	}
 	tab := New(Config{Tree: tree})
-	tab.BeginSession(7, 0)
+	tab.StartSession(7, 0)
 	locks := make([]Lock, n)
 	var seq uint64
 	for i := range locks {
 		locks[i].Ino = uint64(i) + 3
-		tab.Request(&locks[i], queue.EX, 0, Own{})
+		tab.Request(&locks[i], queue.EX, 0, OwnLocks{})
 		grantAll(tab, &seq)
 	}
 	tab.ApplyChange(state.Change{Kind: state.Recall, Session: 7, Ino: 2, OtherSession: 8, Wanted: queue.EX})
@@ -214,12 +214,12 @@ func BenchmarkManyLocks(b *testing.B) {
 		runtime.GC()
 		runtime.ReadMemStats(&before)
 		tab := New(Config{Tree: tree})
-		tab.BeginSession(7, 0)
+		tab.StartSession(7, 0)
 		locks := make([]Lock, n)
 		var seq uint64
 		for i := range locks {
 			locks[i].Ino = uint64(i) + 3
-			tab.Request(&locks[i], queue.EX, 0, Own{})
+			tab.Request(&locks[i], queue.EX, 0, OwnLocks{})
 			grantAll(tab, &seq)
 		}
 		runtime.GC()

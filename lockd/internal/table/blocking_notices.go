@@ -11,26 +11,26 @@ import (
 // This file emits the blocking notices (VMS: blocking ASTs): the events that tell a lock which
 // request it blocks.
 
-// maxNotifiedAgain limits repeated notices. If at most so many locks block a request, they get a
+// maxRenotifiedBlockers limits repeated notices. If at most so many locks block a request, they get a
 // notice for every such request. If more locks do, they get one only for the first request in each
 // mode.
-const maxNotifiedAgain = 64
+const maxRenotifiedBlockers = 64
 
 // notifyBlockers notifies the locks that block l at r.
 func (t *Table) notifyBlockers(l *Lock, r *resource) {
 	mode := l.modeAt(r)
 	isFirst := r.q.WantedCount(mode) == 1
-	if !isFirst && r.q.ConflictCount(mode) > maxNotifiedAgain {
+	if !isFirst && r.q.ConflictCount(mode) > maxRenotifiedBlockers {
 		return
 	}
-	if isFirst && t.notices.deferIfMany(r.noticeLooks(mode), noticeCause{top: r, wanted: mode}, Requester{}) {
+	if isFirst && t.notices.deferIfMany(r.noticeCandidateCount(mode), noticeCause{top: r, wanted: mode}, Requester{}) {
 		return
 	}
 	for b := range r.q.Blockers(l) {
 		switch {
 		case b.Waiting:
 			return // only waiters follow
-		case b.Intent && !isFirst && r.intentCount() > maxNotifiedAgain:
+		case b.Intent && !isFirst && r.intentCount() > maxRenotifiedBlockers:
 		case b.Intent:
 			for o := range r.intentHolders(math.MaxInt) {
 				if n := o.intentsAt(r); n[intentIndex(b.Mode)] > 0 && !t.isExemptFrom(l, o, r) {
@@ -43,8 +43,8 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 	}
 }
 
-// noticeLooks returns the number of locks among which the blockers of a request for a mode are.
-func (r *resource) noticeLooks(mode queue.Mode) int {
+// noticeCandidateCount returns the number of locks among which the blockers of a request for a mode are.
+func (r *resource) noticeCandidateCount(mode queue.Mode) int {
 	looks := r.q.ConflictCount(mode)
 	if r.q.IntentCount(queue.CW) > 0 && !queue.Compatible(queue.CW, mode) {
 		return max(looks, r.intentCount())
@@ -59,16 +59,16 @@ func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
 	isFirst := r.recall.details != nil && !r.recall.details.notifiedModes[wanted]
 	if isFirst {
 		r.recall.details.notifiedModes[wanted] = true
-		if t.notices.deferIfMany(r.noticeLooks(wanted), noticeCause{top: r, wanted: wanted, isRemote: true}, by) {
+		if t.notices.deferIfMany(r.noticeCandidateCount(wanted), noticeCause{top: r, wanted: wanted, isRemote: true}, by) {
 			return
 		}
 	}
-	if isFirst || r.q.ConflictCount(wanted) <= maxNotifiedAgain {
+	if isFirst || r.q.ConflictCount(wanted) <= maxRenotifiedBlockers {
 		for l := range r.q.ConflictingHolders(wanted) {
 			t.emit(Event{Kind: Blocking, Lock: l, Mode: wanted, Requester: by, Ino: r.ino})
 		}
 	}
-	if !isFirst && (r.recall.details != nil || r.intentCount() > maxNotifiedAgain) {
+	if !isFirst && (r.recall.details != nil || r.intentCount() > maxRenotifiedBlockers) {
 		return
 	}
 	for i := range 2 {

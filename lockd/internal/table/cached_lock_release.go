@@ -22,7 +22,7 @@ func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*
 	// behind another request, that would repeat for ever. Instead, the next Tick answers the try
 	// that the lock is in use.
 	converts := waiting && next.Convert && has.Covers(next.Wanted)
-	for _, try := range r.recall.tries() {
+	for _, try := range r.recall.tryLocks() {
 		if use == queue.None || wouldUnblock(try.wanted) && !converts { // even NL blocks a removal
 			return true
 		}
@@ -94,10 +94,10 @@ func (t *Table) removeIdle(r *resource) {
 	t.idleCount--
 }
 
-// minReleasesAtOnce is the least number of idle locks that are released at once, if so many are
+// minReleaseBatch is the least number of idle locks that are released at once, if so many are
 // due. More are released in parts: a log that has to release a hundred thousand locks at once has
 // no room for renewals.
-const minReleasesAtOnce = 256
+const minReleaseBatch = 256
 
 // ReleaseIdle makes the next Ticks release all locks that are idle at this time.
 func (t *Table) ReleaseIdle() { t.releaseIdleBefore = t.now + int64(time.Millisecond) }
@@ -105,19 +105,19 @@ func (t *Table) ReleaseIdle() { t.releaseIdleBefore = t.now + int64(time.Millise
 // NeedsTick reports whether host locks may have to be released or lowered within
 // Config.ShortIdleTimeout, so that the next Tick should come soon.
 func (t *Table) NeedsTick() bool {
-	return t.session != 0 && (t.isLoweringNear() || t.idle.First() != nil && t.isIdleExpired(t.idle.First()))
+	return t.session != 0 && (t.isLoweringDueSoon() || t.idle.First() != nil && t.isIdleExpired(t.idle.First()))
 }
 
 // releaseExpiredIdle releases a part of the idle locks that are too many or idle for too long. It
 // releases none while the commands of the last part have no answer. See NeedsTick.
 func (t *Table) releaseExpiredIdle() {
-	room := max(minReleasesAtOnce, (t.idleCount-t.cfg.MaxIdle)/minReleasesAtOnce)
-	if len(t.unanswered) >= room {
+	room := max(minReleaseBatch, (t.idleCount-t.cfg.MaxIdle)/minReleaseBatch)
+	if len(t.pendingCommands) >= room {
 		return
 	}
 	for r := t.idle.First(); r != nil && t.isIdleExpired(r) && room > 0; r = t.idle.First() {
 		t.removeIdle(r)
-		r.recall.bounces, r.usage = 0, usage{}
+		r.recall.bounces, r.usage = 0, cacheUsage{}
 		if r.host.effectiveMode() != queue.None {
 			t.proposeLower(r, queue.None)
 		}

@@ -16,9 +16,9 @@ func (t *Table) Check() error {
 	if len(t.passedLocks)+len(t.dirtyResources) > 0 {
 		return fmt.Errorf("table: %d passed locks and %d changed resources were not processed", len(t.passedLocks), len(t.dirtyResources))
 	}
-	c := checker{t: t, ownRefs: make(map[*Lock]int), intents: make(map[*resource]*[2]int), unansweredSteps: make(map[*resource][2]uint32)}
+	c := checker{t: t, ownRefs: make(map[*Lock]int), intents: make(map[*resource]*[2]int), pendingSteps: make(map[*resource][2]uint32)}
 	c.checkLocks()
-	c.countUnanswered()
+	c.countPendingSteps()
 	n := 0
 	for r := t.allResources.First(); r != nil && c.err == nil; r = r.links.Next() {
 		n++
@@ -36,14 +36,14 @@ func (t *Table) Check() error {
 type checker struct {
 	t           *Table
 	seen, waits quota.Counter
-	tries       int
+	tryLocks    int
 	idles       int
 	recalls     int
 	ownRefs     map[*Lock]int
 	intents     map[*resource]*[2]int
 	// unanswered commands that lower the host lock, and those of them that raise it
-	unansweredSteps map[*resource][2]uint32
-	err             error
+	pendingSteps map[*resource][2]uint32
+	err          error
 }
 
 func (c *checker) require(ok bool, format string, args ...any) {
@@ -67,10 +67,10 @@ func (c *checker) checkLocks() {
 	waitIntents := make(map[*resource][2]int)
 	for l := c.t.waitingLocks.First(); l != nil; l = l.waiting.links.Next() {
 		c.waits.Add(l.UID, 1)
-		if l.isTry() {
-			_, isListed := c.t.tries[l.waitResource()][l]
+		if l.isTryLock() {
+			_, isListed := c.t.tryLocks[l.waitResource()][l]
 			c.require(isListed, "inode %d: a try is not listed where it waits", l.Ino)
-			c.tries++
+			c.tryLocks++
 		}
 		if l.Mode == queue.None {
 			c.countLock(l)
@@ -83,7 +83,7 @@ func (c *checker) checkLocks() {
 			at, isLister := c.t.ownLockUsers[o][l]
 			c.require(isLister && at == i, "inode %d: a request is not among the listers of one of its own locks", l.Ino)
 			x := l.waiting.exemptions
-			c.require(x == nil || x.parts[i] == c.t.exemptionBy(l, o, x.at), "inode %d: an exemption of a request is out of date", l.Ino)
+			c.require(x == nil || x.parts[i] == c.t.exemptionBy(l, o, x.resource), "inode %d: an exemption of a request is out of date", l.Ino)
 			c.ownRefs[o]++
 		}
 		countWaitIntents(waitIntents, l, 1)
@@ -91,7 +91,7 @@ func (c *checker) checkLocks() {
 	c.require(maps.Equal(c.t.waitIntents, waitIntents), "the counts of the intents of waiting locks are wrong")
 	c.checkWriteCounts()
 	c.checkIntentHolders()
-	c.checkTallies()
+	c.checkProcessIndexes()
 }
 
 // checkIntentHolders checks that the short walk to the holders of intents finds the same locks as
@@ -111,29 +111,29 @@ func (c *checker) checkIntentHolders() {
 	}
 }
 
-// checkTallies checks that the tallies hold granted locks, and count exactly their intents.
-func (c *checker) checkTallies() {
-	want, sizes := make(map[*resource]intentCounts), make(map[*Tally]int)
-	for l, place := range c.t.tallyPlaces {
-		list := place.tally.locks[heldKind{l.resource, l.Mode}]
-		c.require(l.Held() && slices.Index(list, l) == place.index, "inode %d: a lock is not at its place in a tally", l.Ino)
+// checkProcessIndexes checks that the tallies hold granted locks, and count exactly their intents.
+func (c *checker) checkProcessIndexes() {
+	want, sizes := make(map[*resource]intentCounts), make(map[*ProcessIndex]int)
+	for l, place := range c.t.indexPositions {
+		list := place.owner.locks[resourceMode{l.resource, l.Mode}]
+		c.require(l.IsHeld() && slices.Index(list, l) == place.index, "inode %d: a lock is not at its place in a tally", l.Ino)
 		if c.err != nil {
 			return
 		}
-		sizes[place.tally]++
+		sizes[place.owner]++
 		for a := l.resource.parent; a != nil && l.Mode != queue.NL; a = a.parent {
 			if want[a] == nil {
 				want[a] = make(intentCounts)
 			}
-			for _, part := range [...]tallyPart{{place.tally, allTasks}, {place.tally, uint64(l.Task)}} {
+			for _, part := range [...]indexTaskKey{{place.owner, allTasks}, {place.owner, uint64(l.Task)}} {
 				if want[a][part] == [2]uint32{} {
-					sizes[part.tally]++
+					sizes[part.owner]++
 				}
 				want[a][part] = addIntents(want[a][part], intentsOf(l.Mode), 1)
 			}
 		}
 	}
-	c.require(maps.EqualFunc(c.t.talliedIntents, want, maps.Equal), "the tallies count the wrong intents")
+	c.require(maps.EqualFunc(c.t.indexedIntents, want, maps.Equal), "the tallies count the wrong intents")
 	for y, size := range sizes {
 		c.require(y.Size() == size, "a tally has the size %d, want %d", y.Size(), size)
 	}
@@ -163,11 +163,11 @@ func (c *checker) countLock(l *Lock) {
 	c.seen.Add(l.UID, 1)
 	c.require(l.resource != nil && !l.resource.isRemoved && l.resource.ino == l.Ino, "inode %d: a lock belongs to a removed resource", l.Ino)
 	c.require(l.waiting == nil || l.waitResource() != nil, "inode %d: a lock has a wait state but does not wait", l.Ino)
-	c.require(l.IsPersistent() || !l.isRecording && !l.isLeaving, "inode %d: an ordinary lock is recorded or left", l.Ino)
-	c.require(!l.Held() || c.t.HasLock(l.Ino, l.Mode, l.Token, func(o *Lock) bool { return o == l }),
+	c.require(l.IsPersistent() || !l.isPersisting && !l.isBecomingOrphan, "inode %d: an ordinary lock is recorded or left", l.Ino)
+	c.require(!l.IsHeld() || c.t.HasLock(l.Ino, l.Mode, l.Token, func(o *Lock) bool { return o == l }),
 		"inode %d: a lock is not found by its token", l.Ino)
-	if l.isLeaving {
-		_, isHindered := l.findObstacle()
+	if l.isBecomingOrphan {
+		_, isHindered := l.findOrphanBlocker()
 		c.require(isHindered, "inode %d: a lock could be left, and stays", l.Ino)
 	}
 	if c.err != nil {
@@ -183,24 +183,24 @@ func (c *checker) countLock(l *Lock) {
 	}
 }
 
-// countUnanswered counts the steps of unanswered commands.
-func (c *checker) countUnanswered() {
-	for _, f := range c.t.unanswered {
+// countPendingSteps counts the steps of unanswered commands.
+func (c *checker) countPendingSteps() {
+	for _, f := range c.t.pendingCommands {
 		for _, s := range f.steps {
 			if s.isNullRequest {
 				c.require(s.resource.host.nullRequested, "inode %d: a request for NL is under way, but nullRequested is false", s.resource.ino)
 				continue
 			}
 			if s.setsRemovable {
-				c.require(s.resource.recall.unansweredRemovable > 0, "inode %d: SetRemovable is under way and not counted", s.resource.ino)
+				c.require(s.resource.recall.pendingRemovable > 0, "inode %d: SetRemovable is under way and not counted", s.resource.ino)
 				continue
 			}
-			n := c.unansweredSteps[s.resource]
+			n := c.pendingSteps[s.resource]
 			n[0]++
 			if s.isRaise {
 				n[1]++
 			}
-			c.unansweredSteps[s.resource] = n
+			c.pendingSteps[s.resource] = n
 		}
 	}
 }
@@ -228,11 +228,11 @@ func (c *checker) checkResource(r *resource) {
 	c.require(got == n, "inode %d: %v intents counted, but %v held", r.ino, got, n)
 	c.require(r.host.inUnusedModes || !r.hasUnusedMode(),
 		"inode %d: the host has %v, %v is in use, and nothing would lower the host lock", r.ino, r.host.effectiveMode(), use)
-	low := c.unansweredSteps[r]
+	low := c.pendingSteps[r]
 	c.require(r.host.pendingLowers == low[0] && r.host.pendingRaises == low[1],
 		"inode %d: %d pending lowers and %d pending raises counted, want %v", r.ino, r.host.pendingLowers, r.host.pendingRaises, low)
 	c.require(r.host.raiseMode != queue.None || r.host.raiseWaiter == nil, "inode %d: a lock waits for a raise that does not exist", r.ino)
-	c.require(r.isDeferred == slices.Contains(t.deferred, r), "inode %d: isDeferred is %v, unlike the list", r.ino, r.isDeferred)
+	c.require(r.isDeferred == slices.Contains(t.deferredQueues, r), "inode %d: isDeferred is %v, unlike the list", r.ino, r.isDeferred)
 	if r.isIdle {
 		c.idles++
 		c.require(r.q.Empty(), "inode %d: in the idle list, but in use", r.ino)
@@ -249,7 +249,7 @@ func (c *checker) checkResource(r *resource) {
 		c.require(before, "inode %d: requests for %v and %v wait in this order, but the second has the lower place", r.ino, last.Wanted, e.Wanted)
 		last = e
 	}
-	c.require((r.recall.details != nil) == (r.recall.mode != queue.None || len(r.recall.tries()) > 0),
+	c.require((r.recall.details != nil) == (r.recall.mode != queue.None || len(r.recall.tryLocks()) > 0),
 		"inode %d: recalled for %v, with details %v", r.ino, r.recall.mode, r.recall.details)
 	c.checkHead(r)
 }
@@ -263,7 +263,7 @@ func (c *checker) checkHead(r *resource) {
 	}
 	switch {
 	case t.isPausedAt(head.Holder, r), r.isDeferred:
-	case r.host.raiseMode != queue.None, t.grantsFrozen, r.recall.unansweredRemovable > 0, t.isBlockedHere(head.Holder, r):
+	case r.host.raiseMode != queue.None, t.grantsFrozen, r.recall.pendingRemovable > 0, t.isBlockedHere(head.Holder, r):
 	case r.recall.cohortEnded && !queue.Compatible(r.q.GroupMode(), r.recall.mode) && !r.canConvertHead(r.host.effectiveMode()):
 	default:
 		c.require(false, "inode %d: a request for %v waits for nothing (host %v, ceiling %v)", r.ino, head.Wanted, r.host.effectiveMode(),
@@ -278,7 +278,7 @@ func (c *checker) checkTotals() {
 		what      string
 		got, want int
 	}{
-		{"tries", len(t.allTries()), c.tries},
+		{"tries", len(t.allTryLocks()), c.tryLocks},
 		{"idle", t.idleCount, c.idles}, {"recalls", t.recallCount, c.recalls},
 	} {
 		c.require(x.got == x.want, "%s: %d counted, want %d", x.what, x.got, x.want)

@@ -41,7 +41,7 @@ type Config struct {
 	// the longest such time for PW and EX; default 3 s
 	UnusedWriteTimeout time.Duration
 	// time for which a try waits for the answer to a recall; default 1 s
-	TryTimeout time.Duration
+	TryLockTimeout time.Duration
 }
 
 // LockLimit returns the limit of locks, held and waiting.
@@ -78,6 +78,6 @@ func (c Config) withDefaults() Config {
 	orTime(&c.IdleTimeout, 10*time.Second)
 	orTime(&c.ShortIdleTimeout, time.Second)
 	orTime(&c.UnusedWriteTimeout, 3*time.Second)
-	orTime(&c.TryTimeout, time.Second)
+	orTime(&c.TryLockTimeout, time.Second)
 	return c
 }

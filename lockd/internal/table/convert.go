@@ -9,7 +9,7 @@ import (
 // Convert changes the mode of a held lock that does not wait. A mode that the present one covers is
 // granted at once. Otherwise the lock keeps its mode while the conversion waits. The answer is an
 // event.
-func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own Own) {
+func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own OwnLocks) {
 	t.mustBeConvertible(l)
 	oldMode, needsRecord := l.Mode, l.needsRecord(mode, flags)
 	if l.IsPersistent() {
@@ -19,14 +19,14 @@ func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own Own) {
 	case t.convertDown(l, mode):
 		l.Flags = flags
 		if needsRecord {
-			t.beginRecording(l, oldMode)
+			t.startPersisting(l, oldMode)
 			break
 		}
 		t.announceGrant(l, true)
-	case !t.HasRoomForWait(l, mode, flags):
+	case !t.HasCapacityForWaiter(l, mode, flags):
 		t.emit(Event{Kind: Refused, Lock: l, Reason: NoLocks})
 	default:
-		t.beginRequest(l, mode, flags, own, true)
+		t.startRequest(l, mode, flags, own, true)
 	}
 	t.processChanges()
 }
@@ -69,7 +69,7 @@ func (t *Table) TryConvert(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 
 // mustBeConvertible panics if l is not held or is waiting.
 func (t *Table) mustBeConvertible(l *Lock) {
-	if l.resource == nil || l.Mode == queue.None || l.waitResource() != nil || l.isRecording {
+	if l.resource == nil || l.Mode == queue.None || l.waitResource() != nil || l.isPersisting {
 		panic(fmt.Sprintf("table: conversion of inode %d: the lock is not held, or waits", l.Ino))
 	}
 }

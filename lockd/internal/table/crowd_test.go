@@ -10,12 +10,12 @@ import (
 // TestCrowdIsNotifiedOnceForEachMode lets requests wait for many locks of a file, and for their
 // directory.
 func TestCrowdIsNotifiedOnceForEachMode(t *testing.T) {
-	const dir, file, crowd = 2, 3, maxNotifiedAgain + 1
+	const dir, file, crowd = 2, 3, maxRenotifiedBlockers + 1
 	for _, target := range []uint64{dir, file} {
 		tab, _ := newCachedTable(t, 2)
 		seq := uint64(100)
 		countNotices := func(ino uint64, mode queue.Mode) int {
-			tab.Request(&Lock{Ino: ino}, mode, 0, Own{})
+			tab.Request(&Lock{Ino: ino}, mode, 0, OwnLocks{})
 			return len(slices.DeleteFunc(grantAll(tab, &seq), func(e Event) bool { return e.Kind != Blocking }))
 		}
 		for range crowd {

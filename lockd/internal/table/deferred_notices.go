@@ -7,10 +7,10 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // all requests for a mode that came before its start, and it ends as soon as none waits any more.
 
 const (
-	// maxNoticesAtOnce is the number of Blocking events in one Output from which on walks are used.
-	maxNoticesAtOnce = 1024
-	// looksPerPart is the number of locks and resources that one call of NotifyDeferred looks at.
-	looksPerPart = 256
+	// maxNoticesPerOutput is the number of Blocking events in one Output from which on walks are used.
+	maxNoticesPerOutput = 1024
+	// visitsPerBatch is the number of locks and resources that one call of NotifyDeferred looks at.
+	visitsPerBatch = 256
 )
 
 // noticeCause is the reason for a walk over the locks at and below a resource.
@@ -38,7 +38,7 @@ type deferredNotices struct {
 // deferIfMany notes that a walk is due if so many locks cannot be notified at once, and reports
 // whether it did.
 func (d *deferredNotices) deferIfMany(locks int, cause noticeCause, by Requester) bool {
-	if locks <= maxNotifiedAgain || d.count+locks <= maxNoticesAtOnce {
+	if locks <= maxRenotifiedBlockers || d.count+locks <= maxNoticesPerOutput {
 		return false
 	}
 	if _, isDue := d.requesters[cause]; !isDue {
@@ -51,16 +51,16 @@ func (d *deferredNotices) deferIfMany(locks int, cause noticeCause, by Requester
 // HasDeferredNotices reports whether NotifyDeferred has something to do.
 func (t *Table) HasDeferredNotices() bool {
 	d := &t.notices
-	return len(d.due)+len(d.resources)+d.locksLeft > 0 && !t.isTakingOver
+	return len(d.due)+len(d.resources)+d.locksLeft > 0 && !t.isReloading
 }
 
 // NotifyDeferred emits the next part of the deferred Blocking events.
 func (t *Table) NotifyDeferred() {
 	d := &t.notices
-	for looks := 0; looks < looksPerPart && t.HasDeferredNotices(); looks++ {
+	for looks := 0; looks < visitsPerBatch && t.HasDeferredNotices(); looks++ {
 		switch {
-		case len(d.resources)+d.locksLeft == 0 || !d.cause.isAwaited():
-			d.beginNextWalk()
+		case len(d.resources)+d.locksLeft == 0 || !d.cause.hasWaiter():
+			d.startNextWalk()
 		case d.locksLeft > 0:
 			d.locksLeft = min(d.locksLeft, d.current.q.HolderCount())
 			if d.locksLeft > 0 {
@@ -76,7 +76,7 @@ func (t *Table) NotifyDeferred() {
 	}
 }
 
-func (d *deferredNotices) beginNextWalk() {
+func (d *deferredNotices) startNextWalk() {
 	d.resources, d.locksLeft = nil, 0
 	if len(d.due) == 0 {
 		return
@@ -98,8 +98,8 @@ func (d *deferredNotices) enterNextResource() {
 	}
 }
 
-// isAwaited reports whether a request may still wait because of which the walk is made.
-func (c noticeCause) isAwaited() bool {
+// hasWaiter reports whether a request may still wait because of which the walk is made.
+func (c noticeCause) hasWaiter() bool {
 	switch {
 	case c.wanted == queue.None:
 		return c.top.parent.isWantedOnPath()

@@ -36,17 +36,17 @@ const (
 	Jeopardy
 	// Safe ends Jeopardy. The event has no Lock.
 	Safe
-	// Recording means that the request of Lock waits in no queue any more, only for its record in
+	// Persisting means that the request of Lock waits in no queue any more, only for its record in
 	// the state. Granted, Refused or Lost follows.
-	Recording
-	// Left means that Lock, a substitute (see Leave), is out of the table and the state is about to
+	Persisting
+	// Orphaned means that Lock, a substitute (see Leave), is out of the table and the state is about to
 	// make it an orphan lock.
-	Left
+	Orphaned
 )
 
 var eventNames = [...]string{
 	Granted: "granted", Refused: "refused", Blocking: "blocking", Waiting: "waiting",
-	Deadlock: "deadlock", Lost: "lost", Jeopardy: "jeopardy", Safe: "safe", Recording: "recording", Left: "left",
+	Deadlock: "deadlock", Lost: "lost", Jeopardy: "jeopardy", Safe: "safe", Persisting: "recording", Orphaned: "left",
 }
 
 // String returns the name of the kind.

@@ -18,10 +18,10 @@ type exemption struct {
 
 // exemptions are those of one request at one resource.
 type exemptions struct {
-	at      *resource
-	parts   []exemption // in the order of ownLocks
-	entries []*Lock
-	intents [2]uint32
+	resource *resource
+	parts    []exemption // in the order of ownLocks
+	entries  []*Lock
+	intents  [2]uint32
 }
 
 // exemptionBy returns how its own lock o does not block l at r.
@@ -29,13 +29,13 @@ func (t *Table) exemptionBy(l, o *Lock, r *resource) exemption {
 	if o.resource == nil || o.resource == l.resource && r == l.resource {
 		return exemption{}
 	}
-	return exemption{isEntry: o.resource == r || o.waitResource() == r, intents: t.untalliedIntents(l, o, r)}
+	return exemption{isEntry: o.resource == r || o.waitResource() == r, intents: t.unindexedIntents(l, o, r)}
 }
 
-// untalliedIntents returns the intents of o at r, without those that the tally of l's request has.
-func (t *Table) untalliedIntents(l, o *Lock, r *resource) [2]uint32 {
+// unindexedIntents returns the intents of o at r, without those that the tally of l's request has.
+func (t *Table) unindexedIntents(l, o *Lock, r *resource) [2]uint32 {
 	n := o.intentsAt(r)
-	if n != [2]uint32{} && t.isTalliedFor(l, o) {
+	if n != [2]uint32{} && t.isIndexedFor(l, o) {
 		return addIntents(n, intentsOf(o.Mode), -1)
 	}
 	return n
@@ -46,7 +46,7 @@ func (t *Table) isExemptFrom(l, o *Lock, r *resource) bool {
 	if o.resource == l.resource && r == l.resource {
 		return false
 	}
-	return t.listsAsOwn(l, o) || o.resource != r && t.isTalliedFor(l, o) && (l.Task == 0 || o.Task == 0 || l.Task == o.Task)
+	return t.listsAsOwn(l, o) || o.resource != r && t.isIndexedFor(l, o) && (l.Task == 0 || o.Task == 0 || l.Task == o.Task)
 }
 
 // updateQueuedExemptions gives the exemptions of l to the queue where it waits, if it does.
@@ -62,17 +62,17 @@ func (t *Table) updateQueuedExemptions(l *Lock) {
 func (t *Table) exemptionsAt(l *Lock, r *resource) queue.Request[*Lock] {
 	req := queue.Request[*Lock]{Holder: l}
 	if l.isConversion() {
-		req.OwnIntents = t.untalliedIntents(l, l, r)
+		req.OwnIntents = t.unindexedIntents(l, l, r)
 	}
-	if l.namedTally() != nil {
-		req.MoreOwnIntents = func() [2]uint32 { return t.talliedIntentsAt(l, r) }
+	if l.processIndex() != nil {
+		req.MoreOwnIntents = func() [2]uint32 { return t.indexedIntentsAt(l, r) }
 	}
 	if len(l.ownLocks()) == 0 {
 		return req
 	}
 	x := l.waiting.exemptions
-	if x == nil || x.at != r {
-		x = &exemptions{at: r, parts: make([]exemption, len(l.ownLocks()))}
+	if x == nil || x.resource != r {
+		x = &exemptions{resource: r, parts: make([]exemption, len(l.ownLocks()))}
 		l.waiting.exemptions = x
 		for i := range x.parts {
 			t.updateExemption(l, i)
@@ -88,7 +88,7 @@ func (t *Table) updateExemption(l *Lock, i int) {
 	if x == nil {
 		return
 	}
-	was, now := x.parts[i], t.exemptionBy(l, o, x.at)
+	was, now := x.parts[i], t.exemptionBy(l, o, x.resource)
 	x.parts[i] = now
 	for k := range x.intents {
 		x.intents[k] += now.intents[k] - was.intents[k]

@@ -10,7 +10,7 @@ import (
 // is the hot path: it does not allocate, and the only event that it emits for l is Blocking.
 func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	r := t.resources[l.Ino]
-	if r == nil || t.grantsFrozen || !t.HasRoomForLocks(l.UID, 1) || flags&queue.Persistent != 0 {
+	if r == nil || t.grantsFrozen || !t.HasCapacityForLocks(l.UID, 1) || flags&queue.Persistent != 0 {
 		return false
 	}
 	if l.resource != nil {
@@ -78,12 +78,12 @@ func (t *Table) addLock(l *Lock, r *resource) {
 func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
 	t.updateWriteCounts(l.Ino, l.Mode, mode)
 	t.byToken.remove(l)
-	tally := t.leaveTally(l)
+	tally := t.unindexLock(l)
 	t.assignToken(l, mode)
 	l.Mode, l.Since = mode, t.now
 	t.byToken.add(l)
 	if tally != nil {
-		t.enterTally(tally, l)
+		t.indexLock(tally, l)
 	} else {
 		t.recheckOwnersWaits(l)
 	}

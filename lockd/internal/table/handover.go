@@ -41,13 +41,13 @@ func (t *Table) ExportHostLocks() (list []HostLockHandover) {
 	return list
 }
 
-// TakeOver continues a session that another table had. v is the state as that table has applied it,
+// ImportSession continues a session that another table had. v is the state as that table has applied it,
 // and unanswered are the commands of the session that have no answer in it. The table must be
 // empty.
-func (t *Table) TakeOver(session uint64, v *state.View, locks []HostLockHandover, unanswered []*statepb.Command) {
+func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHandover, unanswered []*statepb.Command) {
 	t.session, t.tokenBase = session, v.TokenBase()
 	t.resetWriteCounts(session)
-	t.isTakingOver, t.grantsFrozen = true, false
+	t.isReloading, t.grantsFrozen = true, false
 	for h := range v.AllHostLocks() {
 		if h.Session == session {
 			t.restoreHostLock(h)
@@ -61,24 +61,24 @@ func (t *Table) TakeOver(session uint64, v *state.View, locks []HostLockHandover
 		if r.host.grantSeq == x.GrantSeq {
 			r.host.tokenCount, r.host.grantCount = x.TokenCount, x.GrantCount
 			if r.host.mode != queue.None {
-				*r.usage.of(r.host.mode) |= min(modeUsage(x.GrantCount), oftenUsed)
+				*r.usage.forMode(r.host.mode) |= min(modeUsage(x.GrantCount), frequentUseCount)
 			}
 		}
 		r.host.ignoredRaises, r.recall.bounces, r.recall.usedElsewhere = x.IgnoredRaises, x.Bounces, x.UsedElsewhere
 		t.markDirty(r)
 	}
 	for _, cmd := range unanswered {
-		t.restoreUnanswered(cmd)
+		t.restorePendingCommand(cmd)
 	}
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: no request waits
 	}
 }
 
-// restoreUnanswered takes over a command of the other table. A host lock that the command lowers
+// restorePendingCommand takes over a command of the other table. A host lock that the command lowers
 // counts as lowered, as it did there. It is not known which request needed a raise. After the
 // answer, the first waiting request takes the raise over if it needs the same one.
-func (t *Table) restoreUnanswered(cmd *statepb.Command) {
+func (t *Table) restorePendingCommand(cmd *statepb.Command) {
 	pending := pendingCommand{command: cmd}
 	lower := func(ino uint64, keep uint32, raise *statepb.Step) {
 		r := t.findResource(ino)
@@ -89,7 +89,7 @@ func (t *Table) restoreUnanswered(cmd *statepb.Command) {
 		r.host.pendingLowers++
 		if raise != nil {
 			r.host.raiseMode, r.host.raiseIsConversion = queue.Mode(raise.Want), raise.Convert
-			r.host.raiseIsTry = queue.Flags(raise.Flags)&queue.Try != 0
+			r.host.raiseIsTryLock = queue.Flags(raise.Flags)&queue.Try != 0
 			r.host.pendingRaises++
 		}
 		pending.steps = append(pending.steps, commandStep{resource: r, isRaise: raise != nil})
@@ -118,12 +118,12 @@ func (t *Table) restoreUnanswered(cmd *statepb.Command) {
 	default:
 		return
 	}
-	t.unanswered = append(t.unanswered, pending)
+	t.pendingCommands = append(t.pendingCommands, pending)
 }
 
 // RestoreLock takes over a lock that was held in the other table. Ino, PID, UID and User of l are
 // set. It returns false if the host does not have the lock: then l is not in the table.
-func (t *Table) RestoreLock(l *Lock, held HeldLock) bool {
+func (t *Table) RestoreLock(l *Lock, held HeldLockHandover) bool {
 	r := t.findResource(l.Ino)
 	if r == nil || !r.host.effectiveMode().Covers(held.Mode) {
 		return false
@@ -144,16 +144,16 @@ func (t *Table) RestoreLock(l *Lock, held HeldLock) bool {
 	l.Mode, l.Flags, l.Since, l.Token = held.Mode, held.Flags, held.Since, held.Token
 	t.byToken.add(l)
 	l.persistentID, t.lastPersistentID = held.PersistentID, max(t.lastPersistentID, held.PersistentID)
-	l.isLeaving = held.IsLeaving
-	if l.isLeaving {
-		t.leaving = append(t.leaving, l)
+	l.isBecomingOrphan = held.IsLeaving
+	if l.isBecomingOrphan {
+		t.pendingOrphans = append(t.pendingOrphans, l)
 	}
 	t.markDirty(r)
 	return true
 }
 
-// HeldLock is a lock that is held, as its fields in Lock.
-type HeldLock struct {
+// HeldLockHandover is a lock that is held, as its fields in Lock.
+type HeldLockHandover struct {
 	Mode  queue.Mode
 	Flags queue.Flags
 	Since int64
@@ -164,13 +164,13 @@ type HeldLock struct {
 }
 
 // Export returns a held lock for RestoreLock.
-func (l *Lock) Export() HeldLock {
-	return HeldLock{Mode: l.Mode, Flags: l.Flags, Since: l.Since, Token: l.Token, PersistentID: l.persistentID, IsLeaving: l.isLeaving}
+func (l *Lock) Export() HeldLockHandover {
+	return HeldLockHandover{Mode: l.Mode, Flags: l.Flags, Since: l.Since, Token: l.Token, PersistentID: l.persistentID, IsLeaving: l.isBecomingOrphan}
 }
 
-// FinishTakeOver ends the take-over, once every request that waited has been requested again.
-func (t *Table) FinishTakeOver(v *state.View) {
-	t.isTakingOver = false
+// FinishReload ends the take-over, once every request that waited has been requested again.
+func (t *Table) FinishReload(v *state.View) {
+	t.isReloading = false
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		for c := range v.Recalls(r.ino, t.session) {
 			t.applyRecall(c)

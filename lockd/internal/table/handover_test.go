@@ -14,13 +14,13 @@ func TestWithdrawnWaitOfAViewIsNoRaise(t *testing.T) {
 		"take-over": func(w *world, h *host) {
 			old := h.table
 			h.table = New(old.cfg)
-			h.table.TakeOver(h.session, w.view, old.ExportHostLocks(), h.queued)
-			h.table.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, Own{})
-			h.table.FinishTakeOver(w.view)
+			h.table.ImportSession(h.session, w.view, old.ExportHostLocks(), h.queued)
+			h.table.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, OwnLocks{})
+			h.table.FinishReload(w.view)
 		},
 		"snapshot": func(w *world, h *host) {
 			w.runLine("pin h1 x") // the next request waits without a raise
-			h.table.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, Own{})
+			h.table.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, OwnLocks{})
 			h.table.RestoreView(w.view)
 			w.runLine("unpin h1 x")
 		},
@@ -51,14 +51,14 @@ func TestCancelAfterAReleaseDuringATakeOver(t *testing.T) {
 	}
 	h, held, waiting := w.host("h1"), &Lock{Ino: w.ino("x")}, &Lock{Ino: w.ino("x")}
 	next := New(h.table.cfg)
-	next.TakeOver(h.session, w.view, h.table.ExportHostLocks(), nil)
+	next.ImportSession(h.session, w.view, h.table.ExportHostLocks(), nil)
 	next.RestoreLock(held, w.locks["H"].Export())
-	next.Request(waiting, queue.EX, 0, Own{})
+	next.Request(waiting, queue.EX, 0, OwnLocks{})
 	next.Release(held)
 	if !next.Cancel(waiting) {
 		t.Error("the request is not granted")
 	}
-	next.FinishTakeOver(w.view)
+	next.FinishReload(w.view)
 	if err := next.Check(); err != nil {
 		t.Error(err)
 	}
@@ -73,13 +73,13 @@ func TestTakeOverKeepsRequestsBeyondALoweredLimit(t *testing.T) {
 	lowered := h.table.cfg
 	lowered.MaxLocks, lowered.MaxWaiters = 2, 1
 	next := New(lowered)
-	next.TakeOver(h.session, w.view, h.table.ExportHostLocks(), nil)
+	next.ImportSession(h.session, w.view, h.table.ExportHostLocks(), nil)
 	next.RestoreLock(&Lock{Ino: w.ino("x")}, w.locks["H"].Export())
 	for range 3 {
-		next.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, Own{})
+		next.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, OwnLocks{})
 	}
-	next.FinishTakeOver(w.view)
-	next.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, Own{})
+	next.FinishReload(w.view)
+	next.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, OwnLocks{})
 	if n := next.WaitingCount(); n != 3 {
 		t.Errorf("%d requests wait, want the 3 of the run before", n)
 	}

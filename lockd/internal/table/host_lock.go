@@ -16,7 +16,7 @@ type hostLock struct {
 
 	// of the raise that is proposed or waits in the state; None: no raise
 	raiseMode         queue.Mode
-	raiseIsTry        bool
+	raiseIsTryLock    bool
 	raiseIsConversion bool
 	nullRequested     bool // a request for NL is proposed in addition to the waiting raise
 	// raises that do not reset tokenCount, since they may have been under way at the last
@@ -30,9 +30,9 @@ type hostLock struct {
 	tokenCount    uint32 // grants of PW and EX since the last raise, part of the token
 	grantCount    uint32 // locks and intents granted since the last raise
 
-	grantSeq    uint64 // number of the last raise
-	raiseWaiter *Lock  // the waiting lock for which the raise was proposed
-	futileFor   *Lock  // the waiting lock for which the last raise was futile, see raiseIsFutile
+	grantSeq          uint64 // number of the last raise
+	raiseWaiter       *Lock  // the waiting lock for which the raise was proposed
+	futileRaiseWaiter *Lock  // the waiting lock for which the last raise was futile, see raiseIsFutile
 }
 
 // effectiveMode returns the host lock as it will be after all proposed commands, without their
@@ -47,7 +47,7 @@ func (h *hostLock) effectiveMode() queue.Mode {
 // reconcileHostLock brings a resource in line with its queue: it sets the ceiling, proposes a raise
 // that the first waiter needs, and lowers or caches a host lock that is not needed.
 func (t *Table) reconcileHostLock(r *resource) {
-	t.deferQueueIfPartIsFull(r)
+	t.deferQueueIfBatchIsFull(r)
 	n := len(t.passedLocks)
 	r.q.YieldTo(r.recall.dueMode())
 	t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r)))
@@ -73,7 +73,7 @@ func (t *Table) reconcileHostLock(r *resource) {
 	mustLower := t.shouldLower(r, use, has, next, waiting)
 	mustCancel := t.dropStaleRaise(r, use, next, waiting)
 	if !waiting {
-		r.host.futileFor = nil
+		r.host.futileRaiseWaiter = nil
 	}
 	if waiting && r.host.raiseMode == queue.None && !t.isPinned(r) {
 		need := queue.Join(use, next.Wanted)
@@ -89,7 +89,7 @@ func (t *Table) reconcileHostLock(r *resource) {
 		t.proposeLower(r, use)
 	}
 	t.requestNull(r)
-	t.takeBackRemovable(r)
+	t.revokeRemovable(r)
 	t.cacheOrRelease(r)
 }
 
@@ -131,9 +131,9 @@ func (r *resource) canConvertHead(has queue.Mode) bool {
 // for ever, and no deadlock would last long enough to be found.
 func (t *Table) raiseIsFutile(r *resource, next queue.Entry[*Lock], unused bool) bool {
 	if unused {
-		r.host.futileFor = next.Holder
+		r.host.futileRaiseWaiter = next.Holder
 	}
-	return r.host.futileFor == next.Holder && t.isBlockedByHolder(next.Holder, r)
+	return r.host.futileRaiseWaiter == next.Holder && t.isBlockedByHolder(next.Holder, r)
 }
 
 // nextToRaiseFor returns the waiter that needs a raise: the first one, or one that may overtake it
@@ -168,7 +168,7 @@ func (t *Table) dropStaleRaise(r *resource, use queue.Mode, next queue.Entry[*Lo
 		stale = r.host.raiseWaiter == nil || r.host.pendingRaises == 0
 	case r.host.pendingRaises > 0 || t.isPinned(r):
 		return false
-	case r.host.raiseMode == queue.Join(use, next.Wanted) && r.host.raiseIsTry == next.Holder.isTry() &&
+	case r.host.raiseMode == queue.Join(use, next.Wanted) && r.host.raiseIsTryLock == next.Holder.isTryLock() &&
 		r.host.raiseIsConversion == next.Convert:
 		r.host.raiseWaiter = next.Holder
 	default:

@@ -39,30 +39,30 @@ func walkLocksBelow(r *resource, yield func(*Lock) bool) bool {
 // the next walk.
 func (r *resource) intentHolders(maxLooks int) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
-		w := intentWalk{top: r, looksLeft: maxLooks, yield: yield}
-		w.below(r)
+		w := intentWalk{top: r, visitsLeft: maxLooks, yield: yield}
+		w.walkBelow(r)
 	}
 }
 
 type intentWalk struct {
-	top       *resource
-	looksLeft int
-	yield     func(*Lock) bool
+	top        *resource
+	visitsLeft int
+	yield      func(*Lock) bool
 }
 
-// below yields the holders below a directory, and reports whether the walk goes on.
-func (w *intentWalk) below(dir *resource) bool {
+// walkBelow yields the holders below a directory, and reports whether the walk goes on.
+func (w *intentWalk) walkBelow(dir *resource) bool {
 	var lastMoved *resource
 	for c, left := dir.firstChild, dir.intentCount(); c != nil && left > 0; {
 		next := c.nextSibling
-		w.looksLeft--
-		if w.looksLeft < 0 {
+		w.visitsLeft--
+		if w.visitsLeft < 0 {
 			return false
 		}
 		if c.q.GroupMode() > queue.NL || c.q.WaiterCount() > 0 {
 			c.moveBehind(lastMoved)
 			lastMoved = c
-			if !w.at(c) || !w.below(c) {
+			if !w.visitResource(c) || !w.walkBelow(c) {
 				return false
 			}
 			left -= c.intentsAbove()
@@ -72,30 +72,30 @@ func (w *intentWalk) below(dir *resource) bool {
 	return true
 }
 
-// at yields the holders in the queue of a resource, and reports whether the walk goes on.
-func (w *intentWalk) at(r *resource) bool {
+// visitResource yields the holders in the queue of a resource, and reports whether the walk goes on.
+func (w *intentWalk) visitResource(r *resource) bool {
 	for l := range r.q.ConflictingHolders(queue.EX) { // all but those in NL
-		if !w.look(l, r) {
+		if !w.visitLock(l, r) {
 			return false
 		}
 	}
 	for e := range r.q.WaitingEntries() {
-		if e.Mode <= queue.NL && !w.look(e.Holder, r) {
+		if e.Mode <= queue.NL && !w.visitLock(e.Holder, r) {
 			return false
 		}
 	}
 	return true
 }
 
-// look yields a lock in the queue of r if it is a holder, and reports whether the walk goes on.
-func (w *intentWalk) look(l *Lock, r *resource) bool {
+// visitLock yields a lock in the queue of r if it is a holder, and reports whether the walk goes on.
+func (w *intentWalk) visitLock(l *Lock, r *resource) bool {
 	place := l.resource // a conversion may be in two queues
 	if l.Mode.Intent() == queue.None {
 		place = l.waitResource()
 	}
 	isHolder := place == r && l.intentsAt(w.top) != [2]uint32{}
-	w.looksLeft--
-	return w.looksLeft >= 0 && (!isHolder || w.yield(l))
+	w.visitsLeft--
+	return w.visitsLeft >= 0 && (!isHolder || w.yield(l))
 }
 
 // intentsAbove returns the number of intents that the locks and requests at and below r have on its

@@ -17,7 +17,7 @@ func (t *Table) LocksOf(ino uint64) iter.Seq[*Lock] {
 			}
 		}
 		for l := range t.RequestsOf(ino) {
-			if !l.Held() && !yield(l) {
+			if !l.IsHeld() && !yield(l) {
 				return
 			}
 		}
@@ -102,8 +102,8 @@ func (t *Table) AllLocks() iter.Seq[*Lock] {
 
 // ResourceUse says whether locks of this host hold or await a resource.
 type ResourceUse struct {
-	Ino               uint64
-	IsHeld, IsAwaited bool
+	Ino                uint64
+	IsHeld, HasWaiters bool
 }
 
 // Uses returns the use of each resource, in no order. The table may change between two steps of the
@@ -127,7 +127,7 @@ func (t *Table) UseOf(ino uint64) ResourceUse {
 }
 
 func (t *Table) useOf(r *resource) ResourceUse {
-	return ResourceUse{Ino: r.ino, IsHeld: r.q.HolderCount() > 0, IsAwaited: t.firstWaitingFor[r.ino] != nil}
+	return ResourceUse{Ino: r.ino, IsHeld: r.q.HolderCount() > 0, HasWaiters: t.firstWaitingFor[r.ino] != nil}
 }
 
 // Place returns the position of a waiting lock where it waits: first reports whether it is among

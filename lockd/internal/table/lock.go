@@ -19,7 +19,7 @@ type Lock struct {
 	// removal
 	OutlivesName bool
 
-	isRecording, isLeaving bool // see persistent.go
+	isPersisting, isBecomingOrphan bool // see persistent.go
 
 	// Set by the table; the caller may read them.
 	Mode   queue.Mode  // granted, or None
@@ -44,32 +44,32 @@ type waitState struct {
 	resource *resource
 	rank     uint64 // order of arrival among all requests
 	// order in the queue where it waits, which it may have reached late, see Place
-	place        int64
-	ownLocks     []*Lock               // other locks of the same owner, as far as the caller knows
-	tally        *Tally                // more of them; may be nil
-	exemptions   *exemptions           // by the own locks; nil: not known
-	tryDeadline  int64                 // for a try: time at which it is refused
-	links        intrusive.Links[Lock] // in Table.waitingLocks
-	prevSame     *Lock                 // ring of the waiting locks of the same Ino, by rank
-	nextSame     *Lock
-	alternates   queue.Flags // modes to try after the present attempt
-	mainMode     queue.Mode  // the mode requested, while an alternate is tried
-	ask          askState    // for a try, at the resource where it waits
-	isConversion bool
-	passes       bool // see LetPass
-	isTry        bool // refused if the lock is in use
+	place           int64
+	ownLocks        []*Lock               // other locks of the same owner, as far as the caller knows
+	processIndex    *ProcessIndex         // more of them; may be nil
+	exemptions      *exemptions           // by the own locks; nil: not known
+	tryLockDeadline int64                 // for a try: time at which it is refused
+	links           intrusive.Links[Lock] // in Table.waitingLocks
+	prevSame        *Lock                 // ring of the waiting locks of the same Ino, by rank
+	nextSame        *Lock
+	alternates      queue.Flags     // modes to try after the present attempt
+	mainMode        queue.Mode      // the mode requested, while an alternate is tried
+	inUseQuery      inUseQueryState // for a try, at the resource where it waits
+	isConversion    bool
+	mayOvertake     bool // see LetPass
+	isTryLock       bool // refused if the lock is in use
 }
 
 func waitLinks(l *Lock) *intrusive.Links[Lock] { return &l.waiting.links }
 
-// Held reports whether the lock is granted in some mode.
-func (l *Lock) Held() bool { return l.Mode != queue.None }
+// IsHeld reports whether the lock is granted in some mode.
+func (l *Lock) IsHeld() bool { return l.Mode != queue.None }
 
-// Waits reports whether a request or conversion of the lock is waiting.
-func (l *Lock) Waits() bool { return l.waitResource() != nil }
+// IsWaiting reports whether a request or conversion of the lock is waiting.
+func (l *Lock) IsWaiting() bool { return l.waitResource() != nil }
 
-// Converts reports whether a conversion of the lock is waiting.
-func (l *Lock) Converts() bool { return l.waitResource() != nil && l.isConversion() }
+// IsConverting reports whether a conversion of the lock is waiting.
+func (l *Lock) IsConverting() bool { return l.waitResource() != nil && l.isConversion() }
 
 // WaitsAt returns the inode where the request waits, its own or an ancestor's, and 0 if it does not
 // wait.
@@ -96,16 +96,16 @@ func (l *Lock) ownLocks() []*Lock {
 	return l.waiting.ownLocks
 }
 
-// namedTally returns the tally that the present request names, or nil.
-func (l *Lock) namedTally() *Tally {
+// processIndex returns the tally that the present request names, or nil.
+func (l *Lock) processIndex() *ProcessIndex {
 	if l.waiting == nil {
 		return nil
 	}
-	return l.waiting.tally
+	return l.waiting.processIndex
 }
 
 // isConversion reports whether the present request is a conversion.
 func (l *Lock) isConversion() bool { return l.waiting != nil && l.waiting.isConversion }
 
-// isTry reports whether the present request is refused if the lock is in use.
-func (l *Lock) isTry() bool { return l.waiting != nil && l.waiting.isTry }
+// isTryLock reports whether the present request is refused if the lock is in use.
+func (l *Lock) isTryLock() bool { return l.waiting != nil && l.waiting.isTryLock }

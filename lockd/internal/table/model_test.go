@@ -19,7 +19,7 @@ func TestTableAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &tableModel{t: t, tree: fakeTree{1: 0, 2: 1, 3: 1, 4: 2, 5: 2, 6: 4}}
 		m.tab = New(Config{Tree: m.tree, CohortSize: -1, MaxLocks: 12, WriteCounts: new(WriteCounts)})
-		m.tab.BeginSession(7, 0)
+		m.tab.StartSession(7, 0)
 		t.Repeat(map[string]func(*rapid.T){
 			"open": m.openLock, "convert": m.convertLock, "release": m.releaseLock, "cancel": m.cancelRequest,
 			"answer": m.answerCommands, "pin": m.togglePin, "pause": m.togglePause, "": m.checkLocks,
@@ -37,7 +37,7 @@ type tableModel struct {
 	locks   []*Lock // in the table
 	waiting []*Lock // waiting requests, in order of arrival
 	pinned  uint64
-	tallies [5]Tally // by PID
+	tallies [5]ProcessIndex // by PID
 }
 
 var someModes = rapid.SampledFrom([]queue.Mode{queue.NL, queue.CR, queue.CW, queue.PR, queue.PW, queue.EX})
@@ -56,8 +56,8 @@ func (m *tableModel) pick(t *rapid.T, what string, ok func(*Lock) bool) *Lock {
 }
 
 // findOwn returns the own locks of a request. The PID stands for the owner.
-func (m *tableModel) findOwn(l *Lock, mode queue.Mode) Own {
-	var tally *Tally
+func (m *tableModel) findOwn(l *Lock, mode queue.Mode) OwnLocks {
+	var tally *ProcessIndex
 	if rapid.Bool().Draw(m.t, "with tally") {
 		tally = &m.tallies[l.PID]
 	}
@@ -65,20 +65,20 @@ func (m *tableModel) findOwn(l *Lock, mode queue.Mode) Own {
 }
 
 // findOwn returns the own locks of a request. If there is a tally, the held ones go into it.
-func findOwn(t *Table, l *Lock, mode queue.Mode, tally *Tally, isOwn func(*Lock) bool) Own {
-	if !t.OwnersMatter(l, mode) {
-		return Own{}
+func findOwn(t *Table, l *Lock, mode queue.Mode, tally *ProcessIndex, isOwn func(*Lock) bool) OwnLocks {
+	if !t.DependsOnOwners(l, mode) {
+		return OwnLocks{}
 	}
 	for _, o := range slices.Collect(t.AllLocks()) {
-		if tally != nil && isOwn(o) && o.Held() && t.TallyOf(o) == nil {
-			t.AddToTally(tally, o)
+		if tally != nil && isOwn(o) && o.IsHeld() && t.ProcessIndexOf(o) == nil {
+			t.AddToProcessIndex(tally, o)
 		}
 	}
-	rivals := t.Rivals(l, mode, t.AllLocks())
+	rivals := t.PotentialConflicts(l, mode, t.AllLocks())
 	if tally != nil {
-		rivals = t.OmitTallied(tally, l, mode, 0, rivals)
+		rivals = t.OmitIndexed(tally, l, mode, 0, rivals)
 	}
-	return Own{slices.DeleteFunc(rivals, func(o *Lock) bool { return !isOwn(o) }), tally}
+	return OwnLocks{slices.DeleteFunc(rivals, func(o *Lock) bool { return !isOwn(o) }), tally}
 }
 
 func (m *tableModel) openLock(t *rapid.T) {
@@ -99,9 +99,9 @@ func (m *tableModel) convertLock(t *rapid.T) {
 	// A process with a waiting thread may convert a lock past it. The waiting thread's request is
 	// not checked again then.
 	waits := func(l *Lock) bool {
-		return slices.ContainsFunc(m.locks, func(o *Lock) bool { return o.PID == l.PID && o.Waits() })
+		return slices.ContainsFunc(m.locks, func(o *Lock) bool { return o.PID == l.PID && o.IsWaiting() })
 	}
-	l := m.pick(t, "convert", func(l *Lock) bool { return l.Held() && !waits(l) })
+	l := m.pick(t, "convert", func(l *Lock) bool { return l.IsHeld() && !waits(l) })
 	mode := someModes.Draw(t, "mode")
 	if !m.tab.TryConvert(l, mode, 0) {
 		m.waiting = append(m.waiting, l)
@@ -124,7 +124,7 @@ func (m *tableModel) releaseLock(t *rapid.T) {
 }
 
 func (m *tableModel) cancelRequest(t *rapid.T) {
-	l := m.pick(t, "cancel", (*Lock).Waits)
+	l := m.pick(t, "cancel", (*Lock).IsWaiting)
 	m.waiting = slices.DeleteFunc(m.waiting, func(x *Lock) bool { return x == l })
 	if !m.tab.Cancel(l) {
 		m.removeLock(l)
@@ -170,11 +170,11 @@ func (m *tableModel) handleEvent(e Event) {
 			m.t.Fatalf("%+v for %s, which has no request", e, describe(e.Lock))
 		}
 		m.waiting = slices.Delete(m.waiting, i, i+1)
-		if e.Kind == Refused && !e.Lock.Held() {
+		if e.Kind == Refused && !e.Lock.IsHeld() {
 			m.removeLock(e.Lock)
 		}
 	case Waiting:
-		if i >= 0 && e.Lock.Waits() {
+		if i >= 0 && e.Lock.IsWaiting() {
 			m.tab.SetOwnLocks(e.Lock, m.findOwn(e.Lock, e.Lock.Wanted))
 		}
 	}
@@ -243,7 +243,7 @@ func (m *tableModel) checkLocks(t *rapid.T) {
 	}
 	for i, a := range m.locks {
 		for _, b := range m.locks[i+1:] {
-			if a.Held() && m.isExcluded(a, a.Mode, b) {
+			if a.IsHeld() && m.isExcluded(a, a.Mode, b) {
 				t.Fatalf("inode %d in %v and inode %d in %v are both granted", a.Ino, a.Mode, b.Ino, b.Mode)
 			}
 		}
@@ -278,7 +278,7 @@ func (m *tableModel) checkBlockers(l *Lock) {
 // resource.
 func (m *tableModel) mayWait(l *Lock) bool {
 	return slices.ContainsFunc(m.locks, func(o *Lock) bool {
-		return m.isBlockedBy(l, o) || o != l && o.Waits() && o.WaitsAt() == l.WaitsAt() &&
+		return m.isBlockedBy(l, o) || o != l && o.IsWaiting() && o.WaitsAt() == l.WaitsAt() &&
 			slices.ContainsFunc(m.locks, func(p *Lock) bool { return m.isBlockedBy(o, p) })
 	})
 }
@@ -286,7 +286,7 @@ func (m *tableModel) mayWait(l *Lock) bool {
 // isBlockedBy reports whether o blocks l: by its lock, or by the intents that it has while it
 // waits, unless l counts as a conversion.
 func (m *tableModel) isBlockedBy(l, o *Lock) bool {
-	return m.isExcluded(l, l.Wanted, o) || o.Waits() && (m.ownerHoldsAt(o, l.WaitsAt()) || !l.Converts() && !m.ownerHoldsAt(l, l.WaitsAt())) && m.isBlockedByIntentOf(l, o)
+	return m.isExcluded(l, l.Wanted, o) || o.IsWaiting() && (m.ownerHoldsAt(o, l.WaitsAt()) || !l.IsConverting() && !m.ownerHoldsAt(l, l.WaitsAt())) && m.isBlockedByIntentOf(l, o)
 }
 
 // isBlockedByIntentOf reports whether an intent of o, which waits further down, blocks l.
@@ -325,7 +325,7 @@ func (m *tableModel) releaseAll() {
 		m.queued = nil
 		m.processOutput()
 		for _, l := range slices.Clone(m.locks) {
-			if l.Held() {
+			if l.IsHeld() {
 				m.removeLock(l)
 				m.tab.Release(l)
 				m.processOutput()

@@ -31,7 +31,7 @@ func (t *Table) SampleOwnLocks(l *Lock, own []*Lock) []*Lock {
 	}
 	counts := make(map[kind]int)
 	return slices.DeleteFunc(own, func(o *Lock) bool {
-		if o.Waits() || o.Ino != l.Ino && isOnPath[o.Ino] {
+		if o.IsWaiting() || o.Ino != l.Ino && isOnPath[o.Ino] {
 			return false
 		}
 		k := kind{o.resource, o.Mode, o.Flags & queue.NoDlckBlk}

@@ -9,31 +9,31 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Own names the other locks of a request's owner. A lock may be both in the list and in the tally.
-type Own struct {
-	Locks []*Lock // see [Table.Rivals]
-	Tally *Tally  // see [Table.OmitTallied]; may be nil
+// OwnLocks names the other locks of a request's owner. A lock may be both in the list and in the tally.
+type OwnLocks struct {
+	Locks []*Lock       // see [Table.Rivals]
+	Index *ProcessIndex // see [Table.OmitTallied]; may be nil
 }
 
 // copyOwn returns the own locks of a request, for a later one.
-func (l *Lock) copyOwn() Own { return Own{slices.Clone(l.ownLocks()), l.namedTally()} }
+func (l *Lock) copyOwn() OwnLocks { return OwnLocks{slices.Clone(l.ownLocks()), l.processIndex()} }
 
-// OwnersMatter reports whether a request of l for mode (a conversion if l is held) depends on the
+// DependsOnOwners reports whether a request of l for mode (a conversion if l is held) depends on the
 // owners of other locks. It does if the request would have to wait at a resource on its path that
 // other locks of this host use or wait for.
 //
 // The owners matter even where only the host lock blocks the request. If another host waits for EX
 // on db, and a process here that has db/x requests db/y, each would otherwise wait for the other.
-func (t *Table) OwnersMatter(l *Lock, mode queue.Mode) bool {
+func (t *Table) DependsOnOwners(l *Lock, mode queue.Mode) bool {
 	return t.contestedResource(l, mode) != nil
 }
 
-// Rivals returns the locks whose owners matter for a request, see OwnersMatter. They are the locks
+// PotentialConflicts returns the locks whose owners matter for a request, see OwnersMatter. They are the locks
 // at the first resource where the request would wait: the locks that hold it, those that are held
 // below it, and the requests that wait for it. Of the last kind it looks only at those in waiting,
 // since there may be many. The caller finds out which rivals have the same owner as l, and passes
 // these to Request, Convert or SetOwnLocks.
-func (t *Table) Rivals(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock]) (rivals []*Lock) {
+func (t *Table) PotentialConflicts(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock]) (rivals []*Lock) {
 	r := t.contestedResource(l, mode)
 	if r == nil {
 		return nil
@@ -56,23 +56,23 @@ func (t *Table) Rivals(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock]) (rival
 	return rivals
 }
 
-// RivalCount returns about how many locks Rivals would look at.
-func (t *Table) RivalCount(l *Lock, mode queue.Mode) int {
+// PotentialConflictCount returns about how many locks Rivals would look at.
+func (t *Table) PotentialConflictCount(l *Lock, mode queue.Mode) int {
 	if r := t.contestedResource(l, mode); r != nil {
 		return r.q.HolderCount() + r.intentCount()
 	}
 	return 0
 }
 
-// RivalsAmong returns those Rivals that are in waiting or among the candidates. It looks at no
+// PotentialConflictsAmong returns those Rivals that are in waiting or among the candidates. It looks at no
 // other lock.
-func (t *Table) RivalsAmong(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock], candidates []*Lock) (rivals []*Lock) {
+func (t *Table) PotentialConflictsAmong(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock], candidates []*Lock) (rivals []*Lock) {
 	r := t.contestedResource(l, mode)
 	if r == nil {
 		return nil
 	}
 	isHolder := func(o *Lock) bool {
-		return o.resource == r && o.Held() || o.waitResource() != r && o.intentsAt(r) != [2]uint32{}
+		return o.resource == r && o.IsHeld() || o.waitResource() != r && o.intentsAt(r) != [2]uint32{}
 	}
 	for _, o := range candidates {
 		if o != l && isHolder(o) {
@@ -132,12 +132,12 @@ func (r *resource) isContested(l *Lock, mode queue.Mode) bool {
 // SetOwnLocks sets which Rivals of the waiting lock l have the same owner. It keeps the own locks
 // that l knows from other resources, since l may have passed a directory because of them. Without
 // them, l would retreat to that directory for another host, and would pass it again at once.
-func (t *Table) SetOwnLocks(l *Lock, own Own) {
+func (t *Table) SetOwnLocks(l *Lock, own OwnLocks) {
 	at := l.waitResource()
 	if at == nil {
 		return
 	}
-	own = Own{slices.Clip(own.Locks), cmp.Or(own.Tally, l.namedTally())}
+	own = OwnLocks{slices.Clip(own.Locks), cmp.Or(own.Index, l.processIndex())}
 	for _, o := range l.ownLocks() {
 		if o.resource != nil && o.resource != at && !o.resource.isBelow(at) {
 			own.Locks = append(own.Locks, o)
@@ -153,14 +153,14 @@ func (t *Table) SetOwnLocks(l *Lock, own Own) {
 }
 
 // replaceOwnLocks replaces the list of own locks of l. It does not update the queues.
-func (t *Table) replaceOwnLocks(l *Lock, own Own) {
+func (t *Table) replaceOwnLocks(l *Lock, own OwnLocks) {
 	if l.waiting == nil {
 		return
 	}
 	for _, o := range l.ownLocks() {
 		t.removeOwnLockUser(o, l)
 	}
-	l.waiting.ownLocks, l.waiting.exemptions, l.waiting.tally = nil, nil, own.Tally
+	l.waiting.ownLocks, l.waiting.exemptions, l.waiting.processIndex = nil, nil, own.Index
 	for _, o := range own.Locks {
 		if o != l && o.resource != nil {
 			t.addOwnLock(l, o)
@@ -202,7 +202,7 @@ func (t *Table) recheckWaiting(l *Lock) {
 // holds r itself in CR or more while l requests something below r. Waiting requests do not count,
 // since they would retreat.
 func (t *Table) ownerHoldsAt(l *Lock, r *resource) bool {
-	return t.talliedIntentsAt(l, r) != [2]uint32{} || slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
+	return t.indexedIntentsAt(l, r) != [2]uint32{} || slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
 		return o.resource == r && l.resource != r && o.Mode >= queue.CR || o.Mode.Intent() != queue.None && o.resource.isBelow(r)
 	})
 }
@@ -216,7 +216,7 @@ func (t *Table) convertsAt(l *Lock, r *resource) bool {
 // mode.
 func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
 	covers := func(n [2]uint32) bool { return n[intentIndex(queue.CW)] > 0 || n[intentIndex(mode)] > 0 }
-	return covers(t.talliedIntentsAt(l, r)) || slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
+	return covers(t.indexedIntentsAt(l, r)) || slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
 		return o.resource == r && o.Mode.Covers(mode) || covers(o.intentsAt(r))
 	})
 }

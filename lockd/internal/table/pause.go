@@ -9,9 +9,9 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // Short requests are not paused. The operations on names need them, and those operations must end
 // before the hand-over.
 
-// IsShort reports whether a request never waits for the holder of another lock: it is a try, or it
+// NeverWaitsForHolder reports whether a request never waits for the holder of another lock: it is a try, or it
 // requests NL.
-func IsShort(mode queue.Mode, flags queue.Flags) bool {
+func NeverWaitsForHolder(mode queue.Mode, flags queue.Flags) bool {
 	return mode == queue.NL || flags&queue.TryFlags != 0
 }
 
@@ -31,7 +31,7 @@ func (t *Table) SetPaused(paused bool) {
 // isPausedAt reports whether the request of l is paused at r, a resource on its path. It passes the
 // ancestors as usual, since an intent is no grant.
 func (t *Table) isPausedAt(l *Lock, r *resource) bool {
-	return t.isPaused && r == l.resource && !IsShort(l.waiting.mainMode, l.Flags)
+	return t.isPaused && r == l.resource && !NeverWaitsForHolder(l.waiting.mainMode, l.Flags)
 }
 
 // firstUnpausedToRaiseFor returns the first waiter that is not paused, if the host lock covers all

@@ -17,8 +17,8 @@ import (
 //	Granted ──┬─ Release ── EndPersistence
 //	          └─ Leave ──── LeaveLock ──► Left
 
-// unrecordedGrant is a grant that the caller learns of when the state has recorded it.
-type unrecordedGrant struct {
+// unpersistedGrant is a grant that the caller learns of when the state has recorded it.
+type unpersistedGrant struct {
 	lock          *Lock
 	ino           uint64
 	id            uint32
@@ -31,12 +31,12 @@ type unrecordedGrant struct {
 // IsPersistent reports whether the lock outlives its process.
 func (l *Lock) IsPersistent() bool { return l.persistentID != 0 }
 
-// IsRecording reports whether the lock's request waits for nothing but its record in the state. It
+// IsPersisting reports whether the lock's request waits for nothing but its record in the state. It
 // cannot be cancelled then.
-func (l *Lock) IsRecording() bool { return l.isRecording }
+func (l *Lock) IsPersisting() bool { return l.isPersisting }
 
-// IsLeaving reports whether the lock has no process and is about to become an orphan lock.
-func (l *Lock) IsLeaving() bool { return l.isLeaving }
+// IsBecomingOrphan reports whether the lock has no process and is about to become an orphan lock.
+func (l *Lock) IsBecomingOrphan() bool { return l.isBecomingOrphan }
 
 // setFlags sets the flags of a held lock. Persistent is among them exactly if the lock is
 // persistent.
@@ -68,33 +68,33 @@ func (l *Lock) PersistentID() uint32 { return l.persistentID }
 func (t *Table) Persist(l *Lock, terms *statepb.Terms) {
 	t.mustBeConvertible(l)
 	l.Flags |= queue.Persistent
-	t.beginRecording(l, l.Mode).Terms = terms
+	t.startPersisting(l, l.Mode).Terms = terms
 	t.processChanges()
 }
 
-// beginRecording proposes the record of a lock that the queues have just granted, and returns the
+// startPersisting proposes the record of a lock that the queues have just granted, and returns the
 // command.
-func (t *Table) beginRecording(l *Lock, oldMode queue.Mode) *statepb.Persist {
-	g := &unrecordedGrant{lock: l, ino: l.Ino, mode: l.Mode, oldMode: oldMode, wasPersistent: l.IsPersistent()}
+func (t *Table) startPersisting(l *Lock, oldMode queue.Mode) *statepb.Persist {
+	g := &unpersistedGrant{lock: l, ino: l.Ino, mode: l.Mode, oldMode: oldMode, wasPersistent: l.IsPersistent()}
 	if !l.IsPersistent() {
 		l.persistentID = t.nextPersistentID()
 	}
-	g.id, l.isRecording = l.persistentID, true
+	g.id, l.isPersisting = l.persistentID, true
 	op := t.proposePersist(l, g)
-	t.emit(Event{Kind: Recording, Lock: l})
+	t.emit(Event{Kind: Persisting, Lock: l})
 	return op
 }
 
 // proposePersist proposes to record the present mode and token of a lock. g is nil if no request
 // waits for that.
-func (t *Table) proposePersist(l *Lock, g *unrecordedGrant) *statepb.Persist {
+func (t *Table) proposePersist(l *Lock, g *unpersistedGrant) *statepb.Persist {
 	op := &statepb.Persist{Ino: l.Ino, Id: l.persistentID, Mode: uint32(l.Mode), Token: l.Token, Holder: &statepb.Holder{Pid: l.PID, Uid: l.UID}}
 	t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_Persist{Persist: op}}, grant: g, changesRecord: true})
 	return op
 }
 
-// finishRecording ends the request of a command that the state has answered.
-func (t *Table) finishRecording(pending pendingCommand, code state.Code) {
+// finishPersisting ends the request of a command that the state has answered.
+func (t *Table) finishPersisting(pending pendingCommand, code state.Code) {
 	g := pending.grant
 	l := g.lock
 	switch {
@@ -104,7 +104,7 @@ func (t *Table) finishRecording(pending pendingCommand, code state.Code) {
 	case l.persistentID != g.id: // it was released or left meanwhile
 		return
 	}
-	l.isRecording = false
+	l.isPersisting = false
 	if code == state.OK {
 		t.announceGrant(l, g.oldMode != queue.None)
 		return
@@ -119,13 +119,13 @@ func (t *Table) finishRecording(pending pendingCommand, code state.Code) {
 		l.setFlags(l.Flags)
 	}
 	t.emit(Event{Kind: Refused, Lock: l, Mode: l.Mode, Reason: refusalOf(code)})
-	if l.Held() {
+	if l.IsHeld() {
 		t.notifyFirstBlocked(l)
 	}
 }
 
-// findAnswer returns the answer to the command of a grant, for a host that has missed it.
-func (g *unrecordedGrant) findAnswer(v *state.View, session uint64) state.Code {
+// findResult returns the answer to the command of a grant, for a host that has missed it.
+func (g *unpersistedGrant) findResult(v *state.View, session uint64) state.Code {
 	if p := v.PersistentLock(state.PersistentKey{Ino: g.ino, Session: session, ID: uint64(g.id)}); p != nil && p.Mode == g.mode {
 		return state.OK
 	}
@@ -156,27 +156,27 @@ func (t *Table) EndPersistence(l *Lock) {
 }
 
 func (l *Lock) forgetRecord() {
-	l.persistentID, l.isRecording, l.isLeaving = 0, false, false
+	l.persistentID, l.isPersisting, l.isBecomingOrphan = 0, false, false
 	l.Flags &^= queue.Persistent
 }
 
-// Leave makes an orphan lock of a persistent lock, and takes l out of the table. substitute is an
+// MakeOrphan makes an orphan lock of a persistent lock, and takes l out of the table. substitute is an
 // unused Lock of the same resource. The substitute holds the lock until the event Left. That event
 // is delayed while the owner has another lock, above or below, that would conflict with the orphan
 // lock.
-func (t *Table) Leave(l, substitute *Lock) {
+func (t *Table) MakeOrphan(l, substitute *Lock) {
 	if !l.IsPersistent() {
 		panic("table: a lock to leave is not persistent")
 	}
-	t.substitute(l, substitute, true)
+	t.replaceWithSubstitute(l, substitute, true)
 }
 
 // Substitute takes l out of the table, and lets an unused Lock of the same resource hold the lock
 // in its place, with its token and its record. So the lock can outlast its descriptor until its
 // holder is dead. No process can release it, so it is in no deadlock.
-func (t *Table) Substitute(l, substitute *Lock) { t.substitute(l, substitute, false) }
+func (t *Table) Substitute(l, substitute *Lock) { t.replaceWithSubstitute(l, substitute, false) }
 
-func (t *Table) substitute(l, substitute *Lock, isLeaving bool) {
+func (t *Table) replaceWithSubstitute(l, substitute *Lock, isLeaving bool) {
 	held := l.Export()
 	held.Flags, held.IsLeaving = queue.NoDlckBlk, isLeaving
 	if l.IsPersistent() {
@@ -189,73 +189,73 @@ func (t *Table) substitute(l, substitute *Lock, isLeaving bool) {
 	t.Release(l)
 }
 
-// obstacle is the resource, and the mode there, that keeps locks from becoming orphan locks.
-type obstacle struct {
-	at   *resource
-	mode queue.Mode
+// orphanBlocker is the resource, and the mode there, that keeps locks from becoming orphan locks.
+type orphanBlocker struct {
+	resource *resource
+	mode     queue.Mode
 }
 
-// holds reports whether the host lock cannot be lowered until it is compatible with the mode.
-func (o obstacle) holds() bool {
-	return o.at.q.HasOverlap(o.mode) || o.at.adoptions > 0
+// isActive reports whether the host lock cannot be lowered until it is compatible with the mode.
+func (o orphanBlocker) isActive() bool {
+	return o.resource.q.HasOverlap(o.mode) || o.resource.adoptions > 0
 }
 
-// findObstacle returns the first obstacle of a lock on the way to the root.
-func (l *Lock) findObstacle() (_ obstacle, ok bool) {
+// findOrphanBlocker returns the first obstacle of a lock on the way to the root.
+func (l *Lock) findOrphanBlocker() (_ orphanBlocker, ok bool) {
 	for r, mode := range l.resource.modesOnPath(l.Mode) {
-		if o := (obstacle{r, mode}); o.holds() {
+		if o := (orphanBlocker{r, mode}); o.isActive() {
 			return o, true
 		}
 	}
-	return obstacle{}, false
+	return orphanBlocker{}, false
 }
 
-// leaveLocks proposes LeaveLock for the leaving locks that are ready for it. The others are not
+// proposePendingOrphans proposes LeaveLock for the leaving locks that are ready for it. The others are not
 // looked at again until their obstacle has gone.
-func (t *Table) leaveLocks() {
-	for i := 0; i < len(t.leaving); i++ { // each lock that leaves may add others
-		l := t.leaving[i]
-		if !l.isLeaving {
+func (t *Table) proposePendingOrphans() {
+	for i := 0; i < len(t.pendingOrphans); i++ { // each lock that leaves may add others
+		l := t.pendingOrphans[i]
+		if !l.isBecomingOrphan {
 			continue
 		}
-		if o, ok := l.findObstacle(); ok {
-			t.hinder(l, o)
+		if o, ok := l.findOrphanBlocker(); ok {
+			t.blockOrphan(l, o)
 		} else {
-			t.proposeLeave(l)
+			t.proposeOrphan(l)
 		}
 	}
-	t.leaving = nil
+	t.pendingOrphans = nil
 }
 
-// hinder lets a leaving lock wait behind an obstacle.
-func (t *Table) hinder(l *Lock, o obstacle) {
-	list := t.hindered[o]
+// blockOrphan lets a leaving lock wait behind an obstacle.
+func (t *Table) blockOrphan(l *Lock, o orphanBlocker) {
+	list := t.blockedOrphans[o]
 	if len(list) == cap(list) { // forget the locks that were revoked, or came again after a move
 		isSeen := make(map[*Lock]bool, len(list))
 		list = slices.DeleteFunc(list, func(x *Lock) bool {
-			isNeedless := !x.isLeaving || isSeen[x]
+			isNeedless := !x.isBecomingOrphan || isSeen[x]
 			isSeen[x] = true
 			return isNeedless
 		})
 		list = slices.Grow(list, len(list))
 	}
-	if t.hindered == nil {
-		t.hindered = make(map[obstacle][]*Lock)
+	if t.blockedOrphans == nil {
+		t.blockedOrphans = make(map[orphanBlocker][]*Lock)
 	}
-	t.hindered[o] = append(list, l)
+	t.blockedOrphans[o] = append(list, l)
 }
 
-// recheckObstacles gives the locks whose obstacle at r has gone back to leaveLocks.
-func (t *Table) recheckObstacles(r *resource) {
-	for mode := queue.NL; mode <= queue.EX && len(t.hindered) > 0; mode++ {
-		if o := (obstacle{r, mode}); !o.holds() {
-			t.leaving = append(t.leaving, t.hindered[o]...)
-			delete(t.hindered, o)
+// recheckOrphanBlockers gives the locks whose obstacle at r has gone back to leaveLocks.
+func (t *Table) recheckOrphanBlockers(r *resource) {
+	for mode := queue.NL; mode <= queue.EX && len(t.blockedOrphans) > 0; mode++ {
+		if o := (orphanBlocker{r, mode}); !o.isActive() {
+			t.pendingOrphans = append(t.pendingOrphans, t.blockedOrphans[o]...)
+			delete(t.blockedOrphans, o)
 		}
 	}
 }
 
-func (t *Table) proposeLeave(l *Lock) {
+func (t *Table) proposeOrphan(l *Lock) {
 	op := &statepb.LeaveLock{Ino: l.Ino, Id: l.persistentID}
 	pending := pendingCommand{command: &statepb.Command{Op: &statepb.Command_LeaveLock{LeaveLock: op}}, changesRecord: true}
 	for r, mode := range l.resource.modesOnPath(l.Mode) {
@@ -269,11 +269,11 @@ func (t *Table) proposeLeave(l *Lock) {
 	t.propose(pending)
 	l.forgetRecord()
 	t.releaseGrant(l)
-	t.emit(Event{Kind: Left, Lock: l})
+	t.emit(Event{Kind: Orphaned, Lock: l})
 }
 
 // IsChangingRecords reports whether a command about a persistent lock has no answer yet. Another
 // table cannot take over then.
 func (t *Table) IsChangingRecords() bool {
-	return slices.ContainsFunc(t.unanswered, func(p pendingCommand) bool { return p.changesRecord })
+	return slices.ContainsFunc(t.pendingCommands, func(p pendingCommand) bool { return p.changesRecord })
 }

@@ -12,9 +12,9 @@ type pendingCommand struct {
 	command *statepb.Command
 	steps   []commandStep
 
-	changesRecord bool             // it is about a persistent lock
-	grant         *unrecordedGrant // that waits for the answer, or nil
-	try           *Lock            // for which an AskInUse was proposed, or nil
+	changesRecord bool              // it is about a persistent lock
+	grant         *unpersistedGrant // that waits for the answer, or nil
+	tryLock       *Lock             // for which an AskInUse was proposed, or nil
 }
 
 // commandStep is what a pending command changes on one resource.
@@ -30,7 +30,7 @@ type commandStep struct {
 
 // propose adds a command to the output and to the unanswered ones.
 func (t *Table) propose(pending pendingCommand) {
-	t.unanswered = append(t.unanswered, pending)
+	t.pendingCommands = append(t.pendingCommands, pending)
 	t.output.Proposals = append(t.output.Proposals, pending.command)
 }
 
@@ -97,10 +97,10 @@ func (a *acquireBuilder) addStep(r *resource, l *Lock, use, want queue.Mode, con
 	if r == l.resource {
 		flags = l.Flags & queue.AcquireMask
 	}
-	if l.isTry() {
+	if l.isTryLock() {
 		flags |= queue.Try
 	}
-	r.host.raiseMode, r.host.raiseWaiter, r.host.raiseIsTry, r.host.raiseIsConversion = want, l, l.isTry(), convert
+	r.host.raiseMode, r.host.raiseWaiter, r.host.raiseIsTryLock, r.host.raiseIsConversion = want, l, l.isTryLock(), convert
 	r.host.keptMode = use
 	r.host.pendingLowers++
 	r.host.pendingRaises++
@@ -113,25 +113,25 @@ func (a *acquireBuilder) command() pendingCommand {
 	return pendingCommand{command: &statepb.Command{Op: &statepb.Command_Acquire{Acquire: &statepb.Acquire{Steps: a.pbSteps}}}, steps: a.steps}
 }
 
-// applyAnswer processes the answer to the oldest pending command.
-func (t *Table) applyAnswer(c state.Change) {
-	if len(t.unanswered) == 0 || t.unanswered[0].command.Seq == 0 || t.unanswered[0].command.Seq != c.Seq {
+// applyResult processes the answer to the oldest pending command.
+func (t *Table) applyResult(c state.Change) {
+	if len(t.pendingCommands) == 0 || t.pendingCommands[0].command.Seq == 0 || t.pendingCommands[0].command.Seq != c.Seq {
 		return
 	}
-	pending := t.unanswered[0]
-	t.unanswered[0] = pendingCommand{}
-	t.unanswered = t.unanswered[1:]
+	pending := t.pendingCommands[0]
+	t.pendingCommands[0] = pendingCommand{}
+	t.pendingCommands = t.pendingCommands[1:]
 	stopped := false
 	for _, s := range pending.steps {
 		r := s.resource
 		t.markDirty(r)
 		if s.isNullRequest {
 			r.host.nullRequested = false
-			t.endRefusedRequest(s.lock, r, c.Code)
+			t.failRefusedRequest(s.lock, r, c.Code)
 			continue
 		}
 		if s.setsRemovable {
-			r.recall.removableAnswered()
+			r.recall.handleRemovableResult()
 			continue
 		}
 		r.host.pendingLowers--
@@ -148,26 +148,26 @@ func (t *Table) applyAnswer(c state.Change) {
 			r.host.raiseMode, r.host.raiseWaiter = queue.None, nil
 		}
 		if refusedHere {
-			t.endRefusedRequest(s.lock, r, c.Code)
+			t.failRefusedRequest(s.lock, r, c.Code)
 		}
 	}
 	if pending.grant != nil {
-		t.finishRecording(pending, c.Code)
+		t.finishPersisting(pending, c.Code)
 	}
-	if pending.try != nil {
-		t.applyAskAnswer(pending.try, pending.command.GetAskInUse().Ino, c.Code == state.Busy)
+	if pending.tryLock != nil {
+		t.applyInUseQueryResult(pending.tryLock, pending.command.GetAskInUse().Ino, c.Code == state.Busy)
 	}
 	t.processChanges()
 }
 
-// endRefusedRequest ends a request that the state refused at r. After a take-over l may be nil.
-func (t *Table) endRefusedRequest(l *Lock, r *resource, code state.Code) {
+// failRefusedRequest ends a request that the state refused at r. After a take-over l may be nil.
+func (t *Table) failRefusedRequest(l *Lock, r *resource, code state.Code) {
 	if l == nil || l.waitResource() == nil || l.resource != r && !l.resource.isBelow(r) {
 		return
 	}
 	switch code {
 	case state.Busy:
-		if l.isTry() {
+		if l.isTryLock() {
 			t.refuseRequest(l, Busy)
 		}
 	case state.TooMany:

@@ -20,8 +20,8 @@ type recallState struct {
 	// the host has permitted the removal of the file, and grants nothing before it has taken that
 	// back
 	removable           bool
-	isTakingBack        bool  // the last SetRemovable takes it back
-	unansweredRemovable uint8 // commands SetRemovable without an answer
+	isRevokingRemovable bool  // the last SetRemovable takes it back
+	pendingRemovable    uint8 // commands SetRemovable without an answer
 
 	details *recallDetails // nil: no request on another host is blocked
 }
@@ -32,12 +32,12 @@ type recallDetails struct {
 	requester     Requester          // of the request that waits
 	startedAt     int64              // time of its recall
 	cohortLeft    int32              // grants left to the cohort
-	tries         []tryRecall        // recalls that want an answer
+	tryLocks      []tryLockRecall    // recalls that want an answer
 	notifiedModes [queue.EX + 1]bool // requested modes for which the locks below have had a notice
 }
 
-// tryRecall is a recall for a try: it wants an answer.
-type tryRecall struct {
+// tryLockRecall is a recall for a try: it wants an answer.
+type tryLockRecall struct {
 	waiter      uint64 // the session that waits for it
 	wanted      queue.Mode
 	isForUnlink bool // it asks to remove a file that lives on without its name
@@ -55,12 +55,12 @@ func (s *recallState) ensureDetails() *recallDetails {
 	return s.details
 }
 
-// tries returns the recalls that want an answer.
-func (s *recallState) tries() []tryRecall {
+// tryLocks returns the recalls that want an answer.
+func (s *recallState) tryLocks() []tryLockRecall {
 	if s.details == nil {
 		return nil
 	}
-	return s.details.tries
+	return s.details.tryLocks
 }
 
 // dueMode returns the mode of the request on another host once the cohort has ended, or else None.
@@ -71,13 +71,13 @@ func (s *recallState) dueMode() queue.Mode {
 	return queue.None
 }
 
-// clearTries forgets the recalls that wanted an answer.
-func (s *recallState) clearTries() {
+// clearTryLocks forgets the recalls that wanted an answer.
+func (s *recallState) clearTryLocks() {
 	switch {
 	case s.mode == queue.None:
 		s.details = nil
 	case s.details != nil:
-		s.details.tries = nil
+		s.details.tryLocks = nil
 	}
 }
 
@@ -94,9 +94,9 @@ func (t *Table) applyRecall(c state.Change) {
 	} else if r.recall.bounces <= maxBounces {
 		r.recall.bounces++
 	}
-	if c.Try {
+	if c.IsTryLock {
 		details := r.recall.ensureDetails()
-		details.tries = append(details.tries, tryRecall{waiter: c.OtherSession, wanted: c.Wanted, isForUnlink: c.Unlinked})
+		details.tryLocks = append(details.tryLocks, tryLockRecall{waiter: c.OtherSession, wanted: c.Wanted, isForUnlink: c.Unlinked})
 	} else {
 		if r.recall.mode == queue.None {
 			t.recallCount++
@@ -107,9 +107,9 @@ func (t *Table) applyRecall(c state.Change) {
 	}
 	if !r.recall.isListed {
 		r.recall.isListed = true
-		t.recalled = append(t.recalled, r)
+		t.recalledResources = append(t.recalledResources, r)
 	}
-	if !c.Try { // a try waits only for the answer
+	if !c.IsTryLock { // a try waits only for the answer
 		t.notifyOfRecall(r, c.Wanted, requesterOf(&c))
 	}
 	t.markDirty(r)
@@ -121,20 +121,20 @@ func (t *Table) applyRecallCancelled(c state.Change) {
 	if r == nil {
 		return
 	}
-	if c.Try {
-		r.recall.clearTries()
+	if c.IsTryLock {
+		r.recall.clearTryLocks()
 	} else {
-		t.endRecall(r)
+		t.clearRecall(r)
 	}
 	t.markDirty(r)
 }
 
-// endRecall ends the recall for the waiting request.
-func (t *Table) endRecall(r *resource) {
+// clearRecall ends the recall for the waiting request.
+func (t *Table) clearRecall(r *resource) {
 	if r.recall.mode != queue.None {
 		t.recallCount--
 		r.recall.mode, r.recall.cohortEnded = queue.None, false
-		if len(r.recall.tries()) == 0 {
+		if len(r.recall.tryLocks()) == 0 {
 			r.recall.details = nil
 		}
 	}
@@ -171,16 +171,16 @@ func (t *Table) countGrant(r *resource, mode queue.Mode) {
 	}
 }
 
-// answerRecalls ends cohorts whose time has passed and answers the recalls for tries.
-func (t *Table) answerRecalls() {
-	kept := t.recalled[:0]
-	for _, r := range t.recalled {
+// respondToRecalls ends cohorts whose time has passed and answers the recalls for tries.
+func (t *Table) respondToRecalls() {
+	kept := t.recalledResources[:0]
+	for _, r := range t.recalledResources {
 		if r.recall.mode != queue.None && !r.recall.cohortEnded && t.now-r.recall.details.startedAt >= int64(t.cfg.CohortTime) {
 			r.recall.cohortEnded = true
 			r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: the ceiling falls
 			t.markDirty(r)
 		}
-		for _, try := range r.recall.tries() {
+		for _, try := range r.recall.tryLocks() {
 			switch {
 			case r.host.effectiveMode() == queue.None: // a proposed command releases it
 			case try.wanted != queue.EX && r.host.raiseMode == queue.None && queue.Compatible(r.host.effectiveMode(), try.wanted):
@@ -192,12 +192,12 @@ func (t *Table) answerRecalls() {
 				t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_InUse{InUse: &statepb.InUse{Ino: r.ino, Waiter: try.waiter}}}})
 			}
 		}
-		r.recall.clearTries()
+		r.recall.clearTryLocks()
 		r.recall.isListed = r.recall.mode != queue.None
 		if r.recall.isListed {
 			kept = append(kept, r)
 		}
 	}
-	clear(t.recalled[len(kept):])
-	t.recalled = kept
+	clear(t.recalledResources[len(kept):])
+	t.recalledResources = kept
 }

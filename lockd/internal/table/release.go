@@ -21,7 +21,7 @@ func (t *Table) releaseGrant(l *Lock) {
 	r := l.resource
 	mode := l.Mode
 	t.byToken.remove(l)
-	t.leaveTally(l)
+	t.unindexLock(l)
 	l.Mode, l.Token = queue.None, 0
 	t.removeLock(l)
 	t.removeFromOwnLocks(l)
@@ -45,7 +45,7 @@ func (t *Table) removeLock(l *Lock) {
 	l.resource.lockCount--
 	l.resource, l.Flags = nil, 0
 	if l.ownLocks() != nil {
-		t.replaceOwnLocks(l, Own{})
+		t.replaceOwnLocks(l, OwnLocks{})
 	}
 	t.lockCount.Add(l.UID, -1)
 }
@@ -70,9 +70,9 @@ func (t *Table) dropLock(l *Lock) {
 // becomes idle and its host lock stays cached. All other cases are left to reconcileHostLock.
 func (t *Table) afterRelease(r *resource) {
 	t.noteUnusedMode(r)
-	t.recheckObstacles(r)
+	t.recheckOrphanBlockers(r)
 	switch {
-	case r.recall.mode != queue.None || r.host.raiseMode != queue.None || len(r.recall.tries()) > 0 || r.q.WaiterCount() > 0:
+	case r.recall.mode != queue.None || r.host.raiseMode != queue.None || len(r.recall.tryLocks()) > 0 || r.q.WaiterCount() > 0:
 		t.markDirty(r)
 	case !r.q.Empty():
 	case r.host.mode != queue.None && r.host.pendingLowers == 0 && r.pins == 0 && !t.isUncacheable(r):

@@ -22,7 +22,7 @@ func (r *resource) outlivesName() bool {
 
 // permitRemoval lets other hosts remove the name of a file that is locked here.
 func (t *Table) permitRemoval(r *resource) {
-	if r.recall.removable && !r.recall.isTakingBack && r.recall.unansweredRemovable > 0 {
+	if r.recall.removable && !r.recall.isRevokingRemovable && r.recall.pendingRemovable > 0 {
 		return // the command is under way
 	}
 	t.proposeRemovable(r, true)
@@ -30,9 +30,9 @@ func (t *Table) permitRemoval(r *resource) {
 	t.markDirty(r)
 }
 
-// takeBackRemovable ends the permission to remove a file, if a request waits for nothing else.
-func (t *Table) takeBackRemovable(r *resource) {
-	if !r.recall.removable || r.recall.unansweredRemovable > 0 {
+// revokeRemovable ends the permission to remove a file, if a request waits for nothing else.
+func (t *Table) revokeRemovable(r *resource) {
+	if !r.recall.removable || r.recall.pendingRemovable > 0 {
 		return
 	}
 	for e := range r.q.WaitingEntries() {
@@ -55,15 +55,15 @@ func (t *Table) proposeRemovable(r *resource, removable bool) {
 // noteRemovable follows the proposal of a SetRemovable. The permission begins with the proposal,
 // and ends with the answer.
 func (s *recallState) noteRemovable(removable bool) {
-	s.removable, s.isTakingBack = true, !removable
-	s.unansweredRemovable++
+	s.removable, s.isRevokingRemovable = true, !removable
+	s.pendingRemovable++
 }
 
-// removableAnswered follows the answer to a SetRemovable. The host grants locks again once the last
+// handleRemovableResult follows the answer to a SetRemovable. The host grants locks again once the last
 // one took the permission back.
-func (s *recallState) removableAnswered() {
-	s.unansweredRemovable--
-	if s.unansweredRemovable == 0 && s.isTakingBack {
-		s.removable, s.isTakingBack = false, false
+func (s *recallState) handleRemovableResult() {
+	s.pendingRemovable--
+	if s.pendingRemovable == 0 && s.isRevokingRemovable {
+		s.removable, s.isRevokingRemovable = false, false
 	}
 }

@@ -16,12 +16,12 @@ type passedLock struct {
 // Request requests a new lock, which may have to wait. The answer is an event, Granted or Refused,
 // in the next TakeOutput or a later one. With NoQueue or Try in flags the request waits only for
 // the recall of locks that other hosts have cached, and at most for Config.TryTimeout.
-func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own Own) {
+func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own OwnLocks) {
 	if l.resource != nil {
 		panic(fmt.Sprintf("table: request of inode %d: the lock is in use", l.Ino))
 	}
 	var r *resource
-	if !t.HasRoomForLocks(l.UID, 1) || !t.HasRoomForWait(l, mode, flags) {
+	if !t.HasCapacityForLocks(l.UID, 1) || !t.HasCapacityForWaiter(l, mode, flags) {
 		t.emit(Event{Kind: Refused, Lock: l, Reason: NoLocks})
 		return
 	}
@@ -31,7 +31,7 @@ func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own Own) {
 	}
 	t.addLock(l, r)
 	l.Since = t.now
-	t.beginRequest(l, mode, flags, own, false)
+	t.startRequest(l, mode, flags, own, false)
 	t.processChanges()
 }
 
@@ -50,12 +50,12 @@ func (t *Table) Cancel(l *Lock) (granted bool) {
 	return l.Mode != queue.None
 }
 
-// LetPass makes a new request that waits again, as if its owner held a lock of the resource: at the
+// LetOvertake makes a new request that waits again, as if its owner held a lock of the resource: at the
 // head of the queue, and before the request of another host to which the queue yields.
-func (t *Table) LetPass(l *Lock) {
+func (t *Table) LetOvertake(l *Lock) {
 	mode, flags, own := l.Wanted, l.Flags|queue.HeadQue, l.copyOwn()
 	t.withdrawRequest(l)
-	l.waiting = &waitState{rank: t.lastRank, mainMode: mode, passes: true}
+	l.waiting = &waitState{rank: t.lastRank, mainMode: mode, mayOvertake: true}
 	t.replaceOwnLocks(l, own)
 	t.addMutualOwnLocks(l)
 	l.Flags = flags
@@ -63,8 +63,8 @@ func (t *Table) LetPass(l *Lock) {
 	t.processChanges()
 }
 
-// beginRequest begins a request, or a conversion if conv is set.
-func (t *Table) beginRequest(l *Lock, mode queue.Mode, flags queue.Flags, own Own, conv bool) {
+// startRequest begins a request, or a conversion if conv is set.
+func (t *Table) startRequest(l *Lock, mode queue.Mode, flags queue.Flags, own OwnLocks, conv bool) {
 	t.lastRank++
 	l.Flags = flags
 	alts := flags & queue.AlternateFlags
@@ -79,9 +79,9 @@ func (t *Table) beginRequest(l *Lock, mode queue.Mode, flags queue.Flags, own Ow
 
 // startAttempt requests one mode: the one wanted or an alternate.
 func (t *Table) startAttempt(l *Lock, mode queue.Mode, try bool) {
-	l.Wanted, l.waiting.isTry = mode, try
+	l.Wanted, l.waiting.isTryLock = mode, try
 	if try {
-		l.waiting.tryDeadline = t.now + int64(t.cfg.TryTimeout)
+		l.waiting.tryLockDeadline = t.now + int64(t.cfg.TryLockTimeout)
 	}
 	t.advanceRequest(l, nil)
 }
@@ -139,7 +139,7 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 	mode := l.modeAt(r)
 	req := t.exemptionsAt(l, r)
 	req.Mode, req.Flags, req.Paused = mode, l.Flags&queue.TableRequestMask, t.isPausedAt(l, r)
-	req.IsOfHolder = l.waiting.passes
+	req.CountsAsConversion = l.waiting.mayOvertake
 	if r != l.resource {
 		req.Intent, req.Flags = true, l.Flags&queue.IntentMask
 		if !t.grantsFrozen && r.pins == 0 && t.ownerCoversIntent(l, r, mode) && !t.isBlockedByOtherTask(l, r) {
@@ -166,7 +166,7 @@ func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 	t.recheckOwnersWaits(l)
 	t.markDirty(r)
 	blocked := t.isBlockedHere(l, r)
-	if blocked && l.isTry() {
+	if blocked && l.isTryLock() {
 		t.refuseRequest(l, Busy)
 		return
 	}
@@ -175,7 +175,7 @@ func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 		t.emit(Event{Kind: Waiting, Lock: l, Ino: r.ino})
 	}
 	if !blocked {
-		l.waiting.ask = notAsked
+		l.waiting.inUseQuery = queryNotProposed
 		t.askInUse(l)
 		return
 	}
@@ -236,15 +236,15 @@ func (t *Table) completeRequest(l *Lock) {
 		t.removeWaiting(l)
 		t.setWaitResource(l, nil)
 	}
-	l.Wanted, l.waiting.isConversion, l.waiting.isTry = queue.None, false, false
+	l.Wanted, l.waiting.isConversion, l.waiting.isTryLock = queue.None, false, false
 	t.replaceGrant(l, mode, !l.Mode.Intent().Covers(mode.Intent()))
-	t.replaceOwnLocks(l, Own{})
+	t.replaceOwnLocks(l, OwnLocks{})
 	l.waiting = nil
 	if wasConversion {
 		t.markDirty(l.resource) // the new mode may need less of the host lock
 	}
 	if l.Flags&queue.Persistent != 0 {
-		t.beginRecording(l, oldMode)
+		t.startPersisting(l, oldMode)
 		return
 	}
 	t.announceGrant(l, wasConversion)
@@ -275,7 +275,7 @@ func (t *Table) withdrawRequest(l *Lock) {
 	}
 	t.noteGrants(at, grants)
 	l.Wanted = queue.None
-	t.replaceOwnLocks(l, Own{})
+	t.replaceOwnLocks(l, OwnLocks{})
 	l.waiting = nil
 	t.recheckOwnersWaits(l) // before its intents are released, see replaceGrant
 	for _, r := range path[i:] {

@@ -14,7 +14,7 @@ type resource struct {
 	treeLinks
 	host      hostLock
 	recall    recallState
-	usage     usage
+	usage     cacheUsage
 	idleLinks intrusive.Links[resource] // in Table.idle
 
 	lockCount  int32 // locks and requests for this resource, wherever they wait
@@ -57,7 +57,7 @@ func (t *Table) findResource(ino uint64) *resource {
 // removeResource takes a resource out of the table.
 func (t *Table) removeResource(r *resource) {
 	t.removeIdle(r)
-	t.endRecall(r)
+	t.clearRecall(r)
 	r.unlink()
 	delete(t.resources, r.ino)
 	t.allResources.Remove(&r.links, resourceLinks)

@@ -166,7 +166,7 @@ func (t *Table) waitAfterRetreat(request *Lock, r *resource) {
 		t.passedLocks = append(t.passedLocks, passedLock{request, r})
 		return
 	}
-	if request.isTry() && t.isBlockedHere(request, r) {
+	if request.isTryLock() && t.isBlockedHere(request, r) {
 		t.refuseRequest(request, Busy)
 		return
 	}

@@ -25,7 +25,7 @@ func runScripts(t *testing.T, hasTallies bool) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		w := newWorld(t)
 		if hasTallies {
-			w.tallies = make(map[string]*Tally)
+			w.tallies = make(map[string]*ProcessIndex)
 		}
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 			w.t, w.out = t, strings.Builder{}
@@ -59,7 +59,7 @@ type world struct {
 	index   uint64
 	hosts   []*host
 	locks   map[string]*namedLock
-	tallies map[string]*Tally // by host and owner; nil: own locks are listed
+	tallies map[string]*ProcessIndex // by host and owner; nil: own locks are listed
 	auto    bool
 	now     int64
 }
@@ -184,7 +184,7 @@ func (w *world) printChange(c state.Change) {
 		w.printf("  %s: %s is lowered to %v\n", who, w.path(c.Ino), c.Mode)
 	case state.Recall, state.RecallCancelled:
 		try := ""
-		if c.Try {
+		if c.IsTryLock {
 			try = " (try)"
 		}
 		w.printf("  %s: %v of %s for %v%s\n", who, c.Kind, w.path(c.Ino), c.Wanted, try)
@@ -299,7 +299,7 @@ func (w *world) printEvent(h *host, e Event) {
 		}
 	case Deadlock:
 		w.printf("  deadlock: %s → %s\n", name(e.Lock), name(h.table.SelfDeadlock(e.Lock)))
-	case Lost, Recording, Left:
+	case Lost, Persisting, Orphaned:
 		w.printf("  %s %v\n", name(e.Lock), e.Kind)
 	default:
 		w.printf("  %s: %v\n", h.name, e.Kind)
@@ -307,7 +307,7 @@ func (w *world) printEvent(h *host, e Event) {
 }
 
 // findOwn returns the rivals with the same owner as l.
-func (w *world) findOwn(h *host, l *Lock, mode queue.Mode) Own {
+func (w *world) findOwn(h *host, l *Lock, mode queue.Mode) OwnLocks {
 	byLock := map[*Lock]*namedLock{}
 	for _, n := range w.locks {
 		byLock[&n.Lock] = n
@@ -315,7 +315,7 @@ func (w *world) findOwn(h *host, l *Lock, mode queue.Mode) Own {
 	owner := byLock[l].owner()
 	key := h.name + " " + owner
 	if w.tallies != nil && w.tallies[key] == nil {
-		w.tallies[key] = new(Tally)
+		w.tallies[key] = new(ProcessIndex)
 	}
 	return findOwn(h.table, l, mode, w.tallies[key], func(o *Lock) bool { return byLock[o] != nil && byLock[o].owner() == owner })
 }
@@ -392,7 +392,7 @@ func (w *world) runCommand(cmd string, args []string) {
 		n := w.locks[args[0]]
 		substitute := &namedLock{name: "former-" + n.name, host: n.host, Lock: Lock{Ino: n.Ino}}
 		w.locks[substitute.name] = substitute
-		n.host.table.Leave(&n.Lock, &substitute.Lock)
+		n.host.table.MakeOrphan(&n.Lock, &substitute.Lock)
 	case "adopt": // HOST NAME PATH MODE [FLAGS…]
 		n := &namedLock{name: args[1], host: w.host(args[0]), Lock: Lock{Ino: w.ino(args[2])}}
 		w.locks[n.name] = n
@@ -495,7 +495,7 @@ func (h *host) beginSession() {
 		Host: h.name, Nonce: h.world.index,
 	}}})
 	h.session, h.seq, h.queued = changes[len(changes)-1].Session, 0, nil
-	h.table.BeginSession(h.session, h.world.view.TokenBase())
+	h.table.StartSession(h.session, h.world.view.TokenBase())
 }
 
 // execute applies one command of the host at once.
@@ -609,7 +609,7 @@ func (w *world) show(args []string) {
 				continue
 			}
 			w.printf("  %s %v", n.name, l.Mode)
-			if l.Waits() {
+			if l.IsWaiting() {
 				w.printf(" waits for %v at %s", l.Wanted, w.path(l.WaitsAt()))
 			}
 			if l.Token != 0 {

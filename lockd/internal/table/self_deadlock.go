@@ -17,7 +17,7 @@ func (t *Table) SelfDeadlock(l *Lock) *Lock {
 		return nil // on an ancestor the owner's locks do not block it
 	}
 	for _, o := range l.ownLocks() {
-		if o.resource == r && o.Held() && !queue.Compatible(o.Mode, l.Wanted) && o.Flags&queue.NoDlckBlk == 0 {
+		if o.resource == r && o.IsHeld() && !queue.Compatible(o.Mode, l.Wanted) && o.Flags&queue.NoDlckBlk == 0 {
 			return o
 		}
 	}
@@ -27,8 +27,8 @@ func (t *Table) SelfDeadlock(l *Lock) *Lock {
 // WaitsFor reports whether the conversion of l cannot be granted before another lock of its
 // resource is lowered, or has had its own conversion.
 func (l *Lock) WaitsFor(other *Lock) bool {
-	if other.Held() && !queue.Compatible(other.Mode, l.Wanted) {
+	if other.IsHeld() && !queue.Compatible(other.Mode, l.Wanted) {
 		return true
 	}
-	return other.Converts() && l.waitResource() == other.waitResource() && other.waiting.place < l.waiting.place
+	return other.IsConverting() && l.waitResource() == other.waitResource() && other.waiting.place < l.waiting.place
 }

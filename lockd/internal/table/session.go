@@ -8,9 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// BeginSession begins a session with its ID and the state's token base, and proposes what the
+// StartSession begins a session with its ID and the state's token base, and proposes what the
 // waiting requests need. The lease has no end before the first [Table.RenewLease].
-func (t *Table) BeginSession(id, tokenBase uint64) {
+func (t *Table) StartSession(id, tokenBase uint64) {
 	t.EndSession()
 	t.session, t.tokenBase = id, tokenBase
 	t.resetWriteCounts(id)
@@ -35,7 +35,7 @@ func (t *Table) EndSession() {
 	t.resetWriteCounts(0)
 	t.session, t.grantsFrozen, t.inJeopardy = 0, true, false
 	t.refuseAdoptions()
-	t.leaving, t.hindered = nil, nil
+	t.pendingOrphans, t.blockedOrphans = nil, nil
 	var lost, waiting []*Lock
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		for e := range r.q.All() {
@@ -56,27 +56,27 @@ func (t *Table) EndSession() {
 	clear(t.resources)
 	clear(t.firstWaitingFor)
 	clear(t.ownLockUsers)
-	clear(t.tries)
+	clear(t.tryLocks)
 	clear(t.waitIntents)
 	t.allResources, t.idle, t.idleCount = intrusive.List[resource]{}, intrusive.List[resource]{}, 0
-	t.unanswered, t.passedLocks, t.deferred, t.dirtyResources, t.recalled = nil, nil, nil, nil, nil
+	t.pendingCommands, t.passedLocks, t.deferredQueues, t.dirtyResources, t.recalledResources = nil, nil, nil, nil, nil
 	t.unusedModes, t.lowerChecksLeft = nil, 0
 	t.recallCount, t.pinCount = 0, 0
 	t.output.Proposals = nil
 	for _, l := range lost {
-		t.leaveTally(l)
+		t.unindexLock(l)
 		resetLock(l)
 		t.emit(Event{Kind: Lost, Lock: l})
 	}
 	for _, l := range waiting {
 		mode, flags, since := l.waiting.mainMode, l.Flags, l.Since
-		try := l.isTry() && l.waiting.alternates&waitAfterAlternates == 0
+		try := l.isTryLock() && l.waiting.alternates&waitAfterAlternates == 0
 		resetLock(l)
 		if try {
 			t.emit(Event{Kind: Refused, Lock: l, Reason: Busy})
 			continue
 		}
-		t.Request(l, mode, flags, Own{})
+		t.Request(l, mode, flags, OwnLocks{})
 		l.Since = since
 	}
 }

@@ -30,20 +30,20 @@ type Table struct {
 	lastModeChange  int64       // last time at which a mode may have become unused
 	lowerChecksLeft int         // entries of unusedModes still to be checked this time
 	// every recalled resource, and some whose recall has ended
-	recalled []*resource
+	recalledResources []*resource
 
 	// for each lock, the locks that have it in their ownLocks, with its index there
 	ownLockUsers   map[*Lock]map[*Lock]int
-	tallyPlaces    map[*Lock]tallyPlace
-	talliedIntents map[*resource]intentCounts
+	indexPositions map[*Lock]indexPosition
+	indexedIntents map[*resource]intentCounts
 	// the waiting locks that are tries, by the resource where they wait
-	tries map[*resource]map[*Lock]struct{}
+	tryLocks map[*resource]map[*Lock]struct{}
 	// CR and CW intents of waiting locks that have no other intent
 	waitIntents map[*resource][2]int
 
 	lastPersistentID uint32
-	leaving          []*Lock              // see Leave
-	hindered         map[obstacle][]*Lock // the leaving locks that have to wait
+	pendingOrphans   []*Lock                   // see Leave
+	blockedOrphans   map[orphanBlocker][]*Lock // the leaving locks that have to wait
 	adoptionCount    int
 
 	session       uint64 // 0: none
@@ -55,15 +55,15 @@ type Table struct {
 	grantsFrozen  bool // nothing may be granted: no session, or in jeopardy
 	isPaused      bool // see SetPaused
 
-	unanswered  []pendingCommand // proposed commands without an answer, in order
-	passedLocks []passedLock     // locks that a queue let pass and that go on down their path
+	pendingCommands []pendingCommand // proposed commands without an answer, in order
+	passedLocks     []passedLock     // locks that a queue let pass and that go on down their path
 	// locks that have passed since the last TakeOutput or GrantDeferred
 	passCount      int
-	deferred       []*resource // see deferred_grants.go
+	deferredQueues []*resource // see deferred_grants.go
 	notices        deferredNotices
 	byToken        tokenIndex
 	dirtyResources []*resource
-	isTakingOver   bool        // no resource is reconciled until FinishTakeOver
+	isReloading    bool        // no resource is reconciled until FinishTakeOver
 	pathBuffer     []*resource // reused by requestPath
 	output         Output
 }
@@ -72,8 +72,8 @@ type Table struct {
 func New(cfg Config) *Table {
 	return &Table{
 		cfg: cfg.withDefaults(), resources: make(map[uint64]*resource), firstWaitingFor: make(map[uint64]*Lock),
-		ownLockUsers: make(map[*Lock]map[*Lock]int), tries: make(map[*resource]map[*Lock]struct{}),
-		tallyPlaces: make(map[*Lock]tallyPlace), talliedIntents: make(map[*resource]intentCounts),
+		ownLockUsers: make(map[*Lock]map[*Lock]int), tryLocks: make(map[*resource]map[*Lock]struct{}),
+		indexPositions: make(map[*Lock]indexPosition), indexedIntents: make(map[*resource]intentCounts),
 		waitIntents: make(map[*resource][2]int), grantsFrozen: true,
 		notices: deferredNotices{requesters: make(map[noticeCause]Requester)}, byToken: make(tokenIndex),
 	}
@@ -90,20 +90,20 @@ func (t *Table) CountsByUser() (locks, waiting map[uint32]int) {
 	return t.lockCount.ByUser(), t.waitCount.ByUser()
 }
 
-// HasRoomForLocks reports whether a user may have n more locks. The requests that a
+// HasCapacityForLocks reports whether a user may have n more locks. The requests that a
 // take-over makes again have room, also if the limits were lowered.
-func (t *Table) HasRoomForLocks(uid uint32, n int) bool {
-	return t.isTakingOver || t.lockCount.Check(t.cfg.LockLimit(), uid, n) == nil
+func (t *Table) HasCapacityForLocks(uid uint32, n int) bool {
+	return t.isReloading || t.lockCount.Check(t.cfg.LockLimit(), uid, n) == nil
 }
 
-// HasRoomForWait reports whether the user of l may have one more waiting request. A short request
+// HasCapacityForWaiter reports whether the user of l may have one more waiting request. A short request
 // waits only for the log, so it has room up to twice the limit.
-func (t *Table) HasRoomForWait(l *Lock, mode queue.Mode, flags queue.Flags) bool {
+func (t *Table) HasCapacityForWaiter(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	limit := t.cfg.WaitLimit()
-	if IsShort(mode, flags) {
+	if NeverWaitsForHolder(mode, flags) {
 		limit = quota.Limit{Total: 2 * limit.Total, PerUser: 2 * limit.PerUser}
 	}
-	return t.isTakingOver || t.waitCount.Check(limit, l.UID, 1) == nil
+	return t.isReloading || t.waitCount.Check(limit, l.UID, 1) == nil
 }
 
 // Config returns the limits, with their defaults.
@@ -133,7 +133,7 @@ func (t *Table) ReuseOutput(out Output) {
 // emit adds an event to the output.
 func (t *Table) emit(e Event) {
 	if e.Kind == Blocking {
-		if e.Lock.isRecording {
+		if e.Lock.isPersisting {
 			return // it comes after Granted, see announceGrant
 		}
 		t.notices.count++
@@ -148,7 +148,7 @@ func (t *Table) noteGrants(r *resource, grants []queue.Grant[*Lock]) {
 	}
 	if len(grants) > 0 {
 		t.passCount += len(grants)
-		t.deferQueueIfPartIsFull(r)
+		t.deferQueueIfBatchIsFull(r)
 	}
 }
 
@@ -163,14 +163,14 @@ func (t *Table) markDirty(r *resource) {
 // processChanges completes all that the last input caused: the passed locks first, in order, then
 // the dirty resources.
 func (t *Table) processChanges() {
-	if t.isTakingOver {
+	if t.isReloading {
 		t.advancePassedLocks() // a passed lock is in no queue, so it could not be cancelled
 		return
 	}
 	for d := 0; ; d++ {
 		t.advancePassedLocks()
-		if d == len(t.dirtyResources) && len(t.leaving) > 0 {
-			t.leaveLocks()
+		if d == len(t.dirtyResources) && len(t.pendingOrphans) > 0 {
+			t.proposePendingOrphans()
 			t.advancePassedLocks()
 		}
 		if d == len(t.dirtyResources) {
@@ -178,7 +178,7 @@ func (t *Table) processChanges() {
 		}
 		r := t.dirtyResources[d]
 		r.isDirty = false
-		t.recheckObstacles(r)
+		t.recheckOrphanBlockers(r)
 		if !r.isRemoved {
 			t.reconcileHostLock(r)
 		}

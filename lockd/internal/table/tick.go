@@ -6,9 +6,9 @@ package table
 func (t *Table) Tick(now int64) {
 	t.SetTime(now)
 	t.checkLease()
-	t.checkTries()
+	t.checkTryLocks()
 	if t.session != 0 {
-		t.answerRecalls()
+		t.respondToRecalls()
 		t.releaseExpiredIdle()
 		t.lowerUnusedModes()
 	}

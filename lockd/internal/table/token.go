@@ -66,7 +66,7 @@ func (t *Table) RequireLoggedGrant(l *Lock) {
 	t.updateWriteCounts(r.ino, queue.None, queue.EX)
 	r.host.tokenCount, r.host.ignoredRaises = MaxTokenCount, uint8(min(r.host.pendingRaises, math.MaxUint8-1))
 	// a raise may wait in the state, which may grant it before it learns of this
-	if r.host.raiseMode != queue.None || len(t.unanswered) > 0 {
+	if r.host.raiseMode != queue.None || len(t.pendingCommands) > 0 {
 		r.host.ignoredRaises++
 	}
 	t.markDirty(r)

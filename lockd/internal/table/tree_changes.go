@@ -46,7 +46,7 @@ func (t *Table) applyRemoved(c state.Change) {
 // unlinkResource takes a file out of the tree. Its locks give up their intents. Requests that stand
 // for the name are refused.
 func (t *Table) unlinkResource(r *resource) {
-	r.recall.removable, r.recall.isTakingBack = false, false
+	r.recall.removable, r.recall.isRevokingRemovable = false, false
 	t.markDirty(r)
 	for _, l := range slices.Collect(t.LocksOf(r.ino)) {
 		if l.Mode == queue.None && !l.OutlivesName {
@@ -92,7 +92,7 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 		mode  queue.Mode
 		flags queue.Flags
 		conv  bool
-		own   Own
+		own   OwnLocks
 	}
 	waiting := t.waitsWithin(r)
 	requests := make(map[*Lock]request)
@@ -109,7 +109,7 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 	}
 	for _, l := range waiting {
 		if a, ok := requests[l]; ok && l.resource != nil {
-			t.beginRequest(l, a.mode, a.flags, a.own, a.conv)
+			t.startRequest(l, a.mode, a.flags, a.own, a.conv)
 			// the new path may have rivals of the same owner, which the caller has yet to find
 			if l.waitResource() != nil {
 				t.emit(Event{Kind: Waiting, Lock: l, Ino: l.waitResource().ino})
@@ -131,15 +131,15 @@ func (t *Table) moveHeldLocks(r, to *resource) {
 	}
 	old := r.parent
 	var held []*Lock
-	if old.isWantedOnPath() || to.isWantedOnPath() || len(t.hindered) > 0 {
+	if old.isWantedOnPath() || to.isWantedOnPath() || len(t.blockedOrphans) > 0 {
 		held = t.heldWithin(r)
 	}
-	t.countTalliedWithin(r, -1)
+	t.countIndexedWithin(r, -1)
 	r.unlink()
 	t.recheckOwnersWaitsOf(held) // before the intents change, see replaceGrant
 	for _, l := range held {
-		if l.isLeaving { // its obstacle may be on the old path
-			t.leaving = append(t.leaving, l)
+		if l.isBecomingOrphan { // its obstacle may be on the old path
+			t.pendingOrphans = append(t.pendingOrphans, l)
 		}
 	}
 	for i, n := range counts {
@@ -157,13 +157,13 @@ func (t *Table) moveHeldLocks(r, to *resource) {
 		return
 	}
 	r.link(to)
-	t.countTalliedWithin(r, 1)
+	t.countIndexedWithin(r, 1)
 	t.dropUncovered(r, intent)
 	// not before: a request would pass by an intent that is dropped
 	t.recheckOwnersWaitsOf(held)
 	t.recheckQueuesAbove(r)
 	if r.q.GroupMode().Intent() != queue.None {
-		t.announceNewRivals(old, to)
+		t.announceNewConflicts(old, to)
 	}
 }
 
@@ -201,9 +201,9 @@ func (t *Table) dropUncovered(r *resource, intent queue.Mode) {
 	}
 }
 
-// announceNewRivals emits a Waiting event for each request that waits on the new path of moved
+// announceNewConflicts emits a Waiting event for each request that waits on the new path of moved
 // locks, and not on the old one: the locks may belong to its owner, and then do not block it.
-func (t *Table) announceNewRivals(from, to *resource) {
+func (t *Table) announceNewConflicts(from, to *resource) {
 	var waiting []*Lock
 	for a := to; a != nil && a != from && (from == nil || !from.isBelow(a)); a = a.parent {
 		for e := range a.q.WaitingEntries() {

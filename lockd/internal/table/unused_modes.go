@@ -41,8 +41,8 @@ func (t *Table) noteUnusedMode(r *resource) {
 // hasUnusedMode reports whether the host lock is stronger than the mode in use.
 func (r *resource) hasUnusedMode() bool { return !r.q.GroupMode().Covers(r.host.effectiveMode()) }
 
-// isLoweringNear reports whether a check is under way, or a rarely used mode may still be cached.
-func (t *Table) isLoweringNear() bool {
+// isLoweringDueSoon reports whether a check is under way, or a rarely used mode may still be cached.
+func (t *Table) isLoweringDueSoon() bool {
 	return t.lowerChecksLeft > 0 || len(t.unusedModes) > 0 && t.lastLowering-t.lastModeChange < int64(t.cfg.ShortIdleTimeout)
 }
 
@@ -53,7 +53,7 @@ func (t *Table) lowerUnusedModes() {
 	if t.lowerChecksLeft == 0 && t.now/period > t.lastLowering/period {
 		t.lowerChecksLeft, t.lastLowering = len(t.unusedModes), t.now
 	}
-	room := minReleasesAtOnce - len(t.unanswered)
+	room := minReleaseBatch - len(t.pendingCommands)
 	for n := 0; n < lowerChecksPerTick && t.lowerChecksLeft > 0 && room > 0; n++ {
 		r := t.unusedModes[0]
 		t.unusedModes[0] = nil
@@ -75,7 +75,7 @@ func (t *Table) lowerUnusedModes() {
 func (t *Table) modeToKeep(r *resource) queue.Mode {
 	keep, has := r.q.GroupMode(), r.host.effectiveMode()
 	for mode := queue.EX; mode >= queue.NL && keep != has; mode-- {
-		m, joined := *r.usage.of(mode), queue.Join(keep, mode)
+		m, joined := *r.usage.forMode(mode), queue.Join(keep, mode)
 		if has.Covers(mode) && m.age(t.now) < t.cacheTime(r, m, joined) {
 			keep = joined
 		}
@@ -86,7 +86,7 @@ func (t *Table) modeToKeep(r *resource) queue.Mode {
 // cacheTime returns for how long a usage justifies a host lock in a mode.
 func (t *Table) cacheTime(r *resource, m modeUsage, hostMode queue.Mode) time.Duration {
 	d := t.cfg.IdleTimeout
-	if !m.isOften() || r.isIdle && t.isUncacheable(r) {
+	if !m.isFrequent() || r.isIdle && t.isUncacheable(r) {
 		d = min(d, t.cfg.ShortIdleTimeout)
 	}
 	if hostMode.Writes() { // also the join of CW and PR
@@ -99,5 +99,5 @@ func (t *Table) cacheTime(r *resource, m modeUsage, hostMode queue.Mode) time.Du
 // local request waits for it.
 func (r *resource) isHostLockChanging() bool {
 	return r.host.raiseMode != queue.None || r.host.pendingLowers > 0 || r.pins > 0 || r.adoptions > 0 ||
-		len(r.recall.tries()) > 0 || r.q.WaiterCount() > 0
+		len(r.recall.tryLocks()) > 0 || r.q.WaiterCount() > 0
 }

@@ -18,7 +18,7 @@ func TestManyUnusedLocksAreReleasedInParts(t *testing.T) {
 		tree[ino+2] = 1
 	}
 	tab := New(Config{Tree: tree, MaxIdle: 2 * locks})
-	tab.BeginSession(7, 0)
+	tab.StartSession(7, 0)
 	var seq uint64
 	for ino := range uint64(locks) {
 		tab.ApplyChange(state.Change{Kind: state.HostGranted, Session: 7, Ino: ino + 2, Mode: queue.EX, GrantSeq: ino + 1})
@@ -26,14 +26,14 @@ func TestManyUnusedLocksAreReleasedInParts(t *testing.T) {
 	now := int64(4 * time.Second)
 	lowered := 0
 	for ticks := 0; lowered < locks; ticks++ {
-		if ticks > locks/minReleasesAtOnce+locks/lowerChecksPerTick+10 {
+		if ticks > locks/minReleaseBatch+locks/lowerChecksPerTick+10 {
 			t.Fatalf("%d of %d locks are lowered after %d ticks", lowered, locks, ticks)
 		}
 		now += int64(25 * time.Millisecond)
 		tab.Tick(now)
 		waiting := tab.output.Proposals
 		tab.Tick(now) // without answers, no more commands follow
-		if n := len(tab.output.Proposals); n != len(waiting) || n > minReleasesAtOnce {
+		if n := len(tab.output.Proposals); n != len(waiting) || n > minReleaseBatch {
 			t.Fatalf("%d commands at once, then %d", len(waiting), n)
 		}
 		for _, cmd := range waiting {

@@ -17,7 +17,7 @@ func TestUsersShareTheLimitsAndRootKeepsAReserve(t *testing.T) {
 	fill := func(uid uint32) int {
 		before := table.Len()
 		for range 50 {
-			table.Request(&Lock{Ino: w.ino("x"), UID: uid}, queue.PR, 0, Own{})
+			table.Request(&Lock{Ino: w.ino("x"), UID: uid}, queue.PR, 0, OwnLocks{})
 		}
 		return table.Len() - before
 	}

@@ -87,8 +87,8 @@ func (t *Table) waitingOwnLockUsers(o *Lock) (locks []*Lock) {
 
 // setWaitResource records that l waits at r, or with nil that it does not wait.
 func (t *Table) setWaitResource(l *Lock, r *resource) {
-	if l.isTry() {
-		t.moveTry(l, r)
+	if l.isTryLock() {
+		t.moveTryLock(l, r)
 	}
 	countWaitIntents(t.waitIntents, l, -1)
 	l.waiting.resource = r

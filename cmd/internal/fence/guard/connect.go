@@ -16,7 +16,7 @@ import (
 // The errors of Dial and of Ask.
 var (
 	ErrNotRunning = errors.New("no guard is running")
-	ErrNoAnswer   = errors.New("the guard does not answer")
+	ErrNoResponse = errors.New("the guard does not answer")
 )
 
 // startTimeout limits the time from the start of a guard to its first connection.
@@ -72,9 +72,9 @@ func start(dataDir, logFormat string) error {
 	return err
 }
 
-// Ask sends one request on a new connection, and closes the connection. An error means that no
+// Call sends one request on a new connection, and closes the connection. An error means that no
 // answer came. A refusal is part of the answer.
-func Ask(c *socket.Conn, r Request) (Answer, error) {
+func Call(c *socket.Conn, r Request) (Response, error) {
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(startTimeout)) // an error comes with the next call, too
 	err := c.Send(r)
@@ -84,5 +84,5 @@ func Ask(c *socket.Conn, r Request) (Answer, error) {
 			return *m.Answer, nil
 		}
 	}
-	return Answer{}, fmt.Errorf("%w: %w", ErrNoAnswer, err)
+	return Response{}, fmt.Errorf("%w: %w", ErrNoResponse, err)
 }

@@ -91,7 +91,7 @@ func SetMaintenance(dataDir string, isDisarmed bool) error {
 		return nil
 	}
 	if err == nil {
-		_, err = Ask(c, Request{ReadMaintenance: true})
+		_, err = Call(c, Request{ReadMaintenance: true})
 	}
 	return err
 }

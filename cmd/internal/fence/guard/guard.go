@@ -21,19 +21,19 @@ type guard struct {
 
 	passWanted chan struct{} // gets a token when a kill waits for a pass of track
 
-	mu          sync.Mutex
-	peers       map[*peer]bool
-	leases      map[uint64]*Lease
-	holders     map[uint64]*holder
-	groups      map[groupKey]map[*holder]bool // the holders that are not ending
-	overdue     map[*holder]bool              // the holders with a watchdog that are ending
-	targets     map[targetKey]*target
-	dueTargets  []*target // their attempts have not begun
-	resetter    resetter
-	isExpecting bool          // no peer has connected yet
-	isTracking  bool          // see track
-	nextPass    chan struct{} // closed at the end of the next pass of track
-	hasEnded    bool
+	mu              sync.Mutex
+	peers           map[*peer]bool
+	leases          map[uint64]*Lease
+	holders         map[uint64]*holder
+	groups          map[groupKey]map[*holder]bool // the holders that are not ending
+	overdue         map[*holder]bool              // the holders with a watchdog that are ending
+	targets         map[targetKey]*target
+	dueTargets      []*target // their attempts have not begun
+	resetter        resetter
+	awaitsFirstPeer bool          // no peer has connected yet
+	isTracking      bool          // see track
+	nextPass        chan struct{} // closed at the end of the next pass of track
+	isExiting       bool
 }
 
 // A holder is a Holder with its processes and cgroups.
@@ -83,7 +83,7 @@ func (g *guard) killTime(k groupKey) time.Duration {
 	return k.lease.End - k.lead - min(time.Duration(len(g.targets))*timePerTarget, k.lease.TTL/10)
 }
 
-func (h *holder) isEnding() bool { return h.reason != "" }
+func (h *holder) isTerminating() bool { return h.reason != "" }
 
 // deadBy returns the time at which the lock of an ending holder may pass on.
 func (h *holder) deadBy() time.Duration { return min(h.deadline, h.lease.End) }
@@ -94,7 +94,7 @@ func newGuard(dir directory, log *slog.Logger) (*guard, error) {
 		return nil, err
 	}
 	g := &guard{
-		dir: dir, log: log, disk: newWorker(), killer: newWorker(), timer: timer, idle: make(chan struct{}), isExpecting: true,
+		dir: dir, log: log, disk: newWorker(), killer: newWorker(), timer: timer, idle: make(chan struct{}), awaitsFirstPeer: true,
 		passWanted: make(chan struct{}, 1), nextPass: make(chan struct{}),
 		peers: map[*peer]bool{}, leases: map[uint64]*Lease{}, holders: map[uint64]*holder{},
 		groups: map[groupKey]map[*holder]bool{}, overdue: map[*holder]bool{}, targets: map[targetKey]*target{},
@@ -110,7 +110,7 @@ func (g *guard) run() {
 		case <-g.timer.C:
 			g.update(func() {})
 		case <-unused:
-			g.update(func() { g.isExpecting = false })
+			g.update(func() { g.awaitsFirstPeer = false })
 		case <-g.idle:
 			return
 		}
@@ -122,29 +122,29 @@ func (g *guard) run() {
 func (g *guard) update(change func()) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.hasEnded {
+	if g.isExiting {
 		return false
 	}
 	change()
-	next := g.endDueHolders()
+	next := g.terminateDueHolders()
 	g.timer.Set(min(next, g.resetter.update(boottime.Now(), g.findResetDue())))
-	if !g.isTracking && g.hasUnattendedHolders() {
+	if !g.isTracking && g.hasHoldersWithoutDaemon() {
 		g.isTracking = true
 		go g.track()
 	}
 	if len(g.holders) == 0 {
 		clear(g.leases) // each holder comes with its lease
-		g.hasEnded = len(g.peers) == 0 && !g.isExpecting && !g.resetter.isRunning
-		if g.hasEnded {
+		g.isExiting = len(g.peers) == 0 && !g.awaitsFirstPeer && !g.resetter.isRunning
+		if g.isExiting {
 			close(g.idle)
 		}
 	}
 	return true
 }
 
-// endDueHolders ends the holders whose lease is about to end, and returns when the next ones are
+// terminateDueHolders ends the holders whose lease is about to end, and returns when the next ones are
 // due.
-func (g *guard) endDueHolders() (next time.Duration) {
+func (g *guard) terminateDueHolders() (next time.Duration) {
 	next = boottime.Never
 	for key, group := range g.groups {
 		if at := g.killTime(key); boottime.Now() < at {
@@ -152,7 +152,7 @@ func (g *guard) endDueHolders() (next time.Duration) {
 			continue
 		}
 		for h := range group {
-			g.end(h, ReasonNotRenewed, key.lease.End)
+			g.terminate(h, ReasonNotRenewed, key.lease.End)
 		}
 	}
 	return next
@@ -161,7 +161,7 @@ func (g *guard) endDueHolders() (next time.Duration) {
 // findResetDue returns the holder for which the watchdog must reset the machine first, or nil.
 func (g *guard) findResetDue() (first *resetDue) {
 	note := func(h *holder, at time.Duration) {
-		if first == nil || at < first.at || at == first.at && h.isEnding() && h.ID < first.holder.ID {
+		if first == nil || at < first.at || at == first.at && h.isTerminating() && h.ID < first.holder.ID {
 			first = &resetDue{at: at, margin: KillMargin(h.lease.TTL), holder: h}
 		}
 	}
@@ -187,8 +187,8 @@ func (g *guard) extendLease(l Lease) {
 	}
 }
 
-// admit adds a holder whose lock is about to be granted, or says why it cannot be fenced.
-func (g *guard) admit(spec *Holder) error {
+// register adds a holder whose lock is about to be granted, or says why it cannot be fenced.
+func (g *guard) register(spec *Holder) error {
 	if g.holders[spec.ID] != nil {
 		return nil
 	}
@@ -223,7 +223,7 @@ func (g *guard) add(spec *Holder) error {
 	case h == nil:
 		h = &holder{lease: g.leases[spec.Session], targets: map[*target]bool{}}
 		g.holders[spec.ID] = h
-	case h.isEnding():
+	case h.isTerminating():
 		return g.addProcesses(h, spec.PIDs)
 	default:
 		g.leaveGroup(h)

@@ -20,26 +20,26 @@ const trackInterval = 50 * time.Millisecond
 // A search looks for the heirs of one holder: processes that have its descriptor and are no
 // descendants of its known processes. /proc shows which file a descriptor is of, but not whether it
 // has the lock. So a process with the file open is an heir unless it proves to be a bystander.
-type search struct {
+type heirSearch struct {
 	holder  *holder
 	file    process.File
 	opened  time.Duration
 	targets []*target
 	members map[int]bool // of the targets, at the last pass
 
-	began      time.Duration       // of the first pass
+	startedAt  time.Duration       // of the first pass
 	held       []process.Reference // descriptors that the members had of the file then
 	bystanders []process.Reference // descriptors of the file that do not have the lock
 }
 
 // A tracker has the searches for all holders without a daemon.
-type tracker struct {
-	searches map[*holder]*search
+type heirTracker struct {
+	searches map[*holder]*heirSearch
 	examined map[uint32]bool // a process inherits at its start, so one look is enough
 }
 
-// isAttended reports whether the daemon of a lease is connected.
-func (g *guard) isAttended(l *Lease) bool {
+// hasDaemon reports whether the daemon of a lease is connected.
+func (g *guard) hasDaemon(l *Lease) bool {
 	for p := range g.peers {
 		if p.session == l.Session {
 			return true
@@ -48,10 +48,10 @@ func (g *guard) isAttended(l *Lease) bool {
 	return false
 }
 
-// hasUnattendedHolders reports whether the daemon of a holder that is not ending has ended.
-func (g *guard) hasUnattendedHolders() bool {
+// hasHoldersWithoutDaemon reports whether the daemon of a holder that is not ending has ended.
+func (g *guard) hasHoldersWithoutDaemon() bool {
 	for key := range g.groups {
-		if !g.isAttended(key.lease) {
+		if !g.hasDaemon(key.lease) {
 			return true
 		}
 	}
@@ -60,10 +60,10 @@ func (g *guard) hasUnattendedHolders() bool {
 
 // track makes passes until each holder has a daemon or is dead.
 func (g *guard) track() {
-	var t tracker
+	var t heirTracker
 	for {
 		g.mu.Lock()
-		t.follow(g)
+		t.syncSearches(g)
 		done, spared := g.nextPass, g.listPeers()
 		g.nextPass, g.isTracking = make(chan struct{}), len(t.searches) > 0
 		g.mu.Unlock()
@@ -101,7 +101,7 @@ func (g *guard) addHeirs(h *holder, pids []int) {
 // process in execve(2) may hang, so it waits for attemptTime at most.
 func (g *guard) awaitPass(h *holder) {
 	g.mu.Lock()
-	done, isNeeded := g.nextPass, g.isTracking && h.File != (process.File{}) && !g.isAttended(h.lease)
+	done, isNeeded := g.nextPass, g.isTracking && h.File != (process.File{}) && !g.hasDaemon(h.lease)
 	g.mu.Unlock()
 	if !isNeeded {
 		return
@@ -112,21 +112,21 @@ func (g *guard) awaitPass(h *holder) {
 	}
 	select {
 	case <-done:
-	case <-time.After(attemptTime):
+	case <-time.After(attemptTimeout):
 	}
 }
 
-// follow makes the searches those of the holders without a daemon. The caller holds the mutex.
-func (t *tracker) follow(g *guard) {
+// syncSearches makes the searches those of the holders without a daemon. The caller holds the mutex.
+func (t *heirTracker) syncSearches(g *guard) {
 	before := t.searches
-	t.searches = map[*holder]*search{}
+	t.searches = map[*holder]*heirSearch{}
 	for _, h := range g.holders {
-		if g.isAttended(h.lease) {
+		if g.hasDaemon(h.lease) {
 			continue
 		}
 		s := before[h]
 		if s == nil {
-			s, t.examined = &search{holder: h, file: h.File, opened: h.Opened}, nil
+			s, t.examined = &heirSearch{holder: h, file: h.File, opened: h.Opened}, nil
 		}
 		s.targets = slices.DeleteFunc(slices.Collect(maps.Keys(h.targets)), func(t *target) bool { return t.process == nil })
 		t.searches[h] = s
@@ -134,7 +134,7 @@ func (t *tracker) follow(g *guard) {
 }
 
 // findMembers lets the targets remember their descendants, whose parents may end at any time.
-func (t *tracker) findMembers(spared []int) {
+func (t *heirTracker) findMembers(spared []int) {
 	now, members, references := boottime.Now(), map[*target][]int{}, map[int]map[process.File][]process.Reference{}
 	for _, s := range t.searches {
 		s.members = map[int]bool{}
@@ -146,10 +146,10 @@ func (t *tracker) findMembers(spared []int) {
 				s.members[pid] = true
 			}
 		}
-		if s.began != 0 || s.file == (process.File{}) {
+		if s.startedAt != 0 || s.file == (process.File{}) {
 			continue
 		}
-		s.began = now
+		s.startedAt = now
 		for pid := range s.members {
 			if references[pid] == nil {
 				references[pid] = process.ReadReferences(uint32(pid))
@@ -160,8 +160,8 @@ func (t *tracker) findMembers(spared []int) {
 }
 
 // findHeirs examines the processes that have started since the last pass, for all searches at once.
-func (t *tracker) findHeirs() map[*holder][]int {
-	byFile := map[process.File][]*search{}
+func (t *heirTracker) findHeirs() map[*holder][]int {
+	byFile := map[process.File][]*heirSearch{}
 	for _, s := range t.searches {
 		if s.file != (process.File{}) {
 			byFile[s.file] = append(byFile[s.file], s)
@@ -170,7 +170,7 @@ func (t *tracker) findHeirs() map[*holder][]int {
 	if len(byFile) == 0 {
 		return nil
 	}
-	before, found := t.examined, map[*search][]process.Reference{}
+	before, found := t.examined, map[*heirSearch][]process.Reference{}
 	t.examined = map[uint32]bool{}
 	for _, pid := range process.List() {
 		t.examined[pid] = true
@@ -197,7 +197,7 @@ func (t *tracker) findHeirs() map[*holder][]int {
 // pickHeirs takes descriptors of the file in processes that are no members of the holder. It
 // decides for each whether it belongs to a bystander or to an heir, and returns the processes of
 // the heirs.
-func (s *search) pickHeirs(references []process.Reference) (pids []int) {
+func (s *heirSearch) pickHeirs(references []process.Reference) (pids []int) {
 	var suspects []process.Reference
 	for _, r := range references {
 		if s.isBystander(r) {
@@ -221,9 +221,9 @@ func (s *search) pickHeirs(references []process.Reference) (pids []int) {
 // isBystander reports whether the age of a process shows that its descriptor does not have the
 // lock. A process that was there at the first pass can be compared with the members, unless these
 // had ended.
-func (s *search) isBystander(r process.Reference) bool {
+func (s *heirSearch) isBystander(r process.Reference) bool {
 	if !process.MayHaveStartedSince(r.PID, s.opened) {
 		return true
 	}
-	return len(s.held) > 0 && !process.MayHaveStartedSince(r.PID, s.began) && !r.IsAmong(s.held)
+	return len(s.held) > 0 && !process.MayHaveStartedSince(r.PID, s.startedAt) && !r.IsAmong(s.held)
 }

@@ -95,12 +95,12 @@ type WatchdogCheck struct {
 
 // A Message is what the guard sends. One field is set.
 type Message struct {
-	Answer *Answer
-	Ending *Ending
+	Answer *Response
+	Ending *Termination
 }
 
 // An Answer says that a Request was carried out, or why not.
-type Answer struct {
+type Response struct {
 	Refused string
 	IsBusy  bool // the reason is watchdog.ErrBusy
 
@@ -111,7 +111,7 @@ type Answer struct {
 }
 
 // An Ending tells all daemons that the guard has finished with a holder that had to die.
-type Ending struct {
+type Termination struct {
 	ID           uint64
 	HasKilled    bool // something was alive
 	HasSurvivors bool // something was not dead at the deadline

@@ -37,7 +37,7 @@ func (g *guard) accept(l *socket.Listener) {
 // serve carries out the requests of a peer. The end of its connection changes no deadline.
 func (g *guard) serve(p *peer) {
 	defer p.conn.Close()
-	if !g.update(func() { g.peers[p], g.isExpecting = true, false }) {
+	if !g.update(func() { g.peers[p], g.awaitsFirstPeer = true, false }) {
 		return
 	}
 	defer g.update(func() { delete(g.peers, p) })
@@ -50,9 +50,9 @@ func (g *guard) serve(p *peer) {
 			isDisarmed := g.dir.isDisarmed()
 			g.update(func() { g.resetter.isDisarmed = isDisarmed })
 		}
-		var a Answer
+		var a Response
 		g.update(func() {
-			if err := g.carryOut(p, &r, &a); err != nil {
+			if err := g.handleRequest(p, &r, &a); err != nil {
 				a.Refused, a.IsBusy = err.Error(), errors.Is(err, watchdog.ErrBusy)
 			}
 		})
@@ -63,7 +63,7 @@ func (g *guard) serve(p *peer) {
 	}
 }
 
-func (g *guard) carryOut(p *peer, r *Request, a *Answer) (err error) {
+func (g *guard) handleRequest(p *peer, r *Request, a *Response) (err error) {
 	if r.Lease != nil {
 		p.session = r.Lease.Session
 		g.extendLease(*r.Lease)
@@ -71,15 +71,15 @@ func (g *guard) carryOut(p *peer, r *Request, a *Answer) (err error) {
 	switch {
 	case r.Hello != nil:
 		a.Warning = g.warning
-		return g.greet(r.Hello)
+		return g.handleHello(r.Hello)
 	case r.Hold != nil:
-		return g.admit(r.Hold)
+		return g.register(r.Hold)
 	case r.Heirs != nil:
 		if h := g.holders[r.Heirs.ID]; h != nil {
 			return g.addProcesses(h, r.Heirs.PIDs)
 		}
 	case r.Forget != 0:
-		if h := g.holders[r.Forget]; h != nil && !h.isEnding() {
+		if h := g.holders[r.Forget]; h != nil && !h.isTerminating() {
 			g.remove(h)
 		}
 	case r.Kill != nil:
@@ -90,9 +90,9 @@ func (g *guard) carryOut(p *peer, r *Request, a *Answer) (err error) {
 	return err
 }
 
-// greet takes the holders that a daemon names in its hello. A daemon has some if it has taken over,
+// handleHello takes the holders that a daemon names in its hello. A daemon has some if it has taken over,
 // or if its earlier guard has ended.
-func (g *guard) greet(hello *Hello) error {
+func (g *guard) handleHello(hello *Hello) error {
 	if own := PIDNamespace(); hello.PIDNamespace != own {
 		return fmt.Errorf("the guard of the data directory is in the PID namespace %s, and the daemon in %s", own, hello.PIDNamespace)
 	}
@@ -118,13 +118,13 @@ func PIDNamespace() string {
 
 func (g *guard) kill(k Kill) {
 	if h := g.holders[k.ID]; h != nil {
-		g.end(h, k.Reason, k.Deadline)
+		g.terminate(h, k.Reason, k.Deadline)
 	} else {
-		g.tellPeers(Ending{ID: k.ID})
+		g.notifyPeers(Termination{ID: k.ID})
 	}
 }
 
-func (g *guard) tellPeers(e Ending) {
+func (g *guard) notifyPeers(e Termination) {
 	for p := range g.peers {
 		p.send(Message{Ending: &e})
 	}

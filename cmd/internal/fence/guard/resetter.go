@@ -26,12 +26,12 @@ type resetter struct {
 	open   func(path string) (device, error)
 	record func(*Reset) // keeps why the machine may be reset; nil: it will not be
 
-	settings   Watchdog
-	device     device // nil: it is closed
-	isRunning  bool
-	isDisarmed bool
-	nextFeed   time.Duration
-	recorded   string // the last reason that went to record
+	settings       Watchdog
+	device         device // nil: it is closed
+	isRunning      bool
+	isDisarmed     bool
+	nextFeed       time.Duration
+	recordedReason string // the last reason that went to record
 }
 
 // A device is a watchdog.Device.
@@ -149,7 +149,7 @@ func (r *resetter) stop() (err error) {
 	}
 	err, r.device = r.device.Stop(), nil
 	if err == nil {
-		r.isRunning, r.recorded = false, ""
+		r.isRunning, r.recordedReason = false, ""
 		r.record(nil)
 	}
 	return err
@@ -159,7 +159,7 @@ func (r *resetter) stop() (err error) {
 const armedReason = "the guard did not feed the watchdog while the lock was held: it was killed or stopped, or the machine failed"
 
 func (r *resetter) noteArmed(h *holder) {
-	if r.recorded != armedReason {
+	if r.recordedReason != armedReason {
 		r.note(h, armedReason)
 	}
 }
@@ -169,7 +169,7 @@ func (r *resetter) noteExpiry(h *holder) {
 	if len(h.survivors) > 0 {
 		reason += "; alive: " + strings.Join(h.survivors, ", ")
 	}
-	if !r.isRunning || reason == r.recorded {
+	if !r.isRunning || reason == r.recordedReason {
 		return
 	}
 	r.note(h, reason)
@@ -179,6 +179,6 @@ func (r *resetter) noteExpiry(h *holder) {
 }
 
 func (r *resetter) note(h *holder, reason string) {
-	r.recorded = reason
+	r.recordedReason = reason
 	r.record(&Reset{Time: time.Now(), Device: r.settings.Device, Path: h.Path, PID: h.PID, Comm: h.Comm, Reason: reason})
 }

@@ -19,7 +19,7 @@ type target struct {
 
 	// Guarded by guard.mu.
 	users   int
-	attempt *attempt // nil: none is under way
+	attempt *killAttempt // nil: none is under way
 
 	mu       sync.Mutex
 	tree     kill.Tree
@@ -38,7 +38,7 @@ func (g *guard) addProcesses(h *holder, pids []int) (failed error) {
 	h.hasNewHeirs = true
 	for t := range h.targets {
 		// While the daemon lives, it names the children of a process before that ends.
-		if t.process != nil && !g.isTracking && !h.isEnding() && errors.Is(unix.Kill(t.key.pid, 0), unix.ESRCH) {
+		if t.process != nil && !g.isTracking && !h.isTerminating() && errors.Is(unix.Kill(t.key.pid, 0), unix.ESRCH) {
 			g.dropTarget(h, t)
 		}
 	}

@@ -90,7 +90,7 @@ func (c *Capture) copy(p *outputPipe, fd int) {
 // finish waits until everything that the command has printed is passed on, until a signal asks run
 // to exit, or until limit is closed. It does not wait for the command's background children.
 func (c *Capture) finish(limit <-chan struct{}) {
-	ctx, stop := signal.NotifyContext(context.Background(), EndingSignals...)
+	ctx, stop := signal.NotifyContext(context.Background(), TerminationSignals...)
 	defer stop()
 	for _, p := range c.pipes {
 		_ = p.reader.SetReadDeadline(time.Now()) // fails if the pipe has ended

@@ -20,23 +20,23 @@ type Job struct {
 	Binary    string
 	Argv, Env []string
 
-	Path         string        // of the lock, for messages
-	FD           int           // of the lock
-	ClosesFD     bool          // the command does not inherit FD
-	IsJoined     bool          // another process took the lock
-	EndsChildren bool          // also if the command exits by itself
-	OnLoss       unix.Signal   // 0: a loss is ignored
-	OnBlocking   unix.Signal   // 0: none
-	Grace        time.Duration // DefaultGrace, or the time between OnLoss and SIGKILL
+	Path               string        // of the lock, for messages
+	FD                 int           // of the lock
+	ClosesFD           bool          // the command does not inherit FD
+	IsJoined           bool          // another process took the lock
+	TerminatesChildren bool          // also if the command exits by itself
+	OnLoss             unix.Signal   // 0: a loss is ignored
+	OnBlocking         unix.Signal   // 0: none
+	Grace              time.Duration // DefaultGrace, or the time between OnLoss and SIGKILL
 
-	EndsChildrenOnFailure bool // EndsChildren, but only if the exit code is not 0
+	TerminatesChildrenOnFailure bool // EndsChildren, but only if the exit code is not 0
 
 	// Keeper is set if the command survives an outage. It implies ClosesFD and EndsChildren. The
 	// reaper does not inherit FD then, and gets a keeper of its own.
-	Keeper    *Keeper
-	maxOutage time.Duration // of the keeper, for the reaper
-	keptFlags ioc.Flags
-	keptInode uint64
+	Reclaimer    *Reclaimer
+	maxOutage    time.Duration // of the keeper, for the reaper
+	reclaimFlags ioc.Flags
+	reclaimInode uint64
 
 	Capture        *Capture // nil: the command inherits standard output and standard error
 	stdout, stderr int      // of the command, as descriptors of the reaper
@@ -62,35 +62,35 @@ func (j *Job) grace(r lease.Reading) time.Duration {
 // isGraceInTime reports whether the grace can be over by the deadline. With a keeper, the grace is
 // taken from the outage.
 func (j *Job) isGraceInTime(r lease.Reading) bool {
-	return j.Keeper != nil || r.Fits(j.grace(r))
+	return j.Reclaimer != nil || r.AllowsGrace(j.grace(r))
 }
 
 // readLease returns the deadline of the command.
 func (j *Job) readLease() (lease.Reading, error) {
-	if j.Keeper != nil {
-		return j.Keeper.read()
+	if j.Reclaimer != nil {
+		return j.Reclaimer.read()
 	}
 	return lease.Read(j.FD, 0)
 }
 
-// lead returns how long before the deadline the first signal is due. If the grace is too long to
+// leadTime returns how long before the deadline the first signal is due. If the grace is too long to
 // end before the deadline, it begins at the deadline.
-func (j *Job) lead(r lease.Reading) time.Duration {
+func (j *Job) leadTime(r lease.Reading) time.Duration {
 	if j.isGraceInTime(r) {
 		return j.grace(r)
 	}
 	return 0
 }
 
-// endsChildrenAfter reports whether the descendants must be ended after the command has ended with
+// terminatesChildrenAfter reports whether the descendants must be ended after the command has ended with
 // this status. A command that dies of a signal has not chosen to leave them behind, and they may
 // not have the lock open. SIGPIPE does not count, because it is the ordinary end of a command in a
 // pipeline.
-func (j *Job) endsChildrenAfter(status syscall.WaitStatus) bool {
-	if j.EndsChildrenOnFailure && exitCode(status) != 0 {
+func (j *Job) terminatesChildrenAfter(status syscall.WaitStatus) bool {
+	if j.TerminatesChildrenOnFailure && exitCode(status) != 0 {
 		return true
 	}
-	return j.EndsChildren || status.Signaled() && status.Signal() != unix.SIGPIPE && j.OnLoss != 0 && !j.IsJoined
+	return j.TerminatesChildren || status.Signaled() && status.Signal() != unix.SIGPIPE && j.OnLoss != 0 && !j.IsJoined
 }
 
 // errLostBeforeStart says that a command is not started, since its lock is lost.
@@ -106,7 +106,7 @@ func (j *Job) awaitLease() (err error) {
 		switch {
 		case err != nil || j.lease.State == ioc.LostLock:
 			return errLostBeforeStart
-		case boottime.Now() < j.lease.Deadline-j.lead(j.lease) || !isFirst && j.lease.State == ioc.Unlocked:
+		case boottime.Now() < j.lease.Deadline-j.leadTime(j.lease) || !isFirst && j.lease.State == ioc.Unlocked:
 			return nil
 		case !isFirst:
 			time.Sleep(renewalPause)
@@ -118,9 +118,9 @@ func (j *Job) awaitLease() (err error) {
 
 // reaperArgs returns the command line of the reaper. Its environment is that of the command.
 func (j *Job) reaperArgs(socket int) []string {
-	numbers := fmt.Sprintln(socket, j.FD, j.ClosesFD, j.IsJoined, j.EndsChildren, j.sharesGroup, int(j.OnLoss), int(j.OnBlocking),
-		int64(j.Grace), int64(j.lease.Asked), int64(j.lease.Deadline), int64(j.lease.SessionTTL), j.EndsChildrenOnFailure,
-		int64(j.maxOutage), j.keptFlags, j.keptInode, j.stdout, j.stderr)
+	numbers := fmt.Sprintln(socket, j.FD, j.ClosesFD, j.IsJoined, j.TerminatesChildren, j.sharesGroup, int(j.OnLoss), int(j.OnBlocking),
+		int64(j.Grace), int64(j.lease.PolledAt), int64(j.lease.Deadline), int64(j.lease.SessionTTL), j.TerminatesChildrenOnFailure,
+		int64(j.maxOutage), j.reclaimFlags, j.reclaimInode, j.stdout, j.stderr)
 	return append([]string{reaperName, numbers[:len(numbers)-1], j.Binary}, j.Argv...)
 }
 
@@ -133,9 +133,9 @@ func parseReaperArgs(args []string) (j *Job, socket int, err error) {
 		return nil, 0, errors.New("only lockfs run starts this process")
 	}
 	j = &Job{Binary: args[2], Argv: args[3:]}
-	_, err = fmt.Sscan(args[1], &socket, &j.FD, &j.ClosesFD, &j.IsJoined, &j.EndsChildren, &j.sharesGroup, &j.OnLoss, &j.OnBlocking,
-		&j.Grace, &j.lease.Asked, &j.lease.Deadline, &j.lease.SessionTTL, &j.EndsChildrenOnFailure, &j.maxOutage, &j.keptFlags,
-		&j.keptInode, &j.stdout, &j.stderr)
+	_, err = fmt.Sscan(args[1], &socket, &j.FD, &j.ClosesFD, &j.IsJoined, &j.TerminatesChildren, &j.sharesGroup, &j.OnLoss, &j.OnBlocking,
+		&j.Grace, &j.lease.PolledAt, &j.lease.Deadline, &j.lease.SessionTTL, &j.TerminatesChildrenOnFailure, &j.maxOutage, &j.reclaimFlags,
+		&j.reclaimInode, &j.stdout, &j.stderr)
 	return j, socket, err
 }
 
@@ -148,12 +148,12 @@ type message struct {
 type messageKind byte
 
 const (
-	started    messageKind = 'b' // the command has started, with this PID
-	notStarted messageKind = 'f' // with this errno
-	signalled  messageKind = 's' // the sender has had this signal
-	ended      messageKind = 'e' // the command has ended by itself, with this wait status
-	losing     messageKind = 'l' // the grace begins, for this lossCause
-	killed     messageKind = 'k' // the reaper has done its killing, and this many processes survive
+	msgStarted    messageKind = 'b' // the command has started, with this PID
+	msgNotStarted messageKind = 'f' // with this errno
+	msgSignalled  messageKind = 's' // the sender has had this signal
+	msgExited     messageKind = 'e' // the command has ended by itself, with this wait status
+	msgLockLost   messageKind = 'l' // the grace begins, for this lossCause
+	msgKilled     messageKind = 'k' // the reaper has done its killing, and this many processes survive
 )
 
 // A peer is the socket to the other process.
@@ -162,7 +162,7 @@ type peer int
 // send sends a message. It ignores errors: receive tells of the end of the other process.
 func (p peer) send(kind messageKind, number int) {
 	flags := unix.MSG_NOSIGNAL
-	if kind == losing || kind == signalled {
+	if kind == msgLockLost || kind == msgSignalled {
 		flags |= unix.MSG_DONTWAIT // nothing may delay the killing
 	}
 	for errors.Is(unix.Send(int(p), strconv.AppendInt([]byte{byte(kind)}, int64(number), 10), flags), unix.EINTR) {
@@ -172,7 +172,7 @@ func (p peer) send(kind messageKind, number int) {
 // sendSignals tells the other process of each signal of a channel.
 func (p peer) sendSignals(signals <-chan os.Signal) {
 	for sig := range signals {
-		p.send(signalled, int(sig.(unix.Signal)))
+		p.send(msgSignalled, int(sig.(unix.Signal)))
 	}
 }
 

@@ -53,9 +53,9 @@ func findRenamed(path string, inode uint64) (string, error) {
 		err = nil // there is no .lockfs to search
 	case err != nil:
 	case isInTree:
-		found, err = findInode(tree.Control("held"), tree.Control("tree"), inode)
+		found, err = findInode(tree.ControlPath("held"), tree.ControlPath("tree"), inode)
 	default:
-		found, err = findInode(tree.Control("held"), tree.Point, inode)
+		found, err = findInode(tree.ControlPath("held"), tree.Point, inode)
 	}
 	if found != "" || err != nil {
 		return found, err

@@ -20,19 +20,19 @@ import (
 type lossCause int
 
 const (
-	reported   lossCause = iota + 1 // the daemon has reported the loss, or has ended
-	notRenewed                      // the deadline is near
-	notWatched                      // this process has no descriptor left for a timer
-	outlasted                       // the deadline of a keyed lock is near
+	lossReported      lossCause = iota + 1 // the daemon has reported the loss, or has ended
+	lossNotRenewed                         // the deadline is near
+	lossNotWatched                         // this process has no descriptor left for a timer
+	lossOutageTooLong                      // the deadline of a keyed lock is near
 )
 
 func (c lossCause) Error() string {
 	switch c {
-	case notRenewed:
+	case lossNotRenewed:
 		return lease.ErrNotRenewed.Error()
-	case outlasted:
+	case lossOutageTooLong:
 		return "the outage has lasted longer than --max-outage"
-	case notWatched:
+	case lossNotWatched:
 		return "its lease cannot be watched: too many open files"
 	}
 	return ""
@@ -40,14 +40,14 @@ func (c lossCause) Error() string {
 
 // A loss is the news that the command must end.
 type loss struct {
-	cause    lossCause
-	killTime time.Duration // of package boottime
-	patience time.Duration // how long to wait for killed processes
+	cause       lossCause
+	killTime    time.Duration // of package boottime
+	killTimeout time.Duration // how long to wait for killed processes
 }
 
 // announceGrace tells the daemon that the command is ended after a loss, and reads the lease.
 func (j *Job) announceGrace(before lease.Reading) (lease.Reading, error) {
-	if j.OnLoss == 0 || j.Keeper != nil { // a keyed lock stays after a loss anyway
+	if j.OnLoss == 0 || j.Reclaimer != nil { // a keyed lock stays after a loss anyway
 		return j.readLease()
 	}
 	return lease.Read(j.FD, max(j.grace(before), 1))
@@ -58,11 +58,11 @@ func (j *Job) announceGrace(before lease.Reading) (lease.Reading, error) {
 func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	go func() {
-		if j.Keeper != nil {
-			<-j.Keeper.ended
-			cancel(reported)
+		if j.Reclaimer != nil {
+			<-j.Reclaimer.lostCh
+			cancel(lossReported)
 		} else if isLost(j.FD, -1) {
-			cancel(reported)
+			cancel(lossReported)
 		}
 	}()
 	var mustAnnounce atomic.Bool // the daemon or the lock is new since the announcement
@@ -73,8 +73,8 @@ func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 		case err != nil:
 			return r, err
 		case r.State == ioc.LostLock:
-			cancel(reported)
-			return r, reported
+			cancel(lossReported)
+			return r, lossReported
 		case r.State == ioc.Unlocked: // the command has released the lock, and has nothing to lose
 			r.Deadline = boottime.Never
 		}
@@ -83,14 +83,14 @@ func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 		}
 		return r, err
 	}
-	timeIsUp := notRenewed
-	if j.Keeper != nil {
-		read, timeIsUp = j.Keeper.read, outlasted
+	timeIsUp := lossNotRenewed
+	if j.Reclaimer != nil {
+		read, timeIsUp = j.Reclaimer.read, lossOutageTooLong
 	}
 	result := make(chan loss, 1)
 	go func() {
-		last, err := lease.Watch{Read: read, Lead: j.lead}.Await(ctx, j.lease)
-		l := loss{cause: notWatched, killTime: boottime.Now() + min(j.grace(last), maxGrace), patience: last.SessionTTL}
+		last, err := lease.Watch{Read: read, Lead: j.leadTime}.Await(ctx, j.lease)
+		l := loss{cause: lossNotWatched, killTime: boottime.Now() + min(j.grace(last), maxGrace), killTimeout: last.SessionTTL}
 		if !errors.As(err, &l.cause) && errors.Is(err, lease.ErrNotRenewed) {
 			l.cause = timeIsUp
 		}
@@ -137,15 +137,15 @@ func descendants(parents ...*kill.Process) *kill.Tree {
 	return &kill.Tree{Parents: parents}
 }
 
-// endTree kills a tree. It waits for a time for processes that are slow to die.
-func endTree(tree *kill.Tree, patience time.Duration) []kill.Survivor {
+// killTree kills a tree. It waits for a time for processes that are slow to die.
+func killTree(tree *kill.Tree, patience time.Duration) []kill.Survivor {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	return tree.End(ctx)
+	return tree.KillAndWait(ctx)
 }
 
-// nameSurvivors prints the processes that could not be ended.
-func nameSurvivors(path string, survivors []kill.Survivor) {
+// reportSurvivors prints the processes that could not be ended.
+func reportSurvivors(path string, survivors []kill.Survivor) {
 	var refused, slow []string
 	for _, s := range survivors {
 		if s.IsRefused {

@@ -15,11 +15,11 @@ func SurviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE)
 
 // Stderr is standard error for a process that still has a lock to release. If the reader has
 // stalled, a write returns after a few seconds, and continues in the background.
-var Stderr impatientWriter
+var Stderr timeoutWriter
 
-type impatientWriter struct{}
+type timeoutWriter struct{}
 
-func (impatientWriter) Write(line []byte) (int, error) {
+func (timeoutWriter) Write(line []byte) (int, error) {
 	done := make(chan struct{})
 	go func(line []byte) {
 		defer close(done)

@@ -47,10 +47,10 @@ func init() {
 	}
 	r, parent := &reaper{job: job, supervisor: peer(socket)}, os.Getppid()
 	r.run()
-	if job.Keeper != nil && (r.isAlone || os.Getppid() != parent) {
-		job.Keeper.hasSurvivors = endTree(descendants(), exitTime) != nil
+	if job.Reclaimer != nil && (r.lostSupervisor || os.Getppid() != parent) {
+		job.Reclaimer.hasSurvivors = killTree(descendants(), exitTimeout) != nil
 		signal.Ignore(unix.SIGTTOU)
-		job.Keeper.Release()
+		job.Reclaimer.Release()
 	}
 	os.Exit(0)
 }
@@ -58,19 +58,19 @@ func init() {
 // A reaper starts the command and is the subreaper of its descendants. It runs on the main thread,
 // which gets the processes whose parents have ended. The command is the child of another thread.
 type reaper struct {
-	job        *Job
-	supervisor peer
-	guard      *groupGuard
-	groups     []int // the process group of the command, and the one that it may make
+	job         *Job
+	supervisor  peer
+	groupKiller *groupKiller
+	groups      []int // the process group of the command, and the one that it may make
 
-	stopSignal unix.Signal // the last one that the supervisor has had, of those that end a process
-	stopCount  int
-	isAlone    bool // the command was killed because the supervisor has ended
+	stopSignal     unix.Signal // the last one that the supervisor has had, of those that end a process
+	stopCount      int
+	lostSupervisor bool // the command was killed because the supervisor has ended
 
-	signals    chan os.Signal
-	childExits chan os.Signal
-	messages   <-chan message          // nil: the supervisor has ended
-	commandEnd chan syscall.WaitStatus // nil: the command has ended
+	signals     chan os.Signal
+	childExits  chan os.Signal
+	messages    <-chan message          // nil: the supervisor has ended
+	commandExit chan syscall.WaitStatus // nil: the command has ended
 }
 
 // run returns when the command has ended by itself, or with all its descendants.
@@ -81,7 +81,7 @@ func (r *reaper) run() {
 	signal.Notify(r.childExits, unix.SIGCHLD)
 	if err := r.start(); err != nil {
 		errno, _ := errors.AsType[syscall.Errno](err)
-		r.supervisor.send(notStarted, int(errno))
+		r.supervisor.send(msgNotStarted, int(errno))
 		return
 	}
 	go r.supervisor.sendSignals(r.signals)
@@ -97,20 +97,20 @@ func (r *reaper) run() {
 		select {
 		case <-r.childExits:
 			reapReparented()
-		case status := <-r.commandEnd:
-			r.commandEnd = nil
+		case status := <-r.commandExit:
+			r.commandExit = nil
 			reapReparented()
-			if r.job.endsChildrenAfter(status) && hasChildren() {
+			if r.job.terminatesChildrenAfter(status) && hasChildren() {
 				if l, isLost := r.awaitCleanUp(status.Signal(), losses, lose); isLost {
 					r.handleLoss(l)
 					return
 				}
-				r.endChildren()
+				r.terminateChildren()
 			}
-			go r.checkEnd(status, results, lose)
+			go r.checkExit(status, results, lose)
 		case status := <-results:
-			r.guard.close()
-			r.supervisor.send(ended, int(status))
+			r.groupKiller.close()
+			r.supervisor.send(msgExited, int(status))
 			// both may have been stopped, and the lock would stay
 			if status.Signaled() && status.Signal() == unix.SIGKILL {
 				signalProcess(os.Getppid(), unix.SIGCONT)
@@ -118,7 +118,7 @@ func (r *reaper) run() {
 			return
 		case m, isAlive := <-r.messages:
 			if !isAlive {
-				r.messages, r.isAlone = nil, true
+				r.messages, r.lostSupervisor = nil, true
 				r.killAll(descendants(), r.job.lease.SessionTTL)
 				return
 			}
@@ -131,7 +131,7 @@ func (r *reaper) run() {
 }
 
 func (r *reaper) handleMessage(m message, lose func(lossCause)) {
-	if m.kind == losing {
+	if m.kind == msgLockLost {
 		lose(lossCause(m.number))
 	} else if sig := unix.Signal(m.number); forwardedSignals[sig] && sig != unix.SIGCONT {
 		r.stopSignal, r.stopCount = sig, r.stopCount+1
@@ -141,8 +141,8 @@ func (r *reaper) handleMessage(m message, lose func(lossCause)) {
 // cleanUpInterval is the time between two looks at processes that clean up.
 const cleanUpInterval = 50 * time.Millisecond
 
-// signalReportTime is how long a busy supervisor may take to report a signal that it has got.
-const signalReportTime = time.Second
+// signalReportTimeout is how long a busy supervisor may take to report a signal that it has got.
+const signalReportTimeout = time.Second
 
 // awaitCleanUp follows the death of the command by a signal. If that was sent to run, the command's
 // process group has had it too. Its processes with a handler get the time that they need, as under
@@ -167,7 +167,7 @@ func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(los
 			if count < 0 && r.stopSignal == sig {
 				count = r.stopCount
 			}
-			mayBeReported := count < 0 && time.Since(began) < signalReportTime
+			mayBeReported := count < 0 && time.Since(began) < signalReportTimeout
 			if r.stopCount != count && !mayBeReported || !tree.HasHandler(sig, r.groups) {
 				return l, false
 			}
@@ -184,14 +184,14 @@ func (r *reaper) start() (err error) {
 		}
 	}
 	if r.job.maxOutage != 0 {
-		if err := r.startKeeper(); err != nil {
+		if err := r.startReclaimer(); err != nil {
 			return err
 		}
 	}
 	if r.job.ClosesFD {
 		unix.CloseOnExec(r.job.FD)
 	}
-	r.guard, err = newGroupGuard()
+	r.groupKiller, err = newGroupKiller()
 	if err != nil {
 		return err
 	}
@@ -202,31 +202,31 @@ func (r *reaper) start() (err error) {
 		return err
 	}
 	result, end := make(chan error), make(chan syscall.WaitStatus, 1)
-	r.commandEnd = end
+	r.commandExit = end
 	go func() {
 		runtime.LockOSThread()
 		pid, err := r.forkCommand()
 		result <- err
 		if err == nil {
-			r.job.actAlone()
+			r.job.declareSoleReleaser()
 			end <- awaitChild(pid)
 		}
 	}()
 	return <-result
 }
 
-// startKeeper begins to follow the keyed lock of the supervisor.
-func (r *reaper) startKeeper() (err error) {
+// startReclaimer begins to follow the keyed lock of the supervisor.
+func (r *reaper) startReclaimer() (err error) {
 	j := r.job
-	l := KeyedLock{Path: os.Getenv("LOCKFS_PATH"), MaxOutage: j.maxOutage, Flags: j.keptFlags, Inode: j.keptInode, IsQuiet: true}
+	l := KeyedLock{Path: os.Getenv("LOCKFS_PATH"), MaxOutage: j.maxOutage, Flags: j.reclaimFlags, Inode: j.reclaimInode, IsQuiet: true}
 	l.Key, err = strconv.ParseUint(os.Getenv(keyVariable), 10, 64)
 	if err := cmp.Or(err, os.Unsetenv(keyVariable)); err != nil {
 		return err
 	}
 	process.DeclareJob(filepath.Base(j.Argv[0]))
-	j.Keeper, err = followKey(l, j.lease)
+	j.Reclaimer, err = followKey(l, j.lease)
 	if err == nil {
-		j.FD = j.Keeper.FD
+		j.FD = j.Reclaimer.FD
 	}
 	return err
 }
@@ -240,7 +240,7 @@ func (r *reaper) forkCommand() (pid int, err error) {
 			return 0, err
 		}
 		defer awaitChild(sys.Pgid)
-		r.guard.setGroup(sys.Pgid)
+		r.groupKiller.setGroup(sys.Pgid)
 	}
 	files := []uintptr{0, uintptr(r.job.stdout), uintptr(r.job.stderr)}
 	early := len(r.signals) // too early for the command
@@ -254,33 +254,33 @@ func (r *reaper) forkCommand() (pid int, err error) {
 	for range early {
 		sig := (<-r.signals).(unix.Signal)
 		signalProcess(pid, sig)
-		r.supervisor.send(signalled, int(sig))
+		r.supervisor.send(msgSignalled, int(sig))
 	}
 	r.groups = []int{cmp.Or(sys.Pgid, unix.Getpgrp()), pid}
 	if r.job.sharesGroup {
 		// A group of its own in this session would let Ctrl-Z stop a run that leads the session.
 		_, _ = unix.Setsid() // cannot fail, as this process leads no group
 	}
-	r.supervisor.send(started, pid)
+	r.supervisor.send(msgStarted, pid)
 	return pid, nil
 }
 
-// actAlone tells the daemon that this process releases nothing while the calling thread waits for
+// declareSoleReleaser tells the daemon that this process releases nothing while the calling thread waits for
 // a child. Then a deadlock of the command is broken at once.
-func (j *Job) actAlone() {
+func (j *Job) declareSoleReleaser() {
 	if j.OnBlocking == 0 { // otherwise the command may release the lock when it gets the signal
 		_ = ioc.ActAlone(j.FD, true) // the daemon may not see this process; then it takes longer
 	}
 }
 
-// checkEnd passes the end of the command on, unless a loss has caused it.
-func (r *reaper) checkEnd(status syscall.WaitStatus, results chan<- syscall.WaitStatus, lose func(lossCause)) {
+// checkExit passes the end of the command on, unless a loss has caused it.
+func (r *reaper) checkExit(status syscall.WaitStatus, results chan<- syscall.WaitStatus, lose func(lossCause)) {
 	isKilled := status.Signaled() && status.Signal() == unix.SIGKILL
 	switch {
-	case r.job.OnLoss == 0, r.job.Keeper != nil:
+	case r.job.OnLoss == 0, r.job.Reclaimer != nil:
 	case (r.job.IsJoined || isKilled) && isLost(r.job.FD, 0):
 		// the enclosing run or a fence has learned of the loss first
-		lose(reported)
+		lose(lossReported)
 		return
 	case !r.job.IsJoined && hasChildren():
 		// they may have the descriptor, and no other process will end them
@@ -291,23 +291,23 @@ func (r *reaper) checkEnd(status syscall.WaitStatus, results chan<- syscall.Wait
 
 // handleLoss sends the signal of --on-loss, and kills the processes that are left after the grace.
 func (r *reaper) handleLoss(l loss) {
-	r.supervisor.send(losing, int(l.cause))
-	r.killAll(r.askAllToEnd(l.awaitKillTime()), l.patience)
+	r.supervisor.send(msgLockLost, int(l.cause))
+	r.killAll(r.signalAllAndWait(l.awaitKillTime()), l.killTimeout)
 }
 
-// endChildren ends the processes that the command has left behind. A loss that begins meanwhile
+// terminateChildren ends the processes that the command has left behind. A loss that begins meanwhile
 // would kill them no earlier.
-func (r *reaper) endChildren() {
-	tree := r.askAllToEnd(closedAfter(r.job.grace(r.job.lease)))
-	if survivors := endTree(tree, r.job.lease.SessionTTL); survivors != nil {
-		nameSurvivorsInBackground(survivors)
+func (r *reaper) terminateChildren() {
+	tree := r.signalAllAndWait(closedAfter(r.job.grace(r.job.lease)))
+	if survivors := killTree(tree, r.job.lease.SessionTTL); survivors != nil {
+		reportSurvivorsInBackground(survivors)
 	} else {
-		r.awaitAll(closedAfter(exitTime))
+		r.awaitAll(closedAfter(exitTimeout))
 	}
 }
 
-// askAllToEnd sends the first signal to the descendants, and waits as awaitAll does.
-func (r *reaper) askAllToEnd(limit <-chan struct{}) *kill.Tree {
+// signalAllAndWait sends the first signal to the descendants, and waits as awaitAll does.
+func (r *reaper) signalAllAndWait(limit <-chan struct{}) *kill.Tree {
 	tree := descendants()
 	tree.Signal(cmp.Or(r.job.OnLoss, unix.SIGTERM))
 	tree.Signal(unix.SIGCONT) // a stopped process handles signals only after it continues
@@ -320,8 +320,8 @@ func (r *reaper) awaitAll(limit <-chan struct{}) {
 	for reapReparented(); hasChildren(); reapReparented() {
 		select {
 		case <-r.childExits:
-		case <-r.commandEnd:
-			r.commandEnd = nil
+		case <-r.commandExit:
+			r.commandExit = nil
 		case _, isAlive := <-r.messages:
 			if !isAlive {
 				r.messages = nil
@@ -333,27 +333,27 @@ func (r *reaper) awaitAll(limit <-chan struct{}) {
 	}
 }
 
-// exitTime limits the wait for the exit of dead processes. They close their descriptors of the lock
+// exitTimeout limits the wait for the exit of dead processes. They close their descriptors of the lock
 // meanwhile, unless the daemon is stopped.
-const exitTime = time.Second
+const exitTimeout = time.Second
 
 // killAll kills the descendants.
 func (r *reaper) killAll(tree *kill.Tree, patience time.Duration) {
-	survivors := endTree(tree, patience)
-	r.supervisor.send(killed, len(survivors))
+	survivors := killTree(tree, patience)
+	r.supervisor.send(msgKilled, len(survivors))
 	if r.messages != nil {
 		signalProcess(os.Getppid(), unix.SIGCONT) // it keeps the lock while it is stopped
 	}
 	if r.messages == nil {
-		nameSurvivorsInBackground(survivors)
+		reportSurvivorsInBackground(survivors)
 	} else if survivors == nil {
-		r.awaitAll(closedAfter(exitTime))
+		r.awaitAll(closedAfter(exitTimeout))
 	}
 }
 
-func nameSurvivorsInBackground(survivors []kill.Survivor) {
+func reportSurvivorsInBackground(survivors []kill.Survivor) {
 	signal.Ignore(unix.SIGTTOU)
-	nameSurvivors(os.Getenv("LOCKFS_PATH"), survivors)
+	reportSurvivors(os.Getenv("LOCKFS_PATH"), survivors)
 }
 
 func closedAfter(d time.Duration) <-chan struct{} {

@@ -21,8 +21,8 @@ const probeSignal unix.Signal = 60
 // threadLag is how much later than that answer another thread may report an earlier signal.
 const threadLag = 30 * time.Millisecond
 
-// probeTime limits the wait for the answer of a process that is stopped.
-const probeTime = 2 * time.Second
+// probeTimeout limits the wait for the answer of a process that is stopped.
+const probeTimeout = 2 * time.Second
 
 // forwardedSignals are the signals that run forwards to the command. The value is true for those
 // that go to its whole process group, as from a terminal.
@@ -54,17 +54,17 @@ var receiverDelays = [...]time.Duration{bySupervisor: 50 * time.Millisecond, byR
 
 // A receipt says that a process has had a signal.
 type receipt struct {
-	by  receiver
-	sig unix.Signal
+	receiver receiver
+	sig      unix.Signal
 }
 
 // A signalFilter decides which signals are forwarded.
 type signalFilter struct {
-	open []*receipt
-	due  chan *receipt // gets each one after its delay
+	pending []*receipt
+	due     chan *receipt // gets each one after its delay
 
-	probed   []*receipt // of the supervisor; they wait for the answers to a probe
-	isSilent [byListener + 1]bool
+	probed           []*receipt // of the supervisor; they wait for the answers to a probe
+	awaitsProbeReply [byListener + 1]bool
 }
 
 // probe asks the processes with these PIDs for their signals, unless it has done so for this
@@ -74,25 +74,25 @@ func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
 		f.probed = slices.Delete(f.probed, i, i+1)
 		return false
 	}
-	if r.by != bySupervisor || !slices.Contains(f.open, r) {
+	if r.receiver != bySupervisor || !slices.Contains(f.pending, r) {
 		return false
 	}
 	for by, pid := range map[receiver]int{byReaper: reaper, byListener: listener} {
-		f.isSilent[by] = pid != 0
+		f.awaitsProbeReply[by] = pid != 0
 		if pid != 0 {
 			signalProcess(pid, probeSignal)
 		}
 	}
 	f.probed = append(f.probed, r)
-	time.AfterFunc(probeTime, func() { f.due <- r })
+	time.AfterFunc(probeTimeout, func() { f.due <- r })
 	return true
 }
 
 // add notes that a process has had a signal.
 func (f *signalFilter) add(by receiver, sig unix.Signal) {
 	if sig == probeSignal {
-		f.isSilent[by] = false
-		if !slices.Contains(f.isSilent[:], true) {
+		f.awaitsProbeReply[by] = false
+		if !slices.Contains(f.awaitsProbeReply[:], true) {
 			for _, r := range f.probed {
 				time.AfterFunc(threadLag, func() { f.due <- r })
 			}
@@ -100,7 +100,7 @@ func (f *signalFilter) add(by receiver, sig unix.Signal) {
 		return
 	}
 	r := &receipt{by, sig}
-	f.open = append(f.open, r)
+	f.pending = append(f.pending, r)
 	time.AfterFunc(receiverDelays[by], func() { f.due <- r })
 }
 
@@ -111,7 +111,7 @@ func (f *signalFilter) settle(r *receipt, isInListenersGroup bool) bool {
 		return false
 	}
 	had := func(by receiver) bool {
-		return r.by == by || f.take(func(other *receipt) bool { return *other == receipt{by, r.sig} })
+		return r.receiver == by || f.take(func(other *receipt) bool { return *other == receipt{by, r.sig} })
 	}
 	supervisor, reaper, listener := had(bySupervisor), had(byReaper), had(byListener)
 	if !supervisor {
@@ -122,9 +122,9 @@ func (f *signalFilter) settle(r *receipt, isInListenersGroup bool) bool {
 
 // take removes the oldest receipt that matches, and reports whether there was one.
 func (f *signalFilter) take(matches func(*receipt) bool) bool {
-	i := slices.IndexFunc(f.open, matches)
+	i := slices.IndexFunc(f.pending, matches)
 	if i >= 0 {
-		f.open = slices.Delete(f.open, i, i+1)
+		f.pending = slices.Delete(f.pending, i, i+1)
 	}
 	return i >= 0
 }

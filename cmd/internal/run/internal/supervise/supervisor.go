@@ -42,10 +42,10 @@ type supervisor struct {
 	listener listener
 	filter   signalFilter
 
-	loss         loss // zero: none
-	interrupted  bool // this process received SIGINT
-	isAskedToEnd bool // it received a signal that ends a process
-	endsBySIGINT bool
+	loss                 loss // zero: none
+	interrupted          bool // this process received SIGINT
+	gotTerminationSignal bool // it received a signal that ends a process
+	exitsBySIGINT        bool
 }
 
 // ErrLost is the result of a job that was terminated because its lock was lost. The message has been
@@ -76,7 +76,7 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 	isStarted, err = s.supervise()
 	s.listener.stop()
 	job.LeavesHeirs = !job.ClosesFD && hasChildren() && s.tree.Survivors() != nil
-	if job.Keeper != nil {
+	if job.Reclaimer != nil {
 		s.prepareRelease()
 	}
 	if job.Capture != nil {
@@ -86,7 +86,7 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 		}
 		job.Capture.finish(limit)
 	}
-	if s.endsBySIGINT {
+	if s.exitsBySIGINT {
 		signal.Reset(unix.SIGINT)
 		signalProcess(os.Getpid(), unix.SIGINT)
 		select {}
@@ -97,13 +97,13 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 // prepareRelease tells the keeper how the command has ended. The caller of Run releases the lock,
 // unless Run does not return.
 func (s *supervisor) prepareRelease() {
-	k := s.job.Keeper
-	k.hasSurvivors = endTree(s.tree, exitTime) != nil
-	if s.isAskedToEnd { // whoever sent the signal does not want to wait for the end of an outage
+	k := s.job.Reclaimer
+	k.hasSurvivors = killTree(s.tree, exitTimeout) != nil
+	if s.gotTerminationSignal { // whoever sent the signal does not want to wait for the end of an outage
 		k.giveUpAt = boottime.Now() + s.job.lease.SessionTTL
 	}
-	k.isInterrupted = s.loss.cause != 0 || s.endsBySIGINT
-	if s.endsBySIGINT {
+	k.isInterrupted = s.loss.cause != 0 || s.exitsBySIGINT
+	if s.exitsBySIGINT {
 		k.Release()
 	}
 }
@@ -123,7 +123,7 @@ func (j *Job) prepare() (err error) {
 	case j.OnLoss != 0 && r.Deadline != boottime.Never && !j.isGraceInTime(r):
 		output.Linef(os.Stderr, "lockfs: run %s: with --grace %v, %s may still run when the next holder starts; "+
 			"pass at most --grace %v, or start the daemon with --session-ttl %v",
-			j.Path, j.Grace, j.Argv[0], r.SessionTTL/lease.GracePart, min(j.Grace, boottime.Never/lease.GracePart)*lease.GracePart)
+			j.Path, j.Grace, j.Argv[0], r.SessionTTL/lease.GraceDivisor, min(j.Grace, boottime.Never/lease.GraceDivisor)*lease.GraceDivisor)
 	}
 	return nil
 }
@@ -136,9 +136,9 @@ func (s *supervisor) startReaper() error {
 	}
 	defer unix.Close(ends[1])
 	inherited := []int{ends[1], s.job.FD}
-	if k := s.job.Keeper; k != nil {
-		inherited, s.job.maxOutage, s.job.keptFlags = inherited[:1], k.MaxOutage, k.Flags
-		s.job.keptInode = k.Inode
+	if k := s.job.Reclaimer; k != nil {
+		inherited, s.job.maxOutage, s.job.reclaimFlags = inherited[:1], k.MaxOutage, k.Flags
+		s.job.reclaimInode = k.Inode
 		s.job.Env = slices.Insert(s.job.Env, 0, fmt.Sprint(keyVariable, "=", k.Key))
 	}
 	s.job.stdout, s.job.stderr = unix.Stdout, unix.Stderr
@@ -178,7 +178,7 @@ func (s *supervisor) startReaper() error {
 		})
 		result <- err
 		if err == nil {
-			s.job.actAlone()
+			s.job.declareSoleReleaser()
 			s.reaperExit <- awaitChild(s.reaperPID)
 		}
 	}()
@@ -204,35 +204,35 @@ func (s *supervisor) supervise() (isStarted bool, err error) {
 		case m, isAlive := <-messages:
 			switch {
 			case !isAlive:
-				return true, s.reaperDied()
-			case m.kind == notStarted:
+				return true, s.handleReaperDeath()
+			case m.kind == msgNotStarted:
 				s.awaitReaper()
 				return false, s.job.startError(unix.Errno(m.number))
-			case m.kind == started:
+			case m.kind == msgStarted:
 				s.command, signals = m.number, s.signals
 				kill.DeclareWatcher()
 				// otherwise the notices are left for the command, which shares the descriptor
 				if s.job.OnBlocking != 0 {
 					blocked = s.lock.Blocked()
 				}
-			case m.kind == signalled:
+			case m.kind == msgSignalled:
 				s.filter.add(byReaper, unix.Signal(m.number))
-			case m.kind == losing:
+			case m.kind == msgLockLost:
 				s.loss.cause = cmp.Or(s.loss.cause, lossCause(m.number))
 				lose(s.loss.cause)
-			case m.kind == killed && m.number == 0:
+			case m.kind == msgKilled && m.number == 0:
 				// a second look may catch a dead process in the last steps of its exit
 				return true, s.reportLoss(nil)
-			case m.kind == killed:
+			case m.kind == msgKilled:
 				return true, s.reportLoss(s.tree.Survivors())
-			case m.kind == ended:
-				return true, s.commandEnded(syscall.WaitStatus(m.number))
+			case m.kind == msgExited:
+				return true, s.handleCommandExit(syscall.WaitStatus(m.number))
 			}
 		case sig := <-signals:
 			s.interrupted = s.interrupted || sig == unix.SIGINT
-			s.isAskedToEnd = s.isAskedToEnd || slices.Contains(EndingSignals, sig)
+			s.gotTerminationSignal = s.gotTerminationSignal || slices.Contains(TerminationSignals, sig)
 			s.filter.add(bySupervisor, sig.(unix.Signal))
-			s.reaper.send(signalled, int(sig.(unix.Signal)))
+			s.reaper.send(msgSignalled, int(sig.(unix.Signal)))
 		case m, isAlive := <-s.listener.messages:
 			if isAlive {
 				s.filter.add(byListener, unix.Signal(m.number))
@@ -248,7 +248,7 @@ func (s *supervisor) supervise() (isStarted bool, err error) {
 		case l := <-losses:
 			killTime = s.handleLoss(l)
 		case <-killTime:
-			return true, s.reportLoss(endTree(s.tree, s.loss.patience))
+			return true, s.reportLoss(killTree(s.tree, s.loss.killTimeout))
 		}
 	}
 }
@@ -273,26 +273,26 @@ func (s *supervisor) forward(r *receipt) {
 func (s *supervisor) handleLoss(l loss) <-chan struct{} {
 	if s.job.OnLoss == 0 {
 		go func() {
-			output.Linef(os.Stderr, "lockfs: run %s: %s; %s continues because of --on-loss ignore", s.job.Path, s.describe(l.cause), s.job.Argv[0])
+			output.Linef(os.Stderr, "lockfs: run %s: %s; %s continues because of --on-loss ignore", s.job.Path, s.describeLoss(l.cause), s.job.Argv[0])
 		}()
 		return nil
 	}
 	l.cause = cmp.Or(s.loss.cause, l.cause)
 	s.loss = l
-	s.reaper.send(losing, int(l.cause))
+	s.reaper.send(msgLockLost, int(l.cause))
 	signalProcess(s.reaperPID, unix.SIGCONT)
 	return l.awaitKillTime()
 }
 
-// describe returns the message for a loss.
-func (s *supervisor) describe(cause lossCause) string {
+// describeLoss returns the message for a loss.
+func (s *supervisor) describeLoss(cause lossCause) string {
 	reason := cause.Error()
-	if cause == reported {
+	if cause == lossReported {
 		answer := make(chan string, 1)
 		go func() { answer <- s.lock.LossReason() }()
 		select {
 		case reason = <-answer:
-		case <-time.After(5 * exitTime): // the daemon was stopped since
+		case <-time.After(5 * exitTimeout): // the daemon was stopped since
 		}
 	}
 	if reason == "" {
@@ -308,32 +308,32 @@ func (s *supervisor) reportLoss(survivors []kill.Survivor) error {
 	if survivors != nil {
 		outcome = " was not ended completely"
 	}
-	exit.Report(Stderr, &exit.Error{Op: "run", Path: s.job.Path, What: s.describe(cmp.Or(s.loss.cause, reported)),
+	exit.Report(Stderr, &exit.Error{Op: "run", Path: s.job.Path, What: s.describeLoss(cmp.Or(s.loss.cause, lossReported)),
 		Do: s.job.Argv[0] + outcome + "; see lockfs status", Code: exit.Lost})
-	nameSurvivors(s.job.Path, survivors)
+	reportSurvivors(s.job.Path, survivors)
 	signalProcess(s.reaperPID, unix.SIGCONT)
 	select {
 	case <-s.reaperExit:
-	case <-time.After(2 * exitTime):
+	case <-time.After(2 * exitTimeout):
 	}
 	return ErrLost
 }
 
-// reaperDied ends the command after its reaper was killed.
-func (s *supervisor) reaperDied() error {
-	survivors := endTree(s.tree, s.job.lease.SessionTTL)
+// handleReaperDeath ends the command after its reaper was killed.
+func (s *supervisor) handleReaperDeath() error {
+	survivors := killTree(s.tree, s.job.lease.SessionTTL)
 	status := s.awaitReaper()
 	if s.loss.cause != 0 {
 		return s.reportLoss(survivors)
 	}
 	s.noteInterrupt(status)
-	if s.endsBySIGINT { // Ctrl-C during its start
+	if s.exitsBySIGINT { // Ctrl-C during its start
 		return nil
 	}
 	code := cmp.Or(exitCode(status), exit.Software)
 	exit.Report(Stderr, &exit.Error{Op: "run", Path: s.job.Path,
 		What: fmt.Sprintf("its process %s has died with status %d, so %s was killed", reaperName, code, s.job.Argv[0])})
-	nameSurvivors(s.job.Path, survivors)
+	reportSurvivors(s.job.Path, survivors)
 	return exit.Status(code)
 }
 
@@ -356,11 +356,11 @@ func (s *supervisor) noteInterrupt(status syscall.WaitStatus) {
 		s.interrupted = <-s.signals == unix.SIGINT || s.interrupted
 	}
 	callersGroup, _ := unix.Getpgid(os.Getppid())
-	s.endsBySIGINT = s.interrupted && (status.Signal() == unix.SIGINT || callersGroup == unix.Getpgrp())
+	s.exitsBySIGINT = s.interrupted && (status.Signal() == unix.SIGINT || callersGroup == unix.Getpgrp())
 }
 
-// commandEnded returns the exit status of the command.
-func (s *supervisor) commandEnded(status syscall.WaitStatus) error {
+// handleCommandExit returns the exit status of the command.
+func (s *supervisor) handleCommandExit(status syscall.WaitStatus) error {
 	s.awaitReaper()
 	s.noteInterrupt(status)
 	if code := exitCode(status); code != 0 {

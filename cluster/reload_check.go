@@ -1,0 +1,194 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
+	"github.com/lockfs/lockfs/cluster/internal/wire"
+	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// RunningHost describes the daemon for which another run is about to continue.
+type RunningHost struct {
+	ID      string
+	Cluster string // empty: not known
+	Secrets string // see Config.Secrets
+}
+
+// CheckReload returns an error if a run with this configuration could not continue for a host
+// whose daemon still runs. view is the state of that daemon. CheckNextRun changes nothing. It
+// does not check whether the ports are free, since the running daemon has them.
+//
+// The gossip key is not compared with that of other hosts, because an operator changes it on one
+// host after the other, and a wrong key costs no lock.
+func CheckReload(ctx context.Context, config Config, running RunningHost, view *state.View) error {
+	c, id := config.withDefaults(), running.ID
+	if err := c.checkClusterID(running.Cluster); err != nil {
+		return err
+	}
+	// Lock checks the rights before it meets the lock. The daemon may remove a file meanwhile.
+	switch dir, err := storage.Lock(c.Dir, storage.LockOptions{}); {
+	case err == nil:
+		dir.Release()
+	case !errors.Is(err, ErrInUse) && !errors.Is(err, os.ErrNotExist):
+		return fmt.Errorf("lockfs: open the data directory %s: %w", c.Dir, err)
+	}
+	if err := storage.VerifyInUse(c.Dir, view); err != nil {
+		return fmt.Errorf("lockfs: open the data directory %s: %w", c.Dir, err)
+	}
+	if h, taken := view.HostByName(c.Name); taken && h.ID != id {
+		return &kindError{ErrRefused, fmt.Sprintf("the name %s is taken by another host, at %s; "+
+			"give this one another name with --name", c.Name, h.Address)}
+	}
+	flag, address := "--advertise", c.Advertise
+	if address == "" {
+		flag, address = "--bind", c.Bind
+	}
+	own, err := net.ResolveTCPAddr("tcp", address)
+	if err != nil {
+		return &kindError{ErrNoAddress, fmt.Sprintf("%s %s: %v", flag, address, err)}
+	}
+	var others []string
+	isNew := true
+	for h := range view.Hosts() {
+		if h.ID != id {
+			others = append(others, h.Address)
+		} else if h.Address == address || h.Address == own.String() {
+			isNew = false
+		}
+	}
+	if isNew && c.Advertise != "" && len(others) > 0 && !listensAt(c.Bind, own) {
+		return &kindError{ErrRefused, fmt.Sprintf("--advertise %s: this host does not listen there (--bind %s), so a reload "+
+			"cannot tell whether the address leads to it; if it does, restart the daemon", address, c.Bind)}
+	}
+	if own.IP.IsLoopback() && slices.ContainsFunc(others, isRemoteAddress) {
+		return &kindError{ErrRefused, fmt.Sprintf("%s %s: the other hosts of the cluster cannot connect to "+
+			"a loopback address; use an address that they can reach", flag, address)}
+	}
+	if g, err := net.ResolveUDPAddr("udp", c.Gossip); err == nil && g.IP.IsLoopback() && slices.ContainsFunc(others, isRemoteAddress) {
+		return &kindError{ErrRefused, fmt.Sprintf("--gossip %s: the other hosts of the cluster cannot send "+
+			"to a loopback address; use an address that they can reach", c.Gossip)}
+	}
+	port, err := c.newGuestPort("")
+	if err != nil {
+		return err
+	}
+	defer port.Close()
+	others = others[:min(len(others), maxTargets)]
+	err = checkCredentials(ctx, port, others, c.Secrets != running.Secrets)
+	if err != nil || !isNew || own.Port == 0 || own.IP == nil || own.IP.IsUnspecified() {
+		return err
+	}
+	if err := checkReachable(ctx, port, others, own); err != nil {
+		return &kindError{ErrRefused, fmt.Sprintf("%s %s: %v; open the firewall for it", flag, address, err)}
+	}
+	return nil
+}
+
+// reachTimeout is how long a host tries to connect for Reach.
+const reachTimeout = 2 * time.Second
+
+// checkReachable returns an error if another host says that it cannot connect to a new address of
+// this one. Hosts that are silent, or of an older version, say nothing.
+func checkReachable(ctx context.Context, port *wire.Port, others []string, own *net.TCPAddr) error {
+	if l, err := net.ListenTCP("tcp", own); err == nil { // else the running daemon listens there
+		defer l.Close()
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*reachTimeout)
+	defer cancel()
+	results := make(chan error, len(others))
+	for _, other := range others {
+		go func() { results <- requestDialBack(ctx, port, other, own.String()) }()
+	}
+	for range others {
+		if err := <-results; err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// requestDialBack returns an error if the host at the address other cannot connect to the address own.
+func requestDialBack(ctx context.Context, port *wire.Port, other, own string) error {
+	c, err := port.Connect(ctx, other)
+	if err != nil {
+		return nil
+	}
+	defer c.Close()
+	if a, _ := clusterpb.NewClusterClient(c).Reach(ctx, &clusterpb.ReachRequest{Address: own}); a.GetError() != "" {
+		return fmt.Errorf("the host at %s cannot connect to it: %s", other, a.Error)
+	}
+	return nil
+}
+
+// Reach connects to an address, and sends nothing.
+func (s *service) Reach(ctx context.Context, req *clusterpb.ReachRequest) (*clusterpb.ReachAnswer, error) {
+	c, err := (&net.Dialer{Timeout: reachTimeout}).DialContext(ctx, "tcp", req.Address)
+	if err != nil {
+		return &clusterpb.ReachAnswer{Error: err.Error()}, nil
+	}
+	return &clusterpb.ReachAnswer{}, c.Close()
+}
+
+// listensAt reports whether a listener at bind gets the connections to an address without NAT.
+func listensAt(bind string, address *net.TCPAddr) bool {
+	b, err := net.ResolveTCPAddr("tcp", bind)
+	if err != nil || b.Port != address.Port {
+		return false
+	}
+	if b.IP != nil && !b.IP.IsUnspecified() {
+		return b.IP.Equal(address.IP)
+	}
+	// fails for an address of another machine
+	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: address.IP, Zone: address.Zone})
+	return err == nil && l.Close() == nil
+}
+
+// isRemoteAddress reports whether ADDR:PORT has an IP address that is not a loopback address.
+func isRemoteAddress(address string) bool {
+	host, _, _ := net.SplitHostPort(address)
+	ip := net.ParseIP(host)
+	return ip != nil && !ip.IsLoopback()
+}
+
+// checkCredentials connects to other hosts with the TLS settings of a port, and as this user. It
+// returns an error if a host refuses these settings and none accepts them. If the secrets change,
+// one refusal is enough: that host has missed a round of the change.
+func checkCredentials(ctx context.Context, port *wire.Port, addresses []string, secretsChange bool) error {
+	results := make(chan error, len(addresses))
+	for _, address := range addresses {
+		go func() {
+			_, err := port.Dial(ctx, address, wire.RPC) // the port closes the connection
+			results <- err
+		}()
+	}
+	var refused error
+	for range addresses {
+		switch err := <-results; {
+		case err == nil && !secretsChange:
+			return nil
+		case secretsChange && wire.IsRefusal(err, wire.Certificate):
+			return &kindError{ErrRefused, "these secrets would cut this host off from another one: " + err.Error() +
+				"; finish each round of a change on all hosts before the next (lockfs hosts shows their secrets), or remove that host"}
+		case wire.IsRefusal(err, wire.Certificate), wire.IsRefusal(err, wire.NeedTLS), wire.IsRefusal(err, wire.NoTLS):
+			refused = &kindError{ErrRefused, "no other host accepts the TLS settings: " + err.Error()}
+		case wire.IsRefusal(err, wire.OtherUser):
+			refused = &kindError{ErrRefused, "this host could not talk to any other: " + err.Error()}
+		}
+	}
+	return refused
+}
+
+// closedListener is the listener of a port that only dials.
+type closedListener struct{}
+
+func (closedListener) Accept() (net.Conn, error) { return nil, net.ErrClosed }
+func (closedListener) Close() error              { return nil }
+func (closedListener) Addr() net.Addr            { return &net.TCPAddr{} }

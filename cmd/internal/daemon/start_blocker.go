@@ -1,0 +1,103 @@
+package daemon
+
+import (
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/lockfs/lockfs/cmd/internal/settings"
+)
+
+// An obstacle is what a daemon waits for before it can mount.
+type startBlocker struct {
+	level    slog.Level
+	brief    string // continues "waiting", for the service manager
+	text     string // with what to do
+	logAttrs []any  // pairs for the log
+}
+
+// String returns the text for a person. It adds only the facts about other hosts.
+func (o startBlocker) String() string {
+	text := o.text
+	for pair := range slices.Chunk(o.logAttrs, 2) {
+		if key := pair[0]; pair[1] != "" && (key == "refusal" || key == "missing" || key == "found" || key == "asking") {
+			text += fmt.Sprintf("; %s: %v", key, pair[1])
+		}
+	}
+	return text
+}
+
+// wrongClusterPrefix begins the reason why a host is not ready although its own cluster works.
+const wrongClusterPrefix = "this host is not in the cluster of its --join: "
+
+// joinGoal returns the cluster that a new host waits for, with advice if it may create one.
+func joinGoal(o *settings.Options) string {
+	if o.ClusterID != "" {
+		return "the cluster " + o.ClusterID
+	}
+	return "a cluster; if none exists yet, run `lockfs init` on one of its hosts, once"
+}
+
+// findStartBlocker returns what this host waits for at present, before it serves its mounts. The node
+// has started.
+func (d *daemon) findStartBlocker() startBlocker {
+	if text := d.node.WrongCluster(); text != "" {
+		return startBlocker{slog.LevelWarn, "because --join names another cluster", wrongClusterPrefix + text, nil}
+	}
+	if text := d.addressProblem(); text != "" {
+		return startBlocker{slog.LevelWarn, "for an address", text, nil}
+	}
+	if d.node.IsReady() {
+		return startBlocker{slog.LevelInfo, "for its session", "waiting for the cluster to open the session of this host", nil}
+	}
+	id, found := d.node.Identity(), strings.Join(d.node.DiscoveredHosts(), ", ")
+	status, refusal := d.node.Status(), d.node.Refusal()
+	switch {
+	case d.node.IsMoveUnconfirmed():
+		return startBlocker{slog.LevelWarn, "for a leader to confirm its move", "this host has a new address and a new machine UUID, so it may be a " +
+			"clone and does not vote until a leader admits it; if there is no leader because the cluster needs this vote, and " +
+			"the original of this machine is gone for good, start it with --moved=" + d.clusterConfig.Machine,
+			[]any{"name", id.Name, "refusal", refusal, "missing", d.node.Contact().String(), "found", found}}
+	case refusal != "" && (id.Cluster == "" || status.Leader != ""):
+		return startBlocker{slog.LevelWarn, "to be admitted to the cluster", refusal, []any{"name", id.Name, "found", found}}
+	case refusal != "": // the cluster may well have a leader, so a new cluster is no advice
+		return startBlocker{slog.LevelWarn, "to be admitted to the cluster", "no leader answers: " + refusal,
+			[]any{"name", id.Name, "missing", d.node.Contact().String(), "found", found}}
+	case id.Cluster != "" && status.Leader != "":
+		return startBlocker{slog.LevelInfo, "for missed log entries", "waiting for the leader to send the log entries that this host missed",
+			[]any{"leader", status.Leader, "name", id.Name}}
+	case id.Cluster != "":
+		return startBlocker{slog.LevelWarn, "for the leader of the cluster", "no leader answers: more than half of the cluster's voters must run and be " +
+			"connected; if they are permanently lost, save what this host has with lockfs snapshot save --data-dir " + d.o.DataDir +
+			" FILE, and create a new cluster from it",
+			[]any{"cluster", id.Cluster, "name", id.Name, "address", status.Address, "missing", d.node.Contact().String(), "found", found}}
+	case found == "":
+		return startBlocker{slog.LevelWarn, "for the hosts of --join", "found none of the hosts of --join: check that they run, that UDP and TCP " +
+			"reach them, and that they have the same " + gossipKeyFlag(d.o) + joinPortAdvice(d.o),
+			[]any{"asking", strings.Join(d.o.Join, ",")}}
+	}
+	return startBlocker{slog.LevelInfo, "to join a cluster", "still waiting to join " + joinGoal(d.o),
+		[]any{"name", id.Name, "found", found, "data", d.o.DataDir}}
+}
+
+// gossipKeyFlag returns the flag from which the gossip key comes.
+func gossipKeyFlag(o *settings.Options) string {
+	if o.SecretFile != "" {
+		return "--secret-file"
+	}
+	return "--gossip-key-file"
+}
+
+// joinPortAdvice returns a hint if an address of --join has the port that is usual for --bind.
+func joinPortAdvice(o *settings.Options) string {
+	_, bind, _ := net.SplitHostPort(o.Bind) // both were checked
+	_, gossip, _ := net.SplitHostPort(o.Gossip)
+	for _, a := range o.Join {
+		if _, port, _ := net.SplitHostPort(a); port == bind && port != gossip {
+			return fmt.Sprintf("; --join %s uses the --bind port: did you mean the --gossip port, %s?", a, gossip)
+		}
+	}
+	return ""
+}

@@ -1,0 +1,97 @@
+package run
+
+// What `lockfs hold` and `lockfs run --max-outage` have in common.
+
+import (
+	"errors"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/control"
+	"github.com/lockfs/lockfs/cmd/internal/exit"
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/lockfile"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// checkHoldLevel refuses a cluster whose format level has no terms, before the caller creates a
+// file or waits for its lock. If the level cannot be read, the daemon refuses the terms later.
+func checkHoldLevel(path string) error {
+	text := queryMount(path, func(m control.Mount, _ string) string {
+		status, _ := m.Status("run")
+		return status.Get("format-level")
+	})
+	if level, err := strconv.Atoi(text); err == nil && level < state.TimedLockLevel {
+		return exit.LevelTooLow("run", path)
+	}
+	return nil
+}
+
+// findHoldAround returns a hold or a keyed orphan lock at a lock file or above it. A directory may
+// have many locks below it, so these are listed only if a hold is among the blockers of the caller.
+func findHoldAround(file string, blockers []string) (control.Mount, control.Lock, bool) {
+	m, rel, err := control.Locate("run", file)
+	if err != nil {
+		return m, control.Lock{}, false
+	}
+	// A listing that cannot be read has nothing to tell.
+	locks, _ := m.HeldAt(rel)
+	if slices.ContainsFunc(blockers, func(b string) bool { return strings.HasSuffix(b, "/"+holdJob) }) && control.IsLockFile(file) {
+		locks, _ = m.Held(strings.TrimPrefix(filepath.Dir("/"+rel), "/"))
+	}
+	for dir := "/" + rel; dir != "/"; {
+		dir = filepath.Dir(dir)
+		above, _ := m.HeldAt(filepath.Join(dir, state.LockName)[1:])
+		locks = append(locks, above...)
+	}
+	for _, l := range locks {
+		if l.DescribeHold(time.Now()) != "" {
+			return m, l, true
+		}
+	}
+	return m, control.Lock{}, false
+}
+
+// describeHold returns a sentence about a lock that findTermsAround has found.
+func describeHold(l control.Lock) string {
+	return output.Printable(l.Path) + " " + l.DescribeHold(time.Now())
+}
+
+// openWithoutLock opens an existing lock file. It refuses the dlmfs view, where every open locks.
+func openWithoutLock(file string) (int, error) {
+	fd, err := lockfile.OpenExisting(file, unix.O_NONBLOCK)
+	if err != nil {
+		return -1, err
+	}
+	if info, err := ioc.InfoOf(fd); err == nil && info.View == ioc.ViewDlmfs {
+		unix.Close(fd)
+		return -1, lockfile.ErrView
+	}
+	return fd, nil
+}
+
+// holdError returns the error for a lock that could not get its terms.
+func holdError(path string, err error) error {
+	e := exit.Of("run", path, err)
+	switch {
+	case errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.ENOTTY):
+		return exit.LevelTooLow("run", path)
+	case errors.Is(err, unix.EIO):
+		e.What = describeNoContact(path) // "": the usual text
+	case errors.Is(err, errOwnerUnsupported):
+		e.What, e.Do, e.Code = err.Error(), "upgrade it to version 0.7 or later with lockfs reload", exit.Refused
+	case errors.Is(err, lockfile.ErrView):
+		e.What, e.Do, e.Code = lockfile.ErrView.Error(), "use a mount with the lock or posix view", exit.Refused
+	case errors.Is(err, unix.EACCES):
+		e.What, e.Do, e.Code = "no permission", "a lock that outlasts its process needs read and write permission, in every mode", exit.Refused
+	case errors.Is(err, unix.EPERM):
+		e.What, e.Do, e.Code = "the lock is fenced, so its holder must not outlast an outage", "omit --max-outage", exit.Refused
+	}
+	return e
+}

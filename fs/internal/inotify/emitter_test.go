@@ -1,0 +1,134 @@
+package inotify
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// uncachedMount is a mount of which the kernel has cached no node. It records the arguments of
+// HasNode.
+type uncachedMount struct{ nodes []uint64 }
+
+func (m *uncachedMount) OpenRoot() (int, bool)                      { return -1, false }
+func (m *uncachedMount) HasNode(node uint64) bool                   { m.nodes = append(m.nodes, node); return false }
+func (m *uncachedMount) DropName(uint64, string)                    {}
+func (m *uncachedMount) PathByNumber(uint64) string                 { return "" }
+func (m *uncachedMount) UnwatchedPath() string                      { return "" }
+func (m *uncachedMount) AwaitInvalidations(uint64, <-chan struct{}) {}
+
+// namelessTree is a tree without names.
+type namelessTree struct{}
+
+func (namelessTree) NameOf(uint64) (Name, bool) { return Name{}, false }
+func (namelessTree) LinksOf(uint64) []Name      { return nil }
+func (namelessTree) IsDir(uint64) bool          { return false }
+func (namelessTree) AwaitChanges()              {}
+func (namelessTree) Root() uint64               { return 1 }
+
+// TestBlockingLocksOfOneFile: two locks of a file block a request. One of them is released at once,
+// the other one is not. The file gets an event, whichever lock was reported first.
+func TestBlockingLocksOfOneFile(t *testing.T) {
+	for _, blocking := range [][]bool{{true, false}, {false, true}} {
+		synctest.Test(t, func(t *testing.T) {
+			var m uncachedMount
+			r, err := New(Options{Mount: &m, Tree: namelessTree{}, Logger: slog.Default()})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, isBlocking := range blocking {
+				r.EmitIfStillBlocking(2, func() bool { return isBlocking })
+			}
+			r.Start()
+			time.Sleep(time.Second) // synctest's clock
+			r.Close()
+			if !slices.Contains(m.nodes, 2) {
+				t.Errorf("no event, where these locks still block: %v", blocking)
+			}
+		})
+	}
+}
+
+// linkedTree is a tree in which each file has one further name.
+type linkedTree struct{ namelessTree }
+
+func (linkedTree) LinksOf(uint64) []Name { return []Name{{1, "link"}} }
+
+func TestPendingCloseIsHandedOverForEachName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, err := New(Options{Mount: new(uncachedMount), Tree: linkedTree{}, Logger: slog.Default()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+		r.AddChanges(1, func(c *EntryChanges) { c.AddWrite(nil, 2, Modify) })
+		events := r.Export().Events
+		if !slices.Contains(events, NodeEvents{Node: 2, Events: CloseWrite}) ||
+			!slices.Contains(events, NodeEvents{Name: Name{1, "link"}, Events: CloseWrite}) {
+			t.Errorf("handed over: %+v", events)
+		}
+	})
+}
+
+// namedTree is a tree in which each node has a name in the root.
+type namedTree struct{ namelessTree }
+
+func (namedTree) NameOf(uint64) (Name, bool) { return Name{1, "name"}, true }
+
+func TestMovedDirectoryIsLookedUpAheadOfManySteps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var m uncachedMount
+		r, err := New(Options{Mount: &m, Tree: namedTree{}, Logger: slog.Default()})
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.AddChanges(1, func(c *EntryChanges) {
+			for node := range uint64(2 * maxAheadOfMove) {
+				c.AddEvent(10+node, Attrib)
+			}
+			c.MoveName(Name{1, "old"}, Name{1, "name"}, Entry{Ino: 2, Dir: true}, false)
+		})
+		r.Start()
+		synctest.Wait()
+		r.Close()
+		if len(m.nodes) == 0 || m.nodes[0] != 2 {
+			t.Errorf("the nodes were looked for in the order %v, want the directory 2 first", m.nodes)
+		}
+	})
+}
+
+// laggingMount is a mount whose invalidations are never written.
+type laggingMount struct{ uncachedMount }
+
+func (*laggingMount) AwaitInvalidations(_ uint64, stop <-chan struct{}) { <-stop }
+
+// TestPauseDoesNotWaitForInvalidations pauses a Raiser whose next event waits for invalidations.
+// The event is handed over.
+func TestPauseDoesNotWaitForInvalidations(t *testing.T) {
+	for _, add := range []func(*EntryChanges){
+		func(b *EntryChanges) { b.AddName(Name{1, "a"}, Entry{Ino: 2}) },
+		func(b *EntryChanges) { b.AddEvent(2, Modify) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, err := New(Options{Mount: new(laggingMount), Tree: namelessTree{}, Logger: slog.Default()})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer r.Close()
+			r.AddChanges(1, add)
+			r.Start()
+			synctest.Wait()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			if err := r.Pause(ctx); err != nil {
+				t.Fatal(err)
+			}
+			if h := r.Export(); len(h.Names)+len(h.Events) != 1 {
+				t.Errorf("handed over: %+v", h)
+			}
+		})
+	}
+}

@@ -1,0 +1,40 @@
+package writebuffer
+
+import "syscall"
+
+// Handover is a draft as the next daemon gets it. Its fields follow the rules of fs.Handover.
+type Handover struct {
+	State         uint8
+	Base          uint64
+	BeforeLock    bool
+	Data          []byte
+	Errno         int
+	HasTime       bool
+	Time          int64
+	Writers       []uint64
+	UnknownWriter bool
+}
+
+// Export returns the draft for the next daemon.
+func (d *Buffer) Export() *Handover {
+	x := &Handover{
+		State: uint8(d.state), Base: d.baseGeneration, BeforeLock: d.beforeLock, Data: d.data, Errno: int(d.failure), Writers: d.writers,
+		UnknownWriter: d.hasMappedWrites,
+	}
+	if d.mtime != nil {
+		x.HasTime, x.Time = true, *d.mtime
+	}
+	return x
+}
+
+// Import returns a draft that the daemon before has exported.
+func Import(x *Handover) Buffer {
+	d := Buffer{
+		state: State(x.State), baseGeneration: x.Base, beforeLock: x.BeforeLock, data: x.Data, failure: syscall.Errno(x.Errno), writers: x.Writers,
+		hasMappedWrites: x.UnknownWriter,
+	}
+	if x.HasTime {
+		d.mtime = &x.Time
+	}
+	return d
+}

@@ -1,0 +1,94 @@
+package lockd_test
+
+import (
+	"fmt"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// TestCrashInvalidatesOnlyWhatWasHeld checks that after a crash of the daemon the next run knows
+// which locks were released just before, and keeps their values valid. While a process may still
+// work under the former session, that knowledge must not lower any lock.
+func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
+	for _, gone := range []bool{true, false} {
+		t.Run(fmt.Sprintf("mounts in use %v", !gone), func(t *testing.T) {
+			cfg := lockd.Config{Name: "host1", DaemonName: fmt.Sprintf("test-%d-%v", os.Getpid(), gone)}
+			bubbleWith(t, cfg, func(r *rig) {
+				closed, held, read, shared, other := r.make("closed"), r.make("held"), r.make("read"), r.make("shared"), r.make("d/other")
+				for _, ino := range []uint64{closed, read, shared, other} {
+					r.h.Release(r.lock(ino, queue.EX, 1))
+				}
+				r.lock(held, queue.PW, 1)
+				r.lock(read, queue.PR, 1)
+				r.lock(shared, queue.CW, 1)
+				synctest.Wait()
+				former := r.h.Session()
+				r.m.SetPartitioned(true)
+				r.m.Detach()
+
+				if gone {
+					cfg.UnusedInstances = []uint32{r.h.InstanceID()}
+				}
+				h, _ := r.start(cfg)
+				if _, lives := h.View().Session(former); lives == gone {
+					t.Errorf("the former session lives: %v", lives)
+				}
+				if !gone { // the locks of processes stand until their session expires
+					for ino, want := range map[uint64]queue.Mode{closed: queue.EX, held: queue.PW, read: queue.EX, shared: queue.EX} {
+						if mode := h.View().HostLock(ino, former); mode != want {
+							t.Errorf("inode %d: the former session has %v, want %v", ino, mode, want)
+						}
+					}
+					r.log.EndSession(former)
+					synctest.Wait()
+				}
+				for ino, want := range map[uint64]bool{closed: !gone, held: true, read: !gone, other: !gone} {
+					if invalid := h.View().Node(ino).Invalid; invalid != want {
+						t.Errorf("inode %d: invalid %v, want %v", ino, invalid, want)
+					}
+				}
+			})
+		})
+	}
+}
+
+// TestExpiryKeepsWhatWasClosedLongBefore has a host that fails for good, some time after its last
+// writers closed their files: the values stay valid. A lock that is taken again every second causes
+// no entry, however long that lasts.
+func TestExpiryKeepsWhatWasClosedLongBefore(t *testing.T) {
+	bubble(t, func(r *rig) {
+		closed, busy, held := r.make("closed"), r.make("busy"), r.make("held")
+		r.h.Release(r.lock(closed, queue.EX, 1))
+		r.lock(held, queue.EX, 1)
+		time.Sleep(10 * time.Second)
+		for range 3 { // so it stays cached
+			r.h.Release(r.lock(busy, queue.EX, 1))
+		}
+		synctest.Wait()
+		before := r.m.Proposals()
+		for range 60 {
+			time.Sleep(time.Second)
+			r.h.Release(r.lock(busy, queue.EX, 1))
+		}
+		synctest.Wait()
+		if n := r.m.Proposals() - before; n > 0 {
+			t.Errorf("%d proposals for a lock that is taken every second", n)
+		}
+		if mode := r.h.View().HostLock(busy, r.h.Session()); mode != queue.EX {
+			t.Errorf("its host lock is %v", mode)
+		}
+		r.m.SetPartitioned(true)
+		r.log.EndSession(r.h.Session())
+		synctest.Wait()
+		for ino, want := range map[uint64]bool{closed: false, held: true} {
+			if invalid := r.log.View().Node(ino).Invalid; invalid != want {
+				t.Errorf("inode %d: invalid %v, want %v", ino, invalid, want)
+			}
+		}
+	})
+}

@@ -1,0 +1,112 @@
+package lockd_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+const testKey = 7
+
+// lockWithKey takes a keyed lock for process 1.
+func (r *rig) lockWithKey(ino uint64) *lockd.Lock {
+	l := r.lock(ino, queue.EX, 1)
+	r.must(r.h.SetHoldOptions(call(1), l, &statepb.Terms{Time: int64(time.Hour), Key: testKey}))
+	return l
+}
+
+func (r *rig) mustFail(err, want error) {
+	r.Helper()
+	if !errors.Is(err, want) {
+		r.Fatalf("the error is %v, want %v", err, want)
+	}
+}
+
+func TestTermsNeedTheirLevel(t *testing.T) {
+	bubbleAtFirstLevel(t, lockd.Config{}, func(r *rig) {
+		ino := r.make("/a")
+		r.mustFail(r.h.SetHoldOptions(call(1), r.lock(ino, queue.EX, 1), &statepb.Terms{}), lockd.ErrFormatLevel)
+		r.mustFail(r.h.ReclaimHold(call(1), new(lockd.Lock), lockd.HoldClaim{Ino: ino}), lockd.ErrFormatLevel)
+	})
+}
+
+func TestKeyServesOnlyItsUser(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		l := r.lockWithKey(ino)
+		token := l.Token()
+		r.h.Release(l)
+		r.mustHaveRecords(true)
+		_, _, err := r.h.CheckKey(call(2), ino, testKey)
+		r.mustFail(err, lockd.ErrNoKey)
+		r.mustFail(r.h.ReclaimHold(call(1), l, lockd.HoldClaim{Ino: ino, AllowsAnyHost: true}), lockd.ErrNoKey)
+		p, _, err := r.h.CheckKey(call(1), ino, testKey)
+		r.must(err)
+		r.must(r.h.Reclaim(call(1), l, p, 0))
+		r.mustFail(r.h.Reclaim(call(1), new(lockd.Lock), p, 0), lockd.ErrBusy)
+		if l.Token() != token {
+			t.Errorf("the reclaimed lock has the token %d, want %d", l.Token(), token)
+		}
+	})
+}
+
+// Another host may ask for the revocation before it has seen the key.
+func TestStaleRevocationLeavesTheKey(t *testing.T) {
+	bubble(t, func(r *rig) {
+		hosts, _ := r.hosts(2)
+		ino := r.make("/a")
+		l := r.lock(ino, queue.EX, 1)
+		time.Sleep(time.Second) // it is reported
+		listed := hosts[1].Locks(ino)[0]
+		r.must(r.h.SetHoldOptions(call(1), l, &statepb.Terms{Time: int64(time.Hour), Key: testKey}))
+		r.mustFail(hosts[1].Revoke(nil, &listed, "why"), lockd.ErrStillHeld)
+		r.mustHaveRecords(false)
+		if s, _, err := r.h.CheckKey(call(1), ino, testKey); err != nil || !s.Options.IsRevoked || l.Err() != nil {
+			t.Errorf("the holder learns %+v, %v, and its lock has the error %v", s, err, l.Err())
+		}
+	})
+}
+
+// The view of a host that is cut off shows the lock as held forever.
+func TestKeyHasNoLeaseWithoutRenewals(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		r.lockWithKey(ino)
+		r.m.SetDeliveryPaused(true)
+		time.Sleep(r.h.SessionTTL())
+		synctest.Wait()
+		if _, left, err := r.h.CheckKey(call(1), ino, testKey); err != nil || left != 0 {
+			t.Errorf("the holder learns %v, %v", left, err)
+		}
+		r.m.SetDeliveryPaused(false)
+	})
+}
+
+func TestHoldIsRepeatedOnItsHostAndReleasedOnAny(t *testing.T) {
+	bubble(t, func(r *rig) {
+		hosts, _ := r.hosts(2)
+		ino := r.make("/a")
+		l, terms := r.lock(ino, queue.EX, 1), &statepb.Terms{}
+		r.must(r.h.SetHoldOptions(call(1), l, terms))
+		r.h.Release(l)
+		local, anyHost := lockd.HoldClaim{Ino: ino}, lockd.HoldClaim{Ino: ino, AllowsAnyHost: true}
+		r.must(r.h.ReclaimHold(call(1), l, local))
+		r.must(r.h.SetHoldOptions(call(1), l, &statepb.Terms{Note: []byte("new")}))
+		r.mustFail(r.h.SetHoldOptions(call(1), l, &statepb.Terms{Time: 1, Key: testKey}), lockd.ErrFlags)
+		r.h.Release(l)
+		l = new(lockd.Lock)
+		r.mustFail(hosts[1].ReclaimHold(call(1), l, local), lockd.ErrNoKey)
+		r.mustFail(hosts[1].ReclaimHold(call(2), l, anyHost), lockd.ErrNoKey)
+		r.must(hosts[1].ReclaimHold(call(1), l, anyHost))
+		if terms, _ := hosts[1].HoldOptionsOf(&hosts[1].Locks(ino)[0]); terms == nil || terms.Note != "new" {
+			t.Fatalf("the other host finds the terms %+v", terms)
+		}
+		r.must(hosts[1].EndPersistence(call(1), l))
+		r.mustHaveRecords()
+	})
+}

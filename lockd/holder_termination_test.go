@@ -1,0 +1,248 @@
+package lockd_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// revokeFirst revokes the first lock of a resource on host1.
+func (r *fenceRig) revokeFirst(ino uint64) {
+	r.Helper()
+	r.must(r.h.Revoke(call(5), &r.h.Locks(ino)[0], "revoked"))
+}
+
+// hasSession reports whether the cluster has a session.
+func (r *fenceRig) hasSession(id uint64) bool {
+	synctest.Wait()
+	_, lives := r.log.View().Session(id)
+	return lives
+}
+
+// losses are the ways in which a holder on host1 loses its lock while the session lasts.
+var losses = map[string]func(r *fenceRig, l *lockd.Lock){
+	"revoke": func(r *fenceRig, l *lockd.Lock) { r.revokeFirst(l.Ino()) },
+	"ttl": func(r *fenceRig, l *lockd.Lock) {
+		r.must(r.h.Convert(call(1), l, lockd.Request{Mode: l.Mode(), TTL: time.Millisecond}))
+		time.Sleep(time.Millisecond)
+	},
+	"drain": func(r *fenceRig, _ *lockd.Lock) {
+		ctx := r.ctx(0)
+		go func() {
+			r.h.Drain(ctx)
+			if err := r.h.Close(); err != nil {
+				r.Error(err)
+			}
+		}()
+	},
+}
+
+func TestNextHolderWaitsForTheDeathOfAFencedOne(t *testing.T) {
+	for name, lose := range losses {
+		t.Run(name, func(t *testing.T) {
+			fenceBubble(t, func(r *fenceRig) {
+				l := r.lock(r.file, queue.EX, 1)
+				next := r.lockOnce(r.other, r.file)
+				lose(r, l)
+				r.guardSaw("hold 1 /vms/a kill", "kill 1 /vms/a kill")
+				r.mustFail(l.Err(), lockd.ErrLost)
+				r.h.Release(l) // the holder is dead, its writers are not
+				time.Sleep(state.DefaultTTL - time.Second)
+				next.mustWait()
+				close(r.g.dead)
+				start := time.Now()
+				if next.mustEnd(nil); time.Since(start) > 100*time.Millisecond {
+					t.Errorf("the lock passed on after %v", time.Since(start))
+				}
+			})
+		})
+	}
+}
+
+func TestNextHolderWaitsForTheCloseOfOneWithAGrace(t *testing.T) {
+	for name, lose := range losses {
+		t.Run(name, func(t *testing.T) {
+			fenceBubble(t, func(r *fenceRig) {
+				plain := r.make("/plain")
+				l := r.lock(plain, queue.EX, 1)
+				r.must(r.h.SetGrace(l, time.Second))
+				next := r.lockOnce(r.other, plain)
+				lose(r, l)
+				time.Sleep(state.DefaultTTL - time.Second)
+				r.mustFail(r.h.SetGrace(l, time.Second), lockd.ErrLost)
+				next.mustWait()
+				r.h.Release(l)
+				start := time.Now()
+				if next.mustEnd(nil); time.Since(start) > 100*time.Millisecond {
+					t.Errorf("the lock passed on after %v", time.Since(start))
+				}
+				r.guardSaw()
+			})
+		})
+	}
+}
+
+func TestHolderThatDoesNotDieKeepsItsLockForOneSession(t *testing.T) {
+	for name, lose := range losses {
+		t.Run(name, func(t *testing.T) {
+			fenceBubble(t, func(r *fenceRig) {
+				l := r.lock(r.file, queue.EX, 1)
+				r.must(r.h.SetGrace(l, 2*time.Second))
+				next := r.lockOnce(r.other, r.file)
+				lose(r, l)
+				start := time.Now()
+				time.Sleep(time.Second)
+				r.guardSaw("hold 1 /vms/a kill") // it has its grace
+				next.mustEnd(nil)
+				r.guardSaw("kill 1 /vms/a kill")
+				if waited := time.Since(start); waited.Round(time.Second) != state.DefaultTTL {
+					t.Errorf("the lock passed on after %v", waited)
+				}
+			})
+		})
+	}
+}
+
+func TestLockOutlastsItsHolderUntilTheWritersAreDead(t *testing.T) {
+	fenceBubble(t, func(r *fenceRig) {
+		l := r.lock(r.file, queue.EX, 1)
+		r.lockRangeOn(r.h, 2, 7).mustEnd(nil)
+		r.g.hasDied = true
+		r.h.Release(l)
+		r.h.DropRanges(r.file, 7)
+		next := []*pendingCall{
+			r.lockOnce(r.h, r.file), r.lockOnce(r.other, state.Root),
+			r.lockRangeOn(r.h, 3, 7), // a new process with the number of the dead owner
+		}
+		time.Sleep(time.Minute)
+		for _, x := range next {
+			x.mustWait()
+		}
+		close(r.g.dead)
+		for _, x := range next {
+			x.mustEnd(nil)
+		}
+		r.lockRangeOn(r.other, 4, 1).mustWait()
+		r.h.DropRanges(r.file, 7)
+		synctest.Wait()
+		r.other.DropRanges(r.file, 1)
+	})
+}
+
+func TestRevokeLimitsTheWaitForWriters(t *testing.T) {
+	fenceBubble(t, func(r *fenceRig) {
+		l := r.lock(r.file, queue.EX, 1)
+		r.g.hasDied = true
+		r.h.Release(l)
+		time.Sleep(time.Second)
+		listed := r.other.Locks(r.file)
+		if len(listed) != 1 || listed[0].PID != 1 || listed[0].Mode != queue.EX {
+			r.Fatalf("another host lists %+v", listed)
+		}
+		r.must(r.other.Revoke(call(5), &listed[0], "revoked"))
+		r.lockOnce(r.other, r.file).mustWait().mustEnd(nil)
+		r.guardSaw("hold 1 /vms/a kill", "release 1 /vms/a kill", "kill 1 /vms/a kill")
+	})
+}
+
+func TestRevokedByteRangesStayUntilTheOwnerIsDead(t *testing.T) {
+	fenceBubble(t, func(r *fenceRig) {
+		r.lockRangeOn(r.h, 1, 7).mustEnd(nil)
+		next := r.lockRangeOn(r.other, 2, 1)
+		r.revokeFirst(r.file)
+		r.h.DropRanges(r.file, 7)
+		r.guardSaw("hold 1 /vms/a kill", "kill 1 /vms/a kill")
+		next.mustWait()
+		close(r.g.dead)
+		next.mustEnd(nil)
+		r.other.DropRanges(r.file, 1)
+	})
+}
+
+func TestEndOfAMountIsNoEndOfItsHolders(t *testing.T) {
+	fenceBubble(t, func(r *fenceRig) {
+		plain := r.make("/plain")
+		l := r.lock(plain, queue.EX, 1)
+		r.must(r.h.SetGrace(l, time.Second))
+		r.lockRangeOn(r.h, 2, 7).mustEnd(nil)
+		r.h.RevokeUnclosed(l, r.file, []uint64{7})
+		r.h.Release(l)
+		r.guardSaw("hold 2 /vms/a kill", "kill 2 /vms/a kill")
+		r.lockOnce(r.other, plain).mustWait().mustEnd(nil)
+	})
+}
+
+func TestHostDoesNotEndALostSessionBeforeItsHolders(t *testing.T) {
+	fenceBubble(t, func(r *fenceRig) {
+		r.lock(r.file, queue.EX, 1)
+		session := r.h.Session()
+		r.m.SetPartitioned(true)
+		time.Sleep(r.h.LeaseLeft())
+		r.guardSaw("hold 1 /vms/a kill", "kill 1 /vms/a kill")
+		r.m.SetPartitioned(false)
+		// more than between two attempts to open a session, less than the lease's margin
+		time.Sleep(220 * time.Millisecond)
+		if !r.hasSession(session) {
+			t.Error("the session has ended before its time")
+		}
+		time.Sleep(time.Second)
+		if r.hasSession(session) || r.h.Session() == 0 {
+			t.Error("the host has no new session")
+		}
+	})
+}
+
+// The host is closed without Drain, and its next run finds that no process uses the old mount.
+func TestSessionWithFencedLocksExpires(t *testing.T) {
+	for name, lock := range map[string]func(r *fenceRig){
+		"lock":      func(r *fenceRig) { r.lock(r.file, queue.PR, 1) },
+		"range":     func(r *fenceRig) { r.lockRangeOn(r.h, 1, 1).mustEnd(nil) },
+		"directory": func(r *fenceRig) { r.lock(state.Root, queue.EX, 1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			fenceBubble(t, func(r *fenceRig) {
+				lock(r)
+				session := r.h.Session()
+				r.must(r.h.CloseWithin(time.Second))
+				r.start(lockd.Config{Name: r.h.Name(), UnusedInstances: []uint32{r.h.InstanceID()}})
+				if !r.hasSession(session) {
+					t.Error("the session has ended before its time")
+				}
+				if time.Sleep(state.DefaultTTL + time.Second); r.hasSession(session) {
+					t.Error("the session does not expire")
+				}
+			})
+		})
+	}
+}
+
+func TestDrainWaitsForNoOtherHolder(t *testing.T) {
+	fenceBubble(t, func(r *fenceRig) {
+		r.lock(r.make("/plain"), queue.EX, 1)
+		r.lock(r.file, queue.CR, 1)
+		ctx, cancel := context.WithCancel(r.Context())
+		cancel()
+		start := time.Now()
+		if r.h.Drain(ctx); time.Since(start) > 0 {
+			t.Errorf("Drain took %v", time.Since(start))
+		}
+	})
+}
+
+func TestGuardLearnsOfClosesWhileAHolderIsBeingEnded(t *testing.T) {
+	fenceBubble(t, func(r *fenceRig) {
+		l := r.lock(r.file, queue.EX, 1)
+		r.must(r.h.SetGrace(l, time.Second))
+		r.revokeFirst(r.file)
+		r.h.NoteClose(call(1), l, r.file, nil)
+		time.Sleep(2 * time.Second)
+		r.h.NoteClose(call(1), l, r.file, nil)
+		r.guardSaw("hold 1 /vms/a kill", "close 1 /vms/a kill", "kill 1 /vms/a kill", "close 1 /vms/a kill")
+		close(r.g.dead)
+	})
+}

@@ -1,0 +1,118 @@
+package sim
+
+import (
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// In the runs with persistent locks, some locks get terms: they become holds, or keyed locks with a
+// job.
+
+// A job is a command under `lockfs run --max-outage`. It survives the loss of its lock and a crash
+// of its daemon, and works until its deadline.
+type job struct {
+	h         *host
+	ino, key  uint64
+	token     uint64
+	maxOutage int64
+	deadline  int64 // local time
+	lock      *lock // the last descriptor
+	life      int   // of the daemon that has this descriptor
+	isStopped bool  // it has finished, or its lock was taken by force
+	givesUp   bool  // it never reclaims the lock, as if it were cut off from its daemon
+}
+
+func (j *job) isWorking() bool { return !j.isStopped && j.h.localTime() < j.deadline }
+
+// setTerms makes a held lock a hold or a keyed lock.
+func (k *lock) setTerms() {
+	h, s := k.proc.h, k.proc.h.s
+	terms := &statepb.Terms{Time: 1 + s.randomTime(300*ms)}
+	if s.chance(0.7) {
+		terms.Key = uint64(len(s.jobs) + 1)
+		k.job = &job{h: h, ino: k.Ino, key: terms.Key, token: k.Token, maxOutage: terms.Time, givesUp: s.chance(0.3)}
+		s.jobs = append(s.jobs, k.job)
+	}
+	s.tracef("%s: %v gets the terms %v", h.name, k, terms)
+	k.startWaiting(k.Mode)
+	k.isPausable = false
+	h.table.Persist(&k.Lock, terms)
+}
+
+// attachJob lets a job continue under a lock that was just granted.
+func (k *lock) attachJob() {
+	j, h := k.job, k.proc.h
+	if k.Token != j.token {
+		h.s.failf("%v has the token %d, and its job began with %d", k, k.Token, j.token)
+	}
+	if j.lock != nil {
+		h.s.Reclaimed++
+	}
+	j.lock, j.life = k, h.life
+	h.extendDeadlines()
+}
+
+// extendDeadlines lets the jobs that hold their locks read the lease.
+func (h *host) extendDeadlines() {
+	for _, j := range h.s.jobs {
+		if j.h == h && j.life == h.life && !j.lock.ended && j.lock.IsHeld() {
+			j.deadline = max(j.deadline, h.leaseEnd+j.maxOutage)
+		}
+	}
+}
+
+// mayReclaim reports whether the process adopts a keyed orphan lock for its job. Otherwise it tries
+// what an operator would.
+func (p *proc) mayReclaim(orphan *state.PersistentLock) bool {
+	s := p.h.s
+	switch j := s.jobs[orphan.Key()-1]; {
+	case j.h == p.h && j.isWorking() && !j.givesUp:
+		return true
+	case s.chance(0.002):
+		j.isStopped = true
+		op := &statepb.RevokeKey{Ino: orphan.Ino, Session: orphan.Session, Id: orphan.ID, Force: true}
+		p.propose(&statepb.Command{Op: &statepb.Command_RevokeKey{RevokeKey: op}}, nil)
+	case s.chance(0.1):
+		p.propose(revokeCommand(orphan), nil)
+	}
+	return false
+}
+
+// stopJob stops the job of a lock that is about to be released.
+func (k *lock) stopJob() {
+	if k.job != nil {
+		k.job.isStopped = true
+	}
+}
+
+// checkTerms checks an entry: a keyed lock never ends before the deadline of its job, except by
+// force, and a hold never expires before its time.
+func (s *sim) checkTerms(before, after *state.View, changes []state.Change) {
+	for _, j := range s.jobs {
+		if j.isWorking() && after.FindKeyedLock(j.ino, j.key) == nil {
+			s.failf("the lock with the key %d has ended, and its job works for another %v", j.key, time.Duration(j.deadline-j.h.localTime()))
+		}
+	}
+	for _, c := range changes {
+		if c.Kind != state.OrphanLockExpired {
+			continue
+		}
+		s.TimedOut++
+		for p := range before.OrphanLocks(c.Ino) {
+			if !p.IsHold() || after.PersistentLock(p.PersistentKey) != nil {
+				continue
+			}
+			// the time identifies the hold, and the leader's clock may be 1% fast
+			if was := time.Duration(s.now - s.holdsLeft[p.Options.Duration]); was < p.Options.Duration*99/100 {
+				s.failf("the hold %+v has expired after %v of %v", *p, was, p.Options.Duration)
+			}
+		}
+	}
+	for _, p := range orphanLocks(after) {
+		if p.IsHold() && s.holdsLeft[p.Options.Duration] == 0 {
+			s.holdsLeft[p.Options.Duration] = s.now
+		}
+	}
+}

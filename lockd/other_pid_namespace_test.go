@@ -1,0 +1,148 @@
+package lockd_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// TestUnseenWaitEnds checks that a process of another PID namespace that waits for such a process,
+// perhaps for itself, gets EDEADLK after the configured time.
+func TestUnseenWaitEnds(t *testing.T) {
+	bubbleWith(t, lockd.Config{OtherNamespaceWait: 10 * time.Second}, func(r *rig) {
+		ino := r.make("/a")
+		l := r.lock(ino, queue.EX, 0)
+		start := time.Now()
+		r.request(0, lockd.Request{Ino: ino, Mode: queue.PW}).mustWait().mustEnd(lockd.ErrDeadlock)
+		if d := time.Since(start); d < 10*time.Second || d > 11*time.Second {
+			t.Errorf("it took %v", d)
+		}
+		r.mode(l, queue.EX)
+		r.h.Release(l)
+		r.mustBeEmpty()
+	})
+}
+
+// TestUnseenCrossedLocks checks that one of two such processes that wait for each other gets its
+// lock.
+func TestUnseenCrossedLocks(t *testing.T) {
+	bubbleWith(t, lockd.Config{OtherNamespaceWait: 10 * time.Second}, func(r *rig) {
+		a, b := r.make("/a"), r.make("/b")
+		first, second := r.lock(a, queue.EX, 0), r.lock(b, queue.EX, 0)
+		x := r.request(0, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
+		time.Sleep(time.Second)
+		y := r.request(0, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
+		x.mustEnd(lockd.ErrDeadlock)
+		y.mustWait()
+		r.h.Release(first) // the process of x ends
+		y.mustEnd(nil)
+		r.h.Release(y.l)
+		r.h.Release(second)
+		r.mustBeEmpty()
+	})
+}
+
+// TestUnseenWaitsWithoutDeadlockContinue checks waits that no such process can cause, and waits
+// that make progress.
+func TestUnseenWaitsWithoutDeadlockContinue(t *testing.T) {
+	const wait = 10 * time.Second
+	for _, test := range []struct {
+		name           string
+		holder, waiter uint32
+		set            time.Duration
+	}{
+		{"by default", 0, 0, 0},
+		{"for a process that is seen", 1, 0, wait},
+		{"of a process that is seen", 0, 1, wait},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			bubbleWith(t, lockd.Config{OtherNamespaceWait: test.set}, func(r *rig) {
+				ino := r.make("/a")
+				l := r.lock(ino, queue.EX, test.holder)
+				w := r.request(test.waiter, lockd.Request{Ino: ino, Mode: queue.EX})
+				time.Sleep(10 * wait)
+				w.mustWait()
+				r.h.Release(l)
+				w.mustEnd(nil)
+			})
+		})
+	}
+	t.Run("in a queue that moves", func(t *testing.T) {
+		bubbleWith(t, lockd.Config{OtherNamespaceWait: wait}, func(r *rig) {
+			ino := r.make("/a")
+			l := r.lock(ino, queue.EX, 0)
+			var queued []*pendingCall
+			for range 5 {
+				queued = append(queued, r.request(0, lockd.Request{Ino: ino, Mode: queue.EX}))
+			}
+			for _, w := range queued {
+				time.Sleep(wait * 3 / 4)
+				r.h.Release(l)
+				l = w.mustEnd(nil).l
+			}
+			r.h.Release(l)
+			r.mustBeEmpty()
+		})
+	})
+}
+
+// TestUnseenCrossedHosts has such processes on two hosts.
+func TestUnseenCrossedHosts(t *testing.T) {
+	bubbleWith(t, lockd.Config{OtherNamespaceWait: 10 * time.Second}, func(r *rig) {
+		a, b := r.make("/a"), r.make("/b")
+		other, _ := r.start(lockd.Config{Name: "host2"})
+		first := r.lock(a, queue.EX, 0)
+		second := new(lockd.Lock)
+		if err := other.Lock(call(0), second, lockd.Request{Ino: b, Mode: queue.EX}); err != nil {
+			t.Fatal(err)
+		}
+		y := r.callAsync(0, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
+			return other.Lock(c, l, lockd.Request{Ino: a, Mode: queue.EX})
+		})
+		time.Sleep(time.Second) // the locks are reported
+		r.request(0, lockd.Request{Ino: b, Mode: queue.EX}).mustWait().mustEnd(lockd.ErrDeadlock)
+		r.h.Release(first)
+		y.mustEnd(nil)
+	})
+}
+
+// TestUnseenProcessesHaveNumbers checks that listings on both hosts tell two unseen processes
+// apart, and name the same one as the blocker of a request.
+func TestUnseenProcessesHaveNumbers(t *testing.T) {
+	bubble(t, func(r *rig) {
+		a, b := r.make("/a"), r.make("/b")
+		first, second := r.lock(a, queue.PR, 0), r.lock(a, queue.PR, 0)
+		r.lock(b, queue.EX, 1)
+		w := r.request(0, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
+		host2, _ := r.start(lockd.Config{Name: "host2"})
+		time.Sleep(200 * time.Millisecond) // until all is reported
+		for _, h := range []*lockd.Host{r.h, host2} {
+			var names []string
+			for _, l := range h.Locks(a) {
+				names = append(names, notice.ProcessIdentity{Host: l.Host, PID: l.PID, Unseen: l.PseudoPID}.String())
+				if l.Wanted != queue.EX {
+					continue
+				}
+				blockedBy, _ := h.NewLister().Blockers(&l)
+				for _, p := range blockedBy {
+					names = append(names, p.String())
+				}
+			}
+			slices.Sort(names)
+			if got := strings.Join(names, " "); got != "host1:0#1 host1:0#1 host1:0#2 host1:0#2 host1:0#3" {
+				t.Errorf("%s lists %s", h.Name(), got)
+			}
+			if l := h.Locks(b); len(l) != 1 || l[0].PseudoPID != 0 {
+				t.Errorf("%s: a process that is seen: %+v", h.Name(), l)
+			}
+		}
+		r.h.Release(first)
+		r.h.Release(second)
+		w.mustEnd(nil)
+	})
+}

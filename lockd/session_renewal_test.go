@@ -1,0 +1,33 @@
+package lockd
+
+import (
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+func TestOldestSessionSetsRhythmOfBatches(t *testing.T) {
+	const ttl, now = 10 * time.Second, int64(time.Minute)
+	st := state.New()
+	apply := func(c *statepb.Command) {
+		if _, err := st.Apply(st.View().Index()+1, state.EncodeEntry([]*statepb.Command{c})); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i, ttl := range []time.Duration{time.Second, ttl, ttl, ttl} { // the sessions 1 to 4
+		apply(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Nonce: uint64(i), Ttl: int64(ttl)}}})
+	}
+	apply(&statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: state.NewestLevel}}})
+	for _, c := range []struct {
+		batch []uint64
+		joins bool
+	}{{[]uint64{2}, true}, {[]uint64{2, 4}, false}, {[]uint64{1, 3}, false}} {
+		apply(&statepb.Command{Op: &statepb.Command_Renew{Renew: &statepb.Renew{Batch: 1, Sessions: c.batch}}})
+		s := session{lease: lease{session: 4, ttl: int64(ttl), renewalDue: now + 1}}
+		if got := s.alignWithBatch(now, st.View().Index(), st.View()); got != c.joins || got != (s.lease.nextRenewalDue == now+int64(ttl/renewalsPerTTL)) {
+			t.Errorf("after a batch of %v, session 4 renews at once: %v; %+v", c.batch, got, s.lease)
+		}
+	}
+}

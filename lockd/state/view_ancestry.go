@@ -1,0 +1,29 @@
+package state
+
+// CanDescendFrom reports whether v can have developed from an earlier view. A host that receives a
+// snapshot has no entries to compare, so this is how it notices that the cluster has lost some of
+// its changes. A false result is certain, but a true one is not: later changes can hide the loss.
+// The cost grows with the size of the tree.
+func (v *View) CanDescendFrom(earlier *View) bool {
+	if v.index < earlier.index {
+		return true
+	}
+	for s := range v.Sessions() {
+		was, existed := earlier.Session(s.ID)
+		if s.ID <= earlier.index && (!existed || was.Nonce != s.Nonce || was.Seq > s.Seq || was.Renewed > s.Renewed) {
+			return false
+		}
+	}
+
+	// Inode numbers are never reused, and generations only grow. Unlinked files are the exception,
+	// because a host can recreate one from its own copy.
+	for ino, n := range v.nodes.Scan {
+		if ino >= earlier.nextIno || n.IsUnlinked() {
+			continue
+		}
+		if was := earlier.Node(ino); was == nil || was.Generation > n.Generation {
+			return false
+		}
+	}
+	return v.nextIno >= earlier.nextIno
+}
