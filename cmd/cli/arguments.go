@@ -11,10 +11,10 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
-// Functions that the commands share: arguments, flags and output.
+// This file has the helpers for arguments, flags and errors that several commands share.
 
-// argumentCount checks the number of arguments. The message for too few arguments shows names in
-// place of the missing ones.
+// argumentCount returns a validator that accepts from least to most positional arguments. If there
+// are too few, the error says that names is missing.
 func argumentCount(least, most int, names string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch {
@@ -27,23 +27,21 @@ func argumentCount(least, most int, names string) cobra.PositionalArgs {
 	}
 }
 
-// exitCodes returns the annotation with the exit codes of a command, one a line. A line that
-// begins with spaces continues the one before it.
+// exitCodes returns the cobra annotation that lists a command's exit codes in its help, one per
+// line. A line that starts with spaces continues the previous one.
 func exitCodes(lines ...string) map[string]string {
 	return map[string]string{"exit": "  " + strings.Join(lines, "\n  ")}
 }
 
-// jsonFlag adds --json.
 func jsonFlag(fs *pflag.FlagSet) *bool {
 	return fs.Bool("json", false, "print JSON")
 }
 
-// mountFlag adds --mount.
 func mountFlag(fs *pflag.FlagSet) *string {
 	return fs.String("mount", "", "use the daemon whose mount contains `PATH` (default: LOCKFS_MOUNT, or the only daemon running)")
 }
 
-// firstArgument returns the first argument, or "".
+// firstArgument returns the first argument, or "" if there is none.
 func firstArgument(args []string) string {
 	if len(args) == 0 {
 		return ""
@@ -51,7 +49,7 @@ func firstArgument(args []string) string {
 	return args[0]
 }
 
-// createError returns the error for a file that could not be created.
+// createError converts a failure to create a file into an error with the exit code exit.NoCreate.
 func createError(op string, err error) error {
 	e := &exit.Error{Op: op, What: err.Error(), Code: exit.NoCreate}
 	if path := (*fs.PathError)(nil); errors.As(err, &path) {

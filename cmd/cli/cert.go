@@ -31,12 +31,12 @@ only the operator can read it.`,
 	}, certCACommand(), certHostCommand())
 }
 
-// daysFlag adds --days.
+// daysFlag adds the --days flag, with usual as its default.
 func daysFlag(fs *pflag.FlagSet, usual cert.Days) *int {
 	return fs.Int("days", int(usual), "make the certificate valid for `N` days")
 }
 
-// checkDays checks the value of --days.
+// checkDays validates the value of --days. op names the command in the error.
 func checkDays(op string, n int) (cert.Days, error) {
 	if n < 1 || n > int(cert.MaxDays) {
 		return 0, exit.Usagef(op, "--days %d: expected 1 to %d", n, cert.MaxDays)
@@ -44,7 +44,6 @@ func checkDays(op string, n int) (cert.Days, error) {
 	return cert.Days(n), nil
 }
 
-// dirFlag adds --dir.
 func dirFlag(fs *pflag.FlagSet) *string {
 	return fs.String("dir", ".", "write the files to `DIR`")
 }
@@ -67,6 +66,7 @@ Daemons pick up the new files without a restart.`,
 	cmd.Flags().SortFlags = false
 	dir, days := dirFlag(cmd.Flags()), daysFlag(cmd.Flags(), cert.CADays)
 	title := cmd.Flags().String("name", "lockfs", "use `NAME` as the certificate's human-readable name")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		d, err := checkDays("cert ca", *days)
 		if err != nil {
@@ -97,12 +97,14 @@ them up without a restart. It logs warnings during the last 30 days before a cer
 		Annotations: exitCodes("0   success", "64  usage error", "66  the CA's files cannot be used",
 			"73  a file already exists, or cannot be created"),
 	}
+
 	f := cmd.Flags()
 	f.SortFlags = false
 	addresses := f.StringSlice("address", nil, "the IP address or DNS name `ADDR` that other hosts connect to; can be repeated")
 	caCert := f.String("ca", "ca.pem", "read the CA certificate from `FILE`")
 	caKey := f.String("ca-key", "ca-key.pem", "read the CA's private key from `FILE`")
 	dir, days := dirFlag(f), daysFlag(f, cert.HostDays)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		const op = "cert host"
 		d, err := checkDays(op, *days)
@@ -115,6 +117,7 @@ them up without a restart. It logs warnings during the last 30 days before a cer
 		if args[0] == "" || args[0] == "ca" || strings.ContainsAny(args[0], "/\x00") || strings.HasPrefix(args[0], ".") {
 			return exit.Usagef(op, "%q is not a host name", args[0])
 		}
+
 		ca, err := readCA(*caCert, *caKey)
 		if err != nil {
 			return err
@@ -128,7 +131,7 @@ them up without a restart. It logs warnings during the last 30 days before a cer
 	return cmd
 }
 
-// readCA reads the certificate and key of a CA.
+// readCA loads a certificate authority from its certificate and key files.
 func readCA(certFile, keyFile string) (*cert.Authority, error) {
 	wrong := func(file string, err error) error {
 		e := &exit.Error{Op: "cert host", Path: file, What: err.Error(), Do: "create a CA with lockfs cert ca, and pass its files with --ca and --ca-key",
@@ -138,6 +141,7 @@ func readCA(certFile, keyFile string) (*cert.Authority, error) {
 		}
 		return e
 	}
+
 	text, err := os.ReadFile(certFile)
 	if err != nil {
 		return nil, wrong(certFile, err)

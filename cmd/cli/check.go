@@ -34,16 +34,19 @@ these locks is held.`,
 	}
 	mount := mountFlag(cmd.Flags())
 	asJSON := jsonFlag(cmd.Flags())
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		m, _, err := control.Find("check", *mount)
 		if err != nil {
 			return err
 		}
+
 		fd, err := unix.Open(m.ControlPath("status"), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return exit.Of("check", m.Point, err)
 		}
 		defer unix.Close(fd)
+
 		answer, err := ioc.CheckSequencer(fd, args[0])
 		switch {
 		case errors.Is(err, unix.EINVAL):
@@ -59,6 +62,7 @@ these locks is held.`,
 		if err != nil {
 			return exit.Of("check", m.Point, err)
 		}
+
 		stands := answer.Verdict == ioc.Stands
 		switch {
 		case *asJSON:

@@ -62,7 +62,8 @@ missing or has never been written has generation 0.`,
 	return cmd
 }
 
-// commitValues locks a directory and stores values in it.
+// commitValues takes an EX lock on dir, or reuses the caller's, and atomically commits the updates
+// to the files in it.
 func commitValues(dir string, files []ioc.FileUpdate, waiting run.WaitFlags) error {
 	if info, err := os.Stat(dir); err != nil {
 		return exit.Of("commit", dir, err)
@@ -73,11 +74,13 @@ func commitValues(dir string, files []ioc.FileUpdate, waiting run.WaitFlags) err
 	if err != nil {
 		return exit.Of("commit", dir, err)
 	}
+
 	fd, err := run.JoinOrLock("commit", dir, waiting)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
+
 	_, err = run.WithSignalsBlocked(func() (any, error) { return nil, ioc.Commit(fd, ioc.Update{Perm: perm, Files: files}) })
 	if err != nil {
 		return commitError(dir, err)
@@ -85,13 +88,14 @@ func commitValues(dir string, files []ioc.FileUpdate, waiting run.WaitFlags) err
 	return nil
 }
 
-// commitError explains an error of ioc.Commit.
+// commitError converts an error from ioc.Commit into a message with advice and an exit code.
 func commitError(dir string, err error) error {
 	e := exit.Of("commit", dir, err)
 	file, isOfFile := errors.AsType[*ioc.FileError](err)
 	if isOfFile {
 		e.Path += "/" + file.Name
 	}
+
 	switch errno, _ := errors.AsType[unix.Errno](err); {
 	case errno == unix.ESTALE:
 		e.What, e.Do, e.Code = "the value has changed: its generation does not match --if", "read it again", exit.Busy
@@ -113,7 +117,7 @@ func commitError(dir string, err error) error {
 	case errno == unix.EIO:
 		e.Do = "either all values were stored or none; read them before you try again"
 	case errno == unix.EOPNOTSUPP, errno == unix.ENOTTY:
-		// an older daemon does not know the request
+		// An older daemon does not recognize the ioctl and fails with ENOTTY.
 		return exit.LevelTooLow("commit", dir)
 	}
 	return e

@@ -10,18 +10,20 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// commitArguments are the words of `lockfs commit` that name files.
+// commitArguments are the unparsed arguments of `lockfs commit`: values, --file flags and --if
+// flags.
 type commitArguments struct {
 	values     []string // NAME=VALUE
 	sources    []string // NAME=FILE
 	conditions []string // NAME=GENERATION
 }
 
-// parse returns what is to happen to each file. It reads the values of the sources.
+// parse returns the update for each named file. It reads the files that --file refers to.
 func (a commitArguments) parse(stdin io.Reader) ([]ioc.FileUpdate, error) {
 	if len(a.values)+len(a.sources) == 0 {
 		return nil, exit.Usagef("commit", "NAME=VALUE is missing")
 	}
+
 	p := commitParser{positions: map[string]int{}, stdin: stdin, bytesLeft: ioc.MaxUpdateSize}
 	for _, kind := range []struct {
 		form  string
@@ -44,12 +46,12 @@ func (a commitArguments) parse(stdin io.Reader) ([]ioc.FileUpdate, error) {
 	return p.files, nil
 }
 
-// A commitParser collects the value and the condition of each file.
+// A commitParser collects each file's new value and --if condition from the command line.
 type commitParser struct {
 	files     []ioc.FileUpdate
-	positions map[string]int // in files, by name
-	stdin     io.Reader      // nil once it was read
-	bytesLeft int64          // bytes that sources may still have
+	positions map[string]int // index into files, by file name
+	stdin     io.Reader      // nil once it has been consumed
+	bytesLeft int64          // remaining size limit for --file values
 }
 
 func (p *commitParser) fileNamed(name string) *ioc.FileUpdate {
@@ -92,7 +94,8 @@ func (p *commitParser) addSource(f *ioc.FileUpdate, path string) error {
 	return p.addValue(f, string(value))
 }
 
-// readSource reads a file, but no more than it takes to exceed the limit of a commit.
+// readSource reads the file at path, or standard input for "-". It stops one byte past the commit
+// size limit, which is enough for the commit to be rejected as too large.
 func (p *commitParser) readSource(path string) ([]byte, error) {
 	source := p.stdin
 	if path == "-" {

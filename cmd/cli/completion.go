@@ -6,9 +6,10 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// The completions that ask the daemon. They offer nothing if it does not tell.
+// This file has the shell completions that query the daemon. They offer nothing if the query fails.
 
-// completeHosts offers the hosts of the cluster as the only argument. mount is the value of --mount.
+// completeHosts returns a function that completes a command's only argument with the cluster's host
+// names. mount points to the value of --mount.
 func completeHosts(finder *daemonFinder, mount *string) cobra.CompletionFunc {
 	return func(_ *cobra.Command, args []string, _ string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
 		if d, err := finder.find(*mount); err == nil && len(args) == 0 {
@@ -21,7 +22,8 @@ func completeHosts(finder *daemonFinder, mount *string) cobra.CompletionFunc {
 	}
 }
 
-// completeHolders offers a path, and then the processes that hold its lock, and their hosts.
+// completeHolders completes the first argument as a path, and the second with the processes that
+// hold the lock on that path and with their hosts.
 func completeHolders(cmd *cobra.Command, args []string, _ string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
 	if len(args) == 0 {
 		return nil, cobra.ShellCompDirectiveDefault

@@ -40,6 +40,7 @@ Converting from PW or EX to another mode commits the value that you have written
 			if err != nil {
 				return err
 			}
+
 			r := ioc.Request{Mode: uint32(mode), Flags: flags.Bits(), Wait: w.Limit}
 			if w.NoWait {
 				r.Flags |= ioc.NoQueue
@@ -53,6 +54,7 @@ Converting from PW or EX to another mode commits the value that you have written
 			return nil
 		},
 	}
+
 	cmd.ValidArgsFunction = func(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 		if len(args) == 1 {
 			return run.Modes, cobra.ShellCompDirectiveNoFileComp

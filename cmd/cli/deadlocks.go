@@ -62,7 +62,8 @@ func printDeadlocks(w io.Writer, list []control.Deadlock, now time.Time) error {
 	return err
 }
 
-// pathText returns the path of a file in a deadlock. The file may have been removed since.
+// pathText returns the printable path in the given field of a deadlock record, or a placeholder if
+// the file has since been removed.
 func pathText(f control.Fields, key string) string {
 	if path := f.Get(key); path != "" {
 		return output.Printable(path)
@@ -70,7 +71,7 @@ func pathText(f control.Fields, key string) string {
 	return "a removed file"
 }
 
-// blockerText describes the lock, request or byte range that blocked a wait.
+// blockerText describes the lock, request or byte range that blocked one waiter in a deadlock.
 func blockerText(wait control.Fields) string {
 	get := func(key string) string { return output.Printable(wait.Get(key)) }
 	who := get("of")

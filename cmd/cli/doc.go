@@ -1,6 +1,6 @@
-// Package cli is the command line of lockfs. root.go has the root command, which lists all others.
-// Each small command is in the file of its name (`lockfs ls` in ls.go, `lockfs cert` in cert.go).
-// The larger commands are packages:
+// Package cli implements the lockfs command line. root.go defines the root command and lists all
+// subcommands. Each small command has a file named after it (`lockfs ls` is in ls.go, `lockfs cert`
+// in cert.go). The larger commands have their own packages:
 //
 //	lockfs mount    cmd/internal/daemon
 //	lockfs run      cmd/internal/run
@@ -11,21 +11,20 @@
 //
 // A command reaches the daemon of its host in one of three ways:
 //
-//   - The commands for locks and values use the mount: its files, the ioctls of fs/ioc, and .lockfs
-//     (package control). So any user may call them.
+//   - Lock and value commands use the mount: its files, the ioctls in fs/ioc, and .lockfs (package
+//     control). Any user can therefore run them.
 //   - reload, ready, watchdog, invite and join use the socket in the daemon's data directory
 //     (package socket). So do status, hosts, leave, upgrade and snapshot save if the daemon has no
 //     mount, or if the command line names the directory (find_daemon.go).
-//   - init leaves a request in the data directory, and watchdog a mark. snapshot restore writes a
-//     new data directory, and snapshot save reads one that no daemon uses (package storage).
+//   - init and watchdog also write files into the data directory. snapshot restore creates a new
+//     data directory, and snapshot save can read one that no daemon is using (package storage).
 //
-// cert, keygen, help, man and version need no daemon. arguments.go has the functions that the
-// commands share. suggest.go answers typos, and completion.go asks the daemon for the shell.
+// cert, keygen, help, man and version need no daemon. arguments.go has shared helpers, suggest.go
+// suggests corrections for typos, and completion.go queries the daemon for shell completions.
 //
-// The help text of a command says what it does, gives examples and lists the exit codes, in lines
-// of at most 100 columns. `lockfs man DIR` makes manual pages from the same texts. `lockfs help
-// TOPIC` prints a page of package manual, and help.go says which pages the help of a command refers
-// to.
+// Each command's help text describes it, gives examples and lists its exit codes, in lines of at
+// most 100 columns. `lockfs man DIR` generates man pages from the same texts. `lockfs help TOPIC`
+// prints a page from package manual, and help.go maps each command to its related pages.
 //
-// The package has no compatibility promise. It is outside of internal only because tests import it.
+// The package makes no compatibility promise. It is outside internal only because tests import it.
 package cli

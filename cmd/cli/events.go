@@ -52,6 +52,7 @@ line with a count, n. Byte-range locks are not recorded.`,
 	cmd.Flags().VarP(&wait, "wait", "w", "exit after `SECONDS` without a notice (such as 0.5, 5s or 2m; default: wait forever)")
 	cmd.Flags().Var(&since, "since", "print the history since `TIME`: 2h, 03:00, 2026-01-31, or \"2026-01-31 03:00\"")
 	asJSON := jsonFlag(cmd.Flags())
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !since.IsZero() {
 			for _, other := range []string{"follow", "count", "wait"} {
@@ -61,6 +62,7 @@ line with a count, n. Byte-range locks are not recorded.`,
 			}
 			return printHistory(cmd, firstArgument(args), since.Time, *asJSON)
 		}
+
 		if count < 1 {
 			return exit.Usagef("events", "-n %d: COUNT must be at least 1", count)
 		}
@@ -70,10 +72,12 @@ line with a count, n. Byte-range locks are not recorded.`,
 			}
 			count = -1
 		}
+
 		m, path, err := control.Find("events", firstArgument(args))
 		if err != nil {
 			return err
 		}
+
 		ctx, cancel := context.WithCancel(cmd.Context())
 		defer cancel()
 		limit := time.Duration(math.MaxInt64)
@@ -81,6 +85,7 @@ line with a count, n. Byte-range locks are not recorded.`,
 			limit = time.Duration(wait)
 		}
 		timer := time.AfterFunc(limit, cancel)
+
 		for event, err := range client.Watch(ctx, m.PathInMount(path)) {
 			switch {
 			case errors.Is(err, context.Canceled):

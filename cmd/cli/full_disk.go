@@ -10,22 +10,24 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
-// explainFullDisk makes an error name the host whose full disk has caused it. The kernel passes on
-// only an errno, so the daemon's status must tell.
+// explainFullDisk adds advice to an ENOSPC or ENOLCK error, naming the host whose disk is full. The
+// kernel passes on only the errno, so the host has to be looked up in the daemon's status.
 func explainFullDisk(err error) {
 	e, is := errors.AsType[*exit.Error](err)
 	if !is || e.What != "" || !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.ENOLCK) {
 		return
 	}
+
 	path := e.Path
 	if strings.HasPrefix(path, "FD ") {
-		path = "" // the only daemon
+		path = "" // a descriptor has no path, so use the default mount
 	}
 	m, _, err := control.Find(e.Op, path)
 	if err != nil {
 		return
 	}
-	status, _ := m.Status(e.Op) // without it the usual message stays
+
+	status, _ := m.Status(e.Op) // on failure, keep the generic message
 	full := strings.Split(status.Get("disk-full"), ", ")
 	switch host, leader := status.Get("host"), status.Get("leader"); {
 	case host != "" && slices.Contains(full, host):

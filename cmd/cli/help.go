@@ -39,6 +39,7 @@ func runHelp(help *cobra.Command, args []string) error {
 		}
 		return cmd.Help()
 	}
+
 	page, ok := manual.Find(args[0])
 	switch {
 	case !ok:
@@ -49,7 +50,7 @@ func runHelp(help *cobra.Command, args []string) error {
 	return printPaged(help.OutOrStdout(), page.Text())
 }
 
-// listTopics returns the table of contents of the manual, with an empty line before each group.
+// listTopics returns the manual's table of contents, with a blank line before each group.
 func listTopics() string {
 	var groups []string
 	for _, group := range manual.Groups() {
@@ -62,7 +63,8 @@ func listTopics() string {
 	return strings.Join(groups, "\n")
 }
 
-// unknownTopicError returns the error for a word that selects neither a command nor a page.
+// unknownTopicError returns the error for a help argument that matches neither a command nor a
+// manual page. It suggests related topics if there are any.
 func unknownTopicError(root *cobra.Command, word string) error {
 	advice := "lockfs help lists the topics"
 	var topics []string
@@ -77,13 +79,15 @@ func unknownTopicError(root *cobra.Command, word string) error {
 	return &exit.Error{Op: "help", Path: word, What: "no such command or topic", Do: advice, Code: exit.Usage}
 }
 
-// completeHelp offers the commands below those that were typed, and as a first word the topics.
+// completeHelp completes the arguments of `lockfs help` with the subcommands of the command typed
+// so far. For the first argument, it also offers the manual's topics.
 func completeHelp(help *cobra.Command, args []string, prefix string) (words []cobra.Completion, _ cobra.ShellCompDirective) {
 	offer := func(word, description string) {
 		if strings.HasPrefix(word, prefix) {
 			words = append(words, cobra.CompletionWithDesc(word, description))
 		}
 	}
+
 	if cmd, rest, err := help.Root().Find(args); err == nil && len(rest) == 0 {
 		for _, below := range cmd.Commands() {
 			if below.IsAvailableCommand() {
@@ -99,7 +103,8 @@ func completeHelp(help *cobra.Command, args []string, prefix string) (words []co
 	return words, cobra.ShellCompDirectiveNoFileComp
 }
 
-// referToManual lets the help of a command end with the pages that say more, if it has any.
+// referToManual sets the "More:" line at the end of a command's help, which points to the related
+// manual pages.
 func referToManual(cmd *cobra.Command) {
 	if !cmd.HasParent() {
 		cmd.Annotations = map[string]string{"more": "lockfs help lists the manual's topics, and lockfs help COMMAND describes a command."}
@@ -108,7 +113,7 @@ func referToManual(cmd *cobra.Command) {
 	}
 }
 
-// topicsOf returns the topics of the pages about a command. A subcommand has those of its parent.
+// topicsOf returns the manual topics related to a command. A subcommand shares its parent's topics.
 func topicsOf(cmd *cobra.Command) []string {
 	switch name, _, _ := strings.Cut(commandName(cmd), " "); name {
 	case "run":
@@ -135,7 +140,7 @@ func topicsOf(cmd *cobra.Command) []string {
 	return nil
 }
 
-// helpCalls returns the command lines that print the pages of topics.
+// helpCalls returns a comma-separated list with a `lockfs help TOPIC` command for each topic.
 func helpCalls(topics []string) string {
 	return "lockfs help " + strings.Join(topics, ", lockfs help ")
 }

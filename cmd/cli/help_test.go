@@ -73,7 +73,7 @@ func outputOf(t *testing.T, args ...string) string {
 	return out.String()
 }
 
-// helpTexts returns all help texts by the command lines that they describe.
+// helpTexts returns every help text, keyed by the command that it describes.
 func helpTexts(t *testing.T) map[string]string {
 	helper := &bytes.Buffer{}
 	fstab.Main([]string{"--help"}, helper, helper)

@@ -15,7 +15,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/notice"
 )
 
-// pastTime is the value of --since.
+// pastTime is the pflag.Value for --since.
 type pastTime struct{ time.Time }
 
 // Type implements pflag.Value.
@@ -34,8 +34,8 @@ func (t *pastTime) Set(text string) error {
 	return nil
 }
 
-// parsePastTime parses a time in the past, or the duration since that time. A time of day without a
-// date means its last occurrence.
+// parsePastTime parses an absolute time, "today", "yesterday", or an age such as 2h. A time of day
+// without a date means its most recent occurrence.
 func parsePastTime(text string, now time.Time) (time.Time, bool) {
 	year, month, day := now.Date()
 	if daysAgo := slices.Index([]string{"today", "yesterday"}, strings.ToLower(text)); daysAgo >= 0 {
@@ -47,7 +47,7 @@ func parsePastTime(text string, now time.Time) (time.Time, bool) {
 	return input.PastTime(text, now)
 }
 
-// withUserName adds the name of the user to a line that has a user ID.
+// withUserName inserts a user=NAME field after the uid field of a history line, if it has one.
 func withUserName(line string) string {
 	_, fields := control.ParseWords(line)
 	uid := fields.Get("uid")
@@ -58,8 +58,8 @@ func withUserName(line string) string {
 	return strings.Replace(line, " uid="+uid, " uid="+uid+" user="+string(name), 1)
 }
 
-// printHistory prints what happened to the locks of a path. Notes on missing parts of the history
-// go to standard error.
+// printHistory implements `lockfs events --since`: it prints the recorded lock events for path.
+// Notes about gaps in the history go to standard error.
 func printHistory(cmd *cobra.Command, path string, since time.Time, asJSON bool) error {
 	m, rel, err := control.Find("events", path)
 	if err != nil {
@@ -69,6 +69,7 @@ func printHistory(cmd *cobra.Command, path string, since time.Time, asJSON bool)
 	if err != nil {
 		return err
 	}
+
 	for _, line := range lines {
 		at, notice, _ := strings.Cut(withUserName(line), " ")
 		switch {

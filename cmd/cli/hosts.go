@@ -47,6 +47,7 @@ waiting for its cluster, is located through its data directory.`,
 	cmd.Flags().SortFlags = false
 	finder := newDaemonFinder("hosts", cmd.Flags())
 	asJSON := jsonFlag(cmd.Flags())
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		d, err := finder.find(firstArgument(args))
 		if err != nil {
@@ -56,13 +57,15 @@ waiting for its cluster, is located through its data directory.`,
 		if err != nil {
 			return err
 		}
-		status, _ := d.status("hosts") // the list is of use without it
+
+		status, _ := d.status("hosts") // the list is still useful without the status
 		for _, warning := range hostWarnings(&d, status, list) {
 			output.Linef(cmd.ErrOrStderr(), "lockfs: hosts: %s", warning)
 		}
 		if *asJSON {
 			return output.JSON(cmd.OutOrStdout(), list)
 		}
+
 		keys := []string{"host", "role", "state", "address", "session", "log", "version", "vote", "zone", "fence"}
 		if slices.ContainsFunc(list, func(h control.Fields) bool { return h.Get("secret") != "" }) {
 			keys = append(keys, "secret")
@@ -78,7 +81,9 @@ waiting for its cluster, is located through its data directory.`,
 		if err := output.Table(cmd.OutOrStdout(), rows); err != nil {
 			return err
 		}
-		// scripts take each line after the first for a host
+
+		// Print the summary only on a terminal, because scripts treat every line after the header
+		// as a host.
 		if out, isFile := cmd.OutOrStdout().(*os.File); isFile && term.IsTerminal(int(out.Fd())) && status.Get("failure-tolerance") != "" {
 			output.Linef(out, "failure-tolerance: %s", status.Get("failure-tolerance"))
 		}
@@ -87,12 +92,14 @@ waiting for its cluster, is located through its data directory.`,
 	return cmd
 }
 
-// hostWarnings returns what an operator must know beside the list of hosts.
+// hostWarnings returns the warnings that `lockfs hosts` prints: the daemon is still waiting, has an
+// address or join error, or the cluster cannot tolerate a voter failure.
 func hostWarnings(d *foundDaemon, status control.Fields, hosts []control.Fields) (warnings []string) {
 	if text := d.waitText(); text != "" {
 		return []string{text}
 	}
 	warnings = slices.DeleteFunc([]string{status.Get("address-error"), status.Get("join-error")}, func(text string) bool { return text == "" })
+
 	var absent []string
 	voters, hasCandidate := 0, false
 	for _, h := range hosts {
@@ -101,10 +108,11 @@ func hostWarnings(d *foundDaemon, status control.Fields, hosts []control.Fields)
 			if h.Get("state") != "alive" {
 				absent = append(absent, h.Get("host"))
 			}
-		} else if h.Get("state") == "alive" && h.Get("vote") != "never" { // it gets a vote when it has caught up
+		} else if h.Get("state") == "alive" && h.Get("vote") != "never" { // will vote once caught up
 			hasCandidate = true
 		}
 	}
+
 	if voters == 2 && !hasCandidate {
 		warnings = append(warnings, "there are only two voters: if either fails, the other loses its locks too; "+
 			"add a third voter, for example a small machine with lockfs join --witness")
@@ -114,12 +122,12 @@ func hostWarnings(d *foundDaemon, status control.Fields, hosts []control.Fields)
 	return warnings
 }
 
-// hostText returns a field of a host for the table.
+// hostText returns the table cell for one field of a host.
 func hostText(h control.Fields, key string) string {
 	value := h.Get(key)
 	switch {
 	case key == "state" && value == "left":
-		// programs read this word, and a person takes it for a host that is no member
+		// The field stays "left" for scripts, but a person would read that as "no longer a member".
 		return "stopped"
 	case key == "vote" && h.Get("witness") != "":
 		return "witness"

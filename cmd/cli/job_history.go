@@ -32,8 +32,8 @@ type listedRun struct {
 	ExitCode  *int      `json:"exit,omitempty"`
 }
 
-// printJobHistory prints the runs of the jobs at or below path. A history that cannot be read does
-// not hide the others.
+// printJobHistory prints the recent runs of the jobs at or below path. If one job's history cannot
+// be read, it still prints the rest and then returns the error.
 func printJobHistory(w io.Writer, m control.Mount, path string, jobs []control.Fields, asJSON bool) error {
 	var list []listedRun
 	var errs []error
@@ -52,9 +52,12 @@ func printJobHistory(w io.Writer, m control.Mount, path string, jobs []control.F
 			list, rows = append(list, l), append(rows, []string{l.Path, formatStart(now, r.StartTime), r.Host, took, describeResult(r)})
 		}
 	}
+
 	if asJSON {
 		return errors.Join(append(errs, output.JSONList(w, list))...)
 	}
+
+	// Omit the JOB column if path names a single job.
 	if len(jobs) == 1 && jobs[0].Get("path") == "/"+path {
 		for i := range rows {
 			rows[i] = rows[i][1:]
@@ -63,8 +66,9 @@ func printJobHistory(w io.Writer, m control.Mount, path string, jobs []control.F
 	return errors.Join(append(errs, output.Table(w, rows))...)
 }
 
-// readRuns returns the history of a job, given its line in .lockfs/jobs. Only the daemon can tell
-// whether a run without an end is still running.
+// readRuns returns a job's history, including its latest run. listed is the job's entry in
+// .lockfs/jobs, which is needed because only the daemon knows whether a run with no recorded end is
+// still running.
 func readRuns(file string, listed control.Fields) (job.History, error) {
 	// The record is read last, so that it is never older than the history.
 	text, historyErr := readJobAttribute(file, job.HistoryAttribute)
@@ -72,22 +76,25 @@ func readRuns(file string, listed control.Fields) (job.History, error) {
 	if err := cmp.Or(historyErr, recordErr); err != nil {
 		return nil, exit.Of("jobs", file, err)
 	}
+
 	history, err := job.ParseHistory(text)
 	if err != nil {
 		err = &exit.Error{Op: "jobs", Path: file, What: err.Error(), Do: "the job's next run starts a new history", Code: exit.Refused}
 	}
+
 	record, _ := job.ParseRecord(recordText) // the history ignores a zero record
 	outcome := job.State(cmp.Or(listed.Get("last-run"), listed.Get("state")))
 	switch {
 	case outcome == job.OK || outcome == job.Failed:
-		outcome = job.Running // if the record has no end, it has replaced the listed one
+		outcome = job.Running // a record with no end is newer than the listing
 	case outcome == job.Overdue:
-		outcome = job.Unknown // a daemon of version 0.6 does not say
+		outcome = job.Unknown // a 0.6 daemon does not report last-run
 	}
 	return history.With(record.Run(outcome)), err
 }
 
-// readJobAttribute returns nil for a missing attribute.
+// readJobAttribute reads an extended attribute of a job file. It returns nil if the attribute is
+// missing.
 func readJobAttribute(file, name string) ([]byte, error) {
 	text := make([]byte, 64<<10) // XATTR_SIZE_MAX
 	size, err := unix.Getxattr(file, name, text)
@@ -97,7 +104,7 @@ func readJobAttribute(file, name string) ([]byte, error) {
 	return text[:max(size, 0)], err
 }
 
-// formatStart is formatDay, but always includes the time.
+// formatStart formats a start time like formatDay, but always includes the time of day.
 func formatStart(now, t time.Time) string {
 	if day := formatDay(now, t); !strings.HasSuffix(day, "ago") {
 		return day
@@ -112,8 +119,8 @@ func describeResult(r job.Run) string {
 	return string(r.Outcome)
 }
 
-// printJobOutput prints the stored output of a job. Standard error says which run it belongs to,
-// because later runs may have succeeded or stored none.
+// printJobOutput prints a job's stored output. It names the run that produced the output on
+// standard error, because later runs may have succeeded or stored nothing.
 func printJobOutput(cmd *cobra.Command, file string) error {
 	text, err := readJobAttribute(file, job.OutputAttribute)
 	if err != nil {
@@ -123,6 +130,7 @@ func printJobOutput(cmd *cobra.Command, file string) error {
 		return &exit.Error{Op: "jobs", Path: file, What: "no output is stored", Code: exit.NoInput,
 			Do: "lockfs run --keep-output stores it when the command starts but does not succeed, unless run itself is killed"}
 	}
+
 	kept, err := job.ParseOutput(text)
 	if err != nil {
 		return &exit.Error{Op: "jobs", Path: file, What: err.Error(), Code: exit.Refused,
@@ -130,6 +138,8 @@ func printJobOutput(cmd *cobra.Command, file string) error {
 	}
 	output.Linef(cmd.ErrOrStderr(), "lockfs: jobs %s: output of the run on %s, started %s: %s", file, kept.Run.Host,
 		formatStart(time.Now(), kept.Run.StartTime), describeResult(kept.Run))
+
+	// On a terminal, escape control characters other than tabs and line endings.
 	w := cmd.OutOrStdout()
 	if f, isFile := w.(*os.File); isFile && term.IsTerminal(int(f.Fd())) {
 		for line := range strings.Lines(string(kept.Bytes)) {

@@ -51,6 +51,7 @@ To retire a job, remove its file.`,
 	isQuiet := cmd.Flags().BoolP("quiet", "q", false, "list only the jobs that need attention, and print nothing if there are none")
 	showsHistory := cmd.Flags().Bool("history", false, "list the recent runs")
 	showsOutput := cmd.Flags().Bool("output", false, "print the stored output of the job at PATH")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *showsOutput && (len(args) == 0 || *showsHistory || *isCheck || *isQuiet || *asJSON) {
 			return exit.Usagef("jobs", "--output needs the PATH of one job, and no other option")
@@ -59,6 +60,7 @@ To retire a job, remove its file.`,
 		if err != nil {
 			return err
 		}
+
 		fault := m.DescribeLostContact()
 		if fault != "" {
 			output.Linef(cmd.ErrOrStderr(), "lockfs: jobs: %s; the list may be out of date", fault)
@@ -68,6 +70,7 @@ To retire a job, remove its file.`,
 		if *showsOutput {
 			return printJobOutput(cmd, m.PathInMount(path))
 		}
+
 		jobs, omittedUIDs, err := m.Jobs("jobs", path)
 		if err != nil {
 			return err
@@ -75,6 +78,7 @@ To retire a job, remove its file.`,
 		if *isQuiet {
 			jobs = slices.DeleteFunc(jobs, func(j control.Fields) bool { return !needsAttention(j) })
 		}
+
 		switch {
 		case *isQuiet && len(jobs) == 0 && !*asJSON:
 		case *showsHistory:
@@ -84,12 +88,13 @@ To retire a job, remove its file.`,
 		default:
 			err = printJobs(cmd.OutOrStdout(), jobs, time.Now())
 		}
+
 		switch {
 		case err != nil:
 			return err
 		case *isCheck && slices.ContainsFunc(jobs, needsAttention):
 			return exit.Status(exit.Busy)
-		case *isCheck && fault != "": // a job may have failed on another host since
+		case *isCheck && fault != "": // a job may have failed elsewhere since contact was lost
 			return exit.Status(exit.Lost)
 		case omittedUIDs != nil:
 			return &exit.Error{Op: "jobs", What: "the list is incomplete, because the user " + omittedUIDs[0] + " owns too many jobs",
@@ -133,7 +138,8 @@ func printJobs(w io.Writer, jobs []control.Fields, now time.Time) error {
 	return output.Table(w, rows)
 }
 
-// formatDay returns a time as "today 03:00", "yesterday 03:00" or "2 days ago", in the zone of now.
+// formatDay formats t as "today 03:00", "yesterday 03:00" or "2 days ago", in now's time zone.
+// Times in the future or at least 100 days old get a full date.
 func formatDay(now, t time.Time) string {
 	if t.IsZero() {
 		return "-"
@@ -151,7 +157,7 @@ func formatDay(now, t time.Time) string {
 	return t.Format("2006-01-02 15:04")
 }
 
-// formatElapsed returns a number of seconds as 2s, 41m or 3h5m.
+// formatElapsed formats a decimal number of seconds as 2s, 41m or 3h5m, or as "-" if it is invalid.
 func formatElapsed(seconds string) string {
 	switch d, err := time.ParseDuration(seconds + "s"); {
 	case err != nil:

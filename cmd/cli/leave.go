@@ -43,11 +43,13 @@ removed earlier. Its other orphan locks remain. Without a quorum, leave fails im
 	mount := mountFlag(cmd.Flags())
 	finder := newDaemonFinder("leave", cmd.Flags())
 	cmd.ValidArgsFunction = completeHosts(finder, mount)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 && (args[0] == "" || strings.Contains(args[0], " ") || output.Printable(args[0]) != args[0]) {
-			// the daemon would read a second word as an option
+			// The daemon would parse a second word as an option.
 			return exit.Usagef("leave", "%q is not the name of a host", args[0])
 		}
+
 		d, err := finder.find(*mount)
 		if err != nil {
 			return err
@@ -56,12 +58,14 @@ removed earlier. Its other orphan locks remain. Without a quorum, leave fails im
 		if err != nil {
 			return err
 		}
+
 		if len(args) == 0 || args[0] == status.Get("host") {
 			if d.socketStatus == nil {
 				reportHolders(cmd.ErrOrStderr(), d.mount, status)
 			}
 			return leaveSelf(&d, status)
 		}
+
 		line := "remove " + args[0]
 		if *force {
 			line += " force"
@@ -77,17 +81,18 @@ removed earlier. Its other orphan locks remain. Without a quorum, leave fails im
 	return cmd
 }
 
-// reportHolders prints which processes of this host still hold locks. The host leaves only when
-// they have released them, or when --drain has passed.
+// reportHolders lists the processes on this host that still hold locks. The host leaves only once
+// they have released them or the --drain period has passed.
 func reportHolders(w io.Writer, m control.Mount, status control.Fields) {
 	held, err := m.Held("")
 	if err != nil {
-		return // the command that follows fails, too
+		return // the leave request that follows will report the failure
 	}
 	held = slices.DeleteFunc(held, func(l control.Lock) bool { return l.Host != status.Get("host") })
 	if len(held) == 0 {
 		return
 	}
+
 	output.Linef(w, "lockfs: leave: waiting for the holders of this host's locks, at most %s (--drain):", status.Get("drain"))
 	const most = 10
 	for _, l := range held[:min(len(held), most)] {
@@ -98,7 +103,7 @@ func reportHolders(w io.Writer, m control.Mount, status control.Fields) {
 	}
 }
 
-// leaveSelf makes this host leave its cluster. It returns when the daemon has ended.
+// leaveSelf removes this host from its cluster, and waits for the daemon to exit.
 func leaveSelf(d *foundDaemon, status control.Fields) error {
 	daemon := -1
 	if pid, err := strconv.Atoi(status.Get("pid")); err == nil {
@@ -107,6 +112,7 @@ func leaveSelf(d *foundDaemon, status control.Fields) error {
 	if daemon >= 0 {
 		defer unix.Close(daemon)
 	}
+
 	if _, err := d.command("leave", "leave"); err != nil {
 		return err
 	}
@@ -117,7 +123,7 @@ func leaveSelf(d *foundDaemon, status control.Fields) error {
 	return nil
 }
 
-// awaitExit waits for the end of the process behind a pidfd. It returns false after the time limit.
+// awaitExit waits for the process behind pidfd to exit. It returns false on timeout.
 func awaitExit(pidfd int, limit time.Duration) bool {
 	for end := time.Now().Add(limit); ; {
 		fds := []unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}

@@ -52,8 +52,8 @@ ENDS is the time until the lock expires, and NOTE is its note.`,
 	return cmd
 }
 
-// listLocks returns the holders and waiting requests at a path of the command line and below it.
-// fault says why the list may be old, or is empty.
+// listLocks returns the held locks and waiting requests at or below path. If this host has lost
+// contact with its cluster, the list may be stale, and fault describes the problem.
 func listLocks(op, path string) (locks []control.Lock, fault string, err error) {
 	m, rel, err := control.Find(op, path)
 	if err != nil {
@@ -63,6 +63,7 @@ func listLocks(op, path string) (locks []control.Lock, fault string, err error) 
 	if _, err := m.IsDir(rel); err != nil {
 		return nil, "", exit.Of(op, path, err)
 	}
+
 	held, err := m.Held(rel)
 	if err != nil {
 		return nil, "", exit.Of(op, path, err)
@@ -81,6 +82,8 @@ func printLocks(w io.Writer, locks []control.Lock, now time.Time) error {
 			cmp.Or(l.Fields.Get("sudo-user"), "-"), cmp.Or(l.HoldOwner(), "-"),
 			cmp.Or(l.Fields.Get("fence"), "-"), cmp.Or(l.TimeLeft(now), "-"), l.Command(), cmp.Or(l.Fields.Get("note"), "-")})
 	}
+
+	// Drop the optional columns that are empty in every row.
 	for _, optional := range []string{"SUDO", "OWNER", "FENCE", "ENDS", "NOTE"} {
 		column := slices.Index(rows[0], optional)
 		if !slices.ContainsFunc(rows[1:], func(row []string) bool { return row[column] != "-" }) {

@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/fstab"
 )
 
-// manCommand returns `lockfs man`, which writes manual pages made from the help texts of the
-// commands.
+// manCommand returns the hidden command `lockfs man`, which generates man pages from the commands'
+// help texts.
 func manCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:    "man DIR",
@@ -40,7 +40,7 @@ func manCommand() *cobra.Command {
 	}
 }
 
-// writeManPage writes the manual page of one command into a directory.
+// writeManPage writes the man page for c into dir.
 func writeManPage(dir string, c *cobra.Command, section int) error {
 	file := filepath.Join(dir, fmt.Sprintf("%s.%d", strings.ReplaceAll(c.CommandPath(), " ", "-"), section))
 	if err := os.WriteFile(file, manPage(c, section), 0o644); err != nil {
@@ -49,22 +49,25 @@ func writeManPage(dir string, c *cobra.Command, section int) error {
 	return nil
 }
 
-// manPage returns the manual page of one command, in the macros of man(7).
+// manPage renders the man page for c, using the man(7) macros.
 func manPage(c *cobra.Command, section int) []byte {
 	title := strings.ReplaceAll(c.CommandPath(), " ", "-")
 	b := &strings.Builder{}
 	fmt.Fprintf(b, ".TH %s %d \"\" \"lockfs %s\" \"lockfs\"\n", strings.ToUpper(title), section, daemon.Version)
 	fmt.Fprintf(b, ".SH NAME\n%s \\- %s\n", escapeRoff(title), escapeRoff(c.Short))
+
 	use := c.UseLine()
 	if c.HasAvailableSubCommands() && !c.HasParent() {
 		use += " COMMAND"
 	}
 	fmt.Fprintf(b, ".SH SYNOPSIS\n.nf\n%s\n.fi\n", escapeRoff(strings.ReplaceAll(use, "\n  ", "\n")))
+
 	long := c.Long
 	if long == "" {
 		long = c.Short
 	}
 	fmt.Fprintf(b, ".SH DESCRIPTION\n%s", manText(long))
+
 	if c.HasAvailableSubCommands() && c.Name() != "completion" {
 		b.WriteString(".SH COMMANDS\n")
 		for _, sub := range c.Commands() {
@@ -73,21 +76,25 @@ func manPage(c *cobra.Command, section int) []byte {
 			}
 		}
 	}
+
 	if c.HasAvailableLocalFlags() {
 		b.WriteString(".SH OPTIONS\n")
 		c.LocalFlags().VisitAll(func(f *pflag.Flag) { b.WriteString(manOption(f)) })
 	}
+
 	if codes := c.Annotations["exit"]; codes != "" {
 		b.WriteString(".SH EXIT STATUS\n")
-		// a line with a deeper indent continues the one before it
+		// A line with a deeper indent continues the previous one.
 		for line := range strings.Lines(regexp.MustCompile(`\n {3,}`).ReplaceAllString(codes, " ")) {
 			code, text, _ := strings.Cut(strings.TrimSpace(line), " ")
 			fmt.Fprintf(b, ".TP\n.B %s\n%s\n", escapeRoff(code), escapeRoff(strings.TrimSpace(text)))
 		}
 	}
+
 	if c.HasExample() {
 		fmt.Fprintf(b, ".SH EXAMPLES\n.nf\n%s\n.fi\n", escapeRoff(c.Example))
 	}
+
 	b.WriteString(".SH SEE ALSO\n")
 	if title != "lockfs" {
 		b.WriteString(".BR lockfs (1),\n")
@@ -99,7 +106,7 @@ func manPage(c *cobra.Command, section int) []byte {
 	return []byte(b.String())
 }
 
-// manOption returns the description of a flag.
+// manOption renders a flag's entry in the OPTIONS section, or returns "" for a hidden flag.
 func manOption(f *pflag.Flag) string {
 	if f.Hidden {
 		return ""
@@ -119,8 +126,8 @@ func manOption(f *pflag.Flag) string {
 	return fmt.Sprintf(".TP\n.B %s\n%s\n", escapeRoff(head), escapeRoff(usage))
 }
 
-// manText formats paragraphs that are separated by empty lines. Indented lines keep their line
-// breaks.
+// manText converts plain text, with blank lines between paragraphs, to roff. Indented lines keep
+// their line breaks.
 func manText(text string) string {
 	b := &strings.Builder{}
 	verbatim := false
@@ -142,7 +149,7 @@ func manText(text string) string {
 	return b.String()
 }
 
-// escapeRoff escapes characters that have a meaning in troff.
+// escapeRoff escapes the characters that are special in roff.
 func escapeRoff(s string) string {
 	s = strings.NewReplacer(`\`, `\e`, "-", `\-`, "…", "...").Replace(s)
 	lines := strings.Split(s, "\n")

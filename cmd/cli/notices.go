@@ -37,6 +37,7 @@ descriptor also share the queue, and each notice goes to only one of them.`,
 	cmd.Flags().VarP(&wait, "wait", "w", "wait up to `SECONDS` for the first notice (such as 0.5, 5s or 2m)")
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep printing notices until the lock is lost")
 	asJSON := jsonFlag(cmd.Flags())
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		fd, _, err := control.Descriptor("notices", args[0])
 		if err != nil {
@@ -46,6 +47,7 @@ descriptor also share the queue, and each notice goes to only one of them.`,
 		if follow {
 			limit = -1
 		}
+
 		for taken := 0; ; {
 			n, err := printNotices(cmd.OutOrStdout(), fd, *asJSON)
 			taken += n
@@ -56,7 +58,7 @@ descriptor also share the queue, and each notice goes to only one of them.`,
 				return nil
 			}
 			if ready, err := waitNotice(fd, limit); err != nil {
-				if follow { // the last notice says why; the exit code tells of the loss in any case
+				if follow { // print the reason; the exit code reports the loss even if this fails
 					_, _ = printNotices(cmd.OutOrStdout(), fd, *asJSON)
 				}
 				return exit.Of("notices", exit.FD(fd), err)
@@ -68,7 +70,7 @@ descriptor also share the queue, and each notice goes to only one of them.`,
 	return cmd
 }
 
-// printNotices prints all queued notices and returns their number.
+// printNotices dequeues and prints all pending notices, and returns how many it printed.
 func printNotices(w io.Writer, fd int, asJSON bool) (n int, err error) {
 	for ; ; n++ {
 		notice, err := ioc.TakeNotice(fd)
@@ -89,14 +91,15 @@ func printNotices(w io.Writer, fd int, asJSON bool) (n int, err error) {
 	}
 }
 
-// noticeObject returns a notice as the fields of a JSON object: its kind, then its key=value words.
+// noticeObject converts a notice line into the fields of a JSON object: "kind", followed by the
+// line's key=value pairs.
 func noticeObject(line string) control.Fields {
 	kind, fields := control.ParseWords(line)
 	return append(control.Fields{{Key: "kind", Value: kind}}, fields...)
 }
 
-// waitNotice waits for a notice, for up to millis milliseconds, or without limit if millis is
-// negative. If the lock is lost, it returns EIO.
+// waitNotice waits up to millis milliseconds for a notice, or forever if millis is negative. It
+// returns EIO if the lock is lost.
 func waitNotice(fd int, millis int) (ready bool, err error) {
 	poll := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLPRI}}
 	for {

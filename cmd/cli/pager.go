@@ -11,8 +11,8 @@ import (
 	"golang.org/x/term"
 )
 
-// printPaged prints a long text. At a terminal it uses the command in PAGER, or less(1) if that
-// variable is not set. If there is no such program, it prints the text as it is.
+// printPaged prints text, on a terminal through $PAGER, or through less(1) if PAGER is unset. It
+// prints directly if the pager cannot be started.
 func printPaged(w io.Writer, text string) error {
 	command, isSet := os.LookupEnv("PAGER")
 	if !isSet {
@@ -27,14 +27,15 @@ func printPaged(w io.Writer, text string) error {
 	return err
 }
 
-// runPager shows a text with a shell command, and reports whether the command could be started.
+// runPager pipes text into a shell command, and reports whether the command could be started.
 func runPager(command string, out *os.File, text string) bool {
 	pager := exec.Command("/bin/sh", "-c", command)
 	pager.Stdin, pager.Stdout, pager.Stderr = strings.NewReader(text), out, os.Stderr
 	if _, isSet := os.LookupEnv("LESS"); !isSet {
 		pager.Env = append(os.Environ(), "LESS=FX") // exit if the text fits, and leave it on the screen
 	}
-	// Ctrl-C is for the pager. If this process exited, the shell and the pager would share the keys.
+	// Leave Ctrl-C to the pager. If this process exited, the shell and the pager would compete for
+	// keyboard input.
 	interrupts := make(chan os.Signal, 1)
 	signal.Notify(interrupts, os.Interrupt)
 	defer signal.Stop(interrupts)

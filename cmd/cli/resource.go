@@ -14,15 +14,15 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// resource is the file or directory that a path of the command line names.
+// resource is the lockable file or directory that a command-line path refers to.
 type resource struct {
 	mount control.Mount
-	path  string // in the tree, "" for its root
+	path  string // relative to the mount's root; "" for the root itself
 	isDir bool
 }
 
-// findResource finds the resource of a path, which is in a mount or is one that `lockfs ls` prints.
-// DIR/.lock stands for the directory.
+// findResource resolves a command-line path. The path may be inside a mount, or be relative to the
+// root of the tree as `lockfs ls` prints it. DIR/.lock refers to the directory DIR.
 func findResource(op, path string) (r resource, err error) {
 	r.mount, r.path, err = control.Find(op, path)
 	if errors.Is(err, lockfile.ErrNotMounted) {
@@ -43,8 +43,9 @@ func findResource(op, path string) (r resource, err error) {
 	return r, nil
 }
 
-// findListedPath returns where a path from the root of the tree is in the default mount. Listings
-// escape unprintable characters but not backslashes, so it tries the literal name first.
+// findListedPath maps a path as `lockfs ls` prints it, starting at the root of the tree, to its
+// location in the default mount. Listings escape unprintable characters but not backslashes, so it
+// tries the literal name before the unescaped one.
 func findListedPath(op, path string) (inMount string, exists bool) {
 	m, _, err := control.Find(op, "")
 	if err != nil || !filepath.IsAbs(path) {
@@ -63,8 +64,8 @@ func findListedPath(op, path string) (inMount string, exists bool) {
 	return "", false
 }
 
-// listing returns the directory below .lockfs/held and .lockfs/waiting that has the locks of the
-// resource.
+// listing returns the directory, relative to .lockfs/held and .lockfs/waiting, that lists the
+// resource's locks.
 func (r resource) listing() string {
 	if r.isDir {
 		return filepath.Join(r.path, ".lock")
@@ -78,16 +79,16 @@ func (r resource) holders() ([]control.Lock, error) {
 	return r.ownLocks(held), err
 }
 
-// ownLocks picks the locks of the resource out of its listing. The listing DIR/.lock has the locks
-// of the directory, and also those of a file that is named .lock. The locks of a file may be listed
-// under another name of that file.
+// ownLocks filters the resource's listing down to its own locks. The listing DIR/.lock mixes the
+// directory's locks with those of a regular file named .lock. A file's locks may be listed under
+// another hard link, so the filter compares with the directory's path rather than the file's.
 func (r resource) ownLocks(locks []control.Lock) []control.Lock {
 	dir := filepath.Dir("/" + r.listing())
 	return slices.DeleteFunc(locks, func(l control.Lock) bool { return (l.Fields.Get("path") == dir) != r.isDir })
 }
 
-// explainDenial gives the advice for a command that lists locks to an error EACCES, whose usual
-// advice is about the modes of a request. It returns any other error as it is.
+// explainDenial adds advice about the permissions needed to list locks to an EACCES error, whose
+// default advice is about lock modes. It returns other errors unchanged.
 func explainDenial(err error) error {
 	if e := (*exit.Error)(nil); errors.As(err, &e) && e.What == "" && errors.Is(err, unix.EACCES) {
 		e.Do = "to see locks, you need search permission on all directories above them, and for a directory also read and search permission on the directory itself"

@@ -50,6 +50,7 @@ the command is dead: it frees the lock even without a response.`,
 	all := cmd.Flags().Bool("all", false, "revoke the lock from all of its holders")
 	force := cmd.Flags().Bool("force", false, "free a run --max-outage lock even if its command may still be running")
 	cmd.ValidArgsFunction = completeHolders
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		r, err := findResource("revoke", args[0])
 		if err != nil {
@@ -70,8 +71,8 @@ the command is dead: it frees the lock even without a response.`,
 	return cmd
 }
 
-// printUnlocked says that a resource has no lock to take. It is free only if the directories above
-// it and the files below it have none either.
+// printUnlocked tells the user that the resource has no lock to revoke. It calls the resource free
+// only if no directory above it and no file below it is locked either.
 func printUnlocked(w io.Writer, path string, r resource) {
 	switch s, err := findBlockers("revoke", path); {
 	case err != nil:
@@ -84,10 +85,11 @@ func printUnlocked(w io.Writer, path string, r resource) {
 	}
 }
 
-// maxNamedHolders is the number of holders that an error message names.
+// maxNamedHolders is the maximum number of holders listed in an error message.
 const maxNamedHolders = 20
 
-// chooseHolders returns the locks that the arguments mean.
+// chooseHolders selects the held locks that the HOLDER argument or --all refers to. With neither,
+// it fails if more than one process holds the lock.
 func chooseHolders(held []control.Lock, args []string, all bool) ([]control.Lock, error) {
 	var names []string
 	isNamed := make(map[string]bool)
@@ -100,6 +102,7 @@ func chooseHolders(held []control.Lock, args []string, all bool) ([]control.Lock
 	if len(names) > maxNamedHolders {
 		list += fmt.Sprintf(" and %d more", len(names)-maxNamedHolders)
 	}
+
 	switch {
 	case len(args) == 2 && all:
 		return nil, exit.Usagef("revoke", "pass either HOLDER or --all, not both")
@@ -120,10 +123,10 @@ func chooseHolders(held []control.Lock, args []string, all bool) ([]control.Lock
 	return held, nil
 }
 
-// revokeLocks takes locks away. A lock may not be found under its name: it was released or
-// converted, or another lock of its process was taken in its place. So revokeLocks lists the locks
-// again, and goes on with those that are left of these processes. It does not touch their new
-// locks.
+// revokeLocks revokes the given locks. A lock's entry in .lockfs/held may have vanished since it
+// was listed: the lock was released or converted, or an earlier revocation removed another lock of
+// the same process in its place. In that case revokeLocks lists the locks again and retries with
+// those that the same processes still hold, except for locks acquired in the meantime.
 func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bool) error {
 	var revoker control.Revoker
 	defer revoker.Close()
@@ -145,6 +148,7 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 				output.Linef(cmd.OutOrStdout(), "/%s: took %s from %s", r.path, l.ModeText(), describeHolder(l))
 			}
 		}
+
 		if len(missed) == 0 || !hasRevoked && !isFirst {
 			return nil
 		}
@@ -156,8 +160,9 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 	}
 }
 
-// findHolders returns the held locks that isMeant accepts. One empty listing proves nothing: it can
-// miss a lock that is passing to another process, and a bare mount point lists no locks at all.
+// findHolders returns the resource's held locks for which isMeant returns true. Before it reports
+// none, it lists them twice and checks that the daemon is there: a listing can miss a lock that is
+// passing to another process, and an unmounted mount point lists nothing.
 func (r resource) findHolders(isMeant func(control.Lock) bool) ([]control.Lock, error) {
 	for range 2 {
 		held, err := r.holders()
@@ -176,9 +181,9 @@ func (r resource) findHolders(isMeant func(control.Lock) bool) ([]control.Lock, 
 	return nil, nil
 }
 
-// locksToRetry returns those of the held locks that revokeLocks must try again. They belong to a
-// process of which a lock was missed, and are either converted or no newer than the tried locks of
-// that process.
+// locksToRetry returns the held locks that revokeLocks must try again. missed has the locks whose
+// entries had vanished, by process. A held lock qualifies if its process is in missed, and it
+// either has changed mode or is no newer than the locks of that process that were already tried.
 func locksToRetry(held, tried []control.Lock, missed map[string][]control.Lock) []control.Lock {
 	newest := make(map[string]time.Time)
 	for _, l := range tried {
@@ -193,17 +198,20 @@ func locksToRetry(held, tried []control.Lock, missed map[string][]control.Lock) 
 	})
 }
 
-// clockJitter is by how much the time of one grant may differ between two listings.
+// clockJitter is how much the reported time of the same grant may differ between two listings.
 const clockJitter = time.Millisecond
 
-// errSessionExpired says that a lock's entry disappeared while its host did not answer.
+// errSessionExpired means that a lock's entry disappeared while its host was unreachable,
+// presumably because the host's session expired.
 var errSessionExpired = fmt.Errorf("the session of its host has ended: %w", os.ErrNotExist)
 
-// revokeTimeout limits how long revoke waits for the end of a session.
+// revokeTimeout limits how long revoke waits for an unreachable host's session to expire, or for
+// the holder of a keyed lock to release it.
 const revokeTimeout = time.Minute
 
-// revokeLock takes a lock away. It returns when the process does not have it any more, and
-// os.ErrNotExist if it did not have it.
+// revokeLock revokes one lock, and retries for up to revokeTimeout while the holder's host is
+// unreachable. It returns nil once the process has lost the lock, and an error that matches
+// os.ErrNotExist if the lock's entry is gone.
 func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) error {
 	for begin, waits := time.Now(), false; ; waits = true {
 		err := revoke(l)
@@ -226,6 +234,7 @@ func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) 
 			return &exit.Error{Op: "revoke", Path: l.Path, What: l.Host + " does not answer, and its session has not ended",
 				Do: "see lockfs hosts", Code: exit.Unavailable, Err: err}
 		}
+
 		if !waits {
 			output.Linef(log, "lockfs: revoke %s: %s does not answer; waiting for its session to expire", l.Path,
 				l.Host)
@@ -234,17 +243,19 @@ func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) 
 	}
 }
 
-// revokeUntilGone revokes a lock again, under whatever name it has by then, until it is gone. The holder
-// of a keyed lock is only asked to release it. If that holder is out of reach or takes longer than
-// revokeLimit, pursueLock uses force or fails.
+// revokeUntilGone keeps revoking a lock until it is gone, looking it up each time because the name
+// of its entry can change. Revoking a keyed lock only asks its holder to release it. If that holder
+// is unreachable or takes longer than revokeTimeout, the lock is removed if force is set, and
+// otherwise revokeUntilGone fails.
 func (r resource) revokeUntilGone(log io.Writer, revoker *control.Revoker, l control.Lock, force bool) error {
 	for begin, hasReported := time.Now(), false; ; time.Sleep(revokeInterval) {
 		held, err := r.findHolders(l.IsSameLock)
 		if len(held) == 0 {
 			return err
 		}
+
 		l = held[0]
-		isAsked, isLate := l.HasKey() && l.NoteSuffix() != "", time.Since(begin) > revokeTimeout // the note is the reason
+		isAsked, isLate := l.HasKey() && l.NoteSuffix() != "", time.Since(begin) > revokeTimeout // a requested revocation sets the note
 		revoke := revoker.Revoke
 		e := &exit.Error{Op: "revoke", Path: l.Path, Code: exit.Unavailable,
 			Do: "the command is terminated as soon as lockfs run learns of this; if you know that it is dead, pass --force"}
@@ -265,11 +276,12 @@ func (r resource) revokeUntilGone(log io.Writer, revoker *control.Revoker, l con
 			output.Linef(log, "lockfs: revoke %s: waiting for %s to terminate its command", l.Path, l.HolderName())
 			hasReported = true
 		}
+
 		if err := revokeLock(log, revoke, l); !errors.Is(err, unix.EINPROGRESS) && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}
 }
 
-// revokeInterval is the time between two questions to a host that does not answer.
+// revokeInterval is the delay between attempts to revoke the same lock.
 const revokeInterval = 500 * time.Millisecond

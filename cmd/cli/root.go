@@ -20,27 +20,33 @@ import (
 	"github.com/lockfs/lockfs/cmd/manual"
 )
 
-// Main runs the command line of this process and returns its exit code. If the program is called as
-// mount.lockfs, it is that command.
+// Main runs the command given in os.Args and returns its exit code. If the binary was invoked as
+// mount.lockfs, it acts as the mount(8) helper instead.
 func Main() int {
 	input.UseTZRule()
 	if filepath.Base(os.Args[0]) == fstab.Name {
 		return fstab.Main(os.Args[1:], os.Stdout, os.Stderr)
 	}
-	// mount.fuse calls the program in this way if locks.mount finds no mount in place
+
+	// mount.fuse invokes us with these arguments if systemd starts locks.mount while nothing is
+	// mounted there.
 	if args := os.Args; len(args) == 5 && args[1] == "lockfs" && args[3] == "-o" {
 		return exit.Report(os.Stderr, &exit.Error{Op: "mount", Path: args[2], What: "no daemon has mounted it; a witness mounts nothing", Code: exit.Usage,
 			Do: "see systemctl status lockfs; in /etc/fstab the type is lockfs, not fuse.lockfs"})
 	}
+
 	if daemon.IsIdle() {
 		return exit.Report(os.Stderr, daemon.WaitIdle())
 	}
+
 	awaited := daemon.IsAwaited()
 	build := New
-	// scripts call it in loops, so it does not wait for the flags of all commands
+	// Scripts call `lockfs run` in loops, so save the time that it takes to build all other
+	// commands.
 	if len(os.Args) > 1 && os.Args[1] == "run" {
 		build = func() *cobra.Command { return newRoot(run.Command(daemon.Version)) }
 	}
+
 	root := build()
 	root.SetArgs(os.Args[1:])
 	err := root.Execute()
@@ -51,7 +57,7 @@ func Main() int {
 	return exit.Report(os.Stderr, err)
 }
 
-// New returns the root command with all others below it.
+// New returns the root command with all its subcommands.
 func New() *cobra.Command {
 	help := helpCommand()
 	root := newRoot(
@@ -65,7 +71,7 @@ func New() *cobra.Command {
 	return root
 }
 
-// newRoot returns the root command with these commands below it.
+// newRoot returns a root command with the given subcommands.
 func newRoot(commands ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "lockfs",
@@ -114,6 +120,7 @@ in the calling shell.`,
 			return withSuggestion(e, suggestion)
 		},
 	}
+
 	root.SetHelpTemplate(helpTemplate)
 	root.Flags().BoolP("version", "V", false, "print the version")
 	root.SetFlagErrorFunc(flagError)
@@ -123,6 +130,7 @@ in the calling shell.`,
 		completion.Short = "print a shell completion script"
 		commandGroup(completion)
 	}
+
 	for cmd := range allCommands(root) {
 		cmd.DisableFlagsInUseLine = true
 		input.AcceptAsTyped(cmd.Flags())
@@ -131,8 +139,8 @@ in the calling shell.`,
 	return root
 }
 
-// printHosts runs `lockfs hosts` for the daemon that uses a data directory, with the output of a
-// command.
+// printHosts runs `lockfs hosts` against the daemon that uses dataDir, writing to cmd's output
+// streams.
 func printHosts(cmd *cobra.Command, dataDir string) error {
 	root := New()
 	root.SetOut(cmd.OutOrStdout())
@@ -141,7 +149,7 @@ func printHosts(cmd *cobra.Command, dataDir string) error {
 	return root.Execute()
 }
 
-// allCommands yields a command and all commands below it.
+// allCommands yields cmd and, recursively, all its subcommands.
 func allCommands(cmd *cobra.Command) iter.Seq[*cobra.Command] {
 	return func(yield func(*cobra.Command) bool) {
 		if !yield(cmd) {
@@ -157,7 +165,8 @@ func allCommands(cmd *cobra.Command) iter.Seq[*cobra.Command] {
 	}
 }
 
-// commandGroup turns cmd into a command that has only subcommands.
+// commandGroup turns cmd into a command that only groups subcommands. Run on its own, it prints its
+// help.
 func commandGroup(cmd *cobra.Command, below ...*cobra.Command) *cobra.Command {
 	cmd.Use += " COMMAND"
 	cmd.Annotations = exitCodes("0   success", "64  no such command")
@@ -172,7 +181,7 @@ func commandGroup(cmd *cobra.Command, below ...*cobra.Command) *cobra.Command {
 	return cmd
 }
 
-// commandName returns the words that call a command, without the leading "lockfs".
+// commandName returns a command's full name without the leading "lockfs", such as "snapshot save".
 func commandName(cmd *cobra.Command) string {
 	return strings.TrimPrefix(strings.TrimPrefix(cmd.CommandPath(), "lockfs"), " ")
 }

@@ -48,13 +48,15 @@ host had received, possibly including changes that failed.`,
 	mount := mountFlag(cmd.Flags())
 	finder := newDaemonFinder(op, cmd.Flags())
 	asJSON := jsonFlag(cmd.Flags())
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if old, err := os.Lstat(args[0]); err == nil && !old.Mode().IsRegular() {
 			return &exit.Error{Op: op, Path: args[0], What: "not a regular file, and save would replace it with one",
 				Do: "pass a regular file or a new name, not a link, directory, device or pipe", Code: exit.NoCreate}
 		}
+
 		var source snapshotSource
-		if finder.hasDirectoryFlag() && *mount == "" { // no daemon need run there
+		if finder.hasDirectoryFlag() && *mount == "" { // works even if no daemon is running
 			dir, err := finder.dir()
 			if err != nil {
 				return err
@@ -69,6 +71,7 @@ host had received, possibly including changes that failed.`,
 				source = saveFromDirectory(op, d.dir)
 			}
 		}
+
 		info, err := saveSnapshot(args[0], source)
 		known := (*exit.Error)(nil)
 		switch {
@@ -81,6 +84,7 @@ host had received, possibly including changes that failed.`,
 		case *asJSON:
 			return output.JSON(cmd.OutOrStdout(), info)
 		}
+
 		output.Linef(cmd.OutOrStdout(), "%s: entry %d of cluster %s, %d files and directories", args[0], info.Index, info.Cluster, info.Nodes)
 		if rest := info.LeftOut; rest != nil {
 			fmt.Fprintf(cmd.OutOrStdout(), "It ends before entry %d, which triggers a bug in this version of lockfs. Commands left out: %d.\n"+
@@ -94,10 +98,11 @@ host had received, possibly including changes that failed.`,
 	return cmd
 }
 
-// A snapshotSource writes a snapshot. Its errors are those of the command.
+// A snapshotSource writes a snapshot to w. It returns an *exit.Error if the snapshot is
+// unavailable, and other errors if copying it fails.
 type snapshotSource func(w io.Writer) error
 
-// saveFromMount returns the source for a daemon with a mount.
+// saveFromMount returns a source that reads the snapshot through a daemon's mount.
 func saveFromMount(op string, m control.Mount) snapshotSource {
 	return func(w io.Writer) error {
 		from, err := m.OpenSnapshot(op)
@@ -110,7 +115,8 @@ func saveFromMount(op string, m control.Mount) snapshotSource {
 	}
 }
 
-// saveFromDirectory returns the source for a data directory, whether a daemon uses it or not.
+// saveFromDirectory returns a source that gets the snapshot from the daemon that uses dir, or reads
+// dir directly if no daemon is running.
 func saveFromDirectory(op, dir string) snapshotSource {
 	return func(w io.Writer) error {
 		err := daemon.SaveSnapshot(w, dir)
@@ -118,9 +124,10 @@ func saveFromDirectory(op, dir string) snapshotSource {
 		if errors.Is(err, socket.ErrNoDaemon) {
 			err, code = storage.SaveLogEnd(w, dir), exit.NoInput
 		}
+
 		path := (*fs.PathError)(nil)
 		switch {
-		case err == nil, errors.As(err, &path) && path.Op == "write": // it is about FILE
+		case err == nil, errors.As(err, &path) && path.Op == "write": // writing FILE failed
 			return err
 		case errors.Is(err, storage.ErrInUse):
 			code = exit.Unavailable
@@ -139,7 +146,7 @@ func saveSnapshot(name string, write snapshotSource) (info storage.SnapshotInfo,
 	dir := filepath.Dir(name)
 	f, err := os.CreateTemp(dir, "."+filepath.Base(name)+".*") // mode 0600
 	if e, ok := errors.AsType[*os.PathError](err); ok {
-		e.Path = dir // the user has not asked for the temporary file
+		e.Path = dir // the temporary name would mean nothing to the user
 	}
 	if err != nil {
 		return info, err
@@ -150,6 +157,8 @@ func saveSnapshot(name string, write snapshotSource) (info storage.SnapshotInfo,
 			os.Remove(f.Name())
 		}
 	}()
+
+	// Sync and verify before the rename, so that a good backup is never replaced by a bad one.
 	if err := write(f); err != nil {
 		return info, err
 	}

@@ -25,6 +25,7 @@ directory and reports what it is waiting for. A witness is located in the same w
 	cmd.Flags().SortFlags = false
 	finder := newDaemonFinder("status", cmd.Flags())
 	asJSON := jsonFlag(cmd.Flags())
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		d, err := finder.find(firstArgument(args))
 		if err != nil {
@@ -34,6 +35,7 @@ directory and reports what it is waiting for. A witness is located in the same w
 		if err != nil {
 			return err
 		}
+
 		if *asJSON {
 			return output.JSON(cmd.OutOrStdout(), fields)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/manual"
 )
 
-// synonyms has the commands of lockfs by the names that they have in other tools.
+// synonyms maps command names from other tools to their lockfs equivalents.
 var synonyms = map[string]string{
 	"list": "ls", "locks": "ls",
 	"member": "hosts", "members": "hosts", "nodes": "hosts", "peers": "hosts",
@@ -20,8 +20,8 @@ var synonyms = map[string]string{
 	"daemon": "mount", "serve": "mount", "start": "mount",
 }
 
-// suggestCommand returns the command lines below parent that a word may stand for, joined by "or",
-// or "" if there are none.
+// suggestCommand returns the subcommands of parent that a mistyped word may have meant, joined by
+// "or", or "" if there are none.
 func suggestCommand(parent *cobra.Command, word string) string {
 	if name := synonyms[strings.ToLower(word)]; name != "" && !parent.HasParent() {
 		return "lockfs " + name
@@ -35,7 +35,8 @@ func suggestCommand(parent *cobra.Command, word string) string {
 	return strings.Join(lines, " or ")
 }
 
-// suggestTopic is suggestCommand for the argument of `lockfs help`.
+// suggestTopic returns the `lockfs help` command that a mistyped topic or command name may have
+// meant, or "" if there is none.
 func suggestTopic(root *cobra.Command, word string) string {
 	for _, page := range manual.Pages() {
 		if resembles(word, page.Topic) {
@@ -45,10 +46,10 @@ func suggestTopic(root *cobra.Command, word string) string {
 	return strings.ReplaceAll(suggestCommand(root, word), "lockfs ", "lockfs help ")
 }
 
-// flagError returns the error for flags that cannot be parsed.
+// flagError converts a flag parsing error into a usage error that suggests similar flags.
 func flagError(cmd *cobra.Command, err error) error {
 	if args := cmd.Flags().Args(); len(args) > 0 && cmd.HasSubCommands() {
-		return cmd.ValidateArgs(args) // the flags are those of a mistyped command
+		return cmd.ValidateArgs(args) // the real mistake is an unknown subcommand
 	}
 	var names []string
 	if unknown := (*pflag.NotExistError)(nil); errors.As(err, &unknown) && unknown.GetSpecifiedShortnames() == "" {
@@ -62,7 +63,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	return withSuggestion(exit.Usagef(commandName(cmd), "%s", exit.FlagText(err)), strings.Join(names, " or "))
 }
 
-// withSuggestion replaces the advice of an error by a suggestion, unless that is empty.
+// withSuggestion replaces e's advice with "did you mean ...?", unless suggestion is empty.
 func withSuggestion(e *exit.Error, suggestion string) *exit.Error {
 	if suggestion != "" {
 		e.Do = "did you mean " + suggestion + "?"
@@ -70,13 +71,15 @@ func withSuggestion(e *exit.Error, suggestion string) *exit.Error {
 	return e
 }
 
-// resembles reports whether a word is the beginning of a name, or differs from it by one typo: a
-// wrong, missing or extra letter, or two swapped letters.
+// resembles reports whether word is a prefix of name with at least three letters, or differs from
+// name by one typo: a wrong, missing or extra letter, or two swapped letters.
 func resembles(word, name string) bool {
 	word = strings.ToLower(word)
 	if len(word) >= 3 && strings.HasPrefix(name, word) {
 		return true
 	}
+
+	// Strip the common prefix and suffix. What remains is the typo.
 	for word != "" && name != "" && word[0] == name[0] {
 		word, name = word[1:], name[1:]
 	}

@@ -31,11 +31,13 @@ check.`,
 	}
 	cmd.Flags().BoolVar(&sequencer, "sequencer", false, "print the sequencer instead")
 	asJSON := jsonFlag(cmd.Flags())
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		fd, info, err := control.Descriptor("token", args[0])
 		if err != nil {
 			return err
 		}
+
 		if *asJSON || sequencer {
 			seq, err := ioc.SequencerOf(fd)
 			if err != nil {
@@ -53,6 +55,7 @@ check.`,
 				Sequencer string `json:"sequencer"`
 			}{seq.Token, queue.Mode(info.Mode).String(), info.Path, control.NonUTF8(info.Path), seq.Text})
 		}
+
 		t, err := ioc.TokenOf(fd)
 		if err != nil {
 			return exit.Of("token", exit.FD(fd), err)

@@ -41,6 +41,7 @@ afterward, none can. Pass --now to skip the one-hour wait.
 	asJSON := jsonFlag(cmd.Flags())
 	mount := mountFlag(cmd.Flags())
 	finder := newDaemonFinder("upgrade", cmd.Flags())
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		d, err := finder.find(*mount)
 		if err != nil {
@@ -54,6 +55,7 @@ afterward, none can. Pass --now to skip the one-hour wait.
 			return &exit.Error{Op: "upgrade", Path: d.mount.Point, What: "its daemon runs lockfs " + status.Get("version") +
 				", which does not support this command", Do: "restart the daemon with the new version first", Code: exit.Refused}
 		}
+
 		line := "upgrade"
 		if *now {
 			line += " now"
@@ -66,6 +68,7 @@ afterward, none can. Pass --now to skip the one-hour wait.
 		if err := json.Unmarshal([]byte(answer), &f); err != nil {
 			return &exit.Error{Op: "upgrade", What: "cannot parse the daemon's response: " + err.Error(), Code: exit.Software}
 		}
+
 		if *asJSON {
 			return output.JSON(cmd.OutOrStdout(), f)
 		}
@@ -74,8 +77,8 @@ afterward, none can. Pass --now to skip the one-hour wait.
 	return cmd
 }
 
-// printFormatLevel prints the programs of the hosts, and what keeps the format level of the cluster
-// from rising.
+// printFormatLevel prints each host's version, then the cluster's format level and what, if
+// anything, prevents raising it.
 func printFormatLevel(w io.Writer, f *cluster.FormatLevel) error {
 	rows := [][]string{{"NAME", "VERSION", "READS", "RUNNING"}}
 	for _, h := range f.Hosts {
@@ -91,6 +94,7 @@ func printFormatLevel(w io.Writer, f *cluster.FormatLevel) error {
 	if err := output.Table(w, rows); err != nil {
 		return err
 	}
+
 	var err error
 	switch {
 	case f.Next == 0:
@@ -104,7 +108,7 @@ func printFormatLevel(w io.Writer, f *cluster.FormatLevel) error {
 	return err
 }
 
-// roundSeconds returns a time without fractions of a second.
+// roundSeconds converts seconds to a duration, rounded to the nearest second.
 func roundSeconds(seconds float64) time.Duration {
 	return time.Duration(seconds * float64(time.Second)).Round(time.Second)
 }

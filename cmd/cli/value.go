@@ -34,6 +34,7 @@ last writer died, the value is marked invalid and is printed with a warning.`,
 	}
 	cmd.Flags().StringVar(&set, "set", "", "replace the value with `VALUE`; - reads it from standard input")
 	asJSON := jsonFlag(cmd.Flags())
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		fd, _, err := control.Descriptor("value", args[0])
 		if err != nil {
@@ -42,6 +43,7 @@ last writer died, the value is marked invalid and is printed with a warning.`,
 		if cmd.Flags().Changed("set") {
 			return setValue(cmd.InOrStdin(), fd, set)
 		}
+
 		v, err := ioc.GetValue(fd)
 		if err != nil {
 			return exit.Of("value", exit.FD(fd), err)
@@ -58,7 +60,7 @@ last writer died, the value is marked invalid and is printed with a warning.`,
 	return cmd
 }
 
-// valueObject returns a value for JSON: as text if it is valid UTF-8, else in base64.
+// valueObject returns the JSON form of a value: text if it is valid UTF-8, and base64 otherwise.
 func valueObject(v ioc.Value) any {
 	out := struct {
 		Value      *string `json:"value,omitempty"`

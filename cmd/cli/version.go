@@ -22,6 +22,7 @@ func versionCommand() *cobra.Command {
 		Annotations: exitCodes("0   success"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		commit := buildinfo.Read()
 		revision := commit.String()
@@ -33,6 +34,7 @@ func versionCommand() *cobra.Command {
 				Go       string    `json:"go"`
 			}{daemon.Version, revision, commit.Time, runtime.Version()})
 		}
+
 		fmt.Fprintf(cmd.OutOrStdout(), "lockfs %s", daemon.Version)
 		switch {
 		case !commit.Time.IsZero():

@@ -34,11 +34,13 @@ to, and tells you if that host is no longer in the cluster.`,
 			"74  no lock is known, and this host cannot reach its cluster"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		r, err := findBlockers("why", args[0])
 		if err != nil {
 			return explainDenial(err)
 		}
+
 		isFree := r.isFree()
 		switch {
 		case *asJSON:
@@ -46,6 +48,7 @@ to, and tells you if that host is no longer in the cluster.`,
 		case !isFree || r.staleReason == "":
 			err = r.print(cmd.OutOrStdout(), time.Now())
 		}
+
 		switch {
 		case err != nil:
 			return err
@@ -61,26 +64,27 @@ to, and tells you if that host is no longer in the cluster.`,
 	return cmd
 }
 
-// A lockSituation is everything that can block a request for one resource.
+// A lockReport lists everything that can block a request for one resource. It is also the output of
+// `lockfs why --json`.
 type lockReport struct {
 	Path     string         `json:"path"`
 	Bytes    []byte         `json:"path-bytes,omitempty"` // see control.NonUTF8
 	Held     []control.Lock `json:"held"`
 	Waiting  []control.Lock `json:"waiting"`
-	Above    []control.Lock `json:"above"` // locks on the directories above it
-	Below    []control.Lock `json:"below"` // locks below it, if it is a directory
+	Above    []control.Lock `json:"above"` // locks on the resource's ancestors
+	Below    []control.Lock `json:"below"` // locks inside the resource, if it is a directory
 	Obstacle string         `json:"obstacle,omitempty"`
 
 	mount       control.Mount
-	allWaiting  []control.Lock // all waiting requests of the tree
-	staleReason string         // why all this may be old, or empty
+	allWaiting  []control.Lock // every waiting request in the tree
+	staleReason string         // why the report may be stale; empty if it is current
 }
 
 func (r lockReport) isFree() bool {
 	return len(r.Held)+len(r.Waiting)+len(r.Above)+len(r.Below) == 0
 }
 
-// findBlockers reads the locks and requests that concern a path.
+// findBlockers builds the report for path from the held locks and waiting requests that affect it.
 func findBlockers(op, path string) (r lockReport, err error) {
 	about, err := findResource(op, path)
 	if err != nil {
@@ -89,17 +93,20 @@ func findBlockers(op, path string) (r lockReport, err error) {
 	m, rel := about.mount, about.path
 	r = lockReport{Path: "/" + rel, Bytes: control.NonUTF8("/" + rel), staleReason: m.DescribeLostContact(), Above: []control.Lock{}, Below: []control.Lock{}}
 	r.mount, r.Obstacle = m, m.DescribeBlocker(m.PathInMount(rel), false)
+
 	if about.isDir {
 		r.Below, err = m.Held(rel)
 		if err != nil {
 			return r, exit.Of(op, path, err)
 		}
-		// the listing DIR/.lock also has the locks of DIR
+		// Below excludes the directory's own locks, and its parent's if the directory is named
+		// .lock.
 		r.Below = slices.DeleteFunc(r.Below, func(l control.Lock) bool {
 			path := l.Fields.Get("path")
 			return path == r.Path || path == filepath.Dir(r.Path)
 		})
 	}
+
 	r.Held, err = about.holders()
 	if err != nil {
 		return r, exit.Of(op, path, err)
@@ -113,6 +120,7 @@ func findBlockers(op, path string) (r lockReport, err error) {
 	if err != nil {
 		return r, exit.Of(op, path, err)
 	}
+
 	for up := rel; up != ""; {
 		up = strings.TrimPrefix(filepath.Dir("/"+up), "/")
 		above, err := resource{mount: m, path: up, isDir: true}.holders()
@@ -121,6 +129,7 @@ func findBlockers(op, path string) (r lockReport, err error) {
 		}
 		r.Above = append(r.Above, above...)
 	}
+
 	if r.isFree() && r.staleReason == "" {
 		r.Obstacle = m.ProbeBlocker(m.PathInMount(rel))
 	}
@@ -133,6 +142,7 @@ func (r lockReport) print(w io.Writer, now time.Time) error {
 	for _, l := range r.Held {
 		fmt.Fprintf(b, "%s %s\n", path, r.describeHeld(now, l))
 	}
+
 	chains := newChainPrinter(b, now, r)
 	for _, l := range r.Waiting {
 		fmt.Fprintf(b, "%s waits for %s on %s%s\n", describeHolder(l), l.ModeText(), path, heldSince(now, l))
@@ -141,12 +151,14 @@ func (r lockReport) print(w io.Writer, now time.Time) error {
 		}
 		chains.printBlockers(l)
 	}
+
 	for _, l := range r.Above {
 		fmt.Fprintf(b, "%s above it %s\n", output.Printable(l.Path), r.describeHeld(now, l))
 	}
 	for _, l := range r.Below {
 		fmt.Fprintf(b, "%s below it %s\n", output.Printable(l.Path), r.describeHeld(now, l))
 	}
+
 	if r.isFree() && r.Obstacle != "" {
 		fmt.Fprintf(b, "%s is held by no process, but %s\n", path, r.Obstacle)
 	} else if r.isFree() {
@@ -155,7 +167,8 @@ func (r lockReport) print(w io.Writer, now time.Time) error {
 	return b.Flush()
 }
 
-// describeHolder names the process of a lock, with its user and command, and a circle in which it waits.
+// describeHolder names the process that holds or requests a lock, along with its user, its command
+// and any wait cycle that it is part of.
 func describeHolder(l control.Lock) string {
 	who := l.HolderName() + " (" + l.DescribeUser()
 	if c := l.Command(); c != "-" {
@@ -164,7 +177,8 @@ func describeHolder(l control.Lock) string {
 	return who + l.DescribeCycle() + ")"
 }
 
-// describeHeld returns what follows the path of a lock in a sentence.
+// describeHeld returns the rest of a sentence that starts with the lock's path, such as "is held EX
+// by ...".
 func (r lockReport) describeHeld(now time.Time, l control.Lock) string {
 	if text := l.DescribeHold(now); text != "" {
 		return text

@@ -12,30 +12,33 @@ import (
 )
 
 const (
-	// maxChain limits the indentation of a printed chain.
+	// maxChain limits how deeply a printed chain of blockers is nested.
 	maxChain = 32
-	// fewBlockers is the number of blockers up to which a list is repeated for the next request.
+	// fewBlockers is the longest list of blockers that is printed again for the next request. A
+	// longer list that repeats is abbreviated.
 	fewBlockers = 3
 )
 
-// chainPrinter prints what blocks the requests for one resource. It follows each process and each
-// request once, so its output grows in step with the number of requests.
+// chainPrinter prints, for `lockfs why`, the chains of processes that block the requests for one
+// resource. It expands each process and each request only once, so the output is linear in the
+// number of requests.
 type chainPrinter struct {
 	out *bufio.Writer
 	now time.Time
 
-	// by the name of their process, and of each one whose locks that inherited
+	// waitsOf indexes waiting requests by process (HOST:PID). A request also appears under each
+	// process whose locks the requester has inherited.
 	waitsOf map[string][]control.Lock
-	// processes with a lock of the resource, above it or below it
+	// holders has the processes that hold a lock on, above or below the resource.
 	holders   map[string]bool
-	ahead     map[string]bool     // processes of the requests that were printed
-	followed  map[string]bool     // processes whose waits were printed
+	ahead     map[string]bool     // processes whose request for the resource was printed
+	followed  map[string]bool     // processes whose own waiting requests were printed
 	explained map[requestKey]bool // requests whose blockers were printed, or will be
-	// of the request before, without those that only wait ahead
+	// lastBlockers has the previous request's blockers, except those merely queued ahead of it.
 	lastBlockers []string
 }
 
-// requestKey identifies a request.
+// requestKey identifies a waiting request by its file and its position in the queue.
 type requestKey struct {
 	path  string
 	place int
@@ -46,6 +49,7 @@ func newChainPrinter(out *bufio.Writer, now time.Time, r lockReport) *chainPrint
 		out: out, now: now, waitsOf: map[string][]control.Lock{},
 		holders: map[string]bool{}, ahead: map[string]bool{}, followed: map[string]bool{}, explained: map[requestKey]bool{},
 	}
+
 	for _, l := range r.allWaiting {
 		names := []string{l.HolderName()}
 		for from := range strings.SplitSeq(l.Fields.Get("inherits"), ",") {
@@ -57,6 +61,7 @@ func newChainPrinter(out *bufio.Writer, now time.Time, r lockReport) *chainPrint
 			p.waitsOf[name] = append(p.waitsOf[name], l)
 		}
 	}
+
 	for _, l := range slices.Concat(r.Held, r.Above, r.Below) {
 		p.holders[l.HolderName()] = true
 	}
@@ -66,14 +71,14 @@ func newChainPrinter(out *bufio.Writer, now time.Time, r lockReport) *chainPrint
 	return p
 }
 
-// processName returns HOST:PID of HOST:PID/COMMAND.
+// processName extracts HOST:PID from HOST:PID/COMMAND.
 func processName(party string) string {
 	name, _, _ := strings.Cut(party, "/")
 	return name
 }
 
-// printBlockers prints what blocks the next request for the resource. The requests ahead of it have
-// lines of their own, so it only names the first of them.
+// printBlockers prints what blocks the request l, and must be called in queue order. The requests
+// ahead of l have already been printed, so it names only the first of them.
 func (p *chainPrinter) printBlockers(l control.Lock) {
 	var blockers, ahead []string
 	for _, by := range l.BlockedBy() {
@@ -83,6 +88,7 @@ func (p *chainPrinter) printBlockers(l control.Lock) {
 			blockers = append(blockers, by)
 		}
 	}
+
 	if len(blockers) > fewBlockers && slices.Equal(blockers, p.lastBlockers) {
 		p.printLine(1, "blocked by the same %d processes", len(blockers))
 	} else {
@@ -94,10 +100,12 @@ func (p *chainPrinter) printBlockers(l control.Lock) {
 	case len(ahead) > 1:
 		p.printLine(1, "blocked by %s and the other requests ahead of it", output.Printable(ahead[0]))
 	}
+
 	p.ahead[l.HolderName()], p.lastBlockers = true, blockers
 }
 
-// printChains prints blocking processes. If one of them waits too, it continues with its requests.
+// printChains prints the blocking processes at the given indentation level. If a blocker is itself
+// waiting, it recursively prints what blocks that process.
 func (p *chainPrinter) printChains(blockers []string, level int) {
 	for _, by := range blockers {
 		name := processName(by)

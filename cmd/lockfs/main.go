@@ -1,5 +1,5 @@
-// Command lockfs is the daemon of the lock file system and all its commands. Package cli has the
-// list of commands.
+// Command lockfs is the single binary that contains both the daemon and all client commands. See
+// package cli for the list of commands.
 package main
 
 import (

@@ -1,10 +1,9 @@
-// Package manual is the manual of lockfs, built into the program for `lockfs help`. Each Markdown
-// file of this directory is a page, and its name without .md is the page's topic. A page begins
-// with "# Title". A new page needs a place in [Groups], and its topic must not be the name of a
-// command.
+// Package manual embeds the lockfs manual in the binary, for `lockfs help`. Each Markdown file in
+// this directory is a page that starts with "# Title", and the file name without .md is its topic.
+// A new page must be added to [Groups], and its topic must not be the name of a command.
 //
-// Nothing is read or compiled before a function is called, so the package costs the other commands
-// no time. It has no compatibility promise.
+// The package does no work at initialization, so it does not slow down other commands. It makes no
+// compatibility promise.
 package manual
 
 import (
@@ -24,7 +23,7 @@ type Page struct {
 	markdown string
 }
 
-// A Group is the pages for one kind of work.
+// A Group is a section of the table of contents.
 type Group struct {
 	Name  string
 	Pages []Page
@@ -41,7 +40,7 @@ func Groups() []Group {
 	}
 }
 
-// readPages returns the pages of those topics that have one.
+// readPages loads the pages for the given topics, skipping any that do not exist.
 func readPages(topics ...string) (pages []Page) {
 	for _, topic := range topics {
 		if text, err := files.ReadFile(topic + ".md"); err == nil {
@@ -64,8 +63,8 @@ func Pages() (pages []Page) {
 	return pages
 }
 
-// Find returns the page that a word asks for, in any letter case and with or without .md. The word
-// is the page's topic, the singular of the topic, or a word of its title and of no other title.
+// Find returns the page that word refers to, ignoring case and any .md suffix. word can be a topic,
+// a topic's singular form, or a word that appears in exactly one page's title.
 func Find(word string) (Page, bool) {
 	word = normalizeWord(word)
 	var byTitle []Page
@@ -83,7 +82,7 @@ func Find(word string) (Page, bool) {
 	return byTitle[0], true
 }
 
-// SearchHeadings returns the pages that have a word, or its plural, in their title or in a heading.
+// SearchHeadings returns the pages whose title or headings contain word or its plural.
 func SearchHeadings(word string) []Page {
 	word = normalizeWord(word)
 	return slices.DeleteFunc(Pages(), func(page Page) bool {
@@ -92,7 +91,7 @@ func SearchHeadings(word string) []Page {
 	})
 }
 
-// headings returns the lines of the page that are headings.
+// headings returns the page's heading lines, including its title.
 func (p Page) headings() string {
 	var headings strings.Builder
 	for line, isCode := range markedLines(p.markdown) {
@@ -107,7 +106,7 @@ func normalizeWord(word string) string {
 	return strings.TrimSuffix(strings.ToLower(word), ".md")
 }
 
-// splitWords returns the words of a text in lower case.
+// splitWords splits text into lowercase words.
 func splitWords(text string) []string {
 	return strings.FieldsFunc(strings.ToLower(text), func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r)

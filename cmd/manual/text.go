@@ -8,19 +8,19 @@ import (
 	"unicode/utf8"
 )
 
-// Width is the number of columns of a help text.
+// Width is the maximum line length of command help texts.
 const Width = 100
 
-// paragraphWidth is that of the paragraphs of a page, and of a terminal as it opens.
+// paragraphWidth is the width to which manual pages are wrapped, the default width of a terminal.
 const paragraphWidth = 80
 
-// Text returns the page for a terminal. It is the page's Markdown without HTML comments, and with
-// links as plain text. Code and tables keep their lines.
+// Text renders the page for a terminal. It removes HTML comments, converts links to plain text and
+// rewraps paragraphs. Code blocks and tables are not rewrapped.
 func (p Page) Text() string {
 	return wrapParagraphs(replaceMarkup(p.markdown))
 }
 
-// replaceMarkup removes comments and replaces links, except in code.
+// replaceMarkup removes HTML comments and converts links to plain text, except inside code.
 func replaceMarkup(markdown string) string {
 	const (
 		code    = "```.*?```|`[^`]*`"
@@ -40,8 +40,8 @@ func replaceMarkup(markdown string) string {
 	})
 }
 
-// linkText returns the label of a link, and behind it the command that prints its page, the path of
-// its file in the repository, or its URL.
+// linkText renders a link as its label followed, in parentheses, by the `lockfs help` command,
+// repository path or URL that it points to.
 func linkText(label, target string) string {
 	file, _, _ := strings.Cut(target, "#")
 	switch {
@@ -59,8 +59,8 @@ func linkText(label, target string) string {
 	return label + " (" + target + ")"
 }
 
-// wrapParagraphs fills paragraphs and items of lists to paragraphWidth. It leaves one empty line
-// where a comment stood between two.
+// wrapParagraphs rewraps paragraphs and list items to paragraphWidth. It also collapses the
+// consecutive blank lines that a removed comment leaves behind.
 func wrapParagraphs(text string) string {
 	var out, paragraph strings.Builder
 	start := regexp.MustCompile(`^ *([-*] |\d+\. )?`)
@@ -68,6 +68,7 @@ func wrapParagraphs(text string) string {
 		out.WriteString(wrap(start.FindString(paragraph.String()), paragraph.String()))
 		paragraph.Reset()
 	}
+
 	for line, isCode := range markedLines(text) {
 		switch trimmed := strings.TrimSpace(line); {
 		case !isCode && trimmed == "":
@@ -89,8 +90,8 @@ func wrapParagraphs(text string) string {
 	return strings.TrimRight(out.String(), "\n") + "\n"
 }
 
-// wrap breaks a paragraph into lines, but not within code. The paragraph begins with prefix, which
-// is an indent or the mark of an item, and the later lines are indented as far.
+// wrap breaks a paragraph into lines, but never inside inline code. prefix is the paragraph's
+// leading indent or list marker, and continuation lines are indented to match it.
 func wrap(prefix, paragraph string) string {
 	paragraph = strings.Join(strings.Fields(strings.TrimPrefix(paragraph, prefix)), " ")
 	words := regexp.MustCompile("(`[^`]*`|[^ ])+").FindAllString(paragraph, -1)
@@ -109,7 +110,8 @@ func wrap(prefix, paragraph string) string {
 	return text + line + "\n"
 }
 
-// markedLines yields each line without its newline, and whether it belongs to a block of code.
+// markedLines yields each line of text without its newline, and whether the line is part of a
+// fenced code block.
 func markedLines(text string) iter.Seq2[string, bool] {
 	return func(yield func(string, bool) bool) {
 		inBlock := false

@@ -10,8 +10,8 @@
 #   DEBFULLNAME=NAME                 the maintainer of the packages (default: git's user.name)
 #   DEBEMAIL=ADDRESS                 the maintainer's address (default: git's user.email)
 #
-# It needs git, GNU tar and Go. The packages also need a maintainer, and those of libdlm need make,
-# readelf, and gcc for their architecture. It builds what it can, and lists what it has skipped.
+# It needs git, GNU tar and Go. The packages also need a maintainer, and the libdlm packages need
+# make, readelf, and gcc for their architecture. It builds what it can, and lists what it skipped.
 set -eu
 cd "$(dirname "$0")/../.."
 export LC_ALL=C TZ=UTC CGO_ENABLED=0 GOFLAGS=-trimpath GOAMD64=v1 GOARM64=v8.0 RELEASE=${RELEASE:-1}
@@ -31,8 +31,8 @@ main() {
 	export SOURCE_DATE_EPOCH
 	build "" "$work/lockfs"
 	name=$("$work/lockfs" version | cut -d' ' -f2)
-	# Between two releases each commit is a version of its own, so that the package of a later one
-	# is an upgrade.
+	# Between releases, each commit gets its own version, so that a later commit's package counts as
+	# an upgrade.
 	VERSION=$name
 	[[ $name != *-dev ]] || VERSION=$name.$(date -d "@$SOURCE_DATE_EPOCH" +%Y%m%d%H%M%S)
 	export VERSION
@@ -51,8 +51,8 @@ main() {
 	[ ${#skipped[@]} = 0 ] || printf 'skipped %s\n' "${skipped[@]}" >&2
 }
 
-# maintainer prints the name and address of the person that builds the packages, if both are known.
-# As for Debian's own tools, DEBEMAIL may have the form "NAME <ADDRESS>".
+# maintainer prints the name and email address of whoever builds the packages, if both are known. As
+# with Debian's own tools, DEBEMAIL may have the form "NAME <ADDRESS>".
 maintainer() {
 	local name=${DEBFULLNAME:-} address=${DEBEMAIL:-} both='^(.*[^ ]) *<(.+)>$'
 	if [[ $address =~ $both ]]; then
@@ -63,27 +63,28 @@ maintainer() {
 	[ -z "$name" ] || [ -z "$address" ] || echo "$name <$address>"
 }
 
-# build makes the program for an architecture, or for this machine if that is empty.
+# build ARCH FILE compiles the binary for ARCH, or for this machine if ARCH is empty.
 build() { GOARCH=$1 go build -buildvcs=true -ldflags="-s -w" -o "$2" ./cmd/lockfs; }
 
-# machine prints the name that gcc and uname have for an architecture.
+# machine converts a GOARCH name to the name that gcc and uname use.
 machine() { sed 's/amd64/x86_64/; s/arm64/aarch64/' <<<"$1"; }
 
 is_native() { [ "$(uname -m)" = "$(machine "$1")" ]; }
 
-# compiler prints the C compiler for an architecture. It fails if that or its C library is missing.
+# compiler prints the C compiler for an architecture. It fails if the compiler or its C library is
+# missing.
 compiler() {
 	local cc
 	cc=$(command -v "$(machine "$1")-linux-gnu-gcc" || { is_native "$1" && command -v gcc; }) &&
 		"$cc" -E - <<<'#include <pthread.h>' >/dev/null 2>&1 && echo "$cc"
 }
 
-# compiler_packages prints the packages of Debian that have the compiler for an architecture.
+# compiler_packages prints the Debian packages that provide the C compiler for an architecture.
 compiler_packages() {
 	if is_native "$1"; then echo gcc libc6-dev; else echo "gcc-$(machine "$1" | tr _ -)-linux-gnu libc6-dev-$1-cross"; fi
 }
 
-# release writes the files with the program for one architecture.
+# release builds the archive, the packages and the container image for one architecture.
 release() {
 	local arch=$1 base=lockfs_${name}_$1
 	export ARCH=$arch
@@ -97,9 +98,9 @@ release() {
 	go run ./cmd/packaging/image --arch "$arch" --name "lockfs:$name" --time "$SOURCE_DATE_EPOCH" --out "$out/$base.image.tar" "$work/$arch/usr/bin/lockfs"
 }
 
-# release_libdlm writes the packages of libdlm for one architecture. The library is outside the
-# loader's path: a program that shares locks with users of the kernel's DLM must not move to lockfs
-# just because a package was installed.
+# release_libdlm builds the libdlm packages for one architecture. The library is installed outside
+# the loader's search path, because a program that shares locks with users of the kernel's DLM must
+# not switch to lockfs just because a package was installed.
 release_libdlm() {
 	local base=lockfs-libdlm_${name}_$1
 	local usr=$work/$base/usr
@@ -117,20 +118,19 @@ release_libdlm() {
 	package "$base" "$out/$base.rpm"
 }
 
-# changelog PACKAGE DIR writes the list of changes that every Debian package must have.
+# changelog PACKAGE DIR writes the changelog that every Debian package requires.
 changelog() {
 	printf '%s (%s-%s) unstable; urgency=medium\n\n  * Built from commit %s.\n\n -- %s  %s\n' "$1" "${VERSION/-/\~}" "$RELEASE" \
 		"$(git rev-parse --short=12 HEAD)" "$MAINTAINER" "$(date -R -d "@$SOURCE_DATE_EPOCH")" | gzip -9n >"$2/changelog.gz"
 }
 
-# package writes a package of a directory below $work. The end of the file's name says which kind.
+# package DIR FILE builds a package from $work/DIR. FILE's extension selects the format.
 package() {
 	find "$work/$1" -exec touch --no-dereference --date="@$SOURCE_DATE_EPOCH" {} +
 	(cd "$work/$1" && go run "$nfpm" package --config nfpm.yaml --packager "${2##*.}" --target "$2") >"$work/log" || { cat "$work/log" >&2; return 1; }
 }
 
-# stage lays out the files that the packages install, and what nfpm needs beside them, in a
-# directory.
+# stage ARCH DIR lays out, in DIR, the files that the packages install and nfpm's own inputs.
 stage() {
 	local usr=$2/usr page
 	mkdir -p "$usr"/{bin,sbin,include,lib/systemd/system,lib/systemd/system-generators,share/doc/lockfs,share/man/man1,share/man/man8} \
@@ -149,7 +149,7 @@ stage() {
 	"$work/lockfs" completion zsh >"$usr/share/zsh/site-functions/_lockfs"
 	"$work/lockfs" completion fish >"$usr/share/fish/vendor_completions.d/lockfs.fish"
 
-	# The manual keeps its directories, so that its links lead somewhere.
+	# Keep the manual's directory structure, so that its relative links still work.
 	git ls-files -z '*.md' examples | tar --create --null --files-from=- | tar --extract --no-same-owner --no-same-permissions --directory="$usr/share/doc/lockfs"
 	install -m 644 LICENSE "$usr/share/doc/lockfs/copyright"
 

@@ -1,5 +1,5 @@
-# The contents of the packages of libdlm, for nfpm. build.sh runs it in a directory with the files,
-# and sets the variables.
+# The nfpm configuration for the libdlm packages. build.sh sets the variables and runs nfpm in a
+# directory that contains the files.
 name: lockfs-libdlm
 version: ${VERSION}
 release: ${RELEASE}

@@ -1,15 +1,15 @@
-// Package web serves HTTP requests to a daemon: /metrics, /healthz, /readyz and a status page for
-// people.
+// Package web is the daemon's HTTP server. It serves /metrics, /healthz, /readyz and a
+// human-readable status page.
 //
-// The page is page.html with its style sheet and scripts, embedded as they are. It fetches
-// /status.json every second. The daemon decides what counts as a problem (health.go), so the page
-// says the same with and without JavaScript.
+// The page consists of page.html, its style sheet and its scripts, which are embedded without a
+// build step. It polls /status.json every second. The daemon decides what counts as a problem
+// (health.go), so the page reports the same with and without JavaScript.
 //
-// It is read-only and has no authentication. So it shows only what anyone may know: host names,
-// addresses, versions and counts. It shows names of files and processes only on a loopback address,
-// and only those that every user of the machine can see in .lockfs. The number, size and duration
-// of requests are limited. The status page reads many locks, so its contents are made at most once
-// a second.
+// The server is read-only and has no authentication, so it shows only public information: host
+// names, addresses, versions and counts. File and process names appear only on a loopback address,
+// and only if every user on the machine can see them in .lockfs. The number, size and duration of
+// requests are limited. Building the status page reads many locks, so its contents are cached for a
+// second.
 //
-// The package has no compatibility promise. It is outside of internal only because tests import it.
+// The package makes no compatibility promise. It is outside internal only because tests import it.
 package web

@@ -11,8 +11,8 @@ function build(part) {
 	return element;
 }
 
-// fill makes parts the children of an element. A child that has not changed keeps its element, and
-// with it the keyboard focus, the selection and its tooltip.
+// fill replaces an element's children with parts. An unchanged child keeps its DOM element, and so
+// its keyboard focus, selection and tooltip.
 export function fill(parent, parts) {
 	const old = new Map(Array.from(parent.children, (child) => [child.source, child]));
 	const shown = parts.map((part) => {
@@ -37,7 +37,8 @@ export function fillTable(table, rows) {
 	table.hidden = rows.length === 0;
 }
 
-// setText changes a text only if it differs, because screen readers announce every change.
+// setText updates an element's text only if it differs, because screen readers announce every
+// change.
 export function setText(element, text) {
 	if (element.textContent !== text) element.textContent = text;
 }

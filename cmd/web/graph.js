@@ -1,20 +1,20 @@
-// Draws which process waits for which. Holders stand at the left, and a process that waits to the
-// right of those that it waits for.
+// Draws the wait-for graph. Holders are on the left, and each waiting process is to the right of
+// the processes that it waits for.
 
-const maxBoxes = 40; // processes that are drawn at most
-const maxQueue = 8; // requests for one file
-const maxLines = 3; // locks and requests named in one box
+const maxBoxes = 40; // maximum number of processes drawn
+const maxQueue = 8; // maximum number of requests drawn per file
+const maxLines = 3; // maximum number of locks and requests listed in one box
 const gapX = 56, gapY = 12, lineHeight = 18, padding = 12;
 
-// describe names what a process has or wants: the mode, the bytes of a byte-range lock, and the
+// describe returns the text for a lock or request: its mode, its byte range if it has one, and its
 // path.
 export const describe = (x) => [x.kept ? "kept" : x.orphan && !x.holder && "orphan", x.mode, x.range, "on", x["path-text"]].filter(Boolean).join(" ");
 
 // holderTitle names whoever holds or wants a lock: the person behind a hold, or else a process.
 export const holderTitle = (x) => (x.holder ?? (x.comm ? `${x.job ?? x.comm} (${x.process})` : x.process));
 
-// drawGraph draws requests of status.json into an element and returns how many of them it has
-// drawn. It changes nothing if the element shows the same graph already.
+// drawGraph draws waiting requests from status.json into element, and returns how many it drew. It
+// leaves the element alone if the graph has not changed.
 export function drawGraph(element, waits, verb = "waits for") {
 	const { boxes, arrows, drawn } = collect(waits, verb);
 	element.parentElement.hidden = drawn === 0;
@@ -27,8 +27,9 @@ export function drawGraph(element, waits, verb = "waits for") {
 	return drawn;
 }
 
-// collect returns the processes and the arrows between them. A process that has the locks of its
-// parent too shares the parent's box: only when it goes on does the parent release them.
+// collect returns a box for each process and the arrows between them. A process that has inherited
+// its parent's locks shares the parent's box, because the parent releases them only once the child
+// continues.
 function collect(waits, verb) {
 	const boxes = new Map(), queues = new Map(), arrows = [];
 	const chosen = waits.filter((w) => {
@@ -65,7 +66,7 @@ function collect(waits, verb) {
 	return { boxes: [...boxes.values()], arrows, drawn };
 }
 
-// groups splits a graph into its connected parts.
+// groups splits a graph into its connected components.
 function groups(boxes, arrows) {
 	const group = new Map(boxes.map((b) => [b, { boxes: [b], arrows: [] }]));
 	for (const a of arrows) {
@@ -79,8 +80,8 @@ function groups(boxes, arrows) {
 	return [...new Set(group.values())];
 }
 
-// columnsOf gives each box a column: the holder's is 0, and a request is to the right of what it
-// waits for. The arrow that closes a cycle leads to the right.
+// columnsOf assigns each box a column: 0 for holders, and for a waiter one to the right of
+// everything that it waits for. Only an arrow that closes a cycle points to the right.
 function columnsOf(boxes, arrows) {
 	const column = new Map(), open = new Set();
 	const visit = (b) => {
@@ -95,8 +96,8 @@ function columnsOf(boxes, arrows) {
 	return column;
 }
 
-// layOut places the boxes. An arrow that passes a column gets a place of its own there, so that it
-// is not hidden by a box.
+// layOut positions the boxes. An arrow that crosses a column gets its own slot in that column, so
+// that no box hides it.
 function layOut({ boxes, arrows }, width) {
 	const column = columnsOf(boxes, arrows), columns = [];
 	const place = (x, height) => {
@@ -126,7 +127,7 @@ function layOut({ boxes, arrows }, width) {
 	};
 	columns.forEach(stack);
 	const middle = (p) => p.y + p.height / 2;
-	for (let round = 0; round < 4; round++) { // bring each place near to its neighbours
+	for (let round = 0; round < 4; round++) { // move each slot toward its neighbors
 		for (const list of round % 2 ? [...columns].reverse() : columns) {
 			const wanted = new Map(list.map((p) => [p, p.near.length ? p.near.reduce((sum, n) => sum + middle(n), 0) / p.near.length : middle(p)]));
 			list.sort((a, b) => wanted.get(a) - wanted.get(b));
@@ -166,8 +167,8 @@ function drawBox(b, place, width) {
 	return box;
 }
 
-// arrowPath returns the line and head of an arrow. Arrows to the left and to the right are a little
-// apart, so that two processes that wait for each other have two.
+// arrowPath returns the SVG path for an arrow and its head. Leftward and rightward arrows are
+// offset slightly, so that both are visible when two processes wait for each other.
 function arrowPath(route, width) {
 	const right = route.at(-1).x > route[0].x, shift = right ? 6 : -6;
 	const start = (p) => p.x * (width + gapX) + (right ? width : 0), end = (p) => p.x * (width + gapX) + (right ? 0 : width);

@@ -6,8 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/job"
 )
 
-// Health is the first thing on the page, and answers the question "is anything wrong?". It covers
-// the whole cluster, whatever the filter. Its texts are for people, and may change.
+// Health is the banner at the top of the status page, which says whether anything is wrong. It
+// covers the whole cluster, regardless of the filter. Its texts are meant for people and may
+// change.
 type Health struct {
 	Level    Level    `json:"level"`
 	Headline string   `json:"headline"`
@@ -16,20 +17,19 @@ type Health struct {
 	Tolerance     *int   `json:"failure-tolerance,omitempty"`
 	ToleranceText string `json:"tolerance-text,omitempty"`
 
-	unlisted int // problems that share an entry of Problems with another one
+	unlisted int // additional problems summarized in an entry such as "3 more hosts are down"
 }
 
-// A Level says how much is wrong.
+// A Level is the overall severity of the cluster's problems.
 type Level string
 
-// The levels.
 const (
 	Good Level = "good" // there are no problems
 	Warn Level = "warn" // something should be fixed, but locks and jobs work, and the cluster tolerates a failure
 	Bad  Level = "bad"
 )
 
-// maxNamed is how many hosts, and how many jobs, the list of problems names.
+// maxNamed is how many hosts, and how many jobs, are named individually in the list of problems.
 const maxNamed = 3
 
 // Warn adds a problem that does not keep the cluster from working.
@@ -45,7 +45,7 @@ func (h *Health) Fail(problem string) {
 	h.Problems, h.Level = append(h.Problems, problem), Bad
 }
 
-// Summarize completes p.Health from the rest of the page.
+// Summarize computes p.Health from the page's other fields.
 func (p *Page) Summarize() {
 	h := &p.Health
 	if p.NotReady != "" {
@@ -116,7 +116,8 @@ func (h *Health) addJobs(c JobCounts) {
 	}
 }
 
-// group returns one entry for n problems, which the headline still counts one by one.
+// group returns a single entry that summarizes n problems, and makes sure that the headline still
+// counts all n.
 func (h *Health) group(n int, one, many string) string {
 	h.unlisted += n - 1
 	return countOf(n, one, many)
@@ -124,8 +125,8 @@ func (h *Health) group(n int, one, many string) string {
 
 func (h Host) isVoter() bool { return h.Role == "leader" || h.Role == "voter" }
 
-// SetDown sets Down. A host without a vote is expected to go away if it is transient, or if its
-// daemon was stopped.
+// SetDown sets Down if the host is not alive and that is a problem. It is normal for a nonvoter to
+// be absent if it is transient or its daemon was stopped.
 func (h *Host) SetDown(isTransient bool) {
 	h.Down = h.State != "alive" && (h.isVoter() || (h.State != "left" && !isTransient))
 }

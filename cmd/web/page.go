@@ -9,56 +9,57 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// A Page is what the status page shows. As JSON it is /status.json, whose field names are promised
-// to users.
+// A Page is the contents of the status page. It is also served as /status.json, whose field names
+// are a public interface.
 type Page struct {
 	Made     time.Time     `json:"time"`
 	Host     string        `json:"host"`
 	State    string        `json:"state"`
-	NotReady string        `json:"not-ready,omitempty"` // reason; "" if the host is ready
-	Warning  string        `json:"warning,omitempty"`   // what is wrong although the host is ready
+	NotReady string        `json:"not-ready,omitempty"` // why the host is not ready; "" if it is
+	Warning  string        `json:"warning,omitempty"`   // a problem that does not affect readiness
 	Facts    []StatusField `json:"facts"`
 	Hosts    []Host        `json:"hosts"`
-	Locks    *Locks        `json:"locks"` // nil: the page must not show names of files and processes
-	Jobs     *Jobs         `json:"jobs"`  // nil for the same reason
+	Locks    *Locks        `json:"locks"` // nil if file and process names must not be shown
+	Jobs     *Jobs         `json:"jobs"`  // nil in the same case
 
 	JobCounts JobCounts `json:"job-counts"`
 	Health    Health    `json:"health"`
 }
 
-// A Fact is an item in the section about this host.
+// A StatusField is one name and value in the page's "This host" section.
 type StatusField struct {
 	Key   string `json:"name"`
 	Value string `json:"value"`
 }
 
-// A Host is a host of the cluster.
+// A Host is one row of the status page's table of hosts.
 type Host struct {
 	Name    string `json:"name"`
 	Role    string `json:"role"`
 	State   string `json:"state"`
 	Address string `json:"address"`
 	Version string `json:"version"`
-	Session uint64 `json:"session,omitempty"` // 0: none
-	// time until the session ends, unless it is renewed
+	Session uint64 `json:"session,omitempty"` // 0 if it has no session
+	// Lease is the time left until the session expires, unless it is renewed.
 	Lease    float64 `json:"lease-seconds,omitempty"`
 	TTL      float64 `json:"ttl-seconds,omitempty"` // the lease right after a renewal
 	Zone     string  `json:"zone,omitempty"`
 	Fence    string  `json:"fence,omitempty"` // the strongest fence that it grants
 	DiskFull bool    `json:"disk-full,omitempty"`
-	Reports  uint64  `json:"reports"`        // locks and waits in its reports
-	Down     bool    `json:"down,omitempty"` // it is not alive, and that is a problem
+	Reports  uint64  `json:"reports"`        // number of locks and waits that it has reported
+	Down     bool    `json:"down,omitempty"` // not alive, and that is a problem; see SetDown
 }
 
-// Locks are the locks and requests that anyone may see, and whose paths contain the filter.
+// Locks are the held locks and waiting requests that every user may see, limited to paths that
+// contain Filter.
 type Locks struct {
 	Filter       string `json:"filter"`
 	HeldTotal    int    `json:"held-total"`
 	WaitingTotal int    `json:"waiting-total"`
-	// the totals are too low: there are more locks than one page reads
+	// More means that the totals are too low, because there are more locks than one page reads.
 	More bool   `json:"more"`
-	Held []Lock `json:"held"` // some of them, the oldest
-	// some of them: those in deadlocks, then the oldest of each file
+	Held []Lock `json:"held"` // the oldest, up to pageRows
+	// Waiting has up to pageRows requests: those in deadlocks first, then the oldest for each file.
 	Waiting   []Lock     `json:"waiting"`
 	Deadlocks []Deadlock `json:"deadlocks"`
 
@@ -70,23 +71,26 @@ func (l *Locks) Truncated() bool {
 	return l.More || l.HeldTotal > len(l.Held) || l.WaitingTotal > len(l.Waiting)
 }
 
-// HasTerms reports whether a held lock has an end or a note.
+// HasTerms reports whether any held lock has hold options ("terms") to show: an expiry time or a
+// note.
 func (l *Locks) HasTerms() bool {
 	return slices.ContainsFunc(l.Held, func(l Lock) bool { return !l.Ends.IsZero() || l.Note != "" })
 }
 
-// Path is the path of a file, empty if that is not known or not public.
+// Path is a file's path in the forms that the page needs. It is empty if the path is unknown or not
+// public.
 type Path struct {
 	Path  string `json:"path,omitempty"`
 	Bytes []byte `json:"path-bytes,omitempty"` // see control.NonUTF8
-	Text  string `json:"path-text,omitempty"`  // for people: what cannot be printed is escaped
+	Text  string `json:"path-text,omitempty"`  // for display, with unprintable characters escaped
 	Cut   bool   `json:"path-cut,omitempty"`   // the path is too long, and "…" replaces its middle
 }
 
-// maxPath limits the bytes of a path on the page, which can name a path some two thousand times.
+// maxPath limits the length in bytes of each path on the page, which can contain about two thousand
+// paths.
 const maxPath = 512
 
-// NewPath returns a path with its other forms. A longer one than maxPath loses its middle.
+// NewPath builds a Path. If path is longer than maxPath, its middle is replaced with an ellipsis.
 func NewPath(path string) Path {
 	isCut := len(path) > maxPath
 	if isCut {
@@ -96,7 +100,7 @@ func NewPath(path string) Path {
 	return Path{Path: path, Bytes: control.NonUTF8(path), Text: output.Printable(path), Cut: isCut}
 }
 
-// characterStart returns the index of the first byte of the character at an index.
+// characterStart returns the index of the first byte of the UTF-8 character that contains s[i].
 func characterStart(s string, i int) int {
 	for back := 1; back < utf8.UTFMax && !utf8.RuneStart(s[i]); back++ {
 		i--
@@ -104,41 +108,42 @@ func characterStart(s string, i int) int {
 	return i
 }
 
-// Process is a process on some host.
+// Process identifies a lock's holder or requester, on any host.
 type Process struct {
 	Name string `json:"process"` // HOST:PID
 	Comm string `json:"comm,omitempty"`
 	Job  string `json:"job,omitempty"` // the command of lockfs run
-	// the process has left the lock, which is now an orphan lock
+	// Orphan means that the lock has outlived this process.
 	Orphan bool `json:"orphan,omitempty"`
-	// the orphan lock is kept for a command under --max-outage, which may still be running
+	// Kept means that the orphan lock is reserved for a command under --max-outage, which may still
+	// be running.
 	Kept bool `json:"kept,omitempty"`
-	// whose hold it is, for people: its user, with the owner if it has one
+	// Holder says who took a hold, for display: the user, and the hold's owner if it has one.
 	Holder string `json:"holder,omitempty"`
 }
 
-// Mode is what a process has of a file, or asks for.
+// Mode is the mode of a lock or request, and its byte range if it has one.
 type Mode struct {
 	Mode  string `json:"mode,omitempty"`
 	Range string `json:"range,omitempty"` // bytes of a byte-range lock, as "0-99" or "100-"
 }
 
-// Lock is a lock or a request.
+// Lock is a held lock or a waiting request.
 type Lock struct {
 	Path
 	Process
 	Mode
 	Fence     string        `json:"fence,omitempty"` // kill or reset
-	Ends      time.Time     `json:"ends,omitzero"`   // of an orphan lock with a time
+	Ends      time.Time     `json:"ends,omitzero"`   // when an orphan lock expires, if it does
 	Note      string        `json:"note,omitempty"`
 	Since     time.Time     `json:"since"`
 	Age       time.Duration `json:"-"`
 	BlockedBy []Blocker     `json:"blocked-by,omitempty"`
-	// there may be others than BlockedBy
+	// MoreBlockers means that BlockedBy may be incomplete.
 	MoreBlockers bool `json:"more-blockers,omitempty"`
-	// processes whose locks the requesting one has too
+	// Inherits lists the processes whose locks the requester has inherited.
 	Inherits []string `json:"inherits,omitempty"`
-	// the request is part of a cycle of requests
+	// Deadlock means that the request is part of a wait cycle.
 	Deadlock bool `json:"deadlock,omitempty"`
 }
 
@@ -147,15 +152,15 @@ type Blocker struct {
 	Path
 	Process
 	Mode
-	Waits    bool `json:"waits,omitempty"`    // it is a request
-	Deadlock bool `json:"deadlock,omitempty"` // it continues the cycle
+	Waits    bool `json:"waits,omitempty"`    // a waiting request rather than a held lock
+	Deadlock bool `json:"deadlock,omitempty"` // the next link in the wait cycle
 }
 
-// A Deadlock is a deadlock that was broken.
+// A Deadlock is a past deadlock that the cluster has broken.
 type Deadlock struct {
 	Time time.Time     `json:"time"`
 	Ago  time.Duration `json:"-"`
-	// the one that was ended comes first; the next one has what blocks it
+	// Waits starts with the request that was refused. Each is blocked by the next one's process.
 	Waits   []Lock `json:"waits"`
-	LeftOut int    `json:"left-out,omitempty"` // further waits of the cycle
+	LeftOut int    `json:"left-out,omitempty"` // number of waits omitted from the cycle
 }

@@ -3,8 +3,8 @@
 import { fill, fillTable, setText } from "./elements.js";
 import { describe, drawGraph, holderTitle } from "./graph.js";
 
-const interval = 1000; // ms between two requests
-const stripLength = 30; // runs in a job's strip
+const interval = 1000; // ms between polls
+const stripLength = 30; // number of recent runs drawn for each job
 const find = (id) => document.getElementById(id);
 const number = (n) => n.toLocaleString("en");
 const count = (n, one, many) => `${number(n)} ${n === 1 ? one : many}`;
@@ -15,7 +15,7 @@ const levels = {
 	alive: "good", suspect: "warn", "disk full": "bad",
 };
 
-// formatAge returns a time in seconds as commands print it: 4s, 2m10s, 3h5m, 4d.
+// formatAge formats seconds as the lockfs commands do: 4s, 2m10s, 3h5m, 4d.
 function formatAge(seconds) {
 	const s = Math.max(0, Math.round(seconds));
 	if (s < 60) return `${s}s`;
@@ -38,7 +38,8 @@ const date = (time) => ["time", { dateTime: time }, formatDate(time)];
 const modeText = (x) => (x.range ? `${x.mode} ${x.range}` : x.mode);
 const modeCell = (x) => ["span", { className: "mode" }, modeText(x)];
 
-// updateClocks fills these in, so that a row is not rebuilt just because time has passed.
+// updateClocks fills in these <time> elements, so that a row is not rebuilt just because time has
+// passed.
 const age = (time) => ["time", { dateTime: time, className: "age" }];
 const dateCell = (time) => time && twoLines(date(time), ["time", { dateTime: time, className: "relative" }]);
 
@@ -58,8 +59,8 @@ function processCell(x) {
 	return x.comm ? twoLines(x.job ?? x.comm, x.process + orphanRemark(x)) : processText(x);
 }
 
-// blockerText says what blocks a request. Without blockers it waits for an earlier request of
-// another host.
+// blockerText describes what blocks a request. A request with no known blockers is queued behind an
+// earlier request from another host.
 function blockerText(wait) {
 	const lines = (wait["blocked-by"] ?? []).map((b) => {
 		const what = b["path-text"] === wait["path-text"] ? modeText(b) : b["path-text"] && describe(b);
@@ -203,7 +204,8 @@ function showHealth({ level, headline, "tolerance-text": tolerance = "", problem
 }
 
 function show(status) {
-	// This comes first, because a graph needs to know its width. A starting daemon knows nothing yet.
+	// Unhide the page first, because a graph needs to know its width. A daemon that is starting has
+	// nothing to show yet.
 	find("live").hidden = status.state === "starting";
 	const locks = status.locks;
 	showHealth(status.health);
@@ -223,7 +225,7 @@ function show(status) {
 	setText(find("footer"), `${names}Updated every second. Times are in ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`);
 }
 
-let wake = () => {}; // ends the pause between two requests
+let wake = () => {}; // cuts short the pause before the next poll
 let lastAnswer = new Date();
 
 async function refresh() {

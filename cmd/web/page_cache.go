@@ -21,17 +21,17 @@ var assets embed.FS
 var pageTemplate = template.Must(template.ParseFS(assets, "page.html"))
 
 const (
-	pageTTL  = time.Second // how long the contents of a page are used
-	maxPages = 8           // contents that are kept, one for each filter
+	pageTTL  = time.Second // how long a page's contents are cached
+	maxPages = 8           // number of filters whose contents are cached
 )
 
-// A pageCache makes the contents of the status page, one at a time, and at most once in pageTime
-// for each filter.
+// A pageCache builds the status page's contents, one page at a time, and caches them per filter for
+// pageTTL.
 type pageCache struct {
 	build func(filter string) *Page
 
 	mu     sync.Mutex
-	recent []cachedPage // the newest last
+	recent []cachedPage // oldest first
 }
 
 type cachedPage struct {
@@ -40,8 +40,8 @@ type cachedPage struct {
 	page    *Page
 }
 
-// get returns the contents for a filter, made anew if they are too old. Concurrent requests wait
-// for them.
+// get returns the contents for filter, and rebuilds them if they have expired. Concurrent requests
+// wait for the rebuild.
 func (c *pageCache) get(filter string) *Page {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -49,6 +49,7 @@ func (c *pageCache) get(filter string) *Page {
 	if i := slices.IndexFunc(c.recent, func(p cachedPage) bool { return p.filter == filter }); i >= 0 {
 		return c.recent[i].page
 	}
+
 	if len(c.recent) == maxPages {
 		c.recent = slices.Delete(c.recent, 0, 1)
 	}
@@ -57,13 +58,13 @@ func (c *pageCache) get(filter string) *Page {
 	return page
 }
 
-// serveHTML answers with the page. It has its contents for readers without JavaScript; with it,
-// they come from serveJSON.
+// serveHTML serves the status page. The HTML includes the contents for browsers without JavaScript,
+// and other browsers fetch them from serveJSON.
 func (c *pageCache) serveHTML(w http.ResponseWriter, r *http.Request) {
 	c.serve(w, r, "text/html; charset=utf-8", func(b *bytes.Buffer, p *Page) error { return pageTemplate.Execute(b, p) })
 }
 
-// serveJSON answers with the contents alone.
+// serveJSON serves the page's contents as /status.json.
 func (c *pageCache) serveJSON(w http.ResponseWriter, r *http.Request) {
 	c.serve(w, r, "application/json", func(b *bytes.Buffer, p *Page) error { return json.NewEncoder(output.JSONWriter{To: b}).Encode(p) })
 }
@@ -78,7 +79,7 @@ func (c *pageCache) serve(w http.ResponseWriter, r *http.Request, contentType st
 	_, _ = w.Write(b.Bytes()) // an error means that the client is gone
 }
 
-// serveAsset answers with an embedded file that is not a template.
+// serveAsset returns a handler that serves a static embedded file.
 func serveAsset(name, contentType string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		text, err := assets.ReadFile(name)

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# picture.sh PROGRAM PNG: photographs the status page for the README; make picture runs it, as root.
-# It starts three daemons, some scheduled jobs, and processes that wait for each other. All of them
-# run in namespaces of their own, so they reach no network, and they end with this script.
+# picture.sh PROGRAM PNG: takes a screenshot of the status page for the README. make picture runs
+# it, as root. It starts three daemons, some scheduled jobs, and processes that wait for each other.
+# They all run in their own namespaces, so they have no network access and exit with this script.
 set -euo pipefail
 if [ $$ != 1 ]; then
 	command -v chromium >/dev/null || { echo "needs: apt install chromium" >&2; exit 1; }
@@ -22,8 +22,8 @@ start_host() {
 	[ "$line" = ready ]
 }
 
-# start_run NAME HOST PATH [OPTION…]: starts a command of that name under a lock, and returns when
-# the lock is listed as held or awaited.
+# start_run NAME HOST PATH [OPTION…]: starts a command called NAME under a lock on PATH, and returns
+# once the lock is listed as held or requested.
 start_run() {
 	ln -s "$(command -v sleep)" "$1"
 	"$program" run --quiet "${@:4}" "$2$3" "./$1" 1000 &

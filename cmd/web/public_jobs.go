@@ -15,7 +15,8 @@ import (
 // that hidden jobs cannot crowd out public ones.
 const pageJobsRead = 10_000
 
-// Jobs are the scheduled jobs whose files anyone may read, and whose paths contain the filter.
+// Jobs are the scheduled jobs whose files are world-readable, limited to paths that contain the
+// filter.
 type Jobs struct {
 	List []Job `json:"list"` // those that need attention first, then by path
 	More bool  `json:"more"` // the page leaves some out
@@ -36,7 +37,7 @@ type JobCounts struct {
 // A Job is a row of `lockfs jobs`. It never includes the job's output, which can contain secrets.
 type Job struct {
 	Path
-	Run                      // the last one, except that State can also be overdue
+	Run                      // the latest run, except that State can also be overdue
 	NeedsAttention bool      `json:"needs-attention"`
 	Running        bool      `json:"running,omitempty"` // also true while State is overdue
 	Period         string    `json:"period,omitempty"`
@@ -56,11 +57,12 @@ type Run struct {
 	ExitCode *int      `json:"exit,omitempty"`
 }
 
-// PublicJobs is PublicLocks for jobs. It also counts all jobs; if no mount is open to all users,
-// they are all hidden.
+// PublicJobs returns the jobs that every user on this machine may see and whose paths contain
+// filter, along with counts of all jobs. If no mount is open to all users, every job counts as
+// hidden and the list is nil.
 func PublicJobs(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) (*Jobs, JobCounts) {
 	var counts JobCounts
-	mount, public := slices.IndexFunc(mounts, isPublic), []Job{} // not nil: JSON shows it
+	mount, public := slices.IndexFunc(mounts, isPublic), []Job{} // non-nil, so that JSON shows []
 	for n := range v.JobFiles() {
 		isHidden := mount < 0 || !mounts[mount].FS().IsWorldReadable(n)
 		if (isHidden && counts.Hidden == pageJobsRead) || (!isHidden && len(public) == pageJobsRead) {

@@ -21,28 +21,29 @@ import (
 
 // Limits of the status page.
 const (
-	pageRows      = 200    // rows of each table
-	pageLocksRead = 50_000 // locks that are read for one page
+	pageRows      = 200    // rows per table
+	pageLocksRead = 50_000 // locks scanned for one page
 	pageCycles    = 20
-	pageQueue     = 8 // requests for one file that come before those for the next one
-	pageBlockers  = 8 // of one request
-	pageInherited = 8 // processes that one request is shown to inherit from
+	pageQueue     = 8 // requests listed per file before other files get a turn
+	pageBlockers  = 8 // blockers listed per request
+	pageInherited = 8 // processes listed per request as sources of inherited locks
 
-	blockersRead = 64 // locks and requests that are looked at as blockers of one request
+	blockersRead = 64 // candidate blockers examined per request
 )
 
-// A publicReader describes the locks and requests that every user of this machine may see.
+// A publicReader extracts from a state view the locks and requests that every user on this machine
+// may see.
 type publicReader struct {
 	view    *state.View
 	mountFS *fs.FS
 	now     time.Time
-	filter  string                              // part of the path, as the page shows it; "": all
+	filter  string                              // substring of the displayed path; "" matches all
 	cycles  map[state.ReportKey]state.CycleLink // the requests in suspected deadlocks
-	users   map[uint32]string                   // the names that have been looked up
+	users   map[uint32]string                   // cache of user names by UID
 }
 
-// PublicLocks returns the locks and requests that every user of this machine may see, and whose
-// paths contain a text. It returns nil if no mount is open to all users.
+// PublicLocks returns the locks and requests that every user on this machine may see and whose
+// paths contain filter. It returns nil if no mount is open to all users.
 func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) *Locks {
 	p := publicReader{view: v, now: now, filter: filter, cycles: map[state.ReportKey]state.CycleLink{}, users: map[uint32]string{}}
 	for _, m := range mounts {
@@ -54,7 +55,7 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 		return nil
 	}
 
-	// not nil: JSON shows them
+	// The lists are non-nil, so that JSON shows [] rather than null.
 	l := &Locks{Filter: filter, Held: []Lock{}, Waiting: []Lock{}, Deadlocks: []Deadlock{}}
 	for _, x := range v.Suspicions() {
 		for _, link := range x.Links {
@@ -66,6 +67,7 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 	held, waits := p.findLocks(&l.More)
 	orphans := p.findOrphans(&l.More)
 	l.HeldTotal, l.WaitingTotal = len(held)+len(orphans), len(waits)
+
 	for _, x := range p.chooseHeld(held, orphans) {
 		l.Held = append(l.Held, p.describeLock(x))
 	}
@@ -80,8 +82,8 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 	return l
 }
 
-// findLocks returns the public locks and requests that match the filter. more is set if there are too
-// many to read.
+// findLocks returns the public locks and requests that match the filter. It sets *more if it stops
+// at pageLocksRead.
 func (p *publicReader) findLocks(more *bool) (held, waits []*state.Report) {
 	read, last, matches := 0, uint64(0), false // reports are ordered by file
 	for r := range p.view.AllReports() {
@@ -104,7 +106,8 @@ func (p *publicReader) findLocks(more *bool) (held, waits []*state.Report) {
 	return held, waits
 }
 
-// findOrphans is like find for orphan locks, which no host reports.
+// findOrphans returns the public orphan locks that match the filter, which findLocks misses because
+// no host reports them. It sets *more if it stops at pageLocksRead.
 func (p *publicReader) findOrphans(more *bool) (orphans []*state.PersistentLock) {
 	read := 0
 	for x := range p.view.AllPersistentLocks() {
@@ -124,7 +127,7 @@ func (p *publicReader) matches(ino uint64) bool {
 	return p.filter == "" || strings.Contains(NewPath(p.view.Path(ino)).Text, p.filter)
 }
 
-// chooseHeld returns the oldest held locks.
+// chooseHeld returns the oldest held and orphan locks, up to pageRows.
 func (p *publicReader) chooseHeld(held []*state.Report, orphans []*state.PersistentLock) (oldest []lockd.StateLock) {
 	slices.SortFunc(held, compareAge)
 	for _, r := range firstRows(held) {
@@ -138,8 +141,8 @@ func (p *publicReader) chooseHeld(held []*state.Report, orphans []*state.Persist
 	return firstRows(oldest)
 }
 
-// chooseWaiters returns the requests for the page: those in suspected deadlocks, then the oldest ones
-// of each file, then the others.
+// chooseWaiters returns up to pageRows requests to show: those in suspected deadlocks, then the
+// oldest few for each file, then the rest.
 func (p *publicReader) chooseWaiters(waits []*state.Report) []*state.Report {
 	slices.SortFunc(waits, compareAge)
 	rank, queued := make(map[*state.Report]int, len(waits)), map[uint64]int{}
@@ -157,7 +160,7 @@ func firstRows[T any](list []T) []T { return list[:min(len(list), pageRows)] }
 
 func compareAge(a, b *state.Report) int { return cmp.Compare(a.Since, b.Since) }
 
-// describeLock describes a lock, or a request without what blocks it.
+// describeLock converts a lock or request for the page, without its blockers.
 func (p *publicReader) describeLock(x lockd.StateLock) Lock {
 	l := Lock{Path: NewPath(p.view.Path(x.Ino)), Process: p.process(x), Mode: newMode(x), Since: time.Unix(0, x.Since), Age: timeSince(p.now, x.Since)}
 	if fence := p.view.FenceOf(x.Ino, x.Mode); fence != state.NoFence && x.Orphan == nil && x.Range == nil {
@@ -173,7 +176,8 @@ func (p *publicReader) describeLock(x lockd.StateLock) Lock {
 	return l
 }
 
-// describeWaiter describes a request.
+// describeWaiter converts a waiting request for the page, including its blockers and inherited
+// locks.
 func (p *publicReader) describeWaiter(r *state.Report) Lock {
 	l := p.describeLock(lockd.ReportedLock(p.view, r))
 	link, inCycle := p.cycles[r.ReportKey]
@@ -195,8 +199,8 @@ func (p *publicReader) describeWaiter(r *state.Report) Lock {
 	return l
 }
 
-// addBlockers adds the processes whose locks block a request or, if there are none, those whose
-// earlier requests do.
+// addBlockers adds to l the processes whose locks block the request r or, if there are none, the
+// processes whose requests are queued ahead of it.
 func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
 	var earlier []Blocker
 	link, looks := p.cycles[r.ReportKey], 0
@@ -209,6 +213,7 @@ func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
 		if !p.isPublicBlocker(l, by.Ino) {
 			continue
 		}
+
 		list := &l.BlockedBy
 		if by.IsWait {
 			list = &earlier
@@ -219,23 +224,24 @@ func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
 			*list = append(*list, b)
 		}
 	}
+
 	if len(l.BlockedBy) == 0 {
 		l.BlockedBy = earlier
 	}
 	if n := p.view.Node(r.WaitsAt); looks == 0 && n != nil && n.Dir {
-		l.MoreBlockers = true // the search below a directory is bounded
+		l.MoreBlockers = true // the search below a directory may have stopped early
 	}
 }
 
-// isPublicBlocker reports whether the page may name a process that blocks a request by its lock of
-// a resource. If not, the request only says that it has more blockers.
+// isPublicBlocker reports whether the page may name a blocker whose lock is on the resource ino. If
+// not, it sets l.MoreBlockers instead.
 func (p *publicReader) isPublicBlocker(l *Lock, ino uint64) bool {
 	isPublic := p.mountFS.IsPublic(ino)
 	l.MoreBlockers = l.MoreBlockers || !isPublic
 	return isPublic
 }
 
-// describeBlocker describes a public lock or request that blocks a request.
+// describeBlocker converts a public lock or request that blocks another request for the page.
 func (p *publicReader) describeBlocker(x lockd.StateLock, inCycle bool) Blocker {
 	b := Blocker{Process: p.process(x), Waits: x.IsWait, Deadlock: inCycle}
 	if x.Mode != queue.None {
@@ -256,7 +262,8 @@ func (p *publicReader) describeDeadlock(x *state.DeadlockRecord) Deadlock {
 		w := p.describeLock(recorded(party.Wait, party.Host))
 		w.Deadlock = true
 		w.BlockedBy = []Blocker{p.describeBlocker(recorded(party.Blocker, party.BlockerHost), true)}
-		// this process has its blocker, perhaps by inheritance
+		// The previous member is blocked by a lock that this process holds. If that lock is listed
+		// under another process, this one has inherited it.
 		before := x.Members[(i+len(x.Members)-1)%len(x.Members)]
 		if from := recorded(before.Blocker, before.BlockerHost).Party.String(); from != w.Name {
 			w.Inherits = []string{from}
@@ -275,7 +282,8 @@ func (p *publicReader) process(x lockd.StateLock) Process {
 	return process
 }
 
-// holderOf says whose hold it is: "alice", "alice (as root)" under sudo, or "pipeline-17 (as ci)".
+// holderOf describes who took a hold: "alice", "alice (as root)" under sudo, or "pipeline-17 (as
+// ci)".
 func (p *publicReader) holderOf(hold *state.PersistentLock) string {
 	name, isKnown := p.users[hold.UID]
 	if !isKnown {
@@ -286,7 +294,7 @@ func (p *publicReader) holderOf(hold *state.PersistentLock) string {
 		p.users[hold.UID] = name
 	}
 
-	// The caller chose the label, so the real user always appears beside it.
+	// The label is user-supplied, so always show the real user next to it.
 	label := state.ParseHoldLabel(hold.Options.Note)
 	if who := cmp.Or(label.Owner, label.SudoUser); who != "" {
 		return who + " (as " + name + ")"
@@ -302,12 +310,13 @@ func newMode(x lockd.StateLock) Mode {
 	return m
 }
 
-// timeSince returns the time since ns, in nanoseconds since 1970.
+// timeSince returns the time from ns, in Unix nanoseconds, until now, rounded to 0.1 s and never
+// negative.
 func timeSince(now time.Time, ns int64) time.Duration {
 	return max(0, now.Sub(time.Unix(0, ns))).Round(100 * time.Millisecond)
 }
 
-// newestFirst yields the last n elements of a list, the last one first.
+// newestFirst yields the last n elements of list in reverse order.
 func newestFirst[T any](list []T, n int) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		for i := len(list) - 1; i >= max(0, len(list)-n); i-- {

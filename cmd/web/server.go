@@ -22,35 +22,37 @@ const (
 	headerTimeout  = 5 * time.Second
 	writeTimeout   = 20 * time.Second
 	idleTimeout    = time.Minute
-	closeTimeout   = time.Second // for requests in progress when the server ends
+	closeTimeout   = time.Second // grace period for requests in flight at Close
 )
 
-// A Daemon provides the answers. Several goroutines call its methods, from the start of the daemon
-// to its end.
+// A Daemon supplies the server's responses. Its methods are called concurrently, at any time from
+// the daemon's startup to its shutdown.
 type Daemon interface {
-	// Healthy returns nil while all parts of the daemon answer. It takes no lock. Anyone who can
-	// connect may read its error, and that of Ready.
+	// Healthy returns nil if all of the daemon's components respond. It takes no lock. Its error,
+	// like Ready's, is visible to anyone who can connect.
 	Healthy() error
-	// Ready returns nil while the host can grant locks, else why it cannot.
+	// Ready returns nil if the host can grant locks, and otherwise the reason why it cannot.
 	Ready() error
-	// Warning returns what is wrong while the host is ready, or "".
+	// Warning describes a problem that does not affect readiness, or returns "".
 	Warning() string
-	// Page returns the contents of the status page, with or without names of files and processes.
-	// With a filter it has only the locks of files whose path contains that text.
+	// Page returns the contents of the status page, including file and process names only if names
+	// is set. A non-empty filter limits it to paths that contain the filter.
 	Page(names bool, filter string) *Page
 }
 
-// A Server answers HTTP requests.
+// A Server is a daemon's HTTP server.
 type Server struct {
 	http        http.Server
 	serveResult chan error
 	page        pageCache
 }
 
-// Serve answers requests on a listener until Close is called.
+// Serve starts serving HTTP on l in the background, until Close is called. figures supplies
+// /metrics.
 func Serve(l net.Listener, d Daemon, figures prometheus.Gatherer, log *slog.Logger) *Server {
 	names := isLoopback(l.Addr())
 	s := &Server{serveResult: make(chan error, 1), page: pageCache{build: func(filter string) *Page { return d.Page(names, filter) }}}
+
 	paths := http.NewServeMux()
 	paths.Handle("GET /metrics", promhttp.HandlerFor(figures, promhttp.HandlerOpts{MaxRequestsInFlight: maxGatherings}))
 	paths.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeCheck(w, d.Healthy(), "") })
@@ -62,6 +64,7 @@ func Serve(l net.Listener, d Daemon, figures prometheus.Gatherer, log *slog.Logg
 	for _, script := range []string{"page.js", "elements.js", "graph.js"} {
 		paths.HandleFunc("GET /"+script, serveAsset(script, "text/javascript; charset=utf-8"))
 	}
+
 	s.http = http.Server{
 		Handler: checkRequests(paths, names), MaxHeaderBytes: maxHeader, ReadHeaderTimeout: headerTimeout, ReadTimeout: headerTimeout,
 		WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
@@ -70,7 +73,7 @@ func Serve(l net.Listener, d Daemon, figures prometheus.Gatherer, log *slog.Logg
 	return s
 }
 
-// Close ends the server. It waits up to closeTime for requests in progress.
+// Close shuts the server down, waiting up to closeTimeout for requests in flight.
 func (s *Server) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
@@ -84,7 +87,7 @@ func (s *Server) Close() error {
 	return err
 }
 
-// writeCheck answers a health check: "ok" and the warning, if there is one, or the error with
+// writeCheck writes the response to a health check: "ok" followed by any warning, or the error with
 // status 503.
 func writeCheck(w http.ResponseWriter, err error, warning string) {
 	if err != nil {
@@ -98,10 +101,11 @@ func writeCheck(w http.ResponseWriter, err error, warning string) {
 	}
 }
 
-// checkRequests sets the security headers and refuses requests that no handler needs to see. A
-// foreign web page can make a browser send requests to a loopback address under a host name of the
-// page's choice (DNS rebinding). So where the page shows names of files, the host name must be an
-// IP address or localhost.
+// checkRequests is middleware that sets the security headers and rejects requests with a body.
+//
+// It also prevents DNS rebinding, in which a malicious web page makes a browser send requests to a
+// loopback address under a host name that the page controls. If the status page shows file names,
+// the Host header must therefore be an IP address or localhost.
 func checkRequests(next http.Handler, names bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()

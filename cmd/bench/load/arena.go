@@ -9,25 +9,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An arena is the memory that the workers of a round share, to check that a contended lock
-// excludes. The worker that holds the lock writes its fields. They are atomic, so that a lock that
-// does not exclude shows as a wrong count and not as a data race.
+// An arena is a page of memory that all workers in a round share, to verify that a contended lock
+// is really exclusive. Only the lock's holder writes the first group of fields. They are atomic so
+// that a broken lock shows up as a wrong count rather than as a data race.
 type arena struct {
-	holder     atomic.Int64 // number of the holder + 1; 0: free
-	lastHolder atomic.Int64 // number of the last holder + 1
-	releasedAt atomic.Int64 // clock at the beginning of the last release
-	grantCount atomic.Int64 // incremented by load and store, which is only correct under the lock
+	holder     atomic.Int64 // holder's worker number + 1; 0 if free
+	lastHolder atomic.Int64 // most recent holder's worker number + 1
+	releasedAt atomic.Int64 // clock() when the last release started
+	grantCount atomic.Int64 // incremented non-atomically, so only correct under the lock
 
-	// W5: clock before and after the leader was killed; [1] is set last
+	// outage has clock() just before and after the leader was killed (W5). Index 1 is set last.
 	outage [2]atomic.Int64
-	// W5: clock at the first grant of a new lock that was requested after that
+	// firstNewLock is clock() at the first grant of a new lock requested after the kill (W5).
 	firstNewLock atomic.Int64
 }
 
-// arenaSize is the size of a page, the least that mmap(2) maps.
+// arenaSize is one page, the smallest size that mmap(2) can map.
 const arenaSize = 4096
 
-// makeArena creates and maps the file for the workers. drop unmaps and removes it.
+// makeArena creates and maps a temporary file, which the workers open by path. drop unmaps and
+// removes it.
 func makeArena() (a *arena, path string, drop func(), err error) {
 	f, err := os.CreateTemp("", "lockfs-bench-")
 	if err != nil {
@@ -59,8 +60,9 @@ func mapArena(path string) (a *arena, unmap func(), err error) {
 	return (*arena)(unsafe.Pointer(&page[0])), func() { _ = unix.Munmap(page) }, nil
 }
 
-// noteAcquire notes that a worker was granted the lock. It returns the time since the beginning of
-// the last release, and whether another worker released it.
+// noteAcquire records that worker was granted the lock, and fails if another worker still holds it.
+// It returns the nanoseconds since the last release started, and whether the previous holder was a
+// different worker.
 func (a *arena) noteAcquire(worker int, now int64) (since int64, handOff bool, err error) {
 	me := int64(worker) + 1
 	if !a.holder.CompareAndSwap(0, me) {
@@ -71,7 +73,8 @@ func (a *arena) noteAcquire(worker int, now int64) (since int64, handOff bool, e
 	return now - a.releasedAt.Load(), last != 0 && last != me, nil
 }
 
-// noteRelease notes that a worker is about to release the lock.
+// noteRelease records that worker is about to release the lock, and fails if it is not the recorded
+// holder.
 func (a *arena) noteRelease(worker int, now int64) error {
 	a.releasedAt.Store(now)
 	if me := int64(worker) + 1; !a.holder.CompareAndSwap(me, 0) {
@@ -80,8 +83,7 @@ func (a *arena) noteRelease(worker int, now int64) error {
 	return nil
 }
 
-// clock returns the time in nanoseconds on a clock that is the same for all processes of the
-// machine.
+// clock returns CLOCK_MONOTONIC in nanoseconds, which is comparable across processes.
 func clock() int64 {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {

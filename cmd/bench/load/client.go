@@ -1,24 +1,24 @@
 package load
 
-// Dial connects a client to a lock service. The format of an address depends on the service. A
-// worker makes and uses all its clients on one goroutine.
+// Dial connects a client to a lock service. The address format depends on the service. Each worker
+// creates and uses all its clients on a single goroutine.
 type Dial func(address string) (Client, error)
 
-// A Client is a connection of one process to a lock service.
+// A Client is one process's connection to a lock service.
 type Client interface {
-	// Lock returns a lock that may have been used before. It creates everything that the service
-	// needs before it can grant the lock.
+	// Lock returns a handle for a lock that may have been used before. It does any setup that the
+	// service needs in advance, so that Acquire measures only locking.
 	Lock(name string) (Lock, error)
-	// Fresh returns a lock that was never used. Acquire creates what the service needs.
+	// Fresh returns a handle for a lock that has never been used, and leaves any setup to Acquire.
 	Fresh(name string) (Lock, error)
-	// Value returns a value, which it creates if needed.
+	// Value returns a handle for the named value, creating the value if necessary.
 	Value(name string) (Value, error)
 	Close() error
 }
 
-// A Lock is one client's handle of an exclusive lock.
+// A Lock is one client's handle for an exclusive lock.
 type Lock interface {
-	// Acquire waits for the lock.
+	// Acquire blocks until the lock is granted.
 	Acquire() error
 	// Try takes the lock if it is free, and reports whether it did.
 	Try() (bool, error)
@@ -27,9 +27,9 @@ type Lock interface {
 	Remove() error
 }
 
-// A Value is one client's handle of a small value that all clients can read.
+// A Value is one client's handle for a small value that all clients can read.
 type Value interface {
-	// Read reads the value, which is at most as long as p, and returns its length.
+	// Read copies the value into p, which must be large enough, and returns its length.
 	Read(p []byte) (int, error)
 	Write(p []byte) error
 	Remove() error

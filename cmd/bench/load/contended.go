@@ -2,14 +2,15 @@ package load
 
 import "time"
 
-// prepareContended prepares W3 and W8: all clients request the same lock and release it at once. It
-// measures the wait of each request. If the lock goes to another client, it also measures the time
-// from the beginning of the release to the grant.
+// prepareContended sets up workloads W3 and W8, in which all clients repeatedly acquire and
+// immediately release the same lock. It measures how long each request waits and, when the lock
+// passes to another client, the time from the start of the release to the grant.
 func prepareContended(t *workerRound) (workloadSteps, error) {
 	lock, err := t.client.Lock(t.Name)
 	if err != nil {
 		return workloadSteps{}, err
 	}
+
 	turn := func(o *workerResult) error {
 		asked := clock()
 		if err := lock.Acquire(); err != nil {
@@ -20,15 +21,18 @@ func prepareContended(t *workerRound) (workloadSteps, error) {
 		if err != nil {
 			return err
 		}
+
 		o.add(uint64(granted - asked))
 		if handOff {
 			o.Second.add(uint64(max(0, since)))
 		}
+
 		if err := t.arena.noteRelease(t.Worker, clock()); err != nil {
 			return err
 		}
 		return lock.Release()
 	}
+
 	held := false
 	return workloadSteps{
 		run: func(o *workerResult) error {

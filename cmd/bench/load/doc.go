@@ -1,16 +1,16 @@
-// Package load has the workloads that `lockfs bench` and the comparison with other lock services
-// measure. They run on every service that implements Client. workload.go has the table of
-// workloads.
+// Package load implements the workloads for `lockfs bench` and for the comparison with other lock
+// services. They run against any service that implements Client. workload.go lists the workloads,
+// which are named W1, W2 and so on.
 //
 //	Pool ─► workers: round                                  (one JSON line in)
 //	     ◄─ prepared, ran, held, checked, cleaned up        (one JSON line out each;
 //	                                                         all workers take a step together)
 //
-// A worker is a process (for file systems, whose calls block a thread) or a goroutine (for services
-// with a client library). All workers run on one machine. When they contend for a lock, they share
-// a page of memory, the arena, where each records itself as the holder. A workload fails, and gives
-// no figures, if two workers hold one lock, if a held lock is granted to another client, if the
-// counts of the clients do not add up, or if a reader sees an older value than before.
+// A worker is either a process (for file systems, whose calls block a thread) or a goroutine (for
+// services with a client library). All workers run on one machine. When they contend for a lock,
+// each records itself as the holder in a shared page of memory, the arena. A workload fails without
+// results if two workers hold the same lock, if a held lock is granted to another client, if the
+// clients' counts do not add up, or if a reader sees a value go back to an older version.
 //
-// The package has no compatibility promise. It is outside of internal only because tests import it.
+// The package makes no compatibility promise. It is outside internal only because tests import it.
 package load

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Figures are the result of one measurement. The times are those of a pair of acquire and release
-// (W1, W2, W6, W9), of an acquire (W3, W4, W5, W8), or of one call.
+// Figures are the results of one measurement. Depending on the workload, the latencies are for an
+// acquire and release pair (W1, W2, W6, W9), an acquire alone (W3, W4, W5, W8), or a single call.
 type Figures struct {
 	Ops          uint64        `json:"ops"`
 	Elapsed      time.Duration `json:"elapsed_ns"`
@@ -22,30 +22,31 @@ type Figures struct {
 	News         *Propagation  `json:"news,omitempty"`     // W7
 }
 
-// HandOff says how a contended lock moves from client to client.
+// HandOff describes how quickly and fairly a contended lock passes between clients.
 type HandOff struct {
-	PerSecond float64 `json:"per_second"` // grants to a client that was not the last holder
-	// time from the beginning of the release to the next client's grant
+	PerSecond float64 `json:"per_second"` // grants to a client other than the previous holder
+	// P50 and P99 are the times from the start of a release to the next client's grant.
 	P50        uint64  `json:"p50_ns"`
 	P99        uint64  `json:"p99_ns"`
 	LeastShare float64 `json:"least_share"` // fewest grants of a client, divided by the mean
 	MostShare  float64 `json:"most_share"`  // most grants of a client, divided by the mean
-	// longest wait, divided by that of a strictly fair queue: clients / grants a second
+	// WaitToFair is the longest wait divided by the wait in a strictly fair queue, which is the
+	// number of clients divided by the grants per second.
 	WaitToFair float64 `json:"wait_to_fair"`
 }
 
-// Outage says what clients notice when the leader dies.
+// Outage describes the disruption that clients see when the leader dies.
 type Outage struct {
-	// time until every client has been granted a new lock
+	// NewLock is the time until every client has been granted a new lock.
 	NewLock  time.Duration `json:"new_lock_ns"`
 	WarmGap  time.Duration `json:"warm_gap_ns"` // longest time without a grant of a cached lock
 	Failures int           `json:"failures"`    // failed calls
 }
 
-// Propagation says how fast readers see a new value.
+// Propagation describes how quickly readers see a new value.
 type Propagation struct {
 	Changes int `json:"changes"`
-	// time from the beginning of the write to a client's first read of the value
+	// P50 and Max are the times from the start of a write until a client first reads the value.
 	P50 uint64 `json:"p50_ns"`
 	Max uint64 `json:"max_ns"`
 }
@@ -68,6 +69,7 @@ func summarize(j Job, outcomes []workerResult, a *arena) (Figures, error) {
 		sum.Failures += o.Failures
 		sum.Changes += o.Changes
 	}
+
 	if all.Ops == 0 || sum.Elapsed <= 0 {
 		return f, fmt.Errorf("nothing was done in %v", sum.Elapsed)
 	}
@@ -75,6 +77,7 @@ func summarize(j Job, outcomes []workerResult, a *arena) (Figures, error) {
 		Ops: all.Ops, Elapsed: sum.Elapsed, OpsPerSecond: float64(all.Ops) / sum.Elapsed.Seconds(),
 		P50: all.quantile(0.50), P90: all.quantile(0.90), P99: all.quantile(0.99), Max: all.Max,
 	}
+
 	switch strings.ToUpper(j.Workload) {
 	case "W3", "W8":
 		if n := uint64(a.grantCount.Load()); n != all.Ops {
@@ -93,14 +96,15 @@ func summarize(j Job, outcomes []workerResult, a *arena) (Figures, error) {
 	case "W5":
 		f.Outage = &Outage{NewLock: sum.NewLockAfter, WarmGap: sum.WarmGap, Failures: sum.Failures}
 	}
+
 	if sum.Changes > 0 {
 		f.News = &Propagation{Changes: sum.Changes, P50: second.quantile(0.50), Max: second.Max}
 	}
 	return f, nil
 }
 
-// Median returns the median of several measurements: by operations a second, for W5 by the time to
-// a new lock.
+// Median returns the median measurement, ranked by throughput or, for the leader failure workload
+// (W5), by the time until a new lock is granted.
 func Median(of []Figures) Figures {
 	by := func(f Figures) float64 {
 		if f.Outage != nil {

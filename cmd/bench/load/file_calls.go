@@ -8,8 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onFile prepares a workload that repeats one system call on a file of the worker's own with a
-// value of 64 bytes. fd is a descriptor of the file without a lock.
+// onFile sets up a workload that repeats one file operation on a 64-byte file private to the
+// worker. call receives the file's path and a descriptor that holds no lock, and returns the
+// operation.
 func (t *workerRound) onFile(call func(path *byte, fd uintptr) func() unix.Errno) (workloadSteps, error) {
 	c, ok := t.client.(*fileClient)
 	if !ok {
@@ -19,6 +20,7 @@ func (t *workerRound) onFile(call func(path *byte, fd uintptr) func() unix.Errno
 	if err != nil {
 		return workloadSteps{}, err
 	}
+
 	v := value.(*fileValue)
 	op := call(v.path, v.fd)
 	repeated := func() error {
@@ -31,6 +33,7 @@ func (t *workerRound) onFile(call func(path *byte, fd uintptr) func() unix.Errno
 		run:     func(o *workerResult) error { return t.repeat(o, repeated) },
 		cleanUp: func() { _ = v.Remove() },
 	}
+
 	if err := errors.Join(v.Write(make([]byte, valueSize)), warmUp(repeated)); err != nil {
 		a.cleanUp()
 		return workloadSteps{}, err

@@ -15,8 +15,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/sysmon"
 )
 
-// Files returns a client of locks that are files in a directory. For "open:DIR" it opens and closes
-// the file, as with lockfs; for "flock:DIR" it calls flock(2) on a descriptor that stays open.
+// Files is a Dial for locks that are files in a directory. With the address "open:DIR", the client
+// locks by opening and closing a file, as in lockfs. With "flock:DIR", it calls flock(2) on a
+// descriptor that stays open.
 func Files(address string) (Client, error) {
 	by, dir, _ := strings.Cut(address, ":")
 	switch by {
@@ -28,27 +29,30 @@ func Files(address string) (Client, error) {
 	return nil, fmt.Errorf("%q: expected open:DIR or flock:DIR", address)
 }
 
-// PrepareProcess prepares a process for being a worker of Files. The calls bypass the scheduler of
-// the Go runtime (RawSyscall), because a worker runs nothing else meanwhile and only the kernel and
-// the daemon are to be measured. Garbage is collected between the rounds (CollectGarbage). With one
-// processor and no goroutine locked to a thread, the runtime continues in the same thread after a
-// long call. With more processors it woke other threads, which took a tenth of the machine with 64
-// workers. The monitor threads of 64 workers take a twentieth, and have nothing to do here.
+// PrepareProcess tunes the Go runtime in a worker process that uses Files, so that only the kernel
+// and the daemon are measured. The client's system calls bypass the Go scheduler (RawSyscall),
+// since a worker has nothing else to run, and garbage is collected only between rounds
+// (CollectGarbage).
+//
+// With GOMAXPROCS=1 and no goroutine locked to a thread, the runtime stays on the same thread after
+// a long call. With more, it wakes other threads, which costs 10% of the machine with 64 workers.
+// The runtime's sysmon threads would cost another 5%, so they are slowed down.
 func PrepareProcess() {
 	debug.SetGCPercent(-1)
 	runtime.GOMAXPROCS(1)
-	_ = sysmon.SlowDown(time.Second) // only root may; others measure a little less
+	_ = sysmon.SlowDown(time.Second) // needs root; without it, results are slightly lower
 }
 
-// CollectGarbage is called by a prepared process between rounds.
+// CollectGarbage must be called between rounds, because PrepareProcess disables automatic garbage
+// collection.
 func CollectGarbage() { runtime.GC() }
 
-// A fileClient uses locks in one directory.
+// A fileClient is a Client whose locks and values are files in one directory.
 type fileClient struct {
 	dir         string
 	flock       bool
 	open        []uintptr // descriptors to close with the client
-	createdDirs []string  // created directories; the client removes the empty ones when it closes
+	createdDirs []string  // removed by Close if they are empty
 }
 
 func (f *fileClient) Close() error {
@@ -72,7 +76,7 @@ func (f *fileClient) Lock(name string) (Lock, error) {
 	if err != nil {
 		return nil, err
 	}
-	// An open with O_RDONLY creates the file and takes no lock.
+	// Opening with O_RDONLY creates the file without locking it.
 	fd, errno := openFile(l.path, unix.O_RDONLY|unix.O_CREAT)
 	if errno != 0 {
 		return nil, fmt.Errorf("make %s: %w", l.name, errno)
@@ -96,7 +100,8 @@ func (f *fileClient) Fresh(name string) (Lock, error) {
 	return &openLock{fileName: l, flags: unix.O_RDWR | unix.O_CREAT, fd: noFD}, nil
 }
 
-// pathOf returns the path of a name, and creates its directory.
+// pathOf returns the full path for a lock or value name, creating its parent directory if
+// necessary.
 func (f *fileClient) pathOf(name string) (fileName, error) {
 	full := filepath.Join(f.dir, name)
 	if dir := filepath.Dir(full); dir != f.dir && !slices.Contains(f.createdDirs, dir) {
@@ -109,7 +114,7 @@ func (f *fileClient) pathOf(name string) (fileName, error) {
 	return fileName{path, full}, err
 }
 
-// A fileName is a path for system calls and for messages.
+// A fileName holds a path in two forms: NUL-terminated for system calls, and as a string.
 type fileName struct {
 	path *byte
 	name string
@@ -117,7 +122,7 @@ type fileName struct {
 
 func (n fileName) Remove() error { return unix.Unlink(n.name) }
 
-// noFD stands for no descriptor.
+// noFD marks a descriptor field as not open.
 const noFD = ^uintptr(0)
 
 // An openLock is acquired by open(2) and released by close(2).
@@ -155,8 +160,8 @@ func (l *openLock) Release() error {
 	return nil
 }
 
-// A flockLock is acquired and released by flock(2). If it is fresh, Acquire opens the descriptor
-// and Release closes it.
+// A flockLock is acquired and released with flock(2). If isFresh is set, Acquire also opens the
+// file and Release closes it.
 type flockLock struct {
 	fileName
 	fd      uintptr
@@ -209,7 +214,7 @@ func (l *flockLock) Release() error {
 	return nil
 }
 
-// Value opens the file for reading, once. Each write opens it for writing, which takes the lock.
+// Value opens the file once for reading. Each Write reopens it for writing, which takes the lock.
 func (f *fileClient) Value(name string) (Value, error) { return f.openValue(name, 0) }
 
 // LinearizableValue implements LinearizableClient.
@@ -258,10 +263,10 @@ func (v *fileValue) Write(p []byte) error {
 	return nil
 }
 
-// Cached returns the value with a copy in memory.
+// Cached returns a handle that caches the value in memory.
 func (v *fileValue) Cached() Value { return &cachedValue{fileValue: v} }
 
-// A keptValue is read from its copy while the ctime of the file stays the same.
+// A cachedValue serves reads from memory for as long as the ctime of the file is unchanged.
 type cachedValue struct {
 	*fileValue
 	ctime unix.Timespec
@@ -269,7 +274,7 @@ type cachedValue struct {
 	st    unix.Stat_t
 }
 
-// Read gets the ctime before it reads the value, so that the copy is at least as new as the ctime.
+// Read fetches the ctime before the value, so that the cached copy is never older than its ctime.
 func (k *cachedValue) Read(p []byte) (int, error) {
 	if _, _, errno := unix.RawSyscall(unix.SYS_FSTAT, k.fd, uintptr(unsafe.Pointer(&k.st)), 0); errno != 0 {
 		return 0, fmt.Errorf("stat %s: %w", k.name, errno)

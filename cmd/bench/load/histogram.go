@@ -2,10 +2,10 @@ package load
 
 import "math/bits"
 
-// A histogram counts durations in nanoseconds with a precision of 1/64.
+// A histogram counts durations in nanoseconds, with a relative precision of 1/64.
 type histogram struct {
 	Count [buckets]uint32 `json:"-"`
-	// pairs of bucket and count, for the transfer to the parent
+	// Sparse holds alternating bucket indexes and counts, the form in which workers send them.
 	Sparse []uint32 `json:"hist"`
 	Ops    uint64   `json:"ops"`
 	Max    uint64   `json:"max"`
@@ -16,14 +16,14 @@ const (
 	buckets = (64 - subBits) << subBits
 )
 
-// bucket returns the bucket of a duration. Durations below 2^subBits have a bucket each, longer
-// ones are rounded to subBits significant bits.
+// bucket returns the index of the bucket for a duration. Durations below 2^subBits each have their
+// own bucket. Above that, each power of two is divided into 2^subBits buckets.
 func bucket(ns uint64) int {
 	shift := max(0, bits.Len64(ns)-subBits-1)
 	return shift<<subBits + int(ns>>shift)
 }
 
-// bucketStart returns the least duration of a bucket.
+// bucketStart returns the smallest duration that falls into bucket b.
 func bucketStart(b int) uint64 {
 	shift := max(0, b>>subBits-1)
 	return uint64(b-shift<<subBits) << shift
@@ -44,8 +44,7 @@ func (h *histogram) merge(o *histogram) {
 	h.Max = max(h.Max, o.Max)
 }
 
-// quantile returns the duration that the fraction q of all durations does not exceed, or 0 if there
-// are none.
+// quantile returns the q-quantile (0 to 1) of the recorded durations, or 0 if there are none.
 func (h *histogram) quantile(q float64) uint64 {
 	rank := uint64(q * float64(h.Ops))
 	var seen uint64
@@ -58,7 +57,8 @@ func (h *histogram) quantile(q float64) uint64 {
 	return h.Max
 }
 
-// pack and unpack convert the counts for the transfer from a worker to its parent.
+// pack fills Sparse from Count before a worker sends the histogram to its parent. unpack reverses
+// it.
 func (h *histogram) pack() {
 	for i, n := range h.Count {
 		if n > 0 {

@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// A Job is one measurement.
+// A Job describes one measurement of a workload.
 type Job struct {
 	Workload  string
 	Clients   int
-	Addresses []string      // addresses of the hosts; the clients are distributed over them in turn
+	Addresses []string      // one per host; clients are assigned round-robin
 	For       time.Duration // duration of the measurement
-	// W4: locks held at once by all clients together, rounded up to the same number for each
+	// Locks is the total number of locks held at once in W4, rounded up to a multiple of Clients.
 	Locks    int
-	Unlocked bool         // the service has no locks; only the calls are measured
+	Unlocked bool         // the service does not lock, so skip the exclusion checks
 	Outage   func() error // W5: kills the leader
 	Held     func() error // W4: called while the locks are held; may be nil
 }
@@ -38,12 +38,14 @@ func (p *Pool) Measure(j Job) (Figures, error) {
 	if n > len(p.workers) || n < 1 || len(j.Addresses) == 0 {
 		return Figures{}, fmt.Errorf("%d clients for %d workers, %d addresses", n, len(p.workers), len(j.Addresses))
 	}
+
 	workers := p.workers[:n]
 	shared, path, drop, err := makeArena()
 	if err != nil {
 		return Figures{}, err
 	}
 	defer drop()
+
 	p.seq++
 	name := fmt.Sprintf("%s-%s-%d-", strings.ToLower(j.Workload), p.namePrefix, p.seq)
 	limit := j.For + stepTimeout
@@ -53,8 +55,10 @@ func (p *Pool) Measure(j Job) (Figures, error) {
 	if _, err := runStep(workers, limit, func(i int) any { return j.round(i, n, name, path) }); err != nil {
 		return Figures{}, err
 	}
-	// all workers have mapped it; removed now, it is not left behind if this process is killed
+	// All workers have mapped the file. Remove it now, so that it is not left behind if this
+	// process is killed.
 	os.Remove(path)
+
 	outage := make(chan error, 1)
 	if j.Outage != nil {
 		stop := time.AfterFunc(j.For, func() { outage <- killLeader(shared, j.Outage) })
@@ -62,7 +66,8 @@ func (p *Pool) Measure(j Job) (Figures, error) {
 	} else {
 		outage <- nil
 	}
-	// The steps run, hold and check.
+
+	// Take the workers through the remaining steps: run, hold, check and clean up.
 	if _, err := runStep(workers, limit, continueLine); err != nil {
 		return Figures{}, err
 	}
@@ -81,6 +86,7 @@ func (p *Pool) Measure(j Job) (Figures, error) {
 	if err != nil {
 		return Figures{}, err
 	}
+
 	f, err := summarize(j, outcomes, shared)
 	if err != nil {
 		return Figures{}, fmt.Errorf("%s: %w", j.Workload, err)
@@ -91,7 +97,7 @@ func (p *Pool) Measure(j Job) (Figures, error) {
 
 func continueLine(int) any { return "go on" }
 
-// killLeader kills the leader and stores the time for the workers.
+// killLeader calls outage to kill the leader, and records in the arena when that started and ended.
 func killLeader(a *arena, outage func() error) error {
 	a.outage[0].Store(clock())
 	if err := outage(); err != nil {
@@ -101,7 +107,8 @@ func killLeader(a *arena, outage func() error) error {
 	return nil
 }
 
-// round returns the task of worker i of n.
+// round returns the task for worker i of n. name prefixes the lock names, and path is the arena
+// file.
 func (j Job) round(i, n int, name, path string) round {
 	host := func(i int) string {
 		if strings.EqualFold(j.Workload, "W5") {

@@ -10,13 +10,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// keyName returns the name of key i of a worker. All workers share one directory.
+// keyName returns the name of a worker's i-th key. All workers' keys are in the same directory.
 func (t *workerRound) keyName(worker, i int) string {
 	return fmt.Sprintf("%skeys/%d-%d", t.Name, worker, i)
 }
 
-// prepareKeys prepares W9: every acquire is of a new key, as in an application with a lock per
-// order. Unlike in W6, removing the key is part of the measured time.
+// prepareKeys sets up workload W9, which locks a new key every time, like an application with one
+// lock per order. Unlike in W6, the measured time includes removing the key.
 func prepareKeys(t *workerRound) (workloadSteps, error) {
 	newKey := t.client.Fresh
 	if f, ok := t.client.(*fileClient); ok && !f.flock {
@@ -25,6 +25,7 @@ func prepareKeys(t *workerRound) (workloadSteps, error) {
 		}
 		newKey = f.ephemeralKey
 	}
+
 	acquire := func(i int) (Lock, error) {
 		l, err := newKey(t.keyName(t.Worker, i))
 		if err != nil {
@@ -33,7 +34,8 @@ func prepareKeys(t *workerRound) (workloadSteps, error) {
 		return l, l.Acquire()
 	}
 	release := func(l Lock) error { return errors.Join(l.Release(), l.Remove()) }
-	var held Lock // key 0, for the check
+
+	var held Lock // key 0, held during the exclusion check
 	used := 0
 	return workloadSteps{
 		run: func(o *workerResult) error {
@@ -62,7 +64,8 @@ func prepareKeys(t *workerRound) (workloadSteps, error) {
 	}, nil
 }
 
-// makeEphemeralDir creates the directory of a key, and checks that the daemon can create keys.
+// makeEphemeralDir creates the parent directory of key and marks it ephemeral. It fails if the
+// daemon is too old to support the create alias.
 func (f *fileClient) makeEphemeralDir(key string) error {
 	n, err := f.pathOf(key)
 	if err != nil {
@@ -80,7 +83,8 @@ func (f *fileClient) makeEphemeralDir(key string) error {
 
 const createAlias = "@ex,create"
 
-// ephemeralKey returns the lock of a key in a directory from makeEphemeralDir.
+// ephemeralKey returns a lock that creates its own file, in a directory prepared by
+// makeEphemeralDir.
 func (f *fileClient) ephemeralKey(name string) (Lock, error) {
 	n, err := f.pathOf(name + createAlias)
 	return &ephemeralLock{openLock{fileName: n, flags: unix.O_RDONLY, fd: noFD}}, err

@@ -21,7 +21,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A service is a lock service in memory. Each flaw makes it break one guarantee.
+// A service is an in-memory lock service. Its flaw flags each make it break one guarantee.
 type service struct {
 	mu     sync.Mutex
 	free   sync.Cond
@@ -29,9 +29,9 @@ type service struct {
 	values map[string][]byte
 
 	shares  bool         // grants a held lock to another client
-	tries   bool         // a try succeeds although the lock is held
+	tries   bool         // a try-lock succeeds although the lock is held
 	forgets bool         // a read sometimes returns the previous value
-	reads   atomic.Int64 // counted, for forgets
+	reads   atomic.Int64 // counts reads, so that forgets can pick every 100th
 	before  map[string][]byte
 	down    atomic.Bool // every call fails
 }
@@ -116,7 +116,7 @@ func (v memoryValue) Write(p []byte) error {
 
 func (v memoryValue) Remove() error { return nil }
 
-// job returns a short job.
+// job returns a short Job for the named workload.
 func job(name string) Job {
 	return Job{Workload: name, Clients: 4, Addresses: []string{"a", "b"}, For: 20 * time.Millisecond, Locks: 100}
 }
@@ -190,7 +190,7 @@ func TestBroken(t *testing.T) {
 	} {
 		t.Run(c.workload, func(t *testing.T) {
 			var err error
-			// a single run may miss the flaw
+			// Repeat, because a single run may miss the flaw.
 			for end := time.Now().Add(time.Minute); err == nil && time.Now().Before(end); {
 				s := newService()
 				c.flaw(s)
@@ -212,7 +212,7 @@ func TestUnlocked(t *testing.T) {
 	}
 }
 
-// TestArena checks that one of two holders notices a lock that was granted twice.
+// TestArena checks that the arena detects a second holder, and a release by a non-holder.
 func TestArena(t *testing.T) {
 	var a arena
 	if _, handOff, err := a.noteAcquire(1, 10); handOff || err != nil {
@@ -232,8 +232,8 @@ func TestArena(t *testing.T) {
 	}
 }
 
-// TestFiles runs the workloads on a plain directory, where flock(2) excludes and open(2) does not,
-// and checks that they remove their files.
+// TestFiles runs the workloads on a local directory, where flock(2) is exclusive but open(2) is
+// not, and checks that they remove their files.
 func TestFiles(t *testing.T) {
 	c, err := StartProcesses(5+mixedReaders, "worker")
 	if err != nil {
@@ -241,7 +241,8 @@ func TestFiles(t *testing.T) {
 	}
 	dir := t.TempDir()
 	for _, w := range Workloads {
-		// a plain file's ctime may be the same after two commits
+		// Skip W5, which needs a leader, and kept, because a local file's ctime may be the same
+		// after two writes.
 		if w.Name == "W5" || w.Name == "kept" {
 			continue
 		}

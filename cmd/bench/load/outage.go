@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-// outageTimeout limits the wait for a new lock in W5. retryAfter is the pause after a new lock, and
-// after a failed call.
+// outageTimeout limits how long the leader failure workload (W5) waits for a grant after the kill.
+// retryAfter is the pause after each new lock and after each failed call.
 const (
 	outageTimeout = 45 * time.Second
 	retryAfter    = 2 * time.Millisecond
 )
 
-// prepareOutage prepares W5. Clients with an even number acquire and release a lock of their own
-// over and over; the others acquire new locks. The parent kills the leader after the duration For.
-// Each client continues until For has passed again after the first new lock that was requested
-// after the outage. Failed calls are repeated.
+// prepareOutage sets up workload W5, which measures a leader failure. Even-numbered clients
+// repeatedly acquire and release their own cached lock, and odd-numbered clients acquire new locks.
+// The parent kills the leader after t.For. The clients retry failed calls, and stop t.For after the
+// first grant of a new lock that was requested after the kill.
 func prepareOutage(t *workerRound) (workloadSteps, error) {
 	if t.Worker%2 == 1 {
 		return prepareNewLocks(t), t.makeOwnDir()
@@ -24,8 +24,9 @@ func prepareOutage(t *workerRound) (workloadSteps, error) {
 	if err != nil {
 		return workloadSteps{}, err
 	}
+
 	held := false
-	pair := func() (err error) { // a failed release is repeated before the next acquire
+	pair := func() (err error) { // retries a failed release before acquiring again
 		if !held {
 			if err := lock.Acquire(); err != nil {
 				return err
@@ -38,6 +39,7 @@ func prepareOutage(t *workerRound) (workloadSteps, error) {
 	if err := warmUp(pair); err != nil {
 		return workloadSteps{}, err
 	}
+
 	return workloadSteps{
 		run: func(o *workerResult) error {
 			began := clock()
@@ -65,14 +67,14 @@ func prepareOutage(t *workerRound) (workloadSteps, error) {
 	}, nil
 }
 
-// outageEnded reports whether a worker of W5 is done, and whether it has waited too long for a new
-// lock.
+// outageEnded reports whether a W5 worker has measured for long enough after the cluster recovered
+// (done), and whether the workload has timed out (late).
 func (t *workerRound) outageEnded(now int64) (done, late bool) {
 	down, granted := t.arena.outage[1].Load(), t.arena.firstNewLock.Load()
 	return granted != 0 && now > granted+int64(t.For), down != 0 && now > down+int64(t.For+outageTimeout)
 }
 
-// prepareNewLocks prepares a client of W5 that acquires new locks.
+// prepareNewLocks returns the steps for a W5 client that acquires a new lock each time.
 func prepareNewLocks(t *workerRound) workloadSteps {
 	var locks []Lock
 	fresh := func() error {
@@ -86,6 +88,7 @@ func prepareNewLocks(t *workerRound) workloadSteps {
 		}
 		return l.Release()
 	}
+
 	return workloadSteps{
 		run: func(o *workerResult) error {
 			began := clock()

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// The limits of a warm-up: calls and duration.
+// A warm-up stops after warmOps calls or warmUpTime, whichever comes first.
 const (
 	warmOps    = 200
 	warmUpTime = 50 * time.Millisecond
 )
 
-// repeat repeats a call for the duration of the round and records the time of each.
+// repeat calls op for the duration of the round, and records the latency of each call in o.
 func (t *workerRound) repeat(o *workerResult, op func() error) error {
 	began := time.Now()
 	last := time.Duration(0)
@@ -27,7 +27,7 @@ func (t *workerRound) repeat(o *workerResult, op func() error) error {
 	return nil
 }
 
-// warmUp repeats a call before the measurement, so that locks are cached.
+// warmUp calls op repeatedly before the measurement, so that the host caches the locks it uses.
 func warmUp(op func() error) error {
 	for i, began := 0, time.Now(); i < warmOps && time.Since(began) < warmUpTime; i++ {
 		if err := op(); err != nil {
@@ -37,7 +37,8 @@ func warmUp(op func() error) error {
 	return nil
 }
 
-// preparePairs prepares W1 and W2: each client acquires and releases a lock of its own.
+// preparePairs sets up workloads W1 and W2, in which each client repeatedly acquires and releases
+// its own lock.
 func preparePairs(t *workerRound) (workloadSteps, error) {
 	lock, err := t.client.Lock(t.ownName(t.Worker))
 	if err != nil {
@@ -49,6 +50,7 @@ func preparePairs(t *workerRound) (workloadSteps, error) {
 		}
 		return lock.Release()
 	}
+
 	held := false
 	a := workloadSteps{
 		run:   func(o *workerResult) error { return t.repeat(o, pair) },
@@ -61,6 +63,7 @@ func preparePairs(t *workerRound) (workloadSteps, error) {
 			_ = lock.Remove()
 		},
 	}
+
 	if err := warmUp(pair); err != nil {
 		a.cleanUp()
 		return workloadSteps{}, err
@@ -68,8 +71,8 @@ func preparePairs(t *workerRound) (workloadSteps, error) {
 	return a, nil
 }
 
-// numberedName returns the name of lock i of a worker that uses many. Each worker has its own
-// directory, because a kernel creates the files of one directory one after the other.
+// numberedName returns the name of a worker's i-th lock. Each worker has its own directory, because
+// the kernel serializes file creation within a directory.
 func (t *workerRound) numberedName(worker, i int) string {
 	return fmt.Sprintf("%s/%d", t.ownName(worker), i)
 }
@@ -80,7 +83,7 @@ func (t *workerRound) makeOwnDir() error {
 	return err
 }
 
-// prepareFresh prepares W6: every acquire is of a new lock.
+// prepareFresh sets up workload W6, which acquires and releases a new lock every time.
 func prepareFresh(t *workerRound) (workloadSteps, error) {
 	var locks []Lock
 	held := false
@@ -92,6 +95,7 @@ func prepareFresh(t *workerRound) (workloadSteps, error) {
 		}
 		return l, err
 	}
+
 	return workloadSteps{
 		run: func(o *workerResult) error {
 			return t.repeat(o, func() error {
@@ -118,10 +122,11 @@ func prepareFresh(t *workerRound) (workloadSteps, error) {
 	}, t.makeOwnDir()
 }
 
-// exclusionSamples is how many held locks of its neighbor a client of W4 tries to take.
+// exclusionSamples is how many of the next worker's held locks each W4 client try-locks to verify
+// exclusion.
 const exclusionSamples = 4
 
-// prepareHeld prepares W4: the clients acquire locks and keep them.
+// prepareHeld sets up workload W4, in which the clients acquire many locks and hold them all.
 func prepareHeld(t *workerRound) (workloadSteps, error) {
 	var locks []Lock
 	return workloadSteps{

@@ -10,42 +10,43 @@ import (
 	"time"
 )
 
-// stepTimeout is how long a step of the workers may take in addition to the duration of the round.
-// lockLimit is added for each lock of W4. A step that takes longer is taken for a lock that is
-// never granted.
+// A step may take stepTimeout longer than the round's duration, plus timeoutPerLock for each lock
+// in W4. After that, we assume that a lock is never going to be granted, and kill the workers.
 const (
 	stepTimeout    = 3 * time.Minute
 	timeoutPerLock = time.Millisecond
 )
 
-// A Pool is a number of workers. It runs one measurement after another until one fails.
+// A Pool is a set of workers that runs measurements one at a time. It cannot be reused after one
+// fails.
 type Pool struct {
 	workers    []*workerHandle
 	seq        int
 	namePrefix string
 }
 
-// A workerHandle is the parent's view of a worker.
+// A workerHandle is the parent's connection to a worker.
 type workerHandle struct {
 	in   io.WriteCloser
 	out  *json.Decoder
-	kill func() // ends the worker, even while it waits for a lock
-	wait func() // waits until the worker has ended
+	kill func() // stops the worker, even if it is waiting for a lock
+	wait func() // blocks until the worker has exited
 }
 
-// StartProcesses starts n processes of this program with the given arguments. Each must call
-// RunWorker.
+// StartProcesses starts n worker processes by running this executable with args, which must make it
+// call RunWorker.
 func StartProcesses(n int, args ...string) (*Pool, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
+
 	p := &Pool{namePrefix: fmt.Sprint(os.Getpid())}
 	for range n {
 		cmd := exec.Command(self, args...)
 		cmd.Stderr = os.Stderr
-		// The Go runtime's signals to its own threads would interrupt a waiting open and withdraw
-		// its request.
+		// The Go runtime's preemption signals would interrupt a blocked open(2), which cancels its
+		// lock request.
 		cmd.Env = append(os.Environ(), "GODEBUG=asyncpreemptoff=1")
 		in, err1 := cmd.StdinPipe()
 		out, err2 := cmd.StdoutPipe()
@@ -62,7 +63,7 @@ func StartProcesses(n int, args ...string) (*Pool, error) {
 	return p, nil
 }
 
-// StartGoroutines starts n workers as goroutines, whose clients dial makes.
+// StartGoroutines starts n workers as goroutines that create their clients with dial.
 func StartGoroutines(n int, dial Dial) *Pool {
 	p := &Pool{namePrefix: fmt.Sprint(os.Getpid())}
 	for range n {
@@ -79,7 +80,8 @@ func StartGoroutines(n int, dial Dial) *Pool {
 	return p
 }
 
-// quitTimeout is how long Close waits for a worker. A goroutine cannot be killed.
+// quitTimeout is how long Close waits for a worker to exit. After that, a process is killed and a
+// goroutine is abandoned.
 const quitTimeout = 10 * time.Second
 
 func waitFor(done <-chan struct{}) {
@@ -89,7 +91,7 @@ func waitFor(done <-chan struct{}) {
 	}
 }
 
-// Close ends the workers.
+// Close stops the workers and waits for them to exit.
 func (p *Pool) Close() {
 	for _, w := range p.workers {
 		w.in.Close()
@@ -101,8 +103,8 @@ func (p *Pool) Close() {
 	}
 }
 
-// runStep sends each worker a line and collects their answers, so that all workers take a step
-// together.
+// runStep sends line(i) to each worker i and collects all responses, which keeps the workers in
+// lockstep. It kills the workers if they take longer than limit.
 func runStep(workers []*workerHandle, limit time.Duration, line func(i int) any) ([]workerResult, error) {
 	late := time.AfterFunc(limit, func() {
 		for _, w := range workers {
@@ -110,8 +112,9 @@ func runStep(workers []*workerHandle, limit time.Duration, line func(i int) any)
 		}
 	})
 	defer func() { late.Stop() }()
+
 	sent := make(chan error, 1)
-	go func() { // in a goroutine, because a worker may still be writing the end of its last answer
+	go func() { // concurrently, since a worker may still be blocked writing its last response
 		for i, w := range workers {
 			if err := json.NewEncoder(w.in).Encode(line(i)); err != nil {
 				sent <- fmt.Errorf("worker %d: %w", i, err)
@@ -120,6 +123,7 @@ func runStep(workers []*workerHandle, limit time.Duration, line func(i int) any)
 		}
 		sent <- nil
 	}()
+
 	outcomes := make([]workerResult, len(workers))
 	for i, w := range workers {
 		if err := w.out.Decode(&outcomes[i]); err != nil {
@@ -132,6 +136,7 @@ func runStep(workers []*workerHandle, limit time.Duration, line func(i int) any)
 	if err := <-sent; err != nil {
 		return nil, err
 	}
+
 	for _, o := range outcomes {
 		if o.Error != "" {
 			return nil, errors.New(o.Error)

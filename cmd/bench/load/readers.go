@@ -6,19 +6,20 @@ import (
 	"time"
 )
 
-// valueSize is the size of W7's value: its number, the time of the write, and padding.
+// valueSize is the size of the value that W7 reads: a sequence number, the time of the write, and
+// padding.
 const valueSize = 64
 
-// writeInterval is the time between two writes of W7. newsLimit limits the wait of a reader for the
-// second value.
+// writeInterval is the time between writes in W7. propagationTimeout limits how long after the
+// round a reader waits to see the second write.
 const (
 	writeInterval      = 100 * time.Millisecond
 	propagationTimeout = 30 * time.Second
 )
 
-// prepareReaders prepares W7. The last worker writes a growing number. The others read it, check
-// that it never decreases, and measure the time from the beginning of the write to their first read
-// of each number.
+// prepareReaders sets up workload W7. The last worker writes an increasing number. The other
+// workers read it, check that it never decreases, and measure the time from the start of each write
+// until they first see it.
 func prepareReaders(t *workerRound) (workloadSteps, error) {
 	v, err := t.client.Value(t.Name)
 	if err != nil {
@@ -27,10 +28,10 @@ func prepareReaders(t *workerRound) (workloadSteps, error) {
 	return t.readOrWrite(v), nil
 }
 
-// A keeper is a Value of which a client can keep a copy.
+// A cacheableValue is a Value that the client can cache in memory.
 type cacheableValue interface{ Cached() Value }
 
-// prepareCachingReaders prepares W7 with readers that keep copies.
+// prepareCachingReaders sets up a variant of W7 in which each reader caches the value.
 func prepareCachingReaders(t *workerRound) (workloadSteps, error) {
 	v, err := t.client.Value(t.Name)
 	if err != nil {
@@ -45,7 +46,8 @@ func prepareCachingReaders(t *workerRound) (workloadSteps, error) {
 
 // A LinearizableClient is a Client whose reads can be linearizable.
 type LinearizableClient interface {
-	// LinearizableValue is Value, but each Read sees every write that has returned before it.
+	// LinearizableValue is like Client.Value, but each Read sees every write that completed before
+	// the Read started.
 	LinearizableValue(name string) (Value, error)
 }
 
@@ -57,7 +59,7 @@ func (t *workerRound) linearizableValue(name string) (Value, error) {
 	return c.LinearizableValue(name)
 }
 
-// prepareLinearizableReaders prepares W7 with linearizable reads.
+// prepareLinearizableReaders sets up a variant of W7 with linearizable reads.
 func prepareLinearizableReaders(t *workerRound) (workloadSteps, error) {
 	v, err := t.linearizableValue(t.Name)
 	if err != nil {
@@ -68,7 +70,8 @@ func prepareLinearizableReaders(t *workerRound) (workloadSteps, error) {
 
 const mixedReaders = 64
 
-// prepareMixed prepares W6. The last workers only make linearizable reads.
+// prepareMixed sets up W6 with background load: the last mixedReaders workers only perform
+// linearizable reads, which are not measured.
 func prepareMixed(t *workerRound) (workloadSteps, error) {
 	t.Workers -= mixedReaders
 	if t.Worker < t.Workers {
@@ -119,12 +122,14 @@ func (t *workerRound) readValue(o *workerResult, v Value) error {
 		if err != nil {
 			return fmt.Errorf("read: %w", err)
 		}
+
 		now := time.Since(began)
 		if last < t.For {
 			o.add(uint64(now - last))
 			o.Elapsed = now
 		}
 		last = now
+
 		number := uint64(0) // nothing is written yet
 		if n == valueSize {
 			number = binary.LittleEndian.Uint64(p)

@@ -10,39 +10,39 @@ import (
 	"time"
 )
 
-// A round is the task of a worker for one measurement.
+// A round is one worker's task for one measurement, as sent by the parent.
 type round struct {
 	Workload string `json:"workload"`
-	Name     string `json:"name"`    // prefix of the names of the round's locks
-	Address  string `json:"address"` // address of the service for this worker
-	// address of the service for the next worker: another host, if there are several
+	Name     string `json:"name"`    // prefix for the round's lock names
+	Address  string `json:"address"` // service address for this worker
+	// Beside is the next worker's service address, which is another host if there are several.
 	Beside  string        `json:"beside"`
-	Worker  int           `json:"worker"`  // number of this worker, from 0
+	Worker  int           `json:"worker"`  // this worker's index, from 0
 	Workers int           `json:"workers"` // number of workers
 	For     time.Duration `json:"for"`     // duration
-	Locks   int           `json:"locks"`   // W4: locks to hold by this worker
-	Arena   string        `json:"arena"`   // the file to map
-	// the service has no locks; only the calls are measured
+	Locks   int           `json:"locks"`   // W4: how many locks this worker holds
+	Arena   string        `json:"arena"`   // path of the shared arena file
+	// Unlocked means that the service does not lock, so the exclusion checks are skipped.
 	Unlocked bool `json:"unlocked"`
 }
 
-// A workerResult is the answer of a worker after a step.
+// A workerResult is a worker's response to the parent after a step.
 type workerResult struct {
 	Error     string        `json:"error,omitempty"`
 	Elapsed   time.Duration `json:"elapsed,omitempty"`
-	histogram               // times of what the workload counts: pairs, waits or reads
-	// W3, W8: times from release to grant; W7: from write to first read
+	histogram               // latencies of the workload's main operation
+	// Second has the times from release to grant (W3, W8), or from write to first read (W7).
 	Second  histogram `json:"second"`
 	Changes int       `json:"changes,omitempty"` // W7: writes of the value
-	// W5: time from the outage to the first new lock
+	// NewLockAfter is the time from killing the leader to the first grant of a new lock (W5).
 	NewLockAfter time.Duration `json:"until,omitempty"`
-	// W5: longest time without a grant of the cached lock
+	// WarmGap is the longest time without a grant of the cached lock (W5).
 	WarmGap  time.Duration `json:"gap,omitempty"`
 	Failures int           `json:"failures,omitempty"` // W5: failed calls
 }
 
-// workloadSteps are the steps of a workload for one worker. All workers take each step together. A
-// nil step does nothing.
+// workloadSteps are the steps that one worker performs for a workload. All workers finish each step
+// before any starts the next. hold and check may be nil.
 type workloadSteps struct {
 	run     func(o *workerResult) error
 	hold    func() error // take the lock that another worker checks
@@ -50,7 +50,7 @@ type workloadSteps struct {
 	cleanUp func()
 }
 
-// A workerRound is a round with the connections that its steps use.
+// A workerRound is a round in progress, with the worker's client and the mapped arena.
 type workerRound struct {
 	round
 	client Client
@@ -58,7 +58,8 @@ type workerRound struct {
 	arena  *arena
 }
 
-// RunWorker runs rounds until its input ends. It calls between after each round.
+// RunWorker reads rounds from in, runs them and writes the results to out, until in reaches EOF. It
+// calls between after each round.
 func RunWorker(in io.Reader, out io.Writer, dial Dial, between func()) error {
 	w := worker{bufio.NewReader(in), json.NewEncoder(out)}
 	for {
@@ -90,13 +91,14 @@ func (w worker) readLine(v any) error {
 	return json.Unmarshal(line, v)
 }
 
-// runRound runs one round. An error ends the round and is sent in place of the answer to the failed
-// step.
+// runRound runs one round in lockstep with the parent. If a step fails, runRound returns the error,
+// and the caller sends it in place of that step's response.
 func (w worker) runRound(r round, dial Dial) error {
 	load, ok := find(r.Workload)
 	if !ok {
 		return fmt.Errorf("no such workload: %s", r.Workload)
 	}
+
 	t := &workerRound{round: r, dial: dial}
 	var err error
 	var unmap func()
@@ -105,21 +107,26 @@ func (w worker) runRound(r round, dial Dial) error {
 		return err
 	}
 	defer unmap()
+
 	t.client, err = dial(r.Address)
 	if err != nil {
 		return err
 	}
 	defer t.client.Close()
+
 	a, err := load.prepare(t)
 	if err != nil {
 		return fmt.Errorf("%s: %w", r.Workload, err)
 	}
 	undo := sync.OnceFunc(a.cleanUp)
 	defer undo()
+
 	var o workerResult
 	if a.check == nil || r.Unlocked {
 		a.hold, a.check = nil, nil
 	}
+
+	// Before each step, acknowledge the previous one and wait for the parent's signal to continue.
 	for _, step := range []func() error{
 		func() error { return a.run(&o) },
 		a.hold,
@@ -138,6 +145,7 @@ func (w worker) runRound(r round, dial Dial) error {
 			return fmt.Errorf("%s: worker %d: %w", r.Workload, r.Worker, err)
 		}
 	}
+
 	o.pack()
 	o.Second.pack()
 	if err := w.results.Encode(o); err != nil {

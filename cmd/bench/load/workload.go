@@ -5,22 +5,22 @@ import (
 	"strings"
 )
 
-// A Workload is one row of the table of workloads.
+// A Workload describes one kind of benchmark.
 type Workload struct {
 	Name                string
 	Description         string
 	Clients             []int // default numbers of clients
 	FixedClients        bool  // the number of clients cannot be changed
 	Beside              bool  // can be compared with a file system without locks
-	Files               bool  // measures calls of a file system, which other services do not have
+	Files               bool  // measures file system calls, so other services cannot run it
 	Default             bool  // measured by default
-	HasWriter           bool  // needs one more worker, which writes the value that the clients read
-	LinearizableReaders int   // so many more workers make linearizable reads meanwhile, which do not count
+	HasWriter           bool  // needs an extra worker to write the value that clients read
+	LinearizableReaders int   // number of extra workers doing unmeasured linearizable reads
 
 	prepare func(*workerRound) (workloadSteps, error)
 }
 
-// Workloads are all workloads. Those with Files can be measured only with a file system.
+// Workloads lists all workloads. Those with Files set need a file system.
 var Workloads = []Workload{
 	{Name: "W1", Description: "one client takes and releases one lock", Clients: []int{1}, Beside: true, Default: true, prepare: preparePairs},
 	{Name: "W2", Description: "each client takes and releases its own lock", Clients: []int{16, 64}, Beside: true, Default: true,
@@ -60,24 +60,25 @@ func find(name string) (Workload, bool) {
 	return Workload{}, false
 }
 
-// Find returns the workload with a name, ignoring case.
+// Find returns the named workload, ignoring case.
 func Find(name string) (Workload, bool) { return find(name) }
 
 // ownName returns the name of a lock or value that only one worker uses in this round.
 func (t *workerRound) ownName(worker int) string { return fmt.Sprintf("%s%d", t.Name, worker) }
 
-// neighbor returns the worker whose lock this one tries to take, to check that the lock excludes. A
-// single worker checks its own lock from a second client.
+// neighbor returns the worker whose lock this worker try-locks to verify exclusion. A lone worker
+// checks its own lock, using a second client.
 func (t *workerRound) neighbor() int { return (t.Worker + 1) % t.Workers }
 
-// checkExclusion checks that a held lock is not granted to a new client on the next host.
+// checkExclusion verifies that a new client on the next host cannot take the named lock, which must
+// be held.
 func (t *workerRound) checkExclusion(name string) error {
 	c, err := t.dial(t.Beside)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	l, err := c.Fresh(name) // the lock exists already; Fresh leaves no descriptor open
+	l, err := c.Fresh(name) // the lock exists, but Fresh avoids keeping a descriptor open
 	if err != nil {
 		return err
 	}

@@ -65,6 +65,7 @@ leader; pass DIRs on the other hosts.`,
 			return o.measureAll(cmd.OutOrStdout())
 		},
 	}
+
 	f := cmd.Flags()
 	f.StringVar(&o.baselineDir, "beside", "", "run the same calls in `DIR` for comparison")
 	f.IntSliceVar(&o.processes, "processes", nil, "use `N,...` processes instead of each workload's defaults")
@@ -87,7 +88,7 @@ func listWorkloads() string {
 	return b.String()
 }
 
-// listSkipped returns the workloads that run only when they are named, for the help text.
+// listSkipped lists, for the help text, the workloads that run only when requested by name.
 func listSkipped() string {
 	var names []string
 	for _, w := range load.Workloads {
@@ -99,7 +100,8 @@ func listSkipped() string {
 	return strings.Join(names[:last], ", ") + " and " + names[last]
 }
 
-// classifyArguments separates workloads from directories.
+// classifyArguments sorts the arguments into workloads and directories. If none is a workload, it
+// selects the default workloads.
 func (o *options) classifyArguments(args []string) {
 	for _, arg := range args {
 		if w, ok := load.Find(arg); ok {
@@ -118,13 +120,12 @@ func (o *options) classifyArguments(args []string) {
 	}
 }
 
-// Limits for processes and held locks.
+// Upper limits for --processes and --locks.
 const (
 	maxProcesses = 256
 	maxLocks     = 10_000_000
 )
 
-// checkFlags checks the flags and arguments.
 func (o *options) checkFlags() error {
 	for _, n := range o.processes {
 		if n < 1 || n > maxProcesses {
@@ -152,7 +153,7 @@ func (o *options) checkFlags() error {
 	return nil
 }
 
-// clientCounts returns the numbers of clients with which to measure a workload.
+// clientCounts returns the client counts at which to measure a workload.
 func (o *options) clientCounts(w load.Workload) []int {
 	if len(o.processes) == 0 || w.FixedClients {
 		return w.Clients

@@ -11,10 +11,11 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/control"
 )
 
-// heapTimeout limits the wait for a garbage collection of a daemon.
+// heapTimeout limits how long to wait for a daemon to run a garbage collection.
 const heapTimeout = 30 * time.Second
 
-// heapSize returns the live heap of all daemons together.
+// heapSize returns the combined live heap of the daemons behind the mounts, counting each daemon
+// once.
 func (p benchDirs) heapSize() (bytes int64, err error) {
 	var seen []string
 	for _, m := range p.mounts {
@@ -36,8 +37,8 @@ func (p benchDirs) heapSize() (bytes int64, err error) {
 	return bytes, nil
 }
 
-// daemonHeapSize returns the live heap of a daemon, from .lockfs/status, after a garbage collection
-// that began after the call.
+// daemonHeapSize returns a daemon's live heap size from .lockfs/status. It waits for two garbage
+// collections to finish, so that the second one is certain to have started after the call.
 func daemonHeapSize(m control.Mount) (bytes int64, err error) {
 	first := int64(-1)
 	for began := time.Now(); time.Since(began) < heapTimeout; {
@@ -50,6 +51,7 @@ func daemonHeapSize(m control.Mount) (bytes int64, err error) {
 		if err1 != nil || err2 != nil {
 			return 0, fmt.Errorf("%s: heap=%q, gc=%q", m.ControlPath("status"), status.Get("heap"), status.Get("gc"))
 		}
+
 		if first < 0 {
 			first = cycles
 		}
@@ -63,8 +65,9 @@ func daemonHeapSize(m control.Mount) (bytes int64, err error) {
 	return 0, fmt.Errorf("the daemon's memory: no collection within %v", heapTimeout)
 }
 
-// causeGarbage makes a daemon allocate memory, so that its next garbage collection comes sooner.
-// The metrics take much more than the listing of a few locks, but not every user may read them.
+// causeGarbage makes a daemon allocate memory, to bring its next garbage collection forward. It
+// reads the metrics, which allocate far more than a short lock listing does, and falls back to the
+// listing for users who may not read them.
 func causeGarbage(m control.Mount) error {
 	_, err := os.ReadFile(m.ControlPath("metrics"))
 	if errors.Is(err, os.ErrPermission) || errors.Is(err, os.ErrNotExist) {

@@ -10,28 +10,31 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
-// benchDirs are a directory made for the benchmark, as seen through several mounts of one tree.
+// benchDirs is the benchmark's temporary directory, as seen through each of several mounts of the
+// same cluster.
 type benchDirs struct {
 	mounts []control.Mount
 	dirs   []string
 }
 
-// visibleTimeout limits the time until a new directory is visible on another host.
+// visibleTimeout limits how long to wait for a new directory to appear on another host.
 const visibleTimeout = 10 * time.Second
 
-// makeBenchDirs makes a directory below the first of dirs and finds it below the others. Without
-// dirs it uses the only mount of this host.
+// makeBenchDirs creates a temporary directory in dirs[0], and waits for it to appear in each of the
+// remaining dirs. If dirs is empty, it uses this host's default mount.
 func makeBenchDirs(dirs []string) (benchDirs, error) {
 	var p benchDirs
 	if len(dirs) == 0 {
 		dirs = []string{""}
 	}
+
 	for _, dir := range dirs {
 		m, rel, err := control.Find("bench", dir)
 		if err != nil {
 			p.remove()
 			return p, err
 		}
+
 		below := m.PathInMount(rel)
 		if len(p.dirs) == 0 {
 			if below, err = os.MkdirTemp(below, "bench."); err != nil {
@@ -49,7 +52,7 @@ func makeBenchDirs(dirs []string) (benchDirs, error) {
 	return p, nil
 }
 
-// awaitSameDir waits until dir exists and is the same directory as the first one.
+// awaitSameDir waits until dir exists and has the same inode number as p.dirs[0].
 func (p benchDirs) awaitSameDir(dir string) error {
 	first, err := os.Stat(p.dirs[0])
 	if err != nil {

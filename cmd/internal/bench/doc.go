@@ -1,6 +1,6 @@
-// Package bench is `lockfs bench`: it measures the speed of locks with processes that use them on
-// real mounts, of one host or of several hosts of a cluster. Package load has the workloads.
+// Package bench implements `lockfs bench`, which measures lock performance with real processes on
+// real mounts, on one or several hosts of a cluster. The workloads are in package load.
 //
-// With --beside it makes the same calls in a second directory. The rounds alternate between the
-// two, so that other load on the machine affects both alike.
+// With --beside, it makes the same calls in a second directory as a baseline. Rounds alternate
+// between the two, so that other load on the machine affects both equally.
 package bench

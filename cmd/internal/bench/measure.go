@@ -12,13 +12,14 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
-// measureAll measures all workloads and prints the report.
+// measureAll runs the selected workloads and prints the report.
 func (o *options) measureAll(w io.Writer) error {
 	p, err := makeBenchDirs(o.dirs)
 	if err != nil {
 		return err
 	}
 	defer p.remove()
+
 	beside := ""
 	if o.baselineDir != "" {
 		if beside, err = os.MkdirTemp(o.baselineDir, "bench."); err != nil {
@@ -26,6 +27,7 @@ func (o *options) measureAll(w io.Writer) error {
 		}
 		defer os.RemoveAll(beside)
 	}
+
 	hired := 0
 	for _, w := range o.workloads {
 		for _, n := range o.clientCounts(w) {
@@ -37,6 +39,7 @@ func (o *options) measureAll(w io.Writer) error {
 		return exit.Of("bench", "start processes", err)
 	}
 	defer c.Close()
+
 	var r report
 	for _, workload := range o.workloads {
 		for _, n := range o.clientCounts(workload) {
@@ -47,14 +50,15 @@ func (o *options) measureAll(w io.Writer) error {
 			r.Results = append(r.Results, row)
 		}
 	}
+
 	if o.asJSON {
 		return r.json(w)
 	}
 	return r.print(w)
 }
 
-// measureRow measures one workload with n clients, in o.rounds rounds. If beside is not empty, it
-// alternates between the mount and that directory.
+// measureRow runs o.rounds rounds of one workload with n clients, and returns the median. If beside
+// is set, it alternates between the mount and that baseline directory.
 func (o *options) measureRow(c *load.Pool, w load.Workload, n int, p benchDirs, beside string) (result, error) {
 	j := load.Job{Workload: w.Name, Clients: n, Addresses: p.addresses(), For: o.duration, Locks: o.locks}
 	var held *memoryOfLocks
@@ -72,6 +76,7 @@ func (o *options) measureRow(c *load.Pool, w load.Workload, n int, p benchDirs, 
 	case "W5":
 		j.Outage = func() error { return runShell(o.outage) }
 	}
+
 	var here, there []load.Figures
 	var ratios []float64
 	for range o.rounds {
@@ -91,6 +96,7 @@ func (o *options) measureRow(c *load.Pool, w load.Workload, n int, p benchDirs, 
 		there = append(there, f)
 		ratios = append(ratios, float64(here[len(here)-1].P50)/float64(max(1, f.P50)))
 	}
+
 	r := result{Workload: w.Name, Processes: n, Mount: load.Median(here), Held: held}
 	if beside != "" {
 		m := load.Median(there)
@@ -100,7 +106,7 @@ func (o *options) measureRow(c *load.Pool, w load.Workload, n int, p benchDirs, 
 	return r, nil
 }
 
-// runShell runs the shell command of --outage.
+// runShell runs the --outage command. On failure, the error includes its output.
 func runShell(command string) error {
 	out, err := exec.Command("sh", "-c", command).CombinedOutput()
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-// A report contains all results.
+// A report is the output of `lockfs bench`, with one result per workload and client count.
 type report struct {
 	Results []result `json:"results"`
 }
@@ -22,14 +22,14 @@ type result struct {
 	Mount     load.Figures   `json:"mount"`
 	Held      *memoryOfLocks `json:"held,omitempty"` // W4
 	Beside    *load.Figures  `json:"beside,omitempty"`
-	// Ratio is the median over all rounds of this mount's p50 divided by that of the other
-	// directory.
+	// Ratio is the mount's p50 latency divided by the --beside directory's, as the median over all
+	// rounds.
 	Ratio float64 `json:"ratio,omitempty"`
 }
 
-// memoryOfLocks is the memory that held locks need in all daemons together.
+// memoryOfLocks is the memory cost of held locks, summed over all daemons.
 type memoryOfLocks struct {
-	BytesPerLock float64 `json:"bytes_per_lock"` // of live heap
+	BytesPerLock float64 `json:"bytes_per_lock"` // live heap only
 }
 
 func (r report) json(w io.Writer) error { return json.NewEncoder(w).Encode(r) }
@@ -42,6 +42,7 @@ func (r report) print(w io.Writer) error {
 		fmt.Fprint(t, "beside ops/s\tbeside p50 µs\tratio of p50\t")
 	}
 	fmt.Fprintln(t)
+
 	for _, row := range r.Results {
 		m := row.Mount
 		fmt.Fprintf(t, "%s\t%d\t%.0f\t%s\t%s\t%s\t%s\t", row.Workload, row.Processes, m.OpsPerSecond, formatMicros(m.P50), formatMicros(m.P90),
@@ -54,6 +55,7 @@ func (r report) print(w io.Writer) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
+
 	for _, row := range r.Results {
 		if err := row.printDetails(w); err != nil {
 			return err
@@ -62,7 +64,7 @@ func (r report) print(w io.Writer) error {
 	return nil
 }
 
-// printDetails prints figures that only some workloads have.
+// printDetails prints the workload-specific figures that do not fit in the table.
 func (r result) printDetails(w io.Writer) (err error) {
 	if h := r.Mount.HandOff; h != nil {
 		_, err = fmt.Fprintf(w, "%s: %.0f hand-offs/s, from release to grant p50 %s µs, p99 %s µs; longest wait %.1f times the fair one; "+

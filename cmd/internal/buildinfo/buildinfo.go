@@ -1,5 +1,5 @@
-// Package buildinfo names the commit that the running program was built from, as the Go tool
-// recorded it.
+// Package buildinfo reports which commit the running binary was built from, as recorded by the Go
+// toolchain.
 package buildinfo
 
 import (
@@ -10,12 +10,12 @@ import (
 
 // Commit is the commit that a program was built from.
 type Commit struct {
-	Revision   string    // hash, or the first 12 digits of it, or a tag; empty if unknown
+	Revision   string    // full or 12-digit hash, or a tag; empty if unknown
 	Time       time.Time // zero if unknown, as for a tag
-	HasChanges bool      // files differed from the commit
+	HasChanges bool      // the working tree had uncommitted changes
 }
 
-// String names the commit for a person: a hash is cut to 12 digits.
+// String returns the revision for display, with a hash shortened to 12 digits.
 func (c Commit) String() string {
 	short := c.Revision
 	if fullHash.MatchString(short) {
@@ -29,7 +29,7 @@ func (c Commit) String() string {
 
 var fullHash = regexp.MustCompile(`^[0-9a-f]{40,}$`)
 
-// Read returns the commit of this program.
+// Read returns the commit that this binary was built from, or a zero Commit if it is unknown.
 func Read() Commit {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -38,11 +38,11 @@ func Read() Commit {
 	return commitOf(info)
 }
 
-// pseudoVersion matches the version that `go install` gives to a commit without a tag.
+// pseudoVersion matches the module version that Go assigns to an untagged commit.
 var pseudoVersion = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{12})(\+dirty)?$`)
 
-// commitOf returns the commit from the settings of a build in a checkout, else from the version of
-// the module.
+// commitOf extracts the commit from the VCS settings of a build in a checkout, or failing that,
+// from the module version.
 func commitOf(info *debug.BuildInfo) (c Commit) {
 	for _, s := range info.Settings {
 		switch s.Key {
@@ -57,6 +57,7 @@ func commitOf(info *debug.BuildInfo) (c Commit) {
 	if c.Revision != "" {
 		return c
 	}
+
 	if m := pseudoVersion.FindStringSubmatch(info.Main.Version); m != nil {
 		c.Time, _ = time.Parse("20060102150405", m[1])
 		c.Revision, c.HasChanges = m[2], m[3] != ""

@@ -15,26 +15,27 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/input"
 )
 
-// A Pair is a certificate and its key, in PEM.
+// A Pair is a PEM-encoded certificate and its private key.
 type Pair struct{ Cert, Key []byte }
 
-// Days is the validity of a certificate.
+// Days is a certificate's validity period.
 type Days int
 
-// The default validity of certificates, and the longest.
+// The default validity periods for CA and host certificates, and the maximum for both.
 const (
 	CADays   Days = 3650
 	HostDays Days = 825
 	MaxDays  Days = 36500
 )
 
-// clockSkew is how far the clocks of hosts may be behind the clock of the machine that makes a
-// certificate.
+// clockSkew is how far certificates are backdated, so that hosts whose clocks are behind still
+// accept them.
 const clockSkew = time.Hour
 
 func (d Days) expiryFrom(now time.Time) time.Time { return now.Add(time.Duration(d) * 24 * time.Hour) }
 
-// NewCA makes the certificate authority of a cluster. It can only sign certificates.
+// NewCA creates a self-signed certificate authority for a cluster. Its key can sign host
+// certificates and revocation lists, but no intermediate CAs.
 func NewCA(name string, days Days, now time.Time) (Pair, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -49,13 +50,13 @@ func NewCA(name string, days Days, now time.Time) (Pair, error) {
 	return signCert(c, key, c, key)
 }
 
-// An Authority signs certificates.
+// An Authority is a certificate authority that can sign host certificates.
 type Authority struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-// ParseAuthority parses the certificate and key that NewCA made.
+// ParseAuthority parses a certificate and key created by NewCA, and checks that they match.
 func ParseAuthority(p Pair) (*Authority, error) {
 	certs, err := parseCerts(p.Cert)
 	if err != nil {
@@ -65,6 +66,7 @@ func ParseAuthority(p Pair) (*Authority, error) {
 	if !ca.IsCA {
 		return nil, fmt.Errorf("it is not a CA certificate, but the certificate of %s", certName(ca))
 	}
+
 	block, _ := pem.Decode(cleanPEM(p.Key))
 	if block == nil {
 		return nil, fmt.Errorf("the key is not in PEM format")
@@ -83,8 +85,8 @@ func ParseAuthority(p Pair) (*Authority, error) {
 	return &Authority{ca, key}, nil
 }
 
-// NewHostCert makes the certificate of a host for the addresses that other hosts connect to, IP
-// addresses or DNS names. It ends no later than the certificate of the authority.
+// NewHostCert creates a host certificate for the IP addresses or DNS names that other hosts connect
+// to. It expires no later than the CA's own certificate.
 func (a *Authority) NewHostCert(name string, addresses []string, days Days, now time.Time) (Pair, error) {
 	if now.After(a.cert.NotAfter) {
 		return Pair{}, fmt.Errorf("the CA's certificate expired on %s", formatDay(a.cert.NotAfter))
@@ -93,6 +95,7 @@ func (a *Authority) NewHostCert(name string, addresses []string, days Days, now 
 	if err != nil {
 		return Pair{}, err
 	}
+
 	end := days.expiryFrom(now)
 	if end.After(a.cert.NotAfter) {
 		end = a.cert.NotAfter
@@ -104,6 +107,7 @@ func (a *Authority) NewHostCert(name string, addresses []string, days Days, now 
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		BasicConstraintsValid: true,
 	}
+
 	for _, address := range addresses {
 		if host, _, err := net.SplitHostPort(address); err == nil {
 			address = host // a certificate is valid for all ports
@@ -121,10 +125,11 @@ func (a *Authority) NewHostCert(name string, addresses []string, days Days, now 
 			c.DNSNames = append(c.DNSNames, strings.TrimSuffix(address, "."))
 		}
 	}
+
 	return signCert(c, key, a.cert, a.key)
 }
 
-// signCert makes the certificate c for key, signed with the parent's key.
+// signCert creates a certificate for key from the template c, signed with parentKey.
 func signCert(c *x509.Certificate, key *ecdsa.PrivateKey, parent *x509.Certificate, parentKey *ecdsa.PrivateKey) (Pair, error) {
 	der, err := x509.CreateCertificate(rand.Reader, c, parent, &key.PublicKey, parentKey)
 	if err != nil {

@@ -16,7 +16,8 @@ import (
 	"time"
 )
 
-// A kit is a directory with a CA and the files of a host, and a clock.
+// A kit is a test fixture: a directory with a CA and one host's certificate files, and a fake
+// clock.
 type kit struct {
 	t     *testing.T
 	dir   string
@@ -104,8 +105,8 @@ func (k *kit) load(host string) (*Source, error) {
 	return loadAt(k.files, host, slog.New(slog.NewTextHandler(&k.log, nil)), func() time.Time { return k.clock })
 }
 
-// TestHandshake checks that two hosts accept each other if their certificates are of one CA, and
-// only then.
+// TestHandshake checks that two hosts accept each other if and only if their certificates come from
+// the same CA.
 func TestHandshake(t *testing.T) {
 	k := newKit(t)
 	a, err := k.load("127.0.0.1")
@@ -129,7 +130,7 @@ func TestHandshake(t *testing.T) {
 	}
 }
 
-// handshake connects a dialer with an acceptor that demands a certificate, over TCP on loopback.
+// handshake runs a mutual TLS handshake between client and server over loopback TCP.
 func handshake(t *testing.T, client, server *tls.Config) error {
 	t.Helper()
 	server = server.Clone()
@@ -158,8 +159,8 @@ func handshake(t *testing.T, client, server *tls.Config) error {
 	return errors.Join(err, <-accepted)
 }
 
-// TestRenewed checks that the next handshake uses a new certificate, but not an invalid one or one
-// without its key.
+// TestRenewed checks that a Source picks up a renewed certificate, but keeps the old one if the new
+// one is invalid or does not match its key.
 func TestRenewed(t *testing.T) {
 	k := newKit(t)
 	s, err := k.load("127.0.0.1")
@@ -180,7 +181,7 @@ func TestRenewed(t *testing.T) {
 		t.Errorf("a certificate without its key is used:\n%s", &k.log)
 	}
 	k.put(next)
-	ends := s.Expires() // even without a new connection
+	ends := s.Expires() // must see the new certificate without a new connection
 	second := s.refresh()
 	if second == first || ends != second.cert.Leaf.NotAfter {
 		t.Errorf("cannot use the new certificate:\n%s", &k.log)
@@ -195,8 +196,8 @@ func TestRenewed(t *testing.T) {
 	}
 }
 
-// TestNewCA replaces the CA of two hosts as an operator does: both are trusted, then the hosts get
-// new certificates, then the old one is trusted no more. The hosts accept each other all the time.
+// TestNewCA rotates the CA of two hosts as an operator would: trust both CAs, issue new
+// certificates, then drop the old CA. The hosts must accept each other at every step.
 func TestNewCA(t *testing.T) {
 	a, b := newKit(t), newKit(t)
 	b.ca = a.ca
@@ -242,7 +243,7 @@ func TestNewCA(t *testing.T) {
 	}
 }
 
-// TestRefused checks the errors of Load for files that other hosts would refuse.
+// TestRefused checks Load's errors for certificate files that other hosts would reject.
 func TestRefused(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -271,7 +272,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// use makes a certificate that permits only one use.
+// use returns a certificate that allows only the given extended key usage.
 func (k *kit) use(use x509.ExtKeyUsage) Pair {
 	k.t.Helper()
 	a, err := ParseAuthority(k.ca)
@@ -287,7 +288,7 @@ func (k *kit) use(use x509.ExtKeyUsage) Pair {
 	return p
 }
 
-// TestWarns checks that warnings of the end of a certificate come once a day, and not too early.
+// TestWarns checks that expiry warnings start only warnBefore the expiry, and repeat once a day.
 func TestWarns(t *testing.T) {
 	k := newKit(t)
 	s, err := k.load("127.0.0.1")
@@ -308,7 +309,7 @@ func TestWarns(t *testing.T) {
 	}
 	k.clock = s.Expires().Add(-time.Minute)
 	s.refresh()
-	k.clock = s.Expires().Add(time.Minute) // the last warning was a moment ago, and this is news
+	k.clock = s.Expires().Add(time.Minute) // expiry is logged even right after a warning
 	s.refresh()
 	s.refresh()
 	if n := strings.Count(k.log.String(), "this host's certificate has expired"); n != 1 {
@@ -316,7 +317,7 @@ func TestWarns(t *testing.T) {
 	}
 }
 
-// TestWatch checks that a host without new connections is warned, too.
+// TestWatch checks that the expiry warning is logged even if the host makes no new connections.
 func TestWatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newKit(t)

@@ -10,13 +10,15 @@ import (
 	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
-// ReadSecret reads a key file. It refuses a file that other users may read.
+// ReadSecret reads a file that contains a key or secret. It fails if the file's mode gives its
+// group or other users any access.
 func ReadSecret(name string) ([]byte, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err
@@ -27,6 +29,7 @@ func ReadSecret(name string) ([]byte, error) {
 	if perm := info.Mode().Perm(); perm&0o077 != 0 {
 		return nil, fmt.Errorf("%s has mode %04o, so other users may read the key; run chmod 600 %s", name, perm, name)
 	}
+
 	text := make([]byte, info.Size())
 	n, err := f.ReadAt(text, 0)
 	if err != nil && n < len(text) {
@@ -51,7 +54,8 @@ func WriteNew(name string, text []byte, mode os.FileMode) (err error) {
 	return errors.Join(err, f.Chmod(mode), f.Sync(), atomicfile.SyncDir(filepath.Dir(name)))
 }
 
-// Write writes the certificate and its key to new files: both or none.
+// Write stores the certificate and its key in new files. If either fails, neither file is left
+// behind.
 func (p Pair) Write(cert, key string) error {
 	if err := WriteNew(key, p.Key, 0o600); err != nil {
 		return err

@@ -11,14 +11,14 @@ import (
 // keyBytes is the length of new gossip keys, for AES-256.
 const keyBytes = 32
 
-// NewGossipKey returns a random key in the format of its file.
+// NewGossipKey returns the contents of a new key file: a random key in base64, and a newline.
 func NewGossipKey() string {
 	key := make([]byte, keyBytes)
 	rand.Read(key) // never fails
 	return base64.StdEncoding.EncodeToString(key) + "\n"
 }
 
-// ReadGossipKey reads a file that contains a key in base64.
+// ReadGossipKey reads a base64-encoded AES key of 16, 24 or 32 bytes from a file.
 func ReadGossipKey(name string) ([]byte, error) {
 	text, err := ReadSecret(name)
 	if err != nil {

@@ -7,28 +7,30 @@ import (
 	"slices"
 )
 
-// A Keyring has the certificate, the CAs and the gossip keys that follow from a host's secrets.
+// A Keyring holds the host certificate, trusted CAs and gossip keys derived from a host's secrets.
 type Keyring struct {
-	// GossipKeys has one key for each secret. The first one encrypts.
+	// GossipKeys has one key per secret. The first is used to encrypt, and all to decrypt.
 	GossipKeys [][]byte
 
-	cert        *tls.Certificate // nil: own has it
+	cert        *tls.Certificate // nil if the certificate comes from own
 	authorities []*x509.Certificate
 	own         *Source // nil unless OwnCertificates is among the secrets
 }
 
-// HostCredentials are a host's own certificates and gossip key, for which OwnCertificates stands.
+// HostCredentials are the certificate files and gossip key that a host is explicitly configured
+// with. The OwnCertificates entry in a secret file refers to them.
 type HostCredentials struct {
 	Source    *Source
 	GossipKey []byte
 }
 
-// NewKeyring derives the keys of the secrets, and makes a certificate for host, which is the IP
-// address or name that other hosts connect to.
+// NewKeyring derives the keys from secrets and creates a certificate for host, the IP address or
+// DNS name that other hosts connect to. own is needed only if secrets contains OwnCertificates.
 func NewKeyring(secrets Secrets, host string, own HostCredentials) (_ *Keyring, err error) {
 	if slices.Contains(secrets, OwnCertificates) && (own.Source == nil || len(own.GossipKey) == 0) {
 		return nil, errors.New(`its line "` + ownCertificatesLine + `" stands for --tls-ca, --tls-cert, --tls-key and --gossip-key-file; set all four, or remove the line`)
 	}
+
 	k := &Keyring{}
 	for _, s := range secrets {
 		if s == OwnCertificates {
@@ -41,6 +43,7 @@ func NewKeyring(secrets Secrets, host string, own HostCredentials) (_ *Keyring, 
 		}
 		k.GossipKeys, k.authorities = append(k.GossipKeys, s.derive("gossip key")), append(k.authorities, ca)
 	}
+
 	if secrets[0] != OwnCertificates {
 		k.cert, err = secrets[0].newHostCert(host)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/input"
 )
 
-// errIsKey says that a file for certificates has a private key instead.
+// errIsKey means that a certificate file contains only a private key.
 var errIsKey = errors.New("it contains a private key and no certificate")
 
 var (
@@ -20,15 +20,15 @@ var (
 	lineEnds  = regexp.MustCompile(`\s*\n\s*`)
 )
 
-// cleanPEM returns a PEM file as package pem needs it. That package skips a block without an error
-// if it is indented, or if anything else shares a line with its markers: a byte order mark, or the
-// end of a file that had no last newline before cat(1) joined it to the next.
+// cleanPEM normalizes a PEM file for encoding/pem, which silently skips a block that is indented or
+// whose markers share a line with anything else. That happens with a byte order mark, or when
+// cat(1) joins files that lack a final newline.
 func cleanPEM(contents []byte) []byte {
 	text := pemMarker.ReplaceAll(input.FileText(contents), []byte("\n$0\n"))
 	return lineEnds.ReplaceAll(text, []byte("\n"))
 }
 
-// parseCerts returns all certificates of a PEM text, at least one.
+// parseCerts returns all certificates in a PEM file. It fails if there are none.
 func parseCerts(text []byte) ([]*x509.Certificate, error) {
 	var certs []*x509.Certificate
 	hasKey := false
@@ -48,6 +48,7 @@ func parseCerts(text []byte) ([]*x509.Certificate, error) {
 		}
 		certs = append(certs, c)
 	}
+
 	if len(certs) == 0 && hasKey {
 		return nil, errIsKey
 	}
@@ -57,7 +58,7 @@ func parseCerts(text []byte) ([]*x509.Certificate, error) {
 	return certs, nil
 }
 
-// certName returns a name of a certificate for messages.
+// certName returns a certificate's common name, or else its addresses, for use in messages.
 func certName(c *x509.Certificate) string {
 	if c.Subject.CommonName != "" {
 		return c.Subject.CommonName

@@ -20,12 +20,14 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/input"
 )
 
-// A Secret is all that the hosts of a cluster share. Each host derives the gossip key and the key
-// of a CA from it. The derivation is part of the protocol between hosts, and must never change.
+// A Secret is the only credential that a cluster's hosts need to share. Each host derives the
+// gossip key and a CA key from it. The derivation is part of the protocol between hosts, and must
+// never change.
 type Secret [keyBytes]byte
 
-// OwnCertificates stands in a secret file for the host's own certificates and gossip key, while a
-// cluster moves from these to a secret. Its line is the word "certificates".
+// OwnCertificates is a placeholder in a secret file, written as the line "certificates". It refers
+// to the host's own certificate files and gossip key, and is used while a cluster migrates from
+// those to a secret.
 var OwnCertificates = Secret{}
 
 const ownCertificatesLine = "certificates"
@@ -36,7 +38,7 @@ func NewSecret() (s Secret) {
 	return s
 }
 
-// Fingerprint returns a short name for the secret, which does not reveal it.
+// Fingerprint returns a short identifier for the secret that does not reveal it.
 func (s Secret) Fingerprint() string {
 	if s == OwnCertificates {
 		return ownCertificatesLine
@@ -44,7 +46,7 @@ func (s Secret) Fingerprint() string {
 	return hex.EncodeToString(s.derive("fingerprint")[:4])
 }
 
-// MarshalText returns the secret's line in a file.
+// MarshalText encodes the secret as a line of a secret file, without the newline.
 func (s Secret) MarshalText() ([]byte, error) {
 	if s == OwnCertificates {
 		return []byte(ownCertificatesLine), nil
@@ -52,7 +54,8 @@ func (s Secret) MarshalText() ([]byte, error) {
 	return base64.StdEncoding.AppendEncode(nil, s[:]), nil
 }
 
-// UnmarshalText parses a line of a file. Its error does not quote the line.
+// UnmarshalText parses one line of a secret file. Its errors never quote the line, which may be a
+// secret.
 func (s *Secret) UnmarshalText(line []byte) error {
 	if string(line) == ownCertificatesLine {
 		*s = OwnCertificates
@@ -66,23 +69,24 @@ func (s *Secret) UnmarshalText(line []byte) error {
 	return nil
 }
 
-// derive returns 32 bytes for one purpose.
+// derive uses HKDF to derive an independent 32-byte key for the given purpose.
 func (s Secret) derive(purpose string) []byte {
 	key, err := hkdf.Key(sha256.New, s[:], nil, "lockfs "+purpose, keyBytes)
 	if err != nil {
-		panic(err) // only a wrong length causes one
+		panic(err) // fails only for an invalid length
 	}
 	return key
 }
 
-// The certificates of a secret are valid at any time that a clock can show.
+// Certificates derived from a secret are always valid, so that a wrong clock cannot lock a host
+// out.
 var (
 	firstTime = time.Date(1950, 1, 1, 0, 0, 0, 0, time.UTC)
 	lastTime  = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 )
 
-// authority returns the CA of the secret. Its key and its subject are the same on all hosts. The
-// key is Ed25519, since package ecdsa makes no key from a seed.
+// authority returns the CA derived from the secret, whose key and subject are identical on all
+// hosts. It uses Ed25519 because crypto/ecdsa cannot derive a key from a seed.
 func (s Secret) authority() (*x509.Certificate, ed25519.PrivateKey, error) {
 	key := ed25519.NewKeyFromSeed(s.derive("certificate authority"))
 	template := &x509.Certificate{
@@ -97,7 +101,8 @@ func (s Secret) authority() (*x509.Certificate, ed25519.PrivateKey, error) {
 	return ca, key, err
 }
 
-// newHostCert makes a certificate with a new key, for the IP address or name that other hosts dial.
+// newHostCert creates a certificate with a new random key, signed by the secret's CA. host is the
+// IP address or DNS name that other hosts connect to.
 func (s Secret) newHostCert(host string) (*tls.Certificate, error) {
 	ca, caKey, err := s.authority()
 	if err != nil {
@@ -107,6 +112,7 @@ func (s Secret) newHostCert(host string) (*tls.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: "lockfs host"}, NotBefore: firstTime, NotAfter: lastTime,
 		KeyUsage: x509.KeyUsageDigitalSignature, BasicConstraintsValid: true,
@@ -117,6 +123,7 @@ func (s Secret) newHostCert(host string) (*tls.Certificate, error) {
 	} else {
 		template.DNSNames = []string{strings.TrimSuffix(host, ".")}
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, template, ca, public, caKey)
 	if err != nil {
 		return nil, fmt.Errorf("make a certificate for %s: %w", host, err)
@@ -124,16 +131,17 @@ func (s Secret) newHostCert(host string) (*tls.Certificate, error) {
 	return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, nil
 }
 
-// Secrets are the contents of a secret file: one secret, or two during a change. A host uses the
-// first one, and accepts both.
+// Secrets are the contents of a secret file: one secret, or two during a rotation. A host
+// authenticates with the first and accepts both.
 type Secrets []Secret
 
-// ReadSecrets reads a secret file. It skips empty lines, and comments that begin with #.
+// ReadSecrets reads a secret file, ignoring blank lines, duplicates and comments that start with #.
 func ReadSecrets(name string) (all Secrets, err error) {
 	text, err := ReadSecret(name)
 	if err != nil {
 		return nil, err
 	}
+
 	for i, line := range strings.Split(string(input.FileText(text)), "\n") {
 		line, _, _ = strings.Cut(line, "#")
 		if line = input.Value(line); line == "" {
@@ -147,6 +155,7 @@ func ReadSecrets(name string) (all Secrets, err error) {
 			all = append(all, s)
 		}
 	}
+
 	switch {
 	case len(all) == 0:
 		return nil, fmt.Errorf("%s contains no secret; copy the file from another host, or generate the first secret with lockfs keygen", name)
@@ -156,7 +165,7 @@ func ReadSecrets(name string) (all Secrets, err error) {
 	return all, nil
 }
 
-// FileText returns the contents of a secret file.
+// FileText encodes the secrets in the format of a secret file.
 func (all Secrets) FileText() (text []byte) {
 	for _, s := range all {
 		line, _ := s.MarshalText() // never fails
@@ -165,7 +174,7 @@ func (all Secrets) FileText() (text []byte) {
 	return text
 }
 
-// Fingerprints returns the fingerprints, separated by a comma.
+// Fingerprints returns the secrets' fingerprints as a comma-separated list.
 func (all Secrets) Fingerprints() string {
 	var list []string
 	for _, s := range all {

@@ -19,7 +19,8 @@ func newKeyring(t *testing.T, own HostCredentials, secrets ...Secret) *Keyring {
 	return k
 }
 
-// TestDerivationNeverChanges has figures from another implementation of HKDF and Ed25519.
+// TestDerivationNeverChanges compares the derived keys with values computed by an independent
+// implementation of HKDF and Ed25519.
 func TestDerivationNeverChanges(t *testing.T) {
 	s := Secret([]byte("0123456789abcdef0123456789abcdef"))
 	k := newKeyring(t, HostCredentials{}, s)
@@ -33,8 +34,8 @@ func TestDerivationNeverChanges(t *testing.T) {
 	}
 }
 
-// TestHostsOneRoundApartAcceptEachOther goes through the rounds of a change, from a secret and from
-// certificates of the hosts' own.
+// TestHostsOneRoundApartAcceptEachOther walks through the rounds of a secret rotation, starting
+// both from an old secret and from the hosts' own certificates.
 func TestHostsOneRoundApartAcceptEachOther(t *testing.T) {
 	kit := newKit(t)
 	kit.clock = time.Now()

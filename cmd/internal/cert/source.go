@@ -13,24 +13,23 @@ import (
 	"time"
 )
 
-// Files are the names of a host's certificate files, in PEM.
+// Files are the paths of a host's PEM certificate files.
 type Files struct {
-	CA   string // certificate of the cluster's CA; two of them while one replaces the other
-	Cert string // certificate of this host, followed by intermediate ones, if any
+	CA   string // the cluster's CA certificate; two during a CA rotation
+	Cert string // this host's certificate, followed by any intermediates
 	Key  string // private key of Cert
 }
 
-// warnBefore is how long before the end of a certificate the warnings begin, warnInterval the time
-// between two of them. checkInterval is the time between two checks of the files; they are also
-// checked for each connection.
+// Expiry warnings start warnBefore the certificate expires, and repeat every warnInterval. The
+// files are checked for changes every checkInterval, and also on every new connection.
 const (
 	warnBefore    = 30 * 24 * time.Hour
 	warnInterval  = 24 * time.Hour
 	checkInterval = time.Hour
 )
 
-// A Source provides a host's certificate and CA for TLS connections. It follows the files on disk,
-// so a renewed certificate takes effect without a restart.
+// A Source provides a host's certificate and trusted CAs for TLS connections. It rereads the files
+// when they change, so a renewed certificate takes effect without a restart.
 type Source struct {
 	files Files
 	host  string // host name or address that other hosts connect to
@@ -39,7 +38,7 @@ type Source struct {
 
 	mu       sync.Mutex
 	current  credentials
-	stamps   fileStamps // of the files last read, even if they were refused
+	stamps   fileStamps // when last read, even if the files were rejected
 	warnedAt time.Time
 }
 
@@ -49,15 +48,16 @@ type credentials struct {
 	roots *x509.CertPool
 }
 
-// fileStamps tell one version of the three files from another.
+// fileStamps are the modification times and sizes of the CA, certificate and key files, used to
+// detect changes.
 type fileStamps [3]struct {
 	at   time.Time
 	size int64
 }
 
-// Load reads and verifies the files. The certificate must be signed by the CA, match the key,
-// permit both uses, and be valid now and for host, which is what other hosts connect to. Only the
-// owner may have access to the key.
+// Load reads and verifies the certificate files. The certificate must be signed by the CA, match
+// the key, allow both client and server authentication, and currently be valid for host, the
+// address that other hosts connect to. The key file must be accessible only to its owner.
 func Load(f Files, host string, log *slog.Logger) (*Source, error) {
 	return loadAt(f, host, log, time.Now)
 }
@@ -87,8 +87,8 @@ func (s *Source) TLS() *tls.Config {
 // Expires returns the time at which the current certificate expires.
 func (s *Source) Expires() time.Time { return s.refresh().cert.Leaf.NotAfter }
 
-// Watch checks the certificate until ctx ends, so that warnings appear even if the host makes no
-// new connections for a long time.
+// Watch periodically rechecks the certificate until ctx is canceled, so that expiry warnings are
+// logged even if the host makes no new connections for a long time.
 func (s *Source) Watch(ctx context.Context) {
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
@@ -102,8 +102,8 @@ func (s *Source) Watch(ctx context.Context) {
 	}
 }
 
-// refresh reads the files again if they have changed, and returns the credentials for a handshake.
-// If the new files are not valid, the old credentials stay in use.
+// refresh rereads the files if they have changed, and returns the current credentials. If the new
+// files are invalid, it logs a warning and keeps the old credentials.
 func (s *Source) refresh() credentials {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -117,11 +117,11 @@ func (s *Source) refresh() credentials {
 			s.log.Info("loaded a new certificate", "file", s.files.Cert, "until", formatDay(p.cert.Leaf.NotAfter), "ca", s.files.CA)
 		}
 	}
+
 	s.warnOfExpiry()
 	return s.current
 }
 
-// readStamp returns the times and sizes of the files.
 func (s *Source) readStamp() (st fileStamps, err error) {
 	for i, name := range []string{s.files.CA, s.files.Cert, s.files.Key} {
 		info, err := os.Stat(name)
@@ -133,12 +133,13 @@ func (s *Source) readStamp() (st fileStamps, err error) {
 	return st, nil
 }
 
-// readFiles reads and verifies the files.
+// readFiles loads the CAs, the certificate and its key, and verifies them as described for Load.
 func (s *Source) readFiles() (p credentials, err error) {
 	p.roots, err = s.readCA()
 	if err != nil {
 		return p, err
 	}
+
 	text, err := os.ReadFile(s.files.Cert)
 	if err != nil {
 		return p, err
@@ -150,6 +151,7 @@ func (s *Source) readFiles() (p credentials, err error) {
 	if err != nil {
 		return p, fmt.Errorf("%s: %w", s.files.Cert, err)
 	}
+
 	key, err := ReadSecret(s.files.Key)
 	if err != nil {
 		return p, err
@@ -160,6 +162,7 @@ func (s *Source) readFiles() (p credentials, err error) {
 			strings.TrimPrefix(err.Error(), "tls: "))
 	}
 	cert.Leaf, p.cert = certs[0], &cert
+
 	if err := s.verify(certs, p.roots); err != nil {
 		return p, fmt.Errorf("%s: %w", s.files.Cert, err)
 	}
@@ -198,6 +201,7 @@ func (s *Source) verify(certs []*x509.Certificate, roots *x509.CertPool) error {
 	case now.Before(leaf.NotBefore):
 		return fmt.Errorf("the certificate is not valid before %s; check the clock of this host", leaf.NotBefore.UTC().Format(time.RFC3339))
 	}
+
 	for _, use := range []struct {
 		name string
 		use  x509.ExtKeyUsage
@@ -208,6 +212,7 @@ func (s *Source) verify(certs []*x509.Certificate, roots *x509.CertPool) error {
 				s.files.CA, strings.TrimPrefix(err.Error(), "x509: "))
 		}
 	}
+
 	if err := leaf.VerifyHostname(s.host); err != nil {
 		return fmt.Errorf("it is valid for %s, but other hosts connect to %s; make one with lockfs cert host NAME --address %s",
 			strings.Join(certAddresses(leaf), ", "), s.host, s.host)
@@ -215,14 +220,16 @@ func (s *Source) verify(certs []*x509.Certificate, roots *x509.CertPool) error {
 	return nil
 }
 
-// warnOfExpiry logs a warning if the certificate ends soon. The caller holds mu, unless no other
-// goroutine has s.
+// warnOfExpiry logs a warning if the certificate expires soon, or an error if it has expired. It
+// logs at most once per warnInterval, except for the first error. The caller must hold s.mu, unless
+// s is not shared yet.
 func (s *Source) warnOfExpiry() {
 	now, end := s.now(), s.current.cert.Leaf.NotAfter
 	hasEnded := now.After(end)
 	if end.Sub(now) > warnBefore || now.Sub(s.warnedAt) < warnInterval && (!hasEnded || s.warnedAt.After(end)) {
 		return
 	}
+
 	s.warnedAt = now
 	if hasEnded {
 		s.log.Error("this host's certificate has expired, and the other hosts refuse it: make a new one with lockfs cert host and replace the old "+

@@ -1,6 +1,5 @@
-// Package exit has the exit codes of the lockfs commands and the common form of their error
-// messages: `lockfs: COMMAND PATH: problem; advice`. The codes are those of flock(1) and
-// sysexits.h.
+// Package exit defines the exit codes of the lockfs commands and the common format of their error
+// messages: `lockfs: COMMAND PATH: problem; advice`. The codes follow flock(1) and sysexits.h.
 package exit
 
 import (
@@ -15,39 +14,40 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// The codes. A command's help lists those that it uses.
+// Exit codes. Each command's help lists the ones that it uses.
 const (
 	OK          = 0
-	Busy        = 1  // not granted in time, or a check has a negative result
-	Usage       = 64 // the command line is wrong
+	Busy        = 1  // not granted in time, or a check failed
+	Usage       = 64 // invalid command line
 	Refused     = 65 // deadlock, no permission, lock table full, value too large
 	NoInput     = 66 // the path cannot be opened
-	Unavailable = 69 // no daemon answers, or the command cannot be executed
+	Unavailable = 69 // no daemon responds, or the command cannot be executed
 	Software    = 70 // an internal error
 	OS          = 71 // out of memory or descriptors
 	NoCreate    = 73 // the path cannot be created
-	Lost        = 74 // the lock, or the contact with the cluster, was lost
-	TryLater    = 75 // an address or a host name is not there yet, as while a machine boots
+	Lost        = 74 // lost the lock, or lost contact with the cluster
+	TryLater    = 75 // an address or host name is not available yet, as during boot
 )
 
-// An Error is the error of a command, for the user.
+// An Error is a command failure as presented to the user: what went wrong, what to do about it, and
+// the exit code.
 type Error struct {
 	Op   string // the command: run, convert …
 	Path string // the object: a path, "FD 9", or empty
-	What string // the problem; empty: What and Do follow from the errno of Err
+	What string // the problem; if empty, What and Do default from Err's errno
 	Do   string // what the user can do; may be empty
-	Code int    // the exit code; 0: it follows from the errno of Err
+	Code int    // the exit code; if 0, it is derived from Err's errno
 	Err  error  // the cause, may be nil
 }
 
-// Usagef returns the error for a wrong command line.
+// Usagef returns an error for an invalid command line, which points the user to op's --help.
 func Usagef(op, format string, args ...any) *Error {
 	return &Error{Op: op, What: fmt.Sprintf(format, args...), Do: "see " + strings.Join(strings.Fields("lockfs "+op+" --help"), " "),
 		Code: Usage}
 }
 
-// FlagText returns the text of a flag's error for the user. The flags of whole numbers have errors
-// that name functions of Go.
+// FlagText returns the message for a flag parsing error. It rewords the errors from integer flags,
+// which would otherwise mention strconv functions.
 func FlagText(err error) string {
 	number := (*strconv.NumError)(nil)
 	if !errors.As(err, &number) {
@@ -60,7 +60,8 @@ func FlagText(err error) string {
 	return strings.Replace(err.Error(), number.Error(), text, 1)
 }
 
-// Of wraps the error of a system call on path.
+// Of wraps the error from a system call on path. The message and exit code are derived from its
+// errno.
 func Of(op, path string, err error) *Error { return &Error{Op: op, Path: path, Err: err} }
 
 // LevelTooLow returns the error for a request that needs a higher format level than the cluster
@@ -70,7 +71,7 @@ func LevelTooLow(op, path string) *Error {
 		Do: "run lockfs upgrade to see what is holding it back", Code: Refused}
 }
 
-// FD names an inherited descriptor in messages.
+// FD formats a descriptor number for use as Error.Path.
 func FD(fd int) string { return fmt.Sprintf("FD %d", fd) }
 
 // Error returns the message without the leading "lockfs: ".
@@ -79,6 +80,7 @@ func (e *Error) Error() string {
 	if e.Op != "" && e.Path != "" {
 		head = e.Op + " " + e.Path
 	}
+
 	what, do := e.What, e.Do
 	if m, ok := meaningOf(e.Err); ok && what == "" {
 		what, do = m.what, cmp.Or(do, m.do)
@@ -89,16 +91,16 @@ func (e *Error) Error() string {
 	if do != "" {
 		what += "; " + do
 	}
+
 	if head == "" {
 		return what
 	}
 	return head + ": " + what
 }
 
-// Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// A meaning is the message and exit code for an errno of lockfs.
+// A meaning maps an errno from a lockfs mount to an exit code, a message and advice.
 type meaning struct {
 	errno    syscall.Errno
 	code     int
@@ -154,12 +156,13 @@ func meaningOf(err error) (meaning, bool) {
 	return meaning{}, false
 }
 
-// Status is an error without a message that only sets the exit code.
+// Status is an error that sets the exit code without printing a message.
 type Status int
 
 func (s Status) Error() string { return fmt.Sprintf("exit status %d", int(s)) }
 
-// Code returns the exit code for the error of a command.
+// Code returns the exit code for a command's error: OK for nil, and Software if nothing more
+// specific applies.
 func Code(err error) int {
 	if err == nil {
 		return OK
@@ -178,8 +181,8 @@ func Code(err error) int {
 	return Software
 }
 
-// Report prints err to w for the user, with the control characters of its names as text, and
-// returns the exit code.
+// Report prints err to w with control characters escaped, and returns the exit code. It prints
+// nothing for nil or a Status.
 func Report(w io.Writer, err error) int {
 	var status Status
 	if err != nil && !errors.As(err, &status) {
@@ -188,7 +191,7 @@ func Report(w io.Writer, err error) int {
 	return Code(err)
 }
 
-// printLines prints one line for an error, or for each of the errors of errors.Join.
+// printLines prints err on one line or, if it came from errors.Join, one line per joined error.
 func printLines(w io.Writer, err error) {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok && err.Error() == errors.Join(joined.Unwrap()...).Error() {
 		for _, err := range joined.Unwrap() {

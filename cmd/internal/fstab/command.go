@@ -23,7 +23,8 @@ const (
 	exitNotMounted  = 32
 )
 
-// Command returns mount.lockfs, for its help text and manual page. Main parses the arguments.
+// Command returns a description of mount.lockfs that is used only for its help text and man page.
+// Main parses the arguments itself.
 func Command() *cobra.Command {
 	return &cobra.Command{
 		Use:   Name + " SOURCE DIR [-sfnv] [-o OPTIONS]",
@@ -67,6 +68,7 @@ func Main(args []string, out, errs io.Writer) int {
 		fmt.Fprintf(out, "Usage:\n  %s\n\nExamples:\n%s\n\n%s\n", cmd.Use, cmd.Example, cmd.Long)
 		return 0
 	}
+
 	r, err := parse(args)
 	if err != nil {
 		output.Linef(errs, "%s: %v; see man mount.lockfs", Name, err)
@@ -77,6 +79,7 @@ func Main(args []string, out, errs io.Writer) int {
 		output.Linef(errs, "%s: %v", Name, err)
 		return exitSystem
 	}
+
 	if r.verbose {
 		output.Linef(out, "lockfs %s", strings.Join(r.daemonArguments(), " "))
 	}
@@ -84,8 +87,9 @@ func Main(args []string, out, errs io.Writer) int {
 		return 0
 	}
 	code := r.startDaemon(errs)
+
 	if code == 0 && r.noExec {
-		// The flag belongs to the mount point, so it stays when another daemon takes over.
+		// noexec is a property of the mount point, so it survives a reload.
 		err := unix.Mount("", r.dir, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_NOEXEC|unix.MS_NOSUID|unix.MS_NODEV, "")
 		if err != nil {
 			output.Linef(errs, "%s: %s is mounted without noexec, which only root can set: %v", Name, r.dir, err)

@@ -19,10 +19,11 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// previousRunTimeout is how long mount.lockfs waits for an earlier daemon that still uses the data
-// directory, since umount(8) does not wait for its end. networkTimeout is how long it waits for an
-// address or a name that is not there yet, as while the machine boots; after networkPatience it
-// says so. The intervals are the times between two attempts.
+// previousRunTimeout is how long mount.lockfs retries, every retryInterval, while a previous daemon
+// still uses the data directory. umount(8) does not wait for that daemon to exit.
+//
+// networkTimeout is how long it retries, every networkInterval, while an address or host name is
+// not available yet, as during boot. It tells the user after networkWarnAfter.
 const (
 	previousRunTimeout = 15 * time.Second
 	networkTimeout     = 2 * time.Minute
@@ -31,8 +32,8 @@ const (
 	networkInterval    = time.Second
 )
 
-// startDaemon starts the daemon and waits until it is ready or has ended. It returns the exit code
-// of mount.lockfs.
+// startDaemon starts the daemon and waits until it is ready, retrying after temporary failures. It
+// returns the exit code for mount.lockfs.
 func (r request) startDaemon(errs io.Writer) int {
 	log, err := openLog(r.log)
 	if err != nil {
@@ -40,9 +41,11 @@ func (r request) startDaemon(errs io.Writer) int {
 		return exitUsage
 	}
 	defer log.Close()
+
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, unix.SIGINT, unix.SIGTERM, unix.SIGHUP)
 	defer signal.Stop(signals)
+
 	said := false
 	pause := retryInterval
 	for began := time.Now(); ; time.Sleep(pause) {
@@ -51,6 +54,7 @@ func (r request) startDaemon(errs io.Writer) int {
 			output.Linef(errs, "%s: %v", Name, err)
 			return exitSystem
 		}
+
 		waited := time.Since(began)
 		switch {
 		case o.interrupted, o.code != exit.Unavailable && o.code != exit.TryLater, o.code == exit.Unavailable && waited > previousRunTimeout,
@@ -70,11 +74,12 @@ func (r request) startDaemon(errs io.Writer) int {
 type startResult struct {
 	ready       bool
 	interrupted bool
-	code        int      // exit code, -1 after a signal
+	code        int      // exit code, or -1 if killed by a signal
 	output      []string // standard output
 }
 
-// startOnce starts a daemon and waits until it is ready or has ended.
+// startOnce starts a daemon and waits until it is ready or has exited. If a signal arrives in the
+// meantime, it sends the daemon SIGTERM.
 func (r request) startOnce(log *os.File, errs io.Writer, signals <-chan os.Signal) (o startResult, err error) {
 	self, err := os.Executable() // the lockfs binary, even if mount.lockfs is a link to it
 	if err != nil {
@@ -85,6 +90,7 @@ func (r request) startOnce(log *os.File, errs io.Writer, signals <-chan os.Signa
 		return o, err
 	}
 	defer reader.Close()
+
 	d := exec.Command(self, r.daemonArguments()...)
 	d.Args[0] = "lockfs"
 	d.Env = daemon.AwaitedEnvironment()
@@ -95,30 +101,31 @@ func (r request) startOnce(log *os.File, errs io.Writer, signals <-chan os.Signa
 	if err != nil {
 		return o, err
 	}
+
 	output := make(chan []string, 1)
 	go func() { output <- readOutput(reader, errs) }()
 	for {
 		select {
 		case <-signals:
 			o.interrupted = true
-			_ = d.Process.Signal(unix.SIGTERM) // fails if the daemon has already ended
+			_ = d.Process.Signal(unix.SIGTERM) // fails only if the daemon has already exited
 		case o.output = <-output:
 			o.ready = slices.Equal(o.output, []string{readyLine})
 			if o.ready && !o.interrupted {
 				return o, nil
 			}
-			_ = d.Wait() // the exit code has the result
+			_ = d.Wait() // the exit code below reports any failure
 			o.code = d.ProcessState.ExitCode()
 			return o, nil
 		}
 	}
 }
 
-// readyLine is the line that a daemon prints when its mounts answer.
+// readyLine is the line that a daemon prints once its mounts respond.
 const readyLine = "ready"
 
-// readOutput reads the output of a daemon until it is ready or ends. It prints at once what the
-// daemon waits for.
+// readOutput collects a daemon's standard output until it is ready or exits. Lines that say what
+// the daemon is waiting for go to errs immediately instead.
 func readOutput(r io.Reader, errs io.Writer) (lines []string) {
 	in := bufio.NewScanner(r)
 	for in.Scan() {
@@ -134,7 +141,7 @@ func readOutput(r io.Reader, errs io.Writer) (lines []string) {
 	return lines
 }
 
-// printErrors prints why the daemon did not start, and returns the exit code for mount(8).
+// printErrors prints the daemon's error messages, if any, and returns the exit code for mount(8).
 func (o startResult) printErrors(errs io.Writer) int {
 	for _, line := range o.output {
 		if line != readyLine {

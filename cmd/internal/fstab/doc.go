@@ -1,6 +1,6 @@
-// Package fstab is mount.lockfs, the program that mount(8) runs for file systems of type lockfs. It
-// starts a daemon in the background, waits until its mounts answer, and returns. It is the lockfs
-// binary under another name.
+// Package fstab implements mount.lockfs, the helper that mount(8) runs for file systems of type
+// lockfs. It starts a daemon in the background and returns once the daemon's mounts respond. The
+// helper is the lockfs binary under another name.
 //
 //	/etc/fstab ─► mount(8) ─► mount.lockfs SOURCE DIR -o OPTIONS
 //	                            │ starts  lockfs mount FLAGS DIR   in its own session; it logs to
@@ -8,5 +8,5 @@
 //	                            ◄─ "ready", or an error            through a pipe that is the
 //	                                                               daemon's standard output
 //
-// umount(8) needs no such program: the daemon ends after its last mount is unmounted.
+// umount(8) needs no helper, because the daemon exits once its last mount is unmounted.
 package fstab

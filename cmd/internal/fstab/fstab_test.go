@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// TestParse checks the daemon's command line, or the error, for command lines of mount(8).
+// TestParse checks that arguments from mount(8) yield the right daemon command line or error.
 func TestParse(t *testing.T) {
 	for _, c := range []struct{ args, want, err string }{
 		{"lockfs /l -o rw", "mount /l", ""},

@@ -8,15 +8,14 @@ import (
 	"path/filepath"
 )
 
-// journalSocket is the socket on which journald accepts standard error; see
-// sd_journal_stream_fd(3).
+// journalSocket is the socket on which journald accepts log streams; see sd_journal_stream_fd(3).
 const journalSocket = "/run/systemd/journal/stdout"
 
 // defaultLog is the log file if there is no journal.
 const defaultLog = "/var/log/lockfs.log"
 
-// openLog opens the standard error of the daemon: a file, "journal", or by default the journal if
-// there is one.
+// openLog opens the destination for the daemon's standard error. to is an absolute path, "journal",
+// or empty for the journal with defaultLog as the fallback.
 func openLog(to string) (*os.File, error) {
 	switch {
 	case to == "journal":
@@ -32,16 +31,16 @@ func openLog(to string) (*os.File, error) {
 	return os.OpenFile(to, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o640)
 }
 
-// openJournal connects to journald as systemd does for a service. Lines without a priority have the
-// level "info".
+// openJournal opens a log stream to journald, as systemd does for a service. All lines are logged
+// at the "info" priority.
 func openJournal(socket string) (*os.File, error) {
 	conn, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: socket, Net: "unix"})
 	if err != nil {
 		return nil, fmt.Errorf("the journal: %w", err)
 	}
 	defer conn.Close()
-	// Identifier, unit, priority, whether lines have a level prefix, and whether to forward to
-	// syslog, kmsg and the console.
+	// The stream header has these lines: identifier, unit, priority, whether lines have a level
+	// prefix, and whether to forward to syslog, kmsg and the console.
 	if _, err := conn.Write([]byte("lockfs\n\n6\n0\n0\n0\n0\n")); err != nil {
 		return nil, fmt.Errorf("the journal: %w", err)
 	}

@@ -20,13 +20,13 @@ type request struct {
 	view     string
 	readOnly bool
 	noExec   bool
-	log      string // file, or "journal"; empty: the default
+	log      string // a file or "journal"; empty for the default
 	fake     bool
 	verbose  bool
 }
 
-// ignoredOptions are options of mount(8), systemd and others that have no meaning for lockfs or are
-// always in effect.
+// ignoredOptions are generic mount options that either mean nothing to lockfs or are always in
+// effect.
 var ignoredOptions = map[string]bool{
 	"defaults": true, "auto": true, "noauto": true, "nofail": true, "_netdev": true, "nosuid": true, "nodev": true,
 	"async": true, "atime": true, "noatime": true, "relatime": true, "norelatime": true, "strictatime": true,
@@ -37,8 +37,8 @@ var ignoredOptions = map[string]bool{
 	"allow_other": true, "default_permissions": true,
 }
 
-// parse parses the command line from mount(8): SOURCE DIR [-sfnv] [-N NAMESPACE] [-t TYPE] [-o
-// OPTIONS].
+// parse parses the arguments that mount(8) passes to a helper: SOURCE DIR [-sfnv] [-N NAMESPACE]
+// [-t TYPE] [-o OPTIONS].
 func parse(args []string) (r request, err error) {
 	var words, options []string
 	sloppy := false
@@ -75,6 +75,7 @@ func parse(args []string) (r request, err error) {
 			}
 		}
 	}
+
 	if len(words) != 2 {
 		return r, fmt.Errorf("expected SOURCE DIR [-o OPTIONS], as from mount(8)")
 	}
@@ -95,8 +96,8 @@ var mountFlags = func() *pflag.FlagSet {
 	return f
 }()
 
-// mountFlagOf returns the flag of lockfs mount for an option, or nil. There is none for reset,
-// which is meant for one start only.
+// mountFlagOf returns the `lockfs mount` flag that corresponds to a mount option, or nil. It
+// rejects reset, which is meant for a single start and must not persist in /etc/fstab.
 func mountFlagOf(name string) *pflag.Flag {
 	if name == "reset" {
 		return nil
@@ -109,7 +110,7 @@ func isUnknownOption(option string) bool {
 	return mountFlagOf(name) == nil
 }
 
-// addOption handles one option of -o.
+// addOption applies one option from the -o list to the request.
 func (r *request) addOption(option string) (err error) {
 	name, value, given := strings.Cut(option, "=")
 	switch {
@@ -139,6 +140,7 @@ func (r *request) addOption(option string) (err error) {
 		r.also = append(r.also, value)
 		return nil
 	}
+
 	f := mountFlagOf(name)
 	switch meant := settings.FlagMeantBy(name, mountFlags); {
 	case f == nil && meant != nil && mountFlagOf(meant.Name) != nil:
@@ -152,14 +154,15 @@ func (r *request) addOption(option string) (err error) {
 	case !given:
 		value = f.NoOptDefVal
 	}
+
 	if !input.IsPath(f) {
-		value = input.Value(value) // mount(8) keeps quotes
+		value = input.Value(value) // mount(8) does not strip quotes
 	}
 	r.flags = append(r.flags, "--"+name+"="+value)
 	return nil
 }
 
-// daemonArguments returns the command line of the daemon, beginning with "mount".
+// daemonArguments returns the daemon's arguments, starting with the subcommand "mount".
 func (r request) daemonArguments() []string {
 	dir := r.dir
 	if r.view != "" {

@@ -1,10 +1,10 @@
-// Package heap tunes the garbage collector of the Go runtime for a daemon. A small heap gets room
-// to grow, so that it is seldom collected. A large one gets less room than by default, and is moved
-// into huge pages.
+// Package heap tunes the Go garbage collector for the daemon. A small heap gets extra headroom, so
+// that it is rarely collected. A large heap gets less headroom than the default, and is moved into
+// huge pages.
 package heap
 
-// Tune adjusts the collector at once and after each collection, until the process ends. A process
-// calls it once.
+// Tune adjusts the collector now and after every collection, for the life of the process. Call it
+// only once.
 func Tune() {
 	tuneGCPercent()
 	keepHeapInHugePages()

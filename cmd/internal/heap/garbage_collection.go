@@ -7,22 +7,22 @@ import (
 	"runtime/metrics"
 )
 
-// smallHeapHeadroom is how much a daemon with a small heap may allocate before the next garbage collection.
-// By default that is as much as it has, and a daemon with few locks has so little that it would
-// collect garbage many times a second.
+// smallHeapHeadroom is how much a daemon with a small heap may allocate between garbage
+// collections. Go's default headroom equals the live heap, so a daemon with few locks would collect
+// many times a second.
 const smallHeapHeadroom = 32 << 20
 
-// defaultGCPercent is the default of the Go runtime.
+// defaultGCPercent is the Go runtime's default GOGC.
 const defaultGCPercent = 100
 
-// minGCPercent is the percentage by which a large heap may grow. Every host has the whole state, so
-// memory matters more than the time of the collections.
+// minGCPercent is the percentage by which a large heap may grow between collections. Every host
+// keeps the whole state in memory, so memory use matters more than collection time.
 const minGCPercent = 50
 
-// The cost of a collection depends on the bytes that contain pointers. Locks and files do, and
-// values do not. So a still larger heap may grow by minGCPercent of these bytes, which keeps the
-// cost for each lock the same however many locks there are. That growth is between largeHeapRoom
-// and maxHeapRoom, and at least leastGCPercent of the heap.
+// These limits apply to very large heaps. The cost of a collection depends on the bytes that
+// contain pointers, which locks and files do but values do not. Such a heap may therefore grow by
+// minGCPercent of only those bytes, which keeps the cost per lock constant. The headroom is clamped
+// between largeHeapHeadroom and maxHeapHeadroom, but is at least leastGCPercent of the heap.
 const (
 	largeHeapHeadroom = 256 << 20
 	maxHeapHeadroom   = 768 << 20
@@ -30,9 +30,9 @@ const (
 )
 
 // gcPercent returns the percentage by which the heap may grow before the next collection. live is
-// the size of the heap, and withPointers the part of it that contains pointers. A quarter of the
-// heap is subtracted from heapRoom, so that the first locks of a daemon fill memory that the daemon
-// has anyway.
+// the heap size, and withPointers the part that contains pointers. For a small heap, the headroom
+// is smallHeapHeadroom minus a quarter of the heap, so that a daemon's first locks use memory that
+// it has already allocated.
 func gcPercent(live, withPointers uint64) int {
 	if live > largeHeapHeadroom*100/minGCPercent {
 		room := min(max(largeHeapHeadroom, min(withPointers, live)*minGCPercent/100), maxHeapHeadroom)
@@ -41,8 +41,8 @@ func gcPercent(live, withPointers uint64) int {
 	return max(minGCPercent, int(smallHeapHeadroom*100/max(live, smallHeapHeadroom/16))-25)
 }
 
-// tuneGCPercent sets the percentage after each garbage collection. A GOGC in the environment comes
-// first.
+// tuneGCPercent adjusts the GC percentage after each collection, unless GOGC is set in the
+// environment.
 func tuneGCPercent() {
 	if os.Getenv("GOGC") != "" {
 		return
@@ -50,7 +50,7 @@ func tuneGCPercent() {
 	current := defaultGCPercent
 	afterEachCollection(func(live, withPointers uint64) {
 		percent := gcPercent(live, withPointers)
-		// each change stops the program for a moment
+		// SetGCPercent briefly stops the world, so ignore small changes.
 		if percent*5 < current*4 || percent*4 > current*5 {
 			current = percent
 			debug.SetGCPercent(percent)
@@ -58,8 +58,8 @@ func tuneGCPercent() {
 	})
 }
 
-// afterEachCollection calls f at once and after each garbage collection, with the size of the heap
-// and the part of it that contains pointers. f must not take long.
+// afterEachCollection calls f now and after every garbage collection, with the live heap size and
+// the part of it that contains pointers. f runs in a finalizer, so it must be quick.
 func afterEachCollection(f func(live, withPointers uint64)) {
 	type collected struct{ _ *byte } // its finalizer runs after each collection
 	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/heap:bytes"}}

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// TestHeapRoom checks that a small heap may grow by about heapRoom, and a large one by a part of
-// its size.
+// TestHeapRoom checks that a small heap may grow by about smallHeapHeadroom, and a large one by a
+// fraction of its size.
 func TestHeapRoom(t *testing.T) {
 	for live, want := range map[uint64]int{0: 1575, 4 << 20: 775, 16 << 20: 175, 32 << 20: 75, 48 << 20: 50, 512 << 20: 50, 1 << 30: 25, 4 << 30: 15} {
 		if got := gcPercent(live, 0); got != want {

@@ -11,18 +11,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The garbage collector follows pointers all over the heap. If that is large and in small pages,
-// nearly each of them misses the processor's cache of addresses. So a daemon with a large heap has
-// the kernel move it into huge pages, unless the kernel does that by itself or has them turned off.
-// In huge pages a collection takes 0.81 of the processor time for a state of 500,000 locked files,
-// and 0.75 for a million.
+// The garbage collector follows pointers all over the heap. In a large heap made of small pages,
+// almost every one is a TLB miss. A daemon with a large heap therefore asks the kernel to move it
+// into huge pages, unless the kernel does so automatically or has them disabled. That cuts the CPU
+// time of a collection by 19% with 500,000 locked files, and by 25% with a million.
 //
-// It uses MADV_COLLAPSE. MADV_HUGEPAGE would let any goroutine wait in a page fault while the
-// kernel compacts memory, also the one that renews the lease.
+// We use MADV_COLLAPSE rather than MADV_HUGEPAGE. The latter could stall any goroutine in a page
+// fault while the kernel compacts memory, including the one that renews the lease.
 
 const (
 	hugePageSize = 2 << 20
-	// leastHeapForHugePages is the heap with pointers from which huge pages are worth their copying.
+	// leastHeapForHugePages is how many heap bytes must contain pointers before huge pages are
+	// worth the cost of copying.
 	leastHeapForHugePages = 128 << 20
 	hugePageSetting       = "/sys/kernel/mm/transparent_hugepage/enabled"
 )
@@ -43,19 +43,20 @@ func keepHeapInHugePages() {
 	})
 }
 
-// mustAskForHugePages reports whether the kernel gives huge pages only to programs that ask.
+// mustAskForHugePages reports whether transparent huge pages are in madvise mode, in which programs
+// get them only on request.
 func mustAskForHugePages() bool {
 	setting, err := os.ReadFile(hugePageSetting)
 	return err == nil && bytes.Contains(setting, []byte("[madvise]"))
 }
 
-// collapseHeap moves the anonymous memory of this process into huge pages, as far as it can.
+// collapseHeap moves as much as possible of the process's anonymous memory into huge pages.
 func collapseHeap() {
 	self, err := procfs.Self()
 	if err != nil {
 		return
 	}
-	mappings, _ := self.ProcMaps() // none: the small pages stay
+	mappings, _ := self.ProcMaps() // on failure, keep the small pages
 	for _, m := range mappings {
 		if m.Inode == 0 && m.Perms.Private && m.Perms.Write && !collapse(m.StartAddr, m.EndAddr) {
 			return
@@ -63,9 +64,9 @@ func collapseHeap() {
 	}
 }
 
-// collapse moves the memory between two addresses into huge pages. It leaves out each one that is
-// not wholly resident, so the process needs no more memory than before. It reports false if the
-// kernel has no huge page left.
+// collapse moves the memory from start to end into huge pages. It skips any 2 MiB region that is
+// not fully resident, so memory use does not grow. It returns false if the kernel has run out of
+// huge pages.
 func collapse(start, end uintptr) bool {
 	pages := make([]byte, hugePageSize/os.Getpagesize())
 	isAbsent := func(page byte) bool { return page&1 == 0 }
@@ -74,7 +75,7 @@ func collapse(start, end uintptr) bool {
 		if errno != 0 || slices.ContainsFunc(pages, isAbsent) {
 			continue
 		}
-		// Linux before 6.1 answers EINVAL.
+		// Linux before 6.1 returns EINVAL, which is harmless.
 		if _, _, errno := unix.Syscall(unix.SYS_MADVISE, at, hugePageSize, unix.MADV_COLLAPSE); errno == unix.ENOMEM {
 			return false
 		}

@@ -12,15 +12,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestCollapseTakesNoMemory checks that memory with a hole stays in small pages, and that the rest
-// gets a huge page if the kernel can give one.
+// TestCollapseTakesNoMemory checks that a region with a non-resident page stays in small pages, and
+// that a fully resident one gets a huge page if the kernel has one.
 func TestCollapseTakesNoMemory(t *testing.T) {
 	const whole, withHole, probe = 0, 1, 2
 	mapped, err := unix.Mmap(-1, 0, 5*hugePageSize, unix.PROT_NONE, unix.MAP_ANON|unix.MAP_PRIVATE)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = unix.Munmap(mapped) }() // nothing depends on it
+	defer func() { _ = unix.Munmap(mapped) }() // a failure would not affect the test
 	address := func(b []byte) uintptr { return uintptr(unsafe.Pointer(&b[0])) }
 	memory := mapped[hugePageSize-address(mapped)%hugePageSize:][:3*hugePageSize]
 	part := func(i int) []byte { return memory[i*hugePageSize:][:hugePageSize] }
@@ -35,7 +35,7 @@ func TestCollapseTakesNoMemory(t *testing.T) {
 
 	hasHugePages := collapse(address(part(whole)), address(part(probe)))
 	after, huge := usageOfMapping(t, address(memory))
-	if mustAskForHugePages() && after != resident { // elsewhere the kernel may fill the hole by itself
+	if mustAskForHugePages() && after != resident { // in other modes, the kernel may fill the hole itself
 		t.Errorf("%d bytes were resident, and then %d", resident, after)
 	}
 	if hasHugePages && unix.Madvise(part(probe), unix.MADV_COLLAPSE) == nil && huge < hugePageSize {
@@ -53,7 +53,7 @@ func usageOfMapping(t *testing.T, start uintptr) (resident, huge int) {
 	if found == nil {
 		t.Fatalf("no mapping starts at %#x", start)
 	}
-	resident, _ = strconv.Atoi(string(found[1])) // digits
+	resident, _ = strconv.Atoi(string(found[1])) // the pattern matches only digits
 	huge, _ = strconv.Atoi(string(found[2]))
 	return resident << 10, huge << 10
 }

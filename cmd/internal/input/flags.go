@@ -1,5 +1,6 @@
-// Package input reads flags, variables and files as people type and save them. What has one
-// meaning is accepted. What could have two is refused with its cause, and never guessed.
+// Package input parses flags, environment variables and files leniently, in the forms that people
+// actually type and save. It accepts input that is unambiguous. It rejects ambiguous input with an
+// explanation, and never guesses.
 package input
 
 import (
@@ -15,24 +16,24 @@ import (
 	"github.com/lockfs/lockfs/fs/duration"
 )
 
-// AcceptAsTyped makes the flags of pflag's own types accept what people type: see duration.Parse,
-// Bool, wholeNumber and Path. A second call changes nothing.
+// AcceptAsTyped makes flags of pflag's built-in types accept a more lenient syntax; see
+// duration.Parse, Bool, wholeNumber and Path. It is idempotent.
 func AcceptAsTyped(flags *pflag.FlagSet) {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if !strings.HasPrefix(fmt.Sprintf("%T", f.Value), "*pflag.") {
-			return // a type of this program has its own syntax, even if it calls itself bool
+			return // our own flag types define their own syntax, even if Type returns "bool"
 		}
 		if normalize := normalizerOf(f); normalize != nil {
 			f.Value = typedValue{f.Value, normalize}
 			if f.DefValue == "0s" {
-				// the help leaves this default out, but knows 0s for its own type only
+				// pflag omits a default of "0s" from the help only for its own duration type.
 				f.DefValue = "0"
 			}
 		}
 	})
 }
 
-// typedValue is the value of a flag that gets its text in the form that it understands.
+// typedValue wraps a pflag.Value, and normalizes the user's text before passing it to Set.
 type typedValue struct {
 	pflag.Value
 	normalize func(string) (string, error)
@@ -47,7 +48,7 @@ func (v typedValue) Set(text string) error {
 }
 
 func normalizerOf(f *pflag.Flag) func(string) (string, error) {
-	// a flag that only calls its type bool has further values
+	// A flag whose Type is "bool" but that lacks IsBoolFlag accepts other values too.
 	_, isBool := f.Value.(interface{ IsBoolFlag() bool })
 	switch kind := f.Value.Type(); {
 	case kind == "duration":
@@ -68,7 +69,8 @@ func normalizerOf(f *pflag.Flag) func(string) (string, error) {
 	return nil
 }
 
-// IsPath reports whether the value of a flag is a path: its usage calls it FILE or DIR.
+// IsPath reports whether a flag takes a path, that is, whether its usage text names the value FILE
+// or DIR.
 func IsPath(f *pflag.Flag) bool {
 	name, _ := pflag.UnquoteUsage(f)
 	return f.Value.Type() == "string" && (name == "FILE" || name == "DIR")
@@ -76,7 +78,7 @@ func IsPath(f *pflag.Flag) bool {
 
 var integerType = regexp.MustCompile(`^u?int[0-9]*$`)
 
-// Bool parses true, yes, on or 1, and their opposites, in any case.
+// Bool parses true, yes, on or 1, and their opposites, ignoring case.
 func Bool(text string) (bool, error) {
 	switch strings.ToLower(strings.TrimSpace(text)) {
 	case "true", "t", "yes", "y", "on", "1":
@@ -92,20 +94,20 @@ var (
 	exponentForm = regexp.MustCompile(`^[0-9.]+[eE]\+?[0-9]+$`)
 )
 
-// wholeNumber rewrites a number for pflag: 010 becomes 10, which pflag would otherwise read as
-// octal, and 1e6 becomes 1000000. The flag refuses 1,000 and 1.000, because they may mean one or a
-// thousand.
+// wholeNumber normalizes an integer for pflag: 010 becomes 10, which pflag would otherwise read as
+// octal, and 1e6 becomes 1000000. It leaves 1,000 and 1.000 for pflag to reject, because they could
+// mean either one or a thousand.
 func wholeNumber(text string) (string, error) {
 	text = strings.TrimSpace(text)
 	if n, err := strconv.ParseFloat(text, 64); err == nil && exponentForm.MatchString(text) && n == math.Trunc(n) {
 		return strconv.FormatFloat(n, 'f', 0, 64), nil
 	}
-	// also +3 and -0, for an unsigned flag
+	// This also normalizes +3 and -0, which an unsigned flag would reject.
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
 		return strconv.FormatInt(n, 10), nil
 	}
 	return leadingZeros.ReplaceAllString(text, "$1$2"), nil
 }
 
-// List returns the items of a list flag, split at blanks too, without empty ones.
+// List splits the items of a list flag further at whitespace, and drops empty ones.
 func List(items []string) []string { return strings.Fields(strings.Join(items, " ")) }

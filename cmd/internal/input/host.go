@@ -9,7 +9,7 @@ import (
 )
 
 var (
-	// dnsName allows underscores, which the names of containers often have.
+	// dnsName allows underscores, which are common in container names.
 	dnsName = regexp.MustCompile(`^\w[\w-]*(\.\w[\w-]*)*\.?$`)
 	// endsInNumber matches what can only be a mistyped IP address: no top-level domain is a number.
 	endsInNumber = regexp.MustCompile(`(^|\.)[0-9]+\.?$`)
@@ -17,7 +17,7 @@ var (
 
 func isLongLabel(label string) bool { return len(label) > 63 }
 
-// CheckHost returns an error unless a text is an IP address or a DNS name.
+// CheckHost returns an error unless host is a valid IP address or DNS name.
 func CheckHost(host string) error {
 	switch {
 	case net.ParseIP(host) != nil:

@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// wordOrBool is a flag with a syntax of its own that the help shows without a value.
+// wordOrBool is a custom flag type that reports its type as "bool" but accepts any word, like
+// --take-over.
 type wordOrBool string
 
 func (w *wordOrBool) Type() string          { return "bool" }

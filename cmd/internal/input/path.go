@@ -10,21 +10,22 @@ import (
 	"unicode"
 )
 
-// shellVariable matches $NAME and ${NAME} at the beginning of a name in a path.
+// shellVariable matches $NAME or ${NAME} at the start of a path component.
 var shellVariable = regexp.MustCompile(`(^|/)\$[{A-Za-z_]`)
 
-// Path returns the path that a person means where no shell has read the text: without blanks, line
-// ends and quotes around it, and with the home directory for ~ or ~USER. It refuses a variable and
-// a control character. Otherwise a slip in the name of the data directory would silently create a
-// new cluster. For the same reason a path that exists as it is written is always taken so.
+// Path normalizes a path that no shell has processed, such as one from a configuration file. It
+// strips surrounding whitespace and quotes, expands ~ and ~USER, and rejects shell variables and
+// control characters. Otherwise, such a mistake in the data directory's name would silently create
+// a new cluster. For the same reason, a path that exists exactly as written is returned unchanged.
 func Path(text string) (string, error) {
 	path := Value(text)
 	if path == text && !strings.HasPrefix(path, "~") && checkPath(path) == nil {
-		return text, nil // without a system call, which would hang in the mount of a stopped daemon
+		return text, nil // avoid Lstat, which would hang inside a stopped daemon's mount
 	}
 	if _, err := os.Lstat(text); err == nil {
 		return text, nil
 	}
+
 	if path == "" {
 		return "", errors.New("the path is blank")
 	}
@@ -46,13 +47,14 @@ func checkPath(path string) error {
 	return nil
 }
 
-// expandHome replaces ~ or ~USER at the beginning of a path, as a shell does.
+// expandHome replaces a leading ~ or ~USER with the home directory, as a shell does.
 func expandHome(path string) (string, error) {
 	first, _, _ := strings.Cut(path, "/")
 	name, hasTilde := strings.CutPrefix(first, "~")
 	if !hasTilde {
 		return path, nil
 	}
+
 	home := Value(os.Getenv("HOME"))
 	if name != "" || home == "" {
 		u, err := user.Current()

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Size is a number of bytes that is written with a unit.
+// Size is a pflag.Value for a number of bytes with an optional unit, such as 64KiB.
 type Size int64
 
 var sizeUnits = []struct {
@@ -16,7 +16,7 @@ var sizeUnits = []struct {
 	bytes int64
 }{{"TiB", 1 << 40}, {"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
 
-// Type is that of pflag.Value.
+// Type implements pflag.Value.
 func (s *Size) Type() string { return "SIZE" }
 
 func (s *Size) String() string {
@@ -28,18 +28,19 @@ func (s *Size) String() string {
 	return strconv.FormatInt(int64(*s), 10)
 }
 
-// sizeSyntax matches a size in lower case: the number, the prefix of its unit, and the rest of the
-// unit.
+// sizeSyntax matches a lowercase size. Its groups are the number, the unit's prefix (k, m, g or t),
+// and the rest of the unit.
 var sizeSyntax = regexp.MustCompile(`^\+?([0-9][0-9_]*(?:\.[0-9]+)?(?:e\+?[0-9]+)?)\s*(?:([kmgt])(i|ib|b)?|b|bytes)?$`)
 
-// Set parses a number with a unit, in any case, as coreutils do: K and KiB are 1024 bytes, KB
-// is 1000.
+// Set parses a number with an optional unit, ignoring case. As in coreutils, K and KiB mean 1024
+// bytes, and KB means 1000.
 func (s *Size) Set(text string) error {
 	errSize := errors.New("expected a number of bytes, such as 65536, 64KiB or 1GB")
 	m := sizeSyntax.FindStringSubmatch(strings.ToLower(strings.TrimSpace(text)))
 	if m == nil {
 		return errSize
 	}
+
 	number, prefix, base := strings.ReplaceAll(m[1], "_", ""), m[2], 1024.0
 	if m[3] == "b" {
 		base = 1000
@@ -48,8 +49,9 @@ func (s *Size) Set(text string) error {
 	if prefix != "" {
 		n *= math.Pow(base, float64(1+strings.Index("kmgt", prefix)))
 	} else if strings.Contains(number, ".") && !strings.Contains(number, "e") {
-		return errSize // 1.000 may be a thousand
+		return errSize // 1.000 could mean a thousand
 	}
+
 	if err != nil || n > 1<<62 {
 		return errSize
 	}

@@ -10,8 +10,8 @@ import (
 
 const byteOrderMark = "\ufeff"
 
-// Value returns the value of a variable or a setting without what a file of variables leaves around
-// it: blanks, a carriage return, and a pair of quotes, which docker's --env-file keeps.
+// Value strips what environment files tend to leave around a value: whitespace, a carriage return,
+// invisible format characters, and a pair of quotes, which docker's --env-file does not remove.
 func Value(text string) string {
 	text = strings.TrimFunc(text, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) })
 	if last := len(text) - 1; last > 0 && text[0] == text[last] && (text[0] == '"' || text[0] == '\'') {
@@ -20,9 +20,9 @@ func Value(text string) string {
 	return text
 }
 
-// FileText returns the contents of a text file in UTF-8, with lines that end in \n. It decodes
-// UTF-16 that has a byte order mark, as PowerShell writes it. It removes all byte order marks,
-// since cat(1) leaves one in the middle.
+// FileText converts a text file to UTF-8 with \n line endings. It decodes UTF-16 with a byte order
+// mark, as PowerShell writes it. It removes byte order marks everywhere, because concatenating
+// files leaves them in the middle.
 func FileText(contents []byte) []byte {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		if len(contents) >= 2 && order.Uint16(contents) == 0xfeff {

@@ -5,13 +5,15 @@ import (
 	"time"
 )
 
-// PastTime parses a date with an optional time, or a time of day, which means its last occurrence.
+// PastTime parses a date with an optional time, or a time of day alone, which means its most recent
+// occurrence.
 func PastTime(text string, now time.Time) (time.Time, bool) { return parseTime(text, now, -1) }
 
-// FutureTime is PastTime for the next occurrence of a time of day.
+// FutureTime is like PastTime, but a time of day alone means its next occurrence.
 func FutureTime(text string, now time.Time) (time.Time, bool) { return parseTime(text, now, 1) }
 
-// parseTime moves a time of day by one day if it is not in the direction from now, which is -1 or 1.
+// parseTime implements PastTime (direction -1) and FutureTime (direction 1). A time of day that
+// falls on the wrong side of now is moved by one day.
 func parseTime(text string, now time.Time, direction int) (time.Time, bool) {
 	year, month, day := now.Date()
 	for _, layout := range []string{"15:04", time.TimeOnly} {
@@ -23,6 +25,7 @@ func parseTime(text string, now time.Time, direction int) (time.Time, bool) {
 			return at, true
 		}
 	}
+
 	if at, ok := parseZonedTime(text, now.Location()); ok {
 		return at, true
 	}
@@ -37,11 +40,12 @@ func parseTime(text string, now time.Time, direction int) (time.Time, bool) {
 }
 
 // parseZonedTime parses a time such as "2027-01-04 09:00:00 CET". It accepts only UTC and the local
-// zone, because abbreviations are ambiguous. Package time would take an unknown one for UTC.
+// zone, because abbreviations are ambiguous, and package time would treat an unknown one as UTC.
 func parseZonedTime(text string, local *time.Location) (time.Time, bool) {
 	space := strings.LastIndexByte(text, ' ')
 	wall, err := time.Parse(time.DateTime, text[:max(space, 0)])
-	// On the day of a change, the abbreviation tells a repeated hour from the first.
+	// Try the offsets of the days before and after. When daylight saving time ends, only the
+	// abbreviation distinguishes the two occurrences of the repeated hour.
 	for _, near := range []time.Time{wall.AddDate(0, 0, -1).In(local), wall.AddDate(0, 0, 1).In(local), wall} {
 		if name, offset := near.Zone(); err == nil && name == text[space+1:] {
 			return wall.Add(-time.Duration(offset) * time.Second).In(local), true

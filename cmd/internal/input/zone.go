@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// UseTZRule makes a POSIX rule in TZ the local time zone. Go would take such a rule for UTC.
+// UseTZRule sets time.Local from a POSIX rule in $TZ, such as CET-1CEST. Go would otherwise treat
+// such a rule as UTC.
 func UseTZRule() {
 	if tz := strings.TrimPrefix(os.Getenv("TZ"), ":"); strings.ContainsAny(tz, "0123456789") {
 		if zone, ok := Zone(tz); ok {
@@ -16,7 +17,7 @@ func UseTZRule() {
 	}
 }
 
-// Zone loads a zone by its file, by its name, or from a POSIX rule, as tzset(3) does.
+// Zone loads a time zone from an absolute path, a zone name or a POSIX rule, as tzset(3) does.
 func Zone(name string) (*time.Location, bool) {
 	if strings.HasPrefix(name, "/") {
 		data, _ := os.ReadFile(name) // the next call rejects an empty file
@@ -29,8 +30,8 @@ func Zone(name string) (*time.Location, bool) {
 	return parsePOSIXRule(name)
 }
 
-// posixRule matches the start of a rule: an abbreviation and an offset. Go is more lenient, and
-// would take a missing zone such as Etc/GMT+15 for a rule.
+// posixRule matches the start of a POSIX TZ rule: an abbreviation and an offset. Go's parser is
+// more lenient, and would mistake the name of a nonexistent zone, such as Etc/GMT+15, for a rule.
 var posixRule = regexp.MustCompile(`^([A-Za-z]{3,}|<[^>]+>)[-+]?[0-9]`)
 
 // parsePOSIXRule parses a rule such as CET-1CEST,M3.5.0,M10.5.0/3. Go reads such rules only as the

@@ -21,7 +21,7 @@ type localAddress struct {
 
 func (a localAddress) String() string { return a.ip.String() + " (" + a.device + ")" }
 
-// listLocalAddresses returns the addresses of the devices that are up and connected.
+// listLocalAddresses returns the addresses of the network interfaces that are up and running.
 func listLocalAddresses() (all []localAddress, err error) {
 	devices, err := net.Interfaces()
 	if err != nil {
@@ -29,7 +29,7 @@ func listLocalAddresses() (all []localAddress, err error) {
 	}
 	for _, device := range devices {
 		addresses, err := device.Addrs()
-		if err != nil || device.Flags&net.FlagRunning == 0 { // a device may go away meanwhile
+		if err != nil || device.Flags&net.FlagRunning == 0 { // the interface may have vanished
 			continue
 		}
 		for _, a := range addresses {
@@ -41,12 +41,13 @@ func listLocalAddresses() (all []localAddress, err error) {
 	return all, nil
 }
 
-// guestBridge matches the devices that lead only to the containers and virtual machines of this
-// host.
+// guestBridge matches the names of bridges that lead only to this host's own containers and virtual
+// machines.
 var guestBridge = regexp.MustCompile(`^((docker|podman|cni-podman|cni|virbr|lxcbr|lxdbr|incusbr)[0-9]+|br-[0-9a-f]{12})$`)
 
-// chooseAddress returns the only address by which other machines can reach this one. The IPv6
-// addresses of a device count only if it has no IPv4 address.
+// chooseAddress returns the address at which other machines can reach this one, and fails unless
+// there is exactly one candidate. An interface's IPv6 addresses count only if it has no IPv4
+// address.
 func chooseAddress(all []localAddress) (netip.Addr, error) {
 	usable := slices.DeleteFunc(slices.Clone(all), func(a localAddress) bool {
 		return !a.ip.IsGlobalUnicast() || guestBridge.MatchString(a.device)
@@ -58,6 +59,7 @@ func chooseAddress(all []localAddress) (netip.Addr, error) {
 			candidates, texts = append(candidates, a), append(texts, a.String())
 		}
 	}
+
 	switch len(candidates) {
 	case 0:
 		return netip.Addr{}, &exit.Error{What: "this machine has no address that other machines can reach",
@@ -69,8 +71,8 @@ func chooseAddress(all []localAddress) (netip.Addr, error) {
 		Do: "pass the one that the other hosts can reach as --address IP", Code: exit.Usage}
 }
 
-// findAddressTowards returns the address from which this machine connects to the first of some
-// hosts to which it has a route. It sends nothing.
+// findAddressTowards returns the source address that this machine would use to reach the first of
+// the hosts that it has a route to. It sends no packets.
 func findAddressTowards(hosts []cluster.Peer) (netip.Addr, error) {
 	var first error
 	for _, h := range hosts {
@@ -100,8 +102,8 @@ func parseAddress(text string) (netip.Addr, error) {
 	return ip.Unmap(), nil
 }
 
-// ipOfSetting returns the IP address in the value of a setting, which may have a port. It returns
-// the zero address for a name.
+// ipOfSetting extracts the IP address from a HOST or HOST:PORT setting. It returns the zero address
+// for any host name other than localhost.
 func ipOfSetting(value string) netip.Addr {
 	if host, _, err := net.SplitHostPort(value); err == nil {
 		value = host

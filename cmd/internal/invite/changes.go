@@ -11,13 +11,14 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
-// A changeList has the changes that a command has made on this host.
+// A changeList records the changes that invite or join has made on this host, so that they can be
+// reported or rolled back.
 type changeList struct {
-	reports []string // for the user
+	reports []string // descriptions to show the user
 	undos   []func() error
 }
 
-// add records a change. An empty report is not shown.
+// add records a change and the function that reverts it. An empty report is not shown to the user.
 func (c *changeList) add(report string, undo func() error) {
 	c.undos = append(c.undos, undo)
 	if report != "" {
@@ -25,7 +26,8 @@ func (c *changeList) add(report string, undo func() error) {
 	}
 }
 
-// undo takes all changes back, the last one first. It returns the cause, with a note on the result.
+// undo rolls back all changes in reverse order. It returns cause, with a note that says whether the
+// rollback succeeded.
 func (c *changeList) undo(cause error) error {
 	var errs []error
 	for _, undo := range slices.Backward(c.undos) {
@@ -37,7 +39,7 @@ func (c *changeList) undo(cause error) error {
 	return withNote(cause, "this host is unchanged")
 }
 
-// withNote appends a note to the message of an error.
+// withNote returns a copy of err with note appended to its advice.
 func withNote(err error, note string) error {
 	e := *asExitError(err)
 	if e.Do != "" {
@@ -47,7 +49,8 @@ func withNote(err error, note string) error {
 	return &e
 }
 
-// writeFile gives a file these contents, unless it has them. what names the contents for the user.
+// writeFile atomically replaces a file's contents with text and records how to undo that. It does
+// nothing if the contents already match. what describes the contents in messages.
 func (c *changeList) writeFile(what, name string, text []byte, mode os.FileMode) error {
 	former, err := os.ReadFile(name)
 	undo := func() error { return atomicfile.Write(name, former, mode) }

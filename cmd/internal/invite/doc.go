@@ -1,14 +1,14 @@
-// Package invite is `lockfs invite` and `lockfs join`, which make a cluster with one command for
-// each host.
+// Package invite implements `lockfs invite` and `lockfs join`, which set up a cluster with one
+// command per host.
 //
 //	invite: daemon ─► secret, address, reload (the first time) ─► invitation ─┐
 //	join:   ┌─────────────────────────────────────────────────────────────────┘
 //	        └─► checks ─► stop the service ─► store ─► start it ─► wait until it is ready
 //
-// Both commands store their settings in a file of their own beside the operator's configuration
-// file, whose settings take precedence. They check all that they can before they change anything. A
-// changeList takes each change back if a later step fails. A host that the cluster has admitted is
-// never taken back, since it may have a vote by then.
+// Both commands store their settings in a separate file next to the operator's configuration file,
+// whose settings take precedence. They check as much as possible before they change anything, and a
+// changeList rolls the changes back if a later step fails. Once the cluster has admitted a host,
+// its changes are never rolled back, because it may already be a voter.
 //
 //   - the line that travels: invitation.go
 //   - the commands: invite.go, join.go, join_checks.go

@@ -25,11 +25,11 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// pollInterval is the time between two questions to a daemon that is not ready.
+// pollInterval is how often a daemon is polled until it is ready.
 const pollInterval = 100 * time.Millisecond
 
-// configFlag adds --config. The result is that file, else the one of the environment, else that of
-// the package if it exists, else "".
+// configFlag adds the --config flag. The returned function yields the flag's value, or the packaged
+// configuration file if it exists and neither the flag nor LOCKFS_CONFIG is set.
 func configFlag(f *pflag.FlagSet) func() string {
 	config := f.String("config", "", "read the daemon's configuration from the TOML `FILE` (default "+settings.PackagedConfig+")")
 	return func() string {
@@ -40,8 +40,8 @@ func configFlag(f *pflag.FlagSet) func() string {
 	}
 }
 
-// lockSettings waits until no other invite or join works on the files beside a configuration file.
-// The lock ends when the result is closed.
+// lockSettings locks the directory that contains the configuration file, which serializes
+// concurrent invite and join commands. Close the returned file to release the lock.
 func lockSettings(config string) (*os.File, error) {
 	dir, err := os.Open(filepath.Dir(config))
 	if err != nil {
@@ -56,13 +56,14 @@ func lockSettings(config string) (*os.File, error) {
 	return dir, nil
 }
 
-// deferSignals keeps Ctrl-C and a lost terminal from ending the command in the middle of its
-// changes. They end the context instead.
+// deferSignals returns a context that is canceled by Ctrl-C, SIGTERM or the loss of the terminal,
+// so that these cannot kill the command halfway through its changes.
 func deferSignals(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGPIPE)
 }
 
-// queryMembership asks the daemon that uses a data directory. It returns nil if there is none.
+// queryMembership asks the daemon that uses the data directory dir about its cluster membership. It
+// returns nil, nil if no daemon is running.
 func queryMembership(dir string) (*daemon.Membership, error) {
 	m, err := daemon.QueryMembership(dir)
 	switch {
@@ -77,7 +78,8 @@ func queryMembership(dir string) (*daemon.Membership, error) {
 	return &m, nil
 }
 
-// checkBind returns an error if the operator's setting bind contradicts the value of --address.
+// checkBind returns an error if the operator has configured a bind setting that contradicts
+// --address.
 func checkBind(s settings.Setup, address netip.Addr) error {
 	own, isGiven := s.Own["bind"]
 	if !isGiven || !address.IsValid() || ipOfSetting(own.Value) == address {
@@ -87,12 +89,12 @@ func checkBind(s settings.Setup, address netip.Addr) error {
 		Do: "remove one of them", Code: exit.Usage}
 }
 
-// secretFileOf returns the file that has the secret of a host, or will have it.
+// secretFileOf returns the path of the host's secret file, which may not exist yet.
 func secretFileOf(s settings.Setup) string {
 	return cmp.Or(s.Value("secret-file"), strings.TrimSuffix(s.ConfigFile, ".toml")+".secret")
 }
 
-// readSecrets reads the secret file of a host. It returns nil if there is none.
+// readSecrets reads the host's secret file. It returns nil, nil if the file does not exist.
 func readSecrets(s settings.Setup) (cert.Secrets, error) {
 	secrets, err := cert.ReadSecrets(secretFileOf(s))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -101,7 +103,8 @@ func readSecrets(s settings.Setup) (cert.Secrets, error) {
 	return secrets, nil
 }
 
-// storeSettings adds settings to the stored ones, except those that the operator has given.
+// storeSettings merges values into the settings file that invite and join maintain. It skips
+// settings that the operator has configured explicitly.
 func storeSettings(c *changeList, s settings.Setup, values map[string]string) error {
 	all := map[string]string{}
 	maps.Copy(all, s.Stored)
@@ -113,6 +116,7 @@ func storeSettings(c *changeList, s settings.Setup, values map[string]string) er
 	if maps.Equal(all, s.Stored) {
 		return nil
 	}
+
 	text, err := toml.Marshal(all)
 	if err != nil {
 		return err
@@ -122,7 +126,7 @@ func storeSettings(c *changeList, s settings.Setup, values map[string]string) er
 	return c.writeFile(what, settings.StoredSettingsFile(s.ConfigFile), append([]byte(head), text...), 0o644)
 }
 
-// asExitError returns an error in the form that commands print.
+// asExitError converts err to an *exit.Error, with the code exit.OS unless it already is one.
 func asExitError(err error) *exit.Error {
 	if e, ok := errors.AsType[*exit.Error](err); ok {
 		return e
@@ -130,7 +134,8 @@ func asExitError(err error) *exit.Error {
 	return &exit.Error{What: strings.TrimPrefix(err.Error(), "lockfs: "), Code: exit.OS, Err: err}
 }
 
-// commandError returns an error as that of a command.
+// commandError labels err with the command's name, and advises a non-root user who lacks permission
+// to run it as root. It returns nil if err is nil.
 func commandError(command string, err error) error {
 	if err == nil {
 		return nil

@@ -18,27 +18,26 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// An invitation has all that a host needs to join a cluster. Its line is
+// An invitation contains everything that a host needs to join a cluster. It is encoded as one line:
 //
 //	lockfs-invitation-FORMAT:BODY:SUM
 //
-// BODY is JSON in base64, and SUM the CRC-32 of BODY. A reader ignores fields that it does not
-// know.
+// BODY is base64-encoded JSON, and SUM is the CRC-32 of BODY. Readers ignore unknown JSON fields.
 type invitation struct {
-	Cluster string         `json:"cluster"` // ID
+	Cluster string         `json:"cluster"` // cluster ID
 	Secrets cert.Secrets   `json:"secrets"`
 	Hosts   []cluster.Peer `json:"hosts"`
 	Level   uint32         `json:"level"`   // format level of the cluster
-	Version string         `json:"version"` // of the inviting host
+	Version string         `json:"version"` // lockfs version on the inviting host
 }
 
 const (
 	invitationPrefix = "lockfs-invitation-"
 	invitationFormat = "1"
-	maxInvitingHosts = 5 // whose addresses an invitation has
+	maxInvitingHosts = 5 // maximum number of hosts listed in an invitation
 )
 
-// line returns the invitation without a line end.
+// line encodes the invitation, without a trailing newline.
 func (v invitation) line() (string, error) {
 	text, err := json.Marshal(v)
 	body := base64.RawURLEncoding.EncodeToString(text)
@@ -56,8 +55,9 @@ var (
 
 const pipeExample = "ssh HOST sudo lockfs invite | sudo lockfs join"
 
-// parseInvitation finds the invitation in a text. The text may have other lines, such as the
-// greeting of a login shell, and a mail program may have wrapped it. No error quotes the text.
+// parseInvitation finds and decodes the invitation in text. The text may contain other lines, such
+// as a login banner, and may have been wrapped by a mail client. Errors never quote the text, which
+// contains the secret.
 func parseInvitation(text []byte) (v invitation, err error) {
 	compact := strings.Join(strings.Fields(string(input.FileText(text))), "")
 	starts := invitationStart.FindAllStringSubmatch(compact, 2)
@@ -71,6 +71,7 @@ func parseInvitation(text []byte) (v invitation, err error) {
 	case starts[0][1] != invitationFormat:
 		return v, fmt.Errorf("the invitation is from a later version of lockfs than this one (%s); install that version here", daemon.Version)
 	}
+
 	_, rest, _ := strings.Cut(compact, starts[0][0])
 	parts := invitationRest.FindStringSubmatch(rest)
 	if parts == nil || checksum(parts[1]) != parts[2] {
@@ -80,6 +81,7 @@ func parseInvitation(text []byte) (v invitation, err error) {
 	if err != nil || json.Unmarshal(body, &v) != nil || !v.isComplete() {
 		return v, errTruncatedInvitation
 	}
+
 	if v.Level > state.NewestLevel {
 		return v, fmt.Errorf("the cluster has format level %d, which this version of lockfs (%s) cannot read; install version %s here",
 			v.Level, daemon.Version, v.Version)
@@ -97,7 +99,7 @@ func (v invitation) isComplete() bool {
 		len(v.Hosts) > 0 && !slices.ContainsFunc(v.Hosts, isMalformed)
 }
 
-// sharesSecret reports whether a host with these secrets has one of the invitation.
+// sharesSecret reports whether any of the given secrets is also in the invitation.
 func (v invitation) sharesSecret(secrets cert.Secrets) bool {
 	return slices.ContainsFunc(secrets, func(s cert.Secret) bool { return slices.Contains(v.Secrets, s) })
 }

@@ -51,6 +51,7 @@ daemon. The tree and its locks are preserved.`,
 	address := cmd.Flags().String("address", "", "the `IP` address at which other hosts reach this one (default: this machine's only address)")
 	config := configFlag(cmd.Flags())
 	dataDir := cmd.Flags().String("data-dir", "", "use the daemon whose data directory is `DIR` (default: same as lockfs mount)")
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ip, err := parseAddress(*address)
 		if err != nil {
@@ -66,16 +67,16 @@ daemon. The tree and its locks are preserved.`,
 	return cmd
 }
 
-// An inviter is one run of `lockfs invite`.
+// An inviter holds the state of one `lockfs invite` invocation.
 type inviter struct {
 	dataDir    string
-	configFile string     // empty: none was named or found
-	address    netip.Addr // zero: not given
+	configFile string     // empty if none was given or found
+	address    netip.Addr // --address; zero if not given
 	notes      io.Writer
 	changes    changeList
 }
 
-// readyTimeout is how long invite waits for a daemon that has just started or taken over.
+// readyTimeout is how long invite waits for a daemon that has just started or been reloaded.
 const readyTimeout = 30 * time.Second
 
 func (i *inviter) run(ctx context.Context, out io.Writer) error {
@@ -86,6 +87,7 @@ func (i *inviter) run(ctx context.Context, out io.Writer) error {
 		}
 		defer lock.Close()
 	}
+
 	m, err := i.awaitDaemon(ctx)
 	if err != nil {
 		return err
@@ -98,6 +100,7 @@ func (i *inviter) run(ctx context.Context, out io.Writer) error {
 			return err
 		}
 	}
+
 	line, err := invitation{
 		Cluster: m.Cluster, Secrets: m.Secrets, Hosts: m.Peers[:min(len(m.Peers), maxInvitingHosts)], Level: m.Level, Version: daemon.Version,
 	}.line()
@@ -107,7 +110,8 @@ func (i *inviter) run(ctx context.Context, out io.Writer) error {
 	return err
 }
 
-// awaitDaemon returns the answer of the daemon, once that is ready.
+// awaitDaemon waits up to readyTimeout for the daemon to become ready, and returns its membership
+// information.
 func (i *inviter) awaitDaemon(ctx context.Context) (*daemon.Membership, error) {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
@@ -128,8 +132,8 @@ func (i *inviter) awaitDaemon(ctx context.Context) (*daemon.Membership, error) {
 	}
 }
 
-// checkCanInvite returns an error if the cluster has no secret yet, and this host cannot give it
-// one on its own.
+// checkCanInvite returns an error if the cluster does not use a secret yet, and this host cannot
+// safely introduce one by itself.
 func checkCanInvite(m *daemon.Membership) error {
 	switch {
 	case slices.Contains(m.Secrets, cert.OwnCertificates):
@@ -147,7 +151,8 @@ func checkCanInvite(m *daemon.Membership) error {
 	return nil
 }
 
-// mustOpenCluster reports whether the daemon needs other settings before it invites.
+// mustOpenCluster reports whether the daemon must be reconfigured before it can invite other hosts,
+// for example because it has no secret or listens only on a loopback address.
 func (i *inviter) mustOpenCluster(m *daemon.Membership) bool {
 	bind := ipOfSetting(m.Bind)
 	switch {
@@ -155,14 +160,14 @@ func (i *inviter) mustOpenCluster(m *daemon.Membership) bool {
 		return true
 	case len(m.Setup.Stored) > 0 && m.Setup.Value("cluster-id") == "": // as after a restore
 		return true
-	case len(m.Setup.Stored) > 0 && m.Setup.Value("bind") != "": // a copy of a machine may lack it
+	case len(m.Setup.Stored) > 0 && m.Setup.Value("bind") != "": // bind is already set; a cloned machine may lack it
 		return false
 	}
 	return bind.IsLoopback() && m.Tree.Hosts == 1 && !i.address.IsValid()
 }
 
-// openCluster gives the daemon a secret and an address that other hosts can reach. It returns the
-// answer of the daemon that has taken over.
+// openCluster stores a secret and an address that other hosts can reach, and reloads the daemon to
+// apply them. It returns the new daemon's membership information.
 func (i *inviter) openCluster(ctx context.Context, m *daemon.Membership) (*daemon.Membership, error) {
 	switch {
 	case m.SetupError != "":
@@ -171,24 +176,28 @@ func (i *inviter) openCluster(ctx context.Context, m *daemon.Membership) (*daemo
 		return nil, &exit.Error{What: "the daemon has no configuration file next to which its secret and address could be stored",
 			Do: "start it again with --config FILE, which may be empty, or with --secret-file and --bind", Code: exit.Usage}
 	}
+
 	values := map[string]string{"cluster-id": m.Cluster, "secret-file": secretFileOf(m.Setup)}
 	bind, err := i.chooseBind(m.Setup)
 	if err != nil {
 		return nil, err
 	}
 	values["bind"] = bind
+
 	ctx, stop := deferSignals(ctx)
 	defer stop()
 	if err := i.store(m.Setup, values); err != nil {
 		return nil, i.changes.undo(err)
 	}
 	if _, err := daemon.Reload(i.dataDir); err != nil {
-		// else the next daemon may have the new settings
+		// Roll back only if the old daemon is still running. Otherwise its successor may already be
+		// using the new settings.
 		if now, _ := queryMembership(i.dataDir); now != nil && now.PID == m.PID {
 			err = i.changes.undo(err)
 		}
 		return nil, err
 	}
+
 	for _, report := range i.changes.reports {
 		output.Linef(i.notes, "lockfs: invite: %s", report)
 	}
@@ -201,7 +210,8 @@ func (i *inviter) openCluster(ctx context.Context, m *daemon.Membership) (*daemo
 	return m, nil
 }
 
-// chooseBind returns the value of the setting bind.
+// chooseBind returns the value for the bind setting. In order of preference, that is the operator's
+// own setting, --address, a previously stored value, or the machine's only address.
 func (i *inviter) chooseBind(s settings.Setup) (string, error) {
 	if err := checkBind(s, i.address); err != nil {
 		return "", err
@@ -218,6 +228,7 @@ func (i *inviter) chooseBind(s settings.Setup) (string, error) {
 	case s.Stored["bind"] != "":
 		return s.Stored["bind"], nil
 	}
+
 	all, err := listLocalAddresses()
 	if err != nil {
 		return "", err
@@ -226,7 +237,7 @@ func (i *inviter) chooseBind(s settings.Setup) (string, error) {
 	return ip.String(), err
 }
 
-// store makes a secret unless its file exists, and stores the settings.
+// store generates the secret file if it does not exist, and stores the settings.
 func (i *inviter) store(s settings.Setup, values map[string]string) error {
 	secrets, err := readSecrets(s)
 	if err == nil && secrets == nil {

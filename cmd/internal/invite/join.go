@@ -22,8 +22,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/settings"
 )
 
-// JoinCommand returns `lockfs join`. printHosts lists the hosts for the daemon with a data
-// directory.
+// JoinCommand returns `lockfs join`. After joining, the command calls printHosts to list the
+// cluster's hosts, as seen by the daemon that uses dataDir.
 func JoinCommand(printHosts func(cmd *cobra.Command, dataDir string) error) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join [FLAGS] [FILE]",
@@ -61,6 +61,7 @@ again, even with --reset. To change that, pass --reset with the other flag, --wi
 			return nil
 		},
 	}
+
 	j, f := &joiner{}, cmd.Flags()
 	f.SortFlags = false
 	address := f.String("address", "", "the `IP` address at which other hosts reach this one (default: the one it uses to reach them)")
@@ -71,6 +72,7 @@ again, even with --reset. To change that, pass --reset with the other flag, --wi
 	f.BoolVar(&j.noStart, "no-start", false, "only run the checks and save the settings, for a daemon not managed by systemd")
 	f.DurationVar(&j.timeout, "timeout", time.Minute, "wait at most `DURATION` for the daemon")
 	config := configFlag(f)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		j.notes = cmd.ErrOrStderr()
 		j.changesKind = j.reset && (f.Changed("witness") || f.Changed("transient"))
@@ -89,10 +91,10 @@ again, even with --reset. To change that, pass --reset with the other flag, --wi
 	return cmd
 }
 
-// maxInput limits the text in which join looks for the invitation.
+// maxInput limits how many bytes join reads in search of an invitation.
 const maxInput = 1 << 20
 
-// readInvitation reads the invitation from the file that is the argument, else from standard input.
+// readInvitation reads the invitation from the FILE argument, or from standard input.
 func readInvitation(cmd *cobra.Command, args []string) (v invitation, err error) {
 	source, in := "", cmd.InOrStdin()
 	if len(args) > 0 && args[0] != "-" {
@@ -107,6 +109,7 @@ func readInvitation(cmd *cobra.Command, args []string) (v invitation, err error)
 		defer file.Close()
 		in = file
 	}
+
 	var text []byte
 	if file, isFile := in.(*os.File); isFile && term.IsTerminal(int(file.Fd())) {
 		fmt.Fprint(cmd.ErrOrStderr(), "Paste the invitation from lockfs invite: ")
@@ -117,32 +120,34 @@ func readInvitation(cmd *cobra.Command, args []string) (v invitation, err error)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return v, &exit.Error{Path: source, What: err.Error(), Code: exit.NoInput}
 	}
+
 	if v, err = parseInvitation(text); err != nil {
 		return v, &exit.Error{Path: source, What: err.Error(), Code: exit.Refused}
 	}
 	return v, nil
 }
 
-// A joiner is one run of `lockfs join`.
+// A joiner holds the state of one `lockfs join` invocation.
 type joiner struct {
 	invitation invitation
-	address    netip.Addr // zero: not given
-	name       string     // empty: not given
+	address    netip.Addr // --address; zero if not given
+	name       string     // --name; empty if not given
 	witness    bool
 	transient  bool
 	reset      bool
 	noStart    bool
 	timeout    time.Duration
 	notes      io.Writer
-	// witness and transient replace what an earlier join has stored
+	// changesKind means that witness and transient override what an earlier join stored.
 	changesKind bool
 
 	setup      settings.Setup
-	daemonInfo *daemon.Membership // the daemon's last answer; nil: none runs
-	service    serviceState       // before the changes
-	// the data directory belongs to a member of the inviting cluster, and stays
+	daemonInfo *daemon.Membership // latest response; nil if no daemon is running
+	service    serviceState       // state before join changed anything
+	// isMember means that the data directory already belongs to the inviting cluster, and is kept.
 	isMember bool
-	// it waits to join. It stays too, since the cluster may admit it at any moment
+	// isWaiting means that the data directory belongs to a host that is still waiting to join. It
+	// is kept too, because the cluster may admit the host at any moment.
 	isWaiting bool
 	settings  map[string]string // to be stored
 	changes   changeList
@@ -157,16 +162,19 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 		return &exit.Error{Path: settings.PackagedConfig, What: "there is no such configuration file", Code: exit.NoInput,
 			Do: "install the package, or pass the daemon's --config FILE, which may be empty"}
 	}
+
 	lock, err := lockSettings(j.setup.ConfigFile)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	// another command may have changed it before the lock
+
+	// Reread the settings, which another invite or join may have changed before we got the lock.
 	j.setup, err = settings.ReadSetup(config, "")
 	if err != nil {
 		return err
 	}
+
 	j.daemonInfo, err = queryMembership(j.setup.DataDir)
 	if err != nil {
 		return err
@@ -174,12 +182,15 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 	if !j.runsAsMember() {
 		err = j.check(ctx)
 	}
-	// it may have joined during the checks, which then take it for another host
+
+	// A waiting daemon may have been admitted during the checks, which then mistake it for another
+	// host and fail. Query it again, so that such a failure is ignored below.
 	if j.isWaiting && j.daemonInfo != nil {
 		if now, _ := queryMembership(j.setup.DataDir); now != nil {
 			j.daemonInfo = now
 		}
 	}
+
 	switch {
 	case j.runsAsMember() && j.witness && !j.daemonInfo.Witness:
 		return &exit.Error{What: "this host is already a member of that cluster, but not as a witness", Code: exit.Refused,
@@ -193,13 +204,14 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 	case err != nil:
 		return err
 	}
+
 	ctx, stop := deferSignals(ctx)
 	defer stop()
 	return j.applyChanges(ctx)
 }
 
-// runsAsMember reports whether the running daemon is a member of the inviting cluster, with its
-// secret and at an address that the machine still has.
+// runsAsMember reports whether the running daemon is already a member of the inviting cluster,
+// shares its secret, and is bound to an address that the machine still has.
 func (j *joiner) runsAsMember() bool {
 	m := j.daemonInfo
 	return m != nil && j.isOwnCluster(*m) && j.invitation.sharesSecret(m.Secrets) && !settings.LacksAddress(m.Bind)
@@ -207,7 +219,8 @@ func (j *joiner) runsAsMember() bool {
 
 func (j *joiner) note(text string) { output.Linef(j.notes, "lockfs: join: %s", text) }
 
-// applyChanges makes all changes, or takes them back.
+// applyChanges stores the settings, starts the service and waits for the daemon. On failure it
+// rolls everything back, unless the cluster has already admitted this host.
 func (j *joiner) applyChanges(ctx context.Context) error {
 	if err := j.store(); err != nil {
 		return j.changes.undo(err)
@@ -221,6 +234,7 @@ func (j *joiner) applyChanges(ctx context.Context) error {
 		j.note("start the daemon to join: " + command)
 		return nil
 	}
+
 	started := time.Now()
 	if err := j.startService(); err != nil {
 		return j.changes.undo(err)
@@ -229,6 +243,7 @@ func (j *joiner) applyChanges(ctx context.Context) error {
 	if err != nil && !j.stopUnlessAdmitted() {
 		return j.changes.undo(err)
 	}
+
 	j.reportChanges()
 	if err != nil {
 		return withNote(err, "this host is a member and keeps its settings; see systemctl status lockfs")
@@ -242,7 +257,8 @@ func (j *joiner) reportChanges() {
 	}
 }
 
-// store stops the service, writes the files and moves the former data aside.
+// store stops the service, writes the secret and the settings, and moves any data from another
+// cluster aside.
 func (j *joiner) store() error {
 	if j.service.isRunning {
 		if err := controlService("stop", "--job-mode=replace-irreversibly"); err != nil {
@@ -251,7 +267,8 @@ func (j *joiner) store() error {
 		j.daemonInfo = nil
 		j.changes.add("", func() error { return controlService("start", "--no-block") })
 	}
-	// a damaged file is replaced
+
+	// Ignore read errors, so that a corrupt secret file is replaced.
 	if secrets, _ := readSecrets(j.setup); !j.invitation.sharesSecret(secrets) {
 		if err := j.changes.writeFile("the secret", secretFileOf(j.setup), j.invitation.Secrets.FileText(), 0o600); err != nil {
 			return err
@@ -260,6 +277,7 @@ func (j *joiner) store() error {
 	if err := storeSettings(&j.changes, j.setup, j.settings); err != nil || j.isMember || j.isWaiting {
 		return err
 	}
+
 	dir := j.setup.DataDir
 	former, err := storage.SetAside(dir)
 	if err != nil {
@@ -281,7 +299,8 @@ func (j *joiner) startService() error {
 		}
 		j.changes.add("enabled "+unit, func() error { return controlService("disable") })
 	}
-	// it fails for a unit that systemd has not loaded, which has no failure
+
+	// This fails if systemd has not loaded the unit, in which case there is no failure to reset.
 	_ = controlService("reset-failed")
 	if err := controlService("start", "--no-block"); err != nil {
 		return err
@@ -290,14 +309,14 @@ func (j *joiner) startService() error {
 	return nil
 }
 
-// awaitReady waits until the daemon grants the locks of the inviting cluster. started is the time
-// at which join has started the service, or zero.
+// awaitReady waits until the daemon is ready to grant locks in the inviting cluster. started is
+// when join started the service, or zero if it was already running.
 func (j *joiner) awaitReady(ctx context.Context, started time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, j.timeout)
 	defer cancel()
 	for said := ""; ; time.Sleep(pollInterval) {
 		waitsFor := "no daemon answers in " + j.setup.DataDir + "; the service must read " + j.setup.ConfigFile
-		j.daemonInfo, _ = queryMembership(j.setup.DataDir) // an error comes from a daemon that ends
+		j.daemonInfo, _ = queryMembership(j.setup.DataDir) // errors mean that it is exiting
 		switch m := j.daemonInfo; {
 		case m == nil && !started.IsZero():
 			if s, err := readService(); err == nil && s.hasFailed {
@@ -322,19 +341,19 @@ func (j *joiner) awaitReady(ctx context.Context, started time.Time) error {
 	}
 }
 
-// stopUnlessAdmitted reports whether the cluster has admitted this host. If it has not,
-// stopUnlessAdmitted stops the service, so that no admission can follow.
+// stopUnlessAdmitted reports whether the cluster has admitted this host. Unless that is already
+// known, it first stops the service, so that no admission can happen after the check.
 func (j *joiner) stopUnlessAdmitted() bool {
 	if j.daemonInfo != nil && j.daemonInfo.Cluster == j.invitation.Cluster {
 		return true
 	}
 	if controlService("stop") != nil {
-		return false // the changeList reports it
+		return false // the rollback retries the stop and reports the error
 	}
 	id, _, err := storage.ReadStopped(j.setup.DataDir)
 	if err != nil || id.Cluster != j.invitation.Cluster {
 		return false
 	}
-	_ = controlService("start", "--no-block") // the caller refers to the status of the service
+	_ = controlService("start", "--no-block") // on failure, the caller points to systemctl status
 	return true
 }

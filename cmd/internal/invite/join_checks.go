@@ -17,8 +17,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/settings"
 )
 
-// check returns an error if this host cannot join, as far as that shows before a daemon starts. It
-// changes nothing on this host, and sets service, settings, isMember and isWaiting.
+// check runs every check that is possible before the daemon starts, and returns an error if this
+// host cannot join. It changes nothing on the host, but sets j.service, j.settings, j.isMember and
+// j.isWaiting.
 func (j *joiner) check(ctx context.Context) error {
 	if err := j.checkService(); err != nil {
 		return err
@@ -26,6 +27,7 @@ func (j *joiner) check(ctx context.Context) error {
 	if err := j.chooseSettings(); err != nil {
 		return err
 	}
+
 	self, err := j.checkData()
 	if err != nil {
 		return err
@@ -37,6 +39,7 @@ func (j *joiner) check(ctx context.Context) error {
 		plan.Returner = cluster.ReturningHost{}
 		err = daemon.CheckJoin(ctx, j.setup, plan)
 	}
+
 	j.isMember = plan.Returner.ID != ""
 	if j.isMember && j.reset && err == nil {
 		return &exit.Error{What: "--reset would turn this into a new host, but the cluster still lists it as a member", Code: exit.Refused,
@@ -46,16 +49,17 @@ func (j *joiner) check(ctx context.Context) error {
 	return err
 }
 
-// isOwnCluster reports whether the invitation is for the cluster of this host. That is not so for
-// a host that is alone and is invited from another address: its machine was made from an image in
-// which the inviting cluster began.
+// isOwnCluster reports whether the invitation is for the cluster that this host already belongs to.
+// A matching ID is not enough if this host is alone and the invitation comes from another address:
+// this machine was then cloned from the image in which the inviting cluster was created.
 func (j *joiner) isOwnCluster(own daemon.Membership) bool {
 	inviter := j.invitation.Hosts[0]
 	isOwnInvitation := own.Tree.Names[inviter.Address] != "" || len(own.Peers) > 0 && own.Peers[0] == inviter
 	return own.Cluster == j.invitation.Cluster && (own.Tree.Hosts > 1 || isOwnInvitation)
 }
 
-// checkService returns an error unless join can stop and start the daemon, or need not.
+// checkService verifies that join can stop and start the daemon, or does not need to, and that the
+// machine can mount FUSE file systems.
 func (j *joiner) checkService() (err error) {
 	if !j.noStart {
 		j.service, err = readService()
@@ -67,14 +71,15 @@ func (j *joiner) checkService() (err error) {
 	case m != nil && m.PID != j.service.pid:
 		return &exit.Error{What: fmt.Sprintf("a daemon that join cannot stop is using %s (pid %d)", j.setup.DataDir, m.PID),
 			Do: "stop it first; a daemon that /etc/fstab or a script starts needs --no-start as well", Code: exit.Unavailable}
-	case m == nil && j.service.pid != 0 && !settings.LacksAddress(j.setup.Value("bind")): // else it waits for that address
+	case m == nil && j.service.pid != 0 && !settings.LacksAddress(j.setup.Value("bind")): // a daemon that lacks its address is just waiting for it
 		return &exit.Error{What: unit + " is running, but does not answer in " + j.setup.DataDir, Do: "pass its --config, or stop it first",
 			Code: exit.Unavailable}
 	case j.noStart, j.isKind("witness", j.witness):
 		return nil
 	}
-	// This host may get a vote as soon as it joins. If it then failed to mount and ended, a cluster
-	// that had only one host would lose its majority.
+
+	// This host may become a voter as soon as it joins. If it then failed to mount and exited, a
+	// cluster that had only one host before would lose its quorum.
 	device, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
 	if err != nil {
 		return &exit.Error{What: "this machine cannot mount: " + err.Error(), Do: "run modprobe fuse, pass the device to its container, or join with --witness",
@@ -83,8 +88,8 @@ func (j *joiner) checkService() (err error) {
 	return device.Close()
 }
 
-// chooseSettings sets the settings to be stored. It returns an error if those of the operator are
-// in the way.
+// chooseSettings fills j.settings with the settings to store. It fails if they conflict with the
+// operator's own settings.
 func (j *joiner) chooseSettings() error {
 	s, v := j.setup, j.invitation
 	var join []string
@@ -92,6 +97,7 @@ func (j *joiner) chooseSettings() error {
 		join = append(join, h.Gossip)
 	}
 	j.settings = map[string]string{"cluster-id": v.Cluster, "join": strings.Join(join, ","), "secret-file": secretFileOf(s)}
+
 	if j.name != "" {
 		j.settings["name"] = j.name
 	}
@@ -100,12 +106,14 @@ func (j *joiner) chooseSettings() error {
 			j.settings[key] = strconv.FormatBool(j.isKind(key, isAsked))
 		}
 	}
+
 	for _, key := range []string{"cluster-id", "name", "witness", "transient"} {
 		if own, isGiven := s.Own[key]; isGiven && j.settings[key] != "" && own.Value != j.settings[key] {
 			return &exit.Error{Path: own.Source, What: fmt.Sprintf("this setting is %s, and join needs %s", own.Value, j.settings[key]),
 				Do: "remove the setting", Code: exit.Usage}
 		}
 	}
+
 	if own, isGiven := s.Own["join"]; isGiven && own.Value != j.settings["join"] {
 		j.note(fmt.Sprintf("%s takes precedence over the hosts of the invitation; remove the setting unless it leads to that cluster", own.Source))
 	}
@@ -120,8 +128,8 @@ func (j *joiner) chooseSettings() error {
 	return j.chooseBind()
 }
 
-// isKind reports whether this host is going to have the setting witness or transient. isAsked is the
-// flag of join.
+// isKind reports whether the boolean setting key ("witness" or "transient") will be true after the
+// join. isAsked is the value of the corresponding join flag.
 func (j *joiner) isKind(key string, isAsked bool) bool {
 	if j.changesKind {
 		return isAsked || j.setup.Own[key].Value == "true"
@@ -129,7 +137,8 @@ func (j *joiner) isKind(key string, isAsked bool) bool {
 	return isAsked || j.setup.Value(key) == "true"
 }
 
-// chooseBind sets the setting bind. A member keeps its address, if the machine still has it.
+// chooseBind adds the bind setting to j.settings if it is needed. An existing member keeps its
+// stored address as long as the machine still has it.
 func (j *joiner) chooseBind() (err error) {
 	s, ip := j.setup, j.address
 	if err := checkBind(s, ip); err != nil {
@@ -138,6 +147,7 @@ func (j *joiner) chooseBind() (err error) {
 	if ip.IsValid() && settings.LacksAddress(ip.String()) {
 		return &exit.Error{Path: "--address " + ip.String(), What: "this machine has no such address", Do: "use one of its own addresses", Code: exit.TryLater}
 	}
+
 	_, isGiven := s.Own["bind"]
 	if isGiven || !ip.IsValid() && s.Stored["bind"] != "" && s.Stored["cluster-id"] == j.invitation.Cluster && !settings.LacksAddress(s.Stored["bind"]) {
 		return nil
@@ -149,8 +159,9 @@ func (j *joiner) chooseBind() (err error) {
 	return err
 }
 
-// checkData returns an error if joining would give up a tree or a cluster without --reset. It
-// returns this host if its data directory belongs to the inviting cluster.
+// checkData returns an error if joining would abandon this host's own tree or cluster and --reset
+// was not passed. If the data directory already belongs to the inviting cluster, it returns the
+// host's identity there.
 func (j *joiner) checkData() (self cluster.ReturningHost, err error) {
 	dir := j.setup.DataDir
 	var own daemon.Membership
@@ -158,12 +169,13 @@ func (j *joiner) checkData() (self cluster.ReturningHost, err error) {
 		own = *j.daemonInfo
 	} else if id, view, err := storage.ReadStopped(dir); err == nil {
 		own = daemon.Membership{Cluster: id.Cluster, HostID: id.Host, Tree: daemon.DescribeTree(view)}
-		if id.Joined { // its log may have been in memory
+		if id.Joined { // a log kept in memory leaves no trace of other hosts
 			own.Tree.Hosts = max(own.Tree.Hosts, 2)
 		}
 	} else if !j.reset || errors.Is(err, storage.ErrInUse) || errors.Is(err, os.ErrPermission) {
 		return self, &exit.Error{Path: dir, What: err.Error(), Code: exit.NoInput, Err: err}
 	}
+
 	j.isWaiting = own.Cluster == "" && own.HostID != ""
 	const withReset = "pass --reset, which keeps the old data in the data directory as old-TIME"
 	inviter := own.Tree.Names[j.invitation.Hosts[0].Address]

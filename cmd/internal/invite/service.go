@@ -11,21 +11,21 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
-// unit is the daemon's service in systemd.
+// unit is the daemon's systemd unit.
 const unit = "lockfs.service"
 
-// serviceState is what systemd says of the daemon's service.
+// serviceState is the state of the daemon's systemd unit.
 type serviceState struct {
 	isEnabled bool
-	isRunning bool // also while it starts
-	hasFailed bool // it has ended with an error, and may be started again
-	pid       int  // of the daemon; 0: none
+	isRunning bool // includes starting
+	hasFailed bool // exited with an error; may be about to restart
+	pid       int  // the daemon's PID, or 0
 }
 
-// systemctl runs that command for the unit, and returns its output.
+// systemctl runs systemctl(1) with args on the daemon's unit, and returns its output.
 func systemctl(args ...string) (string, error) {
 	cmd := exec.Command("systemctl", append(args, unit)...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not end it half way
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // shield it from Ctrl-C
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		reason, _, _ := strings.Cut(strings.TrimSpace(string(out))+"\n", "\n")
@@ -34,13 +34,15 @@ func systemctl(args ...string) (string, error) {
 	return string(out), nil
 }
 
-// controlService runs a command of systemctl that changes the unit.
+// controlService runs a systemctl command that changes the unit's state, without prompting for a
+// password.
 func controlService(args ...string) error {
 	_, err := systemctl(append(args, "--no-ask-password")...)
 	return err
 }
 
-// readService returns the state of the service, or an error if systemd cannot start the daemon.
+// readService returns the unit's state. It fails if systemd is not running or has not loaded the
+// unit.
 func readService() (serviceState, error) {
 	const withoutService = "pass --no-start, and start the daemon yourself"
 	out, err := systemctl("show", "--property=LoadState,ActiveState,SubState,UnitFileState,MainPID")
@@ -49,16 +51,18 @@ func readService() (serviceState, error) {
 		key, value, _ := strings.Cut(line, "=")
 		properties[key] = value
 	}
+
 	switch load := properties["LoadState"]; {
 	case err != nil:
 		return serviceState{}, &exit.Error{What: "no systemd answers (" + err.Error() + ")", Do: withoutService, Code: exit.Unavailable}
-	case load == "": // in a chroot systemctl does nothing, and succeeds
+	case load == "": // in a chroot, systemctl succeeds without doing anything
 		return serviceState{}, &exit.Error{What: "no systemd answers", Do: withoutService, Code: exit.Unavailable}
 	case load != "loaded":
 		return serviceState{}, &exit.Error{What: "the unit " + unit + " is " + load, Do: "install or unmask it, or " + withoutService,
 			Code: exit.Unavailable}
 	}
-	pid, _ := strconv.Atoi(properties["MainPID"]) // 0 stands for none
+
+	pid, _ := strconv.Atoi(properties["MainPID"]) // 0 if there is none
 	active := properties["ActiveState"]
 	return serviceState{
 		isEnabled: properties["UnitFileState"] == "enabled", isRunning: active != "inactive" && active != "failed",
@@ -66,11 +70,11 @@ func readService() (serviceState, error) {
 	}, nil
 }
 
-// serviceFailure returns the error for a service that has failed since some time, with the daemon's
-// last message if the journal has it.
+// serviceFailure returns the error for a failed service, including the last error message that the
+// daemon wrote to the journal after since.
 func serviceFailure(since time.Time) error {
 	e := &exit.Error{What: "the daemon has failed", Do: "see journalctl --unit lockfs", Code: exit.Unavailable}
-	_ = exec.Command("journalctl", "--sync").Run() // without it the last lines may be missing
+	_ = exec.Command("journalctl", "--sync").Run() // otherwise the last lines may be missing
 	out, _ := exec.Command("journalctl", "--unit", unit, "--since", fmt.Sprint("@", since.Unix()), "--output", "cat").Output()
 	for line := range strings.Lines(string(out)) {
 		if message, isError := strings.CutPrefix(line, "lockfs: "); isError {

@@ -19,7 +19,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Sources are the parts of a daemon that provide metrics. Host and Node must have started.
+// Sources are the daemon components that provide metrics. Host and Node must already be running.
 type Sources struct {
 	Version string
 	Host    *lockd.Host
@@ -29,19 +29,19 @@ type Sources struct {
 	Expires func() time.Time // returns when the host's certificate expires; nil without TLS
 }
 
-// A Collector collects the metrics of a daemon. sources returns the parts that have started, or
-// nil.
+// A Collector is a prometheus.Collector for a daemon's metrics. It reports nothing while sources
+// returns nil, which it does until the daemon has started.
 type Collector struct{ sources func() *Sources }
 
-// NewRegistry returns a registry with the metrics of a daemon, of the Go runtime and of the
-// process.
+// NewRegistry returns a registry with the daemon's metrics and the standard Go runtime and process
+// metrics.
 func NewRegistry(sources func() *Sources) *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(Collector{sources}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return r
 }
 
-// Write writes the metrics of a registry in the text format of Prometheus.
+// Write gathers metrics and writes them to w in the Prometheus text format.
 func Write(w io.Writer, from prometheus.Gatherer) error {
 	families, err := from.Gather()
 	if err != nil {
@@ -71,6 +71,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 	if s == nil {
 		return
 	}
+
 	g := collection{to}
 	g.send(build, 1, s.Version, runtime.Version(), revision)
 	g.sendLocks(s.Host.Status())
@@ -80,9 +81,10 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 	g.sendJobs(s.Host.View())
 	g.sendLog(s)
 	g.sendFencing(s.Fence.Status())
+
 	for i, m := range s.Mounts {
-		// Anyone may read metrics, so they contain the number of the mount point on the command
-		// line, not its path.
+		// Anyone can read the metrics, so a mount is labeled by its position on the command line
+		// rather than by its path.
 		at, view := strconv.Itoa(i+1), m.FS().MountView().String()
 		for op, n := range m.RequestCounts() {
 			g.send(fuseRequests, float64(n), at, view, op)
@@ -91,10 +93,10 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 	}
 }
 
-// revision is the commit that the program was built from, or "".
+// revision is the commit that this binary was built from, or "" if it is unknown.
 var revision = buildinfo.Read().Revision
 
-// A collection sends the metrics of one scrape.
+// A collection is a helper for sending the metrics of one scrape to Prometheus.
 type collection struct{ to chan<- prometheus.Metric }
 
 func (g collection) send(f metric, value float64, labels ...string) {
@@ -122,7 +124,7 @@ func (g collection) sendFencing(s fence.Status) {
 	g.sendBool(watchdogDisarmed, s.IsDisarmed)
 }
 
-// sendLocks sends the metrics of this host's locks, session and proposals.
+// sendLocks sends the metrics for this host's locks, session and proposals.
 func (g collection) sendLocks(s lockd.Status) {
 	c := s.Counters
 	g.send(locksHeld, float64(s.Locks-s.Waiting))
@@ -131,6 +133,7 @@ func (g collection) sendLocks(s lockd.Status) {
 	g.sendCount(grants, c.CachedGrants, "cached")
 	g.sendCount(grants, c.Grants-c.CachedGrants, "cold")
 	g.sendCount(waits, c.Waits)
+
 	for _, r := range []struct {
 		reason string
 		n      uint64
@@ -147,6 +150,7 @@ func (g collection) sendLocks(s lockd.Status) {
 	} {
 		g.sendCount(x.f, x.n)
 	}
+
 	for _, state := range lockd.States {
 		g.sendBool(sessionState, s.State() == state, state)
 	}
@@ -155,8 +159,8 @@ func (g collection) sendLocks(s lockd.Status) {
 	g.sendHistogram(commit, c.Proposal)
 }
 
-// sendHistogram sends a distribution in the form of Prometheus, where each bucket includes all
-// lower ones.
+// sendHistogram sends a latency distribution as a Prometheus histogram, whose buckets are
+// cumulative.
 func (g collection) sendHistogram(desc *prometheus.Desc, l lockd.Latency) {
 	buckets, sum := make(map[float64]uint64, len(lockd.LatencyBounds)), uint64(0)
 	for i, bound := range lockd.LatencyBounds {
@@ -167,7 +171,7 @@ func (g collection) sendHistogram(desc *prometheus.Desc, l lockd.Latency) {
 	g.to <- prometheus.MustNewConstHistogram(desc, sum, l.Sum.Seconds(), buckets)
 }
 
-// sendState sends the metrics of the replicated state.
+// sendState sends the metrics for the replicated state.
 func (g collection) sendState(s *Sources) {
 	v := s.Host.View()
 	nodes, bytes := v.Counts()
@@ -178,6 +182,7 @@ func (g collection) sendState(s *Sources) {
 	g.sendCount(stateBytesMax, limits.Bytes)
 	g.sendCount(stateLevel, uint64(v.Level()))
 	g.send(readableLevel, state.NewestLevel)
+
 	var orphans uint64
 	for x := range v.AllPersistentLocks() {
 		if x.IsOrphan() {
@@ -185,9 +190,10 @@ func (g collection) sendState(s *Sources) {
 		}
 	}
 	g.sendCount(stateOrphans, orphans)
+
 	sessions := 0
 	type sums struct{ locks, ranges, reports uint64 }
-	of := map[string]sums{} // a host may also have an old session that has not ended
+	of := map[string]sums{} // summed, since a host's old session may not have expired yet
 	for x := range v.Sessions() {
 		sessions++
 		h := of[x.Host]
@@ -201,7 +207,7 @@ func (g collection) sendState(s *Sources) {
 	}
 }
 
-// sendUsers sends what each user has, and the limits that users share.
+// sendUsers sends each user's resource usage, and the total and per-user limits.
 func (g collection) sendUsers(h *lockd.Host) {
 	for uid, u := range h.UsageByUser() {
 		for resource, n := range map[string]int{
@@ -221,7 +227,7 @@ func (g collection) sendUsers(h *lockd.Host) {
 	}
 }
 
-// sendLog sends the metrics of the log and the cluster.
+// sendLog sends the metrics for the Raft log, the disk, the certificate and cluster membership.
 func (g collection) sendLog(s *Sources) {
 	n := s.Node.Status()
 	g.send(host, 1, n.Name, n.Cluster, n.Address)
@@ -238,6 +244,7 @@ func (g collection) sendLog(s *Sources) {
 	} {
 		g.sendCount(x.f, x.n)
 	}
+
 	g.send(logBytes, float64(n.LogBytes))
 	g.send(snapshotBytes, float64(n.SnapBytes))
 	g.send(diskLeft, float64(n.Free))
@@ -245,6 +252,7 @@ func (g collection) sendLog(s *Sources) {
 	if s.Expires != nil {
 		g.send(certificate, float64(s.Expires().Unix()))
 	}
+
 	type kind struct{ role, state string }
 	count := map[kind]int{}
 	full := map[string]bool{}

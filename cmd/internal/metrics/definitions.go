@@ -4,13 +4,13 @@ import "github.com/prometheus/client_golang/prometheus"
 
 const prefix = "lockfs_"
 
-// A metric describes one metric with a single value.
+// A metric describes a gauge or a counter.
 type metric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
 }
 
-// allDescs are the descriptions of all metrics, for Describe.
+// allDescs collects the descriptor of every metric, for Collector.Describe.
 var allDescs []*prometheus.Desc
 
 func describe(name, help string, labels ...string) *prometheus.Desc {
@@ -89,8 +89,8 @@ var (
 	hosts          = gauge("hosts", "Hosts of the cluster, by role and state.", "role", "state")
 )
 
-// Metrics of what users share. A resource is nodes, bytes, persistent-locks or ranges of the
-// cluster, or locks, waiters or client-memory of this host.
+// Metrics for usage and limits. The resource label is nodes, bytes, persistent-locks or ranges
+// (cluster-wide), or locks, waiters or client-memory (per host).
 var (
 	userUsage  = gauge("user_usage", "What a user has of a resource, if anything.", "uid", "resource")
 	userLimit  = gauge("user_limit", "What each user but root may have of a resource, if that is limited.", "resource")

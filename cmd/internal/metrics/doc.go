@@ -1,9 +1,9 @@
-// Package metrics collects the metrics of a daemon for Prometheus. .lockfs/metrics and /metrics
-// show them.
+// Package metrics exports a daemon's Prometheus metrics, which are served at .lockfs/metrics and
+// over HTTP at /metrics.
 //
-// The package counts nothing itself. For each scrape it reads the counters of the daemon's parts,
-// so that metrics cost a lock request nothing. The names follow the conventions of Prometheus: base
-// units (seconds, bytes), and _total for counters.
+// The package counts nothing itself. On each scrape it reads the counters that the daemon's
+// components already keep, so metrics add no cost to a lock request. Names follow the Prometheus
+// conventions: base units (seconds, bytes), and _total for counters.
 //
 //	lockd.Host.Status ─┐
 //	lockd.Host.View ───┤

@@ -8,10 +8,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Anyone may read metrics, so this one names no paths.
+// Anyone can read the metrics, so jobs are only counted and never labeled by path.
 var jobs = gauge("jobs", "Scheduled jobs of the cluster, by their state and the owner of their file.", "state", "uid")
 
-// sendJobs sends a count for every state, for root and for each user that owns a job.
+// sendJobs sends the number of jobs in each state, including zeros, for root and for every user who
+// owns a job.
 func (g collection) sendJobs(v *state.View) {
 	counts, now := map[uint32]map[job.State]uint64{0: {}}, time.Now()
 	for n := range v.JobFiles() {

@@ -1,7 +1,6 @@
-// Package output prints text so that a terminal does not interpret it. Names of files, processes
-// and hosts come from other users. They may contain characters that move the cursor of a terminal,
-// begin a false line, or reverse the direction of writing. All code that prints such a name goes
-// through this package.
+// Package output prints untrusted text safely. The names of files, processes and hosts come from
+// other users, and may contain characters that move a terminal's cursor, fake a new line, or
+// reverse the text direction. All code that prints such names must go through this package.
 package output
 
 import (
@@ -17,16 +16,17 @@ import (
 	"unicode/utf8"
 )
 
-// Printable replaces each character that is not printable, and each byte that is not UTF-8, by its
-// escape in Go: \n, \u202e, \xff. A second call changes nothing.
+// Printable replaces unprintable characters and invalid UTF-8 bytes with Go escapes such as \n,
+// \u202e and \xff. It is idempotent.
 func Printable(s string) string { return escapeUnprintable(s, quoteCharacter) }
 
 func quoteCharacter(character string) string { return strings.Trim(strconv.Quote(character), `"`) }
 
-// escapeUnprintable replaces each character that is not printable, and each byte that is not UTF-8.
+// escapeUnprintable replaces each unprintable character and each invalid UTF-8 byte in s with the
+// result of escape.
 func escapeUnprintable(s string, escape func(character string) string) string {
 	var b strings.Builder
-	var escapes map[string]string // a text may have the same character thousands of times
+	var escapes map[string]string // cached, since a character may repeat thousands of times
 	copied := 0
 	for i := 0; i < len(s); {
 		r, size := utf8.DecodeRuneInString(s[i:])
@@ -45,6 +45,7 @@ func escapeUnprintable(s string, escape func(character string) string) string {
 		}
 		i += size
 	}
+
 	if copied == 0 {
 		return s
 	}
@@ -52,20 +53,21 @@ func escapeUnprintable(s string, escape func(character string) string) string {
 	return b.String()
 }
 
-// Linef prints one line for a person, and adds the newline. The whole line is made Printable. Linef
-// returns no error, because there would be no other way to show one.
+// Linef formats a line, escapes it with Printable, and writes it with a newline. It ignores write
+// errors, because there would be nowhere to report them.
 func Linef(w io.Writer, format string, args ...any) {
 	fmt.Fprintln(w, Printable(fmt.Sprintf(format, args...)))
 }
 
-// JSON prints a value as one line of JSON, through a JSONWriter.
+// JSON prints value as one line of JSON, with unprintable characters escaped.
 func JSON(w io.Writer, value any) error {
 	encoder := json.NewEncoder(JSONWriter{w})
 	encoder.SetEscapeHTML(false)
 	return encoder.Encode(value)
 }
 
-// JSONList prints a list as JSON does, but keeps the text of only one element in memory.
+// JSONList prints list as a one-line JSON array like JSON, but encodes one element at a time to
+// save memory.
 func JSONList[T any](w io.Writer, list []T) error {
 	out := bufio.NewWriter(w)
 	text := bytes.NewBufferString("[")
@@ -87,8 +89,8 @@ func JSONList[T any](w io.Writer, list []T) error {
 	return out.Flush()
 }
 
-// JSONWriter writes the characters of JSON that are not printable as \uXXXX, which leaves the value
-// as it is. Each Write must have whole lines without indentation.
+// JSONWriter escapes the unprintable characters in encoded JSON as \uXXXX, which does not change
+// the decoded value. Each Write must consist of complete, unindented lines.
 type JSONWriter struct{ To io.Writer }
 
 func (w JSONWriter) Write(lines []byte) (int, error) {

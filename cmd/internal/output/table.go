@@ -9,11 +9,11 @@ import (
 	"unicode/utf8"
 )
 
-// MaxColumnWidth is the most characters that a cell can make its column wide. A longer cell shifts
-// the rest of its own row only, so one long path does not make all rows unreadable.
+// MaxColumnWidth is the maximum width of a column, in characters. A longer cell only pushes the
+// rest of its own row to the right, so one long path does not make the whole table unreadable.
 const MaxColumnWidth = 120
 
-// ColumnWidths returns the width of each column of a table. All rows have the same number of cells.
+// ColumnWidths returns the width of each column. All rows must have the same number of cells.
 func ColumnWidths(rows [][]string) (widths []int) {
 	for _, row := range rows {
 		if widths == nil {
@@ -31,13 +31,14 @@ func ColumnWidths(rows [][]string) (widths []int) {
 	return widths
 }
 
-// TableLines returns the rows as Printable lines, with the columns aligned and two blanks apart.
+// TableLines formats rows as lines with aligned columns, two spaces apart. Cells are escaped with
+// Printable.
 func TableLines(rows [][]string) []string { return slices.Collect(tableLines(rows)) }
 
 func tableLines(rows [][]string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		widths := ColumnWidths(rows)
-		// many rows may have the same long path
+		// Reuse the formatted cell from the row above, since many rows may share a long path.
 		above := make([]struct{ cell, text, padding string }, len(widths))
 		for n, row := range rows {
 			var b strings.Builder
@@ -59,7 +60,7 @@ func tableLines(rows [][]string) iter.Seq[string] {
 	}
 }
 
-// Table prints TableLines, without keeping them all in memory.
+// Table writes the lines that TableLines would return, without holding them all in memory.
 func Table(w io.Writer, rows [][]string) error {
 	out := bufio.NewWriter(w)
 	for line := range tableLines(rows) {

@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
-// Credentials are what a host shows to other hosts, and what it accepts of them.
+// Credentials are the keys and certificates with which a host authenticates itself to other hosts
+// and verifies them.
 type Credentials struct {
 	Secrets    cert.Secrets       // nil without --secret-file
 	Source     *cert.Source       // nil unless the host uses certificates of its own
@@ -19,7 +20,8 @@ type Credentials struct {
 	gossipKeys [][]byte
 }
 
-// LoadCredentials reads the secrets, the certificates and the gossip key.
+// LoadCredentials loads the host's credentials from the secret file or, without one, from the TLS
+// and gossip key files.
 func (o *Options) LoadCredentials(log *slog.Logger) (c Credentials, err error) {
 	if o.SecretFile == "" {
 		c, err = o.loadOwnCertificates(log)
@@ -29,6 +31,7 @@ func (o *Options) LoadCredentials(log *slog.Logger) (c Credentials, err error) {
 		}
 		return c, err
 	}
+
 	secrets, err := cert.ReadSecrets(o.SecretFile)
 	if err != nil {
 		return c, fileError("--secret-file", err)
@@ -43,8 +46,8 @@ func (o *Options) LoadCredentials(log *slog.Logger) (c Credentials, err error) {
 	return o.DeriveCredentials(secrets, c)
 }
 
-// DeriveCredentials returns the credentials of a host with these secrets. own are the credentials
-// that the entry cert.OwnCertificates among the secrets stands for.
+// DeriveCredentials derives a host's credentials from secrets. own is used if secrets contains the
+// placeholder cert.OwnCertificates.
 func (o *Options) DeriveCredentials(secrets cert.Secrets, own Credentials) (Credentials, error) {
 	host, err := o.dialedHost()
 	if err != nil {
@@ -57,7 +60,7 @@ func (o *Options) DeriveCredentials(secrets cert.Secrets, own Credentials) (Cred
 	return Credentials{Secrets: secrets, Source: own.Source, tls: keyring.TLS, gossipKeys: keyring.GossipKeys}, nil
 }
 
-// loadOwnCertificates reads those of the certificates and the gossip key that are given.
+// loadOwnCertificates loads the --tls-* files and --gossip-key-file, if they are set.
 func (o *Options) loadOwnCertificates(log *slog.Logger) (c Credentials, err error) {
 	if o.GossipKeyFile != "" {
 		key, err := cert.ReadGossipKey(o.GossipKeyFile)
@@ -66,6 +69,7 @@ func (o *Options) loadOwnCertificates(log *slog.Logger) (c Credentials, err erro
 		}
 		c.gossipKeys = [][]byte{key}
 	}
+
 	if o.TLS != (cert.Files{}) {
 		host, err := o.dialedHost()
 		if err != nil {
@@ -80,13 +84,13 @@ func (o *Options) loadOwnCertificates(log *slog.Logger) (c Credentials, err erro
 	return c, nil
 }
 
-// fileError returns the error for a setting whose files cannot be used.
+// fileError returns the error for a setting whose file cannot be used. what names the setting.
 func fileError(what string, err error) error {
 	return &exit.Error{Op: "mount", Path: what, What: err.Error(), Code: exit.NoInput}
 }
 
-// ClusterConfig returns the configuration of a host with these options and credentials, which runs
-// this version of lockfs.
+// ClusterConfig builds the cluster.Config for these options and credentials. version is this
+// binary's version.
 func (o *Options) ClusterConfig(c Credentials, version string) cluster.Config {
 	return cluster.Config{
 		Dir: o.DataDir, Name: o.Name, Bind: o.Bind, Advertise: o.Advertise, Gossip: o.Gossip,

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// A list of the configuration file arrives joined with commas.
+// A list in the configuration file reaches the flag joined with commas, so Set must tell those from
+// the commas inside a command.
 func TestCommandsOfAListKeepTheirCommas(t *testing.T) {
 	var got writersFlag
 	if err := got.Set("/locks/a=cut -d, -f1,2 /x,/locks/b c=X=1 stop, /locks=true"); err != nil {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// levelFlag is a flag for a log level.
+// levelFlag is a pflag.Value for a log level.
 type levelFlag struct{ level *slog.Level }
 
 func (f levelFlag) Type() string { return "LEVEL" }
@@ -28,17 +28,19 @@ func (f levelFlag) Set(s string) error {
 	return errors.New("expected debug, info, warn or error")
 }
 
-// TakeOverMode is the value of --take-over.
+// TakeOverMode is the value of --take-over, which makes a new daemon replace the running one in a
+// reload.
 type TakeOverMode string
 
 // The values of --take-over.
 const (
 	TakeOverNever     TakeOverMode = ""
-	TakeOverRequired  TakeOverMode = "true"       // fail without a running daemon
-	TakeOverIfRunning TakeOverMode = "if-running" // start without a running daemon, too
+	TakeOverRequired  TakeOverMode = "true"       // fail if no daemon is running
+	TakeOverIfRunning TakeOverMode = "if-running" // start normally if no daemon is running
 )
 
-// Type implements pflag.Value. Without a value the flag is like one of this type.
+// Type implements pflag.Value. It returns "bool" because the flag is normally passed without a
+// value.
 func (m *TakeOverMode) Type() string { return "bool" }
 
 func (m *TakeOverMode) String() string { return string(*m) }

@@ -8,7 +8,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// checkNewHostReachable is CheckReachable for a host that starts with an empty data directory.
+// checkNewHostReachable calls CheckReachable if the host is starting with an empty or reset data
+// directory.
 func (o *Options) checkNewHostReachable() error {
 	if (o.Reset && o.TakeOver != TakeOverRequired) || storage.IsUnused(o.DataDir) {
 		return o.CheckReachable()
@@ -16,10 +17,10 @@ func (o *Options) checkNewHostReachable() error {
 	return nil
 }
 
-// CheckReachable returns an error if other hosts would be told a loopback address, although join
-// names another machine. Each host with such settings would be alone, and lockfs init would create
-// a cluster on each. For a host that is in a cluster already, the error is only a warning, because
-// earlier versions accepted these settings.
+// CheckReachable returns an error if this host would advertise a loopback address although --join
+// names another machine. Hosts configured like that never find each other, and lockfs init would
+// create a separate cluster on each. For an existing member, callers only log the error as a
+// warning, because earlier versions accepted such settings.
 func (o *Options) CheckReachable() error {
 	flag, own := "bind", cmp.Or(o.Advertise, o.Bind)
 	if o.Advertise != "" {
@@ -28,13 +29,15 @@ func (o *Options) CheckReachable() error {
 	if len(o.Join) == 0 {
 		return nil
 	}
+
 	resolved, err := net.ResolveTCPAddr("tcp", own)
 	if err != nil || !resolved.IP.IsLoopback() {
-		return nil // the daemon waits for a name that is not known yet
+		return nil // if the name does not resolve yet, the daemon waits for it
 	}
+
 	remote := slices.IndexFunc(o.Join, func(address string) bool {
 		other, err := net.ResolveTCPAddr("tcp", address)
-		if err != nil { // perhaps not yet; only an explicit loopback address may be meant for this machine alone
+		if err != nil { // unresolved: assume remote, unless own is an explicit loopback address
 			return !isLoopback(own)
 		}
 		return !isOwnIP(other.IP)
@@ -42,6 +45,7 @@ func (o *Options) CheckReachable() error {
 	if remote < 0 {
 		return nil
 	}
+
 	cause := "it is a loopback address"
 	if !isLoopback(own) {
 		cause = "this name resolves to the loopback address " + resolved.IP.String() + " here (see /etc/hosts)"
@@ -49,8 +53,8 @@ func (o *Options) CheckReachable() error {
 	return o.settingError(flag, own, "%s, which %s cannot reach: use the IP address of this machine", cause, o.Join[remote])
 }
 
-// isOwnIP reports whether an IP address is one of this machine. A bind does not tell, because it may
-// be permitted for any address.
+// isOwnIP reports whether ip belongs to this machine, and assumes so if the addresses cannot be
+// listed. Binding to ip would prove nothing, because the kernel may allow nonlocal binds.
 func isOwnIP(ip net.IP) bool {
 	addresses, err := net.InterfaceAddrs()
 	return err != nil || ip.IsLoopback() || slices.ContainsFunc(addresses, func(a net.Addr) bool {

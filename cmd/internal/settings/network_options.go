@@ -17,13 +17,13 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/input"
 )
 
-// Network are the settings for the connections between hosts.
+// Network holds the settings for cluster membership and for connections between hosts.
 type Network struct {
 	Bind        string // address for raft and forwarded proposals
-	Advertise   string // address that other hosts connect to; empty: Bind
+	Advertise   string // address that other hosts connect to; defaults to Bind
 	Gossip      string // address for gossip (serf)
 	Join        []string
-	ClusterID   string // the only cluster that this host may belong to; empty: any
+	ClusterID   string // if set, the only cluster that this host may belong to
 	Voters      int
 	Spares      int
 	RelayFanout int
@@ -74,8 +74,8 @@ func (n *Network) registerNetwork(f *pflag.FlagSet) {
 	f.BoolVar(&n.Reset, "reset", false, "move the old data aside and start as a new host (command line only)")
 }
 
-// maxZone is how long the name of a zone may be. It has a place in the few hundred bytes by which
-// gossip describes a host.
+// maxZone is the maximum length of a zone name, which has to fit in the few hundred bytes of
+// metadata that gossip carries per host.
 const maxZone = 32
 
 var clusterIDPattern = regexp.MustCompile(`^[0-9a-f]{32}$`)
@@ -101,15 +101,16 @@ func isLoopback(address string) bool {
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
-// isUnspecified reports whether an address stands for all interfaces, as 0.0.0.0 does, so that no
-// other host can connect to it.
+// isUnspecified reports whether address is a wildcard such as 0.0.0.0, which other hosts cannot
+// connect to.
 func isUnspecified(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
 	ip := net.ParseIP(host)
 	return host == "" || ip != nil && ip.IsUnspecified()
 }
 
-// describeAddressError says what is wrong with ADDR:PORT, or returns "".
+// describeAddressError describes what is wrong with an ADDR:PORT address, or returns "" if it is
+// valid.
 func describeAddressError(address string) string {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -124,8 +125,8 @@ func describeAddressError(address string) string {
 	return ""
 }
 
-// withPort adds a port to an IP address or a name that has none. It returns any other text without
-// the blanks around it.
+// withPort appends port to a bare IP address or host name. It returns anything else unchanged,
+// apart from trimming whitespace.
 func withPort(address, port string) string {
 	address = strings.TrimSpace(address)
 	if host := strings.Trim(address, "[]"); input.CheckHost(host) == nil {
@@ -134,8 +135,8 @@ func withPort(address, port string) string {
 	return address
 }
 
-// completeNetwork fills in the default addresses, checks all of them, and refuses ports that are
-// open without protection.
+// completeNetwork fills in the default addresses and validates the network settings. It refuses to
+// listen on a non-loopback address without authentication, unless --insecure is set.
 func (o *Options) completeNetwork() error {
 	n := &o.Network
 	n.Bind, n.Gossip, n.Vote = withPort(n.Bind, bindPort), withPort(n.Gossip, gossipPort), strings.ToLower(n.Vote)
@@ -150,6 +151,7 @@ func (o *Options) completeNetwork() error {
 		}
 		n.Gossip = net.JoinHostPort(host, port)
 	}
+
 	for _, a := range []struct{ flag, value string }{{"bind", n.Bind}, {"gossip", n.Gossip}, {"advertise", n.Advertise}} {
 		if a.value == "" && a.flag == "advertise" {
 			continue
@@ -158,6 +160,7 @@ func (o *Options) completeNetwork() error {
 			return o.settingError(a.flag, a.value, "%s", what)
 		}
 	}
+
 	switch {
 	case n.Advertise == "" && isUnspecified(n.Bind):
 		return o.settingError("bind", n.Bind,
@@ -182,6 +185,7 @@ func (o *Options) completeNetwork() error {
 	case len(n.Zone) > maxZone || strings.ContainsFunc(n.Zone, func(r rune) bool { return !unicode.IsPrint(r) || r == ' ' }):
 		return o.settingError("zone", n.Zone, "expected a name of at most %d bytes without spaces", maxZone)
 	}
+
 	if n.Transient {
 		n.Vote = string(cluster.VoteNever)
 	}
@@ -191,10 +195,10 @@ func (o *Options) completeNetwork() error {
 	return o.checkNetworkSecurity()
 }
 
-// completeJoin adds the default port to the addresses of --join.
+// completeJoin validates the --join addresses and adds the default gossip port to them.
 func (o *Options) completeJoin() error {
 	addresses := input.List(o.Join)
-	// without an address this host would create a cluster
+	// Reject a blank --join. Treating it as unset would make this host create its own cluster.
 	if len(addresses) == 0 && len(o.Join) > 0 {
 		addresses = []string{""}
 	}
@@ -209,8 +213,8 @@ func (o *Options) completeJoin() error {
 	return nil
 }
 
-// checkNetworkSecurity refuses an address that other machines can connect to without TLS or a
-// gossip key, unless --insecure is given. A secret provides both.
+// checkNetworkSecurity rejects a non-loopback --bind without TLS, and a non-loopback --gossip
+// without a gossip key, unless --insecure is set. A secret provides both.
 func (o *Options) checkNetworkSecurity() error {
 	given, missing := 0, ""
 	for _, f := range []struct{ flag, value string }{{"tls-ca", o.TLS.CA}, {"tls-cert", o.TLS.Cert}, {"tls-key", o.TLS.Key}} {
@@ -223,6 +227,7 @@ func (o *Options) checkNetworkSecurity() error {
 	if given != 0 && given != 3 {
 		return exit.Usagef("mount", "%s is missing: --tls-ca, --tls-cert and --tls-key must be used together", missing)
 	}
+
 	if o.Insecure || o.SecretFile != "" {
 		return nil
 	}
@@ -240,8 +245,8 @@ func (o *Options) checkNetworkSecurity() error {
 	return nil
 }
 
-// dialedHost returns the host that other hosts connect to: that of --advertise as it is given, else
-// the IP address of --bind.
+// dialedHost returns the host name or IP address that other hosts connect to: the host part of
+// --advertise if it is set, and otherwise the resolved --bind address.
 func (o *Options) dialedHost() (string, error) {
 	if o.Advertise != "" {
 		host, _, err := net.SplitHostPort(o.Advertise)

@@ -22,10 +22,10 @@ import (
 type port struct {
 	flag    string
 	network string // tcp or udp
-	address string // as in the settings
+	address string // unresolved, as configured
 }
 
-// ports returns all ports of the options.
+// ports returns every port that the daemon listens on.
 func (o *Options) ports() []port {
 	list := []port{{"--bind", "tcp", o.Bind}, {"--gossip", "tcp", o.Gossip}, {"--gossip", "udp", o.Gossip}}
 	for _, address := range o.HTTP {
@@ -34,8 +34,8 @@ func (o *Options) ports() []port {
 	return list
 }
 
-// CheckPorts returns an error unless this run can open all its ports once the running daemon, the
-// process pid, has closed its own.
+// CheckPorts verifies that the new daemon will be able to open all its ports once the running
+// daemon, whose PID is pid, has closed its own.
 func (o *Options) CheckPorts(pid int) error {
 	ports := o.ports()
 	addresses := make([]*net.TCPAddr, len(ports))
@@ -50,6 +50,7 @@ func (o *Options) CheckPorts(pid int) error {
 				return ListenError(p.flag, p.address, fmt.Errorf("%w by %s", unix.EADDRINUSE, earlier.flag))
 			}
 		}
+
 		err = probePort(p.network, a.String())
 		if errors.Is(err, unix.EADDRNOTAVAIL) {
 			return o.MissingAddressError(strings.TrimPrefix(p.flag, "--"), p.address)
@@ -61,8 +62,8 @@ func (o *Options) CheckPorts(pid int) error {
 	return o.checkAdvertisedPort(addresses[0], pid)
 }
 
-// checkAdvertisedPort returns an error if the running daemon listens at --advertise, and this run
-// would not.
+// checkAdvertisedPort returns an error if the running daemon listens on the --advertise address but
+// the new daemon would not, which suggests that only --bind was updated.
 func (o *Options) checkAdvertisedPort(bind *net.TCPAddr, pid int) error {
 	a, err := net.ResolveTCPAddr("tcp", o.Advertise)
 	if err != nil || a.Port == 0 || overlap(a, bind) || !errors.Is(probePort("tcp", a.String()), unix.EADDRINUSE) || isUsedByOthers("tcp", a, pid) {
@@ -72,7 +73,8 @@ func (o *Options) checkAdvertisedPort(bind *net.TCPAddr, pid int) error {
 		Do: "change both settings", Code: exit.Refused}
 }
 
-// ListenError returns the error for the address of a flag, as --http, that cannot be opened.
+// ListenError returns the error for a failure to listen on address. flag names the setting, such as
+// "--http".
 func ListenError(flag, address string, err error) error {
 	code := addressErrorCode(err)
 	if op := (*net.OpError)(nil); errors.As(err, &op) {
@@ -82,7 +84,7 @@ func ListenError(flag, address string, err error) error {
 		Do: "use a free port on one of this host's addresses", Code: code}
 }
 
-// probePort opens a port and closes it again.
+// probePort tests whether it can listen on address, and closes the socket again.
 func probePort(network, address string) (err error) {
 	var socket io.Closer
 	if network == "udp" {
@@ -96,14 +98,14 @@ func probePort(network, address string) (err error) {
 	return socket.Close()
 }
 
-// overlap reports whether two sockets cannot listen on these addresses at the same time.
+// overlap reports whether listening on a and b at the same time would conflict.
 func overlap(a, b *net.TCPAddr) bool {
 	isWildcard := func(ip net.IP) bool { return ip == nil || ip.IsUnspecified() }
 	return a.Port != 0 && a.Port == b.Port && (a.IP.Equal(b.IP) || isWildcard(a.IP) || isWildcard(b.IP))
 }
 
-// isUsedByOthers reports whether a port that is in use stays so after the end of the process pid.
-// It returns false if /proc does not show the descriptors of that process.
+// isUsedByOthers reports whether a port that is in use would still be in use after the process pid
+// exits. It returns false if that process's descriptors cannot be read from /proc.
 func isUsedByOthers(network string, a *net.TCPAddr, pid int) bool {
 	process, err := procfs.NewProc(pid)
 	if err != nil {
@@ -113,13 +115,14 @@ func isUsedByOthers(network string, a *net.TCPAddr, pid int) bool {
 	if err != nil || !slices.ContainsFunc(files, func(f string) bool { return f != "" }) {
 		return false
 	}
+
 	listeners := findListeners(network, a)
 	return len(listeners) == 0 || slices.ContainsFunc(listeners, func(s string) bool { return !slices.Contains(files, s) })
 }
 
-// findListeners returns the sockets that listen on an address, named as in /proc/PID/fd.
+// findListeners returns the sockets that listen on a, in the "socket:[INODE]" form of /proc/PID/fd.
 func findListeners(network string, a *net.TCPAddr) (sockets []string) {
-	table, _ := sockettable.Read(network) // without it none is known
+	table, _ := sockettable.Read(network) // on failure, report none
 	for _, s := range table {
 		listens := network == "udp" || s.St == unix.BPF_TCP_LISTEN
 		if listens && overlap(a, &net.TCPAddr{IP: s.LocalAddr, Port: int(s.LocalPort)}) {
@@ -129,8 +132,8 @@ func findListeners(network string, a *net.TCPAddr) (sockets []string) {
 	return sockets
 }
 
-// addressErrorCode returns the exit code for an address that cannot be used. If the fault may be
-// temporary, the code is one after which the service manager starts the daemon again.
+// addressErrorCode returns the exit code for an unusable address. For a failure that may be
+// temporary, it picks a code after which the service manager restarts the daemon.
 func addressErrorCode(err error) int {
 	name := (*net.DNSError)(nil)
 	switch {
@@ -142,8 +145,8 @@ func addressErrorCode(err error) int {
 	return exit.NoInput
 }
 
-// LacksAddress reports whether this machine does not have the IP address in the value of a setting,
-// which may have a port. It returns false for a name.
+// LacksAddress reports whether value, an IP address with an optional port, is not assigned to this
+// machine. It returns false for a host name.
 func LacksAddress(value string) bool {
 	if host, _, err := net.SplitHostPort(value); err == nil {
 		value = host
@@ -152,8 +155,8 @@ func LacksAddress(value string) bool {
 	return err == nil && errors.Is(probePort("udp", netip.AddrPortFrom(ip, 0).String()), unix.EADDRNOTAVAIL)
 }
 
-// MissingAddressError returns the error for a setting with an address that this machine does not
-// have.
+// MissingAddressError returns the error for a setting whose address is not assigned to this
+// machine.
 func (o *Options) MissingAddressError(flag, address string) *exit.Error {
 	return &exit.Error{Op: "mount", Path: cmp.Or(o.sources[flag], "--"+flag), What: "this machine has no such address: " + address,
 		Do:   "during boot, it may still appear; if it has changed, correct this setting and restart the daemon, or run lockfs join again",

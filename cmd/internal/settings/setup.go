@@ -12,20 +12,22 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/input"
 )
 
-// PackagedConfig is the configuration file of the package and of its unit.
+// PackagedConfig is the configuration file that the .deb and .rpm packages install and the systemd
+// unit uses.
 const PackagedConfig = "/etc/lockfs/lockfs.toml"
 
-// StoredSettingsFile returns the file in which lockfs invite and join store their settings, for a
-// configuration file. The daemon reads it if it exists. All other settings take precedence.
+// StoredSettingsFile returns the path of the file, next to config, in which lockfs invite and join
+// store their settings. The daemon reads it if it exists, and all other sources take precedence.
 func StoredSettingsFile(config string) string {
 	return strings.TrimSuffix(config, ".toml") + ".cluster.toml"
 }
 
-// A Setup has the settings with which a daemon would start, by their origin.
+// A Setup describes the settings that a daemon would start with, grouped by where they come from.
 type Setup struct {
-	ConfigFile string // absolute; empty: there is none
+	ConfigFile string // absolute path, or empty if there is none
 	DataDir    string
-	// the operator's flags, variables and configuration file, by the names of flags
+	// Own has the operator's settings from flags, variables and the configuration file, by flag
+	// name.
 	Own    map[string]Setting
 	Stored map[string]string // see StoredSettingsFile
 
@@ -33,17 +35,17 @@ type Setup struct {
 	flags   *pflag.FlagSet
 }
 
-// A Setting is one setting that the operator has given.
+// A Setting is a value that the operator has set explicitly.
 type Setting struct {
 	Value  string
-	Source string // the flag, the variable, or the line of the file
+	Source string // the flag, variable or file line that set it
 }
 
-// Value returns the value of a setting, or "" if it has its default.
+// Value returns the effective value of the named setting, or "" if it is left at its default.
 func (s Setup) Value(name string) string { return cmp.Or(s.Own[name].Value, s.Stored[name]) }
 
-// ReadSetup returns the setup of `lockfs mount` with this --config and --data-dir, which may be
-// empty.
+// ReadSetup returns the Setup that `lockfs mount` would have with the given --config and
+// --data-dir, either of which may be empty.
 func ReadSetup(config, dataDir string) (Setup, error) {
 	var args []string
 	for _, flag := range [][2]string{{"--config", config}, {"--data-dir", dataDir}} {
@@ -54,8 +56,8 @@ func ReadSetup(config, dataDir string) (Setup, error) {
 	return ReadSetupOf(args)
 }
 
-// ReadSetupOf returns the setup of `lockfs mount` with these arguments, in the environment of this
-// process.
+// ReadSetupOf returns the Setup that `lockfs mount` would have with the given arguments and this
+// process's environment.
 func ReadSetupOf(args []string) (Setup, error) {
 	s := Setup{Own: map[string]Setting{}, options: &Options{}, flags: pflag.NewFlagSet("mount", pflag.ContinueOnError)}
 	s.options.Register(s.flags)
@@ -64,6 +66,7 @@ func ReadSetupOf(args []string) (Setup, error) {
 	if err != nil {
 		return s, exit.Usagef("mount", "%s", exit.FlagText(err))
 	}
+
 	s.options.sources, err = loadSettings(s.flags, os.Getenv)
 	if err != nil {
 		return s, err
@@ -72,16 +75,18 @@ func ReadSetupOf(args []string) (Setup, error) {
 		return s, err
 	}
 	s.DataDir = s.options.DataDir
+
 	config, _ := s.flags.GetString("config")
 	stored, err := readStoredSettings(config, s.flags)
 	if err != nil {
 		return s, err
 	}
 	s.Stored = stored.values
+
 	s.flags.Visit(func(f *pflag.Flag) {
 		value := f.Value.String()
 		if input.IsPath(f) && value != "" {
-			// the data directory has shown that there is a working directory
+			// Abs fails only if the working directory is gone.
 			value, _ = filepath.Abs(value)
 		}
 		if source := cmp.Or(s.options.sources[f.Name], "--"+f.Name); source != stored.sourceOf(f.Name) {
@@ -92,8 +97,8 @@ func ReadSetupOf(args []string) (Setup, error) {
 	return s, nil
 }
 
-// OptionsForJoin returns the checked options, without mounts, that a daemon would have once
-// `lockfs join` has stored these settings. The setup is a result of ReadSetup.
+// OptionsForJoin returns the validated options, without mounts, that a daemon would have after
+// `lockfs join` has stored the given settings. s must come from ReadSetup in this process.
 func (s Setup) OptionsForJoin(stored map[string]string) (*Options, error) {
 	for name, value := range stored {
 		if _, isGiven := s.Own[name]; !isGiven {
@@ -102,8 +107,9 @@ func (s Setup) OptionsForJoin(stored map[string]string) (*Options, error) {
 			}
 		}
 	}
+
 	o := *s.options
-	// they name mount points, which only the service knows
+	// Drop the settings that refer to mount points, which only the service's command line has.
 	o.restrictions, o.Fence = restrictionOptions{}, FenceOptions{}
 	if err := o.complete(nil); err != nil {
 		return nil, err

@@ -20,12 +20,12 @@ import (
 // maxSettingsFile limits the size of a configuration file.
 const maxSettingsFile = 1 << 20
 
-// loadSettings sets the flags that the command line does not set, from the environment, else from
-// the configuration file, else from the stored settings beside it. An empty variable counts as not
-// set. It returns the origin of each value that it set.
+// loadSettings fills in the flags that were not set on the command line. In order of precedence, it
+// uses the environment, the configuration file, and the settings stored by invite and join. An
+// empty variable counts as unset. It returns the source of each value that it set.
 func loadSettings(flags *pflag.FlagSet, env func(string) string) (sources map[string]string, failed error) {
 	input.AcceptAsTyped(flags)
-	// setFromVariable reports whether the variable of a flag is set.
+	// setFromVariable sets a flag from its environment variable, and reports whether that exists.
 	setFromVariable := func(name string) bool {
 		value := env(EnvName(name))
 		if input.Value(value) == "" {
@@ -37,6 +37,7 @@ func loadSettings(flags *pflag.FlagSet, env func(string) string) (sources map[st
 		}
 		return true
 	}
+
 	if !flags.Changed("config") && setFromVariable("config") && failed != nil {
 		return nil, failed
 	}
@@ -48,10 +49,12 @@ func loadSettings(flags *pflag.FlagSet, env func(string) string) (sources map[st
 			return nil, err
 		}
 	}
+
 	stored, err := readStoredSettings(config, flags)
 	if err != nil {
 		return nil, err
 	}
+
 	sources = map[string]string{}
 	flags.VisitAll(func(f *pflag.Flag) {
 		if failed != nil || f.Changed || !isSetting(f) {
@@ -75,8 +78,8 @@ func loadSettings(flags *pflag.FlagSet, env func(string) string) (sources map[st
 	return sources, failed
 }
 
-// setFlag sets a flag to the text of a variable or of the file. A path is left to input.Path, which
-// must see it as it is written.
+// setFlag sets a flag from an environment variable or the configuration file. It strips whitespace
+// and quotes, except from paths, which input.Path needs to see exactly as written.
 func setFlag(flags *pflag.FlagSet, name, text string) error {
 	if !input.IsPath(flags.Lookup(name)) {
 		text = input.Value(text)
@@ -84,22 +87,23 @@ func setFlag(flags *pflag.FlagSet, name, text string) error {
 	return flags.Set(name, text)
 }
 
-// isSetting reports whether the environment and the file may set a flag. They cannot set --reset,
-// which is meant for one start only.
+// isSetting reports whether a flag can be set from the environment or the configuration file. Flags
+// that are meant for a single start, such as --reset, cannot.
 func isSetting(f *pflag.Flag) bool {
 	return f.Name != "help" && f.Name != "config" && f.Name != "reset" && f.Name != "take-over"
 }
 
-// EnvName returns the variable for a flag: LOCKFS_DATA_DIR for data-dir.
+// EnvName returns a flag's environment variable, such as LOCKFS_DATA_DIR for data-dir.
 func EnvName(flag string) string {
 	return "LOCKFS_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// otherVariables matches variables that are no settings: those of `lockfs run` and of tests, and
-// those that Kubernetes sets for a service whose name begins with lockfs.
+// otherVariables matches LOCKFS_* variables that are known not to be settings: those used by
+// `lockfs run` and by tests, and those that Kubernetes sets for a service whose name starts with
+// lockfs.
 var otherVariables = regexp.MustCompile(`^LOCKFS_((MOUNT|PATH|TOKEN|MODE|FD|SLOT|OWNER)$|TEST_|(.*_)?SERVICE_(HOST|PORT)|(.*_)?PORT(_|$))`)
 
-// unknownVariables returns the names of variables that look like settings, and are none.
+// unknownVariables returns the LOCKFS_* variables that match no setting, and so are probably typos.
 func unknownVariables(flags *pflag.FlagSet, environment []string) (names []string) {
 	settings := map[string]bool{EnvName("config"): true}
 	flags.VisitAll(func(f *pflag.Flag) { settings[EnvName(f.Name)] = settings[EnvName(f.Name)] || isSetting(f) })
@@ -112,7 +116,7 @@ func unknownVariables(flags *pflag.FlagSet, environment []string) (names []strin
 	return names
 }
 
-// flagErrorText returns the text of a flag's error without the name of the flag.
+// flagErrorText returns the message of a flag parsing error, without the flag's name.
 func flagErrorText(err error) string {
 	var value *pflag.InvalidValueError
 	if errors.As(err, &value) && value.Unwrap() != nil {
@@ -121,15 +125,15 @@ func flagErrorText(err error) string {
 	return exit.FlagText(err)
 }
 
-// A settingsFile is a parsed configuration file: values as text, by the names of flags.
+// A settingsFile is a parsed configuration file. Its values are kept as text, keyed by flag name.
 type settingsFile struct {
 	name   string
 	text   []byte
 	values map[string]string
 }
 
-// readSettings reads a TOML file whose keys are the names of flags. For any other key it returns an
-// error with the line.
+// readSettings reads a TOML file whose keys are flag names. An unknown key is an error, reported
+// with its line number.
 func readSettings(name string, flags *pflag.FlagSet) (settingsFile, error) {
 	s := settingsFile{name: name, values: map[string]string{}}
 	stat, err := os.Stat(name)
@@ -144,6 +148,7 @@ func readSettings(name string, flags *pflag.FlagSet) (settingsFile, error) {
 	if err != nil {
 		return s, &exit.Error{Op: "mount", Path: "--config " + name, Do: "pass a TOML file that this user can read", Err: err}
 	}
+
 	s.text = input.FileText(s.text)
 	var raw map[string]any
 	if err := toml.Unmarshal(s.text, &raw); err != nil {
@@ -155,6 +160,7 @@ func readSettings(name string, flags *pflag.FlagSet) (settingsFile, error) {
 		return s, &exit.Error{Op: "mount", Path: fmt.Sprintf("%s:%d", name, line), What: "not TOML: " + what,
 			Do: `write lines like session-ttl = "10s"`, Code: exit.Usage}
 	}
+
 	keys := make([]string, 0, len(raw))
 	for key := range raw {
 		keys = append(keys, key)
@@ -176,7 +182,8 @@ func readSettings(name string, flags *pflag.FlagSet) (settingsFile, error) {
 	return s, nil
 }
 
-// readStoredSettings reads the StoredSettingsFile of a configuration file. Both may be missing.
+// readStoredSettings reads the StoredSettingsFile that belongs to config. It returns no settings if
+// config is empty or the file does not exist.
 func readStoredSettings(config string, flags *pflag.FlagSet) (settingsFile, error) {
 	name := StoredSettingsFile(config)
 	if _, err := os.Lstat(name); config == "" || errors.Is(err, os.ErrNotExist) {
@@ -185,12 +192,12 @@ func readStoredSettings(config string, flags *pflag.FlagSet) (settingsFile, erro
 	return readSettings(name, flags)
 }
 
-// sourceOf returns the place of a key, for messages.
+// sourceOf returns "FILE:LINE: KEY", for use in messages.
 func (s settingsFile) sourceOf(key string) string {
 	return fmt.Sprintf("%s:%d: %s", s.name, s.lineOf(key), key)
 }
 
-// adviseOnKey returns what to do about a key that is no setting.
+// adviseOnKey returns advice on how to correct an unknown key in the configuration file.
 func adviseOnKey(key string, value any, flags *pflag.FlagSet) string {
 	if _, isTable := value.(map[string]any); isTable {
 		return "sections are not supported: write each setting at the top level of the file"
@@ -201,8 +208,8 @@ func adviseOnKey(key string, value any, flags *pflag.FlagSet) string {
 	return "the keys are the names of the flags of lockfs mount --help"
 }
 
-// FlagMeantBy returns the flag whose name is written in another style, as data_dir, dataDir or
-// LOCKFS_DATA_DIR, or nil.
+// FlagMeantBy returns the flag that name spells in another style, such as data_dir, dataDir or
+// LOCKFS_DATA_DIR, or nil if there is none.
 func FlagMeantBy(name string, flags *pflag.FlagSet) (meant *pflag.Flag) {
 	letters := strings.NewReplacer("lockfs_", "", "-", "", "_", "", " ", "")
 	flags.VisitAll(func(f *pflag.Flag) {
@@ -213,7 +220,8 @@ func FlagMeantBy(name string, flags *pflag.FlagSet) (meant *pflag.Flag) {
 	return meant
 }
 
-// settingText returns a TOML value as the text for a flag. A list of strings is joined with commas.
+// settingText converts a TOML value to flag syntax, joining a list of strings with commas. It
+// returns false for unsupported types.
 func settingText(v any) (string, bool) {
 	switch v := v.(type) {
 	case string, bool, int64, float64:
@@ -232,12 +240,12 @@ func settingText(v any) (string, bool) {
 	return "", false
 }
 
-// ambiguousSetting matches a line whose number has three digits behind a point.
+// ambiguousSetting matches a line whose value is a number with exactly three decimal places.
 var ambiguousSetting = regexp.MustCompile(`^[^=]*=\s*([-+]?[0-9_]+\.[0-9]{3})\s*(#|$)`)
 
-// ambiguousNumber returns the number of a key as it is written in the file, if it looks like
-// 10.000, and otherwise "". TOML reads that as ten, but the writer may mean ten thousand. So the
-// flag must get the text with its point.
+// ambiguousNumber returns key's value exactly as written if it looks like 10.000, and "" otherwise.
+// TOML reads that as ten, but the author may have meant ten thousand, so the flag has to see the
+// original text in order to reject it.
 func (s settingsFile) ambiguousNumber(key string) string {
 	line := bytes.Split(s.text, []byte{'\n'})[s.lineOf(key)-1]
 	if m := ambiguousSetting.FindSubmatch(line); m != nil {
@@ -246,14 +254,14 @@ func (s settingsFile) ambiguousNumber(key string) string {
 	return ""
 }
 
-// keyError returns an error about one key.
+// keyError returns a usage error that points to the line of key.
 func (s settingsFile) keyError(key, what, do string) error {
 	return &exit.Error{Op: "mount", Path: fmt.Sprintf("%s:%d", s.name, s.lineOf(key)), What: fmt.Sprintf("%s: %s", key, what),
 		Do: do, Code: exit.Usage}
 }
 
-// lineOf returns the number of the line that sets a key, from 1. The TOML library reports no lines
-// for keys that it could decode.
+// lineOf returns the 1-based number of the line that sets key, or 1 if it cannot be found. It
+// searches the text, because the TOML library does not report positions for valid keys.
 func (s settingsFile) lineOf(key string) int {
 	quoted := regexp.QuoteMeta(key)
 	at := regexp.MustCompile(`(?m)^[ \t]*(?:\[+[ \t]*)?["']?` + quoted + `["']?[ \t]*[=.\]]`).FindIndex(s.text)

@@ -1,4 +1,4 @@
-// Package sysmon lowers the cost of the monitor thread of the Go runtime.
+// Package sysmon reduces the CPU cost of the Go runtime's system monitor (sysmon) thread.
 package sysmon
 
 import (
@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// SlowDown lets the monitor thread of the Go runtime wake up late, by the given timer slack. While
-// any goroutine runs, this thread wakes up every 20 µs to look for a goroutine that blocks its
-// processor in a system call. In a program that does little work at a time, but often, this takes a
-// quarter of the CPU time. The price of the slack: if every processor is in a system call, a
-// goroutine waits that long for one, instead of about 50 µs.
+// SlowDown sets the timer slack of the Go runtime's sysmon thread, so that it wakes up less often.
+// While any goroutine is running, sysmon wakes every 20 µs to look for goroutines that are blocked
+// in system calls. In a program that does frequent, small pieces of work, that takes a quarter of
+// the CPU time. The trade-off is that when every processor is in a system call, a runnable
+// goroutine waits for up to slack instead of about 50 µs.
 //
-// The monitor is the first thread that the runtime creates, before main, and the kernel lists
-// threads in the order of their creation. Only root may change the slack of another thread. After
-// an error nothing has changed.
+// SlowDown relies on sysmon being the first thread that the runtime creates, and on the kernel
+// listing threads in creation order. Only root can change another thread's slack. On error, nothing
+// has changed.
 func SlowDown(slack time.Duration) error {
 	threads, err := os.Open("/proc/self/task")
 	if err != nil {
@@ -27,6 +27,7 @@ func SlowDown(slack time.Duration) error {
 	if err != nil {
 		return err
 	}
+
 	if len(names) < 2 || names[0] != strconv.Itoa(os.Getpid()) {
 		return fmt.Errorf("threads are listed as %q", names)
 	}

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// TestSlowDown checks that the thread with the new slack is the monitor. The monitor wakes up
-// repeatedly while a goroutine runs; all other threads of this process sleep.
+// TestSlowDown checks that SlowDown changes the sysmon thread and no other. It recognizes sysmon as
+// the only thread that keeps waking up while one goroutine is busy.
 func TestSlowDown(t *testing.T) {
 	if err := SlowDown(time.Millisecond); errors.Is(err, os.ErrPermission) {
 		t.Log("not permitted here, so nothing was changed:", err)
@@ -47,7 +47,7 @@ func TestSlowDown(t *testing.T) {
 	}
 }
 
-// sleeps returns how often a thread has gone to sleep.
+// sleeps returns a thread's number of voluntary context switches.
 func sleeps(t *testing.T, thread string) int {
 	status, err := os.ReadFile("/proc/self/task/" + thread + "/status")
 	if err != nil {

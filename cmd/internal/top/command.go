@@ -46,11 +46,13 @@ often if reading the locks is slow.`,
 			return nil
 		},
 	}
+
 	cmd.Flags().StringVar(&sort, "sort", sortKeys[0].name, "sort by `KEY`: age, waiters, path or mode")
 	cmd.Flags().StringVar(&filter, "filter", "", "show only rows that contain `TEXT`")
 	cmd.Flags().IntVarP(&rounds, "rounds", "n", 0, "print `N` tables and exit (default: run forever)")
 	cmd.Flags().BoolVar(&once, "once", false, "print one table; same as -n 1")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print one JSON object per second")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		key := slices.IndexFunc(sortKeys, func(k sortKey) bool { return k.name == sort })
 		switch {
@@ -61,6 +63,7 @@ often if reading the locks is slow.`,
 		case once:
 			rounds = 1
 		}
+
 		w, err := newMonitor(args, selection{key: key, filter: filter})
 		if err != nil {
 			return err

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A readResult is a sample or the error of reading it.
+// A readResult is the outcome of reading a sample in the background.
 type readResult struct {
 	sample
 	err error
@@ -22,6 +22,7 @@ func (w *monitor) runInteractive(t *terminal) error {
 		return err
 	}
 	s.last = first
+
 	signals := make(chan os.Signal, 8)
 	signal.Notify(signals, unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGWINCH, unix.SIGCONT)
 	defer signal.Stop(signals)
@@ -29,16 +30,19 @@ func (w *monitor) runInteractive(t *terminal) error {
 		return err
 	}
 	defer t.restore()
+
 	keys := make(chan key)
 	go t.readKeys(keys)
 	readings := make(chan readResult, 1)
 	next := time.NewTimer(pauseAfter(first.readTime))
 	defer next.Stop()
+
 	for {
 		width, height := t.size()
 		if err := t.draw(s.render(width, height, time.Now())); err != nil {
 			return err
 		}
+
 		select {
 		case k, more := <-keys:
 			if k == keySuspend {
@@ -54,7 +58,7 @@ func (w *monitor) runInteractive(t *terminal) error {
 			if sig != unix.SIGWINCH && sig != unix.SIGCONT {
 				return nil
 			}
-		case <-next.C: // in a goroutine, so that keys work while it reads
+		case <-next.C: // read in the background, so that keys stay responsive
 			go func() {
 				r, err := w.readSample()
 				readings <- readResult{r, err}
@@ -69,14 +73,14 @@ func (w *monitor) runInteractive(t *terminal) error {
 	}
 }
 
-// suspend restores the terminal and stops the whole job, as Ctrl-Z does. It takes the terminal
-// again when the job continues.
+// suspend implements Ctrl-Z: it restores the terminal and stops the process group. It switches back
+// to raw mode when the job is resumed.
 func (t *terminal) suspend(signals <-chan os.Signal) error {
 	t.restore()
 	if err := unix.Kill(0, unix.SIGTSTP); err != nil {
 		return err
 	}
-	orphaned := time.After(time.Second) // in an orphaned process group SIGTSTP has no effect
+	orphaned := time.After(time.Second) // SIGTSTP has no effect in an orphaned process group
 	for {
 		select {
 		case sig := <-signals:

@@ -11,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// A monitor shows the locks at and below one path.
+// A monitor periodically reads and displays the locks at or below one path.
 type monitor struct {
 	mount     control.Mount
 	path      string // path in the tree
@@ -43,20 +43,21 @@ func (w *monitor) readSample() (sample, error) {
 	return r, nil
 }
 
-// period is the time from one refresh to the next.
+// period is the normal refresh interval.
 const period = time.Second
 
-// pauseAfter returns how long to wait after a refresh that took a given time. Reading the locks
-// takes at most a quarter of the time.
+// pauseAfter returns how long to wait after a refresh that took the given time. It stretches the
+// interval so that at most a quarter of the time is spent reading locks.
 func pauseAfter(took time.Duration) time.Duration { return max(period-took, 3*took) }
 
-// printRounds prints tables or JSON objects, as many as rounds, or without end if rounds is 0.
+// printRounds prints the given number of tables or JSON objects, or runs forever if rounds is 0.
 func (w *monitor) printRounds(to io.Writer, rounds int, asJSON bool) error {
 	for n := 1; ; n++ {
 		r, err := w.readSample()
 		if err != nil {
 			return err
 		}
+
 		rows := w.apply(r.rows)
 		if asJSON {
 			err = output.JSON(to, r.toJSON(rows))
@@ -67,6 +68,7 @@ func (w *monitor) printRounds(to io.Writer, rounds int, asJSON bool) error {
 			}
 			_, err = fmt.Fprint(to, text)
 		}
+
 		if err != nil || n == rounds {
 			return err
 		}

@@ -7,10 +7,10 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/control"
 )
 
-// A sample is the state of the hosts and locks at one time.
+// A sample is a snapshot of the cluster's hosts and locks.
 type sample struct {
 	time     time.Time
-	readTime time.Duration // time needed to read it
+	readTime time.Duration // how long the sample took to read
 	hosts    []control.Fields
 	rows     []row
 }
@@ -18,12 +18,12 @@ type sample struct {
 // A row is a lock or a waiting request.
 type row struct {
 	control.Lock
-	// requests that this one may block: for a lock all requests of the resource, for a request
-	// those behind it
+	// waiters is the number of requests that this row may block: for a held lock, all requests for
+	// the resource, and for a request, those queued behind it.
 	waiters int
 }
 
-// readLocks reads the locks and requests at a path and below it.
+// readLocks takes a sample of the locks and requests at or below path.
 func readLocks(m control.Mount, path string) (sample, error) {
 	r := sample{time: time.Now()}
 	var err error
@@ -39,6 +39,7 @@ func readLocks(m control.Mount, path string) (sample, error) {
 	if err != nil {
 		return r, err
 	}
+
 	queue := map[string]int{}
 	for _, l := range waiting {
 		queue[l.Path]++
@@ -60,17 +61,17 @@ func (r *sample) count() (held, waiting int) {
 	return len(r.rows) - waiting, waiting
 }
 
-// A jsonSample is a sample for --json.
+// A jsonSample is the --json form of a sample.
 type jsonSample struct {
 	Time    time.Time        `json:"time"`
-	Held    int              `json:"held"` // total, like Waiting
+	Held    int              `json:"held"` // Held and Waiting ignore the filter
 	Waiting int              `json:"waiting"`
 	Hosts   []control.Fields `json:"hosts"`
 	Locks   []control.Fields `json:"locks"` // only those that match the filter
 }
 
 func (r *sample) toJSON(rows []row) jsonSample {
-	// not nil: JSON shows it
+	// Locks is non-nil, so that JSON shows [] rather than null.
 	o := jsonSample{Time: r.time, Hosts: r.hosts, Locks: make([]control.Fields, len(rows))}
 	o.Held, o.Waiting = r.count()
 	for i, x := range rows {

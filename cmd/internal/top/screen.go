@@ -31,8 +31,8 @@ const (
 	keyRubout    key = 127
 )
 
-// handleKey handles a key on a screen with height lines. It returns true if the key ends the
-// program.
+// handleKey applies a key press to a screen that is height lines tall. It returns true if the
+// program should exit.
 func (s *screen) handleKey(k key, height int) (quit bool) {
 	if k == keyInterrupt {
 		return true
@@ -41,6 +41,7 @@ func (s *screen) handleKey(k key, height int) (quit bool) {
 		s.editFilter(k)
 		return false
 	}
+
 	page := max(1, height-fixedLines)
 	switch k {
 	case 'q':
@@ -64,6 +65,7 @@ func (s *screen) handleKey(k key, height int) (quit bool) {
 	case keyEnd, 'G':
 		s.first = len(s.last.rows)
 	}
+
 	for i, by := range sortKeys {
 		if k == key(by.letter) {
 			s.key, s.first = i, 0
@@ -92,23 +94,25 @@ func (s *screen) editFilter(k key) {
 	s.first = 0
 }
 
-// fixedLines is the number of lines that are not rows: summary, headings and keys.
+// fixedLines is the number of screen lines not available for rows: the summary, the column headings
+// and the key help.
 const fixedLines = 3
 
-// render returns the lines for a screen of the given size. It never returns more lines than height
-// or longer ones than width.
+// render returns the lines to display, truncated to fit a screen of the given size.
 func (s *screen) render(width, height int, now time.Time) []string {
 	rows := s.apply(s.last.rows)
 	room := max(0, height-fixedLines)
 	s.first = max(0, min(s.first, len(rows)-room))
 	shown := rows[s.first:min(len(rows), s.first+room)]
+
 	lines := append([]string{s.last.summary()}, table(shown, now, width)...)
 	for len(lines) < height-1 {
 		lines = append(lines, "")
 	}
 	lines = append(lines[:max(0, min(len(lines), height-1))], s.keyLine(len(rows)))
+
 	for i, line := range lines {
-		// a terminal would print the rest of the line in its last column
+		// With line wrap off, a terminal would keep overwriting its last column.
 		if r := []rune(line); len(r) > width {
 			lines[i] = string(r[:width])
 		}
@@ -116,11 +120,13 @@ func (s *screen) render(width, height int, now time.Time) []string {
 	return lines
 }
 
-// keyLine returns the line at the bottom: the keys, the order, the filter and the position.
+// keyLine returns the bottom line, which shows the available keys, the sort order, the filter and
+// the scroll position.
 func (s *screen) keyLine(rows int) string {
 	if s.isEditingFilter {
 		return "filter: " + s.filter + "▏  Enter keeps it, Esc removes it"
 	}
+
 	var b strings.Builder
 	b.WriteString("sort:")
 	for i, by := range sortKeys {

@@ -7,14 +7,14 @@ import (
 	"time"
 )
 
-// A sortKey is an order of the table.
+// A sortKey is one way of ordering the table.
 type sortKey struct {
 	name    string
 	letter  byte // keyboard key that selects it
 	compare func(a, b row) int
 }
 
-// sortKeys are all orders. The first is the default.
+// sortKeys lists the available orders. The first is the default.
 var sortKeys = []sortKey{
 	{"age", 'a', func(a, b row) int { return a.startTime().Compare(b.startTime()) }},
 	{"waiters", 'w', func(a, b row) int { return cmp.Compare(b.waiters, a.waiters) }},
@@ -32,15 +32,15 @@ func (r row) startTime() time.Time {
 	return r.Since
 }
 
-// A selection is the filter and order of the table.
+// A selection is the user's current filter and sort order.
 type selection struct {
 	key     int // index in sortKeys
 	reverse bool
 	filter  string
 }
 
-// apply returns the rows that match the filter, sorted. Equal rows keep the order of their paths
-// and queues.
+// apply returns the rows that match the filter, sorted. The sort is stable, so ties remain in path
+// and queue order.
 func (s selection) apply(rows []row) []row {
 	list := slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return !r.contains(s.filter) })
 	slices.SortStableFunc(list, func(a, b row) int {
@@ -53,7 +53,7 @@ func (s selection) apply(rows []row) []row {
 	return list
 }
 
-// contains reports whether the cells of a row contain a text, ignoring case.
+// contains reports whether the row's displayed cells contain text, ignoring case.
 func (r row) contains(text string) bool {
 	if text == "" {
 		return true

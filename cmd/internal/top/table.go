@@ -9,10 +9,10 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// columns are the headings of the table. The first column is cut if the line is too long.
+// columns are the table's headings. The first column is truncated if a line is too long.
 var columns = []string{"RESOURCE", "MODE", "STATE", "OWNER", "USER", "AGE", "WAITERS", "BLOCKED-BY", "COMMAND"}
 
-// cells returns the texts of a row in the order of columns, safe for a terminal.
+// cells returns the row's text for each of the columns, escaped for a terminal.
 func (r row) cells(now time.Time) []string {
 	waiters, by := "-", "-"
 	if r.waiters > 0 {
@@ -44,11 +44,11 @@ func (r *sample) summary() string {
 		held, waiting)
 }
 
-// minResource is the least width of the first column.
+// minResource is the width below which the RESOURCE column is never truncated.
 const minResource = 16
 
-// table returns the lines of a table with its headings. It cuts the beginning of resources so that
-// each line fits into width, if possible. Width 0 stands for no limit.
+// table formats rows as lines, preceded by the headings. It truncates the start of resource paths
+// to make each line fit in width, if possible. A width of 0 means no limit.
 func table(rows []row, now time.Time, width int) []string {
 	cells := [][]string{columns}
 	for _, r := range rows {
@@ -66,7 +66,7 @@ func table(rows []row, now time.Time, width int) []string {
 	return output.TableLines(cells)
 }
 
-// truncateStart shortens a text at its beginning.
+// truncateStart replaces the start of s with an ellipsis if s is longer than most characters.
 func truncateStart(s string, most int) string {
 	r := []rune(s)
 	if len(r) <= most {

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/term"
 )
 
-// A terminal is the user's terminal. It is in raw mode from start to restore.
+// A terminal is the user's terminal, which is in raw mode between calls to start and restore.
 type terminal struct {
 	in, out *os.File
 	before  *term.State
@@ -44,7 +44,7 @@ func (t *terminal) start() error {
 	return err
 }
 
-// restore restores the terminal.
+// restore leaves the alternate screen and raw mode.
 func (t *terminal) restore() {
 	_, _ = t.out.WriteString(leaveScreen)
 	_ = term.Restore(int(t.in.Fd()), t.before) // an error means that the terminal is gone
@@ -59,7 +59,8 @@ func (t *terminal) size() (width, height int) {
 	return width, height
 }
 
-// draw shows lines, the second one highlighted as headings. It uses one write to avoid flicker.
+// draw repaints the screen with lines, highlighting the second as the headings. It uses a single
+// write to avoid flicker.
 func (t *terminal) draw(lines []string) error {
 	var b strings.Builder
 	b.WriteString(home)
@@ -76,7 +77,7 @@ func (t *terminal) draw(lines []string) error {
 	return err
 }
 
-// sequences are the escape sequences of keys that are not characters.
+// sequences maps escape sequences to special keys.
 var sequences = []struct {
 	bytes string
 	key
@@ -85,8 +86,8 @@ var sequences = []struct {
 	{"\x1b[H", keyHome}, {"\x1bOH", keyHome}, {"\x1b[1~", keyHome}, {"\x1b[F", keyEnd}, {"\x1bOF", keyEnd}, {"\x1b[4~", keyEnd},
 }
 
-// readKeys sends the typed keys until the input ends. It runs until the process ends, because only
-// a key ends a read from a terminal.
+// readKeys sends key presses to the channel, and closes it when the input ends. It normally runs
+// until the process exits, because a blocked terminal read cannot be canceled.
 func (t *terminal) readKeys(to chan<- key) {
 	defer close(to)
 	buffer := make([]byte, 256)
@@ -105,7 +106,8 @@ func (t *terminal) readKeys(to chan<- key) {
 	}
 }
 
-// parseKey returns the first key of an input and its length. The key is 0 if it is unknown.
+// parseKey returns the first key in b and its length in bytes. The key is 0 if it is not
+// recognized.
 func parseKey(b []byte) (key, int) {
 	for _, s := range sequences {
 		if bytes.HasPrefix(b, []byte(s.bytes)) {

@@ -31,7 +31,7 @@ func some() sample {
 	}
 }
 
-// pids returns the PIDs of rows, to identify them.
+// pids concatenates the rows' single-digit PIDs, as a compact way to compare their order.
 func pids(rows []row) string {
 	var b strings.Builder
 	for _, r := range rows {

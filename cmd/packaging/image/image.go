@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Image is an image for containers with one program, which mounts /locks by default.
+// Image is a container image that contains only the lockfs binary, and mounts /locks by default.
 type Image struct {
 	Name    string // NAME:TAG
 	Arch    string // as in GOARCH
@@ -27,7 +27,7 @@ const (
 	indexType    = "application/vnd.oci.image.index.v1+json"
 )
 
-// descriptor refers to a blob.
+// descriptor is an OCI content descriptor, which identifies a blob by its digest.
 type descriptor struct {
 	MediaType   string            `json:"mediaType"`
 	Digest      string            `json:"digest"`
@@ -35,11 +35,10 @@ type descriptor struct {
 	Annotations map[string]string `json:"annotations,omitempty"`
 }
 
-// object is a JSON object. Its keys are written in alphabetical order, so that equal images have
-// equal bytes.
+// object is a JSON object. Its keys are encoded in sorted order, which keeps images reproducible.
 type object = map[string]any
 
-// Write writes the image as a tar archive. Equal images give equal bytes.
+// Write writes the image as a tar archive. The same Image always produces the same bytes.
 func (i Image) Write(w io.Writer) error {
 	files, err := i.rootFiles()
 	if err != nil {
@@ -49,15 +48,17 @@ func (i Image) Write(w io.Writer) error {
 	if err != nil {
 		return err
 	}
+
 	a := &archive{tar: tar.NewWriter(w), time: i.Time}
 	layerBlob := a.addBlob(layerType, layer)
 	config := a.addJSON(configType, i.config(digest(files)))
 	manifest := a.addJSON(manifestType, object{"schemaVersion": 2, "mediaType": manifestType, "config": config, "layers": []descriptor{layerBlob}})
 	manifest.Annotations = map[string]string{
 		"org.opencontainers.image.ref.name": i.Name,
-		// what Kubernetes takes a name without a registry for
+		// Kubernetes expands a name without a registry to this form.
 		"io.containerd.image.name": "docker.io/library/" + i.Name,
 	}
+
 	a.addFile("index.json", toJSON(object{"schemaVersion": 2, "mediaType": indexType, "manifests": []descriptor{manifest}}))
 	a.addFile("oci-layout", toJSON(object{"imageLayoutVersion": "1.0.0"}))
 	a.addFile("manifest.json", toJSON([]object{{ // for docker load
@@ -69,7 +70,7 @@ func (i Image) Write(w io.Writer) error {
 	return a.tar.Close()
 }
 
-// config returns how a container is started. diffID is the digest of the uncompressed layer.
+// config returns the OCI image configuration. diffID is the digest of the uncompressed layer.
 func (i Image) config(diffID string) object {
 	return object{
 		"created": i.Time, "architecture": i.Arch, "os": "linux",
@@ -85,7 +86,7 @@ func (i Image) config(diffID string) object {
 	}
 }
 
-// rootFiles returns the files of a container as a tar archive.
+// rootFiles returns the container's root file system as a tar archive.
 func (i Image) rootFiles() ([]byte, error) {
 	b := &bytes.Buffer{}
 	a := &archive{tar: tar.NewWriter(b), time: i.Time}
@@ -99,7 +100,8 @@ func (i Image) rootFiles() ([]byte, error) {
 	return b.Bytes(), a.tar.Close()
 }
 
-// archive writes files to a tar archive. After an error it does nothing.
+// archive writes files to a tar archive. After the first error, which it keeps in err, it does
+// nothing.
 type archive struct {
 	tar  *tar.Writer
 	time time.Time
@@ -121,7 +123,7 @@ func (a *archive) addFile(name string, content []byte) {
 	a.add(&tar.Header{Typeflag: tar.TypeReg, Name: name, Mode: 0o644}, content)
 }
 
-// addBlob adds a file that is named after its digest.
+// addBlob adds content as a blob named after its digest, and returns its descriptor.
 func (a *archive) addBlob(mediaType string, content []byte) descriptor {
 	d := descriptor{MediaType: mediaType, Digest: digest(content), Size: len(content)}
 	a.addFile(blobPath(d.Digest), content)
@@ -144,7 +146,7 @@ func digest(content []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum2
 
 func blobPath(digest string) string { return "blobs/sha256/" + digest[len("sha256:"):] }
 
-// toJSON returns the JSON of a value that always has some.
+// toJSON marshals v, and panics if that fails.
 func toJSON(v any) []byte {
 	text, err := json.Marshal(v)
 	if err != nil {

@@ -71,7 +71,7 @@ func parse(t *testing.T, text []byte, into any) {
 	}
 }
 
-// readTar returns the contents of the files of an archive.
+// readTar returns the contents of each file in a tar archive, by name.
 func readTar(t *testing.T, r io.Reader) map[string][]byte {
 	t.Helper()
 	files := map[string][]byte{}

@@ -1,8 +1,8 @@
-// Image writes an image for containers that has the program lockfs and nothing else. It needs no
-// container engine.
+// Image builds a container image that contains only the lockfs binary. It needs no container
+// engine.
 //
-// The file is an OCI image layout, as podman load reads it, and has the list of contents that
-// docker load wants as well.
+// The output is an OCI image layout, which podman load reads. It also includes the manifest.json
+// that docker load needs.
 //
 //	image --arch amd64 --name lockfs:0.4.0 --time 1766000000 --out lockfs.tar build/lockfs
 package main
@@ -32,7 +32,7 @@ func main() {
 	}
 }
 
-// writeFile writes an image with a program to a file.
+// writeFile reads the binary at program, and writes the image that contains it to out.
 func writeFile(i Image, program, out string) error {
 	var err error
 	i.Program, err = os.ReadFile(program)

@@ -27,7 +27,7 @@ elif [ -d /run/systemd/system ] && [ "$(systemctl is-active lockfs.service)" = a
 elif grep -q ' fuse\.lockfs ' /proc/self/mounts 2>/dev/null; then
 	reload='lockfs reload --config /etc/lockfs/lockfs.toml'
 else
-	exit 0 # no daemon serves here
+	exit 0 # no daemon is running
 fi
 if [ -x /usr/sbin/policy-rc.d ] && { /usr/sbin/policy-rc.d lockfs.service reload; [ $? = 101 ]; }; then
 	echo "lockfs: the previous version is still running, because policy-rc.d forbids a reload. Run \"$reload\" when convenient." >&2
@@ -36,7 +36,7 @@ fi
 began=$(date +%s)
 ! $reload || exit 0
 if [ "${reload%% *}" = systemctl ] && journalctl --sync; then
-	# An error in the settings names their file instead of the command.
+	# Match any "lockfs: " line, because a settings error names the file instead of the command.
 	journalctl --unit lockfs --since "@$began" --output cat | grep '^lockfs: ' >&2 || true
 fi
 cat >&2 <<END
