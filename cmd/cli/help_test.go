@@ -103,11 +103,11 @@ func TestHelpFitsTheWidth(t *testing.T) {
 	}
 }
 
-func TestHelpHasNoTermsOfTheCode(t *testing.T) {
+func TestHelpAvoidsInternalTerms(t *testing.T) {
 	for name, text := range helpTexts(t) {
 		for _, term := range []string{"resource", "value block"} {
 			if strings.Contains(strings.Join(strings.Fields(text), " "), term) {
-				t.Errorf("%s: %q is a term of the code", name, term)
+				t.Errorf("the help of %s uses the internal term %q", name, term)
 			}
 		}
 	}

@@ -19,7 +19,7 @@ func TestParsePastTime(t *testing.T) {
 			got = at.In(now.Location()).Format("01-02 15:04:05")
 		}
 		if got != want {
-			t.Errorf("%q: %q, want %q", text, got, want)
+			t.Errorf("parsePastTime(%q) = %q, want %q", text, got, want)
 		}
 	}
 }

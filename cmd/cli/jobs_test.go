@@ -27,6 +27,6 @@ func TestJobsTable(t *testing.T) {
 `
 	var got strings.Builder
 	if err := printJobs(&got, jobs, time.Date(2027, 2, 3, 9, 0, 0, 0, time.FixedZone("", 3600))); err != nil || got.String() != want {
-		t.Errorf("%v\n%s", err, &got)
+		t.Errorf("printJobs returned %v and printed:\n%swant:\n%s", err, &got, want)
 	}
 }

@@ -27,7 +27,7 @@ func TestEveryPageIsListedOnce(t *testing.T) {
 	}
 }
 
-func TestWordOfOneTitleFindsItsPage(t *testing.T) {
+func TestFindByUniqueTitleWord(t *testing.T) {
 	byWord := map[string][]string{}
 	for _, page := range Pages() {
 		for _, word := range slices.Compact(slices.Sorted(slices.Values(splitWords(page.Title)))) {
@@ -45,7 +45,7 @@ func TestWordOfOneTitleFindsItsPage(t *testing.T) {
 	}
 }
 
-func TestCommentInCodeIsNoHeading(t *testing.T) {
+func TestCommentInCodeBlockIsNotAHeading(t *testing.T) {
 	page := newPage("a", "# Title\n\ntext\n\n```sh\n# comment\n```\n\n## Second part\n")
 	if got, want := page.headings(), "# Title\n## Second part\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)

@@ -16,7 +16,7 @@ func TestLongPathLosesItsMiddle(t *testing.T) {
 			p := NewPath(path)
 			if !p.Cut || len(p.Path) > maxPath || !strings.HasPrefix(p.Text, "/user/") || !strings.HasSuffix(p.Text, "/file") ||
 				utf8.ValidString(p.Path) != utf8.ValidString(path) {
-				t.Errorf("%d times %q: %+v", count, filler, p)
+				t.Errorf("NewPath with %d times %q = %+v, want it cut in the middle, at a character boundary", count, filler, p)
 			}
 		}
 	}

@@ -128,8 +128,8 @@ func measure(t *testing.T, s *service, j Job) (Figures, error) {
 	return c.Measure(j)
 }
 
-// TestMeasures checks that every workload returns figures for a correct service.
-func TestMeasures(t *testing.T) {
+// TestEveryWorkloadReturnsFigures checks that every workload returns figures for a correct service.
+func TestEveryWorkloadReturnsFigures(t *testing.T) {
 	for _, w := range Workloads {
 		if w.Files {
 			continue
@@ -152,26 +152,27 @@ func TestMeasures(t *testing.T) {
 				t.Fatal(err)
 			}
 			if f.Ops == 0 || f.OpsPerSecond <= 0 || f.Max < f.P50 {
-				t.Errorf("figures: %+v", f)
+				t.Errorf("figures = %+v, want operations, a positive rate and Max >= P50", f)
 			}
 			if h := f.HandOff; (h != nil) != (w.Name == "W3" || w.Name == "W8") || h != nil && (h.MostShare < 1 || h.LeastShare > 1 || h.WaitToFair <= 0) {
-				t.Errorf("hand-off: %+v", h)
+				t.Errorf("HandOff = %+v, want plausible shares for W3 and W8, and nil otherwise", h)
 			}
 			if w.Name == "W4" && (held != 100 || f.Ops != 100) {
 				t.Errorf("%d held, %d counted, want 100", held, f.Ops)
 			}
 			if o := f.Outage; (o != nil) != (w.Name == "W5") || o != nil && (o.NewLock < 30*time.Millisecond || o.WarmGap < 30*time.Millisecond || o.Failures == 0) {
-				t.Errorf("outage: %+v", o)
+				t.Errorf("Outage = %+v, want failures and gaps of at least 30ms for W5, and nil otherwise", o)
 			}
 			if n := f.News; (n != nil) != (w.HasWriter) || n != nil && (n.Changes < 2 || n.Max == 0) {
-				t.Errorf("news: %+v", n)
+				t.Errorf("News = %+v, want at least two changes if there is a writer, and nil otherwise", n)
 			}
 		})
 	}
 }
 
-// TestBroken checks that a service with a flaw causes an error and returns no figures.
-func TestBroken(t *testing.T) {
+// TestFlawedServiceFailsTheWorkload checks that a service with a flaw causes an error and returns
+// no figures.
+func TestFlawedServiceFailsTheWorkload(t *testing.T) {
 	shares := func(s *service) { s.shares = true }
 	tries := func(s *service) { s.tries = true }
 	for _, c := range []struct {
@@ -203,8 +204,8 @@ func TestBroken(t *testing.T) {
 	}
 }
 
-// TestUnlocked checks that a job with Unlocked does not check exclusion.
-func TestUnlocked(t *testing.T) {
+// TestUnlockedJobSkipsExclusionCheck checks that a job with Unlocked does not check exclusion.
+func TestUnlockedJobSkipsExclusionCheck(t *testing.T) {
 	s, j := newService(), job("W2")
 	s.shares, j.Unlocked = true, true
 	if _, err := measure(t, s, j); err != nil {
@@ -216,19 +217,19 @@ func TestUnlocked(t *testing.T) {
 func TestArena(t *testing.T) {
 	var a arena
 	if _, handOff, err := a.noteAcquire(1, 10); handOff || err != nil {
-		t.Fatalf("first: %v, %v", handOff, err)
+		t.Fatalf("first noteAcquire: handOff = %v, err = %v; want false, nil", handOff, err)
 	}
 	if _, _, err := a.noteAcquire(2, 11); err == nil {
-		t.Error("a second holder is not seen")
+		t.Error("noteAcquire accepted a second holder")
 	}
 	if err := a.noteRelease(1, 20); err != nil {
 		t.Fatal(err)
 	}
 	if since, handOff, err := a.noteAcquire(2, 25); since != 5 || !handOff || err != nil {
-		t.Fatalf("after another: %d, %v, %v", since, handOff, err)
+		t.Fatalf("noteAcquire after a release = %d, %v, %v; want 5, true, nil", since, handOff, err)
 	}
 	if err := a.noteRelease(1, 30); err == nil {
-		t.Error("a release by another than the holder is not seen")
+		t.Error("noteRelease accepted a worker that is not the holder")
 	}
 }
 
@@ -269,13 +270,13 @@ func TestFiles(t *testing.T) {
 	j := job("W3")
 	j.Addresses = []string{"open:" + dir}
 	if _, err := c.Measure(j); err == nil || !strings.Contains(err.Error(), "mutual exclusion violated") {
-		t.Errorf("opens of a plain directory pass for locks: %v", err)
+		t.Errorf("W3 with open(2) in a local directory: err = %v, want a mutual exclusion violation", err)
 	}
 }
 
-func TestMiddle(t *testing.T) {
+func TestMedianRanksByThroughput(t *testing.T) {
 	got := Median([]Figures{{OpsPerSecond: 3}, {OpsPerSecond: 1}, {OpsPerSecond: 2}})
 	if got.OpsPerSecond != 2 {
-		t.Errorf("the middle is %v", got.OpsPerSecond)
+		t.Errorf("median throughput = %v, want 2", got.OpsPerSecond)
 	}
 }

@@ -159,9 +159,9 @@ func handshake(t *testing.T, client, server *tls.Config) error {
 	return errors.Join(err, <-accepted)
 }
 
-// TestRenewed checks that a Source picks up a renewed certificate, but keeps the old one if the new
-// one is invalid or does not match its key.
-func TestRenewed(t *testing.T) {
+// TestSourceLoadsRenewedCertificate checks that a Source picks up a renewed certificate, but keeps
+// the old one if the new one is invalid or does not match its key.
+func TestSourceLoadsRenewedCertificate(t *testing.T) {
 	k := newKit(t)
 	s, err := k.load("127.0.0.1")
 	if err != nil {
@@ -169,7 +169,7 @@ func TestRenewed(t *testing.T) {
 	}
 	first := s.refresh()
 	if s.refresh() != first {
-		t.Error("a certificate that is the same is read again")
+		t.Error("refresh reloaded an unchanged certificate")
 	}
 	next := k.host(k.ca, "127.0.0.1")
 	old, err := os.ReadFile(k.files.Key)
@@ -196,9 +196,10 @@ func TestRenewed(t *testing.T) {
 	}
 }
 
-// TestNewCA rotates the CA of two hosts as an operator would: trust both CAs, issue new
-// certificates, then drop the old CA. The hosts must accept each other at every step.
-func TestNewCA(t *testing.T) {
+// TestCARotationKeepsHostsConnected rotates the CA of two hosts as an operator would: trust both
+// CAs, issue new certificates, then drop the old CA. The hosts must accept each other at every
+// step.
+func TestCARotationKeepsHostsConnected(t *testing.T) {
 	a, b := newKit(t), newKit(t)
 	b.ca = a.ca
 	b.trust(b.ca)
@@ -239,12 +240,13 @@ func TestNewCA(t *testing.T) {
 	}
 	a.trust(a.ca)
 	if handshake(t, z.TLS(), x.TLS()) == nil || !strings.Contains(a.log.String(), "cannot use the new certificate") {
-		t.Error("a CA that is not that of the host's own certificate is used")
+		t.Error("the host loaded a CA file that does not cover its own certificate")
 	}
 }
 
-// TestRefused checks Load's errors for certificate files that other hosts would reject.
-func TestRefused(t *testing.T) {
+// TestLoadRejectsUnusableFiles checks Load's errors for certificate files that other hosts would
+// reject.
+func TestLoadRejectsUnusableFiles(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		do   func(k *kit)
@@ -288,8 +290,9 @@ func (k *kit) use(use x509.ExtKeyUsage) Pair {
 	return p
 }
 
-// TestWarns checks that expiry warnings start only warnBefore the expiry, and repeat once a day.
-func TestWarns(t *testing.T) {
+// TestExpiryWarningIsLoggedDaily checks that expiry warnings start only warnBefore the expiry, and
+// repeat once a day.
+func TestExpiryWarningIsLoggedDaily(t *testing.T) {
 	k := newKit(t)
 	s, err := k.load("127.0.0.1")
 	if err != nil {
@@ -297,11 +300,11 @@ func TestWarns(t *testing.T) {
 	}
 	count := func() int { s.refresh(); return strings.Count(k.log.String(), "expires soon") }
 	if n := count(); n != 0 {
-		t.Errorf("%d warnings at the beginning", n)
+		t.Errorf("got %d expiry warnings for a new certificate, want 0", n)
 	}
 	k.clock = s.Expires().Add(-warnBefore + time.Hour)
 	if count(); count() != 1 {
-		t.Errorf("not one warning:\n%s", &k.log)
+		t.Errorf("want exactly one expiry warning, got this log:\n%s", &k.log)
 	}
 	k.clock = k.clock.Add(warnInterval)
 	if count() != 2 {
@@ -313,7 +316,7 @@ func TestWarns(t *testing.T) {
 	s.refresh()
 	s.refresh()
 	if n := strings.Count(k.log.String(), "this host's certificate has expired"); n != 1 {
-		t.Errorf("the end is reported %d times:\n%s", n, &k.log)
+		t.Errorf("the expiry was logged %d times, want 1:\n%s", n, &k.log)
 	}
 }
 
@@ -330,13 +333,13 @@ func TestWatch(t *testing.T) {
 		time.Sleep(checkInterval)
 		synctest.Wait()
 		if !strings.Contains(k.log.String(), "expires soon") {
-			t.Error("not warned")
+			t.Error("Watch logged no expiry warning")
 		}
 	})
 }
 
-// TestHostEndsWithItsCA checks that a certificate expires no later than its CA.
-func TestHostEndsWithItsCA(t *testing.T) {
+// TestHostCertificateExpiresWithItsCA checks that a certificate expires no later than its CA.
+func TestHostCertificateExpiresWithItsCA(t *testing.T) {
 	now := time.Now()
 	p, err := NewCA("short", 10, now)
 	if err != nil {
@@ -351,14 +354,14 @@ func TestHostEndsWithItsCA(t *testing.T) {
 		t.Fatal(err)
 	}
 	if certs, err := parseCerts(h.Cert); err != nil || !certs[0].NotAfter.Equal(a.cert.NotAfter) {
-		t.Errorf("%v, %v", certs[0].NotAfter, err)
+		t.Errorf("host certificate expires at %v (error %v), want the CA's expiry %v", certs[0].NotAfter, err, a.cert.NotAfter)
 	}
 	if _, err := a.NewHostCert("a", []string{"127.0.0.1"}, HostDays, now.AddDate(1, 0, 0)); err == nil {
-		t.Error("a CA that ended signs")
+		t.Error("an expired CA signed a host certificate")
 	}
 	for _, address := range []string{"0.0.0.0", "a b", "-x", "10.0.04", "10.0.0.256", "10.0.0.1/24", "7420", ""} {
 		if _, err := a.NewHostCert("a", []string{address}, HostDays, now); err == nil {
-			t.Errorf("a certificate for %q", address)
+			t.Errorf("NewHostCert accepted the invalid address %q", address)
 		}
 	}
 }
@@ -397,7 +400,7 @@ func TestGossipKey(t *testing.T) {
 		}
 		key, err := ReadGossipKey(file)
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) || err == nil && len(key) < 16 {
-			t.Errorf("%q: %d bytes, %v", c.text, len(key), err)
+			t.Errorf("ReadGossipKey of %q = %d bytes, %v; want error %q", c.text, len(key), err, c.want)
 		}
 	}
 	if one, other := NewGossipKey(), NewGossipKey(); one == other {

@@ -97,7 +97,7 @@ func TestReadSecrets(t *testing.T) {
 		}
 		got, err := ReadSecrets(file)
 		if string(got.FileText()) != c.want || err != nil && (c.problem == "" || !strings.Contains(err.Error(), c.problem)) {
-			t.Errorf("%q: %q, %v", c.text, got.FileText(), err)
+			t.Errorf("ReadSecrets of %q = %q, %v; want %q, error %q", c.text, got.FileText(), err, c.want, c.problem)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func TestReport(t *testing.T) {
 	} {
 		var b bytes.Buffer
 		if code := Report(&b, c.err); code != c.code || b.String() != c.text {
-			t.Errorf("%v: code %d, %q", c.err, code, b.String())
+			t.Errorf("Report(%v) = %d and printed %q, want %d and %q", c.err, code, b.String(), c.code, c.text)
 		}
 	}
 }
@@ -39,7 +39,7 @@ func TestMeanings(t *testing.T) {
 	seen := map[syscall.Errno]bool{}
 	for _, m := range meanings {
 		if seen[m.errno] || m.what == "" || m.do == "" || m.code == 0 || strings.HasSuffix(m.what, ".") {
-			t.Errorf("%v: %+v", m.errno, m)
+			t.Errorf("the meaning of %v is a duplicate, is incomplete or ends in a period: %+v", m.errno, m)
 		}
 		seen[m.errno] = true
 	}

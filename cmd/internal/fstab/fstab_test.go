@@ -78,10 +78,10 @@ func TestJournal(t *testing.T) {
 	}
 	var got bytes.Buffer
 	if _, err := got.ReadFrom(c); err != nil || got.String() != "lockfs\n\n6\n0\n0\n0\n0\na line\n" {
-		t.Errorf("journald is told %q, %v", &got, err)
+		t.Errorf("journald received %q, %v; want the stream header and one line", &got, err)
 	}
 	if _, err := openJournal(socket + ".nosuch"); err == nil {
-		t.Error("a journal where there is none")
+		t.Error("openJournal succeeded with a missing socket")
 	}
 }
 
@@ -98,9 +98,9 @@ func TestLogFile(t *testing.T) {
 		f.Close()
 	}
 	if text, err := os.ReadFile(name); err != nil || string(text) != "x\nx\n" {
-		t.Errorf("%q, %v", text, err)
+		t.Errorf("log file = %q, %v; want both lines appended", text, err)
 	}
 	if _, err := openLog("relative"); err == nil {
-		t.Error("a log relative to nothing")
+		t.Error("openLog accepted a relative path")
 	}
 }

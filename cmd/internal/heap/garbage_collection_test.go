@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// TestHeapRoom checks that a small heap may grow by about smallHeapHeadroom, and a large one by a
-// fraction of its size.
-func TestHeapRoom(t *testing.T) {
+// TestGCPercentFollowsHeapSize checks that a small heap may grow by about smallHeapHeadroom, and a
+// large one by a fraction of its size.
+func TestGCPercentFollowsHeapSize(t *testing.T) {
 	for live, want := range map[uint64]int{0: 1575, 4 << 20: 775, 16 << 20: 175, 32 << 20: 75, 48 << 20: 50, 512 << 20: 50, 1 << 30: 25, 4 << 30: 15} {
 		if got := gcPercent(live, 0); got != want {
 			t.Errorf("%d bytes: %d%%, want %d%%", live, got, want)
@@ -35,7 +35,7 @@ func TestHeapRoom(t *testing.T) {
 	for end := time.Now().Add(time.Minute); set() != minGCPercent; time.Sleep(time.Millisecond) {
 		runtime.GC()
 		if time.Now().After(end) {
-			t.Fatalf("with 100 MiB alive: %d%%", set())
+			t.Fatalf("GC percentage with a 100 MiB heap = %d%%, want %d%%", set(), minGCPercent)
 		}
 	}
 	runtime.KeepAlive(large)
@@ -43,7 +43,7 @@ func TestHeapRoom(t *testing.T) {
 	for end := time.Now().Add(time.Minute); set() <= defaultGCPercent; time.Sleep(time.Millisecond) {
 		runtime.GC()
 		if time.Now().After(end) {
-			t.Fatal("the small heap has no more room than its size")
+			t.Fatal("the GC percentage did not rise above the default after the heap shrank")
 		}
 	}
 }

@@ -79,7 +79,7 @@ func TestFileText(t *testing.T) {
 		"ä\nb\n", "\ufeffä\r\n\ufeffb\r\n", "ä\rb\r", "\xff\xfe\xe4\x00\r\x00\n\x00b\x00\n\x00", "\xfe\xff\x00\xe4\x00\n\x00b\x00\n",
 	} {
 		if got := string(FileText([]byte(contents))); got != "ä\nb\n" {
-			t.Errorf("%q: %q", contents, got)
+			t.Errorf("FileText(%q) = %q, want %q", contents, got, "ä\nb\n")
 		}
 	}
 }

@@ -39,7 +39,7 @@ func TestInvitationIsFoundAsPeopleSaveIt(t *testing.T) {
 		"from a mail":  `  "` + line[:72] + "\n  " + line[72:] + `"`,
 	} {
 		if got, err := parseInvitation([]byte(text)); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("%s: %v, %v", name, got, err)
+			t.Errorf("%s: parseInvitation = %v, %v; want %v", name, got, err, want)
 		}
 	}
 }
@@ -49,7 +49,7 @@ func TestDamagedInvitationIsRefused(t *testing.T) {
 	for i := len(invitationPrefix); i < len(line); i++ {
 		for _, text := range []string{line[:i], line[:i] + line[i+1:]} {
 			if _, err := parseInvitation([]byte(text)); !errors.Is(err, errTruncatedInvitation) {
-				t.Fatalf("%s: %v", text, err)
+				t.Fatalf("parseInvitation(%q) returned %v, want errTruncatedInvitation", text, err)
 			}
 		}
 	}
@@ -70,7 +70,7 @@ func FuzzInvitation(f *testing.F) {
 	f.Add([]byte(mustLine(f, newInvitation())))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if v, err := parseInvitation(text); err == nil && (len(v.Hosts) == 0 || len(v.Secrets) == 0) {
-			t.Errorf("%q: %v", text, v)
+			t.Errorf("parseInvitation(%q) accepted an invitation without hosts or secrets: %v", text, v)
 		}
 	})
 }
@@ -89,7 +89,7 @@ func TestChooseAddress(t *testing.T) {
 			all = append(all, localAddress{netip.MustParseAddr(ip), device})
 		}
 		if got, err := chooseAddress(all); err == nil && got.String() != want || err != nil && !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v, %v", addresses, got, err)
+			t.Errorf("chooseAddress(%s) = %v, %v; want %q", addresses, got, err, want)
 		}
 	}
 }

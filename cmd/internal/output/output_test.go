@@ -21,7 +21,7 @@ var samples = map[string]string{
 func TestPrintable(t *testing.T) {
 	for text, want := range samples {
 		if got := Printable(text); got != want {
-			t.Errorf("%q: %s", text, got)
+			t.Errorf("Printable(%q) = %s, want %s", text, got, want)
 		}
 	}
 }
@@ -36,15 +36,15 @@ func FuzzOutputIsOneLineOfText(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		if got := Printable(text); !isText(got) || Printable(got) != got {
-			t.Errorf("Printable: %q", got)
+			t.Errorf("Printable(%q) = %q, which is unprintable or changes when escaped again", text, got)
 		}
 		var line strings.Builder
 		if err := JSON(&line, text); err != nil || !isText(strings.TrimSuffix(line.String(), "\n")) {
-			t.Fatalf("JSON: %q, %v", &line, err)
+			t.Fatalf("JSON printed %q, %v; want one printable line", &line, err)
 		}
 		var decoded string
 		if err := json.Unmarshal([]byte(line.String()), &decoded); err != nil || decoded != string([]rune(text)) {
-			t.Errorf("%s is %q, %v", &line, decoded, err)
+			t.Errorf("%s decodes to %q, %v; want %q", &line, decoded, err, text)
 		}
 	})
 }
@@ -53,7 +53,7 @@ func TestLongCellShiftsOnlyItsOwnRow(t *testing.T) {
 	long := strings.Repeat("x", MaxColumnWidth+1)
 	got := strings.Join(TableLines([][]string{{"PATH", "MODE"}, {long, "EX"}, {"/ä\tb", "PR"}}), "\n")
 	if want := "PATH   MODE\n" + long + "  EX\n/ä\\tb  PR"; got != want {
-		t.Error(got)
+		t.Errorf("table = %q, want %q", got, want)
 	}
 }
 
@@ -66,7 +66,7 @@ func TestEscapesAndTablesRepeatNoWork(t *testing.T) {
 		}
 	})
 	if allocations > 1000 {
-		t.Errorf("%.0f allocations", allocations)
+		t.Errorf("got %.0f allocations, want at most 1000", allocations)
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 
 // A list in the configuration file reaches the flag joined with commas, so Set must tell those from
 // the commas inside a command.
-func TestCommandsOfAListKeepTheirCommas(t *testing.T) {
+func TestFenceCommandsKeepTheirCommas(t *testing.T) {
 	var got writersFlag
 	if err := got.Set("/locks/a=cut -d, -f1,2 /x,/locks/b c=X=1 stop, /locks=true"); err != nil {
 		t.Fatal(err)

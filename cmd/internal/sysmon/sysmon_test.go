@@ -36,11 +36,11 @@ func TestSlowDown(t *testing.T) {
 		}
 	}
 	if len(slowed) != 1 {
-		t.Fatalf("threads %q have the slack", slowed)
+		t.Fatalf("threads with the new slack = %q, want exactly one", slowed)
 	}
 	for began, first := time.Now(), sleeps(t, slowed[0]); sleeps(t, slowed[0]) < first+20; {
 		if time.Since(began) > 30*time.Second {
-			t.Fatal("the thread sleeps")
+			t.Fatal("the slowed thread does not keep waking up, so it is not sysmon")
 		}
 		for busy := time.Now(); time.Since(busy) < 20*time.Millisecond; {
 		}

@@ -55,7 +55,7 @@ func TestSelection(t *testing.T) {
 		}
 	}
 	if got := pids(r.rows); got != "12345" {
-		t.Errorf("the round itself is in the order %s now", got)
+		t.Errorf("apply reordered the sample's own rows to %s, want 12345", got)
 	}
 }
 
@@ -111,14 +111,14 @@ func TestKeys(t *testing.T) {
 		{"\x1b[B\x1b[6~\x1b[5~\x1b[A", "41253"}, {"m", "24135"},
 	} {
 		if press(x.typed) {
-			t.Fatalf("%q ends it", x.typed)
+			t.Fatalf("typing %q quit the program", x.typed)
 		}
 		if got := shown(); got != x.want {
 			t.Errorf("after %q: %s, want %s", x.typed, got, x.want)
 		}
 	}
 	if !press("q") || !press("/x\x03") {
-		t.Error("q and Ctrl-C do not end it")
+		t.Error("q or Ctrl-C did not quit the program")
 	}
 }
 

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// TestImageLeadsToTheProgram follows the digests from the index to the program, as a container
+// TestImageDigestsResolveToBinary follows the digests from the index to the program, as a container
 // engine does.
-func TestImageLeadsToTheProgram(t *testing.T) {
+func TestImageDigestsResolveToBinary(t *testing.T) {
 	i := Image{Name: "lockfs:1.2.3", Arch: "arm64", Time: time.Unix(1766000000, 0).UTC(), Program: []byte("the program")}
 	var first, second bytes.Buffer
 	if err := errors.Join(i.Write(&first), i.Write(&second)); err != nil {
@@ -60,7 +60,7 @@ func TestImageLeadsToTheProgram(t *testing.T) {
 		t.Errorf("the configuration is %+v, and the layer has the digest %s", config, digest(layer))
 	}
 	if program := readTar(t, bytes.NewReader(layer))["usr/bin/lockfs"]; !bytes.Equal(program, i.Program) {
-		t.Errorf("the program is %q", program)
+		t.Errorf("usr/bin/lockfs = %q, want %q", program, i.Program)
 	}
 }
 
