@@ -21,11 +21,12 @@ func (q *Queue[H]) Check() error {
 	return nil
 }
 
-// checkCounts checks the counts by mode.
+// checkCounts verifies the per-mode counts against the granted locks and intents.
 func (q *Queue[H]) checkCounts() error {
 	var count [modeCount]uint32
 	var present modeSet
 	count[CR], count[CW] = q.intents[0], q.intents[1]
+
 	for i := range q.granted {
 		if m := q.granted[i].mode; !m.Valid() {
 			return fmt.Errorf("%v has mode %d", q.granted[i].holder, m)
@@ -37,17 +38,18 @@ func (q *Queue[H]) checkCounts() error {
 			present |= Mode(m).bit()
 		}
 	}
+
 	if count != q.modeCounts || present != q.grantedModes {
 		return fmt.Errorf("counts are %v (%b), want %v (%b)", q.modeCounts, q.grantedModes, count, present)
 	}
 	return nil
 }
 
-// checkIndex checks the index of granted locks.
 func (q *Queue[H]) checkIndex() error {
 	if q.index == nil && len(q.granted) > indexThreshold || q.index != nil && len(q.index.byHolder) != len(q.granted) {
 		return fmt.Errorf("the index does not have %d locks", len(q.granted))
 	}
+
 	seen := make(map[H]bool)
 	for i := range q.granted {
 		h := q.granted[i].holder
@@ -64,8 +66,8 @@ func (q *Queue[H]) checkIndex() error {
 	return nil
 }
 
-// checkGranted checks that granted locks are compatible. The queue does not know owners, so it
-// leaves out locks that are marked as granted despite a lock of their owner.
+// checkGranted verifies that the granted locks are mutually compatible. The queue does not know
+// about owners, so it skips locks that are marked as overlapping another lock of the same owner.
 func (q *Queue[H]) checkGranted() error {
 	var count [modeCount]int
 	for k, n := range q.intents {
@@ -78,6 +80,7 @@ func (q *Queue[H]) checkGranted() error {
 			count[g.mode]++
 		}
 	}
+
 	for a := NL; a <= EX; a++ {
 		for b := a; b <= EX; b++ {
 			if !compatibleModes[a][b] && count[a] > 0 && count[b] > 0 && (a != b || count[a] > 1) {
@@ -94,6 +97,7 @@ func (q *Queue[H]) checkWaitList() error {
 	var nconv uint32
 	var owners ownerCounts
 	var modes [modeCount]uint32
+
 	for i := range q.waiters() {
 		w := q.waiters()[i]
 		switch {
@@ -110,6 +114,7 @@ func (q *Queue[H]) checkWaitList() error {
 		case hasDuplicates(w.ownEntries) || slices.Contains(w.ownEntries, w.holder):
 			return fmt.Errorf("%v has an own entry twice, or itself", w.holder)
 		}
+
 		if modes[w.mode] == 0 && q.waitList.firstOrders[w.mode] != w.order {
 			return fmt.Errorf("%v is not known as the first waiter for %v", w.holder, w.mode)
 		}
@@ -120,14 +125,17 @@ func (q *Queue[H]) checkWaitList() error {
 			nconv++
 		}
 	}
+
 	if l := q.waitList; l != nil && (modes != l.modeCounts || l.orders != nil && len(l.orders) != len(seen)) {
 		return fmt.Errorf("waiters by mode are %v, want %v; the index has %d of %d", l.modeCounts, modes, len(l.orders), len(seen))
 	}
+
 	l := q.waitList
 	if l == nil {
 		return nil
 	}
-	owners.mostEntries = max(owners.mostEntries, l.owners.mostEntries) // only a bound
+	// an upper bound, so it may be higher
+	owners.mostEntries = max(owners.mostEntries, l.owners.mostEntries)
 	if nconv != l.conversions || owners != l.owners || int(l.start) >= len(l.waiters) {
 		return fmt.Errorf("list of %d from %d: %d conversions, want %d; owners %+v, want %+v",
 			len(l.waiters), l.start, l.conversions, nconv, l.owners, owners)
@@ -135,7 +143,6 @@ func (q *Queue[H]) checkWaitList() error {
 	return nil
 }
 
-// hasDuplicates reports whether a holder is listed twice.
 func hasDuplicates[H comparable](own []H) bool {
 	for i := range own {
 		if slices.Contains(own[:i], own[i]) {
@@ -145,7 +152,7 @@ func hasDuplicates[H comparable](own []H) bool {
 	return false
 }
 
-// checkBlockers checks that something blocks each waiter.
+// checkBlockers verifies that no request is waiting without a blocker.
 func (q *Queue[H]) checkBlockers() error {
 	for e := range q.WaitingEntries() {
 		held := false

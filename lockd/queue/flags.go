@@ -11,13 +11,13 @@ import (
 type Flags uint16
 
 const (
-	// NoQueue refuses a request that cannot be granted at once (LCK$M_NOQUEUE).
+	// NoQueue refuses a request that cannot be granted immediately (LCK$M_NOQUEUE).
 	NoQueue Flags = 1 << iota
-	// Expedite grants a new NL request although others wait (LCK$M_EXPEDITE). In lockfs this holds
-	// for every NL request, so the flag changes nothing here.
+	// Expedite grants a new NL request even if other requests are waiting (LCK$M_EXPEDITE). lockfs
+	// does that for every NL request, so the queue ignores the flag.
 	Expedite
-	// QueCvt puts a conversion behind the waiting conversions, even if it could be granted at once
-	// (LCK$M_QUECVT).
+	// QueCvt puts a conversion behind the waiting conversions, even if it could be granted
+	// immediately (LCK$M_QUECVT).
 	QueCvt
 	// HeadQue puts a request at the head of its queue (DLM_LKF_HEADQUE). A new request still waits
 	// for the waiting conversions.
@@ -29,14 +29,14 @@ const (
 	AltCW
 	// NoBAST suppresses blocking notices to the holder of the lock. The queue only stores it.
 	NoBAST
-	// NoDlckWt excludes the wait from the search for deadlocks (LCK$M_NODLCKWT).
+	// NoDlckWt excludes the waiting request from deadlock detection (LCK$M_NODLCKWT).
 	NoDlckWt
-	// NoDlckBlk excludes the lock from the search for deadlocks: it blocks no request there
-	// (LCK$M_NODLCKBLK).
+	// NoDlckBlk makes deadlock detection treat the lock as blocking nothing (LCK$M_NODLCKBLK).
 	NoDlckBlk
-	// Try marks a request that does not wait for users of the lock, but waits for the recall of a
-	// cached one. The queue lets it wait; the state refuses it when a host answers that the lock is
-	// in use. It excludes NoQueue, which refuses at once.
+	// Try marks a try-lock: a request that waits for a cached lock to be recalled, but not for a
+	// lock that is in use. The queue treats it as an ordinary waiter, and the state refuses it when
+	// a host replies that the lock is in use. Do not combine it with NoQueue, which refuses
+	// immediately.
 	Try
 	// Persistent lets the lock outlive its process (DLM_LKF_PERSISTENT). The queue ignores it.
 	Persistent
@@ -44,39 +44,43 @@ const (
 	allFlags = Persistent<<1 - 1
 )
 
-// Groups of flags that belong together.
+// Groups of related flags.
 const (
-	// DeadlockFlags exclude a wait or a lock from the search for deadlocks.
+	// DeadlockFlags exclude a waiting request or a lock from deadlock detection.
 	DeadlockFlags = NoDlckWt | NoDlckBlk
-	// AlternateFlags accept another mode than the requested one.
+	// AlternateFlags accept a fallback mode if the requested one is unavailable.
 	AlternateFlags = AltPR | AltCW
 	// TryFlags keep a request from waiting for the holder of a lock.
 	TryFlags = NoQueue | Try
 )
 
-// A request passes from the table of its host to the replicated state. At each station a mask drops
-// the flags that have no meaning there, so a new flag has no effect until it is in the right masks.
-// TestEveryFlagIsInAMaskOrLeftOut lists the flags that each mask leaves out, and why.
+// A request travels from its host's table to the replicated state. At each stage, a mask drops the
+// flags that do not apply there, so a new flag has no effect until it is added to the right masks.
+// TestEveryFlagIsInAMaskOrLeftOut lists the flags that each mask omits, and why.
 const (
-	// TableRequestMask passes to the table's queue of the requested resource.
+	// TableRequestMask selects the flags passed to the table's queue for the requested resource.
 	TableRequestMask = QueCvt | HeadQue | DeadlockFlags
-	// TableConversionMask passes to that queue for a conversion that cannot wait.
+	// TableConversionMask selects the flags passed to the table's queue for a conversion that
+	// cannot wait.
 	TableConversionMask = QueCvt | DeadlockFlags
-	// TableGrantMask passes to that queue for a new lock that is granted at once or is taken over.
+	// TableGrantMask selects the flags passed to the table's queue for a new lock that is granted
+	// immediately or imported.
 	TableGrantMask = DeadlockFlags
-	// IntentMask passes to the directories above the resource, in the table and in an Acquire.
+	// IntentMask selects the flags that apply to the intents on the resource's ancestors, both in
+	// the table and in an Acquire command.
 	IntentMask = DeadlockFlags
-	// AcquireMask passes to the step of an Acquire for the requested resource.
+	// AcquireMask selects the flags that an Acquire command carries for the requested resource.
 	AcquireMask = QueCvt | HeadQue | DeadlockFlags
 )
 
-// The masks of the replicated state belong to the format level. They decide how a command is
-// applied and what a snapshot contains, so a change of one needs a new level, and the old mask
-// below it.
+// The replicated state's masks are part of the format level, because they determine how a command
+// is applied and what a snapshot contains. Changing one requires a new level, and older levels must
+// keep using the old mask.
 const (
-	// StateRequestMask passes from a step of an Acquire to the state's queue.
+	// StateRequestMask selects the flags passed from an Acquire command to the state's queue.
 	StateRequestMask = NoQueue | QueCvt | HeadQue | AlternateFlags
-	// StateWaitMask stays with a request while it waits there, also in a snapshot.
+	// StateWaitMask selects the flags that a request keeps while it waits in the state's queue.
+	// They are saved in snapshots.
 	StateWaitMask = AlternateFlags
 )
 
@@ -98,7 +102,7 @@ func (f Flags) String() string {
 	return strings.Join(names, "|")
 }
 
-// Errors of [Flags.Check].
+// Errors returned by [Flags.Check].
 var (
 	ErrMode     = errors.New("no such lock mode")
 	ErrFlag     = errors.New("no such request flag")

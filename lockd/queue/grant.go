@@ -2,7 +2,7 @@ package queue
 
 // This file contains the rules: which requests are grantable, and in which order.
 
-// grantableMode returns the mode in which the new request w can be granted at once, or None.
+// grantableMode returns the mode in which the new request w can be granted immediately, or None.
 func (q *Queue[H]) grantableMode(w *waiter[H]) Mode {
 	had := q.heldMode(w)
 	if had != None && !w.isPaused && had.Covers(w.resultingMode(had, w.mode)) {
@@ -28,8 +28,8 @@ func (q *Queue[H]) waitersAhead(w *waiter[H]) []*waiter[H] {
 	return nil // conversions are granted in place (fs/dlm/lock.c, "DCT")
 }
 
-// canOvertake reports whether each waiter ahead has the same owner as w, or is paused and
-// compatible with it.
+// canOvertake reports whether w may be granted before the waiters in ahead. That requires each of
+// them to have the same owner as w, or to be paused and compatible with w.
 func (q *Queue[H]) canOvertake(w *waiter[H], ahead []*waiter[H]) bool {
 	if w.isPaused {
 		return false
@@ -43,7 +43,7 @@ func (q *Queue[H]) canOvertake(w *waiter[H], ahead []*waiter[H]) bool {
 	return true
 }
 
-// heldMode returns the granted mode of w's holder. For an intent it is None.
+// heldMode returns the mode that w's holder currently holds, or None if w requests an intent.
 func (q *Queue[H]) heldMode(w *waiter[H]) Mode {
 	if w.intent {
 		return None
@@ -59,8 +59,9 @@ func (w *waiter[H]) resultingMode(had, m Mode) Mode {
 	return Join(had, m)
 }
 
-// firstPermittedMode returns the first permitted mode among the one requested and its alternates,
-// or None. A paused request has none.
+// firstPermittedMode returns the first mode that the ceiling and the granted locks allow for w,
+// trying the requested mode and then its alternates. It returns None if there is none or w is
+// paused.
 func (q *Queue[H]) firstPermittedMode(w *waiter[H], had Mode) Mode {
 	if w.isPaused {
 		return None
@@ -80,8 +81,8 @@ func (q *Queue[H]) firstPermittedMode(w *waiter[H], had Mode) Mode {
 }
 
 // alternates returns the modes to try if the requested one is not available (fs/dlm/lock.c,
-// can_be_granted). Unlike Linux it tries both flags in turn, and never a mode that gives up a part
-// of the holder's lock.
+// can_be_granted). Unlike Linux, it tries both AltPR and AltCW, and it skips any mode that would
+// weaken the lock that the holder already has.
 func (w *waiter[H]) alternates(had Mode) (alt [2]Mode) {
 	if w.flags&AltPR != 0 && w.mode != PR && !w.intent {
 		alt[0] = w.resultingMode(had, PR)
@@ -107,6 +108,7 @@ func (q *Queue[H]) isPermitted(w *waiter[H], had, m Mode) bool {
 	if bad == 0 {
 		return true
 	}
+
 	var n uint32
 	for x := CR; x <= EX; x++ {
 		if bad&x.bit() != 0 {
@@ -116,8 +118,8 @@ func (q *Queue[H]) isPermitted(w *waiter[H], had, m Mode) bool {
 	return n == q.countExempt(w, had, bad)
 }
 
-// countExempt returns how many granted locks and intents in these modes do not block w: its own
-// lock and those of its owner.
+// countExempt counts the granted locks and intents whose mode is in bad but which do not block w,
+// because they belong to w's holder or owner.
 func (q *Queue[H]) countExempt(w *waiter[H], had Mode, bad modeSet) (n uint32) {
 	if had.bit()&bad != 0 && had != None {
 		n++
@@ -135,12 +137,13 @@ func (q *Queue[H]) countExempt(w *waiter[H], had Mode, bad modeSet) (n uint32) {
 	return n
 }
 
-// grantLock gives the holder of w the mode m.
+// grantLock records that w's holder now holds mode m. It does not check for conflicts.
 func (q *Queue[H]) grantLock(w *waiter[H], m Mode) {
 	if w.intent {
 		q.AddIntent(m)
 		return
 	}
+
 	i := q.lockIndex(w.holder)
 	if i < 0 {
 		i = len(q.granted)
@@ -150,6 +153,7 @@ func (q *Queue[H]) grantLock(w *waiter[H], m Mode) {
 		q.countGrants(m, 1)
 		return
 	}
+
 	q.setMode(i, m)
 	q.granted[i].flags = w.flags
 	if bad := conflictingModes[m]; q.grantedModes&bad&^m.bit() != 0 || bad&m.bit() != 0 && q.modeCounts[m] > 1 {
@@ -158,13 +162,14 @@ func (q *Queue[H]) grantLock(w *waiter[H], m Mode) {
 }
 
 // grantWaiters grants all grantable waiters in order: conversions first, then new requests if no
-// conversion is left. Only requests of the same owner overtake a waiter, and NL as soon as the
-// ceiling covers it. See also SetPaused and SetMaxGrants.
+// conversion is left. A blocked waiter can be overtaken only by requests of the same owner and by
+// NL requests. See SetPaused and SetMaxGrants for exceptions.
 func (q *Queue[H]) grantWaiters() (grants []Grant[H]) {
 	if q.WaiterCount() == 0 || q.ceiling == None {
 		return nil
 	}
-	passed := 0 // waiters before i that are not paused
+
+	passed := 0 // number of unpaused waiters skipped so far
 	for i := 0; i < q.WaiterCount() && (q.maxGrants == 0 || len(grants) < int(q.maxGrants)); {
 		w := q.waiters()[i]
 		had, m := q.heldMode(w), q.grantableModeAt(i)
@@ -178,9 +183,11 @@ func (q *Queue[H]) grantWaiters() (grants []Grant[H]) {
 			i++
 			continue
 		}
+
 		grants = append(grants, q.grantWaiter(i, had, m))
 		if !m.Covers(had) {
-			// a change between PR and CW releases something, too: the first waiter may be grantable
+			// Converting between PR and CW also gives up part of the old mode, which may unblock an
+			// earlier waiter, so start over.
 			i, passed = 0, 0
 		}
 	}
@@ -196,7 +203,8 @@ func (q *Queue[H]) grantableModeAt(i int) Mode {
 	return q.firstPermittedMode(w, q.heldMode(w))
 }
 
-// grantWaiter grants the waiter at index i in mode m. had is its mode before, or None.
+// grantWaiter grants the waiter at index i in mode m. had is the mode that its holder held before,
+// or None.
 func (q *Queue[H]) grantWaiter(i int, had, m Mode) Grant[H] {
 	w := q.waiters()[i]
 	q.removeWaiter(i)

@@ -9,30 +9,30 @@ import (
 // Entry describes one holder's lock, request, or both.
 type Entry[H comparable] struct {
 	Holder       H
-	Mode         Mode      // granted, or None
-	Wanted       Mode      // requested by the waiting request, or None
-	Flags        Flags     // of the waiting request, otherwise of the lock
-	Place        int       // place among the waiters, from 1; 0 if it does not wait
-	Convert      bool      // it waits in the conversion queue
-	ReplacesMode bool      // the grant replaces Mode (a conversion); otherwise it joins it
-	Intent       bool      // it waits for an intent
-	OwnEntries   []H       // as in the waiting request; must not be changed
-	OwnIntents   [2]uint32 // as in the waiting request
+	Mode         Mode      // granted mode, or None
+	Wanted       Mode      // mode of the waiting request, or None
+	Flags        Flags     // flags of the waiting request if any, otherwise of the lock
+	Place        int       // 1-based position among the waiters; 0 if not waiting
+	Convert      bool      // the request is in the conversion queue
+	ReplacesMode bool      // the grant replaces Mode (a conversion) instead of being joined with it
+	Intent       bool      // the request is for an intent
+	OwnEntries   []H       // see Request.OwnEntries; read-only
+	OwnIntents   [2]uint32 // see Request.OwnIntents
 }
 
 // Blocker describes one thing that blocks a request.
 type Blocker[H comparable] struct {
 	Holder H    // holder of the lock or request; zero for Intent and Ceiling
 	Mode   Mode // granted mode; if Waiting, the mode requested; if Ceiling, the ceiling
-	// it waits itself, ahead; it blocks even if compatible, since the queue is first come, first
-	// served
+	// Waiting means that the blocker is a request earlier in the queue. It blocks even if its mode
+	// is compatible, because the queue is first come, first served.
 	Waiting bool
-	Intent  bool   // granted intents of this mode
-	Count   uint32 // number of these intents
+	Intent  bool   // the blocker is the granted intents in Mode
+	Count   uint32 // number of such intents
 	Ceiling bool   // the ceiling is too low
 }
 
-// GroupMode returns the join of all granted modes, including intents.
+// GroupMode returns the weakest mode that covers all granted locks and intents.
 func (q *Queue[H]) GroupMode() Mode {
 	m := None
 	for x := NL; x <= EX; x++ {
@@ -43,8 +43,8 @@ func (q *Queue[H]) GroupMode() Mode {
 	return m
 }
 
-// HasOverlap reports whether a granted lock or intent of mode m is incompatible with another one
-// here, which is then of the same owner.
+// HasOverlap reports whether a granted lock or intent in mode m is incompatible with another
+// granted one. That can happen only if both have the same owner.
 func (q *Queue[H]) HasOverlap(m Mode) bool {
 	conflicts := q.grantedModes & conflictingModes[m]
 	if q.modeCounts[m] == 1 {
@@ -69,7 +69,7 @@ func (q *Queue[H]) WantedMode(h H) Mode {
 	return None
 }
 
-// IsConverting reports whether the holder waits among the conversions.
+// IsConverting reports whether the holder is waiting in the conversion queue.
 func (q *Queue[H]) IsConverting(h H) bool {
 	if q.conversionCount() == 0 {
 		return false
@@ -78,8 +78,8 @@ func (q *Queue[H]) IsConverting(h H) bool {
 	return j >= 0 && j < q.conversionCount()
 }
 
-// HasHoldingConversion reports whether a conversion waits whose holder has CR or more, or whose
-// owner has other entries or intents here.
+// HasHoldingConversion reports whether any waiting conversion may itself be blocking other
+// requests: its holder has CR or stronger, or its owner has other entries or intents in this queue.
 func (q *Queue[H]) HasHoldingConversion() bool {
 	return q.waitList != nil && q.waitList.owners.holdingConversions > 0
 }
@@ -97,7 +97,7 @@ func (q *Queue[H]) IntentCount(m Mode) int { return int(q.intents[intentIndex(m)
 // GrantCount returns the number of granted locks and intents of a mode.
 func (q *Queue[H]) GrantCount(m Mode) int { return int(q.modeCounts[m]) }
 
-// HolderCount returns the number of listed locks. Intents are not listed.
+// HolderCount returns the number of granted locks, excluding intents.
 func (q *Queue[H]) HolderCount() int { return len(q.granted) }
 
 // ConflictCount returns the number of granted locks and intents that are incompatible with m.
@@ -126,8 +126,9 @@ func (q *Queue[H]) WaiterCount() int {
 	return len(q.waitList.waiters) - int(q.waitList.start)
 }
 
-// Overtakers returns the waiters with own entries, in their order. It may leave out one that has a
-// stranger ahead of it, unless it requests NL.
+// Overtakers yields, in queue order, the waiters that may be able to overtake others because they
+// have own entries (see [Request.OwnEntries]). It may omit one that is behind a waiter of another
+// owner, unless it requests NL.
 func (q *Queue[H]) Overtakers() iter.Seq[Entry[H]] {
 	return func(yield func(Entry[H]) bool) {
 		for i, w := range q.waiters() {
@@ -149,8 +150,8 @@ func (q *Queue[H]) Head() (Entry[H], bool) {
 	return q.entry(0), true
 }
 
-// WaitingEntry returns the waiting request of a holder, and a number that grows from each waiter to
-// the next one. Unlike the place, that number stays the same while the request waits.
+// WaitingEntry returns a holder's waiting request and its sort key, which increases from the front
+// of the queue to the back. Unlike Entry.Place, the key does not change while the request waits.
 func (q *Queue[H]) WaitingEntry(h H) (e Entry[H], order int64, isWaiting bool) {
 	j := q.waiterIndex(h)
 	if j < 0 {
@@ -184,8 +185,8 @@ func (q *Queue[H]) WaitingEntries() iter.Seq[Entry[H]] {
 	}
 }
 
-// Holders returns the holders of listed locks. A new lock comes last, and only ever moves toward
-// the front. The queue must not change during the iteration.
+// Holders yields the holders of granted locks, excluding intents. A new lock is appended at the
+// end, and only ever moves toward the front. The queue must not change during the iteration.
 func (q *Queue[H]) Holders() iter.Seq[H] {
 	return func(yield func(H) bool) {
 		for i := range q.granted {
@@ -196,11 +197,11 @@ func (q *Queue[H]) Holders() iter.Seq[H] {
 	}
 }
 
-// HolderAt returns the holder at an index of Holders.
+// HolderAt returns the i-th holder in the order of [Queue.Holders].
 func (q *Queue[H]) HolderAt(i int) H { return q.granted[i].holder }
 
-// ConflictingHolders returns the holders of the listed locks that are incompatible with m. The
-// queue must not change during the iteration.
+// ConflictingHolders yields the holders of the granted locks that are incompatible with m,
+// excluding intents. The queue must not change during the iteration.
 func (q *Queue[H]) ConflictingHolders(m Mode) iter.Seq[H] {
 	return func(yield func(H) bool) {
 		for g := range q.conflictingLocks(m) {
@@ -211,9 +212,10 @@ func (q *Queue[H]) ConflictingHolders(m Mode) iter.Seq[H] {
 	}
 }
 
-// All returns every holder once: first those with a lock, with the mode that they wait for, then
-// the other waiters in their order. The order is the same on every replica that has made the same
-// calls, or was restored from their result. The queue must not change during the iteration.
+// All yields one entry per holder: first the holders of granted locks, including any request that
+// they have pending, then the remaining waiters in queue order. The order is the same on every
+// replica that has made the same calls, or was restored from their result. The queue must not
+// change during the iteration.
 func (q *Queue[H]) All() iter.Seq[Entry[H]] {
 	return func(yield func(Entry[H]) bool) {
 		for i := range q.granted {
@@ -234,7 +236,7 @@ func (q *Queue[H]) All() iter.Seq[Entry[H]] {
 	}
 }
 
-// IsAhead reports whether two holders wait, the first one ahead of the second.
+// IsAhead reports whether both holders are waiting and first is ahead of second.
 func (q *Queue[H]) IsAhead(first, second H) bool {
 	i := q.waiterIndex(first)
 	return i >= 0 && i < q.waiterIndex(second)
@@ -245,9 +247,10 @@ func (w *waiter[H]) isBlockedBy(had, m Mode) bool {
 	return !compatibleModes[w.resultingMode(had, w.mode)][m]
 }
 
-// Blockers returns what blocks a waiting request in the mode it requests: the ceiling, incompatible
-// locks and intents, and all waiters ahead of it. Its own entries do not count. It returns nothing
-// if the holder does not wait. A paused request counts as blocked by the ceiling.
+// Blockers yields everything that keeps the holder's waiting request from being granted in its
+// requested mode: the ceiling, incompatible locks and intents, and all waiters ahead of it. The
+// request's own entries are excluded. A paused request counts as blocked by the ceiling. Blockers
+// yields nothing if the holder is not waiting.
 func (q *Queue[H]) Blockers(h H) iter.Seq[Blocker[H]] {
 	return func(yield func(Blocker[H]) bool) {
 		if j := q.waiterIndex(h); j >= 0 {
@@ -257,8 +260,8 @@ func (q *Queue[H]) Blockers(h H) iter.Seq[Blocker[H]] {
 	}
 }
 
-// BlockersOf returns what would block a request that has not been made; convert makes it a
-// conversion. It returns nothing if the request would be granted at once.
+// BlockersOf yields what would block r if it were made now, as a conversion if convert is set. It
+// yields nothing if r would be granted immediately.
 func (q *Queue[H]) BlockersOf(r Request[H], convert bool) iter.Seq[Blocker[H]] {
 	return func(yield func(Blocker[H]) bool) {
 		w := q.newWaiter(&r)
@@ -269,7 +272,7 @@ func (q *Queue[H]) BlockersOf(r Request[H], convert bool) iter.Seq[Blocker[H]] {
 	}
 }
 
-// yieldBlockers yields what blocks w, behind the waiters ahead.
+// yieldBlockers yields the blockers of w, given the waiters ahead of it.
 func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []*waiter[H], yield func(Blocker[H]) bool) {
 	had := q.heldMode(w)
 	mode := w.resultingMode(had, w.mode)
@@ -277,18 +280,21 @@ func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []*waiter[H], yield func(Bl
 	if isAboveCeiling && !yield(Blocker[H]{Mode: q.ceilingFor(w), Ceiling: true}) {
 		return
 	}
+
 	own := ownEntrySet[H]{list: w.ownEntries}
 	for g := range q.conflictingLocks(mode) {
 		if g.holder != w.holder && !own.has(g.holder) && !yield(Blocker[H]{Holder: g.holder, Mode: g.mode}) {
 			return
 		}
 	}
+
 	for i, n := range q.intents {
 		n -= min(n, w.ownIntents()[i])
 		if m := CR + Mode(i); n > 0 && w.isBlockedBy(had, m) && !yield(Blocker[H]{Mode: m, Intent: true, Count: n}) {
 			return
 		}
 	}
+
 	for i := range ahead {
 		a := ahead[i]
 		if w.mode != NL && !own.has(a.holder) &&
@@ -298,8 +304,8 @@ func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []*waiter[H], yield func(Bl
 	}
 }
 
-// ownEntrySet looks holders up among the own entries of a request. It builds a map once it has been
-// asked often.
+// ownEntrySet tests whether a holder is in a request's OwnEntries. It starts with a linear search,
+// and builds a map only if the list is long and is searched repeatedly.
 type ownEntrySet[H comparable] struct {
 	list    []H
 	lookups int
@@ -328,8 +334,8 @@ func (q *Queue[H]) FirstWaiterFor(m Mode) (h H, ok bool) {
 	return q.waiters()[q.indexOfOrder(q.waitList.firstOrders[m])].holder, true
 }
 
-// HasConflictAhead reports whether a waiter has one ahead of it whose mode is incompatible with its
-// own, and has no entries of its owner here. It takes no look at the other waiters.
+// HasConflictAhead reports whether the holder's request is waiting behind a request for an
+// incompatible mode. It returns false if the request has own entries. It does not scan the queue.
 func (q *Queue[H]) HasConflictAhead(h H) bool {
 	j := q.waiterIndex(h)
 	if j < 0 {
@@ -344,8 +350,8 @@ func (q *Queue[H]) conflictsAhead(w *waiter[H], m Mode) bool {
 	return q.firstConflictingOrder(m) < w.order
 }
 
-// firstConflictingOrder returns the order of the first waiter that requests a mode which is
-// incompatible with m. If there is none, it returns an order behind all waiters.
+// firstConflictingOrder returns the sort key of the first waiter whose mode is incompatible with m,
+// or math.MaxInt64 if there is none.
 func (q *Queue[H]) firstConflictingOrder(m Mode) int64 {
 	first := int64(math.MaxInt64)
 	for x := NL; x <= EX; x++ {
@@ -356,15 +362,16 @@ func (q *Queue[H]) firstConflictingOrder(m Mode) int64 {
 	return first
 }
 
-// BlockedBy returns the waiting requests that conflict with the holder's granted lock, in their
-// order. The holder gets a blocking notice for them.
+// BlockedBy yields, in queue order, the waiters that conflict with the holder's granted lock. These
+// are the requests for which the holder gets a blocking notice.
 func (q *Queue[H]) BlockedBy(h H) iter.Seq[H] { return q.filterWaiters(q.blockedByLock(h)) }
 
-// FirstBlockedBy returns the first request among BlockedBy in each mode that conflicts with the
-// lock.
+// FirstBlockedBy is like [Queue.BlockedBy], but returns only the first waiter for each requested
+// mode.
 func (q *Queue[H]) FirstBlockedBy(h H) []H { return q.firstOfEachMode(q.blockedByLock(h)) }
 
-// blockedByLock returns the granted mode of a holder, and a test for the waiters that it blocks.
+// blockedByLock returns a holder's granted mode, and a predicate that matches the waiters that its
+// lock blocks.
 func (q *Queue[H]) blockedByLock(h H) (Mode, func(*waiter[H]) bool) {
 	m := q.GrantedMode(h)
 	return m, func(w *waiter[H]) bool {
@@ -372,21 +379,22 @@ func (q *Queue[H]) blockedByLock(h H) (Mode, func(*waiter[H]) bool) {
 	}
 }
 
-// BlockedByMode returns the waiting requests that conflict with a granted mode, in their order,
-// whichever holder has it.
+// BlockedByMode yields, in queue order, the waiters that a lock in mode m would block, regardless
+// of who holds it.
 func (q *Queue[H]) BlockedByMode(m Mode) iter.Seq[H] {
 	return q.filterWaiters(m, func(w *waiter[H]) bool { return w.isBlockedBy(q.heldMode(w), m) })
 }
 
-// FirstBlockedByIntents returns the first waiting request in each mode that conflicts with granted
-// intents of mode CR or CW. It leaves out a request whose owner has all these intents.
+// FirstBlockedByIntents returns, for each requested mode, the first waiter that is blocked by the
+// granted intents in mode m (CR or CW). It skips a waiter if all those intents are its owner's.
 func (q *Queue[H]) FirstBlockedByIntents(m Mode) []H {
 	i := intentIndex(m)
 	return q.firstOfEachMode(m, func(w *waiter[H]) bool { return q.intents[i] > w.ownIntents()[i] && w.isBlockedBy(q.heldMode(w), m) })
 }
 
-// filterWaiters returns the holders of the waiters that match. Only one that a granted lock or
-// intent in mode m blocks may match.
+// filterWaiters yields the holders of the waiters that satisfy by. The predicate must match only
+// waiters that a granted lock or intent in mode m blocks, which lets the scan be skipped when there
+// are none.
 func (q *Queue[H]) filterWaiters(m Mode, by func(*waiter[H]) bool) iter.Seq[H] {
 	return func(yield func(H) bool) {
 		if q.wantedModes()&conflictingModes[m] == 0 && !q.HasOverlap(m) {
@@ -400,12 +408,13 @@ func (q *Queue[H]) filterWaiters(m Mode, by func(*waiter[H]) bool) iter.Seq[H] {
 	}
 }
 
-// firstOfEachMode returns the first waiter that matches in each mode that conflicts with m, in
-// their order. It begins at the first waiter of each mode: a grant must not pass all those that it
-// does not block.
+// firstOfEachMode returns, for each mode that conflicts with m, the first waiter that satisfies by.
+// The result is in queue order. Each scan starts at the first waiter for its mode, so that a grant
+// need not walk past all the waiters that it does not block.
 func (q *Queue[H]) firstOfEachMode(m Mode, by func(*waiter[H]) bool) (holders []H) {
 	line, modes := q.waiters(), q.wantedModes()&conflictingModes[m]
 	found := make([]int, 0, modeCount)
+
 	for mode := NL; mode <= EX; mode++ {
 		if modes&mode.bit() == 0 {
 			continue
@@ -421,6 +430,7 @@ func (q *Queue[H]) firstOfEachMode(m Mode, by func(*waiter[H]) bool) (holders []
 			}
 		}
 	}
+
 	slices.Sort(found)
 	for _, i := range found {
 		holders = append(holders, line[i].holder)
@@ -442,7 +452,8 @@ func (w *waiter[H]) isBlockedInAllModes(had, m Mode) bool {
 	return true
 }
 
-// blockingModes returns the modes of the locks and intents that w and its owner keep while w waits.
+// blockingModes returns the modes of the locks and intents that w's holder and owner keep while w
+// waits. Locks with NoDlckBlk are excluded.
 func (q *Queue[H]) blockingModes(w *waiter[H]) (modes modeSet) {
 	add := func(h H) {
 		if i := q.lockIndex(h); i >= 0 && q.granted[i].flags&NoDlckBlk == 0 {

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// This file maintains the lists of locks and waiters with their counts.
+// This file maintains the lists of granted locks and waiters, and their counts.
 
 // lockIndex returns the index of the holder's lock in granted, or -1.
 func (q *Queue[H]) lockIndex(h H) int {
@@ -25,8 +25,8 @@ func (q *Queue[H]) lockIndex(h H) int {
 	return -1
 }
 
-// addToIndex enters the lock at i, the last one, in the index. It creates the index when the list
-// has become long.
+// addToIndex indexes the newly appended lock at position i. It creates the index once the list is
+// longer than indexThreshold.
 func (q *Queue[H]) addToIndex(i int) {
 	if q.index != nil {
 		q.index.add(i, &q.granted[i])
@@ -62,8 +62,8 @@ func (q *Queue[H]) removeLock(i int) {
 	}
 }
 
-// reuseList returns an empty list with the capacity of an emptied one. It drops a large one, so
-// that a resource does not keep the memory of its busiest time.
+// reuseList returns an emptied slice for reuse. It drops a large one, so that a resource does not
+// hold on to its peak memory use.
 func reuseList[E any](emptied []E) []E {
 	if cap(emptied) > 4*indexThreshold {
 		return nil
@@ -84,8 +84,8 @@ func (q *Queue[H]) setMode(i int, m Mode) {
 	q.countGrants(m, 1)
 }
 
-// nextConflict returns the first index in granted, from i on, whose lock is incompatible with m.
-// Without such a lock it returns the length of the list.
+// nextConflict returns the index of the first granted lock at or after i that is incompatible with
+// m, or len(q.granted) if there is none.
 func (q *Queue[H]) nextConflict(i int, m Mode) int {
 	modes := q.grantedModes & conflictingModes[m]
 	switch {
@@ -100,7 +100,8 @@ func (q *Queue[H]) nextConflict(i int, m Mode) int {
 	return i
 }
 
-// conflictingLocks yields the listed locks that are incompatible with m. It ends at the last one.
+// conflictingLocks yields the granted locks that are incompatible with m, excluding intents. It
+// uses the counts to stop scanning after the last match.
 func (q *Queue[H]) conflictingLocks(m Mode) iter.Seq[*grantedLock[H]] {
 	return func(yield func(*grantedLock[H]) bool) {
 		left := q.ConflictCount(m)
@@ -165,7 +166,7 @@ func (q *Queue[H]) waiterIndex(h H) int {
 	return q.indexOfOrder(order)
 }
 
-// indexOfOrder returns the index of the waiter with this order.
+// indexOfOrder returns the index of the waiter with the given sort key.
 func (q *Queue[H]) indexOfOrder(order int64) int {
 	i, _ := slices.BinarySearchFunc(q.waiters(), order, func(w *waiter[H], order int64) int { return cmp.Compare(w.order, order) })
 	return i
@@ -181,7 +182,7 @@ func (q *Queue[H]) wantedModes() (modes modeSet) {
 	return modes
 }
 
-// insertionIndex returns the index at which w has to wait.
+// insertionIndex returns the position at which w would join the waiters.
 func (q *Queue[H]) insertionIndex(w *waiter[H]) int {
 	switch {
 	case w.isConversion && w.flags&HeadQue != 0:
@@ -192,13 +193,15 @@ func (q *Queue[H]) insertionIndex(w *waiter[H]) int {
 	return q.WaiterCount()
 }
 
-// noteOwner sets hasOwner. w must not be in the counts.
+// noteOwner recomputes w.hasOwner. Call it only while w is not included in the ownerCounts, which
+// depend on that field.
 func (w *waiter[H]) noteOwner() { w.hasOwner = len(w.ownEntries) > 0 || w.ownIntents() != [2]uint32{} }
 
-// isHolding reports whether w is a conversion whose owner has more here than NL.
+// isHolding reports whether w is a conversion whose holder or owner already has something stronger
+// than NL in this queue. See HasHoldingConversion.
 func (w *waiter[H]) isHolding() bool { return w.isConversion && (w.keepsLock || w.hasOwner) }
 
-// countOwner adds w to the counts.
+// countOwner adds w to c.
 func (w *waiter[H]) countOwner(c *ownerCounts) {
 	if n := uint32(len(w.ownEntries)); n > 0 {
 		c.withEntries, c.mostEntries = c.withEntries+1, max(c.mostEntries, n)
@@ -227,13 +230,14 @@ func (w *waiter[H]) uncountOwner(c *ownerCounts) {
 	}
 }
 
-// canBeOvertaken reports whether any waiter might overtake so many others that are not paused. It
-// would have to request NL, or have them all among its own entries.
+// canBeOvertaken reports whether any waiter might be allowed to overtake count unpaused waiters. To
+// do so, it must either request NL or list all of them in its own entries.
 func (l *waitList[H]) canBeOvertaken(count int) bool {
 	return l.modeCounts[NL] > 0 || count <= int(l.owners.mostEntries)
 }
 
-// nextOrder returns the order of a new waiter, which puts it at its insertionIndex.
+// nextOrder returns a sort key for a new waiter that is consistent with its insertionIndex:
+// conversions sort before new requests, and HeadQue requests first within each group.
 func (l *waitList[H]) nextOrder(w *waiter[H]) int64 {
 	l.lastOrder++
 	order := l.lastOrder
@@ -246,7 +250,7 @@ func (l *waitList[H]) nextOrder(w *waiter[H]) int64 {
 	return order
 }
 
-// insertWaiter lets a request wait.
+// insertWaiter adds a request to the wait list.
 func (q *Queue[H]) insertWaiter(request waiter[H]) {
 	var w *waiter[H]
 	if q.waitList == nil {
@@ -255,25 +259,31 @@ func (q *Queue[H]) insertWaiter(request waiter[H]) {
 	} else {
 		w = new(waiter[H])
 	}
+
 	*w = request
 	w.noteOwner()
 	w.keepsLock = w.keepsLock || w.replacesMode && q.GrantedMode(w.holder) >= CR
+
+	// Before growing the slice, reclaim the unused space at its front.
 	l := q.waitList
 	if len(l.waiters) == cap(l.waiters) && int(l.start) > len(l.waiters)/4 {
 		n := copy(l.waiters, q.waiters())
 		clear(l.waiters[n:])
 		l.waiters, l.start = l.waiters[:n], 0
 	}
+
 	w.order = l.nextOrder(w)
 	l.waiters = slices.Insert(l.waiters, int(l.start)+q.insertionIndex(w), w)
 	if w.isConversion {
 		l.conversions++
 	}
 	w.countOwner(&l.owners)
+
 	l.modeCounts[w.mode]++
 	if l.modeCounts[w.mode] == 1 || w.order < l.firstOrders[w.mode] {
 		l.firstOrders[w.mode] = w.order
 	}
+
 	switch {
 	case l.orders != nil:
 		l.orders[w.holder] = w.order
@@ -285,8 +295,8 @@ func (q *Queue[H]) insertWaiter(request waiter[H]) {
 	}
 }
 
-// removeWaiter removes the waiter at index i. It moves those before it or those behind it,
-// whichever are fewer. Without waiters there is no wait list.
+// removeWaiter removes the waiter at index i, shifting whichever side of the list is shorter.
+// Removing the last waiter frees the wait list.
 func (q *Queue[H]) removeWaiter(i int) {
 	l := q.waitList
 	at := int(l.start) + i
@@ -295,12 +305,14 @@ func (q *Queue[H]) removeWaiter(i int) {
 		l.conversions--
 	}
 	w.uncountOwner(&l.owners)
+
 	l.modeCounts[w.mode]--
 	if l.modeCounts[w.mode] > 0 && w.order == l.firstOrders[w.mode] {
 		behind := l.waiters[at+1:]
 		l.firstOrders[w.mode] = behind[slices.IndexFunc(behind, func(x *waiter[H]) bool { return x.mode == w.mode })].order
 	}
 	delete(l.orders, w.holder)
+
 	switch {
 	case q.WaiterCount() == 1:
 		q.waitList = nil
@@ -314,7 +326,7 @@ func (q *Queue[H]) removeWaiter(i int) {
 	}
 }
 
-// Clone returns a copy that can change independently.
+// Clone returns a copy of the queue that can be modified independently.
 func (q *Queue[H]) Clone() Queue[H] {
 	c := *q
 	c.granted = slices.Clone(q.granted)

@@ -6,13 +6,13 @@ import (
 	"slices"
 )
 
-// longListIndex finds locks in a long list of granted locks, by their holder and by their mode.
+// longListIndex indexes a long list of granted locks by holder and by mode.
 type longListIndex[H comparable] struct {
 	byHolder map[H]int32
-	byMode   [][modeCount]uint64 // for 64 places of the list each: a bit for each lock in that mode
+	byMode   [][modeCount]uint64 // per block of 64 list positions, one bitmap for each mode
 }
 
-// add enters a lock at place i of the list.
+// add indexes the lock at list position i.
 func (x *longListIndex[H]) add(i int, g *grantedLock[H]) {
 	x.byHolder[g.holder] = int32(i)
 	if i/64 == len(x.byMode) {
@@ -21,14 +21,14 @@ func (x *longListIndex[H]) add(i int, g *grantedLock[H]) {
 	x.byMode[i/64][g.mode] |= 1 << (i % 64)
 }
 
-// remove takes the lock at place i out.
+// remove removes the lock at list position i from the index.
 func (x *longListIndex[H]) remove(i int, g *grantedLock[H]) {
 	delete(x.byHolder, g.holder)
 	x.byMode[i/64][g.mode] &^= 1 << (i % 64)
 }
 
-// next returns the first place from i on, and before end, whose lock has one of the modes. Without
-// such a lock it returns end.
+// next returns the first position in [i, end) whose lock has one of the given modes, or end if
+// there is none.
 func (x *longListIndex[H]) next(i, end int, modes modeSet) int {
 	for ; i < end; i += 64 - i%64 {
 		var found uint64
@@ -44,7 +44,7 @@ func (x *longListIndex[H]) next(i, end int, modes modeSet) int {
 	return end
 }
 
-// clone returns a copy that can change independently. x may be nil.
+// clone returns a deep copy. x may be nil.
 func (x *longListIndex[H]) clone() *longListIndex[H] {
 	if x == nil {
 		return nil

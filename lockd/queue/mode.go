@@ -1,7 +1,8 @@
 package queue
 
-// Mode is one of the six VMS lock modes, or None. The constants have the order of the VMS manual.
-// That is not an order of strength, since neither of CW and PR is stronger: see [Mode.Covers].
+// Mode is one of the six VMS lock modes, or None. The constants are in the order of the VMS manual.
+// That is not a total order by strength, because neither CW nor PR is stronger than the other; use
+// [Mode.Covers] to compare modes.
 type Mode uint8
 
 const (
@@ -31,8 +32,8 @@ var compatibleModes = [modeCount][modeCount]bool{
 	EX:   {true, true, false, false, false, false, false},
 }
 
-// coveredModes[m][n] is true if m grants all rights of n and excludes all that n excludes. CW and
-// PR do not cover each other.
+// coveredModes[m][n] is true if m is at least as strong as n: it permits everything that n permits
+// and excludes everything that n excludes. CW and PR do not cover each other.
 var coveredModes = [modeCount][modeCount]bool{
 	//     None  NL     CR     CW     PR     PW     EX
 	None: {true, false, false, false, false, false, false},
@@ -67,8 +68,8 @@ var modeNames = [modeCount]string{"None", "NL", "CR", "CW", "PR", "PW", "EX"}
 // time.
 func Compatible(a, b Mode) bool { return compatibleModes[a][b] }
 
-// Covers reports whether m grants all rights of n and excludes all that n excludes. A holder of m
-// then needs nothing more for n.
+// Covers reports whether m is at least as strong as n: it permits everything that n permits and
+// excludes everything that n excludes.
 func (m Mode) Covers(n Mode) bool { return coveredModes[m][n] }
 
 // Join returns the weakest mode that covers both. Join(CW, PR) is PW.
@@ -86,7 +87,7 @@ func Meet(a, b Mode) Mode {
 	return CR
 }
 
-// StrongestCompatible returns the mode that is compatible with m and covers all others that are.
+// StrongestCompatible returns the strongest mode that is compatible with m.
 func (m Mode) StrongestCompatible() Mode { return strongestCompatibleModes[m] }
 
 // Intent returns the mode that a holder of m needs on every ancestor of the resource: CR for CR and
@@ -102,7 +103,7 @@ func (m Mode) Writes() bool { return m >= PW }
 // Valid reports whether m can be requested: NL to EX.
 func (m Mode) Valid() bool { return m >= NL && m <= EX }
 
-// String returns the mode's name in capitals, "EX".
+// String returns the mode's name in upper case, such as "EX".
 func (m Mode) String() string {
 	if int(m) < modeCount {
 		return modeNames[m]
@@ -110,8 +111,8 @@ func (m Mode) String() string {
 	return "Mode(?)"
 }
 
-// ParseMode returns the mode with the given name, in capitals or small letters ("EX", "ex"), and
-// whether there is one. It does not accept None.
+// ParseMode parses a mode name in upper or lower case ("EX", "ex"), and reports whether it is
+// valid. It does not accept "None".
 func ParseMode(name string) (Mode, bool) {
 	if len(name) != 2 {
 		return None, false

@@ -5,15 +5,15 @@ import (
 	"slices"
 )
 
+// Outcome is the immediate result of a request.
 type Outcome uint8
 
 const (
-	Refused Outcome = iota // not available at once, and NoQueue was set; nothing has changed
+	Refused Outcome = iota // NoQueue was set and the lock is unavailable; nothing changed
 	Waiting                // queued; a later call returns the Grant
 	Granted
 )
 
-// String returns the outcome in small letters.
 func (o Outcome) String() string { return [...]string{"refused", "waiting", "granted"}[o] }
 
 // Request describes a request for a lock or for a conversion.
@@ -24,23 +24,27 @@ type Request[H comparable] struct {
 	Mode Mode
 	// Flags are the options of the request. Check them with [Flags.Check].
 	Flags Flags
-	// Intent marks an intent (mode CR or CW). A granted intent is counted by mode and not listed;
-	// ReleaseIntent releases it. To strengthen an intent, request the other mode with the old
-	// intent in OwnIntents, then release the old one.
+	// Intent marks a request for an intent (mode CR or CW). Granted intents are only counted, not
+	// tracked by holder, and are released with ReleaseIntent. To strengthen an intent, request the
+	// new mode with the old intent in OwnIntents, then release the old one.
 	Intent bool
-	// OwnEntries are entries of the same owner, granted or waiting, that never block this request.
-	// They contain no entry twice, and not Holder. The queue copies the list if the request waits.
-	// It exempts all of them without a check. So the caller decides: it names the owner's lock for
-	// an intent below it, say, but not another lock on the same resource, since two descriptors of
-	// one process exclude each other like any two.
+	// OwnEntries lists other holders, granted or waiting, that have the same owner and must not
+	// block this request. It must not contain duplicates or Holder itself. The queue copies the
+	// list if the request waits.
+	//
+	// The queue trusts the list, so the policy is up to the caller. For example, the caller lists
+	// the owner's directory lock when requesting an intent for a file below it. It does not list
+	// another lock on the same resource, because two descriptors exclude each other even within one
+	// process.
 	OwnEntries []H
 	// OwnIntents are the numbers of granted CR and CW intents that belong to the same owner and do
 	// not block this request.
 	OwnIntents [2]uint32
-	// MoreOwnIntents returns further ones; it may be nil. The queue asks each time, so many waiting
-	// requests can share one count. The caller calls Recheck when the result has grown.
+	// MoreOwnIntents, if not nil, returns counts to add to OwnIntents. The queue calls it on every
+	// check, so many waiting requests can share one counter. Call Recheck after the counts
+	// increase.
 	MoreOwnIntents func() [2]uint32
-	// IsOfHolder lets the request count as a conversion, like one whose owner holds a lock here.
+	// CountsAsConversion queues the request as a conversion, as if its owner held a lock here.
 	CountsAsConversion bool
 	// Paused makes the request wait even if it could be granted, see [Queue.SetPaused].
 	Paused bool
@@ -49,21 +53,22 @@ type Request[H comparable] struct {
 // Grant reports that a waiting request was granted.
 type Grant[H comparable] struct {
 	Holder H
-	// the mode held: the one requested, an alternate, or its join with the mode held before
+	// Mode is the mode now held: the requested mode or an alternate, joined with the previous mode
+	// unless the request came from Convert.
 	Mode      Mode
-	Intent    bool // an intent, which is counted and not listed
-	Converted bool // it replaces a lock that the holder had here
+	Intent    bool // the grant is for an intent
+	Converted bool // the holder already had a lock here
 }
 
-// Queue contains the locks and requests of one resource. The zero value has the ceiling None and
-// grants nothing; see [New]. Methods that release something return the grants that this made
-// possible, in their order.
+// Queue holds the granted locks and waiting requests of one resource. The zero value has the
+// ceiling None and grants nothing; see [New]. Methods that can unblock waiters return the resulting
+// grants, in order.
 type Queue[H comparable] struct {
-	granted      []grantedLock[H]  // listed locks, in no particular order
-	index        *longListIndex[H] // of granted; nil for a short list
-	waitList     *waitList[H]      // nil: no request waits
+	granted      []grantedLock[H]  // excludes intents; unordered
+	index        *longListIndex[H] // indexes granted; nil while that list is short
+	waitList     *waitList[H]      // nil if no request is waiting
 	modeCounts   [modeCount]uint32 // granted locks and intents by mode
-	intents      [2]uint32         // those of them that are intents: CR, CW
+	intents      [2]uint32         // granted intents only: CR, CW
 	grantedModes modeSet           // modes with a count above 0
 	// modes of intents that may overlap locks of their own owner (for Check)
 	overlappingIntents modeSet
@@ -71,32 +76,32 @@ type Queue[H comparable] struct {
 	maxGrants          uint8 // see SetMaxGrants; 0: no limit
 }
 
-// waitList is the list of waiting requests.
+// waitList holds a queue's waiting requests. It is allocated only while there are any.
 type waitList[H comparable] struct {
-	// from start on: first conversions, then new requests; pointers, since a removal moves many
+	// waiters[start:] holds the conversions, then the new requests. The elements are pointers
+	// because a removal shifts many of them.
 	waiters       []*waiter[H]
-	start         uint32 // entries before it are free
+	start         uint32 // index of the first waiter
 	yieldedMode   Mode   // see YieldTo
 	conversions   uint32 // number of conversions
 	owners        ownerCounts
 	modeCounts    [modeCount]uint32 // waiters by the mode that they request
-	firstOrders   [modeCount]int64  // of the first waiter for each mode that has one
+	firstOrders   [modeCount]int64  // sort key of the first waiter for each requested mode
 	lastOrder     int64
-	orders        map[H]int64 // holder → order of its waiter; nil for a short list
+	orders        map[H]int64 // sort key by holder; nil while the list is short
 	inlineWaiters [1]*waiter[H]
-	firstWaiter   waiter[H] // the one that began the list, so that it needs no allocation of its own
+	firstWaiter   waiter[H] // storage for the initial waiter, to save an allocation
 }
 
-// ownerCounts describes the waiters whose owners have other entries or intents in the queue. It
-// bounds how far a search for such a waiter must go.
+// ownerCounts summarizes the waiters whose owners have other entries or intents in the queue. It
+// bounds how far a scan for such waiters must go.
 type ownerCounts struct {
 	withEntries        uint32 // waiters with own entries
-	mostEntries        uint32 // none of them has more
-	newRequests        uint32 // waiters with own entries or intents that are no conversions
+	mostEntries        uint32 // upper bound on any waiter's number of own entries
+	newRequests        uint32 // non-conversions with own entries or intents
 	holdingConversions uint32 // see HasHoldingConversion
 }
 
-// grantedLock is a granted lock.
 type grantedLock[H comparable] struct {
 	holder      H
 	mode        Mode
@@ -111,18 +116,21 @@ type waiter[H comparable] struct {
 	flags        Flags
 	intent       bool
 	isConversion bool // in the conversion queue
-	// a grant replaces the granted mode (Convert); otherwise it joins it (Request)
+	// replacesMode is set if a grant replaces the held mode (Convert) instead of being joined with
+	// it (Request).
 	replacesMode bool
 	isPaused     bool // see SetPaused
-	keepsLock    bool // the holder had CR or more when its conversion began to wait, or IsOfHolder
-	hasOwner     bool // its owner had other entries or intents here when they were set
+	// the holder had CR or stronger when its conversion was queued, or CountsAsConversion was set
+	keepsLock    bool
+	hasOwner     bool // the request has own entries or intents; see noteOwner
 	fixedIntents [2]uint32
 	moreIntents  func() [2]uint32
 	ownEntries   []H
-	order        int64 // grows from each waiter to the next one
+	order        int64 // sort key; increases toward the back of the queue
 }
 
-// indexThreshold is the number of granted locks, or of waiters, above which the queue keeps an index.
+// indexThreshold is the number of granted locks, or of waiters, above which the queue keeps an
+// index instead of searching linearly.
 const indexThreshold = 16
 
 // New returns an empty queue with the given ceiling.
@@ -131,22 +139,24 @@ func New[H comparable](ceiling Mode) Queue[H] { return Queue[H]{ceiling: ceiling
 // Ceiling returns the strongest mode that the queue may grant.
 func (q *Queue[H]) Ceiling() Mode { return q.ceiling }
 
-// SetCeiling sets the ceiling for later grants. Locks that are granted stay.
+// SetCeiling sets the strongest mode that the queue may grant from now on, and returns the
+// resulting grants. Locks that are already granted are not affected.
 func (q *Queue[H]) SetCeiling(m Mode) []Grant[H] {
 	q.ceiling = m
 	return q.grantWaiters()
 }
 
-// YieldTo tells the queue of a request elsewhere that comes after the conversions and before the
-// new requests; None: there is none. The caller calls SetCeiling next, which returns the grants.
-// The queue forgets the mode when no request waits.
+// YieldTo makes new requests, but not conversions, give way to a request for mode m that is waiting
+// outside this queue, such as on another host: they are granted only in modes compatible with m.
+// None cancels this. Call SetCeiling afterwards to collect any resulting grants. The setting is
+// discarded when no request is waiting.
 func (q *Queue[H]) YieldTo(m Mode) {
 	if q.waitList != nil {
 		q.waitList.yieldedMode = m
 	}
 }
 
-// YieldedMode returns the mode of YieldTo.
+// YieldedMode returns the mode set by YieldTo, or None.
 func (q *Queue[H]) YieldedMode() Mode {
 	if q.waitList == nil {
 		return None
@@ -162,31 +172,32 @@ func (q *Queue[H]) ceilingFor(w *waiter[H]) Mode {
 	return q.ceiling
 }
 
-// SetMaxGrants limits the grants that one call returns. After a call that has returned so many,
-// grantable requests may still wait. The caller then lowers the ceiling to None before any other
-// call, and raises it again when it wants the next grants.
+// SetMaxGrants limits the number of grants that one call returns; 0 means no limit. After a call
+// that reaches the limit, grantable requests may still be waiting. The caller must then lower the
+// ceiling to None before making any other call, and raise it again when it is ready for the next
+// batch.
 func (q *Queue[H]) SetMaxGrants(n uint8) { q.maxGrants = n }
 
 // Request requests a lock. It returns Granted with the mode (an alternate one if AltPR or AltCW was
 // needed), Waiting, or Refused if NoQueue is set.
 //
-// A holder that has a lock here requests a stronger one by this: it waits in the wait queue like a
-// new request, keeps its lock meanwhile, and the grant joins both modes. So a host that always
-// holds an intent does not overtake a request for EX forever.
+// If the holder already has a lock here, Request strengthens it: the request waits in the wait
+// queue like any new one, the holder keeps its lock meanwhile, and the grant joins the two modes.
+// This prevents a host that always holds an intent from starving a request for EX.
 //
-// If the owner of the request has a lock of CR or more here, by OwnEntries or OwnIntents, the
-// request counts as a conversion of that lock and follows the rules of Convert. The requests ahead
-// may be waiting for that very lock.
+// If OwnEntries or OwnIntents show that the request's owner holds CR or stronger here, the request
+// counts as a conversion and follows the rules of Convert, because the requests ahead of it may be
+// waiting for that very lock.
 //
-// A holder must not call Request while it waits here, but Cancel first. Only Check detects this.
-// TryGrant may grant it NL during its wait.
+// A holder that is already waiting must Cancel before calling Request again; only Check detects a
+// violation. TryGrant may still grant NL to a waiting holder.
 func (q *Queue[H]) Request(r Request[H]) (Outcome, Mode) {
 	w := q.newWaiter(&r)
 	return q.grantOrQueue(&w)
 }
 
-// TryGrant grants a request at once, or changes nothing. It returns the mode and whether it was
-// granted. It allocates only when the queue holds more locks than ever before.
+// TryGrant grants a request if that is possible immediately, and otherwise changes nothing. It
+// returns the mode and whether it was granted. It allocates only when the list of locks must grow.
 func (q *Queue[H]) TryGrant(r Request[H]) (Mode, bool) {
 	w := q.newWaiter(&r)
 	m := q.grantableMode(&w)
@@ -197,18 +208,18 @@ func (q *Queue[H]) TryGrant(r Request[H]) (Mode, bool) {
 	return m, true
 }
 
-// RestoreGrant grants a lock without any check: it was granted in another queue, which this one
-// replaces.
+// RestoreGrant grants a lock unconditionally. It is for carrying over a lock that was already
+// granted elsewhere, such as in a queue that this one replaces.
 func (q *Queue[H]) RestoreGrant(r Request[H]) {
 	w := q.newWaiter(&r)
 	q.grantLock(&w, r.Mode)
 }
 
-// Convert changes the mode of a granted lock to r.Mode. A mode that the present one covers is
-// granted at once. So is any other mode that is compatible with all other granted locks, even while
-// conversions wait, unless QueCvt is set (fs/dlm/lock.c, 6-5 to 6-7). Otherwise the conversion
-// waits in the conversion queue, ahead of new requests, and the holder keeps its lock. An alternate
-// mode is tried only if it covers the present one.
+// Convert changes the mode of a granted lock to r.Mode. A mode that the current one covers is
+// granted immediately. So is any other mode that is compatible with all other granted locks, even
+// while conversions are waiting, unless QueCvt is set (fs/dlm/lock.c, 6-5 to 6-7). Otherwise the
+// conversion waits in the conversion queue, ahead of new requests, and the holder keeps its lock.
+// An alternate mode is tried only if it covers the current one.
 //
 // Convert panics if the holder has no lock here. The holder must not be waiting.
 func (q *Queue[H]) Convert(r Request[H]) (Outcome, Mode, []Grant[H]) {
@@ -226,37 +237,40 @@ func (q *Queue[H]) Convert(r Request[H]) (Outcome, Mode, []Grant[H]) {
 }
 
 // Promote moves the holder's waiting conversion to the head of the queue if the holder's lock
-// blocks a conversion ahead of it, and reports whether it did. Neither could ever be granted
-// otherwise. Only the first such conversion counts. If its lock blocks the holder's conversion too,
-// the order stays, since no order ends that deadlock.
+// blocks a conversion ahead of it, and reports whether it did. Otherwise neither could ever be
+// granted. Only the first blocked conversion is considered. If the two block each other, the order
+// is left alone, because no reordering can resolve that deadlock.
 //
-// Linux has no such rule. It is needed here because a conversion may have to wait where Linux
-// grants it at once: for the ceiling, or for a lock that another host has only cached.
+// Linux has no such rule. lockfs needs it because a conversion may have to wait where Linux would
+// grant it immediately: for the ceiling, or for a lock that another host has only cached.
 //
-// Between two hosts a promotion can fail if they have further locks of the file, or with the flags
-// QUECVT and HEADQUE. One of the two conversions then gets EDEADLK, as on Linux.
+// Between two hosts, promotion can fail if they hold additional locks on the file, or use QUECVT or
+// HEADQUE. One of the two conversions then gets EDEADLK, as on Linux.
 func (q *Queue[H]) Promote(h H) (grants []Grant[H], isMoved bool) {
 	i := q.waiterIndex(h)
 	if i <= 0 || !q.waiters()[i].replacesMode {
 		return nil, false
 	}
+
 	w, had := *q.waiters()[i], q.GrantedMode(h)
 	first := q.firstConflictingOrder(had)
 	if first >= w.order {
 		return nil, false
 	}
+
 	blocked := q.waiters()[q.indexOfOrder(first)]
 	if !blocked.isBlockedInAllModes(q.heldMode(blocked), had) || slices.Contains(blocked.ownEntries, h) ||
 		q.blockingModes(blocked)&conflictingModes[w.mode] != 0 {
 		return nil, false
 	}
+
 	q.removeWaiter(i)
 	w.flags |= HeadQue
 	q.insertWaiter(w)
 	return q.grantWaiters(), true
 }
 
-// newWaiter returns the entry under which a request would wait.
+// newWaiter builds the waiter for a request, without queuing it.
 func (q *Queue[H]) newWaiter(r *Request[H]) waiter[H] {
 	w := waiter[H]{
 		holder: r.Holder, mode: r.Mode, flags: r.Flags, intent: r.Intent, isPaused: r.Paused, keepsLock: r.CountsAsConversion,
@@ -267,7 +281,7 @@ func (q *Queue[H]) newWaiter(r *Request[H]) waiter[H] {
 	return w
 }
 
-// mustBeRequestable panics if w requests a mode that does not exist.
+// mustBeRequestable panics if w's mode is invalid, or is not CR or CW for an intent.
 func (q *Queue[H]) mustBeRequestable(w *waiter[H]) {
 	if !w.mode.Valid() || w.intent && w.mode != CR && w.mode != CW {
 		panic(fmt.Sprintf("queue: %v asks for mode %v (an intent: %v)", w.holder, w.mode, w.intent))
@@ -283,7 +297,7 @@ func (w *waiter[H]) ownIntents() [2]uint32 {
 	return [2]uint32{w.fixedIntents[0] + more[0], w.fixedIntents[1] + more[1]}
 }
 
-// ownerHoldsLock reports whether the owner of w has a lock of CR or more here.
+// ownerHoldsLock reports whether w's owner holds CR or stronger here.
 func (q *Queue[H]) ownerHoldsLock(w *waiter[H]) bool {
 	if w.ownIntents() != [2]uint32{} {
 		return true
@@ -296,7 +310,7 @@ func (q *Queue[H]) ownerHoldsLock(w *waiter[H]) bool {
 	return false
 }
 
-// grantOrQueue grants w, queues it or refuses it.
+// grantOrQueue grants w if possible. Otherwise it queues w, or refuses it if NoQueue is set.
 func (q *Queue[H]) grantOrQueue(w *waiter[H]) (Outcome, Mode) {
 	if m := q.grantableMode(w); m != None {
 		q.grantLock(w, m)
@@ -310,14 +324,15 @@ func (q *Queue[H]) grantOrQueue(w *waiter[H]) (Outcome, Mode) {
 	return Waiting, None
 }
 
-// Lower lowers a granted lock to m. It panics if the present mode does not cover m. None releases
-// the lock. A waiting request or conversion of the holder goes on waiting. Lower does nothing if
-// the holder has no lock here.
+// Lower downgrades the holder's lock to m; None releases it. It panics if the current mode does not
+// cover m, and does nothing if the holder has no lock here. A waiting request or conversion of the
+// holder keeps waiting.
 func (q *Queue[H]) Lower(h H, m Mode) []Grant[H] {
 	i := q.lockIndex(h)
 	if i < 0 {
 		return nil
 	}
+
 	had := q.granted[i].mode
 	if !had.Covers(m) {
 		panic(fmt.Sprintf("queue: lower %v from %v to %v", h, had, m))
@@ -325,6 +340,7 @@ func (q *Queue[H]) Lower(h H, m Mode) []Grant[H] {
 	if had == m {
 		return nil
 	}
+
 	if m == None {
 		q.removeLock(i)
 	} else {
@@ -333,30 +349,31 @@ func (q *Queue[H]) Lower(h H, m Mode) []Grant[H] {
 	return q.grantWaiters()
 }
 
-// Release removes the holder's lock, and its waiting request or conversion. It does nothing if
-// there is none of these.
+// Release removes the holder's lock and its waiting request or conversion, if any.
 func (q *Queue[H]) Release(h H) []Grant[H] {
 	i, j := q.lockIndex(h), -1
 	if q.WaiterCount() > 0 {
 		j = q.waiterIndex(h)
 	}
+
 	if i >= 0 {
 		q.removeLock(i)
 	}
 	if j >= 0 {
 		q.removeWaiter(j)
 	}
+
 	if q.WaiterCount() == 0 || i < 0 && j < 0 {
 		return nil
 	}
 	return q.grantWaiters()
 }
 
-// AddIntent counts one more intent (CR or CW) without any check: its owner already has an intent
-// that covers it.
+// AddIntent adds one intent (CR or CW) without checking for conflicts. The caller must know that it
+// is safe, for example because the owner already has an intent that covers it.
 func (q *Queue[H]) AddIntent(m Mode) { q.AddIntents(m, 1) }
 
-// AddIntents is AddIntent for n intents, at least one.
+// AddIntents is like AddIntent, but adds n intents. n must be at least 1.
 func (q *Queue[H]) AddIntents(m Mode, n uint32) {
 	if q.grantedModes&conflictingModes[m] != 0 {
 		q.overlappingIntents |= m.bit()
@@ -365,11 +382,11 @@ func (q *Queue[H]) AddIntents(m Mode, n uint32) {
 	q.countGrants(m, n)
 }
 
-// ReleaseIntent releases one intent. It panics if there is none. If the owner of the intent waits
-// here itself, the caller first lowers its OwnIntents with SetOwn.
+// ReleaseIntent releases one intent, and panics if there is none. If the intent's owner has a
+// request waiting here, the caller must first reduce that request's OwnIntents with SetOwn.
 func (q *Queue[H]) ReleaseIntent(m Mode) []Grant[H] { return q.ReleaseIntents(m, 1) }
 
-// ReleaseIntents is ReleaseIntent for n intents.
+// ReleaseIntents is like ReleaseIntent, but releases n intents.
 func (q *Queue[H]) ReleaseIntents(m Mode, n uint32) []Grant[H] {
 	i := intentIndex(m)
 	if q.intents[i] < n {
@@ -383,7 +400,7 @@ func (q *Queue[H]) ReleaseIntents(m Mode, n uint32) []Grant[H] {
 	return q.grantWaiters()
 }
 
-// intentIndex returns the index of an intent's mode in a pair of counts.
+// intentIndex maps CR to 0 and CW to 1, the indexes used by the arrays of intent counts.
 func intentIndex(m Mode) int {
 	if m != CR && m != CW {
 		panic("queue: no intent has mode " + m.String())
@@ -402,8 +419,8 @@ func (q *Queue[H]) Cancel(h H) ([]Grant[H], bool) {
 	return q.grantWaiters(), true
 }
 
-// SetOwn replaces the own entries and intents of a waiting request, which keeps its place. It does
-// nothing if the holder does not wait.
+// SetOwn replaces the OwnEntries and OwnIntents of a waiting request, which keeps its position in
+// the queue. It does nothing if the holder is not waiting.
 func (q *Queue[H]) SetOwn(r Request[H]) []Grant[H] {
 	j := q.waiterIndex(r.Holder)
 	if j < 0 {
@@ -420,7 +437,8 @@ func (q *Queue[H]) SetOwn(r Request[H]) []Grant[H] {
 	return q.grantWaiters()
 }
 
-// Recheck grants the requests that more own intents have made grantable.
+// Recheck grants any requests that have become grantable because the result of their MoreOwnIntents
+// has increased.
 func (q *Queue[H]) Recheck() []Grant[H] { return q.grantWaiters() }
 
 // SetPaused pauses the waiting requests for which isPaused returns true, and resumes the others. A
