@@ -9,15 +9,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// changesPerCommand is the expected number of changes of a command, for the capacity of a slice. A
-// new locked file makes three.
+// changesPerCommand estimates how many changes a command produces, for preallocation. Creating and
+// locking a file produces three.
 const changesPerCommand = 3
 
-// A Crash is the error of an entry that made this package panic. The entry is half applied, so the
-// state must not be used any further. Earlier views stay valid.
+// A Crash is the error returned when applying an entry panics. The entry is only partly applied, so
+// the state must not be used again. Earlier views remain valid.
 type Crash struct {
-	Index uint64 // of the entry
-	Cause any    // the argument of the panic
+	Index uint64 // log index of the entry
+	Cause any    // the value passed to panic
 	Stack []byte
 }
 
@@ -25,26 +25,28 @@ func (c *Crash) Error() string {
 	return fmt.Sprintf("lockfs: entry %d of the log triggers a bug in this version of lockfs (%v)", c.Index, c.Cause)
 }
 
-// Apply applies a log entry and returns its changes in order. The index must grow from entry to
-// entry. After an error this program cannot apply the entry, and the daemon must stop. The state is
-// then as before, unless the error is a [*Crash].
+// Apply applies a log entry and returns its changes in order. Indexes must be strictly increasing.
+// An error means that this binary cannot apply the entry, and the daemon must stop. The state is
+// then unchanged, unless the error is a [*Crash].
 func (s *State) Apply(index uint64, entry []byte) ([]Change, error) {
 	return s.AppendApplied(nil, index, entry)
 }
 
-// AppendApplied is Apply, but appends the changes to a list. The changes are most of the memory
-// that an entry needs, so a caller that applies many entries uses one list again and again.
+// AppendApplied is like Apply, but appends to changes. Changes account for most of the memory that
+// an entry allocates, so a caller that applies many entries should reuse the slice.
 func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) (_ []Change, err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = &Crash{Index: index, Cause: cause, Stack: debug.Stack()}
 		}
 	}()
+
 	if index <= s.cur.index {
 		return nil, fmt.Errorf("lockfs: apply entry %d: entry %d is applied already; the log and the state do not match: "+
 			"restore this host from a snapshot, or reset it and join again", index, s.cur.index)
 	}
-	// the state keeps the byte slices of the decoded entry
+
+	// The state retains byte slices of the decoded entry, so it must not be reused.
 	decoded, err := decodeEntry(entry, s.cur.level)
 	switch {
 	case errors.Is(err, ErrCorrupt):
@@ -52,23 +54,28 @@ func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) (_ [
 	case err != nil:
 		return nil, fmt.Errorf("lockfs: apply entry %d: %w; install the version of lockfs that the other hosts run", index, err)
 	}
+
 	wasDeferred := s.cur.HasDeferredSearch()
 	s.entryIndex, s.cur.index = index, index
 	s.suspicionCount, s.searchSteps, s.workSteps = 0, maxSteps, s.stepsPerEntry
 	s.changedParts |= partRest
 	s.changes = slices.Grow(changes, changesPerCommand*len(decoded.Commands))
+
 	for _, c := range decoded.Commands {
 		s.applyCommand(c)
 	}
+
 	s.continueWork()
 	if len(s.searchQueue) > 0 || s.cur.HasDeferredSearch() {
 		s.resumeSearches(slices.ContainsFunc(decoded.Commands, s.maySearchLong), wasDeferred)
 	}
+
 	changes, s.changes = s.changes, nil
 	return changes, nil
 }
 
-// applyCommand applies one command. A command of a session is applied exactly once.
+// applyCommand applies one command, using sequence numbers to ensure that a session's commands are
+// applied exactly once and in order.
 func (s *State) applyCommand(c *statepb.Command) {
 	s.commandTime = c.TimeUnixNs
 	done := Change{Kind: CommandDone, Session: c.Session, Seq: c.Seq}
@@ -80,7 +87,7 @@ func (s *State) applyCommand(c *statepb.Command) {
 			s.emit(done)
 			return
 		case c.Seq <= x.Seq:
-			return // a repeated command: it was answered when it was applied
+			return // a duplicate; its result was emitted the first time
 		case c.Seq > x.Seq+1 || !s.hasSteps():
 			s.emit(Change{Kind: SeqGap, Session: c.Session, Seq: c.Seq, NextSeq: x.Seq + 1})
 			return
@@ -88,6 +95,7 @@ func (s *State) applyCommand(c *statepb.Command) {
 		x.Seq = c.Seq
 		s.changedParts |= partRest
 	}
+
 	s.runOperation(c, &done)
 	if len(s.searchQueue) > 0 {
 		s.runSearches(s.maySearchLong(c))
@@ -97,8 +105,8 @@ func (s *State) applyCommand(c *statepb.Command) {
 	}
 }
 
-// runOperation carries out the operation of a command and fills in its answer. The operations in
-// the second switch need a session.
+// runOperation executes a command's operation and stores the result in done. The operations in the
+// second switch require a session.
 func (s *State) runOperation(c *statepb.Command, done *Change) {
 	switch op := c.Op.(type) {
 	case *statepb.Command_Format:
@@ -131,6 +139,7 @@ func (s *State) runOperation(c *statepb.Command, done *Change) {
 		s.advanceClock(op.AdvanceClock)
 		return
 	}
+
 	if c.Session == 0 {
 		return
 	}

@@ -2,8 +2,8 @@ package state
 
 import "github.com/lockfs/lockfs/lockd/state/statepb"
 
-// writableNode returns a node that the session may change and lock, or nil. An unlinked file may be
-// changed and locked only by its keepers.
+// writableNode returns a node if the session may modify and lock it, and nil otherwise. An unlinked
+// file is available only to the sessions that retain it.
 func (s *State) writableNode(ino, session uint64) *Node {
 	n := s.cur.Node(ino)
 	if n == nil || n.IsUnlinked() && !s.cur.IsRetainedBy(ino, session) {
@@ -22,6 +22,7 @@ func (s *State) setAttr(op *statepb.SetAttr, done *Change) {
 		done.Code = NotOwnedByRoot
 		return
 	}
+
 	n := *old
 	if op.Perm != nil {
 		n.Perm = *op.Perm & 0o7777
@@ -38,6 +39,7 @@ func (s *State) setAttr(op *statepb.SetAttr, done *Change) {
 	if op.Mtime != nil {
 		n.Mtime = *op.Mtime
 	}
+
 	n.advanceCtime(s.commandTime)
 	s.setNode(&n)
 	done.Ino = n.Ino

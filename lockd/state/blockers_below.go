@@ -6,21 +6,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// This file finds the locks below a directory that block a wait for it.
+// This file finds the locks below a directory that block a request for that directory.
 
-// maxScannedBelow bounds the locks and names that one search looks at, because a listing makes one
-// for each waiting request. A search looks at all locks of the cluster if they are no more than
-// that. Otherwise it follows the host locks down from the directory, and misses what lies beyond
-// the bound.
+// maxScannedBelow bounds the number of locks and names that one search for blockers visits, because
+// a listing runs a search for every waiting request. If the cluster has at most this many locks,
+// the search checks them all. Otherwise it follows the host locks down from the directory, and
+// misses any blockers beyond the bound.
 const maxScannedBelow = 1024
 
-// BlockingOrphanLocks yields orphan locks at a resource and below it that are in the way of a mode
-// there. It may miss some: see maxLooksBelow.
+// BlockingOrphanLocks yields the orphan locks on or below a resource that would block a request for
+// mode on it. It may miss some; see maxScannedBelow.
 func (v *View) BlockingOrphanLocks(ino uint64, mode queue.Mode) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) {
 		if queue.Compatible(v.HostLock(ino, OrphanHolder), mode) {
 			return
 		}
+
 		visit := func(p *PersistentLock) bool {
 			return !p.IsOrphan() || queue.Compatible(p.ModeAt(ino), mode) || !v.isWithin(p.Ino, ino) || yield(p)
 		}
@@ -28,6 +29,7 @@ func (v *View) BlockingOrphanLocks(ino uint64, mode queue.Mode) iter.Seq[*Persis
 			v.AllPersistentLocks()(visit)
 			return
 		}
+
 		w := boundedWalk{view: v}
 		w.mayBlock = func(child uint64) bool { return !queue.Compatible(v.HostLock(child, OrphanHolder).Intent(), mode) }
 		w.visit = func(node uint64) {
@@ -42,14 +44,15 @@ func (v *View) BlockingOrphanLocks(ino uint64, mode queue.Mode) iter.Seq[*Persis
 	}
 }
 
-// reportsAtAndBelow yields reports of the directory at which a wait is, and of the nodes below it.
-// It may miss some: see maxLooksBelow.
+// reportsAtAndBelow yields the reports for the directory where wait is queued, and for the nodes
+// below it. It may miss some; see maxScannedBelow.
 func (v *View) reportsAtAndBelow(wait *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		if v.reports.Len() <= maxScannedBelow {
 			v.reports.Scan(func(r *Report) bool { return !v.isWithin(r.Ino, wait.WaitsAt) || yield(r) })
 			return
 		}
+
 		wantsMore := true
 		w := boundedWalk{view: v}
 		w.mayBlock = func(child uint64) bool {
@@ -62,6 +65,7 @@ func (v *View) reportsAtAndBelow(wait *Report) iter.Seq[*Report] {
 				return w.countAndContinue(wantsMore)
 			})
 		}
+
 		w.walkBelow(wait.WaitsAt)
 		if wantsMore {
 			v.locksAndOwnWaits(wait)(yield)
@@ -69,15 +73,17 @@ func (v *View) reportsAtAndBelow(wait *Report) iter.Seq[*Report] {
 	}
 }
 
-// boundedWalk visits the nodes below a directory that may be in the way of a wait.
+// boundedWalk visits the nodes below a directory whose locks may block a request for that
+// directory. It gives up after maxScannedBelow locks and names.
 type boundedWalk struct {
 	view     *View
-	mayBlock func(ino uint64) bool // false: neither the node nor one below it is visited
-	visit    func(ino uint64)      // calls goesOn after each lock
+	mayBlock func(ino uint64) bool // false skips the node and its subtree
+	visit    func(ino uint64)      // must call countAndContinue after each lock
 	scanned  int
 }
 
-// countAndContinue counts one look, and ends the walk unless more is wanted.
+// countAndContinue counts one visited lock or name, and reports whether the walk should continue.
+// Passing false stops the walk permanently.
 func (w *boundedWalk) countAndContinue(wantsMore bool) bool {
 	w.scanned++
 	if !wantsMore {

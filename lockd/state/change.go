@@ -10,104 +10,116 @@ import (
 // Kind is the kind of a [Change].
 type Kind uint8
 
-// Each kind lists the fields that it sets, in addition to Kind and Index. Session is the session
-// concerned: for [CommandDone] and [SeqGap] the session of the command, for changes of the tree the
-// session that caused them (0: none, or the leader).
+// The comment on each kind lists the Change fields that it sets, in addition to Kind and Index. For
+// [CommandDone] and [SeqGap], Session is the session that sent the command. For changes to the
+// tree, it is the session that caused them, or 0 for none or the leader.
 const (
 	_ Kind = iota
 
-	// CommandDone answers a command: Session, Seq, Code, and Ino and Generation if there are any.
-	// It follows all other changes of the command. The answer to Acquire has Ino and Wanted of the
-	// step that waits (Code Waiting) or is refused (Busy, TooMany). The answer to RangeLock has
-	// Code Waiting and ID if the request waits. The answer to Make has Ino, with Code Exists that
-	// of the existing node.
+	// CommandDone carries a command's result, and follows all its other changes: Session, Seq,
+	// Code, and Ino and Generation where they apply. For Acquire, Ino and Wanted identify the step
+	// that is waiting (Code Waiting) or was refused (Busy, TooMany). For a RangeLock that waits,
+	// Code is Waiting and ID is set. For Make, Ino is the new node, or the existing one if Code is
+	// Exists.
 	CommandDone
-	// SeqGap refuses a command because commands before it are missing, or have used up the steps of
-	// the entry: Session, Seq (of the command), NextSeq (the expected one). The command changed
-	// nothing; the host must send all commands from NextSeq on again, in order.
+	// SeqGap rejects a command because earlier commands are missing, or have used up the entry's
+	// step budget: Session, Seq (received), NextSeq (expected). The command had no effect, and the
+	// host must resend all commands from NextSeq onward, in order.
 	SeqGap
 
-	NodeCreated // Parent, Name, Ino, Session. For a further name of a file AttrChanged follows
-	// Parent, Name, Ino, Session; Unlinked: the file lives on without a name for its keepers.
-	// Parent 0: an unlinked file ended
+	// NodeCreated reports a new name: Parent, Name, Ino, Session. For a hard link, AttrChanged
+	// follows.
+	NodeCreated
+	// NodeRemoved reports that a node lost its last name: Parent, Name, Ino, Session. Unlinked is
+	// set if sessions still retain the file. If Parent is 0, an unlinked file was finally deleted.
 	NodeRemoved
-	// Parent, Name, Ino, Session: the file has lost a name, and has others. AttrChanged follows
+	// LinkRemoved reports that a file lost one of several names: Parent, Name, Ino, Session.
+	// AttrChanged follows.
 	LinkRemoved
-	// Parent, Name, NewParent, NewName, Ino, Session. For a replaced target its removal comes first
+	// NodeMoved reports a rename: Parent, Name, NewParent, NewName, Ino, Session. If it replaced a
+	// node, that node's removal comes first.
 	NodeMoved
-	AttrChanged  // Ino, Session: mode, owner, times or the number of names
+	AttrChanged  // Ino, Session: permissions, owner, times or link count changed
 	XattrChanged // Ino, Name (the attribute), Session
-	// Ino, Generation, Session: the value is new. Node.Invalid says whether it is valid
+	// ValueCommitted reports a new value: Ino, Generation, Session. See Node.Invalid for whether it
+	// is valid.
 	ValueCommitted
-	// Ino, Session (that held the lock): the value is invalid until the next commit under PW or EX
+	// ValueInvalidated reports that the value is invalid until the next commit under PW or EX: Ino,
+	// Session (which held the lock).
 	ValueInvalidated
 
-	// HostGranted says that a host lock was granted or raised: Session, Ino, Mode (the whole new
-	// mode), GrantSeq, Converted (the request waited in the conversion queue).
+	// HostGranted reports that a host lock was granted or raised: Session, Ino, Mode (the resulting
+	// mode), GrantSeq, Converted (the request was a conversion).
 	HostGranted
-	// HostLowered says that a host lock was lowered to Mode (None: released): Session, Ino. The end
-	// of a session and the removal of a node release locks without it.
+	// HostLowered reports that a host lock was lowered to Mode, or released if that is None:
+	// Session, Ino. It is not emitted for locks that are released because their session ended or
+	// their node was removed.
 	HostLowered
-	// HostRefused says that a waiting try was refused, because session OtherSession answered its
-	// recall with InUse: Session, Ino, Wanted. The session of a Remove or Rename that was answered
-	// Recalling receives it too, and so does that of an AskInUse, whose request goes on waiting.
+	// HostRefused reports that a waiting try-lock was refused, because OtherSession replied to its
+	// recall with InUse: Session, Ino, Wanted. It is also sent to a session whose Remove or Rename
+	// returned Recalling, and to one that sent AskInUse, whose request keeps waiting.
 	HostRefused
-	// Recall asks the holder, Session, to lower its host lock on Ino, which blocks a request of
-	// OtherSession for Wanted. PID and Name are those of the requesting thread (0 and empty:
-	// unknown). With Try the request is a try, and the holder must answer with a release or with
-	// InUse. A recall replaces the earlier one with the same Try. A recall for a Remove or Rename
-	// replaces none and is never cancelled. With Unlinked the file is to live on without its name:
-	// then the answer may also be SetRemovable.
+	// Recall asks Session to lower its host lock on Ino, which blocks OtherSession's request for
+	// Wanted. PID and Name identify the requesting thread, if known. If IsTryLock is set, the
+	// holder must reply with a release or with InUse. A recall supersedes the previous one with the
+	// same IsTryLock, except that a recall for a Remove or Rename supersedes nothing and is never
+	// cancelled. If Unlinked is set, the file will survive without its name, and the holder may
+	// also reply with SetRemovable.
 	Recall
-	// RecallCancelled says that the holder's lock on Ino blocks no request: Session, Ino, Try.
+	// RecallCancelled reports that the holder's lock no longer blocks a request of this kind:
+	// Session, Ino, IsTryLock.
 	RecallCancelled
 
-	// Session, Host, Nonce, TTL. If it was refused, Session is 0 and Code is TooMany or NameTooLong
+	// SessionOpened is the result of OpenSession: Session, Host, Nonce, TTL. If it was refused,
+	// Session is 0 and Code is TooMany or NameTooLong.
 	SessionOpened
 	SessionRenewed // Session, Stamp
-	SessionEnded   // Session, Host, Reason. The changes that follow from the end come after it
-	// Nonce (the leader's clock), ID (the batch): Session.Renewed shows which sessions the entry
-	// renewed
+	SessionEnded   // Session, Host, Reason; precedes the changes that it causes
+	// BatchRenewed reports a batch of renewals: Nonce (identifies the leader's clock), ID (the
+	// batch number). Session.Renewed shows which sessions the entry renewed.
 	BatchRenewed
 
 	RangeGranted     // Session, Ino, Owner, ID: a waiting byte-range lock was granted
 	RangeReleased    // Session, Ino, Owner: byte ranges were unlocked
-	LockDelayStarted // Ino, Session (that ended): the lock delay of the node begins
+	LockDelayStarted // Ino, Session (which ended): the node's lock delay started
 	LockDelayEnded   // Ino
 	LimitsSet        // the limits were changed, or refused with Code Invalid
 
-	// HostSet answers a SetHost, also if nothing changed: Host (the ID), Name. If it was refused,
-	// nothing changed and Code is Exists (another host has the name), TooMany, NameTooLong or
-	// Invalid (ID or name is empty).
+	// HostSet is the result of SetHost, even if nothing changed: Host (the ID), Name. If it was
+	// refused, Code is Exists (another host has the name), TooMany, NameTooLong or Invalid (the ID
+	// or name is empty).
 	HostSet
-	HostRemoved // Host (the ID), Name: the host left the list. Its session, if any, continues
-	// CycleSuspected asks each host of a suspicion (ID, see [View.Suspicion]) to answer it with the
-	// command Confirm in the current round.
+	// HostRemoved reports that a host left the host list: Host (the ID), Name. Its session, if any,
+	// is unaffected.
+	HostRemoved
+	// CycleSuspected asks each host involved in a suspected deadlock to send a Confirm command for
+	// the current round: ID (see [View.Suspicion]).
 	CycleSuspected
-	// DeadlockFound says that a suspicion was confirmed: ID (see [View.Deadlocks]). Its victim is
-	// the wait that Session reported on Ino with the ID Owner, for Wanted.
+	// DeadlockFound reports that a suspicion was confirmed: ID (see [View.Deadlocks]). Session, Ino
+	// and Owner (the report ID) identify the victim, a wait for mode Wanted.
 	DeadlockFound
-	// WaitReported says that a host has reported a waiting request of one of its processes:
-	// Session, Ino (the resource at which it waits), Wanted, PID and Name of the thread, ID of the
-	// report. It may be the request for which a Recall was sent, or one behind it.
+	// WaitReported announces that a host has reported a waiting request: Session, Ino (where it is
+	// queued), Wanted, PID and Name (the thread), ID (the report). It may be the request that
+	// caused a Recall, or one behind it.
 	WaitReported
-	WatchesSet // Session: its list of watched resources is new, see Session.Watches
+	WatchesSet // Session: its Session.Watches were replaced
 	// NoticeRelayed carries a notice about a lock of a process to the hosts that watch the
 	// resource: Session, Event, Ino, Mode, Token, PID and Name of the process. For EventBlocking,
 	// PID and Name are those of the requester, with Host and Wanted. For EventLost, NewName is the
 	// reason. For EventOverflow, ID is the number of dropped notices.
 	NoticeRelayed
-	// SearchDeferred says that a search for deadlocks was too long for this entry and continues
-	// with a later one. The leader ensures that one comes (package expiry).
+	// SearchDeferred reports that deadlock detection did not finish within this entry and will
+	// continue in a later one. The leader makes sure to propose one (package expiry).
 	SearchDeferred
-	LevelRaised // the format level is higher, see [View.Level]
-	// Session, Ino: the host lock permits other hosts to unlink the file, see SetRemovable
+	LevelRaised // the format level was raised; see [View.Level]
+	// HostRemovable reports that a host lock now allows other hosts to unlink the file: Session,
+	// Ino. See statepb.SetRemovable.
 	HostRemovable
-	// WorkDeferred says that the end of a session or of lock delays was too much for this entry.
-	// The leader ensures that a next entry comes soon (package expiry).
+	// WorkDeferred reports that tearing down a session or expiring lock delays did not finish
+	// within this entry. The leader proposes another entry soon (package expiry).
 	WorkDeferred
-	// OrphanLockExpired says that the time of an orphan lock is over: Ino, Mode, Token, and Host, PID
-	// and Name of its process.
+	// OrphanLockExpired reports that an orphan lock reached the end of its duration: Ino, Mode,
+	// Token, and the Host, PID and Name of its last holder.
 	OrphanLockExpired
 	numKinds
 )
@@ -127,7 +139,6 @@ var kindNames = [numKinds]string{
 // ChangesTree reports whether changes of this kind concern names, values or attributes.
 func (k Kind) ChangesTree() bool { return k >= NodeCreated && k <= ValueInvalidated }
 
-// String returns the kind's name.
 func (k Kind) String() string {
 	if k < numKinds && kindNames[k] != "" {
 		return kindNames[k]
@@ -135,16 +146,15 @@ func (k Kind) String() string {
 	return "kind " + strconv.Itoa(int(k))
 }
 
-// Reason is the reason for which a session ended.
+// Reason says why a session ended.
 type Reason uint8
 
 const (
 	ReasonExpired   Reason = iota // the session was not renewed in time
-	ReasonLeft                    // the host ended it
+	ReasonLeft                    // the host closed it
 	ReasonRestarted               // the host's daemon was restarted
 )
 
-// String returns the reason's name.
 func (r Reason) String() string {
 	switch r {
 	case ReasonExpired:
@@ -167,30 +177,31 @@ type Change struct {
 	IsTryLock bool
 	Converted bool
 	Unlinked  bool
-	Dir       bool // NodeMade, NodeRemoved, NodeMoved: the node is a directory
-	// ValueCommitted: by one write(2) or truncation of the mount view posix, so more may follow.
-	// AttrChanged: the file is open for writing
+	Dir       bool // NodeCreated, NodeRemoved, NodeMoved: the node is a directory
+	// For ValueCommitted, InPlace means that a single write(2) or truncation in the posix mount
+	// view changed the value, so more may follow. For AttrChanged, it means that the file is open
+	// for writing.
 	InPlace   bool
 	MtimeOnly bool // AttrChanged: Mtime was set, and Atime was not
 	Closed    bool // AttrChanged: a writer has closed the file, and set no attribute
 	Symlink   bool // NodeRemoved: the node is a symbolic link
-	IsKey     bool // NodeMade: the command had KeyHint
+	IsKey     bool // NodeCreated: the command had KeyHint
 	Absent    bool // HostRemoved: the host is transient, and may return
 	Event     Event
 	PID       uint32
 
-	Index        uint64 // of the log entry
+	Index        uint64 // log index of the entry
 	Session      uint64
 	Seq          uint64
 	NextSeq      uint64
 	Ino          uint64
 	Parent       uint64
 	NewParent    uint64
-	OtherSession uint64 // for a recall the requester, for a refusal the holder
+	OtherSession uint64 // Recall: the requester; HostRefused: the holder
 	Generation   uint64
 	GrantSeq     uint64 // see "Tokens" in the package comment
-	Owner        uint64 // of a byte range; in DeadlockFound the ID of a report
-	ID           uint64 // of a byte-range wait, a suspicion or a report
+	Owner        uint64 // byte-range owner; for DeadlockFound, the report ID
+	ID           uint64 // identifies a byte-range wait, suspicion or report
 	Nonce        uint64
 	Token        uint64
 	Stamp        int64
@@ -209,6 +220,7 @@ func (c Change) String() string {
 		b = append(b, ' ')
 		b = append(b, c.Code.String()...)
 	}
+
 	number := func(name string, v uint64) {
 		if v != 0 {
 			b = strconv.AppendUint(append(append(append(b, ' '), name...), '='), v, 10)
@@ -224,6 +236,7 @@ func (c Change) String() string {
 			b = append(append(b, ' '), name...)
 		}
 	}
+
 	lowered := c.Kind == HostLowered
 	number("session", c.Session)
 	number("seq", c.Seq)

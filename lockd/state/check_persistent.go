@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// checkPersistentLocks checks that persistent locks are compatible with each other and covered by
-// host locks, and that OrphanHolder has no more than the orphan locks need.
+// checkPersistentLocks verifies that persistent locks are mutually compatible and covered by host
+// locks, and that OrphanHolder holds exactly the modes that the orphan locks need.
 func (v *View) checkPersistentLocks() error {
 	modes := make(persistentModes)
 	for p := range v.AllPersistentLocks() {
@@ -27,9 +27,11 @@ func (v *View) checkPersistentLocks() error {
 		}
 		modes.add(v, p, 1)
 	}
+
 	if v.clock < 0 || v.clock > maxClock || !v.HasTimedLocks() && (v.clock != 0 || v.clockSetAt != 0) {
 		return fmt.Errorf("the clock stands at %d at level %d", v.clock, v.level)
 	}
+
 	for h := range v.AllHostLocks() {
 		if h.Session == OrphanHolder && (h.Wanted != queue.None || h.Mode != modes.neededMode(h.Ino, OrphanHolder)) {
 			return fmt.Errorf("orphan locks have %+v, and need %v", h, modes.neededMode(h.Ino, OrphanHolder))
@@ -38,13 +40,14 @@ func (v *View) checkPersistentLocks() error {
 	return nil
 }
 
-// checkHoldOptions checks that the time of a keyed lock stands still while a session has the lock, and
-// covers the length of that session.
+// checkHoldOptions validates a lock's hold options. In particular, while a session holds a keyed
+// lock, its countdown must not be running, and its sessionTTL must be at least that session's TTL.
 func (v *View) checkHoldOptions(p *PersistentLock) error {
 	t := p.Options
 	if t == nil {
 		return nil
 	}
+
 	isValid := v.HasTimedLocks() && t.expiresAt >= 0 && t.sessionTTL <= MaxTTL && t.expiresAt <= v.clock+t.orphanLifetime()
 	switch x := v.findSession(p.Session); {
 	case t.Key == 0:
@@ -64,6 +67,7 @@ func (s *State) checkPersistentIndexes() error {
 	if !maps.Equal(s.persistentModes, countPersistentModes(&s.cur)) {
 		return errors.New("the modes of persistent locks are miscounted")
 	}
+
 	v, indexed, timed := &s.cur, 0, 0
 	for p := range v.AllPersistentLocks() {
 		if p.isTimed() {
@@ -80,6 +84,7 @@ func (s *State) checkPersistentIndexes() error {
 			return fmt.Errorf("orphan lock %+v is not in the index", *p)
 		}
 	}
+
 	if v.orphans.byKind.Len() != indexed || v.orphans.byToken.Len() != indexed || v.orphans.byExpiry.Len() != timed {
 		return errors.New("the index has orphan locks that have ended")
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// checkQueues compares each contended lock with its queue.
+// checkQueues verifies that each contended lock's holders and waiters match its queue.
 func (s *State) checkQueues() error {
 	return firstError(s.cur.locks.contended.Scan, func(ino uint64, c *contendedLock) error {
 		for _, check := range []func() error{c.q.Check, c.checkCounts, c.checkHolders, c.checkWaiters} {
@@ -31,7 +31,7 @@ func (c *contendedLock) checkCounts() error {
 }
 
 func (c *contendedLock) checkHolders() error {
-	var byMode [queue.EX + 1]uint64 // a session that has the mode
+	var byMode [queue.EX + 1]uint64 // for each mode, a session that holds it
 	for h := range c.holders.Values {
 		if h.mode == queue.None || h.mode != c.q.GrantedMode(h.session) {
 			return fmt.Errorf("session %d holds %v, in the queue %v", h.session, h.mode, c.q.GrantedMode(h.session))

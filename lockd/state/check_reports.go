@@ -15,7 +15,7 @@ func (v *View) checkReports() error {
 		_, ok := parseReport(r.Session, r.ToProto(), r.ReportDetails)
 		switch {
 		case !ok || r.Ino == 0 || r.Ino >= v.nextIno || v.Node(r.Ino) == nil && !v.BoundsEntryWork():
-			// see dropNodeReports
+			// Reports may outlive their node; see dropNodeReports.
 			bad = fmt.Errorf("report %v of session %d", r.ToProto(), r.Session)
 		case r.IsWait() != (r.FirstIndex > 0) || r.FirstIndex > v.index:
 			bad = fmt.Errorf("report %v of session %d and entry %d at index %d", r.ToProto(), r.Session, r.FirstIndex, v.index)
@@ -25,6 +25,7 @@ func (v *View) checkReports() error {
 	if bad != nil {
 		return bad
 	}
+
 	for _, x := range v.sessions.Scan {
 		if x.Reports != counts[x.ID] {
 			return fmt.Errorf("session %d counts %d reports, has %d", x.ID, x.Reports, counts[x.ID])
@@ -60,6 +61,7 @@ func (v *View) checkSuspicions() error {
 				return fmt.Errorf("suspicion %d: link %+v", x.ID, *l)
 			}
 		}
+
 		for _, a := range x.Replies {
 			if !slices.Contains(x.sessions(), a.Session) {
 				return fmt.Errorf("suspicion %d: an answer of session %d", x.ID, a.Session)
@@ -74,21 +76,23 @@ func (v *View) checkSuspicions() error {
 			return fmt.Errorf("deadlock %d of index %d", c.ID, c.Index)
 		}
 	}
+
 	seen := make(map[ReportKey]bool)
 	for _, k := range v.deferredSearches {
-		// with bounded work, an ended wait may stay listed
+		// With BoundsEntryWork, a wait that has ended may remain in the list.
 		if v.Report(k) == nil && !v.BoundsEntryWork() || seen[k] {
 			return fmt.Errorf("a search for deadlocks through %v", k)
 		}
 		seen[k] = true
 	}
+
 	if len(v.suspicions) > maxSuspicions || len(v.deadlocks) > maxDeadlocks {
 		return fmt.Errorf("%d suspicions, %d deadlocks", len(v.suspicions), len(v.deadlocks))
 	}
 	return nil
 }
 
-// checkReportIndex compares the sizes of the index with those of a new one.
+// checkReportIndex rebuilds the report index and compares its sizes with the maintained one's.
 func (s *State) checkReportIndex() error {
 	g := buildReportIndex(&s.cur)
 	has := func(g *reportIndex) [7]int {
@@ -100,10 +104,12 @@ func (s *State) checkReportIndex() error {
 	return nil
 }
 
-// maxCheckedWaits is the number of waits up to which checkSearchFilter searches from each one.
+// maxCheckedWaits is the number of waits above which checkSearchFilter is skipped, because it runs
+// a search from every wait.
 const maxCheckedWaits = 16
 
-// checkSearchFilter checks that dropNeedlessSearches would drop no search that finds a cycle.
+// checkSearchFilter verifies that dropNeedlessSearches would never drop a search that finds a
+// cycle.
 func (s *State) checkSearchFilter() (err error) {
 	if n := s.reportIndex.allWaits.Len(); n == 0 || n > maxCheckedWaits {
 		return nil

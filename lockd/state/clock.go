@@ -7,29 +7,32 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The state's clock times the orphan locks that have a time. It never runs ahead of real time.
+// The state has a clock for expiring orphan locks that have a duration. It never runs ahead of real
+// time.
 //
-// The leader advances it with a command that says "the clock stood at From, and I applied that By
-// ago". The state adds By only if the clock still stands at From. So each step covers a stretch of
-// real time that begins after the commit of the step before, and no stretch counts twice, however
-// late the entry of a former leader arrives. Timestamps of successive entries would not ensure that.
+// The leader advances it with a command that says "the clock read From, and I applied that reading
+// By ago". The state adds By only if the clock still reads From. Each advance therefore covers an
+// interval of real time that starts after the previous advance was committed, and no interval is
+// counted twice, however late a former leader's entry arrives. Comparing the timestamps of
+// successive entries would not guarantee that.
 //
-// A step may cover time from before a lock became an orphan. Therefore the first step only starts
-// the lock's time, and the following ones use it up. Elections and downtime can delay an expiry, but
-// nothing can hasten it.
+// An advance may include time from before a lock became an orphan. The first advance therefore only
+// starts the lock's countdown, and later ones run it down. Elections and downtime can delay an
+// expiry, but nothing can make it early.
 
 const (
-	// maxClock leaves room to add the time of a lock.
+	// maxClock caps the clock so that adding a lock's lifetime cannot overflow.
 	maxClock time.Duration = math.MaxInt64 / 2
-	// clockDriftDivisor is the part of a keyed lock's time that is added for clocks of different rates.
+	// A keyed lock's lifetime is extended by 1/clockDriftDivisor (2.5%) to allow for clock drift
+	// between hosts.
 	clockDriftDivisor = 40
 )
 
-// Clock returns the time of the state's clock.
+// Clock returns the current reading of the state's clock, which times the expiry of orphan locks.
 func (v *View) Clock() time.Duration { return v.clock }
 
-// NextLockExpiry returns the time of the state's clock at which the next orphan lock expires, or 0 if
-// the time of one has yet to start. ok is false if no orphan lock has a time.
+// NextLockExpiry returns the state clock reading at which the next orphan lock expires, or 0 if
+// some lock's countdown has not started yet. ok is false if no orphan lock has a duration.
 func (v *View) NextLockExpiry() (end time.Duration, ok bool) {
 	if p, ok := v.orphans.byExpiry.Min(); ok {
 		return p.Options.expiresAt, true
@@ -37,8 +40,8 @@ func (v *View) NextLockExpiry() (end time.Duration, ok bool) {
 	return 0, false
 }
 
-// ExpiryOf estimates the time of day at which a lock expires. It returns the zero time if the lock has
-// no time, or if it has a key and a process.
+// ExpiryOf estimates the wall-clock time at which a lock expires. It returns the zero time if the
+// lock has no duration, or is a keyed lock that a process still holds.
 func (v *View) ExpiryOf(p *PersistentLock, now time.Time) time.Time {
 	switch t := p.Options; {
 	case t == nil || t.Duration == 0 || t.Key != 0 && !p.IsOrphan():
@@ -50,14 +53,15 @@ func (v *View) ExpiryOf(p *PersistentLock, now time.Time) time.Time {
 	}
 }
 
-// isTimed reports whether the clock can end the lock.
+// isTimed reports whether p is an orphan lock with a duration, and will therefore expire.
 func (p *PersistentLock) isTimed() bool {
 	return p.IsOrphan() && p.Options != nil && p.Options.Duration > 0
 }
 
-// orphanLifetime returns how long an orphan lock lasts. The holder of a keyed lock works until Time after the
-// end of its lease. That lease may have almost a whole session left when the lock becomes an
-// orphan, because a stopping daemon ends its session early.
+// orphanLifetime returns how long a lock lasts once it is an orphan. For a keyed lock this is
+// longer than Duration, because the holder may keep running until Duration after the end of its
+// lease. Almost a full session TTL of that lease may remain when the lock is orphaned, since a
+// daemon that shuts down closes its session early.
 func (t *HoldOptions) orphanLifetime() time.Duration {
 	if t.Key == 0 {
 		return t.Duration
@@ -66,13 +70,15 @@ func (t *HoldOptions) orphanLifetime() time.Duration {
 	return span + span/clockDriftDivisor
 }
 
-// advanceClock makes one step, starts the times of new orphan locks, and ends the locks whose time
-// is over. The locks for which the entry has no steps left wait for the next command.
+// advanceClock advances the clock, starts the countdown of new orphan locks, and removes the
+// expired ones. Locks that do not fit in the entry's step budget are left for the next
+// AdvanceClock.
 func (s *State) advanceClock(op *statepb.AdvanceClock) {
 	v := &s.cur
 	if time.Duration(op.From) != v.clock || op.By <= 0 {
 		return
 	}
+
 	v.clock, v.clockSetAt = v.clock+min(time.Duration(op.By), MaxHoldDuration, maxClock-v.clock), s.commandTime
 	for p, ok := v.orphans.byExpiry.Min(); ok && p.Options.expiresAt <= v.clock && s.hasSteps(); p, ok = v.orphans.byExpiry.Min() {
 		if t := *p.Options; t.expiresAt == 0 {
@@ -80,7 +86,8 @@ func (s *State) advanceClock(op *statepb.AdvanceClock) {
 			s.replaceHoldOptions(p, &t)
 			continue
 		}
-		if p.Key() != 0 && p.Mode.Writes() { // its holder never finished
+
+		if p.Key() != 0 && p.Mode.Writes() { // the holder may have left its update half done
 			s.markInvalid(p.Ino, 0)
 		}
 		s.spendSteps(stepChange * int(1+v.depth(p.Ino)))
@@ -89,8 +96,9 @@ func (s *State) advanceClock(op *statepb.AdvanceClock) {
 	}
 }
 
-// resetKeyedLockExpiry gives all keyed locks their full time again. Their holders may have reclaimed
-// them after the snapshot that is being restored.
+// resetKeyedLockExpiry restarts the countdown of every keyed lock after a restore. Their holders
+// may have reclaimed them after the snapshot was taken, so the saved expiry times could be too
+// early.
 func (s *State) resetKeyedLockExpiry() {
 	for p := range s.View().AllPersistentLocks() {
 		if p.Key() != 0 {

@@ -1,4 +1,5 @@
-// Frozen: the results and steps of this file belong to the format level. See "Caveats" in doc.go.
+// Frozen: the results and step counts of the code in this file are part of the format level, and
+// must not change. See "Caveats" in doc.go.
 
 package state
 
@@ -7,16 +8,19 @@ import (
 	"slices"
 )
 
-// One user can make thousands of deadlocks at once. With [View.BoundsEntryWork], that of another
-// user neither waits for their searches, nor finds the list of suspicions full.
+// One user can create thousands of deadlocks simultaneously. With [View.BoundsEntryWork], this file
+// ensures that they neither delay the detection of another user's deadlock nor fill up the list of
+// suspicions.
 
 const (
-	// Beyond this many suspicions, the room is for users with fewer than fewUserSuspicions.
+	// Once there are maxSharedSuspicions suspicions, the remaining capacity is reserved for users
+	// with fewer than fewUserSuspicions.
 	maxSharedSuspicions = maxSuspicions * 3 / 4
 	fewUserSuspicions   = 32
 )
 
-// HasManySuspicions reports whether the waits of a user are in a crowd of suspected cycles.
+// HasManySuspicions reports whether a user is involved in at least fewUserSuspicions suspected
+// deadlocks.
 func (v *View) HasManySuspicions(uid uint32) bool {
 	count := 0
 	return slices.ContainsFunc(v.suspicions, func(x *Suspicion) bool {
@@ -27,19 +31,21 @@ func (v *View) HasManySuspicions(uid uint32) bool {
 	})
 }
 
-// usersOf returns the users at the two ends of a cycle. They stand for all, since it may be long.
+// usersOf returns the users of the first and last waits in a cycle. A suspicion is attributed to
+// just these two, because a cycle can be long.
 func (v *View) usersOf(x *Suspicion) (first, last uint32) {
 	return v.Report(x.Links[0].Wait).UID, v.Report(x.Links[len(x.Links)-1].Wait).UID
 }
 
-// isSweeping reports whether a sweep is due and has room for what it may find. A sweep also makes
-// up for the searches that had no room.
+// isSweeping reports whether a sweep (a search from every wait) is pending and the list of
+// suspicions can hold the results of another batch. A sweep also catches up on the searches that
+// were skipped while the list was full.
 func (v *View) isSweeping() bool {
 	return v.sweep.passes > 0 && len(v.suspicions)+sweepBatchSize <= maxSharedSuspicions
 }
 
-// userSuspicions counts the suspicions of each user during a series of searches, in which none
-// ends.
+// userSuspicions counts suspicions per user. It is valid for one batch of searches, during which
+// suspicions are added but never removed.
 type userSuspicions struct {
 	counted int
 	byUser  map[uint32]int
@@ -64,7 +70,8 @@ func (u *userSuspicions) hasCapacity(v *View, uid uint32) bool {
 	return u.byUser[uid] < fewUserSuspicions && len(v.suspicions) < maxSuspicions
 }
 
-// orderSearchesByUser puts the searches of users with few of them first.
+// orderSearchesByUser sorts the search queue so that users with the fewest pending searches go
+// first.
 func (s *State) orderSearchesByUser() {
 	users, counts := make(map[ReportKey]uint32, len(s.searchQueue)), make(map[uint32]int)
 	for _, k := range s.searchQueue {

@@ -1,4 +1,5 @@
-// Frozen: the results and steps of this file belong to the format level. See "Caveats" in doc.go.
+// Frozen: the results and step counts of the code in this file are part of the format level, and
+// must not change. See "Caveats" in doc.go.
 
 package state
 
@@ -8,20 +9,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// If a thousand readers convert to EX, or ask for EX on the directory above, each pair of them is a
-// cycle. Several crowds may also wait for each other. A search would pass all their locks for each
-// wait. It could also lead every cycle through one young wait, whose end as the victim would start
-// all searches again. So the state first guesses a cycle and checks only its links. It tries
-// another wait of the same queue, and then one from each queue of the newest suspicion.
+// If a thousand readers all convert to EX, or request EX on the parent directory, every pair of
+// them forms a cycle. Several crowds may also wait for each other. A full search would scan all
+// their locks once per wait. It could also route every cycle through one young wait, and refusing
+// that victim would restart all the searches. The state therefore first guesses a cycle and checks
+// only its links. It tries another wait in the same queue, and then one wait from each queue in the
+// newest suspicion.
 //
-// A ring of more than 4,096 processes, or of more than 64 crowds, still costs one long search for
-// each wait. Every wait gets a search if the cluster has more than about 100,000 waits, or if their
-// processes have more than about 250,000 locks.
+// Known limits: a ring of more than 4,096 processes, or of more than 64 crowds, still costs one
+// long search per wait. Every wait gets a search if the cluster has more than about 100,000 waits,
+// or if their processes hold more than about 250,000 locks.
 
-// maxGuessedLinks is the length of the longest suspicion from which a cycle is guessed.
+// maxGuessedLinks is the length of the longest suspicion that is used as a pattern for guessing
+// another cycle.
 const maxGuessedLinks = 64
 
-// cycleGuess looks for a cycle through one wait without a search.
+// cycleGuess looks for a cycle through one wait by trying likely candidates instead of searching.
 type cycleGuess struct {
 	state      *State
 	wait       *Report
@@ -29,9 +32,10 @@ type cycleGuess struct {
 	releasable map[ReportKey]bool
 }
 
-// guessCycle returns a cycle through a wait, or nil if the guesses fail. The first cycle of a wait
-// may have rejected dependencies, so that a denial does not cost a crowd its oldest wait as a
-// partner. If that cycle is denied too, the wait gets another search.
+// guessCycle returns a cycle through w, or nil if the guesses fail. If w is not in any suspicion
+// yet, the cycle may include dependencies that a host has rejected. Otherwise a single rejection
+// would stop a whole crowd from pairing with its oldest wait. If that cycle is rejected too, w gets
+// another search.
 func (s *State) guessCycle(w *Report, rejected map[waitEdge]bool, releasable map[ReportKey]bool) []CycleLink {
 	if w.Kind == ReportRange || !s.cur.BoundsEntryWork() {
 		return nil
@@ -59,7 +63,8 @@ func (g *cycleGuess) tryKnownPatterns() []CycleLink {
 	return links
 }
 
-// followQueues returns a cycle that passes the queues of a model in their order, or nil.
+// followQueues returns a cycle through g.wait that visits the same queues as model, in the same
+// order, or nil if it finds none.
 func (g *cycleGuess) followQueues(model []CycleLink) (links []CycleLink) {
 	from := g.wait
 	for i := 0; i < len(model)+len(links); i++ {
@@ -78,9 +83,9 @@ func (g *cycleGuess) followQueues(model []CycleLink) (links []CycleLink) {
 	return nil
 }
 
-// findPartner returns a wait in the queue of k on which another one depends, or nil. Each cycle is
-// to have a victim of its own. So it takes the oldest wait of the queue if that would not be the
-// victim, and else the one after k.
+// findPartner returns a wait in the same queue as k that from depends on, or nil. To give each
+// cycle a different victim, it prefers the queue's oldest wait if that would not be the victim, and
+// otherwise the wait after k.
 func (g *cycleGuess) findPartner(from *Report, k ReportKey) (*Report, CycleLink) {
 	oldest := g.state.firstWaitFrom(ReportKey{Ino: k.Ino, Session: k.Session})
 	partners := [...]*Report{oldest, g.state.firstWaitFrom(ReportKey{Ino: k.Ino, Session: k.Session, ID: k.ID + 1})}
@@ -99,7 +104,8 @@ func (g *cycleGuess) findPartner(from *Report, k ReportKey) (*Report, CycleLink)
 	return nil, CycleLink{}
 }
 
-// link returns the link between two waits, if it finds one that no host has denied.
+// link returns a link from one wait to another, if it finds a dependency between them that no host
+// has rejected.
 func (g *cycleGuess) link(from, to *Report) (_ CycleLink, counts bool) {
 	h := g.state.findBlocker(from, to)
 	if h == nil || g.releasable[h.ReportKey] || g.rejected[waitEdge{h.ReportKey, to.ReportKey}] {
@@ -108,7 +114,7 @@ func (g *cycleGuess) link(from, to *Report) (_ CycleLink, counts bool) {
 	return CycleLink{Wait: from.ReportKey, Cause: CauseLock, Blocker: h.ReportKey}, true
 }
 
-// firstWaitFrom returns the wait with a key or else the next one, or nil.
+// firstWaitFrom returns the first wait whose key is at least k, or nil.
 func (s *State) firstWaitFrom(k ReportKey) (first *Report) {
 	s.reportIndex.allWaits.AscendGreaterOrEqual(&Report{ReportKey: k}, func(w *Report) bool {
 		first = w
@@ -117,8 +123,9 @@ func (s *State) firstWaitFrom(k ReportKey) (first *Report) {
 	return first
 }
 
-// canGuessNext reports whether the searches have come to a crowd whose cycles can be guessed. That
-// is cheaper than the pass over all waits that drops needless searches.
+// canGuessNext reports whether a cycle can be guessed for the next pending search. If so, that wait
+// is probably part of a crowd, and guessing is cheaper than running dropNeedlessSearches over all
+// waits.
 func (s *State) canGuessNext() bool {
 	next := s.cur.sweep.next
 	if len(s.searchQueue) > 0 {
@@ -128,13 +135,14 @@ func (s *State) canGuessNext() bool {
 	return w != nil && s.guessCycle(w, nil, nil) != nil
 }
 
-// findBlocker returns a lock of another wait's process that blocks w, or nil. It looks at a few
-// only, first at the one that the other wait converts. It leaves out the locks of w's waiting
-// parents, with which w is a cycle by itself.
+// findBlocker returns a lock of other's process that blocks w, or nil. It checks only up to
+// maxInspectedLocks locks, starting with the one that other is converting. It ignores locks held by
+// ancestors that are waiting for w's process to exit, because those form a cycle with w alone.
 func (s *State) findBlocker(w, other *Report) (blocker *Report) {
 	if w == other || w.Kind == ReportRange || (w.Flags|other.Flags)&queue.NoDlckWt != 0 {
 		return nil
 	}
+
 	p, looks := resourceMode{w.WaitsAt, w.neededMode()}, 0
 	visit := func(h *Report) bool {
 		looks++
@@ -144,6 +152,7 @@ func (s *State) findBlocker(w, other *Report) (blocker *Report) {
 		}
 		return blocker == nil && looks < maxInspectedLocks
 	}
+
 	if other.Kind == ReportConversion && len(other.HeldLocks) > 0 {
 		if h := s.cur.Report(other.HeldLocks[0]); h != nil && !h.IsWait() {
 			visit(h)
@@ -152,6 +161,7 @@ func (s *State) findBlocker(w, other *Report) (blocker *Report) {
 	if blocker == nil {
 		s.reportIndex.eachDelayedLock(&s.cur, other, visit)
 	}
+
 	s.searchSteps -= looks
 	return blocker
 }

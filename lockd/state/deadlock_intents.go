@@ -1,21 +1,23 @@
-// Frozen: the results and steps of this file belong to the format level. See "Caveats" in doc.go.
+// Frozen: the results and step counts of the code in this file are part of the format level, and
+// must not change. See "Caveats" in doc.go.
 
 package state
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// This file has the part of the search for cycles that follows the intents at a directory.
+// This file contains the part of deadlock detection that follows intents on a directory.
 
-// visitLocksBelow visits waits whose processes have conflicting intents at a directory: by a lock
-// below it, or by a wait below it that keeps the intents of the directories that it has passed. It
-// scans the waits, because there are fewer waits than locks and the locks of processes without a
-// wait do not matter.
+// visitLocksBelow visits the waits of processes that hold conflicting intents on the directory
+// where w is queued. Such an intent comes from a lock below the directory, or from a request queued
+// below it. The method scans waits rather than locks, because there are fewer of them and the locks
+// of a process that is not waiting cannot be part of a cycle.
 func (f *cycleFinder) visitLocksBelow(w *Report) {
 	p := resourceMode{w.WaitsAt, w.neededMode()}
 	n := f.state.cur.Node(p.ino)
 	if f.searchedBelow[p] || n == nil || !n.Dir || queue.Compatible(queue.CR, p.mode) && queue.Compatible(queue.CW, p.mode) {
 		return
 	}
+
 	all := true
 	visit := func(to *Report) bool {
 		f.stepsLeft--
@@ -29,6 +31,7 @@ func (f *cycleFinder) visitLocksBelow(w *Report) {
 		all = !f.visitByLocksBelow(w, to, p) && all
 		return f.canContinue()
 	}
+
 	if f.state.cur.BoundsEntryWork() {
 		f.state.reportIndex.allWaits.Ascend(func(to *Report) bool { return f.canContinue() && visit(to) })
 	} else {
@@ -40,12 +43,12 @@ func (f *cycleFinder) visitLocksBelow(w *Report) {
 	f.searchedBelow[p] = all
 }
 
-// visitByLocksBelow visits a wait if it delays a lock whose intent blocks w at the directory of p.
-// It reports whether it has left out such a lock as an own lock of w.
+// visitByLocksBelow visits the wait to if it delays the release of a lock whose intent blocks w on
+// the directory p.ino. It reports whether it skipped such a lock for belonging to w's process.
 //
-// A process may have thousands of waits and thousands of locks. With [View.BoundsEntryWork], one of
-// its locks stands for the others, unless the dependency by that one does not count. And
-// an inherited lock is left to visitLocks, so that its heirs do not each scan all waits.
+// A process may have thousands of waits and thousands of locks. With [View.BoundsEntryWork], only
+// its first blocking lock is followed, unless that dependency is rejected. Locks that w inherited
+// are left to visitLocks, so that their heirs do not each rescan all waits.
 func (f *cycleFinder) visitByLocksBelow(w, to *Report, p resourceMode) (hasSkipped bool) {
 	v := &f.state.cur
 	visit := func(h *Report) bool {
@@ -61,10 +64,12 @@ func (f *cycleFinder) visitByLocksBelow(w, to *Report, p resourceMode) (hasSkipp
 		}
 		return f.canContinue() && (!v.BoundsEntryWork() || !f.seen[to])
 	}
+
 	if !v.BoundsEntryWork() {
 		f.state.reportIndex.eachDelayedLock(v, to, visit)
 		return hasSkipped
 	}
+
 	if f.seen[to] {
 		return false
 	}
@@ -78,26 +83,27 @@ func (f *cycleFinder) visitByLocksBelow(w, to *Report, p resourceMode) (hasSkipp
 	return hasSkipped
 }
 
-// lockAt is a lock, with a directory and the mode requested there.
+// lockAt is a map key that pairs a lock with a requested directory and mode.
 type lockAt struct {
 	lock *Report
 	resourceMode
 }
 
-// processAt is a process, with a directory and the mode requested there.
+// processAt is a map key that pairs a process with a requested directory and mode.
 type processAt struct {
 	hostProcess
 	resourceMode
 }
 
-// firstBlockingLock returns the first lock of a wait's process that blocksByIntent, or nil. It
-// remembers the result.
+// firstBlockingLock returns the first lock of the given wait's process whose intent conflicts with
+// p, or nil. It caches the result.
 func (f *cycleFinder) firstBlockingLock(of *Report, p resourceMode) *Report {
 	key := processAt{hostProcess{of.Session, of.Tgid}, p}
 	first, isKnown := f.firstLocks[key]
 	if isKnown {
 		return first
 	}
+
 	looks := 0
 	f.state.reportIndex.eachAcquiredLock(of, func(h *Report) bool {
 		looks++
@@ -106,6 +112,7 @@ func (f *cycleFinder) firstBlockingLock(of *Report, p resourceMode) *Report {
 		}
 		return first == nil && looks < f.stepsLeft
 	})
+
 	f.stepsLeft -= looks
 	if looks > 1 {
 		f.firstLocks[key] = first
@@ -113,16 +120,16 @@ func (f *cycleFinder) firstBlockingLock(of *Report, p resourceMode) *Report {
 	return first
 }
 
-// blocksByIntent reports whether a lock is below the directory of p, and its intent conflicts with
-// p.mode.
+// blocksByIntent reports whether the lock r is below the directory p.ino, and its intent conflicts
+// with p.mode.
 func (r *Report) blocksByIntent(v *View, p resourceMode) bool {
 	intent := r.Mode.Intent()
 	return r.Ino != p.ino && intent != queue.None && r.Flags&queue.NoDlckBlk == 0 && !queue.Compatible(intent, p.mode) && v.isWithin(r.Ino, p.ino)
 }
 
-// keepsIntent reports whether a wait below a directory keeps its intent there while another wait
-// needs the directory. If the other wait belongs to another host, the request retreats and gives
-// the intent back (table/retreat.go), unless its owner has a lock of the directory or below it.
+// keepsIntent reports whether the wait to, which is queued below dir, keeps its intent on dir while
+// w waits for dir. It always does if both are on the same host. Otherwise it backs off and releases
+// the intent (table/retreat.go), unless its owner holds a lock on or below dir.
 func (f *cycleFinder) keepsIntent(w, to *Report, dir uint64) bool {
 	keeps := to.Session == w.Session
 	if !keeps {

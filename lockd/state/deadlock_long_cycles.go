@@ -1,12 +1,13 @@
-// Frozen: the results and steps of this file belong to the format level. See "Caveats" in doc.go.
+// Frozen: the results and step counts of the code in this file are part of the format level, and
+// must not change. See "Caveats" in doc.go.
 
 package state
 
 import "slices"
 
-// longCycles has the waits of the long cycles that a series of searches knows, and for each whether
-// its cycle is free of rejected dependencies. Otherwise a ring of a thousand processes would be
-// found a thousand times.
+// longCycles records the waits in the long cycles already known to a batch of searches, so that a
+// ring of a thousand processes is not found a thousand times. The value is true if the wait's cycle
+// has no dependency that a host has rejected.
 type longCycles map[ReportKey]bool
 
 func (c longCycles) add(v *View, links []CycleLink, isUndenied bool) {
@@ -17,7 +18,8 @@ func (c longCycles) add(v *View, links []CycleLink, isUndenied bool) {
 	}
 }
 
-// addDenied adds the denied suspicions that cannot be out of date, since only locks link them.
+// addDenied adds the long suspicions that a host has declined to confirm because a lock can still
+// be released. It adds only those linked entirely by locks, which cannot be out of date.
 func (c longCycles) addDenied(v *View) {
 	for _, x := range v.suspicions {
 		if len(x.Links) > maxGuessedLinks && slices.ContainsFunc(x.Replies, SuspicionReply.canRelease) &&

@@ -1,18 +1,19 @@
-// Frozen: the results and steps of this file belong to the format level. See "Caveats" in doc.go.
+// Frozen: the results and step counts of the code in this file are part of the format level, and
+// must not change. See "Caveats" in doc.go.
 
 package state
 
 // DeadlockRecord describes a confirmed deadlock. It is immutable.
 type DeadlockRecord struct {
 	ID           uint64
-	Index        uint64 // of the entry that confirmed it
-	Time         int64  // the time of that entry's command
-	OmittedCount int    // the number of parties beyond maxParties, which are omitted
+	Index        uint64 // log index of the entry that confirmed it
+	Time         int64  // timestamp of the confirming command, in ns since 1970
+	OmittedCount int    // number of members dropped beyond maxDeadlockMembers
 	Members      []DeadlockMember
 }
 
-// DeadlockMember is a wait in a deadlock, with the lock or wait that blocks it. The blocker belongs to the
-// next party, and for the last party to the first one. The first party is the victim.
+// DeadlockMember is one wait in a deadlock, together with the lock or wait that blocks it. The
+// blocker belongs to the next member, wrapping around at the end. The first member is the victim.
 type DeadlockMember struct {
 	Wait        *Report
 	Host        string
@@ -21,12 +22,12 @@ type DeadlockMember struct {
 	BlockerHost string
 }
 
-// Deadlocks returns the last confirmed deadlocks, the newest last.
+// Deadlocks returns the most recent confirmed deadlocks, oldest first.
 func (v *View) Deadlocks() []*DeadlockRecord { return v.deadlocks }
 
-// withoutHeldLocks returns the report without the lists of held locks. With thousands of locks for
-// each party, the record in a snapshot would exceed maxRecord. The first of HeldLocks stays: it is
-// the lock that a conversion converts.
+// withoutHeldLocks returns the report without its lists of held locks. With thousands of locks per
+// member, a deadlock record would exceed maxRecord in a snapshot. The first of HeldLocks is kept,
+// because for a conversion it is the lock being converted.
 func (r *Report) withoutHeldLocks() *Report {
 	if r == nil || len(r.HeldLocks)+len(r.HeldByParents) == 0 {
 		return r

@@ -1,4 +1,5 @@
-// Frozen: the results and steps of this file belong to the format level. See "Caveats" in doc.go.
+// Frozen: the results and step counts of the code in this file are part of the format level, and
+// must not change. See "Caveats" in doc.go.
 
 package state
 
@@ -11,30 +12,29 @@ import (
 
 // This file confirms deadlocks. deadlock_victim.go then chooses the wait that is refused.
 //
-// A suspicion is a cycle of waits that the reports show. Reports arrive late, so each host in the
-// cycle must confirm, in one round, that its links are correct and that none of its processes in
-// the cycle can release the lock concerned:
+// A suspicion is a wait cycle found in the reports. Reports can be stale, so every host in the
+// cycle must confirm, within the same round, that its links are correct and that none of its
+// processes in the cycle can still release the lock involved:
 //
 //	cycle found ──► CycleSuspected
-//	  ├─ all hosts answer "stuck" ──► DeadlockFound: the youngest wait is the victim
-//	  ├─ a host answers "not stuck" ──► the suspicion stays, and the search looks for other
-//	  │    │                            cycles, without the denied locks or, if they are wrong,
-//	  │    │                            queue positions
-//	  │    └─ the same host answers "stuck" later ──► CycleSuspected again, with a new round
+//	  ├─ all hosts reply "stuck" ──► DeadlockFound: the youngest wait is the victim
+//	  ├─ a host replies "not stuck" ──► the suspicion stays, and the search looks for other
+//	  │    │                            cycles that avoid the rejected locks or queue positions
+//	  │    └─ the same host later replies "stuck" ──► CycleSuspected again, with a new round
 //	  ├─ a host whose wait is behind another host's gains a lock
 //	  │    ──► CycleSuspected again, with a new round
-//	  └─ one of its waits or locks ends ──► the suspicion ends
+//	  └─ one of its waits or locks goes away ──► the suspicion is dropped
 //
-// A wait or lock that existed before the suspicion and still exists when its host confirms it
-// existed all the time in between. So there was a moment at which the whole cycle existed.
+// A wait or lock that existed before the suspicion, and still exists when its host confirms it,
+// must have existed throughout. So there was a moment when the whole cycle existed.
 
-// Cause is the kind of thing that blocks a wait.
+// Cause says what blocks a wait in a deadlock cycle.
 type Cause uint8
 
 const (
-	CauseLock  Cause = iota + 1 // a lock of the process of the next wait
-	CauseWait                   // the next wait, which is ahead
-	CauseRange                  // a byte range of the process of the next wait
+	CauseLock  Cause = iota + 1 // a lock held by the next wait's process
+	CauseWait                   // the next wait, which is queued ahead
+	CauseRange                  // a byte range held by the next wait's process
 )
 
 // CycleLink is one wait of a cycle with the lock or wait that blocks it. The wait of the next link
@@ -43,46 +43,50 @@ type CycleLink struct {
 	Wait       ReportKey
 	Cause      Cause
 	Blocker    ReportKey // the lock or wait; for a byte range only Ino and Session are set
-	BlockerPID uint32    // for a byte range: the process that has it
+	BlockerPID uint32    // for a byte range, the process that holds it
 }
 
-// Suspicion is a cycle that its hosts have yet to confirm. It is immutable.
+// Suspicion is a suspected deadlock: a wait cycle that the hosts involved have not yet confirmed.
+// It is immutable.
 type Suspicion struct {
 	ID      uint64
 	Round   uint64
-	Links   []CycleLink // beginning with the wait that has the lowest key
+	Links   []CycleLink // starts with the wait that has the lowest key
 	Replies []SuspicionReply
 }
 
-// SuspicionReply is the answer of a host in the current round.
+// SuspicionReply is one host's reply to a suspicion in the current round.
 type SuspicionReply struct {
 	Session uint64
-	// all links of the host are correct, and none of its processes in the cycle can release its
-	// lock
+	// Stuck means that all of the host's links are correct, and none of its processes in the cycle
+	// can release the lock involved.
 	Stuck bool
-	Wrong bool // a link of the host is not correct, such as the order in a queue
-	// Bit i is set if the lock of link i can be released. With 0, any lock of the host may be.
+	Wrong bool // one of the host's links is incorrect, such as a queue position
+	// Bit i is set if the lock in link i can still be released. Zero means that it could be any of
+	// the host's locks.
 	ReleasableLinks uint64
 }
 
-// MaxReleasableLinks is the length of the longest cycle for which a host sets FreeLinks.
+// MaxReleasableLinks is the length of the longest cycle for which a host can set
+// SuspicionReply.ReleasableLinks.
 const MaxReleasableLinks = 64
 
 func (a SuspicionReply) canRelease() bool { return !a.Stuck && !a.Wrong }
 
 const (
 	maxSuspicions      = 1024
-	maxDeadlocks       = 32  // records that the state keeps
-	maxDeadlockMembers = 256 // of one record
+	maxDeadlocks       = 32  // deadlock records kept in the state
+	maxDeadlockMembers = 256 // members kept per record
 )
 
 // Suspicions returns the suspicions, ordered by ID.
 func (v *View) Suspicions() []*Suspicion { return v.suspicions }
 
-// HasDeferredSearch reports whether a search for deadlocks waits for an entry of the leader.
+// HasDeferredSearch reports whether deadlock detection has unfinished work, for which the leader
+// must propose another entry.
 func (v *View) HasDeferredSearch() bool { return len(v.deferredSearches) > 0 || v.isSweeping() }
 
-// Suspicion returns the suspicion with this ID, or nil if it has ended.
+// Suspicion returns the suspicion with this ID, or nil if it no longer exists.
 func (v *View) Suspicion(id uint64) *Suspicion {
 	i, ok := v.findSuspicion(id)
 	if !ok {
@@ -109,7 +113,7 @@ func (x *Suspicion) includes(k ReportKey) bool {
 	return slices.ContainsFunc(x.Links, func(l CycleLink) bool { return l.Wait == k || l.Cause != CauseRange && l.Blocker == k })
 }
 
-// replyOf returns the answer of a session in the current round, if there is one.
+// replyOf returns a session's reply in the current round, if it has sent one.
 func (x *Suspicion) replyOf(session uint64) (a SuspicionReply, given bool) {
 	i := slices.IndexFunc(x.Replies, func(a SuspicionReply) bool { return a.Session == session })
 	if i < 0 {
@@ -120,6 +124,7 @@ func (x *Suspicion) replyOf(session uint64) (a SuspicionReply, given bool) {
 
 // addSuspicion adds a suspicion for a cycle, unless there is one already.
 func (s *State) addSuspicion(links []CycleLink) {
+	// Rotate the cycle into a canonical form, so that duplicates compare equal.
 	first := 0
 	for i := range links {
 		if links[i].Wait.compare(links[first].Wait) < 0 {
@@ -127,18 +132,21 @@ func (s *State) addSuspicion(links []CycleLink) {
 		}
 	}
 	links = append(links[first:len(links):len(links)], links[:first]...)
+
 	known := slices.ContainsFunc(s.cur.suspicions, func(x *Suspicion) bool { return slices.Equal(x.Links, links) })
 	if known || len(s.cur.suspicions) >= maxSuspicions {
 		return
 	}
-	// The ID is never used again, so a late answer cannot be mistaken for one to another suspicion.
+
+	// IDs are never reused, so a late reply cannot be mistaken for a reply to another suspicion.
 	x := &Suspicion{ID: s.entryIndex<<suspicionBits | s.suspicionCount, Round: 1, Links: links}
 	s.suspicionCount++
 	s.setSuspicions(append(slices.Clone(s.cur.suspicions), x))
 	s.emit(Change{Kind: CycleSuspected, ID: x.ID})
 }
 
-// suspicionBits is the number of low bits of an ID that count the suspicions of one entry.
+// suspicionBits is the number of low bits in a suspicion ID that number the suspicions within one
+// entry. The high bits are the entry's index.
 const suspicionBits = 16
 
 func (s *State) setSuspicions(list []*Suspicion) {
@@ -153,13 +161,14 @@ func (s *State) replaceSuspicion(x *Suspicion) {
 	s.setSuspicions(list)
 }
 
-// dropSuspicionsWith ends the suspicions that include a removed report, and schedules searches for
-// other cycles through their remaining waits.
+// dropSuspicionsWith drops the suspicions that include the removed report k, and schedules searches
+// for other cycles through their remaining waits.
 func (s *State) dropSuspicionsWith(k ReportKey) {
 	s.spendSteps(s.cur.linkCount())
 	if !slices.ContainsFunc(s.cur.suspicions, func(x *Suspicion) bool { return x.includes(k) }) {
 		return
 	}
+
 	var rest []*Suspicion
 	for _, x := range s.cur.suspicions {
 		if !x.includes(k) {
@@ -189,9 +198,9 @@ func (s *State) searchOtherCycles(x *Suspicion) {
 	}
 }
 
-// rejectedEdges returns the dependencies that hosts did not confirm, or nil if there are none. They
-// lead from a lock or byte range that can still be released, or from a wait to one that is not
-// really ahead of it.
+// rejectedEdges returns the dependencies that hosts have declined to confirm, or nil if there are
+// none. Each starts at a lock or byte range that can still be released, or links a wait to one that
+// is not actually ahead of it.
 func (s *State) rejectedEdges() (rejected map[waitEdge]bool) {
 	for _, x := range s.cur.suspicions {
 		for _, a := range x.Replies {
@@ -205,7 +214,8 @@ func (s *State) rejectedEdges() (rejected map[waitEdge]bool) {
 				edge := x.edge(i)
 				rejected[edge] = true
 				if a.ReleasableLinks != 0 {
-					// else the cycle would return by a place in the queue, and be ended at once
+					// Also reject the direct edge between the two waits. Otherwise the same cycle
+					// would be found again through their queue positions, and broken immediately.
 					rejected[waitEdge{x.Links[i].Wait, edge.to}] = true
 				}
 			}
@@ -214,16 +224,16 @@ func (s *State) rejectedEdges() (rejected map[waitEdge]bool) {
 	return rejected
 }
 
-// selfWaitLock returns the lock of a cycle with a single wait: the holder of the lock waits for the
-// exit of the very process that waits for the lock.
+// selfWaitLock returns the lock in a cycle that consists of a single wait. In such a cycle, the
+// lock's holder is waiting for the exit of the very process that is requesting the lock.
 func (x *Suspicion) selfWaitLock() (lock ReportKey, ok bool) {
 	return x.Links[0].Blocker, len(x.Links) == 1 && x.Links[0].Cause == CauseLock
 }
 
-// releasableLocks returns the locks of selfWaitLock that can still be released, according to their
-// host. While that is so, no other cycle through such a lock is a deadlock, and the search ignores
-// the lock. There may be thousands of them: a shell can hold the lock for which all its children
-// wait.
+// releasableLocks returns the locks in single-wait cycles (see selfWaitLock) that their host says
+// can still be released. While that is true, no other cycle through such a lock is a deadlock, so
+// the search ignores the lock. This can save thousands of suspicions, for example when a shell
+// holds a lock that all its children are waiting for.
 func (s *State) releasableLocks() (releasable map[ReportKey]bool) {
 	for _, x := range s.cur.suspicions {
 		if lock, ok := x.selfWaitLock(); ok && slices.ContainsFunc(x.Replies, SuspicionReply.canRelease) {
@@ -236,8 +246,8 @@ func (s *State) releasableLocks() (releasable map[ReportKey]bool) {
 	return releasable
 }
 
-// searchReleasedLocks schedules the searches that releasableLocks had prevented for the lock of a
-// suspicion.
+// searchReleasedLocks schedules the searches that were suppressed while x's lock was among the
+// releasableLocks.
 func (s *State) searchReleasedLocks(x *Suspicion) {
 	if lock, ok := x.selfWaitLock(); ok {
 		if h := s.cur.Report(lock); h != nil {
@@ -246,7 +256,7 @@ func (s *State) searchReleasedLocks(x *Suspicion) {
 	}
 }
 
-// edge returns the dependency that a link stands for.
+// edge returns the edge in the wait-for graph that corresponds to link i.
 func (x *Suspicion) edge(i int) waitEdge {
 	l := &x.Links[i]
 	if l.Cause == CauseWait {
@@ -255,13 +265,13 @@ func (x *Suspicion) edge(i int) waitEdge {
 	return waitEdge{l.Blocker, x.Links[(i+1)%len(x.Links)].Wait}
 }
 
-// rejectedLinks returns the indexes of the links that a host did not confirm, at least one. It
-// takes the first of these groups that is not empty:
+// rejectedLinks returns the indexes of the links that a negative reply rejects. It picks the first
+// non-empty group of the following, so there is always at least one:
 //
-//  1. if the host answered Wrong, the links from its waits to the waits ahead of them
-//  2. the links that it has named
-//  3. the links to its locks and byte ranges
-//  4. all links with its waits, of which the host will soon send new reports
+//  1. if the host replied Wrong, the links from its waits to the waits ahead of them
+//  2. the links listed in ReleasableLinks
+//  3. the links to the host's locks and byte ranges
+//  4. all links involving the host's waits, for which it will soon send new reports
 func (x *Suspicion) rejectedLinks(a SuspicionReply) (links []int) {
 	for _, denies := range []func(i int, l *CycleLink) bool{
 		func(_ int, l *CycleLink) bool { return a.Wrong && l.Cause == CauseWait && l.Wait.Session == a.Session },
@@ -281,7 +291,8 @@ func (x *Suspicion) rejectedLinks(a SuspicionReply) (links []int) {
 	return links
 }
 
-// confirmSuspicion records a host's answer to a suspicion.
+// confirmSuspicion records a host's reply to a suspicion, and picks a victim once all hosts have
+// confirmed it.
 func (s *State) confirmSuspicion(op *statepb.Confirm, done *Change) {
 	done.ID = op.Suspicion
 	old := s.cur.Suspicion(op.Suspicion)
@@ -293,18 +304,23 @@ func (s *State) confirmSuspicion(op *statepb.Confirm, done *Change) {
 		done.Code = Invalid
 		return
 	case op.Round != old.Round:
-		done.Code = Stale // a new round has begun
+		done.Code = Stale // a new round has started
 		return
 	}
+
 	was, given := old.replyOf(done.Session)
 	if given && (was.Stuck || !op.Stuck) {
 		return
 	}
+
 	x := *old
 	answer := SuspicionReply{Session: done.Session, Stuck: op.Stuck, Wrong: op.Wrong && !op.Stuck}
 	if answer.canRelease() && s.cur.BoundsEntryWork() {
 		answer.ReleasableLinks = op.FreeLinks
 	}
+
+	// A host that replied "not stuck" has changed its mind. The other hosts' replies may be
+	// outdated by now, so they must all confirm again in a new round.
 	if given {
 		x.Round++
 		x.Replies = []SuspicionReply{answer}
@@ -312,6 +328,7 @@ func (s *State) confirmSuspicion(op *statepb.Confirm, done *Change) {
 	} else {
 		x.Replies = append(slices.Clone(old.Replies), answer)
 	}
+
 	s.replaceSuspicion(&x)
 	switch {
 	case !op.Stuck:
@@ -323,9 +340,9 @@ func (s *State) confirmSuspicion(op *statepb.Confirm, done *Change) {
 	}
 }
 
-// restartRounds begins a new round for each suspicion in which a wait of the session is behind
-// another host's at a resource where the session has just gained a lock. The host may have
-// confirmed its part before it knew of the grant, and the wait may be over.
+// restartRounds is called when a session gains a lock on ino. It starts a new round for each
+// suspicion in which one of that session's waits is queued there behind another host's. The host
+// may have confirmed the cycle before it learned of the grant, and the wait may now be over.
 func (s *State) restartRounds(ino, session uint64) {
 	s.spendSteps(s.cur.linkCount())
 	doubtful := func(l CycleLink) bool {
@@ -343,7 +360,7 @@ func (s *State) restartRounds(ino, session uint64) {
 	}
 }
 
-// isConfirmed reports whether all hosts have answered "stuck" in the current round.
+// isConfirmed reports whether all hosts have replied "stuck" in the current round.
 func (x *Suspicion) isConfirmed() bool {
 	return !slices.ContainsFunc(x.sessions(), func(session uint64) bool {
 		a, _ := x.replyOf(session)

@@ -1,4 +1,5 @@
-// Frozen: the results and steps of this file belong to the format level. See "Caveats" in doc.go.
+// Frozen: the results and step counts of the code in this file are part of the format level, and
+// must not change. See "Caveats" in doc.go.
 
 package state
 
@@ -7,8 +8,8 @@ import (
 	"slices"
 )
 
-// chooseVictim makes the youngest wait of a confirmed cycle its victim, unless the queues have
-// changed in the meantime.
+// chooseVictim breaks a confirmed deadlock by making its youngest wait the victim. If the queues
+// have changed so that the cycle no longer exists, it drops the suspicion instead.
 func (s *State) chooseVictim(x *Suspicion) {
 	victim := 0
 	for i := range x.Links {
@@ -22,6 +23,7 @@ func (s *State) chooseVictim(x *Suspicion) {
 			victim = i
 		}
 	}
+
 	c := s.cur.describeDeadlock(x, victim)
 	c.Index, c.Time = s.entryIndex, s.commandTime
 	keep := s.cur.deadlocks
@@ -30,12 +32,13 @@ func (s *State) chooseVictim(x *Suspicion) {
 	}
 	s.cur.deadlocks = append(slices.Clone(keep), c)
 	s.changedParts |= partRest
+
 	k := x.Links[victim].Wait
 	s.emit(Change{Kind: DeadlockFound, ID: x.ID, Session: k.Session, Ino: k.Ino, Owner: k.ID, Wanted: c.Members[0].Wait.Mode})
 	s.dropReport(k)
 }
 
-// isYounger reports whether a began to wait after b, by the clocks of their hosts.
+// isYounger reports whether a started waiting after b, according to their hosts' clocks.
 func isYounger(a, b *Report) bool {
 	return cmp.Or(cmp.Compare(a.Since, b.Since), cmp.Compare(a.FirstIndex, b.FirstIndex), cmp.Compare(a.ID, b.ID),
 		cmp.Compare(a.Session, b.Session)) > 0

@@ -1,4 +1,5 @@
-// Frozen: the results and steps of this file belong to the format level. See "Caveats" in doc.go.
+// Frozen: the results and step counts of the code in this file are part of the format level, and
+// must not change. See "Caveats" in doc.go.
 
 package state
 
@@ -6,7 +7,7 @@ import "math"
 
 // digraph is a directed graph. The zero value is empty.
 type digraph struct {
-	lastEdge []int32 // of each vertex: an index in edges, or -1
+	lastEdge []int32 // per vertex: index in edges of its newest edge, or -1
 	edges    []digraphEdge
 }
 
@@ -28,14 +29,16 @@ func (g *digraph) addEdge(from, to vertex) {
 	g.lastEdge[from] = int32(len(g.edges) - 1)
 }
 
-// findCycles reports for each vertex whether a cycle passes through it. It finds the strongly
-// connected components by Tarjan's method, and so follows each edge once.
+// findCycles reports for each vertex whether a cycle passes through it. It uses Tarjan's strongly
+// connected components algorithm, and so follows each edge once.
 func (g *digraph) findCycles() (isInCycle []bool) {
 	const finished = math.MaxInt32
 	isInCycle = make([]bool, len(g.lastEdge))
 	var open []vertex // visited vertices whose component is not complete
-	// the lowest position in open, from 1, that a vertex is known to reach; 0: it was not visited
+	// lowest is each vertex's low-link: the lowest 1-based position in open that it is known to
+	// reach, or 0 if it has not been visited.
 	lowest := make([]int32, len(g.lastEdge))
+
 	var visit func(v vertex)
 	visit = func(v vertex) {
 		open = append(open, v)
@@ -48,6 +51,7 @@ func (g *digraph) findCycles() (isInCycle []bool) {
 			}
 			lowest[v] = min(lowest[v], lowest[to])
 		}
+
 		if lowest[v] < own {
 			return
 		}
@@ -57,6 +61,7 @@ func (g *digraph) findCycles() (isInCycle []bool) {
 		}
 		open = open[:own-1]
 	}
+
 	for v := range lowest {
 		if lowest[v] == 0 {
 			visit(vertex(v))

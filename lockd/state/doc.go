@@ -2,15 +2,16 @@
 // directories with their values and attributes, the sessions of the hosts, the locks that sessions
 // hold and wait for, byte-range locks, and the list of the cluster's hosts.
 //
-//	log entry ──► State.Apply ──► []Change   the results in order: grants, recalls, answers, events
+//	log entry ──► State.Apply ──► []Change   in order: grants, recalls, command results, events
 //	                  │
 //	                  ▼
 //	                State ──► State.View     an immutable copy in O(1), for reads, listings and
 //	                                         snapshots
 //
-// Every host applies the same entries in the same order, so every host reaches the same state and
-// the same changes. Therefore the package uses no clock, randomness, goroutine or map order, and no
-// I/O except to write and read snapshots. The only time is the one that a command carries.
+// Every host applies the same entries in the same order, and must arrive at the same state and the
+// same changes. The package therefore uses no clocks, randomness or goroutines, never depends on
+// map iteration order, and does no I/O except to write and read snapshots. Its only source of time
+// is the timestamps in commands.
 //
 // The Go API of this package has no compatibility promise.
 //
@@ -27,45 +28,45 @@
 //	attributes               attr.go, xattr*.go, fence.go, lock_delay.go
 //	hosts and sessions       host_list.go, session*.go, remote_notices.go
 //	host locks               host_lock_*.go, recall.go, grant_sequence.go
-//	persistent locks         persistent.go, orphan_lock.go, terms.go, hold_label.go, clock.go
+//	persistent locks         persistent.go, orphan_lock.go, hold_options.go, hold_label.go, clock.go
 //	byte-range locks         ranges.go, range_*.go
 //	deadlocks of processes   report*.go, deadlock_*.go, blockers_below.go, digraph.go
 //	snapshots                snapshot*.go
 //
 // # Sessions and locks
 //
-// A [Node] is a file or directory, and so a resource with its value block. A session is one run of
-// a host's daemon; its ID is never used again. Locks belong to sessions: a host shares its host
-// locks out to its processes by itself (package lockd/internal/table). The command Acquire raises a
-// host lock, Release lowers it, and the state recalls it when it blocks a request of another host.
-// Package lockd/queue has the rules of the queues.
+// A [Node] is a file or directory: a lockable resource with its value block. A [Session] represents
+// a host's daemon for as long as it keeps renewing; session IDs are never reused. Locks belong to
+// sessions, and each host grants locks to its own processes under these host locks (package
+// lockd/internal/table). The Acquire command raises a host lock, Release lowers it, and the state
+// recalls it when it blocks another host's request. Package lockd/queue implements the queuing
+// rules.
 //
-// Hosts also send a [Report] of each lock and wait of a process that is older than a short time.
-// The reports serve listings and the search for deadlocks, which follows reports, queues and byte
-// ranges. A cycle of waits is a [Suspicion] until all its hosts have confirmed it; then its
-// youngest wait becomes the victim.
+// Hosts also send a [Report] for each process lock or wait that lasts more than a short time.
+// Reports are used for listings and for deadlock detection, which follows reports, queues and byte
+// ranges. A wait cycle is a [Suspicion] until all hosts involved have confirmed it; its youngest
+// wait then becomes the victim.
 //
 // # Commands are applied exactly once
 //
-// The sequence number of a session's command must be that of the session's last command plus one. A
-// repeated command is ignored. A command after a gap changes nothing and is answered with [SeqGap],
-// and the host sends all commands from the gap on again. A command of a session that has ended is
-// answered with [CommandDone] and [NoSession]. Commands without a session are harmless when
-// repeated. [SeqGap] also answers the commands for which an entry has no steps left
-// (entry_steps.go).
+// Each session numbers its commands consecutively. A duplicate is ignored. A command that arrives
+// after a gap changes nothing and produces [SeqGap], which makes the host resend everything from
+// the gap onward. So does a command that exceeds the entry's step budget (entry_steps.go). A
+// command from a session that has ended produces [CommandDone] with [NoSession]. Commands without a
+// session are safe to repeat.
 //
 // # Recalls
 //
-// For each holder of a lock, the state knows the first request that the lock blocks, and the first
-// try among them. Whenever one of these two changes, the holder receives a [Recall] or
-// [RecallCancelled]. Each waiting request causes only one recall at a time, so a queue of a
-// thousand requests needs one recall for each hand-over and not a thousand.
+// For each lock holder, the state tracks the first ordinary request and the first try-lock that the
+// lock blocks. Whenever either changes, the holder receives a [Recall] or [RecallCancelled].
+// Requests further back cause no recalls, so a queue of a thousand requests needs one recall each
+// time the lock changes hands, not a thousand.
 //
 // # Tokens
 //
-// Each grant and each raise of a host lock takes the next number of one counter (Change.GrantSeq).
-// The counter only grows and is never below the index of the log entry. A token is
-// (View.TokenBase + GrantSeq) << 20 | the host's own count.
+// Every grant or raise of a host lock takes the next number from a single counter
+// (Change.GrantSeq). The counter only increases, and is never below the index of the log entry. A
+// fencing token is (View.TokenBase + GrantSeq) << 20 | the host's count of local grants.
 //
 // # Views and memory
 //
@@ -75,20 +76,21 @@
 // and the next change copies only the tree nodes on its path, so a view after every entry costs
 // little.
 //
-// TestMemory has the bytes of a file. A B-tree whose split nodes share an array, as tidwall/btree,
-// would keep replaced values in memory.
+// TestMemory records the memory cost of a file. A B-tree whose split nodes share an array, such as
+// tidwall/btree, would keep replaced values alive.
 //
-// Contended locks and sessions are written in place. They carry the epoch in which they were made,
-// and are cloned before a write once a view shares them. The queue of a contended lock is never
-// cloned, and no view reads it.
+// Contended locks and sessions are modified in place. Each records the epoch in which it was
+// created, and taking a view starts a new epoch, so one that a view shares is cloned before the
+// next write. A contended lock's queue is never cloned, and views never read it.
 //
 // # Caveats
 //
-// After an error of [State.Apply], this program cannot follow the log: the state must not be used
-// any further and the daemon must stop. Slices in a [Node] or [Change] are shared with the state
-// and must not be written to.
+// After [State.Apply] returns an error, this binary cannot follow the log: the state must not be
+// used again and the daemon must stop. Slices in a [Node] or [Change] are shared with the state and
+// must not be modified.
 //
-// The steps that an entry spends decide when its commands apply, and so which host gets a lock.
-// Therefore every charge of steps, and the whole search for deadlocks, belongs to the format level.
-// They may be moved and renamed, but never tuned. A panic is no result, so its cure needs no level.
+// The steps that an entry spends determine when its commands are applied, and therefore which host
+// gets a lock. Every step charge, and all of deadlock detection, is thus part of the format level.
+// That code may be moved and renamed, but never tuned. Fixing a panic needs no new level, because a
+// panic produces no result that hosts could disagree on.
 package state

@@ -11,15 +11,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// ErrNewerVersion is wrapped by the errors of [State.Apply] and [ReadSnapshot] for data that a
-// newer program wrote.
+// ErrNewerVersion is wrapped by the errors that [State.Apply] and [ReadSnapshot] return for data
+// written by a newer version of lockfs.
 var ErrNewerVersion = errors.New("written by a newer version of lockfs")
 
 // ErrCorrupt is wrapped by the errors of [State.Apply] and [ReadSnapshot] for damaged data.
 var ErrCorrupt = errors.New("corrupt")
 
-// EncodeEntry returns the log entry that holds the commands. It has the lowest format level that
-// has all of them.
+// EncodeEntry encodes commands as a log entry, using the lowest format level that supports all of
+// them.
 func EncodeEntry(cmds []*statepb.Command) []byte {
 	level := uint32(FirstLevel)
 	for _, c := range cmds {
@@ -27,17 +27,16 @@ func EncodeEntry(cmds []*statepb.Command) []byte {
 	}
 	b, err := proto.Marshal(&statepb.Batch{Version: level, Commands: cmds})
 	if err != nil {
-		// the only cause is invalid UTF-8 in the name of a host
+		// Marshal fails only on invalid UTF-8 in a string field, such as a host name.
 		panic("lockfs: state: encode a batch: " + err.Error())
 	}
 	return b
 }
 
-// CheckEntry checks an entry that another host sent to the leader, before the entry enters the log.
-// It returns the error with which a state of a format level would refuse the entry, because in the
-// log that entry would stop every host: ErrCorrupt or ErrNewerVersion, wrapped. It also returns an
-// error for an entry that raises the level. Only the leader knows whether all hosts read the next
-// one.
+// CheckEntry validates an entry that another host forwarded to the leader, before it is appended to
+// the log. If a state at the given format level could not apply the entry, which would stop every
+// host, it returns an error that wraps ErrCorrupt or ErrNewerVersion. It also rejects an entry that
+// raises the level, because only the leader knows whether all hosts support the next one.
 func CheckEntry(entry []byte, level uint32) error {
 	decoded, err := decodeEntry(entry, level)
 	if err != nil {
@@ -65,8 +64,8 @@ func decodeEntry(entry []byte, level uint32) (*statepb.Batch, error) {
 	return decoded, nil
 }
 
-// checkEntryFields returns an error if the entry has a version, command or field that this program
-// does not know.
+// checkEntryFields returns an error if the entry has a version, command or field that this binary
+// does not know, or a command that is too new for the entry's level.
 func checkEntryFields(b *statepb.Batch) error {
 	if b.Version < FirstLevel || b.Version > NewestLevel {
 		return fmt.Errorf("%w: format level %d, this program reads level %d", ErrNewerVersion, b.Version, NewestLevel)
@@ -89,6 +88,7 @@ func checkCommand(c *statepb.Command) error {
 	if err := checkFields(c); err != nil {
 		return err
 	}
+
 	m := c.ProtoReflect()
 	field := m.WhichOneof(operationField)
 	if field == nil {
@@ -97,6 +97,7 @@ func checkCommand(c *statepb.Command) error {
 	if err := checkFields(m.Get(field).Message().Interface()); err != nil {
 		return err
 	}
+
 	switch op := c.Op.(type) { // nested messages
 	case *statepb.Command_Acquire:
 		return checkAllFields(op.Acquire.Steps)
@@ -146,7 +147,7 @@ func checkAllFields[M proto.Message](ms []M) error {
 	return nil
 }
 
-// checkReportFields checks the fields of reports and of the messages in them.
+// checkReportFields returns an error if a report, or a message nested in it, has unknown fields.
 func checkReportFields(list []*statepb.Reported) error {
 	for _, r := range list {
 		if err := checkFields(r); err != nil {

@@ -1,31 +1,34 @@
 package state
 
-// A program that compares and sets knows a value by its path and its generation. So a generation
-// must not come back under one path. The state remembers the generation with which a value left its
-// path, the floor of that path. Each later value there gets a higher one.
+// For compare-and-swap, a program identifies a value by its path and generation, so a generation
+// must never repeat at the same path. When a value is removed or moved, the state records its
+// generation as the "floor" of the old path. Every later value at that path gets a higher
+// generation.
 //
-// The move of a small directory raises the floor for each node below it. A large directory has too
-// many nodes for one entry. Its old and its new path each get a subtree floor instead: the highest
-// generation of the cluster. No node changes then. [View.Generation] lifts each value above the
-// subtree floors of the directories above it.
+// Moving a small directory raises the floor for each node below it. A large directory has too many
+// nodes for one entry, so its old and new paths each get a "subtree floor" instead, set to the
+// highest generation in the cluster, and no node is modified. [View.Generation] then reports each
+// value's generation as higher than the subtree floors of its ancestors.
 
-// stepsPerMovedNode is the cost of one node below a moved directory. A directory is small if the
-// steps of one entry suffice for all nodes below it, which is up to 1,024 nodes.
+// stepsPerMovedNode is the cost of updating one node below a moved directory. A directory counts as
+// small if one entry's budget covers all nodes below it, which allows up to 1,024 nodes.
 const stepsPerMovedNode = 4 * stepChange
 
-// A pathFloor is what generations need to know of a path: the key of its own floor, and the subtree
-// floor that applies to it.
+// A pathFloor has what is needed to compute a path's generation floor, the highest generation that
+// may have been used there before: the hash under which its own floor is stored, and the subtree
+// floor that it inherits.
 type pathFloor struct {
 	hash         pathHash
-	subtreeFloor uint64 // the highest one of the directories above
+	subtreeFloor uint64 // highest subtree floor among the path's ancestors
 }
 
-// withName returns the pathFloor of an entry of a directory. p is the result of pathFloorBelow.
+// withName returns the pathFloor of a directory entry. p must come from pathFloorBelow.
 func (p pathFloor) withName(name string) pathFloor {
 	return pathFloor{p.hash.extend(name), p.subtreeFloor}
 }
 
-// lift returns the generation that a value with a stored generation has at the path.
+// lift converts a stored generation to the one that programs see at this path, which is above the
+// subtree floor. Zero, for a value that was never committed, stays zero.
 func (p pathFloor) lift(stored uint64) uint64 {
 	if stored == 0 {
 		return 0
@@ -33,8 +36,8 @@ func (p pathFloor) lift(stored uint64) uint64 {
 	return max(stored, p.subtreeFloor+1)
 }
 
-// pathFloorBelow returns the pathFloor of a directory's path with a slash behind it, to which
-// withName adds the name of an entry.
+// pathFloorBelow returns the pathFloor for a directory's path plus a trailing slash. Call withName
+// on the result to append an entry's name.
 func (v *View) pathFloorBelow(dir pathFloor) pathFloor {
 	return pathFloor{dir.hash.extend("/"), max(dir.subtreeFloor, v.subtreeFloors.floorOf(dir.hash))}
 }
@@ -52,8 +55,8 @@ func (v *View) pathFloorIn(dir uint64, name string) pathFloor {
 	return p.withName(name)
 }
 
-// Generation returns the generation of a node's value as programs see it. It may be above that of
-// the node's Contents.
+// Generation returns the generation of a node's value as programs see it. It can be higher than
+// n.Generation if a large directory above the node has been moved.
 func (v *View) Generation(n *Node) uint64 {
 	if v.subtreeFloors.Len() == 0 || n.Generation == 0 {
 		return n.Generation
@@ -61,7 +64,7 @@ func (v *View) Generation(n *Node) uint64 {
 	return v.pathFloorIn(n.Parent, n.Name).lift(n.Generation)
 }
 
-// floorAt returns the highest generation that may have left a path.
+// floorAt returns an upper bound on the generations of the values that used to be at a path.
 func (v *View) floorAt(p pathFloor) uint64 { return max(p.subtreeFloor, v.floors.floorOf(p.hash)) }
 
 // nextGeneration returns the generation of a node's next value.
@@ -84,7 +87,8 @@ func (v *View) noteGeneration(n *Node) {
 	}
 }
 
-// raiseFloorOfOldPath notes that the value of a node leaves a path.
+// raiseFloorOfOldPath records n's generation as the floor of the path that n is leaving, so that
+// later values there get higher generations.
 func (s *State) raiseFloorOfOldPath(n *Node, p pathFloor) {
 	if s.cur.HasGenerationFloors() && n.Generation != 0 {
 		s.spendSteps(stepChange)
@@ -93,9 +97,9 @@ func (s *State) raiseFloorOfOldPath(n *Node, p pathFloor) {
 	}
 }
 
-// raiseGenerationForNewPath raises the generation of a node that has come to a path. The generation gets above the
-// floor of that path, and is at least the one that the node had before. It reports whether the node
-// has changed.
+// raiseGenerationForNewPath raises the generation of a node that has arrived at a new path, so that
+// it exceeds that path's floor and is at least before, the generation that programs saw previously.
+// It reports whether the node changed.
 func (s *State) raiseGenerationForNewPath(n *Node, p pathFloor, before uint64) bool {
 	needed := max(before, s.cur.floorAt(p)+1)
 	if n.Generation == 0 || p.lift(n.Generation) >= needed {
@@ -125,7 +129,7 @@ func (s *State) changePaths(top movedNode) {
 	if !isSmall && v.highestGeneration > 0 {
 		v.subtreeFloors.raise(top.from.hash, v.highestGeneration)
 		v.subtreeFloors.raise(top.to.hash, v.highestGeneration)
-		v.highestGeneration++ // that of the lifted values
+		v.highestGeneration++ // the generation that the moved values report from here on
 		s.changedParts |= partRest
 	}
 	for i, x := range nodes {
@@ -136,8 +140,8 @@ func (s *State) changePaths(top movedNode) {
 	}
 }
 
-// listMovedNodes returns a node that has moved and, unless it is a large directory, all nodes below
-// it.
+// listMovedNodes returns top and all nodes below it. If there are too many for one entry, it
+// returns only top, and isSmall is false.
 func (s *State) listMovedNodes(top movedNode) (nodes []movedNode, isSmall bool) {
 	nodes = []movedNode{top}
 	for i := 0; i < len(nodes); i++ {

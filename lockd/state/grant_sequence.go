@@ -1,9 +1,9 @@
 package state
 
-// This file numbers the grants of host locks. The number is the high part of a token, which a host
-// completes in table/token.go.
+// This file assigns sequence numbers to grants of host locks. The number is the high part of a
+// fencing token; the host adds the low part in table/token.go.
 
-// TokenCountBits is the number of low bits of a token in which a host counts its own grants.
+// TokenCountBits is the number of low bits in a fencing token that count a host's local grants.
 const TokenCountBits = 20
 
 // nextGrantSeq returns the sequence number of a new grant. It is greater than all earlier ones and
@@ -13,8 +13,10 @@ func (s *State) nextGrantSeq() uint64 {
 	return s.cur.lastGrantSeq
 }
 
-// TokenBase returns the number that is added to the sequence number of a grant for its token.
+// TokenBase returns the offset that is added to a grant's sequence number to form its fencing
+// token. It increases when a cluster is restored from a snapshot.
 func (v *View) TokenBase() uint64 { return v.tokenBase }
 
-// Token returns the token of the grant for a token base, with the host's count at 0.
+// Token returns the lowest fencing token of this host lock, with a local grant count of 0. base is
+// [View.TokenBase].
 func (h *HostLock) Token(base uint64) uint64 { return (base + h.GrantSeq) << TokenCountBits }

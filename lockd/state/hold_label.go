@@ -5,8 +5,9 @@ import (
 	"strings"
 )
 
-// A HoldLabel is what the note of a hold says. The note is the only free text in the replicated
-// record, so the other fields are tags at its front, which an older host displays as they are:
+// A HoldLabel is the parsed form of a hold's note. The note is the only free text in the replicated
+// record, so the other fields are stored as tags in front of it, which older hosts display
+// verbatim:
 //
 //	[lockfs owner="pipeline-17"] [lockfs sudo="alice"] release freeze
 //
@@ -46,7 +47,8 @@ func cutTag(text, tag string) (value, rest string) {
 	return "", text
 }
 
-// addTag is the reverse of cutTag. It omits an empty tag, unless text would be mistaken for one.
+// addTag prepends a tag for cutTag to parse. It omits an empty tag, unless text would be mistaken
+// for one.
 func addTag(text, tag, value string) string {
 	if value == "" && !strings.HasPrefix(text, tag) {
 		return text

@@ -7,34 +7,35 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A persistent lock with terms is one of two things:
+// A persistent lock with hold options is one of two things:
 //
-//   - A hold has no key. It is an orphan lock from the start, with a note and perhaps a time.
+//   - A hold has no key. It is an orphan lock from the start, with a note and an optional duration.
 //   - A keyed lock protects a command that keeps running through an outage. Only the holder knows
-//     the key. As long as the lock is an orphan, the holder may still be at work, so the lock ends
-//     only by its key, by its time (clock.go) or by force.
+//     the key. While the lock is an orphan, the holder may still be running, so the lock can be
+//     released only with the key, by expiry (clock.go) or by force.
 //
-// To change or release either of them, its holder adopts it and acts on its own lock.
+// To change or release either kind, the holder adopts it and then operates on it as its own lock.
 
-// The limits of terms.
+// Limits on HoldOptions.
 const (
 	MaxNote         = 256 // bytes
 	MaxHoldDuration = 10 * 365 * 24 * time.Hour
 )
 
-// HoldOptions are the time, note and key of a persistent lock. They are immutable.
+// HoldOptions are the duration, note and key of a persistent lock. They are immutable. The log and
+// snapshots call them Terms.
 type HoldOptions struct {
-	Duration  time.Duration // how long the lock lasts as an orphan; 0: until somebody ends it
-	Note      string        // of a revoked lock: the reason
+	Duration  time.Duration // how long the lock lasts as an orphan; 0: forever
+	Note      string        // for a revoked lock, the reason
 	Key       uint64        // 0: the lock is a hold
 	IsRevoked bool          // the holder of a keyed lock is asked to release it
 
-	owner      string        // of a hold, from Note
-	sessionTTL time.Duration // of a keyed lock: the longest session that has had it
-	expiresAt  time.Duration // by the state's clock; 0: the time has not started
+	owner      string        // holds only: parsed from Note
+	sessionTTL time.Duration // keyed locks only: longest TTL of any session that held it
+	expiresAt  time.Duration // by the state's clock; 0 until the countdown starts
 }
 
-// Key returns the key of a lock, which may be nil, or 0 if it has none.
+// Key returns the lock's key, or 0 if it has none. p may be nil.
 func (p *PersistentLock) Key() uint64 {
 	if p == nil || p.Options == nil {
 		return 0
@@ -42,7 +43,7 @@ func (p *PersistentLock) Key() uint64 {
 	return p.Options.Key
 }
 
-// IsHold reports whether the lock has terms and no key.
+// IsHold reports whether the lock is a hold, which has hold options but no key.
 func (p *PersistentLock) IsHold() bool { return p.Options != nil && p.Options.Key == 0 }
 
 // Owner returns the owner of a hold, or "" if the lock has none. See HoldLabel.
@@ -53,7 +54,8 @@ func (p *PersistentLock) Owner() string {
 	return p.Options.owner
 }
 
-// kind tells plain locks, holds without and with an owner, and keyed locks apart.
+// kind classifies the lock for sorting in orphanIndex: plain (0), hold (1), keyed (2) or hold with
+// an owner (3).
 func (p *PersistentLock) kind() int {
 	switch {
 	case p.Options == nil:
@@ -66,7 +68,7 @@ func (p *PersistentLock) kind() int {
 	return 2
 }
 
-// FindKeyedLock returns the lock of a resource with a key, or nil.
+// FindKeyedLock returns the persistent lock on a resource that has the given key, or nil.
 func (v *View) FindKeyedLock(ino, key uint64) *PersistentLock {
 	for p := range v.PersistentLocks(ino) {
 		if key != 0 && p.Key() == key {
@@ -76,8 +78,8 @@ func (v *View) FindKeyedLock(ino, key uint64) *PersistentLock {
 	return nil
 }
 
-// parseHoldOptions returns the terms of a command or snapshot, which may be nil. ok is false if they are
-// invalid.
+// parseHoldOptions converts the hold options in a command or snapshot. It returns nil if x is nil.
+// ok is false if they are invalid.
 func parseHoldOptions(x *statepb.Terms) (_ *HoldOptions, ok bool) {
 	if x == nil {
 		return nil, true
@@ -89,19 +91,19 @@ func parseHoldOptions(x *statepb.Terms) (_ *HoldOptions, ok bool) {
 	return t, t.Duration >= 0 && t.Duration <= MaxHoldDuration && len(t.Note) <= MaxNote && (t.Key == 0 || t.Duration > 0)
 }
 
-// forSession returns the terms, which may be nil, for a lock that a session takes. A keyed lock gets
-// its full time back. A hold keeps its end.
+// forSession returns the options to use when a session with the given TTL takes the lock. A keyed
+// lock's countdown is reset, whereas a hold keeps its expiry time. t may be nil.
 func (t *HoldOptions) forSession(ttl time.Duration) *HoldOptions {
 	if t == nil || t.Key == 0 {
 		return t
 	}
 	u := *t
-	// The holder may still count on the lease of an earlier session that was longer.
+	// Keep the longest TTL, because the holder may still be relying on an earlier session's lease.
 	u.sessionTTL, u.expiresAt = max(t.sessionTTL, ttl), 0
 	return &u
 }
 
-// replaceHoldOptions gives a lock other terms.
+// replaceHoldOptions replaces p with a copy that has the options t, and updates the indexes.
 func (s *State) replaceHoldOptions(p *PersistentLock, t *HoldOptions) {
 	s.spendSteps(stepChange)
 	changed, _ := s.deletePersistent(p.PersistentKey)
@@ -131,7 +133,7 @@ func (s *State) revokeKey(op *statepb.RevokeKey, done *Change) {
 	}
 }
 
-// save returns the terms, which may be nil, for a snapshot.
+// save converts the options to their snapshot form. t may be nil.
 func (t *HoldOptions) save() *statepb.SavedTerms {
 	if t == nil {
 		return nil
@@ -142,7 +144,7 @@ func (t *HoldOptions) save() *statepb.SavedTerms {
 	}
 }
 
-// loadHoldOptions is the reverse of save.
+// loadHoldOptions converts and validates hold options from a snapshot. It returns nil if x is nil.
 func loadHoldOptions(x *statepb.SavedTerms) (*HoldOptions, error) {
 	if x == nil {
 		return nil, nil

@@ -6,20 +6,20 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Host is an entry in the list of the cluster's hosts, as the leader last set it. The votes are not
-// part of the state but of raft's configuration. A host in neither was removed.
+// Host is an entry in the cluster's host list, as last set by the leader. Voter status is stored in
+// Raft's configuration, not here. A host that appears in neither has been removed.
 type Host struct {
-	ID      string // as in raft's configuration; 1 to 255 bytes, as Name
+	ID      string // Raft server ID; 1 to 255 bytes, like Name
 	Name    string // unique in the cluster
-	Address string // TCP, host:port; at most 255 bytes, as Gossip and Version
+	Address string // TCP host:port; at most 255 bytes, like Gossip and Version
 	Gossip  string // serf, host:port; empty: none
-	Version string // of the program
-	Durable bool   // its log is on disk: it may be a voter
+	Version string // lockfs version
+	Durable bool   // its log is on disk, so it can be a voter
 
-	Transient bool // the leader may remove it for its absence
+	Transient bool // the leader may remove it automatically when it is absent
 }
 
-// The largest length of the list, with relays and without them.
+// The maximum number of hosts, with and without relays.
 const (
 	maxHosts       = 1 << 14
 	maxDirectHosts = 1 << 10
@@ -28,12 +28,12 @@ const (
 // relayLevel is the first format level with relays.
 const relayLevel = 3
 
-// HasRelays reports whether a host on the list may be outside raft's configuration and follow a
-// relay. Sessions are then renewed in batches, and the cluster has room for 16,384 hosts and
-// sessions instead of 1,024.
+// HasRelays reports whether the format level lets hosts stay outside Raft's configuration and
+// follow the log through a relay. Sessions are then renewed in batches, and the cluster supports
+// 16,384 hosts and sessions instead of 1,024.
 func (v *View) HasRelays() bool { return v.level >= relayLevel }
 
-// hostLimit returns the largest length of the list at the present format level.
+// hostLimit returns the maximum number of hosts at the current format level.
 func (v *View) hostLimit() int {
 	if v.HasRelays() {
 		return maxHosts
@@ -48,7 +48,6 @@ func (v *View) Hosts() iter.Seq[Host] {
 	}
 }
 
-// HostCount returns the length of the list.
 func (v *View) HostCount() int { return v.hosts.Len() }
 
 // Host returns the host with this ID, if it is in the list.
@@ -67,13 +66,15 @@ func (v *View) HostByName(name string) (Host, bool) {
 	return Host{}, false
 }
 
-// addHost adds a host whose ID and name are free to a list that no view shares.
+// addHost adds a host to the host list. Its ID and name must be unused, and the list must not be
+// shared with a view.
 func (v *View) addHost(h Host) {
 	v.hosts.Set(h.ID, h)
 	v.hostIDs.Set(h.Name, h.ID)
 }
 
-// deleteHostEntry removes a host from the list and returns it, or nil. Afterwards no view shares the list.
+// deleteHostEntry removes a host from the host list and returns it, or nil if it was not there. It
+// always forks the list, so the caller may then modify it without affecting views.
 func (s *State) deleteHostEntry(id string) *Host {
 	v := &s.cur
 	v.hosts, v.hostIDs = v.hosts.Fork(), v.hostIDs.Fork()

@@ -15,7 +15,8 @@ func (s *State) deleteLock(ino uint64) {
 	s.changedParts |= partRest
 }
 
-// addLockCount counts a host lock of a session that begins (1) or ends (-1).
+// addLockCount updates the counts and indexes when a session starts (by = 1) or stops (by = -1)
+// holding or waiting for a host lock on ino.
 func (s *State) addLockCount(session, ino uint64, by int) {
 	s.sessionIndex.add(session, ino, by)
 	s.setMark(ino, markLock|subtreeMark(session), by > 0)
@@ -37,12 +38,12 @@ func (s *State) recordGrant(ino uint64, c *contendedLock, session uint64, mode q
 	s.emit(Change{Kind: HostGranted, Session: session, Ino: ino, Mode: mode, GrantSeq: seq, Converted: converted})
 	s.restartRounds(ino, session)
 	if c.waiters.Len() > 0 {
-		// their waits may have been behind the one that was granted
+		// The host's other waits may have been queued behind the one just granted.
 		s.scheduleSearchesAt(ino, session)
 	}
 }
 
-// recordGrants records the grants of the queue to waiting requests.
+// recordGrants calls recordGrant for each grant that the queue returned.
 func (s *State) recordGrants(ino uint64, c *contendedLock, gs []queue.Grant[uint64]) {
 	for _, g := range gs {
 		w := c.findWaiter(g.Holder)
@@ -65,7 +66,7 @@ func (s *State) acquireLocks(op *statepb.Acquire, done *Change) {
 	}
 }
 
-// acquireLock takes one step of an Acquire: it raises one host lock or queues the request.
+// acquireLock executes one step of an Acquire: it raises one host lock or queues the request.
 func (s *State) acquireLock(op *statepb.Step, of *statepb.Acquire, session uint64) Code {
 	if op.GetWant() > uint32(queue.EX) || op.GetKeep() > uint32(queue.EX) {
 		return Invalid
@@ -74,9 +75,11 @@ func (s *State) acquireLock(op *statepb.Step, of *statepb.Acquire, session uint6
 	if !want.Valid() || !want.Covers(keep) {
 		return Invalid
 	}
+
 	if s.writableNode(op.Ino, session) == nil {
 		return NotFound
 	}
+
 	l, ok := s.cur.locks.Get(op.Ino)
 	have := l.grantedMode(session)
 	if queue.Flags(op.Flags)&queue.Expedite != 0 && l.involves(session) {
@@ -86,6 +89,7 @@ func (s *State) acquireLock(op *statepb.Step, of *statepb.Acquire, session uint6
 		s.grantNullLock(op.Ino, session, have)
 		return OK
 	}
+
 	if !have.Covers(keep) {
 		return NotHolder
 	}
@@ -95,6 +99,7 @@ func (s *State) acquireLock(op *statepb.Step, of *statepb.Acquire, session uint6
 	if !l.involves(session) && s.writableSession(session).Locks >= s.cur.limits.HostLocks {
 		return TooMany
 	}
+
 	if !ok || l.contended == nil && l.holder == session { // no other session is involved
 		s.setSoleLock(op.Ino, session, want)
 		return OK
@@ -104,7 +109,7 @@ func (s *State) acquireLock(op *statepb.Step, of *statepb.Acquire, session uint6
 	})
 }
 
-// lockRequest has the parameters of a step.
+// lockRequest holds the validated parameters of one step of an Acquire.
 type lockRequest struct {
 	keep, want, have queue.Mode
 	flags            queue.Flags
@@ -112,17 +117,19 @@ type lockRequest struct {
 	comm             string
 }
 
-// requestContended takes a step for a resource that other sessions have locked or wait for.
+// requestContended executes one step of an Acquire on a resource that other sessions hold or are
+// waiting for.
 func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest) Code {
 	c := s.writableLock(op.Ino)
 	had := c.involves(session)
 	try := a.flags&queue.Try != 0
+
 	if w := c.findWaiter(session); w != nil {
 		if c.q.WantedMode(session) == a.want && w.convert == op.Convert && w.isTryLock == try {
 			repeated := *w
 			repeated.pid, repeated.comm = a.pid, a.comm
 			c.setWaiter(repeated)
-			// the request is a repetition and keeps its place
+			// A repeated request keeps its position in the queue.
 			s.lowerLock(op.Ino, c, session, a.have, a.keep)
 			code := c.requestCode(session)
 			s.storeRequest(op.Ino, c, session, had)
@@ -130,6 +137,7 @@ func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest
 		}
 		s.cancelWaiter(op.Ino, c, session)
 	}
+
 	s.lowerLock(op.Ino, c, session, a.have, a.keep)
 	r := queue.Request[uint64]{Holder: session, Mode: a.want, Flags: a.flags & queue.StateRequestMask}
 	convert := op.Convert && a.keep != queue.None
@@ -141,6 +149,7 @@ func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest
 	} else {
 		out, mode = c.q.Request(r)
 	}
+
 	switch out {
 	case queue.Granted:
 		s.recordGrant(op.Ino, c, session, mode, convert)
@@ -156,6 +165,7 @@ func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest
 			out = queue.Refused
 		}
 	}
+
 	s.recordGrants(op.Ino, c, gs)
 	code := c.requestCode(session)
 	s.storeRequest(op.Ino, c, session, had)
@@ -179,7 +189,8 @@ func (s *State) promoteConversion(ino uint64, c *contendedLock, session uint64) 
 	return isMoved
 }
 
-// grantNullLock grants NL to a session that waits for a lock and holds none. The wait continues.
+// grantNullLock grants NL to a waiting session, unless it already holds a lock. Its request keeps
+// waiting.
 func (s *State) grantNullLock(ino, session uint64, have queue.Mode) {
 	if have != queue.None {
 		return
@@ -202,8 +213,8 @@ func (c *contendedLock) requestCode(session uint64) Code {
 	return OK
 }
 
-// storeRequest stores a lock after a request of the session and counts the session's locks. had
-// says whether the session held or awaited the lock before.
+// storeRequest stores c after a session has changed its lock or request, and updates that session's
+// lock count. had says whether the session held or was waiting for the lock before.
 func (s *State) storeRequest(ino uint64, c *contendedLock, session uint64, had bool) {
 	if has := c.involves(session); has && !had {
 		s.addLockCount(session, ino, 1)
@@ -213,8 +224,8 @@ func (s *State) storeRequest(ino uint64, c *contendedLock, session uint64, had b
 	s.storeContended(ino, c)
 }
 
-// mustRefuseTryLock reports whether a try would have to wait for more than recalls: for a conflicting
-// request ahead of it that is not a try, for an orphan lock, or for the end of a lock delay.
+// mustRefuseTryLock reports whether the session's waiting request is blocked by something that a
+// recall cannot clear: a conflicting ordinary request ahead of it, an orphan lock, or a lock delay.
 func (s *State) mustRefuseTryLock(c *contendedLock, session uint64) bool {
 	want := c.q.WantedMode(session)
 	s.spendSteps(c.holders.Len() + c.waiters.Len())
@@ -229,7 +240,7 @@ func (s *State) mustRefuseTryLock(c *contendedLock, session uint64) bool {
 	return false
 }
 
-// canRaise reports whether a session's host lock can be raised at once to cover the mode.
+// canRaise reports whether a session's host lock can be raised immediately to cover mode.
 func (s *State) canRaise(ino, session uint64, mode queue.Mode) bool {
 	l, ok := s.cur.locks.Get(ino)
 	switch {
@@ -265,8 +276,7 @@ func (s *State) raiseLock(ino, session uint64, mode queue.Mode) {
 	}
 }
 
-// setSoleLock sets the mode of a session's host lock if no other session has or awaits a lock on
-// the resource.
+// setSoleLock grants mode to a session. No other session may hold or be waiting for the resource.
 func (s *State) setSoleLock(ino, session uint64, mode queue.Mode) {
 	old, ok := s.cur.locks.Get(ino)
 	if !ok {

@@ -7,21 +7,21 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// HostLock is the lock that one session holds of a resource, and its waiting request for a stronger
-// one.
+// HostLock describes one session's lock on a resource, its waiting request, or both.
 type HostLock struct {
 	Ino     uint64
 	Session uint64
 	Mode    queue.Mode // the mode held, or None
 	Wanted  queue.Mode // the mode for which it waits, or None
-	// sequence number of the last grant, without the token base; 0 if nothing is held
+	// GrantSeq is the sequence number of the last grant, without the token base, or 0 if nothing is
+	// held.
 	GrantSeq  uint64
-	Since     uint64 // index of the entry with the request for Wanted
-	Place     int    // place among the waiting requests, from 1; 0 if it does not wait
+	Since     uint64 // log index of the request for Wanted
+	Place     int    // 1-based position among the waiters; 0 if not waiting
 	Convert   bool   // the request waits in the conversion queue
-	IsTryLock bool   // the request is a try: it only waits for the answer to its recalls
+	IsTryLock bool   // the request waits only for replies to its recalls
 
-	// the lock permits other hosts to unlink the file, see SetRemovable in state.proto
+	// Removable is set if the lock allows other hosts to unlink the file; see statepb.SetRemovable.
 	Removable bool
 }
 
@@ -34,8 +34,8 @@ func (v *View) HostLock(ino, session uint64) queue.Mode {
 	return l.grantedMode(session)
 }
 
-// HostWaitSince returns the index of the entry with the session's waiting request, or 0 if it does
-// not wait.
+// HostWaitSince returns the log index of the session's waiting request on a resource, or 0 if it is
+// not waiting.
 func (v *View) HostWaitSince(ino, session uint64) uint64 {
 	l, _ := v.locks.Get(ino)
 	if l.contended == nil {
@@ -66,9 +66,9 @@ func (v *View) AllHostLocks() iter.Seq[HostLock] {
 	}
 }
 
-// Recalls returns the recalls that a holder must still obey, as Recall changes: for the first
-// request that its lock blocks and for the first such try. A host that was restored from a snapshot
-// begins with them.
+// Recalls yields a holder's outstanding recalls as Recall changes: one for the first ordinary
+// request that its lock blocks, and one for the first try-lock. A host uses them to catch up after
+// installing a snapshot.
 func (v *View) Recalls(ino, session uint64) iter.Seq[Change] {
 	return func(yield func(Change) bool) {
 		l, _ := v.locks.Get(ino)
@@ -92,12 +92,13 @@ func (v *View) Recalls(ino, session uint64) iter.Seq[Change] {
 	}
 }
 
-// eachHostLock yields the host locks of a resource. It returns false once yield did.
+// eachHostLock yields the host locks of a resource. It returns false if yield did.
 func (l *resourceLock) eachHostLock(ino uint64, yield func(HostLock) bool) bool {
 	c := l.contended
 	if c == nil {
 		return yield(HostLock{Ino: ino, Session: l.holder, Mode: l.mode, GrantSeq: l.grantSeq, Removable: l.removable})
 	}
+
 	waiters := c.waitersInOrder()
 	for h := range c.holders.Values {
 		x := HostLock{Ino: ino, Session: h.session, Mode: h.mode, GrantSeq: h.grantSeq, Removable: h.removable}
@@ -109,6 +110,7 @@ func (l *resourceLock) eachHostLock(ino uint64, yield func(HostLock) bool) bool 
 			return false
 		}
 	}
+
 	for i, w := range waiters {
 		if c.findHolder(w.session) != nil {
 			continue

@@ -31,11 +31,13 @@ func (s *State) releaseLock(op *statepb.Release, done *Change) {
 	}
 }
 
-// lowerLock lowers a session's host lock of a contended resource.
+// lowerLock lowers a session's host lock on a contended resource from have to keep, and records the
+// resulting grants.
 func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, keep queue.Mode) {
 	if have == keep {
 		return
 	}
+
 	s.emit(Change{Kind: HostLowered, Session: session, Ino: ino, Mode: keep})
 	w := c.findWaiter(session)
 	if w != nil && w.convert {
@@ -45,8 +47,9 @@ func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, ke
 		s.recordGrants(ino, c, c.lower(session, keep))
 		return
 	}
-	// The lock of a waiting conversion was released, so the conversion becomes a new request behind
-	// the others.
+
+	// The lock that was being converted has been released, so the conversion becomes a new request
+	// at the back of the queue.
 	r := queue.Request[uint64]{Holder: session, Mode: c.q.WantedMode(session)}
 	c.dropHolder(session)
 	request := *w
@@ -59,10 +62,10 @@ func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, ke
 	s.scheduleSearchesAt(ino, session)
 }
 
-// promoteBlockedBy is called when a host with a lock in a mode has lowered that lock under its
-// waiting conversion, or has withdrawn the conversion. A conversion that the lock blocked was not
-// promoted past this one, and gets another chance. That includes one with QueCvt, since snapshots
-// do not keep this flag.
+// promoteBlockedBy retries promotion (see [queue.Queue.Promote]) after a host that held mode has
+// lowered its lock while converting, or has withdrawn its conversion. A conversion that this lock
+// blocked could not be promoted before, and gets another chance. That includes conversions with
+// QueCvt, because snapshots do not preserve the flag.
 func (s *State) promoteBlockedBy(ino uint64, c *contendedLock, mode queue.Mode) {
 	if !s.cur.PromotesConversions() {
 		return
@@ -84,7 +87,7 @@ func (s *State) cancelWait(op *statepb.Cancel, done *Change) {
 	s.withdrawWait(op.Ino, done.Session)
 }
 
-// withdrawWait ends the wait of a session. Its granted lock stays.
+// withdrawWait cancels a session's waiting request, if any. Its granted lock is unaffected.
 func (s *State) withdrawWait(ino, session uint64) {
 	l, _ := s.cur.locks.Get(ino)
 	if l.contended == nil || l.contended.findWaiter(session) == nil {
@@ -96,7 +99,7 @@ func (s *State) withdrawWait(ino, session uint64) {
 	s.scheduleSearchesAt(ino, session) // other waits of this host may now be behind another host
 }
 
-// cancelWaiter takes the request of a session out of the queue.
+// cancelWaiter removes a session's waiting request from c, and records the resulting grants.
 func (s *State) cancelWaiter(ino uint64, c *contendedLock, session uint64) {
 	wasConversion := c.findWaiter(session).convert
 	c.dropWaiter(session)
@@ -107,13 +110,17 @@ func (s *State) cancelWaiter(ino uint64, c *contendedLock, session uint64) {
 	}
 }
 
-// dropSessionLock ends the host lock and the wait of a session that ended, if it has any.
+// dropSessionLock releases an ended session's host lock on a resource and cancels its waiting
+// request, if it has either.
 func (s *State) dropSessionLock(ino, session uint64, reason Reason) {
 	l, _ := s.cur.locks.Get(ino)
 	if !l.involves(session) {
 		return
 	}
+
 	s.addLockCount(session, ino, -1)
+	// Invalidate the value and start the lock delay before the release grants the lock to the next
+	// waiter.
 	c := s.invalidateAndDelay(ino, session, reason)
 	switch {
 	case c != nil:
@@ -124,26 +131,29 @@ func (s *State) dropSessionLock(ino, session uint64, reason Reason) {
 	default:
 		c = s.writableLock(ino)
 	}
+
 	c.dropHolder(session)
 	c.dropWaiter(session)
 	s.recordGrants(ino, c, c.q.Release(session))
 	s.storeContended(ino, c)
 }
 
-// invalidateAndDelay marks the value invalid and begins the lock delay, as far as the locks of a
-// session that ended call for that. If it returns a lock, the caller must pass that to
-// storeContended.
+// invalidateAndDelay protects a resource whose holder's session has ended, unless the host closed
+// the session itself. It marks the value invalid if the session held PW or EX, and starts any lock
+// delay. If it returns a lock, the caller must pass that to storeContended.
 func (s *State) invalidateAndDelay(ino, session uint64, reason Reason) *contendedLock {
 	mode := s.cur.HostLock(ino, session)
 	if reason == ReasonLeft {
 		return nil
 	}
+
 	if mode.Writes() {
 		s.markInvalid(ino, session)
 	}
 	if s.cur.mayDelayPaths() {
 		s.delayPath(ino, session)
 	}
+
 	if s.cur.HasInheritedLockDelays() || mode <= queue.NL {
 		return nil
 	}
@@ -156,13 +166,14 @@ func (s *State) invalidateAndDelay(ino, session uint64, reason Reason) *contende
 	return c
 }
 
-// dropNodeLocks ends the locks, waits and reports of a node that was removed.
+// dropNodeLocks discards the locks, waiting requests and reports of a removed node.
 func (s *State) dropNodeLocks(ino uint64) {
 	s.dropNodeReports(ino)
 	l, ok := s.cur.locks.Get(ino)
 	if !ok {
 		return
 	}
+
 	s.deleteLock(ino)
 	if l.contended == nil {
 		s.addLockCount(l.holder, ino, -1)
@@ -176,6 +187,7 @@ func (s *State) dropNodeLocks(ino uint64) {
 			s.addLockCount(w.session, ino, -1)
 		}
 	}
+
 	if _, found := s.cur.delays.Delete(ino); found {
 		s.changedParts |= partRest
 	}

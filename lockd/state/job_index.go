@@ -32,8 +32,8 @@ func (n *Node) isJobFile() bool {
 	return hasRecord
 }
 
-// replaceJobFile updates the index for a node that changes. old is nil for a new node, and n for
-// one that is deleted.
+// replaceJobFile updates the index of job files when old is replaced by n. old is nil for a new
+// node, and n is nil for a deleted one.
 func (v *View) replaceJobFile(old, n *Node) {
 	switch wasJob, isJob := old.isJobFile(), n.isJobFile(); {
 	case isJob && !wasJob:

@@ -2,18 +2,18 @@ package state
 
 import "github.com/lockfs/lockfs/lockd/state/statepb"
 
-// The format level is a part of the state. It says what the log entries and snapshots of the
-// cluster may contain, and by which rules commands are applied. A program reads every level up to
-// NewestLevel. In the log it writes the level that the cluster has, so programs of several versions
-// can be in one cluster. The leader raises the level once every host has a program that reads the
-// next one.
+// The format level is part of the state. It determines what the cluster's log entries and snapshots
+// may contain, and which rules are used to apply commands. A binary reads every level up to
+// NewestLevel, but writes only what the cluster's current level allows, so different versions can
+// run in one cluster. The leader raises the level once every host supports the next one.
 //
-// A rule that depends on the level asks [View.Level] while it applies a command. So the same log
-// leads to the same state in every version. The page cmd/manual/design.md has all steps that a new
-// level needs.
+// Code whose behavior depends on the level checks [View.Level] while applying a command, so that
+// the same log produces the same state in every version. See cmd/manual/design.md for how to add a
+// level.
 const (
 	FirstLevel = 1 // up to commit 2620714
-	// the methods of View that ask for the level, and xattrRules, say what each one brings
+	// NewestLevel is the highest level that this binary supports. The View methods that check the
+	// level, and xattrRules, document what each level adds.
 	NewestLevel = 5
 )
 
@@ -23,73 +23,78 @@ func (v *View) Level() uint32 { return v.level }
 // Level returns the format level after the last entry.
 func (s *State) Level() uint32 { return s.cur.level }
 
-// SharesUnlinkedFiles reports whether an unlinked file may have several keepers. Below this level
-// only the session that removed a file keeps it, and a lock, wait or byte range of another session
-// forbids the removal.
+// SharesUnlinkedFiles reports whether the format level lets several sessions retain an unlinked
+// file. At older levels, only the session that removed the file retains it, and another session's
+// lock, wait or byte range prevents the removal.
 func (v *View) SharesUnlinkedFiles() bool { return v.level >= 2 }
 
-// ReservesLockName reports whether no entry of the tree can be named `.lock`. From the next level
-// on it is an ordinary name.
+// ReservesLockName reports whether the name `.lock` is forbidden in the tree, which is true only at
+// format level 1.
 func (v *View) ReservesLockName() bool { return v.level < 2 }
 
-// ChecksRenameTarget reports whether a Rename can name the node that it replaces.
+// ChecksRenameTarget reports whether the format level lets a Rename specify which node it expects
+// to replace.
 func (v *View) ChecksRenameTarget() bool { return v.level >= 2 }
 
-// HasPersistentLocks reports whether locks can outlive their process.
+// HasPersistentLocks reports whether the format level supports locks that outlive their process.
 func (v *View) HasPersistentLocks() bool { return v.level >= 3 }
 
-// HasUpdates reports whether one command can store several values.
+// HasUpdates reports whether the format level supports the Update command, which stores several
+// values atomically.
 func (v *View) HasUpdates() bool { return v.level >= 3 }
 
-// HasInheritedLockDelays reports whether a lock delay is inherited, and holds for byte ranges and
-// for the directories above. Below this level a lock delay holds only for the locks of the node
-// that has the attribute.
+// HasInheritedLockDelays reports whether lock delays are inherited from directories, and also apply
+// to byte ranges and ancestor directories. At older format levels, a delay applies only to locks on
+// the node that has the attribute.
 func (v *View) HasInheritedLockDelays() bool { return v.level >= 4 }
 
-// HasGenerationFloors reports whether a generation never comes back under one path.
+// HasGenerationFloors reports whether the format level guarantees that a generation never repeats
+// at the same path, even if the file is removed and recreated.
 func (v *View) HasGenerationFloors() bool { return v.level >= 4 }
 
-// HasDirectoryDescriptorLocks reports whether the descriptor of a directory can hold the
-// directory's lock. Below this level some daemons do not know such a lock.
+// HasDirectoryDescriptorLocks reports whether a directory can be locked through its own file
+// descriptor. At older format levels, some daemons may not support such locks.
 func (v *View) HasDirectoryDescriptorLocks() bool { return v.level >= 4 }
 
-// RefusesRenameOfLockedNames reports whether a Rename with posix is refused also within one directory, if
-// another session has a lock that stands for the name of the node.
+// RefusesRenameOfLockedNames reports whether a posix Rename is refused even within one directory if
+// another session holds a lock that protects the node's name.
 func (v *View) RefusesRenameOfLockedNames() bool { return v.level >= 4 }
 
-// HasSetAttrByWriter reports whether a SetAttr can say that its file is open for writing.
+// HasSetAttrByWriter reports whether the format level supports SetAttr.ByWriter, which indicates
+// that the file is open for writing.
 func (v *View) HasSetAttrByWriter() bool { return v.level >= 4 }
 
-// HasLinks reports whether the tree can have hard and symbolic links.
+// HasLinks reports whether the format level supports hard and symbolic links.
 func (v *View) HasLinks() bool { return v.level >= 4 }
 
-// HasUserLimits reports whether root keeps a reserve of each limit, and other users can have limits
-// of their own: see Usage.
+// HasUserLimits reports whether the format level reserves part of each limit for root, and supports
+// per-user limits. See [Usage].
 func (v *View) HasUserLimits() bool { return v.level >= 4 }
 
-// HasSynchronousRevoke reports whether every host answers the revocation of a persistent lock only
-// after the state has dropped its record.
+// HasSynchronousRevoke reports whether every host waits for the state to drop a persistent lock's
+// record before it acknowledges the lock's revocation.
 func (v *View) HasSynchronousRevoke() bool { return v.level >= 4 }
 
-// HasAskInUse reports whether a waiting session can ask if the locks that block it are in use.
+// HasAskInUse reports whether the format level lets a waiting session ask whether the locks that
+// block it are in use.
 func (v *View) HasAskInUse() bool { return v.level >= 4 }
 
-// PromotesConversions reports whether a conversion goes ahead of one that its own lock blocks.
+// PromotesConversions reports whether the format level lets a conversion overtake one that its own
+// lock blocks. See [queue.Queue.Promote].
 func (v *View) PromotesConversions() bool { return v.level >= 4 }
 
-// SeesConversionsFromNL reports whether the search for deadlocks knows that a conversion from NL
-// waits for the host that has recalled its host lock.
+// SeesConversionsFromNL reports whether deadlock detection treats a conversion from NL as waiting
+// for the host that recalled its host lock.
 func (v *View) SeesConversionsFromNL() bool { return v.level >= 4 }
 
-// HasTimedLocks reports whether the state has a clock, and whether a persistent lock can have a
-// time, a note and a key.
+// HasTimedLocks reports whether the format level has the state's clock, and supports [HoldOptions]
+// (a duration, note and key) on persistent locks.
 func (v *View) HasTimedLocks() bool { return v.level >= TimedLockLevel }
 
-// TimedLockLevel is the first format level with HasTimedLocks.
+// TimedLockLevel is the first format level at which [View.HasTimedLocks] is true.
 const TimedLockLevel = 5
 
-// carriesUserLimit reports whether a command has a field that only a state with HasUserLimits
-// knows.
+// carriesUserLimit reports whether a command sets any field that requires HasUserLimits.
 func carriesUserLimit(c *statepb.Command) bool {
 	limits, persist := c.GetSetLimits(), c.GetPersist()
 	return limits.GetUserNodes()|limits.GetUserBytes()|persist.GetLimit()|persist.GetUserLimit()|
@@ -105,6 +110,7 @@ func levelOf(c *statepb.Command) uint32 {
 		c.GetSetAttr().GetByWriter() {
 		return 4
 	}
+
 	switch op := c.Op.(type) {
 	case *statepb.Command_Keep, *statepb.Command_SetRemovable:
 		return 2
@@ -129,21 +135,23 @@ func levelOf(c *statepb.Command) uint32 {
 	return FirstLevel
 }
 
-// raiseLevel raises the format level. It never falls.
+// raiseLevel raises the format level. It ignores attempts to lower it.
 func (s *State) raiseLevel(op *statepb.RaiseLevel) {
 	if op.Level <= s.cur.level {
 		return
 	}
+
 	if !s.cur.HasRelays() && op.Level >= relayLevel {
 		s.liftSessionLimit()
 	}
 	hadFloors := s.cur.HasGenerationFloors()
 	s.cur.level = op.Level
 	if !hadFloors && s.cur.HasGenerationFloors() {
-		for _, n := range s.cur.nodes.Scan { // once in the life of a cluster
+		for _, n := range s.cur.nodes.Scan { // a full scan, but only once per cluster
 			s.cur.noteGeneration(n)
 		}
 	}
+
 	s.changedParts |= partRest
 	s.emit(Change{Kind: LevelRaised})
 }

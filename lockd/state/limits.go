@@ -9,27 +9,28 @@ import (
 // Limits are the limits of the cluster. They are part of the state, so they are the same on every
 // host. A SetLimits command changes them; existing data that exceeds a new limit stays.
 type Limits struct {
-	NameLen   uint64 // bytes of a name
-	Depth     uint64 // names in a path; the root has 0
-	ValueLen  uint64 // bytes of a value
+	NameLen   uint64 // bytes in a name
+	Depth     uint64 // components in a path; the root has depth 0
+	ValueLen  uint64 // bytes in a value
 	Nodes     uint64 // files and directories, unlinked files and the root included
 	Bytes     uint64 // total of all values and attributes
-	XattrLen  uint64 // bytes of an attribute's value
-	XattrsLen uint64 // bytes of all attributes of a node, names included
+	XattrLen  uint64 // bytes in one extended attribute's value
+	XattrsLen uint64 // bytes in all of a node's extended attributes, names included
 	Sessions  uint64
-	// byte-range locks and waits of one session; a new lock needs room for two, because it may
-	// split another one
+	// Ranges limits the byte-range locks and waits of one session. A new lock needs capacity for
+	// two, because it may split an existing one.
 	Ranges    uint64
-	HostLocks uint64 // host locks of one session, including those for which it only waits
-	UserNodes uint64 // Nodes for each user but root; 0: no limit of its own
-	UserBytes uint64 // Bytes for each user but root; 0: no limit of its own
+	HostLocks uint64 // host locks per session, held or awaited
+	UserNodes uint64 // nodes per non-root user; 0: no per-user limit
+	UserBytes uint64 // bytes per non-root user; 0: no per-user limit
 }
 
-// NoUserLimit removes UserNodes or UserBytes. In a SetLimits command 0 means no change.
+// NoUserLimit is the value that clears UserNodes or UserBytes in a SetLimits command, where 0 means
+// no change.
 const NoUserLimit uint64 = math.MaxUint64
 
-// DefaultLimits are the limits of a new cluster. The limit of sessions rises with the format level
-// (see [View.HasRelays]).
+// DefaultLimits returns the limits of a new cluster. The session limit increases with the format
+// level; see [View.HasRelays].
 func DefaultLimits() Limits {
 	return Limits{
 		NameLen: 255, Depth: 64, ValueLen: 256 << 10, Nodes: 1 << 20, Bytes: 1 << 30,
@@ -47,8 +48,8 @@ const (
 	maxSessions = 1 << 14
 )
 
-// merge returns the limits with the changes of a command, and whether these are within the upper
-// bounds.
+// merge returns l with the non-zero fields of op applied, and reports whether the result is within
+// the upper bounds.
 func (l Limits) merge(op *statepb.SetLimits) (Limits, bool) {
 	set := func(to *uint64, v uint64) {
 		if v != 0 {
@@ -91,8 +92,8 @@ func (s *State) setLimits(op *statepb.SetLimits) Code {
 	return OK
 }
 
-// liftSessionLimit makes room for the sessions of relayed hosts, unless a command has set another
-// limit than the default.
+// liftSessionLimit raises the session limit to make space for hosts behind relays, unless the limit
+// has been changed from its default.
 func (s *State) liftSessionLimit() {
 	if s.cur.limits.Sessions == DefaultLimits().Sessions {
 		s.cur.limits.Sessions = maxSessions

@@ -7,17 +7,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A file may have several names, its hard links. They are all in one directory. So the file has one
-// parent, and its intents, inherited attributes and permissions are the same by every name.
+// A file can have several names (hard links), but they must all be in one directory. The file
+// therefore has a single parent, and its intents, inherited attributes and permissions are the same
+// under every name.
 //
-// The state does not know by which name a process has locked a file. So the locks that forbid the
-// removal of a file forbid that of each of its names.
+// The state does not know which name a process used to lock a file, so a lock that prevents
+// removing the file protects all its names.
 //
 // A symbolic link is a node whose value is its target. The state never follows it.
 
 const (
-	MaxNames     = 127  // of one file; pathconf(3) reports this number for a FUSE mount
-	maxTargetLen = 4095 // of a symbolic link: PATH_MAX without the final zero
+	MaxNames     = 127  // per file; what pathconf(3) reports for a FUSE mount
+	maxTargetLen = 4095 // symlink target: PATH_MAX minus the trailing NUL
 )
 
 // Names returns a new slice with the names of a node, Name first. The root and unlinked files have
@@ -29,10 +30,11 @@ func (n *Node) Names() []string {
 	return append([]string{n.Name}, n.Links...)
 }
 
-// HasName reports whether a name in the node's directory leads to the node.
+// HasName reports whether name is one of the node's names in its directory.
 func (n *Node) HasName(name string) bool { return n.Name == name || slices.Contains(n.Links, name) }
 
-// linkNode gives a file the name of a Make, which is valid and free.
+// linkNode creates a hard link for a Make command. The caller has checked that the new name is
+// valid and unused.
 func (s *State) linkNode(op *statepb.Make, done *Change) {
 	n := s.cur.Node(op.Link)
 	switch {
@@ -50,6 +52,7 @@ func (s *State) linkNode(op *statepb.Make, done *Change) {
 	if done.Code != OK {
 		return
 	}
+
 	name := string(op.Name)
 	n = s.setNames(n, n.Parent, append(n.Names(), name))
 	s.raiseGenerationForNewPath(n, s.cur.pathFloorIn(n.Parent, name), 0)
@@ -59,7 +62,7 @@ func (s *State) linkNode(op *statepb.Make, done *Change) {
 	done.Ino = n.Ino
 }
 
-// removeLink takes a name from a file that has others, and returns the changed file.
+// removeLink removes one name of a file that has several, and returns the updated node.
 func (s *State) removeLink(n *Node, name string, session uint64) *Node {
 	s.raiseFloorOfOldPath(n, s.cur.pathFloorIn(n.Parent, name))
 	s.emit(Change{Kind: LinkRemoved, Session: session, Parent: n.Parent, Name: name, Ino: n.Ino})
@@ -67,8 +70,8 @@ func (s *State) removeLink(n *Node, name string, session uint64) *Node {
 	return s.setNames(n, n.Parent, slices.DeleteFunc(n.Names(), func(x string) bool { return x == name }))
 }
 
-// setNames replaces the directory and the names of a node, and returns the changed node. It must
-// have a name before and after.
+// setNames replaces a node's parent and names, and returns the updated node. The node must have at
+// least one name both before and after.
 func (s *State) setNames(old *Node, parent uint64, names []string) *Node {
 	n, contents := *old, *old.Contents
 	n.Parent, n.Name, contents.Links = parent, names[0], nil
@@ -80,6 +83,7 @@ func (s *State) setNames(old *Node, parent uint64, names []string) *Node {
 		s.spendSteps(stepLookup * len(names))
 	}
 	n.advanceCtime(s.commandTime)
+
 	for _, name := range old.Names() {
 		s.deleteName(old, name)
 	}
@@ -90,12 +94,12 @@ func (s *State) setNames(old *Node, parent uint64, names []string) *Node {
 	return &n
 }
 
-// isValidTarget reports whether a symbolic link may have a target.
+// isValidTarget reports whether target is valid as the contents of a symbolic link.
 func isValidTarget(target []byte) bool {
 	return len(target) > 0 && len(target) <= maxTargetLen && !slices.Contains(target, 0)
 }
 
-// checkLinks checks the further names of a node, and the target of a symbolic link.
+// checkLinks validates a node's hard links and, for a symbolic link, its target.
 func (v *View) checkLinks(n *Node) error {
 	if len(n.Links) == 0 && !n.Symlink {
 		return nil

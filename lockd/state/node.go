@@ -3,15 +3,15 @@ package state
 // Root is the inode number of the root directory.
 const Root uint64 = 1
 
-// Node is a file or directory, and so a resource with its value block. Value, Generation and
-// Invalid of a directory are those of its file `.lock`. A Node is immutable and shared by views; a
-// change makes a new one.
+// Node is a file or directory: a lockable resource with its value block. For a directory, Value,
+// Generation and Invalid are exposed through its `.lock` file. A Node is immutable and shared
+// between views, so every change creates a new one.
 type Node struct {
 	Ino    uint64
 	Parent uint64 // 0 for the root and for unlinked files
-	Name   string // empty for the root and for unlinked files; of several names the oldest
+	Name   string // empty for the root and unlinked files; with hard links, the oldest name
 
-	Perm      uint32 // 07777
+	Perm      uint32 // permission bits, at most 0o7777
 	UID, GID  uint32
 	Dir       bool
 	Symlink   bool // Value is the target, and never changes
@@ -19,28 +19,28 @@ type Node struct {
 	Ephemeral bool // the directory has user.lockfs.ephemeral=1
 
 	Atime, Mtime int64 // ns since the epoch
-	Ctime        int64 // likewise, and greater after each change, see advanceCtime
+	Ctime        int64 // same unit; increases with every change, see advanceCtime
 
-	*Contents // never nil; copies of the node share it, so a change needs SetContents
+	*Contents // never nil; shared between copies, so change it with SetContents
 }
 
-// Contents are the value, the extended attributes and the further names of a node. They are
-// allocated apart, since most lock files have none.
+// Contents holds a node's value, extended attributes and additional names. It is allocated
+// separately because most lock files have none of these.
 type Contents struct {
-	Generation uint64 // grows with each commit, see generation.go; 0: there was none
+	Generation uint64 // increases with each commit (generation.go); 0: never committed
 	Value      []byte
 	Xattrs     []Attribute // ordered by name
 	Links      []string    // the names besides Node.Name, the oldest first; see link.go
 }
 
-// noContents is the Contents of every node that has none.
+// noContents is the empty Contents, shared by all nodes that have none.
 var noContents Contents
 
 func (c *Contents) hasNoContents() bool {
 	return c.Generation == 0 && len(c.Value) == 0 && len(c.Xattrs) == 0 && len(c.Links) == 0
 }
 
-// SetContents replaces the contents of a node that no view has yet.
+// SetContents replaces the node's contents. The node must not yet be shared with a view.
 func (n *Node) SetContents(c Contents) {
 	n.Contents = &noContents
 	if !c.hasNoContents() {
@@ -49,9 +49,9 @@ func (n *Node) SetContents(c Contents) {
 	}
 }
 
-// advanceCtime records a change. Two changes never have the same Ctime, even in one tick of the
-// clock or if the clock was set back. So if the Ctime has not changed, a program's copy of the
-// value is current.
+// advanceCtime updates Ctime after a change. It always increases Ctime, even within one clock tick
+// or after the clock was set back, so that a program can rely on an unchanged Ctime to mean that
+// its copy of the value is current.
 func (n *Node) advanceCtime(now int64) { n.Ctime = max(now, n.Ctime+1) }
 
 // size returns the bytes that count against the cluster's limit of bytes.

@@ -11,11 +11,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/internal/ordered"
 )
 
-// orphanIndex finds an orphan lock among the many of one resource. It has every orphan lock that is
-// not the oldest of its resource, and perhaps the oldest too. So it is empty in most clusters.
+// orphanIndex speeds up finding an orphan lock on a resource that has many. byKind and byToken
+// contain every orphan lock except, possibly, the oldest on each resource, so they are empty in
+// most clusters.
 type orphanIndex struct {
 	byKind, byToken *btree.BTreeG[*PersistentLock]
-	// all orphan locks that have a time, in the order of their ends; those not yet started come first
+	// byExpiry contains all orphan locks that have a duration, ordered by expiry. Those whose
+	// countdown has not started come first.
 	byExpiry *btree.BTreeG[*PersistentLock]
 }
 
@@ -63,7 +65,7 @@ func (x orphanIndex) remove(p *PersistentLock) {
 	}
 }
 
-// findNext returns the first lock of the same resource that is not before a given one, or nil.
+// findNext returns the first lock in tree at or after from on the same resource, or nil.
 func findNext(tree *btree.BTreeG[*PersistentLock], from PersistentLock) (next *PersistentLock) {
 	tree.AscendGreaterOrEqual(&from, func(p *PersistentLock) bool {
 		if p.Ino == from.Ino {
@@ -74,8 +76,8 @@ func findNext(tree *btree.BTreeG[*PersistentLock], from PersistentLock) (next *P
 	return next
 }
 
-// OldestOrphanLocks returns, for each mode, host and user, the oldest orphan lock of each kind on
-// a resource: plain, keyed, a hold, and a hold with an owner. It may return one more.
+// OldestOrphanLocks yields the oldest orphan lock on a resource for each combination of mode, host,
+// user and kind (plain, keyed, hold, or hold with an owner). It may yield one extra lock.
 func (v *View) OldestOrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) {
 		oldest := v.firstPersistentLock(ino, OrphanHolder)
@@ -92,8 +94,8 @@ func (v *View) OldestOrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
 	}
 }
 
-// FindOrphanLock returns an orphan lock of a resource with a mode and a token, or nil. If pid is
-// not 0, that process must have left it.
+// FindOrphanLock returns an orphan lock on a resource with the given mode and token, or nil. If pid
+// is not 0, it must match the lock's last holder.
 func (v *View) FindOrphanLock(ino uint64, mode queue.Mode, token uint64, pid uint32) *PersistentLock {
 	isMeant := func(p *PersistentLock) bool { return p.Mode == mode && p.Token == token && (pid == 0 || p.PID == pid) }
 	if oldest := v.firstPersistentLock(ino, OrphanHolder); oldest == nil || isMeant(oldest) {

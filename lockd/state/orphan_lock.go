@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// An orphan lock passes between a session and OrphanHolder within one command. The new holder gets
-// its host locks before the old one lowers its own, so no waiting request is granted in between.
+// A lock moves between a session and OrphanHolder within a single command. The new holder gets its
+// host locks before the old one lowers its own, so no waiting request can be granted in between.
 
 func (s *State) leaveLock(op *statepb.LeaveLock, done *Change) {
 	done.Ino = op.Ino
@@ -17,8 +17,8 @@ func (s *State) leaveLock(op *statepb.LeaveLock, done *Change) {
 	}
 }
 
-// orphanPersistentLock makes an orphan lock of a persistent lock, and lowers the host locks of its
-// session until they are compatible with it. It reports whether the lock exists.
+// orphanPersistentLock turns a persistent lock into an orphan lock, and lowers its session's host
+// locks until they are compatible with it. It reports whether the lock exists.
 func (s *State) orphanPersistentLock(key PersistentKey) bool {
 	p := s.makeOrphanLock(key)
 	if p == nil {
@@ -34,8 +34,8 @@ func (s *State) orphanPersistentLock(key PersistentKey) bool {
 	return true
 }
 
-// makeOrphanLock gives a persistent lock to OrphanHolder and returns it, or nil if there is none.
-// The caller lowers the session's host locks.
+// makeOrphanLock transfers a persistent lock to OrphanHolder and returns the orphan lock, or nil if
+// the key does not exist. The caller must then lower the session's host locks.
 func (s *State) makeOrphanLock(key PersistentKey) *PersistentLock {
 	p, ok := s.deletePersistent(key)
 	if !ok {
@@ -55,8 +55,8 @@ func (s *State) makeOrphanLock(key PersistentKey) *PersistentLock {
 	return &p
 }
 
-// refuseTryLocksFor refuses the waiting tries that a new orphan lock blocks, since no host answers for
-// it.
+// refuseTryLocksFor refuses the waiting try-locks that a new orphan lock blocks. They would
+// otherwise wait forever, because no host replies to recalls for an orphan lock.
 func (s *State) refuseTryLocksFor(p *PersistentLock) {
 	for ino := range s.cur.modesOnPath(p) {
 		if l, _ := s.cur.locks.Get(ino); l.contended == nil || l.contended.tryLockCount == 0 {
@@ -81,16 +81,20 @@ func (s *State) adoptLock(op *statepb.Adopt, done *Change) {
 	if done.Code != OK {
 		return
 	}
+
+	// Give the session its host locks before removing the orphan lock, so that no waiter is granted
+	// in between.
 	for ino, mode := range s.cur.modesOnPath(orphan) {
 		s.withdrawWait(ino, done.Session)
 		c := s.writableLock(ino)
 		have := c.q.GrantedMode(done.Session)
-		if ino == orphan.Ino || !have.Covers(mode) { // the resource needs a new token in any case
+		if ino == orphan.Ino || !have.Covers(mode) { // the resource itself always needs a new token
 			c.q.RestoreGrant(queue.Request[uint64]{Holder: done.Session, Mode: queue.Join(have, mode)})
 			s.recordGrant(ino, c, done.Session, queue.Join(have, mode), false)
 		}
 		s.storeRequest(ino, c, done.Session, have != queue.None)
 	}
+
 	p, x := *orphan, s.writableSession(done.Session)
 	p.Session, p.ID, p.Since, p.Options = done.Session, uint64(op.Id), s.commandTime, p.Options.forSession(x.TTL)
 	p.setHolder(x.Host, op.Holder)
@@ -98,7 +102,8 @@ func (s *State) adoptLock(op *statepb.Adopt, done *Change) {
 	s.removeOrphanLock(orphan)
 }
 
-// checkAdoption returns OK if the session may have an orphan lock, which may be nil.
+// checkAdoption returns OK if the session may adopt orphan, or else the reason why not. orphan may
+// be nil.
 func (s *State) checkAdoption(op *statepb.Adopt, orphan *PersistentLock, session uint64) Code {
 	switch {
 	case orphan == nil || uint32(orphan.Mode) != op.Mode || orphan.Key() != op.Key || !slices.Equal(op.Path, s.cur.Ancestors(nil, orphan.Ino)):

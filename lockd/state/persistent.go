@@ -12,22 +12,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A persistent lock outlives its process. While the process has it, it is an ordinary lock under
-// the host locks of a session, and the state has a record of it. Afterwards it is an orphan lock
-// (orphan_lock.go).
+// A persistent lock outlives its process. While the process holds it, it is an ordinary lock under
+// a session's host locks, except that the state keeps a record of it. Afterwards it becomes an
+// orphan lock (orphan_lock.go).
 //
 //	               Persist                LeaveLock, end of the session
 //	ordinary lock ────────► persistent ──────────────────────────────► orphan lock
 //	              ◄────────    lock    ◄──────────────────────────────   │ RevokeOrphanLock
-//	            EndPersistence                       Adopt               ▼ ends
+//	            EndPersistence                       Adopt               ▼ deleted
 
-// OrphanHolder stands in the place of a session for all orphan locks. Its host lock of a resource
-// is the join of the orphan locks there and the intents of those below, so the queues treat them
-// like the locks of any host. It is never recalled.
+// OrphanHolder is the pseudo-session that holds all orphan locks. Its host lock on a resource
+// covers the orphan locks there and the intents of those below, so the queues treat them like any
+// other host's locks. It is never recalled.
 const OrphanHolder uint64 = math.MaxUint64
 
-// PersistentKey identifies a persistent lock. The ID of an orphan lock is never used again, and
-// grows with the time of leaving.
+// PersistentKey identifies a persistent lock. For orphan locks, IDs are never reused, and increase
+// in the order in which the locks were orphaned.
 type PersistentKey struct{ Ino, Session, ID uint64 }
 
 // PersistentLock is a persistent lock of a process, or an orphan lock.
@@ -35,10 +35,10 @@ type PersistentLock struct {
 	PersistentKey
 	Mode    queue.Mode
 	Token   uint64
-	Since   int64        // when it became persistent or, for an orphan lock, when it was left: ns since 1970
+	Since   int64        // when it became persistent or was orphaned, in ns since 1970
 	Options *HoldOptions // nil: it is neither a hold nor a keyed lock
 
-	// The process that has the lock or left it.
+	// The process that holds the lock, or last held it.
 	Host     string
 	PID, UID uint32
 	Comm     string
@@ -47,7 +47,8 @@ type PersistentLock struct {
 // IsOrphan reports whether no process has the lock.
 func (p *PersistentLock) IsOrphan() bool { return p.Session == OrphanHolder }
 
-// ModeAt returns the lock's mode at its own resource, and its intent at any other.
+// ModeAt returns the mode that the lock holds on ino, which must be its resource or an ancestor:
+// Mode on the resource itself, and the matching intent on an ancestor.
 func (p *PersistentLock) ModeAt(ino uint64) queue.Mode {
 	if ino == p.Ino {
 		return p.Mode
@@ -57,7 +58,7 @@ func (p *PersistentLock) ModeAt(ino uint64) queue.Mode {
 
 func (p *PersistentLock) setHolder(host string, h *statepb.Holder) {
 	p.PID, p.UID = h.GetPid(), h.GetUid()
-	// shared texts spare the garbage collector a cache miss for each lock
+	// Interning the strings saves the garbage collector a cache miss per lock.
 	p.Host, p.Comm = unique.Make(host).Value(), unique.Make(string(h.GetComm())).Value()
 }
 
@@ -87,7 +88,7 @@ func (v *View) OrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
 	return v.persistentFrom(PersistentKey{Ino: ino, Session: OrphanHolder})
 }
 
-// FirstPersistentLocks returns so many persistent locks of each session on a resource, without the
+// FirstPersistentLocks yields up to count persistent locks per session on a resource, excluding
 // orphan locks.
 func (v *View) FirstPersistentLocks(ino uint64, count int) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) {
@@ -109,7 +110,7 @@ func (v *View) FirstPersistentLocks(ino uint64, count int) iter.Seq[*PersistentL
 	}
 }
 
-// persistentFrom returns the locks of the key's resource from the key on.
+// persistentFrom yields the persistent locks at or after k on the same resource.
 func (v *View) persistentFrom(k PersistentKey) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) { v.persistent.ScanFrom(ReportKey(k), yield) }
 }
@@ -131,8 +132,8 @@ func (v *View) hasPersistentLock(ino uint64) bool {
 	return v.persistent.Next(ReportKey{Ino: ino}) != nil
 }
 
-// modesOnPath returns the resources at which a lock has an intent, from the root on, and then its
-// own, each with the mode there.
+// modesOnPath yields each resource on which p needs a host lock, with the mode needed there: first
+// the intents on its ancestors, from the root down, and then its own resource.
 func (v *View) modesOnPath(p *PersistentLock) iter.Seq2[uint64, queue.Mode] {
 	return func(yield func(uint64, queue.Mode) bool) {
 		var buf [8]uint64
@@ -168,7 +169,8 @@ func (m persistentModes) add(v *View, p *PersistentLock, by int32) {
 	}
 }
 
-// neededMode returns the weakest host lock that covers them all.
+// neededMode returns the weakest mode that covers all of the session's persistent locks and their
+// intents on a resource.
 func (m persistentModes) neededMode(ino, session uint64) (needed queue.Mode) {
 	for mode, count := range m[resourceSession{ino, session}] {
 		if count > 0 {
@@ -223,6 +225,7 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 		done.Code = Invalid
 		return
 	}
+
 	p, exists := s.deletePersistent(key)
 	if !exists {
 		uid, limit := op.Holder.GetUid(), quota.Limit{Total: cmp.Or(op.Limit, s.cur.limits.HostLocks), PerUser: op.UserLimit}
@@ -236,6 +239,9 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 	} else if terms != nil {
 		p.Options = terms
 	}
+
+	// If the new mode is refused, keep only what the old and new modes have in common. For a new
+	// lock that is None, so nothing is recorded.
 	oldMode := p.Mode
 	p.Mode, p.Token = mode, op.Token
 	done.Code = s.checkPersistable(&p)
@@ -247,9 +253,9 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 	}
 }
 
-// checkPersistable returns OK if a lock may be recorded. One process can hold a directory and a
-// file below it in modes that exclude each other. As orphan locks they would have no common owner,
-// and neither could be adopted. So only one of them can be persistent.
+// checkPersistable returns OK if p may be recorded as persistent. One process can hold a directory
+// and a file below it in conflicting modes. As orphan locks these would have no common owner, and
+// neither could be adopted, so only one of them may be persistent.
 func (s *State) checkPersistable(p *PersistentLock) Code {
 	if n := s.cur.Node(p.Ino); n == nil || n.IsUnlinked() {
 		return NotFound

@@ -2,14 +2,15 @@ package state
 
 import "strings"
 
-// The name of a process is what commands, reports and records call comm. From the format level with
-// HasJobNames on, it may be followed by a NUL and the name of the job that the process runs under its
-// lock, as `lockfs run` does. The name of a process never contains a NUL.
+// Commands, reports and records store a process name in a field called comm. With HasJobNames, the
+// name may be followed by a NUL and the name of the job that the process runs under its lock, as
+// with `lockfs run`. A process name itself never contains a NUL.
 
-// HasJobNames reports whether all hosts know that the name of a process may include a job.
+// HasJobNames reports whether the format level allows a job name to be appended to a process name.
+// See [JoinProcessName].
 func (v *View) HasJobNames() bool { return v.level >= 5 }
 
-// JoinProcessName returns the name of a process with its job, which may be empty.
+// JoinProcessName encodes a process name and an optional job name as one string.
 func JoinProcessName(comm, job string) string {
 	if job == "" {
 		return comm
@@ -17,7 +18,7 @@ func JoinProcessName(comm, job string) string {
 	return comm + "\x00" + job
 }
 
-// SplitProcessName is the reverse of JoinProcessName.
+// SplitProcessName splits a string from [JoinProcessName] into the process name and job name.
 func SplitProcessName(name string) (comm, job string) {
 	comm, job, _ = strings.Cut(name, "\x00")
 	return comm, job

@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// modeRecalls has, for each granted mode, the recalls that a lock in this mode gets. They do not
-// apply to a holder that has made the blocked request itself.
+// modeRecalls caches, for each granted mode, the recalls that a holder of that mode receives. They
+// do not apply to a holder that made the blocked request itself.
 type modeRecalls [queue.EX + 1][2]recall
 
 // forMode returns the recalls for a mode. m may be nil.
@@ -20,8 +20,9 @@ func (m *modeRecalls) forMode(mode queue.Mode) (r [2]recall) {
 	return r
 }
 
-// updateRecalls finds the holders whose first blocked request or try has changed, and calls notify
-// for each, in the order of the sessions. It follows copyQueue, and returns its steps.
+// updateRecalls recomputes the holders' recalls, and calls notify, in session order, for each
+// holder whose first blocked request or try-lock has changed. It must be called after copyQueue. It
+// returns its cost in steps.
 func (c *contendedLock) updateRecalls(notify func(h *lockHolder, before [2]recall)) (steps int) {
 	old := c.modeRecalls
 	c.modeRecalls, steps = c.findModeRecalls()
@@ -71,6 +72,7 @@ func (c *contendedLock) holdersToRecheck(old *modeRecalls) (list []*lockHolder) 
 			}
 		}
 	}
+
 	slices.Sort(sessions)
 	var byMode [queue.EX + 1]int
 	for _, session := range slices.Compact(sessions) {
@@ -79,6 +81,7 @@ func (c *contendedLock) holdersToRecheck(old *modeRecalls) (list []*lockHolder) 
 			byMode[h.mode]++
 		}
 	}
+
 	for mode := queue.CR; mode <= queue.EX; mode++ {
 		if old.forMode(mode) != c.modeRecalls.forMode(mode) && byMode[mode] < c.q.GrantCount(mode) {
 			return slices.Collect(c.holders.Values)
@@ -100,7 +103,7 @@ func (s *State) emitRecalls(ino uint64, c *contendedLock, h *lockHolder, before 
 	}
 }
 
-// recallChange returns the change by which a holder learns of a recall, or of its end.
+// recallChange returns the Recall change for r, or RecallCancelled if r is zero.
 func (c *contendedLock) recallChange(ino, holder uint64, kind int, r recall) Change {
 	change := Change{Kind: Recall, Session: holder, Ino: ino, OtherSession: r.waiter, Wanted: r.wanted, IsTryLock: kind == recallTryLock}
 	if r.waiter == 0 {
@@ -111,10 +114,10 @@ func (c *contendedLock) recallChange(ino, holder uint64, kind int, r recall) Cha
 	return change
 }
 
-// firstRecalls returns the recalls for the first request and the first try among the blocked ones,
-// and its steps.
+// firstRecalls returns the recalls for the first ordinary request and the first try-lock among the
+// blocked sessions, and the cost in steps.
 func (c *contendedLock) firstRecalls(blocked iter.Seq[uint64]) (r [2]recall, steps int) {
-	steps = c.waiters.Len() / stepLookup // at worst the queue passes all its waiters
+	steps = c.waiters.Len() / stepLookup // in the worst case, the queue scans all waiters
 	for session := range blocked {
 		steps += stepLookup
 		w, k := c.findWaiter(session), recallWait
@@ -131,7 +134,8 @@ func (c *contendedLock) firstRecalls(blocked iter.Seq[uint64]) (r [2]recall, ste
 	return r, steps
 }
 
-// refuseTryLock refuses a try that the session's host lock blocks.
+// refuseTryLock handles InUse, a holder's reply that its recalled lock is in use. It refuses the
+// try-lock that caused the recall. A request that sent AskInUse is notified but keeps waiting.
 func (s *State) refuseTryLock(op *statepb.InUse, done *Change) {
 	done.Ino = op.Ino
 	l, _ := s.cur.locks.Get(op.Ino)
@@ -139,16 +143,19 @@ func (s *State) refuseTryLock(op *statepb.InUse, done *Change) {
 		done.Code = NotHolder
 		return
 	}
+
 	refused := Change{Kind: HostRefused, Session: op.Waiter, Ino: op.Ino, OtherSession: done.Session}
 	if l.contended == nil || l.contended.findWaiter(op.Waiter) == nil {
 		s.emit(refused) // for a Remove or Rename, which does not wait in the queue
 		return
 	}
+
 	s.spendSteps(l.contended.holders.Len())
 	isTry := l.contended.findWaiter(op.Waiter).isTryLock
 	if !isTry && !s.cur.HasAskInUse() || !lockBlocks(l.contended, done.Session, op.Waiter) {
-		return // it is not a try any longer, or another lock blocks it
+		return // the request is no longer a try-lock, or this lock no longer blocks it
 	}
+
 	refused.Wanted = l.contended.q.WantedMode(op.Waiter)
 	s.emit(refused)
 	if isTry {
@@ -156,8 +163,9 @@ func (s *State) refuseTryLock(op *statepb.InUse, done *Change) {
 	}
 }
 
-// askInUse recalls the locks that block the session's waiting request, as for a try. The state does
-// not record these recalls, so a host that skips them by a snapshot gives no answer.
+// askInUse recalls the locks that block the session's waiting request, as if it were a try-lock.
+// The state does not record these recalls, so a host that skips this entry by installing a snapshot
+// never replies.
 func (s *State) askInUse(op *statepb.AskInUse, done *Change) {
 	done.Ino = op.Ino
 	l, _ := s.cur.locks.Get(op.Ino)
@@ -169,8 +177,9 @@ func (s *State) askInUse(op *statepb.AskInUse, done *Change) {
 		done.Code = Busy
 		return
 	}
+
 	try := recall{waiter: done.Session, wanted: c.q.WantedMode(done.Session)}
-	for h := range c.holders.Values { // the order in the queue is another one after a snapshot
+	for h := range c.holders.Values { // not in queue order, which a snapshot does not preserve
 		if h.session != done.Session && !queue.Compatible(h.mode, try.wanted) {
 			s.emit(c.recallChange(op.Ino, h.session, recallTryLock, try))
 		}

@@ -8,10 +8,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The state does not contain the locks of single processes, and most events of these locks cause no
-// log entry. If readers of notices are on other hosts, their hosts subscribe with the command
-// Watch. The host with the lock then sends its notices through the log with the command Tell, so
-// that every host sees them in the one order of all events.
+// The state does not track individual process locks, and most events on them produce no log entry.
+// A host that wants notices about locks on other hosts subscribes with the Watch command. The host
+// that has the lock then sends its notices through the log with the Tell command, so that every
+// host sees them in the same order relative to all other events.
 
 // Event is the kind of a notice in a [NoticeRelayed] change.
 type Event uint8
@@ -31,7 +31,6 @@ var eventNames = [numEvents]string{
 	EventBlocking: "blocking", EventOverflow: "dropped",
 }
 
-// String returns the event's name.
 func (e Event) String() string {
 	if e < numEvents && eventNames[e] != "" {
 		return eventNames[e]
@@ -39,7 +38,7 @@ func (e Event) String() string {
 	return fmt.Sprintf("event %d", uint8(e))
 }
 
-// Upper bounds of the lists in the commands Watch and Tell.
+// The maximum list lengths in the Watch and Tell commands.
 const (
 	MaxWatches = 64
 	MaxNotices = 1024
@@ -67,8 +66,8 @@ func validWatches(inos []uint64) bool {
 	return len(inos) <= MaxWatches
 }
 
-// relayNotices emits the notices that a host sends about the locks of its processes. It omits
-// invalid ones and then answers Invalid.
+// relayNotices emits the notices that a host sent about its processes' locks. If any are invalid,
+// it skips them and the command's result is Invalid.
 func (s *State) relayNotices(op *statepb.Tell, done *Change) {
 	if len(op.Told) > MaxNotices {
 		done.Code = Invalid

@@ -16,10 +16,12 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 	if target == n {
 		return // both names lead to the same node
 	}
+
 	if op.Posix && s.cur.ForbidsPosixRename(n, target, op.NewParent) || !s.mayMoveFence(op, n, done.Session) {
 		done.Code = Stale
 		return
 	}
+
 	replaced := removal{session: done.Session, posix: op.Posix, isUnused: op.Drop}
 	w := s.newRemovalCheck(done.Session)
 	switch {
@@ -29,7 +31,7 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 	case n.Dir:
 		w.checkDirectoryLock(n.Ino)
 	default:
-		w.checkUnlink(n.Ino) // the file leaves its name as in a removal
+		w.checkUnlink(n.Ino) // the file loses its old name, as in a removal
 	}
 	if target != nil {
 		w.checkRemoved(target, replaced)
@@ -38,6 +40,7 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 	if done.Code != OK {
 		return
 	}
+
 	if target != nil {
 		s.unlinkNode(target, string(op.NewName), replaced)
 	}
@@ -49,6 +52,7 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 		s.touchDirectory(op.NewParent)
 		s.moveSubtree(n, m)
 	}
+
 	s.emit(Change{
 		Kind: NodeMoved, Session: done.Session, Ino: m.Ino, Dir: m.Dir,
 		Parent: n.Parent, Name: name, NewParent: m.Parent, NewName: newName,
@@ -83,6 +87,7 @@ func (s *State) checkRename(op *statepb.Rename) (n, target *Node, code Code) {
 	if n.Dir && s.cur.isWithin(op.NewParent, n.Ino) {
 		return nil, nil, Loop
 	}
+
 	target = s.cur.Lookup(op.NewParent, string(op.NewName))
 	switch {
 	case op.Target != 0 && (target == nil || target.Ino != op.Target):
@@ -97,6 +102,7 @@ func (s *State) checkRename(op *statepb.Rename) (n, target *Node, code Code) {
 			return nil, nil, code
 		}
 	}
+
 	if len(n.Links) > 0 && op.NewParent != op.Parent {
 		return nil, nil, OtherDirectory
 	}

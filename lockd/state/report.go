@@ -14,27 +14,27 @@ type ReportKind uint8
 const (
 	ReportHeld ReportKind = iota + 1 // a lock
 	ReportWait                       // a request for a lock
-	// a request for another mode of a held lock, which has its own report
+	// ReportConversion is a request to convert a held lock. The lock itself has a separate report.
 	ReportConversion
 	ReportRange // a request for a byte range; Mode is PR or EX
 )
 
-// Report describes one lock or one wait of a process. Its host sends it once the lock or wait is
-// older than a short time. A Report is immutable, and small, because there is one for every lock in
-// the cluster.
+// Report describes one lock or one wait of a process. The host sends it once the lock or wait has
+// lasted for a short time. A Report is immutable, and is kept small because there is one for every
+// lock in the cluster.
 type Report struct {
 	ReportKey
 	*ReportDetails        // never nil
 	Since          int64  // time of the grant or of the request: ns since 1970, by the host's clock
-	Token          uint64 // of a held lock
+	Token          uint64 // fencing token, for a held lock
 }
 
-// ReportDetails are the properties in which the locks of a process seldom differ. Reports with
-// equal ones share them.
+// ReportDetails holds the fields that rarely differ between the locks of one process. To save
+// memory, reports with equal details share them.
 type ReportDetails struct {
 	Process
 	*WaitDetails        // never nil; noWaitDetails for a lock
-	PID          uint32 // the requesting process, or its thread if the process had ended
+	PID          uint32 // the requesting process, or its thread if the process had exited
 	Flags        queue.Flags
 	Kind         ReportKind
 	Mode         queue.Mode // held or requested
@@ -42,30 +42,30 @@ type ReportDetails struct {
 
 // Process is the owner of a lock, as it was when its host reported the lock.
 type Process struct {
-	Tgid uint32 // 0: not known
+	Tgid uint32 // process ID; 0 if unknown
 	UID  uint32
-	// start time in the host's own unit, or a number if the ID is not known; it distinguishes
-	// processes with the same ID
+	// Started distinguishes processes with the same ID. It is the start time in a host-specific
+	// unit, or an arbitrary number if the ID is unknown.
 	Started uint64
 	Comm    string // the name of the requesting thread
 }
 
-// WaitDetails has the properties that only waits have.
+// WaitDetails holds the fields of a Report that apply only to waits.
 type WaitDetails struct {
-	WaitsAt          uint64      // the resource at which it waits: Ino or a directory above it
-	AmongConversions bool        // it waits there in the conversion queue
-	Rank             int64       // its order in that queue
-	HeldLocks        []ReportKey // locks that its process inherited, and the one that it converts
-	RangeID          uint64      // the ID of a wait for a byte range
-	FirstIndex       uint64      // index of the entry that reported the wait first
+	WaitsAt          uint64      // where the request is queued: Ino or one of its ancestors
+	AmongConversions bool        // it is in the conversion queue
+	Rank             int64       // its sort key in that queue
+	HeldLocks        []ReportKey // locks that its process inherited, and the one being converted
+	RangeID          uint64      // for a byte range, the ID of the wait
+	FirstIndex       uint64      // log index of the wait's first report
 
-	// HeldByParents are locks of processes that wait in wait(2) for the process of this wait to
-	// end, so they are not released before the wait ends. Unlike HeldLocks, they can block the wait
-	// itself.
+	// HeldByParents lists the locks of processes that are blocked in wait(2) until this wait's
+	// process exits, and so cannot be released before the wait ends. Unlike HeldLocks, they can
+	// block the wait itself.
 	HeldByParents []ReportKey
 }
 
-// noWaitDetails is the WaitDetails of every lock.
+// noWaitDetails is the empty WaitDetails, shared by all reports of held locks.
 var noWaitDetails WaitDetails
 
 // ReportKey identifies a report.
@@ -88,10 +88,11 @@ func (k ReportKey) compare(x ReportKey) int {
 // IsWait reports whether the report describes a wait.
 func (r *Report) IsWait() bool { return r.Kind != ReportHeld }
 
-// indexSteps returns the cost of storing or removing the locks that a wait names.
+// indexSteps returns the cost, in steps, of indexing or unindexing the locks that a wait lists.
 func (r *Report) indexSteps() int { return 4 * stepLookup * (len(r.HeldLocks) + len(r.HeldByParents)) }
 
-// neededMode returns the mode that a wait needs at the resource at which it waits.
+// neededMode returns the mode that a wait needs on the resource where it is queued: the requested
+// mode on its own resource, or the matching intent on an ancestor.
 func (r *Report) neededMode() queue.Mode {
 	if r.WaitsAt == r.Ino {
 		return r.Mode
@@ -99,14 +100,15 @@ func (r *Report) neededMode() queue.Mode {
 	return r.Mode.Intent()
 }
 
-// Upper bounds for a report: the length of a thread's name, and the length of each list of locks.
+// Limits on a report: the length of the thread name in bytes, and the length of each list of locks.
 const (
 	maxComm        = 64
 	maxListedLocks = 4096
 )
 
-// parseReport returns the report that a host sent, or false if it is not valid. near, which may be
-// nil, are the details of another report. The report of a lock shares them if its own are equal.
+// parseReport converts a report that a host sent, and reports whether it is valid. near is the
+// details of a similar report, or nil. If the report is for a held lock and its details equal near,
+// it shares them.
 func parseReport(session uint64, p *statepb.Reported, near *ReportDetails) (*Report, bool) {
 	r := &Report{ReportKey: ReportKey{Ino: p.Ino, Session: session, ID: p.Id}, ReportDetails: near, Since: p.Since, Token: p.Token}
 	details := ReportDetails{
@@ -118,6 +120,7 @@ func parseReport(session uint64, p *statepb.Reported, near *ReportDetails) (*Rep
 	} else {
 		details.Comm = string(p.Comm)
 	}
+
 	if near == nil || *near != details || r.IsWait() {
 		r.ReportDetails = new(details)
 	}
@@ -125,6 +128,7 @@ func parseReport(session uint64, p *statepb.Reported, near *ReportDetails) (*Rep
 		r.WaitDetails = &WaitDetails{WaitsAt: p.At, AmongConversions: p.First, Rank: p.Rank, RangeID: p.Range}
 		r.HeldLocks, r.HeldByParents = parseKeys(session, p.Holds), parseKeys(session, p.Stalls)
 	}
+
 	ok := r.ID != 0 && r.Kind >= ReportHeld && r.Kind <= ReportRange && r.Mode <= queue.EX && r.Mode.Valid() &&
 		p.Flags <= 1<<16-1 && len(r.Comm) <= maxComm && len(r.HeldLocks) <= maxListedLocks && len(r.HeldByParents) <= maxListedLocks
 	return r, ok
@@ -144,7 +148,8 @@ func (r *Report) ToProto() *statepb.Reported {
 	return p
 }
 
-// fillProto overwrites p with the report. comm has the bytes of r.Comm.
+// fillProto overwrites p with the report. comm must hold the bytes of r.Comm; passing it in lets
+// the caller reuse a buffer.
 func (r *Report) fillProto(p *statepb.Reported, comm []byte) {
 	*p = statepb.Reported{
 		Ino: r.Ino, Id: r.ID, Kind: uint32(r.Kind), Mode: uint32(r.Mode), Flags: uint32(r.Flags), Pid: r.PID, Tgid: r.Tgid,
@@ -198,8 +203,8 @@ func (s *State) applyReport(op *statepb.Report, done *Change) {
 	}
 }
 
-// setReport stores a report in place of an earlier one with the same key, and schedules a search
-// for the cycles that it may close.
+// setReport stores a report, replacing any with the same key, and schedules a search for the cycles
+// that it may have completed.
 func (s *State) setReport(r *Report) {
 	old := s.cur.Report(r.ReportKey)
 	if old != nil {
@@ -211,12 +216,14 @@ func (s *State) setReport(r *Report) {
 	if r.IsWait() && r.FirstIndex == 0 {
 		r.FirstIndex = s.entryIndex
 	}
+
 	s.cur.reports.Set(r)
 	s.changedParts |= partReports
 	s.writableSession(r.Session).Reports++
 	s.sessionIndex.add(r.Session, r.Ino, 1)
 	s.reportIndex.add(r)
 	s.spendSteps(r.indexSteps())
+
 	if r.IsWait() {
 		if r.Kind != ReportRange && (old == nil || old.WaitsAt != r.WaitsAt) {
 			s.emit(Change{Kind: WaitReported, Session: r.Session, Ino: r.WaitsAt, Wanted: r.neededMode(), PID: r.PID, Name: r.Comm, ID: r.ID})
@@ -225,7 +232,7 @@ func (s *State) setReport(r *Report) {
 	s.scheduleSearchesFor(r)
 }
 
-// dropReport removes a report, if it exists, and ends the suspicions that include it.
+// dropReport removes a report, if it exists, and drops the suspicions that include it.
 func (s *State) dropReport(k ReportKey) {
 	r := s.cur.reports.Delete(k)
 	if r == nil {
@@ -236,6 +243,7 @@ func (s *State) dropReport(k ReportKey) {
 		x.Reports--
 	}
 	s.sessionIndex.add(k.Session, k.Ino, -1)
+
 	wasFirst := r.IsWait() && r.Kind != ReportRange && s.reportIndex.isFirstWait(r)
 	s.reportIndex.remove(r)
 	s.spendSteps(r.indexSteps())
@@ -253,8 +261,8 @@ func (v *View) firstReport(ino, session uint64) *Report {
 	return nil
 }
 
-// dropNodeReports removes the reports of a node that was removed, as far as the steps of the entry
-// suffice. The others stay until their hosts withdraw them.
+// dropNodeReports removes the reports for a removed node, until the entry runs out of steps. Any
+// that remain stay until their hosts withdraw them.
 func (s *State) dropNodeReports(ino uint64) {
 	first := ReportKey{Ino: ino}
 	for r := s.cur.reports.Next(first); r != nil && s.hasSteps(); r = s.cur.reports.Next(first) {
@@ -263,20 +271,22 @@ func (s *State) dropNodeReports(ino uint64) {
 	}
 }
 
-// Blockers returns the reports of the locks and waits that block a wait: conflicting locks on its
-// resource or below, and requests of its own host that are ahead of it, or that have passed the
-// resource and keep an intent there. It omits requests of other hosts and byte ranges, and may
-// miss locks in a large directory: see maxLooksBelow.
+// Blockers yields the reports of the locks and waits that block w: conflicting locks on or below
+// the resource where it is queued, requests ahead of it on the same host, and requests queued below
+// that resource that hold a conflicting intent on it. It omits byte ranges and the requests queued
+// there by other hosts, and may miss locks in a large directory; see maxScannedBelow.
 func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		n := v.Node(w.WaitsAt)
 		if w.Kind == ReportRange || w.neededMode() <= queue.NL || n == nil {
 			return
 		}
+
 		reports := v.locksAndOwnWaits(w)
 		if n.Dir && (!queue.Compatible(w.neededMode(), queue.CR) || !queue.Compatible(w.neededMode(), queue.CW)) {
 			reports = v.reportsAtAndBelow(w)
 		}
+
 		for r := range reports {
 			mode := r.Mode
 			if r.Ino != w.WaitsAt {
@@ -299,13 +309,13 @@ func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 	}
 }
 
-// maxOwnReports is the number of reports of its own host among which Blockers looks for the
-// requests ahead of a wait. It looks at the oldest reports, since the requests ahead are among
-// these. So the first waits of a crowd do not scan all the others.
+// maxOwnReports limits how many reports from a wait's own host Blockers scans for requests that are
+// ahead of it. It scans the oldest ones, where those requests are, so the first waits in a crowd do
+// not scan all the rest.
 const maxOwnReports = 1024
 
-// locksAndOwnWaits returns the locks of the resource at which a wait is, and then the oldest waits
-// for it that the host of the wait has reported.
+// locksAndOwnWaits yields the locks on the resource where w is queued, and then the oldest waits
+// for that resource from w's own host.
 func (v *View) locksAndOwnWaits(w *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		wantsMore := true

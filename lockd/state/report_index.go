@@ -10,23 +10,26 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/internal/ordered"
 )
 
-// reportIndex finds reports for the deadlock search. It is derived from the reports and is not part
-// of a snapshot.
+// reportIndex indexes the reports for deadlock detection. It is derived from the reports and is not
+// saved in snapshots.
 type reportIndex struct {
-	// waits, by the resource at which they wait, session, and order there
+	// waits holds the lock waits, ordered by the resource where they are queued, session, and queue
+	// position.
 	waits *btree.BTreeG[*Report]
-	// reports with a known process, by session and process, locks before waits
+	// byProcess holds the reports whose process is known, ordered by session and process, with
+	// locks before waits.
 	byProcess       *btree.BTreeG[*Report]
-	delayedReleases *btree.BTreeG[delayedRelease] // see heir
-	allWaits        *btree.BTreeG[*Report]        // by key, with the waits for byte ranges
+	delayedReleases *btree.BTreeG[delayedRelease] // by lock, then wait
+	allWaits        *btree.BTreeG[*Report]        // by key; includes byte-range waits
 
-	// the reports of each wait for a byte range, by key; a correct host sends one
+	// rangeWaits holds the reports for each byte-range wait, ordered by key. A correct host sends
+	// only one.
 	rangeWaits map[rangeWaitAt][]*Report
 
-	// A run is a series of waits of one process in the queue of a host. Waits with NoDlckBlk do not
-	// count.
-	blockingWaits *btree.BTreeG[*Report] // the waits that count, in the order of waits
-	streakHeads   *btree.BTreeG[*Report] // the first wait of each run, in the same order
+	// A streak is a run of consecutive waits from one process in a host's queue. Waits with
+	// NoDlckBlk are ignored.
+	blockingWaits *btree.BTreeG[*Report] // the waits without NoDlckBlk, in queue order
+	streakHeads   *btree.BTreeG[*Report] // the first wait of each streak, in queue order
 
 	searchKey     Report // returned by processKey
 	searchDetails ReportDetails
@@ -38,8 +41,8 @@ type rangeWaitAt struct {
 	rangeWaitKey
 }
 
-// An heir links a lock to a wait that delays its release: the waiting process inherited the lock,
-// is converting it, or is a process for whose exit the holder waits.
+// A delayedRelease links a lock to a wait that delays its release: the waiting process inherited
+// the lock, is converting it, or is one whose exit the holder is waiting for.
 type delayedRelease struct {
 	lock ReportKey
 	wait *Report
@@ -83,8 +86,8 @@ func (r *Report) comparePlace(x *Report) int {
 	return cmp.Or(cmp.Compare(r.ID, x.ID), cmp.Compare(r.Ino, x.Ino))
 }
 
-// compareProcess compares only as much as it must, because there is an entry for every reported
-// lock.
+// compareProcess defines the order of reportIndex.byProcess. It returns at the first difference
+// instead of using cmp.Or, because the tree has an entry for every reported lock.
 func (r *Report) compareProcess(x *Report) int {
 	switch {
 	case r.Session != x.Session:
@@ -161,13 +164,13 @@ func (g *reportIndex) rangeWaitReport(ino uint64, w *RangeWait) *Report {
 	return nil
 }
 
-// maxDeadEndLocks is the number of locks up to which isDeadEnd checks a resource. A resource with
-// more locks is searched without the check.
+// maxDeadEndLocks limits how many locks isDeadEnd checks. A resource with more is assumed not to be
+// a dead end.
 const maxDeadEndLocks = 16
 
-// isDeadEnd reports whether no holder of a file's locks waits for anything, except for releasable
-// locks. Then the waits at the file depend only on these holders and on each other in their order,
-// so no cycle passes through them.
+// isDeadEnd reports whether no holder of a lock on the file is waiting for anything, ignoring
+// releasable locks. The file's waits then depend only on those holders and on earlier waits in the
+// queue, so they cannot be part of a cycle.
 func (g *reportIndex) isDeadEnd(v *View, ino uint64, releasable map[ReportKey]bool) bool {
 	n, ends := 0, true
 	v.reports.ScanLocks(ino, func(h *Report) bool {
@@ -195,8 +198,8 @@ func (r *Report) delayedKeys() iter.Seq[ReportKey] {
 	}
 }
 
-// waitsOfHolders returns the waits that delay the release of a lock: those of its owner, of the
-// processes that inherited it, and of the processes for whose exit a holder waits.
+// waitsOfHolders yields the waits that delay the release of the lock h: those of its owner, of
+// processes that inherited it, and of processes whose exit a holder is waiting for.
 func (g *reportIndex) waitsOfHolders(h *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		for w := range g.waitsOfProcess(h.Session, h.Tgid) {
@@ -217,9 +220,9 @@ func isEmpty(waits iter.Seq[*Report]) bool {
 	return true
 }
 
-// processKey returns a key that sorts before the locks (ReportHeld) or the waits (ReportWait) of a
-// process. It is valid until the next call; every reported lock needs one, so the memory is used
-// again.
+// processKey returns a search key that sorts before a process's locks (ReportHeld) or waits
+// (ReportWait). The key is valid only until the next call: every reported lock needs one, so the
+// memory is reused.
 func (g *reportIndex) processKey(session uint64, tgid uint32, kind ReportKind) *Report {
 	g.searchDetails.Tgid, g.searchDetails.Kind = tgid, kind
 	g.searchKey = Report{ReportKey: ReportKey{Session: session}, ReportDetails: &g.searchDetails}
@@ -240,7 +243,7 @@ func (g *reportIndex) lastLockDetails(session uint64, tgid uint32) (details *Rep
 	return details
 }
 
-// waitsOfProcess returns the waits of a process. The loop over them must not call processKey.
+// waitsOfProcess yields the waits of a process. The loop body must not call processKey.
 func (g *reportIndex) waitsOfProcess(session uint64, tgid uint32) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		if tgid != 0 && g.allWaits.Len() > 0 {
@@ -251,21 +254,21 @@ func (g *reportIndex) waitsOfProcess(session uint64, tgid uint32) iter.Seq[*Repo
 	}
 }
 
-// eachDelayedLock calls f with each lock whose release the wait delays, until f returns false:
-// those of its process, and those of delayedKeys.
+// eachDelayedLock calls f with each lock whose release w delays, until f returns false. These are
+// the locks that its process acquired, followed by the ones that its report lists.
 func (g *reportIndex) eachDelayedLock(v *View, w *Report, f func(*Report) bool) {
 	if g.eachAcquiredLock(w, f) {
 		eachListedLock(v, w, f)
 	}
 }
 
-// eachAcquiredLock is eachDelayedLock for the locks of the wait's process. It reports whether f
-// wants more.
+// eachAcquiredLock calls f with each lock that w's process acquired itself. It stops and returns
+// false if f does.
 func (g *reportIndex) eachAcquiredLock(w *Report, f func(*Report) bool) (more bool) {
 	if more = true; w.Tgid == 0 {
 		return more
 	}
-	// Not processKey: f may call it, and the tree reads the key again in each of its nodes.
+	// Do not use processKey here: f may call it, and the B-tree rereads the key at every node.
 	first := &Report{ReportKey: ReportKey{Session: w.Session}, ReportDetails: &ReportDetails{Process: w.Process, Kind: ReportHeld}}
 	g.byProcess.AscendGreaterOrEqual(first, func(r *Report) bool {
 		if r.Session != w.Session || r.Tgid != w.Tgid || r.IsWait() {
@@ -277,7 +280,8 @@ func (g *reportIndex) eachAcquiredLock(w *Report, f func(*Report) bool) (more bo
 	return more
 }
 
-// eachListedLock is eachDelayedLock for the other locks.
+// eachListedLock calls f with each lock in w's HeldLocks and HeldByParents that another process
+// acquired, until f returns false.
 func eachListedLock(v *View, w *Report, f func(*Report) bool) {
 	for k := range w.delayedKeys() {
 		if h := v.Report(k); h != nil && !h.IsWait() && (h.Tgid != w.Tgid || w.Tgid == 0) && !f(h) {

@@ -6,7 +6,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// This file answers questions about the order of the reported waits in the queue of a host.
+// This file contains queries about the order of the reported waits in a host's queue.
 
 // firstWaitKey returns a key that sorts before all waits at a resource.
 func firstWaitKey(at uint64) *Report {
@@ -60,19 +60,20 @@ func (g *reportIndex) hasWaitsOfOthers(at, session uint64) bool {
 	return found
 }
 
-// hasWaitsBehind reports whether w may block another wait: one behind it in the queue of its host or,
-// if w is the first of its host there, one of another host.
+// hasWaitsBehind reports whether w may block another wait: either one behind it in its host's queue
+// or, if w is first in that queue, one on another host.
 func (g *reportIndex) hasWaitsBehind(w *Report) bool {
 	return waitBehind(g.waits, w) != nil || waitAhead(g.waits, w) == nil && g.hasWaitsOfOthers(w.WaitsAt, w.Session)
 }
 
-// isFirstWait reports whether no wait in the queue of its host blocks w.
+// isFirstWait reports whether no other process has a blocking wait ahead of w in its host's queue.
 func (g *reportIndex) isFirstWait(w *Report) bool {
 	head := waitAhead(g.streakHeads, w)
 	return head == nil || isSameStreak(head, w) && waitAhead(g.streakHeads, head) == nil
 }
 
-// isSameStreak reports whether two neighbours in a queue belong to one process. Each may be nil.
+// isSameStreak reports whether two adjacent waits in a queue belong to the same process. Either may
+// be nil.
 func isSameStreak(a, b *Report) bool { return a != nil && b != nil && a.Tgid != 0 && a.Tgid == b.Tgid }
 
 func (g *reportIndex) addToStreak(w *Report) {
@@ -91,8 +92,8 @@ func (g *reportIndex) removeFromStreak(w *Report) {
 	}
 }
 
-// updateStreakHead records whether w, which is directly behind another wait, begins a run. Each may be
-// nil.
+// updateStreakHead records whether w, which directly follows ahead in the queue, starts a new
+// streak of waits from one process. Either may be nil.
 func (g *reportIndex) updateStreakHead(ahead, w *Report) {
 	switch {
 	case w == nil:
@@ -103,20 +104,20 @@ func (g *reportIndex) updateStreakHead(ahead, w *Report) {
 	}
 }
 
-// waitAhead returns the nearest wait of a tree that is ahead of w in the queue of its host, or nil.
+// waitAhead returns the element of waits that directly precedes w in its host's queue, or nil.
 func waitAhead(waits *btree.BTreeG[*Report], w *Report) (ahead *Report) {
 	waits.DescendLessOrEqual(w, findNeighbor(w, &ahead))
 	return ahead
 }
 
-// waitBehind returns the nearest wait of a tree that is behind w in the queue of its host, or nil.
+// waitBehind returns the element of waits that directly follows w in its host's queue, or nil.
 func waitBehind(waits *btree.BTreeG[*Report], w *Report) (behind *Report) {
 	waits.AscendGreaterOrEqual(w, findNeighbor(w, &behind))
 	return behind
 }
 
-// findNeighbor returns an iterator that stores the first wait other than w, if that is in its
-// queue.
+// findNeighbor returns a B-tree callback that stops at the first wait other than w, and stores it
+// if it is in the same queue as w.
 func findNeighbor(w *Report, neighbour **Report) btree.ItemIteratorG[*Report] {
 	return func(r *Report) bool {
 		if r != w && r.WaitsAt == w.WaitsAt && r.Session == w.Session {

@@ -10,21 +10,23 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/internal/ordered"
 )
 
-// reportTree has reports in the order of their keys.
+// reportTree stores all reports in key order, with secondary indexes for locks and waits.
 type reportTree struct {
 	keyedTree[*Report]
 
-	// otherLocks are the locks among others, so that ScanLocks need not pass thousands of waits.
+	// otherLocks holds the held locks in keyedTree.others, so that ScanLocks need not skip over
+	// thousands of waits.
 	otherLocks *btree.BTreeG[*Report]
 
-	waits *btree.BTreeG[waitByMode] // the waits for locks, see View.WaitsBlockedBy
+	waits *btree.BTreeG[waitByMode] // reports of kind ReportWait; see View.WaitsBlockedBy
 }
 
 func (r *Report) key() ReportKey { return r.ReportKey }
 
 func (*Report) withKey(k ReportKey) *Report { return &Report{ReportKey: k} }
 
-// waitByMode orders the waits at a resource by the mode that they need there.
+// waitByMode is an index key that orders the waits queued on a resource by the mode that they need
+// there.
 type waitByMode struct {
 	ino  uint64
 	mode queue.Mode
@@ -37,8 +39,8 @@ func (a waitByMode) less(b waitByMode) bool {
 	return cmp.Or(cmp.Compare(a.ino, b.ino), cmp.Compare(a.mode, b.mode), cmp.Compare(a.key.Session, b.key.Session), a.key.compare(b.key)) < 0
 }
 
-// WaitsBlockedBy returns reported waits at a resource that a lock or intent of a session blocks:
-// one of another session for each mode, with that mode.
+// WaitsBlockedBy yields reported waits on a resource that are blocked by a session's lock or intent
+// in mode held. For each conflicting mode, it yields that mode and one wait from another session.
 func (v *View) WaitsBlockedBy(ino, session uint64, held queue.Mode) iter.Seq2[queue.Mode, *Report] {
 	return func(yield func(queue.Mode, *Report) bool) {
 		for from := (waitByMode{ino: ino}); v.reports.waits.Len() > 0; {
@@ -71,7 +73,7 @@ func (t *reportTree) Copy() reportTree {
 	return reportTree{keyedTree: t.keyedTree.Copy(), otherLocks: t.otherLocks.Clone(), waits: t.waits.Clone()}
 }
 
-// Set stores a report in place of one with the same key.
+// Set stores a report, replacing any with the same key.
 func (t *reportTree) Set(r *Report) {
 	t.unlistWait(r.ReportKey)
 	if r.Kind == ReportWait {
@@ -96,7 +98,7 @@ func (t *reportTree) Delete(k ReportKey) *Report {
 	return old
 }
 
-// unlistWait takes the report with a key out of waits.
+// unlistWait removes the report with key k from the t.waits index, if it is there.
 func (t *reportTree) unlistWait(k ReportKey) {
 	if t.waits.Len() == 0 {
 		return
@@ -106,7 +108,7 @@ func (t *reportTree) unlistWait(k ReportKey) {
 	}
 }
 
-// ScanLocks is ScanResource without the waits.
+// ScanLocks yields the reports of the held locks on a resource, until yield returns false.
 func (t *reportTree) ScanLocks(ino uint64, yield func(*Report) bool) {
 	if first, ok := t.first.Get(ino); ok && (first.IsWait() || yield(first)) {
 		t.otherLocks.AscendGreaterOrEqual(first, func(r *Report) bool { return r.Ino == ino && yield(r) })

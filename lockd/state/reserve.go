@@ -5,13 +5,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Nodes and bytes count for the owner of a file, and commands do not say which user writes. So the
-// state would let any user fill root's reserve through a file of root. The user's host prevents
-// that before it proposes a command. Only the few commands that are under way can get past its
-// check.
+// Nodes and bytes are charged to a file's owner, and commands do not say which user is writing. The
+// state alone would therefore let any user consume root's reserve by writing to a file that root
+// owns. The user's host prevents this with a check before it proposes a command. Only the few
+// commands that are already in flight can slip past that check.
 
-// CheckReserve returns NoSpace if a user would take some of root's reserve by adding names or bytes
-// to a node of root, and otherwise OK. n may be nil.
+// CheckReserve returns NoSpace if adding more to the root-owned node n on behalf of user uid would
+// eat into the capacity reserved for root. Otherwise it returns OK. n may be nil.
 func (v *View) CheckReserve(uid uint32, n *Node, more Usage) Code {
 	if n == nil || n.UID != quota.Root || uid == quota.Root {
 		return OK
@@ -23,8 +23,9 @@ func (v *View) CheckReserve(uid uint32, n *Node, more Usage) Code {
 	return v.checkLimit(quota.Limit{Total: v.limits.Bytes}, uid, bytes, 0, more.Bytes)
 }
 
-// GrowthBy returns an existing node that a command changes, and what it adds there. For an Update
-// these are one of root's files and the sum of them all. The node is nil if none can grow.
+// GrowthBy returns the existing node that a command would grow, and by how much, for
+// [View.CheckReserve]. For an Update, it returns one of the root-owned files and their combined
+// growth. n is nil if no existing node can grow.
 func (v *View) GrowthBy(c *statepb.Command) (n *Node, more Usage) {
 	switch op := c.Op.(type) {
 	case *statepb.Command_Make:

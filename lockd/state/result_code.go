@@ -13,13 +13,16 @@ const (
 	NotEmpty      // the directory has entries
 	NotDir        // the node is not a directory
 	IsDir         // the node is a directory
-	// the node is locked or awaited, or a NOQUEUE request cannot be granted at once
+	// Busy means that the node is locked or being waited for, or that a NOQUEUE request cannot be
+	// granted immediately.
 	Busy
-	// other hosts have locks here, perhaps only cached ones; these were recalled, so try again
+	// Recalling means that other hosts hold locks on the node, possibly just cached ones. They have
+	// been recalled, so the caller should retry.
 	Recalling
-	NoSpace // the limit of nodes or bytes of the cluster is reached
+	NoSpace // the cluster's node or byte limit has been reached
 	TooBig  // the value or attribute exceeds its limit
-	// the value has another generation, the name leads to another node, or (posix) to a slot
+	// Stale means that the command was based on outdated information: the value's generation has
+	// changed, the name refers to a different node, or (posix) locks protect the name.
 	Stale
 	NotHolder   // the session does not hold the lock that the command needs
 	NoSession   // the session does not exist or has ended
@@ -27,19 +30,21 @@ const (
 	NameTooLong // the name exceeds its limit
 	TooDeep     // the path exceeds its limit
 	NoAttr      // the attribute does not exist
-	// lockfs uses the name itself: .lockfs in the root and, if View.ReservesLockName, .lock
+	// Reserved means that lockfs uses the name itself: .lockfs in the root and, if
+	// View.ReservesLockName, .lock.
 	Reserved
 	Loop // a directory cannot move below itself
-	// the limit of sessions, or of the locks and waits of one session, is reached
+	// TooMany means that the limit on sessions, or on one session's locks and waits, has been
+	// reached.
 	TooMany
-	// the request would close a cycle of byte-range waits, or persistent locks would exclude each
-	// other
+	// Deadlock means that the request would complete a cycle of byte-range waits, or that two
+	// persistent locks would conflict.
 	Deadlock
-	OverQuota      // the owner of the file has reached its own limit of nodes or bytes
+	OverQuota      // the file's owner has reached their node or byte limit
 	NotOwnedByRoot // a node with a fence must belong to root
 	IsSymlink      // the node is a symbolic link
 	OtherDirectory // the names of a file must be in one directory
-	TooManyNames   // the file has MaxNames
+	TooManyNames   // the file already has MaxNames hard links
 	numCodes
 )
 
@@ -52,7 +57,6 @@ var codeNames = [numCodes]string{
 	NotOwnedByRoot: "not of root", IsSymlink: "is a symbolic link", OtherDirectory: "other directory", TooManyNames: "too many names",
 }
 
-// String returns the code in words.
 func (c Code) String() string {
 	if c < numCodes {
 		return codeNames[c]
@@ -60,7 +64,7 @@ func (c Code) String() string {
 	return "code " + strconv.Itoa(int(c))
 }
 
-// Error returns the code in words. OK and Waiting are not errors; [Code.Err] returns nil for them.
+// Error describes the code. OK and Waiting are not errors; [Code.Err] returns nil for them.
 func (c Code) Error() string { return c.String() }
 
 // Err returns nil for OK and Waiting, otherwise the code.

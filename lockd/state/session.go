@@ -7,15 +7,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The time for which a session lasts without a renewal: the default, and the bounds of what a host
-// can request.
+// The default session TTL, and the range that a host can request. A session expires if it is not
+// renewed for this long.
 const (
 	DefaultTTL = 10 * time.Second
 	MinTTL     = 500 * time.Millisecond
 	MaxTTL     = time.Hour
 )
 
-// sessionTTL returns the duration of a session that was requested with so many nanoseconds.
+// sessionTTL converts a requested TTL in nanoseconds to the effective one: DefaultTTL for 0, and
+// otherwise clamped to the allowed range.
 func sessionTTL(ns int64) time.Duration {
 	if ns == 0 {
 		return DefaultTTL
@@ -23,7 +24,7 @@ func sessionTTL(ns int64) time.Duration {
 	return min(max(time.Duration(ns), MinTTL), MaxTTL)
 }
 
-// sessionRequest identifies the request for a session, which its host may repeat.
+// sessionRequest identifies an OpenSession request, so that a retry returns the same session.
 type sessionRequest struct {
 	host  string
 	nonce uint64
@@ -37,14 +38,16 @@ func (v *View) liveSessionIDs() map[sessionRequest]uint64 {
 	return ids
 }
 
-// openSession opens a session. Its ID is the index of the entry or, if that is taken, the next ID
-// that no session ever had. Host, version and boot ID may have 255 bytes each.
+// openSession opens a session, or returns the existing one for a repeated request. The ID is the
+// entry's index or, if that is taken, the next unused number. The host name, version and boot ID
+// are limited to 255 bytes each.
 func (s *State) openSession(op *statepb.OpenSession) Code {
 	request := sessionRequest{op.Host, op.Nonce}
 	if x, ok := s.cur.Session(s.sessionIDs[request]); ok {
 		s.emit(Change{Kind: SessionOpened, Session: x.ID, Host: x.Host, Nonce: x.Nonce, TTL: x.TTL})
 		return OK
 	}
+
 	code := OK
 	switch {
 	case max(len(op.Host), len(op.Version), len(op.BootId)) > maxNameLen:
@@ -56,6 +59,7 @@ func (s *State) openSession(op *statepb.OpenSession) Code {
 		s.emit(Change{Kind: SessionOpened, Host: op.Host, Nonce: op.Nonce, Code: code})
 		return code
 	}
+
 	s.formatRoot(op.Uid, op.Gid)
 	id := max(s.entryIndex, s.cur.lastSession+1)
 	s.cur.lastSession = id
@@ -68,7 +72,8 @@ func (s *State) openSession(op *statepb.OpenSession) Code {
 	return OK
 }
 
-// renewSessions records renewals and the time of the leader's clock, by which lock delays expire.
+// renewSessions records session renewals, and expires lock delays using the leader's clock reading
+// in the command.
 func (s *State) renewSessions(op *statepb.Renew) {
 	for _, r := range op.Renewals {
 		x := s.liveSession(r.Session)
@@ -78,6 +83,7 @@ func (s *State) renewSessions(op *statepb.Renew) {
 		x.Renewed, x.Stamp = s.entryIndex, r.Stamp
 		s.emit(Change{Kind: SessionRenewed, Session: x.ID, Stamp: r.Stamp})
 	}
+
 	if op.Batch != 0 {
 		s.renewBatch(op)
 	}
@@ -85,7 +91,7 @@ func (s *State) renewSessions(op *statepb.Renew) {
 	s.expireLockDelays(op.Clock, op.Now)
 }
 
-// renewBatch renews the sessions of a batch. It makes one change, however many they are.
+// renewBatch renews a batch of sessions. It emits a single change, however many there are.
 func (s *State) renewBatch(op *statepb.Renew) {
 	for _, x := range s.cur.sessions.Scan {
 		if x.ID > op.AllUpTo {

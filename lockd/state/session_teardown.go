@@ -6,52 +6,53 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A session ends in the entry that has the command. If it has too many locks for one entry, they
-// end in the following ones. Until then they block requests as before, and the session can neither
-// be renewed nor send commands. Each stage passes over all nodes of the session before the next
-// begins:
+// A session ends in the entry that contains its EndSession command. If it has too many locks for
+// one entry, they are torn down in the following entries. Until then they keep blocking requests,
+// but the session can neither be renewed nor send commands. Each stage processes all of the
+// session's nodes before the next stage starts:
 //
-//	EndSession ──► stageProtect ──► stageLeave ──► stageRelease ──► the session is forgotten
+//	EndSession ──► stageProtect ──► stageOrphan ──► stageRelease ──► the session is deleted
 //
-// So no lock passes to another host before all values are invalid and all lock delays have begun.
-// And no directory passes on before the persistent locks below it have become orphan locks. If lock
-// delays may reach the directories above, every session ends by these stages. A session with few
-// locks passes all of them in one entry.
+// This order ensures that no lock passes to another host until all affected values are invalid and
+// all lock delays have started, and that no directory lock is released until the persistent locks
+// below it have become orphan locks. If lock delays may apply to ancestor directories, every
+// session goes through these stages, though one with few locks completes them in a single entry.
 
-// teardownStage says how far the end of a session has come.
+// teardownStage says how far a session's teardown has progressed.
 type teardownStage uint8
 
 const (
 	stageAlive   teardownStage = iota
-	stageProtect               // waits end, values become invalid, lock delays begin
-	stageOrphan                // persistent locks become orphan locks
-	stageRelease               // all else ends
+	stageProtect               // cancel waits, invalidate values, start lock delays
+	stageOrphan                // turn persistent locks into orphan locks
+	stageRelease               // release everything else
 	stageCount
 )
 
-// sessionTeardown is the progress of the end of a session.
+// sessionTeardown tracks the progress of releasing an ended session's locks.
 type sessionTeardown struct {
 	stage    teardownStage
 	reason   Reason
 	nextNode uint64 // the stage is complete for all lower inode numbers
 }
 
-// endReasons maps the reasons in the log. checkCommand refuses all others.
+// endReasons maps the reasons in the log to Reason values. checkCommand rejects any others.
 var endReasons = [...]Reason{
 	statepb.EndReason_EXPIRED: ReasonExpired,
 	statepb.EndReason_LEAVE:   ReasonLeft,
 	statepb.EndReason_RESTART: ReasonRestarted,
 }
 
-// endSession ends a session with all its locks and waits. Unless the host itself ended it, values
-// that the session could write (PW, EX) become invalid and lock delays begin. A session that was
-// renewed after RenewedIndex does not expire.
+// endSession ends a session and releases its locks and waits, in stages if necessary. Unless the
+// host closed the session itself, the values that it held in PW or EX become invalid and lock
+// delays start. An expiry is ignored if the session was renewed after op.RenewedIndex.
 func (s *State) endSession(op *statepb.EndSession) {
 	x := s.liveSession(op.Session)
 	reason := endReasons[op.Reason]
 	if x == nil || reason == ReasonExpired && x.Renewed > op.RenewedIndex {
 		return
 	}
+
 	s.emit(Change{Kind: SessionEnded, Session: x.ID, Host: x.Host, Reason: reason})
 	steps := stepChange * s.sessionIndex.useCount(x.ID)
 	if !s.cur.BoundsEntryWork() || steps <= max(s.workSteps, 0) && !s.cur.mayDelayPaths() {
@@ -59,16 +60,20 @@ func (s *State) endSession(op *statepb.EndSession) {
 		s.dropSession(x.ID, reason)
 		return
 	}
+
 	x.teardown = sessionTeardown{stage: stageProtect, reason: reason}
 	s.cur.closingSessions.Set(x.ID, struct{}{})
 }
 
-// dropSession removes a session and all that it has at once. Its persistent locks become orphan
-// locks.
+// dropSession removes a session and everything that it holds in a single pass. Its persistent locks
+// become orphan locks.
 func (s *State) dropSession(session uint64, reason Reason) {
 	s.forgetSession(session)
 	inos := s.sessionIndex.nodes(session)
 	s.changes = slices.Grow(s.changes, len(inos))
+
+	// Create the orphan locks first, so that releasing the session's host locks cannot grant a
+	// conflicting request.
 	var orphanLocks []*PersistentLock
 	for _, ino := range inos {
 		for p := s.cur.firstPersistentLock(ino, session); p != nil; p = s.cur.firstPersistentLock(ino, session) {
@@ -81,6 +86,7 @@ func (s *State) dropSession(session uint64, reason Reason) {
 	for _, p := range orphanLocks {
 		s.refuseTryLocksFor(p)
 	}
+
 	for _, ino := range inos {
 		s.dropFileRanges(ino, session)
 	}
@@ -96,7 +102,7 @@ func (s *State) dropSession(session uint64, reason Reason) {
 	}
 }
 
-// forgetSession takes a session out of the list.
+// forgetSession deletes a session's record. It does not release the session's locks.
 func (s *State) forgetSession(session uint64) {
 	x, _ := s.cur.sessions.Delete(session)
 	s.cur.closingSessions.Delete(session)
@@ -105,7 +111,8 @@ func (s *State) forgetSession(session uint64) {
 	}
 }
 
-// continueTeardowns goes on with the ends of sessions while the entry has steps.
+// continueTeardowns advances the pending session teardowns until they finish or the entry runs out
+// of steps.
 func (s *State) continueTeardowns() {
 	for s.cur.closingSessions.Len() > 0 && s.hasSteps() {
 		x := s.writableSession(s.cur.closingSessions.FirstKey())
@@ -124,8 +131,9 @@ func (s *State) continueTeardowns() {
 	}
 }
 
-// continueStage makes one change at a node of a session that ends, and reports whether the stage is
-// complete there. A node may have any number of persistent locks and reports.
+// continueStage does one unit of the current teardown stage on one node, and reports whether the
+// stage is complete for that node. A node can need many calls, because it may have any number of
+// persistent locks and reports.
 func (s *State) continueStage(x *sessionState, ino uint64) (isComplete bool) {
 	switch x.teardown.stage {
 	case stageProtect:
@@ -144,7 +152,8 @@ func (s *State) continueStage(x *sessionState, ino uint64) (isComplete bool) {
 			s.dropReport(r.ReportKey)
 			return false
 		}
-		s.dropSessionLock(ino, x.ID, ReasonLeft) // stageProtect has done what the reason demands
+		// stageProtect has already acted on the real reason
+		s.dropSessionLock(ino, x.ID, ReasonLeft)
 		s.dropFileRanges(ino, x.ID)
 		if s.cur.IsRetainedBy(ino, x.ID) {
 			s.dropRetainingSession(ino, x.ID)

@@ -17,8 +17,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// ReadSnapshot reads a snapshot to its end. For any input, it returns either a state that satisfies
-// [State.Check] or an error, and uses at most a small multiple of the memory of the input.
+// ReadSnapshot reads a complete snapshot. For any input, it returns either an error or a state that
+// satisfies [State.Check], and its memory use is at most a small multiple of the input size.
 func ReadSnapshot(r io.Reader) (*State, error) {
 	sr := &snapshotReader{r: bufio.NewReaderSize(r, 1<<16), sum: crc32.New(castagnoli)}
 	s, err := sr.read()
@@ -37,7 +37,7 @@ type snapshotReader struct {
 	sum        hash.Hash32
 	n          int64
 	count      uint64
-	stage      int // of the last record: its field number in statepb.Record
+	stage      int // statepb.Record field number of the last record
 	lastNumber uint64
 	buf        []byte
 	s          *State
@@ -57,6 +57,7 @@ func (r *snapshotReader) read() (*State, error) {
 	case version != snapshotVersion:
 		return nil, fmt.Errorf("%w: snapshot version %d, this program reads version %d", ErrNewerVersion, version, snapshotVersion)
 	}
+
 	r.s, r.reports.details = New(), make(map[ReportDetails]*ReportDetails)
 	r.s.cur.nodes.Delete(Root)
 	for {
@@ -68,6 +69,7 @@ func (r *snapshotReader) read() (*State, error) {
 			break
 		}
 	}
+
 	if r.count == 0 {
 		return nil, fmt.Errorf("%w: it has no records", ErrCorrupt)
 	}
@@ -81,11 +83,11 @@ func (r *snapshotReader) read() (*State, error) {
 	return r.s, nil
 }
 
-// readChunk is the largest number of bytes for which memory is allocated before they are read.
+// readChunk limits how many bytes readBytes allocates ahead of the data that it has actually read.
 const readChunk = 64 << 10
 
-// readBytes reads n bytes, which are valid until the next call. It allocates memory as the bytes
-// arrive, not for the length that the snapshot claims.
+// readBytes reads n bytes, which are valid until the next call. It allocates as the data arrives,
+// so that a corrupt length cannot cause a huge allocation.
 func (r *snapshotReader) readBytes(n uint32) ([]byte, error) {
 	buf := r.buf[:0]
 	for left := int(n); left > 0; {
@@ -120,6 +122,7 @@ func (r *snapshotReader) readRecord() (bool, error) {
 	if n > maxRecord {
 		return false, fmt.Errorf("%w: a record of %d bytes", ErrCorrupt, n)
 	}
+
 	if b, err = r.readBytes(4); err != nil {
 		return false, err
 	}
@@ -130,6 +133,7 @@ func (r *snapshotReader) readRecord() (bool, error) {
 	if crc32.Checksum(b, castagnoli) != want {
 		return false, fmt.Errorf("%w: checksum of record %d", ErrCorrupt, r.count)
 	}
+
 	rec := new(statepb.Record)
 	if err := proto.Unmarshal(b, rec); err != nil {
 		return false, fmt.Errorf("%w: record %d: %w", ErrCorrupt, r.count, err)
@@ -149,6 +153,7 @@ func (r *snapshotReader) readTrailer() error {
 	if n := binary.LittleEndian.Uint64(b); n != r.count {
 		return fmt.Errorf("%w: %d records instead of %d", ErrCorrupt, r.count, n)
 	}
+
 	want := r.sum.Sum32()
 	if b, err = r.readBytes(4); err != nil {
 		return err
@@ -156,6 +161,7 @@ func (r *snapshotReader) readTrailer() error {
 	if binary.LittleEndian.Uint32(b) != want {
 		return fmt.Errorf("%w: checksum of the snapshot", ErrCorrupt)
 	}
+
 	if _, err := r.r.ReadByte(); err != io.EOF {
 		if err != nil {
 			return err
@@ -165,8 +171,8 @@ func (r *snapshotReader) readTrailer() error {
 	return nil
 }
 
-// loadRecord adds a record to the state. It checks the order of the records, which [State.Check]
-// cannot see later.
+// loadRecord adds a record to the state. It also checks the order of the records, which
+// [State.Check] cannot do afterwards.
 func (r *snapshotReader) loadRecord(rec *statepb.Record) error {
 	if err := checkFields(rec); err != nil {
 		return err
@@ -210,9 +216,10 @@ func (r *snapshotReader) loadRecord(rec *statepb.Record) error {
 	return fmt.Errorf("%w: empty", ErrCorrupt)
 }
 
-// loadInOrder checks the position of a record before it loads it. Kinds follow each other and
-// numbers grow, but one file may have several records of byte ranges and several reports. (loadHost
-// checks the order of hosts, whose IDs are not numbers.)
+// loadInOrder checks that a record is in the right position, and then calls load. Records must be
+// ordered by kind (stage), and strictly by number within a kind, except that a file may have
+// several byte-range records and reports. loadHost checks the order of hosts, whose IDs are not
+// numbers.
 func (r *snapshotReader) loadInOrder(stage int, number uint64, m proto.Message, load func() error) error {
 	if err := checkFields(m); err != nil {
 		return err
@@ -241,6 +248,7 @@ func (r *snapshotReader) loadHeader(h *statepb.Header) error {
 	if h.Level > NewestLevel {
 		return fmt.Errorf("%w: format level %d, this program reads level %d", ErrNewerVersion, h.Level, NewestLevel)
 	}
+
 	v := &r.s.cur
 	v.level = max(h.Level, FirstLevel)
 	v.index, v.formatted, v.nextIno, v.lastSession = h.Index, h.Formatted, h.NextIno, h.LastSession

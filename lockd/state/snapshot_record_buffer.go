@@ -2,8 +2,8 @@ package state
 
 import "github.com/lockfs/lockfs/lockd/state/statepb"
 
-// recordBuffer makes the records of which a snapshot can have a million. Each one overwrites the
-// one before, so that a snapshot of a large state causes no garbage collections.
+// recordBuffer builds the kinds of record that a snapshot can contain by the million. Each record
+// overwrites the previous one, so that writing a large snapshot creates little garbage.
 type recordBuffer struct {
 	record statepb.Record
 	text   []byte
@@ -23,7 +23,8 @@ type recordBuffer struct {
 	asReport     statepb.Record_Report
 }
 
-// bytesOf returns the bytes of the one text that most records have.
+// bytesOf copies text into a reused buffer. The result is valid until the next call, so each record
+// can use it for only one field.
 func (b *recordBuffer) bytesOf(text string) []byte {
 	b.text = append(b.text[:0], text...)
 	return b.text

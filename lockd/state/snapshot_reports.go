@@ -62,7 +62,8 @@ func (c *DeadlockRecord) toProto() *statepb.SavedDeadlock {
 	return p
 }
 
-// checkSavedFields checks the fields of saved reports and of the messages in them.
+// checkSavedFields returns an error if a saved report, or a message nested in it, has unknown
+// fields.
 func checkSavedFields(list ...*statepb.SavedReport) error {
 	for _, p := range list {
 		if err := checkFields(p); err != nil {
@@ -75,8 +76,8 @@ func checkSavedFields(list ...*statepb.SavedReport) error {
 	return nil
 }
 
-// reportFromProto reads a report that reportToProto wrote. The reports in a deadlock record need
-// not be valid reports of a host.
+// reportFromProto decodes a report that reportToProto wrote. It does not apply the validity rules
+// for reports from hosts, because those in a deadlock record need not satisfy them.
 func reportFromProto(p *statepb.SavedReport) (*Report, error) {
 	if p.GetReport() == nil {
 		return nil, fmt.Errorf("%w: an empty report", ErrCorrupt)
@@ -91,13 +92,14 @@ func reportFromProto(p *statepb.SavedReport) (*Report, error) {
 	return r, nil
 }
 
-// loadedReports describes the reports of a snapshot that were read so far.
+// loadedReports is the state that loadReport keeps between the reports of a snapshot.
 type loadedReports struct {
 	last    *Report // nil before the first one
 	details map[ReportDetails]*ReportDetails
 }
 
-// loadReport adds a report. It shares the details of earlier reports.
+// loadReport adds a report from a snapshot, sharing its details with an earlier report if they are
+// equal.
 func (v *View) loadReport(p *statepb.SavedReport, loaded *loadedReports) error {
 	if err := checkSavedFields(p); err != nil {
 		return err
@@ -109,11 +111,13 @@ func (v *View) loadReport(p *statepb.SavedReport, loaded *loadedReports) error {
 	if loaded.last != nil && loaded.last.compare(r.ReportKey) >= 0 {
 		return fmt.Errorf("%w: reports out of order", ErrCorrupt)
 	}
+
 	if same := loaded.details[*r.ReportDetails]; same != nil {
 		r.ReportDetails = same
 	} else {
 		loaded.details[*r.ReportDetails] = r.ReportDetails
 	}
+
 	v.reports.Set(r)
 	loaded.last = r
 	if x := v.findSession(r.Session); x != nil {

@@ -8,13 +8,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/internal/ordered"
 )
 
-// subtreeHeights counts the entries of each directory by their height, so that a move can check the
-// limit of depth without a walk. The height of a node is the number of levels below it. The root is
-// left out, since it never moves. The counts are derived from the tree and are not part of a
-// snapshot.
+// subtreeHeights counts each directory's entries by height (the number of levels below them), so
+// that a rename can check the depth limit without walking the subtree. The root is omitted, because
+// it never moves. The counts are derived from the tree and are not saved in snapshots.
 type subtreeHeights struct{ counts *btree.BTreeG[heightCount] }
 
-// heightCount is the number of entries of a directory that have one height.
+// heightCount is the number of entries in a directory that have a given height.
 type heightCount struct {
 	dir             uint64
 	height, entries int32
@@ -56,7 +55,8 @@ func (x subtreeHeights) height(ino uint64) (height int32) {
 	return height
 }
 
-// countEntry counts an entry with a height that a directory gains (1) or loses (-1).
+// countEntry records that dir has gained (by = 1) or lost (by = -1) an entry of the given height,
+// and propagates any change in dir's own height to its ancestors.
 func (s *State) countEntry(dir uint64, height, by int32) {
 	if dir == Root {
 		return
@@ -71,7 +71,7 @@ func (s *State) countEntry(dir uint64, height, by int32) {
 	} else {
 		x.counts.ReplaceOrInsert(c)
 	}
-	// only one of these calls changes the parent's height
+	// At most one of these two calls changes the parent's height, so the recursion stays linear.
 	if after := x.height(dir); after != before {
 		parent := s.cur.Node(dir).Parent
 		s.countEntry(parent, after, 1)

@@ -7,11 +7,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Names that package fs provides.
+// Special names that package fs provides.
 const (
-	// in every directory: its lock file, except in the mount view posix; see ReservesLockName
-	LockName    = ".lock"
-	ControlName = ".lockfs" // in the root: the control directory. It cannot be an entry of the tree
+	// LockName is each directory's lock file, except in the posix mount view. See
+	// [View.ReservesLockName].
+	LockName = ".lock"
+	// ControlName is the control directory in the root. No node in the root can have this name.
+	ControlName = ".lockfs"
 )
 
 // checkName returns whether a directory may have an entry with this name: OK, Invalid (empty, ".",
@@ -76,11 +78,13 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 	if done.Code != OK {
 		return
 	}
+
 	name := string(op.Name)
 	if n := s.cur.Lookup(op.Parent, name); n != nil {
 		done.Code, done.Ino = Exists, n.Ino
 		return
 	}
+
 	isSymlink := len(op.Target) > 0
 	switch {
 	case op.Link != 0:
@@ -96,6 +100,7 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 	if done.Code != OK {
 		return
 	}
+
 	n := &Node{
 		Ino: s.cur.nextIno, Parent: op.Parent, Name: name, Dir: op.Dir, Perm: op.Perm & 0o7777, UID: op.Uid, GID: op.Gid,
 		Atime: s.commandTime, Mtime: s.commandTime, Ctime: s.commandTime, Contents: &noContents,
@@ -104,11 +109,13 @@ func (s *State) makeNode(op *statepb.Make, done *Change) {
 		n.Dir, n.Symlink = false, true
 		n.SetContents(Contents{Value: op.Target})
 	}
+
 	s.cur.nextIno++
 	s.setNode(n)
 	s.addName(n, name)
 	s.countEntry(n.Parent, 0, 1)
 	s.touchDirectory(op.Parent)
+
 	s.emit(Change{Kind: NodeCreated, Session: done.Session, Parent: op.Parent, Name: name, Ino: n.Ino, Dir: n.Dir, IsKey: op.Perm&KeyHint != 0})
 	if op.Lock && !isSymlink {
 		s.lockNewNode(n, done.Session)
@@ -124,8 +131,8 @@ func (s *State) touchDirectory(ino uint64) {
 	s.setNode(&n)
 }
 
-// lockNewNode grants the session that made a node EX on it and CW on its ancestors, if all of these
-// can be granted at once.
+// lockNewNode grants the creating session EX on a new node and CW on its ancestors, if all of these
+// can be granted immediately. Otherwise it grants nothing.
 func (s *State) lockNewNode(n *Node, session uint64) {
 	path := s.cur.Ancestors(s.pathBuf[:0], n.Parent)
 	s.pathBuf = path
@@ -155,6 +162,7 @@ func (s *State) removeNode(op *statepb.Remove, done *Change) {
 		done.Code = code
 		return
 	}
+
 	done.Ino = n.Ino
 	r := removal{session: done.Session, posix: op.Posix, isUnused: op.Drop}
 	w := s.newRemovalCheck(done.Session)
@@ -163,6 +171,7 @@ func (s *State) removeNode(op *statepb.Remove, done *Change) {
 	if done.Code != OK {
 		return
 	}
+
 	s.unlinkNode(n, string(op.Name), r)
 	s.touchDirectory(op.Parent)
 }
@@ -181,9 +190,9 @@ func (s *State) checkRemovable(n *Node, dir bool) Code {
 	return OK
 }
 
-// unlinkNode removes a name of a node. After its last name, a file that has keepers lives on as an
-// unlinked file, with its locks. Otherwise the node ends here with all its locks, including those
-// of the session.
+// unlinkNode removes one name of a node. If it was the last name and some session retains the file,
+// the file survives as an unlinked file, with its locks. Otherwise the node is deleted along with
+// all its locks, including the removing session's.
 func (s *State) unlinkNode(n *Node, name string, r removal) {
 	if len(n.Links) > 0 {
 		s.removeLink(n, name, r.session)
@@ -193,6 +202,7 @@ func (s *State) unlinkNode(n *Node, name string, r removal) {
 	s.emit(Change{
 		Kind: NodeRemoved, Session: r.session, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Unlinked: len(keepers) > 0,
 	})
+
 	s.removeEntry(n)
 	if len(keepers) == 0 {
 		s.deleteNode(n.Ino)
@@ -200,6 +210,7 @@ func (s *State) unlinkNode(n *Node, name string, r removal) {
 		s.dropNodeRanges(n.Ino)
 		return
 	}
+
 	o := *n
 	o.Parent, o.Name = 0, ""
 	o.advanceCtime(s.commandTime)
@@ -221,8 +232,8 @@ func (s *State) removeEntry(n *Node) {
 	s.deleteName(n, n.Name)
 }
 
-// destroyNode ends an unlinked file, or an ephemeral file that lost its last lock, with all its
-// names.
+// destroyNode deletes an unlinked file, or an ephemeral file that has lost its last lock, along
+// with all its names.
 func (s *State) destroyNode(n *Node) {
 	for len(n.Links) > 0 {
 		n = s.removeLink(n, n.Links[0], 0)
@@ -240,7 +251,7 @@ func (s *State) destroyNode(n *Node) {
 	s.dropNodeRanges(n.Ino)
 }
 
-// formatRoot sets the owner of the root, once.
+// formatRoot sets the owner of the root directory. Only the first call has any effect.
 func (s *State) formatRoot(uid, gid uint32) {
 	if s.cur.formatted {
 		return

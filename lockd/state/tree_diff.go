@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// ChangesSince compares this view with an older one of the same cluster and returns the changes of
-// the tree between them, as applying the entries would have returned them: removals first, then
-// moves, then creations and other changes. Nodes that were made and removed in between do not
-// appear, and Session is 0 in all changes. The cost grows with the size of both trees.
+// ChangesSince compares v with an older view of the same cluster, and returns the tree changes that
+// lead from one to the other: removals first, then moves, then creations and other changes. Nodes
+// that were both created and removed in between do not appear, and Session is 0 in all changes. The
+// cost grows with the size of both trees.
 func (v *View) ChangesSince(old *View) []Change {
 	var d treeDiff
 	for ino, before := range old.nodes.Scan {
@@ -40,8 +40,8 @@ func (d *treeDiff) addRemoval(n *Node, isUnlinked bool) {
 	d.removals = append(d.removals, Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Unlinked: isUnlinked})
 }
 
-// addCreation adds a new node. An unlinked file has no name, but a host may have known the file
-// before it ended and was made again.
+// addCreation adds the changes for a node that the old view lacks. An unlinked file has no name to
+// announce, but a host may still have it cached from before it was deleted and recreated.
 func (d *treeDiff) addCreation(n *Node) {
 	if n.IsUnlinked() {
 		d.others = append(d.others, Change{Kind: AttrChanged, Ino: n.Ino}, Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation})
@@ -52,7 +52,8 @@ func (d *treeDiff) addCreation(n *Node) {
 	}
 }
 
-// addNameChanges adds the names that a node has lost and gained. One of each makes a move.
+// addNameChanges adds the changes for the names that a node has lost and gained. One lost name
+// paired with one gained name is reported as a move.
 func (d *treeDiff) addNameChanges(a, b *Node) {
 	lost, gained := a.Names(), b.Names()
 	if a.Parent == b.Parent {

@@ -2,13 +2,14 @@ package state
 
 import "github.com/lockfs/lockfs/lockd/state/statepb"
 
-// commitValue stores a value. The value becomes valid if the session holds PW or EX at the commit.
+// commitValue stores a value. It clears the Invalid flag only if the session holds PW or EX.
 func (s *State) commitValue(op *statepb.Commit, done *Change) {
 	old := s.writableNode(op.Ino, done.Session)
 	if old == nil {
 		done.Code = Stale
 		return
 	}
+
 	done.Ino, done.Generation = old.Ino, old.Generation
 	writer := s.cur.HostLock(op.Ino, done.Session).Writes()
 	switch {
@@ -23,14 +24,16 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 		done.Code = Stale
 		return
 	}
+
 	value, code := s.newValue(op, old)
 	if code != OK {
 		done.Code = code
 		return
 	}
+
 	n := *old
 	switch {
-	case n.Dir: // its mtime is that of its entries
+	case n.Dir: // a directory's mtime tracks its entries, not its value
 	case op.Mtime != nil:
 		n.Mtime = *op.Mtime
 	default:
@@ -39,13 +42,14 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 	if writer {
 		n.Invalid = false
 	}
+
 	_, isWhole := op.Change.(*statepb.Commit_Whole)
 	s.storeValue(&n, value, done.Session, !isWhole)
 	done.Generation = n.Generation
 }
 
-// storeValue stores the copy of a node with a new value, as the next generation. inPlace goes into
-// the Change.
+// storeValue gives n a new value and the next generation, and stores it. n must be a private copy
+// of the node. inPlace is passed on as Change.InPlace.
 func (s *State) storeValue(n *Node, value []byte, session uint64, inPlace bool) {
 	n.SetContents(Contents{Generation: s.cur.nextGeneration(n), Value: value, Xattrs: n.Xattrs, Links: n.Links})
 	n.advanceCtime(s.commandTime)
@@ -53,7 +57,8 @@ func (s *State) storeValue(n *Node, value []byte, session uint64, inPlace bool) 
 	s.emit(Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation, Session: session, InPlace: inPlace})
 }
 
-// newValue returns the value after a commit. A whole new value shares the bytes of the command.
+// newValue returns the value that results from a commit. When the whole value is replaced, the
+// result shares the command's bytes.
 func (s *State) newValue(op *statepb.Commit, n *Node) ([]byte, Code) {
 	old := n.Value
 	size, ok := newSize(op, uint64(len(old)), s.cur.limits.ValueLen)
@@ -63,6 +68,7 @@ func (s *State) newValue(op *statepb.Commit, n *Node) ([]byte, Code) {
 	if code := s.cur.CheckCapacity(n.UID, 0, int(size)-len(old)); code != OK {
 		return nil, code
 	}
+
 	if op.Change == nil {
 		return nil, Invalid
 	}
@@ -72,6 +78,7 @@ func (s *State) newValue(op *statepb.Commit, n *Node) ([]byte, Code) {
 	if c, ok := op.Change.(*statepb.Commit_Whole); ok {
 		return c.Whole, OK
 	}
+
 	v := make([]byte, size)
 	switch c := op.Change.(type) {
 	case *statepb.Commit_Write:

@@ -8,14 +8,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// updateValues stores the values of several files of a directory, or none. It checks all files
-// before it changes the first.
+// updateValues atomically stores the values of several files in a directory. It validates all of
+// them before it changes any.
 func (s *State) updateValues(op *statepb.Update, done *Change) {
 	done.Ino = op.Dir
 	done.Code = s.checkUpdate(op, done.Session)
 	if done.Code != OK {
 		return
 	}
+
 	for _, f := range op.Files {
 		if f.Value == nil {
 			continue
@@ -37,12 +38,13 @@ func (s *State) checkUpdate(op *statepb.Update, session uint64) Code {
 	if s.cur.HostLock(op.Dir, session) != queue.EX {
 		return NotHolder
 	}
+
 	growth := make(map[uint32]Usage) // by owner
 	seen := make(map[string]bool, len(op.Files))
 	for _, f := range op.Files {
 		name := string(f.Name)
 		if n := s.cur.Lookup(op.Dir, name); n != nil {
-			name = n.Name // no file twice, by whatever names
+			name = n.Name // catches two hard links to the same file
 		}
 		if seen[name] {
 			return Invalid
@@ -59,9 +61,11 @@ func (s *State) checkUpdate(op *statepb.Update, session uint64) Code {
 			growth[n.UID] = growth[n.UID].plus(Usage{Bytes: len(f.Value) - len(n.Value)}, 1)
 		}
 	}
+
 	if growth[op.Uid].Nodes > 0 && s.cur.depth(op.Dir)+1 > s.cur.limits.Depth {
 		return TooDeep
 	}
+
 	bytes := 0
 	for _, u := range growth {
 		bytes += u.Bytes
@@ -74,16 +78,17 @@ func (s *State) checkUpdate(op *statepb.Update, session uint64) Code {
 	return OK
 }
 
-// CheckFileUpdate returns the code with which an Update of a directory is refused because of one of
-// its files, or OK.
+// CheckFileUpdate validates one file of an Update command for dir. It returns OK, or the code with
+// which the Update would be refused.
 func (v *View) CheckFileUpdate(dir uint64, f *statepb.FileUpdate) Code {
 	if code := v.checkName(dir, f.Name); code != OK {
 		return code
 	}
-	file := Node{Contents: &noContents} // a missing file has no number and generation 0
+	file := Node{Contents: &noContents} // a missing file has inode number 0 and generation 0
 	if n := v.Lookup(dir, string(f.Name)); n != nil {
 		file = *n
 	}
+
 	switch {
 	case file.Dir:
 		return IsDir

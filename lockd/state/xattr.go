@@ -48,6 +48,7 @@ func (s *State) setXattr(op *statepb.SetXattr, done *Change) {
 		done.Code = NotFound
 		return
 	}
+
 	name := string(op.Name)
 	i, found := n.findXattr(name)
 	switch l := &s.cur.limits; {
@@ -69,6 +70,7 @@ func (s *State) setXattr(op *statepb.SetXattr, done *Change) {
 	if done.Code != OK {
 		return
 	}
+
 	xs := slices.Clone(n.Xattrs)
 	x := Attribute{Name: name, Value: op.Value}
 	if found {
@@ -76,6 +78,7 @@ func (s *State) setXattr(op *statepb.SetXattr, done *Change) {
 	} else {
 		xs = slices.Insert(xs, i, x)
 	}
+
 	before, after := xattrsSize(n.Xattrs), xattrsSize(xs)
 	if after > s.cur.limits.XattrsLen && after > before {
 		done.Code = NoSpace
@@ -86,6 +89,7 @@ func (s *State) setXattr(op *statepb.SetXattr, done *Change) {
 	if done.Code != OK {
 		return
 	}
+
 	s.storeXattrs(n, name, xs, done)
 }
 

@@ -9,13 +9,14 @@ import (
 // refused.
 const (
 	XattrPrefix = "user.lockfs."
-	// of a directory: with "1" its files are removed with their last lock; or "0"
+	// XattrEphemeral is "0" or "1" on a directory. With "1", each file in it is removed when its
+	// last lock is released.
 	XattrEphemeral = "user.lockfs.ephemeral"
 	XattrLockDelay = "user.lockfs.lockdelay" // seconds, 0 to 60, see lock_delay.go
-	// of a directory: the count for `lockfs run --slots`, 1 to 1<<20
+	// XattrSlots is the number of slots in a directory for `lockfs run --slots`, from 1 to 1<<20.
 	XattrSlots = "user.lockfs.slots"
 
-	XattrReaderLocks = "user.lockfs.readerlocks" // "0" or "1", see [View.LetsReadersLock]
+	XattrReaderLocks = "user.lockfs.readerlocks" // "0" or "1", see [View.AllowsReaderLocks]
 	XattrFence       = "user.lockfs.fence"       // "kill" or "reset", see [View.FenceOf]
 )
 
@@ -27,8 +28,8 @@ type XattrRule struct {
 	isValid func(n *Node, value []byte) bool
 }
 
-// xattrRules has all attributes with XattrPrefix that a node can have. A new one needs the newest
-// format level, since a host with an older program refuses it.
+// xattrRules lists every supported attribute with XattrPrefix. A new attribute must be assigned the
+// newest format level, because hosts that run an older version reject it.
 var xattrRules = map[string]XattrRule{
 	XattrEphemeral: {level: FirstLevel, isValid: func(n *Node, value []byte) bool {
 		return n.Dir && isZeroOrOne(value)
@@ -44,7 +45,7 @@ var xattrRules = map[string]XattrRule{
 	XattrReaderLocks: {level: 4, isValid: func(_ *Node, value []byte) bool {
 		return isZeroOrOne(value)
 	}},
-	// A fence has the processes of other users killed.
+	// Only root may set a fence, because it causes other users' processes to be killed.
 	XattrFence: {level: 4, IsRootOnly: true, isValid: func(_ *Node, value []byte) bool {
 		return parseFence(value) != NoFence
 	}},
@@ -55,16 +56,16 @@ const (
 	maxSlots            = 1 << 20
 )
 
-// FindXattrRule returns the rule of an attribute with XattrPrefix; ok is false if no node can have
-// it.
+// FindXattrRule returns the rule for an attribute with XattrPrefix. ok is false if the attribute is
+// not supported.
 func FindXattrRule(name string) (rule XattrRule, ok bool) {
 	rule, ok = xattrRules[name]
 	return rule, ok
 }
 
-// LevelPermitsXattr reports whether the format level is high enough for an attribute. If it is not,
-// a SetXattr is answered Invalid, as an older program answers it. So levelOf does not look at the
-// name.
+// LevelPermitsXattr reports whether the format level is high enough for an attribute. If not,
+// SetXattr fails with Invalid, just as it does in older versions, which is why levelOf need not
+// check attribute names.
 func (v *View) LevelPermitsXattr(name string) bool { return xattrRules[name].level <= v.level }
 
 // checkXattr reports whether the node may have the attribute with this value.

@@ -1,6 +1,6 @@
-// Package statepb holds the commands of the replicated log and the records of its snapshots, as
-// protocol buffers. The meaning of each command is documented in state.proto and implemented in
-// package state.
+// Package statepb defines the commands of the replicated log and the records of its snapshots as
+// protocol buffers. The commands are documented in the .proto files and implemented in package
+// state.
 //
 // The Go API of this package has no compatibility promise.
 package statepb

@@ -2,8 +2,8 @@ package byterange
 
 import "fmt"
 
-// Check returns an error if an invariant is broken. isDelayed says that the file is in its lock
-// delay, in which a request may wait without a blocker.
+// Check returns an error if an invariant is broken. isDelayed means that the file is in a lock
+// delay, during which a request may wait without a blocker.
 func (f *File) Check(isDelayed bool) error {
 	last := map[OwnerKey]Range{}
 	var reach, writes ownersReach
@@ -24,6 +24,7 @@ func (f *File) Check(isDelayed bool) error {
 			writes.add(r)
 		}
 	}
+
 	overtakers := map[OwnerKey]bool{}
 	for w := range f.Waits.All {
 		blocker, _ := f.FindBlocker(&w.Range, w.Place)
@@ -34,6 +35,7 @@ func (f *File) Check(isDelayed bool) error {
 			overtakers[w.OwnerKey()] = true
 		}
 	}
+
 	locks, waits := f.Locks.Len(), f.Waits.Len()
 	got := [...]int{f.locksByOwner.Len(), f.WaitsByStart.Len(), f.waitsByOwner.Len(), f.waitsByID.Len(), f.overtakers}
 	if want := [...]int{locks, waits, waits, waits, len(overtakers)}; got != want {
@@ -42,8 +44,8 @@ func (f *File) Check(isDelayed bool) error {
 	return nil
 }
 
-// ownersReach records how far a set of ranges reaches: the offset after the last byte, for the
-// owner that reaches furthest and for the next owner.
+// ownersReach tracks the two owners whose ranges extend furthest into a file, and for each the
+// offset after its last byte.
 type ownersReach struct {
 	first, second struct {
 		owner OwnerKey
@@ -63,7 +65,7 @@ func (f *ownersReach) add(r *Range) {
 	}
 }
 
-// endOfOthers returns how far the ranges of other owners reach.
+// endOfOthers returns the offset after the last byte in any range of an owner other than o.
 func (f *ownersReach) endOfOthers(o OwnerKey) uint64 {
 	if f.first.owner == o {
 		return f.second.end

@@ -5,14 +5,14 @@ import (
 	"slices"
 )
 
-// File has the byte-range locks and waits of one file, in each order by which they are looked up.
-// The trees are immutable, so a change begins with a copy of this struct. The locks of one owner do
-// not overlap, and adjacent ones of one type are joined.
+// File holds the byte-range locks and waits of one file, indexed in every order that lookups need.
+// The trees are immutable, so a copy of the struct can be modified without affecting the original.
+// One owner's locks never overlap, and adjacent ones of the same type are merged.
 type File struct {
 	Locks        *Tree[LocksByStart]
 	locksByOwner *Tree[locksByOwner]
 
-	Waits        *Tree[WaitsByPlace] // in the order of the requests
+	Waits        *Tree[WaitsByPlace] // in arrival order
 	WaitsByStart *Tree[WaitsByStart]
 	waitsByOwner *Tree[waitsByOwner]
 	waitsByID    *Tree[waitsByID]
@@ -21,22 +21,23 @@ type File struct {
 	overtakers int // the number of owners that have both locks and waits
 }
 
-// NewLock returns the entry of a lock.
+// NewLock returns an Entry for a granted lock on r.
 func NewLock(r Range) *Entry { return &Entry{Wait: Wait{Range: r}} }
 
 // IsWait reports whether the entry is a wait and not a lock.
 func (e *Entry) IsWait() bool { return e.Place != 0 }
 
-// isSameLine reports whether two waits are in one line: they are for the same bytes and the same
-// type of lock.
+// isSameLine reports whether two waits are in the same line. A line is the sequence of waits for
+// exactly the same bytes and the same lock type.
 func isSameLine(a, b *Entry) bool {
 	return a.Start == b.Start && a.End == b.End && a.Write == b.Write
 }
 
-// key returns a key that is before all locks and waits of the owner.
+// key returns a search key that sorts before all of the owner's locks and waits.
 func (o OwnerKey) key() *Entry { return NewLock(Range{Session: o.session, Owner: o.owner}) }
 
-// NewWait returns the entry of a wait behind all others.
+// NewWait returns an Entry for w that is positioned behind all existing waits. The caller must
+// still Insert it.
 func (f *File) NewWait(w Wait) *Entry {
 	f.lastPlace++
 	return &Entry{Wait: w, Place: f.lastPlace}
@@ -76,7 +77,7 @@ func (f *File) overtakerCount(o OwnerKey) int {
 // Size returns the number of locks and waits.
 func (f *File) Size() int { return f.Locks.Len() + f.Waits.Len() }
 
-// All yields the locks by start, and then the waits in their order.
+// All yields the locks ordered by start offset, and then the waits in arrival order.
 func (f *File) All(yield func(*Entry) bool) {
 	if f.Locks.ascend(nil, yield) {
 		f.Waits.All(yield)
@@ -103,14 +104,14 @@ func (f *File) EntriesOfSession(session uint64) (list []*Entry) {
 	return list
 }
 
-// HasSession reports whether the session has or awaits a lock on the file.
+// HasSession reports whether the session holds or is waiting for a lock on the file.
 func (f *File) HasSession(session uint64) bool {
 	key := OwnerKey{session: session}.key()
 	lock, wait := f.locksByOwner.Next(key), f.waitsByOwner.Next(key)
 	return lock != nil && lock.Session == session || wait != nil && wait.Session == session
 }
 
-// UsedByOthers reports whether another session has or awaits a lock on the file.
+// UsedByOthers reports whether any other session holds or is waiting for a lock on the file.
 func (f *File) UsedByOthers(session uint64) bool {
 	next := OwnerKey{session: session + 1}.key()
 	return slices.ContainsFunc([]*Entry{
@@ -124,7 +125,7 @@ func (f *File) HasOwner(o OwnerKey) bool {
 	return e != nil && e.OwnerKey() == o
 }
 
-// OwnLocks yields the locks of a range's owner that overlap the range, in order.
+// OwnLocks yields the locks that overlap r and have the same owner, ordered by offset.
 func (f *File) OwnLocks(r Range) iter.Seq[*Entry] {
 	return func(yield func(*Entry) bool) {
 		from := NewLock(Range{Session: r.Session, Owner: r.Owner, End: r.Start})
@@ -132,7 +133,7 @@ func (f *File) OwnLocks(r Range) iter.Seq[*Entry] {
 	}
 }
 
-// FindSplitLock returns the lock that unlocking the range splits in two, or nil.
+// FindSplitLock returns the lock that unlocking r would split in two, or nil.
 func (f *File) FindSplitLock(r Range) *Entry {
 	for e := range f.OwnLocks(r) {
 		if e.Start < r.Start && r.End < e.End {
@@ -142,14 +143,14 @@ func (f *File) FindSplitLock(r Range) *Entry {
 	return nil
 }
 
-// WaitsOf yields the waits of an owner in their order.
+// WaitsOf yields an owner's waits in arrival order.
 func (f *File) WaitsOf(o OwnerKey) iter.Seq[*Entry] {
 	return func(yield func(*Entry) bool) {
 		f.waitsByOwner.ascend(o.key(), func(e *Entry) bool { return e.OwnerKey() == o && yield(e) })
 	}
 }
 
-// HasOtherWait reports whether an owner has a wait besides an entry, which may be nil.
+// HasOtherWait reports whether an owner has any wait other than besides, which may be nil.
 func (f *File) HasOtherWait(o OwnerKey, besides *Entry) bool {
 	for w := range f.WaitsOf(o) {
 		if w != besides {
@@ -159,7 +160,7 @@ func (f *File) HasOtherWait(o OwnerKey, besides *Entry) bool {
 	return false
 }
 
-// FindWait returns a wait, or nil.
+// FindWait returns the session's wait with the given ID, or nil.
 func (f *File) FindWait(session, id uint64) *Entry {
 	w := f.waitsByID.Next(&Entry{Wait: Wait{Range: Range{Session: session}, ID: id}})
 	if w == nil || w.Session != session || w.ID != id {
@@ -168,7 +169,7 @@ func (f *File) FindWait(session, id uint64) *Entry {
 	return w
 }
 
-// NextInLine returns the wait behind another one in its line, or nil.
+// NextInLine returns the next wait after w for exactly the same bytes and lock type, or nil.
 func (f *File) NextInLine(w *Entry) *Entry {
 	next := f.WaitsByStart.Next(&Entry{Wait: w.Wait, Place: w.Place + 1})
 	if next == nil || !isSameLine(w, next) {
@@ -177,7 +178,8 @@ func (f *File) NextInLine(w *Entry) *Entry {
 	return next
 }
 
-// LineHeads yields the first wait of each line that overlaps some bytes.
+// LineHeads yields the first wait of each line that overlaps [start, end]. A line is the sequence
+// of waits for exactly the same bytes and lock type.
 func (f *File) LineHeads(start, end uint64) iter.Seq[*Entry] {
 	return func(yield func(*Entry) bool) {
 		q := Query{Want: &Range{Start: start, End: end, Write: true}, Before: AnyPlace}
@@ -194,9 +196,10 @@ func (f *File) LineHeads(start, end uint64) iter.Seq[*Entry] {
 	}
 }
 
-// FindBlocker returns the first lock that conflicts with a request, or else a conflicting wait
-// before a place, or nil. A request may overtake waits if its owner has a lock on the file, since
-// they may depend on that very lock. It also returns how many entries of the owner it has passed.
+// FindBlocker returns the first lock that conflicts with want, or else a conflicting wait that is
+// queued before place, or nil. A request may overtake waits if its owner already holds a lock on
+// the file, because they may be waiting for that very lock. passed is the number of the owner's own
+// entries that the search skipped, for step accounting.
 func (f *File) FindBlocker(want *Range, place uint64) (blocker *Entry, passed int) {
 	isOwn := func(e *Entry) bool {
 		if e.OwnerKey() == want.OwnerKey() {
@@ -213,7 +216,8 @@ func (f *File) FindBlocker(want *Range, place uint64) (blocker *Entry, passed in
 	return blocker, passed
 }
 
-// BlocksLine reports whether the blocker of a wait surely blocks all waits behind it in its line.
+// BlocksLine reports whether the blocker of one wait is certain to block all later waits for the
+// same bytes and lock type too, so that they need not be checked.
 func (f *File) BlocksLine(blocker *Entry) bool {
 	return !f.HasOtherWait(blocker.OwnerKey(), blocker) && (!blocker.IsWait() || f.overtakers == 0)
 }

@@ -9,13 +9,14 @@ import (
 // Entry is a byte-range lock or a wait for one. It is immutable.
 type Entry struct {
 	Wait
-	Place uint64 // grows from each wait of a file to the next one; 0 for a lock. No snapshot has it
+	// Place orders a file's waits by arrival. It is 0 for a lock, and is not saved in snapshots.
+	Place uint64
 }
 
-// Order is a type without fields that names an order of entries.
+// Order defines the sort order of a Tree. Implementations are empty structs.
 type Order interface{ Compare(a, b *Entry) int }
 
-// The orders of the locks of a file.
+// Sort orders for a file's locks.
 type (
 	LocksByStart struct{}
 	locksByOwner struct{}
@@ -30,10 +31,10 @@ func (LocksByStart) Compare(a, b *Entry) int {
 
 func (locksByOwner) Compare(a, b *Entry) int { return compareOwners(a, b, a.End, b.End) }
 
-// The orders of the waits of a file.
+// Sort orders for a file's waits.
 type (
 	WaitsByPlace struct{}
-	WaitsByStart struct{} // the waits of a line follow each other, see isSameLine
+	WaitsByStart struct{} // keeps the waits of a line adjacent; see isSameLine
 	waitsByOwner struct{}
 	waitsByID    struct{}
 )
@@ -60,7 +61,7 @@ func (waitsByID) Compare(a, b *Entry) int {
 	return cmp.Or(cmp.Compare(a.Session, b.Session), cmp.Compare(a.ID, b.ID))
 }
 
-// compareOwners orders entries by session and owner, and those of one owner by the two numbers.
+// compareOwners compares two entries by session and owner, and breaks a tie by comparing x with y.
 func compareOwners(a, b *Entry, x, y uint64) int {
 	switch {
 	case a.Session != b.Session:
@@ -71,16 +72,16 @@ func compareOwners(a, b *Entry, x, y uint64) int {
 	return cmp.Compare(x, y)
 }
 
-// Tree is an immutable search tree that is balanced by weight. nil is the empty tree. Unlike a
-// B-tree of a library it knows how far each subtree reaches, so it finds overlapping ranges
-// quickly. Its shape depends on its history, so no result and no count of steps may depend on the
-// shape.
+// Tree is an immutable, weight-balanced interval tree; nil is the empty tree. Unlike a
+// general-purpose B-tree, it tracks the highest offset in each subtree, so it finds overlapping
+// ranges quickly. Its shape depends on the order of past operations, so neither results nor step
+// counts may depend on the shape.
 type Tree[O Order] struct {
 	entry       *Entry
 	left, right *Tree[O]
 	size        int
 	reach       uint64 // the offset after the last byte of any entry
-	writeReach  uint64 // likewise of the entries for writing
+	writeReach  uint64 // the same, for write entries only
 	firstPlace  uint64 // the lowest place of any entry
 }
 
@@ -109,7 +110,8 @@ func (t *Tree[O]) include(child *Tree[O]) {
 	}
 }
 
-// newBalancedTree is newTree for two subtrees of which one has gained or lost an entry.
+// newBalancedTree is like newTree, but rebalances after one of the subtrees has gained or lost an
+// entry.
 func newBalancedTree[O Order](l *Tree[O], e *Entry, r *Tree[O]) *Tree[O] {
 	switch left, right := l.Len()+1, r.Len()+1; {
 	case right > maxImbalance*left:
@@ -134,7 +136,7 @@ func (t *Tree[O]) Len() int {
 	return t.size
 }
 
-// Insert returns the tree with an entry, in place of one that compares equal.
+// Insert returns a new tree that contains e, replacing any entry that compares equal.
 func (t *Tree[O]) Insert(e *Entry) *Tree[O] {
 	if t == nil {
 		return newTree[O](nil, e, nil)
@@ -149,7 +151,7 @@ func (t *Tree[O]) Insert(e *Entry) *Tree[O] {
 	return newTree(t.left, e, t.right)
 }
 
-// Delete returns the tree without an entry that it has.
+// Delete returns a new tree without e, which must be present.
 func (t *Tree[O]) Delete(e *Entry) *Tree[O] {
 	var order O
 	switch c := order.Compare(e, t.entry); {
@@ -161,7 +163,7 @@ func (t *Tree[O]) Delete(e *Entry) *Tree[O] {
 	return concatTrees(t.left, t.right)
 }
 
-// concatTrees returns a tree with the entries of two siblings.
+// concatTrees merges two sibling subtrees into one tree.
 func concatTrees[O Order](left, right *Tree[O]) *Tree[O] {
 	if left == nil || right == nil {
 		return cmp.Or(left, right)
@@ -178,7 +180,7 @@ func (t *Tree[O]) Min() (first *Entry) {
 	return first
 }
 
-// Next returns the first entry from a key on, or nil.
+// Next returns the first entry at or after key, or nil.
 func (t *Tree[O]) Next(key *Entry) (next *Entry) {
 	var order O
 	for t != nil {
@@ -207,7 +209,7 @@ func (t *Tree[O]) Rank(key *Entry) (rank int) {
 // All yields the entries in order, until yield returns false.
 func (t *Tree[O]) All(yield func(*Entry) bool) { t.ascend(nil, yield) }
 
-// From yields the entries from a key on.
+// From yields the entries at or after key, in order.
 func (t *Tree[O]) From(key *Entry) iter.Seq[*Entry] {
 	return func(yield func(*Entry) bool) { t.ascend(key, yield) }
 }
@@ -223,15 +225,15 @@ func (t *Tree[O]) ascend(from *Entry, yield func(*Entry) bool) (wantsMore bool) 
 	return t.left.ascend(from, yield) && yield(t.entry) && t.right.ascend(nil, yield)
 }
 
-// Query selects the entries that would conflict with a request if they had another owner. It
-// needs a tree that is ordered by start.
+// Query selects the entries that conflict with a request, regardless of their owner. It works only
+// on trees that are ordered by start offset.
 type Query struct {
 	Want   *Range
 	Before uint64 // only entries with a lower place
-	from   *Entry // only entries from this key on; nil: all
+	from   *Entry // only entries at or after this key; nil: all
 }
 
-// AnyPlace is behind all locks and waits.
+// AnyPlace is greater than every Entry.Place. As Query.Before, it matches entries at any position.
 const AnyPlace = math.MaxUint64
 
 func (q *Query) matches(e *Entry) bool { return e.Place < q.Before && e.excludes(q.Want) }

@@ -1,7 +1,8 @@
-// Package ordered has the ordered maps of the replicated state. Each is copied in O(1), and the
-// next change copies only the tree nodes on its path.
+// Package ordered provides the copy-on-write ordered maps of the replicated state. Copying one
+// takes O(1), and the next change copies only the tree nodes on its path.
 //
-// Like package state, this package uses no clock, randomness, I/O or map order.
+// Like package state, this package is deterministic: it uses no clocks, randomness, I/O or map
+// iteration order.
 package ordered
 
 import (
@@ -14,12 +15,13 @@ import (
 // nodes on its path, so small ones are cheaper.
 const Degree = 16
 
-// Map is a map that is copied in O(1), for keys that are too sparse for an InodeMap. Views
-// share its values, so a change needs a new value. The zero value is empty.
+// Map is an ordered map that can be copied in O(1), for keys that are too sparse for an InodeMap.
+// Copies share their values, so replace a value instead of modifying it. The zero value is an empty
+// map.
 type Map[K cmp.Ordered, V any] struct{ tree *btree.BTreeG[mapItem[K]] }
 
-// mapItem does not name the type of its value, because each package that uses a View compiles the
-// whole B-tree again for each type of item.
+// mapItem is deliberately not generic in its value type, because every package that uses a View
+// compiles the whole B-tree again for each item type.
 type mapItem[K cmp.Ordered] struct {
 	key   K
 	value any // a *V, or nil if the tree has no such item
@@ -39,7 +41,6 @@ func (m *Map[K, V]) Fork() Map[K, V] {
 	return Map[K, V]{tree.Clone()}
 }
 
-// Len returns the number of elements.
 func (m *Map[K, V]) Len() int {
 	if m.tree == nil {
 		return 0
@@ -56,7 +57,6 @@ func (m *Map[K, V]) Get(key K) *V {
 	return valueOf[V](item.value)
 }
 
-// Set stores the value of a key.
 func (m *Map[K, V]) Set(key K, value V) {
 	if m.tree == nil {
 		less := func(a, b mapItem[K]) bool { return a.key < b.key }

@@ -9,21 +9,22 @@ import (
 	"github.com/google/btree"
 )
 
-// Names leads from a directory and a name to an inode number. It is copied in O(1).
+// Names maps a directory and a name to an inode number. It can be copied in O(1).
 //
-// It packs neighbouring names into blocks. A pointer for each name would double the time of a
-// garbage collection, since the order of the names is not that of their nodes in memory.
+// It packs adjacent names into blocks. One pointer per name would double the garbage collection
+// time, because name order does not match the memory order of the nodes.
 type Names struct {
 	blocks *btree.BTreeG[*nameBlock]
 	count  int
 }
 
-// nameBlock has some names of one directory, in order. It is immutable and never empty.
+// nameBlock holds a sorted run of names from one directory. It is immutable and never empty.
 type nameBlock struct {
 	dir  uint64
 	last string
-	// For each name a byte with its length, the name, and the inode number. The length longName
-	// stands for the next one of longNames, which share their bytes with the nodes.
+	// packed holds, for each name, a length byte, the name and the inode number. If the length byte
+	// is longName, the name is instead the next element of longNames, which share their bytes with
+	// the nodes.
 	packed    string
 	longNames []string
 }
@@ -42,14 +43,13 @@ type NameEntry struct {
 
 func (e NameEntry) compare(name string) int { return strings.Compare(e.Name, name) }
 
-// NewNames returns an index without names.
+// NewNames returns an empty index.
 func NewNames() Names {
 	return Names{blocks: btree.NewG(Degree/2, func(a, b *nameBlock) bool {
 		return a.dir < b.dir || a.dir == b.dir && a.last < b.last
 	})}
 }
 
-// Len returns the number of names.
 func (x *Names) Len() int { return x.count }
 
 // Copy returns a copy that must not be changed.
@@ -82,7 +82,7 @@ func (x *Names) After(dir uint64, name string) iter.Seq[NameEntry] {
 	}
 }
 
-// Add enters a name. It returns false if the directory has that name already.
+// Add adds a name to a directory. It returns false if the name already exists.
 func (x *Names) Add(dir uint64, name string, ino uint64) bool {
 	old := x.blockFrom(dir, name)
 	if old == nil {
@@ -107,13 +107,14 @@ func (x *Names) Delete(dir uint64, name string) {
 	}
 }
 
-// blockFrom returns the first block of a directory that has a name or a later one, or nil.
+// blockFrom returns the directory's first block whose last name is at least name, or nil.
 func (x *Names) blockFrom(dir uint64, name string) (b *nameBlock) {
 	x.blocks.AscendGreaterOrEqual(&nameBlock{dir: dir, last: name}, takeBlockOf(dir, &b))
 	return b
 }
 
-// takeBlockOf returns an iterator that stores the first block, if that belongs to a directory.
+// takeBlockOf returns a B-tree callback that stops at the first block, and stores it in *found if
+// it belongs to dir.
 func takeBlockOf(dir uint64, found **nameBlock) btree.ItemIteratorG[*nameBlock] {
 	return func(b *nameBlock) bool {
 		if b.dir == dir {
@@ -123,7 +124,8 @@ func takeBlockOf(dir uint64, found **nameBlock) btree.ItemIteratorG[*nameBlock] 
 	}
 }
 
-// replaceBlock stores entries in place of a block, which may be nil.
+// replaceBlock replaces the block old, which may be nil, with the entries in list. It splits them
+// into two blocks if there are too many.
 func (x *Names) replaceBlock(dir uint64, old *nameBlock, list []NameEntry) {
 	if old != nil && (len(list) == 0 || list[len(list)-1].Name != old.last) {
 		x.blocks.Delete(old)
