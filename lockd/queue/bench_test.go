@@ -6,10 +6,10 @@ import (
 	"unsafe"
 )
 
-// lock stands for a descriptor's lock, which is identified by its address.
+// lock is a stand-in for a descriptor's lock, which is identified by its address.
 type lock struct{ _ [8]uint64 }
 
-// crowd returns a queue on which n locks have CR.
+// crowd returns a queue with n granted CR locks, and those locks.
 func crowd(n int) (*Queue[*lock], []*lock) {
 	q := New[*lock](EX)
 	locks := make([]*lock, n)
@@ -42,7 +42,7 @@ func BenchmarkTryRelease(b *testing.B) {
 	}
 }
 
-// BenchmarkTryRefused measures a try for a lock in use.
+// BenchmarkTryRefused measures a try-lock that fails because the lock is in use.
 func BenchmarkTryRefused(b *testing.B) {
 	q, _ := crowd(10_000)
 	l := new(lock)
@@ -54,7 +54,7 @@ func BenchmarkTryRefused(b *testing.B) {
 	}
 }
 
-// BenchmarkIntent measures the cost of a lock on each of its ancestors.
+// BenchmarkIntent measures taking and releasing one intent, which a lock does on each ancestor.
 func BenchmarkIntent(b *testing.B) {
 	q, _ := crowd(0)
 	l := new(lock)
@@ -79,8 +79,8 @@ func BenchmarkConvert(b *testing.B) {
 	}
 }
 
-// BenchmarkHandOff releases a lock to the first of n waiters. The former holder then waits behind
-// the others.
+// BenchmarkHandOff releases a lock to the first of n waiters. The previous holder then rejoins the
+// back of the queue.
 func BenchmarkHandOff(b *testing.B) {
 	for _, n := range []int{1, 10, 1000} {
 		b.Run(fmt.Sprintf("waiters=%d", n), func(b *testing.B) {
@@ -123,8 +123,7 @@ func BenchmarkBlockedRelease(b *testing.B) {
 	}
 }
 
-// BenchmarkClone measures the copy that the state makes before it changes a queue: two hosts with
-// intents, and one that waits.
+// BenchmarkClone measures cloning and then modifying a queue with two CW holders and one waiter.
 func BenchmarkClone(b *testing.B) {
 	q := New[uint64](EX)
 	q.Request(Request[uint64]{Holder: 1, Mode: CW})
@@ -138,7 +137,8 @@ func BenchmarkClone(b *testing.B) {
 	b.ReportMetric(float64(unsafe.Sizeof(q)), "B/queue")
 }
 
-// TestHotPathAllocatesNothing checks what the package comment promises.
+// TestHotPathAllocatesNothing checks that granting, converting, releasing and inspecting locks do
+// not allocate in the steady state.
 func TestHotPathAllocatesNothing(t *testing.T) {
 	q, locks := crowd(1000)
 	l := new(lock)

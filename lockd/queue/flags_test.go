@@ -2,21 +2,21 @@ package queue
 
 import "testing"
 
-// TestEveryFlagIsInAMaskOrLeftOut fails for a new flag until each mask has it, or this table says
-// why the mask leaves it out.
+// TestEveryFlagIsInAMaskOrLeftOut fails for a new flag until it is either added to each mask or
+// listed here with the reason for omitting it.
 func TestEveryFlagIsInAMaskOrLeftOut(t *testing.T) {
 	if named := Flags(1)<<len(flagNames) - 1; named != allFlags {
 		t.Fatalf("the flags %#x have names, but allFlags is %#x", uint16(named), uint16(allFlags))
 	}
-	// The table carries these out itself. It sets NoQueue, Try and Expedite where it needs them.
+	// The table implements these flags itself, and sets NoQueue, Try and Expedite as needed.
 	const byTable = TryFlags | Expedite | AlternateFlags | Persistent
-	// Package lockd carries this out when it sends notices.
+	// Package lockd implements this flag when it sends notices.
 	const byHost = NoBAST
-	// These choose the place of a request in the queue of its own resource.
+	// These flags set a request's position in its own resource's queue.
 	const place = QueCvt | HeadQue
 	// The state reads these from the command itself.
 	const byState = Try | Expedite
-	// The state has these from reports and from the command Persist.
+	// The state gets these from reports and from the Persist command.
 	const byOtherCommands = DeadlockFlags | Persistent
 
 	for _, test := range []struct {
@@ -24,13 +24,13 @@ func TestEveryFlagIsInAMaskOrLeftOut(t *testing.T) {
 		mask, leftOut Flags
 	}{
 		{"TableRequestMask", TableRequestMask, byTable | byHost},
-		// it does not wait
+		// This conversion never waits, so HeadQue does not apply.
 		{"TableConversionMask", TableConversionMask, byTable | byHost | HeadQue},
 		{"TableGrantMask", TableGrantMask, byTable | byHost | place},
 		{"IntentMask", IntentMask, byTable | byHost | place},
 		{"AcquireMask", AcquireMask, byTable | byHost},
 		{"StateRequestMask", StateRequestMask, byState | byOtherCommands | byHost},
-		// NoQueue and the place have an effect only when a request arrives.
+		// NoQueue, QueCvt and HeadQue matter only when a request arrives.
 		{"StateWaitMask", StateWaitMask, byState | byOtherCommands | byHost | NoQueue | place},
 	} {
 		if missing := allFlags &^ (test.mask | test.leftOut); missing != 0 {

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestLongWaitListKeepsItsOrder adds and withdraws requests and conversions at every place of a
-// list that is long enough to have an index.
+// TestLongWaitListKeepsItsOrder adds and cancels requests and conversions at every position of a
+// wait list that is long enough to be indexed.
 func TestLongWaitListKeepsItsOrder(t *testing.T) {
 	const holders, blocker = 100, -1
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -51,8 +51,8 @@ func TestLongWaitListKeepsItsOrder(t *testing.T) {
 	}
 }
 
-// TestLongListOfLocksFindsConflicts grants, lowers and releases locks at every place of a list that
-// is long enough to have an index.
+// TestLongListOfLocksFindsConflicts grants, lowers and releases locks at every position of a list
+// that is long enough to be indexed.
 func TestLongListOfLocksFindsConflicts(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	q := New[int](EX)

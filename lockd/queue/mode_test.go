@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// rights describes the meaning of a mode (OpenVMS Programming Concepts, "Lock Modes"): what its
-// holder does with the resource, and what it allows others to do. The test derives the tables from
-// it; mode.go has them written out.
+// rights defines a mode by what its holder may do with the resource, and what it allows others to
+// do (OpenVMS Programming Concepts, "Lock Modes"). The tests derive the mode tables from it, and
+// compare them with the literal tables in mode.go.
 type rights struct{ do, allow uint8 }
 
 const (
@@ -70,8 +70,8 @@ func TestTablesFollowFromMeaning(t *testing.T) {
 	}
 }
 
-// TestJoinConflicts checks that a mode compatible with two modes is compatible with their join. So
-// a queue may use the join of a holder's modes instead of each of them.
+// TestJoinConflicts checks that a mode is compatible with two modes exactly if it is compatible
+// with their join. This lets a queue track only the join of a holder's modes.
 func TestJoinConflicts(t *testing.T) {
 	for a := None; a <= EX; a++ {
 		for b := None; b <= EX; b++ {

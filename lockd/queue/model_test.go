@@ -7,9 +7,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// model is a queue that follows the rules as plainly as possible, for comparison. It uses lists
-// instead of counts, derives its tables from the meaning of the modes, and after each step searches
-// all waiting requests for the first grantable one.
+// model is a naive reference implementation of Queue. It uses lists instead of counts, derives its
+// tables from the definition of the modes, and after each step scans all waiters for the first
+// grantable one.
 type model struct {
 	ceiling  Mode
 	yieldsTo Mode
@@ -22,7 +22,7 @@ type model struct {
 // modelRequest is a waiting request.
 type modelRequest struct {
 	Request[int]
-	convert bool // by Convert: the grant replaces the mode and does not join it
+	convert bool // from Convert: the grant replaces the held mode instead of joining it
 }
 
 func newModel(ceiling Mode) *model {
@@ -48,7 +48,7 @@ func (m *model) resultingMode(a modelRequest, mode Mode) Mode {
 	return naiveJoin(m.granted[a.Holder], mode)
 }
 
-// foreignIntents returns the number of intents of a mode that belong to other owners than a's.
+// foreignIntents returns the number of granted intents in a mode that do not belong to a's owner.
 func (m *model) foreignIntents(a modelRequest, mode Mode) int {
 	return max(0, m.intents[mode]-int(a.OwnIntents[mode-CR]))
 }
@@ -80,7 +80,7 @@ func (m *model) isPermitted(a modelRequest, mode Mode) bool {
 	return true
 }
 
-// acceptableModes returns the modes that a accepts, the best first.
+// acceptableModes returns the modes that would satisfy a, in order of preference.
 func (m *model) acceptableModes(a modelRequest) []Mode {
 	modes := []Mode{m.resultingMode(a, a.Mode)}
 	for _, alt := range []struct {
@@ -127,7 +127,7 @@ func (m *model) remove(h int) bool {
 	return len(m.conv)+len(m.wait) < n
 }
 
-// grantWaiters grants the first grantable request, again and again until there is none.
+// grantWaiters repeatedly grants the first grantable request until none is left.
 func (m *model) grantWaiters() (grants []Grant[int]) {
 	for again := true; again; {
 		again = false
@@ -152,7 +152,7 @@ func (m *model) countsAsConversion(a modelRequest) bool {
 	return a.convert || own
 }
 
-// enqueue adds a to the queue in which it has to wait.
+// enqueue adds a to the conversion queue if conv is set, and otherwise to the wait queue.
 func (m *model) enqueue(a modelRequest, conv bool) {
 	if len(m.waiters()) == 0 {
 		m.yieldsTo = None
@@ -168,8 +168,8 @@ func (m *model) enqueue(a modelRequest, conv bool) {
 	}
 }
 
-// promote moves a conversion to the head if the first conversion that its lock conflicts with waits
-// for it, and it waits for that one only because of their order.
+// promote models Queue.Promote. It moves h's conversion to the head of the queue if h's lock blocks
+// an earlier conversion, and h is waiting for that one only because of their order.
 func (m *model) promote(h int) bool {
 	i := slices.IndexFunc(m.conv, func(a modelRequest) bool { return a.Holder == h })
 	j := slices.IndexFunc(m.conv, func(a modelRequest) bool { return !naiveCompatible(a.Mode, m.granted[h]) })
@@ -219,7 +219,7 @@ func (m *model) request(a modelRequest) (Outcome, Mode) {
 	return Waiting, None
 }
 
-// blockers returns the names of all that blocks a.
+// blockers returns a description of each thing that blocks a, in the format of names.
 func (m *model) blockers(a modelRequest, ahead []modelRequest) map[string]bool {
 	set := map[string]bool{}
 	mode := m.resultingMode(a, a.Mode)

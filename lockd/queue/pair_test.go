@@ -11,12 +11,12 @@ import (
 	"pgregory.net/rapid"
 )
 
-// pair is a queue and its model, driven by rapid.
+// pair is a Queue and its reference model. rapid applies the same operations to both.
 type pair struct {
 	q       Queue[int]
 	m       *model
 	holders int
-	owners  bool // requests name own entries
+	owners  bool // requests may list own entries
 }
 
 // TestMain runs more checks than rapid's default of 100, unless the command line sets the number.
@@ -60,7 +60,7 @@ func TestQueueAgainstModel(t *testing.T) {
 	})
 }
 
-// fill grants the first locks if there are many holders, so that the queue has an index.
+// fill grants some initial locks if there are many holders, so that the queue builds its index.
 func (p *pair) fill() {
 	for h := 1; h < p.holders-10; h++ {
 		a := modelRequest{Request: Request[int]{Holder: h, Mode: CR, Flags: NoQueue}}
@@ -78,8 +78,8 @@ func (p *pair) mode(t *rapid.T) Mode {
 	return rapid.SampledFrom([]Mode{NL, CR, CW, PR, PW, EX, EX}).Draw(t, "mode")
 }
 
-// drawRequest draws a request of a holder that does not wait. Holders 1 to 3 have one owner, 4 to 6
-// the next, and so on.
+// drawRequest draws a request for holder h, which must not be waiting. Holders 1 to 3 share an
+// owner, as do 4 to 6, and so on.
 func (p *pair) drawRequest(t *rapid.T, h int) modelRequest {
 	a := modelRequest{Request: Request[int]{Holder: h, Mode: p.mode(t)}}
 	if rapid.IntRange(0, 2).Draw(t, "plain") > 0 {
@@ -169,7 +169,7 @@ func (p *pair) promote(t *rapid.T) {
 	p.compareGrants(t, grants)
 }
 
-// blockersOf compares what would block a request before it is made.
+// blockersOf checks Queue.BlockersOf against the model for a request that has not been made yet.
 func (p *pair) blockersOf(t *rapid.T, a modelRequest) {
 	got := names(p.q.BlockersOf(a.Request, a.convert))
 	if p.m.grantableMode(a) != None {
@@ -262,7 +262,8 @@ func (p *pair) ceiling(t *rapid.T) {
 	p.compareGrants(t, p.q.SetCeiling(p.m.ceiling))
 }
 
-// switchToClone continues with a clone and changes the old queue.
+// switchToClone continues with a clone of the queue, after emptying the original to expose any
+// shared state.
 func (p *pair) switchToClone(t *rapid.T) {
 	c := p.q.Clone()
 	p.q.SetCeiling(EX)
@@ -280,7 +281,7 @@ func (p *pair) switchToClone(t *rapid.T) {
 	p.q = c
 }
 
-// compareGrants grants what the model can grant, and compares it with the queue's grants.
+// compareGrants lets the model grant its waiters, and checks that the queue made the same grants.
 func (p *pair) compareGrants(t *rapid.T, grants []Grant[int]) {
 	p.sameGrants(t, grants, p.m.grantWaiters())
 }
@@ -308,7 +309,7 @@ func names(seq func(func(Blocker[int]) bool)) map[string]bool {
 	return set
 }
 
-// check compares all answers of the queue with those of the model.
+// check compares the results of all the queue's accessors with the model.
 func (p *pair) check(t *rapid.T) {
 	q, m := &p.q, p.m
 	if err := q.Check(); err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// TestScripts runs the golden scripts in testdata/rules, one file a rule. A block is
+// TestScripts runs the golden scripts in testdata/rules, one file per rule. A block has this form:
 //
 //	run [ceiling=MODE]     a new queue with that ceiling, EX if none is named
 //	request HOLDER MODE [FLAG…] [shared] [own=H,H…] [intents=CR,CW]
@@ -24,8 +24,7 @@ import (
 //	----
 //	COMMAND = RESULT ; GRANTS  {granted +INTENTSxCOUNT} conversions | waiting
 //
-// A block `more` goes on with the queue of the block before. Check runs after
-// every line.
+// A `more` block continues with the previous block's queue. Queue.Check runs after every line.
 func TestScripts(t *testing.T) {
 	files := 0
 	defer func() {
@@ -61,7 +60,7 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// script is the queue on which a golden script works.
+// script holds the queue that a golden script operates on.
 type script struct{ q Queue[int] }
 
 func mustMode(s string) Mode {
@@ -241,7 +240,7 @@ func (s *script) state() string {
 	return text
 }
 
-// parseFlag returns the flag with a name, as String spells it.
+// parseFlag parses a flag name as printed by Flags.String.
 func parseFlag(name string) (Flags, bool) {
 	i := slices.Index(flagNames[:], name)
 	return 1 << max(i, 0), i >= 0

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// newFilledState returns a state with two sessions and so many files, in directories of 1000 files
-// each.
+// newFilledState returns a state with two sessions and the given number of files, in directories of
+// 1000 files each. With lock, session 1 holds all of them.
 func newFilledState(tb testing.TB, files int, lock bool) (*State, *proposer) {
 	s, q := New(), &proposer{}
 	q.apply(tb, s, 0, &statepb.OpenSession{Host: "a", Nonce: 1})
@@ -83,7 +83,7 @@ func BenchmarkApply(b *testing.B) {
 		s.View()
 		q.apply(b, s, 1, &statepb.Release{Ino: file(i)})
 	})
-	// the sessions take the lock from each other in turn, and wait for it again
+	// The sessions take turns holding the lock, and requeue after each release.
 	run("handoff", func(q *proposer, s *State, i int) {
 		if i == 0 {
 			q.apply(b, s, 1, &statepb.Release{Ino: 3})
@@ -121,8 +121,8 @@ func BenchmarkApply(b *testing.B) {
 	})
 }
 
-// BenchmarkMakeLocked makes new files in many directories, each locked and reported, ten in an
-// entry, and makes a view after each entry.
+// BenchmarkMakeLocked creates, locks and reports files in many directories, ten per entry, and
+// takes a view after each entry.
 func BenchmarkMakeLocked(b *testing.B) {
 	s, q := newFilledState(b, 100_000, true)
 	b.ReportAllocs()
@@ -143,8 +143,8 @@ func BenchmarkMakeLocked(b *testing.B) {
 	}
 }
 
-// TestNewLockedFileAllocatesLittle counts what every host pays for a first lock, and the encoding
-// of its entry.
+// TestNewLockedFileAllocatesLittle limits the allocations for creating and locking a file, a cost
+// that every host pays. The count includes encoding the entry.
 func TestNewLockedFileAllocatesLittle(t *testing.T) {
 	limit := 56
 	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {

@@ -18,8 +18,8 @@ type waitingState struct {
 	lastID uint64
 }
 
-// newWaitingState returns a state with two sessions and so many nodes in the root. The first, with
-// inode number 3, is a directory.
+// newWaitingState returns a state with two sessions and the given number of nodes in the root. The
+// first node is a directory.
 func newWaitingState(tb testing.TB, files int) *waitingState {
 	s, q := newFilledState(tb, 0, false)
 	t := &waitingState{State: s, proposer: *q, TB: tb}
@@ -48,7 +48,7 @@ func (t *waitingState) reportLock(pid int, ino uint64, mode queue.Mode) {
 	}}})
 }
 
-// newWait returns a report of a wait.
+// newWait returns a report of process pid waiting for ino, without applying it.
 func (t *waitingState) newWait(pid int, ino uint64, mode queue.Mode) *statepb.Reported {
 	t.lastID++
 	return &statepb.Reported{
@@ -60,9 +60,9 @@ func (t *waitingState) reportWait(pid int, ino uint64, mode queue.Mode) {
 	t.addOp(1, &statepb.Report{Set: []*statepb.Reported{t.newWait(pid, ino, mode)}})
 }
 
-// BenchmarkDeadlockSearch adds and removes the report of one more wait in a state with 10,000
-// waits. The new wait blocks no other one (so there is no search), or can reach all others, or
-// closes a cycle of all.
+// BenchmarkDeadlockSearch adds and removes one wait's report in a state with 10,000 waits.
+// Depending on the case, the new wait blocks no other (so there is no search), depends on all the
+// others, or completes a cycle through all of them.
 func BenchmarkDeadlockSearch(b *testing.B) {
 	const n = 10_000
 	for _, bench := range []struct {
@@ -77,7 +77,7 @@ func BenchmarkDeadlockSearch(b *testing.B) {
 			}
 			return n + 2, 4
 		}},
-		// the last one also has a lock for which another waits
+		// as above, but the new waiter also holds a lock that another process is waiting for
 		{"queue-behind", func(t *waitingState) (int, uint64) {
 			t.reportLock(1, 4, queue.EX)
 			t.reportLock(n+2, 5, queue.EX)
@@ -107,7 +107,7 @@ func BenchmarkDeadlockSearch(b *testing.B) {
 			}
 			return n + 1, 4
 		}},
-		// 10,000 processes have one lock and wait for another one
+		// 10,000 processes share one lock and wait for another
 		{"shared", func(t *waitingState) (int, uint64) {
 			t.reportLock(1, 4, queue.EX)
 			for i := range n {
@@ -130,7 +130,7 @@ func BenchmarkDeadlockSearch(b *testing.B) {
 			t.reportWait(n+3, 110, queue.EX)
 			return 1, 4
 		}},
-		// one process wants the root, the others have and want locks below it
+		// one process requests the root, while the others hold and request locks below it
 		{"directory", func(t *waitingState) (int, uint64) {
 			for i := range n {
 				t.reportLock(2+i, uint64(4+i%1000), queue.CR)
@@ -158,8 +158,8 @@ func BenchmarkDeadlockSearch(b *testing.B) {
 	}
 }
 
-// TestLongSearchContinuesInLaterEntries checks that an entry leaves a part of a long search to the
-// next entries, in the same way on all hosts.
+// TestLongSearchContinuesInLaterEntries checks that an entry defers part of a long search to later
+// entries, and that a host restored from a snapshot defers it identically.
 func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 	const n, most = 1000, 60
 	x := newWaitingState(t, n+2*most+10)
@@ -169,16 +169,17 @@ func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 			x.reportWait(i, uint64(4+i), queue.EX)
 		}
 	}
+
 	var many []*statepb.Reported
-	for i := range most { // each waits for the beginning of the chain, and blocks another wait
+	for i := range most { // each waits for the start of the chain, and blocks another wait
 		x.reportLock(n+1+i, uint64(4+n+i), queue.EX)
 		x.reportWait(2*n+i, uint64(4+n+i), queue.EX)
 		many = append(many, x.newWait(n+1+i, 4, queue.EX))
 	}
 	x.applyOps(1)
-	// otherwise it would be behind the others, and all of them in the cycle
+	// Put the last wait first in its queue. Otherwise all the others would be in its cycle too.
 	many[most-1].Rank = 0
-	// the end of the chain waits for the last one
+	// The end of the chain waits for the last of these processes, which completes a cycle.
 	x.addOp(1, &statepb.Report{Set: append(many, x.newWait(n, uint64(4+n+most-1), queue.EX))})
 	putOff := func(changes []Change) bool { return changes[len(changes)-1].Kind == SearchDeferred }
 	told := putOff(x.applyOps(1))
@@ -186,6 +187,7 @@ func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 	if left == 0 || len(x.cur.suspicions) > 0 || !told || !x.View().HasDeferredSearch() {
 		t.Fatalf("%d searches are left, told %v, %d suspicions", left, told, len(x.cur.suspicions))
 	}
+
 	for i := range 2 { // new searches come first
 		x.reportLock(3*n+i, uint64(4+n+most+i), queue.EX)
 		x.reportWait(3*n+i, uint64(4+n+most+1-i), queue.EX)
@@ -194,6 +196,7 @@ func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 	if left = len(x.cur.deferredSearches); left == 0 || len(x.cur.suspicions) != 1 || len(x.cur.suspicions[0].Links) != 2 {
 		t.Fatalf("%d searches are left, suspicions %v", left, x.cur.suspicions)
 	}
+
 	other := reread(t, x.State)
 	for range 100 {
 		if err := x.Check(); err != nil {
@@ -211,6 +214,7 @@ func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 	if len(x.cur.suspicions) != 2 || len(x.cur.suspicions[1].Links) != n+1 {
 		t.Errorf("suspicions %v", x.cur.suspicions)
 	}
+
 	y := &waitingState{State: other, proposer: x.proposer, TB: t}
 	y.index, y.last[1] = other.cur.index, x.last[1]-(x.index-other.cur.index)
 	for y.index < x.index {
@@ -222,7 +226,7 @@ func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 	}
 }
 
-// reread returns the state that is read from a snapshot of s.
+// reread returns a copy of s made by writing and reading a snapshot.
 func reread(t *testing.T, s *State) *State {
 	var buf bytes.Buffer
 	if _, err := s.View().WriteTo(&buf); err != nil {
@@ -235,9 +239,10 @@ func reread(t *testing.T, s *State) *State {
 	return x
 }
 
-// TestParentWaitsForManyChildren: a process has the lock for which all its children wait, and waits
-// for their exit. While it may still release the lock, hosts are asked to confirm only a few of the
-// cycles, however many children there are. Once it cannot, each child is refused in turn.
+// TestParentWaitsForManyChildren covers a process that holds the lock that all its children are
+// waiting for, and waits for them to exit. While it can still release the lock, hosts must be asked
+// to confirm only a few cycles, however many children there are. Once it cannot, each child's
+// request must be refused in turn.
 func TestParentWaitsForManyChildren(t *testing.T) {
 	const rounds = 8
 	for _, stuck := range []bool{false, true} {
@@ -258,6 +263,7 @@ func TestParentWaitsForManyChildren(t *testing.T) {
 				}
 			}
 		}
+
 		for i := range rounds {
 			op := &statepb.Report{}
 			for j := range 16 {
@@ -271,6 +277,7 @@ func TestParentWaitsForManyChildren(t *testing.T) {
 		if n := len(s.cur.suspicions); !stuck && (n == 0 || n > 32 || verdicts > 0) {
 			t.Errorf("%d cycles stand, %d verdicts", n, verdicts)
 		}
+
 		for stuck = true; len(s.cur.suspicions) > 0; {
 			x := s.cur.suspicions[0]
 			s.ops = []any{&statepb.Confirm{Suspicion: x.ID, Round: x.Round, Stuck: true}}
@@ -282,8 +289,8 @@ func TestParentWaitsForManyChildren(t *testing.T) {
 	}
 }
 
-// TestLongSearchIsLeftToTheLeader checks that the entries of hosts find a short cycle, and neither
-// finish nor continue the search for a long one.
+// TestLongSearchIsLeftToTheLeader checks that entries from hosts find a short cycle, but leave the
+// search for a long one to the leader's Barrier.
 func TestLongSearchIsLeftToTheLeader(t *testing.T) {
 	const n = 1000
 	x := newWaitingState(t, n+10)
@@ -297,6 +304,7 @@ func TestLongSearchIsLeftToTheLeader(t *testing.T) {
 		}
 		x.applyOps(1)
 	}
+
 	reportCycle(0, n)
 	reportCycle(n, 2)
 	x.apply(t, x.State, 1, &statepb.Barrier{})

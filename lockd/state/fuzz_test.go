@@ -80,7 +80,7 @@ func seedEntries() [][]byte {
 	return entries
 }
 
-// seedSnapshots returns a snapshot after each entry of that history.
+// seedSnapshots returns a snapshot after each entry of seedEntries.
 func seedSnapshots(t testing.TB) (snapshots [][]byte) {
 	s := New()
 	for i, e := range seedEntries() {
@@ -165,8 +165,7 @@ func FuzzReadSnapshot(f *testing.F) {
 	})
 }
 
-// rewriteChecksums returns the bytes with new lengths and checksums for the records that it can
-// tell apart.
+// rewriteChecksums reframes arbitrary bytes as a snapshot with valid lengths and checksums.
 func rewriteChecksums(b []byte) []byte {
 	const head = len(snapshotMagic) + 4
 	var out bytes.Buffer
@@ -241,8 +240,8 @@ func TestUnknownEntries(t *testing.T) {
 	}
 }
 
-// TestUnknownFields adds an unknown field to every message of an entry and of a snapshot. This
-// program must refuse each of them, because a newer program may have written it.
+// TestUnknownFields adds an unknown field to every message of an entry and of a snapshot. Each must
+// be rejected, because a newer version may have written it.
 func TestUnknownFields(t *testing.T) {
 	unknown := protowire.AppendVarint(protowire.AppendTag(nil, 9999, protowire.VarintType), 1)
 	var each func(m protoreflect.Message, root func() error)
@@ -282,7 +281,7 @@ func TestUnknownFields(t *testing.T) {
 	}
 	b := &statepb.Batch{Version: FirstLevel}
 	each(b.ProtoReflect(), func() error {
-		// the field is in the command itself
+		// Give the command an operation, so that only the unknown field is at fault.
 		if cmds := b.Commands; len(cmds) > 0 && cmds[0].Op == nil {
 			cmds[0].Op = &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}
 		}
@@ -296,7 +295,7 @@ func TestUnknownFields(t *testing.T) {
 	rec := new(statepb.Record)
 	each(rec.ProtoReflect(), func() error {
 		r := &snapshotReader{s: New(), count: 1}
-		r.s.cur.sessions.Set(1, &sessionState{}) // the loader of locks needs a session
+		r.s.cur.sessions.Set(1, &sessionState{}) // loadLock needs a session
 		if h := rec.GetHeader(); h != nil {
 			r.count = 0
 			if h.Limits == nil {
@@ -310,7 +309,8 @@ func TestUnknownFields(t *testing.T) {
 	}
 }
 
-// TestDamagedSnapshots damages each byte of a snapshot, and cuts the snapshot off at each byte.
+// TestDamagedSnapshots checks that corrupting any byte of a snapshot, or truncating it anywhere, is
+// detected.
 func TestDamagedSnapshots(t *testing.T) {
 	snapshots := seedSnapshots(t)
 	good := snapshots[len(snapshots)-1]

@@ -11,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// pathGenerations has the last value that was seen at each path.
+// pathGenerations records the last value seen at each path.
 type pathGenerations map[string]seenValue
 
 type seenValue struct {
@@ -19,7 +19,7 @@ type seenValue struct {
 	value           string
 }
 
-// check returns an error if another value has a generation that its path has had.
+// check returns an error if the value at a path has changed without getting a higher generation.
 func (seen pathGenerations) check(v *View) error {
 	return firstError(v.nodes.Scan, func(ino uint64, n *Node) error {
 		if !v.HasGenerationFloors() || n.IsUnlinked() || n.Generation == 0 {
@@ -40,13 +40,14 @@ func (seen pathGenerations) check(v *View) error {
 	})
 }
 
-// Directories of a few nodes are moved about. The steps decide which of them count as large.
+// The test moves small directories around at random. It varies the step budget, which determines
+// how many nodes make a directory count as large.
 func TestGenerationNeverComesBackBelowMovedDirectories(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, seen := New(), pathGenerations{}
 		s.cur.level = NewestLevel
 		s.SetStepsPerEntry(stepsPerMovedNode * rapid.IntRange(0, 4).Draw(t, "small"))
-		dirs := []uint64{Root} // each has the value of its lock file
+		dirs := []uint64{Root} // directories have values too, so no files are needed
 		drawName := func() (uint64, []byte) {
 			return rapid.SampledFrom(dirs).Draw(t, "dir"), []byte(rapid.SampledFrom([]string{"a", "b"}).Draw(t, "name"))
 		}

@@ -8,13 +8,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A crowd is many processes or files that do the same. Crowds use up the steps of an entry, and
-// reach the rules for long cycles, long queues and full lists.
+// A crowd generates commands for many processes or files that all do the same thing. Crowds exhaust
+// an entry's step budget, and exercise the rules for long cycles, long queues and full lists.
 type crowd struct {
 	*commandGenerator
 	size     int
-	sessions []uint64 // its members are on these hosts, in turns
-	first    uint64   // the number of its first process and report; another crowd may have it too
+	sessions []uint64 // members are assigned to these sessions round-robin
+	first    uint64   // first process and report ID; crowds may overlap
 	uid      uint32
 }
 
@@ -32,7 +32,7 @@ func (g *commandGenerator) addCrowd() {
 
 func (c crowd) session(i int) uint64 { return c.sessions[i%len(c.sessions)] }
 
-// report returns a report of a member's process.
+// report returns a report from the process of member i.
 func (c crowd) report(i int, kind ReportKind, ino uint64, mode queue.Mode) *statepb.Reported {
 	process := c.first + uint64(i)
 	return &statepb.Reported{
@@ -41,7 +41,7 @@ func (c crowd) report(i int, kind ReportKind, ino uint64, mode queue.Mode) *stat
 	}
 }
 
-// addFiles makes nodes in one directory or each in the one before, and may lock or link them.
+// addFiles creates sibling files, nested directories or hard links. It may also lock the files.
 func (c crowd) addFiles() {
 	parent, kind, link := c.randomDirectory(), c.draw(4), c.busyNode()
 	for i := range c.size {
@@ -60,7 +60,7 @@ func (c crowd) addFiles() {
 	}
 }
 
-// addDirectory makes a directory with its lock, gives it a fence or many values, and may move it.
+// addDirectory creates and locks a directory, fills it with values, and may fence or move it.
 func (c crowd) addDirectory() {
 	parent, name, ino, session := c.randomDirectory(), fmt.Append(nil, "dir", c.state.cur.nextIno), c.state.cur.nextIno, c.session(0)
 	c.add(session, &statepb.Make{Parent: parent, Name: name, Dir: true, Lock: true})
@@ -80,7 +80,8 @@ func (c crowd) addDirectory() {
 		&statepb.Rename{Parent: parent, Name: name, NewParent: c.randomDirectory(), NewName: c.name()}))
 }
 
-// addRing lets each process hold a node and wait for the next one. The nodes may be new.
+// addRing makes each process hold one node and wait for the next, which forms a cycle. The nodes
+// may be newly created.
 func (c crowd) addRing() {
 	nodes := c.state.cur.nodes.Keys()
 	if c.oneIn(2) {
@@ -103,7 +104,8 @@ func (c crowd) addRing() {
 	}
 }
 
-// addReports adds reports of a member, to the last command if that is a report of its host.
+// addReports adds reports for member i, merging them into the previous command if that is a Report
+// from the same session.
 func (c crowd) addReports(i int, reports ...*statepb.Reported) {
 	if n := len(c.commands); n > 0 && c.commands[n-1].Session == c.session(i) && c.commands[n-1].GetReport() != nil {
 		last := c.commands[n-1].GetReport()
@@ -113,7 +115,7 @@ func (c crowd) addReports(i int, reports ...*statepb.Reported) {
 	}
 }
 
-// addHeirs lets waiting processes name many locks that they have inherited.
+// addHeirs adds waiting processes whose reports list many inherited locks.
 func (c crowd) addHeirs() {
 	ino, other := c.busyNode(), c.busyNode()
 	var inherited []*statepb.ReportKey
@@ -130,8 +132,8 @@ func (c crowd) addHeirs() {
 	}
 }
 
-// addQueue lets readers convert, wait for another node, or wait for a lock of their parent. It may
-// also give one process all the locks.
+// addQueue adds readers that convert their lock, wait for another node, or wait for a lock that
+// their parent holds. In another variant, one process holds all the locks.
 func (c crowd) addQueue() {
 	ino, other, kind, mode := c.busyNode(), c.busyNode(), c.draw(4), pick(c.commandGenerator, queue.EX, queue.PR, queue.CW)
 	for i := range c.size {
@@ -150,7 +152,8 @@ func (c crowd) addQueue() {
 	}
 }
 
-// addRanges lets each process lock a byte, and may let it wait for that of the next one or for all.
+// addRanges makes each process lock one byte, and possibly wait for the next process's byte or for
+// the whole file.
 func (c crowd) addRanges() {
 	ino, kind, isOFD := c.busyNode(), c.draw(2), c.oneIn(2)
 	lock := func(i int, start, end uint64) {
@@ -172,7 +175,7 @@ func (c crowd) addRanges() {
 	}
 }
 
-// addAnswers lets all hosts give the same answer to the first suspicions.
+// addAnswers makes all hosts send the same reply to the oldest suspicions.
 func (c crowd) addAnswers() {
 	isStuck, isWrong, list := c.oneIn(2), c.chance(), c.state.cur.suspicions
 	for _, x := range list[:min(c.size, len(list))] {
@@ -185,7 +188,7 @@ func (c crowd) addAnswers() {
 // addBarriers continues deferred searches, as the leader does.
 func (c crowd) addBarriers() { c.add(0, &statepb.Barrier{}) }
 
-// addHosts lets all sessions ask for one lock, and adds hosts and sessions.
+// addHosts makes all sessions request the same lock, and adds more hosts and sessions.
 func (c crowd) addHosts() {
 	ino, mode := c.busyNode(), pick(c.commandGenerator, queue.EX, queue.PR, queue.CR)
 	for _, session := range c.state.cur.sessions.Keys() {

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// operationKinds has the functions that draw an operation, each as often as its weight says. They
-// may choose another sender.
+// operationKinds lists the functions that draw an operation, each repeated according to its weight.
+// They may change g.sender.
 var operationKinds = func() (kinds []func(*commandGenerator) proto.Message) {
 	for _, k := range []struct {
 		weight int
@@ -129,8 +129,8 @@ func (g *commandGenerator) randomAttribute() proto.Message {
 	return &statepb.SetXattr{Ino: ino, Name: []byte(name), Value: []byte(value), HoldsLock: holdsLock}
 }
 
-// sendAsHolder makes the session with the strongest lock of a node the sender, and returns its
-// mode.
+// sendAsHolder sets g.sender to the session with the strongest lock on a node, and returns that
+// lock's mode.
 func (g *commandGenerator) sendAsHolder(ino uint64) (mode queue.Mode) {
 	for h := range g.state.cur.HostLocks(ino) {
 		if h.Session != OrphanHolder && h.Mode > mode {
@@ -188,7 +188,7 @@ func (g *commandGenerator) randomAcquire() proto.Message {
 		op.Steps = append(op.Steps, &statepb.Step{Ino: ino, Keep: uint32(keep), Want: uint32(queue.Join(want, keep)), Flags: uint32(flags), Convert: g.chance()})
 	}
 	ino, want := g.busyNode(), pick(g, queue.EX, queue.NL+queue.Mode(g.draw(5)))
-	if g.oneIn(2) { // with the intents, as a host asks
+	if g.oneIn(2) { // include the intents, as a real host would
 		path := g.state.cur.Ancestors(nil, ino)
 		for _, dir := range path[:max(len(path)-1, 0)] {
 			addStep(dir, want.Intent())
@@ -198,7 +198,8 @@ func (g *commandGenerator) randomAcquire() proto.Message {
 	return op
 }
 
-// randomLockAnswer draws what a host sends about a lock that it holds or awaits.
+// randomLockAnswer draws a command about an existing lock or request, such as a release, a
+// cancellation or a reply to a recall.
 func (g *commandGenerator) randomLockAnswer() proto.Message {
 	ino, waiter := g.busyNode(), g.sender
 	switch g.draw(7) {
@@ -262,7 +263,7 @@ func (g *commandGenerator) randomReport() proto.Message {
 	return op
 }
 
-// randomReportKey draws a key, mostly of a report of the sender.
+// randomReportKey draws a report key, usually that of an existing report from the sender.
 func (g *commandGenerator) randomReportKey() *statepb.ReportKey {
 	k := ReportKey{Ino: g.busyNode(), Session: g.sender, ID: 1 + g.number(4)}
 	if r := g.state.cur.reports.Next(k); r != nil {

@@ -14,14 +14,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// newCommand returns a command with the operation.
+// newCommand wraps an operation message in a Command.
 func newCommand(op any) *statepb.Command {
 	c, m := new(statepb.Command), op.(proto.Message).ProtoReflect()
 	c.ProtoReflect().Set(operationFields[m.Descriptor()], protoreflect.ValueOfMessage(m))
 	return c
 }
 
-// operationFields has the field of a command for each kind of operation.
+// operationFields maps each operation's message type to its field in Command.
 var operationFields = func() map[protoreflect.Descriptor]protoreflect.FieldDescriptor {
 	fields := map[protoreflect.Descriptor]protoreflect.FieldDescriptor{}
 	for i := range operationField.Fields().Len() {
@@ -31,23 +31,24 @@ var operationFields = func() map[protoreflect.Descriptor]protoreflect.FieldDescr
 	return fields
 }()
 
-// commandGenerator draws random commands that often succeed, for three hosts, a few names and short
-// times. generator_operations_test.go has the single commands, generator_crowds_test.go the crowds.
+// commandGenerator draws random commands. It uses three hosts, few names and short durations, so
+// that the commands often succeed. Single commands are drawn in generator_operations_test.go, and
+// crowds in generator_crowds_test.go.
 type commandGenerator struct {
 	draw      func(most int) int // returns a number from 0 to most
 	state     *State
 	lastLevel uint32 // some entries raise the format level up to this one
 	hasCrowds bool   // some entries have hundreds of commands or reports
 
-	commands []*statepb.Command // of the present entry
+	commands []*statepb.Command // the entry being built
 	lastSeqs map[uint64]uint64  // the last sequence number of each session in this entry
-	sender   uint64             // of the present command
+	sender   uint64             // session of the command being drawn
 	time     int64
-	ended    []deletedNode // as hosts have them
+	ended    []deletedNode // deleted files, as hosts remember them
 }
 
-// drawnByRapid returns the draw function of a generator whose failures rapid shrinks. It draws bit
-// by bit, since rapid's ranges mostly give small numbers.
+// drawnByRapid returns a draw function backed by rapid, so that failures can be shrunk. It draws
+// bit by bit, because rapid's ranges are biased toward small numbers.
 func drawnByRapid(t *rapid.T) func(int) int {
 	bit := rapid.Bool()
 	return func(most int) (n int) {
@@ -79,7 +80,8 @@ func (g *commandGenerator) drawEntry(index uint64) []*statepb.Command {
 	return g.commands
 }
 
-// noteEnded remembers the files that have ended. The state forgets them with its next view.
+// noteEnded remembers the recently deleted files, which the state forgets when the next view is
+// taken.
 func (g *commandGenerator) noteEnded() {
 	for _, ino := range slices.Sorted(maps.Keys(g.state.cur.deletedNodes)) {
 		if e := g.state.cur.deletedNodes[ino]; !slices.Contains(g.ended, e) && len(g.ended) < 16 {
@@ -88,14 +90,14 @@ func (g *commandGenerator) noteEnded() {
 	}
 }
 
-// add adds the next command of a session, or with 0 one without a session.
+// add appends a command with the session's next sequence number. Session 0 means no session.
 func (g *commandGenerator) add(session uint64, op any) *statepb.Command {
 	c := newCommand(op)
 	if c.TimeUnixNs = g.time; levelOf(c) > g.state.Level() {
 		c.Op = &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}
 	}
 	if confirm := c.GetConfirm(); confirm != nil && !g.state.cur.BoundsEntryWork() {
-		confirm.FreeLinks = 0 // levelOf leaves this field to the host
+		confirm.FreeLinks = 0 // levelOf does not check this field; real hosts do
 	}
 	if x := g.state.cur.findSession(session); x != nil {
 		g.lastSeqs[session] = max(g.lastSeqs[session], x.Seq) + 1
@@ -105,8 +107,8 @@ func (g *commandGenerator) add(session uint64, op any) *statepb.Command {
 	return c
 }
 
-// addCommand adds one command, which now and then has a field or a sequence number that no host
-// would send.
+// addCommand adds one random command, occasionally with a field or sequence number that no real
+// host would send.
 func (g *commandGenerator) addCommand() {
 	g.sender = g.randomSession()
 	g.time += int64(g.number(2)) * 1e9
@@ -115,7 +117,7 @@ func (g *commandGenerator) addCommand() {
 		g.distort(op.ProtoReflect())
 	}
 	c := g.add(g.sender, op)
-	if g.chance() { // the clock of this host is behind
+	if g.chance() { // simulate a host whose clock is behind
 		c.TimeUnixNs -= 5e9
 	}
 	if c.Session != 0 && g.oneIn(20) {
@@ -124,7 +126,7 @@ func (g *commandGenerator) addCommand() {
 	}
 }
 
-// distort gives one field of a message, or of a message in it, an extreme value.
+// distort sets one random field of m, or of a nested message, to an extreme value.
 func (g *commandGenerator) distort(m protoreflect.Message) {
 	fields := m.Descriptor().Fields()
 	if fields.Len() == 0 {
@@ -183,7 +185,8 @@ func (g *commandGenerator) extremeValue(f protoreflect.FieldDescriptor) protoref
 func (g *commandGenerator) number(most int) uint64 { return uint64(g.draw(most)) }
 func (g *commandGenerator) small(most int) uint32  { return uint32(g.draw(most)) }
 
-// oneIn is false for the number 0, so that a shrunk history has the common case.
+// oneIn returns true with probability 1/n. A draw of 0 gives false, so that shrinking leads to the
+// common case.
 func (g *commandGenerator) oneIn(n int) bool { return g.draw(n-1) == n-1 }
 func (g *commandGenerator) chance() bool     { return g.oneIn(4) }
 
@@ -210,7 +213,7 @@ func (g *commandGenerator) randomNode() uint64 {
 // busyNode draws one of the first nodes, so that their locks are contended.
 func (g *commandGenerator) busyNode() uint64 { return g.earlyNode(pick(g, 2, 2, 2, 6)) }
 
-// earlyNode draws a node that has at most so many nodes before it.
+// earlyNode draws one of the most+1 nodes with the lowest inode numbers.
 func (g *commandGenerator) earlyNode(most int) (ino uint64) {
 	before := g.draw(min(most, g.state.cur.nodes.Len()-1))
 	for ino = range g.state.cur.nodes.Scan {

@@ -10,10 +10,10 @@ import (
 	"testing"
 )
 
-// This file has the fast form of TestRandomHistories. It checks the invariants only at the end of a
-// history, and takes its decisions from bytes, so that the fuzzer can follow the coverage. go test
-// runs the seeds; `make histories` runs the fuzzer, and lists the statements that it has not
-// reached.
+// This file contains a fast variant of TestRandomHistories. It checks the invariants only at the
+// end of a history, and derives its random choices from the fuzzer's input, so that coverage can
+// guide it. go test runs the seeds; `make histories` runs the fuzzer and lists the statements that
+// it did not reach.
 
 func FuzzHistoriesAtLevel1(f *testing.F) { fuzzHistories(f, 1, 30) }
 func FuzzHistoriesAtLevel2(f *testing.F) { fuzzHistories(f, 2, 30) }
@@ -21,8 +21,8 @@ func FuzzHistoriesAtLevel3(f *testing.F) { fuzzHistories(f, 3, 30) }
 func FuzzHistoriesAtLevel4(f *testing.F) { fuzzHistories(f, 4, 30) }
 func FuzzHistoriesAtLevel5(f *testing.F) { fuzzHistories(f, 5, 300) }
 
-// The most entries, steps of commands and steps of searches in one history. They bound its time,
-// because the fuzzer reports an input that takes 10 s as a failure.
+// Limits on the entries, command steps and search steps in one history. They bound its running
+// time, because the fuzzer reports an input that takes 10 s as a failure.
 const (
 	maxHistoryEntries  = 300
 	maxHistoryCommands = 4 * maxWorkSteps
@@ -40,7 +40,7 @@ func fuzzHistories(f *testing.F, level uint32, seeds int) {
 	})
 }
 
-// seededHistory returns the bytes of a history.
+// seededHistory returns a pseudo-random fuzzer input for runHistory.
 func seededHistory(seed uint64) (history []byte) {
 	random := rand.New(rand.NewPCG(seed, 0))
 	for range 120 {
@@ -52,14 +52,14 @@ func seededHistory(seed uint64) (history []byte) {
 	return history
 }
 
-// entrySeparator ends the decisions of an entry. So a change of the bytes leaves most entries
-// alone.
+// entrySeparator separates the input bytes of consecutive entries, so that mutating one entry's
+// bytes leaves most other entries unchanged.
 const entrySeparator = 0xff
 
 var historyTable = crc64.MakeTable(crc64.ECMA)
 
-// drawnFromBytes returns a draw function that takes each number from one byte. After the last byte
-// it goes on with random numbers, for which the bytes are the seed.
+// drawnFromBytes returns a draw function that consumes one byte of b per number. When b runs out,
+// it continues with pseudo-random numbers seeded from b.
 func drawnFromBytes(b []byte) func(int) int {
 	random := rand.NewPCG(crc64.Checksum(b, historyTable), 0)
 	return func(most int) int {
@@ -72,8 +72,9 @@ func drawnFromBytes(b []byte) func(int) int {
 	}
 }
 
-// runHistory applies a history that begins at a format level. From one entry on, a replica that was
-// read from a snapshot applies it too, and must make the same changes in the same steps.
+// runHistory applies a history, starting at the given format level. From a random entry onward, a
+// replica restored from a snapshot applies it too, and must produce the same changes and step
+// counts.
 func runHistory(level uint32, history []byte) error {
 	entries := bytes.SplitN(history, []byte{entrySeparator}, maxHistoryEntries)
 	g := &commandGenerator{draw: drawnFromBytes(entries[0]), state: New()}
@@ -81,6 +82,7 @@ func runHistory(level uint32, history []byte) error {
 	s.cur.level, g.lastLevel, g.hasCrowds = level, pick(g, level, level, NewestLevel), g.oneIn(3)
 	s.stepsPerEntry, s.queueLimit = pick(g, maxWorkSteps, 20*stepChange, stepChange), pick(g, maxQueuedSearches, 8, 1)
 	copiesAt := uint64(g.draw(2 * len(entries)))
+
 	var changes, again []Change
 	commandSteps, searchSteps := 0, 0
 	for index := uint64(1); index < uint64(len(entries)) && commandSteps < maxHistoryCommands && searchSteps < maxHistorySearches; index++ {
@@ -110,6 +112,7 @@ func runHistory(level uint32, history []byte) error {
 			}
 		}
 	}
+
 	if replica != nil && replica.View().Digest() != s.View().Digest() {
 		return fmt.Errorf("the state differs after the snapshot of entry %d", copiesAt)
 	}
@@ -142,7 +145,7 @@ func copyBySnapshot(s *State) (*State, error) {
 	return replica, nil
 }
 
-// spentSteps returns the steps of the last entry: of its commands, of deferred work and of
+// spentSteps returns the steps that the last entry spent on commands, deferred work and deadlock
 // searches.
 func (s *State) spentSteps() [3]int {
 	return [3]int{s.commandSteps, s.stepsPerEntry - s.workSteps, maxSteps - s.searchSteps}

@@ -8,7 +8,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// The stored form is shared by all versions, and older ones display it.
+// The stored form must stay stable: all versions share it, and older ones display it verbatim.
 func TestStoredFormOfHoldLabel(t *testing.T) {
 	for text, want := range map[string]state.HoldLabel{
 		``:                                     {},

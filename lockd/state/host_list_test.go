@@ -46,7 +46,7 @@ func TestRestoredOldClusterHasRoomForMoreSessions(t *testing.T) {
 
 func TestDismissedHostsOutlastASnapshot(t *testing.T) {
 	s := New()
-	s.ResetForRestore() // for the newest level
+	s.ResetForRestore() // raises the format level to the newest
 	remove := func(id string, isTransient, isAbsent bool) {
 		cmds := []*statepb.Command{
 			newCommand(&statepb.SetHost{Id: id, Name: id, Transient: isTransient}), newCommand(&statepb.RemoveHost{Id: id, Absent: isAbsent}),

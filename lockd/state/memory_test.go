@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestMemory logs the memory of a small file with its name, its value and one host lock, and fails
-// if it grows much.
+// TestMemory logs the memory used per small file, including its name, value and one host lock, and
+// fails if that grows significantly.
 func TestMemory(t *testing.T) {
 	const files = 100_000
 	heap := func() uint64 {
@@ -39,8 +39,8 @@ func TestMemory(t *testing.T) {
 	runtime.KeepAlive(s)
 }
 
-// TestReplacedNodesAreFreed changes some files. No index may keep their former nodes, and so their
-// former values.
+// TestReplacedNodesAreFreed modifies some files, and checks that no index keeps their old nodes,
+// and therefore their old values, alive.
 func TestReplacedNodesAreFreed(t *testing.T) {
 	s, q := newFilledState(t, 20_000, true)
 	var replaced []weak.Pointer[Node]

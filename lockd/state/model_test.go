@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// applyTo applies one command of a session and returns the changes. The last one is the answer.
+// applyTo applies one command and checks the invariants. It returns the changes, of which the last
+// is the result if the command has a session.
 func applyTo(t *rapid.T, s *State, session uint64, op any) []Change {
 	c := newCommand(op)
 	if session != 0 {
@@ -259,7 +260,7 @@ func TestTreeModel(t *testing.T) {
 	})
 }
 
-// rangeModel is a model of the byte-range locks of a file that stores the lock of each single byte.
+// rangeModel is a naive model of a file's byte-range locks, which tracks each byte separately.
 type rangeModel struct {
 	held  [modelOwners][modelBytes]byte // by owner: 0, 'r' or 'w'
 	waits []RangeWait
@@ -330,7 +331,7 @@ func TestRangeModel(t *testing.T) {
 		}
 		ino := applyTo(t, s, 1, &statepb.Make{Parent: Root, Name: []byte("x")})[0].Ino
 		m := new(rangeModel)
-		// few bytes make long lines
+		// With few bytes, many waits queue for the same range.
 		lastByte := rapid.SampledFrom([]int{1, 3, modelBytes - 1}).Draw(t, "last byte")
 		for id := uint64(1); id < 60; id++ {
 			owner := uint64(rapid.IntRange(0, modelOwners-1).Draw(t, "owner"))

@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// parsePersistence parses a command of a script about the persistent lock with an ID. An orphan
-// lock is the oldest one of its resource.
+// parsePersistence parses a script command for the persistent lock with the given ID. Commands on
+// orphan locks use the oldest one on the resource.
 func (r *script) parsePersistence(verb string, ino uint64, id uint32, mode queue.Mode, terms *statepb.Terms) any {
 	orphan := new(PersistentLock)
 	for p := range r.state.cur.PersistentLocks(ino) {

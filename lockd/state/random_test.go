@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// checkCtimes checks that a node whose value, attributes or place changed has a later Ctime.
+// checkCtimes checks that every node whose value, attributes or path changed has a later Ctime.
 func checkCtimes(before, after *View) error {
 	return firstError(after.nodes.Scan, func(ino uint64, n *Node) error {
 		was := before.Node(ino)
@@ -25,8 +25,8 @@ func checkCtimes(before, after *View) error {
 	})
 }
 
-// TestRandomHistories applies random commands to two states, one of which is now and then replaced
-// by its snapshot. Both must produce the same changes and digests, satisfy the invariants, and
+// TestRandomHistories applies random commands to two states, one of which is occasionally restored
+// from a snapshot. Both must produce the same changes and digests, satisfy the invariants, and
 // leave earlier views unchanged.
 func TestRandomHistories(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -34,6 +34,7 @@ func TestRandomHistories(t *testing.T) {
 		g := &commandGenerator{draw: drawnByRapid(t), state: s, lastLevel: NewestLevel}
 		s.stepsPerEntry, s.cur.level = pick(g, maxWorkSteps, stepChange), NewestLevel-g.small(NewestLevel-1)
 		replica.stepsPerEntry, replica.cur.level = s.stepsPerEntry, s.cur.level
+
 		var old *View
 		var oldDigest [32]byte
 		generations := pathGenerations{}
@@ -52,6 +53,7 @@ func TestRandomHistories(t *testing.T) {
 			if !slices.Equal(changes, again) {
 				t.Fatalf("%v\nchanges   %v\nreplica's %v", cmds, changes, again)
 			}
+
 			g.noteEnded()
 			if err := s.Check(); err != nil {
 				t.Fatalf("%v: %v", cmds, err)
@@ -65,6 +67,7 @@ func TestRandomHistories(t *testing.T) {
 			if err := generations.check(s.View()); err != nil {
 				t.Fatalf("%v: %v", cmds, err)
 			}
+
 			if g.chance() {
 				if old != nil && old.Digest() != oldDigest {
 					t.Fatalf("%v: an older view has changed", cmds)
@@ -84,6 +87,7 @@ func TestRandomHistories(t *testing.T) {
 		if s.View().Digest() != replica.View().Digest() {
 			t.Fatal("digests differ")
 		}
+
 		s.ResetForRestore()
 		if err := s.Check(); err != nil {
 			t.Fatal(err)

@@ -15,14 +15,14 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// releasedState is the state machine of the released version. It runs as a process of its own,
-// because one program cannot contain two versions of package statepb.
+// releasedState is a client for a released version's state machine. That runs as a separate
+// process, because one binary cannot contain two versions of package statepb.
 type releasedState struct {
 	in  *gob.Encoder
 	out *gob.Decoder
 }
 
-// releasedRequest and releasedReply are the Request and Reply of testdata/released.
+// releasedRequest and releasedReply mirror Request and Reply in testdata/released.
 type releasedRequest struct {
 	Index    uint64
 	Entry    []byte
@@ -39,7 +39,8 @@ type releasedReply struct {
 	Snapshot []byte
 }
 
-// stepEdits make a version tell the steps that an entry has spent, as spentSteps does.
+// stepEdits patch each released version to expose the steps that an entry has spent, like
+// spentSteps.
 var stepEdits = map[released.Version][]released.Edit{
 	released.V04: {
 		{File: "lockd/state/entry_steps.go", Old: "s.workSteps = s.stepsPerEntry", New: "commandSteps, s.workSteps = s.stepsPerEntry-s.workSteps, s.stepsPerEntry"},
@@ -95,11 +96,12 @@ func (r *releasedState) send(t testing.TB, q releasedRequest) releasedReply {
 	return a
 }
 
-// apply applies an entry to a state and to the state of the released version. Both versions must
-// accept it or both must refuse it. They must spend the same steps, and the digests must be equal
-// afterwards. With swap, each version then continues from the snapshot of the other one. It returns
-// the state, and whether the entry was refused. The state is nil if the entry has crashed the
-// released version: that is no result, so the present one may have any.
+// apply applies an entry to both s and the released version's state. They must agree on whether to
+// accept it, spend the same steps, and have equal digests afterwards. With swap, each version then
+// continues from the other's snapshot.
+//
+// It returns the resulting state, and whether the entry was refused. The state is nil if the entry
+// crashed the released version, in which case the current version may produce any result.
 func (r *releasedState) apply(t testing.TB, s *State, index uint64, entry []byte, swap bool) (*State, bool) {
 	_, err := s.Apply(index, entry)
 	a := r.send(t, releasedRequest{Index: index, Entry: entry, Save: swap, Budget: s.stepsPerEntry})
@@ -134,7 +136,7 @@ func (r *releasedState) apply(t testing.TB, s *State, index uint64, entry []byte
 	return s, err != nil
 }
 
-// damage changes an entry, so that it may be invalid or have another meaning.
+// damage corrupts an entry, which may make it invalid or change its meaning.
 func (g *commandGenerator) damage(entry []byte) []byte {
 	b := bytes.Clone(entry)
 	switch g.number(3) {
@@ -155,14 +157,15 @@ func TestReleasedVersionComesToSameDigests(t *testing.T) {
 	}
 }
 
-// compareWithReleased compares with one version. The random logs rise through the format levels
-// that it reads.
+// compareWithReleased runs the comparison for one released version. The random logs move up through
+// the format levels that it supports.
 func compareWithReleased(t *testing.T, v released.Version) {
 	released := startReleased(t, v)
 	s := New()
 	for i, entry := range seedEntries() {
 		s, _ = released.apply(t, s, uint64(i+1), entry, true)
 	}
+
 	drawn := map[protoreflect.Name]int{}
 	var refused, outOfSteps, outOfSearchSteps int
 	for seed := range uint64(*releasedSeeds) {
@@ -180,7 +183,7 @@ func compareWithReleased(t *testing.T, v released.Version) {
 				drawn[c.ProtoReflect().WhichOneof(operationField).Name()]++
 			}
 			entry := EncodeEntry(cmds)
-			// the present version rightly accepts a higher level
+			// Do not damage a RaiseLevel: the current version rightly accepts higher levels.
 			if cmds[len(cmds)-1].GetRaiseLevel() == nil && g.oneIn(30) {
 				entry = g.damage(entry)
 			}
@@ -197,6 +200,7 @@ func compareWithReleased(t *testing.T, v released.Version) {
 			}
 		}
 	}
+
 	if v.Level >= 4 && min(outOfSteps, outOfSearchSteps) == 0 {
 		t.Errorf("%d entries have used up the steps for commands, and %d those for searches; want some of each", outOfSteps, outOfSearchSteps)
 	}
@@ -211,7 +215,7 @@ func compareWithReleased(t *testing.T, v released.Version) {
 
 var releasedSeeds = flag.Int("released-seeds", 40, "compare so many random logs with each released version")
 
-// seededTest adds the seed of a log to a failure.
+// seededTest prefixes failures with the seed of the random log.
 type seededTest struct {
 	*testing.T
 	seed uint64
@@ -222,7 +226,7 @@ func (t seededTest) Fatalf(format string, args ...any) {
 	t.T.Fatalf("seed %d: %s", t.seed, fmt.Sprintf(format, args...))
 }
 
-// isKnownTo reports whether a released version has a kind of command.
+// isKnownTo reports whether a released version supports an operation.
 func isKnownTo(v released.Version, op protoreflect.FieldDescriptor) bool {
 	c := &statepb.Command{}
 	c.ProtoReflect().Mutable(op)

@@ -6,8 +6,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestRenameTarget moves a directory over another one. If the name leads elsewhere by then, nothing
-// changes.
+// TestRenameTarget checks that a Rename with a Target succeeds only if the new name still refers to
+// that node.
 func TestRenameTarget(t *testing.T) {
 	var q proposer
 	s := New()

@@ -14,7 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestScripts runs the golden scripts. In each, hosts are named and every line is a command:
+// TestScripts runs the golden scripts in testdata/scripts. Hosts are referred to by name, and each
+// line is one command:
 //
 //	apply [t=SECONDS]       one entry for each line
 //	entry [t=SECONDS]       one entry with all lines
@@ -44,13 +45,14 @@ import (
 //	- limits NAME=N...   - format uid gid    - barrier
 //	- host ID NAME [ADDRESS] [durable]    - unhost ID    - level to=LEVEL
 //
-// `held` after mv, xattr or rmxattr says that the host holds the lock that a fence needs. `seq=N`
-// replaces the sequence number. PATH may be #INO. The directives `reports`, `suspicions`,
+// `held` after mv, xattr or rmxattr says that the host holds the lock that a fence requires.
+// `seq=N` overrides the sequence number. PATH may be #INO. The directives `reports`, `suspicions`,
 // `deadlocks`, `tree`, `locks`, `ranges`, `sessions`, `level`, `hosts`, `usage` and `counts` print
-// the state, and `getlk` asks for a conflicting byte range. `limit steps=N` sets the steps of an
-// entry. After every step the invariants must hold, a replica that was read from the snapshot of
-// the step before must have produced the same changes and digest, and earlier views must be
-// unchanged.
+// the state, and `getlk` looks for a conflicting byte range. `limit steps=N` sets the step budget
+// per entry.
+//
+// After every step, the invariants must hold, a replica restored from the previous step's snapshot
+// must have produced the same changes and digest, and earlier views must be unchanged.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/scripts", func(t *testing.T, path string) {
 		r := newScript(t)
@@ -68,10 +70,10 @@ type script struct {
 	time    int64
 	views   []*View
 	digests [][32]byte
-	copies  map[endedCopy]*Node // of ended nodes, as a host has them
+	copies  map[endedCopy]*Node // deleted nodes, as a host remembers them
 }
 
-// endedCopy is the copy of a node that ended in an entry.
+// endedCopy identifies a deleted node by its inode number and the log index of its deletion.
 type endedCopy struct{ ino, index uint64 }
 
 func newScript(t *testing.T) *script {
@@ -652,7 +654,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 // flagOptions are the options without a value.
 var flagOptions = []string{"lock", "posix", "drop", "noreplace", "create", "replace", "noqueue", "try", "headque", "quecvt", "altpr", "altcw", "expedite", "convert", "ofd", "first", "stuck", "wrong", "nodlckwt", "nodlckblk", "durable", "transient", "absent", "held", "force"}
 
-// parseFlag returns the flag with a name, as String spells it.
+// parseFlag parses a flag name as printed by queue.Flags.String.
 func parseFlag(name string) (f queue.Flags, ok bool) {
 	for f = 1; f != 0 && f.String() != name; f <<= 1 {
 	}

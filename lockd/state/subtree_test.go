@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestMoveFindsWhatWalkFinds compares the indexes of the tree with a walk over all nodes, after
-// each entry of a random log.
+// TestMoveFindsWhatWalkFinds compares the subtree indexes that Rename uses with a full walk of the
+// tree, after each entry of a random log.
 func TestMoveFindsWhatWalkFinds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New()
@@ -62,8 +62,8 @@ func compareWithWalk(s *State, session uint64, lives bool) error {
 	})
 }
 
-// TestMoveRecallsInParts moves a directory below which another session has more locks than one
-// attempt recalls.
+// TestMoveRecallsInParts moves a directory in which another session holds more locks than one
+// attempt can recall.
 func TestMoveRecallsInParts(t *testing.T) {
 	s, q := newFilledState(t, 0, false)
 	q.apply(t, s, 0, &statepb.RaiseLevel{Level: NewestLevel})
@@ -85,8 +85,8 @@ func TestMoveRecallsInParts(t *testing.T) {
 	}
 }
 
-// TestMarksOfInterleavedFilesAreSmall locks files that are made in many directories in turns, over
-// several blocks of inode numbers, and releases all but some.
+// TestMarksOfInterleavedFilesAreSmall checks that subtreeMarks stays compact when locked files are
+// created round-robin in many directories, and after most of them are released.
 func TestMarksOfInterleavedFilesAreSmall(t *testing.T) {
 	const dirs, files, firstDir = 64, 2 * blockLen, Root + 1
 	s, q := newFilledState(t, 0, false)

@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// namedTree has the parts of a tree that changes describe: all directory entries, and the other
-// properties of each node with a name.
+// namedTree models what changes can describe: all directory entries, and the properties of each
+// node that has a name.
 type namedTree struct {
 	names map[dirent]bool
 	nodes map[uint64]string
@@ -64,8 +64,8 @@ func (t namedTree) apply(changes []Change, v *View) {
 	}
 }
 
-// TestChangesSinceLeadToSameTree checks that the changes between two views turn the tree of one
-// into that of the other, also if a snapshot came in between.
+// TestChangesSinceLeadToSameTree checks that applying ChangesSince to the older view's tree yields
+// the newer one's, even if the newer view was restored from a snapshot.
 func TestChangesSinceLeadToSameTree(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New()

@@ -8,9 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestRemovedFileKeepsItsCommits lets three hosts write to a removed file, close it, and make it
-// again from any copy that they have had. The value must contain every commit that was
-// acknowledged.
+// TestRemovedFileKeepsItsCommits has three hosts write to an unlinked file, close it, and recreate
+// it from any copy that they ever had. No acknowledged commit may be lost.
 func TestRemovedFileKeepsItsCommits(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New()

@@ -85,7 +85,8 @@ func TestCodes(t *testing.T) {
 	}
 }
 
-// TestViewsAreShared reads views while entries are applied, for the race detector.
+// TestViewsAreShared reads views concurrently while entries are applied. It is meant for the race
+// detector.
 func TestViewsAreShared(t *testing.T) {
 	s, q := newFilledState(t, 200, true)
 	views := make(chan *View, 4)

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestNamesAreLikeSortedMaps fills and empties directories with short and long names. A copy
-// must keep what it had.
+// TestNamesAreLikeSortedMaps fills and empties directories with short and long names, comparing
+// them with maps. Copies must not be affected by later changes.
 func TestNamesAreLikeSortedMaps(t *testing.T) {
 	const maxNameLen = 255
 	random := rand.New(rand.NewPCG(1, 2))
