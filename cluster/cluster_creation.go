@@ -16,10 +16,10 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// A host without Config.Join creates a cluster when its directory is new. A host that waits to join
-// one creates a cluster when storage.RequestInit asks for it.
+// A host without Config.Join or Config.ClusterID creates a cluster when its data directory is new.
+// A host that is waiting to join creates one only on request (storage.RequestInit).
 
-// creator creates a cluster whose only host is this one.
+// creator creates a new cluster, with this host as its only member.
 type creator struct {
 	*localHost
 	replica *replica
@@ -28,8 +28,9 @@ type creator struct {
 	creation creationClaim
 }
 
-// writeFirstEntry writes the first entry of a new cluster, whose only voter is this host. It may be
-// repeated after a crash: the ID of the cluster was on disk before, so it is the same again.
+// writeFirstEntry writes the first log entry of a new cluster, which makes this host the only
+// voter. It does nothing unless the host is in the Creating stage. It is safe to repeat after a
+// crash, because the cluster ID was stored beforehand and so stays the same.
 func (cr *creator) writeFirstEntry(trans raft.Transport, config *raft.Config) error {
 	if id := cr.Identity(); id.Stage() != storage.Creating {
 		return nil
@@ -40,32 +41,32 @@ func (cr *creator) writeFirstEntry(trans raft.Transport, config *raft.Config) er
 	return cr.data.UpdateIdentity(func(id *storage.Identity) { id.Founded = true })
 }
 
-// soleVoter returns the configuration of a cluster with one host.
+// soleVoter returns the Raft configuration of a single-host cluster.
 func soleVoter(id raft.ServerID, trans raft.Transport) raft.Configuration {
 	return raft.Configuration{Servers: []raft.Server{{ID: id, Address: trans.LocalAddr()}}}
 }
 
-// creationClaim makes sure that only one host creates a cluster when several are asked to do so
-// before gossip can tell them of each other. A script that runs `lockfs init` on each host causes
-// that.
+// creationClaim ensures that only one host creates a cluster when several are asked to before
+// gossip has told them about each other's clusters. This happens when a script runs `lockfs init`
+// on every host.
 //
-// A host that is about to create a cluster first sends a claim to every other host that it knows.
-// The claim is an Admit request with the ID of the new cluster. A waiting host agrees, and then
-// creates no cluster itself for deferPeriod. It refuses only if it is making a claim itself and its
-// own ID is smaller.
+// Before it creates a cluster, a host sends a claim to every other host that it knows. The claim is
+// an Admit request that carries the new cluster's ID. A host that is waiting to join accepts the
+// claim, and then creates no cluster itself for deferPeriod. It refuses only if it is making its
+// own claim and has the smaller host ID.
 type creationClaim struct {
 	mu         sync.Mutex
 	isClaiming bool      // this host is about to create a cluster
-	claimant   string    // name and address of the host that has the claim
-	expiresAt  time.Time // that host has it until then
+	claimant   string    // name and address of the host whose claim was accepted
+	expiresAt  time.Time // when the accepted claim expires
 }
 
-// deferPeriod is how long a host creates no cluster after it has agreed to the claim of another
-// host. By then gossip tells of that cluster.
+// deferPeriod is how long a host refrains from creating a cluster after it accepts another host's
+// claim. By then, gossip has announced that host's cluster.
 const deferPeriod = 10 * time.Second
 
-// deferCreation leaves the creation of a cluster to another host. It returns false if this host
-// creates one, or has done so.
+// deferCreation accepts another host's claim to create the cluster. It returns false if this host
+// already has a cluster, or is making its own claim and has the smaller host ID.
 func (cr *creator) deferCreation(req *clusterpb.AdmitRequest) bool {
 	c := &cr.creation
 	c.mu.Lock()
@@ -77,7 +78,8 @@ func (cr *creator) deferCreation(req *clusterpb.AdmitRequest) bool {
 	return true
 }
 
-// checkLocked returns an error if another host has the claim. The caller holds mu.
+// checkLocked returns an error if this host has accepted a claim that has not expired. The caller
+// must hold c.mu.
 func (c *creationClaim) checkLocked() error {
 	if time.Now().After(c.expiresAt) {
 		return nil
@@ -89,8 +91,8 @@ func errCreatedElsewhere(host string) error {
 	return fmt.Errorf("host %s is already creating a cluster; this host will join it", host)
 }
 
-// createCluster makes this host, which waits to join a cluster, create one. It returns the reason
-// if it must not.
+// createCluster creates a cluster on a host that is waiting to join one. It returns an error if a
+// cluster may already exist, or if another host is creating one.
 func (cr *creator) createCluster() error {
 	if id := cr.config.ClusterID; id != "" {
 		return fmt.Errorf("the cluster-id setting says that this host belongs to the cluster %s; to create another one, remove that setting", id)
@@ -98,20 +100,27 @@ func (cr *creator) createCluster() error {
 	if err := cr.checkNoCluster(); err != nil {
 		return err
 	}
-	// The log may be in memory, if a crash cut off an attempt to join a cluster.
+
+	// The log may be in memory, if a crash interrupted an earlier attempt to join a cluster.
 	if err := cr.replica.prepareVote(context.Background()); err != nil {
 		return err
 	}
+
 	c, cluster := &cr.creation, storage.NewID()
 	c.mu.Lock()
 	err := c.checkLocked()
-	// set before the claims are sent, or several hosts might all give way, each to another one
+	// Set the flag before sending the claims. Otherwise every host might defer to another one, and
+	// none would create the cluster.
 	c.isClaiming = err == nil
 	c.mu.Unlock()
 	if err != nil {
 		return err
 	}
+
 	err = cr.claimCreation(cluster)
+
+	// Check again under the mutex: a claim from a host with a smaller ID may have been accepted
+	// while ours were in flight.
 	c.mu.Lock()
 	c.isClaiming = false
 	if err == nil {
@@ -124,17 +133,19 @@ func (cr *creator) createCluster() error {
 	if err != nil {
 		return err
 	}
+
 	cr.log.Info("creating a cluster, as requested by lockfs init")
 	return cr.bootstrapLog()
 }
 
-// claimCreation asks the other hosts to leave the creation of a cluster to this host. Hosts that
-// cannot be reached do not count.
+// claimCreation sends this host's claim to all other live hosts, and returns an error if any of
+// them objects. Unreachable hosts are ignored.
 func (cr *creator) claimCreation(cluster string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), storage.InitTimeout/3)
 	defer cancel()
 	req := cr.roster.admitRequest()
 	req.Cluster = cluster
+
 	var requests sync.WaitGroup
 	others := cr.roster.otherHosts()
 	errs := make([]error, len(others))
@@ -143,6 +154,7 @@ func (cr *creator) claimCreation(cluster string) error {
 			requests.Go(func() { errs[i] = cr.claimCreationFrom(ctx, m, req) })
 		}
 	}
+
 	requests.Wait()
 	return cmp.Or(errs...)
 }
@@ -154,9 +166,11 @@ func (cr *creator) claimCreationFrom(ctx context.Context, m gossip.Member, req *
 		return nil
 	}
 	defer c.Close()
+
 	if c.Peer().Cluster != "" {
 		return errClusterExists(m)
 	}
+
 	a, err := clusterpb.NewClusterClient(c).Admit(ctx, req)
 	if err != nil {
 		return fmt.Errorf("host %s at %s did not answer whether it is creating a cluster; try again: %w", printable(m.Name),
@@ -168,8 +182,8 @@ func (cr *creator) claimCreationFrom(ctx context.Context, m gossip.Member, req *
 	return nil
 }
 
-// bootstrapLog begins the log of the new cluster. If a crash interrupts it, the next start
-// continues.
+// bootstrapLog writes the first entry of the new cluster's log. If a crash interrupts it,
+// writeFirstEntry finishes the job at the next start.
 func (cr *creator) bootstrapLog() error {
 	if err := cr.replica.raft.BootstrapCluster(soleVoter(raft.ServerID(cr.id()), cr.replica.trans)).Error(); err != nil {
 		return fmt.Errorf("create the cluster: %w", err)
@@ -182,7 +196,8 @@ func (cr *creator) bootstrapLog() error {
 	return nil
 }
 
-// handleInitRequest creates a cluster if storage.RequestInit asks for one, and answers.
+// handleInitRequest serves a pending `lockfs init` request (storage.RequestInit), if there is one:
+// it creates a cluster and replies with the result.
 func (cr *creator) handleInitRequest() {
 	if !cr.data.InitRequested() {
 		return
@@ -196,8 +211,8 @@ func (cr *creator) handleInitRequest() {
 	}
 }
 
-// checkNoCluster returns an error if gossip knows of a cluster, which this host will join, or of a
-// host that it cannot ask.
+// checkNoCluster returns an error if gossip shows an existing cluster, which this host will join,
+// or if a host that might belong to one could not be queried.
 func (cr *creator) checkNoCluster() error {
 	var unasked error
 	if cr.roster.gossip != nil {
@@ -206,11 +221,13 @@ func (cr *creator) checkNoCluster() error {
 		defer cancel()
 		unasked = cr.roster.gossip.Rejoin(ctx)
 	}
+
 	for _, m := range cr.roster.otherHosts() {
 		if m.Cluster != "" {
 			return errClusterExists(m)
 		}
 	}
+
 	if text := cr.roster.joinError(); text != "" {
 		return errors.New("a cluster may exist already: " + text)
 	}

@@ -18,97 +18,103 @@ const (
 	DefaultRelayFanout = 16
 )
 
-// NoSpares is the value of Config.Spares for a cluster in which all hosts without a vote follow
-// relays.
+// NoSpares is the value of Config.Spares that disables spares, so that every nonvoter follows a
+// relay.
 const NoSpares = -1
 
-// Config configures a host's part in its cluster. Only Dir is required: without more, the host is a
-// cluster of one on loopback.
+// Config configures a Node. Only Dir is required. With the defaults, the host forms a single-host
+// cluster on the loopback interface.
 type Config struct {
-	// Dir is the data directory. It is made if it is missing.
+	// Dir is the data directory. It is created if it does not exist.
 	Dir string
-	// Name is the name of the host in the cluster. Empty: its former name, at first that of the
-	// machine.
+	// Name is the host's name in the cluster. If empty, the host keeps its previous name, and a new
+	// host uses the machine's hostname.
 	Name string
-	// Bind is the TCP address to listen on. Empty: DefaultBind.
+	// Bind is the TCP address to listen on. The default is DefaultBind.
 	Bind string
-	// Advertise is the address under which other hosts reach Bind. Empty: the same.
+	// Advertise is the address at which other hosts reach Bind. The default is Bind itself.
 	Advertise string
-	// TLS, if not nil, returns the configuration for each connection between hosts: see
+	// TLS, if not nil, returns the TLS configuration for each connection between hosts. See
 	// wire.Config.
 	TLS func() *tls.Config
-	// OwnUserOnly makes this host talk by TCP only to processes of its own user and of root. It is
-	// the protection of a host without TLS. Gossip with a key does without it.
+	// OwnUserOnly restricts TCP connections to processes that run as this daemon's user or as root.
+	// It protects a host that has no TLS. It does not apply to encrypted gossip.
 	OwnUserOnly bool
-	// Gossip is the address, UDP and TCP, that serf listens on; port 0 means any free port. Other
-	// hosts reach it under the host of Advertise. Empty: this host takes no part in gossip.
+	// Gossip is the UDP and TCP address that serf listens on; port 0 picks a free port. Other hosts
+	// reach it at the IP address of Advertise. If empty, gossip is disabled.
 	Gossip string
-	// GossipKeys decrypt gossip, and the first one encrypts it. Each has 16, 24 or 32 bytes. nil:
-	// gossip is not encrypted.
+	// GossipKeys are the keys that decrypt gossip; the first one also encrypts it. Each is 16, 24
+	// or 32 bytes long. If nil, gossip is not encrypted.
 	GossipKeys [][]byte
-	// Secrets names the secrets from which TLS and GossipKeys follow. Hosts shows it on all hosts.
-	// Empty: there are none.
+	// Secrets identifies the shared secrets from which TLS and GossipKeys were derived, if any. It
+	// is published by gossip, so that Node.Hosts can show it on every host.
 	Secrets string
-	// Join has the gossip addresses of other hosts. If there are any, this host never creates a
-	// cluster by itself. It waits to join one, or for storage.RequestInit.
+	// Join lists the gossip addresses of other hosts. If it is not empty, this host never creates a
+	// cluster on its own: it waits until it can join one, or for storage.RequestInit.
 	Join []string
-	// ClusterID, if not empty, is the only cluster that this host joins. It never creates one then.
+	// ClusterID, if not empty, is the only cluster that this host may join. Such a host never
+	// creates a cluster.
 	ClusterID string
-	// Voters is how many voters the cluster should have: an odd number, the same on all hosts.
-	// 0: 5.
+	// Voters is the number of voters that the cluster should have. It must be odd, and the same on
+	// all hosts. The default is 5.
 	Voters int
-	// Spares is how many hosts without a vote get the log from the leader, the same on all hosts.
-	// The others follow relays. 0: DefaultSpares.
+	// Spares is the number of nonvoters that receive the log directly from the leader; the rest
+	// follow relays. It must be the same on all hosts. The default is DefaultSpares.
 	Spares int
-	// RelayFanout is the most hosts that may follow this one. 0: DefaultRelayFanout.
+	// RelayFanout is the maximum number of hosts that may use this one as their relay. The default
+	// is DefaultRelayFanout.
 	RelayFanout int
-	// Vote is the wish of this host. Empty: VoteIfNeeded.
+	// Vote says whether this host should be a voter. The default is VoteIfNeeded.
 	Vote VotePreference
-	// Witness says that this host serves no programs. It leads only until another voter can.
+	// Witness marks a host that only votes and serves no programs. If elected, it transfers
+	// leadership as soon as another voter can take over.
 	Witness bool
-	// Transient says that this host is disposable (transient_hosts.go). Vote must be VoteNever.
+	// Transient marks a disposable host, which the leader removes after a long absence
+	// (transient_hosts.go). Vote must be VoteNever.
 	Transient bool
-	// Zone is the place whose failure may end all hosts in it, as a rack or a building. The votes
-	// are spread over the zones.
+	// Zone is the host's failure domain, such as a rack or a building. The leader spreads the
+	// voters across zones.
 	Zone string
-	// Fence returns a word for what this host can fence, which Hosts shows on all hosts. After a
-	// change call AnnounceFence. nil: unknown.
+	// Fence returns a word that describes this host's fencing capability, which Node.Hosts shows on
+	// every host. Call Node.AnnounceFence when it changes. If nil, the capability is unknown.
 	Fence func() string
-	// Machine is the UUID of this machine, by which a clone is recognized (moved_voter.go). Empty:
-	// unknown.
+	// Machine is the machine's UUID, or empty if unknown. It is used to detect cloned hosts
+	// (moved_voter.go).
 	Machine string
-	// Moved states that this host is no clone, if it equals Machine or is MovedAlways.
+	// Moved is the operator's confirmation that this host was moved rather than cloned. It takes
+	// effect if it equals Machine or MovedAlways.
 	Moved string
-	// Reset moves the contents of the data directory to Dir/old-TIME and starts as a new host. It
-	// does nothing with Continue, since the next run gets the flags of the first one.
+	// Reset moves the contents of the data directory to Dir/old-TIME, and starts as a new host. It
+	// is ignored if Handover is set, because a reloaded daemon inherits the original flags.
 	Reset bool
-	// Continue, if not nil, makes this run continue where another run of this host is about to end.
-	// Open then waits for the data directory.
+	// Handover, if not nil, is the state from the previous daemon process during a reload. Open
+	// then waits for that process to release the data directory.
 	Handover *Handover
-	// Version is that of the program, for listings.
+	// Version is the lockfs version, for listings.
 	Version string
 	// OpTimeout is how long a proposal waits for a leader before it fails with
-	// replication.ErrNoLeader. 0: 5 s.
+	// replication.ErrNoLeader. The default is 5 s.
 	OpTimeout time.Duration
-	// Logger is the logger of the cluster. nil: slog.Default().
+	// Logger receives the node's log messages. The default is slog.Default().
 	Logger *slog.Logger
 
-	// The rest is for tests.
+	// The remaining fields are for tests.
 
 	limits          storage.Limits // zero: storage.DefaultLimits
 	snapshotStall   time.Duration  // 0: stallTimeout
-	fault           storage.Fault  // nil: the disk is the real one
-	isDiskFull      func() bool    // nil: only the real disk can be
+	fault           storage.Fault  // injects disk failures; nil: none
+	isDiskFull      func() bool    // simulates a full disk; may be nil
 	goneAfter       time.Duration  // 0: goneAfter
-	levelRaiseDelay time.Duration  // 0: raiseAfter
+	levelRaiseDelay time.Duration  // 0: defaultLevelRaiseDelay
 	comparePeriod   time.Duration  // 0: comparePeriod
 	leaderTimeout   time.Duration  // 0: defaultLeaderTimeout
 	raftTimeout     time.Duration  // 0: defaultRaftTimeout
 	copyTimeout     time.Duration  // 0: oldAddressTimeout
-	fastGossip      bool           // gossip notices failures at once
-	noHints         bool           // followers are not told of commits at once
+	fastGossip      bool           // gossip detects failures within a second or two
+	noHints         bool           // disables commit hints to followers
 
-	// ID of the cluster whose member a new host is; that cluster knows it
+	// memberOf, if not empty, makes a new host start as a member of this cluster, without joining.
+	// The cluster must already list the host.
 	memberOf string
 	dial     func(ctx context.Context, address string) (net.Conn, error) // see wire.Config
 

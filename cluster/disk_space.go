@@ -10,27 +10,29 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// diskSpace is how much the state may grow before growth is refused. It asks the file system at most
-// every roomPeriod, and counts proposed bytes in between.
+// diskSpace tracks how much more the state may grow before the disk is considered full. It queries
+// the file system at most once per spaceCheckPeriod, and in between subtracts the size of each
+// proposed entry.
 type diskSpace struct {
 	*localHost
 
-	start       time.Time    // of a clock that does not jump when the time of day is set
-	nextCheckAt atomic.Int64 // when, in ns since start
-	freeBytes   atomic.Int64 // bytes
-	leaderFull  atomic.Bool  // another host leads, and its disk is full
-	full        atomic.Bool  // the disk of this host is full
+	start       time.Time    // origin of the monotonic clock for nextCheckAt
+	nextCheckAt atomic.Int64 // time of the next file system query, in ns since start
+	freeBytes   atomic.Int64 // estimated space left for growth
+	leaderFull  atomic.Bool  // the leader is another host, and its disk is full
+	full        atomic.Bool  // this host's disk is full
 }
 
 const spaceCheckPeriod = 250 * time.Millisecond
 
-// deduct counts the bytes of an entry twice: in the log and in the next snapshot.
+// deduct subtracts an entry of n bytes from the free space. The entry counts twice, because it
+// takes space in the log and again in the next snapshot.
 func (r *diskSpace) deduct(n int) { r.freeBytes.Add(-2 * int64(n)) }
 
-// CheckSpace returns an error (storage.ErrNoSpace) if commands that make the state grow must be refused,
-// because the disk of this host or of the leader is full. Space for the next segment of the log,
-// the next snapshot and the reserve stays free, so that renewals, releases and removals continue.
-// Room is cheap enough to be called before every such command.
+// CheckSpace returns storage.ErrNoSpace if commands that grow the state must be refused because
+// this host's disk or the leader's is full. It keeps enough space free for the next log segment,
+// the next snapshot and the reserve file, so that renewals, releases and removals still work. It is
+// cheap enough to call before every such command.
 func (n *Node) CheckSpace() error { return n.space.check() }
 
 func (r *diskSpace) check() error {
@@ -43,12 +45,15 @@ func (r *diskSpace) check() error {
 			left = 0
 		}
 		r.freeBytes.Store(left)
-		// not before, or another caller would find no room at first
+		// Set the next check time only after freeBytes. Otherwise a concurrent first caller would
+		// skip the query and see zero free bytes.
 		r.nextCheckAt.Store(now + int64(spaceCheckPeriod))
 		if full := left <= 0 || r.data.FullError() != nil; r.full.Swap(full) != full {
-			signal(r.wakeups.reviewMembers) // reports it
+			// watchMembers logs the change and publishes it by gossip
+			signal(r.wakeups.reviewMembers)
 		}
 	}
+
 	if err := r.data.FullError(); err != nil {
 		return fmt.Errorf("lockfs: %w: %w", storage.ErrNoSpace, err)
 	}
@@ -61,8 +66,8 @@ func (r *diskSpace) check() error {
 	return nil
 }
 
-// FullDisks returns the names of the hosts whose disks are full, as far as this host knows. Their
-// programs get ENOSPC, and if one of these hosts leads, all programs do.
+// FullDisks returns the names of the hosts whose disks are known to be full. Programs on those
+// hosts get ENOSPC. If one of them is the leader, programs on all hosts do.
 func (n *Node) FullDisks() []string { return n.roster.fullDisks(n.roster.otherHosts()) }
 
 func (r *roster) fullDisks(others []gossip.Member) []string {
@@ -79,11 +84,11 @@ func (r *roster) fullDisks(others []gossip.Member) []string {
 	return names
 }
 
-// diskReporter logs which disks are full, and tells the other hosts about the one here. The
-// goroutine watchMembers uses it.
+// diskReporter logs when any host's disk fills up or recovers, and publishes the state of the local
+// disk by gossip. Only the watchMembers goroutine uses it.
 type diskReporter struct {
 	roster *roster
-	full   []string // as reported
+	full   []string // names of the hosts last reported as full
 }
 
 func (r *diskReporter) report(others []gossip.Member) {
@@ -91,6 +96,7 @@ func (r *diskReporter) report(others []gossip.Member) {
 	if slices.Equal(full, r.full) {
 		return
 	}
+
 	own := r.roster.Name()
 	for _, name := range full {
 		switch {
@@ -102,11 +108,13 @@ func (r *diskReporter) report(others []gossip.Member) {
 			r.roster.log.Warn("the disk of another host is full: new files and larger values are refused there, and here if it is the leader", "host", name)
 		}
 	}
+
 	for _, name := range r.full {
 		if !slices.Contains(full, name) {
 			r.roster.log.Info("the disk of a host is no longer full", "host", name)
 		}
 	}
+
 	if slices.Contains(full, own) != slices.Contains(r.full, own) {
 		r.roster.updateGossip()
 	}

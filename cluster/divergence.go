@@ -16,19 +16,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// A host that has applied entries which the cluster has lost stops (raftadapter.ErrContradiction).
-// It may have the only copy of them, so it saves its state as an operator's snapshot. That file
-// also keeps the host from starting again: its log would be overwritten, or would win an election
-// and stop the other hosts.
+// A host stops if it has applied entries that the cluster has since lost
+// (raftadapter.ErrContradiction). It may have the only copy of those entries, so it saves its state
+// as a snapshot file for the operator. That file also prevents the host from starting again,
+// because its log would either be overwritten, or win an election and stop the other hosts.
 //
-// The transport compares the entries that both logs have. Where the logs do not overlap, either the
-// leader's ends before this host's begins (checkLeaderHasApplied), or it begins after this host's
-// ends, and the leader sends a snapshot (state.View.CanFollow).
+// The transport detects divergence by comparing the entries that both logs contain. If the logs do
+// not overlap, there are two cases. Either the leader's log ends before this host's starts, which
+// checkLeaderHasApplied detects, or it starts after this host's ends. The leader then sends a
+// snapshot, which state.View.CanDescendFrom checks.
 
-// stopAsDiverged stops this host and saves its state.
+// stopAsDiverged stops a host whose history differs from the cluster's, and saves its state to a
+// snapshot file in the data directory.
 func (n *Node) stopAsDiverged(cause error) {
-	// In the cluster's history, the ID of this host's session may belong to another host.
+	// Stop proposing first: in the cluster's history, our session ID may belong to another host.
 	n.replica.router.Stop()
+
 	path := filepath.Join(n.config.Dir, storage.DivergedName)
 	n.goroutines.Go(func() {
 		// Just after a restart, the state still lacks entries that this host had applied before.
@@ -48,15 +51,18 @@ func (n *Node) stopAsDiverged(cause error) {
 			n.log.Error("cannot save the state of this host; copy its data directory before you start it again", "err", err)
 		}
 	})
+
 	n.fail(fmt.Errorf("%w: %w", cause, divergedError(path)))
 }
 
-// maxReadPause ends the attempts of checkLeaderHasApplied, which an older leader never answers.
+// maxReadPause limits the backoff, and so the number of attempts, of checkLeaderHasApplied. A
+// leader that runs an older version never responds.
 const maxReadPause = 10 * time.Second
 
 // checkLeaderHasApplied stops this host if the leader's log ends before the last entry that this
-// host has applied. A linearizable read settles that, even through a relay that lags: its index is
-// never before an entry that any host had applied when the read began.
+// host has applied. It finds out with a linearizable read, which is reliable even through a lagging
+// relay: the read index is at least that of every entry that any host had applied when the read
+// started.
 func (r *replica) checkLeaderHasApplied(ctx context.Context) {
 	for pause := firstCatchUpPause; pause < maxReadPause; pause *= 2 {
 		applied, answered := r.stateIndex(), make(chan struct{})
@@ -69,6 +75,7 @@ func (r *replica) checkLeaderHasApplied(ctx context.Context) {
 			}
 			close(answered)
 		})
+
 		select {
 		case <-time.After(pause):
 		case <-answered:
@@ -79,11 +86,12 @@ func (r *replica) checkLeaderHasApplied(ctx context.Context) {
 	}
 }
 
-// markSnapshot marks the first distinctive entry from the newest snapshot on. A host whose log is
-// in memory restarts from that snapshot, and has nothing else to compare with the cluster's log.
+// markSnapshot saves the first non-empty command entry at or after the newest snapshot as the
+// storage.AppliedMark. A host whose log is in memory restarts from that snapshot, so the mark is
+// all that it can compare with the cluster's log to detect divergence.
 func (r *replica) markSnapshot() {
 	for index := r.data.Stats().SnapshotIndex; r.data.IsMarkOutdated() && index <= r.committed.Load(); index++ {
-		// Two histories may well have the same empty entry at the same index.
+		// Skip empty entries: two diverged histories may well have the same one at the same index.
 		var l raft.Log
 		if r.data.Log.GetLog(index, &l) == nil && l.Type == raft.LogCommand && len(l.Data) > len(state.EncodeEntry(nil)) {
 			r.saveMark(&l)
@@ -92,7 +100,8 @@ func (r *replica) markSnapshot() {
 	}
 }
 
-// markStop records how much of a log on disk was applied. raft must have stopped.
+// markStop saves the last applied entry as the storage.AppliedMark at shutdown, if the log is on
+// disk. Raft must already have stopped.
 func (r *replica) markStop() {
 	var l raft.Log
 	if r.Err() == nil && r.data.IsLogOnDisk() && r.data.Log.GetLog(r.committed.Load(), &l) == nil {
@@ -106,7 +115,7 @@ func (r *replica) saveMark(l *raft.Log) {
 	}
 }
 
-// checkNotDiverged returns an error if the host of a data directory was stopped by stopAsDiverged.
+// checkNotDiverged returns an error if dir contains the snapshot file that stopAsDiverged saves.
 func checkNotDiverged(dir string) error {
 	path := filepath.Join(dir, storage.DivergedName)
 	if _, err := os.Lstat(path); err == nil {

@@ -15,37 +15,39 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
-// When its machine or network fails, a leader disappears without a message. raft alone would find
-// another one slowly: each voter starts an election when its own timeout ends. A voter that has not
-// noticed the failure refuses its vote, and so does a voter with a longer log; the refused
-// candidate then waits for seconds.
+// When its machine or network fails, a leader disappears without warning. Raft alone would be slow
+// to replace it. Each voter starts an election when its own timeout expires, but is refused by any
+// voter that has not noticed the failure yet or has a longer log. The refused candidate then waits
+// for seconds before it tries again.
 //
-// So the voters ask each other first. A voter that misses the leader asks the others whether they
-// miss it too, and how long their logs are. An election starts once a majority misses the leader.
-// Of these voters the one with the longest log is the candidate, and all vote for it.
+// So the voters poll each other first. A voter that has lost contact with the leader asks the
+// others whether they have too, and how long their logs are. An election starts once a majority has
+// lost contact. Of those voters, the one with the longest log campaigns, so all of them can vote
+// for it.
 //
 //  1. The leader a fails.
-//  2. b misses a, and asks c. c still hears a, and says no.
-//  3. c misses a too, and asks b. b says yes.
-//  4. b has the longer log, so it asks c again. c says yes, and b is the candidate.
+//  2. b loses contact with a, and polls c. c has not timed out yet, and says no.
+//  3. c loses contact too, and polls b. b says yes.
+//  4. b has the longer log, so it polls c again. c says yes, and b campaigns.
 //
-// A voter that lost only its own link to the leader learns that the others hear it, and does
-// nothing. If only the daemon of the leader has ended, the others notice at once: the link breaks,
-// and the leader's port refuses connections.
+// A voter that has lost only its own connection to the leader learns that the others still have
+// contact, and does nothing. If just the leader's daemon has exited, the voters notice immediately,
+// because their connections break and the leader's port refuses new ones.
 //
-// An election is lost when too many voters have refused (election_tally.go). The next one starts at
-// once, in a new term in which every voter can vote again.
+// An election is lost once too many voters have refused (election_refusals.go). The next one starts
+// immediately, in a new term in which every voter can vote again.
 //
-// The waits for other hosts and for this host's raft are fractions of Config.leaderTimeout.
+// The timeouts for other hosts and for the local raft are fractions of Config.leaderTimeout.
 
-// stragglerTime is how long to wait for the answers of the remaining voters after a majority has
-// answered.
+// stragglerTime is how long a poll waits for the remaining voters once a majority has reported that
+// it has lost contact with the leader.
 const stragglerTime = 30 * time.Millisecond
 
-// minElectionBackoff is the pause before the next election after two lost ones. It is doubled each time.
+// minElectionBackoff is the delay before the next election after two have been lost in a row. It
+// doubles with each further loss.
 const minElectionBackoff = 20 * time.Millisecond
 
-// elector notices that the leader is gone, and starts an election if this host is the best
+// elector detects that the leader is gone, and starts an election if this host is the best
 // candidate.
 type elector struct {
 	*localHost
@@ -54,17 +56,17 @@ type elector struct {
 
 	lastLeaderStop atomic.Pointer[leaderStop]
 	refusals       refusalCounter
-	unresponsive   hostSet // voters that did not answer this host's last poll
+	unresponsive   hostSet // voters that did not respond to this host's last poll
 }
 
-// leaderStop is the end of a leader's daemon, as a host that followed it noticed it.
+// leaderStop records when this host noticed that its leader's daemon had exited.
 type leaderStop struct {
 	leader raftadapter.Leader
 	at     time.Time
 }
 
-// noteLeaderStopped notes that the daemon of a leader has ended, unless that is noted already and
-// the leader was not heard since.
+// noteLeaderStopped records that the daemon of leader l has exited, and wakes watchLeader. It does
+// nothing if that is already recorded and there has been no contact with a leader since.
 func (e *elector) noteLeaderStopped(l raftadapter.Leader) {
 	if was := e.lastLeaderStop.Load(); was == nil || was.leader != l ||
 		e.replica.raft.LastContact().After(was.at) {
@@ -77,11 +79,12 @@ func (e *elector) noteLeaderStopped(l raftadapter.Leader) {
 func (e *elector) watchLeader() {
 	next := time.NewTimer(0)
 	defer next.Stop()
-	// since when a majority misses the leader, and when this host last started an election
+	// missing is when a majority was first found to have lost contact with the leader. started is
+	// when this host last started an election.
 	var missing, started time.Time
 	var oldLeader raft.ServerID
-	pause := time.Duration(0) // after an election that is still open; slow disks may delay it
-	retry := time.Duration(0) // the pause after an election that is known to be lost
+	pause := time.Duration(0) // delay after an undecided election, which slow disks may hold up
+	retry := time.Duration(0) // delay after an election that is known to be lost
 	for {
 		select {
 		case <-e.stop:
@@ -89,6 +92,7 @@ func (e *elector) watchLeader() {
 		case <-e.wakeups.checkLeader:
 		case <-next.C:
 		}
+
 		missed, again := e.isLeaderMissing()
 		if !slices.Contains(e.roster.voters(), raft.ServerID(e.id())) {
 			again = 4 * e.config.leaderTimeout
@@ -98,6 +102,7 @@ func (e *elector) watchLeader() {
 			missing, pause, retry = time.Time{}, 0, 0
 			continue
 		}
+
 		wait := pause
 		if e.refusals.isLost() {
 			wait = retry
@@ -106,6 +111,7 @@ func (e *elector) watchLeader() {
 			next.Reset(min(left, again))
 			continue
 		}
+
 		if missing.IsZero() {
 			oldLeader = e.replica.leader().ID
 		}
@@ -117,15 +123,19 @@ func (e *elector) watchLeader() {
 		case missing.IsZero():
 			missing = time.Now()
 		}
+
 		if started.After(missing) {
-			// otherwise two hosts that started elections at once would continue to do so
+			// Restart the wait for a better candidate. Otherwise two hosts that once campaigned
+			// simultaneously would keep doing so.
 			missing = started
 		}
-		// If another voter is the candidate, this host waits for it first.
+
+		// If another voter is the better candidate, give it one leaderTimeout to win first.
 		if missed, _ = e.isLeaderMissing(); !missed ||
 			!isCandidate && time.Since(missing) < e.config.leaderTimeout {
 			continue
 		}
+
 		e.startElection(oldLeader)
 		if pause > 0 {
 			retry = min(max(2*retry, minElectionBackoff), e.config.leaderTimeout)
@@ -134,21 +144,22 @@ func (e *elector) watchLeader() {
 	}
 }
 
-// mayCampaign reports whether this host may start an election. A host whose log fails would win, fail
-// again and step down, over and over. So it leaves the election to the others for a while.
+// mayCampaign reports whether this host may start an election. A host whose log is failing would
+// win, fail again and step down, over and over, so it leaves elections to the other voters for a
+// while.
 func (e *elector) mayCampaign() bool {
 	voters := e.roster.voters()
 	return slices.Contains(voters, raft.ServerID(e.id())) && !e.IsMoveUnconfirmed() && e.Err() == nil &&
 		(len(voters) == 1 || !e.replica.raft.IsLogFailing(failedLogFactor*e.config.leaderTimeout))
 }
 
-// failedLogFactor is how long a host does not stand after a failed append, in multiples of
-// Config.leaderTimeout.
+// failedLogFactor is how long a host refrains from campaigning after a failed log append, in
+// multiples of Config.leaderTimeout.
 const failedLogFactor = 3
 
-// isLeaderMissing reports whether this host takes the leader for gone, and when to check again. A host
-// that has just started waits only a quarter of the timeout, because a living leader would contact
-// it at once.
+// isLeaderMissing reports whether this host has lost contact with the leader, and how soon to check
+// again. A host that has just started waits only a quarter of the timeout, because a live leader
+// would contact it immediately.
 func (e *elector) isLeaderMissing() (missed bool, again time.Duration) {
 	soon, late := e.config.leaderTimeout/2, 4*e.config.leaderTimeout
 	switch state := e.replica.raft.State(); {
@@ -157,11 +168,13 @@ func (e *elector) isLeaderMissing() (missed bool, again time.Duration) {
 	case state == raft.Candidate, slices.Equal(e.roster.voters(), []raft.ServerID{raft.ServerID(e.id())}):
 		return true, soon
 	}
+
 	contact := e.replica.raft.LastContact()
 	if s, l := e.lastLeaderStop.Load(), e.replica.leader(); s != nil &&
 		(s.leader == l || l == raftadapter.Leader{}) && !contact.After(s.at) {
 		return true, soon
 	}
+
 	if contact.IsZero() {
 		contact = e.startTime.Add(-e.config.leaderTimeout * 3 / 4)
 	}
@@ -171,21 +184,21 @@ func (e *elector) isLeaderMissing() (missed bool, again time.Duration) {
 	return true, soon
 }
 
-// candidate is a voter that misses the leader.
+// candidate is a voter that has lost contact with the leader, and so could campaign.
 type candidate struct {
 	id string
 	logEnd
 }
 
-// outranks reports whether c should be the candidate rather than o. The longer log wins, because a
-// voter with a shorter log would not get the other one's vote. The IDs decide between equal logs.
+// outranks reports whether c should campaign rather than o. The more up-to-date log wins, because
+// Raft would deny the other candidate that voter's vote. Host IDs break ties.
 func (c candidate) outranks(o candidate) bool {
 	return cmp.Or(cmp.Compare(c.term, o.term), cmp.Compare(c.index, o.index), cmp.Compare(c.id, o.id)) > 0
 }
 
-// pollVoters asks the other voters. It reports whether a majority of all voters misses the leader,
-// and whether this host should be the candidate. A voter that precedes this host checks the leader
-// itself when it is asked.
+// pollVoters polls the other voters. It reports whether a majority of all voters has lost contact
+// with the leader, and whether this host is the best candidate among them. The poll also prompts
+// any better candidate to check on the leader itself.
 func (e *elector) pollVoters() (majority, isCandidate bool) {
 	self, voters, oldLeader := candidate{e.id(), e.replica.logEnd()}, e.roster.voters(), e.replica.leader().ID
 	answers := make(chan *candidate, len(voters))
@@ -193,13 +206,14 @@ func (e *elector) pollVoters() (majority, isCandidate bool) {
 	for _, id := range voters {
 		switch {
 		case string(id) == self.id:
-		case id == oldLeader: // no election waits for it; its answer only shows whether it is silent
+		case id == oldLeader: // don't wait for it; the poll only records whether it is responsive
 			e.goroutines.Go(func() { e.pollVoter(string(id), self.logEnd) })
 		default:
 			asked++
 			e.goroutines.Go(func() { answers <- e.pollVoter(string(id), self.logEnd) })
 		}
 	}
+
 	isCandidate = true
 	var late <-chan time.Time
 	for ; asked > 0; asked-- {
@@ -220,8 +234,8 @@ func (e *elector) pollVoters() (majority, isCandidate bool) {
 	return missing >= needed, isCandidate
 }
 
-// pollVoter asks one voter whether it misses the leader. It returns nil if it does not, or does not
-// answer. end is the end of this host's log.
+// pollVoter asks one voter whether it has lost contact with the leader. It returns nil if the voter
+// still has contact or does not respond. end is the last entry of this host's log.
 func (e *elector) pollVoter(id string, end logEnd) *candidate {
 	ctx, cancel := context.WithTimeout(context.Background(), e.config.leaderTimeout/2)
 	defer cancel()
@@ -241,19 +255,23 @@ func (e *elector) pollVoter(id string, end logEnd) *candidate {
 	return &candidate{id, logEnd{a.LastTerm, a.LastIndex}}
 }
 
-// handlePoll tells another voter whether this host misses the leader too. It answers also if this
-// host knows of no vote of its own, since the caller may have a newer configuration. If this host
-// may not stand, the answer lacks the end of its log, so that no voter waits for it.
+// handlePoll tells another voter whether this host has also lost contact with the leader. It
+// responds even if this host does not believe that it is a voter, because the caller may have a
+// newer configuration. If this host may not campaign, the response omits the end of its log, so
+// that no voter defers to it.
 func (e *elector) handlePoll(ctx context.Context, req *clusterpb.VacantRequest) (*clusterpb.VacantAnswer, error) {
 	if err := e.checkMember(ctx); err != nil {
 		return nil, err
 	}
+
 	from, _ := wire.PeerOf(ctx)
 	missed, _ := e.isLeaderMissing()
-	missed = missed && !e.IsMoveUnconfirmed() // the caller must not count on this vote
-	if missed {                               // else the leader checks a new address first: see findRunningCopy
+	missed = missed && !e.IsMoveUnconfirmed() // a possible clone's vote must not be counted on
+	// While there is a leader, the leader must verify a new address first (see checkMove).
+	if missed {
 		e.roster.book.NoteAddress(from.Host, req.Address)
 	}
+
 	if !e.mayCampaign() {
 		return &clusterpb.VacantAnswer{Missed: missed}, nil
 	}
@@ -264,7 +282,7 @@ func (e *elector) handlePoll(ctx context.Context, req *clusterpb.VacantRequest) 
 	return &clusterpb.VacantAnswer{Missed: missed, LastTerm: self.term, LastIndex: self.index}, nil
 }
 
-// startElection makes this host a candidate at once.
+// startElection makes this host a candidate immediately.
 func (e *elector) startElection(oldLeader raft.ServerID) {
 	voters := e.roster.voters()
 	if len(voters) > 1 {
@@ -273,7 +291,8 @@ func (e *elector) startElection(oldLeader raft.ServerID) {
 	e.replica.raft.StartElection(e.config.leaderTimeout/4, func(term uint64) { e.refusals.start(term, voters, oldLeader) })
 }
 
-// handleVoteResponse gets the answer to each request for a vote.
+// handleVoteResponse is called with the result of each vote request. It wakes watchLeader as soon
+// as the election is lost.
 func (e *elector) handleVoteResponse(voter raft.ServerID, term uint64, granted bool) {
 	if !granted && e.refusals.addRefusal(term, voter) {
 		signal(e.wakeups.checkLeader)

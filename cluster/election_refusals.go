@@ -6,17 +6,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// refusalCounter counts the voters that refuse this host their vote. raft does not notice a lost
-// election: it waits until the time of the election is over, which takes seconds.
+// refusalCounter counts the voters that refuse to vote for this host, to detect a lost election
+// early. Raft itself would wait for the election timeout, which takes seconds.
 type refusalCounter struct {
 	mu           sync.Mutex
-	term         uint64        // of the election that is counted
-	oldLeader    raft.ServerID // its answer does not count: it is gone
+	term         uint64        // term of the election being counted
+	oldLeader    raft.ServerID // presumed dead, so its response is ignored
 	refusalsLeft int           // how many more voters may refuse before the election is lost
 	lost         bool
 }
 
-// start begins to count for a new election. This host is one of the voters.
+// start resets the counter for a new election. voters includes this host.
 func (t *refusalCounter) start(term uint64, voters []raft.ServerID, oldLeader raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -29,7 +29,7 @@ func (t *refusalCounter) start(term uint64, voters []raft.ServerID, oldLeader ra
 	t.term, t.oldLeader, t.refusalsLeft, t.lost = term, oldLeader, others-needed, false
 }
 
-// addRefusal counts a refused vote. It reports whether this one loses the election.
+// addRefusal counts a refused vote, and reports whether it is the one that loses the election.
 func (t *refusalCounter) addRefusal(term uint64, voter raft.ServerID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -41,7 +41,7 @@ func (t *refusalCounter) addRefusal(term uint64, voter raft.ServerID) bool {
 	return t.lost
 }
 
-// isLost reports whether the last election is lost.
+// isLost reports whether the most recent election is known to be lost.
 func (t *refusalCounter) isLost() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -11,28 +11,31 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// The kinds of errors of Open and Node.Err, for errors.Is. Every other error of Open means that the
-// directory cannot be used as it is.
+// Errors returned by Open and Node.Err, for use with errors.Is. Any other error from Open means
+// that the data directory cannot be used in its current state.
 var (
 	ErrInUse   = storage.ErrInUse
 	ErrRemoved = errors.New("removed") // the host was removed from its cluster
-	ErrRefused = errors.New("refused") // the cluster refuses the host as it is
+	ErrRefused = errors.New("refused") // the cluster refuses the host with its current settings
 	ErrCopied  = errors.New("copied")  // another host has the same ID
 	ErrDamaged = storage.ErrDamaged
 
-	// the host has applied entries that the cluster has lost
+	// ErrDiverged means that the host has applied entries that the cluster has lost.
 	ErrDiverged = errors.New("diverged")
-	// a restored cluster has replaced the host's; it is also an ErrRemoved
+	// ErrReplaced means that a cluster restored from a snapshot has replaced the host's cluster. It
+	// also matches ErrRemoved.
 	ErrReplaced = fmt.Errorf("replaced and %w", ErrRemoved)
 
-	// this machine does not have an address, or a name is not known; later it may be
+	// ErrNoAddress means that this machine does not have the configured address, or that a name
+	// does not resolve. The condition may be temporary.
 	ErrNoAddress = errors.New("no such address")
 )
 
-// ErrUnknownHost is the kind of the error of Node.RemoveHost for a name that no host has.
+// ErrUnknownHost is returned by Node.RemoveHost if no host has the given name.
 var ErrUnknownHost = replication.ErrUnknownHost
 
-// kindError is an error of a kind. Its text alone tells the user everything.
+// kindError is an error that matches kind with errors.Is, but does not include kind's text in its
+// message.
 type kindError struct {
 	kind error
 	text string
@@ -45,8 +48,8 @@ func refusal(kind clusterpb.ErrorKind, format string, args ...any) *clusterpb.Er
 	return &clusterpb.Error{Kind: kind, Text: fmt.Sprintf(format, args...)}
 }
 
-// printable replaces what a terminal would interpret in a text of another host, and cuts it to 1024
-// bytes.
+// printable makes a string from another host safe to print: it truncates it to 1024 bytes and
+// replaces non-printable characters, which a terminal might interpret.
 func printable(s string) string {
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {

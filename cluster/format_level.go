@@ -7,44 +7,46 @@ import (
 	"strings"
 )
 
-// The format level says what the log and the snapshots of a cluster may contain
-// (state.NewestLevel). It lets hosts with programs of several versions be in one cluster:
+// The format level limits what a cluster's log and snapshots may contain (state.NewestLevel), so
+// that hosts running different versions of lockfs can share a cluster:
 //
-//   - A new cluster has the newest level from its beginning (raiseNewCluster).
-//   - The leader raises the level of an older cluster, by an entry. It does so one hour after the
-//     last host began to run a program that reads the next level, or when an operator asks for it
-//     (Node.Upgrade). Until then every host may go back to its older program.
-//   - The leader first asks every member which levels its program reads. One member that does not
-//     answer, or reads less, is enough to keep the level.
-//   - From then on the leader admits no host whose program reads less.
-//   - A host records the level in its data directory before it uses it
-//     (storage.Directory.RaiseFormat), so that an older program refuses the directory at once.
+//   - A new cluster starts at the newest level (raiseNewCluster).
+//   - The leader raises the level of an older cluster with a log entry. It does so one hour after
+//     the last host started running a version that supports the next level, or when an operator
+//     asks (Node.Upgrade). Until then, any host can be downgraded.
+//   - The leader first asks every member which levels it supports. A single member that does not
+//     respond, or lacks support, blocks the upgrade.
+//   - After the upgrade, the leader admits no host that lacks support for the new level.
+//   - A host records the level in its data directory before using it
+//     (storage.Directory.RaiseFormat), so that an older version refuses the directory at startup.
 
-// FormatLevel is the format level of the cluster, with what decides on the next one.
+// FormatLevel describes the cluster's format level, and whether it can be raised.
 type FormatLevel struct {
 	Level uint32 `json:"format-level"`
-	Next  uint32 `json:"next-level"` // 0: no member reads a higher level
-	// Obstacle names the members that keep the cluster from the next level, and says what to do.
-	// Empty: there are none.
+	Next  uint32 `json:"next-level"` // 0: no member supports a higher level
+	// Obstacle is a message that names the members blocking the next level, and says what to do. It
+	// is empty if there are none.
 	Obstacle string `json:"obstacle"`
-	// Wait is the time in seconds after which the leader raises the level, if there is no obstacle.
-	// 0: not known, or at once.
+	// Wait is the number of seconds until the leader raises the level, if nothing blocks it. Zero
+	// means unknown or immediately.
 	Wait  float64       `json:"wait"`
 	Hosts []HostProgram `json:"hosts"` // all members, ordered by name
 }
 
-// HostProgram is the program that a member runs.
+// HostProgram describes the version of lockfs that a member runs.
 type HostProgram struct {
 	Host string `json:"host"` // its name, or its ID if the cluster knows no name
-	// if the host does not answer, the version that it had when it was admitted
+	// Version is the version that the host reports or, if it does not respond, the version that it
+	// had when it was admitted.
 	Version string `json:"version"`
-	// the newest format level that the program reads; 0: the host does not answer
+	// Reads is the newest format level that the host supports, or 0 if it does not respond.
 	Reads uint32 `json:"reads"`
-	// Running is the time in seconds since this run of the program began. 0: not known.
+	// Running is the uptime of the host's daemon process in seconds, or 0 if unknown.
 	Running float64 `json:"running"`
 }
 
-// newFormatLevel returns the level with the programs of all members.
+// newFormatLevel works out the next level, and which members block it, from the current level and
+// the versions that all members run.
 func newFormatLevel(level uint32, hosts []HostProgram) FormatLevel {
 	f := FormatLevel{Level: level, Hosts: hosts}
 	for _, h := range hosts {
@@ -52,7 +54,7 @@ func newFormatLevel(level uint32, hosts []HostProgram) FormatLevel {
 			f.Next = level + 1
 		}
 	}
-	if f.Next != 0 { // past several levels, if every member reads them
+	if f.Next != 0 { // skip levels if every member supports a higher one
 		f.Next = max(f.Next, slices.MinFunc(hosts, func(a, b HostProgram) int { return cmp.Compare(a.Reads, b.Reads) }).Reads)
 	}
 	slices.SortFunc(f.Hosts, func(a, b HostProgram) int { return cmp.Compare(a.Host, b.Host) })
@@ -80,7 +82,7 @@ func (f *FormatLevel) describeBlockers() string {
 	return strings.Join(all, "; ")
 }
 
-// maxListedHosts is the number of hosts that listHosts names.
+// maxListedHosts is the maximum number of hosts that listHosts names before it abbreviates.
 const maxListedHosts = 16
 
 func listHosts(hosts []string) string {
@@ -90,7 +92,7 @@ func listHosts(hosts []string) string {
 	return strings.Join(hosts, ", ")
 }
 
-// blockerError returns Obstacle as an error.
+// blockerError returns an error that explains which hosts block the next level.
 func (f *FormatLevel) blockerError() error {
 	return fmt.Errorf("the cluster stays at format level %d, as not all hosts read level %d: %s", f.Level, f.Next, f.Obstacle)
 }

@@ -14,14 +14,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// defaultLevelRaiseDelay is the default of Config.raiseAfter.
+// defaultLevelRaiseDelay is how long all members must have been running a version that supports the
+// next format level before the leader raises the level by itself.
 const defaultLevelRaiseDelay = time.Hour
 
-// levelReviewPeriod is how often the leader looks whether the level can rise, unless
-// Config.raiseAfter is shorter.
+// levelReviewPeriod is how often the leader checks whether it can raise the format level, unless
+// Config.levelRaiseDelay is shorter.
 const levelReviewPeriod = time.Minute
 
-// upgrader finds out which format levels the members read, and raises the level of the cluster.
+// upgrader finds out which format levels the members support, and raises the cluster's level.
 type upgrader struct {
 	*localHost
 	replica    *replica
@@ -29,8 +30,8 @@ type upgrader struct {
 	membership *membership
 }
 
-// FormatLevel returns the format level as this host knows it from its state and gossip, at once. It
-// does not know how long the other members have run their programs.
+// FormatLevel returns the format level as known from the local state and gossip, without contacting
+// other hosts. The result therefore lacks the members' uptimes.
 func (n *Node) FormatLevel() FormatLevel { return n.upgrader.formatLevel() }
 
 func (u *upgrader) formatLevel() FormatLevel {
@@ -47,10 +48,11 @@ func (u *upgrader) formatLevel() FormatLevel {
 	return newFormatLevel(u.replica.view().Level(), hosts)
 }
 
-// maxProgramRequests is how many members are asked at the same time.
+// maxProgramRequests is the number of members that queryFormatLevel queries concurrently.
 const maxProgramRequests = 32
 
-// QueryFormatLevel asks every member which program it runs. It needs no leader.
+// QueryFormatLevel asks every member which version it runs and which format levels it supports. It
+// works without a leader.
 func (n *Node) QueryFormatLevel(ctx context.Context) FormatLevel {
 	return n.upgrader.queryFormatLevel(ctx)
 }
@@ -62,6 +64,7 @@ func (u *upgrader) queryFormatLevel(ctx context.Context) FormatLevel {
 		mu       sync.Mutex
 		hosts    []HostProgram
 	)
+
 	for id, h := range u.roster.members() {
 		requests.Go(func() {
 			slots <- struct{}{}
@@ -75,12 +78,14 @@ func (u *upgrader) queryFormatLevel(ctx context.Context) FormatLevel {
 			} else {
 				u.log.Debug("a member does not report its version", "host", h.Name, "err", err)
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
 			hosts = append(hosts, p)
 		})
 	}
 	requests.Wait()
+
 	f := newFormatLevel(u.replica.view().Level(), hosts)
 	if f.Next != 0 && f.Obstacle == "" {
 		for _, h := range hosts {
@@ -90,8 +95,8 @@ func (u *upgrader) queryFormatLevel(ctx context.Context) FormatLevel {
 	return f
 }
 
-// watchFormatLevel is the goroutine that raises the level on the leader. It ends once the cluster
-// has the newest level.
+// watchFormatLevel is the goroutine that raises the format level while this host is the leader. It
+// exits once the cluster is at the newest level.
 func (u *upgrader) watchFormatLevel() {
 	for u.replica.view().Level() < state.NewestLevel {
 		leadership, changed := u.replica.leadership.get()
@@ -109,14 +114,15 @@ func (u *upgrader) watchFormatLevel() {
 	}
 }
 
-// reviewFormatLevel raises the level on the leader, if that is due. It returns the time after which
-// to review it again if no host is admitted before. Where gossip knows of an obstacle, no member is
-// asked.
+// reviewFormatLevel raises the format level if it is time to, and returns the delay until the next
+// review. It runs on the leader. If gossip already shows a member that blocks the upgrade, no
+// members are queried.
 func (u *upgrader) reviewFormatLevel() time.Duration {
 	period := min(levelReviewPeriod, u.config.levelRaiseDelay)
 	if f := u.formatLevel(); u.roster.gossip != nil && f.Obstacle != "" {
 		return period
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	f := u.queryFormatLevel(ctx)
@@ -132,15 +138,17 @@ func (u *upgrader) reviewFormatLevel() time.Duration {
 	return period
 }
 
-// raiseLevel raises the level on the leader, to the highest one that every member reads. Unless now
-// is set, they must have run their programs for long enough.
+// raiseLevel raises the format level to the highest that every member supports. It runs on the
+// leader. Unless now is set, all members must have been up for Config.levelRaiseDelay.
 func (u *upgrader) raiseLevel(ctx context.Context, now bool) error {
-	// no host is admitted between the answers of the members and the entry
+	// Block membership changes, so that no older host is admitted between querying the members and
+	// committing the new level.
 	done, err := u.membership.startMemberChange(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
+
 	f := u.queryFormatLevel(ctx)
 	switch {
 	case f.Obstacle != "":
@@ -148,6 +156,7 @@ func (u *upgrader) raiseLevel(ctx context.Context, now bool) error {
 	case f.Next == 0 || f.Wait > 0 && !now:
 		return nil
 	}
+
 	if err := u.membership.proposeLevel(f.Next); err != nil {
 		return err
 	}
@@ -155,15 +164,15 @@ func (u *upgrader) raiseLevel(ctx context.Context, now bool) error {
 	return nil
 }
 
-// proposeLevel proposes the entry that raises the level. The caller has begun a change of the
-// members.
+// proposeLevel proposes the entry that raises the format level, and waits until it is applied. The
+// caller must have called startMemberChange.
 func (m *membership) proposeLevel(level uint32) error {
 	return m.replica.proposeAndWait(&statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: level}}})
 }
 
-// raiseNewCluster raises a new cluster to the format level that the data directory of its first
-// host records. It does nothing in an older cluster, whose directories never record a higher level
-// than the state has. The caller has begun a change of the members.
+// raiseNewCluster raises a new cluster to the format level recorded in its first host's data
+// directory. It does nothing in an existing cluster, where a directory never records a higher level
+// than the state. The caller must have called startMemberChange.
 func (m *membership) raiseNewCluster() error {
 	if format := m.Identity().Format; m.replica.view().Level() < format {
 		return m.proposeLevel(format)
@@ -171,8 +180,8 @@ func (m *membership) raiseNewCluster() error {
 	return nil
 }
 
-// Upgrade raises the format level at once, if every member reads the next one. It returns when this
-// host has applied that.
+// Upgrade raises the format level immediately, provided that every member supports the next level.
+// It returns once this host has applied the change.
 func (n *Node) Upgrade(ctx context.Context) error { return n.upgrader.upgrade(ctx) }
 
 func (u *upgrader) upgrade(ctx context.Context) error {
@@ -180,7 +189,7 @@ func (u *upgrader) upgrade(ctx context.Context) error {
 	defer cancel()
 	switch f := u.queryFormatLevel(ctx); {
 	case f.Obstacle != "":
-		// the leader may be the host with the older program, which does not know this request
+		// Don't ask the leader: it may be the outdated host, and not implement the request.
 		return f.blockerError()
 	case f.Next == 0:
 		return nil
@@ -191,7 +200,7 @@ func (u *upgrader) upgrade(ctx context.Context) error {
 	})
 }
 
-// requestUpgrade sends one request to the leader, which may be this host.
+// requestUpgrade sends one upgrade request to the leader, which may be this host.
 func (u *upgrader) requestUpgrade(ctx context.Context) error {
 	if u.replica.isLeading() {
 		return u.raiseLevel(ctx, true)
@@ -200,11 +209,13 @@ func (u *upgrader) requestUpgrade(ctx context.Context) error {
 	if l.ID == "" {
 		return replication.ErrNoLeader
 	}
+
 	c, err := u.roster.port.Connect(ctx, string(l.Address))
 	if err != nil {
 		return fmt.Errorf("%w (%w)", replication.ErrNoLeader, err)
 	}
 	defer c.Close()
+
 	a, err := clusterpb.NewClusterClient(c).Upgrade(ctx, &clusterpb.UpgradeRequest{})
 	switch {
 	case err != nil:
@@ -217,7 +228,7 @@ func (u *upgrader) requestUpgrade(ctx context.Context) error {
 	return u.replica.appliedWaiters.Wait(ctx, a.Index, u.replica.stateIndex)
 }
 
-// Upgrade answers a member on which an operator asks for the next format level.
+// Upgrade handles the request that a member forwards when an operator runs `lockfs upgrade`.
 func (s *service) Upgrade(ctx context.Context, _ *clusterpb.UpgradeRequest) (*clusterpb.UpgradeAnswer, error) {
 	if err := s.node.checkMember(ctx); err != nil {
 		return nil, err

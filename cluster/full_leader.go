@@ -9,28 +9,30 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// While the leader's disk is full, no host may make the state grow. A follower with a full disk
-// affects only its own programs. So such a leader makes way for a voter that has room.
+// While the leader's disk is full, no host may grow the state, whereas a follower's full disk
+// affects only its own programs. A leader with a full disk therefore transfers leadership to a
+// voter with free space.
 
 const (
 	// fullCheckPeriod is how often the leader checks its disk.
 	fullCheckPeriod = time.Second
-	// sessionsPerYield is the least time between two transfers for a full disk, in sessions. Each
-	// new leader restarts the session timers, so disks that fill up in turn could otherwise keep
-	// the session of a dead host from expiring.
+	// sessionsPerYield is the minimum time between two leadership transfers for a full disk, in
+	// session TTLs. Each new leader restarts the session timers, so disks that fill up in turn
+	// could otherwise keep a dead host's session from ever expiring.
 	sessionsPerYield = 3
 )
 
-// yieldIfFull transfers the leadership while this host's disk is full and another voter has room.
-// It returns when the leadership is over.
+// yieldIfFull transfers leadership whenever this host's disk is full and another voter has free
+// space. It returns when leadership l ends.
 func (k *leadershipManager) yieldIfFull(l *leadership) {
 	census := k.roster.takeCensus()
 	if slices.ContainsFunc(k.roster.voters(), census.hasFullDisk) { // that voter may have just yielded
 		k.lastYield.Store(&l.startedAt)
 	}
 	for wasFull := false; k.sleepWhileLeading(l, fullCheckPeriod); wasFull = k.space.full.Load() {
-		_ = k.space.check() // notes whether the disk is full
-		// The second check gives gossip the time to tell the next leader.
+		_ = k.space.check() // updates k.space.full
+		// Act only on the second consecutive check, so that gossip has time to tell the next leader
+		// about the full disk.
 		if !wasFull || !k.space.full.Load() {
 			continue
 		}
@@ -44,12 +46,12 @@ func (k *leadershipManager) yieldIfFull(l *leadership) {
 	}
 }
 
-// hasFullDisk reports whether another host is alive and says that its disk is full.
+// hasFullDisk reports whether another host is alive and has announced that its disk is full.
 func (c *census) hasFullDisk(id raft.ServerID) bool {
 	return c.members[string(id)].DiskFull && c.hostState(string(id)) == StateAlive
 }
 
-// longestTTL returns the time to live of the longest session.
+// longestTTL returns the longest TTL of any session.
 func longestTTL(view *state.View) (ttl time.Duration) {
 	for s := range view.Sessions() {
 		ttl = max(ttl, s.TTL)

@@ -5,43 +5,44 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// A host can hand its part in the cluster over to the next run of its daemon, which does not wait
-// for the log to be read again:
+// During a reload, a Node hands its state to the new daemon process, which then does not have to
+// wait for the log to be replayed:
 //
-//	this run:  PrepareForNextRun ── EntriesAfter ──► CloseForNextRun
-//	next run:  Open waits for the data directory, with Config.Continue
-//	           ──► Start continues with that state
+//	old process:  PrepareForReload ── EntriesAfter ──► CloseForReload
+//	new process:  Open, with Config.Handover, waits for the data directory
+//	              ──► Start continues from the handed-over state
 //
-// To the other hosts it looks like a restart that takes some tenths of a second.
+// To the other hosts, this looks like a restart that takes a few tenths of a second.
 
-// Entry is a command entry of the log.
+// Entry is a log entry that contains commands.
 type Entry struct {
 	Index uint64
 	Data  []byte
 }
 
-// Handover is what a run continues with instead of its last snapshot.
+// Handover is the state from which a reloaded daemon starts, instead of its last snapshot.
 type Handover struct {
-	State *state.State // with every entry that the run before has applied
+	State *state.State // includes every entry that the previous process applied
 	Clock ClockReading
 }
 
-// ClockReading says how far the clock that times holds has got. See lockd/state/clock.go.
+// ClockReading is a reading of the replicated clock that times holds. See lockd/state/clock.go.
 type ClockReading = replication.ClockReading
 
-// ReadClock returns Continuation.Clock for the next daemon.
+// ReadClock returns the value of Handover.Clock for the new daemon process.
 func (n *Node) ReadClock() ClockReading { return n.replica.expirer.ReadClock() }
 
-// The most entries, and bytes of them, that the next run may have to read again.
+// If the log since the last snapshot exceeds either limit, PrepareForReload takes a snapshot, so
+// that the new daemon process has less to read.
 const (
 	maxReplayedEntries = 1024
 	maxReplayedBytes   = 1 << 20
 )
 
-// PrepareForReload does beforehand the work that would lengthen the pause of a take-over. It takes
-// a snapshot if the log is long, since raft reads all entries after the last snapshot when it
-// starts. It also transfers the leadership to another voter, if there is one, so that the other
-// hosts need not wait for this one.
+// PrepareForReload does the work that would otherwise lengthen the pause during a reload. It takes
+// a snapshot if the log is long, because raft reads all entries after the last snapshot at startup.
+// It also transfers leadership to another voter, if there is one, so that the other hosts do not
+// have to wait for this one.
 func (n *Node) PrepareForReload() {
 	if s := n.data.Stats(); s.LastIndex > s.SnapshotIndex+maxReplayedEntries ||
 		s.LogBytes > maxReplayedBytes {
@@ -52,7 +53,9 @@ func (n *Node) PrepareForReload() {
 	n.leadershipManager.transferLeadership()
 }
 
-// CloseForReload is Close for a host whose next run is already waiting for the data directory.
+// CloseForReload closes the node when the new daemon process is already waiting for the data
+// directory. Unlike Close, it neither lingers for other hosts nor announces its departure by
+// gossip.
 func (n *Node) CloseForReload() error {
 	n.isReloading.Store(true)
 	return n.Close()

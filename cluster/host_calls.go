@@ -12,7 +12,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
-// hostCaller calls other hosts on behalf of programs.
+// hostCaller makes RPCs to other hosts on behalf of local programs, for example to revoke a lock.
 type hostCaller struct {
 	replica *replica
 	roster  *roster
@@ -20,8 +20,8 @@ type hostCaller struct {
 	idleClients idleClients
 }
 
-// callHost makes a call to the host with a name, on behalf of a program. Such calls come in series,
-// for example one for each lock that is revoked, so the next call gets the same connection.
+// callHost runs call with a connection to the named host. Calls tend to come in bursts, for example
+// one per revoked lock, so the connection is kept briefly for reuse.
 func (hc *hostCaller) callHost(ctx context.Context, name string, call func(clusterpb.ClusterClient) error) (err error) {
 	h, listed := hc.replica.view().HostByName(name)
 	if !listed {
@@ -34,24 +34,24 @@ func (hc *hostCaller) callHost(ctx context.Context, name string, call func(clust
 		}
 	}
 	if err := call(clusterpb.NewClusterClient(c)); err != nil {
-		_ = c.Close() // the error of the call says more
+		_ = c.Close() // the call's error is more informative
 		return err
 	}
 	hc.idleClients.keep(c)
 	return nil
 }
 
-// idleClientTime is how long a connection is kept after a call.
+// idleClientTime is how long a connection is kept for reuse after a call.
 const idleClientTime = 2 * time.Second
 
-// idleClients are connections to other hosts that no call uses. The zero value is empty.
+// idleClients is a pool of idle connections to other hosts. The zero value is an empty pool.
 type idleClients struct {
 	mu       sync.Mutex
-	timers   map[*wire.Client]*time.Timer // each closes its connection
+	timers   map[*wire.Client]*time.Timer // each timer closes its connection when it fires
 	isClosed bool
 }
 
-// take removes and returns a connection to a host that is not known to be broken, or nil.
+// take removes and returns a ready connection to the given host, or nil if the pool has none.
 func (p *idleClients) take(id string) *wire.Client {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -64,7 +64,7 @@ func (p *idleClients) take(id string) *wire.Client {
 	return nil
 }
 
-// keep adds a connection, and closes it unless it is taken in time.
+// keep adds a connection to the pool, and closes it unless it is taken within idleClientTime.
 func (p *idleClients) keep(c *wire.Client) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -83,7 +83,7 @@ func (p *idleClients) keep(c *wire.Client) {
 	})
 }
 
-// close lets the time of all connections end at once, also of those that are added later.
+// close closes all pooled connections in the background, including any that are added later.
 func (p *idleClients) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

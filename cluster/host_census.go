@@ -5,13 +5,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// census is what gossip and the state say about all hosts at one moment. The time to take a census
-// grows with the number of hosts. A question about one host then takes constant time.
+// census is a point-in-time index of what gossip and the replicated state say about all hosts.
+// Building it takes time proportional to the number of hosts; each lookup then takes constant time.
 type census struct {
 	roster   *roster
 	view     *state.View
 	members  map[string]gossip.Member // by host ID
-	sessions map[string]uint64        // the newest one, by host name
+	sessions map[string]uint64        // newest session ID, by host name
 }
 
 func (r *roster) takeCensus() *census {
@@ -31,7 +31,8 @@ func (r *roster) takeCensus() *census {
 
 var gossipStates = map[gossip.State]HostState{gossip.Alive: StateAlive, gossip.Failed: StateFailed, gossip.Left: StateLeft}
 
-// hostState returns the state of a host, from gossip and its session.
+// hostState returns whether a host appears to be alive, judging by gossip and by whether it has a
+// session.
 func (c *census) hostState(id string) HostState {
 	if id == c.roster.id() {
 		return StateAlive
@@ -49,13 +50,14 @@ func (c *census) hostState(id string) HostState {
 	return StateSuspect
 }
 
-// isGone reports whether another host seems to be gone.
+// isGone reports whether a host has failed or stopped: gossip cannot reach it, and it has no
+// session.
 func (c *census) isGone(id string) bool {
 	state := c.hostState(id)
 	return state == StateFailed || state == StateLeft
 }
 
-// votePreferenceOf returns the wish and zone of a host, as far as gossip knows them.
+// votePreferenceOf returns a host's vote preference and zone, as published by gossip.
 func (c *census) votePreferenceOf(id string) (VotePreference, string) {
 	if id == c.roster.id() {
 		return c.roster.config.Vote, c.roster.config.Zone

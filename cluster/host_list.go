@@ -11,24 +11,24 @@ import (
 
 // HostStatus describes a host of the cluster, as this host knows it.
 type HostStatus struct {
-	Name    string // empty: not known yet
+	Name    string // empty if not known yet
 	ID      string
 	Address string
-	Role    string // leader, voter, nonvoter; empty: it has not finished joining
+	Role    string // leader, voter or nonvoter; empty if the host is still joining
 	State   HostState
-	Session uint64 // ID of its session; 0: it has none
-	Renewed uint64 // entry that last renewed the session
+	Session uint64 // ID of the host's session, or 0 if it has none
+	Renewed uint64 // index of the entry that last renewed the session
 	Version string
-	Durable bool // its log is on disk
+	Durable bool // the host's log is on disk
 	Vote    VotePreference
 	Zone    string
 	Fence   string // see Config.Fence
 	Secrets string // see Config.Secrets
 
 	Witness   bool // see Config.Witness
-	Transient bool // the leader removes it when it is absent
-	Relayed   bool // it is outside raft's configuration, and follows a relay
-	DiskFull  bool // the disk with its data directory is full
+	Transient bool // the leader removes the host after a long absence
+	Relayed   bool // the host is outside the Raft configuration, and follows a relay
+	DiskFull  bool // the disk that holds its data directory is full
 }
 
 // HostState says whether a host seems to be alive.
@@ -37,9 +37,9 @@ type HostState string
 // The states of a host.
 const (
 	StateAlive   HostState = "alive"
-	StateSuspect HostState = "suspect" // gossip does not find it, but it has a session
-	StateFailed  HostState = "failed"  // gossip does not find it, and it has no session
-	StateLeft    HostState = "left"    // it has stopped
+	StateSuspect HostState = "suspect" // unreachable by gossip, but still has a session
+	StateFailed  HostState = "failed"  // unreachable by gossip, and has no session
+	StateLeft    HostState = "left"    // shut down cleanly
 )
 
 // Hosts lists the hosts of the cluster, ordered by name. Valid after Start.
@@ -53,6 +53,7 @@ func (n *Node) Hosts() []HostStatus {
 		}
 		all[h.ID] = s
 	}
+
 	for _, s := range n.roster.book.Configured() {
 		h, listed := all[string(s.ID)]
 		if !listed {
@@ -69,6 +70,7 @@ func (n *Node) Hosts() []HostStatus {
 		}
 		all[h.ID] = h
 	}
+
 	var list []HostStatus
 	full := n.FullDisks()
 	for id, h := range all {
@@ -83,13 +85,14 @@ func (n *Node) Hosts() []HostStatus {
 		h.Session, h.Renewed = s.ID, s.Renewed
 		list = append(list, h)
 	}
+
 	slices.SortFunc(list, func(a, b HostStatus) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
 	return list
 }
 
-// DiscoveredHosts lists the other hosts that gossip finds, members or not, as NAME (ADDRESS). Valid
-// after Start. If a host waits to join a cluster and finds none, its Join has wrong addresses, they
-// cannot be reached, or they use other GossipKeys.
+// DiscoveredHosts lists the other hosts that gossip has found, whether members or not, as "NAME
+// (ADDRESS)". If the list stays empty on a host that is waiting to join, the addresses in
+// Config.Join are wrong or unreachable, or those hosts use different GossipKeys. Valid after Start.
 func (n *Node) DiscoveredHosts() []string {
 	var list []string
 	for _, m := range n.roster.otherHosts() {

@@ -17,7 +17,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Admit answers a host that announces itself.
+// Admit handles a host's announcement, which asks to join or updates its name and addresses. On a
+// host without a cluster, it also handles claims to create one (see creationClaim).
 func (s *service) Admit(ctx context.Context, req *clusterpb.AdmitRequest) (*clusterpb.AdmitAnswer, error) {
 	if from, _ := wire.PeerOf(ctx); from.Host != req.Host {
 		return nil, status.Error(codes.PermissionDenied, "a host can announce only itself")
@@ -31,10 +32,10 @@ func (s *service) Admit(ctx context.Context, req *clusterpb.AdmitRequest) (*clus
 	return s.node.membership.admit(ctx, req), nil
 }
 
-// admit makes a host a member, with the name and addresses of its request. It puts the host on the
-// list of hosts in the state. Then it adds the host to raft's configuration without a vote, unless
-// the host must follow a relay. admit skips the steps that are done already, so it may be repeated
-// at any time.
+// admit makes the requesting host a member, or updates its name and addresses. It runs on the
+// leader. It first adds the host to the host list in the state, and then to the Raft configuration
+// as a nonvoter, unless the host is to follow a relay. Steps that are already done are skipped, so
+// a request can safely be repeated.
 func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.AdmitAnswer {
 	refuse := func(e *clusterpb.Error) *clusterpb.AdmitAnswer {
 		l := m.replica.leader()
@@ -43,22 +44,27 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	if err := checkAdmitRequest(req); err != nil {
 		return refuse(refusal(clusterpb.ErrorKind_INVALID, "%v", err))
 	}
+
 	done, err := m.startMemberChange(ctx)
 	if err != nil {
 		return refuse(replication.EncodeError(err))
 	}
 	defer done()
+
 	if err := m.raiseNewCluster(); err != nil {
 		return refuse(replication.EncodeError(err))
 	}
 	if e := m.checkReadableLevel(req); e != nil {
 		return refuse(e)
 	}
-	// A later leader would take this host for a removed one.
+
+	// The host that created the cluster must be on the host list before any other. Otherwise a
+	// later leader would conclude that it had been removed.
 	if _, listed := m.replica.view().Host(m.id()); !listed && req.Host != m.id() {
 		return refuse(replication.EncodeError(fmt.Errorf("%w: this host has just created the cluster", replication.ErrNoLeader)))
 	}
-	// The new host would take the other copy for this one. After NAME_TAKEN it asks again.
+	// If this host is a clone, the new host could confuse it with the other copy. NAME_TAKEN makes
+	// the new host keep retrying.
 	if g := m.roster.gossip; g != nil && g.IsCopy() && req.Host != m.id() {
 		return refuse(refusal(clusterpb.ErrorKind_NAME_TAKEN, "several hosts still have copies of one data directory; start all but one of them with --reset"))
 	}
@@ -68,6 +74,7 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	if e := m.checkMove(ctx, req); e != nil {
 		return refuse(e)
 	}
+
 	m.roster.book.NoteAddress(req.Host, req.Address)
 	h := state.Host{ID: req.Host, Name: req.Name, Address: req.Address, Gossip: req.Gossip, Version: req.Version, Durable: req.Durable}
 	h.Transient = req.Transient && m.replica.view().HasTransientHosts()
@@ -75,12 +82,14 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	if err := m.registerHost(h); err != nil {
 		return refuse(replication.EncodeError(err))
 	}
+
 	id := raft.ServerID(req.Host)
 	if !m.replica.view().HasRelays() || len(m.roster.book.Configured()) < m.config.rootCount() {
 		if err := m.addNonvoter(id, raft.ServerAddress(req.Address)); err != nil {
 			return refuse(replication.EncodeError(err))
 		}
 	}
+
 	if !wasMember {
 		m.log.Info("a host has joined the cluster", "host", id, "address", req.Address)
 	}
@@ -91,8 +100,8 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	return a
 }
 
-// describeMember returns the answer for a host that was admitted. The caller has begun a change of
-// the members.
+// describeMember builds the response for an admitted host. The caller must have called
+// startMemberChange.
 func (m *membership) describeMember(id raft.ServerID) *clusterpb.AdmitAnswer {
 	a := &clusterpb.AdmitAnswer{
 		Cluster: m.Identity().Cluster, Suffrage: clusterpb.Suffrage_NONVOTER,
@@ -106,12 +115,14 @@ func (m *membership) describeMember(id raft.ServerID) *clusterpb.AdmitAnswer {
 	default:
 		a.Durable = len(m.roster.voters()) < m.config.Voters
 	}
+
 	l := m.replica.leader()
 	a.Leader, a.LeaderHost = string(l.Address), string(l.ID)
 	return a
 }
 
-// checkReadableLevel returns an error if the program of a host cannot read what the cluster writes.
+// checkReadableLevel returns an error if the requesting host's version does not support the
+// cluster's format level.
 func (m *membership) checkReadableLevel(req *clusterpb.AdmitRequest) *clusterpb.Error {
 	level, reads := m.replica.view().Level(), max(req.Reads, state.FirstLevel)
 	switch {
@@ -125,46 +136,49 @@ func (m *membership) checkReadableLevel(req *clusterpb.AdmitRequest) *clusterpb.
 	return nil
 }
 
-// checkAdmissible returns an error if a host must not be a member. It may remove an absent
-// transient host that has the name.
+// checkAdmissible returns an error if the requesting host was removed or its name is taken. As a
+// side effect, it may remove an absent transient host that has the same name.
 func (m *membership) checkAdmissible(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.Error {
 	if m.isRemoved(req.Host) || req.Cluster != "" && !m.roster.isMember(req.Host) && !m.mayRejoin(req) {
-		// Another leader may have admitted it. Only the true leader knows that none has.
+		// If we have been deposed, a newer leader may have admitted the host. The refusal is
+		// permanent, so verify leadership first.
 		if err := m.replica.raft.VerifyLeader(); err != nil {
 			return replication.EncodeError(fmt.Errorf("%w (%w)", replication.ErrNoLeader, err))
 		}
 		return refusal(clusterpb.ErrorKind_REMOVED, "it left the cluster or was removed from it")
 	}
+
 	if e := m.freeName(ctx, req); e != nil {
 		return e
 	}
+
 	view := m.replica.view()
 	if h, taken := view.HostByName(req.Name); taken && h.ID != req.Host {
 		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "%s", describeTakenName(req.Name, h.Address))
 	}
 	if h, listed := view.Host(req.Host); (!listed || h.Name != req.Name) && hasSession(view, req.Name) {
-		// This host would take the session for that of an earlier run of its own, and end it.
+		// The new host would mistake that session for one of its own previous daemon, and close it.
 		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "the former host with the name %s may still hold locks: this one can join when that "+
 			"host's session has ended, or at once with another name (--name)", req.Name)
 	}
 	return nil
 }
 
-// describeTakenName returns the message for a host whose name another one has, at an address.
+// describeTakenName returns the error message for a name that belongs to the host at address.
 func describeTakenName(name, address string) string {
 	return fmt.Sprintf("the name %s is taken by another host, at %s: give this one another name with --name, or, if "+
 		"that host will not come back, remove it with `lockfs leave %s` on a host of the cluster", name, address, name)
 }
 
-// The most bytes of what a host tells of itself.
+// Maximum lengths, in bytes, of the fields in an AdmitRequest.
 const (
 	maxHostName = 64
 	maxHostID   = 64
 	maxVersion  = 64
 )
 
-// checkHostName returns an error if a host's name cannot stand in file names, listings and
-// commands.
+// checkHostName returns an error unless name is safe to use in file names, listings and command
+// lines.
 func checkHostName(name string) error {
 	isValid := func(r rune) bool {
 		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' ||

@@ -16,35 +16,35 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// Every host announces itself to the leader when it starts, with its ID, name and addresses. In
-// this way a waiting host joins the cluster, and the cluster learns a new address or name of a
-// member. The host asks any member that it knows of. It repeats the request until the leader has
-// agreed, since an answer may be lost. For each request the leader does the steps that are still
-// missing (join_admission.go). This host proposes nothing before the leader has agreed
-// (Node.Ready), so two hosts never act under one name.
+// At startup, every host announces its ID, name and addresses to the leader. This is how a new host
+// joins the cluster, and how the cluster learns a member's new address or name. The host contacts
+// any member that it knows, and retries until the leader accepts, since a response may be lost. For
+// each request, the leader performs whichever steps are still missing (join_admission.go). A host
+// proposes nothing until the leader has accepted it (Node.Ready), so two hosts never operate under
+// the same name.
 
-// The pause between two attempts grows from minAnnouncePause to maxAnnouncePause.
+// The delay between announcement attempts grows from minAnnouncePause to maxAnnouncePause.
 const (
 	minAnnouncePause = 100 * time.Millisecond
 	maxAnnouncePause = 2 * time.Second
-	requestTimeout   = 10 * time.Second // of one attempt: the leader may have to commit entries
+	requestTimeout   = 10 * time.Second // per attempt; the leader may have to commit entries
 )
 
-// announcer announces this host to the leader, and acts on the answer.
+// announcer asks the leader to admit this host, and acts on the response.
 type announcer struct {
 	*localHost
 	replica    *replica
 	roster     *roster
 	placement  *placement
-	membership *membership // answers if this host is the leader itself
+	membership *membership // handles the request if this host is the leader
 	creator    *creator
 
-	refusal atomic.Pointer[lastRefusal] // nil since this host was admitted
+	refusal atomic.Pointer[lastRefusal] // nil if not refused since the last admission
 	clone   cloneDetector
 }
 
-// announce is the goroutine that announces this host. While the host waits to join a cluster, it
-// also looks for a request to create one.
+// announce is the goroutine that announces this host to the leader. While the host is waiting to
+// join, it also polls for a `lockfs init` request.
 func (an *announcer) announce() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -55,6 +55,7 @@ func (an *announcer) announce() {
 		}
 		cancel()
 	}()
+
 	pause := minAnnouncePause
 	for ctx.Err() == nil {
 		wait := pause
@@ -65,6 +66,7 @@ func (an *announcer) announce() {
 		if an.isAnnouncementUrgent() {
 			wait = min(pause, nextTargetDelay)
 		}
+
 		if an.requestAdmission(ctx) {
 			an.refusal.Store(nil)
 			an.noteAnnounced()
@@ -72,6 +74,7 @@ func (an *announcer) announce() {
 			an.awaitReannouncement(ctx)
 			continue
 		}
+
 		pause = min(2*pause, maxAnnouncePause)
 		select {
 		case <-time.After(wait):
@@ -81,16 +84,16 @@ func (an *announcer) announce() {
 	}
 }
 
-// isAnnouncementUrgent reports whether this run has taken a session over that it cannot renew yet.
-// If this run has a new address, a new leader cannot contact it. So it must ask the other hosts
-// often.
+// isAnnouncementUrgent reports whether this daemon inherited a session in a reload and has not been
+// admitted yet, so that it cannot renew the session. If its address has changed, a new leader
+// cannot contact it either, so it must poll the other hosts frequently.
 func (an *announcer) isAnnouncementUrgent() bool {
 	return an.isReloaded && !an.wasAnnounced()
 }
 
-// awaitReannouncement waits until this host must announce itself again. A loss of contact is one
-// reason for that: the leader may have taken this host out of raft's configuration, or may have
-// replaced all the roots that this host knows.
+// awaitReannouncement blocks until this host needs to announce itself again. Losing contact with
+// the leader is one reason: the leader may have removed this host from the Raft configuration, or
+// replaced all the voters and spares that this host knows.
 func (an *announcer) awaitReannouncement(ctx context.Context) {
 	check := time.NewTicker(lostContactFactor * an.config.leaderTimeout)
 	defer check.Stop()
@@ -107,42 +110,47 @@ func (an *announcer) awaitReannouncement(ctx context.Context) {
 	}
 }
 
-// nextTargetDelay is how long an attempt waits for one host before it asks the next one too. An old
-// address may give no answer at all, and a host knows many old addresses after several hosts have
-// moved together.
+// nextTargetDelay is how long an announcement waits for one host before also contacting the next. A
+// stale address may never respond, and after several hosts have moved together, many known
+// addresses are stale.
 const nextTargetDelay = 200 * time.Millisecond
 
-// admitOutcome is the result of a request to the host at an address.
+// admitOutcome is the result of sending an AdmitRequest to one address.
 type admitOutcome struct {
 	address  string
 	response *clusterpb.AdmitAnswer
 	err      error
 }
 
-// requestAdmission makes one attempt and reports whether the leader has agreed.
+// requestAdmission makes one attempt to announce this host, contacting known members until it
+// reaches the leader. It reports whether the leader accepted the host.
 func (an *announcer) requestAdmission(ctx context.Context) bool {
 	var requests sync.WaitGroup
 	defer requests.Wait()
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	req := an.roster.admitRequest()
 	if an.replica.isLeading() && req.Cluster != "" {
 		return an.handleAdmitResponse(an.membership.admit(ctx, req))
 	}
+
 	cluster, targets := an.admissionTargets()
-	// A former host had this address, or this host was elected and does not know it yet.
+	// Never contact our own address. It can be a target if a former host had it, or if this host
+	// has just been elected and does not know that yet.
 	asked := map[string]bool{an.roster.book.Own: true}
 	outcomes := make(chan admitOutcome)
-	var followers []string // the hosts that have answered that they do not lead
+	var followers []string // hosts that responded that they are not the leader
 	var lastRequest time.Time
 	for pending := 0; !an.replica.isLeading(); {
-		// A host that has just started hears of the leader only during the attempt.
+		// A host that has just started may learn of the leader during the attempt.
 		if leader := string(an.replica.leader().Address); req.Cluster != "" && leader != "" && !asked[leader] {
 			targets = slices.Insert(targets, 0, leader)
 		}
 		if pending+len(targets) == 0 {
 			break
 		}
+
 		if len(targets) > 0 {
 			address := targets[0]
 			if targets = targets[1:]; asked[address] {
@@ -157,6 +165,7 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 				}
 			})
 		}
+
 		select {
 		case o := <-outcomes:
 			pending--
@@ -171,8 +180,9 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 				targets = slices.Insert(targets, 0, leader)
 			}
 		case <-time.After(nextTargetDelay):
-			// The silent host may be a leader that has failed, and the others know the next one. It
-			// may also be busy with many hosts that start, so these ask seldom, and only one host.
+			// The unresponsive host may be a failed leader, whose successor the other hosts know.
+			// But it may also be busy admitting many hosts at once. So unless the announcement is
+			// urgent, retry only once per leaderTimeout, and with a single host.
 			isUrgent := an.isAnnouncementUrgent()
 			if len(targets) > 0 || !isUrgent && time.Since(lastRequest) < an.config.leaderTimeout {
 				continue
@@ -192,15 +202,15 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 	return false
 }
 
-// stopIfRefused stops this host if the error of a request refuses it for good. It reports whether
-// it has.
+// stopIfRefused stops this host if the request failed with a permanent refusal, and reports whether
+// it did.
 func (an *announcer) stopIfRefused(o admitOutcome) bool {
 	an.log.Debug("cannot ask a member", "at", o.address, "err", o.err)
 	switch {
 	case wire.IsRefusal(o.err, wire.Removed) && an.Identity().Cluster != "":
 		an.stopAsRemoved()
 	case wire.IsRefusal(o.err, wire.SameHost) && !an.wasAnnounced():
-		// the host that was there first continues
+		// Of two hosts with the same ID, the one that was running first survives.
 		an.fail(&kindError{ErrRefused, refusedPrefix + fmt.Sprintf(copiedHostText, o.address)})
 	default:
 		if refused, ok := errors.AsType[*wire.RefusedError](o.err); ok &&
@@ -212,17 +222,19 @@ func (an *announcer) stopIfRefused(o admitOutcome) bool {
 	return true
 }
 
-// maxTargets is how many hosts a member asks in one attempt, beside the leader and the roots.
+// maxTargets is the maximum number of hosts that one operation contacts. An announcement also
+// contacts the leader, the voters and the spares.
 const maxTargets = 16
 
-// admissionTargets returns addresses of members. For a waiting host it also returns the ID of their
-// cluster.
+// admissionTargets returns the addresses of members to announce this host to. If this host has not
+// joined yet, it also returns the ID of their cluster.
 func (an *announcer) admissionTargets() (cluster string, addresses []string) {
 	if an.Identity().Cluster != "" {
 		others := an.roster.book.Others()
 		shuffle(others)
 		return "", slices.Concat(others[:min(len(others), maxTargets)], *an.placement.savedRoots.Load())
 	}
+
 	if an.roster.gossip == nil {
 		return "", nil
 	}
@@ -240,6 +252,7 @@ func (an *announcer) admissionTargets() (cluster string, addresses []string) {
 		}
 		addresses = append(addresses, m.Address)
 	}
+
 	shuffle(addresses)
 	return cluster, addresses
 }
@@ -248,17 +261,19 @@ func shuffle(list []string) {
 	rand.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 }
 
-// sendAdmitRequest asks one host. cluster, if not empty, is the cluster that this host must belong
-// to.
+// sendAdmitRequest sends req to the host at address. If cluster is not empty, that host must belong
+// to the given cluster.
 func (an *announcer) sendAdmitRequest(ctx context.Context, address, cluster string, req *clusterpb.AdmitRequest) (*clusterpb.AdmitAnswer, error) {
 	c, err := an.roster.port.Connect(ctx, address)
 	if err != nil {
 		return nil, err
 	}
 	defer c.Close()
+
 	if got := c.Peer().Cluster; cluster != "" && got != cluster {
 		return nil, fmt.Errorf("at %s is a host of cluster %s, and not of %s", address, got, cluster)
 	}
+
 	answer, err := clusterpb.NewClusterClient(c).Admit(ctx, req)
 	if err == nil && answer.GetError() == nil && answer.Cluster != c.Peer().Cluster {
 		return nil, fmt.Errorf("host %s of cluster %s answers for cluster %s", c.Peer().Host, c.Peer().Cluster, answer.Cluster)
@@ -266,10 +281,11 @@ func (an *announcer) sendAdmitRequest(ctx context.Context, address, cluster stri
 	return answer, err
 }
 
-// refusedPrefix begins the message of a host that the cluster refuses.
+// refusedPrefix starts the error message of a host that the cluster refuses to admit.
 const refusedPrefix = "the cluster refuses this host: "
 
-// handleAdmitResponse handles the leader's answer and reports whether the leader has agreed.
+// handleAdmitResponse acts on the leader's response, and reports whether the host was admitted. A
+// permanent refusal stops the host.
 func (an *announcer) handleAdmitResponse(a *clusterpb.AdmitAnswer) bool {
 	text := printable(a.GetError().GetText())
 	switch a.GetError().GetKind() {
@@ -292,6 +308,7 @@ func (an *announcer) handleAdmitResponse(a *clusterpb.AdmitAnswer) bool {
 		an.log.Debug("this host cannot join yet", "reason", text)
 		return false
 	}
+
 	an.noteTransience(a)
 	an.roster.confirmMachine()
 	was := an.Identity()
@@ -299,12 +316,14 @@ func (an *announcer) handleAdmitResponse(a *clusterpb.AdmitAnswer) bool {
 		an.placement.notePlacement(a)
 		return true
 	}
+
 	if !a.Durable {
 		if err := an.data.KeepLogInMemory(); err != nil {
 			an.log.Warn("the log is kept on disk", "err", err)
 		}
-		signal(an.wakeups.reannounce) // the leader must know where the log is
+		signal(an.wakeups.reannounce) // tell the leader that the log is in memory
 	}
+
 	err := an.data.UpdateIdentity(func(id *storage.Identity) {
 		if id.Cluster == "" {
 			id.Cluster, id.Joined = a.Cluster, true
@@ -314,6 +333,7 @@ func (an *announcer) handleAdmitResponse(a *clusterpb.AdmitAnswer) bool {
 		an.fail(fmt.Errorf("record the cluster that this host has joined: %w", err))
 		return false
 	}
+
 	an.log.Info("this host has joined a cluster", "cluster", a.Cluster, "host", was.Host, "name", was.Name)
 	an.placement.notePlacement(a)
 	an.roster.updateGossip()

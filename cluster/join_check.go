@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// A Peer is where a member of a cluster listens.
+// A Peer holds the addresses of a cluster member.
 type Peer struct {
 	Address string `json:"address"` // see Config.Advertise
 	Gossip  string `json:"gossip"`
@@ -36,17 +36,20 @@ func (n *Node) Peers() []Peer {
 	return peers
 }
 
-// A Returner is a host that has joined a cluster before. The zero value stands for a new host.
+// A ReturningHost identifies a host that has joined a cluster before. The zero value stands for a
+// new host.
 type ReturningHost struct {
 	ID      string
-	Address string // of its daemon, if that runs
+	Address string // address of its daemon, if that is running
 
-	MayBeAbsent bool // the cluster may have removed it for its absence, which is no obstacle
+	// MayBeAbsent is set for a transient host. The cluster may have removed it for being absent,
+	// but it can still rejoin.
+	MayBeAbsent bool
 }
 
-// CheckJoin returns an error if a host with this configuration could not join the cluster of
-// Config.ClusterID, of which peers are members. For a Returner, ErrRemoved says that it is no
-// member any more, and ErrCopied that it is a copy of another host. CheckJoin changes nothing.
+// CheckJoin returns an error if a host with this configuration could not join the cluster
+// Config.ClusterID, to which peers belong. For a returning host, ErrRemoved means that it is no
+// longer a member, and ErrCopied that it is a clone of another host. CheckJoin changes nothing.
 func CheckJoin(ctx context.Context, config Config, self ReturningHost, peers []Peer) error {
 	c := config.withDefaults()
 	c.Logger = slog.New(slog.DiscardHandler)
@@ -55,6 +58,7 @@ func CheckJoin(ctx context.Context, config Config, self ReturningHost, peers []P
 		return err
 	}
 	defer port.Close()
+
 	members, err := fetchHosts(ctx, port, peers)
 	if err != nil {
 		return err
@@ -63,6 +67,7 @@ func CheckJoin(ctx context.Context, config Config, self ReturningHost, peers []P
 	if err := cmp.Or(c.checkNotClone(ctx, port, self, members), c.checkJoinIdentity(self, members)); err != nil {
 		return err
 	}
+
 	var alive, gossipAddresses []string
 	for _, h := range members.Hosts {
 		if h.State == string(StateAlive) && h.Host != id && !h.Transient && len(alive) < maxTargets {
@@ -74,19 +79,22 @@ func CheckJoin(ctx context.Context, config Config, self ReturningHost, peers []P
 			gossipAddresses = append(gossipAddresses, p.Gossip)
 		}
 	}
+
 	for _, address := range alive {
-		// the port closes the connection
+		// Closing the port closes the connection.
 		if _, err := port.Dial(ctx, address, wire.RPC); err != nil {
 			return explainJoinDial(address, err)
 		}
 	}
+
 	if err := c.checkOwnPorts(ctx, port, alive); err != nil {
 		return err
 	}
 	return c.checkGossip(gossipAddresses)
 }
 
-// newGuestPort returns a port that only dials, as a host that no other one knows.
+// newGuestPort returns a port for outgoing connections only. It uses a random host ID, so that
+// other hosts do not mistake it for a member.
 func (c Config) newGuestPort(cluster string) (*wire.Port, error) {
 	self := wire.Identity{Cluster: cluster, Host: storage.NewID()}
 	return wire.New(wire.Config{
@@ -95,7 +103,7 @@ func (c Config) newGuestPort(cluster string) (*wire.Port, error) {
 	})
 }
 
-// fetchHosts returns the members of the cluster, from the first peer that answers and knows a
+// fetchHosts returns the cluster's members, as listed by the first peer that responds and knows a
 // leader.
 func fetchHosts(ctx context.Context, port *wire.Port, peers []Peer) (*clusterpb.HostsAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -108,11 +116,13 @@ func fetchHosts(ctx context.Context, port *wire.Port, peers []Peer) (*clusterpb.
 			answers <- a
 		}()
 	}
+
 	for range peers {
 		if a := <-answers; a != nil {
 			return a, nil
 		}
 	}
+
 	if i := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, ErrRefused) }); i >= 0 {
 		return nil, errs[i]
 	}
@@ -135,7 +145,8 @@ func fetchHostsFromPeer(ctx context.Context, port *wire.Port, address string) (*
 	return a, nil
 }
 
-// explainJoinDial returns the error for a member to which a new host cannot connect.
+// explainJoinDial turns a joining host's failure to connect to a member into an error that says
+// what to do.
 func explainJoinDial(address string, err error) error {
 	const inviteAgain = "; run lockfs invite again, on a host of the cluster"
 	refused, isRefused := errors.AsType[*wire.RefusedError](err)
@@ -153,8 +164,9 @@ func explainJoinDial(address string, err error) error {
 	return &kindError{ErrRefused, refused.Error()}
 }
 
-// checkNotClone returns an error if another daemon than this host's own answers with its ID,
-// or if the member with that ID has both another name and another address.
+// checkNotClone returns an error if the data directory appears to be a copy of another host's:
+// either a daemon other than self is running with the same host ID, or the member with that ID has
+// both a different name and a different address.
 func (c Config) checkNotClone(ctx context.Context, port *wire.Port, self ReturningHost, members *clusterpb.HostsAnswer) error {
 	for _, h := range members.Hosts {
 		switch {
@@ -178,7 +190,8 @@ func (c Config) checkJoinIdentity(self ReturningHost, members *clusterpb.HostsAn
 		return &kindError{ErrRemoved, "this host left that cluster or was removed from it; pass --reset to join as a new host"}
 	}
 	for _, h := range members.Hosts {
-		if h.Name == c.Name && h.Host != id && !h.Transient { // else the daemon waits for the name
+		// the daemon can wait for a transient host's name
+		if h.Name == c.Name && h.Host != id && !h.Transient {
 			return &kindError{ErrRefused, describeTakenName(c.Name, printable(h.Address))}
 		}
 	}
@@ -186,7 +199,7 @@ func (c Config) checkJoinIdentity(self ReturningHost, members *clusterpb.HostsAn
 }
 
 // checkOwnPorts returns an error if a member cannot connect to the TCP ports that this host will
-// have.
+// listen on.
 func (c Config) checkOwnPorts(ctx context.Context, port *wire.Port, members []string) error {
 	own, err := net.ResolveTCPAddr("tcp", cmp.Or(c.Advertise, c.Bind))
 	if err != nil {
@@ -196,6 +209,7 @@ func (c Config) checkOwnPorts(ctx context.Context, port *wire.Port, members []st
 		return &kindError{ErrRefused, fmt.Sprintf("the other hosts cannot connect to the loopback address %s; "+
 			"pass a different --address, or change the bind setting", own.IP)}
 	}
+
 	gossip, err := net.ResolveTCPAddr("tcp", c.Gossip)
 	if err != nil {
 		return &kindError{ErrNoAddress, err.Error()}
@@ -203,6 +217,7 @@ func (c Config) checkOwnPorts(ctx context.Context, port *wire.Port, members []st
 	if c.Advertise != "" || gossip.IP == nil || gossip.IP.IsUnspecified() {
 		gossip.IP = own.IP
 	}
+
 	for _, p := range []struct {
 		bind    string
 		reached *net.TCPAddr
@@ -210,7 +225,7 @@ func (c Config) checkOwnPorts(ctx context.Context, port *wire.Port, members []st
 		if p.reached.Port == 0 {
 			continue
 		}
-		// else the running daemon listens there
+		// Listen for the duration of the check. If that fails, a running daemon is listening.
 		if l, err := net.Listen("tcp", p.bind); err == nil {
 			defer l.Close()
 		}
@@ -221,14 +236,14 @@ func (c Config) checkOwnPorts(ctx context.Context, port *wire.Port, members []st
 	return nil
 }
 
-// checkGossip returns an error if a member does not answer at its gossip address.
+// checkGossip returns an error if a member does not respond at its gossip address.
 func (c Config) checkGossip(addresses []string) error {
 	own, err := net.ResolveTCPAddr("tcp", cmp.Or(c.Advertise, c.Bind))
 	if err != nil {
 		return &kindError{ErrNoAddress, err.Error()}
 	}
 	g, err := c.listenGossip(&listenPort{ip: own.IP})
-	if errors.Is(err, ErrInUse) { // by the running daemon
+	if errors.Is(err, ErrInUse) { // a running daemon has the port
 		return nil
 	} else if err != nil {
 		return err

@@ -10,21 +10,21 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
-// A lastRefusal is the reason why an attempt of this host to announce itself has failed, if an
-// operator must do something about it.
+// A lastRefusal records why this host's latest announcement failed, if the cause needs an
+// operator's attention.
 type lastRefusal struct {
 	text string
 	time time.Time
 }
 
-// refusalLifetime is how long a refusal counts. As long as its cause lasts, the next attempt renews
-// it.
+// refusalLifetime is how long a refusal is reported. If the cause persists, the next announcement
+// attempt refreshes the refusal within this time.
 const refusalLifetime = requestTimeout + 2*maxAnnouncePause
 
 func (an *announcer) noteRefusal(text string) { an.refusal.Store(&lastRefusal{text, time.Now()}) }
 
-// Refusal returns why other hosts do not admit this one, and what to do. It is empty if no such
-// reason is known. Valid after Start.
+// Refusal returns a message that explains why the cluster does not admit this host, and what to do.
+// It is empty if no reason is known. Valid after Start.
 func (n *Node) Refusal() string {
 	if r := n.announcer.refusal.Load(); r != nil && time.Since(r.time) < refusalLifetime {
 		return r.text
@@ -32,9 +32,10 @@ func (n *Node) Refusal() string {
 	return n.roster.joinError()
 }
 
-// JoinError returns what is wrong with a host that answers at an address of Config.Join, or at that
-// of a member, and what to do. It is empty if nothing is. A host that grants locks may have one:
-// two clusters then grant the same locks. Valid after Start.
+// JoinError returns a message that explains why this host cannot join a host that responds at a
+// Config.Join address or at a member's address, and what to do. It is empty if there is no such
+// problem. If a host that grants locks has a JoinError, two clusters may be granting the same
+// locks. Valid after Start.
 func (n *Node) JoinError() string { return n.roster.joinError() }
 
 func (r *roster) joinError() string {
@@ -44,9 +45,9 @@ func (r *roster) joinError() string {
 	return printable(cmp.Or(r.gossip.WrongCluster(), r.gossip.JoinError(), r.describeForeignCaller()))
 }
 
-// describeForeignCaller returns a JoinError for a cluster of one host, which may have taken the place of a
-// member of another cluster. This host has no address of the other cluster. It learns of that
-// cluster only when one of its hosts connects to this host, or tries to join its gossip.
+// describeForeignCaller returns the JoinError for a single-host cluster that may have replaced a
+// member of another cluster. Such a host has no address for the other cluster, and learns about it
+// only when one of its hosts connects or tries to join the gossip.
 func (r *roster) describeForeignCaller() string {
 	text := ""
 	if ip := r.gossip.CallerWithOtherKey(); ip != "" {
@@ -62,13 +63,15 @@ func (r *roster) describeForeignCaller() string {
 	return text
 }
 
-// confirmCopy reports whether this host is the only member of its cluster, although the host at an
-// address has its ID, or follows another leader in a cluster with the same ID.
+// confirmCopy reports whether the host at address proves that this host was cloned from a
+// single-host cluster. That is the case if this host is its cluster's only member, yet the other
+// host has the same host ID, or follows a different leader in a cluster with the same ID.
 func (r *roster) confirmCopy(address string) bool {
 	members := r.replica.raft.GetConfiguration().Configuration().Servers
 	if len(members) != 1 || string(members[0].ID) != r.id() || raftadapter.CheckAddress(address) != nil {
 		return false
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
 	c, err := r.port.Connect(ctx, address)
@@ -76,16 +79,18 @@ func (r *roster) confirmCopy(address string) bool {
 		return wire.IsRefusal(err, wire.SameHost)
 	}
 	defer c.Close()
+
 	s, err := clusterpb.NewClusterClient(c).Status(ctx, &clusterpb.StatusRequest{})
 	return err == nil && s.Cluster == r.Identity().Cluster && s.LeaderHost != "" && s.LeaderHost != r.id()
 }
 
-// foreignCallerLifetime is how long a connection from another cluster counts. It is longer than the
-// pause between two attempts of that cluster's leader.
+// foreignCallerLifetime is how long a connection attempt from another cluster is reported. It is
+// longer than the interval at which that cluster's leader retries.
 const foreignCallerLifetime = 30 * time.Second
 
-// WrongCluster returns the JoinError if Config.Join leads to another cluster and to no other host
-// of this one, else "". This host should not grant locks then. Valid after Start.
+// WrongCluster returns an explanation if Config.Join leads to another cluster and to no other
+// member of this one, and "" otherwise. A host in the wrong cluster should not grant locks. Valid
+// after Start.
 func (n *Node) WrongCluster() string {
 	if n.roster.gossip == nil {
 		return ""
@@ -96,8 +101,9 @@ func (n *Node) WrongCluster() string {
 // joinCheckTimeout limits the wait for the hosts of Config.Join, some of which may be down.
 const joinCheckTimeout = 4 * time.Second
 
-// AwaitRightCluster waits until the hosts of Config.Join were asked, and then while WrongCluster
-// has a reason. Valid after Start.
+// AwaitRightCluster waits until the hosts in Config.Join have been checked, for at most
+// joinCheckTimeout after startup, and then blocks while WrongCluster reports a problem. Valid after
+// Start.
 func (n *Node) AwaitRightCluster(ctx context.Context) error {
 	if n.roster.gossip == nil {
 		return nil
@@ -108,6 +114,7 @@ func (n *Node) AwaitRightCluster(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
 	for n.WrongCluster() != "" {
 		select {
 		case <-time.After(reviewPeriod):

@@ -19,20 +19,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// While another host leads, this host keeps a link to it: a stream that carries its entries and
-// renewals to the leader. A host outside raft's configuration has a link to a relay instead
-// (relay_link.go).
+// While another host is the leader, this host maintains a link to it: a gRPC stream that carries
+// this host's entries and session renewals. A host outside the Raft configuration links to a relay
+// instead (relay_link.go).
 
 const (
-	// before the first new attempt to connect to the leader; doubled each time
+	// The delay between attempts to connect to the leader doubles from minLinkPause to
+	// maxLinkPause.
 	minLinkPause  = 10 * time.Millisecond
-	maxLinkPause  = 250 * time.Millisecond // at most
-	linkWarnAfter = 3 * time.Second        // of failed attempts
+	maxLinkPause  = 250 * time.Millisecond
+	linkWarnAfter = 3 * time.Second // how long attempts must fail before a warning is logged
 
 	firstCatchUpPause = 30 * time.Millisecond // see catchUp
 )
 
-// uplink keeps this host linked to the leader or to a relay.
+// uplink maintains this host's link, the stream that carries its entries and session renewals to
+// the leader or to a relay.
 type uplink struct {
 	*localHost
 	replica    *replica
@@ -42,11 +44,11 @@ type uplink struct {
 	placement  *placement
 	elector    *elector
 
-	relayChanges atomic.Uint64 // links to a relay that have failed
+	relayChanges atomic.Uint64 // number of relay links that have failed
 }
 
-// linkToLeaders is the goroutine that keeps the link. A link ends when raft has another leader, or
-// none.
+// linkToLeaders is the goroutine that maintains the link to the current leader or relay. It drops
+// the link when raft reports a different leader, or none.
 func (u *uplink) linkToLeaders() {
 	changes := u.wakeups.linkChanged
 	o := raft.NewObserver(changes, false, func(o *raft.Observation) bool {
@@ -55,7 +57,8 @@ func (u *uplink) linkToLeaders() {
 	})
 	u.replica.raft.RegisterObserver(o)
 	defer u.replica.raft.DeregisterObserver(o)
-	var failing time.Time // since when there is no link to this leader
+
+	var failing time.Time // when attempts to link to the current leader started failing
 	pause := time.Duration(0)
 	var followed raftadapter.Leader // the last leader to which a link worked
 	for was := (raftadapter.Leader{}); !u.isStopped(); {
@@ -63,6 +66,7 @@ func (u *uplink) linkToLeaders() {
 			u.followRelays()
 			continue
 		}
+
 		leader := u.replica.leader()
 		if leader != was {
 			was, pause, failing = leader, 0, time.Time{}
@@ -74,9 +78,13 @@ func (u *uplink) linkToLeaders() {
 			if worked {
 				followed = leader
 			}
+
+			// If a leader that we were linked to now refuses connections, its daemon has exited, so
+			// the election need not wait for a timeout.
 			if leader == followed && errors.Is(err, syscall.ECONNREFUSED) {
 				u.elector.noteLeaderStopped(leader)
 			}
+
 			switch {
 			case worked:
 				pause, failing = 0, time.Time{}
@@ -88,6 +96,7 @@ func (u *uplink) linkToLeaders() {
 			pause = min(max(2*pause, minLinkPause), maxLinkPause)
 			retry = time.After(pause)
 		}
+
 		if u.replica.leader() != leader {
 			continue
 		}
@@ -100,16 +109,16 @@ func (u *uplink) linkToLeaders() {
 	}
 }
 
-// reannounceIfUnknown makes this host announce itself again if err means that the leader does not
-// know it.
+// reannounceIfUnknown triggers a new announcement if err means that the leader or relay does not
+// recognize this host.
 func (u *uplink) reannounceIfUnknown(err error) {
 	if wire.IsRefusal(err, wire.Removed) || status.Code(err) == codes.PermissionDenied {
 		signal(u.wakeups.reannounce)
 	}
 }
 
-// keepLink keeps a link to a leader until it breaks or there is another leader. It reports whether
-// the link ever worked.
+// keepLink runs a link to the given leader until it breaks or the leader changes. It reports
+// whether the link was ever established.
 func (u *uplink) keepLink(to raftadapter.Leader, changes <-chan raft.Observation) (worked bool, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -122,6 +131,7 @@ func (u *uplink) keepLink(to raftadapter.Leader, changes <-chan raft.Observation
 		worked, err := u.runLink(ctx, to)
 		ended <- result{worked, err}
 	}()
+
 	for {
 		select {
 		case r := <-ended:
@@ -145,12 +155,14 @@ func (u *uplink) runLink(ctx context.Context, to raftadapter.Leader) (worked boo
 		return false, err
 	}
 	defer c.Close()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := clusterpb.NewClusterClient(c).Forward(ctx)
 	if err != nil {
 		return false, err
 	}
+
 	first, err := stream.Recv()
 	if err != nil {
 		return false, err
@@ -159,14 +171,15 @@ func (u *uplink) runLink(ctx context.Context, to raftadapter.Leader) (worked boo
 	if accepted == nil {
 		return false, fmt.Errorf("%s does not say that it accepts entries", to.Address)
 	}
+
 	u.log.Debug("sending entries to the leader", "leader", accepted.Name, "address", to.Address, "term", accepted.Term)
 	u.relayState.reportLeader(accepted.Name)
 	defer u.relayState.reportLeader("")
 	return true, u.forwardEntries(stream, first, accepted.Index)
 }
 
-// forwardEntries sends entries and renewals until a stream breaks that the leader or a relay has
-// accepted. This host is up to date once it has applied the entry with the index.
+// forwardEntries sends entries and renewals over a stream that the leader or a relay has accepted,
+// until the stream breaks. This host is considered up to date once it has applied index.
 func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, first *clusterpb.ForwardOut, index uint64) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	caughtUp := make(chan struct{})
@@ -177,22 +190,24 @@ func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, first *c
 			u.replica.checkLeaderHasApplied(ctx)
 		}
 	}()
+
 	u.space.leaderFull.Store(first.Full)
 	u.replica.expirer.ResendBatches()
 	s := replication.NewLeaderStream(u.replica.router, u.replica.expirer, &u.space.leaderFull)
 	if first.Accepted.GetAnswersReads() {
 		s.Term = u.replica.raft.CurrentTerm
 	}
+
 	err := s.Run(stream)
 	cancel()
 	<-caughtUp
 	return err
 }
 
-// catchUp waits until the entry with an index was applied here. If this host was away, the leader's
-// raft may still use a broken connection to it. raft notices that and connects again when it sends
-// an entry, and otherwise only after several raftadapter.CommitTimeouts. So catchUp proposes
-// entries without commands while it waits.
+// catchUp waits until this host has applied the entry at index. If this host was down, the leader's
+// raft may still be using a broken connection to it. Raft reconnects as soon as it sends an entry,
+// but otherwise only after several times raftadapter.CommitTimeout. So catchUp proposes empty
+// entries while it waits.
 func (u *uplink) catchUp(ctx context.Context, index uint64) {
 	for pause := firstCatchUpPause; ; pause *= 2 {
 		wait, cancel := ctx, func() {}

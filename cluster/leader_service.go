@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
-// leaderService is the leader's end of the links of the other voters and of the spares. It proposes
-// their entries and passes their renewals to the SessionExpirer.
+// leaderService runs on the leader and serves the Forward streams of the other voters and the
+// spares. It proposes their entries and passes their renewals to the SessionExpirer.
 type leaderService struct {
 	*localHost
 	replica        *replica
@@ -24,10 +24,11 @@ type leaderService struct {
 	space          *diskSpace
 	forwardStreams *streamSet
 
-	received atomic.Uint64 // entries that other hosts forwarded
+	received atomic.Uint64 // number of entries that other hosts forwarded
 }
 
-// serveForward takes the entries and renewals of a follower, as long as this leadership lasts.
+// serveForward receives a follower's entries and renewals until the stream or this host's
+// leadership ends.
 func (s *leaderService) serveForward(stream clusterpb.Cluster_ForwardServer) error {
 	if err := s.checkMember(stream.Context()); err != nil {
 		return err
@@ -36,12 +37,15 @@ func (s *leaderService) serveForward(stream clusterpb.Cluster_ForwardServer) err
 	if err != nil {
 		return err
 	}
+
 	from, _ := wire.PeerOf(stream.Context())
-	// The stream is added before the check, so that no dismissal is missed.
+	// Register the stream before checking the configuration. Otherwise a dismissSpare in between
+	// would miss the stream and leave it open.
 	ctx := s.forwardStreams.add(stream.Context(), from.Host)
 	if _, is := s.roster.configuredServer(raft.ServerID(from.Host)); !is {
 		return status.Error(codes.PermissionDenied, "the host is neither a voter nor a spare")
 	}
+
 	accepted := &clusterpb.Accepted{Term: l.term, Index: s.replica.stateIndex(), Name: s.Name()}
 	return s.replica.serveFollower(ctx, stream, l.done, accepted, replication.FollowerStreamConfig{
 		Propose: s.proposeForwarded, IsFull: func() bool { return s.space.check() != nil },
@@ -51,7 +55,7 @@ func (s *leaderService) serveForward(stream clusterpb.Cluster_ForwardServer) err
 	})
 }
 
-// proposeForwarded proposes an entry of a follower.
+// proposeForwarded proposes an entry that a follower forwarded.
 func (s *leaderService) proposeForwarded(entry []byte, done func(error)) error {
 	s.space.deduct(len(entry))
 	err := s.replica.router.ProposeAsLeader(entry, done)
@@ -61,8 +65,9 @@ func (s *leaderService) proposeForwarded(entry []byte, done func(error)) error {
 	return err
 }
 
-// serveFollower accepts a stream and takes its entries and renewals, until ctx ends or over is
-// closed. c has Propose, Read and IsFull.
+// serveFollower accepts a follower's stream and serves its entries, renewals and reads until ctx is
+// done or over is closed. The caller sets Propose, Read and IsFull in c; serveFollower fills in the
+// rest.
 func (r *replica) serveFollower(ctx context.Context, stream clusterpb.Cluster_ForwardServer, over <-chan struct{}, accepted *clusterpb.Accepted,
 	c replication.FollowerStreamConfig) error {
 	full := c.IsFull()
@@ -70,11 +75,13 @@ func (r *replica) serveFollower(ctx context.Context, stream clusterpb.Cluster_Fo
 	if err := stream.Send(&clusterpb.ForwardOut{Accepted: accepted, Full: full}); err != nil {
 		return err
 	}
+
 	c.Expirer, c.Index, c.Level = r.expirer, r.leaderIndex, func() uint32 { return r.view().Level() }
 	f := replication.NewFollowerStream(stream, full, c)
 	ended := make(chan error, 2)
 	r.goroutines.Go(func() { ended <- f.Receive(over) })
 	r.goroutines.Go(func() { ended <- f.Send() })
+
 	select {
 	case err := <-ended:
 		return err
@@ -82,16 +89,18 @@ func (r *replica) serveFollower(ctx context.Context, stream clusterpb.Cluster_Fo
 	case <-over:
 	case <-r.stop:
 	}
-	return replication.ErrNotLeading // this ends the stream, and so both goroutines
+	return replication.ErrNotLeading // returning closes the stream, which stops both goroutines
 }
 
-// streamSet lets the leader end the Forward streams of one host. Its zero value is ready for use.
+// streamSet tracks the leader's open Forward streams, so that it can cancel those of a given host.
+// The zero value is ready for use.
 type streamSet struct {
 	mu    sync.Mutex
 	hosts map[*context.CancelFunc]string
 }
 
-// add returns a context that ends with the stream, or by end.
+// add registers a stream from host. The returned context is done when the stream ends or cancel is
+// called for that host.
 func (s *streamSet) add(stream context.Context, host string) context.Context {
 	ctx, cancel := context.WithCancel(stream)
 	s.mu.Lock()

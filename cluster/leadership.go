@@ -11,22 +11,23 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 )
 
-// leadership is a time in which this host leads. It begins at a barrier: by then this host has
-// applied all entries of earlier leaders.
+// leadership is one period during which this host is the leader. It starts only after a Raft
+// barrier, so this host has already applied all entries from earlier leaders.
 type leadership struct {
 	term      uint64
 	startedAt time.Time
-	done      chan struct{} // closed at its end
+	done      chan struct{} // closed when the leadership ends
 }
 
-// leadershipState is the present leadership of this host, if it leads.
+// leadershipState holds this host's current leadership, if any, and lets goroutines wait for it to
+// change.
 type leadershipState struct {
 	mu      sync.Mutex
-	current *leadership   // nil: this host does not lead
-	changed chan struct{} // closed and replaced when current has changed, or will not be set
+	current *leadership   // nil if this host is not the leader
+	changed chan struct{} // closed and replaced by every call to set
 }
 
-// set begins a leadership, or with nil ends it.
+// set ends the current leadership, if any, and starts l unless it is nil.
 func (s *leadershipState) set(l *leadership) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -44,14 +45,14 @@ func (s *leadershipState) get() (*leadership, <-chan struct{}) {
 	return s.current, s.changed
 }
 
-// isLeading reports whether this host leads.
+// isLeading reports whether this host is the leader and has applied all earlier leaders' entries.
 func (r *replica) isLeading() bool {
 	l, _ := r.leadership.get()
 	return l != nil
 }
 
-// awaitLeadership returns the present leadership. If raft has just made this host the leader, it
-// waits until the leadership begins.
+// awaitLeadership returns the current leadership, or replication.ErrNotLeading. If this host has
+// just been elected, it waits until the entries of earlier leaders are applied.
 func (r *replica) awaitLeadership(ctx context.Context) (*leadership, error) {
 	for {
 		l, changed := r.leadership.get()
@@ -71,8 +72,8 @@ func (r *replica) awaitLeadership(ctx context.Context) (*leadership, error) {
 	}
 }
 
-// leadershipManager begins and ends the leaderships of this host, and transfers them to other
-// voters.
+// leadershipManager starts and stops the leader's duties as this host gains and loses leadership,
+// and transfers leadership to other voters.
 type leadershipManager struct {
 	*localHost
 	replica        *replica
@@ -81,20 +82,22 @@ type leadershipManager struct {
 	relayState     *relayState
 	forwardStreams *streamSet
 
-	leaderCh  chan bool                 // from raft: whether this host leads
-	lastYield atomic.Pointer[time.Time] // of a leader with a full disk; nil: none is known
+	leaderCh chan bool // raft reports here when it gains or loses leadership
+	// lastYield is when a leader last stepped down because of a full disk, or nil if unknown.
+	lastYield atomic.Pointer[time.Time]
 }
 
-// reserveCheckPeriod is how often the reserve is refilled if it shrank.
+// reserveCheckPeriod is how often the reserve file on disk is refilled if it has shrunk.
 const reserveCheckPeriod = 10 * time.Second
 
-// watchLeadership is the goroutine that begins and ends leaderships when raft does. It also looks
-// after the reserve on the disk.
+// watchLeadership is the goroutine that reacts when raft gains or loses leadership. It also keeps
+// the disk reserve filled.
 func (k *leadershipManager) watchLeadership() {
 	reserveCheck := time.NewTicker(reserveCheckPeriod)
 	defer reserveCheck.Stop()
-	var barrier chan error // of the leadership that is about to begin
-	var term uint64        // from before the barrier: while it lasts, the barrier is of this term
+
+	var barrier chan error // result of the barrier that precedes a new leadership
+	var term uint64        // read before the barrier; if it is still current, so is the barrier
 	for {
 		select {
 		case leads := <-k.leaderCh:
@@ -109,39 +112,41 @@ func (k *leadershipManager) watchLeadership() {
 			k.goroutines.Go(func() { b <- k.replica.raft.Await(k.replica.raft.Barrier(0)) })
 		case err := <-barrier:
 			barrier = nil
-			if err == nil { // it fails only when raft steps down
+			if err == nil { // the barrier fails only if raft steps down
 				k.startLeading(term)
 			}
 		case <-reserveCheck.C:
 			k.data.RefillReserve()
-			_ = k.space.check() // notes whether the disk is full
+			_ = k.space.check() // updates k.space.full
 		case <-k.stop:
 			return
 		}
 	}
 }
 
-// startLeading begins a leadership. From now on the leases of all sessions run, and entries go to
-// this host's raft.
+// startLeading starts a leadership. From this point, this host times all sessions, and entries go
+// to the local raft.
 func (k *leadershipManager) startLeading(term uint64) {
 	k.replica.hints.SetLeading(!k.config.noHints)
 	k.replica.expirer.StartLeading(k.replica.machine.View)
 	k.replica.router.SetLeading(true)
 	l := &leadership{term: term, startedAt: time.Now(), done: make(chan struct{})}
 	k.replica.leadership.set(l)
+
 	k.goroutines.Go(func() { k.yieldIfUnreachable(l) })
 	if k.config.Witness {
 		k.goroutines.Go(func() { k.yieldAsWitness(l) })
 	} else {
 		k.goroutines.Go(func() { k.yieldIfFull(l) })
 	}
+
 	k.relayState.reportLeader(k.Name())
 	k.noteCaughtUp()
-	signal(k.wakeups.reannounce) // to itself
+	signal(k.wakeups.reannounce) // this host announces itself to itself
 	signal(k.wakeups.reviewMembers)
 }
 
-// stopLeading ends a leadership, or one that was about to begin.
+// stopLeading ends the current leadership, or abandons one that was waiting for its barrier.
 func (k *leadershipManager) stopLeading() {
 	if k.replica.isLeading() {
 		k.relayState.reportLeader("")

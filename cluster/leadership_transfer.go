@@ -6,29 +6,30 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// transferTimeout is the time within which another voter becomes the leader. If it does not, the
-// voters notice that this host is gone.
+// transferTimeout limits how long a leadership transfer may take. If the transfer fails during
+// shutdown, the other voters hold a normal election once they notice that this host is gone.
 const transferTimeout = time.Second
 
-// transferLeadership makes another voter the leader if this host leads. So the others need not
-// notice first that it is gone.
+// transferLeadership hands leadership to another voter if this host is the leader. Before a
+// shutdown, this spares the other voters from having to detect the leader's absence.
 func (k *leadershipManager) transferLeadership() {
 	if k.replica.raft.State() != raft.Leader || len(k.roster.voters()) < 2 {
 		return
 	}
-	// A witness or a host with a full disk gets the leadership only if no other voter takes it.
+	// Choose a witness or a host with a full disk only if no other voter can take over.
 	if voters := k.roster.servingVoters(); len(voters) > 0 && k.roster.hasWitnessOrFullDisk() &&
 		k.replica.raft.LeadershipTransferToServer(transferTimeout, voters...) == nil {
 		return
 	}
-	// often the other host is stopping too
+	// Failure is routine here, because the other host is often shutting down too.
 	if err := k.replica.raft.LeadershipTransfer(transferTimeout); err != nil {
 		k.log.Info("no other host could be made the leader", "err", err)
 	}
 }
 
-// yieldTo makes one of some voters the leader, and reports whether it has. A transfer holds all
-// proposals back, so it begins only if it can succeed. reason is for the log.
+// yieldTo transfers leadership to one of voters, and reports whether it succeeded. A transfer
+// blocks all proposals, so yieldTo first checks that one of the voters is storing entries. reason
+// is used in log messages.
 func (k *leadershipManager) yieldTo(voters []raft.ServerID, reason string) bool {
 	if len(voters) == 0 || !k.replica.raft.AwaitWriters(1, voters, writerTimeout) {
 		return false
@@ -41,7 +42,8 @@ func (k *leadershipManager) yieldTo(voters []raft.ServerID, reason string) bool 
 	return true
 }
 
-// sleepWhileLeading waits for a time, and reports whether the leadership has lasted that long.
+// sleepWhileLeading sleeps for pause. It returns false early if leadership l ends or the node
+// stops.
 func (k *leadershipManager) sleepWhileLeading(l *leadership, pause time.Duration) bool {
 	select {
 	case <-time.After(pause):

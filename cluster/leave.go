@@ -17,8 +17,8 @@ import (
 // errLastPermanentHost is the reason why the only permanent host of a cluster cannot leave it.
 var errLastPermanentHost = errors.New("it is the only permanent host of its cluster")
 
-// leaver asks the leader to remove this host or another one. member_removal.go has the leader's
-// side.
+// leaver asks the leader to remove this host or another one. The leader's side is in
+// member_removal.go.
 type leaver struct {
 	*localHost
 	replica    *replica
@@ -26,11 +26,11 @@ type leaver struct {
 	membership *membership
 }
 
-// Leave removes this host from its cluster for good. It transfers leadership and the vote to other
-// hosts. Afterwards the data directory can be used only with Config.Reset. The caller should have
-// ended the host's session before, and must close this node after.
+// Leave permanently removes this host from its cluster, after passing its leadership and its vote
+// to other hosts. Afterwards, the data directory can be used only with Config.Reset. The caller
+// should close the host's session first, and must close the node afterwards.
 //
-// After an error, or when ctx ends first, the host may or may not have left. Leave can be called
+// If Leave fails or ctx is done first, the host may or may not have left. It is safe to call Leave
 // again.
 func (n *Node) Leave(ctx context.Context) error {
 	n.isLeaving.Store(true)
@@ -41,9 +41,9 @@ func (n *Node) Leave(ctx context.Context) error {
 	return nil
 }
 
-// CheckLeave returns an error if the leader would not let this host leave now. The caller asks before
-// it ends the host's session, because a host without a session must restart if it stays. MayLeave
-// asks the other hosts, since gossip needs seconds to miss one.
+// CheckLeave returns an error if the leader would currently refuse to let this host leave. Call it
+// before closing the host's session, because a host that stays after that must restart. CheckLeave
+// contacts the other hosts directly, since gossip takes seconds to detect a failure.
 func (n *Node) CheckLeave() error { return n.leaver.checkLeave() }
 
 func (l *leaver) checkLeave() error {
@@ -51,7 +51,8 @@ func (l *leaver) checkLeave() error {
 	if !slices.Equal(voters, []raft.ServerID{self}) {
 		return checkQuorumWithout(self, voters, l.roster.probeHosts(voters))
 	}
-	var successors []raft.ServerID // one of them gets a vote first
+
+	var successors []raft.ServerID // one of these must be promoted before this host leaves
 	for _, h := range l.listSuccessors() {
 		if h.isAlive && len(successors) < maxTargets {
 			successors = append(successors, h.id)
@@ -63,8 +64,8 @@ func (l *leaver) checkLeave() error {
 	return nil
 }
 
-// listSuccessors returns the hosts that may take over the only vote, the best one first. A
-// transient host is never among them, because the cluster would be lost when it is discarded.
+// listSuccessors returns the hosts that could replace this host as the only voter, best first.
+// Transient hosts are excluded, because the cluster would be lost when such a host is discarded.
 func (l *leaver) listSuccessors() []memberInfo {
 	census := l.roster.takeCensus()
 	hosts := slices.DeleteFunc(census.listMembers(l.roster.book.Configured()), func(h memberInfo) bool {
@@ -75,8 +76,9 @@ func (l *leaver) listSuccessors() []memberInfo {
 	return hosts
 }
 
-// CheckMajority returns a replication.ErrQuorum that names the missing voters, if those that answer
-// are no majority. It asks them, and takes a few seconds if one is silent.
+// CheckMajority probes the voters. If fewer than a majority respond, it returns a
+// replication.ErrQuorum that names the missing ones. It can take a few seconds if a voter is
+// unresponsive.
 func (n *Node) CheckMajority() error { return n.leaver.checkMajority() }
 
 func (l *leaver) checkMajority() error {
@@ -91,6 +93,7 @@ func (l *leaver) checkMajority() error {
 			answers <- id
 		}()
 	}
+
 	for range voters {
 		if id := <-answers; id != "" {
 			answered[id] = true
@@ -99,6 +102,7 @@ func (l *leaver) checkMajority() error {
 			return nil
 		}
 	}
+
 	var missing []string
 	for _, id := range voters {
 		if !answered[id] {
@@ -126,7 +130,8 @@ func (l *leaver) leave(ctx context.Context) error {
 			}
 			return true, replication.ErrNoLeader
 		}
-		// Removed: the answer to an earlier attempt was lost
+
+		// A Removed refusal means that an earlier attempt succeeded, but its response was lost.
 		if retry, err := l.requestLeave(ctx, req); err != nil && !wire.IsRefusal(err, wire.Removed) {
 			return retry, err
 		}
@@ -135,10 +140,10 @@ func (l *leaver) leave(ctx context.Context) error {
 	})
 }
 
-// RemoveHost removes another host that is gone and will not come back. With force it removes even a
-// host that seems to be alive (replication.ErrAlive); that host then stops, and its session
-// expires. The host is given by its name, or by its ID if the cluster does not know the name.
-// Without a majority RemoveHost fails at once.
+// RemoveHost removes another host that is permanently gone. name is the host's name, or its ID if
+// the cluster does not know the name. If the host appears to be alive, RemoveHost fails with
+// replication.ErrAlive unless force is set; a forcibly removed host stops, and its session expires.
+// Without a quorum, RemoveHost fails immediately.
 func (n *Node) RemoveHost(ctx context.Context, name string, force bool) error {
 	return n.leaver.removeHost(ctx, name, force)
 }
@@ -146,8 +151,8 @@ func (n *Node) RemoveHost(ctx context.Context, name string, force bool) error {
 func (l *leaver) removeHost(ctx context.Context, name string, force bool) error {
 	req := &clusterpb.LeaveRequest{Name: name, Operator: true, Force: force}
 	if id := l.roster.idOf(name); l.roster.isMember(id) {
-		// so that the request can be repeated: at the next attempt no host, or another one, may
-		// have the name
+		// Send the ID, so that retries are safe. By the next attempt, the name may be unknown or
+		// belong to a different host.
 		req.Host = id
 	}
 	err := l.retryUntilDone(ctx, func() (bool, error) {
@@ -162,8 +167,8 @@ func (l *leaver) removeHost(ctx context.Context, name string, force bool) error 
 	return nil
 }
 
-// requestLeave sends one request to the leader, which may be this host. After an error it reports
-// whether another attempt may succeed.
+// requestLeave sends one removal request to the leader, which may be this host. On error, retry
+// reports whether another attempt might succeed.
 func (l *leaver) requestLeave(ctx context.Context, req *clusterpb.LeaveRequest) (retry bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -184,6 +189,7 @@ func (l *leaver) requestLeave(ctx context.Context, req *clusterpb.LeaveRequest) 
 			return true, err
 		}
 	}
+
 	if a.Error == nil {
 		return false, nil
 	}
@@ -206,7 +212,7 @@ func (l *leaver) transferBeforeLeaving(ctx context.Context) error {
 	return nil
 }
 
-// promoteSuccessor gives another host a vote, because this one has the only vote.
+// promoteSuccessor promotes another host to voter, so that the only voter can leave.
 func (l *leaver) promoteSuccessor(ctx context.Context) error {
 	var errs []error
 	for _, h := range l.listSuccessors() {
@@ -222,7 +228,8 @@ func (l *leaver) promoteSuccessor(ctx context.Context) error {
 	return fmt.Errorf("give another host a vote: %w", errors.Join(errs...))
 }
 
-// Leave answers a host that leaves, or a host on which an operator removes another one.
+// Leave handles a request to remove a host. It comes either from that host itself, or from a host
+// on which an operator ran `lockfs leave NAME`.
 func (s *service) Leave(ctx context.Context, req *clusterpb.LeaveRequest) (*clusterpb.LeaveAnswer, error) {
 	if err := s.node.checkMember(ctx); err != nil {
 		return nil, err

@@ -5,10 +5,12 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 )
 
-// ReadIndex implements lockd.Log. It writes nothing to the log.
+// ReadIndex implements lockd.Log. It calls done with the index that this host must apply before a
+// read is linearizable. It writes nothing to the log.
 func (n *Node) ReadIndex(done func(index uint64, err error)) { n.replica.findReadIndex(done) }
 
-// findReadIndex answers a read as the leader, or else asks the leader or the relay.
+// findReadIndex determines the index for a linearizable read: locally on the leader, and otherwise
+// by asking the leader or this host's relay.
 func (r *replica) findReadIndex(done replication.ReadDone) {
 	if l, _ := r.leadership.get(); l != nil {
 		r.confirmRead(l, raftadapter.ReadRequester{}, done)
@@ -17,9 +19,11 @@ func (r *replica) findReadIndex(done replication.ReadDone) {
 	}
 }
 
-// confirmRead answers a read as the leader. The state has had the entries of earlier terms since
-// the leadership began.
+// confirmRead determines the index for a linearizable read on the leader, and calls done once a
+// majority has confirmed its leadership. Entries from earlier terms were applied before l started,
+// so the state's index covers them.
 func (r *replica) confirmRead(l *leadership, asker raftadapter.ReadRequester, done replication.ReadDone) {
+	// Include the last stored command, because a follower can apply it before the leader does.
 	index := max(r.stateIndex(), r.raft.LastCommand(l.term))
 	r.raft.ConfirmLeader(l.term, asker, func(err error) { done(index, err) })
 }

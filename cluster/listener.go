@@ -9,18 +9,19 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/gossip"
 )
 
-// DefaultBind is the default of Config.Bind: loopback, for a cluster of one host.
+// DefaultBind is the default for Config.Bind. It is a loopback address, which suits a single-host
+// cluster.
 const DefaultBind = "127.0.0.1:7420"
 
-// listenPort is the open TCP port, with the address that the other hosts use.
+// listenPort is the host's TCP listener, together with the address that it advertises.
 type listenPort struct {
 	net.Listener
 	advertise net.Addr
-	ip        net.IP // of advertise, when the port was opened
+	ip        net.IP // the IP address that advertise resolved to at startup
 }
 
-// dnsAddress is an address with a DNS name. The other hosts get the name, look it up for each
-// connection, and check certificates against it.
+// dnsAddress is an advertised address that contains a DNS name. Other hosts resolve the name for
+// each connection, and verify certificates against it.
 type dnsAddress string
 
 func (a dnsAddress) Network() string { return "tcp" }
@@ -33,6 +34,7 @@ func (c Config) listen() (*listenPort, error) {
 	if err != nil {
 		return nil, listenError(bind, "--bind", err)
 	}
+
 	s := &listenPort{Listener: l, advertise: l.Addr()}
 	if advertise != "" {
 		a, err := net.ResolveTCPAddr("tcp", advertise)
@@ -47,6 +49,7 @@ func (c Config) listen() (*listenPort, error) {
 	} else if a, ok := l.Addr().(*net.TCPAddr); ok {
 		s.ip = a.IP
 	}
+
 	if s.ip.IsUnspecified() {
 		l.Close()
 		return nil, fmt.Errorf("listen on %s: other hosts cannot reach %s; "+
@@ -55,8 +58,8 @@ func (c Config) listen() (*listenPort, error) {
 	return s, nil
 }
 
-// listenError explains why a port is not available and what to do. flag is the one that sets the
-// address.
+// listenError turns a failure to listen on at into an error that says what to do. flag is the
+// command-line flag that sets the address.
 func listenError(at, flag string, err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
@@ -74,7 +77,7 @@ func listenError(at, flag string, err error) error {
 	return fmt.Errorf("listen on %s: %w; pass an address and port with %s ADDR:PORT", at, err, flag)
 }
 
-// listenGossip opens the port of gossip. It returns nil if this host takes no part in gossip.
+// listenGossip opens the gossip port. It returns nil if gossip is disabled.
 func (c Config) listenGossip(l *listenPort) (*gossip.Gossip, error) {
 	if c.Gossip == "" {
 		if len(c.Join) > 0 {
@@ -82,12 +85,14 @@ func (c Config) listenGossip(l *listenPort) (*gossip.Gossip, error) {
 		}
 		return nil, nil
 	}
+
 	var ip net.IP
 	if host, _, err := net.SplitHostPort(c.Gossip); err == nil {
 		if own := net.ParseIP(host); c.Advertise != "" || host == "" || own != nil && own.IsUnspecified() {
 			ip = l.ip
 		}
 	}
+
 	g, err := gossip.Listen(gossip.Config{
 		Bind: c.Gossip, Advertise: ip, Keys: c.GossipKeys, Secrets: c.Secrets, Cluster: c.ClusterID,
 		Join: c.Join, Logger: c.Logger, Fast: c.fastGossip, Transport: c.gossipTransport,

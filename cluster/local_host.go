@@ -19,8 +19,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// localHost is this host during one run: its settings, its data directory, and whether it is ready,
-// has failed or stops. The parts of a Node embed it.
+// localHost holds what all components of a Node share, and each of them embeds it: the host's
+// settings, its data directory, and whether it is ready, failed or stopping.
 type localHost struct {
 	config     Config
 	log        *slog.Logger
@@ -29,7 +29,7 @@ type localHost struct {
 	host       Host               // the lock manager; set by Start
 	startTime  time.Time          // set by Start
 	wakeups    wakeups
-	isReloaded bool // this run continues the session of the previous one
+	isReloaded bool // this process inherited the previous daemon's session
 
 	stop       chan struct{} // closed by Close
 	goroutines sync.WaitGroup
@@ -41,12 +41,12 @@ type localHost struct {
 	isMoveUnconfirmed atomic.Bool // see moved_voter.go
 
 	mu          sync.Mutex // held only to read and write the fields below
-	err         error      // why failed is closed
+	err         error      // the reason why failed was closed
 	closed      bool
-	caughtUp    bool            // this host's state was up to date once
-	announced   bool            // the leader knows this host as it is now
+	caughtUp    bool            // the state has been up to date at least once
+	announced   bool            // the leader has accepted this host's announcement
 	removed     map[string]bool // IDs of hosts whose removal was applied here
-	hostsToDrop []string        // the removed hosts whose connections must still be ended
+	hostsToDrop []string        // removed hosts whose connections are still to be closed
 }
 
 func newLocalHost(c Config) *localHost {
@@ -57,22 +57,20 @@ func newLocalHost(c Config) *localHost {
 	}
 }
 
-// Identity returns the identity of this host.
 func (h *localHost) Identity() storage.Identity { return h.data.Identity() }
 
-// Name returns the name of this host, for its sessions.
+// Name returns the host's name, under which its sessions are recorded.
 func (h *localHost) Name() string { return h.Identity().Name }
 
-// id returns the ID of this host.
 func (h *localHost) id() string { return h.Identity().Host }
 
-// wireIdentity returns the identity that this host shows to others.
+// wireIdentity returns the cluster and host IDs that this host presents on connections.
 func (h *localHost) wireIdentity() wire.Identity {
 	id := h.Identity()
 	return wire.Identity{Cluster: id.Cluster, Host: id.Host}
 }
 
-// checkMember returns an error if the caller is not a member of this host's cluster.
+// checkMember returns a gRPC error unless the caller of an RPC belongs to this host's cluster.
 func (h *localHost) checkMember(ctx context.Context) error {
 	if from, _ := wire.PeerOf(ctx); from.Cluster == "" || from.Cluster != h.Identity().Cluster {
 		return status.Error(codes.PermissionDenied, "this is for members of the cluster")
@@ -84,8 +82,8 @@ func (h *localHost) libraryLogger(name string) hclog.Logger {
 	return raftadapter.NewLibraryLogger(h.log, name, h.rateLog, h.stop)
 }
 
-// Ready waits until entries can be proposed: there is a leader, it knows this host, and this host
-// has applied all earlier entries.
+// Ready blocks until entries can be proposed: there is a leader, it has admitted this host, and
+// this host has caught up with the log.
 func (h *localHost) Ready(ctx context.Context) error {
 	select {
 	case <-h.ready:
@@ -99,7 +97,7 @@ func (h *localHost) Ready(ctx context.Context) error {
 	}
 }
 
-// IsReady reports whether Ready returns at once.
+// IsReady reports whether the host has become ready (see Ready), without blocking.
 func (h *localHost) IsReady() bool {
 	select {
 	case <-h.ready:
@@ -109,8 +107,8 @@ func (h *localHost) IsReady() bool {
 	}
 }
 
-// awaitFirstLeader waits until this host is ready or, after the start, has had the time to find a
-// leader. It reports whether it is ready.
+// awaitFirstLeader waits until this host is ready, or has had enough time since startup to find a
+// leader. It reports whether the host is ready.
 func (h *localHost) awaitFirstLeader() bool {
 	select {
 	case <-h.ready:
@@ -120,21 +118,21 @@ func (h *localHost) awaitFirstLeader() bool {
 	return h.IsReady()
 }
 
-// noteCaughtUp notes that this host's state was up to date. Ready waits for this and for
-// noteAnnounced.
+// noteCaughtUp records that this host has caught up with the leader's log. It is one of the two
+// conditions for Ready; noteAnnounced is the other.
 func (h *localHost) noteCaughtUp() { h.setReady(&h.caughtUp) }
 
-// noteAnnounced notes that the leader knows this host.
+// noteAnnounced records that the leader has accepted this host's announcement.
 func (h *localHost) noteAnnounced() { h.setReady(&h.announced) }
 
-// wasAnnounced reports whether the leader knows this host.
+// wasAnnounced reports whether the leader has accepted an announcement from this daemon process.
 func (h *localHost) wasAnnounced() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.announced
 }
 
-// setReady sets one of the conditions of Ready, and closes ready when both are met.
+// setReady sets h.caughtUp or h.announced, and closes h.ready once both are set.
 func (h *localHost) setReady(condition *bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -145,11 +143,11 @@ func (h *localHost) setReady(condition *bool) {
 	}
 }
 
-// Failed returns a channel that is closed when the node cannot continue. The daemon must stop then,
-// for the reason that Err returns.
+// Failed returns a channel that is closed when the node hits a fatal error. The daemon must then
+// shut down; Err returns the reason.
 func (h *localHost) Failed() <-chan struct{} { return h.failed }
 
-// Err returns the reason why Failed is closed.
+// Err returns the fatal error that closed the Failed channel, or nil.
 func (h *localHost) Err() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -166,7 +164,7 @@ func (h *localHost) fail(err error) {
 	}
 }
 
-// isStopped reports whether the goroutines of the node must end.
+// isStopped reports whether the node is closing, so that its goroutines must exit.
 func (h *localHost) isStopped() bool {
 	select {
 	case <-h.stop:
@@ -176,7 +174,7 @@ func (h *localHost) isStopped() bool {
 	}
 }
 
-// markClosed notes that Close was called, and reports whether it was called before.
+// markClosed records that Close was called, and reports whether it had been called before.
 func (h *localHost) markClosed() (wasClosed bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -184,10 +182,11 @@ func (h *localHost) markClosed() (wasClosed bool) {
 	return wasClosed
 }
 
-// retryPause is the pause between two attempts of retryUntilDone.
+// retryPause is the delay between attempts in retryUntilDone.
 const retryPause = 200 * time.Millisecond
 
-// retryUntilDone repeats attempt until it succeeds, returns false for retry, or the context ends.
+// retryUntilDone calls attempt until it succeeds, it returns retry = false, ctx is done or the node
+// closes.
 func (h *localHost) retryUntilDone(ctx context.Context, attempt func() (retry bool, err error)) error {
 	for {
 		retry, err := attempt()

@@ -11,13 +11,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// lockHolder is an optional interface of a Host.
+// lockHolder is implemented by a Host that can serve ConfirmLock requests from other hosts.
 type lockHolder interface {
-	// HoldsLock reports whether a process of this host has a lock.
+	// HoldsLock reports whether a process on this host holds the lock l.
 	HoldsLock(ctx context.Context, l lockd.LockRef) (bool, error)
 }
 
-// ConfirmLock asks another host whether one of its processes has a lock.
+// ConfirmLock asks another host whether one of its processes holds the lock l.
 func (n *Node) ConfirmLock(ctx context.Context, host string, l lockd.LockRef) (held bool, err error) {
 	err = n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
 		a, err := c.ConfirmLock(ctx, &clusterpb.ConfirmLockRequest{Ino: l.Ino, Mode: uint32(l.Mode), Token: l.Token})
@@ -27,7 +27,7 @@ func (n *Node) ConfirmLock(ctx context.Context, host string, l lockd.LockRef) (h
 	return held, err
 }
 
-// ConfirmLock answers another member of the cluster.
+// ConfirmLock tells another member whether a process on this host holds a given lock.
 func (s *service) ConfirmLock(ctx context.Context, req *clusterpb.ConfirmLockRequest) (*clusterpb.ConfirmLockAnswer, error) {
 	if err := s.node.checkMember(ctx); err != nil {
 		return nil, err

@@ -12,12 +12,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/history"
 )
 
-// historyReader is an optional interface of a Host.
+// historyReader is implemented by a Host that can serve its lock history to other hosts.
 type historyReader interface {
 	ReadHistory(q history.Query) (history.Result, error)
 }
 
-// History asks another host what happened to its locks.
+// History fetches the lock history of another host.
 func (n *Node) History(ctx context.Context, host string, q history.Query) (a history.Result, err error) {
 	var x *clusterpb.HistoryAnswer
 	err = n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) (err error) {
@@ -37,7 +37,7 @@ func (n *Node) History(ctx context.Context, host string, q history.Query) (a his
 	return a, nil
 }
 
-// History answers another member of the cluster.
+// History returns this host's lock history to another member.
 func (s *service) History(ctx context.Context, req *clusterpb.HistoryRequest) (*clusterpb.HistoryAnswer, error) {
 	if err := s.node.checkMember(ctx); err != nil {
 		return nil, err

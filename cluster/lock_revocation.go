@@ -11,13 +11,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// lockRevoker is an optional interface of a Host.
+// lockRevoker is implemented by a Host that can serve RevokeLock requests from other hosts.
 type lockRevoker interface {
-	// RevokeHere takes a lock from a process of this host. It reports whether the process had it.
+	// RevokeLocal revokes a lock held by a process on this host, and reports whether the process
+	// held it.
 	RevokeLocal(r lockd.Revocation) (held bool)
 }
 
-// RevokeLock takes a lock from a process of another host.
+// RevokeLock revokes a lock held by a process on another host, and reports whether the process held
+// it.
 func (n *Node) RevokeLock(ctx context.Context, host string, r lockd.Revocation) (held bool, err error) {
 	err = n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
 		a, err := c.RevokeLock(ctx, &clusterpb.RevokeLockRequest{
@@ -33,7 +35,7 @@ func (n *Node) RevokeLock(ctx context.Context, host string, r lockd.Revocation) 
 	return held, err
 }
 
-// RevokeLock answers another member of the cluster.
+// RevokeLock revokes a local process's lock at the request of another member.
 func (s *service) RevokeLock(ctx context.Context, req *clusterpb.RevokeLockRequest) (*clusterpb.RevokeLockAnswer, error) {
 	if err := s.node.checkMember(ctx); err != nil {
 		return nil, err

@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// viewWithHosts returns a view that lists the hosts. After a restart without a majority, the state
-// may lack them while the log has them.
+// viewWithHosts returns a view that contains the host list, if possible. After a restart without a
+// quorum, the list may exist only in log entries that have not been applied. In that case, the view
+// comes from replaying the whole log on a copy of the state.
 func (r *replica) viewWithHosts() *state.View {
 	view := r.view()
 	for range view.Hosts() {
@@ -28,8 +29,9 @@ func (r *replica) viewWithHosts() *state.View {
 	return view
 }
 
-// replayLog returns the state with every entry of this host's log. The log must not change
-// meanwhile, which only a leader can cause.
+// replayLog returns the state that results from applying every entry in this host's log, committed
+// or not. It fails if there is contact with a leader, who might have changed the log during the
+// replay.
 func (r *replica) replayLog() (*storage.Replay, error) {
 	end := r.logEnd()
 	if end.index == 0 {
@@ -42,14 +44,16 @@ func (r *replica) replayLog() (*storage.Replay, error) {
 	return replay, err
 }
 
-// replayUpTo returns the state with the entries up to end. It does not change this host's state.
+// replayUpTo returns the state that results from applying the entries up to end. It works on a
+// copy, so this host's state is unchanged.
 func (r *replica) replayUpTo(end logEnd) (*storage.Replay, error) {
-	snapshot := r.data.Stats().SnapshotIndex // before the view, which has at least its entries
+	snapshot := r.data.Stats().SnapshotIndex // read first, so that the view is at least as new
 	view := r.machine.View()
 	entries, err := r.entriesAfter(max(snapshot, view.Index()), end.index)
 	if err != nil {
 		return nil, err
 	}
+
 	position := storage.LogPosition{Term: end.term, Index: end.index}
 	replay := &storage.Replay{View: view, End: position}
 	if len(entries) > 0 {
@@ -59,6 +63,7 @@ func (r *replica) replayUpTo(end logEnd) (*storage.Replay, error) {
 		}
 		replay = storage.NewReplay(s, position)
 	}
+
 	for _, e := range entries {
 		if err := replay.Apply(e.Index, e.Data); err != nil {
 			return nil, err
@@ -67,7 +72,7 @@ func (r *replica) replayUpTo(end logEnd) (*storage.Replay, error) {
 	return replay, nil
 }
 
-// copyState returns a state that can be changed without an effect on the one that the view is of.
+// copyState returns a mutable deep copy of the state in v.
 func copyState(v *state.View) (*state.State, error) {
 	r, w := io.Pipe()
 	go func() {

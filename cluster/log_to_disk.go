@@ -8,23 +8,24 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 )
 
-// A host without a vote keeps its log in memory. raft counts only the entries that voters
-// acknowledge, so nothing depends on that log. Before the host gets a vote, its log moves to disk
-// for good. Package storage says which states a crash can leave (storage.Directory.MoveLogToDisk).
+// A nonvoter keeps its log in memory. Raft counts only acknowledgements from voters, so durability
+// does not depend on that log. Before the host is promoted, its log moves to disk permanently. See
+// storage.Directory.MoveLogToDisk for the states that a crash can leave behind.
 
-// prepareRetry is the pause after a snapshot that could not be taken.
+// prepareRetry is the delay before prepareVote retries a failed snapshot.
 const prepareRetry = 50 * time.Millisecond
 
-// prepareVote prepares this host to get a vote. It writes the state to disk as a snapshot, then the
-// log. From then on the host acknowledges an entry only when it is on disk. prepareVote may be
-// called again after an error, and does nothing if the log is on disk. It must not be called before
+// prepareVote prepares this host to become a voter. It writes a snapshot and then the log to disk,
+// and from then on the host acknowledges an entry only once it is on disk. prepareVote does nothing
+// if the log is already on disk, and can be retried after an error. It must not be called before
 // Start.
 func (r *replica) prepareVote(ctx context.Context) error {
 	if r.data.IsLogOnDisk() {
 		return nil
 	}
-	// With a snapshot the log is short, so appends wait less while it moves. raft takes none while
-	// the members change.
+
+	// A snapshot shortens the log, so appends are blocked for less time while it moves. Retry,
+	// because raft refuses to take a snapshot during a membership change.
 	for {
 		err := r.takeSnapshot()
 		if err == nil {
@@ -38,6 +39,7 @@ func (r *replica) prepareVote(ctx context.Context) error {
 			return fmt.Errorf("lockfs: write a snapshot before the log goes to disk: %w (%w)", err, context.Cause(ctx))
 		}
 	}
+
 	if err := r.data.MoveLogToDisk(); err != nil {
 		return err
 	}

@@ -11,29 +11,33 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/gossip"
 )
 
-// Contact says whether this host hears of a majority of the voters.
+// Contact describes whether this host is in contact with a majority of the voters.
 type Contact struct {
-	// since when it does not, at first since the start of the daemon; zero: it does
+	// LostAt is the time of the last contact, or the daemon's start time if there never was any. It
+	// is zero while the host is in contact.
 	LostAt time.Time
-	// the voters that do not answer, as NAME (ADDRESS); those that failed a moment ago may be
-	// missing here
+	// Missing lists the unresponsive voters as "NAME (ADDRESS)". It may not yet include voters that
+	// failed a moment ago.
 	Missing []string
 }
 
-// lostContactFactor is the time without a leader, in multiples of Config.leaderTimeout, after which
-// the contact counts as lost. An election takes less.
+// lostContactFactor is how long a host must be without a leader before contact counts as lost, in
+// multiples of Config.leaderTimeout. It is longer than an election takes.
 const lostContactFactor = 2
 
-// Contact returns the present contact. Valid after Start.
+// Contact reports whether this host is in contact with a majority, and if not, which voters are
+// missing. Valid after Start.
 func (n *Node) Contact() Contact {
 	c := Contact{LostAt: n.replica.contactLostAt()}
 	if c.LostAt.IsZero() {
 		return c
 	}
+
 	others := map[string]gossip.Member{}
 	for _, m := range n.roster.otherHosts() {
 		others[m.ID] = m
 	}
+
 	view := n.replica.viewWithHosts()
 	for _, s := range n.roster.book.Configured() {
 		id := string(s.ID)
@@ -42,8 +46,10 @@ func (n *Node) Contact() Contact {
 		if id == n.id() || s.Suffrage != raft.Voter || answers {
 			continue
 		}
+
 		h, _ := view.Host(id)
-		// The book may have only the address at which the host joined.
+		// Prefer the host list: the address book may know only the address at which the host
+		// joined.
 		address := cmp.Or(h.Address, n.roster.book.AddressOf(id))
 		c.Missing = append(c.Missing, printable(cmp.Or(h.Name, m.Name, id))+" ("+printable(address)+")")
 	}
@@ -51,11 +57,11 @@ func (n *Node) Contact() Contact {
 	return c
 }
 
-// String returns the missing hosts, for a sentence.
+// String returns the missing voters as a comma-separated list.
 func (c Contact) String() string { return strings.Join(c.Missing, ", ") }
 
-// contactLostAt returns since when this host has no contact with a majority, or the zero time if it
-// has.
+// contactLostAt returns when this host last had contact with a majority, or the zero time if it
+// still has contact.
 func (r *replica) contactLostAt() time.Time {
 	if r.Identity().Cluster == "" || r.raft.State() == raft.Leader {
 		return time.Time{}
@@ -70,7 +76,8 @@ func (r *replica) contactLostAt() time.Time {
 	return last
 }
 
-// LacksQuorum reports whether so few voters seem to be alive that nothing can be decided.
+// LacksQuorum reports whether gossip shows too few live voters to commit anything. Without gossip,
+// it returns false.
 func (n *Node) LacksQuorum() bool {
 	alive := map[string]bool{n.id(): true}
 	for _, m := range n.roster.otherHosts() {
@@ -88,8 +95,8 @@ func (n *Node) LacksQuorum() bool {
 	return n.roster.gossip != nil && living <= voters/2
 }
 
-// FailureTolerance returns how many more voters may fail before the others are no majority. Valid
-// after Start.
+// FailureTolerance returns how many more voters can fail without the cluster losing its quorum.
+// Valid after Start.
 func (n *Node) FailureTolerance() int {
 	if !n.replica.contactLostAt().IsZero() {
 		return 0

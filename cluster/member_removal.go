@@ -12,10 +12,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// removeMember takes the vote of a host, then takes the host off the list in the state, then out of
-// raft's configuration. The vote goes first: the host stops for good when it is off the list, and
-// an election must not need it afterwards. removeMember may be repeated at any time. from is the
-// host that asks.
+// removeMember removes a host from the cluster in three steps: it demotes the host, deletes it from
+// the host list in the state, and removes it from the Raft configuration. Demotion comes first
+// because the host stops permanently once it is off the list, so no later election may depend on
+// its vote. removeMember is idempotent. from is the ID of the requesting host.
 func (m *membership) removeMember(ctx context.Context, from string, req *clusterpb.LeaveRequest) *clusterpb.LeaveAnswer {
 	refuse := func(err error) *clusterpb.LeaveAnswer {
 		return &clusterpb.LeaveAnswer{Error: replication.EncodeError(err), Leader: string(m.replica.leader().Address)}
@@ -25,6 +25,7 @@ func (m *membership) removeMember(ctx context.Context, from string, req *cluster
 		return refuse(err)
 	}
 	defer done()
+
 	id, err := m.findHostToRemove(from, req)
 	if err != nil {
 		return refuse(err)
@@ -32,13 +33,15 @@ func (m *membership) removeMember(ctx context.Context, from string, req *cluster
 	if id == "" {
 		return &clusterpb.LeaveAnswer{} // it is not a member
 	}
+
 	if err := m.removeLocked(&statepb.RemoveHost{Id: string(id)}); err != nil {
 		return refuse(err)
 	}
 	return &clusterpb.LeaveAnswer{}
 }
 
-// removeLocked makes the steps of removeMember. The caller has begun a change of the members.
+// removeLocked performs the three steps of removeMember. The caller must have called
+// startMemberChange.
 func (m *membership) removeLocked(op *statepb.RemoveHost) error {
 	if err := m.demoteLocked(raft.ServerID(op.Id)); err != nil {
 		return err
@@ -51,8 +54,8 @@ func (m *membership) removeLocked(op *statepb.RemoveHost) error {
 	return m.removeFromRaftLocked(raft.ServerID(op.Id))
 }
 
-// findHostToRemove returns the host that a request means, or "" if that is not a member. It returns
-// an error if the host must stay.
+// findHostToRemove returns the ID of the host that req names, or "" if it is no longer a member. It
+// returns an error if the host must not be removed.
 func (m *membership) findHostToRemove(from string, req *clusterpb.LeaveRequest) (raft.ServerID, error) {
 	id := req.Host
 	if id == "" {
@@ -65,8 +68,8 @@ func (m *membership) findHostToRemove(from string, req *clusterpb.LeaveRequest) 
 	case !isMember && req.Host == "":
 		return "", &kindError{replication.ErrUnknownHost, fmt.Sprintf("no host of the cluster has the name %q; see lockfs hosts",
 			printable(req.Name))}
-	case !isMember: // the caller knows that it was one
-		// under another leader it may still be one
+	case !isMember: // the request has an ID, so the host used to be a member
+		// If we have been deposed, it may be a member under the new leader.
 		if err := m.replica.raft.VerifyLeader(); err != nil {
 			return "", explainChangeError(err)
 		}

@@ -12,7 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// memberWatcher acts on news about the other hosts, from gossip and from the state.
+// memberWatcher reacts to changes in the other hosts, as reported by gossip and the replicated
+// state.
 type memberWatcher struct {
 	*localHost
 	replica    *replica
@@ -20,30 +21,32 @@ type memberWatcher struct {
 	placement  *placement
 	membership *membership
 
-	peers atomic.Pointer[[]string] // gossip addresses of other hosts, as on disk
+	peers atomic.Pointer[[]string] // other hosts' gossip addresses, as saved on disk
 }
 
-// A round of watchMembers looks at all hosts, and each host that starts or stops causes several
-// events. So in a cluster of more than fewHosts, events of gossip and news of hosts that follow
-// relays wait for a pause after each round. The pause is pausePerHost for each host, and at most
-// reviewPeriod. Removals, and news of this host, a voter or a spare, never wait.
+// Each round of watchMembers scans all hosts, and every host that starts or stops causes several
+// events. In a cluster of more than fewHosts, rounds triggered by gossip or by relayed hosts are
+// therefore rate-limited: they wait pausePerHost per host after the previous round, up to
+// reviewPeriod. Removals, and changes to this host, a voter or a spare, are never delayed.
 const (
 	fewHosts     = 8
 	pausePerHost = 10 * time.Millisecond
 )
 
-// watchMembers is the goroutine that knows where the other hosts are. On the leader it also looks
-// after the votes and the transient hosts.
+// watchMembers is the goroutine that keeps the other hosts' addresses up to date. On the leader, it
+// also reviews the voters and removes absent transient hosts.
 func (w *memberWatcher) watchMembers() {
-	var changed <-chan struct{} // of gossip
+	var changed <-chan struct{} // signals gossip events
 	if w.roster.gossip != nil {
 		changed = w.roster.gossip.Changed()
 	}
+
 	review := time.NewTicker(reviewPeriod)
 	review.Stop()
 	votes, disks := voteReviewer{membership: w.membership}, diskReporter{roster: w.roster}
 	absences := absenceReviewer{membership: w.membership}
-	var pause <-chan time.Time // nil: all news cause a round at once
+	var pause <-chan time.Time // nil unless rounds are currently rate-limited
+
 	for {
 		heard, followers := changed, w.wakeups.followersChanged
 		if pause != nil {
@@ -61,20 +64,24 @@ func (w *memberWatcher) watchMembers() {
 			review.Stop()
 			return
 		}
+
 		for _, news := range [...]<-chan struct{}{changed, w.wakeups.followersChanged} {
 			select {
-			case <-news: // this round sees it
+			case <-news: // this round covers the event
 			default:
 			}
 		}
+
 		others := w.roster.otherHosts()
 		if len(others) > fewHosts {
 			pause = time.After(min(time.Duration(len(others))*pausePerHost, reviewPeriod))
 		}
+
 		w.updatePeers(others)
 		w.placement.saveRoots()
 		w.dropRemovedHosts()
 		disks.report(others)
+
 		l, _ := w.replica.leadership.get()
 		if l == nil {
 			review.Stop()
@@ -85,6 +92,7 @@ func (w *memberWatcher) watchMembers() {
 			votes = voteReviewer{membership: w.membership, leadership: l, goneSince: conditionTimes{}, unlistedSince: conditionTimes{}}
 			absences.absentSince = conditionTimes{}
 		}
+
 		review.Stop()
 		hasVotesPending := votes.review()
 		if absences.review() || hasVotesPending {
@@ -93,13 +101,16 @@ func (w *memberWatcher) watchMembers() {
 	}
 }
 
-// maxPeers is the most addresses of one kind that a host records for its next start.
+// maxPeers is the maximum number of gossip addresses, and of voter and spare addresses, that a host
+// saves for its next start.
 const maxPeers = 64
 
-// updatePeers takes over news about the other hosts from gossip and the state.
+// updatePeers updates the address book from gossip and the state, and saves the members' gossip
+// addresses to disk.
 func (w *memberWatcher) updatePeers(others []gossip.Member) {
 	view := w.replica.view()
 	w.roster.book.Update(others, view)
+
 	var peers []string
 	for _, durable := range []bool{true, false} { // the voters come first
 		for h := range view.Hosts() {
@@ -108,8 +119,9 @@ func (w *memberWatcher) updatePeers(others []gossip.Member) {
 			}
 		}
 	}
-	// The next start needs them on disk: it can read the list only when entries are applied, for
-	// which it may have to find a leader first.
+
+	// The next start needs the addresses on disk. It can read the host list only after applying
+	// entries, and for that it may first have to find a leader.
 	if was := *w.peers.Load(); len(peers) > 0 && !slices.Equal(peers, was) {
 		w.peers.Store(&peers)
 		if err := w.data.SavePeers(peers); err != nil {
@@ -122,19 +134,22 @@ func (w *memberWatcher) updatePeers(others []gossip.Member) {
 // joinAddresses returns the addresses at which gossip looks for the other members.
 func (w *memberWatcher) joinAddresses() []string { return *w.peers.Load() }
 
-// noteChanges handles changes of the state that concern the members. The goroutine that applies
-// entries calls it.
+// noteChanges handles the state changes that affect membership. It runs on the goroutine that
+// applies entries.
 func (w *memberWatcher) noteChanges(changes []state.Change) {
 	if id := w.Identity(); id.Joined && !id.Founded {
-		// The first entries are here. If they are missing at a later start, that is damage.
+		// Record that the first entries have arrived. From then on, an empty log at startup means
+		// that the directory is damaged.
 		if err := w.data.UpdateIdentity(func(id *storage.Identity) { id.Founded = true }); err != nil {
 			w.log.Warn("cannot record that the first log entries have arrived", "err", err)
 		}
 	}
+
 	for _, c := range changes {
 		switch c.Kind {
 		case state.HostRemoved:
-			if c.Host == w.id() && c.Absent { // perhaps long ago: the entry may be an old one
+			// the entry may be old, and the host may have rejoined
+			if c.Host == w.id() && c.Absent {
 				signal(w.wakeups.reannounce)
 				continue
 			}
@@ -162,6 +177,7 @@ func (w *memberWatcher) noteChanges(changes []state.Change) {
 		default:
 			continue
 		}
+
 		if w.isUrgent(&c) {
 			signal(w.wakeups.reviewMembers)
 		} else {
@@ -170,17 +186,19 @@ func (w *memberWatcher) noteChanges(changes []state.Change) {
 	}
 }
 
-// isUrgent reports whether a change of the members must not wait for a pause.
+// isUrgent reports whether a membership change must bypass the rate limit of watchMembers.
 func (w *memberWatcher) isUrgent(c *state.Change) bool {
 	_, isConfigured := w.roster.configuredServer(raft.ServerID(c.Host))
 	return isConfigured || c.Host == w.id() || c.Kind == state.HostRemoved || c.Kind == state.LevelRaised
 }
 
-// releaseIdleLocks is called when another host has ended its session. If the voters that still have
-// a session are no majority, it makes this host release the locks that it only caches. The other
-// host stays for a moment, so that the releases can be committed (stayForQuorum). This matters when
-// all hosts are stopped one after another. The last host has no majority and cannot end its
-// session, so the values under its locks would be marked as invalid, as if it had died.
+// releaseIdleLocks is called when another host has closed its session. If the voters that still
+// have a session no longer form a majority, it makes this host release its cached locks. The
+// departing host lingers briefly, so the releases can still commit (lingerForQuorum).
+//
+// This matters when all hosts are shut down one after another. The last host has no quorum and
+// cannot close its session, so the values under its locks would be marked invalid, as if it had
+// crashed.
 func (w *memberWatcher) releaseIdleLocks() {
 	voters, withSession := 0, 0
 	for _, s := range w.roster.book.Configured() {
@@ -196,14 +214,14 @@ func (w *memberWatcher) releaseIdleLocks() {
 	}
 }
 
-// idleReleaser is an optional interface of a Host.
+// idleReleaser is implemented by a Host that can release its cached locks on request.
 type idleReleaser interface {
 	// ReleaseCachedLocks makes the host release its cached locks. It must be quick.
 	ReleaseCachedLocks()
 }
 
-// dropRemovedHosts ends the connections of hosts that were removed. These learn of it when they
-// connect again.
+// dropRemovedHosts closes the connections to removed hosts. They learn of their removal when they
+// reconnect.
 func (w *memberWatcher) dropRemovedHosts() {
 	for _, h := range w.takeHostsToDrop() {
 		w.roster.port.Drop(h)

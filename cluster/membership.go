@@ -13,18 +13,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The members of a cluster are in two places: raft's configuration, and the list of hosts in the
-// state, which has their names and addresses. A new host is put on the list first and into the
-// configuration second, without a vote. A removed host is taken off the list first and out of the
-// configuration second. So if a host is in the configuration and its removal was applied, any
-// leader must take it out there. From format level 3 on, the configuration has only voters and
-// spares (spares.go). The other hosts are on the list alone.
+// Membership is recorded in two places: the Raft configuration, and the host list in the replicated
+// state, which also has names and addresses. A new host is added to the list first, and then to the
+// configuration as a nonvoter. A removed host is likewise deleted from the list first. So if a host
+// is still in the configuration after its removal was applied, any leader must finish removing it.
+// From format level 3 on, the configuration contains only voters and spares (spares.go), and the
+// other hosts are only on the list.
 //
-// Only the leader changes the members, one at a time (beginMemberChange).
+// Only the leader changes the membership, one change at a time (startMemberChange).
 
-// membership changes the members while this host leads. It admits hosts (join_admission.go), gives
-// and takes votes (voter_change.go), chooses spares (spares.go) and removes hosts
-// (member_removal.go).
+// membership changes the cluster's membership while this host is the leader. It admits hosts
+// (join_admission.go), promotes and demotes voters (voter_change.go), chooses spares (spares.go)
+// and removes hosts (member_removal.go).
 type membership struct {
 	*localHost
 	replica           *replica
@@ -33,11 +33,11 @@ type membership struct {
 	leadershipManager *leadershipManager
 	forwardStreams    *streamSet
 
-	memberChange chan struct{} // capacity 1: has a value during a change of the members
+	memberChange chan struct{} // semaphore of capacity 1, held during a membership change
 }
 
-// startMemberChange begins a change of the members. There is one at a time, and only while this
-// host leads. The caller must call done at its end.
+// startMemberChange acquires the exclusive right to change the membership, waiting for any change
+// in progress. It fails unless this host is the leader. The caller must call done afterwards.
 func (m *membership) startMemberChange(ctx context.Context) (done func(), err error) {
 	if _, err := m.replica.awaitLeadership(ctx); err != nil {
 		return nil, fmt.Errorf("%w: this host is not the leader", replication.ErrNoLeader)
@@ -52,13 +52,14 @@ func (m *membership) startMemberChange(ctx context.Context) (done func(), err er
 	}
 }
 
-// registerHost puts a host on the list in the state, or changes its entry there. It returns when that
-// is applied.
+// registerHost adds h to the host list in the state, or updates its record, and waits until the
+// change is applied.
 func (m *membership) registerHost(h state.Host) error {
 	was, listed := m.replica.view().Host(h.ID)
 	if listed && was == h {
 		return nil
 	}
+
 	err := m.replica.proposeAndWait(&statepb.Command{Op: &statepb.Command_SetHost{SetHost: &statepb.SetHost{
 		Id: h.ID, Name: h.Name, Address: h.Address, Gossip: h.Gossip, Version: h.Version,
 		Durable: h.Durable, Transient: h.Transient,
@@ -66,6 +67,7 @@ func (m *membership) registerHost(h state.Host) error {
 	if err != nil {
 		return err
 	}
+
 	if now, exists := m.replica.view().Host(h.ID); !exists || now != h {
 		return fmt.Errorf("host %s cannot be put on the list of hosts: its name is taken, or the list is full", h.Name)
 	}
@@ -75,15 +77,16 @@ func (m *membership) registerHost(h state.Host) error {
 	return nil
 }
 
-// addNonvoter puts a host into raft's configuration without a vote, unless it is there.
+// addNonvoter adds a host to the Raft configuration as a nonvoter, unless it is already there.
 //
-// The address that raft gets never changes afterwards, since raft reads it without its lock while
-// it replicates; the AddressBook knows newer ones. raft accepts no two hosts at one address. So a
-// host that comes to the former address of another one gets a placeholder.
+// The address in the configuration is never updated, because raft reads it without locking while it
+// replicates; the AddressBook tracks current addresses instead. Raft rejects two hosts with the
+// same address, so a host that reuses another's former address gets a placeholder.
 func (m *membership) addNonvoter(id raft.ServerID, address raft.ServerAddress) error {
 	if _, is := m.roster.configuredServer(id); is {
 		return nil
 	}
+
 	label := address
 	if slices.ContainsFunc(m.roster.book.Configured(), func(s raft.Server) bool { return s.Address == address }) {
 		label = placeholderAddress(id)
@@ -91,12 +94,12 @@ func (m *membership) addNonvoter(id raft.ServerID, address raft.ServerAddress) e
 	return explainChangeError(m.replica.raft.Await(m.replica.raft.AddNonvoter(id, label, 0, 0)))
 }
 
-// placeholderAddress returns an address that leads to no host.
+// placeholderAddress returns a unique address that never resolves.
 func placeholderAddress(id raft.ServerID) raft.ServerAddress {
 	return raft.ServerAddress(string(id) + ".invalid:0")
 }
 
-// removeFromRaft takes a host out of raft's configuration.
+// removeFromRaft removes a host from the Raft configuration, if it is there.
 func (m *membership) removeFromRaft(ctx context.Context, id raft.ServerID) error {
 	done, err := m.startMemberChange(ctx)
 	if err != nil {
@@ -106,7 +109,8 @@ func (m *membership) removeFromRaft(ctx context.Context, id raft.ServerID) error
 	return m.removeFromRaftLocked(id)
 }
 
-// removeFromRaftLocked is removeFromRaft for a caller that has begun a change of the members.
+// removeFromRaftLocked removes a host from the Raft configuration, if it is there. The caller must
+// have called startMemberChange.
 func (m *membership) removeFromRaftLocked(id raft.ServerID) error {
 	if _, configured := m.roster.configuredServer(id); !configured {
 		return nil
@@ -118,7 +122,8 @@ func (m *membership) removeFromRaftLocked(id raft.ServerID) error {
 	return nil
 }
 
-// explainChangeError adds replication.ErrNoLeader to an error of raft if the leadership has ended.
+// explainChangeError wraps a raft error in replication.ErrNoLeader if it means that this host is no
+// longer the leader.
 func explainChangeError(err error) error {
 	if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipLost) ||
 		errors.Is(err, raft.ErrLeadershipTransferInProgress) {

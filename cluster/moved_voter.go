@@ -9,19 +9,19 @@ import "github.com/lockfs/lockfs/cluster/storage"
 //
 // One change alone is routine: DHCP changes addresses, and some clouds change UUIDs.
 
-// MovedAlways is the value of Config.Moved that gives up the protection against clones.
+// MovedAlways is the value of Config.Moved that disables the protection against clones.
 const MovedAlways = "always"
 
-// mayBeClone reports whether this host starts on another machine and at another address, and no
-// operator has confirmed that.
+// mayBeClone reports whether both this host's machine UUID and its address have changed since it
+// last ran, without an operator confirming the move.
 func (n *Node) mayBeClone() bool {
 	c, was := n.config, n.Identity()
 	hasMoved := c.Machine != "" && was.Machine != "" && c.Machine != was.Machine && n.roster.book.Own != was.Address
 	return hasMoved && c.Handover == nil && c.Moved != MovedAlways && c.Moved != c.Machine
 }
 
-// reviewMove lets a host take part in Raft without a confirmation if waiting would be useless. raft
-// must have read its configuration.
+// reviewMove lets a possible clone take part in Raft if waiting for a leader to admit it would be
+// pointless. Raft must already have loaded its configuration.
 func (n *Node) reviewMove() {
 	// A lone voter has nobody to confirm it, and two voters cannot form two quorums.
 	if voters := len(n.roster.voters()); voters == 1 || voters == 2 {
@@ -35,7 +35,8 @@ func (n *Node) reviewMove() {
 	}
 }
 
-// confirmMachine records this machine and address as the host's own, and lets it take part in Raft.
+// confirmMachine saves the current machine UUID and address as this host's own, and lets the host
+// take part in Raft.
 func (r *roster) confirmMachine() {
 	err := r.data.UpdateIdentity(func(id *storage.Identity) { id.Machine, id.Address = r.config.Machine, r.book.Own })
 	if err != nil {

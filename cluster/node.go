@@ -17,25 +17,25 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Host is told of every change of the state: *lockd.Host.
+// Host is notified of every state change. It is implemented by *lockd.Host.
 type Host = replication.Host
 
-// Node is this host's part in the cluster: its copy of the log, and raft. It starts and stops the
-// parts that do the work, and passes the daemon's calls on to them. A part has a field for each
-// other part that it uses, and it uses only parts that stand above it here.
+// Node is this host's side of the cluster, including raft and its copy of the log. It starts and
+// stops the components that do the work, and delegates the daemon's calls to them. Each component
+// has a field for every component that it uses, and uses only those listed before it here.
 //
-// The mu of the SessionExpirer is locked before that of the EntryRouter.
+// Lock order: SessionExpirer.mu before EntryRouter.mu.
 type Node struct {
 	*localHost
 
-	// The parts that hold what this host knows.
+	// Components that hold what this host knows.
 	space      *diskSpace
 	replica    *replica
 	roster     *roster
 	relayState *relayState
 	placement  *placement
 
-	// The parts that act.
+	// Components that act on it.
 	elector           *elector
 	leadershipManager *leadershipManager
 	uplink            *uplink
@@ -50,13 +50,13 @@ type Node struct {
 	comparer          *stateComparer
 	hostCaller        *hostCaller
 
-	storedContents *storage.Contents // of the data directory, until Start
-	previousMounts []byte            // see EarlierMounts
+	storedContents *storage.Contents // read from the data directory; nil after Start
+	previousMounts []byte            // see PreviousMounts
 	rpc            *grpc.Server
-	isReloading    atomic.Bool // the next run of this host continues at once
+	isReloading    atomic.Bool // a new daemon process is waiting to take over
 }
 
-// newNode makes all parts and connects them. Open and Start add the files, the ports and raft.
+// newNode creates all components and connects them. Open and Start add the files, ports and raft.
 func newNode(c Config, was *storage.Contents) *Node {
 	h := newLocalHost(c)
 	room := &diskSpace{localHost: h, start: time.Now()}
@@ -70,6 +70,7 @@ func newNode(c Config, was *storage.Contents) *Node {
 		localHost: h, space: room, replica: replica, roster: roster, relayState: relaying,
 		placement: placement, storedContents: was, previousMounts: was.Mounts,
 	}
+
 	n.elector = &elector{localHost: h, replica: replica, roster: roster}
 	n.leadershipManager = &leadershipManager{
 		localHost: h, replica: replica, roster: roster, space: room, relayState: relaying,
@@ -106,12 +107,13 @@ func newNode(c Config, was *storage.Contents) *Node {
 	return n
 }
 
-// Start restores the state from the snapshot and tells the host of it. Then the node takes part in
-// the cluster: it applies entries and tells the host of each change. Start is called once.
+// Start restores the state from the snapshot or the handover. It then starts raft and gossip,
+// applies entries, and notifies host of every change. It must be called only once.
 func (n *Node) Start(host Host) error {
 	r, roster := n.replica, n.roster
 	n.startTime = time.Now()
 	n.host = host
+
 	r.router = replication.NewEntryRouter(func(entry []byte) raft.ApplyFuture {
 		return r.raft.ApplyLog(raft.Log{Data: entry})
 	}, r.explainProposalError, n.config.OpTimeout)
@@ -124,6 +126,7 @@ func (n *Node) Start(host Host) error {
 		OnPublished: r.expirer.HandlePublishedView, OnLevelRaised: n.data.RaiseFormat,
 		OnInstalled: n.data.SnapshotInstalled, OnViewCaptured: n.comparer.hash, Fail: n.failToApply,
 	})
+
 	first := state.New()
 	if n.storedContents.Snapshot != nil && n.storedContents.Snapshot.State != nil {
 		first = n.storedContents.Snapshot.State
@@ -134,6 +137,7 @@ func (n *Node) Start(host Host) error {
 	} else {
 		n.config.Handover = nil
 	}
+
 	roster.book = &raftadapter.AddressBook{Self: n.id(), Own: roster.port.Addr().String()}
 	roster.book.Update(nil, first.View())
 	if n.config.Handover != nil {
@@ -142,6 +146,7 @@ func (n *Node) Start(host Host) error {
 	} else {
 		r.machine.Replace(first)
 	}
+
 	n.isMoveUnconfirmed.Store(n.mayBeClone())
 	err := n.startRaft()
 	if err == nil && roster.gossip != nil {
@@ -152,7 +157,7 @@ func (n *Node) Start(host Host) error {
 		r.router.Close()
 		r.router = nil
 		if r.raft != nil {
-			_ = r.raft.Shutdown(closeTimeout).Error() // err is the reason
+			_ = r.raft.Shutdown(closeTimeout).Error() // err is the more useful error
 			r.raft = nil
 		}
 		if r.trans != nil {
@@ -160,6 +165,7 @@ func (n *Node) Start(host Host) error {
 		}
 		return fmt.Errorf("lockfs: start this host's part in the cluster: %w", err)
 	}
+
 	n.reviewMove()
 	for _, f := range []func(){
 		n.leadershipManager.watchLeadership, r.takeSnapshots, n.uplink.linkToLeaders,
@@ -172,8 +178,8 @@ func (n *Node) Start(host Host) error {
 	return nil
 }
 
-// noteCommit tells the hosts that get the log from this one of an entry that is about to be
-// applied.
+// noteCommit notifies this host's followers that the entries up to index are committed. It is
+// called just before they are applied.
 func (n *Node) noteCommit(index, term uint64) {
 	n.replica.hints.NoteCommit(index, term)
 	n.replica.committed.Store(index)
@@ -183,8 +189,8 @@ func (n *Node) noteCommit(index, term uint64) {
 	}
 }
 
-// handleApplied handles entries that were applied together, before the host does. The goroutine that
-// applies entries calls it.
+// handleApplied processes a batch of applied entries before the Host sees them. It runs on the
+// goroutine that applies entries.
 func (n *Node) handleApplied(b replication.AppliedEntries) {
 	if b.MembersChanged {
 		n.replica.hints.MembersChanged()
@@ -192,14 +198,15 @@ func (n *Node) handleApplied(b replication.AppliedEntries) {
 		signal(n.wakeups.checkLeader) // a new voter must watch the leader
 		n.wakeups.reviewLink()
 	}
+
 	n.memberWatcher.noteChanges(b.Changes)
 	n.comparer.noteChanges(b.Changes)
 	n.replica.expirer.HandleChanges(b.Changes, n.replica.view())
 	n.replica.appliedWaiters.Wake(n.replica.stateIndex())
 }
 
-// failToApply stops the node at an entry or snapshot that it cannot apply. It never skips one,
-// since its state would then differ from that of the other hosts.
+// failToApply stops the node when it cannot apply an entry or a snapshot. Skipping is not an
+// option, because this host's state would then diverge from the others.
 func (n *Node) failToApply(err error) {
 	if errors.Is(err, raftadapter.ErrContradiction) {
 		n.replica.trans.Contradict(err)
@@ -213,28 +220,30 @@ func (n *Node) failToApply(err error) {
 	n.fail(err)
 }
 
-// handleRestored handles a whole new state, before the host does.
+// handleRestored is called when the whole state has been replaced, before the Host sees the new
+// state.
 func (n *Node) handleRestored(view *state.View) {
 	n.replica.expirer.HandleSnapshot(view)
 	signal(n.wakeups.reviewMembers)
 	n.replica.appliedWaiters.Wake(view.Index())
 }
 
-// Propose appends an entry to the log. It returns at once. done is called once, never from within
-// Propose, when the entry was applied here or has failed; it must be quick. Propose does not copy
-// the entry, so the caller must not change it afterwards.
+// Propose appends an entry to the log asynchronously. done is called exactly once, when the entry
+// has been applied or has failed. It is never called from within Propose, and must return quickly.
+// Propose does not copy entry, so the caller must not modify it afterwards.
 //
-// Entries are appended in the order of the calls. After an error, though, a later entry may have
-// been applied and an earlier one not; the state accepts the commands of a session in their order
-// only. While there is no leader, entries wait, at most Config.OpTimeout.
+// Entries are appended in call order. After an error, however, a later entry may be in the log
+// while an earlier one is not; the state accepts a session's commands only in sequence. While there
+// is no leader, entries wait for up to Config.OpTimeout.
 func (n *Node) Propose(entry []byte, done func(error)) {
 	n.space.deduct(len(entry))
 	n.replica.router.Propose(entry, done)
 }
 
-// Renew renews a session with the next entry of renewals, after a tenth of the TTL at the latest.
-// The host gets the stamp back when that is applied: by its RenewLease or, below format level 3, in
-// a SessionRenewed. It calls Renew again if the stamp does not come.
+// Renew adds a session to the next batch of renewals, which is proposed within a tenth of the TTL.
+// Once the renewal is applied, the Host gets stamp back through its RenewLease method or, below
+// format level 3, in a SessionRenewed change. If the stamp does not come back, the Host must call
+// Renew again.
 func (n *Node) Renew(session uint64, stamp int64) {
 	n.replica.renewals.Add(1)
 	n.replica.expirer.RenewOwn(expiry.Renewal{Session: session, Stamp: stamp}, n.replica.view())

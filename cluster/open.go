@@ -10,15 +10,15 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// Open locks the data directory against a second daemon, verifies everything in it, opens the port
-// and opens the log. A directory that is missing or empty becomes that of a new cluster of one or,
-// with Config.Join or ClusterID, of a host that waits to join one.
+// Open locks the data directory against other daemons, verifies its contents, binds the ports and
+// opens the log. If the directory is missing or empty, the host becomes a new single-host cluster
+// or, if Config.Join or Config.ClusterID is set, waits to join one.
 //
-// Open repairs what a crash left. Everything else that is wrong is an error that says what to do: a
-// damaged or missing file, a newer format, rights that are too wide or too narrow, a port that is
-// in use. Then nothing in the directory was changed.
+// Open repairs whatever a crash left behind. Any other problem, such as a damaged or missing file,
+// a newer format, wrong permissions or a port in use, results in an error that says what to do, and
+// leaves the directory unchanged.
 //
-// No entry is applied before Start. The caller must Close the node in any case.
+// No entries are applied until Start. The caller must Close the node even if it never starts it.
 func Open(config Config) (*Node, error) {
 	c := config.withDefaults()
 	n, err := open(c)
@@ -31,9 +31,10 @@ func Open(config Config) (*Node, error) {
 func open(c Config) (_ *Node, err error) {
 	undo := func(f func() error) {
 		if err != nil {
-			_ = f() // err is the reason
+			_ = f() // err is the more useful error
 		}
 	}
+
 	options := storage.LockOptions{Reset: c.Reset}
 	if c.Handover != nil {
 		c.Reset, options = false, storage.LockOptions{HandedOverState: c.Handover.State.View()}
@@ -44,11 +45,13 @@ func open(c Config) (_ *Node, err error) {
 	}
 	defer undo(func() error { dir.Release(); return nil })
 	c.Dir = dir.Path
+
 	if !dir.IsNew() && !c.Reset {
 		if err := cmp.Or(checkNotDiverged(c.Dir), c.checkStage(&dir.Contents.Identity)); err != nil {
 			return nil, err
 		}
 	}
+
 	listener, err := c.listen()
 	if err != nil {
 		return nil, err
@@ -62,7 +65,7 @@ func open(c Config) (_ *Node, err error) {
 		defer undo(g.Close)
 	}
 
-	// From here on the directory is changed.
+	// Everything above only validates. The steps below modify the directory.
 	if c.Reset {
 		to, err := dir.MoveAside()
 		if err != nil {
@@ -83,15 +86,16 @@ func open(c Config) (_ *Node, err error) {
 	return openNode(c, dir, listener, g)
 }
 
-// openNode opens the locked directory and makes the node.
+// openNode opens the files in the locked data directory, and creates the Node.
 func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *gossip.Gossip) (_ *Node, err error) {
 	n := newNode(c, dir.Contents)
 	n.roster.gossip = g
 	defer func() {
 		if err != nil {
-			_ = n.closeFiles() // err is the reason
+			_ = n.closeFiles() // err is the more useful error
 		}
 	}()
+
 	n.data, err = storage.Open(dir, storage.Options{
 		Limits: c.limits, Logger: c.Logger, LibraryLogger: n.libraryLogger,
 		Disconnect: n.disconnectLeader, Fail: n.fail, Fault: c.fault,
@@ -102,6 +106,7 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 	if err := n.data.UpdateIdentity(func(id *storage.Identity) { id.Name = storage.HostName(c.Name, id.Name) }); err != nil {
 		return nil, err
 	}
+
 	n.roster.port, err = wire.New(wire.Config{
 		Listener: listener.Listener, Advertise: listener.advertise, TLS: c.TLS,
 		Self: n.wireIdentity, IsRemoved: n.isRemoved, OwnUserOnly: c.OwnUserOnly, Dial: c.dial,
@@ -110,11 +115,11 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 	return n, err
 }
 
-// PreviousMounts returns what an earlier run of this host has last given to SaveMounts, or nil.
+// PreviousMounts returns the record that the previous daemon last passed to SaveMounts, or nil.
 func (n *Node) PreviousMounts() []byte { return n.previousMounts }
 
-// SaveMounts keeps the daemon's record of its mounts for the next run. The record is any JSON text.
-// SaveMounts returns when it is on disk.
+// SaveMounts durably stores the daemon's record of its mounts, for the next daemon to read with
+// PreviousMounts. The record can be any JSON text.
 func (n *Node) SaveMounts(record []byte) error {
 	if err := n.data.SaveMounts(record); err != nil {
 		return fmt.Errorf("lockfs: record the mounts in %s: %w", n.config.Dir, err)
@@ -122,8 +127,8 @@ func (n *Node) SaveMounts(record []byte) error {
 	return nil
 }
 
-// newIdentity returns the identity for a new directory: that of a cluster of one, or of a host that
-// waits to join a cluster.
+// newIdentity returns the identity for a new data directory: either the sole member of a new
+// cluster, or a host that is waiting to join one.
 func (c Config) newIdentity() storage.Identity {
 	id := storage.NewIdentity(storage.HostName(c.Name, ""))
 	switch {
@@ -138,21 +143,21 @@ func (c Config) newIdentity() storage.Identity {
 // awaitsCluster reports whether a new host waits to join a cluster, instead of creating one.
 func (c Config) awaitsCluster() bool { return len(c.Join) > 0 || c.ClusterID != "" }
 
-// checkStage returns an error if the host of an existing directory must not start with this
-// configuration.
+// checkStage returns an error if an existing host must not start with this configuration, for
+// example because it was removed from its cluster.
 func (c Config) checkStage(id *storage.Identity) error {
 	switch {
 	case id.Stage() == storage.Removed:
 		return errNoLongerMember(*id)
 	case id.Stage() == storage.Waiting && !c.awaitsCluster():
 		return errors.New("its host waits to join a cluster: start it with --join as before, or with --reset to create a cluster of its own")
-	case c.Handover != nil: // CheckNextRun has checked the rest; an error would cost all locks
+	case c.Handover != nil: // CheckReload has done the rest; failing now would lose all locks
 		return nil
 	}
 	return c.checkClusterID(id.Cluster)
 }
 
-// checkClusterID returns an error if the host belongs to another cluster than that of ClusterID.
+// checkClusterID returns an error if own, the host's cluster, differs from Config.ClusterID.
 func (c Config) checkClusterID(own string) error {
 	if own == "" || c.ClusterID == "" || own == c.ClusterID {
 		return nil

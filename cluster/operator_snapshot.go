@@ -12,16 +12,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// SaveSnapshot writes an operator's snapshot, for storage.VerifySnapshot and storage.Restore. It
-// has everything that was committed before the call. Valid after Start.
+// SaveSnapshot writes a snapshot for an operator's backup, in the format that
+// storage.VerifySnapshot and storage.Restore read. It includes everything that was committed before
+// the call. Valid after Start.
 //
-// Without contact with a majority, this host does not learn which entries of its log are committed.
-// After a restart it has not even applied the entries that follow its last snapshot. In that case
-// the operator's snapshot includes every entry of the log, committed or not (SnapshotInfo.LogEnd).
+// Without a quorum, this host cannot tell which of its log entries are committed, and after a
+// restart it has not even applied those that follow its last snapshot. The backup then includes
+// every entry in the log, committed or not (SnapshotInfo.LogEnd).
 func (n *Node) SaveSnapshot(w io.Writer) error {
 	if n.Identity().Cluster == "" {
 		return storage.ErrNothingStored
 	}
+
 	ready := n.awaitFirstLeader()
 	if ready {
 		n.awaitCommitted()
@@ -36,6 +38,7 @@ func (n *Node) SaveSnapshot(w io.Writer) error {
 	case !ready:
 		return errors.New("lockfs: this host is not up to date yet: try again when it is ready")
 	}
+
 	view := n.replica.view()
 	return storage.SaveSnapshot(w, view, storage.SnapshotInfo{
 		Cluster: n.Identity().Cluster, Host: n.Name(), Index: view.Index(), Created: time.Now().UTC(),
@@ -43,11 +46,12 @@ func (n *Node) SaveSnapshot(w io.Writer) error {
 }
 
 // awaitCommitted waits until this host has applied everything that was committed before the call,
-// or has lost the contact with a majority. It only logs other errors, such as a full disk, because
-// the operator wants a snapshot all the same.
+// or has lost contact with the majority. Other errors, such as a full disk, are only logged,
+// because the operator wants a snapshot regardless.
 func (n *Node) awaitCommitted() {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*lostContactFactor*n.config.leaderTimeout)
 	defer cancel()
+
 	barrier := state.EncodeEntry([]*statepb.Command{{TimeUnixNs: time.Now().UnixNano(), Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}}})
 	err := n.retryUntilDone(ctx, func() (retry bool, err error) {
 		applied := make(chan error, 1)
@@ -55,7 +59,8 @@ func (n *Node) awaitCommitted() {
 		err = <-applied
 		return errors.Is(err, replication.ErrNoLeader) && n.replica.contactLostAt().IsZero(), err
 	})
-	if err == nil { // the leader's answer may come before the entry
+
+	if err == nil { // the leader's response may arrive before the entry does
 		err = n.replica.appliedWaiters.Wait(ctx, n.replica.leaderIndex(), n.replica.stateIndex)
 	}
 	if err != nil {

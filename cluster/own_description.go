@@ -7,7 +7,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// admitRequest returns the request that describes this host.
+// admitRequest builds the request with which this host announces itself to the leader.
 func (r *roster) admitRequest() *clusterpb.AdmitRequest {
 	id := r.Identity()
 	req := &clusterpb.AdmitRequest{
@@ -22,8 +22,8 @@ func (r *roster) admitRequest() *clusterpb.AdmitRequest {
 	return req
 }
 
-// gossipMember describes this host for gossip. It names the cluster only once that exists, since no
-// host could join it before.
+// gossipMember describes this host for gossip. It includes the cluster ID only once the cluster
+// exists, because no host could join it earlier.
 func (r *roster) gossipMember() gossip.Member {
 	id := r.Identity()
 	m := gossip.Member{
@@ -38,8 +38,8 @@ func (r *roster) gossipMember() gossip.Member {
 	return m
 }
 
-// updateGossip tells gossip the present description of this host. It does not wait for that, which
-// may take a second.
+// updateGossip publishes this host's current description by gossip. It does so in the background,
+// because that can take a second.
 func (r *roster) updateGossip() {
 	if r.gossip == nil {
 		return

@@ -9,22 +9,22 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
-// The timeouts of raft. An idle cluster costs mostly the messages of raft, and a leader sends
-// heartbeats every tenth to fifth of raft's heartbeat timeout. So raft gets the long
-// defaultRaftTimeout. The voters watch the leader themselves, with the short defaultLeaderTimeout
-// (election.go), and raft's own timeout matters only where they cannot. Beside the heartbeats, raft
-// sends a message about commits every raftadapter.CommitTimeout, or twice that. Hints have usually
-// told of these commits before.
+// Raft timeouts. Most of the cost of an idle cluster is heartbeats, which the leader sends every
+// tenth to fifth of raft's heartbeat timeout. Raft therefore gets the long defaultRaftTimeout,
+// while the voters watch the leader themselves with the short defaultLeaderTimeout (election.go).
+// Raft's own timeout is only a fallback. Besides heartbeats, raft announces commits every one to
+// two times raftadapter.CommitTimeout, though hints have usually announced them already.
 const (
-	// of silence, after which a voter misses the leader, and a leader without a quorum steps down
+	// After defaultLeaderTimeout without contact, a voter considers the leader lost, and a leader
+	// without a quorum steps down.
 	defaultLeaderTimeout = 1200 * time.Millisecond
 	defaultRaftTimeout   = 4 * time.Second
 
-	// The leader's disk counts as hanging when an append takes longer than hangFactor times
-	// defaultLeaderTimeout. The leader then goes silent.
+	// The leader's disk counts as hung when an append takes longer than hangFactor times the leader
+	// timeout. The leader then stops sending messages, so that it is replaced.
 	hangFactor = 2
 
-	// after which a snapshot from the leader is given up if nothing more of it arrives
+	// stallTimeout is how long a snapshot transfer may make no progress before it is aborted.
 	stallTimeout = 5 * time.Second
 )
 
@@ -36,13 +36,14 @@ func (n *Node) startRaft() error {
 	c.CommitTimeout = raftadapter.CommitTimeout
 	c.BatchApplyCh = true
 	c.TrailingLogs = n.config.limits.TrailingEntries
-	// raft takes none by itself: takeSnapshots does
+	// Disable raft's automatic snapshots; takeSnapshots decides when to take one.
 	c.SnapshotThreshold, c.SnapshotInterval = 1<<62, 24*time.Hour
-	c.NoSnapshotRestoreOnStart = true // Start has restored it
+	c.NoSnapshotRestoreOnStart = true // Node.Start has already restored it
 	c.ShutdownOnRemove = false
 	c.NoLegacyTelemetry = true
 	c.NotifyCh = n.leadershipManager.leaderCh
 	c.Logger = n.libraryLogger("raft")
+
 	r.trans = raftadapter.NewTransport(raftadapter.TransportConfig{
 		Port: n.roster.port, Book: n.roster.book, Timeout: raftadapter.TransportTimeout,
 		Logger: n.libraryLogger("transport"), HangTime: hangFactor * n.config.leaderTimeout,
@@ -50,13 +51,16 @@ func (n *Node) startRaft() error {
 		Mark: n.data.AppliedMark(), OnContradiction: n.stopAsDiverged, Deschedule: n.config.deschedule,
 	})
 	r.trans.OnVoteResponse = n.elector.handleVoteResponse
+
 	if err := n.creator.writeFirstEntry(r.trans, c); err != nil {
 		return err
 	}
+
 	r.hints = raftadapter.NewCommitHinter(r.trans, c.LocalID)
 	if !n.config.noHints {
 		r.trans.OnCommitSent = r.hints.CommitSent
 	}
+
 	started, err := raftadapter.Start(c, raftadapter.Components{
 		Machine: r.machine, Log: n.data.Log, Snapshots: n.data.Snapshots, Transport: r.trans,
 		Votes: n.data.NewVoteStore(c.LocalID, r.trans.EncodePeer(c.LocalID, r.trans.LocalAddr()), n.stop),

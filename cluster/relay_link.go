@@ -16,12 +16,13 @@ import (
 	"github.com/lockfs/lockfs/cluster/relay"
 )
 
-// A host outside raft's configuration keeps a link to a relay in place of one to the leader. The
-// link has two streams: Follow brings the log, and Relay carries entries and renewals up. Package
-// relay has the rules by which the host finds a relay and leaves it.
+// A host outside the Raft configuration links to a relay instead of the leader. The link consists
+// of two streams: Follow delivers the log, and Relay carries entries and renewals toward the
+// leader. Package relay contains the rules for choosing a relay and for abandoning it.
 
-// searchPausePerHost lengthens the longest pause between two searches. While there is no leader,
-// all hosts search and ask the same few roots.
+// searchPausePerHost is added, per host in the cluster, to the maximum delay between relay
+// searches. While there is no leader, all hosts are searching, and they all query the same few
+// voters and spares.
 const searchPausePerHost = 200 * time.Microsecond
 
 var (
@@ -29,7 +30,8 @@ var (
 	errNotRelayed = errors.New("this host no longer needs a relay")
 )
 
-// followRelays follows one relay after another, until this host needs none or stops.
+// followRelays follows a relay, and finds another whenever the link fails. It returns when this
+// host no longer needs a relay or the node stops.
 func (u *uplink) followRelays() {
 	u.relayState.setUpstream(&relay.Route{})
 	defer u.relayState.setUpstream(nil)
@@ -38,6 +40,7 @@ func (u *uplink) followRelays() {
 			u.relayState.reportLeader("")
 		}
 	}()
+
 	var lastRelay string
 	var pause time.Duration
 	for lastLink := time.Now(); u.placement.isRelayed(); {
@@ -53,6 +56,7 @@ func (u *uplink) followRelays() {
 				u.rateLog.Warn("no relay", "cannot find a relay that has contact with a leader", "err", err)
 			}
 		}
+
 		select {
 		case <-time.After(pause/2 + rand.N(pause/2+1)):
 		case <-u.stop:
@@ -62,14 +66,15 @@ func (u *uplink) followRelays() {
 	}
 }
 
-// followNextRelay searches for a relay and follows it until the link ends. It returns the ID of
-// that relay, or "" and the last error if no host has taken this one.
+// followNextRelay searches for a relay and follows it until the link ends. It returns the relay's
+// ID, or "" and the last error if no host accepted this one as a follower.
 func (u *uplink) followNextRelay(lastRelay string, lastLink time.Time) (id string, err error) {
 	search := relay.NewSearch(relay.SearchOptions{
 		Self:      u.id(),
 		Leader:    cmp.Or(string(u.replica.leader().ID), u.placement.admission.Load().GetLeaderHost()),
 		LastRelay: lastRelay, Shuffle: rand.Shuffle,
 	})
+
 	peers := map[string]*clusterpb.Peer{}
 	for next := u.placement.roots(); u.placement.isRelayed(); {
 		var ids []string
@@ -79,10 +84,12 @@ func (u *uplink) followNextRelay(lastRelay string, lastLink time.Time) (id strin
 			}
 		}
 		search.Add(ids)
+
 		id, exists := search.Next()
 		if !exists {
 			break
 		}
+
 		link := relayLink{uplink: u}
 		err = link.run(peers[id])
 		u.reannounceIfUnknown(err)
@@ -92,9 +99,10 @@ func (u *uplink) followNextRelay(lastRelay string, lastLink time.Time) (id strin
 		}
 		next = link.referral.GetFollowers()
 
-		// A host that refuses without naming followers has no leader. Just after a link has broken,
-		// an election is probably under way, and the old leader is dead. Waiting for its silence would
-		// take longer than the election, and could cost a short session.
+		// A host that refuses without naming its followers has no leader. Right after a link
+		// breaks, that usually means that the old leader is dead and an election is under way.
+		// Waiting for the dead host to time out would take longer than the election, and could let
+		// a short session expire.
 		if errors.Is(err, errReferred) && len(next) == 0 && lastRelay != "" && time.Since(lastLink) < u.config.leaderTimeout {
 			search.DropReserves()
 		}
@@ -117,31 +125,33 @@ func (u *uplink) logLinkEnd(relayID string, err error) {
 type relayLink struct {
 	uplink    *uplink
 	feed      clusterpb.Cluster_FollowClient
-	idleTimer *time.Timer // ends the link; it runs only while this host waits for the relay
+	idleTimer *time.Timer // cancels the link; runs only while waiting for the relay
 
-	// The result.
+	// Results of run.
 	wasAccepted bool
 	referral    *clusterpb.Referral
 }
 
-// run asks a host to be the relay. If that host agrees, run follows it. It returns the reason why
-// the link has ended.
+// run asks a host to act as this host's relay, and follows it if it agrees. It returns the reason
+// why the link ended.
 func (l *relayLink) run(to *clusterpb.Peer) error {
 	u := l.uplink
 	ctx, cancel := context.WithCancelCause(context.Background())
 	l.idleTimer = time.AfterFunc(u.config.leaderTimeout, func() { cancel(relay.ErrUnresponsive) })
 	defer l.idleTimer.Stop()
 	defer cancel(nil)
+
 	addresses := u.roster.book.Addresses(to.Host)
 	if !slices.Contains(addresses, to.Address) {
 		addresses = append(addresses, to.Address)
 	}
-	// The end of the node closes the connection.
+	// ctx is not tied to the node's lifetime, because closing the node closes the connection.
 	c, err := u.roster.port.ConnectHost(ctx, to.Host, addresses...)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	l.feed, err = clusterpb.NewClusterClient(c).Follow(ctx, &clusterpb.FollowRequest{After: u.replica.relayedLog.Committed()})
 	if err != nil {
 		return err
@@ -154,6 +164,7 @@ func (l *relayLink) run(to *clusterpb.Peer) error {
 		l.referral = first.Referral
 		return errReferred
 	}
+
 	l.wasAccepted = true
 	var sender sync.WaitGroup
 	sender.Go(func() { cancel(l.forward(ctx, c)) })
@@ -162,14 +173,16 @@ func (l *relayLink) run(to *clusterpb.Peer) error {
 	return context.Cause(ctx)
 }
 
-// receive returns the next message of the relay.
+// receive returns the relay's next message. If none arrives within the leader timeout, the link is
+// canceled.
 func (l *relayLink) receive() (*clusterpb.Feed, error) {
 	l.idleTimer.Reset(l.uplink.config.leaderTimeout)
 	defer l.idleTimer.Stop()
 	return l.feed.Recv()
 }
 
-// follow handles a message and all later ones, until there is a reason to leave the relay.
+// follow processes m and all subsequent messages from the relay, and returns the reason for
+// abandoning the relay.
 func (l *relayLink) follow(m *clusterpb.Feed) (err error) {
 	u := l.uplink
 	defer u.relayState.setUpstream(&relay.Route{})
@@ -180,6 +193,7 @@ func (l *relayLink) follow(m *clusterpb.Feed) (err error) {
 		if err := receiver.Handle(m); err != nil {
 			return err
 		}
+
 		if m.Route != nil {
 			route = relay.Route{Path: m.Route.Path, HasContact: m.Route.HasContact}
 			u.relayState.setUpstream(new(route))
@@ -187,6 +201,7 @@ func (l *relayLink) follow(m *clusterpb.Feed) (err error) {
 				u.relayState.reportLeader(printable(m.Route.LeaderName))
 			}
 		}
+
 		if !u.placement.isRelayed() {
 			return errNotRelayed
 		}
@@ -213,7 +228,7 @@ func (l *relayLink) forward(ctx context.Context, c *wire.Client) error {
 	return l.uplink.forwardEntries(stream, first, index)
 }
 
-// progress returns how far this host is, for the watch of its relay.
+// progress returns the counters from which relay.Watch judges whether the relay is working.
 func (r *replica) progress() relay.Progress {
 	return relay.Progress{
 		Committed: r.relayedLog.Committed(), LeaderIndex: r.router.LeaderIndex(),

@@ -10,31 +10,31 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
-// A host gets the log from the leader if it is in raft's configuration, and otherwise from a relay.
-// But the host's own copy of the configuration may be old or missing: the host is new, its log was
-// in memory, or the leader took it out while it was away. So the host goes by the leader's last
-// answer to its announcement, until its own log has reached the index of that answer. A host
-// announces itself again when it has lost the contact.
+// A host receives the log from the leader if it is in the Raft configuration, and from a relay
+// otherwise. But its own copy of the configuration may be stale or missing: the host may be new,
+// its log may have been in memory, or the leader may have removed it while it was down. The host
+// therefore trusts the leader's response to its last announcement until its own log has caught up
+// with that response. It announces itself again whenever it loses contact.
 
-// placement knows whether this host gets the log from the leader or from a relay, and where the
-// search for a relay begins.
+// placement tracks whether this host receives the log from the leader or from a relay, and which
+// hosts a relay search starts from.
 type placement struct {
 	*localHost
 	replica *replica
 	roster  *roster
 
-	admission  atomic.Pointer[clusterpb.AdmitAnswer] // the last answer that admitted this host
-	savedRoots atomic.Pointer[[]string]              // addresses, as on disk
+	admission  atomic.Pointer[clusterpb.AdmitAnswer] // the last response that admitted this host
+	savedRoots atomic.Pointer[[]string]              // voter and spare addresses, as saved on disk
 }
 
-// notePlacement takes the answer by which the leader has admitted this host.
+// notePlacement records the response with which the leader admitted this host.
 func (p *placement) notePlacement(a *clusterpb.AdmitAnswer) {
 	p.admission.Store(a)
 	p.wakeups.reviewLink()
-	signal(p.wakeups.reviewMembers) // records the roots
+	signal(p.wakeups.reviewMembers) // watchMembers calls saveRoots
 }
 
-// isAhead reports whether an answer of the leader is newer than this host's copy of the
+// isAhead reports whether the leader's response a is newer than this host's copy of the Raft
 // configuration.
 func (p *placement) isAhead(a *clusterpb.AdmitAnswer) bool {
 	return a.GetCommitted() > p.replica.raft.AppliedIndex()
@@ -53,7 +53,8 @@ func (p *placement) isRelayed() bool {
 	}
 }
 
-// roots returns the hosts in raft's configuration, at which the search for a relay begins.
+// roots returns the voters and spares. They are the roots of the relay tree, where a search for a
+// relay starts.
 func (p *placement) roots() []*clusterpb.Peer {
 	if a := p.admission.Load(); a.GetRelayed() && p.isAhead(a) {
 		return a.Roots
@@ -65,8 +66,9 @@ func (p *placement) roots() []*clusterpb.Peer {
 	return list
 }
 
-// saveRoots records the addresses of the roots for the next start. The leader does not call a host
-// outside the configuration, and gossip may not work then, as after a change of its key.
+// saveRoots saves the addresses of the voters and spares for the next start. The leader does not
+// contact a host outside the Raft configuration, and gossip may not work after the restart, for
+// example because its key has changed.
 func (p *placement) saveRoots() {
 	if !p.replica.view().HasRelays() || p.isAhead(p.admission.Load()) && !p.isRelayed() {
 		return

@@ -15,7 +15,7 @@ var (
 	errNotMember     = status.Error(codes.PermissionDenied, "the host is not a member of the cluster")
 )
 
-// checkFollower returns the ID of the caller, or an error if this host cannot be its relay.
+// checkFollower returns the calling host's ID, or an error if this host cannot be its relay.
 func (s *relayService) checkFollower(ctx context.Context) (id string, err error) {
 	if err := s.checkMember(ctx); err != nil {
 		return "", err
@@ -34,9 +34,10 @@ func (s *relayService) checkFollower(ctx context.Context) (id string, err error)
 	return from.Host, nil
 }
 
-// acceptFollower makes a host a follower of this one, or returns the referral that refuses it. The
-// referral is empty if this host is not ready, has no contact with a leader, is too far from the
-// leader, or gets the log through that host. If this host is merely full, it names its followers.
+// acceptFollower registers a host as a follower of this relay, or returns a referral to refuse it.
+// If this relay is merely full, the referral lists its followers as alternatives. The referral is
+// empty if this relay is not ready, has no contact with a leader, is too deep in the tree, or
+// itself receives the log through the requesting host.
 func (s *relayService) acceptFollower(id string) (*relayFollower, *clusterpb.Referral) {
 	referral := &clusterpb.Referral{}
 	if route, _ := s.route(); !route.Admits(id) || !s.IsReady() {

@@ -9,7 +9,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/relay"
 )
 
-// relayService is a relay's end of the links of its followers. Any host can be a relay.
+// relayService serves the hosts that use this host as their relay. Any host can be a relay.
 type relayService struct {
 	*localHost
 	replica    *replica
@@ -18,17 +18,19 @@ type relayService struct {
 	relayState *relayState
 }
 
-// sendLog sends the committed log to a host, unless this host refuses it (relay_refusal.go).
+// sendLog streams the committed log to a follower, unless this relay refuses it (relay_refusal.go).
 func (s *relayService) sendLog(req *clusterpb.FollowRequest, stream clusterpb.Cluster_FollowServer) error {
 	id, err := s.checkFollower(stream.Context())
 	if err != nil {
 		return err
 	}
+
 	f, referral := s.acceptFollower(id)
 	if f == nil {
 		return stream.Send(&clusterpb.Feed{Referral: referral})
 	}
 	defer s.relayState.removeFollower(id, f)
+
 	sender := replication.FeedSender{
 		Stream: stream, Log: s.replica.raft.Log(), Snapshots: s.data.Snapshots,
 		Term: s.replica.raft.CurrentTerm, Heartbeat: s.config.leaderTimeout / relay.HeartbeatsPerTimeout,
@@ -41,7 +43,8 @@ func (s *relayService) sendLog(req *clusterpb.FollowRequest, stream clusterpb.Cl
 	return sender.Run(req.After)
 }
 
-// receiveEntries takes the entries and renewals of a follower, for whichever host leads.
+// receiveEntries receives a follower's entries and renewals, and passes them on toward the current
+// leader.
 func (s *relayService) receiveEntries(stream clusterpb.Cluster_RelayServer) error {
 	if _, err := s.checkFollower(stream.Context()); err != nil {
 		return err
@@ -58,20 +61,23 @@ func (s *relayService) receiveEntries(stream clusterpb.Cluster_RelayServer) erro
 	return err
 }
 
-// proposeRelayed proposes an entry of a follower.
+// proposeRelayed proposes an entry that a follower sent to this relay.
 func (s *relayService) proposeRelayed(entry []byte, done func(error)) error {
 	s.space.deduct(len(entry))
 	return s.replica.router.ProposeAsRelay(entry, done)
 }
 
-// route returns the way from the leader to this host, and the leader's name.
+// route returns the path from the leader to this host through the relay tree, and the leader's
+// name.
 func (s *relayService) route() (_ relay.Route, leaderName string) {
-	// A host whose log fails or hangs has no entries to pass on. But it still hears the leader, or
-	// takes itself for the leader: raft cannot step down while it waits for the disk.
+	// A host whose log is failing or hung has no entries to pass on, so it must report that it has
+	// no contact. It may still be hearing from the leader, or believe that it is the leader, since
+	// raft cannot step down while it is blocked on the disk.
 	logWorks := s.data.WriteError() == nil && !s.replica.raft.IsLogFailing(0)
 	if s.replica.isLeading() {
 		return relay.Route{HasContact: logWorks}.Extend(s.id()), s.Name()
 	}
+
 	upstream, leaderName := s.relayState.position()
 	if upstream == nil {
 		upstream = &relay.Route{HasContact: leaderName != ""}

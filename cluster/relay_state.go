@@ -8,25 +8,28 @@ import (
 	"github.com/lockfs/lockfs/cluster/relay"
 )
 
-// relayState is this host's place in the tree of relays: its route and its followers.
+// relayState is this host's position in the relay tree: its route from the leader, and its
+// followers.
 type relayState struct {
 	local *localHost
 
-	stop chan struct{} // closed when this host takes no more entries of followers
+	stop chan struct{} // closed when this host stops accepting entries from followers
 
 	mu sync.Mutex
-	// of this host's relay, empty while it searches for one; nil: this host is a root
+	// upstream is the route of this host's relay. It is empty while the host is searching for a
+	// relay, and nil if the host is a voter or a spare.
 	upstream   *relay.Route
 	leaderName string
 	followers  map[string]*relayFollower // by host ID
 }
 
-// relayFollower has the signals for the goroutine that sends the log to one host.
+// relayFollower holds the channels that wake the goroutine sending the log to one follower.
 type relayFollower struct {
 	newEntries, newRoute chan struct{} // capacity 1
 }
 
-// noteCommit wakes the followers for an entry that is about to be applied.
+// noteCommit wakes the goroutines that send the log to followers, because an entry has been
+// committed.
 func (r *relayState) noteCommit() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -35,7 +38,7 @@ func (r *relayState) noteCommit() {
 	}
 }
 
-// setUpstream sets the route of this host's relay, which must not be changed afterwards.
+// setUpstream records the route of this host's relay. The caller must not modify route afterwards.
 func (r *relayState) setUpstream(route *relay.Route) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -46,7 +49,7 @@ func (r *relayState) setUpstream(route *relay.Route) {
 	}
 }
 
-// setLeader sets the name of the leader.
+// setLeader records the leader's name, and notifies the followers if it has changed.
 func (r *relayState) setLeader(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -56,21 +59,21 @@ func (r *relayState) setLeader(name string) {
 	}
 }
 
-// signalNewRoute wakes the followers. The caller holds mu.
+// signalNewRoute makes each follower's goroutine resend the route. The caller must hold r.mu.
 func (r *relayState) signalNewRoute() {
 	for _, f := range r.followers {
 		signal(f.newRoute)
 	}
 }
 
-// position returns what setUpstream and setLeader have set.
+// position returns the route of this host's relay (nil on a voter or spare) and the leader's name.
 func (r *relayState) position() (upstream *relay.Route, leaderName string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.upstream, r.leaderName
 }
 
-// relayID returns the host that this one follows, or "" if it has no relay.
+// relayID returns the ID of this host's relay, or "" if it has none.
 func (r *relayState) relayID() string {
 	if upstream, _ := r.position(); upstream != nil && len(upstream.Path) > 0 {
 		return upstream.Path[len(upstream.Path)-1]
@@ -78,8 +81,8 @@ func (r *relayState) relayID() string {
 	return ""
 }
 
-// addFollower adds a follower, or returns nil if there are enough. A host that comes again takes
-// the place of its broken link.
+// addFollower registers a follower, or returns nil if there are already limit followers. A host
+// that reconnects replaces its previous, broken link.
 func (r *relayState) addFollower(id string, limit int) *relayFollower {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,13 +108,13 @@ func (r *relayState) followerIDs() []string {
 	return slices.Collect(maps.Keys(r.followers))
 }
 
-// leaderObserver is an optional interface of a Host.
+// leaderObserver is implemented by a Host that wants to know which host is the leader.
 type leaderObserver interface {
-	// SetLeader gets the name of the host that leads, or "" if there is none. It must be quick.
+	// SetLeader is called with the leader's name, or "" if there is none. It must return quickly.
 	SetLeader(name string)
 }
 
-// reportLeader tells the host and the followers the name of the leader.
+// reportLeader passes the leader's name to the Host and to this relay's followers.
 func (r *relayState) reportLeader(name string) {
 	r.setLeader(name)
 	if h, is := r.local.host.(leaderObserver); is {

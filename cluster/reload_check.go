@@ -15,25 +15,27 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// RunningHost describes the daemon for which another run is about to continue.
+// RunningHost describes the running daemon that a reload is about to replace.
 type RunningHost struct {
 	ID      string
-	Cluster string // empty: not known
+	Cluster string // empty if unknown
 	Secrets string // see Config.Secrets
 }
 
-// CheckReload returns an error if a run with this configuration could not continue for a host
-// whose daemon still runs. view is the state of that daemon. CheckNextRun changes nothing. It
-// does not check whether the ports are free, since the running daemon has them.
+// CheckReload returns an error if a new daemon process with this configuration could not take over
+// from the running one. view is the running daemon's state. CheckReload changes nothing. It does
+// not check that the ports are free, since the running daemon holds them.
 //
-// The gossip key is not compared with that of other hosts, because an operator changes it on one
-// host after the other, and a wrong key costs no lock.
+// The gossip key is not compared with that of other hosts, because operators change it one host at
+// a time, and a wrong key does not lose any locks.
 func CheckReload(ctx context.Context, config Config, running RunningHost, view *state.View) error {
 	c, id := config.withDefaults(), running.ID
 	if err := c.checkClusterID(running.Cluster); err != nil {
 		return err
 	}
-	// Lock checks the rights before it meets the lock. The daemon may remove a file meanwhile.
+
+	// Lock checks the permissions before it runs into the running daemon's lock, so ErrInUse means
+	// success. ErrNotExist is harmless too, since the daemon may delete a file meanwhile.
 	switch dir, err := storage.Lock(c.Dir, storage.LockOptions{}); {
 	case err == nil:
 		dir.Release()
@@ -43,10 +45,12 @@ func CheckReload(ctx context.Context, config Config, running RunningHost, view *
 	if err := storage.VerifyInUse(c.Dir, view); err != nil {
 		return fmt.Errorf("lockfs: open the data directory %s: %w", c.Dir, err)
 	}
+
 	if h, taken := view.HostByName(c.Name); taken && h.ID != id {
 		return &kindError{ErrRefused, fmt.Sprintf("the name %s is taken by another host, at %s; "+
 			"give this one another name with --name", c.Name, h.Address)}
 	}
+
 	flag, address := "--advertise", c.Advertise
 	if address == "" {
 		flag, address = "--bind", c.Bind
@@ -55,6 +59,7 @@ func CheckReload(ctx context.Context, config Config, running RunningHost, view *
 	if err != nil {
 		return &kindError{ErrNoAddress, fmt.Sprintf("%s %s: %v", flag, address, err)}
 	}
+
 	var others []string
 	isNew := true
 	for h := range view.Hosts() {
@@ -64,6 +69,7 @@ func CheckReload(ctx context.Context, config Config, running RunningHost, view *
 			isNew = false
 		}
 	}
+
 	if isNew && c.Advertise != "" && len(others) > 0 && !listensAt(c.Bind, own) {
 		return &kindError{ErrRefused, fmt.Sprintf("--advertise %s: this host does not listen there (--bind %s), so a reload "+
 			"cannot tell whether the address leads to it; if it does, restart the daemon", address, c.Bind)}
@@ -76,6 +82,7 @@ func CheckReload(ctx context.Context, config Config, running RunningHost, view *
 		return &kindError{ErrRefused, fmt.Sprintf("--gossip %s: the other hosts of the cluster cannot send "+
 			"to a loopback address; use an address that they can reach", c.Gossip)}
 	}
+
 	port, err := c.newGuestPort("")
 	if err != nil {
 		return err
@@ -86,23 +93,27 @@ func CheckReload(ctx context.Context, config Config, running RunningHost, view *
 	if err != nil || !isNew || own.Port == 0 || own.IP == nil || own.IP.IsUnspecified() {
 		return err
 	}
+
 	if err := checkReachable(ctx, port, others, own); err != nil {
 		return &kindError{ErrRefused, fmt.Sprintf("%s %s: %v; open the firewall for it", flag, address, err)}
 	}
 	return nil
 }
 
-// reachTimeout is how long a host tries to connect for Reach.
+// reachTimeout is the connection timeout of the Reach RPC.
 const reachTimeout = 2 * time.Second
 
-// checkReachable returns an error if another host says that it cannot connect to a new address of
-// this one. Hosts that are silent, or of an older version, say nothing.
+// checkReachable asks other hosts to connect to own, this host's new address, and returns an error
+// if any of them reports that it cannot. Hosts that do not respond or run an older version are
+// ignored.
 func checkReachable(ctx context.Context, port *wire.Port, others []string, own *net.TCPAddr) error {
-	if l, err := net.ListenTCP("tcp", own); err == nil { // else the running daemon listens there
+	// on failure, the running daemon is listening
+	if l, err := net.ListenTCP("tcp", own); err == nil {
 		defer l.Close()
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*reachTimeout)
 	defer cancel()
+
 	results := make(chan error, len(others))
 	for _, other := range others {
 		go func() { results <- requestDialBack(ctx, port, other, own.String()) }()
@@ -115,7 +126,8 @@ func checkReachable(ctx context.Context, port *wire.Port, others []string, own *
 	return nil
 }
 
-// requestDialBack returns an error if the host at the address other cannot connect to the address own.
+// requestDialBack asks the host at other to connect to own, and returns an error if it reports that
+// it cannot.
 func requestDialBack(ctx context.Context, port *wire.Port, other, own string) error {
 	c, err := port.Connect(ctx, other)
 	if err != nil {
@@ -128,7 +140,8 @@ func requestDialBack(ctx context.Context, port *wire.Port, other, own string) er
 	return nil
 }
 
-// Reach connects to an address, and sends nothing.
+// Reach tests whether this host can open a TCP connection to the requested address. It sends no
+// data.
 func (s *service) Reach(ctx context.Context, req *clusterpb.ReachRequest) (*clusterpb.ReachAnswer, error) {
 	c, err := (&net.Dialer{Timeout: reachTimeout}).DialContext(ctx, "tcp", req.Address)
 	if err != nil {
@@ -137,7 +150,8 @@ func (s *service) Reach(ctx context.Context, req *clusterpb.ReachRequest) (*clus
 	return &clusterpb.ReachAnswer{}, c.Close()
 }
 
-// listensAt reports whether a listener at bind gets the connections to an address without NAT.
+// listensAt reports whether a listener bound to bind receives connections to address directly,
+// without NAT.
 func listensAt(bind string, address *net.TCPAddr) bool {
 	b, err := net.ResolveTCPAddr("tcp", bind)
 	if err != nil || b.Port != address.Port {
@@ -146,7 +160,7 @@ func listensAt(bind string, address *net.TCPAddr) bool {
 	if b.IP != nil && !b.IP.IsUnspecified() {
 		return b.IP.Equal(address.IP)
 	}
-	// fails for an address of another machine
+	// Binding fails if the IP address belongs to another machine.
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: address.IP, Zone: address.Zone})
 	return err == nil && l.Close() == nil
 }
@@ -158,14 +172,15 @@ func isRemoteAddress(address string) bool {
 	return ip != nil && !ip.IsLoopback()
 }
 
-// checkCredentials connects to other hosts with the TLS settings of a port, and as this user. It
-// returns an error if a host refuses these settings and none accepts them. If the secrets change,
-// one refusal is enough: that host has missed a round of the change.
+// checkCredentials connects to other hosts with the port's TLS settings and as the current user. It
+// returns an error if some host rejects these credentials and none accepts them. If the secrets are
+// changing, a single rejection is an error, because it means that the host missed a step of the
+// rotation.
 func checkCredentials(ctx context.Context, port *wire.Port, addresses []string, secretsChange bool) error {
 	results := make(chan error, len(addresses))
 	for _, address := range addresses {
 		go func() {
-			_, err := port.Dial(ctx, address, wire.RPC) // the port closes the connection
+			_, err := port.Dial(ctx, address, wire.RPC) // closing the port closes the connection
 			results <- err
 		}()
 	}
@@ -186,7 +201,8 @@ func checkCredentials(ctx context.Context, port *wire.Port, addresses []string, 
 	return refused
 }
 
-// closedListener is the listener of a port that only dials.
+// closedListener is a net.Listener that accepts nothing, for a port that only makes outgoing
+// connections.
 type closedListener struct{}
 
 func (closedListener) Accept() (net.Conn, error) { return nil, net.ErrClosed }

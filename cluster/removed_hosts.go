@@ -2,8 +2,8 @@ package cluster
 
 import "github.com/lockfs/lockfs/cluster/storage"
 
-// noteRemoved notes that the removal of a host was applied here. The connections of a host that
-// may return are ended, but not refused.
+// noteRemoved records that this host has applied another host's removal, and schedules its
+// connections to be closed. New connections from that host are refused unless mayReturn is set.
 func (h *localHost) noteRemoved(id string, mayReturn bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -13,15 +13,16 @@ func (h *localHost) noteRemoved(id string, mayReturn bool) {
 	h.hostsToDrop = append(h.hostsToDrop, id)
 }
 
-// noteListed notes that a host was put on the list of hosts. It no longer counts as removed.
+// noteListed records that a host was added to the host list, so that it no longer counts as
+// removed.
 func (h *localHost) noteListed(id string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.removed, id)
 }
 
-// isRemoved reports whether the removal of a host was applied here. Removals before the snapshot
-// that this host started from are not known.
+// isRemoved reports whether this host has applied the removal of the given host. It does not know
+// about removals that precede the snapshot from which this host started.
 func (h *localHost) isRemoved(id string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -48,7 +49,7 @@ func (h *localHost) stopAsRemoved() {
 	}
 }
 
-// errNoLongerMember returns the error with which a former member does not start, or stops.
+// errNoLongerMember returns the error with which a former member stops, or refuses to start.
 func errNoLongerMember(id storage.Identity) error {
 	if id.ReplacedBy != "" {
 		return &kindError{ErrReplaced, id.RemovedText()}

@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// replica is this host's copy of the log and of the state, with raft and all else that an entry
-// passes on its way there. Node.Start sets the fields of the first group.
+// replica is this host's copy of the log and the state, together with raft and the other stages
+// that an entry passes through. Node.Start sets the first group of fields.
 type replica struct {
 	*localHost
 
@@ -34,19 +34,18 @@ type replica struct {
 	committed        atomic.Uint64              // see replication.FeedSender.Committed
 }
 
-// view returns the state as applied here.
+// view returns the state as this host has applied it so far.
 func (r *replica) view() *state.View { return r.machine.View() }
 
-// stateIndex returns the last entry that changed this host's state.
+// stateIndex returns the index of the last entry that changed this host's state.
 func (r *replica) stateIndex() uint64 { return r.view().Index() }
 
-// leaderIndex returns the last entry that is known to have changed the leader's state.
+// leaderIndex returns the index of the last entry known to have changed the leader's state.
 func (r *replica) leaderIndex() uint64 { return max(r.stateIndex(), r.router.LeaderIndex()) }
 
-// leader returns the leader as this host knows it.
 func (r *replica) leader() raftadapter.Leader { return r.raft.Leader() }
 
-// logEnd is the last entry of a log.
+// logEnd identifies the last entry of a log.
 type logEnd struct{ term, index uint64 }
 
 // logEnd returns the last entry of this host's log, or of its snapshot if that is newer.
@@ -55,9 +54,9 @@ func (r *replica) logEnd() (end logEnd) {
 	return end
 }
 
-// proposeAndWait proposes a command as the leader and waits until it is applied, or until the
-// leadership ends. The caller cannot give up earlier: the next change of the members would then be
-// decided by a state that lacks this command.
+// proposeAndWait proposes a command as the leader, and waits until it is applied or leadership
+// ends. It takes no context on purpose: if the caller gave up early, the next membership change
+// would be based on a state that lacks this command.
 func (r *replica) proposeAndWait(c *statepb.Command) error {
 	done := make(chan error, 1)
 	if err := r.router.ProposeAsLeader(state.EncodeEntry([]*statepb.Command{c}), func(err error) { done <- err }); err != nil {
@@ -71,7 +70,7 @@ func (r *replica) proposeAndWait(c *statepb.Command) error {
 	}
 }
 
-// explainProposalError adds to an error of raft that the disk is full, if it is.
+// explainProposalError wraps a raft error in storage.ErrNoSpace if the disk is full.
 func (r *replica) explainProposalError(err error) error {
 	if r.data.FullError() != nil {
 		return fmt.Errorf("%w: %w", storage.ErrNoSpace, err)
@@ -79,9 +78,9 @@ func (r *replica) explainProposalError(err error) error {
 	return err
 }
 
-// leaseHolder is the interface of a Host that calls Renew.
+// leaseHolder must be implemented by a Host that calls Node.Renew.
 type leaseHolder interface {
-	// RenewLease lets the lease of a session count from a stamp.
+	// RenewLease extends the session's lease, measured from the stamp that was passed to Renew.
 	RenewLease(session uint64, stamp int64)
 }
 
@@ -112,5 +111,5 @@ func (r *replica) entriesAfter(index, last uint64) (list []Entry, err error) {
 	return list, nil
 }
 
-// errCompacted says that a snapshot has replaced entries that were asked for.
+// errCompacted means that the requested entries have been compacted into a snapshot.
 var errCompacted = errors.New("a snapshot has replaced them")

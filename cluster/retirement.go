@@ -6,12 +6,12 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// retireIfReplaced stops this host for good if it has dialed one of its own members, and the answer
-// came from a cluster that was restored to replace this one. Both clusters would otherwise grant
-// the same locks.
+// retireIfReplaced permanently stops this host if it dialed a member's address and reached a
+// cluster that was restored from a snapshot to replace this one. Otherwise both clusters would
+// grant the same locks.
 //
-// Only the addresses of members count. Whoever restored a snapshot elsewhere cannot retire a
-// cluster by calling it, or by appearing in its gossip.
+// Only members' addresses count, so someone who restores a snapshot elsewhere cannot retire a
+// cluster by connecting to it or by appearing in its gossip.
 func (n *Node) retireIfReplaced(address, cluster string) {
 	if !storage.Replaces(cluster, n.Identity().Cluster) || n.Err() != nil {
 		return
@@ -20,7 +20,7 @@ func (n *Node) retireIfReplaced(address, cluster string) {
 		return
 	}
 
-	// Left keeps older versions from starting, too.
+	// Setting Left prevents older versions, which ignore ReplacedBy, from starting too.
 	if err := n.data.UpdateIdentity(func(id *storage.Identity) { id.Left, id.ReplacedBy = true, cluster }); err != nil {
 		n.log.Warn("cannot record that this host's cluster was replaced", "err", err)
 	}

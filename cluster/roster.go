@@ -13,27 +13,27 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// roster knows which hosts there are, from the state, raft's configuration and gossip. It connects
-// to them, and describes this host to them. It does not change the members.
+// roster knows which hosts exist, from the replicated state, the Raft configuration and gossip. It
+// connects to them and describes this host to them, but never changes the membership.
 type roster struct {
 	*localHost
 	replica *replica
 	space   *diskSpace
 
 	port   *wire.Port               // set by Open
-	gossip *gossip.Gossip           // set by Open; nil: this host takes no part in gossip
+	gossip *gossip.Gossip           // set by Open; nil if gossip is disabled
 	book   *raftadapter.AddressBook // set by Start
 }
 
-// isMember reports whether a host is on the list or in raft's configuration.
+// isMember reports whether a host is on the state's host list or in the Raft configuration.
 func (r *roster) isMember(id string) bool {
 	_, listed := r.replica.view().Host(id)
 	_, configured := r.configuredServer(raft.ServerID(id))
 	return listed || configured
 }
 
-// members returns all members by ID: the hosts on the list, and those in raft's configuration, of
-// which only the ID may be known.
+// members returns all members by ID. A host that is in the Raft configuration but not on the
+// state's host list has its ID as its name.
 func (r *roster) members() map[string]state.Host {
 	members := map[string]state.Host{}
 	for _, s := range r.book.Configured() {
@@ -45,7 +45,7 @@ func (r *roster) members() map[string]state.Host {
 	return members
 }
 
-// configuredServer returns a host as raft's configuration has it.
+// configuredServer looks up a host in the Raft configuration.
 func (r *roster) configuredServer(id raft.ServerID) (s raft.Server, exists bool) {
 	for _, s := range r.book.Configured() {
 		if s.ID == id {
@@ -55,7 +55,7 @@ func (r *roster) configuredServer(id raft.ServerID) (s raft.Server, exists bool)
 	return raft.Server{}, false
 }
 
-// voters returns the hosts that have a vote.
+// voters returns the IDs of the voters in the Raft configuration.
 func (r *roster) voters() (all []raft.ServerID) {
 	for _, s := range r.book.Configured() {
 		if s.Suffrage == raft.Voter {
@@ -65,8 +65,8 @@ func (r *roster) voters() (all []raft.ServerID) {
 	return all
 }
 
-// mayBeRelayed reports whether a host is a member of the cluster even if it is outside raft's
-// configuration.
+// mayBeRelayed reports whether a host may follow a relay: it is on the host list, and the format
+// level supports relays.
 func (r *roster) mayBeRelayed(id string) bool {
 	view := r.replica.view()
 	_, listed := view.Host(id)
@@ -81,8 +81,8 @@ func (r *roster) nameOf(id raft.ServerID) string {
 	return string(id)
 }
 
-// idOf returns the ID of the host with this name. If there is none, the name may be an ID, and idOf
-// returns it.
+// idOf returns the ID of the named host. If no host has that name, it assumes that name is already
+// an ID and returns it unchanged.
 func (r *roster) idOf(name string) string {
 	if h, is := r.replica.view().HostByName(name); is {
 		return h.ID
@@ -90,7 +90,7 @@ func (r *roster) idOf(name string) string {
 	return name
 }
 
-// peer returns a host with its address.
+// peer returns a host's ID and most likely address, for sending to other hosts.
 func (r *roster) peer(id string) *clusterpb.Peer {
 	p := &clusterpb.Peer{Host: id, Address: r.book.AddressOf(id)}
 	if id == r.id() {
@@ -101,7 +101,7 @@ func (r *roster) peer(id string) *clusterpb.Peer {
 	return p
 }
 
-// hasSession reports whether a host has a session.
+// hasSession reports whether the host with the given ID has a session.
 func (r *roster) hasSession(id string) bool {
 	view := r.replica.view()
 	h, listed := view.Host(id)
@@ -118,7 +118,7 @@ func hasSession(view *state.View, name string) bool {
 	return false
 }
 
-// otherHosts returns what gossip knows of the other hosts.
+// otherHosts returns the other hosts that gossip knows about, or nil if gossip is disabled.
 func (r *roster) otherHosts() []gossip.Member {
 	if r.gossip == nil {
 		return nil
@@ -126,18 +126,20 @@ func (r *roster) otherHosts() []gossip.Member {
 	return r.gossip.Members()
 }
 
-// hostState returns the state of a host, from gossip and its session.
+// hostState returns whether a host appears to be alive, judging by gossip and by whether it has a
+// session. To check many hosts, use takeCensus.
 func (r *roster) hostState(id string) HostState { return r.takeCensus().hostState(id) }
 
-// isGone reports whether another host seems to be gone.
+// isGone reports whether a host has failed or stopped: gossip cannot reach it, and it has no
+// session.
 func (r *roster) isGone(id raft.ServerID) bool { return r.takeCensus().isGone(string(id)) }
 
-// connect connects to the host with an ID, wherever it is.
+// connect connects to the host with the given ID, trying all of its known addresses.
 func (r *roster) connect(ctx context.Context, id string) (*wire.Client, error) {
 	return r.port.ConnectHost(ctx, id, r.book.Addresses(id)...)
 }
 
-// statusTimeout limits the wait for the status of another member.
+// statusTimeout is the timeout for a Status RPC to another member.
 const statusTimeout = 3 * time.Second
 
 // fetchStatus asks another member for its status.
@@ -156,9 +158,9 @@ func (r *roster) requestStatus(ctx context.Context, id string, request *clusterp
 	return clusterpb.NewClusterClient(c).Status(ctx, request)
 }
 
-// probeHosts asks some hosts for their status, all at once. It leaves out this host. The returned
-// function waits for the result of one of the asked hosts, and reports whether that host has
-// answered.
+// probeHosts sends a Status RPC to each of the given hosts concurrently, skipping this host. The
+// returned function waits for one host's probe and reports whether that host responded. It must be
+// called only with hosts that were probed.
 func (r *roster) probeHosts(ids []raft.ServerID) (answers func(raft.ServerID) bool) {
 	type result struct {
 		done        chan struct{}

@@ -10,42 +10,44 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// service answers the calls of other hosts, as Node answers those of the daemon. A method that is
-// not in this file is beside the code that makes the call or does the work.
+// service implements the gRPC service that other hosts call. Methods that are not in this file are
+// next to the code that makes the call or does the work.
 type service struct {
 	clusterpb.UnimplementedClusterServer
 	node *Node
 }
 
-// serve starts to answer other hosts.
+// serve starts the gRPC server for other hosts.
 func (n *Node) serve() {
 	n.rpc = n.roster.port.NewServer()
 	clusterpb.RegisterClusterServer(n.rpc, &service{node: n})
 	l := n.roster.port.Listen(wire.RPC)
-	n.goroutines.Go(func() { _ = n.rpc.Serve(l) }) // it ends when Close stops the server
+	n.goroutines.Go(func() { _ = n.rpc.Serve(l) }) // returns when Close stops the server
 }
 
-// Forward takes the entries and renewals of a voter or a spare.
+// Forward receives entries and session renewals from a voter or a spare. It runs on the leader.
 func (s *service) Forward(stream clusterpb.Cluster_ForwardServer) error {
 	return s.node.leaderService.serveForward(stream)
 }
 
-// Follow sends the committed log to a host that follows this one.
+// Follow streams the committed log to a host that uses this one as its relay.
 func (s *service) Follow(req *clusterpb.FollowRequest, stream clusterpb.Cluster_FollowServer) error {
 	return s.node.relayService.sendLog(req, stream)
 }
 
-// Relay takes the entries and renewals of a host that follows this one.
+// Relay receives entries and session renewals from a host that uses this one as its relay.
 func (s *service) Relay(stream clusterpb.Cluster_RelayServer) error {
 	return s.node.relayService.receiveEntries(stream)
 }
 
-// Vacant answers the poll of a voter that misses the leader. Its name is fixed by the protocol.
+// Vacant handles the poll of a voter that has lost contact with the leader (see
+// elector.handlePoll). Its name is fixed by the protocol.
 func (s *service) Vacant(ctx context.Context, req *clusterpb.VacantRequest) (*clusterpb.VacantAnswer, error) {
 	return s.node.elector.handlePoll(ctx, req)
 }
 
-// Status returns the state of this host's part in the cluster.
+// Status returns this host's role, version and log position. It also exchanges state digests with
+// the leader (state_comparison.go).
 func (s *service) Status(ctx context.Context, req *clusterpb.StatusRequest) (*clusterpb.StatusAnswer, error) {
 	var digest *clusterpb.StateDigest
 	if from, _ := wire.PeerOf(ctx); s.node.checkMember(ctx) == nil {
@@ -62,7 +64,7 @@ func (s *service) Status(ctx context.Context, req *clusterpb.StatusRequest) (*cl
 	}, nil
 }
 
-// Prepare moves the log of this host to disk, so that it may get a vote.
+// Prepare moves this host's log to disk, so that the leader can promote it to voter.
 func (s *service) Prepare(ctx context.Context, req *clusterpb.PrepareRequest) (*clusterpb.PrepareAnswer, error) {
 	if err := s.node.checkMember(ctx); err != nil {
 		return nil, err

@@ -7,18 +7,20 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// closeTimeout bounds how long Close waits for operations under way. Only a disk that hangs needs
-// so long.
+// closeTimeout limits how long Close waits for operations in progress. Only a hung disk takes this
+// long.
 const closeTimeout = 5 * time.Second
 
-// Close ends the node. Waiting entries fail with replication.ErrClosed, and the outcomes of those
-// that raft has are reported. The host stays a member of the cluster and keeps its session, unless
-// the caller has ended that before.
+// Close shuts down the node. Queued entries fail with replication.ErrClosed, and entries that raft
+// already has get their results. The host remains a member of the cluster, and keeps its session
+// unless the caller closed it first.
 func (n *Node) Close() error {
 	r, roster := n.replica, n.roster
 	if wasClosed := n.markClosed(); wasClosed {
 		return nil
 	}
+
+	// Do everything that needs the other hosts while the connections are still open.
 	if r.raft != nil {
 		if !n.isReloading.Load() {
 			n.lingerForQuorum()
@@ -31,6 +33,7 @@ func (n *Node) Close() error {
 	if roster.gossip != nil && n.Err() == nil && !n.isReloading.Load() {
 		roster.gossip.Leave()
 	}
+
 	close(n.stop)
 	n.hostCaller.idleClients.close()
 	if roster.gossip != nil {
@@ -38,21 +41,24 @@ func (n *Node) Close() error {
 			n.log.Debug("gossip", "err", err)
 		}
 	}
+
 	if r.raft != nil {
 		if !finishesWithin(closeTimeout, r.router.Close) {
 			n.log.Warn("the disk does not answer: stopping anyway", "dir", n.config.Dir)
 		}
 		shutdown := r.raft.Shutdown(closeTimeout)
 		r.trans.Close()
-		roster.port.Close() // ends every wait for another host
+		roster.port.Close() // unblocks everything that is waiting for another host
 		n.rpc.Stop()
 		r.hints.Close()
-		if !finishesWithin(closeTimeout, func() { _ = shutdown.Error() }) { // it is always nil
+		// the error is always nil
+		if !finishesWithin(closeTimeout, func() { _ = shutdown.Error() }) {
 			return fmt.Errorf("lockfs: close %s: the disk does not answer", n.config.Dir)
 		}
 		n.goroutines.Wait()
 		r.markStop()
 	}
+
 	if n.Err() == nil {
 		if err := n.data.MarkStopped(); err != nil {
 			n.log.Warn("cannot record the clean stop", "err", err)
@@ -84,19 +90,19 @@ func finishesWithin(d time.Duration, f func()) bool {
 	}
 }
 
-// maxLinger limits how long a stopping host stays because the other hosts need it. A leader or a
-// relay stays for lastEndDelay after the last other host has ended its session, so that the other
-// host learns of that commit.
+// maxLinger limits how long a stopping host lingers because other hosts need it. A leader or relay
+// stays for another finalCommitDelay after the last other host has closed its session, so that this
+// commit still reaches that host.
 const (
 	maxLinger        = time.Second
 	finalCommitDelay = 100 * time.Millisecond
 )
 
-// lingerForQuorum waits for a moment if the other voters with a session would be no majority without
-// this host. Often all hosts are stopped at once, and the others have yet to end their sessions.
-// The log puts the ends of the sessions into one order, so all hosts agree on which of them must
-// stay. A relay stays likewise, because its followers would otherwise go from one stopping host to
-// the next.
+// lingerForQuorum delays shutdown briefly if the other voters that have a session would lose their
+// quorum without this host. All hosts are often stopped at the same time, and the others may still
+// have to close their sessions. The log orders those closes, so all hosts agree on which of them
+// must stay. A relay lingers too, because its followers would otherwise hop from one stopping host
+// to the next.
 func (n *Node) lingerForQuorum() {
 	for late := time.After(maxLinger); n.Err() == nil; {
 		needed, othersHaveSessions := n.isNeededForQuorum()
@@ -118,8 +124,8 @@ func (n *Node) lingerForQuorum() {
 	}
 }
 
-// isNeededForQuorum reports whether this host has a vote without which the voters with a session
-// have no quorum, and whether any other host has a session.
+// isNeededForQuorum reports whether this host is a voter without which the voters that still have a
+// session are not a majority. It also reports whether any other host has a session.
 func (n *Node) isNeededForQuorum() (needed, othersHaveSessions bool) {
 	voters, withSession, isVoter := 0, 0, false
 	for _, s := range n.roster.book.Configured() {
@@ -133,6 +139,7 @@ func (n *Node) isNeededForQuorum() (needed, othersHaveSessions bool) {
 		}
 	}
 	needed = isVoter && voters > 1 && withSession <= voters/2
+
 	view := n.replica.view()
 	for s := range view.Sessions() {
 		if h, listed := view.HostByName(s.Host); listed && h.ID != n.id() {

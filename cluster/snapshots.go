@@ -8,11 +8,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshotRetry is the pause after a snapshot that failed, for example because the disk is full.
+// snapshotRetry is the delay before retrying a failed snapshot, for example on a full disk.
 const snapshotRetry = 10 * time.Second
 
-// takeSnapshots is the goroutine that takes snapshots when the log has grown enough. Taking the
-// state needs no time; it is written while entries are applied.
+// takeSnapshots is the goroutine that takes a snapshot whenever the log has grown enough. Capturing
+// the state is instantaneous, and entries continue to be applied while it is written.
 func (r *replica) takeSnapshots() {
 	for {
 		select {
@@ -23,10 +23,12 @@ func (r *replica) takeSnapshots() {
 			continue
 		case <-r.data.SnapshotWanted():
 		}
+
 		err := r.takeSnapshot()
 		if err == nil || errors.Is(err, raft.ErrRaftShutdown) {
 			continue
 		}
+
 		r.log.Warn("no snapshot could be taken; the log grows until one can", "dir", r.config.Dir, "err", err)
 		select {
 		case <-r.stop:
@@ -37,8 +39,8 @@ func (r *replica) takeSnapshots() {
 	}
 }
 
-// Snapshot writes a snapshot and drops the log's entries before it, except for some that followers
-// may need.
+// Snapshot writes a snapshot and compacts the log, keeping some trailing entries that followers may
+// need.
 func (n *Node) Snapshot() error { return n.replica.takeSnapshot() }
 
 func (r *replica) takeSnapshot() error {
@@ -53,19 +55,19 @@ func (r *replica) takeSnapshot() error {
 	})
 }
 
-// disconnectLeader breaks the connections with the leader or the relay, whose snapshot is not to
-// continue.
+// disconnectLeader aborts an incoming snapshot by closing the connections to its sender, which is
+// this host's relay or else the leader.
 func (n *Node) disconnectLeader(reason string) {
 	n.disconnect(cmp.Or(raft.ServerID(n.relayState.relayID()), n.replica.trans.Leader().ID), reason)
 }
 
-// disconnect breaks the connections with a host whose snapshot is not to continue.
+// disconnect aborts an incoming snapshot by closing the connections to its sender.
 func (n *Node) disconnect(sender raft.ServerID, reason string) {
 	n.rateLog.Warn("snapshot "+reason, "the transfer of the leader's snapshot was interrupted", "from", n.roster.nameOf(sender), "reason", reason)
 	n.roster.port.Drop(string(sender))
 }
 
-// setTrailingLogs sets how many entries the next snapshot leaves in the log before it.
+// setTrailingLogs sets how many entries the log keeps before the next snapshot's index.
 func (r *replica) setTrailingLogs(entries uint64) error {
 	return r.raft.ReloadConfig(raft.ReloadableConfig{
 		TrailingLogs: entries, SnapshotInterval: 24 * time.Hour, SnapshotThreshold: 1 << 62,

@@ -8,19 +8,20 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A spare is a host in raft's configuration that has no vote. It is a root of the tree of relays,
-// and the first choice for a free vote. Once the format level has relays, the leader keeps the
-// configuration at Config.Voters and Config.Spares hosts. So its work, and that of an election,
-// does not grow with the cluster.
+// A spare is a nonvoter in the Raft configuration. It is a root of the relay tree, and the first
+// choice when a voter is needed. Once the format level supports relays, the leader keeps the
+// configuration at Config.Voters plus Config.Spares hosts, so neither the leader's work nor the
+// cost of an election grows with the cluster.
 
-// rootCount returns how many hosts should be in raft's configuration.
+// rootCount returns the target size of the Raft configuration: the voters plus the spares.
 func (c Config) rootCount() int { return c.Voters + max(c.Spares, 0) }
 
-// chooseSpares decides on the next change of the spares. If raft's configuration has too many
-// hosts, it returns the spare that should leave it. Otherwise it may return relayed hosts, the best
-// one first, of which one should become a spare. A spare that is gone or must never vote is
-// replaced if there is a better host. The better host is added first, and a later call returns the
-// surplus spare.
+// chooseSpares decides on the next change to the spares. If the Raft configuration is too large, it
+// returns the spare to remove as surplus. Otherwise next may list relayed hosts, best first, one of
+// which should become a spare.
+//
+// A spare that is gone or has VoteNever is replaced if a better host is available. The replacement
+// is added first, and a later call returns the old spare as surplus.
 func chooseSpares(hosts []memberInfo, rootCount int) (surplus raft.ServerID, next []memberInfo) {
 	countZones(hosts)
 	var worst memberInfo
@@ -38,9 +39,11 @@ func chooseSpares(hosts []memberInfo, rootCount int) (surplus raft.ServerID, nex
 		}
 		isReplaceable = isReplaceable || !h.isVoter && h.isGone
 	}
+
 	if roots > rootCount {
 		return worst.id, nil
 	}
+
 	slices.SortStableFunc(next, compareVoterFitness)
 	switch {
 	case roots < rootCount, isReplaceable:
@@ -51,17 +54,20 @@ func chooseSpares(hosts []memberInfo, rootCount int) (surplus raft.ServerID, nex
 	return "", nil
 }
 
-// reviewSpares makes the next change of the spares, if one is due. It reports whether one was.
+// reviewSpares makes the next change to the spares, if one is needed, and reports whether it
+// attempted one.
 func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []memberInfo) (again bool) {
 	m := v.membership
 	if !m.replica.view().HasRelays() || m.isLeaving.Load() {
 		return false
 	}
+
 	surplus, next := chooseSpares(hosts, m.config.rootCount())
 	if surplus != "" {
 		v.report("cannot let a spare follow a relay", m.dismissSpare(ctx, surplus))
 		return true
 	}
+
 	for _, h := range next {
 		err := m.addSpare(ctx, h.id)
 		v.report("cannot make a host a spare yet", err)
@@ -72,7 +78,7 @@ func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []memberInfo) (ag
 	return len(next) > 0
 }
 
-// addSpare takes a relayed host into raft's configuration, if the leader can reach it.
+// addSpare adds a relayed host to the Raft configuration, provided that the leader can reach it.
 func (m *membership) addSpare(ctx context.Context, id raft.ServerID) error {
 	if _, err := m.roster.fetchStatus(ctx, string(id)); err != nil {
 		return err
@@ -85,8 +91,8 @@ func (m *membership) addSpare(ctx context.Context, id raft.ServerID) error {
 	return m.addSpareLocked(id)
 }
 
-// addSpareLocked is addSpare for a caller that has begun a change of the members. It does nothing
-// for a host in the configuration.
+// addSpareLocked adds a member to the Raft configuration as a spare, unless it is already there.
+// The caller must have called startMemberChange.
 func (m *membership) addSpareLocked(id raft.ServerID) error {
 	if _, configured := m.roster.configuredServer(id); configured {
 		return nil
@@ -102,13 +108,15 @@ func (m *membership) addSpareLocked(id raft.ServerID) error {
 	return nil
 }
 
-// dismissSpare takes a spare out of raft's configuration. It stays a member of the cluster.
+// dismissSpare removes a spare from the Raft configuration. The host remains a member, and follows
+// a relay instead.
 func (m *membership) dismissSpare(ctx context.Context, id raft.ServerID) error {
 	done, err := m.startMemberChange(ctx)
 	if err != nil {
 		return err
 	}
 	defer done()
+
 	if s, configured := m.roster.configuredServer(id); !configured || s.Suffrage == raft.Voter ||
 		!m.roster.mayBeRelayed(string(id)) {
 		return nil
@@ -116,8 +124,9 @@ func (m *membership) dismissSpare(ctx context.Context, id raft.ServerID) error {
 	if err := m.replica.raft.Await(m.replica.raft.RemoveServer(id, 0, 0)); err != nil {
 		return explainChangeError(err)
 	}
-	// raft may not tell the host of the change. Its next link is refused, so it announces itself
-	// and learns of it.
+
+	// Raft may never tell the host about the change, so cancel its stream. Its attempt to reconnect
+	// is refused, which makes it announce itself and learn that it needs a relay.
 	m.forwardStreams.cancel(string(id))
 	m.log.Info("a host is no longer a spare, and follows a relay", "host", m.roster.nameOf(id))
 	return nil

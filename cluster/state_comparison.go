@@ -15,39 +15,42 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// All hosts apply the same log, so their states must be equal. A fault of the program or of a
-// machine can break that, and the hosts may then grant the same lock. So the leader compares:
+// All hosts apply the same log, so their states must be identical. A bug or a hardware failure can
+// break that, and two hosts might then grant the same lock. The leader therefore compares digests:
 //
-//	leader: "hash the state at entry N", which is still to come ──► each host keeps that view,
-//	                                                                and hashes it in the background
-//	leader, a period later: "my digest at N is D" ────────────────► both sides compare
+//	leader: "hash the state at future entry N" ──► each host captures that view, and hashes it
+//	                                               in the background
+//	leader, one period later: "my digest at N is D" ──► both sides compare
 //
-// A host without a digest of that entry is not compared. It may have an older version, or may have
-// started or read a snapshot in between. No host stops at a difference, since the majority may be
-// the side with the fault.
+// A host that has no digest for that entry is skipped; it may run an older version, or may have
+// restarted or installed a snapshot in between. A mismatch is logged but stops no host, because it
+// may be the majority that is wrong.
 
 const (
 	comparePeriod = time.Minute // the default of Config.comparePeriod
-	// The period is at least so many times as long as hashing takes, which grows with the tree.
+	// The period is at least periodsPerHash times the duration of hashing, which grows with the
+	// tree.
 	periodsPerHash   = 100
-	maxComparedHosts = 64 // in one round; the others follow in the next ones
+	maxComparedHosts = 64 // per round; the remaining hosts are compared in later rounds
 )
 
-// stateComparer compares the state of this host with those of others.
+// stateComparer compares digests of this host's state with those of other hosts, to detect
+// divergence.
 type stateComparer struct {
 	*localHost
 	replica *replica
 	roster  *roster
 
-	hasChanged atomic.Bool  // an entry did more than to renew sessions
-	hashTime   atomic.Int64 // of the last digest
+	hasChanged atomic.Bool  // an entry did something other than renew sessions
+	hashTime   atomic.Int64 // how long the last digest took, in ns
 
 	mu           sync.Mutex
-	digest       *clusterpb.StateDigest // the last one of this host, or nil
-	divergentIDs map[string]bool        // IDs of the hosts whose last digest was another one
+	digest       *clusterpb.StateDigest // this host's latest digest, or nil
+	divergentIDs map[string]bool        // hosts whose latest digest differed from ours
 }
 
-// noteChanges is called with the changes of all entries.
+// noteChanges records whether applied entries did anything but renew sessions. An idle cluster is
+// not compared again.
 func (c *stateComparer) noteChanges(changes []state.Change) {
 	for i := 0; i < len(changes) && !c.hasChanged.Load(); i++ {
 		if kind := changes[i].Kind; kind != state.SessionRenewed && kind != state.BatchRenewed {
@@ -56,7 +59,8 @@ func (c *stateComparer) noteChanges(changes []state.Change) {
 	}
 }
 
-// hash hashes a view in the background. The goroutine that applies entries calls it.
+// hash computes the digest of view in the background. It is called by the goroutine that applies
+// entries.
 func (c *stateComparer) hash(view *state.View) {
 	go func() {
 		began := time.Now()
@@ -74,7 +78,7 @@ func (c *stateComparer) lastDigest() *clusterpb.StateDigest {
 	return c.digest
 }
 
-// compareStates is the goroutine that makes the rounds while this host leads.
+// compareStates is the goroutine that runs comparison rounds while this host is the leader.
 func (c *stateComparer) compareStates() {
 	for !c.isStopped() {
 		l, changed := c.replica.leadership.get()
@@ -88,11 +92,12 @@ func (c *stateComparer) compareStates() {
 	}
 }
 
-// compareAsLeader compares with all hosts, and again after each change, until the leadership ends.
+// compareAsLeader compares the leader's state with that of every host, and repeats this whenever
+// the state has changed, until leadership l ends.
 func (c *stateComparer) compareAsLeader(l *leadership) {
 	c.hasChanged.Store(true)
 	var due []string // the hosts that are still to be compared
-	var named uint64 // the entry of the present round; 0: there is no round
+	var named uint64 // index to hash in the current round; 0 if no round is in progress
 	for before := c.replica.logEnd().index; ; {
 		period := max(c.config.comparePeriod, periodsPerHash*time.Duration(c.hashTime.Load()))
 		select {
@@ -102,15 +107,19 @@ func (c *stateComparer) compareAsLeader(l *leadership) {
 		case <-c.stop:
 			return
 		}
+
 		if own := c.lastDigest(); named != 0 && own.GetIndex() >= named {
 			due = c.queryNextHosts(due, &clusterpb.StatusRequest{Digest: own})
 		}
 		if len(due) == 0 && c.hasChanged.Swap(false) {
 			due = slices.DeleteFunc(slices.Sorted(maps.Keys(c.roster.members())), func(id string) bool { return id == c.id() })
 		}
+
 		last := c.replica.logEnd().index
 		if named = 0; len(due) > 0 {
-			named = last + 2 + (last-before)/20 // at the present rate the hosts have some seconds to learn of it
+			// Choose an index that, at the current rate, leaves the hosts a few seconds to get the
+			// request.
+			named = last + 2 + (last-before)/20
 			c.replica.machine.CaptureViewAt(named)
 			c.queryNextHosts(due, &clusterpb.StatusRequest{HashAt: named})
 		}
@@ -118,7 +127,8 @@ func (c *stateComparer) compareAsLeader(l *leadership) {
 	}
 }
 
-// queryNextHosts sends a request to the hosts of the present round, and returns the other hosts.
+// queryNextHosts sends request to the first maxComparedHosts hosts in due, compares their digests
+// if the request has one, and returns the remaining hosts.
 func (c *stateComparer) queryNextHosts(due []string, request *clusterpb.StatusRequest) (rest []string) {
 	var calls sync.WaitGroup
 	round := min(len(due), maxComparedHosts)
@@ -133,7 +143,8 @@ func (c *stateComparer) queryNextHosts(due []string, request *clusterpb.StatusRe
 	return due[round:]
 }
 
-// handleDigestRequest does what the leader asks in a request for the status, and returns this host's digest.
+// handleDigestRequest handles the comparison fields of the leader's Status request: it schedules a
+// digest or compares one. It returns this host's latest digest.
 func (c *stateComparer) handleDigestRequest(leader string, request *clusterpb.StatusRequest) *clusterpb.StateDigest {
 	if request.HashAt > c.replica.stateIndex() {
 		c.replica.machine.CaptureViewAt(request.HashAt)
@@ -142,12 +153,14 @@ func (c *stateComparer) handleDigestRequest(leader string, request *clusterpb.St
 	if c.compare(leader, own, request.Digest) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		maps.DeleteFunc(c.divergentIDs, func(id string, _ bool) bool { return id != leader }) // from earlier leaderships
+		// Forget mismatches that were found under earlier leaders.
+		maps.DeleteFunc(c.divergentIDs, func(id string, _ bool) bool { return id != leader })
 	}
 	return own
 }
 
-// compare records whether another host has the same state, and reports whether it can tell.
+// compare records whether the given host's digest matches ours, and logs an error if not. It
+// returns false if the digests cannot be compared, because one is missing or their indexes differ.
 func (c *stateComparer) compare(id string, own, other *clusterpb.StateDigest) bool {
 	if own == nil || other == nil || own.Index != other.Index {
 		return false
@@ -158,6 +171,7 @@ func (c *stateComparer) compare(id string, own, other *clusterpb.StateDigest) bo
 			"from the others with lockfs leave, let it join again with --reset, and report this bug",
 			"host", c.roster.nameOf(raft.ServerID(id)), "entry", own.Index)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.divergentIDs, id)

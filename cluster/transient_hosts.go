@@ -13,32 +13,32 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A transient host is disposable. The leader removes it for its absence when it has had no session
-// for a while, or when it has none and another host brings its name. Unlike any other removal, that
-// is not final: the host keeps its ID and its data, and its next announcement puts it back on the
-// list. So the daemon of a laptop that wakes up keeps running.
+// A transient host is disposable. The leader removes it as absent when it has had no session for a
+// while, or when it has no session and another host wants its name. Unlike other removals, this one
+// is not final: the host keeps its ID and data, and its next announcement puts it back on the host
+// list. The daemon on a laptop therefore keeps running after it wakes up.
 //
-// A host that is not on the list is admitted again only if it knows that it was listed as transient
-// (storage.Identity), and the state does not remember that it left or that an operator removed it
+// A former member is readmitted only if it recorded that it was listed as transient
+// (storage.Identity), and the state has no record that it left or that an operator removed it
 // (state.View.IsDismissed).
 
 const (
-	// absenceFactor is how long a transient host stays a member without a session, in multiples of
-	// Config.goneAfter: ten minutes.
+	// absenceFactor is how long a transient host remains a member without a session, in multiples
+	// of Config.goneAfter. By default, that is ten minutes.
 	absenceFactor = 10
 	// maxRemovalsPerReview keeps a large scale-in from delaying the review of the voters.
 	maxRemovalsPerReview = 64
 )
 
-// absenceReviewer removes the transient hosts that have been absent for too long, during one
-// leadership.
+// absenceReviewer removes transient hosts that have been absent for too long. It runs on the
+// leader, and its timers restart with each leadership.
 type absenceReviewer struct {
 	membership  *membership
 	absentSince conditionTimes // transient hosts without a session
 }
 
-// review removes the hosts that are due. It reports whether to review again soon, even without
-// news.
+// review removes the transient hosts that have been absent for too long. It reports whether it
+// should be called again soon, even if nothing changes.
 func (r *absenceReviewer) review() (again bool) {
 	m := r.membership
 	view := m.replica.view()
@@ -47,6 +47,7 @@ func (r *absenceReviewer) review() (again bool) {
 		hasSession[s.Host] = true
 	}
 	maps.DeleteFunc(r.absentSince, func(id raft.ServerID, _ time.Time) bool { _, listed := view.Host(string(id)); return !listed })
+
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
 	removals := 0
@@ -55,8 +56,9 @@ func (r *absenceReviewer) review() (again bool) {
 		if !r.absentSince.hasLasted(id, h.Transient && !hasSession[h.Name], absenceFactor*m.config.goneAfter) || removals == maxRemovalsPerReview {
 			continue
 		}
+
 		removals++
-		delete(r.absentSince, id) // if it must stay, its time starts again
+		delete(r.absentSince, id) // if the host cannot be removed, its timer restarts
 		done, err := m.startMemberChange(ctx)
 		if err == nil {
 			_, err = m.removeIfAbsentLocked(h.ID)
@@ -70,8 +72,8 @@ func (r *absenceReviewer) review() (again bool) {
 	return len(r.absentSince) > 0 || removals > 0
 }
 
-// removeIfAbsentLocked removes a transient host, unless it has a session or has left locks that it
-// may return for. The caller has begun a change of the members.
+// removeIfAbsentLocked removes a transient host, unless it has a session or has orphan locks that
+// it may come back to reclaim. The caller must have called startMemberChange.
 func (m *membership) removeIfAbsentLocked(id string) (isRemoved bool, err error) {
 	view := m.replica.view()
 	h, _ := view.Host(id)
@@ -85,8 +87,9 @@ func (m *membership) removeIfAbsentLocked(id string) (isRemoved bool, err error)
 	return true, nil
 }
 
-// freeName removes the transient host whose name a request brings, if it is absent. It returns the
-// reason if that host must stay. The caller has begun a change of the members.
+// freeName makes the requested name available if an absent transient host has it, by removing that
+// host. It returns a refusal if the transient host cannot be removed. The caller must have called
+// startMemberChange.
 func (m *membership) freeName(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.Error {
 	view := m.replica.view()
 	h, _ := view.HostByName(req.Name)
@@ -100,6 +103,7 @@ func (m *membership) freeName(ctx context.Context, req *clusterpb.AdmitRequest) 
 	case m.roster.hostState(h.ID) == StateAlive && m.config.isRunningAt(ctx, m.roster.port, h.ID, h.Address):
 		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "%s", describeTakenName(h.Name, h.Address))
 	}
+
 	switch isRemoved, err := m.removeIfAbsentLocked(h.ID); {
 	case err != nil:
 		return replication.EncodeError(err)
@@ -115,7 +119,8 @@ func (m *membership) mayRejoin(req *clusterpb.AdmitRequest) bool {
 	return req.WasTransient && !m.replica.view().IsDismissed(req.Host)
 }
 
-// noteTransience records whether the leader has listed this host as transient.
+// noteTransience saves whether the leader has listed this host as transient, which decides whether
+// it may rejoin after being removed as absent.
 func (an *announcer) noteTransience(a *clusterpb.AdmitAnswer) {
 	if an.config.Transient && !a.Transient {
 		an.rateLog.Warn("transient", "until the cluster has format level 5, --transient only means --vote never; see lockfs upgrade")

@@ -2,15 +2,16 @@ package cluster
 
 import "time"
 
-// A leader sends raft's messages over connections that it makes, and the other hosts send their
-// entries and renewals over connections that they make. So a leader behind a firewall that lets
-// nothing in would keep its followers, and serve none of them.
+// The leader sends Raft messages over connections that it opens, while the other hosts send their
+// entries and renewals over connections that they open. A leader behind a firewall that blocks
+// incoming connections would therefore stay in office, yet serve none of its followers.
 
-// unreachableTimeout is how long a leader goes on while the voters with a link to it are no majority.
+// unreachableTimeout is how long a leader stays in office while fewer than a majority of the voters
+// are connected to it.
 const unreachableTimeout = 4 * time.Second
 
-// yieldIfUnreachable makes another voter the leader whenever too few have had a link to this host for
-// unreachedLimit. It returns when the leadership is over.
+// yieldIfUnreachable transfers leadership whenever fewer than a majority of the voters have been
+// connected to this host for unreachableTimeout. It returns when leadership l ends.
 func (k *leadershipManager) yieldIfUnreachable(l *leadership) {
 	for reached := time.Now(); k.sleepWhileLeading(l, unreachableTimeout/4); {
 		switch {

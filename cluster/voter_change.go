@@ -12,11 +12,11 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 )
 
-// maxLagForVote is how many entries a host may be behind when it gets a vote. From then on commits
-// may wait for it.
+// maxLagForVote is how many entries a host may lag behind and still be promoted. Once it is a
+// voter, commits may have to wait for it.
 const maxLagForVote = 256
 
-// promote gives a host a vote, if it has caught up and its log is on disk.
+// promote makes a host a voter, provided that it has caught up and has moved its log to disk.
 func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	index := m.replica.stateIndex()
 	c, err := m.roster.connect(ctx, string(id))
@@ -25,6 +25,7 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	}
 	defer c.Close()
 	client := clusterpb.NewClusterClient(c)
+
 	st, err := client.Status(ctx, &clusterpb.StatusRequest{})
 	if err != nil {
 		return err
@@ -32,6 +33,9 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	if st.Applied == 0 || st.Applied+maxLagForVote < index {
 		return fmt.Errorf("host %s has applied entry %d of %d", st.Name, st.Applied, index)
 	}
+
+	// The log must be on disk before the promotion, because a voter's acknowledgements count toward
+	// commits.
 	p, err := client.Prepare(ctx, &clusterpb.PrepareRequest{Host: string(id)})
 	switch {
 	case err != nil:
@@ -41,6 +45,7 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	case !p.Durable:
 		return fmt.Errorf("host %s does not keep its log on disk", st.Name)
 	}
+
 	done, err := m.startMemberChange(ctx)
 	if err != nil {
 		return err
@@ -54,6 +59,7 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	if !configured || !listed {
 		return fmt.Errorf("host %s is no longer a member", st.Name)
 	}
+
 	if !m.replica.raft.AwaitWriters(1, []raft.ServerID{id}, writerTimeout) {
 		return m.explainMissingWriters(fmt.Errorf("host %s does not store entries", st.Name))
 	}
@@ -61,6 +67,7 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 		return explainChangeError(err)
 	}
 	m.log.Info("gave a host a vote", "host", st.Name)
+
 	if !h.Durable {
 		h.Durable = true
 		return m.registerHost(h)
@@ -68,19 +75,21 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	return nil
 }
 
-// minLeadership is how long a host leads before it gives up its own vote. The previous leader may
-// have transferred the leadership in order to leave the cluster. Without this wait, it would get
-// the leadership back before it has asked to be removed.
+// minLeadership is how long a new leader waits before it gives leadership away in order to be
+// demoted. The previous leader may have transferred leadership so that it can leave the cluster.
+// Without this delay, it would get leadership back before it could ask to be removed.
 const minLeadership = 2 * time.Second
 
-// demote takes the vote of a host, if the other live voters are a quorum.
+// demote turns a voter into a nonvoter, provided that the remaining live voters form a quorum. If
+// the voter is this host, it transfers leadership instead.
 func (m *membership) demote(ctx context.Context, id raft.ServerID) error {
-	if string(id) == m.id() { // the next leader takes its vote
+	if string(id) == m.id() { // the next leader will demote this host
 		if l, _ := m.replica.leadership.get(); l != nil && time.Since(l.startedAt) >= minLeadership {
 			m.leadershipManager.transferLeadership()
 		}
 		return nil
 	}
+
 	done, err := m.startMemberChange(ctx)
 	if err != nil {
 		return err
@@ -89,6 +98,7 @@ func (m *membership) demote(ctx context.Context, id raft.ServerID) error {
 	if err := m.demoteLocked(id); err != nil {
 		return err
 	}
+
 	if m.roster.isGone(id) {
 		m.log.Warn("removed the vote of a host that is down", "host", m.roster.nameOf(id))
 	} else {
@@ -97,8 +107,8 @@ func (m *membership) demote(ctx context.Context, id raft.ServerID) error {
 	return nil
 }
 
-// demoteLocked takes the vote of another host, if it has one. The caller has begun a change of the
-// members.
+// demoteLocked demotes another host if it is a voter. The caller must have called
+// startMemberChange.
 func (m *membership) demoteLocked(id raft.ServerID) error {
 	isAlive := func(voter raft.ServerID) bool {
 		return string(voter) == m.id() || m.roster.hostState(string(voter)) == StateAlive
@@ -107,18 +117,22 @@ func (m *membership) demoteLocked(id raft.ServerID) error {
 		!slices.Contains(m.roster.voters(), id) {
 		return err
 	}
+
 	others := slices.DeleteFunc(m.roster.voters(), func(voter raft.ServerID) bool { return voter == id || string(voter) == m.id() })
-	// gossip needs seconds, and knows nothing of disks
+	// Gossip lags by seconds and knows nothing about disks, so also verify that enough of the
+	// remaining voters really store entries.
 	if !m.replica.raft.AwaitWriters((len(others)+1)/2, others, writerTimeout) {
 		return m.explainMissingWriters(fmt.Errorf("%w: too few of the %d remaining voters store entries", replication.ErrQuorum, len(others)+1))
 	}
 	return explainChangeError(m.replica.raft.Await(m.replica.raft.DemoteVoter(id, 0, 0)))
 }
 
-// writerTimeout is the time within which a host must store an entry before the voters change.
+// writerTimeout is how long followers have to store a probe entry before a change of voters or
+// leader is abandoned.
 const writerTimeout = 2 * time.Second
 
-// explainMissingWriters returns err, unless the end of the leadership is the reason.
+// explainMissingWriters returns the error for a failed AwaitWriters: replication.ErrNoLeader if
+// this host has lost leadership, and err otherwise.
 func (m *membership) explainMissingWriters(err error) error {
 	if m.replica.raft.State() != raft.Leader {
 		return replication.ErrNoLeader
@@ -126,7 +140,8 @@ func (m *membership) explainMissingWriters(err error) error {
 	return err
 }
 
-// checkQuorumWithout returns an error if the live voters would be no quorum without a host.
+// checkQuorumWithout returns replication.ErrQuorum if, without voter id, the live voters would not
+// be a majority of the remaining ones.
 func checkQuorumWithout(id raft.ServerID, voters []raft.ServerID, isAlive func(raft.ServerID) bool) error {
 	if !slices.Contains(voters, id) {
 		return nil

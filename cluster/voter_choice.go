@@ -7,29 +7,29 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// VotePreference says whether a host should have a vote.
+// VotePreference says whether a host should be a voter.
 type VotePreference string
 
-// The wishes of a host. An empty one is VoteIfNeeded.
+// Values of VotePreference. The empty string means VoteIfNeeded.
 const (
-	VoteNever    VotePreference = "never"     // only while no other host can
-	VoteIfNeeded VotePreference = "if-needed" // if there are too few others
-	VotePrefer   VotePreference = "prefer"    // rather than those with VoteIfNeeded
+	VoteNever    VotePreference = "never"     // a voter only while no other host can be one
+	VoteIfNeeded VotePreference = "if-needed" // a voter if the cluster has too few
+	VotePrefer   VotePreference = "prefer"    // chosen ahead of hosts with VoteIfNeeded
 )
 
 var voteRanks = map[VotePreference]int{VoteNever: 0, VoteIfNeeded: 1, "": 1, VotePrefer: 2}
 
-// memberInfo are the facts about one member by which the leader chooses voters and spares.
+// memberInfo is what the leader considers about a member when it chooses voters and spares.
 type memberInfo struct {
 	id         raft.ServerID
 	isVoter    bool
 	isAlive    bool
-	isGone     bool // for goneAfter
-	isRelayed  bool // it is outside raft's configuration
-	isSelf     bool // it is the leader, which decides
+	isGone     bool // has been gone for at least Config.goneAfter
+	isRelayed  bool // is outside the Raft configuration
+	isSelf     bool // is this host, the leader
 	preference VotePreference
 	zone       string
-	zoneVoters int // voters in its zone, without itself; set by countZones
+	zoneVoters int // number of other voters in its zone; set by countZones
 }
 
 // countZones sets zoneVoters, so that votes can be spread over the zones.
@@ -49,13 +49,13 @@ func countZones(hosts []memberInfo) {
 	}
 }
 
-// compareVoterFitness orders hosts by how well they suit as voters, the best one first: by their wish, and
-// then by the number of other voters in their zone.
+// compareVoterFitness orders hosts by their suitability as voters, best first: by vote preference,
+// and then by how few other voters are in their zone.
 func compareVoterFitness(a, b memberInfo) int {
 	return cmp.Or(cmp.Compare(voteRanks[b.preference], voteRanks[a.preference]), cmp.Compare(a.zoneVoters, b.zoneVoters))
 }
 
-// nextVoters returns the hosts that may get a vote, the best one first.
+// nextVoters returns the live nonvoters that are eligible for promotion, best first.
 func nextVoters(hosts []memberInfo) (list []memberInfo) {
 	countZones(hosts)
 	for _, h := range hosts {
@@ -67,9 +67,8 @@ func nextVoters(hosts []memberInfo) (list []memberInfo) {
 	return list
 }
 
-// worstVoter returns the voter that should lose its vote first. That is a voter that does not seem
-// to be alive, or else the last one in the order of compareVotes. Among equal voters it is not the
-// leader.
+// worstVoter returns the voter to demote first: one that appears to be down, or else the last in
+// the order of compareVoterFitness. Ties are broken so that the leader keeps its vote.
 func worstVoter(hosts []memberInfo) (worst memberInfo) {
 	countZones(hosts)
 	for _, h := range hosts {
@@ -88,7 +87,8 @@ func isWorse(a, b memberInfo) bool {
 	return order > 0 || order == 0 && b.isSelf
 }
 
-// findUnwillingVoter returns a voter that should have no vote, if another one lives that may have one.
+// findUnwillingVoter returns a voter whose preference is VoteNever, provided that another live
+// voter is willing to vote. Otherwise it returns "".
 func findUnwillingVoter(hosts []memberInfo) (id raft.ServerID) {
 	others := false
 	for _, h := range hosts {
@@ -106,9 +106,8 @@ func findUnwillingVoter(hosts []memberInfo) (id raft.ServerID) {
 	return id
 }
 
-// hasBetterVoter reports whether the first host of nextVoters should take over the vote of a
-// present voter. The new voter must be strictly better, so two hosts never replace each other again
-// and again.
+// hasBetterVoter reports whether the best nonvoter should replace a current voter. It must be
+// strictly better, so that two hosts never keep replacing each other.
 func hasBetterVoter(hosts []memberInfo) bool {
 	next := nextVoters(hosts)
 	if len(next) == 0 {
@@ -129,10 +128,11 @@ func hasBetterVoter(hosts []memberInfo) bool {
 	return false
 }
 
-// minVoters is the number of voters below which absence alone takes no vote.
+// minVoters is the number of voters below which the leader does not shrink the cluster just because
+// voters are gone.
 const minVoters = 3
 
-// isWorthShrinking reports whether the majority becomes smaller when the voters that are gone lose
-// their votes, so that the cluster tolerates more failures. That may take two changes: five voters
-// and four both need three.
+// isWorthShrinking reports whether demoting the voters that are gone would reduce the quorum size,
+// so that the cluster tolerates more failures. That may take two demotions: five voters and four
+// both need a quorum of three.
 func isWorthShrinking(voters, gone int) bool { return max(voters-gone, minVoters)/2 < voters/2 }

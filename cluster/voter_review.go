@@ -8,47 +8,48 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file decides which hosts may vote. How a host casts its vote is in package raftadapter
-// (vote.go), and how it stores it in package storage (vote_store.go).
+// This file decides which hosts are voters. How a host casts its vote is in raftadapter/vote.go,
+// and how it stores the vote is in storage/vote_store.go.
 
-// reviewPeriod is how often the leader reviews the voters while something remains to be done. It
-// also does so whenever there is news about a host.
+// reviewPeriod is how often the leader reviews the voters while a change is pending. It also
+// reviews them whenever a host's status changes.
 const reviewPeriod = time.Second
 
-// goneAfter is how long a voter is gone before it may lose its vote.
+// goneAfter is how long a voter must be gone before the leader may demote it.
 const goneAfter = 60 * time.Second
 
-// voteReviewer decides on the leader which hosts have a vote, during one leadership. Its rules:
+// voteReviewer runs on the leader and decides which hosts are voters. Each leadership gets a new
+// one. It follows these rules:
 //
-//   - If there are fewer voters than Config.Voters, a live host that has caught up gets a vote. Its
-//     log moves to disk before (log_to_disk.go).
-//   - If a voter is gone (gossip does not find it and it has no session) for goneAfter, such a host
-//     takes over its vote. The voter stays a member, and follows the log again when it comes back.
-//   - If no host can take over, a voter that is gone loses its vote all the same, provided that the
+//   - If there are fewer voters than Config.Voters, a live host that has caught up is promoted,
+//     after its log has moved to disk (log_to_disk.go).
+//   - If a voter has been gone (unreachable by gossip and without a session) for goneAfter, such a
+//     host replaces it. The old voter remains a member, and catches up when it returns.
+//   - If no replacement is available, a voter that is gone is still demoted, provided that the
 //     cluster then tolerates more failures (isWorthShrinking).
-//   - Hosts with the wish VotePrefer come first, then those in zones with few voters. If a host
-//     should rather have a vote than a voter has, it takes its vote over.
-//   - A host with the wish VoteNever has a vote only while no other can have it.
-//   - If there are too many voters (the setting was lowered, or a replaced one came back), one
-//     loses its vote, an absent one first.
-//   - If a host is in raft's configuration but was not on the list for goneAfter, it was removed:
-//     the leader that removed it did not finish, and this host does not know of the removal because
-//     it began with a later snapshot. It is taken out of the configuration.
-//   - If no vote changes, the spares are reviewed (spares.go).
+//   - Hosts with VotePrefer are chosen first, then those in zones with few voters. A nonvoter that
+//     is strictly better than a voter replaces it.
+//   - A host with VoteNever is a voter only while no other host can be one.
+//   - If there are too many voters, because the setting was lowered or a replaced voter returned,
+//     one is demoted, preferably an absent one.
+//   - A host that is in the Raft configuration but has been missing from the host list for
+//     goneAfter is removed from the configuration. This happens if an earlier leader did not finish
+//     a removal, and this host started from a later snapshot and so never saw it.
+//   - If the voters need no change, the spares are reviewed (spares.go).
 type voteReviewer struct {
 	membership    *membership
 	leadership    *leadership
 	goneSince     conditionTimes // voters and spares that are gone
-	unlistedSince conditionTimes // hosts that are not on the list
-	failingSince  time.Time      // since when changes fail; zero: they do not
+	unlistedSince conditionTimes // configured hosts that are not on the host list
+	failingSince  time.Time      // when changes started failing; zero if they succeed
 }
 
-// conditionTimes records since when each host has met some condition. It has only the hosts that
-// meet the condition at present.
+// conditionTimes records when each host started meeting some condition. It contains only the hosts
+// that currently meet it.
 type conditionTimes map[raft.ServerID]time.Time
 
-// hasLasted notes whether a host meets the condition, and reports whether it has met it for the given
-// time.
+// hasLasted records whether a host currently meets the condition, and reports whether it has met it
+// continuously for period.
 func (s conditionTimes) hasLasted(id raft.ServerID, met bool, period time.Duration) bool {
 	if !met {
 		delete(s, id)
@@ -60,22 +61,24 @@ func (s conditionTimes) hasLasted(id raft.ServerID, met bool, period time.Durati
 	return time.Since(s[id]) >= period
 }
 
-// review makes the next change, if one is due. It reports whether to review again soon, even
-// without news.
+// review makes the next change to the voters or spares, if one is needed. It reports whether it
+// should be called again soon, even if no host's status changes.
 func (v *voteReviewer) review() (again bool) {
 	m := v.membership
 	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 	defer cancel()
+
 	servers := m.roster.book.Configured()
 	for _, s := range servers {
 		_, listed := m.replica.view().Host(string(s.ID))
-		// the host that creates a cluster is its first member, and on the list after that
+		// The host that creates a cluster is in the configuration before it is on the host list.
 		listed = listed || string(s.ID) == m.id()
 		if v.unlistedSince.hasLasted(s.ID, !listed, m.config.goneAfter) || m.isRemoved(string(s.ID)) {
 			v.report("cannot take a removed host out of the configuration", m.removeFromRaft(ctx, s.ID))
 			return true
 		}
 	}
+
 	census := m.roster.takeCensus()
 	hosts := census.listMembers(servers)
 	voters, gone := 0, []raft.ServerID(nil)
@@ -90,11 +93,13 @@ func (v *voteReviewer) review() (again bool) {
 			gone = append(gone, h.id)
 		}
 	}
+
 	for _, s := range []conditionTimes{v.goneSince, v.unlistedSince} {
 		maps.DeleteFunc(s, func(id raft.ServerID, _ time.Time) bool { _, is := m.roster.configuredServer(id); return !is })
 	}
 	again = len(v.goneSince)+len(v.unlistedSince) > 0
-	if !m.isLeaving.Load() { // a host that leaves may have given another one a vote
+
+	if !m.isLeaving.Load() { // a leaving leader may have promoted an extra voter on purpose
 		if voters > m.config.Voters {
 			surplus := worstVoter(hosts).id
 			if len(gone) > 0 {
@@ -108,9 +113,12 @@ func (v *voteReviewer) review() (again bool) {
 			return true
 		}
 	}
+
 	if voters >= m.config.Voters && len(gone) == 0 && !hasBetterVoter(hosts) {
 		return v.reviewSpares(ctx, hosts) || again
 	}
+
+	// Promote before demoting, so that a replacement never reduces the number of live voters.
 	for _, next := range nextVoters(hosts) {
 		if err := m.promote(ctx, next.id); err != nil {
 			v.report("cannot give a host a vote yet", err)
@@ -124,6 +132,7 @@ func (v *voteReviewer) review() (again bool) {
 		signal(m.wakeups.reviewMembers) // there may be more to do
 		return true
 	}
+
 	if !m.isLeaving.Load() && isWorthShrinking(voters, len(gone)) {
 		v.report("cannot take the vote of a voter that is gone", m.demote(ctx, gone[0]))
 		return true
@@ -131,8 +140,8 @@ func (v *voteReviewer) review() (again bool) {
 	return v.reviewSpares(ctx, hosts) || again
 }
 
-// listMembers returns the facts about all members: first about the servers of raft's
-// configuration, then about the relayed hosts.
+// listMembers describes all members: first the given servers of the Raft configuration, in order,
+// and then the relayed hosts.
 func (c *census) listMembers(servers []raft.Server) (list []memberInfo) {
 	configured := map[string]bool{}
 	for _, s := range servers {
@@ -144,6 +153,7 @@ func (c *census) listMembers(servers []raft.Server) (list []memberInfo) {
 			list = append(list, memberInfo{id: raft.ServerID(h.ID), isRelayed: true})
 		}
 	}
+
 	for i := range list {
 		h, id := &list[i], string(list[i].id)
 		h.isAlive, h.isSelf = c.hostState(id) == StateAlive, id == c.roster.id()
@@ -152,8 +162,8 @@ func (c *census) listMembers(servers []raft.Server) (list []memberInfo) {
 	return list
 }
 
-// report logs an error only once changes have failed for reportAfter. It is ordinary that a host
-// has yet to catch up.
+// report records the result of a change, and logs err only once changes have been failing for
+// warnAfter. Brief failures are normal while a host catches up.
 func (v *voteReviewer) report(msg string, err error) {
 	switch {
 	case err == nil:

@@ -2,21 +2,21 @@ package cluster
 
 import "github.com/hashicorp/raft"
 
-// wakeups are the channels by which any part wakes the goroutine of another one, without knowing
-// that part. Each has the capacity 1.
+// wakeups holds the channels through which one component of a Node wakes another's goroutine
+// without depending on that component. Each has capacity 1.
 type wakeups struct {
-	// for linkToLeaders: there is another leader, or this host may need a relay
+	// for linkToLeaders: the leader has changed, or this host may need a relay
 	linkChanged   chan raft.Observation
 	peersChanged  chan struct{} // for announce: gossip or the list of hosts changed
 	reviewMembers chan struct{} // for watchMembers: the members or their sessions changed
-	// for watchMembers: a host that follows a relay, or its session, changed
+	// for watchMembers: a relayed host or its session changed
 	followersChanged chan struct{}
-	// for announce: the leader may not know this host as it is
+	// for announce: the leader's record of this host may be out of date
 	reannounce   chan struct{}
 	checkLeader  chan struct{} // for watchLeader: the leader may be gone
-	sessionEnded chan struct{} // for stayForQuorum
+	sessionEnded chan struct{} // for lingerForQuorum
 	markSnapshot chan struct{} // for takeSnapshots: an entry after the newest snapshot was committed
-	// for watchFormatLevel: a member may run another program, or the level rose
+	// for watchFormatLevel: a member's version may have changed, or the level was raised
 	programsChanged chan struct{}
 }
 
@@ -30,7 +30,7 @@ func newWakeups() wakeups {
 	}
 }
 
-// signal sends to a channel of capacity 1, unless it has a value.
+// signal does a non-blocking send on a channel of capacity 1.
 func signal(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:

@@ -8,20 +8,20 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/gossip"
 )
 
-// A witness is a voter on a small machine that serves no programs. It must be able to lead, since
-// it may be the only living voter that has all committed entries. It hands the leadership on as
-// soon as another voter has them too.
+// A witness is a voter on a small machine that serves no programs. It must be able to become the
+// leader, because it may be the only live voter that has all committed entries. It transfers
+// leadership as soon as another voter has them too.
 
-// yieldAsWitness makes a voter that is no witness the leader. It returns when the leadership is
-// over.
+// yieldAsWitness keeps trying to transfer leadership to a voter that is not a witness. It returns
+// when leadership l ends.
 func (k *leadershipManager) yieldAsWitness(l *leadership) {
 	for k.sleepWhileLeading(l, minLeadership) {
 		k.yieldTo(k.roster.servingVoters(), "it is a witness")
 	}
 }
 
-// servingVoters returns the other voters that are no witnesses and seem to be alive. It leaves out
-// those with a full disk, unless all have one.
+// servingVoters returns the other live voters that are not witnesses. It omits those with a full
+// disk, unless that would leave none.
 func (r *roster) servingVoters() (list []raft.ServerID) {
 	census := r.takeCensus()
 	for _, id := range r.voters() {
@@ -36,7 +36,8 @@ func (r *roster) servingVoters() (list []raft.ServerID) {
 	return list
 }
 
-// hasWitnessOrFullDisk reports whether another host would hand the leadership on if it got it.
+// hasWitnessOrFullDisk reports whether any other host is a witness or has a full disk, and so would
+// pass leadership on if it received it.
 func (r *roster) hasWitnessOrFullDisk() bool {
 	return slices.ContainsFunc(r.otherHosts(), func(m gossip.Member) bool { return m.Witness || m.DiskFull })
 }
