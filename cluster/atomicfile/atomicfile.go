@@ -1,5 +1,5 @@
-// Package atomicfile replaces a file so that it has either its old contents or the new ones after a
-// crash. Each function returns when its change is on disk.
+// Package atomicfile replaces files atomically, so that after a crash a file has either its old or
+// its new contents. Each function returns only once its change is on disk.
 //
 // The Go API of this package has no compatibility promise.
 package atomicfile
@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 )
 
-// Write gives a file these contents and exactly this mode. It writes to name.tmp first, and removes
-// any earlier file or symbolic link of that name.
+// Write atomically replaces the named file with the given contents and mode, ignoring the umask. It
+// writes to name.tmp first, after removing any existing file or symbolic link with that name.
 func Write(name string, contents []byte, mode os.FileMode) error {
 	temporary := name + ".tmp"
 	if err := os.Remove(temporary); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -26,12 +26,13 @@ func Write(name string, contents []byte, mode os.FileMode) error {
 		err = Rename(temporary, name)
 	}
 	if err != nil {
-		_ = os.Remove(temporary) // it is missing if only the sync of the directory has failed
+		_ = os.Remove(temporary) // already gone if only the directory sync failed
 	}
 	return err
 }
 
-// Rename gives a file its final name in the same directory. The caller has synced its contents.
+// Rename renames a file within its directory, and syncs the directory. The caller must have synced
+// the file's contents.
 func Rename(temporary, name string) error {
 	if err := os.Rename(temporary, name); err != nil {
 		return err
@@ -39,7 +40,7 @@ func Rename(temporary, name string) error {
 	return SyncDir(filepath.Dir(name))
 }
 
-// SyncDir writes the names in a directory to disk.
+// SyncDir flushes a directory's entries to disk.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

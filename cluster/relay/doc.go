@@ -1,5 +1,5 @@
-// Package relay has the rules of the tree in which hosts outside raft's configuration follow the
-// committed log.
+// Package relay contains the rules for the relay tree, through which hosts outside the Raft
+// configuration receive the committed log.
 //
 //	               leader
 //	        ┌────────┼────────┐        raft
@@ -9,18 +9,18 @@
 //	  ┌─┴─┐
 //	host host
 //
-// No host plans the tree. A host asks a root (a voter or spare) to be its relay. A relay that is
-// full names its followers, and the host asks one of them ([Search]). So each host has a bounded
-// number of followers, and the depth grows with the logarithm of the number of hosts. A relay tells
-// its followers its [Route], which prevents cycles. A host leaves a relay that is silent, cut off
-// or behind ([Watch]), and keeps its own followers meanwhile. The tree takes no account of zones.
+// The tree is not planned centrally. A host asks a root (a voter or spare) to be its relay. A relay
+// that is full lists its followers, and the host asks one of those instead ([Search]). Each host
+// therefore has a bounded number of followers, and the depth grows logarithmically with the number
+// of hosts. A relay sends its followers its [Route], which prevents cycles. A host abandons a relay
+// that is unresponsive, partitioned or lagging ([Watch]), and keeps its own followers while it
+// looks for another. The tree ignores zones.
 //
-// These rules decide only whether a host makes progress. Locks are safe whatever the tree is: a
-// relay sends committed entries only, and a lease depends on the host's own state (package
-// lockd/expiry).
+// These rules affect only liveness. Locks are safe in any tree, because a relay sends only
+// committed entries, and a lease depends on the host's own state (package lockd/expiry).
 //
-// The package is pure: the caller passes the time and the random order. Package cluster gives it
-// connections, lockd/internal/sim simulated ones.
+// The package is pure: the caller supplies the time and the randomness. Package cluster drives it
+// with real connections, and lockd/internal/sim with simulated ones.
 //
 // The Go API of this package has no compatibility promise.
 package relay

@@ -2,32 +2,33 @@ package relay
 
 import "slices"
 
-// Search is one search for a relay: it goes down the tree, and asks no host twice. Hosts are named
-// by their IDs.
+// Search is a single depth-first search of the tree for a relay with free capacity. It never
+// returns the same host twice. Hosts are identified by their IDs.
 type Search struct {
 	options    SearchOptions
-	candidates []string // the next one is at the end
-	fallbacks  []string // are asked when there is no candidate
+	candidates []string // a stack: the last one is asked next
+	fallbacks  []string // asked once the candidates are exhausted
 	isKnown    map[string]bool
 }
 
-// SearchOptions describe the host that searches.
+// SearchOptions describes the host that is searching for a relay.
 type SearchOptions struct {
 	Self string
-	// is asked after the others, to spare it the work; may be empty
+	// Leader is asked only after the other hosts, to spare it the work. It may be empty.
 	Leader    string
-	LastRelay string // has just failed, and is asked last; may be empty
-	// as rand.Shuffle; it spreads the hosts over the tree
+	LastRelay string // the relay that just failed, which is asked last; may be empty
+	// Shuffle works like rand.Shuffle. It spreads the hosts across the tree.
 	Shuffle func(n int, swap func(i, j int))
 }
 
-// NewSearch returns a search without candidates. The caller adds the roots.
+// NewSearch returns a search with no candidates. The caller starts it by adding the voters and
+// spares.
 func NewSearch(o SearchOptions) *Search {
 	return &Search{options: o, isKnown: map[string]bool{o.Self: true}}
 }
 
-// Add adds the roots, or the followers that a full relay has named. They are asked before the
-// earlier candidates.
+// Add adds candidates: initially the voters and spares, and later the followers that a full relay
+// listed. They are asked before any earlier candidates.
 func (s *Search) Add(hosts []string) {
 	hosts = slices.Clone(hosts)
 	s.options.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
@@ -45,7 +46,7 @@ func (s *Search) Add(hosts []string) {
 	}
 }
 
-// DropReserves gives up on the leader and the last relay for this search.
+// DropReserves removes the fallback candidates, the leader and the last relay, from this search.
 func (s *Search) DropReserves() { s.fallbacks = nil }
 
 // Next returns the next host to ask. exists is false if all were asked.

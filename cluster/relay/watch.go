@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// The reasons to leave a relay.
+// The reasons that Watch.Check returns for abandoning a relay.
 var (
 	ErrUnresponsive = errors.New("the relay is silent")
 	ErrPartitioned  = errors.New("the relay has no contact with a leader")
@@ -17,11 +17,12 @@ var (
 // HeartbeatsPerTimeout is how many heartbeats a relay sends within the timeout of a Watch.
 const HeartbeatsPerTimeout = 3
 
-// maxRenewals is how many renewals a host sends without success before it leaves its relay. Two are
-// ordinary if the leader is busy.
+// maxRenewals is the number of unconfirmed renewals at which a host abandons its relay. Two are
+// normal when the leader is busy.
 const maxRenewals = 3
 
-// Watch decides when a host leaves its relay. Times are nanoseconds of a monotonic clock.
+// Watch decides when a host should abandon its relay. Times are in nanoseconds on a monotonic
+// clock.
 type Watch struct {
 	self    string
 	timeout int64
@@ -29,29 +30,29 @@ type Watch struct {
 	route        Route
 	lastMessage  int64
 	lastContact  int64 // when the relay last had contact with a leader
-	lastProgress int64 // when the host last got an entry, or lacked none
+	lastProgress int64 // when the host last received an entry or was up to date
 	progress     Progress
-	renewalsDone uint64 // so many of Progress.Renewals do not count against the relay
+	renewalsDone uint64 // how many of Progress.Renewals are not held against the relay
 }
 
-// Progress is how far a host is.
+// Progress holds the counters that show whether a host is making progress through its relay.
 type Progress struct {
 	Committed   uint64 // the host has the committed entries up to this one
-	LeaderIndex uint64 // an answer of the leader has shown that this entry is committed
+	LeaderIndex uint64 // a response from the leader showed that this index is committed
 	Renewals    uint64 // number of renewals that the host has sent
 	Leases      uint64 // number of renewals that have extended its lease
 }
 
-// NewWatch returns the watch of a host that a relay has just taken. The timeout is how long the
-// relay may be silent.
+// NewWatch returns a Watch for host self, which a relay has just accepted. timeout is how long the
+// relay may go without sending a message.
 func NewWatch(now int64, self string, timeout time.Duration, p Progress) *Watch {
 	return &Watch{
 		self: self, timeout: int64(timeout), lastMessage: now, lastContact: now, lastProgress: now, progress: p, renewalsDone: p.Renewals,
 	}
 }
 
-// NoteMessage notes that the host has handled a message of the relay. The route is the last one
-// that the relay has sent.
+// NoteMessage records that the host has processed a message from the relay. route is the most
+// recent route that the relay sent.
 func (w *Watch) NoteMessage(now int64, route Route) {
 	if route.HasContact || w.route.HasContact {
 		w.lastContact = now
@@ -59,8 +60,9 @@ func (w *Watch) NoteMessage(now int64, route Route) {
 	w.route, w.lastMessage = route, now
 }
 
-// Check returns the reason to leave the relay, or nil. Except for silence, a deeper host waits
-// longer. So the host right below a fault moves first, and the hosts below it can stay.
+// Check returns the reason to abandon the relay, or nil. Except when the relay is unresponsive,
+// deeper hosts wait longer. The host directly below a failure therefore moves first, and its own
+// followers can stay where they are.
 func (w *Watch) Check(now int64, p Progress) error {
 	if p.Committed > w.progress.Committed || w.progress.Committed >= w.progress.LeaderIndex {
 		w.lastProgress = now
@@ -69,6 +71,7 @@ func (w *Watch) Check(now int64, p Progress) error {
 		w.renewalsDone = p.Renewals
 	}
 	w.progress = p
+
 	depth := max(1, len(w.route.Path))
 	patience := int64(depth) * w.timeout / 2
 	switch {

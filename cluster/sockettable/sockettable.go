@@ -1,5 +1,5 @@
-// Package sockettable reads the sockets of this network namespace from /proc/net. The cost grows
-// with their number.
+// Package sockettable lists the sockets in the current network namespace by reading /proc/net. The
+// cost is proportional to the number of sockets.
 //
 // The Go API of this package has no compatibility promise.
 package sockettable
@@ -11,8 +11,8 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// Read returns the sockets of IPv4 and IPv6 for a network, which is "tcp" or "udp". A machine
-// without IPv6 is no error.
+// Read returns the IPv4 and IPv6 sockets of the given network, "tcp" or "udp". It is not an error
+// if the machine lacks IPv6.
 func Read(network string) (procfs.NetIPSocket, error) {
 	proc, err := procfs.NewDefaultFS()
 	if err != nil {

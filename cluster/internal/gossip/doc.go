@@ -1,16 +1,16 @@
-// Package gossip discovers the other hosts of a cluster and detects those that do not answer. It
-// uses serf. A host's ID is the name of its serf member; the tags of the member carry its other
-// properties. Gossip only gives hints: raft decides which hosts are members and which one leads.
+// Package gossip uses serf to discover the other hosts of a cluster and to detect those that have
+// failed. A host's ID is its serf member name, and its other properties are serf tags. Gossip
+// provides only hints: Raft decides which hosts are members and which one is the leader.
 //
 //	Join addresses ──► serf (UDP and TCP, one port) ──► Members, Changed
 //
-// [Listen] opens the port and returns a [Gossip]; [Gossip.Start] begins.
+// [Listen] opens the port and returns a [Gossip], and [Gossip.Start] starts gossiping.
 //
-// The gossip of two clusters never merges: a host ignores members of another cluster. A host that
-// is not in a cluster yet sees the members of all clusters.
+// The gossip of two clusters never merges, because a host ignores members of other clusters. A host
+// that has not joined a cluster yet sees the members of all clusters.
 //
-// Without a key, any program that reaches the port by UDP is believed; Config.OwnUserOnly closes
-// TCP to other users. So another user of the machine can make a host look suspect, or make up
-// hosts. This is safe for the cluster, because the connections between hosts check the other side
-// themselves (package wire).
+// Without a key, any program that can reach the UDP port is believed; Config.OwnUserOnly protects
+// only TCP. Another user on the machine can therefore make a host look suspect, or invent hosts.
+// This does not endanger the cluster, because connections between hosts authenticate their peers
+// independently (package wire).
 package gossip

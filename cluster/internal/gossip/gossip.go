@@ -21,12 +21,13 @@ import (
 // Config is the configuration of a Gossip. Bind is required.
 type Config struct {
 	Bind      string // ADDR:PORT to listen on, UDP and TCP; port 0: any free port
-	Advertise net.IP // the address that other hosts use; nil: that of Bind
-	// all decrypt messages, and the first encrypts them: 16, 24 or 32 bytes; nil: no encryption
+	Advertise net.IP // the address that other hosts use; defaults to that of Bind
+	// Keys are the encryption keys, each 16, 24 or 32 bytes long. All of them decrypt, and the
+	// first encrypts. If nil, gossip is not encrypted.
 	Keys    [][]byte
 	Secrets string       // see Member.Secrets
-	Cluster string       // the cluster that this host is going to join; empty: any
-	Join    []string     // addresses of hosts of the cluster that this host is meant to be in
+	Cluster string       // the cluster that this host is to join; empty for any
+	Join    []string     // addresses of hosts in the cluster that this host belongs in
 	Logger  *slog.Logger // nil: slog.Default()
 	Fast    bool         // for tests: detect failures within a second or two
 
@@ -34,28 +35,29 @@ type Config struct {
 	// process of this user or of root.
 	OwnUserOnly bool
 
-	// Transport, if not nil, is a simulated network, in which this host has the address Bind.
+	// Transport, if not nil, is a simulated network on which this host's address is Bind.
 	Transport memberlist.Transport
 }
 
-// The intervals are long, so that idle hosts cost next to nothing: each probes one other host every
-// probeInterval, and sends nothing else. A host that is down counts as failed after about 5 s.
+// The intervals are long, so that idle hosts cost almost nothing: each probes one other host per
+// probeInterval, and sends nothing else. A host that goes down is marked failed after about 5 s.
 const (
 	probeInterval     = 2 * time.Second
 	probeTimeout      = 1 * time.Second
 	gossipInterval    = 2 * time.Second
-	reconnectInterval = 10 * time.Second // between attempts to reach a failed host again
+	reconnectInterval = 10 * time.Second // between attempts to reconnect to a failed host
 	forgetAfter       = 24 * time.Hour
 	tcpTimeout        = 3 * time.Second
 	leaveTimeout      = time.Second // for each of the two steps of a leave
-	// that Members returns; it bounds what a flood of false members costs
+	// maxMembers caps the result of Members, to bound the cost of a flood of fake members.
 	maxMembers = 1 << 15
 )
 
-// Gossip is this host's part in the gossip.
+// Gossip is this host's membership in the gossip pool.
 type Gossip struct {
-	// ConfirmCopy calls the host at a Member.Address, and reports whether that proves this host to
-	// be a copy with a cluster of its own. It may be set before Start.
+	// ConfirmCopy contacts the host at a Member.Address, and reports whether the response proves
+	// that this host is a clone running its own cluster. It is optional, and must be set before
+	// Start.
 	ConfirmCopy func(address string) bool
 
 	config    Config
@@ -69,10 +71,11 @@ type Gossip struct {
 	self         atomic.Pointer[Member]
 	joinError    atomic.Pointer[string] // see JoinError
 	lastOtherKey atomic.Pointer[otherKeyMessage]
-	duplicate    atomic.Pointer[Member] // the last one with this host's ID and another address
+	duplicate    atomic.Pointer[Member] // last member seen with our ID but another address
 	lastAttempt  atomic.Pointer[joinAttempt]
 	resolvedJoin atomic.Pointer[[]string] // Config.Join, resolved
-	// a host of Config.Join has answered, or it names no other host
+	// hasJoinResponse is set once a host in Config.Join has responded, or if Config.Join names only
+	// this host.
 	hasJoinResponse atomic.Bool
 	check           clusterCheck
 	roundRequests   chan chan error // see Rejoin
@@ -82,7 +85,7 @@ type Gossip struct {
 	goroutines      sync.WaitGroup
 	serf            *serf.Serf // nil until Start
 	joinAddresses   func() []string
-	// capacity 1: has a value while this host joins, and while it leaves
+	// joinSlot is a semaphore of capacity 1 that keeps joins and Leave from overlapping.
 	joinSlot chan struct{}
 }
 
@@ -103,6 +106,7 @@ func Listen(c Config) (*Gossip, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	g := &Gossip{
 		config: c, log: c.Logger, ratelog: ratelog.New(c.Logger), advertise: c.Advertise,
 		changed: make(chan struct{}, 1), events: make(chan serf.Event, 256), stop: make(chan struct{}),
@@ -117,11 +121,13 @@ func Listen(c Config) (*Gossip, error) {
 	if g.advertise.IsUnspecified() {
 		return nil, fmt.Errorf("other hosts cannot reach %s", g.advertise)
 	}
+
 	g.libLog = log.New(logWriter{g}, "", 0)
 	if c.Transport != nil {
 		g.transport, g.port = newCheckedTransport(c.Transport, c, g.ratelog), int(number)
 		return g, nil
 	}
+
 	transport, err := memberlist.NewNetTransport(&memberlist.NetTransportConfig{
 		BindAddrs: []string{ip.IP.String()}, BindPort: int(number), Logger: g.libLog,
 	})
@@ -132,8 +138,8 @@ func Listen(c Config) (*Gossip, error) {
 	return g, nil
 }
 
-// bindError returns the error with which a port cannot be opened. The error of memberlist does not
-// wrap it, so bindError tries again.
+// bindError returns the underlying reason why a port cannot be bound. memberlist does not wrap that
+// error, so bindError reproduces it by binding again. If that succeeds, it returns err.
 func bindError(ip net.IP, port int, err error) error {
 	l, tcpErr := net.ListenTCP("tcp", &net.TCPAddr{IP: ip, Port: port})
 	if tcpErr == nil {
@@ -149,14 +155,15 @@ func bindError(ip net.IP, port int, err error) error {
 // Addr returns the address that other hosts use.
 func (g *Gossip) Addr() string { return net.JoinHostPort(g.advertise.String(), strconv.Itoa(g.port)) }
 
-// Changed returns a channel that gets a value when Members may have changed.
+// Changed returns a channel that is signaled when the result of Members may have changed.
 func (g *Gossip) Changed() <-chan struct{} { return g.changed }
 
-// Start starts the gossip. self is what other hosts learn of this one. joinAddresses returns the
-// addresses of the other members, which are joined like those of Config.Join; it is called
-// repeatedly and must return quickly. Start must be called once.
+// Start starts gossiping, and must be called only once. self describes this host to the others.
+// joinAddresses returns the addresses of the other members, which are joined in addition to those
+// in Config.Join; it is called repeatedly and must return quickly.
 func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 	g.self.Store(&self)
+
 	m := memberlist.DefaultLANConfig()
 	m.BindPort, m.AdvertiseAddr, m.AdvertisePort = g.port, g.advertise.String(), g.port
 	m.Transport, m.Logger, m.LogOutput = g.transport, g.libLog, nil
@@ -164,8 +171,8 @@ func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 	m.SuspicionMult, m.SuspicionMaxTimeoutMult = 2, 2
 	m.GossipInterval, m.PushPullInterval, m.GossipToTheDeadTime = gossipInterval, 60*time.Second, 30*time.Second
 	m.QueueCheckInterval = time.Hour
-	// a host may come back with another address at once: the connections between hosts check
-	// identities
+	// Let a host come back at a new address immediately. This is safe, because connections between
+	// hosts verify identities.
 	m.DeadNodeReclaimTime = time.Nanosecond
 	if keys := g.config.Keys; len(keys) > 0 {
 		var err error
@@ -174,6 +181,7 @@ func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 			return err
 		}
 	}
+
 	c := serf.DefaultConfig()
 	c.NodeName, c.Tags, c.EventCh, c.Logger, c.LogOutput = self.ID, g.tagsOf(self), g.events, g.libLog, nil
 	c.MemberlistConfig, c.Merge = m, g
@@ -186,22 +194,27 @@ func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 		m.ProbeInterval, m.ProbeTimeout, m.GossipInterval = 200*time.Millisecond, 150*time.Millisecond, 50*time.Millisecond
 		c.ReconnectInterval = time.Second
 	}
+
 	s, err := serf.Create(c)
 	if err != nil {
 		return err
 	}
-	// memberlist uses its delegate again only when it has a message or knows another host
+
+	// Replacing the delegate here is not a race: memberlist uses it again only once it receives a
+	// message or knows another host, and the transport is not open yet.
 	m.Delegate = membershipOnly{m.Delegate}
 	g.transport.open()
+
 	g.serf, g.joinAddresses = s, joinAddresses
 	g.goroutines.Go(g.handleEvents)
-	// Close does not wait for it: a join takes tcpTimeout if the other host is silent
+	// Close does not wait for this goroutine, because joining an unresponsive host takes
+	// tcpTimeout.
 	go g.keepJoined()
 	return nil
 }
 
-// membershipOnly gives serf only the messages that a host joins or leaves. Among the others are
-// queries, by which any member could list and change the keys of this host.
+// membershipOnly is a memberlist delegate that passes only join and leave messages to serf. The
+// dropped messages include queries, with which any member could list and change this host's keys.
 type membershipOnly struct{ memberlist.Delegate }
 
 func (d membershipOnly) NotifyMsg(message []byte) {
@@ -211,7 +224,7 @@ func (d membershipOnly) NotifyMsg(message []byte) {
 	}
 }
 
-// UpdateSelf sends the other hosts the new properties of this one, if they have changed.
+// UpdateSelf publishes this host's properties, if they have changed.
 func (g *Gossip) UpdateSelf(self Member) error {
 	if *g.self.Swap(&self) == self {
 		return nil
@@ -220,20 +233,21 @@ func (g *Gossip) UpdateSelf(self Member) error {
 	return g.serf.SetTags(g.tagsOf(self))
 }
 
-// Forget removes a failed host that will not come back. It does not wait for the broadcast of that,
-// and sends none for any other host: a new host meets all earlier removals in the log.
+// Forget removes a failed host that will not return, and broadcasts the removal in the background.
+// It does nothing for a host that is not currently marked failed, because a new host replays every
+// past removal from the log, and would otherwise broadcast them all.
 func (g *Gossip) Forget(id string) {
 	if !slices.ContainsFunc(g.serf.Members(), func(m serf.Member) bool { return m.Name == id && m.Status == serf.StatusFailed }) {
 		return
 	}
 	go func() {
 		if err := g.serf.RemoveFailedNode(id); err != nil {
-			g.log.Debug("gossip", "err", err) // it is forgotten after forgetAfter
+			g.log.Debug("gossip", "err", err) // serf forgets the host anyway after forgetAfter
 		}
 	}()
 }
 
-// handleEvents turns the events of serf into values of Changed.
+// handleEvents signals the Changed channel for each serf event.
 func (g *Gossip) handleEvents() {
 	for {
 		select {
@@ -252,8 +266,8 @@ func (g *Gossip) notifyChanged() {
 	}
 }
 
-// Close stops the gossip and closes the port. The other hosts take this one for failed, unless
-// Leave was called before.
+// Close stops gossiping and closes the port. Unless Leave was called first, the other hosts will
+// consider this one failed.
 func (g *Gossip) Close() error {
 	close(g.stop)
 	if g.serf == nil {

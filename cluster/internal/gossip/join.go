@@ -21,8 +21,9 @@ const (
 	maxJoinPause = 10 * time.Second
 )
 
-// JoinError returns why a host that answers at a join address cannot be joined, and what to do. It
-// is empty if the last round of attempts met no such host. Parts of it may come from that host.
+// JoinError returns a message that explains why a host that responds at a join address cannot be
+// joined, and what to do. It is empty if the last round of join attempts found no such host. The
+// text may contain untrusted input from that host.
 func (g *Gossip) JoinError() string {
 	if text := g.joinError.Load(); text != nil {
 		return *text
@@ -30,14 +31,14 @@ func (g *Gossip) JoinError() string {
 	return ""
 }
 
-// An otherKeyMessage is a message that this host could not decrypt.
+// An otherKeyMessage records the sender and time of a message that this host could not decrypt.
 type otherKeyMessage struct {
 	from string // ADDR:PORT
 	time time.Time
 }
 
-// CallerWithOtherKey returns the IP address of a host with another key that keeps trying to join
-// this one, or "".
+// CallerWithOtherKey returns the IP address of a host that recently tried to join this one with a
+// different gossip key, or "" if there is none.
 func (g *Gossip) CallerWithOtherKey() string {
 	m := g.lastOtherKey.Load()
 	if m == nil || time.Since(m.time) > 3*maxJoinPause {
@@ -47,9 +48,9 @@ func (g *Gossip) CallerWithOtherKey() string {
 	return ip
 }
 
-// Rejoin makes a round of attempts now, so that JoinError and Members are up to date. If it returns
-// an error, a reachable host at a join address may be missing from both: the context ended before
-// the round did, or a host accepted the connection but did not respond.
+// Rejoin runs a round of join attempts immediately, so that JoinError and Members are up to date.
+// If it returns an error, a reachable host at a join address may be missing from both: either ctx
+// was done before the round finished, or a host accepted the connection but did not respond.
 func (g *Gossip) Rejoin(ctx context.Context) error {
 	ended := make(chan error, 1)
 	select {
@@ -67,40 +68,45 @@ func (g *Gossip) Rejoin(ctx context.Context) error {
 
 var errRoundIncomplete = errors.New("not all hosts of --join have been asked yet")
 
-// JoinCandidates returns the living hosts that a host without a cluster may ask to admit it. These
-// are the hosts of the clusters that Config.Join names. A cluster that has only called this host,
-// or that it has heard of, counts only if a host of Config.Join has answered and has no cluster.
+// JoinCandidates returns the live hosts that this host, which has no cluster yet, may ask for
+// admission: the members of the clusters that Config.Join leads to. A cluster that merely contacted
+// this host, or that it heard about, qualifies only if a host in Config.Join has responded and none
+// of them belongs to a cluster.
 func (g *Gossip) JoinCandidates() []Member {
-	// before the members that they explain
+	// Load these before the members, so that the member list is at least as recent.
 	isAnswered, named := g.hasJoinResponse.Load(), g.resolvedJoin.Load()
 	members := slices.DeleteFunc(g.Members(), func(m Member) bool { return m.Cluster == "" || m.State != Alive })
+
 	isNamed := map[string]bool{}
 	for _, m := range members {
 		if named != nil && slices.Contains(*named, m.Gossip) {
 			isNamed[m.Cluster] = true
 		}
 	}
+
 	if len(isNamed) == 0 && isAnswered {
 		return members
 	}
 	return slices.DeleteFunc(members, func(m Member) bool { return !isNamed[m.Cluster] })
 }
 
-// keepJoined joins the gossip of the hosts at the join addresses, as long as one of these addresses
-// belongs to no living member.
+// keepJoined is the goroutine that repeatedly tries to join every join address at which no live
+// member is known.
 func (g *Gossip) keepJoined() {
 	pause, ended := minJoinPause, make(chan error, 1)
 	for {
 		named, known := g.resolveAll(g.config.Join), g.resolveAll(g.joinAddresses())
 		if g.joinPointsAtOwnCluster(slices.Concat(named...), slices.Concat(known...)) && !g.mayBeCopy() {
-			g.check.finish() // a host that is down does not delay the start
+			g.check.finish() // so that a host that is down does not delay startup
 		}
+
 		g.resolvedJoin.Store(new(slices.Concat(named...)))
 		missing := g.missingAddresses(slices.Concat(named, known))
 		strangers, joined, err := g.joinEach(missing)
 		g.noteJoinResponses(named, joined)
 		g.checkCluster(slices.Concat(named...), slices.Concat(known...), strangers)
 		ended <- err
+
 		if pause = min(2*pause, maxJoinPause); len(missing) == 0 {
 			pause = maxJoinPause
 		}
@@ -114,9 +120,10 @@ func (g *Gossip) keepJoined() {
 	}
 }
 
-// joinEach joins at each of the addresses, sets joinError, and returns the hosts that cannot be
-// joined and the addresses that were. silence names a host that accepted the connection but did not
-// respond. Such a host takes long, so tryJoin checks for the end of the Gossip in between.
+// joinEach tries to join at each address, and updates g.joinError. It returns the hosts that cannot
+// be joined, and the addresses that were joined. silence is an error that names a host that
+// accepted the connection but did not respond. Each such host takes tcpTimeout, so joinEach checks
+// for shutdown between attempts.
 func (g *Gossip) joinEach(addresses []string) (strangers []unjoinableHost, joined []string, silence error) {
 	for address := range g.findListening(addresses) {
 		select {
@@ -124,16 +131,20 @@ func (g *Gossip) joinEach(addresses []string) (strangers []unjoinableHost, joine
 			return strangers, joined, errRoundIncomplete
 		default:
 		}
+
 		began := time.Now()
 		err := g.join(address)
 		if err == nil {
 			joined = append(joined, address)
 			continue
 		}
+
 		g.log.Debug("gossip: cannot join", "at", address, "err", err)
-		if time.Since(began) >= tcpTimeout { // memberlist wraps no errors, so this is how a timeout shows
+		// memberlist does not wrap errors, so infer the timeout
+		if time.Since(began) >= tcpTimeout {
 			silence = fmt.Errorf("the host at %s accepts connections but does not respond", address)
 		}
+
 		s, isStranger := explainJoinError(address, err)
 		if !isStranger {
 			continue
@@ -143,6 +154,7 @@ func (g *Gossip) joinEach(addresses []string) (strangers []unjoinableHost, joine
 			g.ratelog.Warn("join", s.text, "own", g.self.Load().Cluster)
 		}
 	}
+
 	if len(strangers) == 0 {
 		g.joinError.Store(nil)
 	}
@@ -157,7 +169,8 @@ func (g *Gossip) findListening(addresses []string) <-chan string {
 	var dials sync.WaitGroup
 	for _, address := range addresses {
 		dials.Go(func() {
-			// The join checks the user at the other end, and reports a stranger.
+			// Skip the check of the peer's user here: the join itself does it, and reports the
+			// failure.
 			c, err := g.transport.Transport.DialTimeout(address, tcpTimeout)
 			if err != nil {
 				g.log.Debug("gossip: cannot join", "at", address, "err", err)
@@ -174,7 +187,8 @@ func (g *Gossip) findListening(addresses []string) <-chan string {
 	return listening
 }
 
-// noteJoinResponses sets isJoinAnswered after a round of joins. named is Config.Join, resolved.
+// noteJoinResponses updates hasJoinResponse after a round of joins. named holds the resolved
+// addresses of each entry in Config.Join.
 func (g *Gossip) noteJoinResponses(named [][]string, joined []string) {
 	if g.hasJoinResponse.Load() {
 		return
@@ -191,14 +205,15 @@ func (g *Gossip) noteJoinResponses(named [][]string, joined []string) {
 	}
 }
 
-// A joinAttempt is a join that is under way.
+// A joinAttempt is a join in progress. It lets NotifyMerge report back to join.
 type joinAttempt struct {
 	address   string
-	isForeign atomic.Bool // NotifyMerge has refused the member at address
+	isForeign atomic.Bool // NotifyMerge rejected the member at address
 }
 
-// join joins the gossip of the host at an address. Serf reports no error for a host of another
-// cluster that knows a host without a cluster; it only leaves the other cluster's members out.
+// join joins the gossip pool of the host at address. If that host belongs to another cluster but
+// knows a host without a cluster, serf reports no error and merely skips the foreign members, so
+// join detects that case itself.
 func (g *Gossip) join(address string) error {
 	g.joinSlot <- struct{}{}
 	defer func() { <-g.joinSlot }()
@@ -211,11 +226,12 @@ func (g *Gossip) join(address string) error {
 	return err
 }
 
-// keyError matches the errors of memberlist for a host with another key, or with none.
+// keyError matches memberlist's errors for a host that has a different key, or none.
 var keyError = regexp.MustCompile(`could decrypt the message|encryption is (not )?configured`)
 
-// explainJoinError describes the host at an address. It returns false for an error that may pass by
-// itself. memberlist wraps no errors.
+// explainJoinError classifies the error from joining the host at address. It returns false if the
+// error may be temporary. It has to match on the error text, because memberlist does not wrap
+// errors.
 func explainJoinError(address string, err error) (unjoinableHost, bool) {
 	if strings.Contains(err.Error(), errOtherCluster.Error()) {
 		return unjoinableHost{address, otherCluster, "the host at " + address + " belongs to another cluster, and two clusters never merge: " +
@@ -230,7 +246,8 @@ func explainJoinError(address string, err error) (unjoinableHost, bool) {
 	return unjoinableHost{address, otherUser, "cannot join the host at " + address + ": " + strings.TrimSpace(reason)}, isRefused
 }
 
-// resolveAll returns the IP addresses of each address.
+// resolveAll resolves each address to its IP addresses. It logs and omits those that do not
+// resolve.
 func (g *Gossip) resolveAll(addresses []string) (all [][]string) {
 	for _, a := range addresses {
 		ctx, cancel := context.WithTimeout(context.Background(), tcpTimeout)
@@ -245,10 +262,11 @@ func (g *Gossip) resolveAll(addresses []string) (all [][]string) {
 	return all
 }
 
-// missingAddresses returns the resolved join addresses that belong to no living member.
+// missingAddresses returns the resolved join addresses at which no live member is known.
 //
-// A host name may have several IP addresses, of several hosts or of one host that listens on some
-// of them. They all count as missing until another host is found at any of them.
+// A DNS name may resolve to several IP addresses, which belong either to several hosts, or to one
+// host that listens on only some of them. All of them count as missing until another host is found
+// at any one.
 func (g *Gossip) missingAddresses(addresses [][]string) (missing []string) {
 	isAlive := map[string]bool{}
 	for _, m := range g.serf.Members() {
@@ -256,6 +274,7 @@ func (g *Gossip) missingAddresses(addresses [][]string) (missing []string) {
 			isAlive[net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port)))] = true
 		}
 	}
+
 	own := g.Addr()
 	delete(isAlive, own)
 	for _, resolved := range addresses {

@@ -9,35 +9,36 @@ import (
 	"github.com/hashicorp/serf/serf"
 )
 
-// maxPinged is how many other hosts are pinged while this host leaves. They tell the rest.
+// maxPinged is the maximum number of hosts that Leave pings. They spread the news to the rest.
 const maxPinged = 8
 
-// pingRoundTime is how long a host that does not answer delays the next round of pings.
+// pingRoundTime is how long an unresponsive host can delay the next round of pings in Leave.
 const pingRoundTime = 20 * time.Millisecond
 
-// Leave tells the other hosts that this one stops, so that they do not take it for failed. It still
-// receives their messages until Close. It takes some round trips, and up to two seconds if the
-// hosts that seem to be alive do not answer.
+// Leave tells the other hosts that this one is shutting down, so that they do not mark it failed.
+// The host keeps receiving their messages until Close. Leave takes a few round trips, or up to two
+// seconds if hosts that appear to be alive do not respond.
 //
-// Memberlist sends the message with the next gossip or the next ping, whichever comes first. So
-// Leave pings the others until it is done. It pings them in rounds: memberlist sends a message only
-// a few times, and the host that answers fastest would get all copies.
+// memberlist piggybacks the announcement on the next gossip message or ping, so Leave keeps pinging
+// the other hosts until it is done. It pings in rounds, because memberlist transmits a message only
+// a few times, and the fastest host would otherwise get every copy.
 //
-// Leave waits for a join that is under way, because the join ends with the message that this host
-// is alive.
+// Leave waits for any join in progress, because a join ends by announcing that this host is alive.
 func (g *Gossip) Leave() {
 	if g.serf == nil {
 		return
 	}
+
 	g.joinSlot <- struct{}{}
 	defer func() { <-g.joinSlot }()
-	// not memberlist's own list, which changes while it is read
+	// Use serf's member list, because memberlist's own can change while it is being read.
 	others := slices.DeleteFunc(g.serf.Members(), func(m serf.Member) bool {
 		return m.Status != serf.StatusAlive || m.Name == g.self.Load().ID
 	})
 	if len(others) == 0 {
 		return
 	}
+
 	left := make(chan struct{})
 	var pings sync.WaitGroup
 	pings.Go(func() {
@@ -45,6 +46,7 @@ func (g *Gossip) Leave() {
 			g.pingEach(others[:min(len(others), maxPinged)], &pings)
 		}
 	})
+
 	if err := g.serf.Leave(); err != nil {
 		g.log.Debug("gossip", "err", err)
 	}
@@ -52,8 +54,8 @@ func (g *Gossip) Leave() {
 	pings.Wait()
 }
 
-// pingEach pings each host once, and waits up to pingRoundTime for the answers. The pings are added
-// to a group, since they may take longer.
+// pingEach pings each host once, and waits up to pingRoundTime for the responses. Pings can outlast
+// the call, so their goroutines are added to pings.
 func (g *Gossip) pingEach(hosts []serf.Member, pings *sync.WaitGroup) {
 	answered := make(chan struct{}, len(hosts))
 	for _, m := range hosts {

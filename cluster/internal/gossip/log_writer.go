@@ -8,11 +8,11 @@ import (
 	"time"
 )
 
-// logWriter passes the log lines of serf and memberlist on to the log of the Gossip: at most one
-// line a minute of each kind, and at a lower level than theirs.
+// logWriter forwards the log output of serf and memberlist to the Gossip's logger, at reduced
+// levels. Above debug level, it logs each kind of message at most once a minute.
 type logWriter struct{ g *Gossip }
 
-// libraryLevels are the levels at which the lines with a prefix are logged.
+// libraryLevels maps the level prefixes in the libraries' log lines to slog levels.
 var libraryLevels = []struct {
 	prefix string
 	level  slog.Level

@@ -15,31 +15,31 @@ type State uint8
 
 const (
 	Alive  State = iota
-	Failed       // it does not answer
-	Left         // it announced that it stops
+	Failed       // not responding
+	Left         // announced that it is shutting down
 )
 
-// Member is a host as the gossip knows it.
+// Member describes a host, as published by gossip.
 type Member struct {
-	ID             string // of the host
+	ID             string // host ID
 	Cluster        string // ID of its cluster; empty if it is not in one yet
 	Name           string
 	Address        string // TCP address for raft and forwarding
-	Version        string // of the program
-	MaxFormatLevel uint32 // newest format level that the program reads
+	Version        string // lockfs version
+	MaxFormatLevel uint32 // newest format level that the host supports
 	Durable        bool   // its log is on disk
-	Vote           string // whether it should have a vote
-	Zone           string // where it is
-	Fence          string // what it can fence
-	Witness        bool   // it serves no programs
-	// DiskFull says that the disk with its data directory is full.
+	Vote           string // its vote preference
+	Zone           string // its failure domain
+	Fence          string // its fencing capability
+	Witness        bool   // it only votes, and serves no programs
+	// DiskFull is set if the disk that holds the host's data directory is full.
 	DiskFull bool
-	Gossip   string // ADDR:PORT of its gossip; only set by Members
-	Secrets  string // names the secrets that it has; only set by Members
+	Gossip   string // gossip ADDR:PORT; only set by Members
+	Secrets  string // identifies the host's shared secrets; only set by Members
 	State    State  // only set by Members
 }
 
-// tagsOf returns the serf tags of this host.
+// tagsOf encodes m, the description of this host, as serf tags.
 func (g *Gossip) tagsOf(m Member) map[string]string {
 	tags := map[string]string{
 		"cluster": m.Cluster, "name": m.Name, "addr": m.Address, "version": m.Version, "durable": strconv.FormatBool(m.Durable),
@@ -57,13 +57,13 @@ func (g *Gossip) tagsOf(m Member) map[string]string {
 	return tags
 }
 
-// diskFullTag is the value of the tag disk while the disk is full.
+// diskFullTag is the value of the "disk" tag while the host's disk is full.
 const diskFullTag = "full"
 
 func memberOf(m serf.Member) Member {
 	reads, err := strconv.ParseUint(m.Tags["reads"], 10, 32)
 	if err != nil {
-		reads = 1 // the first level: the program is older than this tag
+		reads = 1 // versions that predate this tag support only the first level
 	}
 	return Member{
 		ID: m.Name, Cluster: m.Tags["cluster"], Name: m.Tags["name"], Address: m.Tags["addr"], Version: m.Tags["version"], MaxFormatLevel: uint32(reads),
@@ -93,8 +93,8 @@ func (g *Gossip) Members() []Member {
 	return all[:min(len(all), maxMembers)]
 }
 
-// isOtherCluster reports whether a host with this cluster ID is of another cluster than this host
-// is, or is going to be. A host without a cluster is of no other one.
+// isOtherCluster reports whether id names a cluster other than the one that this host belongs to or
+// is configured to join. It returns false if either side has no cluster.
 func (g *Gossip) isOtherCluster(id string) bool {
 	own := cmp.Or(g.self.Load().Cluster, g.config.Cluster)
 	return id != "" && own != "" && id != own
@@ -102,26 +102,30 @@ func (g *Gossip) isOtherCluster(id string) bool {
 
 var errOtherCluster = errors.New("it is of another cluster, and two clusters never merge")
 
-// NotifyMerge implements serf.MergeDelegate. Serf calls it for a member that is reported alive, and
-// for all members that another host knows, itself included. An error makes serf ignore them.
+// NotifyMerge implements serf.MergeDelegate. Serf calls it with a single member that is reported
+// alive, and with the full member list of another host, including that host. Returning an error
+// makes serf ignore those members.
 //
-// A host that is not in a cluster yet may know hosts of several clusters. One acceptable member is
-// enough here, because serf then asks about each member alone. A host that has just started knows
-// no members yet.
+// A host without a cluster may know members of several clusters. A list is accepted if any member
+// in it is acceptable, because serf then asks about each member individually. The list is empty if
+// the other host has just started.
 func (g *Gossip) NotifyMerge(members []*serf.Member) error {
 	if len(members) == 0 {
 		return nil
 	}
+
 	for _, m := range members {
 		if self := g.self.Load(); m.Name == self.ID && m.Tags["addr"] != self.Address {
 			g.duplicate.Store(new(memberOf(*m)))
 		}
 	}
+
 	for _, m := range members {
 		if !g.isOtherCluster(m.Tags["cluster"]) {
 			return nil
 		}
 	}
+
 	if attempt := g.lastAttempt.Load(); attempt != nil && attempt.address == memberOf(*members[0]).Gossip {
 		attempt.isForeign.Store(true)
 	}

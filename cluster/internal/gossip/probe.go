@@ -8,11 +8,11 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// probeAttempts is how many pings may stay without an answer.
+// probeAttempts is the number of pings that Probe sends to a host before it gives up.
 const probeAttempts = 3
 
-// Probe returns an error unless the hosts at these gossip addresses answer by TCP and by UDP. It
-// joins none of them. It is called in place of Start, and closes the port.
+// Probe returns an error unless the hosts at the given gossip addresses respond over both TCP and
+// UDP. It does not join them. It is called instead of Start, and closes the port when done.
 func (g *Gossip) Probe(addresses []string) error {
 	c := memberlist.DefaultLANConfig()
 	c.Name, c.BindPort, c.AdvertiseAddr, c.AdvertisePort = "probe", g.port, g.advertise.String(), g.port
@@ -21,19 +21,22 @@ func (g *Gossip) Probe(addresses []string) error {
 	if len(g.config.Keys) > 0 {
 		c.SecretKey = g.config.Keys[0]
 	}
+
 	list, err := memberlist.Create(c)
 	if err != nil {
-		_ = g.Close() // err is the reason
+		_ = g.Close() // err is the more useful error
 		return err
 	}
 	g.transport.open()
 	defer func() { _ = list.Shutdown() }() // it never fails
+
 	for _, address := range addresses {
 		conn, err := g.transport.DialTimeout(address, tcpTimeout)
 		if err != nil {
 			return fmt.Errorf("no connection to TCP port %s: %w", address, err)
 		}
 		_ = conn.Close() // it was not used
+
 		to, err := net.ResolveUDPAddr("udp", address)
 		if err != nil {
 			return err
@@ -50,8 +53,9 @@ func (g *Gossip) Probe(addresses []string) error {
 	return nil
 }
 
-// noMembers keeps a memberlist empty. Otherwise its pings would announce it as a member, with a
-// version of the protocol that keeps the pinged host from merging with real ones.
+// noMembers is a memberlist delegate that rejects all members, including the prober itself.
+// Otherwise the pings would announce the prober as a member, with a protocol version that prevents
+// the pinged host from merging with real members.
 type noMembers struct{}
 
 func (noMembers) NotifyAlive(*memberlist.Node) error { return errors.New("a probe has no members") }

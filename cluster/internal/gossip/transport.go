@@ -17,35 +17,36 @@ import (
 )
 
 const (
-	// strangers that are being told of their refusal; more are only closed
+	// maxRefusals limits how many untrusted peers are concurrently told why they are refused.
+	// Beyond that, connections are simply closed.
 	maxRefusals    = 16
-	refusalTimeout = time.Second // how long a stranger has to read the reason
+	refusalTimeout = time.Second // how long a refused peer has to read the reason
 	refusalBytes   = 64 << 10    // how much it may send in that time
 )
 
-// refusedPrefix begins the text of a refused connection, on both sides. memberlist passes errors on
-// as text only.
+// refusedPrefix starts the error text of a refused connection, on both sides. It is how we
+// recognize such errors, because memberlist passes on only their text.
 const refusedPrefix = "refused: "
 
-// checkedTransport keeps from memberlist what it must not get:
+// checkedTransport wraps a memberlist transport, and keeps the following from reaching memberlist:
 //
-//   - everything before open is called
-//   - encrypted messages of version 0. No host sends them, but the version is not authenticated,
-//     so one changed bit makes one. memberlist then removes a padding that is not there, and
-//     panics.
-//   - with ownUserOnly, TCP connections whose other end is not a process of this user or of root.
+//   - Any traffic, until open is called.
+//   - Encrypted messages with encryption version 0. No host sends them, but the version is not
+//     authenticated, so a single flipped bit can produce one. memberlist then strips padding that
+//     is not there, and panics.
+//   - If ownUserOnly is set, TCP connections whose peer is not a process of this user or of root.
 //     UDP packets have no owner that could be checked.
 type checkedTransport struct {
 	memberlist.Transport
 	isEncrypted, ownUserOnly bool
 
 	log        *ratelog.Log
-	packets    chan *memberlist.Packet // those that have passed the check
-	streams    chan net.Conn           // the accepted connections that have passed the check
-	refusals   chan struct{}           // has a value for each stranger that is being told
+	packets    chan *memberlist.Packet // packets that passed the check
+	streams    chan net.Conn           // accepted connections that passed the check
+	refusals   chan struct{}           // semaphore that enforces maxRefusals
 	opened     chan struct{}
-	closing    chan struct{} // closed when Shutdown begins
-	closed     chan struct{} // closed when the inner transport delivers nothing more
+	closing    chan struct{} // closed when Shutdown starts
+	closed     chan struct{} // closed once the inner transport has shut down
 	shutdown   func() error
 	goroutines sync.WaitGroup
 }
@@ -141,18 +142,20 @@ func (t *checkedTransport) checkStreams() {
 	}
 }
 
-// An encrypted packet begins with its version. On a connection, which carries one message in each
-// direction, the type encryptedMessage and four bytes of length come first.
+// An encrypted packet starts with its encryption version. On a TCP connection, which carries one
+// message in each direction, the version follows the type byte encryptedMessage and a four-byte
+// length.
 const (
 	paddedVersion    = 0
 	encryptedMessage = 10
 	versionOffset    = 5
 )
 
-// checkedStream is a connection whose reads fail at a message with paddedVersion.
+// checkedStream is a connection whose Read fails if the message has encryption version 0
+// (paddedVersion), which would make memberlist panic.
 type checkedStream struct {
 	net.Conn
-	head []byte // the bytes up to the version
+	head []byte // the first bytes read, up to and including the version
 }
 
 func (c *checkedStream) Read(b []byte) (int, error) {
@@ -164,20 +167,23 @@ func (c *checkedStream) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// refuse closes a connection that has failed the check. A stranger is told the reason first.
+// refuse closes a connection that failed the user check. If the peer runs as an untrusted user, it
+// is told the reason first.
 func (t *checkedTransport) refuse(c net.Conn, reason error) {
 	if !errors.Is(reason, peeruser.ErrClosed) {
 		t.log.Warn("stranger", "a gossip connection is refused: "+reason.Error(), "from", c.RemoteAddr())
 	}
+
 	stranger, ok := errors.AsType[*peeruser.UntrustedPeerError](reason)
 	if !ok || len(t.refusals) == cap(t.refusals) {
 		_ = c.Close()
 		return
 	}
+
 	t.refusals <- struct{}{}
 	t.goroutines.Go(func() {
-		// The stranger may be gone, so errors mean nothing. The connection stays open until the
-		// stranger hangs up, since it checks the user of this end before it reads.
+		// Errors are ignored, because the peer may be gone. Keep the connection open until the peer
+		// hangs up, because it checks which user owns our end before it reads.
 		_ = c.SetDeadline(time.Now().Add(refusalTimeout))
 		_, _ = c.Write(encodeRemoteError(refusedPrefix + stranger.MessageForPeer()))
 		_, _ = io.CopyN(io.Discard, c, refusalBytes)
@@ -186,8 +192,8 @@ func (t *checkedTransport) refuse(c net.Conn, reason error) {
 	})
 }
 
-// encodeRemoteError returns the message by which memberlist answers a request with an error: its
-// type, and the MessagePack map {"Error": text}.
+// encodeRemoteError encodes a memberlist error response: the message type, followed by the
+// MessagePack map {"Error": text}.
 func encodeRemoteError(text string) []byte {
 	const errMsg, mapOfOne, stringOfFive, string16 = 13, 0x81, 0xa5, 0xda
 	b := append([]byte{errMsg, mapOfOne, stringOfFive}, "Error"...)

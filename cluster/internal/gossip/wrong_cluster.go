@@ -6,19 +6,19 @@ import (
 	"sync/atomic"
 )
 
-// A host is in the wrong cluster if Config.Join leads to a host of another cluster, and to no other
-// host of its own cluster. If Config.Join also leads to a member of its own cluster, the host is in
-// the right one. The foreign host is then the one that is misplaced.
+// A host is in the wrong cluster if Config.Join leads to a member of another cluster, and to no
+// other member of its own. If Config.Join also leads to a member of its own cluster, this host is
+// in the right place, and the foreign host is the misplaced one.
 //
-// Machines that were made from one image may each have a cluster of one host, all with the same
-// IDs. Such a copy is in the wrong cluster too if Config.Join leads to another one. Gossip only
-// raises that suspicion, since it also has the former addresses of this host.
+// Machines created from one image may each run a single-host cluster, all with the same IDs. Such a
+// clone is also in the wrong cluster if Config.Join leads to another clone. Gossip alone cannot
+// prove this, because it also remembers this host's former addresses, so ConfirmCopy verifies it.
 
-// A stranger is a host that answers at a join address, and cannot be joined.
+// An unjoinableHost is a host that responds at a join address but cannot be joined.
 type unjoinableHost struct {
 	address string
 	kind    unjoinableReason
-	text    string // for JoinError
+	text    string // the message for JoinError
 }
 
 type unjoinableReason uint8
@@ -27,21 +27,21 @@ const (
 	otherUser unjoinableReason = iota
 	otherKey
 	otherCluster
-	copiedFrom // this host is a copy of it, or of a host of its cluster
+	copiedFrom // this host is a clone of that host, or of a member of its cluster
 )
 
-// clusterCheck is what the rounds of joins have shown about Config.Join.
+// clusterCheck holds the result of checking whether Config.Join leads to this host's own cluster.
 type clusterCheck struct {
-	wrongClusterHost atomic.Pointer[unjoinableHost] // nil: this host is not known to be in the wrong cluster
+	wrongClusterHost atomic.Pointer[unjoinableHost] // nil unless this host is in the wrong cluster
 	once             sync.Once
-	done             chan struct{} // see Checked
+	done             chan struct{} // see ClusterCheckDone
 }
 
 func (c *clusterCheck) finish() { c.once.Do(func() { close(c.done) }) }
 
-// WrongCluster returns why this host is not in the cluster that Config.Join names, or "". The
-// reason stays when the host that showed it is gone, because the other cluster may go on without
-// that host.
+// WrongCluster returns a message that explains why this host is not in the cluster that Config.Join
+// leads to, or "". The message persists after the host that revealed the problem goes away, because
+// the other cluster may keep running without it.
 func (g *Gossip) WrongCluster() string {
 	if s := g.check.wrongClusterHost.Load(); s != nil {
 		return s.text
@@ -49,7 +49,8 @@ func (g *Gossip) WrongCluster() string {
 	return ""
 }
 
-// IsCopy reports whether WrongCluster says that this host is a copy of another one.
+// IsCopy reports whether this host is known to be a clone of another host. If so, WrongCluster has
+// the explanation.
 func (g *Gossip) IsCopy() bool {
 	s := g.check.wrongClusterHost.Load()
 	return s != nil && s.kind == copiedFrom
@@ -58,8 +59,9 @@ func (g *Gossip) IsCopy() bool {
 // ClusterCheckDone returns a channel that is closed once WrongCluster has its first result.
 func (g *Gossip) ClusterCheckDone() <-chan struct{} { return g.check.done }
 
-// joinPointsAtOwnCluster reports whether the resolved addresses of Config.Join agree with this host's
-// cluster. known are the addresses of its other members.
+// joinPointsAtOwnCluster reports whether Config.Join is consistent with this host's cluster: it
+// leads to a member, or there is nothing to check. named holds the resolved Config.Join addresses,
+// and known the gossip addresses of the other members.
 func (g *Gossip) joinPointsAtOwnCluster(named, known []string) bool {
 	own := g.self.Load().Cluster
 	if own == "" || own == g.config.Cluster || len(g.config.Join) == 0 {
@@ -73,12 +75,13 @@ func (g *Gossip) joinPointsAtOwnCluster(named, known []string) bool {
 	return slices.ContainsFunc(named, func(address string) bool { return slices.Contains(known, address) })
 }
 
-// mayBeCopy reports whether this host has a cluster without other members, and looks for others.
+// mayBeCopy reports whether this host could be a clone: it is the only member of its cluster, yet
+// is configured to join other hosts.
 func (g *Gossip) mayBeCopy() bool {
 	return g.ConfirmCopy != nil && g.self.Load().Cluster != "" && len(g.config.Join) > 0 && len(g.joinAddresses()) == 0
 }
 
-// findOriginal returns a host that proves this one to be a copy, or nil.
+// findOriginal returns a host whose response proves that this host is a clone, or nil.
 func (g *Gossip) findOriginal() *unjoinableHost {
 	if !g.mayBeCopy() {
 		return nil
@@ -97,11 +100,12 @@ func (g *Gossip) findOriginal() *unjoinableHost {
 	return nil
 }
 
-// maxSuspects is how many hosts findOriginal calls at most.
+// maxSuspects is the maximum number of hosts that findOriginal contacts.
 const maxSuspects = 4
 
-// checkCluster updates WrongCluster with the strangers of a round of joins. Another key counts only
-// for a host that is alone, because the members of a cluster change their key one after the other.
+// checkCluster updates the result of WrongCluster after a round of joins, given the hosts that
+// could not be joined. A different gossip key counts only if this host is alone, because the
+// members of a cluster rotate their keys one at a time.
 func (g *Gossip) checkCluster(named, known []string, strangers []unjoinableHost) {
 	defer g.check.finish()
 	if s := g.findOriginal(); s != nil {
@@ -109,6 +113,7 @@ func (g *Gossip) checkCluster(named, known []string, strangers []unjoinableHost)
 		g.ratelog.Warn("copy", s.text)
 		return
 	}
+
 	was := g.check.wrongClusterHost.Load()
 	hasJoined := was != nil && slices.ContainsFunc(g.Members(), func(m Member) bool { return m.Gossip == was.address })
 	if hasJoined {
@@ -117,6 +122,7 @@ func (g *Gossip) checkCluster(named, known []string, strangers []unjoinableHost)
 	if was != nil && was.kind == copiedFrom && g.mayBeCopy() && !hasJoined {
 		return
 	}
+
 	if g.joinPointsAtOwnCluster(named, known) {
 		g.check.wrongClusterHost.Store(nil)
 		return

@@ -1,8 +1,9 @@
-// Package peeruser asks the kernel which user has the other end of a TCP connection. A daemon
-// without certificates has no other way to tell its hosts from the programs of other users.
+// Package peeruser asks the kernel which user owns the other end of a local TCP connection. A
+// daemon without certificates has no other way to distinguish cluster members from other users'
+// programs.
 //
-// The answer is the user that created or accepted the socket. So a proxy counts as the user that
-// runs it. Only sockets in this network namespace have an answer.
+// The owner is the user that created or accepted the socket, so a proxy counts as the user that
+// runs it. Only sockets in the current network namespace can be identified.
 package peeruser
 
 import (
@@ -19,10 +20,10 @@ import (
 // process nor to root.
 type UntrustedPeerError struct {
 	UID      uint32
-	IsRemote bool // the other end is outside this network namespace, so UID is not known
+	IsRemote bool // the peer is outside this network namespace, so UID is unknown
 }
 
-// Error returns the reason and the remedy, for the log of this host. "It" is the other end.
+// Error returns the reason and the remedy, worded for this host's log: "it" refers to the peer.
 func (s *UntrustedPeerError) Error() string {
 	if s.IsRemote {
 		return "it is not on this machine, and this host has no certificates: " + remedy
@@ -31,7 +32,8 @@ func (s *UntrustedPeerError) Error() string {
 		s.UID, os.Geteuid(), remedy)
 }
 
-// MessageForPeer returns the reason and the remedy, for the stranger. "It" is this host.
+// MessageForPeer returns the reason and the remedy, worded for the refused peer: "it" refers to
+// this host.
 func (s *UntrustedPeerError) MessageForPeer() string {
 	return fmt.Sprintf("it runs as user %d, and a daemon without certificates talks only to its own user and root: %s",
 		os.Geteuid(), remedy)
@@ -39,17 +41,17 @@ func (s *UntrustedPeerError) MessageForPeer() string {
 
 const remedy = "run all hosts as one user, give them certificates (lockfs cert), or start them with --insecure"
 
-// ErrClosed is the error for a connection whose other end is not open. The kernel shows such a
-// socket as root's, whichever user had it.
+// ErrClosed is returned if the other end of the connection is no longer open. The kernel reports
+// such a socket as owned by root, whoever owned it before, so it must not be trusted.
 var ErrClosed = errors.New("it closed the connection")
 
-// errNotAccepted is the error for a connection that waits in the queue of a listener. Its other end
-// has no user yet.
+// errNotAccepted is returned while the connection is still in the listener's accept queue, where
+// its other end has no owner yet.
 var errNotAccepted = errors.New("it does not accept the connection")
 
-// CheckAccepted returns nil if the other end of a connection that this process has accepted belongs
-// to the user of this process or to root. It does not block. Its error is a *Stranger, ErrClosed,
-// or says why the kernel cannot be asked.
+// CheckAccepted returns nil if the other end of an accepted connection belongs to this process's
+// user or to root. Otherwise it returns an *UntrustedPeerError, ErrClosed, or an error that
+// explains why the owner is unknown. It does not block.
 func CheckAccepted(c net.Conn) error {
 	local, remote := addressOf(c.LocalAddr()), addressOf(c.RemoteAddr())
 	s, err := findSocket(remote, local)
@@ -70,15 +72,15 @@ func CheckAccepted(c net.Conn) error {
 	return nil
 }
 
-// The pause between two looks at a connection that is not accepted yet.
+// The range of delays between polls of a connection that has not been accepted yet.
 const (
 	minPause = 100 * time.Microsecond
 	maxPause = 50 * time.Millisecond
 )
 
-// CheckDialed is CheckAccepted for a connection that this process has dialed. It waits until the
-// other side has accepted the connection, or ctx ends. The kernel has no event for that, so it
-// polls.
+// CheckDialed returns nil if the other end of a dialed connection belongs to this process's user or
+// to root, with the same errors as CheckAccepted. It waits until the peer has accepted the
+// connection or ctx is done. The kernel has no event for that, so it polls.
 func CheckDialed(ctx context.Context, c net.Conn) error {
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
 		err := CheckAccepted(c)
@@ -93,8 +95,8 @@ func CheckDialed(ctx context.Context, c net.Conn) error {
 	}
 }
 
-// addressOf returns an address as the kernel's tables have it. It is the zero value, which matches
-// no socket, if a is not a TCP address.
+// addressOf converts a to the form used in the kernel's socket tables. If a is not a TCP address,
+// it returns the zero value, which matches no socket.
 func addressOf(a net.Addr) netip.AddrPort {
 	tcp, _ := a.(*net.TCPAddr)
 	address := tcp.AddrPort()

@@ -14,7 +14,7 @@ import (
 type socket struct {
 	state uint8
 	uid   uint32
-	inode uint64 // 0: no process has the socket
+	inode uint64 // 0 if no process has the socket open
 }
 
 const (
@@ -24,9 +24,9 @@ const (
 
 var errNoSocket = errors.New("no such socket")
 
-// findSocket returns the socket with a local and a remote address. sock_diag(7) answers in constant
-// time, but a kernel may lack it, and then gives the same error as for a missing socket. So /proc
-// has the last word.
+// findSocket returns the socket with the given local and remote addresses. sock_diag(7) takes
+// constant time, but a kernel without it returns the same error as for a missing socket, so any
+// failure falls back to /proc.
 func findSocket(local, remote netip.AddrPort) (socket, error) {
 	if s, err := querySockDiag(local, remote); err == nil {
 		return s, nil
@@ -58,7 +58,8 @@ type diagResponse struct {
 	Expires, ReceiveQueue, SendQueue, UID, Inode uint32
 }
 
-// querySockDiag looks one socket up. If only a listener has the local address, it returns that.
+// querySockDiag looks up one socket with sock_diag(7). If there is no such connection but a
+// listener has the local address, it returns the listener.
 func querySockDiag(local, remote netip.AddrPort) (socket, error) {
 	const all = ^uint32(0)
 	request := diagRequest{Family: unix.AF_INET6, Protocol: unix.IPPROTO_TCP, States: all, ID: socketID{Cookie: [2]uint32{all, all}}}
@@ -70,6 +71,7 @@ func querySockDiag(local, remote netip.AddrPort) (socket, error) {
 	binary.BigEndian.PutUint16(request.ID.RemotePort[:], remote.Port())
 	copy(request.ID.Local[:], local.Addr().AsSlice())
 	copy(request.ID.Remote[:], remote.Addr().AsSlice())
+
 	message, err := binary.Append(nil, binary.NativeEndian, request)
 	if err != nil {
 		return socket{}, err
@@ -77,6 +79,7 @@ func querySockDiag(local, remote netip.AddrPort) (socket, error) {
 	if message, err = callKernel(message); err != nil {
 		return socket{}, err
 	}
+
 	var answer diagResponse
 	if _, err := binary.Decode(message, binary.NativeEndian, &answer); err != nil || answer.Header.Type != unix.SOCK_DIAG_BY_FAMILY {
 		return socket{}, errNoSocket
@@ -84,21 +87,23 @@ func querySockDiag(local, remote netip.AddrPort) (socket, error) {
 	return socket{state: answer.State, uid: answer.UID, inode: uint64(answer.Inode)}, nil
 }
 
-// callKernel sends a request to sock_diag and returns the answer, which is there when the request
-// has been sent.
+// callKernel sends a sock_diag request and returns the response. The kernel queues the response
+// during the write, so the non-blocking read always finds it.
 func callKernel(request []byte) ([]byte, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_SOCK_DIAG)
 	if err != nil {
 		return nil, err
 	}
 	defer unix.Close(fd)
-	// A socket that is connected to the kernel takes no message from a process.
+
+	// Connecting to the kernel prevents other processes from sending a forged response.
 	if err := unix.Connect(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return nil, err
 	}
 	if _, err := unix.Write(fd, request); err != nil {
 		return nil, err
 	}
+
 	answer := make([]byte, 1024)
 	n, err := unix.Read(fd, answer)
 	if err != nil {
@@ -107,7 +112,7 @@ func callKernel(request []byte) ([]byte, error) {
 	return answer[:n], nil
 }
 
-// searchProc reads the tables of all TCP sockets.
+// searchProc looks up a socket by scanning the tables of all TCP sockets in /proc/net.
 func searchProc(local, remote netip.AddrPort) (socket, error) {
 	table, err := sockettable.Read("tcp")
 	if err != nil {

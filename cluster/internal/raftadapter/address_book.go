@@ -17,17 +17,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// AddressBook knows where the other hosts may be. There are three sources for the address of a
-// host: gossip, the list of hosts in the state, and the host itself (NoteAddress).
-// Without any, the address in raft's configuration counts, at which the host joined.
+// AddressBook tracks the possible addresses of the other hosts. It has three sources: gossip, the
+// host list in the replicated state, and the host itself (NoteAddress). If none of them has an
+// address, it falls back to the one in the Raft configuration, at which the host joined.
 //
-// No source is always right. A host that moved is on the list at once, while gossip may report its
-// old address for some seconds. If all hosts have moved, only gossip knows the new addresses, and
-// the list goes through old ones while the log is applied again. So the book does not choose. All
-// addresses are dialed, and the one counts at which the expected host answers.
+// No source is always right. When one host moves, the list is updated immediately, while gossip may
+// report the old address for a few seconds. When all hosts move, only gossip knows the new
+// addresses, and the list goes through old ones while the log is replayed. So the book does not
+// choose: callers dial all addresses, and use the one at which the expected host responds.
 type AddressBook struct {
 	Self string // ID of this host
-	Own  string // address of this host, as the others use it
+	Own  string // this host's advertised address
 
 	raft atomic.Pointer[raft.Raft]
 
@@ -35,16 +35,16 @@ type AddressBook struct {
 	sources map[string]addressSources // by host ID
 }
 
-// addressSources are the addresses of one host. An empty one is not known.
+// addressSources holds one host's address according to each source, or "" where unknown.
 type addressSources struct {
 	heard  string // from gossip
 	listed string // from the state
-	told   string // from the host itself, until it is listed
+	told   string // from the host itself; kept until the host list has it
 }
 
 var _ raft.ServerAddressProvider = (*AddressBook)(nil)
 
-// Update takes over the addresses from gossip and from the list of hosts.
+// Update refreshes the book from gossip and from the host list in view.
 func (a *AddressBook) Update(heard []gossip.Member, view *state.View) {
 	sources := map[string]addressSources{}
 	for h := range view.Hosts() {
@@ -56,6 +56,7 @@ func (a *AddressBook) Update(heard []gossip.Member, view *state.View) {
 			sources[m.ID] = s
 		}
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for id, was := range a.sources {
@@ -63,7 +64,7 @@ func (a *AddressBook) Update(heard []gossip.Member, view *state.View) {
 		if !isKnown && !a.isConfigured(raft.ServerID(id)) {
 			continue
 		}
-		// gossip has lost the host before it was listed there
+		// Keep an address that gossip has forgotten until the host list has it too.
 		if s.heard == "" && was.heard != s.listed {
 			s.heard = was.heard
 		}
@@ -72,11 +73,12 @@ func (a *AddressBook) Update(heard []gossip.Member, view *state.View) {
 		}
 		sources[id] = s
 	}
+
 	delete(sources, a.Self)
 	a.sources = sources
 }
 
-// NoteListed takes over the address of one host from the list, until the next Update.
+// NoteListed records one host's address from the host list, without waiting for the next Update.
 func (a *AddressBook) NoteListed(h state.Host) {
 	if h.ID == a.Self {
 		return
@@ -88,9 +90,9 @@ func (a *AddressBook) NoteListed(h state.Host) {
 	a.sources[h.ID] = s
 }
 
-// NoteAddress records the address that a host tells of itself. In this way the others find a voter
-// that has moved, before the list of hosts has its new address. That is needed because an election
-// may depend on its vote, and the entry that lists the new address may depend on its log.
+// NoteAddress records an address that a host has reported for itself. This lets the other hosts
+// find a moved voter before the host list has its new address. They must be able to, because an
+// election may depend on its vote, and committing the new address may depend on its log.
 func (a *AddressBook) NoteAddress(id, address string) {
 	if id == a.Self || CheckAddress(address) != nil || !a.isConfigured(raft.ServerID(id)) {
 		return
@@ -103,7 +105,7 @@ func (a *AddressBook) NoteAddress(id, address string) {
 	}
 }
 
-// Addresses returns the addresses at which a host may be, the most likely one first.
+// Addresses returns the possible addresses of a host, most likely first.
 func (a *AddressBook) Addresses(id string) (list []string) {
 	a.mu.Lock()
 	s := a.sources[id]
@@ -113,11 +115,12 @@ func (a *AddressBook) Addresses(id string) (list []string) {
 			list = append(list, address)
 		}
 	}
+
 	if len(list) > 0 {
 		return list
 	}
 	for _, s := range a.Configured() {
-		// else it is a placeholder
+		// The check skips placeholder addresses.
 		if string(s.ID) == id && CheckAddress(string(s.Address)) == nil {
 			return []string{string(s.Address)}
 		}
@@ -144,7 +147,7 @@ func (a *AddressBook) Others() (all []string) {
 	return slices.DeleteFunc(slices.Compact(all), func(address string) bool { return address == "" })
 }
 
-// Configured returns the members in raft's configuration. There are none before raft has started.
+// Configured returns the servers in the Raft configuration, or nil before raft has started.
 func (a *AddressBook) Configured() []raft.Server {
 	r := a.raft.Load()
 	if r == nil {
@@ -157,13 +160,14 @@ func (a *AddressBook) isConfigured(id raft.ServerID) bool {
 	return slices.ContainsFunc(a.Configured(), func(s raft.Server) bool { return s.ID == id })
 }
 
-// hasVote reports whether a host is one of the voters among some servers.
+// hasVote reports whether id is a voter in servers.
 func hasVote(servers []raft.Server, id raft.ServerID) bool {
 	return slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id && s.Suffrage == raft.Voter })
 }
 
-// ServerAddr returns the address to which raft's transport sends a message. For this host it
-// returns the address that the others are told; nothing is ever sent to it.
+// ServerAddr implements raft.ServerAddressProvider. For another host, it encodes the ID and all
+// possible addresses (wire.RaftAddress). For this host, it returns the advertised address, to which
+// nothing is ever sent.
 func (a *AddressBook) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	if string(id) == a.Self {
 		return raft.ServerAddress(a.Own), nil
@@ -171,7 +175,7 @@ func (a *AddressBook) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	return wire.RaftAddress(string(id), a.Addresses(string(id))...), nil
 }
 
-// maxAddress is the most bytes of an address.
+// maxAddress is the maximum length of an address, in bytes.
 const maxAddress = 255
 
 // CheckAddress returns an error if an address that another host sent is malformed.

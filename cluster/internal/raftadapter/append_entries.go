@@ -8,17 +8,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raft puts up to MaxAppendEntries entries into one message, whatever their size. The transport
-// splits it into messages of MessageBytes, each with an answer of its own. So a broken connection
-// costs no more than one of them, a follower applies the first entries while the others are on
-// their way, and a leader that was replaced learns it in between.
+// Raft puts up to MaxAppendEntries entries into one message, regardless of their size. The
+// transport splits it into messages of at most MessageBytes, each with its own response. As a
+// result, a broken connection loses at most one of them, a follower can apply the first entries
+// while the rest are in transit, and a deposed leader finds out between messages.
 
-// limitCommit returns the message with a commit index of at most the last entry that the message
-// vouches for (lastIndex). A leader reads its log and its commit index at different moments, so it
-// may have committed more than it sends. A follower (raft v1.8.0) then takes all its own entries up
-// to that index for committed. If the follower was the leader before, one of these can be an entry
-// that no other host has. It would apply that entry, and its state would differ from that of the
-// others for good.
+// limitCommit returns r with its commit index capped at the last entry that r covers (lastIndex). A
+// leader reads its log and its commit index at different times, so it may have committed more than
+// it sends. A follower (in raft v1.8.0) then treats all of its own entries up to that index as
+// committed. If the follower used to be the leader, one of those can be an entry that no other host
+// has. It would apply that entry, and its state would diverge permanently.
 func limitCommit(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	last := lastIndex(r)
 	if r.LeaderCommitIndex <= last {
@@ -29,10 +28,10 @@ func limitCommit(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	return &limited
 }
 
-// skipCommitted returns a message without the entries that this host knows to be committed. If the
-// entry before the rest is committed, the message names none. checkHistory has compared them. raft
-// would look for them in its log, where a snapshot may have replaced them, and would refuse the
-// message again and again.
+// skipCommitted returns r without the entries that this host knows to be committed. If the entry
+// preceding the remaining ones is committed, the reference to it is dropped too. checkHistory has
+// already compared all of these. Raft would look them up in its log, from which they may have been
+// compacted, and would then reject the message forever.
 func skipCommitted(r *raft.AppendEntriesRequest, committed uint64) *raft.AppendEntriesRequest {
 	if r.PrevLogEntry > committed {
 		return r
@@ -48,19 +47,19 @@ var (
 	errNotWritten = errors.New("the follower cannot write its log")
 )
 
-// The pause between two attempts to send entries grows from minSendPause to maxSendPause.
+// The delay between attempts to send entries grows from minSendPause to maxSendPause.
 const (
 	minSendPause = 5 * time.Millisecond
 	maxSendPause = 250 * time.Millisecond
 )
 
-// AppendEntries sends a message and waits until its entries are in the follower's log. If only the
-// first of them arrive, or the others would be late, it cuts req.Entries down to these and returns
-// no error. raft then sends the others, or a snapshot if that has replaced them.
+// AppendEntries sends a request and waits until the follower has stored its entries. If only a
+// prefix arrives, or the rest would exceed the timeout, it truncates req.Entries to that prefix and
+// returns nil. Raft then sends the rest, or a snapshot if they have been compacted.
 //
-// It repeats a message with entries until the follower answers, or is no follower of this host any
-// more. After an error raft would wait for the next entry, and then for up to ten seconds. Nothing
-// would be committed in that time if the majority needs this follower.
+// A request with entries is retried until the follower responds or is no longer this host's
+// follower. If raft saw the error, it would wait for the next entry and then back off for up to ten
+// seconds. Nothing would commit during that time if the quorum needs this follower.
 func (t *Transport) AppendEntries(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
 	for pause := minSendPause; ; pause = min(2*pause, maxSendPause) {
@@ -68,16 +67,17 @@ func (t *Transport) AppendEntries(id raft.ServerID, at raft.ServerAddress, req *
 		if err == nil || len(req.Entries) == 0 || !t.pause(pause) || !t.isLeaderIn(req.Term) || !t.book.isConfigured(id) {
 			return err
 		}
-		// a snapshot can make room for it, of the entries that it knows to be committed
+		// The follower's disk may be full. Tell it the commit index, so that it can free space by
+		// taking a snapshot.
 		if errors.Is(err, errNotWritten) {
 			empty := *req
 			empty.Entries, empty.LeaderCommitIndex = nil, t.raft().CommitIndex()
-			_ = t.sendPart(id, at, &empty, resp) // the next attempt has the same error
+			_ = t.sendPart(id, at, &empty, resp) // the next attempt reports any error
 		}
 	}
 }
 
-// sendParts is one attempt of AppendEntries.
+// sendParts makes one attempt to send req, split into messages of at most MessageBytes.
 func (t *Transport) sendParts(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
 	start := time.Now()
@@ -95,7 +95,7 @@ func (t *Transport) sendParts(id raft.ServerID, at raft.ServerAddress, req *raft
 	return err
 }
 
-// sendPart sends one message.
+// sendPart sends a single message and interprets the response.
 func (t *Transport) sendPart(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
 	if err := t.awaitSendable(id, req); err != nil {
@@ -108,27 +108,28 @@ func (t *Transport) sendPart(id raft.ServerID, at raft.ServerAddress, req *raft.
 	case resp.Term > req.Term:
 		return t.adoptTerm(resp.Term)
 	case !resp.Success && !resp.NoRetryBackoff && len(req.Entries) > 0:
-		// raft would go back in the log, until it sends a snapshot
+		// Raft would treat this as a log mismatch, and step back until it had to send a snapshot.
 		return errNotWritten
 	}
 	return nil
 }
 
-// adoptTerm makes this host a follower in the later term that an answer names. raft ignores the
-// term in the answer to a heartbeat, and after other answers it steps down but keeps its own. A
-// spare that is many terms ahead would then depose one leader after the other.
+// adoptTerm makes this host a follower in the later term that a response reported. Raft ignores the
+// term in heartbeat responses, and after other responses it steps down but keeps its own term. A
+// spare that is many terms ahead would then depose one leader after another.
 func (t *Transport) adoptTerm(term uint64) error {
 	if err := t.checkTerm(term); err != nil {
 		return err
 	}
 	if term > t.raft().CurrentTerm() {
-		// else the next answer repeats this
+		// If this fails, the next response triggers another attempt.
 		_, _ = t.InjectRequest(emptyRequest(term), heartbeatWait)
 	}
 	return nil
 }
 
-// awaitSendable returns when a message may be sent, or returns the reason why it must not.
+// awaitSendable blocks until req may be sent to the follower, or returns the reason why it must not
+// be sent.
 func (t *Transport) awaitSendable(to raft.ServerID, req *raft.AppendEntriesRequest) error {
 	for pause := time.Millisecond; t.takesVoteEarly(to, req); pause = min(2*pause, maxSendPause) {
 		if !t.pause(pause) || !t.isLeaderIn(req.Term) {
@@ -137,33 +138,33 @@ func (t *Transport) awaitSendable(to raft.ServerID, req *raft.AppendEntriesReque
 	}
 	switch {
 	case t.raft().CurrentTerm() > req.Term:
-		// raft may have read the entries while another leader replaced them
+		// Raft may have read the entries while a new leader was overwriting them.
 		return errDeposed
-	case t.log.hangs(): // raft would go on with heartbeats, and the others would elect no leader
+	case t.log.hangs(): // otherwise heartbeats would continue and prevent an election
 		return errDiskHangs
 	}
 	return nil
 }
 
-// takesVoteEarly reports whether a message takes the vote of its receiver by a configuration that
-// is not committed yet. Such a message must wait for that commit, which does not need this
-// receiver. If the message were sent and the leader then failed, the other hosts might need the
-// receiver's vote. The receiver would refuse its vote, since its log is longer. Nor could it become
-// the leader, since raft never lets a host without a vote stand for election.
+// takesVoteEarly reports whether req demotes its receiver through a configuration that is not
+// committed yet. Such a message must wait for the commit, which does not depend on the receiver. If
+// it were sent and the leader then failed, the other hosts might need the receiver's vote. The
+// receiver would refuse, because its log is longer, but could not become the leader either, because
+// raft never lets a nonvoter campaign.
 func (t *Transport) takesVoteEarly(to raft.ServerID, req *raft.AppendEntriesRequest) bool {
 	for _, l := range slices.Backward(req.Entries) {
 		if l == nil || !isConfiguration(l) {
 			continue
 		}
-		// A configuration of an earlier term may have a successor that gives the vote back.
+		// A configuration from an earlier term may be followed by one that promotes the host again.
 		return l.Index > t.raft().CommitIndex() && !hasVote(raft.DecodeConfiguration(l.Data).Servers, to) &&
 			(l.Term == req.Term || !hasVote(t.book.Configured(), to))
 	}
 	return false
 }
 
-// splitMessage returns the message with as many of its entries as fit, at least one, and the other
-// entries.
+// splitMessage returns a message with as many of req's entries as fit in MessageBytes (at least
+// one), and the remaining entries.
 func splitMessage(req *raft.AppendEntriesRequest) (part *raft.AppendEntriesRequest, rest []*raft.Log) {
 	bytes := 0
 	for i, l := range req.Entries {
@@ -179,13 +180,13 @@ func splitMessage(req *raft.AppendEntriesRequest) (part *raft.AppendEntriesReque
 	return req, nil
 }
 
-// nextMessage returns the message with the entries that follow those of the message before.
+// nextMessage returns the message that follows before, and carries the given entries.
 func nextMessage(before *raft.AppendEntriesRequest, entries []*raft.Log) *raft.AppendEntriesRequest {
 	req, last := *before, before.Entries[len(before.Entries)-1]
 	req.PrevLogEntry, req.PrevLogTerm, req.Entries = last.Index, last.Term, entries
 	return &req
 }
 
-// lastIndex returns the last entry that a message vouches for: the last one in it or, without
-// entries, the one before.
+// lastIndex returns the index of the last entry that r covers: its last entry or, if it has none,
+// its previous entry.
 func lastIndex(r *raft.AppendEntriesRequest) uint64 { return r.PrevLogEntry + uint64(len(r.Entries)) }

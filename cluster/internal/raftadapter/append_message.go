@@ -9,23 +9,23 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file has the messages of a connection for wire.Appends. All numbers are big-endian.
+// This file defines the message format of wire.Appends connections. All numbers are big-endian.
 //
-//	message  bytes after this (u32)  wants an answer (u8)  raft's protocol (u8)
-//	         leader's ID  leader's address
-//	         term  index of the previous entry  its term  commit index (u64 each)  entry …
-//	entry    term (u64)  type (u8)  time of the append (u64, ns)  extensions  data
-//	answer   success (u8)  term (u64)  last index of the log (u64)
+//	message   remaining length (u32)  wants a response (u8)  raft protocol version (u8)
+//	          leader's ID  leader's address
+//	          term  previous index  previous term  commit index (u64 each)  entry …
+//	entry     term (u64)  type (u8)  append time (u64, ns)  extensions  data
+//	response  success (u8)  term (u64)  last log index (u64)
 //
-// ID, address, extensions and data begin with their length (u32). Another layout needs another
-// wire.Purpose.
+// ID, address, extensions and data are prefixed with their length (u32). Changing the layout
+// requires a new wire.Purpose.
 
 const (
-	maxAppendMessage   = MaxEntry + MessageBytes // see cutMessage
+	maxAppendMessage   = MaxEntry + MessageBytes // see splitMessage
 	appendResponseSize = 17
 )
 
-// appendMessage is a request of the leader to a follower.
+// appendMessage is an AppendEntries request as it is sent over a pipeline.
 type appendMessage struct {
 	*raft.AppendEntriesRequest
 	wantsResponse bool
@@ -39,6 +39,7 @@ func (m appendMessage) encode(b []byte) []byte {
 	for _, n := range [...]uint64{m.Term, m.PrevLogEntry, m.PrevLogTerm, m.LeaderCommitIndex} {
 		b = binary.BigEndian.AppendUint64(b, n)
 	}
+
 	for _, l := range m.Entries {
 		appendedAt := int64(0)
 		if !l.AppendedAt.IsZero() {
@@ -48,11 +49,13 @@ func (m appendMessage) encode(b []byte) []byte {
 		b = binary.BigEndian.AppendUint64(b, uint64(appendedAt))
 		b = appendBytes(appendBytes(b, l.Extensions), l.Data)
 	}
+
 	binary.BigEndian.PutUint32(b[start:], uint32(len(b)-start-4))
 	return b
 }
 
-// readAppendMessage reads the next message. It checks the layout only: see validateEntries.
+// readAppendMessage reads the next message. It checks only the framing; validateEntries checks the
+// contents.
 func readAppendMessage(r io.Reader) (appendMessage, error) {
 	var head [4]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -62,10 +65,12 @@ func readAppendMessage(r io.Reader) (appendMessage, error) {
 	if size > maxAppendMessage {
 		return appendMessage{}, fmt.Errorf("%w: it has %d bytes", ErrMalformed, size)
 	}
+
 	f := fieldReader{rest: make([]byte, size)}
 	if _, err := io.ReadFull(r, f.rest); err != nil {
 		return appendMessage{}, err
 	}
+
 	m := appendMessage{new(raft.AppendEntriesRequest), f.number(1) != 0}
 	m.ProtocolVersion, m.ID, m.Addr = raft.ProtocolVersion(f.number(1)), f.bytes(), f.bytes()
 	m.Term, m.PrevLogEntry, m.PrevLogTerm, m.LeaderCommitIndex = f.number(8), f.number(8), f.number(8), f.number(8)
@@ -77,13 +82,14 @@ func readAppendMessage(r io.Reader) (appendMessage, error) {
 		l.Extensions, l.Data = f.bytes(), f.bytes()
 		m.Entries = append(m.Entries, l)
 	}
+
 	if f.isTruncated || len(f.rest) > 0 {
 		return appendMessage{}, fmt.Errorf("%w: it does not end with its last entry", ErrMalformed)
 	}
 	return m, nil
 }
 
-// encodeAppendResponse appends the answer to a message to b.
+// encodeAppendResponse appends the encoding of a to b.
 func encodeAppendResponse(b []byte, a *raft.AppendEntriesResponse) []byte {
 	b = append(b, encodeBool(a.Success))
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, a.Term), a.LastLog)
@@ -105,13 +111,14 @@ func appendBytes(b, field []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(b, uint32(len(field))), field...)
 }
 
-// fieldReader takes fields from the front of a message. After the end they are all zero.
+// fieldReader consumes fields from the front of a message. Reading past the end returns zero values
+// and sets isTruncated.
 type fieldReader struct {
 	rest        []byte
 	isTruncated bool
 }
 
-// number takes a number of so many bytes.
+// number consumes a big-endian integer of size bytes.
 func (f *fieldReader) number(size uint64) (n uint64) {
 	for _, b := range f.take(size) {
 		n = n<<8 | uint64(b)
@@ -119,7 +126,7 @@ func (f *fieldReader) number(size uint64) (n uint64) {
 	return n
 }
 
-// bytes takes a length and so many bytes. They share the memory of the message.
+// bytes consumes a length-prefixed byte string. The result aliases the message's buffer.
 func (f *fieldReader) bytes() []byte { return f.take(f.number(4)) }
 
 func (f *fieldReader) take(size uint64) (field []byte) {

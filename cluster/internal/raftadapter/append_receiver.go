@@ -9,10 +9,11 @@ import (
 
 // This file is the follower's end of a pipeline.
 
-// receiveBuffer is the size of the buffer for messages. Most of them are read with one system call.
+// receiveBuffer is the size of a pipeline's read buffer, which lets most messages be read with one
+// system call.
 const receiveBuffer = 32 << 10
 
-// acceptPipelines is the goroutine that accepts the pipelines of leaders.
+// acceptPipelines is the goroutine that accepts pipeline connections from leaders.
 func (t *Transport) acceptPipelines() {
 	for {
 		conn, err := t.appends.Accept()
@@ -23,12 +24,13 @@ func (t *Transport) acceptPipelines() {
 	}
 }
 
-// servePipeline gives the messages of a pipeline to raft, one after the other. It ends the
-// connection at a message that is not valid. The leader then repeats that message as a single call,
-// whose answer has the reason.
+// servePipeline passes a pipeline's messages to raft, one at a time. It closes the connection on an
+// invalid message. The leader then resends that message as a standalone RPC, whose response carries
+// the reason.
 func (t *Transport) servePipeline(conn net.Conn) {
 	defer conn.Close()
 	defer t.closeOnStop(conn)()
+
 	messages, results := bufio.NewReaderSize(conn, receiveBuffer), make(chan raft.RPCResponse, 1)
 	buf := make([]byte, 0, appendResponseSize)
 	for {
@@ -39,12 +41,14 @@ func (t *Transport) servePipeline(conn net.Conn) {
 		if t.passToRaft(t.running, raft.RPC{Command: m.AppendEntriesRequest, RespChan: results}) != nil {
 			return
 		}
+
 		var result raft.RPCResponse
 		select {
 		case result = <-results:
 		case <-t.running.Done():
 			return
 		}
+
 		answer, isAnswer := result.Response.(*raft.AppendEntriesResponse)
 		if result.Error != nil || !isAnswer {
 			return

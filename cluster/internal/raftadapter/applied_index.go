@@ -19,7 +19,8 @@ import (
 // An older version may pass such Extensions on to other hosts. They are true there too, because
 // hosts that share an entry share all the entries before it.
 
-// stampedLog is a log that stores the applied index with each append, and hides it from readers.
+// stampedLog wraps a log store. It records the applied index in the last entry of each append, and
+// strips it again on reads.
 type stampedLog struct {
 	raft.LogStore
 	trans *Transport
@@ -44,8 +45,8 @@ func (s stampedLog) GetLog(index uint64, entry *raft.Log) error {
 	return err
 }
 
-// findAppliedBefore returns the last entry of a log that an earlier daemon is known to have
-// applied, or 0.
+// findAppliedBefore returns the index of the last log entry that a previous daemon process is known
+// to have applied, or 0.
 func findAppliedBefore(log raft.LogStore, mark storage.AppliedMark) (uint64, error) {
 	end, err := log.LastIndex()
 	if err != nil || end == 0 {
@@ -56,19 +57,20 @@ func findAppliedBefore(log raft.LogStore, mark storage.AppliedMark) (uint64, err
 		return 0, err
 	}
 	applied, _ := binary.Uvarint(last.Extensions) // 0 if an older version wrote the entry
-	if mark.Index <= end {                        // a log in memory has lost the marked entry
+	// The marked entry is beyond the end of the log if the log was kept in memory.
+	if mark.Index <= end {
 		applied = max(applied, mark.Index)
 	}
 	return min(applied, end), nil
 }
 
-// AppliedIndex returns the last entry of the log or snapshot that this host has applied, even if
-// that was before a restart.
+// AppliedIndex returns the index of the last entry that this host has applied, including before a
+// restart.
 func (t *Transport) AppliedIndex() uint64 { return max(t.raft().AppliedIndex(), t.appliedBefore) }
 
-// reapply makes raft commit the entries that this host applied before its restart. It does so in
-// the name of the leader that sent r, because raft counts any such request as contact with a
-// leader. The caller has the turn.
+// reapply makes raft commit the entries that this host had applied before its restart. It does so
+// in the name of the leader that sent r, because raft counts any such request as contact with a
+// leader. The caller must hold t.requestTurn.
 func (t *Transport) reapply(r *raft.AppendEntriesRequest) error {
 	if t.appliedBefore <= t.raft().AppliedIndex() || r.Term < t.raft().CurrentTerm() {
 		return nil

@@ -11,39 +11,38 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// CommitTimeout is raft's setting of that name. If no further entries come, a leader tells its
-// followers of a commit after this time, or after up to twice this time.
+// CommitTimeout is the value of raft.Config.CommitTimeout. If no further entries arrive, raft tells
+// the followers about a commit after one to two times this duration.
 const CommitTimeout = 2 * time.Second
 
-// CommitHinter tells followers of a commit at once. raft tells them with its next message, which
-// may come as late as CommitTimeout says. So when the leader is about to apply an entry, it sends
-// each follower an AppendEntries without entries, a hint. A hint is safe for these reasons:
+// CommitHinter tells followers about commits immediately. Raft does so only with its next message,
+// which can take twice CommitTimeout. So when the leader is about to apply an entry, it sends each
+// follower a hint: an AppendEntries request without entries. Hints are safe for these reasons:
 //
-//   - Its term is CurrentTerm, which was the same before and after State returned Leader. So this
-//     host led in that term.
-//   - Its commit index and its previous entry are the same entry, with the term of that entry. So
-//     the follower accepts the hint only if it has that very entry. Then, by raft's log matching,
-//     it has all entries before it as the leader has them.
-//   - It never goes to the leader itself, which could take the term for that of another leader.
-//     (The host that answers at a follower's address is that follower: see wire.RaftAddress.)
+//   - A hint's term is a value of CurrentTerm that was the same before and after State returned
+//     Leader, so this host was the leader in that term.
+//   - Its commit index and its previous entry are the same entry, identified by index and term. The
+//     follower therefore accepts the hint only if it has exactly that entry, and by Raft's log
+//     matching property, all earlier entries then match the leader's too.
+//   - It is never sent to the leader itself, which could mistake it for a message from another
+//     leader. The transport verifies which host responds at an address (wire.RaftAddress).
 //
-// One hint is in flight to a follower at a time, and only the newest entry counts. A follower that
-// lacks the entry refuses the hint. It is then repeated as long as raft's own message may take, and
-// no longer. If the follower refuses although its log is long enough, its log differs, and raft
-// repairs that.
+// Each follower has at most one hint in flight, always for the newest commit. A follower that lacks
+// the entry rejects the hint, which is then retried until raft's own message is due. If the
+// follower rejects it although its log is long enough, the logs conflict, and raft repairs that.
 type CommitHinter struct {
 	raft  Leadership
 	trans raft.Transport
 	self  raft.ServerID
 
 	newest     atomic.Pointer[entryID]
-	active     atomic.Bool // there are followers to tell
+	active     atomic.Bool // there are followers to send hints to
 	goroutines sync.WaitGroup
 
 	mu        sync.Mutex
 	isLeader  bool
 	followers map[raft.ServerID]*hintedFollower
-	list      atomic.Pointer[[]*hintedFollower] // the followers, for readers without mu
+	list      atomic.Pointer[[]*hintedFollower] // copy of followers, readable without mu
 }
 
 // Leadership is the part of *raft.Raft that a CommitHinter needs.
@@ -53,43 +52,44 @@ type Leadership interface {
 	GetConfiguration() raft.ConfigurationFuture
 }
 
-// entryID names an entry, usually one that raft applies here.
+// entryID identifies a log entry by its index and term.
 type entryID struct{ index, term uint64 }
 
-// hintedFollower is a follower that gets hints.
+// hintedFollower is the CommitHinter's state for one follower.
 type hintedFollower struct {
 	server     raft.Server
 	wake       chan struct{} // capacity 1
 	stop       context.CancelFunc
 	mustResend atomic.Bool             // send the last hint again
-	sent       atomic.Pointer[entryID] // see CommitSent; nil: none
+	sent       atomic.Pointer[entryID] // last commit passed to CommitSent, or nil
 }
 
-// needsHint reports whether no message has told the follower of a commit yet.
+// needsHint reports whether the follower still has to be told that c is committed, because no
+// regular message has carried that commit.
 func (f *hintedFollower) needsHint(c *entryID) bool {
 	sent := f.sent.Load()
 	return sent == nil || sent.term != c.term || sent.index < c.index
 }
 
-// A refused hint is repeated after minHintPause, then after twice that, and so on up to
-// maxHintPause, for hintPeriod.
+// A rejected hint is retried for up to hintPeriod, with a delay that doubles from minHintPause to
+// maxHintPause.
 const (
 	minHintPause = 200 * time.Microsecond
 	maxHintPause = 20 * time.Millisecond
 	hintPeriod   = CommitTimeout
 )
 
-// NewCommitHinter returns a CommitHinter that sends no hints. SetRaft must be called before
-// SetLeading.
+// NewCommitHinter returns an inactive CommitHinter. Call SetRaft and then SetLeading to start
+// sending hints.
 func NewCommitHinter(trans raft.Transport, self raft.ServerID) *CommitHinter {
 	return &CommitHinter{trans: trans, self: self, followers: map[raft.ServerID]*hintedFollower{}}
 }
 
-// SetRaft sets the raft whose leadership counts.
+// SetRaft sets the raft instance whose term, role and configuration the hints are based on.
 func (h *CommitHinter) SetRaft(r Leadership) { h.raft = r }
 
-// NoteCommit tells the followers of an entry that is about to be applied. The goroutine that applies
-// entries calls it.
+// NoteCommit sends the followers a hint that the given entry is committed. It is called by the
+// goroutine that applies entries, and does not block.
 func (h *CommitHinter) NoteCommit(index, term uint64) {
 	if !h.active.Load() {
 		return
@@ -103,8 +103,8 @@ func (h *CommitHinter) NoteCommit(index, term uint64) {
 	}
 }
 
-// CommitSent notes that a follower gets an entry together with its commit. If that message is lost,
-// a hint would not help either.
+// CommitSent records that a message to a follower carries both an entry and its commit, so no hint
+// is needed. If that message is lost, a hint would not help either.
 func (h *CommitHinter) CommitSent(to raft.ServerID, index, term uint64) {
 	if !h.active.Load() {
 		return
@@ -116,8 +116,8 @@ func (h *CommitHinter) CommitSent(to raft.ServerID, index, term uint64) {
 	}
 }
 
-// SetLeading starts or stops the hints. The followers are those of raft's configuration at this
-// moment.
+// SetLeading starts or stops sending hints. They go to the followers in the current Raft
+// configuration; call MembersChanged when that changes.
 func (h *CommitHinter) SetLeading(leading bool) {
 	var servers []raft.Server
 	if leading {
@@ -125,6 +125,7 @@ func (h *CommitHinter) SetLeading(leading bool) {
 			servers = f.Configuration().Servers
 		}
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.isLeader = leading
@@ -134,12 +135,14 @@ func (h *CommitHinter) SetLeading(leading bool) {
 			wanted[s.ID] = s
 		}
 	}
+
 	for id, f := range h.followers {
 		if _, stays := wanted[id]; !stays {
 			f.stop()
 			delete(h.followers, id)
 		}
 	}
+
 	for id, s := range wanted {
 		if h.followers[id] == nil {
 			ctx, stop := context.WithCancel(context.Background())
@@ -148,13 +151,14 @@ func (h *CommitHinter) SetLeading(leading bool) {
 			h.goroutines.Go(func() { h.sendHints(ctx, f) })
 		}
 	}
+
 	list := slices.Collect(maps.Values(h.followers))
 	h.list.Store(&list)
 	h.active.Store(len(list) > 0)
 }
 
-// ResendHint sends a follower the last hint again. A follower that has just started learns from it
-// which host leads, up to a second before raft would tell.
+// ResendHint sends the latest hint to a follower again. This tells a follower that has just started
+// who the leader is, up to a second earlier than raft would.
 func (h *CommitHinter) ResendHint(id raft.ServerID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -164,7 +168,7 @@ func (h *CommitHinter) ResendHint(id raft.ServerID) {
 	}
 }
 
-// MembersChanged updates the followers.
+// MembersChanged reloads the set of followers from the Raft configuration.
 func (h *CommitHinter) MembersChanged() {
 	h.mu.Lock()
 	leading := h.isLeader
@@ -174,14 +178,15 @@ func (h *CommitHinter) MembersChanged() {
 	}
 }
 
-// Close stops the hints and waits for those in flight. The transport must be closed before, or it
-// may take long.
+// Close stops sending hints and waits for those in flight. Close the transport first, or the wait
+// may be long.
 func (h *CommitHinter) Close() {
 	h.SetLeading(false)
 	h.goroutines.Wait()
 }
 
-// leaderTerm returns the term in which this host leads. leads is false if it does not.
+// leaderTerm reports whether this host is the leader, and in which term. It reads the term before
+// and after the role, because the two cannot be read atomically.
 func leaderTerm(r Leadership) (term uint64, leads bool) {
 	term = r.CurrentTerm()
 	if r.State() != raft.Leader {
@@ -190,14 +195,15 @@ func leaderTerm(r Leadership) (term uint64, leads bool) {
 	return term, r.CurrentTerm() == term
 }
 
-// newHint returns the message that commits the log up to an entry, if the follower has that entry.
+// newHint returns an empty request that commits the log up to entry c, provided that the follower
+// has that entry.
 func newHint(from raft.RPCHeader, term uint64, c entryID) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{RPCHeader: from, Term: term, PrevLogEntry: c.index, PrevLogTerm: c.term, LeaderCommitIndex: c.index}
 }
 
-// sendHints is the goroutine for one follower.
+// sendHints is the goroutine that sends hints to one follower.
 func (h *CommitHinter) sendHints(ctx context.Context, f *hintedFollower) {
-	// the follower knows of the commit of this entry, or needs no further hint of it
+	// done is the index up to which the follower needs no more hints.
 	var done uint64
 	for {
 		select {
@@ -205,6 +211,7 @@ func (h *CommitHinter) sendHints(ctx context.Context, f *hintedFollower) {
 			return
 		case <-f.wake:
 		}
+
 		var refused *entryID
 		var since time.Time // when it was first refused
 		pause := minHintPause
@@ -213,10 +220,12 @@ func (h *CommitHinter) sendHints(ctx context.Context, f *hintedFollower) {
 			if again := f.mustResend.Swap(false); c == nil || (c.index <= done || !f.needsHint(c)) && !again {
 				break
 			}
+
 			if h.sendHint(f.server, c) != hintEarly {
 				done = c.index
 				continue
 			}
+
 			if refused == nil || refused.index != c.index {
 				refused, since, pause = c, time.Now(), minHintPause
 			}
@@ -234,13 +243,13 @@ func (h *CommitHinter) sendHints(ctx context.Context, f *hintedFollower) {
 	}
 }
 
-// hintOutcome is the result of a hint.
+// hintOutcome is the result of sending a hint.
 type hintOutcome uint8
 
 const (
 	hintAccepted hintOutcome = iota
-	hintEarly                // the follower lacks the entry
-	hintUseless              // it makes no sense to repeat it
+	hintEarly                // the follower does not have the entry yet
+	hintUseless              // retrying would not help
 )
 
 func (h *CommitHinter) sendHint(to raft.Server, c *entryID) hintOutcome {
@@ -248,13 +257,15 @@ func (h *CommitHinter) sendHint(to raft.Server, c *entryID) hintOutcome {
 	if !leads {
 		return hintUseless
 	}
+
 	addr := h.trans.EncodePeer(h.self, h.trans.LocalAddr())
 	req := newHint(raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(h.self), Addr: addr}, term, *c)
 	var resp raft.AppendEntriesResponse
 	err := h.trans.AppendEntries(to.ID, to.Address, req, &resp)
-	if err != nil { // the connection may have been a stale one
+	if err != nil { // the pooled connection may have been stale
 		err = h.trans.AppendEntries(to.ID, to.Address, req, &resp)
 	}
+
 	switch {
 	case err != nil:
 		return hintUseless

@@ -10,32 +10,34 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// raft assumes that no voter forgets. A voter that was restored from an older disk has forgotten
-// entries and votes, so it can help to elect a leader that lacks committed entries, even in a term
-// that has had a leader before. A host that still has those entries would then continue with a
-// history of its own. So every message is compared with what this host knows:
+// Raft assumes that voters never lose data. A voter restored from an older disk has lost entries
+// and votes, so it can help elect a leader that lacks committed entries, even in a term that
+// already had a leader. A host that still has those entries would then carry on with a diverged
+// history. Every message is therefore checked against what this host knows:
 //
-//   - Terms never decrease along a log, so the last applied entry limits the terms on both sides.
+//   - Terms never decrease along a log, so the last applied entry bounds the terms of earlier and
+//     later entries.
 //   - An applied entry is never replaced, even after a restart (applied_index.go).
-//   - Two entries with the same index and term have the same contents and time. To give the
+//   - Two entries with the same index and term have the same contents and append time. To give the
 //     follower an entry to compare, a leader or relay that contacts it starts one entry early.
-//   - A host that restarts without its log compares the one entry that it has marked.
+//   - A host that restarts without its log compares the one entry in its storage.AppliedMark.
 //
 // Package cluster covers the cases in which the two logs do not overlap (divergence.go).
 
-// ErrContradiction says that a leader or relay has another history than this host. After it, the
-// transport accepts no more entries.
+// ErrContradiction means that a leader's or relay's log conflicts with entries that this host has
+// applied or stored. After this error, the transport accepts no more entries.
 var ErrContradiction = errors.New("the cluster's log contradicts this host's")
 
-// Contradict reports an ErrContradiction. Only the first call has an effect.
+// Contradict marks this host's log as diverged, and passes err to OnContradiction. Only the first
+// call has any effect.
 func (t *Transport) Contradict(err error) {
 	if !t.isContradicted.Swap(true) {
 		t.config.OnContradiction(err)
 	}
 }
 
-// checkHistory returns an ErrContradiction if a message does not fit the entries of this host. The
-// caller has the turn.
+// checkHistory returns an ErrContradiction if r conflicts with this host's history. The caller must
+// hold t.requestTurn.
 func (t *Transport) checkHistory(r *raft.AppendEntriesRequest) error {
 	if t.isContradicted.Load() {
 		return ErrContradiction
@@ -43,9 +45,11 @@ func (t *Transport) checkHistory(r *raft.AppendEntriesRequest) error {
 	if lastIndex(r) == 0 {
 		return nil // a heartbeat
 	}
+
 	if err := t.reapply(r); err != nil {
 		return err
 	}
+
 	index := t.findContradiction(r)
 	if index == 0 {
 		return nil
@@ -55,16 +59,20 @@ func (t *Transport) checkHistory(r *raft.AppendEntriesRequest) error {
 	return err
 }
 
-// findContradiction returns the index of an entry of a message that does not fit, or 0.
+// findContradiction returns the index of an entry in r that conflicts with this host's history, or
+// 0 if there is none.
 func (t *Transport) findContradiction(r *raft.AppendEntriesRequest) uint64 {
-	// In this order: only a leader from before the commit may lack a committed entry.
+	// Read the applied entry before the term. A leader from before that entry's commit may
+	// legitimately lack it, and in this order its message is always recognized as stale.
 	applied := t.lastApplied()
 	if r.Term < t.raft().CurrentTerm() {
 		return 0
 	}
+
 	if r.PrevLogEntry > 0 && t.hasAppliedOtherTerm(entryID{r.PrevLogEntry, r.PrevLogTerm}, applied) {
 		return r.PrevLogEntry
 	}
+
 	stored, mark := t.raft().LastIndex(), t.config.Mark
 	for _, l := range r.Entries {
 		switch {
@@ -77,8 +85,8 @@ func (t *Transport) findContradiction(r *raft.AppendEntriesRequest) uint64 {
 	return 0
 }
 
-// hasAppliedOtherTerm reports whether the term of a leader's entry rules out the entries that this
-// host has applied.
+// hasAppliedOtherTerm reports whether a log that contains the leader's entry cannot also contain
+// the entries that this host has applied, judging by their terms. applied is the last of those.
 func (t *Transport) hasAppliedOtherTerm(entry, applied entryID) bool {
 	if entry.index >= applied.index {
 		return applied.excludes(entry)
@@ -87,7 +95,8 @@ func (t *Transport) hasAppliedOtherTerm(entry, applied entryID) bool {
 	return applied.excludes(entry) || (t.log.cache.GetLog(entry.index, &own) == nil && own.Term != entry.term)
 }
 
-// excludes reports whether no log can contain both entries.
+// excludes reports whether c and other cannot be in the same log, given that terms never decrease
+// along a log.
 func (c entryID) excludes(other entryID) bool {
 	return (other.index <= c.index && other.term > c.term) || (other.index >= c.index && other.term < c.term)
 }
@@ -108,18 +117,20 @@ func (t *Transport) hasOtherContents(l *raft.Log) bool {
 	if t.log.cache.GetLog(l.Index, &own) != nil || own.Term != l.Term {
 		return false
 	}
-	haveTimes := !own.AppendedAt.IsZero() && !l.AppendedAt.IsZero() // a relay passes none on
+	haveTimes := !own.AppendedAt.IsZero() && !l.AppendedAt.IsZero() // relayed entries have no time
 	return own.Type != l.Type || !bytes.Equal(own.Data, l.Data) || (haveTimes && own.AppendedAt.UnixNano() != l.AppendedAt.UnixNano())
 }
 
 // maxOverlap is the size of the largest entry that is sent again only to be compared.
 const maxOverlap = 16 << 10
 
-// sendWithOverlap sends a message outside a pipeline, with the previous entry if that is possible.
+// sendWithOverlap sends a non-pipelined message. If possible, it includes the previous entry too,
+// so that the follower can compare it to detect diverged logs.
 func (t *Transport) sendWithOverlap(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
 	if longer := t.addPreviousEntry(req); longer != nil {
-		// Before version 0.4, a follower refuses this if a snapshot has replaced the entry before.
+		// Before version 0.4, a follower rejects this if the entry before the overlap has been
+		// compacted. Fall back to the original message in that case.
 		if err := t.NetworkTransport.AppendEntries(id, at, longer, resp); err != nil || resp.Success || resp.LastLog != req.PrevLogEntry {
 			return err
 		}
@@ -127,17 +138,20 @@ func (t *Transport) sendWithOverlap(id raft.ServerID, at raft.ServerAddress, req
 	return t.NetworkTransport.AppendEntries(id, at, req, resp)
 }
 
-// addPreviousEntry returns a message that starts one entry earlier, or nil. Of the messages without
-// entries, only the first ones of a term get it.
+// addPreviousEntry returns a copy of req that starts one entry earlier, or nil if that is
+// impossible or unnecessary. Messages without entries are extended only at the start of a term.
 func (t *Transport) addPreviousEntry(req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	if req.PrevLogEntry <= 1 || (len(req.Entries) == 0 && req.PrevLogTerm == req.Term) {
 		return nil
 	}
+
 	var previous, before raft.Log
 	if t.log.cache.GetLog(req.PrevLogEntry, &previous) != nil || t.log.cache.GetLog(req.PrevLogEntry-1, &before) != nil {
 		return nil
 	}
-	// A configuration may have to wait (takesVoteEarly), and the next leader may have replaced the entries.
+
+	// A configuration entry may have to be held back (takesVoteEarly). And if we are no longer the
+	// leader, our successor may have overwritten the entries that we just read.
 	if len(previous.Data) > maxOverlap || isConfiguration(&previous) || !t.isLeaderIn(req.Term) {
 		return nil
 	}

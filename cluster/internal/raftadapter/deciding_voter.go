@@ -2,22 +2,22 @@ package raftadapter
 
 import "github.com/hashicorp/raft"
 
-// With two or three voters, the leader and any other voter are a majority. The leader has an entry
-// on its disk before raft sends it. So the entry is committed at the moment at which that voter has
-// stored it, and the leader says so in raft's message of the entry. The voter then needs no hint,
-// and applies the entry one round trip sooner.
+// With two or three voters, the leader and any one other voter form a majority. The leader has an
+// entry on disk before raft sends it, so the entry is committed as soon as that voter has stored
+// it. The leader says so in the message that carries the entry. The voter then needs no hint, and
+// applies the entry one round trip sooner.
 //
-// This is raft's own rule for a commit. It holds for these reasons, read in raft v1.8.0:
+// This is Raft's normal commit rule. It holds for these reasons, verified in raft v1.8.0:
 //
-//   - raft sends only entries that StoreLogs has returned for (dispatchLogs). An early message
+//   - Raft sends only entries for which StoreLogs has returned (dispatchLogs). An early message
 //     (early_entries.go) commits nothing.
-//   - A follower uses the commit index of a message only if it has no later term, and after it has
+//   - A follower uses a message's commit index only if it has no later term, and only after it has
 //     stored the entries (appendEntries).
-//   - The last entry is of the leader's term. One of an earlier term can be replaced although a
-//     majority has it.
-//   - The last entry is a command. So raft's latest configuration is the one that counts for it:
-//     raft may send a new configuration a moment before it shows it, but appends nothing in between
-//     (appendConfigurationEntry).
+//   - The last entry must be from the leader's term. An entry from an earlier term can be
+//     overwritten even if a majority has it.
+//   - The last entry must be a command, so that raft's latest configuration is the one that applies
+//     to it. Raft may send a new configuration just before GetConfiguration shows it, but appends
+//     nothing in between (appendConfigurationEntry).
 
 // decidesCommit reports whether the entries of a message are committed as soon as its receiver has
 // stored them.
@@ -28,11 +28,13 @@ func decidesCommit(r Leadership, to raft.ServerID, req *raft.AppendEntriesReques
 	if last := req.Entries[len(req.Entries)-1]; last == nil || last.Term != req.Term || last.Type != raft.LogCommand {
 		return false
 	}
+
 	f := r.GetConfiguration()
-	// else it may be the configuration of a later leader
+	// If this host is no longer the leader in req's term, f may be a later leader's configuration.
 	if f.Error() != nil || r.State() != raft.Leader || r.CurrentTerm() != req.Term {
 		return false
 	}
+
 	voters, copies := 0, 0
 	for _, s := range f.Configuration().Servers {
 		if s.Suffrage == raft.Voter {
@@ -45,11 +47,10 @@ func decidesCommit(r Leadership, to raft.ServerID, req *raft.AppendEntriesReques
 	return copies > voters/2
 }
 
-// withCommit returns a message for a follower with the highest commit index that the follower may
-// use.
+// withCommit returns req with the highest commit index that is safe for the given follower to use.
 func (t *Transport) withCommit(to raft.ServerID, req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	if t.OnCommitSent == nil || !decidesCommit(t.raft(), to, req) {
-		return limitCommit(req) // also here, for followers of older versions
+		return limitCommit(req) // receivers do this too, but not in older versions
 	}
 	deciding := *req
 	deciding.LeaderCommitIndex = lastIndex(req)

@@ -1,6 +1,6 @@
-// Package raftadapter corrects and extends hashicorp/raft from outside. The library is used as it
-// was released. README.md lists each thing that raft does, what is done about it, and the test that
-// shows it. All of that was read in one version of raft, so a test fails when the version changes.
+// Package raftadapter corrects and extends hashicorp/raft without modifying the library. README.md
+// lists each problem, its workaround and the test that covers it. The workarounds were reviewed
+// against one version of raft, so a test fails when the version changes.
 //
 //	cluster ──► Raft ──► raft.Raft ──► logStore ──► storage
 //	                       │    ▲
@@ -9,7 +9,7 @@
 //	                       │    ▲
 //	                   other hosts
 //
-// [Start] returns a [Raft], whose methods hide those of raft that must not be used as they are. The
-// [Transport] sees every message in both directions, and finds the other hosts by the
-// [AddressBook]. The [CommitHinter] tells followers of a commit at once.
+// [Start] returns a [Raft], whose methods shadow the library methods that are unsafe to use
+// directly. The [Transport] sees every message in both directions, and locates other hosts through
+// the [AddressBook]. The [CommitHinter] tells followers about commits immediately.
 package raftadapter

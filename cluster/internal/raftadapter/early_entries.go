@@ -7,25 +7,25 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raft stores an entry on the leader's disk and then sends it, so a commit takes two writes to
-// disk, one after the other. The transport sends the entry early, while the leader stores it, and
-// the two writes overlap:
+// Raft stores an entry on the leader's disk before sending it, so a commit takes two sequential
+// disk writes. The transport sends the entry early, while the leader is still storing it, so that
+// the writes overlap:
 //
 //	leader   ├─ stores ─────────┤ raft's message, without the entry ─┐          ┌─► committed
 //	voter    └─► early message ├─ stores ─────────┤                  └─► answers ┘
 //
-// The early message has no answer and commits nothing. raft's own message follows as always, but
-// names the entry as the previous one instead of carrying it. This is safe for these reasons:
+// The early message gets no response and commits nothing. Raft's own message follows as usual, but
+// refers to the entry as its previous entry instead of carrying it. This is safe for these reasons:
 //
-//   - The follower accepts raft's message only if it has that very entry on its disk. So the answer
-//     is true of the whole message.
-//   - Nothing is committed before raft's message, which comes after the leader has stored the
-//     entry.
+//   - The follower accepts raft's message only if it has exactly that entry on disk, so its
+//     response holds for the original message too.
+//   - Nothing is committed before raft's message, which is sent only after the leader has stored
+//     the entry.
 //   - If the leader fails to store the entry, or crashes, it never leads in that term again
-//     (dispatchLogs in raft v1.8.0). So no other entry gets the same index and term. The follower
-//     has an uncommitted entry, which a later leader commits or replaces.
+//     (dispatchLogs in raft v1.8.0), so no other entry gets the same index and term. The follower
+//     is left with an uncommitted entry, which a later leader commits or overwrites.
 
-// pipelineSet has the open pipelines of a leader. The zero value is empty.
+// pipelineSet holds the leader's open pipelines. The zero value is an empty set.
 type pipelineSet struct {
 	mu   sync.Mutex
 	list []*pipeline
@@ -43,14 +43,15 @@ func (s *pipelineSet) remove(p *pipeline) {
 	s.list = slices.DeleteFunc(s.list, func(other *pipeline) bool { return other == p })
 }
 
-// offerEarly offers entries that this host is about to store to the voters, and reports whether any
-// may get them. It never blocks.
+// offerEarly queues entries that the leader is about to store for early sending to idle voters, and
+// reports whether any voter may get them. It never blocks.
 func (t *Transport) offerEarly(entries []*raft.Log) (isOffered bool) {
 	s := &t.pipelines
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.list {
-		// a busy follower would delay its answer, and a spare has no disk to wait for
+		// On a busy follower, this would delay the pending response. A spare gains nothing, because
+		// it does not write to disk.
 		if p.countInFlight() > 0 || !hasVote(t.book.Configured(), p.to) {
 			continue
 		}
@@ -80,9 +81,10 @@ func (p *pipeline) sendEarlyEntries() {
 	}
 }
 
-// earlyMessage returns the message that brings entries to a follower after raft's last message. It
-// returns nil unless the entries follow that one directly and are commands of its term. A new
-// configuration is left to raft, since a follower uses it as soon as it has it.
+// earlyMessage returns the message that sends entries early, following last, raft's previous
+// message to that follower. It returns nil unless the entries directly follow last and are all
+// commands from its term. Configuration changes are left to raft, because a follower uses a
+// configuration as soon as it receives it.
 func earlyMessage(last *raft.AppendEntriesRequest, entries []*raft.Log) *raft.AppendEntriesRequest {
 	if last == nil || entries[0].Index != lastIndex(last)+1 ||
 		slices.ContainsFunc(entries, func(l *raft.Log) bool { return l.Term != last.Term || l.Type != raft.LogCommand }) {
@@ -94,8 +96,8 @@ func earlyMessage(last *raft.AppendEntriesRequest, entries []*raft.Log) *raft.Ap
 	return part
 }
 
-// dropEntries returns a message without its entries up to an index. It names the last of those as
-// the previous entry.
+// dropEntries returns req without its entries up to index upTo. The last dropped entry becomes the
+// request's previous entry.
 func dropEntries(req *raft.AppendEntriesRequest, upTo uint64) *raft.AppendEntriesRequest {
 	if upTo <= req.PrevLogEntry || len(req.Entries) == 0 {
 		return req

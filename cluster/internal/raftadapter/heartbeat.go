@@ -7,36 +7,38 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raft handles a heartbeat beside its main goroutine, which may be busy with the disk. It changes
-// term and role there, without a lock:
+// Raft normally handles heartbeats outside its main goroutine, which may be blocked on the disk.
+// That fast path changes the term and role without locking, which causes two races:
 //
-//   - If the main goroutine votes or stands in a later term at the same time, the host falls back
-//     to the earlier term and follows its leader. An entry that this leader then commits with the
-//     host's help is lost under the next leader.
-//   - If the main goroutine waits for work as the leader, it appends the next proposal with the
-//     term of the new leader. It later takes that entry for the one that the new leader has at this
-//     index, and applies it: its state differs from that of the others for good.
+//   - If the main goroutine is voting or campaigning in a later term, the host falls back to the
+//     earlier term and follows its leader. An entry that this leader then commits with the host's
+//     help is lost under the next leader.
+//   - If the main goroutine is waiting for work as the leader, it appends the next proposal with
+//     the new leader's term. It later mistakes that entry for the new leader's entry at the same
+//     index and applies it, so its state diverges permanently.
 //
-// So heartbeats go through the main goroutine like all other requests. If that is busy, the
-// transport answers in its place. That is safe, because the answer to a heartbeat only keeps a
-// leader from stepping down.
+// Heartbeats therefore go through the main goroutine like all other requests. If that goroutine is
+// busy, the transport responds on its behalf. This is safe, because a heartbeat response only keeps
+// the leader from stepping down.
 
-// heartbeatWait is how long a heartbeat waits for raft.
+// heartbeatWait is how long the transport waits for raft to handle a heartbeat before it responds
+// itself.
 const heartbeatWait = 50 * time.Millisecond
 
-// heartbeat is a sign of life of a leader.
+// heartbeat records the sender, term and arrival time of a leader's heartbeat.
 type heartbeat struct {
 	leader Leader
 	term   uint64
 	at     time.Time
 }
 
-// SetHeartbeatHandler ignores raft's function for heartbeats.
+// SetHeartbeatHandler discards raft's fast-path heartbeat handler, which races with raft's main
+// goroutine.
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// handleHeartbeat answers a heartbeat within heartbeatWait. A host that stores no entries answers
-// with an error. Its answers might otherwise keep a leader in office that can commit nothing,
-// although another majority of the voters could.
+// handleHeartbeat responds to a heartbeat within heartbeatWait. A host that cannot store entries
+// responds with an error. Otherwise it might keep a leader in office that cannot commit anything,
+// although a different majority of the voters could.
 func (t *Transport) handleHeartbeat(rpc raft.RPC) {
 	response, err := t.processHeartbeat(rpc.Command.(*raft.AppendEntriesRequest))
 	if err == nil && t.log.isFailing(t.config.HangTime) {
@@ -45,15 +47,18 @@ func (t *Transport) handleHeartbeat(rpc raft.RPC) {
 	rpc.Respond(response, err)
 }
 
-// processHeartbeat returns raft's answer to a heartbeat, or one in its place.
+// processHeartbeat returns raft's response to a heartbeat. If raft is too busy, it records the
+// heartbeat and builds the response itself.
 func (t *Transport) processHeartbeat(req *raft.AppendEntriesRequest) (response any, err error) {
 	if err := t.validateRequest(req); err != nil {
 		return nil, err
 	}
+
 	response, err = t.InjectRequest(req, heartbeatWait)
 	if !errors.Is(err, ErrClosed) || t.running.Err() != nil {
 		return response, err
 	}
+
 	term := t.raft().CurrentTerm()
 	if h := t.missedHeartbeat.Load(); h != nil {
 		term = max(term, h.term)
@@ -64,14 +69,15 @@ func (t *Transport) processHeartbeat(req *raft.AppendEntriesRequest) (response a
 	return &raft.AppendEntriesResponse{RPCHeader: t.header(), Term: max(term, req.Term), Success: req.Term >= term}, nil
 }
 
-// Leader is a host that leads, with the address that it tells. The zero value means that there is
-// none.
+// Leader identifies the leader and the address that it advertises. The zero value means that there
+// is no leader.
 type Leader struct {
 	ID      raft.ServerID
 	Address raft.ServerAddress
 }
 
-// missedLeader returns the leader of a later term than raft's, if raft was too busy to learn of it.
+// missedLeader returns the sender of a heartbeat that raft was too busy to handle, if its term is
+// later than raft's.
 func (t *Transport) missedLeader() (l Leader, exists bool) {
 	if h := t.missedHeartbeat.Load(); h != nil && h.term > t.raft().CurrentTerm() {
 		return h.leader, true
@@ -79,7 +85,8 @@ func (t *Transport) missedLeader() (l Leader, exists bool) {
 	return Leader{}, false
 }
 
-// Leader returns the leader as this host knows it.
+// Leader returns the current leader as far as this host knows, even if raft has been too busy to
+// learn of it.
 func (t *Transport) Leader() Leader {
 	if l, exists := t.missedLeader(); exists {
 		return l

@@ -8,20 +8,20 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raft installs every snapshot that it gets, and drops its whole log for it. But a snapshot may be
-// late: the leader has given up on it and sent another one, and TCP delivers the first all the
-// same. The host would lose entries that it has acknowledged since. So a snapshot is installed only
-// if the host lacks its last entry. All entries that the log has after that index are then ones
-// that will never be committed.
+// Raft installs every snapshot that it receives, and discards its whole log when it does. But a
+// snapshot can be stale: the leader may have given up on it and sent another, while TCP still
+// delivers the first. The host would then lose entries that it has acknowledged since. So a
+// snapshot is installed only if the host lacks the snapshot's last entry, in which case any later
+// entries in its log can never be committed.
 //
-// raft also lets a snapshot of its own end after it has installed a later one, and then takes the
-// older one for its last. So the two take turns.
+// Raft also lets one of its own snapshots finish after it has installed a newer one, and then
+// treats the older one as its latest. So taking and installing snapshots are serialized.
 
-// receiveSnapshot answers a leader that sends a snapshot.
+// receiveSnapshot handles an InstallSnapshot request from the leader.
 func (t *Transport) receiveSnapshot(req *raft.InstallSnapshotRequest, data io.Reader) (*raft.InstallSnapshotResponse, error) {
 	data = stallReader{data, t.config.StallTime, func() { t.config.Disconnect(raft.ServerID(req.ID), "no more data is arriving") }}
 	err := t.installSnapshot(req, data)
-	if errors.Is(err, ErrClosed) { // raft may still read the data
+	if errors.Is(err, ErrClosed) { // raft may still be reading the data
 		t.config.Port.Drop(string(req.ID))
 		return nil, err
 	}
@@ -31,18 +31,20 @@ func (t *Transport) receiveSnapshot(req *raft.InstallSnapshotRequest, data io.Re
 	return nil, err
 }
 
-// installSnapshot commits everything up to the end of a snapshot. It reads the data only if this
-// host lacks some of that.
+// installSnapshot commits everything up to the snapshot's last entry. It reads data only if this
+// host's log does not already contain that entry.
 func (t *Transport) installSnapshot(req *raft.InstallSnapshotRequest, data io.Reader) error {
 	if err := takeTurn(t.running, t.snapshotTurn); err != nil {
 		return err
 	}
 	defer func() { <-t.snapshotTurn }()
+
 	return t.withIdleRaft(func() error {
 		hint := newHint(req.RPCHeader, req.Term, entryID{req.LastLogIndex, req.LastLogTerm})
 		if err := t.checkHistory(hint); err != nil {
 			return err
 		}
+
 		committed := t.raft().AppliedIndex()
 		var last raft.Log
 		err := t.log.cache.GetLog(req.LastLogIndex, &last)
@@ -56,9 +58,9 @@ func (t *Transport) installSnapshot(req *raft.InstallSnapshotRequest, data io.Re
 	})
 }
 
-// stallReader calls a function when a Read takes too long. While raft waits for more of a snapshot,
-// it does nothing else: it follows no other leader and casts no vote. If the sender is stopped or
-// cut off, raft would wait as long as the connection lasts.
+// stallReader calls stalled if a Read takes longer than limit. While raft waits for snapshot data,
+// it does nothing else: it neither follows another leader nor votes. If the sender were stopped or
+// partitioned, raft would wait for as long as the connection lasted.
 type stallReader struct {
 	from    io.Reader
 	limit   time.Duration

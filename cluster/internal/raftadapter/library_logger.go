@@ -14,27 +14,28 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
-// LibraryLogger passes the log lines of raft and raft-wal to slog. These libraries log every step
-// at Info and ordinary elections at Warn. So their levels are lowered by one. Lines that do not
-// interest an operator (ordinary) are lowered further. Lines that the libraries repeat as long as a
-// host cannot be reached are logged once a minute.
+// LibraryLogger forwards the log output of raft and raft-wal to slog. These libraries log every
+// step at Info and routine elections at Warn, so all levels are lowered by one, and routineMessages
+// are lowered to Debug. Warnings and errors, which repeat for as long as a host is unreachable, are
+// logged at most once a minute each.
 type LibraryLogger struct {
 	to   *slog.Logger
 	name string
-	rate *ratelog.Log    // nil: all lines are logged
-	stop <-chan struct{} // closed when the node closes: nothing interests an operator from then on
+	rate *ratelog.Log    // nil disables rate limiting
+	stop <-chan struct{} // once closed, everything is logged at Debug
 	args []any
 }
 
-// NewLibraryLogger returns a logger for the part of a library that name names. stop is closed when
-// the node closes.
+// NewLibraryLogger returns a logger for the named library component. stop must be closed when the
+// node closes.
 func NewLibraryLogger(to *slog.Logger, name string, rate *ratelog.Log, stop <-chan struct{}) *LibraryLogger {
 	return &LibraryLogger{to: to, name: name, rate: rate, stop: stop}
 }
 
 var _ hclog.Logger = (*LibraryLogger)(nil)
 
-// routineMessages are messages at Warn or Error that belong to ordinary operation.
+// routineMessages are messages that raft logs at Warn or Error although they are part of normal
+// operation.
 var routineMessages = map[string]bool{
 	"heartbeat timeout reached, starting election":        true,
 	"Election timeout reached, restarting election":       true,
@@ -43,19 +44,20 @@ var routineMessages = map[string]bool{
 	"failed to commit logs":                               true, // storage.Directory logs it once
 	"failed to take snapshot":                             true, // cluster.Node logs it
 	"skipping application of old log":                     true,
-	// a connection broke, and the host that made it logs that
+	// A connection broke, which the host that opened it logs.
 	"failed to decode incoming command": true,
 	"failed to flush response":          true,
 }
 
-// hintRefusals are the messages of a follower that refuses a hint (commit_hinter.go). If it refuses
-// true entries, the leader logs that too.
+// hintRefusals are the messages that a follower logs when it rejects a hint (commit_hinter.go).
+// They are dropped, because the leader also logs any rejection of real entries.
 var hintRefusals = map[string]bool{"failed to get previous log": true, "previous log term mis-match": true}
 
-// hostArgs are the arguments that name another host.
+// hostArgs are the log keys whose value names another host. Rate limiting is per host.
 var hostArgs = map[any]bool{"peer": true, "target": true, "from": true, "candidate": true, "server-id": true}
 
-// isDue reports whether to log a line, and how many like it were not logged since the last one.
+// isDue reports whether the rate limit allows a line to be logged, and how many similar lines were
+// suppressed since the last one.
 func (l *LibraryLogger) isDue(level hclog.Level, msg string, args []any) (unlogged int, due bool) {
 	if l.rate == nil || level < hclog.Warn {
 		return 0, true
@@ -67,7 +69,7 @@ func (l *LibraryLogger) isDue(level hclog.Level, msg string, args []any) (unlogg
 	return l.rate.IsDue(key)
 }
 
-// level returns the level for slog.
+// level maps a library log level to an slog level.
 func (l *LibraryLogger) level(level hclog.Level, msg string) slog.Level {
 	switch {
 	case level <= hclog.Info, routineMessages[msg]:
@@ -82,6 +84,7 @@ func (l *LibraryLogger) Log(level hclog.Level, msg string, args ...any) {
 	if level <= hclog.Debug && level != hclog.NoLevel || hintRefusals[msg] {
 		return
 	}
+
 	to := l.level(level, msg)
 	if slices.ContainsFunc(args, func(a any) bool { err, is := a.(error); return is && wire.IsRefusal(err, wire.Starting) }) {
 		to = slog.LevelDebug // that host is starting, or has yet to learn that it has joined
@@ -91,6 +94,7 @@ func (l *LibraryLogger) Log(level hclog.Level, msg string, args ...any) {
 		to = slog.LevelDebug
 	default:
 	}
+
 	if !l.to.Enabled(context.Background(), to) {
 		return
 	}
@@ -98,6 +102,7 @@ func (l *LibraryLogger) Log(level hclog.Level, msg string, args ...any) {
 	if !due {
 		return
 	}
+
 	all := make([]any, 0, len(l.args)+len(args))
 	for _, a := range append(append(all, l.args...), args...) {
 		if f, ok := a.(hclog.Format); ok && len(f) > 1 {

@@ -1,10 +1,11 @@
 package raftadapter
 
 const (
-	// MaxAppendEntries is the most entries in one message of raft to a follower.
+	// MaxAppendEntries is the maximum number of entries in one AppendEntries request.
 	MaxAppendEntries = 128
-	// MaxEntry is the most bytes that one entry may have, on any host.
+	// MaxEntry is the maximum size of an entry in bytes. It must be the same on all hosts.
 	MaxEntry = 16 << 20
-	// MessageBytes is the most bytes of entries in one message, unless a single entry has more.
+	// MessageBytes is the maximum total size of the entries in one message, unless a single entry
+	// is larger.
 	MessageBytes = 1 << 20
 )

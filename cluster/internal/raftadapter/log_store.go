@@ -10,27 +10,27 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// logStore is the log as raft gets it. raft copes with an append of commands that fails: a leader
-// steps down, and a follower refuses. It does not cope with these failures:
+// logStore is the log store that raft sees. Raft copes with a failure to append commands: a leader
+// steps down, and a follower rejects the request. It mishandles these other failures:
 //
-//   - A leader uses a new configuration although its append failed. It may later lead a majority
-//     that the other hosts do not know of.
-//   - A follower forgets that it has cut its log if the cut, or the append after it, fails. It then
-//     refuses all entries for good.
-//   - A follower keeps its old log after a snapshot if it cannot find or drop the entries. No later
-//     entry then fits.
-//   - raft panics if it cannot read a committed entry.
+//   - A leader uses a new configuration even if appending it failed. It may later lead a majority
+//     that the other hosts know nothing about.
+//   - A follower forgets that it has truncated its log if the truncation or the next append fails.
+//     It then rejects all entries forever.
+//   - A follower keeps its old log after a snapshot if it cannot find or delete the entries. No
+//     later entry can then be appended.
+//   - Raft panics if it cannot read a committed entry.
 //
-// So raft never sees them. The operation is repeated until it succeeds, and the disk counts as
-// hanging meanwhile.
+// logStore hides these failures from raft by retrying the operation until it succeeds. Meanwhile,
+// the disk counts as hung.
 type logStore struct {
 	cache *raft.LogCache
 	trans *Transport
 
-	wasCut      atomic.Bool               // the end of the log was dropped since the last append
-	appendStart atomic.Pointer[time.Time] // of the append or vote being stored; nil: there is none
-	failedAt    atomic.Pointer[time.Time] // of the last append, if that has failed
-	retryCount  atomic.Int32              // operations that are being repeated
+	wasCut      atomic.Bool               // the log was truncated since the last append
+	appendStart atomic.Pointer[time.Time] // start of the write in progress, or nil
+	failedAt    atomic.Pointer[time.Time] // time of the last append if it failed, or nil
+	retryCount  atomic.Int32              // number of operations being retried
 	lastCommand atomic.Pointer[entryID]   // see Raft.LastCommand
 }
 
@@ -39,7 +39,7 @@ var (
 	_ raft.MonotonicLogStore = (*logStore)(nil)
 )
 
-// diskRetryPause is the time between two attempts of an operation.
+// diskRetryPause is the delay between attempts at a failing disk operation.
 const diskRetryPause = 250 * time.Millisecond
 
 func (s *logStore) IsMonotonic() bool              { return s.cache.IsMonotonic() }
@@ -54,15 +54,19 @@ func (s *logStore) FirstIndex() (first uint64, err error) {
 	return first, nil
 }
 
-// StoreLogs is called by raft's main goroutine.
+// StoreLogs appends entries. Only raft's main goroutine calls it. It retries until success if the
+// entries follow a truncation, or if a leader is appending a configuration.
 func (s *logStore) StoreLogs(entries []*raft.Log) error {
 	defer s.timeWrite()()
-	s.trans.contactBeforeVotes.Store(nil) // there is a leader, which may be this host
+	// an append means that there is a leader, possibly this host
+	s.trans.contactBeforeVotes.Store(nil)
+
 	if s.trans.offerEarly(entries) {
-		// the senders run first, on this thread; else they would wait until another thread has
-		// woken up
+		// Let the early senders run first on this thread. Otherwise they would have to wait for
+		// another thread to wake up.
 		runtime.Gosched()
 	}
+
 	store := func() error {
 		err := s.cache.StoreLogs(entries)
 		if err == nil {
@@ -73,6 +77,7 @@ func (s *logStore) StoreLogs(entries []*raft.Log) error {
 		}
 		return err
 	}
+
 	if s.wasCut.Swap(false) || slices.ContainsFunc(entries, isConfiguration) && s.trans.raft().State() == raft.Leader {
 		s.retry(store)
 		return nil
@@ -91,7 +96,8 @@ func (s *logStore) noteLastCommand(entries []*raft.Log) {
 
 func isConfiguration(l *raft.Log) bool { return l.Type == raft.LogConfiguration }
 
-// DeleteRange drops entries at the start or at the end of the log.
+// DeleteRange deletes entries from the start or the end of the log. A truncation at the end is
+// retried until it succeeds.
 func (s *logStore) DeleteRange(first, last uint64) error {
 	if end, err := s.cache.LastIndex(); err == nil && last < end {
 		return s.cache.DeleteRange(first, last)
@@ -103,10 +109,10 @@ func (s *logStore) DeleteRange(first, last uint64) error {
 
 // GetLog reads an entry.
 //
-// After raft has dropped its log for a snapshot, it still takes the old last entry for the end of
-// the log. If that entry comes after the snapshot, raft asks for the old entries when the leader
-// sends others in their place. Without an answer it would refuse the new entries for good. So
-// GetLog answers with entries of a term that no leader has. raft then drops them and continues.
+// After raft has discarded its log for a snapshot, it still believes that the log ends at the old
+// last entry. If that entry is after the snapshot, raft asks for the old entries when the leader
+// sends replacements, and on an error it would reject the new entries forever. So GetLog returns
+// placeholder entries with term 0, which no leader has. Raft then deletes them and continues.
 func (s *logStore) GetLog(index uint64, entry *raft.Log) (err error) {
 	s.retry(func() error {
 		if err = s.cache.GetLog(index, entry); errors.Is(err, raft.ErrLogNotFound) {
@@ -126,8 +132,8 @@ func (s *logStore) isEmpty() bool {
 	return err == nil && last == 0
 }
 
-// retry repeats an operation until it succeeds. If the transport is closed before, it ends the
-// calling goroutine of raft.
+// retry repeats operation until it succeeds. If the transport closes first, it terminates the
+// calling raft goroutine, because raft must not see the error.
 func (s *logStore) retry(operation func() error) {
 	if operation() == nil {
 		return
@@ -142,8 +148,9 @@ func (s *logStore) retry(operation func() error) {
 	runtime.Goexit()
 }
 
-// timedVotes makes a term or vote that cannot be stored count as a hanging disk. raft's main
-// goroutine waits for it, so this host stores no entries meanwhile and must keep no leader in office.
+// timedVotes wraps raft's stable store, so that a stuck write of the term or vote counts as a hung
+// disk. Raft's main goroutine blocks on that write, so this host stores no entries meanwhile, and
+// must not keep a leader in office.
 type timedVotes struct {
 	raft.StableStore
 	log *logStore
@@ -165,13 +172,14 @@ func (s *logStore) timeWrite() (done func()) {
 	return func() { s.appendStart.Store(nil) }
 }
 
-// hangs reports whether the disk keeps this host from leading.
+// hangs reports whether the disk is hung: a write has taken longer than HangTime, or a failed
+// operation is being retried.
 func (s *logStore) hangs() bool {
 	start := s.appendStart.Load()
 	return s.retryCount.Load() > 0 || start != nil && time.Since(*start) > s.trans.config.HangTime
 }
 
-// isFailing reports whether the disk hangs, or the last append has failed at most so long ago.
+// isFailing reports whether the disk is hung, or the last append failed within the given period.
 func (s *logStore) isFailing(period time.Duration) bool {
 	failed := s.failedAt.Load()
 	return s.hangs() || failed != nil && time.Since(*failed) <= period

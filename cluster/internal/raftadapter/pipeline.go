@@ -11,13 +11,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// AppendEntriesPipeline returns a connection on which the next message is sent before the last one
-// is answered. A follower with an older program has none. raft then sends each message by
-// AppendEntries.
+// AppendEntriesPipeline opens a connection on which a message can be sent before the previous one
+// has been acknowledged. Followers that run an older version do not support this, and raft then
+// sends each message with AppendEntries.
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID, _ raft.ServerAddress) (raft.AppendPipeline, error) {
 	if !t.appends.IsOfferedBy(id) {
 		return nil, raft.ErrPipelineReplicationNotSupported
 	}
+
 	address, err := t.book.ServerAddr(id)
 	if err != nil {
 		return nil, err
@@ -26,6 +27,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, _ raft.ServerAddress
 	if err != nil {
 		return nil, err
 	}
+
 	p := &pipeline{
 		trans: t, to: id, conn: conn, responses: make(chan raft.AppendFuture), early: make(chan []*raft.Log, 1),
 		progress: make(chan struct{}, 1), broken: make(chan struct{}), closed: make(chan struct{}),
@@ -36,34 +38,36 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, _ raft.ServerAddress
 	return p, nil
 }
 
-// pipeline is the leader's connection to a follower that keeps up with the log. One goroutine of
-// raft sends by it, and another one takes the answers.
+// pipeline is the leader's connection to a follower that is keeping up with the log. One raft
+// goroutine sends requests on it, and another consumes the responses.
 type pipeline struct {
 	trans *Transport
 	to    raft.ServerID
 	conn  net.Conn
 
 	responses chan raft.AppendFuture
-	// capacity 1: entries that the leader is storing, see early_entries.go
+	// early holds entries that the leader is still storing (see early_entries.go). Its capacity is
+	// 1.
 	early      chan []*raft.Log
-	progress   chan struct{} // capacity 1: a message was answered
-	broken     chan struct{} // closed when no further answers are taken
+	progress   chan struct{} // capacity 1: a response has arrived
+	broken     chan struct{} // closed when no more responses will be read
 	closed     chan struct{} // closed by Close
 	closeOnce  sync.Once
 	goroutines sync.WaitGroup
-	stored     uint64 // the last entry that the follower has acknowledged; receiveAnswers writes it
+	stored     uint64 // last index that the follower acknowledged; set by receiveResponses
 
-	// held during a write, so that each message follows the one that it was made for
+	// writeMu is held while a message is built and written, so that it directly follows the message
+	// that it was based on.
 	writeMu  sync.Mutex
 	buf      []byte
-	last     *raft.AppendEntriesRequest // raft's last message; nil: there was none
+	last     *raft.AppendEntriesRequest // raft's last message, or nil
 	earlyEnd uint64                     // the last entry that was sent early
 
 	mu       sync.Mutex
 	inFlight []*pendingAppend // the oldest first
 }
 
-// pendingAppend is a message of raft and its answer.
+// pendingAppend is a pipelined request and its response. It implements raft.AppendFuture.
 type pendingAppend struct {
 	req   *raft.AppendEntriesRequest
 	resp  *raft.AppendEntriesResponse
@@ -83,13 +87,13 @@ func (a *pendingAppend) Error() error {
 
 var errPipelineBroken = errors.New("the follower has refused entries before these, or the connection has ended")
 
-// AppendEntries sends entries. The answers come through Consumer, one for each message that they
-// took. It returns when only the last message has no answer: raft gathers the entries that come
-// meanwhile into its next message.
+// AppendEntries sends entries, in several messages if necessary. Consumer delivers one response per
+// message. It returns once only the last message is unacknowledged, so raft batches the entries
+// that arrive meanwhile into its next request.
 //
-// raft sends one message for each append of its own, however far the follower is behind. So after a
-// full message the pipeline sends the rest of the log too. It leaves the last entries that it sent
-// in req, from which raft learns where to continue.
+// Raft sends only one request per local append, however far the follower is behind. So after a full
+// request, the pipeline sends the rest of the log too. It leaves the last entries that it sent in
+// req, which tells raft where to continue.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	end := p.trans.raft().LastIndex()
 	part, rest := splitMessage(new(*req))
@@ -108,7 +112,7 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	}
 }
 
-// readEntries returns the entries from first to last, or as many of them as one message may have.
+// readEntries returns the entries from first to last, up to a maximum of MaxAppendEntries.
 func (t *Transport) readEntries(first, last uint64) (entries []*raft.Log, err error) {
 	for i := first; i <= last && len(entries) < MaxAppendEntries; i++ {
 		entry := new(raft.Log)
@@ -138,7 +142,7 @@ func (p *pipeline) send(req *raft.AppendEntriesRequest, resp *raft.AppendEntries
 	return a, nil
 }
 
-// writeRequest writes a message of raft, without the entries that the follower has got early.
+// writeRequest writes one of raft's requests, omitting any entries that were already sent early.
 func (p *pipeline) writeRequest(a *pendingAppend) error {
 	p.writeMu.Lock()
 	defer p.writeMu.Unlock()
@@ -147,33 +151,35 @@ func (p *pipeline) writeRequest(a *pendingAppend) error {
 	return p.write(appendMessage{dropEntries(p.trans.withCommit(p.to, a.req), p.earlyEnd), true})
 }
 
-// write writes a message. The caller holds writing.
+// write encodes and writes a message. The caller must hold p.writeMu.
 func (p *pipeline) write(m appendMessage) error {
 	if cap(p.buf) > receiveBuffer {
-		p.buf = nil // an idle pipeline keeps no large buffer
+		p.buf = nil // don't keep a large buffer on an idle pipeline
 	}
 	p.buf = m.encode(p.buf[:0])
-	// fails only if the connection is closed
+	// SetWriteDeadline fails only if the connection is closed, which Write then reports.
 	_ = p.conn.SetWriteDeadline(time.Now().Add(p.trans.config.Timeout))
 	if _, err := p.conn.Write(p.buf); err != nil {
-		_ = p.conn.Close() // a part of the message may be missing
+		_ = p.conn.Close() // the message may have been partially written
 		return err
 	}
 	return nil
 }
 
-// receiveResponses is the goroutine that gives the answers to raft. It ends after a refusal, since
-// raft (v1.8.0) takes no answers after one.
+// receiveResponses is the goroutine that passes the follower's responses to raft. It exits after a
+// rejection, because raft (v1.8.0) stops consuming responses then.
 func (p *pipeline) receiveResponses() {
 	defer close(p.broken)
 	defer p.conn.Close()
 	defer p.trans.closeOnStop(p.conn)()
+
 	for buf := new([appendResponseSize]byte); ; {
 		_, err := io.ReadFull(p.conn, buf[:])
 		a := p.takeInFlight()
 		if a == nil {
 			return
 		}
+
 		a.err = err
 		if err == nil {
 			*a.resp = decodeAppendResponse(buf)
@@ -185,6 +191,7 @@ func (p *pipeline) receiveResponses() {
 			p.stored = lastIndex(a.req)
 		}
 		close(a.done)
+
 		select {
 		case p.responses <- a:
 		case <-p.closed:
@@ -197,8 +204,8 @@ func (p *pipeline) receiveResponses() {
 	}
 }
 
-// addInFlight notes a message that is about to be sent. The oldest such message must be answered
-// in time.
+// addInFlight records a message that is about to be sent. The read deadline always applies to the
+// oldest message in flight.
 func (p *pipeline) addInFlight(a *pendingAppend) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -208,7 +215,7 @@ func (p *pipeline) addInFlight(a *pendingAppend) {
 	}
 }
 
-// takeInFlight removes and returns the oldest message without an answer, or nil if there is none.
+// takeInFlight removes and returns the oldest message in flight, or nil if there is none.
 func (p *pipeline) takeInFlight() *pendingAppend {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -230,28 +237,32 @@ func (p *pipeline) countInFlight() int {
 	return len(p.inFlight)
 }
 
-// Consumer returns the answered messages, in order.
+// Consumer returns the channel on which completed requests are delivered, in order.
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.responses }
 
-// Close ends the connection and waits for the goroutines of the pipeline.
+// Close closes the connection and waits for the pipeline's goroutines.
 //
-// raft repeats the entries without an answer only at its next append, or after CommitTimeout. So
-// the leader appends an empty entry.
+// Raft resends unacknowledged entries only at its next append, or after CommitTimeout. So if the
+// follower is behind, Close appends an empty entry to trigger the resend.
 func (p *pipeline) Close() error {
 	p.closeOnce.Do(func() { close(p.closed) })
 	p.trans.pipelines.remove(p)
 	err := p.conn.Close()
 	p.goroutines.Wait()
-	// logStore may have ended the goroutine of raft that ends the taker of the answers
+
+	// At shutdown, logStore.retry may have terminated the raft goroutine that would stop the
+	// response consumer. Send a failed response to make the consumer exit.
 	if p.trans.running.Err() != nil {
 		select {
 		case p.responses <- &pendingAppend{req: new(raft.AppendEntriesRequest), resp: new(raft.AppendEntriesResponse)}:
 		default:
 		}
 	}
+
 	if r := p.trans.raft(); r.State() == raft.Leader && p.stored < r.LastIndex() && p.trans.book.isConfigured(p.to) {
-		// This waits only for room in raft's queue. A short limit could pass while this goroutine
-		// has no processor, and raft would then drop the entry although there is room.
+		// The timeout applies only to enqueueing in raft. A short one could expire while this
+		// goroutine is descheduled, and raft would then drop the entry although its queue has
+		// space.
 		r.Barrier(p.trans.config.Timeout)
 	}
 	return err

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Raft is a running raft with its corrections. Its methods hide those of raft that must not be used
-// as they are.
+// Raft is a running raft.Raft together with this package's corrections. Its methods shadow the
+// library methods that are unsafe to use directly.
 type Raft struct {
 	*raft.Raft
 	trans *Transport
@@ -23,7 +23,7 @@ type Raft struct {
 	futures sync.WaitGroup // the goroutines of Await
 }
 
-// Components are what a Raft is made of.
+// Components holds the state machine, stores and transport that Start needs.
 type Components struct {
 	Machine   raft.FSM
 	Log       raft.LogStore
@@ -32,10 +32,10 @@ type Components struct {
 	Transport *Transport
 }
 
-// cachedEntries is how many entries are cached for followers that lag a little.
+// cachedEntries is the number of recent entries kept in memory for slightly lagging followers.
 const cachedEntries = 256
 
-// Start starts a raft. The caller must close the transport after Shutdown, or after an error.
+// Start starts raft. The caller must close the transport after Shutdown, or if Start fails.
 func Start(c *raft.Config, p Components) (*Raft, error) {
 	t := p.Transport
 	cache, err := raft.NewLogCache(cachedEntries, stampedLog{p.Log, t})
@@ -47,6 +47,7 @@ func Start(c *raft.Config, p Components) (*Raft, error) {
 		return nil, err
 	}
 	t.log = &logStore{cache: cache, trans: t}
+
 	c.MaxAppendEntries = MaxAppendEntries
 	r, err := raft.NewRaft(c, p.Machine, t.log, timedVotes{p.Votes, t.log}, p.Snapshots, t)
 	if err != nil {
@@ -59,15 +60,15 @@ func Start(c *raft.Config, p Components) (*Raft, error) {
 // Log returns the log, for reading.
 func (r *Raft) Log() raft.LogStore { return r.trans.log.cache }
 
-// RelayedLog returns the way by which a relay's entries get into the log.
+// RelayedLog returns the interface through which a relay's entries are added to the log.
 func (r *Raft) RelayedLog() RelayedLog { return RelayedLog{r.trans} }
 
-// Leader returns the leader as this host knows it.
+// Leader returns the current leader as far as this host knows.
 func (r *Raft) Leader() Leader { return r.trans.Leader() }
 
-// State returns the role of this host. The host counts as a follower whenever it knows of another
-// leader, although raft may say otherwise. raft may be too busy to learn of that leader, and after
-// StartElection it stays a candidate for seconds although it follows the winner.
+// State returns this host's role. It returns Follower whenever another leader is known, even if
+// raft says otherwise: raft may be too busy to learn of that leader, and after StartElection it
+// remains a candidate for seconds although it already follows the winner.
 func (r *Raft) State() raft.RaftState {
 	state := r.Raft.State()
 	if l := r.Leader(); state != raft.Shutdown && l.ID != "" && string(l.ID) != r.trans.book.Self {
@@ -76,7 +77,7 @@ func (r *Raft) State() raft.RaftState {
 	return state
 }
 
-// LastContact returns when this host last heard of a leader or gave a vote.
+// LastContact returns when this host last heard from a leader or granted a vote.
 func (r *Raft) LastContact() time.Time {
 	last := r.Raft.LastContact()
 	if h := r.trans.missedHeartbeat.Load(); h != nil && h.at.After(last) {
@@ -85,7 +86,8 @@ func (r *Raft) LastContact() time.Time {
 	return last
 }
 
-// LastLeaderContact is LastContact without the votes, which may go to candidates that cannot win.
+// LastLeaderContact returns when this host last heard from a leader. Unlike LastContact, it ignores
+// granted votes, which may go to candidates that cannot win.
 func (r *Raft) LastLeaderContact() time.Time {
 	if before := r.trans.contactBeforeVotes.Load(); before != nil && r.Leader().ID == "" {
 		return *before
@@ -104,22 +106,24 @@ func (r *Raft) LastEntry() (term, index uint64) {
 	return term, index
 }
 
-// entryInStats returns the entry that raft's statistics have under a name.
+// entryInStats parses the index and term that raft.Raft.Stats reports under the prefix name.
 func entryInStats(stats map[string]string, name string) (e entryID) {
-	e.term, _ = strconv.ParseUint(stats[name+"_term"], 10, 64) // raft writes numbers
+	// raft always formats these as numbers
+	e.term, _ = strconv.ParseUint(stats[name+"_term"], 10, 64)
 	e.index, _ = strconv.ParseUint(stats[name+"_index"], 10, 64)
 	return e
 }
 
-// IsLogFailing reports whether the log hangs or cannot be read, or whether the last append has
-// failed at most so long ago.
+// IsLogFailing reports whether the log is hung or unreadable, or the last append failed within the
+// given period.
 func (r *Raft) IsLogFailing(period time.Duration) bool { return r.trans.log.isFailing(period) }
 
-// VerifyLeader returns nil if this host led at some moment during the call. It commits an entry for
-// that. raft's own method counts the answers of spares, and answers to earlier messages.
+// VerifyLeader returns nil if this host was the leader at some point during the call. It commits an
+// entry to prove that, because raft's own VerifyLeader counts responses from spares and responses
+// to earlier messages.
 func (r *Raft) VerifyLeader() error { return r.Await(r.Barrier(0)) }
 
-// Snapshot takes a snapshot, while none is installed.
+// Snapshot takes a snapshot. It first waits for any snapshot installation to finish.
 func (r *Raft) Snapshot() error {
 	if takeTurn(r.trans.running, r.trans.snapshotTurn) != nil {
 		return raft.ErrRaftShutdown
@@ -128,8 +132,8 @@ func (r *Raft) Snapshot() error {
 	return r.Await(r.Raft.Snapshot())
 }
 
-// Await returns the error of a future, or raft.ErrRaftShutdown. raft does not answer all futures
-// when it shuts down, so a plain wait for one might never end.
+// Await waits for f and returns its error, or raft.ErrRaftShutdown after Shutdown. Raft leaves some
+// futures unresolved when it shuts down, so calling f.Error directly could block forever.
 func (r *Raft) Await(f raft.Future) error {
 	done := make(chan error, 1)
 	r.mu.Lock()
@@ -147,21 +151,23 @@ func (r *Raft) Await(f raft.Future) error {
 	}
 }
 
-// Shutdown ends all calls of Await and begins to end raft. A leader steps down before, so that raft
-// answers their futures. Shutdown waits for that at most for the limit.
+// Shutdown unblocks all calls to Await and starts shutting down raft. A leader steps down first, so
+// that raft resolves the pending futures; Shutdown waits up to limit for that.
 func (r *Raft) Shutdown(limit time.Duration) raft.Future {
 	r.mu.Lock()
 	close(r.closed)
 	r.mu.Unlock()
+
 	late, answered := time.After(limit), make(chan struct{})
 	go func() {
 		if r.Raft.State() == raft.Leader {
-			// else its disk hangs
+			// This fails only if the disk is hung.
 			_, _ = r.trans.InjectRequest(emptyRequest(r.CurrentTerm()), limit)
 		}
 		r.futures.Wait()
 		close(answered)
 	}()
+
 	select {
 	case <-answered:
 	case <-late:

@@ -7,43 +7,48 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A leader can tell a read how far the log has come, and write nothing for that. It must know that
-// no later leader had committed anything when the read began. So a majority of the voters must be
-// in no later term at some moment after that. A later leader needs the vote of one of them, and a
-// voter takes a term before it votes in it. Three kinds of voters count:
+// The leader can give a linearizable read its index without writing to the log. It only has to know
+// that no later leader had committed anything when the read started. It is enough that a majority
+// of the voters is seen not to be in a later term at some point after that, because a later leader
+// needs a vote from one of them, and a voter adopts a term before voting in it. Three kinds of
+// voters count:
 //
-//   - the leader, which looks at its own term;
-//   - the host that asks, which sends its term along. With up to three voters, a read of a voter
-//     thus needs no further message;
-//   - a voter that answers a heartbeat which was sent after the read began.
+//   - the leader, which checks its own term;
+//   - the requesting host, which includes its term in the request. With up to three voters, a
+//     voter's read therefore needs no further message;
+//   - any voter that acknowledges a heartbeat sent after the read started.
 //
-// Each voter has one heartbeat in flight, which serves all reads that began before it.
+// Each voter has at most one such heartbeat in flight, which serves all reads that started before
+// it was sent.
 
-// An Asker is a host with the term that it was in after a read began. The zero value is no host.
+// A ReadRequester is the host that requested a linearizable read, with the term that it was in
+// after the read started. The zero value stands for a read by the leader itself.
 type ReadRequester struct {
 	ID   raft.ServerID
 	Term uint64
 }
 
-// A confirmation is a read that waits for voters.
+// A confirmation is a linearizable read that is waiting for voters to confirm this host's
+// leadership.
 type confirmation struct {
 	number  uint64
 	term    uint64
-	voters  []raft.ServerID // that have not confirmed it
-	missing int             // so many of them must
+	voters  []raft.ServerID // voters that have not confirmed yet
+	missing int             // how many more confirmations are needed
 	done    func(error)
 }
 
-// confirmations are those of a leader.
+// confirmations tracks the leader's pending linearizable reads.
 type confirmations struct {
 	mu        sync.Mutex
-	last      uint64 // the number of the newest
+	last      uint64 // number of the newest confirmation
 	waiting   []*confirmation
-	isProbing map[raft.ServerID]bool // a goroutine asks this voter
+	isProbing map[raft.ServerID]bool // voters for which probeVoter is running
 }
 
-// LastCommand returns the last entry with commands that this host has stored, if that is of the
-// given term, and otherwise 0. A deciding voter may apply it before the leader does.
+// LastCommand returns the index of the last command entry that this host has stored, or 0 if that
+// entry is not from the given term. A voter that completes the majority may apply that entry before
+// the leader does (deciding_voter.go).
 func (r *Raft) LastCommand(term uint64) uint64 {
 	if last := r.trans.log.lastCommand.Load(); last != nil && last.term == term {
 		return last.index
@@ -51,16 +56,17 @@ func (r *Raft) LastCommand(term uint64) uint64 {
 	return 0
 }
 
-// ConfirmLeader calls done with nil if no leader after the given term had been elected when
-// ConfirmLeader was called. This host must have committed an entry of that term: before that, its
-// configuration may be one that no later leader knows. done must be quick, and may be called at
-// once.
+// ConfirmLeader calls done with nil if no leader of a later term had been elected when
+// ConfirmLeader was called. This host must already have committed an entry in term, because until
+// then its configuration may be one that no later leader knows. done must return quickly, and may
+// be called before ConfirmLeader returns.
 func (r *Raft) ConfirmLeader(term uint64, asker ReadRequester, done func(error)) {
 	servers := r.trans.book.Configured()
 	if !r.trans.isLeaderIn(term) || asker.Term > term {
 		done(raft.ErrNotLeader)
 		return
 	}
+
 	c, voters := &confirmation{term: term, done: done}, 0
 	for _, s := range servers {
 		if s.Suffrage != raft.Voter {
@@ -76,6 +82,7 @@ func (r *Raft) ConfirmLeader(term uint64, asker ReadRequester, done func(error))
 		done(nil)
 		return
 	}
+
 	cs := &r.confirmations
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -96,6 +103,7 @@ func (r *Raft) probeVoter(id raft.ServerID) {
 		if upTo == 0 {
 			return
 		}
+
 		var resp raft.AppendEntriesResponse
 		err := r.trans.sendPart(id, "", &raft.AppendEntriesRequest{RPCHeader: r.trans.header(), Term: term}, &resp)
 		if err == nil && resp.Success && resp.Term == term {
@@ -109,8 +117,9 @@ func (r *Raft) probeVoter(id raft.ServerID) {
 	}
 }
 
-// newestPendingFor returns the newest read that waits for a voter, with its term. If there is none, it
-// returns 0, and the caller asks that voter no more.
+// newestPendingFor returns the number and term of the newest read that is waiting for the given
+// voter. If there is none, it returns 0 and marks the voter as no longer being probed, so the
+// caller must stop.
 func (cs *confirmations) newestPendingFor(id raft.ServerID) (number, term uint64) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -123,7 +132,8 @@ func (cs *confirmations) newestPendingFor(id raft.ServerID) (number, term uint64
 	return 0, 0
 }
 
-// complete ends those reads of a term for which isOver returns true.
+// complete finishes, with the given outcome, each pending read of term for which isOver returns
+// true.
 func (cs *confirmations) complete(term uint64, outcome error, isOver func(*confirmation) bool) {
 	var over []*confirmation
 	cs.mu.Lock()
@@ -135,12 +145,13 @@ func (cs *confirmations) complete(term uint64, outcome error, isOver func(*confi
 		return true
 	})
 	cs.mu.Unlock()
+
 	for _, c := range over {
 		c.done(outcome)
 	}
 }
 
-// confirm counts a voter, and reports whether there is a majority.
+// confirm counts the voter's confirmation, and reports whether the read has reached a majority.
 func (c *confirmation) confirm(id raft.ServerID) bool {
 	if i := slices.Index(c.voters, id); i >= 0 {
 		c.voters, c.missing = slices.Delete(c.voters, i, i+1), c.missing-1

@@ -9,11 +9,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file gives requests to raft. raft handles all of them in its main goroutine, one after the
-// other. A goroutine must have the turn to give it one, so a request can depend on what raft has
-// done before.
+// This file passes requests to raft, which handles them one at a time in its main goroutine. A
+// goroutine must hold Transport.requestTurn to submit a request, so it can check raft's state first
+// without another request being submitted in between.
 
-// receive is the goroutine that checks the requests of other hosts and passes them to raft.
+// receive is the goroutine that validates requests from other hosts and passes them to raft.
 func (t *Transport) receive() {
 	for {
 		select {
@@ -21,7 +21,7 @@ func (t *Transport) receive() {
 			if err := t.validateRequest(rpc.Command); err != nil {
 				rpc.Respond(nil, err)
 			} else if req, is := rpc.Command.(*raft.InstallSnapshotRequest); is {
-				// it ends with its connection
+				// This goroutine exits when its connection closes, at the latest.
 				go func() { rpc.Respond(t.receiveSnapshot(req, rpc.Reader)) }()
 			} else if err := t.passToRaft(t.running, rpc); err != nil {
 				rpc.Respond(nil, err)
@@ -32,12 +32,14 @@ func (t *Transport) receive() {
 	}
 }
 
-// passToRaft gives raft a valid request, with its corrections. After an error raft has not got it.
+// passToRaft applies this package's corrections to a validated request, and submits it to raft. If
+// it returns an error, raft has not received the request.
 func (t *Transport) passToRaft(ctx context.Context, rpc raft.RPC) error {
 	if err := takeTurn(ctx, t.requestTurn); err != nil {
 		return err
 	}
 	defer func() { <-t.requestTurn }()
+
 	switch r := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
 		if err := t.checkHistory(r); err != nil {
@@ -56,10 +58,12 @@ func (t *Transport) passToRaft(ctx context.Context, rpc raft.RPC) error {
 			return err
 		}
 	}
+
 	return t.send(ctx, rpc)
 }
 
-// takeTurn sends to a channel of capacity 1. The caller must receive from it afterwards.
+// takeTurn acquires turn, a semaphore of capacity 1, or returns ErrClosed if ctx is done first. The
+// caller releases it by receiving from the channel.
 func takeTurn(ctx context.Context, turn chan<- struct{}) error {
 	select {
 	case turn <- struct{}{}:
@@ -69,7 +73,7 @@ func takeTurn(ctx context.Context, turn chan<- struct{}) error {
 	}
 }
 
-// send gives raft a request as it is. The caller has the turn.
+// send submits a request to raft unmodified. The caller must hold t.requestTurn.
 func (t *Transport) send(ctx context.Context, rpc raft.RPC) error {
 	select {
 	case t.requests <- rpc:
@@ -79,8 +83,8 @@ func (t *Transport) send(ctx context.Context, rpc raft.RPC) error {
 	}
 }
 
-// call gives raft a request by send or passToRaft, and waits for the answer. After ErrClosed raft
-// may still use the request.
+// call submits a request to raft with give, which is send or passToRaft, and waits for the
+// response. After ErrClosed, raft may still be using the request.
 func call(ctx context.Context, give func(context.Context, raft.RPC) error, rpc raft.RPC) (response any, err error) {
 	answer := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = answer
@@ -95,36 +99,39 @@ func call(ctx context.Context, give func(context.Context, raft.RPC) error, rpc r
 	}
 }
 
-// InjectRequest gives raft a request and returns the answer. The error is ErrClosed if there is
-// none within the given time; raft may be busy with its disk.
+// InjectRequest submits a locally created request to raft and returns the response. It returns
+// ErrClosed if raft does not respond within the given time, for example because it is blocked on
+// the disk.
 func (t *Transport) InjectRequest(command any, within time.Duration) (response any, err error) {
 	ctx, cancel := context.WithTimeout(t.running, within)
 	defer cancel()
 	return call(ctx, t.passToRaft, raft.RPC{Command: command})
 }
 
-// withIdleRaft calls f when raft is done with all requests. While f runs, raft gets no requests but
-// those that f sends.
+// withIdleRaft waits until raft has finished all submitted requests, and then calls f. While f
+// runs, raft receives only the requests that f sends.
 func (t *Transport) withIdleRaft(f func() error) error {
 	if err := takeTurn(t.running, t.requestTurn); err != nil {
 		return err
 	}
 	defer func() { <-t.requestTurn }()
-	// raft ignores a request of term 0. Its answer shows that raft is done with the request before.
+	// Raft ignores a request with term 0, but its response proves that the previous request is
+	// done.
 	if _, err := call(t.running, t.send, raft.RPC{Command: emptyRequest(0)}); err != nil {
 		return err
 	}
 	return f()
 }
 
-// emptyRequest returns a request that makes raft a follower without a leader, in this term.
+// emptyRequest returns a request that makes raft a follower in the given term, with no known
+// leader.
 func emptyRequest(term uint64) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: term}
 }
 
 var errNotAccepted = errors.New("this host's raft has refused the request")
 
-// checkAccepted returns an error unless an answer says that raft has accepted entries or a
+// checkAccepted returns an error unless response shows that raft accepted the entries or the
 // snapshot.
 func checkAccepted(response any, err error) error {
 	switch r := response.(type) {

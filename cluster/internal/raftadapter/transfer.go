@@ -9,11 +9,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raft's own transfer of the leadership is never used. It may choose a voter that is down, and then
-// refuses all proposals for seconds. It may also never end, and a later leadership of the host then
-// refuses them for good. This file makes the same steps, within a time that the caller chooses.
+// We never use raft's own leadership transfer. It may choose a voter that is down, and then reject
+// all proposals for seconds. It may also never finish, in which case the host rejects all proposals
+// whenever it is the leader again. This file performs the same steps, with a timeout that the
+// caller chooses.
 
-// ApplyLog proposes an entry. It fails while the leadership is being transferred.
+// ApplyLog proposes an entry. It fails while a leadership transfer is in progress.
 func (r *Raft) ApplyLog(entry raft.Log) raft.ApplyFuture {
 	if r.isTransferring.Load() {
 		return refusedFuture{}
@@ -27,8 +28,9 @@ func (refusedFuture) Error() error  { return raft.ErrLeadershipTransferInProgres
 func (refusedFuture) Index() uint64 { return 0 }
 func (refusedFuture) Response() any { return nil }
 
-// LeadershipTransfer makes the first other voter that has the whole log start an election. It
-// returns nil once this host has stepped down.
+// LeadershipTransfer transfers leadership to whichever other voter first has the whole log, by
+// making it start an election. It returns nil once this host has stepped down, or an error after
+// limit.
 func (r *Raft) LeadershipTransfer(limit time.Duration) error {
 	var voters []raft.ServerID
 	for _, s := range r.trans.book.Configured() {
@@ -39,7 +41,8 @@ func (r *Raft) LeadershipTransfer(limit time.Duration) error {
 	return r.LeadershipTransferToServer(limit, voters...)
 }
 
-// LeadershipTransferToServer is LeadershipTransfer to one of some voters.
+// LeadershipTransferToServer transfers leadership to whichever of the given voters first has the
+// whole log. It returns nil once this host has stepped down, or an error after limit.
 func (r *Raft) LeadershipTransferToServer(limit time.Duration, voters ...raft.ServerID) error {
 	term, leads := leaderTerm(r.Raft)
 	if !leads {
@@ -49,12 +52,14 @@ func (r *Raft) LeadershipTransferToServer(limit time.Duration, voters ...raft.Se
 		return raft.ErrLeadershipTransferInProgress
 	}
 	defer r.isTransferring.Store(false)
+
 	ctx, cancel := context.WithTimeout(r.trans.running, limit)
 	defer cancel()
 	changes := make(chan raft.Observation, 1)
 	observer := raft.NewObserver(changes, false, func(o *raft.Observation) bool { _, is := o.Data.(raft.RaftState); return is })
 	r.RegisterObserver(observer)
 	defer r.DeregisterObserver(observer)
+
 	go r.runTransfer(ctx, term, voters)
 	for r.trans.isLeaderIn(term) {
 		select {
@@ -76,9 +81,9 @@ func (r *Raft) runTransfer(ctx context.Context, term uint64, voters []raft.Serve
 	}
 }
 
-// checkTransfer returns an error unless this host may start the election that a request asks for.
-// The request has no term, and raft would obey it however late it is, even as the leader or after
-// it has lost its vote.
+// checkTransfer returns an error unless this host should obey a TimeoutNow request and start an
+// election. The request carries no term, so raft would obey it however stale it is, even as the
+// leader or after being demoted.
 func (t *Transport) checkTransfer(r *raft.TimeoutNowRequest) error {
 	if sender := string(r.ID); sender != t.book.Self && sender != string(t.Leader().ID) {
 		return errors.New("the sender is not the leader of this host")
@@ -89,19 +94,20 @@ func (t *Transport) checkTransfer(r *raft.TimeoutNowRequest) error {
 	return nil
 }
 
-// StartElection makes this host a candidate at once, and makes the others vote although their raft
-// may still count on the old leader. begin gets the term of the election before. StartElection
-// gives up if raft is busy for longer than the limit.
+// StartElection makes this host a candidate immediately, and makes the other voters consider it
+// even if their raft still believes in the old leader. It calls begin with the election's term
+// before the election starts. It gives up if raft is busy for longer than limit.
 func (r *Raft) StartElection(limit time.Duration, begin func(term uint64)) {
-	// A candidate would continue to wait for votes that it does not get. So it becomes a follower
-	// first. After an election that this method started, raft does that only for a later term, and
-	// then skips one term.
+	// A candidate would keep waiting for votes that will not come, so make it a follower first.
+	// After an election that this method started, raft steps down only for a later term, so one
+	// term is skipped.
 	if r.Raft.State() == raft.Candidate {
 		if _, err := r.trans.InjectRequest(emptyRequest(r.CurrentTerm()+1), limit); err != nil {
 			return
 		}
 	}
+
 	begin(r.CurrentTerm() + 1)
-	// the caller tries again
+	// If this fails, the caller retries.
 	_, _ = r.trans.InjectRequest(&raft.TimeoutNowRequest{RPCHeader: r.trans.header()}, limit)
 }

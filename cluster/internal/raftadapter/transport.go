@@ -18,42 +18,45 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// TransportTimeout is the usual time within which a message of raft must be answered.
+// TransportTimeout is the default timeout for a response to a Raft message.
 const TransportTimeout = 3 * time.Second
 
-// transportPool is the number of idle connections to each host.
+// transportPool is the maximum number of idle connections kept per host.
 const transportPool = 3
 
-// Transport is raft's transport. Every message of raft passes through it, in both directions, so
-// most corrections are made here. It takes requests once Start has given it to a raft.
+// Transport is raft's network transport. Every Raft message passes through it, in both directions,
+// so most of the corrections are implemented here. It starts delivering requests once it has been
+// passed to Start.
 type Transport struct {
 	*raft.NetworkTransport
 	config  TransportConfig
 	appends *wire.AppendLayer
 	book    *AddressBook
 
-	// VoteAnswered, if not nil, gets the answer to each request for a vote. It must be set before
-	// raft starts.
+	// OnVoteResponse, if not nil, is called with the result of each vote request. It must be set
+	// before raft starts.
 	OnVoteResponse func(voter raft.ServerID, term uint64, granted bool)
-	// CommitSent is told of each message that commits its own entries (deciding_voter.go); nil:
-	// none does. It must be set before raft starts.
+	// OnCommitSent is called for each message that commits its own entries (deciding_voter.go). If
+	// it is nil, that optimization is disabled. It must be set before raft starts.
 	OnCommitSent func(to raft.ServerID, index, term uint64)
 
 	log             *logStore
 	pipelines       pipelineSet
-	missedHeartbeat atomic.Pointer[heartbeat] // the last one that raft was too busy to answer
-	// the last contact before an election; nil: no vote was asked for since a leader was heard
+	missedHeartbeat atomic.Pointer[heartbeat] // the last heartbeat that raft was too busy to handle
+	// contactBeforeVotes is the time of the last contact with a leader before the current election.
+	// It is nil if no vote has been requested since that contact.
 	contactBeforeVotes atomic.Pointer[time.Time]
 
 	isContradicted atomic.Bool // see ErrContradiction
-	appliedBefore  uint64      // the last entry of the log that an earlier daemon applied
+	appliedBefore  uint64      // last index that a previous daemon process applied
 
-	requests chan raft.RPC // for raft
-	// capacity 1: has a value while one goroutine may give requests to raft
+	requests chan raft.RPC // consumed by raft
+	// requestTurn is a semaphore of capacity 1, held while submitting requests to raft.
 	requestTurn chan struct{}
-	// capacity 1: has a value while a snapshot is taken or installed; taken before turn
+	// snapshotTurn is a semaphore of capacity 1, held while a snapshot is taken or installed. It is
+	// acquired before requestTurn.
 	snapshotTurn chan struct{}
-	started      chan struct{}   // closed when the book has the raft
+	started      chan struct{}   // closed once book.raft is set
 	running      context.Context // done when the transport is closed
 	stop         context.CancelFunc
 	goroutines   sync.WaitGroup
@@ -69,24 +72,24 @@ var (
 type TransportConfig struct {
 	Port    *wire.Port
 	Book    *AddressBook
-	Timeout time.Duration // within which a message must be answered
+	Timeout time.Duration // for the response to a message
 	Logger  hclog.Logger
 
-	HangTime time.Duration // after which an append counts as hanging
-	// after which a snapshot from the leader is given up if nothing more of it arrives
+	HangTime time.Duration // how long an append may take before the disk counts as hung
+	// StallTime is how long an incoming snapshot may make no progress before it is aborted.
 	StallTime time.Duration
-	// Disconnect breaks the connections with a host whose snapshot stalls.
+	// Disconnect closes the connections to a host whose snapshot has stalled.
 	Disconnect func(host raft.ServerID, reason string)
-	// Mark is an entry that an earlier daemon of this host applied.
+	// Mark identifies an entry that a previous daemon process on this host applied.
 	Mark storage.AppliedMark
-	// Contradicted is called once with an ErrContradiction. It must not block.
+	// OnContradiction is called at most once, with an ErrContradiction. It must not block.
 	OnContradiction func(error)
-	// Deschedule lets a simulation delay a goroutine of raft that is making a message, as a busy
-	// machine does.
+	// Deschedule lets a simulation delay a raft goroutine while it builds a message, as a busy
+	// machine would.
 	Deschedule func()
 }
 
-// NewTransport returns a transport that accepts connections at once.
+// NewTransport returns a transport, which starts accepting connections immediately.
 func NewTransport(c TransportConfig) *Transport {
 	t := &Transport{
 		config: c, appends: c.Port.AppendLayer(c.Book.Addresses), book: c.Book, requests: make(chan raft.RPC),
@@ -99,7 +102,7 @@ func NewTransport(c TransportConfig) *Transport {
 	return t
 }
 
-// start begins to pass requests to a raft that was made with this transport.
+// start starts passing requests to r, which must have been created with this transport.
 func (t *Transport) start(r *raft.Raft) {
 	t.book.raft.Store(r)
 	close(t.started)
@@ -108,7 +111,8 @@ func (t *Transport) start(r *raft.Raft) {
 	t.goroutines.Go(t.acceptPipelines)
 }
 
-// raft returns the raft. Its goroutines run a moment before it is known, and wait here.
+// raft returns the raft instance. Raft starts its goroutines before NewRaft returns, so they may
+// block here briefly until start is called.
 func (t *Transport) raft() *raft.Raft {
 	<-t.started
 	return t.book.raft.Load()
@@ -119,13 +123,13 @@ func (t *Transport) header() raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(t.book.Self), Addr: []byte(t.book.Own)}
 }
 
-// isLeaderIn reports whether this host leads in a term.
+// isLeaderIn reports whether this host is currently the leader in the given term.
 func (t *Transport) isLeaderIn(term uint64) bool {
 	current, leads := leaderTerm(t.raft())
 	return leads && current == term
 }
 
-// pause waits for some time. It reports whether the transport is still open.
+// pause sleeps for d. It returns false early if the transport is closed.
 func (t *Transport) pause(d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -135,7 +139,8 @@ func (t *Transport) pause(d time.Duration) bool {
 	}
 }
 
-// EncodePeer is called by raft for each request and answer that it makes.
+// EncodePeer implements raft.Transport. Raft calls it for every request and response that it
+// builds, which makes it the place for the simulation's Deschedule hook.
 func (t *Transport) EncodePeer(id raft.ServerID, address raft.ServerAddress) []byte {
 	if t.config.Deschedule != nil {
 		t.config.Deschedule()
@@ -143,10 +148,10 @@ func (t *Transport) EncodePeer(id raft.ServerID, address raft.ServerAddress) []b
 	return t.NetworkTransport.EncodePeer(id, address)
 }
 
-// Consumer returns the requests for raft.
+// Consumer returns the channel from which raft reads incoming requests.
 func (t *Transport) Consumer() <-chan raft.RPC { return t.requests }
 
-// Close ends the transport. raft calls it too.
+// Close shuts down the transport. It may be called more than once, since raft calls it too.
 func (t *Transport) Close() error {
 	err := errors.Join(t.NetworkTransport.Close(), t.appends.Close())
 	t.stop()
@@ -154,14 +159,15 @@ func (t *Transport) Close() error {
 	return err
 }
 
-// closeOnStop closes a connection when the transport is closed, unless cancel is called before.
+// closeOnStop arranges for conn to be closed when the transport closes, unless cancel is called
+// first.
 func (t *Transport) closeOnStop(conn io.Closer) (cancel func() bool) {
 	return context.AfterFunc(t.running, func() { _ = conn.Close() })
 }
 
-// retryStaleConn repeats a call that raft makes only once. When the other host was restarted, the
-// pool still has connections from before. Each of them fails once, and an election would be lost
-// with it.
+// retryStaleConn retries a call that raft would make only once. After the other host restarts, the
+// pool still holds connections to its previous daemon. Each of them fails once, which could lose an
+// election.
 func retryStaleConn(call func() error) error {
 	err := call()
 	for range transportPool {
@@ -173,18 +179,18 @@ func retryStaleConn(call func() error) error {
 	return err
 }
 
-// isStaleConn reports whether a call has failed because its connection was broken before. raft's
-// decoder keeps only the text of an error.
+// isStaleConn reports whether a call failed because its pooled connection was already broken. It
+// matches on the error text, because raft's decoder does not wrap errors.
 func isStaleConn(err error) bool {
 	return err != nil && slices.ContainsFunc([]error{io.EOF, syscall.ECONNRESET, syscall.EPIPE, syscall.ETIMEDOUT}, func(stale error) bool {
 		return strings.HasSuffix(err.Error(), stale.Error())
 	})
 }
 
-// ErrClosed is the error of a call that the end of this host has cut off.
+// ErrClosed is returned by a call that was interrupted because this host is shutting down.
 var ErrClosed = errors.New("this host is stopping")
 
-// signal sends to a channel of capacity 1, unless it has a value.
+// signal does a non-blocking send on a channel of capacity 1.
 func signal(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:

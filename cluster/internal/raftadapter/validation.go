@@ -7,13 +7,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file checks what other hosts send to raft.
+// This file validates requests from other hosts before raft sees them.
 
 // ErrMalformed is the error for a message that no host of this cluster would send.
 var ErrMalformed = errors.New("the message is malformed")
 
-// maxTerms is how many terms another host may be ahead. There cannot have been more elections while
-// this host was away. After the last possible term there is no further one, and no leader.
+// maxTerms is how many terms another host may be ahead of this one. No more elections than that can
+// have happened while this host was down. The limit keeps a bad message from exhausting the terms,
+// after which no leader could ever be elected.
 const maxTerms = 1 << 32
 
 func (t *Transport) checkTerm(term uint64) error {
@@ -55,7 +56,8 @@ func (t *Transport) validateRequest(command any) error {
 	return nil
 }
 
-// validateEntries returns an error if entries must not be appended.
+// validateEntries returns an error unless r's entries are consecutive, no newer than r's term, and
+// of a known type.
 func validateEntries(r *raft.AppendEntriesRequest) error {
 	for i, l := range r.Entries {
 		if l == nil || l.Index != r.PrevLogEntry+1+uint64(i) || l.Index == 0 || l.Term > r.Term {
@@ -74,14 +76,15 @@ func validateEntries(r *raft.AppendEntriesRequest) error {
 	return nil
 }
 
-// validateConfiguration checks the members in an entry or a snapshot by the rules that raft has for
-// a configuration that it proposes itself.
+// validateConfiguration checks an encoded configuration from an entry or a snapshot, using the
+// rules that raft applies to configurations that it proposes itself.
 func validateConfiguration(b []byte) (err error) {
 	defer func() {
-		if r := recover(); r != nil { // raft panics if it cannot decode one
+		if r := recover(); r != nil { // raft panics if it cannot decode a configuration
 			err = fmt.Errorf("%w: %v", ErrMalformed, r)
 		}
 	}()
+
 	ids, addresses, voters := map[raft.ServerID]bool{}, map[raft.ServerAddress]bool{}, 0
 	for _, s := range raft.DecodeConfiguration(b).Servers {
 		if s.ID == "" || s.Address == "" || ids[s.ID] || addresses[s.Address] || s.Suffrage != raft.Voter && s.Suffrage != raft.Nonvoter {

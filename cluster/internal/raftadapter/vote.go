@@ -4,27 +4,27 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file makes each vote name its candidate by the ID of that host. It does not decide on a
-// vote: raft does, and storage/vote_store.go refuses a second one in a term. Which hosts may vote
-// is decided by voter_review.go in package cluster.
+// This file makes every vote identify its candidate by host ID. It does not decide how to vote:
+// raft does that, and storage/vote_store.go refuses a second vote in the same term. Which hosts are
+// voters is decided by voter_review.go in package cluster.
 //
-// raft (v1.8.0) uses an address instead. It stores the Addr of the request for a vote, and gives
-// the same vote again to a request of that term with the same Addr, whatever log the sender has.
-// But a host may come back at an address that another host had. It then got votes that were meant
-// for the other host, so one term had two leaders, and one of them lacked acknowledged entries.
+// Raft (v1.8.0) identifies candidates by address. It stores the Addr of a vote request, and grants
+// the vote again to any request with the same term and Addr, regardless of the sender's log. But a
+// host can come back at an address that another host used to have. It would then receive votes
+// meant for that host, so one term could have two leaders, one of which lacks acknowledged entries.
 //
-// So the raft of a host never sees an address for a candidate:
+// So raft never sees a candidate's address:
 //
-//   - The Addr of an incoming request is replaced by its ID (correctVoteRequest).
-//   - The Addr of an outgoing request is this host's ID (RequestVote), for voters that run the
-//     first release. Its address goes into Candidate, which they do not read then.
+//   - In an incoming request, Addr is replaced by the ID (correctVoteRequest).
+//   - In an outgoing request, Addr is this host's ID (RequestVote), for the benefit of voters that
+//     run the first release. The address goes into Candidate, which they then ignore.
 //   - This host's vote for itself is stored with its ID (storage.VoteStore).
 //
-// The first release (commit 2620714) named candidates by their addresses: its hosts send their
-// address as Addr, and store and compare the Addr of a request. Hosts can be upgraded and taken
-// back in any order, because one rule decides in every mix: a second vote in a term needs the Addr
-// of the first. An ID differs from every other ID and from every address, so the rule can fail for
-// two addresses only:
+// The first release (commit 2620714) identified candidates by address: its hosts send their address
+// as Addr, and store and compare the Addr of a request. Hosts can be upgraded and downgraded in any
+// order, because the same rule applies in every mix: a second vote in a term requires the same Addr
+// as the first. An ID differs from every other ID and from every address, so the rule can fail only
+// when two addresses are compared:
 //
 //	stored by       for a candidate of    asked by a candidate of
 //	this version    either                either                     two IDs, or an ID and an
@@ -34,18 +34,18 @@ import (
 //	2620714         2620714               2620714                    two addresses: as unsafe as
 //	                                                                 without this version
 //
-// Another version may read the vote than the one that stored it. This version takes an address for
-// a vote for an unknown host: it gives no other vote in that term. It needs none, since a host asks
-// once in each term.
+// A vote may be read by a different version from the one that stored it. This version treats a
+// stored address as a vote for an unknown host, and grants no other vote in that term. That costs
+// nothing, because a candidate asks only once per term.
 //
-// In the last case the voter and the candidate both run 2620714, and the candidate comes to an
-// address at which another host, or the voter itself, was a candidate in the very same term. To
-// prevent this too, the hosts of this version would have to refuse their votes to those of 2620714.
-// A cluster that is half upgraded would then often have no leader after the failure of one host. So
-// no address should change until all hosts are upgraded.
+// In the table's last row, the voter and the candidate both run 2620714, and the candidate has
+// moved to an address at which another host, or the voter itself, campaigned in the very same term.
+// To prevent that too, hosts of this version would have to refuse to vote for hosts of 2620714, and
+// a half-upgraded cluster would often be left without a leader after a single failure. So no
+// address should change until all hosts are upgraded.
 
-// voteRequest is raft's request for a vote. raft marks Candidate as deprecated, but no other field
-// has space for the address.
+// voteRequest mirrors raft.RequestVoteRequest, to give access to the Candidate field. Raft marks
+// that field as deprecated, but no other field can carry the address.
 type voteRequest struct {
 	raft.RPCHeader
 	Term                      uint64
@@ -54,12 +54,12 @@ type voteRequest struct {
 	LeadershipTransfer        bool
 }
 
-// correctVoteRequest makes a request for a vote name its sender by ID, and notes the address that
-// it tells.
+// correctVoteRequest rewrites an incoming vote request to identify the candidate by ID, and records
+// the candidate's address.
 //
-// It also hides the ID from raft's check of the configuration. raft refuses a candidate that has no
-// vote in the voter's own configuration. That one is old if the voter was away while others got
-// their votes, and only a leader can change it. A living majority would then elect no leader.
+// It also hides the ID from raft's configuration check, which rejects a candidate that is not a
+// voter in the local configuration. That configuration is stale if this host was down while others
+// were promoted, and only a leader can update it, so a live majority could fail to elect one.
 func (t *Transport) correctVoteRequest(r *raft.RequestVoteRequest) {
 	t.book.NoteAddress(string(r.ID), string((*voteRequest)(r).Candidate))
 	r.Addr, r.ID = r.ID, nil
@@ -68,15 +68,15 @@ func (t *Transport) correctVoteRequest(r *raft.RequestVoteRequest) {
 	}
 }
 
-// correctPreVoteRequest makes a request for a pre-vote name its sender by ID. raft still refuses a
-// candidate that it does not know, but the elections of StartElection need no pre-vote.
+// correctPreVoteRequest rewrites an incoming pre-vote request to identify the candidate by ID. Raft
+// still rejects an unknown candidate here, but elections from StartElection skip the pre-vote.
 func (t *Transport) correctPreVoteRequest(r *raft.RequestPreVoteRequest) {
 	t.book.NoteAddress(string(r.ID), string(r.Addr))
 	r.Addr = r.ID
 }
 
-// RequestVote asks another host for its vote. It names this host by its ID. raft takes over the
-// term of the answer.
+// RequestVote asks another host for its vote, identifying this host by ID. It validates the term in
+// the response, because raft adopts it.
 func (t *Transport) RequestVote(id raft.ServerID, at raft.ServerAddress, req *raft.RequestVoteRequest,
 	resp *raft.RequestVoteResponse) error {
 	defer func() {
@@ -84,10 +84,10 @@ func (t *Transport) RequestVote(id raft.ServerID, at raft.ServerAddress, req *ra
 			t.OnVoteResponse(id, req.Term, resp.Granted)
 		}
 	}()
-	if t.isContradicted.Load() { // as the leader, this host would stop all the others
+	if t.isContradicted.Load() { // if elected, this diverged host would stop all the others
 		return ErrContradiction
 	}
-	named := *req // a copy, since raft reads req meanwhile
+	named := *req // copy, because raft reads req concurrently
 	named.Addr = req.ID
 	if err := retryStaleConn(func() error { return t.NetworkTransport.RequestVote(id, at, &named, resp) }); err != nil {
 		return err
@@ -104,9 +104,9 @@ func (t *Transport) RequestPreVote(id raft.ServerID, at raft.ServerAddress, req 
 	return t.checkTerm(resp.Term)
 }
 
-// DecodePeer returns the address of a leader or candidate. A candidate is named by its ID, and raft
-// compares the result with the leader's address: while it has a leader, it refuses its vote to all
-// others.
+// DecodePeer returns the address of a leader or a candidate. Candidates are identified by ID, but
+// while raft has a leader, it refuses to vote for anyone whose address differs from the leader's.
+// So the leader's ID must map to its address.
 func (t *Transport) DecodePeer(peer []byte) raft.ServerAddress {
 	if l := t.Leader(); l.ID != "" && string(l.ID) == string(peer) {
 		return l.Address

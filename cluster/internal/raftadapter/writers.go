@@ -8,12 +8,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raft does not tell a leader which followers get its entries at present. A transfer must know
-// that, and so must a change of the voters: raft makes any change at once, also one after which the
-// hosts that work are no majority. No entry could then be committed, not even the way back.
+// Raft does not tell the leader which followers are currently storing its entries. A leadership
+// transfer needs to know, and so does a change of voters: raft applies any change immediately, even
+// one that leaves the working hosts in a minority. No entry could then be committed, not even one
+// that undoes the change.
 
-// AwaitWriters reports whether so many of some followers store a new entry of this leader within
-// the limit.
+// AwaitWriters appends an empty entry, and reports whether at least count of the given followers
+// store it within limit.
 func (r *Raft) AwaitWriters(count int, followers []raft.ServerID, limit time.Duration) bool {
 	if count <= 0 {
 		return true
@@ -33,8 +34,8 @@ func (r *Raft) AwaitWriters(count int, followers []raft.ServerID, limit time.Dur
 	return false
 }
 
-// findWriters appends an empty entry, and yields each of some followers when it has stored that. It
-// ends with the context.
+// findWriters appends an empty entry, and yields each of the given followers as soon as it has
+// stored that entry. The sequence ends when ctx is done.
 func (r *Raft) findWriters(ctx context.Context, term uint64, followers []raft.ServerID) iter.Seq[raft.ServerID] {
 	found := make(chan raft.ServerID, len(followers))
 	go func() {
@@ -42,6 +43,7 @@ func (r *Raft) findWriters(ctx context.Context, term uint64, followers []raft.Se
 		if r.Await(barrier) != nil {
 			return
 		}
+
 		probe := &raft.AppendEntriesRequest{
 			RPCHeader: r.trans.header(), Term: term, PrevLogEntry: barrier.(raft.IndexFuture).Index(), PrevLogTerm: term,
 		}
@@ -53,6 +55,7 @@ func (r *Raft) findWriters(ctx context.Context, term uint64, followers []raft.Se
 			}()
 		}
 	}()
+
 	return func(yield func(raft.ServerID) bool) {
 		for {
 			select {
@@ -67,7 +70,8 @@ func (r *Raft) findWriters(ctx context.Context, term uint64, followers []raft.Se
 	}
 }
 
-// awaitAccepted repeats a message until a follower accepts it, and reports whether it has.
+// awaitAccepted resends req until the follower accepts it or ctx is done, and reports whether it
+// was accepted.
 func (t *Transport) awaitAccepted(ctx context.Context, id raft.ServerID, req *raft.AppendEntriesRequest) bool {
 	for pause := time.Millisecond; ctx.Err() == nil; pause = min(2*pause, maxHintPause) {
 		var resp raft.AppendEntriesResponse

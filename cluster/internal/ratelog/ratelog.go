@@ -8,12 +8,12 @@ import (
 )
 
 const (
-	period  = time.Minute // between two lines about the same event
-	maxKeys = 256         // events that are told apart
+	period  = time.Minute // minimum time between two lines with the same key
+	maxKeys = 256         // maximum number of distinct keys tracked
 )
 
-// Log logs each event at most once a minute. The next line about an event says how many were not
-// logged.
+// Log logs each kind of event at most once a minute. The next line for that event reports how many
+// occurrences were suppressed.
 type Log struct {
 	log *slog.Logger
 
@@ -23,10 +23,10 @@ type Log struct {
 
 type event struct {
 	logged   time.Time
-	unlogged int // since then
+	unlogged int // occurrences suppressed since logged
 }
 
-// New returns a Log that logs to another logger.
+// New returns a Log that writes to log.
 func New(log *slog.Logger) *Log { return &Log{log: log, events: map[string]*event{}} }
 
 // Warn logs a message, unless one with this key was logged in the last minute.
@@ -41,12 +41,14 @@ func (l *Log) Warn(key, msg string, args ...any) {
 	l.log.Warn(msg, args...)
 }
 
-// IsDue reports whether the caller should log the event with this key, and how many were not logged
-// since the last time. If there are too many keys, the further ones count as one event.
+// IsDue reports whether the caller should log the event with the given key, and how many
+// occurrences were suppressed since it was last logged. Beyond maxKeys, all new keys share one rate
+// limit.
 func (l *Log) IsDue(key string) (unlogged int, due bool) {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	e := l.events[key]
 	if e == nil && len(l.events) >= maxKeys {
 		for k, old := range l.events {
@@ -59,6 +61,7 @@ func (l *Log) IsDue(key string) (unlogged int, due bool) {
 			e = l.events[key]
 		}
 	}
+
 	if e == nil {
 		l.events[key] = &event{logged: now}
 		return 0, true

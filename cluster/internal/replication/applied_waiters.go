@@ -6,12 +6,13 @@ import (
 	"sync/atomic"
 )
 
-// AppliedWaiters wakes goroutines when an entry was applied here. Its zero value is ready for use.
+// AppliedWaiters lets goroutines wait until this host has applied a given log index. The zero value
+// is ready for use.
 type AppliedWaiters struct {
-	hasWaiters atomic.Bool // some goroutine waits
+	hasWaiters atomic.Bool // lets Wake skip the mutex when nobody is waiting
 
 	mu    sync.Mutex
-	wakes map[chan struct{}]uint64 // by the channel to close: the entry
+	wakes map[chan struct{}]uint64 // maps each waiter's channel to the index it waits for
 }
 
 // Wake wakes the goroutines that wait for entries up to index. The goroutine that applies entries
@@ -31,7 +32,8 @@ func (w *AppliedWaiters) Wake(index uint64) {
 	w.hasWaiters.Store(len(w.wakes) > 0)
 }
 
-// Wait waits until the applied index is at least index. applied returns the present one.
+// Wait blocks until the applied index is at least index, or ctx is done. applied returns the
+// current applied index.
 func (w *AppliedWaiters) Wait(ctx context.Context, index uint64, applied func() uint64) error {
 	wake := make(chan struct{})
 	w.mu.Lock()
@@ -41,7 +43,8 @@ func (w *AppliedWaiters) Wait(ctx context.Context, index uint64, applied func() 
 	w.wakes[wake] = index
 	w.hasWaiters.Store(true)
 	w.mu.Unlock()
-	w.Wake(applied()) // the entry may have been applied before
+
+	w.Wake(applied()) // check after registering, so that no wakeup is missed
 	select {
 	case <-wake:
 		return nil

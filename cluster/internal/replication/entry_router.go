@@ -13,7 +13,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
-// The most entries and bytes that may wait on one host, for a leader or for raft.
+// Limits on the number and total size of the entries queued on one host, waiting for a leader or
+// for raft.
 const (
 	maxWaiting      = 1 << 16
 	maxWaitingBytes = 64 << 20
@@ -22,9 +23,9 @@ const (
 // proposal is an entry on its way to the log.
 type proposal struct {
 	entry     []byte
-	done      func(error) // gets the outcome; may be nil
-	queuedAt  time.Time   // when it was queued
-	forwarded bool        // another host forwarded it: it fails if this host does not lead
+	done      func(error) // called with the result; may be nil
+	queuedAt  time.Time
+	forwarded bool // must be appended by this host, so it fails unless we are the leader
 	future    raft.ApplyFuture
 }
 
@@ -34,19 +35,21 @@ func (p *proposal) finish(err error) {
 	}
 }
 
-// EntryRouter gives entries to raft in order, and reports their outcomes in order.
+// EntryRouter routes proposed entries to the local raft or to the leader, in order, and reports
+// their results in order.
 //
-// While few entries are under way, Propose gives an entry to raft itself. Otherwise, and while
-// there is no leader, entries wait in a queue for the goroutine feed. raft gathers waiting entries
-// into one append to the log, with one fsync. The goroutine report waits for the outcomes. While
-// another host leads, the LeaderStream takes the entries from the queue.
+// On the leader, Propose submits an entry to raft directly while few entries are in flight.
+// Otherwise, or while there is no leader, entries are queued for the feed goroutine. Raft batches
+// waiting entries into one append with a single fsync, and the report goroutine waits for the
+// results. While another host is the leader, a LeaderStream drains the queue instead.
 type EntryRouter struct {
-	// blocks while raft has MaxAppendEntries entries that it has not looked at
+	// apply submits an entry to raft. It blocks while raft has MaxAppendEntries unprocessed
+	// entries.
 	apply   func(entry []byte) raft.ApplyFuture
-	explain func(error) error // adds a reason to an error of raft
+	explain func(error) error // adds context to a raft error
 	timeout time.Duration     // how long an entry waits for a leader
 
-	wake       chan struct{} // capacity 1: queue or leading changed
+	wake       chan struct{} // capacity 1: queue or isLeader changed
 	sent       chan proposal
 	goroutines sync.WaitGroup
 
@@ -54,19 +57,20 @@ type EntryRouter struct {
 
 	mu        sync.Mutex
 	queue     []proposal
-	bytes     int           // of the entries in queue
+	bytes     int           // total size of the entries in queue
 	isLeader  bool          // entries may go to raft
-	stream    *LeaderStream // not nil: it takes the entries; nil while leading
-	isFeeding bool          // feed is giving entries to raft
-	inFlight  int           // entries that raft has, or whose outcome is about to be reported
+	stream    *LeaderStream // drains the queue if not nil; nil on the leader
+	isFeeding bool          // feed is submitting entries to raft
+	inFlight  int           // entries submitted or failed, whose result is not reported yet
 	closed    bool
 
-	appended  uint64 // entries given to raft here
-	forwarded uint64 // entries sent to the leader
+	appended  uint64 // number of entries submitted to the local raft
+	forwarded uint64 // number of entries sent to the leader
 }
 
-// NewEntryRouter returns an EntryRouter that does not lead. apply gives an entry to raft, explain
-// may add a reason to raft's errors, and timeout is how long an entry waits for a leader.
+// NewEntryRouter returns an EntryRouter for a host that is not the leader. apply submits an entry
+// to raft, explain may add context to raft's errors, and timeout is how long an entry waits for a
+// leader.
 func NewEntryRouter(apply func([]byte) raft.ApplyFuture, explain func(error) error, timeout time.Duration) *EntryRouter {
 	r := &EntryRouter{apply: apply, explain: explain, timeout: timeout, wake: make(chan struct{}, 1), sent: make(chan proposal, 1024)}
 	r.goroutines.Go(r.feed)
@@ -82,26 +86,28 @@ func (r *EntryRouter) Propose(entry []byte, done func(error)) {
 	}
 }
 
-// ProposeAsLeader proposes an entry that this host must append itself, or not at all. If it returns
-// an error, done is not called.
+// ProposeAsLeader proposes an entry that is never forwarded: it fails if this host is not the
+// leader. If ProposeAsLeader returns an error, done is not called.
 func (r *EntryRouter) ProposeAsLeader(entry []byte, done func(error)) error {
 	return r.enqueue(proposal{entry: entry, done: done, forwarded: true})
 }
 
-// ProposeAsRelay proposes an entry of a relayed host like one of this host. If it returns an error,
-// done is not called.
+// ProposeAsRelay proposes an entry from one of this relay's followers, and routes it like a local
+// entry. If ProposeAsRelay returns an error, done is not called.
 func (r *EntryRouter) ProposeAsRelay(entry []byte, done func(error)) error {
 	return r.enqueue(proposal{entry: entry, done: done})
 }
 
-// LeaderIndex returns the highest index of the state that another leader has named in an answer.
-// Every entry that was answered has at most this index, unless that leader runs an older program.
+// LeaderIndex returns the highest state index that a remote leader has reported in a response. It
+// covers every forwarded entry that has a result, unless that leader runs an older version.
 func (r *EntryRouter) LeaderIndex() uint64 { return r.leaderIndex.Load() }
 
-// enqueue gives an entry to raft, or queues it.
+// enqueue submits an entry to raft directly if that preserves the order and cannot block, and
+// otherwise queues it.
 func (r *EntryRouter) enqueue(e proposal) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	switch {
 	case r.closed:
 		return ErrClosed
@@ -115,9 +121,10 @@ func (r *EntryRouter) enqueue(e proposal) error {
 		r.inFlight++
 		r.appended++
 		e.future = r.apply(e.entry)
-		r.sent <- e // neither call blocks: both have space for more than fewInFlight
+		r.sent <- e // neither this nor apply blocks: both have capacity beyond fewInFlight
 		return nil
 	}
+
 	e.queuedAt = time.Now()
 	r.queue = append(r.queue, e)
 	r.bytes += len(e.entry)
@@ -129,12 +136,13 @@ func (r *EntryRouter) enqueue(e proposal) error {
 	return nil
 }
 
-// fewInFlight is the number of entries in flight below which Propose gives an entry to raft itself.
+// fewInFlight is the number of in-flight entries below which enqueue bypasses the queue and submits
+// to raft directly.
 const fewInFlight = raftadapter.MaxAppendEntries / 2
 
 func (r *EntryRouter) wakeFeeder() { signal(r.wake) }
 
-// signal sends to a channel of capacity 1, unless it has a value.
+// signal does a non-blocking send on a channel of capacity 1.
 func signal(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:
@@ -142,7 +150,8 @@ func signal(ch chan struct{}) {
 	}
 }
 
-// SetLeading says whether this host leads, so that entries may go to raft.
+// SetLeading tells the router whether this host is the leader, and so whether entries go to the
+// local raft.
 func (r *EntryRouter) SetLeading(leading bool) {
 	r.mu.Lock()
 	r.isLeader = leading
@@ -153,7 +162,7 @@ func (r *EntryRouter) SetLeading(leading bool) {
 	r.wakeFeeder()
 }
 
-// Stop fails every waiting entry, and every later one.
+// Stop makes all queued and future entries fail with ErrClosed.
 func (r *EntryRouter) Stop() {
 	r.mu.Lock()
 	r.closed = true
@@ -161,13 +170,13 @@ func (r *EntryRouter) Stop() {
 	r.wakeFeeder()
 }
 
-// Close stops the EntryRouter and returns when the outcomes of all entries were reported.
+// Close stops the router and waits until the results of all entries have been reported.
 func (r *EntryRouter) Close() {
 	r.Stop()
 	r.goroutines.Wait()
 }
 
-// feed is the goroutine that gives queued entries to raft.
+// feed is the goroutine that submits queued entries to raft, and fails those that time out.
 func (r *EntryRouter) feed() {
 	defer close(r.sent)
 	var timer *time.Timer // runs while entries wait for a leader
@@ -181,6 +190,7 @@ func (r *EntryRouter) feed() {
 			timer.Stop()
 			timer, expired = nil, nil
 		}
+
 		send, fail, wait, closed := r.takeQueue()
 		for _, e := range send {
 			e.future = r.apply(e.entry)
@@ -190,6 +200,7 @@ func (r *EntryRouter) feed() {
 			r.sent <- e
 		}
 		r.finishFeeding()
+
 		if closed {
 			return
 		}
@@ -200,8 +211,8 @@ func (r *EntryRouter) feed() {
 	}
 }
 
-// takeQueue takes the entries for raft and those that have waited too long. wait is how long the
-// first of the others may still wait.
+// takeQueue removes from the queue the entries to submit to raft (send) and those that must fail
+// (fail). wait is the time until the oldest remaining entry times out.
 func (r *EntryRouter) takeQueue() (send, fail []proposal, wait time.Duration, closed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -217,6 +228,7 @@ func (r *EntryRouter) takeQueue() (send, fail []proposal, wait time.Duration, cl
 		r.appended += uint64(len(all))
 		return all, nil, 0, false
 	}
+
 	now := time.Now()
 	isLate := func(e proposal) bool { return e.forwarded || now.Sub(e.queuedAt) >= r.timeout }
 	if slices.ContainsFunc(all, isLate) {
@@ -230,6 +242,7 @@ func (r *EntryRouter) takeQueue() (send, fail []proposal, wait time.Duration, cl
 			}
 		}
 	}
+
 	r.inFlight += len(fail)
 	if len(r.queue) > 0 {
 		wait = r.timeout - now.Sub(r.queue[0].queuedAt)
@@ -246,7 +259,8 @@ func (r *EntryRouter) finishFeeding() {
 	r.mu.Unlock()
 }
 
-// report is the goroutine that reports the outcomes.
+// report is the goroutine that waits for each entry's result, in order, and calls its done
+// function.
 func (r *EntryRouter) report() {
 	for e := range r.sent {
 		var err error
@@ -258,6 +272,7 @@ func (r *EntryRouter) report() {
 		default:
 			err = r.explain(ErrNoLeader)
 		}
+
 		r.mu.Lock()
 		r.inFlight--
 		r.mu.Unlock()
@@ -265,7 +280,8 @@ func (r *EntryRouter) report() {
 	}
 }
 
-// Counts returns how many entries went to raft here, and how many to the leader.
+// Counts returns the number of entries submitted to the local raft, and the number forwarded to the
+// leader.
 func (r *EntryRouter) Counts() (appended, forwarded uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -293,8 +309,8 @@ func (r *EntryRouter) awaitOutcome(f raft.ApplyFuture) error {
 	return r.explain(err)
 }
 
-// attachStream makes a stream take the entries from the queue. It returns false if this host leads
-// itself, or stops.
+// attachStream makes s the consumer of the queue. It returns false if this host is the leader or
+// the router is stopped.
 func (r *EntryRouter) attachStream(s *LeaderStream) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -306,10 +322,10 @@ func (r *EntryRouter) attachStream(s *LeaderStream) bool {
 	return true
 }
 
-// detachStream reverses attachStream: entries wait in the queue again. Entries that are in flight
-// on the stream are about to fail. If there are any, the entries in the queue must fail too,
-// because entries make sense only in their order, and detachStream returns them. The caller holds
-// the stream's mu.
+// detachStream undoes attachStream, so that entries accumulate in the queue again. If s has entries
+// in flight, they are about to fail, and the queued entries must fail too, because entries are
+// valid only in order. detachStream then removes and returns the queued entries. The caller must
+// hold s.mu.
 func (r *EntryRouter) detachStream(s *LeaderStream, inFlight bool) (behind []proposal) {
 	r.mu.Lock()
 	if r.stream == s {
@@ -323,17 +339,18 @@ func (r *EntryRouter) detachStream(s *LeaderStream, inFlight bool) (behind []pro
 	return behind
 }
 
-// takeForStream takes the next entries for a stream: at least one if there is any, and at most so
-// many entries or bytes.
+// takeForStream removes the next batch of queued entries for s to send. The batch respects the
+// entries and bytes limits, except that a single entry may exceed bytes.
 func (r *EntryRouter) takeForStream(s *LeaderStream, entries, bytes int) []proposal {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.stream != s || r.closed {
 		return nil
 	}
+
 	n, size := 0, 0
 	for n < len(r.queue) && n < entries {
-		if r.queue[n].forwarded { // from the time when this host led: feed is about to fail it
+		if r.queue[n].forwarded { // left over from when this host was the leader; feed will fail it
 			r.wakeFeeder()
 			break
 		}
@@ -343,6 +360,7 @@ func (r *EntryRouter) takeForStream(s *LeaderStream, entries, bytes int) []propo
 		r.bytes -= len(r.queue[n].entry)
 		n++
 	}
+
 	r.forwarded += uint64(n)
 	batch := r.queue[:n:n]
 	r.queue = r.queue[n:]
@@ -352,7 +370,7 @@ func (r *EntryRouter) takeForStream(s *LeaderStream, entries, bytes int) []propo
 	return batch
 }
 
-// WakeStream makes the stream to the leader, if there is one, look for something to send.
+// WakeStream makes the stream to the leader, if there is one, check for something to send.
 func (r *EntryRouter) WakeStream() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

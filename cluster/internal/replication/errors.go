@@ -13,8 +13,9 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// The errors of a proposal. After any of them the entry may still be applied later. It is harmless
-// to send its commands again, since the state applies each command of a session once.
+// Errors that a proposal can fail with. After any of them, the entry may still be applied later.
+// Resending its commands is harmless, because the state applies each of a session's commands only
+// once.
 var (
 	ErrClosed   = raftadapter.ErrClosed
 	ErrNoLeader = errors.New("the cluster currently has no leader")
@@ -29,7 +30,7 @@ var (
 	ErrQuorum      = errors.New("the cluster would be without a quorum")
 )
 
-// wireKinds are the errors that keep their kind when they are sent to another host.
+// wireKinds lists the errors that still match with errors.Is after being sent to another host.
 var wireKinds = []struct {
 	err  error
 	kind clusterpb.ErrorKind
@@ -44,7 +45,7 @@ var wireKinds = []struct {
 	{ErrClosed, clusterpb.ErrorKind_NOT_LEADER}, // the sender is stopping, not the receiver
 }
 
-// EncodeError returns an error as it is sent to another host.
+// EncodeError converts err to its protobuf form, for sending to another host.
 func EncodeError(err error) *clusterpb.Error {
 	for _, k := range wireKinds {
 		if errors.Is(err, k.err) {
@@ -54,8 +55,8 @@ func EncodeError(err error) *clusterpb.Error {
 	return &clusterpb.Error{Kind: clusterpb.ErrorKind_OTHER, Text: err.Error()}
 }
 
-// KindOf returns the error of this package, or storage.ErrNoSpace, that a kind stands for; nil if
-// it stands for none.
+// KindOf returns the sentinel error that corresponds to an error kind from another host, or nil if
+// there is none.
 func KindOf(kind clusterpb.ErrorKind) error {
 	for _, k := range wireKinds {
 		if k.kind == kind {
@@ -73,8 +74,8 @@ func decodeError(e *clusterpb.Error) error {
 	return fmt.Errorf("the leader says: %s", e.GetText())
 }
 
-// IsNotLeader reports whether a stream ended because the other host does not lead. This is ordinary
-// and need not be logged.
+// IsNotLeader reports whether a stream ended because it was canceled or the other host is not the
+// leader. This is routine and need not be logged.
 func IsNotLeader(err error) bool {
 	return errors.Is(err, context.Canceled) || status.Code(err) == codes.FailedPrecondition || status.Code(err) == codes.Canceled
 }

@@ -11,16 +11,16 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
-// FeedReceiver puts the messages of a relay's FeedSender into this host's log.
+// FeedReceiver writes the entries and snapshots that a relay's FeedSender sends to this host's log.
 type FeedReceiver struct {
 	Log     raftadapter.RelayedLog
 	Receive func() (*clusterpb.Feed, error) // returns the next message
 
-	leader raftadapter.Leader // of the last route
+	leader raftadapter.Leader // the leader named in the last route
 }
 
-// Handle handles one message, and receives the data that the message announces. After an error the
-// stream must end.
+// Handle processes one message, and also receives any data chunks that follow it. After an error,
+// the caller must close the stream.
 func (r *FeedReceiver) Handle(m *clusterpb.Feed) error {
 	switch {
 	case m.Route != nil:
@@ -34,7 +34,7 @@ func (r *FeedReceiver) Handle(m *clusterpb.Feed) error {
 		if err := r.Log.Install(raftadapter.Origin{Leader: r.leader, Term: m.Term}, m.Snapshot, data); err != nil {
 			return fmt.Errorf("install the snapshot of entry %d: %w", m.Snapshot.Index, err)
 		}
-		_, err := io.Copy(io.Discard, data) // if the snapshot was not needed
+		_, err := io.Copy(io.Discard, data) // drain the data if the snapshot was not needed
 		return err
 	case len(m.Entries) > 0:
 		entries, err := r.completeEntries(m.Entries)
@@ -46,7 +46,8 @@ func (r *FeedReceiver) Handle(m *clusterpb.Feed) error {
 	return fmt.Errorf("%w: it has no route, entries or snapshot", raftadapter.ErrMalformed)
 }
 
-// completeEntries returns the entries of a message with all their data.
+// completeEntries converts a message's entries to raft's type, and receives the remaining data of
+// any entry that was split.
 func (r *FeedReceiver) completeEntries(list []*clusterpb.FeedEntry) ([]*raft.Log, error) {
 	entries := make([]*raft.Log, len(list))
 	for i, e := range list {
@@ -62,11 +63,12 @@ func (r *FeedReceiver) completeEntries(list []*clusterpb.FeedEntry) ([]*raft.Log
 	return entries, nil
 }
 
-// feedData reads the bytes that a message has announced.
+// feedData is an io.Reader for the data chunks that follow a snapshot or a split entry in a relay's
+// feed.
 type feedData struct {
 	receive func() (*clusterpb.Feed, error)
-	left    int64  // bytes that are not received yet
-	part    []byte // received and not read
+	left    int64  // bytes still to be received
+	part    []byte // received but not yet read
 	err     error
 }
 

@@ -13,43 +13,46 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
-// feedBytes is the most bytes of entries or of a snapshot in one message. Messages are small, so
-// that a follower can tell a slow network from a silent relay.
+// feedBytes is the maximum amount of entry or snapshot data in one message. Messages are kept small
+// so that a follower can tell a slow network from an unresponsive relay.
 const feedBytes = 32 << 10
 
-// FeedSender sends the committed log to one follower of this relay. It reads the entries from the
-// log when the stream has room. So a slow follower costs no memory and delays no other one.
+// FeedSender streams the committed log to one of this relay's followers. It reads entries from the
+// log only as fast as the stream accepts them, so a slow follower uses no extra memory and does not
+// delay the others.
 type FeedSender struct {
 	Stream    clusterpb.Cluster_FollowServer
 	Log       raft.LogStore
 	Snapshots raft.SnapshotStore
 	Term      func() uint64 // returns raft's term
-	Heartbeat time.Duration // between two routes
+	Heartbeat time.Duration // interval at which the route is resent
 
-	// Committed returns the last entry that raft has given to the state machine. A snapshot must
-	// not count: raft restores it before it drops the old log, which may have entries that were
-	// never committed.
+	// Committed returns the index of the last entry that raft passed to the state machine. It must
+	// ignore snapshots, because raft restores a snapshot before it discards the old log, which may
+	// contain entries that were never committed.
 	Committed func() uint64
 	// Route returns the route of this relay, or an error that ends the stream.
 	Route func() (*clusterpb.Route, error)
-	// NewEntries and NewRoute get a value when the results of these two may have changed.
+	// NewEntries and NewRoute are signaled when the result of Committed or Route may have changed.
 	NewEntries, NewRoute <-chan struct{}
 
 	next  uint64 // the next entry to send
 	ticks <-chan time.Time
 }
 
-// Run sends everything after an entry, until the stream ends. It starts with the last entry that
-// both hosts have, so that the follower can compare it (raftadapter.ErrContradiction). If this
-// relay has compacted that entry, it sends the snapshot instead, because later entries alone would
-// fit any history.
+// Run sends everything after the given index, until the stream ends. It starts with the last entry
+// that both hosts have, so that the follower can compare it (raftadapter.ErrContradiction). If this
+// relay has compacted that entry, it sends the snapshot instead, because the later entries alone
+// would be consistent with any history.
 func (s *FeedSender) Run(after uint64) error {
 	heartbeat := time.NewTicker(s.Heartbeat)
 	defer heartbeat.Stop()
+
 	s.next, s.ticks = max(after, 1), heartbeat.C
 	if common := min(after, s.Committed()); s.Log.GetLog(common, new(raft.Log)) == nil {
 		s.next = common
 	}
+
 	ready := make(chan struct{})
 	close(ready)
 	err := s.sendRoute()
@@ -80,13 +83,15 @@ func (s *FeedSender) sendRoute() error {
 	return s.Stream.Send(&clusterpb.Feed{Route: route})
 }
 
-// sendEntries sends the next entries, or the snapshot if that has replaced them.
+// sendEntries sends the next batch of entries, or the snapshot if they have been compacted.
 func (s *FeedSender) sendEntries() error {
 	last := min(s.Committed(), s.next+raftadapter.MaxAppendEntries-1)
 	if last < s.next {
 		return nil
 	}
-	m := &clusterpb.Feed{Term: s.Term()} // read after the index, so it is not older than the commit
+
+	// read after Committed, so it is at least the commit's term
+	m := &clusterpb.Feed{Term: s.Term()}
 	var rest []byte
 	for room := feedBytes; s.next <= last && room > 0; s.next++ {
 		var l raft.Log
@@ -102,6 +107,7 @@ func (s *FeedSender) sendEntries() error {
 			Index: l.Index, Term: l.Term, Type: uint32(l.Type), Data: l.Data[:n], Rest: uint64(len(rest)),
 		})
 	}
+
 	if err := s.Stream.Send(m); err != nil {
 		return err
 	}
@@ -114,6 +120,7 @@ func (s *FeedSender) sendSnapshot() error {
 		return fmt.Errorf("open a snapshot with entry %d: %w", s.next, err)
 	}
 	defer data.Close()
+
 	err = s.Stream.Send(&clusterpb.Feed{Term: s.Term(), Snapshot: &clusterpb.FeedSnapshot{
 		Index: meta.Index, Term: meta.Term, Size: meta.Size,
 		Configuration: raft.EncodeConfiguration(meta.Configuration), ConfigurationIndex: meta.ConfigurationIndex,
@@ -121,7 +128,9 @@ func (s *FeedSender) sendSnapshot() error {
 	if err != nil {
 		return err
 	}
-	// A follower that skips the snapshot has matched only the term of its last entry.
+
+	// A follower that skips the snapshot has compared only the term of its last entry, so resend
+	// that entry if we still have it.
 	s.next = meta.Index + 1
 	if s.Log.GetLog(meta.Index, new(raft.Log)) == nil {
 		s.next = meta.Index
@@ -129,8 +138,8 @@ func (s *FeedSender) sendSnapshot() error {
 	return s.sendData(data, meta.Size)
 }
 
-// openSnapshot opens the newest snapshot. The store first reads all of it for the checksum, so
-// heartbeats continue meanwhile.
+// openSnapshot opens the newest snapshot. That can be slow, because the store reads the whole file
+// to verify its checksum, so it keeps sending heartbeats meanwhile.
 func (s *FeedSender) openSnapshot() (meta *raft.SnapshotMeta, data io.ReadCloser, err error) {
 	list, err := s.Snapshots.List()
 	if err != nil {
@@ -139,6 +148,7 @@ func (s *FeedSender) openSnapshot() (meta *raft.SnapshotMeta, data io.ReadCloser
 	if len(list) == 0 || list[0].Index < s.next {
 		return nil, nil, raft.ErrLogNotFound
 	}
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -149,12 +159,12 @@ func (s *FeedSender) openSnapshot() (meta *raft.SnapshotMeta, data io.ReadCloser
 		case <-done:
 			return meta, data, err
 		case <-s.ticks:
-			_ = s.sendRoute() // a later message fails likewise
+			_ = s.sendRoute() // if this fails, so will the next message
 		}
 	}
 }
 
-// sendData sends the bytes that the last message has announced.
+// sendData sends size bytes from r in chunks, as announced by the previous message.
 func (s *FeedSender) sendData(r io.Reader, size int64) error {
 	for ; size > 0; size -= feedBytes {
 		part := make([]byte, min(size, feedBytes))

@@ -12,9 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// FollowerStream is the leader's end of the stream of a follower. It proposes the follower's
-// entries like this host's own, but they never wait for another leader. A relay has one for each of
-// its followers too, and there entries do wait.
+// FollowerStream is the leader's end of a follower's Forward stream. It proposes the follower's
+// entries like local ones, except that they fail rather than wait for another leader. A relay also
+// has a FollowerStream for each of its followers, and there the entries do wait.
 type FollowerStream struct {
 	stream  clusterpb.Cluster_ForwardServer
 	propose func(entry []byte, done func(error)) error
@@ -24,35 +24,36 @@ type FollowerStream struct {
 	isFull  func() bool
 	level   func() uint32
 
-	hasReportedFull bool          // the follower knows that the disk is full; used by Send only
-	wake            chan struct{} // capacity 1: the first of answers has arrived, or a receipt
-	slots           chan struct{} // has a value for each of answers; capacity maxInFlight
+	// the follower was told that the disk is full; only Send uses this
+	hasReportedFull bool
+	wake            chan struct{} // capacity 1: there is a result, receipt or read response to send
+	slots           chan struct{} // semaphore that limits results to maxInFlight
 
 	mu           sync.Mutex
-	sent         uint64                      // ID of the last entry whose answer was sent
-	results      []entryResult               // to the entries after it
+	sent         uint64                      // ID of the last entry whose result was sent
+	results      []entryResult               // for the entries after sent
 	receipts     []*clusterpb.RenewalReceipt // not sent yet
-	readResponse *clusterpb.ReadAnswer       // likewise
+	readResponse *clusterpb.ReadAnswer       // not sent yet
 }
 
-// entryResult is the outcome of an entry.
+// entryResult is the result of one forwarded entry, or a placeholder until it arrives.
 type entryResult struct {
 	arrived bool
 	err     *clusterpb.Error // nil: the entry was applied
 }
 
-// FollowerStreamConfig has what a FollowerStream needs of the leader.
+// FollowerStreamConfig connects a FollowerStream to the leader or relay that serves it.
 type FollowerStreamConfig struct {
-	Propose func(entry []byte, done func(error)) error // as EntryRouter.ProposeAsLeader
-	Read    func(term uint64, done ReadDone)           // answers the follower, which is in that term
+	Propose func(entry []byte, done func(error)) error // see EntryRouter.ProposeAsLeader
+	Read    func(term uint64, done ReadDone)           // serves a read; term is the follower's
 	Expirer *SessionExpirer
 	Index   func() uint64 // returns the index of the leader's state, as far as it is known
 	IsFull  func() bool   // reports whether the leader's disk is full
 	Level   func() uint32 // returns the format level of the cluster
 }
 
-// NewFollowerStream returns the leader's end of a stream. The follower knows whether the leader's
-// disk is full.
+// NewFollowerStream returns the serving end of a follower's stream. full is what the follower has
+// already been told about whether the leader's disk is full.
 func NewFollowerStream(stream clusterpb.Cluster_ForwardServer, full bool, c FollowerStreamConfig) *FollowerStream {
 	return &FollowerStream{
 		stream: stream, propose: c.Propose, read: c.Read, expirer: c.Expirer, index: c.Index, isFull: c.IsFull, level: c.Level, hasReportedFull: full,
@@ -60,20 +61,22 @@ func NewFollowerStream(stream clusterpb.Cluster_ForwardServer, full bool, c Foll
 	}
 }
 
-// ErrNotLeading is the status that ends a follower's stream when this host does not lead.
+// ErrNotLeading is the gRPC status that ends a follower's stream when this host is not the leader.
 var ErrNotLeading = status.Error(codes.FailedPrecondition, "this host is not the leader")
 
-// Receive proposes what arrives, until the stream ends or breaks the protocol, or the leadership is
-// over.
+// Receive processes the follower's entries, renewals and reads until the stream ends, the follower
+// violates the protocol, or over is closed.
 func (f *FollowerStream) Receive(over <-chan struct{}) error {
 	sender := f.expirer.addSender(f.queueReceipt)
 	defer f.expirer.removeSender(sender)
+
 	id := uint64(0)
 	for {
 		in, err := f.stream.Recv()
 		if err != nil {
 			return err
 		}
+
 		if in.Read != nil {
 			f.read(in.Read.Term, f.queueReadResponse)
 		}
@@ -83,6 +86,7 @@ func (f *FollowerStream) Receive(over <-chan struct{}) error {
 		if in.Batch != nil {
 			f.expirer.addBatch(sender, in.Batch)
 		}
+
 		for _, e := range in.Entries {
 			id++
 			if e.GetId() != id {
@@ -104,6 +108,7 @@ func (f *FollowerStream) proposeEntry(id uint64, entry []byte) {
 	f.mu.Lock()
 	f.results = append(f.results, entryResult{})
 	f.mu.Unlock()
+
 	err := state.CheckEntry(entry, f.level()) // an invalid entry in the log would stop all hosts
 	if err == nil {
 		err = f.propose(entry, func(err error) { f.setResult(id, err) })
@@ -113,7 +118,7 @@ func (f *FollowerStream) proposeEntry(id uint64, entry []byte) {
 	}
 }
 
-// setResult notes the outcome of an entry.
+// setResult records the result of the entry with the given ID, for Send to deliver in order.
 func (f *FollowerStream) setResult(id uint64, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -127,8 +132,8 @@ func (f *FollowerStream) setResult(id uint64, err error) {
 	}
 }
 
-// queueReceipt queues a receipt for the follower, unless the follower has not read many earlier
-// ones.
+// queueReceipt queues a renewal receipt for the follower. It drops the receipt if maxInFlight are
+// already waiting to be sent.
 func (f *FollowerStream) queueReceipt(r expiry.Receipt) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -138,11 +143,12 @@ func (f *FollowerStream) queueReceipt(r expiry.Receipt) {
 	signal(f.wake)
 }
 
-// fullUpdatePeriod is how often a follower that knows of a full disk hears whether it still is.
-// Such a follower sends fewer entries, whose answers would tell it.
+// fullUpdatePeriod is how often a follower that was told that the leader's disk is full gets an
+// update. Such a follower sends few entries, so it cannot rely on their results for the news.
 const fullUpdatePeriod = time.Second
 
-// Send sends answers in order, as many at a time as have arrived.
+// Send sends results to the follower until the stream ends. It sends them in order, batching all
+// that are ready.
 func (f *FollowerStream) Send() error {
 	for {
 		var update <-chan time.Time
@@ -155,6 +161,7 @@ func (f *FollowerStream) Send() error {
 		case <-f.stream.Context().Done():
 			return f.stream.Context().Err()
 		}
+
 		out := f.takeResults()
 		f.hasReportedFull = f.isFull()
 		out.Full, out.Index = f.hasReportedFull, f.index()
@@ -164,12 +171,14 @@ func (f *FollowerStream) Send() error {
 	}
 }
 
-// takeResults takes the answers that have arrived, up to the first gap.
+// takeResults builds the next response from the pending receipts, the read response, and the entry
+// results up to the first one that has not arrived.
 func (f *FollowerStream) takeResults() *clusterpb.ForwardOut {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	out := &clusterpb.ForwardOut{Receipts: f.receipts, Read: f.readResponse}
 	f.receipts, f.readResponse = nil, nil
+
 	for len(f.results) > 0 && f.results[0].arrived {
 		f.sent++
 		if err := f.results[0].err; err != nil {

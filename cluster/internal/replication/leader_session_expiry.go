@@ -12,39 +12,41 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// SessionExpirer renews and ends the sessions of all hosts while this host leads. Package
-// lockd/expiry has the rules; this type gives them a clock and a timer. While another host leads,
-// it keeps the renewals of this host and its followers for the LeaderStream.
+// SessionExpirer renews and expires the sessions of all hosts while this host is the leader.
+// Package lockd/expiry contains the rules, and this type supplies the clock and the timer. While
+// another host is the leader, it buffers the renewals of this host and its followers for the
+// LeaderStream.
 //
-// Its clock is CLOCK_MONOTONIC, which stops while the machine sleeps. So a leader that slept ends
-// sessions late, never early.
+// It uses CLOCK_MONOTONIC, which stops while the machine is suspended. A leader that was suspended
+// therefore expires sessions late, never early.
 type SessionExpirer struct {
-	// RenewLease gets each renewal of this host that was applied in a batch. It must be set before
-	// the first one.
+	// RenewLease is called for each of this host's renewals once its batch has been applied. It
+	// must be set before the first renewal.
 	RenewLease func(session uint64, stamp int64)
 
 	log        *ratelog.Log
 	propose    func(cmds []*statepb.Command)
 	wakeStream func()
-	start      time.Time // of the clock
+	start      time.Time // origin of the monotonic clock
 
 	mu      sync.Mutex // locked before the mu of the EntryRouter
 	tracker *expiry.Tracker
-	timer   *time.Timer // runs while something will be due
+	timer   *time.Timer // fires when the next command is due; nil if none is
 	stopped bool
-	// The sessions whose end this host has proposed. It may have lost the lead without knowing it,
-	// so it logs an end only when that is applied.
+	// expiring holds the sessions whose expiry this host has proposed. The host may have been
+	// deposed without knowing it, so an expiry is logged only once it is applied.
 	expiring map[uint64]expiry.ExpiredSession
 
 	// For batches (renewal_batches.go).
-	hostView    *state.View                            // the last view that the host got
-	senders     map[expiry.Sender]func(expiry.Receipt) // the streams of followers
+	hostView *state.View // the last view passed to the Host
+	// delivers receipts to each follower's stream
+	senders     map[expiry.Sender]func(expiry.Receipt)
 	lastSender  expiry.Sender
-	isGathering bool // a timer will wake the stream
+	isGathering bool // a gatherTime timer is pending
 }
 
-// NewSessionExpirer returns a SessionExpirer of a host that does not lead. propose proposes
-// commands; wakeStream is called when there are renewals for the leader, and may be nil.
+// NewSessionExpirer returns a SessionExpirer for a host that is not the leader. propose proposes
+// commands. wakeStream, which may be nil, is called when there are renewals to send to the leader.
 func NewSessionExpirer(log *ratelog.Log, propose func([]*statepb.Command), wakeStream func()) *SessionExpirer {
 	return &SessionExpirer{
 		log: log, propose: propose, wakeStream: wakeStream, start: time.Now(), tracker: expiry.New(rand.Uint64()),
@@ -60,7 +62,7 @@ type ClockReading struct {
 	SeenAt time.Time // zero: unknown
 }
 
-// ReadClock returns what the next daemon passes to ContinueClock.
+// ReadClock returns the reading that the new daemon process passes to ImportClock after a reload.
 func (e *SessionExpirer) ReadClock() ClockReading {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -68,7 +70,8 @@ func (e *SessionExpirer) ReadClock() ClockReading {
 	return ClockReading{Value: value, SeenAt: e.start.Add(time.Duration(at))}
 }
 
-// ImportClock must be called before any entry is applied. SeenAt needs a monotonic reading.
+// ImportClock restores the previous daemon process's clock reading after a reload. It must be
+// called before any entry is applied, and r.SeenAt must have a monotonic clock reading.
 func (e *SessionExpirer) ImportClock(r ClockReading) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -77,8 +80,8 @@ func (e *SessionExpirer) ImportClock(r ClockReading) {
 	}
 }
 
-// HandleChanges takes the changes of applied entries, and the state after them. The goroutine that
-// applies entries calls it.
+// HandleChanges updates the session timers from the changes of applied entries; view is the
+// resulting state. It is called by the goroutine that applies entries.
 func (e *SessionExpirer) HandleChanges(changes []state.Change, view *state.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -87,7 +90,7 @@ func (e *SessionExpirer) HandleChanges(changes []state.Change, view *state.View)
 	e.proposeDue()
 }
 
-// logExpired logs the sessions that have ended as this host proposed. The caller holds mu.
+// logExpired logs each applied session expiry that this host proposed. The caller must hold e.mu.
 func (e *SessionExpirer) logExpired(changes []state.Change) {
 	for i := range changes {
 		c := &changes[i]
@@ -102,8 +105,8 @@ func (e *SessionExpirer) logExpired(changes []state.Change) {
 	}
 }
 
-// StartLeading gives every session a full TTL from now. It calls view when Applied cannot come
-// between, so no change is missed.
+// StartLeading starts timing all sessions, giving each a full TTL from now. It calls view while
+// holding the mutex, so that HandleChanges cannot run in between and no change is missed.
 func (e *SessionExpirer) StartLeading(view func() *state.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -111,7 +114,7 @@ func (e *SessionExpirer) StartLeading(view func() *state.View) {
 	e.proposeDue()
 }
 
-// StopLeading leaves the sessions to the next leader.
+// StopLeading stops timing sessions, which becomes the next leader's job.
 func (e *SessionExpirer) StopLeading() {
 	e.mu.Lock()
 	e.tracker.StopLeading()
@@ -120,8 +123,8 @@ func (e *SessionExpirer) StopLeading() {
 	e.wake()
 }
 
-// HandleSnapshot gives every session a full TTL from now, if this host leads, because a snapshot replaced
-// the state.
+// HandleSnapshot is called when a snapshot has replaced the state. On the leader, it gives every
+// session a full TTL from now.
 func (e *SessionExpirer) HandleSnapshot(view *state.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -132,7 +135,7 @@ func (e *SessionExpirer) HandleSnapshot(view *state.View) {
 	}
 }
 
-// Renew puts the renewal of a session, with its stamp, into the next entry of renewals.
+// Renew adds a session and its stamp to the next renewal entry, or buffers them for the leader.
 func (e *SessionExpirer) Renew(session uint64, stamp int64) {
 	e.mu.Lock()
 	e.tracker.Renew(e.now(), session, stamp)
@@ -150,8 +153,8 @@ func (e *SessionExpirer) wake() {
 	}
 }
 
-// takeRenewals takes the renewals that another host must propose, as stamps by session. There are
-// none while this host leads.
+// takeRenewals removes and returns the renewals to forward to the leader, as a map from session ID
+// to stamp. It returns none on the leader.
 func (e *SessionExpirer) takeRenewals() map[uint64]int64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -165,6 +168,7 @@ func (e *SessionExpirer) proposeDue() {
 		e.timer.Stop()
 		e.timer = nil
 	}
+
 	for !e.stopped {
 		at, ok := e.tracker.NextDue()
 		if !ok {
@@ -179,6 +183,7 @@ func (e *SessionExpirer) proposeDue() {
 			})
 			return
 		}
+
 		cmds, ended := e.tracker.TakeDue(now, time.Now().UnixNano())
 		for _, x := range ended {
 			e.expiring[x.Session] = x

@@ -10,59 +10,61 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
-// The most entries and bytes that may be in flight from one host to the leader, and that one
-// message may have.
+// Limits on the entries and bytes in flight from one host to the leader, and on the entries in one
+// message.
 const (
 	maxInFlight      = 1024
 	maxInFlightBytes = 32 << 20
 	messageEntries   = 256
 )
 
-// LeaderStream is this host's stream to the leader, or to its relay. While it runs, it sends the
-// entries of the EntryRouter and the renewals of the SessionExpirer there, in order. It takes no
-// more entries from the EntryRouter than may be in flight. The outcomes come back in order too.
+// LeaderStream is this host's stream to the leader, or to its relay. It sends the EntryRouter's
+// entries and the SessionExpirer's renewals in order, up to the in-flight limits, and receives the
+// results in the same order.
 //
-// When the stream ends, all entries without an answer fail. The leader may still apply them; lockd
-// sends their commands again.
+// When the stream ends, all entries without a result fail. The leader may still apply them, and
+// lockd resends their commands.
 type LeaderStream struct {
-	// Term returns the term of this host, for the questions of reads. nil: the other end answers
-	// none. It must be set before Run.
+	// Term returns this host's Raft term, which is included in read index requests. It is nil if
+	// the other end does not support them. It must be set before Run.
 	Term func() uint64
 
 	router  *EntryRouter
 	expirer *SessionExpirer
 	full    *atomic.Bool  // the leader's disk is full
-	wake    chan struct{} // capacity 1: there may be something to send, and space to send it
+	wake    chan struct{} // capacity 1: there may be something to send, or capacity to send it
 
 	mu              sync.Mutex // locked before the mu of the EntryRouter
-	inFlight        []proposal // sent and not answered, in order
-	bytes           int        // of inFlight
-	lastCompletedID uint64     // ID of the last entry answered; inFlight[0] has the next one
+	inFlight        []proposal // sent but without a result, in order
+	bytes           int        // total size of inFlight
+	lastCompletedID uint64     // ID of the last entry with a result; inFlight[0] has the next ID
 
 	reads, inFlightReads []ReadDone // see reads.go
 	isClosed             bool
 }
 
-// NewLeaderStream returns a stream that takes entries from p and renewals from e once it runs. It
-// keeps in full whether the leader's disk is full.
+// NewLeaderStream returns a stream that, once running, sends entries from p and renewals from e. It
+// keeps full updated with whether the leader's disk is full.
 func NewLeaderStream(p *EntryRouter, e *SessionExpirer, full *atomic.Bool) *LeaderStream {
 	return &LeaderStream{router: p, expirer: e, full: full, wake: make(chan struct{}, 1)}
 }
 
 func (s *LeaderStream) wakeSender() { signal(s.wake) }
 
-// Run serves the stream until it ends. The caller has received its first message, in which the
-// leader accepts it.
+// Run serves the stream until it ends. The caller must already have received the leader's Accepted
+// message.
 func (s *LeaderStream) Run(stream clusterpb.Cluster_ForwardClient) error {
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
 	if !s.router.attachStream(s) {
-		return ErrNoLeader // this host leads, or stops
+		return ErrNoLeader // this host is the leader, or is stopping
 	}
+
 	var sender sync.WaitGroup
 	sender.Go(func() { cancel(s.send(ctx, stream)) })
 	err := s.receive(stream)
 	cancel(err)
+
 	s.full.Store(false) // the disk of the next leader may have space
 	s.mu.Lock()
 	behind := s.router.detachStream(s, len(s.inFlight) > 0)
@@ -73,7 +75,7 @@ func (s *LeaderStream) Run(stream clusterpb.Cluster_ForwardClient) error {
 	return err
 }
 
-// send sends messages until the context is done. The flow control of the stream may block it.
+// send sends messages until ctx is done. It may block on the stream's flow control.
 func (s *LeaderStream) send(ctx context.Context, stream clusterpb.Cluster_ForwardClient) error {
 	for {
 		in := s.nextMessage()
@@ -86,7 +88,7 @@ func (s *LeaderStream) send(ctx context.Context, stream clusterpb.Cluster_Forwar
 			}
 		}
 		if err := stream.Send(in); err != nil {
-			return err // receive gets the reason
+			return err // receive reports the underlying error
 		}
 	}
 }
@@ -97,6 +99,7 @@ func (s *LeaderStream) nextMessage() *clusterpb.ForwardIn {
 	for session, stamp := range s.expirer.takeRenewals() {
 		in.Renewals = append(in.Renewals, &clusterpb.ForwardRenewal{Session: session, Stamp: stamp})
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	entries := min(maxInFlight-len(s.inFlight), messageEntries)
@@ -112,6 +115,7 @@ func (s *LeaderStream) nextMessage() *clusterpb.ForwardIn {
 		}
 		s.inFlight = append(s.inFlight, batch...)
 	}
+
 	s.addReadRequest(in)
 	if len(in.Entries)+len(in.Renewals) == 0 && in.Batch == nil && in.Read == nil {
 		return nil
@@ -119,7 +123,7 @@ func (s *LeaderStream) nextMessage() *clusterpb.ForwardIn {
 	return in
 }
 
-// receive handles the leader's answers until the stream ends.
+// receive handles the leader's responses until the stream ends.
 func (s *LeaderStream) receive(stream clusterpb.Cluster_ForwardClient) error {
 	for {
 		out, err := stream.Recv()
@@ -132,7 +136,8 @@ func (s *LeaderStream) receive(stream clusterpb.Cluster_ForwardClient) error {
 	}
 }
 
-// handleResponse reports the outcomes that the leader sent.
+// handleResponse processes one response from the leader, and completes the entries and reads that
+// it covers.
 func (s *LeaderStream) handleResponse(out *clusterpb.ForwardOut) error {
 	s.full.Store(out.Full)
 	s.router.leaderIndex.Store(max(out.Index, s.router.LeaderIndex()))
@@ -140,6 +145,7 @@ func (s *LeaderStream) handleResponse(out *clusterpb.ForwardOut) error {
 	if out.Read != nil {
 		s.finishReads(out.Read)
 	}
+
 	s.mu.Lock()
 	n := int64(out.Answered - s.lastCompletedID)
 	if n < 0 || n > int64(len(s.inFlight)) {
@@ -147,6 +153,7 @@ func (s *LeaderStream) handleResponse(out *clusterpb.ForwardOut) error {
 		return fmt.Errorf("the leader answered entry %d, but only %d to %d are in flight",
 			out.Answered, s.lastCompletedID+1, s.lastCompletedID+uint64(len(s.inFlight)))
 	}
+
 	first := s.lastCompletedID + 1
 	done := s.inFlight[:n:n]
 	s.inFlight = s.inFlight[n:]
@@ -158,6 +165,7 @@ func (s *LeaderStream) handleResponse(out *clusterpb.ForwardOut) error {
 	if n > 0 {
 		s.wakeSender()
 	}
+
 	failed := out.Failed
 	for i, e := range done {
 		var err error
@@ -170,7 +178,7 @@ func (s *LeaderStream) handleResponse(out *clusterpb.ForwardOut) error {
 	return nil
 }
 
-// failAll fails all entries without an answer, and those that waited behind them.
+// failAll fails all in-flight entries, followed by behind, the entries that were queued after them.
 func (s *LeaderStream) failAll(err error, behind []proposal) {
 	s.mu.Lock()
 	all := append(s.inFlight, behind...)

@@ -6,18 +6,20 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 )
 
-// This file carries the question of a linearizable read to the leader, and its answer back. A
-// stream has one question in flight. The reads that begin meanwhile share the next one.
+// This file carries the read index requests of linearizable reads to the leader, and the responses
+// back. A stream has at most one request in flight. All reads that start meanwhile share the next
+// one.
 
-// ReadDone gets an entry that is not before any entry that a host had applied when the read began.
-// It must be quick.
+// ReadDone receives the index for a linearizable read. It is at least the index of every entry that
+// any host had applied when the read started. The function must return quickly.
 type ReadDone func(index uint64, err error)
 
-// ErrNoReadIndex says that a read must go through the log: there is no leader, it has just been
-// elected, or it or a relay runs an older program.
+// ErrNoReadIndex means that a linearizable read must go through the log instead: there is no
+// leader, the leader has just been elected, or the leader or a relay runs an older version.
 var ErrNoReadIndex = errors.New("no leader has confirmed the current log position")
 
-// RequestReadIndex asks the leader for the index of a read. done may be called at once.
+// RequestReadIndex asks the leader for the index of a linearizable read. done may be called before
+// RequestReadIndex returns.
 func (r *EntryRouter) RequestReadIndex(done ReadDone) {
 	r.mu.Lock()
 	s := r.stream
@@ -40,7 +42,8 @@ func (s *LeaderStream) addRead(done ReadDone) (isAdded bool) {
 	return true
 }
 
-// addReadRequest adds the question to a message, if one is due. The caller holds mu.
+// addReadRequest adds a read index request to in, if reads are waiting and no request is in flight.
+// The caller must hold s.mu.
 func (s *LeaderStream) addReadRequest(in *clusterpb.ForwardIn) {
 	if len(s.inFlightReads) == 0 && len(s.reads) > 0 {
 		s.inFlightReads, s.reads = s.reads, nil
@@ -48,7 +51,7 @@ func (s *LeaderStream) addReadRequest(in *clusterpb.ForwardIn) {
 	}
 }
 
-// finishReads passes the answer on to the reads that were asked for.
+// finishReads passes the leader's response to the reads in flight. A nil response fails them.
 func (s *LeaderStream) finishReads(answer *clusterpb.ReadAnswer) {
 	s.mu.Lock()
 	asked := s.inFlightReads
@@ -74,7 +77,7 @@ func (s *LeaderStream) failReads() {
 	s.finishReads(nil)
 }
 
-// queueReadResponse is the ReadDone of a follower's question.
+// queueReadResponse queues the result of a follower's read index request for sending.
 func (f *FollowerStream) queueReadResponse(index uint64, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

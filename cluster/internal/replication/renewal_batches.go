@@ -8,14 +8,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file has the part of the SessionExpirer that carries batches of renewals up to the leader,
-// and their receipts back.
+// This file contains the part of SessionExpirer that carries batches of renewals up to the leader,
+// and their receipts back down.
 
-// gatherTime is how long a relay waits for the batches of its other followers. All hosts renew at
-// about the same moment.
+// gatherTime is how long a relay waits to combine one follower's batch with those of its other
+// followers. All hosts renew at about the same time.
 const gatherTime = 10 * time.Millisecond
 
-// RenewOwn renews the session of this host, whose state is the view.
+// RenewOwn renews this host's own session. view is this host's current state.
 func (e *SessionExpirer) RenewOwn(r expiry.Renewal, view *state.View) {
 	e.mu.Lock()
 	e.tracker.RenewOwn(e.now(), r, view)
@@ -24,7 +24,7 @@ func (e *SessionExpirer) RenewOwn(r expiry.Renewal, view *state.View) {
 	e.wake()
 }
 
-// ResendBatches makes the next LeaderStream send the renewals again that have no receipt.
+// ResendBatches makes the next LeaderStream resend all renewals that have no receipt yet.
 func (e *SessionExpirer) ResendBatches() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -32,15 +32,16 @@ func (e *SessionExpirer) ResendBatches() {
 	e.proposeDue()
 }
 
-// HandlePublishedView takes a view that the host has got. The goroutine that applies entries calls it.
+// HandlePublishedView is called after the Host has received view, by the goroutine that applies
+// entries. It delivers the receipts and lease renewals that were waiting for that view.
 func (e *SessionExpirer) HandlePublishedView(view *state.View) {
 	e.mu.Lock()
 	e.hostView = view
 	e.deliverAndUnlock()
 }
 
-// addSender adds the stream of a follower. deliver gets the receipts for its batches, and must not
-// block.
+// addSender registers a follower's stream. deliver is called with the receipts for its batches, and
+// must not block.
 func (e *SessionExpirer) addSender(deliver func(expiry.Receipt)) expiry.Sender {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -55,7 +56,8 @@ func (e *SessionExpirer) removeSender(s expiry.Sender) {
 	delete(e.senders, s)
 }
 
-// addBatch takes the batch of a follower.
+// addBatch accepts a batch of renewals from a follower. The leader proposes it, and a relay
+// forwards it after gatherTime.
 func (e *SessionExpirer) addBatch(s expiry.Sender, b *clusterpb.RenewalBatch) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -73,7 +75,8 @@ func (e *SessionExpirer) addBatch(s expiry.Sender, b *clusterpb.RenewalBatch) {
 	})
 }
 
-// takeBatch takes the batch for the leader or the relay. It returns nil if there is none.
+// takeBatch removes and returns the renewals to send to the leader or relay, or nil if there are
+// none.
 func (e *SessionExpirer) takeBatch() *clusterpb.RenewalBatch {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -84,7 +87,7 @@ func (e *SessionExpirer) takeBatch() *clusterpb.RenewalBatch {
 	return &clusterpb.RenewalBatch{Run: b.ID.TrackerID, Count: b.ID.Count, Sessions: b.Sessions}
 }
 
-// addReceipts takes the receipts that the leader or the relay has sent.
+// addReceipts processes renewal receipts from the leader or relay.
 func (e *SessionExpirer) addReceipts(list []*clusterpb.RenewalReceipt) {
 	if len(list) == 0 {
 		return
@@ -96,7 +99,8 @@ func (e *SessionExpirer) addReceipts(list []*clusterpb.RenewalReceipt) {
 	e.deliverAndUnlock()
 }
 
-// deliverAndUnlock passes receipts on to the followers, releases mu, and gives the host its leases.
+// deliverAndUnlock passes pending receipts to the followers, unlocks e.mu, and then calls
+// RenewLease for this host's completed renewals.
 func (e *SessionExpirer) deliverAndUnlock() {
 	for _, d := range e.tracker.TakeDeliveries() {
 		if deliver := e.senders[d.Sender]; deliver != nil {

@@ -13,49 +13,53 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Host is told of every change of the state: *lockd.Host.
+// Host is notified of every state change. It is implemented by *lockd.Host.
 type Host interface {
-	// Applied is called after each group of entries was applied to this host's state, in order, by
-	// the goroutine that applies. index is the last entry of the group; changes are those of the
-	// whole group, and valid only during the call. It must be quick and never block.
+	// HandleEntry is called after each batch of entries is applied, in order, by the goroutine that
+	// applies them. index is the batch's last entry. changes covers the whole batch, and is valid
+	// only during the call. HandleEntry must return quickly and never block.
 	HandleEntry(index uint64, changes []state.Change, view *state.View)
-	// Restored is called instead when the whole state was replaced: at the start, and by a snapshot
-	// from the leader.
+	// HandleSnapshot is called instead when the whole state is replaced: at startup, and when a
+	// snapshot from the leader is installed.
 	HandleSnapshot(view *state.View)
 }
 
-// StateMachine is raft's FSM. It applies committed entries to the state and tells the host.
+// StateMachine implements raft.FSM. It applies committed entries to the state and notifies the
+// Host.
 type StateMachine struct {
 	events StateEvents
 	state  *state.State
-	// set and read by the applying goroutine only; nothing is applied after it
+	// failure is the first error from applying an entry or a snapshot; nothing is applied after it.
+	// Only the applying goroutine uses it.
 	failure      error
-	changes      []state.Change // of the entries that are being applied
+	changes      []state.Change // changes of the current batch
 	applied      atomic.Uint64
 	view         atomic.Pointer[state.View]
-	captureIndex atomic.Uint64 // see KeepViewAt; 0: no view is wanted
+	captureIndex atomic.Uint64 // see CaptureViewAt; 0 if no capture is pending
 
-	// skipUntil is the last entry that the state had when this run began, or when raft offered an
-	// older snapshot. raft delivers the entries up to that one again, and they are skipped. It is 0
-	// once raft has caught up with the state. After the start only the applying goroutine uses it.
+	// skipUntil is the state's index after a reload, or when raft offered an older snapshot. Raft
+	// redelivers the entries up to that index, and they are skipped. It is 0 once raft has caught
+	// up with the state. After startup, only the applying goroutine uses it.
 	skipUntil uint64
 }
 
-// StateEvents are called by the goroutine that applies entries. They must be quick and never block.
+// StateEvents holds the callbacks of a StateMachine. They run on the goroutine that applies
+// entries, so they must return quickly and never block.
 type StateEvents struct {
 	Host           Host
-	OnCommitted    func(index, term uint64) // before entries are applied, with the last one
-	OnApplied      func(AppliedEntries)     // after that, before Host.Applied
-	OnRestored     func(*state.View)        // before Host.Restored
-	OnPublished    func(*state.View)        // after the host has got the view; may be nil
-	OnViewCaptured func(*state.View)        // see KeepViewAt
-	OnInstalled    func()                   // after Host.Restored, if the snapshot came from the leader
-	// an entry raises the format level; before that entry is published
+	OnCommitted    func(index, term uint64) // before a batch is applied, with its last entry
+	OnApplied      func(AppliedEntries)     // after a batch, before Host.HandleEntry
+	OnRestored     func(*state.View)        // before Host.HandleSnapshot
+	OnPublished    func(*state.View)        // after the Host has received the view; may be nil
+	OnViewCaptured func(*state.View)        // see CaptureViewAt
+	OnInstalled    func()                   // after a snapshot from the leader is installed
+	// OnLevelRaised is called when an entry raises the format level, before the resulting view is
+	// published.
 	OnLevelRaised func(level uint32) error
 	Fail          func(error) // an entry or snapshot cannot be applied: the node must stop
 }
 
-// AppliedEntries describes entries that were applied together.
+// AppliedEntries describes a batch of entries that were applied together.
 type AppliedEntries struct {
 	MembersChanged bool           // raft's configuration may have changed
 	Changes        []state.Change // valid only during the call
@@ -63,24 +67,26 @@ type AppliedEntries struct {
 
 var _ raft.BatchingFSM = (*StateMachine)(nil)
 
-// NewStateMachine returns a StateMachine without a state: Replace must be called next.
+// NewStateMachine returns a StateMachine without a state. Call Replace or ImportState before using
+// it.
 func NewStateMachine(e StateEvents) *StateMachine { return &StateMachine{events: e} }
 
 // View returns the state as this host has applied it.
 func (m *StateMachine) View() *state.View { return m.view.Load() }
 
-// AppliedIndex returns the last entry that raft has had applied, whether it changed the state or
-// not.
+// AppliedIndex returns the index of the last entry that raft has applied, whether or not it changed
+// the state.
 func (m *StateMachine) AppliedIndex() uint64 { return m.applied.Load() }
 
-// CaptureViewAt asks for one call of StateEvents.Kept, with the state after the first command entry
-// from an index on. It replaces an earlier request.
+// CaptureViewAt requests one call to StateEvents.OnViewCaptured, with the state after the first
+// command entry at or after index. It replaces any earlier request.
 func (m *StateMachine) CaptureViewAt(index uint64) { m.captureIndex.Store(index) }
 
-// Apply applies one entry, as ApplyBatch.
+// Apply applies a single entry. See ApplyBatch.
 func (m *StateMachine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
 
-// ApplyBatch applies entries and publishes one view. Each answer is nil or an error.
+// ApplyBatch applies entries and publishes a single view for all of them. Each result is nil or an
+// error.
 func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 	answers := make([]any, len(logs))
 	last := logs[len(logs)-1]
@@ -89,6 +95,7 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 		m.events.OnApplied(AppliedEntries{MembersChanged: true})
 		return answers
 	}
+
 	defer m.clearChanges()
 	membersChanged := false
 	for i, l := range logs {
@@ -102,6 +109,7 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 			answers[i] = m.failure
 		}
 	}
+
 	if m.failure == nil {
 		m.skipUntil = 0
 		view, changes := m.state.View(), m.changes
@@ -114,10 +122,10 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 	return answers
 }
 
-// maxReusedChanges is the greatest capacity of the list of changes that is kept for the next entries.
+// maxReusedChanges is the largest capacity at which the changes buffer is kept for the next batch.
 const maxReusedChanges = 1024
 
-// clearChanges empties the list of changes.
+// clearChanges resets the changes buffer, and frees it if it has grown large.
 func (m *StateMachine) clearChanges() {
 	clear(m.changes)
 	m.changes = m.changes[:0]
@@ -139,6 +147,7 @@ func (m *StateMachine) applyEntry(l *raft.Log) (err error) {
 	if err != nil {
 		return fmt.Errorf("%w (this host stops here, so as not to diverge from the others)", err)
 	}
+
 	if at := m.captureIndex.Load(); at != 0 && l.Index >= at && m.captureIndex.CompareAndSwap(at, 0) {
 		m.events.OnViewCaptured(m.state.View())
 	}
@@ -153,7 +162,7 @@ func (m *StateMachine) fail(err error) {
 	m.events.Fail(err)
 }
 
-// Snapshot returns the present state in constant time. It is written later.
+// Snapshot captures the current state in constant time. Raft writes it out later.
 func (m *StateMachine) Snapshot() (raft.FSMSnapshot, error) {
 	if m.failure != nil {
 		return nil, m.failure
@@ -164,8 +173,9 @@ func (m *StateMachine) Snapshot() (raft.FSMSnapshot, error) {
 	return storage.StateSnapshot{View: m.state.View()}, nil
 }
 
-// Restore replaces the state by that of a snapshot. If the snapshot cannot be read, the node must
-// stop: the leader has no other one, and would send it again and again.
+// Restore replaces the state with a snapshot, unless the snapshot is older than the current state.
+// If the snapshot cannot be read, the node must stop, because the leader has no other and would
+// resend it forever.
 func (m *StateMachine) Restore(r io.ReadCloser) error {
 	s, err := state.ReadSnapshot(r)
 	if err == nil && !s.View().CanDescendFrom(m.View()) {
@@ -175,6 +185,7 @@ func (m *StateMachine) Restore(r io.ReadCloser) error {
 		m.fail(err)
 		return err
 	}
+
 	if now := m.View().Index(); s.View().Index() < now {
 		m.skipUntil = now
 	} else {
@@ -184,10 +195,12 @@ func (m *StateMachine) Restore(r io.ReadCloser) error {
 	return nil
 }
 
-// errReplaying refuses a snapshot, which would be newer than raft says.
+// errReplaying refuses a snapshot while raft is redelivering old entries. The state would be newer
+// than the index that raft records for the snapshot.
 var errReplaying = errors.New("entries that the state has already are still being read")
 
-// ImportState begins with the state of the run before, which the host has already.
+// ImportState starts from the state that the previous daemon process handed over in a reload. It
+// does not call Host.HandleSnapshot, because the Host already has that state.
 func (m *StateMachine) ImportState(s *state.State) {
 	m.state = s
 	view := s.View()
@@ -198,7 +211,7 @@ func (m *StateMachine) ImportState(s *state.State) {
 	m.notePublished(view)
 }
 
-// Replace replaces the whole state and tells the host.
+// Replace replaces the whole state and notifies the Host.
 func (m *StateMachine) Replace(s *state.State) {
 	m.state = s
 	view := s.View()

@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/peeruser"
 )
 
-// listener is a net.Listener for the accepted connections of one purpose.
+// listener is a net.Listener that yields the accepted connections for one Purpose.
 type listener struct {
 	port   *Port
 	conns  chan *Conn
@@ -45,7 +45,7 @@ func (l *listener) Close() error {
 
 func (l *listener) Addr() net.Addr { return l.port.config.Advertise }
 
-// The pause after a failed accept(2), which fails if the process has too many open files.
+// The range of delays after accept(2) fails, which happens if the process has too many open files.
 const (
 	minAcceptPause = 5 * time.Millisecond
 	maxAcceptPause = time.Second
@@ -70,16 +70,18 @@ func (p *Port) acceptConnections() {
 			continue
 		}
 		pause = 0
+
 		ip := ipOf(c.RemoteAddr())
 		var userErr error
 		if p.config.OwnUserOnly {
 			userErr = peeruser.CheckAccepted(c)
 		}
 		if userErr != nil {
-			// on loopback a stranger can choose its address, so all strangers share the limit of
-			// one
+			// On loopback, an untrusted user can choose any source address, so all untrusted peers
+			// share a single per-IP limit.
 			ip = netip.Addr{}
 		}
+
 		if !p.addPending(c, ip) {
 			p.log.Warn("pending "+ip.String(), "closed a connection: too many others are still in their handshake", "from", c.RemoteAddr())
 			_ = c.Close()
@@ -98,13 +100,14 @@ func ipOf(a net.Addr) netip.Addr {
 	return ap.Addr().Unmap()
 }
 
-// acceptConnection makes the handshake with a dialer and passes the connection to the listener of
-// its purpose. userErr is the result of the check of the dialer's user.
+// acceptConnection performs the handshake on an incoming connection, and passes it to the listener
+// for its purpose. userErr is the result of checking the dialer's user.
 func (p *Port) acceptConnection(raw net.Conn, userErr error) {
 	ctx, cancel := context.WithTimeout(p.stop, p.config.handshakeTimeout)
 	defer cancel()
 	deadline, _ := ctx.Deadline()
 	_ = raw.SetDeadline(deadline) // fails only if the connection is closed
+
 	var c *Conn
 	var err error
 	if userErr != nil {
@@ -113,11 +116,13 @@ func (p *Port) acceptConnection(raw net.Conn, userErr error) {
 		c, err = p.handshake(ctx, raw)
 	}
 	p.removePending(raw)
+
 	if err != nil {
 		_ = raw.Close()
 		p.logFailure(raw, err)
 		return
 	}
+
 	_ = raw.SetDeadline(time.Time{})
 	l := p.listeners[c.purpose]
 	select {
@@ -129,11 +134,12 @@ func (p *Port) acceptConnection(raw net.Conn, userErr error) {
 	}
 }
 
-// handshake does TLS and the preface with a dialer. It returns the connection if this host accepts
-// it. Otherwise it has told the dialer the reason, if the connection permitted that.
+// handshake performs the TLS handshake and reads the dialer's preface. It returns the connection if
+// this host accepts it. Otherwise it tells the dialer why not, if the connection allows that.
 func (p *Port) handshake(ctx context.Context, raw net.Conn) (*Conn, error) {
 	setUserTimeout(raw)
 	conn := raw
+
 	if p.config.TLS != nil {
 		_, server, err := mutualTLS(p.config.TLS())
 		if err != nil {
@@ -145,6 +151,7 @@ func (p *Port) handshake(ctx context.Context, raw net.Conn) (*Conn, error) {
 		}
 		conn = t
 	}
+
 	self := p.config.Self()
 	pre, err := readPreface(conn)
 	if err != nil {
@@ -157,16 +164,19 @@ func (p *Port) handshake(ctx context.Context, raw net.Conn) (*Conn, error) {
 		}
 		return nil, err
 	}
+
 	if code := p.checkPreface(pre, self); code != accepted {
 		if code == OtherCluster {
 			p.foreignCaller.Store(&ForeignCaller{IP: ipOf(raw.RemoteAddr()), Time: time.Now()})
 		}
 		return nil, p.refuse(conn, code, pre, self)
 	}
+
 	c := &Conn{Conn: conn, port: p, purpose: pre.purpose, peer: pre.from}
 	if !p.add(c) {
 		return nil, p.refuse(conn, Busy, pre, self)
 	}
+
 	a := prefaceReply{version: Version, from: self}
 	if p.listeners[Appends].open.Load() {
 		a.text = appendsOffer
@@ -193,7 +203,7 @@ func (p *Port) checkPreface(pre preface, self Identity) Code {
 	case pre.purpose.needsMembers() && pre.from.Cluster == "":
 		return NotMember
 	case pre.purpose.needsMembers() && self.Cluster == "":
-		// the leader's connection came before its message that this host has joined
+		// The leader's connection arrived before its response that admits this host.
 		return Starting
 	case isSameCluster && self.Cluster != "" && p.config.IsRemoved != nil && p.config.IsRemoved(pre.from.Host):
 		return Removed
@@ -217,14 +227,15 @@ func (p *Port) refuse(c net.Conn, code Code, pre preface, self Identity) error {
 	return &RefusedError{Code: code, Address: c.RemoteAddr().String(), Peer: pre.from, Text: acceptorText}
 }
 
-// refuseUser tells a stranger why this host refuses it, and nothing else. It returns the error for
-// this host's log.
+// refuseUser tells an untrusted peer why it is refused, without revealing this host's identity. It
+// returns the error for this host's log.
 func refuseUser(c net.Conn, userErr error) error {
 	stranger, ok := errors.AsType[*peeruser.UntrustedPeerError](userErr)
 	if !ok {
 		return userErr
 	}
-	// the dialer sends it once it has checked the user of this end, which must be open until then
+	// Wait for the preface. The dialer sends it after checking which user owns our end, which must
+	// stay open until then.
 	_, _ = readPreface(c)
 	if _, err := c.Write(prefaceReply{version: Version, code: OtherUser, text: stranger.MessageForPeer()}.encode()); err == nil {
 		awaitHangup(c)
@@ -232,8 +243,8 @@ func refuseUser(c net.Conn, userErr error) error {
 	return &RefusedError{Code: OtherUser, Address: c.RemoteAddr().String(), Text: stranger.Error()}
 }
 
-// awaitHangup gives the other side time to read what was written, before the caller closes the
-// connection. To close a connection with unread data resets it, and what was sent is then lost.
+// awaitHangup gives the peer time to read what was written before the caller closes the connection.
+// Closing a connection with unread data resets it, which can discard the data that was sent.
 func awaitHangup(c net.Conn) {
 	if w, ok := c.(interface{ CloseWrite() error }); ok && w.CloseWrite() == nil {
 		_ = c.SetReadDeadline(time.Now().Add(hangupTimeout))
@@ -241,8 +252,8 @@ func awaitHangup(c net.Conn) {
 	}
 }
 
-// logFailure logs why a handshake failed. It does not log a connection that the other side just
-// closed, as port scans and health checks do, nor a refusal because this host is still starting.
+// logFailure logs why a handshake failed. It ignores peers that simply hang up, as port scans and
+// health checks do, and refusals because this host is still starting.
 func (p *Port) logFailure(c net.Conn, err error) {
 	var r *RefusedError
 	switch {
@@ -262,5 +273,6 @@ type ForeignCaller struct {
 	Time time.Time
 }
 
-// LastForeignCaller returns the last such host, or nil if there was none.
+// LastForeignCaller returns the most recent host from another cluster that tried to connect, or nil
+// if there was none.
 func (p *Port) LastForeignCaller() *ForeignCaller { return p.foreignCaller.Load() }

@@ -19,8 +19,8 @@ import (
 // found again soon.
 const dialTimeout = 3 * time.Second
 
-// Dial makes a connection to the port of another host. The error is a *Refused if one of the hosts
-// refuses the other. That has been logged already.
+// Dial connects to another host's port. If either host refuses the other, the error is a
+// *RefusedError, which has already been logged.
 func (p *Port) Dial(ctx context.Context, address string, purpose Purpose) (*Conn, error) {
 	self := p.config.Self()
 	if purpose.needsMembers() && self.Cluster == "" {
@@ -29,10 +29,12 @@ func (p *Port) Dial(ctx context.Context, address string, purpose Purpose) (*Conn
 	if purpose.needsMembers() && p.config.AvoidsRaft() {
 		return nil, &RefusedError{Code: Starting, Address: address, Text: "this host does not take part in Raft yet"}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	stop := context.AfterFunc(p.stop, cancel)
 	defer stop()
+
 	c, err := p.dial(ctx, address, purpose, self)
 	var r *RefusedError
 	if errors.As(err, &r) && r.Code != Starting && p.stop.Err() == nil {
@@ -57,14 +59,17 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 			_ = raw.Close()
 		}
 	}()
+
 	if err := p.checkAcceptorUser(ctx, raw, address); err != nil {
 		return nil, err
 	}
+
 	setUserTimeout(raw)
 	conn := raw
 	if purpose.needsMembers() {
 		conn = &progressConn{Conn: raw}
 	}
+
 	if p.config.TLS != nil {
 		client, _, err := mutualTLS(p.config.TLS())
 		if err != nil {
@@ -79,6 +84,7 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 		}
 		conn = t
 	}
+
 	if _, err := conn.Write((preface{Version, purpose, self, p.portID}).encode()); err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", address, err)
 	}
@@ -89,6 +95,7 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 	if err := checkPrefaceReply(a, address, purpose, self); err != nil {
 		return nil, err
 	}
+
 	if !stopDeadline() {
 		return nil, fmt.Errorf("connect to %s: %w", address, context.Cause(ctx))
 	}
@@ -99,9 +106,9 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 	return c, nil
 }
 
-// checkAcceptorUser returns an error if this host must not talk to the user of an acceptor. It
-// comes before the preface, since even a refusal has effects: a host that is told that it was
-// removed stops for good.
+// checkAcceptorUser returns an error if the dialed socket belongs to an untrusted user. The check
+// comes before the preface, because even a refusal has effects: a host that is told that it was
+// removed stops permanently.
 func (p *Port) checkAcceptorUser(ctx context.Context, raw net.Conn, address string) error {
 	if !p.config.OwnUserOnly {
 		return nil
@@ -115,7 +122,7 @@ func (p *Port) checkAcceptorUser(ctx context.Context, raw net.Conn, address stri
 	return nil
 }
 
-// missingReplyError returns the error for a preface that got no valid answer.
+// missingReplyError returns the error to report when the preface got no valid reply.
 func (p *Port) missingReplyError(ctx context.Context, address string, err error) error {
 	var foreign *foreignBytes
 	switch {
@@ -131,8 +138,8 @@ func (p *Port) missingReplyError(ctx context.Context, address string, err error)
 	return fmt.Errorf("connect to %s: %w", address, err)
 }
 
-// checkPrefaceReply returns nil if the acceptor accepts the connection and is a host that this one may
-// talk to.
+// checkPrefaceReply returns nil if the remote host accepted the connection, and this host is
+// allowed to talk to it.
 func checkPrefaceReply(a prefaceReply, address string, purpose Purpose, self Identity) error {
 	refused := &RefusedError{Code: a.code, Address: address, Peer: a.from, Text: a.text}
 	switch {

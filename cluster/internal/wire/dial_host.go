@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-// dialHost dials all addresses at which a host may be, at the same time. It returns the first
-// connection on which that host answers. So an address that the host has left costs no time, even
-// if nothing answers there. While it waits, it also dials the addresses that find adds. find may be
-// nil.
+// dialHost dials all of a host's possible addresses concurrently, and returns the first connection
+// on which that host responds. A stale address therefore costs no time, even if nothing responds
+// there. While it waits, it also dials any new addresses that find returns. find may be nil.
 func dialHost(ctx context.Context, host string, addresses []string, find AddressFinder,
 	dial func(context.Context, string) (*Conn, error),
 ) (*Conn, error) {
 	if len(addresses) == 0 {
 		return nil, fmt.Errorf("the address of host %s is not known", host)
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type attempt struct {
@@ -38,9 +38,11 @@ func dialHost(ctx context.Context, host string, addresses []string, find Address
 			attempts <- attempt{c, err}
 		}()
 	}
+
 	for _, address := range addresses {
 		begin(address)
 	}
+
 	check := time.NewTicker(redialInterval)
 	defer check.Stop()
 	var first *Conn
@@ -58,6 +60,7 @@ func dialHost(ctx context.Context, host string, addresses []string, find Address
 			}
 			continue
 		}
+
 		switch {
 		case a.err != nil:
 			errs = append(errs, a.err)
@@ -68,6 +71,7 @@ func dialHost(ctx context.Context, host string, addresses []string, find Address
 			_ = a.conn.Close() // it was not used
 		}
 	}
+
 	if first == nil {
 		return nil, errors.Join(errs...)
 	}

@@ -10,20 +10,20 @@
 //
 // # Preface
 //
-// After the TLS handshake every connection begins with a preface. In it the dialer names its
-// cluster, its host, the purpose of the connection and the version of the protocol. The acceptor
-// answers whether it accepts the connection, and if not, why. Both sides log a refusal, at most
-// once a minute for each host and reason.
+// After the TLS handshake, every connection starts with a preface, in which the dialer states its
+// cluster, its host ID, the connection's purpose and the protocol version. The acceptor replies
+// whether it accepts the connection, and if not, why. Both sides log a refusal, at most once a
+// minute for each host and reason.
 //
-// So two clusters never exchange data, whatever addresses their hosts were given, nor does a host
-// that was removed from its cluster. A host that is not in a cluster yet can only make and accept
-// RPC connections.
+// Two clusters therefore never exchange data, whatever addresses their hosts were given, and a
+// removed host is locked out. A host that has not joined a cluster yet can only make and accept RPC
+// connections.
 //
-// # What it protects from
+// # Security
 //
-// Until the preface is accepted, a connection costs a bounded amount of memory for a bounded time.
-// The number of such connections is bounded too, in all and from one address. After the preface,
-// the other side is a host that knows the ID of the cluster and, with TLS, has a certificate of the
-// cluster's CA. With Config.OwnUserOnly it is a process of this user or of root. With neither, any
-// program that reaches the port is trusted.
+// Until its preface is accepted, a connection uses bounded memory for a bounded time. The number of
+// such connections is limited too, both in total and per address. After the preface, the peer is a
+// host that knows the cluster's ID or has no cluster yet. With TLS, it has a certificate from the
+// cluster's CA. With Config.OwnUserOnly, it is a process of this user or of root. With neither, any
+// program that can reach the port is trusted.
 package wire

@@ -23,14 +23,14 @@ const (
 	connWindow   = 4 << 20
 )
 
-// A connection without traffic is pinged after each keepaliveInterval, and closed if there is no
-// answer within keepaliveTimeout.
+// An idle connection is pinged every keepaliveInterval, and closed if there is no response within
+// keepaliveTimeout.
 const (
 	keepaliveInterval = 10 * time.Second
 	keepaliveTimeout  = 5 * time.Second
 )
 
-// maxStreams is how many calls one host may make at the same time.
+// maxStreams is the maximum number of concurrent calls on one connection.
 const maxStreams = 64
 
 // NewServer returns a gRPC server for the connections of Listen(RPC).
@@ -55,13 +55,13 @@ type Client struct {
 // Peer returns the identity of the other host.
 func (c *Client) Peer() Identity { return c.conn.Peer() }
 
-// Close ends all calls and the connection. It closes the connection first: otherwise grpc tries for
-// seconds to send a last message over one that hangs.
+// Close cancels all calls and closes the connection. It closes the underlying connection first,
+// because gRPC would otherwise spend seconds trying to send a final message over one that hangs.
 func (c *Client) Close() error { return errors.Join(c.conn.Close(), c.ClientConn.Close()) }
 
 var errBroken = errors.New("the connection is broken")
 
-// Connect makes a connection to another host for gRPC calls. Its errors are those of Dial.
+// Connect opens a gRPC connection to the host at address. It returns the same errors as Dial.
 func (p *Port) Connect(ctx context.Context, address string) (*Client, error) {
 	conn, err := p.Dial(ctx, address, RPC)
 	if err != nil {
@@ -70,8 +70,8 @@ func (p *Port) Connect(ctx context.Context, address string) (*Client, error) {
 	return newClient(conn)
 }
 
-// ConnectHost is Connect for the host with an ID, which is at one of the addresses. It is an error
-// if only other hosts answer.
+// ConnectHost opens a gRPC connection to the host with the given ID, trying all addresses
+// concurrently. It fails if only other hosts respond.
 func (p *Port) ConnectHost(ctx context.Context, host string, addresses ...string) (*Client, error) {
 	conn, err := dialHost(ctx, host, addresses, nil, func(ctx context.Context, address string) (*Conn, error) {
 		return p.Dial(ctx, address, RPC)
@@ -125,8 +125,8 @@ type authInfo struct {
 
 func (authInfo) AuthType() string { return "lockfs" }
 
-// authInfoOf returns the connection and the identity of the other host. It is the whole handshake
-// of gRPC.
+// authInfoOf implements the gRPC handshake on both sides. The real handshake is already done, so it
+// only returns the connection and the peer's identity.
 func (prefaceCredentials) authInfoOf(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, ok := c.(*Conn)
 	if !ok {

@@ -19,27 +19,28 @@ import (
 // for each connection, so they must return quickly.
 type Config struct {
 	Listener net.Listener // a TCP listener; the Port closes it
-	// Advertise is the address that other hosts use. nil: the address of Listener.
+	// Advertise is the address that other hosts use. The default is the address of Listener.
 	Advertise net.Addr
-	// TLS returns the current TLS configuration, for connections in both directions: with the
-	// certificate of this host, and the cluster's CA in RootCAs. The Port adds that TLS is mutual
-	// and at least version 1.3. Without a ServerName, the certificate of a host must be valid for
-	// the dialed address. nil: no TLS.
+	// TLS returns the current TLS configuration for connections in both directions. It must contain
+	// this host's certificate, and the cluster's CA in RootCAs. The Port enforces mutual TLS and
+	// version 1.3 or later. Without a ServerName, a host's certificate must be valid for the dialed
+	// address. If TLS is nil, connections are not encrypted.
 	TLS func() *tls.Config
 	// OwnUserOnly refuses every connection, accepted or dialed, whose other end is not a process of
 	// this user or of root.
 	OwnUserOnly bool
 	// Self returns the current identity of this host.
 	Self func() Identity
-	// Removed reports whether a host was removed from the cluster. nil: none was.
+	// IsRemoved reports whether a host was removed from the cluster. It may be nil.
 	IsRemoved func(host string) bool
-	// AvoidsRaft reports whether this host refuses raft's connections, in both directions. nil: never.
+	// AvoidsRaft reports whether this host currently refuses Raft connections, in both directions.
+	// It may be nil.
 	AvoidsRaft func() bool
-	// FoundCluster is called when a host of another cluster answers a dial. It may be nil.
+	// OnOtherCluster is called when a dial reaches a host of another cluster. It may be nil.
 	OnOtherCluster func(address, cluster string)
-	// Dial makes TCP connections. nil: a net.Dialer does.
+	// Dial makes TCP connections. The default uses a net.Dialer.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	// Logger logs refused connections. nil: slog.Default().
+	// Logger logs refused connections. The default is slog.Default().
 	Logger *slog.Logger
 
 	handshakeTimeout time.Duration // 0: defaultHandshakeTimeout
@@ -49,7 +50,7 @@ type Config struct {
 // limits bound the resources that other hosts and programs can use up.
 type limits struct {
 	pending int // connections in their handshake
-	perIP   int // of these, from one IP address
+	perIP   int // pending connections from one IP address
 	open    int // accepted connections
 }
 
@@ -73,9 +74,9 @@ type Port struct {
 	listeners map[Purpose]*listener
 	portID    uint64 // random number that identifies this Port
 
-	// by host ID, a bool: Conn.offersAppends of the last connection that raft made to the host
+	// appendOffers maps a host ID to Conn.offersAppends of raft's latest connection to that host.
 	appendOffers sync.Map
-	// the last dialer that was refused because it belongs to another cluster
+	// foreignCaller is the last dialer that was refused because it belongs to another cluster.
 	foreignCaller atomic.Pointer[ForeignCaller]
 
 	stop       context.Context // done when the port is closed
@@ -85,8 +86,8 @@ type Port struct {
 	mu       sync.Mutex
 	closed   bool
 	conns    map[*Conn]struct{} // accepted and dialed connections
-	accepted int                // number of accepted ones
-	// connections in their handshake, with the IP address of the dialer
+	accepted int                // number of accepted connections in conns
+	// pending maps each connection that is in its handshake to the dialer's IP address.
 	pending      map[net.Conn]netip.Addr
 	pendingPerIP map[netip.Addr]int
 }
@@ -114,6 +115,7 @@ func New(c Config) (*Port, error) {
 	if c.limits == (limits{}) {
 		c.limits = defaultLimits
 	}
+
 	p := &Port{
 		config: c, log: ratelog.New(c.Logger), portID: rand.Uint64(),
 		conns: map[*Conn]struct{}{}, pending: map[net.Conn]netip.Addr{}, pendingPerIP: map[netip.Addr]int{},
@@ -124,6 +126,7 @@ func New(c Config) (*Port, error) {
 			return nil, err
 		}
 	}
+
 	p.listeners = map[Purpose]*listener{Raft: newListener(p), RPC: newListener(p), Appends: newListener(p)}
 	p.goroutines.Go(p.acceptConnections)
 	return p, nil
@@ -140,7 +143,7 @@ func (p *Port) Listen(purpose Purpose) net.Listener {
 // Addr returns the address that other hosts use.
 func (p *Port) Addr() net.Addr { return p.config.Advertise }
 
-// Close closes the port and all its connections. It returns when all goroutines have ended.
+// Close closes the port and all its connections, and waits for its goroutines to exit.
 func (p *Port) Close() error {
 	p.mu.Lock()
 	p.closed = true
@@ -152,6 +155,7 @@ func (p *Port) Close() error {
 		conns = append(conns, c)
 	}
 	p.mu.Unlock()
+
 	p.cancel()
 	err := p.config.Listener.Close()
 	if errors.Is(err, net.ErrClosed) {
@@ -160,6 +164,7 @@ func (p *Port) Close() error {
 	for _, c := range conns {
 		_ = c.Close()
 	}
+
 	p.goroutines.Wait()
 	return err
 }
@@ -240,16 +245,16 @@ type Conn struct {
 	purpose       Purpose
 	peer          Identity
 	isDialed      bool // this host dialed; otherwise it accepted
-	offersAppends bool // of a dialed connection: see appendsOffer
+	offersAppends bool // set on dialed connections; see appendsOffer
 	once          sync.Once
 	err           error // result of Close
 }
 
-// Peer returns the identity that the other host gave in its preface or answer. Its Cluster is empty
-// if the host was not a member then.
+// Peer returns the identity that the other host presented during the handshake. Its Cluster is
+// empty if the host was not a member at that time.
 func (c *Conn) Peer() Identity { return c.peer }
 
-// Close closes the connection.
+// Close closes the connection and unregisters it from the Port. It is safe to call more than once.
 func (c *Conn) Close() error {
 	c.once.Do(func() {
 		c.port.remove(c)

@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 )
 
-// Version is the version of the protocol: of the preface and of all messages after it.
+// Version is the protocol version, which covers the preface and all messages after it.
 const Version = 1
 
 // Purpose is what a connection is for.
@@ -20,12 +20,13 @@ type Purpose uint8
 const (
 	Raft Purpose = 1 // raft's transport
 	RPC  Purpose = 2 // gRPC
-	// the leader's entries for a follower; an older program does not know it, see appendsOffer
+	// Appends carries pipelined entries from the leader to a follower. Older versions do not
+	// support it; see appendsOffer.
 	Appends Purpose = 3
 )
 
-// appendsOffer is the text of an answer that accepts a connection, if the acceptor also accepts
-// connections for Appends. An older program ignores it.
+// appendsOffer is the text in a successful preface reply that advertises support for Appends
+// connections. Older versions ignore it.
 const appendsOffer = "appends"
 
 // needsMembers reports whether both hosts must be members of the cluster.
@@ -70,19 +71,19 @@ func (id Identity) validate() error {
 	return nil
 }
 
-// magic begins every preface and every answer. No TLS record begins with it.
+// magic starts every preface and every reply. No TLS record starts with it.
 //
-// The dialer sends a preface. Every version of the protocol must keep the first two fields:
+// The dialer sends a preface. Every protocol version must keep the first two fields:
 //
-//	magic "lockfs"  version (u8)  purpose (u8)  bytes after this (u8)
-//	len (u8) cluster  len (u8) host  run (u64)
+//	magic "lockfs"  version (u8)  purpose (u8)  remaining length (u8)
+//	len (u8) cluster  len (u8) host  port ID (u64)
 //
-// run is a random number of the dialer's Port. If the acceptor has the same host ID and the same
-// run, the dialer is the acceptor itself.
+// The port ID is a random number that identifies the dialer's Port. If the acceptor has the same
+// host ID and the same port ID, the host has dialed itself.
 //
-// The acceptor sends an answer. Every version of the protocol must keep all of it:
+// The acceptor sends a reply. Every protocol version must keep all of it:
 //
-//	magic "lockfs"  version (u8)  code (u8)  bytes after this (u16)
+//	magic "lockfs"  version (u8)  code (u8)  remaining length (u16)
 //	len (u8) cluster  len (u8) host  text
 const magic = "lockfs"
 
@@ -118,13 +119,13 @@ type foreignBytes struct{ head []byte }
 func (e *foreignBytes) Error() string { return errNotLockfs.Error() }
 func (e *foreignBytes) Unwrap() error { return errNotLockfs }
 
-// isTLS reports whether the bytes begin a TLS handshake.
+// isTLS reports whether the bytes are the start of a TLS handshake.
 func (e *foreignBytes) isTLS() bool {
 	return len(e.head) >= 2 && e.head[0] == 0x16 && e.head[1] == 0x03
 }
 
-// readPreface reads a preface, and no byte after it. If the version is not this host's, it reads
-// only the fields that every version has.
+// readPreface reads a preface, without reading past its end. If the version differs from this
+// host's, it reads only the fixed-size header.
 func readPreface(r io.Reader) (preface, error) {
 	var head [prefaceHead]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -133,14 +134,17 @@ func readPreface(r io.Reader) (preface, error) {
 	if string(head[:len(magic)]) != magic {
 		return preface{}, &foreignBytes{bytes.Clone(head[:])}
 	}
+
 	p := preface{version: head[len(magic)], purpose: Purpose(head[len(magic)+1])}
 	if p.version != Version {
 		return p, nil
 	}
+
 	body := make([]byte, head[len(magic)+2])
 	if _, err := io.ReadFull(r, body); err != nil {
 		return p, err
 	}
+
 	var err error
 	p.from, body, err = cutIdentity(body)
 	if err != nil || len(body) != 8 || p.purpose < Raft || p.purpose > Appends {
@@ -168,7 +172,7 @@ func (a prefaceReply) encode() []byte {
 	return append(b, body...)
 }
 
-// readPrefaceReply reads an answer, and no byte after it.
+// readPrefaceReply reads the reply to a preface, without reading past its end.
 func readPrefaceReply(r io.Reader) (prefaceReply, error) {
 	var head [replyHead]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -177,6 +181,7 @@ func readPrefaceReply(r io.Reader) (prefaceReply, error) {
 	if string(head[:len(magic)]) != magic {
 		return prefaceReply{}, &foreignBytes{bytes.Clone(head[:])}
 	}
+
 	a := prefaceReply{version: head[len(magic)], code: Code(head[len(magic)+1])}
 	n := binary.BigEndian.Uint16(head[len(magic)+2:])
 	if n > maxReplySize {
@@ -186,6 +191,7 @@ func readPrefaceReply(r io.Reader) (prefaceReply, error) {
 	if _, err := io.ReadFull(r, body); err != nil {
 		return a, err
 	}
+
 	from, text, err := cutIdentity(body)
 	if err != nil || from.Host != "" && from.validate() != nil {
 		return a, errMalformed
@@ -212,7 +218,7 @@ func cutIdentity(b []byte) (id Identity, rest []byte, err error) {
 	return id, b, nil
 }
 
-// sanitize makes a text from another host safe for the log: bounded, valid UTF-8 and printable.
+// sanitize makes text from another host safe to log: bounded in length, valid UTF-8 and printable.
 func sanitize(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if r == utf8.RuneError || !unicode.IsPrint(r) {

@@ -11,18 +11,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// progressConn is a TCP connection whose deadlines move on while data is being transferred.
+// progressConn is a TCP connection whose deadlines are extended as long as data is being
+// transferred.
 //
-// Raft allows each message the same time, whatever its length, so a long one would never arrive
-// over a slow link, however often it is sent again. Here the time that a deadline allows counts
-// from the last acknowledgement by the other host's kernel.
+// Raft gives every message the same timeout regardless of its size, so a large one would never get
+// through a slow link, however often it was resent. Here the timeout counts from the last
+// acknowledgement by the peer's kernel instead.
 //
-// A host that is down acknowledges nothing, so it is noticed after the same time as with a plain
-// deadline. A host whose kernel acknowledges data but whose daemon reads none, because it is
-// stopped, is noticed after userTimeout.
+// A host that is down acknowledges nothing, so it is detected as quickly as with a plain deadline.
+// A host whose kernel acknowledges data but whose daemon is stopped and reads nothing is detected
+// after userTimeout.
 type progressConn struct {
 	net.Conn
-	// the time that the last deadline allowed, as a time.Duration
+	// The timeouts implied by the most recent deadlines, as time.Duration values.
 	readTimeout, writeTimeout atomic.Int64
 }
 
@@ -62,8 +63,8 @@ func (c *progressConn) Write(b []byte) (written int, err error) {
 	}
 }
 
-// extendDeadline sets a new deadline if err says that the old one has passed, but the other host
-// has acknowledged data since. It reports whether it did.
+// extendDeadline sets a new deadline if err is a timeout but the peer has acknowledged data
+// recently enough. It reports whether it did, in which case the caller retries.
 func (c *progressConn) extendDeadline(err error, timeout *atomic.Int64, set func(time.Time) error) bool {
 	if err == nil || !errors.Is(err, os.ErrDeadlineExceeded) {
 		return false

@@ -13,7 +13,7 @@ const (
 	Malformed    Code = 1 // the dialer's preface is malformed
 	OtherVersion Code = 2 // the hosts use different versions of the protocol
 	OtherCluster Code = 3 // the hosts belong to different clusters
-	// raft connections are only for members, and one of the hosts is not a member yet
+	// Raft connections are only for members, and one of the hosts has not joined yet.
 	NotMember Code = 4
 	Removed   Code = 5  // the dialer was removed from the cluster
 	SameHost  Code = 6  // another daemon has the same host ID: a data directory was copied
@@ -21,11 +21,11 @@ const (
 	NoTLS     Code = 8  // the dialer uses TLS, the acceptor does not
 	Busy      Code = 9  // the acceptor has too many connections
 	Starting  Code = 10 // the acceptor is still starting
-	// one host does not accept the other's certificate; TLS reports it, not an answer
+	// One host rejects the other's certificate. This is reported by TLS, not in a preface reply.
 	Certificate Code = 11
 	NotLockfs   Code = 12 // the other side is not a lockfs daemon
-	DialedSelf  Code = 13 // the dialer is the acceptor
-	OtherUser   Code = 14 // one host talks only to its own user and root, and the other is neither
+	DialedSelf  Code = 13 // the host has dialed itself
+	OtherUser   Code = 14 // one host trusts only its own user and root, and the other is neither
 )
 
 var codeNames = map[Code]string{
@@ -41,24 +41,24 @@ func (c Code) String() string {
 	return fmt.Sprintf("code %d", uint8(c))
 }
 
-// RefusedError is the error of a refused connection. Either side may have refused it. It has been logged
-// already, unless the other host is only starting.
+// RefusedError reports that either side refused a connection. It has already been logged, unless
+// the other host is merely still starting.
 type RefusedError struct {
 	Code    Code
-	Address string   // of the other side
-	Peer    Identity // of the other side, as far as it is known
+	Address string   // the peer's address
+	Peer    Identity // the peer's identity, as far as it is known
 	Text    string   // the reason and the remedy
 }
 
 func (e *RefusedError) Error() string { return fmt.Sprintf("connect to %s: %s", e.Address, e.Text) }
 
-// IsRefusal reports whether err is a refusal for a reason.
+// IsRefusal reports whether err is a *RefusedError with code c.
 func IsRefusal(err error, c Code) bool {
 	r := (*RefusedError)(nil)
 	return errors.As(err, &r) && r.Code == c
 }
 
-// idOrNone returns an ID for the log.
+// idOrNone formats an ID for the log, as "(none)" if it is empty.
 func idOrNone(id string) string {
 	if id == "" {
 		return "(none)"
@@ -66,9 +66,9 @@ func idOrNone(id string) string {
 	return id
 }
 
-// refusalTexts returns why the acceptor refuses a connection: a text for the dialer, in which "it"
-// is the acceptor, and one for the log of the acceptor, in which "it" is the dialer. pre is from
-// the dialer, self is the acceptor.
+// refusalTexts returns two explanations of why the acceptor refuses a connection: one for the
+// dialer, in which "it" is the acceptor, and one for the acceptor's log, in which "it" is the
+// dialer. pre is the dialer's preface, and self is the acceptor's identity.
 func refusalTexts(c Code, pre preface, self Identity) (dialer, acceptor string) {
 	switch c {
 	case Malformed:

@@ -12,34 +12,36 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// RaftAddress returns the address by which raft knows a host: its ID and the TCP addresses at which
-// it may be. The StreamLayer needs both.
+// RaftAddress encodes a host's ID and its possible TCP addresses as one raft.ServerAddress. The
+// StreamLayer needs both, to dial the host and to verify its identity.
 func RaftAddress(host string, addresses ...string) raft.ServerAddress {
 	return raft.ServerAddress(host + "@" + strings.Join(addresses, " "))
 }
 
-// An AddressFinder returns the addresses at which a host may be at present.
+// An AddressFinder returns the currently known addresses of the host with the given ID.
 type AddressFinder func(host string) []string
 
-// StreamLayer returns the port in the form that raft's transport needs. It dials only addresses
-// made by RaftAddress, and checks that the host with that ID answers. If another host answered,
-// raft would take its messages, and its vote, for those of the expected host.
+// StreamLayer adapts the port to raft's transport. It dials only addresses made by RaftAddress, and
+// verifies that the host with that ID responds. Otherwise raft could attribute another host's
+// responses, and its vote, to the expected host.
 //
-// A dial may take seconds. Meanwhile it also dials each new address that find tells.
+// A dial can take seconds, during which any new address that find returns is dialed too.
 func (p *Port) StreamLayer(find AddressFinder) raft.StreamLayer {
 	return streamLayer{p.Listen(Raft), p, Raft, find}
 }
 
-// AppendLayer makes and accepts connections for Appends, as a StreamLayer does for Raft.
+// AppendLayer dials and accepts Appends connections, which carry pipelined entries. It verifies the
+// peer's ID in the same way as StreamLayer.
 type AppendLayer struct{ streamLayer }
 
-// AppendLayer returns the AppendLayer of the port. It must be called before StreamLayer, so that
-// each connection of raft brings the offer.
+// AppendLayer starts accepting Appends connections. It must be called before StreamLayer, so that
+// every Raft connection advertises them (see appendsOffer).
 func (p *Port) AppendLayer(find AddressFinder) *AppendLayer {
 	return &AppendLayer{streamLayer{p.Listen(Appends), p, Appends, find}}
 }
 
-// IsOfferedBy reports whether a host accepted such connections when raft last connected to it.
+// IsOfferedBy reports whether a host advertised support for Appends connections when raft last
+// connected to it.
 func (l *AppendLayer) IsOfferedBy(host raft.ServerID) bool {
 	isOffered, _ := l.port.appendOffers.Load(string(host))
 	return isOffered == true
@@ -52,12 +54,12 @@ type streamLayer struct {
 	find    AddressFinder
 }
 
-// redialInterval is the pause between attempts to reach a daemon that is down.
+// redialInterval is the delay between attempts to reach a daemon that is down.
 const redialInterval = 50 * time.Millisecond
 
-// dialUntilUp dials until the daemon is up, as long as ctx allows. Raft doubles its own pause with
-// each failure, up to 10 s, and so would ignore a host that comes back for about as long as it was
-// down.
+// dialUntilUp keeps dialing until the daemon is up or ctx is done. Raft doubles its backoff with
+// each failure, up to 10 s, so it would otherwise ignore a returning host for about as long as it
+// was down.
 func (s streamLayer) dialUntilUp(ctx context.Context, address string) (*Conn, error) {
 	for {
 		c, err := s.port.Dial(ctx, address, s.purpose)

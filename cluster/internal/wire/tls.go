@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-// alpn is the application protocol in the TLS handshake. It keeps connections of other services
-// with the same certificates out.
+// alpn is the application protocol negotiated in the TLS handshake. It keeps out connections from
+// other services that use the same certificates.
 const alpn = "lockfs"
 
-// mutualTLS returns the configurations of this host as dialer and as acceptor.
+// mutualTLS derives from c the client and server configurations for mutual TLS 1.3.
 func mutualTLS(c *tls.Config) (client, server *tls.Config, err error) {
 	server, client = c.Clone(), c.Clone()
 	if server.ClientCAs == nil {
@@ -27,6 +27,7 @@ func mutualTLS(c *tls.Config) (client, server *tls.Config, err error) {
 	if len(c.Certificates) == 0 && (c.GetCertificate == nil || c.GetClientCertificate == nil) {
 		return nil, nil, errors.New("TLS: no certificate of this host given; name it and its key with --tls-cert and --tls-key")
 	}
+
 	server.ClientAuth = tls.RequireAndVerifyClientCert
 	server.SessionTicketsDisabled = true // every connection checks the certificate again
 	for _, c := range []*tls.Config{client, server} {
@@ -36,8 +37,8 @@ func mutualTLS(c *tls.Config) (client, server *tls.Config, err error) {
 	return client, server, nil
 }
 
-// acceptorTLSError returns the error for a failed TLS handshake with a dialer. If the dialer does
-// not use TLS, it gets an answer that says so.
+// acceptorTLSError returns the error for a failed TLS handshake on an incoming connection. If the
+// dialer does not use TLS, it also sends a plaintext reply that says so.
 func (p *Port) acceptorTLSError(raw net.Conn, err error) error {
 	var header tls.RecordHeaderError
 	if errors.As(err, &header) {
@@ -46,6 +47,7 @@ func (p *Port) acceptorTLSError(raw net.Conn, err error) error {
 		}
 		return &RefusedError{Code: NotLockfs, Address: raw.RemoteAddr().String(), Text: errNotLockfs.Error()}
 	}
+
 	text := ""
 	switch {
 	case errors.Is(err, io.EOF) || errors.Is(err, context.DeadlineExceeded) || isConnectionError(err):
@@ -59,7 +61,7 @@ func (p *Port) acceptorTLSError(raw net.Conn, err error) error {
 	return &RefusedError{Code: Certificate, Address: raw.RemoteAddr().String(), Text: text}
 }
 
-// dialerTLSError returns the error for a failed TLS handshake with an acceptor.
+// dialerTLSError returns the error for a failed TLS handshake on an outgoing connection.
 func (p *Port) dialerTLSError(address string, err error) error {
 	var header tls.RecordHeaderError
 	switch {
@@ -85,8 +87,8 @@ func (p *Port) certificateRefused(address string, err error) error {
 		p.certificateAdvice("both must have the same secret, or certificates of the cluster's CA"))}
 }
 
-// certificateAdvice returns what to do about this host's certificate, which another host rejects.
-// The alert does not always tell that it has expired.
+// certificateAdvice returns what to do when another host rejects this host's certificate: renew it
+// if it has expired, which the TLS alert does not always reveal, and otherwise usual.
 func (p *Port) certificateAdvice(usual string) string {
 	for _, c := range p.config.TLS().Certificates {
 		if len(c.Certificate) == 0 {
