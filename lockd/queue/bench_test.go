@@ -34,7 +34,7 @@ func BenchmarkTryRelease(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				if _, ok := q.TryGrant(Request[*lock]{Holder: l, Mode: mode}); !ok {
-					b.Fatal("not granted")
+					b.Fatal("TryGrant refused a compatible request")
 				}
 				q.Release(l)
 			}
@@ -49,7 +49,7 @@ func BenchmarkTryRefused(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, ok := q.TryGrant(Request[*lock]{Holder: l, Mode: EX}); ok {
-			b.Fatal("granted")
+			b.Fatal("TryGrant granted EX despite other holders")
 		}
 	}
 }
@@ -94,7 +94,7 @@ func BenchmarkHandOff(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				if g := q.Release(locks[i]); len(g) != 1 {
-					b.Fatal(g)
+					b.Fatalf("grants after a release = %v, want exactly one", g)
 				}
 				q.Request(Request[*lock]{Holder: locks[i], Mode: EX})
 				if i++; i > n {
@@ -168,7 +168,7 @@ func TestHotPathAllocatesNothing(t *testing.T) {
 		},
 	} {
 		if n := testing.AllocsPerRun(100, f); n != 0 {
-			t.Errorf("%s: %v allocations", name, n)
+			t.Errorf("%s: %v allocations, want 0", name, n)
 		}
 	}
 }

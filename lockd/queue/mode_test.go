@@ -51,20 +51,20 @@ func naiveJoin(a, b Mode) Mode {
 	return best
 }
 
-func TestTablesFollowFromMeaning(t *testing.T) {
+func TestModeTablesMatchDefinitions(t *testing.T) {
 	for a := None; a <= EX; a++ {
 		for b := None; b <= EX; b++ {
 			if got, want := Compatible(a, b), naiveCompatible(a, b); got != want {
-				t.Errorf("Compatible(%v, %v) = %v", a, b, got)
+				t.Errorf("Compatible(%v, %v) = %v, want %v", a, b, got, want)
 			}
 			if got, want := a.Covers(b), naiveCovers(a, b); got != want {
-				t.Errorf("%v.Covers(%v) = %v", a, b, got)
+				t.Errorf("%v.Covers(%v) = %v, want %v", a, b, got, want)
 			}
 			if got, want := Join(a, b), naiveJoin(a, b); got != want {
 				t.Errorf("Join(%v, %v) = %v, want %v", a, b, got, want)
 			}
 			if got := conflictingModes[a]&b.bit() != 0; got == Compatible(a, b) {
-				t.Errorf("conflicts[%v] has %v: %v", a, b, got)
+				t.Errorf("conflictingModes[%v] contains %v = %v, want %v", a, b, got, !got)
 			}
 		}
 	}
@@ -94,14 +94,14 @@ func TestIntent(t *testing.T) {
 	}
 	for _, m := range []Mode{CR, CW, PR, PW, EX} {
 		if !m.Reads() {
-			t.Errorf("%v does not read", m)
+			t.Errorf("%v.Reads() = false, want true", m)
 		}
 		if got := m.Writes(); got != (m == PW || m == EX) {
-			t.Errorf("%v.Writes() = %v", m, got)
+			t.Errorf("%v.Writes() = %v, want %v", m, got, !got)
 		}
 	}
 	if None.Reads() || NL.Reads() {
-		t.Error("NL reads")
+		t.Error("Reads() is true for None or NL, want false")
 	}
 }
 
@@ -109,17 +109,17 @@ func TestParseMode(t *testing.T) {
 	for m := NL; m <= EX; m++ {
 		for _, name := range []string{m.String(), string([]byte{m.String()[0] | 0x20, m.String()[1] | 0x20})} {
 			if got, ok := ParseMode(name); !ok || got != m {
-				t.Errorf("ParseMode(%q) = %v, %v", name, got, ok)
+				t.Errorf("ParseMode(%q) = %v, %v; want %v, true", name, got, ok, m)
 			}
 		}
 	}
 	for _, name := range []string{"", "e", "exx", "No", "None", "Ex", "eX", "xx", "EX ", "\x65\xf8"} {
 		if m, ok := ParseMode(name); ok {
-			t.Errorf("ParseMode(%q) = %v", name, m)
+			t.Errorf("ParseMode(%q) = %v, want it rejected", name, m)
 		}
 	}
 	if s := Mode(99).String(); s != "Mode(?)" {
-		t.Error(s)
+		t.Errorf("String of an invalid mode = %q, want Mode(?)", s)
 	}
 }
 
@@ -175,9 +175,9 @@ func TestFlagNames(t *testing.T) {
 		}
 	}
 	if _, ok := parseFlag("nowait"); ok {
-		t.Error("nowait is a flag")
+		t.Error("parseFlag accepted the unknown flag nowait")
 	}
 	if s := (NoQueue | Try | 1<<15).String(); s != "noqueue|try|0x8000" {
-		t.Error(s)
+		t.Errorf("Flags.String() = %q, want noqueue|try|0x8000", s)
 	}
 }

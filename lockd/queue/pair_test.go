@@ -276,7 +276,7 @@ func (p *pair) switchToClone(t *rapid.T) {
 		}
 	}
 	if !p.q.Empty() || p.q.GroupMode() != None || p.q.Check() != nil {
-		t.Fatalf("not empty: %+v", p.q)
+		t.Fatalf("queue after releasing everything = %+v, want it empty and valid", p.q)
 	}
 	p.q = c
 }
@@ -316,7 +316,7 @@ func (p *pair) check(t *rapid.T) {
 		t.Fatal(err)
 	}
 	if left := m.grantWaiters(); left != nil {
-		t.Fatalf("left waiting: %+v", left)
+		t.Fatalf("grantable requests were left waiting: %+v", left)
 	}
 	if !p.owners {
 		m.checkCompatible(t)
@@ -359,10 +359,10 @@ func (p *pair) checkLine(t *rapid.T) {
 		i++
 	}
 	if i != len(line) || p.q.WaiterCount() != i {
-		t.Fatalf("%d wait, want %d", i, len(line))
+		t.Fatalf("%d waiters, want %d", i, len(line))
 	}
 	if e, ok := p.q.Head(); ok != (i > 0) || ok && e.Holder != line[0].Holder {
-		t.Fatalf("head %+v", e)
+		t.Fatalf("Head() = %+v, %v; want the first of %+v", e, ok, line)
 	}
 }
 
@@ -371,7 +371,7 @@ func (p *pair) checkAll(t *rapid.T) {
 	for e := range p.q.All() {
 		a, _ := p.m.waits(e.Holder)
 		if seen[e.Holder] || e.Mode != p.m.granted[e.Holder] || e.Wanted != a.Mode {
-			t.Fatalf("entry %+v", e)
+			t.Fatalf("All() yielded %+v, which is a duplicate or differs from the model", e)
 		}
 		seen[e.Holder] = true
 		var blocked, first []int
@@ -394,12 +394,12 @@ func (p *pair) checkAll(t *rapid.T) {
 	}
 	for _, a := range p.m.waiters() {
 		if !seen[a.Holder] {
-			t.Fatalf("%d is missing", a.Holder)
+			t.Fatalf("All() omitted holder %d", a.Holder)
 		}
 	}
 	for h := range p.m.granted {
 		if !seen[h] {
-			t.Fatalf("%d is missing", h)
+			t.Fatalf("All() omitted holder %d", h)
 		}
 	}
 }
@@ -415,12 +415,12 @@ func TestRequestCopiesOwn(t *testing.T) {
 	q.Request(Request[int]{Holder: 4, Mode: EX, OwnEntries: own})
 	own[0] = 3
 	if e, _ := q.Head(); !slices.Equal(e.OwnEntries, []int{1, 2}) {
-		t.Fatal(e.OwnEntries)
+		t.Fatalf("OwnEntries after the caller modified its slice = %v, want [1 2]", e.OwnEntries)
 	}
 	own[0] = 1
 	q.SetOwn(Request[int]{Holder: 4, OwnEntries: own})
 	own[0] = 3
 	if grants := q.Release(3); len(grants) != 1 {
-		t.Fatal(grants)
+		t.Fatalf("grants after releasing the only blocker = %v, want exactly one", grants)
 	}
 }

@@ -180,7 +180,7 @@ func BenchmarkEndSession(b *testing.B) {
 				s.View()
 				b.StartTimer()
 				if changes := q.apply(b, s, 0, &statepb.EndSession{Session: 1, Reason: statepb.EndReason_RESTART}); len(changes) < files {
-					b.Fatalf("%d changes", len(changes))
+					b.Fatalf("EndSession produced %d changes, want at least %d", len(changes), files)
 				}
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/files, "ns/lock")
@@ -203,7 +203,7 @@ func BenchmarkLookup(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		if v.Lookup(2, "file500") == nil {
-			b.Fatal("not there")
+			b.Fatal("Lookup did not find file500")
 		}
 	}
 }

@@ -185,7 +185,7 @@ func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 	told := putOff(x.applyOps(1))
 	left := len(x.cur.deferredSearches)
 	if left == 0 || len(x.cur.suspicions) > 0 || !told || !x.View().HasDeferredSearch() {
-		t.Fatalf("%d searches are left, told %v, %d suspicions", left, told, len(x.cur.suspicions))
+		t.Fatalf("%d deferred searches, SearchDeferred emitted = %v, %d suspicions; want some, true, 0", left, told, len(x.cur.suspicions))
 	}
 
 	for i := range 2 { // new searches come first
@@ -194,7 +194,7 @@ func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 	}
 	x.applyOps(1)
 	if left = len(x.cur.deferredSearches); left == 0 || len(x.cur.suspicions) != 1 || len(x.cur.suspicions[0].Links) != 2 {
-		t.Fatalf("%d searches are left, suspicions %v", left, x.cur.suspicions)
+		t.Fatalf("%d deferred searches, suspicions = %v; want some, and only the new two-link cycle", left, x.cur.suspicions)
 	}
 
 	other := reread(t, x.State)
@@ -205,14 +205,14 @@ func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 		x.addOp(1, &statepb.Barrier{})
 		told := putOff(x.applyOps(1))
 		if len(x.cur.deferredSearches) >= left || told != (len(x.cur.deferredSearches) > 0) {
-			t.Fatalf("%d searches are left, before that %d; told %v", len(x.cur.deferredSearches), left, told)
+			t.Fatalf("%d deferred searches, want fewer than %d; SearchDeferred emitted = %v, want it only if any remain", len(x.cur.deferredSearches), left, told)
 		}
 		if left = len(x.cur.deferredSearches); left == 0 {
 			break
 		}
 	}
 	if len(x.cur.suspicions) != 2 || len(x.cur.suspicions[1].Links) != n+1 {
-		t.Errorf("suspicions %v", x.cur.suspicions)
+		t.Errorf("suspicions = %v, want two, the second with %d links", x.cur.suspicions, n+1)
 	}
 
 	y := &waitingState{State: other, proposer: x.proposer, TB: t}
@@ -222,7 +222,7 @@ func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 		y.applyOps(1)
 	}
 	if x.View().Digest() != y.View().Digest() {
-		t.Error("a host that began from a snapshot has come to another state")
+		t.Error("a host restored from a snapshot reached a different state")
 	}
 }
 
@@ -275,7 +275,7 @@ func TestParentWaitsForManyChildren(t *testing.T) {
 			answer(s.applyOps(1))
 		}
 		if n := len(s.cur.suspicions); !stuck && (n == 0 || n > 32 || verdicts > 0) {
-			t.Errorf("%d cycles stand, %d verdicts", n, verdicts)
+			t.Errorf("%d suspicions and %d deadlocks while the lock is releasable, want 1 to 32 and 0", n, verdicts)
 		}
 
 		for stuck = true; len(s.cur.suspicions) > 0; {
@@ -310,14 +310,14 @@ func TestLongSearchIsLeftToTheLeader(t *testing.T) {
 	x.apply(t, x.State, 1, &statepb.Barrier{})
 	for _, c := range x.applyInOneEntry(t, x.State, 0, &statepb.Renew{}) {
 		if c.Kind == SearchDeferred {
-			t.Error("a renewal asks for one more Barrier")
+			t.Error("a renewal emitted SearchDeferred again")
 		}
 	}
 	if list := x.cur.suspicions; len(list) != 1 || len(list[0].Links) != 2 || !x.cur.HasDeferredSearch() {
-		t.Fatalf("%d suspicions before an entry of the leader, want that of the short cycle", len(list))
+		t.Fatalf("%d suspicions before the leader's Barrier, want only the short cycle and a deferred search", len(list))
 	}
 	x.apply(t, x.State, 0, &statepb.Barrier{})
 	if list := x.cur.suspicions; len(list) != 2 || len(list[1].Links) != n {
-		t.Fatalf("%d suspicions after an entry of the leader, want those of both cycles", len(list))
+		t.Fatalf("%d suspicions after the leader's Barrier, want both cycles", len(list))
 	}
 }

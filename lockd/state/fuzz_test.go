@@ -114,7 +114,7 @@ func FuzzApply(f *testing.F) {
 		digest := before.Digest()
 		_, err := s.Apply(before.Index()+1, entry)
 		if before.Digest() != digest {
-			t.Fatal("the view of before has changed")
+			t.Fatal("applying an entry modified an earlier view")
 		}
 		if err != nil && s.View().Digest() != digest {
 			t.Fatal("an entry that was refused changed the state")
@@ -221,7 +221,7 @@ func TestUnknownEntries(t *testing.T) {
 			t.Errorf("%x: %v, want %v and %q", c.entry, err, c.want, c.says)
 		}
 		if err := CheckEntry(c.entry, FirstLevel); !errors.Is(err, c.want) {
-			t.Errorf("%x: Check says %v, want %v", c.entry, err, c.want)
+			t.Errorf("CheckEntry(%x) = %v, want %v", c.entry, err, c.want)
 		}
 		if s.View().Index() != 0 {
 			t.Errorf("%x: the state has changed", c.entry)
@@ -229,7 +229,7 @@ func TestUnknownEntries(t *testing.T) {
 	}
 	raise := EncodeEntry([]*statepb.Command{newCommand(&statepb.RaiseLevel{Level: NewestLevel})})
 	if err := CheckEntry(raise, FirstLevel); err == nil || !strings.Contains(err.Error(), "only the leader") {
-		t.Errorf("another host may raise the format level: %v", err)
+		t.Errorf("CheckEntry of a RaiseLevel = %v, want it rejected as leader-only", err)
 	}
 	s := New()
 	if _, err := s.Apply(5, EncodeEntry(nil)); err != nil {
@@ -259,7 +259,7 @@ func TestUnknownFields(t *testing.T) {
 		fill(m)
 		m.SetUnknown(unknown)
 		if err := root(); !errors.Is(err, ErrNewerVersion) || !strings.Contains(err.Error(), "field 9999 of "+string(m.Descriptor().Name())) {
-			t.Errorf("a field that is not known in %s: %v", m.Descriptor().Name(), err)
+			t.Errorf("unknown field in %s: err = %v, want ErrNewerVersion naming the field", m.Descriptor().Name(), err)
 		}
 		m.SetUnknown(nil)
 		tried++
@@ -305,7 +305,7 @@ func TestUnknownFields(t *testing.T) {
 		return r.loadRecord(rec)
 	})
 	if tried < 40 {
-		t.Errorf("only %d messages tried", tried)
+		t.Errorf("tested only %d messages, want at least 40", tried)
 	}
 }
 
@@ -318,10 +318,10 @@ func TestDamagedSnapshots(t *testing.T) {
 		bad := slices.Clone(good)
 		bad[i] ^= 0x20
 		if _, err := ReadSnapshot(bytes.NewReader(bad)); !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrNewerVersion) {
-			t.Fatalf("byte %d: %v", i, err)
+			t.Fatalf("ReadSnapshot with byte %d corrupted: err = %v, want ErrCorrupt or ErrNewerVersion", i, err)
 		}
 		if _, err := ReadSnapshot(bytes.NewReader(good[:i])); !errors.Is(err, ErrCorrupt) {
-			t.Fatalf("cut at %d: %v", i, err)
+			t.Fatalf("ReadSnapshot truncated to %d bytes: err = %v, want ErrCorrupt", i, err)
 		}
 	}
 	if _, err := ReadSnapshot(bytes.NewReader(append(slices.Clone(good), 0))); !errors.Is(err, ErrCorrupt) {
@@ -384,7 +384,7 @@ func TestHostileSnapshots(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err := s.Check(); err != nil {
-				t.Fatalf("%v\n%x", err, b.Bytes())
+				t.Fatalf("invariant broken after loading a mutated snapshot: %v\n%x", err, b.Bytes())
 			}
 		}
 	}

@@ -42,7 +42,7 @@ func (seen pathGenerations) check(v *View) error {
 
 // The test moves small directories around at random. It varies the step budget, which determines
 // how many nodes make a directory count as large.
-func TestGenerationNeverComesBackBelowMovedDirectories(t *testing.T) {
+func TestGenerationNeverRepeatsBelowMovedDirectories(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, seen := New(), pathGenerations{}
 		s.cur.level = NewestLevel
@@ -92,11 +92,11 @@ func TestFloorsAreBoundedAndNeverTooLow(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n := s.cur.floors.Len(); n > maxOwnFloors+sharedFloors {
-		t.Errorf("%d floors", n)
+		t.Errorf("the table has %d floors, want at most %d", n, maxOwnFloors+sharedFloors)
 	}
 	for i := range uint64(paths) {
 		if floor := s.cur.floors.floorOf(emptyPathHash.extend(fmt.Sprint("/", i))); floor < 1+i%7 {
-			t.Fatalf("path %d has the floor %d", i, floor)
+			t.Fatalf("floor of path %d = %d, want at least %d", i, floor, 1+i%7)
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-func TestLevelWithRelaysHasRoomForMoreHosts(t *testing.T) {
+func TestRelayLevelRaisesHostLimit(t *testing.T) {
 	s := New()
 	for _, c := range []struct {
 		level uint32
@@ -36,15 +36,15 @@ func TestLevelWithRelaysHasRoomForMoreHosts(t *testing.T) {
 	}
 }
 
-func TestRestoredOldClusterHasRoomForMoreSessions(t *testing.T) {
+func TestRestoreRaisesSessionLimit(t *testing.T) {
 	s := New()
 	s.ResetForRestore()
 	if got := s.View().Limits().Sessions; got != maxSessions {
-		t.Errorf("the limit is %d sessions", got)
+		t.Errorf("session limit after a restore = %d, want %d", got, maxSessions)
 	}
 }
 
-func TestDismissedHostsOutlastASnapshot(t *testing.T) {
+func TestSnapshotKeepsDismissedHosts(t *testing.T) {
 	s := New()
 	s.ResetForRestore() // raises the format level to the newest
 	remove := func(id string, isTransient, isAbsent bool) {
@@ -70,7 +70,7 @@ func TestDismissedHostsOutlastASnapshot(t *testing.T) {
 	}
 	for id, want := range map[string]bool{"0": false, "1": true, fmt.Sprint(maxDismissed): true, "absent": false, "permanent": false} {
 		if s.View().IsDismissed(id) != want {
-			t.Errorf("host %s is dismissed: %v", id, !want)
+			t.Errorf("IsDismissed(%q) = %v, want %v", id, !want, want)
 		}
 	}
 }

@@ -23,7 +23,7 @@ func applyTo(t *rapid.T, s *State, session uint64, op any) []Change {
 		t.Fatal(err)
 	}
 	if err := s.Check(); err != nil {
-		t.Fatalf("%v: %v", c, err)
+		t.Fatalf("invariant broken after %v: %v", c, err)
 	}
 	return changes
 }
@@ -245,7 +245,7 @@ func TestTreeModel(t *testing.T) {
 			}
 			changes := applyTo(t, s, 1, op)
 			if got := changes[len(changes)-1].Code; got != want {
-				t.Fatalf("%s: %v, want %v", did, got, want)
+				t.Fatalf("result of %s = %v, want %v", did, got, want)
 			}
 			for p, n := range m.nodes {
 				got := s.cur.Node(n.ino)
@@ -378,7 +378,7 @@ func TestRangeModel(t *testing.T) {
 			granted := m.grant()
 			changes := applyTo(t, s, session, op)
 			if got := changes[len(changes)-1].Code; got != want {
-				t.Fatalf("%v: %v, want %v", op, got, want)
+				t.Fatalf("result of %v = %v, want %v", op, got, want)
 			}
 			var ids []uint64
 			for _, c := range changes {
@@ -412,7 +412,7 @@ func TestHostModel(t *testing.T) {
 			if rapid.IntRange(0, 3).Draw(t, "op") == 0 {
 				changes := applyTo(t, s, 0, &statepb.RemoveHost{Id: id})
 				if _, there := m[id]; there != (len(changes) == 1 && changes[0].Kind == HostRemoved && changes[0].Name == m[id].Name) {
-					t.Fatalf("remove %q of %v: %v", id, m, changes)
+					t.Fatalf("removing host %q from %v produced %v, want HostRemoved only if it was listed", id, m, changes)
 				}
 				delete(m, id)
 				continue
@@ -437,11 +437,11 @@ func TestHostModel(t *testing.T) {
 		}
 		list := slices.Collect(s.View().Hosts())
 		if len(list) != len(m) {
-			t.Fatalf("%v, want %v", list, m)
+			t.Fatalf("Hosts() = %v, want %v", list, m)
 		}
 		for _, h := range list {
 			if m[h.ID] != h {
-				t.Fatalf("%+v, want %+v", h, m[h.ID])
+				t.Fatalf("host = %+v, want %+v", h, m[h.ID])
 			}
 		}
 	})

@@ -56,16 +56,16 @@ func TestRandomHistories(t *testing.T) {
 
 			g.noteEnded()
 			if err := s.Check(); err != nil {
-				t.Fatalf("%v: %v", cmds, err)
+				t.Fatalf("invariant broken after %v: %v", cmds, err)
 			}
 			if err := checkCtimes(before, s.View()); err != nil {
-				t.Fatalf("%v: %v", cmds, err)
+				t.Fatalf("invariant broken after %v: %v", cmds, err)
 			}
 			if !s.View().CanDescendFrom(before) || (old != nil && !s.View().CanDescendFrom(old)) {
-				t.Fatalf("%v: the state is said not to follow from an earlier one", cmds)
+				t.Fatalf("after %v: CanDescendFrom an earlier view = false, want true", cmds)
 			}
 			if err := generations.check(s.View()); err != nil {
-				t.Fatalf("%v: %v", cmds, err)
+				t.Fatalf("invariant broken after %v: %v", cmds, err)
 			}
 
 			if g.chance() {
@@ -80,12 +80,12 @@ func TestRandomHistories(t *testing.T) {
 					t.Fatal(err)
 				}
 				if s.View().Digest() != replica.View().Digest() {
-					t.Fatal("digests differ")
+					t.Fatal("the replica's digest differs from the state's")
 				}
 			}
 		}
 		if s.View().Digest() != replica.View().Digest() {
-			t.Fatal("digests differ")
+			t.Fatal("the replica's digest differs from the state's")
 		}
 
 		s.ResetForRestore()
@@ -94,11 +94,11 @@ func TestRandomHistories(t *testing.T) {
 		}
 		for h := range s.View().AllHostLocks() {
 			if h.Session != OrphanHolder {
-				t.Fatal("a lock is left")
+				t.Fatal("a session's host lock survived ResetForRestore")
 			}
 		}
 		for range s.View().Hosts() {
-			t.Fatal("a host is left")
+			t.Fatal("a host survived ResetForRestore")
 		}
 	})
 }

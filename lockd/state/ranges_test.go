@@ -16,18 +16,18 @@ func TestRangesPerFileAreLimited(t *testing.T) {
 	}
 	for at := range uint64(maxFileRanges - 1) {
 		if code := lock(3, at); code != OK {
-			t.Fatalf("lock %d: %v", at, code)
+			t.Fatalf("lock %d = %v, want OK", at, code)
 		}
 	}
 	if code := lock(3, maxFileRanges); code != TooMany {
-		t.Errorf("a lock beyond the limit: %v", code)
+		t.Errorf("lock beyond the limit = %v, want TooMany", code)
 	}
 	if code := lock(4, 0); code != OK {
-		t.Errorf("another file: %v", code)
+		t.Errorf("lock on another file = %v, want OK", code)
 	}
 	q.apply(t, s, 1, &statepb.RangeUnlock{Ino: 3, Owner: 1, Start: 0, End: 10})
 	if code := lock(3, maxFileRanges); code != OK {
-		t.Errorf("after an unlock: %v", code)
+		t.Errorf("lock after an unlock = %v, want OK", code)
 	}
 	if err := s.Check(); err != nil {
 		t.Error(err)
@@ -43,21 +43,21 @@ func TestSplitRangesAreCounted(t *testing.T) {
 		return changes[len(changes)-1].Code
 	}
 	if c := code(&statepb.RangeLock{Ino: 3, Owner: 1, End: MaxOffset, Write: true}); c != OK {
-		t.Fatal(c)
+		t.Fatalf("locking the whole file = %v, want OK", c)
 	}
 	for at := uint64(1); at < maxFileRanges; at++ {
 		if c := code(&statepb.RangeUnlock{Ino: 3, Owner: 1, Start: 2 * at, End: 2 * at}); c != OK {
-			t.Fatalf("unlock %d: %v", at, c)
+			t.Fatalf("unlock %d = %v, want OK", at, c)
 		}
 	}
 	if c := code(&statepb.RangeUnlock{Ino: 3, Owner: 1, Start: 1 << 20, End: 1 << 20}); c != TooMany {
-		t.Errorf("a part beyond the limit: %v", c)
+		t.Errorf("split beyond the limit = %v, want TooMany", c)
 	}
 	if c := code(&statepb.RangeUnlock{Ino: 3, Owner: 1, Start: 1 << 20, End: MaxOffset}); c != OK {
-		t.Errorf("unlocking the end of the last part: %v", c)
+		t.Errorf("unlocking the end of the last part = %v, want OK", c)
 	}
 	if c := code(&statepb.RangeUnlock{Ino: 3, Owner: 1, All: true}); c != OK || s.cur.ranges.Len() > 0 {
-		t.Errorf("unlocking everything: %v", c)
+		t.Errorf("unlocking everything = %v, want OK and no ranges left", c)
 	}
 	if err := s.Check(); err != nil {
 		t.Error(err)

@@ -115,7 +115,7 @@ func (r *releasedState) apply(t testing.TB, s *State, index uint64, entry []byte
 	case err == nil && s.cur.BoundsEntryWork() && s.spentSteps() != a.Steps:
 		t.Fatalf("entry %d spends the steps %v, and %v in the released version", index, s.spentSteps(), a.Steps)
 	case s.View().Digest() != a.Digest:
-		t.Fatalf("entry %d leads to another state than with the released version", index)
+		t.Fatalf("entry %d leads to a different state than in the released version", index)
 	}
 	if !swap {
 		return s, err != nil

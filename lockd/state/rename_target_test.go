@@ -25,11 +25,11 @@ func TestRenameTarget(t *testing.T) {
 	move("to", "elsewhere", 0)
 	move("from", "to", made["to"])
 	if s.View().Lookup(Root, "from") == nil || s.View().Lookup(Root, "to") != nil {
-		t.Error("a directory was moved over one that is not there")
+		t.Error("Rename succeeded although its target had been moved away")
 	}
 	move("elsewhere", "to", 0)
 	move("from", "to", made["to"])
 	if n := s.View().Lookup(Root, "to"); n == nil || n.Ino != made["from"] {
-		t.Errorf("to is %v", n)
+		t.Errorf("node named to = %v, want inode %d", n, made["from"])
 	}
 }

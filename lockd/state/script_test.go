@@ -158,7 +158,7 @@ func (r *script) run(t *testing.T, d *datadriven.TestData) string {
 		for h := range v.Hosts() {
 			byID, _ := v.Host(h.ID)
 			if named, _ := v.HostByName(h.Name); h != named || h != byID {
-				t.Fatalf("%+v, by id %+v, by name %+v", h, byID, named)
+				t.Fatalf("host lookups disagree: listed %+v, by ID %+v, by name %+v", h, byID, named)
 			}
 			fmt.Fprintf(&out, "%s name=%s address=%s durable=%v\n", h.ID, h.Name, h.Address, h.Durable)
 		}
@@ -366,7 +366,7 @@ func (r *script) verify() {
 func (r *script) parseCommand(line string) *statepb.Command {
 	f := strings.Fields(line)
 	if len(f) < 2 {
-		r.t.Fatalf("line %q", line)
+		r.t.Fatalf("malformed line %q", line)
 	}
 	host, verb, args := f[0], f[1], f[2:]
 	opt := map[string]string{}
@@ -557,7 +557,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 			k, _ := queue.ParseMode(keep)
 			w, ok := queue.ParseMode(want)
 			if !ok {
-				r.t.Fatalf("line %q", line)
+				r.t.Fatalf("malformed line %q", line)
 			}
 			op.Steps = append(op.Steps, &statepb.Step{Ino: r.resolvePath(path), Keep: uint32(k), Want: uint32(w), Flags: uint32(flags), Convert: is("convert")})
 		}

@@ -12,9 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestMoveFindsWhatWalkFinds compares the subtree indexes that Rename uses with a full walk of the
-// tree, after each entry of a random log.
-func TestMoveFindsWhatWalkFinds(t *testing.T) {
+// TestSubtreeIndexesMatchTreeWalk compares the subtree indexes that Rename uses with a full walk of
+// the tree, after each entry of a random log.
+func TestSubtreeIndexesMatchTreeWalk(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New()
 		g := &commandGenerator{draw: drawnByRapid(t), state: s}
@@ -31,7 +31,7 @@ func TestMoveFindsWhatWalkFinds(t *testing.T) {
 				t.Fatal(err)
 			}
 			if err := cmp.Or(s.Check(), compareWithWalk(s, g.randomSession(), g.chance())); err != nil {
-				t.Fatalf("%v: %v", cmds, err)
+				t.Fatalf("check failed after %v: %v", cmds, err)
 			}
 		}
 	})
@@ -62,9 +62,9 @@ func compareWithWalk(s *State, session uint64, lives bool) error {
 	})
 }
 
-// TestMoveRecallsInParts moves a directory in which another session holds more locks than one
+// TestMoveRecallsInBatches moves a directory in which another session holds more locks than one
 // attempt can recall.
-func TestMoveRecallsInParts(t *testing.T) {
+func TestMoveRecallsInBatches(t *testing.T) {
 	s, q := newFilledState(t, 0, false)
 	q.apply(t, s, 0, &statepb.RaiseLevel{Level: NewestLevel})
 	q.apply(t, s, 1, &statepb.Make{Parent: Root, Name: []byte("old"), Dir: true})
@@ -77,7 +77,7 @@ func TestMoveRecallsInParts(t *testing.T) {
 		code := changes[len(changes)-1].Code
 		recalls := slices.DeleteFunc(changes, func(c Change) bool { return c.Kind != Recall })
 		if len(recalls) != want || (code == OK) != (want == 0) {
-			t.Fatalf("%v with %d recalls, want %d", code, len(recalls), want)
+			t.Fatalf("Rename = %v with %d recalls, want %d recalls, and OK only if there are none", code, len(recalls), want)
 		}
 		for _, c := range recalls {
 			q.apply(t, s, 2, &statepb.Release{Ino: c.Ino})
@@ -113,7 +113,7 @@ func TestMarksOfInterleavedFilesAreSmall(t *testing.T) {
 	}
 	for _, b := range treeItems(s.subtreeMarks.blocks) {
 		if cap(b.offsets) > 8*len(b.offsets) {
-			t.Errorf("a block with %d entries keeps room for %d", len(b.offsets), cap(b.offsets))
+			t.Errorf("a block with %d entries has capacity %d, want at most 8 times as much", len(b.offsets), cap(b.offsets))
 		}
 	}
 	if err := s.checkSubtrees(); err != nil {

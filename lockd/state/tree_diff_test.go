@@ -95,7 +95,7 @@ func TestChangesSinceLeadToSameTree(t *testing.T) {
 				t.Fatalf("by %v\nnames %v\nwant  %v\nnodes %v\nwant  %v", changes, got.names, want.names, got.nodes, want.nodes)
 			}
 			if again := now.ChangesSince(s.View()); len(again) != 0 {
-				t.Fatalf("nothing has changed, but %v", again)
+				t.Fatalf("ChangesSince an identical view = %v, want none", again)
 			}
 			old = s.View()
 		}

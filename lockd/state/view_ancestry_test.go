@@ -2,7 +2,7 @@ package state
 
 import "testing"
 
-func TestCanFollowNoticesLostChanges(t *testing.T) {
+func TestCanDescendFromDetectsLostChanges(t *testing.T) {
 	withFile := func(index, nextIno, generation uint64) *View {
 		s := New()
 		if generation > 0 {
@@ -22,7 +22,7 @@ func TestCanFollowNoticesLostChanges(t *testing.T) {
 		"a lost removal": {withFile(10, 3, 0), withFile(20, 3, 5), false},
 	} {
 		if got := c.later.CanDescendFrom(c.earlier); got != c.want {
-			t.Errorf("after %s, CanFollow = %v, want %v", name, got, c.want)
+			t.Errorf("after %s, CanDescendFrom = %v, want %v", name, got, c.want)
 		}
 	}
 }

@@ -11,12 +11,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-func TestViewReaders(t *testing.T) {
+func TestViewAccessors(t *testing.T) {
 	s, q := newFilledState(t, 5, true)
 	q.apply(t, s, 2, &statepb.Acquire{Steps: []*statepb.Step{{Ino: 3, Want: uint32(queue.PR)}}})
 	v := s.View()
 	if v != s.View() {
-		t.Error("two views of one state")
+		t.Error("View returned a new view although nothing changed")
 	}
 	var names []string
 	for n := range v.ReadDir(2, "file1") {
@@ -29,40 +29,40 @@ func TestViewReaders(t *testing.T) {
 		t.Errorf("entries after file1: %v, want %v", names, want)
 	}
 	for range v.ReadDir(99, "") {
-		t.Error("an entry in nothing")
+		t.Error("ReadDir of a missing directory yielded an entry")
 	}
 	if got := v.Ancestors(nil, 3); !slices.Equal(got, []uint64{1, 2, 3}) {
-		t.Errorf("ancestors %v", got)
+		t.Errorf("Ancestors of node 3 = %v, want [1 2 3]", got)
 	}
 	if got := v.Ancestors([]uint64{7}, 99); !slices.Equal(got, []uint64{7}) {
-		t.Errorf("ancestors of nothing %v", got)
+		t.Errorf("Ancestors of a missing node = %v, want the buffer unchanged", got)
 	}
 	if v.Path(3) != "/dir0/file0" || v.Path(Root) != "/" || v.Path(99) != "" {
-		t.Errorf("paths %q %q %q", v.Path(3), v.Path(Root), v.Path(99))
+		t.Errorf("paths of node 3, the root and a missing node = %q, %q, %q; want /dir0/file0, / and empty", v.Path(3), v.Path(Root), v.Path(99))
 	}
 	if x, ok := v.Session(2); !ok || x.Host != "b" || x.Locks != 1 {
-		t.Errorf("session 2: %+v", x)
+		t.Errorf("Session(2) = %+v, want host b with one lock", x)
 	}
 	if _, ok := v.Session(3); ok {
-		t.Error("a session that is not there")
+		t.Error("Session(3) found a session that does not exist")
 	}
 	if v.HostLock(3, 1) != queue.EX || v.HostLock(3, 2) != queue.None || v.HostWaitSince(3, 2) == 0 || v.HostWaitSince(3, 1) != 0 {
-		t.Error("host locks of 3")
+		t.Error("wrong host locks on node 3, want session 1 holding EX and session 2 waiting")
 	}
 	recalls := slices.Collect(v.Recalls(3, 1))
 	if len(recalls) != 1 || recalls[0].OtherSession != 2 || recalls[0].Wanted != queue.PR || recalls[0].IsTryLock {
-		t.Errorf("recalls %v", recalls)
+		t.Errorf("Recalls = %v, want one for session 2's ordinary PR request", recalls)
 	}
 	for l := range v.HostLocks(3) {
 		if l.Session == 1 && l.Token(v.TokenBase()) != l.GrantSeq<<20 {
-			t.Errorf("token of %+v", l)
+			t.Errorf("Token of %+v is not GrantSeq<<20", l)
 		}
 	}
 	if n, bytes := v.Counts(); n != 7 || bytes != 0 {
-		t.Errorf("%d nodes, %d bytes", n, bytes)
+		t.Errorf("Counts = %d nodes, %d bytes; want 7, 0", n, bytes)
 	}
 	if !v.IsFormatted() || v.Limits() != DefaultLimits() || v.Index() != q.index {
-		t.Error("formatted, limits or index")
+		t.Errorf("IsFormatted, Limits, Index = %v, %+v, %d; want true, the defaults, %d", v.IsFormatted(), v.Limits(), v.Index(), q.index)
 	}
 }
 
@@ -72,7 +72,7 @@ func TestCodes(t *testing.T) {
 			t.Errorf("code %d has no name", c)
 		}
 		if (c.Err() == nil) != (c == OK || c == Waiting) {
-			t.Errorf("%v as an error is %v", c, c.Err())
+			t.Errorf("(%v).Err() = %v, want nil only for OK and Waiting", c, c.Err())
 		}
 	}
 	for k := CommandDone; k < numKinds; k++ {
@@ -85,9 +85,9 @@ func TestCodes(t *testing.T) {
 	}
 }
 
-// TestViewsAreShared reads views concurrently while entries are applied. It is meant for the race
+// TestConcurrentViews reads views concurrently while entries are applied. It is meant for the race
 // detector.
-func TestViewsAreShared(t *testing.T) {
+func TestConcurrentViews(t *testing.T) {
 	s, q := newFilledState(t, 200, true)
 	views := make(chan *View, 4)
 	var readers sync.WaitGroup

@@ -41,11 +41,11 @@ func TestTreeAgreesWithList(t *testing.T) {
 			case !isBalanced(tree):
 				t.Fatal("the tree is out of balance")
 			case tree.Rank(key) != rank || !slices.Equal(slices.Collect(tree.From(key)), list[rank:]):
-				t.Fatalf("wrong entries from %+v on", key)
+				t.Fatalf("Rank or From disagrees with the list for key %+v", key)
 			case !slices.Equal(slices.Collect(tree.Search(q)), want) || !slices.Equal(taken, want):
-				t.Fatalf("wrong entries overlap %+v", key)
+				t.Fatalf("Search or Extract matched the wrong entries for %+v", key)
 			case !slices.Equal(slices.Collect(rest.All), slices.DeleteFunc(slices.Clone(list), q.matches)):
-				t.Fatalf("wrong entries are left beside %+v", key)
+				t.Fatalf("Extract left the wrong entries in the tree for %+v", key)
 			}
 		}
 	})

@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// TestNamesAreLikeSortedMaps fills and empties directories with short and long names, comparing
+// TestNamesMatchSortedMaps fills and empties directories with short and long names, comparing
 // them with maps. Copies must not be affected by later changes.
-func TestNamesAreLikeSortedMaps(t *testing.T) {
+func TestNamesMatchSortedMaps(t *testing.T) {
 	const maxNameLen = 255
 	random := rand.New(rand.NewPCG(1, 2))
 	drawName := func() string {
