@@ -9,13 +9,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Adopt takes over an orphan lock of l's resource. The answer is an event, Granted or Refused;
-// until then the caller must not use l. The lock stays persistent only if flags say so. A keyed
-// lock keeps its token, since its holder has never stopped using it.
+// Adopt makes l the holder of an orphan lock on l's resource. The result arrives as a Granted or
+// Refused event, and the caller must not use l until then. The lock stays persistent only if flags
+// include Persistent. A keyed lock keeps its token, because its holder never stopped using it.
 //
-// An adoption passes no queue, since the requests there may wait for this very lock. The state
-// raises the host locks of its path at once. Until the state has answered, the table grants nothing
-// from that raise, and proposes no other change of these host locks.
+// An adoption bypasses the queues, because the requests in them may be waiting for this very lock.
+// The state raises the host locks on its path immediately. Until the result arrives, the table
+// grants nothing under that raise and proposes no other change to those host locks.
 func (t *Table) Adopt(l *Lock, orphan *state.PersistentLock, flags queue.Flags) {
 	defer t.processChanges()
 	r := t.findResource(l.Ino)
@@ -23,9 +23,11 @@ func (t *Table) Adopt(l *Lock, orphan *state.PersistentLock, flags queue.Flags) 
 		t.emit(Event{Kind: Refused, Lock: l, Reason: reason})
 		return
 	}
+
 	if r.recall.removable {
 		t.proposeRemovable(r, false)
 	}
+
 	l.Flags, l.isPersisting = flags, true
 	g := &unpersistedGrant{lock: l, ino: l.Ino, id: t.nextPersistentID(), mode: orphan.Mode, isAdoption: true}
 	op := &statepb.Adopt{OrphanId: orphan.ID, Mode: uint32(orphan.Mode), Id: g.id, Holder: &statepb.Holder{Pid: l.PID, Uid: l.UID}}
@@ -36,6 +38,7 @@ func (t *Table) Adopt(l *Lock, orphan *state.PersistentLock, flags queue.Flags) 
 		op.Path = append(op.Path, a.ino)
 	}
 	slices.Reverse(op.Path)
+
 	pending := pendingCommand{command: &statepb.Command{Op: &statepb.Command_Adopt{Adopt: op}}, grant: g, changesRecord: true}
 	for a := range r.modesOnPath(orphan.Mode) {
 		a.host.keptMode = a.host.effectiveMode()
@@ -44,20 +47,21 @@ func (t *Table) Adopt(l *Lock, orphan *state.PersistentLock, flags queue.Flags) 
 		t.removeIdle(a)
 		pending.steps = append(pending.steps, commandStep{resource: a})
 	}
+
 	t.adoptionCount++
 	t.propose(pending)
 }
 
-// maxAdoptions limits the adoptions under way, so that resource.adoptions is small.
+// maxAdoptions limits the adoptions in flight, so that resource.adoptions fits in 16 bits.
 const maxAdoptions = 1<<16 - 1
 
-// checkAdoption returns why l cannot adopt a lock of a resource, which may be nil, at the moment,
-// or 0.
+// checkAdoption returns the reason why l cannot adopt a lock on r right now, or 0 if it can. r is
+// nil if the resource does not exist.
 func (t *Table) checkAdoption(l *Lock, r *resource) Reason {
 	if r == nil {
 		return NotFound
 	}
-	t.markDirty(r) // it may be new and stay unused
+	t.markDirty(r) // r may have just been created, and must be cleaned up if unused
 	switch {
 	case t.grantsFrozen:
 		return NoLease
@@ -69,7 +73,7 @@ func (t *Table) checkAdoption(l *Lock, r *resource) Reason {
 	return 0
 }
 
-// finishAdoption grants or refuses an adoption that the state has answered.
+// finishAdoption grants or refuses an adoption, according to the state's result code.
 func (t *Table) finishAdoption(g *unpersistedGrant, steps []commandStep, code state.Code) {
 	l, r := g.lock, steps[0].resource
 	l.isPersisting = false
@@ -78,31 +82,36 @@ func (t *Table) finishAdoption(g *unpersistedGrant, steps []commandStep, code st
 		s.resource.adoptions--
 		t.markDirty(s.resource)
 	}
+
 	if code != state.OK {
 		t.emit(Event{Kind: Refused, Lock: l, Reason: refusalOf(code)})
 		return
 	}
+
 	for a, mode := range r.modesOnPath(g.mode) {
-		a.host.keptMode = queue.Join(a.host.keptMode, mode)    // other adoptions may be under way
-		a.host.raiseMode, a.host.raiseWaiter = queue.None, nil // the state has ended the wait
+		a.host.keptMode = queue.Join(a.host.keptMode, mode)    // other adoptions may be in flight
+		a.host.raiseMode, a.host.raiseWaiter = queue.None, nil // the state cancelled the raise
 		a.host.grantCount++
 	}
-	if g.mode.Writes() { // the raise followed all earlier commands, as RequireLoggedGrant demands
+	// The adoption's raise was logged after all earlier commands, so it satisfies
+	// RequireLoggedGrant.
+	if g.mode.Writes() {
 		r.host.tokenCount, r.host.ignoredRaises = 1, 0
 	}
+
 	if !t.RestoreLock(l, HeldLockHandover{Mode: g.mode, Flags: l.Flags, Since: t.now, Token: cmp.Or(g.token, t.currentToken(r)), PersistentID: g.id}) {
 		panic("table: the host locks do not cover an adopted lock")
 	}
 	if l.Flags&queue.Persistent != 0 {
-		t.proposePersist(l, nil) // its token
+		t.proposePersist(l, nil) // record the token in the state
 	} else {
 		t.EndPersistence(l)
 	}
 	t.announceGrant(l, false)
 }
 
-// refuseAdoptions refuses the adoptions of a session that ends. A lock that was adopted all the
-// same becomes an orphan lock again.
+// refuseAdoptions refuses all adoptions in flight when the session ends. If the state has applied
+// one anyway, that lock becomes an orphan again.
 func (t *Table) refuseAdoptions() {
 	for _, pending := range t.pendingCommands {
 		if g := pending.grant; g != nil && g.isAdoption {

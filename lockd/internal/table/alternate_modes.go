@@ -2,16 +2,16 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// AltPR and AltCW request another mode if the one wanted is not available at once. That depends on
-// other hosts, too. So a request with alternates tries each mode in turn, and then waits for the
-// first one unless it is a try itself.
+// The AltPR and AltCW flags ask for a fallback mode if the requested mode is not immediately
+// available. Availability also depends on other hosts, so such a request makes one try-lock attempt
+// per mode. If all fail, it waits for the original mode, unless the request is itself a try-lock.
 
-// waitAfterAlternates, in waitState.alternates, means that the request waits for its own mode after
-// all alternates.
+// waitAfterAlternates is set in waitState.alternates if the request should wait for its original
+// mode once all alternate modes have failed.
 const waitAfterAlternates queue.Flags = 1 << 15
 
-// tryNextAlternate tries the next alternate mode of a request whose attempt failed, and reports
-// whether there was one.
+// tryNextAlternate retries a request whose attempt failed, using its next alternate mode. It
+// returns false if no mode is left.
 func (t *Table) tryNextAlternate(l *Lock) bool {
 	var mode queue.Mode
 	last := false
@@ -25,9 +25,11 @@ func (t *Table) tryNextAlternate(l *Lock) bool {
 	default:
 		return false
 	}
+
 	if !last && (mode == l.waiting.mainMode || !mode.Covers(l.Mode)) {
 		return t.tryNextAlternate(l)
 	}
+
 	was, own := l.waiting, l.copyOwn()
 	t.withdrawRequest(l)
 	l.waiting = &waitState{rank: was.rank, isConversion: was.isConversion, mainMode: was.mainMode, alternates: was.alternates}

@@ -5,8 +5,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// ApplyChange processes one change of the state, in order, also one of another session. The caller
-// applies all changes of an entry before it takes the output.
+// ApplyChange processes one change of the replicated state. The caller must pass every change in
+// log order, including those of other sessions, and must apply all changes of an entry before it
+// calls TakeOutput.
 func (t *Table) ApplyChange(c state.Change) {
 	switch c.Kind {
 	case state.NodeRemoved:
@@ -19,6 +20,7 @@ func (t *Table) ApplyChange(c state.Change) {
 			t.applyEphemeral(c.Ino)
 		}
 	}
+
 	if t.session == 0 {
 		return
 	}
@@ -33,6 +35,7 @@ func (t *Table) ApplyChange(c state.Change) {
 		}
 		return
 	}
+
 	switch c.Kind {
 	case state.CommandDone:
 		t.applyResult(c)
@@ -67,19 +70,22 @@ func (t *Table) applyHostGranted(c state.Change) {
 	if r == nil {
 		return
 	}
+
 	isNewTurn := r.recall.mode != queue.None && !r.overtakesRecall(c.Mode)
 	r.host.mode = c.Mode
 	r.host.recordRaise(c.GrantSeq)
-	t.removeIdle(r) // its idle time begins again
+	t.removeIdle(r) // restart its idle time
 	if r.host.pendingRaises == 0 && c.Mode.Covers(r.host.raiseMode) {
 		r.host.raiseMode, r.host.raiseWaiter = queue.None, nil
 	}
+
 	if c.Mode != queue.NL {
 		if !r.recall.usedElsewhere && r.recall.bounces > 0 {
 			r.recall.bounces--
 		}
 		r.recall.usedElsewhere = false
 	}
+
 	if isNewTurn {
 		t.startCohort(r)
 	}
@@ -87,7 +93,8 @@ func (t *Table) applyHostGranted(c state.Change) {
 	t.markDirty(r)
 }
 
-// applyHostRefused refuses a try that waited in the state for the answer to its recall.
+// applyHostRefused refuses the try-locks that were waiting to learn whether another host is using
+// the resource.
 func (t *Table) applyHostRefused(c state.Change) {
 	r := t.resources[c.Ino]
 	if r == nil || r.host.pendingRaises > 0 || r.host.raiseMode == queue.None {
@@ -97,6 +104,7 @@ func (t *Table) applyHostRefused(c state.Change) {
 		t.refuseQueriedTryLocks(r)
 		return
 	}
+
 	l := r.host.raiseWaiter
 	r.host.raiseMode, r.host.raiseWaiter = queue.None, nil
 	if l != nil {
@@ -105,14 +113,14 @@ func (t *Table) applyHostRefused(c state.Change) {
 	t.markDirty(r)
 }
 
-// applyEphemeral updates a directory after a change of its attribute.
+// applyEphemeral updates a directory's resource after its ephemeral attribute has changed.
 func (t *Table) applyEphemeral(ino uint64) {
 	r := t.resources[ino]
 	if r == nil {
 		return
 	}
 	r.ephemeral = t.cfg.Tree.Ephemeral(ino)
-	// a lock that is in use is looked at when it is released
+	// Only idle children need a recheck. Those in use are checked when they are released.
 	for c := t.idle.First(); c != nil && r.ephemeral; c = c.idleLinks.Next() {
 		if c.parent == r {
 			t.markDirty(c)

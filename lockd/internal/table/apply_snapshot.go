@@ -7,9 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// RestoreView replaces the effect of missed changes by a whole state. The host needs it when it was
-// so far behind that it received a snapshot. The answers to its pending commands are lost, but
-// their effect is in the state. Config.Tree must answer by the new view already.
+// RestoreView resynchronizes the table with a complete state, after the host fell so far behind
+// that it received a snapshot instead of the individual changes. The results of its pending
+// commands are lost, but their effects are visible in v. Config.Tree must already reflect v.
 func (t *Table) RestoreView(v *state.View) {
 	session, ok := v.Session(t.session)
 	if !ok {
@@ -18,6 +18,8 @@ func (t *Table) RestoreView(v *state.View) {
 		t.processChanges()
 		return
 	}
+
+	// Forget what the table knew about its host locks, and reload them from the view.
 	grants := t.dropAppliedCommands(session.Seq)
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		r.host.mode = queue.None
@@ -34,18 +36,23 @@ func (t *Table) RestoreView(v *state.View) {
 			t.restoreHostLock(h)
 		}
 	}
-	for _, pending := range t.pendingCommands { // the view still has the waits that these withdraw
+	// The view still contains the raises that pending Cancel commands are about to withdraw.
+	for _, pending := range t.pendingCommands {
 		if r := t.resources[pending.command.GetCancel().GetIno()]; r != nil && r.host.pendingRaises == 0 {
 			r.host.raiseMode = queue.None
 		}
 	}
+
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		for c := range v.Recalls(r.ino, t.session) {
 			t.applyRecall(c)
 		}
 	}
+
 	t.rebuildTree()
 	t.processChanges()
+
+	// Complete the persistent grants and adoptions whose results were missed.
 	for _, pending := range grants {
 		for _, s := range pending.steps {
 			s.resource.host.pendingLowers--
@@ -55,8 +62,9 @@ func (t *Table) RestoreView(v *state.View) {
 	}
 }
 
-// dropAppliedCommands drops the pending commands that the state has applied. It returns those for which a
-// grant waits, with their steps still counted.
+// dropAppliedCommands removes the pending commands up to sequence number seq, which the state has
+// already applied. It returns those that a persistent grant is waiting for; the caller must still
+// subtract their steps from pendingLowers.
 func (t *Table) dropAppliedCommands(seq uint64) (grants []pendingCommand) {
 	for len(t.pendingCommands) > 0 && t.pendingCommands[0].command.Seq != 0 && t.pendingCommands[0].command.Seq <= seq {
 		pending := t.pendingCommands[0]
@@ -65,6 +73,7 @@ func (t *Table) dropAppliedCommands(seq uint64) (grants []pendingCommand) {
 			grants = append(grants, pending)
 			continue
 		}
+
 		for _, s := range pending.steps {
 			if s.isNullRequest {
 				s.resource.host.nullRequested = false
@@ -83,13 +92,14 @@ func (t *Table) dropAppliedCommands(seq uint64) (grants []pendingCommand) {
 	return grants
 }
 
-// rebuildTree brings the tree of resources in line with the state: first it moves nodes, then it
-// removes missing ones from the leaves up.
+// rebuildTree updates the tree of resources to match the state. It first moves resources to their
+// current parents, and then removes the deleted ones from the leaves up.
 func (t *Table) rebuildTree() {
 	var known, missing []*resource
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		known = append(known, r)
 	}
+
 	for _, r := range known {
 		var oldParent uint64
 		if r.parent != nil {
@@ -109,6 +119,7 @@ func (t *Table) rebuildTree() {
 		}
 		r.ephemeral = ok && t.cfg.Tree.Ephemeral(r.ino)
 	}
+
 	slices.SortStableFunc(missing, func(a, b *resource) int { return b.depth() - a.depth() })
 	for _, r := range missing {
 		if !r.isRemoved {
@@ -117,7 +128,7 @@ func (t *Table) rebuildTree() {
 	}
 }
 
-// restoreHostLock takes over a host lock of this session from the restored state.
+// restoreHostLock copies one of this session's host locks from the state into the table.
 func (t *Table) restoreHostLock(h state.HostLock) {
 	r := t.findResource(h.Ino)
 	if r == nil {
@@ -127,7 +138,7 @@ func (t *Table) restoreHostLock(h state.HostLock) {
 	r.recall.removable = r.recall.removable || h.Removable
 	if h.GrantSeq != r.host.grantSeq {
 		r.host.recordRaise(h.GrantSeq)
-		t.removeIdle(r) // its idle time begins again
+		t.removeIdle(r) // restart its idle time
 		if h.Mode != queue.None {
 			t.noteNeed(r, h.Mode, t.now)
 		}

@@ -8,12 +8,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file emits the blocking notices (VMS: blocking ASTs): the events that tell a lock which
-// request it blocks.
+// This file emits blocking notices (blocking ASTs in VMS): events that tell a lock which request it
+// is blocking.
 
-// maxRenotifiedBlockers limits repeated notices. If at most so many locks block a request, they get a
-// notice for every such request. If more locks do, they get one only for the first request in each
-// mode.
+// maxRenotifiedBlockers limits repeated blocking notices. If no more than this many locks block a
+// request, they are notified of every such request. Otherwise they are notified only of the first
+// request in each mode.
 const maxRenotifiedBlockers = 64
 
 // notifyBlockers notifies the locks that block l at r.
@@ -26,10 +26,11 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 	if isFirst && t.notices.deferIfMany(r.noticeCandidateCount(mode), noticeCause{top: r, wanted: mode}, Requester{}) {
 		return
 	}
+
 	for b := range r.q.Blockers(l) {
 		switch {
 		case b.Waiting:
-			return // only waiters follow
+			return // all remaining blockers are waiters
 		case b.Intent && !isFirst && r.intentCount() > maxRenotifiedBlockers:
 		case b.Intent:
 			for o := range r.intentHolders(math.MaxInt) {
@@ -43,7 +44,8 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 	}
 }
 
-// noticeCandidateCount returns the number of locks among which the blockers of a request for a mode are.
+// noticeCandidateCount returns how many locks must be visited to find those that block a request
+// for mode at r.
 func (r *resource) noticeCandidateCount(mode queue.Mode) int {
 	looks := r.q.ConflictCount(mode)
 	if r.q.IntentCount(queue.CW) > 0 && !queue.Compatible(queue.CW, mode) {
@@ -52,9 +54,9 @@ func (r *resource) noticeCandidateCount(mode queue.Mode) int {
 	return looks
 }
 
-// notifyOfRecall notifies the locks that block a request of another host. There may be many below a
-// directory. They get a notice only for the first request in each mode, not for those that wait
-// behind it.
+// notifyOfRecall notifies the locks that block another host's request at r. A directory may have
+// many locks below it, so those are notified only of the first request in each mode, not of the
+// requests queued behind it.
 func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
 	isFirst := r.recall.details != nil && !r.recall.details.notifiedModes[wanted]
 	if isFirst {
@@ -63,11 +65,13 @@ func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
 			return
 		}
 	}
+
 	if isFirst || r.q.ConflictCount(wanted) <= maxRenotifiedBlockers {
 		for l := range r.q.ConflictingHolders(wanted) {
 			t.emit(Event{Kind: Blocking, Lock: l, Mode: wanted, Requester: by, Ino: r.ino})
 		}
 	}
+
 	if !isFirst && (r.recall.details != nil || r.intentCount() > maxRenotifiedBlockers) {
 		return
 	}
@@ -84,21 +88,22 @@ func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
 	}
 }
 
-// NotifyBlocking repeats the notices that l had at its grant, for a process that takes the lock
-// over.
+// NotifyBlocking emits the Blocking events that l would get if it were granted now. It is used when
+// another process takes over the lock.
 func (t *Table) NotifyBlocking(l *Lock) { t.notifyFirstBlocked(l) }
 
-// NotifyOfReportedWaits notifies a lock of the waits on other hosts that were reported before its
-// grant. A recall names only the first request. The caller lets some time pass after the grant,
-// since the report of a wait that has ended is withdrawn a moment later.
+// NotifyOfReportedWaits notifies l of the requests on other hosts that it blocks and that were
+// reported before it was granted. A recall alone identifies only the first of them. The caller
+// should wait a little after the grant, because the report of a finished wait is withdrawn with a
+// short delay.
 func (t *Table) NotifyOfReportedWaits(l *Lock, v *state.View) {
 	for mode, w := range t.ReportedWaitsBlockedBy(l, v) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: mode, Requester: Requester{Session: w.Session, PID: w.PID, Comm: w.Comm}, Ino: w.WaitsAt})
 	}
 }
 
-// ReportedWaitsBlockedBy returns waits on other hosts that l blocks, at its resource or above: one
-// for each resource and mode, with that mode.
+// ReportedWaitsBlockedBy yields reports of requests on other hosts that l blocks, at its resource
+// or at an ancestor. It yields one report per resource and requested mode, along with that mode.
 func (t *Table) ReportedWaitsBlockedBy(l *Lock, v *state.View) iter.Seq2[queue.Mode, *state.Report] {
 	return func(yield func(queue.Mode, *state.Report) bool) {
 		for r, held := l.resource, l.Mode; r != nil && held > queue.NL; r, held = r.parent, l.Mode.Intent() {
@@ -111,8 +116,9 @@ func (t *Table) ReportedWaitsBlockedBy(l *Lock, v *state.View) iter.Seq2[queue.M
 	}
 }
 
-// notifyFirstBlocked notifies a lock that was just granted of the requests that it blocks at each
-// resource: the one of the recall, and the first local one in each mode.
+// notifyFirstBlocked notifies a newly granted lock of the requests that it blocks. For each
+// resource on its path, these are the remote request behind the recall, if any, and the first local
+// request in each mode.
 func (t *Table) notifyFirstBlocked(l *Lock) {
 	if w := l.resource; w.recall.mode != queue.None && !queue.Compatible(l.Mode, w.recall.mode) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.recall.mode, Requester: w.recall.details.requester, Ino: w.ino})
@@ -123,8 +129,8 @@ func (t *Table) notifyFirstBlocked(l *Lock) {
 	t.notifyFirstBlockedAbove(l)
 }
 
-// notifyFirstBlockedAbove does so for the ancestors of the lock's resource, where its intents
-// block.
+// notifyFirstBlockedAbove notifies l of the requests that its intents block at the ancestors of its
+// resource: the remote request behind each recall, and the first local request in each mode.
 func (t *Table) notifyFirstBlockedAbove(l *Lock) {
 	intent := l.Mode.Intent()
 	if intent == queue.None {
@@ -140,7 +146,7 @@ func (t *Table) notifyFirstBlockedAbove(l *Lock) {
 	}
 }
 
-// notifyOfEachMode notifies l of the requests that it blocks at r, the first one in each mode.
+// notifyOfEachMode sends l a Blocking event for each request in blocked, all of which wait at r.
 func (t *Table) notifyOfEachMode(l *Lock, r *resource, blocked []*Lock) {
 	for _, w := range blocked {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.modeAt(r), Waiter: w, Ino: r.ino})
@@ -165,7 +171,7 @@ func (t *Table) notifyMovedLocks(move state.Change) {
 	}
 }
 
-// IsBlocking reports whether l blocks a request of this host or of another.
+// IsBlocking reports whether l blocks any request, local or remote.
 func (t *Table) IsBlocking(l *Lock) bool {
 	if l.resource == nil || l.Mode == queue.None {
 		return false

@@ -6,33 +6,34 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// cacheUsage says for each mode when and how often the processes of this host have used a resource in
-// it, as a lock or as an intent. It decides how long that mode stays cached, see unused_modes.go.
+// cacheUsage records, for each mode, how recently and how often local processes have used a
+// resource, either as a lock or as an intent. It determines how long that mode stays cached; see
+// unused_modes.go.
 //
-// A resource stays in the idle list without a host lock until Config.IdleTimeout, so its usage also
-// grows by uses that are seconds apart.
+// A resource stays in the idle list until Config.IdleTimeout even after its host lock is released,
+// so uses that are seconds apart still add up.
 type cacheUsage [queue.EX]modeUsage
 
-// modeUsage is the usage of one mode; 0: none. It is packed, since each resource has six. Its time
-// is in ms and wraps after three days. So a very old use can look recent for some seconds, which
-// only delays a release.
+// modeUsage packs the use count, flags and time of last use of one mode into 32 bits, because every
+// resource stores six of them. Zero means never used. The time is in milliseconds and wraps after
+// three days, so a very old use can look recent for a few seconds, which only delays a release.
 type modeUsage uint32
 
 const (
-	// uses are counted up to this number; two may still be the work of one script
+	// The use count saturates here. Two uses may still come from a single run of a script.
 	frequentUseCount modeUsage = 3
-	useCountMask     modeUsage = 3 // the bits of that count
+	useCountMask     modeUsage = 3 // the bits that hold the use count
 	valueWritten     modeUsage = 4 // a process has committed a value under a lock in this mode
-	hasTimeBit       modeUsage = 8 // the bits from timeShift on have the time of the last use
+	hasTimeBit       modeUsage = 8 // the bits from timeShift up hold the time of the last use
 	timeShift                  = 4
 )
 
-// packTime returns a time as in modeUsage.
+// packTime converts a time in nanoseconds to the time bits of a modeUsage.
 func packTime(ns int64) modeUsage {
 	return modeUsage(ns/int64(time.Millisecond))<<timeShift | hasTimeBit
 }
 
-// age returns the time since the last use. It is longer than any timeout if there was none.
+// age returns the time since the last use, or a duration longer than any timeout if there was none.
 func (m modeUsage) age(now int64) time.Duration {
 	if m&hasTimeBit == 0 {
 		return 1 << 62
@@ -54,7 +55,7 @@ func (u *cacheUsage) age(now int64) time.Duration {
 	return age
 }
 
-// count returns the number of uses that are counted for a mode and those after it.
+// count returns the total use count of the modes from the given one up to EX.
 func (u *cacheUsage) count(from queue.Mode) (n int) {
 	for mode := from; mode <= queue.EX; mode++ {
 		n += int(*u.forMode(mode) & useCountMask)
@@ -62,14 +63,14 @@ func (u *cacheUsage) count(from queue.Mode) (n int) {
 	return n
 }
 
-// isWrittenOnce reports whether the only use above NL has committed a value. The next process that
-// wants such a resource is likely on another host.
+// isWrittenOnce reports whether the resource was used exactly once in a mode above NL, and that use
+// committed a value. The next process to want such a resource is probably on another host.
 func (u *cacheUsage) isWrittenOnce() bool {
 	return (*u.forMode(queue.PW)|*u.forMode(queue.EX))&valueWritten != 0 && u.count(queue.CR) == 1
 }
 
-// noteNeed records that a mode of r was needed from the time since until now. The count of its uses
-// begins again after a pause of Config.IdleTimeout.
+// noteNeed records that r was needed in mode during the interval from since until now. The mode's
+// use count is reset if it had been unused for Config.IdleTimeout before that.
 func (t *Table) noteNeed(r *resource, mode queue.Mode, since int64) {
 	m := r.usage.forMode(mode)
 	if m.age(t.now)-time.Duration(t.now-since) >= t.cfg.IdleTimeout {
@@ -78,7 +79,7 @@ func (t *Table) noteNeed(r *resource, mode queue.Mode, since int64) {
 	*m = packTime(t.now) | *m&(useCountMask|valueWritten)
 }
 
-// countUse records the end of a lock or intent that was granted at the time since.
+// countUse records the release of a lock or intent that had been held from the time since.
 func (t *Table) countUse(r *resource, mode queue.Mode, since int64) {
 	t.noteNeed(r, mode, since)
 	if m := r.usage.forMode(mode); !m.isFrequent() {
@@ -90,15 +91,15 @@ func (t *Table) countUse(r *resource, mode queue.Mode, since int64) {
 func (t *Table) applyOwnCommit(ino uint64) {
 	for l := range t.ConflictingLocks(ino, queue.PR) {
 		if l.Mode.Writes() {
-			t.noteNeed(l.resource, l.Mode, l.Since) // else the release could begin a new count
+			t.noteNeed(l.resource, l.Mode, l.Since) // otherwise the release could reset the usage
 			*l.resource.usage.forMode(l.Mode) |= valueWritten
 		}
-		break // a writer has only readers in CR beside it
+		break // only CR readers can coexist with a writer
 	}
 }
 
-// applyGrantElsewhere records that another host was granted a node. The uses of the modes that
-// conflict with that grant are counted anew.
+// applyGrantElsewhere records that another host was granted a lock on ino, and resets the use
+// counts of the modes that conflict with that grant.
 func (t *Table) applyGrantElsewhere(ino uint64, granted queue.Mode) {
 	r := t.resources[ino]
 	if r == nil {

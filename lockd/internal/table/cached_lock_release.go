@@ -9,30 +9,35 @@ import (
 // This file decides when the host gives up a host lock that it has cached: when another host
 // recalls it, when it is not worth caching, and when it has been idle for too long.
 
-// shouldLower reports whether the host lock is to be lowered to the mode in use.
+// shouldLower reports whether the host lock, currently in mode has, should be lowered to use, the
+// mode that local locks need, to make way for another host. If waiting is true, next is the local
+// request that will be served next.
 func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*Lock], waiting bool) bool {
 	if use == has {
 		return false
 	}
+
 	wouldUnblock := func(wanted queue.Mode) bool {
 		return !queue.Compatible(has, wanted) && queue.Compatible(use, wanted)
 	}
-	// The host lock is not lowered for a try while a local conversion waits for it. The same
-	// command would request the mode again and get it, since conversions go first. If the try is
-	// behind another request, that would repeat for ever. Instead, the next Tick answers the try
-	// that the lock is in use.
+
+	// Do not lower the host lock for a remote try-lock while a local conversion is waiting for it.
+	// The same command would request the mode again and get it, because conversions go first. If
+	// the try-lock is queued behind another request, that would repeat forever. Instead, the next
+	// Tick responds that the lock is in use.
 	converts := waiting && next.Convert && has.Covers(next.Wanted)
 	for _, try := range r.recall.tryLocks() {
 		if use == queue.None || wouldUnblock(try.wanted) && !converts { // even NL blocks a removal
 			return true
 		}
 	}
+
 	if r.recall.mode == queue.None || queue.Compatible(has, r.recall.mode) {
 		return false
 	}
 	if !wouldUnblock(r.recall.mode) {
-		// The unused mode may still block a conversion of another host, which brings no recall of
-		// its own.
+		// The unused mode may still block another host's conversion, which does not trigger a
+		// recall of its own.
 		return r.recall.cohortEnded && (!waiting || !has.Covers(next.Wanted))
 	}
 	// While the cohort lasts, a request that waits only for a local lock goes ahead of the recall.
@@ -40,17 +45,18 @@ func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*
 	return !cohort
 }
 
-// cacheOrRelease caches the host lock of an unused resource or gives it back, and removes a
-// resource without one.
+// cacheOrRelease decides what happens to a resource that no process is using: its host lock either
+// stays cached or is released. A resource with no host lock and no usage history is removed.
 func (t *Table) cacheOrRelease(r *resource) {
-	// An unanswered raise may stop at an ancestor, and then leaves the host lock that it was to
-	// replace.
+	// A raise in flight may stop at an ancestor, which leaves this resource's old host lock in
+	// place. The resource is therefore not idle until the result arrives.
 	if !r.q.Empty() || r.host.raiseMode != queue.None || r.host.pendingRaises > 0 || r.pins > 0 {
 		t.removeIdle(r)
 		return
 	}
+
 	has := r.host.effectiveMode()
-	// without a grant so far, a process is about to take it
+	// If nothing has been granted under the host lock yet, a process is about to take it.
 	if has != queue.None && t.isUncacheable(r) && r.host.grantCount > 0 {
 		t.proposeLower(r, queue.None)
 		has = queue.None
@@ -59,6 +65,7 @@ func (t *Table) cacheOrRelease(r *resource) {
 		t.addIdle(r)
 		return
 	}
+
 	t.removeIdle(r)
 	if r.host.pendingLowers == 0 && r.host.mode == queue.None && r.firstChild == nil && r.lockCount == 0 {
 		p := r.parent
@@ -94,12 +101,11 @@ func (t *Table) removeIdle(r *resource) {
 	t.idleCount--
 }
 
-// minReleaseBatch is the least number of idle locks that are released at once, if so many are
-// due. More are released in parts: a log that has to release a hundred thousand locks at once has
-// no room for renewals.
+// minReleaseBatch is the minimum size of a batch of idle locks to release. Releases are batched
+// because a hundred thousand of them in the log at once would delay session renewals.
 const minReleaseBatch = 256
 
-// ReleaseIdle makes the next Ticks release all locks that are idle at this time.
+// ReleaseIdle makes the following Ticks release all host locks that are currently idle.
 func (t *Table) ReleaseIdle() { t.releaseIdleBefore = t.now + int64(time.Millisecond) }
 
 // NeedsTick reports whether host locks may have to be released or lowered within
@@ -108,8 +114,9 @@ func (t *Table) NeedsTick() bool {
 	return t.session != 0 && (t.isLoweringDueSoon() || t.idle.First() != nil && t.isIdleExpired(t.idle.First()))
 }
 
-// releaseExpiredIdle releases a part of the idle locks that are too many or idle for too long. It
-// releases none while the commands of the last part have no answer. See NeedsTick.
+// releaseExpiredIdle releases one batch of the idle host locks that exceed Config.MaxIdle or have
+// timed out. It does nothing while a batch's worth of commands is still pending. NeedsTick reports
+// whether more remain.
 func (t *Table) releaseExpiredIdle() {
 	room := max(minReleaseBatch, (t.idleCount-t.cfg.MaxIdle)/minReleaseBatch)
 	if len(t.pendingCommands) >= room {
@@ -126,7 +133,7 @@ func (t *Table) releaseExpiredIdle() {
 	}
 }
 
-// isIdleExpired reports whether r, the first of the idle list, is to be released.
+// isIdleExpired reports whether r, the least recently used idle resource, is due for release.
 func (t *Table) isIdleExpired(r *resource) bool {
 	age := r.usage.age(t.now)
 	return t.idleCount > t.cfg.MaxIdle || age >= t.cfg.IdleTimeout || t.now-int64(age) < t.releaseIdleBefore

@@ -32,7 +32,8 @@ func (t *Table) Check() error {
 	return nil
 }
 
-// checker computes from the locks what the resources and the table should contain.
+// checker recomputes the table's counters and indexes from its locks, to compare them with the
+// stored ones.
 type checker struct {
 	t           *Table
 	seen, waits quota.Counter
@@ -41,7 +42,8 @@ type checker struct {
 	recalls     int
 	ownRefs     map[*Lock]int
 	intents     map[*resource]*[2]int
-	// unanswered commands that lower the host lock, and those of them that raise it
+	// per resource: the number of pending commands that lower the host lock, and how many of those
+	// are raises
 	pendingSteps map[*resource][2]uint32
 	err          error
 }
@@ -52,7 +54,7 @@ func (c *checker) require(ok bool, format string, args ...any) {
 	}
 }
 
-// checkLocks visits each lock once.
+// checkLocks checks and counts every held or waiting lock, and then checks the indexes over them.
 func (c *checker) checkLocks() {
 	for r := c.t.allResources.First(); r != nil; r = r.links.Next() {
 		for e := range r.q.All() {
@@ -63,6 +65,7 @@ func (c *checker) checkLocks() {
 			}
 		}
 	}
+
 	c.require(c.t.waitingLocks.IsIntact(waitLinks), "the list of waiting locks is broken")
 	waitIntents := make(map[*resource][2]int)
 	for l := c.t.waitingLocks.First(); l != nil; l = l.waiting.links.Next() {
@@ -88,14 +91,15 @@ func (c *checker) checkLocks() {
 		}
 		countWaitIntents(waitIntents, l, 1)
 	}
+
 	c.require(maps.Equal(c.t.waitIntents, waitIntents), "the counts of the intents of waiting locks are wrong")
 	c.checkWriteCounts()
 	c.checkIntentHolders()
 	c.checkProcessIndexes()
 }
 
-// checkIntentHolders checks that the short walk to the holders of intents finds the same locks as
-// the whole one.
+// checkIntentHolders checks that intentHolders, which stops early, finds as many locks as a full
+// walk of the subtree.
 func (c *checker) checkIntentHolders() {
 	for r := c.t.allResources.First(); r != nil; r = r.links.Next() {
 		missed := 0
@@ -111,7 +115,8 @@ func (c *checker) checkIntentHolders() {
 	}
 }
 
-// checkProcessIndexes checks that the tallies hold granted locks, and count exactly their intents.
+// checkProcessIndexes checks that the per-process indexes contain only held locks, and that their
+// intent counts match those locks.
 func (c *checker) checkProcessIndexes() {
 	want, sizes := make(map[*resource]intentCounts), make(map[*ProcessIndex]int)
 	for l, place := range c.t.indexPositions {
@@ -139,8 +144,8 @@ func (c *checker) checkProcessIndexes() {
 	}
 }
 
-// checkWriteCounts checks that each lock held in CW, PW or EX is counted. More may be counted, see
-// RequireLoggedGrant.
+// checkWriteCounts checks that every lock held in CW, PW or EX is included in the write counts. The
+// counts may be higher; see RequireLoggedGrant.
 func (c *checker) checkWriteCounts() {
 	w := c.t.cfg.WriteCounts
 	if w == nil {
@@ -158,7 +163,7 @@ func (c *checker) checkWriteCounts() {
 	}
 }
 
-// countLock counts a lock and its intents.
+// countLock checks one lock's invariants and adds the lock and its intents to the expected totals.
 func (c *checker) countLock(l *Lock) {
 	c.seen.Add(l.UID, 1)
 	c.require(l.resource != nil && !l.resource.isRemoved && l.resource.ino == l.Ino, "inode %d: a lock belongs to a removed resource", l.Ino)
@@ -183,7 +188,7 @@ func (c *checker) countLock(l *Lock) {
 	}
 }
 
-// countPendingSteps counts the steps of unanswered commands.
+// countPendingSteps counts, per resource, the lowers and raises in pending commands.
 func (c *checker) countPendingSteps() {
 	for _, f := range c.t.pendingCommands {
 		for _, s := range f.steps {
@@ -205,13 +210,15 @@ func (c *checker) countPendingSteps() {
 	}
 }
 
-// checkResource checks one resource.
+// checkResource checks r's queue, host lock and recall state against each other and against the
+// expected counts.
 func (c *checker) checkResource(r *resource) {
 	t := c.t
 	if err := r.q.Check(); err != nil {
 		c.require(false, "inode %d: %w", r.ino, err)
 		return
 	}
+
 	c.require(t.resources[r.ino] == r && !r.isRemoved, "inode %d is not in the map", r.ino)
 	c.require(r.q.Ceiling() == t.ceilingOf(r), "inode %d: ceiling is %v, want %v", r.ino, r.q.Ceiling(), t.ceilingOf(r))
 	c.require(r.q.WaiterCount() == 0 || r.q.YieldedMode() == r.recall.dueMode(),
@@ -220,6 +227,7 @@ func (c *checker) checkResource(r *resource) {
 	c.require(r.host.effectiveMode().Covers(use),
 		"inode %d: %v is granted to local locks, but the host has %v (%v before pending commands)",
 		r.ino, use, r.host.effectiveMode(), r.host.mode)
+
 	var n [2]int
 	if p := c.intents[r]; p != nil {
 		n = *p
@@ -228,11 +236,13 @@ func (c *checker) checkResource(r *resource) {
 	c.require(got == n, "inode %d: %v intents counted, but %v held", r.ino, got, n)
 	c.require(r.host.inUnusedModes || !r.hasUnusedMode(),
 		"inode %d: the host has %v, %v is in use, and nothing would lower the host lock", r.ino, r.host.effectiveMode(), use)
+
 	low := c.pendingSteps[r]
 	c.require(r.host.pendingLowers == low[0] && r.host.pendingRaises == low[1],
 		"inode %d: %d pending lowers and %d pending raises counted, want %v", r.ino, r.host.pendingLowers, r.host.pendingRaises, low)
 	c.require(r.host.raiseMode != queue.None || r.host.raiseWaiter == nil, "inode %d: a lock waits for a raise that does not exist", r.ino)
 	c.require(r.isDeferred == slices.Contains(t.deferredQueues, r), "inode %d: isDeferred is %v, unlike the list", r.ino, r.isDeferred)
+
 	if r.isIdle {
 		c.idles++
 		c.require(r.q.Empty(), "inode %d: in the idle list, but in use", r.ino)
@@ -242,6 +252,7 @@ func (c *checker) checkResource(r *resource) {
 		c.require(r.recall.isListed && r.host.mode != queue.None, "inode %d: recalled, but the host lock is %v, in the list: %v", r.ino,
 			r.host.mode, r.recall.isListed)
 	}
+
 	var last queue.Entry[*Lock]
 	for e := range r.q.WaitingEntries() {
 		before := last.Holder == nil || last.Convert && !e.Convert ||
@@ -249,6 +260,7 @@ func (c *checker) checkResource(r *resource) {
 		c.require(before, "inode %d: requests for %v and %v wait in this order, but the second has the lower place", r.ino, last.Wanted, e.Wanted)
 		last = e
 	}
+
 	c.require((r.recall.details != nil) == (r.recall.mode != queue.None || len(r.recall.tryLocks()) > 0),
 		"inode %d: recalled for %v, with details %v", r.ino, r.recall.mode, r.recall.details)
 	c.checkHead(r)
@@ -271,7 +283,7 @@ func (c *checker) checkHead(r *resource) {
 	}
 }
 
-// checkTotals compares the table's counters.
+// checkTotals compares the table-wide counters with the recomputed ones.
 func (c *checker) checkTotals() {
 	t := c.t
 	for _, x := range []struct {

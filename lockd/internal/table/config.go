@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// Tree answers questions about the tree as of the last change applied. The caller answers them from
-// the state's view.
+// Tree gives the table access to the file tree as of the last applied change. The caller implements
+// it on top of the state's view.
 type Tree interface {
 	// Parent returns the directory of a node: 0 for the root and for an unlinked file. ok is false
 	// if there is no such node.
@@ -17,39 +17,40 @@ type Tree interface {
 	// Ephemeral reports whether the files in a directory are removed with their last lock. It is
 	// false for a file.
 	Ephemeral(ino uint64) bool
-	// HasAskInUse reports whether the format level of the state has the command AskInUse.
+	// HasAskInUse reports whether the cluster's format level supports the AskInUse command.
 	HasAskInUse() bool
 }
 
-// Config holds the limits of a table. The zero value of each field but Tree means its default.
+// Config holds a table's limits and timeouts. Tree is required; for every other field, zero selects
+// the default.
 type Config struct {
 	Tree           Tree
-	WriteCounts    *WriteCounts // kept up to date by the table; nil: not kept
+	WriteCounts    *WriteCounts // updated by the table; may be nil
 	MaxLocks       int          // locks held and waiting; default 1<<20
 	MaxWaiters     int          // locks waiting; default 1<<16
-	MaxUserLocks   int          // MaxLocks for each user but root; default none
-	MaxUserWaiters int          // MaxWaiters for each user but root; default none
-	// waiting requests that pass in one part, see deferred_grants.go; default 255
+	MaxUserLocks   int          // MaxLocks per user, except root; default unlimited
+	MaxUserWaiters int          // MaxWaiters per user, except root; default unlimited
+	// waiting requests granted per batch (see deferred_grants.go); default 255
 	MaxGrants  uint8
-	CohortSize int           // local grants after a recall; default 4, negative: none
-	CohortTime time.Duration // time for these grants; default 50 ms
+	CohortSize int           // local grants allowed after a recall; default 4, negative for none
+	CohortTime time.Duration // time limit for those grants; default 50 ms
 	MaxIdle    int           // cached locks; default 10,000
-	// time for which an unused mode stays cached, see unused_modes.go; default 10 s
+	// how long a frequently used mode stays cached (see unused_modes.go); default 10 s
 	IdleTimeout time.Duration
-	// the same for one that was rarely used; default 1 s
+	// how long a rarely used mode stays cached; default 1 s
 	ShortIdleTimeout time.Duration
-	// the longest such time for PW and EX; default 3 s
+	// upper limit on how long an unused PW or EX stays cached; default 3 s
 	UnusedWriteTimeout time.Duration
-	// time for which a try waits for the answer to a recall; default 1 s
+	// how long a try-lock waits for other hosts to respond to its recall; default 1 s
 	TryLockTimeout time.Duration
 }
 
-// LockLimit returns the limit of locks, held and waiting.
+// LockLimit returns the limit on held and waiting locks combined.
 func (c *Config) LockLimit() quota.Limit {
 	return quota.Limit{Total: uint64(c.MaxLocks), PerUser: uint64(c.MaxUserLocks)}
 }
 
-// WaitLimit returns the limit of waiting locks.
+// WaitLimit returns the limit on waiting requests.
 func (c *Config) WaitLimit() quota.Limit {
 	return quota.Limit{Total: uint64(c.MaxWaiters), PerUser: uint64(c.MaxUserWaiters)}
 }
@@ -66,11 +67,12 @@ func (c Config) withDefaults() Config {
 			*p = def
 		}
 	}
+
 	orInt(&c.MaxLocks, 1<<20)
 	orInt(&c.MaxWaiters, 1<<16)
 	c.MaxGrants = cmp.Or(c.MaxGrants, math.MaxUint8)
-	// with 16, busy hosts would pass the lock on more often, but the longest wait would be 7 fair
-	// turns and not 5
+	// With a cohort of 16, busy hosts would complete more grants per second, but the longest wait
+	// would be 7 fair turns instead of 5.
 	orInt(&c.CohortSize, 4)
 	c.CohortSize = max(c.CohortSize, 0)
 	orTime(&c.CohortTime, 50*time.Millisecond)

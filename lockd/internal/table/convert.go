@@ -6,15 +6,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Convert changes the mode of a held lock that does not wait. A mode that the present one covers is
-// granted at once. Otherwise the lock keeps its mode while the conversion waits. The answer is an
-// event.
+// Convert changes the mode of a held lock that has no request pending. A mode that the current one
+// covers is granted immediately. Otherwise the lock keeps its current mode while the conversion
+// waits. The result arrives as an event.
 func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own OwnLocks) {
 	t.mustBeConvertible(l)
 	oldMode, needsRecord := l.Mode, l.needsRecord(mode, flags)
 	if l.IsPersistent() {
 		flags |= queue.Persistent
 	}
+
 	switch {
 	case t.convertDown(l, mode):
 		l.Flags = flags
@@ -31,24 +32,28 @@ func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own OwnLock
 	t.processChanges()
 }
 
-// TryConvert converts a lock at once, or changes nothing and returns false. The only event that it
-// emits is Blocking.
+// TryConvert converts a lock immediately, or changes nothing and returns false. The only events
+// that it emits for l are Blocking events.
 func (t *Table) TryConvert(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	t.mustBeConvertible(l)
 	if l.needsRecord(mode, flags) {
 		return false
 	}
+
 	if t.convertDown(l, mode) {
 		l.setFlags(flags)
 		t.notifyFirstBlocked(l)
 		t.processChanges()
 		return true
 	}
+
+	// A stronger mode may need stronger intents on the ancestors.
 	r, old, intent := l.resource, l.Mode.Intent(), mode.Intent()
 	climb := intent != queue.None && !old.Covers(intent)
 	if t.grantsFrozen || climb && !t.takeIntents(l, r, intent) {
 		return false
 	}
+
 	req := queue.Request[*Lock]{Holder: l, Mode: mode, Flags: queue.NoQueue | flags&queue.TableConversionMask}
 	out, _, grants := r.q.Convert(req)
 	t.noteGrants(r, grants)
@@ -58,6 +63,7 @@ func (t *Table) TryConvert(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 		}
 		return false
 	}
+
 	l.Flags = flags
 	t.replaceGrant(l, mode, climb)
 	t.countGrant(r, mode)
@@ -74,14 +80,16 @@ func (t *Table) mustBeConvertible(l *Lock) {
 	}
 }
 
-// convertDown grants a mode that the present one covers, and reports whether it did. The new mode
-// may still block a request, so the caller calls notifyFirstBlocked after the event of the grant.
+// convertDown converts l to mode if its current mode covers that, and reports whether it did. The
+// new mode may still block a request, so the caller must call notifyFirstBlocked after announcing
+// the grant.
 func (t *Table) convertDown(l *Lock, mode queue.Mode) bool {
 	if !l.Mode.Covers(mode) || mode == queue.None {
 		return false
 	}
 	r := l.resource
 	t.replaceGrant(l, mode, false)
+	// Update the record first, so that it precedes any command that lowers the host lock.
 	if l.IsPersistent() {
 		t.proposePersist(l, nil)
 	}

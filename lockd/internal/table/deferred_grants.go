@@ -2,15 +2,15 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// One release can make tens of thousands of requests grantable, and the renewal of the session
-// waits for the caller's mutex. So the queues let about Config.MaxGrants requests pass between two
-// calls of TakeOutput. A queue with further requests is deferred: its ceiling is None until its
-// turn in GrantDeferred. Its requests keep their places.
+// One release can make tens of thousands of requests grantable, and granting them all would hold
+// the caller's mutex long enough to delay session renewal. The queues therefore grant only about
+// Config.MaxGrants requests between two calls of TakeOutput. A queue that has more is deferred: its
+// ceiling is None until GrantDeferred gets to it. Its requests keep their positions.
 
 // HasDeferredGrants reports whether GrantDeferred has something to do.
 func (t *Table) HasDeferredGrants() bool { return len(t.deferredQueues) > 0 && !t.isReloading }
 
-// GrantDeferred lets the next part of the deferred requests pass. Tick does that, too.
+// GrantDeferred grants the next batch of deferred requests. Tick also calls it.
 func (t *Table) GrantDeferred() {
 	t.passCount = 0
 	for n := t.cfg.MaxGrants; n > 0 && t.HasDeferredGrants() && !t.isBatchFull(); n-- {
@@ -25,7 +25,8 @@ func (t *Table) GrantDeferred() {
 
 func (t *Table) isBatchFull() bool { return t.passCount >= int(t.cfg.MaxGrants) }
 
-// deferQueueIfBatchIsFull defers the queue of r if enough requests have passed and it has more.
+// deferQueueIfBatchIsFull postpones further grants on r if the current batch is full and r still
+// has waiters.
 func (t *Table) deferQueueIfBatchIsFull(r *resource) {
 	if !t.isBatchFull() || r.isDeferred || r.q.WaiterCount() == 0 {
 		return

@@ -2,41 +2,44 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// A million locks can block one request, and a program can make and withdraw that request again and
-// again. So a crowd gets its blocking notices from a walk that goes on in parts. One walk serves
-// all requests for a mode that came before its start, and it ends as soon as none waits any more.
+// A million locks can block one request, and a program can make and cancel that request repeatedly.
+// A crowd therefore gets its blocking notices from an incremental walk of the subtree. One walk
+// serves all requests for a mode that arrived before it started, and it stops as soon as none of
+// them is waiting.
 
 const (
-	// maxNoticesPerOutput is the number of Blocking events in one Output from which on walks are used.
+	// maxNoticesPerOutput is the number of Blocking events in one Output above which a crowd's
+	// notices are deferred to a walk.
 	maxNoticesPerOutput = 1024
-	// visitsPerBatch is the number of locks and resources that one call of NotifyDeferred looks at.
+	// visitsPerBatch is the number of locks and resources that one call of NotifyDeferred visits.
 	visitsPerBatch = 256
 )
 
-// noticeCause is the reason for a walk over the locks at and below a resource.
+// noticeCause identifies why the locks at and below a resource need blocking notices.
 type noticeCause struct {
 	top      *resource
-	wanted   queue.Mode // requested at top; None: top was moved below a request
-	isRemote bool       // the request is of another host
+	wanted   queue.Mode // mode requested at top; None if top was moved below a waiting request
+	isRemote bool       // the request comes from another host
 }
 
-// deferredNotices are the walks that are due, and the one under way.
+// deferredNotices holds the queue of walks that will deliver deferred blocking notices, and the
+// progress of the current walk.
 type deferredNotices struct {
 	due        []noticeCause
-	requesters map[noticeCause]Requester // the latest one of each cause in due
+	requesters map[noticeCause]Requester // the latest requester for each cause in due
 	count      int                       // Blocking events since the last TakeOutput
 
 	cause     noticeCause
 	requester Requester
-	resources []*resource // still to be looked at
-	// The holders of current before the index locksLeft are still to be looked at. They only move
-	// toward the front, so a walk from the back misses none. It may meet one twice.
+	resources []*resource // not yet visited
+	// The holders of current below index locksLeft have not been visited yet. Holders only ever
+	// move toward the front, so walking backward misses none, although it may visit one twice.
 	current   *resource
 	locksLeft int
 }
 
-// deferIfMany notes that a walk is due if so many locks cannot be notified at once, and reports
-// whether it did.
+// deferIfMany schedules a walk for cause if notifying this many locks immediately would be too
+// expensive, and reports whether it did.
 func (d *deferredNotices) deferIfMany(locks int, cause noticeCause, by Requester) bool {
 	if locks <= maxRenotifiedBlockers || d.count+locks <= maxNoticesPerOutput {
 		return false
@@ -54,7 +57,7 @@ func (t *Table) HasDeferredNotices() bool {
 	return len(d.due)+len(d.resources)+d.locksLeft > 0 && !t.isReloading
 }
 
-// NotifyDeferred emits the next part of the deferred Blocking events.
+// NotifyDeferred emits the next batch of deferred Blocking events.
 func (t *Table) NotifyDeferred() {
 	d := &t.notices
 	for looks := 0; looks < visitsPerBatch && t.HasDeferredNotices(); looks++ {
@@ -86,8 +89,9 @@ func (d *deferredNotices) startNextWalk() {
 	delete(d.requesters, d.cause)
 }
 
-// enterNextResource copies the children of a resource, since their order can change between two
-// parts. A lock that is granted or moved there later has notices of its own.
+// enterNextResource advances the walk to the next resource. It copies the list of children, because
+// their order can change between batches. A lock that is granted or moved there later gets its
+// notices at that time.
 func (d *deferredNotices) enterNextResource() {
 	last := len(d.resources) - 1
 	r := d.resources[last]
@@ -98,7 +102,7 @@ func (d *deferredNotices) enterNextResource() {
 	}
 }
 
-// hasWaiter reports whether a request may still wait because of which the walk is made.
+// hasWaiter reports whether a request that caused the walk may still be waiting.
 func (c noticeCause) hasWaiter() bool {
 	switch {
 	case c.wanted == queue.None:
@@ -109,7 +113,8 @@ func (c noticeCause) hasWaiter() bool {
 	return c.top.q.WantedCount(c.wanted) > 0
 }
 
-// notifyOfCause notifies a lock of the walk, if it still blocks the request.
+// notifyOfCause notifies l, a lock visited by the current walk, if it still blocks the request that
+// caused the walk.
 func (t *Table) notifyOfCause(l *Lock) {
 	c := t.notices.cause
 	held := l.Mode

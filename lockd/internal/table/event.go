@@ -15,19 +15,19 @@ const (
 	_ EventKind = iota
 	// Granted means that the request or conversion of Lock was granted in Mode, with Token.
 	Granted
-	// Refused means that the request or conversion of Lock was withdrawn, for Reason. The lock
-	// keeps the mode that it had. If the refusal follows Recording, the lock keeps only the part of
-	// that mode which the requested mode covers.
+	// Refused means that the request or conversion of Lock failed, for Reason. The lock keeps its
+	// previous mode, except after Persisting: then it keeps only as much of that mode as the
+	// requested mode covers.
 	Refused
-	// Blocking means that Lock blocks a request for Mode: that of Waiter on this host, or of
-	// Requester on another.
+	// Blocking means that Lock blocks a request for Mode. Waiter identifies a local request, and
+	// Requester a remote one.
 	Blocking
-	// Waiting means that Lock, which waited elsewhere on its path, has moved on and waits at Ino,
-	// which other locks use. The caller then looks for rivals of the same owner and names them with
-	// SetOwnLocks.
+	// Waiting means that Lock, which was waiting elsewhere on its path, is now waiting at Ino,
+	// where there are other locks. The caller should find those with the same owner and pass them
+	// to SetOwnLocks.
 	Waiting
-	// Deadlock means that Lock waits for a lock of its own owner, see SelfDeadlock. The caller
-	// decides whether another thread can release that.
+	// Deadlock means that Lock is waiting for another lock of the same owner; see SelfDeadlock. The
+	// caller decides whether another thread could still release that lock.
 	Deadlock
 	// Lost means that Lock was taken away. It is no longer in the table.
 	Lost
@@ -36,11 +36,11 @@ const (
 	Jeopardy
 	// Safe ends Jeopardy. The event has no Lock.
 	Safe
-	// Persisting means that the request of Lock waits in no queue any more, only for its record in
-	// the state. Granted, Refused or Lost follows.
+	// Persisting means that the request of Lock has passed all queues and is only waiting for the
+	// state to record it as persistent. Granted, Refused or Lost follows.
 	Persisting
-	// Orphaned means that Lock, a substitute (see Leave), is out of the table and the state is about to
-	// make it an orphan lock.
+	// Orphaned means that Lock, a substitute (see MakeOrphan), has left the table and that the
+	// state is about to make it an orphan lock.
 	Orphaned
 )
 
@@ -49,7 +49,6 @@ var eventNames = [...]string{
 	Deadlock: "deadlock", Lost: "lost", Jeopardy: "jeopardy", Safe: "safe", Persisting: "recording", Orphaned: "left",
 }
 
-// String returns the name of the kind.
 func (k EventKind) String() string {
 	if int(k) < len(eventNames) && eventNames[k] != "" {
 		return eventNames[k]
@@ -57,15 +56,15 @@ func (k EventKind) String() string {
 	return fmt.Sprintf("event %d", uint8(k))
 }
 
-// Reason is why a request was refused. It is an error.
+// Reason says why a request was refused. It implements error.
 type Reason uint8
 
 const (
-	Busy     Reason = iota + 1 // a try or NOQUEUE request for a lock in use
+	Busy     Reason = iota + 1 // a try-lock found the lock in use
 	NoLocks                    // a limit of locks or waiters was reached, here or in the cluster
 	NotFound                   // the resource does not exist
-	NoLease                    // a try while the host may grant nothing
-	// a persistent lock would exclude another persistent lock of its owner
+	NoLease                    // the host has no session or is in jeopardy
+	// two persistent locks of the same owner would conflict
 	Overlap
 )
 
@@ -73,7 +72,6 @@ var reasonNames = [...]string{
 	Busy: "busy", NoLocks: "too many locks", NotFound: "no such resource", NoLease: "no lease", Overlap: "excludes a persistent lock",
 }
 
-// Error returns the reason in words.
 func (r Reason) Error() string {
 	if int(r) < len(reasonNames) && reasonNames[r] != "" {
 		return reasonNames[r]
@@ -81,7 +79,7 @@ func (r Reason) Error() string {
 	return fmt.Sprintf("reason %d", uint8(r))
 }
 
-// Event tells the caller what happened to a lock. Events come in the order in which they happened.
+// Event tells the caller what happened to a lock. Events are delivered in order.
 type Event struct {
 	Kind      EventKind
 	Reason    Reason     // for Refused
@@ -111,9 +109,9 @@ func requesterOf(c *state.Change) Requester {
 
 // Output is the result of the inputs since the last [Table.TakeOutput].
 type Output struct {
-	// Proposals are the commands to propose, in this order. The caller sets Session and Seq of each
-	// command in place before its next call of ApplyChange: the table recognizes the answers by
-	// them.
+	// Proposals are the commands to propose, in order. The caller must set Session and Seq of each
+	// command in place before it next calls ApplyChange, because the table uses them to match
+	// results to commands.
 	Proposals []*statepb.Command
 	Events    []Event
 }

@@ -6,17 +6,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A request is exempt from the locks and intents of its owner, with one exception: another lock on
-// the request's own resource does block it. An owner may have a million locks below a directory, so
-// the change of one lock updates only its part of the exemptions.
+// A request is not blocked by ("is exempt from") the locks and intents of its own process, with one
+// exception: another lock on the same resource does block it. A process may have a million locks
+// below a directory, so the exemptions are updated incrementally when one lock changes.
 
-// exemption is the part of one own lock in the exemptions of a request.
+// exemption is what one lock of the requester's process contributes to a request's exemptions.
 type exemption struct {
-	isEntry bool // it holds the resource where the request waits, or waits there
+	isEntry bool // the lock holds or waits at the resource where the request waits
 	intents [2]uint32
 }
 
-// exemptions are those of one request at one resource.
+// exemptions caches the locks and intents at one resource that do not block a request because they
+// belong to the requester's process. entries and intents are the totals of parts.
 type exemptions struct {
 	resource *resource
 	parts    []exemption // in the order of ownLocks
@@ -24,7 +25,7 @@ type exemptions struct {
 	intents  [2]uint32
 }
 
-// exemptionBy returns how its own lock o does not block l at r.
+// exemptionBy returns the exemption that l gets at r from o, another lock of the same owner.
 func (t *Table) exemptionBy(l, o *Lock, r *resource) exemption {
 	if o.resource == nil || o.resource == l.resource && r == l.resource {
 		return exemption{}
@@ -32,7 +33,8 @@ func (t *Table) exemptionBy(l, o *Lock, r *resource) exemption {
 	return exemption{isEntry: o.resource == r || o.waitResource() == r, intents: t.unindexedIntents(l, o, r)}
 }
 
-// unindexedIntents returns the intents of o at r, without those that the tally of l's request has.
+// unindexedIntents returns o's intents at r, excluding those that are already counted in the
+// ProcessIndex of l's request.
 func (t *Table) unindexedIntents(l, o *Lock, r *resource) [2]uint32 {
 	n := o.intentsAt(r)
 	if n != [2]uint32{} && t.isIndexedFor(l, o) {
@@ -41,7 +43,8 @@ func (t *Table) unindexedIntents(l, o *Lock, r *resource) [2]uint32 {
 	return n
 }
 
-// isExemptFrom reports whether l is not blocked by o, which conflicts with it at r.
+// isExemptFrom reports whether l may ignore o, a conflicting lock at r, because they have the same
+// owner.
 func (t *Table) isExemptFrom(l, o *Lock, r *resource) bool {
 	if o.resource == l.resource && r == l.resource {
 		return false
@@ -49,16 +52,16 @@ func (t *Table) isExemptFrom(l, o *Lock, r *resource) bool {
 	return t.listsAsOwn(l, o) || o.resource != r && t.isIndexedFor(l, o) && (l.Task == 0 || o.Task == 0 || l.Task == o.Task)
 }
 
-// updateQueuedExemptions gives the exemptions of l to the queue where it waits, if it does.
+// updateQueuedExemptions passes l's current exemptions to the queue in which it is waiting, if any.
 func (t *Table) updateQueuedExemptions(l *Lock) {
 	if r := l.waitResource(); r != nil && r.q.WantedMode(l) != queue.None {
 		t.noteGrants(r, r.q.SetOwn(t.exemptionsAt(l, r)))
 	}
 }
 
-// exemptionsAt returns a request with what does not block l at r although it conflicts: locks of
-// its owner on an ancestor, and intents of its owner's locks below r. The caller must not keep the
-// list.
+// exemptionsAt returns a queue request for l that lists the conflicts it may ignore at r: its
+// owner's locks on an ancestor, and the intents of its owner's locks below r. The caller must not
+// retain the OwnEntries slice.
 func (t *Table) exemptionsAt(l *Lock, r *resource) queue.Request[*Lock] {
 	req := queue.Request[*Lock]{Holder: l}
 	if l.isConversion() {
@@ -67,9 +70,11 @@ func (t *Table) exemptionsAt(l *Lock, r *resource) queue.Request[*Lock] {
 	if l.processIndex() != nil {
 		req.MoreOwnIntents = func() [2]uint32 { return t.indexedIntentsAt(l, r) }
 	}
+
 	if len(l.ownLocks()) == 0 {
 		return req
 	}
+
 	x := l.waiting.exemptions
 	if x == nil || x.resource != r {
 		x = &exemptions{resource: r, parts: make([]exemption, len(l.ownLocks()))}
@@ -82,12 +87,14 @@ func (t *Table) exemptionsAt(l *Lock, r *resource) queue.Request[*Lock] {
 	return req
 }
 
-// updateExemption updates the part of the own lock at index i. It does not update the queue.
+// updateExemption recomputes the exemption that l gets from l.ownLocks()[i]. It does not update the
+// queue.
 func (t *Table) updateExemption(l *Lock, i int) {
 	x, o := l.waiting.exemptions, l.ownLocks()[i]
 	if x == nil {
 		return
 	}
+
 	was, now := x.parts[i], t.exemptionBy(l, o, x.resource)
 	x.parts[i] = now
 	for k := range x.intents {
@@ -101,13 +108,13 @@ func (t *Table) updateExemption(l *Lock, i int) {
 	}
 }
 
-// listsAsOwn reports whether o is among the own locks of l.
+// listsAsOwn reports whether l's request lists o as a lock of the same owner.
 func (t *Table) listsAsOwn(l, o *Lock) bool {
 	_, isListed := t.ownLockUsers[o][l]
 	return isListed
 }
 
-// addOwnLock adds o to the own locks of l, unless it is among them.
+// addOwnLock records that o has the same owner as the request of l, unless that is already known.
 func (t *Table) addOwnLock(l, o *Lock) {
 	if t.listsAsOwn(l, o) {
 		return
@@ -124,8 +131,8 @@ func (t *Table) addOwnLock(l, o *Lock) {
 	}
 }
 
-// removeOwnLock removes o, which is no longer in the table, from the own locks of l. The last one
-// takes its place.
+// removeOwnLock removes o, which has left the table, from l's list of locks with the same owner. It
+// does not preserve the order of the list.
 func (t *Table) removeOwnLock(l, o *Lock) {
 	w := l.waiting
 	i, last := t.ownLockUsers[o][l], len(w.ownLocks)-1

@@ -6,8 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TryRequest grants a new lock at once from the host lock, or changes nothing and returns false. It
-// is the hot path: it does not allocate, and the only event that it emits for l is Blocking.
+// TryRequest grants a new lock immediately under the cached host lock, or changes nothing and
+// returns false. This is the hot path: it does not allocate, and the only events that it emits for
+// l are Blocking events.
 func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	r := t.resources[l.Ino]
 	if r == nil || t.grantsFrozen || !t.HasCapacityForLocks(l.UID, 1) || flags&queue.Persistent != 0 {
@@ -16,6 +17,7 @@ func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	if l.resource != nil {
 		panic(fmt.Sprintf("table: try of inode %d: the lock is in use", l.Ino))
 	}
+
 	intent := mode.Intent()
 	if intent != queue.None && !t.takeIntents(l, r, intent) {
 		return false
@@ -26,6 +28,7 @@ func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 		}
 		return false
 	}
+
 	t.addLock(l, r)
 	l.Flags = flags
 	t.recordGrant(l, mode)
@@ -37,7 +40,8 @@ func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	return true
 }
 
-// takeIntents adds an intent on each ancestor of r, or on none.
+// takeIntents adds an intent on every ancestor of r and returns true. If any of them cannot be
+// granted immediately, it adds none and returns false.
 func (t *Table) takeIntents(l *Lock, r *resource, intent queue.Mode) bool {
 	for a := r.parent; a != nil; a = a.parent {
 		if _, ok := a.q.TryGrant(queue.Request[*Lock]{Holder: l, Mode: intent, Intent: true}); !ok {
@@ -52,8 +56,9 @@ func (t *Table) takeIntents(l *Lock, r *resource, intent queue.Mode) bool {
 	return true
 }
 
-// returnIntents takes back the intents that were just added on r's ancestors below a. This makes no
-// waiting request grantable, since none was grantable before the intents were added.
+// returnIntents rolls back the intents just added on r's ancestors below a, or on all of them if a
+// is nil. This cannot make a waiter grantable, because none was grantable before the intents were
+// added.
 func (t *Table) returnIntents(r, a *resource, intent queue.Mode) {
 	for p := r.parent; p != a; p = p.parent {
 		p.q.ReleaseIntent(intent)
@@ -64,7 +69,7 @@ func (t *Table) returnIntents(r, a *resource, intent queue.Mode) {
 	t.processChanges()
 }
 
-// addLock makes l a lock of r.
+// addLock attaches l to r and counts it against the lock limits.
 func (t *Table) addLock(l *Lock, r *resource) {
 	l.resource = r
 	r.lockCount++
@@ -89,23 +94,25 @@ func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
 	}
 }
 
-// replaceGrant makes mode the granted mode of l, and replaces the intents of the old mode by those
-// of the new one. taken means that l has the new intents already.
+// replaceGrant sets l's granted mode and replaces the intents of the old mode with those of the new
+// one. If taken is true, l already has the new intents.
 //
-// The order of the steps matters to waiting requests of the same owner. These are not blocked by
-// the intents of l, because the queue subtracts their number, the exemptions, from its count. So a
-// new intent must be counted before it is exempted, and an old one must stop being exempted before
-// it is released. Otherwise the queue would subtract another owner's intent.
+// The order of the steps matters to waiting requests of the same owner. The queue keeps l's intents
+// from blocking them by subtracting their exemptions from its intent count. A new intent must
+// therefore be counted before it is exempted, and an old one must stop being exempted before it is
+// released. Otherwise the queue would subtract another owner's intent and grant a conflicting lock.
 func (t *Table) replaceGrant(l *Lock, mode queue.Mode, taken bool) {
 	old, now, since := l.Mode.Intent(), mode.Intent(), l.Since
 	if l.Mode != queue.None {
 		t.countUse(l.resource, l.Mode, since)
 	}
+
 	if old != now && now != queue.None && !taken {
 		for a := l.resource.parent; a != nil; a = a.parent {
 			a.q.AddIntent(now)
 		}
 	}
+
 	t.recordGrant(l, mode)
 	if old == now || old == queue.None {
 		return

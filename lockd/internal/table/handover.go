@@ -6,20 +6,21 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The next run of a daemon can take over the session of the present one, with a table of its own:
+// During a reload, the new daemon process continues the session in a fresh table:
 //
-//	ExportHostLocks ──► TakeOver ── RestoreLock for each held lock
-//	                ── Request for each waiting one ──► FinishTakeOver
+//	ExportHostLocks ──► ImportSession ── RestoreLock for each held lock
+//	                ── Request for each waiting one ──► FinishReload
 //
-// Between TakeOver and FinishTakeOver the new table proposes nothing. Otherwise it would withdraw
-// the raises that its waiting requests still need, and the host would lose its place in the queues
-// of the state.
+// Between ImportSession and FinishReload, the new table proposes nothing. Otherwise it would cancel
+// the raises that its waiting requests still need, and the host would lose its place in the state's
+// queues.
 
-// HostLockHandover is what a table knows of a host lock beyond the replicated state.
+// HostLockHandover is the local information about a host lock that a reload must preserve, because
+// it is not in the replicated state. The fields mirror those of hostLock and recallState.
 type HostLockHandover struct {
 	Ino      uint64
 	GrantSeq uint64 // of the last raise
-	// the next token must be higher than all that were given out under this raise
+	// TokenCount keeps the next fencing token higher than all those issued under this raise.
 	TokenCount    uint32
 	GrantCount    uint32
 	IgnoredRaises uint8
@@ -27,7 +28,7 @@ type HostLockHandover struct {
 	UsedElsewhere bool
 }
 
-// ExportHostLocks returns the host locks for TakeOver.
+// ExportHostLocks returns the host lock information to pass to ImportSession.
 func (t *Table) ExportHostLocks() (list []HostLockHandover) {
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		if r.host.mode == queue.None && r.host.ignoredRaises == 0 {
@@ -41,18 +42,20 @@ func (t *Table) ExportHostLocks() (list []HostLockHandover) {
 	return list
 }
 
-// ImportSession continues a session that another table had. v is the state as that table has applied it,
-// and unanswered are the commands of the session that have no answer in it. The table must be
-// empty.
+// ImportSession continues the session of the previous daemon's table. v is the state as that table
+// last applied it, and unanswered are the session's commands that v does not reflect yet. The table
+// must be empty.
 func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHandover, unanswered []*statepb.Command) {
 	t.session, t.tokenBase = session, v.TokenBase()
 	t.resetWriteCounts(session)
 	t.isReloading, t.grantsFrozen = true, false
+
 	for h := range v.AllHostLocks() {
 		if h.Session == session {
 			t.restoreHostLock(h)
 		}
 	}
+
 	for _, x := range locks {
 		r := t.findResource(x.Ino)
 		if r == nil {
@@ -67,6 +70,7 @@ func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHan
 		r.host.ignoredRaises, r.recall.bounces, r.recall.usedElsewhere = x.IgnoredRaises, x.Bounces, x.UsedElsewhere
 		t.markDirty(r)
 	}
+
 	for _, cmd := range unanswered {
 		t.restorePendingCommand(cmd)
 	}
@@ -75,9 +79,10 @@ func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHan
 	}
 }
 
-// restorePendingCommand takes over a command of the other table. A host lock that the command lowers
-// counts as lowered, as it did there. It is not known which request needed a raise. After the
-// answer, the first waiting request takes the raise over if it needs the same one.
+// restorePendingCommand tracks a command that the previous daemon's table proposed. As in that
+// table, a host lock that the command lowers counts as lowered already. Which request a raise was
+// for is unknown, so once the result arrives, the first waiter takes over the raise if it needs the
+// same one.
 func (t *Table) restorePendingCommand(cmd *statepb.Command) {
 	pending := pendingCommand{command: cmd}
 	lower := func(ino uint64, keep uint32, raise *statepb.Step) {
@@ -95,12 +100,13 @@ func (t *Table) restorePendingCommand(cmd *statepb.Command) {
 		pending.steps = append(pending.steps, commandStep{resource: r, isRaise: raise != nil})
 		t.markDirty(r)
 	}
+
 	switch op := cmd.Op.(type) {
 	case *statepb.Command_Release:
 		lower(op.Release.Ino, op.Release.Keep, nil)
 	case *statepb.Command_Acquire:
 		for _, s := range op.Acquire.Steps {
-			// else it requests NL in addition to a raise
+			// An Expedite step is the extra request for NL (see requestNull), which lowers nothing.
 			if queue.Flags(s.Flags)&queue.Expedite == 0 {
 				lower(s.Ino, s.Keep, s)
 			}
@@ -121,8 +127,9 @@ func (t *Table) restorePendingCommand(cmd *statepb.Command) {
 	t.pendingCommands = append(t.pendingCommands, pending)
 }
 
-// RestoreLock takes over a lock that was held in the other table. Ino, PID, UID and User of l are
-// set. It returns false if the host does not have the lock: then l is not in the table.
+// RestoreLock adds l as an already granted lock, bypassing the queues, for example after a reload.
+// The caller must have set l's Ino, PID, UID and User. If the host locks do not cover the lock,
+// RestoreLock returns false and does not add it.
 func (t *Table) RestoreLock(l *Lock, held HeldLockHandover) bool {
 	r := t.findResource(l.Ino)
 	if r == nil || !r.host.effectiveMode().Covers(held.Mode) {
@@ -134,12 +141,14 @@ func (t *Table) RestoreLock(l *Lock, held HeldLockHandover) bool {
 			return false
 		}
 	}
+
 	t.addLock(l, r)
 	r.q.RestoreGrant(queue.Request[*Lock]{Holder: l, Mode: held.Mode, Flags: held.Flags & queue.TableGrantMask})
 	for a := r.parent; a != nil && intent != queue.None; a = a.parent {
 		a.q.AddIntent(intent)
 		t.removeIdle(a)
 	}
+
 	t.updateWriteCounts(l.Ino, queue.None, held.Mode)
 	l.Mode, l.Flags, l.Since, l.Token = held.Mode, held.Flags, held.Since, held.Token
 	t.byToken.add(l)
@@ -152,7 +161,8 @@ func (t *Table) RestoreLock(l *Lock, held HeldLockHandover) bool {
 	return true
 }
 
-// HeldLockHandover is a lock that is held, as its fields in Lock.
+// HeldLockHandover is the state of a held lock that RestoreLock needs. The fields mirror those of
+// Lock; IsLeaving means that the lock is becoming an orphan.
 type HeldLockHandover struct {
 	Mode  queue.Mode
 	Flags queue.Flags
@@ -163,12 +173,13 @@ type HeldLockHandover struct {
 	IsLeaving    bool
 }
 
-// Export returns a held lock for RestoreLock.
+// Export returns the state of a held lock, for RestoreLock.
 func (l *Lock) Export() HeldLockHandover {
 	return HeldLockHandover{Mode: l.Mode, Flags: l.Flags, Since: l.Since, Token: l.Token, PersistentID: l.persistentID, IsLeaving: l.isBecomingOrphan}
 }
 
-// FinishReload ends the take-over, once every request that waited has been requested again.
+// FinishReload resumes normal operation after ImportSession. The caller must first have replayed
+// every waiting request.
 func (t *Table) FinishReload(v *state.View) {
 	t.isReloading = false
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {

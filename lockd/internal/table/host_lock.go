@@ -7,36 +7,36 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// hostLock is what the host has of a resource in the replicated state, and what it has proposed to
-// change about that.
+// hostLock tracks this host's lock on a resource in the replicated state, and the changes to it
+// that the table has proposed.
 type hostLock struct {
 	mode queue.Mode // granted by the state, as of the last change applied
-	// the mode to keep of the last command that lowers the lock; it counts while pendingLowers > 0
+	// the mode kept by the latest command that lowers the lock; valid while pendingLowers > 0
 	keptMode queue.Mode
 
-	// of the raise that is proposed or waits in the state; None: no raise
+	// the mode of the raise that is in flight or queued in the state; None if there is no raise
 	raiseMode         queue.Mode
 	raiseIsTryLock    bool
 	raiseIsConversion bool
 	nullRequested     bool // a request for NL is proposed in addition to the waiting raise
-	// raises that do not reset tokenCount, since they may have been under way at the last
-	// RequireLoggedGrant
+	// the number of upcoming raises that must not reset tokenCount, because they may already have
+	// been in flight when RequireLoggedGrant was last called
 	ignoredRaises uint8
 	inUnusedModes bool // the resource is in Table.unusedModes
 
-	// unanswered commands that lower the lock to keptMode or more; raises do so, too
+	// pending commands that lower the lock to keptMode or above; every raise counts as one too
 	pendingLowers uint32
-	pendingRaises uint32 // those of them that are raises
+	pendingRaises uint32 // how many of pendingLowers are raises
 	tokenCount    uint32 // grants of PW and EX since the last raise, part of the token
 	grantCount    uint32 // locks and intents granted since the last raise
 
-	grantSeq          uint64 // number of the last raise
+	grantSeq          uint64 // the state's sequence number for the last raise
 	raiseWaiter       *Lock  // the waiting lock for which the raise was proposed
-	futileRaiseWaiter *Lock  // the waiting lock for which the last raise was futile, see raiseIsFutile
+	futileRaiseWaiter *Lock  // the waiter to stop raising for; see raiseIsFutile
 }
 
-// effectiveMode returns the host lock as it will be after all proposed commands, without their
-// raises. The table may grant no more than this.
+// effectiveMode returns the host lock's mode, assuming that all proposed releases take effect and
+// no proposed raise does. The table must not grant more than this.
 func (h *hostLock) effectiveMode() queue.Mode {
 	if h.pendingLowers > 0 {
 		return queue.Meet(h.mode, h.keptMode)
@@ -44,25 +44,27 @@ func (h *hostLock) effectiveMode() queue.Mode {
 	return h.mode
 }
 
-// reconcileHostLock brings a resource in line with its queue: it sets the ceiling, proposes a raise
-// that the first waiter needs, and lowers or caches a host lock that is not needed.
+// reconcileHostLock updates r's host lock to match its queue. It sets the queue's ceiling, proposes
+// a raise if the next waiter needs one, and lowers or caches a host lock that is not needed.
 func (t *Table) reconcileHostLock(r *resource) {
 	t.deferQueueIfBatchIsFull(r)
 	n := len(t.passedLocks)
 	r.q.YieldTo(r.recall.dueMode())
 	t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r)))
 	if len(t.passedLocks) > n {
-		t.markDirty(r) // again after these locks have gone on
+		t.markDirty(r) // reconcile again once these requests have advanced
 		return
 	}
+
 	if t.session == 0 {
 		return
 	}
 	use, has := r.q.GroupMode(), r.host.effectiveMode()
 	t.noteUnusedMode(r)
 	if r.adoptions > 0 {
-		return // again after the answer, see Adopt
+		return // reconciled again when the result arrives; see Adopt
 	}
+
 	next, waiting := t.nextToRaiseFor(r, has)
 	if t.retreatForConversion(r, next, waiting) ||
 		r.recall.cohortEnded && !queue.Compatible(has, r.recall.mode) && !queue.Compatible(use, r.recall.mode) &&
@@ -70,6 +72,7 @@ func (t *Table) reconcileHostLock(r *resource) {
 		t.markDirty(r)
 		return
 	}
+
 	mustLower := t.shouldLower(r, use, has, next, waiting)
 	mustCancel := t.dropStaleRaise(r, use, next, waiting)
 	if !waiting {
@@ -79,15 +82,18 @@ func (t *Table) reconcileHostLock(r *resource) {
 		need := queue.Join(use, next.Wanted)
 		if (mustLower || !has.Covers(need) || t.isTokenCountFull(r, next.Wanted)) && !t.raiseIsFutile(r, next, mustLower && has.Covers(need)) {
 			t.proposeRaise(r, use, need, next)
+			// A raise also lowers the host lock to the mode in use and replaces any earlier raise.
 			mustLower, mustCancel = false, false
 		}
 	}
+
 	if mustCancel {
 		t.proposeCancel(r)
 	}
 	if mustLower {
 		t.proposeLower(r, use)
 	}
+
 	t.requestNull(r)
 	t.revokeRemovable(r)
 	t.cacheOrRelease(r)
@@ -108,11 +114,11 @@ func (t *Table) ceilingOf(r *resource) queue.Mode {
 	return m
 }
 
-// canConvertHead reports whether the first waiter is a conversion that the host lock covers. Such a
-// conversion goes ahead of a recall, since its holder releases nothing while it waits. A holder
-// that has only NL blocks no other host, so its conversion goes ahead only if that of another
-// holder waits behind it. Otherwise two processes that convert from NL in turn would keep the host
-// lock for ever.
+// canConvertHead reports whether the first waiter is a conversion that may be granted despite a
+// recall, under a host lock in mode has. Conversions go ahead of a recall because their holder
+// releases nothing while it waits. A holder with only NL blocks no other host, so its conversion
+// goes ahead only if another holder's conversion is waiting behind it. Otherwise two processes that
+// take turns converting from NL would keep the host lock forever.
 func (r *resource) canConvertHead(has queue.Mode) bool {
 	head, waiting := r.q.Head()
 	if !waiting || !head.Convert || !has.Covers(head.Wanted) {
@@ -122,13 +128,13 @@ func (r *resource) canConvertHead(has queue.Mode) bool {
 		slices.ContainsFunc(head.Holder.ownLocks(), func(o *Lock) bool { return o.resource == r && o.Mode >= queue.CR })
 }
 
-// raiseIsFutile reports whether a raise for the request next would be of no use, because a local
+// raiseIsFutile reports whether raising the host lock for next would be pointless, because a local
 // lock still blocks that request.
 //
-// unused says that the host lock covers the request and is now lowered for another host, while the
-// request has waited for the local lock all the time. From then on the table proposes no raise for
-// the request while a local lock blocks it. Otherwise the hosts would take the lock from each other
-// for ever, and no deadlock would last long enough to be found.
+// unused means that the host lock covers the request but is being lowered for another host, because
+// the request was stuck behind the local lock all along. From then on, the table proposes no raise
+// for the request until no local lock blocks it. Otherwise the hosts would take the lock from each
+// other forever, and a deadlock would never last long enough to be detected.
 func (t *Table) raiseIsFutile(r *resource, next queue.Entry[*Lock], unused bool) bool {
 	if unused {
 		r.host.futileRaiseWaiter = next.Holder
@@ -156,15 +162,16 @@ func (t *Table) nextToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock],
 	return head, true
 }
 
-// dropStaleRaise forgets a raise that is not the one needed, and reports whether it did: the caller
-// replaces or withdraws it. It leaves an unanswered raise alone.
+// dropStaleRaise forgets the current raise if it does not match what the next waiter needs, and
+// reports whether it did. The caller must then replace or cancel the raise. A raise that is still
+// in flight is kept as long as a request may need it.
 func (t *Table) dropStaleRaise(r *resource, use queue.Mode, next queue.Entry[*Lock], waiting bool) (stale bool) {
 	switch {
 	case r.host.raiseMode == queue.None:
 		return false
 	case !waiting:
-		// The raise was proposed in advance, for a request that still waits at a directory above.
-		// If the raise waits in the state, it blocks other hosts for nothing.
+		// The raise was proposed in advance, for a request that is still waiting at an ancestor. If
+		// the raise is queued in the state, it blocks other hosts needlessly.
 		stale = r.host.raiseWaiter == nil || r.host.pendingRaises == 0
 	case r.host.pendingRaises > 0 || t.isPinned(r):
 		return false
@@ -180,7 +187,8 @@ func (t *Table) dropStaleRaise(r *resource, use queue.Mode, next queue.Entry[*Lo
 	return stale
 }
 
-// requestNull requests NL while a raise for an earlier waiter waits in the state. NL never waits.
+// requestNull acquires NL for a local NL request while an earlier waiter's raise is queued in the
+// state. NL conflicts with nothing, so it must not have to wait for that raise.
 func (t *Table) requestNull(r *resource) {
 	if r.host.raiseMode == queue.None || r.host.pendingRaises > 0 || r.host.nullRequested || r.host.effectiveMode() != queue.None {
 		return

@@ -8,18 +8,18 @@ import (
 
 // A queue only counts the intents on its resource. This file finds the locks that they belong to.
 
-// locksBelow returns every lock of the resources strictly below r, and the requests for them that
-// wait strictly below r.
+// locksBelow yields the locks held strictly below r, and the requests that are waiting strictly
+// below r.
 func (t *Table) locksBelow(r *resource) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) { walkLocksBelow(r, yield) }
 }
 
-// walkLocksBelow yields the locks of locksBelow, and reports whether yield wants more.
+// walkLocksBelow implements locksBelow. It returns false if yield stopped the walk.
 func walkLocksBelow(r *resource, yield func(*Lock) bool) bool {
 	for c := r.firstChild; c != nil; c = c.nextSibling {
 		for e := range c.q.All() {
 			l := e.Holder
-			// a conversion that waits here is found at its resource
+			// A conversion that is waiting at an ancestor is yielded at its own resource instead.
 			if (l.resource == c || l.Mode == queue.None) && !yield(l) {
 				return false
 			}
@@ -31,12 +31,12 @@ func walkLocksBelow(r *resource, yield func(*Lock) bool) bool {
 	return true
 }
 
-// intentHolders returns the locks and requests that have an intent at r. It ends when it has looked
-// at maxLooks resources and locks.
+// intentHolders yields the locks and requests that have an intent at r. It stops after visiting
+// maxLooks resources and locks.
 //
-// A directory may have very many children whose locks are only cached, or in NL. So the walk stops
-// when it has found all intents, and moves the children that have some to the front of the list for
-// the next walk.
+// A directory may have very many children whose locks are only cached or in NL. The walk therefore
+// stops once it has found all intents, and moves the children that have any to the front of the
+// list to speed up the next walk.
 func (r *resource) intentHolders(maxLooks int) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		w := intentWalk{top: r, visitsLeft: maxLooks, yield: yield}
@@ -50,7 +50,7 @@ type intentWalk struct {
 	yield      func(*Lock) bool
 }
 
-// walkBelow yields the holders below a directory, and reports whether the walk goes on.
+// walkBelow yields the intent holders below dir. It returns false to stop the walk.
 func (w *intentWalk) walkBelow(dir *resource) bool {
 	var lastMoved *resource
 	for c, left := dir.firstChild, dir.intentCount(); c != nil && left > 0; {
@@ -72,9 +72,9 @@ func (w *intentWalk) walkBelow(dir *resource) bool {
 	return true
 }
 
-// visitResource yields the holders in the queue of a resource, and reports whether the walk goes on.
+// visitResource yields the intent holders in r's queue. It returns false to stop the walk.
 func (w *intentWalk) visitResource(r *resource) bool {
-	for l := range r.q.ConflictingHolders(queue.EX) { // all but those in NL
+	for l := range r.q.ConflictingHolders(queue.EX) { // all holders except those in NL
 		if !w.visitLock(l, r) {
 			return false
 		}
@@ -87,9 +87,10 @@ func (w *intentWalk) visitResource(r *resource) bool {
 	return true
 }
 
-// visitLock yields a lock in the queue of r if it is a holder, and reports whether the walk goes on.
+// visitLock yields l, a lock in r's queue, if it has an intent at w.top. It returns false to stop
+// the walk.
 func (w *intentWalk) visitLock(l *Lock, r *resource) bool {
-	place := l.resource // a conversion may be in two queues
+	place := l.resource // a conversion may be in two queues, but is yielded only once
 	if l.Mode.Intent() == queue.None {
 		place = l.waitResource()
 	}
@@ -98,8 +99,8 @@ func (w *intentWalk) visitLock(l *Lock, r *resource) bool {
 	return w.visitsLeft >= 0 && (!isHolder || w.yield(l))
 }
 
-// intentsAbove returns the number of intents that the locks and requests at and below r have on its
-// directory.
+// intentsAbove returns the number of intents that the locks and requests at and below r have on r's
+// parent.
 func (r *resource) intentsAbove() (n int) {
 	for m := queue.CR; m <= queue.EX; m++ {
 		n += r.q.GrantCount(m)

@@ -24,8 +24,8 @@ func (t *Table) LocksOf(ino uint64) iter.Seq[*Lock] {
 	}
 }
 
-// RequestsOf returns the locks of one resource whose request or conversion waits: first those in
-// its queue, then those that wait on an ancestor. The table must not change during the iteration.
+// RequestsOf yields the waiting requests and conversions for one resource: first those in its own
+// queue, then those waiting at an ancestor. The table must not change during the iteration.
 func (t *Table) RequestsOf(ino uint64) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		first := t.firstWaitingFor[ino]
@@ -46,7 +46,7 @@ func (t *Table) RequestsOf(ino uint64) iter.Seq[*Lock] {
 	}
 }
 
-// LockCount returns the number of locks in LocksOf.
+// LockCount returns the number of held locks and waiting requests for one resource.
 func (t *Table) LockCount(ino uint64) int {
 	if r := t.resources[ino]; r != nil {
 		return int(r.lockCount)
@@ -73,7 +73,6 @@ func (t *Table) ConflictingLocks(ino uint64, mode queue.Mode) iter.Seq[*Lock] {
 	}
 }
 
-// HeldCount returns the number of held locks of one resource.
 func (t *Table) HeldCount(ino uint64) int {
 	if r := t.resources[ino]; r != nil {
 		return r.q.HolderCount()
@@ -100,14 +99,14 @@ func (t *Table) AllLocks() iter.Seq[*Lock] {
 	}
 }
 
-// ResourceUse says whether locks of this host hold or await a resource.
+// ResourceUse says whether any local lock holds a resource or is waiting for it.
 type ResourceUse struct {
 	Ino                uint64
 	IsHeld, HasWaiters bool
 }
 
-// Uses returns the use of each resource, in no order. The table may change between two steps of the
-// iteration. A resource that is in the table all the while is returned once.
+// Uses yields the use of every resource, in no particular order. The table may change during the
+// iteration; a resource that stays in the table throughout is yielded exactly once.
 func (t *Table) Uses() iter.Seq[ResourceUse] {
 	return func(yield func(ResourceUse) bool) {
 		for _, r := range t.resources {
@@ -118,7 +117,7 @@ func (t *Table) Uses() iter.Seq[ResourceUse] {
 	}
 }
 
-// UseOf returns the use of one resource.
+// UseOf reports whether one resource is held or waited for on this host.
 func (t *Table) UseOf(ino uint64) ResourceUse {
 	if r := t.resources[ino]; r != nil {
 		return t.useOf(r)
@@ -130,8 +129,9 @@ func (t *Table) useOf(r *resource) ResourceUse {
 	return ResourceUse{Ino: r.ino, IsHeld: r.q.HolderCount() > 0, HasWaiters: t.firstWaitingFor[r.ino] != nil}
 }
 
-// Place returns the position of a waiting lock where it waits: first reports whether it is among
-// the conversions, which are granted first, and rank orders it within its kind.
+// Place returns a waiting request's position in its current queue. first is true if it is among the
+// conversions, which are granted before new requests. Within each of the two groups, a lower rank
+// goes first.
 func (t *Table) Place(l *Lock) (first bool, rank int64) {
 	if l.waitResource() == nil {
 		return false, 0
@@ -139,18 +139,19 @@ func (t *Table) Place(l *Lock) (first bool, rank int64) {
 	return l.waitResource().q.IsConverting(l), l.waiting.place
 }
 
-// Blocker is one thing that blocks a waiting lock.
+// Blocker is one reason why a request is waiting: a local lock, an earlier request or the host
+// lock.
 type Blocker struct {
 	Lock    *Lock      // a lock of this host; nil for the host lock
 	Mode    queue.Mode // granted or, if the lock waits, requested
-	Waiting bool       // the lock waits itself, ahead
+	Waiting bool       // Lock is a request further ahead in the queue
 	Host    bool       // the host lock is too weak: another host blocks the request
 	Ino     uint64     // the resource where the lock blocks
 }
 
-// Blockers returns what blocks a waiting lock at the resource where it waits: local locks of the
-// resource, local locks below it by their intents, and the host lock. It looks at no more than
-// maxLooks resources and locks below it for each kind of intent.
+// Blockers yields what blocks l at the resource where it is waiting: local locks on that resource,
+// the intents of local locks below it, and the host lock. For each intent mode, it visits at most
+// maxLooks resources and locks below the resource.
 func (t *Table) Blockers(l *Lock, maxLooks int) iter.Seq[Blocker] {
 	return func(yield func(Blocker) bool) {
 		r := l.waitResource()
@@ -172,16 +173,16 @@ func (t *Table) Blockers(l *Lock, maxLooks int) iter.Seq[Blocker] {
 	}
 }
 
-// WaitsForHostLock reports whether the host lock is among the Blockers of a waiting lock.
+// WaitsForHostLock reports whether the host lock is too weak for l, which must be waiting.
 func (l *Lock) WaitsForHostLock() bool {
 	for b := range l.waitResource().q.Blockers(l) {
-		return b.Ceiling // it comes first
+		return b.Ceiling // the ceiling, if it blocks, is always yielded first
 	}
 	return false
 }
 
-// IsBlockedBy reports whether another lock blocks a waiting one where it waits. It looks at no
-// third lock.
+// IsBlockedBy reports whether other directly blocks l at the resource where l is waiting. It
+// examines only these two locks, so it is cheap even in a crowd.
 func (t *Table) IsBlockedBy(l, other *Lock) bool {
 	r := l.waitResource()
 	mode := l.modeAt(r)
@@ -199,10 +200,10 @@ func (t *Table) IsBlockedBy(l, other *Lock) bool {
 // HostLockInfo describes the host lock of a resource.
 type HostLockInfo struct {
 	Ino      uint64
-	Mode     queue.Mode // held, less what a proposed command releases
+	Mode     queue.Mode // held, assuming that proposed releases take effect
 	Held     queue.Mode // held, as of the last change applied
 	InUse    queue.Mode // join of the modes granted to local locks
-	Raising  queue.Mode // mode of the raise under way, or None
+	Raising  queue.Mode // mode of the pending raise, or None
 	Wanted   queue.Mode // mode for which it is recalled, or None
 	GrantSeq uint64     // number of the last raise
 	Cached   bool       // no process uses the lock
@@ -231,7 +232,7 @@ func (t *Table) HostLocks() iter.Seq[HostLockInfo] {
 // CachedCount returns the number of host locks that no process uses.
 func (t *Table) CachedCount() (n int) {
 	for r := t.idle.First(); r != nil; r = r.idleLinks.Next() {
-		// otherwise the resource is only kept for its usage and its count of recalls
+		// A resource without a host lock is kept only to remember its usage and bounce count.
 		if r.host.effectiveMode() != queue.None {
 			n++
 		}
@@ -239,7 +240,6 @@ func (t *Table) CachedCount() (n int) {
 	return n
 }
 
-// info describes the host lock of r.
 func (r *resource) info() HostLockInfo {
 	return HostLockInfo{
 		Ino: r.ino, Mode: r.host.effectiveMode(), Held: r.host.mode, InUse: r.q.GroupMode(),

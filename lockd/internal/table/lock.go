@@ -5,18 +5,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Lock is the lock of one open descriptor, or its request. The caller allocates it, usually inside
-// its handle, and sets the first five fields before the first request. It does not change or move
-// the Lock until that is released, since the pointer is its identity. The mutex that guards the
-// [Table] guards the fields, too.
+// Lock is the lock or request of one open descriptor. The caller allocates it, usually inside its
+// file handle, and sets Ino, PID, UID, User, OutlivesName and Task before the first request. The
+// pointer is the lock's identity, so the caller must not modify or move a Lock until it is
+// released. The mutex that guards the [Table] also guards these fields.
 type Lock struct {
 	Ino  uint64 // of the resource
 	PID  uint32 // of the requesting thread, for listings and owners
 	UID  uint32
 	User any // for the caller's use
 
-	// the lock goes on if its file is removed; false: it stands for the name, and forbids the
-	// removal
+	// If OutlivesName is true, the lock survives when its file is unlinked. Otherwise the lock
+	// protects the name and prevents the unlink.
 	OutlivesName bool
 
 	isPersisting, isBecomingOrphan bool // see persistent.go
@@ -25,17 +25,17 @@ type Lock struct {
 	Mode   queue.Mode  // granted, or None
 	Wanted queue.Mode  // requested by the waiting request, or None
 	Flags  queue.Flags // of the last request
-	// time of the grant, or of the request while nothing is granted: in ns, as given to Tick; the
-	// caller may refine it
+	// Since is the time of the grant, or of the request if nothing is granted yet, in nanoseconds
+	// on Tick's clock. The caller may replace it with a more precise time.
 	Since int64
-	Token uint64 // of the last grant; below PW a lower bound of the next token
+	Token uint64 // fencing token; below PW, a lower bound for the next writer's token
 
 	resource *resource  // nil: the lock is not in the table
-	waiting  *waitState // nil: no request is under way
+	waiting  *waitState // nil: no request is pending
 
 	persistentID uint32 // of its record in the state; 0: an ordinary lock
 
-	Task uint32 // the part of the process that requested the lock; 0: the whole process
+	Task uint32 // the task within the process that owns the lock; 0: the whole process
 }
 
 // waitState is the state of a request or conversion until it is granted or withdrawn.
@@ -43,20 +43,20 @@ type waitState struct {
 	// where it waits: the lock's resource or an ancestor; nil: it does not wait
 	resource *resource
 	rank     uint64 // order of arrival among all requests
-	// order in the queue where it waits, which it may have reached late, see Place
+	// position in the current queue, which can differ from arrival order; see Table.Place
 	place           int64
 	ownLocks        []*Lock               // other locks of the same owner, as far as the caller knows
-	processIndex    *ProcessIndex         // more of them; may be nil
-	exemptions      *exemptions           // by the own locks; nil: not known
-	tryLockDeadline int64                 // for a try: time at which it is refused
+	processIndex    *ProcessIndex         // further locks of the same owner; may be nil
+	exemptions      *exemptions           // computed from ownLocks; nil: not computed yet
+	tryLockDeadline int64                 // when a try-lock times out
 	links           intrusive.Links[Lock] // in Table.waitingLocks
 	prevSame        *Lock                 // ring of the waiting locks of the same Ino, by rank
 	nextSame        *Lock
-	alternates      queue.Flags     // modes to try after the present attempt
-	mainMode        queue.Mode      // the mode requested, while an alternate is tried
-	inUseQuery      inUseQueryState // for a try, at the resource where it waits
+	alternates      queue.Flags     // modes to try after the current attempt
+	mainMode        queue.Mode      // the mode originally requested
+	inUseQuery      inUseQueryState // progress of a try-lock's AskInUse
 	isConversion    bool
-	mayOvertake     bool // see LetPass
+	mayOvertake     bool // see LetOvertake
 	isTryLock       bool // refused if the lock is in use
 }
 
@@ -88,7 +88,7 @@ func (l *Lock) waitResource() *resource {
 	return l.waiting.resource
 }
 
-// ownLocks returns the other locks of the same owner that are known for the present request.
+// ownLocks returns the same owner's other locks, as far as they are known to l's pending request.
 func (l *Lock) ownLocks() []*Lock {
 	if l.waiting == nil {
 		return nil
@@ -96,7 +96,7 @@ func (l *Lock) ownLocks() []*Lock {
 	return l.waiting.ownLocks
 }
 
-// processIndex returns the tally that the present request names, or nil.
+// processIndex returns the owner's ProcessIndex that was passed with l's pending request, or nil.
 func (l *Lock) processIndex() *ProcessIndex {
 	if l.waiting == nil {
 		return nil
@@ -104,8 +104,6 @@ func (l *Lock) processIndex() *ProcessIndex {
 	return l.waiting.processIndex
 }
 
-// isConversion reports whether the present request is a conversion.
 func (l *Lock) isConversion() bool { return l.waiting != nil && l.waiting.isConversion }
 
-// isTryLock reports whether the present request is refused if the lock is in use.
 func (l *Lock) isTryLock() bool { return l.waiting != nil && l.waiting.isTryLock }

@@ -6,19 +6,21 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// An owner may have thousands of locks among the Rivals of each of its requests. For a request
-// without nodes below it, a few of them can stand for all:
+// A process may have thousands of locks among the potential conflicts of each of its requests. If
+// the requested resource has no children, a small sample can represent them all:
 //
-//   - One conflicting lock on the same resource shows the deadlock with itself.
+//   - One conflicting lock on the same resource is enough to detect a self-deadlock.
 //   - One lock with a sufficient intent on a directory lets the request pass that directory.
 
-// sampleSize is more than one, since the owner may release some of them.
+// sampleSize is the number of locks of each kind in a sample. It is more than one because the owner
+// may release some of them while the request waits.
 const sampleSize = 16
 
-// SampleOwnLocks returns those own locks of a request that stand for all: a sample for each mode
-// and each place at which the paths part, and all that wait or hold a directory above. No node may
-// be below the resource of l. If the request is left without a SelfDeadlock that it had, the caller
-// looks for own locks again. SampleOwnLocks changes own.
+// SampleOwnLocks reduces own, the requester's other locks, to a representative subset, in place. It
+// keeps a sample for each mode and each directory at which a lock's path diverges from l's, plus
+// all locks that are waiting or that hold an ancestor. l's resource must have no children. If the
+// request later stops having a SelfDeadlock, the caller must search for the owner's locks again,
+// because only the sampled ones may have been released.
 func (t *Table) SampleOwnLocks(l *Lock, own []*Lock) []*Lock {
 	isOnPath := make(map[uint64]bool)
 	for ino := l.Ino; ino != 0; ino, _ = t.cfg.Tree.Parent(ino) {
@@ -43,8 +45,8 @@ func (t *Table) SampleOwnLocks(l *Lock, own []*Lock) []*Lock {
 	})
 }
 
-// takeSample returns the last of some locks of one kind, and those before it that can be in a
-// deadlock, up to sampleSize.
+// takeSample returns up to sampleSize of locks, which all have the same resource and mode: the last
+// one, and earlier ones that take part in deadlock detection.
 func takeSample(locks []*Lock) (sample []*Lock) {
 	for i := len(locks) - 1; i >= 0 && len(sample) < sampleSize; i-- {
 		if sample == nil || locks[i].Flags&queue.NoDlckBlk == 0 {

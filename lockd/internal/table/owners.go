@@ -9,13 +9,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// OwnLocks names the other locks of a request's owner. A lock may be both in the list and in the tally.
+// OwnLocks identifies the other locks of the process that makes a request. A lock may be in both
+// the list and the index.
 type OwnLocks struct {
-	Locks []*Lock       // see [Table.Rivals]
-	Index *ProcessIndex // see [Table.OmitTallied]; may be nil
+	Locks []*Lock       // see [Table.PotentialConflicts]
+	Index *ProcessIndex // see [Table.OmitIndexed]; may be nil
 }
 
-// copyOwn returns the own locks of a request, for a later one.
+// copyOwn returns a copy of the OwnLocks of l's pending request, for use when the request is
+// restarted.
 func (l *Lock) copyOwn() OwnLocks { return OwnLocks{slices.Clone(l.ownLocks()), l.processIndex()} }
 
 // DependsOnOwners reports whether a request of l for mode (a conversion if l is held) depends on the
@@ -28,16 +30,17 @@ func (t *Table) DependsOnOwners(l *Lock, mode queue.Mode) bool {
 	return t.contestedResource(l, mode) != nil
 }
 
-// PotentialConflicts returns the locks whose owners matter for a request, see OwnersMatter. They are the locks
-// at the first resource where the request would wait: the locks that hold it, those that are held
-// below it, and the requests that wait for it. Of the last kind it looks only at those in waiting,
-// since there may be many. The caller finds out which rivals have the same owner as l, and passes
-// these to Request, Convert or SetOwnLocks.
+// PotentialConflicts returns the locks whose owners affect a request; see DependsOnOwners. They are
+// found at the first resource where the request would wait: its holders, the locks held below it,
+// and the requests waiting there. Because there may be many waiters, only those yielded by waiting
+// are considered. The caller determines which of the locks have the same owner as l, and passes
+// those to Request, Convert or SetOwnLocks.
 func (t *Table) PotentialConflicts(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock]) (rivals []*Lock) {
 	r := t.contestedResource(l, mode)
 	if r == nil {
 		return nil
 	}
+
 	for o := range r.q.Holders() {
 		if o != l {
 			rivals = append(rivals, o)
@@ -56,7 +59,7 @@ func (t *Table) PotentialConflicts(l *Lock, mode queue.Mode, waiting iter.Seq[*L
 	return rivals
 }
 
-// PotentialConflictCount returns about how many locks Rivals would look at.
+// PotentialConflictCount estimates how many locks PotentialConflicts would visit.
 func (t *Table) PotentialConflictCount(l *Lock, mode queue.Mode) int {
 	if r := t.contestedResource(l, mode); r != nil {
 		return r.q.HolderCount() + r.intentCount()
@@ -64,8 +67,8 @@ func (t *Table) PotentialConflictCount(l *Lock, mode queue.Mode) int {
 	return 0
 }
 
-// PotentialConflictsAmong returns those Rivals that are in waiting or among the candidates. It looks at no
-// other lock.
+// PotentialConflictsAmong is like PotentialConflicts, but examines only the locks in waiting and
+// candidates.
 func (t *Table) PotentialConflictsAmong(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock], candidates []*Lock) (rivals []*Lock) {
 	r := t.contestedResource(l, mode)
 	if r == nil {
@@ -87,7 +90,9 @@ func (t *Table) PotentialConflictsAmong(l *Lock, mode queue.Mode, waiting iter.S
 	return rivals
 }
 
-// contestedResource returns the resource of OwnersMatter, or nil if there is none.
+// contestedResource returns the resource where l is waiting or, for a new request, the first
+// resource on its path where it would wait and where there are other local locks. It returns nil if
+// there is none.
 func (t *Table) contestedResource(l *Lock, mode queue.Mode) *resource {
 	if l.waitResource() != nil {
 		return l.waitResource()
@@ -95,8 +100,9 @@ func (t *Table) contestedResource(l *Lock, mode queue.Mode) *resource {
 	if !mode.Valid() {
 		return nil // the request was granted or withdrawn in the meantime
 	}
+
 	r := l.resource
-	// Nobody uses a node that has no resource, so the path ends at the nearest one above it.
+	// A node without a resource is unused, so start from the nearest ancestor that has one.
 	for ino := l.Ino; r == nil; {
 		if r = t.resources[ino]; r == nil {
 			if ino, _ = t.cfg.Tree.Parent(ino); ino == 0 || mode.Intent() == queue.None {
@@ -104,6 +110,7 @@ func (t *Table) contestedResource(l *Lock, mode queue.Mode) *resource {
 			}
 		}
 	}
+
 	probe := *l
 	probe.resource, probe.Wanted = r, mode
 	for _, s := range t.requestPath(&probe) {
@@ -114,8 +121,8 @@ func (t *Table) contestedResource(l *Lock, mode queue.Mode) *resource {
 	return nil
 }
 
-// isContested reports whether other locks use or await r, a resource on the path of a request, and
-// the request would wait there.
+// isContested reports whether l's request for mode would have to wait at r, a resource on its path,
+// while other local locks hold r or wait for it.
 func (r *resource) isContested(l *Lock, mode queue.Mode) bool {
 	req := queue.Request[*Lock]{Holder: l, Mode: mode}
 	if r.ino != l.Ino {
@@ -129,9 +136,10 @@ func (r *resource) isContested(l *Lock, mode queue.Mode) bool {
 	return false
 }
 
-// SetOwnLocks sets which Rivals of the waiting lock l have the same owner. It keeps the own locks
-// that l knows from other resources, since l may have passed a directory because of them. Without
-// them, l would retreat to that directory for another host, and would pass it again at once.
+// SetOwnLocks tells the table which of the potential conflicts of the waiting request l have the
+// same owner. Own locks that l already knows from other resources are kept, because they may be why
+// l got past an ancestor. Without them, l would retreat to that ancestor for another host, only to
+// pass it again immediately.
 func (t *Table) SetOwnLocks(l *Lock, own OwnLocks) {
 	at := l.waitResource()
 	if at == nil {
@@ -152,7 +160,8 @@ func (t *Table) SetOwnLocks(l *Lock, own OwnLocks) {
 	t.processChanges()
 }
 
-// replaceOwnLocks replaces the list of own locks of l. It does not update the queues.
+// replaceOwnLocks replaces the set of locks known to have the same owner as l's request. It does
+// not update the queues.
 func (t *Table) replaceOwnLocks(l *Lock, own OwnLocks) {
 	if l.waiting == nil {
 		return
@@ -168,8 +177,8 @@ func (t *Table) replaceOwnLocks(l *Lock, own OwnLocks) {
 	}
 }
 
-// addMutualOwnLocks adds l to the list of each of its own locks that waits: what l is granted from
-// here on does not block them.
+// addMutualOwnLocks adds l to the own locks of its owner's other waiting requests, so that whatever
+// l is granted later does not block them.
 func (t *Table) addMutualOwnLocks(l *Lock) {
 	for _, o := range l.ownLocks() {
 		if o.waitResource() != nil {
@@ -178,8 +187,8 @@ func (t *Table) addMutualOwnLocks(l *Lock) {
 	}
 }
 
-// recheckWaiting grants l where it waits if its own locks permit that, or else moves it to the
-// place in the queue to which they entitle it.
+// recheckWaiting re-evaluates the waiting request l after its owner's locks have changed. The
+// request may be granted at its current resource, or move up in the queue.
 func (t *Table) recheckWaiting(l *Lock) {
 	r := l.waitResource()
 	t.markDirty(r)
@@ -187,7 +196,7 @@ func (t *Table) recheckWaiting(l *Lock) {
 		t.updateQueuedExemptions(l)
 		return
 	}
-	// The owner holds something here. So the request counts as a conversion of that, ahead of new
+	// The owner already holds something here, so requeue the request as a conversion, ahead of new
 	// requests.
 	grants, _ := r.q.Cancel(l)
 	t.noteGrants(r, grants)
@@ -221,8 +230,9 @@ func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
 	})
 }
 
-// isBlockedByOtherTask reports whether another task holds the directory r against l. The locks of
-// that task below r are own locks of l, but l must not pass by their intents.
+// isBlockedByOtherTask reports whether another task of l's process holds directory r in a mode that
+// conflicts with l's intent. That task's locks below r count as l's own locks, but l must not use
+// their intents to get past r.
 func (t *Table) isBlockedByOtherTask(l *Lock, r *resource) bool {
 	if l.Task == 0 {
 		return false
@@ -235,7 +245,8 @@ func (t *Table) isBlockedByOtherTask(l *Lock, r *resource) bool {
 	return false
 }
 
-// recheckOwnersWaits rechecks the waiting locks that list o among their own locks.
+// recheckOwnersWaits re-evaluates the waiting requests that list o as a lock of the same owner,
+// after o has changed.
 func (t *Table) recheckOwnersWaits(o *Lock) {
 	for _, l := range t.waitingOwnLockUsers(o) {
 		t.updateExemption(l, t.ownLockUsers[o][l])

@@ -2,21 +2,22 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// A daemon that is about to hand its session over pauses the table. The requests that wait then go
-// on waiting, whatever is released or raised, so the next daemon can make each of them again from
-// its beginning. They keep their places, here and in the queues of the state.
+// A daemon pauses the table before it hands over its session. Waiting requests then keep waiting,
+// regardless of releases and raises, so that the new daemon can replay each of them from the start.
+// They keep their positions, both here and in the state's queues.
 //
-// Short requests are not paused. The operations on names need them, and those operations must end
-// before the hand-over.
+// Try-locks and NL requests are not paused. Name operations need them, and those operations must
+// finish before the handover.
 
-// NeverWaitsForHolder reports whether a request never waits for the holder of another lock: it is a try, or it
-// requests NL.
+// NeverWaitsForHolder reports whether a request is a try-lock or is for NL. Such a request never
+// waits for another lock to be released.
 func NeverWaitsForHolder(mode queue.Mode, flags queue.Flags) bool {
 	return mode == queue.NL || flags&queue.TryFlags != 0
 }
 
-// SetPaused begins or ends a pause. During it Request and Convert grant short requests only, and
-// conversions to a mode that the lock covers. A request can still be refused or cancelled.
+// SetPaused pauses or resumes granting. While paused, Request and Convert grant only try-locks, NL
+// requests and conversions to a mode that the lock already covers. Requests can still be refused or
+// cancelled.
 func (t *Table) SetPaused(paused bool) {
 	t.isPaused = paused
 	for r := t.allResources.First(); r != nil && t.WaitingCount() > 0; r = r.links.Next() {
@@ -28,8 +29,8 @@ func (t *Table) SetPaused(paused bool) {
 	t.processChanges()
 }
 
-// isPausedAt reports whether the request of l is paused at r, a resource on its path. It passes the
-// ancestors as usual, since an intent is no grant.
+// isPausedAt reports whether l's request is paused at r, a resource on its path. Requests are never
+// paused at ancestors, because acquiring an intent is invisible to the caller.
 func (t *Table) isPausedAt(l *Lock, r *resource) bool {
 	return t.isPaused && r == l.resource && !NeverWaitsForHolder(l.waiting.mainMode, l.Flags)
 }

@@ -8,16 +8,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A persistent lock is a lock of this table like any other, of which the state has a record. The
-// table proposes each change of the record before any command that lowers a host lock, so the host
-// locks always cover it.
+// A persistent lock is an ordinary lock in this table that also has a record in the replicated
+// state. The table proposes each change to the record before any command that lowers a host lock,
+// so the host locks always cover the record.
 //
-//	granted by the queues ── Persist ──► Recording ── answer ──► Granted
+//	granted by the queues ── Persist ──► Persisting ── result ──► Granted
 //
-//	Granted ──┬─ Release ── EndPersistence
-//	          └─ Leave ──── LeaveLock ──► Left
+//	Granted ──┬─ Release ───── EndPersistence
+//	          └─ MakeOrphan ── LeaveLock ──► Orphaned
 
-// unpersistedGrant is a grant that the caller learns of when the state has recorded it.
+// unpersistedGrant is a grant of a persistent lock that is not announced to the caller until the
+// state has recorded it.
 type unpersistedGrant struct {
 	lock          *Lock
 	ino           uint64
@@ -25,21 +26,20 @@ type unpersistedGrant struct {
 	mode, oldMode queue.Mode
 	wasPersistent bool
 	isAdoption    bool
-	token         uint64 // of a keyed lock that is reclaimed; 0: the lock gets a new one
+	token         uint64 // the existing token when adopting a keyed lock; 0: assign a new one
 }
 
 // IsPersistent reports whether the lock outlives its process.
 func (l *Lock) IsPersistent() bool { return l.persistentID != 0 }
 
-// IsPersisting reports whether the lock's request waits for nothing but its record in the state. It
-// cannot be cancelled then.
+// IsPersisting reports whether the lock's request is only waiting for the state to record it. Such
+// a request cannot be cancelled.
 func (l *Lock) IsPersisting() bool { return l.isPersisting }
 
 // IsBecomingOrphan reports whether the lock has no process and is about to become an orphan lock.
 func (l *Lock) IsBecomingOrphan() bool { return l.isBecomingOrphan }
 
-// setFlags sets the flags of a held lock. Persistent is among them exactly if the lock is
-// persistent.
+// setFlags sets the flags of a held lock, making the Persistent flag match IsPersistent.
 func (l *Lock) setFlags(flags queue.Flags) {
 	l.Flags = flags &^ queue.Persistent
 	if l.IsPersistent() {
@@ -63,8 +63,9 @@ func (t *Table) nextPersistentID() uint32 {
 // PersistentID returns the ID of the lock's record in the state, or 0 for an ordinary lock.
 func (l *Lock) PersistentID() uint32 { return l.persistentID }
 
-// Persist makes a held lock persistent, with terms, or replaces the terms of a hold. The lock must
-// not wait. It keeps its token. The answer is an event, as for a conversion.
+// Persist makes a held lock persistent with the given hold options, or replaces the options of a
+// hold. The lock must have no request pending, and keeps its token. As for a conversion, the result
+// arrives as an event.
 func (t *Table) Persist(l *Lock, terms *statepb.Terms) {
 	t.mustBeConvertible(l)
 	l.Flags |= queue.Persistent
@@ -72,8 +73,8 @@ func (t *Table) Persist(l *Lock, terms *statepb.Terms) {
 	t.processChanges()
 }
 
-// startPersisting proposes the record of a lock that the queues have just granted, and returns the
-// command.
+// startPersisting proposes to record a lock that the queues have just granted, and emits
+// Persisting. It returns the command so that the caller can add hold options.
 func (t *Table) startPersisting(l *Lock, oldMode queue.Mode) *statepb.Persist {
 	g := &unpersistedGrant{lock: l, ino: l.Ino, mode: l.Mode, oldMode: oldMode, wasPersistent: l.IsPersistent()}
 	if !l.IsPersistent() {
@@ -85,15 +86,16 @@ func (t *Table) startPersisting(l *Lock, oldMode queue.Mode) *statepb.Persist {
 	return op
 }
 
-// proposePersist proposes to record the present mode and token of a lock. g is nil if no request
-// waits for that.
+// proposePersist proposes to record l's current mode and token. g is the grant that waits for the
+// result, or nil.
 func (t *Table) proposePersist(l *Lock, g *unpersistedGrant) *statepb.Persist {
 	op := &statepb.Persist{Ino: l.Ino, Id: l.persistentID, Mode: uint32(l.Mode), Token: l.Token, Holder: &statepb.Holder{Pid: l.PID, Uid: l.UID}}
 	t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_Persist{Persist: op}}, grant: g, changesRecord: true})
 	return op
 }
 
-// finishPersisting ends the request of a command that the state has answered.
+// finishPersisting grants or refuses the request that was waiting for a Persist or Adopt command,
+// according to the command's result code.
 func (t *Table) finishPersisting(pending pendingCommand, code state.Code) {
 	g := pending.grant
 	l := g.lock
@@ -101,14 +103,17 @@ func (t *Table) finishPersisting(pending pendingCommand, code state.Code) {
 	case g.isAdoption:
 		t.finishAdoption(g, pending.steps, code)
 		return
-	case l.persistentID != g.id: // it was released or left meanwhile
+	case l.persistentID != g.id: // released or orphaned in the meantime
 		return
 	}
+
 	l.isPersisting = false
 	if code == state.OK {
 		t.announceGrant(l, g.oldMode != queue.None)
 		return
 	}
+
+	// The state refused the record, so undo the local grant.
 	if !g.wasPersistent {
 		l.persistentID = 0
 	}
@@ -124,7 +129,8 @@ func (t *Table) finishPersisting(pending pendingCommand, code state.Code) {
 	}
 }
 
-// findResult returns the answer to the command of a grant, for a host that has missed it.
+// findResult infers the result of g's command from the state, for a host that skipped the result by
+// restoring a snapshot.
 func (g *unpersistedGrant) findResult(v *state.View, session uint64) state.Code {
 	if p := v.PersistentLock(state.PersistentKey{Ino: g.ino, Session: session, ID: uint64(g.id)}); p != nil && p.Mode == g.mode {
 		return state.OK
@@ -132,7 +138,7 @@ func (g *unpersistedGrant) findResult(v *state.View, session uint64) state.Code 
 	return state.Busy
 }
 
-// refusalOf returns the reason for a request whose record the state has refused.
+// refusalOf converts the state's error code for a Persist or Adopt command to a Reason.
 func refusalOf(code state.Code) Reason {
 	switch code {
 	case state.TooMany:
@@ -145,7 +151,8 @@ func refusalOf(code state.Code) Reason {
 	return Busy
 }
 
-// EndPersistence makes a persistent lock an ordinary one. No conversion of it may be under way.
+// EndPersistence turns a persistent lock into an ordinary one. The lock must have no conversion
+// pending.
 func (t *Table) EndPersistence(l *Lock) {
 	if !l.IsPersistent() {
 		return
@@ -160,10 +167,10 @@ func (l *Lock) forgetRecord() {
 	l.Flags &^= queue.Persistent
 }
 
-// MakeOrphan makes an orphan lock of a persistent lock, and takes l out of the table. substitute is an
-// unused Lock of the same resource. The substitute holds the lock until the event Left. That event
-// is delayed while the owner has another lock, above or below, that would conflict with the orphan
-// lock.
+// MakeOrphan turns a persistent lock into an orphan and removes l from the table. substitute, an
+// unused Lock for the same resource, holds the lock until the Orphaned event. That event is delayed
+// as long as the owner has another lock, on an ancestor or descendant, that would conflict with the
+// orphan.
 func (t *Table) MakeOrphan(l, substitute *Lock) {
 	if !l.IsPersistent() {
 		panic("table: a lock to leave is not persistent")
@@ -171,9 +178,10 @@ func (t *Table) MakeOrphan(l, substitute *Lock) {
 	t.replaceWithSubstitute(l, substitute, true)
 }
 
-// Substitute takes l out of the table, and lets an unused Lock of the same resource hold the lock
-// in its place, with its token and its record. So the lock can outlast its descriptor until its
-// holder is dead. No process can release it, so it is in no deadlock.
+// Substitute removes l from the table and transfers its grant, token and persistent record to
+// substitute, an unused Lock for the same resource. This lets the lock outlast its descriptor until
+// its holder is dead. No process can release a substitute, so it is excluded from deadlock
+// detection.
 func (t *Table) Substitute(l, substitute *Lock) { t.replaceWithSubstitute(l, substitute, false) }
 
 func (t *Table) replaceWithSubstitute(l, substitute *Lock, isLeaving bool) {
@@ -182,6 +190,7 @@ func (t *Table) replaceWithSubstitute(l, substitute *Lock, isLeaving bool) {
 	if l.IsPersistent() {
 		held.Flags |= queue.Persistent
 	}
+	// Add the substitute before releasing l, so that no waiter is granted in between.
 	if !t.RestoreLock(substitute, held) {
 		panic("table: a lock to substitute is not held")
 	}
@@ -189,18 +198,21 @@ func (t *Table) replaceWithSubstitute(l, substitute *Lock, isLeaving bool) {
 	t.Release(l)
 }
 
-// orphanBlocker is the resource, and the mode there, that keeps locks from becoming orphan locks.
+// orphanBlocker identifies what keeps a lock from becoming an orphan: the host lock on resource
+// cannot yet be lowered to be compatible with the orphan's mode there.
 type orphanBlocker struct {
 	resource *resource
 	mode     queue.Mode
 }
 
-// isActive reports whether the host lock cannot be lowered until it is compatible with the mode.
+// isActive reports whether overlapping local locks or a pending adoption still prevent lowering the
+// host lock to a mode compatible with o.mode.
 func (o orphanBlocker) isActive() bool {
 	return o.resource.q.HasOverlap(o.mode) || o.resource.adoptions > 0
 }
 
-// findOrphanBlocker returns the first obstacle of a lock on the way to the root.
+// findOrphanBlocker returns the first resource, from l's own up to the root, that keeps l from
+// becoming an orphan.
 func (l *Lock) findOrphanBlocker() (_ orphanBlocker, ok bool) {
 	for r, mode := range l.resource.modesOnPath(l.Mode) {
 		if o := (orphanBlocker{r, mode}); o.isActive() {
@@ -210,10 +222,10 @@ func (l *Lock) findOrphanBlocker() (_ orphanBlocker, ok bool) {
 	return orphanBlocker{}, false
 }
 
-// proposePendingOrphans proposes LeaveLock for the leaving locks that are ready for it. The others are not
-// looked at again until their obstacle has gone.
+// proposePendingOrphans proposes LeaveLock for each lock in pendingOrphans that is ready to become
+// an orphan. Blocked locks are set aside until their blocker is gone.
 func (t *Table) proposePendingOrphans() {
-	for i := 0; i < len(t.pendingOrphans); i++ { // each lock that leaves may add others
+	for i := 0; i < len(t.pendingOrphans); i++ { // orphaning one lock may append others
 		l := t.pendingOrphans[i]
 		if !l.isBecomingOrphan {
 			continue
@@ -227,10 +239,11 @@ func (t *Table) proposePendingOrphans() {
 	t.pendingOrphans = nil
 }
 
-// blockOrphan lets a leaving lock wait behind an obstacle.
+// blockOrphan sets l aside until o stops blocking it from becoming an orphan.
 func (t *Table) blockOrphan(l *Lock, o orphanBlocker) {
 	list := t.blockedOrphans[o]
-	if len(list) == cap(list) { // forget the locks that were revoked, or came again after a move
+	// Before growing the list, drop revoked locks and the duplicates that a move leaves behind.
+	if len(list) == cap(list) {
 		isSeen := make(map[*Lock]bool, len(list))
 		list = slices.DeleteFunc(list, func(x *Lock) bool {
 			isNeedless := !x.isBecomingOrphan || isSeen[x]
@@ -245,7 +258,7 @@ func (t *Table) blockOrphan(l *Lock, o orphanBlocker) {
 	t.blockedOrphans[o] = append(list, l)
 }
 
-// recheckOrphanBlockers gives the locks whose obstacle at r has gone back to leaveLocks.
+// recheckOrphanBlockers returns the locks that r has stopped blocking to pendingOrphans.
 func (t *Table) recheckOrphanBlockers(r *resource) {
 	for mode := queue.NL; mode <= queue.EX && len(t.blockedOrphans) > 0; mode++ {
 		if o := (orphanBlocker{r, mode}); !o.isActive() {
@@ -258,6 +271,8 @@ func (t *Table) recheckOrphanBlockers(r *resource) {
 func (t *Table) proposeOrphan(l *Lock) {
 	op := &statepb.LeaveLock{Ino: l.Ino, Id: l.persistentID}
 	pending := pendingCommand{command: &statepb.Command{Op: &statepb.Command_LeaveLock{LeaveLock: op}}, changesRecord: true}
+	// The command also lowers the host locks on the path. Lower the ceilings before releasing l, so
+	// that no local waiter is granted a mode that conflicts with the orphan.
 	for r, mode := range l.resource.modesOnPath(l.Mode) {
 		r.host.keptMode = queue.Meet(r.host.effectiveMode(), mode.StrongestCompatible())
 		r.host.pendingLowers++
@@ -266,14 +281,15 @@ func (t *Table) proposeOrphan(l *Lock) {
 		t.markDirty(r)
 		pending.steps = append(pending.steps, commandStep{resource: r})
 	}
+
 	t.propose(pending)
 	l.forgetRecord()
 	t.releaseGrant(l)
 	t.emit(Event{Kind: Orphaned, Lock: l})
 }
 
-// IsChangingRecords reports whether a command about a persistent lock has no answer yet. Another
-// table cannot take over then.
+// IsChangingRecords reports whether a command that changes a persistent lock's record is still
+// pending. The session cannot be handed over until none is.
 func (t *Table) IsChangingRecords() bool {
 	return slices.ContainsFunc(t.pendingCommands, func(p pendingCommand) bool { return p.changesRecord })
 }

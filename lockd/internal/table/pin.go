@@ -2,8 +2,8 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// Pin freezes a resource and all below it while the caller removes or renames it: requests wait
-// until Unpin. It fails if a lock there is held or waited for on this host.
+// Pin suspends grants on a resource and its descendants while the caller removes or renames it:
+// requests wait until Unpin. It returns false if any local lock in that subtree is held or waiting.
 func (t *Table) Pin(ino uint64) bool {
 	r := t.findResource(ino)
 	if r == nil {
@@ -21,7 +21,7 @@ func (t *Table) Pin(ino uint64) bool {
 	return true
 }
 
-// Unpin ends a Pin. The waiting requests go on.
+// Unpin undoes one Pin, which lets the waiting requests continue.
 func (t *Table) Unpin(ino uint64) {
 	r := t.resources[ino]
 	if r == nil || r.pins == 0 {

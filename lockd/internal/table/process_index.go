@@ -7,14 +7,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A Tally holds granted locks of one owner, and counts their intents at each directory. A request
-// that names it is exempt from these intents without a list of the locks. So neither the request
-// nor the release of one of the locks costs more if the owner has a million of them. A lock stays
-// in its tally until it is released. The zero value is an empty tally.
+// A ProcessIndex contains the held locks of one process, and counts their intents at each
+// directory. A request that refers to the index is exempt from those intents without having to list
+// the locks, so neither a request nor a release gets slower when the process has a million locks. A
+// lock stays in its index until it is released. The zero value is an empty index.
 type ProcessIndex struct {
 	locks            map[resourceMode][]*Lock
 	lockCount        int
-	intentEntryCount int // its entries in Table.talliedIntents
+	intentEntryCount int // number of its entries in Table.indexedIntents
 }
 
 // resourceMode is a resource with a mode in which it is held.
@@ -23,13 +23,13 @@ type resourceMode struct {
 	mode     queue.Mode
 }
 
-// indexPosition says where a lock is in Tally.locks.
+// indexPosition is a lock's location in ProcessIndex.locks.
 type indexPosition struct {
 	owner *ProcessIndex
 	index int
 }
 
-// indexTaskKey stands for the locks that one task has in a tally.
+// indexTaskKey selects the locks of one task, or of all tasks, in a ProcessIndex.
 type indexTaskKey struct {
 	owner *ProcessIndex
 	task  uint64 // Lock.Task, or allTasks
@@ -37,23 +37,25 @@ type indexTaskKey struct {
 
 const allTasks = math.MaxUint64
 
-// intentCounts are the numbers of CR and CW intents that tallies have at one directory.
+// intentCounts holds the number of CR and CW intents that each indexed process and task has at one
+// directory.
 type intentCounts map[indexTaskKey][2]uint32
 
-// Size returns the number of locks and counts in the tally. It is 0 for an empty one.
+// Size returns the number of locks and intent counters in the index, which is 0 if it is empty.
 func (y *ProcessIndex) Size() int { return y.lockCount + y.intentEntryCount }
 
-// ProcessIndexOf returns the tally of a lock, or nil.
+// ProcessIndexOf returns the index that contains l, or nil.
 func (t *Table) ProcessIndexOf(l *Lock) *ProcessIndex { return t.indexPositions[l].owner }
 
-// AddToProcessIndex adds a held lock that is in no tally.
+// AddToProcessIndex adds l to y. l must be held and must not be in any index.
 func (t *Table) AddToProcessIndex(y *ProcessIndex, l *Lock) {
 	t.indexLock(y, l)
 	t.processChanges()
 }
 
-// indexLock counts a lock in its present mode. A request that both lists the lock and names the
-// tally must never be exempt twice. So the lists give up the intents before the tally has them.
+// indexLock adds l to y in its current mode. A request that both lists l and refers to y must never
+// be exempt from l's intents twice, so the intents are removed from the requests' exemptions before
+// they are added to the index.
 func (t *Table) indexLock(y *ProcessIndex, l *Lock) {
 	if y.locks == nil {
 		y.locks = make(map[resourceMode][]*Lock)
@@ -62,24 +64,28 @@ func (t *Table) indexLock(y *ProcessIndex, l *Lock) {
 	t.indexPositions[l] = indexPosition{y, len(y.locks[kind])}
 	y.locks[kind] = append(y.locks[kind], l)
 	y.lockCount++
+
 	users := t.waitingOwnLockUsers(l)
 	for _, w := range users {
 		t.updateExemption(w, t.ownLockUsers[l][w])
 		t.updateQueuedExemptions(w)
 	}
 	t.updateQueuedExemptions(l)
+
 	t.countIndexedLock(y, l, 1)
 	t.updateQueuedExemptions(l)
 	t.recheckOwnersWaits(l)
 	t.recheckQueuesAbove(l.resource)
 }
 
-// unindexLock takes a lock out of its tally, before its mode changes. It returns the tally, or nil.
+// unindexLock removes l from its ProcessIndex and returns that index, or nil if it had none. It
+// must be called before l's mode changes.
 func (t *Table) unindexLock(l *Lock) *ProcessIndex {
 	place, isTallied := t.indexPositions[l]
 	if !isTallied {
 		return nil
 	}
+
 	y, kind := place.owner, resourceMode{l.resource, l.Mode}
 	list := y.locks[kind]
 	last := len(list) - 1
@@ -89,18 +95,21 @@ func (t *Table) unindexLock(l *Lock) *ProcessIndex {
 	if last == 0 {
 		delete(y.locks, kind)
 	}
+
 	y.lockCount--
 	t.countIndexedLock(y, l, -1)
 	return y
 }
 
-// countIndexedLock adds the intents of a lock to the counts of its ancestors, sign times.
+// countIndexedLock adds (sign 1) or subtracts (sign -1) l's intents in y's counts at every
+// ancestor.
 func (t *Table) countIndexedLock(y *ProcessIndex, l *Lock, sign int) {
 	t.countIndexedIntents(l.resource.parent, indexTaskKey{y, allTasks}, intentsOf(l.Mode), sign)
 	t.countIndexedIntents(l.resource.parent, indexTaskKey{y, uint64(l.Task)}, intentsOf(l.Mode), sign)
 }
 
-// countIndexedIntents adds intents to the counts of a directory and its ancestors, sign times.
+// countIndexedIntents adds (sign 1) or subtracts (sign -1) intents in the counts for part at dir
+// and all its ancestors.
 func (t *Table) countIndexedIntents(dir *resource, part indexTaskKey, intents [2]uint32, sign int) {
 	for ; dir != nil && intents != [2]uint32{}; dir = dir.parent {
 		counts := t.indexedIntents[dir]
@@ -120,7 +129,8 @@ func (t *Table) countIndexedIntents(dir *resource, part indexTaskKey, intents [2
 	}
 }
 
-// countIndexedWithin is countTalliedLock for all tallied locks at and below r, above r only.
+// countIndexedWithin adds (sign 1) or subtracts (sign -1) the intents of all indexed locks at and
+// below r in the counts at r's ancestors. It is used when r is moved.
 func (t *Table) countIndexedWithin(r *resource, sign int) {
 	for part, intents := range t.indexedIntents[r] {
 		t.countIndexedIntents(r.parent, part, intents, sign)
@@ -135,7 +145,8 @@ func (t *Table) countIndexedWithin(r *resource, sign int) {
 	}
 }
 
-// recheckQueuesAbove rechecks the requests that wait above r, where a tally has got more intents.
+// recheckQueuesAbove re-evaluates the requests waiting at r's ancestors, after a ProcessIndex has
+// gained intents there.
 func (t *Table) recheckQueuesAbove(r *resource) {
 	for a := r.parent; a != nil; a = a.parent {
 		if a.q.WaiterCount() > 0 {
@@ -145,8 +156,9 @@ func (t *Table) recheckQueuesAbove(r *resource) {
 	}
 }
 
-// indexedIntentsAt returns the intents at r from which a request is exempt by its tally. A task
-// that requests a directory is not exempt from the conflicting locks of other tasks below it.
+// indexedIntentsAt returns the number of CR and CW intents at r that do not block l because they
+// belong to its ProcessIndex. A task that requests a directory is still blocked by other tasks'
+// conflicting locks below it.
 func (t *Table) indexedIntentsAt(l *Lock, r *resource) (n [2]uint32) {
 	y := l.processIndex()
 	if y == nil {
@@ -166,21 +178,23 @@ func (t *Table) indexedIntentsAt(l *Lock, r *resource) (n [2]uint32) {
 	return n
 }
 
-// isIndexedFor reports whether o is in the tally that the request of l names.
+// isIndexedFor reports whether o is in the ProcessIndex that l's request refers to.
 func (t *Table) isIndexedFor(l, o *Lock) bool {
 	return l.processIndex() != nil && l.processIndex() == t.ProcessIndexOf(o)
 }
 
-// OmitIndexed returns those Rivals that a request has to look at if it names a tally. It changes
-// rivals, which need not contain the locks of the tally that do not wait.
+// OmitIndexed trims rivals, the potential conflicts of l's request, given that the request will
+// refer to index y. It drops the locks that y accounts for, and adds those from IndexedOnPath that
+// must still be listed, so rivals need not include y's non-waiting locks. It modifies rivals in
+// place.
 func (t *Table) OmitIndexed(y *ProcessIndex, l *Lock, mode queue.Mode, flags queue.Flags, rivals []*Lock) []*Lock {
 	rivals = slices.DeleteFunc(rivals, func(o *Lock) bool { return !o.IsWaiting() && t.ProcessIndexOf(o) == y })
 	return append(rivals, t.PotentialConflictsAmong(l, mode, slices.Values[[]*Lock](nil), t.IndexedOnPath(y, l, mode, flags))...)
 }
 
-// IndexedOnPath returns the locks of a tally that a request may have to list nevertheless: those on
-// the resources of its path. A sample of each mode is enough, except for the locks of a directory
-// above that would block the request.
+// IndexedOnPath returns the locks in y that a request may have to list explicitly even though it
+// refers to y: those on the resources of its path. It returns only a sample for each mode, except
+// that it returns all locks on an ancestor that would block the request.
 func (t *Table) IndexedOnPath(y *ProcessIndex, l *Lock, mode queue.Mode, flags queue.Flags) (locks []*Lock) {
 	intent := mode.Intent()
 	if flags&queue.AltCW != 0 {

@@ -6,36 +6,36 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// pendingCommand is a proposed command without an answer. A host lock that it lowers counts as
-// lowered from the proposal on.
+// pendingCommand is a proposed command whose result has not arrived yet. Any host lock that it
+// lowers counts as lowered from the moment it is proposed.
 type pendingCommand struct {
 	command *statepb.Command
 	steps   []commandStep
 
-	changesRecord bool              // it is about a persistent lock
-	grant         *unpersistedGrant // that waits for the answer, or nil
-	tryLock       *Lock             // for which an AskInUse was proposed, or nil
+	changesRecord bool              // it changes a persistent lock's record
+	grant         *unpersistedGrant // the grant that waits for the result, or nil
+	tryLock       *Lock             // the try-lock that an AskInUse is for, or nil
 }
 
 // commandStep is what a pending command changes on one resource.
 type commandStep struct {
 	resource *resource
-	// the waiting lock that needs the raise; nil: the command only lowers, or another table
-	// proposed it
+	// the request that needs the raise; nil if the command only lowers the host lock, or was
+	// proposed before a reload
 	lock          *Lock
 	isRaise       bool
 	isNullRequest bool // it requests NL in addition to a waiting raise
 	setsRemovable bool // see removal_permission.go
 }
 
-// propose adds a command to the output and to the unanswered ones.
+// propose adds a command to the output and tracks it until its result arrives.
 func (t *Table) propose(pending pendingCommand) {
 	t.pendingCommands = append(t.pendingCommands, pending)
 	t.output.Proposals = append(t.output.Proposals, pending.command)
 }
 
-// proposeRaise proposes to raise the host lock of r for the waiter head, and in the same command
-// those that it needs further down its path.
+// proposeRaise proposes to raise r's host lock from use to need for the waiter head. The same
+// command raises the host locks that head needs further down its path.
 func (t *Table) proposeRaise(r *resource, use, need queue.Mode, head queue.Entry[*Lock]) {
 	l := head.Holder
 	var builder acquireBuilder
@@ -113,7 +113,8 @@ func (a *acquireBuilder) command() pendingCommand {
 	return pendingCommand{command: &statepb.Command{Op: &statepb.Command_Acquire{Acquire: &statepb.Acquire{Steps: a.pbSteps}}}, steps: a.steps}
 }
 
-// applyResult processes the answer to the oldest pending command.
+// applyResult processes the result of the oldest pending command. It ignores results of commands
+// that the table did not propose.
 func (t *Table) applyResult(c state.Change) {
 	if len(t.pendingCommands) == 0 || t.pendingCommands[0].command.Seq == 0 || t.pendingCommands[0].command.Seq != c.Seq {
 		return
@@ -121,6 +122,8 @@ func (t *Table) applyResult(c state.Change) {
 	pending := t.pendingCommands[0]
 	t.pendingCommands[0] = pendingCommand{}
 	t.pendingCommands = t.pendingCommands[1:]
+
+	// The state applies the steps in order and stops at the first that it cannot grant.
 	stopped := false
 	for _, s := range pending.steps {
 		r := s.resource
@@ -134,6 +137,7 @@ func (t *Table) applyResult(c state.Change) {
 			r.recall.handleRemovableResult()
 			continue
 		}
+
 		r.host.pendingLowers--
 		if !s.isRaise {
 			continue
@@ -151,6 +155,7 @@ func (t *Table) applyResult(c state.Change) {
 			t.failRefusedRequest(s.lock, r, c.Code)
 		}
 	}
+
 	if pending.grant != nil {
 		t.finishPersisting(pending, c.Code)
 	}
@@ -160,7 +165,7 @@ func (t *Table) applyResult(c state.Change) {
 	t.processChanges()
 }
 
-// failRefusedRequest ends a request that the state refused at r. After a take-over l may be nil.
+// failRefusedRequest fails l after the state refused its raise at r. l may be nil after a reload.
 func (t *Table) failRefusedRequest(l *Lock, r *resource, code state.Code) {
 	if l == nil || l.waitResource() == nil || l.resource != r && !l.resource.isBelow(r) {
 		return

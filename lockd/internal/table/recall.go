@@ -6,48 +6,48 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file records recalls and answers tries of other hosts. cached_lock_release.go decides what
-// the host gives up for a recall.
+// This file records recalls and responds to other hosts' try-locks. cached_lock_release.go decides
+// what the host gives up for a recall.
 
-// recallState describes the recalls of a host lock, and what they say about its use by other hosts.
+// recallState tracks the recalls of a host lock, and how much other hosts compete for it.
 type recallState struct {
-	mode          queue.Mode // of the request that waits on another host; None: no request waits
-	cohortEnded   bool       // the cohort has had its grants or its time
+	mode          queue.Mode // mode that another host is waiting for; None if there is none
+	cohortEnded   bool       // the cohort has used up its grants or its time
 	usedElsewhere bool       // another host has had the lock since the last raise
 	bounces       uint8      // recalls without a second local use, see maxBounces
-	isListed      bool       // the resource is in Table.recalled
+	isListed      bool       // the resource is in Table.recalledResources
 
-	// the host has permitted the removal of the file, and grants nothing before it has taken that
-	// back
+	// The host has allowed other hosts to unlink the file, and must revoke that permission before
+	// it grants anything.
 	removable           bool
-	isRevokingRemovable bool  // the last SetRemovable takes it back
-	pendingRemovable    uint8 // commands SetRemovable without an answer
+	isRevokingRemovable bool  // the latest SetRemovable revokes the permission
+	pendingRemovable    uint8 // number of SetRemovable commands in flight
 
 	details *recallDetails // nil: no request on another host is blocked
 }
 
-// recallDetails describes the requests on other hosts that a resource blocks. It is allocated
-// apart, since few resources need it.
+// recallDetails describes the remote requests that a host lock blocks. It is allocated separately
+// because few resources need it.
 type recallDetails struct {
-	requester     Requester          // of the request that waits
-	startedAt     int64              // time of its recall
+	requester     Requester          // origin of the waiting request
+	startedAt     int64              // when the cohort started
 	cohortLeft    int32              // grants left to the cohort
-	tryLocks      []tryLockRecall    // recalls that want an answer
-	notifiedModes [queue.EX + 1]bool // requested modes for which the locks below have had a notice
+	tryLocks      []tryLockRecall    // recalls that need a response
+	notifiedModes [queue.EX + 1]bool // requested modes of which the blocking locks were notified
 }
 
-// tryLockRecall is a recall for a try: it wants an answer.
+// tryLockRecall is a recall caused by another host's try-lock, which needs a prompt response.
 type tryLockRecall struct {
-	waiter      uint64 // the session that waits for it
+	waiter      uint64 // the session that is waiting for the response
 	wanted      queue.Mode
-	isForUnlink bool // it asks to remove a file that lives on without its name
+	isForUnlink bool // it is for an unlink that the file's locks may survive
 }
 
 // maxBounces is the number of recalls without a second local use after which a host lock is not
 // cached.
 const maxBounces = 3
 
-// ensureDetails returns the details of the recalls, to be changed.
+// ensureDetails returns s.details, allocating it if necessary.
 func (s *recallState) ensureDetails() *recallDetails {
 	if s.details == nil {
 		s.details = new(recallDetails)
@@ -55,7 +55,7 @@ func (s *recallState) ensureDetails() *recallDetails {
 	return s.details
 }
 
-// tryLocks returns the recalls that want an answer.
+// tryLocks returns the remote try-locks that still need a response.
 func (s *recallState) tryLocks() []tryLockRecall {
 	if s.details == nil {
 		return nil
@@ -63,7 +63,8 @@ func (s *recallState) tryLocks() []tryLockRecall {
 	return s.details.tryLocks
 }
 
-// dueMode returns the mode of the request on another host once the cohort has ended, or else None.
+// dueMode returns the mode of the remote request that new local requests must yield to. It is None
+// if there is no recall or the cohort is still being served.
 func (s *recallState) dueMode() queue.Mode {
 	if s.cohortEnded {
 		return s.mode
@@ -71,7 +72,7 @@ func (s *recallState) dueMode() queue.Mode {
 	return queue.None
 }
 
-// clearTryLocks forgets the recalls that wanted an answer.
+// clearTryLocks forgets all remote try-locks that were waiting for a response.
 func (s *recallState) clearTryLocks() {
 	switch {
 	case s.mode == queue.None:
@@ -89,11 +90,13 @@ func (t *Table) applyRecall(c state.Change) {
 	if r == nil || r.host.mode == queue.None {
 		return
 	}
+
 	if r.host.grantCount > 1 {
 		r.recall.bounces = 0
 	} else if r.recall.bounces <= maxBounces {
 		r.recall.bounces++
 	}
+
 	if c.IsTryLock {
 		details := r.recall.ensureDetails()
 		details.tryLocks = append(details.tryLocks, tryLockRecall{waiter: c.OtherSession, wanted: c.Wanted, isForUnlink: c.Unlinked})
@@ -105,11 +108,12 @@ func (t *Table) applyRecall(c state.Change) {
 		details := r.recall.ensureDetails()
 		r.recall.mode, details.requester, details.notifiedModes = c.Wanted, requesterOf(&c), [queue.EX + 1]bool{}
 	}
+
 	if !r.recall.isListed {
 		r.recall.isListed = true
 		t.recalledResources = append(t.recalledResources, r)
 	}
-	if !c.IsTryLock { // a try waits only for the answer
+	if !c.IsTryLock { // a try-lock does not wait for holders, so they are not notified
 		t.notifyOfRecall(r, c.Wanted, requesterOf(&c))
 	}
 	t.markDirty(r)
@@ -129,7 +133,8 @@ func (t *Table) applyRecallCancelled(c state.Change) {
 	t.markDirty(r)
 }
 
-// clearRecall ends the recall for the waiting request.
+// clearRecall forgets the recall for a waiting remote request. Recalls for try-locks are
+// unaffected.
 func (t *Table) clearRecall(r *resource) {
 	if r.recall.mode != queue.None {
 		t.recallCount--
@@ -140,22 +145,24 @@ func (t *Table) clearRecall(r *resource) {
 	}
 }
 
-// overtakesRecall reports whether a raise to a mode serves a holder that blocks the recall. That is
-// no new turn of the host. With a new cohort, each holder that converts would let the next one in.
+// overtakesRecall reports whether a raise to mode serves an existing holder that is blocking the
+// recall. Such a raise must not start a new cohort, or else each holder that converts would let in
+// the next one and starve the other host.
 func (r *resource) overtakesRecall(mode queue.Mode) bool {
 	l := r.host.raiseWaiter
 	isInAdvance := r.host.raiseIsConversion && l != nil && l.waitResource() != r
 	return !queue.Compatible(r.q.GroupMode(), r.recall.mode) && (isInAdvance || r.canConvertHead(mode))
 }
 
-// startCohort begins the time in which local requests may still be granted.
+// startCohort starts the period after a recall in which a few local requests may still be granted.
 func (t *Table) startCohort(r *resource) {
 	details := r.recall.ensureDetails()
 	details.startedAt, details.cohortLeft = t.now, int32(t.cfg.CohortSize)
 	r.recall.cohortEnded = t.cfg.CohortSize == 0 && r.host.grantCount > 0
 }
 
-// countGrant counts a grant on r, and ends the cohort after its last one.
+// countGrant counts a grant on r, and ends the cohort if this was the last grant that it was
+// allowed.
 func (t *Table) countGrant(r *resource, mode queue.Mode) {
 	r.host.grantCount++
 	if r.recall.mode == queue.None || r.recall.cohortEnded || queue.Compatible(mode, r.recall.mode) {
@@ -164,14 +171,15 @@ func (t *Table) countGrant(r *resource, mode queue.Mode) {
 	r.recall.details.cohortLeft--
 	if r.recall.details.cohortLeft <= 0 {
 		r.recall.cohortEnded = true
-		// the ceiling falls, unless an answer has just raised the host lock
+		// The ceiling normally falls here, but a result may have just raised the host lock.
 		t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r)))
-		// requests that only wait below may retreat now
+		// Requests waiting below r may now have to retreat.
 		t.markDirty(r)
 	}
 }
 
-// respondToRecalls ends cohorts whose time has passed and answers the recalls for tries.
+// respondToRecalls ends the cohorts that have run out of time, and responds to other hosts'
+// try-locks.
 func (t *Table) respondToRecalls() {
 	kept := t.recalledResources[:0]
 	for _, r := range t.recalledResources {
@@ -180,6 +188,7 @@ func (t *Table) respondToRecalls() {
 			r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: the ceiling falls
 			t.markDirty(r)
 		}
+
 		for _, try := range r.recall.tryLocks() {
 			switch {
 			case r.host.effectiveMode() == queue.None: // a proposed command releases it
@@ -192,6 +201,7 @@ func (t *Table) respondToRecalls() {
 				t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_InUse{InUse: &statepb.InUse{Ino: r.ino, Waiter: try.waiter}}}})
 			}
 		}
+
 		r.recall.clearTryLocks()
 		r.recall.isListed = r.recall.mode != queue.None
 		if r.recall.isListed {

@@ -2,8 +2,8 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// Release releases a lock, also a persistent one, and withdraws its waiting request. It does
-// nothing for a lock that is not in the table.
+// Release releases a lock, even a persistent one, and cancels its waiting request. It does nothing
+// if the lock is not in the table.
 func (t *Table) Release(l *Lock) {
 	if l.resource == nil {
 		return
@@ -17,7 +17,9 @@ func (t *Table) Release(l *Lock) {
 
 // releaseGrant releases what l holds and takes l out of the table.
 func (t *Table) releaseGrant(l *Lock) {
+	// Delete the persistent record first, so that it precedes any command that lowers a host lock.
 	t.EndPersistence(l)
+
 	r := l.resource
 	mode := l.Mode
 	t.byToken.remove(l)
@@ -25,6 +27,8 @@ func (t *Table) releaseGrant(l *Lock) {
 	l.Mode, l.Token = queue.None, 0
 	t.removeLock(l)
 	t.removeFromOwnLocks(l)
+
+	// l is out of all exemptions by now, so its intents can be released; see replaceGrant.
 	if mode != queue.None {
 		t.updateWriteCounts(r.ino, mode, queue.None)
 		t.noteGrants(r, r.q.Lower(l, queue.None))

@@ -2,15 +2,15 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/state/statepb"
 
-// A host that wants to remove a file in the mount view posix asks the hosts that have it locked:
+// A host that wants to unlink a file in the posix mount view asks the hosts that have it locked:
 //
-//	Recall (Try, Unlinked) ─┬─ all locks here outlive the name ──► SetRemovable ──► it is removed
-//	                        └─ a lock stands for the name ───────► InUse
+//	Recall (try-lock, Unlinked) ─┬─ all locks here outlive the name ──► SetRemovable ──► unlinked
+//	                             └─ a lock protects the name ─────────► InUse
 //
-// After SetRemovable this host grants nothing on the file, because the next lock may stand for the
-// name. When a request needs a grant, the host first takes the permission back.
+// After SetRemovable, this host grants nothing on the file, because the next lock might protect the
+// name. When a request needs a grant, the host first revokes the permission.
 
-// outlivesName reports whether all locks that are held of a resource go on if its file is removed.
+// outlivesName reports whether every lock held on r would survive the unlinking of its file.
 func (r *resource) outlivesName() bool {
 	for l := range r.q.Holders() {
 		if !l.OutlivesName {
@@ -23,14 +23,15 @@ func (r *resource) outlivesName() bool {
 // permitRemoval lets other hosts remove the name of a file that is locked here.
 func (t *Table) permitRemoval(r *resource) {
 	if r.recall.removable && !r.recall.isRevokingRemovable && r.recall.pendingRemovable > 0 {
-		return // the command is under way
+		return // already proposed
 	}
 	t.proposeRemovable(r, true)
 	r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: the ceiling falls
 	t.markDirty(r)
 }
 
-// revokeRemovable ends the permission to remove a file, if a request waits for nothing else.
+// revokeRemovable withdraws the permission to unlink r's file, if that permission is all that
+// blocks a local request.
 func (t *Table) revokeRemovable(r *resource) {
 	if !r.recall.removable || r.recall.pendingRemovable > 0 {
 		return
@@ -52,15 +53,15 @@ func (t *Table) proposeRemovable(r *resource, removable bool) {
 	})
 }
 
-// noteRemovable follows the proposal of a SetRemovable. The permission begins with the proposal,
-// and ends with the answer.
+// noteRemovable records that a SetRemovable was proposed. Grants stop as soon as the permission is
+// proposed, and resume only when the result of its revocation arrives.
 func (s *recallState) noteRemovable(removable bool) {
 	s.removable, s.isRevokingRemovable = true, !removable
 	s.pendingRemovable++
 }
 
-// handleRemovableResult follows the answer to a SetRemovable. The host grants locks again once the last
-// one took the permission back.
+// handleRemovableResult records the result of a SetRemovable. Grants resume once none is pending
+// and the latest one revoked the permission.
 func (s *recallState) handleRemovableResult() {
 	s.pendingRemovable--
 	if s.pendingRemovable == 0 && s.isRevokingRemovable {

@@ -7,19 +7,21 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// passedLock is a lock that the queue of a resource let pass. It goes on down its path.
+// passedLock is a request that a resource's queue has just granted, and that still has to be
+// advanced along the rest of its path.
 type passedLock struct {
 	lock     *Lock
 	resource *resource
 }
 
-// Request requests a new lock, which may have to wait. The answer is an event, Granted or Refused,
-// in the next TakeOutput or a later one. With NoQueue or Try in flags the request waits only for
-// the recall of locks that other hosts have cached, and at most for Config.TryTimeout.
+// Request requests a new lock, which may have to wait. The result is a Granted or Refused event in
+// the next TakeOutput or a later one. With NoQueue or Try in flags, the request waits only for
+// other hosts to give up cached locks, and for at most Config.TryLockTimeout.
 func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own OwnLocks) {
 	if l.resource != nil {
 		panic(fmt.Sprintf("table: request of inode %d: the lock is in use", l.Ino))
 	}
+
 	var r *resource
 	if !t.HasCapacityForLocks(l.UID, 1) || !t.HasCapacityForWaiter(l, mode, flags) {
 		t.emit(Event{Kind: Refused, Lock: l, Reason: NoLocks})
@@ -29,15 +31,16 @@ func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own OwnLock
 		t.emit(Event{Kind: Refused, Lock: l, Reason: NotFound})
 		return
 	}
+
 	t.addLock(l, r)
 	l.Since = t.now
 	t.startRequest(l, mode, flags, own, false)
 	t.processChanges()
 }
 
-// Cancel withdraws a waiting request. After a conversion the lock keeps its mode. Cancel reports
-// whether the lock holds something: that is so too if the request was granted just before, and then
-// Cancel changes nothing.
+// Cancel withdraws a waiting request. A lock whose conversion is cancelled keeps its mode. Cancel
+// reports whether the lock is still held. That includes a request that was granted just before, in
+// which case Cancel changes nothing.
 func (t *Table) Cancel(l *Lock) (granted bool) {
 	if l.waitResource() != nil {
 		t.withdrawRequest(l)
@@ -50,8 +53,8 @@ func (t *Table) Cancel(l *Lock) (granted bool) {
 	return l.Mode != queue.None
 }
 
-// LetOvertake makes a new request that waits again, as if its owner held a lock of the resource: at the
-// head of the queue, and before the request of another host to which the queue yields.
+// LetOvertake requeues a waiting new request as if its owner already held a lock on the resource:
+// at the head of the queue, and ahead of any remote request that the queue is yielding to.
 func (t *Table) LetOvertake(l *Lock) {
 	mode, flags, own := l.Wanted, l.Flags|queue.HeadQue, l.copyOwn()
 	t.withdrawRequest(l)
@@ -77,7 +80,8 @@ func (t *Table) startRequest(l *Lock, mode queue.Mode, flags queue.Flags, own Ow
 	t.startAttempt(l, mode, alts != 0 || flags&queue.TryFlags != 0)
 }
 
-// startAttempt requests one mode: the one wanted or an alternate.
+// startAttempt starts one attempt of l's request, for either its original mode or an alternate. If
+// try is true, the attempt is a try-lock.
 func (t *Table) startAttempt(l *Lock, mode queue.Mode, try bool) {
 	l.Wanted, l.waiting.isTryLock = mode, try
 	if try {
@@ -110,8 +114,8 @@ func (l *Lock) modeAt(r *resource) queue.Mode {
 	return l.Wanted.Intent()
 }
 
-// advanceRequest takes a request on from the resource that let it pass (nil: from the start) until
-// it has to wait or is granted.
+// advanceRequest moves a request along its path until it has to wait or is granted. from is the
+// resource that it has just passed, or nil to start at the beginning.
 func (t *Table) advanceRequest(l *Lock, from *resource) {
 	path := t.requestPath(l)
 	i := 0
@@ -129,17 +133,19 @@ func (t *Table) advanceRequest(l *Lock, from *resource) {
 	t.completeRequest(l)
 }
 
-// requestAt puts the request to the queue of r, a resource on its path, and reports whether it may
-// go on.
+// requestAt submits l's request to the queue of r, a resource on its path. It returns true if the
+// queue granted it, and false if it is now waiting there.
 func (t *Table) requestAt(l *Lock, r *resource) bool {
 	t.removeIdle(r)
 	if r.recall.cohortEnded {
 		t.markDirty(r) // the ceiling may depend on the first waiter
 	}
+
 	mode := l.modeAt(r)
 	req := t.exemptionsAt(l, r)
 	req.Mode, req.Flags, req.Paused = mode, l.Flags&queue.TableRequestMask, t.isPausedAt(l, r)
 	req.CountsAsConversion = l.waiting.mayOvertake
+
 	if r != l.resource {
 		req.Intent, req.Flags = true, l.Flags&queue.IntentMask
 		if !t.grantsFrozen && r.pins == 0 && t.ownerCoversIntent(l, r, mode) && !t.isBlockedByOtherTask(l, r) {
@@ -155,8 +161,8 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 	return out == queue.Granted
 }
 
-// startWaiting records that l waits at r. hasPassed means that it has waited at a directory above
-// before.
+// startWaiting records that l is waiting at r. hasPassed is true if l previously waited at an
+// ancestor.
 func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 	if l.waitResource() == nil {
 		t.addWaiting(l)
@@ -165,15 +171,17 @@ func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 	t.assignPlace(l, r)
 	t.recheckOwnersWaits(l)
 	t.markDirty(r)
+
 	blocked := t.isBlockedHere(l, r)
 	if blocked && l.isTryLock() {
 		t.refuseRequest(l, Busy)
 		return
 	}
-	// as in contestedResource
+	// If r has other locks (compare contestedResource), ask the caller to check their owners.
 	if hasPassed && (blocked || r.q.GroupMode() != queue.None || r.q.WaiterCount() > 1) {
 		t.emit(Event{Kind: Waiting, Lock: l, Ino: r.ino})
 	}
+
 	if !blocked {
 		l.waiting.inUseQuery = queryNotProposed
 		t.askInUse(l)
@@ -183,8 +191,8 @@ func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 	t.reportDeadlock(l, r)
 }
 
-// assignPlace records the place of l in the queue of r: last of its kind, or first if it has
-// HeadQue or is a conversion that the queue promotes.
+// assignPlace records l's position in r's queue. It is last among the conversions or new requests,
+// unless it has HeadQue or is a conversion that the queue promotes to the front.
 func (t *Table) assignPlace(l *Lock, r *resource) {
 	t.lastPlace++
 	isFirst := l.Flags&queue.HeadQue != 0 && r == l.resource
@@ -223,7 +231,7 @@ func (t *Table) isBlockedHere(l *Lock, r *resource) bool {
 func (t *Table) isBlockedByHolder(l *Lock, r *resource) bool {
 	for b := range r.q.Blockers(l) {
 		if !b.Ceiling {
-			return !b.Waiting // only waiters follow the first one
+			return !b.Waiting // holders are yielded before waiters
 		}
 	}
 	return false
@@ -236,12 +244,14 @@ func (t *Table) completeRequest(l *Lock) {
 		t.removeWaiting(l)
 		t.setWaitResource(l, nil)
 	}
+
 	l.Wanted, l.waiting.isConversion, l.waiting.isTryLock = queue.None, false, false
 	t.replaceGrant(l, mode, !l.Mode.Intent().Covers(mode.Intent()))
 	t.replaceOwnLocks(l, OwnLocks{})
 	l.waiting = nil
 	if wasConversion {
 		t.markDirty(l.resource) // the new mode may need less of the host lock
+
 	}
 	if l.Flags&queue.Persistent != 0 {
 		t.startPersisting(l, oldMode)
@@ -268,16 +278,19 @@ func (t *Table) withdrawRequest(l *Lock) {
 		panic(fmt.Sprintf("table: inode %d: a request %v to %v waits at %d (removed: %v), which is not on its path", l.Ino, l.Mode,
 			l.Wanted, at.ino, at.isRemoved))
 	}
+
 	intent := l.Wanted.Intent()
 	grants, was := at.q.Cancel(l)
 	if !was {
 		panic(fmt.Sprintf("table: inode %d: a request to withdraw does not wait at %d", l.Ino, at.ino))
 	}
 	t.noteGrants(at, grants)
+
 	l.Wanted = queue.None
 	t.replaceOwnLocks(l, OwnLocks{})
 	l.waiting = nil
-	t.recheckOwnersWaits(l) // before its intents are released, see replaceGrant
+	t.recheckOwnersWaits(l) // must precede the release of its intents; see replaceGrant
+
 	for _, r := range path[i:] {
 		if r.host.raiseWaiter == l {
 			r.host.raiseWaiter = nil
@@ -291,8 +304,8 @@ func (t *Table) withdrawRequest(l *Lock) {
 	}
 }
 
-// refuseRequest withdraws a waiting request and reports the reason. A try continues with its next
-// alternate mode if it has one.
+// refuseRequest withdraws a waiting request and emits Refused. If the reason is Busy and the
+// request has another alternate mode, it tries that instead.
 func (t *Table) refuseRequest(l *Lock, reason Reason) {
 	if reason == Busy && t.tryNextAlternate(l) {
 		return

@@ -5,9 +5,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// resource is one resource as this host knows it: the queue of its local locks, its host lock, and
-// its place in the tree. There is one for each file that is locked or cached, so it is one
-// allocation without unused space.
+// resource is the local state of one file or directory: the queue of local locks, the host lock,
+// and its place in the tree. There is one for every locked or cached file, so it is laid out as a
+// single allocation without padding.
 type resource struct {
 	ino uint64
 	q   queue.Queue[*Lock]
@@ -20,7 +20,7 @@ type resource struct {
 	lockCount  int32 // locks and requests for this resource, wherever they wait
 	isIdle     bool  // in Table.idle
 	isDirty    bool  // in Table.dirtyResources
-	isDeferred bool  // in Table.deferred
+	isDeferred bool  // in Table.deferredQueues
 	isRemoved  bool  // no longer in the table
 
 	links intrusive.Links[resource] // in Table.allResources

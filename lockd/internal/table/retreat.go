@@ -18,12 +18,13 @@ import (
 // retreats if P is on another host and Q's intent blocks the recall of db, but only after the
 // cohort has ended.
 
-// wouldRetreat reports whether a waiting request would retreat to the directory r, to make way for
-// a conversion there. conversion is nil if a request of another host needs the directory.
+// wouldRetreat reports whether a waiting request would give up its intents and move back to
+// directory r, to make way for a conversion there. conversion is nil if another host's request
+// needs the directory.
 //
-// A request does not retreat for a conversion of its own owner. Nor does it retreat if it converts
-// a lock that has an intent at r, or if its owner holds such a lock or r itself. The request then
-// counts as a conversion at r, too.
+// A request does not retreat for a conversion by its own owner. Nor does it retreat if it converts
+// a lock that has an intent at r, or if its owner holds such a lock or r itself, because it then
+// counts as a conversion at r too.
 func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool {
 	if request == conversion || conversion != nil && t.listsAsOwn(conversion, request) {
 		return false
@@ -50,6 +51,7 @@ func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiti
 	if !waiting || !head.Convert {
 		return false
 	}
+
 	conversion := head.Holder
 	var retreating [2]uint32
 	var blocking [2]bool
@@ -83,6 +85,7 @@ func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 			return false // a held lock is in the way
 		}
 	}
+
 	var blocking [2]bool
 	retreating := t.countRetreatingIntents(r, nil)
 	for i := range blocking {
@@ -103,24 +106,27 @@ func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool
 	if blocking == [2]bool{} {
 		return false
 	}
+
 	var retreating []*Lock
 	for _, request := range t.waitsWithIntentAt(r) {
 		if n := request.intentsAt(r); t.wouldRetreat(request, r, conversion) && (blocking[0] && n[0] > 0 || blocking[1] && n[1] > 0) {
 			retreating = append(retreating, request)
 		}
 	}
-	// stop the grants below r, until reconcileHostLock restores the ceilings
+	// Stop grants below r, so that one request's retreat does not grant another that is about to
+	// retreat. reconcileHostLock restores the ceilings.
 	for _, request := range retreating {
 		for a := request.waitResource(); a != r; a = a.parent {
 			a.q.SetCeiling(queue.None)
 			t.markDirty(a)
 		}
 	}
+
 	for _, request := range retreating {
 		t.retreatTo(request, r)
 	}
 	slices.SortFunc(retreating, func(a, b *Lock) int { return int(b.waiting.rank - a.waiting.rank) })
-	// each is put at the head, the oldest last, so that it comes first
+	// Each request is inserted at the head, so insert the oldest last.
 	for _, request := range retreating {
 		t.waitAfterRetreat(request, r)
 	}
@@ -135,14 +141,16 @@ func (t *Table) retreatTo(request *Lock, r *resource) {
 	if i < 0 || j <= i {
 		panic(fmt.Sprintf("table: inode %d: a request that waits at %d retreats to %d", request.Ino, request.waitResource().ino, r.ino))
 	}
+
 	at := request.waitResource()
 	grants, was := at.q.Cancel(request)
 	if !was {
 		panic(fmt.Sprintf("table: inode %d: a request that retreats does not wait at %d", request.Ino, at.ino))
 	}
 	t.noteGrants(at, grants)
+
 	t.setWaitResource(request, r)
-	t.recheckOwnersWaits(request) // before its intents are released, see replaceGrant
+	t.recheckOwnersWaits(request) // must precede the release of its intents; see replaceGrant
 	for _, s := range path[j:] {
 		if s.host.raiseWaiter == request {
 			s.host.raiseWaiter = nil
@@ -155,9 +163,9 @@ func (t *Table) retreatTo(request *Lock, r *resource) {
 	}
 }
 
-// waitAfterRetreat queues a request at r after its retreat. It waits there as a new request behind
-// the conversions, even if its owner holds something there. The caller may not have looked for own
-// locks at r yet, and does so after the event Waiting.
+// waitAfterRetreat queues a request at r after its retreat. It waits as a new request behind the
+// conversions, even if its owner holds something there. The caller may not have searched for the
+// owner's locks at r yet; the Waiting event prompts it to.
 func (t *Table) waitAfterRetreat(request *Lock, r *resource) {
 	t.lastPlace++
 	request.waiting.place = -t.lastPlace

@@ -2,15 +2,15 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// reportDeadlock emits a Deadlock event if l waits at r for a lock of its own owner.
+// reportDeadlock emits a Deadlock event if l is waiting at r for a lock of the same process.
 func (t *Table) reportDeadlock(l *Lock, r *resource) {
 	if t.SelfDeadlock(l) != nil {
 		t.emit(Event{Kind: Deadlock, Lock: l, Ino: r.ino})
 	}
 }
 
-// SelfDeadlock returns a lock of l's own owner that l waits for, or nil. Only this host can find
-// such a cycle.
+// SelfDeadlock returns a lock of the same process that l is waiting for, or nil. Only the local
+// host can detect such a cycle.
 func (t *Table) SelfDeadlock(l *Lock) *Lock {
 	r := l.waitResource()
 	if r == nil || r != l.resource || l.Flags&queue.NoDlckWt != 0 {
@@ -24,8 +24,8 @@ func (t *Table) SelfDeadlock(l *Lock) *Lock {
 	return nil
 }
 
-// WaitsFor reports whether the conversion of l cannot be granted before another lock of its
-// resource is lowered, or has had its own conversion.
+// WaitsFor reports whether l's conversion is waiting for other, a lock on the same resource: either
+// other is held in a conflicting mode, or its conversion is ahead in the queue.
 func (l *Lock) WaitsFor(other *Lock) bool {
 	if other.IsHeld() && !queue.Compatible(other.Mode, l.Wanted) {
 		return true

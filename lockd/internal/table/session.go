@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// StartSession begins a session with its ID and the state's token base, and proposes what the
-// waiting requests need. The lease has no end before the first [Table.RenewLease].
+// StartSession starts a session with the given ID and the state's token base, and proposes the
+// raises that waiting requests need. The lease does not expire until the first [Table.RenewLease]
+// sets its end.
 func (t *Table) StartSession(id, tokenBase uint64) {
 	t.EndSession()
 	t.session, t.tokenBase = id, tokenBase
@@ -22,20 +23,22 @@ func (t *Table) StartSession(id, tokenBase uint64) {
 	t.processChanges()
 }
 
-// InSession reports whether there is a session: there is none before [Table.BeginSession] and after
-// the end of the lease.
+// InSession reports whether the table has a session. It has none before [Table.StartSession] or
+// after the lease expires.
 func (t *Table) InSession() bool { return t.session != 0 }
 
-// EndSession ends the session. Every held lock is lost, and with it its conversion. New requests go
-// on waiting for the next session, but tries are refused.
+// EndSession ends the session. Every held lock is lost, along with any pending conversion. Requests
+// for new locks keep waiting for the next session, except for try-locks, which are refused.
 func (t *Table) EndSession() {
 	if t.session == 0 {
 		return
 	}
+
 	t.resetWriteCounts(0)
 	t.session, t.grantsFrozen, t.inJeopardy = 0, true, false
 	t.refuseAdoptions()
 	t.pendingOrphans, t.blockedOrphans = nil, nil
+
 	var lost, waiting []*Lock
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		for e := range r.q.All() {
@@ -49,6 +52,8 @@ func (t *Table) EndSession() {
 			waiting = append(waiting, l)
 		}
 	}
+
+	// All host locks are gone, so discard every resource instead of updating each one.
 	t.waitingLocks, t.waitCount, t.lockCount = intrusive.List[Lock]{}, quota.Counter{}, quota.Counter{}
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		r.isRemoved = true
@@ -63,11 +68,14 @@ func (t *Table) EndSession() {
 	t.unusedModes, t.lowerChecksLeft = nil, 0
 	t.recallCount, t.pinCount = 0, 0
 	t.output.Proposals = nil
+
 	for _, l := range lost {
 		t.unindexLock(l)
 		resetLock(l)
 		t.emit(Event{Kind: Lost, Lock: l})
 	}
+
+	// Resubmit the waiting requests to the empty table, in their original order.
 	for _, l := range waiting {
 		mode, flags, since := l.waiting.mainMode, l.Flags, l.Since
 		try := l.isTryLock() && l.waiting.alternates&waitAfterAlternates == 0
@@ -86,8 +94,8 @@ func resetLock(l *Lock) {
 	*l = Lock{Ino: l.Ino, PID: l.PID, UID: l.UID, Task: l.Task, User: l.User, OutlivesName: l.OutlivesName}
 }
 
-// RenewLease extends the lease: jeopardy begins at halfway, and the session ends at end. Both are
-// in ns on the clock of Tick.
+// RenewLease extends the lease: jeopardy starts at halfway, and the session ends at end. Both are
+// in nanoseconds on Tick's clock.
 func (t *Table) RenewLease(halfway, end int64) {
 	if t.session == 0 {
 		return
@@ -110,7 +118,8 @@ func (t *Table) Deadline() int64 {
 	return t.jeopardyStart
 }
 
-// checkLease begins and ends jeopardy, and ends the session with its lease.
+// checkLease enters or leaves jeopardy according to the current time, and ends the session if the
+// lease has expired.
 func (t *Table) checkLease() {
 	if t.session == 0 || t.leaseEnd == 0 {
 		return

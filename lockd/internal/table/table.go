@@ -12,38 +12,39 @@ type Table struct {
 	resources map[uint64]*resource
 
 	allResources intrusive.List[resource] // in order of creation
-	idle         intrusive.List[resource] // those that no process uses, least recently used first
+	idle         intrusive.List[resource] // unused resources, least recently used first
 	idleCount    int
-	// idle resources last used before this time are to be released
+	// idle resources last used before this time are due for release; see ReleaseIdle
 	releaseIdleBefore int64
 
-	waitingLocks    intrusive.List[Lock] // by rank
-	firstWaitingFor map[uint64]*Lock     // the first of them for each Ino
+	waitingLocks    intrusive.List[Lock] // in order of arrival
+	firstWaitingFor map[uint64]*Lock     // the oldest waiting request for each Ino
 	waitCount       quota.Counter
 	pinCount        int
 	lockCount       quota.Counter // held or waiting
 	lastRank        uint64
 	lastPlace       int64       // last place given to a waiting lock, see Place
 	recallCount     int         // resources recalled for a waiting request
-	unusedModes     []*resource // the mode of their host lock may be unused
-	lastLowering    int64       // time at which the last check of unusedModes began
+	unusedModes     []*resource // resources whose host lock may be stronger than needed
+	lastLowering    int64       // when the last pass over unusedModes started
 	lastModeChange  int64       // last time at which a mode may have become unused
-	lowerChecksLeft int         // entries of unusedModes still to be checked this time
+	lowerChecksLeft int         // entries of unusedModes left in the current pass
 	// every recalled resource, and some whose recall has ended
 	recalledResources []*resource
 
-	// for each lock, the locks that have it in their ownLocks, with its index there
+	// reverse index of ownLocks: for each lock, the requests that list it, and at which index
 	ownLockUsers   map[*Lock]map[*Lock]int
 	indexPositions map[*Lock]indexPosition
 	indexedIntents map[*resource]intentCounts
-	// the waiting locks that are tries, by the resource where they wait
+	// waiting try-locks, by the resource where they wait
 	tryLocks map[*resource]map[*Lock]struct{}
-	// CR and CW intents of waiting locks that have no other intent
+	// per directory, the number of CR and CW intents held by waiting requests whose lock has no
+	// other intent
 	waitIntents map[*resource][2]int
 
 	lastPersistentID uint32
-	pendingOrphans   []*Lock                   // see Leave
-	blockedOrphans   map[orphanBlocker][]*Lock // the leaving locks that have to wait
+	pendingOrphans   []*Lock                   // see MakeOrphan
+	blockedOrphans   map[orphanBlocker][]*Lock // locks that cannot become orphans yet
 	adoptionCount    int
 
 	session       uint64 // 0: none
@@ -55,20 +56,20 @@ type Table struct {
 	grantsFrozen  bool // nothing may be granted: no session, or in jeopardy
 	isPaused      bool // see SetPaused
 
-	pendingCommands []pendingCommand // proposed commands without an answer, in order
-	passedLocks     []passedLock     // locks that a queue let pass and that go on down their path
-	// locks that have passed since the last TakeOutput or GrantDeferred
+	pendingCommands []pendingCommand // proposed commands that await their result, in order
+	passedLocks     []passedLock     // granted by a queue, but not yet advanced along their path
+	// number of queue grants since the last TakeOutput or GrantDeferred
 	passCount      int
 	deferredQueues []*resource // see deferred_grants.go
 	notices        deferredNotices
 	byToken        tokenIndex
 	dirtyResources []*resource
-	isReloading    bool        // no resource is reconciled until FinishTakeOver
+	isReloading    bool        // no resource is reconciled until FinishReload
 	pathBuffer     []*resource // reused by requestPath
 	output         Output
 }
 
-// New returns an empty table without a session. Requests wait until [Table.BeginSession].
+// New returns an empty table without a session. Requests wait until [Table.StartSession].
 func New(cfg Config) *Table {
 	return &Table{
 		cfg: cfg.withDefaults(), resources: make(map[uint64]*resource), firstWaitingFor: make(map[uint64]*Lock),
@@ -85,19 +86,19 @@ func (t *Table) Len() int { return t.lockCount.Total() }
 // WaitingCount returns the number of waiting locks.
 func (t *Table) WaitingCount() int { return t.waitCount.Total() }
 
-// CountsByUser returns the numbers of Len and WaitingCount for each user that has a lock.
+// CountsByUser returns Len and WaitingCount broken down by user ID.
 func (t *Table) CountsByUser() (locks, waiting map[uint32]int) {
 	return t.lockCount.ByUser(), t.waitCount.ByUser()
 }
 
-// HasCapacityForLocks reports whether a user may have n more locks. The requests that a
-// take-over makes again have room, also if the limits were lowered.
+// HasCapacityForLocks reports whether a user may take n more locks. Requests that are replayed
+// during a reload always fit, even if the limits were lowered.
 func (t *Table) HasCapacityForLocks(uid uint32, n int) bool {
 	return t.isReloading || t.lockCount.Check(t.cfg.LockLimit(), uid, n) == nil
 }
 
-// HasCapacityForWaiter reports whether the user of l may have one more waiting request. A short request
-// waits only for the log, so it has room up to twice the limit.
+// HasCapacityForWaiter reports whether l's user may have one more waiting request. Try-locks and NL
+// requests wait only for the log, so they are allowed up to twice the limit.
 func (t *Table) HasCapacityForWaiter(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	limit := t.cfg.WaitLimit()
 	if NeverWaitsForHolder(mode, flags) {
@@ -106,7 +107,7 @@ func (t *Table) HasCapacityForWaiter(l *Lock, mode queue.Mode, flags queue.Flags
 	return t.isReloading || t.waitCount.Check(limit, l.UID, 1) == nil
 }
 
-// Config returns the limits, with their defaults.
+// Config returns the table's configuration, with defaults filled in.
 func (t *Table) Config() Config { return t.cfg }
 
 // HasOutput reports whether TakeOutput would return anything.
@@ -122,7 +123,7 @@ func (t *Table) TakeOutput() Output {
 // maxReusedEvents bounds the memory that ReuseOutput keeps.
 const maxReusedEvents = 1024
 
-// ReuseOutput takes back the memory of an output that the caller does not need any more.
+// ReuseOutput recycles the memory of an Output. The caller must not use out afterward.
 func (t *Table) ReuseOutput(out Output) {
 	if len(t.output.Events) == 0 && cap(out.Events) <= maxReusedEvents {
 		clear(out.Events)
@@ -134,14 +135,14 @@ func (t *Table) ReuseOutput(out Output) {
 func (t *Table) emit(e Event) {
 	if e.Kind == Blocking {
 		if e.Lock.isPersisting {
-			return // it comes after Granted, see announceGrant
+			return // Blocking must follow Granted, so announceGrant emits it later
 		}
 		t.notices.count++
 	}
 	t.output.Events = append(t.output.Events, e)
 }
 
-// noteGrants records the locks that a queue let pass, for advancePassedLocks.
+// noteGrants schedules the requests that r's queue has just granted for advancePassedLocks.
 func (t *Table) noteGrants(r *resource, grants []queue.Grant[*Lock]) {
 	for _, g := range grants {
 		t.passedLocks = append(t.passedLocks, passedLock{g.Holder, r})
@@ -160,13 +161,16 @@ func (t *Table) markDirty(r *resource) {
 	}
 }
 
-// processChanges completes all that the last input caused: the passed locks first, in order, then
-// the dirty resources.
+// processChanges runs the consequences of the last input to completion. It advances the requests
+// that a queue has granted, in order, before it reconciles each dirty resource.
 func (t *Table) processChanges() {
 	if t.isReloading {
-		t.advancePassedLocks() // a passed lock is in no queue, so it could not be cancelled
+		// Nothing is reconciled during a reload, but passed requests must still advance: they are
+		// in no queue, so they could not be cancelled.
+		t.advancePassedLocks()
 		return
 	}
+
 	for d := 0; ; d++ {
 		t.advancePassedLocks()
 		if d == len(t.dirtyResources) && len(t.pendingOrphans) > 0 {
@@ -176,6 +180,7 @@ func (t *Table) processChanges() {
 		if d == len(t.dirtyResources) {
 			break
 		}
+
 		r := t.dirtyResources[d]
 		r.isDirty = false
 		t.recheckOrphanBlockers(r)
@@ -183,11 +188,12 @@ func (t *Table) processChanges() {
 			t.reconcileHostLock(r)
 		}
 	}
+
 	clear(t.dirtyResources)
 	t.dirtyResources = t.dirtyResources[:0]
 }
 
-// advancePassedLocks takes each passed lock on until it waits or is granted.
+// advancePassedLocks advances each request in passedLocks until it waits again or is granted.
 func (t *Table) advancePassedLocks() {
 	if len(t.passedLocks) == 0 {
 		return

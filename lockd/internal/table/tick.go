@@ -1,8 +1,9 @@
 package table
 
-// Tick sets the time, in ns on a clock that runs on while the machine is suspended. It ends the
-// leases, cohorts, tries and cached locks that are due, and answers tries of other hosts. The host
-// ends its session in lockd/session_loss.go.
+// Tick sets the current time, in nanoseconds on a clock that keeps running while the machine is
+// suspended. It expires the lease, cohorts, try-locks and cached locks that are due, and responds
+// to other hosts' try-locks. See lockd/session_loss.go for how the host handles the end of its
+// session.
 func (t *Table) Tick(now int64) {
 	t.SetTime(now)
 	t.checkLease()
@@ -16,5 +17,5 @@ func (t *Table) Tick(now int64) {
 	t.GrantDeferred()
 }
 
-// SetTime sets the time and does nothing else. The time never goes back.
+// SetTime advances the table's clock without expiring anything. Earlier times are ignored.
 func (t *Table) SetTime(now int64) { t.now = max(t.now, now) }

@@ -2,11 +2,12 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// fewHolders is the number of holders of a resource that a search by token looks at one by one.
+// fewHolders is the number of a resource's holders that a search by token scans linearly.
 const fewHolders = 64
 
-// tokenIndex has the locks that were granted while their resource had more than fewHolders. Every
-// other lock is among the first fewHolders of its queue, so an ordinary lock costs nothing here.
+// tokenIndex finds locks by token on resources with many holders. It contains only the locks that
+// were granted while their resource had more than fewHolders holders. Every other lock is among the
+// first fewHolders in its queue, so ordinary locks cost nothing here.
 type tokenIndex map[tokenKey]map[*Lock]struct{}
 
 type tokenKey struct {
@@ -16,7 +17,7 @@ type tokenKey struct {
 
 func (l *Lock) tokenKey() tokenKey { return tokenKey{l.Ino, l.Token, l.Mode} }
 
-// add follows each grant.
+// add indexes l if its resource has many holders. It must be called after every grant.
 func (x tokenIndex) add(l *Lock) {
 	if l.resource.q.HolderCount() <= fewHolders {
 		return
@@ -28,7 +29,7 @@ func (x tokenIndex) add(l *Lock) {
 	x[key][l] = struct{}{}
 }
 
-// remove precedes each change of the mode or the token.
+// remove drops l from the index. It must be called before l's mode or token changes.
 func (x tokenIndex) remove(l *Lock) {
 	if len(x) == 0 {
 		return
@@ -40,7 +41,8 @@ func (x tokenIndex) remove(l *Lock) {
 	}
 }
 
-// HasLock reports whether a lock of a resource is held with a mode and a token, and passes a test.
+// HasLock reports whether a lock on ino is held with the given mode and token, and satisfies
+// passes.
 func (t *Table) HasLock(ino uint64, mode queue.Mode, token uint64, passes func(*Lock) bool) bool {
 	key, looks := tokenKey{ino, token, mode}, 0
 	for l := range t.HeldLocks(ino) {

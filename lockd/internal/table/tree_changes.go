@@ -19,6 +19,7 @@ func (t *Table) applyRemoved(c state.Change) {
 		t.processChanges()
 		return
 	}
+
 	here := slices.Collect(t.LocksOf(r.ino))
 	r.q.SetCeiling(queue.None) // grants nothing: the ceiling falls
 	for _, l := range here {
@@ -31,6 +32,7 @@ func (t *Table) applyRemoved(c state.Change) {
 		t.advancePassedLocks()
 	}
 	t.processChanges()
+
 	if r.isRemoved {
 		return
 	}
@@ -43,8 +45,8 @@ func (t *Table) applyRemoved(c state.Change) {
 	}
 }
 
-// unlinkResource takes a file out of the tree. Its locks give up their intents. Requests that stand
-// for the name are refused.
+// unlinkResource detaches an unlinked file from the tree. Its locks give up their intents, and
+// waiting requests that would protect the name are refused.
 func (t *Table) unlinkResource(r *resource) {
 	r.recall.removable, r.recall.isRevokingRemovable = false, false
 	t.markDirty(r)
@@ -71,7 +73,7 @@ func (t *Table) applyMoved(c state.Change) {
 	}
 	oldParent := r.parent
 	var newParent *resource
-	// Tree is as of the end of the entry, which may have moved the node again
+	// Config.Tree reflects the end of the entry, which may have moved the node again.
 	if ino, ok := t.cfg.Tree.Parent(r.ino); ok {
 		newParent = t.findResource(ino)
 	}
@@ -94,6 +96,7 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 		conv  bool
 		own   OwnLocks
 	}
+
 	waiting := t.waitsWithin(r)
 	requests := make(map[*Lock]request)
 	for _, l := range waiting {
@@ -103,14 +106,16 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 			t.advancePassedLocks()
 		}
 	}
+
 	t.moveHeldLocks(r, to)
 	if t.pinCount > 0 {
 		t.markTreeDirty(r) // it may have come from below a pinned directory, or be below one
 	}
+
 	for _, l := range waiting {
 		if a, ok := requests[l]; ok && l.resource != nil {
 			t.startRequest(l, a.mode, a.flags, a.own, a.conv)
-			// the new path may have rivals of the same owner, which the caller has yet to find
+			// The new path may have locks of the same owner, which the caller has yet to find.
 			if l.waitResource() != nil {
 				t.emit(Event{Kind: Waiting, Lock: l, Ino: l.waitResource().ino})
 			}
@@ -118,8 +123,9 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 	}
 }
 
-// moveHeldLocks moves r, below which no request waits, and the intents of its locks. It looks at
-// the single locks only if a request on either path, or a leaving lock, may depend on them.
+// moveHeldLocks moves r to the directory to, and transfers its locks' intents from the old path to
+// the new one. No request may be waiting at or below r. It visits individual locks only if a
+// request on either path, or a lock that is becoming an orphan, may depend on them.
 func (t *Table) moveHeldLocks(r, to *resource) {
 	var counts [2]uint32
 	intent := queue.None
@@ -129,19 +135,22 @@ func (t *Table) moveHeldLocks(r, to *resource) {
 			intent = queue.Join(intent, m.Intent())
 		}
 	}
+
 	old := r.parent
 	var held []*Lock
 	if old.isWantedOnPath() || to.isWantedOnPath() || len(t.blockedOrphans) > 0 {
 		held = t.heldWithin(r)
 	}
+
 	t.countIndexedWithin(r, -1)
 	r.unlink()
-	t.recheckOwnersWaitsOf(held) // before the intents change, see replaceGrant
+	t.recheckOwnersWaitsOf(held) // must precede the change of intents; see replaceGrant
 	for _, l := range held {
-		if l.isBecomingOrphan { // its obstacle may be on the old path
+		if l.isBecomingOrphan { // its blocker may be on the old path
 			t.pendingOrphans = append(t.pendingOrphans, l)
 		}
 	}
+
 	for i, n := range counts {
 		m := queue.CR + queue.Mode(i)
 		for a := to; a != nil && n > 0; a = a.parent {
@@ -153,13 +162,14 @@ func (t *Table) moveHeldLocks(r, to *resource) {
 			t.afterRelease(a)
 		}
 	}
+
 	if to == nil {
 		return
 	}
 	r.link(to)
 	t.countIndexedWithin(r, 1)
 	t.dropUncovered(r, intent)
-	// not before: a request would pass by an intent that is dropped
+	// This must follow dropUncovered, or a request could pass by reusing an intent that is dropped.
 	t.recheckOwnersWaitsOf(held)
 	t.recheckQueuesAbove(r)
 	if r.q.GroupMode().Intent() != queue.None {
@@ -167,7 +177,7 @@ func (t *Table) moveHeldLocks(r, to *resource) {
 	}
 }
 
-// heldWithin returns the locks at and below r, where no request waits.
+// heldWithin returns the locks held at and below r. No request may be waiting in that subtree.
 func (t *Table) heldWithin(r *resource) []*Lock {
 	return slices.AppendSeq(slices.Collect(r.q.Holders()), t.locksBelow(r))
 }
@@ -182,9 +192,9 @@ func (r *resource) isWantedOnPath() bool {
 	return false
 }
 
-// dropUncovered takes the locks at and below a moved resource away if the host has no intent for
-// them on the new path, or if a local lock there excludes them. A process that moves locked files
-// has the directory locked, so this does not happen in practice.
+// dropUncovered revokes the locks at and below a moved resource if the host locks on the new path
+// do not cover their intents, or if a local lock there conflicts with them. A process that moves
+// locked files has the directory locked, so this does not happen in practice.
 func (t *Table) dropUncovered(r *resource, intent queue.Mode) {
 	uncovered := false
 	for a := r.parent; a != nil; a = a.parent {
@@ -224,7 +234,7 @@ func (r *resource) conflictsWithIntent(intent queue.Mode) bool {
 	return false
 }
 
-// recheckOwnersWaitsOf rechecks the waiting locks that list any of these among their own locks.
+// recheckOwnersWaitsOf calls recheckOwnersWaits for each lock in held.
 func (t *Table) recheckOwnersWaitsOf(held []*Lock) {
 	for _, l := range held {
 		t.recheckOwnersWaits(l)

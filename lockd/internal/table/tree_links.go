@@ -13,9 +13,9 @@ type treeLinks struct {
 	prevSibling *resource
 	nextSibling *resource
 	pins        uint32 // see Pin
-	adoptions   uint16 // under way here or below, see Adopt
-	// the directory's files are removed with their last lock: their host locks are not cached after
-	// use
+	adoptions   uint16 // in flight at or below this resource; see Adopt
+	// The directory's files are deleted when their last lock is released, so their host locks are
+	// not cached.
 	ephemeral bool
 }
 
@@ -29,7 +29,8 @@ func (r *resource) link(p *resource) {
 	p.firstChild = r
 }
 
-// moveBehind moves r behind another child of its directory, or with nil to the front.
+// moveBehind moves r to just after sibling in its parent's list of children, or to the front if
+// sibling is nil.
 func (r *resource) moveBehind(sibling *resource) {
 	p := r.parent
 	r.unlink()
@@ -78,8 +79,8 @@ func (n *treeLinks) depth() (count int) {
 	return count
 }
 
-// modesOnPath returns r with the mode of a lock, and then each ancestor with the intent of that
-// lock, if it has one.
+// modesOnPath yields what a lock on r in the given mode occupies: r with that mode, and then each
+// ancestor with the mode's intent, if it has one.
 func (r *resource) modesOnPath(mode queue.Mode) iter.Seq2[*resource, queue.Mode] {
 	return func(yield func(*resource, queue.Mode) bool) {
 		for a, m := r, mode; a != nil && m != queue.None && yield(a, m); {

@@ -8,21 +8,23 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A try that is first in its queue gets a raise of its own, which the state refuses if the lock is
-// in use. A try behind a waiting request cannot: the host has one raise for each resource, and that
-// must keep its place. So the table proposes AskInUse for such a try, and refuses it when a host
-// answers. A try without an answer is refused after Config.TryTimeout.
+// A try-lock that is first in its queue gets its own raise, which the state refuses if the lock is
+// in use. A try-lock behind a waiting request cannot, because the host has only one raise per
+// resource and that raise must keep its place. The table proposes AskInUse for such a try-lock
+// instead, and refuses it when another host responds that the lock is in use. Without a response,
+// it is refused after Config.TryLockTimeout.
 
-// inUseQueryState says how far the AskInUse for a try has got.
+// inUseQueryState tracks the progress of the AskInUse command for a try-lock.
 type inUseQueryState uint8
 
 const (
 	queryNotProposed inUseQueryState = iota
 	queryProposed
-	queryApplied // an InUse from here on counts for the try
+	queryApplied // any later InUse response refuses the try-lock
 )
 
-// isTryLockBehindRaise reports whether l is a try behind a request whose raise waits in the state.
+// isTryLockBehindRaise reports whether l is a try-lock queued behind a request whose raise is
+// waiting in the state.
 func (l *Lock) isTryLockBehindRaise() bool {
 	r := l.waitResource()
 	if r == nil || !l.isTryLock() || l.Wanted == queue.NL {
@@ -32,7 +34,8 @@ func (l *Lock) isTryLockBehindRaise() bool {
 	return head.Holder != l && r.host.raiseMode != queue.None && !r.host.raiseIsTryLock && r.host.pendingRaises == 0
 }
 
-// askInUse proposes AskInUse if a waiting request needs one.
+// askInUse asks the cluster whether another host is using the resource, if l is a try-lock that
+// cannot get a raise of its own and has not asked yet.
 func (t *Table) askInUse(l *Lock) {
 	if l.waiting.inUseQuery == queryNotProposed && l.isTryLockBehindRaise() && t.cfg.Tree.HasAskInUse() {
 		l.waiting.inUseQuery = queryProposed
@@ -41,7 +44,7 @@ func (t *Table) askInUse(l *Lock) {
 	}
 }
 
-// applyInUseQueryResult processes the answer to the AskInUse for l at a resource.
+// applyInUseQueryResult processes the result of the AskInUse that was proposed for l at ino.
 func (t *Table) applyInUseQueryResult(l *Lock, ino uint64, isBusy bool) {
 	if l.WaitsAt() != ino || l.waiting.inUseQuery != queryProposed {
 		return
@@ -52,14 +55,15 @@ func (t *Table) applyInUseQueryResult(l *Lock, ino uint64, isBusy bool) {
 	}
 }
 
-// refuseQueriedTryLocks refuses the tries that have asked whether r is in use on another host.
+// refuseQueriedTryLocks refuses the try-locks that asked about r, after another host has responded
+// that r is in use.
 func (t *Table) refuseQueriedTryLocks(r *resource) {
 	tries := sortByRank(slices.Collect(maps.Keys(t.tryLocks[r])))
 	t.refuseTryLocks(tries, func(l *Lock) bool { return l.waiting.inUseQuery == queryApplied && l.isTryLockBehindRaise() })
 }
 
-// checkTryLocks refuses the tries that have no answer in time, and asks for those that came before the
-// raise ahead of them was answered.
+// checkTryLocks refuses the try-locks that have timed out. It also proposes AskInUse for those that
+// could not ask earlier because the raise ahead of them was still in flight.
 func (t *Table) checkTryLocks() {
 	t.refuseTryLocks(t.allTryLocks(), func(l *Lock) bool { return t.now >= l.waiting.tryLockDeadline })
 	for _, l := range t.allTryLocks() {
@@ -67,7 +71,7 @@ func (t *Table) checkTryLocks() {
 	}
 }
 
-// allTryLocks returns the waiting tries, in order of their arrival.
+// allTryLocks returns the waiting try-locks in order of arrival.
 func (t *Table) allTryLocks() (tries []*Lock) {
 	for _, atResource := range t.tryLocks {
 		tries = slices.AppendSeq(tries, maps.Keys(atResource))
@@ -75,7 +79,7 @@ func (t *Table) allTryLocks() (tries []*Lock) {
 	return sortByRank(tries)
 }
 
-// refuseTryLocks refuses those of the waiting tries that match.
+// refuseTryLocks refuses, as Busy, each of tries that matches and is still waiting.
 func (t *Table) refuseTryLocks(tries []*Lock, matches func(*Lock) bool) {
 	for _, l := range slices.DeleteFunc(tries, func(l *Lock) bool { return !matches(l) }) {
 		if l.waitResource() != nil && l.isTryLock() {
@@ -85,7 +89,8 @@ func (t *Table) refuseTryLocks(tries []*Lock, matches func(*Lock) bool) {
 	}
 }
 
-// moveTryLock records that a try waits at r, or with nil that it has ended.
+// moveTryLock updates Table.tryLocks for a try-lock that now waits at r, or that has stopped
+// waiting if r is nil.
 func (t *Table) moveTryLock(l *Lock, r *resource) {
 	from := l.waitResource()
 	delete(t.tryLocks[from], l)

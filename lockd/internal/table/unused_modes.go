@@ -6,30 +6,30 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A cached mode blocks other hosts for a whole session if this one fails. So each mode stays cached
-// only for a time after its own last use, whatever happens in other modes meanwhile:
+// If this host fails, its cached modes block other hosts for a whole session TTL. Each mode
+// therefore stays cached only for a limited time after its own last use, regardless of other modes:
 //
-//	uses of the mode      it stays cached for
-//	less than oftenUsed   Config.ShortIdleTimeout
-//	more                  Config.IdleTimeout; PW and EX for Config.UnusedWriteTimeout
+//	uses of the mode              stays cached for
+//	fewer than frequentUseCount   Config.ShortIdleTimeout
+//	otherwise                     Config.IdleTimeout, or Config.UnusedWriteTimeout for PW and EX
 //
 // The host lock is lowered to the weakest mode that covers all modes that are in use or cached.
 //
-// PW and EX have a shorter time because of values. When a session ends without leaving, the value
-// of every resource becomes invalid that its host has in PW or EX: as far as the cluster knows, a
-// process may have been about to write it. So a value becomes invalid even if its writer closed it
-// shortly before, or if a process here waits for PW or EX while the host has that mode.
+// PW and EX have a shorter timeout to protect values. When a session ends uncleanly, every resource
+// that its host had in PW or EX has its value marked invalid, because for all the cluster knows, a
+// process was about to write it. This happens even if the writer closed the file shortly before, or
+// if a local process was only waiting for PW or EX while the host had that mode.
 
-// The table checks for unused modes loweringsPerTimeout times in the shortest of these times. That
-// is rare, so that a busy host lowers many locks in few entries. One Tick makes at most
-// lowerChecksPerTick checks, since other inputs wait for it.
+// The table scans for unused modes loweringsPerTimeout times per shortest cache timeout. Scanning
+// this rarely lets a busy host lower many locks in few log entries. One Tick checks at most
+// lowerChecksPerTick resources, because it blocks all other input.
 const (
 	loweringsPerTimeout = 4
 	lowerChecksPerTick  = 4096
 )
 
-// noteUnusedMode records a host lock whose mode may be unused from here on. It is on the hot path
-// and leaves the lowering to lowerUnusedModes.
+// noteUnusedMode adds r to Table.unusedModes if its host lock is stronger than the mode in use. It
+// is on the hot path, so it leaves the lowering to lowerUnusedModes.
 func (t *Table) noteUnusedMode(r *resource) {
 	t.lastModeChange = t.now
 	if !r.host.inUnusedModes && r.hasUnusedMode() {
@@ -41,18 +41,20 @@ func (t *Table) noteUnusedMode(r *resource) {
 // hasUnusedMode reports whether the host lock is stronger than the mode in use.
 func (r *resource) hasUnusedMode() bool { return !r.q.GroupMode().Covers(r.host.effectiveMode()) }
 
-// isLoweringDueSoon reports whether a check is under way, or a rarely used mode may still be cached.
+// isLoweringDueSoon reports whether a scan for unused modes is in progress, or a rarely used mode
+// may still be cached.
 func (t *Table) isLoweringDueSoon() bool {
 	return t.lowerChecksLeft > 0 || len(t.unusedModes) > 0 && t.lastLowering-t.lastModeChange < int64(t.cfg.ShortIdleTimeout)
 }
 
-// lowerUnusedModes lowers the host locks whose mode has been unused for long enough.
-// Each Tick lowers a part of them, and none while minReleasesAtOnce commands have no answer.
+// lowerUnusedModes lowers the host locks whose mode has been unused for long enough. Each Tick
+// handles one batch, and none while minReleaseBatch commands are pending.
 func (t *Table) lowerUnusedModes() {
 	period := max(int64(min(t.cfg.ShortIdleTimeout, t.cfg.UnusedWriteTimeout))/loweringsPerTimeout, 1)
 	if t.lowerChecksLeft == 0 && t.now/period > t.lastLowering/period {
 		t.lowerChecksLeft, t.lastLowering = len(t.unusedModes), t.now
 	}
+
 	room := minReleaseBatch - len(t.pendingCommands)
 	for n := 0; n < lowerChecksPerTick && t.lowerChecksLeft > 0 && room > 0; n++ {
 		r := t.unusedModes[0]
@@ -64,6 +66,7 @@ func (t *Table) lowerUnusedModes() {
 			t.markDirty(r)
 			room--
 		}
+
 		r.host.inUnusedModes = !r.isRemoved && r.hasUnusedMode()
 		if r.host.inUnusedModes {
 			t.unusedModes = append(t.unusedModes, r)
@@ -71,7 +74,8 @@ func (t *Table) lowerUnusedModes() {
 	}
 }
 
-// modeToKeep returns the join of the modes of r that are in use or stay cached.
+// modeToKeep returns the weakest mode that covers every mode of r that is in use or should stay
+// cached.
 func (t *Table) modeToKeep(r *resource) queue.Mode {
 	keep, has := r.q.GroupMode(), r.host.effectiveMode()
 	for mode := queue.EX; mode >= queue.NL && keep != has; mode-- {
@@ -83,13 +87,14 @@ func (t *Table) modeToKeep(r *resource) queue.Mode {
 	return keep
 }
 
-// cacheTime returns for how long a usage justifies a host lock in a mode.
+// cacheTime returns how long after its last use a mode with usage m justifies keeping r's host lock
+// in hostMode.
 func (t *Table) cacheTime(r *resource, m modeUsage, hostMode queue.Mode) time.Duration {
 	d := t.cfg.IdleTimeout
 	if !m.isFrequent() || r.isIdle && t.isUncacheable(r) {
 		d = min(d, t.cfg.ShortIdleTimeout)
 	}
-	if hostMode.Writes() { // also the join of CW and PR
+	if hostMode.Writes() { // includes the join of CW and PR, which is PW
 		d = min(d, t.cfg.UnusedWriteTimeout)
 	}
 	return d

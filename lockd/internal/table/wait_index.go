@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A host can have tens of thousands of waiting requests, so a release or a move must not look at
-// all of them. This file finds the ones that such an input concerns.
+// A host can have tens of thousands of waiting requests, so a release or a move must not scan them
+// all. This file finds just the requests that are affected.
 
 // sortByRank sorts waiting locks by their arrival.
 func sortByRank(locks []*Lock) []*Lock {
@@ -17,8 +17,8 @@ func sortByRank(locks []*Lock) []*Lock {
 	return locks
 }
 
-// waitsWithin returns the waiting requests for r and for the resources below it, wherever they
-// wait. It looks at all waiting locks if they are fewer than the locks below r.
+// waitsWithin returns the waiting requests for r and its descendants, wherever they wait, in order
+// of arrival. It scans either the subtree or all waiting requests, whichever looks smaller.
 func (t *Table) waitsWithin(r *resource) (waits []*Lock) {
 	if r.intentCount() < t.WaitingCount() {
 		return sortByRank(t.appendWaitsWithin(nil, r))
@@ -45,8 +45,8 @@ func (t *Table) appendWaitsWithin(waits []*Lock, r *resource) []*Lock {
 	return waits
 }
 
-// waitsWithIntentAt returns the waiting locks that have an intent at r. It looks at all waiting
-// locks or at all intents, whichever are fewer.
+// waitsWithIntentAt returns the waiting requests that have an intent at r, in order of arrival. It
+// scans either the intents or all waiting requests, whichever are fewer.
 func (t *Table) waitsWithIntentAt(r *resource) (waits []*Lock) {
 	if r.intentCount() < t.WaitingCount() {
 		for l := range r.intentHolders(math.MaxInt) {
@@ -64,7 +64,8 @@ func (t *Table) waitsWithIntentAt(r *resource) (waits []*Lock) {
 	return sortByRank(waits)
 }
 
-// removeOwnLockUser records that the request of l does not list o among its own locks any more.
+// removeOwnLockUser updates the reverse index after l's request has stopped listing o as a lock of
+// the same owner.
 func (t *Table) removeOwnLockUser(o, l *Lock) {
 	delete(t.ownLockUsers[o], l)
 	if len(t.ownLockUsers[o]) == 0 {
@@ -72,7 +73,8 @@ func (t *Table) removeOwnLockUser(o, l *Lock) {
 	}
 }
 
-// waitingOwnLockUsers returns the waiting locks that list o among their own locks.
+// waitingOwnLockUsers returns the waiting requests that list o as a lock of the same owner, in
+// order of arrival.
 func (t *Table) waitingOwnLockUsers(o *Lock) (locks []*Lock) {
 	if len(t.ownLockUsers) == 0 {
 		return nil
@@ -85,7 +87,7 @@ func (t *Table) waitingOwnLockUsers(o *Lock) (locks []*Lock) {
 	return sortByRank(locks)
 }
 
-// setWaitResource records that l waits at r, or with nil that it does not wait.
+// setWaitResource records that l is waiting at r, or is not waiting if r is nil.
 func (t *Table) setWaitResource(l *Lock, r *resource) {
 	if l.isTryLock() {
 		t.moveTryLock(l, r)
@@ -95,8 +97,8 @@ func (t *Table) setWaitResource(l *Lock, r *resource) {
 	countWaitIntents(t.waitIntents, l, 1)
 }
 
-// countWaitIntents counts the intents that a waiting request has on the directories which it has
-// passed.
+// countWaitIntents adjusts counts, by 1 or -1, for the intent that the waiting request l has on
+// each directory that it has passed. It skips conversions of locks that already have an intent.
 func countWaitIntents(counts map[*resource][2]int, l *Lock, by int) {
 	intent := l.Wanted.Intent()
 	if l.waitResource() == nil || intent == queue.None || l.Mode.Intent() != queue.None {

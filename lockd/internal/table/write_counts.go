@@ -2,19 +2,19 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// WriteCounts records which resources a process holds in CW, PW or EX: those whose host lock cannot
-// be lowered to PR. A [Table] keeps it up to date in memory that the caller provides and that may
-// outlive the process. The next run of the same host then knows for which resources the former run
-// merely cached the lock.
+// WriteCounts records which resources a local process holds in CW, PW or EX, that is, those whose
+// host lock cannot be lowered to PR. A [Table] maintains it in memory that the caller provides and
+// that may outlive the daemon. After a crash, the next daemon can then tell which locks were merely
+// cached.
 //
-// Inode numbers share the counts modulo their number. So a resource that is not held may be taken
-// for a held one, but a held one is never missed.
+// Inode numbers are hashed into a fixed array of counters, so false positives are possible, but a
+// held resource is never missed.
 type WriteCounts struct {
 	Session uint64 // the session that the counts belong to; 0: none
 	counts  [1 << 13]uint32
 }
 
-// MayBeHeld reports whether a process may hold a resource in such a mode.
+// MayBeHeld reports whether a process may hold ino in CW, PW or EX.
 func (w *WriteCounts) MayBeHeld(ino uint64) bool { return w.counts[ino%uint64(len(w.counts))] != 0 }
 
 // updateWriteCounts records that a lock of a resource changes its mode.
