@@ -1,7 +1,7 @@
-// Package boottime is the clock of leases and deadlines, CLOCK_BOOTTIME. Unlike the clock of
-// package time it continues while the machine is suspended. It differs between time namespaces, so
-// a process that learns a deadline from another one asks for a duration and adds that to its own
-// clock.
+// Package boottime provides CLOCK_BOOTTIME, the clock used for leases and deadlines. Unlike the
+// monotonic clock of package time, it keeps running while the machine is suspended. Its value
+// differs between time namespaces, so processes exchange a deadline as a duration, which the
+// receiver adds to its own clock.
 //
 // The Go API of this package has no compatibility promise.
 package boottime
@@ -14,22 +14,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Never is later than every time. Adding to it overflows.
+// Never is a deadline that never arrives. Adding to it overflows.
 const Never time.Duration = math.MaxInt64
 
-// Now returns the time since the boot.
+// Now returns the time since boot, including time spent suspended.
 func Now() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		panic("CLOCK_BOOTTIME: " + err.Error()) // Linux has it since 2.6.39
+		panic("CLOCK_BOOTTIME: " + err.Error()) // supported since Linux 2.6.39
 	}
 	return time.Duration(ts.Nano())
 }
 
-// A Timer fires at a time of this clock, also right after the machine wakes from a suspension.
+// A Timer fires at an absolute CLOCK_BOOTTIME time. If that time passes while the machine is
+// suspended, it fires immediately on resume.
 type Timer struct {
-	// C receives a value when the timer fires. The value may be left from an earlier Set, so the
-	// receiver compares Now with its deadline.
+	// C receives a value when the timer fires. The value may be left over from an earlier Set, so
+	// the receiver must compare Now with its deadline.
 	C <-chan struct{}
 
 	fd   int
@@ -37,7 +38,7 @@ type Timer struct {
 	done chan struct{}
 }
 
-// NewTimer returns a timer that is not set. It has a descriptor and a goroutine until Close.
+// NewTimer returns a disarmed timer. It uses a file descriptor and a goroutine until it is closed.
 func NewTimer() (*Timer, error) {
 	fd, err := unix.TimerfdCreate(unix.CLOCK_BOOTTIME, unix.TFD_CLOEXEC|unix.TFD_NONBLOCK)
 	if err != nil {
@@ -49,7 +50,8 @@ func NewTimer() (*Timer, error) {
 	return t, nil
 }
 
-// Set moves the timer to a time. It fires at once if that has passed. Set must not follow Close.
+// Set arms the timer for the given time, or disarms it for Never. A time in the past fires
+// immediately. Set must not be called after Close.
 func (t *Timer) Set(at time.Duration) {
 	var spec unix.ItimerSpec // zero stops the timer
 	if at != Never {
@@ -60,7 +62,7 @@ func (t *Timer) Set(at time.Duration) {
 	}
 }
 
-// Close ends the timer.
+// Close releases the timer's descriptor and waits for its goroutine to exit.
 func (t *Timer) Close() {
 	t.file.Close()
 	<-t.done

@@ -8,35 +8,35 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Batch is a set of renewals on its way to the leader.
+// Batch is a set of session renewals that a host sends toward the leader.
 type Batch struct {
 	ID       BatchID
 	Sessions []uint64
 }
 
-// BatchID names a batch in the whole cluster.
+// BatchID identifies a batch uniquely across the cluster.
 type BatchID struct {
-	TrackerID uint64 // the clock number of the tracker that made it
-	Count     uint64 // counts the batches of that tracker, from 1 on
+	TrackerID uint64 // the clock ID of the tracker that created the batch; see New
+	Count     uint64 // sequence number within that tracker, starting at 1
 }
 
-// Receipt says that the entry Index was made after a batch was sent, and so after all earlier
-// batches of its tracker.
+// Receipt confirms that the log entry at Index was created after Batch was sent, and therefore also
+// after all earlier batches from the same tracker.
 type Receipt struct {
 	Batch BatchID
 	Index uint64
 }
 
-// Sender is the caller's number for a follower that sends batches.
+// Sender identifies a follower that sends batches to this host. The caller chooses the values.
 type Sender uint64
 
-// Delivery is a receipt for a follower.
+// Delivery is a receipt that must be sent to a follower.
 type Delivery struct {
 	Sender  Sender
 	Receipt Receipt
 }
 
-// Renewal is a renewal of this host's own session. The stamp is the time at which the host sent it.
+// Renewal is a renewal of this host's own session. Stamp is the time at which the host sent it.
 type Renewal struct {
 	Session uint64
 	Stamp   int64
@@ -44,36 +44,37 @@ type Renewal struct {
 
 // batches remembers which renewals went into which batch of this tracker.
 type batches struct {
-	count           uint64          // of the last batch
-	sessions        map[uint64]bool // of the next one
-	followerBatches []followerBatch // without a receipt, oldest first
+	count           uint64          // sequence number of the last batch
+	sessions        map[uint64]bool // sessions to renew in the next batch
+	followerBatches []followerBatch // awaiting a receipt, oldest first
 	renewals        []ownRenewal    // not applied yet, oldest first
 	deliveries      []Delivery
 }
 
-// followerBatch is a follower's batch that went into a batch of this tracker.
+// followerBatch is a follower's batch that was merged into one of this tracker's batches.
 type followerBatch struct {
-	count  uint64 // of this tracker's batch
+	count  uint64 // sequence number of the batch it was merged into
 	sender Sender
 	batch  Batch
 }
 
-// ownRenewal is a renewal that went into a batch of this tracker.
+// ownRenewal is a renewal of this host's own session that was added to a batch.
 type ownRenewal struct {
 	Renewal
-	count uint64 // of the batch
-	index uint64 // of its receipt; 0: there is none yet
+	count uint64 // sequence number of the batch
+	index uint64 // log index from the batch's receipt; 0: no receipt yet
 }
 
-// The most parts and own renewals that wait. Beyond that the oldest are forgotten: their hosts have
-// sent newer ones.
+// Limits on the follower batches and own renewals that are remembered while they await a receipt.
+// Beyond these, the oldest are dropped, because their hosts have sent newer ones by then.
 const (
 	maxFollowerBatches = 1 << 12
 	maxOwnRenewals     = 16
 )
 
-// RenewOwn adds a renewal of this host, whose state is the view. If the format level has batches,
-// TakeLeases returns the renewal once it counts. Otherwise a change SessionRenewed has its stamp.
+// RenewOwn queues a renewal of this host's own session; view is the host's current state. If the
+// format level supports batches, TakeLeases returns the renewal once it has taken effect. Otherwise
+// its stamp comes back in a SessionRenewed change.
 func (t *Tracker) RenewOwn(now int64, r Renewal, view *state.View) {
 	if !view.HasRelays() {
 		t.Renew(now, r.Session, r.Stamp)
@@ -84,15 +85,16 @@ func (t *Tracker) RenewOwn(now int64, r Renewal, view *state.View) {
 	b.renewals = keepLast(append(b.renewals, ownRenewal{Renewal: r, count: b.count + 1}), maxOwnRenewals)
 }
 
-// AddBatch merges a follower's batch into the next one of this tracker.
+// AddBatch merges a follower's batch into this tracker's next batch.
 func (t *Tracker) AddBatch(now int64, sender Sender, batch Batch) {
 	b := &t.batches
 	t.addSessions(now, batch.Sessions...)
 	b.followerBatches = keepLast(append(b.followerBatches, followerBatch{count: b.count + 1, sender: sender, batch: batch}), maxFollowerBatches)
 }
 
-// ResendBatches puts all renewals without a receipt into the next batch. The caller has a new link
-// towards the leader, and the old one may have lost the renewals of many hosts.
+// ResendBatches adds every renewal that has no receipt yet to the next batch. The caller uses it
+// after reconnecting toward the leader, because the old connection may have lost many hosts'
+// renewals.
 func (t *Tracker) ResendBatches(now int64) {
 	for _, p := range t.batches.followerBatches {
 		t.addSessions(now, p.batch.Sessions...)
@@ -104,7 +106,6 @@ func (t *Tracker) ResendBatches(now int64) {
 	}
 }
 
-// addSessions adds sessions to the next batch.
 func (t *Tracker) addSessions(now int64, ids ...uint64) {
 	for _, id := range ids {
 		t.notePending(now, id)
@@ -114,8 +115,8 @@ func (t *Tracker) addSessions(now int64, ids ...uint64) {
 
 func keepLast[T any](list []T, n int) []T { return list[max(0, len(list)-n):] }
 
-// TakeBatch returns the batch to send towards the leader. There is none if this host leads or has
-// no renewals.
+// TakeBatch returns the next batch to send toward the leader. exists is false if this host is the
+// leader or has no renewals to send.
 func (t *Tracker) TakeBatch() (batch Batch, exists bool) {
 	b := &t.batches
 	if t.isLeader || len(b.sessions) == 0 {
@@ -127,9 +128,9 @@ func (t *Tracker) TakeBatch() (batch Batch, exists bool) {
 	return batch, true
 }
 
-// encodeBatch puts the leader's next batch into a command. It lists the sessions without a renewal
-// or those with one, whichever are fewer. A session that is opened later has a higher ID, so the
-// command never renews it.
+// encodeBatch stores the leader's next batch in op. It lists either the sessions to renew or those
+// to skip, whichever are fewer. A session that is opened later has an ID above AllUpTo, so the
+// command never renews it by accident.
 func (t *Tracker) encodeBatch(op *statepb.Renew) {
 	b := &t.batches
 	for id := range t.sessions {
@@ -139,6 +140,7 @@ func (t *Tracker) encodeBatch(op *statepb.Renew) {
 			op.Except = append(op.Except, id)
 		}
 	}
+
 	if len(op.Except) < len(op.Sessions) {
 		op.AllUpTo, op.Sessions = slices.Max(op.Sessions), nil
 	} else {
@@ -146,22 +148,25 @@ func (t *Tracker) encodeBatch(op *statepb.Renew) {
 	}
 	slices.Sort(op.Except)
 	slices.Sort(op.Sessions)
+
 	b.count++
 	op.Batch = b.count
 	clear(b.sessions)
 }
 
-// AddReceipt takes the receipt for a batch. It ignores one for a batch that this tracker has not
-// made.
+// AddReceipt processes a receipt, which covers its batch and all earlier ones. Receipts for batches
+// that this tracker did not create are ignored.
 func (t *Tracker) AddReceipt(r Receipt) {
 	b := &t.batches
 	if r.Batch.TrackerID != t.clock || r.Batch.Count > b.count {
 		return
 	}
+
 	for ; len(b.followerBatches) > 0 && b.followerBatches[0].count <= r.Batch.Count; b.followerBatches = b.followerBatches[1:] {
 		p := b.followerBatches[0]
 		b.deliveries = append(b.deliveries, Delivery{Sender: p.sender, Receipt: Receipt{Batch: p.batch.ID, Index: r.Index}})
 	}
+
 	for i := range b.renewals {
 		if own := &b.renewals[i]; own.index == 0 && own.count <= r.Batch.Count {
 			own.index = r.Index
@@ -169,7 +174,7 @@ func (t *Tracker) AddReceipt(r Receipt) {
 	}
 }
 
-// TakeDeliveries returns the receipts to send to followers. There may be new ones after Applied and
+// TakeDeliveries returns the receipts to send to followers. Call it after HandleChanges and
 // AddReceipt.
 func (t *Tracker) TakeDeliveries() []Delivery {
 	all := t.batches.deliveries
@@ -177,13 +182,17 @@ func (t *Tracker) TakeDeliveries() []Delivery {
 	return all
 }
 
-// TakeLeases returns the renewals of this host from whose stamps its lease may count. The view is
-// the state that the host acts on. There may be new ones after Applied and AddReceipt.
+// TakeLeases returns this host's renewals that have taken effect, so that its lease may be measured
+// from their stamps. view is the state that the host acts on. Call it after HandleChanges and
+// AddReceipt.
 func (t *Tracker) TakeLeases(view *state.View) (leases []Renewal) {
 	t.batches.renewals = slices.DeleteFunc(t.batches.renewals, func(own ownRenewal) bool {
 		if own.index == 0 || own.index > view.Index() {
 			return false
 		}
+
+		// A receipt only dates the entry. The state must also show that this entry or a later one
+		// renewed the session.
 		if s, lives := view.Session(own.Session); lives && s.Renewed >= own.index {
 			leases = append(leases, own.Renewal)
 		}

@@ -7,18 +7,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The leader ends a session here, when the host has not renewed it in time. Every host applies that
-// command in lockd/state/session_end.go.
+// This file is where the leader expires a session that its host has not renewed in time. Every host
+// then applies the command in lockd/state/session_teardown.go.
 
-// ExpiredSession is a session that TakeDue ends.
+// ExpiredSession describes a session that TakeDue proposes to expire.
 type ExpiredSession struct {
 	Session uint64
 	Host    string
 	TTL     time.Duration
 }
 
-// appendExpiryCommands appends a command EndSession for each session whose time is over, and returns
-// these sessions. wall is the time of day for the commands.
+// appendExpiryCommands appends an EndSession command for each session whose TTL has run out, and
+// returns those sessions. wall is the wall-clock timestamp for the commands.
 func (t *Tracker) appendExpiryCommands(cmds []*statepb.Command, now, wall int64) (_ []*statepb.Command, ended []ExpiredSession) {
 	for _, id := range t.expiredSessions(now) {
 		s := t.sessions[id]
@@ -26,14 +26,14 @@ func (t *Tracker) appendExpiryCommands(cmds []*statepb.Command, now, wall int64)
 			Session: id, RenewedIndex: s.renewed, Reason: statepb.EndReason_EXPIRED,
 		}}})
 		ended = append(ended, ExpiredSession{Session: id, Host: s.host, TTL: s.ttl})
-		// when to propose it again if this command is not applied
+		// Schedule a retry in case this command is never applied.
 		s.expiresAt = now + int64(s.ttl)/renewalPausesPerTTL
 		t.sessions[id] = s
 	}
 	return cmds, ended
 }
 
-// expiredSessions returns the sessions whose time is over, in ascending order.
+// expiredSessions returns the IDs of the sessions whose TTL has run out, in ascending order.
 func (t *Tracker) expiredSessions(now int64) (ids []uint64) {
 	for id, s := range t.sessions {
 		if now >= s.expiresAt {

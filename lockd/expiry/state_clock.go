@@ -8,21 +8,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The pauses between two steps of the state's clock. Each step loses the time that its commit
-// takes, so there are few of them. A restart of all hosts loses the time since the last one.
+// Bounds on the interval between two AdvanceClock commands. Each command loses the time that it
+// takes to commit, so they should be rare. But a restart of all hosts loses the time since the last
+// one, so they cannot be too rare.
 const (
 	minStepPause = int64(200 * time.Millisecond)
 	maxStepPause = int64(time.Minute)
 )
 
-// stateClock decides when the leader advances the clock of the state (lockd/state/clock.go). Every
-// host follows that clock, so a change of leader loses no time.
+// stateClock decides when the leader advances the replicated state's clock (lockd/state/clock.go).
+// Every host tracks that clock, so no time is lost when the leader changes.
 type stateClock struct {
 	value      time.Duration
 	appliedAt  int64 // when this host first saw the value
 	nextExpiry time.Duration
-	hasExpiry  bool  // an orphan lock has a time
-	lastStep   int64 // when this host last proposed a step
+	hasExpiry  bool  // some orphan lock has an expiry time
+	lastStep   int64 // when this host last proposed AdvanceClock
 }
 
 // ExportClock returns the state's clock, and when this host first saw that value.
@@ -30,8 +31,8 @@ func (t *Tracker) ExportClock() (value time.Duration, at int64) {
 	return t.stateClock.value, t.stateClock.appliedAt
 }
 
-// ImportClock gives a new tracker the results of ClockSeen from the daemon that it replaces.
-// Without them, the time since the last step would not count, and every hold would last that much
+// ImportClock restores the results of the previous daemon's ExportClock after a reload. Without
+// them, the time since the clock last advanced would be lost, and every hold would last that much
 // longer.
 func (t *Tracker) ImportClock(value time.Duration, at int64) {
 	t.stateClock.value, t.stateClock.appliedAt = value, at
@@ -44,7 +45,7 @@ func (c *stateClock) observe(now int64, view *state.View) {
 	c.nextExpiry, c.hasExpiry = view.NextLockExpiry()
 }
 
-// stepDue returns the time of the next step, or MaxInt64 if none is needed.
+// stepDue returns when the clock should next be advanced, or MaxInt64 if nothing depends on it.
 func (c *stateClock) stepDue() int64 {
 	if !c.hasExpiry {
 		return math.MaxInt64

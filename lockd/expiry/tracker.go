@@ -10,49 +10,54 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Each of these divides a session's time to live.
+// Intervals, expressed as divisors of a session's TTL.
 const (
-	// the least pause between two entries of renewals, and between two attempts to end a session
+	// the minimum interval between two renewal entries, and between two attempts to expire a
+	// session
 	renewalPausesPerTTL = 10
-	// the same for batches, so that a receipt comes well before a host repeats its renewal
+	// the minimum interval between renewal entries when batches are used; shorter, so that a
+	// receipt arrives well before the host repeats its renewal
 	batchPausesPerTTL = 40
-	gatherTimesPerTTL = 100 // the time for which the first renewal waits for others
+	gatherTimesPerTTL = 100 // how long the first renewal waits for others to share its entry
 )
 
-// The pause between two parts of a deferred search for deadlocks is as long as the last part took
-// to be applied, within these limits. So searches leave at least half of the time to other entries.
+// The pause between two entries of a deferred deadlock search equals the time that the previous one
+// took to apply, clamped to these limits. Searches thus leave at least half of the time to other
+// entries.
 const (
 	minSearchPause = int64(50 * time.Millisecond)
 	maxSearchPause = int64(2 * time.Second)
 )
 
-// deferredWorkPause is the pause between two parts of deferred work, in which other entries are applied.
+// deferredWorkPause is the pause between two entries of deferred work, which lets other entries be
+// applied.
 const deferredWorkPause = int64(2 * time.Millisecond)
 
-// Tracker holds the sessions and pending renewals of one host, which may lead or not. Only one
-// goroutine may use it at a time.
+// Tracker tracks pending renewals and, on the leader, the expiry time of every session. Each host
+// has one. It is not safe for concurrent use.
 type Tracker struct {
-	clock          uint64 // number of the clock that the times belong to
+	clock          uint64 // ID of the clock on which all times are measured; see New
 	isLeader       bool
-	sessions       map[uint64]session // empty unless this host leads
-	pending        map[uint64]int64   // renewals not proposed yet: stamps by session
-	firstPendingAt int64              // when the first of these arrived
-	lastProposed   int64              // when an entry of renewals was last proposed
-	// when an entry is due to continue deferred work or a deferred search, 0: never
+	sessions       map[uint64]session // empty unless this host is the leader
+	pending        map[uint64]int64   // stamps of the renewals not yet proposed, by session
+	firstPendingAt int64              // when the oldest pending renewal arrived
+	lastProposed   int64              // when renewals were last proposed
+	// when the next entry that continues deferred work or a deferred search is due; 0: none is
+	// needed
 	nextDeferredAt int64
 	lastDeferredAt int64 // when the last such entry was proposed
-	needsClock     bool  // that entry must carry the time
+	needsClock     bool  // that entry must carry the leader's time
 	hasBatches     bool  // the format level permits batches
 	batches        batches
 	stateClock     stateClock
 
-	// These follow from sessions and the pending renewals. With them, an entry that concerns no
-	// session costs the same for any number of hosts.
-	firstExpiry int64         // when the first session expires
-	shortestTTL time.Duration // of the sessions with a pending renewal
+	// These are derived from sessions and the pending renewals. Caching them keeps the cost of an
+	// entry that affects no session independent of the number of hosts.
+	firstExpiry int64         // the earliest expiresAt of any session
+	shortestTTL time.Duration // among the sessions with a pending renewal
 }
 
-// session is a session as the leader times it.
+// session is the leader's record of when a session expires.
 type session struct {
 	expiresAt int64  // when it expires unless it is renewed
 	renewed   uint64 // index of the entry that last renewed it
@@ -60,8 +65,8 @@ type session struct {
 	host      string
 }
 
-// New returns the tracker of a host that does not lead. Each tracker in a cluster needs a clock
-// number of its own, also after a restart.
+// New returns a tracker for a host that is not the leader. clock identifies the tracker's clock. It
+// must be unique in the cluster, even across restarts.
 func New(clock uint64) *Tracker {
 	return &Tracker{
 		clock: clock, sessions: map[uint64]session{}, pending: map[uint64]int64{}, lastProposed: math.MinInt64 / 2,
@@ -70,18 +75,20 @@ func New(clock uint64) *Tracker {
 	}
 }
 
-// StartLeading begins a leadership. The view must include all entries of former leaders. Every
-// session gets its full time to live again. On a host that leads already it only replaces the
-// sessions, for a state that was replaced.
+// StartLeading tells the tracker that this host has become the leader, and resets every session to
+// its full TTL. view must include all entries of former leaders. Calling it on a host that is
+// already the leader reloads the sessions, which is needed after the state has been replaced.
 func (t *Tracker) StartLeading(now int64, view *state.View) {
 	t.isLeader, t.hasBatches = true, view.HasRelays()
 	t.stateClock.observe(now, view)
+
 	clear(t.sessions)
 	for s := range view.Sessions() {
 		t.sessions[s.ID] = session{expiresAt: now + int64(s.TTL), renewed: s.Renewed, ttl: s.TTL, host: s.Host}
 	}
 	t.recount()
 	t.ResendBatches(now)
+
 	t.nextDeferredAt = 0
 	if view.HasDeferredSearch() || view.HasDeferredWork() {
 		t.scheduleDeferredWork(now, view)
@@ -92,9 +99,10 @@ func (t *Tracker) StartLeading(now int64, view *state.View) {
 func (t *Tracker) scheduleDeferredWork(now int64, view *state.View) {
 	t.needsClock = view.HasDeferredDelays()
 	due := now + minSearchPause
-	if took := now - t.lastDeferredAt; took <= 2*maxSearchPause { // else it was a part of another search
+	if took := now - t.lastDeferredAt; took <= 2*maxSearchPause { // otherwise that entry belonged to an earlier search
 		due = max(due, now+min(took, maxSearchPause))
 	}
+
 	if view.HasDeferredWork() {
 		due = now + deferredWorkPause
 	}
@@ -103,21 +111,22 @@ func (t *Tracker) scheduleDeferredWork(now int64, view *state.View) {
 	}
 }
 
-// StopLeading ends a leadership. It keeps the pending renewals for TakeRenewals and TakeBatch.
+// StopLeading tells the tracker that this host is no longer the leader. Pending renewals are kept
+// for TakeRenewals and TakeBatch.
 func (t *Tracker) StopLeading() {
 	t.isLeader = false
 	clear(t.sessions)
 }
 
-// IsLeader reports whether this host leads.
 func (t *Tracker) IsLeader() bool { return t.isLeader }
 
-// HandleChanges takes note of applied changes, which must come in order. The view is the state after
-// them.
+// HandleChanges processes applied changes, which must be passed in log order. view is the state
+// after them.
 func (t *Tracker) HandleChanges(now int64, changes []state.Change, view *state.View) {
 	t.hasBatches = view.HasRelays()
 	t.stateClock.observe(now, view)
 	sessionsChanged := false
+
 	for i := range changes {
 		c := &changes[i]
 		if c.Kind == state.BatchRenewed {
@@ -127,17 +136,19 @@ func (t *Tracker) HandleChanges(now int64, changes []state.Change, view *state.V
 			sessionsChanged = true
 		}
 	}
+
 	if sessionsChanged {
 		t.recount()
 	}
-	// the last part was lost
+
+	// If a search is still deferred long after its last entry was proposed, that entry was lost.
 	if t.isLeader && t.nextDeferredAt == 0 && view.HasDeferredSearch() && now-t.lastDeferredAt > 2*maxSearchPause {
 		t.scheduleDeferredWork(now, view)
 	}
 }
 
-// applyChange updates the leader's times by one change. It reports whether the change concerns
-// sessions.
+// applyChange updates the leader's timers for one change, and reports whether the change affects
+// any session.
 func (t *Tracker) applyChange(now int64, c *state.Change, view *state.View) bool {
 	switch c.Kind {
 	case state.SessionOpened:
@@ -163,7 +174,7 @@ func (t *Tracker) applyChange(now int64, c *state.Change, view *state.View) bool
 	return true
 }
 
-// extendSession gives a renewed session its full time to live.
+// extendSession resets a renewed session to its full TTL.
 func (t *Tracker) extendSession(now int64, x state.Session) {
 	if s, ok := t.sessions[x.ID]; ok {
 		s.expiresAt, s.renewed = now+int64(s.ttl), x.Renewed
@@ -171,7 +182,7 @@ func (t *Tracker) extendSession(now int64, x state.Session) {
 	}
 }
 
-// recount sets firstEnd and shortestTTL.
+// recount recomputes firstExpiry and shortestTTL.
 func (t *Tracker) recount() {
 	t.firstExpiry, t.shortestTTL = math.MaxInt64, state.MaxTTL
 	for id, s := range t.sessions {
@@ -187,7 +198,8 @@ func (t *Tracker) hasPending() bool {
 	return len(t.pending) > 0 || t.hasBatches && len(t.batches.sessions) > 0
 }
 
-// notePending is called before the renewal of a session is added.
+// notePending updates firstPendingAt and shortestTTL. It must be called before the session's
+// renewal is added.
 func (t *Tracker) notePending(now int64, session uint64) {
 	if !t.hasPending() {
 		t.firstPendingAt = now
@@ -197,8 +209,8 @@ func (t *Tracker) notePending(now int64, session uint64) {
 	}
 }
 
-// Renew adds a host's renewal whose stamp goes into the log. The stamp is the time at which the
-// host sent it, by the host's clock. Of several renewals of one session the newest counts.
+// Renew queues an unbatched renewal, whose stamp is written to the log. The stamp is the time at
+// which the host sent the renewal, on its own clock. Only the newest stamp of each session is kept.
 func (t *Tracker) Renew(now int64, session uint64, stamp int64) {
 	t.notePending(now, session)
 	if old, exists := t.pending[session]; !exists || stamp > old {
@@ -206,8 +218,8 @@ func (t *Tracker) Renew(now int64, session uint64, stamp int64) {
 	}
 }
 
-// TakeRenewals returns the renewals that another host must propose, since this one does not lead:
-// stamps by session.
+// TakeRenewals returns the stamps, by session, of the renewals that must be forwarded to the
+// leader. It returns nil on the leader itself.
 func (t *Tracker) TakeRenewals() map[uint64]int64 {
 	if t.isLeader || len(t.pending) == 0 {
 		return nil
@@ -217,8 +229,8 @@ func (t *Tracker) TakeRenewals() map[uint64]int64 {
 	return all
 }
 
-// NextDue returns the time at which TakeDue will return something if nothing happens before; ok is
-// false if there is no such time.
+// NextDue returns when TakeDue will next return something, barring further input. ok is false if
+// nothing is scheduled.
 func (t *Tracker) NextDue() (at int64, ok bool) {
 	if !t.isLeader {
 		return 0, false
@@ -233,9 +245,9 @@ func (t *Tracker) NextDue() (at int64, ok bool) {
 	return at, at != math.MaxInt64
 }
 
-// renewalsDue returns when the pending renewals are to be proposed: a hundredth of their shortest
-// time to live after the first of them arrived, but not before a tenth or fortieth of it has passed
-// since renewals were last proposed.
+// renewalsDue returns when the pending renewals should be proposed. That is 1/100 of their shortest
+// TTL after the first one arrived, but at least 1/10 of that TTL (1/40 with batches) after the
+// previous renewal entry.
 func (t *Tracker) renewalsDue() int64 {
 	pause := int64(t.shortestTTL) / renewalPausesPerTTL
 	if t.hasBatches {
@@ -244,16 +256,18 @@ func (t *Tracker) renewalsDue() int64 {
 	return max(t.firstPendingAt+int64(t.shortestTTL)/gatherTimesPerTTL, t.lastProposed+pause)
 }
 
-// TakeDue returns the commands to propose now, in one entry, and the sessions that they end. wall
-// is the time of day in nanoseconds, for the commands.
+// TakeDue returns the commands to propose now, in a single entry, and the sessions that they
+// expire. wall is the commands' timestamp, in Unix nanoseconds.
 func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []ExpiredSession) {
 	if !t.isLeader {
 		return nil, nil
 	}
+
 	if t.hasPending() && now >= t.renewalsDue() {
 		cmds = append(cmds, t.takePending(now, wall))
 		t.lastProposed = now
 	}
+
 	if t.nextDeferredAt != 0 && now >= t.nextDeferredAt {
 		cmd := &statepb.Command{TimeUnixNs: wall, Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}}
 		if t.needsClock {
@@ -261,15 +275,17 @@ func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []Exp
 		}
 		cmds, t.nextDeferredAt, t.lastDeferredAt = append(cmds, cmd), 0, now
 	}
+
 	if now >= t.stateClock.stepDue() {
 		cmds = append(cmds, t.stateClock.step(now, wall))
 	}
+
 	cmds, ended = t.appendExpiryCommands(cmds, now, wall)
 	t.recount()
 	return cmds, ended
 }
 
-// takePending returns one command with all pending renewals.
+// takePending removes all pending renewals and returns them as one command.
 func (t *Tracker) takePending(now, wall int64) *statepb.Command {
 	list := make([]*statepb.Renewal, 0, len(t.pending))
 	for _, id := range slices.Sorted(maps.Keys(t.pending)) {

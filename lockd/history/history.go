@@ -1,11 +1,11 @@
-// Package history keeps what happened to the locks of a host. It outlives the daemon, in two files
-// of bounded size that people can read, too. Each line is a time and a notice, as notices are
-// written everywhere:
+// Package history records what happened to a host's locks. The history survives daemon restarts, in
+// two human-readable files of bounded size. Each line is a timestamp followed by a notice in its
+// usual text format:
 //
 //	2026-12-21T03:00:12.123456Z granted mode=EX by=host1:4711 comm=backup path=/db/orders token=1234 parent=7
 //
-// The last word is the inode number of the resource's directory, whose permissions decide who may
-// see the line. It is missing for the top directory, and in lines of versions before 0.4.
+// The last field is the inode number of the resource's directory, whose permissions determine who
+// may see the line. It is omitted for the root directory, and in lines written before version 0.4.
 //
 // The Go API of this package has no compatibility promise.
 package history
@@ -23,28 +23,27 @@ import (
 
 const (
 	fileName    = "history"
-	oldFileName = "history.old" // the lines before those of the other file
+	oldFileName = "history.old" // the previous file, after rotation
 
 	// maxSize limits each of the two files.
 	maxSize = 16 << 20
 )
 
-// timeLayout is RFC 3339 with a fixed length, so that times can be compared as text. They are in
-// UTC.
+// timeLayout is fixed-width RFC 3339 in UTC, so that timestamps can be compared as text.
 const timeLayout = "2006-01-02T15:04:05.000000Z"
 
-// AppendTime appends a time as the lines begin with it.
+// AppendTime appends t in the format of the timestamp that starts each line.
 func AppendTime(buf []byte, t time.Time) []byte { return t.UTC().AppendFormat(buf, timeLayout) }
 
 const parentKey = " parent="
 
-// AppendParent appends the last word of a line: the inode number of the resource's directory.
+// AppendParent appends a line's last field: the inode number of the resource's directory.
 func AppendParent(buf []byte, ino uint64) []byte {
 	return strconv.AppendUint(append(buf, parentKey...), ino, 10)
 }
 
-// CutParent returns a line, which ends with a newline, without the word of AppendParent, and the
-// number in that word. The number is 0 if the line has none.
+// CutParent removes the parent field from a newline-terminated line, and returns the rest of the
+// line and the field's inode number. ino is 0 if the line has no such field.
 func CutParent(line []byte) (rest []byte, ino uint64) {
 	rest, number, found := bytes.Cut(line, []byte(parentKey))
 	if !found {
@@ -54,18 +53,18 @@ func CutParent(line []byte) (rest []byte, ino uint64) {
 	return append(rest[:len(rest):len(rest)], '\n'), ino
 }
 
-// Log is the history of one host. Any goroutine may call its methods.
+// Log is the history of one host. It is safe for concurrent use.
 type Log struct {
 	dir     string
 	maxSize int64
 
 	mu   sync.Mutex
 	file *os.File
-	torn bool // the last line is not whole
+	torn bool // the last line may be incomplete
 }
 
-// Open opens the history in a directory, or begins it. The daemon before, which hands over to this
-// one, may still write to it.
+// Open opens the history in dir, creating it if necessary. During a reload, the previous daemon may
+// still be appending to it.
 func Open(dir string) (*Log, error) {
 	l := &Log{dir: dir, maxSize: maxSize, torn: true}
 	return l, l.open()
@@ -76,14 +75,13 @@ func (l *Log) open() (err error) {
 	return err
 }
 
-// Close closes the file.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.file.Close()
 }
 
-// Append adds whole lines. After an error some of them may be missing.
+// Append writes complete, newline-terminated lines. After an error, some of them may be missing.
 func (l *Log) Append(lines []byte) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -92,7 +90,7 @@ func (l *Log) Append(lines []byte) error {
 			return err
 		}
 	}
-	if l.torn { // after a crash or a full disk
+	if l.torn { // terminate a partial line left by a crash or a full disk
 		lines = append([]byte{'\n'}, lines...)
 	}
 	_, err := l.file.Write(lines)
@@ -100,18 +98,19 @@ func (l *Log) Append(lines []byte) error {
 	return err
 }
 
-// AppendToDir adds whole lines to the history in a directory, for a process beside its daemon.
+// AppendToDir writes complete lines to the history in dir. It is for processes other than the
+// daemon, such as the guard.
 func AppendToDir(dir string, lines []byte) error {
 	l := &Log{dir: dir}
 	if err := l.open(); err != nil {
 		return err
 	}
-	// a daemon that was killed may have left a torn line
+	// Start with a newline, because a daemon that was killed may have left a partial line.
 	_, err := l.file.Write(append([]byte{'\n'}, lines...))
 	return errors.Join(err, l.file.Close())
 }
 
-// rotate begins a new file. The present one replaces the old one.
+// rotate renames the current file over the old one, and starts a new file.
 func (l *Log) rotate() error {
 	err := os.Rename(filepath.Join(l.dir, fileName), filepath.Join(l.dir, oldFileName))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {

@@ -11,29 +11,30 @@ import (
 	"time"
 )
 
-// Query chooses lines of a history.
+// Query selects lines from a history.
 type Query struct {
 	Since time.Time
-	// escaped as in notices; the lines of this path and of all below it. "/" and "": all
+	// Path selects the lines for a path and everything below it. It is escaped as in notices. ""
+	// and "/" select all lines.
 	Path string
 }
 
-// Result is what one host knows.
+// Result is one host's response to a Query.
 type Result struct {
 	Lines  []byte
-	Oldest time.Time // of the oldest line that is left, whatever the query; zero: there is none
-	// there were more lines than an answer has room for, and only the last ones are here
+	Oldest time.Time // time of the oldest retained line, regardless of the query; zero if none
+	// IsTruncated means that too many lines matched, so Lines has only the most recent ones.
 	IsTruncated bool
 }
 
-// maxResultSize limits the lines of an Answer.
+// maxResultSize limits the size of Result.Lines, in bytes.
 const maxResultSize = 2 << 20
 
-// Read returns the lines that a query chooses. Before those since its time come the grants of the
-// locks that were held then.
+// Read returns the lines that match q. They are preceded by the earlier grants of the locks that
+// were still held at q.Since.
 func (l *Log) Read(q Query) (a Result, err error) {
 	var files []io.Reader
-	l.mu.Lock() // so that no line is missing because its file is renamed meanwhile
+	l.mu.Lock() // a rotation between the two opens would lose lines
 	for _, file := range []string{oldFileName, fileName} {
 		f, openErr := os.Open(filepath.Join(l.dir, file))
 		if openErr != nil {
@@ -49,6 +50,7 @@ func (l *Log) Read(q Query) (a Result, err error) {
 	if err != nil {
 		return a, err
 	}
+
 	r := reader{since: AppendTime(nil, q.Since), path: pathWord(q.Path), held: make(map[string][]byte)}
 	in := bufio.NewScanner(io.MultiReader(files...))
 	for in.Scan() {
@@ -61,20 +63,20 @@ func (l *Log) Read(q Query) (a Result, err error) {
 	return a, in.Err()
 }
 
-// reader chooses lines.
+// reader filters history lines for one Query.
 type reader struct {
 	since []byte
 	path  []byte // see pathWord
-	// before since: the grant of each lock that is held, by path and process
+	// while reading lines before since: the grant line of each held lock, by process and path
 	held         map[string][]byte
 	first        []byte
-	hasAddedHeld bool // since has passed
+	hasAddedHeld bool // the lines in held have been added to the result
 	lines        []byte
 	isTruncated  bool
 }
 
-// pathWord returns what precedes a path in a line, and the path. It returns nil for the path of the
-// whole tree.
+// pathWord returns the text to search lines for: " path=" followed by path. It returns nil if the
+// query covers the whole tree.
 func pathWord(path string) []byte {
 	if path == "" || path == "/" {
 		return nil
@@ -82,11 +84,11 @@ func pathWord(path string) []byte {
 	return []byte(" path=" + path)
 }
 
-// add reads a line.
+// add processes the next line of the history.
 func (r *reader) add(line []byte) {
 	at, notice, ok := cutTime(line)
 	if !ok {
-		return // torn
+		return // an incomplete line
 	}
 	if r.first == nil {
 		r.first = slices.Clone(at)
@@ -108,7 +110,8 @@ func cutTime(line []byte) (at, notice []byte, ok bool) {
 	return at, notice, ok && len(at) == len(timeLayout) && at[len(at)-1] == 'Z'
 }
 
-// matches reports whether a notice is about the path of the query, or about the host.
+// matches reports whether a notice concerns the query's path, or has no path and so concerns the
+// whole host.
 func (r *reader) matches(notice []byte) bool {
 	if r.path == nil {
 		return true
@@ -121,7 +124,7 @@ func (r *reader) matches(notice []byte) bool {
 	return len(rest) == 0 || rest[0] == ' ' || rest[0] == '/'
 }
 
-// noteHeld notes what a notice says about the locks that are held.
+// noteHeld updates the set of held locks from a line that precedes the query's start time.
 func (r *reader) noteHeld(line, notice []byte) {
 	kind, _, _ := bytes.Cut(notice, []byte{' '})
 	holder := string(fieldValue(notice, " by=")) + string(fieldValue(notice, " path="))
@@ -130,19 +133,20 @@ func (r *reader) noteHeld(line, notice []byte) {
 		r.held[holder] = slices.Clone(line)
 	case "released", "lost", "killed":
 		delete(r.held, holder)
-	case "host-joined": // a new run of the daemon has none of the locks
+	case "host-joined": // a restarted daemon holds no locks
 		clear(r.held)
 	}
 }
 
-// fieldValue returns the value of a word in a notice.
+// fieldValue returns the value of a notice's field. key includes the leading space and the "=".
 func fieldValue(notice []byte, key string) []byte {
 	_, value, _ := bytes.Cut(notice, []byte(key))
 	value, _, _ = bytes.Cut(value, []byte{' '})
 	return value
 }
 
-// addHeldLocks adds the locks that were held at the time of the query, once.
+// addHeldLocks adds the grants of the locks held at the query's start time to the result. Only the
+// first call has an effect.
 func (r *reader) addHeldLocks() {
 	if r.hasAddedHeld {
 		return
@@ -158,7 +162,7 @@ func (r *reader) addHeldLocks() {
 	}
 }
 
-// append adds a line to the answer. If there are too many it drops the oldest ones.
+// append adds a line to the result, dropping the oldest lines if it grows too large.
 func (r *reader) append(line []byte) {
 	r.lines = append(append(r.lines, line...), '\n')
 	if len(r.lines) > 2*maxResultSize {

@@ -1,17 +1,17 @@
 // Package job defines what `lockfs run --once-per` stores in a job's file, and derives the job's
 // state from it. It does no I/O and reads no clock.
 //
-// The file's value is one line that names the last [Start]. It alone decides whether the job was
-// started in a period, and it is all that version 0.5 reads and writes. Everything else is in a
-// [Record], which is stored in an ordinary extended attribute. A run writes them in this order,
-// while it holds the lock:
+// The file's value is one line that records the last [Start]. It alone determines whether the job
+// has been started in a period, and it is all that version 0.5 reads and writes. Everything else is
+// in a [Record], which is stored in an ordinary extended attribute. While it holds the lock, a run
+// writes them in this order:
 //
 //	record (the start) ─► value ─► the command runs ─► record (the end) ─► [History], [Output]
 //
-// A run that is killed or loses its lock records no end, but it leaves the value invalid. That is
-// how an interrupted run differs from a command that has released its lock early, and from one that
-// is still running, whoever holds the lock.
+// A run that is killed or loses its lock records no end, but it leaves the value marked invalid.
+// That distinguishes an interrupted run from a command that released its lock early, and from one
+// that is still running, regardless of who holds the lock.
 //
-// Anybody who may write the file can put anything into the attribute. A record that cannot be
-// parsed, or that describes another start than the value does, makes the outcome [Unknown].
+// Anyone who can write the file can put anything in the attribute. If the record cannot be parsed,
+// or describes a different start than the value does, the outcome is [Unknown].
 package job

@@ -17,12 +17,12 @@ const (
 )
 
 const (
-	MaxRuns      = 30      // in a history
-	MaxAttribute = 4 << 10 // bytes of the history, or of the output with its header
-	MaxOutput    = 3 << 10 // bytes
+	MaxRuns      = 30      // runs kept in a history
+	MaxAttribute = 4 << 10 // size limit in bytes for the history, or the output with its header
+	MaxOutput    = 3 << 10 // bytes of output kept
 )
 
-// The errors for an attribute that somebody else has written.
+// Errors for attributes that cannot be parsed, for example because another program wrote them.
 var (
 	ErrHistory = errors.New("the attribute " + HistoryAttribute + " is malformed")
 	ErrOutput  = errors.New("the attribute " + OutputAttribute + " is malformed")
@@ -37,7 +37,8 @@ type Run struct {
 	Token    uint64    `json:"token,omitempty"` // as in Record; a history keeps only the newest
 }
 
-// Run returns the run that the record describes. The outcome counts only if no end is recorded.
+// Run returns the run that the record describes. outcome is used only if the record has no exit
+// code.
 func (r Record) Run(outcome State) Run {
 	switch {
 	case r.ExitCode == nil:
@@ -65,11 +66,11 @@ func (r Run) isValid() bool {
 
 // A History lists the runs of a job, newest first.
 //
-// A run enters itself after it has recorded its end. If it cannot, the next run enters it before it
-// replaces the record. Until then, readers add the record's run themselves.
+// A run adds itself to the history after recording its end. If it cannot, the next run adds it
+// before replacing the record. Until then, readers add the record's run themselves.
 type History []Run
 
-// ParseHistory is the reverse of Text. An empty text is an empty history.
+// ParseHistory parses the output of [History.Text]. Empty input yields an empty history.
 func ParseHistory(text []byte) (History, error) {
 	var h History
 	if len(text) == 0 {
@@ -98,7 +99,7 @@ func (h History) With(r Run) History {
 	return all
 }
 
-// Text returns the attribute, without the oldest runs if they do not fit.
+// Text encodes the history as an attribute value, dropping the oldest runs until it fits.
 func (h History) Text() ([]byte, error) {
 	text, err := json.Marshal(h)
 	if len(text) > MaxAttribute {
@@ -107,27 +108,27 @@ func (h History) Text() ([]byte, error) {
 	return text, err
 }
 
-// Runs returns the history of the file, including its last run. After ErrHistory, that is the only
-// one.
+// Runs returns the job's history, including its last run. If the error is ErrHistory, the result
+// contains only the last run.
 func (f File) Runs() (History, error) {
 	h, err := ParseHistory(f.History)
 	return h.With(f.Status().LastRun), err
 }
 
-// Output is the end of what a run printed. The attribute holds the run as a line of JSON, followed
-// by the bytes.
+// Output is the tail of a run's output. It is stored in an attribute as one line of JSON for the
+// run, followed by the raw bytes.
 type Output struct {
 	Run   Run
 	Bytes []byte // at most MaxOutput
 }
 
-// Text returns the attribute.
+// Text encodes the output as an attribute value.
 func (o Output) Text() ([]byte, error) {
 	header, err := json.Marshal(o.Run)
 	return slices.Concat(header, []byte{'\n'}, o.Bytes), err
 }
 
-// ParseOutput is the reverse of Text.
+// ParseOutput parses the result of [Output.Text].
 func ParseOutput(text []byte) (Output, error) {
 	header, rest, hasHeader := bytes.Cut(text, []byte{'\n'})
 	o := Output{Bytes: rest}

@@ -15,7 +15,7 @@ import (
 // Attribute is the name of the extended attribute that holds the Record.
 const Attribute = state.XattrJob
 
-// MaxText is the largest size of a record, and how much of a value is parsed.
+// MaxText is the maximum size of a record in bytes. It also limits how much of a value is parsed.
 const MaxText = 1024
 
 // timeLayout is RFC 3339, with a numeric offset for UTC too.
@@ -50,38 +50,38 @@ func ParseValue(value []byte) (Start, error) {
 	return Start{StartTime: t, Host: strings.Join(words[min(3, len(words)):], " ")}, nil
 }
 
-// isPlausible reports whether a time can be written as JSON again. Go parses offsets that it refuses
-// to write, and one such time would break the whole status page.
+// isPlausible reports whether t can be encoded as JSON again. Go parses some zone offsets that it
+// refuses to encode, and one such time would break the whole status page.
 func isPlausible(t time.Time) bool {
 	_, err := t.MarshalText()
 	return err == nil
 }
 
-// Value returns the value that names the start.
+// Value returns the file contents that record this start.
 func (s Start) Value() []byte {
 	return fmt.Appendf(nil, "started %s on %s\n", s.StartTime.Format(timeLayout), s.Host)
 }
 
-// A Record describes the last run of a job. The attribute holds it as JSON, in which a later version
-// may add keys.
+// A Record describes the last run of a job. It is stored in the attribute as JSON, and later
+// versions may add keys.
 type Record struct {
-	Period string `json:"period"` // as the command line gives it
+	Period string `json:"period"` // as given on the command line
 	Start
-	// Previous is the time in the value that Start replaces, or the zero time for an empty value.
-	// With it, the record also describes a run that failed before it could write the value. It is
-	// nil once a run that did write the value has ended.
+	// Previous is the start time that was in the value before this run, or the zero time if the
+	// value was empty. It lets the record be matched to the value even if the run failed before
+	// writing it. It is nil once a run that did write the value has ended.
 	Previous *time.Time `json:"previous,omitempty"`
-	// Token is the fencing token of the run's lock, which tells that lock from later ones, and the
-	// run from a retry in the same second. Version 0.6 records none.
+	// Token is the fencing token of the run's lock. It distinguishes that lock from later ones, and
+	// the run from a retry in the same second. Version 0.6 does not record it.
 	Token  uint64 `json:"token,omitempty"`
 	NoFork bool   `json:"no-fork,omitempty"` // the run uses -F, so it records no end
 
 	End      time.Time `json:"ended,omitzero"`
 	ExitCode *int      `json:"exit,omitempty"` // nil if End is zero
 
-	LastSuccess time.Time `json:"last-success,omitzero"` // the start of that run
-	// The job becomes overdue at Overdue, which is counted from the end of its last success, or from
-	// the start of its first run.
+	LastSuccess time.Time `json:"last-success,omitzero"` // when the last successful run started
+	// Overdue is when the job becomes overdue. It is measured from CountedFrom, which is the end of
+	// the last successful run or, if there is none, the start of the first run.
 	CountedFrom time.Time `json:"counted-from"`
 	Overdue     time.Time `json:"overdue"`
 }
@@ -95,16 +95,17 @@ func (r *Record) Finish(end time.Time, exitCode int) {
 	}
 }
 
-// restartOverdueTimer starts the time until the job is overdue again.
+// restartOverdueTimer moves CountedFrom to start, and shifts Overdue by the same amount.
 func (r *Record) restartOverdueTimer(start time.Time) {
 	r.CountedFrom, r.Overdue = start, start.Add(r.Overdue.Sub(r.CountedFrom))
 }
 
-// endSize is more than Finish adds to the text of a record.
+// endSize is an upper bound on the bytes that Finish adds to an encoded record.
 const endSize = 128
 
-// Text returns the attribute. Without an end it is padded, so that recording the end never makes it
-// larger, and succeeds even if the command has filled the disk or its user's quota.
+// Text encodes the record as an attribute value. A record without an end is padded, so that
+// recording the end never grows it and succeeds even if the command has filled the disk or its
+// user's quota.
 func (r Record) Text() ([]byte, error) {
 	text, err := json.MarshalIndent(r, "", " ")
 	if r.End.IsZero() {
@@ -113,7 +114,8 @@ func (r Record) Text() ([]byte, error) {
 	return text, err
 }
 
-// ParseRecord is the reverse of Text.
+// ParseRecord parses the output of [Record.Text]. ok is false if the record is malformed or
+// incomplete.
 func ParseRecord(text []byte) (r Record, ok bool) {
 	if len(text) > MaxText || json.Unmarshal(text, &r) != nil {
 		return Record{}, false
@@ -129,7 +131,8 @@ func ParseRecord(text []byte) (r Record, ok bool) {
 
 func isUnprintable(c rune) bool { return !unicode.IsPrint(c) || c == unicode.ReplacementChar }
 
-// describes reports whether the record belongs to a value that names this start.
+// describes reports whether the record is consistent with a value that contains s: either the run
+// wrote s, or s is what it found and it never wrote the value.
 func (r Record) describes(s Start) bool {
 	return r.equal(s) || (r.Previous != nil && r.Previous.Equal(s.StartTime))
 }

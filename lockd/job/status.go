@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A State is what `lockfs jobs` says of a job.
+// A State is a job's state as shown by `lockfs jobs`.
 type State string
 
 // The states. A job that has failed or was interrupted keeps that state when it becomes overdue.
@@ -24,10 +24,10 @@ var States = []State{Running, OK, Failed, Interrupted, Overdue, Unknown}
 // IsFailure reports whether the last run is known not to have succeeded.
 func (s State) IsFailure() bool { return s == Failed || s == Interrupted }
 
-// NeedsAttention reports whether somebody should look at the job.
+// NeedsAttention reports whether the job has failed, was interrupted or is overdue.
 func (s State) NeedsAttention() bool { return s.IsFailure() || s == Overdue }
 
-// A File is a job's file at one moment.
+// A File is a snapshot of a job's file: its value, attributes and lock.
 type File struct {
 	Value     []byte
 	Attribute []byte
@@ -35,26 +35,27 @@ type File struct {
 	IsInvalid bool // the value is marked invalid
 
 	IsLocked bool   // a process may be holding the lock in EX
-	Token    uint64 // of that lock; 0: not known
+	Token    uint64 // fencing token of that lock; 0: unknown
 	IsKeyed  bool   // it is a --max-outage lock, which never outlasts its command by much
 }
 
-// A Status is a job's record, corrected by the value: if the record does not describe the last
-// start, the status has that start, and no period and no end.
+// A Status is a job's record, reconciled with the file's value. If the record does not describe the
+// start in the value, the status has the value's start, with no period and no end.
 type Status struct {
 	Record
 	Outcome State // of the last run, so never Overdue
-	// LastRun is the run in the uncorrected record, or zero if there is none. It keeps its outcome
-	// when somebody empties the file.
+	// LastRun is the run in the stored record, or zero if there is none. It keeps its outcome even
+	// if someone empties the file.
 	LastRun Run
 }
 
-// outcomeWithoutEnd returns the outcome of a record's run if it has recorded no end. start is the
-// one in the value.
+// outcomeWithoutEnd returns the outcome of r's run, assuming that it has not recorded an end. start
+// is the start in the file's value.
 func (f File) outcomeWithoutEnd(r Record, start Start) State {
 	mayHoldLock := f.IsLocked && (r.Token == 0 || f.Token <= r.Token)
-	// Until the run writes the value, the mark is that of an earlier holder. And an outage sets it
-	// although a command under a keyed lock continues.
+	// The invalid mark proves an interruption only after the run has written the value; before
+	// that, it may be left from an earlier holder. An outage also sets it, although a command under
+	// a keyed lock keeps running.
 	isMarkConclusive := r.equal(start) && !f.IsKeyed
 	switch {
 	case mayHoldLock && (!f.IsInvalid || !isMarkConclusive):
@@ -65,7 +66,7 @@ func (f File) outcomeWithoutEnd(r Record, start Start) State {
 	return Unknown
 }
 
-// Status returns what the file says of its job.
+// Status derives the job's status from its file.
 func (f File) Status() Status {
 	start, err := ParseValue(f.Value)
 	r, ok := ParseRecord(f.Attribute)
@@ -73,14 +74,18 @@ func (f File) Status() Status {
 	if ok {
 		s.LastRun = r.Run(f.outcomeWithoutEnd(r, start))
 	}
+
 	if ok && err == nil && r.describes(start) {
 		s.Outcome = s.LastRun.Outcome
 	} else {
 		s.Record = Record{Start: start, LastSuccess: r.LastSuccess, CountedFrom: r.CountedFrom, Overdue: r.Overdue}
 	}
+
 	if s.LastRun.Outcome == Unknown && !r.equal(start) && r.Token != 0 && !r.NoFork {
-		s.LastRun.Outcome = Interrupted // it never wrote the value, or a later write has cleared the mark
+		// The run never wrote the value, or a later write cleared the invalid mark.
+		s.LastRun.Outcome = Interrupted
 	}
+
 	if s.Outcome == OK {
 		s.postponeOverdue(r.End) // version 0.6 counts from the start
 	}
@@ -101,7 +106,7 @@ func (s *Status) postponeOverdue(start time.Time) {
 	}
 }
 
-// State returns the state of the job at a time.
+// State returns the job's state as of now, which is its last outcome unless it has become overdue.
 func (s Status) State(now time.Time) State {
 	if !s.Outcome.IsFailure() && !s.Overdue.IsZero() && now.After(s.Overdue) {
 		return Overdue
@@ -117,7 +122,7 @@ func (s Status) Duration(now time.Time) (d time.Duration, isKnown bool) {
 // NextRecord returns the record for a new run. The caller holds the lock.
 func (f File) NextRecord(period string, start Start, overdueAfter time.Duration) Record {
 	last := f.Status()
-	previous, _ := ParseValue(f.Value) // the caller has refused any other value
+	previous, _ := ParseValue(f.Value) // the caller has already rejected unparsable values
 	countedFrom := cmp.Or(last.CountedFrom, start.StartTime)
 	return Record{Period: period, Start: start, Previous: &previous.StartTime, LastSuccess: last.LastSuccess,
 		CountedFrom: countedFrom, Overdue: countedFrom.Add(overdueAfter)}

@@ -7,9 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// StartExpiringSessions makes the log end sessions that are not renewed in time, as a leader does, until Close. A
-// session is timed from the application of its opening or renewal, by its own time to live. Its end
-// names the last renewal, and does nothing if there was a later one.
+// StartExpiringSessions makes the log expire sessions that are not renewed in time, as a leader
+// does, until Close. Each session's TTL is measured from when its opening or last renewal was
+// applied. The expiry command identifies that renewal, and has no effect if there was a later one.
 func (l *Log) StartExpiringSessions() {
 	l.work.Add(1)
 	go func() {
@@ -27,6 +27,7 @@ func (l *Log) StartExpiringSessions() {
 				return
 			case <-tick.C:
 			}
+
 			now := time.Now()
 			for s := range l.View().Sessions() {
 				last, ok := sessions[s.ID]
@@ -42,7 +43,7 @@ func (l *Log) StartExpiringSessions() {
 	}()
 }
 
-// expire ends a session, unless it was renewed meanwhile.
+// expire expires s, unless it has been renewed in the meantime.
 func (l *Log) expire(s state.Session) {
 	l.Command(&statepb.Command{TimeUnixNs: time.Now().UnixNano(), Op: &statepb.Command_EndSession{EndSession: &statepb.EndSession{
 		Session: s.ID, RenewedIndex: s.Renewed, Reason: statepb.EndReason_EXPIRED,

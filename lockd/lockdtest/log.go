@@ -1,13 +1,13 @@
-// Package lockdtest has a replicated log in memory, for tests of a lockd.Host and its users. A
-// [Log] applies encoded entries to a real state.State, in order and in a goroutine of its own, and
-// passes the changes to every host.
+// Package lockdtest provides an in-memory replicated log for tests of lockd.Host and its users. A
+// [Log] applies encoded entries to a real state.State, in order and on its own goroutine, and passes
+// the changes to every host.
 //
-//	host a ─ Member ─┐                     ┌─ feed ─► host a.Applied
+//	host a ─ Member ─┐                     ┌─ feed ─► host a.HandleEntry
 //	                 ├─► entries ─► Apply ─┤
-//	host b ─ Member ─┘                     └─ feed ─► host b.Applied
+//	host b ─ Member ─┘                     └─ feed ─► host b.HandleEntry
 //
-// Each host has a [Member]. A test can cut or delay the member's connection to the log, in each
-// direction, and make proposals fail.
+// Each host has a [Member], through which a test can partition the host from the log in either
+// direction, delay its entries, and make its proposals fail.
 //
 // The Go API of this package has no compatibility promise.
 package lockdtest
@@ -24,10 +24,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// ErrNoLeader is the error of a proposal while the member is cut off.
+// ErrNoLeader is returned for a proposal or query that fails because of a simulated partition or
+// fault.
 var ErrNoLeader = errors.New("no leader")
 
-// Log is the log of any number of hosts.
+// Log is an in-memory replicated log that any number of hosts can share.
 type Log struct {
 	mu       sync.Mutex
 	entries  []entry
@@ -43,7 +44,7 @@ type Log struct {
 	once    sync.Once
 }
 
-// entry is an entry that is not applied yet.
+// entry is a log entry that has not been applied yet.
 type entry struct {
 	data []byte
 	done func()
@@ -57,7 +58,7 @@ func New() *Log {
 	return l
 }
 
-// Close stops the log. Hosts must be closed before.
+// Close stops the log. All hosts must be closed first.
 func (l *Log) Close() {
 	l.once.Do(func() { close(l.stopped) })
 	l.work.Wait()
@@ -70,19 +71,19 @@ func (l *Log) View() *state.View {
 	return l.state.View()
 }
 
-// SetSpaceError makes Room of all members return err.
+// SetSpaceError makes CheckSpace return err on all members.
 func (l *Log) SetSpaceError(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.spaceErr = err
 }
 
-// Command appends commands of no host, as a leader does.
+// Command appends an entry with commands that belong to no session, as a leader does.
 func (l *Log) Command(cmds ...*statepb.Command) {
 	l.append(entry{data: state.EncodeEntry(cmds), done: func() {}})
 }
 
-// EndSession ends a session as a leader does if it is not renewed in time.
+// EndSession expires a session immediately, regardless of its renewals.
 func (l *Log) EndSession(id uint64) {
 	l.Command(&statepb.Command{Op: &statepb.Command_EndSession{EndSession: &statepb.EndSession{
 		Session: id, Reason: statepb.EndReason_EXPIRED, RenewedIndex: 1 << 62,
@@ -117,14 +118,15 @@ func (l *Log) run() {
 	}
 }
 
-// applyNext applies one entry and passes the changes to the members. It returns false if there is
-// none.
+// applyNext applies the next entry and passes its changes to the members. It returns false if no
+// entry is waiting.
 func (l *Log) applyNext() bool {
 	l.mu.Lock()
 	if len(l.entries) == 0 || l.err != nil {
 		l.mu.Unlock()
 		return false
 	}
+
 	e := l.entries[0]
 	l.entries = l.entries[1:]
 	l.index++
@@ -137,8 +139,10 @@ func (l *Log) applyNext() bool {
 	a := appliedEntry{index: l.index, changes: changes, view: l.state.View()}
 	members, isLast := l.members, len(l.entries) == 0
 	l.mu.Unlock()
+
 	e.done()
-	if isLast && (a.view.HasDeferredWork() || a.view.HasDeferredSearch()) { // as a leader does
+	// Continue deferred work, as a leader does.
+	if isLast && (a.view.HasDeferredWork() || a.view.HasDeferredSearch()) {
 		now := time.Now().UnixNano()
 		next := &statepb.Command{TimeUnixNs: now, Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}}
 		if a.view.HasDeferredDelays() {
@@ -146,31 +150,32 @@ func (l *Log) applyNext() bool {
 		}
 		l.Command(next)
 	}
+
 	for _, m := range members {
 		m.feed(a)
 	}
 	return true
 }
 
-// appliedEntry is an applied entry.
+// appliedEntry is the outcome of applying one entry, queued for delivery to a host.
 type appliedEntry struct {
 	index   uint64
 	changes []state.Change
 	view    *state.View
 }
 
-// Member is one host's connection to the log; it is the host's lockd.Log.
+// Member is one host's connection to the log. It implements lockd.Log.
 type Member struct {
 	log *Log
 
-	// held during calls of Host.Applied and Host.Restored; locked before log.mu and mu
+	// held while calling Host.HandleEntry or Host.HandleSnapshot; acquired before log.mu and mu
 	feedMu           sync.Mutex
 	mu               sync.Mutex
 	host             *lockd.Host
 	outbox           []appliedEntry
 	partitioned      bool          // nothing reaches the log
 	isDeliveryPaused bool          // nothing reaches the host
-	delay            time.Duration // of applied entries
+	delay            time.Duration // before each applied entry is delivered
 	outcomeFunc      func(entry []byte) Outcome
 	proposals        int
 	renewals         int
@@ -179,7 +184,7 @@ type Member struct {
 
 var _ lockd.Log = (*Member)(nil)
 
-// Outcome is the fate of a proposal.
+// Outcome says what happens to a proposal.
 type Outcome uint8
 
 const (
@@ -188,7 +193,7 @@ const (
 	StoreAndFail                // the log stores the entry, but the host gets an error
 )
 
-// Member adds the connection of a host. Attach must be called before the host is started.
+// Member creates a connection for a new host. Attach must be called before the host is started.
 func (l *Log) Member() *Member {
 	m := &Member{log: l, wake: make(chan struct{}, 1)}
 	l.work.Add(1)
@@ -196,7 +201,7 @@ func (l *Log) Member() *Member {
 	return m
 }
 
-// Attach connects a host, which begins with the present state.
+// Attach connects h to the log, and initializes it with the current state.
 func (m *Member) Attach(h *lockd.Host) {
 	m.log.mu.Lock()
 	defer m.log.mu.Unlock()
@@ -209,29 +214,29 @@ func (m *Member) Attach(h *lockd.Host) {
 	m.log.members = append(m.log.members, m)
 }
 
-// Replace connects another host in place of the present one. It gets all further entries, and those
-// that are held back.
+// Replace connects h in place of the current host, as in a reload. h receives all undelivered and
+// future entries.
 func (m *Member) Replace(h *lockd.Host) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.host = h
 }
 
-// Detach disconnects the host for good.
+// Detach disconnects the host in both directions.
 func (m *Member) Detach() {
 	m.SetDeliveryPaused(true)
 	m.SetPartitioned(true)
 }
 
-// SetPartitioned cuts the connection to the log, or restores it. While it is cut, proposals fail and
-// renewals are lost.
+// SetPartitioned cuts or restores the connection from the host to the log. While it is cut,
+// proposals fail and renewals are lost, but applied entries are still delivered.
 func (m *Member) SetPartitioned(cut bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.partitioned = cut
 }
 
-// SetDeliveryPaused holds applied entries back, or delivers them.
+// SetDeliveryPaused pauses or resumes the delivery of applied entries to the host.
 func (m *Member) SetDeliveryPaused(deaf bool) {
 	m.mu.Lock()
 	m.isDeliveryPaused = deaf
@@ -239,8 +244,8 @@ func (m *Member) SetDeliveryPaused(deaf bool) {
 	wake(m.wake)
 }
 
-// Restore drops the entries that were held back, and gives the host a snapshot of the newest state
-// instead.
+// Restore discards the undelivered entries, gives the host a snapshot of the latest state instead,
+// and resumes delivery.
 func (m *Member) Restore() {
 	m.feedMu.Lock()
 	defer m.feedMu.Unlock()
@@ -254,14 +259,15 @@ func (m *Member) Restore() {
 	h.HandleSnapshot(v)
 }
 
-// SetDelay delays applied entries.
+// SetDelay delays the delivery of each applied entry to the host by d.
 func (m *Member) SetDelay(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.delay = d
 }
 
-// SetOutcomeFunc sets the function that decides the fate of each proposal; nil: all are stored.
+// SetOutcomeFunc sets the function that decides the outcome of each proposal. If it is nil, all
+// proposals are stored.
 func (m *Member) SetOutcomeFunc(f func(entry []byte) Outcome) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -294,6 +300,7 @@ func (m *Member) Propose(data []byte, done func(error)) {
 	}
 	m.proposals++
 	m.mu.Unlock()
+
 	switch fate {
 	case Drop:
 		m.callAsync(func() { done(ErrNoLeader) })
@@ -304,7 +311,7 @@ func (m *Member) Propose(data []byte, done func(error)) {
 	}
 }
 
-// callAsync calls f in a goroutine of its own.
+// callAsync calls f on a new goroutine, which Log.Close waits for.
 func (m *Member) callAsync(f func()) {
 	m.log.work.Add(1)
 	go func() {
@@ -353,7 +360,8 @@ func (m *Member) History(_ context.Context, host string, q history.Query) (histo
 	return h.ReadHistory(q)
 }
 
-// reachableHost returns another host. Hosts that are cut off from the log cannot reach each other either.
+// reachableHost returns the host with the given name. It fails if either that host or this one is
+// partitioned.
 func (m *Member) reachableHost(host string) (*lockd.Host, error) {
 	m.log.mu.Lock()
 	members := m.log.members
@@ -426,8 +434,9 @@ func (m *Member) deliverNext() bool {
 	delay, hasEntry := m.delay, !m.isDeliveryPaused && len(m.outbox) > 0
 	m.mu.Unlock()
 	if !hasEntry {
-		return false // an entry that comes after this look must get its delay too
+		return false // do not fall through: an entry that arrives now would skip its delay
 	}
+
 	if delay > 0 {
 		select {
 		case <-time.After(delay):
@@ -435,6 +444,7 @@ func (m *Member) deliverNext() bool {
 			return false
 		}
 	}
+
 	m.feedMu.Lock()
 	defer m.feedMu.Unlock()
 	m.mu.Lock()
@@ -449,8 +459,8 @@ func (m *Member) deliverNext() bool {
 	return true
 }
 
-// Start starts a log with one host. stop closes both. The Name in the configuration defaults to
-// "host1", and its Log is replaced.
+// Start starts a new log with a single host, and returns a function that closes both. cfg.Name
+// defaults to "host1", and cfg.Log is overwritten.
 func Start(cfg lockd.Config) (h *lockd.Host, m *Member, stop func(), err error) {
 	l := New()
 	h, m, err = l.Start(cfg)
@@ -464,7 +474,8 @@ func Start(cfg lockd.Config) (h *lockd.Host, m *Member, stop func(), err error) 
 	}, nil
 }
 
-// Start adds a host to the log and starts it, see the function Start.
+// Start adds a host to the log and starts it. cfg.Name defaults to "host1", and cfg.Log is
+// overwritten.
 func (l *Log) Start(cfg lockd.Config) (*lockd.Host, *Member, error) {
 	m := l.Member()
 	if cfg.Name == "" {

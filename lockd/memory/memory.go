@@ -1,13 +1,13 @@
-// Package memory counts, by user, the memory that a daemon keeps for the programs of its host: open
-// files, uncommitted values, unread notices, listings and waiting requests. Locks and the tree have
-// limits of their own.
+// Package memory does per-user accounting of the memory that a daemon uses on behalf of local
+// programs: open files, uncommitted values, unread notices, listings and waiting requests. Locks
+// and the tree have their own limits.
 //
-// The holder of such a thing asks the [Ledger] before it keeps more. If that is refused, the
-// program gets ENOMEM, or loses its oldest notices. The sizes are estimates from above.
+// Code that needs more memory for a program first asks the [Ledger]. If the ledger refuses, the
+// program gets ENOMEM or loses its oldest notices. Sizes are conservative estimates.
 //
-// The owner of a value or a directory decides its size, and a reader pays for it while it has read
-// only a part. Root has no limit of its own, so hundreds of such reads by root can use up the
-// memory of all users.
+// The owner of a value or directory determines its size, but a reader is charged for it while it
+// has read only part of it. Root has no per-user limit, so hundreds of such reads by root can
+// exhaust the memory of all users.
 //
 // The Go API of this package has no compatibility promise.
 package memory
@@ -20,55 +20,59 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// ErrLimit refuses memory beyond the limit of a user or of the host.
+// ErrLimit is returned when a charge would exceed the user's or the host's memory limit.
 var ErrLimit = errors.New("this user has reached the daemon's memory limit; close files, or raise --max-client-memory")
 
-// Ledger counts the client memory of one host. Any goroutine may use it, also under a mutex.
+// Ledger tracks the client memory of one host. It is safe for concurrent use, and may be called
+// while other mutexes are held.
 type Ledger struct {
 	limit       quota.Limit
 	isRestoring atomic.Bool
 
 	mu     sync.Mutex
 	bytes  quota.Counter
-	byKind [kindCount]quota.Counter // those of the bytes that are not Requested
-	debts  quota.Counter            // see AddDebt; they are no part of the bytes
-	shares map[Share]int            // the number of equal ones
+	byKind [kindCount]quota.Counter // the part of bytes for each kind except Requested
+	debts  quota.Counter            // see AddDebt; not included in bytes
+	shares map[Share]int            // reference count of each shared value
 }
 
-// Credit is the debt from which on a request is refused.
+// Credit is how many bytes of debt (see [Ledger.AddDebt]) a user may have before CheckCredit
+// refuses further requests.
 type Credit int
 
 const (
 	DefaultCredit Credit = 1 << 20
-	// MaxCredit is for a request whose failure the program cannot see as a plain error.
+	// MaxCredit is for requests whose failure cannot be reported to the program as an ordinary
+	// error.
 	MaxCredit Credit = 32 << 20
 )
 
-// Kind tells apart the things that other users can make a user pay for.
+// Kind classifies charges by their cause. Kinds that other users can inflict on a user have tighter
+// limits.
 type Kind uint8
 
 const (
-	Requested     Kind = iota // by the user itself
-	Notices                   // that are not read
-	RemovedValues             // of files that are still open
+	Requested     Kind = iota // caused by the user's own requests
+	Notices                   // unread notices
+	RemovedValues             // values of deleted files that are still open
 	kindCount
 )
 
-// Charge is the memory of one thing whose size changes. The mutex of that thing guards it. The
-// holder sets UID and Kind before the first use, and sets the charge to 0 when the thing ends.
+// Charge tracks the memory of one object whose size changes, and is guarded by that object's mutex.
+// The object must set UID and Kind before first use, and set the charge to 0 when it is discarded.
 type Charge struct {
 	UID   uint32
 	Kind  Kind
 	bytes int
 }
 
-// NewLedger returns a ledger with a limit in bytes.
+// NewLedger returns an empty ledger. limit is in bytes.
 func NewLedger(limit quota.Limit) *Ledger { return &Ledger{limit: limit, shares: map[Share]int{}} }
 
 // Limit returns the limit in bytes.
 func (l *Ledger) Limit() quota.Limit { return l.limit }
 
-// Check returns ErrLimit if a user gets no more bytes. It counts nothing.
+// Check returns ErrLimit if charging bytes to the user would exceed a limit. It charges nothing.
 func (l *Ledger) Check(uid uint32, bytes int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -78,8 +82,8 @@ func (l *Ledger) Check(uid uint32, bytes int) error {
 	return nil
 }
 
-// Take counts more bytes for a user, or returns ErrLimit and counts nothing. A negative number is
-// never refused.
+// Take charges bytes to a user, or returns ErrLimit and charges nothing. A negative amount always
+// succeeds.
 func (l *Ledger) Take(uid uint32, bytes int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -90,23 +94,26 @@ func (l *Ledger) Take(uid uint32, bytes int) error {
 	return nil
 }
 
-// Add counts bytes whatever the limit is: those that are kept already or, if negative, given back.
+// Add charges bytes to a user regardless of the limits, for memory that is already in use. A
+// negative amount releases memory.
 func (l *Ledger) Add(uid uint32, bytes int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.bytes.Add(uid, bytes)
 }
 
-// AddDebt counts the bytes of a request that Take has refused, but that is under way and ends soon.
-// They count against no limit, so other users lose nothing by them. A negative number ends a debt.
+// AddDebt records the memory of a request that Take has refused, but that is already in progress
+// and will finish soon. Debt does not count toward the limits, so it takes nothing from other
+// users. A negative amount repays it.
 func (l *Ledger) AddDebt(uid uint32, bytes int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.debts.Add(uid, bytes)
 }
 
-// CheckCredit is Check for a request that is not begun yet, and whose bytes could become a debt. A
-// user without memory can still make a few such requests at a time.
+// CheckCredit is like Check, for a request that has not started yet and whose memory could become
+// debt. It succeeds as long as the user's debt is below c, so a user who is out of memory can still
+// make a few such requests at a time.
 func (l *Ledger) CheckCredit(uid uint32, bytes int, c Credit) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -116,7 +123,8 @@ func (l *Ledger) CheckCredit(uid uint32, bytes int, c Credit) error {
 	return nil
 }
 
-// TrySet is Take for the new size of a charge.
+// TrySet resizes a charge to bytes, or returns ErrLimit and leaves it unchanged. Shrinking always
+// succeeds.
 func (l *Ledger) TrySet(c *Charge, bytes int) error {
 	more := bytes - c.bytes
 	if more == 0 {
@@ -132,16 +140,18 @@ func (l *Ledger) TrySet(c *Charge, bytes int) error {
 	return nil
 }
 
-// Restore calls a function that charges for what the daemon before has kept. TrySet refuses nothing
-// meanwhile: what fits in one order need not fit in another, because of root's reserve.
+// Restore calls charge, which should re-create the previous daemon's charges after a reload. TrySet
+// and Share refuse nothing in the meantime: because of root's reserve, charges that fit in their
+// original order might not fit in another.
 func (l *Ledger) Restore(charge func()) {
 	l.isRestoring.Store(true)
 	defer l.isRestoring.Store(false)
 	charge()
 }
 
-// hasCapacityForKind limits each kind that others can cause to a quarter of what a user may have, and
-// to a third of all memory. It gets nothing of root's reserve.
+// hasCapacityForKind reports whether a charge of a kind that other users can cause may grow by more
+// bytes. Each such kind is limited to a quarter of the user's limit and a third of the total, and
+// may not use root's reserve.
 func (l *Ledger) hasCapacityForKind(c *Charge, more int) bool {
 	used, perUser := &l.byKind[c.Kind], l.limit.Total
 	if c.UID != quota.Root && l.limit.PerUser != 0 {
@@ -151,7 +161,7 @@ func (l *Ledger) hasCapacityForKind(c *Charge, more int) bool {
 	return sparesReserve && uint64(used.Of(c.UID)+more) <= perUser/4 && uint64(used.Total()+more) <= l.limit.Total/3
 }
 
-// Set is Add for the new size of a charge.
+// Set resizes a charge to bytes, regardless of the limits.
 func (l *Ledger) Set(c *Charge, bytes int) {
 	if bytes != c.bytes {
 		l.mu.Lock()
@@ -168,37 +178,37 @@ func (l *Ledger) setLocked(c *Charge, bytes int) {
 	c.bytes = bytes
 }
 
-// Total returns the bytes of all users.
+// Total returns the bytes charged to all users.
 func (l *Ledger) Total() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.bytes.Total()
 }
 
-// ByUser returns the bytes of each user that has any.
+// ByUser returns the bytes charged to each user, omitting users with none.
 func (l *Ledger) ByUser() map[uint32]int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.bytes.ByUser()
 }
 
-// KindByUser is ByUser for one kind other than Requested.
+// KindByUser returns the bytes of kind k that are charged to each user. k must not be Requested.
 func (l *Ledger) KindByUser(k Kind) map[uint32]int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.byKind[k].ByUser()
 }
 
-// A Share is a user's part in a value that several of its open files keep. The user pays for the
-// value once. The zero Share has no value.
+// A Share is one open file's reference to a value. A user is charged for the value only once,
+// however many of their open files refer to it. The zero Share refers to nothing.
 type Share struct {
 	uid   uint32
-	first *byte // of the value, which identifies it
+	first *byte // address of the value's first byte, which identifies it
 	bytes int
 }
 
-// Share makes s a share of a value, which must not change, in place of its earlier one. A nil value
-// ends the share. After ErrLimit s has no value.
+// Share makes s refer to value, and releases whatever s referred to before. value must not be
+// modified; nil only releases. After ErrLimit, s refers to nothing.
 func (l *Ledger) Share(s *Share, uid uint32, value []byte) error {
 	next := Share{}
 	if len(value) > 0 {
@@ -207,6 +217,7 @@ func (l *Ledger) Share(s *Share, uid uint32, value []byte) error {
 	if next == *s {
 		return nil
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if s.first != nil {
@@ -217,6 +228,7 @@ func (l *Ledger) Share(s *Share, uid uint32, value []byte) error {
 		}
 	}
 	*s = (Share{})
+
 	if next.first == nil {
 		return nil
 	}

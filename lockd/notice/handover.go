@@ -1,25 +1,26 @@
-// Notices in the handover to the next run of the daemon.
+// This file carries unread notices across a reload.
 
 package notice
 
 import "github.com/lockfs/lockfs/lockd/internal/errs"
 
-// SubscriptionHandover is a stream of notices that a program reads. After a hand-over, the program
-// may be told a second time of the same blocked request.
+// SubscriptionHandover is the state of a subscription in a handover: its unread notices, and how
+// many were dropped. After a reload, the program may be notified a second time of the same blocked
+// request.
 type SubscriptionHandover struct {
 	Notices []Handover
 	Lost    uint64
 }
 
-// All programs wait while notices are handed over. So once maxUserNotices of one user are, each
-// further subscription of that user keeps only its newest minNotices.
+// Programs are paused during a reload, so we limit how many notices it copies. After maxUserNotices
+// for one user, that user's remaining subscriptions keep only their newest minNotices.
 const (
 	maxUserNotices = 1 << 14
 	minNotices     = 4
 )
 
-// Export returns the notices that were not read yet. The host must be suspended. countByUser has
-// those of earlier calls, and Export adds to it.
+// Export returns the unread notices for a handover. The host must be suspended. countByUser holds
+// the number of notices exported so far for each user, and Export updates it.
 func (s *Subscription) Export(countByUser map[uint32]int) SubscriptionHandover {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -32,7 +33,7 @@ func (s *Subscription) Export(countByUser map[uint32]int) SubscriptionHandover {
 	return x
 }
 
-// Import continues a stream of notices.
+// Import re-creates an exported subscription, including its unread notices.
 func (h *Hub) Import(f Filter, x SubscriptionHandover) *Subscription {
 	s := h.Subscribe(f)
 	s.mu.Lock()
@@ -47,13 +48,13 @@ func (h *Hub) Import(f Filter, x SubscriptionHandover) *Subscription {
 	return s
 }
 
-// Handover is a notice as encoding/gob can store it.
+// Handover is a Notice in a form that encoding/gob can encode, with the error as text.
 type Handover struct {
 	Notice Notice // without Err
 	Err    string
 }
 
-// Export returns the notice for encoding/gob.
+// Export converts the notice to a form that encoding/gob can encode.
 func (n Notice) Export() Handover {
 	x := Handover{Notice: n}
 	if n.Err != nil {
@@ -62,7 +63,7 @@ func (n Notice) Export() Handover {
 	return x
 }
 
-// Import returns the notice that was exported.
+// Import converts x back to a Notice.
 func (x Handover) Import() Notice {
 	n := x.Notice
 	if x.Err != "" {

@@ -1,4 +1,4 @@
-// How a notice finds the subscriptions that may want it.
+// This file routes notices to subscriptions.
 
 package notice
 
@@ -12,13 +12,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Hub has the subscriptions of a host, by resource, so that a notice costs nothing for those of
-// other resources. All exported fields must be set before its first use.
+// Hub holds a host's subscriptions. They are indexed by resource, so that publishing a notice does
+// not visit the subscriptions of unrelated resources. All exported fields must be set before first
+// use.
 type Hub struct {
 	Memory   *memory.Ledger  // is charged for unread notices
 	Limit    int             // the default of Filter.Limit
-	Stopped  <-chan struct{} // ends each Wait when it is closed
-	OnChange func()          // called under no mutex when a subscription has begun or ended
+	Stopped  <-chan struct{} // when closed, makes every Wait return
+	OnChange func()          // called, with no mutex held, after a subscription is added or closed
 
 	count atomic.Int64
 
@@ -26,7 +27,7 @@ type Hub struct {
 	byResource map[uint64]map[*Subscription]struct{} // by Filter.Ino
 }
 
-// Subscribe begins a stream of the notices that the filter accepts. The caller must close it.
+// Subscribe returns a subscription to the notices that f accepts. The caller must close it.
 func (h *Hub) Subscribe(f Filter) *Subscription {
 	if f.Limit <= 0 {
 		f.Limit = h.Limit
@@ -37,8 +38,8 @@ func (h *Hub) Subscribe(f Filter) *Subscription {
 	return s
 }
 
-// Publish offers a notice to the subscriptions. If any of them may want it, Publish first calls
-// complete, which fills in the fields that are costly to find.
+// Publish delivers n to the matching subscriptions. If there may be any, it first calls complete,
+// which fills in the fields that are expensive to compute.
 func (h *Hub) Publish(n *Notice, complete func(*Notice)) {
 	subs := h.find(n)
 	if len(subs) == 0 {
@@ -68,7 +69,6 @@ func (h *Hub) add(s *Subscription) {
 	h.count.Add(1)
 }
 
-// remove removes a subscription, if it is there.
 func (h *Hub) remove(s *Subscription) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -83,8 +83,8 @@ func (h *Hub) remove(s *Subscription) {
 	h.count.Add(-1)
 }
 
-// find returns the subscriptions of the resource of a notice, of the directories above it, and of
-// the whole tree.
+// find returns the subscriptions that may want n: those for its resource, for its ancestors, and
+// for the whole tree. An Overflow notice goes to all subscriptions.
 func (h *Hub) find(n *Notice) (found []*Subscription) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -104,8 +104,8 @@ func (h *Hub) find(n *Notice) (found []*Subscription) {
 	return found
 }
 
-// Resources returns the resources of all subscriptions, in order. If they are too many it returns
-// the root, which stands for all.
+// Resources returns the sorted inode numbers of all subscribed resources. If there are more than
+// state.MaxWatches, or a subscription covers the whole tree, it returns just the root.
 func (h *Hub) Resources() []uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()

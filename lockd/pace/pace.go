@@ -1,6 +1,6 @@
-// Package pace keeps long work from taking all of a daemon's time. Work that is done in short parts
-// still delays every other request if the parts follow each other without a pause. A [Pacer] says
-// how long to pause, and [Turns] has one for each user.
+// Package pace keeps long-running work from monopolizing the daemon. Even work that is split into
+// short batches delays every other request if the batches run back to back. A [Pacer] computes how
+// long to pause between them, and [Turns] keeps one Pacer per user.
 //
 // The Go API of this package has no compatibility promise.
 package pace
@@ -12,20 +12,22 @@ import (
 )
 
 const (
-	// slowdown is how many times as long as the work itself it takes together with its pauses.
+	// slowdown is the ratio of total time, including pauses, to working time.
 	slowdown = 5
-	// credit is the length of the pauses that are left out after a quiet time.
+	// credit is the amount of pause time that is waived after an idle period, so that short bursts
+	// run at full speed.
 	credit = 2 * time.Second
-	// maxPause bounds the effect of a part that has waited for something else.
+	// maxPause caps one pause, in case a batch was slow only because it waited for something else.
 	maxPause = 500 * time.Millisecond
 )
 
-// A Pacer limits one series of work to a fifth of the time. The zero value is ready.
+// A Pacer limits a stream of work to one fifth of the elapsed time. The zero value is ready to use.
 type Pacer struct {
-	paidUntil time.Time // the end of the work so far, with all its pauses
+	paidUntil time.Time // when the work so far would end if none of its pauses were waived
 }
 
-// PauseAfter returns the pause after a part of the work that has just ended.
+// PauseAfter returns how long to pause after a batch of work that started at began and has just
+// finished.
 func (p *Pacer) PauseAfter(began time.Time) time.Duration {
 	now := time.Now()
 	owed := max(p.paidUntil.Sub(began), 0) + (slowdown-1)*now.Sub(began)
@@ -34,33 +36,34 @@ func (p *Pacer) PauseAfter(began time.Time) time.Duration {
 	return max(owed-credit, 0)
 }
 
-// Turns admits one request of each user at a time, in their order. So a user gets no more time or
-// memory by making long requests in many threads. The zero value is ready.
+// Turns admits one request per user at a time, in order of arrival, so that a user cannot get more
+// time or memory by making expensive requests from many threads. The zero value is ready to use.
 type Turns struct {
-	byUser sync.Map // to *Turn
+	byUser sync.Map // from uid to *Turn
 }
 
-// A Turn is the right to make the next request of one user.
+// A Turn is a per-user lock: only the request that holds it may run.
 type Turn struct {
 	free        chan struct{} // holds a token while no request is admitted
 	waiterCount atomic.Int32
 
-	// These belong to the admitted request.
+	// These fields are accessed only by the request that holds the turn.
 	startedAt time.Time
 	pacer     Pacer
 }
 
-// A Wait receives from the channel and returns true, or gives up and returns false.
+// A WaitFunc waits for a turn. It either receives from free and returns true, or gives up and
+// returns false.
 type WaitFunc func(free <-chan struct{}) bool
 
-// IsTaken reports whether a request of a user would have to wait.
+// IsTaken reports whether a request by uid would have to wait for its turn.
 func (t *Turns) IsTaken(uid uint32) bool {
 	turn, isKnown := t.byUser.Load(uid)
 	return isKnown && len(turn.(*Turn).free) == 0
 }
 
-// Enter returns the turn of a user, which the caller must leave. If the turn is taken, it calls
-// wait, and returns nil if that gives up.
+// Enter acquires uid's turn; the caller must release it with Leave. If the turn is taken, Enter
+// calls wait, and returns nil if that gives up.
 func (t *Turns) Enter(uid uint32, wait WaitFunc) *Turn {
 	stored, isKnown := t.byUser.LoadOrStore(uid, &Turn{free: make(chan struct{}, 1)})
 	turn := stored.(*Turn)
@@ -85,7 +88,8 @@ func (t *Turn) await(wait WaitFunc) bool {
 // WaiterCount returns the number of requests that wait for the turn.
 func (t *Turn) WaiterCount() int { return int(t.waiterCount.Load()) }
 
-// Leave admits the next request: at once, or after the pause of a Pacer. It does not block.
+// Leave releases the turn to the user's next request: immediately, or after the Pacer's pause if
+// isPaced is true. It does not block.
 func (t *Turn) Leave(isPaced bool) {
 	admit := func() { t.free <- struct{}{} }
 	if !isPaced {

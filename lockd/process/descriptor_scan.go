@@ -9,28 +9,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Reading a descriptor takes some microseconds, and the processes of any user can have millions. So
-// a scan reads all descriptors of a process only within these limits. In other processes it looks
-// at the numbers that the opener has, since an inherited descriptor keeps its number.
+// Reading one descriptor takes a few microseconds, and any user's processes can have millions. A
+// scan therefore reads all descriptors of a process only within these limits. In the remaining
+// processes it checks only the descriptor numbers that the opener uses, because an inherited
+// descriptor keeps its number.
 const (
 	maxReadOfProcess = 1024
 	maxReadOfScan    = 1 << 15
-	maxNumbers       = 16 // of one opener and file
+	maxNumbers       = 16 // descriptor numbers checked per opener and file
 )
 
-// A descriptorScan has the descriptors of the processes of the machine.
+// A descriptorScan is a snapshot of the open descriptors of all processes on the machine.
 type descriptorScan struct {
 	startedAt time.Time
-	byFile    map[File]map[uint32][]uint32 // the descriptors of each process
-	unread    []uint32                     // processes beyond the limits
+	byFile    map[File]map[uint32][]uint32 // descriptor numbers, by file and then by PID
+	unread    []uint32                     // processes that were skipped because of the limits
 	extraRead int                          // how many descriptors readMore has counted
-	ancestors map[uint32][]uint32          // of those processes for which they were needed
+	ancestors map[uint32][]uint32          // cached results of Ancestors, by PID
 }
 
 func scanDescriptors() *descriptorScan {
 	s := &descriptorScan{startedAt: time.Now(), byFile: map[File]map[uint32][]uint32{}, ancestors: map[uint32][]uint32{}}
 	readsLeft := maxReadOfScan
-	for _, pid := range slices.Backward(List()) { // an heir is mostly among the newest
+	for _, pid := range slices.Backward(List()) { // heirs are usually among the newest
 		if readsLeft > 0 {
 			n := countScanned(pid, maxReadOfProcess)
 			if readsLeft -= n; n <= maxReadOfProcess {
@@ -43,8 +44,8 @@ func scanDescriptors() *descriptorScan {
 	return s
 }
 
-// readMore reads the unread processes, up to another maxReadOfScan descriptors, and reports whether
-// it has read any. It is the last step before a lock counts as stuck.
+// readMore reads skipped processes, up to another maxReadOfScan descriptors in total, and reports
+// whether it read any. It is the last resort before a lock is declared stuck.
 func (s *descriptorScan) readMore() bool {
 	before := len(s.unread)
 	for len(s.unread) > 0 && s.extraRead <= maxReadOfScan {
@@ -57,14 +58,14 @@ func (s *descriptorScan) readMore() bool {
 	return len(s.unread) < before
 }
 
-// countScanned counts up to one more than a limit.
+// countScanned returns the number of descriptors that a process has, but stops counting at limit+1.
 func countScanned(pid uint32, limit int) int {
 	dir, err := os.Open(processPath(pid, "/fd"))
 	if err != nil {
 		return 0
 	}
 	defer dir.Close()
-	names, _ := dir.Readdirnames(limit + 1) // none if the process has ended
+	names, _ := dir.Readdirnames(limit + 1) // none if the process has exited
 	return len(names)
 }
 
@@ -77,15 +78,16 @@ func (s *descriptorScan) add(pid uint32) {
 	}
 }
 
-// heirsOf returns the other processes that may have a descriptor. The opener may have closed its
-// copy and opened the file again, so every descendant with the file counts. isKnown is false if the
-// opener does not have the file.
+// heirsOf returns the processes that may share the open file d. The opener may have closed its copy
+// and reopened the file, so every descendant that has the file open counts. isKnown is false if the
+// opener does not have the file open.
 func (s *descriptorScan) heirsOf(d Descriptor) (heirs []uint32, isKnown bool) {
 	opener := d.holderProcess()
 	if i := slices.Index(s.unread, opener); i >= 0 {
 		s.unread = slices.Delete(s.unread, i, i+1)
 		s.add(opener)
 	}
+
 	theirs := s.byFile[d.File][opener]
 	for pid, fds := range s.byFile[d.File] {
 		if s.ancestors[pid] == nil {
@@ -95,6 +97,7 @@ func (s *descriptorScan) heirsOf(d Descriptor) (heirs []uint32, isKnown bool) {
 			heirs = append(heirs, pid)
 		}
 	}
+
 	for _, pid := range s.unread {
 		if slices.ContainsFunc(theirs[:min(len(theirs), maxNumbers)], func(fd uint32) bool { return sameOpenFile(pid, fd, opener, fd) }) {
 			heirs = append(heirs, pid)
@@ -103,11 +106,12 @@ func (s *descriptorScan) heirsOf(d Descriptor) (heirs []uint32, isKnown bool) {
 	return heirs, len(theirs) > 0
 }
 
-// pipeEnds returns the processes that have a pipe open for writing, or else for reading.
+// pipeEnds returns the processes that have pipe open for writing if forWriting is true, and for
+// reading otherwise.
 func (s *descriptorScan) pipeEnds(pipe File, forWriting bool) (pids []uint32) {
 	for pid, fds := range s.byFile[pipe] {
 		if slices.ContainsFunc(fds, func(fd uint32) bool {
-			var link unix.Stat_t // its permissions are the access mode
+			var link unix.Stat_t // the link's permission bits reflect the access mode
 			return unix.Lstat(processPath(pid, "/fd/"+strconv.FormatUint(uint64(fd), 10)), &link) == nil && link.Mode&unix.S_IWUSR != 0 == forWriting
 		}) {
 			pids = append(pids, pid)

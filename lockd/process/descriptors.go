@@ -8,18 +8,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxComparisons is the number of pairs of descriptors above which matchAmong compares only those
-// with equal numbers, unless one of the processes has a single one.
+// maxComparisons limits the descriptor pairs that matchAmong compares. Above it, only descriptors
+// with equal numbers are compared, unless one of the processes has just one.
 const maxComparisons = 4096
 
-// matchAmong returns those of a process's descriptors that are an open file of an opener. theirs
-// are the descriptors that the opener has of the file, in their order. sure is false if there are
-// several, since any of them could be the one that is meant.
+// matchAmong returns those of fds, descriptors of process pid, that share an open file description
+// with any of theirs, the opener's sorted descriptors of the same file. sure is false unless the
+// opener has exactly one, because otherwise any of them could be the one that holds the lock.
 func matchAmong(pid uint32, fds []uint32, opener uint32, theirs []uint32) (same []uint32, sure bool) {
 	comparesAll := min(len(fds), len(theirs)) == 1 || len(fds)*len(theirs) <= maxComparisons
 	for _, ours := range fds {
 		isSame := func(fd uint32) bool { return sameOpenFile(pid, ours, opener, fd) }
-		// an inherited descriptor keeps its number
+		// Try the same number first, because an inherited descriptor keeps it.
 		if _, hasNumber := slices.BinarySearch(theirs, ours); hasNumber && isSame(ours) || comparesAll && slices.ContainsFunc(theirs, isSame) {
 			same = append(same, ours)
 		}
@@ -27,7 +27,7 @@ func matchAmong(pid uint32, fds []uint32, opener uint32, theirs []uint32) (same 
 	return same, len(theirs) == 1
 }
 
-// subtractDescriptors returns the descriptors that are not among some of them. Both lists have the same order.
+// subtractDescriptors returns fds without the elements of some, which must be a subsequence of fds.
 func subtractDescriptors(fds, some []uint32) (rest []uint32) {
 	for _, fd := range fds {
 		if len(some) > 0 && some[0] == fd {
@@ -39,7 +39,7 @@ func subtractDescriptors(fds, some []uint32) (rest []uint32) {
 	return rest
 }
 
-// sameOpenFile compares two descriptors by kcmp(2).
+// sameOpenFile reports whether two descriptors share an open file description, using kcmp(2).
 func sameOpenFile(pidA, fdA, pidB, fdB uint32) bool {
 	const kcmpFile = 0
 	r, _, errno := unix.Syscall6(unix.SYS_KCMP, uintptr(pidA), uintptr(pidB), kcmpFile, uintptr(fdA), uintptr(fdB), 0)
@@ -49,13 +49,14 @@ func sameOpenFile(pidA, fdA, pidB, fdB uint32) bool {
 	return errno == 0 && r == 0
 }
 
-// liveThread returns a thread that has the descriptors of a process. The first thread has none
-// after pthread_exit(3), while the others go on. If all are exiting, it returns pid.
+// liveThread returns a thread through which a process's descriptors can be accessed. The main
+// thread has none after it calls pthread_exit(3), even though other threads keep running. If all
+// threads are exiting, liveThread returns pid.
 func liveThread(pid uint32) uint32 {
 	if hasMemory(pid) { // a thread gives up its memory before its descriptors
 		return pid
 	}
-	threads, _ := ReadNumbersAt(unix.AT_FDCWD, fmt.Sprintf("/proc/%d/task", pid)) // none if the process has ended
+	threads, _ := ReadNumbersAt(unix.AT_FDCWD, fmt.Sprintf("/proc/%d/task", pid)) // none if it has exited
 	if i := slices.IndexFunc(threads, hasMemory); i >= 0 {
 		return threads[i]
 	}
@@ -69,15 +70,15 @@ func sameMemory(pidA, pidB uint32) bool {
 	return errno == 0 && r == 0
 }
 
-// descriptorsOf returns the descriptors that a process has of an inode. It returns nil if there are
-// none, or the process has ended or cannot be examined.
+// descriptorsOf returns a process's descriptors of file. It returns nil if there are none, or if
+// the process has exited or cannot be inspected.
 func descriptorsOf(pid uint32, file File) []uint32 { return readDescriptors(pid)[file] }
 
-// readDescriptors returns the descriptors of a process by inode.
+// readDescriptors returns a process's descriptors, grouped by inode.
 func readDescriptors(pid uint32) map[File][]uint32 {
 	for thread := pid; ; {
 		found, next := readThreadDescriptors(thread), thread
-		if !hasMemory(thread) { // it may have exited before or during the reading
+		if !hasMemory(thread) { // the thread may have exited before or during the read
 			next = liveThread(pid)
 		}
 		if next == thread || next == pid {

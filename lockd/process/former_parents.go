@@ -2,12 +2,12 @@ package process
 
 import "slices"
 
-// A process that has left its parents is costly to match with the opener of its descriptor: see
-// CompareWithAll. It may try for locks again and again, and so may its children. So the cache keeps
-// where such descriptors were found. A former parent is the opener from which such a process has
-// inherited a descriptor.
+// Matching a detached heir with the process that opened its descriptor is expensive; see
+// CompareWithAll. Such a process, or its children, may request locks repeatedly, so the cache
+// remembers where these descriptors came from. A "former parent" is the opener from which a
+// detached heir inherited a descriptor.
 
-// origin is a descriptor of an opener that has an heir outside its descendants.
+// origin is an opener's descriptor that was found to be shared with a detached heir.
 type origin struct{ pid, fd uint32 }
 
 // The cache keeps the newest origins of each file, for a limited number of files.
@@ -16,12 +16,14 @@ const (
 	maxOriginFiles = 1024
 )
 
-// noteOrigin keeps the one among an opener's descriptors of a file that the process has as fd.
+// noteOrigin caches which of theirs, the opener's descriptors of file, shares an open file with
+// this process's descriptor fd.
 func (o *Owner) noteOrigin(file File, fd, opener uint32, theirs []uint32) {
 	i := slices.IndexFunc(theirs, func(their uint32) bool { return sameOpenFile(o.pid, fd, opener, their) })
 	if i < 0 {
 		return
 	}
+
 	t, found := o.cache, origin{opener, theirs[i]}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -41,9 +43,11 @@ func (t *InheritanceCache) originsOf(file File) []origin {
 	return t.origins[file]
 }
 
-// AddFormerParents adds to Lineage the openers that an earlier CompareWithAll has found, if the
-// process shares that very descriptor with them.
+// AddFormerParents extends Lineage with the non-ancestors from which the process inherited a
+// descriptor. It considers only openers that an earlier CompareWithAll has found, and verifies that
+// the process shares that exact descriptor with them.
 func (o *Owner) AddFormerParents() {
+
 	left := fewDescriptors
 	for file := range o.Files() {
 		origins := o.cache.originsOf(file)

@@ -1,25 +1,26 @@
 package process
 
-// FindHeir returns a process that has an open file after the one that opened it has ended, or 0 if
-// there is none. strangers are the other open files of that inode: a process that has one of these
-// does not count because of it. FindHeir examines every process of the host, which takes
-// milliseconds. The goroutine that reads the FUSE device must not call it (see the package
-// comment).
+// FindHeir returns a process that still has the open file d after its opener has exited, or 0 if
+// there is none. strangers are the other open files of the same inode; having one of those does not
+// make a process an heir. FindHeir inspects every process on the host, which takes milliseconds.
+// The goroutine that reads the FUSE device must not call it (see the package comment).
 func FindHeir(d Descriptor, strangers []Descriptor) uint32 {
-	openers := make(map[uint32][]uint32) // their descriptors of the file
+	openers := make(map[uint32][]uint32) // the strangers' openers, and their descriptors of the file
 	for _, s := range strangers {
 		pid := s.holderProcess()
 		if _, isKnown := openers[pid]; pid != 0 && !isKnown {
 			openers[pid] = descriptorsOf(pid, s.File)
 		}
 	}
+
 	for _, pid := range List() {
 		if _, isOpener := openers[pid]; isOpener {
-			continue // all its descriptors match those of an opener: its own
+			continue // its descriptors trivially match an opener's, namely its own
 		}
 		if d.Opened != 0 && !MayHaveStartedSince(pid, d.Opened) {
 			continue // it cannot have inherited the file
 		}
+
 		fds := descriptorsOf(pid, d.File)
 		for opener, theirs := range openers {
 			if len(fds) == 0 {

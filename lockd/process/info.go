@@ -18,21 +18,22 @@ var ErrGone = errors.New("no such process")
 // maxCmdline is the number of bytes that are kept of a command line.
 const maxCmdline = 4096
 
-// Info is the information on a thread that listings show.
+// Info describes a thread for listings.
 type Info struct {
 	PID            uint32        // of the thread
 	Tgid           uint32        // of its process
-	Comm           string        // name of the thread: at most 15 bytes of any value
+	Comm           string        // thread name: at most 15 arbitrary bytes
 	Started        time.Duration // since boot, in steps of 10 ms
-	HasPendingKill bool          // it ends as soon as its system call returns
+	HasPendingKill bool          // SIGKILL is pending, so it dies when its system call returns
 }
 
-// ReadInfo returns the information on a thread that listings show, except its user and its command
-// line. It takes some 6 µs.
+// ReadInfo returns what listings show about a thread, except for its user and command line. It
+// takes about 6 µs.
 func ReadInfo(tid uint32) (Info, error) {
 	if tid == 0 {
 		return Info{}, ErrGone
 	}
+
 	var path pathBuffer
 	var buf [statSize]byte
 	n, err := readFile(path.formatStat(tid), buf[:])
@@ -43,6 +44,7 @@ func ReadInfo(tid uint32) (Info, error) {
 	if err := st.parse(buf[:n]); err != nil {
 		return Info{}, err
 	}
+
 	info := Info{PID: tid, Tgid: Tgid(tid), Comm: string(parseComm(buf[:n])), Started: time.Duration(st.start) * clockTick}
 	info.HasPendingKill = st.pending&(1<<(unix.SIGKILL-1)) != 0
 	if info.Tgid == 0 {
@@ -54,9 +56,9 @@ func ReadInfo(tid uint32) (Info, error) {
 	return info, nil
 }
 
-// Tgid returns the process (thread group) of a thread, or 0 if there is none. It takes one system
-// call for a thread that leads its group, as the only thread of a process does, and for others that
-// were looked up recently.
+// Tgid returns the process (thread group) that a thread belongs to, or 0 if the thread does not
+// exist. It takes a single system call for a process's main thread, and for other threads that were
+// looked up recently.
 func Tgid(tid uint32) uint32 {
 	if tid == 0 {
 		return 0
@@ -84,8 +86,8 @@ func Parent(pid uint32) uint32 {
 	return st.ppid
 }
 
-// recentGroups caches the groups of threads that do not lead theirs: the thread in the high half,
-// its group in the low half.
+// recentGroups caches the thread groups of non-main threads. Each entry has the thread ID in its
+// high 32 bits and the group ID in its low 32 bits.
 var recentGroups [1024]atomic.Uint64
 
 // isInGroup reports whether thread tid exists and belongs to thread group tgid. tgkill(2) with
@@ -130,8 +132,9 @@ func Umask(tid uint32) (umask uint32, known bool) {
 	return uint32(mask), err == nil
 }
 
-// Comm returns the name of a thread, or an empty one if it has ended. For a WatcherThread it returns
-// the name of the process: Go reuses threads, so that one may have requested a lock before.
+// Comm returns the name of a thread, or "" if it has exited. For a WatcherThread it returns the
+// name of the process instead, because Go reuses threads and this one may have requested a lock
+// before it was renamed.
 func Comm(tid uint32) string {
 	comm := readComm(tid)
 	if comm == WatcherThread {
@@ -150,14 +153,14 @@ func readComm(tid uint32) string {
 	return strings.TrimSuffix(string(buf[:n]), "\n")
 }
 
-// Cmdline returns the arguments of a process, joined by spaces and cut at 4096 bytes. It is empty
-// for a process that has ended, a zombie and a kernel thread. The bytes are chosen by the process:
-// escape them before showing them.
+// Cmdline returns a process's arguments, joined by spaces and truncated to 4096 bytes. It returns
+// "" for a process that has exited, a zombie or a kernel thread. The process controls these bytes,
+// so escape them before displaying them.
 //
-// The kernel reads them from the process's memory, which may be mapped from a file of our own
-// mount. Cmdline then waits until the daemon has served the page. So the goroutine that reads the
-// FUSE device must not call it, nor may a caller that holds a mutex. It is a system call that the
-// Go scheduler knows of.
+// The kernel reads the arguments from the process's memory, which may be mapped from a file on our
+// own mount. Cmdline then blocks until the daemon has served the page, so it must not be called
+// from the goroutine that reads the FUSE device, or with a mutex held. It uses an ordinary system
+// call, so the Go scheduler runs other goroutines meanwhile.
 func Cmdline(pid uint32) string {
 	fd, err := unix.Open("/proc/"+strconv.FormatUint(uint64(pid), 10)+"/cmdline", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -12,12 +12,12 @@ import (
 )
 
 // InheritanceCache finds the open files that processes have inherited. Reading a process's
-// descriptors takes some 3 µs each. So for a process with many descriptors the cache keeps those
-// that may be inherited, and reads the others only once: a file that was opened after the process
-// began is not inherited. The zero value keeps no such lists.
+// descriptors costs about 3 µs each, so for a process with many descriptors, the cache reads them
+// once and keeps only those that may be inherited. A file that was opened after the process started
+// cannot be. The zero value works, but caches no descriptors.
 type InheritanceCache struct {
-	// OpenFiles returns the open files of an inode that the daemon serves, with the time at which
-	// each was opened. If it is nil, descriptors are read each time.
+	// OpenFiles returns the open files of an inode that the daemon serves, including when each was
+	// opened. If it is nil, descriptors are reread on every call.
 	OpenFiles func(File) []Descriptor
 
 	lookups atomic.Uint64 // number of descriptors read
@@ -26,34 +26,34 @@ type InheritanceCache struct {
 	// by process ID: processes with many descriptors, and those that are being read
 	processes map[uint32]*processFiles
 	openers   map[uint32]*openerFiles // by process ID
-	origins   map[File][]origin       // the lists are replaced, never changed
+	origins   map[File][]origin       // see former_parents.go; the slices are immutable
 }
 
 // processFiles are the open files that a process may have inherited.
 type processFiles struct {
-	startTick uint64 // when the process began, since process IDs are reused
+	startTick uint64 // when the process started, to detect PID reuse
 	once      sync.Once
 	files     map[File][]uint32 // descriptors by inode
-	isPartial bool              // the process has more descriptors than these
+	isPartial bool              // files omits the descriptors that cannot be inherited
 }
 
-// fewDescriptors is the greatest number of descriptors for which a process is read each time.
-// maxProcesses is the number of processes in the cache. An inode with more than maxComparedFiles
-// open files stays in the cache without a comparison with each.
 const (
+	// An inode with more open files than this stays in the cache without being compared to each.
 	maxComparedFiles = 32
-	fewDescriptors   = 64
-	maxProcesses     = 1024
+	// A process with at most this many descriptors is not cached, but reread every time.
+	fewDescriptors = 64
+	// The cache is cleared when it holds this many processes.
+	maxProcesses = 1024
 )
 
-// inheritedFiles returns the descriptors by which a process may have inherited open files. For a
-// process with few descriptors these are all of them. many reports that they come from the cache,
-// so that the caller has to check each one before it relies on it. The caller must not change the
-// map.
+// inheritedFiles returns the descriptors that a process may have inherited. For a process with few
+// descriptors, that is all of them. If many is true, they come from the cache and may be stale, so
+// the caller must verify each one before relying on it. The caller must not modify the map.
 func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[File][]uint32, many bool) {
 	if t.OpenFiles == nil {
 		return t.readFiles(pid), false
 	}
+
 	p := t.entryOf(pid, start)
 	p.once.Do(func() {
 		p.files = t.readFiles(pid)
@@ -61,6 +61,7 @@ func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[F
 			t.forget(pid, p)
 			return
 		}
+
 		p.isPartial = true
 		maps.DeleteFunc(p.files, func(file File, fds []uint32) bool {
 			others := t.OpenFiles(file)
@@ -68,13 +69,14 @@ func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[F
 				return !startedBefore(start, d.Opened) && (len(others) > maxComparedFiles || !t.isOtherOpenFile(pid, start, fds, d))
 			})
 		})
-		p.files = maps.Collect(maps.All(p.files)) // a map does not shrink
+		p.files = maps.Collect(maps.All(p.files)) // copy, because a map never shrinks
 	})
 	return p.files, p.isPartial
 }
 
-// isOtherOpenFile reports whether the descriptors that a process has of a file are surely not d. So
-// a process that has opened the many files of another one for itself has none in the cache.
+// isOtherOpenFile reports whether fds, a process's descriptors of d's inode, are certainly not the
+// open file d. This keeps the cache empty for a process that has independently opened the same
+// files as another one.
 func (t *InheritanceCache) isOtherOpenFile(pid uint32, start uint64, fds []uint32, d Descriptor) bool {
 	opener := d.holderProcess()
 	if len(fds) != 1 || opener == 0 {
@@ -84,7 +86,7 @@ func (t *InheritanceCache) isOtherOpenFile(pid uint32, start uint64, fds []uint3
 	return len(theirs) == 1 && !sameOpenFile(pid, fds[0], opener, theirs[0])
 }
 
-// entryOf returns the cache entry of a process. A new one is still to be filled in.
+// entryOf returns a process's cache entry, creating an empty one if necessary.
 func (t *InheritanceCache) entryOf(pid uint32, start uint64) *processFiles {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -99,7 +101,7 @@ func (t *InheritanceCache) entryOf(pid uint32, start uint64) *processFiles {
 	return p
 }
 
-// forget removes a process from the cache.
+// forget removes pid's cache entry if it is p, or unconditionally if p is nil.
 func (t *InheritanceCache) forget(pid uint32, p *processFiles) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -108,14 +110,13 @@ func (t *InheritanceCache) forget(pid uint32, p *processFiles) {
 	}
 }
 
-// readFiles returns the descriptors of a process by inode.
+// readFiles reads a process's descriptors, grouped by inode, and adds their number to t.lookups.
 func (t *InheritanceCache) readFiles(pid uint32) map[File][]uint32 {
 	files := readDescriptors(pid)
 	t.lookups.Add(uint64(countDescriptors(files)))
 	return files
 }
 
-// countDescriptors returns the number of descriptors of all files.
 func countDescriptors(files map[File][]uint32) (n int) {
 	for _, fds := range files {
 		n += len(fds)
@@ -132,18 +133,18 @@ func (t *InheritanceCache) stillRefersTo(pid, fd uint32, file File) bool {
 		return unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC, unix.STATX_INO, &st)
 	}
 	err := stat(pid)
-	if err != nil { // the first thread has no descriptors once it has ended
+	if err != nil { // the main thread has no descriptors once it has exited
 		err = stat(liveThread(pid))
 	}
 	return err == nil && file == File{Dev: unix.Mkdev(st.Dev_major, st.Dev_minor), Ino: st.Ino}
 }
 
-// startMargin is greater than the rounding error of a process's start time plus the difference of
-// the clocks.
+// startMargin exceeds the rounding error of a process's start time plus the difference between the
+// kernel's clock and ours.
 const startMargin = 2 * clockTick
 
-// startedBefore reports whether a process began, at start in clock ticks, before a file was opened.
-// An opened of 0 means that the time is unknown; the answer is then false.
+// startedBefore reports whether a process that started at start, in clock ticks, definitely started
+// before opened. It returns false if opened is 0, which means unknown.
 func startedBefore(start uint64, opened time.Duration) bool {
 	return opened != 0 && time.Duration(start)*clockTick+startMargin < opened
 }

@@ -10,30 +10,34 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A process of lockfs tells the daemon which job it runs by the name of an idle thread. That needs
-// no descriptor, so it works before the first request, and a new daemon finds it too.
+// A lockfs process tells the daemon which job it is running through the name of an idle thread.
+// This needs no descriptor, so it works before the first request, and also after the daemon is
+// replaced.
 
-// WatcherThread is the name of the idle thread by which a process of lockfs run says that it only
-// watches its command.
+// WatcherThread is the name of an idle thread with which a lockfs run process signals that it is
+// only watching its command.
 const WatcherThread = "lockfs-watcher"
 
 const (
-	jobMark = "/" // precedes the job in the name of the thread, which leaves 14 bytes for it
-	// maxJobThreads bounds the threads that are looked at. The marked one is among the first.
+	jobMark = "/" // prefix of the thread name, which leaves 14 bytes for the job name
+	// maxJobThreads limits the threads that JobOf inspects. The named thread is among the first.
 	maxJobThreads = 16
 )
 
-// DeclareJob names the job of the calling process. It must come before the first lock request.
+// DeclareJob publishes the job name of the calling process. It must be called before the first lock
+// request.
 func DeclareJob(name string) { <-StartNamedThread(jobMark + name) }
 
-// StartNamedThread starts a thread that does nothing but show a name in /proc. The channel is closed
-// when it does.
+// StartNamedThread starts an idle thread whose only purpose is to show name in /proc. The returned
+// channel is closed once the name is set.
 func StartNamedThread(name string) <-chan struct{} {
 	isNamed := make(chan struct{})
 	var start func()
 	start = func() {
 		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() { // its name is that of the process
+		// Renaming the main thread would rename the process. Occupy it until another thread has
+		// taken the name.
+		if unix.Gettid() == unix.Getpid() {
 			go start()
 			<-isNamed
 			runtime.UnlockOSThread()
@@ -48,7 +52,8 @@ func StartNamedThread(name string) <-chan struct{} {
 	return isNamed
 }
 
-// JobOf returns the job that the process of a thread with the name comm has declared, or "".
+// JobOf returns the job name that the process of thread tid has declared, or "". comm is the
+// thread's name, which is used to skip programs other than lockfs.
 func JobOf(tid uint32, comm string) string {
 	if !strings.HasPrefix(comm, "lockfs") && comm != "run-reaper" {
 		return ""
@@ -58,7 +63,7 @@ func JobOf(tid uint32, comm string) string {
 		return ""
 	}
 	defer dir.Close()
-	threads, _ := dir.Readdirnames(maxJobThreads) // the process may end meanwhile
+	threads, _ := dir.Readdirnames(maxJobThreads) // the process may exit meanwhile
 	for _, name := range threads {
 		tid, _ := parseNumber([]byte(name))
 		if job, found := strings.CutPrefix(Comm(uint32(tid)), jobMark); found {

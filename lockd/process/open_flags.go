@@ -17,18 +17,18 @@ var openCalls = map[string]map[uint64]int{
 	"arm64": {56: 2, 5: 1, 8: creat, 322: 2},
 }
 
-// creat stands for the flags of creat(2), which has no such argument.
+// creat is the argument index in openCalls for creat(2), which has no flags argument.
 const creat = -1
 
-// lowestAddress is where the memory of a process begins. A lower first argument is a descriptor and
-// not a path: the numbers of the 32-bit open(2) and creat(2) are also those of fstat(2) and
-// lseek(2) on amd64.
+// lowestAddress is the lowest valid pointer in a process. A smaller first argument is a descriptor,
+// not a path. This matters because the 32-bit open(2) and creat(2) have the same numbers as
+// fstat(2) and lseek(2) on amd64.
 const lowestAddress = 1 << 16
 
-// OpenFlags returns the flags of a thread's open(2) call. The kernel does not pass them to a file
-// system when it looks a name up or creates a file. They are unknown if the thread is in another
-// system call, in openat2(2), which has them in memory, or in none, as a thread of io_uring(7).
-// They are also unknown if the daemon may not read the call.
+// OpenFlags returns the flags of the open(2) call that a thread is in. The kernel does not pass
+// them to the file system when it looks up a name or creates a file. known is false if the thread
+// is in another system call, in openat2(2), which passes its flags in memory, or in none, like an
+// io_uring(7) worker. It is also false if the daemon lacks permission to inspect the thread.
 func OpenFlags(tid uint32) (flags int, known bool) {
 	if tid == 0 {
 		return 0, false
@@ -55,9 +55,9 @@ func parseOpenFlags(arch string, words [][]byte) (flags int, known bool) {
 	return int(uint32(parseHex(words[1+at]))), true
 }
 
-// renameCalls are the system calls of the family of rename(2), by architecture. /proc does not
-// say whether a number is that of a 32-bit program. So this table and the next have only numbers
-// that cannot be mistaken for another kind of operation on a path.
+// renameCalls lists the system call numbers of the rename(2) family, by architecture. /proc does
+// not say whether the caller is a 32-bit program, so this table and lookupCalls contain only
+// numbers that cannot be mistaken for a different path operation in the other ABI.
 var renameCalls = map[string][]uint64{
 	"amd64": {82, 264, 316 /* 32-bit: */, 38, 302, 353},
 	"arm64": {38, 276 /* 32-bit: */, 329, 382},
@@ -73,7 +73,7 @@ func IsInRename(tid uint32) bool {
 	if slices.Contains(renameCalls[runtime.GOARCH], uint64(nr)) {
 		return true
 	}
-	// A worker of io_uring(7) is in no system call, but root can see its stack in the kernel.
+	// An io_uring(7) worker is not in a system call, but root can read its kernel stack.
 	stack, _ := os.ReadFile(processPath(tid, "/stack"))
 	return bytes.Contains(stack, []byte("renameat"))
 }
@@ -86,8 +86,9 @@ var lookupCalls = map[string][]uint64{
 	"arm64": {79, 291, 48, 439, 78, 49, 221, 27 /* 32-bit: */, 195, 196, 327, 397, 334, 85, 332, 12, 11, 317},
 }
 
-// IsInLookupOnly reports whether a thread is known to be in a system call that looks a path up and
-// changes no name. Such a call holds no lock of a directory while it checks permissions.
+// IsInLookupOnly reports whether a thread is known to be in a system call that only looks up a
+// path, without modifying anything. Such a call holds no kernel directory lock while it checks
+// permissions.
 func IsInLookupOnly(tid uint32) bool {
 	return tid != 0 && isLookupOnlyCall(runtime.GOARCH, readCallerSyscall(tid))
 }

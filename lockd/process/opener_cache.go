@@ -8,22 +8,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openerFiles are the descriptors of a process by inode, at one moment.
+// openerFiles is a cached snapshot of the descriptors of a process that opened a lock, by inode.
 type openerFiles struct {
-	// held while they are read, so that a thousand questions wait for one reading
+	// held while reading, so that concurrent queries share one read
 	mu      sync.Mutex
-	readAt  time.Duration // since boot, before the reading began
+	readAt  time.Duration // time since boot, taken just before the read
 	files   map[File][]uint32
-	hasMany bool // else they are read for each question
+	hasMany bool // if false, the descriptors are reread for every query
 }
 
-// openerCacheTTL is how long the descriptors of an opener are kept. Questions about one opener come in
-// bursts: one for each of its locks that another process waits for.
+// openerCacheTTL is how long an opener's descriptors are cached. Queries about one opener come in
+// bursts, one for each of its locks that another process is waiting for.
 const openerCacheTTL = 2 * time.Second
 
-// openerDescriptors returns the descriptors of a file that another process may have inherited from
-// an opener. That process began at heirStart, in clock ticks. It can have inherited only what was
-// open by then, so every later reading of the opener will do.
+// openerDescriptors returns the opener's descriptors of file, for comparison with a possible heir
+// that started at heirStart, in clock ticks. The heir can have inherited only what was open by
+// then, so any snapshot taken after that time is recent enough.
 func (t *InheritanceCache) openerDescriptors(opener uint32, file File, heirStart uint64) []uint32 {
 	if t.OpenFiles == nil {
 		return t.readFiles(opener)[file]
@@ -34,7 +34,7 @@ func (t *InheritanceCache) openerDescriptors(opener uint32, file File, heirStart
 	isMoved := func(fd uint32) bool { return !t.stillRefersTo(opener, fd, file) }
 	if !o.hasMany || !startedBefore(heirStart, o.readAt) || slices.ContainsFunc(o.files[file], isMoved) {
 		var now unix.Timespec
-		// after an error the reading is not used again
+		// On error, readAt is 0, so the snapshot is never reused.
 		_ = unix.ClockGettime(unix.CLOCK_BOOTTIME, &now)
 		o.readAt, o.files = time.Duration(now.Nano()), t.readFiles(opener)
 		o.hasMany = countDescriptors(o.files) > fewDescriptors
@@ -42,7 +42,8 @@ func (t *InheritanceCache) openerDescriptors(opener uint32, file File, heirStart
 	return o.files[file]
 }
 
-// openerOf returns the entry of an opener, which is kept for openerTime.
+// openerOf returns an opener's cache entry, creating one that expires after openerCacheTTL if
+// necessary.
 func (t *InheritanceCache) openerOf(pid uint32) *openerFiles {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -16,7 +16,7 @@ type File struct {
 // one that opened it.
 type Descriptor struct {
 	Opener         uint32
-	FallbackThread uint32 // used after Opener has ended; 0: unknown
+	FallbackThread uint32 // used once Opener has exited; 0: unknown
 	File           File
 	Opened         time.Duration // time of the open since boot; 0: unknown
 }
@@ -31,54 +31,57 @@ func (d Descriptor) holderProcess() uint32 {
 	return 0
 }
 
-// Owner determines which of many descriptors belong to one process. It reads the descriptors of
-// that process once, when it first needs them. So it is for one decision and is not kept.
+// Owner determines which of many open files belong to one process. It reads the process's
+// descriptors once, when it first needs them, so it should be used for a single decision and then
+// discarded.
 type Owner struct {
 	cache       *InheritanceCache
 	thread      uint32
-	pid         uint32            // process of the thread; 0: it has ended or is not visible
+	pid         uint32            // the thread's process; 0: it has exited or is not visible
 	requestFile File              // see InheritanceCache.Owner
 	threads     map[uint32]bool   // whether each thread belongs to the process
 	files       map[File][]uint32 // descriptors of the process by inode; nil: not read yet
-	unmatched   map[File][]uint32 // replaces entries of files of which some descriptors are matched
-	// the answers of Has for other processes, whenever they opened the file
+	unmatched   map[File][]uint32 // overrides files with the descriptors not yet matched
+	// cached results of Has for files that other processes opened; the keys omit Opened
 	inherited map[Descriptor]bool
 	holders   map[[2]uint32]uint32 // the results of holderProcess, by the threads of the descriptor
-	verified  map[File]bool        // all their descriptors in files are still open
+	verified  map[File]bool        // files whose cached descriptors are known to be current
 	lineage   []uint32             // nil: not read yet
-	// files come from the cache and contain only those that may be inherited
+	// files came from the cache, and contains only descriptors that may be inherited
 	isPartial bool
-	// they were out of date; once is enough, however many descriptors the process goes on to close
+	// the cached files were stale and have been reread; this happens at most once, however many
+	// descriptors the process closes later
 	isReadAgain bool
-	// when the process began, in clock ticks since boot; 0: not read yet
+	// when the process started, in clock ticks since boot; 0: not read yet
 	startTick uint64
-	// all openers are compared until the cache has read this many descriptors
+	// Has compares with all openers until cache.lookups reaches this; see CompareWithAll
 	fullScanLimit uint64
 }
 
-// Owner returns the Owner for the process of a thread. requestFile is the file on whose
-// descriptor the thread makes its request, or zero if it has none yet. If the process has no other
-// descriptor of that file, every other open file of that inode belongs to a stranger, and the Owner
-// need not compare them. The cache serves processes with many descriptors.
+// Owner returns an Owner for the process of a thread. requestFile is the file whose descriptor the
+// thread is using for its request, or zero if it has none yet. If that is the process's only
+// descriptor of the file, all other open files of that inode belong to other processes and need not
+// be compared.
 func (t *InheritanceCache) Owner(thread uint32, requestFile File) *Owner {
 	return &Owner{cache: t, thread: thread, pid: Tgid(thread), requestFile: requestFile}
 }
 
-// Has reports whether the descriptor d counts as the process's own. That is so if one of its
-// threads opened it, or if the process has inherited the same open file, which kcmp(2) tells. For
-// most strangers it takes less than 1 µs. After fewOpeners other processes it looks only at those
-// for which isLikelyHeir holds, unless CompareWithAll was called.
+// Has reports whether the open file d belongs to the process: either one of its threads opened it,
+// or it inherited the open file, as determined by kcmp(2). For most unrelated processes this takes
+// less than 1 µs. Once it has inspected fewOpeners other processes, it inspects only those for
+// which isLikelyHeir is true, unless CompareWithAll was called.
 //
-// The kernel does not tell which processes have a descriptor. So the opener counts as the holder
-// until the lock is released, even if it has closed its copy. If it has opened one name several
-// times, a child that shares one of these descriptors counts as the holder of all that were opened
-// before the child began, or up to 20 ms later.
+// The kernel does not say which processes have an open file. The opener therefore counts as the
+// holder until the lock is released, even if it has closed its copy. If it opened the same name
+// several times, a child that shares one of those descriptors counts as the holder of all that were
+// opened before the child started, or up to 20 ms later.
 //
-// There is nothing to compare with once Opener and FallbackThread have ended or closed the file.
-// The answer is then false, and their other heirs count as strangers. (The daemon could identify
-// the open file only by a copy of an heir's descriptor, by pidfd_getfd(2). It would then have a
-// file of its own mount open and delay the last close.) The goroutine that reads the FUSE device
-// must not call Has (see the package comment).
+// Once Opener and FallbackThread have exited or closed the file, there is nothing to compare with,
+// so Has returns false even for their heirs. (The daemon could identify the open file only by
+// copying an heir's descriptor with pidfd_getfd(2). It would then have a file on its own mount
+// open, and would delay the last close.)
+//
+// The goroutine that reads the FUSE device must not call Has (see the package comment).
 func (o *Owner) Has(d Descriptor) bool {
 	if o.pid == 0 || d.Opener == 0 {
 		return false
@@ -89,6 +92,7 @@ func (o *Owner) Has(d Descriptor) bool {
 	if o.startedBefore(d) {
 		return false
 	}
+
 	d.Opened = 0
 	if has, isKnown := o.inherited[d]; isKnown {
 		return has
@@ -97,12 +101,12 @@ func (o *Owner) Has(d Descriptor) bool {
 		o.inherited, o.verified = make(map[Descriptor]bool), make(map[File]bool)
 	}
 	has, isOnlyOne := o.hasInherited(d)
-	o.inherited[d] = has && !isOnlyOne // an open file has one lock
+	o.inherited[d] = has && !isOnlyOne // the opener's only open file cannot also be another lock's
 	return has
 }
 
-// hasInherited reports whether the process shares an open file of d's inode with d's opener, and
-// whether the opener is known to have no other.
+// hasInherited reports whether the process shares an open file of d's inode with d's opener.
+// isOnlyOne is true if the opener is known to have just one descriptor of that inode.
 func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	o.readFiles()
 	fds := o.unmatchedOf(d.File)
@@ -113,12 +117,14 @@ func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	if opener == 0 {
 		return false, false
 	}
+
 	isStale := func(fd uint32) bool { return !o.cache.stillRefersTo(o.pid, fd, d.File) }
 	// An inherited descriptor keeps its number, so try that before reading all descriptors of the
 	// opener.
 	if o.isPartial && slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, opener, fd) && !isStale(fd) }) {
 		return true, false
 	}
+
 	if o.isPartial && !o.isReadAgain && !o.verified[d.File] && slices.ContainsFunc(fds, isStale) {
 		o.cache.forget(o.pid, nil) // the process has closed or replaced the descriptor
 		o.files, o.unmatched, o.isReadAgain = nil, nil, true
@@ -126,6 +132,7 @@ func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 		fds = o.unmatchedOf(d.File)
 	}
 	o.verified[d.File] = true
+
 	theirs := o.cache.openerDescriptors(opener, d.File, o.startTick)
 	matched, sure := matchAmong(o.pid, fds, opener, theirs)
 	if len(matched) > 0 && o.fullScanLimit != 0 && !o.isOfLineage(opener) {
@@ -137,19 +144,20 @@ func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	return len(matched) > 0, sure
 }
 
-// fewOpeners is the number of other processes whose descriptors are read without a sign that they
-// share one.
+// fewOpeners is the number of other processes whose descriptors Has reads without any hint that
+// they share one with this process.
 const fewOpeners = 8
 
-// maxFullScanLookups is the number of descriptors that CompareWithAll may cost.
+// maxFullScanLookups limits the number of descriptors read on behalf of CompareWithAll.
 const maxFullScanLookups = 1 << 15
 
-// CompareWithAll lets Has read the descriptors of more than fewOpeners. So it also finds a
-// descriptor that the process has moved to another number after it left its parents.
+// CompareWithAll lets Has inspect more than fewOpeners other processes. Has can then recognize an
+// inherited descriptor even if the process is detached from its opener and has moved the descriptor
+// to another number.
 func (o *Owner) CompareWithAll() { o.fullScanLimit = o.cache.lookups.Load() + maxFullScanLookups }
 
-// isLikelyHeir reports whether d's opener is an ancestor, or has one of the process's descriptors
-// under the same number. It takes a few µs.
+// isLikelyHeir reports whether d's opener is an ancestor of the process, or shares one of fds with
+// it under the same number. It takes a few microseconds.
 func (o *Owner) isLikelyHeir(d Descriptor, fds []uint32) bool {
 	return slices.ContainsFunc(slices.Compact([]uint32{d.Opener, d.FallbackThread}), func(thread uint32) bool {
 		return o.isOfLineage(thread) || slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, thread, fd) })
@@ -164,7 +172,7 @@ func (o *Owner) isOfLineage(thread uint32) bool {
 	return slices.ContainsFunc(o.Lineage(), func(pid uint32) bool { return isInGroup(pid, thread) })
 }
 
-// holderOf is holderProcess, which it calls once for all descriptors of an opener.
+// holderOf returns d.holderProcess(), cached across all descriptors with the same opener.
 func (o *Owner) holderOf(d Descriptor) uint32 {
 	threads := [2]uint32{d.Opener, d.FallbackThread}
 	pid, isKnown := o.holders[threads]
@@ -178,14 +186,14 @@ func (o *Owner) holderOf(d Descriptor) uint32 {
 	return pid
 }
 
-// startedBefore reports whether the process began before the file was opened. Then it cannot have
-// inherited it. For most processes that compete for a lock this replaces a check of each of their
-// descriptors. (A descriptor received through a socket is not inherited.)
+// startedBefore reports whether the process started before d was opened, in which case it cannot
+// have inherited d. For most processes that compete for a lock, this avoids checking each of their
+// descriptors. (A descriptor received over a socket does not count as inherited.)
 func (o *Owner) startedBefore(d Descriptor) bool {
 	return d.Opened != 0 && o.findStart() && startedBefore(o.startTick, d.Opened)
 }
 
-// findStart reads when the process began, and reports whether that is known.
+// findStart loads the process's start time if necessary, and reports whether it is known.
 func (o *Owner) findStart() bool {
 	if o.startTick == 0 {
 		var st stat
@@ -197,10 +205,10 @@ func (o *Owner) findStart() bool {
 	return true
 }
 
-// Process returns the process, or 0 if it has ended.
+// Process returns the PID, or 0 if the process has exited.
 func (o *Owner) Process() uint32 { return o.pid }
 
-// maxLineage is the number of processes that Lineage reads at most.
+// maxLineage limits the number of processes that Lineage reads.
 const maxLineage = 64
 
 // Lineage returns the process and its nearest ancestors.
@@ -213,8 +221,8 @@ func (o *Owner) Lineage() []uint32 {
 	return slices.Clone(o.lineage)
 }
 
-// HasAllFiles reports whether Files returns all open files. It does not for a process with many
-// descriptors.
+// HasAllFiles reports whether Files yields all open files of the process. It is false for a process
+// with many descriptors.
 func (o *Owner) HasAllFiles() bool {
 	if o.pid != 0 {
 		o.readFiles()
@@ -222,9 +230,9 @@ func (o *Owner) HasAllFiles() bool {
 	return !o.isPartial
 }
 
-// Files returns the files that the process has open and its number of descriptors for each. It
-// leaves out a file if the only one is that of its request. For a process with many descriptors
-// these are only the ones that it may have inherited.
+// Files yields each file that the process has open, with its number of descriptors. It skips the
+// request's file if the request uses its only descriptor. For a process with many descriptors, it
+// yields only the files that may be inherited.
 func (o *Owner) Files() iter.Seq2[File, int] {
 	if o.pid != 0 {
 		o.readFiles()
@@ -238,7 +246,7 @@ func (o *Owner) Files() iter.Seq2[File, int] {
 	}
 }
 
-// readFiles reads the descriptors of the process.
+// readFiles loads the process's descriptors, unless they are already loaded.
 func (o *Owner) readFiles() {
 	if o.files != nil {
 		return
@@ -253,7 +261,8 @@ func (o *Owner) readFiles() {
 	}
 }
 
-// keepUnmatched replaces the descriptors of a file by those that are not matched yet.
+// keepUnmatched records that fds are the descriptors of file that have not been matched to an
+// opener yet. A single remaining descriptor of requestFile is the request's own, and is dropped.
 func (o *Owner) keepUnmatched(file File, fds []uint32) {
 	if len(fds) == 1 && file == o.requestFile {
 		fds = nil

@@ -9,19 +9,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pathBuffer holds a path below /proc with its final zero byte on the caller's stack.
+// pathBuffer holds a NUL-terminated /proc path on the caller's stack, to avoid allocation.
 type pathBuffer [48]byte
 
-// format writes the path of a file of thread tid. name begins with a slash and has at most 20
-// bytes.
+// format stores "/proc/TID" followed by name, and returns it as a C string. name must start with a
+// slash and be at most 20 bytes long.
 func (p *pathBuffer) format(tid uint32, name string) *byte {
 	path := strconv.AppendUint(append(p[:0], "/proc/"...), uint64(tid), 10)
 	p[len(path)+copy(p[len(path):], name)] = 0
 	return &p[0]
 }
 
-// formatStat writes the path of the status of one thread. In /proc/TID/stat the kernel adds up the
-// times of all threads of the process, so that would cost as much as the process has threads.
+// formatStat stores "/proc/TID/task/TID/stat" and returns it as a C string. It avoids
+// /proc/TID/stat, for which the kernel sums the times of all the process's threads, at a cost
+// proportional to their number.
 func (p *pathBuffer) formatStat(tid uint32) *byte {
 	path := strconv.AppendUint(append(p[:0], "/proc/"...), uint64(tid), 10)
 	path = strconv.AppendUint(append(path, "/task/"...), uint64(tid), 10)
@@ -29,15 +30,15 @@ func (p *pathBuffer) formatStat(tid uint32) *byte {
 	return &p[0]
 }
 
-// threadPath returns the path of a thread's file inside the directory of its process.
+// threadPath returns "/proc/TGID/task/TID" followed by file.
 func threadPath(tgid, tid uint32, file string) string {
 	return "/proc/" + strconv.FormatUint(uint64(tgid), 10) + "/task/" + strconv.FormatUint(uint64(tid), 10) + file
 }
 
-// readFile reads a small file of /proc with one read(2) into buf. It does not allocate. The read is
-// no raw system call: the file stat waits for a process in execve(2), whose close may wait for this
-// daemon. A raw call would keep the processor meanwhile, and stop all goroutines at the next
-// garbage collection.
+// readFile reads a small /proc file into buf with a single read(2), without allocating. The read
+// must not be a raw system call: reading stat blocks while the process is in execve(2), whose
+// closes may be waiting for this daemon. A raw call would keep its Go processor meanwhile, and the
+// next garbage collection would stall all goroutines.
 func readFile(path *byte, buf []byte) (int, error) {
 	fd, err := rawOpen(unix.AT_FDCWD, path)
 	if err != nil {
@@ -58,8 +59,8 @@ func ReadFileAt(dir int, name string) ([]byte, error) {
 	return readAll(dir, &path[0], make([]byte, 2048))
 }
 
-// readAll is ReadFileAt that allocates only if the file does not fit into buf. As in readFile, the
-// read is not a raw system call, because it may block.
+// readAll implements ReadFileAt, allocating only if the file does not fit in buf. As in readFile,
+// the read is not a raw system call, because it may block.
 func readAll(dir int, path *byte, buf []byte) ([]byte, error) {
 	fd, err := rawOpen(dir, path)
 	if err != nil {
@@ -98,7 +99,7 @@ func rawOpen(dir int, path *byte) (uintptr, error) {
 // rawClose closes a file of /proc. That cannot fail, since nothing was written.
 func rawClose(fd uintptr) { _, _, _ = syscall.RawSyscall(syscall.SYS_CLOSE, fd, 0, 0) }
 
-// errorOf returns ErrGone for the errors that mean a missing process, and others as they are.
+// errorOf maps the errors that indicate a missing process to ErrGone, and returns others unchanged.
 func errorOf(errno syscall.Errno) error {
 	if errno == syscall.ENOENT || errno == syscall.ESRCH {
 		return ErrGone
@@ -194,7 +195,7 @@ func ParseNumbers(text []byte) (numbers []uint32) {
 	return numbers
 }
 
-// nextWord cuts the next word off a line of words separated by blanks.
+// nextWord splits off the first whitespace-separated word of line.
 func nextWord(line []byte) (word, rest []byte) {
 	i := 0
 	for i < len(line) && isBlank(line[i]) {

@@ -9,11 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Reference is a descriptor of a process.
+// A Reference identifies one file descriptor of one process.
 type Reference struct{ PID, FD uint32 }
 
-// ReadReferences returns the descriptors of a process by inode. It returns none if the process has
-// ended or cannot be examined.
+// ReadReferences returns a process's descriptors, grouped by inode. The map is empty if the process
+// has exited or cannot be inspected.
 func ReadReferences(pid uint32) map[File][]Reference {
 	all := map[File][]Reference{}
 	for file, fds := range readDescriptors(pid) {
@@ -24,13 +24,13 @@ func ReadReferences(pid uint32) map[File][]Reference {
 	return all
 }
 
-// IsAmong reports whether one of some descriptors is the same open file.
+// IsAmong reports whether r shares its open file description with any of others.
 func (r Reference) IsAmong(others []Reference) bool {
 	return slices.ContainsFunc(others, func(o Reference) bool { return sameOpenFile(r.PID, r.FD, o.PID, o.FD) })
 }
 
-// IsDisconnected reports whether the descriptor is of a FUSE mount whose daemon has ended. It waits
-// for the answer of a daemon that has not.
+// IsDisconnected reports whether the descriptor belongs to a FUSE mount whose daemon has exited. If
+// the daemon is still alive, IsDisconnected blocks until it replies.
 func (r Reference) IsDisconnected() bool {
 	err := unix.Statfs(fmt.Sprintf("/proc/%d/fd/%d", liveThread(r.PID), r.FD), new(unix.Statfs_t))
 	return errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED)
@@ -42,20 +42,20 @@ func List() []uint32 {
 	return pids
 }
 
-// Exists reports whether a number is that of a process, and not of another thread. It reads no
-// file.
+// Exists reports whether pid is an existing process, as opposed to a non-main thread. It does not
+// read /proc.
 func Exists(pid uint32) bool { return isInGroup(pid, pid) }
 
-// MayHaveStartedSince reports whether a process exists and may have started after a time. Only such
-// a process can have inherited a descriptor that was opened then.
+// MayHaveStartedSince reports whether a process exists and may have started after since, a time
+// since boot. Only such a process can have inherited a descriptor that was opened at that time.
 func MayHaveStartedSince(pid uint32, since time.Duration) bool {
 	var st stat
 	return st.read(pid) == nil && !startedBefore(st.start, since)
 }
 
-// FindSharers returns the processes that have inherited an open file, which some known processes
-// have and which was opened at a time. It examines every process of the host, in some 10 µs for
-// each.
+// FindSharers returns the other processes that have inherited a descriptor of file from the known
+// processes. opened is when the file was opened, as a time since boot. It inspects every process on
+// the host, at about 10 µs each.
 func FindSharers(known []uint32, file File, opened time.Duration) (pids []uint32) {
 	var theirs []Reference
 	for _, pid := range known {

@@ -5,9 +5,9 @@ import "time"
 // HasOpen reports whether a process has a descriptor of a file.
 func HasOpen(pid uint32, file File) bool { return len(descriptorsOf(pid, file)) > 0 }
 
-// FindSharingAncestors returns the ancestors through which a process may have inherited a
-// descriptor of a file that was opened at a time: each has the file open, and began after that
-// time.
+// FindSharingAncestors returns the chain of ancestors through which a process may have inherited a
+// descriptor of file that was opened at the given time since boot. Each of them has the file open
+// and started after that time.
 func FindSharingAncestors(pid uint32, file File, opened time.Duration) (pids []uint32) {
 	var st stat
 	if opened == 0 || st.read(pid) != nil {

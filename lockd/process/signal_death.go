@@ -7,14 +7,14 @@ const (
 	sigMask    = 0x7f  // the signal's number in an exit code, wait(2)
 )
 
-// IsDyingOfSignal reports whether a thread is dying of a signal. Its FLUSH is then the kernel's close of the
-// descriptors of a killed process, not a close(2) call. Both marks are needed: a thread that
-// another one ends by exit_group(2) is signalled as well, but its process's exit code has no
-// signal.
+// IsDyingOfSignal reports whether a thread is being killed by a signal. If so, its FLUSH comes from
+// the kernel closing a killed process's descriptors, not from a close(2) call. Both PF_SIGNALED and
+// the exit code must be checked: a thread that is terminated by another thread's exit_group(2) also
+// has the flag, but its process's exit code contains no signal.
 //
-// The daemon calls Killed at every close of a descriptor that holds PW or EX. It allocates nothing,
-// takes a third of a microsecond and never blocks. A dying thread gives up its memory before it
-// closes its descriptors. So a thread that still has memory is recognized without reading /proc. A
+// The daemon calls this on every close of a descriptor that holds PW or EX. It allocates nothing,
+// takes a third of a microsecond and never blocks. A dying thread releases its memory before it
+// closes its descriptors, so a thread that still has memory is ruled out without reading /proc. A
 // thread that does not exist or is not visible counts as not killed.
 func IsDyingOfSignal(tid uint32) bool {
 	if tid == 0 || hasMemory(tid) {
@@ -22,16 +22,16 @@ func IsDyingOfSignal(tid uint32) bool {
 	}
 	var st stat
 	var path pathBuffer
-	if st.readPath(path.format(tid, "/stat")) != nil { // with the exit code of the whole process
+	if st.readPath(path.format(tid, "/stat")) != nil { // this file has the whole process's exit code
 		return false
 	}
 	return st.flags&pfSignaled != 0 && st.exitCode&sigMask != 0
 }
 
-// hasMemory reports whether a thread has an address space. move_pages(2) of no pages answers this
-// at a tenth of the cost of /proc: it fails with EINVAL if there is none (find_mm_struct in the
-// kernel's mm/migrate.c). If the call is not permitted or does not exist, /proc/TID/statm begins
-// with the size.
+// hasMemory reports whether a thread has an address space. Calling move_pages(2) with no pages
+// tells us at a tenth of the cost of /proc: it fails with EINVAL if there is none (see
+// find_mm_struct in the kernel's mm/migrate.c). If that call is forbidden or unavailable, hasMemory
+// checks the size at the start of /proc/TID/statm.
 func hasMemory(tid uint32) bool {
 	switch _, _, errno := syscall.RawSyscall6(syscall.SYS_MOVE_PAGES, uintptr(tid), 0, 0, 0, 0, 0); errno {
 	case 0:

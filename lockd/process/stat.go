@@ -16,12 +16,12 @@ type stat struct {
 	ppid            uint32
 	flags           uint64
 	start           uint64 // clock ticks since boot
-	pending         uint64 // signals of this thread
-	ignored, caught uint64 // signals
+	pending         uint64 // bitmask of this thread's pending signals
+	ignored, caught uint64 // signal bitmasks
 	exitCode        uint64
 }
 
-// Positions in /proc/TID/stat, see proc_pid_stat(5). The first field after the name is 3.
+// Field numbers in /proc/TID/stat; see proc_pid_stat(5). The first field after the name is 3.
 const (
 	fieldState    = 3
 	fieldPPID     = 4
@@ -57,6 +57,7 @@ func (st *stat) parse(text []byte) error {
 	if end < 0 {
 		return unix.EINVAL
 	}
+
 	rest := text[end+1:]
 	*st = stat{}
 	field := fieldState
@@ -86,6 +87,7 @@ func (st *stat) parse(text []byte) error {
 			st.exitCode, _ = parseNumber(word)
 		}
 	}
+
 	if field <= fieldStart {
 		return unix.EINVAL
 	}
@@ -101,7 +103,7 @@ func parseComm(text []byte) []byte {
 	return text[begin+1 : end]
 }
 
-// hasExited reports whether a process has ended: it is a zombie or does not exist.
+// hasExited reports whether a process is a zombie or does not exist.
 func hasExited(pid uint32) bool {
 	var st stat
 	return st.read(pid) != nil || st.state == 'Z'

@@ -8,68 +8,73 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A lock is stuck if nothing that could release it can go on:
+// A lock is stuck if nothing that could release it can make progress:
 //
-//   - A lock can be released if a thread of a process that has its descriptor can go on.
-//   - A thread can go on unless it waits for the daemon, for a child or for a pipe. It also can if
-//     its process has a timer.
-//   - A wait for the daemon ends if all locks in its way can be released.
-//   - A wait for children ends if one of them can go on, and one for a pipe if a process at its
-//     other end can.
+//   - A lock can be released if any thread of a process that has its descriptor can make progress.
+//   - A thread can make progress unless it is waiting for the daemon, a child or a pipe. It also
+//     can if its process has a timer.
+//   - A wait for the daemon finishes if all the locks that block it can be released.
+//   - A wait for children finishes if one of them can make progress, and a wait on a pipe finishes
+//     if a process at the other end can.
 //
-// A process that cannot be examined can go on, so that no request is refused on a guess. So can a
-// thread in poll(2) or on a futex. A deadlock is therefore missed if an ancestor has the lock and
-// waits for its child in that way, as make -j and Python's capture_output do.
+// A process that cannot be inspected is assumed to make progress, so that no request is refused on a
+// guess. The same goes for a thread in poll(2) or on a futex. A deadlock is therefore missed if an
+// ancestor holds the lock and waits for its child in that way, as make -j and Python's
+// capture_output do.
 
-// A Rule says how sure a Look must be.
+// A StuckRule says how much evidence IsStuck needs to declare a lock stuck.
 type StuckRule uint8
 
 const (
-	// Certain is the rule above. The process that has opened a descriptor can also go on if it has
-	// a handler for SIGUSR1 or SIGUSR2.
+	// Certain applies the rules at the top of this file. In addition, the process that opened a
+	// descriptor is not stuck if it has a handler for SIGUSR1 or SIGUSR2.
 	Certain StuckRule = iota
-	// Likely ignores that handler, and takes a wait for a signal for one for children, as in dash.
+	// Likely is like Certain, but ignores those signal handlers, and treats waiting for a signal as
+	// waiting for children, which is how dash waits.
 	Likely
-	// OpenerOnly is Likely without timers and heirs. A parent is stuck if any of its children is.
+	// OpenerOnly is like Likely, but ignores timers and heirs, and considers a waiting parent stuck
+	// if any of its children is.
 	OpenerOnly
 )
 
-// Waits answers questions about threads from what the daemon knows.
+// Waits tells the StuckChecker what the daemon knows about threads.
 type Waits interface {
 	WaitOf(tid uint32) Wait
-	// ActsAlone reports whether a thread has declared that it acts alone for its process: while it
-	// waits, no other thread of the process releases anything.
+	// IsSoleReleaser reports whether a thread has declared that, while it waits, no other thread of
+	// its process will release a lock.
 	IsSoleReleaser(tid uint32) bool
 }
 
-// A Wait is the request to the daemon in which a thread waits. The zero value is none, or one that
-// ends by itself.
+// A Wait describes the daemon request in which a thread is blocked. The zero value means that there
+// is none, or that it will finish on its own.
 type Wait struct {
-	IsStuck  bool         // for the question at hand
-	Blockers []Descriptor // otherwise it is stuck if one of these is
+	IsStuck  bool         // the query assumes that this request is stuck
+	Blockers []Descriptor // otherwise, the request is stuck if any of these locks is
 }
 
-// A Question asks whether some descriptors are all stuck.
+// A StuckQuery asks whether the locks of all the given descriptors are stuck.
 type StuckQuery struct {
 	Descriptors []Descriptor
 	Waits       Waits
 	Rule        StuckRule
-	Since       time.Time // a list of the machine's descriptors from before is not used
+	Since       time.Time // a cached descriptor scan that is older than this is not used
 }
 
-// A Machine keeps the descriptors of all processes between looks, since reading them takes
-// milliseconds. The zero value is ready. One goroutine at a time may use it.
+// A StuckChecker determines whether locks can still be released. It caches the descriptors of all
+// processes between queries, because reading them takes milliseconds. The zero value is ready to
+// use. It is not safe for concurrent use.
 type StuckChecker struct{ scan *descriptorScan }
 
-// IsStuck answers a question. The files of /proc show different moments, so the answer is sure only if
-// a second look, with Since after the first, gives the same value of sleeps: then none of the
-// threads has run in between. The goroutine that reads the FUSE device must not call Look (see the
-// package comment).
+// IsStuck reports whether all of q's descriptors are stuck. The /proc files are not read
+// atomically, so the result is reliable only if a second call, with Since set after the first,
+// returns the same value of sleeps. That shows that none of the threads has run in between. The
+// goroutine that reads the FUSE device must not call IsStuck (see the package comment).
 func (m *StuckChecker) IsStuck(q StuckQuery) (isStuck bool, sleeps uint64) {
 	for s := (stuckCheck{StuckQuery: q, machine: m, releasable: map[any]bool{}}); ; {
 		s.seen, s.sleeps = map[any]bool{}, 0
 		known := len(s.releasable)
-		// the openers first, which needs no list of descriptors
+
+		// Check the openers first, because that needs no descriptor scan.
 		if !all(q.Descriptors, s.isOpenerStuck) || !all(q.Descriptors, s.isLockStuck) {
 			return false, 0
 		}
@@ -77,26 +82,31 @@ func (m *StuckChecker) IsStuck(q StuckQuery) (isStuck bool, sleeps uint64) {
 			continue // an assumption was wrong, or there are more processes to consider
 		}
 		if s.usesPipes && q.Rule == Certain && len(m.scan.unread) > 0 {
-			return false, 0 // one of them may have the other end of the pipe
+			return false, 0 // a skipped process may have the other end of the pipe
 		}
 		return true, s.sleeps
 	}
 }
 
-// A look assumes that all is stuck until it finds the opposite. Its keys are PIDs and Descriptors.
+// stuckCheck is the state of one IsStuck call. To handle cycles, it assumes that everything is
+// stuck until it finds otherwise. Its maps are keyed by PIDs and Descriptors.
 type stuckCheck struct {
 	StuckQuery
 	machine          *StuckChecker
 	seen, releasable map[any]bool
 	sleeps           uint64 // a hash of how often each thread has gone to sleep
 
-	usesScan, usesPipes bool // the answer depends on the descriptors of other processes; on their pipes
+	// whether the result depends on other processes' descriptors, and on their pipes
+	usesScan, usesPipes bool
 }
 
 func all[T any](list []T, holds func(T) bool) bool {
 	return !slices.ContainsFunc(list, func(x T) bool { return !holds(x) })
 }
 
+// evaluateOnce reports whether the process or descriptor key is stuck, calling isStuck at most once
+// per pass. A key that is still being evaluated counts as stuck; IsStuck repeats the pass if that
+// turns out to be wrong.
 func (s *stuckCheck) evaluateOnce(key any, isStuck func() bool) bool {
 	if !s.releasable[key] && !s.seen[key] {
 		s.seen[key] = true
@@ -148,18 +158,21 @@ func (s *stuckCheck) isThreadStuck(pid, tid uint32) bool {
 		s.sleeps += uint64(tid)
 		return w.IsStuck || slices.ContainsFunc(w.Blockers, s.isLockStuck)
 	}
+
 	var st stat
 	if st.read(tid) != nil || st.state == 'Z' || st.state == 'X' {
-		return st.state != 0 // a thread that has ended does nothing
+		return st.state != 0 // a thread that has exited cannot release anything
 	}
-	// A shell that was seen in wait(2) may have reaped its command when its children are listed.
+
+	// Verify that the thread slept throughout the check. A shell that was seen in wait(2) may have
+	// reaped its command by the time its children are listed.
 	before, kind := countSleeps(tid), readWaitKind(tid)
 	s.sleeps += uint64(tid) * (uint64(before) + 2)
 	return s.isWaitStuck(pid, tid, kind) && readWaitKind(tid) == kind && countSleeps(tid) == before
 }
 
 func countSleeps(tid uint32) uint32 {
-	n, _ := readStatusField(tid, "voluntary_ctxt_switches:") // a thread that has ended is in no wait
+	n, _ := readStatusField(tid, "voluntary_ctxt_switches:") // 0 if the thread has exited
 	return n
 }
 
@@ -190,12 +203,12 @@ func processPath(pid uint32, file string) string {
 
 func hasSignal(set uint64, sig unix.Signal) bool { return set&(1<<(sig-1)) != 0 }
 
-// catchesAll reports whether the handlers of a process tell nothing. Go has one for every signal,
-// and so has bash at a terminal or with a trap on EXIT.
+// catchesAll reports whether a process seems to handle every signal, in which case its handlers
+// reveal nothing. Go programs do this, and so does bash when it is interactive or has an EXIT trap.
 func (st *stat) catchesAll() bool { return hasSignal(st.caught, unix.SIGVTALRM) }
 
-// hasTimer reports whether a process may have a timer. /proc does not show that of alarm(2), so a
-// handler for its signal counts.
+// hasTimer reports whether a process may have a timer running. /proc does not show alarm(2) timers,
+// so a SIGALRM handler counts as one.
 func hasTimer(pid uint32) bool {
 	var st stat
 	var path pathBuffer
@@ -203,8 +216,9 @@ func hasTimer(pid uint32) bool {
 	return n > 0 || st.read(pid) != nil || hasSignal(st.caught, unix.SIGALRM) && !st.catchesAll()
 }
 
-// expectsUserSignal reports whether a process may act on a signal of another one. bash runs its
-// traps only while it waits for jobs in the background, which ignore SIGINT.
+// expectsUserSignal reports whether a process might react to SIGUSR1 or SIGUSR2 from another
+// process. bash runs its traps only while it waits for background jobs, which can be recognized
+// because they ignore SIGINT.
 func expectsUserSignal(pid uint32) bool {
 	var st stat
 	isInBackground := func(child uint32) bool {
@@ -218,7 +232,7 @@ func expectsUserSignal(pid uint32) bool {
 // maxAncestors is the number of generations that Ancestors examines.
 const maxAncestors = 64
 
-// Ancestors returns the parent of a thread's process, the parent of that, and so on.
+// Ancestors returns the ancestors of a thread's process, nearest first.
 func Ancestors(tid uint32) (pids []uint32) {
 	for pid := Parent(tid); pid != 0 && len(pids) < maxAncestors; pid = Parent(pid) {
 		pids = append(pids, pid)
@@ -226,7 +240,7 @@ func Ancestors(tid uint32) (pids []uint32) {
 	return pids
 }
 
-// awaitedChildren returns the children whose end a thread waits for.
+// awaitedChildren returns the child processes that a thread is waiting for.
 func awaitedChildren(pid, tid uint32) []uint32 {
 	switch nr, first, second := readSystemCall(tid); {
 	case nr == unix.SYS_WAIT4 && int32(first) > 0:
@@ -237,8 +251,8 @@ func awaitedChildren(pid, tid uint32) []uint32 {
 	return childrenOf(pid)
 }
 
-// awaitedPipe returns the pipe that a thread reads or writes, or zero. A FIFO does not count, since
-// any process may open it.
+// awaitedPipe returns the pipe that a thread is blocked reading or writing, or the zero File. A
+// FIFO does not count, because any process could open it.
 func awaitedPipe(tid uint32) (pipe File, isRead bool) {
 	nr, fd, _ := readSystemCall(tid)
 	path, target := processPath(tid, "/fd/"+strconv.FormatUint(fd, 10)), make([]byte, len("pipe:"))
@@ -254,9 +268,9 @@ func awaitedPipe(tid uint32) (pipe File, isRead bool) {
 
 // childrenOf returns the children of all threads of a process.
 func childrenOf(pid uint32) (children []uint32) {
-	tids, _ := ReadNumbersAt(unix.AT_FDCWD, processPath(pid, "/task")) // none if it has ended
+	tids, _ := ReadNumbersAt(unix.AT_FDCWD, processPath(pid, "/task")) // none if it has exited
 	for _, tid := range tids {
-		text, _ := ReadFileAt(unix.AT_FDCWD, threadPath(pid, tid, "/children")) // as above
+		text, _ := ReadFileAt(unix.AT_FDCWD, threadPath(pid, tid, "/children")) // empty if exited
 		children = append(children, ParseNumbers(text)...)
 	}
 	return children

@@ -19,12 +19,14 @@ func WaitsForOFD(tid uint32) bool {
 	if tid == 0 {
 		return false
 	}
-	// Only fcntl(2) sends such a request, and a 32-bit program has other numbers for it.
+	// Only fcntl(2) sends such a request, so the system call number, which differs for 32-bit
+	// programs, need not be checked.
 	_, _, cmd := parseSystemCall(readCallerSyscall(tid))
 	return cmd == unix.F_OFD_SETLKW
 }
 
-// addWatchCalls are inotify_add_watch(2) and fanotify_mark(2), in the manner of renamingCalls.
+// addWatchCalls lists the system call numbers of inotify_add_watch(2) and fanotify_mark(2), by
+// architecture. See renameCalls for the caveat about 32-bit programs.
 var addWatchCalls = map[string][]uint64{
 	"amd64": {254, 301 /* 32-bit: */, 292, 339},
 	"arm64": {27, 263 /* 32-bit: */, 317, 368},
@@ -41,15 +43,16 @@ func IsAddingWatch(tid uint32) bool {
 	return slices.Contains(addWatchCalls[runtime.GOARCH], uint64(nr))
 }
 
-// sleepDelay is the longest time that a thread may take from sending a request to sleeping until
-// the answer. sleepPoll is the time between two checks for this.
+// sleepDelay is how long to wait for a thread to go to sleep after it has sent a FUSE request, and
+// sleepPoll is the polling interval.
 const (
 	sleepDelay = 20 * time.Millisecond
 	sleepPoll  = 50 * time.Microsecond
 )
 
-// readCallerSyscall returns the words of /proc/TID/syscall for a thread whose request waits for this
-// daemon, or nil if they cannot be read. The file says only "running" until the thread sleeps.
+// readCallerSyscall returns the fields of /proc/TID/syscall for a thread that is waiting for this
+// daemon, or nil if they cannot be read. The file contains only "running" until the thread sleeps,
+// so it polls for up to sleepDelay.
 func readCallerSyscall(tid uint32) (words [][]byte) {
 	for began := time.Now(); ; time.Sleep(sleepPoll) {
 		// may block on exec_update_lock

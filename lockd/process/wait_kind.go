@@ -12,9 +12,9 @@ type waitKind uint8
 
 const (
 	_         waitKind = iota
-	waitChild          // in wait(2), for a child to end
-	waitVfork          // in vfork(2), for a child to execute a program or end
-	// in sigsuspend(2) or pause(2), for a signal, such as that of a child that ends
+	waitChild          // in wait(2), for a child to exit
+	waitVfork          // in vfork(2), for a child to exec or exit
+	// in sigsuspend(2) or pause(2), for a signal such as SIGCHLD
 	waitSignal
 	waitPipe // in read(2) or write(2), perhaps of a pipe
 )
@@ -38,10 +38,10 @@ var waitKindByFunction = map[string]waitKind{
 	"pipe_read": waitPipe, "pipe_write": waitPipe, "anon_pipe_read": waitPipe, "anon_pipe_write": waitPipe,
 }
 
-// readWaitKind returns what a thread waits for. It first reads the kernel function, which an
-// ordinary user may see for all of its own processes. Linux 5.10 on x86-64 shows 0 there; then it
-// reads the system call. The goroutine that reads the FUSE device must not call it (see the package
-// comment).
+// readWaitKind returns what a thread is waiting for. It first reads /proc/TID/wchan, which
+// unprivileged users can read for all their own processes. Linux 5.10 on x86-64 shows 0 there, in
+// which case it falls back to /proc/TID/syscall. The goroutine that reads the FUSE device must not
+// call it (see the package comment).
 func readWaitKind(tid uint32) waitKind {
 	var path pathBuffer
 	var buf [64]byte
@@ -61,7 +61,7 @@ func readWaitKind(tid uint32) waitKind {
 	return parseWaitKind(runtime.GOARCH, text)
 }
 
-// parseWaitKind returns what a thread waits for by its /proc/TID/syscall.
+// parseWaitKind determines what a thread is waiting for from the contents of /proc/TID/syscall.
 func parseWaitKind(arch string, text []byte) waitKind {
 	word, _, _ := bytes.Cut(text, []byte(" "))
 	n, err := strconv.ParseInt(string(word), 10, 64)

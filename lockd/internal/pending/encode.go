@@ -7,9 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A command is encoded once, by the goroutine of its caller. Each proposal puts the session and the
-// number in front of the encoded body. So the caller may reuse its statepb.Command while the body
-// is still under way, and nothing large is encoded twice or under a mutex.
+// A command is encoded once, on its caller's goroutine. Each proposal only prepends the session and
+// sequence number to the encoded body. The caller may therefore reuse its statepb.Command while the
+// command is in flight, and nothing large is encoded twice or under a mutex.
 
 // Field numbers of Batch and Command in state.proto.
 const (
@@ -19,17 +19,17 @@ const (
 	commandSeq     protowire.Number = 2
 )
 
-// EncodeCommand returns the encoding of a command without its session and number.
+// EncodeCommand encodes a command without its session and sequence number.
 func EncodeCommand(cmd *statepb.Command) []byte {
 	body, err := proto.Marshal(&statepb.Command{TimeUnixNs: cmd.TimeUnixNs, Op: cmd.Op})
 	if err != nil {
-		// names and values are byte strings, so every command can be encoded
+		// Names and values are bytes fields, with no UTF-8 check, so encoding cannot fail.
 		panic("lockd: encode a command: " + err.Error())
 	}
 	return body
 }
 
-// appendEntryStart appends the start of an entry of a format level.
+// appendEntryStart appends an entry's header, which contains its format level.
 func appendEntryStart(entry []byte, level uint32) []byte {
 	entry = protowire.AppendTag(entry, entryVersion, protowire.VarintType)
 	return protowire.AppendVarint(entry, uint64(level))
@@ -48,10 +48,10 @@ func appendCommand(entry []byte, session, seq uint64, body []byte) []byte {
 	return append(entry, body...)
 }
 
-// commandOverhead is the most that appendCommand adds to a body.
+// commandOverhead is the maximum number of bytes that appendCommand adds to a body.
 const commandOverhead = 2*(1+10) + 1 + 10
 
-// DecodeCommand returns the command of a body that EncodeCommand made.
+// DecodeCommand decodes a body produced by EncodeCommand.
 func DecodeCommand(body []byte) (*statepb.Command, error) {
 	cmd := new(statepb.Command)
 	return cmd, proto.Unmarshal(body, cmd)

@@ -6,72 +6,71 @@ import (
 	"time"
 )
 
-// Limits of one entry.
+// Limits on the size of one log entry.
 const (
 	maxCommands = 1024
 	maxBytes    = 512 << 10
 )
 
-// Limits of the entries under way: those that are proposed, and that no majority has stored yet. An
-// entry costs every host more than the commands in it, so commands are gathered. While one entry is
-// under way, the next is proposed once as many commands wait as are under way. While usualEntries
-// are under way, the next is proposed once maxCommands wait. There are never more than maxEntries,
-// since renewals of sessions go through the same log.
+// Limits on the entries in flight, that is, proposed but not yet committed. Every host pays more
+// for an entry than for the commands in it, so commands are batched. With one entry in flight, the
+// next is proposed once as many commands are waiting as are in flight. With usualEntries in flight,
+// the next is proposed only once maxCommands are waiting. There are never more than maxEntries,
+// because session renewals share the log.
 const (
 	usualEntries = 2
 	maxEntries   = 4
 )
 
-// maxInFlightCommands is the number of proposed commands from which on the next entry waits for answers.
-// A host may apply entries more slowly than a majority stores them, and its renewals wait behind
-// them.
+// maxInFlightCommands is the number of proposed commands without a result at which further entries
+// are held back. A host may apply entries more slowly than they commit, and its renewals would
+// queue up behind them.
 const maxInFlightCommands = maxEntries * maxCommands
 
-// The pause after a failed proposal doubles from the first to the second.
+// The backoff after a failed proposal starts at minPause and doubles up to maxPause.
 const (
 	minPause = 5 * time.Millisecond
 	maxPause = 250 * time.Millisecond
 )
 
-// Queue holds the unanswered commands of one session in the order of their numbers.
+// Queue holds the pending commands of one session, in sequence order.
 type Queue[L any] struct {
 	session      uint64
-	next         uint64 // number of the next command
+	next         uint64 // sequence number of the next command
 	list         []*Command[L]
-	sent         int  // how many commands at the start of the list are proposed
-	entries      int  // entries under way
-	failed       bool // one of them failed: propose all again once none is under way
+	sent         int  // how many commands at the start of list have been proposed
+	entries      int  // entries in flight
+	failed       bool // a proposal failed: resend everything once no entry is in flight
 	isBackingOff bool
 	backoff      time.Duration
 }
 
-// NewQueue returns the empty queue of a new session.
+// NewQueue returns an empty queue for a new session.
 func NewQueue[L any](session uint64) *Queue[L] { return &Queue[L]{session: session, next: 1} }
 
-// RestoreQueue returns a queue for a session that another run of the daemon began. next is the
-// number of the next command. The commands in the list have their numbers, and are all proposed
+// RestoreQueue returns a queue for a session that was handed over by the previous daemon. next is
+// the next sequence number. The commands in list keep their sequence numbers, and are all proposed
 // again.
 func RestoreQueue[L any](session, next uint64, list []*Command[L]) *Queue[L] {
 	return &Queue[L]{session: session, next: next, list: list}
 }
 
-// NextSeq returns the number of the next command.
+// NextSeq returns the sequence number that the next added command will get.
 func (q *Queue[L]) NextSeq() uint64 { return q.next }
 
-// FirstUnproposedSeq returns the number of the first command that is not proposed yet, or Next if there
-// is none.
+// FirstUnproposedSeq returns the sequence number of the first command that has not been proposed
+// yet, or NextSeq if all have.
 func (q *Queue[L]) FirstUnproposedSeq() uint64 { return q.next - uint64(len(q.list)-q.sent) }
 
-// Session returns the session to which the queue belongs.
 func (q *Queue[L]) Session() uint64 { return q.session }
 
-// Len returns the number of unanswered commands.
+// Len returns the number of pending commands.
 func (q *Queue[L]) Len() int { return len(q.list) }
 
-// All yields the unanswered commands in order.
+// All yields the pending commands in order.
 func (q *Queue[L]) All() iter.Seq[*Command[L]] { return slices.Values(q.list) }
 
-// First returns the command that is answered next, nil if there is none.
+// First returns the oldest pending command, or nil if there is none.
 func (q *Queue[L]) First() *Command[L] {
 	if len(q.list) == 0 {
 		return nil
@@ -79,7 +78,7 @@ func (q *Queue[L]) First() *Command[L] {
 	return q.list[0]
 }
 
-// Find returns the unanswered command with a number, nil if there is none.
+// Find returns the pending command with the given sequence number, or nil if there is none.
 func (q *Queue[L]) Find(seq uint64) *Command[L] {
 	if len(q.list) == 0 || seq < q.list[0].Seq || seq-q.list[0].Seq >= uint64(len(q.list)) {
 		return nil
@@ -87,14 +86,14 @@ func (q *Queue[L]) Find(seq uint64) *Command[L] {
 	return q.list[seq-q.list[0].Seq]
 }
 
-// Add gives a command its number and appends it.
+// Add assigns c the next sequence number and appends it to the queue.
 func (q *Queue[L]) Add(c *Command[L]) {
 	c.Seq = q.next
 	q.next++
 	q.list = append(q.list, c)
 }
 
-// Replace puts another command in the place of an unanswered one, with the same number. It does
+// Replace substitutes c for the pending command old, under the same sequence number. It does
 // nothing if old is not in the queue.
 func (q *Queue[L]) Replace(old, c *Command[L]) {
 	if i := slices.Index(q.list, old); i >= 0 {
@@ -103,11 +102,12 @@ func (q *Queue[L]) Replace(old, c *Command[L]) {
 	}
 }
 
-// HasResult reports whether the command with a number has been answered. For the number 0 it
-// returns true.
+// HasResult reports whether the result of the command with sequence number seq has arrived. It
+// returns true for 0.
 func (q *Queue[L]) HasResult(seq uint64) bool { return len(q.list) == 0 || q.list[0].Seq > seq }
 
-// TakeCompleted removes and returns the first command if it has this number, else it returns nil.
+// TakeCompleted removes and returns the oldest command if its sequence number is seq. Otherwise it
+// returns nil.
 func (q *Queue[L]) TakeCompleted(seq uint64) *Command[L] {
 	if len(q.list) == 0 || q.list[0].Seq != seq {
 		return nil
@@ -136,8 +136,8 @@ func (q *Queue[L]) CanPropose() bool {
 	return waiting > 0 && q.entries < most && q.sent < maxInFlightCommands && !q.failed && !q.isBackingOff
 }
 
-// TakeForEntry returns the commands for the next entry. EntryDone must be called when the proposal
-// of that entry has ended.
+// TakeForEntry returns the commands for the next entry. The caller must call EntryDone when the
+// proposal of that entry finishes.
 func (q *Queue[L]) TakeForEntry() (commands []*Command[L]) {
 	size := 0
 	for q.sent < len(q.list) && len(commands) < maxCommands {
@@ -152,8 +152,8 @@ func (q *Queue[L]) TakeForEntry() (commands []*Command[L]) {
 	return commands
 }
 
-// EncodeEntry encodes commands that all have a Body, for a cluster of a format level. It may be
-// called while other goroutines use the queue.
+// EncodeEntry encodes commands, which must all have a Body, as a log entry at the given format
+// level. It may be called concurrently with other methods.
 func (q *Queue[L]) EncodeEntry(commands []*Command[L], level uint32) []byte {
 	size := 2 + commandOverhead
 	for _, c := range commands {
@@ -166,9 +166,9 @@ func (q *Queue[L]) EncodeEntry(commands []*Command[L], level uint32) []byte {
 	return entry
 }
 
-// EntryDone notes that the proposal of an entry has ended, with an error if it is not known that a
-// majority has stored the entry. If it returns a pause, the caller must call EndPause after it:
-// then all unanswered commands are proposed again.
+// EntryDone records that a proposal has finished. err is non-nil unless the entry is known to be
+// committed. If EntryDone returns a nonzero pause, the caller must wait that long and then call
+// FinishBackoff, after which all pending commands are proposed again.
 func (q *Queue[L]) EntryDone(err error) (pause time.Duration) {
 	q.entries--
 	switch {
@@ -186,10 +186,10 @@ func (q *Queue[L]) EntryDone(err error) (pause time.Duration) {
 	return q.backoff
 }
 
-// FinishBackoff ends the pause after a failure.
+// FinishBackoff allows proposals again after the pause that EntryDone returned.
 func (q *Queue[L]) FinishBackoff() { q.isBackingOff = false }
 
-// ResendAll has all unanswered commands proposed again, as soon as no entry is under way.
+// ResendAll causes all pending commands to be proposed again, as soon as no entry is in flight.
 func (q *Queue[L]) ResendAll() {
 	if q.entries > 0 {
 		q.failed = true

@@ -1,7 +1,7 @@
-// Package recording writes what the processes of a host did with locks to the host's history
-// (package lockd/history), once a second. A program may lock a file ten thousand times a second. So
-// for one process and one resource the history gets at most two notices a second: the first one,
-// and the last one with the number of grants. Each user has a bounded share of the history.
+// Package recording writes the lock activity of a host's processes to the host's history (package
+// lockd/history), once a second. A program may lock a file ten thousand times a second, so the
+// history gets at most two notices per second for each process and resource: the first, and the
+// last together with the number of grants. Each user may fill only a bounded share of the history.
 package recording
 
 import (
@@ -17,33 +17,34 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Recorder collects events and writes them. The exported fields must be set before its first use.
+// Recorder buffers lock events and writes them to the history. Its exported fields must be set
+// before first use.
 type Recorder struct {
 	History       *history.Log // nil: the host has no history, and Note must not be called
 	Logger        *slog.Logger
 	HostName      string
-	HasUserLimits bool // the bytes that a user may write are limited
+	HasUserLimits bool // limit the number of bytes that each user may write
 
 	Now       func() int64 // a monotonic clock, in ns
 	View      func() *state.View
 	Comm      func(pid uint32) string         // returns the name of a process; may do I/O
-	CallLater func(f func())                  // calls f after Mu was released
-	RunAfter  func(d time.Duration, f func()) // calls f in a goroutine after a time
+	CallLater func(f func())                  // calls f once Mu has been released
+	RunAfter  func(d time.Duration, f func()) // calls f in a goroutine after d
 
-	// Mu guards the fields below. It is the mutex of the host, so that an event costs no second
-	// one.
+	// Mu guards the fields below. It is the host's mutex, so that recording an event takes no
+	// additional lock.
 	Mu *sync.Mutex
 
 	uses    map[lockUseKey]*lockUse
-	ordered []*lockUse                         // by their first notice
+	ordered []*lockUse                         // the values of uses, in order of their first event
 	comms   map[uint32]*atomic.Pointer[string] // by process
-	dropped uint64                             // notices that were too many
-	isDue   bool                               // the time to the next write has begun
+	dropped uint64                             // notices dropped because of a limit
+	isDue   bool                               // the next write is scheduled
 	shares  userShares
 }
 
-// Event is a grant, conversion, release or loss of a lock. The fields are those of a
-// [notice.Notice], and UID is the user whose share it counts against.
+// Event is a grant, conversion, release or loss of a lock. The fields mirror those of
+// [notice.Notice]. UID is the user whose share of the history is charged.
 type Event struct {
 	Kind       notice.Kind
 	Mode       queue.Mode
@@ -51,8 +52,9 @@ type Event struct {
 	PseudoPID  uint64
 	Ino, Token uint64
 	Reason     string
-	Holder     *notice.ProcessIdentity // of an orphan lock, which may be from another host; PID is then 0
-	Hold       *notice.HoldEvent
+	// Holder is set for an orphan lock, whose holder may be on another host. PID is then 0.
+	Holder *notice.ProcessIdentity
+	Hold   *notice.HoldEvent
 }
 
 // recordInterval is the time between two writes to the history.
@@ -63,24 +65,25 @@ type lockUseKey struct {
 	process        uint32
 }
 
-// lockUse is what one process did with one resource since the last write.
+// lockUse summarizes one process's activity on one resource since the last write.
 type lockUse struct {
 	first  notice.Notice
-	last   notice.Notice // of another kind, or later than the first one; zero: none
+	last   notice.Notice // the most recent event after first; zero if there is none
 	grants uint64
 	uid    uint32
-	// the directory of the resource at the first notice; 0: it has none
+	// the resource's directory at the time of the first event; 0 if it has none
 	parent uint64
-	comm   *atomic.Pointer[string] // name of the process, which may end soon
+	comm   *atomic.Pointer[string] // the process name, read early because the process may exit
 }
 
-// Note notes an event for the next write. The caller holds Mu.
+// Note buffers an event for the next write. The caller must hold Mu.
 func (r *Recorder) Note(e Event) {
 	key := lockUseKey{ino: e.Ino, pseudoPID: e.PseudoPID, process: e.PID}
 	if !r.isDue {
 		r.isDue = true
 		r.RunAfter(recordInterval, r.Write)
 	}
+
 	u := r.uses[key]
 	switch {
 	case u != nil:
@@ -93,6 +96,7 @@ func (r *Recorder) Note(e Event) {
 		u = r.addUse(key)
 		u.uid = e.UID
 	}
+
 	n := &u.first
 	if u.last.Kind != 0 {
 		n = &u.last
@@ -106,11 +110,13 @@ func (r *Recorder) Note(e Event) {
 	}
 }
 
-// addUse adds a use.
+// addUse starts a lockUse for key. If the process is new in this interval, its name is read once Mu
+// has been released.
 func (r *Recorder) addUse(key lockUseKey) *lockUse {
 	if r.uses == nil {
 		r.uses, r.comms = make(map[lockUseKey]*lockUse), make(map[uint32]*atomic.Pointer[string])
 	}
+
 	n := notice.Notice{
 		Time: wallTime(), Ino: key.ino, Path: shortenPath(r.View().Path(key.ino)),
 		By: notice.ProcessIdentity{Host: r.HostName, PID: key.process, Unseen: key.pseudoPID},
@@ -120,6 +126,7 @@ func (r *Recorder) addUse(key lockUseKey) *lockUse {
 		u.parent = node.Parent
 	}
 	r.uses[key], r.ordered = u, append(r.ordered, u)
+
 	if u.comm != nil {
 		return u
 	}
@@ -134,7 +141,7 @@ func (r *Recorder) addUse(key lockUseKey) *lockUse {
 	return u
 }
 
-// Write writes what was noted. The caller does not hold Mu.
+// Write flushes the buffered events to the history. The caller must not hold Mu.
 func (r *Recorder) Write() {
 	r.Mu.Lock()
 	lines := r.takeLines()
@@ -142,10 +149,11 @@ func (r *Recorder) Write() {
 	r.append(lines)
 }
 
-// WriteLocked is Write for a caller that holds Mu.
+// WriteLocked is like Write, but the caller must hold Mu.
 func (r *Recorder) WriteLocked() { r.append(r.takeLines()) }
 
-// takeLines returns the lines to write, and forgets them. The caller holds Mu.
+// takeLines drains the buffered events and returns them as history lines, followed by an overflow
+// line if any were dropped. It starts a new interval. The caller must hold Mu.
 func (r *Recorder) takeLines() []byte {
 	lines := r.takeUses()
 	if r.dropped > 0 {
@@ -156,12 +164,14 @@ func (r *Recorder) takeLines() []byte {
 	return lines
 }
 
-// takeUses returns the lines of the uses, and forgets them. The caller holds Mu.
+// takeUses drains the buffered events and returns them as history lines in time order, dropping
+// those that exceed their user's share. The caller must hold Mu.
 func (r *Recorder) takeUses() (lines []byte) {
 	type record struct {
 		*notice.Notice
 		use *lockUse
 	}
+
 	all := make([]record, 0, 2*len(r.ordered))
 	for _, u := range r.ordered {
 		if comm := u.comm.Load(); comm != nil {
@@ -176,6 +186,7 @@ func (r *Recorder) takeUses() (lines []byte) {
 		}
 	}
 	r.uses, r.comms, r.ordered = nil, nil, nil
+
 	slices.SortStableFunc(all, func(a, b record) int { return a.Time.Compare(b.Time) })
 	now := r.Now()
 	for _, x := range all {
@@ -189,7 +200,7 @@ func (r *Recorder) takeUses() (lines []byte) {
 	return lines
 }
 
-// appendRecord appends the line of a notice whose resource is in the directory parent.
+// appendRecord appends the history line for n. parent is the inode of the resource's directory.
 func appendRecord(lines []byte, n *notice.Notice, parent uint64) []byte {
 	lines = n.Append(append(history.AppendTime(lines, n.Time), ' '))
 	if parent > state.Root {
@@ -207,7 +218,7 @@ func (r *Recorder) append(lines []byte) {
 	}
 }
 
-// NoteStart writes that this run of the daemon begins, without any lock.
+// NoteStart records in the history that the daemon has started, and therefore holds no locks.
 func (r *Recorder) NoteStart() {
 	if r.History != nil {
 		n := notice.Notice{Kind: notice.HostJoined, Time: wallTime(), By: notice.ProcessIdentity{Host: r.HostName}, Reason: "the daemon was started"}
@@ -215,18 +226,19 @@ func (r *Recorder) NoteStart() {
 	}
 }
 
-// Read writes what was noted, and answers a query from the history. The caller does not hold Mu.
+// Read flushes the buffered events and then queries the history. The caller must not hold Mu.
 func (r *Recorder) Read(q history.Query) (history.Result, error) {
 	if r.History == nil {
 		return history.Result{}, nil
 	}
 	r.Mu.Lock()
-	// without the overflow line, which counts against no user's share
+	// Leave out the overflow line. It is charged to no user, so repeated queries could otherwise
+	// flood the history with it.
 	lines := r.takeUses()
 	r.Mu.Unlock()
 	r.append(lines)
 	return r.History.Read(q)
 }
 
-// wallTime returns the time of day.
+// wallTime returns the current time without a monotonic reading.
 func wallTime() time.Time { return time.Now().Round(0) }

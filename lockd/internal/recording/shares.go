@@ -1,4 +1,4 @@
-// How users share the history of a host, whose size is bounded.
+// This file limits how much of the host's bounded history each user can fill.
 
 package recording
 
@@ -12,22 +12,22 @@ import (
 )
 
 const (
-	// maxRecordedPath limits the bytes that a path takes in a line, with its escapes.
+	// maxRecordedPath limits the length of an escaped path in a history line, in bytes.
 	maxRecordedPath = 1024
 
-	// maxUses limits the uses of one user in a recordInterval. If one program locks a hundred
-	// thousand files, these must not push all other lines out of the history. maxSharedUses limits
-	// those of all users but root.
+	// maxUses limits how many process and resource pairs are recorded for one user per
+	// recordInterval, so that a program that locks a hundred thousand files cannot push everything
+	// else out of the history. maxSharedUses limits the total for all users except root.
 	maxUses       = 1000
 	maxSharedUses = 4 * maxUses
 
-	// A user may write shareBytes at once, and gets them back in the course of shareTime.
+	// Each user has a token bucket of shareBytes, which refills completely in shareTime.
 	shareBytes = 4 << 20
 	shareTime  = time.Hour
 )
 
-// shortenPath returns a path for the history. A longer one than maxRecordedPath keeps the
-// directories that fit, and ends in "/…".
+// shortenPath truncates a path whose escaped form exceeds maxRecordedPath. It keeps the leading
+// directories that fit, followed by "…".
 func shortenPath(path string) string {
 	if len(path) <= maxRecordedPath/len(`\000`) {
 		return path
@@ -43,15 +43,14 @@ func shortenPath(path string) string {
 	return path
 }
 
-// userShares counts what each user has written to the history. The zero value has counted
-// nothing.
+// userShares tracks how much each user has written to the history. The zero value is ready to use.
 type userShares struct {
-	uses       map[uint32]int   // in this interval
-	sharedUses int              // the sum of uses, without root
-	fullAt     map[uint32]int64 // when a user has all its shareBytes again, by Recorder.Now
+	uses       map[uint32]int   // by user, in the current interval
+	sharedUses int              // the sum of uses, excluding root
+	fullAt     map[uint32]int64 // when each user's token bucket is full again, on Recorder.Now's clock
 }
 
-// admitUse counts a use, or returns false if the user has too many.
+// admitUse counts a new process and resource pair for uid, or returns false if a limit is reached.
 func (s *userShares) admitUse(uid uint32) bool {
 	if s.uses[uid] >= maxUses || uid != quota.Root && s.sharedUses >= maxSharedUses {
 		return false
@@ -66,7 +65,8 @@ func (s *userShares) admitUse(uid uint32) bool {
 	return true
 }
 
-// admitBytes counts a line, or returns false if the user has used up its share. Root has no limit.
+// admitBytes charges a line to uid's token bucket, or returns false if too little is left. Root has
+// no limit.
 func (s *userShares) admitBytes(uid uint32, bytes int, now int64) bool {
 	if uid == quota.Root {
 		return true
@@ -82,7 +82,7 @@ func (s *userShares) admitBytes(uid uint32, bytes int, now int64) bool {
 	return true
 }
 
-// startInterval forgets the uses, and the users whose share is whole again.
+// startInterval resets the per-interval counts, and forgets the users whose bucket is full again.
 func (s *userShares) startInterval(now int64) {
 	s.uses, s.sharedUses = nil, 0
 	maps.DeleteFunc(s.fullAt, func(_ uint32, fullAt int64) bool { return fullAt <= now })

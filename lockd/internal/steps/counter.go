@@ -8,11 +8,12 @@ import (
 	"runtime/metrics"
 )
 
-// bytesPerStep makes steps of allocated memory, since a copy of a long list runs no counted code.
+// bytesPerStep converts allocated memory to steps, because copying a long slice runs no
+// instrumented code.
 const bytesPerStep = 64
 
-// countSteps returns the steps of a function: the blocks of instrumented code that it runs, and the
-// memory that it allocates.
+// countSteps returns the cost of f in steps: the instrumented code blocks that it executes, plus a
+// charge for the memory that it allocates.
 func countSteps(f func()) (uint64, error) {
 	if err := coverage.ClearCounters(); err != nil {
 		return 0, err

@@ -9,10 +9,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// In these loads all waits are in deadlocks.
+// In the workloads in this file, every waiting request is part of a deadlock.
 
-// crowdInDeadlock lets many readers of a file wait for its directory. Meanwhile another user has a
-// deadlock too. The host confirms all suspicions, until one wait of each user is left.
+// crowdInDeadlock makes many readers of a file wait for its directory, while another user has a
+// separate deadlock. The host confirms all suspicions until each user has one waiter left.
 func crowdInDeadlock(c *cluster, size int) {
 	host := c.open("host")
 	dir := c.makeDirectories(host, 1)[0]
@@ -32,7 +32,8 @@ func crowdInDeadlock(c *cluster, size int) {
 	}
 }
 
-// crowdsInRing returns a load in which the readers of each of so many files wait for the next one.
+// crowdsInRing returns a workload with count files in a ring, in which the readers of each file
+// wait for the next file.
 func crowdsInRing(count int) func(*cluster, int) {
 	return func(c *cluster, size int) {
 		host := c.open("host")
@@ -49,11 +50,11 @@ func crowdsInRing(count int) func(*cluster, int) {
 	}
 }
 
-// ringOfProcesses lets each of many processes wait for a lock of the next one, all at once.
+// ringOfProcesses makes many processes form one cycle, each waiting for the next one's lock.
 func ringOfProcesses(c *cluster, size int) { crowdsInRing(size)(c, size) }
 
-// familiesInDeadlock lets the children of many processes wait for the directory above the locks
-// that they have inherited.
+// familiesInDeadlock makes the children of many processes wait for the directory that contains the
+// locks they inherited.
 func familiesInDeadlock(c *cluster, size int) {
 	const children, locks = 20, 16
 	host := c.open("host")
@@ -72,7 +73,7 @@ func familiesInDeadlock(c *cluster, size int) {
 	}
 }
 
-// reportDeadlocks reports waits of processes with further threads. So the host denies the first
+// reportDeadlocks reports waits of multithreaded processes, so the host denies the first
 // suspicions.
 func (c *cluster) reportDeadlocks(host uint64, waits []*statepb.Reported) {
 	const first = 16
@@ -85,7 +86,7 @@ func (c *cluster) reportDeadlocks(host uint64, waits []*statepb.Reported) {
 // breakDeadlocks confirms suspicions until none is left.
 func (c *cluster) breakDeadlocks(host uint64) {
 	const answersAtOnce = 64
-	c.expected = state.NotFound // a victim may end several suspicions
+	c.expected = state.NotFound // breaking one deadlock may resolve several suspicions
 	for len(c.state.View().Suspicions()) > 0 {
 		for part := range slices.Chunk(c.state.View().Suspicions(), answersAtOnce) {
 			c.replyToSuspicions(host, part, true)

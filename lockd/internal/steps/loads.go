@@ -11,11 +11,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// load is a way to fill the state and to empty it.
+// load is a workload that fills the state and then empties it.
 type load struct {
 	run       func(c *cluster, size int)
-	limit     int // the largest size with default settings
-	shortSize int // the size unless LOCKFS_LIMITS is set; 0: defaultShortSize
+	limit     int // the largest size that the default limits allow
+	shortSize int // the size used unless LOCKFS_LIMITS is set; 0: defaultShortSize
 }
 
 var loads = map[string]load{
@@ -56,15 +56,15 @@ var loads = map[string]load{
 	"table-with-leaving":    {run: tableWithPendingOrphans, limit: 60_000, shortSize: 2000},
 }
 
-// Reports in one command, as a host sends them.
+// The number of reports that a host puts into one command.
 const (
 	waitsPerReport       = 64
 	locksPerReport       = 256
 	withdrawalsPerReport = 1024
 )
 
-// waitsOfOneProcess lets one process wait many times for a file for which another host waits too,
-// and end.
+// waitsOfOneProcess makes one process queue many requests for a file that another host is also
+// waiting for, and then exit.
 func waitsOfOneProcess(c *cluster, size int) {
 	holder, waiter, other := c.open("holder"), c.open("waiter"), c.open("other")
 	file := c.makeFiles(holder, state.Root, 1)[0]
@@ -77,7 +77,7 @@ func waitsOfOneProcess(c *cluster, size int) {
 	c.withdraw(waiter, waits)
 }
 
-// waitsForDirectory lets many processes wait below a locked directory, until their session ends.
+// waitsForDirectory makes many processes wait below a locked directory until their session expires.
 func waitsForDirectory(c *cluster, size int) {
 	host := c.open("host")
 	file := c.makeFiles(host, state.Root, 1)[0]
@@ -90,7 +90,8 @@ func waitsForDirectory(c *cluster, size int) {
 	c.expire(host)
 }
 
-// sessionWithLocks ends a session that has many reported locks with lock delays, and then these.
+// sessionWithLocks expires a session that has many reported locks with lock delays, and then lets
+// the delays run out.
 func sessionWithLocks(c *cluster, size int) {
 	host := c.open("host")
 	files := c.makeFiles(host, state.Root, size)
@@ -107,7 +108,8 @@ func sessionWithLocks(c *cluster, size int) {
 	c.requireNoLocks()
 }
 
-// persistentLocks ends a session that has many persistent locks, and revokes the orphan locks.
+// persistentLocks expires a session that has many persistent locks, and revokes the resulting
+// orphans.
 func persistentLocks(c *cluster, size int) {
 	host, other := c.open("host"), c.open("other")
 	files := c.makeFiles(host, state.Root, size)
@@ -125,8 +127,8 @@ func persistentLocks(c *cluster, size int) {
 	c.requireNoLocks()
 }
 
-// rangesOfManyFiles has a byte range and a wait for it on each of many files, until the session
-// ends.
+// rangesOfManyFiles puts a byte-range lock and a waiter on each of many files, and then expires the
+// session.
 func rangesOfManyFiles(c *cluster, size int) {
 	host := c.open("host")
 	files := c.makeFiles(host, state.Root, size)
@@ -136,8 +138,8 @@ func rangesOfManyFiles(c *cluster, size int) {
 	c.requireNoLocks()
 }
 
-// rangesOfOneFile has a lock and a wait for each of many bytes of a file, and unlocks them one by
-// one.
+// rangesOfOneFile puts a lock and a waiter on each of many bytes of one file, and unlocks them one
+// by one.
 func rangesOfOneFile(c *cluster, size int) {
 	host := c.open("host")
 	file := c.makeFiles(host, state.Root, 1)[0]
@@ -145,8 +147,8 @@ func rangesOfOneFile(c *cluster, size int) {
 	c.send(host, each(2*size, func(i int) *statepb.Command { return unlockRanges(file, i+1) })...)
 }
 
-// crowdForOneRange lets readers hold a byte, with writers and further readers behind them. Each
-// one unlocks in its turn.
+// crowdForOneRange has readers hold one byte, with writers and more readers queued behind them.
+// Each unlocks in turn.
 func crowdForOneRange(c *cluster, size int) {
 	host := c.open("host")
 	file := c.makeFiles(host, state.Root, 1)[0]
@@ -158,8 +160,8 @@ func crowdForOneRange(c *cluster, size int) {
 	c.send(host, each(size, func(i int) *statepb.Command { return unlockRanges(file, i+1) })...)
 }
 
-// moves has a directory full of locked files, and moves it down and up once for each 100 of them.
-// Another host then tries to move it, and recalls locks.
+// moves fills a directory with locked files, and moves it down and back up once per 100 files.
+// Another host then tries to move it, which recalls the locks.
 func moves(c *cluster, size int) {
 	host, other := c.open("host"), c.open("other")
 	dirs := c.makeDirectories(host, 2)
@@ -171,8 +173,8 @@ func moves(c *cluster, size int) {
 	c.send(other, move(dirs[0], state.Root, dirs[1]))
 }
 
-// semaphores gives slots to many directories. It moves as many others in the view posix, which asks
-// whether they contain one of these.
+// semaphores turns many directories into semaphores. It then moves as many other directories in the
+// posix mount view, where each move must check whether the directory contains a semaphore.
 func semaphores(c *cluster, size int) {
 	host := c.open("host")
 	dirs := c.makeDirectories(host, 2*size+1)
@@ -187,8 +189,8 @@ func semaphores(c *cluster, size int) {
 	})...)
 }
 
-// hosts lets many hosts join and lock a file each, below the same root. Then all sessions expire at
-// once.
+// hosts makes many hosts join and lock one file each in the root directory. Then all their sessions
+// expire simultaneously.
 func hosts(c *cluster, size int) {
 	sessions := each(size, func(i int) uint64 {
 		name := fmt.Sprint("host", i)
@@ -201,8 +203,8 @@ func hosts(c *cluster, size int) {
 	c.requireNoLocks()
 }
 
-// hostsInQueue lets half of the hosts read a file, and the others wait to write it. Each one
-// releases the file in its turn.
+// hostsInQueue has half of the hosts hold a file in PR while the rest wait for EX. Each releases
+// the file in turn.
 func hostsInQueue(c *cluster, size int) {
 	sessions := each(size, func(i int) uint64 { return c.open(fmt.Sprint("host", i)) })
 	file := c.makeFiles(sessions[0], state.Root, 1)[0]
@@ -243,17 +245,17 @@ func (c *cluster) expire(sessions ...uint64) {
 	})...)
 }
 
-// makeFiles makes files on which the session has EX.
+// makeFiles creates files, which the session holds in EX.
 func (c *cluster) makeFiles(session, dir uint64, count int) []uint64 {
 	return c.makeNodes(session, dir, count, false)
 }
 
-// makeDirectories makes directories in the root.
+// makeDirectories creates directories in the root.
 func (c *cluster) makeDirectories(session uint64, count int) []uint64 {
 	return c.makeNodes(session, state.Root, count, true)
 }
 
-// makeNodes makes nodes whose names are their inode numbers.
+// makeNodes creates nodes that are named after their inode numbers.
 func (c *cluster) makeNodes(session, dir uint64, count int, isDir bool) []uint64 {
 	first := c.state.View().NextIno()
 	c.send(session, each(count, func(i int) *statepb.Command {
@@ -306,7 +308,7 @@ func unlockRanges(ino uint64, owner int) *statepb.Command {
 	return &statepb.Command{Op: &statepb.Command_RangeUnlock{RangeUnlock: op}}
 }
 
-// lockRange locks one byte, or waits for it.
+// lockRange returns a command that write-locks one byte, waiting if necessary.
 func lockRange(ino uint64, owner, offset int) *statepb.Command {
 	op := &statepb.RangeLock{
 		Ino: ino, Owner: uint64(owner), Pid: uint32(owner), Id: uint64(owner), Start: uint64(offset), End: uint64(offset), Write: true, Wait: true,

@@ -1,10 +1,11 @@
-// Command steps applies logs that fill the replicated state and empty it again, and prints their
-// cost in steps: the blocks of code that the state machine runs, as Go's coverage counters count
-// them. Unlike time, steps do not depend on the machine, and no loop can escape them. The test
-// beside it builds it with the counters and judges the figures.
+// Command steps applies workloads that fill the replicated state and empty it again, and prints
+// their cost in steps: the number of code blocks that the state machine executes, according to Go's
+// coverage counters. Unlike time, steps do not depend on the machine, and no loop can escape being
+// counted. The test in this directory builds the command with coverage enabled and checks the
+// figures.
 //
-// Usage: steps LOAD SIZE. It prints the steps of all entries, those of the most expensive one that
-// only continues searches for deadlocks, and those of the most expensive other one.
+// Usage: steps LOAD SIZE. It prints three numbers: the total for all entries, the maximum for an
+// entry that only continues a deadlock search, and the maximum for any other entry.
 package main
 
 import (
@@ -32,15 +33,15 @@ func main() {
 	fmt.Println(c.totalSteps, c.mostSearchSteps, c.mostSteps)
 }
 
-// cluster stands for the hosts and their leader: it numbers commands, sends them again, and
-// continues deferred work.
+// cluster plays the role of the hosts and their leader: it assigns sequence numbers, resends
+// commands, and continues deferred work.
 type cluster struct {
 	state *state.State
 	index uint64
 	seqs  map[uint64]uint64 // the last sequence number of each session
 	now   int64             // the leader's clock
 
-	expected state.Code // a further answer that is no failure
+	expected state.Code // an additional result code that does not count as a failure
 
 	totalSteps, mostSearchSteps, mostSteps uint64
 }
@@ -48,8 +49,8 @@ type cluster struct {
 // commandsPerEntry is the largest number of commands that a host puts into an entry.
 const commandsPerEntry = 1024
 
-// send applies commands of a session, or of none, and all work that follows from them. It returns
-// the changes of the commands.
+// send applies commands for a session (0 for none), followed by all the deferred work that they
+// cause. It returns the changes that the commands produced.
 func (c *cluster) send(session uint64, cmds ...*statepb.Command) (changes []state.Change) {
 	for _, cmd := range cmds {
 		cmd.Session = session
@@ -58,6 +59,7 @@ func (c *cluster) send(session uint64, cmds ...*statepb.Command) (changes []stat
 			cmd.Seq = c.seqs[session]
 		}
 	}
+
 	for len(cmds) > 0 {
 		applied := min(len(cmds), commandsPerEntry)
 		more := c.apply(cmds[:applied])
@@ -66,6 +68,7 @@ func (c *cluster) send(session uint64, cmds ...*statepb.Command) (changes []stat
 		}
 		cmds, changes = cmds[applied:], append(changes, more...)
 	}
+
 	for v := c.state.View(); v.HasDeferredWork() || v.HasDeferredSearch(); v = c.state.View() {
 		next := &statepb.Command{Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}}
 		if v.HasDeferredDelays() {
@@ -88,6 +91,7 @@ func (c *cluster) apply(cmds []*statepb.Command) (changes []state.Change) {
 	if cmds[0].GetBarrier() != nil && !c.state.View().HasDeferredWork() {
 		most = &c.mostSearchSteps
 	}
+
 	steps, err := countSteps(func() {
 		var err error
 		if changes, err = c.state.Apply(c.index, entry); err != nil {
@@ -98,6 +102,7 @@ func (c *cluster) apply(cmds []*statepb.Command) (changes []state.Change) {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	for _, x := range changes {
 		if x.Code != state.OK && x.Code != state.Waiting && x.Code != c.expected {
 			log.Fatalf("entry %d: %v", c.index, x)

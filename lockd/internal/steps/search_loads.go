@@ -8,10 +8,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// In these loads each wait may block another one, so each needs a search for deadlocks.
+// In the workloads in this file, every waiting request may block another, so each one triggers a
+// deadlock search.
 
-// queueBehindReaders lets many processes wait for a file with as many readers, while a request
-// waits for the directory. At last a reader waits for a lock of the last process.
+// queueBehindReaders makes many processes wait for a file that has as many readers, while another
+// request waits for the directory. Finally, one reader closes a cycle by waiting for a lock of the
+// last process.
 func queueBehindReaders(c *cluster, size int) {
 	host := c.open("host")
 	dir := c.makeDirectories(host, 1)[0]
@@ -24,8 +26,9 @@ func queueBehindReaders(c *cluster, size int) {
 	c.requireSuspicions(1)
 }
 
-// heirsAboveTheirLocks lets many processes wait for a directory, below which they have inherited
-// the same locks. At last another reader there waits for a lock of the last one.
+// heirsAboveTheirLocks makes many processes wait for a directory in which they have all inherited
+// the same locks. Finally, another holder in that directory closes a cycle by waiting for a lock of
+// the last process.
 func heirsAboveTheirLocks(c *cluster, size int) {
 	const parent, reader, firstHeir, locks = 1, 2, 3, 4
 	host := c.open("host")
@@ -44,8 +47,8 @@ func heirsAboveTheirLocks(c *cluster, size int) {
 	c.requireSuspicions(1)
 }
 
-// queueAboveOwnLocks lets one process wait many times for a directory, below which it has as many
-// locks.
+// queueAboveOwnLocks makes one process queue many requests for a directory in which it holds as
+// many locks.
 func queueAboveOwnLocks(c *cluster, size int) {
 	host := c.open("host")
 	files := c.makeFiles(host, state.Root, size)
@@ -54,8 +57,8 @@ func queueAboveOwnLocks(c *cluster, size int) {
 	c.requireSuspicions(0)
 }
 
-// chainOfProcesses lets each of many processes wait for a lock of the next one. One more wait
-// then needs a search along the whole chain.
+// chainOfProcesses makes each of many processes wait for its neighbor's lock. One more waiter then
+// forces a search along the whole chain.
 func chainOfProcesses(c *cluster, size int) {
 	host := c.open("host")
 	files := c.makeFiles(host, state.Root, size+1)
@@ -66,7 +69,7 @@ func chainOfProcesses(c *cluster, size int) {
 	c.requireSuspicions(0)
 }
 
-// reportInBurst reports waits faster than the leader continues the searches.
+// reportInBurst reports all waits back to back, before the leader can continue any deferred search.
 func (c *cluster) reportInBurst(session uint64, waits []*statepb.Reported) {
 	var cmds []*statepb.Command
 	for part := range slices.Chunk(waits, waitsPerReport) {

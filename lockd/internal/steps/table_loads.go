@@ -10,11 +10,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The loads of this file are for the table of one host. Each has a crowd of waiting requests, and
-// does as many things that concern few of them.
+// The workloads in this file exercise one host's lock table. Each sets up a crowd of waiting
+// requests, and then performs as many operations that should each touch only a few of them.
 
-// tableWithOwners lets each of many processes wait for a directory in which it holds a file, and
-// convert and release that file.
+// tableWithOwners makes each of many processes wait for a directory in which it holds a file, and
+// then convert and release that file.
 func tableWithOwners(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		var own []*table.Lock
@@ -34,8 +34,8 @@ func tableWithOwners(c *cluster, size int) {
 	})
 }
 
-// tableWithProcessIndex lets an owner of many locks request their directory as often, behind a stranger.
-// Then it releases the locks.
+// tableWithProcessIndex has a process with many indexed locks request their directory as many
+// times, blocked by another process's lock. It then releases the locks.
 func tableWithProcessIndex(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir, tally := h.makeNode(state.Root), new(table.ProcessIndex)
@@ -57,7 +57,7 @@ func tableWithProcessIndex(c *cluster, size int) {
 	})
 }
 
-// tableWithMoves moves locked files and pins unused ones, beside the crowd.
+// tableWithMoves moves locked files and pins unused ones while an unrelated crowd is waiting.
 func tableWithMoves(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)
@@ -77,8 +77,8 @@ func tableWithMoves(c *cluster, size int) {
 	})
 }
 
-// tableWithConversion releases the locks below a directory whose conversion they block, beside the
-// crowd.
+// tableWithConversion releases, one by one, the locks that block the conversion of their directory,
+// while an unrelated crowd is waiting.
 func tableWithConversion(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)
@@ -95,7 +95,8 @@ func tableWithConversion(c *cluster, size int) {
 	})
 }
 
-// tableWithOwnWait lets the crowd line up while another process waits that has a lock.
+// tableWithOwnWait queues a crowd while an unrelated process, which holds a lock itself, is
+// waiting.
 func tableWithOwnWait(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -105,12 +106,12 @@ func tableWithOwnWait(c *cluster, size int) {
 	})
 }
 
-// tableWithOneWriter lets readers line up before and behind a writer while the host lock is
-// missing, and then grants those before it.
+// tableWithOneWriter queues readers ahead of and behind a writer while the host lock is missing,
+// and then grants those ahead of it.
 func tableWithOneWriter(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		file := h.makeNode(state.Root)
-		h.request(h.makeNode(state.Root), queue.EX) // so that the host has the intents
+		h.request(h.makeNode(state.Root), queue.EX) // acquires the host's intents on the root
 		for i := range 2*size + 1 {
 			mode := queue.PR
 			if i == size {
@@ -126,7 +127,7 @@ func tableWithOneWriter(c *cluster, size int) {
 	})
 }
 
-// tableWithConverters lets readers wait to become writers, which is no deadlock.
+// tableWithConverters makes many CR holders wait to convert to PW, which is not a deadlock.
 func tableWithConverters(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		file := h.makeNode(state.Root)
@@ -139,8 +140,8 @@ func tableWithConverters(c *cluster, size int) {
 	})
 }
 
-// tableWithNullLocks lets requests wait for a directory in which one lock blocks them, and as many
-// do not.
+// tableWithNullLocks queues many requests for a directory that contains one blocking lock and as
+// many NL locks, which do not block.
 func tableWithNullLocks(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -155,8 +156,8 @@ func tableWithNullLocks(c *cluster, size int) {
 	})
 }
 
-// tableWithRetreats lets processes lock a directory in which another one waits for their file,
-// beside the crowd.
+// tableWithRetreats has many processes each lock a directory in which another process is waiting
+// for their file, which forces a retreat. An unrelated crowd is waiting throughout.
 func tableWithRetreats(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)
@@ -172,8 +173,8 @@ func tableWithRetreats(c *cluster, size int) {
 	})
 }
 
-// tableWithUpgrades lets readers below a directory that is locked in PR wait to become writers,
-// between as many requests for the directory.
+// tableWithUpgrades makes readers below a PR-locked directory wait to convert to EX, interleaved
+// with as many requests for the directory.
 func tableWithUpgrades(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -186,7 +187,8 @@ func tableWithUpgrades(c *cluster, size int) {
 	})
 }
 
-// tableWithBusyOwner lets a process wait for a directory, and convert and release its locks there.
+// tableWithBusyOwner makes a process wait for a directory while it converts and releases its many
+// locks in that directory.
 func tableWithBusyOwner(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -223,7 +225,8 @@ func tableWithBusyDirectory(c *cluster, size int) {
 	})
 }
 
-// tableWithTryLocks lets time pass while one try waits beside the crowd.
+// tableWithTryLocks ticks the table many times while one try-lock and an unrelated crowd are
+// waiting.
 func tableWithTryLocks(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)
@@ -236,7 +239,8 @@ func tableWithTryLocks(c *cluster, size int) {
 }
 
 // tableWithPendingOrphans closes persistent locks below a directory that their process holds, and
-// at which as many requests wait. They become orphan locks when it releases the directory.
+// at which as many requests are waiting. They become orphans when the process releases the
+// directory.
 func tableWithPendingOrphans(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -262,8 +266,8 @@ func tableWithPendingOrphans(c *cluster, size int) {
 	})
 }
 
-// tableWithImpatientWriter makes and withdraws requests for a file with many readers, and for its
-// directory. It also asks for a token that none of them has.
+// tableWithImpatientWriter repeatedly makes and cancels requests for a file with many readers, and
+// for its directory. It also looks up a token that none of the readers has.
 func tableWithImpatientWriter(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -283,8 +287,8 @@ func tableWithImpatientWriter(c *cluster, size int) {
 	})
 }
 
-// tableWithNullReaders lets requests wait for a directory whose only file has one lock in PR, and
-// as many in NL.
+// tableWithNullReaders queues many requests for a directory whose only file has one PR lock and as
+// many NL locks.
 func tableWithNullReaders(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -298,7 +302,7 @@ func tableWithNullReaders(c *cluster, size int) {
 	})
 }
 
-// host is a table whose cluster grants all that it asks for.
+// host is a lock table with a fake cluster that grants every request.
 type host struct {
 	table   *table.Table
 	parents map[uint64]uint64
@@ -307,7 +311,7 @@ type host struct {
 
 const hostSession = 1
 
-// onTable counts the steps of a load on a new table.
+// onTable runs a workload on a new table and counts its steps.
 func (c *cluster) onTable(load func(h *host)) {
 	h := &host{parents: map[uint64]uint64{state.Root: 0}}
 	h.table = table.New(table.Config{Tree: h})
@@ -341,7 +345,7 @@ func (h *host) request(ino uint64, mode queue.Mode, own ...*table.Lock) *table.L
 	return l
 }
 
-// addCrowd lets so many requests wait for a new file.
+// addCrowd queues size requests behind the holder of a new file.
 func (h *host) addCrowd(size int) {
 	file, before := h.makeNode(state.Root), h.table.WaitingCount()
 	for range size + 1 {
