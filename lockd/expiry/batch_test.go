@@ -10,7 +10,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// testLeader is the tracker of a leader with its state, at the newest format level.
+// testLeader is a leader's tracker together with its replicated state, at the newest format level.
 type testLeader struct {
 	*Tracker
 	t     testing.TB
@@ -51,7 +51,7 @@ func (l *testLeader) apply(cmds ...*statepb.Command) []state.Change {
 	return changes
 }
 
-// takeNext returns the next commands that are due.
+// takeNext advances the clock to the next due time and returns the commands that are due.
 func (l *testLeader) takeNext() []*statepb.Command {
 	l.now, _ = l.NextDue()
 	cmds, _ := l.TakeDue(l.now, 0)
@@ -66,6 +66,7 @@ func TestEntryForTenThousandSessionsIsShort(t *testing.T) {
 		if entry := state.EncodeEntry(cmds); len(entry) > 40 || state.CheckEntry(entry, 2) == nil {
 			t.Errorf("the entry has %d bytes, or is valid at format level 2", len(entry))
 		}
+
 		l.open(1) // the entry must not renew this one
 		l.apply(cmds...)
 		var got []uint64
@@ -78,6 +79,7 @@ func TestEntryForTenThousandSessionsIsShort(t *testing.T) {
 			t.Errorf("%d sessions are renewed, want %d", len(got), len(renewed))
 		}
 	}
+
 	ends := l.takeNext()
 	if len(ends) != 2 || ends[0].GetEndSession().GetSession() != l.ids[0] || ends[1].GetEndSession().GetSession() != l.ids[1] {
 		t.Errorf("%d sessions expire first, want the two without a renewal", len(ends))
@@ -113,7 +115,7 @@ func TestLeaseCountsOnlyFromRenewalInEntry(t *testing.T) {
 	before := l.state.View()
 	renew(10)
 	sendUp(relay, l.Tracker)
-	renew(20) // it misses the batch of the relay
+	renew(20) // too late for the relay's batch
 	applyDue()
 	want("before the entry is applied", before)
 	want("after that", l.state.View(), 10)
@@ -121,7 +123,7 @@ func TestLeaseCountsOnlyFromRenewalInEntry(t *testing.T) {
 	host.AddReceipt(Receipt{Batch: BatchID{TrackerID: 4, Count: 2}, Index: l.state.View().Index()})
 	want("after a receipt for another run", l.state.View())
 
-	relay.TakeBatch() // it is lost, with the second renewal
+	relay.TakeBatch() // this batch is lost, and the second renewal with it
 	relay.RenewOwn(l.now, Renewal{Session: l.ids[1]}, l.state.View())
 	sendUp(relay, l.Tracker)
 	applyDue()
@@ -135,8 +137,8 @@ func TestLeaseCountsOnlyFromRenewalInEntry(t *testing.T) {
 	want("after a lost batch was repeated", l.state.View(), 30)
 }
 
-// BenchmarkLeader measures the work of the leader that grows with the sessions: a round of
-// renewals, and the entry of one command. The model of `make scale` reads the results.
+// BenchmarkLeader measures the leader's work that could grow with the number of sessions: a round
+// of renewals, and an entry with one command. The model in `make scale` uses the results.
 func BenchmarkLeader(b *testing.B) {
 	l := newTestLeader(b, 10_000)
 	b.Run("renewals", func(b *testing.B) {
@@ -158,8 +160,8 @@ func BenchmarkLeader(b *testing.B) {
 	})
 }
 
-// reportCPU reports the CPU time since a start. It includes the garbage collector, and not the
-// other programs of a busy machine.
+// reportCPU reports the CPU time per session since start. Unlike wall time, it includes the garbage
+// collector and is unaffected by other programs on a busy machine.
 func (l *testLeader) reportCPU(b *testing.B, start int64) {
 	b.ReportMetric(float64(cpuTime(b)-start)/float64(b.N*len(l.ids)), "cpu-ns/session")
 }

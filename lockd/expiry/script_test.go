@@ -13,16 +13,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestScripts runs the golden scripts. Every directive begins with a time in seconds. Before its
-// lines run, the test prints and applies all commands that are due by then. The lines are:
+// TestScripts runs the golden scripts in testdata. Each directive gives a time in seconds. The test
+// prints and applies all commands that are due by then, and then runs the directive's lines:
 //
 //	run at=S
-//	lead|follow|hand-over       start leading, stop leading, show the renewals for another leader
+//	lead|follow|hand-over       start leading, stop leading, print the renewals to forward
 //	open HOST TTL               open a session; TTL in seconds
 //	renew SESSION STAMP
-//	hold SECONDS                a host that then leaves makes a hold with this time
-//	put-off                     an entry deferred its search for deadlocks
-//	lose|find                   from here on proposed commands are lost, or applied again
+//	hold SECONDS                a host takes a hold with this duration, and leaves
+//	put-off                     an entry defers its deadlock search
+//	lose|find                   start or stop losing the proposed commands
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		r := &script{d: New(1), s: state.New()}
@@ -48,18 +48,20 @@ type script struct {
 	out  strings.Builder
 }
 
-// until applies what is due up to a time.
+// until advances the clock to end, printing and applying the commands that become due.
 func (r *script) until(t *testing.T, end int64) {
 	for {
 		at, ok := r.d.NextDue()
 		if !ok || at > end {
 			break
 		}
+
 		r.now = max(r.now, at)
 		cmds, ended := r.d.TakeDue(r.now, r.now)
 		if len(cmds) == 0 {
 			t.Fatalf("nothing is due at %d", at)
 		}
+
 		fmt.Fprintf(&r.out, "%.1f:", float64(r.now)/1e9)
 		for _, c := range cmds {
 			switch op := c.Op.(type) {
@@ -79,6 +81,7 @@ func (r *script) until(t *testing.T, end int64) {
 			fmt.Fprintf(&r.out, " (%s after %v)", x.Host, x.TTL)
 		}
 		r.out.WriteByte('\n')
+
 		if !r.lost {
 			r.apply(t, cmds...)
 		}

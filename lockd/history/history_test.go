@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// at returns a time of the night of the tests.
+// at returns the given time of day (HH:MM) on the date that the tests use.
 func at(clock string) time.Time {
 	t, err := time.Parse("2006-01-02 15:04", "2026-12-21 "+clock)
 	if err != nil {
@@ -18,7 +18,7 @@ func at(clock string) time.Time {
 	return t
 }
 
-// write appends lines, each with its time of day in front.
+// write appends lines to the history. Each starts with a time of day (HH:MM).
 func write(t *testing.T, l *Log, lines ...string) {
 	t.Helper()
 	var text []byte
@@ -31,7 +31,7 @@ func write(t *testing.T, l *Log, lines ...string) {
 	}
 }
 
-// read returns the clock and notice of each line that a query chooses.
+// read returns the lines that match a query, with their timestamps shortened to HH:MM.
 func read(t *testing.T, l *Log, since, path string) string {
 	t.Helper()
 	a, err := l.Read(Query{Since: at(since), Path: path})
@@ -78,7 +78,7 @@ func TestRead(t *testing.T) {
 		}
 	}
 
-	// The daemon was killed in the middle of a line. The next one has none of the locks.
+	// The daemon is killed in the middle of a line, and its successor holds none of the locks.
 	if err := l.Append([]byte("2026-12-21T04:0")); err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// TestSizeIsBounded fills the files several times. The newest lines are there.
+// After several rotations, the files are within their limit and still have the newest lines.
 func TestSizeIsBounded(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, dir)
@@ -100,6 +100,7 @@ func TestSizeIsBounded(t *testing.T) {
 	for i := range 500 {
 		write(t, l, fmt.Sprintf("01:00 granted mode=EX by=h:%d path=/a", i))
 	}
+
 	var size int64
 	for _, name := range []string{fileName, oldFileName} {
 		info, err := os.Stat(filepath.Join(dir, name))
@@ -108,13 +109,14 @@ func TestSizeIsBounded(t *testing.T) {
 		}
 		size += info.Size()
 	}
+
 	lines := strings.Count(read(t, l, "00:00", ""), "\n")
 	if size > 2*4096 || lines < 4096/70 || !strings.HasSuffix(read(t, l, "00:00", ""), " by=h:499 path=/a\n") {
 		t.Errorf("%d bytes, %d lines", size, lines)
 	}
 }
 
-// TestAnswerIsCut asks for more than an answer has room for.
+// A query that matches more than maxResultSize returns only the newest complete lines.
 func TestAnswerIsCut(t *testing.T) {
 	l := open(t, t.TempDir())
 	many := make([]string, 10000)

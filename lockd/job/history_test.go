@@ -54,7 +54,7 @@ func TestRecordNeverGrowsAtItsEnd(t *testing.T) {
 
 func TestOverdueCountsFromTheEndOfASuccess(t *testing.T) {
 	r := File{}.NextRecord("1d", startOn(0), day)
-	old := r // as version 0.6 finishes it
+	old := r // finished as version 0.6 would, without restarting the overdue timer
 	old.End, old.ExitCode = monday.Add(5*time.Hour), new(0)
 	r.Finish(old.End, 0)
 	for _, r := range []Record{r, old} {

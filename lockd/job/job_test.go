@@ -15,11 +15,11 @@ var monday = time.Date(2027, 2, 1, 3, 0, 0, 0, time.FixedZone("", 3600))
 func startOn(days time.Duration) Start { return Start{monday.Add(days * day), "host1"} }
 
 func textOf(r Record) []byte {
-	text, _ := r.Text() // no text is no record
+	text, _ := r.Text() // an error leaves no record, which the tests detect
 	return text
 }
 
-// The steps of a run, as `lockfs run` takes them.
+// These helpers apply the steps of a run to a File, in the order that `lockfs run` takes them.
 
 func (f File) announce(s Start) File {
 	f.Attribute = textOf(f.NextRecord("1d", s, 2*day))

@@ -45,7 +45,7 @@ func FuzzEscape(f *testing.F) {
 	})
 }
 
-// unescape decodes a value as readers do.
+// unescape reverses AppendEscaped, as a program that reads notices would.
 func unescape(s string) string {
 	var b []byte
 	for i := 0; i < len(s); i++ {

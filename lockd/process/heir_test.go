@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestFindHeir ends a process that has a file open. Its child has inherited the descriptor, and a
-// stranger has opened the file itself.
+// TestFindHeir lets a process exit while it has a file open. Its child has inherited the
+// descriptor, and an unrelated process has opened the same file independently.
 func TestFindHeir(t *testing.T) {
 	path, file := newFile(t)
 	stranger := start(t, "sh", `exec 9<>"$1"; echo ready; read x`, path)
@@ -20,12 +20,14 @@ func TestFindHeir(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	d := Descriptor{Opener: uint32(pid), File: file, Opened: startTime(t, uint32(child))}
 	theirs := Descriptor{Opener: stranger.pid(), File: file}
 	opener.send("end\n")
 	if err := opener.cmd.Wait(); err != nil {
 		t.Fatal(err)
 	}
+
 	if heir := FindHeir(d, []Descriptor{theirs}); heir != uint32(child) {
 		t.Errorf("the heir is %d, want %d", heir, child)
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // TestInheritanceOfManyDescriptors checks that the inherited files of a process with a thousand
-// descriptors are found, and that all descriptors are read only once for many questions.
+// descriptors are found, and that its descriptors are read only once for many queries.
 func TestInheritanceOfManyDescriptors(t *testing.T) {
 	path, file := newFile(t)
 	parent := start(t, "bash", `exec 9<>"$1"; bash -c '
@@ -32,6 +32,7 @@ func TestInheritanceOfManyDescriptors(t *testing.T) {
 		}
 		return in.lookups.Load() - before
 	}
+
 	if n := asks(true); n < 1000 || n > 1300 {
 		t.Errorf("%d descriptors read for 100 questions, want 1000, and one or two for each question", n)
 	}
@@ -41,11 +42,13 @@ func TestInheritanceOfManyDescriptors(t *testing.T) {
 	if in.Owner(child, File{}).HasAllFiles() || !in.Owner(parent.pid(), File{}).HasAllFiles() {
 		t.Error("Complete must be true for a process with few descriptors only")
 	}
+
 	parent.send("\n")
 	parent.line()
-	if n := asks(true); n > 3000 { // each question reads the few descriptors of the parent, too
+	if n := asks(true); n > 3000 { // each query also reads the parent's few descriptors
 		t.Errorf("%d descriptors read after the file got another descriptor", n)
 	}
+
 	parent.send("\n")
 	parent.line()
 	if n := asks(false); n > 1300 {
@@ -53,8 +56,8 @@ func TestInheritanceOfManyDescriptors(t *testing.T) {
 	}
 }
 
-// TestStrangerWithTheFilesOfAnOpener asks about each of the many files that a process has opened
-// for itself, and its parent too. The descriptors of the parent are not read for each question.
+// A parent and its child have each opened the same 200 files. None of them counts as inherited, and
+// the parent's descriptors are not reread for each query.
 func TestStrangerWithTheFilesOfAnOpener(t *testing.T) {
 	const count = 200
 	dir := t.TempDir()
@@ -65,6 +68,7 @@ func TestStrangerWithTheFilesOfAnOpener(t *testing.T) {
 		var now unix.Timespec
 		return unix.ClockGettime(unix.CLOCK_BOOTTIME, &now) == nil && time.Duration(now.Nano()) > startTime(t, child)+2*startMargin
 	})
+
 	var held []Descriptor
 	for file := range readDescriptors(parent.pid()) {
 		held = append(held, Descriptor{Opener: parent.pid(), File: file})
@@ -76,6 +80,7 @@ func TestStrangerWithTheFilesOfAnOpener(t *testing.T) {
 			inherited++
 		}
 	}
+
 	if n := in.lookups.Load(); len(held) < count || inherited != len(held)-count || n > 20*count {
 		t.Errorf("%d of %d files are inherited, and %d descriptors were read", inherited, len(held), n)
 	}
@@ -90,8 +95,8 @@ func openFilesAmong(all ...Descriptor) func(File) []Descriptor {
 	}
 }
 
-// TestHeirAmongManyReaders asks about many processes that have opened a file for themselves, and
-// then about the parent, whose descriptor the child has under another number.
+// TestHeirAmongManyReaders queries many processes that have opened a file independently, and then
+// the parent, whose descriptor the child has inherited under another number.
 func TestHeirAmongManyReaders(t *testing.T) {
 	path, file := newFile(t)
 	parent := start(t, "bash", `exec 9<"$1"; bash -c 'exec 7<&9 9<&-; echo $$; read x'; true`, path)

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// child is a shell that runs a script and ends when it reads a line. Scripts print "ready" lines.
+// child is a running shell script that the test talks to through its stdin and stdout.
 type child struct {
 	t   *testing.T
 	cmd *exec.Cmd
@@ -48,7 +48,7 @@ func start(t *testing.T, shell, script string, args ...string) *child {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = syscall.Kill(-c.cmd.Process.Pid, syscall.SIGKILL) // it may have ended
+		_ = syscall.Kill(-c.cmd.Process.Pid, syscall.SIGKILL) // it may have exited already
 		c.in.Close()
 		_ = c.cmd.Wait() // it was killed
 	})
@@ -85,7 +85,8 @@ func (c *child) number() uint32 {
 	return uint32(n)
 }
 
-// waitUntil waits for a state that another process cannot announce itself, such as being blocked.
+// waitUntil polls for a condition that another process cannot announce itself, such as being
+// blocked.
 func waitUntil(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
@@ -225,8 +226,7 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-// TestKilled examines processes that have ended but were not reaped. They look like a dying
-// process.
+// This test inspects zombies, which look the same in /proc as a process that is dying.
 func TestKilled(t *testing.T) {
 	tests := []struct {
 		name, script string
@@ -284,6 +284,7 @@ func TestOwner(t *testing.T) {
 		( exec 9>&-; echo $BASHPID; exec sleep 1000 ) &
 		( exec 9>&-; exec 9<>"$1"; echo $BASHPID; exec sleep 1000 ) &
 		echo ready; wait`, path)
+
 	pids := map[string]bool{}
 	var named []uint32
 	for len(named) < 3 || !pids["ready"] {
@@ -293,6 +294,7 @@ func TestOwner(t *testing.T) {
 			named = append(named, uint32(n))
 		}
 	}
+
 	count := func(pid uint32) int { return len(descriptorsOf(pid, file)) }
 	var heir, closed, anew uint32
 	for _, pid := range named {
@@ -308,6 +310,7 @@ func TestOwner(t *testing.T) {
 	if heir == 0 || closed == 0 || anew == 0 {
 		t.Fatalf("children: heir %d closed %d anew %d", heir, closed, anew)
 	}
+
 	d := Descriptor{Opener: parent.pid(), File: file}
 	other := File{Dev: file.Dev, Ino: file.Ino + 1}
 	tests := []struct {
@@ -342,7 +345,7 @@ func TestOwner(t *testing.T) {
 	}
 }
 
-// startTime returns when a process began.
+// startTime returns when a process started, as a time since boot.
 func startTime(t *testing.T, pid uint32) time.Duration {
 	info, err := ReadInfo(pid)
 	if err != nil {
@@ -370,7 +373,7 @@ func TestOwnerIgnoresRequestFile(t *testing.T) {
 	}
 }
 
-// TestOwnerThreads compares two threads of one process.
+// TestOwnerThreads checks that all threads of a process count as the same owner.
 func TestOwnerThreads(t *testing.T) {
 	_, file := newFile(t)
 	tids, err := ReadNumbersAt(unix.AT_FDCWD, "/proc/self/task")
@@ -386,7 +389,7 @@ func TestOwnerThreads(t *testing.T) {
 	}
 }
 
-// knownThreads are the threads that a daemon knows. A nil function answers false.
+// knownThreads is a fake Waits. A nil function counts as returning false.
 type knownThreads struct{ waits, alone func(tid uint32) bool }
 
 func canRelease(d []Descriptor, k knownThreads) bool {
@@ -397,14 +400,15 @@ func canRelease(d []Descriptor, k knownThreads) bool {
 func (k knownThreads) WaitOf(tid uint32) Wait         { return Wait{IsStuck: k.waits != nil && k.waits(tid)} }
 func (k knownThreads) IsSoleReleaser(tid uint32) bool { return k.alone != nil && k.alone(tid) }
 
-// TestCanRelease uses a read of a FIFO without a writer in place of a request to the daemon.
+// TestCanRelease checks which arrangements of processes count as stuck. Blocking on a FIFO without
+// a writer stands in for a request to the daemon.
 func TestCanRelease(t *testing.T) {
 	const crowd = `ulimit -n 4096; for _ in {1..1100}; do exec {n}</dev/null; done; `
 	tests := []struct {
 		name  string
 		shell string
-		// $1 is the file, $2 the FIFO; it prints the ID of the requester, then of other processes
-		// that wait for the daemon
+		// $1 is the file and $2 the FIFO. The script prints the PID of each process that "waits for
+		// the daemon".
 		script string
 		asks   int // number of lines with IDs
 		want   bool
@@ -449,6 +453,7 @@ libc.posix_spawnp(ctypes.byref(pid), b"true", acts, None, argv, None)
 				t.Fatal(err)
 			}
 			c := start(t, test.shell, test.script, path, fifo)
+
 			wait := map[uint32]bool{}
 			var requester uint32
 			for range test.asks {
@@ -459,6 +464,7 @@ libc.posix_spawnp(ctypes.byref(pid), b"true", acts, None, argv, None)
 				}
 				wait[requester] = true
 			}
+
 			for pid := range wait {
 				waitUntil(t, "waits for the fifo", func() bool { return wchan(pid) == "wait_for_partner" || wchan(pid) == "fifo_open" })
 			}
@@ -473,9 +479,10 @@ libc.posix_spawnp(ctypes.byref(pid), b"true", acts, None, argv, None)
 					return w == "do_wait" || w == "kernel_clone" || strings.HasSuffix(w, "pipe_read")
 				})
 			}
+
 			d := []Descriptor{{Opener: c.pid(), File: file}}
 			waiting := func(tid uint32) bool { return wait[tid] }
-			if !test.want { // others may still be on their way to sleep
+			if !test.want { // other processes may not have gone to sleep yet
 				waitUntil(t, "the lock is stuck", func() bool { return !canRelease(d, knownThreads{waits: waiting}) })
 			} else if !canRelease(d, knownThreads{waits: waiting}) {
 				t.Error("the lock counts as stuck")
@@ -498,8 +505,8 @@ func TestHolderSearchReadsFewDescriptorsOfACrowd(t *testing.T) {
 	}
 }
 
-// TestCanReleaseCountsAllThreads asks about this process, whose other threads wait neither for the
-// daemon nor for a child.
+// TestCanReleaseCountsAllThreads inspects the test process itself, whose other threads are waiting
+// neither for the daemon nor for a child.
 func TestCanReleaseCountsAllThreads(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()

@@ -6,7 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Between two commands of the shell, its only child is the one that waits for the daemon.
+// Between two of the shell's commands, its only child is the one that is waiting for the daemon.
+// That must not make the shell look stuck.
 func TestShellThatRunsCommandsBesideAWaitingChildCanRelease(t *testing.T) {
 	path, file := newFile(t)
 	c := start(t, "bash", `exec 9<>"$1"; sleep 1000 9>&- & echo $!; while :; do (:); done`, path)
@@ -19,7 +20,7 @@ func TestShellThatRunsCommandsBesideAWaitingChildCanRelease(t *testing.T) {
 	}
 }
 
-// The shell gets another child after its children were listed, and waits again.
+// The shell starts another child after its children have been listed, and then waits again.
 func TestShellThatWakesDuringTheSearchIsNotStuck(t *testing.T) {
 	c := start(t, "bash", `trap : USR1; for _ in 1 2; do sleep 1000 & echo $!; wait; done`)
 	awaitChild := func() uint32 {
@@ -53,7 +54,8 @@ func TestUnreadProcessMayWriteToThePipe(t *testing.T) {
 		is, _ := m.IsStuck(StuckQuery{Descriptors: []Descriptor{{Opener: c.pid()}}, Waits: threads, Rule: rule})
 		return is
 	}
-	// A look fails if a thread moves meanwhile, and the child may still be starting.
+	// Poll, because the child may still be starting, and a check fails if any thread runs during
+	// it.
 	waitUntil(t, "the shell is likely stuck", func() bool { return isStuck(Likely) })
 	if isStuck(Certain) {
 		t.Error("the shell counts as certainly stuck")

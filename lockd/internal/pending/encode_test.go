@@ -9,7 +9,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestEncode: an entry put together from parts is the one that the state's own encoder makes.
+// An entry assembled from separately encoded commands must equal one from state.EncodeEntry.
 func TestEncode(t *testing.T) {
 	cmds := []*statepb.Command{
 		{Session: 1, Seq: 1, TimeUnixNs: 5, Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}},
@@ -18,6 +18,7 @@ func TestEncode(t *testing.T) {
 		}}},
 		{Session: 3, Seq: 9, Op: &statepb.Command_Make{Make: &statepb.Make{Parent: 1, Name: []byte("a\xff"), Lock: true}}},
 	}
+
 	size := 0
 	entry := appendEntryStart(nil, state.FirstLevel)
 	for _, cmd := range cmds {
@@ -28,6 +29,7 @@ func TestEncode(t *testing.T) {
 	if len(entry) > size+10 {
 		t.Errorf("%d bytes, more than the %d allowed for", len(entry), size)
 	}
+
 	var got, want statepb.Batch
 	if err := proto.Unmarshal(entry, &got); err != nil {
 		t.Fatal(err)

@@ -5,7 +5,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// catchUpSoon schedules catchUp, for the time after the host's network and log are available again.
+// catchUpSoon schedules catchUp for shortly after the host can receive log entries again.
 func (h *host) catchUpSoon() {
 	if h.catchUpScheduled || !h.up {
 		return
@@ -30,14 +30,16 @@ func (h *host) catchUp() {
 	if h.isRelayed() {
 		behind, source = max(0, int(h.progress.Committed)-applied), h.relayView
 	}
+
 	if behind > 50 && s.raft.leader != h && s.chance(s.cfg.snapshot) {
 		h.catchUpBySnapshot(source)
 		h.handleReceipts()
 		return
 	}
+
 	n := behind
 	if behind > 1 && s.chance(0.2) {
-		n = 1 + s.rng.IntN(behind) // not all entries at once
+		n = 1 + s.rng.IntN(behind) // apply only some of the entries
 	}
 	h.applyEntries(n)
 	if n < behind {
@@ -45,7 +47,7 @@ func (h *host) catchUp() {
 	}
 }
 
-// applyEntries applies the next n entries, some of them together, as raft does.
+// applyEntries applies the next n entries in randomly sized batches, as raft does.
 func (h *host) applyEntries(n int) {
 	s := h.s
 	for at, end := int(h.view.Index()), int(h.view.Index())+n; at < end; {
@@ -58,6 +60,7 @@ func (h *host) applyEntries(n int) {
 			s.raft.compareHost(h, uint64(at+1), c)
 			changes = append(changes, c...)
 		}
+
 		h.view = h.state.View()
 		h.checkLevel()
 		h.tickIfDue()
@@ -95,7 +98,7 @@ func (h *host) handleChanges(changes []state.Change) {
 				h.beginSession(c.Session)
 				continue
 			} else if n >= h.firstNonce && n < h.nonce {
-				// it was requested with a nonce that the host has abandoned
+				// The session was opened for a nonce that the host has since abandoned.
 				h.endSession(c.Session, statepb.EndReason_LEAVE)
 			}
 		case state.SessionRenewed:
@@ -125,7 +128,7 @@ func (h *host) handleChanges(changes []state.Change) {
 	h.forgetUnlinkedFiles()
 }
 
-// beginSession begins a session, if it has not ended already.
+// beginSession starts using a newly opened session, unless it has already ended.
 func (h *host) beginSession(id uint64) {
 	if _, lives := h.view.Session(id); !lives {
 		return
@@ -149,7 +152,7 @@ func (h *host) rejoin() {
 	h.openSession()
 }
 
-// commandAnswered removes the commands that an answer covers.
+// commandAnswered completes all pending commands up to the sequence number of the result c.
 func (h *host) commandAnswered(c state.Change) {
 	for len(h.unacked) > 0 && h.unacked[0].cmd.Seq <= c.Seq {
 		p := h.unacked[0]
@@ -160,7 +163,7 @@ func (h *host) commandAnswered(c state.Change) {
 	}
 }
 
-// catchUpBySnapshot replaces the host's state by a snapshot of a view.
+// catchUpBySnapshot replaces the host's state with a snapshot of source.
 func (h *host) catchUpBySnapshot(source *state.View) {
 	h.s.Snapshots++
 	h.s.tracef("%s: a snapshot", h.name)
@@ -169,6 +172,7 @@ func (h *host) catchUpBySnapshot(source *state.View) {
 	h.checkLevel()
 	h.lastSnapshot = h.view
 	h.tickIfDue()
+
 	if h.session == 0 {
 		h.table.RestoreView(h.view)
 		for x := range h.view.Sessions() {
@@ -179,6 +183,7 @@ func (h *host) catchUpBySnapshot(source *state.View) {
 		h.flush()
 		return
 	}
+
 	x, lives := h.view.Session(h.session)
 	if lives {
 		for len(h.unacked) > 0 && h.unacked[0].cmd.Seq <= x.Seq {
@@ -189,11 +194,13 @@ func (h *host) catchUpBySnapshot(source *state.View) {
 			}
 		}
 	}
+
 	h.table.RestoreView(h.view)
 	for _, x := range h.view.Deadlocks() {
 		k := x.Members[0].Wait.ReportKey
 		h.cancelVictim(&state.Change{Session: k.Session, Owner: k.ID})
 	}
+
 	if !lives {
 		h.rejoin()
 	} else {

@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// checkBlockingNotices checks that each holder that blocks a request has had a blocking notice for
-// its mode since its last grant. The request is one of this host, or the one for which the host
-// lock is recalled.
+// checkBlockingNotices checks that every holder that blocks a request has received a blocking
+// notice for the requested mode since it was last granted. This covers local requests and the
+// remote request behind a recall.
 func (h *host) checkBlockingNotices() {
 	var held, waiting []*lock
 	for l := range h.table.AllLocks() {
@@ -20,6 +20,7 @@ func (h *host) checkBlockingNotices() {
 			waiting = append(waiting, k)
 		}
 	}
+
 	for _, k := range held {
 		path := h.view.Ancestors(nil, k.Ino)
 		for _, ino := range path {

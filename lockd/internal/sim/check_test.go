@@ -7,7 +7,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// grantedToken is the last token of a resource, with its lock.
+// grantedToken is the latest fencing token issued for a resource, and the lock that got it.
 type grantedToken struct {
 	value uint64
 	lock  *lock
@@ -41,14 +41,14 @@ func (s *sim) checkStep() {
 	}
 }
 
-// heldLock is a lock that a process believes to hold.
+// heldLock is a lock that a process believes it holds.
 type heldLock struct {
 	lock *lock
 	path []uint64 // from the root to its resource
 }
 
-// checkExclusion checks that no two locks of different owners conflict, and no two locks of one
-// owner on one resource.
+// checkExclusion checks mutual exclusion across all hosts: locks of different owners must not
+// conflict anywhere on their paths, and locks of one owner must not conflict on the same resource.
 func (s *sim) checkExclusion() {
 	var all []heldLock
 	for _, h := range s.hosts {
@@ -56,9 +56,9 @@ func (s *sim) checkExclusion() {
 		case !h.up:
 			continue
 		case s.now >= h.pausedUntil:
-			h.tickIfDue() // notices a lease that has ended
+			h.tickIfDue() // lets the host notice an expired lease
 		case h.localTime() >= h.leaseEnd:
-			continue // it will first notice that its lease has ended
+			continue // on resuming, it will first notice that its lease has expired
 		}
 		for l := range h.table.AllLocks() {
 			if l.Mode != queue.None {
@@ -66,6 +66,7 @@ func (s *sim) checkExclusion() {
 			}
 		}
 	}
+
 	for i, a := range all {
 		if len(a.path) == 0 {
 			s.failf("%v is held, but inode %d is not there", a.lock, a.lock.Ino)
@@ -88,8 +89,8 @@ func (s *sim) checkExclusion() {
 	}
 }
 
-// findConflict returns the modes in which two locks conflict at a resource, and its inode number,
-// or 0.
+// findConflict returns a resource at which a and b conflict, and their modes there. ino is 0 if
+// they do not conflict.
 func findConflict(a, b heldLock) (x, y queue.Mode, ino uint64) {
 	own := a.lock.proc == b.lock.proc
 	for _, ino := range a.path {
@@ -106,8 +107,8 @@ func findConflict(a, b heldLock) (x, y queue.Mode, ino uint64) {
 	return 0, 0, 0
 }
 
-// modeAt returns the mode of a lock at a resource on its path: its intent above the locked
-// resource.
+// modeAt returns k's mode at a resource on its path: the granted mode at its own resource, and the
+// intent at an ancestor.
 func (k *lock) modeAt(ino uint64) queue.Mode {
 	if ino == k.Ino {
 		return k.Mode
@@ -115,7 +116,7 @@ func (k *lock) modeAt(ino uint64) queue.Mode {
 	return k.Mode.Intent()
 }
 
-// checkToken checks that the tokens of PW and EX locks grow from grant to grant, over all hosts.
+// checkToken checks that the fencing tokens of PW and EX grants increase across all hosts.
 func (s *sim) checkToken(k *lock) {
 	if !k.Mode.Writes() {
 		return
@@ -128,9 +129,9 @@ func (s *sim) checkToken(k *lock) {
 	s.tokens[k.Ino] = grantedToken{k.Token, k}
 }
 
-// checkValue checks that a lock of PR or stronger shows the newest value. A lock does not exclude
-// every rename or link, so one that the host has not applied yet may have raised the generation of
-// that value.
+// checkValue checks that a holder of PR or stronger sees the newest value. A lock does not exclude
+// every rename or link, so the generation may be behind if the host has not applied one of those
+// yet.
 func (s *sim) checkValue(k *lock) {
 	if k.Mode < queue.PR {
 		return
@@ -174,8 +175,8 @@ func (s *sim) checkHostLocks() {
 	}
 }
 
-// startDraining ends all faults and all new requests. Processes that do not wait release their
-// locks; the others keep theirs and continue to wait.
+// startDraining heals all faults and stops new requests. Processes that are not waiting release
+// their locks; the rest keep theirs and continue to wait.
 func (s *sim) startDraining() {
 	s.tracef("drain")
 	s.draining = true
@@ -188,8 +189,8 @@ func (s *sim) startDraining() {
 	}
 }
 
-// checkNoWaits checks that no process waits. A process that still waits is either in a deadlock
-// that was not found, or no lock and no other wait blocks it.
+// checkNoWaits checks that no process is waiting after the drain. One that is must be either in an
+// undetected deadlock, or waiting although nothing blocks it.
 func (s *sim) checkNoWaits() {
 	var all, stuck []*lock
 	for _, h := range s.hosts {
@@ -204,6 +205,7 @@ func (s *sim) checkNoWaits() {
 			}
 		}
 	}
+
 	excluded := func(k *lock) bool {
 		return slices.ContainsFunc(all, func(o *lock) bool { return k.isExcludedBy(o) }) ||
 			slices.ContainsFunc(stuck, func(o *lock) bool { return k.isBehind(o) })
@@ -215,6 +217,7 @@ func (s *sim) checkNoWaits() {
 				k.proc.h.name, k, k.Mode, k.Wanted, k.Ino, k.WaitsAt())
 		}
 	}
+
 	if len(stuck) > 0 {
 		for _, k := range stuck {
 			s.traceLocks(k.proc.h.view.Ancestors(nil, k.Ino))
@@ -234,7 +237,7 @@ func (s *sim) traceReports() {
 	}
 }
 
-// traceLocks logs the holders and waits of some resources.
+// traceLocks logs the host locks on the given resources, and all local locks and requests.
 func (s *sim) traceLocks(inos []uint64) {
 	for _, ino := range inos {
 		for x := range s.raft.view.HostLocks(ino) {
@@ -256,7 +259,7 @@ func (k *lock) isExcludedBy(o *lock) bool {
 	return k.isExcludedAt(o, k.proc.h.view.Ancestors(nil, k.Ino), o.proc.h.view.Ancestors(nil, o.Ino))
 }
 
-// isExcludedAt reports whether o blocks the request of k, where the two files have these ancestors.
+// isExcludedAt reports whether o blocks k's request, given k's path and o's path (other).
 func (k *lock) isExcludedAt(o *lock, path, other []uint64) bool {
 	for _, ino := range path {
 		want := k.Wanted.Intent()
@@ -270,9 +273,9 @@ func (k *lock) isExcludedAt(o *lock, path, other []uint64) bool {
 	return false
 }
 
-// isBehind reports whether o blocks the request of k by the intents that o acquired on the way to
-// the resource at which it waits. It does not if o would give them back, which o does only for a
-// conversion or another host, and only if its owner has no lock there.
+// isBehind reports whether k's request is blocked by the intents that the waiting request o
+// acquired on its way down. It is not if o would retreat, which o does only for a conversion or
+// another host, and only if its owner holds no lock there.
 func (k *lock) isBehind(o *lock) bool {
 	if o.proc == k.proc {
 		return false
@@ -299,7 +302,7 @@ func (k *lock) ownerHoldsAt(ino uint64) bool {
 	})
 }
 
-// isQuiet reports whether there are no locks, waits or unanswered commands, and all former sessions
+// isQuiet reports whether there are no locks, waiters or pending commands, and all old sessions
 // have ended.
 func (s *sim) isQuiet() bool {
 	sessions := 0
@@ -331,21 +334,25 @@ func (s *sim) checkFinalState() {
 			s.failf("%s: %d commands are not answered: %v", h.name, len(h.unacked), h.unacked[0].cmd)
 		}
 	}
+
 	if !s.isQuiet() {
 		s.failf("a session of the past does not end")
 	}
+
 	for _, h := range s.hosts {
 		h.applyEntries(len(s.raft.log) - int(h.view.Index()))
 	}
 	for p := range s.raft.view.AllPersistentLocks() {
 		s.failf("no process has the persistent lock %+v", *p)
 	}
+
 	want := s.raft.view.Digest()
 	for _, h := range s.hosts {
 		if h.view.Digest() != want {
 			s.failf("%s has come to another state", h.name)
 		}
 	}
+
 	for ino, x := range s.counters {
 		n := s.raft.view.Node(ino)
 		if n == nil {
@@ -355,6 +362,7 @@ func (s *sim) checkFinalState() {
 			s.failf("inode %d: %d of %d commits were acknowledged and %d refused, and the value is %d", ino, x.done, x.proposed, x.refused, number)
 		}
 	}
+
 	for x := range s.raft.view.AllHostLocks() {
 		if x.Wanted != queue.None {
 			s.failf("session %d waits for %v of inode %d in the state", x.Session, x.Wanted, x.Ino)

@@ -6,7 +6,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/relay"
 )
 
-// scheduleFaults causes faults of a host at random times, until the simulation drains.
+// scheduleFaults injects faults into the host at random times, until the simulation drains.
 func (h *host) scheduleFaults() {
 	s, c := h.s, &h.s.cfg
 	rate := c.crash + c.cut + c.pause + c.holdLog + c.takeOver + c.slow
@@ -37,7 +37,7 @@ func (h *host) causeFault(x float64) {
 	}
 }
 
-// cutNetwork disconnects the host's network for a while.
+// cutNetwork partitions the host from all others for a random time.
 func (h *host) cutNetwork() {
 	s := h.s
 	s.Partitions++
@@ -45,20 +45,21 @@ func (h *host) cutNetwork() {
 	s.tracef("%s: cut off for %v", h.name, time.Duration(h.cutUntil-s.now))
 }
 
-// holdLog prevents the host from applying entries for a while, although it can still send. Its
-// lease must not continue.
+// holdLog keeps the host from applying entries for a random time, although it can still send. If
+// that lasts longer than the TTL, it checks that the lease has expired.
 func (h *host) holdLog() {
 	s := h.s
 	s.LogsHeld++
 	h.logHeldUntil = max(h.logHeldUntil, s.now+s.randomTime(h.ttl*3/2))
 	s.tracef("%s: hears nothing of the log for %v", h.name, time.Duration(h.logHeldUntil-s.now))
+
 	session, until := h.session, h.logHeldUntil
 	if session == 0 || until-s.now < h.ttl*102/100 {
 		return
 	}
 	h.schedule(h.ttl*102/100, func() {
 		if h.logHeldUntil < until {
-			return // heal came first
+			return // the fault was healed early
 		}
 		if h.tickIfDue(); h.session == session {
 			s.failf("%s: session %d goes on, and the host has applied no renewal for %v", h.name, session, time.Duration(h.ttl))
@@ -67,8 +68,8 @@ func (h *host) holdLog() {
 	})
 }
 
-// pause stops the daemon, as SIGSTOP does, or the whole machine with its monotonic clock. The
-// events of that time happen afterwards, in random order.
+// pause stops the daemon as SIGSTOP does, or suspends the whole machine including its monotonic
+// clock. The events that it misses run afterward, possibly reordered.
 func (h *host) pause() {
 	s := h.s
 	d := s.randomTime(h.ttl * 3 / 2)
@@ -76,11 +77,13 @@ func (h *host) pause() {
 	if s.raft.leader == h {
 		s.LeaderPauses++
 	}
+
 	suspended := s.chance(0.3)
 	from := h.localTime()
 	h.pausedUntil = s.now + d
 	h.unawareUntil = h.pausedUntil + s.randomTime(30*ms) // until it learns whether it still leads
 	s.tracef("%s: stopped for %v", h.name, time.Duration(d))
+
 	life := h.life
 	s.schedule(d, func() {
 		if h.life != life {
@@ -94,7 +97,7 @@ func (h *host) pause() {
 	})
 }
 
-// resume runs the deferred events.
+// resume ends a pause and runs the events that were deferred during it.
 func (h *host) resume() {
 	s := h.s
 	h.pausedUntil = min(h.pausedUntil, s.now)
@@ -120,8 +123,8 @@ func (h *host) heal() {
 	h.catchUpSoon()
 }
 
-// crash ends the daemon and all processes of the host. After a while, the host starts again from
-// its disk.
+// crash kills the daemon and all processes of the host. After a while, the host restarts from its
+// disk.
 func (h *host) crash() {
 	s := h.s
 	s.Crashes++
@@ -130,6 +133,7 @@ func (h *host) crash() {
 		s.raft.deposeLeader()
 	}
 	h.stepDown()
+
 	h.life++
 	h.up, h.catchUpScheduled, h.isHandingOver = false, false, false
 	h.deferred = nil
@@ -139,6 +143,7 @@ func (h *host) crash() {
 	}
 	h.table, h.procs = nil, nil
 	h.link, h.progress = nil, relay.Progress{}
+
 	if s.chance(s.cfg.memory) { // its log was in memory, so it starts from its last snapshot
 		s.Forgotten++
 		h.state = s.rereadSnapshot(h.lastSnapshot)
@@ -160,8 +165,8 @@ func (s *sim) scheduleDepositions() {
 	})
 }
 
-// schedule calls do after the time d, if the host is still in this life, and not before the end of
-// a pause.
+// schedule calls do after d, unless the daemon has restarted by then. If the host is paused, the
+// call is delayed until it resumes.
 func (h *host) schedule(d int64, do func()) {
 	life := h.life
 	h.s.schedule(d, func() { h.runInLife(life, do) })
@@ -177,7 +182,8 @@ func (h *host) runInLife(life int, do func()) {
 	}
 }
 
-// send sends a message to the leader, as far as the host or its relays know it.
+// send sends a message to the host that this host, or its chain of relays, believes to be the
+// leader.
 func (h *host) send(deliver func(to *host)) {
 	if h.isRelayed() {
 		h.sendTo(h.upstream(), func(to *host) { to.send(deliver) })
@@ -186,7 +192,8 @@ func (h *host) send(deliver func(to *host)) {
 	}
 }
 
-// sendTo sends a message to a host, which may be nil. The message may be lost, late or repeated.
+// sendTo sends a message to another host, or nowhere if to is nil. The message may be lost, delayed
+// or duplicated.
 func (h *host) sendTo(to *host, deliver func(to *host)) {
 	s := h.s
 	if to == nil || !to.up || h.cutUntil > s.now {
@@ -199,12 +206,14 @@ func (h *host) sendTo(to *host, deliver func(to *host)) {
 	if !s.draining && s.chance(s.cfg.loss) {
 		return
 	}
+
 	life := to.life
 	arrive := func() {
 		if to.cutUntil <= s.now {
 			to.runInLife(life, func() { deliver(to) })
 		}
 	}
+
 	d := h.messageTime()
 	if !s.draining && s.chance(s.cfg.delay) {
 		d += s.randomTime(300 * ms)

@@ -10,16 +10,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// In some runs root sets and removes fences. The holder of a fenced lock has a writer, which never
-// looks at the lock and writes until it is dead. It outlives its daemon, and runs while that is
-// stopped. Only the guard ends it: some time after a call, or at the end of the lease.
+// In some runs, root sets and removes fences. The holder of a fenced lock has a writer, which never
+// checks the lock and keeps writing until it is dead. The writer outlives its daemon, and keeps
+// running while the daemon is stopped. Only the guard kills it: shortly after being asked to, or at
+// the end of the lease.
 
-// writer is what works under a fenced lock.
+// writer is a simulated process that writes under a fenced lock.
 type writer struct {
 	lock   *lock
 	mode   queue.Mode
 	path   []uint64 // from the root to the resource
-	name   string   // likewise
+	name   string   // the resource's path as text
 	lease  *guardedLease
 	diesAt int64
 }
@@ -39,12 +40,11 @@ func (w *writer) modeAt(ino uint64) queue.Mode {
 	return w.mode.Intent()
 }
 
-// hasFences reports whether the run has fences. Its cluster has the newest level from the
-// beginning.
+// hasFences reports whether this run uses fences. Such runs start at the newest format level.
 func (s *sim) hasFences() bool { return s.seed%4 < 2 && s.seed%5 < 3 }
 
-// startWriting follows a grant. It checks that no writer of an old holder is left beside the new
-// one, and tells the guard of the new holder if its host sees a fence.
+// startWriting is called after a grant. It checks that no conflicting writer of an earlier holder
+// is still alive, and registers the new holder with the guard if its host sees a fence.
 func (k *lock) startWriting() {
 	h, s := k.proc.h, k.proc.h.s
 	if k.onGrant != nil {
@@ -66,8 +66,8 @@ func (k *lock) startWriting() {
 	}
 }
 
-// excludes reports whether two writers must not work at one time. Two files of one name count as
-// one.
+// excludes reports whether two writers must not run concurrently. Two files with the same path
+// count as one.
 func (w *writer) excludes(next *writer) bool {
 	if w.lock.Ino == next.lock.Ino || w.name == next.name && w.name != "" {
 		return !queue.Compatible(w.mode, next.mode)
@@ -77,7 +77,7 @@ func (w *writer) excludes(next *writer) bool {
 	})
 }
 
-// stopWriting ends the writer of a holder that gives its lock up.
+// stopWriting stops the writer of a holder that is releasing its lock.
 func (k *lock) stopWriting() {
 	if k.writer != nil {
 		k.writer.diesAt, k.writer = k.proc.h.s.now, nil
@@ -92,9 +92,9 @@ func (s *sim) checkGuarded(k *lock) {
 	}
 }
 
-// endFencedHolder takes a fenced lock from its holder, as a revocation, its time to live or the
-// death of its process does. The guard needs some time for the writer, and the lock stays until
-// then.
+// endFencedHolder takes a fenced lock away from its holder, as happens on revocation, when its TTL
+// expires or when its process dies. The guard needs some time to kill the writer, and a substitute
+// keeps the lock until then.
 func (k *lock) endFencedHolder() {
 	h, s := k.proc.h, k.proc.h.s
 	s.Kills++
@@ -116,8 +116,8 @@ func (k *lock) endFencedHolder() {
 	})
 }
 
-// changeFence sets or removes the fence of a node under a lock of the daemon, as Host.ChangeFence
-// does.
+// changeFence toggles the fence on a random node while the daemon holds a lock on it, as
+// Host.ChangeFence does.
 func (p *proc) changeFence() {
 	h, n := p.h, p.randomNode()
 	if h.session == 0 || n == nil {
@@ -130,6 +130,7 @@ func (p *proc) changeFence() {
 	if _, has := n.Xattr(state.XattrFence); has {
 		cmd.Op = &statepb.Command_RemoveXattr{RemoveXattr: &statepb.RemoveXattr{Ino: n.Ino, Name: name, HoldsLock: true}}
 	}
+
 	k := &lock{proc: p, name: n.Name + "(fence)"}
 	k.Ino, k.PID, k.User = n.Ino, uint32(p.owner), k
 	k.onGrant = func() {
@@ -142,12 +143,14 @@ func (p *proc) changeFence() {
 			k.scheduleRelease()
 		})
 	}
+
 	k.startWaiting(queue.EX)
 	h.table.Request(&k.Lock, queue.EX, queue.NoQueue, table.OwnLocks{})
 }
 
-// mayEndSession reports whether a daemon ends a former session of its host, or lets it expire. A
-// new daemon decides that when it has caught up with the log.
+// mayEndSession reports whether a daemon may close an old session of its host. If the session has
+// fenced locks, it must be left to expire. A real daemon decides this once it has caught up with
+// the log.
 func (s *sim) mayEndSession(id uint64) bool {
 	if s.raft.view.HasFencedLocks(id) {
 		s.LeftToExpire++

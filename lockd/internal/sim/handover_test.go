@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// beginTakeOver pauses the grants of a host. A moment later a new daemon takes over, or the present
-// one goes on.
+// beginTakeOver starts a reload by pausing the host's grants. A moment later, either a new daemon
+// takes over or the current one resumes.
 func (h *host) beginTakeOver() {
 	if h.isHandingOver {
 		return
@@ -30,17 +30,17 @@ func (h *host) setHandingOver(on bool) {
 	h.flush()
 }
 
-// checkPause fails if the queues have granted a request that is paused.
+// checkPause fails if k's request was granted although it should be paused.
 func (k *lock) checkPause() {
 	if h := k.proc.h; h.isHandingOver && k.isPausable {
 		h.s.failf("%s: %v is granted while the table is paused", h.name, k)
 	}
-	k.isPausable = false // the record of a persistent lock may be answered during a later pause
+	k.isPausable = false // a persistent lock's Granted event may come during a later pause
 }
 
-// takeOver replaces the daemon of a host by a new one that continues its session, with all locks
-// and waits. Processes notice nothing. It does so only while no process waits for the answer to a
-// command, as the daemon does.
+// takeOver simulates a reload: it replaces the host's table with a new one that continues the
+// session, with all its locks and waiting requests. Processes notice nothing. Like the real daemon,
+// it does not reload while a process is waiting for a command's result.
 func (h *host) takeOver() {
 	s := h.s
 	if h.session == 0 || slices.ContainsFunc(h.procs, func(p *proc) bool { return p.awaitsAnswer }) {
@@ -51,6 +51,7 @@ func (h *host) takeOver() {
 	if h.session == 0 || h.table.IsChangingRecords() {
 		return
 	}
+
 	s.TakeOvers++
 	s.tracef("%s: a new daemon takes over", h.name)
 	type heldLock struct {
@@ -62,6 +63,7 @@ func (h *host) takeOver() {
 		flags    queue.Flags
 		converts bool
 	}
+
 	var held []heldLock
 	var waiting []request
 	for l := range h.table.AllLocks() {
@@ -74,6 +76,7 @@ func (h *host) takeOver() {
 		}
 	}
 	slices.SortFunc(waiting, func(a, b request) int { return cmp.Compare(a.since, b.since) })
+
 	var unanswered []*statepb.Command
 	for _, p := range h.unacked {
 		unanswered = append(unanswered, p.cmd)
@@ -85,12 +88,14 @@ func (h *host) takeOver() {
 	h.table.ImportSession(h.session, h.view, hostLocks, unanswered)
 	start := h.leaseEnd - h.ttl + h.ttl/40
 	h.table.RenewLease(start+h.ttl/2, h.leaseEnd)
+
 	for _, x := range held {
 		x.Lock = table.Lock{Ino: x.Ino, PID: x.PID, UID: x.UID, User: x.lock, OutlivesName: x.OutlivesName}
 		if !h.table.RestoreLock(&x.Lock, x.held) {
 			s.failf("%s: %v had %v, and the host does not", h.name, x.lock, x.held.Mode)
 		}
 	}
+
 	for _, x := range waiting {
 		if !x.converts {
 			x.Lock = table.Lock{Ino: x.Ino, PID: x.PID, UID: x.UID, User: x.lock, OutlivesName: x.OutlivesName}
@@ -102,6 +107,7 @@ func (h *host) takeOver() {
 			h.table.Request(&x.Lock, x.wantedMode, x.flags, own)
 		}
 	}
+
 	h.table.FinishReload(h.view)
 	h.needsCheck = true
 	h.flush()

@@ -7,26 +7,26 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// In the runs with persistent locks, some locks get terms: they become holds, or keyed locks with a
-// job.
+// In runs with persistent locks, some locks get hold options, which makes them holds or keyed locks
+// with a job.
 
 // A job is a command under `lockfs run --max-outage`. It survives the loss of its lock and a crash
-// of its daemon, and works until its deadline.
+// of its daemon, and keeps running until its deadline.
 type job struct {
 	h         *host
 	ino, key  uint64
 	token     uint64
 	maxOutage int64
 	deadline  int64 // local time
-	lock      *lock // the last descriptor
-	life      int   // of the daemon that has this descriptor
+	lock      *lock // its most recent descriptor
+	life      int   // host.life when that descriptor was opened
 	isStopped bool  // it has finished, or its lock was taken by force
-	givesUp   bool  // it never reclaims the lock, as if it were cut off from its daemon
+	givesUp   bool  // it never reclaims the lock, as if it could not reach its daemon
 }
 
 func (j *job) isWorking() bool { return !j.isStopped && j.h.localTime() < j.deadline }
 
-// setTerms makes a held lock a hold or a keyed lock.
+// setTerms gives a held lock random hold options, making it a hold or a keyed lock.
 func (k *lock) setTerms() {
 	h, s := k.proc.h, k.proc.h.s
 	terms := &statepb.Terms{Time: 1 + s.randomTime(300*ms)}
@@ -54,7 +54,8 @@ func (k *lock) attachJob() {
 	h.extendDeadlines()
 }
 
-// extendDeadlines lets the jobs that hold their locks read the lease.
+// extendDeadlines extends the deadline of each job that still holds its lock, based on the current
+// lease.
 func (h *host) extendDeadlines() {
 	for _, j := range h.s.jobs {
 		if j.h == h && j.life == h.life && !j.lock.ended && j.lock.IsHeld() {
@@ -63,8 +64,8 @@ func (h *host) extendDeadlines() {
 	}
 }
 
-// mayReclaim reports whether the process adopts a keyed orphan lock for its job. Otherwise it tries
-// what an operator would.
+// mayReclaim reports whether the process should adopt a keyed orphan lock on behalf of its job. If
+// not, it occasionally tries to revoke the lock, as an operator might.
 func (p *proc) mayReclaim(orphan *state.PersistentLock) bool {
 	s := p.h.s
 	switch j := s.jobs[orphan.Key()-1]; {
@@ -87,8 +88,8 @@ func (k *lock) stopJob() {
 	}
 }
 
-// checkTerms checks an entry: a keyed lock never ends before the deadline of its job, except by
-// force, and a hold never expires before its time.
+// checkTerms checks the hold options after an entry: a keyed lock never disappears before its job's
+// deadline, except by force, and a hold never expires early.
 func (s *sim) checkTerms(before, after *state.View, changes []state.Change) {
 	for _, j := range s.jobs {
 		if j.isWorking() && after.FindKeyedLock(j.ino, j.key) == nil {
@@ -104,7 +105,7 @@ func (s *sim) checkTerms(before, after *state.View, changes []state.Change) {
 			if !p.IsHold() || after.PersistentLock(p.PersistentKey) != nil {
 				continue
 			}
-			// the time identifies the hold, and the leader's clock may be 1% fast
+			// The random duration identifies the hold. The leader's clock may be 1% fast.
 			if was := time.Duration(s.now - s.holdsLeft[p.Options.Duration]); was < p.Options.Duration*99/100 {
 				s.failf("the hold %+v has expired after %v of %v", *p, was, p.Options.Duration)
 			}

@@ -18,19 +18,19 @@ type host struct {
 	ttl          int64   // of its sessions
 	rate         float64 // of its clock
 	offset       int64
-	slept        int64        // how long its monotonic clock stood still
+	slept        int64        // total time for which its monotonic clock was stopped
 	state        *state.State // survives a crash, because the log is on disk
 	lastSnapshot *state.View
 	view         *state.View
-	life         int    // number of starts; events of an earlier life are ignored
-	reads        uint32 // the newest format level that its program reads
+	life         int    // incremented at each start and crash; stale events are ignored
+	reads        uint32 // the newest format level that its version supports
 
 	up               bool
 	needsCheck       bool  // its table may have changed since the last check
-	cutUntil         int64 // its network fails until then
+	cutUntil         int64 // it is partitioned until then
 	logHeldUntil     int64 // it applies no entries until then
 	pausedUntil      int64 // its daemon is stopped until then
-	unawareUntil     int64 // it does not learn which host leads until then
+	unawareUntil     int64 // it does not learn who the leader is until then
 	deferred         []func()
 	catchUpScheduled bool
 	isHandingOver    bool // its table is paused
@@ -43,7 +43,7 @@ type host struct {
 	trackerTimer int64 // for the next due time of the tracker
 
 	link                 *link       // nil: it has no relay
-	relayView            *state.View // of its relay, at the last entry that has arrived
+	relayView            *state.View // its relay's state, as of the last entry received
 	lastRelay            string
 	progress             relay.Progress
 	lastCountedRenewal   int64 // local time
@@ -52,14 +52,14 @@ type host struct {
 	table    *table.Table
 	procs    []*proc
 	unlinked []uint64
-	ended    map[uint64]*statepb.EndedFile // copies of files that have ended, by inode number
+	ended    map[uint64]*statepb.EndedFile // copies of deleted files, by inode number
 
 	session       uint64
-	formerSession uint64 // an earlier session of the host, which must end
+	formerSession uint64 // an earlier session of this host that has yet to end
 	leaseEnd      int64  // local time
 	guardedLease  *guardedLease
 	nonce         uint64
-	firstNonce    uint64 // the first nonce of this life
+	firstNonce    uint64 // the first nonce since the daemon started
 	nonceSent     int64  // local time of the first request with this nonce
 	seq           uint64
 	unacked       []*pendingCommand
@@ -67,14 +67,14 @@ type host struct {
 
 	reported     []*reportedItem // in this session, ordered by ID
 	lastReportID uint64
-	answers      map[uint64]answeredRounds // to suspicions
+	answers      map[uint64]answeredRounds // its replies to suspicions, by suspicion ID
 }
 
-// pendingCommand is a command without an answer.
+// pendingCommand is a command whose result has not arrived yet.
 type pendingCommand struct {
 	cmd  *statepb.Command
 	at   int64
-	done func(state.Change, bool) // false if the answer was lost
+	done func(state.Change, bool) // the bool is false if the result was missed
 }
 
 // localTime returns the time of the host's clock.
@@ -102,7 +102,7 @@ func (h *host) Ephemeral(ino uint64) bool {
 
 func (h *host) HasAskInUse() bool { return h.view.HasAskInUse() }
 
-// start begins a life of the host's daemon.
+// start starts the host's daemon, initially or after a crash.
 func (h *host) start() {
 	s := h.s
 	h.life++
@@ -112,9 +112,11 @@ func (h *host) start() {
 	h.tracker, h.trackerTimer, h.knownLeader = expiry.New(uint64(h.id)<<32|uint64(h.life)), 0, nil
 	h.unlinked, h.ended = nil, map[uint64]*statepb.EndedFile{}
 	h.newTable()
+
 	h.catchUpSoon()
 	h.firstNonce = h.nonce + 1
 	h.openSession()
+
 	h.repeat(10*ms, h.tick)
 	h.repeat(100*ms, h.renew)
 	if s.cfg.voters < s.cfg.hosts {
@@ -123,6 +125,7 @@ func (h *host) start() {
 	h.repeat(200*ms, h.resend)
 	h.repeat(h.s.cfg.reportInterval, h.sendReports)
 	h.repeat(50*ms, h.answerSuspicions)
+
 	h.procs = nil
 	for range s.cfg.procs {
 		s.procCount++
@@ -141,7 +144,7 @@ func (h *host) newTable() {
 	h.table.Tick(h.localTime())
 }
 
-// repeat calls do about every d, until the host's life ends.
+// repeat calls do at random intervals that average d, until the daemon crashes.
 func (h *host) repeat(d int64, do func()) {
 	var again func()
 	again = func() {
@@ -151,8 +154,8 @@ func (h *host) repeat(d int64, do func()) {
 	h.schedule(h.s.rng.Int64N(d), again)
 }
 
-// openSession requests a session until the host has one. It changes the nonce after a quarter of
-// the session's duration, because the lease counts from the first request with the nonce.
+// openSession requests a session until the host has one. It switches to a new nonce after a quarter
+// of the TTL, because the lease is measured from the first request with that nonce.
 func (h *host) openSession() {
 	h.session, h.unacked = 0, nil
 	h.nonce++
@@ -188,7 +191,7 @@ func (h *host) endSession(id uint64, why statepb.EndReason) {
 	h.sendControl(&statepb.Command{Op: &statepb.Command_EndSession{EndSession: &statepb.EndSession{Session: id, Reason: why}}})
 }
 
-// tick passes the time to the table.
+// tick advances the table's clock, and opens a new session if the lease has expired.
 func (h *host) tick() {
 	h.table.Tick(h.localTime())
 	if h.session != 0 && !h.table.InSession() {
@@ -197,14 +200,14 @@ func (h *host) tick() {
 	h.flush()
 }
 
-// tickIfDue passes the time to the table if the table's deadline has come.
+// tickIfDue calls tick if the table's deadline has passed.
 func (h *host) tickIfDue() {
 	if h.localTime() >= h.table.Deadline() {
 		h.tick()
 	}
 }
 
-// extendLease extends the lease, which counts from a local time, as lockd does.
+// extendLease extends the lease as lockd does, measuring it from the local time from.
 func (h *host) extendLease(from int64) {
 	if end := from + h.ttl - h.ttl/40; end > h.leaseEnd {
 		h.leaseEnd, h.guardedLease.end = end, end
@@ -213,14 +216,14 @@ func (h *host) extendLease(from int64) {
 	}
 }
 
-// propose adds a command to the session's unanswered ones.
+// propose assigns cmd a sequence number and adds it to the pending commands. It does not send it.
 func (h *host) propose(cmd *statepb.Command, done func(state.Change, bool)) {
 	h.seq++
 	cmd.Session, cmd.Seq, cmd.TimeUnixNs = h.session, h.seq, h.localTime()
 	h.unacked = append(h.unacked, &pendingCommand{cmd, h.s.now, done})
 }
 
-// sendFrom sends all unanswered commands from one sequence number on, in one entry.
+// sendFrom sends all pending commands whose sequence number is at least from, in one entry.
 func (h *host) sendFrom(from uint64) {
 	var cmds []*statepb.Command
 	for _, p := range h.unacked {
@@ -235,7 +238,7 @@ func (h *host) sendFrom(from uint64) {
 	}
 }
 
-// resend sends the unanswered commands again after some time.
+// resend sends the pending commands again if the oldest has had no result for 150 ms.
 func (h *host) resend() {
 	if len(h.unacked) > 0 && h.s.now-h.unacked[0].at > 150*ms {
 		h.sendFrom(0)

@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// linkFile gives a file a further name. The file may be locked, or have moved by the time of the
-// entry.
+// linkFile adds a hard link to a file. The file may be locked, or may have moved by the time the
+// command is applied.
 func (p *proc) linkFile(n *state.Node) {
 	s := p.h.s
 	if n.Dir || n.Name == "slow" || len(n.Links) >= 2 || !p.h.view.HasLinks() {
@@ -30,7 +30,8 @@ func (p *proc) randomName(n *state.Node) []byte {
 	return []byte(n.Names()[p.h.s.rng.IntN(1+len(n.Links))])
 }
 
-// noteLinkRemoval checks that no lock stood for the name that another host has taken from a file.
+// noteLinkRemoval checks that, when another host removes a link, no local lock was protecting the
+// file's name.
 func (h *host) noteLinkRemoval(c *state.Change) {
 	h.s.LinkRemovals++
 	if c.Session != h.session {

@@ -8,10 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// In a third of the runs some locks are persistent. Processes leave them, adopt them and revoke
-// them.
+// In a third of the runs, some locks are persistent. Processes orphan, adopt and revoke them.
 
-// randomPersistence returns the flag Persistent, or none.
+// randomPersistence occasionally returns the Persistent flag, if this run uses persistent locks.
 func (h *host) randomPersistence() queue.Flags {
 	if h.s.seed%3 == 1 && h.view.HasPersistentLocks() && h.s.chance(0.2) {
 		return queue.Persistent
@@ -19,7 +18,7 @@ func (h *host) randomPersistence() queue.Flags {
 	return 0
 }
 
-// leave closes the descriptor of a persistent lock.
+// leave closes the descriptor of a persistent lock, which makes it an orphan.
 func (k *lock) leave() {
 	h := k.proc.h
 	h.s.tracef("%s: %v leaves %v", h.name, k, k.Mode)
@@ -60,8 +59,8 @@ func revokeCommand(p *state.PersistentLock) *statepb.Command {
 	return &statepb.Command{Op: &statepb.Command_RevokeOrphanLock{RevokeOrphanLock: &statepb.RevokeOrphanLock{Ino: p.Ino, OrphanId: p.ID}}}
 }
 
-// revokeLeftLocks ends the locks without a process from time to time, as an operator would, so that
-// all waits can end. Locks with terms must expire by themselves.
+// revokeLeftLocks periodically revokes orphan locks during the drain, as an operator would, so that
+// all waiters can finish. Locks with hold options must expire on their own.
 func (s *sim) revokeLeftLocks() {
 	for _, h := range s.hosts {
 		if !h.up || h.session == 0 || s.now < h.pausedUntil {
@@ -85,8 +84,8 @@ func (s *sim) revokeLeftLocks() {
 	s.schedule(200*ms, s.revokeLeftLocks)
 }
 
-// checkPersistence checks that a persistent lock is in the state from the moment at which its
-// process learns of the grant, and that no lock is held beside an orphan lock that excludes it.
+// checkPersistence checks that a persistent lock is in the state by the time its process learns of
+// the grant, and that no held lock conflicts with an orphan lock.
 func (s *sim) checkPersistence(held heldLock) {
 	k, v := held.lock, s.raft.view
 	if k.IsPersistent() && !k.IsPersisting() {

@@ -11,19 +11,19 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// proc is a process, and so an owner of locks. It requests one lock at a time, holds up to four,
-// converts them, writes, and releases them. Processes that wait in the wrong order cause a
-// deadlock; each gives up after a while.
+// proc is a simulated process, and thus an owner of locks. It requests one lock at a time, holds up
+// to four, and converts, writes and releases them. Processes lock in random order and so can
+// deadlock; each gives up waiting after a while.
 type proc struct {
 	h            *host
 	owner        int
 	isPosix      bool // its locks outlive the name of their file, as in the mount view posix
 	locks        []*lock
 	tally        *table.ProcessIndex
-	tallyTable   *table.Table // that has the tally; a take-over brings another one
-	openFiles    []uint64     // files that it has locked before and has still open
+	tallyTable   *table.Table // the table that tally belongs to; a reload replaces it
+	openFiles    []uint64     // files that it locked earlier and still has open
 	waitingLock  *lock        // the lock for which it waits, or nil
-	awaitsAnswer bool         // it waits for the answer to a command
+	awaitsAnswer bool         // it is waiting for a command's result
 }
 
 // lock is one open descriptor.
@@ -32,17 +32,17 @@ type lock struct {
 	proc         *proc
 	name         string
 	wantedMode   queue.Mode // the mode for which it waits
-	requestCount int        // number of requests; timers of earlier ones are ignored
+	requestCount int        // number of requests so far; timers of earlier ones are ignored
 	since        int64      // of the request
 	ended        bool       // released or lost
-	committing   bool       // a commit is under way
+	committing   bool       // a commit is in flight
 	isAdopted    bool
-	toldModes    [queue.EX + 1]bool // of the blocking notices since its last grant
-	isPausable   bool               // its request is not granted during a pause of the table
-	slotPath     string             // its path, if it is one of a directory with slots
-	writer       *writer            // nil: the guard does not know the holder
+	toldModes    [queue.EX + 1]bool // modes in the blocking notices received since its last grant
+	isPausable   bool               // its request must not be granted while the table is paused
+	slotPath     string             // its path, if it is a slot of a semaphore
+	writer       *writer            // nil: the holder is not registered with the guard
 	job          *job               // of a keyed lock
-	onGrant      func()             // of a lock of the daemon itself; nil: a process has the lock
+	onGrant      func()             // set if the daemon itself, not a process, requested the lock
 }
 
 func (k *lock) String() string { return fmt.Sprintf("p%d:%s", k.proc.owner, k.name) }
@@ -66,7 +66,7 @@ func (p *proc) scheduleStep() {
 	})
 }
 
-// takeStep does one thing, if the process does not wait.
+// takeStep performs one random action, unless the process is waiting.
 func (p *proc) takeStep() {
 	s := p.h.s
 	if p.waitingLock != nil || p.awaitsAnswer || p.h.view.Index() < 3 {
@@ -176,8 +176,8 @@ func (s *sim) anyFlags() queue.Flags {
 	return 0
 }
 
-// requestLock requests a lock: from the cache of the host, or otherwise from the cluster, with the
-// list of the owner's own locks.
+// requestLock requests a random lock: from the host's cache if possible, and otherwise from the
+// cluster.
 func (p *proc) requestLock() {
 	if n := p.randomNode(); n != nil {
 		p.requestLockOf(n)
@@ -197,6 +197,7 @@ func (p *proc) requestLockOf(n *state.Node) {
 		k.checkGrant()
 		return
 	}
+
 	h.s.tracef("%s: %v asks for %v %v of inode %d", h.name, k, mode, flags, k.Ino)
 	own := k.findOwn(mode)
 	k.startWaiting(mode)
@@ -204,7 +205,8 @@ func (p *proc) requestLockOf(n *state.Node) {
 	h.table.Request(&k.Lock, mode, flags, own)
 }
 
-// findOwn returns the rivals that belong to the same process. Every second process has a tally.
+// findOwn returns the potential conflicts of k's request that belong to the same process. Every
+// second process uses a ProcessIndex.
 func (k *lock) findOwn(mode queue.Mode) (own table.OwnLocks) {
 	p, t := k.proc, k.proc.h.table
 	isStranger := func(l *table.Lock) bool {
@@ -226,7 +228,8 @@ func (k *lock) findOwn(mode queue.Mode) (own table.OwnLocks) {
 	return table.OwnLocks{Locks: t.OmitIndexed(p.tally, &k.Lock, mode, 0, own.Locks), Index: p.tally}
 }
 
-// startWaiting records that the process waits, and schedules the end of its patience.
+// startWaiting records that the process is waiting for k, and schedules a timeout that cancels the
+// request.
 func (k *lock) startWaiting(mode queue.Mode) {
 	h := k.proc.h
 	k.proc.waitingLock, k.wantedMode = k, mode
@@ -322,6 +325,7 @@ func (k *lock) commit() {
 	if k.committing || h.session == 0 {
 		return
 	}
+
 	base := n.Generation
 	number, _ := strconv.Atoi(string(n.Value))
 	value := strconv.Itoa(number + 1)
@@ -331,6 +335,7 @@ func (k *lock) commit() {
 		h.s.counters[k.Ino] = x
 	}
 	x.proposed++
+
 	k.committing, k.proc.awaitsAnswer = true, true
 	answered := false
 	h.propose(&statepb.Command{Op: &statepb.Command_Commit{Commit: &statepb.Commit{
@@ -352,6 +357,7 @@ func (k *lock) commit() {
 			h.s.failf("%s: %v: commit on generation %d: %v, and now %+v", h.name, k, base, c.Code, n)
 		}
 	})
+
 	sent := h.unacked[len(h.unacked)-1]
 	h.sendFrom(h.seq)
 	h.schedule(h.s.randomTime(20*ms), func() {
@@ -361,8 +367,8 @@ func (k *lock) commit() {
 	})
 }
 
-// abandonCommit releases a lock whose commit was not answered in time, as a close does. The commit
-// may still be applied, but not under the next holder.
+// abandonCommit releases a lock whose commit got no result in time, as close(2) would. The commit
+// may still be applied, but never after the next holder gets the lock.
 func (k *lock) abandonCommit(commit *pendingCommand) {
 	h := k.proc.h
 	h.s.GivenUp++
@@ -379,7 +385,7 @@ func (k *lock) abandonCommit(commit *pendingCommand) {
 	h.flush()
 }
 
-// handleEvent handles an event of the lock.
+// handleEvent updates the process after a table event for k.
 func (k *lock) handleEvent(e table.Event) {
 	h := k.proc.h
 	switch e.Kind {
@@ -391,7 +397,7 @@ func (k *lock) handleEvent(e table.Event) {
 		case k.ended:
 			h.s.failf("%s: %v granted after its end", h.name, k)
 		case k.Mode == queue.None:
-			return // it was lost at once; the next event says so
+			return // it was lost immediately; the next event reports that
 		}
 		k.proc.waitingLock = nil
 		if !e.Converted && k.isAdopted {
@@ -451,7 +457,7 @@ func (k *lock) checkGrant() {
 	s.checkValue(k)
 }
 
-// scheduleRelease releases the lock a little later, once its commit is answered.
+// scheduleRelease releases the lock after a short delay, and not before its commit has a result.
 func (k *lock) scheduleRelease() {
 	h := k.proc.h
 	h.schedule(h.s.randomTime(ms), func() {
@@ -471,7 +477,7 @@ func (k *lock) scheduleRelease() {
 	})
 }
 
-// releaseLocks releases all locks of the process, if it does not wait.
+// releaseLocks releases all of the process's locks, unless it is waiting.
 func (p *proc) releaseLocks() {
 	if p.waitingLock == nil {
 		for _, k := range p.locks {
@@ -480,7 +486,7 @@ func (p *proc) releaseLocks() {
 	}
 }
 
-// changeNames makes, removes, moves or changes a node.
+// changeNames creates, removes, moves or modifies a random node.
 func (p *proc) changeNames() {
 	h, s := p.h, p.h.s
 	if h.session == 0 {
@@ -534,7 +540,7 @@ func (p *proc) makeFile() {
 	}}}, p.h.s.countOverQuota)
 }
 
-// propose sends a command, and lets the process wait for the answer.
+// propose sends a command and blocks the process until its result arrives.
 func (p *proc) propose(cmd *statepb.Command, then func(state.Change, bool)) {
 	h := p.h
 	p.awaitsAnswer = true
@@ -548,8 +554,8 @@ func (p *proc) propose(cmd *statepb.Command, then func(state.Change, bool)) {
 	h.sendFrom(h.seq)
 }
 
-// namesFile reports whether a lock or request on this host stands for the name of a file. Then fs
-// does not remove the file.
+// namesFile reports whether a local lock or request protects n's name. Package fs does not unlink
+// such a file.
 func (h *host) namesFile(n *state.Node) bool {
 	for l := range h.table.LocksOf(n.Ino) {
 		if !l.OutlivesName {
@@ -559,8 +565,8 @@ func (h *host) namesFile(n *state.Node) bool {
 	return false
 }
 
-// removeNode removes a name. A posix unlink needs no pin, because the locks live on, except those
-// of slots.
+// removeNode removes one of n's names. An unlink in the posix view needs no Pin, because the file's
+// locks survive it, except for slots.
 func (p *proc) removeNode(n *state.Node, posix bool) {
 	h := p.h
 	if n.Parent == 0 || n.Name == "slow" || n.Name == "tmp" {
@@ -584,7 +590,7 @@ func (p *proc) removeNode(n *state.Node, posix bool) {
 	})
 }
 
-// removeAgain repeats a posix unlink after the recall of other hosts.
+// removeAgain retries a posix unlink after other hosts' locks have been recalled.
 func (p *proc) removeAgain(ino uint64) {
 	n := p.h.view.Node(ino)
 	if p.waitingLock != nil || p.awaitsAnswer || p.h.session == 0 || n == nil || p.h.s.draining {
@@ -617,8 +623,8 @@ func (p *proc) moveNode(n *state.Node, posix bool) {
 	})
 }
 
-// replaceFile moves a file over another one. A posix rename needs no pins, because the locks of the
-// replaced file live on, except those of slots.
+// replaceFile renames a file over another one. A rename in the posix view needs no Pin, because the
+// replaced file's locks survive it, except for slots.
 func (p *proc) replaceFile(n *state.Node, posix bool) {
 	h := p.h
 	over := p.randomNode()
@@ -646,7 +652,7 @@ func (p *proc) replaceFile(n *state.Node, posix bool) {
 	})
 }
 
-// setEphemeral makes a directory ephemeral, or not.
+// setEphemeral randomly sets or clears the ephemeral attribute of a directory.
 func (p *proc) setEphemeral() {
 	dir := p.randomDir()
 	value := strconv.Itoa(p.h.s.rng.IntN(2))

@@ -11,11 +11,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// raft simulates the result of raft without its messages: one sequence of committed entries, and
-// one leader at a time, which can commit entries while it reaches a majority. A former leader that
-// does not know of its successor can append entries, but they are never committed. Of the entries
-// that a leader had not committed when it was deposed, the last ones are lost, and the next leader
-// commits the others.
+// raft models Raft's behavior without its messages: there is one sequence of committed entries, and
+// one leader at a time, which can commit entries while it can reach a majority. A former leader
+// that does not know of its successor can append entries, but they are never committed. When a
+// leader is deposed, a random suffix of its uncommitted entries is lost, and the next leader
+// commits the rest.
 type raft struct {
 	s              *sim
 	log            [][]byte            // the committed entries; entry i has index i+1
@@ -29,7 +29,7 @@ type raft struct {
 
 	term          int
 	leader        *host // nil if there is none
-	noQuorumSince int64 // time since which the leader reaches no majority; 0 if it does
+	noQuorumSince int64 // when the leader lost its majority; 0 if it has one
 	electionAfter int64 // there is no election before this time
 	uncommitted   []uncommittedEntry
 }
@@ -37,7 +37,7 @@ type raft struct {
 // uncommittedEntry is an entry that the leader has appended but not committed.
 type uncommittedEntry struct {
 	data    []byte
-	barrier int   // the term that begins with the entry, or 0
+	barrier int   // the term that this entry starts, or 0
 	since   int64 // time at which it was appended
 }
 
@@ -83,7 +83,7 @@ func (r *raft) heartbeat() {
 	s.schedule(10*ms+s.rng.Int64N(20*ms), r.heartbeat)
 }
 
-// deposeLeader ends the leadership. The leader may not know of it.
+// deposeLeader removes the current leader, which may not learn of it immediately.
 func (r *raft) deposeLeader() {
 	s := r.s
 	if r.leader == nil {
@@ -119,7 +119,8 @@ func (r *raft) electLeader() {
 
 func (r *raft) fsyncTime() int64 { return 50_000 + r.s.randomTime(300_000) }
 
-// appendEntry appends an entry for a host that believes to lead.
+// appendEntry appends an entry on behalf of h, which believes that it is the leader. If it is not,
+// the entry is dropped.
 func (r *raft) appendEntry(h *host, entry []byte) {
 	if r.leader != h || h.leadsTerm != r.term {
 		r.s.Stale++
@@ -153,6 +154,7 @@ func (r *raft) commitEntry(entry []byte, since int64) []state.Change {
 	if err != nil {
 		s.failf("apply: %v", err)
 	}
+
 	before := r.view
 	r.view = r.state.View()
 	s.checkTerms(before, r.view, changes)
@@ -160,6 +162,7 @@ func (r *raft) commitEntry(entry []byte, since int64) []state.Change {
 	if index%digestEvery == 0 {
 		r.digests[index] = r.view.Digest()
 	}
+
 	for i := range changes {
 		switch c := &changes[i]; c.Kind {
 		case state.CommandDone:
@@ -181,12 +184,14 @@ func (r *raft) commitEntry(entry []byte, since int64) []state.Change {
 		case state.SessionEnded:
 			r.checkSessionEnd(c)
 		case state.LockDelayStarted:
-			// the leader had decided then that the session ends, and no host gets the locks before
+			// Measure from when the leader appended the entry. It had decided by then to expire the
+			// session, and no host can get the locks earlier.
 			r.lockDelayStart[c.Ino] = since
 		case state.LockDelayEnded:
 			r.checkLockDelay(c.Ino)
 		}
 	}
+
 	for _, h := range s.hosts {
 		if !h.isRelayed() {
 			h.catchUpSoon()
@@ -202,9 +207,9 @@ func (r *raft) commitCommand(cmd *statepb.Command) []state.Change {
 	return r.commitEntry(state.EncodeEntry([]*statepb.Command{cmd}), r.s.now)
 }
 
-// checkRefusal checks that no host sends an invalid command. There are two exceptions, which change
-// nothing: InUse and SetRemovable for a lock that was released in the meantime, and Release for a
-// removed file that its host has forgotten in a command shortly before.
+// checkRefusal checks that no host sends an invalid command. There are two harmless exceptions:
+// InUse or SetRemovable for a lock that has been released in the meantime, and Release for an
+// unlinked file that the host has just stopped retaining.
 func (r *raft) checkRefusal(entry []byte, c *state.Change) {
 	var decoded statepb.Batch
 	if err := proto.Unmarshal(entry, &decoded); err != nil {
@@ -217,7 +222,7 @@ func (r *raft) checkRefusal(entry []byte, c *state.Change) {
 	}
 }
 
-// mayComeLate reports whether the lock of a command may have ended before the command was applied.
+// mayComeLate reports whether cmd's lock may legitimately be gone by the time cmd is applied.
 func (r *raft) mayComeLate(cmd *statepb.Command) bool {
 	if release := cmd.GetRelease(); release != nil {
 		n := r.view.Node(release.Ino)
@@ -242,8 +247,8 @@ func (r *raft) checkSessionEnd(c *state.Change) {
 	}
 }
 
-// checkLockDelay checks that a lock delay lasts for the second of the file /slow, even if the
-// leader and its clock have changed.
+// checkLockDelay checks that the one-second lock delay of /slow lasted its full time, even if the
+// leader, and with it the clock, changed.
 func (r *raft) checkLockDelay(ino uint64) {
 	s := r.s
 	s.Delays++
@@ -281,8 +286,8 @@ func (s *sim) rereadSnapshot(v *state.View) *state.State {
 	return s.withSteps(st)
 }
 
-// withSteps gives the entries of some runs so few steps that sessions end in parts and commands are
-// sent again.
+// withSteps gives some runs such a small step budget per entry that session teardown is split over
+// several entries and commands have to be resent.
 func (s *sim) withSteps(st *state.State) *state.State {
 	if s.seed%4 == 2 {
 		st.SetStepsPerEntry(300)
@@ -320,7 +325,8 @@ func (h *host) stepDown() {
 	}
 }
 
-// startLeading begins the leadership, once the host has applied the first entry of its term.
+// startLeading starts the host's tracker as leader, once the host has applied the first entry of
+// its term.
 func (h *host) startLeading() {
 	if h.leadsTerm == 0 || h.isLeading || h.barrier == 0 || h.view.Index() < h.barrier {
 		return
@@ -329,7 +335,8 @@ func (h *host) startLeading() {
 	h.tracker.StartLeading(h.monotonicTime(), h.view)
 }
 
-// proposeDue proposes the due renewals and ends of sessions, if this host leads or believes to.
+// proposeDue proposes the renewals and session expiries that are due, if this host believes that it
+// is the leader.
 func (h *host) proposeDue() {
 	for {
 		at, ok := h.tracker.NextDue()
@@ -348,20 +355,21 @@ func (h *host) proposeDue() {
 			})
 			return
 		}
+
 		cmds, ended := h.tracker.TakeDue(now, h.localTime())
 		for _, x := range ended {
 			h.s.tracef("%s: session %d of %s is to end", h.name, x.Session, x.Host)
 		}
 		entry := state.EncodeEntry(cmds)
 		h.appendEntry(entry)
-		// it may forward an entry that it could not append
+		// A deposed leader may forward the entry that it could not append.
 		if h.leadsTerm != h.s.raft.term && h.s.chance(0.5) {
 			h.schedule(h.s.randomTime(300*ms), func() { h.send(func(to *host) { to.appendEntry(entry) }) })
 		}
 	}
 }
 
-// appendEntry appends an entry to the log, if this host believes to lead.
+// appendEntry appends an entry to the log, if this host believes that it is the leader.
 func (h *host) appendEntry(entry []byte) {
 	if h.isLeading {
 		h.s.raft.appendEntry(h, entry)

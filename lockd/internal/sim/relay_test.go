@@ -8,9 +8,9 @@ import (
 	"github.com/lockfs/lockfs/cluster/relay"
 )
 
-// In a third of the runs only the first hosts vote. The others follow relays once they have applied
-// a format level with relays. They find and leave them by the rules of cluster/relay. Every fault
-// of a host may hit a relay, and a relay may also be slow.
+// In a third of the runs, only the first hosts are voters. The rest follow relays once the format
+// level supports them, and choose and leave relays using package cluster/relay. A relay can suffer
+// any host fault, and can also be slow.
 
 const (
 	relayTimeout = 150 * ms
@@ -32,7 +32,7 @@ func (h *host) isVoter() bool { return h.id < h.s.cfg.voters }
 
 func (h *host) isRelayed() bool { return !h.isVoter() && h.view.HasRelays() }
 
-// followers returns the hosts that have a link to this life of the host.
+// followers returns the hosts that are connected to this host's current daemon.
 func (h *host) followers() (list []*host) {
 	for _, f := range h.s.hosts {
 		if f.link != nil && f.link.relay == h && f.link.relayLife == h.life {
@@ -124,8 +124,8 @@ func hostNames(hosts []*host) (names []string) {
 	return names
 }
 
-// sendFeed sends a follower the route, and the entries that this host has applied since its last
-// message.
+// sendFeed sends follower f the current route, and the entries that this host has applied since its
+// last message to f.
 func (h *host) sendFeed(f *host) {
 	s, l, route, view := h.s, f.link, h.route(), h.view
 	first := l.sentIndex + 1
@@ -154,7 +154,7 @@ func (h *host) sendFeed(f *host) {
 	})
 }
 
-// feedFollowers passes new entries on.
+// feedFollowers forwards newly applied entries to the host's followers.
 func (h *host) feedFollowers() {
 	for _, f := range h.followers() {
 		if f.link.sentIndex < h.view.Index() {
@@ -163,7 +163,7 @@ func (h *host) feedFollowers() {
 	}
 }
 
-// slowDown makes the messages of a relay later and later for a while. It never falls silent.
+// slowDown makes a relay's messages increasingly late for a while, without ever stopping them.
 func (h *host) slowDown() {
 	s := h.s
 	if len(h.followers()) > 0 {
@@ -172,7 +172,7 @@ func (h *host) slowDown() {
 	}
 }
 
-// messageTime returns how long a message of this host takes.
+// messageTime returns a random latency for a message from this host.
 func (h *host) messageTime() int64 {
 	d := 50_000 + h.s.randomTime(300_000)
 	if h.s.now < h.slowUntil {

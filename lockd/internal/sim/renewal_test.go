@@ -7,7 +7,7 @@ func (h *host) renew() {
 	if h.session == 0 {
 		return
 	}
-	// lockd renews no more often, and relay.Watch relies on that
+	// Count renewals no more often than lockd sends them, because relay.Watch relies on that rate.
 	if now := h.localTime(); now-h.lastCountedRenewal >= h.ttl/10 {
 		h.lastCountedRenewal = now
 		h.progress.Renewals++
@@ -39,8 +39,8 @@ func (h *host) sendRenewals() {
 	}
 }
 
-// handleReceipts passes receipts on and extends the lease. A receipt may reach a later life of the
-// host that has sent the batch.
+// handleReceipts forwards receipts to followers and extends the host's lease. A receipt may arrive
+// after the host that sent the batch has restarted.
 func (h *host) handleReceipts() {
 	for _, d := range h.tracker.TakeDeliveries() {
 		h.sendTo(h.s.hosts[d.Sender], func(to *host) {
@@ -63,7 +63,7 @@ func (h *host) handleReceipts() {
 	}
 }
 
-// checkStamp checks that a lease counts from a moment before the commit of the entry that has last
+// checkStamp checks that a lease is measured from a time before the commit of the entry that last
 // renewed its session.
 func (h *host) checkStamp(r expiry.Renewal) {
 	x, _ := h.view.Session(r.Session)

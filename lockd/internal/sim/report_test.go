@@ -9,9 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file has the hosts' part in the search for deadlocks: they report locks and waits from time
-// to time, answer suspicions, and end the wait of a victim. Each process has one thread, so it
-// cannot release a lock while it waits.
+// This file implements the hosts' part of deadlock detection: they periodically report locks and
+// waits, reply to suspicions, and cancel the victim's request. Processes are single-threaded, so
+// they cannot release a lock while they wait.
 
 // reportedItem is a lock or wait that the host has reported in this session.
 type reportedItem struct {
@@ -55,12 +55,14 @@ func (h *host) sendReports() {
 		op.Gone = append(op.Gone, &statepb.ReportKey{Ino: x.lock.Ino, Id: x.id})
 		return true
 	})
+
 	for l := range h.table.AllLocks() {
 		k := l.User.(*lock)
 		if k.Mode != queue.None && !k.ended && !slices.ContainsFunc(h.reported, func(x *reportedItem) bool { return x.lock == k && x.requestCount == 0 }) {
 			op.Set = append(op.Set, h.addReport(&reportedItem{lock: k, mode: k.Mode}))
 		}
 	}
+
 	for _, p := range h.procs {
 		if k := p.waitingLock; k != nil && k.IsWaiting() {
 			i := slices.IndexFunc(h.reported, func(x *reportedItem) bool { return x.lock == k && x.requestCount == k.requestCount })
@@ -72,6 +74,7 @@ func (h *host) sendReports() {
 			}
 		}
 	}
+
 	if len(op.Gone)+len(op.Set) > 0 {
 		h.propose(&statepb.Command{Op: &statepb.Command_Report{Report: op}}, nil)
 		h.sendFrom(h.seq)
@@ -116,8 +119,8 @@ func (h *host) newReport(x *reportedItem) *statepb.Reported {
 	return r.ToProto()
 }
 
-// answerSuspicions answers the suspicions that concern the host. It also ends waits for a lock of
-// the same process.
+// answerSuspicions replies to the suspicions that involve this host. It also cancels requests that
+// are waiting for a lock of their own process.
 func (h *host) answerSuspicions() {
 	if h.tickIfDue(); h.session == 0 {
 		return
@@ -129,6 +132,7 @@ func (h *host) answerSuspicions() {
 			h.flush()
 		}
 	}
+
 	answered := make(map[uint64]answeredRounds)
 	for _, x := range h.view.Suspicions() {
 		if !slices.ContainsFunc(x.Links, func(l state.CycleLink) bool { return l.Wait.Session == h.session || l.Blocker.Session == h.session }) {
@@ -151,12 +155,12 @@ func (h *host) answerSuspicions() {
 	h.answers = answered
 }
 
-// answeredRounds has the last rounds in which the host answered a suspicion with "stuck" and with
-// "not stuck".
+// answeredRounds holds the last round of a suspicion in which the host replied "stuck", and the
+// last in which it replied at all.
 type answeredRounds struct{ stuck, denied uint64 }
 
-// checkLinks reports whether the host's links of a cycle exist, and has a bit for each whose
-// holder does not wait.
+// checkLinks reports whether this host's links in a suspected cycle still exist. free has a bit set
+// for each link whose holder is not waiting, and so could still release its lock.
 func (h *host) checkLinks(x *state.Suspicion) (stands bool, free uint64) {
 	for i, l := range x.Links {
 		if l.Wait.Session == h.session && !h.isWaitCurrent(l) {
@@ -198,7 +202,7 @@ func (h *host) isWaitCurrent(l state.CycleLink) bool {
 	return false
 }
 
-// cancelVictim ends the wait of a victim, if it belongs to this host.
+// cancelVictim cancels the request of a deadlock's victim, if it is on this host.
 func (h *host) cancelVictim(c *state.Change) {
 	if x := h.findReported(c.Owner); x != nil && c.Session == h.session {
 		h.s.tracef("%s: %v is the victim of a deadlock", h.name, x.lock)
@@ -206,7 +210,7 @@ func (h *host) cancelVictim(c *state.Change) {
 	}
 }
 
-// suspectedCycle has the links of a suspicion.
+// suspectedCycle records the cycle behind a suspicion, for checkVictim.
 type suspectedCycle struct {
 	links   []state.CycleLink
 	existed bool // the whole cycle existed when it was suspected last
@@ -232,14 +236,15 @@ func (s *sim) findReported(k state.ReportKey) *reportedItem {
 	return nil
 }
 
-// linksExist reports whether each process of the links waits, and the next one blocks it.
+// linksExist reports whether the cycle really exists: each process in it is waiting, and is blocked
+// by the next.
 func (s *sim) linksExist(links []state.CycleLink) bool {
 	for i, l := range links {
 		w, by, next := s.findReported(l.Wait), s.findReported(l.Blocker), s.findReported(links[(i+1)%len(links)].Wait)
 		if w == nil || by == nil || next == nil || by.lock.proc != next.lock.proc {
 			return false
 		}
-		// it may be trying another mode than the reported one for a moment
+		// The request may briefly be trying a mode other than the reported one.
 		alternates := w.lock.Flags&(queue.AltPR|queue.AltCW) != 0
 		// The hosts may not have applied the move of a file that closes the cycle.
 		moved := w.lock.isExcludedAt(by.lock, s.raft.view.Ancestors(nil, w.lock.Ino), s.raft.view.Ancestors(nil, by.lock.Ino))

@@ -100,14 +100,14 @@ func (s *sim) tracef(format string, args ...any) {
 	s.traceNext = (s.traceNext + 1) % len(s.trace)
 }
 
-// counts are the numbers of events of each kind.
+// counts tallies how often each kind of event occurred.
 type counts struct {
 	Events, Entries, Grants, Cached, Waits, Refused, Lost, Deadlocks, Cancels, Commits, GivenUp, Removals, Moves, Replaced int
 	SharedUnlinked, KeptUnlinked, MadeAgain, Removable, Links, LinkRemovals                                                int
 
 	Left, LeftLate, Adopted, Reclaimed, TimedOut int // persistent locks
 
-	// what users but root had is summed over the checks
+	// The User fields sum the usage of non-root users over all checks.
 	OverQuota, UserBytes, UserRanges, UserLocks int
 
 	Fenced, FenceChanges, Kills, LeftToExpire int
@@ -126,8 +126,8 @@ func (c *counts) add(d *counts) {
 	}
 }
 
-// requireAll fails the test for each kind of event that never happened, because the simulation then
-// tests less than it should.
+// requireAll fails the test for each kind of event that never occurred, because the simulation
+// would then be testing less than it should.
 func (c *counts) requireAll(t *testing.T) {
 	v := reflect.ValueOf(c).Elem()
 	for i := range v.NumField() {

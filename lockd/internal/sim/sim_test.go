@@ -20,7 +20,7 @@ const (
 type sim struct {
 	seed uint64
 	rng  *rand.Rand
-	// decides on the programs of the hosts, so that all else in a run is the same without them
+	// a separate source for the hosts' versions, so that they do not perturb the rest of the run
 	versions  *rand.Rand
 	now       int64
 	events    agenda
@@ -38,32 +38,32 @@ type sim struct {
 	cycles            map[uint64]suspectedCycle // by suspicion
 	victims           map[state.ReportKey]bool
 	writers           []*writer               // of fenced locks; some may be dead
-	jobs              []*job                  // by their keys, from 1 on
-	holdsLeft         map[time.Duration]int64 // when each hold first became an orphan, by its time
+	jobs              []*job                  // indexed by key - 1
+	holdsLeft         map[time.Duration]int64 // when each hold first became an orphan, by its duration
 	draining          bool
 	entriesSinceCheck int  // entries since the last check of the host locks
 	grantsSinceCheck  bool // a lock was granted since the last check
 	procCount         int
 }
 
-// config has the parameters of a run, which follow from the seed.
+// config holds the parameters of a run, which are derived from the seed.
 type config struct {
 	hosts, procs, files    int
-	voters                 int     // the first hosts
-	slow                   float64 // events in a second: a relay becomes slow
+	voters                 int     // the first this many hosts are voters
+	slow                   float64 // rate per second at which a relay becomes slow
 	length                 int64
 	loss, duplicate, delay float64 // probabilities for a message
-	// events in a second: the host crashes, its network fails, its daemon is stopped
+	// rates per second at which a host crashes, is partitioned, or has its daemon stopped
 	crash, cut, pause float64
-	// events in a second: the host applies no entries, the leader is deposed
+	// rates per second at which a host stops applying entries, and the leader is deposed
 	holdLog, depose float64
-	takeOver        float64 // events in a second: a new daemon takes over the host's session
-	// probabilities: to catch up by a snapshot, to start from one after a crash
+	takeOver        float64 // rate per second at which a host's daemon is reloaded
+	// probabilities of catching up from a snapshot, and of restarting from one after a crash
 	snapshot, memory float64
 	stepInterval     int64   // mean time between two steps of a process
 	nestedLocks      float64 // probability that a process requests a further lock
 	nameChanges      float64 // probability that a step changes names
-	// probability that a process sleeps for a second between two steps, with its locks
+	// probability that a process sleeps for a second between two steps, holding its locks
 	sleep          float64
 	idleMax        int
 	cohort         int
@@ -71,8 +71,8 @@ type config struct {
 	reportInterval int64 // interval between reports of a host
 }
 
-// event is a function that runs at a given time. Events of one time run in the order in which they
-// were scheduled.
+// event is a function that runs at a given time. Events with the same time run in the order in
+// which they were scheduled.
 type event struct {
 	at     int64
 	serial uint64
@@ -131,7 +131,8 @@ func (s *sim) randomTime(mean int64) int64 { return int64(s.rng.ExpFloat64() * f
 
 func (s *sim) chance(p float64) bool { return s.rng.Float64() < p }
 
-// run makes the tree, lets the hosts work, drains the simulation, and checks that no process waits.
+// run creates the tree, runs the hosts with faults, drains the simulation, and checks the final
+// state.
 func (s *sim) run() {
 	s.raft = newRaft(s)
 	s.makeTree()
@@ -146,9 +147,11 @@ func (s *sim) run() {
 		h.start()
 		h.scheduleFaults()
 	}
+
 	s.raft.heartbeat()
 	s.scheduleDepositions()
 	s.runUntil(s.cfg.length)
+
 	s.startDraining()
 	s.runUntilQuiet(25 * second)
 	s.checkNoWaits()
@@ -174,11 +177,12 @@ func (s *sim) runUntilQuiet(atMost int64) {
 	}
 }
 
-// makeTree makes the tree with a session of its own.
+// makeTree creates the initial files and directories, using a temporary session.
 func (s *sim) makeTree() {
 	open := &statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "planter", Nonce: 1}}}
 	opened := s.raft.commitCommand(open)
 	id := opened[len(opened)-1].Session
+
 	var seq uint64
 	do := func(cmd *statepb.Command) uint64 {
 		seq++
@@ -196,6 +200,7 @@ func (s *sim) makeTree() {
 	xattr := func(ino uint64, name, value string) {
 		do(&statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: &statepb.SetXattr{Ino: ino, Name: []byte(name), Value: []byte(value)}}})
 	}
+
 	dirs := []uint64{state.Root, mk(state.Root, "a", true)}
 	dirs = append(dirs, mk(dirs[1], "b", true))
 	if s.seed%4 == 0 {
@@ -211,6 +216,7 @@ func (s *sim) makeTree() {
 	if s.chance(0.3) {
 		xattr(mk(state.Root, "slow", false), state.XattrLockDelay, "1")
 	}
+
 	s.raft.commitCommand(&statepb.Command{Op: &statepb.Command_EndSession{EndSession: &statepb.EndSession{Session: id, Reason: statepb.EndReason_LEAVE}}})
 	s.startVersions()
 	s.startUsers()

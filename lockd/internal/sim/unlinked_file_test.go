@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// lockOpenFile locks a file that the process had locked before and has still open. If the file was
-// removed meanwhile, the host first becomes a keeper of it.
+// lockOpenFile locks a file that the process locked earlier and still has open. If the file has
+// been unlinked in the meantime, the host's session must first retain it.
 func (p *proc) lockOpenFile() {
 	h, s := p.h, p.h.s
 	ino := p.openFiles[0]
@@ -22,7 +22,7 @@ func (p *proc) lockOpenFile() {
 		p.requestLockOf(n)
 		return
 	case !h.view.SharesUnlinkedFiles(), n == nil && h.ended[ino] == nil:
-		// in the second case the host has missed the end of the file
+		// In the second case, the host missed the file's deletion and has no copy of it.
 		p.openFiles = p.openFiles[1:]
 		return
 	}
@@ -41,13 +41,15 @@ func (p *proc) lockOpenFile() {
 			h.unlinked = append(h.unlinked, ino)
 		case c.Code == state.OverQuota && s.limitsUsers():
 		case c.Code != state.NoSpace && c.Code != state.Stale && c.Code != state.NotFound:
-			// it may have ended once more since the command was sent
+			// Those codes are expected: the file may have been deleted again since the command was
+			// sent.
 			s.failf("%s: %v: %v", h.name, op, c.Code)
 		}
 	})
 }
 
-// noteRemoval notes an unlinked file that the session keeps, and copies a file that has ended.
+// noteRemoval records an unlinked file that the session retains, and keeps a copy of a file that
+// has been deleted.
 func (h *host) noteRemoval(c *state.Change) {
 	if c.Unlinked && c.Session != h.session {
 		h.checkOutlivesName(c.Ino)
@@ -63,8 +65,8 @@ func (h *host) noteRemoval(c *state.Change) {
 	}
 }
 
-// checkOutlivesName checks that no process holds a lock that stands for the name of a file which
-// another host has removed.
+// checkOutlivesName checks that no local process holds a lock that protects the name of a file that
+// another host has just unlinked.
 func (h *host) checkOutlivesName(ino uint64) {
 	for l := range h.table.LocksOf(ino) {
 		if l.Mode != queue.None && !l.OutlivesName {
@@ -73,7 +75,7 @@ func (h *host) checkOutlivesName(ino uint64) {
 	}
 }
 
-// forgetUnlinkedFiles ends the unlinked files that no process of the host has open.
+// forgetUnlinkedFiles stops retaining the unlinked files that no local process has open.
 func (h *host) forgetUnlinkedFiles() {
 	kept := h.unlinked[:0]
 	for _, ino := range h.unlinked {

@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Processes belong to root and two other users, who own the files, persistent locks and byte ranges
-// that they make. In some runs each user but root may own only a few files.
+// Processes run as root or one of two other users, who own the files, persistent locks and byte
+// ranges that they create. In some runs, non-root users may own only a few files.
 
 var users = []uint32{0, 1000, 1001}
 
@@ -16,19 +16,19 @@ const userNodes = 2
 
 func (p *proc) uid() uint32 { return users[p.owner%len(users)] }
 
-// limitsUsers reports whether the run has the limit userNodes. Its cluster has the newest level
-// from the beginning.
+// limitsUsers reports whether this run limits each user to userNodes files. Such runs start at the
+// newest format level.
 func (s *sim) limitsUsers() bool { return s.seed%8 == 1 }
 
-// startUsers sets the limit of the users.
+// startUsers sets the per-user file limit, if this run has one.
 func (s *sim) startUsers() {
 	if s.limitsUsers() {
 		s.raft.commitCommand(&statepb.Command{Op: &statepb.Command_SetLimits{SetLimits: &statepb.SetLimits{UserNodes: userNodes}}})
 	}
 }
 
-// changeUsage gives a node to another user, sets an attribute of it, or locks or unlocks some of
-// its bytes.
+// changeUsage changes what users are charged for: it changes n's owner, sets an attribute on it, or
+// locks or unlocks a byte range in it.
 func (p *proc) changeUsage(n *state.Node) {
 	s, cmd := p.h.s, new(statepb.Command)
 	start := s.rng.Uint64N(8)
@@ -37,7 +37,7 @@ func (p *proc) changeUsage(n *state.Node) {
 	case x == 0:
 		uid := users[s.rng.IntN(len(users))]
 		if s.limitsUsers() {
-			uid = 0 // no limit applies to a change of the owner
+			uid = 0 // chown is not subject to the limit, so it could exceed it
 		}
 		cmd.Op = &statepb.Command_SetAttr{SetAttr: &statepb.SetAttr{Ino: n.Ino, Uid: &uid}}
 	case x == 1 || n.Dir:
@@ -54,15 +54,15 @@ func (p *proc) changeUsage(n *state.Node) {
 	p.propose(cmd, nil)
 }
 
-// countOverQuota counts the answer to a command if it names the limit of a user.
+// countOverQuota counts the results that report an exceeded per-user limit.
 func (s *sim) countOverQuota(c state.Change, known bool) {
 	if known && c.Code == state.OverQuota {
 		s.OverQuota++
 	}
 }
 
-// checkUsage compares the accounts of a host with what its view lists. They are in no snapshot, so
-// equal digests say nothing about them.
+// checkUsage compares a host's per-user accounting with totals recomputed from its view. The
+// accounting is not part of snapshots, so comparing digests does not cover it.
 func (h *host) checkUsage() {
 	s, v := h.s, h.view
 	want := map[uint32]state.Usage{}

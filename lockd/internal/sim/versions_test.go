@@ -5,13 +5,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// In half of the runs the cluster is new and has the newest format level. In the others it begins
-// with the first level, and hosts begin with a program that reads no other: in a quarter of the
-// runs all hosts, in the last quarter some of them. Each of these hosts gets the present program at
-// a random time, or never. The leader raises the level at a random moment, once all hosts read the
-// next one.
+// Half of the runs start at the newest format level. The rest start at the first level, with hosts
+// that run an old version that supports no other: all hosts in one quarter of the runs, and some of
+// them in the last quarter. Each such host is upgraded at a random time, or never. The leader
+// raises the level at a random moment, once all hosts support the next one.
 
-// startVersions decides on the format level.
+// startVersions either starts the cluster at the newest format level, or schedules gradual raises.
 func (s *sim) startVersions() {
 	if s.seed%4 < 2 {
 		s.raft.commitCommand(raiseCommand(state.NewestLevel))
@@ -20,7 +19,7 @@ func (s *sim) startVersions() {
 	s.scheduleRaise()
 }
 
-// chooseProgram gives a new host the present program or an older one.
+// chooseProgram decides whether a new host runs the current version or an old one.
 func (h *host) chooseProgram() {
 	s := h.s
 	h.reads = state.NewestLevel
@@ -30,7 +29,7 @@ func (h *host) chooseProgram() {
 	}
 }
 
-// upgrade restarts the host with the present program, unless the simulation drains.
+// upgrade restarts the host with the current version, unless the simulation is draining.
 func (h *host) upgrade() {
 	if h.s.draining {
 		return
@@ -59,7 +58,7 @@ func (s *sim) scheduleRaise() {
 	})
 }
 
-// raiseLevel raises the level if the leader reaches all hosts and their programs read the next one.
+// raiseLevel raises the format level by one, if all hosts are reachable and support the next level.
 func (s *sim) raiseLevel() {
 	next := s.raft.view.Level() + 1
 	for _, h := range s.hosts {
@@ -72,7 +71,7 @@ func (s *sim) raiseLevel() {
 	}
 }
 
-// checkLevel checks that the host's program reads what the host has applied.
+// checkLevel checks that the host's version supports the format level that it has applied.
 func (h *host) checkLevel() {
 	if level := h.view.Level(); level > h.reads {
 		h.s.failf("%s has applied format level %d, and its program reads level %d only", h.name, level, h.reads)

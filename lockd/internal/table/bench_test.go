@@ -18,7 +18,8 @@ func (s fakeTree) Parent(ino uint64) (uint64, bool) { p, ok := s[ino]; return p,
 func (s fakeTree) Ephemeral(uint64) bool            { return false }
 func (s fakeTree) HasAskInUse() bool                { return true }
 
-// grantAll answers all proposals as the state does if there is no other host.
+// grantAll applies all of t's proposals as the state would if there were no other hosts, and
+// returns the resulting events.
 func grantAll(t *Table, seq *uint64) (events []Event) {
 	for {
 		out := t.TakeOutput()
@@ -44,8 +45,8 @@ func grantAll(t *Table, seq *uint64) (events []Event) {
 	}
 }
 
-// newCachedTable returns a table with a cached host lock in EX on an inode that many levels below
-// the root.
+// newCachedTable returns a table with a cached EX host lock on an inode depth levels below the
+// root, and an unused Lock for that inode.
 func newCachedTable(tb testing.TB, depth int) (*Table, *Lock) {
 	tree := fakeTree{1: 0}
 	for i := range uint64(depth) {
@@ -82,8 +83,8 @@ func TestTryRequestAllocatesNothing(t *testing.T) {
 	}
 }
 
-// TestIdleLocksAreReleasedInParts checks that a part of the idle locks over the limit is released
-// at a time, and the next part only after the answers.
+// Idle locks above the limit are released in batches, and each batch waits for the results of the
+// previous one.
 func TestIdleLocksAreReleasedInParts(t *testing.T) {
 	const files, most = 2000, 100
 	tree := fakeTree{1: 0}
@@ -93,6 +94,7 @@ func TestIdleLocksAreReleasedInParts(t *testing.T) {
 	tab := New(Config{Tree: tree, MaxIdle: most})
 	tab.StartSession(7, 0)
 	var seq uint64
+
 	locks := make([]Lock, files)
 	for i := range locks {
 		locks[i].Ino = uint64(i) + 2
@@ -102,6 +104,7 @@ func TestIdleLocksAreReleasedInParts(t *testing.T) {
 	for i := range locks {
 		tab.Release(&locks[i])
 	}
+
 	given := 0
 	for now := int64(1); tab.CachedCount() > most; now++ {
 		before := tab.CachedCount()
@@ -115,7 +118,7 @@ func TestIdleLocksAreReleasedInParts(t *testing.T) {
 			t.Fatalf("%d released of %d, but %d are left", n, before, tab.CachedCount())
 		}
 	}
-	if given != files+1-most { // the directory is one, too
+	if given != files+1-most { // the directory's host lock counts too
 		t.Errorf("%d released, and %d are left", given, tab.CachedCount())
 	}
 }
@@ -127,7 +130,7 @@ func BenchmarkOpenRelease(b *testing.B) {
 			b.ReportAllocs()
 			seq := uint64(100)
 			for b.Loop() {
-				// once in a million times, when the token's counter is full
+				// This fails once in a million times, when the token counter is full.
 				if !tab.TryRequest(l, queue.EX, 0) {
 					tab.Request(l, queue.EX, 0, OwnLocks{})
 					grantAll(tab, &seq)
@@ -171,8 +174,8 @@ func BenchmarkHandOff(b *testing.B) {
 	}
 }
 
-// BenchmarkWaitReported measures the report of one more waiting process of another host, for a
-// directory with 10,000 locks below it.
+// BenchmarkWaitReported measures the cost of another host reporting one more waiter for a directory
+// that has 10,000 locks below it.
 func BenchmarkWaitReported(b *testing.B) {
 	const n = 10_000
 	tree := fakeTree{1: 0, 2: 1}
@@ -201,7 +204,7 @@ func BenchmarkWaitReported(b *testing.B) {
 	}
 }
 
-// BenchmarkManyLocks holds locks of 100,000 files and reports the bytes for each.
+// BenchmarkManyLocks locks 100,000 files and reports the memory per lock.
 func BenchmarkManyLocks(b *testing.B) {
 	const n = 100_000
 	tree := fakeTree{1: 0, 2: 1}

@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestCrowdIsNotifiedOnceForEachMode lets requests wait for many locks of a file, and for their
-// directory.
+// When many locks block requests for their file or its directory, they are notified only of the
+// first request in each mode.
 func TestCrowdIsNotifiedOnceForEachMode(t *testing.T) {
 	const dir, file, crowd = 2, 3, maxRenotifiedBlockers + 1
 	for _, target := range []uint64{dir, file} {

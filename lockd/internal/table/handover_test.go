@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A view still has the wait of a host while its Cancel is under way. A table that begins with that
-// view must not take the wait for the raise of a request that needs the same mode: the request
-// would wait for ever.
+// While a host's Cancel is in flight, the view still contains the cancelled raise. A table that
+// starts from that view must not mistake it for the raise of a new request in the same mode, or
+// that request would wait forever.
 func TestWithdrawnWaitOfAViewIsNoRaise(t *testing.T) {
 	for name, begin := range map[string]func(w *world, h *host){
 		"take-over": func(w *world, h *host) {
@@ -42,8 +42,8 @@ func TestWithdrawnWaitOfAViewIsNoRaise(t *testing.T) {
 	}
 }
 
-// A request that is made again during a take-over may be interrupted right after a release has
-// let it pass.
+// A request that is replayed during a reload may be cancelled right after a release has made it
+// grantable.
 func TestCancelAfterAReleaseDuringATakeOver(t *testing.T) {
 	w := newWorld(t)
 	for _, line := range []string{"host h1", "touch x", "lock h1 H x ex", "run"} {

@@ -12,9 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestTableAgainstModel drives one host whose state grants every request after a random time. It
-// compares the grants with plain rules: they look at pairs of locks in the tree, without queues,
-// counts of intents or ceilings.
+// TestTableAgainstModel drives one table, with a fake state that grants every raise after a random
+// delay. It checks the grants against a naive model that compares pairs of locks in the tree,
+// without queues, intent counts or ceilings.
 func TestTableAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &tableModel{t: t, tree: fakeTree{1: 0, 2: 1, 3: 1, 4: 2, 5: 2, 6: 4}}
@@ -55,7 +55,8 @@ func (m *tableModel) pick(t *rapid.T, what string, ok func(*Lock) bool) *Lock {
 	return rapid.SampledFrom(some).Draw(t, what)
 }
 
-// findOwn returns the own locks of a request. The PID stands for the owner.
+// findOwn returns the requester's other locks, randomly with or without a ProcessIndex. The PID
+// identifies the owner.
 func (m *tableModel) findOwn(l *Lock, mode queue.Mode) OwnLocks {
 	var tally *ProcessIndex
 	if rapid.Bool().Draw(m.t, "with tally") {
@@ -64,7 +65,8 @@ func (m *tableModel) findOwn(l *Lock, mode queue.Mode) OwnLocks {
 	return findOwn(m.tab, l, mode, tally, func(o *Lock) bool { return o.PID == l.PID })
 }
 
-// findOwn returns the own locks of a request. If there is a tally, the held ones go into it.
+// findOwn returns the potential conflicts of l's request for which isOwn is true, as lockd would.
+// If tally is not nil, the owner's held locks are added to that index.
 func findOwn(t *Table, l *Lock, mode queue.Mode, tally *ProcessIndex, isOwn func(*Lock) bool) OwnLocks {
 	if !t.DependsOnOwners(l, mode) {
 		return OwnLocks{}
@@ -96,8 +98,8 @@ func (m *tableModel) openLock(t *rapid.T) {
 }
 
 func (m *tableModel) convertLock(t *rapid.T) {
-	// A process with a waiting thread may convert a lock past it. The waiting thread's request is
-	// not checked again then.
+	// Skip processes that have a waiting request. Such a process may convert a lock ahead of it,
+	// and the waiting request is then not re-evaluated.
 	waits := func(l *Lock) bool {
 		return slices.ContainsFunc(m.locks, func(o *Lock) bool { return o.PID == l.PID && o.IsWaiting() })
 	}
@@ -180,7 +182,7 @@ func (m *tableModel) handleEvent(e Event) {
 	}
 }
 
-// answerCommands applies the first proposed commands.
+// answerCommands applies a random prefix of the proposed commands.
 func (m *tableModel) answerCommands(t *rapid.T) {
 	if len(m.queued) == 0 {
 		t.Skip("nothing is proposed")
@@ -205,8 +207,8 @@ func (m *tableModel) applyCommand(cmd *statepb.Command) {
 	m.tab.ApplyChange(state.Change{Kind: state.CommandDone, Session: 7, Seq: cmd.Seq})
 }
 
-// modeAt returns what a lock in a mode means at a node: the mode itself, its intent on an ancestor,
-// or None elsewhere.
+// modeAt returns what l, in the given mode, occupies at node: the mode itself at its own node, the
+// intent at an ancestor, and None elsewhere.
 func (m *tableModel) modeAt(l *Lock, mode queue.Mode, node uint64) queue.Mode {
 	if node == l.Ino {
 		return mode
@@ -235,8 +237,8 @@ func (m *tableModel) isExcluded(a *Lock, mode queue.Mode, b *Lock) bool {
 	return false
 }
 
-// checkLocks checks that no two held locks exclude each other. If no command is under way, each
-// waiting request must be excluded by a held lock, or wait behind a request that is.
+// checkLocks checks that no two held locks conflict. If no command is pending, it also checks that
+// every waiting request is blocked by a held lock, or queued behind a request that is.
 func (m *tableModel) checkLocks(t *rapid.T) {
 	if err := m.tab.Check(); err != nil {
 		t.Fatal(err)
@@ -261,7 +263,8 @@ func (m *tableModel) checkLocks(t *rapid.T) {
 	}
 }
 
-// checkBlockers compares the list of a request's blockers with the answers about single strangers.
+// checkBlockers checks that Blockers agrees with IsBlockedBy for each lock of another owner, and
+// with WaitsForHostLock.
 func (m *tableModel) checkBlockers(l *Lock) {
 	isListed := make(map[*Lock]bool)
 	for b := range m.tab.Blockers(l, 1000) {
@@ -289,7 +292,8 @@ func (m *tableModel) isBlockedBy(l, o *Lock) bool {
 	return m.isExcluded(l, l.Wanted, o) || o.IsWaiting() && (m.ownerHoldsAt(o, l.WaitsAt()) || !l.IsConverting() && !m.ownerHoldsAt(l, l.WaitsAt())) && m.isBlockedByIntentOf(l, o)
 }
 
-// isBlockedByIntentOf reports whether an intent of o, which waits further down, blocks l.
+// isBlockedByIntentOf reports whether l is blocked by an intent of o, which is waiting further down
+// the tree.
 func (m *tableModel) isBlockedByIntentOf(l, o *Lock) bool {
 	for node := m.tree[o.WaitsAt()]; node != 0; node = m.tree[node] {
 		if !queue.Compatible(m.modeAt(o, o.Wanted, node), m.modeAt(l, l.Wanted, node)) {

@@ -14,9 +14,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestScripts runs the golden scripts of testdata, with several hosts over one state. A lock is
+// TestScripts runs the golden scripts in testdata, with several hosts sharing one state. A lock is
 // named OWNER or OWNER.NAME; locks with the same OWNER belong to one process. Proposals are applied
-// by `run`, or at once after `auto on`.
+// by `run`, or immediately after `auto on`.
 func TestScripts(t *testing.T) { runScripts(t, false) }
 
 func TestTalliesChangeNoScript(t *testing.T) { runScripts(t, true) }
@@ -50,7 +50,7 @@ func argLine(d *datadriven.TestData) string {
 	return strings.Join(args, " ")
 }
 
-// world contains some hosts and the state that they share.
+// world is a set of hosts and the replicated state that they share.
 type world struct {
 	t       *testing.T
 	out     strings.Builder
@@ -59,7 +59,7 @@ type world struct {
 	index   uint64
 	hosts   []*host
 	locks   map[string]*namedLock
-	tallies map[string]*ProcessIndex // by host and owner; nil: own locks are listed
+	tallies map[string]*ProcessIndex // by host and owner; nil: list own locks instead of indexing them
 	auto    bool
 	now     int64
 }
@@ -71,7 +71,7 @@ type host struct {
 	seq         uint64
 	table       *Table
 	queued      []*statepb.Command
-	findsOwners bool // works as lockd does: it tries first, and finds the locks of the same owner
+	findsOwners bool // respond to Waiting events with SetOwnLocks, as lockd does
 }
 
 type namedLock struct {
@@ -120,7 +120,7 @@ func (w *world) host(name string) *host {
 	return nil
 }
 
-// parseNumber stores a number of a script where to points.
+// parseNumber parses a script argument into the number that to points to.
 func (w *world) parseNumber(text string, to any) {
 	w.t.Helper()
 	if _, err := fmt.Sscan(text, to); err != nil {
@@ -306,7 +306,7 @@ func (w *world) printEvent(h *host, e Event) {
 	}
 }
 
-// findOwn returns the rivals with the same owner as l.
+// findOwn returns the potential conflicts of l's request that have the same owner as l.
 func (w *world) findOwn(h *host, l *Lock, mode queue.Mode) OwnLocks {
 	byLock := map[*Lock]*namedLock{}
 	for _, n := range w.locks {
@@ -358,7 +358,7 @@ func (w *world) runCommand(cmd string, args []string) {
 		w.auto = args[0] == "on"
 	case "run":
 		w.applyAll()
-	case "apply": // the commands that one host has proposed, in one entry
+	case "apply": // HOST: apply its proposed commands as one entry
 		h := w.host(args[0])
 		cmds := h.queued
 		h.queued = nil
@@ -418,7 +418,7 @@ func (w *world) runCommand(cmd string, args []string) {
 		}
 	case "give-up-idle":
 		w.host(args[0]).table.ReleaseIdle()
-	case "renewed": // HOST HALFWAY END, from the present time
+	case "renewed": // HOST HALFWAY END, relative to now
 		half, _ := time.ParseDuration(args[1])
 		end, _ := time.ParseDuration(args[2])
 		w.host(args[0]).table.RenewLease(w.now+int64(half), w.now+int64(end))
@@ -446,10 +446,10 @@ func (w *world) runCommand(cmd string, args []string) {
 	case "blocks":
 		n := w.locks[args[0]]
 		w.printf("  %v\n", n.host.table.IsBlocking(&n.Lock))
-	case "doubt": // LOCK: a change of its value was not answered in time
+	case "doubt": // LOCK: a commit of its value got no result in time
 		n := w.locks[args[0]]
 		n.host.table.RequireLoggedGrant(&n.Lock)
-	case "count": // LOCK N: set the token's counter of its resource
+	case "count": // LOCK N: set the token counter of its resource
 		n := w.locks[args[0]]
 		w.parseNumber(args[1], &n.resource.host.tokenCount)
 	default:
@@ -457,8 +457,8 @@ func (w *world) runCommand(cmd string, args []string) {
 	}
 }
 
-// newHost runs the command host: NAME [cohort=N] [idlemax=N] [idlefor=D] [rarefor=D]
-// [writefor=D] [maxlocks=N] [maxwaiters=N] [maxgrants=N]. Idle locks stay for an hour by default.
+// newHost implements the script command "host NAME [cohort=N] [idlemax=N] [idlefor=D] [rarefor=D]
+// [writefor=D] [maxlocks=N] [maxwaiters=N] [maxgrants=N]". Idle locks stay for an hour by default.
 func (w *world) newHost(args []string) {
 	cfg := Config{Tree: w, IdleTimeout: time.Hour, ShortIdleTimeout: time.Hour}
 	for _, a := range args[1:] {
@@ -498,7 +498,7 @@ func (h *host) beginSession() {
 	h.table.StartSession(h.session, h.world.view.TokenBase())
 }
 
-// execute applies one command of the host at once.
+// execute applies one command for the host immediately, and returns its result.
 func (h *host) execute(cmd *statepb.Command) state.Change {
 	if len(h.queued) > 0 {
 		h.world.fatalf("%s has proposals that are not applied", h.name)
@@ -528,7 +528,7 @@ func split(path string) (dir, name string) {
 	return path[:i], path[i+1:]
 }
 
-// remove runs the commands that remove a node: HOST PATH.
+// remove implements the script commands rm, rmdir and rm-posix, which take HOST PATH.
 func (w *world) remove(args []string, cmd string) {
 	dir, name := split(args[1])
 	w.host(args[0]).execute(&statepb.Command{Op: &statepb.Command_Remove{Remove: &statepb.Remove{
@@ -536,7 +536,7 @@ func (w *world) remove(args []string, cmd string) {
 	}}})
 }
 
-// move runs the command mv: HOST FROM TO.
+// move implements the script command "mv HOST FROM TO".
 func (w *world) move(args []string) {
 	dir, name := split(args[1])
 	todir, to := split(args[2])
@@ -560,8 +560,8 @@ func (w *world) flags(args []string) (mode queue.Mode, flags queue.Flags) {
 	return mode, flags
 }
 
-// lock runs the command lock as lockd does: HOST NAME PATH MODE [FLAGS…]. With lock-posix the lock
-// outlives the name of its file.
+// lock implements the script command "lock HOST NAME PATH MODE [FLAGS…]", trying the cache first as
+// lockd does. With lock-posix, the lock survives the unlinking of its file.
 func (w *world) lock(args []string, outlivesName bool) {
 	h := w.host(args[0])
 	mode, flags := w.flags(args[3:])
@@ -575,7 +575,7 @@ func (w *world) lock(args []string, outlivesName bool) {
 	h.table.Request(l, mode, flags, w.findOwn(h, l, mode))
 }
 
-// convert runs the command convert: NAME MODE [FLAGS…].
+// convert implements the script command "convert NAME MODE [FLAGS…]".
 func (w *world) convert(args []string) {
 	n := w.locks[args[0]]
 	mode, flags := w.flags(args[1:])
@@ -587,7 +587,7 @@ func (w *world) convert(args []string) {
 	n.host.table.Convert(l, mode, flags, w.findOwn(n.host, l, mode))
 }
 
-// show runs the command show: HOST.
+// show implements the script command "show HOST", which prints its host locks and local locks.
 func (w *world) show(args []string) {
 	t := w.host(args[0]).table
 	for r := range t.HostLocks() {
@@ -603,6 +603,7 @@ func (w *world) show(args []string) {
 		}
 		w.printf("\n")
 	}
+
 	for l := range t.AllLocks() {
 		for _, n := range w.locks {
 			if &n.Lock != l {
@@ -620,7 +621,7 @@ func (w *world) show(args []string) {
 	}
 }
 
-// parseFlag returns the flag with a name, as String spells it.
+// parseFlag returns the flag whose String is name.
 func parseFlag(name string) (f queue.Flags, ok bool) {
 	for f = 1; f != 0 && f.String() != name; f <<= 1 {
 	}

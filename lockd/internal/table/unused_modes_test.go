@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestManyUnusedLocksAreReleasedInParts checks that a hundred thousand unused locks are released in
-// parts, so that a request never waits behind more than one part.
+// A hundred thousand unused locks are released in batches, so that a request never waits behind
+// more than one batch.
 func TestManyUnusedLocksAreReleasedInParts(t *testing.T) {
 	const locks = 100_000
 	tree := fakeTree{1: 0}
@@ -23,6 +23,7 @@ func TestManyUnusedLocksAreReleasedInParts(t *testing.T) {
 	for ino := range uint64(locks) {
 		tab.ApplyChange(state.Change{Kind: state.HostGranted, Session: 7, Ino: ino + 2, Mode: queue.EX, GrantSeq: ino + 1})
 	}
+
 	now := int64(4 * time.Second)
 	lowered := 0
 	for ticks := 0; lowered < locks; ticks++ {
@@ -32,7 +33,7 @@ func TestManyUnusedLocksAreReleasedInParts(t *testing.T) {
 		now += int64(25 * time.Millisecond)
 		tab.Tick(now)
 		waiting := tab.output.Proposals
-		tab.Tick(now) // without answers, no more commands follow
+		tab.Tick(now) // proposes nothing more until the results arrive
 		if n := len(tab.output.Proposals); n != len(waiting) || n > minReleaseBatch {
 			t.Fatalf("%d commands at once, then %d", len(waiting), n)
 		}

@@ -13,7 +13,8 @@ func TestUsersShareTheLimitsAndRootKeepsAReserve(t *testing.T) {
 	}
 	table := w.host("h1").table
 	table.cfg.MaxLocks, table.cfg.MaxUserLocks, table.cfg.MaxWaiters, table.cfg.MaxUserWaiters = 40, 25, 20, 12
-	// No command is applied, so all requests wait. fill returns how many of them a user gets.
+	// No command is applied, so all requests wait. fill returns how many the table accepts from a
+	// user.
 	fill := func(uid uint32) int {
 		before := table.Len()
 		for range 50 {
