@@ -46,5 +46,4 @@
 //
 // All other times are nanoseconds on one monotonic clock of the leader. That clock may stop while
 // the machine is suspended, in which case sessions expire late, but never early.
-// the machine sleeps: then sessions end late, never early.
 package expiry

@@ -95,7 +95,8 @@ func (t *Tracker) StartLeading(now int64, view *state.View) {
 	}
 }
 
-// scheduleDeferredWork sets the time of an entry that continues deferred work or a deferred search.
+// scheduleDeferredWork schedules the next entry that continues deferred work or a deferred deadlock
+// search.
 func (t *Tracker) scheduleDeferredWork(now int64, view *state.View) {
 	t.needsClock = view.HasDeferredDelays()
 	due := now + minSearchPause

@@ -34,7 +34,7 @@ type Run struct {
 	Outcome  State     `json:"state"` // never Overdue
 	End      time.Time `json:"ended,omitzero"`
 	ExitCode *int      `json:"exit,omitempty"`  // nil if End is zero
-	Token    uint64    `json:"token,omitempty"` // as in Record; a history keeps only the newest
+	Token    uint64    `json:"token,omitempty"` // see Record.Token; kept only for the newest run in a history
 }
 
 // Run returns the run that the record describes. outcome is used only if the record has no exit

@@ -8,7 +8,8 @@ import (
 // A State is a job's state as shown by `lockfs jobs`.
 type State string
 
-// The states. A job that has failed or was interrupted keeps that state when it becomes overdue.
+// The possible states. A job that failed or was interrupted keeps that state even once it is
+// overdue.
 const (
 	Running     State = "running"
 	OK          State = "ok"
@@ -18,7 +19,6 @@ const (
 	Unknown     State = "unknown"
 )
 
-// States lists all states.
 var States = []State{Running, OK, Failed, Interrupted, Overdue, Unknown}
 
 // IsFailure reports whether the last run is known not to have succeeded.

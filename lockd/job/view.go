@@ -29,7 +29,8 @@ func fileOf(v *state.View, n *state.Node) File {
 
 	for p := range v.PersistentLocks(n.Ino) {
 		if p.Mode == queue.EX {
-			// A run's lock is persistent only if it has a key.
+			// A run's lock is persistent only if it has a key, so any other persistent lock is not
+			// a run.
 			f.IsLocked, f.IsKeyed, f.Token = p.Key() != 0, p.Key() != 0, p.Token
 			return f
 		}

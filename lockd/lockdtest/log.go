@@ -1,6 +1,6 @@
 // Package lockdtest provides an in-memory replicated log for tests of lockd.Host and its users. A
-// [Log] applies encoded entries to a real state.State, in order and on its own goroutine, and passes
-// the changes to every host.
+// [Log] applies encoded entries to a real state.State, in order and on its own goroutine, and
+// passes the changes to every host.
 //
 //	host a ─ Member ─┐                     ┌─ feed ─► host a.HandleEntry
 //	                 ├─► entries ─► Apply ─┤

@@ -69,7 +69,6 @@ type Charge struct {
 // NewLedger returns an empty ledger. limit is in bytes.
 func NewLedger(limit quota.Limit) *Ledger { return &Ledger{limit: limit, shares: map[Share]int{}} }
 
-// Limit returns the limit in bytes.
 func (l *Ledger) Limit() quota.Limit { return l.limit }
 
 // Check returns ErrLimit if charging bytes to the user would exceed a limit. It charges nothing.

@@ -26,6 +26,7 @@
 // To avoid deadlock, functions in the last two groups must never be called from the goroutine that
 // reads the FUSE device, or with a mutex held.
 //
-// Only IsDisconnected sends a request to a FUSE mount. Descriptors are inspected by calling statx(2)
-// with AT_STATX_DONT_SYNC on the links in /proc/PID/fd, which the kernel serves from its cache.
+// Only IsDisconnected sends a request to a FUSE mount. Descriptors are inspected by calling
+// statx(2) with AT_STATX_DONT_SYNC on the links in /proc/PID/fd, which the kernel serves from its
+// cache.
 package process

@@ -10,7 +10,7 @@ import "slices"
 // origin is an opener's descriptor that was found to be shared with a detached heir.
 type origin struct{ pid, fd uint32 }
 
-// The cache keeps the newest origins of each file, for a limited number of files.
+// Limits on the origins cache: the most recent origins kept per file, and the number of files.
 const (
 	maxOrigins     = 32
 	maxOriginFiles = 1024

@@ -63,8 +63,8 @@ var renameCalls = map[string][]uint64{
 	"arm64": {38, 276 /* 32-bit: */, 329, 382},
 }
 
-// IsInRename reports whether a thread is known to be in rename(2). The goroutine that reads the FUSE
-// device must not call it.
+// IsInRename reports whether a thread is known to be in rename(2). The goroutine that reads the
+// FUSE device must not call it.
 func IsInRename(tid uint32) bool {
 	if tid == 0 {
 		return false
@@ -78,8 +78,8 @@ func IsInRename(tid uint32) bool {
 	return bytes.Contains(stack, []byte("renameat"))
 }
 
-// lookupCalls are the system calls that look a path up and change nothing, by architecture: those
-// of the families of stat(2), access(2) and readlink(2), chdir(2), execve(2) and
+// lookupCalls lists, by architecture, the system calls that look up a path without modifying
+// anything: the stat(2), access(2) and readlink(2) families, chdir(2), execve(2) and
 // inotify_add_watch(2).
 var lookupCalls = map[string][]uint64{
 	"amd64": {4, 6, 262, 332, 21, 269, 439, 89, 267, 80, 59, 254 /* 32-bit: */, 195, 196, 300, 383, 33, 307, 305, 12, 11, 292},

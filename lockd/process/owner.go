@@ -273,7 +273,8 @@ func (o *Owner) keepUnmatched(file File, fds []uint32) {
 	o.unmatched[file] = fds
 }
 
-// unmatchedOf returns the descriptors of a file that are not matched yet.
+// unmatchedOf returns the process's descriptors of file that have not been matched to an opener
+// yet.
 func (o *Owner) unmatchedOf(file File) []uint32 {
 	if fds, ok := o.unmatched[file]; ok {
 		return fds

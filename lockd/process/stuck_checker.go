@@ -17,9 +17,9 @@ import (
 //   - A wait for children finishes if one of them can make progress, and a wait on a pipe finishes
 //     if a process at the other end can.
 //
-// A process that cannot be inspected is assumed to make progress, so that no request is refused on a
-// guess. The same goes for a thread in poll(2) or on a futex. A deadlock is therefore missed if an
-// ancestor holds the lock and waits for its child in that way, as make -j and Python's
+// A process that cannot be inspected is assumed to make progress, so that no request is refused on
+// a guess. The same goes for a thread in poll(2) or on a futex. A deadlock is therefore missed if
+// an ancestor holds the lock and waits for its child in that way, as make -j and Python's
 // capture_output do.
 
 // A StuckRule says how much evidence IsStuck needs to declare a lock stuck.

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// WaitsForOFD reports whether a thread waits in fcntl(2) for a lock of an open file description
-// (F_OFD_SETLKW) rather than one of its process. The request to a FUSE daemon does not say which.
-// WaitsForOFD returns false if the thread cannot be examined. The goroutine that reads the FUSE
+// WaitsForOFD reports whether a thread is blocked in fcntl(2) on an open file description lock
+// (F_OFD_SETLKW), as opposed to a process-associated lock. The FUSE request does not say which.
+// WaitsForOFD returns false if the thread cannot be inspected. The goroutine that reads the FUSE
 // device must not call it (see the package comment).
 func WaitsForOFD(tid uint32) bool {
 	if tid == 0 {

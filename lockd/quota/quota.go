@@ -22,7 +22,7 @@ import (
 // Root is the user ID that may use the reserve and has no per-user limit.
 const Root uint32 = 0
 
-// reserveDivisor makes the reserve 5% of a limit, as on ext4.
+// reserveDivisor makes root's reserve 5% of the total, as on ext4.
 const reserveDivisor = 20
 
 // Errors returned by Check.

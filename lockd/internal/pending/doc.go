@@ -1,6 +1,6 @@
-// Package pending holds a session's commands until the replicated state has applied them. It assigns
-// their sequence numbers, packs them into log entries, and decides when the next entry may be
-// proposed and which commands must be proposed again.
+// Package pending holds a session's commands until the replicated state has applied them. It
+// assigns their sequence numbers, packs them into log entries, and decides when the next entry may
+// be proposed and which commands must be proposed again.
 //
 //	Add ──► waiting ── TakeForEntry, EncodeEntry ──► proposed ── TakeCompleted ──► Command.Finish
 //	           ▲                                     │

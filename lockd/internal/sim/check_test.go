@@ -320,8 +320,8 @@ func (s *sim) isQuiet() bool {
 	return true
 }
 
-// checkFinalState checks that no process waits, that all hosts have reached the same state, and
-// that all acknowledged commits are in the values.
+// checkFinalState checks, at the end of a run, that no process is waiting, that all hosts have the
+// same state, and that the values reflect every acknowledged commit.
 func (s *sim) checkFinalState() {
 	for _, h := range s.hosts {
 		if !h.up || h.session == 0 {

@@ -151,7 +151,7 @@ func (h *host) crash() {
 	s.schedule(min(s.randomTime(2*second), 5*second), h.start)
 }
 
-// scheduleDepositions deposes the leader at random times, for no reason.
+// scheduleDepositions deposes the leader at random times, even if it is healthy.
 func (s *sim) scheduleDepositions() {
 	if s.cfg.depose == 0 {
 		return

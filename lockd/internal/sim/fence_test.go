@@ -84,8 +84,8 @@ func (k *lock) stopWriting() {
 	}
 }
 
-// checkGuarded checks that the guard knows the holder of each lock that is fenced in the leader's
-// state.
+// checkGuarded checks that k's holder is registered with the guard if the lock is fenced in the
+// leader's state.
 func (s *sim) checkGuarded(k *lock) {
 	if k.writer == nil && k.onGrant == nil && !k.ended && k.proc.waitingLock != k && s.raft.view.FenceOf(k.Ino, k.Mode) != state.NoFence {
 		s.failf("%s:%v has %v of a fenced resource, and the guard does not know it", k.proc.h.name, k, k.Mode)

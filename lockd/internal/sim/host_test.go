@@ -16,7 +16,7 @@ type host struct {
 	id           int
 	name         string
 	ttl          int64   // of its sessions
-	rate         float64 // of its clock
+	rate         float64 // speed of its clock relative to real time
 	offset       int64
 	slept        int64        // total time for which its monotonic clock was stopped
 	state        *state.State // survives a crash, because the log is on disk
@@ -40,7 +40,7 @@ type host struct {
 	barrier      uint64
 	isLeading    bool
 	tracker      *expiry.Tracker
-	trackerTimer int64 // for the next due time of the tracker
+	trackerTimer int64 // the tracker due time for which a timer is pending
 
 	link                 *link       // nil: it has no relay
 	relayView            *state.View // its relay's state, as of the last entry received

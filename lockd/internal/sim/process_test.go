@@ -17,7 +17,7 @@ import (
 type proc struct {
 	h            *host
 	owner        int
-	isPosix      bool // its locks outlive the name of their file, as in the mount view posix
+	isPosix      bool // its locks survive an unlink, as in the posix mount view
 	locks        []*lock
 	tally        *table.ProcessIndex
 	tallyTable   *table.Table // the table that tally belongs to; a reload replaces it
@@ -278,7 +278,7 @@ func (k *lock) convert() {
 	}
 	h.s.tracef("%s: %v converts %v to %v %v", h.name, k, k.Mode, mode, flags)
 	if k.writer != nil {
-		// the holder stops what the new mode does not permit
+		// The holder first stops doing whatever the new mode does not permit.
 		k.writer.mode = queue.Meet(k.writer.mode, mode)
 	}
 	if h.table.TryConvert(&k.Lock, mode, flags) {
@@ -314,8 +314,8 @@ func (k *lock) release() {
 // it.
 type commitCounter struct{ proposed, done, refused int }
 
-// commit increments the number in the value. No other process may have written since the lock was
-// granted.
+// commit increments the number in the file's value, and checks that no other process has written it
+// since the lock was granted.
 func (k *lock) commit() {
 	h := k.proc.h
 	n := h.view.Node(k.Ino)

@@ -58,8 +58,8 @@ func (r *raft) hasMajority() bool {
 	return 2*n > r.s.cfg.voters
 }
 
-// heartbeat checks the leader regularly, starts elections, and informs the hosts that are
-// reachable.
+// heartbeat runs periodically. It deposes a leader that has lost its majority, starts elections,
+// and tells the reachable hosts who the leader is.
 func (r *raft) heartbeat() {
 	s := r.s
 	switch {

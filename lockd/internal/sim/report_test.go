@@ -17,10 +17,10 @@ import (
 type reportedItem struct {
 	id           uint64
 	lock         *lock
-	requestCount int        // of a wait; 0 for a lock
-	mode         queue.Mode // of a lock
+	requestCount int        // for a wait, lock.requestCount when reported; 0 for a held lock
+	mode         queue.Mode // for a held lock, the reported mode
 
-	waitsAt          uint64 // of a wait: the resource at which it waited, and its place there
+	waitsAt          uint64 // for a wait, the reported resource and queue position
 	amongConversions bool
 	rank             int64
 }

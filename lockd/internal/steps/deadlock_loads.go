@@ -95,7 +95,8 @@ func (c *cluster) breakDeadlocks(host uint64) {
 	}
 }
 
-// denyFewSuspicions denies the new suspicions unless there is a crowd of them, as a host does.
+// denyFewSuspicions replies "not stuck" to new suspicions, as a host does, until there are none or
+// too many of them.
 func (c *cluster) denyFewSuspicions(host uint64) {
 	for !c.state.View().HasManySuspicions(0) {
 		list := slices.DeleteFunc(slices.Clone(c.state.View().Suspicions()), func(x *state.Suspicion) bool { return len(x.Replies) > 0 })

@@ -64,7 +64,8 @@ func (t *Table) ApplyChange(c state.Change) {
 	t.processChanges()
 }
 
-// applyHostGranted records that the state raised the host lock.
+// applyHostGranted records that the state has granted this host a lock, or raised it to a stronger
+// mode.
 func (t *Table) applyHostGranted(c state.Change) {
 	r := t.findResource(c.Ino)
 	if r == nil {

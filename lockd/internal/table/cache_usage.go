@@ -43,7 +43,7 @@ func (m modeUsage) age(now int64) time.Duration {
 
 func (m modeUsage) isFrequent() bool { return m&useCountMask == frequentUseCount }
 
-// forMode returns the usage of a mode from NL to EX.
+// forMode returns the entry for mode, which must not be None.
 func (u *cacheUsage) forMode(mode queue.Mode) *modeUsage { return &u[mode-queue.NL] }
 
 // age returns the time since the last use of any mode.

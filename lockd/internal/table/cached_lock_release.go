@@ -76,12 +76,13 @@ func (t *Table) cacheOrRelease(r *resource) {
 	}
 }
 
-// isUncacheable reports whether the host lock is released as soon as it is unused.
+// isUncacheable reports whether r's host lock should be released as soon as it is unused: because
+// it bounces between hosts, was used only once to commit a value, or is in an ephemeral directory.
 func (t *Table) isUncacheable(r *resource) bool {
 	return r.recall.bounces >= maxBounces || r.usage.isWrittenOnce() || r.parent != nil && r.parent.ephemeral
 }
 
-// addIdle appends a resource to the idle list.
+// addIdle appends r to the idle list as the most recently used, unless it is already there.
 func (t *Table) addIdle(r *resource) {
 	if r.isIdle {
 		return
@@ -91,7 +92,6 @@ func (t *Table) addIdle(r *resource) {
 	t.idleCount++
 }
 
-// removeIdle removes a resource from the idle list, if it is there.
 func (t *Table) removeIdle(r *resource) {
 	if !r.isIdle {
 		return

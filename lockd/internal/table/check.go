@@ -266,7 +266,7 @@ func (c *checker) checkResource(r *resource) {
 	c.checkHead(r)
 }
 
-// checkHead checks that the first waiter of a resource has something to wait for.
+// checkHead checks that r's first waiter is actually blocked by something, to catch lost wakeups.
 func (c *checker) checkHead(r *resource) {
 	t := c.t
 	head, waiting := r.q.Head()

@@ -14,8 +14,8 @@ type Tree interface {
 	// Parent returns the directory of a node: 0 for the root and for an unlinked file. ok is false
 	// if there is no such node.
 	Parent(ino uint64) (parent uint64, ok bool)
-	// Ephemeral reports whether the files in a directory are removed with their last lock. It is
-	// false for a file.
+	// Ephemeral reports whether ino is a directory whose files are deleted when their last lock is
+	// released.
 	Ephemeral(ino uint64) bool
 	// HasAskInUse reports whether the cluster's format level supports the AskInUse command.
 	HasAskInUse() bool
@@ -55,7 +55,7 @@ func (c *Config) WaitLimit() quota.Limit {
 	return quota.Limit{Total: uint64(c.MaxWaiters), PerUser: uint64(c.MaxUserWaiters)}
 }
 
-// withDefaults replaces each zero value by its default.
+// withDefaults returns c with each zero field set to its default.
 func (c Config) withDefaults() Config {
 	orInt := func(p *int, def int) {
 		if *p == 0 {

@@ -73,7 +73,7 @@ func (t *Table) TryConvert(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	return true
 }
 
-// mustBeConvertible panics if l is not held or is waiting.
+// mustBeConvertible panics unless l is held and has no request pending.
 func (t *Table) mustBeConvertible(l *Lock) {
 	if l.resource == nil || l.Mode == queue.None || l.waitResource() != nil || l.isPersisting {
 		panic(fmt.Sprintf("table: conversion of inode %d: the lock is not held, or waits", l.Ino))

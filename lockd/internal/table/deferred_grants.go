@@ -7,7 +7,8 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // Config.MaxGrants requests between two calls of TakeOutput. A queue that has more is deferred: its
 // ceiling is None until GrantDeferred gets to it. Its requests keep their positions.
 
-// HasDeferredGrants reports whether GrantDeferred has something to do.
+// HasDeferredGrants reports whether grants were postponed to a later batch, so that the caller
+// should call GrantDeferred.
 func (t *Table) HasDeferredGrants() bool { return len(t.deferredQueues) > 0 && !t.isReloading }
 
 // GrantDeferred grants the next batch of deferred requests. Tick also calls it.
@@ -33,5 +34,5 @@ func (t *Table) deferQueueIfBatchIsFull(r *resource) {
 	}
 	r.isDeferred = true
 	t.deferredQueues = append(t.deferredQueues, r)
-	r.q.SetCeiling(queue.None) // grants nothing: the ceiling falls
+	r.q.SetCeiling(queue.None) // lowering the ceiling cannot grant anything
 }

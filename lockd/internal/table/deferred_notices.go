@@ -51,7 +51,8 @@ func (d *deferredNotices) deferIfMany(locks int, cause noticeCause, by Requester
 	return true
 }
 
-// HasDeferredNotices reports whether NotifyDeferred has something to do.
+// HasDeferredNotices reports whether blocking notices were postponed to a later batch, so that the
+// caller should call NotifyDeferred.
 func (t *Table) HasDeferredNotices() bool {
 	d := &t.notices
 	return len(d.due)+len(d.resources)+d.locksLeft > 0 && !t.isReloading

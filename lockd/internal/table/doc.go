@@ -87,12 +87,12 @@
 // to the requester (its "own locks") to Request, Convert or SetOwnLocks. The locks of an owner that
 // has many go into a [ProcessIndex].
 //
-//   - An owner's lock on a directory does not block its requests below, and its intents do not
-//     block its requests above.
-//   - A request for an intent that its owner already has reuses it.
-//   - A request of an owner that already holds something on the resource counts as a conversion,
-//     ahead of new requests.
-//   - Its other locks on the same resource do block it. That is a [Deadlock].
+//   - An owner's lock on a directory does not block its own requests below that directory, and its
+//     intents do not block its own requests for an ancestor.
+//   - A request reuses an intent that its owner already has.
+//   - If the owner already holds something on the resource, its request counts as a conversion, and
+//     goes ahead of new requests.
+//   - The owner's other locks on the same resource do block its request. That is a [Deadlock].
 //
 // # Duties of the caller
 //

@@ -107,7 +107,8 @@ func requesterOf(c *state.Change) Requester {
 	return Requester{Session: c.Session, PID: c.PID, Comm: c.Name}
 }
 
-// Output is the result of the inputs since the last [Table.TakeOutput].
+// Output holds the proposals and events that the table has produced since the last
+// [Table.TakeOutput].
 type Output struct {
 	// Proposals are the commands to propose, in order. The caller must set Session and Seq of each
 	// command in place before it next calls ApplyChange, because the table uses them to match

@@ -75,7 +75,7 @@ func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHan
 		t.restorePendingCommand(cmd)
 	}
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {
-		r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: no request waits
+		r.q.SetCeiling(t.ceilingOf(r)) // no waiters, so this cannot grant anything
 	}
 }
 

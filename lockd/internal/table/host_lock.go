@@ -31,7 +31,7 @@ type hostLock struct {
 	grantCount    uint32 // locks and intents granted since the last raise
 
 	grantSeq          uint64 // the state's sequence number for the last raise
-	raiseWaiter       *Lock  // the waiting lock for which the raise was proposed
+	raiseWaiter       *Lock  // the request for which the raise was proposed
 	futileRaiseWaiter *Lock  // the waiter to stop raising for; see raiseIsFutile
 }
 
@@ -99,7 +99,9 @@ func (t *Table) reconcileHostLock(r *resource) {
 	t.cacheOrRelease(r)
 }
 
-// ceilingOf returns the strongest mode that the queue of r may grant.
+// ceilingOf returns the strongest mode that r's queue may grant right now. That is the host lock's
+// mode, reduced by anything that suspends local grants, such as jeopardy, a pin, a recall or a full
+// token counter.
 func (t *Table) ceilingOf(r *resource) queue.Mode {
 	if t.grantsFrozen || r.isDeferred || r.recall.removable || t.pinCount > 0 && t.isPinned(r) {
 		return queue.None
@@ -142,8 +144,9 @@ func (t *Table) raiseIsFutile(r *resource, next queue.Entry[*Lock], unused bool)
 	return r.host.futileRaiseWaiter == next.Holder && t.isBlockedByHolder(next.Holder, r)
 }
 
-// nextToRaiseFor returns the waiter that needs a raise: the first one, or one that may overtake it
-// because it has the same owner as the locks that block the first.
+// nextToRaiseFor returns the waiter that the next raise of r's host lock should serve, and whether
+// there is one. That is normally the first waiter, but may be a later one that can overtake it
+// because its owner holds the locks that block the first.
 func (t *Table) nextToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock], bool) {
 	if t.isPaused {
 		if e, ok := t.firstUnpausedToRaiseFor(r, has); ok {

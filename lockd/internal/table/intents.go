@@ -113,7 +113,8 @@ func (r *resource) intentsAbove() (n int) {
 	return n
 }
 
-// intentsAt returns the numbers of CR and CW intents that o has at r, an ancestor of its resource.
+// intentsAt returns the number of CR and CW intents that o has at r, for its grant and for its
+// waiting request. Both are 0 unless r is an ancestor of o's resource.
 func (o *Lock) intentsAt(r *resource) (n [2]uint32) {
 	if o.resource == nil || !o.resource.isBelow(r) {
 		return n
@@ -126,7 +127,7 @@ func (o *Lock) intentsAt(r *resource) (n [2]uint32) {
 	return n
 }
 
-// intentsOf returns the numbers of CR and CW intents that a lock in a mode has at each ancestor.
+// intentsOf returns the number of CR and CW intents that a lock held in mode has at each ancestor.
 func intentsOf(mode queue.Mode) (n [2]uint32) {
 	if m := mode.Intent(); m != queue.None {
 		n[intentIndex(m)] = 1
@@ -142,5 +143,5 @@ func addIntents(a, b [2]uint32, sign int) [2]uint32 {
 // intentCount returns the number of intents on r.
 func (r *resource) intentCount() int { return r.q.IntentCount(queue.CR) + r.q.IntentCount(queue.CW) }
 
-// intentIndex returns the index of an intent's mode in a pair of counts.
+// intentIndex maps an intent mode to its index in a [2]uint32 of counts: 0 for CR and 1 for CW.
 func intentIndex(m queue.Mode) int { return int(m - queue.CR) }

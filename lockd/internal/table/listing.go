@@ -202,10 +202,10 @@ type HostLockInfo struct {
 	Ino      uint64
 	Mode     queue.Mode // held, assuming that proposed releases take effect
 	Held     queue.Mode // held, as of the last change applied
-	InUse    queue.Mode // join of the modes granted to local locks
+	InUse    queue.Mode // weakest mode that covers all local grants
 	Raising  queue.Mode // mode of the pending raise, or None
 	Wanted   queue.Mode // mode for which it is recalled, or None
-	GrantSeq uint64     // number of the last raise
+	GrantSeq uint64     // the state's sequence number for the last raise
 	Cached   bool       // no process uses the lock
 }
 

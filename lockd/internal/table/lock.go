@@ -40,7 +40,7 @@ type Lock struct {
 
 // waitState is the state of a request or conversion until it is granted or withdrawn.
 type waitState struct {
-	// where it waits: the lock's resource or an ancestor; nil: it does not wait
+	// where the request is waiting: the lock's resource or an ancestor; nil if it is not queued
 	resource *resource
 	rank     uint64 // order of arrival among all requests
 	// position in the current queue, which can differ from arrival order; see Table.Place
@@ -50,7 +50,7 @@ type waitState struct {
 	exemptions      *exemptions           // computed from ownLocks; nil: not computed yet
 	tryLockDeadline int64                 // when a try-lock times out
 	links           intrusive.Links[Lock] // in Table.waitingLocks
-	prevSame        *Lock                 // ring of the waiting locks of the same Ino, by rank
+	prevSame        *Lock                 // circular list of the requests for the same Ino, by rank
 	nextSame        *Lock
 	alternates      queue.Flags     // modes to try after the current attempt
 	mainMode        queue.Mode      // the mode originally requested

@@ -277,8 +277,8 @@ func (m *tableModel) checkBlockers(l *Lock) {
 	}
 }
 
-// mayWait reports whether a held lock blocks l, or blocks another request that waits at the same
-// resource.
+// mayWait reports whether l has a legitimate reason to wait: it is blocked itself, or another
+// request that waits at the same resource is.
 func (m *tableModel) mayWait(l *Lock) bool {
 	return slices.ContainsFunc(m.locks, func(o *Lock) bool {
 		return m.isBlockedBy(l, o) || o != l && o.IsWaiting() && o.WaitsAt() == l.WaitsAt() &&
@@ -286,8 +286,8 @@ func (m *tableModel) mayWait(l *Lock) bool {
 	})
 }
 
-// isBlockedBy reports whether o blocks l: by its lock, or by the intents that it has while it
-// waits, unless l counts as a conversion.
+// isBlockedBy reports whether o blocks l, either with its held lock or with the intents that it
+// acquired while waiting. A conversion is not blocked by such intents, unless o counts as one too.
 func (m *tableModel) isBlockedBy(l, o *Lock) bool {
 	return m.isExcluded(l, l.Wanted, o) || o.IsWaiting() && (m.ownerHoldsAt(o, l.WaitsAt()) || !l.IsConverting() && !m.ownerHoldsAt(l, l.WaitsAt())) && m.isBlockedByIntentOf(l, o)
 }

@@ -20,12 +20,13 @@ type OwnLocks struct {
 // restarted.
 func (l *Lock) copyOwn() OwnLocks { return OwnLocks{slices.Clone(l.ownLocks()), l.processIndex()} }
 
-// DependsOnOwners reports whether a request of l for mode (a conversion if l is held) depends on the
-// owners of other locks. It does if the request would have to wait at a resource on its path that
-// other locks of this host use or wait for.
+// DependsOnOwners reports whether the outcome of l's request for mode (a conversion if l is held)
+// depends on who owns other locks. It does if the request would have to wait at a resource on its
+// path that other local locks hold or wait for.
 //
-// The owners matter even where only the host lock blocks the request. If another host waits for EX
-// on db, and a process here that has db/x requests db/y, each would otherwise wait for the other.
+// Ownership matters even if only the host lock blocks the request. If another host is waiting for
+// EX on db, and a local process that holds db/x requests db/y, each would otherwise wait for the
+// other.
 func (t *Table) DependsOnOwners(l *Lock, mode queue.Mode) bool {
 	return t.contestedResource(l, mode) != nil
 }
@@ -207,16 +208,17 @@ func (t *Table) recheckWaiting(l *Lock) {
 	t.assignPlace(l, r)
 }
 
-// ownerHoldsAt reports whether the owner of l holds another lock that has an intent at r, or that
-// holds r itself in CR or more while l requests something below r. Waiting requests do not count,
-// since they would retreat.
+// ownerHoldsAt reports whether l's owner already holds something at r: a lock below r that has an
+// intent there or, if l requests something below r, a lock on r itself in CR or stronger. Waiting
+// requests do not count, because they would retreat.
 func (t *Table) ownerHoldsAt(l *Lock, r *resource) bool {
 	return t.indexedIntentsAt(l, r) != [2]uint32{} || slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
 		return o.resource == r && l.resource != r && o.Mode >= queue.CR || o.Mode.Intent() != queue.None && o.resource.isBelow(r)
 	})
 }
 
-// convertsAt reports whether a request will count as a conversion at r, a resource on its path.
+// convertsAt reports whether l's request counts as a conversion at r, a resource on its path, and
+// so goes ahead of new requests. It does if l or its owner already holds something there.
 func (t *Table) convertsAt(l *Lock, r *resource) bool {
 	return r == l.resource && l.isConversion() || l.Mode.Intent() != queue.None || t.ownerHoldsAt(l, r)
 }
@@ -256,7 +258,8 @@ func (t *Table) recheckOwnersWaits(o *Lock) {
 	}
 }
 
-// removeFromOwnLocks removes o, which is no longer in the table, from all lists of own locks.
+// removeFromOwnLocks removes o, which has left the table, from every waiting request that lists it
+// as a lock of the same owner.
 func (t *Table) removeFromOwnLocks(o *Lock) {
 	for _, l := range t.waitingOwnLockUsers(o) {
 		t.removeOwnLock(l, o)

@@ -35,8 +35,9 @@ func (t *Table) isPausedAt(l *Lock, r *resource) bool {
 	return t.isPaused && r == l.resource && !NeverWaitsForHolder(l.waiting.mainMode, l.Flags)
 }
 
-// firstUnpausedToRaiseFor returns the first waiter that is not paused, if the host lock covers all
-// paused requests ahead of it. That waiter overtakes them, so a raise may be proposed for it.
+// firstUnpausedToRaiseFor finds the waiter to raise r's host lock for while the table is paused:
+// the first one that is not paused. It succeeds only if nothing local blocks that waiter and the
+// host lock already covers all paused requests ahead of it, so that it may overtake them.
 func (t *Table) firstUnpausedToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock], bool) {
 	for e := range r.q.WaitingEntries() {
 		if isPaused := t.isPausedAt(e.Holder, r); !isPaused || !has.Covers(e.Wanted) {

@@ -47,7 +47,8 @@ func (l *Lock) setFlags(flags queue.Flags) {
 	}
 }
 
-// needsRecord reports whether a conversion is complete only when the state has recorded it.
+// needsRecord reports whether converting l must wait for the state to record the change. That is
+// the case if the conversion makes l persistent, or strengthens a persistent lock.
 func (l *Lock) needsRecord(mode queue.Mode, flags queue.Flags) bool {
 	if l.IsPersistent() {
 		return !l.Mode.Covers(mode)
@@ -276,7 +277,7 @@ func (t *Table) proposeOrphan(l *Lock) {
 	for r, mode := range l.resource.modesOnPath(l.Mode) {
 		r.host.keptMode = queue.Meet(r.host.effectiveMode(), mode.StrongestCompatible())
 		r.host.pendingLowers++
-		// grants nothing: the ceiling falls
+		// lowering the ceiling cannot grant anything
 		r.q.SetCeiling(queue.Meet(r.q.Ceiling(), r.host.keptMode))
 		t.markDirty(r)
 		pending.steps = append(pending.steps, commandStep{resource: r})

@@ -58,14 +58,14 @@ func (t *Table) isTreeInUse(r *resource) bool {
 
 // stopGrants lowers the ceilings of r and all resources below it, so that nothing is granted.
 func (t *Table) stopGrants(r *resource) {
-	r.q.SetCeiling(queue.None) // grants nothing: the ceiling falls
+	r.q.SetCeiling(queue.None) // lowering the ceiling cannot grant anything
 	t.markDirty(r)
 	for c := r.firstChild; c != nil; c = c.nextSibling {
 		t.stopGrants(c)
 	}
 }
 
-// markTreeDirty marks r and all resources below it for reconcileHostLock.
+// markTreeDirty marks r and all its descendants dirty, so that their host locks are reconciled.
 func (t *Table) markTreeDirty(r *resource) {
 	t.markDirty(r)
 	for c := r.firstChild; c != nil; c = c.nextSibling {

@@ -17,7 +17,7 @@ type ProcessIndex struct {
 	intentEntryCount int // number of its entries in Table.indexedIntents
 }
 
-// resourceMode is a resource with a mode in which it is held.
+// resourceMode is the key by which a ProcessIndex groups its locks.
 type resourceMode struct {
 	resource *resource
 	mode     queue.Mode

@@ -17,7 +17,8 @@ type pendingCommand struct {
 	tryLock       *Lock             // the try-lock that an AskInUse is for, or nil
 }
 
-// commandStep is what a pending command changes on one resource.
+// commandStep records how a pending command affects one resource, so that the resource's counters
+// can be updated when the result arrives.
 type commandStep struct {
 	resource *resource
 	// the request that needs the raise; nil if the command only lowers the host lock, or was
@@ -45,12 +46,12 @@ func (t *Table) proposeRaise(r *resource, use, need queue.Mode, head queue.Entry
 	pending.command.GetAcquire().Pid = l.PID
 	t.propose(pending)
 	for _, s := range builder.steps {
-		s.resource.q.SetCeiling(t.ceilingOf(s.resource)) // grants nothing: the ceiling falls
+		s.resource.q.SetCeiling(t.ceilingOf(s.resource)) // lowering the ceiling cannot grant anything
 	}
 }
 
-// addNextSteps adds the host locks that l needs below r, up to the first resource where a local
-// lock or waiter blocks it.
+// addNextSteps extends an Acquire command with the raises that l will need below r, to save round
+// trips. It stops at the first resource where a local lock or waiter would block l.
 func (t *Table) addNextSteps(l *Lock, r *resource, a *acquireBuilder) {
 	below := false
 	for _, s := range t.requestPath(l) {
@@ -71,16 +72,17 @@ func (t *Table) addNextSteps(l *Lock, r *resource, a *acquireBuilder) {
 	}
 }
 
-// proposeLower proposes to lower the host lock to keep.
+// proposeLower proposes to lower r's host lock to the mode keep; None releases it. The table treats
+// the lock as lowered immediately.
 func (t *Table) proposeLower(r *resource, keep queue.Mode) {
 	r.host.keptMode = keep
 	r.host.pendingLowers++
 	cmd := &statepb.Command{Op: &statepb.Command_Release{Release: &statepb.Release{Ino: r.ino, Keep: uint32(keep)}}}
 	t.propose(pendingCommand{command: cmd, steps: []commandStep{{resource: r}}})
-	r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: the ceiling falls
+	r.q.SetCeiling(t.ceilingOf(r)) // lowering the ceiling cannot grant anything
 }
 
-// proposeCancel withdraws a raise that is not needed.
+// proposeCancel proposes to cancel r's queued raise, which no request needs anymore.
 func (t *Table) proposeCancel(r *resource) {
 	t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_Cancel{Cancel: &statepb.Cancel{Ino: r.ino}}}})
 }
@@ -91,7 +93,8 @@ type acquireBuilder struct {
 	steps   []commandStep
 }
 
-// addStep adds a raise of r from the mode in use to want, for the waiting lock l.
+// addStep adds a step that raises r's host lock from use, the mode in local use, to want, on behalf
+// of the request l. It also records the raise as pending in r.
 func (a *acquireBuilder) addStep(r *resource, l *Lock, use, want queue.Mode, convert bool) {
 	flags := l.Flags & queue.IntentMask
 	if r == l.resource {
@@ -108,7 +111,6 @@ func (a *acquireBuilder) addStep(r *resource, l *Lock, use, want queue.Mode, con
 	a.steps = append(a.steps, commandStep{resource: r, lock: l, isRaise: true})
 }
 
-// command returns the Acquire command with all steps added.
 func (a *acquireBuilder) command() pendingCommand {
 	return pendingCommand{command: &statepb.Command{Op: &statepb.Command_Acquire{Acquire: &statepb.Acquire{Steps: a.pbSteps}}}, steps: a.steps}
 }

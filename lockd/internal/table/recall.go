@@ -43,8 +43,8 @@ type tryLockRecall struct {
 	isForUnlink bool // it is for an unlink that the file's locks may survive
 }
 
-// maxBounces is the number of recalls without a second local use after which a host lock is not
-// cached.
+// maxBounces is how many times a host lock may be recalled after only one local use before the host
+// stops caching it.
 const maxBounces = 3
 
 // ensureDetails returns s.details, allocating it if necessary.
@@ -82,9 +82,9 @@ func (s *recallState) clearTryLocks() {
 	}
 }
 
-// applyRecall records that the host lock blocks a request on another host. The record stays until
-// the state cancels or replaces the recall, or the host has released the lock entirely. A raise
-// that overtakes the waiting request brings no new recall.
+// applyRecall records that the host lock is blocking a request on another host. The record stays
+// until the state cancels or replaces the recall, or the host lock is released entirely, because
+// the state sends no new recall after a raise that overtakes the waiting request.
 func (t *Table) applyRecall(c state.Change) {
 	r := t.resources[c.Ino]
 	if r == nil || r.host.mode == queue.None {
@@ -185,16 +185,16 @@ func (t *Table) respondToRecalls() {
 	for _, r := range t.recalledResources {
 		if r.recall.mode != queue.None && !r.recall.cohortEnded && t.now-r.recall.details.startedAt >= int64(t.cfg.CohortTime) {
 			r.recall.cohortEnded = true
-			r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: the ceiling falls
+			r.q.SetCeiling(t.ceilingOf(r)) // lowering the ceiling cannot grant anything
 			t.markDirty(r)
 		}
 
 		for _, try := range r.recall.tryLocks() {
 			switch {
-			case r.host.effectiveMode() == queue.None: // a proposed command releases it
+			case r.host.effectiveMode() == queue.None: // a pending command already releases it
 			case try.wanted != queue.EX && r.host.raiseMode == queue.None && queue.Compatible(r.host.effectiveMode(), try.wanted):
-				// A proposed command lowers it enough. EX may be for a removal, which even NL
-				// forbids.
+				// A pending command already lowers it enough. An EX try-lock is excluded, because
+				// it may be for a removal, which even NL blocks.
 			case try.isForUnlink && r.outlivesName():
 				t.permitRemoval(r)
 			default:

@@ -44,7 +44,7 @@ func (t *Table) releaseGrant(l *Lock) {
 	}
 }
 
-// removeLock takes l out of the table's counts.
+// removeLock detaches l from its resource and stops counting it against the lock limits.
 func (t *Table) removeLock(l *Lock) {
 	l.resource.lockCount--
 	l.resource, l.Flags = nil, 0
@@ -54,7 +54,7 @@ func (t *Table) removeLock(l *Lock) {
 	t.lockCount.Add(l.UID, -1)
 }
 
-// removeUngranted takes a lock that holds nothing out of the table.
+// removeUngranted removes l from the table after its first request was cancelled or refused.
 func (t *Table) removeUngranted(l *Lock) {
 	r := l.resource
 	t.removeLock(l)
@@ -62,7 +62,7 @@ func (t *Table) removeUngranted(l *Lock) {
 	t.markDirty(r)
 }
 
-// dropLock takes a held lock out of the table without an event.
+// dropLock cancels l's pending conversion, if any, and releases l. It emits no event.
 func (t *Table) dropLock(l *Lock) {
 	if l.waitResource() != nil {
 		t.withdrawRequest(l)

@@ -26,7 +26,7 @@ func (t *Table) permitRemoval(r *resource) {
 		return // already proposed
 	}
 	t.proposeRemovable(r, true)
-	r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: the ceiling falls
+	r.q.SetCeiling(t.ceilingOf(r)) // lowering the ceiling cannot grant anything
 	t.markDirty(r)
 }
 

@@ -66,7 +66,7 @@ func (t *Table) LetOvertake(l *Lock) {
 	t.processChanges()
 }
 
-// startRequest begins a request, or a conversion if conv is set.
+// startRequest starts l's request for mode, which is a conversion if conv is true.
 func (t *Table) startRequest(l *Lock, mode queue.Mode, flags queue.Flags, own OwnLocks, conv bool) {
 	t.lastRank++
 	l.Flags = flags
@@ -207,8 +207,9 @@ func (t *Table) assignPlace(l *Lock, r *resource) {
 	}
 }
 
-// isBlockedHere reports whether something on this host blocks l at r: a held lock, or a waiter
-// ahead that is not about to pass itself. The host lock alone does not count.
+// isBlockedHere reports whether something local blocks l at r: a held lock, or a waiter ahead of l
+// that conflicts with it or is itself blocked by a held lock. Waiting only for the host lock does
+// not count.
 func (t *Table) isBlockedHere(l *Lock, r *resource) bool {
 	mode := l.modeAt(r)
 	if !r.q.WaitersConflict(mode) {
@@ -260,7 +261,7 @@ func (t *Table) completeRequest(l *Lock) {
 	t.announceGrant(l, wasConversion)
 }
 
-// announceGrant emits the events of a grant.
+// announceGrant emits Granted for l, followed by Blocking events for the requests that l blocks.
 func (t *Table) announceGrant(l *Lock, wasConversion bool) {
 	t.emit(Event{Kind: Granted, Lock: l, Mode: l.Mode, Token: l.Token, Converted: wasConversion})
 	t.notifyFirstBlocked(l)

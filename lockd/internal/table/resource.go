@@ -54,7 +54,6 @@ func (t *Table) findResource(ino uint64) *resource {
 	return r
 }
 
-// removeResource takes a resource out of the table.
 func (t *Table) removeResource(r *resource) {
 	t.removeIdle(r)
 	t.clearRecall(r)

@@ -45,8 +45,8 @@ func (t *Table) countRetreatingIntents(r *resource, conversion *Lock) (n [2]uint
 	return n
 }
 
-// retreatForConversion handles a conversion that is the first waiter of r. If only the intents of
-// waiting requests block it, these requests retreat. It reports whether any did.
+// retreatForConversion makes way for head, r's first waiter, if it is a conversion that is blocked
+// only by the intents of waiting requests. Those requests retreat to r. It reports whether any did.
 func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiting bool) bool {
 	if !waiting || !head.Convert {
 		return false
@@ -74,8 +74,9 @@ func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiti
 	return t.retreatAll(r, conversion, blocking)
 }
 
-// retreatForHost handles a request of another host for the mode wanted. If only the intents of
-// waiting requests block it, these requests retreat. It reports whether any did.
+// retreatForHost makes way for another host's request for the mode wanted at r, if it is blocked
+// only by the intents of local waiting requests. Those requests retreat to r. It reports whether
+// any did.
 func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 	for range r.q.ConflictingHolders(wanted) {
 		return false
@@ -100,8 +101,9 @@ func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 	return t.retreatAll(r, nil, blocking)
 }
 
-// retreatAll makes requests retreat to r, and reports whether any did. blocking says which intents,
-// CR and CW, are in the way there. A request retreats if it has such an intent and wouldRetreat.
+// retreatAll moves waiting requests back to directory r, and reports whether it moved any. blocking
+// says which kinds of intent, CR and CW, must be cleared from r. A request is moved if it has such
+// an intent and wouldRetreat allows it.
 func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool {
 	if blocking == [2]bool{} {
 		return false

@@ -560,8 +560,8 @@ func (w *world) flags(args []string) (mode queue.Mode, flags queue.Flags) {
 	return mode, flags
 }
 
-// lock implements the script command "lock HOST NAME PATH MODE [FLAGS…]", trying the cache first as
-// lockd does. With lock-posix, the lock survives the unlinking of its file.
+// lock implements the script command "lock HOST NAME PATH MODE [FLAGS…]". Like lockd, it tries the
+// cache first. With lock-posix, the lock survives the unlinking of its file.
 func (w *world) lock(args []string, outlivesName bool) {
 	h := w.host(args[0])
 	mode, flags := w.flags(args[3:])

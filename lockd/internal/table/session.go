@@ -105,9 +105,9 @@ func (t *Table) RenewLease(halfway, end int64) {
 	t.processChanges()
 }
 
-// Deadline returns the time at which the lease next needs a Tick: when jeopardy begins, or when the
-// lease ends. Only Tick acts on the time, so the caller calls it before any other input once the
-// deadline has passed. Deadline is MaxInt64 without a lease.
+// Deadline returns the next time at which the lease changes state: the start of jeopardy, or the
+// end of the lease. Only Tick acts on the time, so once the deadline has passed, the caller must
+// call Tick before any other input. Deadline returns MaxInt64 if there is no lease.
 func (t *Table) Deadline() int64 {
 	switch {
 	case t.session == 0 || t.leaseEnd == 0:
@@ -136,16 +136,17 @@ func (t *Table) checkLease() {
 	}
 }
 
-// setGrantsFrozen begins or ends jeopardy: while grants are frozen every ceiling is None.
+// setGrantsFrozen enters or leaves jeopardy. While grants are frozen, every queue's ceiling is
+// None, so nothing is granted.
 func (t *Table) setGrantsFrozen(frozen bool) {
 	t.inJeopardy, t.grantsFrozen = frozen, frozen
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		if r.q.WaiterCount() == 0 && r.recall.details == nil {
-			r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: no request waits
+			r.q.SetCeiling(t.ceilingOf(r)) // no waiters, so this cannot grant anything
 			continue
 		}
 		if frozen {
-			r.q.SetCeiling(t.ceilingOf(r)) // grants nothing: the ceiling falls
+			r.q.SetCeiling(t.ceilingOf(r)) // lowering the ceiling cannot grant anything
 		}
 		t.markDirty(r)
 	}

@@ -113,7 +113,7 @@ func (t *Table) Config() Config { return t.cfg }
 // HasOutput reports whether TakeOutput would return anything.
 func (t *Table) HasOutput() bool { return len(t.output.Proposals)+len(t.output.Events) > 0 }
 
-// TakeOutput returns the output of all inputs since its last call.
+// TakeOutput returns and clears the proposals and events produced since its last call.
 func (t *Table) TakeOutput() Output {
 	out := t.output
 	t.output, t.passCount, t.notices.count = Output{}, 0, 0
@@ -131,7 +131,7 @@ func (t *Table) ReuseOutput(out Output) {
 	}
 }
 
-// emit adds an event to the output.
+// emit appends an event to the output.
 func (t *Table) emit(e Event) {
 	if e.Kind == Blocking {
 		if e.Lock.isPersisting {
@@ -153,7 +153,7 @@ func (t *Table) noteGrants(r *resource, grants []queue.Grant[*Lock]) {
 	}
 }
 
-// markDirty marks a resource for reconcileHostLock.
+// markDirty schedules r to have its host lock reconciled by the next processChanges.
 func (t *Table) markDirty(r *resource) {
 	if !r.isDirty {
 		r.isDirty = true

@@ -41,7 +41,9 @@ func (t *Table) currentToken(r *resource) uint64 {
 	return (t.tokenBase+r.host.grantSeq)<<state.TokenCountBits | uint64(r.host.tokenCount)
 }
 
-// recordRaise records that the state raised the host lock, with the grant's sequence number.
+// recordRaise restarts the token and grant counters after the state has raised the host lock with
+// sequence number grantSeq. For a raise that RequireLoggedGrant ignores, the token counter stays
+// full.
 func (h *hostLock) recordRaise(grantSeq uint64) {
 	h.grantSeq, h.tokenCount, h.grantCount = grantSeq, 0, 0
 	if h.ignoredRaises > 0 {

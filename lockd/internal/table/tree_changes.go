@@ -7,8 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// applyRemoved removes the resource of a removed node, or takes it out of the tree if the node
-// lives on as an unlinked file.
+// applyRemoved handles the removal of a node. If the node survives as an unlinked file, its
+// resource is only detached from the tree. Otherwise its locks are lost, its requests are refused,
+// and the resource is deleted.
 func (t *Table) applyRemoved(c state.Change) {
 	r := t.resources[c.Ino]
 	if r == nil {
@@ -21,7 +22,7 @@ func (t *Table) applyRemoved(c state.Change) {
 	}
 
 	here := slices.Collect(t.LocksOf(r.ino))
-	r.q.SetCeiling(queue.None) // grants nothing: the ceiling falls
+	r.q.SetCeiling(queue.None) // lowering the ceiling cannot grant anything
 	for _, l := range here {
 		if l.Mode == queue.None {
 			t.refuseRequest(l, NotFound)
@@ -64,8 +65,8 @@ func (t *Table) unlinkResource(r *resource) {
 	t.markDirty(parent)
 }
 
-// applyMoved moves a renamed node to its new directory. A new name in the same directory changes
-// nothing for its locks.
+// applyMoved moves a renamed node's resource to its new directory. A rename within one directory
+// does not affect locks.
 func (t *Table) applyMoved(c state.Change) {
 	r := t.resources[c.Ino]
 	if r == nil || c.Parent == c.NewParent {
@@ -87,8 +88,8 @@ func (t *Table) applyMoved(c state.Change) {
 	t.processChanges()
 }
 
-// moveSubtree moves r and all below it to another parent, or to none if to is nil. Waiting requests
-// start again on their new path. Held locks get intents on it.
+// moveSubtree moves r and its descendants to the directory to, or out of the tree if to is nil.
+// Waiting requests restart on their new path, and held locks get intents on it.
 func (t *Table) moveSubtree(r *resource, to *resource) {
 	type request struct {
 		mode  queue.Mode
@@ -211,8 +212,9 @@ func (t *Table) dropUncovered(r *resource, intent queue.Mode) {
 	}
 }
 
-// announceNewConflicts emits a Waiting event for each request that waits on the new path of moved
-// locks, and not on the old one: the locks may belong to its owner, and then do not block it.
+// announceNewConflicts emits a Waiting event for each request that is waiting on the new path of
+// moved locks but not on their old path. The moved locks may belong to the request's owner, in
+// which case they must not block it.
 func (t *Table) announceNewConflicts(from, to *resource) {
 	var waiting []*Lock
 	for a := to; a != nil && a != from && (from == nil || !from.isBelow(a)); a = a.parent {

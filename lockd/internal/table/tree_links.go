@@ -19,7 +19,7 @@ type treeLinks struct {
 	ephemeral bool
 }
 
-// link enters r as the first child of its directory p.
+// link inserts r as the first child of the directory p.
 func (r *resource) link(p *resource) {
 	r.parent = p
 	r.nextSibling = p.firstChild

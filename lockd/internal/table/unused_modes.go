@@ -100,8 +100,8 @@ func (t *Table) cacheTime(r *resource, m modeUsage, hostMode queue.Mode) time.Du
 	return d
 }
 
-// isHostLockChanging reports whether the host lock is about to change for another reason, or a
-// local request waits for it.
+// isHostLockChanging reports whether r's host lock should not be lowered for being unused, because
+// another operation is about to change it or a local request is waiting for it.
 func (r *resource) isHostLockChanging() bool {
 	return r.host.raiseMode != queue.None || r.host.pendingLowers > 0 || r.pins > 0 || r.adoptions > 0 ||
 		len(r.recall.tryLocks()) > 0 || r.q.WaiterCount() > 0

@@ -17,7 +17,7 @@ type WriteCounts struct {
 // MayBeHeld reports whether a process may hold ino in CW, PW or EX.
 func (w *WriteCounts) MayBeHeld(ino uint64) bool { return w.counts[ino%uint64(len(w.counts))] != 0 }
 
-// updateWriteCounts records that a lock of a resource changes its mode.
+// updateWriteCounts updates Config.WriteCounts for a lock on ino whose mode changes.
 func (t *Table) updateWriteCounts(ino uint64, from, to queue.Mode) {
 	w := t.cfg.WriteCounts
 	if w == nil || queue.PR.Covers(from) == queue.PR.Covers(to) {
@@ -31,8 +31,8 @@ func (t *Table) updateWriteCounts(ino uint64, from, to queue.Mode) {
 	}
 }
 
-// resetWriteCounts clears the counts for a new session, 0 for none. Session is 0 while the counts
-// are incomplete.
+// resetWriteCounts clears the counts for a new session, or for none if session is 0. Session is set
+// to 0 first, so that a crash in between cannot leave incomplete counts that look valid.
 func (t *Table) resetWriteCounts(session uint64) {
 	w := t.cfg.WriteCounts
 	if w == nil {
