@@ -1,5 +1,5 @@
-// The guard may be stopped or killed a moment before a lease ends, too late to be replaced. So a
-// daemon that runs watches the lease as well.
+// The guard may be stopped or killed just before a lease expires, too late for the daemon to
+// replace it. As a backup, a running daemon watches the lease too, and stops the holders itself.
 
 package fence
 
@@ -13,8 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// runGuardBackup stops the holders that still exist shortly after the guard was due to kill them. It
-// returns after Close.
+// runGuardBackup sends SIGSTOP to any holders that still exist shortly after the guard should have
+// killed them. It runs until Close.
 func (c *Client) runGuardBackup() {
 	timer, err := boottime.NewTimer()
 	if err != nil {
@@ -22,6 +22,7 @@ func (c *Client) runGuardBackup() {
 		return
 	}
 	defer timer.Close()
+
 	for {
 		select {
 		case <-c.renewed:
@@ -33,8 +34,9 @@ func (c *Client) runGuardBackup() {
 	}
 }
 
-// stopOverdueHolders returns when it must be called again. A stopped process writes nothing, and
-// this guard or the next one kills it and reports that.
+// stopOverdueHolders stops the fenced holders if the lease is about to expire, and returns the boot
+// time at which to check again. SIGSTOP is enough, because a stopped process cannot write. The
+// guard, or its replacement, then kills the holders and reports the kills.
 func (c *Client) stopOverdueHolders() (next time.Duration) {
 	isServing := c.config.IsServing()
 	c.mu.Lock()
@@ -43,6 +45,7 @@ func (c *Client) stopOverdueHolders() (next time.Duration) {
 		c.mu.Unlock()
 		return due
 	}
+
 	var processes []Process
 	var cgroups []string
 	for _, h := range c.holders {
@@ -52,14 +55,17 @@ func (c *Client) stopOverdueHolders() (next time.Duration) {
 		}
 	}
 	c.mu.Unlock()
-	// A daemon that was stopped itself has not read the guard's reports yet, and a cgroup may have
-	// new processes by now.
+
+	// Do nothing if this daemon is far too late, for example because it was stopped itself. It has
+	// not read the guard's reports yet, and a cgroup may contain new processes by now.
 	if boottime.Now() < lease.End+time.Second {
 		stopProcesses(processes, cgroups, spared)
 	}
 	return boottime.Never
 }
 
+// stopProcesses sends SIGSTOP to the processes, their descendants and the members of the cgroups,
+// except for the spared PIDs.
 func stopProcesses(processes []Process, cgroups []string, spared []int) {
 	trees := []*kill.Tree{{Spared: spared, SparesWatchers: true}}
 	isOpen := map[uint32]bool{}
@@ -75,6 +81,7 @@ func stopProcesses(processes []Process, cgroups []string, spared []int) {
 			}
 		}
 	}
+
 	slices.Sort(cgroups)
 	for _, dir := range slices.Compact(cgroups) {
 		trees = append(trees, &kill.Tree{Cgroup: dir, Spared: spared, SparesWatchers: true})

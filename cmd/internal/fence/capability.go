@@ -15,7 +15,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// LogOnly is the watchdog that resets nothing: the guard logs when a device would have.
+// LogOnly is a Config.Watchdog value that never resets the machine. Instead, the guard logs when a
+// real watchdog would have done so.
 const LogOnly = "log"
 
 var (
@@ -24,7 +25,8 @@ var (
 	errNoWatchdog = errors.New("it has no watchdog; start its daemon with --watchdog DEVICE")
 )
 
-// checkCanFence returns why no guard of this daemon could keep its promise, or nil.
+// checkCanFence returns an error if a guard started by this daemon could not be relied on to kill
+// holders.
 func checkCanFence() error {
 	if self, _ := os.Readlink("/proc/self"); self != strconv.Itoa(os.Getpid()) {
 		return errOtherProc
@@ -35,18 +37,20 @@ func checkCanFence() error {
 	return nil
 }
 
-// isInOwnContainer reports whether this process has another root directory and other cgroups than
-// PID 1, as in a container with the PID namespace of the machine. At the end of such a container
-// all processes of its cgroup are killed, and the holders outside it go on.
+// isInOwnContainer reports whether this process has both a different root directory and different
+// cgroups than PID 1, as in a container that shares the machine's PID namespace. Stopping such a
+// container kills everything in its cgroup, including the guard, while holders outside it keep
+// running.
 func isInOwnContainer() bool {
 	own, ownErr := os.ReadFile("/proc/self/cgroup")
 	first, firstErr := os.ReadFile("/proc/1/cgroup")
 	return ownErr == nil && firstErr == nil && !bytes.Equal(own, first) && findRoot(os.Getpid()) != findRoot(1)
 }
 
-// findRoot names the directory that is the root of a process, or returns "".
+// findRoot identifies a process's root directory as "device:path". It returns "" if the root is
+// unknown.
 func findRoot(pid int) (root string) {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/mountinfo", pid)) // any user may read it
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/mountinfo", pid)) // readable by any user
 	for _, m := range mountinfo.Parse(string(text)) {
 		if m.Point == "/" {
 			root = fmt.Sprintf("%d:%s", m.Dev, m.Root)
@@ -69,7 +73,8 @@ func (c *Client) Check(f lockd.FencedHolder) error {
 	return nil
 }
 
-// checkFenceSupported returns why this host grants no lock with a fence, or nil.
+// checkFenceSupported returns an error if this host cannot currently grant locks that have the
+// given fence.
 func (c *Client) checkFenceSupported(fence state.Fence) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -84,7 +89,8 @@ func (c *Client) checkFenceSupported(fence state.Fence) error {
 	return nil
 }
 
-// ReadMaintenance notices a call of guard.SetMaintenance.
+// ReadMaintenance rereads from disk whether the watchdog is disarmed for maintenance. Call it after
+// guard.SetMaintenance.
 func (c *Client) ReadMaintenance() {
 	isDisarmed := guard.IsDisarmed(c.config.DataDir)
 	c.mu.Lock()
@@ -92,7 +98,7 @@ func (c *Client) ReadMaintenance() {
 	c.isDisarmed = isDisarmed
 }
 
-// watchdog returns the settings of the watchdog for the guard. The caller holds the mutex.
+// watchdog returns the watchdog settings to send to the guard. The caller must hold c.mu.
 func (c *Client) watchdog() *guard.Watchdog {
 	if c.config.Watchdog == LogOnly {
 		return &guard.Watchdog{Timeout: c.watchdogTimeout}
@@ -100,12 +106,13 @@ func (c *Client) watchdog() *guard.Watchdog {
 	return &guard.Watchdog{Device: c.config.Watchdog, Timeout: c.watchdogTimeout, Delay: c.resetDelay}
 }
 
-// maxWatchdogTimeout is the timeout that is asked for if the session is long. A holder has that
-// much time to die, and is killed that much earlier.
+// maxWatchdogTimeout caps the watchdog timeout when the session TTL is long. The timeout is how
+// long a killed holder has to die before the reset, so a longer one means killing holders earlier.
 const maxWatchdogTimeout = 10 * time.Second
 
-// CheckWatchdog returns an error unless the watchdog, if there is one, works with a session of this
-// length. It must be called before Start. The error wraps watchdog.ErrBusy if it may pass.
+// CheckWatchdog verifies that the configured watchdog, if any, is usable with the given session
+// TTL, and chooses its timeout. It must be called before Start. An error that wraps
+// watchdog.ErrBusy may be temporary.
 func (c *Client) CheckWatchdog(sessionTTL time.Duration) error {
 	if c.config.Watchdog == "" {
 		return nil
@@ -113,6 +120,7 @@ func (c *Client) CheckWatchdog(sessionTTL time.Duration) error {
 	if c.unsupportedErr != nil {
 		return c.unsupportedErr
 	}
+
 	timeout := min(sessionTTL/4, maxWatchdogTimeout)
 	var delay time.Duration
 	if c.config.Watchdog != LogOnly {
@@ -126,16 +134,18 @@ func (c *Client) CheckWatchdog(sessionTTL time.Duration) error {
 	if timeout > sessionTTL/4 {
 		return fmt.Errorf("its timeout of %v is more than a quarter of the session of %v; pass --session-ttl %v or more", timeout, sessionTTL, 4*timeout)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.watchdogTimeout, c.resetDelay = timeout, delay
 	return nil
 }
 
-// checkDevice leaves the check to the guard, which may have the device open for a running daemon.
+// checkDevice asks the guard to check the watchdog device, and returns the device's timeout. The
+// guard must do the check, because it may already have the device open for a running daemon.
 func (c *Client) checkDevice(wanted time.Duration) (timeout time.Duration, err error) {
 	var a guard.Response
-	for range 3 { // a guard that was about to end does not answer
+	for range 3 { // retry, because a guard that is exiting does not respond
 		conn, connectErr := guard.Connect(c.config.DataDir, c.config.LogFormat)
 		if connectErr != nil {
 			return 0, connectErr
@@ -144,6 +154,7 @@ func (c *Client) checkDevice(wanted time.Duration) (timeout time.Duration, err e
 			break
 		}
 	}
+
 	switch {
 	case err != nil:
 		return 0, err

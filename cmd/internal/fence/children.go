@@ -13,13 +13,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// A childLister lists the children of processes. The kernel has a file for each thread, and each of
-// a thousand threads may close a lock. So the lister keeps the list of a process with many threads
-// for a moment, and completes it from the PIDs that the kernel has given out since.
+// A childLister lists the children of processes. /proc has a separate children file for each
+// thread, and each of a thousand threads may close a lock, so rereading them all on every close
+// would be too slow. The lister therefore briefly caches the list for a process with many threads,
+// and updates it by checking only the PIDs that the kernel has allocated since.
 type childLister struct {
-	// mu is held while the files are read: hundreds of readings at once would leave no processor
-	// for the lease. The file stat is not read under it. That waits for an execve(2), whose close
-	// may wait for mu.
+	// mu is held while reading the children files, because hundreds of concurrent reads would
+	// starve lease renewal of CPU. /proc/PID/stat must not be read under mu: that read waits for an
+	// execve(2), which may be closing a lock and so waiting for mu.
 	mu    sync.Mutex
 	lists map[int]childList
 }
@@ -27,24 +28,25 @@ type childLister struct {
 type childList struct {
 	pids    []int
 	readAt  time.Duration
-	lastPID int // before the reading
+	lastPID int // the last PID that the kernel had allocated before pids was read
 }
 
 const (
-	// fewThreads is the number of threads up to which it is as cheap to read a new list as to
-	// complete an old one.
+	// fewThreads is the thread count up to which reading a new list is as cheap as updating a
+	// cached one.
 	fewThreads = 32
-	// childListTTL is how long a list is kept. In so short a time the kernel cannot run through all
-	// PIDs, so it gives out no PID twice.
+	// childListTTL is how long a list is cached. It is too short for the kernel to cycle through
+	// all PIDs, so no PID is reused in the meantime.
 	childListTTL = 250 * time.Millisecond
-	// maxNewPIDs limits a completion.
+	// maxNewPIDs is the most new PIDs that are checked to update a cached list. Beyond that, the
+	// list is reread.
 	maxNewPIDs = 4096
-	// unfinishedForks is how far a completion looks back: a child has its PID before its parent
-	// lists it.
+	// unfinishedForks is how many PIDs below childList.lastPID are checked as well, because a child
+	// gets its PID before it appears in its parent's children file.
 	unfinishedForks = 64
 )
 
-// list returns the children of a process. Some of them may have ended.
+// list returns the PIDs of a process's children. Some of them may have exited.
 func (l *childLister) list(pid uint32) []int {
 	parent, err := kill.Open(int(pid))
 	if err != nil {
@@ -58,7 +60,8 @@ func (l *childLister) list(pid uint32) []int {
 	return known.complete(pid, lastPID)
 }
 
-// read returns a list that can be completed, and the last PID that it must be completed with.
+// read returns the list of parent's children, from the cache if possible. The caller must pass
+// lastPID to the list's complete method; it is 0 if the list was just read.
 func (l *childLister) read(parent *kill.Process, now time.Duration) (known childList, lastPID int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -67,11 +70,13 @@ func (l *childLister) read(parent *kill.Process, now time.Duration) (known child
 			delete(l.lists, pid)
 		}
 	}
+
 	known, isKnown := l.lists[parent.PID]
 	lastPID = readLastPID()
 	if isKnown && lastPID != 0 && lastPID >= known.lastPID && lastPID-known.lastPID <= maxNewPIDs {
 		return known, lastPID
 	}
+
 	if l.lists == nil {
 		l.lists = map[int]childList{}
 	}
@@ -79,7 +84,7 @@ func (l *childLister) read(parent *kill.Process, now time.Duration) (known child
 	return l.lists[parent.PID], 0
 }
 
-// complete returns the list with the children that have got a PID since, up to lastPID.
+// complete returns the cached PIDs plus those of any children forked since, up to lastPID.
 func (c childList) complete(parent uint32, lastPID int) []int {
 	pids := slices.Clone(c.pids)
 	for pid := max(c.lastPID-unfinishedForks, 1); pid <= lastPID; pid++ {
@@ -90,7 +95,7 @@ func (c childList) complete(parent uint32, lastPID int) []int {
 	return pids
 }
 
-// readLastPID returns the last PID that the kernel has given out, or 0 if it does not tell.
+// readLastPID returns the PID that the kernel allocated most recently, or 0 if it is unavailable.
 func readLastPID() int {
 	text, _ := os.ReadFile("/proc/sys/kernel/ns_last_pid")
 	pid, _ := strconv.Atoi(strings.TrimSpace(string(text)))

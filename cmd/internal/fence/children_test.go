@@ -15,7 +15,7 @@ func TestListOfChildrenIsCompletedWithoutAnotherReading(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer self.Close()
-	for range 10 { // the PIDs may begin anew meanwhile
+	for range 10 { // retry, because the PID counter may wrap around
 		var l childLister
 		first, _ := l.read(self, boottime.Now())
 		child := startChild(t)
@@ -34,7 +34,7 @@ func TestListOfChildrenIsCompletedWithoutAnotherReading(t *testing.T) {
 	t.Error("each call has read the files of all threads")
 }
 
-// startChild starts a process that ends with the test.
+// startChild starts a process that exits when the test finishes.
 func startChild(t *testing.T) (pid int) {
 	t.Helper()
 	cmd := exec.Command("cat")

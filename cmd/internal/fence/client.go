@@ -15,24 +15,25 @@ import (
 // Config is the configuration of a Client.
 type Config struct {
 	DataDir   string
-	Cgroups   Writers // directories
-	Commands  Writers // for sh -c
-	Watchdog  string  // a device or LogOnly; empty: reset locks are refused
-	LogFormat string  // of the guard: text or json
+	Cgroups   Writers // cgroup directories whose processes are killed with a holder
+	Commands  Writers // shell commands that run when a holder is killed
+	Watchdog  string  // a device path or LogOnly; if empty, reset locks are refused
+	LogFormat string  // the guard's log format: text or json
 	Logger    *slog.Logger
 
-	// IsServing reports whether the holders are this daemon's. Before and after a take-over another
-	// daemon renews their lease.
+	// IsServing reports whether this daemon process is responsible for the holders. It is not
+	// before it has taken over in a reload, or after it has handed over, because another daemon
+	// process then renews their lease.
 	IsServing func() bool
 }
 
-// A Client is a daemon's connection to the guard of its data directory. It starts the guard at the
-// first fenced lock. Any goroutine may call its methods.
+// A Client is a daemon's connection to the guard of its data directory. It starts the guard when
+// the first fenced lock is granted. It is safe for concurrent use.
 type Client struct {
 	config         Config
 	unsupportedErr error         // why this host cannot fence at all
-	wake           chan struct{} // gets a token when there is a call to send
-	renewed        chan struct{} // gets a token when the lease has changed
+	wake           chan struct{} // signaled when there is a call to send
+	renewed        chan struct{} // signaled when the lease has changed
 	closed         chan struct{}
 	children       childLister
 
@@ -43,30 +44,30 @@ type Client struct {
 	resetDelay      time.Duration // see guard.Watchdog
 	isDisarmed      bool
 	holders         map[uint64]*holder
-	calls           []*call // not answered yet, the oldest first
-	mayBeArmed      bool    // at its last answer the guard ran the watchdog for this daemon
-	guardPID        int     // 0: not connected
+	calls           []*call // awaiting a response, oldest first
+	mayBeArmed      bool    // as of its last response, the guard had the watchdog armed for us
+	guardPID        int     // 0 if not connected
 	counts          Counts
-	warnedAt        map[string]time.Time // of each missing cgroup
+	warnedAt        map[string]time.Time // when each missing cgroup was last logged
 }
 
-// A holder is a lockd.FencedHolder as the guard knows it.
+// A holder is the client's record of one fenced lock and the processes that hold it.
 type holder struct {
 	lockd.FencedHolder
 	Processes
 
 	isRegistered bool          // the guard has accepted it
-	lastHeirs    *call         // the last one that named heirs, or nil
-	kill         *guard.Kill   // nil: it was not asked for
-	dead         chan struct{} // closed when the guard has ended it
+	lastHeirs    *call         // the latest call that told the guard about heirs, or nil
+	kill         *guard.Kill   // the kill request, or nil if there has been none
+	dead         chan struct{} // closed when the guard has finished terminating the holder
 }
 
 var _ lockd.Guard = (*Client)(nil)
 
-// registerTimeout limits how long a grant waits for the guard, which may have to start.
+// registerTimeout limits how long a grant waits for the guard, including the time to start one.
 const registerTimeout = 10 * time.Second
 
-// NewClient returns a client that tells the guard nothing until Start.
+// NewClient returns a client that sends the guard nothing until Start is called.
 func NewClient(config Config) *Client {
 	return &Client{
 		config: config, unsupportedErr: checkCanFence(), wake: make(chan struct{}, 1), renewed: make(chan struct{}, 1), closed: make(chan struct{}),
@@ -74,7 +75,8 @@ func NewClient(config Config) *Client {
 	}
 }
 
-// Start begins to talk to the guard. The daemon serves as this host, with a session of this length.
+// Start starts the goroutines that talk to the guard and back it up. The host argument is the name
+// of this host.
 func (c *Client) Start(host string, sessionTTL time.Duration) {
 	for _, dir := range c.MissingCgroups() {
 		c.config.Logger.Warn(missingCgroupWarning, "cgroup", dir)
@@ -86,7 +88,7 @@ func (c *Client) Start(host string, sessionTTL time.Duration) {
 	go c.runGuardBackup()
 }
 
-// Close sends what is left to send, and ends the connection. The guard goes on while it has
+// Close flushes pending requests and disconnects. The guard keeps running for as long as it has
 // holders.
 func (c *Client) Close() {
 	if err := c.flush(registerTimeout); err != nil {
@@ -105,6 +107,9 @@ func (c *Client) Register(f lockd.FencedHolder) error {
 	if len(h.First) == 0 {
 		return errors.New("the process that requested it has exited")
 	}
+
+	// The grant must wait for the guard's response, so that the holder is killed even if this
+	// daemon dies right after granting the lock.
 	c.mu.Lock()
 	c.holders[f.ID] = h
 	hold := c.send(guard.Request{Lease: new(c.lease), Hold: new(c.describe(h))})
@@ -118,7 +123,8 @@ func (c *Client) Register(f lockd.FencedHolder) error {
 	return err
 }
 
-// describe returns a holder for the guard, with the settings of this daemon.
+// describe converts a holder to the form that the guard expects, adding this daemon's fence
+// settings.
 func (c *Client) describe(h *holder) guard.Holder {
 	g := guard.Holder{
 		ID: h.ID, Session: h.Session, PIDs: listPIDs(h.all()), Cgroups: c.config.Cgroups.forPath(h.Path), Commands: c.config.Commands.forPath(h.Path),
@@ -133,7 +139,7 @@ func (c *Client) describe(h *holder) guard.Holder {
 	return g
 }
 
-// countResetHolders returns how many holders need the watchdog. The caller holds the mutex.
+// countResetHolders returns how many holders need the watchdog. The caller must hold c.mu.
 func (c *Client) countResetHolders() (n int) {
 	for _, h := range c.holders {
 		if h.Fence == state.FenceReset {
@@ -184,8 +190,9 @@ func (c *Client) NoteMissedClose(id uint64) {
 	c.addHeirs(id, func(h *holder, known *Processes) []Process { return known.findSharers(&h.FencedHolder) })
 }
 
-// addHeirs calls find without the mutex, and returns when the guard knows of the result. That
-// includes the heirs that find has skipped because a concurrent call had just named them.
+// addHeirs calls find, without holding c.mu, and waits until the guard has acknowledged the heirs
+// that it returns. It also waits for heirs that find skipped because a concurrent call had just
+// reported them.
 func (c *Client) addHeirs(id uint64, find func(h *holder, known *Processes) []Process) {
 	c.mu.Lock()
 	h := c.holders[id]
@@ -204,6 +211,7 @@ func (c *Client) addHeirs(id uint64, find func(h *holder, known *Processes) []Pr
 	}
 	add := h.lastHeirs
 	c.mu.Unlock()
+
 	if add == nil {
 		return
 	}
@@ -235,11 +243,13 @@ func (c *Client) Kill(id uint64, reason string, deadline time.Duration) (dead <-
 	if h := c.holders[id]; h != nil {
 		return c.kill(h, reason, deadline)
 	}
-	alreadyDead := make(chan struct{}) // the guard did not wait for the daemon
+	alreadyDead := make(chan struct{}) // the guard has already terminated it on its own
 	close(alreadyDead)
 	return alreadyDead
 }
 
+// kill asks the guard to terminate a holder. A repeated call keeps the first reason and the earlier
+// deadline. The caller must hold c.mu.
 func (c *Client) kill(h *holder, reason string, deadline time.Duration) (dead <-chan struct{}) {
 	if h.kill != nil {
 		reason, deadline = h.kill.Reason, min(deadline, h.kill.Deadline)
@@ -249,7 +259,8 @@ func (c *Client) kill(h *holder, reason string, deadline time.Duration) (dead <-
 	return h.dead
 }
 
-// handleTermination handles the guard's report that it has finished with a holder.
+// handleTermination handles the guard's report that it has finished terminating a holder. The
+// caller must hold c.mu.
 func (c *Client) handleTermination(e *guard.Termination) {
 	if e.HasKilled {
 		c.counts.Kills++

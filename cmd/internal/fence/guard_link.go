@@ -15,10 +15,10 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// A call is a request to the guard. It is sent again on each new connection until it is answered.
+// A call is a request to the guard. It is resent on each new connection until it gets a response.
 type call struct {
 	request guard.Request
-	isSent  bool // on the present connection; guarded by Client.mu
+	isSent  bool // sent on the current connection; guarded by Client.mu
 
 	done     chan struct{}
 	response guard.Response
@@ -38,7 +38,7 @@ func (c *call) wait(limit time.Duration) (guard.Response, error) {
 	}
 }
 
-// send queues a request. The caller holds the mutex.
+// send queues a request. The caller must hold c.mu.
 func (c *Client) send(r guard.Request) *call {
 	next := newCall(r)
 	c.calls = append(c.calls, next)
@@ -49,7 +49,7 @@ func (c *Client) send(r guard.Request) *call {
 	return next
 }
 
-// flush waits until the guard has answered all requests so far.
+// flush waits until the guard has responded to all requests queued so far.
 func (c *Client) flush(limit time.Duration) error {
 	c.mu.Lock()
 	if len(c.calls) == 0 {
@@ -62,11 +62,12 @@ func (c *Client) flush(limit time.Duration) error {
 	return err
 }
 
-// reconnectPause is the least time between two connections, except for the first ones of a series.
+// reconnectPause is the delay before reconnecting after several connections in a row have failed
+// quickly.
 const reconnectPause = 500 * time.Millisecond
 
-// keepLink keeps a connection to the guard whenever the guard has work to do for this daemon. It
-// returns after Close.
+// keepLink maintains a connection to the guard whenever this daemon needs one, starting a guard if
+// necessary. It runs until Close.
 func (c *Client) keepLink() {
 	for failures := 0; c.awaitNeed(); {
 		began := time.Now()
@@ -81,6 +82,7 @@ func (c *Client) keepLink() {
 			return
 		default:
 		}
+
 		c.config.Logger.Warn("the guard of fenced locks does not answer; another one starts when it is needed", "err", err)
 		failures++
 		if time.Since(began) > reconnectPause {
@@ -108,7 +110,8 @@ func (c *Client) awaitNeed() bool {
 	}
 }
 
-// failCalls ends all calls. The next guard learns of their changes by the hello.
+// failCalls fails all pending calls with err. The next guard learns the resulting state from the
+// Hello.
 func (c *Client) failCalls(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -119,7 +122,8 @@ func (c *Client) failCalls(err error) {
 	c.calls = nil
 }
 
-// serveConnection sends the calls and handles the answers until the connection ends, and returns why it has.
+// serveConnection sends calls and handles the guard's messages until the connection fails, and
+// returns the cause.
 func (c *Client) serveConnection(conn *socket.Conn) error {
 	hello := newCall(c.makeHello())
 	c.mu.Lock()
@@ -137,10 +141,11 @@ func (c *Client) serveConnection(conn *socket.Conn) error {
 	var answers atomic.Uint64
 	helpers.Go(func() { c.sendCalls(ctx, conn) })
 	helpers.Go(func() {
-		// The next guard must be there before a request gives up.
+		// Replace an unresponsive guard well before a waiting request times out.
 		c.killIfUnresponsive(ctx, conn.PeerPID(), &answers, min(max(ttl/4, 2*time.Second), registerTimeout/2))
-		_ = conn.SetDeadline(time.Now()) // ends Send and Receive
+		_ = conn.SetDeadline(time.Now()) // unblocks Send and Receive
 	})
+
 	var err error
 	for err == nil {
 		var m guard.Message
@@ -149,6 +154,7 @@ func (c *Client) serveConnection(conn *socket.Conn) error {
 			err = c.handleMessage(&m)
 		}
 	}
+
 	cancel()
 	helpers.Wait()
 	conn.Close()
@@ -161,8 +167,8 @@ func (c *Client) serveConnection(conn *socket.Conn) error {
 	return err
 }
 
-// makeHello returns the first request of a connection. It repeats everything that earlier guards
-// have accepted.
+// makeHello returns the first request for a new connection. It repeats every holder and kill that
+// earlier guards have accepted.
 func (c *Client) makeHello() guard.Request {
 	hello := &guard.Hello{PIDNamespace: guard.PIDNamespace()}
 	var processes [][]Process
@@ -180,6 +186,9 @@ func (c *Client) makeHello() guard.Request {
 		hello.Watchdog = c.watchdog()
 	}
 	c.mu.Unlock()
+
+	// Drop exited processes, whose PIDs may have been reused. This reads /proc, so it is done
+	// without the mutex.
 	for i, list := range processes {
 		hello.Holders[i].PIDs = listPIDs(slices.DeleteFunc(list, func(p Process) bool { return !p.exists() }))
 	}
@@ -197,7 +206,7 @@ func (c *Client) sendCalls(ctx context.Context, conn *socket.Conn) {
 		c.mu.Unlock()
 		for _, call := range unsent {
 			if conn.Send(call.request) != nil {
-				return // Receive fails, too
+				return // Receive fails too, and reports the error
 			}
 		}
 		select {
@@ -219,6 +228,8 @@ func (c *Client) handleMessage(m *guard.Message) error {
 	if m.Answer == nil || len(c.calls) == 0 {
 		return nil
 	}
+
+	// The guard responds in order, so this response belongs to the oldest call.
 	call := c.calls[0]
 	c.calls = c.calls[1:]
 	defer close(call.done)
@@ -226,6 +237,7 @@ func (c *Client) handleMessage(m *guard.Message) error {
 	if m.Answer.Refused != "" {
 		call.err = errors.New(m.Answer.Refused)
 	}
+
 	r := &call.request
 	isAdmitted := r.Hold != nil && call.err == nil
 	needsWatchdog := isAdmitted && r.Hold.Watchdog != nil || r.Hello != nil && r.Hello.Watchdog != nil
@@ -241,18 +253,19 @@ func (c *Client) handleMessage(m *guard.Message) error {
 	return nil
 }
 
-// killIfUnresponsive kills a guard that has answered no call for some time, and then returns. It also
-// returns after Close, or when ctx ends. It counts ticks instead of reading the clock, because this
-// process may have been stopped itself, and not the guard.
+// killIfUnresponsive kills the guard and returns if a pending call gets no response for the given
+// limit. It also returns after Close or when ctx is done. It counts ticks instead of reading the
+// clock, so that the guard is not blamed for time during which this process was itself stopped.
 func (c *Client) killIfUnresponsive(ctx context.Context, pid int, answers *atomic.Uint64, limit time.Duration) {
 	const ticks = 4
-	// fails if the guard has ended, or is in another PID namespace
+	// This fails if the guard has exited or is in another PID namespace.
 	pidfd, err := unix.PidfdOpen(pid, 0)
 	if err == nil {
 		defer unix.Close(pidfd)
 	}
 	ticker := time.NewTicker(limit / ticks)
 	defer ticker.Stop()
+
 	for silent, before := 0, uint64(0); silent <= ticks; {
 		select {
 		case <-ticker.C:
@@ -263,7 +276,7 @@ func (c *Client) killIfUnresponsive(ctx context.Context, pid int, answers *atomi
 		}
 		c.mu.Lock()
 		isAwaited := len(c.calls) > 0
-		if !isAwaited && len(c.holders) > 0 { // a host that is cut off has no leases to send
+		if !isAwaited && len(c.holders) > 0 { // probe, as a partitioned host sends no leases
 			c.send(guard.Request{})
 		}
 		c.mu.Unlock()
@@ -273,7 +286,8 @@ func (c *Client) killIfUnresponsive(ctx context.Context, pid int, answers *atomi
 			silent, before = 0, now
 		}
 	}
+
 	if err == nil {
-		_ = unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0) // it may have ended
+		_ = unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0) // it may have exited already
 	}
 }

@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// Handover is what the next daemon needs to replace a guard that is killed. The guard itself just
-// goes on. Handover is encoded by encoding/gob, so fields may be added, but none may change its
+// Handover is the fencing state that a daemon passes to its successor in a reload. The guard keeps
+// running across the reload; the new daemon needs this state to replace the guard if it is killed
+// later. Handover is encoded with encoding/gob, so fields may be added but must never change their
 // meaning.
 type Handover struct {
 	Lease    guard.Lease
@@ -17,8 +18,9 @@ type Handover struct {
 	Holders  map[uint64]Processes // by ID
 }
 
-// AwaitGuard returns when the guard, if there is one, has answered. A silent one is replaced
-// meanwhile. It comes before a pause, which has no time for that.
+// AwaitGuard waits until the guard, if there is one, responds. An unresponsive guard is replaced in
+// the meantime. Call it before pausing for a reload, because the pause is too short for such a
+// replacement.
 func (c *Client) AwaitGuard() error {
 	c.mu.Lock()
 	if c.guardPID != 0 {
@@ -29,8 +31,9 @@ func (c *Client) AwaitGuard() error {
 	return c.flush(limit)
 }
 
-// Export returns the holders of a host that is suspended, once the guard knows of each release. It
-// waits for that at most for the limit.
+// Export returns the fencing state for a reload. The host must be suspended. Export first waits, up
+// to limit, for the guard to acknowledge all pending requests, so that it knows about every
+// release.
 func (c *Client) Export(limit time.Duration) (Handover, error) {
 	if err := c.flush(limit); err != nil {
 		return Handover{}, err
@@ -51,8 +54,8 @@ func (c *Client) ImportHolder(f lockd.FencedHolder) {
 	c.holders[f.ID] = &holder{FencedHolder: f, isRegistered: true, dead: make(chan struct{})}
 }
 
-// Import completes the holders of Continue. It returns an error if this daemon cannot fence them as
-// the one before did.
+// Import adds the previous daemon's lease and process lists to the holders that ImportHolder has
+// added. It returns an error if this daemon cannot fence them the way the previous one did.
 func (c *Client) Import(x Handover) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -71,9 +74,9 @@ func (c *Client) Import(x Handover) error {
 	return nil
 }
 
-// HasFormerHolders reports whether the guard of an earlier daemon still has holders, or may have.
-// If so, the client connects to it after Start, so that it spares this daemon and reports its
-// kills.
+// HasFormerHolders reports whether a guard left by a previous daemon has, or may have, holders. If
+// so, the client connects to that guard after Start, so that the guard spares this daemon and
+// reports its kills to it.
 func (c *Client) HasFormerHolders() bool {
 	conn, err := guard.Dial(c.config.DataDir)
 	if errors.Is(err, guard.ErrNotRunning) {

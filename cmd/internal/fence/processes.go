@@ -13,26 +13,27 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// Processes are the processes of a holder. The guard adds their descendants. The slices are
-// replaced and never changed, so a copy may be read without the mutex.
+// Processes lists the processes that make up a holder. The guard kills their descendants too. The
+// slices are never modified in place, so a copy can be read without the client's mutex.
 type Processes struct {
-	First   []Process // the requester, and the processes from which it has the descriptor
-	Heirs   []Process // processes that these, or other heirs, may have left behind
-	Comm    string    // of the requester
-	HasDied bool      // see dependOn
+	First   []Process // the requester, and the processes that passed the descriptor to it
+	Heirs   []Process // processes that may have inherited the descriptor from these or other heirs
+	Comm    string    // the requester's command name
+	HasDied bool      // a signal killed the holder, so its remaining processes must die; see diesWith
 
-	// HasStrangers says that the descriptor is also in processes that are no part of the holder:
-	// the requester has inherited it, and the lock belongs to the requester alone.
+	// HasStrangers is true if processes outside the holder share the descriptor. This happens when
+	// the requester inherited the descriptor but the lock belongs to the requester alone.
 	HasStrangers bool
 }
 
-// A Process is the process that had a number at a time.
+// A Process identifies a process by its PID and a time at which it had that PID, so that PID reuse
+// can be detected.
 type Process struct {
 	PID  uint32
 	Seen time.Duration
 }
 
-// exists reports whether the number is still that of the process.
+// exists reports whether the PID still refers to the same process.
 func (p Process) exists() bool {
 	info, err := process.ReadInfo(p.PID)
 	return err == nil && info.Started <= p.Seen
@@ -45,20 +46,22 @@ func listPIDs(list []Process) (pids []int) {
 	return pids
 }
 
-// findProcesses returns the processes of a new holder. The requester may be a helper that ends at
-// once, as flock(1) in `exec 9>file; flock 9`. So its ancestors count if they have passed the
-// descriptor down, and the opener counts while it has the file open.
+// findProcesses returns the processes of a new holder. The requester may be a helper that exits
+// immediately, like flock(1) in `exec 9>file; flock 9`. The holder therefore also includes the
+// ancestors that passed the descriptor down, and the opener if it still has the file open.
 func findProcesses(f *lockd.FencedHolder) (p Processes) {
 	now := boottime.Now()
 	if (Process{f.PID, f.Requested}).exists() {
 		p.First, p.Comm = []Process{{f.PID, now}}, process.Comm(f.PID)
 	}
+
 	opener := Process{process.Tgid(f.Opener), f.Opened}
 	hasOpener := opener.PID == f.PID && opener.exists()
 	p.HasStrangers = f.IsOfProcess && !hasOpener
 	if p.HasStrangers || f.File == (process.File{}) {
 		return p
 	}
+
 	if !hasOpener {
 		var others []uint32
 		if hasOpener = opener.exists() && process.HasOpen(opener.PID, f.File); hasOpener {
@@ -73,19 +76,20 @@ func findProcesses(f *lockd.FencedHolder) (p Processes) {
 			}
 		}
 	}
-	if f.MayBeDetached || !hasOpener { // else all that have the descriptor descend from the opener
+	// Otherwise, every process that has the descriptor descends from the opener.
+	if f.MayBeDetached || !hasOpener {
 		p.Heirs = p.findSharers(f)
 	}
 	return p
 }
 
-// searchMu is held while all processes are examined, so that many grants at once leave a
-// processor for the lease. No close waits for it: the search may wait for the close in an
-// execve(2).
+// searchMu serializes scans of all processes, so that many concurrent grants cannot starve lease
+// renewal of CPU. Handling a close must never wait for it, because a scan may itself be waiting for
+// an execve(2) that is blocked in that close.
 var searchMu sync.Mutex
 
-// findSharers returns the other processes of this machine that have the descriptor of a holder. It
-// is needed if a process other than the opener has closed the descriptor before the request, as
+// findSharers scans the machine for further processes that have a holder's descriptor. This is
+// needed if a process other than the opener closed the descriptor before the lock was requested, as
 // date does in `exec 9>FILE; date; flock 9`.
 func (p *Processes) findSharers(f *lockd.FencedHolder) (heirs []Process) {
 	if p.HasStrangers {
@@ -111,8 +115,8 @@ func (p *Processes) has(pid uint32) bool {
 	return slices.ContainsFunc(p.all(), func(x Process) bool { return x.PID == pid && x.exists() })
 }
 
-// diesWith reports whether the death of a process means the death of the holder. It does not while
-// another of the first processes lives, such as the shell of a subshell that dies.
+// diesWith reports whether the death of process pid counts as the death of the whole holder. It
+// does not while another process in p.First is alive, such as the parent shell of a dying subshell.
 func (p *Processes) diesWith(pid uint32) bool {
 	return p.has(pid) && !slices.ContainsFunc(p.First, func(x Process) bool { return x.PID != pid && isAlive(x) })
 }
@@ -126,10 +130,11 @@ func isAlive(p Process) bool {
 	return p.exists() && !open.IsDying()
 }
 
-// findHeirs is called when a process closes a descriptor of the lock. It returns the processes that
-// the guard must be told of, because they will soon not be descendants of that process any more. If
-// the process is being killed, these are all its children. Otherwise they are the nearest
-// descendants that have the file open, as when a program becomes a daemon.
+// findHeirs is called when the process closer closes a descriptor of the lock. It returns the
+// processes that the guard must be told about, because closer may be about to exit and they could
+// then no longer be found as its descendants. If closer is being killed, these are all its
+// children. Otherwise they are its nearest descendants that have the file open, as when a program
+// daemonizes.
 func (p *Processes) findHeirs(children *childLister, closer uint32, f *lockd.FencedHolder, isKilled bool) (heirs []Process) {
 	if !isKilled && f.File == (process.File{}) {
 		return nil
@@ -137,21 +142,23 @@ func (p *Processes) findHeirs(children *childLister, closer uint32, f *lockd.Fen
 	if p.HasStrangers && !p.has(closer) && !slices.ContainsFunc(process.Ancestors(closer), p.has) {
 		return nil
 	}
+
 	for candidates := children.list(closer); len(candidates) > 0; candidates = candidates[1:] {
 		switch pid := uint32(candidates[0]); {
 		case p.has(pid), !isKilled && !process.MayHaveStartedSince(pid, f.Opened):
 		case isKilled, process.HasOpen(pid, f.File):
 			heirs = append(heirs, Process{pid, boottime.Now()})
 		default:
-			// It may be in the middle of its own close. The guard could finish with the holder
-			// before that close names the heirs.
+			// This child may be in the middle of its own close, and the guard could finish with the
+			// holder before that close reports its heirs. So check its children too.
 			candidates = append(candidates, children.list(pid)...)
 		}
 	}
 	return heirs
 }
 
-// addHeirs adds heirs, and drops those that have ended. It does not wait for /proc.
+// addHeirs appends heirs and drops earlier ones that have exited. It does not read /proc, so it
+// never blocks.
 func (p *Processes) addHeirs(heirs []Process) {
 	hasEnded := func(p Process) bool { return unix.Kill(int(p.PID), 0) == unix.ESRCH }
 	p.Heirs = append(slices.DeleteFunc(slices.Clone(p.Heirs), hasEnded), heirs...)

@@ -6,27 +6,28 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Capabilities are the values of Status.Ability: the strongest fence that a host grants. With LogOnly
-// it grants reset locks, but is never reset.
+// Capabilities lists the values of Status.Capability, which is the strongest fence that a host
+// supports, from weakest to strongest. With LogOnly, the host grants reset locks but is never
+// actually reset.
 var Capabilities = []string{"none", "kill", LogOnly, "reset"}
 
 // Status describes the fencing of a host.
 type Status struct {
 	Capability string
-	Reason     string // why Ability is not stronger; empty if the host grants all locks
+	Reason     string // why Capability is not stronger; empty if the host grants all locks
 
-	Holders         int // of fenced locks on this host
-	GuardPID        int // 0: the daemon has no connection to a guard
+	Holders         int // the number of fenced locks held on this host
+	GuardPID        int // 0 if the daemon is not connected to a guard
 	WatchdogTimeout time.Duration
-	IsArmed         bool // a device is running
-	IsDisarmed      bool // for maintenance
+	IsArmed         bool // a watchdog device is running
+	IsDisarmed      bool // the watchdog is disarmed for maintenance
 	Counts
 }
 
-// Counts count events since the start of the daemon.
+// Counts holds the number of fence kills since the daemon started.
 type Counts struct {
-	Kills     uint64 // holders of which the guard has ended something
-	LateKills uint64 // those that were not dead at the deadline
+	Kills     uint64 // holders for which the guard killed a process or ran a command
+	LateKills uint64 // holders that were still alive at their deadline
 }
 
 // Status returns the status of this host's fencing.

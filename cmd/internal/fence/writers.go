@@ -7,17 +7,18 @@ import (
 	"time"
 )
 
-// A Writer is a cgroup or a command of this host that stands for the processes that write under the
-// locks of a path, when these are not the holder or its descendants.
+// A Writer is one --fence-cgroup or --fence-command setting. It covers processes that write under
+// the locks of a path without being the holder or its descendants. Value is the cgroup that
+// contains them, or the command that stops them.
 type Writer struct {
-	Path  string // in the tree, as "/vms"; it covers all below it
+	Path  string // a path in the tree, such as "/vms"; includes everything below it
 	Value string
 }
 
-// Writers are all settings of one kind.
+// Writers is a list of either cgroup settings or command settings.
 type Writers []Writer
 
-// forPath returns the values for the locks of a file.
+// forPath returns the distinct values of the settings that apply to a file or one of its ancestors.
 func (w Writers) forPath(file string) (values []string) {
 	for at := path.Join("/", file); ; at = path.Dir(at) {
 		for _, writer := range w {
@@ -31,7 +32,7 @@ func (w Writers) forPath(file string) (values []string) {
 	}
 }
 
-// findMissingCgroups returns those of some directories that are no cgroup at present.
+// findMissingCgroups returns the directories in dirs that are not currently cgroups.
 func findMissingCgroups(dirs []string) (missing []string) {
 	for _, dir := range dirs {
 		if _, err := os.Stat(dir + "/cgroup.procs"); err != nil && !slices.Contains(missing, dir) {
@@ -41,8 +42,8 @@ func findMissingCgroups(dirs []string) (missing []string) {
 	return missing
 }
 
-// MissingCgroups returns the cgroups of the settings that do not exist. One may be misspelt, or its
-// first process may not have started yet.
+// MissingCgroups returns the configured cgroups that do not exist. The name may be misspelled, or
+// the cgroup's first process may not have started yet.
 func (c *Client) MissingCgroups() []string {
 	var dirs []string
 	for _, w := range c.config.Cgroups {
@@ -53,10 +54,11 @@ func (c *Client) MissingCgroups() []string {
 
 const missingCgroupWarning = "a --fence-cgroup cgroup does not exist; if the name is misspelled, fencing will leave its writers running"
 
-// warningInterval is the least time between two warnings of grants about one cgroup.
+// warningInterval is the minimum time between two warnings about the same missing cgroup.
 const warningInterval = time.Minute
 
-// checkCgroups warns of the missing cgroups of a lock that is being granted.
+// checkCgroups logs a rate-limited warning for each missing cgroup that applies to a file being
+// locked.
 func (c *Client) checkCgroups(file string) {
 	for _, dir := range findMissingCgroups(c.config.Cgroups.forPath(file)) {
 		c.mu.Lock()

@@ -12,15 +12,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// readCgroup returns the processes that have a thread in a cgroup or in one below it. After an
-// error there may be more. A cgroup that is missing has none. Children in other cgroups are not
-// included.
+// readCgroup returns the processes that have a thread in the cgroup dir or in a cgroup below it.
+// Their children in other cgroups are not included. A missing cgroup counts as empty. After an
+// error, the list may be incomplete.
 func readCgroup(dir string) (pids []int, err error) {
 	text, err := process.ReadFileAt(unix.AT_FDCWD, dir+"/cgroup.procs")
 	isThreaded := errors.Is(err, unix.EOPNOTSUPP)
 	if isThreaded {
 		text, err = process.ReadFileAt(unix.AT_FDCWD, dir+"/cgroup.threads")
 	}
+
 	numbers := process.ParseNumbers(text)
 	if pids = toPIDs(numbers); len(pids) < len(numbers) {
 		err = errors.New("it has processes outside this PID namespace")
@@ -28,6 +29,7 @@ func readCgroup(dir string) (pids []int, err error) {
 	for i := 0; isThreaded && i < len(pids); i++ {
 		pids[i] = cmp.Or(readFields(unix.AT_FDCWD, "/proc/"+strconv.Itoa(pids[i])+"/status").number("Tgid"), pids[i])
 	}
+
 	entries, listErr := os.ReadDir(dir)
 	err = cmp.Or(err, listErr)
 	if errors.Is(err, process.ErrGone) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENODEV) {
@@ -42,11 +44,13 @@ func readCgroup(dir string) (pids []int, err error) {
 	return pids, err
 }
 
-// killInCgroup kills processes that the caller may not signal, if the caller's cgroup is delegated
-// to its user. It moves them to a new cgroup below, and kills that (Linux 5.14). Errors leave the
-// processes alive, and Survivors tells of them.
+// killInCgroup kills processes that the caller has no permission to signal. It moves them into a
+// new child cgroup and writes to its cgroup.kill, which requires Linux 5.14 and that the caller's
+// cgroup is delegated to its user. Errors are ignored: the processes stay alive and Tree.Survivors
+// reports them.
 //
-// The cgroup is made this late because a program looks for its limits in its own cgroup.
+// The cgroup is not created up front, because programs look up their resource limits in their own
+// cgroup.
 func killInCgroup(pids []int) {
 	if len(pids) == 0 || !isOwnProc() {
 		return
@@ -55,6 +59,7 @@ func killInCgroup(pids []int) {
 	if own == "" || unix.Access(own+"/cgroup.kill", unix.F_OK) != nil {
 		return
 	}
+
 	dir, err := os.MkdirTemp(own, "lockfs-kill-")
 	if err != nil {
 		return
@@ -64,10 +69,11 @@ func killInCgroup(pids []int) {
 	}
 	_ = os.WriteFile(dir+"/cgroup.kill", []byte("1"), 0)
 	awaitEmptyCgroup(dir)
-	_ = unix.Rmdir(dir) // with a process that hangs in its exit it stays, and ends with its parent
+	_ = unix.Rmdir(dir) // fails if a process hangs while exiting; then it goes with its parent
 }
 
-// awaitEmptyCgroup waits until a killed cgroup can be removed, at most for stopTime.
+// awaitEmptyCgroup waits up to stopTimeout for a killed cgroup to become empty, so that it can be
+// removed.
 func awaitEmptyCgroup(dir string) {
 	fd, err := unix.Open(dir+"/cgroup.events", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -80,7 +86,7 @@ func awaitEmptyCgroup(dir string) {
 	}
 }
 
-// ownCgroup returns the directory of this process's cgroup of version 2, or "".
+// ownCgroup returns the directory of this process's cgroup v2, or "" if it has none.
 func ownCgroup() string {
 	path, found := strings.CutPrefix(readFields(unix.AT_FDCWD, "/proc/self/cgroup").text("0"), ":")
 	for _, mount := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/unified"} {

@@ -1,8 +1,8 @@
 // This file answers one question: can a process still write?
 //
-// A killed process counts as dead only when it has had a processor and has begun to exit. On two
-// cores at a load of 60, 240 of 400 holders had stopped writing but did not count as dead at their
-// deadline. At a load of 30 all did.
+// A killed process counts as dead only once it has been scheduled and has started to exit, so heavy
+// load delays the verdict. On two cores at a load average of 60, 240 of 400 holders had stopped
+// writing but did not yet count as dead at their deadline. At a load of 30, all did.
 
 package kill
 
@@ -16,30 +16,32 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// A liveness says what a thread or a process can still do. A process has that of its liveliest
-// thread.
+// A liveness describes whether a thread or process can still write. A process's liveness is the
+// maximum over its threads.
 type liveness int
 
 const (
 	dead liveness = iota
-	// exiting begins no write, but its exit may yet close a file and thereby send what was written.
-	// It is waited for, and is no survivor.
+	// An exiting thread starts no new writes, but may still close a file and so flush earlier ones.
+	// Await waits for it, but does not report it as a survivor.
 	exiting
 	alive
 )
 
-// A thread is what /proc tells of one. The functions cost more, and are called only if needed.
+// A thread holds what /proc reports about one thread. The function fields are more expensive, and
+// are called only when needed.
 type thread struct {
-	state     byte // its letter; 0: the thread cannot be seen
+	state     byte // the state letter; 0 if the thread is not visible
 	hasMemory bool
 	isKilled  bool // SIGKILL is pending
 
-	sleepFunction  func() string // the function of the kernel in which it sleeps; "": not known
-	isFrozen       func() bool   // by a freezer of cgroup version 1
-	mayAwaitOthers func() bool   // it may be waiting for a FUSE mount that is not of lockfs
+	sleepFunction  func() string // the kernel function that it sleeps in; "" if unknown
+	isFrozen       func() bool   // frozen by the cgroup v1 freezer
+	mayAwaitOthers func() bool   // it may be waiting for a FUSE mount other than lockfs
 }
 
-// classify is the rule. A thread is alive unless a line proves something else.
+// classify determines a thread's liveness. A thread counts as alive unless there is proof that it
+// is not.
 func (t thread) classify() liveness {
 	switch {
 	case t.state == 'Z' || t.state == 'X':
@@ -49,14 +51,15 @@ func (t thread) classify() liveness {
 	case t.state == 'R' && !t.hasMemory: // freeing 100 GiB takes seconds
 		return exiting
 	case t.state != 'S' && t.state != 'D':
-		return alive // it may be in the midst of write(2)
+		return alive // it may be in the middle of write(2)
 	}
+
 	place := t.sleepFunction()
 	sleepsIn := func(functions ...string) bool {
 		return slices.ContainsFunc(functions, func(f string) bool { return strings.Contains(place, f) })
 	}
 	switch {
-	case sleepsIn("request_wait_answer", "fuse_") && !t.mayAwaitOthers(): // our daemon is stopped
+	case sleepsIn("request_wait_answer", "fuse_") && !t.mayAwaitOthers(): // blocked on a lockfs daemon
 		return dead
 	case !t.hasMemory && sleepsIn("zap_pid_ns_processes", "do_wait"): // PID 1 of a container
 		return dead
@@ -66,11 +69,12 @@ func (t thread) classify() liveness {
 	return alive
 }
 
-// IsDead reports whether the process can write nothing more.
+// IsDead reports whether the process is certain never to write again, even if it has not exited
+// yet.
 func (p *Process) IsDead() bool { return p.liveness() == dead }
 
-// IsDying reports whether the process has ended, has begun its exit, or has got SIGKILL. Its
-// threads may still run.
+// IsDying reports whether the process has exited, is exiting, or has SIGKILL pending. Its threads
+// may still be running.
 func (p *Process) IsDying() bool {
 	if status := p.status(); status != "" {
 		return status.isDying()
@@ -79,14 +83,15 @@ func (p *Process) IsDying() bool {
 }
 
 func (p *Process) liveness() (l liveness) {
-	if !p.IsDying() { // spares the list of the threads
+	if !p.IsDying() { // avoids listing the threads
 		return alive
 	}
+
 	seen := 0
 	for _, dir := range p.threadDirs() {
 		t := p.readThread(dir)
 		if t.state == 0 && unix.Faccessat(p.dir, dir, unix.F_OK, 0) == unix.ENOENT {
-			continue // it has ended since, unless the process is hidden
+			continue // the thread has exited, or the process is hidden (checked below)
 		}
 		seen, l = seen+1, max(l, t.classify())
 	}
@@ -96,7 +101,8 @@ func (p *Process) liveness() (l liveness) {
 	return l
 }
 
-// hasExited reports whether all threads of the process have exited. It needs no file of /proc.
+// hasExited reports whether all threads of the process have exited. It works even if /proc hides
+// the process.
 func (p *Process) hasExited() bool {
 	if !p.exists() {
 		return true
@@ -121,15 +127,16 @@ func (p *Process) readThread(dir string) thread {
 			if place := readFile(p.dir, dir+"wchan"); place != "0" && place != "" {
 				return place
 			}
-			return readFile(p.dir, dir+"stack") // Linux 5.10 on x86-64 tells only root
+			return readFile(p.dir, dir+"stack") // for Linux 5.10 on x86-64; only root can read it
 		},
 		isFrozen:       func() bool { return isFrozen(readFile(p.dir, dir+"cgroup")) },
 		mayAwaitOthers: func() bool { return isOtherFUSEBusy(readFile(p.dir, dir+"mountinfo")) },
 	}
 }
 
-// isOtherFUSEBusy reports whether a FUSE mount that is not of lockfs may have a request under way.
-// The kernel does not tell for which mount a thread waits. The text is the thread's mountinfo.
+// isOtherFUSEBusy reports whether any FUSE mount other than lockfs may have a request in flight,
+// given the text of a thread's mountinfo. All of them are checked because the kernel does not
+// reveal which mount a thread is waiting for.
 func isOtherFUSEBusy(text string) bool {
 	return text == "" || slices.ContainsFunc(mountinfo.Parse(text), func(m mountinfo.Mount) bool {
 		kind, _, _ := strings.Cut(m.Type, ".")
@@ -138,15 +145,16 @@ func isOtherFUSEBusy(text string) bool {
 	})
 }
 
-// isFrozen reports whether the text of a thread's file cgroup names a freezer of version 1 that has
-// frozen all its threads. SIGKILL ends a thread that version 2 has frozen.
+// isFrozen reports whether a thread is in a fully frozen cgroup v1 freezer, given the text of its
+// /proc cgroup file. The v2 freezer needs no check, because SIGKILL kills the threads that it has
+// frozen.
 func isFrozen(cgroups string) bool {
 	_, rest, found := strings.Cut(cgroups, ":freezer:")
 	if !found {
 		return false
 	}
 	path, _, _ := strings.Cut(rest, "\n")
-	mounts, _ := mountinfo.Read() // then it is not known to be frozen
+	mounts, _ := mountinfo.Read() // on error, assume that it is not frozen
 	return slices.ContainsFunc(mounts, func(m mountinfo.Mount) bool {
 		below, isBelow := strings.CutPrefix(path, m.Root)
 		return m.Type == "cgroup" && isBelow && readFile(unix.AT_FDCWD, m.Point+"/"+below+"/freezer.state") == "FROZEN\n"

@@ -13,21 +13,21 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// A Process is an open directory of /proc. That is a pidfd: it never stands for another process
-// with the same number.
+// A Process is a handle to a process, in the form of its open /proc directory. The descriptor acts
+// as a pidfd: it never refers to a later process with the same PID.
 //
-// Its facts come from the file status. The file stat may wait for a process in execve(2), which
-// may wait for a stopped daemon.
+// Its methods read /proc/PID/status and never /proc/PID/stat. Reading stat can block on a process
+// in execve(2), which in turn may be waiting for a stopped daemon.
 type Process struct {
 	PID int
-	dir int // hiddenDir: it cannot be opened, and the process is known by its number alone
+	dir int // hiddenDir if the directory could not be opened, so that only the PID is known
 
 	isKnownWatcher bool // see isWatcher
 }
 
 const hiddenDir = -1
 
-// Open returns the process that has a number now. The caller must close it.
+// Open returns a handle to the process that currently has the PID. The caller must close it.
 func Open(pid int) (*Process, error) {
 	dir, err := unix.Open("/proc/"+strconv.Itoa(pid), unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -36,10 +36,10 @@ func Open(pid int) (*Process, error) {
 	return &Process{PID: pid, dir: dir}, nil
 }
 
-// OpenSelf is Open for the calling process.
+// OpenSelf returns a handle to the calling process.
 func OpenSelf() (*Process, error) { return Open(ownPID()) }
 
-// Close closes the directory and leaves the process alone.
+// Close releases the handle. It does not affect the process.
 func (p *Process) Close() { unix.Close(p.dir) }
 
 // Children returns the PIDs of the children of all threads of the process.
@@ -59,7 +59,8 @@ func (p *Process) Children() (pids []int) {
 	return pids
 }
 
-// isRunning reports whether a thread of the process may be in the midst of fork(2).
+// isRunning reports whether any thread of the process is running or in uninterruptible sleep, and
+// so may be in the middle of fork(2).
 func (p *Process) isRunning() bool {
 	for _, thread := range p.threadDirs() {
 		if state := readFields(p.dir, thread+"status").state(); state == 'R' || state == 'D' {
@@ -69,20 +70,21 @@ func (p *Process) isRunning() bool {
 	return false
 }
 
-// signal sends a signal. It returns unix.ESRCH if the process has ended and was reaped.
+// signal sends a signal to the process. It returns unix.ESRCH if the process has been reaped.
 func (p *Process) signal(sig unix.Signal) error {
 	err := unix.PidfdSendSignal(p.dir, sig, nil, 0)
 	if err == nil || errors.Is(err, unix.ESRCH) || !isOwnProc() {
 		return err
 	}
-	// The process is hidden, or the filter of a container does not know the call.
+	// Fall back to kill(2): the process is hidden, or a container's seccomp filter blocks the
+	// system call.
 	if p.dir != hiddenDir && p.CountThreads() == 0 {
 		return err
 	}
 	return unix.Kill(p.PID, sig)
 }
 
-// status returns the file status, or "" if the process was reaped or is hidden.
+// status returns the contents of /proc/PID/status, or "" if the process was reaped or is hidden.
 func (p *Process) status() fields { return readFields(p.dir, "status") }
 
 // exists reports whether the process has not been reaped.
@@ -94,8 +96,8 @@ func (p *Process) exists() bool {
 	return err == nil || errors.Is(err, unix.EPERM)
 }
 
-// CountThreads returns the number of threads, or 0 if the process was reaped or is hidden. It reads
-// no file.
+// CountThreads returns the number of threads, or 0 if the process was reaped or is hidden. It costs
+// only one stat call.
 func (p *Process) CountThreads() int {
 	var st unix.Stat_t
 	if unix.Fstatat(p.dir, "task", &st, 0) != nil {
@@ -104,9 +106,9 @@ func (p *Process) CountThreads() int {
 	return max(int(st.Nlink)-2, 0)
 }
 
-// threadDirs returns the directories of the threads, each with a final slash.
+// threadDirs returns "task/TID/" for each thread of the process.
 func (p *Process) threadDirs() (dirs []string) {
-	if p.CountThreads() == 1 { // the first thread counts until all have ended
+	if p.CountThreads() == 1 { // the main thread is counted until all threads have exited
 		return []string{"task/" + strconv.Itoa(p.PID) + "/"}
 	}
 	for _, tid := range readPIDs(p.dir, "task") {
@@ -115,14 +117,15 @@ func (p *Process) threadDirs() (dirs []string) {
 	return dirs
 }
 
-// ownPID returns the number of this process in /proc, which may be of an outer PID namespace.
+// ownPID returns this process's PID as shown in /proc, which may belong to an outer PID namespace.
 var ownPID = sync.OnceValue(func() int {
 	link, _ := os.Readlink("/proc/self")
-	pid, _ := strconv.Atoi(link) // 0 without /proc, which Open refuses
+	pid, _ := strconv.Atoi(link) // 0 if there is no /proc, which makes Open fail
 	return pid
 })
 
-// isOwnProc reports whether /proc has the numbers that kill(2) takes.
+// isOwnProc reports whether /proc belongs to our PID namespace, so that its PIDs can be passed to
+// kill(2).
 func isOwnProc() bool { return ownPID() == os.Getpid() }
 
 // hasChildrenFiles reports whether the kernel was built with CONFIG_PROC_CHILDREN.
@@ -130,7 +133,7 @@ var hasChildrenFiles = sync.OnceValue(func() bool {
 	return unix.Access("/proc/thread-self/children", unix.F_OK) == nil
 })
 
-// fields is a text of lines "Name:\tvalue".
+// fields is the text of a /proc file that consists of "Name:\tvalue" lines.
 type fields string
 
 func readFields(dir int, name string) fields { return fields(readFile(dir, name)) }
@@ -147,15 +150,16 @@ func (f fields) number(name string) int {
 	return n
 }
 
-// state returns the letter of a thread's state, or 0.
+// state returns a thread's state letter, such as 'R', or 0 if it is missing.
 func (f fields) state() byte { return (f.text("State") + "\x00")[0] }
 
-// isDying reports whether a thread has given up its memory, or has SIGKILL pending.
+// isDying reports whether a thread has released its memory or has SIGKILL pending.
 func (f fields) isDying() bool {
 	return f.text("VmSize") == "" || f.hasSignal("SigPnd", unix.SIGKILL)
 }
 
-// hasSignal reports whether a field with a set of signals has one of the first 32.
+// hasSignal reports whether the signal mask in the named field contains sig, which must be at most
+// 32.
 func (f fields) hasSignal(name string, sig unix.Signal) bool {
 	set := f.text(name)
 	low, _ := strconv.ParseUint(set[max(0, len(set)-8):], 16, 32)
@@ -174,8 +178,8 @@ func readPIDs(dir int, name string) []int {
 	return toPIDs(numbers)
 }
 
-// toPIDs omits 0, which stands for a process in another PID namespace. To kill(2) it would mean the
-// caller's own process group.
+// toPIDs converts numbers to PIDs, omitting 0. In a cgroup, 0 stands for a process in another PID
+// namespace, but kill(2) would take it to mean the caller's own process group.
 func toPIDs(numbers []uint32) (pids []int) {
 	for _, n := range numbers {
 		if n > 0 {

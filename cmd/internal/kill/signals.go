@@ -11,24 +11,24 @@ import (
 )
 
 const (
-	// stopTimeout limits how long Kill waits for the members to stop. One that has SIGSTOP pending
-	// executes no instruction of its program meanwhile.
+	// stopTimeout limits how long Kill waits for processes to stop. Giving up is safe, because a
+	// process with SIGSTOP pending executes no more of its own code.
 	stopTimeout = 50 * time.Millisecond
-	// The kernel does not report that a process hangs in its exit, so Await looks at these
-	// intervals.
+	// Await polls with exponential backoff from firstPause to lastPause, because the kernel sends
+	// no notification when a process hangs while exiting.
 	firstPause, lastPause = 500 * time.Microsecond, 20 * time.Millisecond
 )
 
-// Kill sends SIGKILL to all members of some trees, also to those that are being started. Its first
-// pass stops them all, in some 30 µs for each. The rest takes 50 ms at most, plus some 100 µs for
-// each. It reports for each tree whether a member was alive.
+// Kill sends SIGKILL to every member of the trees, including processes that are just being forked.
+// It first stops them all, which takes about 30 µs per process. The rest takes at most 50 ms, plus
+// about 100 µs per process. Kill reports for each tree whether any member was alive.
 func Kill(trees ...*Tree) (wasAlive []bool) {
 	Stop(trees...)
 	wasAlive = make([]bool, len(trees))
 	var refused []int
 	for i, t := range trees {
-		// Children come first: the kernel continues a stopped process group when its last parent
-		// ends.
+		// Kill children first, because the kernel sends SIGCONT to a stopped process group that
+		// becomes orphaned.
 		t.walk(nil, func(p *Process) {
 			wasAlive[i] = wasAlive[i] || !p.IsDead()
 			if errors.Is(p.signal(unix.SIGKILL), unix.EPERM) && !p.IsDead() {
@@ -40,8 +40,9 @@ func Kill(trees ...*Tree) (wasAlive []bool) {
 	return wasAlive
 }
 
-// Await repeats Kill until the members of each tree are dead, all others refuse the signal, or ctx
-// ends. Then it calls done with the index of the tree and its survivors, and uses the tree no more.
+// Await repeats Kill on each tree until its members are dead, the only ones left cannot be
+// signaled, or ctx is done. As each tree finishes, Await calls done with its index and survivors,
+// and does not use that tree again.
 func Await(ctx context.Context, trees []*Tree, done func(index int, left []Survivor)) {
 	isDone := make([]bool, len(trees))
 	for pause := firstPause; ; pause = min(2*pause, lastPause) {
@@ -49,6 +50,7 @@ func Await(ctx context.Context, trees []*Tree, done func(index int, left []Survi
 		case <-time.After(pause):
 		case <-ctx.Done():
 		}
+
 		var alive []*Tree
 		for i, t := range trees {
 			if isDone[i] {
@@ -56,7 +58,8 @@ func Await(ctx context.Context, trees []*Tree, done func(index int, left []Survi
 			}
 			left, isExiting := t.findSurvivors()
 			mayEnd := isExiting || slices.ContainsFunc(left, func(s Survivor) bool { return !s.IsRefused })
-			// A process that refuses signals may be dying in a cgroup.
+			// Keep polling briefly for a process that we cannot signal: killInCgroup may have
+			// killed it.
 			isDone[i] = ctx.Err() != nil || !mayEnd && (len(left) == 0 || pause == lastPause)
 			if isDone[i] {
 				done(i, left)
@@ -64,6 +67,7 @@ func Await(ctx context.Context, trees []*Tree, done func(index int, left []Survi
 				alive = append(alive, t)
 			}
 		}
+
 		if len(alive) == 0 {
 			return
 		}
@@ -71,19 +75,19 @@ func Await(ctx context.Context, trees []*Tree, done func(index int, left []Survi
 	}
 }
 
-// A stopping is a tree that may have members that run.
+// A stopProgress tracks a tree that may still have running members during Stop.
 type stopProgress struct {
 	tree        *Tree
-	members     map[int]bool // of the last pass
-	isQuiescent bool         // in that pass no member may have been starting another
+	members     map[int]bool // PIDs found by the last pass
+	isQuiescent bool         // no member could have been forking during that pass
 }
 
-// Stop is the first step of Kill. It sends SIGSTOP to the members until a pass finds no new one and
-// none that may be starting one.
+// Stop sends SIGSTOP to the members of the trees, repeating until a pass finds no new member and
+// none that may be forking, or until stopTimeout. It is the first step of Kill.
 func Stop(trees ...*Tree) {
 	var all []*stopProgress
 	for _, t := range trees {
-		t.walk(func(p *Process) { _ = p.signal(unix.SIGSTOP) }, nil) // Survivors tells of refusals
+		t.walk(func(p *Process) { _ = p.signal(unix.SIGSTOP) }, nil) // Survivors reports failures
 		all = append(all, &stopProgress{tree: t})
 	}
 	for began := time.Now(); ; {
@@ -97,7 +101,8 @@ func Stop(trees ...*Tree) {
 	}
 }
 
-// stopAgain makes a pass, and reports whether it was the last one that is needed.
+// stopAgain sends SIGSTOP to the tree's members once more, and reports whether the tree is now
+// completely stopped.
 func (s *stopProgress) stopAgain() (isStopped bool) {
 	before, wasStill := s.members, s.isQuiescent
 	s.isQuiescent = true
@@ -107,6 +112,6 @@ func (s *stopProgress) stopAgain() (isStopped bool) {
 		}
 	}, nil)
 	isStopped = wasStill && maps.Equal(before, s.members)
-	s.isQuiescent = s.isQuiescent && !wasStill // a new member may run
+	s.isQuiescent = s.isQuiescent && !wasStill // a new member may be running
 	return isStopped
 }

@@ -12,40 +12,41 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Tree is some processes with all their descendants, or the processes of a cgroup. It remembers
-// the processes that it has seen until Close, so they stay members when their parents end. One
-// goroutine at a time may use it. walk decides for all methods which processes are members:
+// A Tree is a set of processes with all their descendants, or the processes in a cgroup. Until
+// Close, it remembers every process that it has seen, so they remain members after their parents
+// exit. It is not safe for concurrent use. All methods use walk, which decides membership as
+// follows:
 //
-//	a root                                   yes, unless it is the caller
-//	a child of a member or of a parent       yes, also if /proc hides it
-//	in the cgroup, with at least one thread  yes, but its children are not for that reason
-//	a member at an earlier pass              yes
-//	PID 1, Spared, their descendants         no
+//	a root                                   yes, unless it is the calling process
+//	a child of a member or of one of Parents yes, even if /proc hides it
+//	in the cgroup, with at least one thread  yes, but that does not extend to its children
+//	a member during an earlier walk          yes
+//	PID 1, Spared, and their descendants     no
 //	a watcher, with SparesWatchers           no, but its children are
 type Tree struct {
-	// Roots are members. They stay the caller's to close. The calling process is never signalled:
-	// as a root it stands for its descendants.
+	// Roots are members, along with their descendants. The caller remains responsible for closing
+	// them. The calling process is never signaled; as a root, it contributes only its descendants.
 	Roots []*Process
-	// Parents are no members, but their descendants are. One that descends from another comes
-	// first.
+	// Parents are not members, but their descendants are. If one parent descends from another, it
+	// must be listed first.
 	Parents []*Process
-	// Cgroup is the directory of a cgroup, and covers those below it. A tree with a cgroup has
-	// neither roots nor parents.
+	// Cgroup is the directory of a cgroup, and includes the cgroups below it. If it is set, Roots
+	// and Parents must be empty.
 	Cgroup string
-	// Spared are PIDs that are left alone, with their descendants. PID 1 always is.
+	// Spared lists PIDs that are excluded along with their descendants. PID 1 is always spared.
 	Spared []int
 	// SparesWatchers treats each process that has called DeclareWatcher as one of Parents.
 	SparesWatchers bool
 
 	seen      map[int]*Process
-	cgroupErr error // of the last pass
+	cgroupErr error // from reading the cgroup in the last walk
 }
 
 // A Survivor is a member that is not dead.
 type Survivor struct {
-	PID       int    // 0: Name says why members may have been missed
-	Name      string // any bytes
-	IsRefused bool   // the caller may not signal it
+	PID       int    // if 0, Name explains why members may have been missed
+	Name      string // the command name, which may contain arbitrary bytes
+	IsRefused bool   // the caller has no permission to signal it
 }
 
 func (s Survivor) String() string {
@@ -55,7 +56,8 @@ func (s Survivor) String() string {
 	return fmt.Sprintf("%d (%s)", s.PID, cmp.Or(s.Name, "hidden"))
 }
 
-// spareDescriptors is how many descriptors a Tree leaves free when it remembers processes.
+// spareDescriptors is how many file descriptors a Tree leaves free. Each remembered process uses
+// one, so the tree stops remembering processes near the limit.
 const spareDescriptors = 256
 
 // Close forgets the processes that the tree has seen.
@@ -66,42 +68,43 @@ func (t *Tree) Close() {
 	t.seen = nil
 }
 
-// Members returns the PIDs of the members, with those of Parents, and remembers the members.
+// Members returns the PIDs of the members and of Parents. The tree remembers these members from
+// then on.
 func (t *Tree) Members() []int { return slices.Collect(maps.Keys(t.walk(nil, nil))) }
 
 // Signal sends a signal to each member once, parents first.
 func (t *Tree) Signal(sig unix.Signal) {
-	// first, since a parent that dies of the signal hides its children
+	// Record all members first, because a parent that dies of the signal orphans its children.
 	t.walk(nil, nil)
-	t.walk(func(p *Process) { _ = p.signal(sig) }, nil) // Survivors tells of refusals
+	t.walk(func(p *Process) { _ = p.signal(sig) }, nil) // Survivors reports failures
 }
 
-// SignalOwnGroup is Signal for the members that are in the process group of the caller.
+// SignalOwnGroup is like Signal, but signals only the members in the caller's process group.
 func (t *Tree) SignalOwnGroup(sig unix.Signal) {
 	groupIn := func(status fields) string { return strings.Split(status.text("NSpgid"), "\t")[0] }
 	own := groupIn(readFields(unix.AT_FDCWD, "/proc/self/status"))
 	t.walk(nil, nil)
 	t.walk(func(p *Process) {
 		if groupIn(p.status()) == own {
-			_ = p.signal(sig) // as kill(2) does for a group
+			_ = p.signal(sig) // ignore failures, as kill(2) does for a group
 		}
 	}, nil)
 }
 
-// HasHandler reports whether a living member in one of some process groups catches a signal, or
-// blocks it as a program with signalfd(2) does.
+// HasHandler reports whether a live member in one of the given process groups catches sig, or
+// blocks it as programs that use signalfd(2) do.
 func (t *Tree) HasHandler(sig unix.Signal, groups []int) (has bool) {
 	t.walk(func(p *Process) {
 		status := p.status()
-		group, _ := unix.Getpgid(p.PID) // 0 if it has ended
+		group, _ := unix.Getpgid(p.PID) // 0 if it has exited
 		handles := status.hasSignal("SigCgt", sig) || status.hasSignal("SigBlk", sig)
 		has = has || handles && !status.isDying() && slices.Contains(groups, group)
 	}, nil)
 	return has
 }
 
-// KillAndWait kills the members and waits until all are dead, all others refuse the signal, or ctx ends. It
-// returns the survivors.
+// KillAndWait kills the members and waits until all are dead, the only ones left cannot be
+// signaled, or ctx is done. It returns the survivors.
 func (t *Tree) KillAndWait(ctx context.Context) (survivors []Survivor) {
 	Kill(t)
 	Await(ctx, []*Tree{t}, func(_ int, left []Survivor) { survivors = left })
@@ -122,8 +125,9 @@ func (t *Tree) findSurvivors() (left []Survivor, isExiting bool) {
 			left = append(left, Survivor{p.PID, p.status().text("Name"), errors.Is(p.signal(0), unix.EPERM)})
 		}
 	}
-	// A pass misses a process that changes its parent meanwhile. That parent has died, so the next
-	// pass has other members.
+
+	// A walk can miss a process that is reparented while it runs. In that case the old parent has
+	// died and the next walk sees different members, so repeat until two walks agree.
 	for before := t.walk(note, nil); len(left) == 0; {
 		members := t.walk(note, nil)
 		if maps.Equal(before, members) {
@@ -137,7 +141,7 @@ func (t *Tree) findSurvivors() (left []Survivor, isExiting bool) {
 	return left, isExiting
 }
 
-// A pass visits each member once.
+// A treeWalk is one traversal of a Tree, which visits each member once.
 type treeWalk struct {
 	tree          *Tree
 	before, after func(*Process) // called before and after the children of a process; may be nil
@@ -145,20 +149,23 @@ type treeWalk struct {
 	maxDescriptor int
 }
 
-// walk makes a pass and returns the PIDs that it has visited.
+// walk calls before and after, either of which may be nil, for each member before and after
+// visiting its children. It returns the set of visited PIDs.
 func (t *Tree) walk(before, after func(*Process)) map[int]bool {
 	var limit unix.Rlimit
-	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) // after an error nothing is remembered
+	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) // on error, no processes are remembered
 	w := treeWalk{t, before, after, map[int]bool{}, int(min(limit.Cur, 1<<30)) - spareDescriptors}
 	if t.seen == nil {
 		t.seen = map[int]*Process{}
 	}
+
 	for pid, p := range t.seen {
 		if !p.exists() {
 			p.Close()
 			delete(t.seen, pid)
 		}
 	}
+
 	for _, root := range slices.Concat(t.Parents, t.Roots) {
 		if root.exists() {
 			w.visit(root)
@@ -199,7 +206,8 @@ func (w *treeWalk) visit(p *Process) {
 
 func (w *treeWalk) isSpared(pid int) bool { return pid == 1 || slices.Contains(w.tree.Spared, pid) }
 
-// visitPID visits the process that has a number, if it is a child of parent or parent is nil.
+// visitPID visits the process with the given PID. If parent is not nil, a process that the tree has
+// not seen before must be its child.
 func (w *treeWalk) visitPID(pid int, parent *Process) {
 	if w.visited[pid] || w.isSpared(pid) || pid == ownPID() {
 		return
@@ -207,11 +215,11 @@ func (w *treeWalk) visitPID(pid int, parent *Process) {
 	p := w.tree.seen[pid]
 	if p == nil {
 		var err error
-		if p, err = Open(pid); err != nil { // it has ended, /proc has hidepid, or no descriptor is left
+		if p, err = Open(pid); err != nil { // it exited, /proc has hidepid, or we are out of descriptors
 			p = &Process{PID: pid, dir: hiddenDir}
 		}
 		if !p.exists() || parent != nil && !p.isChildOf(parent) {
-			p.Close() // the number may be that of another process by now
+			p.Close() // the PID may have been reused
 			return
 		}
 		if p.dir != hiddenDir && p.dir < w.maxDescriptor {
@@ -223,7 +231,8 @@ func (w *treeWalk) visitPID(pid int, parent *Process) {
 	w.visit(p)
 }
 
-// isChildOf confirms that a process is the one that parent has just listed. A hidden one is.
+// isChildOf verifies that p is still the child that parent has just listed, in case its PID was
+// reused. A hidden process is assumed to be.
 func (p *Process) isChildOf(parent *Process) bool {
 	status := p.status()
 	return status == "" || status.number("PPid") == parent.PID && parent.exists()

@@ -14,7 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestMain runs the tests as PID 1 of a namespace, so that a fault kills nothing else.
+// TestMain runs the tests as PID 1 of a new PID namespace, so that a bug cannot kill unrelated
+// processes.
 func TestMain(m *testing.M) {
 	if os.Getpid() == 1 {
 		os.Exit(m.Run())
@@ -31,7 +32,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// A script is a shell whose descendants all have its standard output.
+// A script is a running shell whose descendants all share its standard output.
 type script struct {
 	*Process
 	output *bufio.Reader
@@ -50,15 +51,15 @@ func startScript(t *testing.T, text string) (s script, line string) {
 	must(t, err)
 	t.Cleanup(func() {
 		s.Close()
-		_ = unix.Kill(-cmd.Process.Pid, unix.SIGKILL) // it may have ended
-		_ = cmd.Wait()                                // killed
+		_ = unix.Kill(-cmd.Process.Pid, unix.SIGKILL) // it may have exited
+		_ = cmd.Wait()                                // fails, because it was killed
 	})
 	line, err = s.output.ReadString('\n')
 	must(t, err)
 	return s, line[:len(line)-1]
 }
 
-// end ends a tree, and waits until no process has the output of the script.
+// end kills a tree, and waits until every process has closed the script's output.
 func (s script) end(t *testing.T, tree *Tree) {
 	t.Helper()
 	defer tree.Close()
@@ -140,7 +141,7 @@ func TestAllTreesAreStoppedBeforeOneIsKilled(t *testing.T) {
 	must(t, unix.Mkfifo(dir+"/pipe", 0o600))
 	first, _ := startScript(t, `exec 3<>`+dir+`/pipe; echo started; exec sleep 1000`)
 	trees := []*Tree{{Roots: []*Process{first.Process}}, {Cgroup: dir + "/missing"}}
-	for range 20 { // each of these acts as soon as the first one is dead
+	for range 20 { // each of these creates a file as soon as the first script dies
 		s, _ := startScript(t, `exec 3<`+dir+`/pipe; echo started; read line <&3; : >`+dir+`/late; exec sleep 1000`)
 		trees = append(trees, &Tree{Roots: []*Process{s.Process}})
 	}

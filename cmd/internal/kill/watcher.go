@@ -6,12 +6,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// maxWatcherThreads spares a pass the names of all threads of a large program.
+// maxWatcherThreads is the most threads that a watcher can have. The limit avoids reading the name
+// of every thread of a large program.
 const maxWatcherThreads = 128
 
-// DeclareWatcher says that the calling process only watches its descendants until it exits: it does
-// no work under their lock, and starts no more processes. A Tree with SparesWatchers then leaves it
-// alive, so that it can report their end. Children do not inherit that.
+// DeclareWatcher declares that the calling process will only monitor its descendants from now on:
+// it does no work under their lock and starts no more processes. A Tree with SparesWatchers then
+// leaves it alive, so that it can report their death. Children do not inherit the declaration.
 func DeclareWatcher() { process.StartNamedThread(process.WatcherThread) }
 
 // isWatcher reports whether the process has called DeclareWatcher.

@@ -13,13 +13,14 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// The errors of Dial and of Ask.
+// Errors returned by Dial and Call, respectively.
 var (
 	ErrNotRunning = errors.New("no guard is running")
 	ErrNoResponse = errors.New("the guard does not answer")
 )
 
-// startTimeout limits the time from the start of a guard to its first connection.
+// startTimeout limits how long a new guard may take to start and receive its first connection. It
+// is also the timeout of Call.
 const startTimeout = 30 * time.Second
 
 // Dial connects to the guard of a data directory, or returns ErrNotRunning.
@@ -31,8 +32,8 @@ func Dial(dataDir string) (*socket.Conn, error) {
 	return c, err
 }
 
-// Connect is Dial, but starts a guard if none is running. That guard logs to the standard error of
-// this process, in the format text or json.
+// Connect is like Dial, but starts a guard if none is running. The new guard logs to this process's
+// standard error in logFormat, which is "text" or "json".
 func Connect(dataDir, logFormat string) (*socket.Conn, error) {
 	for began := time.Now(); ; {
 		c, err := Dial(dataDir)
@@ -45,26 +46,28 @@ func Connect(dataDir, logFormat string) (*socket.Conn, error) {
 	}
 }
 
-// start runs this program as a guard. It returns when that listens, or has found another guard.
+// start re-executes this program as a guard. It returns once the new process is listening or has
+// found that another guard exists.
 func start(dataDir, logFormat string) error {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return err
 	}
 	defer r.Close()
+
 	process := exec.Command("/proc/self/exe")
 	process.Args = []string{processName, logFormat}
 	process.Dir, process.Env = dataDir, []string{"PATH=" + commandPath, "GOMAXPROCS=4"}
 	process.Stdout, process.Stderr = w, os.Stderr
-	// so that a closed terminal does not end it
+	// Use a new session, so that closing the terminal does not kill the guard.
 	process.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	err = process.Start()
 	w.Close()
 	if err != nil {
 		return err
 	}
-	go func() { _ = process.Wait() }()                  // a daemon sees the end by its connection
-	_ = r.SetReadDeadline(time.Now().Add(startTimeout)) // a pipe has deadlines
+	go func() { _ = process.Wait() }()                  // callers detect the exit through their connection
+	_ = r.SetReadDeadline(time.Now().Add(startTimeout)) // pipes support deadlines
 	text, err := io.ReadAll(r)
 	if err == nil && string(text) != startedLine {
 		err = fmt.Errorf("it has exited: %s", strings.TrimSpace(string(text)))
@@ -72,11 +75,11 @@ func start(dataDir, logFormat string) error {
 	return err
 }
 
-// Call sends one request on a new connection, and closes the connection. An error means that no
-// answer came. A refusal is part of the answer.
+// Call sends one request on a newly opened connection, and then closes the connection. It returns
+// an error only if no response arrived; a refusal is reported in Response.Refused.
 func Call(c *socket.Conn, r Request) (Response, error) {
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(startTimeout)) // an error comes with the next call, too
+	_ = c.SetDeadline(time.Now().Add(startTimeout)) // if this fails, so does Send
 	err := c.Send(r)
 	for err == nil {
 		var m Message

@@ -16,13 +16,14 @@ import (
 	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
-// A directory is the guard's part of a data directory. It has the socket and these files.
+// A directory is the path of the guard's subdirectory of the data directory. It contains the
+// guard's socket and the files named below.
 type directory string
 
 const (
 	disarmedName  = "disarmed"   // exists during maintenance
-	armedName     = "armed"      // a Reset, while the watchdog runs
-	lastResetName = "last-reset" // the file armed of an earlier boot
+	armedName     = "armed"      // holds a Reset as JSON while the watchdog is running
+	lastResetName = "last-reset" // the "armed" file left behind by an earlier boot
 )
 
 func directoryIn(dataDir string) directory { return directory(filepath.Join(dataDir, "guard")) }
@@ -38,8 +39,8 @@ func (d directory) create() error {
 	return nil
 }
 
-// lock makes this process the only guard until it ends. It returns unix.EWOULDBLOCK if there is
-// another.
+// lock makes this process the directory's only guard until it exits. It returns unix.EWOULDBLOCK if
+// another guard is running.
 func (d directory) lock() error {
 	if err := d.create(); err != nil {
 		return err
@@ -51,7 +52,8 @@ func (d directory) lock() error {
 	return unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB)
 }
 
-// write replaces a file, or removes it if contents is nil. It returns when that is on disk.
+// write atomically replaces a file, or removes it if contents is nil. The change is durable when
+// write returns.
 func (d directory) write(name string, contents []byte) error {
 	path := d.path(name)
 	if contents == nil {
@@ -73,8 +75,8 @@ func (d directory) isDisarmed() bool { return unix.Access(d.path(disarmedName), 
 // IsDisarmed reports whether the watchdog of a data directory is disarmed for maintenance.
 func IsDisarmed(dataDir string) bool { return directoryIn(dataDir).isDisarmed() }
 
-// SetMaintenance disarms the watchdog of a data directory, or ends that. It needs no daemon, and
-// returns when a guard that is running has acted on it.
+// SetMaintenance disarms or re-arms the watchdog of a data directory. It works without a daemon. If
+// a guard is running, SetMaintenance waits until the guard has applied the change.
 func SetMaintenance(dataDir string, isDisarmed bool) error {
 	if _, err := os.Stat(dataDir); err != nil {
 		return err
@@ -86,6 +88,7 @@ func SetMaintenance(dataDir string, isDisarmed bool) error {
 	if err := directoryIn(dataDir).write(disarmedName, contents); err != nil {
 		return err
 	}
+
 	c, err := Dial(dataDir)
 	if errors.Is(err, ErrNotRunning) {
 		return nil
@@ -96,12 +99,13 @@ func SetMaintenance(dataDir string, isDisarmed bool) error {
 	return err
 }
 
-// A Reset says why the watchdog may reset the machine, or has done so.
+// A Reset records why the watchdog may reset the machine. It is stored on disk ahead of time, so
+// that the reason can be reported after the reboot.
 type Reset struct {
 	BootID     string
-	Time       time.Time // of the record
+	Time       time.Time // when the record was made
 	Device     string
-	Path, Comm string // of the lock, and of its holder
+	Path, Comm string // the lock's path and the holder's command name
 	PID        uint32
 	Reason     string
 }
@@ -110,12 +114,12 @@ func (r *Reset) String() string {
 	return fmt.Sprintf("%s: %s, held by %d (%s): %s", r.Time.UTC().Format(time.RFC3339), r.Path, r.PID, r.Comm, r.Reason)
 }
 
-// LastReset returns the record of the last boot that ended while the watchdog ran, or nil. isNew is
-// true at the first call after that boot.
+// LastReset returns the record of the most recent boot that ended while the watchdog was running,
+// or nil if there is none. isNew is true only for the first call after that boot.
 func LastReset(dataDir string) (r *Reset, isNew bool) {
 	d := directoryIn(dataDir)
 	if r := d.readReset(armedName); r != nil && r.BootID != bootID() {
-		_ = os.Rename(d.path(armedName), d.path(lastResetName)) // else it is reported again
+		_ = os.Rename(d.path(armedName), d.path(lastResetName)) // on failure, it is reported as new again
 		return r, true
 	}
 	return d.readReset(lastResetName), false
@@ -130,12 +134,12 @@ func (d directory) readReset(name string) *Reset {
 }
 
 func bootID() string {
-	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // without it no reset is reported
+	id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // if unavailable, no reset is reported
 	return strings.TrimSpace(string(id))
 }
 
-// A recordWriter keeps the file armed up to date. It skips the records that are outdated by the
-// time the disk is free.
+// A recordWriter keeps the "armed" file up to date in the background. If the disk is slow, it
+// writes only the latest Reset.
 type recordWriter struct {
 	dir       directory
 	disk      *worker
@@ -144,7 +148,7 @@ type recordWriter struct {
 	isPending atomic.Bool
 }
 
-// set replaces the record, or removes it if r is nil. It does not wait.
+// set replaces the record, or removes it if r is nil. It does not wait for the disk.
 func (w *recordWriter) set(r *Reset) {
 	w.latest.Store(r)
 	if !w.isPending.Swap(true) {

@@ -1,20 +1,20 @@
-// Package guard is the process that ends the holders of fenced locks. A data directory has at most
-// one. A daemon starts it when it needs it, and it ends when it has neither a holder nor a
-// connection. So it outlives a daemon that is killed or hands over, and the next daemon connects to
-// it again.
+// Package guard implements the process that kills the holders of fenced locks. A data directory has
+// at most one guard. The daemon starts it on demand, and it exits once it has neither holders nor
+// connections. It therefore outlives a daemon that is killed or reloaded, and the next daemon
+// reconnects to it.
 //
 //	daemon ── leases, holders ──► guard ── at the deadline ──► processes, cgroups, commands
 //	       ◄── dead holders ─────       └─ until it is near ─► feeds the watchdog
 //
-// Nothing that may wait is done under the guard's mutex: the log, the disk and the answers to a
-// daemon each have a goroutine. No kill depends on an answer of a mount.
+// Nothing that can block runs under the guard's mutex: logging, disk writes and responses to a
+// daemon each have their own goroutine. Killing a holder never depends on a response from a mount.
 //
 // Where to find what:
 //
 //   - the messages: protocol.go; how a daemon reaches the guard: connect.go
 //   - the process and its connections: process.go, requests.go
-//   - the holders and their deadlines: guard.go; how they are ended: ending.go, attempt.go
-//   - their processes and cgroups: target.go; those that no daemon has named: heirs.go
-//   - the watchdog: resetter.go; the files beside the socket: directory.go
-//   - the goroutine for work that may wait: worker.go
+//   - the holders and their deadlines: guard.go; killing them: termination.go, kill_attempt.go
+//   - their processes and cgroups: target.go; finding heirs without a daemon: heirs.go
+//   - the watchdog: resetter.go; the guard's files: directory.go
+//   - the queue for work that can block: worker.go
 package guard

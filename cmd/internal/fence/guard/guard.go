@@ -9,58 +9,59 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// A guard is the state of the process.
+// A guard holds all the state of the guard process.
 type guard struct {
 	dir     directory
 	log     *slog.Logger
 	disk    *worker
 	killer  *worker
-	warning string // what may delay the guard
+	warning string // why the guard may be slow to act, if it could not lock memory or raise priority
 	timer   *boottime.Timer
-	idle    chan struct{} // closed when the process ends
+	idle    chan struct{} // closed when the process should exit
 
-	passWanted chan struct{} // gets a token when a kill waits for a pass of track
+	passWanted chan struct{} // signaled when a kill is waiting for a pass of track
 
 	mu              sync.Mutex
 	peers           map[*peer]bool
 	leases          map[uint64]*Lease
 	holders         map[uint64]*holder
-	groups          map[groupKey]map[*holder]bool // the holders that are not ending
-	overdue         map[*holder]bool              // the holders with a watchdog that are ending
+	groups          map[groupKey]map[*holder]bool // holders that are not being terminated
+	overdue         map[*holder]bool              // holders with a watchdog that are being terminated
 	targets         map[targetKey]*target
-	dueTargets      []*target // their attempts have not begun
+	dueTargets      []*target // targets whose kill attempts have not started yet
 	resetter        resetter
 	awaitsFirstPeer bool          // no peer has connected yet
-	isTracking      bool          // see track
+	isTracking      bool          // the track goroutine is running
 	nextPass        chan struct{} // closed at the end of the next pass of track
 	isExiting       bool
 }
 
-// A holder is a Holder with its processes and cgroups.
+// A holder is a registered Holder, together with the processes and cgroups to kill for it.
 type holder struct {
 	Holder
 	lease   *Lease
 	targets map[*target]bool
 
-	hasNewHeirs bool // its last attempts did not cover all targets
+	hasNewHeirs bool // targets may have been added since the last kill attempts started
 
-	// Set when the holder begins to end.
+	// Set once termination of the holder has started.
 	reason    string
 	deadline  time.Duration
 	survivors []string
 }
 
-// A groupKey names holders that are ended at the same time.
+// A groupKey identifies a group of holders that are all due to be killed at the same time.
 type groupKey struct {
 	lease       *Lease
-	lead        time.Duration // how long before the end of the lease
+	lead        time.Duration // how long before the lease expires they are killed
 	hasWatchdog bool
 }
 
-// ReasonNotRenewed says why the holders are ended when their lease ends.
+// ReasonNotRenewed is the reason given for killing holders because their lease is about to expire.
 const ReasonNotRenewed = "the session was not renewed in time"
 
-// KillMargin returns the time that the guard has to wake up and to kill, or to close the watchdog.
+// KillMargin returns how much time the guard allows itself to wake up and kill holders, or to close
+// the watchdog, for a given session TTL.
 func KillMargin(ttl time.Duration) time.Duration { return min(ttl/40, time.Second) }
 
 func (h *holder) groupKey() groupKey {
@@ -74,18 +75,19 @@ func (h *holder) groupKey() groupKey {
 	return groupKey{h.lease, lead, h.Watchdog != nil}
 }
 
-// timePerTarget is the time that a busy machine needs to end a process with a child or two.
+// timePerTarget is how long a busy machine needs to kill a process with one or two children.
 const timePerTarget = 2 * time.Millisecond
 
-// killTime returns when the guard begins to end a group. The more it has to kill, the earlier it
-// begins.
+// killTime returns the boot time at which the guard starts killing a group of holders. The more
+// targets there are, the earlier it starts.
 func (g *guard) killTime(k groupKey) time.Duration {
 	return k.lease.End - k.lead - min(time.Duration(len(g.targets))*timePerTarget, k.lease.TTL/10)
 }
 
 func (h *holder) isTerminating() bool { return h.reason != "" }
 
-// deadBy returns the time at which the lock of an ending holder may pass on.
+// deadBy returns the time by which a terminating holder must be dead, because its lock may then be
+// granted to someone else.
 func (h *holder) deadBy() time.Duration { return min(h.deadline, h.lease.End) }
 
 func newGuard(dir directory, log *slog.Logger) (*guard, error) {
@@ -103,7 +105,8 @@ func newGuard(dir directory, log *slog.Logger) (*guard, error) {
 	return g, nil
 }
 
-// run acts at each deadline, until the guard is no longer needed.
+// run wakes up at each deadline to do whatever is due. It returns when the guard is no longer
+// needed.
 func (g *guard) run() {
 	for unused := time.After(startTimeout); ; {
 		select {
@@ -117,14 +120,16 @@ func (g *guard) run() {
 	}
 }
 
-// update makes a change under the mutex, and then does what is due. It does nothing and returns
-// false if the process is ending.
+// update calls change under g.mu, and then does whatever has become due: killing holders, feeding
+// the watchdog, tracking heirs or exiting. If the guard is already exiting, update does nothing and
+// returns false.
 func (g *guard) update(change func()) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.isExiting {
 		return false
 	}
+
 	change()
 	next := g.terminateDueHolders()
 	g.timer.Set(min(next, g.resetter.update(boottime.Now(), g.findResetDue())))
@@ -132,8 +137,9 @@ func (g *guard) update(change func()) bool {
 		g.isTracking = true
 		go g.track()
 	}
+
 	if len(g.holders) == 0 {
-		clear(g.leases) // each holder comes with its lease
+		clear(g.leases) // every registration carries its lease
 		g.isExiting = len(g.peers) == 0 && !g.awaitsFirstPeer && !g.resetter.isRunning
 		if g.isExiting {
 			close(g.idle)
@@ -142,8 +148,8 @@ func (g *guard) update(change func()) bool {
 	return true
 }
 
-// terminateDueHolders ends the holders whose lease is about to end, and returns when the next ones are
-// due.
+// terminateDueHolders starts terminating the holders whose lease is about to expire, and returns
+// the time at which the next group is due.
 func (g *guard) terminateDueHolders() (next time.Duration) {
 	next = boottime.Never
 	for key, group := range g.groups {
@@ -158,7 +164,8 @@ func (g *guard) terminateDueHolders() (next time.Duration) {
 	return next
 }
 
-// findResetDue returns the holder for which the watchdog must reset the machine first, or nil.
+// findResetDue returns the earliest deadline that the watchdog must enforce, along with its holder.
+// It returns nil if no holder needs the watchdog.
 func (g *guard) findResetDue() (first *resetDue) {
 	note := func(h *holder, at time.Duration) {
 		if first == nil || at < first.at || at == first.at && h.isTerminating() && h.ID < first.holder.ID {
@@ -173,7 +180,7 @@ func (g *guard) findResetDue() (first *resetDue) {
 			if key.hasWatchdog {
 				note(h, key.lease.End)
 			}
-			break // all have the same deadline
+			break // all holders in a group have the same deadline
 		}
 	}
 	return first
@@ -187,7 +194,8 @@ func (g *guard) extendLease(l Lease) {
 	}
 }
 
-// register adds a holder whose lock is about to be granted, or says why it cannot be fenced.
+// register adds a holder whose lock is about to be granted. It returns an error if the holder
+// cannot be fenced, in which case the lock must not be granted.
 func (g *guard) register(spec *Holder) error {
 	if g.holders[spec.ID] != nil {
 		return nil
@@ -196,9 +204,11 @@ func (g *guard) register(spec *Holder) error {
 	if h.lease == nil || boottime.Now() >= g.killTime(h.groupKey()) {
 		return errors.New("the lease of this host is about to end")
 	}
+
 	if spec.Watchdog != nil {
-		// If this guard were killed, the daemon would make the next guard feed the device. But the
-		// daemon could not tell that guard of the holders of an earlier session.
+		// If this guard were killed, the daemon would have its replacement feed the watchdog for
+		// the new holder. But the daemon could not tell the replacement about holders from an
+		// earlier session, so they would escape the reset.
 		if first := g.findResetDue(); first != nil && first.holder.Session != spec.Session {
 			return errors.New("holders of an earlier session are not dead yet")
 		}
@@ -206,6 +216,7 @@ func (g *guard) register(spec *Holder) error {
 			return err
 		}
 	}
+
 	err := g.add(spec)
 	if h := g.holders[spec.ID]; err != nil && h != nil {
 		g.remove(h)
@@ -213,8 +224,8 @@ func (g *guard) register(spec *Holder) error {
 	return err
 }
 
-// add adds a holder. A known one keeps its processes, and gets the other settings. After an error
-// the holder lacks some processes.
+// add adds a holder or updates a known one, which keeps its existing processes but takes its other
+// settings from spec. After an error, the holder may be registered without some of its processes.
 func (g *guard) add(spec *Holder) error {
 	h := g.holders[spec.ID]
 	switch {
@@ -228,6 +239,7 @@ func (g *guard) add(spec *Holder) error {
 	default:
 		g.leaveGroup(h)
 	}
+
 	h.Holder = *spec
 	key := h.groupKey()
 	if g.groups[key] == nil {
@@ -246,7 +258,7 @@ func (g *guard) leaveGroup(h *holder) {
 	}
 }
 
-// remove forgets a holder.
+// remove forgets a holder without killing it, and releases its targets.
 func (g *guard) remove(h *holder) {
 	g.leaveGroup(h)
 	delete(g.overdue, h)

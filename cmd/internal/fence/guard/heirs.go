@@ -1,7 +1,7 @@
-// This file finds the processes of holders whose daemon has ended. A running daemon tells the guard
-// of the children of each process that closes the descriptor of a lock. Without a daemon the guard
-// looks for these children itself, again and again. It begins seconds before they must die, so the
-// search ends in time on a machine of any size.
+// This file tracks the processes of holders whose daemon has exited. A running daemon tells the
+// guard about the children of every process that closes a lock's descriptor. Without a daemon, the
+// guard polls /proc for these heirs itself. It starts seconds before they must be killed, so that
+// the search finishes in time even on a large machine.
 
 package guard
 
@@ -14,31 +14,32 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// trackInterval is the least time between two passes, unless a kill waits for one.
+// trackInterval is the minimum time between two passes of track, unless a kill is waiting for one.
 const trackInterval = 50 * time.Millisecond
 
-// A search looks for the heirs of one holder: processes that have its descriptor and are no
-// descendants of its known processes. /proc shows which file a descriptor is of, but not whether it
-// has the lock. So a process with the file open is an heir unless it proves to be a bystander.
+// An heirSearch looks for the heirs of one holder: processes that have its descriptor but do not
+// descend from its known processes. /proc shows which file a descriptor refers to, but not whether
+// it carries the lock. Any process that has the file open therefore counts as an heir, unless it is
+// shown to be a bystander that opened the file separately.
 type heirSearch struct {
 	holder  *holder
 	file    process.File
 	opened  time.Duration
 	targets []*target
-	members map[int]bool // of the targets, at the last pass
+	members map[int]bool // PIDs in the targets' process trees, as of the last pass
 
-	startedAt  time.Duration       // of the first pass
-	held       []process.Reference // descriptors that the members had of the file then
-	bystanders []process.Reference // descriptors of the file that do not have the lock
+	startedAt  time.Duration       // time of the first pass
+	held       []process.Reference // the members' descriptors for the file at the first pass
+	bystanders []process.Reference // descriptors for the file that do not carry the lock
 }
 
-// A tracker has the searches for all holders without a daemon.
+// An heirTracker runs the heir searches for all holders whose daemon has exited.
 type heirTracker struct {
 	searches map[*holder]*heirSearch
-	examined map[uint32]bool // a process inherits at its start, so one look is enough
+	examined map[uint32]bool // PIDs already checked; once is enough, as inheritance happens at fork
 }
 
-// hasDaemon reports whether the daemon of a lease is connected.
+// hasDaemon reports whether the daemon that renews the lease is connected.
 func (g *guard) hasDaemon(l *Lease) bool {
 	for p := range g.peers {
 		if p.session == l.Session {
@@ -48,7 +49,8 @@ func (g *guard) hasDaemon(l *Lease) bool {
 	return false
 }
 
-// hasHoldersWithoutDaemon reports whether the daemon of a holder that is not ending has ended.
+// hasHoldersWithoutDaemon reports whether any holder that is not yet being terminated has lost its
+// daemon.
 func (g *guard) hasHoldersWithoutDaemon() bool {
 	for key := range g.groups {
 		if !g.hasDaemon(key.lease) {
@@ -58,7 +60,8 @@ func (g *guard) hasHoldersWithoutDaemon() bool {
 	return false
 }
 
-// track makes passes until each holder has a daemon or is dead.
+// track repeatedly scans /proc for heirs until every holder either has a daemon again or is gone.
+// Each scan is called a pass.
 func (g *guard) track() {
 	var t heirTracker
 	for {
@@ -71,6 +74,7 @@ func (g *guard) track() {
 			close(done)
 			return
 		}
+
 		began := boottime.Now()
 		t.findMembers(spared)
 		pause := max(trackInterval, 3*(boottime.Now()-began))
@@ -81,6 +85,7 @@ func (g *guard) track() {
 			}
 		})
 		close(done)
+
 		select {
 		case <-time.After(pause):
 		case <-g.passWanted:
@@ -97,8 +102,9 @@ func (g *guard) addHeirs(h *holder, pids []int) {
 	}
 }
 
-// awaitPass waits for a pass that begins after the call, if a holder has no daemon. A look at a
-// process in execve(2) may hang, so it waits for attemptTime at most.
+// awaitPass waits for a complete new pass of track if the holder has no daemon, so that its latest
+// heirs are known. Inspecting a process that is in execve(2) can hang, so the wait is limited to
+// attemptTimeout.
 func (g *guard) awaitPass(h *holder) {
 	g.mu.Lock()
 	done, isNeeded := g.nextPass, g.isTracking && h.File != (process.File{}) && !g.hasDaemon(h.lease)
@@ -116,7 +122,8 @@ func (g *guard) awaitPass(h *holder) {
 	}
 }
 
-// syncSearches makes the searches those of the holders without a daemon. The caller holds the mutex.
+// syncSearches updates t.searches to contain exactly one search for each holder without a daemon.
+// The caller must hold g.mu.
 func (t *heirTracker) syncSearches(g *guard) {
 	before := t.searches
 	t.searches = map[*holder]*heirSearch{}
@@ -133,7 +140,8 @@ func (t *heirTracker) syncSearches(g *guard) {
 	}
 }
 
-// findMembers lets the targets remember their descendants, whose parents may end at any time.
+// findMembers refreshes each search's members. This also makes the targets remember their current
+// descendants, which could not be found anymore once their parents exit.
 func (t *heirTracker) findMembers(spared []int) {
 	now, members, references := boottime.Now(), map[*target][]int{}, map[int]map[process.File][]process.Reference{}
 	for _, s := range t.searches {
@@ -146,6 +154,8 @@ func (t *heirTracker) findMembers(spared []int) {
 				s.members[pid] = true
 			}
 		}
+
+		// On a search's first pass, record which descriptors the members have for the file.
 		if s.startedAt != 0 || s.file == (process.File{}) {
 			continue
 		}
@@ -159,7 +169,8 @@ func (t *heirTracker) findMembers(spared []int) {
 	}
 }
 
-// findHeirs examines the processes that have started since the last pass, for all searches at once.
+// findHeirs examines the processes that have started since the last pass, in a single scan for all
+// searches, and returns the PIDs of each holder's new heirs.
 func (t *heirTracker) findHeirs() map[*holder][]int {
 	byFile := map[process.File][]*heirSearch{}
 	for _, s := range t.searches {
@@ -170,6 +181,7 @@ func (t *heirTracker) findHeirs() map[*holder][]int {
 	if len(byFile) == 0 {
 		return nil
 	}
+
 	before, found := t.examined, map[*heirSearch][]process.Reference{}
 	t.examined = map[uint32]bool{}
 	for _, pid := range process.List() {
@@ -185,6 +197,7 @@ func (t *heirTracker) findHeirs() map[*holder][]int {
 			}
 		}
 	}
+
 	heirs := map[*holder][]int{}
 	for s, references := range found {
 		if pids := s.pickHeirs(references); len(pids) > 0 {
@@ -194,9 +207,8 @@ func (t *heirTracker) findHeirs() map[*holder][]int {
 	return heirs
 }
 
-// pickHeirs takes descriptors of the file in processes that are no members of the holder. It
-// decides for each whether it belongs to a bystander or to an heir, and returns the processes of
-// the heirs.
+// pickHeirs is given the descriptors that non-members have for the holder's file. It classifies
+// each as belonging to a bystander or an heir, and returns the heirs' PIDs.
 func (s *heirSearch) pickHeirs(references []process.Reference) (pids []int) {
 	var suspects []process.Reference
 	for _, r := range references {
@@ -206,9 +218,10 @@ func (s *heirSearch) pickHeirs(references []process.Reference) (pids []int) {
 			suspects = append(suspects, r)
 		}
 	}
+
 	for _, r := range suspects {
-		// A mount that answers is served by the next daemon, or is another one with the same
-		// number.
+		// The holder's mount has lost its daemon. A mount that responds is therefore served by the
+		// next daemon, or is a different mount with the same device number.
 		if r.IsAmong(s.bystanders) || !r.IsDisconnected() {
 			s.bystanders = append(s.bystanders, r)
 		} else {
@@ -218,9 +231,10 @@ func (s *heirSearch) pickHeirs(references []process.Reference) (pids []int) {
 	return pids
 }
 
-// isBystander reports whether the age of a process shows that its descriptor does not have the
-// lock. A process that was there at the first pass can be compared with the members, unless these
-// had ended.
+// isBystander reports whether a process's start time proves that its descriptor does not carry the
+// lock. That is so if the process is older than the holder's open. It is also so if the process
+// existed at the first pass and its descriptor matches none that the members had then, provided
+// that they still had any.
 func (s *heirSearch) isBystander(r process.Reference) bool {
 	if !process.MayHaveStartedSince(r.PID, s.opened) {
 		return true

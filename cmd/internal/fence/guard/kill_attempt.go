@@ -7,17 +7,18 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/kill"
 )
 
-// An attempt is one try to end a target.
+// A killAttempt is one attempt to kill a target. Its results are valid once done is closed.
 type killAttempt struct {
 	done      chan struct{}
 	hasKilled bool
 	survivors []kill.Survivor
 }
 
-// attemptTimeout limits an attempt. Then the guard notes the survivors, and tries again.
+// attemptTimeout limits one kill attempt. After that, the guard records the survivors and retries.
 const attemptTimeout = 250 * time.Millisecond
 
-// startKillAttempts begins to end the targets of a holder, or joins the attempts that are under way.
+// startKillAttempts starts a kill attempt for each of a holder's targets, or joins the one already
+// in progress. The caller must hold g.mu.
 func (g *guard) startKillAttempts(h *holder) (all []*killAttempt) {
 	h.hasNewHeirs = false
 	for t := range h.targets {
@@ -33,8 +34,8 @@ func (g *guard) startKillAttempts(h *holder) (all []*killAttempt) {
 	return all
 }
 
-// killDueTargets kills all targets that have become due, in one pass. It does not wait for their
-// deaths, since the next ones may be due by then.
+// killDueTargets kills all due targets in one batch. It waits for them to die in a separate
+// goroutine, because more targets may become due in the meantime.
 func (g *guard) killDueTargets() {
 	g.mu.Lock()
 	targets, spared := g.dueTargets, g.listPeers()
@@ -43,9 +44,12 @@ func (g *guard) killDueTargets() {
 
 	trees := make([]*kill.Tree, len(targets))
 	for i, t := range targets {
-		t.mu.Lock() // until the attempt ends; a holder that waits for it keeps the target open
+		// Locked until the attempt finishes. A holder that is waiting for the attempt keeps the
+		// target open.
+		t.mu.Lock()
 		t.tree.Spared, trees[i] = spared, &t.tree
 	}
+
 	wasAlive := kill.Kill(trees...)
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), attemptTimeout)

@@ -19,15 +19,15 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// processName is the name under which the program of the daemon is a guard. The name of the daemon
-// is in none of its arguments, so that `pkill -KILL -f lockfs` leaves the guard alone.
+// processName is the argv[0] that makes this program run as a guard. None of the guard's arguments
+// contains "lockfs", so that `pkill -KILL -f lockfs` does not kill it.
 const processName = "fence-guard"
 
-// startedLine is all that a guard prints to standard output, unless it fails to start.
+// startedLine is the only thing that a guard prints to standard output, unless it fails to start.
 const startedLine = "started\n"
 
-// init turns a process that Connect started into the guard, in every program that has this package.
-// Its working directory is the data directory.
+// init runs the guard instead of main if this process was started by Connect. This works in any
+// program that imports the package. The guard's working directory is the data directory.
 func init() {
 	if len(os.Args) != 2 || os.Args[0] != processName {
 		return
@@ -39,21 +39,23 @@ func init() {
 	os.Exit(0)
 }
 
-// runProcess returns when the guard is no longer needed.
+// runProcess is the guard's main function. It returns when the guard is no longer needed.
 func runProcess(logFormat string) error {
-	// A service manager may send SIGTERM to all processes of a service. The signals are caught,
-	// since the commands of holders would inherit that they are ignored.
+	// A service manager may send SIGTERM to every process of a service. Catch the signals rather
+	// than ignoring them, because fence commands would inherit the ignored disposition.
 	signal.Notify(make(chan os.Signal, 1), unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGPIPE)
-	// else lists of processes show "exe"
+	// Without this, process listings show the guard as "exe".
 	_ = os.WriteFile("/proc/self/comm", []byte(processName), 0)
+
 	dir := directoryIn(".")
-	if err := dir.lock(); errors.Is(err, unix.EWOULDBLOCK) { // another guard starts or ends
+	if err := dir.lock(); errors.Is(err, unix.EWOULDBLOCK) { // another guard is starting or exiting
 		time.Sleep(10 * time.Millisecond)
 		fmt.Print(startedLine)
 		return nil
 	} else if err != nil {
 		return err
 	}
+
 	logLines := newWorker()
 	g, err := newGuard(dir, newLogger(logFormat, logWriter{logLines}))
 	if err != nil {
@@ -62,6 +64,7 @@ func runProcess(logFormat string) error {
 	if err := errors.Join(lockMemory(), raisePriority()); err != nil {
 		g.warning = strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
+
 	listener, err := socket.Listen(string(dir))
 	if err != nil {
 		return err
@@ -70,6 +73,7 @@ func runProcess(logFormat string) error {
 	if err := discardOutput(); err != nil {
 		return err
 	}
+
 	go g.accept(listener)
 	g.run()
 	err = listener.Close()
@@ -78,21 +82,24 @@ func runProcess(logFormat string) error {
 	return err
 }
 
-// discardOutput ends the pipe at standard output, which the daemon reads to its end.
+// discardOutput closes the pipe on standard output by replacing it with standard input (/dev/null).
+// The daemon that started the guard is waiting for EOF on that pipe.
 func discardOutput() error { return unix.Dup3(unix.Stdin, unix.Stdout, 0) }
 
-// lockMemory keeps the guard's pages in memory. It reads those of the program in at once, and locks
-// all others when they are first used: the Go runtime maps much that it never uses.
+// lockMemory locks the guard's pages into RAM, so that paging cannot delay a kill. File-backed
+// pages are faulted in immediately. All others are locked on first use, because the Go runtime maps
+// much memory that it never touches.
 func lockMemory() error {
-	// With a limit the runtime would crash when it needs more.
+	// With a finite limit, the runtime would crash once it needed more memory.
 	unlimited := unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY}
-	// root has none, or a tiny one
+	// For root, either no limit applies or it is so small that Mlockall fails below.
 	if err := unix.Setrlimit(unix.RLIMIT_MEMLOCK, &unlimited); err != nil && os.Geteuid() != 0 {
 		return fmt.Errorf("it cannot lock its memory, which needs LimitMEMLOCK=infinity: %w", err)
 	}
 	if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT); err != nil {
 		return fmt.Errorf("it cannot lock its memory, which needs CAP_IPC_LOCK: %w", err)
 	}
+
 	self, err := procfs.Self()
 	if err != nil {
 		return err
@@ -100,21 +107,21 @@ func lockMemory() error {
 	maps, err := self.ProcMaps()
 	for _, m := range maps {
 		if m.Inode != 0 && m.Perms.Read {
-			// fails for pages beyond the end of a file
+			// This fails, harmlessly, for pages beyond the end of a file.
 			_, _, _ = unix.Syscall(unix.SYS_MLOCK, m.StartAddr, m.EndAddr-m.StartAddr, 0)
 		}
 	}
 	return err
 }
 
-// raisePriority makes the kernel prefer the guard when it lacks processors or memory.
+// raisePriority makes the kernel favor the guard when CPU or memory is short.
 func raisePriority() error {
-	// in a container the daemon's value stays
+	// This fails in a container, where the guard keeps the daemon's score.
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("-1000"), 0)
-	// some kernels share the processors out by session
+	// Kernels with autogrouping divide CPU time by session.
 	_ = os.WriteFile("/proc/self/autogroup", []byte("-20"), 0)
 	threads, err := os.ReadDir("/proc/self/task")
-	for _, thread := range threads { // later ones inherit it
+	for _, thread := range threads { // threads created later inherit the priority
 		tid, _ := strconv.Atoi(thread.Name())
 		if err := unix.Setpriority(unix.PRIO_PROCESS, tid, -20); errors.Is(err, unix.EACCES) {
 			return fmt.Errorf("it cannot raise its priority, which needs CAP_SYS_NICE: %w", err)
@@ -130,12 +137,13 @@ func newLogger(format string, to io.Writer) *slog.Logger {
 	return slog.New(slog.NewTextHandler(to, nil))
 }
 
-// A logWriter writes to standard error without waiting for its reader.
+// A logWriter writes to standard error in the background, so that a slow reader cannot block the
+// guard.
 type logWriter struct{ lines *worker }
 
 func (w logWriter) Write(line []byte) (int, error) {
 	line = bytes.Clone(line)
-	// the reader may have ended with the daemon
+	// Ignore errors: the reader may have exited along with the daemon.
 	w.lines.add(func() { _, _ = os.Stderr.Write(line) })
 	return len(line), nil
 }

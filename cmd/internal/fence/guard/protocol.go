@@ -7,15 +7,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// The messages go through a socket.Conn. A guard may be of an older version than its daemon, so
-// fields may be added, but none may change its meaning. All times are those of package boottime.
+// These messages are sent over a socket.Conn. A guard may be an older version than its daemon, so
+// fields may be added but must never change their name or meaning. All points in time are readings
+// of package boottime's clock.
 
-// A Request gets one Answer, in the order of the requests. Its parts are carried out in the order
-// of the fields. A request may be repeated.
+// A Request is a message to the guard. Each request gets one Response, in order, and is safe to
+// repeat. Lease is applied first. Of the fields from Hello to Check, at most one may be set.
 type Request struct {
 	Lease  *Lease
 	Hello  *Hello
-	Hold   *Holder // may be refused
+	Hold   *Holder // registers a holder; may be refused
 	Heirs  *Heirs
 	Forget uint64 // ID of a holder that has released its lock
 	Kill   *Kill
@@ -24,36 +25,36 @@ type Request struct {
 	ReadMaintenance bool // see SetMaintenance
 }
 
-// A Lease says when the holders of a session must be dead. An earlier end than the known one is
-// ignored.
+// A Lease tells the guard by when the holders of a session must be dead. The guard ignores an End
+// that is earlier than the one it already knows.
 type Lease struct {
 	Session uint64
 	End     time.Duration
-	TTL     time.Duration // of the session
+	TTL     time.Duration // the session TTL
 }
 
-// Hello is the first request of a daemon.
+// Hello is the first request that a daemon sends on each connection.
 type Hello struct {
 	PIDNamespace string
-	Holders      []Holder // that have their locks already; the guard may know them
-	Kills        []Kill   // that are not finished
+	Holders      []Holder // holders that already have their locks; the guard may know them
+	Kills        []Kill   // kills that have not finished
 
-	// Watchdog is set if a guard that has ended may have left the device running for this daemon.
+	// Watchdog is set if a previous guard may have left the device running for this daemon.
 	Watchdog *Watchdog
 }
 
-// A Holder is what must be dead before a fenced lock passes on.
+// A Holder describes everything that must be dead before a fenced lock is granted to someone else.
 type Holder struct {
 	ID      uint64
 	Session uint64
 
-	PIDs     []int    // each with its descendants
-	Cgroups  []string // directories
-	Commands []string // for sh -c; each must exit with 0
+	PIDs     []int    // killed along with their descendants
+	Cgroups  []string // cgroup directories
+	Commands []string // run with sh -c after the kill; each must exit with status 0
 	Watchdog *Watchdog
 
-	// The file of the descriptor and the time of its open, to find heirs when the daemon has ended.
-	// File is zero if the lock is not inherited.
+	// File is the locked file, and Opened is when it was opened. The guard uses them to find heirs
+	// after the daemon has exited. File is zero if the lock cannot be inherited.
 	File   process.File
 	Opened time.Duration
 
@@ -64,55 +65,58 @@ type Holder struct {
 	Token, Parent    uint64
 }
 
-// A Watchdog resets the machine if a holder is not dead in time.
+// Watchdog describes the device that resets the machine if a holder does not die in time.
 type Watchdog struct {
-	Device  string // empty: the guard only logs
+	Device  string // if empty, the guard only logs
 	Timeout time.Duration
 	Delay   time.Duration // how long after its timeout the device may reset the machine
 }
 
-// resetTime returns the longest time from the last feeding to the reset.
+// resetTime returns the longest possible time between the last feed and the reset.
 func (w *Watchdog) resetTime() time.Duration { return w.Timeout + w.Delay }
 
-// Heirs are more processes of a holder.
+// Heirs adds processes to the registered holder with the given ID.
 type Heirs struct {
 	ID   uint64
 	PIDs []int
 }
 
-// Kill ends a holder at once. An Ending follows, also if the guard does not know the holder.
+// Kill asks the guard to kill a holder immediately. A Termination always follows, even if the guard
+// does not know the holder.
 type Kill struct {
 	ID       uint64
 	Reason   string
-	Deadline time.Duration // when the lock passes on, unless the lease ends before
+	Deadline time.Duration // when the lock may be granted again, unless the lease expires first
 }
 
-// A WatchdogCheck asks for watchdog.Check. A device that the guard has armed passes as it is.
+// A WatchdogCheck asks the guard to run watchdog.Check. A device that the guard has already armed
+// passes with its current timeout.
 type WatchdogCheck struct {
 	Device string
 	Wanted time.Duration
 }
 
-// A Message is what the guard sends. One field is set.
+// A Message is sent by the guard to a peer. Exactly one field is set. The field names are part of
+// the wire format, which is why they differ from their types.
 type Message struct {
 	Answer *Response
 	Ending *Termination
 }
 
-// An Answer says that a Request was carried out, or why not.
+// A Response reports the outcome of a Request, and the guard's state after it.
 type Response struct {
 	Refused string
-	IsBusy  bool // the reason is watchdog.ErrBusy
+	IsBusy  bool // the request was refused with watchdog.ErrBusy
 
-	Holders int           // how many the guard has
+	Holders int           // the number of registered holders
 	IsArmed bool          // the watchdog is running
-	Timeout time.Duration // for a WatchdogCheck
-	Warning string        // for Hello: what may delay the guard
+	Timeout time.Duration // for a WatchdogCheck: the device's timeout
+	Warning string        // for a Hello: why the guard may be slow to act
 }
 
-// An Ending tells all daemons that the guard has finished with a holder that had to die.
+// A Termination tells all connected daemons that the guard has finished terminating a holder.
 type Termination struct {
 	ID           uint64
-	HasKilled    bool // something was alive
-	HasSurvivors bool // something was not dead at the deadline
+	HasKilled    bool // a process was still alive, or a fence command was run
+	HasSurvivors bool // a process was alive, or a command had not succeeded, at the deadline
 }

@@ -10,37 +10,39 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// A peer is a daemon or a command that is connected to the guard.
+// A peer is a daemon or a lockfs command that is connected to the guard.
 type peer struct {
 	conn     *socket.Conn
 	outgoing *worker
-	session  uint64 // of its last lease; guarded by guard.mu
+	session  uint64 // from the last lease that the peer sent; guarded by guard.mu
 }
 
-// send sends a message without waiting: the peer may be stopped.
+// send queues a message without blocking, because the peer process may be stopped.
 func (p *peer) send(m Message) {
-	p.outgoing.add(func() { _ = p.conn.Send(m) }) // the next Receive fails, too
+	p.outgoing.add(func() { _ = p.conn.Send(m) }) // if this fails, so does the next Receive
 }
 
-// accept serves the connections until the process ends.
+// accept accepts and serves connections until the process exits.
 func (g *guard) accept(l *socket.Listener) {
 	for {
 		c, err := l.Accept()
 		if err != nil {
-			time.Sleep(retryPause) // no descriptor is left, or the process is ending
+			time.Sleep(retryPause) // out of descriptors, or the process is exiting
 			continue
 		}
 		go g.serve(&peer{conn: c, outgoing: newWorker()})
 	}
 }
 
-// serve carries out the requests of a peer. The end of its connection changes no deadline.
+// serve handles a peer's requests until it disconnects. Disconnecting does not change any holder's
+// deadline.
 func (g *guard) serve(p *peer) {
 	defer p.conn.Close()
 	if !g.update(func() { g.peers[p], g.awaitsFirstPeer = true, false }) {
 		return
 	}
 	defer g.update(func() { delete(g.peers, p) })
+
 	for {
 		var r Request
 		if p.conn.Receive(&r) != nil {
@@ -50,6 +52,7 @@ func (g *guard) serve(p *peer) {
 			isDisarmed := g.dir.isDisarmed()
 			g.update(func() { g.resetter.isDisarmed = isDisarmed })
 		}
+
 		var a Response
 		g.update(func() {
 			if err := g.handleRequest(p, &r, &a); err != nil {
@@ -90,8 +93,8 @@ func (g *guard) handleRequest(p *peer, r *Request, a *Response) (err error) {
 	return err
 }
 
-// handleHello takes the holders that a daemon names in its hello. A daemon has some if it has taken over,
-// or if its earlier guard has ended.
+// handleHello registers the holders and kills that a daemon lists in its Hello. A daemon has
+// existing holders after a reload, or when its previous guard has exited.
 func (g *guard) handleHello(hello *Hello) error {
 	if own := PIDNamespace(); hello.PIDNamespace != own {
 		return fmt.Errorf("the guard of the data directory is in the PID namespace %s, and the daemon in %s", own, hello.PIDNamespace)
@@ -110,9 +113,9 @@ func (g *guard) handleHello(hello *Hello) error {
 	return nil
 }
 
-// PIDNamespace names the PID namespace of this process.
+// PIDNamespace returns an identifier for this process's PID namespace.
 func PIDNamespace() string {
-	link, _ := os.Readlink("/proc/self/ns/pid") // a kernel without namespaces has none
+	link, _ := os.Readlink("/proc/self/ns/pid") // missing on kernels without namespaces
 	return link
 }
 

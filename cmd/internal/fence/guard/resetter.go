@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// ErrDisarmed is the refusal of a reset lock during maintenance.
+// ErrDisarmed is returned for a lock with a reset fence while the watchdog is disarmed for
+// maintenance.
 var ErrDisarmed = errors.New("its watchdog is disarmed for maintenance; run lockfs watchdog arm")
 
 // A resetter runs the watchdog while there are holders that need it.
@@ -19,22 +20,24 @@ var ErrDisarmed = errors.New("its watchdog is disarmed for maintenance; run lock
 //	────── feeds ──────┬─ margin ─┬── timeout, delay ──┤ the lock may pass on
 //	                   └ closes   └ too late to close
 //
-// The kernel feeds a device when it is closed, also by the death of its process. So the resetter
-// closes it early: after that nothing can delay the reset. It opens the device again to stop it.
+// The kernel feeds a watchdog one last time when it is closed, including when its process dies. A
+// late close would thus postpone the reset past the deadline, so the resetter closes the device
+// early; after that, nothing can delay the reset. If the holder dies in time, the resetter reopens
+// the device to stop it.
 type resetter struct {
 	log    *slog.Logger
 	open   func(path string) (device, error)
-	record func(*Reset) // keeps why the machine may be reset; nil: it will not be
+	record func(*Reset) // persists why the machine may be reset; called with nil to clear that
 
 	settings       Watchdog
-	device         device // nil: it is closed
+	device         device // nil while the device is closed
 	isRunning      bool
 	isDisarmed     bool
 	nextFeed       time.Duration
-	recordedReason string // the last reason that went to record
+	recordedReason string // the reason last passed to record
 }
 
-// A device is a watchdog.Device.
+// A device is the part of watchdog.Device that the resetter uses, so that tests can fake it.
 type device interface {
 	SetTimeout(time.Duration) (time.Duration, error)
 	Feed() error
@@ -50,13 +53,14 @@ func openDevice(path string) (device, error) {
 	return d, nil
 }
 
-// A resetDue says when the machine must have been reset, unless a holder is dead.
+// A resetDue is the time by which the machine must have been reset if the holder is still alive.
 type resetDue struct {
 	at, margin time.Duration
 	holder     *holder
 }
 
-// check is watchdog.Check, also for a device that the guard has armed.
+// check calls watchdog.Check, unless the guard has already armed the device. In that case it
+// returns the current timeout.
 func (r *resetter) check(c WatchdogCheck) (time.Duration, error) {
 	if r.isRunning && r.settings.Device == c.Device {
 		return r.settings.Timeout, nil
@@ -64,7 +68,7 @@ func (r *resetter) check(c WatchdogCheck) (time.Duration, error) {
 	return watchdog.Check(c.Device, c.Wanted)
 }
 
-// arm starts the device for a new holder.
+// arm starts the watchdog for a new holder, unless it is already running.
 func (r *resetter) arm(w Watchdog) error {
 	switch {
 	case r.isDisarmed:
@@ -81,15 +85,15 @@ func (r *resetter) arm(w Watchdog) error {
 	return nil
 }
 
-// inherit takes the place of a guard that may have left the device running.
+// inherit takes responsibility for a watchdog that a previous guard may have left running.
 func (r *resetter) inherit(w Watchdog) {
 	if !r.isRunning && w.Device != "" {
 		r.settings, r.isRunning = w, true
 	}
 }
 
-// update feeds, closes or stops the device. due is nil if no holder needs it. update returns when
-// it must be called again.
+// update feeds, closes or stops the watchdog as the deadline in due requires. due is nil if no
+// holder needs the watchdog. update returns the time at which it must be called again.
 func (r *resetter) update(now time.Duration, due *resetDue) (next time.Duration) {
 	if due == nil || r.isDisarmed || due.holder.Watchdog.Device == "" {
 		if err := r.stop(); err != nil {
@@ -98,9 +102,10 @@ func (r *resetter) update(now time.Duration, due *resetDue) (next time.Duration)
 		}
 		return boottime.Never
 	}
-	if !r.isRunning { // the maintenance is over
+	if !r.isRunning { // maintenance has ended
 		r.settings = *due.holder.Watchdog
 	}
+
 	lastClose := due.at - r.settings.resetTime()
 	if closeAt := lastClose - due.margin; now < closeAt {
 		if now >= r.nextFeed || r.device == nil {
@@ -112,6 +117,9 @@ func (r *resetter) update(now time.Duration, due *resetDue) (next time.Duration)
 		r.noteArmed(due.holder)
 		return min(r.nextFeed, closeAt)
 	}
+
+	// The deadline is near, so stop feeding. Closing feeds the device once more, so after lastClose
+	// it would postpone the reset past the deadline.
 	if r.device != nil && now <= lastClose {
 		r.device.Abandon()
 		r.device = nil
@@ -120,7 +128,7 @@ func (r *resetter) update(now time.Duration, due *resetDue) (next time.Duration)
 	return boottime.Never
 }
 
-// feed feeds the device, and opens it if it is closed.
+// feed feeds the device, opening it first if necessary.
 func (r *resetter) feed() error {
 	if r.device != nil {
 		return r.device.Feed()
@@ -155,7 +163,8 @@ func (r *resetter) stop() (err error) {
 	return err
 }
 
-// armedReason explains a reset of which the guard knew nothing.
+// armedReason is recorded while the watchdog is being fed normally. It explains a reset that the
+// guard did not see coming.
 const armedReason = "the guard did not feed the watchdog while the lock was held: it was killed or stopped, or the machine failed"
 
 func (r *resetter) noteArmed(h *holder) {

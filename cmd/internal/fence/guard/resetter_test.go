@@ -10,7 +10,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// A modelDevice behaves as the kernel's: each use feeds it, also the close.
+// A modelDevice behaves like a kernel watchdog: every operation feeds it, including close.
 type modelDevice struct {
 	now, timeout time.Duration
 	resetAt      time.Duration
@@ -36,9 +36,9 @@ func (d *modelDevice) Stop() error {
 	return nil
 }
 
-// While a holder lives the reset is never later than its deadline, however late the guard wakes. A
-// punctual guard lets no reset come before the holder has had a timeout to die, and its own death
-// cannot delay the reset. The death of the holder stops the device.
+// While a holder is alive, the reset is never due after its deadline, however late the guard wakes
+// up. A punctual guard gives the holder a full timeout to die, and closes the device so that its
+// own death cannot delay the reset. Once the holder is dead, the device is stopped.
 func TestResetComesInTimeAndNotEarly(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const timeout, margin, lease = 2 * time.Second, 250 * time.Millisecond, 9750 * time.Millisecond

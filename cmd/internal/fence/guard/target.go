@@ -11,37 +11,40 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/kill"
 )
 
-// A target is a process with its descendants, or a cgroup. Holders share it, since one process may
-// have thousands of locks.
+// A target is something to kill: a process with its descendants, or a cgroup. Targets are shared
+// between holders, because one process may hold thousands of locks.
 type target struct {
 	key     targetKey
 	process *kill.Process // nil for a cgroup
 
 	// Guarded by guard.mu.
 	users   int
-	attempt *killAttempt // nil: none is under way
+	attempt *killAttempt // nil if no attempt is in progress
 
 	mu       sync.Mutex
 	tree     kill.Tree
 	isClosed bool
 }
 
-// A targetKey has one of its fields set.
+// A targetKey identifies a target. Exactly one field is set.
 type targetKey struct {
 	pid    int
 	cgroup string
 }
 
-// addProcesses adds the processes that have these numbers now, and drops those that have ended. An
-// ending holder keeps all its targets, because its attempts use them.
+// addProcesses adds the processes that currently have these PIDs to a holder's targets, and drops
+// targets that have exited. A terminating holder keeps all its targets, because its kill attempts
+// use them.
 func (g *guard) addProcesses(h *holder, pids []int) (failed error) {
 	h.hasNewHeirs = true
 	for t := range h.targets {
-		// While the daemon lives, it names the children of a process before that ends.
+		// Dropping is safe only while a daemon is connected, because the daemon reports a process's
+		// children before that process exits.
 		if t.process != nil && !g.isTracking && !h.isTerminating() && errors.Is(unix.Kill(t.key.pid, 0), unix.ESRCH) {
 			g.dropTarget(h, t)
 		}
 	}
+
 	for _, pid := range pids {
 		t, err := g.findProcess(pid)
 		if err == nil {
@@ -53,7 +56,7 @@ func (g *guard) addProcesses(h *holder, pids []int) (failed error) {
 	return failed
 }
 
-// findProcess returns the target of a process, which may be new.
+// findProcess returns the target for a PID, creating it if necessary.
 func (g *guard) findProcess(pid int) (*target, error) {
 	if pid <= 1 {
 		return nil, unix.EPERM
@@ -62,7 +65,7 @@ func (g *guard) findProcess(pid int) (*target, error) {
 		return nil, err
 	}
 	key := targetKey{pid: pid}
-	// else the number may be that of a new process
+	// Do not reuse the target of a dying process: its PID may belong to a new process by now.
 	if t := g.targets[key]; t != nil && !t.process.IsDying() {
 		return t, nil
 	}
@@ -74,7 +77,7 @@ func (g *guard) findProcess(pid int) (*target, error) {
 	return g.targets[key], nil
 }
 
-// setCgroups gives a holder the targets of its cgroups, and of no others.
+// setCgroups makes a holder's cgroup targets match h.Cgroups.
 func (g *guard) setCgroups(h *holder) {
 	for t := range h.targets {
 		if t.process == nil && !slices.Contains(h.Cgroups, t.key.cgroup) {
@@ -115,7 +118,7 @@ func (g *guard) dropTarget(h *holder, t *target) {
 	})
 }
 
-// useTree calls a function that uses the tree, unless that is closed.
+// useTree calls use with t.mu held, unless the target has been closed.
 func (t *target) useTree(use func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -124,7 +127,8 @@ func (t *target) useTree(use func()) {
 	}
 }
 
-// listMembers returns the processes of a target, which remembers them when their parents end.
+// listMembers returns the PIDs in a target's process tree. The tree remembers these processes, so
+// it still finds them after their parents exit.
 func (t *target) listMembers(spared []int) (pids []int) {
 	t.useTree(func() {
 		t.tree.Spared = spared
@@ -133,7 +137,7 @@ func (t *target) listMembers(spared []int) (pids []int) {
 	return pids
 }
 
-// listPeers returns the processes of the daemons, which the guard never kills.
+// listPeers returns the PIDs of the connected peers, which the guard never kills.
 func (g *guard) listPeers() (pids []int) {
 	for p := range g.peers {
 		pids = append(pids, p.conn.PeerPID())

@@ -20,14 +20,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// retryPause is the time after which the guard repeats what has failed.
+// retryPause is how long the guard waits before retrying a failed operation.
 const retryPause = 200 * time.Millisecond
 
-// commandPath is the PATH of the commands of holders.
+// commandPath is the PATH for fence commands (Holder.Commands).
 const commandPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// terminate begins to end a holder, or gives an ending one an earlier deadline. A later renewal of the
-// lease saves no holder.
+// terminate starts terminating a holder. If that is already in progress, it can only move the
+// deadline earlier. Termination is final, even if the lease is renewed afterwards.
 func (g *guard) terminate(h *holder, reason string, deadline time.Duration) {
 	if h.isTerminating() {
 		h.deadline = min(h.deadline, deadline)
@@ -41,18 +41,21 @@ func (g *guard) terminate(h *holder, reason string, deadline time.Duration) {
 	go g.awaitDeath(h, g.startKillAttempts(h))
 }
 
-// awaitDeath repeats the attempts and the commands of a holder until they succeed. It gives up
-// after a session, unless the watchdog is about to reset the machine.
+// awaitDeath retries a holder's kill attempts and fence commands until they succeed. It gives up
+// once a session TTL and the holder's deadline have both passed, unless the watchdog is about to
+// reset the machine.
 func (g *guard) awaitDeath(h *holder, attempts []*killAttempt) {
 	began, commands := boottime.Now(), h.Commands
 	e := Termination{ID: h.ID, HasKilled: len(commands) > 0}
 	for isOver := false; ; {
 		survivors, hasKilled := g.awaitAttempts(h, attempts)
 		e.HasKilled = e.HasKilled || hasKilled
+
 		var failures []string
-		// The commands run after the kills. Starting a command needs the disk, and a disk that
-		// hangs may be the reason why the holder must end.
+		// Run the commands only after the kills. Starting a command needs the disk, and a hung disk
+		// may be the very reason that the holder must die.
 		commands, failures = runCommands(h, commands)
+
 		g.update(func() {
 			slices.Sort(survivors)
 			h.survivors = append(slices.Compact(survivors), failures...)
@@ -70,6 +73,7 @@ func (g *guard) awaitDeath(h *holder, attempts []*killAttempt) {
 		if isOver {
 			return
 		}
+
 		if len(survivors)+len(failures) > 0 { // otherwise only new heirs are left
 			time.Sleep(retryPause)
 		}
@@ -77,8 +81,8 @@ func (g *guard) awaitDeath(h *holder, attempts []*killAttempt) {
 	}
 }
 
-// awaitAttempts waits for the attempts of a holder, and for those that end the heirs that are found
-// meanwhile.
+// awaitAttempts waits for a holder's kill attempts. If they succeed, it also kills and waits for
+// any heirs that were found in the meantime.
 func (g *guard) awaitAttempts(h *holder, attempts []*killAttempt) (survivors []string, hasKilled bool) {
 	for {
 		for _, a := range attempts {
@@ -101,7 +105,7 @@ func (g *guard) awaitAttempts(h *holder, attempts []*killAttempt) (survivors []s
 	}
 }
 
-// resetsFor reports whether the machine is reset if a holder survives.
+// resetsFor reports whether the watchdog will reset the machine if h survives.
 func (g *guard) resetsFor(h *holder) bool { return h.Watchdog != nil && g.resetter.isRunning }
 
 func (g *guard) logSurvivors(h *holder) {
@@ -112,13 +116,15 @@ func (g *guard) logSurvivors(h *holder) {
 	g.log.Error(message, "path", h.Path, "pid", h.PID, "comm", h.Comm, "why", h.reason, "alive", strings.Join(h.survivors, ", "))
 }
 
-// finish forgets a holder that had to die, and reports that.
+// finish removes a terminated holder and notifies the peers. If anything was killed, it also logs
+// the kill and adds it to the history.
 func (g *guard) finish(h *holder, e Termination) {
 	g.remove(h)
 	g.notifyPeers(e)
 	if !e.HasKilled {
 		return
 	}
+
 	reason := h.reason
 	if len(h.survivors) == 0 {
 		g.log.Warn("killed the holder of a fenced lock", "path", h.Path, "pid", h.PID, "comm", h.Comm, "why", reason)
@@ -133,7 +139,7 @@ func (g *guard) finish(h *holder, e Termination) {
 	})
 }
 
-// formatKill returns the line of the history for a kill.
+// formatKill formats a kill as a line of the history file.
 func formatKill(h *Holder, reason string) []byte {
 	n := notice.Notice{
 		Kind: notice.Killed, Mode: h.Mode, By: notice.ProcessIdentity{Host: h.Host, PID: h.PID, Comm: h.Comm}, Path: h.Path, Token: h.Token, Reason: reason,
@@ -145,8 +151,8 @@ func formatKill(h *Holder, reason string) []byte {
 	return append(line, '\n')
 }
 
-// runCommands runs commands of a holder at the same time. It returns those that have failed, and
-// how.
+// runCommands runs a holder's fence commands concurrently. It returns the commands that failed, and
+// a description of each failure.
 func runCommands(h *holder, commands []string) (failed, failures []string) {
 	results := make([]error, len(commands))
 	var running sync.WaitGroup
@@ -162,7 +168,8 @@ func runCommands(h *holder, commands []string) (failed, failures []string) {
 	return failed, failures
 }
 
-// runCommand runs a command, at most for a session.
+// runCommand runs one fence command, and kills its process group if it takes longer than the
+// session TTL.
 func runCommand(h *holder, command string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), h.lease.TTL)
 	defer cancel()

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// A worker does jobs in their order, so that their caller need not wait. It has a goroutine while
-// it has jobs.
+// A worker runs jobs in order in the background, so that callers never block. Its goroutine exists
+// only while there are jobs.
 type worker struct {
 	mu        sync.Mutex
 	jobs      []func()
@@ -41,11 +41,11 @@ func (w *worker) take() (jobs []func()) {
 	return jobs
 }
 
-// finishTimeout limits how long a guard that ends waits for its disk or its log. No other guard can
-// start meanwhile.
+// finishTimeout limits how long an exiting guard waits for pending disk or log writes. It is short
+// because no other guard can start in the meantime.
 const finishTimeout = time.Second
 
-// finish waits for the jobs that were added, at most for finishTimeout.
+// finish waits up to finishTimeout for all queued jobs to complete.
 func (w *worker) finish() {
 	done := make(chan struct{})
 	w.add(func() { close(done) })

@@ -12,12 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxTimeout is the longest timeout that Check asks a device for.
+// maxTimeout is the longest timeout that Check requests from a device.
 const maxTimeout = 10 * time.Minute
 
-// Check returns an error unless a device is stopped, can be stopped again, and survives the end of
-// its process. It returns the device's shortest timeout that is not below the wanted one, or else
-// the one that it has. The device runs for a moment.
+// Check verifies that a watchdog is usable for fencing: it must be inactive, be stoppable, and keep
+// running when its process dies. Check returns the shortest supported timeout that is at least
+// wanted or, failing that, the device's current timeout. It briefly starts the device.
 func Check(path string, wanted time.Duration) (timeout time.Duration, err error) {
 	dir, err := findSysfs(path)
 	if err != nil {
@@ -26,6 +26,7 @@ func Check(path string, wanted time.Duration) (timeout time.Duration, err error)
 	if err := checkSysfs(dir); err != nil {
 		return 0, err
 	}
+
 	d, err := Open(path)
 	if err != nil {
 		return 0, err
@@ -34,6 +35,7 @@ func Check(path string, wanted time.Duration) (timeout time.Duration, err error)
 	if !d.hasMagicClose() {
 		return 0, errors.New("its driver does not support magic close, so killing the guard would stop it; use another driver")
 	}
+
 	for ask := wanted; ask <= maxTimeout; ask += time.Second {
 		if timeout, err = d.SetTimeout(ask); err != nil || timeout == ask {
 			break
@@ -42,8 +44,8 @@ func Check(path string, wanted time.Duration) (timeout time.Duration, err error)
 	return timeout, err
 }
 
-// HasReset reports whether the driver says that the device has caused the last boot. Many drivers
-// never do. HasReset does not open the device.
+// HasReset reports whether, according to its driver, the watchdog caused the last reboot. Many
+// drivers never report this. HasReset does not open the device.
 func HasReset(path string) bool {
 	dir, err := findSysfs(path)
 	if err != nil {
@@ -53,7 +55,7 @@ func HasReset(path string) bool {
 	return status&unix.WDIOF_CARDRESET != 0
 }
 
-// findSysfs returns the directory in which the kernel describes a device.
+// findSysfs returns the sysfs directory of the watchdog device at path.
 func findSysfs(path string) (string, error) {
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); err != nil {
@@ -63,7 +65,7 @@ func findSysfs(path string) (string, error) {
 		return "", errors.New("it is not a device; use one such as /dev/watchdog0")
 	}
 	dir := fmt.Sprintf("/sys/dev/char/%d:%d", unix.Major(st.Rdev), unix.Minor(st.Rdev))
-	// /dev/watchdog is another name of the first device, unless a driver of the old kind has it.
+	// /dev/watchdog (10:130) is an alias for watchdog0, unless a legacy driver owns it.
 	const first = "/sys/class/watchdog/watchdog0"
 	if st.Rdev == unix.Mkdev(10, 130) && parentDevice(dir) == parentDevice(first) {
 		return first, nil
@@ -71,13 +73,14 @@ func findSysfs(path string) (string, error) {
 	return dir, nil
 }
 
-// parentDevice returns the hardware of a device in sysfs, or "" if it has none.
+// parentDevice returns the sysfs path of the hardware behind a device, or "" if there is none.
 func parentDevice(dir string) string {
 	parent, _ := filepath.EvalSymlinks(dir + "/device")
 	return parent
 }
 
-// checkSysfs returns an error if a device must not be opened.
+// checkSysfs returns an error if the device is unsafe to open, because it could not be stopped
+// again or is already in use.
 func checkSysfs(dir string) error {
 	switch nowayout := readAttribute(dir, "nowayout"); {
 	case nowayout == "":
@@ -90,7 +93,7 @@ func checkSysfs(dir string) error {
 	return nil
 }
 
-// readAttribute returns an attribute in sysfs, or "" if it is missing.
+// readAttribute returns the value of a sysfs attribute, or "" if it is missing.
 func readAttribute(dir, name string) string {
 	text, _ := os.ReadFile(filepath.Join(dir, name))
 	return strings.TrimSpace(string(text))

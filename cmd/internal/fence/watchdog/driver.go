@@ -2,17 +2,19 @@ package watchdog
 
 import "time"
 
-// A Driver says how late a kind of device resets the machine. The zero value resets at its timeout.
+// A Driver describes how long after its nominal timeout a type of watchdog may reset the machine.
+// The zero value describes a device that resets exactly at its timeout.
 type Driver struct {
-	countsTwice bool          // the first expiry only starts the timer again
-	tick        time.Duration // the timer may be late by that much
+	countsTwice bool          // the first expiry only restarts the timer
+	tick        time.Duration // the timer's granularity, by which it may be late
 }
 
-// lateDrivers are the known ones that reset after their timeout, by their identity in sysfs.
+// lateDrivers lists the drivers known to reset later than their timeout, keyed by their sysfs
+// identity.
 var lateDrivers = map[string]Driver{
 	// Linux halves the timeout only for the first version of Intel's TCO.
 	"iTCO_wdt": {countsTwice: true, tick: 600 * time.Millisecond},
-	// ACPI's table often describes that TCO, and the kernel cannot tell.
+	// The ACPI WDAT table often describes the same TCO hardware, and the kernel cannot tell.
 	"wdat_wdt": {countsTwice: true, tick: 600 * time.Millisecond},
 }
 
@@ -20,12 +22,13 @@ var lateDrivers = map[string]Driver{
 func FindDriver(path string) Driver {
 	dir, err := findSysfs(path)
 	if err != nil {
-		return Driver{} // Check refuses the device
+		return Driver{} // Check will reject the device
 	}
 	return lateDrivers[readAttribute(dir, "identity")]
 }
 
-// TimeoutFor returns the timeout to ask for, so that the reset comes after about the given time.
+// TimeoutFor returns the timeout to request so that the machine resets after roughly the given
+// time.
 func (d Driver) TimeoutFor(reset time.Duration) time.Duration {
 	if d.countsTwice {
 		reset /= 2
@@ -33,7 +36,7 @@ func (d Driver) TimeoutFor(reset time.Duration) time.Duration {
 	return max(reset.Truncate(time.Second), time.Second)
 }
 
-// Delay returns how long after a timeout the reset may come.
+// Delay returns how much later than the given timeout the reset may happen.
 func (d Driver) Delay(timeout time.Duration) time.Duration {
 	if d.countsTwice {
 		return timeout + d.tick

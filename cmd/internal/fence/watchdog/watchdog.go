@@ -1,12 +1,12 @@
-// Package watchdog drives a watchdog device of Linux. The device resets the machine unless it is
-// fed within its timeout.
+// Package watchdog controls a Linux watchdog device, which resets the machine unless it is fed
+// within its timeout.
 //
 //	Open ──► running ──┬─ Feed ────► running, for one timeout
-//	                   ├─ Abandon ─► running, for one timeout; the end of the process does the same
+//	                   ├─ Abandon ─► running, for one timeout; process exit does the same
 //	                   └─ Stop ────► stopped
 //
-// To open a device starts it. So [Check] reads sysfs first, and opens only a device that can be
-// stopped again.
+// Opening a device starts it. [Check] therefore reads sysfs first, and opens the device only if it
+// can be stopped again.
 package watchdog
 
 import (
@@ -18,13 +18,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrBusy says that a device is running for another program.
+// ErrBusy means that another program is already using the watchdog.
 var ErrBusy = errors.New("it is already running")
 
-// A Device is an open watchdog, which is running.
+// A Device is an open, and therefore running, watchdog.
 type Device struct{ fd int }
 
-// Open starts or feeds a device that has passed Check.
+// Open opens a watchdog, which starts it, or feeds it if it is already running. The device must
+// have passed Check.
 func Open(path string) (*Device, error) {
 	fd, err := unix.Open(path, unix.O_WRONLY|unix.O_CLOEXEC, 0)
 	if errors.Is(err, unix.EBUSY) {
@@ -36,11 +37,11 @@ func Open(path string) (*Device, error) {
 	return &Device{fd}, nil
 }
 
-// SetTimeout asks for a timeout of whole seconds, and returns the one that the device has then. It
-// feeds the device. It turns the pretimeout off, which would panic a healthy kernel so many seconds
-// before the timeout.
+// SetTimeout requests a timeout, in whole seconds, and returns the timeout that the device actually
+// uses. This also feeds the device. It disables the pretimeout, which would panic a healthy kernel
+// shortly before the timeout.
 func (d *Device) SetTimeout(wanted time.Duration) (time.Duration, error) {
-	// the timeout that is read back counts
+	// Ignore errors: only the values that are read back matter.
 	_ = unix.IoctlSetPointerInt(d.fd, unix.WDIOC_SETTIMEOUT, int(wanted/time.Second))
 	_ = unix.IoctlSetPointerInt(d.fd, unix.WDIOC_SETPRETIMEOUT, 0)
 	if kept, err := unix.IoctlGetUint32(d.fd, unix.WDIOC_GETPRETIMEOUT); err == nil && kept != 0 {
@@ -53,22 +54,22 @@ func (d *Device) SetTimeout(wanted time.Duration) (time.Duration, error) {
 	return time.Duration(seconds) * time.Second, nil
 }
 
-// Feed begins the timeout anew.
+// Feed restarts the timeout.
 func (d *Device) Feed() error {
 	_, err := unix.Write(d.fd, []byte{0})
 	return err
 }
 
-// Abandon closes the device and leaves it running. The kernel feeds it once more.
+// Abandon closes the device but leaves it running. The kernel feeds it one last time.
 func (d *Device) Abandon() { unix.Close(d.fd) }
 
-// Stop stops the device by the magic character, and closes it.
+// Stop disables the watchdog by writing the magic character 'V', and closes it.
 func (d *Device) Stop() error {
 	_, err := unix.Write(d.fd, []byte{'V'})
 	return errors.Join(err, unix.Close(d.fd))
 }
 
-// hasMagicClose reports whether the device goes on running when its process is killed.
+// hasMagicClose reports whether the device keeps running when its process is killed.
 func (d *Device) hasMagicClose() bool {
 	var info unix.WatchdogInfo
 	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(d.fd), unix.WDIOC_GETSUPPORT, uintptr(unsafe.Pointer(&info)))
