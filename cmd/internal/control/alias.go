@@ -6,8 +6,8 @@ import (
 	"github.com/lockfs/lockfs/fs"
 )
 
-// IsAlias reports whether a path in a mount is an alias such as a@ex: the view of the mount has
-// aliases, and no file has this name.
+// IsAlias reports whether a path in a mount is an alias, such as a@ex. That requires a mount view
+// that supports aliases, and no real file with that name.
 func IsAlias(path string) bool {
 	dir, name := filepath.Split(path)
 	if fs.Resource(name) == name {
@@ -16,13 +16,13 @@ func IsAlias(path string) bool {
 	if st, err := statLongPath(path); err == nil {
 		return fs.IsAlias(st.Ino)
 	}
-	// If the view has aliases, every directory has this one.
+	// Probe for alias support: in a mount view that has it, this alias exists in every directory.
 	st, err := statLongPath(filepath.Join(dir, ".lock@nl"))
 	return err == nil && fs.IsAlias(st.Ino)
 }
 
-// IsLockFile reports whether a path in a mount is the lock file of a directory. DIR/.lock is,
-// except in the view posix.
+// IsLockFile reports whether a path in a mount is a directory's lock file. That is true of
+// DIR/.lock, except in the posix view.
 func IsLockFile(path string) bool {
 	if filepath.Base(path) != ".lock" {
 		return false
@@ -31,7 +31,8 @@ func IsLockFile(path string) bool {
 	return err == nil && fs.IsLockFile(st.Ino)
 }
 
-// resourceOf returns the path in the tree for a path in a mount. An alias stands for its file.
+// resourceOf returns rel, the tree path that corresponds to path, without its alias suffix if it
+// has one.
 func resourceOf(path, rel string) string {
 	if !IsAlias(path) {
 		return rel

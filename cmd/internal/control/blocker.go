@@ -10,13 +10,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// NoResponseReason is the obstacle if no other one is known.
+// NoResponseReason is the explanation for a timeout when no more specific cause is known.
 const NoResponseReason = "the cluster has not answered in time"
 
-// DescribeBlocker says what keeps a lock from being granted although no process may hold it: a lock delay,
-// or a host that does not answer. It returns "" if there is nothing of the kind. isUnanswered says
-// that a try-lock has just timed out. That also happens when it loses a race with a healthy host, so
-// Obstacle then asks the other hosts, as ProbeObstacle does.
+// DescribeBlocker explains why a lock cannot be granted even though no process may be holding it:
+// because of a lock delay, or an unresponsive host. It returns "" if neither applies.
+//
+// isUnanswered says that a try-lock has just timed out. That can also happen when it loses a race
+// with a healthy host, so DescribeBlocker then probes the other hosts with ProbeBlocker.
 func (m Mount) DescribeBlocker(path string, isUnanswered bool) string {
 	if isUnanswered && strings.Trim(computedAttribute(path, "holders"), "0") == "" {
 		if obstacle := m.ProbeBlocker(path); obstacle != "" || isInUse(path) {
@@ -24,11 +25,12 @@ func (m Mount) DescribeBlocker(path string, isUnanswered bool) string {
 		}
 		return NoResponseReason
 	}
+
 	for _, f := range ParseLines(computedAttribute(path, "obstacles")) {
 		if f.Key == "lock-delay" {
 			return "it is in a lock delay after the failure of a host"
 		}
-		text, _ := os.ReadFile(m.ControlPath("hosts", f.Value)) // a container may lack it
+		text, _ := os.ReadFile(m.ControlPath("hosts", f.Value)) // may be missing in a container
 		if state := ParseLines(string(text)).Get("state"); state != "alive" && state != "" {
 			return describeUnresponsiveHost(f.Value)
 		}
@@ -36,7 +38,8 @@ func (m Mount) DescribeBlocker(path string, isUnanswered bool) string {
 	return ""
 }
 
-// isInUse reports whether another host has the lock of path, or any lock at or below it is listed.
+// isInUse reports whether another host holds the lock on path, or any lock is listed at or below
+// path.
 func isInUse(path string) bool {
 	if computedAttribute(path, "obstacles") != "" {
 		return true
@@ -45,12 +48,12 @@ func isInUse(path string) bool {
 	if err != nil {
 		return false
 	}
-	held, _ := os.ReadDir(m.ControlPath("held", rel)) // a container may lack it
+	held, _ := os.ReadDir(m.ControlPath("held", rel)) // may be missing in a container
 	return len(held) > 0
 }
 
-// ProbeBlocker is Obstacle, but it also asks the hosts that have the lock cached, because gossip
-// takes seconds to notice a failure. It may wait for a second.
+// ProbeBlocker is like DescribeBlocker, but also contacts the hosts that have the lock cached,
+// because gossip takes seconds to detect a failure. It may block for a second.
 func (m Mount) ProbeBlocker(path string) string {
 	if obstacle := m.DescribeBlocker(path, false); obstacle != "" {
 		return obstacle
@@ -65,7 +68,7 @@ func describeUnresponsiveHost(name string) string {
 	return "the host " + output.Printable(name) + " holds it and does not answer; the lock is released when that host's session expires"
 }
 
-// computedAttribute returns an attribute user.lockfs.NAME, or "" if the daemon does not know it.
+// computedAttribute returns the extended attribute user.lockfs.NAME, or "" if it cannot be read.
 func computedAttribute(path, name string) string {
 	value := make([]byte, 8192)
 	n, _ := unix.Getxattr(path, state.XattrPrefix+name, value)

@@ -6,8 +6,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// DescribeLostContact says since when the daemon has had no contact with a majority of its cluster, and which
-// hosts are missing. It returns "" if the daemon has contact, or cannot be asked.
+// DescribeLostContact returns a message that says when the daemon lost contact with a majority of
+// its cluster, and which hosts are missing. It returns "" if the daemon has contact or cannot be
+// queried.
 func (m Mount) DescribeLostContact() string {
 	status, err := m.Status("status")
 	if err != nil {
@@ -17,6 +18,7 @@ func (m Mount) DescribeLostContact() string {
 	if since.IsZero() {
 		return ""
 	}
+
 	format := time.TimeOnly
 	if time.Since(since) > 12*time.Hour {
 		format = time.DateTime

@@ -14,13 +14,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/notice"
 )
 
-// Command sends a command to the daemon through .lockfs/control and returns its answer. If the
-// daemon ends before it answers, the error says so.
+// Command sends a command to the daemon through .lockfs/control and returns the response. op names
+// the user's command in errors.
 func (m Mount) Command(op, line string) (answer string, err error) {
 	return m.query(op, "control", line)
 }
 
-// query writes a line to a control file and returns the answer.
+// query writes a line to a control file and returns the response.
 func (m Mount) query(op, file, line string) (answer string, err error) {
 	f, err := os.OpenFile(m.ControlPath(file), os.O_RDWR, 0)
 	if err != nil {
@@ -30,6 +30,7 @@ func (m Mount) query(op, file, line string) (answer string, err error) {
 	if err := writeCommand(f, line); err != nil {
 		return "", exit.Of(op, m.Point, err)
 	}
+
 	text, err := io.ReadAll(f)
 	if err != nil {
 		if errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED) || errors.Is(err, unix.ENODEV) {
@@ -38,17 +39,19 @@ func (m Mount) query(op, file, line string) (answer string, err error) {
 		}
 		return "", exit.Of(op, m.Point, err)
 	}
+
 	if reason, bad := strings.CutPrefix(string(text), "error "); bad {
 		return "", &exit.Error{Op: op, What: strings.TrimSpace(reason), Code: exit.Refused}
 	}
 	return strings.TrimPrefix(string(text), "ok\n"), nil
 }
 
-// commandPause is the time between two attempts to give a command to a daemon that runs too many.
+// commandPause is the delay before resending a command that the daemon refused because it is
+// running too many.
 const commandPause = 50 * time.Millisecond
 
-// writeCommand writes a line. It does not leave EAGAIN to package os, which would wait for an event
-// that never comes.
+// writeCommand writes a line to a control file, retrying on EAGAIN. It bypasses os.File.Write,
+// which would handle EAGAIN by waiting for a poll event that never comes.
 func writeCommand(f *os.File, line string) error {
 	raw, err := f.SyscallConn()
 	if err != nil {
@@ -65,8 +68,9 @@ func writeCommand(f *os.File, line string) error {
 	return cmp.Or(closeErr, err)
 }
 
-// History asks all hosts what happened to the locks of a path, and of all below it. Each line
-// begins with its time. A line that begins with # says what is missing.
+// History returns the lock events at or below a path since the given time, collected from all
+// hosts. Each line starts with a timestamp, except for lines that start with #, which describe gaps
+// in the result.
 func (m Mount) History(op string, since time.Time, path string) (lines []string, err error) {
 	answer, err := m.query(op, "history", since.UTC().Format(time.RFC3339Nano)+" "+string(notice.AppendEscaped(nil, path)))
 	if answer == "" || err != nil {
@@ -75,8 +79,8 @@ func (m Mount) History(op string, since time.Time, path string) (lines []string,
 	return strings.Split(strings.TrimSuffix(answer, "\n"), "\n"), nil
 }
 
-// privateFileError returns the error for a control file that only root and the daemon's own user
-// may open.
+// privateFileError returns the error for a failure to open a control file that is restricted to
+// root and the daemon's user.
 func (m Mount) privateFileError(op string, err error) error {
 	e := &exit.Error{Op: op, Path: m.Point, Err: err}
 	if errors.Is(err, unix.EACCES) {
@@ -89,8 +93,7 @@ func (m Mount) privateFileError(op string, err error) error {
 	return e
 }
 
-// OpenSnapshot opens a snapshot of the whole state. The caller reads it once, from the beginning to
-// the end.
+// OpenSnapshot opens a snapshot of the whole state. It can be read only once, sequentially.
 func (m Mount) OpenSnapshot(op string) (*os.File, error) {
 	f, err := os.Open(m.ControlPath("snapshot"))
 	if err != nil {

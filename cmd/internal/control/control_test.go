@@ -8,8 +8,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestMountsOfOneDaemon checks that several mounts of one daemon count as one: a daemon has a mount
-// for each view.
+// A daemon has one mount per view, and these must be recognized as belonging to the same daemon.
 func TestMountsOfOneDaemon(t *testing.T) {
 	mount := func(pid string) Mount {
 		m := Mount{Point: t.TempDir()}
@@ -89,8 +88,8 @@ func TestParseWords(t *testing.T) {
 	}
 }
 
-// TestFieldsNotUTF8 checks that a program can tell names apart that are not UTF-8, and that all
-// others have no second field.
+// Values that are not valid UTF-8 get an extra field, so that programs can tell them apart. Valid
+// ones do not.
 func TestFieldsNotUTF8(t *testing.T) {
 	out, err := json.Marshal(Fields{{"path", "/a\xff"}, {"to", "/\u202eä"}, {"pid", "7"}})
 	if want := `{"path":"/a\ufffd","path-bytes":"L2H/","to":"/` + "\u202e" + `ä","pid":7}`; err != nil || string(out) != want {

@@ -10,18 +10,18 @@ import (
 // Deadlock is one entry of .lockfs/deadlocks.
 type Deadlock struct {
 	Fields Fields `json:"deadlock"`
-	// the victim's first; each wait is blocked by the process of the next one, the last by the
-	// victim
+	// Waits lists the waits in the cycle, starting with the victim's. Each is blocked by the
+	// process of the next, and the last by the victim.
 	Waits []Fields `json:"waits"`
 }
 
-// Deadlocks reads .lockfs/deadlocks, the newest last.
+// Deadlocks returns the entries of .lockfs/deadlocks, oldest first.
 func (m Mount) Deadlocks(op string) ([]Deadlock, error) {
 	text, err := os.ReadFile(m.ControlPath("deadlocks"))
 	if err != nil {
 		return nil, exit.Of(op, m.Point, err)
 	}
-	list := []Deadlock{} // not nil: JSON shows it
+	list := []Deadlock{} // not nil, so that it encodes as [] in JSON
 	for line := range strings.Lines(string(text)) {
 		switch kind, fields := ParseWords(line); {
 		case kind == "deadlock":

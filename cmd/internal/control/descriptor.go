@@ -13,8 +13,8 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// Descriptor parses the number of a descriptor that the calling shell has open, and returns the
-// state of its lock.
+// Descriptor parses arg as the number of a descriptor inherited from the calling shell, and returns
+// the descriptor and the state of its lock.
 func Descriptor(op, arg string) (fd int, info ioc.Info, err error) {
 	fd, err = strconv.Atoi(arg)
 	if err != nil || fd < 0 {
@@ -25,17 +25,17 @@ func Descriptor(op, arg string) (fd int, info ioc.Info, err error) {
 			return 0, info, exit.LevelTooLow(op, exit.FD(fd))
 		}
 		if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOSYS) {
-			err = unix.ENOTTY // another file system returns these errors
+			err = unix.ENOTTY // other file systems reject the ioctl with these errors
 		}
 		return 0, info, exit.Of(op, exit.FD(fd), err)
 	}
 	return fd, info, nil
 }
 
-// DescriptorsOfDaemon returns those descriptors that are files of this mount, or of another mount
-// of its daemon. It sends no request to other file systems.
+// DescriptorsOfDaemon returns the descriptors that refer to files on this mount or on another mount
+// of the same daemon. It sends no requests to other file systems, which might hang.
 func (m Mount) DescriptorsOfDaemon(op string, descriptors []int) []int {
-	mounts, _ := lockfile.Mounts() // without them only this mount counts
+	mounts, _ := lockfile.Mounts() // on error, only this mount is considered
 	return slices.DeleteFunc(slices.Clone(descriptors), func(fd int) bool {
 		var st unix.Statx_t
 		if unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, 0, &st) != nil {

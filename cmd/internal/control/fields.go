@@ -14,10 +14,11 @@ import (
 // A Field is one key=value pair of a listing.
 type Field struct{ Key, Value string }
 
-// Fields are the pairs of one lock, notice or status, in the order of the daemon.
+// Fields holds the key=value pairs of one lock, notice or status, in the order that the daemon
+// wrote them.
 type Fields []Field
 
-// ParseLines parses a text with one key=value pair a line.
+// ParseLines parses text that has one key=value pair per line.
 func ParseLines(text string) Fields {
 	var fs Fields
 	for line := range strings.Lines(text) {
@@ -51,8 +52,9 @@ func (fs Fields) Get(key string) string {
 	return ""
 }
 
-// NonUTF8 returns the bytes of a text that JSON cannot hold because it is not UTF-8, and nil for
-// all others. An object has them in base64, as a second field: path-bytes beside path.
+// NonUTF8 returns s as bytes if it is not valid UTF-8, and nil otherwise. JSON strings cannot
+// represent such a value, so it is also written in base64 in a second field, such as path-bytes
+// next to path.
 func NonUTF8(s string) []byte {
 	if utf8.ValidString(s) {
 		return nil
@@ -60,15 +62,16 @@ func NonUTF8(s string) []byte {
 	return []byte(s)
 }
 
-// textKeys are the fields whose values are names. They are strings also if a name has digits only.
+// textKeys lists the fields whose values are names or free text. They are encoded as JSON strings
+// even if they consist only of digits.
 var textKeys = map[string]bool{
 	"host": true, "leader": true, "relay": true, "missing": true, "disk-full": true, "zone": true, "by": true,
 	"comm": true, "of-comm": true, "command": true, "job": true, "of-job": true, "note": true,
 	"owner": true, "sudo-user": true, "user": true,
 }
 
-// MarshalJSON writes the fields as one object in their order, whole numbers as numbers. See NonUTF8
-// for a value that is not UTF-8.
+// MarshalJSON encodes the fields, in order, as one object. Integer values become JSON numbers. See
+// NonUTF8 for values that are not valid UTF-8.
 func (fs Fields) MarshalJSON() ([]byte, error) {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
@@ -83,6 +86,7 @@ func (fs Fields) MarshalJSON() ([]byte, error) {
 		b.WriteByte(':')
 		return enc.Encode(value)
 	}
+
 	b.WriteByte('{')
 	for _, f := range fs {
 		value := any(f.Value)

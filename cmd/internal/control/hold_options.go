@@ -8,16 +8,17 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// IsHold reports whether `lockfs hold` has made the lock.
+// IsHold reports whether the lock was taken by `lockfs hold`.
 func (l Lock) IsHold() bool { return l.Fields.Get("hold") != "" }
 
-// HasKey reports whether the lock belongs to `lockfs run --max-outage`.
+// HasKey reports whether this is a keyed lock, taken by `lockfs run --max-outage`.
 func (l Lock) HasKey() bool { return l.Fields.Get("max-outage") != "" }
 
-// HoldOwner returns the label that `lockfs hold --owner` has given the lock, or "".
+// HoldOwner returns the label set by `lockfs hold --owner`, or "".
 func (l Lock) HoldOwner() string { return l.Fields.Get("owner") }
 
-// DescribeUser returns User, followed by the owner of a hold and the person who took it with sudo.
+// DescribeUser returns the user's name, followed by who invoked sudo and by the hold's owner, where
+// those apply.
 func (l Lock) DescribeUser() string {
 	text := l.User()
 	if name := l.Fields.Get("sudo-user"); name != "" {
@@ -29,8 +30,8 @@ func (l Lock) DescribeUser() string {
 	return text
 }
 
-// IsSameLock reports whether other is l in a later listing. A hold or a keyed lock passes from
-// process to process, so its name can change.
+// IsSameLock reports whether other, from a later listing, is the same lock as l. Entry names cannot
+// be compared, because a hold or a keyed lock moves from process to process.
 func (l Lock) IsSameLock(other Lock) bool {
 	isSame := func(key string) bool { return l.Fields.Get(key) == other.Fields.Get(key) }
 	switch {
@@ -46,7 +47,7 @@ func (l Lock) IsSameLock(other Lock) bool {
 	return l.Mode.Writes() || l.HolderName() == other.HolderName() // readers can share a token
 }
 
-// TimeLeft returns the time until the lock expires, as "3h12m", or "" if it has no end.
+// TimeLeft returns the time until the lock expires, such as "3h12m", or "" if it never expires.
 func (l Lock) TimeLeft(now time.Time) string {
 	end := ParseTime(l.Fields.Get("ends"))
 	if end.IsZero() {
@@ -56,6 +57,7 @@ func (l Lock) TimeLeft(now time.Time) string {
 	if left < time.Minute {
 		return left.Round(time.Second).String()
 	}
+
 	minutes := int(left.Round(time.Minute) / time.Minute)
 	var text strings.Builder
 	for i, count := range []int{minutes / (24 * 60), minutes / 60 % 24, minutes % 60} {
@@ -66,7 +68,8 @@ func (l Lock) TimeLeft(now time.Time) string {
 	return text.String()
 }
 
-// NoteSuffix returns the note of the lock as the end of a sentence, or "".
+// NoteSuffix returns the lock's note with a leading ": ", for appending to a message. It returns ""
+// if there is no note.
 func (l Lock) NoteSuffix() string {
 	if note := l.Fields.Get("note"); note != "" {
 		return ": " + output.Printable(note)
@@ -74,8 +77,8 @@ func (l Lock) NoteSuffix() string {
 	return ""
 }
 
-// DescribeHold returns what follows the path of a hold or a keyed orphan lock in a sentence. It
-// returns "" for all other locks.
+// DescribeHold describes a hold or an orphaned keyed lock with a phrase that follows its path, such
+// as "is held EX by alice for another 5m". It returns "" for all other locks.
 func (l Lock) DescribeHold(now time.Time) string {
 	end := "until it is released"
 	if left := l.TimeLeft(now); left != "" {

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
-// Jobs reads .lockfs/jobs, and returns the jobs at a path of the tree and below it, sorted by path.
-// omittedUIDs are the users that own more jobs than the daemon lists.
+// Jobs reads .lockfs/jobs and returns the jobs at or below a tree path, sorted by path. omittedUIDs
+// lists the users who own more jobs than the daemon will list.
 func (m Mount) Jobs(op, path string) (jobs []Fields, omittedUIDs []string, err error) {
 	text, err := os.ReadFile(m.ControlPath("jobs"))
 	if errors.Is(err, os.ErrNotExist) {
@@ -19,6 +19,7 @@ func (m Mount) Jobs(op, path string) (jobs []Fields, omittedUIDs []string, err e
 	} else if err != nil {
 		return nil, nil, exit.Of(op, m.Point, err)
 	}
+
 	prefix := strings.TrimSuffix("/"+path, "/") + "/"
 	for line := range strings.Lines(string(text)) {
 		switch kind, fields := ParseWords(line); {

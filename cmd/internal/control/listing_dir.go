@@ -17,17 +17,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// An openListing is an open directory of .lockfs/held or .lockfs/waiting. Its entries are opened
-// from its descriptor: the kernel caches no name there, so a whole path would cost two requests to
-// the daemon for each of its names.
+// An openListing is an open directory under .lockfs/held or .lockfs/waiting. Its entries are opened
+// relative to its descriptor. The kernel caches no names there, so resolving a full path would cost
+// two requests to the daemon for every component.
 type openListing struct {
 	file      *os.File
-	path      string // in the tree, beginning with "/"
-	isDirLock bool   // it is the `.lock` of a directory, with the locks of that directory
+	path      string // the corresponding tree path, starting with "/"
+	isDirLock bool   // this is a directory's `.lock`, which lists the locks on the directory itself
 }
 
-// listingDir returns the directory of a listing for a path of the tree. A last name `.lock` stands
-// for the locks of its directory.
+// listingDir returns the directory that lists a tree path's locks; list is "held" or "waiting". A
+// final `.lock` component stands for the locks on its parent directory.
 func (m Mount) listingDir(list, path string) string {
 	names := strings.Split(filepath.Join("/", path), "/")
 	for i, name := range names[:len(names)-1] {
@@ -52,17 +52,20 @@ func (d openListing) open(name string, flags int) (*os.File, error) {
 	return os.NewFile(uintptr(fd), path), nil
 }
 
-// appendLocks appends the entries of the directory, and with below those of all directories in it.
+// appendLocks appends the locks listed in the directory to locks. If below is true, it includes
+// subdirectories recursively.
 func (d openListing) appendLocks(locks []Lock, below bool) ([]Lock, error) {
 	entries, err := d.file.ReadDir(-1)
 	if err != nil {
 		return locks, err
 	}
 	slices.SortFunc(entries, func(a, b fs.DirEntry) int { return strings.Compare(a.Name(), b.Name()) })
+
 	var known map[string][]Lock
 	if below || slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !e.IsDir() }) {
 		known = d.readMany()
 	}
+
 	for _, e := range entries {
 		if ofName, ok := known[e.Name()]; ok {
 			slices.SortFunc(ofName, func(a, b Lock) int { return strings.Compare(a.name, b.name) })
@@ -74,7 +77,7 @@ func (d openListing) appendLocks(locks []Lock, below bool) ([]Lock, error) {
 		} else if below {
 			locks, err = d.appendLocksBelow(locks, e.Name())
 			isGone := errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ESTALE)
-			// the caller may not see these locks
+			// Skip subdirectories that have disappeared, or that the caller may not see.
 			if err != nil && !isGone && !errors.Is(err, fs.ErrPermission) {
 				return locks, err
 			}
@@ -83,8 +86,9 @@ func (d openListing) appendLocks(locks []Lock, below bool) ([]Lock, error) {
 	return locks, nil
 }
 
-// readMany returns the locks at or below those names of the directory that the daemon describes at
-// once, see ioc.Entries. After an error, as with an older daemon, it returns what it has.
+// readMany fetches the directory's locks in bulk with ioc.ReadEntries, and groups them by the name
+// in this directory that they are at or below. The daemon may omit some names. On an error, such as
+// from an older daemon, readMany returns what it has so far.
 func (d openListing) readMany() map[string][]Lock {
 	known := make(map[string][]Lock)
 	for next := uint32(0); ; {
@@ -110,7 +114,7 @@ func (d openListing) readMany() map[string][]Lock {
 	}
 }
 
-// appendLocksBelow appends the entries at and below one subdirectory.
+// appendLocksBelow appends the locks in the named subdirectory, recursively.
 func (d openListing) appendLocksBelow(locks []Lock, name string) ([]Lock, error) {
 	file, err := d.open(name, unix.O_RDONLY|unix.O_DIRECTORY)
 	if err != nil {
@@ -124,7 +128,7 @@ func (d openListing) appendLocksBelow(locks []Lock, name string) ([]Lock, error)
 	return sub.appendLocks(locks, true)
 }
 
-// readEntry reads one entry. ok is false if the lock was released meanwhile.
+// readEntry reads one entry. It returns false if the lock has been released in the meantime.
 func (d openListing) readEntry(name string) (Lock, bool) {
 	file, err := d.open(name, unix.O_RDONLY)
 	if err != nil {
@@ -138,8 +142,8 @@ func (d openListing) readEntry(name string) (Lock, bool) {
 	return d.newLock(name, ParseLines(string(text)))
 }
 
-// newLock returns the lock of an entry with these contents. The entry may be in the subdirectory of
-// a file.
+// newLock builds a Lock from an entry's name and contents. entry may have the form FILE/NAME, for
+// an entry in the subdirectory that lists a file's locks.
 func (d openListing) newLock(entry string, fields Fields) (Lock, bool) {
 	file, name := filepath.Split(entry)
 	l, ok := parseEntry(name)
@@ -150,8 +154,10 @@ func (d openListing) newLock(entry string, fields Fields) (Lock, bool) {
 	if file != "" {
 		l.Path = filepath.Join(d.path, file)
 	}
+
 	l.Fields = make(Fields, len(fields))
-	// a lock keeps neither the text nor a copy of its path, which can have many KiB
+	// To save memory, avoid retaining the listing's text or duplicating the path, which can be many
+	// KiB long.
 	for i, f := range fields {
 		l.Fields[i] = Field{unique.Make(f.Key).Value(), copyOrShare(l.Path, f.Value)}
 	}
@@ -160,8 +166,8 @@ func (d openListing) newLock(entry string, fields Fields) (Lock, bool) {
 	return l, true
 }
 
-// copyOrShare returns a text without a reference to its original memory. If the path begins with the
-// text, the result shares the memory of the path. Otherwise it is a copy.
+// copyOrShare returns a string equal to text that does not keep text's memory alive. If text is a
+// prefix of path, the result shares path's memory. Otherwise it is a copy.
 func copyOrShare(path, text string) string {
 	if strings.HasPrefix(path, text) {
 		return path[:len(text)]

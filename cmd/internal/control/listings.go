@@ -26,11 +26,12 @@ func (m Mount) Status(op string) (Fields, error) {
 	return ParseLines(string(text)), nil
 }
 
-// IsDir reports whether a path of the tree is a directory. It returns an error if the path does not
-// exist or is not visible to the caller.
+// IsDir reports whether a tree path is a directory. It returns an error if the path does not exist
+// or is not visible to the caller.
 func (m Mount) IsDir(path string) (bool, error) {
 	st, err := statLongPath(m.PathInMount(path))
-	// the view may hide a directory on the path, as one named .lock; the listings hide none
+	// The mount view may hide a directory in the path, such as one named .lock. The listings hide
+	// nothing, so ask them instead.
 	if errors.Is(err, unix.ENOTDIR) {
 		if _, hidden := statLongPath(m.listingDir("held", path)); hidden == nil {
 			_, noLockFile := statLongPath(m.listingDir("held", path+"/"+state.LockName))
@@ -46,11 +47,11 @@ func (m Mount) Hosts(op string) ([]Fields, error) {
 	if err != nil {
 		return nil, exit.Of(op, m.Point, err)
 	}
-	hosts := []Fields{} // not nil: JSON shows it
+	hosts := []Fields{} // not nil, so that it encodes as [] in JSON
 	for _, e := range list {
 		text, err := os.ReadFile(filepath.Join(m.ControlPath("hosts"), e.Name()))
 		if errors.Is(err, os.ErrNotExist) {
-			continue // the host was removed meanwhile
+			continue // the host was removed in the meantime
 		}
 		if err != nil {
 			return nil, exit.Of(op, m.Point, err)
@@ -60,12 +61,11 @@ func (m Mount) Hosts(op string) ([]Fields, error) {
 	return hosts, nil
 }
 
-// Held returns the held locks at path and below it, sorted by path. The path is in the tree, "" for
-// its root.
+// Held returns the held locks at or below a tree path, sorted by path. The root's path is "".
 func (m Mount) Held(path string) ([]Lock, error) { return m.readListing("held", path, true) }
 
-// Waiting returns the waiting requests at path and below it, sorted by path and in the order of
-// each queue.
+// Waiting returns the waiting requests at or below a tree path, sorted by path and then by queue
+// position.
 func (m Mount) Waiting(path string) ([]Lock, error) { return m.readListing("waiting", path, true) }
 
 // HeldAt returns the held locks at path only, not below it.
@@ -74,15 +74,15 @@ func (m Mount) HeldAt(path string) ([]Lock, error) { return m.readListing("held"
 // WaitingAt returns the waiting requests at path only, not below it.
 func (m Mount) WaitingAt(path string) ([]Lock, error) { return m.readListing("waiting", path, false) }
 
-// RequestOf returns the first waiting request of a process at path, on any host. It reads no other
-// entry.
+// RequestOf returns the first waiting request at path from a process with the given PID, on any
+// host. It reads only that entry.
 func (m Mount) RequestOf(path string, pid int) (Lock, bool) {
 	dir, err := m.openListing("waiting", path)
 	if err != nil {
 		return Lock{}, false
 	}
 	defer dir.file.Close()
-	entries, _ := dir.file.ReadDir(-1) // without them the request is not found
+	entries, _ := dir.file.ReadDir(-1) // on error, the request is not found
 	for _, e := range entries {
 		if l, ok := parseEntry(e.Name()); ok && l.PID == pid && !e.IsDir() {
 			return dir.readEntry(e.Name())
@@ -91,16 +91,16 @@ func (m Mount) RequestOf(path string, pid int) (Lock, bool) {
 	return Lock{}, false
 }
 
-// readListing reads .lockfs/held or .lockfs/waiting. A path without locks gives an empty list, not
+// readListing reads .lockfs/held or .lockfs/waiting. A path without locks yields an empty list, not
 // an error.
 func (m Mount) readListing(list, path string, below bool) ([]Lock, error) {
-	locks := []Lock{} // not nil: JSON shows it
+	locks := []Lock{} // not nil, so that it encodes as [] in JSON
 	dir, err := m.openListing(list, path)
 	if err == nil {
 		defer dir.file.Close()
 		locks, err = dir.appendLocks(locks, below)
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // else removed meanwhile
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a missing directory has no locks
 		return nil, err
 	}
 	slices.SortStableFunc(locks, func(a, b Lock) int {
@@ -109,8 +109,8 @@ func (m Mount) readListing(list, path string, below bool) ([]Lock, error) {
 	return locks, nil
 }
 
-// MergeQueues puts the requests of each resource behind its holders. Both lists must be sorted by
-// path.
+// MergeQueues merges held locks and waiting requests, so that each resource's requests follow its
+// holders. Both lists must be sorted by path.
 func MergeQueues(held, waiting []Lock) []Lock {
 	if len(waiting) == 0 {
 		return held
@@ -122,8 +122,8 @@ func MergeQueues(held, waiting []Lock) []Lock {
 	return all
 }
 
-// ParseTime parses the times of listings: RFC 3339, or seconds since 1970 with a fraction. It
-// returns the zero time for other texts.
+// ParseTime parses a time from a listing, which is either RFC 3339 or fractional Unix seconds. It
+// returns the zero time for anything else.
 func ParseTime(s string) time.Time {
 	if t, err := time.Parse(time.RFC3339Nano, s); err == nil {
 		return t

@@ -10,27 +10,27 @@ import (
 
 // A Lock is one entry of .lockfs/held or .lockfs/waiting.
 type Lock struct {
-	Path          string // path of the resource in the tree, beginning with "/"
-	QueuePosition int    // place in the queue, from 1; 0 for a held lock
+	Path          string // the resource's path in the tree, starting with "/"
+	QueuePosition int    // starts at 1; 0 for a held lock
 	Mode          queue.Mode
-	Range         string // bytes of a byte-range lock, as "0-99" or "100-"; empty for other locks
+	Range         string // for a byte-range lock, such as "0-99" or "100-"; otherwise empty
 	Host          string
 	PID           int
-	// number of a process whose PID is 0 because it is in another PID namespace than the daemon;
-	// empty for others
+	// PseudoPID identifies a process in a different PID namespace than the daemon, whose PID is
+	// reported as 0. It is empty for other processes.
 	PseudoPID string
 	UID       string    // user ID of the process; empty if unknown
-	Since     time.Time // time of the grant, or of a waiting request
+	Since     time.Time // when the lock was granted or, if it is waiting, requested
 	Fields    Fields    // contents of the entry
 
-	dir, name string // of the entry
+	dir, name string // the entry's location in the listing
 }
 
-// IsWaiting reports whether the lock is requested and not granted.
+// IsWaiting reports whether the lock has been requested but not yet granted.
 func (l Lock) IsWaiting() bool { return l.QueuePosition > 0 }
 
-// HolderName returns HOST:PID of the process, or HOST:0#NUMBER if its PID is not known.
-// "blocked-by" names processes in the same way.
+// HolderName returns the process as HOST:PID, or as HOST:0#PSEUDOPID if its PID is unknown. The
+// "blocked-by" field uses the same form.
 func (l Lock) HolderName() string {
 	name := l.Host + ":" + strconv.Itoa(l.PID)
 	if l.PseudoPID != "" {
@@ -39,7 +39,7 @@ func (l Lock) HolderName() string {
 	return name
 }
 
-// AllFields returns the fields from the name of the entry, then those of its contents.
+// AllFields returns the fields encoded in the entry's name, followed by those in its contents.
 func (l Lock) AllFields() Fields {
 	all := Fields{{"path", l.Path}, {"state", l.State()}, {"mode", l.Mode.String()}, {"host", l.Host}, {"pid", strconv.Itoa(l.PID)}}
 	if l.UID != "" {
@@ -62,7 +62,8 @@ func (l Lock) AllFields() Fields {
 // MarshalJSON writes AllFields as one object.
 func (l Lock) MarshalJSON() ([]byte, error) { return l.AllFields().MarshalJSON() }
 
-// DescribeCycle says why a request may wait for ever, as a further clause, or returns "".
+// DescribeCycle returns a clause to append to a message that explains why the request may wait
+// forever, or "" if it is not part of a wait cycle.
 func (l Lock) DescribeCycle() string {
 	return map[string]string{
 		"ancestor": "; its own ancestor holds the lock",
@@ -86,6 +87,7 @@ func parseEntry(name string) (l Lock, ok bool) {
 		l.QueuePosition, _ = strconv.Atoi(place)
 		name = rest
 	}
+
 	name, number, _ := strings.Cut(name, "#")
 	mode, who, found := strings.Cut(name, "@")
 	mode, l.Range, _ = strings.Cut(mode, ".")
@@ -93,6 +95,7 @@ func parseEntry(name string) (l Lock, ok bool) {
 	if !ok || !found {
 		return Lock{}, false
 	}
+
 	colon := strings.LastIndexByte(who, ':')
 	if colon < 0 {
 		return Lock{}, false

@@ -11,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// Locks as text for people: the columns of `lockfs ls` and `lockfs top`.
+// This file formats locks for display, in the columns of `lockfs ls` and `lockfs top`.
 
 // State returns "held" or "waiting".
 func (l Lock) State() string {
@@ -21,12 +21,12 @@ func (l Lock) State() string {
 	return "held"
 }
 
-// IsOrphan reports whether the lock has outlived its process. Since is then the time at which it
-// was left.
+// IsOrphan reports whether the lock has outlived its process. If so, Since is when it became an
+// orphan.
 func (l Lock) IsOrphan() bool { return l.Fields.Get("orphan") != "" }
 
-// StateText returns State, or the kind of an orphan lock. Programs that ask for State see such a
-// lock as held.
+// StateText is like State, but distinguishes the kinds of orphan lock: "hold", "kept" (a keyed
+// lock) and "orphan". State reports all of these as "held".
 func (l Lock) StateText() string {
 	switch {
 	case !l.IsOrphan():
@@ -39,9 +39,9 @@ func (l Lock) StateText() string {
 	return "orphan"
 }
 
-// Command returns the command line of the process or, if the caller may not see that, the name of
-// its job or program. For a process that the daemon cannot see it says so, and "-" if nothing is
-// known.
+// Command returns the holder's command line or, if the caller may not see that, its job or program
+// name. Failing that, it returns "in another PID namespace" if that is the reason, and otherwise
+// "-".
 func (l Lock) Command() string {
 	for _, key := range []string{"command", "job", "comm"} {
 		if c := l.Fields.Get(key); c != "" {
@@ -54,7 +54,7 @@ func (l Lock) Command() string {
 	return "-"
 }
 
-// shorten cuts a command line for a table.
+// shorten truncates a command line to fit in a table column.
 func shorten(s string) string {
 	const most = 60
 	if r := []rune(s); len(r) > most {
@@ -88,7 +88,7 @@ func (l Lock) BlockedBy() []string {
 	return strings.FieldsFunc(cmp.Or(l.Fields.Get("blocking-jobs"), l.Fields.Get("blocked-by")), func(c rune) bool { return c == ',' })
 }
 
-// Age returns the time from t to now in a suitable unit, or "-" for the zero time.
+// Age formats the time from t to now with a suitable precision. It returns "-" if t is zero.
 func Age(now, t time.Time) string {
 	if t.IsZero() {
 		return "-"

@@ -7,24 +7,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A path in the tree may be longer than PATH_MAX, the most that one system call takes. The
-// functions of this file work with paths of any length.
+// A path in the tree may be longer than PATH_MAX, the limit for a single system call. The functions
+// in this file accept paths of any length.
 
-// atLongPath calls a system call of the *at family for a path, with a directory from which the rest
-// of the path is short enough.
+// atLongPath opens leading directories of path until the rest is shorter than PATH_MAX. It then
+// runs call, which should be an *at system call, with the last directory and the rest of the path.
+// It retries on EINTR.
 func atLongPath(op, path string, call func(dir int, rest string) error) error {
 	dir, rest := unix.AT_FDCWD, path
 	var err error
 	for len(rest) >= unix.PathMax && err == nil {
 		cut := strings.LastIndexByte(rest[:unix.PathMax], '/')
 		if cut <= 0 {
-			break // one name is too long, as the call will say
+			break // a single name is too long; let the call report that
 		}
 		if dir, err = openAt(dir, rest[:cut], unix.O_PATH|unix.O_DIRECTORY); err == nil {
 			defer unix.Close(dir)
 		}
 		rest = rest[cut+1:]
 	}
+
 	if err == nil {
 		for err = call(dir, rest); err == unix.EINTR; {
 			err = call(dir, rest)

@@ -17,18 +17,20 @@ import (
 // A Mount is one mount point of a daemon.
 type Mount mountinfo.Mount
 
-// ControlPath returns the path of a file below .lockfs; it joins elem.
+// ControlPath joins elem and returns the resulting path under the mount's .lockfs directory.
 func (m Mount) ControlPath(elem ...string) string {
 	return lockfile.Tree{Point: m.Point}.ControlPath(elem...)
 }
 
-// PathInMount returns the path below the mount point for a path of the tree.
+// PathInMount converts a tree path to a path under the mount point.
 func (m Mount) PathInMount(path string) string { return filepath.Join(m.Point, path) }
 
-// Find returns the mount that contains path, and the path within the tree: "" for its root, and
-// that of the file for an alias such as a@ex. An empty path stands for LOCKFS_MOUNT; without it,
-// for the mount that contains the working directory; else for the only daemon on this host. Find
-// fails if only a part of the tree is mounted there.
+// Find returns the mount that contains path, and the corresponding path in the tree. The root's
+// tree path is "", and an alias such as a@ex resolves to its file.
+//
+// An empty path selects LOCKFS_MOUNT if that is set, otherwise the mount that contains the working
+// directory, and otherwise the only daemon on this host. Find fails if only part of the tree is
+// mounted.
 func Find(op, path string) (Mount, string, error) {
 	m, rel, err := Locate(op, path)
 	if err == nil && m.Root != "/" {
@@ -38,8 +40,8 @@ func Find(op, path string) (Mount, string, error) {
 	return m, rel, err
 }
 
-// Locate is Find for callers that can do without .lockfs: if only a part of the tree is mounted, as
-// in a container, it returns that mount.
+// Locate is like Find, but also accepts a mount of only part of the tree, as in a container. It is
+// for callers that can do without .lockfs.
 func Locate(op, path string) (Mount, string, error) {
 	all, err := lockfile.Mounts()
 	if err != nil {
@@ -49,6 +51,7 @@ func Locate(op, path string) (Mount, string, error) {
 	for _, m := range all {
 		mounts = append(mounts, Mount(m))
 	}
+
 	m, rel, err := findMount(op, path, mounts)
 	if err != nil {
 		return Mount{}, "", err
@@ -65,7 +68,7 @@ func MountVariable() string {
 	if path, err := input.Path(text); err == nil {
 		return path
 	}
-	return input.Value(text) // the search for its mount says what is wrong
+	return input.Value(text) // the mount lookup will report the problem
 }
 
 func findMount(op, path string, mounts []Mount) (Mount, string, error) {
@@ -78,6 +81,7 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 				return m, "", nil
 			}
 		}
+
 		if whole := slices.DeleteFunc(slices.Clone(mounts), func(m Mount) bool { return m.Root != "/" }); len(whole) > 0 {
 			mounts = whole
 		}
@@ -101,6 +105,7 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 		}
 		return PreferUnrestricted(op, mounts), "", nil
 	}
+
 	real, err := resolvePath(path)
 	if err != nil {
 		return Mount{}, "", exit.Of(op, path, err)
@@ -111,8 +116,8 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 	return Mount{}, "", notMountedError(op, path, mounts)
 }
 
-// notMountedError returns the error for a path outside of all mounts. The path may well be right,
-// and its daemon down.
+// notMountedError returns the error for a path that is outside all lockfs mounts. The message
+// allows for a correct path whose daemon is down.
 func notMountedError(op, path string, mounts []Mount) error {
 	e := &exit.Error{Op: op, Path: path, What: "not in a lockfs mount, because no daemon is running here, or it is not ready yet",
 		Do: "see systemctl status lockfs, or start one with lockfs mount DIR", Code: exit.Unavailable, Err: lockfile.ErrNotMounted}
@@ -122,13 +127,14 @@ func notMountedError(op, path string, mounts []Mount) error {
 	return e
 }
 
-// hasService reports whether systemd runs this machine, and the settings of the service are there.
+// hasService reports whether this machine runs systemd and has the lockfs service's configuration
+// file.
 func hasService() bool {
 	return syscall.Access("/run/systemd/system", 0) == nil && syscall.Access("/etc/lockfs/lockfs.toml", 0) == nil
 }
 
-// PreferUnrestricted chooses among the mounts of one daemon: the first one that is neither
-// read-only nor squashed, since only such a mount takes all commands, or else the first of all.
+// PreferUnrestricted picks one of a daemon's mounts. It prefers the first that is neither read-only
+// nor squashed, because only such a mount accepts all commands, and falls back to the first mount.
 func PreferUnrestricted(op string, mounts []Mount) Mount {
 	if len(mounts) > 1 {
 		for _, m := range mounts {
@@ -145,10 +151,10 @@ func haveOneDaemon(op string, mounts []Mount) bool {
 	first := ""
 	for _, m := range mounts {
 		status, err := m.Status(op)
-		if errors.Is(err, syscall.ENOMEM) { // a squashed mount, whose user is at its limit
+		if errors.Is(err, syscall.ENOMEM) { // a squashed mount whose user is at its memory limit
 			continue
 		}
-		// daemons in containers may have the same PID
+		// Include the cluster, because daemons in different containers may have the same PID.
 		daemon := status.Get("pid") + " " + status.Get("cluster")
 		if err != nil || status.Get("pid") == "" || first != "" && daemon != first {
 			return false
@@ -171,14 +177,14 @@ func resolvePath(path string) (string, error) {
 			return filepath.Join(real, rest), nil
 		}
 		if errors.Is(err, syscall.ENOTCONN) || dir == "/" {
-			return abs, nil // a dead mount: its name is enough
+			return abs, nil // a dead mount can still be matched by name
 		}
 		rest = filepath.Join(filepath.Base(dir), rest)
 	}
 }
 
-// innermostMount returns the innermost mount above an absolute path. If two are on the same mount
-// point, it returns the later one.
+// innermostMount returns the innermost mount that contains an absolute path, and the corresponding
+// tree path. If two mounts share a mount point, the later one wins.
 func innermostMount(mounts []Mount, path string) (m Mount, rel string, ok bool) {
 	for _, c := range mounts {
 		r, err := filepath.Rel(c.Point, path)

@@ -6,12 +6,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Revoker takes held locks from their processes, by the removal of their entries. It keeps the
-// directory of the last entry open, for the reason given at openListing. The zero value is ready to
-// use.
+// A Revoker revokes held locks by unlinking their entries in .lockfs/held. It keeps the most
+// recently used directory open, because path lookups there are expensive (see openListing). The
+// zero value is ready to use.
 type Revoker struct{ dir *os.File }
 
-// Revoke takes one lock away. The error is os.ErrNotExist if the entry is gone.
+// Revoke revokes one lock. It returns an error matching os.ErrNotExist if the lock's entry is
+// already gone.
 func (r *Revoker) Revoke(l Lock) (err error) {
 	if r.dir == nil || r.dir.Name() != l.dir {
 		r.Close()
@@ -33,13 +34,13 @@ func (r *Revoker) Revoke(l Lock) (err error) {
 	}
 }
 
-// RevokeByForce is Revoke, but does not wait for the holder of a keyed lock.
+// RevokeByForce is like Revoke, but does not wait for the holder of a keyed lock to stop.
 func (r *Revoker) RevokeByForce(l Lock) error {
 	l.name += "@force"
 	return r.Revoke(l)
 }
 
-// Close closes the directory.
+// Close closes the cached directory, if any.
 func (r *Revoker) Close() {
 	if r.dir != nil {
 		_ = r.dir.Close() // nothing was written

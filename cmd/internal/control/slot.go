@@ -8,7 +8,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// IsSlot reports whether a path of the tree is a slot of `lockfs run --slots`.
+// IsSlot reports whether a tree path is one of the slot files used by `lockfs run --slots`.
 func (m Mount) IsSlot(path string) bool {
 	if !state.IsSlotName(filepath.Base(path)) {
 		return false

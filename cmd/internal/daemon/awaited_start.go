@@ -5,21 +5,21 @@ import (
 	"sync"
 )
 
-// awaitedEnv is set in the environment of a daemon whose start another process awaits:
-// mount.lockfs, or the daemon that hands over to it.
+// awaitedEnv is set in a daemon's environment if its parent is waiting for it to start. The parent
+// is either mount.lockfs or, in a reload, the old daemon.
 const awaitedEnv = "LOCKFS_AWAITED"
 
-// AwaitedEnvironment returns the environment for a daemon that also prints its errors to standard
-// output, where its parent reads them. While the daemon waits for its cluster, it prints lines that
-// begin with WaitingPrefix.
+// AwaitedEnvironment returns the environment for starting a daemon that reports to its parent on
+// standard output. Such a daemon also prints its errors there, and prints lines that start with
+// WaitingPrefix while it waits for its cluster.
 func AwaitedEnvironment() []string { return append(os.Environ(), awaitedEnv+"=1") }
 
-// WaitingPrefix begins a line of a daemon that another process awaits: it says what the daemon
-// waits for.
+// WaitingPrefix starts each line in which a starting daemon tells its parent what it is waiting
+// for.
 const WaitingPrefix = "waiting: "
 
-// IsAwaited reports whether this process was started with AwaitedEnvironment. It clears the mark
-// from the environment.
+// IsAwaited reports whether this process was started with AwaitedEnvironment. The first call
+// removes the variable, so that child processes do not inherit it.
 var IsAwaited = sync.OnceValue(func() bool {
 	is := os.Getenv(awaitedEnv) != ""
 	os.Unsetenv(awaitedEnv)

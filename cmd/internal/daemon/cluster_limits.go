@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// setLimits changes the given limits of the cluster. Those for each user may have to wait for the
-// format level: see setWaitingLimits.
+// setLimits applies the cluster-wide limits from this host's settings. If the cluster's format
+// level is too low for per-user limits, setPendingLimits applies those later.
 func (d *daemon) setLimits() error {
 	if err := d.proposeLimits(d.o.ClusterLimits); err != nil || d.o.UserLimits == nil {
 		return err
@@ -22,8 +22,9 @@ func (d *daemon) setLimits() error {
 	return nil
 }
 
-// setPendingLimits is called with every applied entry. It sets the limits for each user as soon as
-// the cluster can have them. Its goroutine ends within --op-timeout.
+// setPendingLimits is called after every applied log entry. It proposes any deferred per-user
+// limits as soon as the format level supports them. The goroutine that it starts exits within
+// --op-timeout.
 func (d *daemon) setPendingLimits(uint64, []state.Change, []any) {
 	if d.hasPendingUserLimits.Load() && d.host.View().HasUserLimits() && d.hasPendingUserLimits.Swap(false) {
 		go func() {

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// loadClusterConfig reads the secrets, and sets d.clusterConfig. A certificate of the host's own is
-// watched until ctx ends.
+// loadClusterConfig loads the secrets and certificates, and sets d.clusterConfig. If the host has
+// its own certificate file, it is watched for changes until ctx is done.
 func (d *daemon) loadClusterConfig(ctx context.Context) error {
 	c, err := d.o.LoadCredentials(d.log)
 	if err != nil {
@@ -31,7 +31,7 @@ func (d *daemon) loadClusterConfig(ctx context.Context) error {
 	return nil
 }
 
-// openNode opens this host's part of the cluster. next is nil unless this run takes over.
+// openNode opens this host's cluster node. next is the handover during a reload, and nil otherwise.
 func (d *daemon) openNode(next *cluster.Handover) (err error) {
 	c := d.clusterConfig
 	c.Handover = next
@@ -42,8 +42,8 @@ func (d *daemon) openNode(next *cluster.Handover) (err error) {
 	return nil
 }
 
-// clusterError returns an error of package cluster as the error of the command, with the exit code
-// for it, or usual if none is special.
+// clusterError converts an error from package cluster into an exit.Error with the matching exit
+// code. Errors that have no specific code get the code usual.
 func clusterError(err error, usual int) error {
 	e := &exit.Error{Op: "mount", What: strings.TrimPrefix(err.Error(), "lockfs: "), Code: usual, Err: err}
 	switch {
@@ -60,16 +60,17 @@ func clusterError(err error, usual int) error {
 	return e
 }
 
-// waitReportInterval is the time between two log lines of a host that waits for its cluster.
+// waitReportInterval is how often a host logs that it is still waiting for its cluster.
 const waitReportInterval = time.Minute
 
-// awaitMembership waits until this host is a member of the right cluster, which has a leader. It
-// logs what the host waits for.
+// awaitMembership waits until this host is a member of the cluster that --join names, and that
+// cluster has a leader. It periodically reports what it is waiting for.
 func (d *daemon) awaitMembership(ctx context.Context) error {
 	if d.node.Identity().Cluster == "" {
 		d.notifyManager("STATUS=waiting to join " + joinGoal(d.o))
 		d.log.Info("waiting to join "+joinGoal(d.o), "name", d.node.Name(), "asking", strings.Join(d.o.Join, ","), "data", d.o.DataDir)
 	}
+
 	for wait := 5 * time.Second; ; wait = waitReportInterval {
 		round, cancel := context.WithTimeout(ctx, wait)
 		err := d.node.Ready(round)
@@ -86,6 +87,7 @@ func (d *daemon) awaitMembership(ctx context.Context) error {
 			}
 			return err
 		}
+
 		o := d.findStartBlocker()
 		d.notifyManager("STATUS=waiting " + o.brief)
 		d.log.Log(ctx, o.level, o.text, o.logAttrs...)

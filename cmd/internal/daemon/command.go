@@ -6,7 +6,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/settings"
 )
 
-// Version is the released version that the binary is built from.
+// Version is the lockfs version that this binary reports.
 const Version = "0.7.0-dev"
 
 // Command returns `lockfs mount`.
@@ -61,17 +61,19 @@ defaults shown are for a new cluster.`,
   75   a configured address is not on this machine, or a name does not resolve; may be temporary`},
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			_, _ = ownProgram() // a reload reports the error
+			_, _ = ownProgram() // resolve the path now; a reload reports any error
 			launcher := takeLauncherPID()
 			if launcher == 0 && needsLauncher(o) {
 				return launchSuccessor()
 			}
+
 			if err := o.Load(cmd.Flags(), args); err != nil {
 				return err
 			}
 			return serve(o, launcher, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
+
 	cmd.Flags().SortFlags = false
 	o.Register(cmd.Flags())
 	return cmd

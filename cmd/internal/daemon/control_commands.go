@@ -10,11 +10,11 @@ import (
 
 // runControlCommand executes a command that was written to .lockfs/control:
 //
-//	leave                  this host leaves its cluster, and the daemon ends
-//	remove NAME [force]    remove a dead host from the cluster; the answer names each slot
-//	                       that this has freed
-//	upgrade [now]          show the format level of the cluster as JSON; with now, raise it
-//	                       first if all hosts read the next one
+//	leave                  remove this host from its cluster, and shut down the daemon
+//	remove NAME [force]    remove a dead host from the cluster; the response lists the slots
+//	                       that were freed
+//	upgrade [now]          report the cluster's format level as JSON; with now, first raise it
+//	                       if all hosts support the next level
 func (d *daemon) runControlCommand(ctx context.Context, line string) (string, error) {
 	if !d.hasLog() {
 		return "", errNotOpen
@@ -31,7 +31,7 @@ func (d *daemon) runControlCommand(ctx context.Context, line string) (string, er
 	return "", fmt.Errorf("no such command; the commands are: leave, remove NAME [force], upgrade [now]")
 }
 
-// upgrade returns the format level of the cluster as JSON. With now, it raises the level first.
+// upgrade returns the cluster's format level as JSON. If now is true, it raises the level first.
 func (d *daemon) upgrade(ctx context.Context, now bool) (string, error) {
 	if now {
 		if err := d.node.Upgrade(ctx); err != nil {
@@ -42,7 +42,7 @@ func (d *daemon) upgrade(ctx context.Context, now bool) (string, error) {
 	return string(answer), err
 }
 
-// trimPrefix removes the prefix "lockfs: " of the project's own errors.
+// trimPrefix removes the "lockfs: " prefix from an error's text. The result does not wrap err.
 func trimPrefix(err error) error {
 	if err == nil {
 		return nil

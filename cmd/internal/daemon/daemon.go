@@ -32,7 +32,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// A daemon is a running `lockfs mount`: its settings and the parts that start has started.
+// A daemon is a running `lockfs mount`: its settings, and the components started so far.
 type daemon struct {
 	o      *settings.Options
 	log    *slog.Logger
@@ -45,17 +45,17 @@ type daemon struct {
 	clusterConfig cluster.Config
 	secrets       cert.Secrets // nil without --secret-file
 
-	socket             *socket.Listener // nil: there is none
-	handoverSource     *takeover.Source // hands over to the next run
-	isReloaded         bool             // this run took over
-	reloads            sync.WaitGroup   // callers of lockfs reload that wait for the answer
-	startingSuccessors atomic.Int32     // that a reload has started, and that are not ready yet
-	commands           sync.RWMutex     // read-locked by each command that has come through the socket
-	pause              time.Duration    // the longest pause of a caller when this run took over
-	logPause           time.Duration    // the longest pause of a caller that needs the cluster
+	socket             *socket.Listener // nil if the socket could not be created
+	handoverSource     *takeover.Source // hands over to the next daemon process in a reload
+	isReloaded         bool             // this process took over from another in a reload
+	reloads            sync.WaitGroup   // `lockfs reload` callers waiting for a response
+	startingSuccessors atomic.Int32     // new daemons started by a reload that are not ready yet
+	commands           sync.RWMutex     // read-locked while a command from the socket runs
+	pause              time.Duration    // how long the reload into this process paused all requests
+	logPause           time.Duration    // how long it paused requests that need the cluster
 
-	launcher       int      // process ID of the launcher of this run; 0: none
-	reloadWarnings []string // what has failed after the run before had let go
+	launcher       int      // PID of this process's launcher, or 0 if it has none
+	reloadWarnings []string // problems found after the old daemon had handed over
 	standbys       standbys // idle processes of earlier containers
 
 	metrics    *prometheus.Registry
@@ -67,22 +67,24 @@ type daemon struct {
 	leaveRequests   chan *leaveRequest
 	restartRequests chan (<-chan struct{}) // received from while the daemon waits for its cluster
 	previousMounts  previousMounts
-	recordedMounts  []mountuse.Mount // mounts of this run, as recorded for the next one
-	// returns when this host's certificate expires; nil without TLS
+	recordedMounts  []mountuse.Mount // this process's mounts, as recorded for the next daemon
+	// certificateExpiry returns when this host's certificate expires. It is nil unless the host has
+	// its own certificate.
 	certificateExpiry func() time.Time
 
-	lastReset string // why the watchdog last reset this machine; empty: not known
+	lastReset string // why the watchdog last reset this machine; empty if unknown
 
-	hasPendingUserLimits atomic.Bool // Options.UserLimits wait for the format level
+	hasPendingUserLimits atomic.Bool // Options.UserLimits is waiting for a higher format level
 	isTreeFull           atomic.Bool // see warnOfFullTree
 }
 
-// monitorSlack is how late the monitor thread of the Go runtime may wake up. Without this slack
-// the workload W8 has 0.87 of the rate, and takes 1.33 times the processor time for each operation.
+// monitorSlack is how late the Go runtime's monitor thread (sysmon) may wake up. Without this
+// slack, benchmark workload W8 reaches only 87% of the throughput and uses 33% more CPU time per
+// operation.
 const monitorSlack = time.Millisecond
 
-// serve starts a daemon and runs it until a signal, a failure, lockfs leave or umount ends it. Then
-// it stops the daemon. launcher is the process ID of the launcher of this run, or 0.
+// serve starts a daemon, runs it until a signal, a failure, `lockfs leave`, umount or a reload ends
+// it, and then shuts it down. launcher is the PID of this process's launcher, or 0.
 func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	closeInheritedFiles()
 	d := &daemon{o: o, launcher: launcher, log: newLogger(o, logTo), out: out, leaveRequests: make(chan *leaveRequest), handoverSource: takeover.NewSource()}
@@ -92,10 +94,12 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	for _, name := range o.UnknownVariables {
 		d.log.Warn("ignoring an environment variable that matches no flag of lockfs mount", "variable", name)
 	}
+
 	heap.Tune()
 	if err := sysmon.SlowDown(monitorSlack); err != nil {
 		d.log.Debug("cannot slow down the monitor thread of the Go runtime", "err", err)
 	}
+
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, unix.SIGTERM, unix.SIGINT)
 	signal.Ignore(unix.SIGHUP, unix.SIGPIPE)
@@ -106,6 +110,7 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	if err := d.loadClusterConfig(starting); err != nil {
 		return err
 	}
+
 	started := make(chan error, 1)
 	start := d.start
 	switch o.TakeOver {
@@ -132,8 +137,11 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 			d.refuseHandovers()
 			return d.stop(closedChannel)
 		}
-		go func() { signals <- sig }() // processes hold locks, so this run ends like any other
+		// The reload has completed and processes hold locks, so requeue the signal for a normal
+		// shutdown.
+		go func() { signals <- sig }()
 	}
+
 	d.log.Info("ready", "host", d.host.Name(), "data", o.DataDir, "mounts", len(d.mounts))
 	if d.isReloaded {
 		fmt.Fprintf(out, "took over; the longest pause was %v, for requests that need the cluster %v\n", d.pause.Round(time.Millisecond),
@@ -145,7 +153,7 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	}
 	for _, warning := range warnings {
 		d.log.Warn(warning)
-		if d.isReloaded { // for lockfs reload; mount.lockfs takes any such line for a failure
+		if d.isReloaded { // for lockfs reload; mount.lockfs would treat this as a failure
 			fmt.Fprintln(out, "warning:", warning)
 		}
 	}
@@ -161,14 +169,17 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 		if idles && err == nil {
 			err = d.becomeIdle(signals)
 		}
-		// the manager stops the service and knows this process only
+		// The service manager is stopping the service but has signaled only this process, so
+		// forward the signal. If instead the successor has already died, the manager will not adopt
+		// it as the main process and uses our exit code.
 		if d.isService() && (end.signaled || len(signals) > 0) {
 			err = errors.Join(err, signalAndWait(d.handoverSource.Successor(), unix.SIGTERM))
-		} else if d.isService() && hasExited(d.handoverSource.Successor()) { // the manager takes no dead main process, and goes by this exit code
+		} else if d.isService() && hasExited(d.handoverSource.Successor()) {
 			err = &exit.Error{Op: "mount", What: "the new daemon exited just after it took over", Do: "start it again", Code: exit.OS}
 		}
 		return err
 	}
+
 	d.notifyManager("STOPPING=1\nSTATUS=draining")
 	hurry := make(chan struct{})
 	if !end.shouldDrain {
@@ -185,21 +196,21 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	return errors.Join(end.err, d.stop(hurry))
 }
 
-// readyLine is the line that a daemon prints when its mounts answer.
+// readyLine is what the daemon prints to standard output once its mounts respond.
 const readyLine = "ready"
 
-// An ending says why and how a daemon ends.
+// A shutdownReason describes why and how the daemon is shutting down.
 type shutdownReason struct {
 	err          error         // nil after a signal, umount or `lockfs leave`
-	leaveRequest *leaveRequest // the request of `lockfs leave`, or nil
-	shouldDrain  bool          // processes have time to release their locks
+	leaveRequest *leaveRequest // the request from `lockfs leave`, or nil
+	shouldDrain  bool          // give processes time to release their locks
 
-	signaled   bool // a signal has ended the daemon
-	handedOver bool // another run of the program serves
+	signaled   bool // a signal caused the shutdown
+	handedOver bool // another daemon process has taken over
 }
 
-// awaitShutdown waits until a signal, `lockfs leave`, the end of the log or the end of a mount ends the
-// daemon.
+// awaitShutdown blocks until the daemon must shut down: because of a signal, `lockfs leave`, a
+// failure of the cluster node, a completed reload, or because its mounts are gone.
 func (d *daemon) awaitShutdown(signals chan os.Signal) shutdownReason {
 	var mountsEnded <-chan error
 	if !d.o.Witness {
@@ -223,7 +234,7 @@ func (d *daemon) awaitShutdown(signals chan os.Signal) shutdownReason {
 	case <-d.handoverSource.Done():
 		return shutdownReason{handedOver: true}
 	case err := <-mountsEnded:
-		if d.handoverSource.IsCommitted() { // the mounts end here because another run serves them
+		if d.handoverSource.IsCommitted() { // the mounts stopped because a new daemon serves them
 			<-d.handoverSource.Done()
 			return shutdownReason{handedOver: true}
 		}
@@ -242,11 +253,11 @@ var closedChannel = func() chan struct{} {
 	return c
 }()
 
-// newLogger returns a logger with the format and level of the options.
+// newLogger returns a logger with the format and level set in o.
 func newLogger(o *settings.Options, to io.Writer) *slog.Logger {
 	options := &slog.HandlerOptions{Level: o.LogLevel}
 	if o.LogFormat == "json" {
-		options.ReplaceAttr = func(_ []string, a slog.Attr) slog.Attr { // as in the text, "1.5s"
+		options.ReplaceAttr = func(_ []string, a slog.Attr) slog.Attr { // write durations as text, such as "1.5s"
 			if a.Value.Kind() == slog.KindDuration {
 				a.Value = slog.StringValue(a.Value.Duration().String())
 			}

@@ -11,21 +11,23 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// A command under `lockfs run --max-outage` takes the end of its daemon for an outage, and keeps
-// running. That is unsafe if the cluster does not know its lock, so the daemon must first tell it,
-// through a mount, that the lock is gone.
+// A command under `lockfs run --max-outage` treats the exit of its daemon as an outage, and keeps
+// running. That is unsafe if the cluster no longer knows about its lock. In that case the daemon
+// must tell the command, through a mount, that the lock is gone before it exits.
 
-// mustDenyKeyedLocks reports whether the node has stopped because other hosts may grant the locks that it
-// holds: the cluster has lost them, or was replaced by a restored one.
+// mustDenyKeyedLocks reports whether the node has failed in a way that lets other hosts grant this
+// host's locks: the cluster has lost log entries, or was replaced by one restored from a snapshot.
 func (d *daemon) mustDenyKeyedLocks() bool {
 	return errors.Is(d.node.Err(), cluster.ErrDiverged) || errors.Is(d.node.Err(), cluster.ErrReplaced)
 }
 
-// openSession waits for the cluster and for this host's session, unless the node fails first.
+// openSession waits until this host has joined its cluster and opened a session. It returns early
+// if the node fails.
 func (d *daemon) openSession(ctx context.Context) error {
 	if err := d.awaitOrRestart(ctx, d.awaitMembership); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -42,10 +44,12 @@ func (d *daemon) openSession(ctx context.Context) error {
 	return err
 }
 
-// denyKeyedLocksAtStart mounts the tree for a moment, only to deny that any keyed lock exists. The mounts
-// grant no locks.
+// denyKeyedLocksAtStart briefly mounts the tree, only so that holders of keyed locks learn that
+// their locks are gone. These mounts grant no locks.
 func (d *daemon) denyKeyedLocksAtStart(shared *fs.HostMounts) {
-	d.drain(closedChannel) // a replaced cluster may still have a quorum, and open this host's session
+	// Drain first, because a replaced cluster may still have a quorum and open a session for this
+	// host.
+	d.drain(closedChannel)
 	d.host.DenyKeyedLocks()
 	for _, m := range d.o.Mounts {
 		if err := d.mount(shared, m); err != nil {

@@ -1,57 +1,58 @@
-// Package daemon is `lockfs mount`: it reads the settings, starts the host's part of the cluster,
-// its lock manager and one file system for each mount point, and stops them in the opposite order.
+// Package daemon implements `lockfs mount`. It reads the settings, starts the host's cluster node,
+// its lock manager and one file system for each mount point, and stops them in reverse order.
 //
 //	settings.Options ─► cluster.Open ─► lockd.Host ─► fs.Mount … ─► "ready", sd_notify
-//	SIGTERM, SIGINT ─► refuse new requests, drain, unmount, end the session, close the log
+//	SIGTERM, SIGINT ─► refuse new requests, drain, unmount, close the session, close the log
 //
 // # Where things are
 //
-// The life of the daemon:
+// Starting and stopping:
 //
 //	command.go               the command and its help
-//	daemon.go                serve, which runs a daemon from its start to its end
-//	start.go                 the start of all parts
-//	cluster_node.go          this host's part of the cluster, and the wait for its admission
-//	cluster_limits.go        the limits that this host sets for the cluster
-//	join_check.go            whether a host could join, for `lockfs join`
-//	start_obstacle.go        what a daemon waits for before it can mount
-//	missing_address.go       an address that the machine does not have yet, or any more
-//	awaited_start.go         the output for a parent process that waits for the start
-//	earlier_mounts.go        whether the session of the run before can end at once
-//	inherited_files.go       descriptors that the daemon must not keep
-//	warnings.go              warnings of unprotected mount points and of a full tree
+//	daemon.go                serve, which runs a daemon from startup to shutdown
+//	start.go                 starting the components
+//	cluster_node.go          opening the cluster node, and waiting to be admitted
+//	cluster_limits.go        the cluster-wide limits that this host sets
+//	join_check.go            checking whether a host could join, for `lockfs join`
+//	start_blocker.go         explaining what a daemon is waiting for before it can mount
+//	missing_address.go       configured addresses that the machine does not have
+//	awaited_start.go         output for a parent process that waits for the daemon to start
+//	previous_mounts.go       whether the previous daemon's session can be closed early
+//	denied_keyed_locks.go    stopping keyed-lock holders if the cluster has lost their locks
+//	inherited_files.go       inherited descriptors that the daemon must close
+//	warnings.go              warnings about unprotected mount points and a full tree
 //	mount_propagation.go     whether programs outside a container see its mounts
 //	fence.go                 fenced locks, and `lockfs watchdog`
 //	witness.go               a daemon without mounts
-//	systemd.go               messages to the service manager
+//	systemd.go               notifications to the service manager
 //	leave.go                 leaving the cluster, and removing another host
-//	stop.go                  the drain, and the stop of all parts
+//	stop.go                  draining, and stopping the components
 //
-// What others read of the daemon, and ask of it:
+// Status and control:
 //
 //	status.go                .lockfs/status and .lockfs/hosts
 //	host_list_cache.go       the cache for .lockfs/hosts
-//	control_commands.go      the commands of .lockfs/control that concern the cluster
-//	http.go                  the port of --http, and the sources of the metrics
+//	control_commands.go      the cluster commands of .lockfs/control
+//	http.go                  the --http listeners, and the sources of the metrics
 //	health.go                /healthz and /readyz
 //	status_page.go           the contents of the status page
-//	lease_watch.go           the leases of other hosts, for that page
+//	lease_watch.go           estimates of other hosts' leases, for that page
 //	socket.go                the socket in the data directory
-//	socket_status.go         the status, by that socket
-//	socket_membership.go     the answers to `lockfs invite` and `lockfs join`
-//	socket_snapshot.go       an operator's snapshot, by that socket
+//	socket_status.go         status requests on that socket
+//	socket_membership.go     requests from `lockfs init`, `invite` and `join`
+//	socket_snapshot.go       snapshot requests on that socket
 //	ready_command.go         `lockfs ready`
 //
-// The reload, by which a new run replaces the old one without the loss of a lock. In the names of
-// files, reload is the command, handover the side of the old run, and take_over that of the new
-// one:
+// Reloading, in which a new daemon process replaces the old one without losing locks. In file
+// names, reload is the command, handover is the old daemon's side, and take_over is the new one's:
 //
-//	reload.go                `lockfs reload`, which starts the new run
+//	reload.go                `lockfs reload`, which starts the new daemon
+//	restart.go               reloading a daemon that is still waiting for its cluster
 //	own_program.go           the path of the program to start
-//	systemd_launcher.go      how the new run becomes a child of systemd
-//	handover.go              the old run's side; most of it is in package takeover
-//	take_over.go             the new run's side
-//	take_over_if_running.go  the take-over from one container to the next
+//	systemd_launcher.go      making the new daemon a child of systemd
+//	handover.go              the old daemon's side; most of it is in package takeover
+//	take_over.go             the new daemon's side
+//	take_over_if_running.go  reloading from one container to the next
 //	idle_process.go          the old container's process, after it has handed over
-//	standbys.go              how the mounts go back to such a process
+//	standbys.go              handing the mounts back to such a process
 package daemon

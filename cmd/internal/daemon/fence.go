@@ -19,15 +19,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// prepareFencing makes the client of the guard, and checks that the watchdog works with a session
-// of this length. The data directory must exist.
+// prepareFencing creates the guard client, and checks that the watchdog is usable with the given
+// session TTL. The data directory must exist.
 func (d *daemon) prepareFencing(sessionTTL time.Duration) error {
 	o := &d.o.Fence
-	d.reportLastReset() // first, since a guard replaces the record
+	d.reportLastReset() // must come first, because a new guard overwrites the record
 	d.fence = fence.NewClient(fence.Config{
 		DataDir: d.o.DataDir, Cgroups: o.Cgroups, Commands: o.Commands, Watchdog: o.Watchdog,
 		LogFormat: d.o.LogFormat, Logger: d.log, IsServing: func() bool { return d.isServing() && !d.handoverSource.IsCommitted() },
 	})
+
 	err := d.fence.CheckWatchdog(sessionTTL)
 	if err == nil {
 		return nil
@@ -39,8 +40,8 @@ func (d *daemon) prepareFencing(sessionTTL time.Duration) error {
 	return e
 }
 
-// findSessionTTL returns the TTL of the session that this run continues, or that of --session-ttl
-// if it is shorter.
+// findSessionTTL returns the TTL of the host's existing session, which a reload keeps, or
+// --session-ttl if that is shorter.
 func (d *daemon) findSessionTTL(v *state.View, host string) time.Duration {
 	ttl := d.o.SessionTTL
 	for s := range v.Sessions() {
@@ -51,7 +52,8 @@ func (d *daemon) findSessionTTL(v *state.View, host string) time.Duration {
 	return ttl
 }
 
-// reportLastReset logs, at the first start after a boot, that the watchdog was running before it.
+// reportLastReset loads the record of the last possible watchdog reset. On the first start after
+// that reboot, it also logs the record.
 func (d *daemon) reportLastReset() {
 	r, isNew := guard.LastReset(d.o.DataDir)
 	if r == nil {
@@ -64,13 +66,14 @@ func (d *daemon) reportLastReset() {
 	}
 }
 
-// fenceFields returns the lines of .lockfs/status about fencing.
+// fenceFields returns the fencing fields of .lockfs/status.
 func (d *daemon) fenceFields() []fs.StatusField {
 	s := d.fence.Status()
 	facts := []fs.StatusField{
 		{Key: "fence", Value: s.Capability}, {Key: "fence-holders", Value: strconv.Itoa(s.Holders)},
 		{Key: "fence-kills", Value: strconv.FormatUint(s.Kills, 10)}, {Key: "last-reset", Value: d.lastReset},
 	}
+
 	if s.Capability == "none" {
 		facts = append(facts, fs.StatusField{Key: "fence-obstacle", Value: s.Reason})
 	}
@@ -83,6 +86,7 @@ func (d *daemon) fenceFields() []fs.StatusField {
 	if d.o.Fence.Watchdog == "" {
 		return facts
 	}
+
 	watchdogState := "idle"
 	if s.IsDisarmed {
 		watchdogState = "disarmed"
@@ -93,7 +97,8 @@ func (d *daemon) fenceFields() []fs.StatusField {
 		fs.StatusField{Key: "watchdog-timeout", Value: s.WatchdogTimeout.String()})
 }
 
-// fenceCapability returns the strongest fence that this host grants, or "" while that is not known.
+// fenceCapability returns the strongest fence that this host supports, or "" if fencing is not set
+// up yet.
 func (d *daemon) fenceCapability() string {
 	if d.fence == nil {
 		return ""
@@ -101,10 +106,12 @@ func (d *daemon) fenceCapability() string {
 	return d.fence.Status().Capability
 }
 
-// maintenanceRequest tells a daemon of guard.SetMaintenance. It is also the answer.
+// maintenanceRequest notifies a daemon that guard.SetMaintenance was called. The daemon echoes it
+// as its response.
 type maintenanceRequest struct{ IsDisarmed bool }
 
-// noteMaintenance makes the daemon refuse or grant reset locks, and tells the other hosts.
+// noteMaintenance rereads the maintenance state, which decides whether reset locks are granted, and
+// announces the resulting capability to the other hosts.
 func (d *daemon) noteMaintenance(r *maintenanceRequest) {
 	d.fence.ReadMaintenance()
 	d.log.Info("the watchdog was changed by command", "disarmed", r.IsDisarmed)
@@ -136,6 +143,7 @@ or not running.`,
 			return nil
 		},
 	}
+
 	data := settings.DataDirFlags(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		dir, err := data()
@@ -156,7 +164,8 @@ or not running.`,
 	return cmd
 }
 
-// maintenanceTimeout limits the wait for a daemon that may be stopped. It reads the request later.
+// maintenanceTimeout limits the wait for the daemon's response. A daemon that is suspended still
+// reads the request when it resumes.
 const maintenanceTimeout = 2 * time.Second
 
 func sendMaintenance(dir string, r *maintenanceRequest) error {
@@ -165,7 +174,7 @@ func sendMaintenance(dir string, r *maintenanceRequest) error {
 		return err
 	}
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(maintenanceTimeout)) // an error comes with the next call, too
+	_ = c.SetDeadline(time.Now().Add(maintenanceTimeout)) // if this fails, so does Send
 	if err := c.Send(request{Maintenance: r}); err != nil {
 		return err
 	}

@@ -11,20 +11,24 @@ import (
 	"github.com/lockfs/lockfs/fs"
 )
 
-// successorExitTimeout is the time in which a run that has not taken over says why, and ends.
+// successorExitTimeout is how long a new daemon that failed to take over has to report its error
+// and exit.
 const successorExitTimeout = 10 * time.Second
 
-// handleHandoverRequest hands over to another run. If the take-over fails during a reload and the other run
-// hangs, answerNextRun kills that run, so that the reload does not wait for ever.
+// handleHandoverRequest hands over to the new daemon on connection c. If that fails during a
+// `lockfs reload` and the new daemon does not exit, it is killed, so that the command does not wait
+// forever.
 func (d *daemon) handleHandoverRequest(c *socket.Conn, r *takeover.Request) {
 	next, openErr := unix.PidfdOpen(c.PeerPID(), 0)
 	if openErr == nil {
 		defer unix.Close(next)
 	}
+
 	err := d.handoverSource.HandOver(d.describeForHandover(), c, r)
 	if err == nil || errors.Is(err, takeover.ErrTryAgain) {
 		return
 	}
+
 	d.log.Warn("the new daemon did not take over; this one keeps running", "version", r.Version, "pid", c.PeerPID(), "err", err)
 	c.Close()
 	if openErr == nil && d.startingSuccessors.Load() > 0 {
@@ -32,7 +36,8 @@ func (d *daemon) handleHandoverRequest(c *socket.Conn, r *takeover.Request) {
 	}
 }
 
-// describeForHandover returns what a handover needs of this daemon. The node and the host have started.
+// describeForHandover returns the parts of this daemon that a handover needs. The node and the host
+// must have been started.
 func (d *daemon) describeForHandover() takeover.Daemon {
 	return takeover.Daemon{
 		Host: d.host, Node: d.node, Fence: d.fence, Log: d.log, Options: d.o, Version: Version, Secrets: d.clusterConfig.Secrets,
@@ -47,15 +52,15 @@ func (d *daemon) describeForHandover() takeover.Daemon {
 	}
 }
 
-// refuseHandovers lets no other run take over from here on. It reports whether one has done so.
+// refuseHandovers prevents any further handover, and reports whether one has already happened.
 func (d *daemon) refuseHandovers() bool {
 	if d.socket != nil {
-		_ = d.socket.Close() // it only ends the listening
+		_ = d.socket.Close() // existing connections stay open
 	}
 	return d.handoverSource.Close()
 }
 
-// closeAfterHandover closes the log and the ports, which the next run is waiting for.
+// closeAfterHandover closes the log and the ports, which the new daemon is waiting to open.
 func (d *daemon) closeAfterHandover() error {
 	err := errors.Join(d.closeHTTP(), d.node.CloseForReload())
 	d.fence.Close()

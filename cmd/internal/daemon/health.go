@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// Health and readiness for --http. Anyone who can connect may read the errors, so they contain no
-// paths.
+// This file implements the health and readiness checks for --http. Anyone who can connect can read
+// the errors, so they must not contain paths.
 
-// maxMountStall is how long a mount may leave the host's ticker without an answer before the daemon is
+// maxMountStall is how long a mount may block the host's periodic tick before the daemon counts as
 // unhealthy.
 const maxMountStall = 5 * time.Second
 
-// Healthy returns nil while the FUSE loops answer and the log can continue. A daemon that waits for
-// its cluster is healthy.
+// Healthy returns nil as long as the mounts respond and the cluster node has not failed. A daemon
+// that is waiting for its cluster is healthy.
 func (d *daemon) Healthy() error {
 	a := d.webSources.Load()
 	if a == nil {
@@ -30,7 +30,7 @@ func (d *daemon) Healthy() error {
 	return nil
 }
 
-// Ready returns nil while this host can grant locks, and otherwise the reason why it cannot.
+// Ready returns nil if this host can grant locks, and otherwise an error that says why not.
 func (d *daemon) Ready() error {
 	a := d.webSources.Load()
 	if err := d.Healthy(); err != nil {
@@ -42,6 +42,7 @@ func (d *daemon) Ready() error {
 	if text := a.Node.WrongCluster(); text != "" {
 		return errors.New(wrongClusterPrefix + text)
 	}
+
 	missing := ""
 	if c := a.Node.Contact(); len(c.Missing) > 0 {
 		missing = "; missing: " + c.String()
@@ -60,6 +61,7 @@ func (d *daemon) Ready() error {
 	case !a.mounted:
 		return errors.New("mounting")
 	}
+
 	for _, m := range a.Mounts {
 		select {
 		case <-m.Done():
@@ -70,12 +72,13 @@ func (d *daemon) Ready() error {
 	return nil
 }
 
-// Warning returns what is wrong while this host is ready, or "".
+// Warning describes problems that do not affect readiness, or returns "" if there are none.
 func (d *daemon) Warning() string {
 	a := d.webSources.Load()
 	if a == nil {
 		return ""
 	}
+
 	var warnings []string
 	if full := a.Node.FullDisks(); len(full) > 0 {
 		warnings = append(warnings, "new files and larger values may be refused: the disk is full on "+strings.Join(full, ", "))

@@ -7,21 +7,22 @@ import (
 	"github.com/lockfs/lockfs/fs"
 )
 
-// A list of at least manyHosts hosts is used for hostListLifetime. `lockfs hosts` opens a file for
-// each host, and each needs the whole list.
+// A host list with at least manyHosts entries is cached for hostListLifetime. `lockfs hosts` opens
+// one file per host and each open needs the whole list, which would otherwise take quadratic time.
 const (
 	manyHosts        = 256
 	hostListLifetime = time.Second
 )
 
-// hostListCache keeps the files of .lockfs/hosts for a moment, if they are many.
+// hostListCache briefly caches the contents of .lockfs/hosts in large clusters.
 type hostListCache struct {
 	mu      sync.Mutex
 	list    []fs.HostStatus
 	expires time.Time
 }
 
-// get returns the list, which the caller must not change. makeList makes a new one.
+// get returns the host list, calling makeList unless a cached one is usable. The caller must not
+// modify the result.
 func (c *hostListCache) get(makeList func() []fs.HostStatus) []fs.HostStatus {
 	c.mu.Lock()
 	defer c.mu.Unlock()

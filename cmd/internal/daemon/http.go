@@ -13,14 +13,15 @@ import (
 	"github.com/lockfs/lockfs/cmd/web"
 )
 
-// listenHTTP opens the ports of --http, all or none. It runs before anything else starts, so that a
-// port in use is an error at once.
+// listenHTTP listens on all --http addresses, or on none if any fails. It normally runs before
+// anything else starts, so that a port conflict is reported immediately.
 func (d *daemon) listenHTTP() error {
 	for _, address := range d.o.HTTP {
 		l, err := net.Listen("tcp", address)
 		if err != nil {
-			_ = d.closeHTTP() // err is the reason
-			// by a daemon that has this port, too
+			_ = d.closeHTTP() // report err instead
+			// If another daemon has both this port and the data directory, the latter is the more
+			// helpful error.
 			if inUse := storage.CheckUnused(d.o.DataDir); inUse != nil {
 				return clusterError(fmt.Errorf("open the data directory %s: %w", d.o.DataDir, inUse), exit.NoInput)
 			}
@@ -40,14 +41,14 @@ func (d *daemon) closeHTTP() (err error) {
 	return err
 }
 
-// webSources are the started parts of the daemon, for metrics, health checks and the status page.
+// webSources holds the running components that metrics, health checks and the status page read.
 type webSources struct {
 	metrics.Sources
-	mounted bool // every mount is served
+	mounted bool // all mounts are being served
 }
 
-// publishSources makes the parts that have started available to HTTP requests. The goroutine that
-// starts the daemon calls it.
+// publishSources makes the components started so far available to HTTP handlers. It must be called
+// from the goroutine that starts the daemon.
 func (d *daemon) publishSources(mounted bool) {
 	d.webSources.Store(&webSources{
 		Sources: metrics.Sources{Version: Version, Host: d.host, Node: d.node, Mounts: d.mounts, Fence: d.fence, Expires: d.certificateExpiry},
@@ -55,7 +56,7 @@ func (d *daemon) publishSources(mounted bool) {
 	})
 }
 
-// metricsSources returns the parts that provide metrics, or nil before they have started.
+// metricsSources returns the components that provide metrics, or nil if they have not started yet.
 func (d *daemon) metricsSources() *metrics.Sources {
 	if a := d.webSources.Load(); a != nil {
 		return &a.Sources

@@ -12,17 +12,19 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// idleEnv is set in the environment of a process that is idle. Its value is an idleRun as JSON.
+// idleEnv is set in the environment of an idle process: a former daemon that has handed over to a
+// newer container and waits to be stopped. Its value is an idleDaemon in JSON.
 const idleEnv = "LOCKFS_IDLE"
 
-// idleDaemon is what an idle process keeps of the daemon that it was.
+// idleDaemon is what an idle process needs in order to become a daemon again.
 type idleDaemon struct {
 	DataDir, Instance string
 	Args              []string
 }
 
-// becomeIdle replaces this process by an idle one. That closes all its descriptors, so that the
-// mounts end with the daemon that serves them. becomeIdle returns nil if a signal has come before.
+// becomeIdle re-executes this program as an idle process. The exec closes all descriptors, so that
+// this process cannot keep the mounts alive after the new daemon exits. becomeIdle returns only on
+// failure, or with nil if a signal is already pending.
 func (d *daemon) becomeIdle(signals chan os.Signal) error {
 	d.log.Info("a newer container is serving the mounts; this one is idle until SIGTERM, or until that one exits")
 	run, err := json.Marshal(idleDaemon{DataDir: d.o.DataDir, Instance: d.o.Instance, Args: os.Args})
@@ -32,9 +34,11 @@ func (d *daemon) becomeIdle(signals chan os.Signal) error {
 	return replaceProcess(signals, []string{"lockfs", "idle"}, append(os.Environ(), idleEnv+"="+string(run)))
 }
 
-// replaceProcess runs this program again in this process. It returns nil if a signal came before.
+// replaceProcess re-executes this program with the given arguments and environment. If a signal is
+// already pending, it returns nil instead.
 func replaceProcess(signals chan os.Signal, args, environment []string) error {
-	// from here on a signal ends the process by itself, also while it starts again
+	// Restore the default action, so that a signal during the exec terminates the process and is
+	// not lost.
 	signal.Stop(signals)
 	select {
 	case <-signals:
@@ -44,11 +48,11 @@ func replaceProcess(signals chan os.Signal, args, environment []string) error {
 	return fmt.Errorf("run %s: %w", args, unix.Exec("/proc/self/exe", args, environment))
 }
 
-// IsIdle reports whether this process has nothing to do but to wait: see WaitIdle.
+// IsIdle reports whether this process is a former daemon that should call WaitIdle.
 func IsIdle() bool { return os.Getenv(idleEnv) != "" }
 
-// WaitIdle waits for SIGTERM or SIGINT. If the daemon that serves must end before, this process
-// becomes a daemon again and takes the mounts back.
+// WaitIdle waits for SIGTERM or SIGINT. If the serving daemon is told to stop first, this process
+// re-executes itself as a daemon and takes the mounts back.
 func WaitIdle() error {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, unix.SIGTERM, unix.SIGINT)
@@ -57,13 +61,15 @@ func WaitIdle() error {
 		return fmt.Errorf("%s: %w", idleEnv, err)
 	}
 	os.Unsetenv(idleEnv)
+
 	called := make(chan struct{})
 	go func() {
 		for !run.standBy() {
-			time.Sleep(retryInterval) // a daemon is starting, or is of an older version
+			time.Sleep(retryInterval) // the daemon is still starting, or is an older version
 		}
 		close(called)
 	}()
+
 	select {
 	case <-signals:
 		return nil
@@ -72,8 +78,8 @@ func WaitIdle() error {
 	}
 }
 
-// standBy waits on the socket of the daemon that serves. It reports whether that daemon has called
-// this process to take over.
+// standBy registers with the serving daemon and blocks until it responds or disconnects. It reports
+// whether the daemon has asked this process to take over.
 func (r idleDaemon) standBy() bool {
 	c, err := socket.Dial(r.DataDir)
 	if err != nil {

@@ -7,12 +7,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// closeInheritedFiles closes the descriptors of files on FUSE mounts that this process got from its
-// parent, for example from a shell that holds a lock. The daemon would keep such a lock for as long
-// as it runs. While it takes a mount over, it would wait for itself: each new process closes its
-// copies, and no daemon answers that then. The standard descriptors stay.
+// closeInheritedFiles closes all inherited descriptors on FUSE mounts, except for the standard
+// streams. A shell that holds a lock passes such descriptors on, and the daemon would otherwise
+// keep that lock for as long as it runs. It could also deadlock during a reload: every process that
+// it starts closes its copies, and no daemon serves those closes while the mount is paused.
 func closeInheritedFiles() {
-	list, _ := os.ReadDir("/proc/self/fd") // without /proc there is nothing to find
+	list, _ := os.ReadDir("/proc/self/fd") // nothing can be done without /proc
 	for _, e := range list {
 		fd, err := strconv.Atoi(e.Name())
 		var st unix.Statfs_t

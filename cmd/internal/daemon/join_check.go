@@ -11,17 +11,17 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/settings"
 )
 
-// A JoinPlan says how a host is going to join a cluster.
+// A JoinPlan describes how a host is going to join a cluster.
 type JoinPlan struct {
-	Settings map[string]string // to be stored
+	Settings map[string]string // the settings that the join will store
 	Secrets  cert.Secrets
 	Peers    []cluster.Peer        // members of the cluster
 	Returner cluster.ReturningHost // this host, if it has joined that cluster before
-	PID      int                   // of the daemon that runs until then; 0: none
+	PID      int                   // the daemon that is currently running, or 0
 }
 
-// CheckJoin returns an error if a daemon with this setup and plan could not start, or could not
-// join.
+// CheckJoin returns an error if a daemon with this setup and plan would fail to start or to join
+// the cluster.
 func CheckJoin(ctx context.Context, s settings.Setup, p JoinPlan) error {
 	o, err := s.OptionsForJoin(p.Settings)
 	if err != nil {

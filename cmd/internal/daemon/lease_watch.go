@@ -7,21 +7,21 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// A leaseWatch estimates how long the leases of all hosts last. The log does not record the time of
-// a renewal. So the watch counts a lease from the first call that saw its renewal. The true lease
-// can be shorter than the estimate, at most by the time between that call and the one before.
+// A leaseWatch estimates the remaining lease of every host, for the status page. The log does not
+// record when a renewal happened, so a lease is counted from the first call to leases that saw the
+// renewal. The estimate can be too long by at most the time between that call and the previous one.
 type leaseWatch struct {
 	mu       sync.Mutex
 	renewals map[uint64]renewal // by session
 }
 
-// renewal is the last renewal of a session.
+// A renewal records when a session's latest renewal was first seen.
 type renewal struct {
-	index  uint64 // of the log entry
+	index  uint64 // the renewal's log index
 	seenAt time.Time
 }
 
-// leases returns the time left of the lease of each session.
+// leases returns the estimated remaining lease, by session ID.
 func (w *leaseWatch) leases(v *state.View, now time.Time) map[uint64]time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -11,14 +11,14 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// A leaveRequest is a command to leave the cluster, on its way to the goroutine of serve.
+// A leaveRequest passes a leave command to the goroutine that runs serve.
 type leaveRequest struct {
-	done chan struct{} // closed when the command has ended
-	err  error         // the result; read it after done is closed
+	done chan struct{} // closed when the command has finished
+	err  error         // the result; valid once done is closed
 }
 
-// requestLeave hands the command to serve and waits for its result. It refuses a command that is
-// bound to fail.
+// requestLeave passes a leave command to serve and waits for the result. Leaving shuts the daemon
+// down, so it first rejects commands that are bound to fail.
 func (d *daemon) requestLeave(ctx context.Context) error {
 	isOtherPermanent := func(h cluster.HostStatus) bool { return h.ID != d.node.Identity().Host && !h.Transient }
 	if !slices.ContainsFunc(d.node.Hosts(), isOtherPermanent) {
@@ -32,6 +32,7 @@ func (d *daemon) requestLeave(ctx context.Context) error {
 	if err := d.node.CheckLeave(); err != nil {
 		return fmt.Errorf("%w; first start the hosts that are down, or remove them with lockfs leave NAME", err)
 	}
+
 	l := &leaveRequest{done: make(chan struct{})}
 	select {
 	case d.leaveRequests <- l:
@@ -46,17 +47,18 @@ func (d *daemon) requestLeave(ctx context.Context) error {
 	}
 }
 
-// leaveTimeout limits the time in which the other hosts must remove this host.
+// leaveTimeout limits how long this host waits for the cluster to remove it.
 const leaveTimeout = 30 * time.Second
 
-// leaveCluster removes this host from its cluster: processes may release their locks until hurry is
-// closed, then the session ends and the membership. The mounts stay until the command has read its
-// answer.
+// leaveCluster removes this host from its cluster. It drains until hurry is closed or --drain has
+// passed, closes the session, and gives up the membership. The mounts stay up until the client has
+// read the result.
 func (d *daemon) leaveCluster(l *leaveRequest, hurry <-chan struct{}) error {
 	d.drain(hurry)
 	if _, err := d.freeSlots(context.Background(), d.host.Name()); err != nil {
 		d.log.Warn("this host may still have a slot; run lockfs leave with its name on another host", "err", err)
 	}
+
 	err := d.host.Close()
 	if err == nil {
 		ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
@@ -68,6 +70,7 @@ func (d *daemon) leaveCluster(l *leaveRequest, hurry <-chan struct{}) error {
 	} else {
 		d.log.Info("this host left its cluster", "cluster", d.node.Identity().Cluster)
 	}
+
 	l.err = err
 	close(l.done)
 	d.awaitCommands()
@@ -75,8 +78,8 @@ func (d *daemon) leaveCluster(l *leaveRequest, hurry <-chan struct{}) error {
 	return err
 }
 
-// removeHost removes another host from the cluster and frees its slots. It also frees those of a
-// host that was removed before. The answer has a line for each slot.
+// removeHost removes another host from the cluster and frees its slots, even if the host itself was
+// removed earlier. The response has one line for each freed slot.
 func (d *daemon) removeHost(ctx context.Context, name string, force bool) (answer string, err error) {
 	if name == d.node.Name() {
 		return "", errors.New("this is the host itself; run lockfs leave without a name")
@@ -87,6 +90,7 @@ func (d *daemon) removeHost(ctx context.Context, name string, force bool) (answe
 	} else if !errors.Is(removal, cluster.ErrUnknownHost) {
 		return "", trimPrefix(removal)
 	}
+
 	paths, err := d.freeSlots(ctx, name)
 	switch {
 	case err != nil:
@@ -100,7 +104,7 @@ func (d *daemon) removeHost(ctx context.Context, name string, force bool) (answe
 	return answer, nil
 }
 
-// freeSlots frees and logs the slots that a host has left.
+// freeSlots frees the persistent slots that a host has left behind, and logs each one.
 func (d *daemon) freeSlots(ctx context.Context, host string) (paths []string, err error) {
 	paths, err = d.host.FreeSlots(ctx, host)
 	for _, path := range paths {
@@ -109,11 +113,12 @@ func (d *daemon) freeSlots(ctx context.Context, host string) (paths []string, er
 	return paths, err
 }
 
-// responseReadTimeout limits the time in which a command must read its answer before the mounts end.
+// responseReadTimeout is how long a client has to read the result of a command before the mounts go
+// away.
 const responseReadTimeout = 5 * time.Second
 
-// unmount unmounts everything. It waits for programs that still read an answer from
-// .lockfs/control.
+// unmount unmounts all mounts, and waits up to responseReadTimeout for programs that are still
+// reading a response from .lockfs/control.
 func (d *daemon) unmount() {
 	for _, m := range d.mounts {
 		if err := m.Unmount(); err != nil {

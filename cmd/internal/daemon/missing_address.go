@@ -9,10 +9,10 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/systemd"
 )
 
-// A machine gets its addresses late in a boot, and may lose one while the daemon runs.
+// A machine may get its addresses late during boot, and may lose one while the daemon is running.
 
-// addressProblem says that the machine has lost the address of a running daemon, or returns "".
-// Anybody may read it, so it names no file.
+// addressProblem returns a message if the machine no longer has the --bind address, and ""
+// otherwise. The message is public, so it must not name any file.
 func (d *daemon) addressProblem() string {
 	if !settings.LacksAddress(d.o.Bind) {
 		return ""
@@ -27,9 +27,9 @@ const (
 	addressInterval = 250 * time.Millisecond
 )
 
-// awaitAddress repeats the opening of ports while an address or a name is not there yet. A service
-// waits without a limit, since a failed start would fail the units that need its mount.
-// mount.lockfs repeats the start by itself.
+// awaitAddress calls open, and retries while it fails because an address is missing or a name does
+// not resolve. A service retries forever, because a failed start would also fail the units that
+// need its mount. Under mount.lockfs it does not retry, because mount.lockfs does so itself.
 func (d *daemon) awaitAddress(ctx context.Context, open func() error) error {
 	for began, said := time.Now(), ""; ; {
 		err := open()
@@ -42,6 +42,7 @@ func (d *daemon) awaitAddress(ctx context.Context, open func() error) error {
 		if IsAwaited() || !systemd.IsListening() && time.Since(began) > addressTimeout {
 			return err
 		}
+
 		if said == "" {
 			said = err.Error()
 			d.log.Warn("waiting for an address", "err", err)

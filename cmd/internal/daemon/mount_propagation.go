@@ -11,8 +11,9 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// A container without shared mounts can serve a mount that it has taken over. But a mount that it
-// makes stays inside it, and programs outside would lock files of the bare mount point.
+// A container without shared mount propagation can serve a mount that it took over in a reload. But
+// any mount that it creates is visible only inside it, so programs outside would lock ordinary
+// files in the bare mount point.
 
 const shareMount = "set mountPropagation: Bidirectional on its volume, or use the rshared option"
 
@@ -20,12 +21,13 @@ func unsharedMount(point string) string {
 	return "a mount that this daemon makes at " + point + " would not be seen outside its container"
 }
 
-// findUnsharedMount returns a mount point of the options whose mount reaches no other namespace, or
-// "" if none is known.
+// findUnsharedMount returns a configured mount point whose mount does not propagate to other mount
+// namespaces, or "" if it finds none.
 func findUnsharedMount(o *settings.Options) string {
 	text, _ := os.ReadFile("/proc/self/mountinfo")
 	for line := range strings.Lines(string(text)) {
-		// the tags stand before the dash, and the blanks of a path are escaped
+		// The propagation tags come before " - ". Spaces in paths are escaped, so a path cannot
+		// match.
 		if mount, _, _ := strings.Cut(line, " - "); strings.Contains(mount, " shared:") {
 			continue
 		}
@@ -38,15 +40,15 @@ func findUnsharedMount(o *settings.Options) string {
 	return ""
 }
 
-// isInOtherMountNamespace reports whether a process is known to have other mounts than this one.
+// isInOtherMountNamespace reports whether a process is known to be in a different mount namespace.
 func isInOtherMountNamespace(pid int) bool {
 	own, _ := os.Readlink("/proc/self/ns/mnt")
 	other, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/mnt", pid))
 	return err == nil && other != own
 }
 
-// checkNodeSeesMounts returns an error if this daemon serves a node of Kubernetes, and has made a
-// mount that the node does not get.
+// checkNodeSeesMounts returns an error if this daemon serves a Kubernetes node but has created a
+// mount that does not propagate to the node.
 func checkNodeSeesMounts(o *settings.Options) error {
 	if o.TakeOver != settings.TakeOverIfRunning || os.Getenv("KUBERNETES_SERVICE_HOST") == "" {
 		return nil

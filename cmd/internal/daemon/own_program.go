@@ -8,9 +8,9 @@ import (
 	"sync"
 )
 
-// ownProgram returns the path by which this program was started. After an upgrade the new version
-// is there, also if the old file was renamed or the path is a link that was changed. The first call
-// must come at the start.
+// ownProgram returns the path through which this program was started. After an upgrade, that path
+// leads to the new version, even if the old file was renamed or a symlink was retargeted. It must
+// first be called at startup, while the path still leads to this version.
 var ownProgram = sync.OnceValues(func() (string, error) {
 	if path, err := exec.LookPath(os.Args[0]); err == nil && isOwnProgram(path) {
 		return filepath.Abs(path)
@@ -19,8 +19,8 @@ var ownProgram = sync.OnceValues(func() (string, error) {
 	return strings.TrimSuffix(path, " (deleted)"), err
 })
 
-// isOwnProgram reports whether a file is the one that this process runs. Its first argument may
-// name another one.
+// isOwnProgram reports whether path is this process's executable. os.Args[0] alone cannot be
+// trusted.
 func isOwnProgram(path string) bool {
 	named, err := os.Stat(path)
 	own, ownErr := os.Stat("/proc/self/exe")

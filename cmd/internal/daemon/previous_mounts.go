@@ -11,18 +11,20 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/mountuse"
 )
 
-// previousMounts says whether processes still use the mounts of earlier runs of this host's daemon.
-// If none does, no process can work under the locks of those runs, and their session can end at
-// once. Otherwise its lease must run out.
+// previousMounts records whether processes still use the mounts of this host's previous daemons. If
+// none does, no process can still be working under their locks, so their sessions can be closed
+// immediately. Otherwise the sessions must be left to expire.
 type previousMounts struct {
 	areUnused bool
-	reason    string // why they are unused, or why not
-	// the earlier runs and those of their mounts that are in use, with this run's boot and directory
+	reason    string // explains areUnused, for the log
+	// record lists the previous instances and their mounts that are still in use, with the current
+	// boot ID and data directory.
 	record mountuse.Record
 }
 
-// checkPreviousMounts looks for the users of the mounts that a node has recorded. It must be called
-// before this run mounts anything. findUsers is mountuse.FindUsers, except in tests.
+// checkPreviousMounts checks whether the mounts recorded in the node's data directory are still in
+// use. It must be called before this daemon mounts anything. findUsers is mountuse.FindUsers,
+// except in tests.
 func checkPreviousMounts(node *cluster.Node, dataDir, bootID string, findUsers func([]mountuse.Mount) (mountuse.Users, error)) (previousMounts, error) {
 	var e previousMounts
 	if stored := node.PreviousMounts(); stored != nil {
@@ -38,17 +40,19 @@ func checkPreviousMounts(node *cluster.Node, dataDir, bootID string, findUsers f
 	return e, nil
 }
 
-// recheckPause is the shortest time between two searches for the users of earlier mounts.
+// recheckPause is the minimum time between two scans for users of previous mounts.
 const recheckPause = 50 * time.Millisecond
 
-// watchPreviousMounts ends the sessions of earlier runs as soon as nothing uses their mounts. It
-// gives up when they have expired. own are the mounts of this run.
+// watchPreviousMounts closes the sessions of previous daemons as soon as nothing uses their mounts.
+// It returns once those sessions are closed or have expired. own lists this daemon's mounts.
 func (d *daemon) watchPreviousMounts(ctx context.Context, own []mountuse.Mount) {
 	record := d.previousMounts.record
-	// The kernel has given a device number to this run only if the earlier mount had ended.
+	// If one of our mounts has the device number of a previous mount, that mount is gone: the
+	// kernel would not have reused the number otherwise.
 	record.Mounts = slices.DeleteFunc(slices.Clone(record.Mounts), func(earlier mountuse.Mount) bool {
 		return slices.ContainsFunc(own, func(m mountuse.Mount) bool { return m.Dev == earlier.Dev })
 	})
+
 	for areUnused := d.previousMounts.areUnused; !areUnused && len(d.host.InstancesWithSessions(record.Runs)) > 0; {
 		began := time.Now()
 		areUnused, _, record.Mounts = mountuse.CanCloseSessions(record, record.BootID, mountuse.FindUsers)
@@ -57,16 +61,16 @@ func (d *daemon) watchPreviousMounts(ctx context.Context, own []mountuse.Mount) 
 			return
 		}
 		select {
-		case <-time.After(max(recheckPause, 10*time.Since(began))): // a search may read all of /proc
+		case <-time.After(max(recheckPause, 10*time.Since(began))): // a scan may read all of /proc
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// recordWith records the mounts of this run for the next one, beside those of earlier runs that
-// were still in use at the start. runs are those that have no other mounts. It returns when the
-// record is on disk.
+// recordWith durably records this daemon's mounts for the next daemon, together with the previous
+// mounts that were still in use at startup. runs lists the instances for which this record is
+// complete.
 func (e previousMounts) recordWith(node *cluster.Node, runs []uint32, mounts []mountuse.Mount) error {
 	e.record.Runs, e.record.Mounts = runs, slices.Concat(e.record.Mounts, mounts)
 	record, err := json.Marshal(e.record)
@@ -76,8 +80,8 @@ func (e previousMounts) recordWith(node *cluster.Node, runs []uint32, mounts []m
 	return node.SaveMounts(record)
 }
 
-// recordMount records a mount before any process can open a file in it. The next run of this host
-// then checks whether a process still uses it.
+// recordMount records a new mount before any process can open a file in it, so that the next daemon
+// on this host can check whether it is still in use. others says whether the mount has allow_other.
 func (d *daemon) recordMount(mountPoint string, others bool) error {
 	m, err := mountuse.MountOf(mountPoint)
 	if err != nil {
@@ -85,8 +89,11 @@ func (d *daemon) recordMount(mountPoint string, others bool) error {
 	}
 	m.Others = others
 	d.recordedMounts = append(d.recordedMounts, m)
+
 	runs := d.host.InstancesWithSessions(d.previousMounts.record.Runs)
-	if len(d.recordedMounts) == len(d.o.Mounts) { // a copy of an incomplete record must prove nothing
+	// List this instance only once all its mounts are recorded. Otherwise, a copy of the incomplete
+	// record could be used to close a session that is still in use.
+	if len(d.recordedMounts) == len(d.o.Mounts) {
 		runs = append(runs, d.host.InstanceID())
 	}
 	return d.previousMounts.recordWith(d.node, runs, d.recordedMounts)

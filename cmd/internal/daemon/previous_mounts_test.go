@@ -34,8 +34,8 @@ func TestMountsInUseStayRecordedOverSeveralRuns(t *testing.T) {
 	a, b, d := mountuse.Mount{ID: 1, Path: "/a"}, mountuse.Mount{ID: 2, Path: "/b"}, mountuse.Mount{ID: 3, Path: "/d"}
 	run(true, "b1", nil, a)
 	run(false, "b1", map[uint64]bool{1: true}, b)
-	run(false, "b1", map[uint64]bool{1: true}, d) // the run before the last is still in use
+	run(false, "b1", map[uint64]bool{1: true}, d) // the mount from two daemons ago is still in use
 	run(false, "b1", map[uint64]bool{3: true})
 	run(true, "b1", nil, a)
-	run(true, "b2", map[uint64]bool{1: true}) // booted
+	run(true, "b2", map[uint64]bool{1: true}) // after a reboot
 }

@@ -16,19 +16,19 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// reloadGap is how long it may take after a take-over until the new daemon has its socket and
-// knows the leader. So the command asks a second time before it fails.
+// reloadGap is how long after a reload the new daemon may need to open its socket and learn the
+// leader. `lockfs ready` waits this long and retries once before it fails.
 const reloadGap = 200 * time.Millisecond
 
-// readyRequest asks whether the daemon is ready for its instance.
+// readyRequest asks whether the daemon is ready. If Instance is set, it asks about that --instance.
 type readyRequest struct{ Instance string }
 
-// readyResponse has no reason if it is.
+// readyResponse answers a readyRequest. Reason is empty if the daemon is ready.
 type readyResponse struct{ Reason, Warning string }
 
-// handleReady says whether locks are available. An instance that has handed over counts as ready
-// only if it would take the mounts back. The reason is that a service manager may end the instance
-// that serves as soon as the other one is ready.
+// handleReady reports whether locks are available. An instance that has already handed over counts
+// as ready only if it could take the mounts back, because a service manager may stop the serving
+// instance as soon as the other one is ready.
 func (d *daemon) handleReady(r *readyRequest) readyResponse {
 	if err := d.Ready(); err != nil {
 		return readyResponse{Reason: err.Error()}
@@ -66,6 +66,7 @@ users can run lockfs status.`,
 			return nil
 		},
 	}
+
 	data := settings.DataDirFlags(cmd.Flags())
 	instance := cmd.Flags().String("instance", "", "require the daemon that was started with this --instance `ID`")
 	cmd.RunE = func(*cobra.Command, []string) error {
@@ -73,6 +74,7 @@ users can run lockfs status.`,
 		if err != nil {
 			return err
 		}
+
 		var a readyResponse
 		r := request{Ready: &readyRequest{cmp.Or(*instance, input.Value(os.Getenv(settings.EnvName("instance"))))}}
 		if err = queryDaemon(dir, r, &a); err != nil || a.Reason != "" {
@@ -80,6 +82,7 @@ users can run lockfs status.`,
 			a = readyResponse{}
 			err = queryDaemon(dir, r, &a)
 		}
+
 		switch {
 		case errors.Is(err, socket.ErrNoDaemon):
 			return settings.NoDaemonError("ready", dir, cmd.Flags())

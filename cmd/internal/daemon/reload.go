@@ -18,40 +18,43 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/takeover"
 )
 
-// reloadTimeout limits the time in which the next run must be ready.
+// reloadTimeout limits how long the new daemon may take to become ready.
 const reloadTimeout = takeover.LoadTimeout + 30*time.Second
 
-// reloadRequest asks the daemon to start the installed program, which takes over.
+// reloadRequest asks the daemon to start the installed program and hand over to it.
 type reloadRequest struct{}
 
 // reloadResponse is the result of a reload.
 type reloadResponse struct {
-	Failed string
-	Code   int // exit code of the program that failed
-	Text   string
-	// the daemon starts again in place of a take-over, and the connection ends when it has stopped
+	Failed string // the error message; empty on success
+	Code   int    // the exit code for Failed
+	Text   string // what to print on success
+	// Restarts is true if the daemon restarts instead of handing over. The connection then closes
+	// once the old process has stopped.
 	Restarts bool
 }
 
-// reload starts the installed program with the arguments of this daemon, so that it takes over, and
-// answers with the result.
+// reload handles a reloadRequest. It starts the installed program with this daemon's arguments,
+// waits for it to take over, and sends the result on c.
 func (d *daemon) reload(c *socket.Conn) {
 	if d.o.TakeOver == settings.TakeOverIfRunning {
 		_ = c.Send(reloadResponse{Code: exit.Unavailable, Failed: "the daemon runs with --take-over=if-running, so a new daemon would die with its container; " +
-			"start a new container instead"}) // the asking process may have ended
+			"start a new container instead"}) // the client may have exited
 		return
 	}
-	// an error comes with the answer, too
+
+	// If this fails, so does Send.
 	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout))
 	answered := make(chan struct{})
 	if a := d.reloadWhileWaiting(answered); a != nil {
 		err := c.Send(a)
 		close(answered)
 		if err == nil && a.Restarts {
-			_ = c.Receive(&struct{}{}) // nothing comes, so the connection stays open
+			_ = c.Receive(&struct{}{}) // keeps the connection open until the exec closes it
 		}
 		return
 	}
+
 	d.reloads.Add(1)
 	defer d.reloads.Done()
 	text, code, err := d.startSuccessor()
@@ -67,8 +70,8 @@ func (d *daemon) reload(c *socket.Conn) {
 	}
 }
 
-// startSuccessor starts the installed program and waits until it serves or has ended. It returns what
-// the program printed, and its exit code.
+// startSuccessor starts the installed program and waits until it is serving or has exited. It
+// returns the program's output on success, and an exit code on failure.
 func (d *daemon) startSuccessor() (text string, code int, err error) {
 	d.startingSuccessors.Add(1)
 	defer d.startingSuccessors.Add(-1)
@@ -81,6 +84,7 @@ func (d *daemon) startSuccessor() (text string, code int, err error) {
 		return "", exit.OS, err
 	}
 	defer r.Close()
+
 	next := exec.Command(program, withFlag(os.Args[1:], "--take-over")...)
 	next.Stdout, next.Stderr = w, os.Stderr
 	next.Env = AwaitedEnvironment()
@@ -93,8 +97,9 @@ func (d *daemon) startSuccessor() (text string, code int, err error) {
 		}
 		return "", exit.NoInput, fmt.Errorf("cannot start %s: %w", program, err)
 	}
+
 	var lines []string
-	_ = r.SetReadDeadline(time.Now().Add(reloadTimeout)) // a pipe has deadlines
+	_ = r.SetReadDeadline(time.Now().Add(reloadTimeout)) // pipes support deadlines
 	in := bufio.NewScanner(r)
 	for in.Scan() {
 		if in.Text() == readyLine {
@@ -102,13 +107,15 @@ func (d *daemon) startSuccessor() (text string, code int, err error) {
 		}
 		lines = append(lines, in.Text())
 	}
+
 	if in.Err() != nil {
 		if !d.handoverSource.IsCommitted() {
-			_ = next.Process.Kill() // it may have ended, or hang where it handles no signal
+			_ = next.Process.Kill() // it may have exited, or be stuck where it handles no signals
 		}
 		go func() { _ = next.Wait() }()
 		return "", exit.Unavailable, fmt.Errorf("the program %s is not ready: %w", program, in.Err())
 	}
+
 	err = next.Wait()
 	if text = strings.TrimPrefix(strings.Join(lines, "\n"), "lockfs: "); text == "" {
 		text = "the program " + program + " exited before it was ready"
@@ -117,14 +124,14 @@ func (d *daemon) startSuccessor() (text string, code int, err error) {
 		}
 		text += "; see the daemon's log. To switch to a version without the reload command, restart the daemon"
 	}
-	if code = next.ProcessState.ExitCode(); code <= 0 { // it was killed, or is no lockfs
+	if code = next.ProcessState.ExitCode(); code <= 0 { // it was killed, or is not lockfs
 		code = exit.Unavailable
 	}
 	return "", code, errors.New(text)
 }
 
-// withFlag adds a flag to the arguments of a daemon, behind its other flags. It replaces an earlier
-// use of that flag.
+// withFlag returns args with flag added after the other flags, replacing any earlier use of the
+// same flag.
 func withFlag(args []string, flag string) []string {
 	end := slices.Index(args, "--")
 	if end < 0 {
@@ -165,6 +172,7 @@ reload locates the daemon through its data directory.`,
 			return nil
 		},
 	}
+
 	data := settings.DataDirFlags(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		dir, err := data()
@@ -181,8 +189,8 @@ reload locates the daemon through its data directory.`,
 	return cmd
 }
 
-// Reload lets the installed program take over from the daemon that uses a data directory. It
-// returns what the new daemon has printed.
+// Reload asks the daemon that uses the data directory dir to hand over to the installed program. It
+// returns the new daemon's output.
 func Reload(dir string) (string, error) {
 	c, err := socket.Dial(dir)
 	if errors.Is(err, os.ErrPermission) {
@@ -196,8 +204,9 @@ func Reload(dir string) (string, error) {
 			Do: "pass the daemon's --data-dir or --config; if another reload is in progress, " +
 				"try again; an older daemon must be restarted instead", Code: exit.Unavailable}
 	}
+
 	defer c.Close()
-	// an error comes with the next call, too
+	// If this fails, so does Send.
 	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout))
 	var a reloadResponse
 	if err = c.Send(request{Reload: &reloadRequest{}}); err == nil {
@@ -206,11 +215,12 @@ func Reload(dir string) (string, error) {
 	if err != nil {
 		return "", &exit.Error{Op: "reload", What: "the daemon does not answer: " + err.Error(), Do: "see its log", Code: exit.Unavailable}
 	}
+
 	if a.Failed != "" {
 		return "", &exit.Error{Op: "reload", What: a.Failed, Code: max(a.Code, 1)}
 	}
 	if a.Restarts {
-		_ = c.Receive(&struct{}{}) // so that the next command does not meet the old daemon
+		_ = c.Receive(&struct{}{}) // wait, so that the next command cannot reach the old daemon
 	}
 	return a.Text, nil
 }

@@ -17,14 +17,15 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/settings"
 )
 
-// A daemon that waits for its cluster has nothing to hand over. So a reload makes it stop and
-// execute the installed program in the same process, which the service manager does not notice.
+// A daemon that is still waiting for its cluster has nothing to hand over. A reload therefore makes
+// it shut down and exec the installed program in the same process, which the service manager does
+// not notice.
 
-// errRestart ends a run after which the daemon starts again.
+// errRestart aborts startup so that the daemon can restart itself.
 var errRestart = errors.New("the daemon is restarting")
 
-// restart replaces this process by the installed program. It returns only if that fails. The flags
-// that are meant for one start are turned off.
+// restart execs the installed program, and returns only if that fails. It turns off --reset and
+// --take-over, which are meant for a single start.
 func (d *daemon) restart() error {
 	program, err := ownProgram()
 	if err != nil {
@@ -43,7 +44,8 @@ func (d *daemon) restart() error {
 	return exit.Of("mount", program, syscall.Exec(program, args, environment))
 }
 
-// awaitOrRestart calls await, and returns errRestart if a reload asks for that first.
+// awaitOrRestart calls await. If a reload requests a restart in the meantime, it cancels await and
+// returns errRestart.
 func (d *daemon) awaitOrRestart(ctx context.Context, await func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -61,12 +63,13 @@ func (d *daemon) awaitOrRestart(ctx context.Context, await func(context.Context)
 	}
 }
 
-// restartWaitTimeout is how long a reload waits for a starting daemon to wait for its cluster.
+// restartWaitTimeout is how long a reload waits for a starting daemon to reach the point where it
+// can be restarted.
 const restartWaitTimeout = time.Second
 
-// reloadWhileWaiting restarts a daemon that waits for its cluster, if its new settings can work. It
-// returns nil if the daemon does not wait. The restart would cut off the answer, so it begins only
-// when the caller closes answered.
+// reloadWhileWaiting restarts a daemon that is waiting for its cluster, provided that the new
+// settings are usable. It returns nil if the daemon is not waiting. The restart would cut off the
+// response, so it starts only once the caller closes answered.
 func (d *daemon) reloadWhileWaiting(answered <-chan struct{}) *reloadResponse {
 	if d.isServing() || d.isReloaded {
 		return nil
@@ -82,7 +85,8 @@ func (d *daemon) reloadWhileWaiting(answered <-chan struct{}) *reloadResponse {
 	}
 }
 
-// checkNextSettings returns an error if a daemon with the arguments of this one could not start.
+// checkNextSettings rereads the settings, and returns an error if a new daemon with the same
+// arguments could not start.
 func (d *daemon) checkNextSettings() error {
 	o, flags := &settings.Options{}, pflag.NewFlagSet("mount", pflag.ContinueOnError)
 	o.Register(flags)
@@ -90,7 +94,7 @@ func (d *daemon) checkNextSettings() error {
 	if err := flags.Parse(os.Args[1:]); err != nil {
 		return err
 	}
-	if err := o.Load(flags, flags.Args()[1:]); err != nil { // the first argument is the command
+	if err := o.Load(flags, flags.Args()[1:]); err != nil { // the first argument is "mount"
 		return err
 	}
 	if _, err := o.LoadCredentials(d.log); err != nil {
@@ -99,8 +103,9 @@ func (d *daemon) checkNextSettings() error {
 	return cmp.Or(d.checkReachable(o), o.CheckPorts(os.Getpid()))
 }
 
-// finish returns the error of a daemon that has stopped for a reason, or starts it again if the
-// reason asks for that.
+// finish runs after a failed start has been shut down, and returns the error to exit with. If
+// reason is errRestart, it restarts the daemon instead, unless the shutdown failed or a signal is
+// pending.
 func (d *daemon) finish(reason, stopErr error, signals <-chan os.Signal) error {
 	switch {
 	case !errors.Is(reason, errRestart):

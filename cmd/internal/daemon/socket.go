@@ -8,9 +8,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/takeover"
 )
 
-// request is the first message of a connection to the socket in the data directory. One field is
-// set. A daemon of an older version ignores the fields that it does not know, and ends the
-// connection.
+// A request is the first message on a connection to the daemon's socket. Exactly one field is set.
+// An older daemon ignores fields that it does not know, and closes the connection.
 type request struct {
 	TakeOver *takeover.Request
 	Reload   *reloadRequest
@@ -24,7 +23,7 @@ type request struct {
 	Command     *commandRequest
 }
 
-// listenSocket makes the socket in the data directory.
+// listenSocket creates the socket in the data directory. A failure is only logged.
 func (d *daemon) listenSocket() {
 	l, err := socket.Listen(d.o.DataDir)
 	if err != nil {
@@ -34,7 +33,8 @@ func (d *daemon) listenSocket() {
 	d.socket = l
 }
 
-// acceptRequests answers on the socket until the daemon ends. The node and the host have started.
+// acceptRequests serves the socket until it is closed. The node and the host must have been
+// started.
 func (d *daemon) acceptRequests() {
 	for d.socket != nil {
 		c, err := d.socket.Accept()
@@ -45,16 +45,17 @@ func (d *daemon) acceptRequests() {
 	}
 }
 
-// requestTimeout limits how long the first message of a connection may take.
+// requestTimeout limits how long a client may take to send its request.
 const requestTimeout = 5 * time.Second
 
 func (d *daemon) handleSocket(c *socket.Conn) {
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(requestTimeout)) // an error comes with the next call, too
+	_ = c.SetDeadline(time.Now().Add(requestTimeout)) // if this fails, so does Receive
 	var r request
 	if c.Receive(&r) != nil {
 		return
 	}
+
 	switch {
 	case r.TakeOver != nil:
 		d.handleHandoverRequest(c, r.TakeOver)
@@ -62,7 +63,7 @@ func (d *daemon) handleSocket(c *socket.Conn) {
 		d.reload(c)
 	case r.Ready != nil:
 		_ = c.SetDeadline(time.Now().Add(standbyDelay + requestTimeout))
-		_ = c.Send(d.handleReady(r.Ready)) // the asking process may have ended
+		_ = c.Send(d.handleReady(r.Ready)) // the client may have exited
 	case r.Snapshot != nil:
 		d.sendSnapshot(c)
 	case r.Status != nil:
@@ -79,8 +80,8 @@ func (d *daemon) handleSocket(c *socket.Conn) {
 	}
 }
 
-// queryDaemon sends a request to the daemon that uses a data directory, and receives the answer. It returns
-// socket.ErrNoDaemon if there is none.
+// queryDaemon sends a request to the daemon that uses the data directory dir, and decodes its
+// response into answer. It returns socket.ErrNoDaemon if no daemon is running.
 func queryDaemon(dir string, r request, answer any) error {
 	c, err := socket.Dial(dir)
 	if err != nil {

@@ -12,39 +12,40 @@ import (
 // membershipRequest asks for a Membership.
 type membershipRequest struct{}
 
-// Membership is what a daemon tells lockfs init, invite and join through the socket in its data
-// directory. Only root and the daemon's own user can connect there, and both can read the secret's
-// file too.
+// Membership is what the daemon reports to `lockfs init`, `invite` and `join` through its socket.
+// Including the secrets is safe: only root and the daemon's user can connect, and both can read the
+// secret file anyway.
 type Membership struct {
 	PID      int
 	HostID   string
-	Cluster  string // ID; empty: the host waits to join one
+	Cluster  string // the cluster ID; empty while the host waits to join one
 	Level    uint32 // format level
 	Witness  bool
 	Tree     Tree
 	Bind     string
 	Peers    []cluster.Peer // this host comes first
-	WaitsFor string         // why the host is not ready, and what to do; empty: it is
-	Refusal  string         // why other hosts do not admit it
-	// why its cluster is not the one of its --join; empty: it is
+	WaitsFor string         // why the host is not ready, and what to do; empty if it is ready
+	Refusal  string         // why the other hosts refuse to admit this one
+	// WrongCluster is set if the host is in a different cluster than --join names, and describes
+	// the mismatch.
 	WrongCluster string
 
 	Secrets            cert.Secrets // nil without --secret-file
 	HasOwnCertificates bool
 
-	Setup      settings.Setup // that a reload would read
-	SetupError string         // why there is none
+	Setup      settings.Setup // the settings that a reload would read
+	SetupError string         // why Setup could not be read
 }
 
-// Tree says how much a host would give up with its data.
+// Tree summarizes what a host would lose by discarding its data to join another cluster.
 type Tree struct {
 	Hosts int
-	Names map[string]string // of the hosts, by their addresses
-	Files int               // and directories, without the top one
-	Locks int               // that processes of this host hold or request
+	Names map[string]string // host names, by address
+	Files int               // files and directories, excluding the root
+	Locks int               // locks held or requested by processes on this host
 }
 
-// DescribeTree returns the Tree of a state.
+// DescribeTree summarizes a state. It leaves Locks at zero.
 func DescribeTree(v *state.View) Tree {
 	nodes, _ := v.Counts()
 	t := Tree{Hosts: v.HostCount(), Names: map[string]string{}, Files: int(max(nodes, 1) - 1)}
@@ -64,15 +65,17 @@ func (d *daemon) describeMembership() Membership {
 	if text := d.node.WrongCluster(); text != "" {
 		m.WrongCluster = wrongClusterPrefix + text
 	}
-	if id.Joined { // its log may be on the way
+	if id.Joined { // it may not have received the log yet
 		m.Tree.Hosts = max(m.Tree.Hosts, 2)
 	}
 	m.Tree.Locks = d.host.Status().Locks
+
 	if !d.isServing() || !d.node.IsReady() {
 		m.WaitsFor = d.findStartBlocker().String()
 	} else if err := d.Ready(); err != nil {
 		m.WaitsFor = err.Error()
 	}
+
 	var err error
 	m.Setup, err = settings.ReadSetupOf(os.Args[1:])
 	if err != nil {
@@ -81,8 +84,8 @@ func (d *daemon) describeMembership() Membership {
 	return m
 }
 
-// QueryMembership asks the daemon that uses a data directory. It returns socket.ErrNoDaemon if there
-// is none.
+// QueryMembership returns the Membership of the daemon that uses the data directory dir, or
+// socket.ErrNoDaemon if no daemon is running.
 func QueryMembership(dir string) (m Membership, err error) {
 	err = queryDaemon(dir, request{Membership: &membershipRequest{}}, &m)
 	return m, err

@@ -8,13 +8,14 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// snapshotRequest asks the daemon for an operator's snapshot, which it sends in parts.
+// snapshotRequest asks the daemon for a snapshot of the state, which it sends as a series of
+// socket.Part messages.
 type snapshotRequest struct{}
 
-// partTimeout limits how long a part of a snapshot may take.
+// partTimeout limits how long sending one part of a snapshot may take.
 const partTimeout = time.Minute
 
-// deadlineWriter gives each part its own time.
+// A deadlineWriter resets the connection's deadline before each write.
 type deadlineWriter struct{ socket.PartWriter }
 
 func (w deadlineWriter) Write(p []byte) (int, error) {
@@ -34,11 +35,11 @@ func (d *daemon) sendSnapshot(c *socket.Conn) {
 	if err != nil {
 		last.Failed = trimPrefix(err).Error()
 	}
-	_ = c.Send(last) // without it the reader finds the snapshot incomplete
+	_ = c.Send(last) // if this fails, the reader sees an incomplete snapshot
 }
 
-// SaveSnapshot copies an operator's snapshot from the daemon that uses a data directory. It returns
-// socket.ErrNoDaemon if there is none.
+// SaveSnapshot writes a snapshot from the daemon that uses the data directory dir to w. It returns
+// socket.ErrNoDaemon if no daemon is running.
 func SaveSnapshot(w io.Writer, dir string) error {
 	c, err := socket.Dial(dir)
 	if err != nil {

@@ -7,13 +7,14 @@ import (
 // statusRequest asks for a Status.
 type statusRequest struct{}
 
-// Status is what a daemon tells through the socket in its data directory, also before it has a
-// mount.
+// Status is what the daemon reports through its socket. It is available even when there is no mount
+// to read .lockfs/status from.
 type Status struct {
-	Mounts []string // its mount points
-	// what it waits for before it serves them, and what to do; empty: it serves them
+	Mounts []string // the configured mount points
+	// WaitsFor says what the daemon is waiting for before it can mount, and what to do about it. It
+	// is empty once the mounts are served.
 	WaitsFor string
-	Witness  bool // it never has a mount
+	Witness  bool // the daemon is a witness, and never mounts anything
 	Facts    []fs.StatusField
 	Hosts    []fs.HostStatus
 }
@@ -42,8 +43,8 @@ func (d *daemon) describeStatus() (s Status) {
 	return s
 }
 
-// QueryStatus asks the daemon that uses a data directory. It returns socket.ErrNoDaemon if there is
-// none.
+// QueryStatus returns the Status of the daemon that uses the data directory dir, or
+// socket.ErrNoDaemon if no daemon is running.
 func QueryStatus(dir string) (s Status, err error) {
 	err = queryDaemon(dir, request{Status: &statusRequest{}}, &s)
 	return s, err

@@ -9,32 +9,34 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// standbyRequest says that an idle process can take the mounts back. It holds while its connection
-// is open.
+// standbyRequest registers an idle process as able to take the mounts back. The registration lasts
+// as long as the connection.
 type standbyRequest struct{ Instance string }
 
 // standbyCall tells an idle process to take over.
 type standbyCall struct{ TakeOver bool }
 
 const (
-	// standbyDelay is how long the run before may take to become idle and to connect.
+	// standbyDelay is how long the previous daemon may take to become idle and reconnect.
 	standbyDelay = 5 * time.Second
-	// handBackTimeout is how long a daemon that must end waits until an idle process has taken
+	// handBackTimeout is how long a daemon that was told to stop waits for an idle process to take
 	// over.
 	handBackTimeout = 10 * time.Second
 )
 
-// standbys are the idle processes of earlier containers that are connected to this daemon. They can
-// take the mounts back.
+// standbys tracks the idle processes of older containers that are connected to this daemon and
+// could take the mounts back.
 type standbys struct {
 	mu        sync.Mutex
 	instances map[*socket.Conn]string
-	// closed when the run before has connected or is too late; nil: none is expected
+	// expected is closed once the previous daemon has connected or standbyDelay has passed. It is
+	// nil if no standby is expected.
 	expected    chan struct{}
 	markArrived func() // closes expected
 }
 
-// expect makes find wait for the run that has just handed over.
+// expect makes find wait, for up to standbyDelay, for the daemon that has just handed over to
+// connect.
 func (s *standbys) expect() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -43,9 +45,9 @@ func (s *standbys) expect() {
 	time.AfterFunc(standbyDelay, s.markArrived)
 }
 
-// serve keeps an idle process on the list until its connection ends.
+// serve keeps an idle process registered until it disconnects.
 func (s *standbys) serve(c *socket.Conn, r *standbyRequest) {
-	_ = c.SetDeadline(time.Time{}) // an error comes with the next call, too
+	_ = c.SetDeadline(time.Time{}) // if this fails, so does Receive
 	s.mu.Lock()
 	if s.instances == nil {
 		s.instances = map[*socket.Conn]string{}
@@ -55,14 +57,16 @@ func (s *standbys) serve(c *socket.Conn, r *standbyRequest) {
 		s.markArrived()
 	}
 	s.mu.Unlock()
-	_ = c.Receive(new(request)) // the process sends nothing more
+
+	_ = c.Receive(new(request)) // blocks until the connection closes
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.instances, c)
 }
 
-// find returns the connection of the idle process of an instance, or of any one if instance is
-// empty. It returns nil if there is none.
+// find returns the connection to the idle process of the given instance, or to any idle process if
+// instance is empty. It returns nil if there is none.
 func (s *standbys) find(instance string) *socket.Conn {
 	s.mu.Lock()
 	expected := s.expected
@@ -70,6 +74,7 @@ func (s *standbys) find(instance string) *socket.Conn {
 	if expected != nil {
 		<-expected
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c, name := range s.instances {
@@ -80,8 +85,8 @@ func (s *standbys) find(instance string) *socket.Conn {
 	return nil
 }
 
-// handBack lets an idle process take over from a daemon that was told to end, and reports whether
-// one has. Another signal ends the wait, and stays in signals.
+// handBack asks an idle process to take over from this daemon, which has been told to stop, and
+// reports whether it did. A second signal aborts the wait and is put back into signals.
 func (d *daemon) handBack(signals chan os.Signal) bool {
 	if d.o.TakeOver != settings.TakeOverIfRunning {
 		return false
@@ -90,6 +95,7 @@ func (d *daemon) handBack(signals chan os.Signal) bool {
 	if c == nil {
 		return false
 	}
+
 	d.log.Info("exiting: an older container is still running, and is taking the mounts back", "pid", c.PeerPID())
 	d.handoverSource.AllowHandBack()
 	if c.Send(standbyCall{TakeOver: true}) != nil {

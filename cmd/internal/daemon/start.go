@@ -16,16 +16,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/history"
 )
 
-// start starts all parts, from the log to the mounts. If it fails, stop must stop the parts that
-// have started. ctx ends when the daemon ends, which can be before it is ready.
+// start starts all components, from the log to the mounts. If it fails, the caller must call stop
+// to stop those that did start. ctx is canceled when the daemon shuts down, which may be before it
+// is ready.
 func (d *daemon) start(ctx context.Context) (err error) {
 	o := d.o
 	if err := o.CheckMountPoints(); err != nil {
 		return err
 	}
+
 	open := []func() error{d.listenHTTP, func() error { return d.openNode(nil) }}
 	if o.TakeOver == settings.TakeOverIfRunning {
-		slices.Reverse(open) // another daemon that uses the data directory has the port, too
+		slices.Reverse(open) // so that a running daemon causes ErrInUse, not a port conflict
 	}
 	for _, f := range open {
 		if err := d.awaitAddress(ctx, f); err != nil {
@@ -35,10 +37,14 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	if err := d.checkReachable(o); err != nil {
 		return err
 	}
+
 	if err := d.prepareFencing(o.SessionTTL); err != nil {
 		return err
 	}
 	d.fence.Start(d.node.Name(), o.SessionTTL)
+
+	// The previous daemon's session may be closed early only if no process can still be working
+	// under its locks.
 	bootID, _ := mountuse.BootID()
 	d.previousMounts, err = checkPreviousMounts(d.node, o.DataDir, bootID, mountuse.FindUsers)
 	if err != nil {
@@ -50,6 +56,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 		gone, why = false, "the guard has not killed all holders of fenced locks"
 	}
 	d.log.Debug("checked whether the session of the previous run can end now", "can_end", gone, "why", why)
+
 	config := d.hostConfig(d.node.Name(), d.node.Identity().Host, d.node)
 	if gone {
 		config.UnusedInstances = d.previousMounts.record.Runs
@@ -64,6 +71,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	d.publishSources(false)
 	d.listenSocket()
 	go d.acceptRequests()
+
 	if err := d.openSession(ctx); err != nil {
 		if d.mustDenyKeyedLocks() {
 			d.denyKeyedLocksAtStart(shared)
@@ -73,6 +81,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	if err := d.setLimits(); err != nil {
 		return err
 	}
+
 	for _, m := range o.Mounts {
 		if err := d.mount(shared, m); err != nil {
 			return err
@@ -88,16 +97,16 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	return nil
 }
 
-// checkReachable refuses settings with which other machines cannot reach this host, unless it is in
-// a cluster already.
+// checkReachable returns an error if other machines could not reach this host with the given
+// settings. A host that is already in a cluster always passes.
 func (d *daemon) checkReachable(o *settings.Options) error {
 	if d.node.Identity().Cluster != "" {
-		return nil // serve warns
+		return nil // serve logs a warning instead
 	}
 	return o.CheckReachable()
 }
 
-// hostConfig returns the configuration of the lock manager for a host with a name and ID.
+// hostConfig returns the lock manager's configuration for the host with the given name and ID.
 func (d *daemon) hostConfig(name, id string, log lockd.Log) lockd.Config {
 	o := d.o
 	return lockd.Config{
@@ -107,7 +116,8 @@ func (d *daemon) hostConfig(name, id string, log lockd.Log) lockd.Config {
 	}
 }
 
-// openHistory opens the history of the locks. The daemon works without it, too.
+// openHistory opens the lock history. On failure it returns nil, and the daemon runs without a
+// history.
 func (d *daemon) openHistory() *history.Log {
 	l, err := history.Open(d.o.DataDir)
 	if err != nil {
@@ -117,7 +127,7 @@ func (d *daemon) openHistory() *history.Log {
 	return l
 }
 
-// mount serves one mount point.
+// mount mounts and starts serving one mount point.
 func (d *daemon) mount(shared *fs.HostMounts, m settings.MountPoint) error {
 	options := d.mountOptions(shared, m)
 	options.OnMounted = d.recordMount
@@ -142,8 +152,8 @@ func (d *daemon) mountOptions(shared *fs.HostMounts, m settings.MountPoint) fs.M
 	}
 }
 
-// hasLog reports whether the log is open. While this run takes over, the mounts answer before it
-// is.
+// hasLog reports whether the replicated log is open. During a reload, the mounts start responding
+// before it is.
 func (d *daemon) hasLog() bool { return d.webSources.Load() != nil }
 
 // saveSnapshot writes the contents of .lockfs/snapshot.
@@ -154,7 +164,7 @@ func (d *daemon) saveSnapshot(w io.Writer) error {
 	return d.node.SaveSnapshot(w)
 }
 
-// mountError returns the error for a mount that the system refused or ended.
+// mountError returns the error for a mount that the system refused or aborted.
 func mountError(point string, err error) error {
 	return &exit.Error{Op: "mount", Path: point, What: strings.TrimPrefix(err.Error(), "mount "+point+": "), Code: exit.OS}
 }

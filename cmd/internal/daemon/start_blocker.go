@@ -10,15 +10,16 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/settings"
 )
 
-// An obstacle is what a daemon waits for before it can mount.
+// A startBlocker describes what a daemon is waiting for before it can mount.
 type startBlocker struct {
 	level    slog.Level
-	brief    string // continues "waiting", for the service manager
-	text     string // with what to do
-	logAttrs []any  // pairs for the log
+	brief    string // completes "waiting …" in the service manager's status line
+	text     string // the full message, including advice
+	logAttrs []any  // key-value pairs for the log
 }
 
-// String returns the text for a person. It adds only the facts about other hosts.
+// String returns the message for the user, followed by those log attributes that describe other
+// hosts.
 func (o startBlocker) String() string {
 	text := o.text
 	for pair := range slices.Chunk(o.logAttrs, 2) {
@@ -29,10 +30,12 @@ func (o startBlocker) String() string {
 	return text
 }
 
-// wrongClusterPrefix begins the reason why a host is not ready although its own cluster works.
+// wrongClusterPrefix starts the message for a host whose cluster works but is not the one that
+// --join names.
 const wrongClusterPrefix = "this host is not in the cluster of its --join: "
 
-// joinGoal returns the cluster that a new host waits for, with advice if it may create one.
+// joinGoal describes the cluster that a new host is waiting to join. Without a configured cluster
+// ID, it adds advice on creating one.
 func joinGoal(o *settings.Options) string {
 	if o.ClusterID != "" {
 		return "the cluster " + o.ClusterID
@@ -40,8 +43,8 @@ func joinGoal(o *settings.Options) string {
 	return "a cluster; if none exists yet, run `lockfs init` on one of its hosts, once"
 }
 
-// findStartBlocker returns what this host waits for at present, before it serves its mounts. The node
-// has started.
+// findStartBlocker returns what this host is currently waiting for before it can serve its mounts.
+// The node must have been started.
 func (d *daemon) findStartBlocker() startBlocker {
 	if text := d.node.WrongCluster(); text != "" {
 		return startBlocker{slog.LevelWarn, "because --join names another cluster", wrongClusterPrefix + text, nil}
@@ -52,6 +55,7 @@ func (d *daemon) findStartBlocker() startBlocker {
 	if d.node.IsReady() {
 		return startBlocker{slog.LevelInfo, "for its session", "waiting for the cluster to open the session of this host", nil}
 	}
+
 	id, found := d.node.Identity(), strings.Join(d.node.DiscoveredHosts(), ", ")
 	status, refusal := d.node.Status(), d.node.Refusal()
 	switch {
@@ -62,7 +66,7 @@ func (d *daemon) findStartBlocker() startBlocker {
 			[]any{"name", id.Name, "refusal", refusal, "missing", d.node.Contact().String(), "found", found}}
 	case refusal != "" && (id.Cluster == "" || status.Leader != ""):
 		return startBlocker{slog.LevelWarn, "to be admitted to the cluster", refusal, []any{"name", id.Name, "found", found}}
-	case refusal != "": // the cluster may well have a leader, so a new cluster is no advice
+	case refusal != "": // the cluster may have a leader, so do not suggest creating a new one
 		return startBlocker{slog.LevelWarn, "to be admitted to the cluster", "no leader answers: " + refusal,
 			[]any{"name", id.Name, "missing", d.node.Contact().String(), "found", found}}
 	case id.Cluster != "" && status.Leader != "":
@@ -82,7 +86,7 @@ func (d *daemon) findStartBlocker() startBlocker {
 		[]any{"name", id.Name, "found", found, "data", d.o.DataDir}}
 }
 
-// gossipKeyFlag returns the flag from which the gossip key comes.
+// gossipKeyFlag returns the name of the flag that supplies the gossip key.
 func gossipKeyFlag(o *settings.Options) string {
 	if o.SecretFile != "" {
 		return "--secret-file"
@@ -90,9 +94,10 @@ func gossipKeyFlag(o *settings.Options) string {
 	return "--gossip-key-file"
 }
 
-// joinPortAdvice returns a hint if an address of --join has the port that is usual for --bind.
+// joinPortAdvice returns a hint if a --join address uses the --bind port instead of the --gossip
+// port.
 func joinPortAdvice(o *settings.Options) string {
-	_, bind, _ := net.SplitHostPort(o.Bind) // both were checked
+	_, bind, _ := net.SplitHostPort(o.Bind) // both addresses were validated
 	_, gossip, _ := net.SplitHostPort(o.Gossip)
 	for _, a := range o.Join {
 		if _, port, _ := net.SplitHostPort(a); port == bind && port != gossip {

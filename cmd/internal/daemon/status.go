@@ -11,31 +11,36 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// The contents of .lockfs/status and .lockfs/hosts, as far as they are about the log, the cluster
-// and this process.
+// This file provides the fields of .lockfs/status and .lockfs/hosts that describe the log, the
+// cluster and the daemon process.
 
-// logLocation says where a host's copy of the log is, by whether it is durable.
+// logLocation maps whether a host's log is durable to the value of its "log" field.
 var logLocation = map[bool]string{true: "disk", false: "memory"}
 
-// logSource says where a host gets the log from, by whether it is relayed.
+// logSource maps whether a host gets the log through a relay to the value of its "log-source"
+// field.
 var logSource = map[bool]string{true: "relay", false: "leader"}
 
-// diskState is the state of a host's disk, by whether it is full.
+// diskState maps whether a host's disk is full to the value of its "disk" field.
 var diskState = map[bool]string{true: "full"}
 
-// flagValue is the value of a line such as witness, which only the hosts of that kind have.
+// flagValue maps a boolean to the value of a field such as "witness", which is empty unless it is
+// true.
 var flagValue = map[bool]string{true: "1"}
 
-// statusFields returns the lines of .lockfs/status about the log and this process. heap is the live
-// heap after the last garbage collection, and gc the number of collections.
+// statusFields returns the fields of .lockfs/status that describe the log and this process. "heap"
+// is the live heap in bytes after the last garbage collection, and "gc" is the number of
+// collections.
 func (d *daemon) statusFields() []fs.StatusField {
 	if !d.hasLog() {
 		return nil
 	}
+
 	s, contact := d.node.Status(), d.node.Contact()
 	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/cycles/total:gc-cycles"}}
 	metrics.Read(heap)
 	number := func(n uint64) string { return strconv.FormatUint(n, 10) }
+
 	facts := []fs.StatusField{
 		{Key: "cluster", Value: s.Cluster}, {Key: "role", Value: s.Role}, {Key: "witness", Value: flagValue[d.o.Witness]},
 		{Key: "address", Value: s.Address}, {Key: "address-error", Value: d.addressProblem()},
@@ -57,14 +62,15 @@ func (d *daemon) statusFields() []fs.StatusField {
 		{Key: "unseen-requests", Value: number(d.host.OtherNamespaceRequests())},
 		{Key: "heap", Value: number(heap[0].Value.Uint64())}, {Key: "gc", Value: number(heap[1].Value.Uint64())},
 	}
+
 	if d.o.Witness {
 		return facts
 	}
 	return append(facts, d.fenceFields()...)
 }
 
-// formatWaitText says what keeps the format level of the cluster from rising, or "" if this program
-// reads no higher one.
+// formatWaitText explains why the cluster's format level has not been raised yet. It returns "" if
+// this version supports no higher level.
 func (d *daemon) formatWaitText() string {
 	if d.host.View().Level() >= state.NewestLevel {
 		return ""
@@ -75,8 +81,8 @@ func (d *daemon) formatWaitText() string {
 	return "one hour without a restart of any host; lockfs upgrade --now does not wait"
 }
 
-// certificateExpiryText returns the time at which this host's certificate expires, or "" without
-// TLS.
+// certificateExpiryText returns when this host's certificate expires, or "" if it has no
+// certificate of its own.
 func (d *daemon) certificateExpiryText() string {
 	if d.certificateExpiry == nil {
 		return ""
@@ -84,7 +90,7 @@ func (d *daemon) certificateExpiryText() string {
 	return timeText(d.certificateExpiry())
 }
 
-// timeText returns a time for a listing, "" for the zero time.
+// timeText formats a time as RFC 3339 in UTC. It returns "" for the zero time.
 func timeText(t time.Time) string {
 	if t.IsZero() {
 		return ""
@@ -92,7 +98,7 @@ func timeText(t time.Time) string {
 	return t.UTC().Format(time.RFC3339)
 }
 
-// hostStatuses returns the files of .lockfs/hosts.
+// hostStatuses returns the contents of .lockfs/hosts, one entry per file.
 func (d *daemon) hostStatuses() []fs.HostStatus {
 	if !d.hasLog() {
 		return nil
@@ -104,7 +110,7 @@ func (d *daemon) listHosts() (list []fs.HostStatus) {
 	for _, h := range d.node.Hosts() {
 		name := h.Name
 		if name == "" {
-			name = h.ID // the host has not sent its name yet
+			name = h.ID // the host has not announced its name yet
 		}
 		session := ""
 		if h.Session != 0 {

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/web"
 )
 
-// Page returns the contents of the status page. names permits names of files and processes; filter
-// selects locks by their paths.
+// Page returns the contents of the status page. File and process names are included only if names
+// is true. filter selects locks by path.
 func (d *daemon) Page(names bool, filter string) *web.Page {
 	p := &web.Page{Host: output.Printable(d.o.Name), State: "starting", Made: time.Now(), Facts: []web.StatusField{}, Hosts: []web.Host{}}
 	if err := d.Ready(); err != nil {
@@ -21,6 +21,7 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 		p.Summarize()
 		return p
 	}
+
 	p.Warning = d.Warning()
 	s, n, v := a.Host.Status(), a.Node.Status(), a.Host.View()
 	p.Host, p.State = output.Printable(s.Name), s.State()
@@ -33,6 +34,7 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 		{Key: "Cached here", Value: number(s.Cached)}, {Key: "Files and directories", Value: strconv.FormatUint(s.Nodes, 10)},
 		{Key: "Deadlocks broken here", Value: strconv.FormatUint(s.Deadlocks, 10)}, {Key: "Version", Value: Version},
 	}
+
 	leases := d.leaseWatch.leases(v, p.Made)
 	if s.Session != 0 {
 		leases[s.Session] = s.Lease
@@ -61,8 +63,8 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 	return p
 }
 
-// addProblems adds the problems that the rest of the page does not reveal. The thresholds are those
-// of examples/monitoring/alerts.yml. Anyone may read the texts, so they contain no paths.
+// addProblems adds the problems that are not evident from the rest of the page. Its thresholds
+// match examples/monitoring/alerts.yml. The messages are public, so they must not contain paths.
 func (a *webSources) addProblems(h *web.Health, now time.Time) {
 	n, v := a.Node.Status(), a.Host.View()
 	if n.DiskError != "" {

@@ -9,9 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// watchMounts returns a channel that receives a value when the daemon must end: nil after every
-// mount was unmounted, or the error of the first mount that failed. The daemon cannot serve such a
-// mount again while it serves the others.
+// watchMounts returns a channel that receives nil once every mount has been unmounted, or an error
+// as soon as any mount fails. Either way the daemon must shut down, because it cannot restore a
+// failed mount while serving the others.
 func (d *daemon) watchMounts() <-chan error {
 	end := make(chan error, len(d.mounts)+1)
 	var serving sync.WaitGroup
@@ -30,16 +30,18 @@ func (d *daemon) watchMounts() <-chan error {
 	return end
 }
 
-// noQuorumTimeout limits the time in which a host without a quorum tries to end its session.
+// noQuorumTimeout limits how long a host without a quorum tries to close its session.
 const noQuorumTimeout = time.Second
 
-// stop stops all parts in the opposite order. It refuses new requests and gives processes time to
-// release their locks until hurry is closed. Then it unmounts, ends the session and closes the log.
+// stop stops the components in reverse order of starting. It refuses new requests, and lets
+// processes release their locks until --drain has passed or hurry is closed. It then unmounts,
+// closes the session and closes the log.
 func (d *daemon) stop(hurry <-chan struct{}) error {
 	var errs []error
 	if d.host != nil {
 		d.drain(hurry)
 	}
+
 	var closing sync.WaitGroup
 	results := make([]error, len(d.mounts))
 	for i, m := range d.mounts {
@@ -47,18 +49,20 @@ func (d *daemon) stop(hurry <-chan struct{}) error {
 	}
 	closing.Wait()
 	errs = append(errs, results...)
+
 	if d.host != nil {
 		limit := d.o.OpTimeout
 		if d.node == nil || d.host.Session() != 0 && d.node.LacksQuorum() {
 			limit = min(limit, noQuorumTimeout)
 		}
 		err := d.host.CloseWithin(limit)
-		if errors.Is(err, lockd.ErrNoQuorum) { // for instance when all hosts are shut down together
+		if errors.Is(err, lockd.ErrNoQuorum) { // for example, when all hosts shut down together
 			d.log.Warn("no majority of the cluster answers: the session of this host will expire", "ttl", d.o.SessionTTL)
 			err = nil
 		}
 		errs = append(errs, err)
 	}
+
 	if d.fence != nil {
 		d.fence.Close()
 	}

@@ -16,21 +16,23 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// isService reports whether this daemon and the runs after it are the main process of one service.
-// Each container is a service of its own.
+// isService reports whether this daemon runs as a systemd service whose main process changes with
+// each reload. That is not the case with --take-over=if-running, where each container is a separate
+// service.
 func (d *daemon) isService() bool {
 	return systemd.IsListening() && d.o.TakeOver != settings.TakeOverIfRunning
 }
 
-// notifyManager reports the state to the service manager. A failure is logged only.
+// notifyManager sends a state change to the service manager. A failure is only logged.
 func (d *daemon) notifyManager(state string) {
 	if err := systemd.Notify(state); err != nil {
 		d.log.Warn("cannot notify the service manager", "err", err)
 	}
 }
 
-// successorState returns the message that makes another process the main process. It turns the
-// watchdog off for a version that does not feed it.
+// successorState returns the notification that makes pid the service's main process. If that
+// process is a version that does not feed systemd's watchdog, the notification also disables the
+// watchdog.
 func successorState(pid int, feedsWatchdog bool) string {
 	if watchdogTimeout() > 0 && !feedsWatchdog {
 		return fmt.Sprintf("MAINPID=%d\nWATCHDOG_USEC=0", pid)
@@ -38,8 +40,8 @@ func successorState(pid int, feedsWatchdog bool) string {
 	return fmt.Sprintf("MAINPID=%d", pid)
 }
 
-// watchdogTimeout returns WatchdogSec of the service, or 0 if it has none. It ignores WATCHDOG_PID,
-// which names the first run for all later ones.
+// watchdogTimeout returns the service's WatchdogSec, or 0 if it has none. It ignores WATCHDOG_PID,
+// which still names the first daemon process after a reload.
 func watchdogTimeout() time.Duration {
 	micros, err := strconv.ParseUint(os.Getenv("WATCHDOG_USEC"), 10, 52)
 	if err != nil || !systemd.IsListening() {
@@ -48,12 +50,13 @@ func watchdogTimeout() time.Duration {
 	return time.Duration(micros) * time.Microsecond
 }
 
-// statusInterval is how often the daemon looks whether its status for the service manager is true.
+// statusInterval is how often the daemon checks whether the status shown by the service manager is
+// out of date.
 const statusInterval = 2 * time.Second
 
-// reportToManager keeps the status of the service up to date until stop is called. It also says
-// that the daemon is alive, as long as it is healthy. Each such message turns the watchdog on: see
-// successorState.
+// reportToManager keeps the service's status up to date, and feeds systemd's watchdog while the
+// daemon is healthy, until stop is called. Every feed also re-enables the watchdog, in case an
+// earlier reload disabled it (see successorState).
 func (d *daemon) reportToManager() (stop func()) {
 	if !systemd.IsListening() {
 		return func() {}
@@ -62,6 +65,7 @@ func (d *daemon) reportToManager() (stop func()) {
 	if timeout > 0 {
 		interval = min(interval, timeout/4)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	var reporting sync.WaitGroup
 	reporting.Go(func() {
@@ -76,6 +80,7 @@ func (d *daemon) reportToManager() (stop func()) {
 			case <-ctx.Done():
 				return
 			}
+
 			status := d.servingStatus()
 			if err := d.Ready(); err != nil {
 				status = "not ready: " + err.Error()
@@ -89,7 +94,7 @@ func (d *daemon) reportToManager() (stop func()) {
 	return func() { cancel(); reporting.Wait() }
 }
 
-// servingStatus returns the status of a daemon that is ready.
+// servingStatus returns the status line for a daemon that is ready.
 func (d *daemon) servingStatus() string {
 	if d.o.Witness {
 		return "a witness: it votes, and mounts nothing"
@@ -97,16 +102,16 @@ func (d *daemon) servingStatus() string {
 	return "serving"
 }
 
-// isInOtherCgroup reports whether a process is known to be outside the control groups of this one,
-// and so outside its service.
+// isInOtherCgroup reports whether a process is known to be in different cgroups than this one, and
+// therefore outside its service.
 func isInOtherCgroup(pid int) bool {
 	own, ownErr := os.ReadFile("/proc/self/cgroup")
 	other, otherErr := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid))
 	return ownErr == nil && otherErr == nil && !bytes.Equal(own, other)
 }
 
-// checkManagerSeesMounts returns an error if the service manager, which is the parent, does not
-// have the mounts of this daemon. Then no other service has them either.
+// checkManagerSeesMounts returns an error if this daemon's mounts are not visible to its parent,
+// the service manager. In that case no other service can see them either.
 func (d *daemon) checkManagerSeesMounts() error {
 	if !systemd.IsListening() {
 		return nil

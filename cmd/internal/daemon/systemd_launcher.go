@@ -17,41 +17,44 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/systemd"
 )
 
-// systemd waits for the main process of a service only if that process was its own child when it
-// became the main process. It kills any other one right after SIGTERM, without time for a drain.
-// So under a service manager the process that a reload starts is only a launcher:
+// systemd waits for a service's main process to exit only if that process was its direct child when
+// it became the main process. Otherwise it sends SIGKILL right after SIGTERM, leaving no time to
+// drain. Under a service manager, the process that a reload starts is therefore only a launcher. It
+// starts the new daemon and later exits, so that systemd adopts that daemon:
 //
-//	systemd ── running daemon ── launcher ── next run    while that one checks its settings
-//	systemd ─┬ running daemon                            after the launcher was dismissed
-//	         └ next run
+//	systemd ── old daemon ── launcher ── new daemon    while the new daemon checks its settings
+//	systemd ─┬ old daemon                              after the launcher has been dismissed
+//	         └ new daemon
 //
-// The launcher passes the exit code of a next run that fails on to the running daemon. The next run
-// does all this itself, so it works with a running daemon of any version.
+// If the new daemon fails, the launcher passes its exit code on to the old daemon. All of this is
+// implemented on the new daemon's side, so it works with an old daemon of any version.
 
-// launcherEnv has the process ID of the launcher in the environment of the next run.
+// launcherEnv is the environment variable that tells the new daemon its launcher's PID.
 const launcherEnv = "LOCKFS_LAUNCHER"
 
-// dismissSignal tells a launcher to end.
+// dismissSignal tells a launcher to exit.
 const dismissSignal = unix.SIGUSR1
 
-// takeLauncherPID returns the process ID of the launcher of this process, or 0 if there is none. It
-// clears the mark from the environment.
+// takeLauncherPID returns the PID of this process's launcher, or 0 if it has none, and removes
+// launcherEnv from the environment.
 func takeLauncherPID() int {
 	pid, _ := strconv.Atoi(os.Getenv(launcherEnv))
 	os.Unsetenv(launcherEnv)
 	return pid
 }
 
-// needsLauncher reports whether this run must be started by a launcher.
+// needsLauncher reports whether this process was started by a reload under systemd, and so must act
+// as a launcher.
 func needsLauncher(o *settings.Options) bool {
 	return o.TakeOver == settings.TakeOverRequired && IsAwaited() && systemd.IsListening()
 }
 
-// launchSuccessor runs this program again, and returns when it ends or dismisses this process.
+// launchSuccessor starts the new daemon as a child, and returns when that child exits or dismisses
+// this launcher.
 func launchSuccessor() error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, dismissSignal, unix.SIGTERM)
-	program, err := ownProgram() // not /proc/self/exe, which would be the name of the process
+	program, err := ownProgram() // running /proc/self/exe would name the process "exe"
 	if err != nil {
 		return exit.Of("mount", "--take-over", err)
 	}
@@ -61,16 +64,17 @@ func launchSuccessor() error {
 	if err := next.Start(); err != nil {
 		return exit.Of("mount", program, err)
 	}
+
 	ended := make(chan error, 1)
 	go func() { ended <- next.Wait() }()
 	for {
 		select {
 		case sig := <-signals:
 			if sig == dismissSignal {
-				// the running daemon reads it only if the take-over fails
+				// The old daemon reads this exit code only if the reload fails.
 				return exit.Status(exit.Unavailable)
 			}
-			// it has changed nothing yet, and may hang in a read of its settings
+			// The child has not changed anything yet, and may be stuck reading its settings.
 			_ = next.Process.Kill()
 		case err := <-ended:
 			if code := next.ProcessState.ExitCode(); code >= 0 {
@@ -81,8 +85,8 @@ func launchSuccessor() error {
 	}
 }
 
-// dismissLauncher ends the launcher of this process, if it has one. When it returns, the service
-// manager is the parent.
+// dismissLauncher tells this process's launcher, if any, to exit, and waits for it. The service
+// manager is then this process's parent.
 func dismissLauncher(pid int) error {
 	if pid == 0 || os.Getppid() != pid {
 		return nil
@@ -90,14 +94,15 @@ func dismissLauncher(pid int) error {
 	return signalAndWait(pid, dismissSignal)
 }
 
-// killUnlessExited waits for the end of the process of a pidfd, and kills it if that takes too long.
+// killUnlessExited waits up to patience for the process behind pidfd to exit, and then kills it.
 func killUnlessExited(pidfd int, patience time.Duration) {
 	if !awaitExit(pidfd, patience) {
-		_ = unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0) // it may have ended since
+		_ = unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0) // it may have just exited
 	}
 }
 
-// awaitExit reports whether the process of a pidfd ends within a time. A negative time is no limit.
+// awaitExit reports whether the process behind pidfd exits within limit. A negative limit means no
+// timeout.
 func awaitExit(pidfd int, limit time.Duration) bool {
 	for {
 		n, err := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, int(limit.Milliseconds()))
@@ -107,7 +112,7 @@ func awaitExit(pidfd int, limit time.Duration) bool {
 	}
 }
 
-// hasExited reports whether a process is known to have ended, or to have begun its exit.
+// hasExited reports whether a process is known to have exited or to be exiting.
 func hasExited(pid int) bool {
 	p, err := kill.Open(pid)
 	if err != nil {
@@ -117,7 +122,7 @@ func hasExited(pid int) bool {
 	return p.IsDying()
 }
 
-// signalAndWait sends a signal to a process, which need not be a child, and waits for its end.
+// signalAndWait signals a process, which need not be a child, and waits for it to exit.
 func signalAndWait(pid int, sig unix.Signal) error {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err == nil {

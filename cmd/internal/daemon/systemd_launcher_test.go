@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A next run that was killed counts as ended before anything has waited for it.
+// A killed successor counts as exited even before it has been reaped.
 func TestNextRunThatHangsIsKilled(t *testing.T) {
 	next := exec.Command("sleep", "1000")
 	if err := next.Start(); err != nil {

@@ -22,10 +22,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// takeOver takes the mounts of the running daemon over, in place of start. It changes nothing until
-// the running daemon has sent its decision, and until then ctx can end it. It checks before the
-// decision everything that could keep this run from serving, since nothing can be given back
-// afterwards.
+// takeOver takes over the running daemon's mounts; it replaces start during a reload. It changes
+// nothing, and can be canceled through ctx, until the old daemon commits by sending its Decision.
+// There is no way back after that, so everything that could keep this process from serving is
+// checked first.
 func (d *daemon) takeOver(ctx context.Context) error {
 	d.isReloaded = true
 	log := new(pendingLog)
@@ -36,8 +36,8 @@ func (d *daemon) takeOver(ctx context.Context) error {
 	return d.reopenLog(next, log, since)
 }
 
-// obtainMounts returns once this run serves the mounts. Its results are what the log continues
-// with, and the time at which the calls of programs began to wait.
+// obtainMounts runs the handover protocol, and returns once this process is serving the mounts. It
+// returns the handover for the cluster node, and the boot time at which requests were paused.
 func (d *daemon) obtainMounts(ctx context.Context, log *pendingLog) (_ *cluster.Handover, since time.Duration, err error) {
 	serves := false
 	defer func() {
@@ -45,6 +45,7 @@ func (d *daemon) obtainMounts(ctx context.Context, log *pendingLog) (_ *cluster.
 			d.dropPrepared()
 		}
 	}()
+
 	c, err := socket.Dial(d.o.DataDir)
 	if err != nil {
 		return nil, 0, d.noDaemonError(err)
@@ -52,10 +53,12 @@ func (d *daemon) obtainMounts(ctx context.Context, log *pendingLog) (_ *cluster.
 	defer c.Close()
 	keepOpen := context.AfterFunc(ctx, func() { c.Close() })
 	defer keepOpen()
+
 	answer, s, err := d.requestHandover(ctx, c)
 	if err != nil {
 		return nil, 0, err
 	}
+
 	var h takeover.Handover
 	if err := h.Receive(c, answer.Format); err != nil {
 		return nil, 0, reloadFailedError("the running daemon aborted the reload: "+err.Error(), "see its log")
@@ -69,7 +72,9 @@ func (d *daemon) obtainMounts(ctx context.Context, log *pendingLog) (_ *cluster.
 	if err != nil {
 		return nil, 0, d.reportFailure(c, err)
 	}
-	if !keepOpen() { // after the report this run must hear the decision
+	// Once the report is sent, the old daemon may commit, so ctx must not close the connection
+	// before the Decision arrives.
+	if !keepOpen() {
 		return nil, 0, ctx.Err()
 	}
 	if err := c.Send(takeover.Report{}); err != nil {
@@ -79,8 +84,9 @@ func (d *daemon) obtainMounts(ctx context.Context, log *pendingLog) (_ *cluster.
 	if err := c.Receive(&now); err != nil || !now.Serve {
 		return nil, 0, reloadFailedError(stillRunningText+": it took too long, or it failed", "see its log and try again")
 	}
+
 	serves = true
-	d.listenSocket() // requests wait there until the log is open
+	d.listenSocket() // clients queue here until the log is open
 	d.handoverSource.SetPreviousInstances(slices.DeleteFunc(h.Former, func(instance string) bool { return instance == d.o.Instance }))
 	d.fence.Start(answer.Name, d.findSessionTTL(s.View(), answer.Name))
 	d.serveImportedMounts()
@@ -89,7 +95,8 @@ func (d *daemon) obtainMounts(ctx context.Context, log *pendingLog) (_ *cluster.
 	return &cluster.Handover{State: s, Clock: h.ClockReading()}, since, nil
 }
 
-// dropPrepared gives up what was prepared. The running daemon, which goes on, does not notice.
+// dropPrepared discards everything that a failed reload has set up, without affecting the old
+// daemon.
 func (d *daemon) dropPrepared() {
 	for _, m := range d.mounts {
 		m.Abandon()
@@ -97,15 +104,15 @@ func (d *daemon) dropPrepared() {
 	d.mounts, d.host, d.fence, d.isReloaded = nil, nil, nil, false
 }
 
-// stillRunningText tells the operator that a failed take-over has cost nothing.
+// stillRunningText tells the operator that a failed reload has done no harm.
 const stillRunningText = "the running daemon goes on"
 
-// reloadFailedError is the error of a take-over after which the running daemon goes on.
+// reloadFailedError returns the error for a failed reload that leaves the old daemon running.
 func reloadFailedError(what, do string) error {
 	return &exit.Error{Op: "mount", Path: "--take-over", What: what, Do: do, Code: exit.Unavailable}
 }
 
-// noDaemonError returns the error for a data directory whose daemon does not answer.
+// noDaemonError returns the error for a failure to connect to the running daemon.
 func (d *daemon) noDaemonError(err error) error {
 	if !errors.Is(err, socket.ErrNoDaemon) {
 		return &exit.Error{Op: "mount", Path: "--take-over", What: err.Error(), Code: exit.NoInput}
@@ -114,8 +121,8 @@ func (d *daemon) noDaemonError(err error) error {
 		"start without --take-over; if a daemon is running there, try again after its reload, or stop it first if it is an older version")
 }
 
-// requestHandover announces this run, loads the state and checks the settings, while the running
-// daemon serves.
+// requestHandover sends the handover request, loads the state and checks the new settings. The old
+// daemon keeps serving in the meantime.
 func (d *daemon) requestHandover(ctx context.Context, c *socket.Conn) (a takeover.Response, s *state.State, err error) {
 	r := takeover.Request{Version: Version, Format: takeover.Format, Level: state.NewestLevel, Mounts: takeover.MountNames(d.o), Instance: d.o.Instance,
 		FeedsWatchdog: true}
@@ -128,11 +135,13 @@ func (d *daemon) requestHandover(ctx context.Context, c *socket.Conn) (a takeove
 	if a.Refused != "" {
 		return a, nil, &exit.Error{Op: "mount", Path: "--take-over", What: a.Refused, Do: a.Do, Code: exit.Refused, Err: a.Reason()}
 	}
+
 	if s, err = takeover.ReceiveState(c); err != nil {
 		return a, nil, d.reportFailure(c, err)
 	}
+
 	if err := d.checkSettings(ctx, c.PeerPID(), &a, s.View()); err != nil {
-		_ = c.Send(takeover.Report{Failed: err.Error()}) // the end of the connection says the same
+		_ = c.Send(takeover.Report{Failed: err.Error()}) // if this fails, closing the connection has the same effect
 		return a, nil, err
 	}
 	if err := dismissLauncher(d.launcher); err != nil {
@@ -141,8 +150,8 @@ func (d *daemon) requestHandover(ctx context.Context, c *socket.Conn) (a takeove
 	return a, s, c.Send(takeover.Report{})
 }
 
-// checkSettings returns an error if this run could not continue for the running daemon, which has
-// this process ID and state, and has given this answer.
+// checkSettings returns an error if this process could not replace the running daemon, given that
+// daemon's PID, response and state. It also prepares fencing.
 func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeover.Response, v *state.View) error {
 	if err := d.o.CheckPorts(pid); err != nil {
 		return err
@@ -157,23 +166,24 @@ func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeover.Respons
 	return d.prepareFencing(d.findSessionTTL(v, a.Name))
 }
 
-// reportFailure tells the running daemon that it must go on, and returns the error.
+// reportFailure tells the old daemon to keep running, and returns the error to exit with.
 func (d *daemon) reportFailure(c *socket.Conn, err error) error {
-	_ = c.Send(takeover.Report{Failed: err.Error()}) // the end of the connection says the same
+	_ = c.Send(takeover.Report{Failed: err.Error()}) // if this fails, closing the connection has the same effect
 	return reloadFailedError(err.Error()+"; "+stillRunningText, "")
 }
 
-// importHandover makes the host and the mounts from what was handed over. They do nothing yet.
+// importHandover builds the host and the mounts from a handover, without starting them.
 func (d *daemon) importHandover(c *socket.Conn, a takeover.Response, h *takeover.Handover, v *state.View, log *pendingLog) error {
 	devices := c.TakeFiles()
 	defer func() {
-		for _, fd := range devices { // of mounts that were not made
+		for _, fd := range devices { // those not yet passed to fs.Import
 			_ = unix.Close(fd)
 		}
 	}()
 	if len(devices) != len(h.Mounts) || len(h.Mounts) != len(d.o.Mounts) {
 		return fmt.Errorf("%d devices for %d of %d mounts", len(devices), len(h.Mounts), len(d.o.Mounts))
 	}
+
 	d.host = lockd.New(d.hostConfig(a.Name, a.Host, log))
 	if err := h.CheckMemory(d.host.Memory().Limit()); err != nil {
 		return err
@@ -183,6 +193,7 @@ func (d *daemon) importHandover(c *socket.Conn, a takeover.Response, h *takeover
 	if err := d.host.ImportSession(v, h.Host); err != nil {
 		return err
 	}
+
 	shared := fs.NewHostMounts(d.host)
 	for i, m := range d.o.Mounts {
 		device := devices[0]
@@ -193,11 +204,13 @@ func (d *daemon) importHandover(c *socket.Conn, a takeover.Response, h *takeover
 		}
 		d.mounts = append(d.mounts, mounted)
 	}
+
 	d.host.FinishImport()
 	return d.fence.Import(h.Fence)
 }
 
-// serveImportedMounts begins to answer: first the requests that waited.
+// serveImportedMounts starts serving the mounts, beginning with the requests that were waiting
+// during the reload.
 func (d *daemon) serveImportedMounts() {
 	var caughtUp sync.WaitGroup
 	caughtUp.Add(len(d.mounts))
@@ -208,8 +221,8 @@ func (d *daemon) serveImportedMounts() {
 	d.host.FinishReload()
 }
 
-// keepSessionSettings keeps the settings with which the session was opened, and warns if others
-// are given.
+// keepSessionSettings keeps the name and TTL that the session was opened with, and adds a warning
+// if the new settings differ.
 func (d *daemon) keepSessionSettings() {
 	if name := d.host.Name(); name != d.o.Name {
 		d.reloadWarnings = append(d.reloadWarnings,
@@ -223,8 +236,9 @@ func (d *daemon) keepSessionSettings() {
 	}
 }
 
-// reopenLog opens the log once the daemon before has closed it. Until then requests that need the
-// cluster wait. It fails only if this host cannot continue the log, since an error costs all locks.
+// reopenLog opens the log once the old daemon has closed it. Until then, requests that need the
+// cluster wait. An error here loses all locks, so reopenLog fails only if the log is unusable, and
+// turns other problems into warnings.
 func (d *daemon) reopenLog(next *cluster.Handover, log *pendingLog, since time.Duration) error {
 	d.keepSessionSettings()
 	if d.o.Reset && d.o.TakeOver == settings.TakeOverIfRunning {
@@ -238,8 +252,9 @@ func (d *daemon) reopenLog(next *cluster.Handover, log *pendingLog, since time.D
 		return err
 	}
 	log.node.Store(d.node)
-	// If the cluster does not answer, the host goes on without it, as the run before would have. It
-	// must be running to tell holders that their locks are lost.
+
+	// If the cluster does not respond, continue without it, as the old daemon would have. The host
+	// must be running in order to tell holders that their locks are lost.
 	ctx, cancel := context.WithTimeout(context.Background(), min(d.o.OpTimeout, d.host.SessionTTL()/4))
 	defer cancel()
 	if d.node.Ready(ctx) != nil {
@@ -249,6 +264,7 @@ func (d *daemon) reopenLog(next *cluster.Handover, log *pendingLog, since time.D
 		d.reloadWarnings = append(d.reloadWarnings, "the cluster has not answered yet; see lockfs status")
 	}
 	d.host.StartProposing()
+
 	if d.o.TakeOver == settings.TakeOverIfRunning {
 		d.standbys.expect()
 	}
@@ -264,7 +280,8 @@ func (d *daemon) reopenLog(next *cluster.Handover, log *pendingLog, since time.D
 	return nil
 }
 
-// pendingLog is the log of a host whose node is not open yet. Until then the host proposes nothing.
+// A pendingLog is the lockd.Log that the host uses in a reload. It forwards to the cluster node
+// once that is open. The host must not call Propose or Renew before then.
 type pendingLog struct{ node atomic.Pointer[cluster.Node] }
 
 var errNotOpen = errors.New("this daemon is taking over and has not opened its log yet")

@@ -10,23 +10,23 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/takeover"
 )
 
-// With --take-over=if-running each daemon of a host is in a container of its own, and all have the
+// With --take-over=if-running, each of a host's daemons runs in its own container, and all have the
 // same arguments:
 //
-//	first container    serves ───────────► hands over ── idle ── SIGTERM ── ends
+//	first container    serves ───────────► hands over ── idle ── SIGTERM ── exits
 //	next container           starts ─────► takes over ── serves …
 //
-// The service manager would start a container again that ends by itself, so the first one stays
-// until it is told to end (idle_process.go). If the next one is told to end instead, as when an
-// update is undone, it gives the mounts back to the first one (standbys.go). So either container
-// may end.
+// The service manager would restart a container that exits by itself, so the first one stays until
+// it is told to stop (idle_process.go). If the next one is told to stop instead, as when an update
+// is rolled back, it hands the mounts back to the first (standbys.go). Either container can
+// therefore be stopped safely.
 
-// retryInterval is the time between two attempts while another daemon is starting or ending.
+// retryInterval is the delay between attempts while another daemon is starting or shutting down.
 const retryInterval = 200 * time.Millisecond
 
-// takeOverOrStart takes over from the running daemon, or starts if there is none. The lock of the
-// data directory decides between two that start at once: the other one then waits until it can take
-// over.
+// takeOverOrStart takes over from the running daemon, or starts normally if there is none. If two
+// daemons start concurrently, the one that locks the data directory wins, and the other waits until
+// it can take over.
 func (d *daemon) takeOverOrStart(ctx context.Context) error {
 	for waits := false; ; waits = true {
 		var err error
@@ -39,6 +39,7 @@ func (d *daemon) takeOverOrStart(ctx context.Context) error {
 		} else if err = d.start(ctx); !errors.Is(err, cluster.ErrInUse) {
 			return err
 		}
+
 		if !waits {
 			d.log.Info("waiting until the other daemon using this data directory is ready or has exited", "reason", err)
 		}
@@ -50,12 +51,12 @@ func (d *daemon) takeOverOrStart(ctx context.Context) error {
 	}
 }
 
-// isServed reports whether a daemon answers on the socket in a data directory.
+// isServed reports whether a daemon is listening on the socket in a data directory.
 func isServed(dir string) bool {
 	c, err := socket.Dial(dir)
 	if err != nil {
 		return false
 	}
-	_ = c.Close() // a socket
+	_ = c.Close()
 	return true
 }

@@ -9,15 +9,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// These warnings are about states in which a lock would silently be none, or could not be made.
+// These warnings cover situations in which a lock would silently fail to exclude other hosts, or a
+// lock file could not be created.
 
-// warnOfMountPoint looks at a directory before it is mounted. While no daemon runs, programs lock
-// ordinary files there, which exclude no other host.
+// warnOfMountPoint inspects a directory before it is mounted over. While no daemon is running,
+// programs can lock ordinary files there, which excludes no other host. It warns if such files
+// exist or could be created.
 func (d *daemon) warnOfMountPoint(dir string) {
 	var st unix.Statx_t
 	if unix.Statx(unix.AT_FDCWD, dir, unix.AT_STATX_DONT_SYNC, 0, &st) != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
-		return // the mount of a former daemon may not answer
+		return // a previous daemon's mount might hang
 	}
+
 	if f, err := os.Open(dir); err == nil {
 		defer f.Close()
 		if names, _ := f.Readdirnames(5); len(names) > 0 {
@@ -25,6 +28,7 @@ func (d *daemon) warnOfMountPoint(dir string) {
 				"mount", dir, "files", strings.Join(names, " "))
 		}
 	}
+
 	var fs unix.Statfs_t
 	isProtected := st.Attributes&unix.STATX_ATTR_IMMUTABLE != 0 || unix.Statfs(dir, &fs) == nil && fs.Flags&unix.ST_RDONLY != 0
 	if !isProtected && (len(d.o.Join) > 0 || d.host.View().HostCount() > 1) {
@@ -32,11 +36,12 @@ func (d *daemon) warnOfMountPoint(dir string) {
 	}
 }
 
-// A warning of a full tree is due at fullPercent of a limit, and again once the tree has been below
-// emptyPercent.
+// The daemon warns when the tree reaches fullPercent of a limit, and does not warn again until
+// usage has dropped below emptyPercent.
 const fullPercent, emptyPercent = 75, 70
 
-// warnOfFullTree is called with every applied entry.
+// warnOfFullTree logs a warning when the tree nears its size limits. It is called after every
+// applied log entry.
 func (d *daemon) warnOfFullTree(uint64, []state.Change, []any) {
 	v := d.host.View()
 	nodes, bytes := v.Counts()

@@ -10,11 +10,11 @@ import (
 	"github.com/lockfs/lockfs/fs"
 )
 
-// A witness is a daemon without mounts. It has a session like every host, so that the others judge
-// it by the same rules. The commands reach it through the socket in its data directory.
+// A witness is a daemon without mounts. It has a session like any other host, so that the same
+// liveness rules apply to it. Commands reach it through the socket in its data directory.
 
-// witnessFields returns the first lines of the status of a witness, which a mount has from package
-// fs.
+// witnessFields returns the first status fields for a witness. On other hosts, package fs provides
+// these.
 func (d *daemon) witnessFields() []fs.StatusField {
 	s := d.host.Status()
 	return []fs.StatusField{
@@ -23,18 +23,18 @@ func (d *daemon) witnessFields() []fs.StatusField {
 	}
 }
 
-// commandRequest is a line for .lockfs/control.
+// commandRequest carries a .lockfs/control command over the socket.
 type commandRequest struct{ Line string }
 
 type commandResponse struct {
 	Text   string
-	Failed string // empty: it has succeeded
+	Failed string // the error message; empty on success
 }
 
-// commandTimeout limits a command, as package fs does for .lockfs/control.
+// commandTimeout limits how long a command may run, as package fs does for .lockfs/control.
 const commandTimeout = time.Minute
 
-// handleCommand carries out a command that has come through the socket.
+// handleCommand runs a command that was received through the socket, and sends the response.
 func (d *daemon) handleCommand(c *socket.Conn, r *commandRequest) {
 	d.commands.RLock()
 	defer d.commands.RUnlock()
@@ -46,18 +46,18 @@ func (d *daemon) handleCommand(c *socket.Conn, r *commandRequest) {
 	if err != nil {
 		a.Failed = err.Error()
 	}
-	_ = c.SetDeadline(time.Now().Add(requestTimeout)) // an error comes with the answer, too
-	_ = c.Send(a)                                     // the asking process may have ended
+	_ = c.SetDeadline(time.Now().Add(requestTimeout)) // if this fails, so does Send
+	_ = c.Send(a)                                     // the client may have exited
 }
 
-// awaitCommands waits until the commands that have come through the socket are answered.
+// awaitCommands waits until all running socket commands have sent their responses.
 func (d *daemon) awaitCommands() {
 	d.commands.Lock()
 	defer d.commands.Unlock()
 }
 
-// RunCommand sends a line for .lockfs/control to the daemon that uses a data directory, and returns
-// the answer. op is the command of the user.
+// RunCommand sends a .lockfs/control command to the daemon that uses the data directory dir, and
+// returns its response. op names the user's command in errors.
 func RunCommand(op, dir, line string) (string, error) {
 	var a commandResponse
 	if err := queryDaemon(dir, request{Command: &commandRequest{line}}, &a); err != nil {

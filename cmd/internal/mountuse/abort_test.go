@@ -51,7 +51,7 @@ func TestOnlyOwnMountIsAborted(t *testing.T) {
 			case test.isReplaced:
 				unmount()
 				later, _ := mountSilent(t, point)
-				m.ID, m.Dev = later.ID, later.Dev // as they are unless another mount comes in between
+				m.ID, m.Dev = later.ID, later.Dev // the kernel reuses both, unless another mount intervenes
 			case test.isCopy:
 				data = t.TempDir()
 			case test.isOldRecord:

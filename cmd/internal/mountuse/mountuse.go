@@ -1,18 +1,18 @@
-// Package mountuse finds out whether processes still use the mounts of an earlier run of the
-// daemon.
+// Package mountuse determines whether any process still uses the mounts of a previous daemon.
 //
-// A process may go on working under its locks after the daemon that gave them has ended: its mount
-// was detached, or the daemon was killed. Then the session of that run must not be ended early.
-// Each run records its mounts in a [Record], and the next run calls [CanEndSessions] with it. A
-// file keeps its mount alive, so the package looks for processes with files of these mounts.
+// A process may keep working under its locks after the daemon that granted them is gone, because
+// the mount was detached or the daemon was killed. That daemon's session must then not be closed
+// early. Each daemon saves its mounts in a [Record], and the next daemon passes it to
+// [CanCloseSessions]. An open file keeps its mount alive, so the package looks for processes that
+// have files open on these mounts.
 //
 // A record can be out of date, because the data directory may be a copy or may have been rolled
-// back. It therefore vouches only for the runs that it names, and the numbers of a recorded mount
-// never suffice to abort one.
+// back. It therefore vouches only for the instances that it lists, and a matching mount ID and
+// device number are never enough to abort a mount.
 //
-// Files that are passed through a socket at that moment, and those of a thread that shares no
-// descriptors with its process, are not found. For these the kernel's list of FUSE connections
-// decides: a mount that still exists has a user.
+// The scan misses files that are in transit through a Unix socket, and those of a thread with its
+// own descriptor table. The kernel's list of FUSE connections covers these cases: a mount that
+// still exists has a user.
 package mountuse
 
 import (
@@ -31,20 +31,21 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// Record lists the mounts of a run, and those of earlier runs that were still in use when it
+// Record lists a daemon's mounts, plus those of previous daemons that were still in use when it
 // started.
 type Record struct {
-	BootID string  `json:"boot_id"` // of the machine, see BootID
+	BootID string  `json:"boot_id"` // the boot during which the mounts were made; see BootID
 	Mounts []Mount `json:"mounts"`
-	// the runs, by lockd.Host.RunNumber, that have no mount in use other than these; version 0.6
-	// and earlier name none
+	// Runs lists the instances, by lockd.Host.InstanceID, that have no mounts in use other than
+	// Mounts. Version 0.6 and earlier leave it empty.
 	Runs      []uint32 `json:"runs,omitempty"`
 	Directory string   `json:"directory,omitempty"` // device and inode of the data directory
 }
 
-// SetDirectory names the data directory that the record is in, which the caller has locked. That
-// lock proves that the recorded daemons have exited, but only if they used this very directory. In a
-// copy, the mounts lose their serial numbers, so that FindUsers never aborts them.
+// SetDirectory records the identity of the data directory that holds the record, which the caller
+// must have locked. That lock proves that the recorded daemons have exited, but only if they used
+// this very directory. If it turns out to be a copy, SetDirectory clears the mounts' serial
+// numbers, so that FindUsers never aborts them.
 func (r *Record) SetDirectory(path string) error {
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); err != nil {
@@ -59,17 +60,17 @@ func (r *Record) SetDirectory(path string) error {
 	return nil
 }
 
-// Mount is one mount of a run.
+// Mount identifies one of a daemon's mounts.
 type Mount struct {
 	Path   string `json:"path"`
 	ID     uint64 `json:"id"`               // mount ID, as in mountinfo
 	Dev    uint64 `json:"dev"`              // device number (st_dev) of the files in it
 	Others bool   `json:"others"`           // other users may use it (allow_other)
-	Serial uint64 `json:"serial,omitempty"` // see serialOf; 0: unknown
+	Serial uint64 `json:"serial,omitempty"` // see serialOf; 0 if unknown
 }
 
-// MountOf returns the mount whose root is path. It asks the kernel only, not the daemon that serves
-// the mount.
+// MountOf identifies the mount whose root is path. It sends no request to the mount's daemon, so it
+// cannot hang.
 func MountOf(path string) (Mount, error) {
 	var st unix.Statx_t
 	flags := unix.AT_STATX_DONT_SYNC | unix.AT_NO_AUTOMOUNT | unix.AT_SYMLINK_NOFOLLOW
@@ -80,10 +81,10 @@ func MountOf(path string) (Mount, error) {
 	return Mount{Path: path, ID: st.Mnt_id, Dev: dev, Serial: serialOf(dev)}, nil
 }
 
-// serialOf returns a number that tells a FUSE file system from later ones with the same device
-// number, or 0 if sysfs is not available. The kernel reuses mount IDs and device numbers
+// serialOf returns a number that distinguishes a FUSE file system from later ones with the same
+// device number, or 0 if sysfs is not available. The kernel reuses mount IDs and device numbers
 // immediately, and has unique mount IDs only since Linux 6.8. But each FUSE file system gets a
-// directory in sysfs, whose inode numbers count upward.
+// directory in sysfs, and the inode numbers there keep increasing.
 func serialOf(dev uint64) uint64 {
 	var st unix.Stat_t
 	if unix.Stat(fmt.Sprintf("/sys/class/bdi/%d:%d", unix.Major(dev), unix.Minor(dev)), &st) != nil {
@@ -101,15 +102,15 @@ func BootID() (string, error) {
 // Users are the processes that have files of a mount open or mapped.
 type Users struct {
 	PIDs   []int
-	Hidden int // number of processes that may have one, but that this process may not inspect
-	// a process has one that /proc does not show: hidepid hides it, or it is in another PID
-	// namespace
+	Hidden int // the number of possible users that we lack permission to inspect
+	// HasInvisible is true if the mount has a user that /proc does not show, because of hidepid or
+	// because it is in another PID namespace.
 	HasInvisible bool
 }
 
 func (u Users) exist() bool { return len(u.PIDs)+u.Hidden > 0 || u.HasInvisible }
 
-// String names the first process.
+// String describes one of the users, for log messages.
 func (u Users) String() string {
 	switch {
 	case len(u.PIDs) > 0:
@@ -123,16 +124,17 @@ func (u Users) String() string {
 	return "nobody"
 }
 
-// CanCloseSessions reports whether the sessions of the recorded runs can end at once. It returns the
-// reason either way, and the mounts that are still in use. bootID is the current one; findUsers is
-// FindUsers, or a replacement in tests.
+// CanCloseSessions reports whether the sessions of the recorded instances can be closed
+// immediately. It also returns the reason for its verdict, and the mounts that are still in use.
+// bootID is the current boot ID. findUsers is FindUsers, except in tests.
 func CanCloseSessions(r Record, bootID string, findUsers func([]Mount) (Users, error)) (canEnd bool, reason string, inUse []Mount) {
 	if r.BootID == "" && len(r.Mounts) == 0 {
 		return true, "it had no mount yet", nil
 	}
-	if r.BootID != bootID && r.BootID != "" && bootID != "" { // an ID that was not readable proves nothing
+	if r.BootID != bootID && r.BootID != "" && bootID != "" { // an unreadable ID proves nothing
 		return true, "the machine was booted since", nil
 	}
+
 	for _, m := range r.Mounts {
 		users, err := findUsers([]Mount{m})
 		switch {
@@ -151,10 +153,10 @@ func CanCloseSessions(r Record, bootID string, findUsers func([]Mount) (Users, e
 	return true, "nobody has its mounts open", nil
 }
 
-// FindUsers finds the processes that may still use the mounts of earlier runs.
+// FindUsers finds the processes that may still be using the mounts of previous daemons.
 //
-// It first unmounts the mounts that have neither a daemon nor users, and searches all processes
-// only if some mounts remain. If a mount remains although no process was found, its user is unseen.
+// It first unmounts any mounts that have neither a daemon nor users, and scans all processes only
+// if some remain. A mount that remains although no process was found has an invisible user.
 func FindUsers(mounts []Mount) (Users, error) {
 	var left []Mount
 	for _, m := range mounts {
@@ -163,39 +165,42 @@ func FindUsers(mounts []Mount) (Users, error) {
 			left = append(left, m)
 		}
 	}
+
 	users, err := scanProcesses(left, maxReads)
 	if err == nil && !users.exist() {
-		// checked again: the last file may have been closed meanwhile
+		// Check again, because the last file may have been closed during the scan.
 		users.HasInvisible = slices.ContainsFunc(left, stillExists)
 	}
 	return users, err
 }
 
-// stillExists reports whether a mount of an earlier run still exists.
+// stillExists reports whether a previous daemon's mount still exists, even if it is detached.
 func stillExists(m Mount) bool { return fusectl.Exists(unix.Minor(m.Dev)) && !isReused(m) }
 
-// unmountDead unmounts a mount without a daemon, if no process in this mount namespace uses it.
+// unmountDead unmounts a mount whose daemon is gone, unless a process in this mount namespace is
+// using it.
 func unmountDead(m Mount) {
 	now, err := MountOf(m.Path)
 	if err != nil || now.ID != m.ID || now.Dev != m.Dev {
 		return
 	}
 	answered, err := statfs(m.Path)
-	// the rest of the old daemon has released the data directory, but waits for its own mount
+	// The old daemon may have released the data directory while one of its threads is still stuck
+	// on its own mount.
 	if !answered && abort(m) {
 		_, err = statfs(m.Path)
 	}
 	if err == unix.ENOTCONN {
-		// fails with EBUSY if it is used, and with EPERM for ordinary users
+		// This fails with EBUSY if the mount is in use, and with EPERM for unprivileged users.
 		_ = unix.Unmount(m.Path, unix.UMOUNT_NOFOLLOW)
 	}
 }
 
-// statfsTimeout is the time within which the daemon of a live mount answers.
+// statfsTimeout is how long the daemon of a live mount may take to respond.
 const statfsTimeout = time.Second
 
-// statfs calls statfs(2) for a mount. answered is false if the daemon did not answer within
-// answerTime.
+// statfs calls statfs(2) on a mount. answered is false if its daemon did not respond within
+// statfsTimeout.
 func statfs(path string) (answered bool, err error) {
 	answer := make(chan error, 1)
 	go func() {
@@ -210,16 +215,18 @@ func statfs(path string) (answered bool, err error) {
 	}
 }
 
-// abort ends the connection of a recorded mount, so that every request that waits for its daemon
-// fails with ECONNABORTED. It returns false if it cannot, or if the mount may be another daemon's.
-// The mount then stays, and counts as used.
+// abort aborts the FUSE connection of a recorded mount, so that every request waiting for its
+// daemon fails with ECONNABORTED. It returns false if that fails, or if the mount may belong to
+// another daemon. The mount then remains, and counts as in use.
 func abort(m Mount) bool {
 	f, err := fusectl.OpenAbortSwitch(unix.Minor(m.Dev))
 	if err != nil {
 		return false
 	}
 	defer f.Close()
-	// Checked last, because an open switch never acts on a later connection.
+
+	// Check the serial number only after opening the abort file. An open file stays tied to its
+	// connection, so it cannot abort a later mount that reuses the number.
 	if m.Serial == 0 || m.Serial != serialOf(m.Dev) {
 		return false
 	}
@@ -228,9 +235,9 @@ func abort(m Mount) bool {
 	return err == nil
 }
 
-// isReused reports whether a live mount has the device number of an earlier one. The kernel reuses
-// a number only when no file of the earlier mount is open. A live mount at the same path does not
-// count: it may be the earlier mount itself, if the data directory is a copy.
+// isReused reports whether a live mount now has the device number of an earlier one, which the
+// kernel allows only once the earlier mount has no open files. A live mount at the same path does
+// not count: if the data directory is a copy, it may be the earlier mount itself.
 func isReused(earlier Mount) bool {
 	mounts, _ := mountinfo.Read()
 	mounts = slices.DeleteFunc(mounts, func(m mountinfo.Mount) bool { return m.Dev != earlier.Dev })

@@ -17,8 +17,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// hold runs a command that says "held" and then waits for its standard input to end; it returns the
-// command's pid.
+// hold starts a command that prints "held" and then waits for EOF on standard input. It returns the
+// command's PID and a function that makes it exit.
 func hold(t *testing.T, name string, args ...string) (pid int, release func()) {
 	t.Helper()
 	cmd := exec.Command(name, args...)
@@ -70,7 +70,7 @@ func TestScanProcesses(t *testing.T) {
 				t.Fatalf("nobody has it open yet: %+v %v", before, err)
 			}
 			if before.Hidden > 0 {
-				// pid 1 in some sandboxes, even from root
+				// In some sandboxes, PID 1 is hidden even from root.
 				t.Logf("%d processes are hidden from this one", before.Hidden)
 			}
 			args := x.args(dir)

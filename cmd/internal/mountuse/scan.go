@@ -14,20 +14,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxReads is the number of descriptors and mappings after which a search gives up. Each takes some
-// 10 µs, the daemon's start waits for them, and the processes of any user can have millions.
+// maxReads is how many descriptors and mappings a scan inspects before giving up. Each takes about
+// 10 µs and delays the daemon's startup, and any user's processes can have millions of them.
 const maxReads = 1 << 17
 
 var errTooMany = errors.New("the processes of this machine have too many open files")
 
-// scanProcesses finds the processes that have files of these mounts open or mapped, other than this
-// process. It recognises the files by their device number, so it finds them in any mount namespace
-// and in detached mounts (umount -l). It looks at no more than so many descriptors and mappings.
+// scanProcesses finds the other processes that have files on these mounts open or mapped. It
+// matches files by device number, so it works across mount namespaces and for detached mounts
+// (umount -l). It returns errTooMany after inspecting reads descriptors and mappings.
 func scanProcesses(mounts []Mount, reads int) (Users, error) {
 	var users Users
 	if len(mounts) == 0 {
 		return users, nil
 	}
+
 	s := scan{mounts: mounts, readsLeft: reads}
 	procs, err := os.ReadDir("/proc")
 	if err != nil {
@@ -45,7 +46,7 @@ func scanProcesses(mounts []Mount, reads int) (Users, error) {
 		case errors.Is(err, errTooMany):
 			return users, err
 		case err == nil, errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ESRCH):
-			// the last two: the process ended meanwhile
+			// The process is not a user, or has exited in the meantime.
 		case s.mayUse(p.Name()):
 			users.Hidden++
 		}
@@ -53,14 +54,14 @@ func scanProcesses(mounts []Mount, reads int) (Users, error) {
 	return users, nil
 }
 
-// scan is a search for files of some mounts.
+// A scan is one search of /proc for files on a set of mounts.
 type scan struct {
 	mounts    []Mount
 	readsLeft int
 }
 
-// usedBy reports whether a process has a file of the mounts open or mapped. dir is its directory in
-// /proc.
+// usedBy reports whether the process whose /proc directory is dir has a file on the mounts open or
+// mapped.
 func (s *scan) usedBy(dir string) (bool, error) {
 	fds, err := os.ReadDir(filepath.Join(dir, "fd"))
 	if err != nil {
@@ -72,11 +73,12 @@ func (s *scan) usedBy(dir string) (bool, error) {
 			return false, errTooMany
 		}
 		var st unix.Statx_t
-		// follows the link to the file, without a request to its daemon
+
+		// Follow the link to the file, but without sending a request to its daemon.
 		flags := unix.AT_STATX_DONT_SYNC | unix.AT_NO_AUTOMOUNT
 		err := unix.Statx(unix.AT_FDCWD, filepath.Join(dir, "fd", fd.Name()), flags, 0, &st)
 		switch {
-		case errors.Is(err, unix.ENOENT): // closed meanwhile
+		case errors.Is(err, unix.ENOENT): // closed in the meantime
 		case err != nil:
 			return false, err
 		case s.hasDevice(unix.Mkdev(st.Dev_major, st.Dev_minor)):
@@ -90,7 +92,7 @@ func (s *scan) hasDevice(dev uint64) bool {
 	return slices.ContainsFunc(s.mounts, func(m Mount) bool { return m.Dev == dev })
 }
 
-// mappedBy reports whether a process has a file of the mounts mapped. A mapping keeps a file in use
+// mappedBy reports whether a process has a file on the mounts mapped. A mapping keeps a file in use
 // after its descriptor is closed.
 func (s *scan) mappedBy(dir string) (bool, error) {
 	h, err := os.Open(filepath.Join(dir, "maps"))
@@ -116,8 +118,8 @@ func (s *scan) mappedBy(dir string) (bool, error) {
 	return false, lines.Err()
 }
 
-// mayUse reports whether a process that this one may not inspect can have a file of the mounts
-// open. It cannot if it belongs to another user and the mounts served this process's user alone.
+// mayUse reports whether a process that we cannot inspect could have a file on the mounts open. It
+// could not if it belongs to another user and none of the mounts had allow_other.
 func (s *scan) mayUse(pid string) bool {
 	if slices.ContainsFunc(s.mounts, func(m Mount) bool { return m.Others }) {
 		return true

@@ -10,15 +10,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Conn is a connection between a daemon and another process. One goroutine at a time may send, and
-// one may receive.
+// Conn is a connection between a daemon and another process. One goroutine may send while another
+// receives, but neither direction is safe for concurrent use.
 type Conn struct {
 	socket  *net.UnixConn
 	peer    *unix.Ucred
 	out     bytes.Buffer
 	encoder *gob.Encoder
 	decoder *gob.Decoder
-	files   []int // descriptors that were received and not taken yet
+	files   []int // descriptors received but not yet claimed by TakeFiles
 }
 
 func newConn(u *net.UnixConn) (*Conn, error) {
@@ -36,13 +36,13 @@ func newConn(u *net.UnixConn) (*Conn, error) {
 	return c, nil
 }
 
-// PeerPID returns the process at the other end, 0 if it is in another PID namespace.
+// PeerPID returns the PID of the peer process, or 0 if it is not visible in this PID namespace.
 func (c *Conn) PeerPID() int { return int(c.peer.Pid) }
 
-// SetDeadline bounds all later calls. The zero time is no bound.
+// SetDeadline sets the deadline for all sends and receives. The zero time means no deadline.
 func (c *Conn) SetDeadline(t time.Time) error { return c.socket.SetDeadline(t) }
 
-// Close ends the connection, and closes files that were received and not taken.
+// Close closes the connection, and any received descriptors that TakeFiles has not returned.
 func (c *Conn) Close() error {
 	for _, fd := range c.files {
 		_ = unix.Close(fd)
@@ -51,12 +51,12 @@ func (c *Conn) Close() error {
 	return c.socket.Close()
 }
 
-// Send sends a value, with open files if there are any: at most 200.
+// Send sends a value, along with up to 200 file descriptors.
 func (c *Conn) Send(value any, files ...int) error {
 	if err := c.encoder.Encode(value); err != nil {
 		return err
 	}
-	if len(files) > 0 { // they go with the first byte, so the receiver has them before the value
+	if len(files) > 0 { // attached to the first byte, so that they arrive before the value
 		if _, _, err := c.socket.WriteMsgUnix(c.out.Next(1), unix.UnixRights(files...), nil); err != nil {
 			return err
 		}
@@ -64,10 +64,10 @@ func (c *Conn) Send(value any, files ...int) error {
 	return c.Flush()
 }
 
-// maxQueued is the number of bytes from which queued values are sent.
+// maxQueued is the buffer size, in bytes, at which Queue flushes.
 const maxQueued = 64 << 10
 
-// Queue sends a value together with later ones, at the latest by the next Send or Flush.
+// Queue buffers a value, to be sent no later than the next Send or Flush.
 func (c *Conn) Queue(value any) error {
 	if err := c.encoder.Encode(value); err != nil || c.out.Len() < maxQueued {
 		return err
@@ -81,18 +81,18 @@ func (c *Conn) Flush() error {
 	return err
 }
 
-// Receive receives a value.
+// Receive decodes the next message into value, which must be a pointer.
 func (c *Conn) Receive(value any) error { return c.decoder.Decode(value) }
 
-// TakeFiles returns the descriptors of the files that came with the values so far. The caller
-// closes them.
+// TakeFiles returns the file descriptors received so far. The caller must close them.
 func (c *Conn) TakeFiles() []int {
 	files := c.files
 	c.files = nil
 	return files
 }
 
-// fileReader reads from a connection and keeps the open files that come with the data.
+// A fileReader reads from a connection, and collects any file descriptors that arrive with the
+// data.
 type fileReader struct{ *Conn }
 
 func (r fileReader) Read(p []byte) (int, error) {
@@ -117,5 +117,5 @@ func (r fileReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// errClosed says that the other process has ended or closed the connection.
+// errClosed means that the peer has exited or closed the connection.
 var errClosed = errors.New("the other process closed the connection")

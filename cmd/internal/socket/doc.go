@@ -1,10 +1,10 @@
-// Package socket is the Unix socket of a daemon in its data directory. Through it the next run of
-// the daemon takes the mounts over, and commands reach a daemon that has no mount. A [Conn] carries
-// Go values, encoded by encoding/gob, and open files.
+// Package socket implements the Unix socket in a daemon's data directory. A new daemon uses it to
+// take over in a reload, and commands use it to reach a daemon that has no mount. A [Conn] carries
+// gob-encoded Go values and file descriptors.
 //
 //	daemon: Listen ── Accept ──► Conn ◄── Dial: another process of the same user, or of root
 //
-// Both ends may run different versions of the program. gob ignores fields that the receiver does
-// not know and leaves those alone that the sender did not know. So fields may be added to a
-// message, but never change their meaning.
+// The two ends may run different versions of lockfs. gob ignores fields that the receiver does not
+// know, and leaves untouched those that the sender did not know. Fields may therefore be added to a
+// message, but must never change their meaning.
 package socket

@@ -6,16 +6,18 @@ import (
 	"slices"
 )
 
-// A Part is a piece of a long stream of bytes, such as a snapshot. The last part has no data.
+// A Part is one chunk of a long byte stream, such as a snapshot. A Part without data ends the
+// stream.
 type Part struct {
 	Data   []byte
-	Failed string // why no more parts come
+	Failed string // if set, the error that ended the stream early
 }
 
-// PartSize is the most data that a Part has.
+// PartSize is the maximum number of bytes in a Part.
 const PartSize = 256 << 10
 
-// PartWriter sends what is written to it. The caller sends the last Part.
+// PartWriter is an io.Writer that sends its data as Parts. The caller must send the final, empty
+// Part.
 type PartWriter struct{ Conn *Conn }
 
 func (w PartWriter) Write(p []byte) (int, error) {
@@ -27,7 +29,7 @@ func (w PartWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// PartReader reads what a PartWriter has sent.
+// PartReader is an io.Reader for the stream that a PartWriter sends.
 type PartReader struct {
 	Conn   *Conn
 	rest   []byte

@@ -13,12 +13,12 @@ import (
 // Name is the name of the socket in the data directory.
 const Name = "daemon.sock"
 
-// ErrNoDaemon says that no daemon listens in a data directory.
+// ErrNoDaemon means that no daemon is listening in the data directory.
 var ErrNoDaemon = errors.New("no daemon answers there")
 
-// address returns the address of the socket in a directory. The path of a socket has at most 107
-// bytes, and that of the directory may be longer, so the address leads through an open descriptor
-// of the directory. The caller closes it after the use of the address.
+// address returns the address of the socket in dir. A socket path is limited to 107 bytes and dir
+// may be longer, so the address goes through /proc/self/fd and an open descriptor for the
+// directory. The caller must close that file after using the address.
 func address(dir string) (a *net.UnixAddr, open *os.File, err error) {
 	open, err = os.Open(dir)
 	if err != nil {
@@ -30,8 +30,8 @@ func address(dir string) (a *net.UnixAddr, open *os.File, err error) {
 // Listener accepts connections to the daemon.
 type Listener struct{ listener *net.UnixListener }
 
-// Listen makes the socket. The caller has locked the data directory, or has taken over from the
-// daemon that has, so no other daemon needs the socket.
+// Listen creates the socket in dir, replacing any existing one. To be sure that no other daemon
+// needs it, the caller must have locked the directory, or have taken over from the daemon that did.
 func Listen(dir string) (*Listener, error) {
 	if err := os.Remove(filepath.Join(dir, Name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
@@ -49,7 +49,8 @@ func Listen(dir string) (*Listener, error) {
 	return &Listener{l}, nil
 }
 
-// Accept waits for a connection. It ends those of other users than this one and root.
+// Accept returns the next connection from root or from this process's user. It closes connections
+// from anyone else.
 func (l *Listener) Accept() (*Conn, error) {
 	for {
 		u, err := l.listener.AcceptUnix()
@@ -65,7 +66,7 @@ func (l *Listener) Accept() (*Conn, error) {
 	}
 }
 
-// Close ends the socket. Its file stays, and the next daemon replaces it.
+// Close stops listening. It leaves the socket file in place, for the next daemon to replace.
 func (l *Listener) Close() error { return l.listener.Close() }
 
 // Dial connects to the daemon that uses a data directory. It returns ErrNoDaemon if there is none.

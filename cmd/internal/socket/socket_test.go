@@ -24,6 +24,7 @@ func TestConn(t *testing.T) {
 	if _, err := Dial(dir); !errors.Is(err, ErrNoDaemon) {
 		t.Fatalf("without a daemon: %v", err)
 	}
+
 	l, err := Listen(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -52,6 +53,7 @@ func TestConn(t *testing.T) {
 			return c.Send(message{Text: string(text) + m.Text, Data: make([]byte, 1<<20)})
 		}()
 	}()
+
 	path := filepath.Join(t.TempDir(), "f")
 	if err := os.WriteFile(path, []byte("hello"), 0o600); err != nil {
 		t.Fatal(err)
@@ -72,6 +74,7 @@ func TestConn(t *testing.T) {
 	if err := c.Send(message{Text: " there"}, int(f.Fd()), int(f.Fd())); err != nil {
 		t.Fatal(err)
 	}
+
 	var m message
 	if err := c.Receive(&m); err != nil || m.Text != "hello there" || len(m.Data) != 1<<20 {
 		t.Fatalf("%q, %v", m.Text, err)
@@ -82,10 +85,11 @@ func TestConn(t *testing.T) {
 	if err := c.Receive(&m); err == nil {
 		t.Error("received from a closed connection")
 	}
+
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if l, err = Listen(dir); err != nil { // replaces the former file
+	if l, err = Listen(dir); err != nil { // replaces the old socket file
 		t.Fatal(err)
 	}
 	l.Close()

@@ -15,15 +15,15 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
-// A unit that needs the mount must stop before the daemon, and run again with the next one. systemd
-// can do the first by itself, but then forgets the unit. It also forgets the units that wait for a
-// daemon whose start fails once. So lockfs.service does both, and keeps their names in between.
+// A unit that needs the mount must stop before the daemon does, and start again with the next
+// daemon. systemd can stop it, but then forgets about it. It also forgets units that were waiting
+// for a daemon whose first start failed. lockfs.service therefore does both steps itself, and
+// records the units' names in between.
 
-// stoppedFile has the names of the units to start again, one on each line, with its
-// UnitFileState.
+// stoppedFile lists the units to start again. Each line has a unit's name and its UnitFileState.
 const stoppedFile = "/run/lockfs-dependents"
 
-// DependentsCommand returns `lockfs dependents`, which is for lockfs.service alone.
+// DependentsCommand returns `lockfs dependents`, a hidden command that only lockfs.service uses.
 func DependentsCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "dependents", Short: "stop and start the units that depend on a mount (used by lockfs.service)", Hidden: true}
 	cmd.AddCommand(&cobra.Command{
@@ -36,21 +36,23 @@ func DependentsCommand() *cobra.Command {
 	return cmd
 }
 
-// A unit has the properties that systemctl shows.
+// A unit holds the properties of a systemd unit, as printed by `systemctl show`.
 type unit map[string]string
 
-// dependencyKinds are the properties with the units that systemd stops together with a unit.
+// dependencyKinds are the properties of a unit that list the units systemd stops along with it.
 var dependencyKinds = []string{"RequiredBy", "RequisiteOf", "BoundBy", "ConsistsOf"}
 
 func (u unit) isUp() bool { return u["ActiveState"] != "inactive" && u["ActiveState"] != "failed" }
 
-// shouldRun reports whether the unit runs or is about to, and may be started again. A job of the
-// type oneshot may not, once it has begun: it would do its work twice, unless its stop undoes that.
+// shouldRun reports whether the unit should be started again with the next daemon, because it is
+// running or about to run. isWaiting says whether it has a pending start job. A oneshot unit that
+// has already started is excluded, because it would do its work twice, unless it has an ExecStop
+// that undoes that work.
 func (u unit) shouldRun(isWaiting bool) bool {
 	switch state := u["ActiveState"]; {
-	case state == "failed" && strings.HasSuffix(u["Id"], ".path"): // on the mount of a dead daemon
+	case state == "failed" && strings.HasSuffix(u["Id"], ".path"): // it failed on a dead daemon's mount
 		return true
-	case state != "inactive" && u["Type"] != "oneshot" && u["ExecMainStatus"] == strconv.Itoa(exit.Lost): // lockfs run was faster
+	case state != "inactive" && u["Type"] != "oneshot" && u["ExecMainStatus"] == strconv.Itoa(exit.Lost): // lockfs run has already lost its lock
 		return true
 	case !u.isUp(), state == "deactivating":
 		return isWaiting
@@ -64,6 +66,7 @@ func stopDependents(mounts []string) error {
 	if err != nil || len(units) == 0 {
 		return err
 	}
+
 	jobs, err := systemctl("list-jobs", "--no-legend", "--plain", "--full")
 	if err != nil {
 		return err
@@ -74,6 +77,7 @@ func stopDependents(mounts []string) error {
 			jobOf[words[1]] = words[2]
 		}
 	}
+
 	var remembered string
 	var up []string
 	for _, u := range units {
@@ -84,6 +88,7 @@ func stopDependents(mounts []string) error {
 			up = append(up, u["Id"])
 		}
 	}
+
 	err = appendToFile(stoppedFile, remembered)
 	if len(up) > 0 {
 		_, stopErr := systemctl(slices.Concat([]string{"stop", "--"}, up)...)
@@ -92,7 +97,7 @@ func stopDependents(mounts []string) error {
 	return err
 }
 
-// findDependents returns the units that need one of the mounts, directly or through others.
+// findDependents returns the units that depend on any of the mount units, directly or indirectly.
 func findDependents(mounts []string) (found []unit, err error) {
 	seen := append([]string{"lockfs.service"}, mounts...)
 	for next := mounts; len(next) > 0; {
@@ -118,7 +123,7 @@ func findDependents(mounts []string) (found []unit, err error) {
 	return found, nil
 }
 
-// unquote returns a name from a list of units. systemctl quotes those with a backslash.
+// unquote undoes the quoting that systemctl applies to listed unit names that contain a backslash.
 func unquote(name string) string { return strings.ReplaceAll(strings.Trim(name, `"`), `\\`, `\`) }
 
 func parseUnits(text string) (units []unit) {
@@ -133,8 +138,8 @@ func parseUnits(text string) (units []unit) {
 	return units
 }
 
-// extendTimeout keeps systemd from ending this command until stop is called. Each unit has a time
-// limit of its own for its stop, and keeps its locks for that long.
+// extendTimeout keeps extending systemd's timeout for this command until stop is called. Each
+// dependent unit has its own stop timeout, and should keep its locks for that long.
 func extendTimeout() (stop func()) {
 	const step = 10 * time.Second
 	stopped := make(chan struct{})
@@ -142,7 +147,7 @@ func extendTimeout() (stop func()) {
 		for tick := time.Tick(step); ; {
 			select {
 			case <-tick:
-				_ = Notify(fmt.Sprint("EXTEND_TIMEOUT_USEC=", (3 * step).Microseconds())) // else TimeoutStopSec holds
+				_ = Notify(fmt.Sprint("EXTEND_TIMEOUT_USEC=", (3 * step).Microseconds())) // on failure, TimeoutStopSec applies
 			case <-stopped:
 				return
 			}
@@ -158,14 +163,16 @@ func startDependents() error {
 	} else if err != nil {
 		return err
 	}
-	// One by one, since a unit may be gone. A unit whose stop is under way stays stopped.
+
+	// Start the units one by one, because some may no longer exist. With --job-mode=fail, a unit
+	// that is being stopped stays stopped.
 	for _, line := range slices.Compact(slices.Sorted(strings.Lines(string(text)))) {
 		name, was, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if state, _ := systemctl("show", "--value", "--property=UnitFileState", "--", name); was == "enabled" && state == "disabled\n" {
-			continue // the operator has done that since
+			continue // the operator has disabled it in the meantime
 		}
 		verb := "start"
-		if strings.HasSuffix(name, ".path") { // systemd may have started it on the mount of a dead daemon
+		if strings.HasSuffix(name, ".path") { // systemd may have started it on a dead daemon's mount
 			verb = "restart"
 		}
 		fmt.Fprintln(os.Stderr, "lockfs: starting", name, "again")
@@ -187,7 +194,7 @@ func appendToFile(path, text string) error {
 func systemctl(args ...string) (string, error) {
 	cmd := exec.Command("systemctl", args...)
 	cmd.Stderr = os.Stderr
-	cmd.Env = append(os.Environ(), "NOTIFY_SOCKET=") // systemctl would report its own exit code
+	cmd.Env = append(os.Environ(), "NOTIFY_SOCKET=") // or systemctl would report its own exit code to systemd
 	out, err := cmd.Output()
 	if err != nil {
 		err = fmt.Errorf("systemctl %s: %w", strings.Join(args, " "), err)

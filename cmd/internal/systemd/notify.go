@@ -1,5 +1,5 @@
-// Package systemd talks to the service manager: it reports the state of the daemon, and stops and
-// starts the units that need a mount of the daemon.
+// Package systemd talks to the service manager. It reports the daemon's state, and stops and
+// restarts the units that depend on the daemon's mounts.
 package systemd
 
 import (
@@ -8,11 +8,11 @@ import (
 	"strings"
 )
 
-// IsListening reports whether a service manager listens for the state of this process.
+// IsListening reports whether a service manager is listening for notifications from this process.
 func IsListening() bool { return os.Getenv("NOTIFY_SOCKET") != "" }
 
-// Notify reports the state of this process to the service manager, as sd_notify(3) does. state is
-// one or more lines such as READY=1. It does nothing if no manager listens.
+// Notify sends a notification to the service manager, like sd_notify(3). state consists of one or
+// more lines such as READY=1. Notify does nothing if no manager is listening.
 func Notify(state string) error {
 	name := os.Getenv("NOTIFY_SOCKET")
 	if name == "" {

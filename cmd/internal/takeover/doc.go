@@ -1,22 +1,23 @@
-// Package takeover has the messages by which the next run of a daemon takes the mounts and the
-// locks over, and the side of the running daemon, which hands them over: [Giver]. The side of the
-// next run builds a whole daemon, so it is in package daemon.
+// Package takeover defines the reload protocol, by which a new daemon process takes over the mounts
+// and locks of the running one. It also implements the old daemon's side, [Source]. The new
+// daemon's side builds a whole daemon, so it is in package daemon.
 //
 // The messages go through the socket in the data directory:
 //
-//	next run                             running daemon
+//	new daemon                           old daemon
 //	Request                          ──►
-//	                                 ◄── Answer, then the state in parts
-//	Report (has the state)           ──►
-//	                                     all mounts and the host are suspended
-//	                                 ◄── Handover, with the devices of the mounts
-//	Report (everything is prepared)  ──►
-//	                                 ◄── Decision: from here on the next run serves
+//	                                 ◄── Response, then the state in parts
+//	Report (state is loaded)         ──►
+//	                                     suspends all mounts and the host
+//	                                 ◄── Handover, with the mounts' FUSE devices
+//	Report (ready to serve)          ──►
+//	                                 ◄── Decision: the new daemon serves from here on
 //
-// Until it has the decision, the next run answers no request, proposes nothing and changes nothing.
-// The decision is the last act of the running daemon. If the connection ends before the decision,
-// the running daemon goes on and the next run ends. So exactly one of the two serves the mounts.
+// Until it receives the Decision, the new daemon handles no requests, proposes nothing and changes
+// nothing. Sending the Decision is the commit point, after which the old daemon serves nothing
+// more. If the connection closes before that, the old daemon resumes and the new one exits. Exactly
+// one of the two therefore serves the mounts.
 //
-// The two runs may be of different versions. encoding/gob goes by the names of fields, so no field
-// of a message may be renamed or change its meaning.
+// The two daemons may be different versions. encoding/gob matches fields by name, so no field of a
+// message may be renamed or change its meaning.
 package takeover

@@ -16,21 +16,23 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// LoadTimeout limits how long the next run may take to load the state. Nothing waits for that.
+// LoadTimeout limits how long the new daemon may take to load the state. It can be generous,
+// because the old daemon keeps serving in the meantime.
 const LoadTimeout = 2 * time.Minute
 
-// failureTimeout limits the message which says that a pause has failed.
+// failureTimeout is the deadline for telling the new daemon that the pause has failed.
 const failureTimeout = 5 * time.Second
 
-// An attempt is the answer of the running daemon to one Request.
+// A handoverAttempt is the old daemon's handling of one Request.
 type handoverAttempt struct {
 	Daemon
 	source  *Source
-	isReady bool          // all mounts answer
+	isReady bool          // all mounts are being served
 	mounts  []*fs.Mounted // nil unless isReady
 }
 
-// handOver sends all messages of the running daemon.
+// handOver runs the old daemon's side of the protocol. It returns nil without handing over if the
+// daemon is shutting down.
 func (a *handoverAttempt) handOver(c *socket.Conn, r *Request) error {
 	answer := a.checkRequest(r, c.PeerPID())
 	_ = c.SetDeadline(time.Now().Add(LoadTimeout))
@@ -43,6 +45,7 @@ func (a *handoverAttempt) handOver(c *socket.Conn, r *Request) error {
 	case answer.Refused != "":
 		return errors.New(answer.Refused)
 	}
+
 	sent := a.Host.View()
 	if err := sendState(c, sent); err != nil {
 		return err
@@ -50,18 +53,21 @@ func (a *handoverAttempt) handOver(c *socket.Conn, r *Request) error {
 	if err := awaitReport(c); err != nil {
 		return err
 	}
+
+	// Check everything that may take long before pausing any program.
 	if _, err := a.Host.Barrier(nil); err != nil {
 		reason := "no majority of the cluster answers, and the new daemon would wait for one"
 		if slices.Contains(a.Node.FullDisks(), a.Node.Name()) {
 			reason = "the disk of this host is full, and the new daemon would wait for free space"
 		}
-		_ = c.Send(Handover{Failed: reason}) // err is the reason
+		_ = c.Send(Handover{Failed: reason}) // err is returned either way
 		return err
 	}
 	if err := a.Fence.AwaitGuard(); err != nil {
-		_ = c.Send(Handover{Failed: err.Error()}) // err is the reason
+		_ = c.Send(Handover{Failed: err.Error()}) // err is returned either way
 		return err
 	}
+
 	a.source.pauseMu.Lock()
 	defer a.source.pauseMu.Unlock()
 	if a.source.isClosed {
@@ -69,25 +75,28 @@ func (a *handoverAttempt) handOver(c *socket.Conn, r *Request) error {
 	}
 	a.Node.PrepareForReload()
 	if err := a.awaitFreshLease(); err != nil {
-		_ = c.Send(Handover{Failed: err.Error()}) // err is the reason
+		_ = c.Send(Handover{Failed: err.Error()}) // err is returned either way
 		return err
 	}
 	return a.pauseAndCommit(c, r, answer.Format, sent)
 }
 
-// pauseAndCommit suspends everything, sends it, and lets the next run serve. After an error the
-// daemon has resumed. Programs wait meanwhile. sent is the state that the next run has.
+// pauseAndCommit suspends the mounts and the host, sends the handover, and commits to the new
+// daemon. Programs are blocked in the meantime. If it returns an error, this daemon has resumed
+// serving. sent is the state that the new daemon already has.
 func (a *handoverAttempt) pauseAndCommit(c *socket.Conn, r *Request, format uint32, sent *state.View) error {
 	limit := a.pauseTimeout()
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	_ = c.SetDeadline(time.Now().Add(limit))
 	since := int64(a.Host.Now())
+
 	if err := a.suspend(ctx); err != nil {
-		_ = c.SetDeadline(time.Now().Add(failureTimeout)) // the limit has usually passed
-		_ = c.Send(Handover{Failed: err.Error()})         // err is the reason
+		_ = c.SetDeadline(time.Now().Add(failureTimeout)) // the first deadline has usually passed
+		_ = c.Send(Handover{Failed: err.Error()})         // err is returned either way
 		return err
 	}
+
 	err := a.sendHandover(c, format, sent, since)
 	if err == nil {
 		err = awaitReport(c)
@@ -103,6 +112,10 @@ func (a *handoverAttempt) pauseAndCommit(c *socket.Conn, r *Request, format uint
 		}
 		return err
 	}
+
+	// The new daemon owns the mounts now. Disarm the aborters first, so that this process's exit
+	// cannot abort the mounts, and set isCommitted before abandoning them, so that their end is not
+	// mistaken for a failure.
 	for _, m := range a.mounts {
 		m.DisarmAborter()
 	}
@@ -118,17 +131,19 @@ func (a *handoverAttempt) pauseAndCommit(c *socket.Conn, r *Request, format uint
 	return nil
 }
 
-// pauseTimeout is the longest time for which a take-over makes programs wait.
+// pauseTimeout returns the longest time for which a reload may block programs.
 func (a *handoverAttempt) pauseTimeout() time.Duration { return a.Host.SessionTTL() / 4 }
 
-// awaitFreshLease waits until the lease is long enough for a pause. Programs do not wait meanwhile.
+// awaitFreshLease waits until enough of the lease remains to cover a pause. Programs keep running
+// in the meantime.
 func (a *handoverAttempt) awaitFreshLease() error {
 	ctx, cancel := context.WithTimeout(context.Background(), min(a.Host.SessionTTL()/2, LoadTimeout/2))
 	defer cancel()
 	return a.Host.AwaitFreshLease(ctx)
 }
 
-// suspend stops the mounts, then the host.
+// suspend suspends the mounts and then the host. The order matters, because requests in progress
+// need the host to finish. On error, nothing remains suspended.
 func (a *handoverAttempt) suspend(ctx context.Context) error {
 	if err := fs.Suspend(ctx, a.mounts); err != nil {
 		return err
@@ -146,7 +161,8 @@ func (a *handoverAttempt) resumeMounts() {
 	}
 }
 
-// sendState sends the state while the daemon serves.
+// sendState streams a snapshot of the state to the new daemon. The old daemon keeps serving in the
+// meantime.
 func sendState(c *socket.Conn, v *state.View) error {
 	if _, err := v.WriteTo(socket.PartWriter{Conn: c}); err != nil {
 		return err
@@ -154,12 +170,12 @@ func sendState(c *socket.Conn, v *state.View) error {
 	return c.Send(socket.Part{})
 }
 
-// ReceiveState reads the state that follows an Answer.
+// ReceiveState reads the state that the old daemon sends after its Response.
 func ReceiveState(c *socket.Conn) (*state.State, error) {
 	return state.ReadSnapshot(&socket.PartReader{Conn: c})
 }
 
-// awaitReport waits until the next run has what was sent.
+// awaitReport waits for the new daemon's Report, and returns any failure in it as an error.
 func awaitReport(c *socket.Conn) error {
 	var r Report
 	if err := c.Receive(&r); err != nil {
@@ -171,18 +187,21 @@ func awaitReport(c *socket.Conn) error {
 	return nil
 }
 
-// sendHandover sends what is suspended, and the changes of the state since the one that was sent.
+// sendHandover exports and sends the suspended host and mounts, along with the log entries applied
+// since the state sent. since is the boot time at which the pause started.
 func (a *handoverAttempt) sendHandover(c *socket.Conn, format uint32, sent *state.View, since int64) error {
 	now := a.Host.View()
 	h := Handover{Host: a.Host.Export(), PausedSince: since, Former: a.source.previousInstancesWith(a.Options.Instance)}
 	clock := a.Node.ReadClock()
 	age := time.Since(clock.SeenAt) // read first, so that a delay can only make ClockSeenAt later
 	h.Clock, h.ClockSeenAt = clock.Value, boottime.Now()-age
+
 	var err error
 	h.Fence, err = a.Fence.Export(a.pauseTimeout() - (a.Host.Now() - time.Duration(since)))
 	if err != nil {
 		return err
 	}
+
 	h.Entries, err = a.Node.EntriesAfter(sent.Index(), now.Index())
 	if err != nil {
 		a.Log.Debug("sending the whole state", "err", err)
@@ -192,6 +211,7 @@ func (a *handoverAttempt) sendHandover(c *socket.Conn, format uint32, sent *stat
 		}
 		h.State = b.Bytes()
 	}
+
 	var devices []int
 	for _, m := range a.mounts {
 		x, device, err := m.Export()
@@ -200,6 +220,7 @@ func (a *handoverAttempt) sendHandover(c *socket.Conn, format uint32, sent *stat
 		}
 		h.Mounts, devices = append(h.Mounts, x), append(devices, device)
 	}
+
 	ledger := a.Host.Memory() // after the export, which charges for listings
 	h.MemoryLimit, h.Memory, h.RemovedValues = ledger.Limit(), ledger.ByUser(), ledger.KindByUser(memory.RemovedValues)
 	return h.send(c, format, devices)

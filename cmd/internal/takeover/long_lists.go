@@ -2,18 +2,19 @@ package takeover
 
 import "github.com/lockfs/lockfs/cmd/internal/socket"
 
-// encoding/gob makes several copies of a whole message. So from this format on, the long lists of a
-// handover follow it, with a message for each element.
+// firstFormatWithLists is the first Format in which a handover's long lists follow it as one
+// message per element. That saves memory, because encoding/gob makes several copies of each
+// message.
 const firstFormatWithLists = 2
 
-// A longList is a field of a handover.
+// A longList is a slice field of a Handover that is sent separately, element by element.
 type longList interface {
-	// detach empties the field, and returns a function that queues its former elements.
+	// detach clears the field, and returns a function that queues the removed elements for sending.
 	detach() func(*socket.Conn) error
 	receive(*socket.Conn) error
 }
 
-// longLists returns the fields that follow the handover in a format, in their order.
+// longLists returns the fields that are sent separately in the given format, in wire order.
 func (h *Handover) longLists(format uint32) (lists []longList) {
 	if format < firstFormatWithLists || h.Failed != "" {
 		return nil
@@ -25,7 +26,8 @@ func (h *Handover) longLists(format uint32) (lists []longList) {
 	return append(lists, listAt(&h.Entries), listAt(&h.Host.Commands))
 }
 
-// send sends the handover with the devices of its mounts. The handover is incomplete afterwards.
+// send sends the handover along with its mounts' FUSE devices. It clears the long lists in h, so h
+// must not be reused.
 func (h *Handover) send(c *socket.Conn, format uint32, devices []int) error {
 	var rest []func(*socket.Conn) error
 	for _, list := range h.longLists(format) {
@@ -42,7 +44,8 @@ func (h *Handover) send(c *socket.Conn, format uint32, devices []int) error {
 	return c.Flush()
 }
 
-// Receive reads a handover in the format of the Answer. The devices of its mounts stay in c.
+// Receive reads a handover in the format given by Response.Format. The mounts' FUSE devices are
+// then available from c.TakeFiles.
 func (h *Handover) Receive(c *socket.Conn, format uint32) error {
 	if err := c.Receive(h); err != nil {
 		return err
@@ -55,7 +58,7 @@ func (h *Handover) Receive(c *socket.Conn, format uint32) error {
 	return nil
 }
 
-// listField is a longList that is sent as its length and its elements.
+// listField implements longList for a slice, which it sends as a length followed by the elements.
 type listField[T any] struct{ field *[]T }
 
 func listAt[T any](field *[]T) longList { return listField[T]{field} }

@@ -28,7 +28,7 @@ func TestHandoverArrivesWithFewCopiesOfItsValues(t *testing.T) {
 		if len(got.Mounts) != 2 || !reflect.DeepEqual(got.Mounts[1].Files, files) {
 			t.Errorf("format %d: other files have arrived", format)
 		}
-		// the receiver needs one copy for the messages, and one that it keeps
+		// The receiver needs one copy to read each message, and one to keep.
 		if copies := (after.TotalAlloc - before.TotalAlloc) / uint64(len(files)*len(value)); format == Format && copies > 2 {
 			t.Errorf("the values were copied %d times", copies)
 		}

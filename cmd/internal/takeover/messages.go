@@ -19,28 +19,28 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Format is the format of these messages, and of everything in them. Both sides use the highest
-// that both know. Fields may be added within a format, since encoding/gob ignores those that the
-// other side does not know.
+// Format is the newest version of the reload protocol, including all data nested in its messages.
+// Two daemons use the highest version that both support. Fields may be added without a new version,
+// because encoding/gob ignores unknown fields.
 const Format = 2
 
-// Request describes the next run.
+// Request is the first message of a reload, in which the new daemon describes itself.
 type Request struct {
 	Version string
-	Format  uint32 // highest Format
-	Level   uint32 // highest format level of the log
+	Format  uint32 // the highest Format that it supports
+	Level   uint32 // the highest log format level that it supports
 	Mounts  []MountName
 
 	Instance      string // see settings.Options
-	FeedsWatchdog bool   // it tells the service manager that it is alive
+	FeedsWatchdog bool   // it feeds systemd's watchdog
 }
 
-// MountName names a mount of a daemon.
+// MountName identifies a mount by its mount view and mount point.
 type MountName struct{ View, Dir string }
 
 func (m MountName) String() string { return m.View + ":" + m.Dir }
 
-// MountNames returns the mounts of the options.
+// MountNames returns the mounts configured in o, in order.
 func MountNames(o *settings.Options) (list []MountName) {
 	for _, m := range o.Mounts {
 		list = append(list, MountName{m.View.String(), m.Dir})
@@ -48,29 +48,29 @@ func MountNames(o *settings.Options) (list []MountName) {
 	return list
 }
 
-// Response accepts or refuses the next run.
+// Response is the old daemon's reply to a Request, which accepts or refuses the reload.
 type Response struct {
-	Refused string // why; empty: accepted
-	Do      string // what the user can do
+	Refused string // the reason for refusing; empty if accepted
+	Do      string // advice for the user
 
-	TryAgain   bool // it was refused for this moment only
-	Superseded bool // the instance has handed over to the running daemon before
+	TryAgain   bool // the refusal is temporary
+	Superseded bool // the requesting instance has already handed over to a newer one
 
-	Format  uint32 // of all that follows
+	Format  uint32 // the Format of all following messages
 	Version string
-	Name    string // of the host
-	Host    string // ID of the host
-	Cluster string // ID of its cluster; empty before version 0.4
-	Secrets string // fingerprints of its secrets
+	Name    string // the host's name
+	Host    string // the host's ID
+	Cluster string // the cluster ID; empty before version 0.4
+	Secrets string // fingerprints of the host's secrets
 }
 
-// These errors are the reason of a take-over that was refused.
+// Errors returned by Response.Reason.
 var (
 	ErrTryAgain   = errors.New("try again")
 	ErrSuperseded = errors.New("a later container serves the mounts")
 )
 
-// Reason returns the error that a refusal wraps, or nil.
+// Reason returns the sentinel error that matches a refusal, or nil if there is none.
 func (a *Response) Reason() error {
 	switch {
 	case a.Superseded:
@@ -81,30 +81,34 @@ func (a *Response) Reason() error {
 	return nil
 }
 
-// Report says whether the next run could use what it has just received.
+// Report tells the old daemon whether the new one could use what it has just received. Failed is
+// empty on success.
 type Report struct{ Failed string }
 
-// Handover is all that the next run needs beside the state that was sent before. The devices of the
-// mounts come with it, in the order of Mounts. Its long lists follow it: see long_lists.go.
+// Handover holds everything that the new daemon needs besides the state sent earlier. The mounts'
+// FUSE devices are attached to it, in the order of Mounts. Its long lists are sent after it (see
+// long_lists.go).
 type Handover struct {
-	Failed  string          // why there is none; the running daemon goes on
-	Entries []cluster.Entry // since the state that was sent
-	// the whole state instead, if these entries are no longer in the log
+	Failed  string          // if set, why there is no handover; the old daemon keeps running
+	Entries []cluster.Entry // the log entries applied since the state was sent
+	// State is a complete snapshot, sent instead of Entries if those are no longer in the log.
 	State       []byte
 	Host        lockd.Handover
 	Mounts      []fs.Handover
 	Fence       fence.Handover
-	PausedSince int64 // CLOCK_BOOTTIME
-	Former      []string
-	// The state's clock, and the CLOCK_BOOTTIME by which it had that value; 0 before version 0.7.
+	PausedSince int64    // when the pause started, in CLOCK_BOOTTIME nanoseconds
+	Former      []string // the --instance IDs that have already handed over
+	// Clock is the value of the state's clock, and ClockSeenAt is a CLOCK_BOOTTIME by which it had
+	// reached that value. Both are 0 before version 0.7.
 	Clock, ClockSeenAt time.Duration
 
-	MemoryLimit   quota.Limit    // of client memory
-	Memory        map[uint32]int // in use, by user; nil before version 0.4
-	RemovedValues map[uint32]int // the client memory for removed files, by user
+	MemoryLimit   quota.Limit    // the old daemon's limit on client memory
+	Memory        map[uint32]int // client memory in use, by UID; nil before version 0.4
+	RemovedValues map[uint32]int // client memory used for removed files, by UID
 }
 
-// ClockReading returns the state's clock as the running daemon saw it.
+// ClockReading returns the old daemon's last reading of the state's clock, or the zero value if it
+// sent none.
 func (h *Handover) ClockReading() cluster.ClockReading {
 	if h.ClockSeenAt == 0 {
 		return cluster.ClockReading{}
@@ -113,7 +117,8 @@ func (h *Handover) ClockReading() cluster.ClockReading {
 	return cluster.ClockReading{Value: h.Clock, SeenAt: time.Now().Add(-age)}
 }
 
-// ApplyEntries brings the state up to date.
+// ApplyEntries brings s, the state sent earlier, up to date with the handover and returns the
+// result.
 func (h *Handover) ApplyEntries(s *state.State) (*state.State, error) {
 	if h.State != nil {
 		return state.ReadSnapshot(bytes.NewReader(h.State))
@@ -126,20 +131,22 @@ func (h *Handover) ApplyEntries(s *state.State) (*state.State, error) {
 	return s, nil
 }
 
-// CheckMemory returns an error if a limit of client memory is lowered below what programs use at
-// present. They would keep it, and could leave nothing to the others or to root.
+// CheckMemory returns an error if limit lowers a client memory limit below current usage. Programs
+// would keep that memory, which could leave none for other users or for root.
 func (h *Handover) CheckMemory(limit quota.Limit) error {
 	if limit.Total >= h.MemoryLimit.Total && limit.PerUser >= h.MemoryLimit.PerUser {
 		return nil
 	}
+
 	ledger := memory.NewLedger(limit)
-	// root may use the reserve, so it comes last
+	// Charge root last, because only root may use the reserve.
 	for _, uid := range slices.Backward(slices.Sorted(maps.Keys(h.Memory))) {
 		if used := h.Memory[uid]; ledger.Take(uid, used) != nil {
 			return fmt.Errorf("the %d KiB of client memory used by user %d exceed the new --max-client-memory or --max-user-client-memory; "+
 				"raise the limits, or stop that user's programs first", used>>10, uid)
 		}
 	}
+
 	ledger = memory.NewLedger(limit)
 	for _, uid := range slices.Sorted(maps.Keys(h.RemovedValues)) {
 		if used := h.RemovedValues[uid]; ledger.TrySet(&memory.Charge{UID: uid, Kind: memory.RemovedValues}, used) != nil {
@@ -150,5 +157,6 @@ func (h *Handover) CheckMemory(limit quota.Limit) error {
 	return nil
 }
 
-// Decision makes the next run the one that serves.
+// Decision is the old daemon's final message. With Serve set, it commits the reload, and the new
+// daemon starts serving.
 type Decision struct{ Serve bool }

@@ -6,11 +6,13 @@ import (
 	"time"
 )
 
-// checkRequest decides whether another run, the process pid, may take over.
+// checkRequest decides whether the new daemon with the given PID may take over, and returns the
+// response to send it.
 func (a *handoverAttempt) checkRequest(r *Request, pid int) Response {
 	answer := Response{Version: a.Version, Name: a.Node.Name(), Host: a.Node.Identity().Host, Format: min(Format, r.Format),
 		Cluster: a.Node.Identity().Cluster, Secrets: a.Secrets}
 	level := a.Host.View().Level()
+
 	switch own := MountNames(a.Options); {
 	case !a.isReady:
 		answer.Refused, answer.Do, answer.TryAgain = "the running daemon is not ready yet", "try again when its mounts respond; to change its settings before that, restart it", true
@@ -43,13 +45,13 @@ func (a *handoverAttempt) checkRequest(r *Request, pid int) Response {
 	return answer
 }
 
-// sessionPerOpenFile is how long the session must be for each open file of a take-over. The host
-// renews nothing while it describes its files, and cannot break that off. It takes about a quarter
-// of this time.
+// sessionPerOpenFile is how much session TTL a reload requires for each open file. The host cannot
+// renew its session while it exports its open files, and the export cannot be interrupted.
+// Exporting one file takes about a quarter of this time.
 const sessionPerOpenFile = 20 * time.Microsecond
 
-// checkOpenFiles returns the refusal and its cure if a pause with so many open files could cost the
-// session.
+// checkOpenFiles returns a refusal, and advice on fixing it, if a reload with this many open files
+// could take long enough to lose the session.
 func checkOpenFiles(files int, session time.Duration) (refusal, cure string) {
 	if most := int(session / sessionPerOpenFile); files > most {
 		return fmt.Sprintf("%d files are open, and a session of %v allows a reload with at most %d", files, session, most),
@@ -58,5 +60,6 @@ func checkOpenFiles(files int, session time.Duration) (refusal, cure string) {
 	return "", ""
 }
 
-// firstLevelWithSecrets is the format level that the first version with secret-file reads.
+// firstLevelWithSecrets is the newest format level of the first version that supported
+// --secret-file.
 const firstLevelWithSecrets = 4

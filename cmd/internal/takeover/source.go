@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// Daemon is what a handover needs of the running daemon.
+// Daemon holds the parts of the running daemon that a handover needs.
 type Daemon struct {
 	Host    *lockd.Host
 	Node    *cluster.Node
@@ -24,34 +24,35 @@ type Daemon struct {
 	Version string
 	Secrets string // fingerprints, as in cluster.Config
 
-	// ReadyMounts returns the mounts, or false until all of them answer. It is a function because a
-	// daemon gets requests while it is still mounting.
+	// ReadyMounts returns the mounts, and whether all of them are being served. It is a function
+	// because requests can arrive while the daemon is still mounting.
 	ReadyMounts func() (mounts []*fs.Mounted, isReady bool)
-	// IsOutsideService reports whether the daemon is a service that a process does not belong to.
+	// IsOutsideService reports whether the daemon runs as a service that the process pid is not
+	// part of.
 	IsOutsideService func(pid int) bool
 	// AnnounceSuccessor tells the service manager which process has taken over.
 	AnnounceSuccessor func(pid int, feedsWatchdog bool)
 }
 
-// A Giver lets at most one other run take over from the running daemon.
+// A Source is the old daemon's side of a reload. It lets at most one new daemon take over.
 type Source struct {
-	previousInstances []string      // instances that have handed over, from one run to the next
-	allowsHandBack    atomic.Bool   // one of them may take over again
-	isCommitted       atomic.Bool   // another run serves from here on
-	done              chan struct{} // closed when this run has left everything to it
+	previousInstances []string      // the --instance IDs that have already handed over
+	allowsHandBack    atomic.Bool   // one of previousInstances may take over again
+	isCommitted       atomic.Bool   // a new daemon has taken over
+	done              chan struct{} // closed when the handover is complete
 
-	handoverMu sync.Mutex // held while another run takes over
+	handoverMu sync.Mutex // held for the whole of a handover attempt
 
-	pauseMu   sync.Mutex // held while the mounts are paused for another run
-	isClosed  bool       // no other run may take over
-	successor int        // process that has taken over
+	pauseMu   sync.Mutex // held while the mounts are paused for a handover
+	isClosed  bool       // no further handover is allowed
+	successor int        // PID of the daemon that has taken over
 }
 
-// NewSource returns a Giver that has not handed over.
+// NewSource returns a Source that has not handed over yet.
 func NewSource() *Source { return &Source{done: make(chan struct{})} }
 
-// HandOver hands everything over to the next run, which has sent r. After an error the daemon goes
-// on.
+// HandOver hands everything over to the new daemon that sent r. If it fails, this daemon keeps
+// running.
 func (g *Source) HandOver(d Daemon, c *socket.Conn, r *Request) error {
 	if !g.handoverMu.TryLock() {
 		return c.Send(Response{Refused: "another daemon is already taking over", Do: "wait for it", TryAgain: true})
@@ -62,8 +63,8 @@ func (g *Source) HandOver(d Daemon, c *socket.Conn, r *Request) error {
 	return a.handOver(c, r)
 }
 
-// Close lets no other run take over from here on. It waits for the end of a pause, and reports
-// whether another run has taken over.
+// Close prevents any further handover. It waits for a pause in progress to finish, and reports
+// whether a new daemon has taken over.
 func (g *Source) Close() (hasHandedOver bool) {
 	g.pauseMu.Lock()
 	defer g.pauseMu.Unlock()
@@ -71,31 +72,32 @@ func (g *Source) Close() (hasHandedOver bool) {
 	return g.isCommitted.Load()
 }
 
-// IsCommitted reports whether another run serves the mounts.
+// IsCommitted reports whether a new daemon has taken over the mounts.
 func (g *Source) IsCommitted() bool { return g.isCommitted.Load() }
 
-// Done returns a channel that is closed when this run has left everything to the next one.
+// Done returns a channel that is closed once the handover is complete.
 func (g *Source) Done() <-chan struct{} { return g.done }
 
-// Successor returns the ID of the process that has taken over. It may be called only after Close.
+// Successor returns the PID of the daemon that has taken over. It must be called only after Close.
 func (g *Source) Successor() int { return g.successor }
 
-// SetPreviousInstances sets the instances that have handed over before this run. It must be called before the
-// daemon answers requests.
+// SetPreviousInstances sets the --instance IDs that handed over before this daemon started. It must
+// be called before the daemon accepts requests on its socket.
 func (g *Source) SetPreviousInstances(instances []string) { g.previousInstances = instances }
 
-// IsPreviousInstance reports whether an instance has handed over before this run.
+// IsPreviousInstance reports whether the daemon with this --instance ID has already handed over.
 func (g *Source) IsPreviousInstance(instance string) bool {
 	return slices.Contains(g.previousInstances, instance)
 }
 
-// AllowHandBack lets the former instances take over again.
+// AllowHandBack allows a previous instance to take over again, which is normally refused.
 func (g *Source) AllowHandBack() { g.allowsHandBack.Store(true) }
 
-// maxPreviousInstances is how many former instances a daemon remembers.
+// maxPreviousInstances is how many previous instances a daemon remembers.
 const maxPreviousInstances = 16
 
-// previousInstancesWith returns the former instances once this one, which may be "", has handed over.
+// previousInstancesWith returns the list of previous instances to pass to the next daemon. It
+// appends instance, unless that is empty.
 func (g *Source) previousInstancesWith(instance string) []string {
 	list := g.previousInstances
 	if instance != "" {
