@@ -10,8 +10,8 @@ import (
 // This file implements the health and readiness checks for --http. Anyone who can connect can read
 // the errors, so they must not contain paths.
 
-// maxMountStall is how long a mount may block the host's periodic tick before the daemon counts as
-// unhealthy.
+// maxMountStall is how long a mount may be unresponsive (see lockd.Host.StalledFor) before the
+// daemon counts as unhealthy.
 const maxMountStall = 5 * time.Second
 
 // Healthy returns nil as long as the mounts respond and the cluster node has not failed. A daemon

@@ -9,11 +9,12 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// Waits in the kernel that survive signals. A signal that interrupts a wait costs the request its
-// place in the queue, and the Go runtime sends signals to its own threads.
+// This file makes blocking system calls immune to signals. An interrupted lock request loses its
+// place in the queue, and the Go runtime routinely signals its own threads.
 
-// WithSoleReleaser runs f, a lock request through fd, with signals blocked. It also tells the daemon
-// that no other thread of this process releases a lock meanwhile.
+// WithSoleReleaser runs f, a lock request on fd, with signals blocked. It also tells the daemon
+// that no other thread of this process will release a lock in the meantime, which speeds up
+// deadlock detection.
 func WithSoleReleaser[T any](fd int, f func() (T, error)) (T, error) {
 	return WithSignalsBlocked(func() (T, error) {
 		defer declareSoleReleaser(fd)()
@@ -21,26 +22,27 @@ func WithSoleReleaser[T any](fd int, f func() (T, error)) (T, error) {
 	})
 }
 
-// declareSoleReleaser tells the daemon that no other thread of this process releases a lock while the
-// calling thread waits, until end is called. The daemon then breaks a deadlock at once. Otherwise
-// it waits for --deadlock-wait, because the idle threads of the Go runtime might resolve it. The
-// caller must have locked the goroutine to its thread.
+// declareSoleReleaser tells the daemon that, until end is called, no other thread of this process
+// will release a lock while the calling thread waits. The daemon can then break a deadlock
+// immediately. Otherwise it waits for --deadlock-wait, because any of the Go runtime's idle threads
+// might still release a lock. The caller must have locked the goroutine to its thread.
 func declareSoleReleaser(fd int) (end func()) {
 	if ioc.ActAlone(fd, true) != nil {
-		return func() {} // the daemon does not see this process; breaking a deadlock takes longer
+		return func() {} // the daemon cannot see this process; deadlocks take longer to break
 	}
 	return func() { _ = ioc.ActAlone(fd, false) }
 }
 
-// WithSignalsBlocked runs f on a thread with all signals blocked, so that only a fatal signal
-// interrupts its wait in the kernel. Other threads handle the signals. The thread is kept
-// afterwards, because listings show it as the holder of the lock.
+// WithSignalsBlocked runs f on a thread that has all signals blocked, so that only a fatal signal
+// interrupts its system calls. Other threads still handle the signals. f is retried on EINTR. The
+// thread is kept alive afterwards, because listings show it as the lock's holder.
 func WithSignalsBlocked[T any](f func() (T, error)) (v T, err error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
+
 		var all, before unix.Sigset_t
 		for i := range all.Val {
 			all.Val[i] = ^all.Val[i]
@@ -48,10 +50,11 @@ func WithSignalsBlocked[T any](f func() (T, error)) (v T, err error) {
 		if err = unix.PthreadSigmask(unix.SIG_BLOCK, &all, &before); err != nil {
 			return
 		}
+
 		for v, err = f(); errors.Is(err, unix.EINTR); { // the process was stopped, as by Ctrl-Z
 			v, err = f()
 		}
-		// cannot fail: it is what was set before
+		// Restoring the previous mask cannot fail.
 		_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
 	}()
 	<-done

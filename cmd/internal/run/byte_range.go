@@ -17,10 +17,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A byteRange is what --fcntl, --start and --length ask for.
+// A byteRange holds the values of --fcntl, --start and --length.
 type byteRange struct {
 	isWanted      bool
-	start, length input.Size // length 0: to the end
+	start, length input.Size // a length of 0 means to the end of the file
 }
 
 func (r *byteRange) register(f *pflag.FlagSet) {
@@ -35,14 +35,14 @@ func (r *byteRange) register(f *pflag.FlagSet) {
 	f.Func("length", "lock only `SIZE` bytes", set(&r.length))
 }
 
-// suitsByteRange reports whether the other options have a meaning for a byte range.
+// suitsByteRange reports whether the other options are compatible with a byte-range lock.
 func (o *options) suitsByteRange() bool {
 	return (o.requestedMode() == queue.EX || o.requestedMode() == queue.PR) &&
 		o.request.Bits() == 0 && o.slots == 0 && o.ttl == 0 && o.onBlocking == 0 && !o.reentrant
 }
 
-// acquireRange is acquireLock for a byte range. The descriptor also gets a lock in NL, which
-// excludes nothing: by that lock the command is watched like any other.
+// acquireRange is like acquireLock, but takes a byte-range lock. It also takes an NL lock on the
+// descriptor. That excludes nobody, but lets run watch for a loss as it does with any other lock.
 func (o *options) acquireRange(path string) (acquiredLock, error) {
 	file, err := lockFileOf(path)
 	if err != nil {
@@ -51,6 +51,7 @@ func (o *options) acquireRange(path string) (acquiredLock, error) {
 	if control.IsLockFile(file) {
 		return acquiredLock{}, noBytesError(path)
 	}
+
 	fd, err := o.openForRange(file)
 	if err != nil {
 		return acquiredLock{}, err
@@ -59,6 +60,7 @@ func (o *options) acquireRange(path string) (acquiredLock, error) {
 		unix.Close(fd)
 		return acquiredLock{}, err
 	}
+
 	l, err := client.Inherited(fd)
 	if err != nil {
 		unix.Close(fd)
@@ -71,8 +73,8 @@ func noBytesError(dir string) error {
 	return exit.Usagef("run", "%s is a directory, which does not support byte-range locks: omit --fcntl, --start and --length", dir)
 }
 
-// openForRange returns a descriptor with a lock in NL, and with the access mode that fcntl(2)
-// demands.
+// openForRange opens file with the access mode that fcntl(2) requires for the requested lock, and
+// takes an NL lock on it.
 func (o *options) openForRange(file string) (int, error) {
 	fd, err := o.openWithTimeout(func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
 	if errors.Is(err, errNoResponse) {
@@ -80,10 +82,11 @@ func (o *options) openForRange(file string) (int, error) {
 	} else if err != nil {
 		return 0, fileError(file, err)
 	}
+
 	if o.requestedMode() == queue.EX {
 		unix.Close(fd)
 		name := file
-		if control.IsAlias(file + "@nl") { // in this view an open for writing would take EX
+		if control.IsAlias(file + "@nl") { // in this mount view, a plain open for writing would take EX
 			name += "@nl"
 		}
 		fd, err = o.openWithTimeout(func() (int, error) {
@@ -97,6 +100,7 @@ func (o *options) openForRange(file string) (int, error) {
 			return fd, nil
 		}
 	}
+
 	if _, err := WithSignalsBlocked(func() (ioc.Request, error) {
 		return ioc.Lock(fd, ioc.Request{Mode: uint32(queue.NL), Flags: ioc.Expedite, Wait: cmp.Or(o.waitFlags.remaining(), o.waitFlags.tryLockLimit())})
 	}); err != nil {
@@ -106,7 +110,7 @@ func (o *options) openForRange(file string) (int, error) {
 	return fd, nil
 }
 
-// lockRange locks or unlocks the byte range of a descriptor. Messages call that name.
+// lockRange locks or unlocks the byte range on fd. name identifies the file in error messages.
 func (o *options) lockRange(fd int, name string) error {
 	lock := unix.Flock_t{Type: unix.F_WRLCK, Start: int64(o.byteRange.start), Len: int64(o.byteRange.length)}
 	if o.unlock {
@@ -114,12 +118,14 @@ func (o *options) lockRange(fd int, name string) error {
 	} else if o.requestedMode() == queue.PR {
 		lock.Type = unix.F_RDLCK
 	}
+
 	command := unix.F_OFD_SETLKW
 	if o.waitFlags.NoWait {
 		command = unix.F_OFD_SETLK
 	} else if o.waitFlags.Limit > 0 {
 		o.timeLimit = time.After(o.waitFlags.remaining())
 	}
+
 	if _, err := WithSignalsBlocked(cancellable(&o.cancellation, func() (any, error) {
 		return nil, unix.FcntlFlock(uintptr(fd), command, &lock)
 	})); errors.Is(err, unix.EBADF) {

@@ -24,6 +24,7 @@ func (o *options) runCommand(path string, argv []string) error {
 			return err
 		}
 	}
+
 	acquire := o.acquireLock
 	switch {
 	case !o.schedule.period.IsZero():
@@ -38,6 +39,7 @@ func (o *options) runCommand(path string, argv []string) error {
 		permitNestedRuns()
 		acquire = o.joinOrAcquireLock
 	}
+
 	var h acquiredLock
 	var binary string
 	err := o.retryThroughOutage(path, func() (err error) {
@@ -48,7 +50,8 @@ func (o *options) runCommand(path string, argv []string) error {
 			return &exit.Error{Op: "run", Path: path, What: "the lock to join is held by a descriptor of the directory, which does not report its loss",
 				Do: "take it with lockfs run DIR CMD instead", Code: exit.Refused}
 		}
-		if binary, err = findProgram(argv[0]); err != nil { // only now: the holder before may have installed it
+		// Look up the program only now, because the previous holder may have installed it.
+		if binary, err = findProgram(argv[0]); err != nil {
 			o.undoPersistence(h)
 			return err
 		}
@@ -60,16 +63,19 @@ func (o *options) runCommand(path string, argv []string) error {
 	if err != nil {
 		return err
 	}
+
 	defer o.outage.releaseKey()
 	return o.execute(h, binary, argv)
 }
 
-// execute runs the command under a lock.
+// execute runs the command under the lock h, either as a supervised child or, with -F, in place of
+// this process.
 func (o *options) execute(h acquiredLock, binary string, argv []string) error {
 	if o.verbose {
 		output.Linef(supervise.Stderr, "lockfs: run: executing %s", argv[0])
 	}
 	env := o.commandEnvironment(h)
+
 	if o.noFork {
 		signal.Stop(o.signals)
 	}
@@ -84,6 +90,7 @@ func (o *options) execute(h acquiredLock, binary string, argv []string) error {
 		}
 		return replaceProcess(binary, argv, env)
 	}
+
 	job := &o.supervised
 	*job = supervise.Job{
 		Binary: binary, Argv: argv, Env: env, Path: h.path, FD: h.fd, ClosesFD: o.closeInChild, IsJoined: h.isJoined,
@@ -97,6 +104,7 @@ func (o *options) execute(h acquiredLock, binary string, argv []string) error {
 	if k := o.outage.reclaimer; k != nil {
 		job.Reclaimer, lock = k, k
 	}
+
 	isStarted, err := supervise.Run(job, lock, o.signals)
 	if !isStarted {
 		o.undoPersistence(h)
@@ -104,23 +112,25 @@ func (o *options) execute(h acquiredLock, binary string, argv []string) error {
 	return err
 }
 
-// replaceProcess executes a program in place of this one. It returns only if that fails.
+// replaceProcess execs a program, and returns only if that fails.
 func replaceProcess(binary string, argv, env []string) error {
 	return supervise.NotExecuted(argv[0], supervise.ExecuteFile(binary, argv, func(binary string, argv []string) error {
 		return syscall.Exec(binary, argv, env)
 	}))
 }
 
-// commandEnvironment returns the environment of CMD: that of this process with the variables
-// LOCKFS_… of the lock. Variables of an outer run are removed.
+// commandEnvironment returns CMD's environment: this process's, plus the LOCKFS_* variables that
+// describe the lock. These replace any that an enclosing run has set.
 func (o *options) commandEnvironment(h acquiredLock) []string {
 	env := slices.DeleteFunc(os.Environ(), func(s string) bool {
 		name, _, _ := strings.Cut(s, "=")
 		return slices.Contains([]string{"LOCKFS_PATH", "LOCKFS_TOKEN", "LOCKFS_MODE", "LOCKFS_FD", "LOCKFS_SLOT", runsVariable}, name)
 	})
+
 	env = append(env, "LOCKFS_PATH="+h.path, "LOCKFS_TOKEN="+strconv.FormatUint(h.token, 10), "LOCKFS_MODE="+h.mode.String())
 	runs := os.Getenv(runsVariable)
-	if o.outage.limit == 0 { // a nested run must not join a descriptor that an outage would take from it
+	// Do not offer a keyed lock to nested runs, because an outage replaces its descriptor.
+	if o.outage.limit == 0 {
 		runs = enclosingRunsWith(h.fd)
 	}
 	env = append(env, runsVariable+"="+runs)
@@ -133,7 +143,7 @@ func (o *options) commandEnvironment(h acquiredLock) []string {
 	return env
 }
 
-// shellPath returns the shell for -c.
+// shellPath returns the shell that runs the -c string.
 func shellPath() string {
 	if s := os.Getenv("SHELL"); s != "" {
 		return s

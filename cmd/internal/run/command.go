@@ -119,7 +119,8 @@ func newCommand() (*cobra.Command, *options) {
   73   PATH cannot be created, or (with --keep-output) the output cannot be written
   74   the lock was lost and CMD was terminated, or (with --once-per) the cluster has no quorum`},
 		Args: func(cmd *cobra.Command, args []string) error {
-			// a variable that is not set does not mean the working directory
+			// An empty PATH usually comes from an unset shell variable, and must not mean the
+			// working directory.
 			if len(args) == 0 || args[0] == "" {
 				return exit.Usagef("run", "PATH is missing")
 			}
@@ -139,6 +140,7 @@ func newCommand() (*cobra.Command, *options) {
 			return o.exitIfCancelled(o.runCommand(args[0], argv))
 		},
 	}
+
 	f := cmd.Flags()
 	f.SetInterspersed(false)
 	f.VarP(modeFlag{o}, "mode", "m", "lock in `MODE`: nl cr cw pr pw ex (default ex)")
@@ -167,6 +169,7 @@ func newCommand() (*cobra.Command, *options) {
 	f.Var(signalFlag{&o.onBlocking}, "on-blocking", "send `SIGNAL` to CMD when another request is waiting for this lock")
 	f.BoolVar(&o.verbose, "verbose", false, "print how long it took to get the lock, and which program is executed")
 	f.BoolVarP(&o.quiet, "quiet", "q", false, "do not print the holders while waiting")
+
 	_ = cmd.RegisterFlagCompletionFunc("mode", cobra.FixedCompletions(Modes, cobra.ShellCompDirectiveNoFileComp))
 	periods := []string{"1m", "5m", "15m", "30m", "1h", "6h", "12h", "1d", "1w", "month"}
 	_ = cmd.RegisterFlagCompletionFunc("once-per", cobra.FixedCompletions(periods, cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveKeepOrder))

@@ -16,30 +16,32 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
 )
 
-// A cancellation delays the signals that end run while it takes a persistent lock or adopts one. If
-// the process died right after the grant, it would leave an orphan lock of a command that never
-// ran, or release an adopted one.
+// A cancellation defers termination signals while run takes or adopts a persistent lock. If the
+// process died right after the grant, it would leave an orphan lock for a command that never ran,
+// or release the lock that it had just adopted. A cancellation can also interrupt a wait on a
+// timeout.
 type cancellation struct {
 	signals     chan os.Signal
 	isCatching  bool
-	caught      os.Signal        // nil: none
-	timeLimit   <-chan time.Time // ends a wait that has no limit of its own; nil: none
+	caught      os.Signal        // the signal that was received, or nil
+	timeLimit   <-chan time.Time // if not nil, interrupts a wait that has no timeout of its own
 	hasTimedOut bool
 }
 
-// errCancelled says that a signal has ended run before it started its command.
+// errCancelled means that a signal stopped run before it started its command.
 var errCancelled = errors.New("cancelled by a signal")
 
 const (
-	// interruptSignal ends the wait of a thread. It is a real-time signal without any other use.
-	// The Go runtime has a handler for it that does nothing.
+	// interruptSignal interrupts a thread's blocking system call. It is an otherwise unused
+	// real-time signal, which the Go runtime handles by doing nothing.
 	interruptSignal = unix.Signal(50)
-	// interruptInterval is the time between two of them. One that arrives before the wait has no
-	// effect.
+	// interruptInterval is how often interruptSignal is resent, because a signal that arrives
+	// before the system call has started has no effect.
 	interruptInterval = 5 * time.Millisecond
 )
 
-// catchSignals makes the channel of signals, and begins to delay them if that is needed.
+// catchSignals creates the signal channel. If isNeeded, it also starts deferring termination
+// signals.
 func (c *cancellation) catchSignals(isNeeded bool) {
 	c.signals = make(chan os.Signal, 16)
 	if isNeeded {
@@ -60,8 +62,9 @@ func (c *cancellation) isCancelled() bool {
 	return c.caught != nil
 }
 
-// cancellable returns a wait for WithSignalsBlocked that fails with errCancelled after a signal. A
-// grant at the same moment counts.
+// cancellable wraps the blocking call wait, for use inside WithSignalsBlocked. The wrapper fails
+// with errCancelled after a termination signal, and with ETIMEDOUT once c.timeLimit fires. If the
+// lock is granted at the same moment, the grant wins.
 func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, error) {
 	if !c.isCatching && c.timeLimit == nil {
 		return wait
@@ -73,6 +76,7 @@ func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, erro
 		if err := errors.Join(forbidRestart(interruptSignal), unix.PthreadSigmask(unix.SIG_UNBLOCK, &set, nil)); err != nil {
 			return v, err
 		}
+
 		thread, returned, ended := unix.Gettid(), make(chan struct{}), make(chan struct{})
 		go func() {
 			defer close(ended)
@@ -81,6 +85,7 @@ func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, erro
 		v, err = wait()
 		close(returned)
 		<-ended
+
 		if err != nil && c.isCancelled() {
 			err = errCancelled
 		} else if errors.Is(err, unix.EINTR) && c.hasTimedOut {
@@ -90,8 +95,8 @@ func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, erro
 	}
 }
 
-// withCancellation returns a context that a signal ends. The caller must call stop before it uses
-// the cancellation again.
+// withCancellation returns a context that is canceled by a termination signal. The caller must call
+// stop before using c again.
 func (c *cancellation) withCancellation(parent context.Context) (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithCancel(parent)
 	var watching sync.WaitGroup
@@ -105,8 +110,8 @@ func (c *cancellation) withCancellation(parent context.Context) (ctx context.Con
 	return ctx, func() { cancel(); watching.Wait() }
 }
 
-// forbidRestart takes SA_RESTART from the handler of a signal, as siginterrupt(3) does. The Go
-// runtime sets that flag, and the kernel would then begin an interrupted F_OFD_SETLKW again.
+// forbidRestart clears SA_RESTART on a signal's handler, like siginterrupt(3). The Go runtime sets
+// that flag, which would make the kernel restart an interrupted F_OFD_SETLKW.
 func forbidRestart(sig unix.Signal) error {
 	const saRestart, sigsetSize = 0x10000000, 8
 	var action struct {
@@ -124,8 +129,8 @@ func forbidRestart(sig unix.Signal) error {
 	return nil
 }
 
-// interruptAfterSignal waits for a signal or the time limit, and then interrupts a thread until its
-// wait has returned.
+// interruptAfterSignal waits for a termination signal or c.timeLimit, and then keeps interrupting
+// the thread until returned is closed.
 func (c *cancellation) interruptAfterSignal(thread int, returned <-chan struct{}) {
 	for signals, again := c.signals, (<-chan time.Time)(nil); ; again = time.After(interruptInterval) {
 		select {
@@ -137,21 +142,21 @@ func (c *cancellation) interruptAfterSignal(thread int, returned <-chan struct{}
 		case <-returned:
 			return
 		}
-		// the thread exists, as the wait keeps it
+		// The thread still exists, because the waiting goroutine is locked to it.
 		_ = unix.Tgkill(os.Getpid(), thread, interruptSignal)
 	}
 }
 
-// exitIfCancelled lets a delayed signal end this process if err is errCancelled. It returns other
-// errors.
+// exitIfCancelled re-raises the deferred signal if err is errCancelled, so that the process dies of
+// it. Any other error is returned unchanged.
 func (c *cancellation) exitIfCancelled(err error) error {
 	if !errors.Is(err, errCancelled) {
 		return err
 	}
 	sig := c.caught.(unix.Signal)
-	if sig != unix.SIGQUIT { // for that the Go runtime would print its stacks
+	if sig != unix.SIGQUIT { // for SIGQUIT, the Go runtime would dump its stacks
 		signal.Reset(sig)
-		runtime.LockOSThread() // the thread handles the signal before the call returns
+		runtime.LockOSThread() // so that the signal is handled before Tgkill returns
 		_ = unix.Tgkill(os.Getpid(), unix.Gettid(), sig)
 	}
 	return exit.Status(128 + int(sig))

@@ -12,27 +12,27 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// runsVariable names the runs that enclose a command, as words PID:FD. With it a nested run finds a
-// lock whose descriptor it has not inherited: after -o, or below a program that closes descriptors,
-// as Python's subprocess does.
+// runsVariable is the environment variable that lists the enclosing `lockfs run` processes as
+// space-separated PID:FD pairs. It lets a nested run find a lock whose descriptor it did not
+// inherit, because of -o or because a program in between closed it, as Python's subprocess does.
 const runsVariable = "LOCKFS_RUNS"
 
-// enclosingRunsWith returns the value of runsVariable for the command of this run, whose lock has
-// the descriptor fd.
+// enclosingRunsWith returns the value of runsVariable for this run's command, with this process and
+// its lock descriptor fd appended.
 func enclosingRunsWith(fd int) string {
 	return strings.TrimSpace(fmt.Sprintf("%s %d:%d", os.Getenv(runsVariable), os.Getpid(), fd))
 }
 
-// permitNestedRuns lets the descendants of this process copy its descriptors where the kernel's
-// module Yama would forbid that. The other rules of ptrace(2) still apply.
+// permitNestedRuns lets this process's descendants copy its descriptors even if the Yama security
+// module would forbid it. The other ptrace(2) access rules still apply.
 func permitNestedRuns() {
 	_ = unix.Prctl(unix.PR_SET_PTRACER, uintptr(os.Getpid()), 0, 0, 0) // EINVAL without Yama
 }
 
-// copyEnclosingDescriptors returns copies of the descriptors of the enclosing runs, as far as the
-// kernel permits them. Only ancestors count: a daemon that a command has started keeps the
-// variable, but is no part of that command. pidfd_getfd(2) needs the permission of ptrace(2);
-// without it nothing is joined.
+// copyEnclosingDescriptors returns duplicates of the enclosing runs' lock descriptors. It considers
+// only ancestors, because a process that has daemonized keeps the variable but is no longer part of
+// the command. pidfd_getfd(2) requires ptrace(2) permission; descriptors that cannot be copied are
+// skipped.
 func copyEnclosingDescriptors() (copies []int) {
 	ancestors := findAncestors()
 	for word := range strings.FieldsSeq(os.Getenv(runsVariable)) {
@@ -52,8 +52,8 @@ func copyEnclosingDescriptors() (copies []int) {
 	return copies
 }
 
-// findAncestors returns the parent of this process, its parent, and so on. A run does not count as
-// the ancestor of a process that has become its child only because the real parent has ended.
+// findAncestors returns this process's ancestors, starting with its parent. It stops at a reaper
+// that is a process's parent only because the real parent has exited.
 func findAncestors() (pids []int) {
 	for child, pid := os.Getpid(), os.Getppid(); pid > 0 && !slices.Contains(pids, pid) && !supervise.IsReparented(child, pid); {
 		pids, child = append(pids, pid), pid

@@ -17,7 +17,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// The types of flags whose values have a syntax of their own.
+// This file implements pflag.Value for the flags that have their own syntax.
 
 type modeFlag struct{ o *options }
 
@@ -33,6 +33,7 @@ func (f modeFlag) Set(s string) error {
 	return f.o.setMode(mode)
 }
 
+// fixedMode is a boolean flag, such as -s, that selects the lock mode m.
 type fixedMode struct {
 	o *options
 	m queue.Mode
@@ -124,7 +125,8 @@ func parseSignal(s string) (unix.Signal, bool) {
 	return sig, sig != 0
 }
 
-// Seconds is a duration flag: seconds with a fraction, as in flock(1), or with units.
+// Seconds is a duration flag that accepts fractional seconds, like flock(1), or a duration with
+// units.
 type Seconds time.Duration
 
 func (s *Seconds) Type() string   { return "SECONDS" }
@@ -136,13 +138,13 @@ func (s *Seconds) Set(text string) error {
 	return err
 }
 
-// Millis returns the timeout for poll(2), at most about 24 days.
+// Millis returns the duration as a poll(2) timeout, capped at about 24 days.
 func (s Seconds) Millis() int { return int(min(time.Duration(s).Milliseconds(), math.MaxInt32)) }
 
-// longestWait stands for a number of seconds that a time.Duration cannot hold.
+// longestWait replaces a -w value that is too large for a time.Duration.
 const longestWait = 100 * 365 * 24 * time.Hour
 
-// waitFlag has the syntax of Seconds. Zero means not to wait.
+// waitFlag implements -w, which has the same syntax as Seconds. Zero means not to wait at all.
 type waitFlag struct {
 	w     *WaitFlags
 	flags *pflag.FlagSet
@@ -160,7 +162,8 @@ func (f waitFlag) String() string {
 func (f waitFlag) Set(s string) error {
 	d, err := parseWait(s)
 	if seconds, isNumber := parseLikeC(s); err != nil && isNumber && seconds > -1e-6 {
-		// Scripts write 9999999999 for no limit. flock(1) rounds to microseconds, towards zero.
+		// Scripts pass 9999999999 to mean no limit. flock(1) also accepts tiny negative values,
+		// because it truncates to microseconds.
 		d, err = time.Duration(min(max(seconds, 0), longestWait.Seconds())*float64(time.Second)), nil
 	}
 	if err != nil {
@@ -171,7 +174,8 @@ func (f waitFlag) Set(s string) error {
 	return nil
 }
 
-// parseLikeC parses a finite number as strtod(3) does, where 0x1.8 needs no exponent.
+// parseLikeC parses a finite number like strtod(3), which unlike Go accepts a hexadecimal number
+// without an exponent, such as 0x1.8.
 func parseLikeC(s string) (n float64, ok bool) {
 	s = strings.ToLower(strings.TrimSpace(s))
 	if strings.Contains(s, "x") && !strings.Contains(s, "p") {
@@ -181,7 +185,7 @@ func parseLikeC(s string) (n float64, ok bool) {
 	return n, err == nil && !math.IsInf(n, 0)
 }
 
-// parseWait parses a duration that is not negative.
+// parseWait parses a non-negative duration.
 func parseWait(s string) (time.Duration, error) {
 	d, err := duration.Parse(s)
 	if d < 0 {

@@ -38,7 +38,7 @@ and lockfs run --adopt --persistent to run a command under your own.
 
 A hold never expires early, but it can expire late if all hosts were down in the meantime.`
 
-// holdJob stands for the process of a hold in listings.
+// holdJob is the job name that listings show for a hold.
 const holdJob = "hold"
 
 // holdOptions are the parsed flags of `lockfs hold`.
@@ -86,6 +86,7 @@ func HoldCommand() *cobra.Command {
 			return err
 		},
 	}
+
 	f := cmd.Flags()
 	f.Func("for", "release the lock `DURATION` after it is granted: 90m, 4h, 2d", o.setLength)
 	f.Func("until", "release the lock at `TIME`: 18:00, 2027-01-04, or \"2027-01-04 09:00\"", o.setUntil)
@@ -138,7 +139,7 @@ func (o *holdOptions) setUntil(text string) error {
 	return nil
 }
 
-// timeLeft returns the time of a hold that begins now, or 0 if it has no end.
+// timeLeft returns the duration of a hold that starts now, or 0 if it never expires.
 func (o *holdOptions) timeLeft() time.Duration {
 	if o.until.IsZero() {
 		return o.length
@@ -146,14 +147,15 @@ func (o *holdOptions) timeLeft() time.Duration {
 	return max(time.Until(o.until), 1)
 }
 
-// limitWait makes sure that the command does not wait beyond --until.
+// limitWait shortens the wait timeout so that the command does not wait past --until.
 func (o *holdOptions) limitWait() {
 	if !o.until.IsZero() && (o.waitFlags.Limit == 0 || o.waitFlags.Limit > o.until.Sub(commandStart)) {
 		o.waitFlags.Limit = o.until.Sub(commandStart)
 	}
 }
 
-// holdFileOf returns the lock file of path, if its cluster supports holds.
+// holdFileOf returns the lock file for path, or an error if the cluster does not support holds. It
+// also declares this process's job name.
 func holdFileOf(path string) (string, error) {
 	process.DeclareJob(holdJob)
 	file, err := lockFileOf(path)
@@ -163,16 +165,18 @@ func holdFileOf(path string) (string, error) {
 	return file, checkHoldLevel(file)
 }
 
-// takeHold takes a new hold, or replaces the terms of the caller's.
+// takeHold takes a new hold, or replaces the duration and note of the caller's existing one.
 func (o *holdOptions) takeHold(stdout io.Writer, path string) error {
 	file, err := holdFileOf(path)
 	if err != nil {
 		return err
 	}
-	// The lease has expired, so a reclaim would wait for the daemon's timeout despite -n or -w.
+	// Fail early if the lease has expired, because a reclaim would then wait for the daemon's
+	// timeout regardless of -n or -w.
 	if err := lockfile.CheckMounted(file); isCutOff(err) {
 		return exit.Of("hold", path, err)
 	}
+
 	fd, loss, err := o.reclaimOrAwait(path, file)
 	if err != nil {
 		return err
@@ -183,6 +187,7 @@ func (o *holdOptions) takeHold(stdout io.Writer, path string) error {
 	}); err != nil {
 		return holdError(path, err)
 	}
+
 	if o.quiet {
 		return nil
 	}
@@ -197,7 +202,8 @@ func (o *holdOptions) takeHold(stdout io.Writer, path string) error {
 	return nil
 }
 
-// releaseHold ends the caller's hold. Parallel jobs of one owner may each have taken a shared one.
+// releaseHold releases the caller's hold. With an owner it releases all shared holds, because
+// parallel jobs of that owner may each have taken one.
 func (o *holdOptions) releaseHold(path string) error {
 	file, err := holdFileOf(path)
 	if err != nil {
@@ -220,17 +226,19 @@ func (o *holdOptions) releaseHold(path string) error {
 	}
 }
 
-// releaseAndClose gives up the lock of a descriptor. Unlike a plain close, it waits for the daemon.
+// releaseAndClose releases the lock on fd and closes it. Unlike a plain close, it waits until the
+// daemon has processed the release.
 func releaseAndClose(fd int) {
-	_ = ioc.Release(fd) // if it fails, the close does the same
+	_ = ioc.Release(fd) // if this fails, the close releases the lock
 	unix.Close(fd)
 }
 
-// isNoHold reports whether reclaim has found no hold.
+// isNoHold reports whether err means that reclaim found no hold.
 func isNoHold(err error) bool { return errors.Is(err, unix.ENOKEY) || errors.Is(err, unix.ENOENT) }
 
-// reclaim returns a descriptor that has the caller's hold. Without an owner, only --release takes a
-// hold from another host, because that may belong to another job of the same user.
+// reclaim attaches the caller's existing hold to a new descriptor, and returns that descriptor and
+// the hold's mode. Without an owner, only --release reclaims a hold taken on another host, because
+// it may belong to a different job of the same user.
 func (o *holdOptions) reclaim(file string) (int, queue.Mode, error) {
 	fd, err := openWithoutLock(file)
 	if err != nil {
@@ -255,18 +263,20 @@ func (o *holdOptions) reclaim(file string) (int, queue.Mode, error) {
 	return fd, queue.Mode(held.Mode), err
 }
 
-// reclaimOrAwait returns a descriptor with the caller's hold, or else with a new lock. See
-// describeLoss for loss.
+// reclaimOrAwait returns a descriptor with the caller's existing hold or, if there is none, waits
+// for a new lock. loss is a warning from describeReplacedHold, or "".
 func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, err error) {
 	for {
 		if fd, _, err = o.reclaim(file); err == nil {
 			return fd, o.describeReplacedHold(file), nil
 		} else if errors.Is(err, unix.EAGAIN) && !o.waitFlags.NoWait && time.Since(commandStart) < o.waitFlags.Limit {
-			// A command has adopted the hold. It may be waiting for this process, so that needs a limit.
+			// A command has adopted the hold. It may be waiting for this process, so retry only
+			// with -w.
 			time.Sleep(retryPause())
 			continue
 		} else if !isNoHold(err) {
 			return -1, "", o.reclaimError(path, file, err)
+
 		}
 		o.explainOwnHold(path, file)
 		stop := o.watchForOwnHold(file)
@@ -278,11 +288,12 @@ func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, er
 	}
 }
 
-// ownHoldInterval is the time between two checks of watchForOwnHold.
+// ownHoldInterval is the polling interval of watchForOwnHold.
 const ownHoldInterval = time.Second
 
-// watchForOwnHold ends the wait for the lock, and sets isTimeOver, once another job of the same
-// owner has the hold. Otherwise parallel jobs that queued together would wait for each other.
+// watchForOwnHold interrupts the wait for the lock, which sets o.hasTimedOut, as soon as another
+// job with the same owner has the hold. Otherwise, parallel jobs that queued together would wait
+// for each other.
 func (o *holdOptions) watchForOwnHold(file string) (stop func()) {
 	if o.owner.name == "" {
 		return func() {}

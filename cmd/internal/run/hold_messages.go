@@ -1,6 +1,7 @@
 package run
 
-// What `lockfs hold` and `lockfs run --adopt` say about the holds that they find.
+// This file has the messages that `lockfs hold` and `lockfs run --adopt` print about existing
+// holds.
 
 import (
 	"cmp"
@@ -20,7 +21,8 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// findUsersHold returns a listed hold of the calling user on a lock file that isMeant accepts.
+// findUsersHold returns the first of the calling user's holds on file for which isMeant returns
+// true.
 func findUsersHold(file string, isMeant func(control.Mount, control.Lock) bool) (control.Lock, bool) {
 	m, holds := listHolds(file)
 	for _, l := range holds {
@@ -31,7 +33,8 @@ func findUsersHold(file string, isMeant func(control.Mount, control.Lock) bool) 
 	return control.Lock{}, false
 }
 
-// explainOwnHold tells a caller without an owner why it is about to wait for its own hold.
+// explainOwnHold warns a caller without an owner that it is about to wait for a hold that its own
+// user took on another host.
 func (o *holdOptions) explainOwnHold(path, file string) {
 	if o.quiet || o.waitFlags.NoWait || o.owner.name != "" {
 		return
@@ -44,19 +47,22 @@ func (o *holdOptions) explainOwnHold(path, file string) {
 	}
 }
 
-// describeReplacedHold describes the hold that this process has reclaimed, if the new terms shorten it or
-// drop its end or its note. It may be that of a colleague who uses the same account.
+// describeReplacedHold describes the hold that this process has reclaimed, if the new options
+// shorten it, add or drop its expiry time, or replace its note. Otherwise it returns "". The
+// warning matters because the hold may belong to a colleague who shares the account.
 func (o *holdOptions) describeReplacedHold(file string) string {
 	l, ok := findUsersHold(file, func(m control.Mount, l control.Lock) bool {
 		return l.HoldOwner() == o.owner.name && !l.IsOrphan() && isOwnHost(m, l.Host)
 	})
 	now, end, left := time.Now(), control.ParseTime(l.Fields.Get("ends")), o.timeLeft()
-	// The listed end is an estimate that slips a little, so repeating --until must not count.
+	// The listed expiry is an estimate that drifts a little. Allow for that, so that repeating the
+	// same --until does not count as shortening.
 	isShorter := left != 0 && end.Sub(now) > left+left/1000+2*time.Second
 	losesNote := !slices.Contains([]string{"", o.note}, l.Fields.Get("note"))
 	if !ok || (!isShorter && !losesNote && end.IsZero() == (left == 0)) {
 		return ""
 	}
+
 	rest := "no end"
 	if !end.IsZero() {
 		rest = l.TimeLeft(now) + " left"
@@ -64,7 +70,8 @@ func (o *holdOptions) describeReplacedHold(file string) string {
 	return fmt.Sprintf("the hold of %s, which had %s%s", l.DescribeUser(), rest, l.NoteSuffix())
 }
 
-// adviseOnOtherHold describes the hold that the caller found in place of its own, or returns "".
+// adviseOnOtherHold describes a hold that exists where the caller expected its own, and suggests
+// what to do. It returns "" if there is no such hold.
 func (w *holdOwner) adviseOnOtherHold(file string) string {
 	m, l, ok := findHoldAround(file, nil)
 	if !ok {
@@ -76,7 +83,9 @@ func (w *holdOwner) adviseOnOtherHold(file string) string {
 	if isUsers && (w.name == "") != (l.HoldOwner() == "") {
 		return fmt.Sprintf("%s; if that hold is yours, pass --owner %q before PATH", text, l.HoldOwner())
 	}
-	// Root, the daemon's user and the file's owner may revoke. The last two own these directories.
+
+	// Only root, the daemon's user and the file's owner may revoke. The last two can be recognized
+	// as the owners of these directories.
 	if os.Geteuid() == 0 || isOwnFile(m.ControlPath()) || isOwnFile(m.ControlPath("held", l.Path)) {
 		return text + "; lockfs revoke ends the lock of another user"
 	}
@@ -88,7 +97,7 @@ func isOwnFile(path string) bool {
 	return err == nil && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
 }
 
-// reclaimError explains an error of reclaim.
+// reclaimError converts an error from reclaim into a message for the user.
 func (o *holdOptions) reclaimError(path, file string, err error) error {
 	switch {
 	case errors.Is(err, unix.ENOKEY):
@@ -114,7 +123,7 @@ func (w *holdOwner) describeNoHold() string {
 	return "you have no hold on it as owner " + w.name
 }
 
-// nothingToAdopt returns the error of an adoption that has found no lock for the caller.
+// nothingToAdopt returns the error for --adopt when the caller has no lock to adopt.
 func (w *holdOwner) nothingToAdopt(path string, err error) error {
 	e := &exit.Error{Op: "run", Path: path, What: "there is no orphan lock to adopt", Do: "omit --adopt to take a new lock",
 		Code: exit.NoInput, Err: err}

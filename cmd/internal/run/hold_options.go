@@ -1,6 +1,7 @@
 package run
 
-// What `lockfs hold` and `lockfs run --max-outage` have in common.
+// This file has the code shared by `lockfs hold` and `lockfs run --max-outage`, which both set hold
+// options on a lock.
 
 import (
 	"errors"
@@ -20,8 +21,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// checkHoldLevel refuses a cluster whose format level has no terms, before the caller creates a
-// file or waits for its lock. If the level cannot be read, the daemon refuses the terms later.
+// checkHoldLevel returns an error if the cluster's format level does not support hold options, so
+// that the caller fails before creating a file or waiting for a lock. If the level cannot be read,
+// the check passes and the daemon rejects the options later.
 func checkHoldLevel(path string) error {
 	text := queryMount(path, func(m control.Mount, _ string) string {
 		status, _ := m.Status("run")
@@ -33,14 +35,16 @@ func checkHoldLevel(path string) error {
 	return nil
 }
 
-// findHoldAround returns a hold or a keyed orphan lock at a lock file or above it. A directory may
-// have many locks below it, so these are listed only if a hold is among the blockers of the caller.
+// findHoldAround returns a hold or an orphaned keyed lock on a lock file or on a directory above
+// it. It also searches below a directory, but only if blockers includes a hold, because there may
+// be many locks to list.
 func findHoldAround(file string, blockers []string) (control.Mount, control.Lock, bool) {
 	m, rel, err := control.Locate("run", file)
 	if err != nil {
 		return m, control.Lock{}, false
 	}
-	// A listing that cannot be read has nothing to tell.
+
+	// Errors are ignored, because the result is only used for advice.
 	locks, _ := m.HeldAt(rel)
 	if slices.ContainsFunc(blockers, func(b string) bool { return strings.HasSuffix(b, "/"+holdJob) }) && control.IsLockFile(file) {
 		locks, _ = m.Held(strings.TrimPrefix(filepath.Dir("/"+rel), "/"))
@@ -50,6 +54,7 @@ func findHoldAround(file string, blockers []string) (control.Mount, control.Lock
 		above, _ := m.HeldAt(filepath.Join(dir, state.LockName)[1:])
 		locks = append(locks, above...)
 	}
+
 	for _, l := range locks {
 		if l.DescribeHold(time.Now()) != "" {
 			return m, l, true
@@ -58,12 +63,13 @@ func findHoldAround(file string, blockers []string) (control.Mount, control.Lock
 	return m, control.Lock{}, false
 }
 
-// describeHold returns a sentence about a lock that findTermsAround has found.
+// describeHold returns a sentence that describes a lock returned by findHoldAround.
 func describeHold(l control.Lock) string {
 	return output.Printable(l.Path) + " " + l.DescribeHold(time.Now())
 }
 
-// openWithoutLock opens an existing lock file. It refuses the dlmfs view, where every open locks.
+// openWithoutLock opens an existing lock file without locking it. It fails in the dlmfs view, where
+// every open takes a lock.
 func openWithoutLock(file string) (int, error) {
 	fd, err := lockfile.OpenExisting(file, unix.O_NONBLOCK)
 	if err != nil {
@@ -76,14 +82,14 @@ func openWithoutLock(file string) (int, error) {
 	return fd, nil
 }
 
-// holdError returns the error for a lock that could not get its terms.
+// holdError converts the error from an operation on hold options into a message for the user.
 func holdError(path string, err error) error {
 	e := exit.Of("run", path, err)
 	switch {
 	case errors.Is(err, unix.EOPNOTSUPP), errors.Is(err, unix.ENOTTY):
 		return exit.LevelTooLow("run", path)
 	case errors.Is(err, unix.EIO):
-		e.What = describeNoContact(path) // "": the usual text
+		e.What = describeNoContact(path) // if empty, the default message is used
 	case errors.Is(err, errOwnerUnsupported):
 		e.What, e.Do, e.Code = err.Error(), "upgrade it to version 0.7 or later with lockfs reload", exit.Refused
 	case errors.Is(err, lockfile.ErrView):

@@ -13,16 +13,15 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// These functions print to standard error what a request waits for.
+// This file tells the user, on standard error, what a request is waiting for.
 
-// reportHolders prints the text of describe to standard error until stop is called: first after a
-// second, then at intervals that double up to a minute. It leaves out empty texts and those that
-// have not changed.
+// reportHolders prints the result of describe to standard error until stop is called: first after
+// one second, then at intervals that double up to a minute. It skips empty and unchanged messages.
 func (o *options) reportHolders(path string, describe func() string) (stop func()) {
 	if o.quiet || o.waitFlags.NoWait {
 		return func() {}
 	}
-	timeLeft := regexp.MustCompile(`for another \w+`) // its change alone is no news
+	timeLeft := regexp.MustCompile(`for another \w+`) // a countdown does not count as a change
 	done := make(chan struct{})
 	go func() {
 		last := ""
@@ -42,10 +41,10 @@ func (o *options) reportHolders(path string, describe func() string) (stop func(
 	return func() { close(done) }
 }
 
-// describeBlockers names the processes that block this process's request for path: holders of locks
-// on the resource, above it or below it, and earlier requests. In a container the daemon may know
-// this process by another ID, so that its request is not found. Then describeBlockers names all
-// holders of the resource. It returns "" if the request has just been granted.
+// describeBlockers describes what blocks this process's request for path: holders of locks on,
+// above or below the resource, and earlier requests. In a container, the daemon may know this
+// process by a different PID, so that its request cannot be found; all holders of the resource are
+// listed instead. It returns "" if the request has just been granted.
 func describeBlockers(path string) string {
 	m, rel, err := control.Locate("run", path)
 	if err != nil {
@@ -57,11 +56,13 @@ func describeBlockers(path string) string {
 	if obstacle := m.DescribeBlocker(path, false); obstacle != "" {
 		return "since " + obstacle
 	}
+
 	if !hasManyWaiters(m) {
 		if l, ok := m.RequestOf(rel, os.Getpid()); ok && len(l.BlockedBy()) > 0 {
 			return "blocked by " + output.Printable(listHolders(l.BlockedBy())) + l.DescribeCycle() + adviseOnOrphan(m, rel, path, l.BlockedBy())
 		}
 	}
+
 	if locks, err := m.HeldAt(rel); err == nil && len(locks) > 0 {
 		var names []string
 		for _, l := range locks {
@@ -75,29 +76,29 @@ func describeBlockers(path string) string {
 	return "behind earlier requests"
 }
 
-// maxListedWaiters limits the listing by which run finds its own request. With more waiting
-// requests on this host, run does not list them. If each of many waiting processes listed all the
-// others, they would keep the daemon busy.
+// maxListedWaiters is the number of waiting requests on this host above which run does not look for
+// its own request in the listing. If each of many waiters listed all the others, they would
+// overload the daemon.
 const maxListedWaiters = 100
 
 func hasManyWaiters(m control.Mount) bool {
-	status, _ := m.Status("run") // without it there is no number
+	status, _ := m.Status("run") // on error, assume that there are few
 	waiting, _ := strconv.Atoi(status.Get("waiting"))
 	return waiting > maxListedWaiters
 }
 
 func isOwnHost(m control.Mount, host string) bool {
-	status, _ := m.Status("run") // without it there is no name
+	status, _ := m.Status("run") // on error, no host matches
 	return status.Get("host") == host
 }
 
-// adviseOnOrphan returns a sentence to append if a resource has an orphan lock, for which a request
-// may wait for ever.
+// adviseOnOrphan returns a clause to append to a message if the resource has an orphan lock, which
+// a request might wait for forever. Otherwise it returns "".
 func adviseOnOrphan(m control.Mount, rel, path string, blockers []string) string {
 	if _, l, ok := findHoldAround(path, blockers); ok {
 		return "; " + describeHold(l)
 	}
-	locks, _ := m.HeldAt(rel) // without them there is no advice
+	locks, _ := m.HeldAt(rel) // on error, give no advice
 	for _, l := range locks {
 		if l.IsOrphan() {
 			return "; " + l.HolderName() + " left an orphan lock, which remains until lockfs run --adopt or lockfs revoke"
@@ -106,7 +107,7 @@ func adviseOnOrphan(m control.Mount, rel, path string, blockers []string) string
 	return ""
 }
 
-// describeSlotHolders names the holders of a directory's slots.
+// describeSlotHolders lists the holders of a directory's slots.
 func describeSlotHolders(dir string) string {
 	m, rel, err := control.Locate("run", dir)
 	if err != nil {
@@ -119,6 +120,7 @@ func describeSlotHolders(dir string) string {
 	if err != nil {
 		return err.Error()
 	}
+
 	var names []string
 	for _, l := range locks {
 		slot, below := strings.CutPrefix(l.Path, strings.TrimSuffix("/"+rel, "/")+"/")
@@ -154,16 +156,18 @@ func listHolders(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// describeNoContact returns Mount.NoContact for a path, or for an inherited descriptor as exit.FD names it.
+// describeNoContact returns control.Mount.DescribeLostContact for the mount of path, which may also
+// be a descriptor name as formatted by exit.FD.
 func describeNoContact(path string) string {
 	return queryMount(path, func(m control.Mount, _ string) string { return m.DescribeLostContact() })
 }
 
-// explainRefusal says why a lock was not granted, or returns "" if that is due to a holder.
+// explainRefusal explains why a lock was not granted. It returns "" if the cause is simply that
+// someone holds it. See control.Mount.DescribeBlocker for isUnanswered.
 func explainRefusal(path string, isUnanswered bool) string {
 	limit := mountQueryTimeout
 	if isUnanswered {
-		limit += 2 * tryLockTimeout // the daemon gives the holder's host a second to answer
+		limit += 2 * tryLockTimeout // the daemon gives the holder's host a second to respond
 	}
 	return queryMountWithin(limit, path, func(m control.Mount, path string) string {
 		if fault := m.DescribeLostContact(); fault != "" {
@@ -173,10 +177,13 @@ func explainRefusal(path string, isUnanswered bool) string {
 	})
 }
 
-// mountQueryTimeout limits askMount. Its lookups wait while the cluster is asked for a new name.
+// mountQueryTimeout is the timeout of queryMount. Its path lookups can block, because resolving an
+// uncached name involves the cluster.
 const mountQueryTimeout = 500 * time.Millisecond
 
-// queryMount returns what ask says of a name as noContact takes it.
+// queryMount calls ask with the mount that contains path, which may also be a descriptor name as
+// formatted by exit.FD. It returns ask's result, "" if there is no such mount, or
+// control.NoResponseReason after mountQueryTimeout.
 func queryMount(path string, ask func(m control.Mount, path string) string) string {
 	return queryMountWithin(mountQueryTimeout, path, ask)
 }

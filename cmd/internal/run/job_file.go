@@ -22,9 +22,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file reads and writes the file of a job. Package job defines what is in it.
+// This file reads and writes the lock file of a --once-per job, whose value and attributes record
+// its runs. Package job defines their format.
 
-// openJobFile opens the file of a job without locking it, and creates it if needed.
+// openJobFile opens a job's file without locking it, creating it if necessary.
 func (o *options) openJobFile(path string) (int, error) {
 	file, err := lockFileOf(path)
 	if err != nil {
@@ -33,6 +34,7 @@ func (o *options) openJobFile(path string) (int, error) {
 	if control.IsLockFile(file) {
 		return 0, exit.Usagef("run", "%s is a directory, which has no value to record the last start in: pass a file", path)
 	}
+
 	real, err := filepath.EvalSymlinks(file)
 	if err != nil {
 		real = file
@@ -41,6 +43,7 @@ func (o *options) openJobFile(path string) (int, error) {
 	if _, err := unix.Getxattr(filepath.Dir(real), state.XattrEphemeral, flag[:]); err == nil && flag[0] == '1' {
 		return 0, exit.Usagef("run", "%s is in an ephemeral directory, which would forget the last start: choose another file", path)
 	}
+
 	fd, err := o.openWithTimeout(func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
 	if info, _ := ioc.InfoOf(fd); errors.Is(err, lockfile.ErrView) || err == nil && info.View == ioc.ViewDlmfs {
 		return 0, exit.Usagef("run", "--once-per needs a mount with the lock or posix view; %s is in a mount with the dlmfs view", path)
@@ -50,7 +53,8 @@ func (o *options) openJobFile(path string) (int, error) {
 	return fd, nil
 }
 
-// readJobFile reads the value and the attributes as they were at one moment.
+// readJobFile reads a job's value and attributes. It retries until the value did not change during
+// the read, so that they are consistent.
 func readJobFile(fd int) (job.File, error) {
 	return WithSignalsBlocked(func() (job.File, error) {
 		for {
@@ -85,17 +89,19 @@ func isHeldExclusively(fd int) bool {
 	return err == nil && string(mode[:n]) == queue.EX.String()
 }
 
-// recordStart writes the attribute and then the value, through the descriptor of the lock.
+// recordStart records the start of this run through the lock's descriptor: first in the attribute,
+// and then in the value, which is what uses up the period.
 func (j *periodicJob) recordStart(fd int) error {
 	err := repeatWhileLocked(fd, func() error { return j.writeRecord(fd) })
 	if errors.Is(err, unix.EIO) && !isStillLocked(fd) {
 		return exit.Of("run", j.path, err)
 	}
+
 	// Any other failure to write the attribute must not prevent the start. recordEnd tries again.
 	value := j.record.Value()
 	err = repeatWhileLocked(fd, func() error {
 		_, err := ioc.SetValue(fd, value)
-		if errors.Is(err, unix.ESTALE) { // an earlier, unconfirmed try was committed after all
+		if errors.Is(err, unix.ESTALE) { // an earlier, unconfirmed attempt was committed after all
 			_, err = ioc.SetValue(fd, value)
 		}
 		if errors.Is(err, unix.EIO) || isDaemonDown(err) {
@@ -109,8 +115,8 @@ func (j *periodicJob) recordStart(fd int) error {
 	return exit.Of("run", j.path, err)
 }
 
-// recordNotStarted records a failure and leaves the value alone, so that another host can still
-// run the job.
+// recordNotStarted records that the command could not be started. It leaves the value unchanged, so
+// that another host can still run the job in this period.
 func (j *periodicJob) recordNotStarted(fd int, cause error) {
 	j.record.Finish(j.record.StartTime, exit.Code(cause))
 	if repeatWhileLocked(fd, func() error { return j.writeRecord(fd) }) == nil { // the caller reports the cause
@@ -118,7 +124,7 @@ func (j *periodicJob) recordNotStarted(fd int, cause error) {
 	}
 }
 
-// recordEnd records the exit code, and reports whether it could.
+// recordEnd records the command's exit code, and reports whether that succeeded.
 func (j *periodicJob) recordEnd(h acquiredLock, exitCode int) bool {
 	j.record.Previous = nil
 	j.record.Finish(j.now(), exitCode)
@@ -128,7 +134,7 @@ func (j *periodicJob) recordEnd(h acquiredLock, exitCode int) bool {
 	switch {
 	// A conversion changes the fencing token, which background children may still be using.
 	case err == nil && !j.options.supervised.LeavesHeirs && isStillLocked(h.fd):
-		// The conversion clears ioc.IvClose. If it fails, the recorded end still counts.
+		// Convert the lock to clear ioc.IvClose. If that fails, the recorded result still counts.
 		_, _ = WithSignalsBlocked(func() (ioc.Request, error) {
 			return ioc.Convert(h.fd, ioc.Request{Mode: uint32(h.mode), Flags: j.options.request.Bits() | ioc.NoQueue})
 		})
@@ -138,28 +144,32 @@ func (j *periodicJob) recordEnd(h acquiredLock, exitCode int) bool {
 	return err == nil
 }
 
-// writeEndIfCurrent writes the record and the history, unless the command has unlocked early and
-// another run has started since. After the loss of the lock it writes nothing, because the next run
-// may be starting.
+// writeEndIfCurrent writes this run's result and adds it to the history, unless the command
+// released the lock early and another run has started since. If the lock was lost, it writes
+// nothing, because the next run may be starting.
 func (j *periodicJob) writeEndIfCurrent(lockFD int) error {
 	if info, err := ioc.InfoOf(lockFD); err != nil || info.State == ioc.LostLock {
 		return cmp.Or(err, error(unix.EIO))
 	}
-	// a descriptor whose lock the command has released cannot read the value
+
+	// Reopen the file, because a descriptor whose lock the command has released cannot read the
+	// value.
 	fd, err := lockfile.OpenExisting("/proc/self/fd/"+strconv.Itoa(lockFD), unix.O_NONBLOCK)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(fd)
+
 	file, err := readJobFile(fd)
 	if err != nil {
 		return err
 	}
-	// If the start could not be recorded in the attribute, only the value names this run.
+	// If the start could not be recorded in the attribute, only the value identifies this run.
 	token := file.Status().LastRun.Token
 	if token > j.record.Token || (token < j.record.Token && !bytes.Equal(file.Value, j.record.Value())) {
 		return nil
 	}
+
 	if err := j.writeRecord(fd); err != nil {
 		return err
 	}
@@ -167,31 +177,34 @@ func (j *periodicJob) writeEndIfCurrent(lockFD int) error {
 	return nil
 }
 
-// loadHistory reads the history at the start, and adds the previous run if that has not done so.
+// loadHistory loads the job's history before a run. It appends the previous run if that run did not
+// record itself.
 func (j *periodicJob) loadHistory(fd int, file job.File) {
-	j.history, _ = job.ParseHistory(file.History) // a malformed one is replaced
+	j.history, _ = job.ParseHistory(file.History) // a malformed history is replaced
 	if last := j.lastRun.LastRun; !last.StartTime.IsZero() && !j.history.IsNewest(last) {
 		j.appendToHistory(fd, last)
 	}
 }
 
-// appendToHistory adds a run to the history. If the write fails, the next one includes the run.
+// appendToHistory adds a run to the history. If the write fails, the next write still includes the
+// run.
 func (j *periodicJob) appendToHistory(fd int, r job.Run) {
 	j.history = j.history.With(r)
 	_, _ = WithSignalsBlocked(func() (any, error) { return nil, writeAttribute(fd, job.HistoryAttribute, j.history) })
 }
 
-// keepOutput stores the output of this run. It does so even after the loss of the lock, because the
-// output of a command that hung until its --ttl expired is the only clue to the cause.
+// keepOutput stores this run's output, unless a later run has stored its own. It does so even if
+// the lock was lost, because the output of a command that hung until its --ttl expired is the only
+// clue to the cause.
 func (j *periodicJob) keepOutput(fd int, tail []byte) {
 	_, err := WithSignalsBlocked(func() (any, error) {
-		text, _ := readAttribute(fd, job.OutputAttribute) // the write reports the error
+		text, _ := readAttribute(fd, job.OutputAttribute) // the write below reports any error
 		if old, err := job.ParseOutput(text); err == nil && old.Run.StartTime.After(j.record.StartTime) {
 			return nil, nil
 		}
 		return nil, writeAttribute(fd, job.OutputAttribute, job.Output{Run: j.record.Run(job.Interrupted), Bytes: tail})
 	})
-	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) || errors.Is(err, unix.E2BIG) { // an outage has been reported
+	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) || errors.Is(err, unix.E2BIG) { // an outage was already reported
 		output.Linef(supervise.Stderr, "lockfs: run %s: cannot keep the output of %s: %v", j.path, j.argv[0], exit.Of("", "", err))
 	}
 }
@@ -206,8 +219,8 @@ func writeAttribute(fd int, name string, contents interface{ Text() ([]byte, err
 	return unix.Fsetxattr(fd, name, text, 0)
 }
 
-// repeatWhileLocked repeats a change that the cluster has not confirmed, for as long as the lock
-// lasts.
+// repeatWhileLocked calls change, and retries it while the cluster fails to confirm it (EIO) and fd
+// still has the lock, for up to outageRetryTimeout.
 func repeatWhileLocked(fd int, change func() error) error {
 	for began := time.Now(); ; time.Sleep(rereadInterval) {
 		_, err := WithSignalsBlocked(func() (any, error) { return nil, change() })
@@ -222,9 +235,9 @@ func isStillLocked(fd int) bool {
 	return err == nil && hasLock(info) && queue.Mode(info.Mode) == queue.EX
 }
 
-// hostName returns the name of this host in its cluster, or else that of the machine.
+// hostName returns this host's name in its cluster, falling back to the machine's hostname.
 func hostName(path string) string {
-	name, _ := os.Hostname() // the name only informs
+	name, _ := os.Hostname() // the name is only informational
 	if m, _, err := control.Locate("run", path); err == nil {
 		status, _ := m.Status("run")
 		name = cmp.Or(status.Get("host"), name)

@@ -19,15 +19,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// This file has what run needs only to take the command lines of flock(1).
+// This file has the code that exists only for compatibility with flock(1).
 //
-// run differs from flock(1) in these corners. A descriptor that is not open, an empty path, and a
-// time for -w that is negative, inf or nan all exit with 64, where flock(1) exits with 65, 66 and
-// 71. A slash after the name of a file is ignored, where flock(1) exits with 66.
+// run differs from flock(1) in a few corner cases. A descriptor that is not open, an empty path,
+// and a -w value that is negative, inf or nan all exit with 64, where flock(1) exits with 65, 66
+// and 71 respectively. A trailing slash after a file name is ignored, where flock(1) exits with 66.
 
-// flockOptions are the long options of flock(1), with the flag of run for each. A beginning of one
-// stands for it, as in getopt_long(3). The second set came with util-linux 2.41 and later; it does
-// not make an abbreviation of the first set ambiguous.
+// flockOptions maps the long options of flock(1) to run's flags. As with getopt_long(3), an
+// unambiguous prefix stands for the whole option. The second map has the options added in
+// util-linux 2.41 and later, which must not make an abbreviation from the first map ambiguous.
 var flockOptions = []map[string]string{
 	{
 		"shared": "shared", "exclusive": "exclusive", "unlock": "unlock", "nonblocking": "nonblock", "nb": "nb",
@@ -37,7 +37,8 @@ var flockOptions = []map[string]string{
 	{"fcntl": "fcntl", "start": "start", "length": "length"},
 }
 
-// expandAbbreviation returns the flag for the beginning of an option of flock(1), or else the name.
+// expandAbbreviation expands an abbreviated flock(1) option to the name of run's flag. Other names
+// are returned unchanged.
 func expandAbbreviation(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	for _, options := range flockOptions {
 		var matches []string
@@ -55,7 +56,7 @@ func expandAbbreviation(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	return pflag.NormalizedName(name)
 }
 
-// addFlockSpellings adds -e, -V and the abbreviations.
+// addFlockSpellings adds flock(1)'s -e and -V, and support for abbreviated options.
 func addFlockSpellings(cmd *cobra.Command, o *options) {
 	f := cmd.Flags()
 	f.SetNormalizeFunc(expandAbbreviation)
@@ -65,8 +66,8 @@ func addFlockSpellings(cmd *cobra.Command, o *options) {
 	cmd.SetVersionTemplate("lockfs {{.Version}}\n")
 }
 
-// findProgram finds a program as execvp(3) does: also by a relative entry of PATH, and without
-// PATH.
+// findProgram looks up a program like execvp(3). Unlike exec.LookPath, it accepts relative entries
+// in PATH, and falls back to /bin and /usr/bin if PATH is unset.
 func findProgram(name string) (string, error) {
 	file := name
 	if _, hasPath := os.LookupEnv("PATH"); !hasPath && !strings.Contains(name, "/") {
@@ -75,9 +76,11 @@ func findProgram(name string) (string, error) {
 		}
 		file = "/usr/bin/" + name
 	}
+
 	binary, err := exec.LookPath(file)
 	if err != nil && !errors.Is(err, exec.ErrDot) {
-		// It does not wrap err, because isOutage would take another file system's errno for ours.
+		// Do not wrap err, because isOutage would mistake another file system's errno for one of
+		// ours.
 		e := &exit.Error{Op: "run", Path: name, What: "cannot be executed", Do: "check the name and its permissions", Code: exit.Unavailable}
 		if strings.HasPrefix(name, "-") {
 			e.What, e.Do = "it follows PATH, so it was taken for CMD", "options go before PATH"
@@ -87,24 +90,24 @@ func findProgram(name string) (string, error) {
 	return binary, nil
 }
 
-// isDirectory reports whether a descriptor is that of a directory. It sends no request to the
-// daemon.
+// isDirectory reports whether fd refers to a directory. It sends no request to the daemon.
 func isDirectory(fd int) bool {
 	var st unix.Statx_t
 	return unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR
 }
 
-// suitsFlock reports whether flock(2) can stand in for a request that was refused for its
-// permissions. In the view posix that call takes EX on any file that the caller may read. Such a
-// lock cannot have a time to live or request flags.
+// suitsFlock reports whether a request that failed with EACCES can be retried with flock(2). In the
+// posix view, flock(2) takes EX on any file that the caller can read. Such a lock cannot have a TTL
+// or request flags.
 func (o *options) suitsFlock(fd int, info ioc.Info) bool {
-	// without /proc the daemon refuses a .lock
+	// Ignore errors: the daemon itself refuses flock(2) on a .lock file.
 	path, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))
 	return info.View == ioc.ViewPosix && o.requestedMode() == queue.EX && o.request.Bits() == 0 && o.ttl == 0 &&
 		!isDirectory(fd) && !control.IsLockFile(path)
 }
 
-// lockByFlock takes EX with flock(2). Like that call it releases a weaker lock first.
+// lockByFlock takes an EX lock with flock(2). As usual for that call, any weaker lock is released
+// first.
 func (o *options) lockByFlock(fd int, info ioc.Info) (ioc.Request, error) {
 	how := unix.LOCK_EX
 	if o.waitFlags.NoWait {
@@ -112,8 +115,9 @@ func (o *options) lockByFlock(fd int, info ioc.Info) (ioc.Request, error) {
 	} else if o.waitFlags.Limit > 0 {
 		o.timeLimit = time.After(o.waitFlags.remaining())
 	}
+
 	wait := func(f func() (ioc.Request, error)) (ioc.Request, error) { return WithSoleReleaser(fd, f) }
-	if o.timeLimit != nil { // another thread ends the wait
+	if o.timeLimit != nil { // another thread may interrupt the wait
 		wait = WithSignalsBlocked
 	}
 	return wait(cancellable(&o.cancellation, func() (ioc.Request, error) {
@@ -130,7 +134,8 @@ func (o *options) lockByFlock(fd int, info ioc.Info) (ioc.Request, error) {
 	}))
 }
 
-// executeUnlocked is -u with a command: it makes the file, and executes the command without a lock.
+// executeUnlocked implements -u with a command. It creates the lock file, and execs the command
+// without taking a lock.
 func executeUnlocked(path string, argv []string) error {
 	file, err := lockFileOf(path)
 	if err != nil {
@@ -141,6 +146,7 @@ func executeUnlocked(path string, argv []string) error {
 		return fileError(file, err)
 	}
 	unix.Close(fd)
+
 	binary, err := findProgram(argv[0])
 	if err != nil {
 		return err

@@ -19,22 +19,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A heldLock is a lock that this process holds through a descriptor.
+// An acquiredLock is a lock that this process holds through a descriptor.
 type acquiredLock struct {
 	fd    int
 	path  string // absolute path of the lock file
 	mode  queue.Mode
 	token uint64
-	slot  int // number of the slot with --slots, else 0
+	slot  int // the slot number with --slots; otherwise 0
 
-	isJoined bool // another process took the lock: see --reentrant
+	isJoined bool // shared with the process that took it (--reentrant)
 	events   *client.HeldLock
 }
 
-// Blocked is that of supervise.Lock.
+// Blocked implements supervise.Lock.
 func (h acquiredLock) Blocked() <-chan struct{} { return h.events.Blocked() }
 
-// LossReason is that of supervise.Lock.
+// LossReason implements supervise.Lock.
 func (h acquiredLock) LossReason() string {
 	if err := h.events.Err(); err != nil {
 		return strings.TrimPrefix(strings.TrimPrefix(err.Error(), client.ErrLost.Error()), ": ")
@@ -42,12 +42,13 @@ func (h acquiredLock) LossReason() string {
 	return ""
 }
 
-// acquireLock opens the lock file of path, which it creates if needed, and waits for the lock.
+// acquireLock opens the lock file for path, creating it if necessary, and waits for the lock.
 func (o *options) acquireLock(path string) (acquiredLock, error) {
 	path, err := lockFileOf(path)
 	if err != nil {
 		return acquiredLock{}, err
 	}
+
 	stop := o.reportHolders(path, func() string {
 		if blockers := describeBlockers(path); blockers != "" {
 			return fmt.Sprintf("%v, %s", o.requestedMode(), blockers)
@@ -59,6 +60,7 @@ func (o *options) acquireLock(path string) (acquiredLock, error) {
 	if err != nil {
 		return acquiredLock{}, err
 	}
+
 	l, err := client.Inherited(fd)
 	if err != nil {
 		unix.Close(fd)
@@ -79,7 +81,7 @@ func lockFileOf(path string) (string, error) {
 	}
 	file, err := lockfile.Of(abs)
 	if err != nil {
-		if _, _, err := control.Find("run", abs); err != nil { // it says what to do
+		if _, _, err := control.Find("run", abs); err != nil { // its error includes advice
 			return "", err
 		}
 		return "", exit.Of("run", path, err)
@@ -87,8 +89,8 @@ func lockFileOf(path string) (string, error) {
 	return file, nil
 }
 
-// openAndLock opens the file and requests the lock with all flags of the command line. It tries
-// again if another process removed the file in between.
+// openAndLock opens the file and requests the lock as the command line specifies. It retries if
+// another process removes the file between the two steps.
 func (o *options) openAndLock(path string) (int, ioc.Request, error) {
 	for {
 		fd, granted, err := o.openAndLockOnce(path)
@@ -98,10 +100,11 @@ func (o *options) openAndLock(path string) (int, ioc.Request, error) {
 	}
 }
 
-// openAndLockOnce opens the file without a lock and then requests the lock. A user with write
-// permission only cannot open the file for reading. Then CW, PW and EX are requested through the
-// alias path@MODE; without aliases, as in the view posix, the file is opened for writing, which
-// does not lock it there.
+// openAndLockOnce opens the file read-only, which takes no lock, and then requests the lock.
+//
+// That open fails for a user who has only write permission. CW, PW and EX are then requested
+// through the alias path@MODE. In a mount view without aliases, such as posix, the file is opened
+// for writing instead, which takes no lock there.
 func (o *options) openAndLockOnce(path string) (int, ioc.Request, error) {
 	open := lockfile.Open
 	if o.isAdoption() {
@@ -111,6 +114,7 @@ func (o *options) openAndLockOnce(path string) (int, ioc.Request, error) {
 	if o.isAdoption() && errors.Is(err, unix.ENOENT) || errors.Is(err, errNoResponse) {
 		return 0, ioc.Request{}, o.requestError(path, err)
 	}
+
 	if isRefusedOpen(err) && (o.requestedMode().Writes() || o.requestedMode() == queue.CW) {
 		if alias := path + "@" + strings.ToLower(o.requestedMode().String()); control.IsAlias(alias) {
 			return o.openAlias(path, alias)
@@ -120,12 +124,13 @@ func (o *options) openAndLockOnce(path string) (int, ioc.Request, error) {
 	if err != nil {
 		return 0, ioc.Request{}, fileError(path, err)
 	}
+
 	info, err := ioc.InfoOf(fd)
 	if err != nil {
 		unix.Close(fd)
 		return 0, ioc.Request{}, exit.Of("run", path, err)
 	}
-	granted, err := o.requestLock(fd, info) // in the view dlmfs the open has taken a lock
+	granted, err := o.requestLock(fd, info) // in the dlmfs view, this converts the open's lock
 	if err != nil {
 		unix.Close(fd)
 		return 0, ioc.Request{}, o.requestError(path, err)
@@ -133,7 +138,7 @@ func (o *options) openAndLockOnce(path string) (int, ioc.Request, error) {
 	return fd, granted, nil
 }
 
-// requestLock requests or converts the lock of a descriptor, and waits for it.
+// requestLock requests, converts or adopts the lock on fd, and waits until it is granted.
 func (o *options) requestLock(fd int, info ioc.Info) (ioc.Request, error) {
 	act := ioc.Lock
 	if hasLock(info) {
@@ -150,8 +155,8 @@ func (o *options) requestLock(fd int, info ioc.Info) (ioc.Request, error) {
 
 func hasLock(info ioc.Info) bool { return info.State == ioc.Held || info.State == ioc.Converting }
 
-// openAlias locks a file by opening its alias PATH@MODE. An alias has no room for most request
-// flags, or for an owner.
+// openAlias locks a file by opening name, its PATH@MODE alias. An alias cannot express a TTL, an
+// owner or most request flags.
 func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 	if o.isAdoption() && o.owner.name != "" {
 		return 0, ioc.Request{}, holdError(path, unix.EACCES)
@@ -160,6 +165,7 @@ func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 		return 0, ioc.Request{}, &exit.Error{Op: "run", Path: path, What: "--ttl and request flags need read permission",
 			Do: "omit them, or ask the owner for read permission", Code: exit.NoInput, Err: unix.EACCES}
 	}
+
 	if o.isAdoption() {
 		name += ",adopt"
 	}
@@ -173,6 +179,7 @@ func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 	case o.waitFlags.Limit > 0:
 		name += ",wait=" + o.waitFlags.remaining().Round(time.Microsecond).String()
 	}
+
 	fd, err := WithSignalsBlocked(cancellable(&o.cancellation, func() (int, error) { return unix.Open(name, flags, 0) }))
 	if err != nil {
 		if isBusy(err) || o.isAdoption() || errors.Is(err, errCancelled) || errors.Is(err, unix.EOPNOTSUPP) {
@@ -180,6 +187,7 @@ func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 		}
 		return 0, ioc.Request{}, openError(path, err)
 	}
+
 	granted := ioc.Request{Mode: uint32(o.requestedMode())}
 	if t, err := ioc.TokenOf(fd); err == nil {
 		granted.Token = t.Token
@@ -187,13 +195,13 @@ func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 	return fd, granted, nil
 }
 
-// isFileError reports whether a lock file could not be opened or created.
+// isFileError reports whether err is a failure to open or create the lock file.
 func isFileError(err error) bool {
 	var e *fs.PathError
 	return errors.As(err, &e) && (e.Op == "open" || e.Op == "create")
 }
 
-// isRefusedOpen reports whether a lock file exists and this user may not read it.
+// isRefusedOpen reports whether err means that the lock file exists but this user may not read it.
 func isRefusedOpen(err error) bool {
 	var e *fs.PathError
 	return errors.As(err, &e) && e.Op == "open" && errors.Is(e, unix.EACCES)
@@ -209,7 +217,7 @@ func fileError(path string, err error) error {
 	return openError(path, err)
 }
 
-// openError returns the error of a failed open with the exit code that flock(1) has for it.
+// openError returns the error for a failed open, with the exit code that flock(1) would use.
 func openError(path string, err error) error {
 	e := &exit.Error{Op: "run", Path: path, Err: err, Code: exit.NoInput}
 	switch {
@@ -220,13 +228,13 @@ func openError(path string, err error) error {
 	case errors.Is(err, unix.ENOTCONN), errors.Is(err, unix.ECONNABORTED):
 		e.Code = exit.Unavailable
 	case errors.Is(err, unix.EIO):
-		e.What = describeNoContact(path) // "": the usual text
+		e.What = describeNoContact(path) // if empty, the default message is used
 	}
 	return e
 }
 
-// lockDescriptor locks, converts or unlocks an inherited descriptor, as flock(1) does with a
-// number.
+// lockDescriptor implements `lockfs run FD`: it locks, converts or unlocks an inherited descriptor,
+// like flock(1).
 func (o *options) lockDescriptor(arg string) error {
 	fd, info, err := control.Descriptor("run", arg)
 	if err != nil {
@@ -251,14 +259,14 @@ func (o *options) lockDescriptor(arg string) error {
 	return nil
 }
 
-// unlockDescriptor does what flock -u does. The kernel does not pass flock(2) on a directory on to
-// the daemon.
+// unlockDescriptor releases the lock on fd, like flock -u. For a directory it uses ioctls, because
+// the kernel does not forward flock(2) on directories to the daemon.
 func unlockDescriptor(fd int) error {
 	if !isDirectory(fd) {
 		return unix.Flock(fd, unix.LOCK_UN)
 	}
 	_, err := WithSignalsBlocked(func() (any, error) {
-		// EINVAL: it holds no lock
+		// EINVAL means that fd holds no lock.
 		if err := ioc.EndPersistence(fd); err != nil && !errors.Is(err, unix.EINVAL) {
 			return nil, err
 		}

@@ -15,12 +15,12 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// longestOutage is the limit of --max-outage.
+// longestOutage is the largest allowed value of --max-outage.
 const longestOutage = 24 * time.Hour
 
-// outageTolerance is the state of --max-outage.
+// outageTolerance holds the --max-outage setting and the state of the resulting keyed lock.
 type outageTolerance struct {
-	limit     time.Duration        // 0 without the option
+	limit     time.Duration        // 0 without --max-outage
 	reclaimer *supervise.Reclaimer // nil until the lock has its key
 }
 
@@ -34,7 +34,7 @@ func (t *outageTolerance) register(f *pflag.FlagSet) {
 	})
 }
 
-// checkMaxOutage refuses the flags that do not go with --max-outage, and sets those that it implies.
+// checkMaxOutage rejects flags that conflict with --max-outage, and sets those that it implies.
 func (o *options) checkMaxOutage(hasCommand bool) error {
 	switch {
 	case o.outage.limit == 0:
@@ -52,14 +52,14 @@ func (o *options) checkMaxOutage(hasCommand bool) error {
 	return nil
 }
 
-// makeKeyedLock gives a lock its key, if --max-outage is set. After success the caller must call
-// releaseKey.
+// makeKeyedLock turns h into a keyed lock if --max-outage is set. On success, the caller must later
+// call releaseKey.
 func (o *options) makeKeyedLock(h acquiredLock) error {
 	if o.outage.limit == 0 {
 		return nil
 	}
 	o.delaySignals()
-	fd, err := openWithoutLock(h.path) // as a reclaim must
+	fd, err := openWithoutLock(h.path) // check now that a reclaim could reopen it
 	if err == nil {
 		unix.Close(fd)
 		o.outage.reclaimer, err = supervise.StartReclaimer(supervise.KeyedLock{
@@ -73,8 +73,8 @@ func (o *options) makeKeyedLock(h acquiredLock) error {
 	return nil
 }
 
-// underLock makes a change through the descriptor of the lock. For a keyed lock it waits for the
-// end of an outage, and repeats the change if one begins meanwhile.
+// underLock calls change, which modifies the file through the lock's descriptor. For a keyed lock,
+// it first waits for any outage to end, and makes up to three attempts in case another one starts.
 func (t *outageTolerance) underLock(change func() error) error {
 	for attempt := 1; ; attempt++ {
 		hasLock := t.reclaimer != nil && t.reclaimer.AwaitLock()
@@ -84,15 +84,16 @@ func (t *outageTolerance) underLock(change func() error) error {
 	}
 }
 
-// markInterrupted makes the release of a keyed lock mark the value invalid. ioc.IvClose is not enough
-// for that, because a reclaim replaces the descriptor.
+// markInterrupted makes the release of a keyed lock invalidate the value. ioc.IvClose is not
+// enough, because a reclaim replaces the descriptor that has that flag.
 func (t *outageTolerance) markInterrupted() {
 	if t.reclaimer != nil {
 		t.reclaimer.MarkInterrupted()
 	}
 }
 
-// releaseKey ends a keyed lock, at the latest with its descriptor.
+// releaseKey removes the lock's key, if it has one, so that the lock is released no later than when
+// its descriptor is closed.
 func (t *outageTolerance) releaseKey() {
 	if t.reclaimer != nil {
 		t.reclaimer.Release()

@@ -20,30 +20,31 @@ import (
 	"github.com/lockfs/lockfs/lockd/job"
 )
 
-// A periodicJob is one call of --once-per. It makes attempts until one starts the command, or until
-// there is no reason for another. It keeps no file open between attempts, so it outlives a restart
-// of the daemon.
+// A periodicJob is one invocation of `lockfs run --once-per`. It keeps trying to start the command
+// until it succeeds or has no reason to try again. It keeps no file open between attempts, so it
+// survives a restart of the daemon.
 type periodicJob struct {
 	schedule
 	options  *options
 	path     string
 	argv     []string
-	calledAt time.Time // decides the period
+	calledAt time.Time // determines which period this call is for
 
-	lastRun job.Status  // as last read; without an end it counts as running, unless it was killed
-	record  job.Record  // of this call's run
-	history job.History // of the earlier runs
-	// a value that this call tried to commit, without learning the outcome; nil: none
+	lastRun job.Status  // as last read; a run without a result is running, unless it was killed
+	record  job.Record  // the record of this call's run
+	history job.History // the earlier runs
+	// unconfirmedValue is a value that this call tried to commit without learning the outcome, or
+	// nil.
 	unconfirmedValue []byte
 
 	hasSeenDaemon bool
-	outageStart   time.Time // zero: the last read succeeded
-	firstRefusal  time.Time // under -n
+	outageStart   time.Time // zero if the last read succeeded
+	firstRefusal  time.Time // when the first attempt failed, with -n
 	showsNotes    bool
 	lastNote      string
 }
 
-// The reasons not to start the command.
+// Reasons for not starting the command.
 var (
 	errHasRun     = errors.New("the job has run in this period")
 	errRunning    = errors.New("the job's lock is held, and this period's run has not succeeded yet")
@@ -51,15 +52,15 @@ var (
 )
 
 const (
-	// rereadInterval is the time between two looks at the file and the clock during a wait.
+	// rereadInterval is how often the file and the clock are rechecked while waiting for the lock.
 	rereadInterval = 200 * time.Millisecond
 	// outageRetryTimeout is how long a call without -n or -w keeps trying during an outage.
 	outageRetryTimeout = 5 * time.Minute
-	// raceTimeout is how long a call under -n gives the lock's holder to record a start.
+	// raceTimeout is how long a call with -n waits for the lock's holder to record its start.
 	raceTimeout = 2 * time.Second
 )
 
-// runOncePer runs a command, unless a host has started it in the present period.
+// runOncePer runs a command, unless some host has already started it in the current period.
 func (o *options) runOncePer(path string, argv []string) error {
 	j := &periodicJob{schedule: o.schedule, options: o, path: path, argv: argv, calledAt: o.schedule.now()}
 	j.showsNotes = o.verbose || (!o.quiet && term.IsTerminal(unix.Stderr))
@@ -78,19 +79,20 @@ func (o *options) runOncePer(path string, argv []string) error {
 	}
 }
 
-// run runs the command, whose start is recorded.
+// run executes the command after its start has been recorded, and then records the result.
 func (j *periodicJob) run(h acquiredLock, binary string) error {
 	err := j.options.execute(h, binary, j.argv)
 	var tail []byte
 	if j.capture != nil {
 		var writeErr error
 		if tail, writeErr = j.capture.Result(); writeErr != nil {
-			// The command has not seen the error, so it may have exited with 0.
+			// The command never saw the write error, so it may have exited with 0.
 			code := exit.Report(supervise.Stderr, &exit.Error{Op: "run", Path: j.path, Code: exit.NoCreate,
 				What: "the output of " + j.argv[0] + " is incomplete: " + writeErr.Error()})
 			err = cmp.Or(err, error(exit.Status(code)))
 		}
 	}
+
 	if errors.Is(err, supervise.ErrLost) || errors.Is(err, errCancelled) || !j.recordEnd(h, exit.Code(err)) {
 		j.options.outage.markInterrupted()
 	}
@@ -98,37 +100,43 @@ func (j *periodicJob) run(h acquiredLock, binary string) error {
 		j.keepOutput(h.fd, tail)
 	}
 	j.options.outage.releaseKey()
-	if e, ok := errors.AsType[*exit.Error](err); ok && exit.Code(e) == exit.Lost { // before the start
+
+	if e, ok := errors.AsType[*exit.Error](err); ok && exit.Code(e) == exit.Lost { // lost before the command started
 		e.Do = j.adviseOnUsedPeriod()
 	}
 	return err
 }
 
-// attemptStart takes the lock and records the start, if the job is still to be run.
+// attemptStart takes the lock and records the start, provided that the job still needs to run.
 func (j *periodicJob) attemptStart() (h acquiredLock, binary string, err error) {
 	if h, err = j.acquire(); err != nil {
 		return h, "", err
 	}
 	if binary, err = j.startUnderLock(h); err != nil {
 		j.options.outage.releaseKey()
-		// A close alone would invalidate the value. A lost lock needs no release.
+		// Release explicitly, because a plain close would invalidate the value. This fails
+		// harmlessly if the lock was lost.
 		_, _ = WithSignalsBlocked(func() (any, error) { return nil, ioc.Release(h.fd) })
 		unix.Close(h.fd)
 	}
 	return h, binary, err
 }
 
+// startUnderLock repeats the check for whether the job may start, which is authoritative now that
+// the lock is held, and records the start. It returns the program to execute.
 func (j *periodicJob) startUnderLock(h acquiredLock) (binary string, err error) {
 	fd := h.fd
 	file, err := j.read(fd)
 	if err != nil {
 		return "", err
 	}
+
 	now := j.now()
 	j.lastRun = file.Status()
 	if err := j.checkMayStart(file, now); err != nil {
 		return "", err
 	}
+
 	start := job.Start{StartTime: now.Truncate(time.Second), Host: hostName(j.path)}
 	if j.period.Between(j.calledAt, now) < 0 { // the clock was set back
 		start.StartTime = j.calledAt.Truncate(time.Second)
@@ -136,6 +144,7 @@ func (j *periodicJob) startUnderLock(h acquiredLock) (binary string, err error) 
 	j.record = file.NextRecord(j.period.String(), start, cmp.Or(j.overdueAfter, j.period.Twice(start.StartTime)))
 	j.record.Token, j.record.NoFork = h.token, j.options.noFork
 	j.loadHistory(fd, file)
+
 	if binary, err = findProgram(j.argv[0]); err == nil {
 		err = j.options.makeKeyedLock(h)
 	}
@@ -148,7 +157,8 @@ func (j *periodicJob) startUnderLock(h acquiredLock) (binary string, err error) 
 	return binary, err
 }
 
-// acquire returns the lock, unless the file shows, before or during the wait, that it is not needed.
+// acquire waits for the lock. It gives up if the job's file shows, before or during the wait, that
+// this call should not run the command.
 func (j *periodicJob) acquire() (acquiredLock, error) {
 	o := j.options
 	fd, err := o.openJobFile(j.path)
@@ -159,7 +169,8 @@ func (j *periodicJob) acquire() (acquiredLock, error) {
 	if err := j.checkUnlocked(fd); err != nil {
 		return acquiredLock{}, err
 	}
-	o.quiet = o.quiet || (j.retriesFailed && j.isLastRunInPeriod()) // a takeover is routine
+
+	o.quiet = o.quiet || (j.retriesFailed && j.isLastRunInPeriod()) // waiting to retry is routine
 	giveUp, stop := make(chan time.Time, 1), make(chan struct{})
 	reason := make(chan error, 1)
 	go func() {
@@ -177,6 +188,7 @@ func (j *periodicJob) acquire() (acquiredLock, error) {
 			}
 		}
 	}()
+
 	o.timeLimit, o.hasTimedOut, o.isQuietIfBusy = giveUp, false, true
 	h, err := o.acquireLock(j.path)
 	close(stop)
@@ -185,6 +197,7 @@ func (j *periodicJob) acquire() (acquiredLock, error) {
 	} else if gaveUp != nil {
 		return h, gaveUp
 	}
+
 	if isBusy(err) && describeNoContact(j.path) != "" {
 		err = errNoResponse
 	}
@@ -200,10 +213,12 @@ func (j *periodicJob) read(fd int) (job.File, error) {
 	return file, nil
 }
 
-// checkUnlocked returns an error if the lock should not be requested. It may see an old file.
+// checkUnlocked checks the job's file without holding the lock, and returns an error if the lock
+// should not be requested. It may see stale data, so a nil result must be confirmed under the lock.
 //
-// A call that waits for the outcome of a run does not queue for the lock. Its request would count
-// as a long wait in the metrics, and would send the signal of --on-blocking to the run.
+// A call that is only waiting for the outcome of another run does not queue for the lock. Its
+// request would count as a long wait in the metrics, and would trigger that run's --on-blocking
+// signal.
 func (j *periodicJob) checkUnlocked(fd int) error {
 	file, err := j.read(fd)
 	if err != nil {
@@ -212,7 +227,7 @@ func (j *periodicJob) checkUnlocked(fd int) error {
 	file.IsLocked = !file.IsInvalid
 	j.lastRun = file.Status()
 	err = j.checkMayStart(file, j.now())
-	// the outcome of a run is worth waiting for beyond the end of its period
+	// A run's outcome is worth waiting for even after its period has ended.
 	mayWait := err == nil || (errors.Is(err, errPeriodOver) && j.lastRun.Outcome == job.Running)
 	if j.retriesFailed && mayWait && j.isLastRunInPeriod() && isHeldExclusively(fd) {
 		return errRunning
@@ -220,7 +235,8 @@ func (j *periodicJob) checkUnlocked(fd int) error {
 	return err
 }
 
-// checkMayStart returns an error if the file or the clock forbids a start.
+// checkMayStart returns an error if the command must not start, given the job's file and the
+// current time.
 func (j *periodicJob) checkMayStart(file job.File, now time.Time) error {
 	start, err := job.ParseValue(file.Value)
 	if err != nil {
@@ -248,8 +264,8 @@ func (j *periodicJob) checkMayStart(file job.File, now time.Time) error {
 	return nil
 }
 
-// hasMissedPeriod reports whether this call's period still needs a run, although the job has been
-// started in a later one.
+// hasMissedPeriod reports whether this call's period went without the run it needed, given that the
+// job has already been started in a later period.
 func (j *periodicJob) hasMissedPeriod(file job.File, now time.Time) bool {
 	runs, _ := file.Runs() // without a history, the last success decides
 	for _, r := range runs {
@@ -257,7 +273,7 @@ func (j *periodicJob) hasMissedPeriod(file job.File, now time.Time) bool {
 			return j.retriesFailed && r.Outcome.IsFailure()
 		}
 	}
-	// While the period lasts by this host's clock, the other host's clock is merely ahead.
+	// If the period is not over by this host's clock, the other host's clock is merely ahead.
 	return j.period.Between(j.calledAt, now) > 0 && j.period.Since(j.lastRun.LastSuccess, j.calledAt) != 0
 }
 
@@ -265,7 +281,7 @@ func (j *periodicJob) isLastRunInPeriod() bool {
 	return j.period.Since(j.lastRun.StartTime, j.calledAt) == 0
 }
 
-// shouldRetry reports whether another attempt follows one that failed with err.
+// shouldRetry reports whether to make another attempt after one that failed with err.
 func (j *periodicJob) shouldRetry(err error) bool {
 	waiting := j.options.waitFlags
 	switch {
@@ -280,12 +296,14 @@ func (j *periodicJob) shouldRetry(err error) bool {
 	case !isOutage(j.path, err):
 		return errors.Is(err, unix.ESTALE) // the file was removed
 	}
+
 	j.outageStart = cmp.Or(j.outageStart, time.Now())
 	j.hasSeenDaemon = j.hasSeenDaemon || !isDaemonDown(err)
 	hasTimeLeft := waiting.Limit > 0 || (j.hasSeenDaemon && time.Since(j.outageStart) < outageRetryTimeout)
 	if !hasTimeLeft || j.period.Between(j.calledAt, j.now()) > 0 {
 		return false
 	}
+
 	if isDaemonDown(err) {
 		j.note("waiting for a daemon to mount it")
 	} else {
@@ -294,10 +312,10 @@ func (j *periodicJob) shouldRetry(err error) bool {
 	return true
 }
 
-// mayBeLosingRace reports whether an attempt was refused by a holder that may be about to record
-// this period's start.
+// mayBeLosingRace reports whether an attempt failed because of a holder that may be just about to
+// record this period's start.
 func (j *periodicJob) mayBeLosingRace(err error) bool {
-	isRunning := j.lastRun.Outcome == job.Running && !j.options.noFork // -F never records an end
+	isRunning := j.lastRun.Outcome == job.Running && !j.options.noFork // -F never records a result
 	if errors.Is(err, errRunning) {
 		return !isRunning
 	}
@@ -308,7 +326,8 @@ func isDaemonDown(err error) bool {
 	return errors.Is(err, lockfile.ErrNotMounted) || errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED)
 }
 
-// notStartedError returns the result of a call that has not started the command.
+// notStartedError returns the final result of a call that did not start the command. It is nil if
+// the job was skipped because it has already run.
 func (j *periodicJob) notStartedError(err error) error {
 	waiting, notStarted := j.options.waitFlags, j.argv[0]+" was not started"
 	hasLostRace := waiting.NoWait && errors.Is(err, errRunning) && j.lastRun.Outcome == job.Running
@@ -339,8 +358,9 @@ func (j *periodicJob) adviseOnUsedPeriod() string {
 	return j.argv[0] + " was not started, but the period may be used up; check lockfs jobs, and to allow another run: true >" + j.path
 }
 
-// explainSkip says why the job is not run. It always warns of a file that two schedules share,
-// because the more frequent job would otherwise starve the other one silently.
+// explainSkip tells the user why the job was skipped. If the file was last used with a different
+// period, it always prints a warning, because the more frequent of two jobs that share a file would
+// silently starve the other.
 func (j *periodicJob) explainSkip() {
 	text := "skipped: the job was started " + j.describeLastStart()
 	switch last := j.lastRun; {
@@ -361,7 +381,8 @@ func (j *periodicJob) describeLastStart() string {
 	return "on " + j.lastRun.Host + " at " + j.lastRun.StartTime.In(j.zone).Format(time.DateTime)
 }
 
-// note prints a line at a terminal and with --verbose. cron would mail it otherwise.
+// note prints a progress message, unless it repeats the last one. Notes appear only on a terminal
+// or with --verbose, because cron would send them by mail.
 func (j *periodicJob) note(text string) {
 	if text != j.lastNote && j.showsNotes {
 		output.Linef(os.Stderr, "lockfs: run %s: %s", j.path, text)

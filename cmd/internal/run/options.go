@@ -16,7 +16,7 @@ import (
 
 // options are the parsed flags of `lockfs run`.
 type options struct {
-	commandName string // for messages: run, or the command that calls JoinOrLock
+	commandName string // for messages: "run", "hold", or the caller of JoinOrLock
 
 	mode        queue.Mode
 	hasModeFlag bool // -m was given
@@ -30,7 +30,7 @@ type options struct {
 	schedule      schedule
 	outage        outageTolerance
 	supervised    supervise.Job // the command, once it is being executed
-	isQuietIfBusy bool          // the caller reports a lock that is not granted
+	isQuietIfBusy bool          // the caller, not requestError, reports a busy lock
 
 	reentrant bool
 	byteRange byteRange
@@ -38,11 +38,11 @@ type options struct {
 	closeInChild       bool // -o
 	terminatesChildren bool
 	noFork             bool     // -F
-	shell              []string // command line for -c, else nil
+	shell              []string // the command line for -c, or nil
 	verbose            bool
 	quiet              bool
 
-	onLoss     unix.Signal // 0: ignore
+	onLoss     unix.Signal // 0 for --on-loss ignore
 	grace      time.Duration
 	hasGrace   bool // --grace was given
 	onBlocking unix.Signal
@@ -50,17 +50,18 @@ type options struct {
 	cancellation
 }
 
-// setShellCommand sets the string that the shell executes.
+// setShellCommand sets the command string for -c.
 func (o *options) setShellCommand(command string) {
 	o.shell = []string{shellPath(), "-c", command}
 }
 
-// parseArguments checks the flags and returns the command line of CMD: the arguments after PATH, or
-// the shell with the string of -c. It returns nil if args[0] is the number of a descriptor.
+// parseArguments validates the flags and returns CMD's command line, which is either the arguments
+// after PATH or a shell invocation for -c. It returns nil if args[0] is a descriptor number.
 func (o *options) parseArguments(args []string) ([]string, error) {
 	if err := o.checkPersistence(); err != nil {
 		return nil, err
 	}
+
 	rest := args[1:]
 	if len(rest) > 0 && (rest[0] == "-c" || rest[0] == "--command") {
 		if len(rest) != 2 {
@@ -72,12 +73,14 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 	if len(rest) > 0 && rest[0] == "--" {
 		rest = rest[1:]
 	}
+
 	if err := o.checkMaxOutage(o.shell != nil || len(rest) > 0); err != nil {
 		return nil, err
 	}
 	if err := o.checkSchedule(o.shell != nil || len(rest) > 0); err != nil {
 		return nil, err
 	}
+
 	_, err := strconv.Atoi(strings.TrimSpace(args[0]))
 	isNumber := err == nil
 	switch {
@@ -119,11 +122,11 @@ func (o *options) requestedMode() queue.Mode {
 	return o.mode
 }
 
-// lockRequest returns the request for the lock.
+// lockRequest returns the lock request that the flags describe.
 func (o *options) lockRequest() ioc.Request {
 	r := ioc.Request{Mode: uint32(o.requestedMode()), Flags: o.request.Bits(), Wait: o.waitFlags.remaining(), TTL: o.ttl}
 	if !o.schedule.period.IsZero() && !o.noFork {
-		r.Flags |= ioc.IvClose // a run that records no end counts as interrupted, however it ends
+		r.Flags |= ioc.IvClose // if the run records no result, it counts as interrupted
 	}
 	if o.waitFlags.NoWait {
 		r.Flags, r.Wait = r.Flags|ioc.NoQueue, 0
@@ -131,8 +134,8 @@ func (o *options) lockRequest() ioc.Request {
 	return r
 }
 
-// setMode sets the mode. Of -s, -x and -u the last one counts, as in flock(1). Beside -m a second,
-// different mode is refused.
+// setMode sets the lock mode. Among -s, -x and -u, the last one wins, as in flock(1). Once -m has
+// been given, conflicting modes are an error.
 func (o *options) setMode(m queue.Mode) error {
 	if o.hasModeFlag && o.mode != queue.None && o.mode != m {
 		return fmt.Errorf("the mode is already %v", o.mode)
@@ -141,5 +144,6 @@ func (o *options) setMode(m queue.Mode) error {
 	return nil
 }
 
-// flagsRefusedForSlots are the request flags that apply to other modes than EX.
+// flagsRefusedForSlots are the request flags that involve modes other than EX, and so cannot be
+// used with --slots or --once-per.
 const flagsRefusedForSlots = ioc.Expedite | ioc.AltPR | ioc.AltCW

@@ -16,23 +16,26 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// retryThroughOutage repeats an attempt to lock path while it fails because the cluster has no quorum or
-// the daemon is restarting, within the limit of -n or -w. The daemon keeps a queued request through
-// a loss of quorum, but the steps around it fail, such as creating the file.
+// retryThroughOutage calls attempt, which locks path, and retries it while the cluster has no
+// quorum or the daemon is restarting, within the limit set by -n or -w. The daemon keeps a queued
+// request through a loss of quorum, but the steps around it, such as creating the file, fail.
 //
-// Without a limit it waits for a quorum indefinitely, and for the daemon for outagePatience. A
-// daemon that is down or stopping from the start is an error, or else a service's stop command could
-// delay a shutdown. A failed attempt must leave no descriptor open.
+// Without a limit, it waits indefinitely for a quorum, and up to outageRetryTimeout for the daemon.
+// If the daemon is already down or draining at the first attempt, that is an error, because a
+// service's stop command could otherwise delay a system shutdown. A failed attempt must leave no
+// descriptor open.
 func (o *options) retryThroughOutage(path string, attempt func() error) error {
 	wasRunning := !o.waitFlags.NoWait && isMounted(path) && hostState(path) != "draining"
 	patience, reported := outageRetryTimeout, ""
 	for {
 		err := attempt()
-		// A failed request for a persistent lock may have left an orphan, which would block the next.
+		// A failed request for a persistent lock may have left an orphan, which would block a
+		// retry.
 		mayBeOrphan := o.isPersistent() && o.slots == 0 && !isFileError(err) && !errors.Is(err, lockfile.ErrNotMounted)
 		if err == nil || o.isAdoption() || mayBeOrphan || !isOutage(path, err) || (!isCutOff(err) && !wasRunning) {
 			return err
 		}
+
 		fault, pause := describeNoContact(path), retryPause()
 		if fault == "" && o.waitFlags.Limit == 0 {
 			patience -= pause
@@ -40,13 +43,14 @@ func (o *options) retryThroughOutage(path string, attempt func() error) error {
 		switch isOver := o.waitFlags.NoWait || (o.waitFlags.Limit > 0 && time.Since(commandStart) >= o.waitFlags.Limit); {
 		case isOver && !isCutOff(err), patience < 0:
 			return err
-		case isOver && o.commandName == "hold" && errors.Is(err, unix.EIO): // it has an exit code for that
+		case isOver && o.commandName == "hold" && errors.Is(err, unix.EIO): // hold has an exit code for this
 			return &exit.Error{Path: path, What: cmp.Or(fault, control.NoResponseReason), Do: "see lockfs status", Code: exit.Lost}
 		case isOver:
 			return o.waitFlags.Error(o.commandName, path, errNoResponse)
 		case isDaemonDown(err):
 			fault = "its daemon is not running"
 		}
+
 		if fault = cmp.Or(fault, control.NoResponseReason); fault != reported && !o.quiet {
 			output.Linef(os.Stderr, "lockfs: %s %s: waiting, but %s", o.commandName, path, fault)
 			reported = fault
@@ -60,29 +64,30 @@ func (o *options) retryThroughOutage(path string, attempt func() error) error {
 	}
 }
 
-// retryPause returns the time to wait before the next attempt. It grows to a second.
+// retryPause returns the delay before the next attempt, which grows from 50 ms to one second.
 func retryPause() time.Duration {
 	return min(max(time.Since(commandStart)/10, 50*time.Millisecond), time.Second)
 }
 
 // isOutage reports whether an attempt failed because the cluster or the daemon is unavailable.
 func isOutage(path string, err error) bool {
-	if errors.Is(err, unix.ENOLCK) { // a limit is reached, or the daemon is stopping
+	if errors.Is(err, unix.ENOLCK) { // either a limit was reached or the daemon is shutting down
 		return hostState(path) != "safe"
 	}
 	return isCutOff(err) || isDaemonDown(err)
 }
 
-// isCutOff reports whether an attempt failed because the cluster did not answer.
+// isCutOff reports whether an attempt failed because the cluster did not respond.
 func isCutOff(err error) bool { return errors.Is(err, unix.EIO) || errors.Is(err, errNoResponse) }
 
-// hostState returns the state in the status of the daemon that serves path, or "" if none answers.
+// hostState returns the "state" status field of the daemon that serves path, or "" if there is no
+// such daemon.
 func hostState(path string) string {
 	return queryMount(path, func(m control.Mount, _ string) string {
-		if m.Root != "/" { // a container cannot read the status
+		if m.Root != "/" { // a partial mount, as in a container, has no status file
 			return "safe"
 		}
-		status, _ := m.Status("run") // without it, the daemon has stopped
+		status, _ := m.Status("run") // an error means that the daemon has stopped
 		return status.Get("state")
 	})
 }
@@ -96,10 +101,11 @@ func isMounted(path string) bool {
 	return !isDaemonDown(err)
 }
 
-// usesDeadMount reports whether the working directory or an inherited descriptor is in the mount of
-// a daemon that has exited. The caller has then lost its own locks, so the command must not start.
+// usesDeadMount reports whether the working directory or an inherited descriptor is on the mount of
+// a daemon that has exited. The caller has then lost any locks of its own, so the command must not
+// start.
 func usesDeadMount() bool {
-	descriptors, _ := ownDescriptors() // without /proc, no mount is found either
+	descriptors, _ := ownDescriptors() // without /proc, no mount would have been found
 	return slices.ContainsFunc(append(descriptors, unix.AT_FDCWD), func(fd int) bool {
 		return isDaemonDown(unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_FORCE_SYNC, unix.STATX_MODE, new(unix.Statx_t)))
 	})

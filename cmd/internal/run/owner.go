@@ -18,7 +18,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// maxOwner is the length of the longest owner, in bytes.
+// maxOwner is the maximum length of an owner, in bytes.
 const maxOwner = 64
 
 var (
@@ -26,12 +26,13 @@ var (
 	errOtherMode        = errors.New("you already hold it in a different mode")
 )
 
-// holdOwner is the value of --owner or LOCKFS_OWNER. It says which holds are the caller's.
+// holdOwner is the value of --owner or LOCKFS_OWNER, which determines which holds belong to the
+// caller.
 type holdOwner struct {
-	name    string // "": none
+	name    string // empty if there is no owner
 	hasFlag bool
 
-	adoptable []control.Lock // the holds on the file before adopt, for restoreHold
+	adoptable []control.Lock // the file's holds just before adopt, saved for restoreHold
 }
 
 func (w *holdOwner) register(f *pflag.FlagSet, usage string) {
@@ -49,7 +50,8 @@ func (w *holdOwner) check(op string) error {
 	return nil
 }
 
-// label returns the note to store. It names the person who ran sudo if there is room for that.
+// label returns the text to store as a hold's note. It includes the owner and, if there is enough
+// space, the user who invoked sudo.
 func (w *holdOwner) label(note string) string {
 	l := state.HoldLabel{Owner: w.name, SudoUser: os.Getenv("SUDO_USER"), Note: note}
 	if len(l.String()) > ioc.MaxNote {
@@ -58,7 +60,7 @@ func (w *holdOwner) label(note string) string {
 	return l.String()
 }
 
-// callHoldOp carries out an operation on a hold in the name of the owner.
+// callHoldOp performs an operation on a hold on behalf of the owner.
 func (w *holdOwner) callHoldOp(fd int, t ioc.Terms) error {
 	t.Note = w.label(t.Note)
 	if w.name != "" {
@@ -71,16 +73,17 @@ func (w *holdOwner) callHoldOp(fd int, t ioc.Terms) error {
 	return err
 }
 
-// adopt is ioc.Lock for a request with the Adopt flag. With an owner, it adopts only that owner's
-// hold, and fails with ENOKEY if there is none.
+// adopt is like ioc.Lock, for a request with the Adopt flag. With an owner, it adopts only that
+// owner's hold, and fails with ENOKEY if there is none.
 func (w *holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
 	if r.Flags&ioc.Persistent == 0 {
-		file, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd)) // without it, no hold is listed
+		file, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd)) // on error, no holds are listed
 		_, w.adoptable = listHolds(file)
 	}
 	if w.name == "" {
 		return ioc.Lock(fd, r)
 	}
+
 	r.Flags &= ioc.NoBAST | ioc.NoDlckBlk | ioc.IvClose | ioc.Persistent
 	if err := w.callHoldOp(fd, ioc.Terms{Op: ioc.Reclaim, Flags: r.Flags & (ioc.NoBAST | ioc.NoDlckBlk)}); err != nil {
 		return r, err
@@ -89,11 +92,12 @@ func (w *holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
 	switch {
 	case err != nil:
 	case held.Mode != r.Mode:
-		_ = ioc.Release(fd) // the hold stays; if this fails, closing the descriptor does the same
+		_ = ioc.Release(fd) // the hold remains; if this fails, closing fd has the same effect
 		err = unix.EAGAIN
 	case r.Flags&ioc.Persistent == 0:
 		err = ioc.EndPersistence(fd)
 	}
+
 	if err == nil && (r.TTL != 0 || r.Flags&ioc.IvClose != 0) {
 		return ioc.Convert(fd, r)
 	}
@@ -101,13 +105,15 @@ func (w *holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
 	return r, err
 }
 
-// restoreHold makes an adopted lock persistent again. If it was a hold, it gets its owner, note and
-// end back, or else a mistyped command would turn it into an orphan that never expires.
+// restoreHold makes an adopted lock persistent again. If it was a hold, it also restores its owner,
+// note and expiry time. Otherwise a mistyped command would turn the hold into an orphan that never
+// expires.
 func (w *holdOwner) restoreHold(h acquiredLock) error {
 	_, remaining := listHolds(h.path)
 	i := slices.IndexFunc(w.adoptable, func(l control.Lock) bool {
 		return l.HoldOwner() == w.name && l.Mode == h.mode && !slices.ContainsFunc(remaining, l.IsSameLock)
 	})
+
 	r := ioc.Request{Mode: uint32(h.mode), TTL: ioc.Forever}
 	if i < 0 && w.name == "" {
 		r.Flags = ioc.Persistent
@@ -115,6 +121,7 @@ func (w *holdOwner) restoreHold(h acquiredLock) error {
 	if _, err := ioc.Convert(h.fd, r); err != nil || r.Flags != 0 {
 		return err
 	}
+
 	var was control.Fields // empty where holds cannot be listed, as in a container
 	if i >= 0 {
 		was = w.adoptable[i].Fields
@@ -127,7 +134,7 @@ func (w *holdOwner) restoreHold(h acquiredLock) error {
 	return err
 }
 
-// listHolds returns the holds on a lock file. A listing that cannot be read has none.
+// listHolds returns the holds on a lock file, or none if they cannot be listed.
 func listHolds(file string) (control.Mount, []control.Lock) {
 	m, rel, err := control.Locate("hold", file)
 	if err != nil || file == "" {

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// pathInMount returns the absolute path of a name in a lockfs mount. It refuses aliases that name a
-// mode.
+// pathInMount returns path as an absolute path, after checking that it is in a lockfs mount. It
+// rejects aliases that specify a mode.
 func pathInMount(path string) (string, error) {
 	abs, err := lockfile.Abs(path)
 	if err != nil {
@@ -35,10 +35,10 @@ func pathInMount(path string) (string, error) {
 	return abs, nil
 }
 
-// missingTarget returns the target of a symbolic link that leads to no file. An open that creates
-// the file makes that target.
+// missingTarget returns the target of a dangling symbolic link, which is the file that opening the
+// link with O_CREAT would create.
 func missingTarget(link string) (target string, ok bool) {
-	// so the kernel would follow it, and there is no loop
+	// ENOENT shows that the kernel would follow the link, and that there is no loop.
 	if _, err := os.Stat(link); !errors.Is(err, os.ErrNotExist) {
 		return "", false
 	}

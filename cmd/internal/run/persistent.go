@@ -17,7 +17,7 @@ func (o *options) isPersistent() bool { return o.request.Bits()&ioc.Persistent !
 
 func (o *options) isAdoption() bool { return o.request.Bits()&ioc.Adopt != 0 }
 
-// checkPersistence refuses the flags that do not go with --persistent and --adopt.
+// checkPersistence rejects flags that conflict with --persistent and --adopt.
 func (o *options) checkPersistence() error {
 	switch {
 	case o.isPersistent() && o.ttl != 0:
@@ -60,8 +60,9 @@ func (o *options) requestError(path string, err error) error {
 	return e
 }
 
-// undoPersistence is called if the command could not be started. An adopted lock then stays as an
-// orphan lock, and a new lock is released.
+// undoPersistence restores the previous state after the command could not be started. An adopted
+// lock becomes an orphan again, and a new persistent lock is released when its descriptor is
+// closed.
 func (o *options) undoPersistence(h acquiredLock) {
 	isAdopted := o.isAdoption() || h.events.IsAdopted()
 	if isAdopted == o.isPersistent() {

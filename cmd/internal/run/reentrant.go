@@ -19,15 +19,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// JoinOrLock returns a descriptor with EX on path, as `lockfs run --reentrant` gets it. Messages
-// name the command op.
+// JoinOrLock returns a descriptor that holds EX on path. Like `lockfs run --reentrant`, it shares a
+// lock that the caller already holds. op is the command name to use in messages.
 func JoinOrLock(op, path string, waiting WaitFlags) (fd int, err error) {
-	commandStart = time.Now() // the command may have read its input for long
+	commandStart = time.Now() // the command may have spent a long time reading its input
 	o := options{commandName: op, waitFlags: waiting}
 	var h acquiredLock
 	err = o.retryThroughOutage(path, func() (err error) {
 		h, err = o.joinOrAcquireLock(path)
-		if errors.Is(err, unix.EACCES) { // as on a sticky directory of another user
+		if errors.Is(err, unix.EACCES) { // for example, on another user's sticky directory
 			o.ttl = ioc.UpdateTTL
 			if brief, briefErr := o.acquireLock(path); !errors.Is(briefErr, unix.EACCES) {
 				h, err = brief, briefErr
@@ -41,8 +41,8 @@ func JoinOrLock(op, path string, waiting WaitFlags) (fd int, err error) {
 	return h.fd, err
 }
 
-// joinOrAcquireLock is acquireLock for --reentrant. It first looks for the lock among the
-// descriptors of this process and of the runs that enclose it.
+// joinOrAcquireLock is like acquireLock, but first looks for an existing lock to share among the
+// descriptors of this process and of the enclosing runs. It implements --reentrant.
 func (o *options) joinOrAcquireLock(path string) (acquiredLock, error) {
 	file, err := lockFileOf(path)
 	if err != nil {
@@ -53,6 +53,7 @@ func (o *options) joinOrAcquireLock(path string) (acquiredLock, error) {
 		return acquiredLock{}, &exit.Error{Op: "run", Path: path, What: "cannot list the descriptors of this process: " + err.Error(),
 			Code: exit.OS}
 	}
+
 	copies := copyEnclosingDescriptors()
 	fd, err := o.findCoveringLock(path, append(descriptors, copies...))
 	for _, c := range copies {
@@ -66,6 +67,7 @@ func (o *options) joinOrAcquireLock(path string) (acquiredLock, error) {
 	case fd < 0:
 		return o.acquireLock(path)
 	}
+
 	l, err := client.Inherited(fd)
 	if err != nil {
 		return acquiredLock{}, exit.Of("run", file, err)
@@ -79,10 +81,10 @@ func (o *options) joinOrAcquireLock(path string) (acquiredLock, error) {
 	return acquiredLock{fd: fd, path: file, mode: queue.Mode(l.Mode()), token: l.Token(), isJoined: true, events: l}, nil
 }
 
-// findCoveringLock returns the descriptor whose lock on path covers the requested mode, or -1.
-// Without one it fails if a descriptor has lost its lock on path, or has one that a new request
-// would wait for. A weaker lock that is compatible with the mode, as NL is, is no obstacle: the run
-// then takes a lock of its own.
+// findCoveringLock returns a descriptor whose lock on path is at least as strong as the requested
+// mode, or -1 if there is none. In the latter case, it returns an error if one of the descriptors
+// has lost its lock on path, or holds one that a new request would wait for. A weaker but
+// compatible lock, such as NL, is not an error: the run then takes its own lock.
 func (o *options) findCoveringLock(path string, descriptors []int) (int, error) {
 	m, rel, err := control.Locate("run", path)
 	if err != nil {
@@ -93,13 +95,14 @@ func (o *options) findCoveringLock(path string, descriptors []int) (int, error) 
 		resource = filepath.Dir(strings.TrimPrefix(resource, "/.lockfs/tree"))
 	}
 	var file unix.Stat_t
-	hasLinks := unix.Stat(path, &file) == nil && file.Nlink > 1 // then a lock may show another name
+	hasLinks := unix.Stat(path, &file) == nil && file.Nlink > 1 // a lock may report another of its names
+
 	var obstacle error
 	for _, fd := range m.DescriptorsOfDaemon("run", descriptors) {
 		info, err := WithSignalsBlocked(func() (ioc.Info, error) { return ioc.InfoOf(fd) })
 		switch held := queue.Mode(info.Mode); {
 		case err != nil || info.Path != resource && (!hasLinks || info.Ino != file.Ino):
-			// not a lock file, or another one
+			// Not a lock file, or a different one.
 		case info.State == ioc.LostLock:
 			obstacle = &exit.Error{Op: "run", Path: path, What: "the lock to join was lost", Do: "see lockfs status", Code: exit.Lost}
 		case held.Covers(wanted):

@@ -21,14 +21,14 @@ import (
 // WaitFlags are the flags that limit the wait for a lock: -n, -w and -E, as in flock(1).
 type WaitFlags struct {
 	NoWait       bool          // -n, or -w 0
-	Limit        time.Duration // -w; 0: no limit
+	Limit        time.Duration // -w; 0 means no limit
 	ConflictCode uint8         // -E
 }
 
-// commandStart is when the command has started. Its waits count from then.
+// commandStart is when this lockfs command started. The -w timeout counts from then.
 var commandStart = time.Now()
 
-// tryLockTimeout is about how long the daemon waits for other hosts to answer a try.
+// tryLockTimeout is roughly how long the daemon waits for other hosts to respond to a try-lock.
 const tryLockTimeout = 950 * time.Millisecond
 
 // remaining returns how long a request may still wait. 0 means no limit.
@@ -39,7 +39,7 @@ func (w WaitFlags) remaining() time.Duration {
 	return max(w.Limit-time.Since(commandStart), min(w.Limit, minWait))
 }
 
-// tryLockLimit returns the time of a try under -n, and otherwise 0.
+// tryLockLimit returns tryLockTimeout with -n, and 0 otherwise.
 func (w WaitFlags) tryLockLimit() time.Duration {
 	if w.NoWait {
 		return tryLockTimeout
@@ -47,14 +47,16 @@ func (w WaitFlags) tryLockLimit() time.Duration {
 	return 0
 }
 
-// minWait is left to a request whose earlier steps have used up -w.
+// minWait is the time that a request still gets if earlier steps have used up the -w timeout.
 const minWait = 100 * time.Millisecond
 
-// errNoResponse ends a step before the request for the lock, under -n or -w.
+// errNoResponse means that a step before the lock request, such as creating the file, timed out
+// under -n or -w.
 var errNoResponse = fmt.Errorf("%s: %w", control.NoResponseReason, unix.ETIMEDOUT)
 
-// openWithTimeout limits the making of a file, which needs the cluster, by -n and -w. It always gives it
-// the time of a try. The call goes on until the process exits.
+// openWithTimeout calls open with the timeout from -n or -w, because creating a file needs the
+// cluster and can block. It always allows at least tryLockTimeout. A call that times out keeps
+// running in the background.
 func (o *options) openWithTimeout(open func() (int, error)) (int, error) {
 	if !o.waitFlags.NoWait && o.waitFlags.Limit == 0 {
 		return open()
@@ -62,7 +64,8 @@ func (o *options) openWithTimeout(open func() (int, error)) (int, error) {
 	return callWithTimeout(max(o.waitFlags.remaining(), tryLockTimeout), open)
 }
 
-// callWithTimeout returns errNoAnswer if a call takes longer than a time.
+// callWithTimeout runs call, and returns errNoResponse if it takes longer than limit. It does not
+// cancel the call.
 func callWithTimeout[T any](limit time.Duration, call func() (T, error)) (none T, err error) {
 	var v T
 	result := make(chan error, 1)
@@ -90,8 +93,8 @@ func (w *WaitFlags) Register(fs *pflag.FlagSet) {
 	fs.Lookup("timeout").Hidden = true
 }
 
-// Error turns the error of a lock request into the error of the command op. If the lock is busy,
-// the exit code is that of -E.
+// Error converts the error from a lock request into the error that the command op exits with. If
+// the lock is busy, the exit code is the one set with -E.
 func (w WaitFlags) Error(op, path string, err error) error {
 	if isBusy(err) {
 		isUnanswered := errors.Is(err, errNoResponse)
@@ -110,6 +113,7 @@ func (w WaitFlags) Error(op, path string, err error) error {
 			return exit.Status(exit.Busy) // like flock -n, print no message
 		}
 	}
+
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		return exit.LevelTooLow(op, path)
 	}
@@ -124,13 +128,13 @@ func (w WaitFlags) Error(op, path string, err error) error {
 	return e
 }
 
-// isBusy reports whether a request failed because others use the lock: at once, or at the end of
-// its time limit.
+// isBusy reports whether a request failed, immediately or after its timeout, because someone else
+// holds the lock.
 func isBusy(err error) bool {
 	return errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.ETIMEDOUT) || errors.Is(err, unix.ETXTBSY)
 }
 
-// RequestFlags are the flags of a lock request.
+// RequestFlags holds the command-line flags that set ioc.Flags on a lock request, such as --nobast.
 type RequestFlags struct {
 	set [len(requestFlags)]bool
 }
@@ -154,7 +158,7 @@ var requestFlags = [...]struct {
 	{ioc.Adopt, "adopt", false, "take over an orphan lock of this mode"},
 }
 
-// Register adds the flags that apply to a new request, or with conversion those that apply to a
+// Register adds the flags for a new request to fs or, if conversion is true, the flags for a
 // conversion.
 func (r *RequestFlags) Register(fs *pflag.FlagSet, conversion bool) {
 	for i, f := range requestFlags {
@@ -176,16 +180,17 @@ func (r *RequestFlags) Bits() ioc.Flags {
 	return bits
 }
 
-// Modes are the names of the lock modes, for completion.
+// Modes lists the names of the lock modes, for shell completion.
 var Modes = []string{"nl", "cr", "cw", "pr", "pw", "ex"}
 
-// permissionAdvice returns the rule by which a lock on a file was refused, if that is not the one
-// of the permission bits. Otherwise it returns "".
+// permissionAdvice explains why a lock on a file was denied, if the cause is a rule other than the
+// ordinary permission bits. Otherwise it returns "".
 func permissionAdvice(path string) string {
 	if dir, err := os.Stat(filepath.Dir(path)); err == nil && dir.Mode()&os.ModeSticky != 0 && control.IsLockFile(path) {
 		return "on a sticky directory, other users count as readers: they can take at most NL, CR and PR, no persistent lock, and no lock at all if " +
 			state.XattrReaderLocks + " is 0; use a subdirectory"
 	}
+
 	for p := path; p != filepath.Dir(p); p = filepath.Dir(p) {
 		var value [1]byte
 		if _, err := unix.Getxattr(p, state.XattrReaderLocks, value[:]); err == nil && value[0] == '0' {
@@ -194,6 +199,7 @@ func permissionAdvice(path string) string {
 			break
 		}
 	}
+
 	var fencing [256]byte
 	if n, err := unix.Getxattr(path, state.XattrPrefix+"fencing", fencing[:]); err == nil && string(fencing[:n]) != state.NoFence.String() {
 		return "the lock is fenced, so every mode but NL and CR needs write permission"

@@ -129,10 +129,9 @@ func TestCommandLine(t *testing.T) {
 	}
 }
 
-// fakeEvents are the events of a lock that only this test can lose.
 func TestEnvironment(t *testing.T) {
 	for _, s := range os.Environ() {
-		// variables of the caller
+		// Clear the variables that the test process has inherited.
 		if name, _, _ := strings.Cut(s, "="); strings.HasPrefix(name, "LOCKFS_") {
 			t.Setenv(name, "")
 			os.Unsetenv(name)

@@ -22,7 +22,7 @@ import (
 type schedule struct {
 	period        period.Period // zero without --once-per
 	startingAt    *string       // nil without --starting-at
-	overdueAfter  time.Duration // 0: two periods
+	overdueAfter  time.Duration // 0 means two periods
 	retriesFailed bool
 	keepsOutput   bool
 	capture       *supervise.Capture // nil without --keep-output
@@ -49,7 +49,8 @@ func (s *schedule) register(f *pflag.FlagSet) {
 	})
 }
 
-// checkSchedule refuses the flags that do not go with --once-per, and completes the schedule.
+// checkSchedule rejects flags that conflict with --once-per or require it, and finishes setting up
+// the schedule.
 func (o *options) checkSchedule(hasCommand bool) error {
 	s := &o.schedule
 	switch {

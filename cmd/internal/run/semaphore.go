@@ -19,17 +19,19 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// acquireSlot takes one slot of a directory, which it creates if needed. With -n it does not queue,
-// and fails if it has found every slot busy.
+// acquireSlot takes one of a directory's slots, creating the directory if necessary. With -n it
+// does not queue, and fails if it finds every slot busy.
 func (o *options) acquireSlot(dir string) (acquiredLock, error) {
 	dir, err := pathInMount(dir)
 	if err != nil {
 		return acquiredLock{}, err
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	if o.waitFlags.NoWait {
-		// The tries of many slots may take longer, if their last holders do not answer.
+		// Trying many slots may legitimately take longer than one try-lock if their last holders
+		// are unresponsive. So give up only if this host has itself lost its cluster.
 		defer time.AfterFunc(tryLockTimeout, func() {
 			if _, err := callWithTimeout(mountQueryTimeout, func() (int, error) { return unix.Getxattr(dir, state.XattrSlots, nil) }); err != nil || describeNoContact(dir) != "" {
 				cancel()
@@ -38,6 +40,7 @@ func (o *options) acquireSlot(dir string) (acquiredLock, error) {
 	} else if o.waitFlags.Limit > 0 {
 		defer time.AfterFunc(o.waitFlags.remaining(), cancel).Stop()
 	}
+
 	stop := o.reportHolders(dir, func() string {
 		return fmt.Sprintf("one of %d slots, %s", o.currentSlots(dir), describeSlotHolders(dir))
 	})
@@ -48,6 +51,7 @@ func (o *options) acquireSlot(dir string) (acquiredLock, error) {
 	if err != nil {
 		return acquiredLock{}, o.slotError(dir, err)
 	}
+
 	if o.ttl > 0 {
 		r := ioc.Request{Mode: uint32(queue.EX), Flags: o.request.Bits() &^ (ioc.HeadQue | ioc.Adopt), TTL: o.ttl}
 		if _, err := WithSignalsBlocked(func() (ioc.Request, error) { return ioc.Convert(l.FD(), r) }); err != nil {
@@ -61,7 +65,8 @@ func (o *options) acquireSlot(dir string) (acquiredLock, error) {
 	return acquiredLock{fd: l.FD(), path: l.Path(), mode: queue.EX, token: l.Token(), slot: l.Slot(), events: l}, nil
 }
 
-// currentSlots returns the number of slots of a directory, which may change during a wait.
+// currentSlots returns a directory's current number of slots, which may change while run is
+// waiting.
 func (o *options) currentSlots(dir string) int {
 	var text [16]byte
 	size, _ := unix.Getxattr(dir, state.XattrSlots, text[:])
@@ -97,7 +102,7 @@ func (o *options) slotError(dir string, err error) error {
 	case errors.Is(err, context.Canceled):
 		return o.waitFlags.Error("run", dir, unix.ETIMEDOUT)
 	case o.isAdoption() && isFileError(err) && !errors.Is(err, unix.ENOENT):
-		// The exit code of a failed open would say that this host has no slot.
+		// fileError's exit code would wrongly suggest that this host has no slot.
 		return exit.Of("run", dir, err)
 	case isFileError(err):
 		return fileError(dir, err)

@@ -1,8 +1,9 @@
-// Package period has the calendar rules of `lockfs run --once-per`. It reads no clock.
+// Package period implements the calendar rules of `lockfs run --once-per`. It never reads the
+// clock.
 //
-// cron fires by its host's own clock. So the hosts agree on the period of a call although their
-// clocks differ, if each takes it from its own clock. A least distance between two runs would
-// drift, and skip days.
+// Periods are aligned to the calendar. cron fires by its own host's clock, so if each host also
+// derives the period from its own clock, all hosts agree on the period of a call despite clock
+// skew. Enforcing a minimum interval between runs instead would drift, and eventually skip days.
 package period
 
 import (
@@ -16,11 +17,12 @@ import (
 	"github.com/lockfs/lockfs/fs/duration"
 )
 
-// A Period divides the calendar. The zero value is none.
+// A Period divides the calendar into consecutive intervals, such as days. The zero value means no
+// period.
 type Period struct {
 	length    time.Duration
-	firstDay  int           // days after Monday, or after the first of the month
-	timeOfDay time.Duration // at which a period starts
+	firstDay  int           // the starting day, counted from Monday or from the first of the month
+	timeOfDay time.Duration // the starting time, as an offset from midnight
 }
 
 const (
@@ -31,7 +33,7 @@ const (
 
 var errSyntax = errors.New("expected a time that divides an hour (10s, 5m), whole hours that divide a day (1h, 6h), 1d, 1w or month")
 
-// Parse parses a period as the command line has it.
+// Parse parses the argument of --once-per.
 func Parse(text string) (Period, error) {
 	switch strings.ToLower(strings.TrimSpace(text)) {
 	case "1w":
@@ -47,7 +49,7 @@ func Parse(text string) (Period, error) {
 	return Period{length: d}, nil
 }
 
-// StartingAt returns the period with its start moved to "[DAY] HH:MM".
+// StartingAt returns p with its start moved to the time in text, which has the form "[DAY] HH:MM".
 func (p Period) StartingAt(text string) (Period, error) {
 	text = strings.TrimSpace(text)
 	i := strings.LastIndexAny(text, " \t") + 1
@@ -89,7 +91,7 @@ func weekday(daysAfterMonday int) string { return time.Weekday((daysAfterMonday 
 // IsZero reports whether there is no period.
 func (p Period) IsZero() bool { return p.length == 0 }
 
-// String returns the same text for all spellings of a period: "1d", or "1w from Sun 23:00".
+// String returns the period's canonical form, such as "1d" or "1w from Sun 23:00".
 func (p Period) String() string {
 	var length, firstDay string
 	switch {
@@ -112,7 +114,8 @@ func (p Period) String() string {
 	return length + " from " + firstDay + time.Time{}.Add(p.timeOfDay).Format("15:04")
 }
 
-// Twice returns the length of two periods that begin at a time.
+// Twice returns the combined length of two periods starting at from. It depends on from only for
+// months.
 func (p Period) Twice(from time.Time) time.Duration {
 	if p.length == month {
 		return from.AddDate(0, 2, 0).Sub(from)
@@ -120,11 +123,12 @@ func (p Period) Twice(from time.Time) time.Duration {
 	return 2 * p.length
 }
 
-// Between returns how many periods begin after one time, up to another one. The number is negative
-// if the second time lies in an earlier period.
+// Between returns the number of period boundaries between from and to: 0 if both are in the same
+// period, and negative if to is in an earlier one.
 //
-// Periods of up to an hour compare as instants, since the wall clock repeats an hour in autumn.
-// Longer ones compare by the wall clock of each time, so that a daily job runs once in two zones.
+// For periods of up to an hour, the times are compared as instants, because the wall clock repeats
+// an hour when daylight saving time ends. Longer periods use each time's own wall clock, so that a
+// daily job runs only once across two time zones.
 func (p Period) Between(from, to time.Time) int64 {
 	if p.length <= time.Hour {
 		_, offset := from.Zone()
@@ -134,8 +138,9 @@ func (p Period) Between(from, to time.Time) int64 {
 	return p.number(to) - p.number(from)
 }
 
-// Since is Between for a recorded start and a call. The start also belongs to the period of the
-// call if its instant does, because the host that recorded it may have ignored CRON_TZ.
+// Since is like Between, for a job's recorded start and the time of a call. It also returns 0 if
+// the start falls in the call's period when converted to the call's time zone, because the host
+// that recorded it may have ignored CRON_TZ.
 func (p Period) Since(start, call time.Time) int64 {
 	if p.Between(start.In(call.Location()), call) == 0 {
 		return 0
@@ -143,16 +148,16 @@ func (p Period) Since(start, call time.Time) int64 {
 	return p.Between(start, call)
 }
 
-// number numbers the periods by the wall clock.
+// number returns the sequence number of the period that contains t, by t's wall clock.
 func (p Period) number(t time.Time) int64 {
 	_, offset := t.Zone()
 	wall := t.UTC().Add(time.Duration(offset)*time.Second - p.timeOfDay)
 	if p.length != month {
-		sinceMonday := wall.AddDate(0, 0, -p.firstDay).Unix() - time.Time{}.Unix() // of the year 1
+		sinceMonday := wall.AddDate(0, 0, -p.firstDay).Unix() - time.Time{}.Unix() // January 1 of year 1
 		return sinceMonday / int64(p.length/time.Second)
 	}
 	n := int64(wall.Year())*12 + int64(wall.Month())
-	// a month that is too short for firstDay starts on its last day
+	// In a month that is too short for firstDay, the period starts on the last day.
 	if isLastDay := wall.AddDate(0, 0, 1).Day() == 1; wall.Day() <= p.firstDay && !isLastDay {
 		return n - 1
 	}

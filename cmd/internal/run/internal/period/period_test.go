@@ -21,19 +21,21 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// A host fires when its own clock shows a time for which fires is true.
+// A host is a simulated machine that runs cron by its own, possibly skewed, clock.
 type host struct {
 	zone   string
-	ahead  time.Duration // of the true time
-	diesOn int           // day; 0: never
+	ahead  time.Duration // how far its clock is ahead of real time
+	diesOn int           // the day on which it fails; 0 for never
 }
 
-// simulate returns the number of runs in two weeks.
+// simulate returns how often a job runs in two weeks, if each host calls it at every minute for
+// which fires returns true.
 func simulate(t *testing.T, p Period, begin string, hosts []host, fires func(time.Time) bool) (runs int) {
 	first, err := time.Parse(time.RFC3339, begin)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	type call struct{ at, clock time.Time }
 	var calls []call
 	for _, h := range hosts {
@@ -47,6 +49,7 @@ func simulate(t *testing.T, p Period, begin string, hosts []host, fires func(tim
 			}
 		}
 	}
+
 	slices.SortStableFunc(calls, func(a, b call) int { return a.at.Compare(b.at) })
 	var last time.Time
 	for _, c := range calls {
@@ -94,7 +97,7 @@ func TestJobRunsOnceInEachPeriod(t *testing.T) {
 	}
 }
 
-// mustParse parses a period as String prints it.
+// mustParse parses a period in the format of Period.String.
 func mustParse(t *testing.T, text string) Period {
 	t.Helper()
 	length, start, hasStart := strings.Cut(text, " from ")

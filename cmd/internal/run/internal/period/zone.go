@@ -9,9 +9,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/input"
 )
 
-// Zone returns the time zone of a schedule: that of CRON_TZ, else that of TZ, else the machine's.
-// If a variable names a zone that cannot be loaded, Zone returns an error along with the next zone
-// in that order.
+// Zone returns the time zone for a schedule, taken from CRON_TZ, TZ or the machine, in that order.
+// If a variable names a zone that cannot be loaded, Zone returns an error along with the next
+// usable zone.
 func Zone() (zone *time.Location, err error) {
 	for _, variable := range []string{"CRON_TZ", "TZ"} {
 		name := strings.TrimPrefix(strings.TrimSpace(os.Getenv(variable)), ":")

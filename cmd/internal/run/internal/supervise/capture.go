@@ -14,11 +14,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// relayName is the name of the process that passes on what the command's background children print
-// after run has exited. Without it, their next write would kill them with SIGPIPE.
+// relayName is the name of the relay, a process that keeps forwarding the output of the command's
+// background children after run has exited. Without it, their next write would kill them with
+// SIGPIPE.
 const relayName = "run-relay"
 
-// A Capture passes the command's standard output and standard error through, and keeps their end.
+// A Capture forwards the command's standard output and standard error, and keeps the last Limit
+// bytes.
 type Capture struct {
 	Limit int // bytes to keep
 
@@ -29,36 +31,39 @@ type Capture struct {
 	err  error
 }
 
-// An outputPipe carries output from the command to a descriptor of run.
+// An outputPipe carries the command's output to run's own standard output or standard error.
 type outputPipe struct {
 	reader      *os.File
 	destination *os.File
 	done        chan struct{}
-	hasWriters  bool // set before done is closed
+	hasWriters  bool // background children still have it open; set before done is closed
 }
 
-// Result returns the end of the output, and an error if a part of the output could not be passed on.
+// Result returns the last Limit bytes of output, and an error if some output could not be
+// forwarded.
 func (c *Capture) Result() (tail []byte, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Clone(c.tail), c.err
 }
 
-// start returns the command's standard output and standard error, which the caller must close. If
-// ours are the same file, it returns one pipe for both, which preserves the order of the writes.
+// start creates the pipes and returns their write ends, for the command's standard output and
+// standard error. The caller must close them. If run's own two streams are the same file, there is
+// only one pipe, which preserves the order of writes.
 func (c *Capture) start() (writers []int, err error) {
 	destinations := []*os.File{os.Stdout, os.Stderr}
 	var out, errs unix.Stat_t
 	if unix.Fstat(unix.Stdout, &out) == nil && unix.Fstat(unix.Stderr, &errs) == nil && out.Dev == errs.Dev && out.Ino == errs.Ino {
 		destinations = destinations[:1]
 	}
+
 	for _, destination := range destinations {
 		var ends [2]int
 		if err := unix.Pipe2(ends[:], unix.O_CLOEXEC); err != nil {
 			return writers, err
 		}
 		writers = append(writers, ends[1])
-		if err := unix.SetNonblock(ends[0], true); err != nil { // for the read deadline
+		if err := unix.SetNonblock(ends[0], true); err != nil { // required for read deadlines
 			return writers, err
 		}
 		p := &outputPipe{reader: os.NewFile(uintptr(ends[0]), "output"), destination: destination, done: make(chan struct{})}
@@ -68,7 +73,7 @@ func (c *Capture) start() (writers []int, err error) {
 	return writers, nil
 }
 
-// copy passes a pipe on until it ends, or until finish is called and the pipe has been drained.
+// copy forwards a pipe's data until EOF, or until finish has been called and the pipe is drained.
 func (c *Capture) copy(p *outputPipe, fd int) {
 	defer close(p.done)
 	w := &captureWriter{capture: c, destination: p.destination}
@@ -79,21 +84,21 @@ func (c *Capture) copy(p *outputPipe, fd int) {
 		_ = p.reader.SetReadDeadline(time.Time{})
 		_, err = io.CopyN(w, p.reader, int64(pending))
 		state := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
-		_, _ = unix.Poll(state, 0) // after a failure, the relay finds the end of the pipe
+		_, _ = unix.Poll(state, 0) // if this fails, the relay starts and sees EOF
 		p.hasWriters = err == nil && state[0].Revents != unix.POLLHUP
 	}
 	if !p.hasWriters {
-		p.reader.Close() // if our reader has exited, the command gets SIGPIPE as it would without us
+		p.reader.Close() // if our reader has exited, the command gets SIGPIPE as usual
 	}
 }
 
-// finish waits until everything that the command has printed is passed on, until a signal asks run
-// to exit, or until limit is closed. It does not wait for the command's background children.
+// finish waits until all of the command's output has been forwarded, a termination signal arrives,
+// or limit is closed. It does not wait for background children, but starts a relay for them.
 func (c *Capture) finish(limit <-chan struct{}) {
 	ctx, stop := signal.NotifyContext(context.Background(), TerminationSignals...)
 	defer stop()
 	for _, p := range c.pipes {
-		_ = p.reader.SetReadDeadline(time.Now()) // fails if the pipe has ended
+		_ = p.reader.SetReadDeadline(time.Now()) // fails if the pipe is already closed
 		select {
 		case <-p.done:
 		case <-ctx.Done():
@@ -110,15 +115,16 @@ func (c *Capture) finish(limit <-chan struct{}) {
 	}
 }
 
-// relay is the process named relayName.
+// relay is the main function of the relay process.
 func relay() {
 	setProcessName(relayName)
 	closeInheritedFiles()
-	_, _ = io.Copy(os.Stdout, os.Stdin) // the writers learn of an error through SIGPIPE
+	_, _ = io.Copy(os.Stdout, os.Stdin) // on error, the writers get SIGPIPE
 }
 
-// A captureWriter writes to a destination and to the tail. Like tee(1), it fails only if the reader
-// has exited, so that a full log disk does not kill the command halfway through its work.
+// A captureWriter writes to its destination and to the capture's tail. Like tee(1), it fails only
+// if the reader has exited, so that a full log disk does not kill the command halfway through its
+// work.
 type captureWriter struct {
 	capture     *Capture
 	destination *os.File
@@ -130,6 +136,7 @@ func (w *captureWriter) Write(data []byte) (int, error) {
 	c.tail = append(c.tail, data[max(0, len(data)-c.Limit):]...)
 	c.tail = slices.Delete(c.tail, 0, max(0, len(c.tail)-c.Limit))
 	c.mu.Unlock()
+
 	n, err := w.destination.Write(data)
 	if err == nil || errors.Is(err, unix.EPIPE) {
 		return n, err

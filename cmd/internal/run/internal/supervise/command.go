@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ExecuteFile calls start for a file. If the file is neither a binary nor a script with #!, it
-// starts /bin/sh with it, as execvp(3) and so flock(1) do.
+// ExecuteFile calls start to execute binary. If the file is neither an executable nor a #! script,
+// it retries with /bin/sh, as execvp(3) and therefore flock(1) do.
 func ExecuteFile(binary string, argv []string, start func(binary string, argv []string) error) error {
 	err := start(binary, argv)
 	if errors.Is(err, unix.ENOEXEC) {
@@ -18,10 +18,10 @@ func ExecuteFile(binary string, argv []string, start func(binary string, argv []
 }
 
 // signalProcess sends a signal to a process, or to the group -pid if pid is negative. It ignores
-// errors: the process may already have ended.
+// errors, because the process may already have exited.
 func signalProcess(pid int, sig unix.Signal) { _ = unix.Kill(pid, sig) }
 
-// awaitChild is wait4(2) for one child.
+// awaitChild waits for a child to exit, reaps it, and returns its status.
 func awaitChild(pid int) (status syscall.WaitStatus) {
 	for {
 		if _, err := syscall.Wait4(pid, &status, 0, nil); !errors.Is(err, syscall.EINTR) {
@@ -30,20 +30,21 @@ func awaitChild(pid int) (status syscall.WaitStatus) {
 	}
 }
 
-// newProcessGroup makes a process group whose leader has ended. The group exists until the caller
-// has waited for the leader, and after that while it has members. The caller must have locked the
-// goroutine to its thread.
+// newProcessGroup creates a process group whose leader has already exited, so that the command can
+// join a new group without leading it. The group exists until the caller reaps the leader, and
+// after that for as long as it has members. The caller must have locked the goroutine to its
+// thread.
 func newProcessGroup() (leader int, err error) {
 	var all, before unix.Sigset_t
 	for i := range all.Val {
 		all.Val[i] = ^all.Val[i]
 	}
-	// the leader must run no handler
+	// Block all signals, because the child has no Go runtime to run a handler.
 	if err := unix.PthreadSigmask(unix.SIG_BLOCK, &all, &before); err != nil {
 		return 0, err
 	}
 	pid, errno := forkAndExit()
-	// cannot fail: it is what was set before
+	// Restoring the previous mask cannot fail.
 	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
 	if errno != 0 {
 		return 0, errno
@@ -51,8 +52,8 @@ func newProcessGroup() (leader int, err error) {
 	return int(pid), unix.Setpgid(int(pid), int(pid))
 }
 
-// forkAndExit starts a process that exits at once. It shares the table of descriptors, so it closes
-// none. It has no Go runtime, and must not call one.
+// forkAndExit forks a child that exits immediately. The child shares our descriptor table, so its
+// exit closes nothing. It must not call into the Go runtime.
 //
 //go:nosplit
 //go:norace

@@ -6,14 +6,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A groupGuard has the kernel kill a process group if this process is killed. That ends most of a
-// command whose supervisor and reaper are killed together.
+// A groupKiller makes the kernel kill a process group when this process dies. That takes care of
+// most of a command whose supervisor and reaper are killed together.
 //
-// The guard is a pipe with signal-driven I/O. When this process ends, the kernel closes one end
-// first, and the other end signals the group.
+// It is a pipe with signal-driven I/O, set up to send SIGKILL to the group. When this process dies,
+// the kernel closes one end first, which makes the other end send the signal.
 type groupKiller struct{ ends [2]int }
 
-// newGroupKiller returns a guard without a group.
+// newGroupKiller returns a groupKiller that has no target group yet.
 func newGroupKiller() (*groupKiller, error) {
 	g := &groupKiller{}
 	if err := unix.Pipe2(g.ends[:], unix.O_CLOEXEC); err != nil {
@@ -26,12 +26,12 @@ func newGroupKiller() (*groupKiller, error) {
 	return g, nil
 }
 
-// setGroup names the group to kill; 0 is none.
+// setGroup sets the process group to kill, or disarms g if group is 0.
 func (g *groupKiller) setGroup(group int) {
-	_ = g.control(unix.F_SETOWN, -group) // fails only if the group has ended
+	_ = g.control(unix.F_SETOWN, -group) // fails only if the group no longer exists
 }
 
-// close ends the guard and leaves the group alone.
+// close disarms g and closes its pipe, without killing the group.
 func (g *groupKiller) close() {
 	g.setGroup(0)
 	for _, fd := range g.ends {
@@ -39,7 +39,7 @@ func (g *groupKiller) close() {
 	}
 }
 
-// control calls fcntl(2) for both ends.
+// control calls fcntl(2) on both ends of the pipe.
 func (g *groupKiller) control(command, argument int) error {
 	for _, fd := range g.ends {
 		if _, err := unix.FcntlInt(uintptr(fd), command, argument); err != nil {

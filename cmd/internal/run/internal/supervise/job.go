@@ -20,38 +20,39 @@ type Job struct {
 	Binary    string
 	Argv, Env []string
 
-	Path               string        // of the lock, for messages
-	FD                 int           // of the lock
+	Path               string        // the lock's path, for messages
+	FD                 int           // the lock's descriptor
 	ClosesFD           bool          // the command does not inherit FD
-	IsJoined           bool          // another process took the lock
-	TerminatesChildren bool          // also if the command exits by itself
-	OnLoss             unix.Signal   // 0: a loss is ignored
-	OnBlocking         unix.Signal   // 0: none
-	Grace              time.Duration // DefaultGrace, or the time between OnLoss and SIGKILL
+	IsJoined           bool          // the lock is shared with an enclosing process (--reentrant)
+	TerminatesChildren bool          // terminate descendants even if the command exits normally
+	OnLoss             unix.Signal   // sent when the lock is lost; 0 ignores the loss
+	OnBlocking         unix.Signal   // sent when a request waits for the lock; 0 for none
+	Grace              time.Duration // the time between OnLoss and SIGKILL, or DefaultGrace
 
-	TerminatesChildrenOnFailure bool // EndsChildren, but only if the exit code is not 0
+	TerminatesChildrenOnFailure bool // like TerminatesChildren, but only after a nonzero exit
 
-	// Keeper is set if the command survives an outage. It implies ClosesFD and EndsChildren. The
-	// reaper does not inherit FD then, and gets a keeper of its own.
+	// Reclaimer is set if the command should survive an outage, and requires ClosesFD and
+	// TerminatesChildren. The reaper then does not inherit FD, but creates its own Reclaimer from
+	// the three fields below.
 	Reclaimer    *Reclaimer
-	maxOutage    time.Duration // of the keeper, for the reaper
+	maxOutage    time.Duration
 	reclaimFlags ioc.Flags
 	reclaimInode uint64
 
-	Capture        *Capture // nil: the command inherits standard output and standard error
-	stdout, stderr int      // of the command, as descriptors of the reaper
+	Capture        *Capture // if nil, the command inherits standard output and standard error
+	stdout, stderr int      // the reaper's descriptors for the command's output
 
-	// Run sets this if descendants that may have inherited FD outlive the command.
+	// LeavesHeirs is set by Run if descendants that may have inherited FD outlive the command.
 	LeavesHeirs bool
 
-	lease       lease.Reading // before the start
-	sharesGroup bool          // the command stays in the process group of the caller
+	lease       lease.Reading // the last reading before the command started
+	sharesGroup bool          // the command stays in the caller's process group
 }
 
-// DefaultGrace is the Grace that depends on the session.
+// DefaultGrace is a Job.Grace value that derives the grace period from the session TTL.
 const DefaultGrace time.Duration = -1
 
-// grace returns the time between the two signals.
+// grace returns the time between the OnLoss signal and SIGKILL.
 func (j *Job) grace(r lease.Reading) time.Duration {
 	if j.Grace == DefaultGrace {
 		return r.DefaultGrace()
@@ -59,13 +60,14 @@ func (j *Job) grace(r lease.Reading) time.Duration {
 	return j.Grace
 }
 
-// isGraceInTime reports whether the grace can be over by the deadline. With a keeper, the grace is
-// taken from the outage.
+// isGraceInTime reports whether the grace period is short enough to finish by the deadline. With a
+// Reclaimer it always is, because it counts as part of --max-outage.
 func (j *Job) isGraceInTime(r lease.Reading) bool {
 	return j.Reclaimer != nil || r.AllowsGrace(j.grace(r))
 }
 
-// readLease returns the deadline of the command.
+// readLease returns a current lease reading, whose deadline is the time by which the command must
+// be dead.
 func (j *Job) readLease() (lease.Reading, error) {
 	if j.Reclaimer != nil {
 		return j.Reclaimer.read()
@@ -73,8 +75,8 @@ func (j *Job) readLease() (lease.Reading, error) {
 	return lease.Read(j.FD, 0)
 }
 
-// leadTime returns how long before the deadline the first signal is due. If the grace is too long to
-// end before the deadline, it begins at the deadline.
+// leadTime returns how long before the deadline the OnLoss signal is due. A grace period that is
+// too long to finish before the deadline starts at the deadline instead.
 func (j *Job) leadTime(r lease.Reading) time.Duration {
 	if j.isGraceInTime(r) {
 		return j.grace(r)
@@ -82,10 +84,10 @@ func (j *Job) leadTime(r lease.Reading) time.Duration {
 	return 0
 }
 
-// terminatesChildrenAfter reports whether the descendants must be ended after the command has ended with
-// this status. A command that dies of a signal has not chosen to leave them behind, and they may
-// not have the lock open. SIGPIPE does not count, because it is the ordinary end of a command in a
-// pipeline.
+// terminatesChildrenAfter reports whether the command's descendants must be terminated after it has
+// exited with the given status. A command that dies of a signal did not choose to leave them
+// behind, and they may not have the lock open. SIGPIPE is an exception, because it is the normal
+// way for a command in a pipeline to exit.
 func (j *Job) terminatesChildrenAfter(status syscall.WaitStatus) bool {
 	if j.TerminatesChildrenOnFailure && exitCode(status) != 0 {
 		return true
@@ -93,14 +95,15 @@ func (j *Job) terminatesChildrenAfter(status syscall.WaitStatus) bool {
 	return j.TerminatesChildren || status.Signaled() && status.Signal() != unix.SIGPIPE && j.OnLoss != 0 && !j.IsJoined
 }
 
-// errLostBeforeStart says that a command is not started, since its lock is lost.
+// errLostBeforeStart means that the command was not started because its lock was already lost.
 const errLostBeforeStart = unix.ENOLCK
 
-// renewalPause is the time between two readings of a lease that is about to end.
+// renewalPause is the polling interval for a lease that is about to expire.
 const renewalPause = 20 * time.Millisecond
 
-// awaitLease returns when the command can start without being ended at once. If the lease is about
-// to end, it waits for its renewal or its loss.
+// awaitLease returns once enough of the lease remains to start the command without having to
+// terminate it immediately. If the lease is about to expire, it waits for a renewal, and returns
+// errLostBeforeStart if the lock is lost instead.
 func (j *Job) awaitLease() (err error) {
 	for isFirst := true; j.OnLoss != 0; isFirst = false {
 		switch {
@@ -116,7 +119,8 @@ func (j *Job) awaitLease() (err error) {
 	return nil
 }
 
-// reaperArgs returns the command line of the reaper. Its environment is that of the command.
+// reaperArgs encodes the job as the reaper's command line. The command's environment is passed as
+// the reaper's own.
 func (j *Job) reaperArgs(socket int) []string {
 	numbers := fmt.Sprintln(socket, j.FD, j.ClosesFD, j.IsJoined, j.TerminatesChildren, j.sharesGroup, int(j.OnLoss), int(j.OnBlocking),
 		int64(j.Grace), int64(j.lease.PolledAt), int64(j.lease.Deadline), int64(j.lease.SessionTTL), j.TerminatesChildrenOnFailure,
@@ -124,10 +128,11 @@ func (j *Job) reaperArgs(socket int) []string {
 	return append([]string{reaperName, numbers[:len(numbers)-1], j.Binary}, j.Argv...)
 }
 
-// keyVariable passes the key of the lock to the reaper. Its command line would show it in listings.
+// keyVariable is the environment variable that passes the lock's key to the reaper. On the command
+// line, the key would be visible in process listings.
 const keyVariable = "LOCKFS_REAPER_KEY"
 
-// parseReaperArgs is the reverse of reaperArgs.
+// parseReaperArgs decodes the command line that reaperArgs produces.
 func parseReaperArgs(args []string) (j *Job, socket int, err error) {
 	if len(args) < 4 {
 		return nil, 0, errors.New("only lockfs run starts this process")
@@ -139,7 +144,8 @@ func parseReaperArgs(args []string) (j *Job, socket int, err error) {
 	return j, socket, err
 }
 
-// A message goes from one of the two processes to the other one.
+// A message is sent between the supervisor and the reaper or listener. The meaning of number
+// depends on kind.
 type message struct {
 	kind   messageKind
 	number int
@@ -148,42 +154,43 @@ type message struct {
 type messageKind byte
 
 const (
-	msgStarted    messageKind = 'b' // the command has started, with this PID
-	msgNotStarted messageKind = 'f' // with this errno
-	msgSignalled  messageKind = 's' // the sender has had this signal
-	msgExited     messageKind = 'e' // the command has ended by itself, with this wait status
-	msgLockLost   messageKind = 'l' // the grace begins, for this lossCause
-	msgKilled     messageKind = 'k' // the reaper has done its killing, and this many processes survive
+	msgStarted    messageKind = 'b' // the command has started; number is its PID
+	msgNotStarted messageKind = 'f' // the command could not start; number is the errno
+	msgSignalled  messageKind = 's' // the sender received the signal number
+	msgExited     messageKind = 'e' // the command exited on its own; number is its wait status
+	msgLockLost   messageKind = 'l' // the grace period starts; number is the lossCause
+	msgKilled     messageKind = 'k' // the reaper has finished killing; number counts survivors
 )
 
-// A peer is the socket to the other process.
+// A peer is the descriptor of the socket to another of run's processes.
 type peer int
 
-// send sends a message. It ignores errors: receive tells of the end of the other process.
+// send sends a message. It ignores errors, because receive reports when the peer has exited.
 func (p peer) send(kind messageKind, number int) {
 	flags := unix.MSG_NOSIGNAL
 	if kind == msgLockLost || kind == msgSignalled {
-		flags |= unix.MSG_DONTWAIT // nothing may delay the killing
+		flags |= unix.MSG_DONTWAIT // a stopped peer must not delay the kill
 	}
 	for errors.Is(unix.Send(int(p), strconv.AppendInt([]byte{byte(kind)}, int64(number), 10), flags), unix.EINTR) {
 	}
 }
 
-// sendSignals tells the other process of each signal of a channel.
+// sendSignals reports each signal from the channel to the peer.
 func (p peer) sendSignals(signals <-chan os.Signal) {
 	for sig := range signals {
 		p.send(msgSignalled, int(sig.(unix.Signal)))
 	}
 }
 
-// receive returns the messages of the other process. The channel is closed when that has ended.
+// receive returns a channel of the peer's messages, which is closed when the peer exits.
 func (p peer) receive() <-chan message {
 	messages := make(chan message, 4)
 	go func() {
 		defer close(messages)
 		for text := make([]byte, 32); ; {
 			n, err := unix.Read(int(p), text)
-			// it has left a message unread; its own ones follow
+			// ECONNRESET only means that the peer exited without reading all our messages. Its own
+			// messages can still be read.
 			if errors.Is(err, unix.EINTR) || errors.Is(err, unix.ECONNRESET) {
 				continue
 			} else if n <= 0 {

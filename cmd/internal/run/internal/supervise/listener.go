@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// listenerName is the name of the listener. That process stays in the process group of the caller,
-// and tells the supervisor of each signal that it gets. No program signals it alone, so the whole
-// group has had that signal.
+// listenerName is the name of the listener, a process that stays in the caller's process group and
+// reports every signal it receives to the supervisor. Nobody signals the listener individually, so
+// such a signal must have been sent to the whole group.
 const listenerName = "run-listener"
 
 // hasTerminal reports whether this process has a controlling terminal.
@@ -23,13 +23,14 @@ func hasTerminal() bool {
 	return err == nil
 }
 
-// A listener is the supervisor's side of that process. The zero value stands for none.
+// A listener is the supervisor's handle to the listener process. The zero value means that there is
+// none.
 type listener struct {
 	pid      int
 	messages <-chan message
 }
 
-// startListener starts the listener, which ends with this process.
+// startListener starts the listener process, which exits when this process does.
 func startListener() (listener, error) {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -43,7 +44,7 @@ func startListener() (listener, error) {
 	return listener{pid, peer(ends[0]).receive()}, nil
 }
 
-// stop ends the listener. It waits for it, since the first process of a container may not.
+// stop kills the listener and reaps it, because PID 1 in a container might not.
 func (l listener) stop() {
 	if l.pid != 0 {
 		signalProcess(l.pid, unix.SIGKILL)
@@ -51,7 +52,7 @@ func (l listener) stop() {
 	}
 }
 
-// listen is the listener.
+// listen is the main function of the listener process.
 func listen() {
 	const supervisor peer = 0
 	signals := make(chan os.Signal, 16)
@@ -63,10 +64,11 @@ func listen() {
 	<-supervisor.receive()
 }
 
-// closeInheritedFiles closes all inherited descriptors but the standard ones. Otherwise this process
-// would keep the locks that the caller has passed on, and count as able to release them.
+// closeInheritedFiles closes all inherited descriptors except the standard streams. Otherwise this
+// process would keep the caller's locks held, and deadlock detection would consider it able to
+// release them.
 func closeInheritedFiles() {
-	entries, _ := os.ReadDir("/proc/self/fd") // without /proc this process would not have started
+	entries, _ := os.ReadDir("/proc/self/fd") // /proc exists, or this process could not have started
 	for _, e := range entries {
 		fd, _ := strconv.Atoi(e.Name())
 		if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFD, 0); fd > 2 && err == nil && flags&unix.FD_CLOEXEC == 0 {
@@ -75,5 +77,5 @@ func closeInheritedFiles() {
 	}
 }
 
-// setProcessName keeps lists of processes from showing "exe".
+// setProcessName sets the name shown in process listings, which would otherwise be "exe".
 func setProcessName(name string) { _ = os.WriteFile("/proc/self/comm", []byte(name), 0) }

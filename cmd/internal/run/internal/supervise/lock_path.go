@@ -12,13 +12,13 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// This file avoids package os, because the Go runtime polls its files, and a daemon that hangs
-// would then stop the process that has to kill the command.
+// This file avoids package os, because the Go runtime adds its files to the network poller. A hung
+// daemon could then block the very process that has to kill the command.
 
 const directoryFlags = unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC
 
-// openInode opens a lock file without locking it. It returns ENOENT if another file has taken its
-// path.
+// openInode opens a lock file without locking it. It returns ENOENT if path now refers to a
+// different inode.
 func openInode(path string, inode uint64) (int, error) {
 	fd, err := lockfile.OpenExisting(path, unix.O_NONBLOCK)
 	if st := (unix.Stat_t{}); err == nil && unix.Fstat(fd, &st) == nil && st.Ino != inode {
@@ -28,10 +28,12 @@ func openInode(path string, inode uint64) (int, error) {
 	return fd, err
 }
 
-// findRenamed returns the current path of a locked file that is no longer at path. It returns ENOKEY
-// if a daemon shows no lock on that inode, and another error if no daemon has answered.
+// findRenamed returns the current path of a locked file that is no longer at path. It returns
+// ENOKEY only if a running daemon lists no lock on that inode, and another error if no daemon
+// responded.
 func findRenamed(path string, inode uint64) (string, error) {
-	// In the posix view, a directory's lock is in .lockfs/tree, whose directories answer no ioctl.
+	// In the posix view, a directory's lock file is under .lockfs/tree, whose directories do not
+	// support ioctls.
 	dir, _, isInTree := strings.Cut(filepath.Dir(path)+"/", "/.lockfs/tree/")
 	dir = filepath.Clean(dir)
 	fd, err := unix.Open(dir, directoryFlags, 0)
@@ -46,6 +48,7 @@ func findRenamed(path string, inode uint64) (string, error) {
 	if err := checkDaemon(fd); err != nil {
 		return "", err
 	}
+
 	found := ""
 	tree, err := lockfile.Locate(dir)
 	switch {
@@ -60,8 +63,10 @@ func findRenamed(path string, inode uint64) (string, error) {
 	if found != "" || err != nil {
 		return found, err
 	}
-	// A daemon may mount or unmount the directory at any moment, and the descriptor keeps working
-	// after an unmount. So the file may have been missing only below the bare mount point.
+
+	// Before declaring the lock gone, rule out a race with a daemon mounting or unmounting the
+	// directory. fd keeps working after an unmount, so the search may have looked under the bare
+	// mount point.
 	var file, before, after unix.Stat_t
 	if unix.Stat(path, &file) == nil && file.Ino == inode {
 		return path, nil
@@ -72,17 +77,17 @@ func findRenamed(path string, inode uint64) (string, error) {
 	return "", unix.ENOKEY
 }
 
-// checkDaemon returns nil if a running daemon serves a directory.
+// checkDaemon returns nil if the directory with descriptor dir is served by a running daemon.
 func checkDaemon(dir int) error {
 	_, err := ioc.InfoOf(dir)
-	if errors.Is(err, unix.EOPNOTSUPP) { // its format level is too low; a bare mount point gives ENOTTY
+	if errors.Is(err, unix.EOPNOTSUPP) { // an old format level; a bare mount point gives ENOTTY
 		return nil
 	}
 	return err
 }
 
-// findInode returns the path of an inode at or below path, or "". It visits only the files that are
-// locked, which listing, the matching directory in .lockfs/held, names.
+// findInode searches for an inode at or below path, and returns its path or "". It visits only
+// locked files, by following listing, the corresponding directory under .lockfs/held.
 func findInode(listing, path string, inode uint64) (string, error) {
 	var st unix.Stat_t
 	if err := unix.Lstat(path, &st); err == nil && st.Ino == inode {
@@ -90,6 +95,7 @@ func findInode(listing, path string, inode uint64) (string, error) {
 	} else if err != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR {
 		return "", unlessInvisible(err)
 	}
+
 	fd, err := unix.Open(listing, directoryFlags, 0)
 	if err != nil {
 		return "", unlessInvisible(err)
@@ -109,7 +115,8 @@ func findInode(listing, path string, inode uint64) (string, error) {
 	}
 }
 
-// unlessInvisible returns nil for the error of a file that this user cannot find.
+// unlessInvisible returns nil if err only means that the file is missing or inaccessible to this
+// user. It returns other errors unchanged.
 func unlessInvisible(err error) error {
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.ENAMETOOLONG) {
 		return nil

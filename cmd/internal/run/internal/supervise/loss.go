@@ -16,13 +16,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// A lossCause says why the command must end.
+// A lossCause is the reason why the command must be terminated.
 type lossCause int
 
 const (
-	lossReported      lossCause = iota + 1 // the daemon has reported the loss, or has ended
+	lossReported      lossCause = iota + 1 // the daemon reported the loss, or has exited
 	lossNotRenewed                         // the deadline is near
-	lossNotWatched                         // this process has no descriptor left for a timer
+	lossNotWatched                         // there is no free descriptor for a timer
 	lossOutageTooLong                      // the deadline of a keyed lock is near
 )
 
@@ -38,23 +38,24 @@ func (c lossCause) Error() string {
 	return ""
 }
 
-// A loss is the news that the command must end.
+// A loss is a notification that the command must be terminated.
 type loss struct {
 	cause       lossCause
-	killTime    time.Duration // of package boottime
-	killTimeout time.Duration // how long to wait for killed processes
+	killTime    time.Duration // when to send SIGKILL, in boot time
+	killTimeout time.Duration // how long to wait for killed processes to die
 }
 
-// announceGrace tells the daemon that the command is ended after a loss, and reads the lease.
+// announceGrace tells the daemon that the command will be terminated if the lock is lost, and how
+// long that takes, so that the next holder waits for it. It returns a new lease reading.
 func (j *Job) announceGrace(before lease.Reading) (lease.Reading, error) {
-	if j.OnLoss == 0 || j.Reclaimer != nil { // a keyed lock stays after a loss anyway
+	if j.OnLoss == 0 || j.Reclaimer != nil { // a keyed lock outlives a loss anyway
 		return j.readLease()
 	}
 	return lease.Read(j.FD, max(j.grace(before), 1))
 }
 
-// watchLoss sends one loss: when the daemon reports it, when the deadline is near, or when lose is
-// called. Its goroutines end with the process.
+// watchLoss returns a channel that receives a single loss: when the daemon reports one, when the
+// deadline is near, or when lose is called. Its goroutines run until the process exits.
 func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	go func() {
@@ -65,7 +66,9 @@ func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 			cancel(lossReported)
 		}
 	}()
-	var mustAnnounce atomic.Bool // the daemon or the lock is new since the announcement
+	// A reading without a deadline means that the daemon or the lock may have changed, so the grace
+	// period must be announced again once there is a deadline.
+	var mustAnnounce atomic.Bool
 	mustAnnounce.Store(j.lease.Deadline == boottime.Never)
 	read := func() (lease.Reading, error) {
 		r, err := lease.Read(j.FD, 0)
@@ -75,7 +78,7 @@ func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 		case r.State == ioc.LostLock:
 			cancel(lossReported)
 			return r, lossReported
-		case r.State == ioc.Unlocked: // the command has released the lock, and has nothing to lose
+		case r.State == ioc.Unlocked: // the command released the lock, so there is nothing to lose
 			r.Deadline = boottime.Never
 		}
 		if hasNone := r.Deadline == boottime.Never; mustAnnounce.Swap(hasNone) && !hasNone {
@@ -87,6 +90,7 @@ func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 	if j.Reclaimer != nil {
 		read, timeIsUp = j.Reclaimer.read, lossOutageTooLong
 	}
+
 	result := make(chan loss, 1)
 	go func() {
 		last, err := lease.Watch{Read: read, Lead: j.leadTime}.Await(ctx, j.lease)
@@ -102,10 +106,11 @@ func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 	return result, func(cause lossCause) { cancel(cause) }
 }
 
-// maxGrace keeps the sum of a time and a grace from overflowing.
+// maxGrace caps the grace period, so that adding it to a time cannot overflow.
 const maxGrace = boottime.Never / 2
 
-// isLost reports whether a descriptor loses its lock within a timeout of poll(2).
+// isLost waits for the lock on fd to be lost, and reports whether it was. timeout is in
+// milliseconds, or -1 for no limit, as in poll(2).
 func isLost(fd, timeout int) bool {
 	for {
 		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd)}}, timeout)
@@ -120,7 +125,7 @@ func (l loss) awaitKillTime() <-chan struct{} {
 	due := make(chan struct{})
 	go func() {
 		defer close(due)
-		if timer, err := boottime.NewTimer(); err == nil { // else the kill comes early
+		if timer, err := boottime.NewTimer(); err == nil { // without a timer, kill immediately
 			defer timer.Close()
 			timer.Set(l.killTime)
 			<-timer.C
@@ -129,22 +134,23 @@ func (l loss) awaitKillTime() <-chan struct{} {
 	return due
 }
 
-// descendants returns the tree below some processes. These stay open until this process ends.
+// descendants returns a tree of the descendants of this process and of the given parents. The
+// process handles stay open until this process exits.
 func descendants(parents ...*kill.Process) *kill.Tree {
-	if self, err := kill.OpenSelf(); err == nil { // the mount was found through /proc
+	if self, err := kill.OpenSelf(); err == nil { // /proc exists, or the mount would not have been found
 		parents = append(parents, self)
 	}
 	return &kill.Tree{Parents: parents}
 }
 
-// killTree kills a tree. It waits for a time for processes that are slow to die.
+// killTree kills a tree, waits up to patience for its processes to die, and returns the survivors.
 func killTree(tree *kill.Tree, patience time.Duration) []kill.Survivor {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	return tree.KillAndWait(ctx)
 }
 
-// reportSurvivors prints the processes that could not be ended.
+// reportSurvivors prints the processes that could not be killed.
 func reportSurvivors(path string, survivors []kill.Survivor) {
 	var refused, slow []string
 	for _, s := range survivors {

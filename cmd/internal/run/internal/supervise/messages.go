@@ -9,12 +9,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// SurviveBrokenPipes makes a write to a standard error without a reader fail, instead of killing
-// this process. Unlike an ignored signal, this is not inherited by the command.
+// SurviveBrokenPipes makes a write to a broken pipe on standard error fail instead of killing this
+// process. It catches SIGPIPE rather than ignoring it, because the command would inherit an ignored
+// signal.
 func SurviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE) }
 
-// Stderr is standard error for a process that still has a lock to release. If the reader has
-// stalled, a write returns after a few seconds, and continues in the background.
+// Stderr writes to standard error without blocking indefinitely, for a process that still has a
+// lock to release. If the reader has stalled, a write returns after a few seconds and continues in
+// the background.
 var Stderr timeoutWriter
 
 type timeoutWriter struct{}
@@ -23,7 +25,7 @@ func (timeoutWriter) Write(line []byte) (int, error) {
 	done := make(chan struct{})
 	go func(line []byte) {
 		defer close(done)
-		_, _ = os.Stderr.Write(line) // there is no other place to report that
+		_, _ = os.Stderr.Write(line) // there is nowhere to report an error
 	}(bytes.Clone(line))
 	select {
 	case <-done:

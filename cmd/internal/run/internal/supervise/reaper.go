@@ -23,11 +23,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// reaperName is the name of the reaper. The name of the program is no part of it, so that
-// `pkill -KILL lockfs` leaves a process that ends the command.
+// reaperName is the reaper's process name. It does not contain "lockfs", so that the reaper
+// survives `pkill -KILL lockfs` and can kill the command.
 const reaperName = "run-reaper"
 
-// init turns a process that Run started into the reaper, the listener or the relay.
+// init runs the reaper, the listener or the relay instead of main, if this process was started as
+// one of them.
 func init() {
 	if os.Args[0] == listenerName {
 		listen()
@@ -40,6 +41,7 @@ func init() {
 	if os.Args[0] != reaperName {
 		return
 	}
+
 	SurviveBrokenPipes()
 	job, socket, err := parseReaperArgs(os.Args)
 	if err != nil {
@@ -47,6 +49,8 @@ func init() {
 	}
 	r, parent := &reaper{job: job, supervisor: peer(socket)}, os.Getppid()
 	r.run()
+
+	// If the supervisor has died, releasing a keyed lock falls to the reaper.
 	if job.Reclaimer != nil && (r.lostSupervisor || os.Getppid() != parent) {
 		job.Reclaimer.hasSurvivors = killTree(descendants(), exitTimeout) != nil
 		signal.Ignore(unix.SIGTTOU)
@@ -55,25 +59,27 @@ func init() {
 	os.Exit(0)
 }
 
-// A reaper starts the command and is the subreaper of its descendants. It runs on the main thread,
-// which gets the processes whose parents have ended. The command is the child of another thread.
+// A reaper starts the command and acts as the subreaper for its descendants. It runs on the main
+// thread, to which the kernel reparents orphaned processes. The command is the child of a different
+// thread, so that reaping orphans cannot consume its exit status.
 type reaper struct {
 	job         *Job
 	supervisor  peer
 	groupKiller *groupKiller
-	groups      []int // the process group of the command, and the one that it may make
+	groups      []int // the command's initial process group, and the one it may create
 
-	stopSignal     unix.Signal // the last one that the supervisor has had, of those that end a process
+	stopSignal     unix.Signal // the last termination signal that the supervisor received
 	stopCount      int
-	lostSupervisor bool // the command was killed because the supervisor has ended
+	lostSupervisor bool // the command was killed because the supervisor died
 
 	signals     chan os.Signal
 	childExits  chan os.Signal
-	messages    <-chan message          // nil: the supervisor has ended
-	commandExit chan syscall.WaitStatus // nil: the command has ended
+	messages    <-chan message          // nil once the supervisor has exited
+	commandExit chan syscall.WaitStatus // nil once the command has exited
 }
 
-// run returns when the command has ended by itself, or with all its descendants.
+// run is the reaper's main loop. It returns once the command has exited on its own, or has been
+// killed along with its descendants.
 func (r *reaper) run() {
 	r.signals, r.childExits = make(chan os.Signal, 16), make(chan os.Signal, 1)
 	notifyForwarded(r.signals)
@@ -84,6 +90,7 @@ func (r *reaper) run() {
 		r.supervisor.send(msgNotStarted, int(errno))
 		return
 	}
+
 	go r.supervisor.sendSignals(r.signals)
 	kill.DeclareWatcher()
 	r.messages = r.supervisor.receive()
@@ -92,6 +99,7 @@ func (r *reaper) run() {
 	if r.job.OnLoss != 0 {
 		losses, lose = r.job.watchLoss()
 	}
+
 	results := make(chan syscall.WaitStatus, 1)
 	for {
 		select {
@@ -111,7 +119,8 @@ func (r *reaper) run() {
 		case status := <-results:
 			r.groupKiller.close()
 			r.supervisor.send(msgExited, int(status))
-			// both may have been stopped, and the lock would stay
+			// The supervisor may have been stopped along with the command, and would then keep
+			// holding the lock.
 			if status.Signaled() && status.Signal() == unix.SIGKILL {
 				signalProcess(os.Getppid(), unix.SIGCONT)
 			}
@@ -138,17 +147,19 @@ func (r *reaper) handleMessage(m message, lose func(lossCause)) {
 	}
 }
 
-// cleanUpInterval is the time between two looks at processes that clean up.
+// cleanUpInterval is the polling interval of awaitCleanUp.
 const cleanUpInterval = 50 * time.Millisecond
 
-// signalReportTimeout is how long a busy supervisor may take to report a signal that it has got.
+// signalReportTimeout is how long a busy supervisor may take to report a signal that it has
+// received.
 const signalReportTimeout = time.Second
 
-// awaitCleanUp follows the death of the command by a signal. If that was sent to run, the command's
-// process group has had it too. Its processes with a handler get the time that they need, as under
-// flock(1). A further signal or a loss ends that time.
+// awaitCleanUp gives the command's descendants time to clean up after the command has died of sig.
+// If that signal was sent to run, the command's process group received it too, and processes that
+// handle it get as long as they need, as under flock(1). Another termination signal or the loss of
+// the lock cuts the wait short.
 func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(lossCause)) (l loss, isLost bool) {
-	if sig <= 0 { // it has exited
+	if sig <= 0 { // the command exited normally
 		return l, false
 	}
 	tree, tick, count := descendants(), time.Tick(cleanUpInterval), -1
@@ -175,7 +186,7 @@ func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(los
 	}
 }
 
-// start starts the command, and the thread that waits for it.
+// start starts the command, and a thread that waits for it.
 func (r *reaper) start() (err error) {
 	setProcessName(reaperName)
 	for _, fd := range []int{int(r.supervisor), r.job.stdout, r.job.stderr} {
@@ -191,6 +202,7 @@ func (r *reaper) start() (err error) {
 	if r.job.ClosesFD {
 		unix.CloseOnExec(r.job.FD)
 	}
+
 	r.groupKiller, err = newGroupKiller()
 	if err != nil {
 		return err
@@ -198,9 +210,11 @@ func (r *reaper) start() (err error) {
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return err
 	}
-	if err := r.job.awaitLease(); err != nil { // this process may have been delayed
+	// Check the lease again, because this process may have been slow to start.
+	if err := r.job.awaitLease(); err != nil {
 		return err
 	}
+
 	result, end := make(chan error), make(chan syscall.WaitStatus, 1)
 	r.commandExit = end
 	go func() {
@@ -215,7 +229,7 @@ func (r *reaper) start() (err error) {
 	return <-result
 }
 
-// startReclaimer begins to follow the keyed lock of the supervisor.
+// startReclaimer creates the reaper's own Reclaimer for the supervisor's keyed lock.
 func (r *reaper) startReclaimer() (err error) {
 	j := r.job
 	l := KeyedLock{Path: os.Getenv("LOCKFS_PATH"), MaxOutage: j.maxOutage, Flags: j.reclaimFlags, Inode: j.reclaimInode, IsQuiet: true}
@@ -231,7 +245,8 @@ func (r *reaper) startReclaimer() (err error) {
 	return err
 }
 
-// forkCommand starts the command, in another process group than the one that the reaper then has.
+// forkCommand starts the command, and makes sure that it and the reaper end up in different process
+// groups.
 func (r *reaper) forkCommand() (pid int, err error) {
 	sys := &syscall.SysProcAttr{Setpgid: !r.job.sharesGroup, Pdeathsig: unix.SIGKILL}
 	if sys.Setpgid {
@@ -242,8 +257,9 @@ func (r *reaper) forkCommand() (pid int, err error) {
 		defer awaitChild(sys.Pgid)
 		r.groupKiller.setGroup(sys.Pgid)
 	}
+
 	files := []uintptr{0, uintptr(r.job.stdout), uintptr(r.job.stderr)}
-	early := len(r.signals) // too early for the command
+	early := len(r.signals) // these signals arrived before the command existed
 	err = ExecuteFile(r.job.Binary, r.job.Argv, func(binary string, argv []string) (err error) {
 		pid, err = syscall.ForkExec(binary, argv, &syscall.ProcAttr{Env: os.Environ(), Files: files, Sys: sys})
 		return err
@@ -256,47 +272,52 @@ func (r *reaper) forkCommand() (pid int, err error) {
 		signalProcess(pid, sig)
 		r.supervisor.send(msgSignalled, int(sig))
 	}
+
 	r.groups = []int{cmp.Or(sys.Pgid, unix.Getpgrp()), pid}
 	if r.job.sharesGroup {
-		// A group of its own in this session would let Ctrl-Z stop a run that leads the session.
-		_, _ = unix.Setsid() // cannot fail, as this process leads no group
+		// Start a new session. With only a new group, Ctrl-Z could stop a run that is the session
+		// leader.
+		_, _ = unix.Setsid() // cannot fail, because this process is not a group leader
 	}
 	r.supervisor.send(msgStarted, pid)
 	return pid, nil
 }
 
-// declareSoleReleaser tells the daemon that this process releases nothing while the calling thread waits for
-// a child. Then a deadlock of the command is broken at once.
+// declareSoleReleaser tells the daemon that this process will release no lock while the calling
+// thread waits for a child. A deadlock that involves the command can then be broken immediately.
 func (j *Job) declareSoleReleaser() {
 	if j.OnBlocking == 0 { // otherwise the command may release the lock when it gets the signal
-		_ = ioc.ActAlone(j.FD, true) // the daemon may not see this process; then it takes longer
+		_ = ioc.ActAlone(j.FD, true) // on failure, deadlocks take longer to break
 	}
 }
 
-// checkExit passes the end of the command on, unless a loss has caused it.
+// checkExit sends the command's exit status to results, unless the loss of the lock caused the
+// exit, in which case it calls lose. It accesses the mount, so it must not run on the main loop.
 func (r *reaper) checkExit(status syscall.WaitStatus, results chan<- syscall.WaitStatus, lose func(lossCause)) {
 	isKilled := status.Signaled() && status.Signal() == unix.SIGKILL
 	switch {
 	case r.job.OnLoss == 0, r.job.Reclaimer != nil:
 	case (r.job.IsJoined || isKilled) && isLost(r.job.FD, 0):
-		// the enclosing run or a fence has learned of the loss first
+		// An enclosing run or a fence noticed the loss first, and killed the command.
 		lose(lossReported)
 		return
 	case !r.job.IsJoined && hasChildren():
-		// they may have the descriptor, and no other process will end them
-		_, _ = lease.Read(r.job.FD, ioc.NoGrace) // after an error a revocation takes one session
+		// The remaining children may keep the lock, and nothing will terminate them, so withdraw
+		// the announced grace period.
+		_, _ = lease.Read(r.job.FD, ioc.NoGrace) // on error, a revocation takes one session TTL
 	}
 	results <- status
 }
 
-// handleLoss sends the signal of --on-loss, and kills the processes that are left after the grace.
+// handleLoss sends the --on-loss signal, and kills any processes that remain after the grace
+// period.
 func (r *reaper) handleLoss(l loss) {
 	r.supervisor.send(msgLockLost, int(l.cause))
 	r.killAll(r.signalAllAndWait(l.awaitKillTime()), l.killTimeout)
 }
 
-// terminateChildren ends the processes that the command has left behind. A loss that begins meanwhile
-// would kill them no earlier.
+// terminateChildren terminates the processes that the command has left behind. It need not watch
+// for a loss in the meantime, because a loss would not kill them any earlier.
 func (r *reaper) terminateChildren() {
 	tree := r.signalAllAndWait(closedAfter(r.job.grace(r.job.lease)))
 	if survivors := killTree(tree, r.job.lease.SessionTTL); survivors != nil {
@@ -306,7 +327,8 @@ func (r *reaper) terminateChildren() {
 	}
 }
 
-// signalAllAndWait sends the first signal to the descendants, and waits as awaitAll does.
+// signalAllAndWait sends the --on-loss signal, or SIGTERM if there is none, to all descendants. It
+// then calls awaitAll, and returns their tree.
 func (r *reaper) signalAllAndWait(limit <-chan struct{}) *kill.Tree {
 	tree := descendants()
 	tree.Signal(cmp.Or(r.job.OnLoss, unix.SIGTERM))
@@ -315,7 +337,7 @@ func (r *reaper) signalAllAndWait(limit <-chan struct{}) *kill.Tree {
 	return tree
 }
 
-// awaitAll returns when all descendants have exited, the supervisor has ended, or limit is closed.
+// awaitAll waits until all descendants have exited, the supervisor has exited, or limit is closed.
 func (r *reaper) awaitAll(limit <-chan struct{}) {
 	for reapReparented(); hasChildren(); reapReparented() {
 		select {
@@ -333,16 +355,16 @@ func (r *reaper) awaitAll(limit <-chan struct{}) {
 	}
 }
 
-// exitTimeout limits the wait for the exit of dead processes. They close their descriptors of the lock
-// meanwhile, unless the daemon is stopped.
+// exitTimeout limits the wait for killed processes to finish exiting. That includes closing their
+// lock descriptors, which blocks if the daemon is stopped.
 const exitTimeout = time.Second
 
-// killAll kills the descendants.
+// killAll kills the processes in tree, and reports the number of survivors to the supervisor.
 func (r *reaper) killAll(tree *kill.Tree, patience time.Duration) {
 	survivors := killTree(tree, patience)
 	r.supervisor.send(msgKilled, len(survivors))
 	if r.messages != nil {
-		signalProcess(os.Getppid(), unix.SIGCONT) // it keeps the lock while it is stopped
+		signalProcess(os.Getppid(), unix.SIGCONT) // a stopped supervisor would keep holding the lock
 	}
 	if r.messages == nil {
 		reportSurvivorsInBackground(survivors)
@@ -362,8 +384,8 @@ func closedAfter(d time.Duration) <-chan struct{} {
 	return limit
 }
 
-// reapReparented removes the reparented processes that have exited. Only the main thread may call
-// it.
+// reapReparented reaps any orphaned descendants that have exited. It must be called on the main
+// thread, which is their parent.
 func reapReparented() {
 	for {
 		if pid, err := syscall.Wait4(-1, nil, unix.WNOHANG|unix.WNOTHREAD, nil); pid <= 0 && !errors.Is(err, unix.EINTR) {
@@ -372,12 +394,13 @@ func reapReparented() {
 	}
 }
 
-// hasChildren reports whether this process has a child that it has not waited for.
+// hasChildren reports whether this process has any children that it has not reaped.
 func hasChildren() bool {
 	return !errors.Is(unix.Waitid(unix.P_ALL, 0, nil, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil), unix.ECHILD)
 }
 
-// IsReparented reports whether a process is the child of a reaper because its own parent has ended.
+// IsReparented reports whether parent is a reaper that became the parent of pid only because the
+// original parent exited.
 func IsReparented(pid, parent int) bool {
 	mainThread := fmt.Sprintf("/proc/%d/task/%[1]d/", parent)
 	if name, _ := os.ReadFile(mainThread + "comm"); string(name) != reaperName+"\n" {

@@ -19,61 +19,63 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// A KeyedLock describes the lock of a command that survives an outage. See ioc.Terms.
+// A KeyedLock describes the lock of a command that survives an outage (--max-outage). See
+// ioc.Terms.
 type KeyedLock struct {
 	Path string
-	// FD is a descriptor that the keeper replaces after each loss, so its number stays valid.
+	// FD is the lock's descriptor. The Reclaimer replaces it with dup3(2) after each loss, so the
+	// number stays valid.
 	FD        int
-	Inode     uint64 // of the lock file, which finds it after a rename; Keep sets it
+	Inode     uint64 // for finding the file after a rename; set by StartReclaimer
 	Key       uint64
 	MaxOutage time.Duration
-	Flags     ioc.Flags // for a reclaim
+	Flags     ioc.Flags // request flags for reclaiming the lock
 
-	ReportsBlocking bool // Keeper.Blocked is used
-	IsQuiet         bool // an outage is not reported on standard error
+	ReportsBlocking bool // the caller uses Reclaimer.Blocked
+	IsQuiet         bool // do not report outages on standard error
 }
 
-// A Keeper follows a keyed lock, and reclaims it after a loss. The supervisor and the reaper each
-// have one, so either may be stopped. The lock is normally the supervisor's. The reaper asks about
-// it by its key, and reclaims it only if the supervisor does not.
+// A Reclaimer monitors a keyed lock, and reclaims it after an outage has orphaned it. The
+// supervisor and the reaper each have one, so that either may be stopped. The supervisor normally
+// holds the lock. The reaper polls it by its key, and reclaims it only if the supervisor does not.
 //
-// The deadline moves only when the daemon says that this host has the lock and a lease. Any other
-// answer, and the lack of one, lets it come closer.
+// The command's deadline is extended only when the daemon confirms that this host has both the lock
+// and a lease. After any other response, or none, the countdown continues.
 type Reclaimer struct {
 	KeyedLock
 	reclaimDelay time.Duration
 	lastReading  atomic.Pointer[lease.Reading]
 	hasLock      atomic.Bool // FD has the lock
-	isStopped    atomic.Bool // the lock is gone or Release has given up; FD is left alone from then on
+	isStopped    atomic.Bool // the lock is gone or Release has returned; FD is not touched again
 	blocked      chan struct{}
 
 	lostCh chan struct{} // closed when the lock is revoked or gone
-	reason string        // set before that
+	reason string        // why the lock was lost; set before lostCh is closed
 
 	// Only the goroutine that supervises the command uses these.
-	giveUpAt      time.Duration // the latest end of AwaitLock and Release
-	signalTimeout time.Duration // how long they continue after a signal
-	hasSurvivors  bool          // Release leaves the lock alone
+	giveUpAt      time.Duration // the boot time at which AwaitLock and Release give up
+	signalTimeout time.Duration // how long they keep trying after a termination signal
+	hasSurvivors  bool          // processes are still alive, so Release must keep the lock
 	isInterrupted bool          // Release marks the value invalid
 
-	mu          sync.Mutex    // held during calls on the mount, so nothing that kills may wait for it
+	mu          sync.Mutex    // held across calls on the mount, so the kill path must not take it
 	currentPath string        // Path, unless the file was renamed
-	isOpen      bool          // FD is a descriptor of the lock file, and not of /dev/null
-	isReleasing bool          // Release has begun
-	orphanedAt  time.Duration // when the lock was first seen as an orphan; 0: it is none
+	isOpen      bool          // FD refers to the lock file, rather than /dev/null
+	isReleasing bool          // Release has been called
+	orphanedAt  time.Duration // when the lock was first seen as an orphan; 0 if it is not one
 }
 
 const (
-	retryPause    = 100 * time.Millisecond // between two attempts to reclaim or release
-	maxCheckPause = time.Second            // bounds the time until a revocation is noticed
-	reaperDelay   = time.Second            // the reaper leaves a reclaim to the supervisor for this time
-	reportDelay   = 5 * time.Second        // a longer wait for the cluster is reported
+	retryPause    = 100 * time.Millisecond // between attempts to reclaim or release
+	maxCheckPause = time.Second            // the longest time until a revocation is noticed
+	reaperDelay   = time.Second            // the supervisor's head start for reclaiming
+	reportDelay   = 5 * time.Second        // waits longer than this are reported
 )
 
-// TerminationSignals ask run to end. Those that its caller ignores are not among them.
+// TerminationSignals are the signals that ask run to exit, excluding any that its caller ignores.
 var TerminationSignals = slices.DeleteFunc([]os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM}, signal.Ignored)
 
-// StartReclaimer gives a held lock its key, and follows it until Release.
+// StartReclaimer turns a held lock into a keyed lock, and monitors it until Release is called.
 func StartReclaimer(l KeyedLock) (*Reclaimer, error) {
 	var st unix.Stat_t
 	first, err := lease.Read(l.FD, 0)
@@ -81,33 +83,40 @@ func StartReclaimer(l KeyedLock) (*Reclaimer, error) {
 		return nil, err
 	}
 	l.Inode = st.Ino
-	// If the lock is still held after this reading, it becomes an orphan only after that renewal.
+
+	// If the lock is still held when it gets its key below, it cannot become an orphan before this
+	// reading's deadline. It is therefore safe to count the outage from there.
 	first.Deadline += l.MaxOutage
 	k := newReclaimer(l, first)
 	k.isOpen = true
 	_, err = callHoldOp(l.FD, ioc.Terms{Op: ioc.SetTerms, Key: l.Key, Time: l.MaxOutage})
 	if errors.Is(err, unix.EIO) || errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED) {
-		k.Release() // the key may be recorded all the same, and would keep the lock for no command
+		// The key may have been committed anyway, and would reserve the lock for a command that
+		// never runs.
+		k.Release()
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	k.hasLock.Store(true)
 	go k.follow()
 	return k, nil
 }
 
-// followKey returns the keeper of the reaper, which has no descriptor yet.
+// followKey creates and starts the reaper's Reclaimer, which does not inherit the lock's
+// descriptor.
 func followKey(l KeyedLock, first lease.Reading) (k *Reclaimer, err error) {
 	l.FD, err = unix.Open(os.DevNull, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
 	}
 	k = newReclaimer(l, first)
-	// The reaper releases the lock only after the supervisor's death, to which a service manager
-	// responds with SIGTERM. Nobody is waiting at a terminal then.
+	// The reaper releases the lock only after the supervisor has died, and a service manager
+	// responds to that death with SIGTERM. Nobody is waiting at a terminal then, so keep trying for
+	// a whole session TTL after the signal.
 	k.reclaimDelay, k.signalTimeout, k.isInterrupted = reaperDelay, first.SessionTTL, true
-	k.refresh(0) // the reaper needs a descriptor to act alone
+	k.refresh(0) // opens the descriptor that declareSoleReleaser needs
 	go k.follow()
 	return k, nil
 }
@@ -119,10 +128,11 @@ func newReclaimer(l KeyedLock, first lease.Reading) *Reclaimer {
 	return k
 }
 
-// Blocked is that of Lock.
+// Blocked implements Lock.
 func (k *Reclaimer) Blocked() <-chan struct{} { return k.blocked }
 
-// LossReason is that of Lock. The other process may have learned of the loss first.
+// LossReason implements Lock. It blocks until this Reclaimer has seen the loss, because the other
+// process may have noticed it first.
 func (k *Reclaimer) LossReason() string {
 	<-k.lostCh
 	return k.reason
@@ -137,7 +147,8 @@ func (k *Reclaimer) isLost() bool {
 	}
 }
 
-// read returns the reading with the latest deadline. It makes no call on the mount.
+// read returns the lease reading with the latest deadline so far. It does not access the mount, so
+// it never blocks.
 func (k *Reclaimer) read() (lease.Reading, error) {
 	r := *k.lastReading.Load()
 	if k.isLost() || boottime.Now() >= r.Deadline {
@@ -146,7 +157,8 @@ func (k *Reclaimer) read() (lease.Reading, error) {
 	return r, nil
 }
 
-// follow checks the lock from time to time, and at once when its descriptor reports a loss.
+// follow checks the lock periodically, and immediately when its descriptor reports an event, until
+// the Reclaimer is stopped.
 func (k *Reclaimer) follow() {
 	watched := []unix.PollFd{{Fd: int32(k.FD)}}
 	if k.ReportsBlocking {
@@ -160,8 +172,9 @@ func (k *Reclaimer) follow() {
 	}
 }
 
-// refresh handles the events of the descriptor, asks about the lock, and reclaims it if it is an
-// orphan. It returns the time until the next call.
+// refresh handles the descriptor's poll events and queries the lock by its key. Depending on the
+// result, it extends the deadline, reclaims the orphaned lock, or marks the lock as lost. It
+// returns the delay until the next refresh.
 func (k *Reclaimer) refresh(events int16) (pause time.Duration) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -173,6 +186,7 @@ func (k *Reclaimer) refresh(events int16) (pause time.Duration) {
 	case events != 0:
 		k.takeNotices()
 	}
+
 	asked := boottime.Now()
 	t, err := k.callKeyOp(ioc.CheckKey)
 	switch {
@@ -195,7 +209,8 @@ func (k *Reclaimer) refresh(events int16) (pause time.Duration) {
 	return retryPause
 }
 
-// reclaim tries to take the orphan lock back, and returns the time until the next refresh.
+// reclaim tries to take back the orphaned lock, once reclaimDelay has passed. It returns the delay
+// until the next refresh.
 func (k *Reclaimer) reclaim(now time.Duration) (pause time.Duration) {
 	k.orphanedAt = cmp.Or(k.orphanedAt, now)
 	if now-k.orphanedAt < k.reclaimDelay && !k.isReleasing {
@@ -217,7 +232,7 @@ func (k *Reclaimer) markLost(reason string) {
 	}
 }
 
-// report prints a line. It does not wait for a full pipe.
+// report prints a status line in the background, so that a full pipe cannot block the caller.
 func (k *Reclaimer) report(text string) {
 	if !k.IsQuiet && !k.isReleasing {
 		go output.Linef(os.Stderr, "lockfs: run %s: %s", k.Path, text)
@@ -232,8 +247,8 @@ func (k *Reclaimer) takeNotices() {
 	}
 }
 
-// callKeyOp carries out an operation on the key. It opens the lock file if needed, and closes a
-// descriptor that is of no more use.
+// callKeyOp performs an operation on the lock's key. It reopens the lock file if necessary, and
+// drops the descriptor after an error that makes it unusable.
 func (k *Reclaimer) callKeyOp(op ioc.TermsOp) (ioc.Terms, error) {
 	if !k.isOpen {
 		if err := k.reopen(); err != nil {
@@ -255,10 +270,12 @@ func callHoldOp(fd int, t ioc.Terms) (ioc.Terms, error) {
 	}
 }
 
-// dropDescriptor closes the lock file. As long as it is open, a new daemon cannot tell that the
-// session of the old one is unused.
+// dropDescriptor closes the lock file by pointing FD at /dev/null. While the file is open, a
+// restarted daemon cannot close the previous daemon's session early.
 func (k *Reclaimer) dropDescriptor() {
-	k.orphanedAt = 0 // a stopping daemon shows an orphan too, and the supervisor goes first with the next one
+	// Restart the supervisor's head start. A daemon that is shutting down also reports an orphan,
+	// and the supervisor should still go first with the next daemon.
+	k.orphanedAt = 0
 	if null, err := unix.Open(os.DevNull, unix.O_RDONLY|unix.O_CLOEXEC, 0); err == nil {
 		k.isOpen = k.replaceDescriptor(null) != nil
 	}
@@ -273,14 +290,14 @@ func (k *Reclaimer) replaceDescriptor(fd int) error {
 	return unix.Dup3(fd, k.FD, unix.O_CLOEXEC)
 }
 
-// reopen opens the lock file, even if it was renamed. It returns ENOKEY if a daemon says that there
-// is none.
+// reopen opens the lock file as FD, even if it was renamed. It returns ENOKEY if a running daemon
+// confirms that the lock no longer exists.
 func (k *Reclaimer) reopen() error {
 	fd, err := openInode(k.currentPath, k.Inode)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
 		var path string
 		if path, err = findRenamed(k.currentPath, k.Inode); errors.Is(err, unix.ENOKEY) {
-			path, err = findRenamed(k.currentPath, k.Inode) // a rename during a search hides the file from it
+			path, err = findRenamed(k.currentPath, k.Inode) // a concurrent rename can hide it
 		}
 		if err == nil {
 			k.currentPath = path
@@ -294,8 +311,7 @@ func (k *Reclaimer) reopen() error {
 	return err
 }
 
-// AwaitLock waits until FD has the lock again, if an outage has taken it, and reports whether it
-// has.
+// AwaitLock waits until FD has the lock again after an outage, and reports whether it does.
 func (k *Reclaimer) AwaitLock() bool {
 	return k.retry(func() bool {
 		k.refresh(0)
@@ -306,16 +322,17 @@ func (k *Reclaimer) AwaitLock() bool {
 // MarkInterrupted makes Release mark the value invalid, as the expiry of the lock would.
 func (k *Reclaimer) MarkInterrupted() { k.isInterrupted = true }
 
-// Release makes the lock an ordinary one, which ends with FD. After an outage it reclaims the lock
-// first. The command and its descendants must be dead.
+// Release turns the keyed lock back into an ordinary one, which is released when FD is closed.
+// After an outage, it first reclaims the lock. The command and its descendants must be dead.
 func (k *Reclaimer) Release() {
 	defer k.isStopped.Store(true)
 	isReleased := !k.hasSurvivors && k.retry(func() bool {
 		k.mu.Lock()
 		k.isReleasing = true
-		// EACCES: the mode does not write, or FD has no lock to release yet
+		// EACCES means that the mode is read-only, or that FD has not reclaimed the lock yet.
 		if !k.isInterrupted || isNilOr(ioc.Invalidate(k.FD), unix.EACCES) {
-			// The result proves nothing: a repetition succeeds even if the first call is never committed.
+			// Success proves nothing, because a repeated call succeeds even if the first is never
+			// committed. The refresh below checks that the key is really gone.
 			_ = ioc.EndPersistence(k.FD)
 		}
 		k.mu.Unlock()
@@ -329,8 +346,9 @@ func (k *Reclaimer) Release() {
 
 func isNilOr(err, target error) bool { return err == nil || errors.Is(err, target) }
 
-// retry calls try until it returns true. It gives up at the deadline and soon after a signal, even
-// if try blocks. A signal does not stop it immediately, because a healthy cluster is about to answer.
+// retry calls try until it returns true, and reports whether it did. It gives up at the deadline,
+// or shortly after a termination signal, even if try is blocked. A signal does not stop it
+// immediately, because a healthy cluster would be about to respond.
 func (k *Reclaimer) retry(try func() bool) bool {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, TerminationSignals...)
@@ -342,6 +360,7 @@ func (k *Reclaimer) retry(try func() bool) bool {
 			output.Linef(os.Stderr, "lockfs: run %s: the command is not running; waiting for the cluster before releasing the lock", k.Path)
 		}).Stop()
 	}
+
 	isDone := make(chan struct{})
 	go func() {
 		for ; ctx.Err() == nil; time.Sleep(retryPause) {
@@ -351,6 +370,7 @@ func (k *Reclaimer) retry(try func() bool) bool {
 			}
 		}
 	}()
+
 	for {
 		select {
 		case <-isDone:

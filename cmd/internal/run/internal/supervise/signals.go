@@ -9,23 +9,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A signal that is sent to run must reach the command exactly once. It may have got there by
-// itself: a service manager signals every process, and a terminal the whole process group. No
-// process can see that from the signal. So the supervisor waits a moment, and then asks the other
-// processes of run whether they have had it too.
+// A signal sent to run must reach the command exactly once. The command may already have received
+// it directly, because a service manager signals every process and a terminal signals the whole
+// process group. The signal itself does not reveal this. The supervisor therefore waits briefly,
+// and then checks whether the reaper or the listener received it too.
 
-// probeSignal is that question. A process reports it like any other signal, so its answer shows
-// that it has had a processor, however busy the machine is.
+// probeSignal is sent by the supervisor to flush out pending signal reports. The recipient reports
+// it like any other signal, so the reply proves that the recipient has been scheduled, however busy
+// the machine is.
 const probeSignal unix.Signal = 60
 
-// threadLag is how much later than that answer another thread may report an earlier signal.
+// threadLag is how long after the reply to a probe another thread may still report an earlier
+// signal.
 const threadLag = 30 * time.Millisecond
 
-// probeTimeout limits the wait for the answer of a process that is stopped.
+// probeTimeout limits the wait for a reply to a probe, in case the recipient is stopped.
 const probeTimeout = 2 * time.Second
 
-// forwardedSignals are the signals that run forwards to the command. The value is true for those
-// that go to its whole process group, as from a terminal.
+// forwardedSignals lists the signals that run forwards to the command. The value is true if the
+// signal goes to the command's whole process group, as it would from a terminal.
 var forwardedSignals = map[unix.Signal]bool{
 	unix.SIGHUP: true, unix.SIGINT: true, unix.SIGQUIT: true, unix.SIGTERM: true, unix.SIGCONT: true,
 	unix.SIGUSR1: false, unix.SIGUSR2: false, unix.SIGALRM: false, unix.SIGWINCH: false,
@@ -40,7 +42,7 @@ func notifyForwarded(signals chan<- os.Signal) {
 	}
 }
 
-// A receiver is one of the processes of run.
+// A receiver identifies which of run's processes received a signal.
 type receiver int
 
 const (
@@ -49,26 +51,29 @@ const (
 	byListener
 )
 
-// receiverDelays say how long a signal waits for the same one at the other receivers.
+// receiverDelays is how long, for each receiver, a signal is held back in case the other receivers
+// report the same one.
 var receiverDelays = [...]time.Duration{bySupervisor: 50 * time.Millisecond, byReaper: 500 * time.Millisecond, byListener: 500 * time.Millisecond}
 
-// A receipt says that a process has had a signal.
+// A receipt records that one of run's processes received a signal.
 type receipt struct {
 	receiver receiver
 	sig      unix.Signal
 }
 
-// A signalFilter decides which signals are forwarded.
+// A signalFilter decides which signals must be forwarded, by matching up the receipts from run's
+// processes.
 type signalFilter struct {
 	pending []*receipt
-	due     chan *receipt // gets each one after its delay
+	due     chan *receipt // delivers each receipt after its delay
 
-	probed           []*receipt // of the supervisor; they wait for the answers to a probe
+	probed           []*receipt // the supervisor's receipts that await the replies to a probe
 	awaitsProbeReply [byListener + 1]bool
 }
 
-// probe asks the processes with these PIDs for their signals, unless it has done so for this
-// receipt before. A PID of 0 stands for none. It reports whether the receipt is due again later.
+// probe sends probeSignal to the reaper and the listener when one of the supervisor's receipts
+// first becomes due. A PID of 0 means that there is no such process. It returns true if it has
+// probed, in which case the receipt becomes due again later.
 func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
 	if i := slices.Index(f.probed, r); i >= 0 {
 		f.probed = slices.Delete(f.probed, i, i+1)
@@ -77,6 +82,7 @@ func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
 	if r.receiver != bySupervisor || !slices.Contains(f.pending, r) {
 		return false
 	}
+
 	for by, pid := range map[receiver]int{byReaper: reaper, byListener: listener} {
 		f.awaitsProbeReply[by] = pid != 0
 		if pid != 0 {
@@ -88,7 +94,7 @@ func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
 	return true
 }
 
-// add notes that a process has had a signal.
+// add records that a process has received a signal, or has replied to a probe.
 func (f *signalFilter) add(by receiver, sig unix.Signal) {
 	if sig == probeSignal {
 		f.awaitsProbeReply[by] = false
@@ -99,13 +105,14 @@ func (f *signalFilter) add(by receiver, sig unix.Signal) {
 		}
 		return
 	}
+
 	r := &receipt{by, sig}
 	f.pending = append(f.pending, r)
 	time.AfterFunc(receiverDelays[by], func() { f.due <- r })
 }
 
-// settle removes a receipt that is due, and those of other processes for the same signal. It
-// reports whether the command still needs the signal.
+// settle removes a due receipt, along with the other processes' receipts for the same signal. It
+// reports whether the signal must still be forwarded to the command.
 func (f *signalFilter) settle(r *receipt, isInListenersGroup bool) bool {
 	if !f.take(func(other *receipt) bool { return other == r }) {
 		return false
@@ -115,7 +122,7 @@ func (f *signalFilter) settle(r *receipt, isInListenersGroup bool) bool {
 	}
 	supervisor, reaper, listener := had(bySupervisor), had(byReaper), had(byListener)
 	if !supervisor {
-		return reaper && r.sig != unix.SIGCONT // the supervisor wakes the reaper with that
+		return reaper && r.sig != unix.SIGCONT // the supervisor sends SIGCONT to wake the reaper
 	}
 	return !reaper && (!listener || !isInListenersGroup)
 }

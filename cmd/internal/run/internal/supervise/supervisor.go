@@ -19,9 +19,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// Lock is the held lock of a job.
+// Lock reports events on the lock that a job runs under.
 type Lock interface {
-	// Blocked receives a value when a request begins to wait for the lock. It does not block.
+	// Blocked returns a channel that receives a value when a request starts waiting for the lock.
+	// The call itself does not block.
 	Blocked() <-chan struct{}
 	// LossReason asks the daemon why the lock was lost. It returns "" if that is unknown.
 	LossReason() string
@@ -36,29 +37,30 @@ type supervisor struct {
 	reaperPID  int
 	reaperExit chan syscall.WaitStatus
 	tree       *kill.Tree
-	command    int // PID; 0: not started yet
+	command    int // the command's PID; 0 until it has started
 
 	signals  chan os.Signal
 	listener listener
 	filter   signalFilter
 
-	loss                 loss // zero: none
+	loss                 loss // zero unless the lock has been lost
 	interrupted          bool // this process received SIGINT
-	gotTerminationSignal bool // it received a signal that ends a process
+	gotTerminationSignal bool // this process received one of TerminationSignals
 	exitsBySIGINT        bool
 }
 
-// ErrLost is the result of a job that was terminated because its lock was lost. The message has been
-// printed.
+// ErrLost is returned for a job that was terminated because its lock was lost. The error message
+// has already been printed.
 var ErrLost = fmt.Errorf("the lock was lost: %w", exit.Status(exit.Lost))
 
-// Run runs a job and returns its exit status as an error. If isStarted is false, the command has
-// surely not run. The caller may have had signals relayed to the channel already. The process must
-// end after Run.
+// Run runs a job and returns its exit status as an error. If isStarted is false, the command
+// definitely did not run. signals may already be registered with signal.Notify. The process must
+// exit soon after Run returns, because Run leaves goroutines and signal handlers behind.
 func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error) {
 	if err := job.prepare(); err != nil {
 		return false, err
 	}
+
 	job.sharesGroup = hasTerminal()
 	s := &supervisor{job: job, lock: lock, signals: signals, filter: signalFilter{due: make(chan *receipt)}}
 	notifyForwarded(signals)
@@ -73,6 +75,7 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 		return false, &exit.Error{Op: "run", Path: job.Path, What: "cannot start the process that watches the command: " + err.Error(),
 			Code: exit.OS, Err: err}
 	}
+
 	isStarted, err = s.supervise()
 	s.listener.stop()
 	job.LeavesHeirs = !job.ClosesFD && hasChildren() && s.tree.Survivors() != nil
@@ -86,6 +89,7 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 		}
 		job.Capture.finish(limit)
 	}
+
 	if s.exitsBySIGINT {
 		signal.Reset(unix.SIGINT)
 		signalProcess(os.Getpid(), unix.SIGINT)
@@ -94,12 +98,12 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 	return isStarted, err
 }
 
-// prepareRelease tells the keeper how the command has ended. The caller of Run releases the lock,
-// unless Run does not return.
+// prepareRelease tells the Reclaimer how the command finished. Run's caller normally releases the
+// lock, but if the process is about to die of SIGINT, prepareRelease does so itself.
 func (s *supervisor) prepareRelease() {
 	k := s.job.Reclaimer
 	k.hasSurvivors = killTree(s.tree, exitTimeout) != nil
-	if s.gotTerminationSignal { // whoever sent the signal does not want to wait for the end of an outage
+	if s.gotTerminationSignal { // the sender does not want to wait out an outage
 		k.giveUpAt = boottime.Now() + s.job.lease.SessionTTL
 	}
 	k.isInterrupted = s.loss.cause != 0 || s.exitsBySIGINT
@@ -108,7 +112,8 @@ func (s *supervisor) prepareRelease() {
 	}
 }
 
-// prepare announces the grace, and waits until there is time to start the command.
+// prepare announces the grace period to the daemon, and waits until enough of the lease remains to
+// start the command.
 func (j *Job) prepare() (err error) {
 	j.lease, err = j.readLease()
 	if err == nil {
@@ -128,19 +133,21 @@ func (j *Job) prepare() (err error) {
 	return nil
 }
 
-// startReaper starts the reaper, and the thread that waits for it.
+// startReaper starts the reaper, and a thread that waits for it.
 func (s *supervisor) startReaper() error {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(ends[1])
+
 	inherited := []int{ends[1], s.job.FD}
 	if k := s.job.Reclaimer; k != nil {
 		inherited, s.job.maxOutage, s.job.reclaimFlags = inherited[:1], k.MaxOutage, k.Flags
 		s.job.reclaimInode = k.Inode
 		s.job.Env = slices.Insert(s.job.Env, 0, fmt.Sprint(keyVariable, "=", k.Key))
 	}
+
 	s.job.stdout, s.job.stderr = unix.Stdout, unix.Stderr
 	if s.job.Capture != nil {
 		writers, err := s.job.Capture.start()
@@ -152,20 +159,24 @@ func (s *supervisor) startReaper() error {
 		}
 		inherited, s.job.stdout, s.job.stderr = append(inherited, writers...), writers[0], writers[len(writers)-1]
 	}
+
 	for _, fd := range inherited {
 		if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0); err != nil {
 			return err
 		}
 	}
-	// for the case that the reaper dies
+
+	// Become a subreaper too, so that the command's descendants can be found if the reaper dies.
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		return err
 	}
+
 	s.tree = descendants()
 	self := s.tree.Parents
 	if hasChildren() && self != nil {
-		s.tree.Spared = self[0].Children() // the listener, and those from before execve(2)
+		s.tree.Spared = self[0].Children() // the listener, and children from before our execve(2)
 	}
+
 	s.reaper, s.reaperExit = peer(ends[0]), make(chan syscall.WaitStatus, 1)
 	result := make(chan error)
 	go func() {
@@ -173,7 +184,7 @@ func (s *supervisor) startReaper() error {
 		var err error
 		s.reaperPID, err = syscall.ForkExec("/proc/self/exe", s.job.reaperArgs(ends[1]), &syscall.ProcAttr{
 			Env: s.job.Env, Files: []uintptr{0, 1, 2},
-			// a stopped reaper must act then
+			// Wake a stopped reaper if the supervisor dies, so that it kills the command.
 			Sys: &syscall.SysProcAttr{Setpgid: !s.job.sharesGroup, Pdeathsig: unix.SIGCONT},
 		})
 		result <- err
@@ -186,13 +197,13 @@ func (s *supervisor) startReaper() error {
 		return err
 	}
 	if reaper, err := kill.Open(s.reaperPID); err == nil && self != nil && slices.Contains(self[0].Children(), reaper.PID) {
-		// else it is killed with the command
+		// Listing the reaper as a parent keeps it from being killed along with the command.
 		s.tree.Parents = append([]*kill.Process{reaper}, self...)
 	}
 	return nil
 }
 
-// supervise is the loop of the supervisor.
+// supervise is the supervisor's main loop.
 func (s *supervisor) supervise() (isStarted bool, err error) {
 	messages := s.reaper.receive()
 	losses, lose := s.job.watchLoss()
@@ -211,7 +222,8 @@ func (s *supervisor) supervise() (isStarted bool, err error) {
 			case m.kind == msgStarted:
 				s.command, signals = m.number, s.signals
 				kill.DeclareWatcher()
-				// otherwise the notices are left for the command, which shares the descriptor
+				// Without --on-blocking, leave the notices for the command, which shares the
+				// descriptor.
 				if s.job.OnBlocking != 0 {
 					blocked = s.lock.Blocked()
 				}
@@ -221,7 +233,8 @@ func (s *supervisor) supervise() (isStarted bool, err error) {
 				s.loss.cause = cmp.Or(s.loss.cause, lossCause(m.number))
 				lose(s.loss.cause)
 			case m.kind == msgKilled && m.number == 0:
-				// a second look may catch a dead process in the last steps of its exit
+				// Trust the reaper's count. Checking again might mistake an exiting process for a
+				// survivor.
 				return true, s.reportLoss(nil)
 			case m.kind == msgKilled:
 				return true, s.reportLoss(s.tree.Survivors())
@@ -253,7 +266,8 @@ func (s *supervisor) supervise() (isStarted bool, err error) {
 	}
 }
 
-// forward sends a signal to the command, unless that has had it. No signal goes to the caller.
+// forward sends a signal on to the command, unless it has already received it. It never signals
+// run's caller, even if they share a process group.
 func (s *supervisor) forward(r *receipt) {
 	group, err := unix.Getpgid(s.command)
 	isInOwnGroup := group == unix.Getpgrp()
@@ -268,8 +282,8 @@ func (s *supervisor) forward(r *receipt) {
 	}
 }
 
-// handleLoss has the reaper send the signal of --on-loss. It returns a channel that is closed at
-// the kill time, or nil.
+// handleLoss tells the reaper to send the --on-loss signal, and returns a channel that is closed
+// when SIGKILL is due. With --on-loss ignore, it only prints a message and returns nil.
 func (s *supervisor) handleLoss(l loss) <-chan struct{} {
 	if s.job.OnLoss == 0 {
 		go func() {
@@ -292,7 +306,7 @@ func (s *supervisor) describeLoss(cause lossCause) string {
 		go func() { answer <- s.lock.LossReason() }()
 		select {
 		case reason = <-answer:
-		case <-time.After(5 * exitTimeout): // the daemon was stopped since
+		case <-time.After(5 * exitTimeout): // the daemon may have been stopped since
 		}
 	}
 	if reason == "" {
@@ -301,8 +315,8 @@ func (s *supervisor) describeLoss(cause lossCause) string {
 	return "the lock was lost: " + reason
 }
 
-// reportLoss prints that the command was ended. It does so before it waits for the reaper, whose
-// exit hangs while the daemon is stopped.
+// reportLoss prints that the command was terminated, and returns ErrLost. It prints before waiting
+// for the reaper, whose exit hangs while the daemon is stopped.
 func (s *supervisor) reportLoss(survivors []kill.Survivor) error {
 	outcome := " was ended"
 	if survivors != nil {
@@ -319,7 +333,7 @@ func (s *supervisor) reportLoss(survivors []kill.Survivor) error {
 	return ErrLost
 }
 
-// handleReaperDeath ends the command after its reaper was killed.
+// handleReaperDeath kills the command after the reaper has died unexpectedly.
 func (s *supervisor) handleReaperDeath() error {
 	survivors := killTree(s.tree, s.job.lease.SessionTTL)
 	status := s.awaitReaper()
@@ -327,7 +341,7 @@ func (s *supervisor) handleReaperDeath() error {
 		return s.reportLoss(survivors)
 	}
 	s.noteInterrupt(status)
-	if s.exitsBySIGINT { // Ctrl-C during its start
+	if s.exitsBySIGINT { // Ctrl-C while the reaper was starting
 		return nil
 	}
 	code := cmp.Or(exitCode(status), exit.Software)
@@ -337,21 +351,23 @@ func (s *supervisor) handleReaperDeath() error {
 	return exit.Status(code)
 }
 
-// awaitReaper waits until the reaper has exited, and so has closed the lock.
+// awaitReaper waits until the reaper has exited, and therefore closed its lock descriptor. It may
+// be called repeatedly.
 func (s *supervisor) awaitReaper() syscall.WaitStatus {
 	status := <-s.reaperExit
 	s.reaperExit <- status
 	return status
 }
 
-// noteInterrupt decides whether this process ends by SIGINT, as flock(1) does after Ctrl-C. bash
-// goes on with its script after a command that merely exits. So a script in this process group gets
-// no exit code of a command that has failed after Ctrl-C.
+// noteInterrupt decides whether this process must die of SIGINT, as flock(1) does after Ctrl-C.
+// bash aborts a script only if the command dies of the signal, and continues if it merely exits. As
+// a consequence, a script in this process group does not see the exit code of a command that fails
+// after Ctrl-C.
 func (s *supervisor) noteInterrupt(status syscall.WaitStatus) {
 	if !s.job.sharesGroup || exitCode(status) == 0 {
 		return
 	}
-	signal.Stop(s.signals) // it waits for the signals that are on their way
+	signal.Stop(s.signals) // waits for signals that are being delivered
 	for range len(s.signals) {
 		s.interrupted = <-s.signals == unix.SIGINT || s.interrupted
 	}
@@ -359,7 +375,7 @@ func (s *supervisor) noteInterrupt(status syscall.WaitStatus) {
 	s.exitsBySIGINT = s.interrupted && (status.Signal() == unix.SIGINT || callersGroup == unix.Getpgrp())
 }
 
-// handleCommandExit returns the exit status of the command.
+// handleCommandExit waits for the reaper, and returns the command's exit status as an error.
 func (s *supervisor) handleCommandExit(status syscall.WaitStatus) error {
 	s.awaitReaper()
 	s.noteInterrupt(status)
@@ -369,7 +385,7 @@ func (s *supervisor) handleCommandExit(status syscall.WaitStatus) error {
 	return nil
 }
 
-// exitCode returns the exit code of an ended process as a shell reports it: 128+N if signal N ended
+// exitCode returns a process's exit code as a shell reports it, which is 128+N if signal N killed
 // it.
 func exitCode(status syscall.WaitStatus) int {
 	if status.Signaled() {
