@@ -141,7 +141,7 @@ func (d *daemon) requestHandover(ctx context.Context, c *socket.Conn) (a takeove
 	}
 
 	if err := d.checkSettings(ctx, c.PeerPID(), &a, s.View()); err != nil {
-		_ = c.Send(takeover.Report{Failed: err.Error()}) // if this fails, closing the connection has the same effect
+		_ = c.Send(takeover.Report{Failed: err.Error()}) // closing the connection has the same effect
 		return a, nil, err
 	}
 	if err := dismissLauncher(d.launcher); err != nil {
@@ -168,7 +168,7 @@ func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeover.Respons
 
 // reportFailure tells the old daemon to keep running, and returns the error to exit with.
 func (d *daemon) reportFailure(c *socket.Conn, err error) error {
-	_ = c.Send(takeover.Report{Failed: err.Error()}) // if this fails, closing the connection has the same effect
+	_ = c.Send(takeover.Report{Failed: err.Error()}) // closing the connection has the same effect
 	return reloadFailedError(err.Error()+"; "+stillRunningText, "")
 }
 
