@@ -9,7 +9,7 @@ import (
 )
 
 // A daemon has one mount per view, and these must be recognized as belonging to the same daemon.
-func TestMountsOfOneDaemon(t *testing.T) {
+func TestMountsOfOneDaemonAreRecognized(t *testing.T) {
 	mount := func(pid string) Mount {
 		m := Mount{Point: t.TempDir()}
 		if err := os.MkdirAll(m.ControlPath(), 0o700); err != nil {
@@ -22,14 +22,14 @@ func TestMountsOfOneDaemon(t *testing.T) {
 	}
 	one, two, other, gone := mount("1"), mount("1"), mount("2"), Mount{Point: t.TempDir()}
 	if !haveOneDaemon("status", []Mount{one, two}) {
-		t.Error("two views of one daemon")
+		t.Error("two mounts of one daemon count as different daemons")
 	}
 	if haveOneDaemon("status", []Mount{one, two, other}) || haveOneDaemon("status", []Mount{one, gone}) {
-		t.Error("two daemons")
+		t.Error("the mounts of two daemons, or a live and a dead mount, count as one daemon")
 	}
 }
 
-func TestWithin(t *testing.T) {
+func TestInnermostMount(t *testing.T) {
 	mounts := []Mount{{Point: "/locks", Root: "/"}, {Point: "/mnt/with space", Root: "/"}, {Point: "/srv/db", Root: "/db"}}
 	for _, c := range []struct {
 		path, point, rel string
@@ -43,7 +43,7 @@ func TestWithin(t *testing.T) {
 	} {
 		m, rel, ok := innermostMount(mounts, c.path)
 		if m.Point != c.point || rel != c.rel || ok != c.ok {
-			t.Errorf("%s: got %q, %q, %v", c.path, m.Point, rel, ok)
+			t.Errorf("innermostMount(%q) = %q, %q, %v; want %q, %q, %v", c.path, m.Point, rel, ok, c.point, c.rel, c.ok)
 		}
 	}
 }
@@ -71,7 +71,7 @@ func TestParseEntry(t *testing.T) {
 	} {
 		l, ok := parseEntry(c.name)
 		if ok != c.ok || ok && (l.QueuePosition != c.place || l.Mode != c.mode || l.HolderName() != c.who) {
-			t.Errorf("%s: got %+v, %v", c.name, l, ok)
+			t.Errorf("parseEntry(%q) = %+v, %v; want %+v", c.name, l, ok, c)
 		}
 	}
 }
@@ -84,7 +84,7 @@ func TestParseWords(t *testing.T) {
 	}
 	want := `{"mode":"EX","wanted":"PR","by":"host2:4711","comm":"my tool","path":"/db/orders","token":42}`
 	if kind != "blocking" || string(out) != want {
-		t.Errorf("got %s %s", kind, out)
+		t.Errorf("ParseWords = %s %s, want blocking %s", kind, out, want)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestParseWords(t *testing.T) {
 func TestFieldsNotUTF8(t *testing.T) {
 	out, err := json.Marshal(Fields{{"path", "/a\xff"}, {"to", "/\u202eä"}, {"pid", "7"}})
 	if want := `{"path":"/a\ufffd","path-bytes":"L2H/","to":"/` + "\u202e" + `ä","pid":7}`; err != nil || string(out) != want {
-		t.Errorf("got %s, %v; want %s", out, err, want)
+		t.Errorf("json.Marshal = %s, %v; want %s", out, err, want)
 	}
 }
 
@@ -103,7 +103,7 @@ func FuzzParseWords(f *testing.F) {
 	f.Fuzz(func(t *testing.T, line string) {
 		_, fs := ParseWords(line)
 		if out, err := json.Marshal(fs); err != nil || !json.Valid(out) {
-			t.Errorf("%q: %s, %v", line, out, err)
+			t.Errorf("the fields of %q encode as %s, %v; want valid JSON", line, out, err)
 		}
 	})
 }

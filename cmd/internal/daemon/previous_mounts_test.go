@@ -10,7 +10,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/mountuse"
 )
 
-func TestMountsInUseStayRecordedOverSeveralRuns(t *testing.T) {
+func TestMountsInUseStayRecordedAcrossRestarts(t *testing.T) {
 	c := cluster.Config{Dir: filepath.Join(t.TempDir(), "data"), Bind: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)}
 	run := func(want bool, boot string, inUse map[uint64]bool, mounts ...mountuse.Mount) {
 		t.Helper()
@@ -25,7 +25,7 @@ func TestMountsInUseStayRecordedOverSeveralRuns(t *testing.T) {
 			return mountuse.Users{}, nil
 		})
 		if earlier.areUnused != want {
-			t.Errorf("unused %v: %s", earlier.areUnused, earlier.reason)
+			t.Errorf("areUnused = %v (%s), want %v", earlier.areUnused, earlier.reason, want)
 		}
 		if err := errors.Join(err, earlier.recordWith(node, nil, mounts), node.Close()); err != nil {
 			t.Fatal(err)

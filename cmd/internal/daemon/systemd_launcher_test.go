@@ -8,7 +8,7 @@ import (
 )
 
 // A killed successor counts as exited even before it has been reaped.
-func TestNextRunThatHangsIsKilled(t *testing.T) {
+func TestHungSuccessorIsKilled(t *testing.T) {
 	next := exec.Command("sleep", "1000")
 	if err := next.Start(); err != nil {
 		t.Fatal(err)
@@ -20,10 +20,10 @@ func TestNextRunThatHangsIsKilled(t *testing.T) {
 	}
 	defer unix.Close(pidfd)
 	if hasExited(next.Process.Pid) {
-		t.Error("it has ended while it runs")
+		t.Error("hasExited = true for a running process")
 	}
 	killUnlessExited(pidfd, 0)
 	if !awaitExit(pidfd, successorExitTimeout) || !hasExited(next.Process.Pid) {
-		t.Error("it has not ended")
+		t.Error("the process is still running after killUnlessExited")
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-func TestListOfChildrenIsCompletedWithoutAnotherReading(t *testing.T) {
+func TestCachedChildListIncludesNewChildren(t *testing.T) {
 	self, err := kill.OpenSelf()
 	if err != nil {
 		t.Fatal(err)
@@ -24,14 +24,14 @@ func TestListOfChildrenIsCompletedWithoutAnotherReading(t *testing.T) {
 			continue
 		}
 		if got := second.complete(uint32(self.PID), lastPID); !slices.Contains(got, child) {
-			t.Errorf("the children are %v, without the new one %d", got, child)
+			t.Errorf("children = %v, want them to include the new child %d", got, child)
 		}
 		if third, _ := l.read(self, first.readAt+childListTTL+1); !slices.Contains(third.pids, child) {
-			t.Error("an old list was not read again")
+			t.Error("an expired list was not reread")
 		}
 		return
 	}
-	t.Error("each call has read the files of all threads")
+	t.Error("the cached list was never used")
 }
 
 // startChild starts a process that exits when the test finishes.

@@ -15,7 +15,7 @@ import (
 )
 
 // The child has closed the descriptor, but the daemon has not handled that close yet.
-func TestCloseNamesTheHeirBelowAChildWithoutTheDescriptor(t *testing.T) {
+func TestFindHeirsFindsGrandchildAfterChildClosedDescriptor(t *testing.T) {
 	path := t.TempDir() + "/lock"
 	shell := exec.Command("bash", "-c", `exec 9>"$0"; (sleep 1000 & exec 9>&-; echo $!; wait); true`, path)
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -36,7 +36,7 @@ func TestCloseNamesTheHeirBelowAChildWithoutTheDescriptor(t *testing.T) {
 	}
 }
 
-func TestCloseWaitsForTheHeirsThatAnotherCloseHasNamed(t *testing.T) {
+func TestCloseWaitsForHeirsReportedByConcurrentClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &Client{holders: map[uint64]*holder{1: {}}}
 		closed := make(chan struct{}, 2)
@@ -48,7 +48,7 @@ func TestCloseWaitsForTheHeirsThatAnotherCloseHasNamed(t *testing.T) {
 			synctest.Wait()
 		}
 		if len(closed) > 0 {
-			t.Error("a close has returned before the guard's answer")
+			t.Error("addHeirs returned before the guard responded")
 		}
 		close(c.calls[0].done)
 	})

@@ -2,7 +2,7 @@ package kill
 
 import "testing"
 
-func TestJudge(t *testing.T) {
+func TestClassifyThreadLiveness(t *testing.T) {
 	for _, c := range []struct {
 		name                                          string
 		state                                         byte
@@ -32,7 +32,7 @@ func TestJudge(t *testing.T) {
 			isFrozen: func() bool { return c.isFrozen }, mayAwaitOthers: func() bool { return c.mayAwaitOthers },
 		}
 		if got := th.classify(); got != c.want {
-			t.Errorf("%s: %d, want %d", c.name, got, c.want)
+			t.Errorf("%s: liveness = %d, want %d", c.name, got, c.want)
 		}
 	}
 }

@@ -64,7 +64,7 @@ func (s script) end(t *testing.T, tree *Tree) {
 	t.Helper()
 	defer tree.Close()
 	if left := tree.KillAndWait(t.Context()); left != nil {
-		t.Fatalf("survivors: %v", left)
+		t.Fatalf("survivors = %v, want none", left)
 	}
 	_, err := io.Copy(io.Discard, s.output)
 	must(t, err)
@@ -77,20 +77,20 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func TestEndsProcessesThatStartOthers(t *testing.T) {
+func TestKillsProcessesThatKeepForking(t *testing.T) {
 	const spawn = `for i in $(seq 50); do setsid sleep 1000 & done; echo started`
 	s, _ := startScript(t, "setsid sh -c '"+spawn+"; wait' & timeout 1000 sh -c '"+spawn+"; "+spawn+"; wait' & wait")
 	s.end(t, &Tree{Roots: []*Process{s.Process}})
 }
 
-func TestWithoutTheKernelsListOfChildren(t *testing.T) {
+func TestKillsTreeWithoutProcChildrenFiles(t *testing.T) {
 	defer func(f func() bool) { hasChildrenFiles = f }(hasChildrenFiles)
 	hasChildrenFiles = func() bool { return false }
 	s, _ := startScript(t, `setsid sh -c 'sleep 1000 & echo started; wait' & wait`)
 	s.end(t, &Tree{Roots: []*Process{s.Process}})
 }
 
-func TestMemberStaysWhenItsParentEnds(t *testing.T) {
+func TestProcessRemainsMemberAfterParentExits(t *testing.T) {
 	s, _ := startScript(t, `setsid sh -c 'trap "" TERM; echo started; exec sleep 1000' & wait`)
 	tree := &Tree{Roots: []*Process{s.Process}}
 	tree.Signal(unix.SIGTERM)
@@ -101,7 +101,7 @@ func TestMemberStaysWhenItsParentEnds(t *testing.T) {
 	s.end(t, tree)
 }
 
-func TestCallerAndSparedProcessesLive(t *testing.T) {
+func TestCallerAndSparedProcessesSurvive(t *testing.T) {
 	spared, line := startScript(t, `sleep 1000 & echo $!; wait`)
 	s, _ := startScript(t, `echo started; exec sleep 1000`)
 	self, err := OpenSelf()
@@ -112,7 +112,7 @@ func TestCallerAndSparedProcessesLive(t *testing.T) {
 	defer others.Close()
 	left := others.Survivors()
 	if len(left) != 2 || !slices.ContainsFunc(left, func(s Survivor) bool { return strconv.Itoa(s.PID) == line }) {
-		t.Errorf("of the spared process and its child %s these live: %v", line, left)
+		t.Errorf("want the spared process and its child %s to survive, got %v", line, left)
 	}
 }
 
@@ -148,11 +148,11 @@ func TestAllTreesAreStoppedBeforeOneIsKilled(t *testing.T) {
 	wasAlive, ended := Kill(trees...), 0
 	Await(t.Context(), trees, func(i int, left []Survivor) {
 		if ended++; left != nil || wasAlive[i] != (i != 1) {
-			t.Errorf("tree %d: was alive: %v, survivors: %v", i, wasAlive[i], left)
+			t.Errorf("tree %d: wasAlive = %v, survivors = %v; want %v and none", i, wasAlive[i], left, i != 1)
 		}
 		trees[i].Close()
 	})
 	if _, err := os.Stat(dir + "/late"); err == nil || ended != len(trees) {
-		t.Errorf("%d of %d trees have ended; the file of one that saw the first one die: %v", ended, len(trees), err)
+		t.Errorf("%d of %d trees finished; stat of the file that a late script creates = %v, want it missing", ended, len(trees), err)
 	}
 }

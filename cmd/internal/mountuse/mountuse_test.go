@@ -30,7 +30,7 @@ func hold(t *testing.T, name string, args ...string) (pid int, release func()) {
 	fixture.Must(t, cmd.Start())
 	line, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil || line != "held\n" {
-		t.Fatalf("%s: %q %v", name, line, err)
+		t.Fatalf("%s printed %q, %v; want held", name, line, err)
 	}
 	release = func() { in.Close(); _ = cmd.Wait() }
 	t.Cleanup(release)
@@ -67,7 +67,7 @@ func TestScanProcesses(t *testing.T) {
 			mounts := []Mount{m}
 			before, err := scanProcesses(mounts, math.MaxInt)
 			if err != nil || len(before.PIDs) > 0 {
-				t.Fatalf("nobody has it open yet: %+v %v", before, err)
+				t.Fatalf("users before the open = %+v, %v; want none", before, err)
 			}
 			if before.Hidden > 0 {
 				// In some sandboxes, PID 1 is hidden even from root.
@@ -78,10 +78,10 @@ func TestScanProcesses(t *testing.T) {
 			for _, step := range []string{"mounted", "detached"} {
 				use, err := scanProcesses(mounts, math.MaxInt)
 				if err != nil || !slices.Equal(use.PIDs, []int{pid}) || use.Hidden > before.Hidden {
-					t.Errorf("%s: %+v %v, want %d", step, use, err, pid)
+					t.Errorf("%s: users = %+v, %v; want PID %d", step, use, err, pid)
 				}
 				if !strings.HasPrefix(use.String(), fmt.Sprintf("pid %d (", pid)) {
-					t.Error(use)
+					t.Errorf("Users.String() = %q, want it to name PID %d", use.String(), pid)
 				}
 				if step == "mounted" {
 					fixture.Must(t, unix.Unmount(dir, unix.MNT_DETACH))
@@ -89,13 +89,13 @@ func TestScanProcesses(t *testing.T) {
 			}
 			release()
 			if use, err := scanProcesses(mounts, math.MaxInt); err != nil || len(use.PIDs) > 0 {
-				t.Errorf("it was released: %+v %v", use, err)
+				t.Errorf("users after the release = %+v, %v; want none", use, err)
 			}
 		})
 	}
 }
 
-func TestCanEndSessions(t *testing.T) {
+func TestCanCloseSessions(t *testing.T) {
 	use := func(u Users, err error) func([]Mount) (Users, error) {
 		return func([]Mount) (Users, error) { return u, err }
 	}
@@ -124,16 +124,16 @@ func TestCanEndSessions(t *testing.T) {
 	} {
 		gone, why, stay := CanCloseSessions(x.record, "b1", x.findUsers)
 		if gone != x.gone || !strings.Contains(why, x.why) || len(stay) != x.stay {
-			t.Errorf("%s: %v, %q, stay %v", x.name, gone, why, stay)
+			t.Errorf("%s: CanCloseSessions = %v, %q, %v; want %v, a reason with %q, and %d mounts", x.name, gone, why, stay, x.gone, x.why, x.stay)
 		}
 	}
 }
 
-func TestSearchThatGivesUpLetsTheSessionExpire(t *testing.T) {
+func TestScanThatGivesUpLetsTheSessionExpire(t *testing.T) {
 	hold(t, "sh", "-c", "echo held; read x")
 	record := Record{BootID: "boot", Mounts: []Mount{{Path: "/locks", Dev: math.MaxUint64}}}
 	canEnd, reason, _ := CanCloseSessions(record, "boot", func(m []Mount) (Users, error) { return scanProcesses(m, 1) })
 	if canEnd || !strings.Contains(reason, errTooMany.Error()) {
-		t.Errorf("the session can end: %v, since %s", canEnd, reason)
+		t.Errorf("CanCloseSessions = %v, %q; want false, because %v", canEnd, reason, errTooMany)
 	}
 }

@@ -21,12 +21,12 @@ func TestParseWait(t *testing.T) {
 		"0": 0, "5": 5 * time.Second, "0.25": 250 * time.Millisecond, "1e3": 1000 * time.Second, "5s": 5 * time.Second, "2m": 2 * time.Minute,
 	} {
 		if d, err := parseWait(s); err != nil || d != want {
-			t.Errorf("%s: %v, %v", s, d, err)
+			t.Errorf("parseWait(%q) = %v, %v; want %v", s, d, err, want)
 		}
 	}
 	for _, s := range []string{"", "soon", "-1", "-5s", "NaN", "Inf", "1e300", "99999999999h"} {
 		if d, err := parseWait(s); err == nil {
-			t.Errorf("%q: %v", s, d)
+			t.Errorf("parseWait(%q) = %v, want an error", s, d)
 		}
 	}
 }
@@ -37,7 +37,7 @@ func FuzzParseWait(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, s string) {
 		if d, err := parseWait(s); err == nil && d < 0 {
-			t.Errorf("%q: %v", s, d)
+			t.Errorf("parseWait(%q) = %v, want a non-negative duration", s, d)
 		}
 	})
 }
@@ -120,16 +120,16 @@ func TestCommandLine(t *testing.T) {
 			argv, err = o.parseArguments(cmd.Flags().Args())
 		}
 		if (err != nil) != c.fails {
-			t.Errorf("%s: %v", c.args, err)
+			t.Errorf("run %s: error = %v, want failure = %v", c.args, err, c.fails)
 			continue
 		}
 		if err == nil && (strings.Join(argv, " ") != c.argv || o.requestedMode() != c.mode || o.waitFlags.NoWait != c.never) {
-			t.Errorf("%s: %q, %v, never %v", c.args, argv, o.requestedMode(), o.waitFlags.NoWait)
+			t.Errorf("run %s: argv, mode, NoWait = %q, %v, %v; want %q, %v, %v", c.args, argv, o.requestedMode(), o.waitFlags.NoWait, c.argv, c.mode, c.never)
 		}
 	}
 }
 
-func TestEnvironment(t *testing.T) {
+func TestCommandEnvironment(t *testing.T) {
 	for _, s := range os.Environ() {
 		// Clear the variables that the test process has inherited.
 		if name, _, _ := strings.Cut(s, "="); strings.HasPrefix(name, "LOCKFS_") {
@@ -153,12 +153,12 @@ func TestEnvironment(t *testing.T) {
 			}
 		}
 		if got := strings.Join(ours, " "); got != c.want {
-			t.Errorf("got %q", got)
+			t.Errorf("LOCKFS_ variables = %q, want %q", got, c.want)
 		}
 	}
 }
 
-func TestConflict(t *testing.T) {
+func TestLockErrorExitCodes(t *testing.T) {
 	for _, c := range []struct {
 		w    WaitFlags
 		err  error
@@ -172,10 +172,10 @@ func TestConflict(t *testing.T) {
 	} {
 		err := c.w.Error("run", "/l/a", c.err)
 		if exit.Code(err) != c.code {
-			t.Errorf("%+v, %v: %v", c.w, c.err, err)
+			t.Errorf("%+v, %v: exit code = %d (%v), want %d", c.w, c.err, exit.Code(err), err, c.code)
 		}
 		if c.w.NoWait && !errors.As(err, new(exit.Status)) {
-			t.Errorf("a try says %v", err)
+			t.Errorf("a failed try-lock returned %v, want only an exit status", err)
 		}
 	}
 }
@@ -206,12 +206,12 @@ func TestManualHasEveryOptionAndVariable(t *testing.T) {
 func TestParseSignal(t *testing.T) {
 	for _, s := range []string{"USR1", "SIGUSR1", "usr1", "10"} {
 		if sig, ok := parseSignal(s); !ok || sig != unix.SIGUSR1 {
-			t.Errorf("%s: %v, %v", s, sig, ok)
+			t.Errorf("parseSignal(%q) = %v, %v; want SIGUSR1", s, sig, ok)
 		}
 	}
 	for _, s := range []string{"", "0", "65", "-1", "NOSUCH"} {
 		if sig, ok := parseSignal(s); ok {
-			t.Errorf("%s: %v", s, sig)
+			t.Errorf("parseSignal(%q) = %v, want it rejected", s, sig)
 		}
 	}
 }

@@ -22,7 +22,7 @@ func TestConn(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Dial(dir); !errors.Is(err, ErrNoDaemon) {
-		t.Fatalf("without a daemon: %v", err)
+		t.Fatalf("Dial without a daemon = %v, want ErrNoDaemon", err)
 	}
 
 	l, err := Listen(dir)
@@ -43,7 +43,7 @@ func TestConn(t *testing.T) {
 			}
 			files := c.TakeFiles()
 			if len(files) != 2 {
-				return errors.New("not two files")
+				return errors.New("did not receive exactly two descriptors")
 			}
 			text := make([]byte, 5)
 			_, err = unix.Pread(files[1], text, 0)
@@ -69,7 +69,7 @@ func TestConn(t *testing.T) {
 	}
 	defer c.Close()
 	if c.PeerPID() != os.Getpid() {
-		t.Errorf("the peer is %d", c.PeerPID())
+		t.Errorf("PeerPID = %d, want %d", c.PeerPID(), os.Getpid())
 	}
 	if err := c.Send(message{Text: " there"}, int(f.Fd()), int(f.Fd())); err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func TestConn(t *testing.T) {
 
 	var m message
 	if err := c.Receive(&m); err != nil || m.Text != "hello there" || len(m.Data) != 1<<20 {
-		t.Fatalf("%q, %v", m.Text, err)
+		t.Fatalf("received %q with %d bytes, %v; want \"hello there\" with 1 MiB", m.Text, len(m.Data), err)
 	}
 	if err := <-served; err != nil {
 		t.Fatal(err)

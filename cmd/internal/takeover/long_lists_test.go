@@ -26,11 +26,11 @@ func TestHandoverArrivesWithFewCopiesOfItsValues(t *testing.T) {
 		}
 		runtime.ReadMemStats(&after)
 		if len(got.Mounts) != 2 || !reflect.DeepEqual(got.Mounts[1].Files, files) {
-			t.Errorf("format %d: other files have arrived", format)
+			t.Errorf("format %d: the received files differ from those sent", format)
 		}
 		// The receiver needs one copy to read each message, and one to keep.
 		if copies := (after.TotalAlloc - before.TotalAlloc) / uint64(len(files)*len(value)); format == Format && copies > 2 {
-			t.Errorf("the values were copied %d times", copies)
+			t.Errorf("the values were copied %d times, want at most 2", copies)
 		}
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestTakeOverIsRefusedWithTooManyOpenFilesForTheSession(t *testing.T) {
+func TestReloadIsRefusedWithTooManyOpenFilesForSessionTTL(t *testing.T) {
 	for _, c := range []struct {
 		files   int
 		session time.Duration
@@ -16,7 +16,7 @@ func TestTakeOverIsRefusedWithTooManyOpenFilesForTheSession(t *testing.T) {
 		{1 << 20, time.Minute, ""},
 	} {
 		if got, _ := checkOpenFiles(c.files, c.session); got != c.want {
-			t.Errorf("%d files in %v: %q, want %q", c.files, c.session, got, c.want)
+			t.Errorf("checkOpenFiles(%d, %v) = %q, want %q", c.files, c.session, got, c.want)
 		}
 	}
 }

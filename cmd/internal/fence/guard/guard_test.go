@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestKillBeginsEarlierWithManyProcesses(t *testing.T) {
+func TestKillStartsEarlierWithManyProcesses(t *testing.T) {
 	h := &holder{lease: &Lease{End: time.Minute, TTL: 10 * time.Second}}
 	for processes, want := range map[int]time.Duration{1: 252 * time.Millisecond, 400: 1050 * time.Millisecond, 5000: 1250 * time.Millisecond} {
 		g := &guard{targets: map[targetKey]*target{}}
@@ -13,7 +13,7 @@ func TestKillBeginsEarlierWithManyProcesses(t *testing.T) {
 			g.targets[targetKey{pid: pid}] = nil
 		}
 		if lead := h.lease.End - g.killTime(h.groupKey()); lead != want {
-			t.Errorf("with %d processes the kill begins %v before the end of the lease, want %v", processes, lead, want)
+			t.Errorf("with %d processes the kill starts %v before the lease expires, want %v", processes, lead, want)
 		}
 	}
 }

@@ -39,7 +39,7 @@ func (d *modelDevice) Stop() error {
 // While a holder is alive, the reset is never due after its deadline, however late the guard wakes
 // up. A punctual guard gives the holder a full timeout to die, and closes the device so that its
 // own death cannot delay the reset. Once the holder is dead, the device is stopped.
-func TestResetComesInTimeAndNotEarly(t *testing.T) {
+func TestResetIsNeitherLateNorEarly(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const timeout, margin, lease = 2 * time.Second, 250 * time.Millisecond, 9750 * time.Millisecond
 		d := &modelDevice{timeout: timeout, resetAt: boottime.Never}
@@ -57,7 +57,7 @@ func TestResetComesInTimeAndNotEarly(t *testing.T) {
 			}
 			next := r.update(d.now, due)
 			if d.resetAt > due.at || recorded == nil {
-				t.Fatalf("at %v the reset is due at %v, the deadline is %v, the record %v", d.now, d.resetAt, due.at, recorded)
+				t.Fatalf("at %v: reset due at %v, want it by the deadline %v; record = %v, want one", d.now, d.resetAt, due.at, recorded)
 			}
 			if next == boottime.Never {
 				break
@@ -67,10 +67,10 @@ func TestResetComesInTimeAndNotEarly(t *testing.T) {
 			}
 		}
 		if isPunctual && (d.isOpen || d.resetAt != due.at-margin) {
-			t.Fatalf("open: %v; the reset is due at %v, the deadline is %v", d.isOpen, d.resetAt, due.at)
+			t.Fatalf("device open = %v, reset due at %v; want it closed and due at %v", d.isOpen, d.resetAt, due.at-margin)
 		}
 		if r.update(d.now, nil); d.isOpen || d.resetAt != boottime.Never || recorded != nil {
-			t.Fatalf("without a holder: %+v, the record %v", d, recorded)
+			t.Fatalf("without a holder: device = %+v, record = %v; want it stopped and no record", d, recorded)
 		}
 	})
 }

@@ -11,12 +11,12 @@ import (
 func TestParse(t *testing.T) {
 	for _, text := range []string{"1s", "6s", "90s", "5m", "1h", "60m", "2h", "12H", "24h", "1d", "1w", " Month\r"} {
 		if _, err := Parse(text); err != nil {
-			t.Errorf("%q: %v", text, err)
+			t.Errorf("Parse(%q) failed: %v", text, err)
 		}
 	}
 	for _, text := range []string{"", "0", "0s", "-1h", "5", "7m", "500ms", "90m", "5h", "48h", "168h", "744h", "2d", "1M", "2w"} {
 		if _, err := Parse(text); err == nil {
-			t.Errorf("%q is accepted", text)
+			t.Errorf("Parse(%q) succeeded, want an error", text)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func mustParse(t *testing.T, text string) Period {
 		p, err = p.StartingAt(start)
 	}
 	if err != nil {
-		t.Fatalf("%s: %v", text, err)
+		t.Fatalf("parse the period %q: %v", text, err)
 	}
 	return p
 }
@@ -134,18 +134,18 @@ func TestStartingAtMovesTheBoundaries(t *testing.T) {
 		p, start, next := mustParse(t, c.period), mustParseTime(t, c.start), mustParseTime(t, c.next)
 		got := []int64{p.Between(start, start.Add(-time.Second)), p.Between(start, next.Add(-time.Second)), p.Between(start, next)}
 		if !slices.Equal(got, []int64{-1, 0, 1}) || p.String() != c.canonical {
-			t.Errorf("%q is %v, and has the periods %v around its boundaries", c.period, p, got)
+			t.Errorf("%q = %v with the periods %v around its boundaries, want %s with [-1 0 1]", c.period, p, got, c.canonical)
 		}
 	}
 }
 
-func TestStartingAtRefusesWhatDoesNotFit(t *testing.T) {
+func TestStartingAtRejectsInvalidStarts(t *testing.T) {
 	for _, c := range [][2]string{
 		{"30m", "00:10"}, {"1d", ""}, {"1d", "24:00"}, {"1d", "23"}, {"1d", "Sun 23:00"}, {"1w", "Sun"}, {"1w", "3 23:00"},
 		{"month", "Sun 23:00"}, {"month", "0 23:00"}, {"month", "32 23:00"},
 	} {
 		if _, err := mustParse(t, c[0]).StartingAt(c[1]); err == nil {
-			t.Errorf("%s starts at %q", c[0], c[1])
+			t.Errorf("period %s: StartingAt(%q) succeeded, want an error", c[0], c[1])
 		}
 	}
 }
@@ -153,7 +153,7 @@ func TestStartingAtRefusesWhatDoesNotFit(t *testing.T) {
 func TestStartRecordedInAnotherZoneCounts(t *testing.T) {
 	start, call := mustParseTime(t, "2027-03-28T23:30:00Z"), mustParseTime(t, "2027-03-29T01:30:01+02:00")
 	if n := mustParse(t, "1d").Since(start, call); n != 0 {
-		t.Errorf("%d periods have begun within a second", n)
+		t.Errorf("Since = %d for two instants in the same local day, want 0", n)
 	}
 }
 
@@ -176,7 +176,7 @@ func TestZone(t *testing.T) {
 		t.Setenv("TZ", c.tz)
 		zone, err := Zone()
 		if offset := summer.In(zone).Format("-0700"); offset != c.offset || (err != nil) != c.fails {
-			t.Errorf("%+v: %s, %v", c, offset, err)
+			t.Errorf("Zone gave offset %s and error %v, want %+v", offset, err, c)
 		}
 	}
 }
