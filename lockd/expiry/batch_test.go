@@ -34,7 +34,7 @@ func (l *testLeader) open(sessions int) {
 	}
 	for _, c := range l.apply(cmds...) {
 		if c.Code != state.OK {
-			l.t.Fatal(c)
+			l.t.Fatalf("opening a session failed: %v", c)
 		}
 		if c.Kind == state.SessionOpened {
 			l.ids = append(l.ids, c.Session)

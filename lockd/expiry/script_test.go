@@ -148,6 +148,6 @@ func (r *script) line(t *testing.T, line string) {
 	case "lose", "find":
 		r.lost = verb == "lose"
 	default:
-		t.Fatalf("line %q", line)
+		t.Fatalf("unknown script line %q", line)
 	}
 }

@@ -85,10 +85,10 @@ func TestRead(t *testing.T) {
 	l = open(t, dir)
 	write(t, l, "05:00 host-joined by=h", "05:01 granted mode=EX by=h:5 path=/job")
 	if got := read(t, l, "05:00", "/job"); got != "03:01 granted mode=EX by=h:4 path=/job\n05:00 host-joined by=h\n05:01 granted mode=EX by=h:5 path=/job\n" {
-		t.Errorf("after the crash:\n%s", got)
+		t.Errorf("history since 05:00, want the lines of 03:01, 05:00 and 05:01:\n%s", got)
 	}
 	if got := read(t, l, "06:00", "/job"); got != "05:01 granted mode=EX by=h:5 path=/job\n" {
-		t.Errorf("later:\n%s", got)
+		t.Errorf("history since 06:00, want only the grant at 05:01:\n%s", got)
 	}
 }
 
@@ -112,12 +112,12 @@ func TestSizeIsBounded(t *testing.T) {
 
 	lines := strings.Count(read(t, l, "00:00", ""), "\n")
 	if size > 2*4096 || lines < 4096/70 || !strings.HasSuffix(read(t, l, "00:00", ""), " by=h:499 path=/a\n") {
-		t.Errorf("%d bytes, %d lines", size, lines)
+		t.Errorf("history has %d bytes and %d lines, want at most 8192 bytes and at least a file of lines, ending with the newest", size, lines)
 	}
 }
 
 // A query that matches more than maxResultSize returns only the newest complete lines.
-func TestAnswerIsCut(t *testing.T) {
+func TestOversizedResultIsTruncated(t *testing.T) {
 	l := open(t, t.TempDir())
 	many := make([]string, 10000)
 	for i := range many {
@@ -129,6 +129,6 @@ func TestAnswerIsCut(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !a.IsTruncated || len(a.Lines) > maxResultSize || !strings.Contains(string(a.Lines), "by=h:09999") || !strings.HasPrefix(string(a.Lines), "2026-12-21T") {
-		t.Errorf("%d bytes, cut: %t", len(a.Lines), a.IsTruncated)
+		t.Errorf("result has %d bytes (truncated: %t), want it truncated to the newest whole lines within %d bytes", len(a.Lines), a.IsTruncated, maxResultSize)
 	}
 }

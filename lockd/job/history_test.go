@@ -42,7 +42,7 @@ func TestRetryInTheSameSecondIsAnotherRun(t *testing.T) {
 	}
 }
 
-func TestRecordNeverGrowsAtItsEnd(t *testing.T) {
+func TestFinishingARunDoesNotGrowItsRecord(t *testing.T) {
 	for _, exitCode := range []int{0, 255} {
 		r := File{}.NextRecord("1d", startOn(0), day)
 		before := len(textOf(r))
@@ -74,10 +74,10 @@ func TestMalformedAttributesAreRefused(t *testing.T) {
 		f := File{}.begin(startOn(0)).end(3)
 		f.History = []byte("[" + run + "]")
 		if h, err := f.Runs(); !errors.Is(err, ErrHistory) || len(h) != 1 || h[0].Outcome != Failed {
-			t.Errorf("history %s: %v, %v", f.History, h, err)
+			t.Errorf("Runs with history %s = %v, %v; want only the last run and ErrHistory", f.History, h, err)
 		}
 		if _, err := ParseOutput([]byte(run + "\ntext")); !errors.Is(err, ErrOutput) {
-			t.Errorf("output of %s: %v", run, err)
+			t.Errorf("ParseOutput with header %s: %v, want ErrOutput", run, err)
 		}
 	}
 }
@@ -90,7 +90,7 @@ func FuzzHistoryAndOutput(f *testing.F) {
 		if h, err := ParseHistory(text); err == nil {
 			again, _ := h.Text()
 			if _, err := ParseHistory(again); err != nil {
-				t.Errorf("%q becomes %q: %v", text, again, err)
+				t.Errorf("history %q is re-encoded as %q, which does not parse: %v", text, again, err)
 			}
 		}
 		tail := text[:min(len(text), MaxOutput)]

@@ -45,7 +45,7 @@ func (f File) keyed() File            { f.IsLocked, f.IsKeyed = true, true; retu
 func (f File) killed() File           { f.IsInvalid = true; return f }
 func (f File) with(value []byte) File { f.Value = value; return f }
 
-func TestStateOfEachHistory(t *testing.T) {
+func TestJobStateInEachScenario(t *testing.T) {
 	first := File{}.begin(startOn(0))
 	good := first.end(0)
 	for name, c := range map[string]struct {
@@ -96,7 +96,7 @@ func TestBadAttributeIsUnknown(t *testing.T) {
 	} {
 		f.Attribute = []byte(text)
 		if s := f.Status(); s.State(monday.Add(9*day)) != Unknown || !s.StartTime.Equal(monday) {
-			t.Errorf("%q: %+v", text, s)
+			t.Errorf("status with attribute %q = %+v, want Unknown with the value's start time", text, s)
 		}
 	}
 	if f.Attribute = []byte(with(`"later-key":1`)); f.Status().Outcome != OK {
@@ -104,13 +104,13 @@ func TestBadAttributeIsUnknown(t *testing.T) {
 	}
 }
 
-func TestValuesThatPeopleWrite(t *testing.T) {
+func TestParseValueWithHandEditedValues(t *testing.T) {
 	if s, err := ParseValue([]byte("\ufeffStarted 2027-02-01t02:00:00z on Alpha\r\n")); err != nil || !s.StartTime.Equal(monday) || s.Host != "Alpha" {
-		t.Errorf("%+v, %v", s, err)
+		t.Errorf("ParseValue = %+v, %v; want a start on Monday on host Alpha", s, err)
 	}
 	for _, value := range []string{"started yesterday", "4711", "started 2020-01-01T00:00:00+24:00 on host1"} {
 		if _, err := ParseValue([]byte(value)); !errors.Is(err, ErrNoStart) {
-			t.Errorf("%q: %v", value, err)
+			t.Errorf("ParseValue(%q): %v, want ErrNoStart", value, err)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func FuzzParseRecord(f *testing.F) {
 			return
 		}
 		if again, ok := ParseRecord(textOf(r)); ok && !bytes.Equal(textOf(again), textOf(r)) {
-			t.Errorf("%q becomes %q", textOf(r), textOf(again))
+			t.Errorf("record %q changes to %q in a round trip", textOf(r), textOf(again))
 		}
 	})
 }

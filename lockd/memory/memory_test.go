@@ -7,7 +7,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-func TestWhatOthersCauseGetsAPartOfEachLimit(t *testing.T) {
+func TestChargesCausedByOtherUsersHaveTighterLimits(t *testing.T) {
 	l := NewLedger(quota.Limit{Total: 2400, PerUser: 600})
 	fill := func(c *Charge) int {
 		for bytes := 0; ; bytes++ {

@@ -37,10 +37,10 @@ func FuzzEscape(f *testing.F) {
 	f.Fuzz(func(t *testing.T, s string) {
 		got := string(notice.AppendEscaped(nil, s))
 		if strings.ContainsAny(got, " \n\t\x00") {
-			t.Errorf("%q", got)
+			t.Errorf("AppendEscaped(%q) = %q, which contains white space or NUL", s, got)
 		}
 		if back := unescape(got); back != s {
-			t.Errorf("%q becomes %q and then %q", s, got, back)
+			t.Errorf("%q is escaped as %q, which decodes to %q", s, got, back)
 		}
 	})
 }

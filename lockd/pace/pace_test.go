@@ -13,7 +13,7 @@ func receive(free <-chan struct{}) bool {
 
 func giveUp(<-chan struct{}) bool { return false }
 
-func TestOnlyLastingWorkIsSlowedDown(t *testing.T) {
+func TestOnlySustainedWorkIsSlowedDown(t *testing.T) {
 	const ms = time.Millisecond
 	for _, c := range []struct {
 		parts      int
@@ -34,7 +34,7 @@ func TestOnlyLastingWorkIsSlowedDown(t *testing.T) {
 				turn.Leave(c.isPaced)
 			}
 			if turns.Enter(1, receive); time.Since(began) != c.want {
-				t.Errorf("%+v: took %v", c, time.Since(began))
+				t.Errorf("%+v: took %v, want %v", c, time.Since(began), c.want)
 			}
 		})
 	}

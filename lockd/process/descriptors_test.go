@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestFindsDescriptorsOfProcessWhoseFirstThreadHasEnded(t *testing.T) {
+func TestFindsDescriptorsAfterMainThreadExits(t *testing.T) {
 	const program = `
 import ctypes, os, sys, threading
 def work():
@@ -43,6 +43,6 @@ ctypes.CDLL(None).pthread_exit(0)`
 	}
 	sharers := FindSharers([]uint32{uint32(os.Getpid())}, File{Dev: st.Dev, Ino: st.Ino}, 0)
 	if !slices.Contains(sharers, uint32(child.Process.Pid)) {
-		t.Errorf("the sharers are %v, without %d", sharers, child.Process.Pid)
+		t.Errorf("FindSharers = %v, want it to include %d", sharers, child.Process.Pid)
 	}
 }

@@ -40,7 +40,7 @@ func TestInheritanceOfManyDescriptors(t *testing.T) {
 		t.Errorf("%d descriptors read for 100 more questions", n)
 	}
 	if in.Owner(child, File{}).HasAllFiles() || !in.Owner(parent.pid(), File{}).HasAllFiles() {
-		t.Error("Complete must be true for a process with few descriptors only")
+		t.Error("HasAllFiles must be true only for a process with few descriptors")
 	}
 
 	parent.send("\n")
@@ -58,7 +58,7 @@ func TestInheritanceOfManyDescriptors(t *testing.T) {
 
 // A parent and its child have each opened the same 200 files. None of them counts as inherited, and
 // the parent's descriptors are not reread for each query.
-func TestStrangerWithTheFilesOfAnOpener(t *testing.T) {
+func TestIndependentlyOpenedFilesAreNotInherited(t *testing.T) {
 	const count = 200
 	dir := t.TempDir()
 	parent := start(t, "bash", `cd "$1"; open='for i in {20..219}; do eval "exec $i<>$i"; done'
@@ -117,7 +117,7 @@ func TestHeirAmongManyReaders(t *testing.T) {
 	}
 }
 
-func TestOnlyAnHeirGetsAFormerParent(t *testing.T) {
+func TestAddFormerParentsAppliesOnlyToHeirs(t *testing.T) {
 	path, file := newFile(t)
 	opener := start(t, "bash", `exec 9<"$1" 8<&0; (read x <&8 & echo $!) 7<&9 9<&-; echo left; read x`, path)
 	heir := opener.number()
@@ -130,7 +130,7 @@ func TestOnlyAnHeirGetsAFormerParent(t *testing.T) {
 		return slices.Contains(owner.Lineage(), opener.pid())
 	}
 	if hasFormerParent(heir) {
-		t.Fatal("the heir has not left its parents")
+		t.Fatal("the heir is still a descendant of the opener")
 	}
 	owner := in.Owner(heir, File{})
 	if owner.CompareWithAll(); !owner.Has(Descriptor{Opener: opener.pid(), File: file}) {

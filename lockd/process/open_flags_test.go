@@ -28,12 +28,12 @@ func TestOpenFlags(t *testing.T) {
 		{"another machine", "mips", "257 0xffffff9c 0x7ffc 0x42 0x180 0x0 0x0 0x7ffc 0x7f00", 0},
 	} {
 		if got, known := parseOpenFlags(test.arch, bytes.Fields([]byte(test.text))); known != (test.want != 0) || got != test.want {
-			t.Errorf("%s: %#x, %v", test.what, got, known)
+			t.Errorf("%s: parseOpenFlags = %#x, %v; want %#x", test.what, got, known, test.want)
 		}
 	}
 }
 
-func TestOnlyLooksUp(t *testing.T) {
+func TestIsLookupOnlyCall(t *testing.T) {
 	for text, want := range map[string]bool{
 		"332 0xffffff9c 0x7ffc 0x0 0xfff 0x7ffd 0x0 0x7ffc 0x7f00": true,  // statx
 		"257 0xffffff9c 0x7ffc 0x80000 0x0 0x0 0x0 0x7ffc 0x7f00":  true,  // openat(O_RDONLY)
@@ -43,7 +43,7 @@ func TestOnlyLooksUp(t *testing.T) {
 		"running": false,
 	} {
 		if got := isLookupOnlyCall("amd64", bytes.Fields([]byte(text))); got != want {
-			t.Errorf("%s: %v", text, got)
+			t.Errorf("isLookupOnlyCall(%q) = %v, want %v", text, got, want)
 		}
 	}
 }

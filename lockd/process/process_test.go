@@ -125,7 +125,7 @@ func TestTgid(t *testing.T) {
 	}
 	tids, err := ReadNumbersAt(unix.AT_FDCWD, "/proc/self/task")
 	if err != nil || len(tids) < 2 {
-		t.Fatalf("threads %v: %v", tids, err)
+		t.Fatalf("threads of this process = %v, %v; want at least two", tids, err)
 	}
 	for _, tid := range tids {
 		if got := Tgid(tid); got != self {
@@ -133,10 +133,10 @@ func TestTgid(t *testing.T) {
 		}
 	}
 	if got := Tgid(0); got != 0 {
-		t.Errorf("Tgid(0) = %d", got)
+		t.Errorf("Tgid(0) = %d, want 0", got)
 	}
 	if got := Tgid(1 << 30); got != 0 {
-		t.Errorf("Tgid of a missing thread = %d", got)
+		t.Errorf("Tgid of a missing thread = %d, want 0", got)
 	}
 }
 
@@ -148,27 +148,27 @@ func TestReadInfo(t *testing.T) {
 		t.Fatal(err)
 	}
 	if info.Tgid != c.pid() {
-		t.Errorf("ids: %+v", info)
+		t.Errorf("ReadInfo = %+v, want Tgid %d", info, c.pid())
 	}
 	if text := Cmdline(c.pid()); info.Comm != "sh" || !strings.HasSuffix(text, "sh one two three") || strings.ContainsRune(text, 0) {
-		t.Errorf("names: %+v, %q", info, text)
+		t.Errorf("ReadInfo = %+v and Cmdline = %q, want the name sh and its arguments joined by spaces", info, text)
 	}
 	var now unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &now); err != nil {
 		t.Fatal(err)
 	}
 	if age := time.Duration(now.Nano()) - info.Started; age < -20*time.Millisecond || age > time.Minute {
-		t.Errorf("started %v ago", age)
+		t.Errorf("the child started %v ago, want less than a minute", age)
 	}
 	if _, err := ReadInfo(0); err != ErrGone {
-		t.Errorf("ReadInfo(0): %v", err)
+		t.Errorf("ReadInfo(0): %v, want ErrGone", err)
 	}
 	if _, err := ReadInfo(1 << 30); err != ErrGone {
-		t.Errorf("ReadInfo of a missing thread: %v", err)
+		t.Errorf("ReadInfo of a missing thread: %v, want ErrGone", err)
 	}
 }
 
-func TestNamesOfAnyBytes(t *testing.T) {
+func TestProcessNamesMayContainAnyBytes(t *testing.T) {
 	dir := t.TempDir()
 	odd := filepath.Join(dir, ") R 1 (\n")
 	sh, err := exec.LookPath("sh")
@@ -186,10 +186,10 @@ func TestNamesOfAnyBytes(t *testing.T) {
 	c.line()
 	var st stat
 	if err := st.read(c.pid()); err != nil || st.ppid != uint32(os.Getpid()) || st.state == 'R' && st.start == 0 {
-		t.Errorf("stat %+v: %v", st, err)
+		t.Errorf("stat = %+v, %v; want this process as the parent", st, err)
 	}
 	if info, err := ReadInfo(c.pid()); err != nil || info.Comm != ") R 1 (\n" {
-		t.Errorf("%q: %v", info.Comm, err)
+		t.Errorf("Comm = %q, %v; want the program's file name", info.Comm, err)
 	}
 }
 
@@ -218,16 +218,16 @@ func TestGroups(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := Groups(uint32(c.Process.Pid)); err != nil || !slices.Equal(got, []uint32{7, 4711, 70000}) {
-			t.Errorf("groups %v, %v", got, err)
+			t.Errorf("Groups = %v, %v; want [7 4711 70000]", got, err)
 		}
 	}
 	if _, err := Groups(1 << 30); err != ErrGone {
-		t.Errorf("groups of a missing thread: %v", err)
+		t.Errorf("Groups of a missing thread: %v, want ErrGone", err)
 	}
 }
 
 // This test inspects zombies, which look the same in /proc as a process that is dying.
-func TestKilled(t *testing.T) {
+func TestIsDyingOfSignal(t *testing.T) {
 	tests := []struct {
 		name, script string
 		signal       syscall.Signal
@@ -250,7 +250,7 @@ func TestKilled(t *testing.T) {
 			if test.signal != 0 {
 				c.line()
 				if IsDyingOfSignal(c.pid()) {
-					t.Error("Killed is true for a living process")
+					t.Error("IsDyingOfSignal is true for a living process")
 				}
 				if err := syscall.Kill(int(c.pid()), test.signal); err != nil {
 					t.Fatal(err)
@@ -258,19 +258,19 @@ func TestKilled(t *testing.T) {
 			}
 			waitUntil(t, "ended", func() bool { return hasExited(c.pid()) })
 			if got := IsDyingOfSignal(c.pid()); got != test.want {
-				t.Errorf("Killed = %v, want %v", got, test.want)
+				t.Errorf("IsDyingOfSignal = %v, want %v", got, test.want)
 			}
 		})
 	}
 	if IsDyingOfSignal(uint32(os.Getpid())) || IsDyingOfSignal(0) || IsDyingOfSignal(1<<30) {
-		t.Error("Killed is true for this process or a missing one")
+		t.Error("IsDyingOfSignal is true for this process or a missing one")
 	}
 }
 
-func TestKilledAllocatesNothing(t *testing.T) {
+func TestIsDyingOfSignalAllocatesNothing(t *testing.T) {
 	pid := uint32(os.Getpid())
 	if n := testing.AllocsPerRun(100, func() { IsDyingOfSignal(pid) }); n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("IsDyingOfSignal made %v allocations, want 0", n)
 	}
 }
 
@@ -340,7 +340,7 @@ func TestOwner(t *testing.T) {
 	}
 	for _, test := range tests {
 		if got := ownerOf(test.requester, File{}).Has(test.d); got != test.want {
-			t.Errorf("%s: %v, want %v", test.name, got, test.want)
+			t.Errorf("%s: Has = %v, want %v", test.name, got, test.want)
 		}
 	}
 }
@@ -378,12 +378,12 @@ func TestOwnerThreads(t *testing.T) {
 	_, file := newFile(t)
 	tids, err := ReadNumbersAt(unix.AT_FDCWD, "/proc/self/task")
 	if err != nil || len(tids) < 2 {
-		t.Fatalf("threads %v: %v", tids, err)
+		t.Fatalf("threads of this process = %v, %v; want at least two", tids, err)
 	}
 	for _, a := range tids {
 		for _, b := range tids {
 			if !ownerOf(a, File{}).Has(Descriptor{Opener: b, File: file}) {
-				t.Errorf("%d and %d", a, b)
+				t.Errorf("thread %d does not own a file opened by thread %d of the same process", a, b)
 			}
 		}
 	}
@@ -491,7 +491,7 @@ libc.posix_spawnp(ctypes.byref(pid), b"true", acts, None, argv, None)
 	}
 }
 
-func TestHolderSearchReadsFewDescriptorsOfACrowd(t *testing.T) {
+func TestScanSkipsProcessesWithManyDescriptorsButFindsHeirs(t *testing.T) {
 	const crowd = `for _ in $(seq 3000); do exec {n}</dev/null; done`
 	for prepare, want := range map[string]bool{`exec 8<&9 9<&-`: true, crowd: true, crowd + `; exec 9<&-`: false} {
 		path, file := newFile(t)
@@ -541,7 +541,7 @@ func TestAncestors(t *testing.T) {
 	c := start(t, "bash", `(echo $BASHPID; (echo $BASHPID; read x; true); true); true`)
 	outer, inner := c.number(), c.number()
 	if got := Ancestors(inner); len(got) < 3 || !slices.Equal(got[:3], []uint32{outer, c.pid(), uint32(os.Getpid())}) {
-		t.Errorf("got %v", got)
+		t.Errorf("Ancestors = %v, want it to start with %d, %d, %d", got, outer, c.pid(), os.Getpid())
 	}
 }
 
@@ -563,11 +563,11 @@ fcntl.fcntl(waiting, `+cmd+`, lk)
 			return nr == unix.SYS_FCNTL
 		})
 		if got := WaitsForOFD(pid); got != (kind == "OFD") {
-			t.Errorf("%s: %v", kind, got)
+			t.Errorf("WaitsForOFD for a %s lock = %v, want %v", kind, got, kind == "OFD")
 		}
 	}
 	if WaitsForOFD(0) || WaitsForOFD(uint32(os.Getpid())) {
-		t.Error("a thread that does not wait")
+		t.Error("WaitsForOFD is true for a thread that is not waiting")
 	}
 }
 

@@ -8,14 +8,14 @@ import (
 
 // Between two of the shell's commands, its only child is the one that is waiting for the daemon.
 // That must not make the shell look stuck.
-func TestShellThatRunsCommandsBesideAWaitingChildCanRelease(t *testing.T) {
+func TestBusyShellWithAWaitingChildIsNotStuck(t *testing.T) {
 	path, file := newFile(t)
 	c := start(t, "bash", `exec 9<>"$1"; sleep 1000 9>&- & echo $!; while :; do (:); done`, path)
 	waiter := c.number()
 	threads := knownThreads{waits: func(tid uint32) bool { return tid == waiter }}
 	for i := range 10000 {
 		if !canRelease([]Descriptor{{Opener: c.pid(), File: file}}, threads) {
-			t.Fatalf("the shell counts as stuck at look %d", i)
+			t.Fatalf("the shell counts as stuck in check %d", i)
 		}
 	}
 }

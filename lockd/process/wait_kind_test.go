@@ -19,7 +19,7 @@ func TestParseWaitKind(t *testing.T) {
 		{"amd64", "-1 0x7ffc1a8 0x7f12\n", 0}, {"amd64", "running\n", 0}, {"amd64", "", 0}, {"riscv64", "260" + args, 0},
 	} {
 		if got := parseWaitKind(test.arch, []byte(test.call)); got != test.want {
-			t.Errorf("%s %q: %d, want %d", test.arch, test.call, got, test.want)
+			t.Errorf("parseWaitKind(%s, %q) = %d, want %d", test.arch, test.call, got, test.want)
 		}
 	}
 }

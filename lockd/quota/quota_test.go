@@ -24,7 +24,7 @@ func TestRootKeepsAReserveAndHasNoLimitOfItsOwn(t *testing.T) {
 		{Limit{Total: 1}, 7, Use{}, 1, nil},
 	} {
 		if got := c.limit.Check(c.uid, c.used, c.more); got != c.want {
-			t.Errorf("%+v: got %v", c, got)
+			t.Errorf("%+v: Check = %v, want %v", c, got, c.want)
 		}
 	}
 }
@@ -35,6 +35,6 @@ func TestCounterForgetsUsersThatHaveNothing(t *testing.T) {
 	c.Add(2, 4)
 	c.Add(1, -3)
 	if got := c.ByUser(); c.Total() != 4 || !maps.Equal(got, map[uint32]int{2: 4}) {
-		t.Errorf("total %d, by user %v", c.Total(), got)
+		t.Errorf("Total = %d, ByUser = %v; want 4, map[2:4]", c.Total(), got)
 	}
 }

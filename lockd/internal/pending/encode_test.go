@@ -27,7 +27,7 @@ func TestEncode(t *testing.T) {
 		entry = appendCommand(entry, cmd.Session, cmd.Seq, body)
 	}
 	if len(entry) > size+10 {
-		t.Errorf("%d bytes, more than the %d allowed for", len(entry), size)
+		t.Errorf("entry has %d bytes, more than the estimate of %d", len(entry), size)
 	}
 
 	var got, want statepb.Batch
@@ -38,6 +38,6 @@ func TestEncode(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !proto.Equal(&got, &want) {
-		t.Errorf("got %v\nwant %v", &got, &want)
+		t.Errorf("decoded entry = %v\nwant %v", &got, &want)
 	}
 }

@@ -2,7 +2,7 @@ package pending
 
 import "testing"
 
-func TestEntriesWaitForTheAnswersToStoredOnes(t *testing.T) {
+func TestProposalsStopWhenTooManyCommandsAwaitResults(t *testing.T) {
 	q := NewQueue[int](1)
 	for range 2 * maxInFlightCommands {
 		q.Add(new(Command[int]))
@@ -13,9 +13,9 @@ func TestEntriesWaitForTheAnswersToStoredOnes(t *testing.T) {
 		q.EntryDone(nil)
 	}
 	if sent != maxInFlightCommands {
-		t.Fatalf("%d commands are proposed without an answer, want %d", sent, maxInFlightCommands)
+		t.Fatalf("%d commands were proposed before any result, want %d", sent, maxInFlightCommands)
 	}
 	if q.TakeCompleted(1); !q.CanPropose() {
-		t.Error("no entry follows an answer")
+		t.Error("CanPropose = false after a result arrived, want true")
 	}
 }

@@ -223,7 +223,7 @@ func (s *sim) checkNoWaits() {
 			s.traceLocks(k.proc.h.view.Ancestors(nil, k.Ino))
 		}
 		s.traceReports()
-		s.failf("%d are in a deadlock that nobody found", len(stuck))
+		s.failf("%d requests are in an undetected deadlock", len(stuck))
 	}
 }
 
@@ -325,7 +325,7 @@ func (s *sim) isQuiet() bool {
 func (s *sim) checkFinalState() {
 	for _, h := range s.hosts {
 		if !h.up || h.session == 0 {
-			s.failf("%s is not back", h.name)
+			s.failf("%s is down or has no session at the end of the run", h.name)
 		}
 		for l := range h.table.AllLocks() {
 			s.failf("%s: %v has %v and waits for %v of inode %d at %d", h.name, l.User, l.Mode, l.Wanted, l.Ino, l.WaitsAt())
@@ -336,7 +336,7 @@ func (s *sim) checkFinalState() {
 	}
 
 	if !s.isQuiet() {
-		s.failf("a session of the past does not end")
+		s.failf("an old session or an orphan lock remains at the end of the run")
 	}
 
 	for _, h := range s.hosts {
@@ -349,7 +349,7 @@ func (s *sim) checkFinalState() {
 	want := s.raft.view.Digest()
 	for _, h := range s.hosts {
 		if h.view.Digest() != want {
-			s.failf("%s has come to another state", h.name)
+			s.failf("%s: final state differs from the leader's", h.name)
 		}
 	}
 

@@ -213,7 +213,7 @@ func (r *raft) commitCommand(cmd *statepb.Command) []state.Change {
 func (r *raft) checkRefusal(entry []byte, c *state.Change) {
 	var decoded statepb.Batch
 	if err := proto.Unmarshal(entry, &decoded); err != nil {
-		r.s.failf("%v", err)
+		r.s.failf("decoding an entry: %v", err)
 	}
 	for _, cmd := range decoded.Commands {
 		if cmd.Session == c.Session && cmd.Seq == c.Seq && !r.mayComeLate(cmd) {
@@ -253,7 +253,7 @@ func (r *raft) checkLockDelay(ino uint64) {
 	s := r.s
 	s.Delays++
 	if was, want := s.now-r.lockDelayStart[ino], time.Second; was < int64(want)*98/100 {
-		s.failf("inode %d was withheld for %v, not %v", ino, time.Duration(was), want)
+		s.failf("the lock delay of inode %d lasted %v, want %v", ino, time.Duration(was), want)
 	}
 }
 
@@ -265,7 +265,7 @@ func (r *raft) compareHost(h *host, index uint64, changes []state.Change) {
 	if want, ok := r.digests[index]; ok {
 		r.s.Digests++
 		if h.state.View().Digest() != want {
-			r.s.failf("%s: another state at index %d", h.name, index)
+			r.s.failf("%s: state differs from the leader's at index %d", h.name, index)
 		}
 	}
 }
@@ -281,7 +281,7 @@ func (s *sim) rereadSnapshot(v *state.View) *state.State {
 		s.failf("snapshot: %v", err)
 	}
 	if st.View().Digest() != v.Digest() {
-		s.failf("another state comes out of a snapshot of index %d", v.Index())
+		s.failf("the state changed in a snapshot round trip at index %d", v.Index())
 	}
 	return s.withSteps(st)
 }

@@ -261,13 +261,13 @@ func (s *sim) checkVictim(c *state.Change) {
 	s.Verdicts++
 	x := s.cycles[c.ID]
 	if !x.existed {
-		s.failf("a verdict on what was no cycle: %+v", x.links)
+		s.failf("a deadlock was found in a cycle that did not exist: %+v", x.links)
 	}
 	all := s.raft.view.Deadlocks()
 	parties := all[slices.IndexFunc(all, func(y *state.DeadlockRecord) bool { return y.ID == c.ID })].Members
 	for _, p := range parties {
 		if p.Wait.Since > parties[0].Wait.Since {
-			s.failf("a verdict on %+v, and %+v is younger", *parties[0].Wait, *p.Wait)
+			s.failf("the deadlock victim is %+v, but %+v is younger", *parties[0].Wait, *p.Wait)
 		}
 	}
 	for _, l := range x.links {

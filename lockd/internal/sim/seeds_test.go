@@ -132,11 +132,11 @@ func (c *counts) requireAll(t *testing.T) {
 	v := reflect.ValueOf(c).Elem()
 	for i := range v.NumField() {
 		if v.Field(i).Int() == 0 {
-			t.Errorf("%s: none", v.Type().Field(i).Name)
+			t.Errorf("no event of kind %s occurred in any run", v.Type().Field(i).Name)
 		}
 	}
 	if c.Events < 500_000 {
-		t.Errorf("only %d steps", c.Events)
+		t.Errorf("the runs had only %d events, want at least 500000", c.Events)
 	}
 }
 

@@ -190,7 +190,7 @@ func (s *sim) makeTree() {
 		changes := s.raft.commitCommand(cmd)
 		done := changes[len(changes)-1]
 		if done.Code != state.OK {
-			s.failf("plant: %v", done.Code)
+			s.failf("creating the initial tree: %v", done.Code)
 		}
 		return done.Ino
 	}

@@ -43,7 +43,7 @@ func (p *proc) lockOpenFile() {
 		case c.Code != state.NoSpace && c.Code != state.Stale && c.Code != state.NotFound:
 			// Those codes are expected: the file may have been deleted again since the command was
 			// sent.
-			s.failf("%s: %v: %v", h.name, op, c.Code)
+			s.failf("%s: retaining an unlinked file (%v) failed: %v", h.name, op, c.Code)
 		}
 	})
 }

@@ -35,7 +35,7 @@ func TestStepsAreBounded(t *testing.T) {
 		"-coverpkg=.,../../state,../../state/internal/...,../../queue,../../internal/table,../../internal/intrusive,github.com/google/btree", ".")
 	build.Env = append(build.Environ(), "GOGC=400") // speeds up the compiler
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("go build: %v: %s", err, out)
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(loads)) {

@@ -59,7 +59,7 @@ func newCachedTable(tb testing.TB, depth int) (*Table, *Lock) {
 	var seq uint64
 	grantAll(t, &seq)
 	if l.Mode != queue.EX {
-		tb.Fatal("not granted")
+		tb.Fatal("the initial EX request was not granted")
 	}
 	t.Release(l)
 	grantAll(t, &seq)
@@ -74,7 +74,7 @@ func TestTryRequestAllocatesNothing(t *testing.T) {
 		}
 		tab.Release(l)
 		if tab.HasOutput() {
-			t.Fatalf("output: %+v", tab.TakeOutput())
+			t.Fatalf("a cached grant and its release produced output %+v, want none", tab.TakeOutput())
 		}
 	}
 	once()
@@ -85,7 +85,7 @@ func TestTryRequestAllocatesNothing(t *testing.T) {
 
 // Idle locks above the limit are released in batches, and each batch waits for the results of the
 // previous one.
-func TestIdleLocksAreReleasedInParts(t *testing.T) {
+func TestIdleLocksAreReleasedInBatches(t *testing.T) {
 	const files, most = 2000, 100
 	tree := fakeTree{1: 0}
 	for i := range uint64(files) {
@@ -111,7 +111,7 @@ func TestIdleLocksAreReleasedInParts(t *testing.T) {
 		tab.Tick(now)
 		n := len(tab.output.Proposals)
 		if tab.Tick(now); n == 0 || n > minReleaseBatch || len(tab.output.Proposals) != n {
-			t.Fatalf("%d released at once, and %d more before their answers", n, len(tab.output.Proposals)-n)
+			t.Fatalf("one Tick released %d locks and the next %d more, want one batch and then none", n, len(tab.output.Proposals)-n)
 		}
 		grantAll(tab, &seq)
 		if given += n; tab.CachedCount() != before-n {
@@ -119,7 +119,7 @@ func TestIdleLocksAreReleasedInParts(t *testing.T) {
 		}
 	}
 	if given != files+1-most { // the directory's host lock counts too
-		t.Errorf("%d released, and %d are left", given, tab.CachedCount())
+		t.Errorf("%d locks were released and %d are cached, want %d released", given, tab.CachedCount(), files+1-most)
 	}
 }
 
@@ -168,7 +168,7 @@ func BenchmarkHandOff(b *testing.B) {
 		tab.Release(first)
 		grantAll(tab, &seq)
 		if second.Mode != queue.EX {
-			b.Fatal("not granted")
+			b.Fatal("the waiting request was not granted after the release")
 		}
 		first, second = second, first
 	}
@@ -193,13 +193,13 @@ func BenchmarkWaitReported(b *testing.B) {
 	}
 	tab.ApplyChange(state.Change{Kind: state.Recall, Session: 7, Ino: 2, OtherSession: 8, Wanted: queue.EX})
 	if told := len(tab.TakeOutput().Events); told != n {
-		b.Fatalf("%d notices", told)
+		b.Fatalf("the recall caused %d notices, want %d", told, n)
 	}
 	b.ReportAllocs()
 	for b.Loop() {
 		tab.ApplyChange(state.Change{Kind: state.WaitReported, Session: 8, Ino: 2, Wanted: queue.EX})
 		if told := len(tab.TakeOutput().Events); told != 0 {
-			b.Fatalf("%d notices", told)
+			b.Fatalf("a further report caused %d notices, want 0", told)
 		}
 	}
 }
@@ -229,7 +229,7 @@ func BenchmarkManyLocks(b *testing.B) {
 		runtime.ReadMemStats(&after)
 		bytes = after.HeapAlloc - before.HeapAlloc
 		if tab.Len() != n {
-			b.Fatal("not all are granted")
+			b.Fatalf("the table has %d locks, want %d", tab.Len(), n)
 		}
 		runtime.KeepAlive(locks)
 	}

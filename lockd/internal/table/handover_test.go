@@ -9,7 +9,7 @@ import (
 // While a host's Cancel is in flight, the view still contains the cancelled raise. A table that
 // starts from that view must not mistake it for the raise of a new request in the same mode, or
 // that request would wait forever.
-func TestWithdrawnWaitOfAViewIsNoRaise(t *testing.T) {
+func TestCancelledRaiseInViewIsNotReused(t *testing.T) {
 	for name, begin := range map[string]func(w *world, h *host){
 		"take-over": func(w *world, h *host) {
 			old := h.table
@@ -44,7 +44,7 @@ func TestWithdrawnWaitOfAViewIsNoRaise(t *testing.T) {
 
 // A request that is replayed during a reload may be cancelled right after a release has made it
 // grantable.
-func TestCancelAfterAReleaseDuringATakeOver(t *testing.T) {
+func TestCancelAfterAReleaseDuringAReload(t *testing.T) {
 	w := newWorld(t)
 	for _, line := range []string{"host h1", "touch x", "lock h1 H x ex", "run"} {
 		w.runLine(line)
@@ -56,7 +56,7 @@ func TestCancelAfterAReleaseDuringATakeOver(t *testing.T) {
 	next.Request(waiting, queue.EX, 0, OwnLocks{})
 	next.Release(held)
 	if !next.Cancel(waiting) {
-		t.Error("the request is not granted")
+		t.Error("Cancel = false, want true because the release granted the request")
 	}
 	next.FinishReload(w.view)
 	if err := next.Check(); err != nil {
@@ -64,7 +64,7 @@ func TestCancelAfterAReleaseDuringATakeOver(t *testing.T) {
 	}
 }
 
-func TestTakeOverKeepsRequestsBeyondALoweredLimit(t *testing.T) {
+func TestReloadKeepsRequestsBeyondALoweredLimit(t *testing.T) {
 	w := newWorld(t)
 	for _, line := range []string{"host h1", "touch x", "lock h1 H x ex", "run"} {
 		w.runLine(line)
@@ -81,6 +81,6 @@ func TestTakeOverKeepsRequestsBeyondALoweredLimit(t *testing.T) {
 	next.FinishReload(w.view)
 	next.Request(&Lock{Ino: w.ino("x")}, queue.EX, 0, OwnLocks{})
 	if n := next.WaitingCount(); n != 3 {
-		t.Errorf("%d requests wait, want the 3 of the run before", n)
+		t.Errorf("%d requests are waiting, want the 3 from before the reload", n)
 	}
 }

@@ -19,7 +19,7 @@ import (
 // by `run`, or immediately after `auto on`.
 func TestScripts(t *testing.T) { runScripts(t, false) }
 
-func TestTalliesChangeNoScript(t *testing.T) { runScripts(t, true) }
+func TestScriptsWithProcessIndexes(t *testing.T) { runScripts(t, true) }
 
 func runScripts(t *testing.T, hasTallies bool) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
@@ -334,7 +334,7 @@ func (w *world) applyAll() {
 			}
 		}
 	}
-	w.fatalf("it goes on for ever")
+	w.fatalf("the hosts are still proposing commands after 100 rounds")
 }
 
 func (w *world) runLine(line string) {
@@ -410,7 +410,7 @@ func (w *world) runCommand(cmd string, args []string) {
 	case "tick":
 		d, err := time.ParseDuration(args[0])
 		if err != nil {
-			w.fatalf("%v", err)
+			w.fatalf("tick: %v", err)
 		}
 		w.now += int64(d)
 		for _, h := range w.hosts {
@@ -481,7 +481,7 @@ func (w *world) newHost(args []string) {
 		case "maxwaiters":
 			w.parseNumber(val, &cfg.MaxWaiters)
 		default:
-			w.fatalf("what is %s", a)
+			w.fatalf("unknown host option %s", a)
 		}
 	}
 	h := &host{world: w, name: args[0], table: New(cfg), findsOwners: true}

@@ -11,7 +11,7 @@ import (
 
 // A hundred thousand unused locks are released in batches, so that a request never waits behind
 // more than one batch.
-func TestManyUnusedLocksAreReleasedInParts(t *testing.T) {
+func TestManyUnusedLocksAreReleasedInBatches(t *testing.T) {
 	const locks = 100_000
 	tree := fakeTree{1: 0}
 	for ino := range uint64(locks) {
@@ -35,11 +35,11 @@ func TestManyUnusedLocksAreReleasedInParts(t *testing.T) {
 		waiting := tab.output.Proposals
 		tab.Tick(now) // proposes nothing more until the results arrive
 		if n := len(tab.output.Proposals); n != len(waiting) || n > minReleaseBatch {
-			t.Fatalf("%d commands at once, then %d", len(waiting), n)
+			t.Fatalf("%d commands after one Tick and %d after another, want a single batch", len(waiting), n)
 		}
 		for _, cmd := range waiting {
 			if op, ok := cmd.Op.(*statepb.Command_Release); !ok || op.Release.Keep != uint32(queue.None) {
-				t.Fatalf("proposed %v", cmd)
+				t.Fatalf("proposed %v, want a complete release", cmd)
 			}
 		}
 		lowered += len(waiting)
