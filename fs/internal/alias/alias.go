@@ -1,5 +1,5 @@
-// Package alias is the grammar of aliases. An alias is the name of a file with a suffix that asks
-// for something of that file, as in orders@ex,wait=5s or orders@token.
+// Package alias parses aliases. An alias is a file name with a suffix that requests a lock on the
+// file or information about it, as in orders@ex,wait=5s or orders@token.
 package alias
 
 import (
@@ -14,19 +14,19 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Alias is the request in the part of a name behind its last "@": a lock in some mode, or a text
-// about the file.
+// Alias is the parsed suffix that follows the last "@" in a name. It requests either a lock in some
+// mode or information about the file.
 type Alias struct {
 	Kind      Kind
-	Mode      queue.Mode    // of Lock
+	Mode      queue.Mode    // set only if Kind is Lock
 	Create    bool          // the open creates the file if it is missing
-	Ephemeral Setting       // the open makes sure that the directory is, or is not, ephemeral
+	Ephemeral Setting       // opening sets or clears the directory's ephemeral attribute
 	Flags     ioc.Flags     // see flagOptions
-	Wait      time.Duration // bounds the wait for the lock; 0: no bound, negative: no wait
+	Wait      time.Duration // lock timeout; 0 waits forever, negative is a try-lock
 	TTL       time.Duration // the lock is lost this long after the grant; 0: never
 }
 
-// Setting is the value of an option that is followed by "=0" or "=1".
+// Setting is the value of a boolean option, which is written with "=0" or "=1" or omitted.
 type Setting uint8
 
 const (
@@ -35,12 +35,12 @@ const (
 	On
 )
 
-// flagOptions are the options of a lock mode that stand for a flag of the request.
+// flagOptions maps the options that simply set a lock request flag to that flag.
 var flagOptions = map[string]ioc.Flags{
 	"async": ioc.Async, "persistent": ioc.Persistent, "adopt": ioc.Adopt, "nodlckwt": ioc.NoDlckWt,
 }
 
-// Kind is the kind of an alias. 0 is a plain name.
+// Kind says what an alias requests. The zero value means that the name is not an alias.
 type Kind uint8
 
 const (
@@ -50,10 +50,10 @@ const (
 	Sequencer                 // name@sequencer
 )
 
-// maxWait bounds wait= and ttl=; a longer time must be a mistake.
+// maxWait is the upper limit for wait= and ttl=. A longer duration must be a mistake.
 const maxWait = 10 * 365 * 24 * time.Hour
 
-// suffixes are the words of aliases. Only lower case counts: x@EX is a plain name.
+// suffixes lists the recognized alias suffixes. They are case-sensitive: x@EX is a plain name.
 var suffixes = map[string]Alias{
 	"nl":        {Kind: Lock, Mode: queue.NL},
 	"cr":        {Kind: Lock, Mode: queue.CR},
@@ -66,9 +66,9 @@ var suffixes = map[string]Alias{
 	"sequencer": {Kind: Sequencer},
 }
 
-// Parse splits a name at its last "@". If one of words follows, and then a comma or the end, it
-// returns the part before as base. The error is EINVAL if base is empty or the options behind the
-// comma are invalid. Any other name is plain: then a.kind is 0 and base is the name.
+// Parse splits a name at its last "@". If a recognized suffix follows, optionally with a comma and
+// options, Parse returns the part before the "@" as base. It returns EINVAL if base is empty or the
+// options are invalid. Any other name is not an alias: a.Kind is 0 and base is the whole name.
 func Parse(name string) (base string, a Alias, errno syscall.Errno) {
 	at := strings.LastIndexByte(name, '@')
 	if at < 0 {
@@ -87,8 +87,8 @@ func Parse(name string) (base string, a Alias, errno syscall.Errno) {
 	return name[:at], a, 0
 }
 
-// parseOptions parses the options behind the first comma. Only lock modes have options, and each
-// may appear once.
+// parseOptions parses the comma-separated options of an alias and reports whether they are valid.
+// Only lock aliases take options, and each option may appear once.
 func (a *Alias) parseOptions(options string) bool {
 	if a.Kind != Lock {
 		return false
@@ -98,8 +98,8 @@ func (a *Alias) parseOptions(options string) bool {
 			return false
 		}
 	}
-	// A persistent lock has no TTL, a missing file has no lock to adopt, and create makes no
-	// directories.
+	// Reject contradictory options: a persistent lock cannot have a TTL, a missing file has no lock
+	// to adopt, and create never makes the directory that ephemeral= would apply to.
 	hasLimitedOrphan := a.TTL != 0 && a.Flags&(ioc.Persistent|ioc.Adopt) != 0
 	createsInVain := a.Create && (a.Flags&ioc.Adopt != 0 || a.Ephemeral != Unset)
 	return !hasLimitedOrphan && !createsInVain
@@ -141,8 +141,8 @@ func parseDuration(s string) (time.Duration, bool) {
 	return d, true
 }
 
-// Resource returns the name of the file or directory behind an alias. It returns any other name
-// unchanged.
+// Resource strips the alias suffix from a name, leaving the name of the file or directory. A name
+// that is not an alias is returned unchanged.
 func Resource(name string) string {
 	if base, _, _ := Parse(name); base != "" {
 		return base
@@ -158,8 +158,9 @@ func (a Alias) NeededPermissions() permission.Set {
 	return permission.Read
 }
 
-// KernelCheckedPermissions returns the permission that the kernel has checked before a request on the alias.
-// With Create there is none, because the kernel may have checked an earlier file of that name.
+// KernelCheckedPermissions returns the permissions that the kernel has already checked by the time
+// it sends a request for the alias. With Create, none can be relied on, because the kernel may have
+// checked an earlier file of the same name.
 func (a Alias) KernelCheckedPermissions() permission.Set {
 	if a.Create {
 		return 0

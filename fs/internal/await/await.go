@@ -1,7 +1,7 @@
-// Package await has the means by which the handler of a request waits for other requests: for a
-// channel, at a [Turnstile], or for the [Operations] on a file. A handler parks its request before
-// it waits, so that the loop of the mount goes on with other requests. The wait for a lock is not
-// here, but in package lockd.
+// Package await lets a FUSE request handler wait for other requests: on a channel, at a
+// [Turnstile], or for the [Operations] on a file. Each wait first parks the request, so that the
+// mount's request loop keeps serving other requests. Waiting for a lock is implemented in package
+// lockd.
 package await
 
 import "github.com/lockfs/lockfs/lockd"
@@ -17,8 +17,10 @@ func Done(c *lockd.Call, done <-chan struct{}) bool {
 	}
 }
 
-// DoneWhileIdle is Done for something that another program must do first. The request is idle meanwhile,
-// so a suspension does not wait for it. The caller must have changed nothing yet.
+// DoneWhileIdle waits until done is closed, and returns false if the caller is interrupted. Use it
+// instead of Done when the wait depends on another program and could last indefinitely. The request
+// is marked idle while it waits, so a reload replays it instead of waiting for it. The caller must
+// therefore not have had any side effects yet.
 func DoneWhileIdle(c *lockd.Call, done <-chan struct{}) bool {
 	if c.Idle != nil {
 		c.Idle(true)

@@ -5,14 +5,14 @@ import (
 	"sync/atomic"
 )
 
-// Operations counts, for each file, the operations that continue after a program's call has
-// returned, such as the last commit of a closed descriptor. To the program they are complete, so
-// later requests for the file wait for them. The zero value has none.
+// Operations tracks, per file, the operations that are still running after the system call that
+// started them has returned, such as the final commit of a closed descriptor. The program considers
+// them complete, so later requests for the file must wait for them. The zero value is ready to use.
 type Operations struct {
 	count atomic.Int64 // operations in progress
 	mu    sync.Mutex
 	files map[uint64]*fileOperations // by inode
-	all   chan struct{}              // closed when count is 0 again; nil while it is
+	all   chan struct{}              // closed when count drops to 0; nil while count is 0
 }
 
 type fileOperations struct {
@@ -20,10 +20,11 @@ type fileOperations struct {
 	done  chan struct{} // closed when count is 0
 }
 
-// Start notes an operation on a file. The caller calls end when it is complete.
+// Start registers an operation on a file. The caller must call end when the operation completes.
 func (c *Operations) Start(ino uint64) (end func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.files == nil {
 		c.files = make(map[uint64]*fileOperations)
 	}
@@ -36,6 +37,7 @@ func (c *Operations) Start(ino uint64) (end func()) {
 	if c.count.Add(1) == 1 {
 		c.all = make(chan struct{})
 	}
+
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -51,8 +53,8 @@ func (c *Operations) Start(ino uint64) (end func()) {
 	}
 }
 
-// DoneOf returns a channel that is closed when no operation on the file is in progress. It returns
-// nil if there is none now.
+// DoneOf returns a channel that is closed once the file has no operations in progress, or nil if it
+// has none at the moment.
 func (c *Operations) DoneOf(ino uint64) <-chan struct{} {
 	if c.count.Load() == 0 {
 		return nil
@@ -65,8 +67,8 @@ func (c *Operations) DoneOf(ino uint64) <-chan struct{} {
 	return nil
 }
 
-// AllDone returns a channel that is closed when no operation on any file is in progress. It returns
-// nil if there is none now.
+// AllDone returns a channel that is closed once no file has operations in progress, or nil if there
+// are none at the moment.
 func (c *Operations) AllDone() <-chan struct{} {
 	if c.count.Load() == 0 {
 		return nil

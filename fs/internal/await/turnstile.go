@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// Turnstile admits one request at a time. The others wait without blocking the loop. The zero value
-// is free.
+// Turnstile is a mutex for request handlers. Waiting for it is interruptible and does not block the
+// mount's request loop. The zero value is unlocked.
 type Turnstile struct {
 	// freed is nil while the turnstile is free, and noWaiters while it is busy and no request
 	// waits. Any other channel is closed when the turnstile becomes free.
@@ -17,8 +17,8 @@ type Turnstile struct {
 
 var noWaiters = new(chan struct{})
 
-// TryEnter returns nil if the caller is admitted. Otherwise it returns a channel to wait for before
-// the next try.
+// TryEnter enters the turnstile and returns nil if it is free. Otherwise it returns a channel that
+// is closed when the caller should retry.
 func (t *Turnstile) TryEnter() <-chan struct{} {
 	for !t.freed.CompareAndSwap(nil, noWaiters) {
 		switch freed := t.freed.Load(); freed {
@@ -32,8 +32,8 @@ func (t *Turnstile) TryEnter() <-chan struct{} {
 	return nil
 }
 
-// Enter waits until the caller is admitted. It returns EINTR after an interrupt and, with try,
-// EAGAIN instead of waiting.
+// Enter waits until the caller has entered the turnstile, and returns EINTR if the request is
+// interrupted first. If try is set, it returns EAGAIN instead of waiting.
 func (t *Turnstile) Enter(c *lockd.Call, try bool) syscall.Errno {
 	for {
 		busy := t.TryEnter()
@@ -49,7 +49,7 @@ func (t *Turnstile) Enter(c *lockd.Call, try bool) syscall.Errno {
 	}
 }
 
-// Leave admits the next request.
+// Leave frees the turnstile and wakes the requests that are waiting to enter.
 func (t *Turnstile) Leave() {
 	if freed := t.freed.Swap(nil); freed != noWaiters {
 		close(*freed)

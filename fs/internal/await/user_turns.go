@@ -7,15 +7,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/pace"
 )
 
-// UserTurns are the [pace.Turns] for one kind of requests that take long. The zero value is ready.
+// UserTurns serializes each user's expensive requests of one kind with [pace.Turns], so that one
+// user cannot monopolize the daemon. The zero value is ready to use.
 type UserTurns struct{ turns pace.Turns }
 
-// maxUnpacedWaiters is the number of waiting requests up to which a user's turns have no pauses. So a
-// program that lists a large tree is not slowed down.
+// maxUnpacedWaiters is how many requests a user may have waiting before pauses are inserted between
+// them. It keeps a single program that lists a large tree from being slowed down.
 const maxUnpacedWaiters = 4
 
-// Enter parks, and waits until the caller is admitted. The caller must have changed nothing yet,
-// and calls leave afterwards. The error is EINTR after an interrupt.
+// Enter parks the request and waits for the user's turn. It returns EINTR if the request is
+// interrupted. The caller must not have had any side effects yet, and must call leave when done.
 func (u *UserTurns) Enter(c *lockd.Call) (leave func(), _ syscall.Errno) {
 	c.ParkOnce()
 	turn := u.turns.Enter(c.UID, func(free <-chan struct{}) bool { return DoneWhileIdle(c, free) })

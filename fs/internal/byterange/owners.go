@@ -1,7 +1,6 @@
-// Package byterange remembers the owners of the fcntl(2) byte-range locks of one mount, and the
-// requests for such locks that are in progress. The locks themselves are in the replicated state.
-// The mount needs these records to end the locks at a close, and to tell a program that its locks
-// are lost.
+// Package byterange tracks the owners of a mount's fcntl(2) byte-range locks, and the byte-range
+// requests in progress. The locks themselves live in the replicated state. The mount uses these
+// records to release locks when a file is closed, and to tell a program that its locks are lost.
 package byterange
 
 import (
@@ -11,8 +10,8 @@ import (
 	"sync/atomic"
 )
 
-// Owners are the owners of fcntl(2) byte-range locks that were taken through this mount. A
-// FLUSH with such an owner ends its locks, and so does the end of the session.
+// Owners tracks the owners of the fcntl(2) byte-range locks taken through a mount. An owner's locks
+// are released by a FLUSH that names the owner, or when the session ends.
 type Owners struct {
 	count atomic.Int64
 
@@ -21,39 +20,39 @@ type Owners struct {
 	processes map[uint64]map[Process]int // the number of owners with a grant, by session
 }
 
-// Owner is a lock owner on one file. The kernel reuses the numbers of owners, so they have no
-// meaning without the file.
+// Owner identifies a lock owner on one file. The kernel reuses owner IDs, so an ID is meaningful
+// only together with the inode.
 type Owner struct{ Ino, ID uint64 }
 
-// Grant says in which session an owner got its locks, and which process asked for the first.
-// It is zero while the owner has no lock.
+// Grant records the session in which an owner acquired its locks, and the process that requested
+// the first of them. It is zero while the owner holds no locks.
 type Grant struct {
 	Session uint64
 	PID     uint32 // 0: unknown
-	Handle  uint64 // the id of the handle of that request; 0: unknown
+	Handle  uint64 // file handle used for the first request; 0: unknown
 }
 
-// Process is a process on one file.
+// Process identifies a process together with the file on which it locks byte ranges.
 type Process struct {
 	Ino uint64
 	PID uint32
 }
 
-// lostSession is the number of a session that never was.
+// lostSession is a session ID that is never valid. It marks an owner's locks as lost.
 const lostSession = math.MaxUint64
 
-// HasAny reports whether there is any owner. It takes no mutex.
+// HasAny reports whether any owner is registered, without taking the mutex.
 func (o *Owners) HasAny() bool { return o.count.Load() > 0 }
 
-// Add notes an owner that is about to request a lock.
+// Add registers an owner that is about to request a lock.
 func (o *Owners) Add(k Owner) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.set(k, o.grants[k])
 }
 
-// NoteGrant notes that the owner got a lock. It returns false if the owner has locks of an earlier
-// session. These are lost, and the program must learn of it.
+// NoteGrant records that an owner was granted a lock. It returns false if the owner already had
+// locks in an earlier session. Those locks are lost, and the caller must tell the program.
 func (o *Owners) NoteGrant(k Owner, g Grant) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -64,8 +63,9 @@ func (o *Owners) NoteGrant(k Owner, g Grant) bool {
 	return previous == 0 || previous == g.Session
 }
 
-// NoteUnlock forgets the grant of an owner that has unlocked its last range, so that it loses
-// nothing with the session. No grant is noted while hasUnlockedAll runs, which must not block.
+// NoteUnlock clears an owner's grant if hasUnlockedAll reports that it has no ranges left, so that
+// the end of the session is not reported to it as a loss. hasUnlockedAll runs under the mutex,
+// which keeps out concurrent grants, and must not block.
 func (o *Owners) NoteUnlock(k Owner, hasUnlockedAll func(session uint64) bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -81,8 +81,8 @@ func (o *Owners) Session(k Owner) uint64 {
 	return o.grants[k].Session
 }
 
-// HasLost reports whether an owner has locks of a session that checkSession refuses. If processes
-// are given, it must be the owner of one of them.
+// HasLost reports whether any owner has locks in a session for which checkSession returns an error.
+// If processes are given, only their owners are considered.
 func (o *Owners) HasLost(checkSession func(uint64) error, processes ...Process) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -102,7 +102,8 @@ func (o *Owners) HasLost(checkSession func(uint64) error, processes ...Process) 
 	return false
 }
 
-// MarkLost makes all locks of an owner lost, if it is known. It returns the Handle of their grant.
+// MarkLost marks all locks of a registered owner as lost, and returns the file handle recorded in
+// the owner's grant.
 func (o *Owners) MarkLost(k Owner) (handle uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -136,7 +137,8 @@ func (o *Owners) set(k Owner, g Grant) {
 	o.count.Store(int64(len(o.grants)))
 }
 
-// countProcess counts the grant of an owner for its process, if it has one. The caller holds mu.
+// countProcess adjusts the owner count of the process named in k's grant. It does nothing if k has
+// no grant. The caller holds mu.
 func (o *Owners) countProcess(k Owner, by int) {
 	g := o.grants[k]
 	if g.Session == 0 {

@@ -5,14 +5,13 @@ import (
 	"sync"
 )
 
-// Requests are the requests for byte ranges that are in progress, by the number that the
-// kernel gave them.
+// Requests tracks the byte-range requests in progress, keyed by FUSE request ID ("unique").
 type Requests struct {
 	mu        sync.Mutex
 	processes map[uint64]Process
 }
 
-// Add notes the request of a process.
+// Add registers a request and the process that made it.
 func (r *Requests) Add(unique uint64, p Process) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guardOf returns the abort guard of a server, as soon as it ignores signals.
+// guardOf returns the PID of a server's aborter, once that process has started ignoring signals.
 func guardOf(t *testing.T, server int) (pid int) {
 	t.Helper()
 	const signals = 1<<(unix.SIGHUP-1) | 1<<(unix.SIGINT-1) | 1<<(unix.SIGQUIT-1) | 1<<(unix.SIGTERM-1)
@@ -34,14 +34,14 @@ func guardOf(t *testing.T, server int) (pid int) {
 	return pid
 }
 
-// isRunning reports whether a process runs.
+// isRunning reports whether a process exists and is not a zombie.
 func isRunning(pid int) bool {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	// its new parent may not wait(2) for it
+	// An orphan may stay a zombie, because its new parent may never reap it.
 	return err == nil && !strings.Contains(string(stat), ") Z ")
 }
 
-// until waits until a condition holds.
+// until polls a condition until it holds, and fails the test after limit.
 func until(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	for end := time.Now().Add(limit); !is(); time.Sleep(5 * time.Millisecond) {
@@ -51,8 +51,7 @@ func until(t *testing.T, what string, is func() bool) {
 	}
 }
 
-// TestAbortGuard checks which descriptors of the daemon the guard has, and that it ends with the
-// daemon.
+// TestAbortGuard checks which descriptors the aborter inherits, and that it exits with the daemon.
 func TestAbortGuard(t *testing.T) {
 	needRoot(t)
 	for _, end := range []string{"close", "unmount", "kill"} {
@@ -67,6 +66,7 @@ func TestAbortGuard(t *testing.T) {
 				}
 				return link
 			}
+
 			log, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/2", s.cmd.Process.Pid))
 			if err != nil {
 				t.Fatal(err)
@@ -74,7 +74,8 @@ func TestAbortGuard(t *testing.T) {
 			if !strings.HasPrefix(has("fd/0"), "pipe:") || !strings.HasSuffix(has("fd/1"), "/abort") || has("fd/2") != log || has("cwd") != "/" {
 				t.Errorf("it has %s, %s, %s; in %s", has("fd/0"), has("fd/1"), has("fd/2"), has("cwd"))
 			}
-			// some may come from the process that started the test
+
+			// Other descriptors may be inherited from the process that started the test.
 			descriptors, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 			for _, fd := range descriptors {
 				if has("fd/"+fd.Name()) == "/dev/fuse" {
@@ -84,6 +85,7 @@ func TestAbortGuard(t *testing.T) {
 			if session, err := unix.Getsid(pid); session != pid {
 				t.Errorf("it is in session %d (%v), where a terminal or a signal to a group may meet it", session, err)
 			}
+
 			switch end {
 			case "close":
 				s.stdin.Close()

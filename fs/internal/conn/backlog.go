@@ -8,24 +8,24 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// Request is a request of the kernel that is not answered.
+// Request is a raw FUSE request that has not been replied to yet.
 type Request struct {
 	Bytes       []byte // as read from the device
 	Interrupted bool   // the kernel has sent an INTERRUPT for it, which it does only once
 
-	// Waited says that the request still has its place in a queue. Only earlier versions of the
-	// program read this field. They do not begin a later request until this one is idle again.
+	// Waited is set if the request still has its position in a lock queue. Only older versions of
+	// lockfs read this field: they start no later request until this one is idle again.
 	Waited bool
 
-	// PaidBytes is the memory that the user had for the wait of the request in the daemon before.
-	// The request keeps it, whatever is left of the limits.
+	// PaidBytes is the memory that the previous daemon charged to the user for this waiting
+	// request. The request keeps that reservation even if the user is over the limit.
 	PaidBytes int
 }
 
-// mayWaitLong reports whether the handler of a request may wait for a lock, or for notifications to
-// the kernel. During such a request the kernel holds no lock that a notification may need. A READ
-// for a memory mapping is not such a request, because the kernel holds a page for it. That READ is
-// recognised by its missing lock owner.
+// mayWaitLong reports whether a request's handler may wait for a lock or for notifications to the
+// kernel. While such a request is pending, the kernel holds no lock that a notification could need.
+// A READ for a memory mapping does not qualify, because the kernel keeps a page locked for it. Such
+// a READ is recognized by having no lock owner.
 func mayWaitLong(request []byte) bool {
 	switch header(request).Opcode {
 	case opOpen, opOpendir, opSetlk, opSetlkw, opIoctl:
@@ -36,9 +36,10 @@ func mayWaitLong(request []byte) bool {
 	return false
 }
 
-// isUrgent reports whether a request is still served during a suspension, until the reader stops. A
-// RELEASE is urgent because it may end what another request waits for. It may overtake the backlog,
-// since no other request of its handle can be there. The other urgent requests change nothing.
+// isUrgent reports whether a request is served even during a suspension, up until the reader stops.
+// RELEASE is urgent because it may unblock another request. It can safely overtake the backlog,
+// which cannot contain another request for the same handle. The remaining urgent requests do not
+// modify the file system.
 func isUrgent(request []byte) bool {
 	switch header(request).Opcode {
 	case opForget, opBatchForget, opRelease, opReleasedir, opInterrupt, opNotifyReply, opStatfs, opDestroy:
@@ -49,21 +50,24 @@ func isUrgent(request []byte) bool {
 
 func isAnyRequest([]byte) bool { return true }
 
-// maxBacklogBytes limits the requests that one suspension puts aside. No user pays for them, and
-// none of them may fail because of the suspension. So beyond the limit the suspension fails.
+// maxBacklogBytes limits the total size of the requests that one suspension defers. They are not
+// charged to any user, and must not fail because of the suspension, so exceeding the limit fails
+// the suspension instead.
 const maxBacklogBytes = 64 << 20
 
 var errLargeBacklog = fmt.Errorf("programs have sent over %d MiB of requests during the pause", maxBacklogBytes>>20)
 
-// limitBacklog sets the function that is called if the coming suspension exceeds maxBacklogBytes.
+// limitBacklog resets the backlog's byte count for a new suspension, and registers giveUp to be
+// called if the count exceeds maxBacklogBytes.
 func (s *suspension) limitBacklog(giveUp context.CancelCauseFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.backlogBytes, s.abort = 0, giveUp
 }
 
-// addToBacklog adds a request to the backlog if the stage demands that, or if the requests in the
-// backlog must be served first. It reports whether it has added the request.
+// addToBacklog defers a request if the current suspension stage does not serve it, or if older
+// deferred requests must be served first. It reports whether the request was deferred. isOwn is set
+// for requests made by the daemon's own threads.
 func (s *suspension) addToBacklog(r Request, isOwn bool) bool {
 	request := r.Bytes
 	s.mu.Lock()
@@ -82,8 +86,8 @@ func (s *suspension) addToBacklog(r Request, isOwn bool) bool {
 	return true
 }
 
-// interrupt notes an INTERRUPT for a request in the backlog. It returns false if the request is not
-// there.
+// interrupt marks a request in the backlog as interrupted. It returns false if the backlog does not
+// contain the request.
 func (s *suspension) interrupt(unique uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -117,8 +121,8 @@ func (s *suspension) takeRequest() (r Request, ok bool) {
 	return Request{}, false
 }
 
-// serveSuspended handles a request that was read while the loop is suspended, or while it has a
-// backlog. The results are those of serveRequest.
+// serveSuspended serves or defers a request that was read during a suspension, or while a backlog
+// remains. It returns false if a handler parked and thereby gave up the reading role.
 func (l *Loop) serveSuspended(r Request) (holdsRole bool) {
 	s := &l.suspension
 	if !s.addToBacklog(r, l.isOwnThread != nil && l.isOwnThread(header(r.Bytes).Pid)) {
@@ -136,6 +140,8 @@ func (l *Loop) serveSuspended(r Request) (holdsRole bool) {
 // pauseReader blocks the reader until Resume.
 func (l *Loop) pauseReader() {
 	resumed := false
+	// After Abandon, awaitResume exits the goroutine, so only a deferred function can signal that
+	// reading has ended.
 	defer func() {
 		if !resumed {
 			close(l.role.done)
@@ -146,10 +152,10 @@ func (l *Loop) pauseReader() {
 	l.role.busyPoll.reset(l.device.fd)
 }
 
-// serveBacklog handles the requests of the backlog, unless the loop is suspended. The results are
-// those of serveRequest. When a handler parks, the next holder of the reading role continues with
-// the backlog. So handlers that enter a queue before they park enter it in the order of their
-// requests, and no handler can hold up the backlog.
+// serveBacklog serves the deferred requests, unless the loop is suspended. It returns false if a
+// handler parked, in which case the next holder of the reading role continues with the backlog.
+// Handlers that join a lock queue before they park therefore join it in request order, and no
+// handler can stall the backlog.
 func (l *Loop) serveBacklog() (holdsRole bool) {
 	for l.suspension.isActive.Load() {
 		r, ok := l.suspension.takeRequest()
@@ -164,7 +170,7 @@ func (l *Loop) serveBacklog() (holdsRole bool) {
 	return true
 }
 
-// awaitBacklog waits until all requests from an earlier suspension have been begun.
+// awaitBacklog waits until all requests deferred by an earlier suspension have been started.
 func (l *Loop) awaitBacklog(ctx context.Context) error {
 	select {
 	case <-l.CaughtUp():
@@ -174,8 +180,8 @@ func (l *Loop) awaitBacklog(ctx context.Context) error {
 	}
 }
 
-// CaughtUp returns a channel that is closed when each request from before the last suspension has
-// ended or has parked.
+// CaughtUp returns a channel that is closed once every request left over from the last suspension
+// has completed or parked.
 func (l *Loop) CaughtUp() <-chan struct{} {
 	s := &l.suspension
 	s.mu.Lock()

@@ -22,21 +22,21 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
 )
 
-// The benchmarks compare, in one run and in turns, servers that answer the same calls:
+// The benchmarks alternate between three servers that handle the same system calls:
 //
 //	conn      this package's Loop over a testFS
 //	server    go-fuse's own Server over the same testFS
-//	loopback  go-fuse's loopback file system (its fs bridge) over a directory in memory
+//	loopback  go-fuse's loopback file system (its fs bridge) over a tmpfs directory
 //
-// Each server is a process, and so is the client, whose calls are raw and on a thread of its own. A
-// figure is the median of a call in µs, or with several threads the mean time from one call to the
-// next. For handoff it is the time from the unlock of one thread to the lock of another that has
-// been waiting for it.
+// Each server is a separate process. So is the client, which makes raw system calls on dedicated
+// threads. Each result is the median latency of a call in µs or, with several threads, the mean
+// interval between calls. For handoff, it is the time from one thread's unlock until a waiting
+// thread gets the lock.
 
 var benchServers = []string{"conn", "server", "loopback"}
 
-// benchOps are what the client can measure. stat and read reach the server each time: nothing is
-// cached.
+// benchOps are the operations that the client can measure. Caching is off, so every stat and read
+// reaches the server.
 var benchOps = []string{"stat", "open+close", "flock+unlock", "read"}
 
 func init() {
@@ -85,9 +85,10 @@ func init() {
 	children["bench-client"] = benchClient
 }
 
-// benchClient reads lines "OP DIR THREADS TIMES" and answers "P50 P99 MEAN", in ns.
+// benchClient reads lines of the form "OP DIR THREADS TIMES", runs each benchmark, and prints "P50
+// P99 MEAN" in ns.
 func benchClient([]string) error {
-	runtime.GOMAXPROCS(16) // raw calls hold their P
+	runtime.GOMAXPROCS(16) // a goroutine in a raw system call keeps its P
 	lines := bufio.NewScanner(os.Stdin)
 	for lines.Scan() {
 		f := strings.Fields(lines.Text())
@@ -99,6 +100,7 @@ func benchClient([]string) error {
 			}
 			continue
 		}
+
 		took := make([]int64, threads*times)
 		var group errgroup
 		begin := monotonic()
@@ -123,6 +125,7 @@ func benchClient([]string) error {
 		if err := group.Wait(); err != nil {
 			return err
 		}
+
 		mean := (monotonic() - begin) / int64(threads*times)
 		slices.Sort(took)
 		fmt.Println(took[len(took)/2], took[len(took)*99/100], mean)
@@ -130,8 +133,7 @@ func benchClient([]string) error {
 	return nil
 }
 
-// benchHandoff measures from the unlock of one thread to the lock of another that has been waiting
-// for it.
+// benchHandoff measures the time from one thread's unlock until a waiting thread gets the lock.
 func benchHandoff(path string, times int) error {
 	var fds [2]int
 	var err error
@@ -141,6 +143,7 @@ func benchHandoff(path string, times int) error {
 		}
 		defer unix.Close(fds[i])
 	}
+
 	ask, locked := make(chan bool), make(chan int64)
 	defer close(ask)
 	go func() {
@@ -154,6 +157,7 @@ func benchHandoff(path string, times int) error {
 			locked <- 0
 		}
 	}()
+
 	lockThread()
 	took := make([]int64, times)
 	for i := range took {
@@ -161,7 +165,7 @@ func benchHandoff(path string, times int) error {
 			return err
 		}
 		ask <- true
-		time.Sleep(200 * time.Microsecond) // until the other waits
+		time.Sleep(200 * time.Microsecond) // let the other thread start waiting
 		begin := monotonic()
 		if err := unix.Flock(fds[0], unix.LOCK_UN); err != nil {
 			return err
@@ -169,12 +173,13 @@ func benchHandoff(path string, times int) error {
 		took[i] = <-locked - begin
 		<-locked
 	}
+
 	slices.Sort(took)
 	fmt.Println(took[times/2], took[times*99/100], took[times/2])
 	return nil
 }
 
-// benchCall makes the call to be measured, with raw system calls only.
+// benchCall returns a function that performs op once, using only raw system calls.
 func benchCall(op, path string) (func() unix.Errno, error) {
 	name, err := unix.BytePtrFromString(path)
 	if err != nil {
@@ -183,7 +188,7 @@ func benchCall(op, path string) (func() unix.Errno, error) {
 	at := uintptr(unsafe.Pointer(name))
 	flags := unix.O_RDONLY
 	if op == "read" {
-		flags |= unix.O_DIRECT // else loopback's is a read from the page cache
+		flags |= unix.O_DIRECT // otherwise loopback would read from the page cache
 	}
 	fd, err := unix.Open(path, flags, 0)
 	if err != nil {
@@ -228,7 +233,7 @@ func benchCall(op, path string) (func() unix.Errno, error) {
 
 var empty [1]byte
 
-// piped is a child that is talked to by lines.
+// piped is a child process that is driven by lines on its standard input and output.
 type piped struct {
 	cmd *exec.Cmd
 	in  io.WriteCloser
@@ -262,9 +267,8 @@ func (p *piped) line(b *testing.B) string {
 	return p.out.Text()
 }
 
-// BenchmarkCalls prints for each call and number of threads what it costs with each server, and the
-// ratios of the others' time to ours. b.N is the number of rounds, in each of which every server
-// has its turn.
+// BenchmarkCalls reports each server's cost for every call and thread count, and the other servers'
+// times relative to ours. Each iteration runs one round against every server.
 func BenchmarkCalls(b *testing.B) {
 	needRoot(b)
 	memory := b.TempDir()
@@ -272,6 +276,7 @@ func BenchmarkCalls(b *testing.B) {
 		b.Fatal(err)
 	}
 	b.Cleanup(func() { _ = unix.Unmount(memory, unix.MNT_DETACH) })
+
 	dirs := map[string]string{}
 	for _, kind := range benchServers {
 		dirs[kind] = b.TempDir()
@@ -279,6 +284,7 @@ func BenchmarkCalls(b *testing.B) {
 		s.line(b)
 		b.Cleanup(func() { _ = unix.Unmount(dirs[kind], unix.MNT_DETACH) })
 	}
+
 	client := startPiped(b, "bench-client")
 	b.Run("handoff", func(b *testing.B) { benchRounds(b, client, dirs, "handoff", 2) })
 	for _, threads := range []int{1, 8} {
@@ -306,6 +312,7 @@ func benchRounds(b *testing.B, client *piped, dirs map[string]string, op string,
 			figures[kind] = append(figures[kind], figure/1000)
 		}
 	}
+
 	median := func(kind string) float64 {
 		slices.Sort(figures[kind])
 		return figures[kind][len(figures[kind])/2]
@@ -319,8 +326,8 @@ func benchRounds(b *testing.B, client *piped, dirs map[string]string, op string,
 	}
 }
 
-// BenchmarkHandle is a request without the kernel: what go-fuse and the file system cost, and what
-// the loop adds.
+// BenchmarkHandle measures the cost of handling a request without the kernel, through go-fuse's
+// server and through the loop's direct handler.
 func BenchmarkHandle(b *testing.B) {
 	fsys := newTestFS()
 	l := newLoop(-1, 128<<10, fsys, fsys, Options{})

@@ -10,33 +10,33 @@ import (
 // busyPoll reads the next request from the device. It may poll the device for a moment before it
 // sleeps in read(2).
 //
-// A thread that takes and releases a lock, or reads a value, sends its next request some
-// microseconds after the reply. Sleeping and being woken takes longer than that. So if one thread
-// is the only client, the reader polls first.
+// A thread that takes and releases locks, or reads a value, sends its next request a few
+// microseconds after each reply. Sleeping and waking up takes longer than that, so the reader polls
+// first whenever a single thread is the only client.
 //
-// After a poll without result the next ones are skipped, twice as many each time, like the halt
-// polling of KVM. So polling costs next to nothing if requests are rare, or if the client needs
-// this very processor to make the next request.
+// Unsuccessful polls cause exponential backoff, as in KVM's halt polling. Polling therefore costs
+// almost nothing when requests are rare, or when the client needs this CPU to send its next
+// request.
 //
-// A busyPoll belongs to the reading role. The zero value is ready to use.
+// Only the holder of the reading role may use a busyPoll. The zero value is ready to use.
 type busyPoll struct {
-	isForbidden func() bool // see Options.SparesProcessor
+	isForbidden func() bool // see Options.IsCPUNeeded
 
 	thread      uint32 // sender of the last request
 	streak      int    // how many requests in a row it has sent
-	nonBlocking bool   // mode of the device
+	nonBlocking bool   // whether O_NONBLOCK is set on the device
 	skip        int    // how many polls are still to be skipped
-	penalty     int    // the value of skip after the last poll without result
+	penalty     int    // what skip was set to after the last unsuccessful poll
 }
 
 const (
 	// pollTime is how long a poll lasts. The client must be woken before it can send its next
 	// request. In a virtual machine that takes 20 to 40 µs if its processor was idle.
 	pollTime = 50 * time.Microsecond
-	// maxPenalty is how many polls are skipped at most.
+	// maxPenalty is the maximum number of polls skipped after an unsuccessful one.
 	maxPenalty = 63
-	// soleClientStreak is how many requests in a row make a thread count as the only client. Two or
-	// three in a row are common among many clients too.
+	// soleClientStreak is how many consecutive requests a thread must send to be treated as the
+	// only client. Streaks of two or three are common even with many clients.
 	soleClientStreak = 16
 )
 
@@ -52,11 +52,12 @@ func (p *busyPoll) noteRequest(thread uint32) {
 	}
 }
 
-// notePark records that the last request has parked: its thread sends no other one before the
-// reply.
+// notePark records that the last request has parked. Its thread is blocked until the reply, so
+// there is no point in polling for it.
 func (p *busyPoll) notePark() { p.thread = 0 }
 
-// read reads a request. It returns the results of read(2).
+// read reads the next request, polling first if that is likely to pay off. It returns the results
+// of read(2).
 func (p *busyPoll) read(fd int, buf []byte) (int, error) {
 	if p.shouldPoll() {
 		n, err := p.poll(fd, buf, pollTime)
@@ -72,7 +73,7 @@ func (p *busyPoll) read(fd int, buf []byte) (int, error) {
 	return unix.Read(fd, buf)
 }
 
-// isSoleClient reports whether a thread counts as the only client.
+// isSoleClient reports whether thread has sent at least the last soleClientStreak requests.
 func (p *busyPoll) isSoleClient(thread uint32) bool {
 	return thread != 0 && thread == p.thread && p.streak >= soleClientStreak
 }
@@ -90,14 +91,14 @@ func (p *busyPoll) shouldPoll() bool {
 	return true
 }
 
-// notePollFailed records that no request came during a poll.
+// notePollFailed increases the backoff after a poll during which no request arrived.
 func (p *busyPoll) notePollFailed() {
 	p.penalty = min(2*p.penalty+1, maxPenalty)
 	p.skip = p.penalty
 }
 
-// poll reads a request if one arrives within the limit, and otherwise returns EAGAIN. Its system
-// calls never sleep, so they need not tell Go's scheduler.
+// poll spins until a request arrives, or returns EAGAIN once limit has elapsed. Its reads never
+// block, so it uses raw system calls, which bypass Go's scheduler.
 func (p *busyPoll) poll(fd int, buf []byte, limit time.Duration) (int, error) {
 	if err := p.setNonBlocking(fd, true); err != nil {
 		return 0, err
@@ -113,14 +114,14 @@ func (p *busyPoll) poll(fd int, buf []byte, limit time.Duration) (int, error) {
 	}
 }
 
-// reset forgets what is known of the clients and of the mode of the device. It is called when
-// another process may have read from the device.
+// reset clears the client statistics and puts the device in blocking mode. It is called when
+// another daemon process may have used the device and changed its mode.
 func (p *busyPoll) reset(fd int) {
 	*p = busyPoll{isForbidden: p.isForbidden, nonBlocking: true}
 	_ = p.setNonBlocking(fd, false) // after an error, read tries again and reports it
 }
 
-// setNonBlocking sets the mode of the device, if it is not set yet.
+// setNonBlocking sets or clears O_NONBLOCK on the device, skipping the system call if possible.
 func (p *busyPoll) setNonBlocking(fd int, nonBlocking bool) error {
 	if p.nonBlocking == nonBlocking {
 		return nil

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestPollsForASoleClient also counts the polls that are skipped after polls without result.
+// TestPollsForASoleClient also checks the backoff after unsuccessful polls.
 func TestPollsForASoleClient(t *testing.T) {
 	var p busyPoll
 	for _, thread := range []uint32{7, 8, 7} {
@@ -19,11 +19,13 @@ func TestPollsForASoleClient(t *testing.T) {
 			t.Errorf("it polls though thread %d is not the only client", thread)
 		}
 	}
+
 	p.noteRequest(7)
 	p.notePark()
 	if p.shouldPoll() {
 		t.Error("it polls though the only client waits for a reply")
 	}
+
 	for range soleClientStreak {
 		p.noteRequest(7)
 	}
@@ -40,7 +42,7 @@ func TestPollsForASoleClient(t *testing.T) {
 	}
 }
 
-// The reset stands for a take-over.
+// The call to reset simulates a reload, which must not lose the isForbidden callback.
 func TestPollsOnlyWhileThatIsPermitted(t *testing.T) {
 	var isForbidden bool
 	p := busyPoll{isForbidden: func() bool { return isForbidden }}
@@ -55,8 +57,8 @@ func TestPollsOnlyWhileThatIsPermitted(t *testing.T) {
 	}
 }
 
-// TestBusyPollSetsTheMode reads from a pipe with and without data, and checks in which mode the
-// pipe is left.
+// TestBusyPollSetsTheMode reads from a pipe with and without data, and checks whether the pipe is
+// left in blocking or non-blocking mode.
 func TestBusyPollSetsTheMode(t *testing.T) {
 	var pipe [2]int
 	if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
@@ -64,6 +66,7 @@ func TestBusyPollSetsTheMode(t *testing.T) {
 	}
 	defer unix.Close(pipe[0])
 	defer unix.Close(pipe[1])
+
 	p := busyPoll{thread: 7, penalty: 5}
 	buf := make([]byte, 8)
 	if n, err := p.poll(pipe[0], buf, pollTime); err != unix.EAGAIN {

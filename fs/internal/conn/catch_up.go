@@ -6,30 +6,31 @@ import (
 	"time"
 )
 
-// catchUpMarks are requests that the loop made the kernel send. When such a mark arrives, the loop
-// has read all requests that the kernel sent before it.
+// catchUpMarks tracks marks: requests that the loop makes the kernel send as a barrier. When a mark
+// arrives, the loop has read every request that the kernel sent before it.
 type catchUpMarks struct {
 	last    atomic.Uint64
 	pending sync.Map // marks that have not arrived yet: unique → chan struct{}
 }
 
-// firstMark is larger than the unique (the ID) of any of the kernel's own requests. The kernel
-// counts these up from 1.
+// firstMark is the base for mark IDs. It is larger than any request ID that the kernel assigns
+// itself, since those count up from 1.
 const firstMark = 1 << 63
 
-// CatchUp waits until all requests that the kernel sent before the call are answered or have
-// parked. This includes each RELEASE, for which close(2) does not wait. file must be the inode of a
+// CatchUp waits until every request that the kernel sent before the call has completed or parked.
+// That includes RELEASE requests, which close(2) does not wait for. file must be the inode of a
 // regular file.
 //
-// CatchUp returns false after the timeout, when cancel is closed, when the connection has ended,
-// and if the kernel does not have the file. A request handler must park before it calls CatchUp.
+// CatchUp returns false on timeout, when cancel is closed, when the connection has ended, or if the
+// kernel has not cached the inode. A request handler must park before calling it.
 //
-// The mark is a NOTIFY_RETRIEVE, which asks the kernel for cached data of a file. The kernel
-// answers with a request, which it queues behind all others. CatchUp asks for 0 bytes.
+// It works by sending a NOTIFY_RETRIEVE for 0 bytes of the file's cached data. The kernel responds
+// with a request, which it queues behind all earlier ones.
 func (l *Loop) CatchUp(file uint64, cancel <-chan struct{}, timeout time.Duration) bool {
 	mark, arrived := firstMark+l.marks.last.Add(1), make(chan struct{})
 	l.marks.pending.Store(mark, arrived)
 	defer l.marks.pending.Delete(mark)
+
 	var b [outHeaderSize + 32]byte
 	body := b[outHeaderSize:]
 	native.PutUint64(body[0:], mark)
@@ -38,6 +39,7 @@ func (l *Loop) CatchUp(file uint64, cancel <-chan struct{}, timeout time.Duratio
 	if l.device.notify(b[:]) != nil {
 		return false
 	}
+
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
@@ -50,7 +52,7 @@ func (l *Loop) CatchUp(file uint64, cancel <-chan struct{}, timeout time.Duratio
 	return false
 }
 
-// noteArrival ends the CatchUp that waits for a mark. A mark has no reply.
+// noteArrival wakes the CatchUp call that is waiting for the given mark. Marks need no reply.
 func (m *catchUpMarks) noteArrival(unique uint64) {
 	if arrived, ok := m.pending.LoadAndDelete(unique); ok {
 		close(arrived.(chan struct{}))

@@ -8,12 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrAborted says that the connection was aborted while its file system was still mounted: by a
-// process, or by the kernel. The mount point then answers ENOTCONN.
+// ErrAborted means that a process or the kernel aborted the connection while the file system was
+// still mounted. Accessing the mount point then fails with ENOTCONN.
 var ErrAborted = errors.New("its connection was aborted")
 
-// disconnectReason returns why the connection has ended: nil after Close and after an unmount, else an
-// ErrAborted.
+// disconnectReason explains why the connection ended. It returns nil after Close or an unmount, and
+// otherwise an error that wraps ErrAborted.
 func (l *Loop) disconnectReason() error {
 	if l.closing.Load() || l.mount.AwaitUnmount() {
 		return nil
@@ -26,13 +26,13 @@ func (l *Loop) disconnectReason() error {
 	return fmt.Errorf("mount %s: %w", l.mount.MountPoint(), ErrAborted)
 }
 
-// Close unmounts and ends the connection, even if programs have files open there, and returns when
-// Serve has. It cancels the handlers that wait; requests that have not been read fail. Open files
-// answer ENOTCONN from then on. A request handler must not call Close. If the loop is suspended,
-// Close resumes it first.
+// Close unmounts the file system and closes the connection, even if programs have files open, and
+// waits for Serve to return. Waiting handlers are canceled, unread requests fail, and further
+// operations on open files fail with ENOTCONN. A suspended loop is resumed first. Request handlers
+// must not call Close.
 //
-// Close fails if the mount point was unmounted by another process before, files are still open and
-// Abort is not permitted. Serve then ends with the next request.
+// Close fails if another process has already unmounted the file system, files are still open, and
+// the daemon is not permitted to abort the connection. Serve then returns at the next request.
 func (l *Loop) Close() error {
 	l.Resume()
 	root, reachable := l.mount.OpenRoot()
@@ -44,47 +44,50 @@ func (l *Loop) Close() error {
 		l.closeDevice()
 		return err
 	}
-	// The queue of invalidations must not hang in a write when the reading stops: the write may
-	// wait for a directory that the kernel holds for a request which no goroutine would read.
+
+	// Stop the invalidations before the reader. An invalidation can block on a directory that the
+	// kernel has locked for a request, and would hang forever if nobody read that request.
 	l.parked.cancelAll()
 	l.invalidations.Close()
 	l.closing.Store(true)
 	if !reachable {
 		return errors.Join(err, l.closeUnreachable())
 	}
-	// The reader sleeps in a read(2) that only a request ends. Closing the descriptor does not end
-	// it, nor does a signal, since Go installs its handlers with SA_RESTART. So this statfs makes
-	// the kernel send a request. (NOTIFY_RETRIEVE would cause one too, but only for regular files.)
+
+	// The reader is blocked in read(2), and only a request can wake it. Closing the descriptor does
+	// not, and neither does a signal, because Go installs its handlers with SA_RESTART. So call
+	// statfs to make the kernel send a request. (NOTIFY_RETRIEVE works only for regular files.)
 	awake := make(chan struct{})
 	go func() {
 		defer close(awake)
 		defer unix.Close(root)
 		var st unix.Statfs_t
-		_ = unix.Fstatfs(root, &st) // fails, as the connection ends
+		_ = unix.Fstatfs(root, &st) // fails, because the connection is being closed
 	}()
 	<-l.done
 	<-awake
 	return err
 }
 
-// abortTimeout is how long Close waits for the end of a connection that it can neither wake nor
-// abort.
+// abortTimeout is how long Close waits for the connection to end when it can neither wake the
+// reader nor abort the connection.
 const abortTimeout = time.Second
 
-// closeUnreachable is Close for a mount that another process has unmounted already or has covered
-// by another mount. If no file is open there, the connection has ended. Otherwise only an abort
-// ends it.
+// closeUnreachable finishes Close for a mount that another process has already unmounted or mounted
+// over. If no files are open, the connection has already ended. Otherwise it must be aborted.
 func (l *Loop) closeUnreachable() error {
 	select {
 	case <-l.done:
 		return nil
 	default:
 	}
+
 	abortErr := l.mount.Abort()
 	if abortErr == nil {
 		<-l.done
 		return nil
 	}
+
 	select {
 	case <-l.done:
 		return nil
@@ -94,7 +97,8 @@ func (l *Loop) closeUnreachable() error {
 	}
 }
 
-// closeDevice closes the device, which ends the connection. No goroutine may read or reply.
+// closeDevice closes the device, which ends the connection. No goroutine may still be reading
+// requests or writing replies.
 func (l *Loop) closeDevice() {
 	l.closeOnce.Do(func() {
 		l.device.close()

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// parkOpens starts opens that wait at a gate, and waits until they have parked.
+// parkOpens starts n opens that block on the file gate-a, and waits until they have parked.
 func (m *mounted) parkOpens(n int) []*child {
 	m.Helper()
 	var parked []*child
@@ -45,12 +45,14 @@ func TestCloseWhileParked(t *testing.T) {
 	holder := m.shell("exec 8<file-a; echo open; read x; cat <&8")
 	holder.says("open")
 	parked := m.parkOpens(8)
+
 	within(t, "Close", func() {
 		if err := m.loop.Close(); err != nil {
 			t.Error(err)
 		}
 	}, func() { _ = m.loop.mount.Abort() })
 	m.awaitEnd()
+
 	for _, c := range parked {
 		if out, err := c.wait(); err == nil || strings.Contains(out, "opened") {
 			t.Errorf("%v %q", err, out)
@@ -60,13 +62,13 @@ func TestCloseWhileParked(t *testing.T) {
 	if out, err := holder.wait(); err == nil || !strings.Contains(holder.stderr.String(), "not connected") {
 		t.Errorf("a descriptor of a mount that is gone: %v %q %q", err, out, holder.stderr.String())
 	}
-	// the second asks what the first began
+	// IsAlive compares with the previous call, so it takes two calls to detect a stall.
 	if first, second := m.loop.IsAlive(), m.loop.IsAlive(); !first || !second {
 		t.Error("a loop that has ended is alive")
 	}
 }
 
-// TestUnmountWhileParked: an unmount is lazy, so waiting opens still succeed.
+// TestUnmountWhileParked checks that waiting opens still succeed, because the unmount is lazy.
 func TestUnmountWhileParked(t *testing.T) {
 	m := serveTest(t, nil)
 	parked := m.parkOpens(2)
@@ -85,13 +87,13 @@ func TestUnmountWhileParked(t *testing.T) {
 			t.Errorf("%q", got)
 		}
 	}
-	m.awaitEnd() // without a Close: no file is open
+	m.awaitEnd() // the connection ends without Close, because no files are open
 }
 
-// TestAbort ends the connection from outside.
+// TestAbort checks that aborting the connection fails the waiting opens and ends Serve.
 func TestAbort(t *testing.T) { abort(t) }
 
-// unmountFusectl unmounts fusectl, for a test in a mount namespace of its own.
+// unmountFusectl unmounts fusectl. The test must be running in its own mount namespace.
 func unmountFusectl(t *testing.T) {
 	t.Helper()
 	if err := unix.Unmount("/sys/fs/fuse/connections", unix.MNT_DETACH); err != nil && err != unix.EINVAL {
@@ -99,7 +101,7 @@ func unmountFusectl(t *testing.T) {
 	}
 }
 
-// TestAbortWithoutFusectl aborts where fusectl is not mounted.
+// TestAbortWithoutFusectl checks that root can abort a connection even if fusectl is not mounted.
 func TestAbortWithoutFusectl(t *testing.T) {
 	if inNamespace(t) {
 		unmountFusectl(t)
@@ -138,8 +140,8 @@ func abort(t *testing.T) {
 	}
 }
 
-// TestForcedUnmount: umount -f aborts the connection before the mount ends, but Serve reports an
-// unmount.
+// TestForcedUnmount checks that Serve treats umount -f as an unmount, even though it aborts the
+// connection first.
 func TestForcedUnmount(t *testing.T) {
 	m := serveTest(t, nil)
 	if err := unix.Unmount(m.dir, unix.MNT_FORCE); err != nil {
@@ -148,8 +150,8 @@ func TestForcedUnmount(t *testing.T) {
 	m.awaitEnd()
 }
 
-// TestOpenFailed: the file system is told of an open that succeeds after the connection was
-// aborted.
+// TestOpenFailed checks that the file system is told about an open that succeeds after the
+// connection has been aborted.
 func TestOpenFailed(t *testing.T) {
 	m := serveTest(t, nil)
 	m.end = ErrAborted
@@ -167,8 +169,8 @@ func TestOpenFailed(t *testing.T) {
 	}
 }
 
-// TestCloseDuringInvalidation: an invalidation waits for a directory that the kernel has locked for
-// a MKNOD, whose handler waits.
+// TestCloseDuringInvalidation calls Close while an invalidation is blocked on a directory that the
+// kernel has locked for a parked MKNOD.
 func TestCloseDuringInvalidation(t *testing.T) {
 	m := serveTest(t, nil)
 	c := m.start("poll", "poll", m.dir+"/poll-a", "1")
@@ -180,6 +182,7 @@ func TestCloseDuringInvalidation(t *testing.T) {
 	maker := m.shell("echo x > new")
 	m.await("mknod new")
 	m.awaitParked(1)
+
 	n := m.loop.Invalidations()
 	n.Entry(7, 1, "file-a", 0)
 	if n.IsWritten(7) {
@@ -191,9 +194,11 @@ func TestCloseDuringInvalidation(t *testing.T) {
 	if n.Wait(7, nil, 50*time.Millisecond) {
 		t.Error("Wait returned true, but the directory is locked")
 	}
-	// Notifications of polls do not wait for it.
+
+	// Poll notifications must not be stuck behind the blocked invalidation.
 	m.fs.arm("poll-a", true)
 	c.must()
+
 	waited := make(chan bool)
 	go func() { waited <- n.Wait(7, nil, limit) }()
 	within(t, "Close", func() { m.loop.Close() }, func() { _ = m.loop.mount.Abort() })
@@ -203,8 +208,8 @@ func TestCloseDuringInvalidation(t *testing.T) {
 	_, _ = maker.wait()
 }
 
-// TestInvalidations: the kernel requests data and names again after Wait has returned, and not
-// before.
+// TestInvalidations checks that the kernel serves data and names from its cache until they are
+// invalidated, and requests them again once Wait has returned.
 func TestInvalidations(t *testing.T) {
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.valid = time.Hour })
 	n := m.loop.Invalidations()
@@ -216,6 +221,7 @@ func TestInvalidations(t *testing.T) {
 		f.data, f.mtime = []byte(data), f.mtime+1
 		return f.ino
 	}
+
 	ino := set("one\n")
 	for range 3 {
 		if got := stat(); got != "4\none\n" {
@@ -225,6 +231,7 @@ func TestInvalidations(t *testing.T) {
 	if n := m.fs.count("read"); n != 1 {
 		t.Errorf("%d reads of what is cached", n)
 	}
+
 	set("three\n")
 	if got := stat(); got != "4\none\n" {
 		t.Errorf("before the invalidation: %q", got)
@@ -260,8 +267,8 @@ func TestInvalidations(t *testing.T) {
 	}
 }
 
-// TestCacheEndsWithAttributes: pages are served no longer than the attributes are valid, without
-// any invalidation; with ExplicitDataCache they are.
+// TestCacheEndsWithAttributes checks that cached pages expire with the file's attributes, even
+// without an invalidation, unless ExplicitDataCache is set.
 func TestCacheEndsWithAttributes(t *testing.T) {
 	for _, explicit := range []bool{false, true} {
 		m := serveTest(t, func(fs *testFS, o *Options) {
@@ -274,7 +281,7 @@ func TestCacheEndsWithAttributes(t *testing.T) {
 		f := m.fs.file("file-cached")
 		f.data, f.mtime = []byte(strings.ToUpper(strings.Repeat("x", len(testData)))), 2
 		m.fs.mu.Unlock()
-		time.Sleep(300 * time.Millisecond) // the attributes run out
+		time.Sleep(300 * time.Millisecond) // let the attributes expire
 		_, _ = c.stdin.Write([]byte("\n\n"))
 		want := "XXXX"
 		if explicit {
@@ -287,7 +294,8 @@ func TestCacheEndsWithAttributes(t *testing.T) {
 }
 
 func init() {
-	// reread PATH prints 4 bytes, and again after each line of stdin, through one descriptor.
+	// reread PATH prints a file's first 4 bytes, waits for input, and prints them again through the
+	// same descriptor.
 	children["reread"] = func(args []string) error {
 		fd, err := unix.Open(args[0], unix.O_RDONLY, 0)
 		if err != nil {

@@ -7,12 +7,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// device is the open descriptor of /dev/fuse: the kernel's end of it holds the requests of one
-// mount.
+// device is the /dev/fuse descriptor through which one mount's requests and replies pass.
 type device struct {
 	fd int
-	// users is 1 while the device is open, plus 1 for each notification that is being written. The
-	// descriptor is closed at 0.
+	// users is a reference count: 1 until close is called, plus 1 for each notification being
+	// written. The descriptor is closed when it reaches 0.
 	users atomic.Int64
 }
 
@@ -22,8 +21,8 @@ func newDevice(fd int) *device {
 	return d
 }
 
-// notify writes a notification, which may block. It may be called at any time: after close it
-// returns ENODEV, and never writes into another file that has got the number of the descriptor.
+// notify writes a notification, which may block. It is safe to call at any time: once the device is
+// closed it returns ENODEV, so it never writes to a file that has reused the descriptor number.
 func (d *device) notify(message []byte) error {
 	if !d.acquire() {
 		return unix.ENODEV
@@ -37,9 +36,9 @@ func (d *device) notify(message []byte) error {
 	}
 }
 
-// reply writes the reply to a request. It must not be called after Serve has ended. Unlike a
-// notification it never sleeps, so a raw system call is enough. Such a call does not tell Go's
-// scheduler, which saves 0.1 µs.
+// reply writes the reply to a request. It must not be called after Serve has returned. Unlike a
+// notification, a reply never blocks, so a raw system call is safe. Bypassing Go's scheduler saves
+// 0.1 µs.
 func (d *device) reply(message []byte) error {
 	_, _, errno := unix.RawSyscall(unix.SYS_WRITE, uintptr(d.fd), uintptr(unsafe.Pointer(unsafe.SliceData(message))),
 		uintptr(len(message)))
@@ -68,7 +67,7 @@ func (d *device) release() {
 	}
 }
 
-// close closes the device as soon as no notification is being written. This ends the connection:
-// files that clients have open answer ECONNABORTED or ENOTCONN. It must be called once, when no
-// goroutine reads or replies.
+// close closes the device as soon as no notification is being written. That ends the connection,
+// and operations on open files then fail with ECONNABORTED or ENOTCONN. It must be called exactly
+// once, after all goroutines have stopped reading and replying.
 func (d *device) close() { d.release() }

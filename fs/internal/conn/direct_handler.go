@@ -6,22 +6,22 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// directHandler answers one kind of request by a call of the file system.
+// directHandler handles one kind of request by calling the file system directly.
 //
-// The calls stat, mknod, unlink, open, close, flock and read cause most of all requests. For them
-// the loop calls the file system itself, with the same arguments as go-fuse's ProtocolServer, which
-// would allocate about 1 KiB for each request. All other kinds go through that server.
+// Most requests come from stat, mknod, unlink, open, close, flock and read. For these, the loop
+// bypasses go-fuse's ProtocolServer, which allocates about 1 KiB per request, and passes the file
+// system the same arguments itself. All other requests go through the ProtocolServer.
 type directHandler struct {
-	requestSize int  // of the fixed part, with the header: the least size of a request
-	replySize   int  // of the fixed part, without the header
+	requestSize int  // minimum request size, including the header
+	replySize   int  // size of the reply's fixed part, excluding the header
 	mayWait     bool // the call needs a cancel channel; other calls get nil
 
-	// call writes the reply without its header into body, and returns its length. The first
-	// replySize bytes of body are 0 before the call.
+	// call writes the reply's body and returns its length. The first replySize bytes of body are
+	// zeroed beforehand.
 	call func(fs fuse.RawFileSystem, f *frame, body []byte) (length int, status fuse.Status)
 }
 
-// directHandlers are indexed by opcode. An opcode whose element has no call has no direct handler.
+// directHandlers is indexed by opcode. Opcodes without a direct handler have a nil call.
 var directHandlers = [opSetlkw + 1]directHandler{
 	opLookup: {inHeaderSize + 1, sizeOf[fuse.EntryOut](), false,
 		func(fs fuse.RawFileSystem, f *frame, body []byte) (int, fuse.Status) {
@@ -87,7 +87,8 @@ var directHandlers = [opSetlkw + 1]directHandler{
 		}},
 }
 
-// findDirectHandler returns the handler of a request, or nil if go-fuse's server must answer it.
+// findDirectHandler returns a request's direct handler, or nil if the request must go through
+// go-fuse's ProtocolServer.
 func findDirectHandler(f *frame) *directHandler {
 	if f.opcode >= uint32(len(directHandlers)) || f.largeIn {
 		return nil
@@ -102,8 +103,8 @@ func findDirectHandler(f *frame) *directHandler {
 // handle calls the file system and returns the reply.
 func (h *directHandler) handle(fs fuse.RawFileSystem, f *frame) []byte {
 	if h.mayWait {
-		// The channel of an earlier request cannot be used again: its handler may have left it to a
-		// goroutine.
+		// An earlier request's channel cannot be reused, because its handler may have passed it to
+		// a goroutine that is still running.
 		f.cancel = make(chan struct{})
 	}
 	out := f.out[0]

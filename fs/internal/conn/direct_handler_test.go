@@ -10,12 +10,12 @@ import (
 	"pgregory.net/rapid"
 )
 
-// echoFS answers every request with what it was asked, so that one byte of a request that goes
-// astray shows.
+// echoFS records every request and echoes its bytes in the reply, so that any misplaced byte shows
+// up.
 type echoFS struct {
 	fuse.RawFileSystem
 	status fuse.Status
-	apart  bool // a Read's data is not in the buffer given
+	apart  bool // Read returns its data in a separate buffer
 	asked  []string
 }
 
@@ -79,8 +79,8 @@ func (e *echoFS) SetLk(_ <-chan struct{}, in *fuse.LkIn) fuse.Status { return e.
 
 func (e *echoFS) SetLkw(_ <-chan struct{}, in *fuse.LkIn) fuse.Status { return e.ask("setlkw", *in) }
 
-// TestDirectAsGoFuse sends any requests of the kinds that are answered directly both ways: the file
-// system is asked the same, and the reply is the same.
+// TestDirectAsGoFuse sends random requests through both the direct handlers and go-fuse's server,
+// and checks that the file system gets the same calls and that the replies are identical.
 func TestDirectAsGoFuse(t *testing.T) {
 	var ops []uint32
 	for op, d := range directHandlers {
@@ -88,6 +88,7 @@ func TestDirectAsGoFuse(t *testing.T) {
 			ops = append(ops, uint32(op))
 		}
 	}
+
 	rapid.Check(t, func(t *rapid.T) {
 		fsys := &echoFS{RawFileSystem: fuse.NewDefaultRawFileSystem()}
 		fsys.status = fuse.Status(rapid.SampledFrom([]int{0, 0, 2, 11, 38}).Draw(t, "status"))
@@ -107,7 +108,7 @@ func TestDirectAsGoFuse(t *testing.T) {
 			}
 			h := header(request)
 			h.Length, h.Opcode, h.TotalExtlen, h.Padding = uint32(len(request)), op, 0, 0
-			h.NodeId |= 2 // neither the root, where go-fuse has a name of its own
+			h.NodeId |= 2 // avoid the root, where go-fuse reserves a name
 			h.NodeId &^= 1 << 63
 
 			f := l.startRequest(request)
@@ -119,6 +120,7 @@ func TestDirectAsGoFuse(t *testing.T) {
 				t.Fatal("the request is not current")
 			}
 			l.frames.put(f)
+
 			out := *l.frames.largeBuffer()
 			n, status := l.server.HandleRequest([][]byte{request}, [][]byte{out})
 			if status != fuse.OK || !bytes.Equal(ours, out[:n]) {

@@ -10,22 +10,22 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/thread"
 )
 
-// directoryNotifier writes the notifications that wait in the kernel for the lock of a directory.
-// It does so from a thread of its own, through a device descriptor of its own.
+// directoryNotifier writes the notifications that can block on a directory lock in the kernel. It
+// uses a dedicated thread and a separate device descriptor.
 //
-// This is for the case that the daemon is killed while such a notification waits. The device from
-// which requests were read is then closed all the same. This ends the requests, so the kernel
-// releases the lock of the directory, and the notification ends (fuse_dev_release). That is enough
-// if the clients are killed too, as with a container. Clients that live on and queue up for the
-// directory need the abort guard of package fusemount.
+// This matters if the daemon is killed while such a notification is blocked. The descriptor that
+// requests are read from is still closed, which fails the pending requests (fuse_dev_release). The
+// kernel then unlocks the directory and the notification returns. That is sufficient if the clients
+// are killed too, as in a container. Clients that survive and queue up for the directory need the
+// aborter in package fusemount.
 type directoryNotifier struct {
 	mu     sync.Mutex
 	thread *thread.Thread // nil once closed
-	fd     int            // belongs to the thread
+	fd     int            // valid only on thread, which has its own descriptor table
 }
 
-// ioctlClone is FUSE_DEV_IOC_CLONE: it connects a newly opened device to the connection of another
-// one.
+// ioctlClone is FUSE_DEV_IOC_CLONE, which attaches a newly opened /dev/fuse descriptor to an
+// existing connection.
 const ioctlClone = 0x8004e500
 
 func newDirectoryNotifier(device int) (*directoryNotifier, error) {
@@ -60,8 +60,8 @@ func (d *directoryNotifier) notify(message []byte) (err error) {
 	return err
 }
 
-// close closes the device descriptor. The connection does not end while that is open. close waits
-// for a notification that is being written.
+// close closes the notifier's descriptor, which would otherwise keep the connection alive. It waits
+// for any notification that is being written.
 func (d *directoryNotifier) close() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

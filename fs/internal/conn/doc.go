@@ -1,6 +1,6 @@
-// Package conn is a connection to the kernel's FUSE driver. A [Loop] reads the requests of one
-// mount, has a fuse.RawFileSystem answer them, and writes notifications to the kernel. It knows
-// nothing of locks. Package fusemount makes the mount.
+// Package conn manages a connection to the kernel's FUSE driver. A [Loop] reads one mount's
+// requests, dispatches them to a fuse.RawFileSystem, and writes notifications to the kernel. It
+// knows nothing about locks. The mount itself is created by package fusemount.
 //
 //	/dev/fuse ──read──► Loop ──POLL────────────────► Poller
 //	    ▲                 │ ──INTERRUPT────────────► cancel channel of the request that it names
@@ -9,60 +9,60 @@
 //	    ├──reply───────────────────────────────────────┘
 //	    └──notification── NotifyPoll; invalidation.Queue, in the order of the log
 //
-// go-fuse's own server refuses POLL, and it hands requests to several readers, so that a later
-// request may overtake a RELEASE. lockfs needs POLL, and RELEASE in order. So this package has a
-// loop of its own around go-fuse's ProtocolServer.
+// go-fuse's own server rejects POLL, and uses several readers, so a later request can overtake a
+// RELEASE. lockfs needs POLL and in-order RELEASE, so this package runs its own loop around
+// go-fuse's ProtocolServer.
 //
 // # One reader
 //
 // One goroutine at a time holds the reading role. It reads a request, calls the handler and writes
-// the reply, all by itself. No request is passed to another goroutine, which keeps requests cheap.
-// So a handler must not block. Before a handler waits it calls [Loop.Park]: another goroutine takes
-// over the reading role, the handler may then block as long as it needs to, and its reply is
-// written when it returns.
+// the reply. Requests are never passed between goroutines, which keeps them cheap, but means that a
+// handler must not block while it holds the role. A handler that needs to wait first parks, by
+// calling [Loop.Park]. Another goroutine then takes over the reading role, the handler may block
+// for as long as it likes, and its reply is written when it returns.
 //
-// Since only the holder of the role reads, a handler that does not park has returned before the
-// next request is read. RELEASE relies on this: close(2) does not wait for it, and a try-lock right
-// after a close must not find the lock that was closed. So a handler of RELEASE must not park.
-// Handlers of LOOKUP and GETATTR get a nil cancel channel, so they may wait only for what ends by
-// itself.
+// A handler that does not park therefore returns before the next request is read. RELEASE relies on
+// this: close(2) does not wait for it, yet a try-lock right after a close must find the lock free.
+// So RELEASE handlers must not park. LOOKUP and GETATTR handlers get a nil cancel channel, so they
+// may wait only for things that are certain to finish.
 //
-// # Users take turns
+// # Fairness between users
 //
-// If requests of several users wait, the reader begins one of each user in turn (fairQueue). So a
-// request may overtake an earlier one of another user, but never a RELEASE.
+// When several users have requests pending, the reader serves the users round-robin (fairQueue). A
+// request may therefore overtake an earlier one from another user, but never a RELEASE.
 //
 // # Waiting for invalidations
 //
-// Some invalidations block in the kernel: INVAL_ENTRY while the kernel holds the directory's lock
-// for a request of this mount, INVAL_INODE of pages while a cached READ is unanswered.
-// [Loop.Invalidations] writes them from a goroutine of its own, so no request waits for them. A
-// reply that must not overtake the invalidations of a change that it shows waits for them with a
-// time limit: see [invalidation.Queue.Wait].
+// Some invalidations block in the kernel: INVAL_ENTRY while the directory is locked for one of this
+// mount's requests, and INVAL_INODE with pages while a cached READ is pending. [Loop.Invalidations]
+// writes them from a dedicated goroutine, so that they do not block requests. A reply that reveals
+// a change must not overtake that change's invalidations, so it waits for them, with a timeout: see
+// [invalidation.Queue.Wait].
 //
-// A daemon that is killed during such a write must not leave its clients hanging: see
-// directoryNotifier, and abortGuard in package fusemount.
+// If the daemon is killed during such a write, its clients must not hang: see directoryNotifier,
+// and aborter in package fusemount.
 //
-// # Handing over
+// # Reloads
 //
-// A Loop of another process can go on with a mount, while programs have files open and wait for
-// locks. [Suspend] stops the loops of a host. It stops one kind of requests after the other, since
-// a notification may wait in the kernel for a request:
+// A Loop in another process can take over a mount while programs have files open and are waiting
+// for locks. [Suspend] stops a host's loops in stages, because a notification can be blocked in the
+// kernel until some request completes:
 //
-//	requests for locks are put aside ─► those begun before have ended or are idle
-//	  ─► no notification begins any more ─► all requests are put aside
-//	  ─► the last handlers end ─► the reader stops
+//	new lock requests are deferred ─► those in progress complete or become idle
+//	  ─► notifications stop ─► all new requests are deferred
+//	  ─► the last handlers return ─► the reader stops
 //
-// An idle handler waits for something such as a lock, and has changed nothing. So its request can
-// be handled again from the beginning: see [Loop.SetIdle]. The file system must see to it that
-// nothing is given to such a handler during a suspension. Then either [Loop.Resume] lets the loop
-// go on, or [Loop.Export] describes it, [TakeOver] makes the next one from that, and [Loop.Abandon]
-// ends the old one.
+// A handler is idle if it is waiting for something such as a lock and has had no side effects, so
+// that its request can be replayed from the start: see [Loop.SetIdle]. The file system must ensure
+// that nothing is granted to an idle handler during a suspension. Afterwards, either [Loop.Resume]
+// restarts the loop, or [Loop.Export] captures its state, [ImportLoop] builds the successor from
+// that state, and [Loop.Abandon] stops the old loop.
 //
-// # Ending
+// # Shutdown
 //
-// Serve returns after an unmount, after an abort and after [Loop.Close]. All goroutines have ended
-// then and every handler has returned. The kernel sends no RELEASE for files that were open when
-// the connection ended, so a file system releases its handles in RawFileSystem.OnUnmount, which is
-// called last. An OPEN whose reply cannot be delivered has no RELEASE either: see [OpenObserver].
+// Serve returns after an unmount, an abort or [Loop.Close]. By then all goroutines have exited and
+// every handler has returned. The kernel sends no RELEASE for files that were open when the
+// connection ended, so the file system must release its handles in RawFileSystem.OnUnmount, which
+// is called last. Nor is there a RELEASE for an OPEN whose reply could not be delivered: see
+// [OpenObserver].
 package conn

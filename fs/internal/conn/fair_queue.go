@@ -9,32 +9,33 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// fairQueue holds requests that were read and are not begun, and hands them out user by user.
+// fairQueue buffers requests that have been read but not started, and hands them out round-robin by
+// user.
 //
-// The kernel has one queue for all programs. If one user has a thousand threads that make requests,
-// each request of another user would wait behind a thousand. So the reader empties the kernel's
-// queue into this one. A request then waits for one request of each other user.
+// The kernel has a single queue for all programs. If one user ran a thousand busy threads, every
+// other user's request would wait behind a thousand others. The reader therefore drains the
+// kernel's queue into this one, where a request waits for only one request per other user.
 //
-// A fairQueue belongs to the reading role.
+// Only the holder of the reading role may use a fairQueue.
 type fairQueue struct {
 	memory         *memory.Ledger
 	byUser         map[uint32][]*queuedRequest
 	byUnique       map[uint64]*queuedRequest
-	users          []uint32 // the users that have requests, in the order of their turns
-	readCount      int      // requests that were read since one was taken
-	unchargedBytes int      // of the requests for which their users had no memory
+	users          []uint32 // users with queued requests, in round-robin order
+	readCount      int      // read attempts since the last take
+	unchargedBytes int      // total size of requests whose users were out of memory
 }
 
 type queuedRequest struct {
 	Request
-	isCharged bool // with its user's memory
+	isCharged bool // counted against its user's memory limit
 }
 
-// maxUnchargedBytes is the room for the requests of users that have no memory left. A request that
-// cannot be queued is begun at once, ahead of all other users.
+// maxUnchargedBytes is the space reserved for queuing requests of users who have reached their
+// memory limit. A request that cannot be queued starts immediately, ahead of all other users.
 const maxUnchargedBytes = 16 << 20
 
-// maxReadAhead is how many requests are read at most before one of the queue is begun.
+// maxReadAhead is the maximum number of requests read before a queued one is started.
 const maxReadAhead = 256
 
 func newFairQueue(m *memory.Ledger) fairQueue {
@@ -53,6 +54,7 @@ func (q *fairQueue) add(request []byte) bool {
 		}
 		q.unchargedBytes += len(request)
 	}
+
 	r := &queuedRequest{Request{Bytes: slices.Clone(request)}, isPaid}
 	if len(q.byUser[h.Uid]) == 0 {
 		q.users = append(q.users, h.Uid)
@@ -82,7 +84,7 @@ func (q *fairQueue) take() Request {
 	return r.Request
 }
 
-// interrupt notes an INTERRUPT for a request. It returns false if the request is not in the queue.
+// interrupt marks a queued request as interrupted. It returns false if the request is not queued.
 func (q *fairQueue) interrupt(unique uint64) bool {
 	r := q.byUnique[unique]
 	if r != nil {
@@ -91,8 +93,8 @@ func (q *fairQueue) interrupt(unique uint64) bool {
 	return r != nil
 }
 
-// nextRequest puts the request that is to be begun next into the large buffer. It returns the
-// results of read(2). While the loop is suspended it empties the fair queue before it reads again.
+// nextRequest returns the next request to start, placed in the reading role's large buffer. Errors
+// are those of read(2). During a suspension, it drains the fair queue before reading again.
 func (l *Loop) nextRequest() (r Request, err error) {
 	q, buf := &l.role.queue, *l.frames.in
 	for {
@@ -106,6 +108,7 @@ func (l *Loop) nextRequest() (r Request, err error) {
 			n, err = l.role.busyPoll.poll(l.device.fd, buf, 0)
 			q.readCount++
 		}
+
 		switch {
 		case err == unix.EAGAIN && !q.isEmpty():
 			r = q.take()
@@ -119,9 +122,8 @@ func (l *Loop) nextRequest() (r Request, err error) {
 	}
 }
 
-// mustQueue reports whether a request that was just read takes turns with those of other users.
-// Taking turns has a cost. So while the queue is empty, the requests of root and of the only client
-// of a mount do not enter it.
+// mustQueue reports whether a newly read request must go through the fair queue. Queuing has a
+// cost, so while the queue is empty, requests from root or from the mount's only client bypass it.
 func (l *Loop) mustQueue(request []byte) bool {
 	if len(request) < inHeaderSize || l.suspension.isActive.Load() {
 		return false
@@ -130,7 +132,7 @@ func (l *Loop) mustQueue(request []byte) bool {
 	if l.replaceUser != nil {
 		l.replaceUser(h)
 	}
-	// of the urgent requests, only STATFS can be repeated without end
+	// Urgent requests bypass the queue, except for STATFS, which a user could send in a flood.
 	if isUrgent(request) && h.Opcode != opStatfs {
 		return false
 	}

@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// queuedLoop is a loop whose device is a socket, so that a test decides which requests wait there.
+// queuedLoop is a Loop that reads from a socket instead of /dev/fuse, so that a test controls which
+// requests are pending.
 type queuedLoop struct {
 	*Loop
 	t      *testing.T
@@ -38,7 +39,7 @@ func (l *queuedLoop) send(unique uint64, uid, opcode uint32) {
 	}
 }
 
-// take returns the uniques of the next requests that the loop begins.
+// take returns the IDs of the next n requests that the loop would start.
 func (l *queuedLoop) take(n int) (uniques []uint64) {
 	for range n {
 		r, err := l.nextRequest()

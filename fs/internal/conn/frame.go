@@ -2,36 +2,36 @@ package conn
 
 import "sync"
 
-// frame is the memory of one request in flight.
+// frame holds the buffers and state of one in-flight request.
 //
-// A request that parks keeps its frame. The large buffers belong to the reading role, and a request
-// that parks keeps only those that it uses. Most requests use none, so many requests can be parked
-// with little memory.
+// A request keeps its frame when it parks. The large buffers belong to the reading role, and a
+// parking request takes over only those that it uses. Most requests use neither, so parked requests
+// need little memory.
 type frame struct {
 	unique, node      uint64
 	opcode            uint32
-	in, out           [1][]byte     // the request; room for the reply
-	cancel            chan struct{} // for a request that a directHandler answers
+	in, out           [1][]byte     // the request; the buffer for the reply
+	cancel            chan struct{} // set only for requests handled by a directHandler
 	interrupted       bool          // cancel is closed; guarded by parkedRequests.mu
-	size              int           // the memory of the request if it parks
+	size              int           // bytes charged to the user if the request parks
 	hasReservedMemory bool          // see Request.PaidBytes
-	isOverLimit       bool          // it exceeded its user's limit of memory when it parked
+	isOverLimit       bool          // the user's memory limit was exceeded when it parked
 
-	largeIn, largeOut bool    // in, out are in the large buffers of the reading role
-	keptIn, keptOut   *[]byte // these buffers, after the request has parked
+	largeIn, largeOut bool    // in or out points into a large buffer of the reading role
+	keptIn, keptOut   *[]byte // the large buffers taken over when the request parked
 
 	_        [0]uint64 // aligns smallIn and smallOut
 	smallIn  [768]byte
 	smallOut [1024]byte
 }
 
-// parkedBytes is the memory of a parked request without large buffers: its frame, the stack of its
-// goroutine, and what its handler has allocated.
+// parkedBytes estimates the memory used by a parked request, excluding large buffers: its frame,
+// its goroutine's stack, and its handler's allocations.
 const parkedBytes = 12 << 10
 
 // framePool provides the frames and the large buffers.
 type framePool struct {
-	// large buffers for the next request and its reply; they belong to the reading role
+	// in and out are the reading role's large buffers, for the next request and its reply.
 	in, out *[]byte
 	frames  sync.Pool // *frame
 	buffers sync.Pool // *[]byte, each large enough for any request and reply
@@ -66,7 +66,8 @@ func (p *framePool) take(request []byte) *frame {
 	return f
 }
 
-// keepBuffers gives a frame the large buffers that it uses, and the reading role new ones.
+// keepBuffers transfers the large buffers that a parking request uses to its frame, and gives the
+// reading role fresh ones.
 func (p *framePool) keepBuffers(f *frame) {
 	if f.largeIn {
 		f.keptIn, p.in = p.in, p.largeBuffer()

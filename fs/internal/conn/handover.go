@@ -11,15 +11,15 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
 )
 
-// Handover is what the next Loop of a mount needs from the previous Loop. The two may run different
-// versions of the program. It is encoded by encoding/gob, so fields may be added, but none may
-// change its meaning.
+// Handover is the state that a mount's Loop passes to its successor during a reload. The two may
+// belong to different versions of lockfs. It is encoded with encoding/gob, so fields may be added,
+// but existing fields must keep their meaning.
 type Handover struct {
-	Init           []byte // the request INIT
-	Capabilities   uint64 // fuse.CAP_ bits that were agreed on in INIT
+	Init           []byte // the raw INIT request
+	Capabilities   uint64 // fuse.CAP_ bits negotiated in INIT
 	RequestTimeout time.Duration
-	Requests       []Request // first those that wait, in the order of their queues
-	LastMark       uint64    // of CatchUp
+	Requests       []Request // waiting requests in queue order, then the backlog
+	LastMark       uint64    // counter of the marks sent by CatchUp
 	Invalidations  []invalidation.Pending
 }
 
@@ -38,12 +38,13 @@ func (l *Loop) Export() Handover {
 	}
 }
 
-// maxLateMarks is larger than the number of marks that the previous Loop may still send.
+// maxLateMarks is added to the imported mark counter so that new CatchUp marks cannot collide with
+// any that the previous Loop sends after Export.
 const maxLateMarks = 1 << 32
 
-// ImportLoop returns the loop of a mount that another Loop has served. The new loop sends the kernel
-// nothing until Serve is called. Serve first handles the requests of the Handover: see CaughtUp. A
-// caller that decides not to call Serve must call Abandon.
+// ImportLoop returns a Loop that takes over a mount from a previous Loop. It writes nothing to the
+// kernel until Serve is called, which starts by replaying the requests in the Handover (see
+// CaughtUp). A caller that decides not to call Serve must call Abandon.
 func ImportLoop(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Options, h Handover) (*Loop, error) {
 	l := NewLoop(m, fs, poller, o)
 	err := l.repeatHandshake(h)
@@ -56,9 +57,11 @@ func ImportLoop(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Opti
 		l.Abandon()
 		return nil, fmt.Errorf("mount %s: %w", m.MountPoint(), err)
 	}
+
 	for _, r := range h.Requests {
 		l.parked.memory.Add(header(r.Bytes).Uid, r.PaidBytes)
 	}
+
 	l.openDirectoryNotifier()
 	l.marks.last.Store(h.LastMark + maxLateMarks)
 	l.invalidations.Add(h.Invalidations)
@@ -67,8 +70,8 @@ func ImportLoop(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Opti
 	return l, nil
 }
 
-// HasReservedMemory reports whether a request has waited in the daemon before, so that it must not fail for
-// lack of memory. Its handler may ask until it parks.
+// HasReservedMemory reports whether a request was already waiting in the previous daemon, in which
+// case it must not fail for lack of memory. It is valid only until the request's handler parks.
 func (l *Loop) HasReservedMemory(unique uint64) bool {
 	return unique != 0 && l.role.current.Load() == unique && l.role.frame.hasReservedMemory
 }
@@ -76,12 +79,13 @@ func (l *Loop) HasReservedMemory(unique uint64) bool {
 // minInitSize is the size of INIT before Linux 5.17, which has no second word of flags.
 const minInitSize = inHeaderSize + 16
 
-// repeatHandshake gives go-fuse's server the INIT request again. The server gets only the
-// capabilities that were agreed on then, since the kernel keeps to these.
+// repeatHandshake replays the INIT request to go-fuse's server. The request is limited to the
+// capabilities that were originally negotiated, because the kernel does not renegotiate them.
 func (l *Loop) repeatHandshake(h Handover) error {
 	if len(h.Init) < minInitSize {
 		return errors.New("the previous daemon handed over no INIT request")
 	}
+
 	request := append(make([]byte, 0, sizeOf[fuse.InitIn]()), h.Init...)
 	in := castTo[fuse.InitIn](request[:cap(request)])
 	in.Flags &= uint32(h.Capabilities) | fuse.CAP_INIT_EXT
@@ -89,6 +93,7 @@ func (l *Loop) repeatHandshake(h Handover) error {
 	reply := make([]byte, outHeaderSize+maxOutStruct)
 	n, _ := l.server.HandleRequest([][]byte{request}, [][]byte{reply})
 	l.handshake.complete(reply[:n])
+
 	if agreed := l.handshake.capabilities.Load(); agreed != h.Capabilities {
 		return fmt.Errorf("this version of the program cannot serve what the kernel and the previous daemon agreed on: capabilities %#x, not %#x; "+
 			"unmount it and mount it again", agreed, h.Capabilities)

@@ -11,37 +11,43 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Suspend stops the loops of several mounts in such a way that they can go on, in this process or
-// in another one. Programs notice nothing but a pause. After it the loops write no reply, whatever
-// their handlers do, until [Loop.Resume]. If it fails, all loops go on, and the error names the
-// request that did not end before the context.
+// Suspend stops the loops of several mounts so that they can be resumed later, in this process or
+// another. Programs notice only a pause. Once it succeeds, the loops write no replies until
+// [Loop.Resume], regardless of what their handlers do. If it fails, all loops are resumed, and the
+// error names the request that did not complete before ctx expired.
 //
-// Suspend calls endNotifications when no request waits for a notification to the kernel any more.
-// That function must stop everything else in this process from using the mounts, until the loops go
-// on. Suspend pauses the invalidations after it. A notification may wait in the kernel for the lock
-// of a directory, which the kernel holds for a request, so requests for names are answered until
-// then.
+// Suspend calls endNotifications once no request can be waiting for a notification to the kernel.
+// That function must stop the rest of this process from using the mounts until the loops resume.
+// Suspend then pauses the invalidations. A notification can block on a directory that the kernel
+// has locked for a request, so name operations are served until this point.
 func Suspend(ctx context.Context, loops []*Loop, endNotifications func(context.Context) error) (err error) {
 	each := func(step func(*Loop) error) {
 		for i := 0; err == nil && i < len(loops); i++ {
 			err = step(loops[i])
 		}
 	}
+
 	ctx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 	for _, l := range loops {
 		l.suspension.limitBacklog(giveUp)
 	}
+
+	// Quiesce the requests that may wait for notifications, while notifications still flow.
 	each(func(l *Loop) error { return l.awaitBacklog(ctx) })
 	each(func(l *Loop) error { return l.startStage(ctx, serveShort) })
 	each(func(l *Loop) error { return l.awaitHandlers(ctx, mayWaitLong) })
+
+	// Stop notifications, while the requests that they may be blocked on are still served.
 	if err == nil {
 		err = endNotifications(ctx)
 	}
 	each(func(l *Loop) error { return l.invalidations.Pause(ctx) })
+
 	each(func(l *Loop) error { return l.startStage(ctx, serveUrgent) })
 	each(func(l *Loop) error { return l.awaitHandlers(ctx, isAnyRequest) })
 	each(func(l *Loop) error { return l.stopReader(ctx) })
+
 	if err != nil {
 		for _, l := range loops {
 			l.Resume()
@@ -53,36 +59,37 @@ func Suspend(ctx context.Context, loops []*Loop, endNotifications func(context.C
 	return err
 }
 
-// stage says which requests the reader begins. It puts all others aside, into the backlog.
+// stage determines which requests the reader serves during a suspension. All other requests are
+// deferred to the backlog.
 type stage uint8
 
 const (
-	serveAll    stage = iota // all
-	serveShort               // all but those of mayWaitLong
-	serveUrgent              // those of isUrgent
+	serveAll    stage = iota // normal operation
+	serveShort               // defer requests for which mayWaitLong is true
+	serveUrgent              // serve only requests for which isUrgent is true
 )
 
 // suspension is the state of a Loop that is being suspended, or that still has a backlog from a
 // suspension.
 type suspension struct {
-	// isOn says that the stage is not serveAll, or that there is a backlog. In normal operation a
-	// request looks at no other field.
+	// isActive is true while the stage is not serveAll or a backlog remains. In normal operation,
+	// it is the only field that a request checks.
 	isActive atomic.Bool
 
 	mu         sync.Mutex
 	stage      stage
 	backlog    []Request
-	caughtUp   chan struct{} // closed when the whole backlog has been begun; nil: there was none
+	caughtUp   chan struct{} // closed once the whole backlog has started; nil if there is none
 	resumed    chan struct{} // closed by Resume and Abandon; nil: the loop is not suspended
 	stopThread uint32        // thread whose STATFS stops the reader; 0: none
 	abandoned  bool
 
-	backlogBytes int                     // that were put aside since limitBacklog
+	backlogBytes int                     // bytes deferred since limitBacklog was called
 	abort        context.CancelCauseFunc // makes Suspend fail; nil before the first suspension
 }
 
-// startStage sets the stage. It returns when the reader has handled all requests from before that,
-// or they have parked.
+// startStage switches to the next stage, and waits until all earlier requests have completed or
+// parked.
 func (l *Loop) startStage(ctx context.Context, next stage) error {
 	s := &l.suspension
 	s.mu.Lock()
@@ -95,7 +102,8 @@ func (l *Loop) startStage(ctx context.Context, next stage) error {
 	return l.AwaitEarlierRequests(ctx)
 }
 
-// stopReader stops the reader, and with it all replies.
+// stopReader makes the reader stop after a final STATFS, and waits for any delayed replies. No more
+// replies are written afterwards.
 func (l *Loop) stopReader(ctx context.Context) error {
 	s := &l.suspension
 	s.mu.Lock()
@@ -104,7 +112,7 @@ func (l *Loop) stopReader(ctx context.Context) error {
 	err := l.sendMarker(ctx, func(thread uint32) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.resumed == resumed { // else Suspend has failed meanwhile
+		if s.resumed == resumed { // otherwise Suspend has already failed
 			s.stopThread = thread
 		}
 	})
@@ -115,21 +123,22 @@ func (l *Loop) stopReader(ctx context.Context) error {
 	return nil
 }
 
-// AwaitEarlierRequests waits until all requests that the kernel sent before the call are answered or have
-// parked, as CatchUp does for those of a file. It fails if the mount is not at its mount point.
+// AwaitEarlierRequests waits until every request that the kernel sent before the call has completed
+// or parked. Unlike CatchUp, it needs no cached file, but it fails if the mount is no longer
+// reachable at its mount point.
 func (l *Loop) AwaitEarlierRequests(ctx context.Context) error {
 	return l.sendMarker(ctx, func(uint32) {})
 }
 
-// sendMarker makes the kernel send a STATFS and waits for its answer. The reader has then handled
-// all requests before it, or they have parked. Before the STATFS is sent, announce is called with
-// the ID of the thread that sends it.
+// sendMarker makes the kernel send a STATFS and waits for the reply, by which time all earlier
+// requests have completed or parked. It first calls announce with the ID of the sending thread.
 func (l *Loop) sendMarker(ctx context.Context, announce func(thread uint32)) error {
 	root, ok := l.mount.OpenRoot()
 	if !ok {
 		return fmt.Errorf("mount %s: it was unmounted or another mount covers it, but programs still have files open there; stop those programs",
 			l.mount.MountPoint())
 	}
+
 	answered := make(chan error, 1)
 	go func() {
 		defer unix.Close(root)
@@ -139,31 +148,32 @@ func (l *Loop) sendMarker(ctx context.Context, announce func(thread uint32)) err
 		var st unix.Statfs_t
 		answered <- unix.Fstatfs(root, &st)
 	}()
+
 	select {
 	case err := <-answered:
 		if errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED) {
 			return fmt.Errorf("mount %s: it has ended: %w", l.mount.MountPoint(), err)
 		}
-		return nil // the answer itself does not matter
+		return nil // any reply will do, even an error
 	case <-ctx.Done():
 		return fmt.Errorf("mount %s: it does not answer: %w", l.mount.MountPoint(), ctx.Err())
 	}
 }
 
-// Resume ends a suspension in this process. The handlers go on, and the requests that were put
-// aside follow in their order. Without a suspension it does nothing.
+// Resume ends a suspension in this process. Idle handlers continue, and the deferred requests are
+// served in order. It does nothing if the loop is not suspended.
 func (l *Loop) Resume() {
 	if l.finishSuspension(false) {
 		l.invalidations.Resume()
-		// A reader that has not stopped may sleep in read(2). This request wakes it, so that it
-		// serves the backlog.
+		// If the reader was not stopped, it may be blocked in read(2). Send a request to wake it,
+		// so that it serves the backlog.
 		go func() { _ = l.sendMarker(context.Background(), func(uint32) {}) }()
 	}
 }
 
-// Abandon leaves the mount to another process. The Loop must be suspended, or must come from
-// TakeOver and never have been served. The handlers that wait end where they are: only their
-// deferred functions run. Serve then returns nil and does not call OnUnmount.
+// Abandon gives up the mount in favor of another process. The Loop must be suspended, or must have
+// come from ImportLoop without Serve being called. Waiting handlers exit through runtime.Goexit, so
+// only their deferred functions run. Serve then returns nil without calling OnUnmount.
 func (l *Loop) Abandon() {
 	l.closeDevice()
 	if !l.serving.Load() && l.directories != nil {
@@ -173,7 +183,8 @@ func (l *Loop) Abandon() {
 	l.parked.cancelAll()
 }
 
-// finishSuspension returns false if the loop is not suspended.
+// finishSuspension ends the suspension and releases the idle handlers, which exit if abandon is
+// set. It returns false if the loop is not suspended.
 func (l *Loop) finishSuspension(abandon bool) bool {
 	s := &l.suspension
 	s.mu.Lock()
@@ -192,7 +203,7 @@ func (l *Loop) finishSuspension(abandon bool) bool {
 	return true
 }
 
-// awaitResume returns when the loop is not suspended. After Abandon it ends the calling goroutine.
+// awaitResume blocks while the loop is suspended. After Abandon, it exits the calling goroutine.
 func (s *suspension) awaitResume() {
 	s.mu.Lock()
 	resumed := s.resumed
@@ -214,7 +225,8 @@ func (s *suspension) isAbandoned() bool {
 	return s.abandoned
 }
 
-// isStopRequest reports whether the reader stops after a request.
+// isStopRequest reports whether a request is the STATFS sent by stopReader, after which the reader
+// must stop.
 func (s *suspension) isStopRequest(request []byte) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

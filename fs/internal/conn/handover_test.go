@@ -19,13 +19,13 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
 )
 
-// scene is a mount with clients in the middle of their calls. A client that waits prints a line
-// when its call returns.
+// scene is a mount with several clients blocked in system calls. Each client prints a line when its
+// call returns.
 type scene struct {
 	*mounted
 	interrupted *child   // waits for gate-a, and is interrupted during the suspension
 	waiting     []*child // wait for the lock of file-lock, in this order
-	holder      *child   // of that lock
+	holder      *child   // holds that lock
 	poller      *child   // polls poll-a
 	late        *child   // opens file-late during the suspension
 }
@@ -45,8 +45,8 @@ func newScene(m *mounted) *scene {
 	return s
 }
 
-// duringSuspension is what happens while requests for locks are put aside, and those for names are
-// not.
+// duringSuspension is the endNotifications callback for Suspend. It runs while lock requests are
+// being deferred, but name operations are still served.
 func (s *scene) duringSuspension(context.Context) error {
 	s.late = s.start("open", s.dir+"/file-late")
 	until(s.T, "its OPEN is put aside", func() bool {
@@ -54,9 +54,11 @@ func (s *scene) duringSuspension(context.Context) error {
 		defer s.loop.suspension.mu.Unlock()
 		return len(s.loop.suspension.backlog) == 1
 	})
+
 	if got := s.start("mknod", s.dir+"/new").must(); got != "ok\n" {
 		s.Errorf("mknod: %q", got)
 	}
+
 	tid, _ := strconv.Atoi(strings.TrimSpace(s.interrupted.stdout.String()))
 	if err := unix.Tgkill(s.interrupted.cmd.Process.Pid, tid, unix.SIGUSR1); err != nil {
 		s.Error(err)
@@ -79,13 +81,13 @@ func init() {
 	}
 }
 
-// checkSilence checks that a suspended loop answers nothing, though its handlers are woken.
+// checkSilence checks that a suspended loop sends no replies, even if its handlers are woken.
 func (s *scene) checkSilence() {
 	s.fs.mu.Lock()
 	s.fs.file("file-lock").wakeWaiters()
 	s.fs.mu.Unlock()
 	quiet := s.start("open", s.dir+"/file-quiet")
-	time.Sleep(50 * time.Millisecond) // an answer would come within this time
+	time.Sleep(50 * time.Millisecond) // long enough for any reply to arrive
 	for _, c := range append(s.waiting, s.interrupted, s.late, quiet) {
 		if out := c.stdout.String(); !c.running() || strings.Contains(out, "opened") || strings.Contains(out, "locked") {
 			s.Errorf("%s: answered during the suspension: %q", c.what, out)
@@ -94,7 +96,7 @@ func (s *scene) checkSilence() {
 	s.Cleanup(func() { quiet.must() })
 }
 
-// finish checks that all calls return as if nothing had happened.
+// finish checks that all clients' calls complete as if there had been no suspension.
 func (s *scene) finish() {
 	if got := s.interrupted.must(); !strings.Contains(got, "opened EINTR") {
 		s.Errorf("the interrupted open: %q", got)
@@ -102,11 +104,13 @@ func (s *scene) finish() {
 	if got := s.late.must(); !strings.Contains(got, "opened ok") {
 		s.Errorf("the open that was put aside: %q", got)
 	}
+
 	for i := range 2 {
 		s.poller.says(fmt.Sprintf("waiting %d\n", i))
 		s.fs.arm("poll-a", true)
 	}
 	s.poller.must()
+
 	s.holder.stdin.Close()
 	s.holder.must()
 	for _, c := range s.waiting {
@@ -122,7 +126,8 @@ func (s *scene) finish() {
 	}
 }
 
-// queue returns the last waits for the lock, in order.
+// queue returns the most recent log line for each client that is waiting for the lock, in queue
+// order.
 func (s *scene) queue() []string {
 	s.fs.mu.Lock()
 	defer s.fs.mu.Unlock()
@@ -144,19 +149,20 @@ func TestResumeAfterSuspend(t *testing.T) {
 	s.suspend()
 	s.checkSilence()
 	next, _ := s.prepareNext()
-	next.Abandon() // the next daemon gives up before it serves
+	next.Abandon() // the next daemon gives up before it starts serving
 	s.loop.Resume()
 	s.finish()
 }
 
-// TestKilledSuccessorLeavesTheMount kills a process that has taken over a mount and does not serve
-// it yet.
+// TestKilledSuccessorLeavesTheMount kills a process that has imported a mount but is not serving it
+// yet, and checks that the mount still works.
 func TestKilledSuccessorLeavesTheMount(t *testing.T) {
 	m := serveTest(t, nil)
 	identity, err := m.loop.mount.Export()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	successor := selfCommand("succeed")
 	device, err := unix.FcntlInt(uintptr(m.loop.device.fd), unix.F_DUPFD_CLOEXEC, 0)
 	if err != nil {
@@ -170,6 +176,7 @@ func TestKilledSuccessorLeavesTheMount(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.says("ready")
+
 	guard := guardOf(t, c.cmd.Process.Pid)
 	_ = c.cmd.Process.Kill()
 	_, _ = c.wait()
@@ -193,7 +200,8 @@ func init() {
 	}
 }
 
-// TestSuspendGivesUp: a request that does not end makes Suspend fail, and all goes on.
+// TestSuspendGivesUp checks that a stuck request makes Suspend fail, and that the loop keeps
+// working.
 func TestSuspendGivesUp(t *testing.T) {
 	m := serveTest(t, nil)
 	gate := make(chan struct{})
@@ -216,7 +224,7 @@ func TestSuspendGivesUp(t *testing.T) {
 	s.finish()
 }
 
-// TestTakeOver hands a mount over to another Loop, and that one to a third.
+// TestTakeOver hands a mount over to a second Loop, and then to a third.
 func TestTakeOver(t *testing.T) {
 	s := newScene(serveTest(t, nil))
 	s.suspend()
@@ -233,8 +241,8 @@ func TestTakeOver(t *testing.T) {
 	s.finish()
 }
 
-// prepareNext returns the next Loop of the mount, with a new file system that has the files and
-// handles of this one.
+// prepareNext imports the mount into a new Loop, with a copy of the file system's files and
+// handles.
 func (s *scene) prepareNext() (*Loop, *testFS) {
 	s.Helper()
 	before := s.loop
@@ -284,7 +292,7 @@ func throughGob[T any](t *testing.T, v T) (result T) {
 	return result
 }
 
-// copy returns the file system of the next loop.
+// copy clones the file system for the next Loop, without its waiters.
 func (t *testFS) copy() *testFS {
 	next := newTestFS()
 	t.mu.Lock()
@@ -303,8 +311,8 @@ func (t *testFS) copy() *testFS {
 	return next
 }
 
-// TestTakeOverUnderLoad suspends a loop again and again while many threads open, lock, interrupt
-// each other and make files. Each second time another loop takes over.
+// TestTakeOverUnderLoad repeatedly suspends a loop while many threads open, lock, interrupt each
+// other and create files. Every other suspension ends in a handover to a new loop.
 func TestTakeOverUnderLoad(t *testing.T) {
 	s := &scene{mounted: serveTest(t, nil)}
 	clients := []*child{
@@ -313,6 +321,7 @@ func TestTakeOverUnderLoad(t *testing.T) {
 		s.start("crowd", s.dir, "20", "20"),
 		s.shell("for i in $(seq 50); do stat file-$i >/dev/null && exec 3<file-$i && exec 3<&- || exit 1; done"),
 	}
+
 	rounds := 0
 	for ; rounds < 100 && slices.ContainsFunc(clients, (*child).running); rounds++ {
 		if err := Suspend(t.Context(), []*Loop{s.loop}, func(context.Context) error { return nil }); err != nil {
@@ -325,6 +334,7 @@ func TestTakeOverUnderLoad(t *testing.T) {
 		}
 	}
 	t.Logf("%d suspensions", rounds)
+
 	for _, c := range clients {
 		if got := c.must(); strings.Contains(got, "spurious") && got != "spurious 0\n" {
 			t.Errorf("%s: %q", c.what, got)
@@ -337,8 +347,8 @@ func TestTakeOverUnderLoad(t *testing.T) {
 	})
 }
 
-// TestHandshakeOfOlderKernels takes a mount of a kernel over that sends a short INIT, as Linux does
-// before 5.17.
+// TestHandshakeOfOlderKernels checks that a handover works with the short INIT request that Linux
+// sends before 5.17.
 func TestHandshakeOfOlderKernels(t *testing.T) {
 	init := make([]byte, minInitSize)
 	*header(init) = fuse.InHeader{Length: uint32(len(init)), Opcode: opInit, Unique: 2}

@@ -10,21 +10,22 @@ import (
 
 // wantedCapabilities are requested in INIT in addition to those that go-fuse requests.
 //
-//   - ATOMIC_O_TRUNC: OPEN carries O_TRUNC. Without it a SETATTR without a handle follows the OPEN.
+//   - ATOMIC_O_TRUNC: OPEN carries O_TRUNC. Otherwise the OPEN is followed by a SETATTR that has no
+//     file handle.
 //   - DIRECT_IO_ALLOW_MMAP: permits mmap(MAP_SHARED) of files opened with FOPEN_DIRECT_IO.
-//   - ASYNC_DIO: a read by io_uring(7) ends at the end of the value. Without it the kernel returns
-//     the short read at once and leaves the file position unchanged, and io_uring fills the rest of
-//     the buffer from there, with the beginning of the value again.
-//   - READDIRPLUS_AUTO: the kernel sends READDIRPLUS, which go-fuse requests, only if the program
-//     looks at the listed files.
+//   - ASYNC_DIO: io_uring(7) reads stop at the end of the value. Otherwise the kernel returns a
+//     short read without advancing the file position, and io_uring fills the rest of the buffer by
+//     reading the start of the value again.
+//   - READDIRPLUS_AUTO: the kernel uses READDIRPLUS, which go-fuse requests, only if the program
+//     goes on to stat the listed files.
 //   - REQUEST_TIMEOUT: see requestTimeouts.
 //
-// Two capabilities of go-fuse's choice matter as well:
+// Two capabilities that go-fuse requests by default also matter:
 //
-//   - PARALLEL_DIROPS: LOOKUP and READDIR of one directory may run at the same time.
-//   - AUTO_INVAL_DATA (off with Options.ExplicitDataCache): before a cached read the kernel makes
-//     sure that the attributes are valid. So cached pages are served no longer than attributes are,
-//     and they are dropped when mtime or size has changed. Without it a page stays for ever, even
+//   - PARALLEL_DIROPS: LOOKUP and READDIR may run concurrently in one directory.
+//   - AUTO_INVAL_DATA (disabled by Options.ExplicitDataCache): the kernel revalidates the
+//     attributes before a cached read. Cached pages therefore expire with the attributes, and are
+//     dropped when the mtime or size changes. Otherwise a page would stay cached forever, even
 //     after the lease has expired.
 const wantedCapabilities = fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_ASYNC_DIO | fuse.CAP_READDIRPLUS_AUTO |
 	fuse.CAP_REQUEST_TIMEOUT
@@ -32,10 +33,10 @@ const wantedCapabilities = fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_DIRECT_IO_ALLOW_MM
 // unwantedCapabilities are turned off, because go-fuse would otherwise request them.
 const unwantedCapabilities = fuse.CAP_PASSTHROUGH | fuse.CAP_NO_OPEN_SUPPORT | fuse.CAP_NO_OPENDIR_SUPPORT
 
-// maxBackground is how many background requests the kernel may have in flight. It is the largest
-// possible number: RELEASE is a background request, and those above the limit wait in a queue of
-// their own, where a later lock request overtakes them. A process that closes 100 descriptors and
-// then tries one of their locks would find it held.
+// maxBackground is how many background requests the kernel may have in flight. It is set to the
+// maximum because RELEASE is a background request, and requests over the limit wait in a separate
+// queue, where later lock requests overtake them. A process that closed 100 descriptors and then
+// tried to take one of their locks would find it still held.
 const maxBackground = 1<<16 - 1
 
 // protocolOptions returns the options of go-fuse's ProtocolServer.
@@ -49,7 +50,7 @@ func protocolOptions(o Options, maxWrite int) *fuse.MountOptions {
 		ExtraCapabilities:        wantedCapabilities,
 		DisabledCapabilities:     unwantedCapabilities,
 		Logger:                   slog.NewLogLogger(o.Logger.Handler(), slog.LevelDebug),
-		// a broken invariant ends the daemon
+		// A panic means a broken invariant, so let it crash the daemon.
 		PanicHandler: func(v any) fuse.Status { panic(v) },
 	}
 }
@@ -57,13 +58,15 @@ func protocolOptions(o Options, maxWrite int) *fuse.MountOptions {
 // handshake is the result of INIT, the first request of a connection.
 type handshake struct {
 	settingsDir  string        // directory of the kernel's FUSE settings
-	request      []byte        // INIT, for the next daemon
+	request      []byte        // the raw INIT request, kept for the handover
 	capabilities atomic.Uint64 // fuse.CAP_ bits that both sides support; 0 before INIT
-	// the kernel aborts the connection if a request is not answered in this time; 0: never
+	// requestTimeout is how long the kernel waits for a reply before it aborts the connection. 0
+	// means no timeout.
 	requestTimeout time.Duration
 }
 
-// complete reads the capabilities from the reply to INIT, and adds to it what go-fuse leaves out.
+// complete records the negotiated capabilities from go-fuse's reply to INIT, and patches in the
+// request timeout, which go-fuse does not set.
 func (h *handshake) complete(reply []byte) {
 	if native.Uint32(reply[4:]) != 0 || len(reply) < outHeaderSize+36 {
 		return
@@ -80,7 +83,8 @@ func (l *Loop) AllowsDirectIOMmap() bool {
 	return l.handshake.capabilities.Load()&fuse.CAP_DIRECT_IO_ALLOW_MMAP != 0
 }
 
-// finishHandshake runs after the reply to INIT was written.
+// finishHandshake completes the loop's setup after the reply to INIT has been written. It does
+// nothing if INIT failed.
 func (l *Loop) finishHandshake() {
 	if l.handshake.capabilities.Load() == 0 {
 		return
@@ -90,7 +94,8 @@ func (l *Loop) finishHandshake() {
 	l.startNotifications()
 }
 
-// startNotifications begins the invalidations. From here on the daemon itself may use the mount.
+// startNotifications starts writing invalidations, and signals that the daemon itself may use the
+// mount.
 func (l *Loop) startNotifications() {
 	l.invalidations.Start()
 	close(l.ready)

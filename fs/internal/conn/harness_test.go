@@ -20,14 +20,14 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
 )
 
-// Tests touch a mount only from child processes: the test binary runs itself with childKey set, and
-// TestMain calls the function of that name. A child that hangs in the mount is killed and the
-// connection aborted: every test has a hard limit.
+// Tests access a mount only from child processes: the test binary re-executes itself with childKey
+// set, and TestMain calls the function with that name. If a child hangs in the mount, it is killed
+// and the connection is aborted, so that no test can hang forever.
 
 const childKey = "LOCKFS_CONN_TEST_CHILD"
 
-// children are the programs that tests run as their clients (and servers), by name. Their error is
-// printed and makes them exit with 1; what they print on stdout is theirs.
+// children holds the client and server programs that tests can run, by name. If one returns an
+// error, the child prints it and exits with status 1.
 var children = map[string]func(args []string) error{}
 
 func TestMain(m *testing.M) {
@@ -41,17 +41,17 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// limit is the hard limit of a child process and of everything else that might hang.
+// limit is the timeout for child processes and anything else that might hang.
 const limit = time.Minute
 
-// mounted is a testFS that is being served.
+// mounted is a testFS that is mounted and being served.
 type mounted struct {
 	*testing.T
 	fs     *testFS
 	loop   *Loop
 	dir    string
 	served chan error
-	end    error // what Serve is to return
+	end    error // the error that Serve is expected to return
 }
 
 func needRoot(t testing.TB) {
@@ -61,7 +61,8 @@ func needRoot(t testing.TB) {
 	}
 }
 
-// serveTest mounts a testFS and serves it till the test ends, when everything must be gone.
+// serveTest mounts a testFS and serves it until the test ends. It then checks for a clean shutdown
+// without leaked goroutines.
 func serveTest(t *testing.T, set func(*testFS, *Options)) *mounted {
 	t.Helper()
 	needRoot(t)
@@ -77,6 +78,7 @@ func serveTest(t *testing.T, set func(*testFS, *Options)) *mounted {
 	}
 	m.loop = NewLoop(mount, m.fs, m.fs, o)
 	m.fs.loop = m.loop
+
 	t.Cleanup(func() {
 		within(t, "Close", func() { m.loop.Close() }, func() { _ = mount.Abort() })
 		if err := <-m.served; !errors.Is(err, m.end) {
@@ -86,7 +88,7 @@ func serveTest(t *testing.T, set func(*testFS, *Options)) *mounted {
 			t.Error("OnUnmount was not called")
 		}
 		err := goleak.Find(before)
-		// by itself it gives them less than half a second
+		// Retry, because goleak itself waits less than half a second for goroutines to exit.
 		for end := time.Now().Add(limit); err != nil && time.Now().Before(end); {
 			err = goleak.Find(before)
 		}
@@ -94,6 +96,7 @@ func serveTest(t *testing.T, set func(*testFS, *Options)) *mounted {
 			t.Error(err)
 		}
 	})
+
 	go func() { m.served <- m.loop.Serve() }()
 	select {
 	case <-m.loop.Ready():
@@ -103,7 +106,8 @@ func serveTest(t *testing.T, set func(*testFS, *Options)) *mounted {
 	return m
 }
 
-// within runs do and gives it the limit; then it calls rescue, and fails.
+// within runs do with a timeout. If do takes too long, within calls rescue to unblock it and fails
+// the test.
 func within(t testing.TB, what string, do, rescue func()) {
 	t.Helper()
 	done := make(chan struct{})
@@ -133,13 +137,13 @@ type child struct {
 	err    error
 }
 
-// start starts a child with its arguments.
+// start runs one of the programs in children as a child process.
 func (m *mounted) start(name string, args ...string) *child {
 	m.Helper()
 	return m.run(selfCommand(name, args...), name+" "+strings.Join(args, " "))
 }
 
-// shell starts a shell script in the mount.
+// shell runs a shell script in a child process, with the mount as its working directory.
 func (m *mounted) shell(script string) *child {
 	m.Helper()
 	cmd := exec.Command("/bin/sh", "-c", "cd "+m.dir+" && "+script)
@@ -148,7 +152,7 @@ func (m *mounted) shell(script string) *child {
 
 func selfCommand(name string, args ...string) *exec.Cmd {
 	cmd := exec.Command("/proc/self/exe", args...)
-	// the runtime's signals would interrupt system calls
+	// Disable async preemption, whose signals would interrupt system calls.
 	cmd.Env = append(os.Environ(), childKey+"="+name, "GODEBUG=asyncpreemptoff=1")
 	return cmd
 }
@@ -179,7 +183,7 @@ func (m *mounted) run(cmd *exec.Cmd, what string) *child {
 	return c
 }
 
-// wait waits for the child to end and returns its output.
+// wait waits for the child to exit and returns its output.
 func (c *child) wait() (string, error) {
 	c.m.Helper()
 	select {
@@ -193,7 +197,7 @@ func (c *child) wait() (string, error) {
 	return c.stdout.String(), c.err
 }
 
-// must waits for the child to end well and returns its output.
+// must waits for the child to exit successfully and returns its output.
 func (c *child) must() string {
 	c.m.Helper()
 	out, err := c.wait()
@@ -203,7 +207,7 @@ func (c *child) must() string {
 	return out
 }
 
-// says waits until the child has printed a text.
+// says waits until the child has printed text.
 func (c *child) says(text string) {
 	c.m.Helper()
 	if !c.stdout.await(text, limit) {
@@ -211,7 +215,7 @@ func (c *child) says(text string) {
 	}
 }
 
-// sleeping waits until the child sleeps in the kernel, so that a signal finds it there.
+// running reports whether the child has not exited yet.
 func (c *child) running() bool {
 	select {
 	case <-c.done:
@@ -229,7 +233,7 @@ func (m *mounted) await(prefix string) {
 	}
 }
 
-// syncBuffer is a buffer that can be watched while it is written.
+// syncBuffer is a buffer that can be read and waited on while it is being written.
 type syncBuffer struct {
 	mu      sync.Mutex
 	b       bytes.Buffer
@@ -273,7 +277,7 @@ func (s *syncBuffer) await(text string, timeout time.Duration) bool {
 	}
 }
 
-// errnoName is how children print what a call answered.
+// errnoName formats a system call's result for a child to print: "ok" or the errno's name.
 func errnoName(err error) string {
 	var errno unix.Errno
 	if errors.As(err, &errno) {
@@ -285,13 +289,13 @@ func errnoName(err error) string {
 	return err.Error()
 }
 
-// lockThread binds the goroutine to its thread and returns the thread's id.
+// lockThread locks the goroutine to its OS thread and returns the thread's ID.
 func lockThread() int {
 	runtime.LockOSThread()
 	return unix.Gettid()
 }
 
-// after is what follows the first occurrence of text.
+// after returns the buffer's contents after the first occurrence of text.
 func (s *syncBuffer) after(text string) string {
 	_, after, _ := strings.Cut(s.String(), text)
 	return after

@@ -9,40 +9,41 @@ import (
 	"slices"
 )
 
-// idleRequests is the part of parkedRequests that a suspension needs. The mutex of parkedRequests
-// guards it.
+// idleRequests tracks which parked requests are idle, and blocks their handlers during a
+// suspension. It is guarded by parkedRequests.mu.
 type idleRequests struct {
-	lastSeq uint64              // the place of the newest idleWait
-	idle    map[uint64]idleWait // by unique
-	// gate holds back idle handlers, and is closed at the end of the suspension. It is nil while
-	// they may go on.
+	lastSeq uint64              // sequence number of the newest idleWait
+	idle    map[uint64]idleWait // keyed by request ID
+	// gate blocks idle handlers that wake up during a suspension, and is closed when the suspension
+	// ends. It is nil when they are free to continue.
 	gate      chan struct{}
-	abandoned bool // handlers that reach the gate end there
-	// changed is closed when a request ends or becomes idle. It is nil if nothing waits for that.
+	abandoned bool // handlers exit when they reach the gate
+	// changed is closed when a request completes or becomes idle. It is nil if nobody is waiting.
 	changed chan struct{}
 
-	nextInterrupted uint64 // unique of the last interrupted request that was taken from the backlog
+	nextInterrupted uint64 // ID of the last request that was interrupted before it started
 }
 
-// idleWait is a wait of an idle handler.
+// idleWait records that a handler is idle, and its position among the idle handlers.
 type idleWait struct {
-	seq     uint64 // grows with each wait
-	isWoken bool   // the handler was woken and is held back by the gate
+	seq     uint64 // orders the handlers by when they became idle
+	isWoken bool   // the handler has been woken, but the gate is blocking it
 }
 
-// SetIdle notes that the handler of a request becomes idle, or stops being idle. An idle handler
-// waits for something that may take for ever, such as the release of a lock, and has changed
-// nothing: its request can be done again from the beginning. Any goroutine may call SetIdle, also
-// under a mutex. When the handler itself goes on it calls Park.
+// SetIdle marks a request's handler as idle or no longer idle. An idle handler is waiting for
+// something that may take forever, such as the release of a lock, and has had no side effects, so
+// its request can be replayed from the start. SetIdle may be called from any goroutine, even while
+// holding a mutex. The handler itself must call Park before it continues.
 //
-// An idle request that exceeds its user's limit of memory is cancelled, and fails with ENOMEM.
+// An idle request that exceeds its user's memory limit is canceled and fails with ENOMEM.
 func (l *Loop) SetIdle(unique uint64, idle bool) {
 	if isOverLimit := l.parked.setIdle(unique, idle); idle && isOverLimit {
 		l.parked.cancel(unique)
 	}
 }
 
-// setIdle reports whether the request has parked and is beyond the limit of its user.
+// setIdle updates a request's idle state, and reports whether the request is parked and over its
+// user's memory limit.
 func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -53,6 +54,8 @@ func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 		p.idle[unique] = idleWait{seq: p.lastSeq}
 		p.noteChange()
 	case idle || wasIdle && p.gate != nil:
+		// A handler that is woken during a suspension stays in the idle set, so that its request is
+		// still handed over.
 		wait.isWoken = !idle
 		p.idle[unique] = wait
 	default:
@@ -62,15 +65,16 @@ func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 	return f != nil && f.isOverLimit
 }
 
-// awaitResume blocks a handler that was idle, for as long as the loop is suspended. After Abandon
-// it ends the goroutine.
+// awaitResume blocks a formerly idle handler while the loop is suspended. After Abandon, it exits
+// the goroutine.
 func (l *Loop) awaitResume(unique uint64) {
 	if l.suspension.isActive.Load() {
 		l.parked.awaitGate(unique)
 	}
 }
 
-// awaitGate waits until a handler that was idle may go on.
+// awaitGate blocks an idle handler until the suspension ends, and exits the goroutine if the loop
+// was abandoned. Other handlers do not block here, because the suspension waits for them.
 func (p *parkedRequests) awaitGate(unique uint64) {
 	p.mu.Lock()
 	gate, abandoned := p.gate, p.abandoned
@@ -90,7 +94,7 @@ func (p *parkedRequests) awaitGate(unique uint64) {
 	}
 }
 
-// noteChange wakes the goroutines that wait for a change of a request. The caller holds mu.
+// noteChange wakes awaitHandlers after a request completes or becomes idle. The caller holds mu.
 func (p *parkedRequests) noteChange() {
 	if p.changed != nil {
 		close(p.changed)
@@ -98,7 +102,8 @@ func (p *parkedRequests) noteChange() {
 	}
 }
 
-// nextChange returns a channel that is closed at the next change of a request. The caller holds mu.
+// nextChange returns a channel that is closed the next time a request completes or becomes idle.
+// The caller holds mu.
 func (p *parkedRequests) nextChange() <-chan struct{} {
 	if p.changed == nil {
 		p.changed = make(chan struct{})
@@ -106,8 +111,8 @@ func (p *parkedRequests) nextChange() <-chan struct{} {
 	return p.changed
 }
 
-// awaitHandlers waits until the handlers of all parked requests of a kind are idle or have ended.
-// From then on the idle ones do not go on.
+// awaitHandlers waits until every parked request that matches isKind has completed or is idle. It
+// then installs the gate, which keeps idle handlers from continuing.
 func (l *Loop) awaitHandlers(ctx context.Context, isKind func(request []byte) bool) error {
 	p := &l.parked
 	for {
@@ -120,6 +125,7 @@ func (l *Loop) awaitHandlers(ctx context.Context, isKind func(request []byte) bo
 			p.mu.Unlock()
 			return nil
 		}
+
 		h, changed := *header(busy.in[0]), p.nextChange()
 		p.mu.Unlock()
 		select {
@@ -131,8 +137,9 @@ func (l *Loop) awaitHandlers(ctx context.Context, isKind func(request []byte) bo
 	}
 }
 
-// findBusy returns a parked request of a kind whose handler is not idle, or nil. Handlers for which
-// the kernel may hold the lock of a directory count as busy until they end. The caller holds mu.
+// findBusy returns a parked request that matches isKind and is not idle, or nil if there is none. A
+// request for which the kernel may be holding a directory lock counts as busy until it completes.
+// The caller holds mu.
 func (p *parkedRequests) findBusy(isKind func(request []byte) bool) *frame {
 	for unique, f := range p.byUnique {
 		if _, isIdle := p.idle[unique]; isKind(f.in[0]) && (!isIdle || !mayWaitLong(f.in[0])) {
@@ -142,7 +149,8 @@ func (p *parkedRequests) findBusy(isKind func(request []byte) bool) *frame {
 	return nil
 }
 
-// release lets the idle handlers go on.
+// release opens the gate at the end of a suspension. Woken handlers then continue, or exit if
+// abandon is set.
 func (p *parkedRequests) release(abandon bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -158,6 +166,7 @@ func (p *parkedRequests) release(abandon bool) {
 func (p *parkedRequests) listIdle() []Request {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	var uniques []uint64
 	for unique := range p.idle {
 		if p.byUnique[unique] != nil {
@@ -165,6 +174,7 @@ func (p *parkedRequests) listIdle() []Request {
 		}
 	}
 	slices.SortFunc(uniques, func(a, b uint64) int { return cmp.Compare(p.idle[a].seq, p.idle[b].seq) })
+
 	requests := make([]Request, len(uniques))
 	for i, unique := range uniques {
 		f := p.byUnique[unique]
@@ -176,8 +186,8 @@ func (p *parkedRequests) listIdle() []Request {
 	return requests
 }
 
-// noteInterrupted notes that an interrupted request of the backlog is about to be begun. It is
-// cancelled when it parks.
+// noteInterrupted records that the request about to start was interrupted while it was queued, so
+// that it is canceled if it parks.
 func (p *parkedRequests) noteInterrupted(unique uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

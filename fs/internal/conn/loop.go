@@ -20,7 +20,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// Options are the options of a Loop. The zero value works.
+// Options configures a Loop. The zero value is valid.
 type Options struct {
 	Logger *slog.Logger // nil: slog.Default()
 
@@ -28,48 +28,50 @@ type Options struct {
 	// pages then live until they are invalidated, even if the attributes expired long ago.
 	ExplicitDataCache bool
 
-	// ReplaceUser may change the user and group of a request before it is handled. It may be called
-	// several times for one request, also by the next daemon. If it is nil, no request is changed.
+	// ReplaceUser, if not nil, may change a request's user and group before it is handled. It can
+	// be called several times for the same request, including by the next daemon after a reload.
 	ReplaceUser func(*fuse.InHeader)
 
-	// IsOwnThread reports whether a thread is one by which the file system makes system calls in
-	// its mount. Their requests never wait, and Suspend serves them until it has called
-	// endNotifications. If it is nil, there are no such threads.
+	// IsOwnThread, if not nil, reports whether a thread is one that the file system uses to make
+	// system calls on its own mount. Requests from these threads never wait, and Suspend keeps
+	// serving them until it has called endNotifications.
 	IsOwnThread func(thread uint32) bool
 
-	// SparesProcessor reports whether other work needs the processor urgently. The loop then does
-	// not poll the device. It is called for each request of a sole client, and must be quick. If it
-	// is nil, the loop may always poll.
+	// IsCPUNeeded, if not nil, reports whether other work urgently needs the CPU, in which case the
+	// loop does not busy-poll the device. It must be fast, because it is called for every request
+	// while the mount has a single client.
 	IsCPUNeeded func() bool
 
-	// Memory is charged for the requests that wait. A request that is beyond the limit of its user
-	// fails with ENOMEM as soon as it is idle: see [Loop.SetIdle]. Of many large ones at a time,
-	// all but a few fail at once. If Memory is nil, there is no limit.
+	// Memory accounts for the memory of waiting requests. A request over its user's limit fails
+	// with ENOMEM as soon as it becomes idle (see [Loop.SetIdle]). If such a user sends many large
+	// requests concurrently, all but a few fail immediately. If Memory is nil, there is no limit.
 	Memory *memory.Ledger
 
-	// ServesAllWrites leaves it to the file system to refuse a WRITE for lack of memory. One that
-	// commits at the close must know that a part of the value is missing.
+	// ServesAllWrites passes every WRITE to the file system, even if the user is out of memory. A
+	// file system that commits on close must reject such writes itself, so that it knows that part
+	// of the value is missing.
 	ServesAllWrites bool
 
 	settingsDir string // for tests; "": defaultSettingsDir
 }
 
-// OpenObserver is implemented by a fuse.RawFileSystem that must release handles which no program
-// got.
+// OpenObserver is implemented by a fuse.RawFileSystem that needs to release file handles that never
+// reached a program.
 type OpenObserver interface {
-	// OpenFailed is called when the reply to an OPEN, OPENDIR or CREATE cannot be delivered, mostly
-	// because the connection has ended. No RELEASE follows for fh. The goroutine that handled the
-	// request calls it.
+	// OpenFailed is called when the reply to an OPEN, OPENDIR or CREATE cannot be delivered,
+	// usually because the connection has ended. No RELEASE will follow for fh. It runs on the
+	// goroutine that handled the request.
 	OpenFailed(node, fh uint64)
 }
 
-// Loop reads and answers the requests of one mount, and writes notifications to the kernel.
+// Loop reads one mount's requests, dispatches them to the file system and writes the replies. It
+// also writes notifications to the kernel.
 type Loop struct {
 	notificationWriter
 
 	mount         *fusemount.Mount
 	fs            fuse.RawFileSystem
-	server        *fuse.ProtocolServer // answers the requests that have no directHandler
+	server        *fuse.ProtocolServer // handles requests that have no directHandler
 	poller        Poller               // nil: every file is always ready
 	invalidations *invalidation.Queue
 
@@ -85,19 +87,19 @@ type Loop struct {
 	requests   requestCounts
 	suspension suspension
 
-	interruptRetries atomic.Uint64  // INTERRUPTs that were answered EAGAIN
-	delayedReplies   sync.WaitGroup // replies to INTERRUPTs that are held back
+	interruptRetries atomic.Uint64  // number of EAGAIN replies to INTERRUPT
+	delayedReplies   sync.WaitGroup // pending delayed replies to INTERRUPT
 
 	goroutines sync.WaitGroup // readers, parked handlers, delayed replies
-	ready      chan struct{}  // closed when INIT has been answered
+	ready      chan struct{}  // closed after the reply to INIT
 	serving    atomic.Bool    // Serve was called
 	closing    atomic.Bool    // the reader stops at the next request
 	done       chan struct{}  // closed when Serve returns
-	closeOnce  sync.Once      // of closeDevice
+	closeOnce  sync.Once      // used by closeDevice
 }
 
-// NewLoop returns the loop of a mount. fs answers the requests. Its Init is not called; its
-// OnUnmount is called at the end of Serve.
+// NewLoop returns a Loop that serves the mount's requests with fs. fs.Init is never called, and
+// fs.OnUnmount is called at the end of Serve.
 func NewLoop(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Options) *Loop {
 	l := newLoop(m.Device(), m.MaxWrite(), fs, poller, o)
 	l.mount = m
@@ -139,28 +141,31 @@ func newLoop(fd, maxWrite int, fs fuse.RawFileSystem, poller Poller, o Options) 
 // Invalidations returns the queue of the mount's invalidations.
 func (l *Loop) Invalidations() *invalidation.Queue { return l.invalidations }
 
-// Ready returns a channel that is closed when INIT has been answered: from then on this process may
-// use the mount. It stays open if the connection ends before.
+// Ready returns a channel that is closed once the INIT handshake is complete and this process may
+// use the mount. It is never closed if the connection ends before that.
 func (l *Loop) Ready() <-chan struct{} { return l.ready }
 
-// Serve reads and answers requests until the mount has ended or Close is called. Then it cancels
-// the handlers that wait, waits for them, stops the invalidations, closes the device and calls
+// Serve handles requests until the connection ends or Close is called. It then cancels the waiting
+// handlers, waits for them to return, stops the invalidations, closes the device and calls
 // OnUnmount. It returns nil after an unmount, Close or Abandon, ErrAborted after an abort, and
-// otherwise the error of the device. It must be called at most once.
+// otherwise the error from reading the device. It must be called at most once.
 func (l *Loop) Serve() error {
 	if l.serving.Swap(true) {
 		panic("conn: Serve called twice")
 	}
 	defer close(l.done)
-	if l.handshake.request != nil { // another Loop has answered INIT
+
+	if l.handshake.request != nil { // imported: a previous Loop handled INIT
 		l.mount.ArmAborter()
 		l.role.busyPoll.reset(l.device.fd)
 		l.startNotifications()
 	}
+
 	l.goroutines.Add(1)
-	go l.runReader() // in a new goroutine, because Abandon ends the goroutines of readers
+	go l.runReader() // a separate goroutine, because Abandon makes readers call Goexit
 	l.goroutines.Wait()
-	for !l.role.queue.isEmpty() { // gives their memory back
+
+	for !l.role.queue.isEmpty() { // release the memory charged for queued requests
 		l.role.queue.take()
 	}
 	l.invalidations.Close()
@@ -174,8 +179,8 @@ func (l *Loop) Serve() error {
 	return l.role.err
 }
 
-// readRequests reads and answers requests. The caller holds the reading role. readRequests returns
-// true when a handler has parked, which passes the role on, and false when the reading ends.
+// readRequests reads and serves requests while the caller holds the reading role. It returns true
+// if a handler parked, which passes the role to another goroutine, and false if reading has ended.
 func (l *Loop) readRequests() (parked bool) {
 	if !l.serveBacklog() {
 		return true
@@ -216,8 +221,8 @@ func (l *Loop) readRequests() (parked bool) {
 	}
 }
 
-// serveRequest answers one request. It returns false if the handler has parked, so that this
-// goroutine does not hold the reading role.
+// serveRequest handles one request and writes its reply. It returns false if the handler parked, in
+// which case this goroutine no longer holds the reading role.
 func (l *Loop) serveRequest(r Request) (holdsRole bool) {
 	if r.Interrupted {
 		l.parked.noteInterrupted(header(r.Bytes).Unique)
@@ -225,9 +230,12 @@ func (l *Loop) serveRequest(r Request) (holdsRole bool) {
 	if r.PaidBytes != 0 {
 		defer l.parked.memory.Add(header(r.Bytes).Uid, -r.PaidBytes)
 	}
+
 	f := l.startRequest(r.Bytes)
 	f.hasReservedMemory = r.PaidBytes != 0
 	reply := l.handleRequest(f)
+
+	// Park clears current, so the swap fails exactly if the handler parked.
 	holdsRole = l.role.current.CompareAndSwap(f.unique, 0)
 	opcode := f.opcode
 	if holdsRole {
@@ -236,6 +244,7 @@ func (l *Loop) serveRequest(r Request) (holdsRole bool) {
 		l.writeParkedReply(f, reply)
 	}
 	l.frames.put(f)
+
 	if holdsRole && mayWake[opcode%opcodes] && l.parked.count.Load() > 0 {
 		runtime.Gosched()
 	}
@@ -254,13 +263,13 @@ func (l *Loop) writeParkedReply(f *frame, reply []byte) {
 	l.parked.remove(f)
 }
 
-// mayWake are the requests that may release what a parked handler waits for. After such a request
-// the reader lets other goroutines run before it sleeps in read(2). The handler that was woken then
-// goes on at once, on this thread. Otherwise it would stay in the run queue of a thread that is in
-// a system call, until another thread has been woken to steal it.
+// mayWake marks the opcodes that can unblock a parked handler. After such a request, the reader
+// yields before it blocks in read(2), so that the woken handler runs immediately on the same
+// thread. Otherwise the handler would sit in the run queue of a thread that is in a system call
+// until another thread woke up and stole it.
 //
-// This saves 60 of the 105 µs from one process's unlock to the other's lock. It costs 0.2 to 0.4 µs
-// if no handler was woken.
+// This saves 60 of the 105 µs between one process's unlock and the next process's lock. It costs
+// 0.2 to 0.4 µs when no handler was woken.
 var mayWake = [opcodes]bool{
 	opWrite: true, opRelease: true, opFsync: true, opFlush: true, opSetlk: true, opSetlkw: true, opInterrupt: true,
 	opIoctl: true,
@@ -295,9 +304,11 @@ func (l *Loop) handleRequest(f *frame) []byte {
 	case l.refusesForMemory(f):
 		return errorReply(out, fuse.Status(unix.ENOMEM), f.unique)
 	}
+
 	if h := findDirectHandler(f); h != nil {
 		return h.handle(l.fs, f)
 	}
+
 	n, status := l.server.HandleRequest(f.in[:], f.out[:])
 	switch {
 	case n > 0:
@@ -333,16 +344,17 @@ func (l *Loop) writeReply(f *frame, reply []byte) {
 	}
 }
 
-// handleUndelivered handles a reply that the kernel did not accept. ENOENT means that the request
-// was interrupted, so no process waits for it.
+// handleUndelivered cleans up after the kernel rejects a reply. ENOENT means that the request was
+// interrupted, so no process is waiting for the reply.
 func (l *Loop) handleUndelivered(f *frame, reply []byte, err error) {
 	succeeded := native.Uint32(reply[4:]) == 0
 	if !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ENODEV) {
 		l.logger.Error("the kernel refused a reply", "opcode", f.opcode, "node", f.node, "err", err)
 		var eio [outHeaderSize]byte
-		// Answer EIO instead, so that the caller does not wait for ever.
+		// Reply with EIO instead, so that the caller does not wait forever.
 		_ = l.device.reply(errorReply(eio[:], fuse.EIO, f.unique))
 	}
+
 	observer, ok := l.fs.(OpenObserver)
 	if !succeeded || !ok {
 		return

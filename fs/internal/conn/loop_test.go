@@ -29,7 +29,7 @@ func TestStatAndRead(t *testing.T) {
 	}
 }
 
-// TestLargeTransfers sends requests and replies that need the role's large buffers.
+// TestLargeTransfers sends requests and replies that need the reading role's large buffers.
 func TestLargeTransfers(t *testing.T) {
 	m := serveTest(t, nil)
 	script := "dd if=/dev/urandom of=/tmp/conn-$$ bs=1k count=257 2>/dev/null; cat /tmp/conn-$$ > file-a; cmp file-a /tmp/conn-$$ && " +
@@ -42,7 +42,8 @@ func TestLargeTransfers(t *testing.T) {
 	}
 }
 
-// TestLateNotifications come when the device has been closed, and its number may be another file's.
+// TestLateNotifications sends notifications after the device has been closed, when its descriptor
+// number may have been reused.
 func TestLateNotifications(t *testing.T) {
 	m := serveTest(t, nil)
 	m.loop.Close()
@@ -67,12 +68,13 @@ func TestParkedOpen(t *testing.T) {
 		parked = append(parked, m.shell("exec 9>gate-a; echo opened"+strconv.Itoa(i)))
 	}
 	until(t, "all handlers are parked", func() bool { return m.loop.ParkedCount() == len(parked) })
+
 	for range 20 {
 		if got := m.shell("stat -c %s gate-a && cat gate-a && flock -n file-b true").must(); got != "64\n"+testData {
 			t.Errorf("beside parked opens: %q", got)
 		}
 	}
-	// the second asks what the first began
+	// IsAlive compares with the previous call, so it takes two calls to detect a stall.
 	if first, second := m.loop.IsAlive(), m.loop.IsAlive(); !first || !second {
 		t.Error("the loop is idle, which is alive")
 	}
@@ -81,6 +83,7 @@ func TestParkedOpen(t *testing.T) {
 			t.Errorf("%s: over before the gate was opened", c.what)
 		}
 	}
+
 	m.fs.open("gate-a")
 	for i, c := range parked {
 		if got := c.must(); got != fmt.Sprintf("opened%d\n", i) {
@@ -92,7 +95,8 @@ func TestParkedOpen(t *testing.T) {
 	}
 }
 
-// TestAlive has a handler block without parking, as only a faulty one would.
+// TestAlive makes a handler block without parking, as a buggy one would, and checks that IsAlive
+// notices.
 func TestAlive(t *testing.T) {
 	m := serveTest(t, nil)
 	m.fs.mu.Lock()
@@ -113,7 +117,7 @@ func TestAlive(t *testing.T) {
 
 func init() {
 	children["open"] = func(args []string) error {
-		// open(2) is not restarted here, though Go's handlers have SA_RESTART.
+		// An interrupted FUSE open(2) is not restarted, even though Go's handlers use SA_RESTART.
 		caught := make(chan os.Signal, 1)
 		signal.Notify(caught, unix.SIGUSR1)
 		fmt.Println(lockThread())
@@ -158,8 +162,8 @@ func TestInterrupt(t *testing.T) {
 	m.shell("flock file-c true").must()
 }
 
-// TestInterruptStorm interrupts opens that are granted at the very same time: every one is answered
-// once, and none of the handles stays behind.
+// TestInterruptStorm interrupts lock requests at the moment they are granted. Each must get exactly
+// one reply, and no handles may leak.
 func TestInterruptStorm(t *testing.T) {
 	m := serveTest(t, nil)
 	m.start("storm", m.dir).must()
@@ -188,6 +192,7 @@ func init() {
 		if err != nil {
 			return err
 		}
+
 		tid := make(chan int)
 		ask, answer := make(chan bool), make(chan error)
 		go func() {
@@ -201,6 +206,7 @@ func init() {
 				answer <- err
 			}
 		}()
+
 		waiter := <-tid
 		for i := range 400 {
 			if err := unix.Flock(holder, unix.LOCK_EX); err != nil {
@@ -221,8 +227,8 @@ func init() {
 	}
 }
 
-// TestReleaseOrder: a try-lock right after the close of a descriptor never meets the lock of that
-// descriptor.
+// TestReleaseOrder checks that a try-lock right after a close never finds the closed descriptor's
+// lock still held.
 func TestReleaseOrder(t *testing.T) {
 	rounds := 20000
 	if testing.Short() {
@@ -234,10 +240,9 @@ func TestReleaseOrder(t *testing.T) {
 	}
 }
 
-// TestReleaseCrowd has many threads close and try at once. RELEASE is a background request, of
-// which the kernel would hold back all but 12 while it sends the lock requests that come after
-// them. The file system is made to stall after FLUSH, as a busy machine would have it, so that they
-// pile up.
+// TestReleaseCrowd has many threads close and try-lock concurrently. RELEASE is a background
+// request, so by default the kernel would hold back all but 12 of them while it sends later lock
+// requests. The file system stalls in FLUSH, as on a busy machine, to make the RELEASEs pile up.
 func TestReleaseCrowd(t *testing.T) {
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.stallFlush = 100 })
 	if got := m.start("crowd", m.dir, "100", "40").must(); got != "spurious 0\n" {
@@ -245,7 +250,7 @@ func TestReleaseCrowd(t *testing.T) {
 	}
 }
 
-// TestCatchUp: close(2) does not wait for RELEASE, CatchUp does.
+// TestCatchUp checks that CatchUp waits for RELEASE requests, which close(2) does not.
 func TestCatchUp(t *testing.T) {
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.slowClose = true })
 	for i := range 20 {
@@ -310,7 +315,8 @@ func init() {
 	}
 }
 
-// openLocked opens a file and tries its lock. The descriptor is valid with EWOULDBLOCK too.
+// openLocked opens a file and try-locks it. The descriptor is valid even if the error is
+// EWOULDBLOCK.
 func openLocked(path string) (int, error) {
 	fd, err := unix.Open(path, unix.O_RDONLY, 0)
 	if err != nil {

@@ -21,8 +21,8 @@ import (
 )
 
 func init() {
-	// serve DIR mounts a testFS, prints whether other users may use it, and serves until it is
-	// killed or stdin ends.
+	// serve DIR mounts a testFS, prints whether other users may access it, and serves until it is
+	// killed or its standard input is closed.
 	children["serve"] = func(args []string) error {
 		c, err := fusemount.New(fusemount.Options{MountPoint: args[0], AllowOther: true, FSName: hostileName})
 		if err != nil {
@@ -47,7 +47,7 @@ func init() {
 	}
 }
 
-// hostileName is a source name that would add options of its own if it were not escaped.
+// hostileName is a source name that would inject mount options if it were not escaped.
 const hostileName = `a,suid,allow_other,fsname=b\,user_id=7 c`
 
 // server is a process that serves a testFS.
@@ -57,13 +57,13 @@ type server struct {
 	lines *bufio.Scanner
 }
 
-// startServer starts a server as a user and waits until it is ready.
+// startServer starts a server as the given user and waits until it is ready.
 func startServer(t *testing.T, dir string, uid uint32) *server {
 	t.Helper()
 	cmd := selfCommand("serve", dir)
 	if uid != 0 {
 		exe := filepath.Join(dir, "..", "server")
-		if _, err := os.Stat(exe); err != nil { // else a guard of the last server may still run it
+		if _, err := os.Stat(exe); err != nil { // do not overwrite it: the last server's aborter may be running it
 			copyFile(t, "/proc/self/exe", exe)
 		}
 		cmd.Path = exe
@@ -98,7 +98,7 @@ func copyFile(t *testing.T, from, to string) {
 	}
 }
 
-// client runs a shell script in a directory, which may be a mount that hangs.
+// client runs a shell script in a directory, with a timeout in case the mount hangs.
 func client(t *testing.T, dir, script string, uid uint32) (string, error) {
 	t.Helper()
 	cmd := exec.Command("/bin/sh", "-c", "cd "+dir+" && "+script)
@@ -111,8 +111,8 @@ func client(t *testing.T, dir, script string, uid uint32) (string, error) {
 	return string(out), err
 }
 
-// TestRemountAfterKill kills a server while it handles a request, and mounts again at the same
-// place.
+// TestRemountAfterKill kills a server while it is handling a request, and then mounts again at the
+// same mount point.
 func TestRemountAfterKill(t *testing.T) {
 	needRoot(t)
 	dir := t.TempDir()
@@ -151,9 +151,9 @@ func TestRemountAfterKill(t *testing.T) {
 	}
 }
 
-// TestUnprivileged mounts by fusermount3 as an ordinary user. It runs in a mount namespace of its
-// own, in which /dev/fuse is open to all users, as udev configures it. The namespace ends with the
-// test, and with it all mounts that should be left.
+// TestUnprivileged mounts with fusermount3 as an ordinary user. It runs in its own mount namespace,
+// in which /dev/fuse is accessible to all users, as udev normally configures it. Any leftover
+// mounts disappear with the namespace.
 func TestUnprivileged(t *testing.T) {
 	const nobody = 65534
 	if _, err := exec.LookPath("fusermount3"); err != nil {
@@ -163,6 +163,7 @@ func TestUnprivileged(t *testing.T) {
 		return
 	}
 	openDevice(t)
+
 	parent, err := os.MkdirTemp("", "conn")
 	if err != nil {
 		t.Fatal(err)
@@ -174,6 +175,7 @@ func TestUnprivileged(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for round, end := range []string{"kill", "close", "close"} {
 		if round == 2 {
 			permitOther(t)
@@ -193,6 +195,7 @@ func TestUnprivileged(t *testing.T) {
 		if err != nil || p.Mount.Type != "fuse.lockfs" || !p.IsMountPoint() {
 			t.Errorf("%+v %v", p, err)
 		}
+
 		if end == "kill" {
 			_ = s.cmd.Process.Kill()
 		} else {
@@ -208,8 +211,8 @@ func TestUnprivileged(t *testing.T) {
 	}
 }
 
-// inNamespace runs the test again, in a process with a mount namespace of its own, and reports
-// whether this is that one.
+// inNamespace re-runs the test in a child process with its own mount namespace. It returns true in
+// the child, and false in the parent once the child has finished.
 func inNamespace(t *testing.T) bool {
 	t.Helper()
 	needRoot(t)
@@ -231,7 +234,7 @@ func inNamespace(t *testing.T) bool {
 	return false
 }
 
-// openDevice puts a /dev/fuse that is open to all in the place of the namespace's.
+// openDevice replaces the namespace's /dev/fuse with one that all users may open.
 func openDevice(t *testing.T) {
 	t.Helper()
 	dir := t.TempDir()
@@ -260,7 +263,7 @@ func permitsAllowOther(t *testing.T) bool {
 	return regexp.MustCompile(`(?m)^\s*user_allow_other\s*$`).Match(conf)
 }
 
-// permitOther puts a fuse.conf with user_allow_other in the place of the namespace's.
+// permitOther replaces the namespace's fuse.conf with one that contains user_allow_other.
 func permitOther(t *testing.T) {
 	t.Helper()
 	conf := filepath.Join(t.TempDir(), "fuse.conf")

@@ -9,36 +9,35 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
 )
 
-// notificationWriter writes notifications: messages to the kernel that answer no request.
+// notificationWriter writes notifications, which are unsolicited messages to the kernel.
 type notificationWriter struct {
 	device        *device
-	directories   *directoryNotifier // set by INIT; nil if it could not be made
+	directories   *directoryNotifier // set after INIT; nil if it could not be created
 	valueObserver ValueObserver      // may be nil
 	logger        *slog.Logger
 }
 
-// ValueObserver is implemented by a file system that tracks the files whose size in the kernel may
-// be outdated.
+// ValueObserver is implemented by a file system that tracks the files for which the kernel may have
+// cached a stale size.
 type ValueObserver interface {
-	// ValueUnknown is called if the kernel has not cached a file whose value has changed. The
-	// kernel will request the current attributes.
+	// OnValueNotCached is called when a file's value has changed but the kernel has not cached the
+	// file. The kernel will fetch the current attributes when it next needs them.
 	OnValueNotCached(ino uint64)
 }
 
-// NotifyPoll wakes all programs that poll the open file kh, because its events have changed. It is
-// one write(2) of a few µs that never blocks, so any goroutine may call it, but not under a mutex.
-// If kh is closed it does nothing.
+// NotifyPoll wakes all programs that are polling the open file identified by kh. It makes a single
+// non-blocking write(2) of a few µs, so any goroutine may call it, though not while holding a
+// mutex. It does nothing if the file has been closed.
 func (w *notificationWriter) NotifyPoll(kh uint64) {
 	var b [outHeaderSize + 8]byte
 	native.PutUint64(b[outHeaderSize:], kh)
 	_ = w.notify(codePoll, b[:]) // fails only after the connection has ended
 }
 
-// InvalInode drops the attributes of an inode from the kernel's cache. It also drops length bytes
-// of its pages, beginning at offset. A length of 0 means up to the end, and an offset of -1 leaves
-// the pages. If it drops pages, it blocks while a cached READ of the inode is unanswered, so
-// callers should use Loop.Invalidations if they can. If the kernel has not cached the inode,
-// InvalInode does nothing.
+// InvalInode drops an inode's attributes from the kernel's cache, along with length bytes of cached
+// pages starting at offset. A length of 0 means to the end of the file, and an offset of -1 keeps
+// all pages. Dropping pages blocks while a cached READ of the inode is pending, so prefer
+// Loop.Invalidations. InvalInode does nothing if the kernel has not cached the inode.
 func (w *notificationWriter) InvalInode(ino uint64, offset, length int64) error {
 	var b [outHeaderSize + 24]byte
 	return w.notify(codeInvalInode, putInvalInode(b[:], ino, offset, length))
@@ -53,8 +52,8 @@ func putInvalInode(message []byte, ino uint64, offset, length int64) []byte {
 	return message
 }
 
-// HasInode reports whether the kernel has cached an inode. It stores 0 bytes in the pages of the
-// inode, which changes nothing. A directory has no pages: then the kernel answers EINVAL.
+// HasInode reports whether the kernel has cached an inode. It probes by storing 0 bytes in the
+// inode's page cache, which has no effect. For a cached directory, that fails with EINVAL.
 func (w *notificationWriter) HasInode(ino uint64) bool {
 	var b [outHeaderSize + 24]byte
 	native.PutUint64(b[outHeaderSize:], ino)
@@ -72,11 +71,10 @@ func (w *notificationWriter) dropAttributes(ino uint64) error {
 	return w.device.notify(message)
 }
 
-// InvalEntry drops a name of a directory from the kernel's cache, whether it is cached as present
-// or as absent. flags is 0 or ExpireOnly. It blocks while the kernel holds the directory's lock for
-// a request that is unanswered (LOOKUP of a new name, MKNOD, UNLINK, …), so callers should use
-// Loop.Invalidations if they can. If the kernel has not cached the name or the directory,
-// InvalEntry does nothing.
+// InvalEntry drops a directory entry, positive or negative, from the kernel's cache. flags is 0 or
+// ExpireOnly. It blocks while the kernel has the directory locked for a pending request (LOOKUP of
+// a new name, MKNOD, UNLINK, …), so prefer Loop.Invalidations. InvalEntry does nothing if the
+// kernel has not cached the name or the directory.
 func (w *notificationWriter) InvalEntry(parent uint64, name string, flags uint32) error {
 	b := make([]byte, outHeaderSize+16+len(name)+1)
 	body := b[outHeaderSize:]
@@ -91,7 +89,8 @@ func (w *notificationWriter) InvalEntry(parent uint64, name string, flags uint32
 	return ignoreNotCached(w.directories.notify(b))
 }
 
-// notify writes a notification. Its body is already in the message, behind the room for the header.
+// notify fills in the header of a notification and writes it. message must consist of space for the
+// header, followed by the body.
 func (w *notificationWriter) notify(code int32, message []byte) error {
 	putOutHeader(message, len(message), code, 0)
 	return ignoreNotCached(w.device.notify(message))
@@ -106,20 +105,22 @@ func ignoreNotCached(err error) error {
 	return err
 }
 
-// isConnected reports whether the kernel accepts notifications. Before INIT and after the end of
-// the connection, recent kernels answer each notification with EINVAL, as if it were malformed. So
-// isConnected sends one that is well-formed and changes nothing: no node has the ID 0.
+// isConnected reports whether the kernel accepts notifications. Before INIT and after the
+// connection has ended, recent kernels reject every notification with EINVAL, as if it were
+// malformed. To tell the two apart, isConnected sends a well-formed no-op: an invalidation of node
+// 0, which never exists.
 func (w *notificationWriter) isConnected() bool { return errors.Is(w.dropAttributes(0), unix.ENOENT) }
 
-// invalidate writes an invalidation of the queue. Without a connection the kernel has no cache, so
-// a failure does not matter then.
+// invalidate writes one queued invalidation to the kernel. Failures are ignored if the connection
+// has ended, because the kernel then has no cache.
 func (w *notificationWriter) invalidate(v *invalidation.Invalidation) {
 	var err error
 	switch v.Kind {
 	case invalidation.Inode, invalidation.Value:
 		err = w.invalidateInode(v)
 	case invalidation.Entry:
-		// If the directory is not cached, neither is the name. That check needs no other thread.
+		// If the directory is not cached, neither is the name. Checking that first avoids a switch
+		// to the directoryNotifier's thread.
 		if !errors.Is(w.dropAttributes(v.Ino), unix.ENOENT) {
 			err = w.InvalEntry(v.Ino, v.Name, v.Flags)
 		}
@@ -131,11 +132,11 @@ func (w *notificationWriter) invalidate(v *invalidation.Invalidation) {
 
 // invalidateInode drops the attributes and a range of the pages of an inode.
 //
-// The reply to a LOOKUP from before the change may still be on its way. The kernel has not cached
-// the inode then, and would afterwards take the old attributes from that reply. It holds the
-// directory's lock until it has done so, and the invalidation of an entry waits for that lock. So
-// after such an invalidation the inode is either cached, or the kernel will get it from a later
-// LOOKUP. The entry "." is never cached, so its invalidation has no other effect.
+// The reply to a LOOKUP from before the change may still be in flight. In that case the kernel has
+// not cached the inode yet, but is about to cache the stale attributes from that reply. It holds
+// the directory lock until it has done so, and invalidating an entry waits for that lock. So after
+// an entry invalidation, the inode is either cached, and can be invalidated, or will come from a
+// later LOOKUP. We invalidate ".", which is never cached, so that waiting is the only effect.
 func (w *notificationWriter) invalidateInode(v *invalidation.Invalidation) error {
 	var b [outHeaderSize + 24]byte
 	message := putInvalInode(b[:], v.Ino, v.Offset, v.Length)

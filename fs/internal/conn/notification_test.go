@@ -45,7 +45,8 @@ func TestInvalidationAfterUnmountIsNoError(t *testing.T) {
 	}
 }
 
-// The attributes change while the reply that gives the kernel the inode is on its way.
+// A file's attributes change while the reply that first gives the kernel its inode is still in
+// flight.
 func TestInvalidationDoesNotOvertakeTheReplyWithANewInode(t *testing.T) {
 	gate := make(chan struct{})
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.valid, fs.mknodGate = time.Hour, gate })

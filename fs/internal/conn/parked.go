@@ -10,34 +10,35 @@ import (
 	"github.com/lockfs/lockfs/lockd/memory"
 )
 
-// parkedRequests are the requests whose handlers have given up the reading role, so that they may
-// wait.
+// parkedRequests tracks the requests whose handlers have given up the reading role in order to
+// block.
 type parkedRequests struct {
-	server *fuse.ProtocolServer // has the cancel channels of the requests that it answers
+	server *fuse.ProtocolServer // owns the cancel channels of the requests that it handles
 	memory *memory.Ledger
 	count  atomic.Int64
 
 	mu        sync.Mutex
 	byUnique  map[uint64]*frame
-	cancelNew bool // requests that park from now on are cancelled at once
+	cancelNew bool // cancel every request as soon as it parks
 	idleRequests
 }
 
-// Park gives up the reading role, so that the calling request handler may wait. It takes the unique
-// of the handler's request. A handler must call it before it blocks, while it holds no lock that
-// another handler may need. From then on the handler must obey its cancel channel, which is closed
-// by an INTERRUPT and when the connection ends.
+// Park gives up the reading role so that the calling request handler may block. unique is the ID of
+// the handler's request. A handler must call Park before it blocks, and must not hold any lock that
+// another handler might need. From then on it must honor its cancel channel, which is closed on
+// INTERRUPT and when the connection ends.
 //
-// A handler that was idle (see SetIdle) calls Park again when it goes on, without a lock and before
-// it does anything else. While the loop is suspended that call returns only after [Loop.Resume].
-// After [Loop.Abandon] it ends the goroutine. In normal operation further calls for one request do
-// nothing. Park panics for a RELEASE: requests that the kernel sent after the close would overtake
-// it.
+// A handler that was idle (see SetIdle) must call Park again as soon as it wakes up, with no locks
+// held. During a suspension, that call blocks until [Loop.Resume], and after [Loop.Abandon] it
+// exits the goroutine. In normal operation, repeated calls do nothing.
+//
+// Park panics for a RELEASE, because requests sent after the close would overtake it.
 func (l *Loop) Park(unique uint64) {
 	if unique == 0 || l.role.current.Load() != unique {
 		l.awaitResume(unique)
 		return
 	}
+
 	f := l.role.frame
 	if f.opcode == opRelease {
 		panic("conn: a handler of RELEASE parks: requests sent after the close would overtake it")
@@ -45,6 +46,9 @@ func (l *Loop) Park(unique uint64) {
 	if !l.role.current.CompareAndSwap(unique, 0) {
 		return
 	}
+
+	// Register the request before another goroutine starts reading, so that an INTERRUPT for it
+	// finds it.
 	l.frames.keepBuffers(f)
 	l.role.busyPoll.notePark()
 	mustCancel := l.parked.add(f)
@@ -54,17 +58,18 @@ func (l *Loop) Park(unique uint64) {
 	}
 }
 
-// refusesForMemory reports whether a request fails before it is begun, because its user could not
-// pay for the large buffers with which it may park. Small requests are never refused: they include
-// all those by which a program gives something back.
+// refusesForMemory reports whether a request must be rejected before it starts, because its user
+// lacks the memory for the large buffers that it would keep if it parked. Small requests are never
+// rejected, since they include all those with which a program releases resources.
 func (l *Loop) refusesForMemory(f *frame) bool {
 	if f.size == parkedBytes || f.hasReservedMemory || isUrgent(f.in[0]) || f.opcode == opWrite && l.servesAllWrites {
 		return false
 	}
 	credit := memory.DefaultCredit
 	if f.opcode == opRead {
-		// The error of a READ for a mapping is SIGBUS. If a later part of a long read(2) fails, the
-		// kernel returns the earlier ones without an error.
+		// Be more lenient with reads that cannot fail cleanly. A failed READ for a mapping raises
+		// SIGBUS, and if a later chunk of a long read(2) fails, the kernel silently returns a short
+		// read.
 		in := castTo[fuse.ReadIn](f.in[0])
 		if in.ReadFlags&fuse.READ_LOCKOWNER == 0 || in.Offset >= uint64(len(*l.frames.out)/2) {
 			credit = memory.MaxCredit
@@ -73,18 +78,19 @@ func (l *Loop) refusesForMemory(f *frame) bool {
 	return l.parked.memory.CheckCredit(header(f.in[0]).Uid, f.size, credit) != nil
 }
 
-// ParkedCount returns how many requests have parked and are not answered yet.
+// ParkedCount returns the number of parked requests whose handlers have not returned yet.
 func (l *Loop) ParkedCount() int { return int(l.parked.count.Load()) }
 
-// add records a request that parks. It reports whether the caller must cancel the request. That is
-// so if the connection ends, the request was interrupted before, or it is idle and beyond the limit
-// of its user.
+// add registers a parking request and charges its memory to its user. It reports whether the caller
+// must cancel the request: because the connection is ending, because the request has already been
+// interrupted, or because it is idle and over its user's memory limit.
 func (p *parkedRequests) add(f *frame) (mustCancel bool) {
 	p.count.Add(1)
 	uid := header(f.in[0]).Uid
 	f.isOverLimit = !f.hasReservedMemory && p.memory.Take(uid, f.size) != nil
 	if f.isOverLimit {
-		// a request that is not idle ends soon, and must not be cut short
+		// Allow the overdraft: unless the request becomes idle, it completes soon and must not be
+		// canceled.
 		p.memory.AddDebt(uid, f.size)
 	}
 	p.mu.Lock()
@@ -94,8 +100,8 @@ func (p *parkedRequests) add(f *frame) (mustCancel bool) {
 	return f.unique == p.nextInterrupted || p.cancelNew || isIdle && f.isOverLimit
 }
 
-// replaceInterruption turns EINTR into ENOMEM in the reply to a request that was cancelled for lack
-// of memory. The reply to an IOCTL may have the error behind its header.
+// replaceInterruption changes EINTR to ENOMEM in the reply to a request that was canceled for lack
+// of memory. An IOCTL reply may carry its error in the body instead of the header.
 func replaceInterruption(f *frame, reply []byte) {
 	at := 4
 	if f.opcode == opIoctl && len(reply) > outHeaderSize {
@@ -121,8 +127,8 @@ func (p *parkedRequests) remove(f *frame) {
 	p.noteChange()
 }
 
-// cancel closes the cancel channel of a request. It returns false if the request has not parked. A
-// second call for one request does nothing.
+// cancel closes a request's cancel channel. It returns false if the request is not parked. Repeated
+// calls have no further effect.
 func (p *parkedRequests) cancel(unique uint64) bool {
 	p.mu.Lock()
 	f := p.byUnique[unique]
@@ -139,8 +145,8 @@ func (p *parkedRequests) cancel(unique uint64) bool {
 	return !isFirst || !isServers || p.cancelInServer(unique)
 }
 
-// cancelInServer closes the cancel channel of a request that go-fuse's server answers. The server
-// does not export these channels, so it gets an INTERRUPT that the kernel did not send.
+// cancelInServer closes the cancel channel of a request handled by go-fuse's server. The server
+// does not expose these channels, so we feed it a synthetic INTERRUPT.
 func (p *parkedRequests) cancelInServer(unique uint64) bool {
 	var request [interruptSize]byte
 	var reply [outHeaderSize]byte

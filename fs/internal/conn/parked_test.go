@@ -16,7 +16,8 @@ func TestRequestsBeyondTheLimitAreFewAndCostOthersNothing(t *testing.T) {
 	const limit = 1 << 20
 	l := newQueuedLoop(t, quota.Limit{Total: 2 * limit, PerUser: limit})
 	var parked []*frame
-	// isBegun sends a WRITE, which parks unless it is refused.
+	// isBegun sends a WRITE and parks it. It returns false if the WRITE is refused for lack of
+	// memory.
 	isBegun := func(uid uint32, bytes int) bool {
 		request := make([]byte, bytes)
 		h := header(request)
@@ -29,6 +30,7 @@ func TestRequestsBeyondTheLimitAreFewAndCostOthersNothing(t *testing.T) {
 		parked = append(parked, f)
 		return true
 	}
+
 	for range 100 {
 		isBegun(7, 4096)
 	}
@@ -38,6 +40,7 @@ func TestRequestsBeyondTheLimitAreFewAndCostOthersNothing(t *testing.T) {
 	if !isBegun(7, 100) || !isBegun(8, 4096) {
 		t.Error("a small request, or that of another user, is refused")
 	}
+
 	const byCall = fuse.READ_LOCKOWNER
 	for in, want := range map[fuse.ReadIn]bool{{ReadFlags: byCall}: true, {ReadFlags: byCall, Offset: 124 << 10}: false, {}: false} {
 		in.Opcode, in.Uid, in.Size = opRead, 7, 4096
@@ -52,6 +55,7 @@ func TestRequestsBeyondTheLimitAreFewAndCostOthersNothing(t *testing.T) {
 		}
 		l.ledger.AddDebt(7, -int(memory.MaxCredit))
 	}
+
 	if l.servesAllWrites = true; !isBegun(7, 4096) {
 		t.Error("a write to a draft is refused without the file system")
 	}

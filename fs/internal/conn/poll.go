@@ -7,47 +7,48 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Poller answers POLL requests, so that programs can wait for files by poll(2), select(2) and
+// Poller handles POLL requests, so that programs can wait on files with poll(2), select(2) and
 // epoll(7).
 //
-// Poll returns the current events of an open file as bits of poll(2). It returns all events, since
-// the kernel selects the requested ones. It runs on the reading goroutine and must not block.
+// Poll returns an open file's current events as a poll(2) bit mask. It returns all of them, since
+// the kernel filters out those that were not requested. It runs on the reading goroutine and must
+// not block.
 //
-// kh identifies the open file in NotifyPoll. It is the same in every POLL of an fh. Once a POLL had
-// PollScheduleNotify in its flags, NotifyPoll must follow every later change of the events, not
-// only the first one: an edge-triggered epoll sends one POLL and then relies on that. Poll must
-// store kh before it reads the state, or a change in between is lost. PollWaiters stores it.
+// kh identifies the open file to NotifyPoll, and is the same in every POLL for a given fh. Once a
+// POLL has had PollScheduleNotify set, NotifyPoll must be called for every later change in the
+// events, not just the first, because edge-triggered epoll sends only one POLL. Poll must store kh
+// before it reads the file's state, or a change in between is missed. PollWaiters implements this.
 type Poller interface {
 	Poll(fh, kh uint64, flags, events uint32) (revents uint32)
 }
 
-// PollWaiters records whether programs wait for events of an open file. The zero value has none.
-// Several goroutines may use it.
+// PollWaiters records whether any program is polling an open file. The zero value is ready to use,
+// and it is safe for concurrent use.
 type PollWaiters struct {
 	kh atomic.Uint64 // 0: no program waits
 }
 
-// NotePoll records a POLL request. It must be called before the state that answers the request is
-// read.
+// NotePoll records a POLL request. Call it before reading the file's state, or a change in between
+// is missed.
 func (w *PollWaiters) NotePoll(kh uint64, flags uint32) {
 	if flags&PollScheduleNotify != 0 && w.kh.Load() != kh {
 		w.kh.Store(kh)
 	}
 }
 
-// Key returns the kh of the programs that wait, 0 if there are none. To restore it, pass it to
-// NotePoll with PollScheduleNotify.
+// Key returns the kernel's poll handle (kh), or 0 if no program is polling. To restore it after a
+// reload, pass it to NotePoll with PollScheduleNotify.
 func (w *PollWaiters) Key() uint64 { return w.kh.Load() }
 
-// Wake wakes the programs that wait, if there are any. It must be called after each change of the
-// events, but not under a mutex. It is one write(2) that never blocks.
+// Wake wakes any programs that are polling the file. Call it after every change in the file's
+// events, with no mutex held. It makes at most one write(2), which never blocks.
 func (w *PollWaiters) Wake(l PollNotifier) {
 	if kh := w.kh.Load(); kh != 0 {
 		l.NotifyPoll(kh)
 	}
 }
 
-// PollNotifier is the part of a [Loop] that wakes polls.
+// PollNotifier wakes the programs that are polling a file. [Loop] implements it.
 type PollNotifier interface{ NotifyPoll(kh uint64) }
 
 // handlePoll calls the Poller and returns the reply to a POLL request.

@@ -28,8 +28,8 @@ func TestPollWakes(t *testing.T) {
 	}
 }
 
-// TestPollEveryChange wakes an edge-triggered epoll, which asks once and then relies on being told,
-// again and again.
+// TestPollEveryChange repeatedly wakes an edge-triggered epoll, which sends only one POLL and then
+// relies on notifications.
 func TestPollEveryChange(t *testing.T) {
 	const times = 200
 	m := serveTest(t, nil)
@@ -58,13 +58,14 @@ func init() {
 		fmt.Println(n)
 		return err
 	}
-	// poll HOW PATH TIMES waits so many times for the file to be ready.
+	// poll HOW PATH TIMES waits TIMES times for the file to become ready.
 	children["poll"] = func(args []string) error {
 		fd, err := unix.Open(args[1], unix.O_RDONLY, 0)
 		if err != nil {
 			return err
 		}
 		times, _ := strconv.Atoi(args[2])
+
 		wait := func() (int, error) {
 			return unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, -1)
 		}
@@ -89,6 +90,7 @@ func init() {
 			}
 			wait = func() (int, error) { return unix.EpollWait(ep, make([]unix.EpollEvent, 1), -1) }
 		}
+
 		lockThread()
 		for i := range times {
 			fmt.Println("waiting", i)
@@ -107,7 +109,7 @@ func init() {
 	}
 }
 
-// TestPollLatency shows what a wake-up costs.
+// TestPollLatency logs the latency of waking a poller.
 func TestPollLatency(t *testing.T) {
 	const times = 400
 	m := serveTest(t, nil)
@@ -116,7 +118,7 @@ func TestPollLatency(t *testing.T) {
 	var taken []time.Duration
 	for i := range times {
 		c.says(fmt.Sprintf("waiting %d\n", i))
-		time.Sleep(200 * time.Microsecond) // for the child to get into epoll_wait
+		time.Sleep(200 * time.Microsecond) // let the child enter epoll_wait
 		begin := monotonic()
 		m.fs.arm("poll-a", true)
 		line := fmt.Sprintf("woken %d ", i)

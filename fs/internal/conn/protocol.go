@@ -8,8 +8,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// The opcodes that the loop itself looks at. Like all constants here they are from the kernel's
-// include/uapi/linux/fuse.h.
+// Opcodes that the loop needs to recognize. The protocol constants in this file come from the
+// kernel's include/uapi/linux/fuse.h.
 const (
 	opLookup      = 1
 	opForget      = 2
@@ -54,11 +54,12 @@ const (
 	codeRetrieve   = 5
 )
 
-// ExpireOnly is a flag of InvalEntry. The entry then stays in the kernel's cache, and so do inotify
-// watches on it, but the next use of the name looks it up again.
+// ExpireOnly is a flag for InvalEntry. It keeps the entry in the kernel's cache, which preserves
+// inotify watches on it, but forces a new lookup the next time the name is used.
 const ExpireOnly = fuse.EXPIRE_ONLY
 
-// PollScheduleNotify is a flag of a POLL request: a program waits, so NotifyPoll must follow.
+// PollScheduleNotify is set in a POLL request when a program is waiting and needs a NotifyPoll call
+// when the events change.
 const PollScheduleNotify = 1
 
 const (
@@ -74,8 +75,8 @@ var native = binary.NativeEndian
 // header returns the header of a request, which must have at least inHeaderSize bytes.
 func header(request []byte) *fuse.InHeader { return castTo[fuse.InHeader](request) }
 
-// castTo returns a buffer as one of the protocol's structures, without a copy. The buffer must be
-// at least as large.
+// castTo reinterprets a buffer as a FUSE protocol struct without copying it. The buffer must be at
+// least as large as T.
 func castTo[T any](b []byte) *T {
 	return (*T)(unsafe.Pointer(unsafe.SliceData(b)))
 }
@@ -95,8 +96,8 @@ func cutString(b []byte) (string, bool) {
 	return string(b[:end]), true
 }
 
-// payloadSize returns the size of the buffer that a request offers for data in the reply, as READ
-// and its like do. It is 0 for the others.
+// payloadSize returns the maximum amount of variable-length data that the reply to a request, such
+// as a READ, may carry. It returns 0 if the reply has a fixed size.
 func payloadSize(opcode uint32, request []byte) int {
 	offset := 0
 	switch opcode {
@@ -117,16 +118,15 @@ func payloadSize(opcode uint32, request []byte) int {
 	return int(native.Uint32(request[offset:]))
 }
 
-// putOutHeader writes the header of a reply, with status 0 or a negative errno, or of a
-// notification, with its code and unique 0.
+// putOutHeader writes the header of a message to the kernel. For a reply, status is 0 or a negative
+// errno. For a notification, status is the notification code and unique is 0.
 func putOutHeader(b []byte, length int, status int32, unique uint64) {
 	native.PutUint32(b[0:], uint32(length))
 	native.PutUint32(b[4:], uint32(status))
 	native.PutUint64(b[8:], unique)
 }
 
-// errorReply writes the reply of a failed request, which consists of the header alone. errno is
-// positive; 0 is success.
+// errorReply builds a header-only reply in b. errno is positive, or 0 for success.
 func errorReply(b []byte, errno fuse.Status, unique uint64) []byte {
 	putOutHeader(b, outHeaderSize, int32(-errno), unique)
 	return b[:outHeaderSize]

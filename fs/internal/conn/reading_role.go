@@ -8,25 +8,24 @@ type readingRole struct {
 	spareReaders atomic.Int32  // readers that wait for the role
 	done         chan struct{} // closed when the reading has ended
 
-	// current is the unique of the request that the holder of the role is handling; 0 while it
-	// reads or writes. Only the holder sets it to 0, either in Park or after the handler has
-	// returned.
+	// current is the ID of the request that the role's holder is handling, or 0 while it is reading
+	// or replying. Only the holder clears it, either in Park or after the handler returns.
 	current     atomic.Uint64
-	lastCurrent atomic.Uint64 // current at the last call of Alive
+	lastCurrent atomic.Uint64 // value of current at the last call to IsAlive
 
-	// These belong to the holder.
+	// Only the holder of the role may access these fields.
 	busyPoll busyPoll
 	queue    fairQueue
-	frame    *frame // of the current request
+	frame    *frame // frame of the current request
 	err      error  // why the reading has ended
 }
 
-// maxSpareReaders is how many goroutines without the role are kept to take it over later. A new goroutine
-// has to grow its stack first, which is a twelfth of the cost of a request that parks.
+// maxSpareReaders is how many idle goroutines are kept to take over the reading role. Reusing them
+// avoids growing a new goroutine's stack, which is a twelfth of the cost of a parking request.
 const maxSpareReaders = 64
 
-// await waits for the role as a spare reader. It returns false if there are enough spare readers or
-// the reading has ended.
+// await waits, as a spare reader, to receive the reading role. It returns false if there are
+// already enough spare readers, or if reading has ended.
 func (r *readingRole) await() bool {
 	defer r.spareReaders.Add(-1)
 	if r.spareReaders.Add(1) > maxSpareReaders {
@@ -58,9 +57,10 @@ func (l *Loop) runReader() {
 	}
 }
 
-// IsAlive reports whether the loop makes progress: since the last call it has waited for the kernel
-// or started another request. False means that one handler has held the reading role all the time,
-// so no other request is served. A loop that has ended is alive. Only one goroutine may call Alive.
+// IsAlive reports whether the loop is making progress: it is between requests, or has started a new
+// one since the last call. False means that a single handler has held the reading role the whole
+// time, blocking all other requests. A loop that has ended counts as alive. Only one goroutine may
+// call IsAlive.
 func (l *Loop) IsAlive() bool {
 	current := l.role.current.Load()
 	return l.role.lastCurrent.Swap(current) != current || current == 0

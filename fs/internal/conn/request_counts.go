@@ -23,8 +23,8 @@ type requestCounts [opcodes]atomic.Uint64
 
 func (c *requestCounts) add(opcode uint32) { c[min(opcode, opcodes-1)].Add(1) }
 
-// RequestCounts returns how many requests of each kind were read. A kind is the kernel's name of
-// the opcode in small letters, or "other".
+// RequestCounts returns the number of requests received per opcode. The key is the opcode's
+// lowercase name, or "other" for unknown opcodes.
 func (l *Loop) RequestCounts() iter.Seq2[string, uint64] {
 	return func(yield func(string, uint64) bool) {
 		var other uint64
@@ -44,7 +44,7 @@ func (l *Loop) RequestCounts() iter.Seq2[string, uint64] {
 	}
 }
 
-// opcodeName returns the kernel's name of an opcode in small letters.
+// opcodeName returns an opcode's lowercase name, for use in error messages.
 func opcodeName(opcode uint32) string {
 	if name := opcodeNames[min(opcode, opcodes-1)]; name != "" {
 		return name

@@ -15,12 +15,12 @@ import (
 // defaultSettingsDir contains the kernel's settings for all FUSE connections.
 const defaultSettingsDir = "/proc/sys/fs/fuse"
 
-// requestTimeouts are two settings of the kernel (Linux 6.16 and later), in seconds; 0 means none.
-// With them the kernel aborts a connection on which a request stays unanswered for too long. A
-// request that waits for a lock counts too, and the abort releases all locks of the mount.
+// requestTimeouts holds the kernel's two FUSE timeout settings (Linux 6.16 and later), in seconds;
+// 0 means none. The kernel aborts a connection if a request gets no reply within the timeout. That
+// includes requests waiting for a lock, and the abort releases all of the mount's locks.
 //
-// standard applies to a daemon that requests no timeout in INIT, so lockfs requests the longest
-// possible one. maximum bounds what a daemon can request.
+// standard is the default for daemons that request no timeout in INIT, so lockfs requests the
+// longest one possible. maximum limits what a daemon may request.
 type requestTimeouts struct{ standard, maximum uint64 }
 
 func readRequestTimeouts(dir string) requestTimeouts {
@@ -55,10 +55,10 @@ func (h *handshake) setRequestTimeout(capabilities uint64, body []byte) {
 	h.requestTimeout = time.Duration(seconds) * time.Second
 }
 
-// timeoutRemedy turns off the request timeouts of all later mounts.
+// timeoutRemedy is the command that disables request timeouts for future mounts.
 const timeoutRemedy = "sysctl -w fs.fuse.default_request_timeout=0 fs.fuse.max_request_timeout=0"
 
-// warnOfTimeout logs what a request timeout does to locks, if there is one.
+// warnOfTimeout logs a warning if the kernel enforces a request timeout on this connection.
 func (h *handshake) warnOfTimeout(log *slog.Logger, mountPoint string) {
 	if h.requestTimeout > 0 {
 		log.Warn("this kernel aborts the mount, which releases every lock held there, when a request waits for a lock for longer than the timeout; "+

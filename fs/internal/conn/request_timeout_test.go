@@ -10,7 +10,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// writeSettings writes the kernel's settings into a directory of the test's own; "" leaves one out.
+// writeSettings writes fake kernel settings to a temporary directory. A value of "" omits that
+// file.
 func writeSettings(t *testing.T, standard, longest string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -25,8 +26,8 @@ func writeSettings(t *testing.T, standard, longest string) (dir string) {
 	return dir
 }
 
-// TestAskedTimeout checks that the mount requests the longest timeout that the settings allow, and
-// none if they set none.
+// TestAskedTimeout checks that the mount requests the longest timeout that the kernel's settings
+// allow, and none if they impose none.
 func TestAskedTimeout(t *testing.T) {
 	for _, c := range []struct {
 		standard, longest string
@@ -38,8 +39,8 @@ func TestAskedTimeout(t *testing.T) {
 	}
 }
 
-// TestRequestTimeout: where the kernel ends the connection since a lock is awaited for too long,
-// the user was told before, and Serve says so.
+// TestRequestTimeout checks that, on a kernel that aborts the connection when a lock request waits
+// too long, the user is warned in advance and Serve's error explains the abort.
 func TestRequestTimeout(t *testing.T) {
 	var log strings.Builder
 	m := serveTest(t, func(_ *testFS, o *Options) {
@@ -47,7 +48,7 @@ func TestRequestTimeout(t *testing.T) {
 		o.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	})
 	if m.loop.handshake.capabilities.Load()&fuse.CAP_REQUEST_TIMEOUT == 0 {
-		return // nothing to be asked for, before Linux 6.16
+		return // kernels before Linux 6.16 have no request timeout
 	}
 	if !strings.Contains(log.String(), "timeout=1s") || !strings.Contains(log.String(), "max_request_timeout=0") {
 		t.Errorf("told: %s", log.String())

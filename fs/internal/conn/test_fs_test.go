@@ -10,17 +10,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// testFS is a directory of files named PREFIX-ANYTHING whose prefix says how they behave:
+// testFS is a single directory of files named PREFIX-ANYTHING, where the prefix determines the
+// behavior:
 //
-//	file  64 bytes; flock(2) works, exclusive only
-//	gate  an OPEN for writing parks until the gate is opened (open) or it is interrupted
-//	poll  ready to be polled when armed (arm)
+//	file  has 64 bytes and supports exclusive flock(2)
+//	gate  an OPEN for writing parks until testFS.open is called or it is interrupted
+//	poll  becomes ready for poll(2) when testFS.arm is called
 //
-// A name that is new is made by MKNOD, which parks until mknodGate is closed if that is set.
+// Other names can be created with MKNOD. If mknodGate is set, MKNOD parks until it is closed.
 type testFS struct {
 	fuse.RawFileSystem
 	loop  *Loop
-	valid time.Duration // of attributes and entries
+	valid time.Duration // cache timeout for attributes and entries
 
 	mu         sync.Mutex
 	names      map[string]uint64
@@ -28,15 +29,15 @@ type testFS struct {
 	handles    map[uint64]*testHandle
 	lastFh     uint64
 	mknodGate  chan struct{}
-	late       bool // an open at a gate cannot be interrupted
+	late       bool // an open that waits at a gate ignores cancellation
 	quiet      bool // no log, for benchmarks
-	stallFlush int  // every so many, it takes 5 ms
+	stallFlush int  // if not 0, every nth FLUSH takes 5 ms
 	slowClose  bool // a RELEASE takes 2 ms
 
-	failed    []uint64 // fh of OpenFailed
+	failed    []uint64 // handles passed to OpenFailed
 	unmounted bool
-	log       []string      // of opcodes worth a test's look
-	changed   chan struct{} // closed and renewed with every entry of log
+	log       []string      // the requests that tests may want to wait for
+	changed   chan struct{} // closed and replaced whenever log grows
 	counts    map[string]int
 }
 
@@ -46,7 +47,7 @@ type testFile struct {
 	mtime   uint64
 	data    []byte
 	gate    chan struct{} // opens wait for it to be closed
-	owner   uint64        // of the flock
+	owner   uint64        // holder of the flock; 0 if there is none
 	waiting []chan struct{}
 }
 
@@ -70,7 +71,7 @@ func newTestFS() *testFS {
 	}
 }
 
-// note writes into the log. Under mu.
+// note appends a line to the log. The caller holds mu.
 func (t *testFS) note(format string, args ...any) {
 	if t.quiet {
 		return
@@ -107,7 +108,7 @@ func (t *testFS) count(what string) int {
 	return t.counts[what]
 }
 
-// file is the file of a name, made if need be. Under mu.
+// file returns the file with the given name, creating it if necessary. The caller holds mu.
 func (t *testFS) file(name string) *testFile {
 	if ino := t.names[name]; ino != 0 {
 		return t.files[ino]
@@ -117,7 +118,7 @@ func (t *testFS) file(name string) *testFile {
 	return f
 }
 
-// ino is the inode of a name that was looked up.
+// ino returns the inode number of a name that has been looked up.
 func (t *testFS) ino(name string) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -318,7 +319,7 @@ func (t *testFS) SetLkw(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
 		f.waiting = append(f.waiting, free)
 		t.note("waits %s %d", f.name, in.Owner)
 		t.mu.Unlock()
-		if t.loop != nil { // else go-fuse's Server runs it
+		if t.loop != nil { // nil when go-fuse's Server is serving
 			t.loop.Park(in.Unique)
 			t.loop.SetIdle(in.Unique, true)
 		}
@@ -365,7 +366,7 @@ func (t *testFS) arm(name string, ready bool) {
 	}
 }
 
-// open lets the opens of a gate through, these and all later ones.
+// open unblocks all current and future opens of a gate file.
 func (t *testFS) open(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -23,13 +23,13 @@ import (
 // Limits of .lockfs/control.
 const (
 	maxCommandLine        = 4096 // bytes of a command, including the newline
-	maxCommands           = 8    // running commands of one mount
-	maxHistoryQueries     = 8    // to the history, of one mount; root has its own beside these
+	maxCommands           = 8    // concurrent commands per mount
+	maxHistoryQueries     = 8    // concurrent history queries per mount; root may exceed this
 	maxUserHistoryQueries = 4
-	commandTimeout        = time.Minute // for one command
+	commandTimeout        = time.Minute // per command
 )
 
-// commandFile is .lockfs/control, which takes commands to the daemon.
+// commandFile is .lockfs/control, through which programs send commands to the daemon.
 type commandFile struct{}
 
 func (commandFile) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {
@@ -43,44 +43,44 @@ func (commandFile) open(f *FS, _ *lockd.Call, flags uint32) (virtualfile.File, s
 	return &CommandStream{fs: f, isBlocking: flags&syscall.O_NONBLOCK == 0, run: f.options.Control}, 0
 }
 
-// CommandStream is an open .lockfs/control or .lockfs/history. A program writes a command, which is
-// one line, and reads the answer through the same descriptor. Both may take several calls, and
-// offsets do not matter:
+// CommandStream is an open .lockfs/control or .lockfs/history. A program writes a one-line command
+// and reads the response from the same descriptor. Either may take several calls, and file offsets
+// are ignored:
 //
 //	exec 9<>/locks/.lockfs/control; echo "remove host2" >&9; cat <&9
 //
-// The first word of the answer is `ok`, or `error` with the reason behind it. More lines may
-// follow.
+// The response starts with `ok`, or with `error` and the reason. More lines may follow.
 //
-// The command starts when its newline is written. Neither a signal nor a close stops it. A READ
-// waits for the answer; with O_NONBLOCK it fails with EAGAIN, and poll(2) reports when the answer
-// is there. While a command runs, a further write is EBUSY. The next command replaces the answer.
+// A command starts when its newline is written, and neither a signal nor a close stops it. A read
+// blocks until the response is ready. With O_NONBLOCK it fails with EAGAIN instead, and poll(2)
+// reports when the response is ready. Writing while a command is running fails with EBUSY. The next
+// command discards the previous response.
 //
-// A write fails with EINVAL if it is not a line of text, with E2BIG if the line is too long, and
-// with EAGAIN if too many commands run.
+// A write also fails with EINVAL if it is not a single line of printable text, with E2BIG if the
+// line is too long, and with EAGAIN if too many commands are running.
 type CommandStream struct {
 	fs         *FS
-	isBlocking bool // reads wait
+	isBlocking bool // opened without O_NONBLOCK
 	run        func(ctx context.Context, line string) (answer string, err error)
-	reader     *permission.User // of .lockfs/history; nil: it is .lockfs/control
+	reader     *permission.User // who opened .lockfs/history; nil for .lockfs/control
 	waiters    conn.PollWaiters
 
 	mu       sync.Mutex
-	line     []byte          // the beginning of a command
-	command  *runningCommand // the last one; nil before the first
-	charge   memory.Charge   // for the last answer
+	line     []byte          // the incomplete command written so far
+	command  *runningCommand // the most recent command, or nil
+	charge   memory.Charge   // memory charged for the last response
 	isClosed bool
 }
 
-// runningCommand is a command that has started, and its answer.
+// runningCommand is a command that has been started, and eventually its response.
 type runningCommand struct {
-	done     chan struct{} // closed when the answer is there
-	response []byte        // the part that was not read yet; guarded by CommandStream.mu
+	done     chan struct{} // closed when the response is ready
+	response []byte        // the unread remainder; guarded by CommandStream.mu
 }
 
 var _ virtualfile.WritableFile = (*CommandStream)(nil)
 
-// Write takes a part of a line.
+// Write appends data to the current command line, and starts the command once the line is complete.
 func (s *CommandStream) Write(data []byte) (int, syscall.Errno) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -91,12 +91,14 @@ func (s *CommandStream) Write(data []byte) (int, syscall.Errno) {
 		s.line = nil
 		return 0, syscall.E2BIG
 	}
+
 	line := append(s.line, data...)
 	end := bytes.IndexByte(line, '\n')
 	if end < 0 {
 		s.line = line
 		return len(data), 0
 	}
+
 	s.line = nil
 	if end == 0 || end != len(line)-1 || !isPrintable(line[:end]) {
 		return 0, syscall.EINVAL
@@ -109,15 +111,16 @@ func isPrintable(line []byte) bool {
 	return utf8.Valid(line) && bytes.IndexFunc(line, func(r rune) bool { return !unicode.IsPrint(r) }) < 0
 }
 
-// commandCounts limits the commands that run. Questions to the history have room of their own, of
-// which one user cannot take all.
+// commandCounts limits the number of concurrent commands. History queries have a separate limit,
+// which no single user can exhaust.
 type commandCounts struct {
 	mu             sync.Mutex
 	control        int
 	historyQueries quota.Counter
 }
 
-// add counts a command, unless there are too many. reader is as in CommandStream.
+// add counts a new command, or returns false if a limit has been reached. reader is the user making
+// a history query, or nil for a control command.
 func (c *commandCounts) add(reader *permission.User) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -148,6 +151,7 @@ func (s *CommandStream) start(line string) syscall.Errno {
 	if !f.commandCounts.add(s.reader) {
 		return syscall.EAGAIN
 	}
+
 	end := f.commands.Start(0)
 	command := &runningCommand{done: make(chan struct{})}
 	s.command = command
@@ -163,6 +167,7 @@ func (s *CommandStream) start(line string) syscall.Errno {
 		if text[len(text)-1] != '\n' {
 			text = append(text, '\n')
 		}
+
 		f.commandCounts.remove(s.reader)
 		s.mu.Lock()
 		command.response = s.chargeResponse(text)
@@ -173,8 +178,8 @@ func (s *CommandStream) start(line string) syscall.Errno {
 	return 0
 }
 
-// chargeResponse returns an answer, or an error in its place if the reader gets no memory for it. The
-// caller holds mu.
+// chargeResponse charges a response's memory to the reader and returns the response. If the reader
+// is out of memory, it returns an error response instead. The caller holds mu.
 func (s *CommandStream) chargeResponse(text []byte) []byte {
 	if s.isClosed {
 		return nil
@@ -188,7 +193,7 @@ func (s *CommandStream) chargeResponse(text []byte) []byte {
 	return text
 }
 
-// isRunning reports whether there is a command without an answer.
+// isRunning reports whether the command is still running. It returns false for a nil receiver.
 func (r *runningCommand) isRunning() bool {
 	if r == nil {
 		return false
@@ -231,7 +236,7 @@ func (s *CommandStream) Poll(kh uint64, flags uint32) uint32 {
 	return conn.PollReadable | conn.PollWritable
 }
 
-// WakePollers makes the programs that poll the stream look at it again.
+// WakePollers makes programs that are polling the stream check it again.
 func (s *CommandStream) WakePollers() { s.fs.options.Kernel.Wake(&s.waiters) }
 
 func (s *CommandStream) FixedBytes() int { return maxCommandLine }

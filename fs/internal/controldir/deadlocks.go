@@ -11,15 +11,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// deadlocksFile is .lockfs/deadlocks: the last deadlocks that were found, the newest last.
+// deadlocksFile is .lockfs/deadlocks, which lists recently detected deadlocks, oldest first.
 //
-// Each begins with a line `deadlock`, which names the victim. A line for each wait of the cycle
-// follows, the victim's first. It says what the wait is blocked by and the process that has that,
-// which is the process of the next line. A reader sees the deadlocks of which it could stat(2)
-// every resource.
+// Each one starts with a `deadlock` line that names the victim, followed by one line per waiter in
+// the cycle, starting with the victim. A waiter's line says what blocks it and which process owns
+// that blocker; the next line describes that process. Readers see only deadlocks in which they
+// could stat(2) every resource.
 type deadlocksFile struct{ publicFile }
 
-// causeNames are the values of blocked waits' `held-up-by`.
+// causeNames maps each cause to its value in the `held-up-by` field.
 var causeNames = map[state.Cause]string{state.CauseLock: "lock", state.CauseWait: "request", state.CauseRange: "range"}
 
 func (deadlocksFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
@@ -45,7 +45,7 @@ func (deadlocksFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, sys
 	return &virtualfile.Text{Bytes: text}, 0
 }
 
-// waitLine describes one wait of a deadlock.
+// waitLine formats the line for one waiter in a deadlock.
 func waitLine(v *state.View, p state.DeadlockMember) keyValueWords {
 	w := keyValueWords("wait")
 	w.add("by", notice.ProcessIdentity{Host: p.Host, PID: p.Wait.Tgid}.String())

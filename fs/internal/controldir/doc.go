@@ -1,25 +1,25 @@
-// Package controldir is the directory .lockfs in the root of a mount. Its files show the locks and
-// the state of the cluster, and take commands to the daemon. Nothing of it is stored, and the
-// kernel caches nothing of it: each LOOKUP, OPEN and READDIR computes its answer anew.
+// Package controldir implements the .lockfs directory in the root of a mount. Its files show the
+// locks and the state of the cluster, and accept commands for the daemon. The contents are neither
+// stored nor cached by the kernel: they are computed on each LOOKUP, OPEN and READDIR.
 //
-// Package fs passes the requests for these nodes to an [FS], and keeps the files that it opens. The
-// FS needs the listings of the host, the rights of the caller, and a way to wake a poll: see
+// Package fs forwards requests for these nodes to an [FS], and tracks the open files. The FS
+// depends on the host's lock listings, a permission checker, and a way to wake pollers: see
 // [Options].
 //
-// # Where it is
+// # Source layout
 //
-//	the requests of the kernel           fs.go
+//	FUSE request handlers                fs.go
 //	the table of names in .lockfs        root.go
 //	held/ and waiting/                   held_and_waiting.go, listing_cache.go, entries_ioctl.go
-//	the removal of a file in held/       revoke.go
+//	revoking by deleting from held/      revoke.go
 //	control                              command.go
 //	status, digest, metrics, events      status.go
 //	deadlocks, history, snapshot         deadlocks.go, history.go, snapshot.go
 //	jobs                                 jobs.go
 //	hosts/, tree/                        hosts.go, tree.go
-//	the key=value format of the files    key_value.go
-//	what the next daemon takes over      handover.go
+//	the key=value file format            key_value.go
+//	state handed over in a reload        handover.go
 //
 // To add a file, write a type that embeds publicFile or privateFile (node.go) and has an open
-// method, as in status.go. Then add its line to the table in root.go.
+// method, as in status.go. Then add it to the table in root.go.
 package controldir

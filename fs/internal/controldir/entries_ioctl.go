@@ -11,14 +11,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// maxEntriesScanned is the number of names and locks after which one call of ioc.CmdEntries returns.
+// maxEntriesScanned limits how many names and locks a single ioc.CmdEntries call examines.
 const maxEntriesScanned = 1024
 
-// typicalEntrySize is more than the text of most locks has.
+// typicalEntrySize is a generous estimate of the size of one lock's description, in bytes.
 const typicalEntrySize = 1 << 10
 
-// DescribeEntries answers ioc.CmdEntries for an open directory, of which List has returned the
-// entries.
+// DescribeEntries handles the ioc.CmdEntries ioctl, which describes many locks in one call. entries
+// is what List returned for the open directory.
 func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, payload, reply []byte) syscall.Errno {
 	node, _ := f.nodes.Get(id)
 	dir, isLockDir := node.(locksDir)
@@ -29,10 +29,12 @@ func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, 
 	if err != nil || len(reply) < ioc.ValueSize {
 		return syscall.EINVAL
 	}
-	c.ParkOnce() // it takes no turn, since reading the command line of a process can hang
+
+	c.ParkOnce() // not serialized per user, because reading a process's command line can hang
 	visible, lister := f.options.Permissions.VisibilityOf(c), f.host.NewLister()
 	text := make(keyValueLines, 0, min(len(entries)*typicalEntrySize, ioc.MaxEntriesText+typicalEntrySize))
 	next := uint64(request.Next)
+
 	for looks := 0; next < uint64(len(entries)) && looks < maxEntriesScanned; next++ {
 		prefix, locks := dir.locksOfName(f, c, visible, lister, entries[next].Name)
 		looks += 1 + len(locks)
@@ -43,10 +45,11 @@ func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, 
 		}
 		if len(text) > ioc.MaxEntriesText {
 			if text = text[:start]; start > 0 {
-				break // the next call begins with this name
+				break // the next call starts with this name
 			}
 		}
 	}
+
 	if next >= uint64(len(entries)) {
 		next = 0
 	}
@@ -54,8 +57,9 @@ func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, 
 	return 0
 }
 
-// locksOfName returns the lock that has a name in d, or the locks below a name that stands for a
-// file. prefix leads from d to their names. The kernel has not checked that the user may search d.
+// locksOfName returns the lock with the given name in d or, if the name refers to a file, all locks
+// on that file. prefix is the path from d to the locks' names. It checks visibility itself, because
+// the kernel has not checked that the user may search d.
 func (d locksDir) locksOfName(f *FS, c *lockd.Call, visible permission.Visibility, lister *lockd.Lister, name string) (prefix string, locks []namedLock) {
 	v := f.host.View()
 	n := v.Node(d.ino)
@@ -68,7 +72,7 @@ func (d locksDir) locksOfName(f *FS, c *lockd.Call, visible permission.Visibilit
 		}
 		return "", locks
 	}
-	// a crowd would not fit into the answer
+	// Skip files with a crowd of locks, which would not fit in the reply.
 	if child := v.Lookup(d.ino, name); child != nil && !child.Dir && visible.CanStat(child.Ino) && !f.host.IsCrowded(child.Ino) {
 		return name + "/", locksDir{ino: child.Ino, showsWaiters: d.showsWaiters}.locks(f, lister)
 	}

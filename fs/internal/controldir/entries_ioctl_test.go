@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// readEntries returns the text of all calls of ioc.CmdEntries on a directory of .lockfs, and their
-// number.
+// readEntries calls ioc.CmdEntries on a directory under .lockfs until it is exhausted. It returns
+// the combined text and the number of calls.
 func (r *rig) readEntries(uid uint32, path string) (text string, calls int) {
 	r.t.Helper()
 	node := r.lookup(r.plain, path)
@@ -33,8 +33,8 @@ func (r *rig) readEntries(uid uint32, path string) (text string, calls int) {
 	return text, calls
 }
 
-// lockInNewDirectory makes a directory with a file for each count, named f0, f1 and so on, which
-// has so many locks.
+// lockInNewDirectory creates a directory with files f0, f1 and so on, and takes counts[i] locks on
+// the ith file.
 func (r *rig) lockInNewDirectory(name string, perm uint32, counts ...int) {
 	r.t.Helper()
 	dir := r.makeNode(state.Root, name, perm, true)
@@ -48,7 +48,8 @@ func (r *rig) lockInNewDirectory(name string, perm uint32, counts ...int) {
 	}
 }
 
-// TestEntriesAreTheContentsOfTheFiles has a file with too many locks for one call, between others.
+// TestEntriesAreTheContentsOfTheFiles compares the ioctl's output with the files under held/. One
+// file in the middle has too many locks for a single call.
 func TestEntriesAreTheContentsOfTheFiles(t *testing.T) {
 	r := newRig(t)
 	r.lockInNewDirectory("d", 0o755, 2, 200, 0, 1)
@@ -69,8 +70,7 @@ func TestEntriesAreTheContentsOfTheFiles(t *testing.T) {
 	}
 }
 
-// withoutTimes removes the lines with the time of a grant, which differs a little between two
-// listings.
+// withoutTimes removes the grant times, which differ slightly between two listings.
 func withoutTimes(text string) (rest string) {
 	for line := range strings.Lines(text) {
 		if !strings.HasPrefix(line, "since=") {

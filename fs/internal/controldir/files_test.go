@@ -26,6 +26,7 @@ func TestHostFiles(t *testing.T) {
 		t.Errorf("without hosts: %v", names)
 	}
 	r.lookupIn(r.plain, r.lookup(r.plain, ""), "hosts", fuse.ENOENT)
+
 	hosts := []HostStatus{
 		{Name: "alpha", Facts: []StatusField{{"role", "leader"}, {"address", "10.0.0.1:7420"}, {"left", ""}}},
 		{Name: "a/b\n"}, {Name: "a/b\n"}, {Name: ""}, {Name: ".."},
@@ -37,6 +38,7 @@ func TestHostFiles(t *testing.T) {
 	r.wantText(r.open(f, "hosts/alpha", syscall.O_RDONLY, 1000, fuse.OK), "host=alpha\nrole=leader\naddress=10.0.0.1:7420\n")
 	r.wantText(r.open(f, "hosts/a_b\n#2", syscall.O_RDONLY, 0, fuse.OK), "host=a/b\\012\n")
 	r.open(f, "hosts/alpha", syscall.O_RDWR, 0, fuse.EPERM)
+
 	node := r.lookup(f, "hosts/alpha")
 	hosts = hosts[1:]
 	_, errno := f.Open(callOf(0), node, syscall.O_RDONLY)
@@ -58,6 +60,7 @@ func TestDigest(t *testing.T) {
 		}
 		return index, digest
 	}
+
 	i1, d1 := shown()
 	if i2, d2 := shown(); i1 == i2 && d1 != d2 || len(d1) != 64 {
 		t.Errorf("index %s digest %q, then index %s digest %q", i1, d1, i2, d2)
@@ -79,11 +82,13 @@ func TestSnapshotFile(t *testing.T) {
 		_, err := r.host.View().WriteTo(w)
 		return err
 	}})
+
 	r.open(f, "snapshot", syscall.O_RDONLY, DaemonUID+1000, fuse.EACCES)
 	r.open(f, "snapshot", syscall.O_WRONLY, 0, fuse.EPERM)
 	s := r.open(f, "snapshot", syscall.O_RDONLY, 0, fuse.OK)
 	second := r.open(f, "snapshot", syscall.O_RDONLY, 0, fuse.OK)
 	r.open(f, "snapshot", syscall.O_RDONLY, 0, fuse.Status(syscall.EBUSY))
+
 	var all bytes.Buffer
 	for n := 1; ; n = 2*n%100_000 + 1 {
 		piece := r.readPart(s, uint64(all.Len()), n, fuse.OK)
@@ -99,8 +104,9 @@ func TestSnapshotFile(t *testing.T) {
 	if got, err := state.ReadSnapshot(&all); err != nil || len(got.View().Node(node).Value) != 200_000 {
 		t.Errorf("the snapshot: %v", err)
 	}
+
 	s.Release()
-	second.Release() // its writer ends although nothing was read
+	second.Release() // its writer must exit even though nothing was read
 	f.options.Background.Wait()
 	if n := f.snapshotCount.Load(); n != 0 {
 		t.Errorf("%d snapshots are open", n)
@@ -121,7 +127,8 @@ func TestSnapshotFails(t *testing.T) {
 	s.Release()
 }
 
-// TestCommands writes a line in parts, reads an answer in parts, and writes invalid commands.
+// TestCommands writes a command and reads its response in pieces, and checks invalid and concurrent
+// commands.
 func TestCommands(t *testing.T) {
 	r := newRig(t)
 	proceed := make(chan struct{})
@@ -138,6 +145,7 @@ func TestCommands(t *testing.T) {
 		}
 		return "did " + line, nil
 	}})
+
 	r.open(f, "control", syscall.O_RDWR, DaemonUID+1000, fuse.EACCES)
 	file := r.open(f, "control", syscall.O_RDWR, 0, fuse.OK)
 	if got := r.readPart(file, 0, 100, fuse.OK); got != "" {
@@ -148,6 +156,7 @@ func TestCommands(t *testing.T) {
 		_, errno := file.(virtualfile.WritableFile).Write([]byte(text))
 		r.wantStatus("write", fuse.Status(errno), want)
 	}
+
 	for _, test := range []struct {
 		text string
 		want fuse.Status
@@ -157,6 +166,7 @@ func TestCommands(t *testing.T) {
 	} {
 		say(file, test.text, test.want)
 	}
+
 	say(file, "lea", fuse.OK)
 	if got := r.readPart(file, 0, 100, fuse.OK); got != "" {
 		t.Errorf("before the line's end: %q", got)
@@ -184,6 +194,7 @@ func TestCommands(t *testing.T) {
 	close(cancel)
 	_, errno := file.Read(&lockd.Call{Cancel: cancel}, 0, make([]byte, 10))
 	r.wantStatus("an interrupted read", fuse.Status(errno), fuse.EINTR)
+
 	var others []virtualfile.File
 	for range maxCommands - 1 {
 		other := r.open(f, "control", syscall.O_RDWR|syscall.O_NONBLOCK, 0, fuse.OK)
@@ -193,15 +204,15 @@ func TestCommands(t *testing.T) {
 	}
 	last := r.open(f, "control", syscall.O_RDWR, 0, fuse.OK)
 	say(last, "x\n", fuse.EAGAIN)
-	others[0].Release() // its command continues
+	others[0].Release() // closing the file does not stop its command
 	close(proceed)
 	if got := r.readPart(file, 0, 100, fuse.OK); got != "ok\n" {
 		t.Errorf("after a wait: %q", got)
 	}
 }
 
-// TestListedLocksKeepTheirNames checks that after a long listing each waiting request is found
-// under its listed name, though its position in the queue has changed.
+// TestListedLocksKeepTheirNames checks that after a long listing, each waiting request can be
+// looked up under its listed name, even if its queue position has changed.
 func TestListedLocksKeepTheirNames(t *testing.T) {
 	r := newRig(t)
 	ino := r.makeFile("a")
@@ -215,10 +226,12 @@ func TestListedLocksKeepTheirNames(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	names := r.list(r.plain, "waiting/a")
 	if len(names) != len(locks)-1 {
 		t.Fatalf("%d wait, %d are listed", len(locks)-1, len(names))
 	}
+
 	r.host.Release(&locks[1])
 	dir := r.lookup(r.plain, "waiting/a")
 	for i, name := range names {

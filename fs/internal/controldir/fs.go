@@ -19,24 +19,24 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Options are the arguments of [New]. All pointers and interfaces must be set.
+// Options configures an [FS]. All pointer and interface fields are required.
 type Options struct {
 	Host        *lockd.Host
-	Shared      *Shared // the same for all mounts of the host
+	Shared      *Shared // shared by all of the host's mounts
 	Permissions *permission.Checker
 	Kernel      Kernel
 	Logger      *slog.Logger
 
-	Context    context.Context // ends with the mount, and ends the commands that run
-	Background *sync.WaitGroup // counts the goroutines of commands and snapshots
+	Context    context.Context // canceled when the mount ends, which cancels running commands
+	Background *sync.WaitGroup // tracks the goroutines of commands and snapshots
 
 	MountView    string // the name of the mount view, for .lockfs/status
 	Restrictions string // for .lockfs/status
 	Linearizable bool   // for .lockfs/status
-	ReadOnly     bool   // no lock can be revoked
+	ReadOnly     bool   // locks cannot be revoked
 	HasTree      bool   // .lockfs/tree exists
 
-	// These functions provide the data of files. Each may be nil. fs.Options describes them.
+	// These optional callbacks supply the files' contents. See fs.Options for details.
 	StatusFields func() []StatusField
 	Hosts        func() []HostStatus
 	Snapshot     func(w io.Writer) error
@@ -44,25 +44,25 @@ type Options struct {
 	Control      func(ctx context.Context, line string) (answer string, err error)
 }
 
-// Kernel sends the kernel the notifications of a mount.
+// Kernel sends a mount's notifications to the kernel.
 type Kernel interface {
 	virtualfile.Waker
-	// Invalidations returns the queue of invalidations of the mount.
 	Invalidations() *invalidation.Queue
 }
 
-// Shared is what the directories .lockfs of all mounts of one host share. The zero value is ready.
+// Shared holds the state that is common to the .lockfs directories of all of a host's mounts. The
+// zero value is ready to use.
 type Shared struct {
 	listingTurns await.UserTurns // see List
-	// held while the locks of a crowded resource are listed, which takes much memory
+	// crowdMu is held while listing a crowd of locks, because that uses a lot of memory.
 	crowdMu sync.Mutex
 
-	digestMu    sync.Mutex // held during the computation, so that several readers cause only one
+	digestMu    sync.Mutex // held while computing, so that concurrent readers share the result
 	digestIndex uint64     // the applied index of the last digest
 	digestText  string     // the last digest; empty if there is none
 }
 
-// FS is .lockfs of one mount. Several goroutines may call its methods at once.
+// FS implements the .lockfs directory of one mount. It is safe for concurrent use.
 type FS struct {
 	options Options
 	host    *lockd.Host
@@ -76,7 +76,7 @@ type FS struct {
 	commandCounts commandCounts
 }
 
-// New returns .lockfs for one mount.
+// New returns the .lockfs directory for a mount.
 func New(o Options) *FS {
 	return &FS{
 		options: o,
@@ -87,10 +87,11 @@ func New(o Options) *FS {
 	}
 }
 
-// Lookup answers LOOKUP of a name in a directory of .lockfs, and of .lockfs itself.
+// Lookup handles a LOOKUP of .lockfs itself or of a name below it.
 //
-// The lock files below .lockfs/tree are nodes of the tree. For such a name Lookup leaves out as it
-// is, and returns the inode number of the directory whose lock file it is.
+// The lock files under .lockfs/tree are regular tree nodes rather than control nodes. For those,
+// Lookup leaves out untouched and returns the inode number of the directory that the lock file
+// belongs to.
 func (f *FS) Lookup(c *lockd.Call, h *fuse.InHeader, name string, out *fuse.EntryOut) (lockFileDir uint64, err error) {
 	var node controlNode = rootDir{}
 	if nodeid.IsControl(h.NodeId) {
@@ -106,27 +107,30 @@ func (f *FS) Lookup(c *lockd.Call, h *fuse.InHeader, name string, out *fuse.Entr
 			return 0, syscall.ENOENT
 		}
 	}
+
 	if l, ok := node.(dirLockFile); ok {
 		return l.ino, nil
 	}
 	if !f.fillAttr(c, node, &out.Attr) {
 		return 0, syscall.ENOENT
 	}
+
 	id, err := f.nodes.Add(nodeid.ControlBit, node, h, name)
 	f.nodes.DropOldNames(f.options.Kernel.Invalidations())
 	if err != nil {
 		return 0, err
 	}
+
 	out.NodeId = id
 	out.Generation = 1
 	out.Ino = out.NodeId
 	return 0, nil
 }
 
-// Forget answers FORGET.
+// Forget handles FORGET, which drops lookups of the kernel's references to a node.
 func (f *FS) Forget(id, lookups uint64) { f.nodes.Forget(id, lookups) }
 
-// GetAttr answers GETATTR.
+// GetAttr handles GETATTR. It returns ESTALE if the node no longer exists.
 func (f *FS) GetAttr(c *lockd.Call, id uint64, out *fuse.AttrOut) fuse.Status {
 	node, ok := f.nodes.Get(id)
 	if !ok || !f.fillAttr(c, node, &out.Attr) {
@@ -136,7 +140,7 @@ func (f *FS) GetAttr(c *lockd.Call, id uint64, out *fuse.AttrOut) fuse.Status {
 	return fuse.OK
 }
 
-// Open opens a file with the flags of open(2).
+// Open checks the caller's permissions and opens a control file. flags are those of open(2).
 func (f *FS) Open(c *lockd.Call, id uint64, flags uint32) (virtualfile.File, syscall.Errno) {
 	node, ok := f.nodes.Get(id)
 	if !ok {
@@ -152,9 +156,9 @@ func (f *FS) Open(c *lockd.Call, id uint64, flags uint32) (virtualfile.File, sys
 	return file.open(f, c, flags)
 }
 
-// List answers OPENDIR: it passes all entries of a directory to reply, and returns its result. A
-// listing can take as long as there are locks. So the request parks, and a user gets one listing at
-// a time, until reply has returned.
+// List handles OPENDIR. It passes all of a directory's entries to reply, and returns reply's
+// result. Because the cost of a listing grows with the number of locks, the request parks, and each
+// user may run only one listing at a time, including the call to reply.
 func (f *FS) List(c *lockd.Call, id uint64, reply func([]fuse.DirEntry) fuse.Status) fuse.Status {
 	node, ok := f.nodes.Get(id)
 	if !ok {
@@ -164,11 +168,13 @@ func (f *FS) List(c *lockd.Call, id uint64, reply func([]fuse.DirEntry) fuse.Sta
 	if !ok {
 		return fuse.ENOTDIR
 	}
+
 	leave, errno := f.options.Shared.listingTurns.Enter(c)
 	if errno != 0 {
 		return fuse.Status(errno)
 	}
 	defer leave()
+
 	entries := append([]fuse.DirEntry{dirEntry(".", true, 0), dirEntry("..", true, state.Root)}, dir.list(f)...)
 	for i := range entries {
 		if entries[i].Ino == 0 {
@@ -178,14 +184,13 @@ func (f *FS) List(c *lockd.Call, id uint64, reply func([]fuse.DirEntry) fuse.Sta
 	return reply(entries)
 }
 
-// IsRoot reports whether a node id is that of .lockfs itself.
+// IsRoot reports whether a node ID refers to the .lockfs directory itself.
 func (f *FS) IsRoot(id uint64) bool {
 	node, _ := f.nodes.Get(id)
 	return node == controlNode(rootDir{})
 }
 
-// IsAdministrative reports whether a node is the file that takes commands to the daemon, or the one
-// that gives out a snapshot.
+// IsAdministrative reports whether a node is .lockfs/control or .lockfs/snapshot.
 func (f *FS) IsAdministrative(id uint64) bool {
 	switch node, _ := f.nodes.Get(id); node.(type) {
 	case commandFile, snapshotFile:
@@ -194,8 +199,8 @@ func (f *FS) IsAdministrative(id uint64) bool {
 	return false
 }
 
-// Resource returns the inode number of the resource that a node below held, waiting or tree stands
-// for. It returns false for any other node.
+// Resource returns the inode number of the resource that a node under held/, waiting/ or tree/
+// represents. It returns false for any other node.
 func (f *FS) Resource(id uint64) (ino uint64, ok bool) {
 	switch node, _ := f.nodes.Get(id); node := node.(type) {
 	case locksDir:
@@ -208,6 +213,6 @@ func (f *FS) Resource(id uint64) (ino uint64, ok bool) {
 	return 0, false
 }
 
-// CommandsDone returns a channel that is closed when no command runs. It returns nil if none runs
-// now.
+// CommandsDone returns a channel that is closed once no commands are running, or nil if none are
+// running at the moment.
 func (f *FS) CommandsDone() <-chan struct{} { return f.commands.AllDone() }

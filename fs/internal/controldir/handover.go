@@ -7,21 +7,22 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/permission"
 )
 
-// This file has what the next daemon gets of .lockfs. The fields of its types follow the rules of
-// fs.Handover.
+// This file exports and imports the state of .lockfs for a reload. The handover types follow the
+// compatibility rules of fs.Handover.
 
-// NodeHandover is a node of .lockfs that the kernel knows.
+// NodeHandover describes a .lockfs node that the kernel holds a reference to.
 type NodeHandover struct {
 	ID, Lookups uint64
-	Entry       string // the name below .lockfs; "": .lockfs itself
-	Ino         uint64 // below held, waiting and tree: the resource
-	Own         bool   // there: the `.lock` of a directory
-	File        string // the name of a file in hosts, held or waiting; "": a directory
+	Entry       string // the top-level name in .lockfs; "" for .lockfs itself
+	Ino         uint64 // the resource, for nodes under held/, waiting/ and tree/
+	Own         bool   // the node is, or is inside, a directory's `.lock` entry
+	File        string // file name under hosts/, held/ or waiting/; "" for a directory
 }
 
-// CommandHandover is an open .lockfs/control or .lockfs/history, on which no command runs.
+// CommandHandover is the state of an open .lockfs/control or .lockfs/history that has no command
+// running.
 type CommandHandover struct {
-	IsHistory   bool // then it has a reader
+	IsHistory   bool // if set, UID, GID and Groups identify the reader
 	UID, GID    uint32
 	Groups      []uint32
 	NonBlocking bool
@@ -31,14 +32,14 @@ type CommandHandover struct {
 	Answer      []byte
 }
 
-// SnapshotHandover is an open .lockfs/snapshot, with all that the program has not read.
+// SnapshotHandover is the state of an open .lockfs/snapshot, including all data not yet read.
 type SnapshotHandover struct {
 	Rest   []byte
 	Offset uint64
 	Failed bool
 }
 
-// ExportNodes returns the nodes that the kernel knows, and the counter of their ids.
+// ExportNodes returns the nodes that the kernel references, and the node ID counter.
 func (f *FS) ExportNodes() (nodes []NodeHandover, counter uint64) {
 	counter = f.nodes.Each(func(id uint64, n controlNode, lookups uint64) {
 		x := f.exportNode(n)
@@ -48,17 +49,18 @@ func (f *FS) ExportNodes() (nodes []NodeHandover, counter uint64) {
 	return nodes, counter
 }
 
-// ImportNode takes over a node of the daemon before, unless this version has no such node.
+// ImportNode restores a node exported by the previous daemon. Nodes that this version of lockfs
+// does not have are ignored.
 func (f *FS) ImportNode(x NodeHandover) {
 	if n := f.nodeFromHandover(x); n != nil {
 		f.nodes.Restore(x.ID, n, x.Lookups)
 	}
 }
 
-// ImportNodeCounter takes over the counter of the ids, so that no id is given out twice.
+// ImportNodeCounter restores the node ID counter, so that IDs are never reused.
 func (f *FS) ImportNodeCounter(counter uint64) { f.nodes.RestoreCounter(counter) }
 
-// exportNode returns the place of a node below .lockfs.
+// exportNode describes a node by its location under .lockfs.
 func (f *FS) exportNode(n controlNode) (x NodeHandover) {
 	setLocks := func(d locksDir) {
 		x.Entry, x.Ino, x.Own = heldName, d.ino, d.isDirLock
@@ -87,7 +89,8 @@ func (f *FS) exportNode(n controlNode) (x NodeHandover) {
 	return x
 }
 
-// nodeFromHandover returns the node that describeNode has described, or nil if this version has none.
+// nodeFromHandover is the inverse of exportNode. It returns nil if this version of lockfs has no
+// such node.
 func (f *FS) nodeFromHandover(x NodeHandover) controlNode {
 	dir := locksDir{ino: x.Ino, showsWaiters: x.Entry == waitingName, isDirLock: x.Own}
 	switch {
@@ -106,7 +109,7 @@ func (f *FS) nodeFromHandover(x NodeHandover) controlNode {
 	return n
 }
 
-// Export returns the stream for the next daemon.
+// Export returns the stream's state for a reload. No command may be running.
 func (s *CommandStream) Export() *CommandHandover {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -120,12 +123,12 @@ func (s *CommandStream) Export() *CommandHandover {
 	return x
 }
 
-// Export returns the stream for the next daemon.
+// Export returns the stream's state for a reload. ReadAhead must have succeeded first.
 func (s *SnapshotStream) Export() *SnapshotHandover {
 	return &SnapshotHandover{Rest: s.rest, Offset: s.offset, Failed: s.err != nil}
 }
 
-// ImportCommand returns a stream that the daemon before has exported.
+// ImportCommand restores a command stream exported by the previous daemon.
 func (f *FS) ImportCommand(x *CommandHandover) *CommandStream {
 	s := &CommandStream{fs: f, isBlocking: !x.NonBlocking, run: f.options.Control}
 	if x.IsHistory {
@@ -140,7 +143,7 @@ func (f *FS) ImportCommand(x *CommandHandover) *CommandStream {
 	return s
 }
 
-// ImportSnapshot returns a stream that the daemon before has exported.
+// ImportSnapshot restores a snapshot stream exported by the previous daemon.
 func ImportSnapshot(x *SnapshotHandover) *SnapshotStream {
 	s := &SnapshotStream{pieces: make(chan []byte), closed: make(chan struct{}), rest: x.Rest, offset: x.Offset}
 	if x.Failed {

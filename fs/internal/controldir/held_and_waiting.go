@@ -14,23 +14,24 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// locksDir is a directory of .lockfs/held, which shows locks, or of .lockfs/waiting, which shows
-// waiting requests. Both repeat the directories of the tree, so held/db/orders is the locksDir of
-// the resource db/orders.
+// locksDir is a directory under .lockfs/held, which shows locks, or .lockfs/waiting, which shows
+// waiting requests. Both mirror the tree, so held/db/orders is the locksDir for the resource
+// db/orders.
 //
-//   - The locksDir of a file contains a lockInfoFile for each lock of the file.
-//   - The locksDir of a directory contains a locksDir for each entry that has locks at or below it,
-//     and `.lock` with the directory's own locks, and those of a file with this name. A lookup also
-//     finds the entries without locks.
-//   - If the entry named `.lock` is a directory, its locksDir is `.lock/dir` instead: see
+//   - A file's locksDir contains one lockInfoFile per lock on the file.
+//   - A directory's locksDir lists a locksDir for each child that has locks on or below it.
+//     Children without locks are not listed, but can still be looked up. It also contains `.lock`,
+//     which shows the locks on the directory itself and on any real file named `.lock`.
+//   - If the tree has a real directory named `.lock`, its locksDir is `.lock/dir`: see
 //     HiddenDirName.
 type locksDir struct {
-	ino          uint64 // of the resource
+	ino          uint64 // the resource
 	showsWaiters bool   // part of .lockfs/waiting
-	isDirLock    bool   // the `.lock` of a directory
+	isDirLock    bool   // this is a directory's `.lock` entry
 }
 
-// hiddenDir returns the directory that has the name of d in the tree, or nil.
+// hiddenDir returns the real directory named `.lock` that d shadows. It returns nil if there is
+// none, or if d is not a `.lock` entry.
 func (d locksDir) hiddenDir(v *state.View) *state.Node {
 	if entry := v.Lookup(d.ino, state.LockName); d.isDirLock && entry != nil && entry.Dir {
 		return entry
@@ -38,7 +39,8 @@ func (d locksDir) hiddenDir(v *state.View) *state.Node {
 	return nil
 }
 
-// hiddenFile returns the file that has the name of d in the tree, or nil.
+// hiddenFile returns the real file named `.lock` that d shadows. It returns nil if there is none,
+// or if d is not a `.lock` entry.
 func (d locksDir) hiddenFile(v *state.View) *state.Node {
 	if !d.isDirLock {
 		return nil
@@ -49,14 +51,14 @@ func (d locksDir) hiddenFile(v *state.View) *state.Node {
 	return nil
 }
 
-// isCrowded reports whether listing the locks of d takes long.
+// isCrowded reports whether d contains a crowd of locks, which is expensive to list.
 func (d locksDir) isCrowded(f *FS) bool {
 	file := d.hiddenFile(f.host.View())
 	return f.host.IsCrowded(d.ino) || file != nil && f.host.IsCrowded(file.Ino)
 }
 
-// attr gives the directory of a directory its permissions, so that readers see what they could
-// stat(2) in the tree.
+// attr copies a tree directory's read and search permissions to its locksDir, so that users see
+// only resources that they could stat(2) in the tree.
 func (d locksDir) attr(f *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	n := f.host.View().Node(d.ino)
 	if n == nil {
@@ -69,7 +71,7 @@ func (d locksDir) attr(f *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	case d.showsWaiters:
 		a.Mode = syscall.S_IFDIR | 0o555
 	default:
-		a.Mode = syscall.S_IFDIR | 0o755 // the owner can take locks away, see Revoke
+		a.Mode = syscall.S_IFDIR | 0o755 // the owner may revoke locks; see Revoke
 	}
 	return true
 }
@@ -84,7 +86,7 @@ func (d locksDir) lookup(f *FS, name string) (controlNode, bool) {
 		return locksDir{ino: hidden.Ino, showsWaiters: d.showsWaiters}, true
 	}
 	if !n.Dir || d.isDirLock {
-		return lockInfoFile{dir: d, name: name}, true // its attr tells whether it exists
+		return lockInfoFile{dir: d, name: name}, true // attr checks whether the lock exists
 	}
 	if name == state.LockName {
 		return locksDir{ino: d.ino, showsWaiters: d.showsWaiters, isDirLock: true}, true
@@ -102,6 +104,7 @@ func (d locksDir) list(f *FS) (entries []fuse.DirEntry) {
 	if n == nil {
 		return nil
 	}
+
 	if !n.Dir || d.isDirLock {
 		if d.isCrowded(f) {
 			f.options.Shared.crowdMu.Lock()
@@ -118,6 +121,7 @@ func (d locksDir) list(f *FS) (entries []fuse.DirEntry) {
 		}
 		return entries
 	}
+
 	locked := f.lockedNodesFor(d)
 	entry := v.Lookup(d.ino, state.LockName)
 	if locked[d.ino]&lockedItself != 0 || entry != nil && locked[entry.Ino] != 0 {
@@ -134,16 +138,17 @@ func (d locksDir) list(f *FS) (entries []fuse.DirEntry) {
 	return entries
 }
 
-// namedLock is a lock with the name of its file.
+// namedLock pairs a lock with its file name under held/ or waiting/.
 type namedLock struct {
 	fileName  string
 	hasNumber bool // the name ends in "#2", "#3" and so on
 	*lockd.LockInfo
 }
 
-// locks returns the locks or waiting requests of the directory's resource, with their file names:
-// `EX@host1:4711`, in waiting `001.EX@host2:99`, for a byte-range lock `PR.0-99@host1:4711`, for an
-// unseen process (see package lockd) `EX@host1:0#7`. Equal names get "#2", "#3" and so on.
+// locks returns the resource's locks or waiting requests, with their file names. A lock is named
+// like `EX@host1:4711`, a waiting request `001.EX@host2:99`, a byte-range lock
+// `PR.0-99@host1:4711`, and the lock of a process in another PID namespace `EX@host1:0#7`, where 7
+// is its pseudo-PID. Duplicate names get the suffixes "#2", "#3" and so on.
 func (d locksDir) locks(f *FS, lister *lockd.Lister) []namedLock {
 	describe := lister.Locks
 	if d.showsWaiters {
@@ -153,6 +158,7 @@ func (d locksDir) locks(f *FS, lister *lockd.Lister) []namedLock {
 	if file := d.hiddenFile(f.host.View()); file != nil {
 		locks = append(locks, describe(file.Ino)...)
 	}
+
 	list := make([]namedLock, 0, len(locks))
 	count := make(map[string]int)
 	position := 0
@@ -165,6 +171,7 @@ func (d locksDir) locks(f *FS, lister *lockd.Lister) []namedLock {
 		if mode == queue.None {
 			continue
 		}
+
 		if d.showsWaiters {
 			position++
 			prefix = fmt.Sprintf("%03d.", position)
@@ -174,6 +181,7 @@ func (d locksDir) locks(f *FS, lister *lockd.Lister) []namedLock {
 		if l.PseudoPID != 0 {
 			name += "#" + strconv.FormatUint(l.PseudoPID, 10)
 		}
+
 		count[name]++
 		n := count[name]
 		if n > 1 {
@@ -184,8 +192,8 @@ func (d locksDir) locks(f *FS, lister *lockd.Lister) []namedLock {
 	return list
 }
 
-// rangeSuffix follows the mode in the file name of a byte-range lock: `.0-99`, or `.100-` if the
-// range reaches to the end of the file.
+// rangeSuffix returns the range part of a byte-range lock's file name: `.0-99`, or `.100-` if the
+// range extends to the end of the file. It returns "" for a nil range.
 func rangeSuffix(r *lockd.ByteRange) string {
 	if r == nil {
 		return ""
@@ -193,8 +201,8 @@ func rangeSuffix(r *lockd.ByteRange) string {
 	return "." + r.String()
 }
 
-// processID returns the ID of the lock's process or, if that has ended, of the thread that
-// requested the lock.
+// processID returns the ID of the lock's process, falling back to the ID of the requesting thread
+// if the process has exited.
 func processID(l *lockd.LockInfo) uint32 {
 	if l.Tgid != 0 {
 		return l.Tgid
@@ -202,15 +210,15 @@ func processID(l *lockd.LockInfo) uint32 {
 	return l.PID
 }
 
-// lockInfoFile is a file of a locksDir: one lock or waiting request.
+// lockInfoFile is a file in a locksDir that describes one lock or waiting request.
 type lockInfoFile struct {
 	publicFile
 	dir  locksDir
 	name string
 }
 
-// attr shows the user of the lock's process as owner, and the time of the grant or request as all
-// times.
+// attr reports the lock's user as the file's owner, and the time of the grant or request as its
+// timestamps.
 func (l lockInfoFile) attr(f *FS, c *lockd.Call, a *fuse.Attr) bool {
 	lock, ok := l.find(f, c)
 	if !ok {
@@ -234,8 +242,8 @@ func (l lockInfoFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, sy
 	return &virtualfile.Text{Bytes: t}, 0
 }
 
-// describeLock adds the contents of a lockInfoFile. Only the lock's owner and root see the command
-// line of the process.
+// describeLock appends the contents of a lockInfoFile to t. Only the lock's owner and root see the
+// process's command line.
 func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister, lock *lockd.LockInfo) {
 	t.add("path", f.host.View().Path(lock.Ino))
 	t.add("host", lock.Host)
@@ -248,6 +256,7 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 	if c.UID == 0 || c.UID == lock.UID {
 		t.add("command", lister.Cmdline(c, lock))
 	}
+
 	t.add("mode", modeName(lock.Mode))
 	t.add("wanted", modeName(lock.Wanted))
 	if lock.Convert {
@@ -271,7 +280,8 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 		t.add("fence", fence.String())
 	}
 	t.add("options", lock.Flags.String())
-	// a byte range has no intents, so only the delay of its file blocks it
+
+	// Byte-range locks have no intents, so only a lock delay on the file itself blocks them.
 	if at := f.host.View().FindLockDelay(lock.Ino, lock.Wanted); at == lock.Ino || at != 0 && lock.Range == nil {
 		t.add("lock-delay", f.host.View().Path(at))
 	}
@@ -287,8 +297,8 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 	t.add("inherits", formatProcesses(inherits, false))
 }
 
-// describeHoldOptions adds the lines of a hold or a keyed lock. It shows only enough of the key to
-// recognize the lock after it has passed to another process.
+// describeHoldOptions appends the lines that describe a hold or keyed lock. It reveals only enough
+// of the key to recognize the lock after another process has adopted it.
 func (f *FS) describeHoldOptions(t *keyValueLines, lock *lockd.LockInfo) {
 	terms, end := f.host.HoldOptionsOf(lock)
 	if terms == nil {

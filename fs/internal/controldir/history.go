@@ -24,13 +24,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// historyFile is .lockfs/history, which answers questions for what happened to locks. A question is
-// a time, or how long ago that is, and a path, escaped as in notices:
+// historyFile is .lockfs/history, which serves queries about past lock events. A query consists of
+// a start time, absolute or relative, and a path, escaped as in notices:
 //
 //	exec 9<>/locks/.lockfs/history; echo "2h /db/orders" >&9; cat <&9
 //
-// After the line `ok` come the notices of all hosts, each behind its time, in the order of their
-// clocks. A line that begins with # says what is missing. Users see what they could stat(2) today.
+// The response is `ok` followed by the timestamped notices of all hosts, sorted by each host's own
+// clock. Lines starting with # explain gaps. Users see only resources that they could currently
+// stat(2).
 type historyFile struct{}
 
 func (historyFile) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {
@@ -50,6 +51,8 @@ func (f *FS) newHistoryStream(block bool, reader permission.User) *CommandStream
 	}}
 }
 
+// queryHistory runs a query against the history of all hosts, and returns the notices that reader
+// may see.
 func (f *FS) queryHistory(line string, reader permission.Visibility) (string, error) {
 	since, resource, _ := strings.Cut(line, " ")
 	q := history.Query{Path: strings.TrimSuffix(resource, "/")}
@@ -66,15 +69,18 @@ func (f *FS) queryHistory(line string, reader permission.Visibility) (string, er
 		return "", errors.New("the path must begin with a slash, which is the root of the mount")
 	}
 	var lines [][]byte
+
 	var remarks strings.Builder
 	asked, _ := mountinfo.UnescapeStrictly(q.Path)
 	_, isHidden := reader.Resolve(asked)
 	for _, a := range f.host.History(q) {
+		// Do not reveal how much activity there is under a path that the reader cannot see.
 		a.IsTruncated = a.IsTruncated && !isHidden
 		lines = append(lines, bytes.SplitAfter(a.Lines, []byte{'\n'})...)
 		remarks.WriteString(missingHistory(&a, q.Since))
 	}
-	slices.SortStableFunc(lines, bytes.Compare) // they begin with the time
+
+	slices.SortStableFunc(lines, bytes.Compare) // each line starts with its timestamp
 	var text strings.Builder
 	for _, line := range lines {
 		if line, parent := history.CutParent(line); canSeeNotice(reader, line, parent) {
@@ -84,7 +90,8 @@ func (f *FS) queryHistory(line string, reader permission.Visibility) (string, er
 	return text.String() + remarks.String(), nil
 }
 
-// missingHistory returns a line for what the answer of a host lacks, or nothing.
+// missingHistory returns a comment line that explains what is missing from a host's response, or ""
+// if the response is complete.
 func missingHistory(a *lockd.HostHistory, since time.Time) string {
 	host := notice.AppendEscaped([]byte("# "), a.Host)
 	switch {
@@ -102,17 +109,17 @@ func missingHistory(a *lockd.HostHistory, since time.Time) string {
 	return ""
 }
 
-// canSeeNotice reports whether the user may see a line, whose resource was in the directory parent.
-// That very directory must still be on the path, and the user must be able to search it and all
-// above it. The permissions of a removed directory are not known, and those of a later one with the
-// same name do not count.
+// canSeeNotice reports whether a user may see a history line. parent is the inode of the directory
+// that contained the resource at the time. That same directory must still be at the same path, and
+// the user must have search permission on it and all its ancestors. A deleted directory's
+// permissions are unknown, and those of a newer directory with the same name are irrelevant.
 func canSeeNotice(v permission.Visibility, line []byte, parent uint64) bool {
 	if v.User.UID == 0 {
 		return true
 	}
 	_, word, hasPath := strings.Cut(string(line), " path=")
 	if !hasPath {
-		// else it is about the lock of a removed file
+		// A line with a mode but no path describes a lock on a deleted file, so hide it.
 		return !bytes.Contains(line, []byte(" mode="))
 	}
 	word, _, _ = strings.Cut(strings.TrimSpace(word), " ")

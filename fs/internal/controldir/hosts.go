@@ -11,13 +11,13 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// HostStatus are the contents of .lockfs/hosts/NAME: facts on one host of the cluster.
+// HostStatus describes one host in the cluster. It is shown in .lockfs/hosts/NAME.
 type HostStatus struct {
 	Name  string
-	Facts []StatusField // in the order of the lines
+	Facts []StatusField // the status fields, in display order
 }
 
-// hostsDir is .lockfs/hosts: a file for each host of the cluster.
+// hostsDir is .lockfs/hosts, which contains one file per host in the cluster.
 type hostsDir struct{}
 
 func (hostsDir) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {
@@ -58,14 +58,15 @@ func (h hostFile) open(f *FS, _ *lockd.Call, _ uint32) (virtualfile.File, syscal
 	return &virtualfile.Text{Bytes: t}, 0
 }
 
-// namedHost is a host with the name of its file.
+// namedHost pairs a host with its file name in .lockfs/hosts.
 type namedHost struct {
 	fileName string
 	HostStatus
 }
 
-// namedHosts returns the hosts of the cluster that have a name. In the name of the file "/" becomes
-// "_", as do the dots of "." and "..", and equal names get "#2", "#3" and so on.
+// namedHosts returns the cluster's hosts with their file names, skipping unnamed hosts. To form a
+// file name, "/" is replaced with "_", as are the dots in "." and "..". Duplicate names get the
+// suffixes "#2", "#3" and so on.
 func (f *FS) namedHosts() []namedHost {
 	hosts := f.options.Hosts()
 	list := make([]namedHost, 0, len(hosts))
@@ -88,7 +89,8 @@ func (f *FS) namedHosts() []namedHost {
 }
 
 func (f *FS) findHost(fileName string) (namedHost, bool) {
-	// no name was changed into this one, so the names of thousands of other files are not needed
+	// Fast path: a file name without "_" or "#" is the host's actual name, so there is no need to
+	// compute the file names of what may be thousands of hosts.
 	if !strings.ContainsAny(fileName, "_#") {
 		for _, h := range f.options.Hosts() {
 			if h.Name == fileName {

@@ -11,12 +11,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// jobsFile is .lockfs/jobs: a line `job` for each scheduled job whose file the reader may read. If
-// the jobs of one owner exceed maxJobsText, a line `omitted` stands for the rest of them.
+// jobsFile is .lockfs/jobs. It has a `job` line for each scheduled job whose file the caller may
+// read. Once an owner's jobs exceed maxJobsText, a single `omitted` line replaces the rest.
 type jobsFile struct{ publicFile }
 
-// maxJobsText is enough for about 20,000 jobs. It applies to each owner, so that one user cannot
-// crowd out the jobs of another.
+// maxJobsText limits the bytes of output per job owner, so that one user's jobs cannot crowd out
+// another's. It is enough for about 20,000 jobs.
 const maxJobsText = 4 << 20
 
 func (jobsFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
@@ -25,6 +25,7 @@ func (jobsFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.
 		return nil, errno
 	}
 	defer leave()
+
 	var text []byte
 	v, now, reader := f.host.View(), time.Now(), f.options.Permissions.VisibilityOf(c)
 	bytesByOwner := map[uint32]int{}

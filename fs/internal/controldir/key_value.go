@@ -9,11 +9,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// keyValueLines is text with one `key=value` on each line, as most control files have it.
+// keyValueLines builds text with one `key=value` pair per line, the format of most control files.
 type keyValueLines []byte
 
-// add appends a line, unless the value is empty. Spaces stay as they are; all else is escaped as in
-// notices.
+// add appends a line, unless the value is empty. The value is escaped as in notices, except that
+// spaces are preserved.
 func (l *keyValueLines) add(key, value string) {
 	if value == "" {
 		return
@@ -25,17 +25,18 @@ func (l *keyValueLines) add(key, value string) {
 	(*l)[len(*l)-1] = '\n'
 }
 
-// keyValueWords is one line with a kind and then `key=value` words, as notices have it.
+// keyValueWords builds a single line in the format of notices: a keyword followed by
+// space-separated `key=value` pairs.
 type keyValueWords []byte
 
-// add appends a word, unless the value is empty.
+// add appends a `key=value` pair, unless the value is empty.
 func (w *keyValueWords) add(key, value string) {
 	if value != "" {
 		*w = notice.AppendEscaped(append(append(append(*w, ' '), key...), '='), value)
 	}
 }
 
-// formatTime returns a time as control files show it.
+// formatTime formats a timestamp for control files, in UTC with microseconds.
 func formatTime(t time.Time) string {
 	return t.UTC().Format("2006-01-02T15:04:05.000000Z07:00")
 }
@@ -48,16 +49,17 @@ func modeName(m queue.Mode) string {
 	return m.String()
 }
 
-// addProcessName adds the name of a process and that of its job, with a prefix before their keys.
+// addProcessName splits a process name into its command and job, and adds them under the keys
+// prefix+"comm" and prefix+"job".
 func addProcessName(add func(key, value string), prefix, name string) {
 	comm, job := state.SplitProcessName(name)
 	add(prefix+"comm", comm)
 	add(prefix+"job", job)
 }
 
-// formatProcesses lists processes as host:pid, or host:pid/comm, separated by commas. With showsJobs
-// the job of a process replaces its comm. A process chooses both, so a comma is shown as an
-// underscore.
+// formatProcesses returns a comma-separated list of processes, each as host:pid or host:pid/comm.
+// If showsJobs is set, a process's job name, if any, replaces its comm. Both names are chosen by
+// the process, so commas in them are replaced with underscores.
 func formatProcesses(list []notice.ProcessIdentity, showsJobs bool) string {
 	names := make([]string, len(list))
 	for i, p := range list {

@@ -12,28 +12,30 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// listingCache keeps what is expensive to compute for .lockfs/held and .lockfs/waiting. A program
-// that walks them makes several requests for each lock, and none of these may look at all locks.
+// listingCache caches expensive results for .lockfs/held and .lockfs/waiting. A program that walks
+// these directories makes several requests per lock, so it would take quadratic time if each
+// request scanned all locks.
 type listingCache struct {
-	// the last one that was read and kept; nil: none
+	// lastListing is the most recent directory listing that was worth caching, or nil.
 	lastListing    atomic.Pointer[lockListing]
-	lookupListings recent.Results[locksDir, lockListing] // that lookups have made
-	lockedTrees    recent.Results[bool, lockedTree]      // by whether it is about waiting requests
+	lookupListings recent.Results[locksDir, lockListing] // listings computed for lookups
+	lockedTrees    recent.Results[bool, lockedTree]      // keyed by locksDir.showsWaiters
 }
 
-// minLockListing is the number of locks from which on a listing is kept.
+// minLockListing is the number of locks at which a listing becomes worth caching.
 const minLockListing = 64
 
-// lockListing has the locks of a locksDir.
+// lockListing is a cached listing of the locks in one locksDir.
 type lockListing struct {
 	dir   locksDir
 	locks map[string]namedLock // by file name
-	// the names of held locks that got a number because an equal lock was listed before them
+	// numberedNames records the names of held locks that needed a "#2"-style suffix.
 	numberedNames map[lockd.LockIdentity]string
 }
 
-// newLockListing returns the listing to keep: one that is long, or has held locks whose numbers
-// would change with the end of another lock. For any other it returns nil.
+// newLockListing builds a listing for the cache, or returns nil if it is not worth caching. A
+// listing is cached if it is long, or if it contains held locks with a "#2"-style suffix, whose
+// names would otherwise shift when another lock is released.
 func newLockListing(d locksDir, locks []namedLock) *lockListing {
 	isNumbered := func(l namedLock) bool { return l.hasNumber && !d.showsWaiters }
 	if len(locks) < minLockListing && !slices.ContainsFunc(locks, isNumbered) {
@@ -56,17 +58,17 @@ func byFileName(locks []namedLock) map[string]namedLock {
 	return m
 }
 
-// noteListing keeps the listing of a directory that was read. A listing that is not worth keeping
-// leaves that of another directory in place.
+// noteListing caches the listing of a directory that has just been read. A listing that is not
+// worth caching evicts only an older listing of the same directory.
 func (c *listingCache) noteListing(d locksDir, locks []namedLock) {
 	if l, last := newLockListing(d, locks), c.lastListing.Load(); l != nil || last != nil && last.dir == d {
 		c.lastListing.Store(l)
 	}
-	c.lookupListings.Forget(d) // it may lack locks of this listing
+	c.lookupListings.Forget(d) // it may be missing locks that were just listed
 }
 
-// hasOtherName reports whether the listing has a lock of a directory under another number. The
-// listing may be nil.
+// hasOtherName reports whether a lock in d appears in the cached listing with a different
+// "#2"-style suffix, and is still current. l may be nil.
 func (l *lockListing) hasOtherName(d locksDir, lock *namedLock) bool {
 	if l == nil || l.dir != d {
 		return false
@@ -76,7 +78,8 @@ func (l *lockListing) hasOtherName(d locksDir, lock *namedLock) bool {
 	return ok && name != lock.fileName && listed.IsCurrent()
 }
 
-// find returns a lock of the listing that is still as it was. The listing may be nil.
+// find looks up a lock by file name in the cached listing, and reports whether it is present and
+// unchanged. l may be nil.
 func (l *lockListing) find(file lockInfoFile) (namedLock, bool) {
 	if l == nil || l.dir != file.dir {
 		return namedLock{}, false
@@ -85,8 +88,9 @@ func (l *lockListing) find(file lockInfoFile) (namedLock, bool) {
 	return lock, ok && lock.IsCurrent()
 }
 
-// find returns the lock. A lock of the kept listing has its name for as long as it exists, though
-// its position in the queue changes. It does not get the name of an equal lock that has ended.
+// find returns the lock that the file describes. A lock in the cached listing keeps its listed name
+// for as long as it exists, even if its queue position changes, and never inherits the name of an
+// identical lock that has been released.
 func (l lockInfoFile) find(f *FS, c *lockd.Call) (namedLock, bool) {
 	l.name = strings.TrimSuffix(l.name, ForceSuffix)
 	listed := f.listings.lastListing.Load()
@@ -97,7 +101,7 @@ func (l lockInfoFile) find(f *FS, c *lockd.Call) (namedLock, bool) {
 	return lock, ok && !listed.hasOtherName(l.dir, &lock)
 }
 
-// findByCurrentName returns the lock that would have the name in a new listing.
+// findByCurrentName returns the lock that would have this file's name in a fresh listing.
 func (l lockInfoFile) findByCurrentName(f *FS, c *lockd.Call) (namedLock, bool) {
 	looked := f.listings.lookupListings.Get(l.dir)
 	isCrowded := looked == nil && l.dir.isCrowded(f)
@@ -105,11 +109,13 @@ func (l lockInfoFile) findByCurrentName(f *FS, c *lockd.Call) (namedLock, bool) 
 		c.ParkOnce()
 		f.options.Shared.crowdMu.Lock()
 		defer f.options.Shared.crowdMu.Unlock()
+		// Another request may have computed the listing while we waited for the mutex.
 		looked = f.listings.lookupListings.Get(l.dir)
 	}
 	if looked != nil {
 		return looked.find(l)
 	}
+
 	began := time.Now()
 	locks := l.dir.locks(f, f.host.NewLister())
 	if isCrowded || len(locks) >= lockd.CrowdSize {
@@ -123,7 +129,8 @@ func (l lockInfoFile) findByCurrentName(f *FS, c *lockd.Call) (namedLock, bool) 
 	return namedLock{}, false
 }
 
-// lockedNodes says which nodes have locks, or waiting requests.
+// lockedNodes maps inode numbers to the flags lockedItself and lockedBelow, which say whether a
+// node or one of its descendants has locks (or, under waiting/, waiting requests).
 type lockedNodes map[uint64]uint8
 
 const (
@@ -131,23 +138,26 @@ const (
 	lockedBelow
 )
 
-// lockedTree is the lockedNodes that one walk through the directories uses.
+// lockedTree caches a lockedNodes map for the duration of one recursive directory walk.
 type lockedTree struct {
 	nodes      lockedNodes
-	listedDirs sync.Map // the directories that were listed from it, by inode number
+	listedDirs sync.Map // inode numbers of the directories already listed from this map
 }
 
-// lockedNodesFor returns the locked nodes for the listing of a directory. The second listing of a
-// directory begins a new walk, and is never old.
+// lockedNodesFor returns the locked nodes needed to list d. In a large tree, one result is reused
+// throughout a recursive walk. Listing the same directory again counts as a new walk, and always
+// gets fresh data.
 func (f *FS) lockedNodesFor(d locksDir) lockedNodes {
 	if nodes, ok := f.findLockedBelow(d); ok {
 		return nodes
 	}
+
 	if t := f.listings.lockedTrees.Get(d.showsWaiters); t != nil && t.nodes[d.ino] != 0 {
 		if _, again := t.listedDirs.LoadOrStore(d.ino, true); !again {
 			return t.nodes
 		}
 	}
+
 	began := time.Now()
 	nodes, locks := f.findLockedNodes(d.showsWaiters)
 	t := &lockedTree{nodes: nodes}
@@ -160,11 +170,11 @@ func (f *FS) lockedNodesFor(d locksDir) lockedNodes {
 	return t.nodes
 }
 
-// findLockedBelow returns the locked nodes for a directory without a look at the rest of the tree.
-// ok is false if many nodes are below it.
+// findLockedBelow finds the locked nodes under d by scanning only d's subtree. ok is false if the
+// subtree has more than lockd.CrowdSize nodes.
 func (f *FS) findLockedBelow(d locksDir) (_ lockedNodes, ok bool) {
 	v := f.host.View()
-	type place struct{ ino, top uint64 } // top is the entry of d at or below which the node is
+	type place struct{ ino, top uint64 } // top is the child of d that is, or contains, the node
 	places := []place{{ino: d.ino}}
 	for i := 0; i < len(places); i++ {
 		for _, child := range v.Entries(places[i].ino, "") {
@@ -173,6 +183,7 @@ func (f *FS) findLockedBelow(d locksDir) (_ lockedNodes, ok bool) {
 			}
 		}
 	}
+
 	nodes := lockedNodes{d.ino: lockedBelow}
 	for _, p := range places {
 		held, waits := v.RangeUse(p.ino)
@@ -188,7 +199,8 @@ func (f *FS) findLockedBelow(d locksDir) (_ lockedNodes, ok bool) {
 	return nodes, true
 }
 
-// findLockedNodes also returns the number of resources and reports that it has looked at.
+// findLockedNodes scans the whole tree for nodes with locks or, if waiting is set, with waiting
+// requests. It also returns the number of resources and reports that it visited.
 func (f *FS) findLockedNodes(waiting bool) (_ lockedNodes, locks int) {
 	v, nodes := f.host.View(), make(lockedNodes)
 	f.host.EachLockState(func(ino uint64, held, waits bool) {

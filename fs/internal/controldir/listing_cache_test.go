@@ -9,7 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestListedNameMeansTheSameLockOrNone removes the files of equal locks, as `rm *` does.
+// TestListedNameMeansTheSameLockOrNone deletes the files of identical locks one by one, as `rm *`
+// does. A name must never move on to another lock.
 func TestListedNameMeansTheSameLockOrNone(t *testing.T) {
 	r := newRig(t)
 	ino := r.makeFile("v")

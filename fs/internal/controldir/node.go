@@ -10,25 +10,24 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// controlNode is a file or directory of .lockfs: a controlFile or a controlDir. Its type must be
-// comparable, because equal nodes share a node id.
+// controlNode is a file (controlFile) or directory (controlDir) under .lockfs. Implementations must
+// be comparable, because equal nodes share a node ID.
 type controlNode interface {
-	// attr fills in the permissions, the owner and the times. It returns false if the thing that
-	// the node shows does not exist any longer. The caller has filled in the attributes of a file
-	// that every user may read.
+	// attr sets the node's permissions, owner and times in a, which initially describes a
+	// world-readable file. It returns false if the object that the node represents no longer
+	// exists.
 	attr(f *FS, c *lockd.Call, a *fuse.Attr) bool
 }
 
-// controlFile is a file of .lockfs. Its contents are those of the moment of the open.
+// controlFile is a file under .lockfs. Its contents are captured when it is opened.
 type controlFile interface {
 	controlNode
-	// checkOpen returns the error for a caller that may not open the file with these flags of
-	// open(2).
+	// checkOpen returns an error if the caller may not open the file with the given open(2) flags.
 	checkOpen(c *lockd.Call, flags uint32) syscall.Errno
 	open(f *FS, c *lockd.Call, flags uint32) (virtualfile.File, syscall.Errno)
 }
 
-// controlDir is a directory of .lockfs.
+// controlDir is a directory under .lockfs.
 type controlDir interface {
 	controlNode
 	lookup(f *FS, name string) (controlNode, bool)
@@ -61,12 +60,12 @@ func (privateFile) checkOpen(c *lockd.Call, flags uint32) syscall.Errno {
 	return checkDaemonUser(c)
 }
 
-// DaemonUID is the user that this process runs as. That user has access to all of this process's
-// data anyway, so it may read the private control files and give commands.
+// DaemonUID is the user that this process runs as. That user can already access all of the
+// process's data, so it is allowed to read the private control files and send commands.
 var DaemonUID = uint32(os.Geteuid())
 
-// checkDaemonUser refuses callers other than root and the daemon's own user. The kernel has checked
-// the file's permissions, but lets processes with certain capabilities pass.
+// checkDaemonUser rejects callers other than root and the daemon's own user. The kernel's
+// permission check is not enough, because processes with certain capabilities bypass it.
 func checkDaemonUser(c *lockd.Call) syscall.Errno {
 	if c.UID != 0 && c.UID != DaemonUID {
 		return syscall.EACCES
@@ -74,8 +73,8 @@ func checkDaemonUser(c *lockd.Call) syscall.Errno {
 	return 0
 }
 
-// fillAttr writes the attributes of a node, except its inode number. It returns false if the node
-// does not exist any longer.
+// fillAttr sets all of a node's attributes except the inode number. It returns false if the node no
+// longer exists.
 func (f *FS) fillAttr(c *lockd.Call, node controlNode, a *fuse.Attr) bool {
 	*a = fuse.Attr{Nlink: 1, Blksize: virtualfile.BlockSize, Mode: syscall.S_IFREG | 0o444}
 	if !node.attr(f, c, a) {
@@ -87,9 +86,9 @@ func (f *FS) fillAttr(c *lockd.Call, node controlNode, a *fuse.Attr) bool {
 	return true
 }
 
-// dirEntry makes an entry of a listing. A control node gets its own inode number only at the
-// LOOKUP. The listing shows the number of the resource behind the entry or, with ino 0, of the
-// directory that is listed: readers ignore entries with the number 0.
+// dirEntry builds a directory entry. Control nodes get their inode numbers only at LOOKUP, so ino
+// is that of the resource that the entry represents. If ino is 0, List substitutes the listed
+// directory's own number, because programs ignore entries with inode 0.
 func dirEntry(name string, dir bool, ino uint64) fuse.DirEntry {
 	mode := uint32(syscall.S_IFREG)
 	if dir {

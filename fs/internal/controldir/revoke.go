@@ -9,12 +9,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// ForceSuffix may follow the name of a held lock. The removal of that name does not wait for the
-// holder of a keyed lock.
+// ForceSuffix can be appended to the file name of a held lock. Deleting that name revokes a keyed
+// lock without waiting for its holder.
 const ForceSuffix = "@force"
 
-// Revoke answers UNLINK below .lockfs. The removal of the file of a held lock takes the lock from
-// its process. Root, the daemon's own user and the owner of the resource may do this.
+// Revoke handles UNLINK under .lockfs. Deleting a held lock's file revokes the lock. Only root, the
+// daemon's own user and the resource's owner may do this.
 func (f *FS) Revoke(c *lockd.Call, dir uint64, name string) error {
 	node, _ := f.nodes.Get(dir)
 	locks, ok := node.(locksDir)
@@ -25,6 +25,7 @@ func (f *FS) Revoke(c *lockd.Call, dir uint64, name string) error {
 	if !ok {
 		return syscall.ENOENT
 	}
+
 	if f.options.ReadOnly {
 		return syscall.EROFS
 	}
@@ -34,6 +35,7 @@ func (f *FS) Revoke(c *lockd.Call, dir uint64, name string) error {
 	if !f.mayKillHolder(c, lock.LockInfo) {
 		return syscall.EPERM
 	}
+
 	user := "root"
 	if c.UID != 0 {
 		user = fmt.Sprintf("user %d", c.UID)
@@ -45,8 +47,8 @@ func (f *FS) Revoke(c *lockd.Call, dir uint64, name string) error {
 	return revoke(c, lock.LockInfo, "revoked by "+user+" on "+f.host.Name())
 }
 
-// mayKillHolder reports whether the caller may revoke a lock as far as its fence is concerned. A
-// fenced holder is killed, which only root and its own user may cause. Owning the file is not
+// mayKillHolder reports whether the lock's fence permits the caller to revoke it. Revoking a fenced
+// lock kills its holder, which only root and the holder's own user may do. Owning the file is not
 // enough.
 func (f *FS) mayKillHolder(c *lockd.Call, l *lockd.LockInfo) bool {
 	return c.UID == 0 || c.UID == l.UID || f.host.View().FenceOf(l.Ino, l.Mode) == state.NoFence

@@ -19,13 +19,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// rig is a host with a log in memory. There is no kernel: tests call the methods as package fs
-// would.
+// rig is a test host with an in-memory log. There is no kernel: tests call the FS methods as
+// package fs would.
 type rig struct {
 	t      *testing.T
 	host   *lockd.Host
 	shared Shared
-	plain  *FS // without the functions of Options
+	plain  *FS // a mount with none of the optional callbacks
 }
 
 // newRig starts a host. It is closed at the end of the test.
@@ -49,7 +49,7 @@ type noKernel struct{}
 func (noKernel) Wake(*conn.PollWaiters)             {}
 func (noKernel) Invalidations() *invalidation.Queue { return invalidation.NewClosed() }
 
-// newMount returns .lockfs of one more mount of the host, with the functions of the options.
+// newMount returns the .lockfs of an additional mount on the host, using the callbacks in o.
 func (r *rig) newMount(o Options) *FS {
 	o.Host, o.Shared, o.Kernel, o.Logger = r.host, &r.shared, noKernel{}, slog.New(slog.DiscardHandler)
 	o.Permissions = &permission.Checker{Host: r.host, Logger: o.Logger, GroupsOf: func(*lockd.Call) ([]uint32, error) { return nil, nil }}
@@ -58,10 +58,10 @@ func (r *rig) newMount(o Options) *FS {
 	return New(o)
 }
 
-// callOf returns a call by this process, as a user.
+// callOf returns a Call from this process, acting as the given user.
 func callOf(uid uint32) *lockd.Call { return &lockd.Call{PID: uint32(os.Getpid()), UID: uid, GID: uid} }
 
-// wantStatus fails the test if the answer to a request is not the expected one.
+// wantStatus fails the test unless a request returned the expected status.
 func (r *rig) wantStatus(what string, got, want fuse.Status) {
 	r.t.Helper()
 	if got != want {
@@ -69,7 +69,7 @@ func (r *rig) wantStatus(what string, got, want fuse.Status) {
 	}
 }
 
-// makeNode makes a file or directory of root in the tree, and returns its inode number.
+// makeNode creates a root-owned file or directory in the tree, and returns its inode number.
 func (r *rig) makeNode(parent uint64, name string, perm uint32, dir bool) uint64 {
 	r.t.Helper()
 	op := &statepb.Make{Parent: parent, Name: []byte(name), Perm: perm, Dir: dir}
@@ -80,10 +80,10 @@ func (r *rig) makeNode(parent uint64, name string, perm uint32, dir bool) uint64
 	return result.Ino
 }
 
-// makeFile makes a file in the root of the tree.
+// makeFile creates a file in the root of the tree.
 func (r *rig) makeFile(name string) uint64 { return r.makeNode(state.Root, name, 0o644, false) }
 
-// lookupIn looks a name up in a directory, and expects that answer.
+// lookupIn looks up a name in a directory, and fails the test unless the status is want.
 func (r *rig) lookupIn(f *FS, dir uint64, name string, want fuse.Status) uint64 {
 	r.t.Helper()
 	var out fuse.EntryOut
@@ -92,7 +92,7 @@ func (r *rig) lookupIn(f *FS, dir uint64, name string, want fuse.Status) uint64 
 	return out.NodeId
 }
 
-// lookup returns the node id of a path below .lockfs, which may be empty.
+// lookup returns the node ID of a path under .lockfs. An empty path means .lockfs itself.
 func (r *rig) lookup(f *FS, path string) uint64 {
 	r.t.Helper()
 	node := r.lookupIn(f, state.Root, state.ControlName, fuse.OK)
@@ -102,7 +102,7 @@ func (r *rig) lookup(f *FS, path string) uint64 {
 	return node
 }
 
-// open opens a file as a user, and expects that answer.
+// open opens a file as the given user, and fails the test unless the status is want.
 func (r *rig) open(f *FS, path string, flags, uid uint32, want fuse.Status) virtualfile.File {
 	r.t.Helper()
 	file, errno := f.Open(callOf(uid), r.lookup(f, path), flags)
@@ -110,7 +110,7 @@ func (r *rig) open(f *FS, path string, flags, uid uint32, want fuse.Status) virt
 	return file
 }
 
-// readPart reads at most n bytes at an offset, and expects that answer.
+// readPart reads up to n bytes at an offset, and fails the test unless the status is want.
 func (r *rig) readPart(file virtualfile.File, off uint64, n int, want fuse.Status) string {
 	r.t.Helper()
 	buf := make([]byte, n)
@@ -119,7 +119,7 @@ func (r *rig) readPart(file virtualfile.File, off uint64, n int, want fuse.Statu
 	return string(buf[:n])
 }
 
-// wantText fails the test if a file has other contents.
+// wantText fails the test unless the file contains exactly want.
 func (r *rig) wantText(file virtualfile.File, want string) {
 	r.t.Helper()
 	if got := r.readPart(file, 0, 1<<16, fuse.OK); got != want {
@@ -127,7 +127,7 @@ func (r *rig) wantText(file virtualfile.File, want string) {
 	}
 }
 
-// openDir returns the entries of a directory, as a user gets them.
+// openDir returns a directory's entries, as seen by the given user.
 func (r *rig) openDir(f *FS, dir uint64, uid uint32) (entries []fuse.DirEntry) {
 	r.t.Helper()
 	r.wantStatus("opendir", f.List(callOf(uid), dir, func(all []fuse.DirEntry) fuse.Status {

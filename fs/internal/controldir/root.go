@@ -13,7 +13,7 @@ import (
 // rootDir is the directory .lockfs.
 type rootDir struct{}
 
-// Names below .lockfs that stand for more than one kind of node.
+// Names of the directories in .lockfs, which the handover uses to identify the nodes below them.
 const (
 	heldName    = "held"
 	hostsName   = "hosts"
@@ -21,29 +21,29 @@ const (
 	waitingName = "waiting"
 )
 
-// HiddenDirName is the name below .lockfs/held/DIR/.lock and .lockfs/waiting/DIR/.lock that stands
-// for a directory DIR/.lock of the tree.
+// HiddenDirName is the name under which a real directory called DIR/.lock appears inside
+// .lockfs/held/DIR/.lock and .lockfs/waiting/DIR/.lock, where its own name is already taken.
 const HiddenDirName = "dir"
 
 // rootEntry is an entry of .lockfs.
 type rootEntry struct {
 	name   string
 	node   controlNode
-	exists bool // false if the caller of New does not provide the data
+	exists bool // false if Options does not provide the data
 }
 
-// rootEntries returns the entries of .lockfs in the order of its listing.
+// rootEntries returns the entries of .lockfs in listing order.
 func rootEntries(o *Options) []rootEntry {
 	entries := []rootEntry{
 		{"control", commandFile{}, o.Control != nil}, // commands to the daemon
-		// the last deadlocks, each in full
+		// recent deadlocks, in full
 		{"deadlocks", deadlocksFile{}, true},
 		{"digest", digestFile{}, true}, // a hash of the whole state
-		// the notices of the whole tree
+		// notices for the whole tree
 		{"events", eventsFile{}, true},
 		// held/PATH…/: one file for each lock
 		{heldName, locksDir{ino: state.Root}, true},
-		// questions for what happened to locks
+		// queries about past lock events
 		{"history", historyFile{}, true},
 		// hosts/NAME: one file for each host of the cluster
 		{hostsName, hostsDir{}, o.Hosts != nil},
@@ -59,8 +59,8 @@ func rootEntries(o *Options) []rootEntry {
 	return slices.DeleteFunc(entries, func(e rootEntry) bool { return !e.exists })
 }
 
-// attr makes the daemon's user the owner, so that the daemon's own calls may change names there;
-// see fs/daemon_requests.go.
+// attr makes the daemon's user the owner of .lockfs, so that the kernel lets the daemon's own
+// system calls modify names in it; see fs/daemon_requests.go.
 func (rootDir) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	a.Mode, a.Uid = syscall.S_IFDIR|0o755, DaemonUID
 	return true

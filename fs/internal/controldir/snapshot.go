@@ -15,32 +15,33 @@ import (
 )
 
 const (
-	// descriptors of .lockfs/snapshot that a mount has at once: each keeps a whole state in memory
+	// maxSnapshotReaders limits the open descriptors of .lockfs/snapshot per mount, because each
+	// one pins a complete copy of the state in memory.
 	maxSnapshotReaders = 2
-	// bytes of a snapshot that are written before a reader asks for them
+	// snapshotBuffer is how many bytes of a snapshot are generated ahead of the reader.
 	snapshotBuffer = 256 << 10
-	// bytes of a snapshot that are kept in memory for the next daemon
+	// maxHandoverBytes is the most unread snapshot data that a reload will hand over.
 	maxHandoverBytes = 64 << 20
 )
 
 var errLargeSnapshot = errors.New("a large snapshot is being read; try again when it is saved")
 
-// snapshotFile is .lockfs/snapshot: the whole state of the cluster, as a file that
-// `lockfs snapshot restore` takes.
+// snapshotFile is .lockfs/snapshot, which contains the cluster's entire state in the format that
+// `lockfs snapshot restore` reads.
 type snapshotFile struct{ privateFile }
 
-// SnapshotStream is an open .lockfs/snapshot: the state at the time of the OPEN. It is written as
-// fast as it is read, so it has to be read in order: a READ at another offset than the end of the
-// last one is ESPIPE. If the snapshot cannot be completed, the READ fails with EIO.
+// SnapshotStream is an open .lockfs/snapshot, showing the state as of the OPEN. The data is
+// generated as it is read, so reads must be sequential: any other offset fails with ESPIPE. If the
+// snapshot cannot be completed, the read fails with EIO.
 type SnapshotStream struct {
 	fs     *FS
 	pieces chan []byte   // closed by the writer at the end
 	closed chan struct{} // closed by RELEASE, which stops the writer
-	err    error         // of the writer; valid once pieces is closed
+	err    error         // the writer's error; valid once pieces is closed
 
-	turn   await.Turnstile // admits one reader at a time; guards the next two
-	rest   []byte          // the part of the last piece that was not read yet
-	offset uint64          // of rest
+	turn   await.Turnstile // serializes reads; guards rest and offset
+	rest   []byte          // the unread remainder of the last piece
+	offset uint64          // file offset of rest
 }
 
 var _ virtualfile.File = (*SnapshotStream)(nil)
@@ -50,6 +51,7 @@ func (snapshotFile) open(f *FS, _ *lockd.Call, _ uint32) (virtualfile.File, sysc
 		f.snapshotCount.Add(-1)
 		return nil, syscall.EBUSY
 	}
+
 	s := &SnapshotStream{fs: f, pieces: make(chan []byte), closed: make(chan struct{})}
 	f.options.Background.Go(func() {
 		defer f.snapshotCount.Add(-1)
@@ -88,6 +90,7 @@ func (s *SnapshotStream) Read(c *lockd.Call, off uint64, buf []byte) (int, sysca
 	if off != s.offset {
 		return 0, syscall.ESPIPE
 	}
+
 	n := 0
 	for n < len(buf) {
 		if len(s.rest) == 0 {
@@ -108,8 +111,8 @@ func (s *SnapshotStream) Read(c *lockd.Call, off uint64, buf []byte) (int, sysca
 	return n, 0
 }
 
-// ReadAhead reads the rest of the snapshot into memory, so that the next daemon can continue the
-// stream. No program reads meanwhile.
+// ReadAhead buffers the rest of the snapshot in memory, so that the next daemon can continue the
+// stream. The mount must be suspended, so that no program reads concurrently.
 func (s *SnapshotStream) ReadAhead(ctx context.Context) error {
 	if len(s.rest) > maxHandoverBytes {
 		return errLargeSnapshot
@@ -130,7 +133,7 @@ func (s *SnapshotStream) ReadAhead(ctx context.Context) error {
 	}
 }
 
-// nextPiece waits for the next piece. It returns nil at the end.
+// nextPiece waits for the next chunk of the snapshot. It returns nil at the end of the stream.
 func (s *SnapshotStream) nextPiece(c *lockd.Call) ([]byte, syscall.Errno) {
 	c.ParkOnce()
 	select {

@@ -14,10 +14,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// StatusField is one key=value line of .lockfs/status. One with an empty value is left out.
+// StatusField is one key=value line in .lockfs/status. Fields with an empty value are omitted.
 type StatusField struct{ Key, Value string }
 
-// statusFile is .lockfs/status: key=value lines on this host.
+// statusFile is .lockfs/status, which describes this host in key=value lines.
 type statusFile struct{ publicFile }
 
 func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
@@ -25,6 +25,7 @@ func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscal
 	limits := v.Limits()
 	var t keyValueLines
 	number := func(key string, n uint64) { t.add(key, strconv.FormatUint(n, 10)) }
+
 	t.add("host", s.Name)
 	t.add("state", s.State())
 	number("session", s.Session)
@@ -35,6 +36,7 @@ func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscal
 	if f.options.Linearizable {
 		t.add("reads", "linearizable")
 	}
+
 	number("index", v.Index())
 	number("nodes", s.Nodes)
 	number("bytes", s.Bytes)
@@ -45,6 +47,7 @@ func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscal
 	number("deadlocks", s.Deadlocks)
 	number("sessions-lost", s.Losses)
 	number("client-memory", uint64(f.host.Memory().Total()))
+
 	for _, l := range f.host.SharedLimits() {
 		number("max-"+l.Name, l.Total)
 		if l.PerUser != 0 {
@@ -52,6 +55,7 @@ func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscal
 		}
 	}
 	number("max-value", limits.ValueLen)
+
 	if f.options.StatusFields != nil {
 		for _, fact := range f.options.StatusFields() {
 			t.add(fact.Key, fact.Value)
@@ -61,8 +65,8 @@ func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscal
 	return &virtualfile.Text{Bytes: t}, 0
 }
 
-// addUsage adds a line for each user that has anything. Only root and the daemon's own user see
-// those of others.
+// addUsage appends a resource usage line for each user who uses any resources. Only root and the
+// daemon's own user see other users' lines.
 func (f *FS) addUsage(t *keyValueLines, c *lockd.Call) {
 	byUser := f.host.UsageByUser()
 	for _, uid := range slices.Sorted(maps.Keys(byUser)) {
@@ -73,12 +77,12 @@ func (f *FS) addUsage(t *keyValueLines, c *lockd.Call) {
 	}
 }
 
-// digestFile is .lockfs/digest: a hash of the whole state. Hosts that show the same index there
-// must show the same digest.
+// digestFile is .lockfs/digest, which shows a hash of the entire state. Hosts that show the same
+// index must show the same digest.
 type digestFile struct{ privateFile }
 
 func (digestFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
-	c.ParkOnce() // the hash takes as long as the state is large
+	c.ParkOnce() // hashing takes time proportional to the size of the state
 	v := f.host.View()
 	var t keyValueLines
 	t.add("index", strconv.FormatUint(v.Index(), 10))
@@ -90,7 +94,7 @@ func (digestFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscal
 type metricsFile struct{ privateFile }
 
 func (metricsFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {
-	c.ParkOnce() // it reads files of /proc
+	c.ParkOnce() // collecting metrics reads /proc, which can block
 	var text bytes.Buffer
 	if err := f.options.Metrics(&text); err != nil {
 		f.options.Logger.Error("cannot collect the metrics for .lockfs/metrics", "err", err)
@@ -99,15 +103,15 @@ func (metricsFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, sysca
 	return &virtualfile.Text{Bytes: text.Bytes()}, 0
 }
 
-// eventsFile is .lockfs/events: the notices of the whole tree.
+// eventsFile is .lockfs/events, which streams the notices for the whole tree.
 type eventsFile struct{ publicFile }
 
 func (eventsFile) open(f *FS, c *lockd.Call, flags uint32) (virtualfile.File, syscall.Errno) {
 	return f.notices.Subscribe(c, 0, flags), 0
 }
 
-// digest returns the hash of a view in hexadecimal digits. The time it takes grows with the state,
-// except for the view of the last call.
+// digest returns a view's hash in hexadecimal. Computing it takes time proportional to the size of
+// the state, so the last result is cached.
 func (s *Shared) digest(v *state.View) string {
 	s.digestMu.Lock()
 	defer s.digestMu.Unlock()

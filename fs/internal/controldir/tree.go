@@ -10,13 +10,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// treeDir is a directory of .lockfs/tree. It repeats a directory of the tree: its subdirectories
-// and, as `.lock`, its lock file. In the view posix there is no other way to that file, because
-// DIR/.lock is an ordinary name there.
+// treeDir is a directory under .lockfs/tree. It mirrors a directory in the tree, showing its
+// subdirectories and its lock file, `.lock`. In the `posix` view this is the only way to reach a
+// directory's lock file, because DIR/.lock is an ordinary name there.
 type treeDir struct{ ino uint64 }
 
-// attr gives the directory the permissions of the tree's directory, so that a program reaches the
-// same lock files as in another view.
+// attr copies the permissions of the mirrored directory, so that a program can reach exactly the
+// lock files that it could in another mount view.
 func (d treeDir) attr(f *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	n := f.host.View().Node(d.ino)
 	if n == nil {
@@ -47,9 +47,9 @@ func (d treeDir) list(f *FS) []fuse.DirEntry {
 	return entries
 }
 
-// dirLockFile is the lock file of a directory. It is the only file below .lockfs that is a node of
-// the tree.
+// dirLockFile is a directory's lock file. It is the only kind of file under .lockfs that is a
+// regular tree node rather than a control node.
 type dirLockFile struct{ ino uint64 }
 
-// attr is never asked: see [FS.Lookup].
+// attr is never called, because [FS.Lookup] leaves lock files to its caller.
 func (dirLockFile) attr(*FS, *lockd.Call, *fuse.Attr) bool { return false }

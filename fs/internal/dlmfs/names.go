@@ -1,27 +1,27 @@
-// Package dlmfs keeps the names that a host has through its mounts of the view dlmfs.
+// Package dlmfs tracks which names a host has claimed through its mounts of the `dlmfs` view.
 //
-// With the kernel's dlmfs each host has names of its own. To remove a name gives up this host's
-// part in the resource, and the resource is deleted when no host has the name. Here all hosts have
-// one tree. So a host holds an NL lock on a resource whose name it has: that excludes nothing but
-// the removal of the resource.
+// In the kernel's dlmfs, each host has its own namespace. Removing a name drops that host's
+// reference to the resource, and the resource is deleted once no host has the name. In lockfs, all
+// hosts share one tree, so a host claims a name by holding an NL lock on the resource. That lock
+// blocks nothing except the resource's removal.
 //
 //	LOOKUP, MKNOD, MKDIR ──► the host takes NL
 //	UNLINK, RMDIR        ──► it releases NL ──┬─ no other host has a lock: the resource is deleted,
 //	                                          │  with its value
-//	                                          └─ else it remains, and on this host the name is
-//	                                             absent until a program makes it again
+//	                                          └─ otherwise it remains, but the name is hidden
+//	                                             on this host until a program recreates it
 //
-// A listing shows the names that this host has. A program that looks up a name of another host
-// finds it. If the program may write there, this host has the name too from then on. The NL lock
-// counts against the limits of that program's user. Beyond them the host has the name without a
-// lock.
+// A directory listing shows only the names that this host has claimed, but a lookup also finds
+// other hosts' names. If the program has write permission there, the lookup claims the name for
+// this host too. The NL lock counts against the limits of that program's user. If they are
+// exceeded, the host claims the name without a lock.
 //
-// The NL locks of a host end with its session. So a host has no names after a crash or restart.
-// Resources whose name only this host had remain in the tree, with their values, until a host looks
-// the name up and removes it.
+// A host's NL locks end with its session, so it has no names after a crash or restart. Resources
+// that only this host had claimed stay in the tree, with their values, until some host looks them
+// up and removes them.
 //
-// The other views show the whole tree. There a name can be removed if no other host has it and no
-// program of this host uses it.
+// The other mount views show the whole tree. They can remove a name if no other host has claimed it
+// and no local program is using it.
 package dlmfs
 
 import (
@@ -37,40 +37,41 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Names are the names that a host has through its mounts of the view dlmfs: domains, and locks in
-// them.
+// Names is the set of names that a host has claimed through its `dlmfs` mounts. They name either
+// domains (top-level directories) or the lock files inside them.
 type Names struct {
 	host *lockd.Host
 
-	background sync.WaitGroup // calls of releaseMoved
+	background sync.WaitGroup // running calls of releaseMoved
 
 	mu    sync.Mutex
 	names map[uint64]*nameEntry // by inode
 }
 
-// nameEntry is a name that this host has, or that it has removed and that remains for other hosts.
+// nameEntry is a name that this host has claimed, or that it has removed locally while other hosts
+// still have it.
 type nameEntry struct {
-	turn     await.Turnstile // guards the requests for lock
-	lock     lockd.Lock      // NL
+	turn     await.Turnstile // serializes requests for lock
+	lock     lockd.Lock      // the NL lock that claims the name
 	removed  bool            // guarded by Names.mu
 	removals uint64          // number of removals on this host; guarded by Names.mu
 }
 
-// acquireNameTimeout bounds the wait for the lock of a name, during which the kernel holds the lock
-// of the directory. Without the lock the name is safe as long as the cluster has no quorum, since
-// then no host can remove it.
+// acquireNameTimeout limits the wait for a name's NL lock, because the kernel keeps the directory
+// locked in the meantime. A timeout is harmless while the cluster has no quorum, since no host can
+// remove the name then.
 const acquireNameTimeout = time.Second
 
-// NewNames returns the names of a host that has not been started yet. There are none.
+// NewNames returns an empty set of names. It must be called before the host is started.
 func NewNames(host *lockd.Host) *Names {
 	d := &Names{host: host, names: make(map[uint64]*nameEntry)}
 	host.OnChange(func(_ uint64, changes []state.Change, _ []any) { d.applyChanges(changes) })
-	host.OnDrain(d.ReleaseAll) // a host that shuts down need not wait for these locks
+	host.OnDrain(d.ReleaseAll) // so that shutdown does not wait for the NL locks
 	return d
 }
 
-// IsInDomain reports whether a node is a domain or a lock in one. Programs can make other nodes
-// through the other views.
+// IsInDomain reports whether a node is a dlmfs domain (a top-level directory) or a lock file
+// directly inside one. Other nodes can be created through the other mount views.
 func IsInDomain(view *state.View, n *state.Node) bool {
 	if n.Dir {
 		return n.Parent == state.Root
@@ -79,8 +80,8 @@ func IsInDomain(view *state.View, n *state.Node) bool {
 	return parent != nil && parent.Parent == state.Root && !n.Symlink
 }
 
-// applyChanges drops the names of removed resources, whose inode numbers are not reused. It
-// releases those that were moved out of a domain.
+// applyChanges forgets deleted resources, whose inode numbers are never reused, and releases the
+// names of resources that were moved out of a domain.
 func (d *Names) applyChanges(changes []state.Change) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -99,8 +100,8 @@ func (d *Names) applyChanges(changes []state.Change) {
 	}
 }
 
-// releaseMoved releases the name of a moved node if it is not in a domain, and for a former domain
-// also the names of its locks.
+// releaseMoved releases a moved node's name if the node is no longer in a domain. If the node was
+// itself a domain, it also releases the names of its lock files.
 func (d *Names) releaseMoved(ino uint64, wasDomain bool) {
 	d.releaseIfOutside(ino)
 	if wasDomain {
@@ -110,7 +111,7 @@ func (d *Names) releaseMoved(ino uint64, wasDomain bool) {
 	}
 }
 
-// releaseIfOutside releases the name of a node that is not in a domain.
+// releaseIfOutside releases a node's name unless the node is a domain or a lock file in one.
 func (d *Names) releaseIfOutside(ino uint64) {
 	view := d.host.View()
 	if n := view.Node(ino); n != nil && !IsInDomain(view, n) {
@@ -118,8 +119,8 @@ func (d *Names) releaseIfOutside(ino uint64) {
 	}
 }
 
-// ReleaseAll releases all names, when the host shuts down or its last mount of the view ends. The
-// resources remain.
+// ReleaseAll releases all names without deleting their resources. It is called when the host shuts
+// down or its last `dlmfs` mount ends.
 func (d *Names) ReleaseAll() {
 	d.mu.Lock()
 	names := slices.Collect(maps.Values(d.names))
@@ -131,7 +132,7 @@ func (d *Names) ReleaseAll() {
 	d.background.Wait()
 }
 
-// Has reports whether this host has a name.
+// Has reports whether this host has claimed a node's name.
 func (d *Names) Has(ino uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -139,7 +140,7 @@ func (d *Names) Has(ino uint64) bool {
 	return n != nil && !n.removed
 }
 
-// IsRemoved reports whether a name in the tree was removed on this host.
+// IsRemoved reports whether a name that still exists in the tree has been removed on this host.
 func (d *Names) IsRemoved(ino uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -147,7 +148,8 @@ func (d *Names) IsRemoved(ino uint64) bool {
 	return n != nil && n.removed
 }
 
-// IsInUse reports whether a program of this host uses a name, through any view.
+// IsInUse reports whether a local program has locked a node, through any mount view. The NL lock
+// that claims the name does not count.
 func (d *Names) IsInUse(ino uint64) bool {
 	d.mu.Lock()
 	n := d.names[ino]
@@ -158,8 +160,9 @@ func (d *Names) IsInUse(ino uint64) bool {
 	return d.host.IsLocked(ino, &n.lock)
 }
 
-// Generation returns a number, from 1, that grows with each removal of a name on this host. The
-// kernel needs it when the name is made again, because it never uses a removed node again.
+// Generation returns a node's FUSE generation number, which starts at 1 and increases each time its
+// name is removed on this host. A recreated name needs a new generation, because the kernel never
+// reuses a node that it has seen removed.
 func (d *Names) Generation(ino uint64) uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -169,8 +172,8 @@ func (d *Names) Generation(ino uint64) uint64 {
 	return 1
 }
 
-// ensureEntry returns the entry of a name, which it makes if necessary. It returns nil if the name
-// is removed on this host, unless made says that a program is making it.
+// ensureEntry returns a name's entry, creating it if necessary. It returns nil if the name has been
+// removed on this host, unless made is set, which means that a program is recreating the name.
 func (d *Names) ensureEntry(ino uint64, made bool) *nameEntry {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -187,8 +190,9 @@ func (d *Names) ensureEntry(ino uint64, made bool) *nameEntry {
 	return n
 }
 
-// Acquire gives this host a name that is in the tree. It returns false if the resource was removed,
-// or if the name is removed on this host and made does not say that a program is making it.
+// Acquire claims a name in the tree for this host. It returns false if the resource has been
+// deleted, or if the name has been removed on this host and made is false. Set made when a program
+// is creating the name. Failing to get the NL lock for any other reason does not fail the claim.
 func (d *Names) Acquire(c *lockd.Call, ino uint64, made bool) bool {
 	n := d.ensureEntry(ino, made)
 	if n == nil {
@@ -197,6 +201,7 @@ func (d *Names) Acquire(c *lockd.Call, ino uint64, made bool) bool {
 	if n.lock.Mode() == queue.NL && d.host.CheckLock(&n.lock) == nil {
 		return true
 	}
+
 	if n.turn.Enter(c, false) != 0 {
 		return true
 	}
@@ -204,8 +209,9 @@ func (d *Names) Acquire(c *lockd.Call, ino uint64, made bool) bool {
 	if n.lock.Mode() == queue.NL && d.host.CheckLock(&n.lock) == nil {
 		return true
 	}
+
 	c.ParkOnce()
-	d.host.Release(&n.lock) // the lock may be one of an earlier session
+	d.host.Release(&n.lock) // any existing lock belongs to an earlier session
 	holder := &lockd.Call{UID: c.UID, IsDaemon: true}
 	err := d.host.Lock(holder, &n.lock, lockd.Request{Ino: ino, Mode: queue.NL, Flags: queue.Expedite, Wait: acquireNameTimeout})
 	if errors.Is(err, state.NotFound) {
@@ -214,29 +220,31 @@ func (d *Names) Acquire(c *lockd.Call, ino uint64, made bool) bool {
 		d.mu.Unlock()
 		return false
 	}
-	if d.IsRemoved(ino) { // through another mount, since the check in ensureEntry
+
+	if d.IsRemoved(ino) { // removed through another mount since ensureEntry checked
 		d.host.Release(&n.lock)
 		return false
 	}
-	// the name was released before its lock was requested, so nothing else would release that lock
+	// If the name was released before we requested the lock, nothing else would release the lock.
 	if !d.isCurrent(ino, n) {
 		d.host.Release(&n.lock)
 	}
-	// the node may have been made there, or moved before the host had the name
+	// The node may have been created outside a domain, or moved out before we claimed it.
 	d.releaseIfOutside(ino)
 	return true
 }
 
-// isCurrent reports whether an entry is still that of its name.
+// isCurrent reports whether n is still the entry registered for ino.
 func (d *Names) isCurrent(ino uint64, n *nameEntry) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.names[ino] == n
 }
 
-// RetryUnlocked releases the locks of those names that no program of this host uses, and repeats an
-// operation that removes or moves them through another view. The host keeps the names unless the
-// operation succeeds. If there is no such name, RetryUnlocked does nothing.
+// RetryUnlocked retries an operation that removes or moves names through another mount view, and
+// that this host's own NL locks may have blocked. It first releases the NL locks of those inos that
+// no local program is using, and reacquires them if the operation fails. If there are no such
+// locks, it does not call operation.
 func (d *Names) RetryUnlocked(c *lockd.Call, inos []uint64, operation func() (ok bool)) {
 	users := map[uint64]uint32{}
 	for _, ino := range inos {
@@ -250,6 +258,7 @@ func (d *Names) RetryUnlocked(c *lockd.Call, inos []uint64, operation func() (ok
 			}
 		}
 	}
+
 	ok := len(users) > 0 && operation()
 	for ino, uid := range users {
 		if ok {
@@ -260,7 +269,7 @@ func (d *Names) RetryUnlocked(c *lockd.Call, inos []uint64, operation func() (ok
 	}
 }
 
-// Release ends this host's part in a name, as if it had never looked the name up.
+// Release drops this host's claim on a name, as if the name had never been looked up.
 func (d *Names) Release(ino uint64) {
 	d.mu.Lock()
 	n := d.names[ino]
@@ -271,7 +280,7 @@ func (d *Names) Release(ino uint64) {
 	}
 }
 
-// Remove removes a name on this host, and releases its lock.
+// Remove hides a name on this host and releases its NL lock.
 func (d *Names) Remove(ino uint64) {
 	d.mu.Lock()
 	n := d.names[ino]
@@ -285,7 +294,8 @@ func (d *Names) Remove(ino uint64) {
 	d.host.Release(&n.lock)
 }
 
-// NameHandover is a name as the next daemon gets it. Its fields follow the rules of fs.Handover.
+// NameHandover is a name's state as handed over in a reload. It follows the compatibility rules of
+// fs.Handover.
 type NameHandover struct {
 	Ino      uint64
 	Removed  bool
@@ -303,7 +313,7 @@ func (d *Names) Export() (list []NameHandover) {
 	return list
 }
 
-// Restore takes over a name of the daemon before, unless another mount of the host has done so.
+// Restore imports a name from the previous daemon, unless another of the host's mounts already has.
 func (d *Names) Restore(x NameHandover) {
 	d.mu.Lock()
 	if d.names[x.Ino] != nil {

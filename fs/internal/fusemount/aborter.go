@@ -13,27 +13,27 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/thread"
 )
 
-// aborter is a process that aborts the connection if the daemon is killed.
+// aborter is a helper process that aborts the FUSE connection if the daemon is killed.
 //
-// The kernel ends a connection when its last device descriptor is closed. A killed daemon may never
-// get there. One of its threads may be waiting in the kernel for the lock of a directory, to tell
-// the kernel that a name in it is stale, while clients queue up for the same lock. Each client that
-// gets the lock sends a request that no process reads, so the next one waits for good, and with it
-// that thread, which keeps the device open. Neither the clients nor the daemon can then be killed.
-// Only an abort from another process ends this.
+// The kernel ends a connection when its last device descriptor is closed, but a killed daemon may
+// never get that far. One of its threads may be blocked on a directory lock in the kernel, trying
+// to invalidate a name, while clients queue for the same lock. The client that gets the lock sends
+// a request that nobody reads, so everyone behind it waits forever. That includes the daemon's
+// thread, which keeps the device open. Neither the clients nor the daemon can then be killed, and
+// only an abort from another process breaks the deadlock.
 //
-// The process runs the program of the daemon: see guard_process.go. It waits until the writing end
-// of a pipe is closed. That end belongs to a thread of the daemon that does nothing else. So it is
-// closed as soon as the daemon is killed, whatever the other threads wait for. If that happens
-// before arm was called, the process exits without aborting the connection.
+// The aborter runs the daemon's own executable (see aborter_process.go) and waits for the write end
+// of a pipe to close. That end is owned by an otherwise idle thread of the daemon, so it closes as
+// soon as the daemon is killed, whatever the other threads are blocked on. If that happens before
+// arm is called, the aborter exits without aborting the connection.
 type aborter struct {
 	process  *exec.Cmd
-	lifeline *thread.Thread // owns the writing end of the pipe
-	pipe     int            // the descriptor of that end
+	lifeline *thread.Thread // owns the write end of the pipe
+	pipe     int            // the write end's descriptor, valid on lifeline
 }
 
-// setUpAborter opens the switch that aborts the connection and starts an abortGuard. If it
-// cannot, it logs a warning.
+// setUpAborter opens the connection's abort switch and starts the aborter. On failure, it only logs
+// a warning.
 func (m *Mount) setUpAborter() {
 	var err error
 	m.abortSwitch, err = fusectl.OpenAbortSwitch(m.connection)
@@ -45,7 +45,7 @@ func (m *Mount) setUpAborter() {
 	}
 }
 
-// startAborter starts the process. It logs to standard error, in the format of the daemon's log.
+// startAborter starts an aborter process, which logs to standard error in the same format as log.
 func startAborter(mountPoint string, abort *os.File, log *slog.Logger) (*aborter, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -53,6 +53,7 @@ func startAborter(mountPoint string, abort *os.File, log *slog.Logger) (*aborter
 	}
 	defer r.Close()
 	defer w.Close()
+
 	g := &aborter{process: exec.Command("/proc/self/exe"), pipe: int(w.Fd())}
 	g.process.Args = []string{aborterName, mountPoint}
 	if _, isJSON := log.Handler().(*slog.JSONHandler); isJSON {
@@ -60,8 +61,9 @@ func startAborter(mountPoint string, abort *os.File, log *slog.Logger) (*aborter
 	}
 	g.process.Stdin, g.process.Stdout, g.process.Stderr = r, abort, os.Stderr
 	g.process.Dir, g.process.Env = "/", []string{}
-	// The process gets a session of its own, so that closing the terminal does not end it.
+	// Give the process its own session, so that closing the terminal does not kill it.
 	g.process.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+
 	g.lifeline, err = thread.New(g.pipe)
 	if err != nil {
 		return nil, fmt.Errorf("a thread that ends with the daemon: %w", err)
@@ -73,43 +75,44 @@ func startAborter(mountPoint string, abort *os.File, log *slog.Logger) (*aborter
 	return g, nil
 }
 
-// arm makes the process abort the connection when the daemon ends.
+// arm tells the aborter to abort the connection when the daemon exits.
 func (g *aborter) arm() {
-	// fails only if the process was killed
+	// The write fails only if the aborter has been killed.
 	g.lifeline.Do(func() { _, _ = unix.Write(g.pipe, []byte("\n")) })
 }
 
-// ArmAborter makes the guard of a mount that was taken over abort the connection if this process is
-// killed. Until this call the previous process serves the mount, and the end of this process must
-// not harm the mount.
+// ArmAborter makes the aborter abort the connection if this process is killed. An imported mount
+// starts out unarmed, because the previous daemon is still serving it and must not be affected if
+// this process dies.
 func (m *Mount) ArmAborter() {
 	if m.aborter != nil {
 		m.aborter.arm()
 	}
 }
 
-// DisarmAborter lets this process be killed without an effect on the connection. It is the first
-// thing to do when another process serves the mount; StopGuard follows.
+// DisarmAborter kills the aborter, so that the death of this process no longer affects the
+// connection. Call it as soon as another process has taken over the mount, and call StopAborter
+// later.
 func (m *Mount) DisarmAborter() {
 	if m.aborter != nil {
-		_ = m.aborter.process.Process.Kill() // fails only if the process has ended
+		_ = m.aborter.process.Process.Kill() // fails only if the process has already exited
 	}
 }
 
-// stop ends the process, then the thread: in the other order the process would abort the
-// connection.
+// stop kills the aborter and then stops the lifeline thread. In the opposite order, the aborter
+// would see the pipe close and abort the connection.
 func (g *aborter) stop() {
-	_ = g.process.Process.Kill() // fails only if the process has ended
+	_ = g.process.Process.Kill() // fails only if the process has already exited
 	_ = g.process.Wait()         // reports the kill
 	g.lifeline.Close()
 	<-g.lifeline.Exited()
 }
 
-// StopAborter ends the process that would abort the connection if this process were killed, and makes
-// Abort do nothing. The caller has closed the device. It must be called once.
+// StopAborter terminates the aborter and turns Abort into a no-op. It must be called exactly once,
+// after the device has been closed.
 func (m *Mount) StopAborter() {
 	if m.aborter != nil {
 		m.aborter.stop()
 	}
-	_ = m.abortSwitch.Close() // returns an error if it is nil
+	_ = m.abortSwitch.Close() // safe on a nil file, which only returns an error
 }

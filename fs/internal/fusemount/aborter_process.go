@@ -8,15 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The program of the daemon acts as an abortGuard if it is started under guardName. That name does
-// not contain the name of the daemon, so that `pkill -KILL lockfs` leaves the guard alone.
+// aborterName is the argv[0] that makes the daemon's executable act as an aborter. It deliberately
+// does not contain "lockfs", so that `pkill -KILL lockfs` spares the aborter.
 const aborterName = "mount-guard"
 
-// aborterJSONFlag is an optional argument of the guard, after the mount point.
+// aborterJSONFlag is an optional argument, after the mount point, that makes the aborter log JSON.
 const aborterJSONFlag = "--log-format=json"
 
-// init turns a process that startAbortGuard started into the guard, in every program that has this
-// package. So a guard needs no other program, which an image for containers may not have.
+// init runs the aborter instead of main if startAborter started this process. Any binary that links
+// this package can therefore act as its own aborter, and container images need no extra program.
 func init() {
 	if os.Args[0] == aborterName {
 		abortOnDaemonExit()
@@ -24,19 +24,21 @@ func init() {
 	}
 }
 
-// abortOnDaemonExit waits until the pipe at standard input is closed. If the guard was armed, it
-// then aborts the connection: standard output is the switch for that. It ignores the SIGTERM that a
-// service manager sends to all processes of a service.
+// abortOnDaemonExit waits for the pipe on standard input to close. If the aborter was armed, it
+// then aborts the connection by writing to standard output, which is the abort switch. It ignores
+// the SIGTERM that a service manager sends to all of a service's processes.
 func abortOnDaemonExit() {
 	signal.Ignore(unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM)
-	_ = os.WriteFile("/proc/self/comm", []byte(aborterName), 0) // else lists of processes show "exe"
+	_ = os.WriteFile("/proc/self/comm", []byte(aborterName), 0) // otherwise ps shows "exe"
+
 	armed := make([]byte, 1)
 	if n, _ := os.Stdin.Read(armed); n == 0 {
 		return
 	}
-	_, _ = os.Stdin.Read(armed) // returns at the end of the daemon
+	_, _ = os.Stdin.Read(armed) // returns when the daemon exits
 	_, _ = os.Stdout.WriteString("1\n")
-	// Logged afterward, because a write to the log can block.
+
+	// Log only after aborting, because writing to the log can block.
 	var handler slog.Handler = slog.NewTextHandler(os.Stderr, nil)
 	if os.Args[len(os.Args)-1] == aborterJSONFlag {
 		handler = slog.NewJSONHandler(os.Stderr, nil)

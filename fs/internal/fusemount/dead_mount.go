@@ -13,8 +13,8 @@ import (
 // maxDeadMounts is how many dead mounts may be stacked at one mount point.
 const maxDeadMounts = 16
 
-// clearMountPoint unmounts dead mounts of the same subtype from the mount point. It returns the
-// mount point without symbolic links.
+// clearMountPoint unmounts any dead mounts of the same subtype from the mount point, and fails if a
+// live one is there. It returns the mount point with symbolic links resolved.
 func clearMountPoint(o Options) (string, error) {
 	for range maxDeadMounts {
 		p, err := mountinfo.Find(o.MountPoint)
@@ -28,6 +28,7 @@ func clearMountPoint(o Options) (string, error) {
 			return "", fmt.Errorf("mount %s: it lies inside the %s mount %s; choose a directory outside", o.MountPoint,
 				o.Subtype, p.Mount.Point)
 		}
+
 		switch {
 		case isDead(p.Path):
 			o.Logger.Warn("unmounting the mount of a dead daemon", "mountpoint", p.Path)
@@ -43,11 +44,11 @@ func clearMountPoint(o Options) (string, error) {
 	return "", fmt.Errorf("mount %s: too many dead mounts there", o.MountPoint)
 }
 
-// probeTimeout is how long isDead waits for an answer.
+// probeTimeout is how long isDead waits for the mount's daemon to reply.
 const probeTimeout = 2 * time.Second
 
-// isDead requests the attributes of a mount's root, and reports whether its FUSE connection has
-// ended. A daemon that does not answer in time counts as alive.
+// isDead reports whether a mount's FUSE connection has ended, by calling statx on its root. A
+// daemon that does not reply in time counts as alive.
 func isDead(path string) bool {
 	answer := make(chan error, 1)
 	go func() {

@@ -1,17 +1,17 @@
-// Package fusemount mounts a FUSE file system: it opens /dev/fuse, mounts it at a directory and
-// unmounts it again. Package fs/internal/conn reads the requests from the device.
+// Package fusemount mounts and unmounts a FUSE file system, and opens /dev/fuse for it. Package
+// fs/internal/conn reads the requests from the device.
 //
-// [New] returns a [Mount]. Root mounts by mount(2), an ordinary user by fusermount3, which is
+// [New] returns a [Mount]. Root mounts with mount(2), and other users with fusermount3, which is
 // setuid root.
 //
-// A mount can go over to another process: [Mount.Export] describes it, and [TakeOver] returns it
-// there. The mount itself does not change.
+// A mount can be handed over to another process without being remounted: [Mount.Export] describes
+// it, and [Import] reconstructs the Mount in the other process.
 //
 // # Dead and killed daemons
 //
-// If an earlier daemon was killed, its mount is still there and answers ENOTCONN. New unmounts it
-// first.
+// A daemon that was killed leaves behind a dead mount, on which every operation fails with
+// ENOTCONN. New unmounts it first.
 //
-// A killed daemon and its clients can hang for good: see abortGuard, a small process that then
-// aborts the connection.
+// A killed daemon and its clients can also hang forever. To prevent that, a small helper process
+// aborts the connection: see aborter.
 package fusemount

@@ -11,9 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mountByHelper mounts by fusermount3, which is setuid root. It opens the device and sends the
-// descriptor back through a socket. fusermount3 refuses the option allow_other to an ordinary user
-// unless fuse.conf permits it. So the option is passed only if it is permitted.
+// mountByHelper mounts with fusermount3, which is setuid root. fusermount3 opens the device and
+// sends the descriptor back over a socket. It refuses allow_other to ordinary users unless
+// fuse.conf permits it, so we pass that option only if it is permitted, and retry without it on
+// failure.
 func (m *Mount) mountByHelper() error {
 	helper, err := findHelper()
 	if err != nil {
@@ -90,7 +91,8 @@ func receiveDevice(socket int) (fd int, err error) {
 	return fds[0], nil
 }
 
-// helperError returns the error of a failed fusermount3: its output if there is any.
+// helperError builds the error for a failed fusermount3 run, preferring its output to its exit
+// status.
 func helperError(helper string, err error, stderr *bytes.Buffer) error {
 	if text := strings.TrimSpace(stderr.String()); text != "" {
 		return fmt.Errorf("%s: %s", helper, text)
@@ -127,8 +129,8 @@ func permitsAllowOther(path string) bool {
 	return false
 }
 
-// unmountLazily unmounts the topmost mount at a path, as umount -l does. If helper is "" it uses
-// umount2(2), or fusermount3 if that is not permitted.
+// unmountLazily unmounts the topmost mount at a path, like umount -l. If helper is "", it tries
+// umount2(2) first, and falls back to fusermount3 on EPERM.
 func unmountLazily(path, helper string) error {
 	if helper == "" {
 		err := unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
@@ -139,6 +141,7 @@ func unmountLazily(path, helper string) error {
 			return err
 		}
 	}
+
 	var stderr bytes.Buffer
 	cmd := exec.Command(helper, "-u", "-z", "-q", "--", path)
 	cmd.Env = []string{"LC_ALL=C"}

@@ -10,11 +10,11 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// Handover identifies a mount for the next process that serves it. It is encoded by encoding/gob,
-// so fields may be added, but none may change its meaning.
+// Handover identifies a mount to the process that takes it over in a reload. It is encoded with
+// encoding/gob, so fields may be added, but existing fields must keep their meaning.
 type Handover struct {
 	MountPoint      string
-	ID              uint64 // in mountinfo of MountNamespace
+	ID              uint64 // mount ID, as listed in MountNamespace's mountinfo
 	Connection      uint32
 	AllowOther      bool
 	AllowAll        bool
@@ -22,13 +22,14 @@ type Handover struct {
 	FSName, Subtype string
 	MaxWrite        int
 
-	// These are the targets of the links in /proc/self/ns. The kernel translates the thread IDs of
-	// requests for the PID namespace of the process that mounted.
+	// The exporting process's namespaces, as read from the links in /proc/self/ns. The PID
+	// namespace matters because the kernel reports thread IDs relative to the namespace of the
+	// process that mounted.
 	PIDNamespace, MountNamespace string
 }
 
-// Export returns the identity of the mount. The caller must also pass the device to the next
-// process, as the same open file description.
+// Export describes the mount for a reload. The caller must also pass the device descriptor to the
+// next process, as the same open file description.
 func (m *Mount) Export() (Handover, error) {
 	h := Handover{
 		MountPoint: m.point, ID: m.id, Connection: m.connection, AllowOther: m.allowOther, AllowAll: m.options.AllowAll, Helper: m.helper,
@@ -46,12 +47,11 @@ func ownNamespaces() (pid, mount string, err error) {
 	return pid, mount, err
 }
 
-// Import returns a mount that another process serves until now. The device belongs to the Mount
-// from then on; after an error it is closed. ArmGuard must follow when this process begins to serve
-// the mount.
+// Import takes over a mount that another process is still serving. It takes ownership of device,
+// and closes it on error. Call ArmAborter when this process starts serving the mount.
 //
-// The two processes may be in different mount namespaces, for example in two containers, if both
-// have the mount at the same mount point.
+// The two processes may be in different mount namespaces, such as two containers, provided that
+// both see the mount at the same mount point.
 func Import(h Handover, device int, logger *slog.Logger) (*Mount, error) {
 	o, err := Options{
 		MountPoint: h.MountPoint, FSName: h.FSName, Subtype: h.Subtype, AllowOther: h.AllowOther, AllowAll: h.AllowAll, MaxWrite: h.MaxWrite,
@@ -64,6 +64,7 @@ func Import(h Handover, device int, logger *slog.Logger) (*Mount, error) {
 		_ = unix.Close(device)
 		return nil, fmt.Errorf("take over the mount %s: %w", h.MountPoint, err)
 	}
+
 	m := &Mount{
 		options: o, point: h.MountPoint, id: h.ID, connection: h.Connection, allowOther: h.AllowOther, helper: h.Helper, device: device,
 	}
@@ -82,6 +83,7 @@ func checkHandover(h Handover, device int) (id uint64, err error) {
 	if err := unix.Fstat(device, &st); err != nil {
 		return 0, fmt.Errorf("its device: %w", err)
 	}
+
 	switch {
 	case st.Mode&unix.S_IFMT != unix.S_IFCHR || st.Rdev != unix.Mkdev(10, 229):
 		return 0, fmt.Errorf("descriptor %d is not /dev/fuse", device)
@@ -89,13 +91,13 @@ func checkHandover(h Handover, device int) (id uint64, err error) {
 		return 0, fmt.Errorf("this process is in the PID namespace %s, but the mount was made in %s, and the kernel does not allow that to "+
 			"change; start both in one container, or in containers with the PID namespace of the host (hostPID: true, --pid host)", pid, h.PIDNamespace)
 	case mount == h.MountNamespace:
-		return h.ID, nil // also after a lazy unmount, while programs have files open there
+		return h.ID, nil // valid even after a lazy unmount, while files are still open
 	}
 	return findCopy(h)
 }
 
-// findCopy looks in this mount namespace for a mount that was made in another one, and returns its
-// ID here.
+// findCopy finds a mount that has propagated from another mount namespace into this one, and
+// returns its local mount ID.
 func findCopy(h Handover) (id uint64, err error) {
 	mounts, err := mountinfo.Read()
 	if err != nil {
@@ -103,7 +105,7 @@ func findCopy(h Handover) (id uint64, err error) {
 	}
 	for _, m := range mounts {
 		if m.Point == h.MountPoint && m.Dev == unix.Mkdev(0, h.Connection) {
-			id = m.ID // of several copies the last one is on top
+			id = m.ID // if there are several copies, the last one is on top
 		}
 	}
 	if id == 0 {

@@ -14,17 +14,16 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// Options are the options of a mount. MountPoint is required; the zero value of every other field
-// works.
+// Options configures a mount. Only MountPoint is required.
 type Options struct {
 	MountPoint string // an existing directory
 	FSName     string // the source shown in mount tables; "": lockfs
-	// Subtype follows "fuse." in the type of the mount. New recognises dead mounts by it. The
-	// default is lockfs.
+	// Subtype follows "fuse." in the mount's file system type. New uses it to recognize dead
+	// mounts. The default is lockfs.
 	Subtype string
-	// AllowOther lets other users use the mount, if the host permits it: see Mount.AllowOther.
+	// AllowOther lets other users access the mount, if the system permits it: see Mount.AllowOther.
 	AllowOther bool
-	AllowAll   bool // the kernel checks no permissions: the server of the requests does
+	AllowAll   bool // disable the kernel's permission checks, leaving them to the daemon
 	// MaxWrite is the size of the largest READ and WRITE in bytes, a multiple of 4096 up to 1 MiB.
 	// The default is 128 KiB.
 	MaxWrite int
@@ -44,6 +43,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
+
 	switch {
 	case o.MountPoint == "":
 		return o, errors.New("mount: no mount point given")
@@ -72,22 +72,22 @@ func isValidSubtype(s string) bool {
 type Mount struct {
 	options     Options
 	point       string // absolute, without symbolic links
-	id          uint64 // in mountinfo
-	connection  uint32 // its number below /sys/fs/fuse/connections
+	id          uint64 // mount ID in mountinfo
+	connection  uint32 // connection number in /sys/fs/fuse/connections
 	allowOther  bool
-	helper      string      // path of the fusermount3 that mounted it; "": mount(2) did
+	helper      string      // path of the fusermount3 used to mount; "" for mount(2)
 	device      int         // descriptor of /dev/fuse
 	abortSwitch *os.File    // see fusectl.OpenAbortSwitch; nil if this process may not abort
 	aborter     *aborter    // nil if it could not be started
-	isUnmounted atomic.Bool // AwaitUnmount has seen that; another mount may have its numbers
+	isUnmounted atomic.Bool // set by AwaitUnmount; id and connection may since have been reused
 }
 
-// New mounts a file system. It uses mount(2) as root, and fusermount3 otherwise or if root may not
-// mount. It first unmounts a dead mount of the same subtype from the mount point; if that mount is
-// alive, it fails with EBUSY.
+// New mounts a file system. As root it uses mount(2); for other users, or if root lacks the
+// privilege, it uses fusermount3. It first removes any dead mount of the same subtype from the
+// mount point, and fails with EBUSY if it finds a live one.
 //
-// The caller serves the requests of Device, and closes it at the end. This process must not use the
-// mount before INIT is answered.
+// The caller must serve the requests on Device, and eventually close it. This process must not use
+// the mount until it has replied to INIT.
 func New(o Options) (*Mount, error) {
 	o, err := o.withDefaults()
 	if err != nil {
@@ -97,6 +97,7 @@ func New(o Options) (*Mount, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m := &Mount{options: o, point: point, device: -1}
 	if os.Geteuid() == 0 {
 		err = m.mountDirectly()
@@ -107,18 +108,21 @@ func New(o Options) (*Mount, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := m.identify(); err != nil {
-		// If another file system covers the mount, it stays until the device is closed.
+		// If another file system covers our mount, Unmount does nothing, but closing the device
+		// still ends the connection.
 		_ = m.Unmount()
 		_ = unix.Close(m.device)
 		return nil, err
 	}
+
 	m.setUpAborter()
 	m.ArmAborter()
 	return m, nil
 }
 
-// mountDirectly mounts by mount(2).
+// mountDirectly opens /dev/fuse and mounts it with mount(2), which requires privileges.
 func (m *Mount) mountDirectly() error {
 	fd, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -140,7 +144,7 @@ func (m *Mount) mountDirectly() error {
 	return nil
 }
 
-// identify sets the IDs by which later calls recognise this mount.
+// identify records the mount ID and connection number, by which later calls recognize this mount.
 func (m *Mount) identify() error {
 	p, err := mountinfo.Find(m.point)
 	if err != nil {
@@ -156,23 +160,23 @@ func (m *Mount) identify() error {
 // Device returns the descriptor of /dev/fuse from which the requests are read.
 func (m *Mount) Device() int { return m.device }
 
-// MaxWrite returns how many bytes a READ or WRITE has at most.
+// MaxWrite returns the maximum size of a READ or WRITE, in bytes.
 func (m *Mount) MaxWrite() int { return m.options.MaxWrite }
 
 // MountPoint returns the path of the mount point, absolute and without symbolic links.
 func (m *Mount) MountPoint() string { return m.point }
 
-// ConnectionNumber returns the number of the connection below /sys/fs/fuse/connections.
+// ConnectionNumber returns the connection's number in /sys/fs/fuse/connections.
 func (m *Mount) ConnectionNumber() uint32 { return m.connection }
 
-// AllowOther reports whether other users may use the mount: Options.AllowOther was set, and the
-// host permits it.
+// AllowOther reports whether other users can access the mount, which requires both
+// Options.AllowOther and the system's permission.
 func (m *Mount) AllowOther() bool { return m.allowOther }
 
-// OpenRoot opens the root directory of the mount with O_PATH, which sends no request to the daemon.
-// ok is false if the mount point does not lead there: the mount was unmounted, or something other
-// than a bind mount of that same directory covers it. While the directory is open an unmount does
-// not end the connection, and umount(8) reports that the mount is busy.
+// OpenRoot opens the mount's root directory with O_PATH, which sends no request to the daemon. ok
+// is false if the mount point no longer leads to that directory, because the mount has been
+// unmounted or is covered by something other than a bind mount of itself. While the descriptor is
+// open, umount(8) reports the mount as busy, and a lazy unmount does not end the connection.
 func (m *Mount) OpenRoot() (fd int, ok bool) {
 	fd, err := unix.Open(m.point, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {

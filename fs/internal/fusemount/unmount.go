@@ -11,10 +11,10 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// Unmount unmounts lazily: programs keep the files that they have open there, and these must be
-// served until the last one is closed. It does nothing if this mount is not at its mount point, or
-// if another file system covers it. Bind mounts of this one that cover it are unmounted too, since
-// they would be dead afterwards.
+// Unmount detaches the mount lazily: open files stay usable, and must be served until the last one
+// is closed. It does nothing if the mount is no longer at its mount point, or is covered by another
+// file system. Bind mounts of this mount that are stacked on top of it are unmounted too, since
+// they would be left dead.
 func (m *Mount) Unmount() error {
 	if m.isUnmounted.Load() {
 		return nil
@@ -34,33 +34,33 @@ func (m *Mount) Unmount() error {
 	return nil
 }
 
-// Abort ends the connection by force: all its requests fail with ECONNABORTED, and reads of the
-// device with ENODEV. Root can always abort, other users only where fusectl is mounted.
+// Abort forcibly ends the connection. All pending requests fail with ECONNABORTED, and reads from
+// the device fail with ENODEV. Root can always abort; other users can only if fusectl is mounted.
 func (m *Mount) Abort() error {
 	if m.abortSwitch == nil {
 		return fmt.Errorf("abort %s: only root can do this unless fusectl is mounted: %w", m.point, unix.EPERM)
 	}
 	m.options.Logger.Warn("aborting the mount; calls on files that are still open in it will fail", "mountpoint", m.point)
-	// If the switch is closed, the connection has ended already.
+	// If the switch has been closed, the connection has already ended.
 	if _, err := m.abortSwitch.WriteString("1"); err != nil && !errors.Is(err, os.ErrClosed) {
 		return fmt.Errorf("abort %s: %w", m.point, err)
 	}
 	return nil
 }
 
-// umount -f first aborts the connection, and then ends the mount. forcedUnmountTime bounds the time
-// between the two.
+// forcedUnmountTime is how long we allow between the two steps of umount -f, which first aborts the
+// connection and then removes the mount.
 const forcedUnmountTime = time.Second
 
-// AwaitUnmount reports whether the mount has ended. If it has not, AwaitUnmount waits a second for
-// that. The connection must have ended: a mount that outlives its connection was aborted, not
-// unmounted.
+// AwaitUnmount waits up to forcedUnmountTime for the mount to disappear, and reports whether it
+// did. Call it after the connection has ended, to tell an unmount from an abort: after an abort,
+// the mount remains.
 func (m *Mount) AwaitUnmount() bool {
 	m.isUnmounted.Store(m.awaitUnlisted() || m.isReplaced())
 	return m.isUnmounted.Load()
 }
 
-// awaitUnlisted reports whether mountinfo ceases to list the mount within forcedUnmountTime.
+// awaitUnlisted reports whether the mount disappears from mountinfo within forcedUnmountTime.
 func (m *Mount) awaitUnlisted() bool {
 	changes, err := unix.Open("/proc/self/mountinfo", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -72,16 +72,17 @@ func (m *Mount) awaitUnlisted() bool {
 		if left <= 0 {
 			return false
 		}
-		// The kernel reports any change of this process's mounts since the file was opened or last
-		// polled. After an error the loop looks again.
+		// The poll returns if this process's mounts have changed since the file was opened or last
+		// polled. An error just causes another check.
 		_, _ = unix.Poll([]unix.PollFd{{Fd: int32(changes), Events: unix.POLLPRI}}, int(left/time.Millisecond)+1)
 	}
 	return true
 }
 
-// isReplaced reports whether the listed mount is another one: the kernel gives the ID and the
-// device number of an ended mount to the next one. This mount would be dead. The probe uses the
-// mount, so it would make a concurrent umount -f fail.
+// isReplaced reports whether the mount that mountinfo lists under our IDs is really a different
+// one, which is possible because the kernel reuses mount IDs and device numbers. Our own mount
+// would be dead, so a live one must be a replacement. The probe accesses the mount, which would
+// make a concurrent umount -f fail, so call it only after awaitUnlisted.
 func (m *Mount) isReplaced() bool {
 	point := m.listedPoint()
 	if point == "" {
@@ -91,10 +92,10 @@ func (m *Mount) isReplaced() bool {
 	return err == nil && p.Mount.ID == m.id && !isDead(point)
 }
 
-// listedPoint returns the mount point of the mount with the numbers of this one, even if another
-// mount covers it. It returns "" if there is none.
+// listedPoint returns the mount point that mountinfo lists for this mount's ID and device number,
+// even if another mount covers it. It returns "" if there is no such entry.
 func (m *Mount) listedPoint() string {
-	mounts, _ := mountinfo.Read() // none after an error
+	mounts, _ := mountinfo.Read() // treat an error as an empty list
 	for _, other := range mounts {
 		if other.ID == m.id && other.Dev == unix.Mkdev(0, m.connection) {
 			return other.Point

@@ -7,46 +7,45 @@ import (
 )
 
 const (
-	// A Backlog with at least maxExact steps is long, and merges the changes of one name. Showing
-	// that many steps takes about a second.
+	// maxUnmergedSteps is the length at which a Backlog counts as long and starts merging changes
+	// to the same name. Emitting that many steps takes about a second.
 	maxUnmergedSteps = 1024
-	// A Backlog with maxPending steps drops further changes. The kernel queues the same number of
-	// events for a watcher (fs.inotify.max_queued_events).
+	// maxPending is the length at which a Backlog starts dropping changes. It matches the number of
+	// events that the kernel queues per watcher (fs.inotify.max_queued_events).
 	maxPending = 16384
-	// So many nodes can have events that wait for room in a Backlog. It is the default limit of
-	// files.
+	// maxOverflow limits how many nodes can have events waiting for space in a Backlog. It equals
+	// the default limit on the number of files.
 	maxOverflow = 1 << 20
 )
 
-// A Backlog holds the steps that watchers have not been shown, in the order of the log. It is a
-// pure data structure. The zero value is empty.
+// A Backlog holds the steps whose inotify events have not been emitted yet, in log order. It is a
+// pure data structure, and the zero value is empty.
 //
-// A short backlog has one step for each change of a name. In a long backlog, a name that is created
-// and removed again has no step, and its directory gets IN_ATTRIB instead. A name that a program
-// has found still gets an event when it is removed, and a file that was moved to its name still
-// gets IN_MOVED_TO. No step ever moves towards the end of the backlog, so a name that changes all
-// the time is shown too.
+// A short backlog has one step per name change. In a long backlog, creating and then removing a
+// name cancel out, and the directory gets IN_ATTRIB instead. Even then, a name that a program has
+// seen still gets an event when it is removed, and a file that was renamed into place still gets
+// IN_MOVED_TO. Steps are never moved toward the back, so a constantly changing name is not starved.
 type Backlog struct {
 	steps        list.List // of *pendingStep
 	byName       map[Name][]*pendingStep
 	touches      map[uint64]*pendingStep // the last Touch of each node
-	deletedNodes map[uint64]Entry        // the nodes that have a DeleteSelf
-	// the events of the nodes that came when touches was full; they become steps as it empties
+	deletedNodes map[uint64]Entry        // nodes with a pending DeleteSelf
+	// overflow holds events that arrived while touches was full. They become steps as it drains.
 	overflow map[uint64]Events
 
-	current        *Step // the step that is being shown
-	isEmitted      bool  // the call for current was permitted, so its events cannot be dropped
-	mergeThreshold int   // tests set it to replace maxExact; 0 means maxExact
+	current        *Step // the step being emitted
+	isEmitted      bool  // current's system call has been permitted, so it cannot be dropped
+	mergeThreshold int   // overrides maxUnmergedSteps in tests; 0 for the default
 }
 
 // pendingStep is a step in a Backlog.
 type pendingStep struct {
 	Step
 	element *list.Element
-	wasSeen bool // a program has found the name that the step gives to its node
+	wasSeen bool // a program has looked up the name that this step adds
 }
 
-// Len returns the number of steps that have not begun.
+// Len returns the number of steps that have not been started.
 func (b *Backlog) Len() int { return b.steps.Len() }
 
 func (b *Backlog) isLong() bool { return b.Len() >= cmp.Or(b.mergeThreshold, maxUnmergedSteps) }
@@ -61,15 +60,14 @@ func (b *Backlog) RemoveName(n Name, e Entry) {
 	}
 }
 
-// MoveName records that a name was moved. replaces says that the new name led to another node
-// before.
+// MoveName records a rename. replaces is set if it overwrote an existing node at the new name.
 func (b *Backlog) MoveName(from, to Name, e Entry, replaces bool) {
 	events, isMerged := b.cancelArrival(from, e)
 	if isMerged {
 		from = Name{}
 	}
 	if last := b.lastChange(to); replaces && b.isLong() && last != nil && last.Kind == Move && last.To == to {
-		last.Entry = e // its IN_MOVED_TO is still to come
+		last.Entry = e // the earlier move's IN_MOVED_TO is still pending, and covers this one
 		if !from.isNone() {
 			b.add(Step{Kind: Delete, Name: from, Entry: e})
 		}
@@ -81,15 +79,15 @@ func (b *Backlog) MoveName(from, to Name, e Entry, replaces bool) {
 	}
 }
 
-// DeleteNode records that a node has ended for good.
+// DeleteNode records that a node has been permanently deleted.
 func (b *Backlog) DeleteNode(e Entry) {
 	delete(b.overflow, e.Ino)
 	b.add(Step{Kind: DeleteSelf, Entry: e})
 }
 
-// AddEvents records events of a node, which has the name n at this moment. If n is zero, the events
-// are raised for the name that the node has when they are shown. They are merged with the pending
-// events of the node, unless its name has changed since those.
+// AddEvents records events for a node whose name is currently n. If n is zero, the events use
+// whatever name the node has when they are emitted. They are merged with the node's pending events,
+// unless it has been renamed in between.
 func (b *Backlog) AddEvents(n Name, node uint64, events Events) {
 	last := b.touches[node]
 	switch {
@@ -108,7 +106,8 @@ func (b *Backlog) AddEvents(n Name, node uint64, events Events) {
 	}
 }
 
-// AddLinkEvents records events of a further name of a file, for the watchers of its directory.
+// AddLinkEvents records events for an additional hard link to a file. They reach only the watchers
+// of the link's directory.
 func (b *Backlog) AddLinkEvents(n Name, events Events) {
 	if steps := b.byName[n]; len(steps) > 0 && steps[len(steps)-1].Kind == TouchLink {
 		steps[len(steps)-1].Events |= events
@@ -117,10 +116,10 @@ func (b *Backlog) AddLinkEvents(n Name, events Events) {
 	}
 }
 
-// takeOverflow turns events that wait for room into steps, as far as there is room.
+// takeOverflow converts overflowed events into steps until the backlog is full again.
 func (b *Backlog) takeOverflow() {
 	if len(b.overflow) == 0 {
-		b.overflow = nil // a map keeps the memory of its largest size
+		b.overflow = nil // free the map, which never shrinks by itself
 	}
 	for node, events := range b.overflow {
 		if len(b.touches) >= maxPending {
@@ -131,23 +130,24 @@ func (b *Backlog) takeOverflow() {
 	}
 }
 
-// MarkMovedSelf notes that the call of a Move has raised IN_MOVE_SELF of its directory.
+// MarkMovedSelf records that the system call for a Move step has already emitted IN_MOVE_SELF for
+// the moved directory, so that only IN_ATTRIB remains pending.
 func (b *Backlog) MarkMovedSelf(s *Step) {
 	if p := b.touches[s.Entry.Ino]; p != nil && p.Name == s.To && p.Events&MoveSelf != 0 {
 		p.Events = p.Events&^MoveSelf | Attrib
 	}
 }
 
-// NoteSeen notes that a program has found a name. That program may now wait for the removal of the
-// name.
+// NoteSeen records that a program has successfully looked up a name. The program may be waiting for
+// that name to be removed, so the removal event must not be merged away.
 func (b *Backlog) NoteSeen(n Name) {
 	if last := b.lastChange(n); last != nil {
 		last.wasSeen = true
 	}
 }
 
-// MarkEmitted drops the pending events of a name: the kernel has raised newer ones, for a call that
-// was not the Raiser's.
+// MarkEmitted drops a name's pending events, because a local program's system call has made the
+// kernel emit newer ones.
 func (b *Backlog) MarkEmitted(n Name) {
 	if n.isNone() {
 		return
@@ -155,6 +155,7 @@ func (b *Backlog) MarkEmitted(n Name) {
 	for _, p := range slices.Clone(b.byName[n]) {
 		b.dropName(p, n)
 	}
+	// The current step is affected too, unless it is too late. Requeue whatever is left of it.
 	if c := b.current; c != nil && !b.isEmitted && (c.Name == n || c.To == n) {
 		b.current = nil
 		if rest, ok := c.withoutName(n); ok {
@@ -167,7 +168,8 @@ func (b *Backlog) MarkEmitted(n Name) {
 	}
 }
 
-// StartStep returns the next step, which EndStep ends. It returns false if there is none.
+// StartStep dequeues the next step and makes it current until FinishStep. It returns false if the
+// backlog is empty.
 func (b *Backlog) StartStep() (Step, bool) {
 	if b.Len() == 0 {
 		return Step{}, false
@@ -179,15 +181,15 @@ func (b *Backlog) StartStep() (Step, bool) {
 	return p.Step, true
 }
 
-// FinishStep ends the step that BeginStep returned.
+// FinishStep completes the step that StartStep returned.
 func (b *Backlog) FinishStep() { b.current = nil }
 
-// CurrentStep returns the step that has begun and not ended, or nil.
+// CurrentStep returns the step that has been started but not finished, or nil.
 func (b *Backlog) CurrentStep() *Step { return b.current }
 
-// cancelArrival is called when a node loses a name. It drops the pending step that gave the node
-// this name, if the backlog is long and no watcher needs to see either change. It also drops the
-// pending events of the node under that name, and returns them.
+// cancelArrival tries to cancel a name's removal against the pending step that added the name. That
+// is allowed only if the backlog is long and no watcher needs to see either change. On success, it
+// also removes and returns the node's pending events under that name.
 func (b *Backlog) cancelArrival(n Name, e Entry) (events Events, ok bool) {
 	last := b.lastChange(n)
 	if !b.isLong() || last == nil || !last.addsName(n) || last.Replaces {
@@ -196,8 +198,9 @@ func (b *Backlog) cancelArrival(n Name, e Entry) (events Events, ok bool) {
 	if last.wasSeen && !slices.ContainsFunc(b.byName[n], func(p *pendingStep) bool { return p.removesName(n) }) {
 		return 0, false
 	}
+
 	for _, p := range slices.Clone(b.byName[n][slices.Index(b.byName[n], last):]) {
-		if p.Kind != Touch { // last, and a TouchLink after it
+		if p.Kind != Touch { // last itself, and any TouchLink after it
 			b.dropName(p, n)
 		}
 	}
@@ -219,7 +222,7 @@ func (b *Backlog) lastChange(n Name) *pendingStep {
 	return nil
 }
 
-// add adds a step of any kind but Touch. If there is no room, it adds IN_ATTRIB instead.
+// add appends a step of any kind except Touch. If the backlog is full, it adds IN_ATTRIB instead.
 func (b *Backlog) add(s Step) {
 	if b.Len()-len(b.touches) < maxPending {
 		b.push(s)
@@ -228,7 +231,8 @@ func (b *Backlog) add(s Step) {
 	}
 }
 
-// addFallbackEvent adds IN_ATTRIB in place of a step, so that watchers read the directory again.
+// addFallbackEvent adds IN_ATTRIB in place of a step that cannot be emitted, which prompts watchers
+// to rescan the directory.
 func (b *Backlog) addFallbackEvent(s *Step) {
 	if s.Kind == DeleteSelf {
 		b.AddEvents(Name{}, s.Entry.Ino, Attrib)
@@ -258,7 +262,7 @@ func (b *Backlog) push(s Step) {
 	}
 }
 
-// dropName changes a step so that it raises no event of a name.
+// dropName modifies or removes a pending step so that it emits no event for the name n.
 func (b *Backlog) dropName(p *pendingStep, n Name) {
 	if rest, ok := p.withoutName(n); ok {
 		b.unlist(p, n)
@@ -281,7 +285,7 @@ func (b *Backlog) remove(p *pendingStep) {
 	}
 }
 
-// unlist takes a step from the list of a name.
+// unlist removes a step from the byName index for n.
 func (b *Backlog) unlist(p *pendingStep, n Name) {
 	b.byName[n] = slices.DeleteFunc(b.byName[n], func(q *pendingStep) bool { return q == p })
 	if len(b.byName[n]) == 0 {

@@ -13,9 +13,9 @@ import (
 // tree maps the names of a tree to their entries.
 type tree map[Name]Entry
 
-// TestStepsLeadToTheActualTree changes a tree at random and takes steps in between. Each step must
-// be possible in the tree as shown so far, and in the end the shown tree is the actual one. Each
-// name that a program has found gets an event after it has gone.
+// TestStepsLeadToTheActualTree changes a tree at random while emitting steps. Each step must be
+// valid in the tree that watchers have seen so far, and in the end that tree must match the real
+// one. Every name that a program has seen must get an event when it is removed.
 func TestStepsLeadToTheActualTree(t *testing.T) { rapid.Check(t, checkSteps) }
 
 func checkSteps(t *rapid.T) {
@@ -28,6 +28,7 @@ func checkSteps(t *rapid.T) {
 		}
 		delete(found, n)
 	}
+
 	actual, shown := tree{}, tree{}
 	next := uint64(1)
 	var ended []uint64
@@ -40,6 +41,7 @@ func checkSteps(t *rapid.T) {
 		}
 		return Name{dirs[rapid.IntRange(0, len(dirs)-1).Draw(t, label+" in")], string(rune('a' + rapid.IntRange(0, 2).Draw(t, label)))}
 	}
+
 	changes := map[string]func(*rapid.T){
 		"make": func(t *rapid.T) {
 			if n := name("name"); actual[n].isNone() {
@@ -106,6 +108,7 @@ func checkSteps(t *rapid.T) {
 			names.DeleteNode(Entry{Ino: next})
 		},
 	}
+
 	t.Repeat(changes)
 	for names.Len() > 0 {
 		ended = shown.show(t, names, ended, awaited)
@@ -121,7 +124,8 @@ func checkSteps(t *rapid.T) {
 	}
 }
 
-// show takes a step. It returns the ended nodes that are still to be shown.
+// show applies the backlog's next step, if any, to the tree that watchers have seen. It returns the
+// deleted nodes whose DeleteSelf is still outstanding.
 func (shown tree) show(t *rapid.T, names *Backlog, ended []uint64, awaited map[Name]bool) []uint64 {
 	s, ok := names.StartStep()
 	if !ok {
@@ -183,7 +187,7 @@ func (t tree) isBelow(dir, top uint64) bool {
 	return false
 }
 
-// TestSteps shows the steps of several changes, in a short backlog and in a long one.
+// TestSteps checks the steps produced by various changes, in both a short and a long backlog.
 func TestSteps(t *testing.T) {
 	file, other := Entry{Ino: 2}, Entry{Ino: 3}
 	a, b := Name{1, "a"}, Name{1, "b"}
@@ -192,6 +196,7 @@ func TestSteps(t *testing.T) {
 		l.AddEvents(a, e.Ino, CloseWrite)
 		l.MoveName(a, b, e, replaces)
 	}
+
 	for _, test := range []struct {
 		what        string
 		add         func(l *Backlog)
@@ -226,7 +231,8 @@ func TestSteps(t *testing.T) {
 	}
 }
 
-// TestBacklogIsBounded makes and removes names without end, as another host may.
+// TestBacklogIsBounded creates and removes names faster than they are emitted, as another host
+// might.
 func TestBacklogIsBounded(t *testing.T) {
 	var l Backlog
 	for i := range uint64(3 * maxPending) {
@@ -238,6 +244,7 @@ func TestBacklogIsBounded(t *testing.T) {
 	if l.Len() > maxUnmergedSteps+3 {
 		t.Errorf("%d steps for names that came and went", l.Len())
 	}
+
 	for i := range uint64(3 * maxPending) {
 		l.AddName(Name{7, fmt.Sprint(i)}, Entry{Ino: i + 2})
 	}

@@ -8,14 +8,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// errUnmounted says that the mount is not at its mount point.
+// errUnmounted means that the mount can no longer be reached at its mount point.
 var errUnmounted = errors.New("the mount is not at its mount point")
 
 // maxDepth is larger than the depth of any tree.
 const maxDepth = 1024
 
-// pathTo returns the names on the way from the root to a directory, the last one first. A removed
-// directory is reached by its number.
+// pathTo returns the components of a directory's path, in reverse order. A deleted directory has no
+// name, so it is addressed by its inode number instead (see Mount.PathByNumber).
 func (r *Emitter) pathTo(dir uint64) (names []string) {
 	for range maxDepth {
 		if dir == r.tree.Root() {
@@ -31,9 +31,9 @@ func (r *Emitter) pathTo(dir uint64) (names []string) {
 	return append(names, r.mount.PathByNumber(dir))
 }
 
-// namePath is the way to a name from the root.
+// namePath is a path from the mount's root, split into a directory and a name.
 type namePath struct {
-	dir  []string // as from pathTo
+	dir  []string // components in reverse order, as returned by pathTo
 	name string   // relative to dir
 }
 
@@ -44,8 +44,8 @@ func (r *Emitter) pathOfName(n Name) namePath {
 	return namePath{r.pathTo(n.Parent), n.Name}
 }
 
-// callAt runs a function on the Raiser's thread, with descriptors of the root and of the directory
-// of a place.
+// callAt runs call on the Emitter's thread, passing it descriptors for the mount's root and for p's
+// directory.
 func (r *Emitter) callAt(p namePath, call func(root, dir int) error) (err error) {
 	r.thread.Do(func() {
 		root, ok := r.mount.OpenRoot()
@@ -63,33 +63,37 @@ func (r *Emitter) callAt(p namePath, call func(root, dir int) error) (err error)
 	return err
 }
 
-// hasCurrentStep reports whether the step that has begun is still to be shown.
+// hasCurrentStep reports whether the started step still needs to be emitted. MarkEmitted may have
+// dropped it in the meantime.
 func (r *Emitter) hasCurrentStep() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.backlog.CurrentStep() != nil
 }
 
-// maxAttempts is how often a step is tried. It fails if another program uses the same name in
-// between.
+// maxAttempts is how many times a step's system call is attempted. The call can fail if another
+// program uses the same name concurrently.
 const maxAttempts = 3
 
-// emitNameChange makes the system call of a step.
+// emitNameChange emits the events of a Create, Delete, Move or DeleteSelf step by making the
+// matching system call, with retries.
 func (r *Emitter) emitNameChange(s *Step) (err error) {
 	first := 0
 	if r.movesActualDir(s) {
-		first = -maxAttempts // if these attempts fail, the others move a staged node
+		first = -maxAttempts // negative attempts move the real directory, the rest a staged node
 	}
+
 	for attempt := first; attempt < maxAttempts; attempt++ {
 		if (s.Kind == Delete || s.Kind == Move) && !s.Name.isNone() {
-			// The kernel must look the name up in the call, and not use its cache.
+			// Force the kernel to look up the name during the call instead of using its cache.
 			r.mount.DropName(s.Name.Parent, s.Name.Name)
 		}
 		if attempt < 0 && s.Name.Parent != s.To.Parent {
-			// If a program has found the directory under its new name, the kernel refuses to find
-			// it under the old one. It forgets the new name unless that is still in use.
+			// If a program has already seen the directory under its new name, the kernel refuses to
+			// resolve the old one. It drops the new name unless that is still in use.
 			r.mount.DropName(s.To.Parent, s.To.Name)
 		}
+
 		from, to := r.pathOfName(s.Name), r.pathOfName(s.To)
 		r.mu.Lock()
 		r.lookedUp, r.movesActual, r.isRenaming = [2]bool{}, attempt < 0, false
@@ -99,6 +103,7 @@ func (r *Emitter) emitNameChange(s *Step) (err error) {
 			break
 		}
 	}
+
 	if err == nil && s.Kind == Move && s.Entry.Dir && r.mount.HasNode(s.Entry.Ino) {
 		r.mu.Lock()
 		if r.movesActual {
@@ -113,20 +118,21 @@ func (r *Emitter) emitNameChange(s *Step) (err error) {
 	return err
 }
 
-// isBehind reports whether a further move of a directory may be too far away to wait for.
+// isBehind reports whether the backlog is so long that looking up a moved directory should not wait
+// for the step of a later move.
 func (r *Emitter) isBehind() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.backlog.Len() > maxAheadOfMove
 }
 
-// movesActualDir reports whether the call of a step is to move the directory itself. Nothing else
-// raises IN_MOVE_SELF for a directory. The kernel knows a directory by one name only, so it cannot
-// be moved by its number as a file can.
+// movesActualDir reports whether a step's system call should rename the real directory rather than
+// a staged node. That is the only way to emit IN_MOVE_SELF for a directory: the kernel allows a
+// directory only one name, so it cannot be renamed through its inode number as a file can.
 //
-// The call must not take the directory back to a parent that it has left, since ".." would lead
-// there again. In a move between two directories the kernel refuses that itself with ESTALE
-// (__d_unalias).
+// The call must not move the directory back into a parent that it has since left, because ".."
+// would then point there again. For a move between two directories, the kernel itself prevents that
+// with ESTALE (__d_unalias).
 func (r *Emitter) movesActualDir(s *Step) bool {
 	if s.Kind != Move || !s.Entry.Dir || s.Name.isNone() || s.To.isNone() || !r.mount.HasNode(s.Entry.Ino) {
 		return false
@@ -135,19 +141,21 @@ func (r *Emitter) movesActualDir(s *Step) bool {
 	return exists && (s.Name.Parent == s.To.Parent) == (s.Name.Parent == now.Parent)
 }
 
-// lookUp makes the kernel look up a directory that was moved, under its new name. Until then
-// getcwd(2) fails in it, and ".." leads to its former parent. No step may be under way.
+// lookUp makes the kernel look up a moved directory under its new name. Until that happens,
+// getcwd(2) fails inside the directory, and ".." still leads to its old parent. No step may be in
+// progress.
 func (r *Emitter) lookUp(n Name) {
-	_ = r.callAt(r.pathOfName(n), func(_, dir int) error { // only the LOOKUP of this call matters
+	_ = r.callAt(r.pathOfName(n), func(_, dir int) error { // only the resulting LOOKUP matters
 		return unix.Fstatat(dir, n.Name, new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW)
 	})
 }
 
-// maxAheadOfMove is the number of steps for which the lookup of a moved directory may wait. It
-// normally follows the events of the move, since it can prevent IN_MOVE_SELF.
+// maxAheadOfMove is how many pending steps the lookup of a moved directory may wait for. The lookup
+// normally comes after the move's events, because doing it earlier can suppress IN_MOVE_SELF.
 const maxAheadOfMove = 32
 
-// lookUpMovedDirs looks up the directories that cannot wait for their steps.
+// lookUpMovedDirs immediately looks up the moved directories whose Move steps are too far back in
+// the backlog to wait for (see maxAheadOfMove).
 func (r *Emitter) lookUpMovedDirs() {
 	r.mu.Lock()
 	dirs, index := r.movedDirs, r.index
@@ -162,8 +170,8 @@ func (r *Emitter) lookUpMovedDirs() {
 	}
 }
 
-// makeStepCall makes the system call of a step. It runs on the Raiser's thread. dir is the directory of
-// its Name.
+// makeStepCall makes the system call that emits a step's events. It runs on the Emitter's thread.
+// dir is a descriptor for the directory that contains s.Name.
 func (r *Emitter) makeStepCall(s *Step, root, dir int, to namePath) error {
 	switch {
 	case s.Kind == DeleteSelf:
@@ -193,7 +201,7 @@ func removeFlags(dir bool) int {
 	return 0
 }
 
-// openDir opens a directory below the root with O_PATH. names are those of pathTo.
+// openDir opens a directory below root with O_PATH. names is its path, as returned by pathTo.
 func openDir(root int, names []string) (fd int, err error) {
 	how := unix.OpenHow{
 		Flags:   unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC,
@@ -213,8 +221,8 @@ func openDir(root int, names []string) (fd int, err error) {
 	return fd, nil
 }
 
-// joinPath joins names, the last one first, to a path. It returns the path in pieces that are short
-// enough for a system call.
+// joinPath builds a path from components in reverse order. It splits the result into pieces shorter
+// than PATH_MAX, to be opened one after another.
 func joinPath(names []string) (pieces []string) {
 	if len(names) == 0 {
 		return []string{"."}

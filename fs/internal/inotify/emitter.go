@@ -11,16 +11,16 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/thread"
 )
 
-// Mount is the mount on which events are raised.
+// Mount is the interface to the mount on which an Emitter emits events.
 type Mount interface {
-	// OpenRoot opens the root directory with O_PATH, by raw system calls. It returns false if the
-	// mount is not at its mount point.
+	// OpenRoot opens the root directory with O_PATH, using raw system calls. It returns false if
+	// the mount is no longer at its mount point.
 	OpenRoot() (fd int, ok bool)
-	// PathByNumber returns the path, relative to the root, by which the Raiser's thread reaches a
-	// node that has no name.
+	// PathByNumber returns a path, relative to the root, through which the Emitter's thread can
+	// reach a node by inode number, even if the node has no name.
 	PathByNumber(node uint64) string
-	// UnwatchedPath returns a path, relative to the root, that no other thread can use. The file
-	// system takes it for the zero Name.
+	// UnwatchedPath returns a path, relative to the root, that only the Emitter's thread can use.
+	// The file system maps it to the zero Name.
 	UnwatchedPath() string
 	// HasNode reports whether the kernel has cached a node.
 	HasNode(node uint64) bool
@@ -31,37 +31,37 @@ type Mount interface {
 	AwaitInvalidations(index uint64, stop <-chan struct{})
 }
 
-// Tree is the actual tree.
+// Tree gives access to the current state of the replicated tree.
 type Tree interface {
-	// NameOf returns the name of a node. It returns the zero Name and false if the node has none,
-	// like the root.
+	// NameOf returns a node's name. It returns the zero Name and false for a node without one, such
+	// as the root.
 	NameOf(node uint64) (Name, bool)
-	// LinksOf returns the names that a file has besides that of NameOf.
+	// LinksOf returns a file's other hard links, excluding the name that NameOf returns.
 	LinksOf(node uint64) []Name
 	// IsDir reports whether a node exists and is a directory.
 	IsDir(node uint64) bool
-	// AwaitChanges waits until all changes that the tree shows have been added to the Raiser.
+	// AwaitChanges waits until every change visible in the tree has been added to the Emitter.
 	AwaitChanges()
 	// Root returns the node of the root directory.
 	Root() uint64
 }
 
-// Options are the options of a Raiser. All fields are required.
+// Options configures an Emitter. All fields are required.
 type Options struct {
 	Mount  Mount
 	Tree   Tree
 	Logger *slog.Logger
 }
 
-// Emitter raises the inotify events of one mount, from a goroutine of its own. Functions that add
-// changes only record them, so they never block.
+// Emitter emits one mount's inotify events from a background goroutine. The methods that add
+// changes only record them, and never block.
 type Emitter struct {
 	mount  Mount
 	tree   Tree
 	logger *slog.Logger
 	thread *thread.Thread
 
-	gate pause.Gate    // passed before the system calls of each step
+	gate pause.Gate    // entered before each step's system calls
 	wake chan struct{} // capacity 1
 	stop chan struct{}
 	done chan struct{}
@@ -71,22 +71,24 @@ type Emitter struct {
 	mu            sync.Mutex
 	backlog       Backlog
 	writtenFiles  map[uint64]*time.Timer   // by node: see AddWrite
-	blockingLocks map[uint64][]func() bool // by node: see RaiseIfStillBlocking
+	blockingLocks map[uint64][]func() bool // by node: see EmitIfStillBlocking
 	movedDirs     []uint64                 // see lookUpMovedDirs
-	index         uint64                   // of the newest log entry whose changes were added
-	// whether the kernel has looked up Name and To of the current step in the current call
+	index         uint64                   // newest log index whose changes have been added
+	// lookedUp records whether the kernel has looked up the current step's Name and To during the
+	// current system call.
 	lookedUp [2]bool
-	// not nil if the current call is for a staged node: see raiseAtStagedName
+	// stagedEntry is set while a call targets a staged node: see emitAtStagedName.
 	stagedEntry *Entry
-	// the current call of a Move has opened both directories
+	// isRenaming is set once the current Move call has opened both directories.
 	isRenaming bool
-	// the current call of a Move is for the directory itself: see movesActualDir
+	// movesActual is set if the current Move call renames the real directory: see movesActualDir.
 	movesActual bool
 	started     bool
 	closed      bool
 }
 
-// New returns a Raiser. It records changes, but raises no events before Start.
+// New returns an Emitter. It records changes immediately, but emits no events until Start is
+// called.
 func New(o Options) (*Emitter, error) {
 	t, err := thread.New()
 	if err != nil {
@@ -99,8 +101,8 @@ func New(o Options) (*Emitter, error) {
 	}, nil
 }
 
-// Start starts the goroutine that raises events. The mount must already answer requests. After
-// Close, Start does nothing.
+// Start starts the goroutine that emits events. The mount must already be serving requests. Start
+// does nothing after Close.
 func (r *Emitter) Start() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -110,17 +112,18 @@ func (r *Emitter) Start() {
 	}
 }
 
-// closeTimeout is how long Close waits for a system call that hangs. None should hang after the
+// closeTimeout is how long Close waits for a hung system call. Calls should never hang once the
 // connection has ended.
 const closeTimeout = 10 * time.Second
 
-// Close stops the Raiser and waits for its current system call. So the requests of the mount must
-// still be answered, or the connection must have ended. A second call is harmless.
+// Close stops the Emitter and waits for its current system call to return. Either the mount must
+// still be serving requests, or the connection must have ended. It is safe to call Close twice.
 func (r *Emitter) Close() {
 	r.mu.Lock()
 	wasClosed, started := r.closed, r.started
 	r.closed = true
 	r.mu.Unlock()
+
 	if !wasClosed {
 		close(r.stop)
 	}
@@ -130,6 +133,7 @@ func (r *Emitter) Close() {
 		}
 		return
 	}
+
 	select {
 	case <-r.done:
 	case <-time.After(closeTimeout):
@@ -137,9 +141,9 @@ func (r *Emitter) Close() {
 	}
 }
 
-// EmitIfStillBlocking raises IN_ATTRIB of a node if one of its locks still blocks a request a
-// moment later. It waits for that moment because most locks are released as soon as they block a
-// request. isBlocking reports whether the lock still blocks one.
+// EmitIfStillBlocking emits IN_ATTRIB for a node if, after a short delay, isBlocking reports that a
+// lock on it is still blocking a request. The delay avoids needless events, since most locks are
+// released soon after they start blocking one.
 func (r *Emitter) EmitIfStillBlocking(node uint64, isBlocking func() bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -149,26 +153,28 @@ func (r *Emitter) EmitIfStillBlocking(node uint64, isBlocking func() bool) {
 	}
 }
 
-// After its work the Raiser rests for restFactor times as long as the work took, within these
-// bounds. There is an upper bound because the work may have spent its time waiting.
+// After each batch, the Emitter pauses for pauseFactor times as long as the batch took, within
+// these bounds. The upper bound exists because the batch may have spent most of its time blocked.
 const (
 	minPause    = 5 * time.Millisecond
 	maxPause    = 100 * time.Millisecond
 	pauseFactor = 4
 )
 
-// run is the Raiser's goroutine.
+// run emits events in batches, with a pause after each, until the Emitter is closed.
 func (r *Emitter) run() {
 	defer close(r.done)
 	defer r.thread.Close()
 	rest := time.NewTimer(0)
 	defer rest.Stop()
+
 	for {
 		select {
 		case <-r.stop:
 			return
 		case <-r.wake:
 		}
+
 		begin := time.Now()
 		r.emitPending()
 		blocking := r.takeBlockingLocks()
@@ -178,6 +184,7 @@ func (r *Emitter) run() {
 			return
 		case <-rest.C:
 		}
+
 		for node, locks := range blocking {
 			if slices.ContainsFunc(locks, func(isBlocking func() bool) bool { return isBlocking() }) {
 				r.AddChanges(0, func(b *EntryChanges) { b.AddEvent(node, Attrib) })
@@ -197,10 +204,10 @@ func (r *Emitter) takeBlockingLocks() map[uint64][]func() bool {
 	return locks
 }
 
-// maxStepsPerBatch is how many steps are shown before a rest.
+// maxStepsPerBatch is how many steps are emitted between pauses.
 const maxStepsPerBatch = 128
 
-// emitPending shows pending steps.
+// emitPending emits one batch of steps, and schedules another if any remain.
 func (r *Emitter) emitPending() {
 	cached := make(cachedNodes)
 	for n := 0; n < maxStepsPerBatch && r.emitNext(cached); n++ {
@@ -210,11 +217,12 @@ func (r *Emitter) emitPending() {
 	r.wakeIfPending()
 }
 
-// runAfterInvalidations makes system calls for the changes of the log up to an index, but not while the Raiser is
-// paused. It returns false if the Raiser is stopped.
+// runAfterInvalidations calls do once the kernel's cache reflects the log up to index and the
+// Emitter is not paused. It returns false, without calling do, if the Emitter has been stopped.
 //
-// A program that gets an event must find the change, so the invalidations come first. They may be
-// seconds behind. A Pause does not wait for them: Export includes what was begun and is not raised.
+// A program that receives an event must be able to see the change, so the invalidations have to
+// come first. They can lag by seconds, so Pause does not wait for them. Instead, Export includes a
+// step that has been started but not emitted.
 func (r *Emitter) runAfterInvalidations(index uint64, do func()) bool {
 	r.mount.AwaitInvalidations(index, r.stop)
 	if !r.gate.Enter(r.stop) {
@@ -228,11 +236,11 @@ func (r *Emitter) runAfterInvalidations(index uint64, do func()) bool {
 	return true
 }
 
-// cachedNodes are the nodes that the kernel was found to have cached since the last rest.
+// cachedNodes is the set of nodes that have been found in the kernel's cache during this batch.
 type cachedNodes map[uint64]bool
 
-// isCached reports whether the kernel has cached a node. It asks the kernel again until the node is
-// cached, because a process may look it up at any time.
+// isCached reports whether the kernel has cached a node. Only positive results are remembered,
+// because a process may look the node up at any time.
 func (r *Emitter) isCached(cached cachedNodes, node uint64) bool {
 	if !cached[node] && r.mount.HasNode(node) {
 		cached[node] = true
@@ -240,13 +248,14 @@ func (r *Emitter) isCached(cached cachedNodes, node uint64) bool {
 	return cached[node]
 }
 
-// emitNext shows the next step to watchers. It returns false if there is none.
+// emitNext emits the next step. It returns false if there is none, or the Emitter has been stopped.
 func (r *Emitter) emitNext(cached cachedNodes) bool {
 	r.lookUpMovedDirs()
 	r.mu.Lock()
 	s, ok := r.backlog.StartStep()
 	index := r.index
 	r.mu.Unlock()
+
 	return ok && r.runAfterInvalidations(index, func() {
 		var err error
 		switch {
@@ -261,6 +270,7 @@ func (r *Emitter) emitNext(cached cachedNodes) bool {
 		if err != nil {
 			r.logger.Debug("inotify: cannot raise an event", "node", s.Entry.Ino, "name", s.Name.Name, "to", s.To.Name, "err", err)
 		}
+
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if err != nil && s.Kind != Touch && r.backlog.CurrentStep() != nil {
@@ -270,8 +280,8 @@ func (r *Emitter) emitNext(cached cachedNodes) bool {
 	})
 }
 
-// isWatchable reports whether the kernel has cached a node that gets an event from a step. A node
-// that is not cached has no watchers.
+// isWatchable reports whether the kernel has cached any node that would receive a step's events.
+// Uncached nodes cannot have watchers.
 func (r *Emitter) isWatchable(s *Step, cached cachedNodes) bool {
 	if s.Kind == DeleteSelf {
 		return r.mount.HasNode(s.Entry.Ino)
@@ -288,7 +298,7 @@ func (r *Emitter) isStopped() bool {
 	}
 }
 
-// wakeIfPending wakes the goroutine if there are events to raise. The caller holds mu.
+// wakeIfPending wakes the Emitter's goroutine if there are events to emit. The caller holds mu.
 func (r *Emitter) wakeIfPending() {
 	r.isBusy.Store(r.backlog.Len() > 0)
 	if r.backlog.Len() > 0 {

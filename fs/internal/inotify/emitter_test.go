@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// uncachedMount is a mount of which the kernel has cached no node. It records the arguments of
+// uncachedMount is a Mount for which the kernel has cached nothing. It records the arguments of
 // HasNode.
 type uncachedMount struct{ nodes []uint64 }
 
@@ -29,8 +29,8 @@ func (namelessTree) IsDir(uint64) bool          { return false }
 func (namelessTree) AwaitChanges()              {}
 func (namelessTree) Root() uint64               { return 1 }
 
-// TestBlockingLocksOfOneFile: two locks of a file block a request. One of them is released at once,
-// the other one is not. The file gets an event, whichever lock was reported first.
+// TestBlockingLocksOfOneFile reports two blocking locks on one file, one of which is released
+// immediately. The file must get an event regardless of which lock was reported first.
 func TestBlockingLocksOfOneFile(t *testing.T) {
 	for _, blocking := range [][]bool{{true, false}, {false, true}} {
 		synctest.Test(t, func(t *testing.T) {
@@ -43,7 +43,7 @@ func TestBlockingLocksOfOneFile(t *testing.T) {
 				r.EmitIfStillBlocking(2, func() bool { return isBlocking })
 			}
 			r.Start()
-			time.Sleep(time.Second) // synctest's clock
+			time.Sleep(time.Second) // fake time
 			r.Close()
 			if !slices.Contains(m.nodes, 2) {
 				t.Errorf("no event, where these locks still block: %v", blocking)
@@ -52,7 +52,7 @@ func TestBlockingLocksOfOneFile(t *testing.T) {
 	}
 }
 
-// linkedTree is a tree in which each file has one further name.
+// linkedTree is a tree in which every file has one additional hard link.
 type linkedTree struct{ namelessTree }
 
 func (linkedTree) LinksOf(uint64) []Name { return []Name{{1, "link"}} }
@@ -105,8 +105,8 @@ type laggingMount struct{ uncachedMount }
 
 func (*laggingMount) AwaitInvalidations(_ uint64, stop <-chan struct{}) { <-stop }
 
-// TestPauseDoesNotWaitForInvalidations pauses a Raiser whose next event waits for invalidations.
-// The event is handed over.
+// TestPauseDoesNotWaitForInvalidations pauses an Emitter whose next event is waiting for
+// invalidations, and checks that the event is handed over.
 func TestPauseDoesNotWaitForInvalidations(t *testing.T) {
 	for _, add := range []func(*EntryChanges){
 		func(b *EntryChanges) { b.AddName(Name{1, "a"}, Entry{Ino: 2}) },

@@ -2,11 +2,11 @@ package inotify
 
 import "time"
 
-// EntryChanges adds the changes of one log entry to a Raiser: see [Raiser.AddChanges].
+// EntryChanges records the changes of one log entry in an Emitter: see [Emitter.AddChanges].
 type EntryChanges struct{ r *Emitter }
 
-// AddChanges calls a function that adds the changes of one log entry. The Raiser shows none of them
-// before the function has returned. AddChanges does not block.
+// AddChanges calls add to record the changes of the log entry at index. None of them are emitted
+// until add returns. AddChanges does not block.
 func (r *Emitter) AddChanges(index uint64, add func(c *EntryChanges)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -15,14 +15,13 @@ func (r *Emitter) AddChanges(index uint64, add func(c *EntryChanges)) {
 	r.wakeIfPending()
 }
 
-// AddName records that a name was created, by a request that did not come from this mount.
+// AddName records that a name was created somewhere other than on this mount.
 func (c *EntryChanges) AddName(n Name, e Entry) { c.r.backlog.AddName(n, e) }
 
 // RemoveName records that a name was removed.
 func (c *EntryChanges) RemoveName(n Name, e Entry) { c.r.backlog.RemoveName(n, e) }
 
-// MoveName records that a name was moved. replaces says that the new name led to another node
-// before.
+// MoveName records a rename. replaces is set if it overwrote an existing node at the new name.
 func (c *EntryChanges) MoveName(from, to Name, e Entry, replaces bool) {
 	if e.Dir && c.r.backlog.Len() > maxAheadOfMove && len(c.r.movedDirs) < maxPending {
 		c.r.movedDirs = append(c.r.movedDirs, e.Ino)
@@ -31,20 +30,21 @@ func (c *EntryChanges) MoveName(from, to Name, e Entry, replaces bool) {
 	c.r.backlog.AddEvents(to, e.Ino, MoveSelf)
 }
 
-// DeleteNode records that a node has ended. No descriptor of this mount may be open on it.
+// DeleteNode records that a node has been deleted. The node must not be open on this mount.
 func (c *EntryChanges) DeleteNode(e Entry) { c.r.backlog.DeleteNode(e) }
 
-// MarkEmitted drops the pending changes of a name: the kernel has raised its events by itself.
+// MarkEmitted drops a name's pending changes, because the kernel has already emitted newer events
+// for it.
 func (c *EntryChanges) MarkEmitted(n Name) { c.r.backlog.MarkEmitted(n) }
 
-// AddEvent adds events of a node.
+// AddEvent records events for a node under its current names.
 func (c *EntryChanges) AddEvent(node uint64, e Events) { c.AddEventUnder(nil, node, e) }
 
-// AddLinkCount records that a file has got or lost one of several names.
+// AddLinkCount records that a hard link to a file was added or removed.
 func (c *EntryChanges) AddLinkCount(node uint64) { c.r.backlog.AddEvents(Name{}, node, LinkCount) }
 
-// AddEventUnder adds events of a node under each of the names that it had at the time. nil stands
-// for its present names. FUSE does not say by which name a program has opened a file.
+// AddEventUnder records events for a node under each of the names that it had at the time, because
+// FUSE does not say which name a program used to open a file. nil means the node's current names.
 func (c *EntryChanges) AddEventUnder(names []Name, node uint64, e Events) {
 	first, links := c.r.splitNames(names, node)
 	c.r.backlog.AddEvents(first, node, e)
@@ -53,8 +53,8 @@ func (c *EntryChanges) AddEventUnder(names []Name, node uint64, e Events) {
 	}
 }
 
-// splitNames returns the first and the further ones of some names. Without any it returns those
-// that the node has.
+// splitNames splits names into a primary name and additional hard links. If names is empty, it uses
+// the node's current names.
 func (r *Emitter) splitNames(names []Name, node uint64) (first Name, links []Name) {
 	if len(names) > 0 {
 		return names[0], names[1:]
@@ -63,21 +63,22 @@ func (r *Emitter) splitNames(names []Name, node uint64) (first Name, links []Nam
 	return first, r.tree.LinksOf(node)
 }
 
-// AddValue records that the whole value of a file was replaced while it had some names. Here and
-// below, nil stands for its present names.
+// AddValue records that a file's entire value was replaced. names are the file's names at the time,
+// or nil for its current names.
 func (c *EntryChanges) AddValue(names []Name, node uint64) {
 	c.FinishWrites(names, node)
 	c.AddEventUnder(names, node, Modify|CloseWrite)
 }
 
-// AddClose records that a writer has closed a file without a value.
+// AddClose records that a writer closed a file without committing a value.
 func (c *EntryChanges) AddClose(names []Name, node uint64) { c.AddEventUnder(names, node, CloseWrite) }
 
-// quietTime is how long a file must stay unchanged after a write to count as closed.
+// quietTime is how long a file must go without writes before it is assumed to have been closed.
 const quietTime = 100 * time.Millisecond
 
-// AddWrite records a write to a file, which more writes may follow. The log does not say when its
-// writer closes the file. So IN_CLOSE_WRITE comes after quietTime without a write, or at EndWrites.
+// AddWrite records a write to a file, which may be followed by more. The log does not say when the
+// writer closes the file, so IN_CLOSE_WRITE is deferred until quietTime passes without a write, or
+// until FinishWrites is called.
 func (c *EntryChanges) AddWrite(names []Name, node uint64, e Events) {
 	r := c.r
 	if timer := r.writtenFiles[node]; timer != nil {
@@ -86,6 +87,7 @@ func (c *EntryChanges) AddWrite(names []Name, node uint64, e Events) {
 		c.AddEventUnder(names, node, e|CloseWrite)
 		return
 	}
+
 	c.AddEventUnder(names, node, e)
 	var timer *time.Timer
 	timer = time.AfterFunc(quietTime, func() {
@@ -98,8 +100,8 @@ func (c *EntryChanges) AddWrite(names []Name, node uint64, e Events) {
 	r.writtenFiles[node] = timer
 }
 
-// FinishWrites adds the IN_CLOSE_WRITE that AddWrite has put off, if there is one. It must be called
-// before a change of the file's names is added.
+// FinishWrites records the IN_CLOSE_WRITE that AddWrite deferred, if any. It must be called before
+// recording any change to the file's names.
 func (c *EntryChanges) FinishWrites(names []Name, node uint64) {
 	if timer := c.r.writtenFiles[node]; timer != nil {
 		timer.Stop()
@@ -108,8 +110,8 @@ func (c *EntryChanges) FinishWrites(names []Name, node uint64) {
 	}
 }
 
-// NoteSeen notes that a program has found a name: see [Backlog]. Without pending changes it costs
-// one atomic load.
+// NoteSeen records that a program has successfully looked up a name, so that the name's removal is
+// not merged away (see [Backlog]). If no changes are pending, it costs one atomic load.
 func (r *Emitter) NoteSeen(n Name) {
 	if r.isBusy.Load() {
 		r.mu.Lock()

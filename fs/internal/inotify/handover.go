@@ -5,34 +5,35 @@ import (
 	"fmt"
 )
 
-// Handover has the events that a Raiser has not raised yet, for the next Raiser of the mount. It is
-// encoded by encoding/gob.
+// Handover holds the events that an Emitter has not emitted yet, for its successor in a reload. It
+// is encoded with encoding/gob.
 type Handover struct {
 	Names  []Difference
 	Events []NodeEvents
-	Index  uint64 // of the newest log entry in it
+	Index  uint64 // newest log index that it covers
 }
 
-// Difference is a change of a name, from Shown to Actual. If Name is zero, it says that the node
-// Shown has ended. A move is written as two Differences, so that version 0.3 understands it.
+// Difference says that a name changed from Shown, the node that watchers last saw there, to Actual.
+// If Name is zero, it means that the node Shown was deleted. A rename is encoded as two
+// Differences, for compatibility with version 0.3.
 type Difference struct {
 	Name          Name
 	Shown, Actual Entry
 	IsMove        bool // Actual was moved here
-	HasSource     bool // of a move: the previous Difference has the former name
-	Replaces      bool // of a move
+	HasSource     bool // for a move: the preceding Difference holds the old name
+	Replaces      bool // for a move: it overwrote an existing node
 }
 
-// NodeEvents are the pending events of a node.
+// NodeEvents holds one node's pending events in a Handover.
 type NodeEvents struct {
 	Node   uint64 // 0 for a TouchLink
 	Events Events
-	Name   Name // the node's name at the time of the events; zero means its present name
+	Name   Name // the node's name at the time of the events; zero for its current name
 	Before int  // how many Differences of the Handover come after these events
 }
 
-// Pause stops the Raiser after the system call that is under way. If that does not end before the
-// context, the Raiser goes on.
+// Pause stops the Emitter once its current system call returns. If ctx expires first, Pause fails
+// and the Emitter keeps running.
 func (r *Emitter) Pause(ctx context.Context) error {
 	if err := r.gate.Pause(ctx); err != nil {
 		return fmt.Errorf("inotify: a system call in the mount does not return: %w", err)
@@ -40,11 +41,11 @@ func (r *Emitter) Pause(ctx context.Context) error {
 	return nil
 }
 
-// Resume ends a Pause. Without one it does nothing.
+// Resume restarts a paused Emitter. It does nothing if the Emitter is not paused.
 func (r *Emitter) Resume() { r.gate.Resume() }
 
-// Export returns what a paused Raiser has not raised. The blocking locks are not in it: see
-// RaiseIfStillBlocking.
+// Export returns the events that a paused Emitter has not emitted yet. Pending EmitIfStillBlocking
+// checks are not included.
 func (r *Emitter) Export() Handover {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -59,14 +60,14 @@ func (r *Emitter) Export() Handover {
 	return h
 }
 
-// Import adds what the previous Raiser has not raised. It must be called before any change is
-// added.
+// Import queues the events that the previous Emitter did not get to. It must be called before any
+// other changes are added.
 func (r *Emitter) Import(h Handover) {
 	r.AddChanges(h.Index, func(*EntryChanges) { r.backlog.Import(h) })
 }
 
-// Export returns the steps in their order: changes of names in Names, and events of nodes in
-// Events. A step that has begun counts as not shown.
+// Export returns the pending steps in order, with name changes in Names and node events in Events.
+// A step that has been started but not finished is included.
 func (b *Backlog) Export() (h Handover) {
 	if b.current != nil {
 		h.add(b.current)
@@ -99,7 +100,7 @@ func (h *Handover) add(s *Step) {
 	}
 }
 
-// Import adds the steps of another Backlog to an empty one.
+// Import fills an empty Backlog with the steps exported from another.
 func (b *Backlog) Import(h Handover) {
 	var from Name
 	for i, d := range h.Names {
@@ -114,7 +115,7 @@ func (b *Backlog) Import(h Handover) {
 			from = Name{}
 		case d.Name.isNone():
 			b.DeleteNode(d.Shown)
-		default: // a Difference of version 0.3 may have both Shown and Actual
+		default: // version 0.3 may set both Shown and Actual
 			if !d.Shown.isNone() {
 				b.push(Step{Kind: Delete, Name: d.Name, Entry: d.Shown})
 			}
@@ -123,8 +124,9 @@ func (b *Backlog) Import(h Handover) {
 			}
 		}
 	}
+
 	for n := range b.byName {
-		b.NoteSeen(n) // it is not known which names programs have found
+		b.NoteSeen(n) // assume that programs have seen every name, since that is not handed over
 	}
 	for _, e := range h.Events {
 		b.importEvents(e)

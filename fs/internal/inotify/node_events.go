@@ -4,7 +4,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// touch raises the events of a Touch, for watches on its node and on the directory of its name.
+// touch emits a Touch step's events to the watchers of the node and of its parent directory.
 func (r *Emitter) touch(s *Step, cached cachedNodes) error {
 	node, events := s.Entry.Ino, s.Events
 	var err error
@@ -18,7 +18,8 @@ func (r *Emitter) touch(s *Step, cached cachedNodes) error {
 			events |= Attrib
 		}
 	}
-	for range maxAttempts { // the node may be moved meanwhile
+
+	for range maxAttempts { // retry, because the node may be renamed concurrently
 		if err = r.touchOnce(s, events, cached); err == nil || r.isStopped() || !r.hasCurrentStep() {
 			break
 		}
@@ -36,7 +37,7 @@ func (r *Emitter) touchOnce(s *Step, events Events, cached cachedNodes) error {
 		return r.emitAt(namePath{name: "."}, events)
 	case !s.Name.isNone() && s.Name != name:
 		if r.mount.HasNode(node) {
-			// This fails for a directory that still exists. It gets IN_ATTRIB with its move.
+			// This fails for a directory that still exists, but its Move step gives it IN_ATTRIB.
 			_ = r.emitByNumber(node, events)
 		}
 		if r.isCached(cached, s.Name.Parent) {
@@ -50,7 +51,7 @@ func (r *Emitter) touchOnce(s *Step, events Events, cached cachedNodes) error {
 	return nil
 }
 
-// entryOf returns the entry of a node that exists, or whose end is pending.
+// entryOf returns the Entry for a node that either exists or has a pending DeleteSelf.
 func (r *Emitter) entryOf(node uint64) Entry {
 	isDir := r.tree.IsDir(node)
 	r.mu.Lock()
@@ -58,13 +59,14 @@ func (r *Emitter) entryOf(node uint64) Entry {
 	return Entry{Ino: node, Dir: isDir || r.backlog.deletedNodes[node].Dir}
 }
 
-// emitByNumber raises events for the watches on a node alone.
+// emitByNumber emits events only to the watchers of a node itself, not those of its directory.
 func (r *Emitter) emitByNumber(node uint64, events Events) error {
 	return r.callByNumber(node, func(uint64) error { return r.emitAt(namePath{name: r.mount.PathByNumber(node)}, events) })
 }
 
-// callByNumber makes a call that reaches a node by its number. A removed node is found only once
-// its end is in the backlog, which may be a moment after it has left the tree.
+// callByNumber runs a call that addresses a node by inode number. A deleted node can be reached
+// that way only once its deletion is in the backlog, which may be slightly after it disappears from
+// the tree. In that case, callByNumber waits and retries.
 func (r *Emitter) callByNumber(node uint64, call func(node uint64) error) error {
 	err := call(node)
 	if _, hasName := r.tree.NameOf(node); err != nil && !hasName {
@@ -74,8 +76,8 @@ func (r *Emitter) callByNumber(node uint64, call func(node uint64) error) error 
 	return err
 }
 
-// emitAtStagedName raises events of a name for the watchers of its directory alone. The name leads
-// to a staged node, so its file may have lost it since.
+// emitAtStagedName emits events for a name only to the watchers of its directory. The name resolves
+// to a staged placeholder node, so this works even if the file no longer has that name.
 func (r *Emitter) emitAtStagedName(n Name, e Entry, events Events) error {
 	setStaged := func(e *Entry) {
 		r.mu.Lock()
@@ -88,9 +90,9 @@ func (r *Emitter) emitAtStagedName(n Name, e Entry, events Events) error {
 	return r.emitAt(r.pathOfName(n), events)
 }
 
-// moveSelf raises IN_MOVE_SELF and IN_ATTRIB for watches on a file. It moves the file from its
-// number to a place without watchers. That fails for a directory that still exists, since the
-// kernel knows it by one name only.
+// moveSelf emits IN_MOVE_SELF and IN_ATTRIB to a file's watchers, by renaming the file from its
+// inode-number path to an unwatched one. That fails for a directory that still exists, because the
+// kernel allows a directory only one name.
 func (r *Emitter) moveSelf(node uint64) error {
 	return r.callAt(namePath{}, func(root, _ int) error {
 		path := r.mount.PathByNumber(node)
@@ -98,7 +100,8 @@ func (r *Emitter) moveSelf(node uint64) error {
 			return err
 		}
 		err := unix.Renameat(root, path, root, r.mount.UnwatchedPath())
-		// This lookup makes the kernel drop the new name, which would hold back IN_DELETE_SELF.
+		// This lookup makes the kernel drop the new name, which would otherwise delay
+		// IN_DELETE_SELF.
 		_ = unix.Fstatat(root, r.mount.UnwatchedPath(), new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW)
 		return err
 	})
@@ -108,9 +111,9 @@ func (r *Emitter) emitAt(p namePath, events Events) error {
 	return r.callAt(p, func(_, dir int) error { return emitEvents(dir, p.name, events) })
 }
 
-// emitEvents raises events of a name in a directory. It runs on the Raiser's thread. The kernel
-// raises IN_ATTRIB if both times are set, and IN_MODIFY if only the modification time is set
-// (fsnotify_change).
+// emitEvents makes the system calls that emit events for a name in a directory. It runs on the
+// Emitter's thread. The kernel emits IN_ATTRIB when both timestamps are set, and IN_MODIFY when
+// only the mtime is set (see fsnotify_change).
 func emitEvents(dir int, name string, events Events) (err error) {
 	now, omit := unix.Timespec{Nsec: unix.UTIME_NOW}, unix.Timespec{Nsec: unix.UTIME_OMIT}
 	if events&Modify != 0 {
@@ -122,7 +125,8 @@ func emitEvents(dir int, name string, events Events) (err error) {
 	if events&CloseWrite == 0 || err != nil {
 		return err
 	}
-	// With O_NONBLOCK the call does not wait for a lease of fcntl(2).
+
+	// O_NONBLOCK keeps the open from waiting for an fcntl(2) file lease.
 	fd, err := unix.Openat(dir, name, unix.O_WRONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil { // the file is being executed, for example
 		return emitEvents(dir, name, Attrib)

@@ -1,24 +1,24 @@
 package inotify
 
-// Here are the functions by which package fs answers the requests of the Raiser's own thread. None
-// of these requests changes anything.
+// Package fs calls the methods in this file to handle the FUSE requests caused by the Emitter's own
+// system calls. None of those requests modifies the tree.
 
-// ThreadID returns the ID of the Raiser's thread. Its requests carry it.
+// ThreadID returns the ID of the Emitter's thread, by which its FUSE requests are recognized.
 func (r *Emitter) ThreadID() uint32 { return r.thread.ID() }
 
-// LookupReply says how to answer a LOOKUP of the Raiser's thread.
+// LookupReply tells the file system how to reply to a LOOKUP from the Emitter's thread.
 type LookupReply uint8
 
 const (
 	Actual   LookupReply = iota // with the actual entry
 	Absent                      // as if the name did not exist
-	Staged                      // with a staged node, which no other process ever gets
+	Staged                      // with a placeholder node that no other process ever sees
 	Uncached                    // with the actual entry, which the kernel must not cache
-	Moved                       // with the directory that the call moves, under its former name
+	Moved                       // with the directory being renamed, under its old name
 )
 
-// NoteLookup records that the kernel looks up a name in the current call, and returns the answer. e
-// is the entry of a staged or moved node.
+// NoteLookup records a LOOKUP caused by the Emitter's current system call, and says how to reply.
+// For Staged and Moved, e is the node to reply with.
 func (r *Emitter) NoteLookup(n Name) (answer LookupReply, e Entry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -32,7 +32,7 @@ func (r *Emitter) NoteLookup(n Name) (answer LookupReply, e Entry) {
 		return Staged, *r.stagedEntry
 	case s.Kind == Touch, s.Kind == TouchLink:
 	case s.Kind == Move && !r.isRenaming && (n == s.Name || n == s.To):
-		return Uncached, Entry{} // the way to one of its directories leads through this name by now
+		return Uncached, Entry{} // this name has since become part of the path to one of the directories
 	case n == s.Name:
 		r.lookedUp[0] = true
 		if s.Kind == Create {
@@ -49,8 +49,8 @@ func (r *Emitter) NoteLookup(n Name) (answer LookupReply, e Entry) {
 	return Actual, Entry{}
 }
 
-// PermitsMake returns the entry of the name that the current call creates. It returns false if the
-// call must not create that name.
+// PermitsMake reports whether the Emitter's current system call is meant to create n, and if so
+// returns the entry to reply with.
 func (r *Emitter) PermitsMake(n Name, isDir bool) (Entry, bool) {
 	s := r.permittedStep(Create, n)
 	if s == nil || s.Entry.Dir != isDir {
@@ -59,21 +59,22 @@ func (r *Emitter) PermitsMake(n Name, isDir bool) (Entry, bool) {
 	return s.Entry, true
 }
 
-// PermitsRemove reports whether the current call removes a name. The request does not say which
-// node the kernel has under that name. It is the staged one only if the kernel has looked the name
-// up in this very call.
+// PermitsRemove reports whether the Emitter's current system call is meant to remove n. The request
+// does not say which node the kernel has under that name, so it is permitted only if the kernel
+// looked the name up during this very call, and therefore has the staged node.
 func (r *Emitter) PermitsRemove(n Name, isDir bool) bool {
 	s := r.permittedStep(Delete, n)
 	return s != nil && s.Entry.Dir == isDir
 }
 
-// PermitsMove reports whether the current call moves one name to another.
+// PermitsMove reports whether the Emitter's current system call is meant to make this rename.
 func (r *Emitter) PermitsMove(from, to Name) bool {
 	s := r.permittedStep(Move, from)
 	return s != nil && s.To == to
 }
 
-// PermitsDeleteSelf reports whether the current call ends a node.
+// PermitsDeleteSelf reports whether the Emitter's current system call is meant to unlink a deleted
+// node, in order to emit IN_DELETE_SELF.
 func (r *Emitter) PermitsDeleteSelf(node uint64, isDir bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -81,8 +82,9 @@ func (r *Emitter) PermitsDeleteSelf(node uint64, isDir bool) bool {
 	return s != nil && s.Kind == DeleteSelf && s.Entry.Ino == node && s.Entry.Dir == isDir
 }
 
-// RemovedEntry returns the entry of a removed node that the current call needs: the node that it
-// ends, one whose events it raises before that, or a directory in which it changes a name.
+// RemovedEntry returns the entry for a deleted node if the Emitter's current system call needs it.
+// That is the case for the node of a DeleteSelf step, for a node whose earlier events are being
+// emitted, and for a directory in which the step changes a name.
 func (r *Emitter) RemovedEntry(node uint64) (e Entry, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -99,8 +101,8 @@ func (r *Emitter) RemovedEntry(node uint64) (e Entry, ok bool) {
 	return Entry{Ino: node, Dir: true}, s.Name.Parent == node || s.Kind == Move && s.To.Parent == node
 }
 
-// PermitsTouch reports whether the current call raises events of a node: it sets its times, opens
-// it, or moves it from its number to the zero Name.
+// PermitsTouch reports whether the Emitter's current system call is meant to emit events for a
+// node, by setting its times, opening it, or renaming it to the unwatched path.
 func (r *Emitter) PermitsTouch(node uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -108,8 +110,8 @@ func (r *Emitter) PermitsTouch(node uint64) bool {
 	return s != nil && s.Kind == Touch && s.Entry.Ino == node
 }
 
-// permittedStep returns the current step if it has that kind and name, and the kernel has looked up
-// all its names in the current call.
+// permittedStep returns the current step if it has the given kind and name, and the kernel has
+// looked up all of its names during the current call. The step can no longer be dropped afterwards.
 func (r *Emitter) permittedStep(kind Kind, n Name) *Step {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,6 +1,6 @@
 package inotify
 
-// Name is a name in a directory. In a [Move] the zero Name is a place that no program watches.
+// Name is a name in a directory. In a [Move], the zero Name stands for an unwatched location.
 type Name struct {
 	Parent uint64
 	Name   string
@@ -8,61 +8,62 @@ type Name struct {
 
 func (n Name) isNone() bool { return n == Name{} }
 
-// Entry is the node that a name leads to. The zero Entry is none.
+// Entry identifies the node that a name refers to. The zero Entry means no node.
 type Entry struct {
 	Ino     uint64
 	Dir     bool
-	Symlink bool // known only in a DeleteSelf
+	Symlink bool // set only for a DeleteSelf
 }
 
 func (e Entry) isNone() bool { return e.Ino == 0 }
 
-// Kind says which events a [Step] raises.
+// Kind determines which inotify events a [Step] emits.
 type Kind uint8
 
 const (
-	Create     Kind = iota // IN_CREATE of Name
-	Delete                 // IN_DELETE of Name
-	Move                   // IN_MOVED_FROM of Name and IN_MOVED_TO of To
-	DeleteSelf             // IN_DELETE_SELF of the node itself, which has no name
-	// Events of the node under Name, or under its present name if Name is zero
+	Create     Kind = iota // IN_CREATE for Name
+	Delete                 // IN_DELETE for Name
+	Move                   // IN_MOVED_FROM for Name and IN_MOVED_TO for To
+	DeleteSelf             // IN_DELETE_SELF for the node, which no longer has a name
+	// Touch emits Events for the node under Name, or under its current name if Name is zero.
 	Touch
-	// Events of Name, a further name of a file, for the watchers of its directory alone
+	// TouchLink emits Events for Name, an additional hard link, to its directory's watchers only.
 	TouchLink
 )
 
-// Events is a set of events of a node. The values are part of a [Handover].
+// Events is a set of inotify events for a node. The values must not change, because they are stored
+// in a [Handover].
 type Events uint8
 
 const (
 	Modify     Events = 1 << iota // IN_MODIFY
 	Attrib                        // IN_ATTRIB
 	CloseWrite                    // IN_OPEN and IN_CLOSE_WRITE
-	// IN_MOVE_SELF and IN_ATTRIB of a file, IN_ATTRIB of a directory: see Raiser.movesActualDir
+	// MoveSelf is IN_MOVE_SELF and IN_ATTRIB for a file, but only IN_ATTRIB for a directory: see
+	// Emitter.movesActualDir.
 	MoveSelf
-	LinkCount // IN_ATTRIB for watches on the file alone
+	LinkCount // IN_ATTRIB for the file's own watchers only
 )
 
-// Step is one change, which is shown to watchers as a whole.
+// Step is a single change whose inotify events are emitted together.
 type Step struct {
 	Kind     Kind
 	Name, To Name
 	Entry    Entry
-	Events   Events // of a Touch or TouchLink
-	Replaces bool   // of a Move: To led to another node before
+	Events   Events // for Touch and TouchLink
+	Replaces bool   // for Move: the rename overwrote an existing node
 }
 
-// addsName reports whether the step gives a name to its node.
+// addsName reports whether the step creates n or renames a node to n.
 func (s *Step) addsName(n Name) bool {
 	return s.Kind == Create && s.Name == n || s.Kind == Move && s.To == n
 }
 
-// removesName reports whether the step takes a name from its node.
+// removesName reports whether the step deletes n or renames a node away from n.
 func (s *Step) removesName(n Name) bool { return (s.Kind == Delete || s.Kind == Move) && s.Name == n }
 
-// withoutName returns what is left of the step when its events of the name n are taken out. It returns
-// false if nothing is left. The other half of a move stays, and so do the events for watches on a
-// node.
+// withoutName returns the step with its events for the name n removed, or false if nothing remains.
+// The other half of a rename is kept, as are events for the node's own watchers.
 func (s Step) withoutName(n Name) (Step, bool) {
 	switch {
 	case s.Kind == Move && s.To == n:

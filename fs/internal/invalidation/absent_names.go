@@ -6,23 +6,26 @@ import (
 	"time"
 )
 
-// AbsentNames are the names of which the kernel may have cached that they do not exist. Only these
-// must be invalidated when they are made elsewhere. Such an invalidation waits for the lock of its
-// directory, so one for each new name would fall behind while this host makes names there too.
+// AbsentNames tracks the names for which the kernel may have cached a negative entry. Only these
+// need to be invalidated when they are created elsewhere. Each such invalidation waits for the
+// directory lock, so invalidating every new name would fall behind whenever this host is creating
+// names in the same directory.
 //
-// Names share a slot by their hash, so the memory is fixed, and a name may be found that was never
-// added. As with KnownDirs, a name is added before the view is read for the last time.
+// Names are hashed into a fixed number of slots, so memory use is constant and false positives are
+// possible. To avoid missing a concurrent creation, the caller must add a name before its final
+// check of the view.
 type AbsentNames struct {
 	mu sync.Mutex
-	// by slot: the second of the host's clock until which a name may be cached
+	// expirySeconds holds, per slot, the host clock time in seconds until which a negative entry
+	// may be cached.
 	expirySeconds []uint32
 	allUntil      time.Duration // see AddAll
 }
 
 const (
 	absentSlots = 1 << 16
-	// absentMargin is added to the time for which the kernel keeps a name, which begins with the
-	// reply.
+	// absentMargin is added to a negative entry's timeout, which starts only when the kernel
+	// receives the reply.
 	absentMargin = 10 * time.Second
 )
 
@@ -32,7 +35,7 @@ func absentSlot(parent uint64, name string) uint64 {
 	return (maphash.String(absentSeed, name) + parent) % absentSlots
 }
 
-// Add notes that the kernel caches the absence of a name for a time.
+// Add records that the kernel may cache a negative entry for a name for the duration valid.
 func (a *AbsentNames) Add(parent uint64, name string, now, valid time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -43,8 +46,8 @@ func (a *AbsentNames) Add(parent uint64, name string, now, valid time.Duration) 
 	*end = max(*end, uint32((now+valid+absentMargin)/time.Second))
 }
 
-// AddAll lets every name count as cached for a time, because the daemon before may have given it to
-// the kernel. It must be called before the first request.
+// AddAll treats every name as cached for the duration valid. It is used after a reload, when the
+// previous daemon's negative entries are unknown, and must be called before the first request.
 func (a *AbsentNames) AddAll(now, valid time.Duration) { a.allUntil = now + valid + absentMargin }
 
 // Has reports whether the kernel may have cached that a name does not exist.

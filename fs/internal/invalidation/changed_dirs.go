@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// ChangedDirs collects the directories in which requests of this mount change names, for
-// changedDirsTime.
+// ChangedDirs batches invalidations for the directories whose entries were changed through this
+// mount, so that each is invalidated at most once per changedDirsTime.
 type ChangedDirs struct {
 	mu   sync.Mutex
 	dirs map[uint64]struct{}
@@ -14,7 +14,8 @@ type ChangedDirs struct {
 
 const changedDirsTime = 50 * time.Millisecond
 
-// Add adds a directory. At the end of the time it calls invalidate once for each directory.
+// Add schedules invalidate to be called for dir within changedDirsTime. Repeated calls for the same
+// directory in that period are coalesced.
 func (c *ChangedDirs) Add(dir uint64, invalidate func(dir uint64)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -25,7 +26,7 @@ func (c *ChangedDirs) Add(dir uint64, invalidate func(dir uint64)) {
 	c.dirs[dir] = struct{}{}
 }
 
-// Flush calls invalidate for the directories so far.
+// Flush immediately calls invalidate for all pending directories.
 func (c *ChangedDirs) Flush(invalidate func(dir uint64)) {
 	c.mu.Lock()
 	dirs := c.dirs

@@ -7,20 +7,21 @@ import (
 	"time"
 )
 
-// TestChangedDirs changes names in two directories again and again. Each directory is invalidated
-// once in changedDirsTime, and also after the last change.
+// TestChangedDirs repeatedly changes two directories. Each must be invalidated once per
+// changedDirsTime, including after the last change.
 func TestChangedDirs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dirs ChangedDirs
 		invalidated := make(chan uint64, 1000)
 		invalidate := func(dir uint64) { invalidated <- dir }
-		for range 100 { // a change in each directory every millisecond, for twice the time
+		for range 100 { // one change per directory per millisecond, for two periods
 			dirs.Add(7, invalidate)
 			dirs.Add(8, invalidate)
 			time.Sleep(time.Millisecond)
 		}
 		time.Sleep(changedDirsTime)
 		synctest.Wait()
+
 		close(invalidated)
 		count := make(map[uint64]int)
 		for dir := range invalidated {
@@ -29,6 +30,7 @@ func TestChangedDirs(t *testing.T) {
 		if want := []int{count[7], count[8]}; !slices.Equal(want, []int{2, 2}) {
 			t.Errorf("invalidated %v times, want 2 of each", want)
 		}
+
 		dirs.Add(7, func(uint64) {})
 		time.Sleep(changedDirsTime)
 		synctest.Wait()

@@ -5,29 +5,29 @@ import (
 	"time"
 )
 
-// The kernel keeps a name or attributes only for the time that the reply has given them. A queue
-// that cannot write its invalidations in time, or has no room for them, relies on that. It permits
-// no more caching until it has caught up, and lets its waits last until all that was cached has
-// expired.
+// The kernel caches a name or attributes only for the timeout given in the reply. A queue that
+// cannot write its invalidations in time, or is full, falls back on that: it allows no new caching
+// until it has caught up, and makes waiters wait until everything already cached has expired.
 
 const (
-	// MaxLen is the length of the queue from which on invalidations of names and attributes are
+	// MaxLen is the queue length at which invalidations of names and attributes start to be
 	// dropped.
 	MaxLen = 1 << 16
-	// replyMargin is added to the time for which the kernel keeps something, since that time begins
-	// only when the requesting thread has taken the reply.
+	// replyMargin is added to each cache timeout, because the timeout starts only when the
+	// requesting thread has received the reply.
 	replyMargin = time.Second
 )
 
-// expiry is what a Queue knows of the times in the kernel's cache.
+// expiry tracks when the names and attributes in the kernel's cache expire.
 type expiry struct {
-	expiresAt     time.Time // all cached names and attributes have expired then
-	isBehind      bool      // nothing may be cached, so end stays as it is
-	lowestDropped uint64    // the lowest index that was dropped and has not expired yet, or noIndex
+	expiresAt     time.Time // when all cached names and attributes will have expired
+	isBehind      bool      // caching is disabled, so expiresAt does not advance
+	lowestDropped uint64    // lowest dropped index whose cache entries may be live, or noIndex
 }
 
-// CacheTime returns for how long the kernel may keep the name or attributes of a reply: most, or 0
-// while the queue is behind. Every such time must come from here.
+// CacheTime returns the cache timeout for the name or attributes in a reply: most, or 0 while the
+// queue is behind. Every timeout sent to the kernel must come from here, so that the queue knows
+// when the cache expires.
 func (q *Queue) CacheTime(most time.Duration) time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -40,11 +40,12 @@ func (q *Queue) CacheTime(most time.Duration) time.Duration {
 	return most
 }
 
-// expires reports whether the kernel drops by itself, in time, all that v invalidates.
+// expires reports whether everything that v invalidates would eventually expire from the kernel's
+// cache anyway. That is true of names and attributes, but not of pages.
 func (v *Invalidation) expires() bool { return v.Kind == Entry || v.Kind == Inode && v.Offset < 0 }
 
-// fallBehind notes that a wait for an index has taken too long. It returns the time until the
-// kernel's cache has expired.
+// fallBehind disables caching after a wait for index has timed out. It returns the time left until
+// the kernel's cache has expired, or 0 if index has been written in the meantime.
 func (q *Queue) fallBehind(index uint64) time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -55,8 +56,8 @@ func (q *Queue) fallBehind(index uint64) time.Duration {
 	return time.Until(q.expiry.expiresAt)
 }
 
-// drop notes an invalidation for which there is no room. It counts as unwritten until the kernel's
-// cache has expired. The caller holds mu.
+// drop discards an invalidation because the queue is full. Its index counts as unwritten until the
+// kernel's cache has expired. The caller holds mu.
 func (q *Queue) drop(index uint64) {
 	if index == 0 {
 		return // no reply waits for it
@@ -73,7 +74,8 @@ func (q *Queue) drop(index uint64) {
 	q.lowestUnwritten.Store(min(q.lowestUnwritten.Load(), index))
 }
 
-// forgetDropped is called when the kernel's cache has expired.
+// forgetDropped releases the waiters for dropped invalidations, once the kernel's cache has
+// expired.
 func (q *Queue) forgetDropped() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -81,9 +83,10 @@ func (q *Queue) forgetDropped() {
 	q.wakeWaiters()
 }
 
-// MarkOverdue notes that a reply has overtaken the invalidations up to an index. Nothing may be
-// cached until they are written. It calls dropAttributes for the inodes of the unwritten ones: for
-// a name its directory. It leaves out those of an earlier call if nothing was cached since.
+// MarkOverdue records that a reply is being sent ahead of the invalidations up to index, and
+// disables caching until they have been written. It calls dropAttributes for each inode with an
+// unwritten invalidation; for a name, that is its directory. Inodes covered by an earlier call are
+// skipped if nothing has been cached since.
 func (q *Queue) MarkOverdue(index uint64, dropAttributes func(ino uint64)) {
 	q.markMu.Lock()
 	defer q.markMu.Unlock()
@@ -92,7 +95,8 @@ func (q *Queue) MarkOverdue(index uint64, dropAttributes func(ino uint64)) {
 	}
 }
 
-// takeUnmarked makes an index overdue, and returns the inodes for MarkOverdue.
+// takeUnmarked marks index as overdue, and returns the inodes whose attributes MarkOverdue must
+// drop.
 func (q *Queue) takeUnmarked(index uint64) map[uint64]bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -106,6 +110,7 @@ func (q *Queue) takeUnmarked(index uint64) map[uint64]bool {
 			q.currentWrite.addInodes(inodes)
 		}
 	}
+
 	q.overdue.Store(max(q.overdue.Load(), index))
 	q.unmarkedInodes = nil
 	if q.Overdue() != 0 {
@@ -114,8 +119,9 @@ func (q *Queue) takeUnmarked(index uint64) map[uint64]bool {
 	return inodes
 }
 
-// addInodes adds the inodes of an invalidation to a set for MarkOverdue. The kernel cannot drop the
-// attributes of an inode that it is still looking up, but every path to it leads through Dir.
+// addInodes adds the inodes that an invalidation affects to a set for MarkOverdue. That includes
+// Dir: the kernel cannot drop the attributes of an inode that it is still looking up, but every
+// path to that inode leads through Dir.
 func (v *Invalidation) addInodes(set map[uint64]bool) {
 	set[v.Ino] = true
 	if v.Dir != 0 {
@@ -123,7 +129,8 @@ func (v *Invalidation) addInodes(set map[uint64]bool) {
 	}
 }
 
-// Overdue returns the highest index of MarkOverdue, or 0 if all invalidations up to it are written.
+// Overdue returns the highest index passed to MarkOverdue, or 0 if all invalidations up to that
+// index have been written.
 func (q *Queue) Overdue() uint64 {
 	if index := q.overdue.Load(); !q.IsWritten(index) {
 		return index

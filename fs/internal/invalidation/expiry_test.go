@@ -9,8 +9,8 @@ import (
 
 const cacheTime = 10 * time.Second
 
-// overflowedQueue returns a queue that has dropped the invalidations of the entries 2 and 3, while
-// the kernel has cached a name.
+// overflowedQueue returns a full queue that has dropped the invalidations for log entries 2 and 3,
+// while the kernel has a name cached.
 func overflowedQueue(t *testing.T) *Queue {
 	q := New(func(*Invalidation) {})
 	t.Cleanup(q.Close)
@@ -70,7 +70,7 @@ func TestWaitForBlockedWriteLastsUntilTheCacheHasExpired(t *testing.T) {
 		defer q.Close()
 		q.CacheTime(cacheTime)
 		q.Entry(1, 1, "a", 0)
-		// nothing is cached at the second wait
+		// The second Wait only lasts for its timeout, because the cache has expired by then.
 		for _, want := range []time.Duration{cacheTime + replyMargin, time.Second} {
 			began := time.Now()
 			if q.Wait(1, nil, time.Second); time.Since(began) != want {

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// Pause stops the writes. It returns when the one that is under way has ended. If that does not
-// happen before the context ends, the queue goes on. While it is paused, invalidations can be
-// queued.
+// Pause stops writing invalidations, and waits for the write in progress to finish. If ctx expires
+// first, Pause fails and the queue keeps running. Invalidations can still be queued while it is
+// paused.
 func (q *Queue) Pause(ctx context.Context) error {
 	if err := q.gate.Pause(ctx); err != nil {
 		return fmt.Errorf("the kernel does not take in an invalidation: %w", err)
@@ -34,7 +34,7 @@ func (q *Queue) Paused() <-chan struct{} {
 	return q.paused
 }
 
-// Resume ends a Pause. Without one it does nothing.
+// Resume restarts a paused queue. It does nothing if the queue is not paused.
 func (q *Queue) Resume() {
 	q.mu.Lock()
 	if q.paused == closedChannel {
@@ -44,21 +44,22 @@ func (q *Queue) Resume() {
 	q.gate.Resume()
 }
 
-// Pending is an invalidation that is not written yet, for another Queue of the same mount. See
-// [Invalidation] for the fields.
+// Pending is an unwritten invalidation that is handed over to the mount's next Queue in a reload.
+// See [Invalidation] for the fields.
 type Pending struct {
 	Kind           Kind
 	Ino            uint64
 	Name           string
 	Offset, Length int64
 	Flags          uint32
-	At             Name // its Parent is Dir
+	At             Name // At.Parent holds Invalidation.Dir
 	Index          uint64
-	// for dropped invalidations: the time until the kernel's cache has expired
+	// ExpiresIn is the time left until the kernel's cache has expired. It is set only for the entry
+	// that stands for dropped invalidations.
 	ExpiresIn time.Duration
 }
 
-// Pending returns what a paused queue has not written, in order.
+// Pending returns a paused queue's unwritten invalidations, in order.
 func (q *Queue) Pending() (list []Pending) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -73,7 +74,8 @@ func (q *Queue) Pending() (list []Pending) {
 	return list
 }
 
-// Add queues what another Queue of the mount has not written. It must be the first call.
+// Add queues the invalidations handed over by the mount's previous Queue. It must be called before
+// any other method.
 func (q *Queue) Add(list []Pending) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -85,5 +87,5 @@ func (q *Queue) Add(list []Pending) {
 		}
 		q.push(&Invalidation{subject: subject{p.Kind, p.Ino, p.Name, p.At.Parent}, Offset: p.Offset, Length: p.Length, Flags: p.Flags, index: p.Index})
 	}
-	q.wakeWaiters() // the dropped ones may have expired
+	q.wakeWaiters() // the dropped invalidations may already have expired
 }

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 )
 
-// TestPauseKeepsTheRest pauses a queue while it writes what it has taken. What is left is written
-// once: by another queue, and by this one after Resume.
+// TestPauseKeepsTheRest pauses a queue in the middle of a batch. The remaining invalidations must
+// be written exactly once by a queue that imports them, and by the original queue after Resume.
 func TestPauseKeepsTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
@@ -17,7 +17,7 @@ func TestPauseKeepsTheRest(t *testing.T) {
 			r.Entry(1, 1, name, 0)
 		}
 		r.Start()
-		synctest.Wait() // it writes a
+		synctest.Wait() // the queue is blocked writing "a"
 
 		expired, cancel := context.WithCancel(t.Context())
 		cancel()

@@ -2,13 +2,13 @@ package invalidation
 
 import "sync"
 
-// KnownDirs are the directories that the kernel may have cached. The kernel has no names and no
-// watches in any other directory, so changes there cost this mount nothing. Most hosts use a small
-// part of the tree.
+// KnownDirs tracks the directories that the kernel may have cached. The kernel cannot have entries
+// or watches in any other directory, so changes there need no invalidation or inotify event. That
+// helps because most hosts use only a small part of the tree.
 //
-// A directory is added before the reply that gives it to the kernel, and the host shows a change
-// before it asks here. So if a change finds its directory unknown, every LOOKUP in that directory
-// sees the change.
+// A directory is added before the reply that passes it to the kernel, and the host publishes a
+// change before checking this set. So if the directory is unknown at that point, every future
+// LOOKUP in it sees the change.
 type KnownDirs struct {
 	mu   sync.Mutex
 	inos map[uint64]struct{}
@@ -16,11 +16,12 @@ type KnownDirs struct {
 	allBelow uint64 // see AddAllBelow
 }
 
-// AddAllBelow lets all directories with a lower inode number count as known, because the daemon
-// before may have given them to the kernel. It must be called before the first request.
+// AddAllBelow treats all directories with inode numbers below ino as known, because the previous
+// daemon may have passed them to the kernel. It must be called before the first request.
 func (k *KnownDirs) AddAllBelow(ino uint64) { k.allBelow = ino }
 
-// Add notes a directory that the kernel is about to get.
+// Add records a directory. Call it before sending the reply that passes the directory to the
+// kernel.
 func (k *KnownDirs) Add(ino uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -30,7 +31,7 @@ func (k *KnownDirs) Add(ino uint64) {
 	k.inos[ino] = struct{}{}
 }
 
-// Remove follows the removal of a directory from the tree.
+// Remove forgets a directory that has been deleted from the tree.
 func (k *KnownDirs) Remove(ino uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

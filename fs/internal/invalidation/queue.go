@@ -1,12 +1,12 @@
-// Package invalidation queues the invalidations of one mount: the notifications by which a FUSE
-// daemon makes the kernel drop what it has cached of a file, or of a name in a directory.
+// Package invalidation queues a mount's invalidations: the notifications with which a FUSE daemon
+// makes the kernel drop a cached inode or directory entry.
 //
-// Some of them block in the kernel: that of a name while the kernel holds the directory's lock for
-// a request of the daemon, that of pages while a cached READ of the file is unanswered. So a
-// [Queue] writes them from a goroutine of its own, and a reply that must not overtake them waits
-// for it. If the queue falls behind, the reply waits until the kernel's cache has expired instead:
-// see expiry.go. [KnownDirs], [AbsentNames] and [ChangedDirs] let a mount leave out invalidations
-// that are not needed.
+// Some invalidations block in the kernel. Invalidating a name blocks while its directory is locked
+// for a request to the daemon, and invalidating pages blocks while a cached READ of the file is
+// pending. A [Queue] therefore writes them from a dedicated goroutine, and a reply that must not
+// overtake them waits for the queue. If the queue falls behind, the reply instead waits until the
+// kernel's cache has expired: see expiry.go. [KnownDirs], [AbsentNames] and [ChangedDirs] help a
+// mount skip unnecessary invalidations.
 package invalidation
 
 import (
@@ -20,15 +20,15 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/pause"
 )
 
-// Queue writes the invalidations of one mount in the order in which they were queued, from a
-// goroutine of its own. Queueing never blocks, so it may be done under a mutex and by the goroutine
-// that applies the log. The queue holds at most one invalidation for each inode and each name: a
-// later one is merged into it. Those of names and attributes have a limit: see [MaxLen].
+// Queue writes one mount's invalidations in order, from a dedicated goroutine. Adding to it never
+// blocks, so it is safe to do while holding a mutex or applying the log. The queue holds at most
+// one invalidation per inode or name, and merges later ones into it. The number of name and
+// attribute invalidations is limited: see [MaxLen].
 //
-// Each invalidation carries the index of the log entry that caused it, or 0. Wait waits until all
-// those up to an index have been written.
+// Each invalidation carries the index of the log entry that caused it, or 0. Wait blocks until all
+// invalidations up to a given index have been written.
 type Queue struct {
-	write func(*Invalidation) // writes one; may block
+	write func(*Invalidation) // writes one invalidation to the kernel; may block
 
 	lowestUnwritten atomic.Uint64 // the lowest index that is not written yet, or noIndex
 	overdue         atomic.Uint64 // see MarkOverdue
@@ -38,29 +38,30 @@ type Queue struct {
 	mu           sync.Mutex
 	queue        []*Invalidation
 	lowestQueued uint64 // the lowest index in queue, or noIndex
-	// the invalidations in queue, without the taken ones, which are being written
+	// bySubject indexes queue. It excludes the batch that the writer has taken.
 	bySubject    map[subject]*Invalidation
-	waiters      []waiter // by index
+	waiters      []waiter // sorted by index
 	closed       bool
-	paused       chan struct{}   // see Paused; nil: there was no call since the last Resume
-	unwritten    []*Invalidation // the taken invalidations whose write has not begun
-	currentWrite *Invalidation   // the one that is being written, or nil
-	// the lowest index of a taken invalidation that is not written yet, or noIndex
+	paused       chan struct{}   // see Paused; nil until it is needed
+	unwritten    []*Invalidation // the rest of the writer's batch, not yet started
+	currentWrite *Invalidation   // the invalidation being written, or nil
+	// lowestTaken is the lowest unwritten index in the writer's batch, or noIndex.
 	lowestTaken    uint64
 	expiry         expiry
 	unusedNames    []Name          // see DropUnused
-	unmarkedInodes map[uint64]bool // inodes that were queued since MarkOverdue, while some are overdue
+	unmarkedInodes map[uint64]bool // inodes queued since the last MarkOverdue; nil unless overdue
 
-	gate pause.Gate    // passed before each write
+	gate pause.Gate    // entered before each write
 	wake chan struct{} // capacity 1
 	stop chan struct{}
 	done sync.WaitGroup
 }
 
-// smallBatch is the number of invalidations up to which the queue uses its map again.
+// smallBatch is the largest batch after which bySubject is cleared and reused instead of
+// reallocated.
 const smallBatch = 64
 
-// noIndex stands for the lowest index of no invalidations.
+// noIndex is the lowest index of an empty set of invalidations. It is higher than any real index.
 const noIndex = math.MaxUint64
 
 // Kind says what an invalidation drops.
@@ -71,27 +72,30 @@ const (
 	Entry             // a name in a directory
 	Value             // all pages and the attributes of a file whose value has changed
 
-	dropped // only in a [Pending]: it stands for all invalidations that were dropped
+	dropped // used only in a [Pending], to represent all dropped invalidations
 )
 
-// subject is the object of an invalidation. Two invalidations of one subject are merged.
+// subject identifies what an invalidation applies to. Invalidations with the same subject are
+// merged.
 type subject struct {
 	Kind Kind
 	Ino  uint64 // the inode; for Entry the directory
 	Name string // for Entry
-	// for Inode and Value: the directory in which the kernel may be looking the inode up, or 0
+	// Dir, for Inode and Value, is the directory in which the kernel may currently be looking up
+	// the inode, or 0.
 	Dir uint64
 }
 
 // Invalidation is one notification to the kernel.
 type Invalidation struct {
 	subject
-	// for Inode: the range of pages; Offset -1: only the attributes; Length 0: to the end
+	// Offset and Length are the byte range of pages to drop, for Inode. An Offset of -1 drops only
+	// the attributes, and a Length of 0 means to the end of the file.
 	Offset, Length int64
 	Flags          uint32 // for Entry
 
-	index uint64 // of the log entry that caused it, or 0
-	// the lowest index of those that were taken with it and come after it, or noIndex
+	index uint64 // index of the log entry that caused it, or 0
+	// lowestNext is the lowest index among the later invalidations in the same batch, or noIndex.
 	lowestNext uint64
 }
 
@@ -101,13 +105,14 @@ type Name struct {
 	Name   string
 }
 
-// waiter is a call of Wait.
+// waiter is a blocked call to Wait.
 type waiter struct {
 	index uint64
 	done  chan struct{}
 }
 
-// New returns a queue that writes by a function, which may block. It writes nothing before Start.
+// New returns a queue that calls write, which may block, for each invalidation. It writes nothing
+// until Start is called.
 func New(write func(*Invalidation)) *Queue {
 	q := &Queue{
 		write:        write,
@@ -122,29 +127,31 @@ func New(write func(*Invalidation)) *Queue {
 	return q
 }
 
-// NewClosed returns a queue that drops each invalidation, for a file system without a kernel.
+// NewClosed returns a queue that discards every invalidation, for a file system that is not
+// mounted.
 func NewClosed() *Queue {
 	q := New(nil)
 	q.Close()
 	return q
 }
 
-// Inode queues the invalidation of an inode's attributes, and of its pages from an offset on for
-// length bytes (0: to the end). Offset -1 leaves the pages. Two different ranges of one inode
-// become the whole file.
+// Inode queues an invalidation of an inode's attributes, and of length bytes of its pages starting
+// at offset. A length of 0 means to the end of the file, and an offset of -1 keeps all pages.
+// Merging two different ranges invalidates the whole file.
 func (q *Queue) Inode(index, ino uint64, offset, length int64) {
 	q.InodeIn(index, 0, ino, offset, length)
 }
 
-// InodeIn is Inode for an inode that the kernel may be looking up in a directory. The reply to that
-// LOOKUP or READDIRPLUS can have the attributes from before the change, so the invalidation must
-// not overtake it.
+// InodeIn queues an inode invalidation like Inode, for an inode that the kernel may concurrently be
+// looking up in dir. The reply to that LOOKUP or READDIRPLUS may carry attributes from before the
+// change, so the invalidation must not overtake it.
 func (q *Queue) InodeIn(index, dir, ino uint64, offset, length int64) {
 	q.add(&Invalidation{subject: subject{Kind: Inode, Ino: ino, Dir: dir}, index: index, Offset: offset, Length: length})
 }
 
-// Value queues the invalidation of the pages and attributes of a file whose value was changed by
-// another host or through another mount. dir is as for InodeIn.
+// Value queues an invalidation of the pages and attributes of a file whose value was changed on
+// another host or through another mount. dir is the directory in which the kernel may concurrently
+// be looking up the file (see InodeIn), or 0.
 func (q *Queue) Value(index, dir, ino uint64) {
 	q.add(&Invalidation{subject: subject{Kind: Value, Ino: ino, Dir: dir}, index: index})
 }
@@ -154,16 +161,16 @@ func (q *Queue) Entry(index, parent uint64, name string, flags uint32) {
 	q.add(&Invalidation{subject: subject{Kind: Entry, Ino: parent, Name: name}, index: index, Flags: flags})
 }
 
-// Len returns the number of invalidations whose write has not begun.
+// Len returns the number of invalidations that are waiting to be written.
 func (q *Queue) Len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return len(q.queue) + len(q.unwritten)
 }
 
-// DropUnused makes the kernel drop a name that is right, but takes memory. Such names are written
-// between the other invalidations, each of which waits for one of them at most. DropUnused returns
-// false if there is no room for the name.
+// DropUnused asks the kernel to evict a name that is still valid, in order to free memory. These
+// evictions have low priority: at most one is written between batches of real invalidations.
+// DropUnused returns false if too many are already queued.
 func (q *Queue) DropUnused(name Name) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -175,24 +182,25 @@ func (q *Queue) DropUnused(name Name) bool {
 	return true
 }
 
-// IsWritten reports whether every invalidation up to index has been written, or was dropped and is
-// not needed any more. It costs one atomic load.
+// IsWritten reports whether every invalidation up to index has either been written, or been dropped
+// and become unnecessary. It costs one atomic load.
 func (q *Queue) IsWritten(index uint64) bool {
 	return q.lowestUnwritten.Load() > index
 }
 
-// Wait waits until every invalidation up to index that was queued before the call has been written.
-// It returns false when cancel is closed, or when the timeout is over and all names and attributes
-// that the kernel had cached have expired. Pages do not expire.
+// Wait blocks until every invalidation up to index that was queued before the call has been
+// written. It returns false if cancel is closed first, or if the timeout has passed and all names
+// and attributes in the kernel's cache have since expired. Cached pages do not expire.
 //
-// A request handler whose reply shows a change of the log calls Wait with the index of that change.
-// If IsWritten is false it must call conn.Loop.Park first. A handler must not call Wait if the
-// kernel holds a directory's lock for its request (LOOKUP, MKNOD, MKDIR, UNLINK, RMDIR, RENAME,
-// SETATTR), nor for a cached READ: the invalidation may be waiting for that very reply.
+// A handler whose reply reveals a change calls Wait with that change's log index, after calling
+// conn.Loop.Park if IsWritten is false. A handler must not call Wait for a cached READ, or while
+// the kernel has a directory locked for its request (LOOKUP, MKNOD, MKDIR, UNLINK, RMDIR, RENAME,
+// SETATTR), because the invalidation may be waiting for that very reply.
 func (q *Queue) Wait(index uint64, cancel <-chan struct{}, timeout time.Duration) bool {
 	if q.IsWritten(index) {
 		return true
 	}
+
 	q.mu.Lock()
 	if q.IsWritten(index) || q.closed {
 		q.mu.Unlock()
@@ -212,6 +220,7 @@ func (q *Queue) Wait(index uint64, cancel <-chan struct{}, timeout time.Duration
 			return !q.removeWaiter(w)
 		case <-timer.C:
 		}
+
 		left := q.fallBehind(index)
 		if left <= 0 {
 			return !q.removeWaiter(w)
@@ -226,7 +235,7 @@ func (q *Queue) waitersBefore(index uint64) int {
 	return n
 }
 
-// removeWaiter reports whether the wait had not ended yet.
+// removeWaiter unregisters a waiter. It returns false if the waiter has already been woken.
 func (q *Queue) removeWaiter(w waiter) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -251,7 +260,8 @@ func (q *Queue) add(v *Invalidation) {
 	}
 }
 
-// push queues an invalidation, or merges it into that of the same subject. The caller holds mu.
+// push queues an invalidation, or merges it into a queued one with the same subject. The caller
+// holds mu.
 func (q *Queue) push(v *Invalidation) {
 	if queued := q.bySubject[v.subject]; queued != nil {
 		queued.merge(v)
@@ -276,7 +286,7 @@ func (q *Queue) wakeWriter() {
 	}
 }
 
-// merge extends v, which is not written yet, so that it covers w too.
+// merge widens the unwritten invalidation v so that it also covers w.
 func (v *Invalidation) merge(w *Invalidation) {
 	switch {
 	case v.index == 0:
@@ -320,9 +330,9 @@ func (q *Queue) run() {
 	}
 }
 
-// takeAll empties the queue, and takes one unused name after it. An invalidation that is queued
-// from then on is never merged into one of the taken ones: it may be of a change that came after
-// the write has begun.
+// takeAll removes and returns all queued invalidations as a batch, followed by at most one name
+// from DropUnused. Later invalidations are never merged into the batch, because they may be for
+// changes made after a write has started.
 func (q *Queue) takeAll() []*Invalidation {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -331,14 +341,16 @@ func (q *Queue) takeAll() []*Invalidation {
 		name := q.unusedNames[0]
 		q.unusedNames = q.unusedNames[1:]
 		taken = append(taken, &Invalidation{subject: subject{Kind: Entry, Ino: name.Parent, Name: name.Name}})
-		q.wakeWriter() // for the next one
+		q.wakeWriter() // come back for the next unused name
 	}
+
 	q.queue, q.unwritten, q.lowestTaken, q.lowestQueued = nil, taken, q.lowestQueued, noIndex
 	if len(taken) > smallBatch {
-		// clear takes as long as the map ever was large
+		// The cost of clear depends on the map's peak size, so replace a map that has grown.
 		q.bySubject = make(map[subject]*Invalidation)
 	}
 	clear(q.bySubject)
+
 	lowest := uint64(noIndex)
 	for i := len(taken) - 1; i >= 0; i-- {
 		taken[i].lowestNext = lowest
@@ -349,7 +361,8 @@ func (q *Queue) takeAll() []*Invalidation {
 	return taken
 }
 
-// startWrite notes the next write, and what follows it. It returns false if the queue is closed.
+// startWrite records that v is being written and rest is still to come. It returns false if the
+// queue is closed.
 func (q *Queue) startWrite(v *Invalidation, rest []*Invalidation) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -357,7 +370,7 @@ func (q *Queue) startWrite(v *Invalidation, rest []*Invalidation) bool {
 	return !q.closed
 }
 
-// finishWrite notes that v has been written.
+// finishWrite records that v has been written, and wakes the waiters that were blocked on it.
 func (q *Queue) finishWrite(v *Invalidation) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -365,7 +378,8 @@ func (q *Queue) finishWrite(v *Invalidation) {
 	q.wakeWaiters()
 }
 
-// wakeWaiters ends the waits for which nothing is left to do. The caller holds mu.
+// wakeWaiters recomputes the lowest unwritten index and wakes the waiters below it. It re-enables
+// caching if the queue has caught up. The caller holds mu.
 func (q *Queue) wakeWaiters() {
 	if q.closed {
 		return
@@ -378,6 +392,7 @@ func (q *Queue) wakeWaiters() {
 	if lowest == noIndex && len(q.queue)+len(q.unwritten) == 0 {
 		q.expiry.isBehind = false
 	}
+
 	ended := q.waitersBefore(lowest)
 	for _, w := range q.waiters[:ended] {
 		close(w.done)
@@ -385,7 +400,7 @@ func (q *Queue) wakeWaiters() {
 	q.waiters = q.waiters[ended:]
 }
 
-// Start starts the goroutine that writes. After Close it does nothing.
+// Start starts the writer goroutine. It does nothing after Close.
 func (q *Queue) Start() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -395,8 +410,8 @@ func (q *Queue) Start() {
 	q.done.Go(q.run)
 }
 
-// Close drops what is queued and ends all calls of Wait. It returns when the write that is under
-// way has ended. A second call is harmless.
+// Close discards all queued invalidations, wakes all waiters, and waits for the write in progress
+// to finish. It is safe to call Close twice.
 func (q *Queue) Close() {
 	q.mu.Lock()
 	if !q.closed {

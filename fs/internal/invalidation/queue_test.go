@@ -13,10 +13,11 @@ import (
 	"pgregory.net/rapid"
 )
 
-// recorder records the invalidations that a queue writes. With a gate each write waits for a token.
+// recorder records the invalidations that a Queue writes. If it has a gate, each write first waits
+// to receive from it.
 type recorder struct {
 	*Queue
-	gate    chan struct{} // nil: no write waits
+	gate    chan struct{} // nil if writes do not block
 	mu      sync.Mutex
 	written []string
 }
@@ -58,7 +59,7 @@ func TestMergesInvalidationsOfOneSubject(t *testing.T) {
 		r.Entry(2, 1, "a", fuse.EXPIRE_ONLY)
 		r.Inode(3, 7, 0, 10)  // pages and attributes
 		r.Inode(4, 7, 10, 10) // another range: all pages
-		r.Entry(5, 1, "a", 0) // removal instead of expiry
+		r.Entry(5, 1, "a", 0) // upgrades the expiry to a removal
 		r.Inode(6, 8, 5, 5)
 		r.Inode(7, 8, -1, 0)
 		r.Start()
@@ -100,6 +101,7 @@ func TestOverdueInodeIsDroppedOnceUntilItMayBeCachedAgain(t *testing.T) {
 				t.Errorf("index %d drops the attributes of %v, want %v", index, got, want)
 			}
 		}
+
 		r.Entry(1, 7, "a", 0)
 		r.Entry(2, 8, "b", 0)
 		mustDrop(1, 7, 8)
@@ -122,7 +124,7 @@ func TestWaitEndsWithTheWrite(t *testing.T) {
 		if !r.IsWritten(1 << 60) {
 			t.Error("nothing is queued, but IsWritten is false")
 		}
-		r.Inode(0, 5, 0, 0) // no call waits for index 0
+		r.Inode(0, 5, 0, 0) // nobody waits for index 0
 		synctest.Wait()
 		if !r.IsWritten(1 << 60) {
 			t.Error("an invalidation of index 0 makes IsWritten false")
@@ -130,7 +132,7 @@ func TestWaitEndsWithTheWrite(t *testing.T) {
 		for i := range 3 {
 			r.Entry(uint64(10+i), 1, fmt.Sprint(i), 0)
 		}
-		r.Entry(20, 1, "0", 0) // is merged into that of 10
+		r.Entry(20, 1, "0", 0) // merged into the invalidation with index 10
 		for index, settled := range map[uint64]bool{9: true, 10: false, 12: false, 100: false} {
 			if r.IsWritten(index) != settled {
 				t.Errorf("IsWritten(%d) is %v", index, !settled)
@@ -155,7 +157,8 @@ func TestWaitEndsWithTheWrite(t *testing.T) {
 		if !r.IsWritten(10) || r.IsWritten(11) {
 			t.Errorf("the lowest index not written is %d", r.lowestUnwritten.Load())
 		}
-		// While 1 is being written it is queued again: the end of that write does not end its wait.
+		// Queue "1" again while it is being written. Finishing the first write must not end the
+		// wait.
 		r.Entry(11, 1, "1", 0)
 		gate <- struct{}{} // 1
 		gate <- struct{}{} // 2
@@ -183,8 +186,8 @@ func TestWaitEndsWithTheWrite(t *testing.T) {
 	})
 }
 
-// TestWaitCoversAllQueuedBefore queues and waits at random. Wait never returns before the
-// invalidation was written once more after it was queued, and always returns in the end.
+// TestWaitCoversAllQueuedBefore queues and waits at random. Wait must always return, but only after
+// a write that happened after the invalidation was queued.
 func TestWaitCoversAllQueuedBefore(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	rapid.Check(t, func(t *rapid.T) {

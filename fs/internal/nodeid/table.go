@@ -12,44 +12,45 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Table assigns node ids to nodes that are not in the tree: aliases and control nodes. A node keeps
-// its id for as long as the kernel knows it. The kernel forgets unused nodes only when the machine
-// lacks memory, so it is made to drop the oldest ones: see DropOldNames.
+// Table assigns node IDs to nodes that are not in the tree: aliases and control nodes. A node keeps
+// its ID for as long as the kernel references it. The kernel forgets unused nodes only under memory
+// pressure, so the table makes it evict the oldest ones: see DropOldNames.
 type Table[T comparable] struct {
-	FileOf func(T) uint64 // the file that a node belongs to, or 0; nil if OfFile is not needed
+	FileOf func(T) uint64 // returns the file that a node belongs to, or 0; needed only for OfFile
 	Memory *memory.Ledger
 
 	mu     sync.Mutex
 	last   uint64
 	ids    map[T]uint64
 	nodes  map[uint64]*countedNode[T]
-	byFile map[uint64][]uint64 // ids in ascending order, by the result of FileOf
-	// of the first LOOKUPs, the oldest first; the kernel may have forgotten some
+	byFile map[uint64][]uint64 // IDs in ascending order, keyed by FileOf
+	// names lists the name of each node's first LOOKUP, oldest first. The kernel may already have
+	// forgotten some of them.
 	names        []nodeName
-	surplusNames []nodeName // see maxNamesOfFile
+	surplusNames []nodeName // names to evict because of maxNamesOfFile
 }
 
-// nodeBytes is the client memory of a node that the kernel knows, without its name.
+// nodeBytes is the memory charged to a user for each node, in addition to the length of its name.
 const nodeBytes = 448
 
-// nodeName is a name under which the kernel has got a node.
+// nodeName is a directory entry under which the kernel has looked up a node.
 type nodeName struct {
 	id, parent uint64
 	name       string
 }
 
-// countedNode is a node that the kernel knows.
+// countedNode is a node that the kernel references, with its reference counts.
 type countedNode[T comparable] struct {
 	node           T
-	name           nodeName      // of the first LOOKUP; may be empty after a reload
+	name           nodeName      // from the first LOOKUP; may be empty after a reload
 	lookups        uint64        // LOOKUPs that the kernel has not forgotten yet
-	opens          int32         // handles
-	isDropDeferred bool          // its name has left Table.names until the last handle is closed
-	charge         memory.Charge // to the user that looked it up first
+	opens          int32         // open handles
+	isDropDeferred bool          // taken off Table.names until the last handle is closed
+	charge         memory.Charge // charged to the user who first looked it up
 }
 
-// Add counts a LOOKUP of a node and returns its id, which has the given bit. It fails if the node
-// is new and the user gets no memory for it.
+// Add counts a LOOKUP of a node and returns the node's ID. A new ID has the given kind bit set. Add
+// fails if the node is new and the user is out of memory.
 func (t *Table[T]) Add(bit uint64, node T, h *fuse.InHeader, name string) (uint64, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -64,7 +65,7 @@ func (t *Table[T]) Add(bit uint64, node T, h *fuse.InHeader, name string) (uint6
 		id = bit | t.last
 		t.set(id, node)
 		t.nodes[id].charge = charge
-		if name != state.ControlName { // the daemon's own calls use it
+		if name != state.ControlName { // never evict .lockfs, which the daemon's own calls use
 			t.nodes[id].name = nodeName{id, h.NodeId, name}
 			t.names = append(t.names, t.nodes[id].name)
 		}
@@ -74,8 +75,8 @@ func (t *Table[T]) Add(bit uint64, node T, h *fuse.InHeader, name string) (uint6
 	return id, nil
 }
 
-// noteSurplus notes the name that a new node has pushed out of the newest ones of its file. The
-// caller holds mu.
+// noteSurplus schedules an older name for eviction if a new node puts its file over maxNamesOfFile.
+// The caller holds mu.
 func (t *Table[T]) noteSurplus(node T) {
 	if t.FileOf == nil {
 		return
@@ -87,7 +88,7 @@ func (t *Table[T]) noteSurplus(node T) {
 	}
 }
 
-// CountOpen counts a handle of a node that is opened (1) or closed (-1).
+// CountOpen adjusts a node's count of open handles: by is 1 for an open and -1 for a close.
 func (t *Table[T]) CountOpen(id uint64, by int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -102,29 +103,30 @@ func (t *Table[T]) CountOpen(id uint64, by int) {
 }
 
 const (
-	// maxKeptNames is how many names of one table the kernel may keep without using them. Under a
-	// low limit of client memory they are fewer, so that they take at most an eighth of a user's.
+	// maxKeptNames is how many unused names the kernel may cache per table. If the per-user memory
+	// limit is low, DropOldNames keeps fewer, so that they use at most an eighth of it.
 	maxKeptNames = 1 << 16
-	// maxNamesOfFile is how many of them may belong to one file. Each change of the file
-	// invalidates them all, and a program that counts its time limit down makes a new alias each
-	// time.
+	// maxNamesOfFile is how many cached names may belong to a single file. Every change to the file
+	// invalidates all of them, and a program that retries with a decreasing timeout creates a new
+	// alias each time.
 	maxNamesOfFile = 64
-	// dropsPerLookup is how many old names a LOOKUP looks at.
+	// dropsPerLookup is how many old names each LOOKUP considers for eviction.
 	dropsPerLookup = 4
 )
 
-// DropOldNames follows each LOOKUP. If there are too many names, it makes the kernel drop some of
-// the oldest, and so forget their nodes. The name of a handle stays, since programs find it in
-// /proc.
+// DropOldNames must be called after each LOOKUP. If too many names are cached, it makes the kernel
+// evict some of the oldest, and thereby forget their nodes. Names of open files are kept, because
+// programs see them in /proc.
 func (t *Table[T]) DropOldNames(q *invalidation.Queue) {
 	kept := min(maxKeptNames, int(t.Memory.Limit().PerUser/nodeBytes/8))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, old := range t.surplusNames {
-		// or else when it is among the oldest
+		// If the queue is full, the name is evicted later, when it is among the oldest.
 		q.DropUnused(invalidation.Name{Parent: old.parent, Name: old.name})
 	}
 	t.surplusNames = nil
+
 	for i := 0; i < dropsPerLookup && len(t.names) > kept; i++ {
 		switch old, n := t.names[0], t.nodes[t.names[0].id]; {
 		case n == nil:
@@ -137,21 +139,21 @@ func (t *Table[T]) DropOldNames(q *invalidation.Queue) {
 	}
 }
 
-// init makes the maps. The caller holds mu.
+// init allocates the maps on first use. The caller holds mu.
 func (t *Table[T]) init() {
 	if t.ids == nil {
 		t.ids, t.nodes = make(map[T]uint64), make(map[uint64]*countedNode[T])
 	}
 }
 
-// set gives a node an id. The caller holds mu.
+// set registers a node under an ID. The caller holds mu.
 func (t *Table[T]) set(id uint64, node T) {
 	t.nodes[id] = &countedNode[T]{node: node}
 	t.index(id, node)
 }
 
-// index makes an id findable by its node and by its file. After Replace, two ids may have equal
-// nodes; LOOKUPs then get the one that was indexed last. The caller holds mu.
+// index adds an ID to the indexes by node and by file. After Replace, two IDs can have equal nodes,
+// in which case LOOKUP returns the one indexed last. The caller holds mu.
 func (t *Table[T]) index(id uint64, node T) {
 	t.ids[node] = id
 	if t.FileOf == nil || t.FileOf(node) == 0 {
@@ -165,7 +167,7 @@ func (t *Table[T]) index(id uint64, node T) {
 	t.byFile[file] = slices.Insert(t.byFile[file], i, id)
 }
 
-// unindex undoes index. The caller holds mu.
+// unindex removes an ID from the indexes by node and by file. The caller holds mu.
 func (t *Table[T]) unindex(id uint64, node T) {
 	if t.ids[node] == id {
 		delete(t.ids, node)
@@ -182,7 +184,7 @@ func (t *Table[T]) unindex(id uint64, node T) {
 	}
 }
 
-// Replace makes an id stand for another node, if the kernel still knows the id.
+// Replace points an ID at a different node. It does nothing if the kernel has forgotten the ID.
 func (t *Table[T]) Replace(id uint64, node T) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -193,7 +195,7 @@ func (t *Table[T]) Replace(id uint64, node T) {
 	}
 }
 
-// Each calls yield for every node. It returns the counter of the ids.
+// Each calls yield for every node, and returns the ID counter for RestoreCounter.
 func (t *Table[T]) Each(yield func(id uint64, node T, lookups uint64)) (last uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -203,7 +205,7 @@ func (t *Table[T]) Each(yield func(id uint64, node T, lookups uint64)) (last uin
 	return t.last
 }
 
-// Restore adds a node that each has yielded in the daemon before.
+// Restore adds a node that the previous daemon exported with Each.
 func (t *Table[T]) Restore(id uint64, node T, lookups uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -212,13 +214,13 @@ func (t *Table[T]) Restore(id uint64, node T, lookups uint64) {
 	t.nodes[id].lookups = lookups
 }
 
-// NameHandover is the name under which the kernel has a node.
+// NameHandover is the name under which the kernel has cached a node, as handed over in a reload.
 type NameHandover struct {
 	ID, Parent uint64
 	Name       string
 }
 
-// ExportNames returns the names that the next daemon may have to drop, the oldest first.
+// ExportNames returns the names that the next daemon may need to evict, oldest first.
 func (t *Table[T]) ExportNames() (names []NameHandover) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -231,8 +233,8 @@ func (t *Table[T]) ExportNames() (names []NameHandover) {
 	return names
 }
 
-// ImportNames follows the calls of Restore. Without it, each reload would leave the kernel with
-// another maxKeptNames nodes that nothing drops.
+// ImportNames restores the eviction list, and must be called after Restore. Without it, each reload
+// would leak up to maxKeptNames nodes in the kernel.
 func (t *Table[T]) ImportNames(names []NameHandover) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -244,10 +246,10 @@ func (t *Table[T]) ImportNames(names []NameHandover) {
 	}
 }
 
-// RestoreCounter sets the counter of the ids to the one that Each returned in the daemon before.
+// RestoreCounter sets the ID counter to the value that Each returned in the previous daemon.
 func (t *Table[T]) RestoreCounter(last uint64) { t.last = last }
 
-// Get returns the node of an id, if the kernel still knows it.
+// Get returns the node with the given ID, or false if the kernel has forgotten it.
 func (t *Table[T]) Get(id uint64) (node T, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -258,8 +260,8 @@ func (t *Table[T]) Get(id uint64) (node T, ok bool) {
 	return node, ok
 }
 
-// AddLookup counts one more LOOKUP of an id. It returns false if the kernel does not know the id
-// any longer.
+// AddLookup counts another LOOKUP of an ID. It returns false if the kernel has already forgotten
+// the ID.
 func (t *Table[T]) AddLookup(id uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -270,7 +272,7 @@ func (t *Table[T]) AddLookup(id uint64) bool {
 	return ok
 }
 
-// Forget answers FORGET. It drops the id once the kernel has forgotten all its LOOKUPs.
+// Forget handles FORGET. It frees the ID once the kernel has dropped all its references.
 func (t *Table[T]) Forget(id, lookups uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -287,7 +289,7 @@ func (t *Table[T]) Forget(id, lookups uint64) {
 	t.unindex(id, n.node)
 }
 
-// OfFile returns the ids of the nodes that belong to a file.
+// OfFile returns the IDs of the nodes that belong to a file, such as its aliases.
 func (t *Table[T]) OfFile(file uint64) []uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -36,10 +36,10 @@ func TestNodeIDsAreForgotten(t *testing.T) {
 	if b := add(); b == a {
 		t.Fatalf("id %#x was given out again", a)
 	}
-	table.Forget(1<<61|99, 5) // unknown: nothing happens
+	table.Forget(1<<61|99, 5) // forgetting an unknown ID is harmless
 }
 
-// A reader answers many lookups in a row before the queue gets its turn.
+// The loop may serve many lookups in a row before the invalidation queue gets to run.
 func TestOldNamesAreDroppedAfterBurstOfLookups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const kept, lookups = 10, 500
@@ -85,7 +85,8 @@ func TestOneFileKeepsFewNames(t *testing.T) {
 	})
 }
 
-// Open names are looked at once, however many lookups follow, and are dropped after their close.
+// The names of open files are considered for eviction only once, however many lookups follow, and
+// are evicted after they are closed.
 func TestOpenNamesAreSetAside(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const kept, opened = 10, 50
@@ -103,6 +104,7 @@ func TestOpenNamesAreSetAside(t *testing.T) {
 			synctest.Wait()
 			return id
 		}
+
 		ids := make([]uint64, opened)
 		for i := range ids {
 			ids[i] = lookUp(i)
@@ -111,6 +113,7 @@ func TestOpenNamesAreSetAside(t *testing.T) {
 		if dropped != 0 || len(table.names) != kept {
 			t.Fatalf("while all are open: %d dropped and %d to look at, want 0 and %d", dropped, len(table.names), kept)
 		}
+
 		for _, id := range ids {
 			table.CountOpen(id, -1)
 		}

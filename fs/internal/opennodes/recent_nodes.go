@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// recentNodes keeps nodes that were removed a moment ago: each for one to two times recentTime,
-// unless there are too many.
+// recentNodes caches recently deleted nodes for between one and two recentTime periods. Nodes
+// beyond the limits are not cached.
 type recentNodes struct {
 	mu         sync.Mutex
 	young, old map[uint64]DeletedNode // by inode
-	bytes      int                    // of the values in young
+	bytes      int                    // total size of the values in young
 }
 
 const (
 	recentTime  = time.Second
-	recentCount = 4096     // nodes that are kept in recentTime
-	recentBytes = 16 << 20 // bytes of values that are kept in recentTime
+	recentCount = 4096     // maximum nodes added per recentTime
+	recentBytes = 16 << 20 // maximum bytes of values added per recentTime
 )
 
 func (r *recentNodes) add(e DeletedNode) {
@@ -35,7 +35,7 @@ func (r *recentNodes) add(e DeletedNode) {
 	r.bytes += len(e.Node.Value)
 }
 
-// rotate drops the old nodes, and makes the young ones old.
+// rotate discards the old generation of nodes, and replaces it with the young one.
 func (r *recentNodes) rotate() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -45,7 +45,7 @@ func (r *recentNodes) rotate() {
 	}
 }
 
-// get returns a node, or the zero value if it is not kept.
+// get returns a recently deleted node, or the zero value if it is not cached.
 func (r *recentNodes) get(ino uint64) DeletedNode {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,5 +1,5 @@
-// Package opennodes knows which nodes of the tree are open through one mount, and keeps copies of
-// those that were removed meanwhile.
+// Package opennodes tracks which tree nodes are open through a mount, and keeps copies of those
+// that are deleted while open.
 package opennodes
 
 import (
@@ -11,14 +11,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Table counts the descriptors of each node. It also keeps removed nodes as they were while they
-// are open here: a program that reads a file, with read(2) or through a mapping, must not fail
-// because another file was moved in its place, on whatever host. It keeps other removed nodes for a
-// moment, because a program may have looked the name up before the removal and open the file after
-// it.
+// Table counts each node's open descriptors. It also keeps a copy of a deleted node for as long as
+// the node is open here, because reading a file, with read(2) or through a mapping, must not fail
+// when some host renames another file over it. Deleted nodes that are not open are kept briefly,
+// because a program may look up a name just before the deletion and open it just after.
 //
-// One of the users that have a removed node open is charged for it. If none of them gets the
-// memory, the node is not kept, and reads fail with ESTALE.
+// A copy's memory is charged to one of the users who have the node open. If they are all out of
+// memory, no copy is kept, and reads fail with ESTALE.
 type Table struct {
 	Memory *memory.Ledger
 
@@ -27,16 +26,16 @@ type Table struct {
 	others       map[uint64]quota.Counter // by inode: the descriptors of users other than the first opener
 	barredCounts map[uint64]uint32        // by inode: the descriptors that can neither lock nor write
 	removed      map[uint64]removedNode   // removed nodes that are open
-	recent       recentNodes              // removed nodes that are not
+	recent       recentNodes              // recently removed nodes that are not open
 }
 
 type openCount struct {
-	uses uint32 // the number of descriptors, and hadWriter
-	uid  uint32 // of the first opener
+	uses uint32 // the number of descriptors, plus the hadWriter bit
+	uid  uint32 // the user who opened the node first
 }
 
-// hadWriter marks a node of which one descriptor is or was open for writing. A field of its own
-// would make each count half as large again.
+// hadWriter is a bit in openCount.uses that is set once any descriptor has been opened for writing.
+// A separate field would make openCount 50% larger.
 const hadWriter = 1 << 31
 
 func (c openCount) descriptors() uint32 { return c.uses &^ hadWriter }
@@ -46,15 +45,15 @@ type removedNode struct {
 	charge memory.Charge
 }
 
-// DeletedNode is a node as it was when it ended in the state.
+// DeletedNode is a copy of a node as of its deletion from the state.
 type DeletedNode struct {
 	Node *state.Node
-	// of the log entry; 0: not known, because the host has missed that entry, and the node may have
-	// been changed before
+	// Index is the log index of the deletion. It is 0 if the host missed that entry, in which case
+	// the copy may also be missing earlier changes.
 	Index uint64
 }
 
-// Add counts one more descriptor.
+// Add counts a descriptor that a user has opened on a node.
 func (o *Table) Add(ino uint64, uid uint32, isWriter bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -76,7 +75,8 @@ func (o *Table) Add(ino uint64, uid uint32, isWriter bool) {
 	}
 }
 
-// countOther counts descriptors of a user that is not the first opener. The caller holds mu.
+// countOther adjusts the descriptor count of a user other than the first opener. The caller holds
+// mu.
 func (o *Table) countOther(ino uint64, uid uint32, by int) {
 	others := o.others[ino]
 	others.Add(uid, by)
@@ -93,7 +93,7 @@ func (o *Table) isOpenBy(ino uint64, uid uint32) bool {
 	return others.Of(uid) > 0 || uid == c.uid && int(c.descriptors()) > others.Total()
 }
 
-// Remove counts one descriptor of a user less, and reports whether it was the last one of all.
+// Remove records that a user has closed a descriptor, and reports whether it was the node's last.
 func (o *Table) Remove(ino uint64, uid uint32) (last bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -104,6 +104,7 @@ func (o *Table) Remove(ino uint64, uid uint32) (last bool) {
 	if c.descriptors() > 1 {
 		c.uses--
 		o.counts[ino] = c
+		// If the user charged for a deleted node no longer has it open, charge another user.
 		if e, ok := o.removed[ino]; ok && !o.isOpenBy(ino, e.charge.UID) {
 			o.keepRemoved(e.DeletedNode)
 		}
@@ -116,8 +117,8 @@ func (o *Table) Remove(ino uint64, uid uint32) (last bool) {
 	return true
 }
 
-// CountBarred notes that a descriptor which is counted can neither lock nor write, or with -1 that
-// such a one is about to be closed.
+// CountBarred adjusts the number of a node's open descriptors that can neither lock nor write. by
+// is 1 after such a descriptor has been added, and -1 before it is removed.
 func (o *Table) CountBarred(ino uint64, by int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -137,21 +138,23 @@ func (o *Table) MayBeUsed(ino uint64) bool {
 	return o.counts[ino].descriptors() > o.barredCounts[ino]
 }
 
-// IsOpen reports whether a node has a descriptor.
+// IsOpen reports whether a node has any open descriptors on this mount.
 func (o *Table) IsOpen(ino uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.counts[ino].descriptors() > 0
 }
 
-// HasWriter reports whether a node is open, and was opened for writing in that time.
+// HasWriter reports whether a node is open and has had a writer at any time since it was first
+// opened.
 func (o *Table) HasWriter(ino uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.counts[ino].uses&hadWriter != 0
 }
 
-// NoteDeletion keeps a node that has ended. It is nil if the host never had it.
+// NoteDeletion keeps a copy of a deleted node: until the last close if it is open, and otherwise
+// briefly. e.Node is nil if the host never saw the node.
 func (o *Table) NoteDeletion(e DeletedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -164,8 +167,8 @@ func (o *Table) NoteDeletion(e DeletedNode) {
 	}
 }
 
-// keepRemoved keeps a removed node for as long as it is open, in place of an earlier copy. The
-// caller holds mu.
+// keepRemoved keeps a copy of an open, deleted node, replacing any earlier copy. It charges the
+// first of the node's users who has enough memory. The caller holds mu.
 func (o *Table) keepRemoved(e DeletedNode) {
 	ino := e.Node.Ino
 	o.dropRemoved(ino)
@@ -180,7 +183,8 @@ func (o *Table) keepRemoved(e DeletedNode) {
 	}
 }
 
-// keepFor keeps a removed node if the user has it open and can pay for it. The caller holds mu.
+// keepFor keeps a copy of a deleted node if the user has it open and has enough memory for it. The
+// caller holds mu.
 func (o *Table) keepFor(uid uint32, e DeletedNode) (isKept bool) {
 	charge := memory.Charge{UID: uid, Kind: memory.RemovedValues}
 	if !o.isOpenBy(e.Node.Ino, uid) || o.Memory.TrySet(&charge, int(e.Node.Size())) != nil {
@@ -198,18 +202,20 @@ func (o *Table) dropRemoved(ino uint64) DeletedNode {
 	return e.DeletedNode
 }
 
-// Removed returns a removed node that is open here, or nil.
+// Removed returns the copy of a deleted node that is still open here, or nil.
 func (o *Table) Removed(ino uint64) *state.Node { return o.Deleted(ino).Node }
 
-// Deleted returns what Removed returns, with the entry in which it ended.
+// Deleted returns the copy of a deleted node that is still open here, together with the log index
+// of its deletion. It returns the zero value if there is no copy.
 func (o *Table) Deleted(ino uint64) DeletedNode {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.removed[ino].DeletedNode
 }
 
-// RemovedOrRecent returns a removed node that is open here or was removed a moment ago, or nil. If
-// it is open now, it is kept from here on.
+// RemovedOrRecent returns the copy of a deleted node that is open here or was deleted recently, or
+// nil. If a recently deleted node has since been opened, its copy is then kept until the last
+// close.
 func (o *Table) RemovedOrRecent(ino uint64) *state.Node {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -223,8 +229,8 @@ func (o *Table) RemovedOrRecent(ino uint64) *state.Node {
 	return e.Node
 }
 
-// Truncate is O_TRUNC for a removed file of which this host cannot become a keeper. It returns
-// ESTALE if there is no copy.
+// Truncate empties the local copy of a deleted file. It implements O_TRUNC when this host cannot
+// retain the file in the replicated state. It returns ESTALE if there is no copy.
 func (o *Table) Truncate(ino uint64) syscall.Errno {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -234,17 +240,18 @@ func (o *Table) Truncate(ino uint64) syscall.Errno {
 	}
 	empty := *e.Node
 	empty.SetContents(state.Contents{Generation: empty.Generation, Xattrs: empty.Xattrs})
-	o.keepRemoved(DeletedNode{Node: &empty}) // not the one that ended
+	o.keepRemoved(DeletedNode{Node: &empty}) // no Index, since the copy differs from the deleted node
 	return 0
 }
 
-// ExportedNode is a removed node on its way to the next daemon.
+// ExportedNode is the copy of a deleted node, as handed over in a reload.
 type ExportedNode struct {
 	DeletedNode
-	ChargedUID uint32 // the user that is charged for it, if it is open
+	ChargedUID uint32 // the user charged for the copy, if the node is open
 }
 
-// Import keeps a node of the daemon before, for the same user. The descriptors must be counted.
+// Import restores a deleted node's copy from the previous daemon, charging the same user if
+// possible. The node's descriptors must already have been counted with Add.
 func (o *Table) Import(x ExportedNode) {
 	o.mu.Lock()
 	isKept := x.Node != nil && (o.removed[x.Node.Ino].Node != nil || o.keepFor(x.ChargedUID, x.DeletedNode))
@@ -254,8 +261,8 @@ func (o *Table) Import(x ExportedNode) {
 	}
 }
 
-// Export returns the removed nodes that the next daemon needs: those that are open, and those among
-// some further inodes that were removed a moment ago.
+// Export returns the copies of deleted nodes that the next daemon needs: all that are open, plus
+// any recently deleted ones whose inodes are listed in further.
 func (o *Table) Export(further []uint64) (list []ExportedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -14,7 +14,7 @@ const (
 	userLimit = 4000
 )
 
-// openedBy returns a table in which each of the users has opened the file, in their order.
+// openedBy returns a table in which the given users have opened the test file, in order.
 func openedBy(uids ...uint32) *Table {
 	o := &Table{Memory: memory.NewLedger(quota.Limit{Total: 1 << 20, PerUser: userLimit})}
 	for _, uid := range uids {
@@ -64,7 +64,7 @@ func TestUserPaysOnlyWhileItHasTheFileOpen(t *testing.T) {
 	}
 }
 
-// A keeper can bring a file back and change it, after which it ends a second time.
+// A host that retains an unlinked file can bring it back and modify it, so it can be deleted twice.
 func TestOldCopyIsDroppedIfTheNewOneDoesNotFit(t *testing.T) {
 	o := openedBy(1)
 	o.NoteDeletion(endedWith(100))

@@ -1,5 +1,6 @@
-// Package pages knows of which files the kernel has pages that programs may store to, and what
-// these pages held when the kernel got them. The difference is what the programs have stored.
+// Package pages tracks the files for which the kernel has pages that programs can modify through a
+// mapping, and what those pages contained when the kernel read them. Comparing a written-back page
+// with that copy shows which bytes the programs actually changed.
 package pages
 
 import (
@@ -12,37 +13,38 @@ import (
 	"github.com/lockfs/lockfs/lockd/memory"
 )
 
-// A File is a node of the kernel. A resource has several if it was opened by an alias.
+// A File identifies a kernel inode by resource (Ino) and FUSE node ID (Node). A resource has
+// several if it has been opened through aliases.
 type File struct {
 	Ino, Node uint64
-	UID       uint32 // that pays for the copies of its pages
+	UID       uint32 // the user charged for the page copies
 }
 
-// A Table has the files of one mount. It is safe for concurrent use.
+// A Table tracks the cached pages of one mount's files. It is safe for concurrent use.
 type Table struct {
 	Memory      *memory.Ledger
-	Count       *atomic.Int64 // of the files; several tables may share it
+	Count       *atomic.Int64 // number of tracked resources; several tables may share it
 	KeepsCopies bool
 
 	mu    sync.Mutex
 	files map[uint64]map[uint64]*Entry // by Ino and Node
 }
 
-// An Entry is what is known of a file. Its exported fields are handed over to the next daemon.
+// An Entry is the page cache state of one File. Its exported fields are handed over in a reload.
 type Entry struct {
 	File
-	Reads, Dropped uint64            // the kernel has no pages while they are equal
-	Copies         map[uint64][]byte // by offset; a page without one counts as changed
+	Reads, Dropped uint64            // equal if the kernel has no cached pages
+	Copies         map[uint64][]byte // by offset; a page with no copy counts as entirely changed
 
 	charge memory.Charge
 }
 
-// A Span is the bytes from Start to before End.
+// A Span is the half-open byte range [Start, End).
 type Span struct{ Start, End uint64 }
 
 var pageSize = os.Getpagesize()
 
-// NoteRead notes that the kernel gets pages.
+// NoteRead records that data is being read into the kernel's page cache at offset off.
 func (t *Table) NoteRead(f File, off uint64, data []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -51,7 +53,7 @@ func (t *Table) NoteRead(f File, off uint64, data []byte) {
 	t.keep(e, off, data)
 }
 
-// NoteWrite notes that pages are committed.
+// NoteWrite updates the page copies with written-back data that is being committed.
 func (t *Table) NoteWrite(f File, off uint64, data []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -74,7 +76,8 @@ func (t *Table) ensure(f File) *Entry {
 	return t.files[f.Ino][f.Node]
 }
 
-// keep copies pages, whatever the user's limit: a refusal would be SIGBUS.
+// keep stores copies of the pages in data. It ignores the user's memory limit, because failing the
+// read would raise SIGBUS.
 func (t *Table) keep(e *Entry, off uint64, data []byte) {
 	for i := 0; i < len(data) && t.KeepsCopies; i += pageSize {
 		page := make([]byte, pageSize)
@@ -84,8 +87,8 @@ func (t *Table) keep(e *Entry, off uint64, data []byte) {
 	t.Memory.Set(&e.charge, len(e.Copies)*pageSize)
 }
 
-// Changes returns the bytes of some pages that differ from their copies. It joins two spans if
-// mayJoin holds for the bytes between them.
+// Changes compares written-back pages with their copies, and returns the byte ranges that differ.
+// Two ranges are merged if mayJoin returns true for the gap between them.
 func (t *Table) Changes(f File, off uint64, data []byte, mayJoin func(gap Span) bool) (spans []Span) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -107,8 +110,8 @@ func (t *Table) Changes(f File, off uint64, data []byte, mayJoin func(gap Span) 
 	return spans
 }
 
-// Cached yields the nodes of a resource of which the kernel may have pages. The caller calls the
-// function of each when it has made the kernel drop them.
+// Cached yields the node IDs under which the kernel may have cached pages of a resource. With each
+// comes a function to call once that node's pages have been invalidated.
 func (t *Table) Cached(ino uint64) iter.Seq2[uint64, func()] {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -125,7 +128,8 @@ func (t *Table) Cached(ino uint64) iter.Seq2[uint64, func()] {
 	return maps.All(found)
 }
 
-// Forget follows the last close of a resource. isOpen says whether it has been opened again.
+// Forget drops a resource's entries after its last close, unless isOpen reports that it has been
+// reopened.
 func (t *Table) Forget(ino uint64, isOpen func(ino uint64) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -139,7 +143,8 @@ func (t *Table) Forget(ino uint64, isOpen func(ino uint64) bool) {
 	t.Count.Add(-1)
 }
 
-// Export returns all entries. Nothing may change them any more.
+// Export returns all entries for a reload. The result shares the page copies, so the table must not
+// be modified afterwards.
 func (t *Table) Export() (all []Entry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -151,7 +156,7 @@ func (t *Table) Export() (all []Entry) {
 	return all
 }
 
-// Import adds an entry of the daemon before.
+// Import adds an entry exported by the previous daemon.
 func (t *Table) Import(x Entry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

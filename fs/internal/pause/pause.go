@@ -1,5 +1,5 @@
-// Package pause lets a goroutine be paused between two pieces of its work. The goroutine calls
-// [Gate.Enter] before each piece and [Gate.Leave] after it.
+// Package pause lets a goroutine be paused between units of work. The goroutine calls [Gate.Enter]
+// before each unit and [Gate.Leave] after it.
 package pause
 
 import (
@@ -7,15 +7,16 @@ import (
 	"sync"
 )
 
-// Gate is passed before each piece of work. The zero value is open.
+// Gate blocks new units of work while it is paused. The zero value is open.
 type Gate struct {
 	mu          sync.Mutex
 	activeCount int
-	drained     chan struct{} // closed when working is 0 again; nil: nothing waits for that
+	drained     chan struct{} // closed when activeCount drops to 0; nil if nobody is waiting
 	resumed     chan struct{} // closed by Resume; nil: the gate is open
 }
 
-// Enter waits while the gate is closed. It returns false if stop is closed before.
+// Enter waits until the gate is open, and then starts a unit of work. It returns false if stop is
+// closed first.
 func (g *Gate) Enter(stop <-chan struct{}) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -34,7 +35,7 @@ func (g *Gate) Enter(stop <-chan struct{}) bool {
 	return true
 }
 
-// Leave follows the piece of work for which Enter returned true.
+// Leave completes a unit of work for which Enter returned true.
 func (g *Gate) Leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -45,8 +46,8 @@ func (g *Gate) Leave() {
 	}
 }
 
-// Pause closes the gate, and waits for the end of the work that is under way. If the context ends
-// before, it opens the gate again and returns the error of the context.
+// Pause closes the gate and waits for the work in progress to complete. If ctx expires first, it
+// reopens the gate and returns the context's error.
 func (g *Gate) Pause(ctx context.Context) error {
 	g.mu.Lock()
 	if g.resumed == nil {
@@ -56,11 +57,13 @@ func (g *Gate) Pause(ctx context.Context) error {
 		g.mu.Unlock()
 		return nil
 	}
+
 	if g.drained == nil {
 		g.drained = make(chan struct{})
 	}
 	left := g.drained
 	g.mu.Unlock()
+
 	select {
 	case <-left:
 		return nil
@@ -70,7 +73,7 @@ func (g *Gate) Pause(ctx context.Context) error {
 	}
 }
 
-// Resume opens the gate. If it is open Resume does nothing.
+// Resume opens the gate. It does nothing if the gate is already open.
 func (g *Gate) Resume() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

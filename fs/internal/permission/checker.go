@@ -8,7 +8,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Checker finds out what the callers of one mount may do.
+// Checker computes the permissions of the processes that use a mount.
 type Checker struct {
 	Host   *lockd.Host
 	Logger *slog.Logger
@@ -16,13 +16,14 @@ type Checker struct {
 	GroupsOf func(c *lockd.Call) ([]uint32, error)
 }
 
-// OnFile computes the caller's rights on a file, or on the lock file of a directory. The kernel has
-// checked the rights in proven already.
+// OnFile returns the caller's permissions on a file, or on a directory's lock file. proven holds
+// the permissions that the kernel has already checked.
 func (k *Checker) OnFile(c *lockd.Call, n *state.Node, proven Set) Set {
 	return k.permissionsOn(c, ownership{perm: ResourcePerm(n), uid: n.UID, gid: n.GID}, proven)
 }
 
-// MayMakeFilesIn reports whether the caller has write permission for a directory itself.
+// MayMakeFilesIn reports whether the caller has write permission on the directory itself, as
+// opposed to its lock file.
 func (k *Checker) MayMakeFilesIn(c *lockd.Call, dir *state.Node) bool {
 	return k.permissionsOn(c, ownershipOf(dir), 0).Includes(Write)
 }
@@ -36,7 +37,8 @@ func (k *Checker) permissionsOn(c *lockd.Call, file ownership, proven Set) Set {
 	return permissionsOf(file, k.userOf(c), proven)
 }
 
-// userOf returns the caller as a user, whose groups can be looked up only during the call.
+// userOf returns the caller's identity. Its supplementary groups are looked up lazily, so the
+// result is valid only during the call.
 func (k *Checker) userOf(c *lockd.Call) User {
 	return User{UID: c.UID, GID: c.GID, Groups: func() []uint32 {
 		if process.InOtherNamespace(c.PID) {
@@ -50,18 +52,19 @@ func (k *Checker) userOf(c *lockd.Call) User {
 	}}
 }
 
-// VisibilityOf returns what the caller can see. It stays valid after the caller has ended.
+// VisibilityOf returns a Visibility for the caller. It looks up the groups immediately, so the
+// result stays valid after the caller has exited.
 func (k *Checker) VisibilityOf(c *lockd.Call) Visibility {
 	v := Visibility{Host: k.Host, User: User{UID: c.UID, GID: c.GID}}
 	if c.UID == 0 {
 		return v
 	}
-	groups, _ := k.GroupsOf(c) // none for a caller of another PID namespace
+	groups, _ := k.GroupsOf(c) // none for a caller in another PID namespace
 	v.User.Groups = func() []uint32 { return groups }
 	return v
 }
 
-// PublicVisibility returns what all users can see.
+// PublicVisibility returns a Visibility that includes only what every user can see.
 func (k *Checker) PublicVisibility() Visibility {
 	return Visibility{Host: k.Host, User: User{UID: everybody}}
 }

@@ -1,8 +1,8 @@
-// Package permission decides what a user may do with the files of the tree. The kernel checks the
-// permission bits for an open(2), but it knows nothing of locks, and it never sees the paths that
-// notices and the files of .lockfs show. A [Set] says which locks an open file may take, and a
-// [Visibility] which nodes a user may hear of. A [Checker] computes both for the caller of a
-// request.
+// Package permission decides what a user may do with the files in the tree. The kernel checks the
+// permission bits on open(2), but it knows nothing about locks, and never sees the paths that
+// appear in notices and in the files under .lockfs. A [Set] says which locks an open file may take,
+// and a [Visibility] says which nodes a user may learn about. A [Checker] computes both for the
+// caller of a request.
 package permission
 
 import (
@@ -14,27 +14,28 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Set says what a user may do with an open file. It is computed at the OPEN. The values of its bits
-// are handed over to the next daemon.
+// Set is the set of permissions that a user has on an open file, computed at OPEN. The bit values
+// must not change, because they are handed over in a reload.
 type Set uint8
 
 const (
 	Read        Set = 1 << iota // take NL, CR and PR; read the value
 	Write                       // take CW, PW and EX; write the value
-	LocksBarred                 // take no lock: the locks of readers were turned off at the OPEN
+	LocksBarred                 // take no locks: readers' locks were disabled when the file was opened
 
 	All = Read | Write
 )
 
-// modeNeeds is the permission that each mode needs.
+// modeNeeds maps each lock mode to the permission that it requires.
 var modeNeeds = [...]Set{queue.NL: Read, queue.CR: Read, queue.PR: Read, queue.CW: Write, queue.PW: Write,
 	queue.EX: Write}
 
-// ForMode returns the right that a lock in a mode needs.
+// ForMode returns the permission required to take a lock in the given mode.
 func ForMode(mode queue.Mode) Set { return modeNeeds[mode] }
 
-// ForRequest returns the permissions for a request: those of each mode that it may be granted.
-// A persistent lock needs write permission in any mode, since it blocks others without an end.
+// ForRequest returns the permissions that a lock request requires, covering every mode in which it
+// could be granted. A persistent lock requires write permission in any mode, because it can block
+// others indefinitely.
 func ForRequest(mode queue.Mode, flags ioc.Flags) Set {
 	need := modeNeeds[mode]
 	if flags&ioc.AltPR != 0 {
@@ -49,15 +50,15 @@ func ForRequest(mode queue.Mode, flags ioc.Flags) Set {
 	return need
 }
 
-// Includes reports whether the set has all the needed rights.
+// Includes reports whether the set contains every permission in need.
 func (r Set) Includes(need Set) bool { return r&need == need }
 
 // IsSticky reports whether a node is a directory with the sticky bit. n may be nil.
 func IsSticky(n *state.Node) bool { return n != nil && n.Dir && n.Perm&syscall.S_ISVTX != 0 }
 
-// ResourcePerm returns the permission bits for the lock and the value of a node. For a directory
-// they are those of its lock file. The sticky bit lets others make their own files in a directory,
-// and does not let them exclude its other users.
+// ResourcePerm returns the permission bits that govern a node's lock and value. For a directory,
+// these are the bits of its lock file. In a sticky directory only the owner keeps write permission:
+// other users may create their own files there, but must not be able to lock everyone else out.
 func ResourcePerm(n *state.Node) uint32 {
 	switch {
 	case IsSticky(n):
@@ -68,7 +69,7 @@ func ResourcePerm(n *state.Node) uint32 {
 	return n.Perm
 }
 
-// ownership is the part of a node that decides on permissions.
+// ownership holds the node attributes that determine permissions.
 type ownership struct {
 	perm     uint32
 	uid, gid uint32
@@ -76,8 +77,8 @@ type ownership struct {
 
 func ownershipOf(n *state.Node) ownership { return ownership{perm: n.Perm, uid: n.UID, gid: n.GID} }
 
-// classPermissions returns the rights of one class of users: shift is 6 for the owner, 3 for the group
-// and 0 for all others.
+// classPermissions returns the permissions of one class of users. shift is 6 for the owner, 3 for
+// the group and 0 for others.
 func (o ownership) classPermissions(shift uint) (r Set) {
 	if o.perm>>shift&4 != 0 {
 		r |= Read
@@ -88,10 +89,11 @@ func (o ownership) classPermissions(shift uint) (r Set) {
 	return r
 }
 
-// User is the user of a request.
+// User identifies the user who made a request.
 type User struct {
 	UID, GID uint32
-	// looks up the supplementary groups; that costs 13 µs, so it is called only if they decide
+	// Groups looks up the supplementary groups. That takes 13 µs, so callers avoid it unless it
+	// affects the result.
 	Groups func() []uint32
 }
 
@@ -100,7 +102,7 @@ func NewUser(uid, gid uint32, groups []uint32) User {
 	return User{UID: uid, GID: gid, Groups: func() []uint32 { return groups }}
 }
 
-// ListGroups returns the supplementary groups, if they can be looked up.
+// ListGroups returns the user's supplementary groups, or nil if they cannot be looked up.
 func (o User) ListGroups() []uint32 {
 	if o.Groups == nil {
 		return nil
@@ -108,11 +110,12 @@ func (o User) ListGroups() []uint32 {
 	return o.Groups()
 }
 
-// IsInGroup reports whether a group is the user's own one or a supplementary one.
+// IsInGroup reports whether gid is the user's primary group or a supplementary group.
 func (o User) IsInGroup(gid uint32) bool { return o.GID == gid || slices.Contains(o.Groups(), gid) }
 
-// permissionsOf returns the rights of a user on a file. The kernel has checked those in proven already.
-// They can be more than the permission bits grant, because of capabilities.
+// permissionsOf returns a user's permissions on a file. The result always includes proven, the
+// permissions that the kernel has already checked, which may exceed what the permission bits grant
+// if the process has capabilities.
 func permissionsOf(file ownership, user User, proven Set) Set {
 	switch {
 	case user.UID == 0 || proven == All:
@@ -129,8 +132,9 @@ func permissionsOf(file ownership, user User, proven Set) Set {
 	return other
 }
 
-// AliasPerm returns the permission bits of an alias that needs one right. Classes of users with
-// that right on the file may open the alias with any access mode, the others not at all.
+// AliasPerm returns the permission bits to show for an alias that requires the permission need,
+// given the file's own bits in perm. Each class of users that has that permission on the file may
+// open the alias in any access mode; the other classes may not open it at all.
 func AliasPerm(perm uint32, need Set) (bits uint32) {
 	file := ownership{perm: perm}
 	for _, shift := range []uint{0, 3, 6} {
@@ -141,5 +145,5 @@ func AliasPerm(perm uint32, need Set) (bits uint32) {
 	return bits
 }
 
-// OnNode returns the rights that the permission bits of a node give to the user.
+// OnNode returns the permissions that a node's permission bits grant to the user.
 func (o User) OnNode(n *state.Node) Set { return permissionsOf(ownershipOf(n), o, 0) }

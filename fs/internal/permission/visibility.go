@@ -7,18 +7,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Visibility tells which nodes a user could stat(2): those where the user may search every
-// directory above. Control files and notices show only these.
+// Visibility determines which nodes a user could stat(2), which requires search permission on every
+// ancestor directory. Control files and notices reveal only those nodes.
 type Visibility struct {
 	Host *lockd.Host
 	User User
 }
 
-// everybody stands for all users at once. It is not the ID of any user.
+// everybody is a pseudo-UID that has only the permissions common to all users.
 const everybody = 1<<32 - 1
 
-// CanStat reports whether the user may search every directory above a node. The rights on a removed
-// node are not known, so only root sees it.
+// CanStat reports whether the user may search every ancestor of a node. A deleted node's
+// permissions are unknown, so only root can see it.
 func (v Visibility) CanStat(ino uint64) bool {
 	if v.User.UID == 0 {
 		return true
@@ -44,8 +44,8 @@ func (v Visibility) CanRead(n *state.Node) bool {
 	return v.User.OnNode(n).Includes(Read) && v.CanStat(n.Ino)
 }
 
-// Resolve returns the node of a path in the tree, nil if there is none. isHidden is true if the
-// user may not search a directory on the way; it does not depend on what is below that directory.
+// Resolve returns the node at a path in the tree, or nil if there is none. isHidden is true if the
+// user may not search one of the directories on the path, regardless of what exists below it.
 func (v Visibility) Resolve(path string) (n *state.Node, isHidden bool) {
 	view := v.Host.View()
 	n = view.Node(state.Root)
@@ -60,7 +60,7 @@ func (v Visibility) Resolve(path string) (n *state.Node, isHidden bool) {
 	return n, false
 }
 
-// CanStatAll reports whether the user could stat(2) all resources of a deadlock.
+// CanStatAll reports whether the user could stat(2) every resource involved in a deadlock.
 func (v Visibility) CanStatAll(c *state.DeadlockRecord) bool {
 	for _, p := range c.Members {
 		if !v.CanStat(p.Wait.Ino) || !v.CanStat(p.Blocker.Ino) {
@@ -70,8 +70,8 @@ func (v Visibility) CanStatAll(c *state.DeadlockRecord) bool {
 	return true
 }
 
-// CanSearchAll reports whether the user may search all of these directories, which are those above
-// a resource. A resource without any has no name, and only root sees it.
+// CanSearchAll reports whether the user may search all of dirs, which are a resource's ancestors. A
+// resource with no ancestors has no name, and is visible only to root.
 func (v Visibility) CanSearchAll(dirs []*state.Node) bool {
 	for _, d := range dirs {
 		if !v.User.MaySearch(d) {
@@ -81,7 +81,7 @@ func (v Visibility) CanSearchAll(dirs []*state.Node) bool {
 	return len(dirs) > 0 || v.User.UID == 0
 }
 
-// MaySearch reports whether the permissions of a directory let a user search it.
+// MaySearch reports whether the user has search (execute) permission on a directory.
 func (o User) MaySearch(n *state.Node) bool {
 	dir := ownershipOf(n)
 	switch {

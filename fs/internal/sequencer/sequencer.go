@@ -1,4 +1,4 @@
-// Package sequencer writes and parses the text of a sequencer.
+// Package sequencer formats and parses sequencers.
 package sequencer
 
 import (
@@ -12,8 +12,9 @@ import (
 
 const version = "lockfs1"
 
-// Sequencer names a lock, for a third party to check (Chubby, section 2.4). Its text is one word
-// with version, mode, token and path. The path is escaped as in notices:
+// Sequencer identifies a lock so that a third party can check it (see section 2.4 of the Chubby
+// paper). Its text form is a single word containing a version, the mode, the fencing token and the
+// path, which is escaped as in notices:
 //
 //	lockfs1:EX:123456:/db/orders
 type Sequencer struct {
@@ -27,8 +28,8 @@ func (s Sequencer) String() string {
 	return string(notice.AppendEscaped(b, s.Path))
 }
 
-// Parse parses what String returns. Blanks and line ends may be around it: those of the path are
-// escaped.
+// Parse parses the output of String. It ignores surrounding whitespace, which is unambiguous
+// because whitespace in the path is escaped.
 func Parse(text string) (s Sequencer, ok bool) {
 	fields := strings.SplitN(strings.Trim(text, " \t\r\n"), ":", 4)
 	if len(fields) != 4 || fields[0] != version {

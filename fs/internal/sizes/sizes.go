@@ -1,13 +1,14 @@
-// Package sizes corrects the sizes that the kernel keeps of files whose values were changed
-// on another host or through another mount.
+// Package sizes refreshes the kernel's cached size of files whose values were changed on another
+// host or through another mount.
 //
-// The kernel takes over the size from each answer to GETATTR, unless anything else happened to the
-// attributes while the request was in progress, such as an invalidation or a stat(2) of another
-// process: then it drops the answer. So before a lock is granted or a file is opened, the daemon
-// itself makes a call that changes the time of the file. The kernel takes over the answer to that
-// in any case, and does so under the file's own lock, after all earlier requests.
+// The kernel normally accepts the size from each GETATTR reply. But it discards the reply if the
+// attributes were touched while the request was in flight, for example by an invalidation or by
+// another process's stat(2). So before granting a lock or opening a file, the daemon makes a system
+// call that sets the file's timestamp. The kernel always accepts the attributes in that reply, and
+// does so under the inode lock, after all earlier requests.
 //
-// A grant updates only files that are open here. The others are updated when they are opened.
+// A grant refreshes only files that are open on this mount. Other files are refreshed when they are
+// opened.
 package sizes
 
 import (
@@ -24,53 +25,53 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/thread"
 )
 
-// StaleSet has the files of one mount whose size the kernel may have wrong. Until Start it only
-// collects them.
+// StaleSet tracks a mount's files whose cached size may be stale, and refreshes them in batches
+// called rounds. Until Start is called, it only collects them.
 type StaleSet struct {
-	Gate pause.Gate // passed before each round
+	Gate pause.Gate // entered before each round
 
 	// Set by Start.
 	mount  *fusemount.Mount
 	pathOf func(node uint64) string
-	thread *thread.Thread // makes the calls
+	thread *thread.Thread // makes the system calls
 	stop   <-chan struct{}
 
 	dueCount      atomic.Int64 // length of due, plus one during a round
 	deferredCount atomic.Int64 // length of deferred
 
 	mu       sync.Mutex
-	due      map[uint64]struct{} // node ids of files that are open here
-	deferred map[uint64]struct{} // node ids of files that are not
-	// closed at the end of the present round of updates; nil between rounds
+	due      map[uint64]struct{} // node IDs of stale files that are open on this mount
+	deferred map[uint64]struct{} // node IDs of stale files that are not open
+	// round is closed when the current round completes. It is nil between rounds.
 	round      chan struct{}
-	roundNodes map[uint64]struct{} // the nodes of that round
+	roundNodes map[uint64]struct{} // the nodes being refreshed in the current round
 	closed     bool
 }
 
-// Start starts the thread that makes the calls. pathOf returns the path of a node, relative to the
-// root of the mount. stop is closed when the mount has ended.
+// Start starts the thread that refreshes sizes. pathOf returns a node's path relative to the
+// mount's root. stop must be closed when the mount ends.
 func (s *StaleSet) Start(mount *fusemount.Mount, pathOf func(node uint64) string, stop <-chan struct{}) (err error) {
 	s.mount, s.pathOf, s.stop = mount, pathOf, stop
 	s.thread, err = thread.New()
 	return err
 }
 
-// IsDue reports whether a file that is open here waits for a round, or a round is in progress.
+// IsDue reports whether any open file needs a refresh, or a round is in progress.
 func (s *StaleSet) IsDue() bool { return s.thread != nil && s.dueCount.Load() != 0 }
 
-// IsThread reports whether a request comes from the thread that makes the calls.
+// IsThread reports whether a thread ID belongs to the thread that refreshes sizes.
 func (s *StaleSet) IsThread(thread uint32) bool { return s.thread != nil && s.thread.ID() == thread }
 
-// Add notes that the kernel may have the size of a file wrong. isOpen reports whether the file is
-// open here.
+// Add records that the kernel's cached size of a file may be stale. isOpen reports whether the file
+// is open on this mount.
 func (s *StaleSet) Add(node uint64, isOpen func() bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.due == nil {
 		s.due, s.deferred = make(map[uint64]struct{}), make(map[uint64]struct{})
 	}
-	// isOpen is called under mu. So a concurrent open either is seen by it, or calls FileOpened
-	// later and finds the file in deferred.
+	// isOpen is called under mu, so a concurrent open is either seen by it, or calls FileOpened
+	// afterwards and finds the file in deferred.
 	if _, due := s.due[node]; due || isOpen() {
 		delete(s.deferred, node)
 		s.due[node] = struct{}{}
@@ -80,7 +81,7 @@ func (s *StaleSet) Add(node uint64, isOpen func() bool) {
 	s.updateCounts()
 }
 
-// FileOpened notes that a file is open here.
+// FileOpened records that a file has been opened, which makes any deferred refresh of it due.
 func (s *StaleSet) FileOpened(node uint64) {
 	if s.deferredCount.Load() == 0 {
 		return
@@ -94,7 +95,7 @@ func (s *StaleSet) FileOpened(node uint64) {
 	}
 }
 
-// Forget drops a file that the kernel does not have.
+// Forget removes a file that the kernel no longer has cached.
 func (s *StaleSet) Forget(node uint64) {
 	if s.dueCount.Load()+s.deferredCount.Load() == 0 {
 		return
@@ -115,7 +116,7 @@ func (s *StaleSet) updateCounts() {
 	s.deferredCount.Store(int64(len(s.deferred)))
 }
 
-// Close ends the thread after the present round.
+// Close waits for the current round to complete, and stops the thread.
 func (s *StaleSet) Close() {
 	s.mu.Lock()
 	round := s.round
@@ -129,9 +130,10 @@ func (s *StaleSet) Close() {
 	}
 }
 
-// StartRound starts a round of updates, unless one is in progress. It returns a channel that is
-// closed at the end of the round, or nil if nothing is due. last is false if the caller has to wait
-// for one more round. IsDue must have been true before.
+// StartRound starts refreshing the files that are due, unless a round is already in progress. It
+// returns a channel that is closed when the round completes, or nil if nothing is due. last is
+// false if some due files are not part of that round, so that the caller must wait for another.
+// Call it only after IsDue has returned true.
 func (s *StaleSet) StartRound() (done <-chan struct{}, last bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -141,6 +143,7 @@ func (s *StaleSet) StartRound() (done <-chan struct{}, last bool) {
 	if len(s.due) == 0 || s.closed {
 		return nil, true
 	}
+
 	nodes, round := s.due, make(chan struct{})
 	s.due, s.round, s.roundNodes = make(map[uint64]struct{}), round, nodes
 	s.updateCounts()
@@ -158,11 +161,11 @@ func (s *StaleSet) StartRound() (done <-chan struct{}, last bool) {
 	return round, true
 }
 
-// update makes the kernel take over the sizes of files. It runs on the thread.
+// update makes the kernel refresh the sizes of the given files. It runs on s.thread.
 //
-// It changes the time of the last access only, so that programs that watch the file get IN_ACCESS,
-// which they must expect from readers on other hosts anyway. If the daemon runs as an ordinary user
-// it may not do this with other users' files; then a statx(2) has to do.
+// It sets only the access time, so watchers see IN_ACCESS, which they must expect from readers on
+// other hosts anyway. A daemon that runs as an ordinary user may not set the times of other users'
+// files, and falls back to statx(2), which is less reliable.
 func (s *StaleSet) update(nodes map[uint64]struct{}) {
 	root, ok := s.mount.OpenRoot()
 	if !ok {
@@ -175,13 +178,13 @@ func (s *StaleSet) update(nodes map[uint64]struct{}) {
 		err := unix.UtimesNanoAt(root, path, times, 0)
 		if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS) {
 			var st unix.Statx_t
-			// an error means that the file was removed
+			// An error means that the file has been removed.
 			_ = unix.Statx(root, path, unix.AT_STATX_FORCE_SYNC, unix.STATX_SIZE, &st)
 		}
 	}
 }
 
-// Export returns all files for the next run of the daemon, which passes them to Add.
+// Export returns all stale files for a reload. The next daemon passes them to Add.
 func (s *StaleSet) Export() []uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

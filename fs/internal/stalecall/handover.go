@@ -8,18 +8,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Handover is a system call that the kernel repeats after ESTALE. It does so once only, so
-// the next daemon must know that this is the second time.
+// Handover describes a system call that the kernel is retrying after ESTALE. The kernel retries
+// only once, so after a reload the next daemon must know that this is the second attempt.
 type Handover struct {
 	Thread      uint32
 	Age         time.Duration
 	AwaitedName inotify.Name
 	Lookups     [2]Lookup
-	KeptIno     uint64 // of the file that is kept for the call; 0: none
+	KeptIno     uint64 // inode of the file pinned for the call; 0: none
 	KeptLock    lockd.LockHandover
 }
 
-// Export returns the calls for the next daemon.
+// Export returns the calls being retried, for a reload.
 func (t *Table) Export() (list []Handover) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -33,7 +33,7 @@ func (t *Table) Export() (list []Handover) {
 	return list
 }
 
-// Import takes over the calls of the daemon before.
+// Import restores the calls that the previous daemon exported.
 func (t *Table) Import(host *lockd.Host, list []Handover) {
 	t.calls = make(map[uint32]Call)
 	for _, x := range list {

@@ -1,12 +1,12 @@
-// Package stalecall remembers the threads whose system call got ESTALE, because another process
-// changed a name between the kernel's LOOKUP and the operation: the node was removed, or a name
-// that the call wanted to make exists.
+// Package stalecall tracks the threads whose system call got ESTALE because another process changed
+// a name between the kernel's LOOKUP and the operation itself: either the node was removed, or a
+// name that the call wanted to create now exists.
 //
-// After ESTALE the kernel repeats the path walk once, with a new LOOKUP of each name. A second
-// ESTALE goes to the program. So the repeated call must not fail for the same reason again. If a
-// node was removed since the LOOKUP of the repeated call, the name meant this node during the call,
-// and the call gets it like a file that is removed while it is open. The first call does not get
-// it: the kernel may have cached that LOOKUP long ago, and the program may know of the removal.
+// After ESTALE, the kernel retries the call once, with a fresh LOOKUP of each path component. A
+// second ESTALE is returned to the program, so the retry must not fail the same way. If the node is
+// removed after the retry's LOOKUP, the name did refer to it at some point during the call, so the
+// call may use the node like a file that was removed while open. The first attempt may not: its
+// LOOKUP could have been cached long ago, and the program may already know about the removal.
 package stalecall
 
 import (
@@ -24,31 +24,34 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Table has the calls of one mount. The zero value is empty.
+// Table tracks one mount's system calls that are being retried after ESTALE. The zero value is
+// empty.
 type Table struct {
 	count atomic.Int64 // length of calls
 	mu    sync.Mutex
 	calls map[uint32]Call // by thread
 }
 
-// Call is a thread's call since its ESTALE.
+// Call records what a thread's system call has done since it got ESTALE.
 type Call struct {
 	since       time.Time
 	awaitedName inotify.Name // see ExpectLookup; zero: none
-	// the results of its last LOOKUPs and MKNODs of different names, the newest last
+	// Lookups holds the results of the last two LOOKUP or MKNOD requests for distinct names, oldest
+	// first.
 	Lookups    [2]Lookup
-	pinnedFile *PinnedFile // see KeepFile; nil: none
+	pinnedFile *PinnedFile // see SetPinnedFile; nil: none
 	isOpening  bool        // see HoldDuringOpen
 }
 
-// PinnedFile is a lock in NL that keeps a file from being removed.
+// PinnedFile is an NL lock that keeps a file from being deleted.
 type PinnedFile struct {
 	lock    lockd.Lock
-	Release func() // may be called more than once
+	Release func() // idempotent
 	timer   *time.Timer
 }
 
-// Pin takes NL on a file, for MaxTime at most. kept is nil if that fails.
+// Pin takes an NL lock on a file, and releases it after MaxRetryTime at the latest. kept is nil if
+// the lock could not be taken, and exists is false if that is because the file is gone.
 func Pin(host *lockd.Host, c *lockd.Call, ino uint64) (kept *PinnedFile, exists bool) {
 	kept = new(PinnedFile)
 	if err := host.Lock(c, &kept.lock, lockd.Request{Ino: ino, Mode: queue.NL, Flags: queue.Expedite, Wait: MaxRetryTime}); err != nil {
@@ -58,36 +61,37 @@ func Pin(host *lockd.Host, c *lockd.Call, ino uint64) (kept *PinnedFile, exists 
 	return kept, true
 }
 
-// startReleaseTimer arranges that the lock is released after MaxTime at the latest.
+// startReleaseTimer sets up Release, and schedules it to run after MaxRetryTime.
 func (k *PinnedFile) startReleaseTimer(host *lockd.Host) {
 	k.Release = sync.OnceFunc(func() { host.Release(&k.lock) })
 	k.timer = time.AfterFunc(MaxRetryTime, k.Release)
 }
 
-// Lookup is the node that a name was found to be, also in a [Handover]. The zero value is no
-// result.
+// Lookup records which node a name resolved to. The zero value means that there was no lookup. It
+// is also part of a [Handover].
 type Lookup struct {
 	Name inotify.Name
 	Ino  uint64 // 0: the name does not exist
 }
 
 const (
-	// MaxRetryTime bounds the time that the kernel needs to repeat a path walk. After it the entry
-	// belongs to a call that has ended. The walk may wait for the lock of a directory during an
-	// election, or during a take-over.
+	// MaxRetryTime is the longest that the kernel is assumed to take to retry a path walk. Older
+	// entries are treated as belonging to calls that have finished. It is generous because the walk
+	// may wait for a directory lock during a leader election or a reload.
 	MaxRetryTime = 5 * time.Second
 
-	// maxCalls is the number of entries from which on expired ones are deleted.
+	// maxCalls is the table size at which Add starts purging expired entries.
 	maxCalls = 64
 )
 
-// Add notes that a thread's call gets ESTALE. It ignores threads of other PID namespaces, which
-// have no known ID.
+// Add records that a thread's system call is about to get ESTALE. It ignores threads in other PID
+// namespaces, whose ID is reported as 0.
 func (t *Table) Add(thread uint32) {
 	if thread == 0 {
 		return
 	}
 	t.Remove(thread)()
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.calls == nil {
@@ -100,13 +104,14 @@ func (t *Table) Add(thread uint32) {
 			}
 		}
 	}
+
 	t.calls[thread] = Call{since: time.Now()}
 	t.count.Store(int64(len(t.calls)))
 }
 
-// ExpectLookup lets the time of a thread's call begin again at its next LOOKUP of a name. For RMDIR
-// and RENAME the kernel first takes the lock of the directory, which other calls may hold for
-// longer than MaxTime.
+// ExpectLookup makes a call's MaxRetryTime restart when the thread next looks up name. For RMDIR
+// and RENAME, the kernel first takes the directory lock, which other calls may hold for longer than
+// MaxRetryTime.
 func (t *Table) ExpectLookup(thread uint32, name inotify.Name) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -116,7 +121,7 @@ func (t *Table) ExpectLookup(thread uint32, name inotify.Name) {
 	}
 }
 
-// NoteLookup notes the answer to a LOOKUP or MKNOD of a thread.
+// NoteLookup records the result of a thread's LOOKUP or MKNOD, if the thread is retrying a call.
 func (t *Table) NoteLookup(thread uint32, name inotify.Name, ino uint64) {
 	if t.count.Load() == 0 {
 		return
@@ -127,7 +132,7 @@ func (t *Table) NoteLookup(thread uint32, name inotify.Name, ino uint64) {
 		if call.awaitedName == name {
 			call.since, call.awaitedName = time.Now(), inotify.Name{}
 		}
-		// the kernel looks a name up twice if its meaning has changed
+		// The kernel looks a name up twice if it now refers to a different node. Count that once.
 		if call.Lookups[1].Name != name {
 			call.Lookups[0] = call.Lookups[1]
 		}
@@ -136,7 +141,7 @@ func (t *Table) NoteLookup(thread uint32, name inotify.Name, ino uint64) {
 	}
 }
 
-// Get returns the call of a thread if the kernel is repeating it after an ESTALE.
+// Get returns a thread's call if the kernel is retrying it after ESTALE.
 func (t *Table) Get(thread uint32) (Call, bool) {
 	if t.count.Load() == 0 {
 		return Call{}, false
@@ -147,8 +152,8 @@ func (t *Table) Get(thread uint32) (Call, bool) {
 	return call, ok && !call.isExpired()
 }
 
-// Remove deletes the call of a thread. The caller calls releaseFile when the file that was kept for
-// it may be removed.
+// Remove forgets a thread's call. The caller must call releaseFile once the call's pinned file, if
+// any, no longer needs protection from deletion.
 func (t *Table) Remove(thread uint32) (releaseFile func()) {
 	if t.count.Load() == 0 {
 		return doNothing
@@ -164,7 +169,7 @@ func (t *Table) Remove(thread uint32) (releaseFile func()) {
 	return call.pinnedFile.Release
 }
 
-// SetPinnedFile notes that a file is kept for a thread, in place of any other one.
+// SetPinnedFile attaches a pinned file to a thread's call, and releases any earlier one.
 func (t *Table) SetPinnedFile(thread uint32, kept *PinnedFile) {
 	t.mu.Lock()
 	call, ok := t.calls[thread]
@@ -179,20 +184,22 @@ func (t *Table) SetPinnedFile(thread uint32, kept *PinnedFile) {
 	}
 }
 
-// NoteReply deletes the call of a thread unless the reply is ESTALE again.
+// NoteReply forgets a thread's call and releases its pinned file, unless the reply is ESTALE.
 func (t *Table) NoteReply(thread uint32, st fuse.Status) {
 	if st != fuse.Status(syscall.ESTALE) {
 		t.Remove(thread)()
 	}
 }
 
-// HoldDuringOpen keeps the call of a thread, and its file, for as long as its OPEN waits for the
-// lock. The next daemon may have to go on with it. The caller calls opened at the end of the OPEN.
+// HoldDuringOpen keeps a thread's call and its pinned file from expiring while its OPEN waits for a
+// lock, because a reload may have to replay that OPEN. The caller must call opened when the OPEN
+// completes.
 func (t *Table) HoldDuringOpen(thread uint32) (opened func()) {
 	call, repeated := t.Get(thread)
 	if !repeated {
 		return t.Remove(thread)
 	}
+
 	if call.pinnedFile != nil {
 		call.pinnedFile.timer.Stop()
 	}
@@ -201,14 +208,15 @@ func (t *Table) HoldDuringOpen(thread uint32) (opened func()) {
 	defer t.mu.Unlock()
 	t.calls[thread] = call
 	return func() {
-		// else the OPEN got ESTALE, which began another call
+		// If isOpening is clear, the OPEN itself got ESTALE, and the entry belongs to that new
+		// retry.
 		if call, _ := t.Get(thread); call.isOpening {
 			t.Remove(thread)()
 		}
 	}
 }
 
-// age returns the time since the call's ESTALE, or 0 during its OPEN.
+// age returns the time since the call got ESTALE, or 0 while its OPEN is in progress.
 func (c Call) age() time.Duration {
 	if c.isOpening {
 		return 0
@@ -218,13 +226,14 @@ func (c Call) age() time.Duration {
 
 func (c Call) isExpired() bool { return c.age() > MaxRetryTime }
 
-// IsFor reports whether the call is about this resource: it found the resource by the last name, or
-// looked up no name at all, as by /proc/self/fd.
+// IsFor reports whether the call targets the given resource: either its last lookup found that
+// resource, or it made no lookup at all, as when opening through /proc/self/fd.
 func (c Call) IsFor(ino uint64) bool {
 	return c.Lookups[1].Ino == ino || c.Lookups[1] == Lookup{}
 }
 
-// FoundNoName reports whether the last name did not exist, so that the call is about to make it.
+// FoundNoName reports whether the call's last lookup found nothing, which means that the call is
+// about to create the name.
 func (c Call) FoundNoName() bool { return c.Lookups[1].Ino == 0 }
 
 func doNothing() {}

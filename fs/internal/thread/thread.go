@@ -1,6 +1,6 @@
-// Package thread makes system calls on a thread that ends when the daemon is killed, even if the
-// call waits for an answer of the daemon itself. [New] starts a [Thread], [Thread.Do] runs a
-// function on it.
+// Package thread makes system calls on a thread that can exit when the daemon is killed, even if
+// the call is waiting for a reply from the daemon itself. [New] starts a [Thread], and [Thread.Do]
+// runs a function on it.
 package thread
 
 import (
@@ -15,29 +15,29 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Thread is a thread of this process with a table of descriptors of its own. The table has none of
-// the process's descriptors, except those that were passed to New.
+// Thread is an OS thread with a private descriptor table. Apart from the standard descriptors and
+// those of Go's poller, the table contains only the descriptors passed to New.
 //
-// A thread cannot be killed while it waits in the kernel for the answer to a FUSE request, or for a
-// lock whose holder waits for such an answer. If its own process should give the answer and is
-// killed, the answer never comes. A normal thread shares the process's descriptors, so it keeps the
-// FUSE device open. Then the connection does not end, which would end the request, and only an
-// abort by another process helps.
+// A thread cannot be killed while it waits in the kernel for a FUSE reply, or for a lock whose
+// holder is waiting for one. If the reply must come from the thread's own process, and that process
+// is killed, it never arrives. An ordinary thread shares the process's descriptors, so it keeps the
+// FUSE device open. The connection then never ends, and only an abort from another process can
+// unblock the thread.
 //
-// A Thread does not have the device. It is closed when the other threads end, the unanswered
-// requests fail, and the Thread ends too.
+// A Thread does not hold the device open. The device is closed when the other threads exit, which
+// fails the pending requests and lets the Thread exit too.
 type Thread struct {
 	id     uint32
 	jobs   chan func()
 	done   chan struct{} // receives a value after each job
-	exited chan struct{} // closed when the thread ends
+	exited chan struct{} // closed when the thread exits
 }
 
-// New starts a thread, which Close ends. The thread gets copies of the given descriptors, with the
-// same numbers.
+// New starts a thread, which runs until Close. The thread gets copies of the given descriptors,
+// under the same numbers.
 func New(descriptors ...int) (*Thread, error) {
 	// The thread also needs the descriptors of Go's poller, since any thread may have to wake it.
-	// The first timer creates the poller.
+	// Starting a timer ensures that the poller exists.
 	time.AfterFunc(time.Hour, func() {}).Stop()
 	own, err := pollerDescriptors()
 	if err != nil {
@@ -47,6 +47,7 @@ func New(descriptors ...int) (*Thread, error) {
 		own = append(own, uint(fd))
 	}
 	slices.Sort(own)
+
 	t := &Thread{jobs: make(chan func()), done: make(chan struct{}), exited: make(chan struct{})}
 	began := make(chan error, 1)
 	go t.run(own, began)
@@ -56,37 +57,38 @@ func New(descriptors ...int) (*Thread, error) {
 	return t, nil
 }
 
-// ID returns the ID of the thread. FUSE requests of its system calls carry it.
+// ID returns the thread's ID, which appears in the FUSE requests caused by its system calls.
 func (t *Thread) ID() uint32 { return t.id }
 
-// Do runs a function on the thread and returns when it has returned. The function may only use raw
-// calls of package unix, and descriptors that were opened on the thread or passed to New. Only one
-// goroutine at a time may call Do.
+// Do runs f on the thread and waits for it to return. f may use only raw system calls from package
+// unix, and only descriptors that were opened on the thread or passed to New. Do must not be called
+// concurrently.
 func (t *Thread) Do(f func()) {
 	t.jobs <- f
 	<-t.done
 }
 
-// Close ends the thread after its current call. It does not wait. Do must not be called afterwards.
+// Close makes the thread exit after its current call, without waiting for that. Do must not be
+// called afterwards.
 func (t *Thread) Close() { close(t.jobs) }
 
-// Exited returns a channel that is closed when the thread has ended after Close.
+// Exited returns a channel that is closed when the thread exits after Close.
 func (t *Thread) Exited() <-chan struct{} { return t.exited }
 
-// run is the goroutine of the thread. It stays locked to the thread, so the thread ends with it,
-// and Go creates no other threads from this one.
+// run is the thread's goroutine. It never unlocks from the OS thread, so the thread exits with it,
+// and the Go runtime does not clone new threads from it.
 func (t *Thread) run(own []uint, began chan<- error) {
 	runtime.LockOSThread()
 	if unix.Gettid() == unix.Getpid() {
-		// This is the main thread of the process. It cannot end, and /proc shows its table of
-		// descriptors as that of the process. While it is locked, the new goroutine gets another
-		// thread.
+		// The main thread is unsuitable: it cannot exit, and /proc shows its descriptor table as
+		// the process's. Keep it locked so that a new goroutine is forced onto another thread.
 		inner := make(chan error, 1)
 		go t.run(own, inner)
 		began <- <-inner
 		runtime.UnlockOSThread()
 		return
 	}
+
 	defer close(t.exited)
 	if err := unshareDescriptors(own); err != nil {
 		began <- err
@@ -94,6 +96,7 @@ func (t *Thread) run(own []uint, began chan<- error) {
 	}
 	t.id = uint32(unix.Gettid())
 	began <- nil
+
 	for f := range t.jobs {
 		f()
 		t.done <- struct{}{}
@@ -103,8 +106,8 @@ func (t *Thread) run(own []uint, began chan<- error) {
 // firstNonStandard is the first descriptor after the three standard ones.
 const firstNonStandard = 3
 
-// unshareDescriptors gives the calling thread a table of its own, with copies of the standard
-// descriptors and of those in keep, which is sorted.
+// unshareDescriptors gives the calling thread a private descriptor table, containing only the
+// standard descriptors and those in keep, which must be sorted.
 func unshareDescriptors(keep []uint) error {
 	first, flags := uint(firstNonStandard), uint(unix.CLOSE_RANGE_UNSHARE)
 	for _, fd := range append(keep, ^uint(0)>>32) {

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestDescriptorsAreSeparate: the thread does not have the descriptors of the process, and the
-// process does not have those of the thread.
+// TestDescriptorsAreSeparate checks that the thread cannot use the process's descriptors, and vice
+// versa.
 func TestDescriptorsAreSeparate(t *testing.T) {
 	file, err := os.Open(t.TempDir())
 	if err != nil {
@@ -21,6 +21,7 @@ func TestDescriptorsAreSeparate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	own := -1
 	thread.Do(func() {
 		var st unix.Stat_t
@@ -32,18 +33,20 @@ func TestDescriptorsAreSeparate(t *testing.T) {
 		}
 		own, err = unix.Open("/proc", unix.O_PATH|unix.O_CLOEXEC, 0)
 		fired := make(chan struct{})
-		// this wakes Go's poller from the thread
+		// Starting a timer makes the thread wake Go's poller.
 		time.AfterFunc(time.Millisecond, func() { close(fired) })
 		<-fired
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var here, there unix.Stat_t
 	thread.Do(func() { err = unix.Fstat(own, &there) })
 	if unix.Fstat(own, &here) == nil && here.Ino == there.Ino && here.Dev == there.Dev || err != nil {
 		t.Errorf("the thread's descriptor %d is the process's, or %v", own, err)
 	}
+
 	thread.Close()
 	<-thread.Exited()
 	for begin := time.Now(); ; time.Sleep(time.Millisecond) {

@@ -1,6 +1,7 @@
-// Package virtualfile has the open files whose contents the daemon generates: the files of .lockfs,
-// and name@events, name@token and name@sequencer. It defines what a mount needs of such a file, and
-// has the two kinds that both .lockfs and the aliases use: a [Text] and a [NoticeStream].
+// Package virtualfile implements open files whose contents the daemon generates: the files under
+// .lockfs, and the aliases name@events, name@token and name@sequencer. It defines the interface
+// that a mount needs, and the two implementations shared by .lockfs and the aliases: [Text] and
+// [NoticeStream].
 package virtualfile
 
 import (
@@ -20,7 +21,7 @@ type File interface {
 	Poll(kh uint64, flags uint32) uint32
 	// Release closes the file.
 	Release()
-	// FixedBytes returns the client memory that the contents take from the OPEN to the RELEASE.
+	// FixedBytes returns how much memory to charge to the user for as long as the file is open.
 	FixedBytes() int
 }
 
@@ -29,22 +30,21 @@ type Waker interface {
 	Wake(w *conn.PollWaiters)
 }
 
-// WritableFile is a File that programs also write to. A write does not wait, and its offset does
-// not matter.
+// WritableFile is a File that also accepts writes. Writes never block, and ignore the file offset.
 type WritableFile interface {
 	File
 	Write(data []byte) (int, syscall.Errno)
 }
 
-// BlockSize is the size of a block that stat(2) shows for every file of a mount.
+// BlockSize is the block size that stat(2) reports for every file in a mount.
 const BlockSize = 4096
 
-// ShowSize sets the size that stat(2) shows of a virtual file. As in sysfs it is one block,
-// whatever the file contains. If it were 0, sendfile(2) would report the end of the file at once,
-// and cat(1) of busybox would print nothing.
+// ShowSize sets the size that stat(2) reports for a virtual file. As in sysfs, it is always one
+// block. With a size of 0, sendfile(2) would report end of file immediately, and busybox's cat(1)
+// would print nothing.
 func ShowSize(a *fuse.Attr) { a.Size, a.Blocks = BlockSize, BlockSize/512 }
 
-// Text is a File whose text was made at the OPEN.
+// Text is a File with fixed contents, generated when it was opened.
 type Text struct{ Bytes []byte }
 
 func (t *Text) Read(_ *lockd.Call, off uint64, buf []byte) (int, syscall.Errno) {
@@ -55,7 +55,7 @@ func (t *Text) Poll(uint64, uint32) uint32 { return conn.PollReadable }
 func (t *Text) FixedBytes() int            { return cap(t.Bytes) }
 func (t *Text) Release()                   {}
 
-// CheckReadOnly returns EPERM unless the flags of an open(2) ask for reading only.
+// CheckReadOnly returns EPERM unless the open(2) flags request read-only access.
 func CheckReadOnly(flags uint32) syscall.Errno {
 	if flags&syscall.O_ACCMODE != syscall.O_RDONLY {
 		return syscall.EPERM

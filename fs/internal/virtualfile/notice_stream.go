@@ -10,34 +10,34 @@ import (
 	"github.com/lockfs/lockfs/lockd/notice"
 )
 
-// NoticeSource opens the streams of notices of one mount.
+// NoticeSource opens notice streams for one mount.
 type NoticeSource struct {
 	Host        *lockd.Host
 	Permissions *permission.Checker
 	Waker       Waker
 }
 
-// NoticeStream is an open name@events or .lockfs/events: the notices since its OPEN, one on each
-// line. A READ consumes what it returns, and its offset does not matter.
+// NoticeStream is an open name@events or .lockfs/events. It delivers the notices generated since it
+// was opened, one per line. Reads consume the data and ignore the file offset.
 type NoticeStream struct {
 	source       *NoticeSource
-	ino          uint64          // of the resource; 0: the whole tree
-	reader       permission.User // that opened it
+	ino          uint64          // the watched resource; 0 for the whole tree
+	reader       permission.User // the user who opened the stream
 	subscription *notice.Subscription
-	isBlocking   bool // reads wait
+	isBlocking   bool // opened without O_NONBLOCK
 	waiters      conn.PollWaiters
 
-	turn await.Turnstile // admits one reader at a time; guards rest
-	rest []byte          // the part of the last line that was not read yet
+	turn await.Turnstile // serializes reads; guards rest
+	rest []byte          // the unread remainder of the last line
 }
 
-// streamBytes is the memory of a stream, with its ring and the first notices.
+// streamBytes is the fixed memory charge for a stream, covering its ring buffer and first notices.
 const streamBytes = notice.UnchargedNotices + 16<<10
 
 var _ File = (*NoticeStream)(nil)
 
-// Subscribe opens a stream of notices. It contains those of resources that the caller could
-// stat(2).
+// Subscribe opens a stream of the notices for a resource, or for the whole tree if ino is 0. The
+// stream includes only resources that the caller could stat(2).
 func (n *NoticeSource) Subscribe(c *lockd.Call, ino uint64, flags uint32) *NoticeStream {
 	s := &NoticeStream{source: n, ino: ino, reader: n.Permissions.VisibilityOf(c).User, isBlocking: flags&syscall.O_NONBLOCK == 0}
 	s.subscription = n.Host.Subscribe(s.filter())
@@ -50,12 +50,14 @@ func (s *NoticeStream) filter() notice.Filter {
 	return notice.Filter{Ino: s.ino, UID: s.reader.UID, IsVisible: permission.Visibility{Host: s.source.Host, User: s.reader}.CanSearchAll, Wake: s.WakePollers}
 }
 
-// Read returns as many whole lines as fit. It waits for the first one.
+// Read returns as many whole lines as fit in buf. If there are none, it waits for one, or fails
+// with EAGAIN if the stream is non-blocking.
 func (s *NoticeStream) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.Errno) {
 	if errno := s.turn.Enter(c, !s.isBlocking); errno != 0 {
 		return 0, errno
 	}
 	defer s.turn.Leave()
+
 	for {
 		if n := s.readLines(buf); n > 0 {
 			return n, 0
@@ -70,12 +72,13 @@ func (s *NoticeStream) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.E
 		case lockd.ErrInterrupted:
 			return 0, syscall.EINTR
 		default:
-			return 0, 0 // the host is closed: the end of the stream
+			return 0, 0 // the host has shut down, so report end of file
 		}
 	}
 }
 
-// readLines fills buf with lines. If even the first line does not fit, the next call continues it.
+// readLines fills buf with whole lines. It splits a line only if not even the first one fits, and
+// the next call then continues that line.
 func (s *NoticeStream) readLines(buf []byte) (n int) {
 	for n < len(buf) {
 		if len(s.rest) == 0 {
@@ -107,11 +110,11 @@ func (s *NoticeStream) Release() { s.subscription.Close() }
 
 func (s *NoticeStream) FixedBytes() int { return streamBytes }
 
-// WakePollers makes the programs that poll the stream look at it again.
+// WakePollers makes programs that are polling the stream check it again.
 func (s *NoticeStream) WakePollers() { s.source.Waker.Wake(&s.waiters) }
 
-// StreamHandover is a NoticeStream as the next daemon gets it. Its fields follow the rules of
-// fs.Handover.
+// StreamHandover is a NoticeStream's state as handed over in a reload. It follows the compatibility
+// rules of fs.Handover.
 type StreamHandover struct {
 	Ino          uint64
 	UID, GID     uint32
@@ -122,7 +125,8 @@ type StreamHandover struct {
 	Subscription notice.SubscriptionHandover
 }
 
-// Export returns the stream for the next daemon. For noticesByUser see notice.Subscription.Export.
+// Export returns the stream's state for a reload. noticesByUser counts the notices exported so far
+// for each user: see notice.Subscription.Export.
 func (s *NoticeStream) Export(noticesByUser map[uint32]int) *StreamHandover {
 	return &StreamHandover{
 		Ino: s.ino, UID: s.reader.UID, GID: s.reader.GID, NonBlocking: !s.isBlocking, PollKey: s.waiters.Key(), Rest: s.rest,
@@ -130,7 +134,7 @@ func (s *NoticeStream) Export(noticesByUser map[uint32]int) *StreamHandover {
 	}
 }
 
-// Import returns a stream that the daemon before has exported.
+// Import restores a stream that the previous daemon exported.
 func (n *NoticeSource) Import(x *StreamHandover) *NoticeStream {
 	reader := permission.NewUser(x.UID, x.GID, x.Groups)
 	s := &NoticeStream{source: n, ino: x.Ino, reader: reader, isBlocking: !x.NonBlocking, rest: x.Rest}

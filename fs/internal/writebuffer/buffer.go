@@ -1,5 +1,5 @@
-// Package writebuffer keeps what a program has written to an open file and has not committed yet. Other
-// programs see nothing of a draft. Package fs commits it as a whole, for example when the file is
+// Package writebuffer buffers the uncommitted writes to an open file. They are invisible to other
+// programs until package fs commits the whole buffer atomically, for example when the file is
 // closed.
 package writebuffer
 
@@ -11,33 +11,36 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Buffer holds the uncommitted writes of one handle. It begins with O_TRUNC or the first write, on
-// the value of that moment, and ends with a commit, a failure or a discard. The zero value is no
-// draft.
+// Buffer holds one file handle's uncommitted writes. It starts with O_TRUNC or the first write,
+// based on the file's value at that moment, and ends with a commit, a failure or a discard. The
+// zero value is an inactive buffer.
 //
 //	          O_TRUNC                write                      commit
 //	none ───────────────► truncated ───────► dirty ──────────────────────► none
 //	  └───────────────── write ────────────────▲ │ refused write, failed commit
 //	                                             └──────────► failed ── FLUSH ──► none
 //
-// A truncated draft counts as unwritten: it is committed together with the first write, or at the
+// Truncation alone does not count as a write: it is committed together with the first write, or on
 // RELEASE.
 type Buffer struct {
 	state          State
-	baseGeneration uint64 // generation of the value at the begin
-	baseHash       uint64 // of that value; 0: unknown
-	// O_TRUNC came before the grant of the lock: the first write sets base
+	baseGeneration uint64 // generation of the value that the buffer is based on
+	baseHash       uint64 // hash of that value; 0: unknown
+	// beforeLock is set if O_TRUNC came before the lock was granted. The first write then resets
+	// the base.
 	beforeLock bool
 	data       []byte        // the whole new value
 	failure    syscall.Errno // in state Failed
-	// set by utimensat(2) after the last write; nil: the file gets the time of the commit
+	// mtime is the time set by utimensat(2) after the last write. If it is nil, the file gets the
+	// time of the commit.
 	mtime   *int64
 	writers []uint64 // lock owners of the WRITEs since the last commit
-	// there was also a WRITE without a lock owner, that is from a mapping
+	// hasMappedWrites is set after a WRITE without a lock owner, which comes from a memory mapping.
 	hasMappedWrites bool
 }
 
-// State is the state of a draft. Its values are handed over to the next daemon.
+// State is the state of a Buffer. The values must not change, because they are handed over in a
+// reload.
 type State uint8
 
 const (
@@ -47,25 +50,24 @@ const (
 	Failed
 )
 
-// Limit is the maximum size of a value, and the errno of writes beyond it.
+// Limit is the maximum size of a value, with the errno for writes that would exceed it.
 type Limit struct {
 	Size  int
 	Errno syscall.Errno
 }
 
-// State returns the state of the draft.
 func (d *Buffer) State() State { return d.state }
 
-// Failure returns the errno of a draft in the state Failed.
+// Failure returns the error that put the buffer into the Failed state.
 func (d *Buffer) Failure() syscall.Errno { return d.failure }
 
 // Len returns the length of the new value.
 func (d *Buffer) Len() int { return len(d.data) }
 
-// Memory returns the bytes that are allocated for the new value.
+// Memory returns the number of bytes allocated for the new value.
 func (d *Buffer) Memory() int { return cap(d.data) }
 
-// Command returns the command that commits the draft as the value of a file.
+// Command returns the command that commits the buffer as the value of the file ino.
 func (d *Buffer) Command(ino uint64) *statepb.Commit {
 	return &statepb.Commit{
 		Ino:            ino,
@@ -75,7 +77,8 @@ func (d *Buffer) Command(ino uint64) *statepb.Commit {
 	}
 }
 
-// Start begins a draft on a value, if there is none. It copies the value.
+// Start initializes an inactive buffer with a copy of the file's current value. If the buffer was
+// truncated before its lock was granted, Start rebases it on that value instead.
 func (d *Buffer) Start(value []byte, generation uint64) {
 	if d.state == None && d.data == nil {
 		d.baseGeneration, d.baseHash, d.data = generation, hashValue(value), slices.Clone(value)
@@ -85,9 +88,9 @@ func (d *Buffer) Start(value []byte, generation uint64) {
 	}
 }
 
-// FollowGeneration bases the draft on the present generation if the value is still that of its
-// begin. A rename or a link raises the generation without a new value, and must not cost the
-// writes.
+// FollowGeneration rebases the buffer on the file's current generation, provided that the value
+// itself is unchanged. A rename or link increases the generation without changing the value, and
+// must not cause the buffered writes to be rejected.
 func (d *Buffer) FollowGeneration(value []byte, generation uint64) {
 	if generation != d.baseGeneration && hashValue(value) == d.baseHash {
 		d.baseGeneration = generation
@@ -98,13 +101,14 @@ var valueSeed = maphash.MakeSeed()
 
 func hashValue(value []byte) uint64 { return maphash.Bytes(valueSeed, value) | 1 }
 
-// Truncate begins a draft for O_TRUNC. granted is false if the handle's lock is not granted yet.
+// Truncate resets the buffer to an empty value for O_TRUNC. granted is false if the handle's lock
+// has not been granted yet.
 func (d *Buffer) Truncate(value []byte, generation uint64, granted bool) {
 	*d = Buffer{state: Truncated, baseGeneration: generation, baseHash: hashValue(value), beforeLock: !granted}
 }
 
-// Write writes p at off, or at the end, and fills a gap with zeros. The draft must have begun. A
-// write beyond the limit writes nothing and makes the draft fail.
+// Write writes p at off, or appends it if atEnd is set, filling any gap with zeros. Start must have
+// been called. A write that would exceed the limit writes nothing, and fails the whole buffer.
 func (d *Buffer) Write(p []byte, off uint64, atEnd bool, limit Limit) syscall.Errno {
 	if d.state == Failed {
 		return d.failure
@@ -120,7 +124,7 @@ func (d *Buffer) Write(p []byte, off uint64, atEnd bool, limit Limit) syscall.Er
 	return 0
 }
 
-// Resize is ftruncate(2). The draft must have begun.
+// Resize implements ftruncate(2) on the buffered value. Start must have been called.
 func (d *Buffer) Resize(size uint64, limit Limit) syscall.Errno {
 	switch {
 	case d.state == Failed:
@@ -136,21 +140,22 @@ func (d *Buffer) Resize(size uint64, limit Limit) syscall.Errno {
 	return 0
 }
 
-// SetTime is utimensat(2). cp -p and tar call it before the close, so the file must get this time
-// instead of that of the commit.
+// SetTime records an mtime set with utimensat(2), to be used instead of the time of the commit. cp
+// -p and tar rely on this, because they set the time before they close the file.
 func (d *Buffer) SetTime(mtime int64) {
 	if d.state == Truncated || d.state == Dirty {
 		d.mtime = &mtime
 	}
 }
 
-// Replace replaces the draft by one with a whole new value for that generation. The draft owns v
-// from then on.
+// Replace replaces the buffer's contents with v, based on the given generation. The buffer takes
+// ownership of v.
 func (d *Buffer) Replace(v []byte, generation uint64) {
 	*d = Buffer{state: Dirty, baseGeneration: generation, data: v}
 }
 
-// AddWriter notes the lock owner of a WRITE, if the kernel sent one.
+// AddWriter records the lock owner of a WRITE. known is false if the kernel sent none, which means
+// that the write came from a memory mapping.
 func (d *Buffer) AddWriter(owner uint64, known bool) {
 	switch {
 	case !known:
@@ -160,25 +165,26 @@ func (d *Buffer) AddWriter(owner uint64, known bool) {
 	}
 }
 
-// HasMappedWrites reports whether the kernel has written pages of a mapping to the draft.
+// HasMappedWrites reports whether the buffer contains pages written back from a memory mapping.
 func (d *Buffer) HasMappedWrites() bool { return d.hasMappedWrites }
 
-// HasWriter reports whether a lock owner may have written to the draft.
+// HasWriter reports whether the given lock owner may have written to the buffer.
 func (d *Buffer) HasWriter(owner uint64) bool {
 	return d.hasMappedWrites || slices.Contains(d.writers, owner)
 }
 
-// Fail makes every later write, fsync and close return errno, until a FLUSH discards the draft. It
-// returns errno.
+// Fail drops the buffered data, and makes every later write, fsync and close return errno until a
+// FLUSH discards the buffer. It returns errno.
 func (d *Buffer) Fail(errno syscall.Errno) syscall.Errno {
 	d.state, d.failure, d.data = Failed, errno, nil
 	return errno
 }
 
-// Discard ends the draft.
+// Discard drops all buffered writes and any failure.
 func (d *Buffer) Discard() { *d = Buffer{} }
 
-// Value returns the new value. ok is false if there are no writes and the committed value counts.
+// Value returns the buffered value. ok is false if there is none, in which case the caller should
+// use the committed value.
 func (d *Buffer) Value() (value []byte, ok bool) {
 	return d.data, d.state == Dirty || d.state == Truncated
 }

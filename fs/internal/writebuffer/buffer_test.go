@@ -61,7 +61,7 @@ func TestDraftWriters(t *testing.T) {
 	}
 }
 
-// TestDraftModel compares write and resize with a model of a POSIX file.
+// TestDraftModel compares Write and Resize with a model of a POSIX file.
 func TestDraftModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		old := rapid.SliceOfN(rapid.Byte(), 0, testLimit.Size).Draw(t, "old")

@@ -2,7 +2,8 @@ package writebuffer
 
 import "syscall"
 
-// Handover is a draft as the next daemon gets it. Its fields follow the rules of fs.Handover.
+// Handover is a Buffer's state as handed over in a reload. It follows the compatibility rules of
+// fs.Handover. UnknownWriter holds Buffer.hasMappedWrites.
 type Handover struct {
 	State         uint8
 	Base          uint64
@@ -15,7 +16,7 @@ type Handover struct {
 	UnknownWriter bool
 }
 
-// Export returns the draft for the next daemon.
+// Export returns the buffer's state for a reload.
 func (d *Buffer) Export() *Handover {
 	x := &Handover{
 		State: uint8(d.state), Base: d.baseGeneration, BeforeLock: d.beforeLock, Data: d.data, Errno: int(d.failure), Writers: d.writers,
@@ -27,7 +28,7 @@ func (d *Buffer) Export() *Handover {
 	return x
 }
 
-// Import returns a draft that the daemon before has exported.
+// Import restores a buffer that the previous daemon exported.
 func Import(x *Handover) Buffer {
 	d := Buffer{
 		state: State(x.State), baseGeneration: x.Base, beforeLock: x.BeforeLock, data: x.Data, failure: syscall.Errno(x.Errno), writers: x.Writers,
