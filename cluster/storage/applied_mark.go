@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// An AppliedMark identifies an entry that this host has applied. It outlives both the daemon and
-// the entry, so that a restarted host notices if the cluster has another entry at that index. The
-// zero value marks nothing.
+// An AppliedMark identifies a log entry that this host has applied. It survives both restarts and
+// log compaction, so that a restarted host can detect that the cluster has a different entry at
+// that index. The zero value identifies no entry.
 type AppliedMark struct {
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
@@ -20,11 +20,11 @@ func MarkOf(l *raft.Log) AppliedMark {
 	return AppliedMark{Index: l.Index, Term: l.Term, Sum: crc32.Checksum(l.Data, castagnoli)}
 }
 
-// AppliedMark returns the last mark that was saved, by this daemon or an earlier one.
+// AppliedMark returns the most recently saved mark, which may date from before a restart.
 func (d *Directory) AppliedMark() AppliedMark { return *d.appliedMark.Load() }
 
-// SaveAppliedMark records that an entry was applied, unless a later one is recorded already. Calls
-// must not overlap.
+// SaveAppliedMark durably records that an entry has been applied, unless a later entry is already
+// recorded. It must not be called concurrently.
 func (d *Directory) SaveAppliedMark(l *raft.Log) error {
 	if l.Index <= d.AppliedMark().Index {
 		return nil
@@ -37,5 +37,6 @@ func (d *Directory) SaveAppliedMark(l *raft.Log) error {
 	return nil
 }
 
-// IsMarkOutdated reports whether the newest snapshot is later than the mark. It never blocks.
+// IsMarkOutdated reports whether the latest snapshot is newer than the saved AppliedMark. It never
+// blocks.
 func (d *Directory) IsMarkOutdated() bool { return d.AppliedMark().Index < d.trigger.index.Load() }

@@ -13,26 +13,26 @@ import (
 	wal "github.com/hashicorp/raft-wal"
 )
 
-// castagnoli is the table of CRC-32C, for which processors have an instruction.
+// castagnoli is the table for CRC-32C, which CPUs compute in hardware.
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// entryCodec encodes an entry of the log as:
+// entryCodec encodes a log entry as:
 //
-//	CRC-32C of the rest (u32)  number of bytes (u32)  index  term  type  time of the append (ns)
+//	CRC-32C of the rest (u32)  total size (u32)  index  term  type  append time (ns)
 //	len(extensions)  extensions  data
 //
-// The two u32 are little-endian, the other numbers varints. The data goes to the end. raft-wal
-// itself checks only the CRC of the last batch, when it opens a log. With this codec every entry is
-// checked whenever it is read.
+// The two u32 fields are little-endian, the other numbers are varints, and the data extends to the
+// end. raft-wal itself checks only the last batch's CRC, when it opens the log. With this codec,
+// every entry is checked each time it is read.
 type entryCodec struct{}
 
-// codecID stands for this layout in the header of each segment. Another layout needs another ID.
+// codecID identifies this encoding in each segment's header. Any change to it needs a new ID.
 const codecID = wal.FirstExternalCodecID + 0x1f501
 
-// entryHeader is the size of the two u32.
+// entryHeader is the size of an encoded entry's checksum and size fields.
 const entryHeader = 8
 
-// entrySize returns the number of bytes that the entry at the start of b claims to have.
+// entrySize returns the size field of the encoded entry at the start of b, without validating it.
 func entrySize(b []byte) int64 { return int64(binary.LittleEndian.Uint32(b[4:])) }
 
 var errEntryChecksum = errors.New("the entry's checksum does not match its data")
@@ -46,11 +46,13 @@ func (entryCodec) Encode(l *raft.Log, w io.Writer) error {
 	b = binary.AppendUvarint(b, uint64(l.Type))
 	b = binary.AppendVarint(b, unixNano(l.AppendedAt))
 	b = binary.AppendUvarint(b, uint64(len(l.Extensions)))
+
 	binary.LittleEndian.PutUint32(b[4:], uint32(len(b)+len(l.Extensions)+len(l.Data)))
 	sum := crc32.Update(0, castagnoli, b[4:])
 	sum = crc32.Update(sum, castagnoli, l.Extensions)
 	sum = crc32.Update(sum, castagnoli, l.Data)
 	binary.LittleEndian.PutUint32(b, sum)
+
 	if buf, ok := w.(*bytes.Buffer); ok {
 		buf.Grow(len(b) + len(l.Extensions) + len(l.Data))
 	}
@@ -62,11 +64,12 @@ func (entryCodec) Encode(l *raft.Log, w io.Writer) error {
 	return nil
 }
 
-// Decode checks the CRC and fills l, which shares no memory with b.
+// Decode verifies the CRC and decodes b into l. The result shares no memory with b.
 func (entryCodec) Decode(b []byte, l *raft.Log) error {
 	if len(b) < entryHeader || entrySize(b) != int64(len(b)) || crc32.Checksum(b[4:], castagnoli) != binary.LittleEndian.Uint32(b) {
 		return errEntryChecksum
 	}
+
 	d := varints{b: b[entryHeader:]}
 	index, term, kind := d.next(), d.next(), d.next()
 	appended := d.nextSigned()
@@ -74,13 +77,14 @@ func (entryCodec) Decode(b []byte, l *raft.Log) error {
 	if d.bad || kind > 0xff || ext > uint64(len(d.b)) {
 		return fmt.Errorf("an entry has a layout that this version does not know")
 	}
+
 	*l = raft.Log{Index: index, Term: term, Type: raft.LogType(kind), AppendedAt: fromUnixNano(appended)}
 	l.Extensions = append([]byte(nil), d.b[:ext]...)
 	l.Data = append([]byte(nil), d.b[ext:]...)
 	return nil
 }
 
-// varints reads numbers from the front of b. bad is set once a number is cut off.
+// varints decodes varints from the front of b. bad is set once one is truncated or malformed.
 type varints struct {
 	b   []byte
 	bad bool
@@ -96,7 +100,8 @@ func (d *varints) nextSigned() int64 {
 	return v * int64(d.advance(n))
 }
 
-// advance skips a varint of n bytes and returns 1. It returns 0 if there was none.
+// advance consumes a varint of n bytes and returns 1, or returns 0 if decoding failed. Callers
+// multiply the decoded value by the result.
 func (d *varints) advance(n int) uint64 {
 	if n <= 0 {
 		d.bad = true

@@ -16,7 +16,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
-// Directory is a data directory in use.
+// Directory is an open data directory.
 type Directory struct {
 	Path      string
 	Log       *DiskLog
@@ -29,8 +29,8 @@ type Directory struct {
 	identity storedIdentity
 	reserve  *reserve
 	trigger  snapshotTrigger
-	hadLog   bool                  // Open found a log, or a snapshot in its place
-	failure  atomic.Pointer[error] // of the last append to the log on disk; nil if it succeeded
+	hadLog   bool                  // Open found a snapshot or a recorded log location
+	failure  atomic.Pointer[error] // error of the last append to disk; nil if it succeeded
 
 	appliedMark atomic.Pointer[AppliedMark]
 }
@@ -39,23 +39,24 @@ type Directory struct {
 type Options struct {
 	Limits Limits // zero: DefaultLimits
 	Logger *slog.Logger
-	// LibraryLogger returns the logger for a part of raft or raft-wal.
+	// LibraryLogger returns the logger for a component of raft or raft-wal.
 	LibraryLogger func(name string) hclog.Logger
-	// Disconnect breaks the connections with the leader, whose snapshot is refused.
+	// Disconnect closes the connections to the leader after its snapshot has been rejected.
 	Disconnect func(reason string)
-	// Fail is called when an entry is damaged, or when a snapshot from the leader was written by a
-	// newer version: the node must stop.
+	// Fail is called when the node must stop, because a log entry is corrupt or a snapshot from the
+	// leader was written by a newer version.
 	Fail func(error)
-	// Fault is for tests. nil: there is none.
+	// Fault injects disk failures in tests. It may be nil.
 	Fault Fault
 }
 
-// Open opens a data directory for use and repairs what a crash left. After an error the caller
-// still has to Release the locked directory.
+// Open opens a locked data directory and repairs the effects of any crash. If it fails, the caller
+// must still call l.Release.
 func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 	if o.Limits == (Limits{}) {
 		o.Limits = DefaultLimits
 	}
+
 	was := l.Contents
 	d := &Directory{Path: l.Path, limits: o.Limits, logger: o.Logger, lock: l.lock, hadLog: was.Snapshot != nil || was.logLocation != nil}
 	d.identity.current.Store(&was.Identity)
@@ -64,11 +65,13 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 	d.trigger.limits = o.Limits
 	d.trigger.wanted = make(chan struct{}, 1)
 	d.trigger.addEntries(was.entries, was.bytes)
+
 	defer func() {
 		if err != nil {
-			_ = d.closeFiles() // err is the reason
+			_ = d.closeFiles() // keep the original error
 		}
 	}()
+
 	if err := errors.Join(l.lock.writePID(), makeDirs(d.Path), clearInitRequest(d.Path)); err != nil {
 		return nil, err
 	}
@@ -80,14 +83,17 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 		return nil, err
 	}
 	d.Store.fault = o.Fault
+
+	// Remove the clean-stop marker before appending to the log, since it would no longer match.
 	if was.cleanStop != nil {
 		err = d.Store.delete(bucketDaemon, keyStopped)
-	} else { // the run before may have been killed before it synced what this run has just read
+	} else { // a killed daemon may not have synced what we have just read
 		err = errors.Join(d.Store.db.Sync(), atomicfile.SyncDir(filepath.Join(d.Path, snapsName)))
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	if err := d.openLog(was, o); err != nil {
 		return nil, err
 	}
@@ -106,6 +112,7 @@ func (d *Directory) openLog(was *Contents, o Options) (err error) {
 	if err != nil {
 		return err
 	}
+
 	d.Log.onAppend, d.Log.onGrowth, d.Log.onDamage = d.noteAppend, d.trigger.addEntries, o.Fail
 	d.Log.droppable = func(last uint64) uint64 {
 		if sent, is := d.Snapshots.outgoing.oldest(time.Now()); is {
@@ -113,6 +120,7 @@ func (d *Directory) openLog(was *Contents, o Options) (err error) {
 		}
 		return last
 	}
+
 	if was.InMemory() {
 		d.Log.useMemory(newMemoryLog(&d.trigger))
 	}
@@ -121,6 +129,7 @@ func (d *Directory) openLog(was *Contents, o Options) (err error) {
 			return err
 		}
 	}
+
 	if err := d.reserve.refill(); err != nil {
 		d.logger.Warn("no space for the reserve that keeps locks working when the disk is full", "dir", d.Path, "err", err)
 	}
@@ -136,6 +145,7 @@ func (d *Directory) openSnapshots(was *Contents, o Options) (err error) {
 	if err := clearSnapshots(filepath.Join(d.Path, snapsName), keep); err != nil {
 		return err
 	}
+
 	d.Snapshots, err = openSnapshotStore(d.Path, o.LibraryLogger("snapshot"))
 	if err != nil {
 		return err
@@ -146,7 +156,7 @@ func (d *Directory) openSnapshots(was *Contents, o Options) (err error) {
 	return nil
 }
 
-// Close closes everything and releases the directory.
+// Close closes the directory's files and releases its lock.
 func (d *Directory) Close() error { return errors.Join(d.closeFiles(), d.lock.Close()) }
 
 func (d *Directory) closeFiles() error {
@@ -160,18 +170,18 @@ func (d *Directory) closeFiles() error {
 	return err
 }
 
-// Identity returns the identity of the host.
 func (d *Directory) Identity() Identity { return *d.identity.current.Load() }
 
-// UpdateIdentity changes the identity, on disk first.
+// UpdateIdentity applies change to the host's identity. The result becomes visible only once it is
+// on disk.
 func (d *Directory) UpdateIdentity(change func(*Identity)) error {
 	return d.identity.change(d.Store, change)
 }
 
-// RaiseFormat records that the log and the snapshot may have a format level from now on. It returns
-// when that is on disk, and does nothing if they could have that level before. The caller must not
-// use the level earlier: a program that does not read it refuses the directory by this record
-// alone, before it changes anything.
+// RaiseFormat durably records that the log and snapshot may use the given format level. It does
+// nothing if that level is already allowed. The caller must not write anything at the new level
+// until it returns, because an older binary relies on this record alone to refuse the directory
+// before modifying it.
 func (d *Directory) RaiseFormat(level uint32) error {
 	if d.Identity().Format >= level {
 		return nil
@@ -182,8 +192,7 @@ func (d *Directory) RaiseFormat(level uint32) error {
 	return nil
 }
 
-// SaveMounts stores the daemon's record of its mounts, a JSON text. It returns when that is on
-// disk.
+// SaveMounts durably stores the daemon's record of its mounts, which must be JSON.
 func (d *Directory) SaveMounts(record []byte) error {
 	return d.Store.putJSON(bucketDaemon, keyMounts, json.RawMessage(record))
 }
@@ -193,28 +202,30 @@ func (d *Directory) SavePeers(addresses []string) error {
 	return d.Store.putJSON(bucketDaemon, keyPeers, addresses)
 }
 
-// SaveRoots records the addresses of the other hosts in raft's configuration.
+// SaveRoots records the addresses of the other hosts in the Raft configuration.
 func (d *Directory) SaveRoots(addresses []string) error {
 	return d.Store.putJSON(bucketDaemon, keyRoots, addresses)
 }
 
-// WriteFirstEntry writes the first entry of a new cluster's log, with its members. It does nothing
-// if the log has an entry. An earlier attempt that a crash cut off may have left raft's term, or
-// the term and the entry.
+// WriteFirstEntry bootstraps a new cluster by writing the first log entry, which lists its members.
+// It does nothing if the log already has an entry.
 func (d *Directory) WriteFirstEntry(config *raft.Config, trans raft.Transport, members raft.Configuration) error {
 	last, err := d.Log.LastIndex()
 	if err != nil || last > 0 {
 		return err
 	}
+
+	// An attempt that was interrupted by a crash may have stored the term but not the entry. Reset
+	// the term, or BootstrapCluster would refuse to run.
 	if err := d.Store.SetUint64([]byte(keyCurrentTerm), 0); err != nil {
 		return err
 	}
 	return raft.BootstrapCluster(config, d.Log, d.Store, d.Snapshots, trans, members)
 }
 
-// MarkStopped records where the log ends, so that the next start notices if entries were lost.
-// Nothing may be appended afterwards. It does nothing if the log is in memory or could not be
-// written.
+// MarkStopped records the last log entry during a clean shutdown, so that the next start can detect
+// lost entries. Nothing may be appended afterwards. It does nothing if the log is in memory or
+// needs repair.
 func (d *Directory) MarkStopped() error {
 	if d.Log.isBroken() || d.Log.inMemory() {
 		return nil
@@ -226,12 +237,12 @@ func (d *Directory) MarkStopped() error {
 	return d.Store.putJSON(bucketDaemon, keyStopped, cleanStop{end.Index, end.Term})
 }
 
-// IsLogOnDisk reports whether the entries that this host acknowledges are on its disk. Once they
-// are, they always will be.
+// IsLogOnDisk reports whether this host stores entries on disk before it acknowledges them. Once a
+// host has a log on disk, it never moves back to memory.
 func (d *Directory) IsLogOnDisk() bool { return !d.Log.inMemory() }
 
-// KeepLogInMemory keeps the log in memory, also after a restart. It does nothing if the host has a
-// log already; IsLogOnDisk reports the result.
+// KeepLogInMemory makes the host keep its log in memory, including after a restart. It does nothing
+// if the host already has a log; IsLogOnDisk reports the outcome.
 func (d *Directory) KeepLogInMemory() error {
 	if d.hadLog {
 		return nil
@@ -243,10 +254,11 @@ func (d *Directory) KeepLogInMemory() error {
 	return nil
 }
 
-// MoveLogToDisk moves the log from memory to disk, where it stays. Appends wait meanwhile. It may
-// be called again after an error, and does nothing if the log is on disk.
+// MoveLogToDisk permanently moves the log from memory to disk, blocking appends in the meantime. It
+// can be retried after an error, and does nothing if the log is already on disk.
 //
-// A crash in between leaves entries on disk that do not count: the log's place is recorded last.
+// The log's new location is recorded last, so after a crash any partially copied entries are
+// ignored.
 func (d *Directory) MoveLogToDisk() error {
 	err := d.Log.toDisk(func() error { return d.Store.putJSON(bucketLog, keyLogLocation, logLocation{}) })
 	if err != nil {
@@ -255,7 +267,7 @@ func (d *Directory) MoveLogToDisk() error {
 	return nil
 }
 
-// noteAppend notes the result of an append to the log on disk, and logs it when it changes.
+// noteAppend records the result of an append to disk, and logs when appends start or stop failing.
 func (d *Directory) noteAppend(err error) {
 	was := d.failure.Load()
 	switch {
@@ -270,7 +282,7 @@ func (d *Directory) noteAppend(err error) {
 	}
 }
 
-// WriteError returns the error of the last append to the log on disk, or nil if it succeeded.
+// WriteError returns the error from the last append to disk, or nil if it succeeded.
 func (d *Directory) WriteError() error {
 	if p := d.failure.Load(); p != nil {
 		return *p
@@ -278,7 +290,7 @@ func (d *Directory) WriteError() error {
 	return nil
 }
 
-// FullError returns WriteError if it means that the disk is full, else nil.
+// FullError returns the error from the last append if the disk was full, and nil otherwise.
 func (d *Directory) FullError() error {
 	if err := d.WriteError(); isFull(err) {
 		return err
@@ -286,8 +298,8 @@ func (d *Directory) FullError() error {
 	return nil
 }
 
-// SpaceLeft returns how many bytes the state may still grow by. It is negative if too little is
-// free for the next segment of the log, the next snapshot and the reserve.
+// SpaceLeft returns how many more bytes the state may grow by. It is negative if there is not
+// enough free space for the next log segment, the next snapshot and the reserve.
 func (d *Directory) SpaceLeft() (int64, error) {
 	free, err := freeSpace(d.Path)
 	return free - d.requiredSpace(), err
@@ -299,8 +311,8 @@ func (d *Directory) requiredSpace() int64 {
 	return d.limits.SegmentBytes + snapshot + snapshot/4 + d.reserve.missing() + 1<<20
 }
 
-// RefillReserve restores the reserve if there is space for it. The caller does this from time to
-// time.
+// RefillReserve restores the disk space reserve, if there is enough free space. It should be called
+// periodically.
 func (d *Directory) RefillReserve() {
 	if d.reserve.missing() == 0 {
 		return
@@ -313,23 +325,27 @@ func (d *Directory) RefillReserve() {
 	}
 }
 
-// SnapshotWanted has a value when a snapshot should be taken.
+// SnapshotWanted returns a channel that receives a value when a snapshot should be taken.
 func (d *Directory) SnapshotWanted() <-chan struct{} { return d.trigger.wanted }
 
-// RetrySnapshot sends to SnapshotWanted again if a snapshot is still due.
+// RetrySnapshot signals SnapshotWanted again if a snapshot is still due.
 func (d *Directory) RetrySnapshot() { d.trigger.addEntries(0, 0) }
 
-// TakeSnapshot has take write a snapshot through Snapshots. raft must leave trailing entries in the
-// log before it.
+// TakeSnapshot calls take, which must write a snapshot through d.Snapshots, and then resets the
+// counters that trigger snapshots. trailing is how many entries raft should keep in the log when it
+// compacts it.
 func (d *Directory) TakeSnapshot(take func(trailing uint64) error) error {
 	t := &d.trigger
 	t.snapshotMu.Lock()
 	defer t.snapshotMu.Unlock()
+
 	entries, bytes := t.entries.Load(), t.bytes.Load()
 	started := time.Now()
 	if err := take(t.trailingEntries()); err != nil {
 		return err
 	}
+
+	// Subtract instead of resetting, to keep counting the entries appended in the meantime.
 	t.entries.Add(-entries)
 	t.bytes.Add(-bytes)
 	if list, err := d.Snapshots.List(); err == nil && len(list) > 0 {
@@ -340,8 +356,8 @@ func (d *Directory) TakeSnapshot(take func(trailing uint64) error) error {
 	return nil
 }
 
-// checkSpaceToInstall returns an error if the disk has no space for more of a snapshot from the
-// leader.
+// checkSpaceToInstall returns an error if the disk is too full to keep receiving a snapshot from
+// the leader.
 func (d *Directory) checkSpaceToInstall() error {
 	free, err := freeSpace(d.Path)
 	if err == nil && free < d.limits.SegmentBytes+d.reserve.missing()+spaceStep {
@@ -350,7 +366,8 @@ func (d *Directory) checkSpaceToInstall() error {
 	return err
 }
 
-// noteInstall records that a snapshot of a format level is about to replace the log.
+// noteInstall durably records that a snapshot from the leader, at the given format level, is about
+// to replace the log. After a crash, this lets Verify recognize the old log as obsolete.
 func (d *Directory) noteInstall(by installedSnapshot, level uint32) error {
 	if err := d.RaiseFormat(level); err != nil {
 		return err
@@ -359,8 +376,8 @@ func (d *Directory) noteInstall(by installedSnapshot, level uint32) error {
 	return d.Store.putJSON(bucketLog, keyInstalled, by)
 }
 
-// SnapshotInstalled is called when a snapshot from the leader has replaced the state and is on
-// disk.
+// SnapshotInstalled must be called once a snapshot from the leader is on disk and has replaced the
+// state.
 func (d *Directory) SnapshotInstalled() {
 	list, err := d.Snapshots.List()
 	if err != nil || len(list) == 0 {
@@ -370,16 +387,16 @@ func (d *Directory) SnapshotInstalled() {
 	d.trigger.setInstalled(list[0])
 }
 
-// Stats are figures for listings.
+// Stats describes the log and the snapshots, for status output.
 type Stats struct {
-	FirstIndex, LastIndex uint64 // of the log
-	LogBytes              int64  // of entries since the last snapshot
+	FirstIndex, LastIndex uint64 // range of the log
+	LogBytes              int64  // size of the entries since the last snapshot
 	SnapshotIndex         uint64 // last entry in the newest snapshot, 0 if there is none
 	SnapshotBytes         int64
-	Snapshots             uint64 // taken or received since the start
+	Snapshots             uint64 // number taken or received since Open
 }
 
-// Stats returns the present figures.
+// Stats returns the current statistics.
 func (d *Directory) Stats() Stats {
 	t := &d.trigger
 	s := Stats{LogBytes: t.bytes.Load(), SnapshotIndex: t.index.Load(), SnapshotBytes: t.size.Load(), Snapshots: t.count.Load()}

@@ -14,32 +14,33 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// DiskLog is the replicated log of this host, raft's log store. It is on disk, or in memory until
-// it moves to disk (see memoryLog).
+// DiskLog is this host's copy of the replicated log, and implements raft's LogStore. The log is on
+// disk, except on a nonvoter, which may keep it in memory (see memoryLog).
 //
-// On disk it is raft-wal, repaired after failures. raft-wal v0.4.0 refuses every further append
-// after an append that failed, and after a crash or failure between the last append to a segment
-// and the start of the next one. So DiskLog then closes raft-wal, repairs the files and opens it
-// again, before the next append. Meanwhile raft has stepped down and was elected again. It does not
-// know of the entries whose append failed, so these are cut off.
+// On disk, it wraps raft-wal and adds recovery from failures. raft-wal v0.4.0 refuses all further
+// appends after one has failed, and also after a crash or failure between filling a segment and
+// starting the next. Before the next append, DiskLog therefore closes raft-wal, repairs the files
+// and reopens it. By then raft has stepped down and may have been re-elected. It does not know
+// about the entries whose append failed, so they are truncated.
 type DiskLog struct {
 	dir         string
 	segmentSize int64
 	list        *segmentList
 	logger      hclog.Logger
-	// gets the result of each append to disk; may be nil
+	// onAppend, if not nil, receives the result of each append to disk.
 	onAppend func(error)
-	onGrowth func(entries uint64, bytes int64) // gets the appended entries; may be nil
-	// returns the last entry that may be dropped, of those up to last; nil: last
+	onGrowth func(entries uint64, bytes int64) // called after each successful append; may be nil
+	// droppable, if not nil, limits compaction: given the last entry that raft wants to drop, it
+	// returns the last one that may actually be dropped.
 	droppable func(last uint64) uint64
-	// gets the error for an entry that is not as it was written; may be nil
+	// onDamage, if not nil, is called when a corrupt entry is read.
 	onDamage func(error)
 
 	mu                   ioLock     // held for writing by every method that changes wal or memory
-	memory               *memoryLog // not nil: it has the entries, and those in wal do not count
+	memory               *memoryLog // if not nil, it holds the log and wal is ignored
 	wal                  *wal.WAL   // nil while it cannot be opened
-	repairReason         error      // not nil: why the next append must reopen wal
-	last                 uint64     // last entry of the log in wal; while that is broken, it may have later ones
+	repairReason         error      // if not nil, why wal must be reopened before the next append
+	last                 uint64     // last valid entry in wal; after a failure, wal may contain later ones
 	hasInstalledSnapshot bool       // a snapshot has replaced the log
 }
 
@@ -48,8 +49,8 @@ var (
 	_ raft.MonotonicLogStore = (*DiskLog)(nil)
 )
 
-// openDiskLog opens a log that was verified. isWhole says that it was closed with all of it on
-// disk, so that it needs no repair.
+// openDiskLog opens a log that has been verified. isWhole means that it was closed cleanly and
+// needs no repair. A full disk is not an error, as long as the log can be read.
 func openDiskLog(list *segmentList, segmentSize int64, isWhole bool, logger hclog.Logger) (*DiskLog, error) {
 	l := &DiskLog{dir: list.files.dir, segmentSize: segmentSize, list: list, logger: logger, mu: newIOLock()}
 	l.repairReason = l.open(isWhole)
@@ -61,8 +62,8 @@ func openDiskLog(list *segmentList, segmentSize int64, isWhole bool, logger hclo
 	return l, err
 }
 
-// open repairs the files and opens them. If the repair fails, it opens them for reading and for
-// dropping entries at the start, and returns that error.
+// open repairs the log's files, unless isWhole is set, and opens them. If the repair fails, it
+// still opens them, so that the log can be read and compacted, but returns the repair error.
 func (l *DiskLog) open(isWhole bool) error {
 	var unrepaired error
 	if !isWhole {
@@ -77,12 +78,12 @@ func (l *DiskLog) open(isWhole bool) error {
 	return unrepaired
 }
 
-// repairTail completes what a crash or a failed append left undone in the last segment. If the
-// segment is full, it starts the next one.
+// repairTail repairs the last segment after a crash or a failed append. If that segment is full, it
+// starts the next one.
 //
-// It overwrites a torn batch with zeros, so that nothing of it can be taken for entries later. It
-// also writes the last whole batch again. That one may be in the page cache only, and raft is about
-// to acknowledge it. A sync alone would not do: after a sync that failed, Linux takes the pages for
+// A torn batch is overwritten with zeros, so that no part of it can later be mistaken for entries.
+// The last complete batch is rewritten too, because it may exist only in the page cache and raft is
+// about to acknowledge it. Syncing alone is not enough: after a failed sync, Linux marks the pages
 // clean.
 func (l *DiskLog) repairTail() error {
 	list, err := l.list.store.segments()
@@ -90,10 +91,12 @@ func (l *DiskLog) repairTail() error {
 		return err
 	}
 	if len(list.Segments) == 0 {
-		// raft-wal notes the files that are not listed, makes the first segment, and deletes the
-		// noted files. If a crash has left one of that name, it would then write to a deleted file.
+		// raft-wal first lists the unknown files, then creates the first segment, and then deletes
+		// the files that it listed. If a crash left a file with the first segment's name, raft-wal
+		// would end up writing to a deleted file.
 		return l.list.files.removeLeftover(types.SegmentInfo{BaseIndex: 1, ID: list.NextSegmentID})
 	}
+
 	tail := &list.Segments[len(list.Segments)-1]
 	if !tail.SealTime.IsZero() {
 		return nil
@@ -107,15 +110,19 @@ func (l *DiskLog) repairTail() error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
+
 	if s.end > 0 || s.torn {
 		clear(b[s.end:])
 		if err := l.list.files.rewrite(segment.FileName(*tail), b[s.start:], s.start); err != nil {
 			return err
 		}
 	}
+
 	if s.indexStart == 0 {
 		return nil
 	}
+
+	// The segment is full but was never sealed. Seal it and add the next one.
 	tail.SealTime, tail.MaxIndex, tail.IndexStart = time.Now(), s.last, s.indexStart
 	next := types.SegmentInfo{
 		ID: list.NextSegmentID, BaseIndex: s.last + 1, MinIndex: s.last + 1, SizeLimit: uint32(l.segmentSize), Codec: codecID,
@@ -129,11 +136,12 @@ func (l *DiskLog) repairTail() error {
 	return l.list.CommitState(list)
 }
 
-// StoreLogs appends entries. It returns when they are on disk, or at once for a log in memory. raft
-// calls it in one goroutine.
+// StoreLogs appends entries, and returns once they are durable, or immediately if the log is in
+// memory. raft calls it from a single goroutine.
 func (l *DiskLog) StoreLogs(logs []*raft.Log) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	var err error
 	if l.memory != nil {
 		err = l.memory.append(logs)
@@ -143,6 +151,7 @@ func (l *DiskLog) StoreLogs(logs []*raft.Log) error {
 			l.onAppend(err)
 		}
 	}
+
 	if l.onGrowth != nil && err == nil {
 		bytes := int64(0)
 		for _, e := range logs {
@@ -153,8 +162,8 @@ func (l *DiskLog) StoreLogs(logs []*raft.Log) error {
 	return err
 }
 
-// appendWithRetry appends entries to wal. It tries twice: the first append may fail only because it
-// needs a new segment or the reserve.
+// appendWithRetry appends entries to wal, retrying once after a repair. The first attempt may have
+// failed only because it needed a new segment or space from the reserve.
 func (l *DiskLog) appendWithRetry(logs []*raft.Log) error {
 	err := l.append(logs)
 	if err != nil {
@@ -181,7 +190,7 @@ func (l *DiskLog) append(logs []*raft.Log) error {
 	return nil
 }
 
-// reopen closes wal and opens it again, with the entries up to l.last.
+// reopen closes, repairs and reopens wal, and truncates any entries after l.last.
 func (l *DiskLog) reopen() error {
 	if l.wal != nil {
 		l.list.rotation.await()
@@ -190,9 +199,11 @@ func (l *DiskLog) reopen() error {
 		}
 		l.wal = nil
 	}
+
 	if err := l.open(false); err != nil {
 		return err
 	}
+
 	last, err := l.wal.LastIndex()
 	if err == nil && last < l.last {
 		panic(fmt.Sprintf("lockfs: the log in %s lost entries %d to %d while it was open; stop this host and check its disk",
@@ -208,7 +219,7 @@ func (l *DiskLog) reopen() error {
 	return nil
 }
 
-// drop drops entries of wal at the start or the end.
+// drop deletes a range of entries from the start or the end of wal.
 func (l *DiskLog) drop(first, last uint64) error {
 	l.list.rotation.await()
 	if err := l.wal.DeleteRange(first, last); err != nil {
@@ -219,18 +230,20 @@ func (l *DiskLog) drop(first, last uint64) error {
 	return err
 }
 
-// dropFrom drops the entries of wal from an index on. If that fails, these entries still count as
-// dropped, and the next append removes them.
+// dropFrom truncates wal from index onward. If the truncation fails, the entries are still treated
+// as deleted, and the next append removes them.
 func (l *DiskLog) dropFrom(index uint64) error {
 	if l.wal == nil || l.repairReason != nil {
 		if err := l.reopen(); err != nil {
 			return err
 		}
 	}
+
 	first, err := l.wal.FirstIndex()
 	if err != nil || l.last == 0 || index > l.last {
 		return err
 	}
+
 	end := l.last
 	l.last = 0
 	if index > first {
@@ -240,7 +253,7 @@ func (l *DiskLog) dropFrom(index uint64) error {
 	return l.repairReason
 }
 
-// noteInstall notes that a snapshot is about to replace the log.
+// noteInstall records that a snapshot is about to replace the log.
 func (l *DiskLog) noteInstall() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -254,13 +267,13 @@ func (l *DiskLog) clear() error {
 	return l.dropFrom(0)
 }
 
-// StoreLog appends one entry, as StoreLogs.
+// StoreLog appends a single entry. See StoreLogs.
 func (l *DiskLog) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
 
-// IsMonotonic tells raft that the log accepts no gaps.
+// IsMonotonic tells raft that the log does not allow gaps between indexes.
 func (l *DiskLog) IsMonotonic() bool { return true }
 
-// FirstIndex returns the first entry, or 0 if there is none.
+// FirstIndex returns the index of the first entry, or 0 if the log is empty.
 func (l *DiskLog) FirstIndex() (uint64, error) {
 	l.lockForReading()
 	defer l.mu.RUnlock()
@@ -273,7 +286,7 @@ func (l *DiskLog) FirstIndex() (uint64, error) {
 	return l.wal.FirstIndex()
 }
 
-// LastIndex returns the last entry, or 0 if there is none.
+// LastIndex returns the index of the last entry, or 0 if the log is empty.
 func (l *DiskLog) LastIndex() (uint64, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -287,9 +300,9 @@ func (l *DiskLog) lastIndexLocked() uint64 {
 	return l.last
 }
 
-// lockForReading takes mu for reading. If a failed append has left wal closed, it first opens wal
-// again. The next append would do that too, but the raft of a follower reads before it appends, and
-// would never get that far.
+// lockForReading read-locks mu, first reopening wal if a failed append has left it closed. The next
+// append would reopen it too, but a follower reads the log before it appends, so it would never get
+// that far.
 func (l *DiskLog) lockForReading() {
 	l.mu.RLock()
 	if !l.needsReopen() {
@@ -306,7 +319,7 @@ func (l *DiskLog) lockForReading() {
 	l.mu.RLock()
 }
 
-// GetLog reads an entry.
+// GetLog reads the entry at index into e. It returns raft.ErrLogNotFound if there is none.
 func (l *DiskLog) GetLog(index uint64, e *raft.Log) error {
 	l.lockForReading()
 	defer l.mu.RUnlock()
@@ -321,7 +334,7 @@ func (l *DiskLog) GetLog(index uint64, e *raft.Log) error {
 	return l.read(index, e)
 }
 
-// read reads an entry of wal.
+// read reads an entry from wal, and reports corruption to onDamage.
 func (l *DiskLog) read(index uint64, e *raft.Log) error {
 	if err := l.list.files.fault.check(Operation{Kind: OpRead}); err != nil {
 		return err
@@ -339,15 +352,17 @@ func (l *DiskLog) read(index uint64, e *raft.Log) error {
 	return err
 }
 
-// DeleteRange drops entries at the start, after a snapshot, or at the end. Dropping at the start
-// frees space on a full disk, so it works even while appends fail.
+// DeleteRange deletes entries from the start of the log, after a snapshot, or from its end.
+// Deleting from the start frees space on a full disk, so it works even while appends are failing.
 func (l *DiskLog) DeleteRange(first, last uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	isAtEnd := last >= l.lastIndexLocked()
 	if !isAtEnd && l.droppable != nil {
 		last = l.droppable(last)
 	}
+
 	switch {
 	case last < first:
 		return nil
@@ -367,7 +382,7 @@ func (l *DiskLog) DeleteRange(first, last uint64) error {
 	return nil
 }
 
-// needsReopen reports whether the log on disk is needed and not open.
+// needsReopen reports whether the on-disk log is in use, but has been left closed by a failure.
 func (l *DiskLog) needsReopen() bool {
 	return l.memory == nil && l.wal == nil && !errors.Is(l.repairReason, wal.ErrClosed)
 }
@@ -385,15 +400,16 @@ func (l *DiskLog) inMemory() bool {
 	return l.memory != nil
 }
 
-// useMemory keeps the entries in memory. Those on disk do not count. raft must not have started.
+// useMemory makes m hold the log, and ignores any entries on disk. It must be called before raft
+// starts.
 func (l *DiskLog) useMemory(m *memoryLog) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.memory = m
 }
 
-// toMemory keeps the log in memory from now on, if it has no entries yet. It first calls record,
-// which must note that on disk.
+// toMemory switches an empty log to memory, and does nothing if the log is not empty. It first
+// calls record, which must persist the decision.
 func (l *DiskLog) toMemory(m *memoryLog, record func() error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -407,16 +423,17 @@ func (l *DiskLog) toMemory(m *memoryLog, record func() error) error {
 	return nil
 }
 
-// toDisk moves all entries from memory to disk, where they stay. When they are there, it calls
-// record to record that. It can be called again after an error, and does nothing if the entries are
-// on disk. Appends wait meanwhile.
+// toDisk permanently moves the log from memory to disk, blocking appends in the meantime. Once all
+// entries are durable, it calls record, which must persist the new location. It can be retried
+// after an error, and does nothing if the log is already on disk.
 func (l *DiskLog) toDisk(record func() error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.memory == nil {
 		return nil
 	}
-	if err := l.dropFrom(0); err != nil { // an earlier attempt may have left some
+
+	if err := l.dropFrom(0); err != nil { // an earlier attempt may have left entries
 		return err
 	}
 	if err := l.memory.forEachGroup(l.appendWithRetry); err != nil {
@@ -429,7 +446,7 @@ func (l *DiskLog) toDisk(record func() error) error {
 	return nil
 }
 
-// Close waits for an append under way and closes the log.
+// Close waits for any append in progress, and closes the log.
 func (l *DiskLog) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

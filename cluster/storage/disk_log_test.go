@@ -17,18 +17,18 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// must ends the test if err is not nil.
+// must fails the test immediately if err is not nil.
 func must(t fixture.TB, err error) {
 	t.Helper()
 	fixture.Must(t, err)
 }
 
-// testLog is a log in a directory of its own, whose disk can be made to fail.
+// testLog is a DiskLog in a temporary directory, with fault injection.
 type testLog struct {
 	*DiskLog
 	dir   string
 	store *Store
-	fails sync.Map // operation (allocate, open, write, sync) to error
+	fails sync.Map // maps an operation (allocate, open, write, sync) to the error to inject
 }
 
 func newTestLog(t fixture.TB, dir string) *testLog {
@@ -62,7 +62,7 @@ func (j *testLog) fault(op Operation) error {
 	return err.(error)
 }
 
-// entries makes n entries from an index on, told apart by their tag.
+// entries returns n consecutive entries starting at index from, each filled with the byte tag.
 func entries(from uint64, n, size int, tag byte) []*raft.Log {
 	var logs []*raft.Log
 	for i := range uint64(n) {
@@ -78,8 +78,8 @@ func (j *testLog) tag(t fixture.TB, index uint64) byte {
 	return l.Data[0]
 }
 
-// TestDiskLogAfterFailures is what raft-wal v0.4.0 does not survive alone: an append that failed, a
-// segment that was full when there was no room for the next, and a stop in that moment.
+// TestDiskLogAfterFailures covers the cases that raft-wal v0.4.0 cannot recover from by itself: a
+// failed append, a full segment with no space for the next one, and a restart in that state.
 func TestDiskLogAfterFailures(t *testing.T) {
 	for _, op := range []string{"write", "sync"} {
 		t.Run(op, func(t *testing.T) {
@@ -94,6 +94,7 @@ func TestDiskLogAfterFailures(t *testing.T) {
 			if last, _ := j.LastIndex(); last != 3 {
 				t.Fatalf("last %d", last)
 			}
+
 			j.fails.Clear()
 			must(t, j.StoreLogs(entries(4, 1, 100, 'c')))
 			must(t, j.StoreLogs(entries(5, 1, 100, 'c')))
@@ -114,7 +115,7 @@ func TestDiskLogAfterFailures(t *testing.T) {
 			j.close(t)
 		})
 	}
-	t.Run("open", func(t *testing.T) { // raft reads first when the disk is well again
+	t.Run("open", func(t *testing.T) { // once the disk recovers, raft reads before it appends
 		j := newTestLog(t, t.TempDir())
 		must(t, j.StoreLogs(entries(1, 3, 100, 'a')))
 		for _, op := range []string{"open", "sync"} {
@@ -153,7 +154,7 @@ func TestDiskLogAfterFailures(t *testing.T) {
 		if !failed || next < 10 {
 			t.Fatalf("failed %v at entry %d", failed, next)
 		}
-		j.close(t) // with a full segment and no next one
+		j.close(t) // the last segment is full, and there is no next one
 		j.fails.Clear()
 		j.open(t)
 		if last, _ := j.LastIndex(); last != next-1 {
@@ -169,17 +170,19 @@ func TestDiskLogAfterFailures(t *testing.T) {
 	})
 }
 
-// TestDiskLogModel does anything in any order to a log and to a list, with a disk that fails and
-// restarts at any moment (a kill leaves the files as Close does), and wants them to be the same.
+// TestDiskLogModel applies random operations to a log and to a slice, with random disk failures and
+// restarts, and checks that they agree. Close stands in for a kill, since both leave the same
+// files.
 func TestDiskLogModel(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		dir, err := os.MkdirTemp(t.TempDir(), "")
 		must(r, err)
 		defer os.RemoveAll(dir)
 		j := newTestLog(r, dir)
-		var model []*raft.Log // by index from first
+		var model []*raft.Log // model[i] is the entry with index first+i
 		first := uint64(1)
-		// their append failed: a restart may find those of one of them, or the first of them
+		// maybe holds batches whose append failed. After a restart, the log may contain a prefix of
+		// one of them.
 		var maybe [][]*raft.Log
 		restarted := func(r *rapid.T) {
 			j.open(r)
@@ -199,6 +202,7 @@ func TestDiskLogModel(t *testing.T) {
 			}
 			maybe = nil
 		}
+
 		r.Repeat(map[string]func(*rapid.T){
 			"append": func(r *rapid.T) {
 				n, size := rapid.IntRange(1, 6).Draw(r, "n"), rapid.SampledFrom([]int{1, 100, 3000, 20000}).Draw(r, "size")
@@ -207,7 +211,7 @@ func TestDiskLogModel(t *testing.T) {
 				if op != "" {
 					j.fails.Store(op, error(unix.ENOSPC))
 				}
-				if op == "open" { // which an append does only after another failure
+				if op == "open" { // an append opens a file only after another failure
 					j.fails.Store("sync", error(unix.ENOSPC))
 				}
 				err := j.StoreLogs(logs)
@@ -236,7 +240,7 @@ func TestDiskLogModel(t *testing.T) {
 				last := first + uint64(len(model)) - 1
 				if op := rapid.SampledFrom([]string{"", "allocate", "open"}).Draw(r, "fails"); op != "" {
 					j.fails.Store(op, error(unix.EIO))
-					_ = j.DeleteRange(last-uint64(n)+1, last) // it is repeated, as for raft
+					_ = j.DeleteRange(last-uint64(n)+1, last) // may fail; retried below, as raft would
 					j.fails.Clear()
 				}
 				must(r, j.DeleteRange(last-uint64(n)+1, last))
@@ -263,6 +267,7 @@ func TestDiskLogModel(t *testing.T) {
 				}
 			},
 		})
+
 		j.close(r)
 		c := &Contents{values: map[string][]byte{}}
 		must(r, c.readStore(filepath.Join(dir, storeName)))
@@ -273,7 +278,7 @@ func TestDiskLogModel(t *testing.T) {
 	})
 }
 
-// The very first start has made the file of a segment, and crashed before it stored the list.
+// The very first start created a segment file, but crashed before it stored the segment list.
 func TestFirstSegmentOutlivesACrashedFirstStart(t *testing.T) {
 	dir := t.TempDir()
 	must(t, os.Mkdir(filepath.Join(dir, logName), 0o700))

@@ -1,54 +1,54 @@
-// Package storage keeps what a host needs of its cluster after a restart: the replicated log,
-// snapshots of the state, and the small file lockfs.db. It belongs to package cluster, which runs
-// raft on top of it.
+// Package storage persists what a host needs to rejoin its cluster after a restart: the replicated
+// log, snapshots of the state, and a small database, lockfs.db. Package cluster runs raft on top of
+// it.
 //
 //	Lock ──► LockedDirectory ──► Open ──► Directory
 //	verifies, changes nothing               ├─ Log        DiskLog, raft's log store      log/*.wal
-//	                                        ├─ Snapshots  SnapshotStore, raft's too      snapshots/*
+//	                                        ├─ Snapshots  SnapshotStore, for raft        snapshots/*
 //	                                        └─ Store      term, vote, identity and more  lockfs.db
 //
-// [Lock] locks a data directory against other daemons and verifies everything in it. [Open] opens
-// it for use. [Restore] makes a new data directory from an operator's snapshot, which
-// [SaveSnapshot] writes.
+// [Lock] locks a data directory against other daemons and verifies its contents. [Open] then opens
+// it for use. [Restore] creates a new data directory from an operator's snapshot, the backup format
+// that [SaveSnapshot] writes.
 //
 // The Go API of this package has no compatibility promise.
 //
-// # What is on disk
+// # On-disk layout
 //
-//	lock         flock of the running daemon, and its pid
-//	lockfs.db    the host's identity, raft's term and vote, the list of the log's segments, the
-//	             mounts of the last run, addresses of other hosts, whether the log is in memory,
-//	             the snapshot that last replaced the log, and an entry that was applied
-//	log/         the log's segments, 4 MiB each, and a reserve of two more
-//	snapshots/   the newest snapshot
-//	init         RequestInit asks for a new cluster; init.answer says why there is none
-//	old-TIME/    the former contents, moved aside by a reset
+//	lock         flocked by the running daemon; contains its PID
+//	lockfs.db    the host's identity, raft's term and vote, the list of log segments, the last
+//	             daemon's mounts, other hosts' addresses, whether the log is in memory, the
+//	             snapshot that last replaced the log, and the AppliedMark
+//	log/         the log segments, 4 MiB each, and a reserve the size of two more
+//	snapshots/   the latest snapshot
+//	init         a request to create a cluster (RequestInit); init.answer holds any error
+//	old-TIME/    the previous contents, moved aside by a reset
 //
-// An entry is on disk before it is applied or answered; entries that are appended together share
-// one fsync. A snapshot is taken after 32,768 entries or 16 MiB of them (or the size of the last
-// snapshot, if that is more). The log before it is then dropped, except for the last 8 MiB, at most
-// 4,096 entries. So the disk holds at most twice the size of the state and some 40 MiB, the reserve
-// included, and the entries that are appended while a snapshot is written; 16 MiB more while a
-// snapshot is sent to another host.
+// An entry is on disk before it is applied or acknowledged, and entries that are appended together
+// share one fsync. A snapshot is taken after 32,768 entries or 16 MiB of entries (or the size of
+// the last snapshot, if that is larger). The log is then compacted, keeping the last 8 MiB but at
+// most 4,096 entries. Disk usage is therefore at most twice the size of the state plus about 40
+// MiB, including the reserve. Add to that the entries appended while a snapshot is being written,
+// and 16 MiB while one is being sent to another host.
 //
-// # Damage
+// # Corruption
 //
-// A crash leaves a torn batch at the end of the log, unfinished snapshots, and files that were
-// about to be removed. The package tells these from damage (segments.go) and repairs them. It never
-// works around damage: an older snapshot or a shorter log would silently undo acknowledged changes.
-// Every entry and every value has a checksum, which is checked at each read, and at each start but
-// that of a take-over. One kind of damage looks like a crash: after a power failure, sectors of the
-// very last batch that seem never written. After a clean stop even that is noticed.
+// A crash can leave a torn batch at the end of the log, unfinished snapshots, and files that were
+// about to be removed. The package distinguishes these from corruption (see segments.go) and
+// repairs them. It never works around corruption, because falling back to an older snapshot or a
+// shorter log would silently undo acknowledged changes. Every log entry and stored value has a
+// checksum, which is verified on each read, and at startup except during a reload. One kind of
+// corruption is indistinguishable from a crash: zeroed sectors in the very last batch after a power
+// failure. After a clean shutdown, even that is detected.
 //
-// # A full disk
+// # Full disks
 //
-// Segments are allocated whole, so an append needs no space until the next segment. When there is
-// no space for that one, the reserve is given up. When the reserve is used up too, appends fail
-// until there is space again.
+// Segments are preallocated, so appends need no new space until the next segment. If there is no
+// space for that segment, the reserve is released. Once the reserve is used up too, appends fail
+// until space is freed.
 //
-// # A log in memory
+// # In-memory logs
 //
-// A host without a vote keeps its log in memory ([Directory.KeepLogInMemory]) and starts again from
-// its snapshot. Before it may get a vote, its log moves to disk for good
-// ([Directory.MoveLogToDisk]).
+// A nonvoter keeps its log in memory ([Directory.KeepLogInMemory]) and restarts from its snapshot.
+// Before it can become a voter, its log permanently moves to disk ([Directory.MoveLogToDisk]).
 package storage

@@ -6,22 +6,23 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// The kinds of errors, for errors.Is. Every other error of Lock and Open means that the directory
-// cannot be used as it is.
+// Error kinds, for use with errors.Is. Any other error from Lock or Open means that the directory
+// is unusable in its current state.
 var (
-	// another daemon uses the data directory, or another program the port
+	// ErrInUse means that another daemon is using the data directory, or another program the port.
 	ErrInUse   = errors.New("in use")
-	ErrDamaged = errors.New("damaged") // something in the data directory is not as it was written
+	ErrDamaged = errors.New("damaged") // something in the data directory is corrupt
 	ErrNoSpace = errors.New("the disk of the data directory is full")
-	// an operator's snapshot is incomplete or damaged
+	// ErrSnapshot means that an operator's snapshot is incomplete or corrupt.
 	ErrSnapshot = errors.New("not a valid snapshot")
 )
 
-// ErrNothingStored says that there is nothing of which a snapshot could be made.
+// ErrNothingStored means that the data directory has no state from which to make a snapshot.
 var ErrNothingStored = errors.New("this host has stored nothing: it has not joined a cluster yet, or it had no vote and kept its log in memory; " +
 	"use another host of the cluster")
 
-// kindError is an error of a kind. Its text alone tells the user everything.
+// kindError matches one of the error kinds under errors.Is, but shows only its own text, which is a
+// complete message for the user.
 type kindError struct {
 	kind error
 	text string
@@ -30,14 +31,14 @@ type kindError struct {
 func (e *kindError) Error() string { return e.text }
 func (e *kindError) Unwrap() error { return e.kind }
 
-// versionError reports something that a newer version of lockfs wrote.
+// versionError reports data that was written by a newer version of lockfs.
 type versionError struct{ text string }
 
 func (e *versionError) Error() string        { return e.text }
 func (e *versionError) Is(target error) bool { return target == state.ErrNewerVersion }
 
-// damageError describes damage. Paths in its text are relative to the data directory, which the
-// caller names.
+// damageError reports corruption. Paths in its text are relative to the data directory, which the
+// caller is expected to mention.
 type damageError struct {
 	text  string
 	cause error
@@ -46,5 +47,5 @@ type damageError struct {
 func (e *damageError) Error() string { return e.text }
 func (e *damageError) Unwrap() error { return e.cause }
 
-// Is makes every damageError an ErrDamaged, whatever its cause.
+// Is makes every damageError match ErrDamaged, whatever its cause.
 func (e *damageError) Is(target error) bool { return target == ErrDamaged }

@@ -1,13 +1,14 @@
 package storage
 
-// Fault lets a test play the disk. It is called before each Operation, which fails if it returns an
-// error. It may block, except for OpOpen: raft-wal holds a mutex then.
+// Fault is a hook with which tests simulate a slow or failing disk. It is called before each
+// Operation, and an error from it fails the operation. It may block, except for OpOpen, during
+// which raft-wal holds a mutex.
 type Fault func(Operation) error
 
-// Operation is something that is about to be done to a file of the data directory.
+// Operation describes an I/O operation that is about to be performed in the data directory.
 type Operation struct {
 	Kind OperationKind
-	Name string // of the segment; for OpStore the key
+	Name string // the segment's file name, or the key for OpStore
 
 	// For OpWrite. Data is valid only during the call.
 	Offset int64
@@ -19,16 +20,16 @@ type OperationKind string
 
 // The kinds of operations.
 const (
-	OpAllocate OperationKind = "allocate" // make a segment of the log
+	OpAllocate OperationKind = "allocate" // create a log segment
 	OpOpen     OperationKind = "open"     // open a segment for writing
 	OpRead     OperationKind = "read"     // read an entry
 	OpWrite    OperationKind = "write"    // write to a segment
 	OpSync     OperationKind = "sync"     // sync a segment
 	OpStore    OperationKind = "store"    // change lockfs.db
-	OpSnapshot OperationKind = "snapshot" // put a complete snapshot in its place
+	OpSnapshot OperationKind = "snapshot" // move a complete snapshot into place
 )
 
-// check returns the error that the test chooses for an operation. Without a Fault there is none.
+// check returns the error to inject for an operation, if any. f may be nil.
 func (f Fault) check(op Operation) error {
 	if f == nil {
 		return nil

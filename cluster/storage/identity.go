@@ -11,26 +11,30 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Identity says which host a data directory belongs to. It is made with the directory and kept;
-// only the name may change. It also records how far the host has come with its cluster, so that
-// after a crash the host neither creates a second cluster nor forgets the first one.
+// Identity identifies the host that a data directory belongs to. It is created with the directory,
+// and the host's ID never changes, although its name may. It also records the host's progress in
+// creating or joining a cluster, so that after a crash the host neither creates a second cluster
+// nor forgets the first.
 type Identity struct {
-	// highest format level that the log and the snapshot may have, see Directory.RaiseFormat
+	// Format is the highest format level that the log and snapshot may use: see
+	// Directory.RaiseFormat.
 	Format uint32 `json:"format"`
-	// ID of the cluster, made when the cluster is created; empty: there is none yet
+	// Cluster is the cluster's ID, assigned when the cluster is created. It is empty until the host
+	// has a cluster.
 	Cluster string    `json:"cluster"`
-	Host    string    `json:"host"` // ID of this host in raft
-	Name    string    `json:"name"` // name of this host
+	Host    string    `json:"host"` // this host's Raft server ID
+	Name    string    `json:"name"` // this host's name
 	Created time.Time `json:"created"`
 	Founded bool      `json:"founded"` // the log has its first entry
-	Joined  bool      `json:"joined"`  // the host joined its cluster and did not create it
+	Joined  bool      `json:"joined"`  // the host joined its cluster rather than creating it
 	Left    bool      `json:"left"`    // the host left its cluster or was removed from it
 
 	Transient bool `json:"transient,omitempty"` // the leader has listed the host as transient
-	// ID of the restored cluster that has replaced this one; Left is then set too
+	// ReplacedBy is the ID of the restored cluster that has replaced this one. It implies Left.
 	ReplacedBy string `json:"replaced-by,omitempty"`
 
-	// The machine's UUID and the host's address at the last admission or reload. Empty: unknown.
+	// The machine's UUID and the host's address as of its last admission to the cluster or reload.
+	// They are empty if unknown.
 	Machine string `json:"machine,omitempty"`
 	Address string `json:"address,omitempty"`
 }
@@ -40,27 +44,30 @@ func NewIdentity(name string) Identity {
 	return Identity{Format: state.FirstLevel, Host: NewID(), Name: name, Created: time.Now().UTC()}
 }
 
-// SetNewCluster makes the host the first one of a new cluster with this ID. That cluster has the
-// newest format level from its beginning, because it never had a host with an older program.
+// SetNewCluster makes the host the founder of a new cluster with the given ID. A new cluster starts
+// at the newest format level, because it has no hosts that run an older version.
 func (id *Identity) SetNewCluster(cluster string) { id.Cluster, id.Format = cluster, state.NewestLevel }
 
-// NewID returns a random ID of 128 bits in hex.
+// NewID returns a random 128-bit ID in hex.
 func NewID() string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // it never fails
 	return hex.EncodeToString(b[:])
 }
 
-// lineageDigits is the number of digits that a cluster's ID takes from the end of the ID of the
-// cluster that it replaces. Every version exchanges cluster IDs when it connects.
+// lineageDigits is the length of the prefix that a restored cluster's ID copies from the end of the
+// ID of the cluster that it replaces. Encoding the relationship in the ID works with every version,
+// because they all exchange cluster IDs when they connect.
 const lineageDigits = 16
 
-// Replaces reports whether the cluster with the ID successor was restored to replace the other one.
+// Replaces reports whether the cluster with ID successor was restored from a snapshot in order to
+// replace the cluster with ID cluster.
 func Replaces(successor, cluster string) bool {
 	return len(successor) > lineageDigits && strings.HasSuffix(cluster, successor[:lineageDigits])
 }
 
-// HostName returns the name for a host: the one asked for, else the stored one, else the machine's.
+// HostName chooses a host's name: the requested name if there is one, then the stored name, then
+// the machine's hostname.
 func HostName(asked, stored string) string {
 	if asked != "" {
 		return asked
@@ -74,12 +81,12 @@ func HostName(asked, stored string) string {
 	return "localhost"
 }
 
-// Stage is how far a host has come with its cluster.
+// Stage is the state of a host's cluster membership.
 type Stage uint8
 
-// The stages, in their order.
+// The stages, in the order that a host passes through them.
 const (
-	Waiting  Stage = iota // to join a cluster, or for a request to create one
+	Waiting  Stage = iota // waiting to join a cluster, or for a request to create one
 	Creating              // the cluster has an ID; its first log entry may be missing
 	Member
 	Removed
@@ -98,13 +105,13 @@ func (id *Identity) Stage() Stage {
 	return Member
 }
 
-// storedIdentity is the identity on disk, with a copy that can be read without a lock.
+// storedIdentity caches the on-disk identity, so that it can be read without locking.
 type storedIdentity struct {
 	current atomic.Pointer[Identity]
 	mu      ioLock // held during a change
 }
 
-// change changes the identity, on disk first.
+// change applies a change to the identity, and publishes the result only once it is on disk.
 func (i *storedIdentity) change(s *Store, change func(*Identity)) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()

@@ -10,24 +10,25 @@ import (
 	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
-// `lockfs init` and the daemon talk through two files in the data directory. RequestInit makes the
-// file init. A daemon that waits to join a cluster finds it, creates a cluster, and removes the
-// file. If it fails, it writes the reason to init.answer first.
+// `lockfs init` communicates with the daemon through two files in the data directory. RequestInit
+// creates the file init. A daemon that is waiting to join a cluster notices it, creates a cluster,
+// and removes the file. On failure, the daemon first writes the error to init.answer.
 
-// InitTimeout is the time within which a waiting daemon creates a cluster.
+// InitTimeout is how long RequestInit waits for the daemon to create a cluster.
 const InitTimeout = 15 * time.Second
 
-// InitPollInterval is how often a waiting daemon looks for a request.
+// InitPollInterval is how often a daemon without a cluster checks for an init request.
 const InitPollInterval = 200 * time.Millisecond
 
-// RequestInit asks the daemon that uses a data directory to create a cluster. The daemon must be
-// waiting to join one. RequestInit returns when the cluster exists, or returns the reason why there
-// is none.
+// RequestInit asks the daemon that is using a data directory to create a cluster, and waits for the
+// result. The daemon must be waiting to join a cluster.
 func RequestInit(dir string) error {
 	path, answer := filepath.Join(dir, initName), filepath.Join(dir, initReplyName)
 	if _, err := os.Stat(filepath.Join(dir, storeName)); errors.Is(err, os.ErrNotExist) {
 		return errors.New("no daemon has used this directory; name its data directory with --data-dir or --config")
 	}
+
+	// If the lock can be taken, no daemon is running.
 	lock, err := lockDir(dir, false)
 	switch {
 	case err == nil:
@@ -35,6 +36,7 @@ func RequestInit(dir string) error {
 	case !errors.Is(err, ErrInUse):
 		return err
 	}
+
 	if err := os.Remove(answer); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
@@ -43,16 +45,17 @@ func RequestInit(dir string) error {
 		return err
 	}
 	h.Close()
+
 	for end := time.Now().Add(InitTimeout); time.Now().Before(end); time.Sleep(InitPollInterval / 4) {
 		if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 			return readInitReply(answer)
 		}
 	}
-	_ = os.Remove(path) // the daemon removes it otherwise
+	_ = os.Remove(path) // if this fails, the daemon removes it at its next start
 	return errors.New("the daemon is already in a cluster, or is still starting")
 }
 
-// readInitReply returns the error that the daemon wrote, or nil if there is none.
+// readInitReply returns the error that the daemon wrote to init.answer, or nil if it wrote none.
 func readInitReply(path string) error {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -61,18 +64,18 @@ func readInitReply(path string) error {
 	if err != nil {
 		return err
 	}
-	_ = os.Remove(path) // the next request removes it otherwise
+	_ = os.Remove(path) // if this fails, the next request removes it
 	return errors.New(string(b))
 }
 
-// InitRequested reports whether RequestInit asks this daemon to create a cluster.
+// InitRequested reports whether RequestInit is asking this daemon to create a cluster.
 func (d *Directory) InitRequested() bool {
 	_, err := os.Lstat(filepath.Join(d.Path, initName))
 	return err == nil
 }
 
-// ReplyToInit ends the request of RequestInit. reason says why there is no cluster; nil: it was
-// created.
+// ReplyToInit completes a RequestInit call. reason explains why no cluster was created, or is nil
+// on success.
 func (d *Directory) ReplyToInit(reason error) (err error) {
 	if reason != nil {
 		if err = os.WriteFile(filepath.Join(d.Path, initReplyName), []byte(reason.Error()), 0o600); err != nil {
@@ -82,7 +85,7 @@ func (d *Directory) ReplyToInit(reason error) (err error) {
 	return errors.Join(err, os.Remove(filepath.Join(d.Path, initName)), atomicfile.SyncDir(d.Path))
 }
 
-// clearInitRequest removes an old request at the start of a daemon.
+// clearInitRequest removes any stale request and reply when the daemon starts.
 func clearInitRequest(dir string) error {
 	for _, name := range []string{initName, initReplyName} {
 		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {

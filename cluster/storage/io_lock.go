@@ -7,16 +7,16 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// ioLock is a lock for readers and writers that is held while the disk works. It is no
-// sync.RWMutex, because simulated time (testing/synctest) stands still while a goroutine waits for
-// a mutex. A simulated disk could then never be slow.
+// ioLock is a readers-writer lock that may be held during disk I/O. It avoids sync.RWMutex because
+// simulated time (testing/synctest) cannot advance while a goroutine is blocked on a mutex, which
+// would make it impossible to simulate a slow disk.
 type ioLock struct{ slots *semaphore.Weighted }
 
 const allSlots = math.MaxInt32
 
 func newIOLock() ioLock { return ioLock{semaphore.NewWeighted(allSlots)} }
 
-// Acquire fails only when its context ends.
+// The errors below can be ignored, because Acquire fails only if its context is canceled.
 func (l ioLock) Lock()    { _ = l.slots.Acquire(context.Background(), allSlots) }
 func (l ioLock) Unlock()  { l.slots.Release(allSlots) }
 func (l ioLock) RLock()   { _ = l.slots.Acquire(context.Background(), 1) }

@@ -15,30 +15,31 @@ import (
 	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
-// The names in a data directory.
+// File names in a data directory.
 const (
 	lockName    = "lock"      // see dirLock
 	storeName   = "lockfs.db" // see Store
-	logName     = "log"       // the segments of raft-wal
+	logName     = "log"       // raft-wal's segments
 	snapsName   = "snapshots" // written by raft.FileSnapshotStore
-	reserveName = "reserve"   // in log, see reserve
+	reserveName = "reserve"   // inside log/; see reserve
 	tmpSuffix   = ".tmp"
 
 	initName      = "init"        // see RequestInit
 	initReplyName = "init.answer" // why the request failed
 
-	socketName     = "daemon.sock" // of the running daemon, see cmd/internal/socket
-	historyName    = "history"     // of the locks, see lockd/history
+	socketName     = "daemon.sock" // the running daemon's socket; see cmd/internal/socket
+	historyName    = "history"     // the lock history; see lockd/history
 	oldHistoryName = "history.old"
 	guardName      = "guard" // see cmd/internal/fence/guard
 
-	// DivergedName is the snapshot that a host saves when the cluster contradicts its history.
+	// DivergedName is the snapshot that a host saves when the cluster's log conflicts with entries
+	// that the host has already applied.
 	DivergedName = "diverged.snap"
 
-	oldPrefix = "old-" // begins the names of directories with former contents, see moveAside
+	oldPrefix = "old-" // prefix of directories that hold previous contents; see moveAside
 )
 
-// makeDirs makes the directories in a data directory that are missing.
+// makeDirs creates any missing subdirectories of a data directory.
 func makeDirs(dir string) error {
 	for _, name := range []string{logName, snapsName} {
 		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil && !errors.Is(err, os.ErrExist) {
@@ -48,18 +49,21 @@ func makeDirs(dir string) error {
 	return atomicfile.SyncDir(dir)
 }
 
-// isNew reports whether a data directory has yet to be filled. It is an error if lockfs.db is
-// missing from a directory that was used, or if the directory belongs to something else.
+// isNew reports whether a data directory has not been initialized yet. It returns an error if
+// lockfs.db is missing from a directory that has been used, or if the directory contains unrelated
+// files.
 func isNew(dir string) (bool, error) {
 	if _, err := os.Lstat(filepath.Join(dir, storeName)); err == nil {
 		return false, nil
 	} else if !errors.Is(err, os.ErrNotExist) {
 		return false, err
 	}
+
 	if _, err := os.Lstat(filepath.Join(dir, restoreName)); err == nil {
 		return false, errors.New("a snapshot restore into it was interrupted; restore the " +
 			"snapshot again, or empty the directory to start over")
 	}
+
 	list, err := os.ReadDir(dir)
 	if err != nil {
 		return false, err
@@ -84,9 +88,10 @@ func isNew(dir string) (bool, error) {
 	return true, nil
 }
 
-// checkPermissions returns an error if the owner or mode of a data directory, or of a file in it, is
-// wrong. Values may be secret, so no other user may read the log and the snapshots; and a user that
-// can write here could forge the log. The modes of files further inside follow the umask.
+// checkPermissions returns an error if a data directory, or one of lockfs's files in it, has the
+// wrong owner or mode. Other users must not be able to read the log and snapshots, because values
+// may be secret, nor write to the directory, because they could forge the log. Files in the
+// subdirectories are protected by those directories, so their modes may follow the umask.
 func checkPermissions(dir string) error {
 	uid := uint32(os.Geteuid())
 	return filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
@@ -103,6 +108,7 @@ func checkPermissions(dir string) error {
 			}
 			return nil
 		}
+
 		need, kind := uint32(0o600), uint32(unix.S_IFREG)
 		if e.IsDir() {
 			need, kind = 0o700, unix.S_IFDIR
@@ -125,7 +131,7 @@ func checkPermissions(dir string) error {
 	})
 }
 
-// isOwnFile reports whether lockfs made a path in a data directory.
+// isOwnFile reports whether a path in a data directory belongs to this package.
 func isOwnFile(dir, path string) bool {
 	rel, err := filepath.Rel(dir, path)
 	if err != nil {
@@ -139,15 +145,15 @@ func isOwnFile(dir, path string) bool {
 	return isOld(top)
 }
 
-// isOld reports whether a name in a data directory is that of former contents.
+// isOld reports whether a name in a data directory is one of the directories created by moveAside.
 func isOld(name string) bool { return strings.HasPrefix(name, oldPrefix) }
 
-// contentNames are the contents of a data directory, in the order in which they are moved.
+// contentNames lists the contents of a data directory, in the order in which moveAside moves them.
 var contentNames = []string{logName, snapsName, DivergedName + tmpSuffix, DivergedName, storeName + tmpSuffix, storeName}
 
-// moveAside moves the contents of a data directory to old-TIME in it. After a crash a part of them
-// is moved, and the next reset moves the rest. lockfs.db is moved last, so a directory without it
-// is either new or was moved aside completely.
+// moveAside moves a data directory's contents into a new subdirectory, old-TIME. A crash can leave
+// the move incomplete, in which case the next reset moves the rest. lockfs.db is moved last, so a
+// directory without it is either new or has been moved aside completely.
 func moveAside(dir string) (to string, err error) {
 	var all []string
 	for _, name := range contentNames {
@@ -160,6 +166,7 @@ func moveAside(dir string) (to string, err error) {
 	if len(all) == 0 {
 		return "", nil
 	}
+
 	to = filepath.Join(dir, oldPrefix+time.Now().UTC().Format("20060102T150405.000000"))
 	if err := os.Mkdir(to, 0o700); err != nil {
 		return "", err

@@ -1,23 +1,23 @@
 package storage
 
-// Limits bound the space that the log takes on disk and the time that a start takes.
+// Limits bound the log's disk usage, and with it the startup time.
 type Limits struct {
-	// A snapshot is taken after so many entries, or after so many bytes of them. If the last
-	// snapshot is larger than Bytes, both grow in proportion to it.
+	// A snapshot is taken once this many entries, or this many bytes of entries, have been
+	// appended. If the last snapshot is larger than Bytes, both limits scale up in proportion.
 	Entries uint64
 	Bytes   int64
 
-	// The entries that stay in the log before a snapshot, for followers that lag.
+	// The amount of log to keep from before a snapshot, so that lagging followers can catch up.
 	TrailingEntries uint64
 	TrailingBytes   int64
 
-	// SegmentBytes is the size at which the log continues in the next file. The last batch may go
-	// past it.
+	// SegmentBytes is the size at which a new log segment is started. A segment's last batch may
+	// exceed it.
 	SegmentBytes int64
 }
 
-// DefaultLimits are those of a daemon.
+// DefaultLimits are the limits that the daemon uses.
 var DefaultLimits = Limits{Entries: 32 << 10, Bytes: 16 << 20, TrailingEntries: 4096, TrailingBytes: 8 << 20, SegmentBytes: 4 << 20}
 
-// entryOverhead is roughly the number of bytes that an entry takes in the log beside its data.
+// entryOverhead is the approximate size of a log entry on disk, excluding its data.
 const entryOverhead = 48

@@ -13,30 +13,30 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// LockedDirectory is a data directory that no other daemon can use. Everything in it was verified,
-// and nothing was changed.
+// LockedDirectory is a data directory that has been locked against other daemons and verified, but
+// not yet modified.
 type LockedDirectory struct {
 	Path     string    // without symbolic links
-	Contents *Contents // empty for a new directory, and for one to be reset
+	Contents *Contents // empty if the directory is new or is being reset
 
 	lock       *dirLock
-	wasCreated bool // Lock made the directory
+	wasCreated bool // Lock created the directory
 	isNew      bool
 }
 
-// LockOptions are the options of Lock.
+// LockOptions configures Lock.
 type LockOptions struct {
-	Reset bool // accept any contents, for MoveAside
+	Reset bool // skip verification, because the caller will call MoveAside
 
-	// Continued, if not nil, is the state of a daemon that uses the directory and is about to end.
-	// Lock then waits for it, and does not read again what that daemon had in use until this
-	// moment.
+	// HandedOverState is set during a reload, to the state of the outgoing daemon. Lock then waits
+	// for that daemon to release the directory, and skips verifying the snapshot and log that it
+	// has just been using.
 	HandedOverState *state.View
 }
 
-// Lock locks a data directory against other daemons and verifies everything in it. It makes the
-// directory if it is missing. An error says what is wrong with the directory and what to do; then
-// nothing was changed.
+// Lock locks a data directory against other daemons and verifies its contents, creating the
+// directory if necessary. On failure, it leaves the directory unchanged, and the error explains
+// what is wrong and how to fix it.
 func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 	if path == "" {
 		return nil, errors.New("no directory was specified; use --data-dir DIR")
@@ -51,18 +51,21 @@ func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 		}
 		d.wasCreated = true
 	}
+
 	defer func() {
 		if err != nil {
 			d.Release()
 		}
 	}()
+
 	if err := checkPermissions(d.Path); err != nil {
 		return nil, err
 	}
-	// before this makes a lock file in another program's directory
+	// Check before locking too, to avoid creating a lock file in some other program's directory.
 	if _, err := isNew(d.Path); err != nil {
 		return nil, err
 	}
+
 	d.lock, err = lockDir(d.Path, o.HandedOverState != nil)
 	if err != nil {
 		return nil, err
@@ -80,34 +83,35 @@ func Lock(path string, o LockOptions) (_ *LockedDirectory, err error) {
 	return d, nil
 }
 
-// IsUnused reports whether a daemon would fill a data directory anew. It changes nothing there.
+// IsUnused reports whether a data directory is missing or uninitialized. It modifies nothing.
 func IsUnused(dir string) bool {
 	isNew, err := isNew(dir)
 	return isNew || errors.Is(err, os.ErrNotExist)
 }
 
-// IsNew reports whether the directory has yet to be filled by Create.
+// IsNew reports whether the directory still has to be initialized with Create.
 func (d *LockedDirectory) IsNew() bool { return d.isNew }
 
-// Release ends the lock of a directory that is not used after all. It removes what Lock made.
+// Release unlocks a directory that is not going to be used after all, and removes anything that
+// Lock created.
 func (d *LockedDirectory) Release() {
 	if d.lock != nil {
 		_ = d.lock.drop()
 	}
 	if d.wasCreated {
-		_ = os.Remove(d.Path) // it fails if the directory was used
+		_ = os.Remove(d.Path) // fails, as intended, if the directory is not empty
 	}
 }
 
-// MoveAside moves the former contents to a directory old-TIME in this one and returns its path, or
-// "" if there were none. The directory is new then.
+// MoveAside moves the directory's contents into a new subdirectory, old-TIME, and returns its path,
+// or "" if there was nothing to move. Afterwards, the directory counts as new.
 func (d *LockedDirectory) MoveAside() (to string, err error) {
 	to, err = moveAside(d.Path)
 	d.isNew = d.isNew || err == nil
 	return to, err
 }
 
-// Create fills a new directory for a host with this identity.
+// Create initializes a new data directory for a host with the given identity.
 func (d *LockedDirectory) Create(id Identity) error {
 	if err := errors.Join(d.lock.writePID(), makeDirs(d.Path)); err != nil {
 		return err
@@ -119,15 +123,15 @@ func (d *LockedDirectory) Create(id Identity) error {
 	return nil
 }
 
-// dirLock is the flock on the lock file of a data directory. The daemon holds it as long as it
+// dirLock is the flock on a data directory's lock file, which the daemon holds for as long as it
 // runs.
 type dirLock struct {
 	h          *os.File
-	wasCreated bool // lockDir made the file
+	wasCreated bool // lockDir created the file
 }
 
-// lockDir takes the lock of a data directory, and waits for it if wait is set. It makes the lock
-// file if it is missing, and writes nothing into it.
+// lockDir locks a data directory. If it is already locked, lockDir blocks if wait is set, and
+// otherwise returns ErrInUse. It creates the lock file if necessary, but writes nothing to it.
 func lockDir(dir string, wait bool) (*dirLock, error) {
 	path := filepath.Join(dir, lockName)
 	_, missing := os.Lstat(path)
@@ -135,6 +139,7 @@ func lockDir(dir string, wait bool) (*dirLock, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open its lock file: %w", err)
 	}
+
 	how := unix.LOCK_EX
 	if !wait {
 		how |= unix.LOCK_NB
@@ -145,6 +150,7 @@ func lockDir(dir string, wait bool) (*dirLock, error) {
 	if err == nil {
 		return &dirLock{h, errors.Is(missing, os.ErrNotExist)}, nil
 	}
+
 	defer h.Close()
 	if !errors.Is(err, unix.EWOULDBLOCK) {
 		return nil, fmt.Errorf("lock %s: %w", path, err)
@@ -152,12 +158,11 @@ func lockDir(dir string, wait bool) (*dirLock, error) {
 	return nil, inUseError(h)
 }
 
-// CheckUnused returns an ErrInUse if another daemon uses a data directory. It changes nothing
-// there.
+// CheckUnused returns ErrInUse if another daemon is using a data directory. It modifies nothing.
 func CheckUnused(dir string) error {
 	h, err := os.Open(filepath.Join(dir, lockName))
 	if err != nil {
-		return nil // then Lock says what is wrong
+		return nil // leave it to Lock to report the problem
 	}
 	defer h.Close()
 	if err := unix.Flock(int(h.Fd()), unix.LOCK_SH|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
@@ -171,8 +176,8 @@ func inUseError(lock *os.File) error {
 		"or give this one a directory of its own with --data-dir (and --bind)", describeHolder(lock))}
 }
 
-// describeHolder returns the PID in a lock file and that process's command line, in parentheses; ""
-// if there is no PID.
+// describeHolder returns the PID stored in a lock file and that process's command line, in
+// parentheses, for use in an error message. It returns "" if the file contains no PID.
 func describeHolder(h *os.File) string {
 	b := make([]byte, 32)
 	n, _ := h.ReadAt(b, 0)
@@ -187,8 +192,8 @@ func describeHolder(h *os.File) string {
 	return fmt.Sprintf(" (pid %d)", pid)
 }
 
-// writePID writes this process's PID into the lock file, for the messages of other daemons. A full
-// disk is no error.
+// writePID writes this process's PID to the lock file, for other daemons' error messages. It
+// ignores a full disk.
 func (l *dirLock) writePID() error {
 	if err := l.h.Truncate(0); err != nil {
 		return err
@@ -202,7 +207,7 @@ func (l *dirLock) writePID() error {
 
 func (l *dirLock) Close() error { return l.h.Close() }
 
-// drop releases the lock and removes the lock file if lockDir made it.
+// drop releases the lock, and removes the lock file if lockDir created it.
 func (l *dirLock) drop() error {
 	if l.wasCreated {
 		_ = os.Remove(l.h.Name())

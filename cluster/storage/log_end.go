@@ -17,10 +17,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// SaveLogEnd writes an operator's snapshot of a data directory that no daemon uses. It has every
-// entry of the log. The last ones may never have been committed, and the directory alone cannot
-// tell: the leader knew. SaveLogEnd changes nothing in the directory, which may be on a read-only
-// file system.
+// SaveLogEnd writes an operator's snapshot from a data directory that no daemon is using. The
+// snapshot includes every entry in the log. The last few may never have been committed, but only
+// the leader knew that, so the directory cannot tell. SaveLogEnd does not modify the directory,
+// which may be on a read-only file system.
 func SaveLogEnd(w io.Writer, dir string) error {
 	lock, err := lockForReading(dir)
 	if err != nil {
@@ -38,17 +38,18 @@ func SaveLogEnd(w io.Writer, dir string) error {
 	return r.Save(w, c.Identity)
 }
 
-// A Replay applies the entries of a log outside of raft, committed or not. If one of them crashes
-// the state, it keeps the state before that entry and only counts the rest.
+// A Replay applies log entries outside of raft, whether or not they were committed. If an entry
+// crashes the state machine, the Replay keeps the state from before that entry, and only counts the
+// remaining commands.
 type Replay struct {
-	View *state.View // after the last entry that was applied
-	End  LogPosition // of the last entry that it was given
+	View *state.View // the state after the last applied entry
+	End  LogPosition // position of the last entry seen, applied or not
 
 	state   *state.State
 	omitted *OmittedEntries
 }
 
-// NewReplay begins with a state that has all entries up to a position.
+// NewReplay starts a replay from s, which must reflect all entries up to the position at.
 func NewReplay(s *state.State, at LogPosition) *Replay {
 	return &Replay{View: s.View(), End: at, state: s}
 }
@@ -63,6 +64,7 @@ func (r *Replay) Apply(index uint64, entry []byte) error {
 		}
 		r.omitted = &OmittedEntries{Index: index}
 	}
+
 	var batch statepb.Batch
 	err := proto.Unmarshal(entry, &batch)
 	for _, c := range batch.Commands {
@@ -73,33 +75,37 @@ func (r *Replay) Apply(index uint64, entry []byte) error {
 	return err
 }
 
-// Save writes an operator's snapshot of the result.
+// Save writes the replayed state as an operator's snapshot.
 func (r *Replay) Save(w io.Writer, id Identity) error {
 	return SaveSnapshot(w, r.View, SnapshotInfo{
 		Cluster: id.Cluster, Host: id.Name, Index: r.View.Index(), Created: time.Now().UTC(), LogEnd: &r.End, LeftOut: r.omitted,
 	})
 }
 
-// lockForReading keeps daemons from using a data directory until the result is closed.
+// lockForReading takes a shared lock that keeps daemons out of a data directory until the result is
+// closed.
 func lockForReading(dir string) (io.Closer, error) {
 	if _, err := os.Stat(filepath.Join(dir, storeName)); errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("it is not a lockfs data directory: %s is missing; pass the host's data directory with --data-dir", storeName)
 	} else if err != nil {
 		return nil, err
 	}
+
 	h, err := os.Open(filepath.Join(dir, lockName))
-	if errors.Is(err, os.ErrNotExist) { // former contents that a reset moved aside have none
+	if errors.Is(err, os.ErrNotExist) { // a directory moved aside by a reset has no lock file
 		return io.NopCloser(nil), nil
 	}
 	if err != nil {
 		return nil, err
 	}
+
 	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
 		err = unix.Flock(int(h.Fd()), unix.LOCK_SH|unix.LOCK_NB)
 	}
 	if err == nil {
 		return h, nil
 	}
+
 	defer h.Close()
 	if !errors.Is(err, unix.EWOULDBLOCK) {
 		return nil, fmt.Errorf("lock it: %w", err)
@@ -108,12 +114,13 @@ func lockForReading(dir string) (io.Closer, error) {
 		describeHolder(h))}
 }
 
-// replayLog applies the log to the snapshot.
+// replayLog applies the log in dir on top of the snapshot, if there is one.
 func (c *Contents) replayLog(dir string) (*Replay, error) {
 	r := NewReplay(state.New(), LogPosition{})
 	if c.Snapshot != nil {
 		r = NewReplay(c.Snapshot.State, LogPosition{c.Snapshot.Term, c.Snapshot.Index})
 	}
+
 	if c.Last > r.End.Index {
 		for _, info := range c.list.Segments {
 			path := filepath.Join(dir, segment.FileName(info))
@@ -122,7 +129,7 @@ func (c *Contents) replayLog(dir string) (*Replay, error) {
 				return nil, err
 			}
 			_, err = scanSegment(b, info, func(l *raft.Log) error {
-				// in the snapshot, or cut off
+				// Skip entries that the snapshot covers, and those truncated from a sealed segment.
 				if l.Index <= r.End.Index || !info.SealTime.IsZero() && l.Index > info.MaxIndex {
 					return nil
 				}
@@ -137,6 +144,7 @@ func (c *Contents) replayLog(dir string) (*Replay, error) {
 			}
 		}
 	}
+
 	if r.End.Index == 0 {
 		return nil, ErrNothingStored
 	}

@@ -13,13 +13,12 @@ import (
 	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
-// logFiles is the file system as raft-wal sees it (types.VFS). It makes the log's files so that
-// they can be verified:
+// logFiles implements raft-wal's file system interface (types.VFS), with two additions:
 //
-//   - A segment has its full size on disk, and its directory is synced, before lockfs.db lists it.
-//     raft-wal would make the file afterwards, and would take a missing last segment for one that a
-//     crash kept from being made.
-//   - When there is no space for the next segment, the reserve shrinks.
+//   - A segment is fully allocated, and its directory synced, before lockfs.db lists it, so a
+//     missing segment always means corruption. raft-wal would create the file afterwards, and would
+//     assume that a missing last segment was just the result of a crash.
+//   - If there is no space for the next segment, the reserve shrinks to make room.
 type logFiles struct {
 	dir     string
 	reserve *reserve
@@ -42,7 +41,7 @@ func (f *logFiles) ListDir(dir string) ([]string, error) {
 	return names, nil
 }
 
-// prepare makes the file of a segment, full of zeros, and syncs it.
+// prepare creates a segment's file, filled with zeros, and syncs it and its directory.
 func (f *logFiles) prepare(info types.SegmentInfo) error {
 	if err := f.removeLeftover(info); err != nil {
 		return err
@@ -58,7 +57,8 @@ func (f *logFiles) prepare(info types.SegmentInfo) error {
 	return atomicfile.SyncDir(f.dir)
 }
 
-// removeLeftover removes the file of a segment that is not listed yet, if a crash has left one.
+// removeLeftover removes any file that a crash has left behind for a segment that is not listed
+// yet.
 func (f *logFiles) removeLeftover(info types.SegmentInfo) error {
 	if err := os.Remove(filepath.Join(f.dir, segment.FileName(info))); !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -75,13 +75,13 @@ func (f *logFiles) makeFile(path string, size int64) error {
 		return err
 	}
 	if err := errors.Join(allocate(h, size), h.Sync(), h.Close()); err != nil {
-		_ = os.Remove(path) // the next attempt removes it otherwise
+		_ = os.Remove(path) // if this fails, the next attempt removes it
 		return err
 	}
 	return nil
 }
 
-// Create opens the file that prepare made.
+// Create only opens the segment's file, because prepare has already created it.
 func (f *logFiles) Create(dir, name string, _ uint64) (types.WritableFile, error) {
 	return f.OpenWriter(dir, name)
 }
@@ -97,7 +97,7 @@ func (f *logFiles) OpenWriter(dir, name string) (types.WritableFile, error) {
 	return &segmentFile{File: h, name: name, files: f}, nil
 }
 
-// rewrite writes bytes into a segment and syncs it.
+// rewrite overwrites part of a segment and syncs it.
 func (f *logFiles) rewrite(name string, b []byte, offset int64) error {
 	h, err := f.OpenWriter(f.dir, name)
 	if err != nil {
@@ -137,17 +137,17 @@ func (f *segmentFile) WriteAt(b []byte, off int64) (int, error) {
 	}
 	n, err := f.File.WriteAt(b, off)
 	if isFull(err) && f.files.reserve.release(int64(len(b))+blockSlack) {
-		n, err = f.File.WriteAt(b, off) // past the allocated size
+		n, err = f.File.WriteAt(b, off) // the write extends past the preallocated size
 	}
 	return n, err
 }
 
-// blockSlack is the space that a file system may need for a write beside its bytes: for partly
-// filled blocks and its own records.
+// blockSlack is the extra space that a file system may need for a write, for partially filled
+// blocks and metadata.
 const blockSlack = 64 << 10
 
-// Sync writes the data to the disk, and of the inode only what is needed to read them. The file's
-// times would mean a second write for most commits.
+// Sync flushes the segment with fdatasync. A full fsync would also write the timestamps, which
+// costs a second disk write for most commits.
 func (f *segmentFile) Sync() error {
 	if err := f.files.fault.check(Operation{Kind: OpSync, Name: f.name}); err != nil {
 		return err

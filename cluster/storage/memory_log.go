@@ -7,24 +7,24 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// memoryLog holds the replicated log of a host without a vote. The cluster does not count on the
-// entries that this host acknowledges, so they need not be on disk. The mu of its DiskLog guards
-// it.
+// memoryLog holds a nonvoter's copy of the replicated log. Its acknowledgments do not count toward
+// a quorum, so its entries need not be durable. It is guarded by DiskLog.mu.
 type memoryLog struct {
-	entries []*raft.Log // without gaps
-	bytes   int64       // of them, with entryOverhead
-	// the end was dropped; raft cannot go on, nor take a snapshot, before its next append
+	entries []*raft.Log // consecutive indexes
+	bytes   int64       // total size of entries, including entryOverhead
+	// wasTruncated is set after the end of the log has been deleted. The next append is then exempt
+	// from the limits, because until it succeeds raft can neither continue nor take a snapshot.
 	wasTruncated bool
 
-	// The bounds. Snapshots normally keep the log far below them. The leader sends entries again
-	// that the log refuses.
+	// Size limits, which snapshots normally keep the log far below. If the log rejects entries
+	// because it is full, the leader resends them.
 	maxEntries func() int
 	maxBytes   func() int64
-	onFull     func() // asks for a snapshot; may be nil
+	onFull     func() // requests a snapshot; may be nil
 }
 
-// memorySlack is the bound of the log in memory, in multiples of the log between two snapshots. It
-// matters while no snapshot can be written.
+// memorySlack limits the in-memory log to this multiple of its normal size between two snapshots.
+// The limit matters only while snapshots cannot be written.
 const memorySlack = 4
 
 var errMemoryFull = errors.New("the log in memory is full: no snapshot could be written that would make room")
@@ -59,6 +59,7 @@ func (m *memoryLog) append(logs []*raft.Log) error {
 		return errMemoryFull
 	}
 	m.wasTruncated = false
+
 	last := m.last()
 	for _, l := range logs {
 		if last > 0 && l.Index != last+1 {
@@ -66,6 +67,7 @@ func (m *memoryLog) append(logs []*raft.Log) error {
 		}
 		last = l.Index
 	}
+
 	for _, l := range logs {
 		m.entries = append(m.entries, l)
 		m.bytes += entryBytes(l)
@@ -81,7 +83,7 @@ func (m *memoryLog) get(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// drop drops entries at the start or the end.
+// drop deletes a range of entries from the start or the end of the log.
 func (m *memoryLog) drop(first, last uint64) error {
 	have := m.first()
 	if have == 0 || last < have || first > m.last() {
@@ -91,6 +93,7 @@ func (m *memoryLog) drop(first, last uint64) error {
 	if from > 0 && to < len(m.entries) {
 		return fmt.Errorf("entries %d to %d are in the middle of the log", first, last)
 	}
+
 	for _, l := range m.entries[from:to] {
 		m.bytes -= entryBytes(l)
 	}
@@ -98,13 +101,13 @@ func (m *memoryLog) drop(first, last uint64) error {
 	if from > 0 {
 		left, m.wasTruncated = m.entries[:from], true
 	}
-	// a new array, so that the dropped entries are freed
+	// Copy to a new array, so that the deleted entries can be garbage collected.
 	m.entries = append([]*raft.Log(nil), left...)
 	return nil
 }
 
-// The bounds of one group of entries when the log moves from memory to disk: about as many entries
-// as raft appends at once.
+// Batch size limits for moving the log from memory to disk. They are similar to the size of raft's
+// own appends.
 const (
 	maxGroupEntries = 128
 	maxGroupBytes   = 1 << 20
@@ -126,5 +129,5 @@ func (m *memoryLog) forEachGroup(f func([]*raft.Log) error) error {
 	return nil
 }
 
-// entryBytes returns roughly the number of bytes that an entry takes in the log.
+// entryBytes returns the approximate size of an entry in the log.
 func entryBytes(l *raft.Log) int64 { return int64(len(l.Data)) + entryOverhead }

@@ -12,9 +12,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestMemoryModel does anything in any order to a log in memory and to a list, takes it to disk
-// with failures at any step, and stops and opens it at any moment as prepare would find it. What is
-// in memory is gone then, what is on disk not.
+// TestMemoryModel applies random operations to an in-memory log and to a slice, and checks that
+// they agree. It also moves the log to disk, with failures at any step, and restarts at random. A
+// restart loses an in-memory log, but not one on disk.
 func TestMemoryModel(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		dir, err := os.MkdirTemp(t.TempDir(), "")
@@ -29,6 +29,7 @@ func TestMemoryModel(t *testing.T) {
 		var model []*raft.Log
 		first := rapid.Uint64Range(1, 1000).Draw(r, "first")
 		inMemory := true
+
 		r.Repeat(map[string]func(*rapid.T){
 			"append": func(r *rapid.T) {
 				n, size := rapid.IntRange(1, 300).Draw(r, "n"), rapid.SampledFrom([]int{1, 100, 3000}).Draw(r, "size")
@@ -122,8 +123,8 @@ func TestMemoryModel(t *testing.T) {
 	})
 }
 
-// TestMemoryIsBounded checks that entries beyond the limits are refused, and accepted once there is
-// room.
+// TestMemoryIsBounded checks that entries beyond the limits are rejected, and accepted again once
+// the log has been compacted.
 func TestMemoryIsBounded(t *testing.T) {
 	m := &memoryLog{maxEntries: func() int { return 10 }, maxBytes: func() int64 { return 10_000 }}
 	must(t, m.append(entries(1, 10, 1, 'a')))

@@ -15,17 +15,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// An operator's snapshot is
+// An operator's snapshot is the backup file that `lockfs snapshot` saves and restores. Its format
+// is:
 //
 //	magic    8 bytes
 //	format   u32
 //	header   length u32, a SnapshotInfo in JSON
-//	chunk …  length u32, bytes: together a snapshot of the state, in its own format
+//	chunk …  length u32, bytes; the chunks together form a state snapshot
 //	end      0 u32
 //	sum      SHA-256 of everything before it
 //
-// with all numbers little-endian. It can be written and read as a stream, and a reader notices if
-// its end was cut off.
+// All numbers are little-endian. The format can be written and read as a stream, and truncation is
+// detected.
 const (
 	operatorMagic     = "lockfsSV"
 	operatorFormat    = 1
@@ -35,40 +36,41 @@ const (
 
 // SnapshotInfo describes an operator's snapshot.
 type SnapshotInfo struct {
-	Cluster string    `json:"cluster"` // ID
+	Cluster string    `json:"cluster"` // the cluster's ID
 	Host    string    `json:"host"`    // name of the host that wrote it
-	Index   uint64    `json:"index"`   // last entry in it
+	Index   uint64    `json:"index"`   // index of the last entry that it includes
 	Created time.Time `json:"created"`
 
-	// LogEnd is set if the host had no contact with a majority. Then the snapshot has every entry
-	// of its log, committed or not.
+	// LogEnd is set if the host could not reach a majority. In that case the snapshot includes
+	// every entry in the host's log, committed or not.
 	LogEnd  *LogPosition    `json:"log-end,omitempty"`
-	LeftOut *OmittedEntries `json:"left-out,omitempty"` // nil: the snapshot lacks no entry up to LogEnd
+	LeftOut *OmittedEntries `json:"left-out,omitempty"` // nil if all entries up to LogEnd were applied
 
-	Nodes uint64 `json:"-"` // number of files and directories in it
-	Bytes uint64 `json:"-"` // size of their values and attributes
+	Nodes uint64 `json:"-"` // number of files and directories
+	Bytes uint64 `json:"-"` // total size of their values and attributes
 }
 
-// OmittedEntries is the part of a log that could not be applied, see [state.Crash].
+// OmittedEntries describes the tail of a log that could not be applied: see [state.Crash].
 type OmittedEntries struct {
-	Index    uint64 `json:"index"`    // of its first entry
-	Commands int    `json:"commands"` // that hosts have sent for their processes
+	Index    uint64 `json:"index"`    // index of the first omitted entry
+	Commands int    `json:"commands"` // number of omitted commands sent on behalf of processes
 }
 
-// LogPosition is the place of an entry. It tells which of several logs of a cluster is the most
-// complete one: the log whose last entry has the highest term and, within that term, the highest
-// index. That log has every committed entry that any of these logs has.
+// LogPosition is a log entry's term and index. Comparing the positions of their last entries shows
+// which of a cluster's logs is the most complete: the one with the highest term and, within that
+// term, the highest index. That log contains every committed entry that any of the others does.
 type LogPosition struct {
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`
 }
 
-// SaveSnapshot writes an operator's snapshot of a view, for VerifySnapshot and Restore.
+// SaveSnapshot writes a view as an operator's snapshot, which VerifySnapshot and Restore can read.
 func SaveSnapshot(w io.Writer, view *state.View, info SnapshotInfo) error {
 	header, err := json.Marshal(info)
 	if err != nil {
 		return err
 	}
+
 	sum := sha256.New()
 	chunks := &chunkWriter{to: io.MultiWriter(w, sum)}
 	b := binary.LittleEndian.AppendUint32([]byte(operatorMagic), operatorFormat)
@@ -76,6 +78,7 @@ func SaveSnapshot(w io.Writer, view *state.View, info SnapshotInfo) error {
 	if _, err := chunks.to.Write(b); err != nil {
 		return err
 	}
+
 	buffered := bufio.NewWriterSize(chunks, operatorChunk)
 	if _, err := view.WriteTo(buffered); err != nil {
 		return err
@@ -83,6 +86,7 @@ func SaveSnapshot(w io.Writer, view *state.View, info SnapshotInfo) error {
 	if err := buffered.Flush(); err != nil {
 		return err
 	}
+
 	if _, err := chunks.to.Write(make([]byte, 4)); err != nil {
 		return err
 	}
@@ -90,7 +94,7 @@ func SaveSnapshot(w io.Writer, view *state.View, info SnapshotInfo) error {
 	return err
 }
 
-// chunkWriter writes the bytes of each Write as chunks.
+// chunkWriter frames the data of each Write as length-prefixed chunks.
 type chunkWriter struct{ to io.Writer }
 
 func (c *chunkWriter) Write(b []byte) (int, error) {
@@ -107,16 +111,16 @@ func (c *chunkWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// VerifySnapshot reads an operator's snapshot to its end and describes it. The error is an
-// ErrSnapshot if the snapshot is incomplete or damaged. A snapshot that a newer version of lockfs
-// wrote is an error too.
+// VerifySnapshot reads and verifies an entire operator's snapshot, and returns its description. It
+// returns ErrSnapshot if the snapshot is incomplete or corrupt. It also fails if the snapshot was
+// written by a newer version of lockfs.
 func VerifySnapshot(r io.Reader) (SnapshotInfo, error) {
 	info, _, err := readOperatorSnapshot(r)
 	return info, err
 }
 
-// readOperatorSnapshot reads and verifies an operator's snapshot. It allocates memory only for
-// bytes that it has read, whatever lengths they claim.
+// readOperatorSnapshot reads and verifies an operator's snapshot. Memory use is bounded by the data
+// actually read, so corrupt length fields cannot cause huge allocations.
 func readOperatorSnapshot(r io.Reader) (SnapshotInfo, *state.State, error) {
 	sum := sha256.New()
 	c := &chunkReader{from: bufio.NewReader(r), sum: sum}
@@ -124,6 +128,7 @@ func readOperatorSnapshot(r io.Reader) (SnapshotInfo, *state.State, error) {
 	if err != nil {
 		return info, nil, err
 	}
+
 	s, err := state.ReadSnapshot(c)
 	switch {
 	case c.err != nil && c.err != io.EOF:
@@ -133,6 +138,7 @@ func readOperatorSnapshot(r io.Reader) (SnapshotInfo, *state.State, error) {
 	case err != nil:
 		return info, nil, err
 	}
+
 	view := s.View()
 	if view.Index() != info.Index {
 		return info, nil, fmt.Errorf("%w: its header says entry %d, its state entry %d", ErrSnapshot, info.Index, view.Index())
@@ -141,15 +147,16 @@ func readOperatorSnapshot(r io.Reader) (SnapshotInfo, *state.State, error) {
 	return info, s, nil
 }
 
-// chunkReader reads the bytes of the chunks. After the last chunk it checks the sum.
+// chunkReader reads the contents of an operator's snapshot's chunks, and verifies the checksum
+// after the last one.
 type chunkReader struct {
 	from *bufio.Reader
 	sum  hash.Hash
-	left uint32 // bytes of the present chunk
-	err  error  // result of all further reads
+	left uint32 // unread bytes in the current chunk
+	err  error  // sticky error, returned by all further reads
 }
 
-// take reads exactly len(b) bytes and adds them to the sum.
+// take reads exactly len(b) bytes and adds them to the checksum.
 func (c *chunkReader) take(b []byte) error {
 	if _, err := io.ReadFull(c.from, b); err == io.EOF || err == io.ErrUnexpectedEOF {
 		return fmt.Errorf("%w: it ends too early", ErrSnapshot)
@@ -171,10 +178,12 @@ func (c *chunkReader) header() (info SnapshotInfo, err error) {
 	if err := c.take(b[len(operatorMagic):]); err != nil {
 		return info, err
 	}
+
 	if format := binary.LittleEndian.Uint32(b[len(operatorMagic):]); format != operatorFormat {
 		return info, fmt.Errorf("the snapshot is of format %d and this program knows format %d only: "+
 			"use the version of lockfs that wrote it, or a newer one", format, operatorFormat)
 	}
+
 	n := binary.LittleEndian.Uint32(b[len(operatorMagic)+4:])
 	if n > maxOperatorHeader {
 		return info, fmt.Errorf("%w: a header of %d bytes", ErrSnapshot, n)
@@ -205,7 +214,8 @@ func (c *chunkReader) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// next begins the next chunk. It returns io.EOF after the last one.
+// next starts reading the next chunk. After the last chunk, it verifies the checksum and returns
+// io.EOF.
 func (c *chunkReader) next() error {
 	var b [4]byte
 	if err := c.take(b[:]); err != nil {
@@ -218,6 +228,7 @@ func (c *chunkReader) next() error {
 	if c.left > 0 {
 		return nil
 	}
+
 	want := c.sum.Sum(nil)
 	have := make([]byte, len(want))
 	if err := c.take(have); err != nil {

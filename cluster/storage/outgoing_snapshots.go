@@ -8,18 +8,19 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// outgoingSnapshots knows which snapshots are being sent to other hosts. A host that gets one needs
-// the entries after it next, so the log keeps these meanwhile. Otherwise a busy cluster might send
-// a host one snapshot after another.
+// outgoingSnapshots tracks the snapshots that are being sent to other hosts. The recipient next
+// needs the entries that follow the snapshot, so those are kept in the log in the meantime.
+// Otherwise a busy cluster could end up sending a host one snapshot after another.
 type outgoingSnapshots struct {
 	mu      sync.Mutex
-	opening int // snapshots that Open is about to add to open
+	opening int // number of Open calls in progress
 	open    map[*outgoingSnapshot]struct{}
-	// by the entry that a snapshot is of: until when the entries after it are kept
+	// sent maps the index of each recently sent snapshot to the time until which the entries after
+	// it are kept.
 	sent map[uint64]time.Time
 }
 
-// keepAfterSending is how long the entries after a snapshot are kept when it was sent.
+// keepAfterSending is how long the entries that follow a snapshot are kept after it has been sent.
 const keepAfterSending = 10 * time.Second
 
 // outgoingSnapshot is a snapshot that is being read.
@@ -29,13 +30,14 @@ type outgoingSnapshot struct {
 	index uint64
 }
 
-// Open opens a snapshot to send it to another host, or to restore it here after it was installed.
+// Open opens a snapshot, either to send it to another host or to load it after installing it here.
 func (s *SnapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	s.outgoing.addOpening(1)
 	defer s.outgoing.addOpening(-1)
 	meta, r, err := s.FileSnapshotStore.Open(id)
 	if err != nil {
-		// a host that needs a snapshot would wait until the log has grown enough for the next one
+		// Request a new snapshot. Otherwise a host that needs one would have to wait until the log
+		// had grown enough to trigger it.
 		if s.onUnreadable != nil {
 			s.onUnreadable()
 		}
@@ -76,16 +78,18 @@ func (s *outgoingSnapshot) Close() error {
 	return s.ReadCloser.Close()
 }
 
-// oldest returns the entry that the oldest outgoing snapshot is of. exists is false if no host
-// needs the entries after one.
+// oldest returns the index of the oldest snapshot that is being sent or was sent recently. exists
+// is false if there is none.
 func (o *outgoingSnapshots) oldest(now time.Time) (index uint64, exists bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	consider := func(i uint64) {
 		if !exists || i < index {
 			index, exists = i, true
 		}
 	}
+
 	for s := range o.open {
 		consider(s.index)
 	}

@@ -7,12 +7,12 @@ import (
 	"slices"
 )
 
-// bbolt trusts its file. A damaged page makes it panic or read outside its memory map, and only its
-// two meta pages have a checksum. So checkPages checks the whole file, which is small, before bbolt
-// opens it: both meta pages, every reachable page, the free list, and that each page is either
-// reachable or free. The values have checksums of their own (store.go).
+// bbolt trusts its file: only the two meta pages have checksums, and a corrupt page makes it panic
+// or read outside its memory map. The file is small, so checkPages validates all of it before bbolt
+// opens it: both meta pages, every reachable page, the free list, and that every page is either
+// reachable or free. The values have their own checksums (see store.go).
 //
-// Layout: bbolt v1.5 internal/common/{page,meta,inode,bucket}.go.
+// The layout is from bbolt v1.5, internal/common/{page,meta,inode,bucket}.go.
 const (
 	boltMagic   = 0xED0CDAED
 	boltVersion = 2
@@ -29,23 +29,24 @@ const (
 	noFreelist    = ^uint64(0)
 )
 
-// pageWalk is one pass over a bbolt file.
+// pageWalk holds the state of one validation pass over a bbolt file.
 type pageWalk struct {
 	b    []byte
-	size uint64 // of a page
+	size uint64 // page size in bytes
 	used map[uint64]bool
-	high uint64 // the first page after those in use
+	high uint64 // high-water mark: the first page that has never been used
 	kv   func(bucket string, key, value []byte) error
 }
 
-// checkPages returns an error if the bbolt file b is damaged. It calls kv for each value of each
-// top-level bucket.
+// checkPages returns an error if the bbolt file b is corrupt. It calls kv for each key-value pair
+// in each top-level bucket.
 func checkPages(b []byte, kv func(bucket string, key, value []byte) error) (err error) {
 	defer func() {
-		if r := recover(); r != nil { // an offset that leads out of the file
+		if r := recover(); r != nil { // a corrupt offset caused an out-of-range slice access
 			err = fmt.Errorf("a page leads outside the file (%v)", r)
 		}
 	}()
+
 	if len(b) < 2*pageHeader+128 {
 		return fmt.Errorf("the file is too short (%d bytes)", len(b))
 	}
@@ -54,6 +55,7 @@ func checkPages(b []byte, kv func(bucket string, key, value []byte) error) (err 
 	if w.size < 1024 || w.size > 1<<16 || w.size&(w.size-1) != 0 || uint64(len(b)) < 4*w.size {
 		return fmt.Errorf("page 0 has an impossible page size (%d)", w.size)
 	}
+
 	var newest meta
 	for id := range uint64(2) {
 		m, err := w.readMeta(id)
@@ -67,6 +69,7 @@ func checkPages(b []byte, kv func(bucket string, key, value []byte) error) (err 
 	if newest.high*w.size > uint64(len(b)) {
 		return fmt.Errorf("the file is truncated: %d bytes of at least %d", len(b), newest.high*w.size)
 	}
+
 	w.high = newest.high
 	w.used[0], w.used[1] = true, true
 	if err := w.walkBucket(newest.root, "", nil); err != nil {
@@ -94,7 +97,8 @@ func (w *pageWalk) readMeta(id uint64) (meta, error) {
 	return meta{root: u64(16), freelist: u64(32), high: u64(40), txid: u64(48)}, nil
 }
 
-// walkBucket checks a bucket from its root page. An inline bucket has its page in the value.
+// walkBucket validates a bucket, starting at its root page. An inline bucket has root 0, and its
+// page is passed in inline.
 func (w *pageWalk) walkBucket(root uint64, name string, inline []byte) error {
 	if root == 0 && inline != nil {
 		return w.walkElements(0, inline, name)
@@ -183,9 +187,11 @@ func (w *pageWalk) checkFreeList(id uint64) error {
 	if err != nil {
 		return err
 	}
+
 	if flags := binary.LittleEndian.Uint16(p[8:]); flags != pageFreelist {
 		return fmt.Errorf("page %d is not the free list (%#x)", id, flags)
 	}
+
 	count, at := uint64(binary.LittleEndian.Uint16(p[10:])), uint64(pageHeader)
 	if count == 0xffff {
 		count, at = binary.LittleEndian.Uint64(p[at:]), at+8
@@ -197,6 +203,7 @@ func (w *pageWalk) checkFreeList(id uint64) error {
 		}
 		w.used[free] = true
 	}
+
 	if uint64(len(w.used)) != w.high {
 		return fmt.Errorf("%d of %d pages are neither used nor free", w.high-uint64(len(w.used)), w.high)
 	}

@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reserve is a file of allocated space. When the disk is full it shrinks, so that the log can still
-// start some segments. These take the renewals and releases that must continue while growth is
-// refused.
+// reserve is a file that holds preallocated disk space. When the disk fills up, it shrinks so that
+// the log can still create a few segments. Those hold the session renewals and lock releases that
+// must keep working while the state is not allowed to grow.
 type reserve struct {
 	path string
 	size int64
@@ -20,8 +20,8 @@ type reserve struct {
 	allocated int64
 }
 
-// reserveSegments is the size of the reserve in segments. With one renewal a second, of 64 bytes,
-// two of 4 MiB last a day and a half.
+// reserveSegments is the size of the reserve, in segments. At one 64-byte renewal per second, two 4
+// MiB segments last a day and a half.
 const reserveSegments = 2
 
 func newReserve(dir string, segment int64) *reserve {
@@ -32,7 +32,8 @@ func newReserve(dir string, segment int64) *reserve {
 	return r
 }
 
-// release frees at least n bytes of the reserve, or the rest of it. It reports whether it freed any.
+// release frees n bytes of the reserve, or whatever is left of it. It reports whether it freed
+// anything.
 func (r *reserve) release(n int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -46,7 +47,7 @@ func (r *reserve) release(n int64) bool {
 	return true
 }
 
-// refill allocates the whole reserve again.
+// refill grows the reserve back to its full size.
 func (r *reserve) refill() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -72,11 +73,11 @@ func (r *reserve) missing() int64 {
 	return r.size - r.allocated
 }
 
-// isFull reports whether an error means that the disk is full, or the user's quota.
+// isFull reports whether an error means that the disk is full or the user's quota is exhausted.
 func isFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
 
-// freeSpace returns the number of bytes that can still be written to the file system of dir. The
-// space that the file system keeps for root does not count, even for root.
+// freeSpace returns the free space, in bytes, on the file system that contains dir. It excludes the
+// space reserved for root, even when running as root.
 func freeSpace(dir string) (int64, error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {
@@ -85,7 +86,7 @@ func freeSpace(dir string) (int64, error) {
 	return int64(s.Bavail) * s.Bsize, nil
 }
 
-// allocate gives a file its size, and its blocks on disk where the file system can.
+// allocate extends a file to size, preallocating its blocks if the file system supports that.
 func allocate(h *os.File, size int64) error {
 	for {
 		err := unix.Fallocate(int(h.Fd()), 0, 0, size)

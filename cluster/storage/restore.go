@@ -15,31 +15,30 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// restoreName is a file that exists while a snapshot is being restored to a directory. The restore
-// ends with renaming lockfs.db into place and removing this file. So the directory is complete once
-// lockfs.db exists, and useless before.
+// restoreName is a marker file that exists while a snapshot is being restored into a directory. A
+// restore finishes by renaming lockfs.db into place and then removing the marker, so the directory
+// is complete if and only if lockfs.db exists.
 const restoreName = "restore" + tmpSuffix
 
-// restoredTerm is raft's term of a restored snapshot.
+// restoredTerm is the Raft term assigned to a restored snapshot.
 const restoredTerm = 1
 
 // RestoreOptions describe the cluster that Restore creates.
 type RestoreOptions struct {
-	Name string // of its first host; empty: the machine's
-	// Replaces retires each host of the snapshot's cluster that finds the new one at the address of
-	// a member. false: both clusters can run side by side, as in a drill.
+	Name string // name of the first host; empty for the machine's hostname
+	// Replaces marks the new cluster as the successor of the snapshot's cluster. Any old host that
+	// finds the new cluster at a member's address then retires. If it is false, both clusters can
+	// run side by side, as in a recovery drill.
 	Replaces bool
 }
 
-// Restore makes dir the data directory of a new cluster, which begins with the state of an
-// operator's snapshot. The cluster has an ID of its own. All sessions, locks and waits have ended
-// in it, and its tokens continue far above the old ones (state.ResetForRestore).
+// Restore creates the data directory of a new cluster in dir, starting from the state in an
+// operator's snapshot. The cluster gets a new ID. It has no sessions, locks or waiters, and its
+// fencing tokens continue far above the old ones (see state.ResetForRestore).
 //
-// The only member is this host. Other hosts join it with empty directories. dir must be missing or
-// empty. Open refuses a directory whose restore was interrupted by a crash; Restore can be called
-// on it again.
-//
-// Restore reads and verifies the whole snapshot before it writes anything.
+// This host is the only member, and other hosts must join with empty data directories. dir must be
+// missing or empty. If a crash interrupts the restore, the daemon refuses the directory, but
+// Restore can be run on it again.
 func Restore(dir string, r io.Reader, o RestoreOptions) error {
 	if err := restore(dir, r, o); err != nil {
 		return fmt.Errorf("lockfs: restore a snapshot to %s: %w", dir, err)
@@ -55,11 +54,13 @@ func restore(dir string, r io.Reader, o RestoreOptions) error {
 	if err != nil {
 		return err
 	}
+
 	info, s, err := readOperatorSnapshot(r)
 	if err != nil {
 		return err
 	}
 	s.ResetForRestore()
+
 	id := NewIdentity(HostName(o.Name, ""))
 	id.SetNewCluster(NewID())
 	id.Founded = true
@@ -83,15 +84,15 @@ func restore(dir string, r io.Reader, o RestoreOptions) error {
 		return err
 	}
 	defer lock.Close()
-	// again, as no other process can change it since it is locked
+	// Check again, now that the lock keeps other processes from changing the directory.
 	if _, err := checkRestorable(dir); err != nil {
 		return err
 	}
 	return fillRestored(dir, id, s)
 }
 
-// checkRestorable returns an error if a snapshot cannot be restored to a directory. missing reports
-// whether the directory has yet to be made.
+// checkRestorable returns an error unless dir is missing, empty, or left over from an interrupted
+// restore. missing reports whether it still has to be created.
 func checkRestorable(dir string) (missing bool, err error) {
 	list, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -100,6 +101,7 @@ func checkRestorable(dir string) (missing bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	names := map[string]bool{}
 	for _, e := range list {
 		names[e.Name()] = true
@@ -108,6 +110,7 @@ func checkRestorable(dir string) (missing bool, err error) {
 		return false, errors.New("it is already a host's data directory; choose one that is missing or empty, " +
 			"and move this one away if it is no longer needed")
 	}
+
 	cutOff := names[restoreName]
 	for name := range names {
 		switch name {
@@ -123,13 +126,15 @@ func checkRestorable(dir string) (missing bool, err error) {
 	return false, nil
 }
 
-// fillRestored makes a data directory of a locked one that is empty or has the rest of a restore
-// that was cut off.
+// fillRestored writes a restored state into a locked directory that is empty or left over from an
+// interrupted restore.
 func fillRestored(dir string, id Identity, s *state.State) error {
+	// Make the marker durable first, so that after a crash a partial restore is recognized as one.
 	mark := filepath.Join(dir, restoreName)
 	if err := errors.Join(os.WriteFile(mark, nil, 0o600), atomicfile.SyncDir(dir)); err != nil {
 		return err
 	}
+
 	for _, rest := range []string{logName, snapsName} {
 		if err := os.RemoveAll(filepath.Join(dir, rest)); err != nil {
 			return err
@@ -138,10 +143,13 @@ func fillRestored(dir string, id Identity, s *state.State) error {
 	if err := makeDirs(dir); err != nil {
 		return err
 	}
+
 	index := max(1, s.View().Index())
 	if err := writeRestored(dir, id, index, s.View()); err != nil {
 		return err
 	}
+
+	// Create lockfs.db last, because its presence means that the directory is complete.
 	err := createStore(dir, id, func(to *Store) error {
 		return errors.Join(
 			to.putJSON(bucketLog, keyInstalled, installedSnapshot{index, restoredTerm}),
@@ -153,11 +161,11 @@ func fillRestored(dir string, id Identity, s *state.State) error {
 	return errors.Join(os.Remove(mark), atomicfile.SyncDir(dir))
 }
 
-// placeholderAddress is the address of the only member in a restored snapshot. It is never used: a
-// leader tells its own.
+// placeholderAddress is the address recorded for the only member of a restored cluster. It is never
+// dialed, because a leader announces its real address.
 const placeholderAddress = "127.0.0.1:7420"
 
-// writeRestored writes the snapshot that the new cluster begins with.
+// writeRestored writes the new cluster's initial Raft snapshot.
 func writeRestored(dir string, id Identity, index uint64, view *state.View) error {
 	snaps, err := openSnapshotStore(dir, hclog.NewNullLogger())
 	if err != nil {

@@ -6,16 +6,17 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// scanBytes is how much of a file is read at once while it is scanned.
+// scanBytes is the read-ahead size used while scanning a segment.
 const scanBytes = 128 << 10
 
-// scannedFile is one segment, and the file system that opens it. It reads ahead until endScan. Only
-// one goroutine may use it before, and none may write.
+// scannedFile adds read-ahead to one segment file while raft-wal scans it. It serves as both the
+// file and the file system that opens it. Until finishScan is called, it must be used by only one
+// goroutine, and only for reading.
 type scannedFile struct {
 	*logFiles
 	types.WritableFile
 
-	ahead   []byte // nil: the scan is over
+	ahead   []byte // read-ahead buffer; nil once the scan has finished
 	aheadAt int64
 }
 

@@ -8,14 +8,15 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// This file adapts raft-wal (v0.4.0): segmentList and segmentFiler correct what it stores of its
-// segments, and rotation keeps it from a race.
+// This file works around problems in raft-wal v0.4.0. segmentList and segmentFiler correct the
+// segment metadata that it stores, and rotation prevents a race.
 
-// segmentList is raft-wal's list of segments, kept in lockfs.db.
+// segmentList stores raft-wal's list of segments in lockfs.db.
 type segmentList struct {
 	store *Store
 	files *logFiles
-	// names of the files; raft-wal gives an ID to another segment if it could not open the first
+	// withFile lists the segments whose files exist. It holds file names rather than IDs, because
+	// raft-wal reuses the ID of a segment that it failed to open.
 	withFile []string
 	rotation rotation
 }
@@ -31,9 +32,11 @@ func (m *segmentList) Load(string) (types.PersistentState, error) {
 	return list, err
 }
 
-// CommitState makes the file of a new segment, then stores the list.
+// CommitState creates the files of any new segments, and only then stores the list, so that a
+// listed segment always exists on disk.
 func (m *segmentList) CommitState(list types.PersistentState) error {
 	defer m.rotation.finish()
+
 	var withFile []string
 	list.Segments = slices.Clone(list.Segments)
 	for i, s := range list.Segments {
@@ -45,6 +48,7 @@ func (m *segmentList) CommitState(list types.PersistentState) error {
 		}
 		withFile = append(withFile, segment.FileName(s))
 	}
+
 	if err := m.store.putJSON(bucketLog, keySegments, list); err != nil {
 		return err
 	}
@@ -56,13 +60,13 @@ func (m *segmentList) GetStable(key []byte) ([]byte, error) { return m.store.Get
 func (m *segmentList) SetStable(key, value []byte) error    { return m.store.Set(key, value) }
 func (m *segmentList) Close() error                         { return nil }
 
-// segmentFiler makes and opens segments for raft-wal.
+// segmentFiler creates and opens segments for raft-wal, working around two bugs.
 //
-// raft-wal writes its own codec into every new segment, whatever codec it was given, and would
-// refuse these segments at the next start. So segmentFiler and segmentList put in the right one.
-// raft-wal also seals a segment whose end it cut off without writing the index that it needs to
-// read the segment at the next start. segmentFiler reads such a segment from start to end, as the
-// last one.
+// raft-wal records its default codec in every new segment, whichever codec it was given, and would
+// then reject those segments at the next start. segmentFiler and segmentList substitute the correct
+// one. Also, when raft-wal truncates a segment, it seals it without writing the index that it needs
+// to read the segment after a restart. segmentFiler scans such a segment from start to end, as if
+// it were the tail.
 type segmentFiler struct {
 	*segment.Filer
 	files    *logFiles
@@ -77,7 +81,8 @@ func (f segmentFiler) Create(info types.SegmentInfo) (types.SegmentWriter, error
 	return tailSegment{w, f.rotation}, err
 }
 
-// RecoverTail reads a segment from start to end. raft-wal makes two small reads for each entry.
+// RecoverTail scans a segment from start to end. It uses read-ahead, because raft-wal makes two
+// small reads per entry.
 func (f segmentFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, error) {
 	scanned := &scannedFile{logFiles: f.files}
 	defer scanned.finishScan()
@@ -92,8 +97,9 @@ func (f segmentFiler) Open(info types.SegmentInfo) (types.SegmentReader, error) 
 	return f.Filer.Open(info)
 }
 
-// tailSegment is the segment that entries are appended to. raft-wal calls Sealed after an append.
-// If the segment is full, raft-wal starts the next one in another goroutine.
+// tailSegment wraps the segment being appended to, in order to detect the start of a rotation.
+// raft-wal calls Sealed after each append, and if the segment is full, it creates the next one in
+// another goroutine.
 type tailSegment struct {
 	types.SegmentWriter
 	rotation *rotation
@@ -107,12 +113,13 @@ func (t tailSegment) Sealed() (bool, uint64, error) {
 	return sealed, index, err
 }
 
-// rotation is the start of the next segment. raft-wal lets DeleteRange run between the append that
-// filled a segment and the start of the next one. It would then take a new segment for the full
-// one. So DiskLog waits for the rotation before it changes anything.
+// rotation tracks raft-wal's background switch from a full segment to a new one. raft-wal allows
+// DeleteRange to run between the append that fills a segment and that switch, and the switch would
+// then mistake a new segment for the full one. DiskLog therefore waits for the rotation to finish
+// before it modifies the log.
 type rotation struct {
 	mu   sync.Mutex
-	done chan struct{} // closed at the end of the rotation under way; nil: there is none
+	done chan struct{} // closed when the current rotation finishes; nil if there is none
 }
 
 func (r *rotation) start() {
@@ -123,7 +130,8 @@ func (r *rotation) start() {
 	}
 }
 
-// finish is called when the rotation has changed the list of segments. raft-wal still holds its lock.
+// finish is called once the rotation has updated the segment list, while raft-wal still holds its
+// lock.
 func (r *rotation) finish() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -133,7 +141,7 @@ func (r *rotation) finish() {
 	}
 }
 
-// await returns when no rotation waits for raft-wal's lock or for the disk.
+// await blocks until any rotation in progress has updated the segment list.
 func (r *rotation) await() {
 	r.mu.Lock()
 	done := r.done

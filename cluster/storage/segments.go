@@ -10,14 +10,14 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// raft-wal reads its last segment up to the first bytes that are not a frame, and takes these for
-// the end, since a crash leaves a torn batch there. So damage in the middle of a segment would
-// silently drop acknowledged entries. scanSegment tells the two apart.
+// raft-wal reads its last segment up to the first invalid frame, and assumes that the log ends
+// there, since a crash can leave a torn batch. Corruption in the middle of a segment would
+// therefore silently drop acknowledged entries. scanSegment distinguishes the two cases.
 //
-// A torn batch was being written when the machine stopped. It is the last batch of all. Some of its
-// sectors are on disk and the others are still zeros, because a new segment is full of zeros.
-// Everything else is damage: other bytes, a complete batch with a wrong checksum, a valid batch
-// further on.
+// A torn batch is one that was being written when the machine stopped, so it must be the very last
+// batch. Some of its sectors are on disk and the rest are still zero, because new segments are
+// zero-filled. Anything else is corruption: unexpected bytes, a complete batch with a bad checksum,
+// or a valid batch further on.
 //
 // Layout of a segment (raft-wal v0.4.0, segment/format.go), all little-endian:
 //
@@ -25,8 +25,8 @@ import (
 //	         codec u64 @24
 //	frames   kind u8, 0 0 0, length u32 (or the CRC, in a commit), payload, zeros to a multiple of 8
 //	batch    entry frames, an index frame if the segment is full (offset u32 of each entry),
-//	         a commit frame with the CRC-32C of all since the last commit (the first one's
-//	         includes the header)
+//	         a commit frame with the CRC-32C of everything since the previous commit (including
+//	         the header, for the first batch)
 const (
 	segMagic  = 0x58eb6b0d
 	segHeader = 32
@@ -40,15 +40,15 @@ const (
 
 // segmentScan is the result of scanSegment.
 type segmentScan struct {
-	last       uint64 // index of the last entry, base-1 if there is none
+	last       uint64 // index of the last entry; BaseIndex-1 if there is none
 	lastTerm   uint64
-	indexStart uint64 // where the index of a full segment starts, else 0
-	start, end int64  // of the last valid batch
+	indexStart uint64 // offset of the index frame if the segment is full, otherwise 0
+	start, end int64  // byte range of the last valid batch
 	torn       bool   // a torn batch follows the last valid one
 	entries    int
 }
 
-// scanSegment verifies the bytes of a segment. It calls visit, which may be nil, for every entry.
+// scanSegment verifies a segment's contents. It calls visit, if not nil, for every entry.
 func scanSegment(b []byte, info types.SegmentInfo, visit func(*raft.Log) error) (segmentScan, error) {
 	s := segmentScan{last: info.BaseIndex - 1}
 	var offsets []uint32
@@ -64,6 +64,7 @@ func scanSegment(b []byte, info types.SegmentInfo, visit func(*raft.Log) error) 
 			}
 			return s, fmt.Errorf("after entry %d, at byte %d: %w", s.last, s.end, problem)
 		}
+
 		if s.indexStart != 0 {
 			return s, fmt.Errorf("at byte %d: entries follow the index of a full segment", s.end)
 		}
@@ -79,6 +80,7 @@ func scanSegment(b []byte, info types.SegmentInfo, visit func(*raft.Log) error) 
 				}
 			}
 		}
+
 		offsets = append(offsets, batch.offsets...)
 		if batch.indexStart != 0 {
 			if !equalIndex(b[batch.indexStart:], batch.indexLen, offsets) {
@@ -90,7 +92,7 @@ func scanSegment(b []byte, info types.SegmentInfo, visit func(*raft.Log) error) 
 	}
 }
 
-// checkEnd compares the end of the segment with the one that lockfs.db has recorded.
+// checkEnd verifies that a sealed segment ends where lockfs.db says it does.
 func (s *segmentScan) checkEnd(info types.SegmentInfo) error {
 	sealed := !info.SealTime.IsZero()
 	switch {
@@ -112,8 +114,8 @@ type batch struct {
 
 var errNoBatch = fmt.Errorf("no more entries")
 
-// readBatch reads the batch that starts at byte start, at 0 with the header. It returns errNoBatch
-// if only zeros follow.
+// readBatch reads the batch at byte offset start, whose first entry must have the index next. The
+// batch at offset 0 includes the segment header. It returns errNoBatch if only zeros follow.
 func readBatch(b []byte, start int64, info types.SegmentInfo, next uint64) (*batch, error) {
 	if isZero(b[min(start, int64(len(b))):]) {
 		return nil, errNoBatch
@@ -125,6 +127,7 @@ func readBatch(b []byte, start int64, info types.SegmentInfo, next uint64) (*bat
 		}
 		at = segHeader
 	}
+
 	out := &batch{}
 	for {
 		f, err := readFrame(b, at)
@@ -149,7 +152,7 @@ func readBatch(b []byte, start int64, info types.SegmentInfo, next uint64) (*bat
 	}
 }
 
-// decode decodes the entries, which must continue the log.
+// decode decodes the batch's entries, which must have consecutive indexes starting at next.
 func (o *batch) decode(b []byte, next uint64) error {
 	if len(o.offsets) == 0 {
 		return fmt.Errorf("a batch has no entries")
@@ -172,24 +175,27 @@ func (o *batch) decode(b []byte, next uint64) error {
 	return nil
 }
 
-// frame is one frame. Its payload is b[start:end], and the next frame starts at next.
+// frame locates one frame in a segment. Its payload is b[start:end], and the following frame starts
+// at next.
 type frame struct {
 	kind             byte
 	crc              uint32
 	start, end, next int64
 }
 
-// readFrame reads the frame at byte at. Past the end of the file it reads zeros.
+// readFrame reads the frame at byte offset at. Past the end of the file, it returns a zero frame.
 func readFrame(b []byte, at int64) (frame, error) {
 	if at+segFrame > int64(len(b)) {
 		return frame{}, nil
 	}
+
 	h := b[at : at+segFrame]
 	n := binary.LittleEndian.Uint32(h[4:])
 	f := frame{kind: h[0], start: at + segFrame, end: at + segFrame, next: at + segFrame}
 	if h[1]|h[2]|h[3] != 0 {
 		return f, fmt.Errorf("a frame's header is damaged")
 	}
+
 	switch f.kind {
 	case 0:
 		if n != 0 {
@@ -225,11 +231,13 @@ func checkHeader(b []byte, info types.SegmentInfo) error {
 	return nil
 }
 
-// isTorn reports whether a torn batch can start at byte start.
+// isTorn reports whether the invalid data at byte offset start could be a torn batch rather than
+// corruption. That requires every frame to be plausible up to the first unwritten sector.
 func isTorn(b []byte, start int64, info types.SegmentInfo, next uint64) bool {
 	if hasBatchAfter(b, start, info, next) {
 		return false
 	}
+
 	at := start
 	if start == 0 {
 		if lacksSector(b, 0, 0, segHeader) {
@@ -240,6 +248,7 @@ func isTorn(b []byte, start int64, info types.SegmentInfo, next uint64) bool {
 		}
 		at = segHeader
 	}
+
 	for {
 		if lacksSector(b, start, at, at+segFrame) {
 			return true
@@ -270,8 +279,9 @@ func isTorn(b []byte, start int64, info types.SegmentInfo, next uint64) bool {
 	}
 }
 
-// lacksSector reports whether a sector of b[from:to] was never written. Such a sector is past the
-// end of the file, or its part that belongs to the batch, which starts at byte start, is zeros.
+// lacksSector reports whether any sector that overlaps b[from:to] appears never to have been
+// written: it lies past the end of the file, or is all zeros from start, the batch's offset,
+// onward.
 func lacksSector(b []byte, start, from, to int64) bool {
 	if to > int64(len(b)) {
 		return true
@@ -284,7 +294,8 @@ func lacksSector(b []byte, start, from, to int64) bool {
 	return false
 }
 
-// hasBatchAfter reports whether a valid batch of later entries follows anywhere after byte start.
+// hasBatchAfter reports whether a valid batch of later entries appears anywhere after byte offset
+// start.
 func hasBatchAfter(b []byte, start int64, info types.SegmentInfo, next uint64) bool {
 	for at := start + segFrame; at+2*segFrame < int64(len(b)); at += segFrame {
 		if b[at] != frameEntry || b[at+1]|b[at+2]|b[at+3] != 0 {

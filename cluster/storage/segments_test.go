@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// testSegment writes batches of entries (sizes of their data) through raft-wal's own writer and
-// returns the file's bytes and where each batch ends.
+// testSegment writes a segment with raft-wal's own writer. Each batch lists the data sizes of its
+// entries. It returns the file's contents and the offset at which each batch ends.
 func testSegment(t testing.TB, limit uint32, batches ...[]int) ([]byte, types.SegmentInfo, []int64) {
 	t.Helper()
 	dir := t.TempDir()
@@ -28,6 +28,7 @@ func testSegment(t testing.TB, limit uint32, batches ...[]int) ([]byte, types.Se
 		t.Fatal(err)
 	}
 	defer w.Close()
+
 	rnd := rand.New(rand.NewPCG(1, uint64(limit)))
 	path := filepath.Join(dir, segment.FileName(info))
 	index := info.BaseIndex
@@ -59,6 +60,7 @@ func testSegment(t testing.TB, limit uint32, batches ...[]int) ([]byte, types.Se
 		}
 		ends = append(ends, int64(end+7)&^7)
 	}
+
 	b, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -72,7 +74,7 @@ func TestScanSegment(t *testing.T) {
 	if err != nil || s.last != 16 || s.lastTerm != 2 || s.torn || s.end != ends[3] || s.indexStart != 0 {
 		t.Fatalf("%+v %v, ends %v", s, err, ends)
 	}
-	// The first batch alone, then none at all.
+	// Erase one batch after another from the end.
 	for i, want := range []uint64{16, 15, 14, 11, 10} {
 		if i > 0 {
 			from := int64(0)
@@ -110,8 +112,8 @@ func TestScanFullSegment(t *testing.T) {
 	}
 }
 
-// TestTornBatch drops sectors of the last batch, as a power cut may: all that was written before is
-// found, nothing more.
+// TestTornBatch zeroes every combination of the last batch's sectors, as a power failure might. The
+// scan must find exactly the earlier batches.
 func TestTornBatch(t *testing.T) {
 	for name, sizes := range map[string][]int{
 		"large": {3000, 40, 700}, "small": {10}, "crossing": {300, 300}, "sealing": {2400, 70, 1700},
@@ -144,7 +146,7 @@ func TestTornBatch(t *testing.T) {
 	}
 }
 
-// TestTornFirstBatch is the same for the first batch of a segment, which has the header.
+// TestTornFirstBatch zeroes sectors of a segment's first batch, which includes the header.
 func TestTornFirstBatch(t *testing.T) {
 	b, info, ends := testSegment(t, 64<<10, []int{1300, 5})
 	n := (ends[0] + sector - 1) / sector
@@ -161,8 +163,8 @@ func TestTornFirstBatch(t *testing.T) {
 	}
 }
 
-// TestDamageInTail flips each byte of an unsealed segment: none may pass for a torn batch or go
-// unnoticed.
+// TestDamageInTail corrupts each byte of an unsealed segment in turn. The corruption must never go
+// unnoticed or be mistaken for a torn batch.
 func TestDamageInTail(t *testing.T) {
 	b, info, ends := testSegment(t, 16<<10, []int{10}, []int{700, 90}, []int{33}, []int{1200, 4})
 	for at := range int(ends[3]) {
@@ -174,7 +176,8 @@ func TestDamageInTail(t *testing.T) {
 			b[at] ^= flip
 		}
 	}
-	// Garbage after the end, and a file that lost a sector in the middle.
+
+	// Also check garbage after the end, and zeros in the middle.
 	for _, at := range []int64{ends[3], ends[3] + 8} {
 		c := bytes.Clone(b)
 		c[at] = 7
@@ -189,7 +192,7 @@ func TestDamageInTail(t *testing.T) {
 	}
 }
 
-// FuzzScanSegment gives the reader anything at all.
+// FuzzScanSegment feeds arbitrary bytes to scanSegment.
 func FuzzScanSegment(f *testing.F) {
 	b, info, ends := testSegment(f, 4<<10, []int{10}, []int{70, 90}, []int{33})
 	f.Add(b[:ends[2]], false)

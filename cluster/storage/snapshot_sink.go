@@ -14,30 +14,30 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// The most bytes that a snapshot from the leader may have, and the step in which the free space is
-// checked.
+// maxInstalledBytes is the maximum size of a snapshot from the leader. While one is being received,
+// free space is checked every spaceStep bytes.
 const (
 	maxInstalledBytes = 16 << 30
 	spaceStep         = 1 << 20
 )
 
-// snapshotSink is a snapshot that is being written. It comes from the leader, unless
+// snapshotSink is a snapshot that is being written. It is treated as coming from the leader unless
 // StateSnapshot.Persist marks it as local.
 type snapshotSink struct {
 	raft.SnapshotSink
 	store    *SnapshotStore
 	snapshot installedSnapshot
-	local    bool // this host writes its own state
+	local    bool // the snapshot is of this host's own state
 
-	unsynced int // for a local one: bytes that may not be on disk
+	unsynced int // bytes written since the last sync; local snapshots only
 
-	// For one from the leader:
+	// The remaining fields are used only for snapshots from the leader.
 	size        int64
-	checkedSize int64 // size at the last check of the free space
-	// leads to the goroutine that verifies the bytes; nil before the first byte
+	checkedSize int64 // size when free space was last checked
+	// verifier feeds the goroutine that validates the snapshot. It is nil until the first write.
 	verifier     *io.PipeWriter
-	verification chan error // capacity 1: the result
-	// format level of the state; set before verification gets the result
+	verification chan error // receives the verifier's result; capacity 1
+	// level is the state's format level. It is set before the result is sent to verification.
 	level uint32
 }
 
@@ -56,12 +56,12 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// syncStep is the number of bytes after which a local snapshot is synced. raft syncs only at the
-// end: for a large snapshot this would delay the log, and so every request for a lock, by a second
-// and more.
+// syncStep is how many bytes of a local snapshot are written between syncs. raft syncs only at the
+// end, which for a large snapshot would stall log appends, and thus all lock requests, for a second
+// or more.
 const syncStep = 1 << 20
 
-// sync syncs what the file has so far.
+// sync flushes the data written so far to disk.
 func (s *snapshotSink) sync() error {
 	h, err := os.Open(filepath.Join(s.store.dir, s.ID()+tmpSuffix, snapState))
 	if err != nil {
@@ -71,7 +71,7 @@ func (s *snapshotSink) sync() error {
 	return unix.Fdatasync(int(h.Fd()))
 }
 
-// verify passes bytes from the leader to the verifier, within the bounds of size and free space.
+// verify passes data from the leader to the verifier, after checking the size limit and free space.
 func (s *snapshotSink) verify(b []byte) error {
 	s.size += int64(len(b))
 	if s.size > maxInstalledBytes {
@@ -88,7 +88,8 @@ func (s *snapshotSink) verify(b []byte) error {
 	return err
 }
 
-// startVerifier starts the goroutine that reads the snapshot as a state, unless it was started.
+// startVerifier starts the goroutine that validates the snapshot by decoding it, unless it is
+// already running.
 func (s *snapshotSink) startVerifier() {
 	if s.verifier != nil {
 		return
@@ -110,13 +111,14 @@ func (s *snapshotSink) startVerifier() {
 	}()
 }
 
-// awaitVerifier returns the result of the verifier. It is called once.
+// awaitVerifier waits for the verifier's result. It may be called only once.
 func (s *snapshotSink) awaitVerifier() error { return <-s.verification }
 
-// Close puts the snapshot in its place. One from the leader must be complete and valid.
+// Close moves the snapshot into place. A snapshot from the leader is rejected unless it is complete
+// and valid.
 func (s *snapshotSink) Close() error {
 	if err := s.prepare(); err != nil {
-		_ = s.SnapshotSink.Cancel() // err is the reason
+		_ = s.SnapshotSink.Cancel() // keep the original error
 		s.removeUnfinished()
 		return err
 	}
@@ -129,7 +131,8 @@ func (s *snapshotSink) Close() error {
 	return err
 }
 
-// prepare does what must be done before a complete snapshot takes its place.
+// prepare runs before a complete snapshot is moved into place. It verifies a snapshot from the
+// leader and records its installation, and it makes the snapshot's file names durable.
 func (s *snapshotSink) prepare() error {
 	if !s.local {
 		s.startVerifier()
@@ -145,35 +148,36 @@ func (s *snapshotSink) prepare() error {
 			return err
 		}
 	}
+
 	if err := s.store.fault.check(Operation{Kind: OpSnapshot}); err != nil {
 		return err
 	}
-	// raft syncs the files, but not their names
+	// raft syncs the files, but not their directory entries.
 	return atomicfile.SyncDir(filepath.Join(s.store.dir, s.ID()+tmpSuffix))
 }
 
-// Cancel drops what was written.
+// Cancel discards the partially written snapshot.
 func (s *snapshotSink) Cancel() error {
 	if s.verifier != nil {
 		s.verifier.CloseWithError(io.ErrUnexpectedEOF)
-		_ = s.awaitVerifier() // it is io.ErrUnexpectedEOF
+		_ = s.awaitVerifier() // the result is irrelevant
 	}
 	err := s.SnapshotSink.Cancel()
 	s.removeUnfinished()
 	if !s.local && s.store.disconnect != nil {
-		s.store.disconnect("it is not taken") // else raft would read the whole rest
+		s.store.disconnect("it is not taken") // otherwise raft would read the rest of the snapshot
 	}
 	return err
 }
 
-// removeUnfinished removes the files that raft leaves when it cannot write the end.
+// removeUnfinished removes the files that raft leaves behind when it fails to finish a snapshot.
 func (s *snapshotSink) removeUnfinished() {
-	// the next start removes them otherwise
+	// If this fails, the next start removes them.
 	_ = os.RemoveAll(filepath.Join(s.store.dir, s.ID()+tmpSuffix))
 }
 
-// StateSnapshot writes a view of the state while later entries are applied. raft calls this an
-// FSMSnapshot.
+// StateSnapshot implements raft.FSMSnapshot. It writes an immutable view of the state, so later
+// entries can be applied concurrently.
 type StateSnapshot struct{ View *state.View }
 
 var _ raft.FSMSnapshot = StateSnapshot{}
@@ -189,5 +193,5 @@ func (s StateSnapshot) Persist(sink raft.SnapshotSink) error {
 	return nil
 }
 
-// Release does nothing: a view is garbage collected.
+// Release does nothing, because views are garbage collected.
 func (StateSnapshot) Release() {}

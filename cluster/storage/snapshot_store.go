@@ -10,23 +10,23 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// SnapshotStore is raft's store of snapshots, on disk.
+// SnapshotStore is raft's on-disk snapshot store.
 //
-// A snapshot from the leader (raft calls this installing) replaces the present snapshot and the
-// log. raft has no checksum for its way through the network. So the store reads such a snapshot as
-// a state, to its end, before it touches anything.
+// Installing a snapshot from the leader replaces both the current snapshot and the log. raft does
+// not checksum snapshots in transit, so the store decodes the entire snapshot to validate it before
+// replacing anything.
 type SnapshotStore struct {
 	*raft.FileSnapshotStore
 	dir      string
 	outgoing outgoingSnapshots
 
-	// called just before a snapshot from the leader takes its place
+	// beforeInstall is called just before a snapshot from the leader is moved into place.
 	beforeInstall func(by installedSnapshot, level uint32) error
-	// returns an error if there is no space for more of one
+	// checkSpace returns an error if the disk is too full to keep receiving a snapshot.
 	checkSpace func() error
-	// called when a newer version of lockfs wrote one
+	// onNewerVersion is called if the leader's snapshot was written by a newer version of lockfs.
 	onNewerVersion func(error)
-	// called when a snapshot cannot be opened; may be nil
+	// onUnreadable, if not nil, is called when a snapshot cannot be opened.
 	onUnreadable func()
 	fault        Fault
 	disconnect   func(reason string) // see Options.Disconnect; may be nil
@@ -39,30 +39,31 @@ func openSnapshotStore(dir string, log hclog.Logger) (*SnapshotStore, error) {
 	return &SnapshotStore{FileSnapshotStore: s, dir: filepath.Join(dir, snapsName)}, err
 }
 
-// Create begins a snapshot.
+// Create starts writing a new snapshot.
 func (s *SnapshotStore) Create(version raft.SnapshotVersion, index, term uint64, members raft.Configuration, membersIndex uint64,
 	trans raft.Transport) (raft.SnapshotSink, error) {
 	to, err := s.FileSnapshotStore.Create(version, index, term, members, membersIndex, trans)
 	if err != nil {
 		left, _ := filepath.Glob(filepath.Join(s.dir, fmt.Sprintf("%d-%d-*%s", term, index, tmpSuffix)))
 		for _, path := range left {
-			_ = os.RemoveAll(path) // the next start removes it otherwise
+			_ = os.RemoveAll(path) // if this fails, the next start removes it
 		}
 		return nil, err
 	}
 	return &snapshotSink{SnapshotSink: to, store: s, snapshot: installedSnapshot{index, term}}, nil
 }
 
-// freeStep is how much of a replaced snapshot is freed at once. Freeing a large file at once would
-// delay the log, and so every request for a lock, by some tenths of a second.
+// freeStep is how many bytes of a replaced snapshot are freed at a time. Freeing a large file in
+// one go would stall log appends, and thus all lock requests, for several tenths of a second.
 const freeStep = 4 << 20
 
-// openReplaced opens the present snapshots before another one replaces them. The returned function
-// must be called after the replacement. It frees the snapshots that were removed since, step by
-// step. A snapshot that is being sent is freed when its last reader closes it, all at once.
+// openReplaced opens the current snapshots before a new one replaces them, so that deleting them
+// does not free their space all at once. Call the returned function after the replacement to free
+// it gradually. That is skipped while a snapshot is being sent; the space is then freed all at once
+// when the last reader closes the file.
 func (s *SnapshotStore) openReplaced() (free func()) {
 	var files []*os.File
-	names, _ := listSnapshots(s.dir) // without them raft frees them all at once
+	names, _ := listSnapshots(s.dir) // on error, the space is just freed all at once
 	for _, n := range names {
 		if h, err := os.OpenFile(filepath.Join(s.dir, n.name, snapState), os.O_RDWR, 0); err == nil {
 			files = append(files, h)
@@ -70,7 +71,7 @@ func (s *SnapshotStore) openReplaced() (free func()) {
 	}
 	return func() {
 		for _, h := range files {
-			if s.outgoing.isEmpty() { // no reader can begin either, as the files have no names
+			if s.outgoing.isEmpty() { // and no new reader can open an unlinked file
 				freeUnlinked(h)
 			}
 			h.Close()
@@ -78,7 +79,7 @@ func (s *SnapshotStore) openReplaced() (free func()) {
 	}
 }
 
-// freeUnlinked frees a file step by step if it was removed. It leaves any other file alone.
+// freeUnlinked gradually truncates a file that has been unlinked. It leaves any other file alone.
 func freeUnlinked(h *os.File) {
 	st, err := h.Stat()
 	if err != nil || st.Sys().(*syscall.Stat_t).Nlink > 0 {

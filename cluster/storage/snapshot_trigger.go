@@ -6,20 +6,20 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshotTrigger decides when to take a snapshot: after so many entries, or so many bytes of them.
-// raft counts entries only, and one entry may have 256 KiB.
+// snapshotTrigger decides when to take a snapshot, based on both the number and the total size of
+// new entries. raft itself only counts entries, but a single entry can be 256 KiB.
 type snapshotTrigger struct {
 	limits     Limits
-	wanted     chan struct{} // capacity 1: a snapshot should be taken
+	wanted     chan struct{} // signals that a snapshot is due; capacity 1
 	snapshotMu ioLock        // held while a snapshot is taken
-	entries    atomic.Uint64 // since the last snapshot
-	bytes      atomic.Int64  // of these entries
-	size       atomic.Int64  // of the last snapshot, 0 if there is none
-	index      atomic.Uint64 // last entry in that snapshot
+	entries    atomic.Uint64 // entries appended since the last snapshot
+	bytes      atomic.Int64  // total size of those entries
+	size       atomic.Int64  // size of the last snapshot; 0 if there is none
+	index      atomic.Uint64 // index of the last snapshot
 	count      atomic.Uint64 // snapshots taken here or received from a leader
 }
 
-// addEntries counts entries that were appended.
+// addEntries counts appended entries, and requests a snapshot if one is due.
 func (t *snapshotTrigger) addEntries(entries uint64, bytes int64) {
 	e, b := t.entries.Add(entries), t.bytes.Add(bytes)
 	if e >= t.maxLogEntries() || b >= t.maxLogBytes() {
@@ -27,7 +27,7 @@ func (t *snapshotTrigger) addEntries(entries uint64, bytes int64) {
 	}
 }
 
-// request asks for a snapshot.
+// request signals that a snapshot is due. It never blocks.
 func (t *snapshotTrigger) request() {
 	select {
 	case t.wanted <- struct{}{}:
@@ -35,22 +35,23 @@ func (t *snapshotTrigger) request() {
 	}
 }
 
-// maxLogBytes returns the number of bytes of entries after which the next snapshot is taken.
+// maxLogBytes returns how many bytes of new entries trigger a snapshot.
 func (t *snapshotTrigger) maxLogBytes() int64 { return max(t.limits.Bytes, t.size.Load()) }
 
-// maxLogEntries returns the number of entries after which the next snapshot is taken. It grows as
-// maxLogBytes does, so that an entry's share of the snapshots does not grow with the state.
+// maxLogEntries returns how many new entries trigger a snapshot. Like maxLogBytes, it scales with
+// the snapshot's size, so that the amortized snapshot cost per entry stays constant.
 func (t *snapshotTrigger) maxLogEntries() uint64 {
 	return uint64(float64(t.limits.Entries) * max(1, float64(t.size.Load())/float64(t.limits.Bytes)))
 }
 
-// setLast notes the newest snapshot.
+// setLast records the size and index of the latest snapshot.
 func (t *snapshotTrigger) setLast(m *raft.SnapshotMeta) {
 	t.size.Store(m.Size)
 	t.index.Store(m.Index)
 }
 
-// setInstalled notes a snapshot from the leader, which replaced the log before it.
+// setInstalled records a snapshot from the leader. It has replaced the log, so the counters
+// restart.
 func (t *snapshotTrigger) setInstalled(m *raft.SnapshotMeta) {
 	t.setLast(m)
 	t.count.Add(1)
@@ -58,13 +59,14 @@ func (t *snapshotTrigger) setInstalled(m *raft.SnapshotMeta) {
 	t.bytes.Store(0)
 }
 
-// trailingEntries returns how many entries stay in the log before a snapshot: about as many as make
-// up TrailingBytes.
+// trailingEntries returns how many entries to keep in the log when compacting it: about
+// TrailingBytes' worth, but at most TrailingEntries.
 func (t *snapshotTrigger) trailingEntries() uint64 {
 	return min(t.limits.TrailingEntries, max(1, t.entriesIn(t.limits.TrailingBytes)))
 }
 
-// entriesIn returns how many entries of the present average size make up so many bytes.
+// entriesIn estimates how many entries fit in the given number of bytes, from their recent average
+// size.
 func (t *snapshotTrigger) entriesIn(bytes int64) uint64 {
 	e, b := t.entries.Load(), t.bytes.Load()
 	if e == 0 || b == 0 {
@@ -73,9 +75,9 @@ func (t *snapshotTrigger) entriesIn(bytes int64) uint64 {
 	return uint64(float64(bytes) * float64(e) / float64(b))
 }
 
-// droppable returns the last entry that may be dropped, if raft wants to drop all up to last. The
-// entries after a snapshot that is being sent, which is of entry sent, stay in the log, but no more
-// of them than there may be between two snapshots.
+// droppable returns the last entry that may be compacted, given that raft wants to compact up to
+// last and a snapshot at index sent is being transferred. The entries after that snapshot are kept,
+// unless there are more of them than would accumulate between two snapshots.
 func (t *snapshotTrigger) droppable(last, sent uint64) uint64 {
 	if sent >= last || last-sent > min(t.maxLogEntries(), t.entriesIn(t.maxLogBytes())) {
 		return last

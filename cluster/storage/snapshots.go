@@ -17,21 +17,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file verifies the snapshots that an earlier run left. raft.FileSnapshotStore wrote them:
-// each is a directory TERM-INDEX-MILLISECONDS, whose name ends in .tmp until it is complete, with
-// these files.
+// This file verifies existing snapshots at startup. raft.FileSnapshotStore writes each one as a
+// directory named TERM-INDEX-MILLISECONDS, with a .tmp suffix until it is complete. The directory
+// contains these files.
 const (
 	snapMeta  = "meta.json"
 	snapState = "state.bin"
 )
 
-// retainSnapshots is one: without the log before the newest snapshot, an older one is useless.
+// retainSnapshots is 1 because an older snapshot is useless once the log after it has been
+// compacted.
 const retainSnapshots = 1
 
 // Snapshot is a verified snapshot.
 type Snapshot struct {
 	raft.SnapshotMeta
-	State *state.State // nil: it was not read, because the state that is continued has all of it
+	State *state.State // nil if it was not read, because a handed-over state already covers it
 }
 
 // snapshotName is the parsed name of a snapshot's directory.
@@ -40,10 +41,10 @@ type snapshotName struct {
 	name            string
 }
 
-// newestSnapshot verifies the newest snapshot and returns it, or nil if there is none. If raft
-// cannot read the newest one, it takes the next older one and so forgets acknowledged entries; here
-// that is an error. A crash may leave snapshots older than the newest, which were about to be
-// removed.
+// newestSnapshot verifies and returns the latest snapshot, or nil if there is none. It is an error
+// if that snapshot is unreadable: raft would fall back to an older one, and so lose acknowledged
+// entries. Older snapshots may exist if a crash prevented their removal. continued is the state
+// handed over in a reload, or nil.
 func newestSnapshot(dir string, continued *state.View) (*Snapshot, error) {
 	names, err := listSnapshots(dir)
 	if err != nil || len(names) == 0 {
@@ -61,8 +62,8 @@ func newestSnapshot(dir string, continued *state.View) (*Snapshot, error) {
 	return s, nil
 }
 
-// raftProbeFile is a file that raft makes at each start, to test whether it may, and removes at once. A
-// daemon that is killed in between leaves it.
+// raftProbeFile is a file that raft creates and immediately removes at startup, to test its
+// permissions. It is left behind if the daemon is killed in between.
 const raftProbeFile = "permTest"
 
 // listSnapshots lists the complete snapshots, oldest first.
@@ -100,15 +101,18 @@ func readSnapshot(path string, name snapshotName, continued *state.View) (*Snaps
 	if err := json.Unmarshal(b, &meta); err != nil {
 		return nil, fmt.Errorf("%s: %w", snapMeta, err)
 	}
+
 	if meta.Term != name.term || meta.Index != name.index || meta.ID != name.name {
 		return nil, fmt.Errorf("%s is another snapshot's: it says term %d, index %d", snapMeta, meta.Term, meta.Index)
 	}
 	if meta.Version != raft.SnapshotVersionMax {
 		return nil, fmt.Errorf("%s is of version %d, which this program does not know", snapMeta, meta.Version)
 	}
+
 	if continued != nil && continued.Index() >= meta.Index {
 		return &Snapshot{SnapshotMeta: meta.SnapshotMeta}, nil
 	}
+
 	h, err := os.Open(filepath.Join(path, snapState))
 	if err != nil {
 		return nil, err
@@ -125,6 +129,7 @@ func readSnapshot(path string, name snapshotName, continued *state.View) (*Snaps
 	if !bytes.Equal(sum.Sum(nil), meta.CRC) {
 		return nil, fmt.Errorf("the checksum of %s does not match", snapState)
 	}
+
 	if _, err := h.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
@@ -138,8 +143,8 @@ func readSnapshot(path string, name snapshotName, continued *state.View) (*Snaps
 	return &Snapshot{meta.SnapshotMeta, s}, nil
 }
 
-// clearSnapshots removes everything except the snapshot named keep: a crash leaves unfinished
-// snapshots and older ones.
+// clearSnapshots removes everything in dir except the snapshot named keep. That cleans up the
+// unfinished and outdated snapshots that a crash can leave behind.
 func clearSnapshots(dir, keep string) error {
 	list, err := os.ReadDir(dir)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// TestReplacedSnapshot checks that a snapshot is freed once another has replaced it and no reader
-// has it open, and not before.
+// TestReplacedSnapshot checks that a snapshot is freed once it has been replaced and no reader has
+// it open, and not before.
 func TestReplacedSnapshot(t *testing.T) {
 	store, err := openSnapshotStore(t.TempDir(), hclog.NewNullLogger())
 	must(t, err)
@@ -38,11 +38,13 @@ func TestReplacedSnapshot(t *testing.T) {
 		must(t, err)
 		return st.Size()
 	}
+
 	first, file := write(1)
-	store.openReplaced()() // by nothing
+	store.openReplaced()() // nothing replaces the snapshot
 	if size(file) != int64(len(content)) {
 		t.Fatal("the only snapshot is gone")
 	}
+
 	_, reader, err := store.Open(first)
 	must(t, err)
 	_, next := write(2)
@@ -50,14 +52,15 @@ func TestReplacedSnapshot(t *testing.T) {
 		t.Errorf("who is sent a snapshot that is replaced gets %d bytes, %v", len(got), err)
 	}
 	must(t, reader.Close())
+
 	_, last := write(3)
 	if size(next) != 0 || size(last) != int64(len(content)) {
 		t.Errorf("the one that is replaced has %d bytes, the newest %d", size(next), size(last))
 	}
 }
 
-// TestSinkBounds checks that a snapshot without room is refused before the disk is full, and leaves
-// no files.
+// TestSinkBounds checks that a snapshot that is too large is rejected before the disk fills up, and
+// leaves no files behind.
 func TestSinkBounds(t *testing.T) {
 	d, release := openTestDirectory(t)
 	defer release()
@@ -66,12 +69,14 @@ func TestSinkBounds(t *testing.T) {
 		must(t, err)
 		return sink.(*snapshotSink)
 	}
+
 	d.Snapshots.checkSpace = func() error { return ErrNoSpace }
 	sink := begin()
 	if _, err := sink.Write(make([]byte, spaceStep)); !errors.Is(err, ErrNoSpace) {
 		t.Error(err)
 	}
 	must(t, sink.Cancel())
+
 	d.Snapshots.checkSpace = d.checkSpaceToInstall
 	sink = begin()
 	sink.size = maxInstalledBytes
@@ -92,7 +97,7 @@ func TestSnapshotOfALaterEntryThanItSaysIsRefused(t *testing.T) {
 	must(t, err)
 	sink, err := d.Snapshots.Create(1, 1000, 1, raft.Configuration{}, 1, nil)
 	must(t, err)
-	_, _ = s.View().WriteTo(sink) // Close has the error too
+	_, _ = s.View().WriteTo(sink) // Close returns the same error
 	if err := sink.Close(); err == nil || !strings.Contains(err.Error(), "should be of entry 1000") {
 		t.Error(err)
 	}
@@ -101,13 +106,14 @@ func TestSnapshotOfALaterEntryThanItSaysIsRefused(t *testing.T) {
 	}
 }
 
-// TestUnknownSnapshotIsRefused opens a snapshot that a newer version wrote.
+// TestUnknownSnapshotIsRefused checks the error for a snapshot written by a newer version.
 func TestUnknownSnapshotIsRefused(t *testing.T) {
 	var b bytes.Buffer
 	_, err := state.New().View().WriteTo(&b)
 	must(t, err)
 	newer := b.Bytes()
 	newer[8]++ // the version that follows the magic
+
 	dir := t.TempDir()
 	store, err := raft.NewFileSnapshotStore(dir, 1, io.Discard)
 	must(t, err)
@@ -116,6 +122,7 @@ func TestUnknownSnapshotIsRefused(t *testing.T) {
 	_, err = sink.Write(newer)
 	must(t, err)
 	must(t, sink.Close())
+
 	_, err = newestSnapshot(filepath.Join(dir, "snapshots"), nil)
 	if v := (*versionError)(nil); !errors.As(err, &v) || !strings.Contains(v.text, "install the version") {
 		t.Errorf("found on the disk: %v", err)

@@ -9,10 +9,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Functions for a data directory that no daemon uses, while its host moves to a cluster.
+// This file operates on data directories whose daemon is stopped, for use when a host joins another
+// cluster.
 
-// ReadStopped returns the identity in a data directory, and the state with every entry of its log.
-// Both are empty if no daemon has used the directory. ReadStopped changes nothing.
+// ReadStopped returns the identity stored in a data directory, and the state after applying its
+// entire log. Both are empty if no daemon has used the directory. It modifies nothing.
 func ReadStopped(dir string) (Identity, *state.View, error) {
 	empty := state.New().View()
 	if isNew, err := isNew(dir); isNew || errors.Is(err, os.ErrNotExist) {
@@ -20,6 +21,7 @@ func ReadStopped(dir string) (Identity, *state.View, error) {
 	} else if err != nil {
 		return Identity{}, nil, err
 	}
+
 	lock, err := lockForReading(dir)
 	if err != nil {
 		return Identity{}, nil, err
@@ -29,6 +31,7 @@ func ReadStopped(dir string) (Identity, *state.View, error) {
 	if err != nil {
 		return Identity{}, nil, err
 	}
+
 	r, err := c.replayLog(filepath.Join(dir, logName))
 	switch {
 	case errors.Is(err, ErrNothingStored):
@@ -39,7 +42,7 @@ func ReadStopped(dir string) (Identity, *state.View, error) {
 	return c.Identity, r.View, nil
 }
 
-// RemovedText returns the message for a host in the stage Removed.
+// RemovedText returns the message that tells the operator of a removed host how to rejoin.
 func (id *Identity) RemovedText() string {
 	const remedy = " run lockfs join --reset with an invitation, or start it with --reset"
 	if id.ReplacedBy != "" {
@@ -48,8 +51,8 @@ func (id *Identity) RemovedText() string {
 	return "this host left its cluster or was removed from it; to join again" + remedy
 }
 
-// RemovedText returns why the host of a data directory is no longer a member of its cluster, or ""
-// if it was not removed. It changes nothing.
+// RemovedText explains why a data directory's host is no longer a member of its cluster. It returns
+// "" if the host has not been removed, and modifies nothing.
 func RemovedText(dir string) string {
 	c := &Contents{values: map[string][]byte{}}
 	if c.readStore(filepath.Join(dir, storeName)) != nil || c.Identity.Stage() != Removed {
@@ -58,8 +61,8 @@ func RemovedText(dir string) string {
 	return c.Identity.RemovedText()
 }
 
-// SetAside moves the contents of a data directory to a directory old-TIME in it, as a reset does.
-// It returns the path of that directory, or "" if there were no contents.
+// SetAside moves a data directory's contents into a new subdirectory, old-TIME, as a reset does. It
+// returns the subdirectory's path, or "" if there was nothing to move.
 func SetAside(dir string) (former string, err error) {
 	d, err := Lock(dir, LockOptions{Reset: true})
 	if err != nil {
@@ -69,14 +72,15 @@ func SetAside(dir string) (former string, err error) {
 	return d.MoveAside()
 }
 
-// UndoSetAside reverses SetAside, whose result is former. It removes the contents that the data
-// directory has got since.
+// UndoSetAside reverses SetAside, given the path that it returned. Anything stored in the data
+// directory since then is deleted.
 func UndoSetAside(dir, former string) error {
 	d, err := Lock(dir, LockOptions{Reset: true})
 	if err != nil {
 		return err
 	}
 	defer d.Release()
+
 	unwanted, err := d.MoveAside()
 	if err == nil {
 		err = os.RemoveAll(unwanted)
@@ -84,7 +88,8 @@ func UndoSetAside(dir, former string) error {
 	if err != nil || former == "" {
 		return err
 	}
-	for _, name := range contentNames { // without lockfs.db no daemon starts on a part of them
+
+	for _, name := range contentNames { // lockfs.db comes last, so no daemon can start on a partial move
 		if err := os.Rename(filepath.Join(former, name), filepath.Join(d.Path, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}

@@ -18,11 +18,11 @@ import (
 	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
-// Store is the file lockfs.db, a bbolt database of small values that rarely change: the host's
-// identity, raft's term and vote, the list of the log's segments, and facts for the next start.
-// Every value has a checksum, because bbolt has none for values.
+// Store is the file lockfs.db, a bbolt database of small, rarely changing values: the host's
+// identity, raft's term and vote, the list of log segments, and information for the next startup.
+// bbolt does not checksum values, so Store does.
 //
-// Its exported methods are raft's stable store.
+// Its exported methods implement raft's StableStore.
 type Store struct {
 	db    *bbolt.DB
 	fault Fault
@@ -34,66 +34,67 @@ var _ raft.StableStore = (*Store)(nil)
 const (
 	bucketIdentity = "identity" // keyIdentity
 	bucketRaft     = "raft"     // raft's own keys
-	bucketLog      = "log"      // keySegments, keyKept, keyInstalled, keyApplied
+	bucketLog      = "log"      // keySegments, keyLogLocation, keyInstalled, keyApplied
 	bucketDaemon   = "daemon"   // keyMounts, keyPeers, keyRoots, keyStopped
 )
 
 var buckets = []string{bucketIdentity, bucketRaft, bucketLog, bucketDaemon}
 
-// The keys that are not raft's. Their values are JSON.
+// The keys that lockfs defines, with the types of their JSON values.
 const (
 	keyIdentity    = "identity"  // Identity
 	keySegments    = "segments"  // types.PersistentState
-	keyLogLocation = "kept"      // logPlace, once it was decided
-	keyInstalled   = "installed" // installed
+	keyLogLocation = "kept"      // logLocation, once it has been decided
+	keyInstalled   = "installed" // installedSnapshot
 	keyApplied     = "applied"   // AppliedMark
 	keyMounts      = "mounts"    // see Directory.SaveMounts
 	keyPeers       = "peers"     // []string: gossip addresses of the other hosts
 	keyRoots       = "roots"     // []string: addresses of the other hosts in raft's configuration
-	keyStopped     = "stopped"   // stopped, only after a clean stop
+	keyStopped     = "stopped"   // cleanStop; present only after a clean shutdown
 )
 
-// raft's keys (its api.go and raft.go).
+// The keys that raft defines, in its api.go and raft.go.
 const (
 	keyCurrentTerm   = "CurrentTerm"
 	keyVoteTerm      = "LastVoteTerm"
 	keyVoteCandidate = "LastVoteCand"
 )
 
-// cleanStop marks a clean stop: this was the last entry of the log. If the log ends elsewhere at the
-// next start, it is damaged.
+// cleanStop records the last log entry at a clean shutdown. If the log ends anywhere else at the
+// next start, it is corrupt.
 type cleanStop struct {
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
 }
 
-// logLocation says where the log is kept. As long as it is not recorded, the log is on disk if there
-// is one. A log on disk stays there.
+// logLocation records whether the log is in memory or on disk. If none is recorded, any log is on
+// disk. A log on disk never moves back to memory.
 type logLocation struct {
-	Memory bool `json:"memory"` // the files of the log do not count
+	Memory bool `json:"memory"` // the log's files on disk are ignored
 }
 
-// installedSnapshot names the newest snapshot that replaced this host's log: the leader's, or an
-// operator's. It is recorded before that snapshot is in its place.
+// installedSnapshot identifies the latest snapshot that replaced this host's log, whether from the
+// leader or from a restore. It is recorded before the snapshot is moved into place.
 type installedSnapshot struct {
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
 }
 
-// storeSize is the size that lockfs.db gets at once. It is many times the size of its values, so
-// that no vote and no change of segments ever waits for space on the disk.
+// storeSize is the space preallocated for lockfs.db. It is many times the size of the contents, so
+// that storing a vote or the segment list never needs free disk space.
 const storeSize = 256 << 10
 
 var errValueChecksum = errors.New("the value's checksum does not match it")
 
-// createStore makes lockfs.db completely or not at all. fill, which may be nil, puts further values
-// into it.
+// createStore atomically creates lockfs.db. fill, if not nil, can add more values before the file
+// is moved into place.
 func createStore(dir string, id Identity, fill func(*Store) error) (err error) {
 	path := filepath.Join(dir, storeName)
 	tmp := path + tmpSuffix
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
+
 	s, err := openStoreFile(tmp)
 	if err != nil {
 		return err
@@ -115,13 +116,14 @@ func createStore(dir string, id Identity, fill func(*Store) error) (err error) {
 	if err = errors.Join(err, s.Close()); err != nil {
 		return err
 	}
+
 	if err := extend(tmp, storeSize); err != nil {
 		return err
 	}
 	return atomicfile.Rename(tmp, path)
 }
 
-// extend allocates an existing file up to size.
+// extend preallocates an existing file up to size, and syncs it.
 func extend(path string, size int64) error {
 	h, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -130,14 +132,14 @@ func extend(path string, size int64) error {
 	return errors.Join(allocate(h, size), h.Sync(), h.Close())
 }
 
-// OpenStore opens lockfs.db in a data directory that no daemon uses.
+// OpenStore opens lockfs.db in a data directory that no other daemon is using.
 func OpenStore(dir string) (*Store, error) { return openStoreFile(filepath.Join(dir, storeName)) }
 
 func openStoreFile(path string) (*Store, error) {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, NoStatistics: true})
 	switch {
 	case errors.Is(err, bbolterrors.ErrTimeout):
-		// the lock file was free: an ending process closes its mapped files last
+		// The directory's lock was free, but a dying process releases its mapped files last.
 		return nil, &kindError{ErrInUse,
 			"a lockfs daemon that was killed has not exited yet; if it stays stuck, `umount -f MOUNTPOINT` unblocks it"}
 	case err != nil:
@@ -146,15 +148,14 @@ func openStoreFile(path string) (*Store, error) {
 	return &Store{db: db}, nil
 }
 
-// Close closes the file.
 func (s *Store) Close() error { return s.db.Close() }
 
-// seal returns a value with its checksum before it. The sum covers the value's bucket and key too.
+// seal prefixes a value with its checksum, which also covers the bucket and key.
 func seal(bucket, key string, value []byte) []byte {
 	return append(binary.LittleEndian.AppendUint32(nil, sealSum(bucket, key, value)), value...)
 }
 
-// unseal returns the value that seal got. It shares the memory of b.
+// unseal verifies and strips the checksum added by seal. The result shares memory with b.
 func unseal(bucket, key string, b []byte) ([]byte, error) {
 	if len(b) < 4 || sealSum(bucket, key, b[4:]) != binary.LittleEndian.Uint32(b) {
 		return nil, errValueChecksum
@@ -184,7 +185,8 @@ func (s *Store) get(bucket, key string) (value []byte, err error) {
 	return value, nil
 }
 
-// update changes the value of a key, and returns when that is on disk.
+// update runs a write transaction, and returns once it is durable. key identifies the operation for
+// fault injection.
 func (s *Store) update(key string, change func(*bbolt.Tx) error) error {
 	if err := s.fault.check(Operation{Kind: OpStore, Name: key}); err != nil {
 		return err
@@ -220,7 +222,7 @@ func (s *Store) Get(key []byte) ([]byte, error) { return s.get(bucketRaft, strin
 // Set stores the value of one of raft's keys.
 func (s *Store) Set(key, value []byte) error { return s.put(bucketRaft, string(key), value) }
 
-// GetUint64 returns the number that one of raft's keys has, or 0 if it has none.
+// GetUint64 returns the number stored under one of raft's keys, or 0 if there is none.
 func (s *Store) GetUint64(key []byte) (uint64, error) {
 	b, err := s.Get(key)
 	if err != nil || b == nil {
@@ -237,7 +239,7 @@ func (s *Store) SetUint64(key []byte, v uint64) error {
 	return s.Set(key, binary.LittleEndian.AppendUint64(nil, v))
 }
 
-// putVote stores raft's last vote, either both of its values or none.
+// putVote atomically stores the term and candidate of raft's last vote.
 func (s *Store) putVote(term uint64, candidate []byte) error {
 	err := s.update(keyVoteTerm, func(tx *bbolt.Tx) error {
 		b := tx.Bucket([]byte(bucketRaft))

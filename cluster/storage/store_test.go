@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// openTestDirectory makes and opens a data directory whose log has several segments. release closes
-// it.
+// openTestDirectory creates and opens a data directory whose log has several segments. release
+// closes it.
 func openTestDirectory(t testing.TB) (d *Directory, release func()) {
 	t.Helper()
 	l, err := Lock(filepath.Join(t.TempDir(), "data"), LockOptions{})
@@ -41,11 +41,11 @@ func openLocked(t testing.TB, l *LockedDirectory) *Directory {
 	return d
 }
 
-// lastByte returns where the data of a file ends that is filled up with zeros.
+// lastByte returns the index of the last nonzero byte in b.
 func lastByte(b []byte) int { return len(bytes.TrimRight(b, "\x00")) - 1 }
 
-// TestStoreBits flips bits all over lockfs.db. The file is then refused, unless the bit lies in an
-// unused part.
+// TestStoreBits flips random bits in lockfs.db. Verify must reject the file, unless the bit is in
+// an unused part of it.
 func TestStoreBits(t *testing.T) {
 	d, release := openTestDirectory(t)
 	must(t, d.SavePeers([]string{"192.0.2.1:7421"}))
@@ -54,6 +54,7 @@ func TestStoreBits(t *testing.T) {
 	must(t, d.Store.putVote(1, []byte("h")))
 	must(t, d.MarkStopped())
 	release()
+
 	dir := d.Path
 	good, err := Verify(dir)
 	must(t, err)
@@ -66,6 +67,7 @@ func TestStoreBits(t *testing.T) {
 	if testing.Short() {
 		flips = 100
 	}
+
 	for range flips {
 		at, bit := rnd.IntN(used), byte(1)<<rnd.IntN(8)
 		b[at] ^= bit
@@ -75,6 +77,7 @@ func TestStoreBits(t *testing.T) {
 		}
 		b[at] ^= bit
 	}
+
 	must(t, os.WriteFile(path, b, 0o600))
 	l, err := Lock(dir, LockOptions{})
 	must(t, err)
@@ -84,7 +87,7 @@ func TestStoreBits(t *testing.T) {
 	must(t, d.Close())
 }
 
-// FuzzPages gives the reader of lockfs.db anything at all.
+// FuzzPages feeds arbitrary bytes to checkPages.
 func FuzzPages(f *testing.F) {
 	dir := f.TempDir()
 	must(f, createStore(dir, Identity{Format: 1, Cluster: "c", Host: "h"}, nil))

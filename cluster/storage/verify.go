@@ -18,40 +18,41 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Contents is what a data directory holds. All of it is verified.
+// Contents holds the verified contents of a data directory.
 type Contents struct {
 	Identity Identity
 	Mounts   json.RawMessage // see Directory.SaveMounts; nil: none were recorded
 	Roots    []string        // addresses of the other hosts in raft's configuration
 	Peers    []string        // gossip addresses of the other hosts
 	Snapshot *Snapshot       // the newest one; nil: there is none
-	Last     uint64          // last entry of the log, 0 if there is none
-	Obsolete bool            // the snapshot replaces the log, which a crash kept from being dropped
+	Last     uint64          // index of the last log entry; 0 if there is none
+	Obsolete bool            // a snapshot has replaced the log, but a crash prevented its deletion
 
-	handedOverState   *state.View  // see LockOptions.Continued
-	cleanStop         *cleanStop   // not nil: the run before stopped cleanly
+	handedOverState   *state.View  // see LockOptions.HandedOverState
+	cleanStop         *cleanStop   // set if the previous daemon shut down cleanly
 	logLocation       *logLocation // nil: not recorded
 	installedSnapshot installedSnapshot
 	appliedMark       AppliedMark
 	list              types.PersistentState
-	values            map[string][]byte // of lockfs.db, by bucket/key
+	values            map[string][]byte // lockfs.db's values, keyed by "bucket/key"
 
-	first    uint64 // first entry of the log, 0 if there is none
+	first    uint64 // index of the first log entry; 0 if there is none
 	lastTerm uint64
-	// term that the log has for the entry that the snapshot is of, 0 if it lacks that entry
+	// snapTerm is the term of the log entry at the snapshot's index, or 0 if the log lacks that
+	// entry.
 	snapTerm uint64
-	entries  uint64 // after the snapshot
-	bytes    int64  // data of those entries
+	entries  uint64 // number of entries after the snapshot
+	bytes    int64  // total size of those entries
 }
 
-// Verify reads a whole data directory. An error says what is wrong with it and what to do. It
-// writes nothing.
+// Verify reads and verifies an entire data directory without modifying it. Its errors explain what
+// is wrong and how to fix it.
 func Verify(dir string) (*Contents, error) { return verify(dir, nil) }
 
-// VerifyInUse verifies what a take-over needs of a directory whose daemon still runs, and has this
-// state. Files that change while they are read look damaged, but in another way each time. So only
-// an error that repeats itself is returned. Of a snapshot that the daemon has applied it reads only
-// the metadata, so a reload does not notice other damage there.
+// VerifyInUse checks, before a reload, a data directory whose daemon is still running with the
+// state in view. Files that change while being read look corrupt, but in a different way each time,
+// so only an error that repeats is returned. For a snapshot that the daemon has already applied, it
+// reads only the metadata, so a reload does not detect corruption in the rest.
 func VerifyInUse(dir string, view *state.View) error {
 	const attempts, repeats = 10, 3
 	last, count := "", 0
@@ -72,11 +73,12 @@ func VerifyInUse(dir string, view *state.View) error {
 	return nil
 }
 
-// changeTime is enough for a daemon to finish a change of several files.
+// changeTime is long enough for a daemon to finish an update that spans several files.
 const changeTime = 200 * time.Millisecond
 
-// verify is Verify, but see LockOptions.Continued. Locks wait for it in a take-over. Entries and
-// snapshots have checksums, which are checked whenever they are read later.
+// verify verifies a data directory. continued is the state handed over in a reload, or nil. Lock
+// requests are paused during a reload, so verify then skips the snapshot and log that the previous
+// daemon was using. Their checksums are still verified whenever they are read.
 func verify(dir string, continued *state.View) (*Contents, error) {
 	c := &Contents{values: map[string][]byte{}, handedOverState: continued}
 	for _, step := range []struct {
@@ -98,13 +100,13 @@ func verify(dir string, continued *state.View) (*Contents, error) {
 	return c, nil
 }
 
-// damageAdvice says what to do after damage. An older copy of the directory lacks votes and entries
-// that this host has acknowledged since.
+// damageAdvice tells the operator how to recover from corruption. Restoring an older copy of the
+// directory is unsafe, because it lacks votes and entries that this host has since acknowledged.
 const damageAdvice = "join the other hosts again with --reset or, where there are none, create a new cluster from a snapshot " +
 	"(lockfs snapshot restore); " +
 	"do not put an older copy of the directory in its place"
 
-// maxStoreBytes is the largest lockfs.db that is read.
+// maxStoreBytes is the size above which lockfs.db is considered corrupt.
 const maxStoreBytes = 64 << 20
 
 func (c *Contents) readStore(path string) error {
@@ -119,6 +121,7 @@ func (c *Contents) readStore(path string) error {
 	if err != nil {
 		return err
 	}
+
 	err = checkPages(b, func(bucket string, key, sealed []byte) error {
 		value, err := unseal(bucket, string(key), sealed)
 		if err != nil {
@@ -130,6 +133,7 @@ func (c *Contents) readStore(path string) error {
 	if err != nil {
 		return fmt.Errorf("%s is damaged: %w", path, err)
 	}
+
 	for name, to := range map[string]any{
 		bucketIdentity + "/" + keyIdentity: &c.Identity,
 		bucketLog + "/" + keySegments:      &c.list,
@@ -149,6 +153,7 @@ func (c *Contents) readStore(path string) error {
 			return fmt.Errorf("%s is damaged: %s: %w", path, name, err)
 		}
 	}
+
 	switch id := c.Identity; {
 	case id.Format > state.NewestLevel:
 		return &versionError{fmt.Sprintf("%s is of format %d and this program knows formats up to %d only: run the version of lockfs "+
@@ -168,9 +173,10 @@ func (c *Contents) readSnapshots(dir string) error {
 	return err
 }
 
-// readLog verifies every segment that lockfs.db lists, and that the log and the snapshot together
-// have every entry.
+// readLog verifies every segment listed in lockfs.db, and checks that the log and snapshot together
+// cover all entries.
 func (c *Contents) readLog(dir string) error {
+	// In a reload after a clean stop, trust the recorded end of the log instead of scanning it.
 	if c.handedOverState != nil && c.cleanStop != nil {
 		c.Last, c.entries = c.cleanStop.Index, c.cleanStop.Index
 		if c.Snapshot != nil {
@@ -178,6 +184,7 @@ func (c *Contents) readLog(dir string) error {
 		}
 		return nil
 	}
+
 	if _, err := os.Stat(dir); err != nil && (c.Identity.Founded || !errors.Is(err, fs.ErrNotExist)) {
 		return err
 	}
@@ -190,7 +197,8 @@ func (c *Contents) readLog(dir string) error {
 	if err := c.checkUnlistedFiles(dir); err != nil {
 		return err
 	}
-	if c.InMemory() { // a crash cut off its move to disk
+
+	if c.InMemory() { // any entries on disk are from an interrupted move to disk
 		c.ignoreLog()
 		return nil
 	}
@@ -203,18 +211,20 @@ func (c *Contents) readLog(dir string) error {
 	return nil
 }
 
-// ignoreLog makes the entries on disk not count.
+// ignoreLog treats the log on disk as empty.
 func (c *Contents) ignoreLog() { c.first, c.Last, c.lastTerm, c.entries, c.bytes = 0, 0, 0, 0, 0 }
 
-// wasInstalled reports whether the snapshot replaced this host's own log.
+// wasInstalled reports whether the latest snapshot came from the leader or a restore, and so
+// replaced this host's log.
 func (c *Contents) wasInstalled() bool {
 	return c.Snapshot != nil && c.installedSnapshot == installedSnapshot{c.Snapshot.Index, c.Snapshot.Term}
 }
 
-// InMemory reports whether the log was kept in memory, and so is lost.
+// InMemory reports whether the previous daemon kept its log in memory, in which case the log is
+// gone.
 func (c *Contents) InMemory() bool { return c.logLocation != nil && c.logLocation.Memory }
 
-// readSegments verifies every listed segment, and that each continues the one before.
+// readSegments verifies every listed segment, and checks that there are no gaps between them.
 func (c *Contents) readSegments(dir string) error {
 	for i, info := range c.list.Segments {
 		path := filepath.Join(dir, segment.FileName(info))
@@ -228,12 +238,13 @@ func (c *Contents) readSegments(dir string) error {
 	return nil
 }
 
-// readSegment verifies one segment, the last of all with tail.
+// readSegment verifies one segment. tail is set for the log's last segment.
 func (c *Contents) readSegment(path string, info types.SegmentInfo, tail bool) error {
 	if info.Codec != codecID {
 		return &versionError{fmt.Sprintf("%s is laid out in a way that this program does not know (%#x): run the version "+
 			"of lockfs that wrote it, or a newer one", path, info.Codec)}
 	}
+
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return err
@@ -245,13 +256,14 @@ func (c *Contents) readSegment(path string, info types.SegmentInfo, tail bool) e
 	if sealed == tail {
 		return fmt.Errorf("%s does not agree with itself on which segment is the last", storeName)
 	}
+
 	after := uint64(0)
 	if c.Snapshot != nil {
 		after = c.Snapshot.Index
 	}
 	_, err = scanSegment(b, info, func(l *raft.Log) error {
 		if sealed && l.Index > info.MaxIndex {
-			return nil // cut off
+			return nil // truncated from the log
 		}
 		if l.Term < c.lastTerm {
 			return fmt.Errorf("entry %d: its term %d is older than that of the entry before (%d)", l.Index, l.Term, c.lastTerm)
@@ -272,15 +284,16 @@ func (c *Contents) readSegment(path string, info types.SegmentInfo, tail bool) e
 	if err != nil {
 		return err
 	}
+
 	if c.Last < info.BaseIndex { // no entries
 		c.Last = info.BaseIndex - 1
 	}
 	return nil
 }
 
-// checkUnlistedFiles checks the files of the log that lockfs.db does not list. raft-wal removes
-// them. That is right if a crash came between the change of the list and that of the files, but
-// wrong if lockfs.db is older than the log.
+// checkUnlistedFiles checks the segment files that lockfs.db does not list, which raft-wal would
+// delete. That is correct if a crash came between updating the list and updating the files, but
+// would lose entries if lockfs.db is older than the log.
 func (c *Contents) checkUnlistedFiles(dir string) error {
 	list, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -289,10 +302,12 @@ func (c *Contents) checkUnlistedFiles(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	listed := map[string]bool{reserveName: true}
 	for _, s := range c.list.Segments {
 		listed[segment.FileName(s)] = true
 	}
+
 	for _, e := range list {
 		if listed[e.Name()] {
 			continue
@@ -303,8 +318,9 @@ func (c *Contents) checkUnlistedFiles(dir string) error {
 		if n != 2 || err != nil || !strings.HasSuffix(e.Name(), ".wal") {
 			return fmt.Errorf("%s does not belong to the log; move it away", path)
 		}
+
 		if id < c.list.NextSegmentID {
-			continue // it was dropped
+			continue // already dropped from the log
 		}
 		b, err := os.ReadFile(path)
 		if err != nil {
@@ -317,8 +333,8 @@ func (c *Contents) checkUnlistedFiles(dir string) error {
 	return nil
 }
 
-// checkContinuity returns an error if entries are missing between the snapshot and the log, or at
-// the end.
+// checkContinuity returns an error if entries are missing between the snapshot and the log, or from
+// the end of the log. It sets c.Obsolete if an installed snapshot supersedes the log.
 func (c *Contents) checkContinuity() error {
 	snap := uint64(0)
 	if c.Snapshot != nil {
@@ -330,7 +346,7 @@ func (c *Contents) checkContinuity() error {
 			return fmt.Errorf("%s says that the cluster was never created, but there is a log", storeName)
 		}
 	case c.first == 0 && snap == 0 && !c.Identity.Founded:
-		// it joined, and no entry has arrived yet
+		// The host has joined, but has not received any entries yet.
 	case c.first == 0 && snap == 0:
 		return fmt.Errorf("%s has no entries and there is no snapshot: what was stored is gone", logName)
 	case c.first > snap+1:
@@ -340,6 +356,7 @@ func (c *Contents) checkContinuity() error {
 	case c.first != 0 && c.Last < snap:
 		return fmt.Errorf("the end of the log is missing: it ends with entry %d and the snapshot is of entry %d", c.Last, snap)
 	}
+
 	if term, ok := c.values[bucketRaft+"/"+keyCurrentTerm]; c.lastTerm > 0 && c.Identity.Founded &&
 		(!ok || len(term) != 8 || binary.LittleEndian.Uint64(term) < c.lastTerm) {
 		return fmt.Errorf("%s is older than the log: it does not know term %d", storeName, c.lastTerm)
