@@ -18,17 +18,17 @@ import (
 )
 
 const (
-	// oneLink is the link count of a node with one name. For a directory it means that
-	// subdirectories are not counted, which find(1) understands.
+	// oneLink is the link count of a node with one name. For a directory, find(1) takes it to mean
+	// that the file system does not count subdirectories.
 	oneLink = 1
 
-	// maxCacheTime bounds the time for which the kernel may keep names and attributes, however long the
+	// maxCacheTime limits how long the kernel may cache names and attributes, however long the
 	// lease is.
 	maxCacheTime = time.Minute
 )
 
-// cacheTime returns for how long the kernel may keep the names and attributes of a reply: at most
-// for the rest of the lease.
+// cacheTime returns how long the kernel may cache the names and attributes in a reply, which is at
+// most the rest of the lease. It is 0 while the invalidation queue is behind.
 func (f *FS) cacheTime() time.Duration {
 	valid := f.invalidations.CacheTime(min(max(f.host.LeaseLeft(), 0), maxCacheTime))
 	if f.options.Linearizable {
@@ -37,11 +37,12 @@ func (f *FS) cacheTime() time.Duration {
 	return valid
 }
 
-// fillAttr writes the attributes of a node: those of the .lock file if the node id is that of a
-// directory's .lock file.
+// fillAttr fills a with the attributes of n. If node is the node ID of a directory's .lock file, it
+// reports the attributes of that file instead of the directory's.
 //
-// The ctime grows with each change (state.Node), so a program that finds it unchanged still has the
-// value. After the end of the lease it is 0, which matches no copy.
+// The ctime increases with every change (see state.Node), so a program that finds it unchanged
+// knows that its cached copy of the value is current. Once the lease has expired, the ctime is
+// reported as 0, which matches no cached copy.
 func (f *FS) fillAttr(a *fuse.Attr, node uint64, n *state.Node) {
 	*a = fuse.Attr{
 		Ino:     node,
@@ -54,6 +55,7 @@ func (f *FS) fillAttr(a *fuse.Attr, node uint64, n *state.Node) {
 	if f.host.CheckLease() == nil {
 		a.Ctime, a.Ctimensec = splitTime(n.Ctime)
 	}
+
 	switch {
 	case nodeid.IsLockFile(node):
 		a.Mode = syscall.S_IFREG | permission.ResourcePerm(n)
@@ -67,6 +69,7 @@ func (f *FS) fillAttr(a *fuse.Attr, node uint64, n *state.Node) {
 			a.Nlink = 0
 		}
 	}
+
 	size, _ := f.sizeOf(n)
 	a.Size = f.rules.shownSize(size)
 	a.Blocks = (a.Size + 511) / 512
@@ -81,8 +84,9 @@ func splitTime(ns int64) (sec uint64, nsec uint32) {
 	return uint64(s), uint32(rest)
 }
 
-// fillAliasAttr writes the attributes of an alias, except for its inode number: those of its file,
-// with the permissions for what the alias asks for. It returns false if the alias leads nowhere.
+// fillAliasAttr fills a with the attributes of an alias, except for the inode number. They are
+// those of the underlying file, with permission bits that reflect what the alias requests. It
+// returns false if neither the file nor a directory to create it in exists.
 func (f *FS) fillAliasAttr(a *fuse.Attr, al aliasNode) bool {
 	n := f.node(al.node)
 	if n == nil {
@@ -100,8 +104,8 @@ func (f *FS) fillAliasAttr(a *fuse.Attr, al aliasNode) bool {
 	return true
 }
 
-// lockBitOf returns the bit that makes a directory's node id that of its .lock file. For a file it
-// is 0.
+// lockBitOf returns the bit that turns a directory's node ID into the ID of its .lock file, or 0 if
+// n is not a directory.
 func lockBitOf(n *state.Node) uint64 {
 	if n.Dir {
 		return nodeid.LockFileBit
@@ -109,8 +113,8 @@ func lockBitOf(n *state.Node) uint64 {
 	return 0
 }
 
-// GetAttr answers stat(2). The kernel must not keep the size of an uncommitted value, since that
-// value may be dropped.
+// GetAttr handles stat(2). The kernel may not cache the size of an uncommitted value, because that
+// value may still be discarded.
 func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if nodeid.IsControl(in.NodeId) {
 		return f.control.GetAttr(f.call(&in.InHeader, nil), in.NodeId, out)
@@ -124,6 +128,7 @@ func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) f
 		}
 		return fuse.OK
 	}
+
 	n, links := f.node(in.NodeId), uint32(state.MaxNames)
 	if n == nil {
 		var errno syscall.Errno
@@ -132,6 +137,7 @@ func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) f
 		}
 		links = 0
 	}
+
 	f.fillAttr(&out.Attr, in.NodeId, n)
 	out.Nlink = min(out.Nlink, links)
 	if _, uncommitted := f.sizeOf(n); !uncommitted {
@@ -140,8 +146,8 @@ func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) f
 	return fuse.OK
 }
 
-// aliasAttr writes the attributes of the alias with a node id. It returns false if the id is
-// unknown or leads nowhere.
+// aliasAttr fills attr with the attributes of the alias that has the given node ID. It returns
+// false if the ID is unknown or the alias's target no longer exists.
 func (f *FS) aliasAttr(id uint64, attr *fuse.Attr) bool {
 	a, ok := f.aliases.Get(id)
 	if !ok || !f.fillAliasAttr(attr, a) {
@@ -151,12 +157,13 @@ func (f *FS) aliasAttr(id uint64, attr *fuse.Attr) bool {
 	return true
 }
 
-// SetAttr changes the mode, owner and times and, through a handle, the size. The kernel has checked
-// the caller's permissions.
+// SetAttr changes a node's mode, owner, times or size. The kernel has already checked the caller's
+// permissions.
 func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if nodeid.IsControl(in.NodeId) {
 		return fuse.EPERM
 	}
+
 	node := in.NodeId
 	if nodeid.IsAlias(node) {
 		a, ok := f.aliases.Get(node)
@@ -173,17 +180,20 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 			return fuse.EPERM
 		}
 	}
+
 	if in.Valid&fuse.FATTR_SIZE != 0 {
 		if st := f.setSize(cancel, in, nodeid.Resource(node)); st != fuse.OK {
 			return st
 		}
 	}
+
 	if op := setAttrCommand(in, nodeid.Resource(node)); op != nil {
 		setsTimes := (op.Atime != nil || op.Mtime != nil) && in.Valid&fuse.FATTR_SIZE == 0
 		op.ByWriter = setsTimes && f.openNodes.HasWriter(op.Ino) && f.host.View().HasSetAttrByWriter()
 		c := f.call(&in.InHeader, nil)
 		if nodeid.IsLockFile(node) {
-			// the attributes of the directory change too, and the kernel does not know that
+			// The directory's own attributes change too, which the kernel doesn't know. Without an
+			// origin, this mount is invalidated like any other.
 			c.Origin = nil
 		}
 		err := f.retryWithRetention(c, op.Ino, func() error {
@@ -193,6 +203,7 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 		if err != nil {
 			return status(err, treeCall)
 		}
+
 		if in.NodeId != op.Ino {
 			f.dropCachedAttr(op.Ino)
 		}
@@ -202,6 +213,7 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 			}
 		}
 	}
+
 	get := fuse.GetAttrIn{InHeader: in.InHeader, Fh_: in.Fh}
 	if in.Valid&fuse.FATTR_FH != 0 {
 		get.Flags_ = fuse.FUSE_GETATTR_FH
@@ -209,16 +221,17 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 	return f.GetAttr(cancel, &get, out)
 }
 
-// dropCachedAttr makes the kernel forget the attributes of a node at all mounts of the host. It
-// does not block, so it suits a request that may not wait for invalidations.
+// dropCachedAttr invalidates the kernel's cached attributes of a node on all mounts of the host. It
+// does not block, so requests that must not wait for invalidations can call it.
 func (f *FS) dropCachedAttr(ino uint64) {
 	for _, g := range f.hostMounts.all() {
-		_ = g.kernel.InvalInode(ino, -1, 0) // fails only after the mount has ended
+		_ = g.kernel.InvalInode(ino, -1, 0) // fails only after unmounting
 	}
 }
 
-// mayTouchByAlias reports whether the caller may change the times or the size of a file through an
-// alias. The kernel has asked the permission bits of the alias, which let a reader write.
+// mayTouchByAlias reports whether the caller may change a file's times or size through an alias.
+// The kernel's check is not enough, because the permission bits of an alias can grant write access
+// to a user who may only read the file.
 func (f *FS) mayTouchByAlias(in *fuse.SetAttrIn, a aliasNode) bool {
 	if h, ok := f.handles.get(in.Fh).(*handle); ok && in.Valid&fuse.FATTR_FH != 0 {
 		return h.permissions.Includes(permission.Write)
@@ -227,7 +240,8 @@ func (f *FS) mayTouchByAlias(in *fuse.SetAttrIn, a aliasNode) bool {
 	return n == nil || in.InHeader.Uid == n.UID || f.permissions.OnFile(f.call(&in.InHeader, nil), n, a.KernelCheckedPermissions()).Includes(permission.Write)
 }
 
-// setAttrCommand returns the command for a SETATTR, or nil if at most the size changes.
+// setAttrCommand returns the log command for a SETATTR request, or nil if the request changes
+// nothing other than the size.
 func setAttrCommand(in *fuse.SetAttrIn, ino uint64) *statepb.SetAttr {
 	op := &statepb.SetAttr{Ino: ino}
 	changes := false
@@ -248,14 +262,15 @@ func setAttrCommand(in *fuse.SetAttrIn, ino uint64) *statepb.SetAttr {
 		ns := toNanoseconds(t)
 		op.Mtime, changes = &ns, true
 	}
+
 	if !changes {
 		return nil
 	}
 	return op
 }
 
-// toNanoseconds returns a time in nanoseconds since the epoch. Like other file systems it returns
-// the nearest possible time for one outside the range, which reaches from 1677 to 2262.
+// toNanoseconds converts t to nanoseconds since the epoch. Like other file systems, it clamps times
+// outside the representable range, which is the years 1677 to 2262.
 func toNanoseconds(t time.Time) int64 {
 	switch first, last := time.Unix(0, math.MinInt64), time.Unix(0, math.MaxInt64); {
 	case t.Before(first):
@@ -266,7 +281,7 @@ func toNanoseconds(t time.Time) int64 {
 	return t.UnixNano()
 }
 
-// setSize answers truncate(2), which comes without a handle, and ftruncate(2).
+// setSize handles ftruncate(2), and truncate(2), which arrives without a handle.
 func (f *FS) setSize(cancel <-chan struct{}, in *fuse.SetAttrIn, ino uint64) fuse.Status {
 	h, _ := f.handles.get(in.Fh).(*handle)
 	if in.Valid&fuse.FATTR_FH == 0 {
@@ -278,6 +293,7 @@ func (f *FS) setSize(cancel <-chan struct{}, in *fuse.SetAttrIn, ino uint64) fus
 	case f.rules.truncate == truncateInBuffer && h == nil:
 		return fuse.EACCES
 	}
+
 	c := f.call(&in.InHeader, nil)
 	switch errno := f.dropSetIDBits(c, ino); {
 	case errno != 0:
@@ -290,7 +306,7 @@ func (f *FS) setSize(cancel <-chan struct{}, in *fuse.SetAttrIn, ino uint64) fus
 	return h.resize(cancel, in)
 }
 
-// StatFs shows the cluster's limits of nodes and bytes as the size of the file system.
+// StatFs reports the cluster's node and byte limits as the size of the file system.
 func (f *FS) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fuse.Status {
 	v := f.host.View()
 	limits := v.Limits()
@@ -300,6 +316,7 @@ func (f *FS) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fu
 	if v.HasUserLimits() {
 		available -= quota.Limit{Total: available}.Reserve()
 	}
+
 	*out = fuse.StatfsOut{
 		Bsize:   virtualfile.BlockSize,
 		Frsize:  virtualfile.BlockSize,
@@ -313,17 +330,18 @@ func (f *FS) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fu
 	return fuse.OK
 }
 
-// dropSetIDBits clears the set-user-ID and set-group-ID bits of a file before a user other than
-// root changes its value, as other file systems do. The kernel does that itself only for some
-// truncations: it knows nothing of aliases, ioctls and squashed users, and leaves direct writes to
-// the daemon.
+// dropSetIDBits clears a file's set-user-ID and set-group-ID bits before a non-root user changes
+// its value, as other file systems do. The kernel does so itself only for some truncations: it
+// knows nothing about aliases, ioctls or squashed users, and it leaves direct writes to the daemon.
 //
-// A member of the file's group keeps a set-group-ID bit if the group may not execute the file.
+// The set-group-ID bit is kept if the caller is in the file's group and the file is not
+// group-executable.
 func (f *FS) dropSetIDBits(c *lockd.Call, ino uint64) syscall.Errno {
 	n := f.host.View().Node(ino)
 	if c.UID == 0 || n == nil || n.Dir || n.Perm&(syscall.S_ISUID|syscall.S_ISGID) == 0 {
 		return 0
 	}
+
 	perm := n.Perm &^ syscall.S_ISUID
 	if perm&syscall.S_IXGRP != 0 || !f.permissions.VisibilityOf(c).User.IsInGroup(n.GID) {
 		perm &^= syscall.S_ISGID
@@ -331,6 +349,7 @@ func (f *FS) dropSetIDBits(c *lockd.Call, ino uint64) syscall.Errno {
 	if perm == n.Perm {
 		return 0
 	}
+
 	if errno := f.checkWriteMayWait(c.UID); errno != 0 {
 		return errno
 	}
@@ -343,7 +362,8 @@ func (f *FS) dropSetIDBits(c *lockd.Call, ino uint64) syscall.Errno {
 	return errno(err, treeCall)
 }
 
-// dropsOnlySetIDBits reports whether a new mode is the old one without one or both of these bits.
+// dropsOnlySetIDBits reports whether the only difference between the modes is that newMode clears
+// the set-user-ID bit, the set-group-ID bit or both.
 func dropsOnlySetIDBits(oldMode, newMode uint32) bool {
 	changed := (oldMode ^ newMode) & 0o7777
 	return changed != 0 && changed&^(oldMode&(syscall.S_ISUID|syscall.S_ISGID)) == 0

@@ -11,15 +11,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/memory"
 )
 
-// This file has the sizes that users are charged in the host's client memory (package memory). The
-// table of handles charges the opener of a file for what the file has from its OPEN to its RELEASE.
-// Whatever grows later has a memory.Charge of its own, for the same user.
+// This file charges users for the daemon memory that their open files use (see package memory). The
+// handle table charges a file's opener a fixed amount from OPEN to RELEASE. Anything that grows
+// later has its own memory.Charge against the same user.
 
-// fileBytes is the memory of an open file that has no data: for a handle also its handleWork, and
-// its places in the tables of handles and open nodes.
+// fileBytes is the memory charged for an open file without any data. For a handle, it includes the
+// handleWork and the entries in the tables of handles and open nodes.
 const fileBytes = 512
 
-// fixedBytes returns the memory of an open file that does not change until its RELEASE.
+// fixedBytes returns the part of an open file's memory use that stays constant until RELEASE.
 func fixedBytes(file openFile) int {
 	bytes := fileBytes
 	switch file := file.(type) {
@@ -31,7 +31,7 @@ func fixedBytes(file openFile) int {
 	return bytes
 }
 
-// size returns the memory of a listing's entries.
+// size returns the number of bytes that the listing's entries use.
 func (l *fixedListing) size() (bytes int) {
 	for i := range l.entries {
 		bytes += entryBytes(l.entries[i].Name)
@@ -39,11 +39,11 @@ func (l *fixedListing) size() (bytes int) {
 	return bytes
 }
 
-// entryBytes returns the memory of one entry of a listing, with room for the growth of its slice.
+// entryBytes returns the memory used by one listing entry, plus 25% for unused slice capacity.
 func entryBytes(name string) int { return int(unsafe.Sizeof(fuse.DirEntry{}))*5/4 + len(name) }
 
-// hasReservedMemory reports whether an OPEN had the memory for its file already: in the daemon before, or
-// at the MKNOD that has just made the file.
+// hasReservedMemory reports whether an OPEN has already passed the memory check, either in the
+// previous daemon process or in the MKNOD that has just created the file.
 func (f *FS) hasReservedMemory(in *fuse.OpenIn, ino uint64) bool {
 	if f.kernel.HasReservedMemory(in.Unique) {
 		return true
@@ -52,14 +52,16 @@ func (f *FS) hasReservedMemory(in *fuse.OpenIn, ino uint64) bool {
 	return n != nil && n.UID == in.Uid && f.emptyFiles.createdSlot(ino).Load() == ino
 }
 
-// checkWriteMayWait returns ENOMEM if a user has used up its last credit. The loop refuses no write
-// to a draft, so the few that must wait, each with a large buffer, are limited here.
+// checkWriteMayWait returns ENOMEM if the user has exceeded their memory limit by so much that
+// another write must not be left waiting. The request loop never refuses buffered writes, so the
+// few that have to wait, each holding a large request buffer, are limited here.
 func (f *FS) checkWriteMayWait(uid uint32) syscall.Errno {
 	const maxRequestBytes = 1 << 20
 	return errno(f.host.Memory().CheckCredit(uid, maxRequestBytes, memory.MaxCredit), treeCall)
 }
 
-// addFile answers an OPEN or OPENDIR with a file, or closes the file if its opener gets no memory.
+// addFile registers file and puts its handle ID in the reply to an OPEN or OPENDIR. If the opener
+// is over their memory limit, it closes the file and fails instead.
 func (f *FS) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Status {
 	if err := f.host.Memory().Check(in.Uid, fixedBytes(file)); err != nil {
 		f.closeFile(file)
@@ -69,7 +71,8 @@ func (f *FS) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Sta
 	return fuse.OK
 }
 
-// size returns the memory of the values that a handle writes.
+// size returns the memory used by the write buffer and by values partially received through
+// ioctl(2).
 func (w *handleWork) size() int {
 	bytes := w.writeBuffer.Memory()
 	for i := range w.pieces {
@@ -78,22 +81,23 @@ func (w *handleWork) size() int {
 	return bytes
 }
 
-// chargeWork charges the user after the handle's work has grown. After ENOMEM the caller must drop
-// what it has added, and call updateWorkCharge. The caller holds mu.
+// chargeWork charges the opener after h.work has grown. If it returns ENOMEM, the caller must undo
+// the growth and call updateWorkCharge. The caller must hold mu.
 func (h *handle) chargeWork() syscall.Errno {
 	return errno(h.fs.host.Memory().TrySet(&h.work.charge, h.work.size()), treeCall)
 }
 
-// updateWorkCharge corrects the charge after any other change of the handle's work. It cannot fail.
-// The caller holds mu.
+// updateWorkCharge sets the opener's charge to the current size of h.work. Unlike chargeWork, it
+// ignores the memory limit. The caller must hold mu.
 func (h *handle) updateWorkCharge() {
 	if h.work != nil {
 		h.fs.host.Memory().Set(&h.work.charge, h.work.size())
 	}
 }
 
-// chargeWriteBuffer charges the user after a write to the draft, and returns the errno of that write. If
-// the user gets no memory, the draft fails instead. The caller holds mu.
+// chargeWriteBuffer charges the opener after a buffered write whose result was errno, and returns
+// that result. If the opener is over their memory limit, it marks the write buffer as failed and
+// returns that error instead. The caller must hold mu.
 func (h *handle) chargeWriteBuffer(errno syscall.Errno) syscall.Errno {
 	if refusal := h.chargeWork(); refusal != 0 {
 		errno = h.work.writeBuffer.Fail(refusal)
@@ -102,7 +106,7 @@ func (h *handle) chargeWriteBuffer(errno syscall.Errno) syscall.Errno {
 	return errno
 }
 
-// releaseMemory drops the work and the notices of a handle that is closed.
+// releaseMemory frees the buffers and queued notices of a closed handle.
 func (h *handle) releaseMemory() {
 	h.countAliasOpen(-1)
 	h.mu.Lock()
@@ -112,6 +116,7 @@ func (h *handle) releaseMemory() {
 		h.updateWorkCharge()
 	}
 	h.mu.Unlock()
+
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	h.isClosed = true
@@ -121,7 +126,7 @@ func (h *handle) releaseMemory() {
 	}
 }
 
-// replyVirtual answers an OPEN with a virtual file.
+// replyVirtual replies to an OPEN with a file whose contents the daemon generates.
 func (f *FS) replyVirtual(in *fuse.OpenIn, file virtualfile.File, out *fuse.OpenOut) fuse.Status {
 	out.OpenFlags = fuse.FOPEN_DIRECT_IO
 	return f.addFile(in, file, out)

@@ -14,38 +14,43 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Each close(2) of a descriptor, a duplicate or an inherited descriptor sends FLUSH and waits for
-// it. The last close then sends RELEASE and does not wait for it. So this is the way of
-// `echo v > file` in a shell: OPEN, FLUSH (the shell closes a duplicate, before anything is
-// written), WRITE, FLUSH, which commits the value, and RELEASE, which releases the lock.
+// Every close(2), including that of a duplicated or inherited descriptor, sends FLUSH and waits for
+// the reply. The last close then sends RELEASE without waiting. A shell's `echo v > file` therefore
+// produces OPEN, FLUSH (the shell closes a duplicate before writing anything), WRITE, FLUSH, which
+// commits the value, and RELEASE, which releases the lock.
 
-// Flush answers the close of a descriptor by one process. It commits the draft if this process has
-// written since the last commit, and ends the process's fcntl(2) locks on the file.
+// Flush handles one process closing a descriptor. It commits the write buffer if that process has
+// written since the last commit, and releases the process's fcntl(2) locks on the file.
 func (f *FS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	h, ok := f.handles.get(in.Fh).(*handle)
 	if !ok {
 		return fuse.OK
 	}
+
 	if in.Pid != h.lock.Opener {
 		f.host.NoteHeirClose(&h.lock)
 	}
 	if f.host.HasFencedHolders() {
 		f.host.NoteClose(f.call(&in.InHeader, cancel), &h.lock, h.ino, h.rangeOwnersWith(in.LockOwner))
 	}
+
+	// Write back mapped pages before the byte-range locks that protect them are released. The
+	// kernel has already done so for the node that is being closed.
 	if f.hostMounts.mappedCount.Load() > 0 && (h.lock.Mode().Writes() || f.rangeOwners.Session(byterange.Owner{Ino: h.ino, ID: in.LockOwner}) != 0) {
-		h.writeBack(f.call(&in.InHeader, cancel), in.NodeId) // the kernel has done it for that node
+		h.writeBack(f.call(&in.InHeader, cancel), in.NodeId)
 	}
 	if f.rangeOwners.HasAny() {
 		f.dropRanges(f.call(&in.InHeader, cancel), h, in.LockOwner)
 	}
+
 	if !h.needsFlush() {
 		return fuse.OK
 	}
 	return h.flush(f.call(&in.InHeader, cancel), in.LockOwner)
 }
 
-// needsFlush reports whether a FLUSH may have anything to do: there is a draft, or a lock whose
-// holder's death makes the value invalid.
+// needsFlush reports whether a FLUSH may have work to do: either the handle has buffered writes, or
+// it holds a write lock, in which case the holder's death must invalidate the value.
 func (h *handle) needsFlush() bool {
 	if h.lock.Mode().Writes() {
 		return true
@@ -65,10 +70,12 @@ func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
 	if !wrote {
 		return fuse.OK
 	}
+
 	errno := h.commit(c)
 	if errno == 0 && process.InOtherNamespace(c.PID) {
 		h.invalidateIfPossiblyKilled(c)
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.work.writeBufferState() == writebuffer.Failed {
@@ -78,13 +85,14 @@ func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
 	return fuse.Status(errno)
 }
 
-// invalidateIfPossiblyKilled marks the value invalid that was committed at the close by a process in
-// another PID namespace. Such a process may have closed the file itself, or it was killed between
-// two writes and the kernel closed the file: nothing tells the two apart.
+// invalidateIfPossiblyKilled marks the value invalid after it was committed by a close in another
+// PID namespace. The daemon cannot tell whether such a process closed the file itself, or was
+// killed between two writes so that the kernel closed it.
 //
-// Where an invalid value reads as empty, this would drop everything that such processes write. So
-// there it happens only after an INTERRUPT. The kernel sends one at once if the process has a
-// signal pending, as after SIGKILL, SIGTERM or SIGINT.
+// In the dlmfs view, an invalid value reads as empty, so this would discard everything that such
+// processes write. There, the value is invalidated only if the request was interrupted. The kernel
+// sends INTERRUPT immediately if the process has a pending signal, such as SIGKILL, SIGTERM or
+// SIGINT.
 func (h *handle) invalidateIfPossiblyKilled(c *lockd.Call) {
 	if h.fs.rules.fixedSize != 0 {
 		select {
@@ -96,9 +104,9 @@ func (h *handle) invalidateIfPossiblyKilled(c *lockd.Call) {
 	h.markValueInvalid(c)
 }
 
-// flushKilled answers the FLUSH of a process that was killed by a signal. It commits nothing. If
-// the process opened the descriptor or wrote through it, and the lock is PW or EX, the value
-// becomes invalid.
+// flushKilled handles the FLUSH of a process that is being killed by a signal. It commits nothing.
+// If the process opened the descriptor or wrote through it, and the lock is PW or EX, the value is
+// marked invalid.
 func (h *handle) flushKilled(c *lockd.Call, wrote bool) fuse.Status {
 	killed := process.Tgid(c.PID)
 	h.mu.Lock()
@@ -126,7 +134,8 @@ func (h *handle) markValueInvalid(c *lockd.Call) {
 	}
 }
 
-// invalidateUnlessPersistent marks the value invalid if the lock ends with its descriptor.
+// invalidateUnlessPersistent marks the value invalid, unless the lock is persistent and therefore
+// outlives its descriptor.
 func (h *handle) invalidateUnlessPersistent(c *lockd.Call) {
 	l, _ := h.fs.host.DescribeLock(&h.lock)
 	if n := h.currentNode(); n != nil && !n.Invalid && l.Flags&queue.Persistent == 0 {
@@ -134,12 +143,12 @@ func (h *handle) invalidateUnlessPersistent(c *lockd.Call) {
 	}
 }
 
-// Release answers the last close of a descriptor. It must not wait.
+// Release handles the last close of a descriptor. It must not block.
 func (f *FS) Release(_ <-chan struct{}, in *fuse.ReleaseIn) { f.closeFile(f.handles.remove(in.Fh)) }
 
-// close ends the handle: it commits what is left of the draft and releases the lock. A commit
-// continues in a goroutine after close has returned, and later requests for the file wait for it.
-// So does the invalidation of ioc.IvClose.
+// close commits any remaining buffered writes and releases the handle's lock. If a commit or an
+// ioc.IvClose invalidation is needed, the work continues in a goroutine after close returns, and
+// later requests for the file wait for it.
 func (h *handle) close() {
 	h.mu.Lock()
 	_, uncommitted := h.work.uncommittedValue()
@@ -150,11 +159,13 @@ func (h *handle) close() {
 		owners, h.work.rangeOwners = h.work.rangeOwners, nil
 	}
 	h.mu.Unlock()
+
 	h.releasePinnedFile()
 	h.fs.dropHandleRanges(h.ino, owners)
 	if h.permissions.Includes(permission.LocksBarred) {
 		h.fs.openNodes.CountBarred(h.ino, -1)
 	}
+
 	if !commit && !invalidates {
 		h.releaseLock()
 		h.releaseMemory()
@@ -164,6 +175,7 @@ func (h *handle) close() {
 		}
 		return
 	}
+
 	c := &lockd.Call{}
 	if !nodeid.IsAlias(h.nodeID()) {
 		c.Origin = h.fs
@@ -179,6 +191,8 @@ func (h *handle) close() {
 		if invalidates {
 			h.invalidateUnlessPersistent(c)
 		}
+
+		// Release the lock last, so that the next holder sees the commit or the invalidation.
 		h.releaseLock()
 		h.releaseMemory()
 		h.fs.noteClose(h.ino, h.lock.OpenerUID)

@@ -11,20 +11,21 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file commits values. A draft commits as a whole: at a FLUSH or RELEASE (close.go), at an
-// FSYNC, before a conversion to a mode that does not permit writing (lock_request.go), and when
-// ioctl(2) sets a value. In a mount view without drafts each write commits at once.
+// This file commits values. A write buffer is committed atomically: on FLUSH or RELEASE (close.go),
+// on FSYNC, before a conversion to a mode that does not permit writing (lock_request.go), and when
+// an ioctl sets a value. In a write-through mount view, each write is committed immediately.
 
-// commit commits the draft, if there is one, and waits for the answer. A draft that has failed
-// returns its error and stays, and a commit that fails makes the draft fail.
+// commit commits the buffered writes, if any, and waits for the result. If the commit fails, the
+// write buffer is marked as failed, and later commits return the same error until it is discarded.
 func (h *handle) commit(c *lockd.Call) syscall.Errno {
 	done, errno := h.commitExclusively(c)
 	done()
 	return errno
 }
 
-// commitExclusively is a commit after which the handle neither writes nor commits until the caller
-// calls done. In between the caller can change the lock to a mode that does not permit writing.
+// commitExclusively is like commit, but also blocks all writes and commits on the handle until the
+// caller calls done, which it must do even after an error. This lets the caller convert the lock to
+// a read mode without a write slipping in between.
 func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Errno) {
 	h.lockAfterCommit(c)
 	defer h.mu.Unlock()
@@ -38,20 +39,25 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 		h.updateWorkCharge()
 		close(over)
 	}
+
 	switch w.writeBufferState() {
 	case writebuffer.None:
 		return done, 0
 	case writebuffer.Failed:
 		return done, w.writeBuffer.Failure()
 	}
+
 	if n := h.currentNode(); n != nil {
 		w.writeBuffer.Start(n.Value, n.Generation)
 		w.writeBuffer.FollowGeneration(n.Value, n.Generation)
 	}
 	op := w.writeBuffer.Command(h.ino)
+
+	// mu must not be held while waiting for the log. commitDoneCh keeps writers out instead.
 	h.mu.Unlock()
 	_, err := h.fs.host.Commit(c, &h.lock, op)
 	h.mu.Lock()
+
 	h.resetPartialRead()
 	if err != nil {
 		h.refreshSize()
@@ -61,8 +67,8 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 	return done, 0
 }
 
-// lockAfterCommit locks mu once no commit is in progress. It cannot be interrupted, but a commit
-// ends within the timeout for operations.
+// lockAfterCommit waits until no commit is in progress, and returns with mu held. It cannot be
+// interrupted, but a commit finishes within the operation timeout.
 func (h *handle) lockAfterCommit(c *lockd.Call) {
 	for {
 		h.mu.Lock()
@@ -76,7 +82,8 @@ func (h *handle) lockAfterCommit(c *lockd.Call) {
 	}
 }
 
-// commitErrno returns the errno of a failed commit. The old value stands.
+// commitErrno maps the error of a failed commit to an errno. Anything other than a size limit or a
+// stale file becomes EIO.
 func commitErrno(err error) syscall.Errno {
 	if e := errno(err, treeCall); e == syscall.ENOSPC || e == syscall.EDQUOT || e == syscall.EFBIG || e == syscall.ESTALE {
 		return e
@@ -84,8 +91,9 @@ func commitErrno(err error) syscall.Errno {
 	return syscall.EIO
 }
 
-// Fsync commits the draft, whichever process wrote it. If the lock is lost it returns an error even
-// without a draft, because the caller must not conclude that all is well.
+// Fsync commits the write buffer, regardless of which process wrote to it. If the lock has been
+// lost, it fails even if there is nothing to commit, so that the caller doesn't conclude that all
+// is well.
 func (f *FS) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	h, ok := f.handles.get(in.Fh).(*handle)
 	if !ok {
@@ -98,7 +106,7 @@ func (f *FS) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	return fuse.Status(errno)
 }
 
-// replaceValue commits a whole new value, which replaces the draft. It serves ioctl(2).
+// replaceValue commits a complete new value on behalf of an ioctl, replacing any buffered writes.
 func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 	if errno := h.fs.dropSetIDBits(c, h.ino); errno != 0 {
 		return errno
@@ -106,24 +114,27 @@ func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 	if h.fs.rules.isWriteThrough && !h.hasOwnMode() {
 		return errno(h.commitUnbuffered(c, 0, &statepb.Commit{Change: &statepb.Commit_Whole{Whole: value}}), treeCall)
 	}
+
 	h.lockAfterCommit(c)
 	n := h.currentNode()
 	if n == nil {
 		h.mu.Unlock()
 		return syscall.ESTALE
 	}
-	// another thread has converted the lock since the check
+	// Another thread may have converted the lock since the caller checked the mode.
 	if mode := h.lock.Mode(); mode != queue.None && !mode.Writes() {
 		h.mu.Unlock()
 		return syscall.EACCES
 	}
+
 	h.ensureWork().writeBuffer.Replace(value, n.Generation)
 	h.mu.Unlock()
 	return h.commit(c)
 }
 
-// commitUnbuffered commits a change to the newest value, without a draft. If the program holds a
-// flock(2) or byte-range locks, the change is valid only in the session of these.
+// commitUnbuffered applies a change directly to the latest value, bypassing the write buffer. If
+// the program holds a flock(2) lock or byte-range locks, the commit succeeds only if the session
+// that holds them is still alive.
 func (h *handle) commitUnbuffered(c *lockd.Call, owner uint64, commit *statepb.Commit) error {
 	commit.Ino, commit.Posix = h.ino, true
 	return h.fs.retryWithRetention(c, h.ino, func() error {
@@ -134,7 +145,7 @@ func (h *handle) commitUnbuffered(c *lockd.Call, owner uint64, commit *statepb.C
 		case h.lock.Mode() != queue.None:
 			_, err = h.fs.host.Commit(c, &h.lock, commit)
 		case h.lock.Err() != nil:
-			// the lock has no mode because it was lost since the caller's check
+			// The lock has no mode because it was lost after the caller's check.
 			err = lockd.ErrLost
 		default:
 			err = h.fs.host.CommitInSession(c, session, commit)

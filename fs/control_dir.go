@@ -12,19 +12,19 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// This file passes the requests for .lockfs and the nodes below it to package controldir.
+// This file forwards requests for .lockfs and the nodes below it to package controldir.
 
-// StatusField is one key=value line of .lockfs/status. One with an empty value is left out.
+// StatusField is one key=value line of .lockfs/status. Fields with an empty value are omitted.
 type StatusField = controldir.StatusField
 
-// HostStatus are the contents of .lockfs/hosts/NAME: facts on one host of the cluster.
+// HostStatus describes one host of the cluster, as shown in .lockfs/hosts/NAME.
 type HostStatus = controldir.HostStatus
 
-// HiddenDirName is the name below .lockfs/held/DIR/.lock and .lockfs/waiting/DIR/.lock that stands
-// for a directory DIR/.lock of the tree.
+// HiddenDirName is the name under which a real directory called DIR/.lock is listed inside
+// .lockfs/held/DIR/.lock and .lockfs/waiting/DIR/.lock.
 const HiddenDirName = controldir.HiddenDirName
 
-// newControlDir returns .lockfs of the mount.
+// newControlDir creates the mount's .lockfs directory.
 func (f *FS) newControlDir() *controldir.FS {
 	o := &f.options
 	return controldir.New(controldir.Options{
@@ -45,7 +45,7 @@ func (k kernelNotifier) Wake(w *conn.PollWaiters) { w.Wake(k.fs.kernel) }
 
 func (k kernelNotifier) Invalidations() *invalidation.Queue { return k.fs.invalidations }
 
-// lookupControl answers LOOKUP of a name in a directory of .lockfs, and of .lockfs itself.
+// lookupControl handles a LOOKUP of .lockfs or of a name below it.
 func (f *FS) lookupControl(h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	dir, err := f.control.Lookup(f.call(h, nil), h, name, out)
 	if dir == 0 {
@@ -59,7 +59,7 @@ func (f *FS) lookupControl(h *fuse.InHeader, name string, out *fuse.EntryOut) fu
 	return fuse.OK
 }
 
-// openControlFile answers OPEN of a file of .lockfs.
+// openControlFile handles the OPEN of a file below .lockfs.
 func (f *FS) openControlFile(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	file, errno := f.control.Open(f.call(&in.InHeader, cancel), in.NodeId, in.Flags)
 	if errno != 0 {
@@ -68,14 +68,14 @@ func (f *FS) openControlFile(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.
 	return f.replyVirtual(in, file, out)
 }
 
-// openControlDir answers OPENDIR of a directory of .lockfs.
+// openControlDir handles the OPENDIR of .lockfs or of a directory below it.
 func (f *FS) openControlDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	return f.control.List(f.call(&in.InHeader, cancel), in.NodeId, func(entries []fuse.DirEntry) fuse.Status {
 		return f.addFile(in, &fixedListing{entries}, out)
 	})
 }
 
-// ioctlEntries answers ioc.CmdEntries.
+// ioctlEntries handles ioc.CmdEntries, which describes the entries of an open .lockfs directory.
 func (f *FS) ioctlEntries(c *lockd.Call, in *fuse.IoctlIn, payload, reply []byte) syscall.Errno {
 	listing, ok := f.handles.get(in.Fh).(*fixedListing)
 	if !ok {

@@ -18,18 +18,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file implements the alias option create, as in KEY@ex,create.
+// This file implements the create alias option, as in KEY@ex,create.
 //
-// The kernel locks a directory during MKNOD, so O_CREAT makes one name per commit on each host. An
-// alias with create is made in OPEN instead, which runs in parallel. Its LOOKUP always succeeds and
-// creates nothing.
+// The kernel locks a directory during MKNOD, so with O_CREAT each host can create only one file per
+// directory per commit. An alias with the create option creates its file in OPEN instead, which
+// runs concurrently. Its LOOKUP always succeeds and creates nothing.
 //
-// Such an alias stands for a name, not for a file: in an ephemeral directory, the file can be
-// deleted and created again several times during one open(2). The kernel's permission check may
-// therefore have seen another file, or a placeholder, and OPEN does not rely on it. After a
-// successful OPEN, the alias's inode refers to the file that was locked.
+// Such an alias refers to a name rather than a file: in an ephemeral directory, the file can be
+// deleted and recreated several times during one open(2). The kernel may therefore have checked the
+// permissions of a different file, or of a placeholder, so OPEN does not rely on that check. After
+// a successful OPEN, the alias's inode refers to the file that was locked.
 
-// aliasTarget is the name that an alias with the option create stands for.
+// aliasTarget is the name that an alias with the create option refers to.
 type aliasTarget struct {
 	dir  uint64
 	name string
@@ -41,7 +41,7 @@ type aliasTarget struct {
 // fallbackUmask is used for a caller whose umask the daemon cannot read.
 const fallbackUmask = 0o022
 
-// lookupCreatingAlias answers the LOOKUP of an alias with the option create.
+// lookupCreatingAlias handles the LOOKUP of an alias with the create option.
 func (f *FS) lookupCreatingAlias(cancel <-chan struct{}, h *fuse.InHeader, name string, node aliasNode, out *fuse.EntryOut) fuse.Status {
 	if ino := f.findEphemeral(node.target.dir, node.target.name); ino != 0 {
 		if st := f.await(h, cancel, f.hostMounts.pendingOps.DoneOf(ino)); st != fuse.OK {
@@ -54,8 +54,9 @@ func (f *FS) lookupCreatingAlias(cancel <-chan struct{}, h *fuse.InHeader, name 
 	return f.replyAlias(h, name, node, out)
 }
 
-// findTarget returns the file that has the target's name on this mount, or nil. A file that this
-// host has released lazily counts as deleted, so its successor is created in the same log entry.
+// findTarget returns the file that has the target's name on this mount, or nil. An ephemeral file
+// that this host is releasing lazily counts as deleted, so that its replacement is created in the
+// same log entry as the release.
 func (f *FS) findTarget(h *fuse.InHeader, t aliasTarget) *state.Node {
 	if f.rules.hasDomains && !f.acquireName(h, t.dir, t.name) {
 		return nil
@@ -68,17 +69,17 @@ func (f *FS) findTarget(h *fuse.InHeader, t aliasTarget) *state.Node {
 	return n
 }
 
-// fillPlaceholderAttr writes the attributes of an alias whose file does not exist. They let every
-// user through to OPEN. The owner is the directory's, because fs.protected_regular would refuse
-// O_CREAT on anybody else's file in a sticky directory.
+// fillPlaceholderAttr fills attr for an alias whose file does not exist yet. The mode lets every
+// user pass the kernel's check and reach OPEN. The owner is the directory's owner, because
+// fs.protected_regular would refuse O_CREAT on anybody else's file in a sticky directory.
 func (f *FS) fillPlaceholderAttr(attr *fuse.Attr, dir *state.Node) {
 	f.fillAttr(attr, dir.Ino, dir)
 	attr.Mode = syscall.S_IFREG | 0o666
 }
 
-// openCreatingAlias answers the OPEN of an alias with the option create. If the file is deleted
-// before the lock is granted, it starts again. That cannot spin, because each deletion means that
-// another process has had the lock.
+// openCreatingAlias handles the OPEN of an alias with the create option. If the file is deleted
+// before the lock is granted, it starts over. This is not a busy loop, because each deletion means
+// that another process has held and released the lock.
 func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
 	start := time.Now()
 	remaining := func() time.Duration {
@@ -87,6 +88,7 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 		}
 		return max(a.Wait-time.Since(start), time.Nanosecond)
 	}
+
 	for staleIno := uint64(0); ; {
 		o := a.openRequest()
 		o.wait = remaining()
@@ -94,11 +96,12 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 		switch {
 		case errno != 0:
 			return fuse.Status(errno)
-		case ino == staleIno: // the deletion of the file was not the reason
+		case ino == staleIno: // the last ESTALE was not caused by a deletion
 			return fuse.Status(syscall.ESTALE)
 		case isNew:
-			o.kernelChecked = permission.All // as with O_CREAT, whatever the file's mode is
+			o.kernelChecked = permission.All // as with O_CREAT, the creator has full access
 		}
+
 		o.ino, o.wait = ino, remaining()
 		st := f.openFile(cancel, in, o, out)
 		if st != fuse.Status(syscall.ESTALE) {
@@ -107,27 +110,30 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 			}
 			return st
 		}
-		f.staleCalls.Remove(in.Pid)() // the kernel does not repeat the call
+
+		f.staleCalls.Remove(in.Pid)() // we retry here, so the kernel won't
 		staleIno = ino
 	}
 }
 
-// findOrCreate returns the inode number of the target, which it creates if necessary. The file may
-// have been deleted again by the time it returns.
+// findOrCreate returns the inode number of the target file, creating it if necessary. The file may
+// already have been deleted again by the time it returns.
 func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, o openRequest) (ino uint64, isNew bool, _ syscall.Errno) {
 	dir := f.host.View().Node(t.dir)
 	switch {
 	case dir == nil:
 		return 0, false, syscall.ENOENT
-	case !f.permissions.MaySearch(c, dir): // a reopen through /proc/self/fd walks no path
+	case !f.permissions.MaySearch(c, dir): // reopening through /proc/self/fd skips the path walk
 		return 0, false, syscall.EACCES
 	}
+
 	if n := f.findTarget(&in.InHeader, t); n != nil {
 		return n.Ino, false, 0
 	}
 	if errno := f.checkCreation(c, dir, t.name); errno != 0 {
 		return 0, false, errno
 	}
+
 	op := &statepb.Make{Parent: t.dir, Name: []byte(t.name), Perm: newFilePerm(dir, c.PID) | state.KeyHint, Lock: true}
 	op.Uid, op.Gid = newFileOwner(dir, c)
 	isBlocking := o.wait >= 0 && o.flags&ioc.Async == 0 && in.Flags&syscall.O_NONBLOCK == 0
@@ -140,6 +146,7 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, o openR
 	case err == nil:
 		f.emptyFiles.createdSlot(res.Ino).Store(res.Ino)
 	}
+
 	if n := f.node(res.Ino); f.rules.hasDomains && n != nil {
 		if err != nil && !f.mayOpenExisting(&in.InHeader, n) {
 			return 0, false, syscall.EACCES
@@ -158,11 +165,12 @@ func creationTimeout(wait time.Duration, isBlocking bool) time.Duration {
 	return max(wait, 0)
 }
 
-// checkCreation returns the error that MKNOD, or the kernel before it, would return for a new file.
+// checkCreation returns the error that creating the file with MKNOD would produce, including the
+// checks that the kernel would have made first.
 func (f *FS) checkCreation(c *lockd.Call, dir *state.Node, name string) syscall.Errno {
 	locks := 1
 	if f.rules.hasDomains {
-		locks++ // for the name
+		locks++ // in the dlmfs view, the name needs a lock too
 	}
 	if errno := cmp.Or(f.checkName(dir.Ino, name), f.rules.checkNewName(name, false, dir.Ino == rootIno)); errno != 0 {
 		return errno
@@ -178,9 +186,10 @@ func (f *FS) checkCreation(c *lockd.Call, dir *state.Node, name string) syscall.
 	return errno(f.host.Memory().Check(c.UID, fileBytes), lockCall)
 }
 
-// newFilePerm returns the mode of a file that a thread creates through an alias. Whoever may create
-// a key must be able to wait for it too, so the umask applies only in a sticky directory, whose
-// users are meant to be protected from each other.
+// newFilePerm returns the mode of a file that the given thread creates through an alias. Anyone who
+// may create the file must also be able to wait for its lock, so the mode is derived from the
+// directory's. The umask applies only in a sticky directory, whose users are meant to be protected
+// from each other.
 func newFilePerm(dir *state.Node, thread uint32) uint32 {
 	perm := dir.Perm & 0o666
 	if !permission.IsSticky(dir) {
@@ -193,8 +202,9 @@ func newFilePerm(dir *state.Node, thread uint32) uint32 {
 	return perm &^ umask
 }
 
-// newFileOwner returns the owner of such a file. The directory's mode admits the directory's users
-// only if the file also has the directory's group, and does not belong to root.
+// newFileOwner returns the owner and group of a file created through an alias. The file's mode is
+// copied from the directory, and admits the same users only if the file also has the directory's
+// group and does not belong to root.
 func newFileOwner(dir *state.Node, c *lockd.Call) (uid, gid uint32) {
 	uid, gid = c.UID, c.GID
 	if !permission.IsSticky(dir) || dir.Perm&syscall.S_ISGID != 0 {
@@ -208,7 +218,8 @@ func newFileOwner(dir *state.Node, c *lockd.Call) (uid, gid uint32) {
 
 // deleteUnlockedEphemeral deletes an ephemeral file that was created for a request that then
 // failed. While another host has locked a directory above it, a new file gets no host lock, so no
-// release would ever delete it. Taking and releasing NL does, unless somebody else uses it by then.
+// release would ever delete it. Taking and releasing an NL lock deletes the file, unless somebody
+// else is using it by then.
 func (f *FS) deleteUnlockedEphemeral(ino uint64) {
 	if v := f.host.View(); !isUnlockedEphemeral(v, v.Node(ino)) {
 		return
@@ -222,8 +233,8 @@ func (f *FS) deleteUnlockedEphemeral(ino uint64) {
 	})
 }
 
-// bindAlias makes the inode of the handle's alias refer to the handle's file, if it referred to
-// another file or to none when the OPEN started.
+// bindAlias points the alias inode that the handle was opened through at the handle's file. former
+// is the file that the alias referred to when the OPEN started, or 0 for none.
 func (h *handle) bindAlias(former uint64) {
 	f, id := h.fs, h.nodeID()
 	file := f.fileOf(h.ino)
@@ -234,14 +245,15 @@ func (h *handle) bindAlias(former uint64) {
 		a.node = file
 		f.aliases.Replace(id, a)
 	}
-	// Later commits find the alias by its file. The kernel has missed the earlier ones.
+	// From here on, commits to the file invalidate the alias too. The kernel has missed the earlier
+	// ones, so its size may be wrong.
 	if n := h.currentNode(); former != 0 || n != nil && len(n.Value) > 0 {
 		h.refreshSize()
 	}
 }
 
-// mayReleaseLazily reports whether the release that the handle has just made may wait for the
-// host's next log entry. Other ways to lock an ephemeral file have it proposed immediately.
+// mayReleaseLazily reports whether the release that the handle has just made may be deferred to the
+// host's next log entry. That is allowed only if the file was opened with the create option.
 func (h *handle) mayReleaseLazily() bool {
 	a, _ := h.fs.aliases.Get(h.nodeID())
 	return a.Create && h.fs.host.IsReleasingLazily(h.ino)

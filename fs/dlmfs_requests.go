@@ -13,12 +13,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file answers the requests for names in the view dlmfs, where each host has its own names:
-// see dlmfs.Names.
+// This file handles name operations in the dlmfs view, where each host has its own set of names.
+// See dlmfs.Names.
 
-// acquireName gives this host a name that a program looks up, if the program may keep it. It
-// returns false if the name is removed on this host. The daemon's own calls acquire no names, since
-// they only repeat what other hosts do.
+// acquireName adds a name that a program looks up to this host's dlmfs names, if the program has
+// permission for that. It returns false if the name has been removed on this host. The daemon's own
+// calls never acquire names, because they only mirror what other hosts do.
 func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 	view := f.host.View()
 	n := view.Lookup(parent, name)
@@ -32,27 +32,28 @@ func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 	return f.hostMounts.dlmfsNames.Acquire(c, n.Ino, false)
 }
 
-// mayKeepName reports whether a caller may give this host the name of a node. The lock of a name
-// outlasts the process, as a persistent lock does. So it needs write permission too, and a mount
-// that is not read-only.
+// mayKeepName reports whether the caller may add n to this host's dlmfs names. A name is backed by
+// a lock that outlives the process, so like a persistent lock, it requires write permission and a
+// writable mount.
 func (f *FS) mayKeepName(c *lockd.Call, n *state.Node) bool {
 	v := f.permissions.VisibilityOf(c)
 	return !f.options.Restrictions.ReadOnly && v.CanStat(n.Ino) && v.User.OnNode(n).Includes(permission.Write)
 }
 
-// mayAcquireName reports whether the next look at a node must reach the daemon, since it may give
-// this host the name.
+// mayAcquireName reports whether looking up n could add it to this host's dlmfs names, in which
+// case the kernel must not serve the lookup from its cache.
 func (f *FS) mayAcquireName(view *state.View, n *state.Node) bool {
 	return f.rules.hasDomains && !f.options.Restrictions.ReadOnly && dlmfs.IsInDomain(view, n) && !f.hostMounts.dlmfsNames.Has(n.Ino)
 }
 
-// isListed reports whether a listing contains a node: in the view dlmfs only if this host has the
-// name.
+// isListed reports whether a node appears in directory listings. The dlmfs view lists only the
+// names that this host has acquired.
 func (f *FS) isListed(ino uint64) bool {
 	return !f.rules.hasDomains || f.hostMounts.dlmfsNames.Has(ino)
 }
 
-// generation returns the generation number of a node for the kernel.
+// generation returns the inode generation number to report to the kernel. It is unrelated to the
+// generation of a value.
 func (f *FS) generation(node uint64) uint64 {
 	if !f.rules.hasDomains || nodeid.IsAlias(node) {
 		return 1
@@ -60,12 +61,13 @@ func (f *FS) generation(node uint64) uint64 {
 	return f.hostMounts.dlmfsNames.Generation(nodeid.Resource(node))
 }
 
-// makeDlmfsName makes a domain, or a lock in a domain. If the name exists on other hosts only, this
-// host acquires it too.
+// makeDlmfsName creates a dlmfs domain (a directory) or a lock file in a domain. If the name
+// already exists, but only on other hosts, this host acquires it too.
 func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool, out *fuse.EntryOut) fuse.Status {
 	if errno := f.rules.checkNewName(name, dir, h.NodeId == rootIno); errno != 0 {
 		return fuse.Status(errno)
 	}
+
 	for {
 		n := f.nodeOfOtherHosts(h.NodeId, name)
 		if n == nil {
@@ -78,6 +80,7 @@ func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool,
 				return st
 			}
 		}
+
 		if !dir && !f.mayOpenExisting(h, n) {
 			return fuse.EACCES
 		}
@@ -89,8 +92,8 @@ func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool,
 	}
 }
 
-// nodeOfOtherHosts returns the node of a name that is in the tree and that this host does not have,
-// else nil.
+// nodeOfOtherHosts returns the named node if it exists in the tree but is not among this host's
+// dlmfs names. Otherwise it returns nil.
 func (f *FS) nodeOfOtherHosts(parent uint64, name string) *state.Node {
 	n := f.host.View().Lookup(parent, name)
 	if n == nil || f.hostMounts.dlmfsNames.Has(n.Ino) {
@@ -99,8 +102,9 @@ func (f *FS) nodeOfOtherHosts(parent uint64, name string) *state.Node {
 	return n
 }
 
-// removeDlmfsName removes a domain, or a lock in a domain, on this host. The node remains in the
-// tree if other hosts have the name or use the node, and if other hosts have names in the domain.
+// removeDlmfsName removes a dlmfs domain or lock file from this host's names. The node stays in the
+// tree if other hosts still have the name or use the node, or if it is a domain in which they have
+// names.
 func (f *FS) removeDlmfsName(h *fuse.InHeader, name string, dir bool) fuse.Status {
 	names := f.hostMounts.dlmfsNames
 	n := f.host.View().Lookup(h.NodeId, name)
@@ -111,12 +115,13 @@ func (f *FS) removeDlmfsName(h *fuse.InHeader, name string, dir bool) fuse.Statu
 	case dir && f.hasNamesIn(n.Ino):
 		return fuse.Status(syscall.ENOTEMPTY)
 	case names.IsInUse(n.Ino) && (!f.awaitOtherMounts(f.call(h, nil), n.Ino) || names.IsInUse(n.Ino)):
-		// see retryBusy
+		// Other mounts were given time to handle their pending RELEASEs. See retryBusy.
 		return fuse.Status(syscall.EBUSY)
 	}
+
 	names.Remove(n.Ino)
 	switch st := f.removeName(h, name, dir); st {
-	case fuse.OK, fuse.ENOENT: // ENOENT: another host has removed the node at the same time
+	case fuse.OK, fuse.ENOENT: // ENOENT: another host removed the node concurrently
 	case fuse.Status(syscall.EBUSY), fuse.Status(syscall.ENOTEMPTY):
 		if names.IsInUse(n.Ino) {
 			names.Acquire(f.call(h, nil), n.Ino, true)
@@ -126,11 +131,12 @@ func (f *FS) removeDlmfsName(h *fuse.InHeader, name string, dir bool) fuse.Statu
 		names.Acquire(f.call(h, nil), n.Ino, true)
 		return st
 	}
+
 	f.expireAtOtherMounts(h.NodeId, name)
 	return fuse.OK
 }
 
-// hasNamesIn reports whether this host has names in a domain.
+// hasNamesIn reports whether this host has acquired any name in a dlmfs domain.
 func (f *FS) hasNamesIn(domain uint64) bool {
 	for n := range f.host.View().ReadDir(domain, "") {
 		if f.hostMounts.dlmfsNames.Has(n.Ino) {
@@ -140,8 +146,8 @@ func (f *FS) hasNamesIn(domain uint64) bool {
 	return false
 }
 
-// expireAtOtherMounts makes the kernel look a name up again at the host's other mounts of the view
-// dlmfs.
+// expireAtOtherMounts invalidates the kernel's cached entry for a name on the host's other dlmfs
+// mounts.
 func (f *FS) expireAtOtherMounts(parent uint64, name string) {
 	for _, g := range f.hostMounts.all() {
 		if g != f && g.rules.hasDomains {

@@ -16,37 +16,39 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A file that never had a value gets none by `: >FILE`, so there is no commit. But programs make
-// markers in this way, and others watch them or compare their times. So the close goes to the log
-// after the lock is released, and in the view posix the open sets the time. Scripts also lock by
-// `9>FILE`, again and again, so these closes are merged.
+// `: >FILE` commits nothing if the file has never had a value. But programs create marker files
+// this way, and others watch them or compare their timestamps. The close is therefore recorded in
+// the log after the lock is released, and in the posix view the open also updates the mtime.
+// Scripts that lock with `9>FILE` look the same and run frequently, so these closes are coalesced.
 
-// emptyCloseInterval is the least time between two closes of a file in the log.
+// emptyCloseInterval is the minimum time between two logged closes of the same empty file.
 const emptyCloseInterval = time.Second
 
-// emptyFiles is what a mount knows of the files without a value.
+// emptyFiles tracks a mount's recently created and recently closed files that have never had a
+// value.
 type emptyFiles struct {
-	justCreated [64]atomic.Uint64 // files that were made here and not opened since, by inode modulo 64
+	justCreated [64]atomic.Uint64 // inodes created here but not opened yet, by inode modulo 64
 
 	mu      sync.Mutex
-	markers map[uint64]*marker // by inode, while announceEmptyCloses runs for it
+	markers map[uint64]*marker // by inode; present while its announceEmptyCloses runs
 }
 
-// marker is a file without a value that was closed a moment ago.
+// marker is a recently closed file that has never had a value.
 type marker struct {
 	ino        uint64
-	announceMu sync.Mutex // held until the log has a close that was taken
+	announceMu sync.Mutex // held from taking the pending close until it is committed
 
-	// The close of which the log has not been told yet. emptyFiles.mu guards these.
+	// The pending close, which has not been logged yet. Guarded by emptyFiles.mu.
 	hasClose bool
-	origin   any // for lockd.Call
+	origin   any // the close's lockd.Call.Origin
 }
 
 func (e *emptyFiles) createdSlot(ino uint64) *atomic.Uint64 {
 	return &e.justCreated[ino%uint64(len(e.justCreated))]
 }
 
-// noteClose holds a close back. If the marker is new, the caller must start announceEmptyCloses.
+// noteClose records a pending close of a file. If the marker is new, the caller must start
+// announceEmptyCloses for it.
 func (e *emptyFiles) noteClose(ino uint64, origin any) (m *marker, isNew bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -61,7 +63,8 @@ func (e *emptyFiles) noteClose(ino uint64, origin any) (m *marker, isNew bool) {
 	return m, isNew
 }
 
-// takeClose takes the close that is held back, if there is one.
+// takeClose clears the marker's pending close and returns its origin. ok is false if none was
+// pending.
 func (e *emptyFiles) takeClose(m *marker) (origin any, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -69,7 +72,7 @@ func (e *emptyFiles) takeClose(m *marker) (origin any, ok bool) {
 	return m.origin, ok
 }
 
-// forgetUnlessClosed reports whether it has forgotten a marker, because no close is held back.
+// forgetUnlessClosed deletes the marker unless it has a pending close, and reports whether it did.
 func (e *emptyFiles) forgetUnlessClosed(m *marker) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -91,8 +94,9 @@ func (e *emptyFiles) allMarkers() []*marker {
 	return slices.Collect(maps.Values(e.markers))
 }
 
-// touchEmptyFile is O_TRUNC for a file without a value, in a mount view that truncates at once.
-// Like a disk it sets the time of the last change, unless the open has just made the file.
+// touchEmptyFile implements O_TRUNC in a write-through mount view for a file that has never had a
+// value. Like a local file system, it updates the mtime, unless this open has just created the
+// file.
 func (f *FS) touchEmptyFile(c *lockd.Call, ino uint64) syscall.Errno {
 	if f.emptyFiles.createdSlot(ino).Load() == ino {
 		return 0
@@ -104,15 +108,15 @@ func (f *FS) touchEmptyFile(c *lockd.Call, ino uint64) syscall.Errno {
 	}), treeCall)
 }
 
-// marksFile reports whether the flags of open(2) are those of a program that makes a marker. Plain
-// O_RDWR is the usual way to take a lock, and its close must stay out of the log.
+// marksFile reports whether the open(2) flags are typical of a program that creates a marker file.
+// Plain O_RDWR is the usual way to take a lock, so its close must stay out of the log.
 func marksFile(flags uint32) bool {
 	access := flags & syscall.O_ACCMODE
 	return access == syscall.O_WRONLY || access == syscall.O_RDWR && flags&syscall.O_TRUNC != 0
 }
 
-// noteEmptyClose has the log told of the close of a descriptor that has marked a file without a
-// value. It does not wait.
+// noteEmptyClose arranges for the close of an empty marker file to be logged, so that watchers on
+// other hosts see it. It does not block.
 func (h *handle) noteEmptyClose() {
 	f, ino := h.fs, h.ino
 	var origin any
@@ -127,14 +131,16 @@ func (h *handle) noteEmptyClose() {
 	}
 }
 
-// isEmptyMarker reports whether a file has never had a value, and the log can tell of its close.
+// isEmptyMarker reports whether a file has never had a value, still has a name, and the format
+// level allows logging its close.
 func (f *FS) isEmptyMarker(ino uint64) bool {
 	v := f.host.View()
 	n := v.Node(ino)
 	return n != nil && n.Generation == 0 && !n.IsUnlinked() && v.HasSetAttrByWriter()
 }
 
-// announceEmptyCloses tells the log of a close, and after each interval of the closes in it.
+// announceEmptyCloses logs the marker's pending close, and then at most one close per
+// emptyCloseInterval. It returns after an interval without a close.
 func (f *FS) announceEmptyCloses(m *marker) {
 	for isOver := false; !isOver; isOver = f.emptyFiles.forgetUnlessClosed(m) {
 		f.announceClose(m)
@@ -145,7 +151,8 @@ func (f *FS) announceEmptyCloses(m *marker) {
 	}
 }
 
-// announceClose returns when the log has been told of all closes of a marker so far.
+// announceClose logs the marker's pending close, if any. It also waits for a concurrent call, so
+// that no earlier close is still in flight when it returns.
 func (f *FS) announceClose(m *marker) {
 	m.announceMu.Lock()
 	defer m.announceMu.Unlock()
@@ -159,8 +166,8 @@ func (f *FS) announceClose(m *marker) {
 	}
 }
 
-// announcePendingClose tells the log of a close that is held back, before a request takes the name of
-// the file away.
+// announcePendingClose logs a file's pending close, if any. It is called before the file is removed
+// or renamed, so that watchers see the close first.
 func (f *FS) announcePendingClose(h *fuse.InHeader, ino uint64) {
 	if m := f.emptyFiles.findMarker(ino); m != nil {
 		f.park(h)
@@ -168,8 +175,8 @@ func (f *FS) announcePendingClose(h *fuse.InHeader, ino uint64) {
 	}
 }
 
-// announcePendingCloses tells the log of all closes that are held back, before the daemon leaves the
-// mount. It waits for one interval at most.
+// announcePendingCloses logs all pending closes before the daemon stops serving the mount. It waits
+// for at most emptyCloseInterval.
 func (f *FS) announcePendingCloses() {
 	var announcing await.Operations
 	for _, m := range f.emptyFiles.allMarkers() {

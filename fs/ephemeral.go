@@ -12,12 +12,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// A file in an ephemeral directory is deleted with its last lock. The log does this, a moment after
-// the close(2) or LOCK_UN that released the lock. Programs on this host must not see the file after
-// that call. So the kernel caches no names of such directories, and LOOKUP, OPEN, OPENDIR and RMDIR
-// wait for the log. On other hosts the file exists until they apply the entry, as with every
-// change. After a lock that was taken with the alias option create, that entry is the host's next
-// one, up to 10 ms later: see lockd/lazy_release.go.
+// A file in an ephemeral directory is deleted when its last lock is released. The deletion goes
+// through the log, so it happens shortly after the close(2) or LOCK_UN, yet programs on this host
+// must not see the file once that call has returned. The kernel therefore caches no names in such
+// directories, and LOOKUP, OPEN, OPENDIR and RMDIR wait for the log. On other hosts, the file
+// exists until they apply the entry, as with any change. If the lock was taken with the create
+// alias option, the release waits up to 10 ms for the host's next entry; see lockd/lazy_release.go.
 
 // isEphemeral reports whether a node is a file that is deleted with its last lock.
 func isEphemeral(v *state.View, n *state.Node) bool {
@@ -28,10 +28,10 @@ func isEphemeral(v *state.View, n *state.Node) bool {
 	return dir != nil && dir.Ephemeral
 }
 
-// ensureEphemeral implements the alias option ephemeral=, for programs that cannot use extended
-// attributes. It succeeds if the directory has the wanted setting already. It decides the setting
-// only for an empty directory that has none, because the directory's other users rely on it one way
-// or the other.
+// ensureEphemeral implements the ephemeral= alias option, for programs that cannot use extended
+// attributes. It succeeds if the directory already has the wanted setting. It changes the setting
+// only on an empty directory that has none yet, because other users of the directory rely on its
+// current behavior.
 func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Status {
 	v := f.host.View()
 	n := v.Node(dir)
@@ -40,19 +40,20 @@ func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Sta
 		return fuse.Status(syscall.ESTALE)
 	case !n.Dir:
 		return fuse.ENOTDIR
-	case f.rules.hasDomains: // a name of this view keeps its file
+	case f.rules.hasDomains: // in the dlmfs view, a host's name keeps the file alive
 		return fuse.Status(syscall.EOPNOTSUPP)
 	case n.Ephemeral && wanted:
 		return fuse.OK
 	case n.Ephemeral:
 		return fuse.Status(syscall.EEXIST)
 	}
+
 	_, hasSetting := n.Xattr(state.XattrEphemeral)
 	isDecided := hasSetting || dir == rootIno || v.HasChildren(dir)
 	switch {
 	case !wanted && (isDecided || f.options.Restrictions.ReadOnly):
 		return fuse.OK
-	case !wanted: // only the owner can record this, but every user may keep values
+	case !wanted: // best effort: only the owner can record the setting
 		f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: *h}, state.XattrEphemeral, []byte("0"))
 		return fuse.OK
 	case isDecided:
@@ -63,9 +64,9 @@ func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Sta
 	return f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: *h}, state.XattrEphemeral, []byte("1"))
 }
 
-// isUnlockedEphemeral reports whether a node is an ephemeral file that has no lock yet, such as one
-// that was made in the view posix. It stays until a program locks it. Every other ephemeral file is
-// deleted whatever further locks it gets.
+// isUnlockedEphemeral reports whether n is an ephemeral file that has never been locked, such as
+// one created in the posix view. Such a file stays until a program locks and releases it, so
+// locking it amounts to deleting it. Any other ephemeral file is going to be deleted anyway.
 func isUnlockedEphemeral(v *state.View, n *state.Node) bool {
 	if !isEphemeral(v, n) {
 		return false
@@ -79,18 +80,18 @@ func isUnlockedEphemeral(v *state.View, n *state.Node) bool {
 	return true
 }
 
-// precedesEphemeralFlock reports whether the flags of an open show a program that is about to lock
-// an ephemeral file by another call, as flock(1) does.
+// precedesEphemeralFlock reports whether the open(2) flags suggest that the program is about to
+// lock an ephemeral file in a separate call, as flock(1) does.
 func (f *FS) precedesEphemeralFlock(n *state.Node, flags int) bool {
 	v := f.host.View()
-	// a program that writes a file in the view posix may not want to lock it
+	// A program that writes a file in the posix view may not intend to lock it.
 	return flags&unix.O_CREAT != 0 && isEphemeral(v, n) && !f.options.Restrictions.ReadOnly &&
 		(flags&unix.O_ACCMODE == unix.O_RDONLY || !isUnlockedEphemeral(v, n))
 }
 
-// pinForFlock keeps an ephemeral file from the open that makes it until its first lock. Otherwise
-// the end of another lock would delete it in between. It returns false if that has happened
-// already.
+// pinForFlock keeps an ephemeral file alive between an open with O_CREAT and the handle's first
+// lock. Without the pin, the release of another lock could delete the file in between. It returns
+// false if that has already happened.
 func (h *handle) pinForFlock(c *lockd.Call, in *fuse.OpenIn) bool {
 	n := h.currentNode()
 	if n == nil || !isEphemeral(h.fs.host.View(), n) || h.isBarredReader() {
@@ -107,7 +108,6 @@ func (h *handle) pinForFlock(c *lockd.Call, in *fuse.OpenIn) bool {
 	return exists
 }
 
-// releasePinnedFile ends keepForFlock.
 func (h *handle) releasePinnedFile() {
 	var kept *stalecall.PinnedFile
 	h.mu.Lock()
@@ -120,8 +120,8 @@ func (h *handle) releasePinnedFile() {
 	}
 }
 
-// wouldDeleteReadOnly reports whether a lock through the handle would delete its file, though the
-// mount is read-only.
+// wouldDeleteReadOnly reports whether the mount is read-only, and taking and releasing a lock
+// through the handle would delete its ephemeral file.
 func (h *handle) wouldDeleteReadOnly() bool {
 	if !h.fs.options.Restrictions.ReadOnly {
 		return false
@@ -130,8 +130,8 @@ func (h *handle) wouldDeleteReadOnly() bool {
 	return isUnlockedEphemeral(v, v.Node(h.ino))
 }
 
-// awaitEphemeral waits until the log has decided whether a file of an ephemeral directory is
-// deleted. With an empty name it waits for all files of the directory.
+// awaitEphemeral waits until any release that could delete the named ephemeral file has been
+// applied. With an empty name, it waits for all files in the directory.
 func (f *FS) awaitEphemeral(h *fuse.InHeader, cancel <-chan struct{}, dir uint64, name string) fuse.Status {
 	ino := f.findEphemeral(dir, name)
 	switch {
@@ -143,8 +143,8 @@ func (f *FS) awaitEphemeral(h *fuse.InHeader, cancel <-chan struct{}, dir uint64
 	return f.await(h, cancel, f.hostMounts.pendingOps.DoneOf(ino))
 }
 
-// findEphemeral returns the inode number of a name in an ephemeral directory, or that of the
-// directory if the name is empty. It returns 0 for a missing name, and for any other directory.
+// findEphemeral returns the inode number of the named entry in an ephemeral directory, or of the
+// directory itself if name is empty. It returns 0 if the entry is missing or dir is not ephemeral.
 func (f *FS) findEphemeral(dir uint64, name string) uint64 {
 	v := f.host.View()
 	n := v.Node(dir)

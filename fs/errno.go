@@ -11,22 +11,23 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// callKind is the kind of system call that returns an error. One error can need different errnos
-// for a call that takes a lock and for one that removes a file.
+// callKind is the kind of system call that an error is reported to. The same error may need one
+// errno for a call that takes a lock, and another for a call that removes a file.
 type callKind uint8
 
 const (
-	treeCall callKind = iota // names, attributes, the value
-	lockCall                 // OPEN, and ioctl(2) requests for a lock
-	// flock(2): never EIO, because flock(1) would then open the file again
+	treeCall callKind = iota // operations on names, attributes and values
+	lockCall                 // OPEN, and ioctl(2) lock requests
+	// flockCall is flock(2), which must never return EIO because flock(1) would then reopen the
+	// file.
 	flockCall
-	rangeCall     // fcntl(2) byte-range locks
-	callKindCount // the number of purposes
+	rangeCall // fcntl(2) byte-range locks
+	callKindCount
 )
 
-// errnos turns errors of the layers below into errnos, everywhere except in busyErrno
-// (mount_views.go) and commitErrno (commit.go). The first row whose error matches (errors.Is)
-// counts.
+// errnos maps errors from the lower layers to an errno for each callKind. The first row that
+// matches according to errors.Is wins. The only other mappings are busyErrno (mount_views.go) and
+// commitErrno (commit.go).
 var errnos = []struct {
 	err   error
 	errno [callKindCount]syscall.Errno
@@ -89,8 +90,8 @@ func errnoRow(tree, lock, flock, ranges syscall.Errno) [callKindCount]syscall.Er
 // unknownErrno is the row for errors that are not in the table.
 var unknownErrno = errnoRow(syscall.EIO, syscall.EIO, syscall.ENOLCK, syscall.ENOLCK)
 
-// errno returns the errno of an error, 0 for nil. If the error is an errno already, it returns
-// that.
+// errno maps err to the errno for the given kind of call. It returns 0 for nil, and passes a
+// syscall.Errno through unchanged.
 func errno(err error, p callKind) syscall.Errno {
 	if err == nil {
 		return 0
@@ -107,5 +108,5 @@ func errno(err error, p callKind) syscall.Errno {
 	return unknownErrno[p]
 }
 
-// status returns the errno of an error as the answer to a request.
+// status is like errno, but returns a fuse.Status.
 func status(err error, p callKind) fuse.Status { return fuse.Status(errno(err, p)) }

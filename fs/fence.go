@@ -1,4 +1,4 @@
-// What a mount adds to the rules of fenced locks, which package lockd has.
+// This file contains the file system's part of fencing. The main rules are in package lockd.
 
 package fs
 
@@ -12,12 +12,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// fencingXattr is a read-only attribute like those of computedXattrs. Its value depends on the
-// caller.
+// fencingXattr is a read-only extended attribute, like those in computedXattrs, except that its
+// value depends on the caller.
 const fencingXattr = state.XattrPrefix + "fencing"
 
-// describeFencing returns the value of fencingXattr: the fence of a lock in EX, and the reason if
-// this host would refuse the caller such a lock.
+// describeFencing returns the value of fencingXattr: the fence that would apply to an EX lock and,
+// if this host would refuse the caller such a lock, the reason.
 func (f *FS) describeFencing(c *lockd.Call, ino uint64) []byte {
 	fence, refusal := f.host.ExplainFence(c, ino)
 	if refusal != nil {
@@ -26,8 +26,9 @@ func (f *FS) describeFencing(c *lockd.Call, ino uint64) []byte {
 	return []byte(fence.String())
 }
 
-// changeFence sets or removes a fence. A lock whose descriptor was closed just before is no
-// obstacle.
+// changeFence sets or removes a fence. If the file is busy, it retries after the host's other
+// mounts have handled their pending RELEASEs, so that a descriptor that was just closed does not
+// block the change.
 func (f *FS) changeFence(c *lockd.Call, ino uint64, command *statepb.Command) error {
 	err := f.host.ChangeFence(c, ino, command)
 	if errors.Is(err, lockd.ErrBusy) && f.awaitOtherMounts(c, ino) {
@@ -36,9 +37,9 @@ func (f *FS) changeFence(c *lockd.Call, ino uint64, command *statepb.Command) er
 	return err
 }
 
-// wouldRemoveFence reports whether a user other than root would remove, replace or move a node that
-// has the attribute, or has it below. A new file of the same name would have no fence. n may be
-// nil.
+// wouldRemoveFence reports whether removing, replacing or moving n must be refused because the
+// caller is not root and n or a node below it has a fence. The caller could otherwise get rid of
+// the fence by recreating the file. n may be nil.
 func (f *FS) wouldRemoveFence(h *fuse.InHeader, n *state.Node) bool {
 	return h.Uid != 0 && n != nil && f.host.View().ContainsFence(n)
 }

@@ -12,17 +12,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// GetLk answers fcntl(2) F_GETLK.
+// GetLk handles fcntl(2) F_GETLK.
 func (f *FS) GetLk(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) fuse.Status {
 	return f.testRange(cancel, in, out)
 }
 
-// SetLk answers flock(2) with LOCK_NB, and fcntl(2) F_SETLK.
+// SetLk handles flock(2) with LOCK_NB, and fcntl(2) F_SETLK.
 func (f *FS) SetLk(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
 	return f.setLock(cancel, in, false)
 }
 
-// SetLkw answers flock(2), and fcntl(2) F_SETLKW.
+// SetLkw handles blocking flock(2), and fcntl(2) F_SETLKW.
 func (f *FS) SetLkw(cancel <-chan struct{}, in *fuse.LkIn) fuse.Status {
 	return f.setLock(cancel, in, true)
 }
@@ -38,24 +38,26 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 	if in.LkFlags&fuse.LK_FLOCK == 0 {
 		return h.setRange(cancel, in, wait)
 	}
+
 	st := h.flock(cancel, in, wait)
 	if st == fuse.OK && in.Lk.Typ != syscall.F_UNLCK {
+		// The lease may expire while we wait for the kernel, so check the lock afterwards.
 		f.awaitKernel(&in.InHeader, cancel)
 		st = status(f.host.CheckLock(&h.lock), flockCall)
 	}
 	return st
 }
 
-// flockModes are the modes that flock(2) stands for: to take a plain lock, and to convert the lock
-// of a handle with its own mode.
+// flockModes maps each flock(2) operation to a lock mode. take applies to a plain flock(2) lock,
+// and convert to a handle whose lock came from OPEN or an ioctl (see handle.ownMode).
 var flockModes = map[uint32]struct{ take, convert queue.Mode }{
 	syscall.F_RDLCK: {queue.PR, queue.PR},
 	syscall.F_WRLCK: {queue.EX, queue.EX},
 	syscall.F_UNLCK: {queue.None, queue.NL},
 }
 
-// flockRestartWindow is the time for which a flock(2) that was interrupted by a signal keeps its place in
-// the queue. After the signal's handler the kernel restarts the call as a new request.
+// flockRestartWindow is how long a flock(2) that was interrupted by a signal keeps its place in the
+// queue. After the signal handler returns, the kernel restarts the call as a new request.
 const flockRestartWindow = 50 * time.Millisecond
 
 func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {
@@ -63,6 +65,7 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 	if !ok {
 		return fuse.EINVAL
 	}
+
 	c := h.fs.call(&in.InHeader, cancel)
 	for {
 		busy := h.lockTurnstile.TryEnter()
@@ -70,7 +73,7 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 			break
 		}
 		if in.Lk.Typ == syscall.F_UNLCK && h.lock.Mode() == queue.None {
-			return fuse.OK // another thread waits for the lock, so there is nothing to release yet
+			return fuse.OK // another thread is still waiting for the lock: nothing to release
 		}
 		if !wait {
 			return fuse.EAGAIN
@@ -80,6 +83,7 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 		}
 	}
 	defer h.lockTurnstile.Leave()
+
 	r := lockd.Request{Ino: h.ino, Mode: modes.take, ResumeWithin: flockRestartWindow}
 	if !wait {
 		r.Flags, r.ResumeWithin = queue.NoQueue, 0
@@ -96,7 +100,8 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 	return status(h.flockPlain(c, r), flockCall)
 }
 
-// warnOfFlockAfterWrite names the cure for a script that was written for a disk, once for a mount.
+// warnOfFlockAfterWrite logs a hint, once per mount, if a script that was written for a local file
+// system calls flock(2) on a file that its open has already locked.
 func (h *handle) warnOfFlockAfterWrite() {
 	if h.lock.Mode() == queue.PW && !nodeid.IsAlias(h.nodeID()) && !h.fs.rules.isWriteThrough && !h.fs.hasWarnedOfFlock.Swap(true) {
 		h.fs.log.Warn("a program called flock(2) on a file that it opened for writing, as in `( flock -n 9 ) 9>FILE`; in the lock view the "+
@@ -105,8 +110,8 @@ func (h *handle) warnOfFlockAfterWrite() {
 	}
 }
 
-// checkFlock returns the error if the handle has no permission for a plain flock(2). In the view
-// posix any descriptor of a file may take either mode, as on other file systems.
+// checkFlock returns an error if the handle lacks permission for a plain flock(2). In the posix
+// view, any descriptor of a file may take either mode, as on other file systems.
 func (h *handle) checkFlock(mode queue.Mode) error {
 	if h.fs.rules.isWriteThrough && !nodeid.IsLockFile(h.nodeID()) && h.mayLockAsReader(mode) && !h.wouldDeleteReadOnly() {
 		return nil
@@ -114,8 +119,10 @@ func (h *handle) checkFlock(mode queue.Mode) error {
 	return h.checkRequest(mode, 0)
 }
 
-// flockPlain is flock(2) with its usual meaning: to change a lock, it releases the old one first.
+// flockPlain implements the standard flock(2) semantics, in which changing the mode releases the
+// old lock before requesting the new one.
 func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
+	// Mapped writes must be committed while the write lock is still held.
 	var lost error
 	if h.lock.Mode().Writes() && !r.Mode.Writes() {
 		lost = h.flushMappedWrites(c)
@@ -126,6 +133,7 @@ func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
 	if r.Mode == queue.None || lost != nil {
 		return lost
 	}
+
 	if err := h.checkFlock(r.Mode); err != nil {
 		return err
 	}
@@ -138,6 +146,7 @@ func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
 		h.fs.host.Release(&h.lock)
 		h.dropBlockingNotices()
 	}
+
 	err := h.fs.requestLock(c, &h.lock, r)
 	h.noteGrant()
 	return err

@@ -16,35 +16,35 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// This file keeps a program from finding old data in the kernel's caches after a reply. Most
-// replies simply wait for the invalidations (awaitInvalidations).
+// This file ensures that a program finds no stale data in the kernel's caches after it has received
+// a reply. Most replies simply wait for pending invalidations (awaitInvalidations).
 //
-// Other replies also tell a program how far the log has come: EEXIST, ENOTEMPTY, or the end of an
-// fsync(2) of a directory. The program must find nothing older in the kernel's cache afterwards.
-// But the kernel holds the lock of a directory for these requests, and the invalidations may be
-// waiting for that lock. So such a reply does without them:
+// Some other replies also reveal how far the log has advanced: EEXIST, ENOTEMPTY, or the completion
+// of fsync(2) on a directory. The program must not see older state afterwards. But the kernel holds
+// a directory lock during these requests, and the invalidations may be waiting for that lock. These
+// replies therefore use two other mechanisms:
 //
-//   - The kernel keeps the absence of a name only for absentTime. The reply waits until that is
-//     over.
-//   - The reply drops the attributes of all nodes with pending invalidations, which takes no lock.
-//     The kernel then sends a GETATTR before it looks into such a directory, and that waits
-//     instead.
+//   - The kernel caches a negative entry only for negativeCacheTime. The reply waits that long.
+//   - The reply drops the cached attributes of all nodes with pending invalidations, which needs no
+//     lock. The kernel then sends a GETATTR before it searches such a directory, and that request
+//     waits instead.
 //
-// One gap remains after such a reply. A name that another host has removed can stay visible for a
-// moment longer during a reload, in a mount with --squash-all, and for a program whose
-// /proc/PID/syscall the daemon may not read.
+// One gap remains after such a reply: a name that another host has removed can stay visible a
+// little longer during a reload, on a mount with --squash-all, and for a program whose
+// /proc/PID/syscall the daemon cannot read.
 
-// kernelTick returns the step in which the kernel counts the time of its caches.
+// kernelTick returns the length of a jiffy, the granularity of the kernel's cache timeouts.
 var kernelTick = sync.OnceValue(func() time.Duration {
 	var step unix.Timespec
 	if unix.ClockGetres(unix.CLOCK_MONOTONIC_COARSE, &step) != nil || step.Nano() <= 0 {
-		return 10 * time.Millisecond // the longest one
+		return 10 * time.Millisecond // the longest possible tick (HZ=100)
 	}
 	return time.Duration(step.Nano())
 })
 
-// negativeCacheTime returns for how long the kernel may keep that a name does not exist: whole ticks of
-// about 4 ms. A program that asks all the time still gets nearly all answers from the kernel.
+// negativeCacheTime returns how long the kernel may cache the absence of a name: about 4 ms,
+// rounded to whole ticks. A program that polls for the name in a tight loop is still served almost
+// entirely from the kernel's cache.
 func negativeCacheTime() time.Duration {
 	return max(1, (4*time.Millisecond+kernelTick()/2)/kernelTick()) * kernelTick()
 }
@@ -52,14 +52,14 @@ func negativeCacheTime() time.Duration {
 // kernelTime returns the time of the kernel's last tick.
 func kernelTime() time.Duration {
 	var now unix.Timespec
-	// Linux has had this clock since 2.6.32
+	// This cannot fail: Linux has had the clock since 2.6.32.
 	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC_COARSE, &now)
 	return time.Duration(now.Nano())
 }
 
-// awaitAbsentNames waits until the invalidations of a mount up to an index are written, or the
-// absent names that the kernel had cached at a kernelTime have expired. It returns true in the
-// first case.
+// awaitAbsentNames waits until the mount's invalidations up to the log index have been written to
+// the kernel, and returns true. It returns false earlier if all negative entries that were cached
+// at since, a kernelTime, have expired.
 func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
 	for !f.invalidations.IsWritten(index) {
 		if kernelTime()-since > negativeCacheTime()+kernelTick()/2 {
@@ -72,7 +72,9 @@ func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
 	return true
 }
 
-// expireCaches is awaitInvalidations for a request under the lock of a directory.
+// expireCaches replaces awaitInvalidations for requests during which the kernel holds a directory
+// lock. It waits only for negative entries to expire, and leaves the remaining invalidations for a
+// later GETATTR to wait for (see awaitOverdue).
 func (f *FS) expireCaches(h *fuse.InHeader) {
 	f.host.AwaitObservers(func() { f.park(h) })
 	index, since := f.host.View().Index(), kernelTime()
@@ -83,14 +85,15 @@ func (f *FS) expireCaches(h *fuse.InHeader) {
 		f.park(h)
 		if !g.awaitAbsentNames(index, since) {
 			g.invalidations.MarkOverdue(index, func(node uint64) {
-				_ = g.kernel.InvalInode(node, -1, 0) // fails only after the mount has ended
+				_ = g.kernel.InvalInode(node, -1, 0) // fails only after unmounting
 			})
 		}
 	}
 }
 
-// expireAbsentName is for a LOOKUP that has found a name. The kernel may make EEXIST of that by
-// itself, so no other mount may say any longer that the name is absent.
+// expireAbsentName is called when a LOOKUP has found a name. It ensures that no other mount of the
+// host still caches the name as absent, because the kernel may turn the LOOKUP's result into EEXIST
+// without another request.
 func (f *FS) expireAbsentName(h *fuse.InHeader, name string) {
 	for _, g := range f.hostMounts.all() {
 		if g == f || !g.absentNames.Has(h.NodeId, name, f.host.Now()) {
@@ -103,8 +106,9 @@ func (f *FS) expireAbsentName(h *fuse.InHeader, name string) {
 	}
 }
 
-// awaitOverdue lets a GETATTR wait for the invalidations that outdateCaches has left. A system call
-// that changes something may hold the lock that these need, so it waits only for a moment.
+// awaitOverdue makes a GETATTR wait for the invalidations that expireCaches could not wait for. A
+// system call that modifies the tree may hold the directory lock that they need, so such a call
+// waits only briefly.
 func (f *FS) awaitOverdue(h *fuse.InHeader) {
 	index := f.invalidations.Overdue()
 	if index == 0 {
@@ -112,13 +116,13 @@ func (f *FS) awaitOverdue(h *fuse.InHeader) {
 	}
 	f.park(h)
 	if !f.awaitAbsentNames(index, kernelTime()) && process.IsInLookupOnly(h.Pid) {
-		// a suspension waits for this request
+		// A reload waits for this request, so stop waiting if the queue is paused.
 		f.invalidations.Wait(index, f.invalidations.Paused(), invalidationTimeout)
 	}
 }
 
-// refreshAfterRefusal returns the answer to an operation on names. After a refusal that tells of a
-// name, this host shows nothing older.
+// refreshAfterRefusal returns st, the result of a name operation. If st is an error that reveals
+// whether a name exists, it first ensures that the kernel's caches show no older state.
 func (f *FS) refreshAfterRefusal(h *fuse.InHeader, st fuse.Status) fuse.Status {
 	switch syscall.Errno(st) {
 	case syscall.EEXIST, syscall.ENOTEMPTY, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR:
@@ -127,7 +131,8 @@ func (f *FS) refreshAfterRefusal(h *fuse.InHeader, st fuse.Status) fuse.Status {
 	return st
 }
 
-// refreshAfterNewName is refreshAfterRefusal for an operation that makes a name.
+// refreshAfterNewName is like refreshAfterRefusal, for an operation that creates a name. If the
+// name already exists, it also tells the inotify emitter that a program has seen it.
 func (f *FS) refreshAfterNewName(h *fuse.InHeader, parent uint64, name string, st fuse.Status) fuse.Status {
 	if errno := syscall.Errno(f.refreshAfterRefusal(h, st)); errno == syscall.EEXIST || errno == syscall.ENOTEMPTY {
 		f.noteNameSeen(parent, name)
@@ -135,8 +140,8 @@ func (f *FS) refreshAfterNewName(h *fuse.InHeader, parent uint64, name string, s
 	return st
 }
 
-// FsyncDir waits until this host shows every change that the cluster had made before the call.
-// There is nothing to write, because each operation on names is durable before its reply.
+// FsyncDir waits until this host shows every change that the cluster had committed before the call.
+// There is nothing to write, because name operations are durable before they return.
 func (f *FS) FsyncDir(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	if nodeid.IsControl(in.NodeId) {
 		return fuse.OK
@@ -148,17 +153,17 @@ func (f *FS) FsyncDir(_ <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	return st
 }
 
-// awaitLatestState waits until this host has applied every entry that a majority had stored before
-// the call. It ends within the timeout for operations. A signal does not end it, since programs
-// expect no EINTR here.
+// awaitLatestState waits until this host has applied every entry that was committed before the
+// call, for at most the operation timeout. Signals do not interrupt it, because programs do not
+// expect EINTR here.
 func (f *FS) awaitLatestState(h *fuse.InHeader) fuse.Status {
 	return status(f.host.AwaitLinearizable(f.call(h, nil)), treeCall)
 }
 
-// awaitIfLinearizable is awaitLatestState on a mount with Options.Linearizable. .lockfs needs no
-// cluster, so that it still tells what is wrong.
+// awaitIfLinearizable calls awaitLatestState if the mount has Options.Linearizable. .lockfs is
+// exempt, so that it can still be used for diagnosis when the cluster is unreachable.
 //
-// The option does not cover memory mappings or stat(2) of the top directory. If a reload turns it
+// The option does not cover memory mappings or stat(2) of the root directory. If a reload turns it
 // on, the kernel keeps what it has already cached for up to one lease.
 func (f *FS) awaitIfLinearizable(h *fuse.InHeader) fuse.Status {
 	if !f.options.Linearizable || nodeid.IsControl(h.NodeId) {
@@ -167,30 +172,32 @@ func (f *FS) awaitIfLinearizable(h *fuse.InHeader) fuse.Status {
 	return f.awaitLatestState(h)
 }
 
-// freshDirs has, for some threads, the directory whose GETATTR was their last linearizable read. On
-// a mount with Options.Linearizable the kernel keeps no attributes. It asks for those of a
-// directory to check the permission, right before each LOOKUP in it. Both requests are of one
-// system call, so the LOOKUP needs no linearizable read of its own.
+// freshDirs saves a redundant linearizable read during path walks. On a mount with
+// Options.Linearizable, the kernel caches no attributes, so it sends a GETATTR to check a
+// directory's permissions right before each LOOKUP in it. Both requests belong to one system call,
+// so the LOOKUP can rely on the GETATTR's read. Each slot, chosen by thread ID, records the thread
+// and directory of the latest GETATTR.
 type freshDirs [256]atomic.Uint64
 
 func (s *freshDirs) note(h *fuse.InHeader) { s[h.Pid%uint32(len(s))].Store(freshDirKey(h)) }
 
-// take reports whether note was called for the thread and the directory of a LOOKUP, and undoes it.
+// take reports whether note has recorded a GETATTR for this LOOKUP's thread and directory, and
+// clears the record.
 func (s *freshDirs) take(h *fuse.InHeader) bool {
 	return h.Pid != 0 && s[h.Pid%uint32(len(s))].CompareAndSwap(freshDirKey(h), 0)
 }
 
 func freshDirKey(h *fuse.InHeader) uint64 { return uint64(h.Pid)<<40 ^ h.NodeId }
 
-// invalidationTimeout bounds the wait for the kernel to take in notifications. The kernel takes longer only
-// if it waits for a program itself. The wait for invalidations then goes on until the names and
-// attributes in its cache have expired.
+// invalidationTimeout limits how long a request waits for the kernel to accept notifications. The
+// kernel takes longer only if it is itself waiting for a program. In that case, a wait for
+// invalidations continues until the cached names and attributes have expired.
 const invalidationTimeout = time.Second
 
-// awaitInvalidations waits until the kernel has been told, at all mounts of the host, of every
-// change that this host has applied. After its reply the caller then finds nothing older in the
-// kernel's caches. Requests that the kernel sends under a directory's lock must not call it
-// (package comment).
+// awaitInvalidations waits until the kernel has been notified, on all mounts of the host, of every
+// change that this host has applied. The program then finds no older state in the kernel's caches
+// after the reply. It must not be called for requests during which the kernel holds a directory
+// lock; see the package comment.
 func (f *FS) awaitInvalidations(h *fuse.InHeader, cancel <-chan struct{}) {
 	f.host.AwaitObservers(func() { f.park(h) })
 	index := f.host.View().Index()
@@ -202,18 +209,18 @@ func (f *FS) awaitInvalidations(h *fuse.InHeader, cancel <-chan struct{}) {
 	}
 }
 
-// awaitKernel calls awaitInvalidations, and then waits until the kernel has the true sizes of the
-// files that are open here. A lock is granted only after it. A signal does not end the wait for
-// invalidations, since the caller gets the lock all the same.
+// awaitKernel waits for pending invalidations, and then until the kernel has the correct sizes of
+// all open files. Every reply that grants a lock must call it first. A signal does not interrupt
+// the wait for invalidations, because the program gets the lock regardless.
 func (f *FS) awaitKernel(h *fuse.InHeader, cancel <-chan struct{}) {
 	f.awaitInvalidations(h, nil)
 	f.awaitSizes(h, cancel)
 }
 
-// awaitOtherMounts waits until the other mounts of the host have handled the requests that the
-// kernel had sent them before. One of these can be the RELEASE of a closed descriptor, whose lock
-// on one of the resources is held until then: close(2) does not wait for it. It returns true if it
-// waited, so that a busy resource is worth another try.
+// awaitOtherMounts waits until the host's other mounts have handled the requests that the kernel
+// has already sent them. One of those may be a RELEASE that frees a lock on one of inos, because
+// close(2) does not wait for RELEASE. It returns true if it waited, in which case a busy resource
+// is worth retrying.
 func (f *FS) awaitOtherMounts(c *lockd.Call, inos ...uint64) (waited bool) {
 	for _, g := range f.hostMounts.all() {
 		for i := 0; g != f && i < len(inos); i++ {

@@ -20,28 +20,30 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// handle is an open file description of the tree, from its OPEN to its RELEASE. It has at most one
-// lock.
+// handle is an open file description for a node of the tree. It lives from OPEN to RELEASE, and
+// holds at most one lock.
 //
-// Its methods are in the files that are named after their requests, such as open.go, flock.go and
-// write.go.
+// Its methods are in the files named after the requests that they handle, such as open.go, flock.go
+// and write.go.
 //
-// Locking order: mu, the Host's own mutex, noticesMu. Neither mu nor noticesMu is held while a
-// request waits.
+// The lock order is mu, then the Host's mutex, then noticesMu. Neither mu nor noticesMu is held
+// while a request waits.
 type handle struct {
 	fs            *FS
 	lock          lockd.Lock
-	ino           uint64          // of the resource
-	lockTurnstile await.Turnstile // admits one request at a time that changes the lock
+	ino           uint64          // inode number of the resource
+	lockTurnstile await.Turnstile // serializes requests that change the lock
 	permissions   permission.Set
 	openKind      openKind
 
-	// Guarded by mu, which stands behind them so that no bytes are wasted: see TestHandleIsSmall.
-	// the lock has a mode that flock(2) converts; false: flock(2) takes and releases the lock
+	// mu guards the fields below. It follows them to avoid padding; see TestHandleIsSmall.
+
+	// ownMode is true if the lock was requested by OPEN or an ioctl. flock(2) then converts the
+	// lock, instead of acquiring and releasing it.
 	ownMode  bool
-	isClosed bool // guarded by noticesMu instead: later notices are dropped
-	// the process that opened, determined by the first grant of a mode that permits writing; 0
-	// before
+	isClosed bool // guarded by noticesMu instead; once set, notices are dropped
+	// holderPID is the process that opened the handle. It is 0 until the first grant of a mode that
+	// permits writing.
 	holderPID uint32
 	work      *handleWork // nil before the first read, write or byte-range lock
 	mu        sync.Mutex
@@ -50,15 +52,15 @@ type handle struct {
 	notices   *notices // nil before the first notice or poll
 }
 
-// openKind says how a handle was opened.
+// openKind is a set of flags that record how a handle was opened.
 type openKind uint8
 
 const (
 	openedSync  openKind = 1 << iota // with O_SYNC
-	openedEmpty                      // to mark a file that had never had a value
+	openedEmpty                      // like a marker file; see empty_markers.go
 )
 
-// openKindOf returns what the flags of an open alone say.
+// openKindOf returns the openKind flags that follow from the open(2) flags alone.
 func openKindOf(flags uint32) openKind {
 	if flags&syscall.O_SYNC != 0 {
 		return openedSync
@@ -68,24 +70,26 @@ func openKindOf(flags uint32) openKind {
 
 func (h *handle) isSync() bool { return h.openKind&openedSync != 0 }
 
-// handleWork is the work in progress of a handle.
+// handleWork is the state of a handle's reads, writes and byte-range locks. It is allocated on
+// first use, to keep handles that only hold a lock small.
 type handleWork struct {
 	partialRead  partialRead
 	writeBuffer  writebuffer.Buffer
-	commitDoneCh chan struct{} // closed at the end of the commit in progress; nil if there is none
+	commitDoneCh chan struct{} // closed when the commit in progress finishes; nil if none
 	pieces       partialValues
-	charge       memory.Charge // for draft and pieces
-	readMemory   memory.Share  // for reading
-	// owners that took byte-range locks through this handle and have not closed it yet
+	charge       memory.Charge // for writeBuffer and pieces
+	readMemory   memory.Share  // for partialRead
+	// rangeOwners are the lock owners that have taken byte-range locks through this handle and have
+	// not closed it yet.
 	rangeOwners []uint64
 
-	pinnedFile *stalecall.PinnedFile // see keepForFlock
+	pinnedFile *stalecall.PinnedFile // see pinForFlock
 
 	invalidatesAtClose  bool // see ioc.IvClose
-	hasLostMappedWrites bool // see saveStores
+	hasLostMappedWrites bool // see flushMappedWrites
 }
 
-// ensureWork returns the handle's work, to change it. The caller holds mu.
+// ensureWork returns h.work, allocating it if necessary. The caller must hold mu.
 func (h *handle) ensureWork() *handleWork {
 	if h.work == nil {
 		h.work = &handleWork{charge: memory.Charge{UID: h.lock.OpenerUID}}
@@ -93,8 +97,8 @@ func (h *handle) ensureWork() *handleWork {
 	return h.work
 }
 
-// uncommittedValue returns the value with the handle's own writes. ok is false if there are none
-// and the committed value counts.
+// uncommittedValue returns the value including the handle's buffered writes. ok is false if there
+// are none, in which case the committed value applies. w may be nil.
 func (w *handleWork) uncommittedValue() (value []byte, ok bool) {
 	if w == nil {
 		return nil, false
@@ -102,7 +106,7 @@ func (w *handleWork) uncommittedValue() (value []byte, ok bool) {
 	return w.writeBuffer.Value()
 }
 
-// writeBufferState returns the state of the draft.
+// writeBufferState returns the state of the write buffer. w may be nil.
 func (w *handleWork) writeBufferState() writebuffer.State {
 	if w == nil {
 		return writebuffer.None
@@ -110,8 +114,8 @@ func (w *handleWork) writeBufferState() writebuffer.State {
 	return w.writeBuffer.State()
 }
 
-// commitDone returns a channel that is closed at the end of the commit in progress, or nil if there
-// is none.
+// commitDone returns a channel that is closed when the commit in progress finishes, or nil if there
+// is none. w may be nil.
 func (w *handleWork) commitDone() chan struct{} {
 	if w == nil {
 		return nil
@@ -119,7 +123,7 @@ func (w *handleWork) commitDone() chan struct{} {
 	return w.commitDoneCh
 }
 
-// newHandle returns a handle for an OPEN. The caller adds it to the table of handles.
+// newHandle returns a handle for an OPEN request. The caller must add it to the handle table.
 func (f *FS) newHandle(in *fuse.OpenIn, ino uint64) *handle {
 	h := &handle{fs: f, ino: ino, openKind: openKindOf(in.Flags)}
 	h.initLock(in.NodeId, in.Pid, f.host.Now())
@@ -127,7 +131,7 @@ func (f *FS) newHandle(in *fuse.OpenIn, ino uint64) *handle {
 	return h
 }
 
-// initLock sets the exported fields of the lock, before its first use.
+// initLock initializes the exported fields of h.lock. It must be called before the lock is used.
 func (h *handle) initLock(node uint64, thread uint32, opened time.Duration) {
 	h.lock.Listener = h
 	h.lock.File = process.File{Dev: h.fs.dev, Ino: node}
@@ -136,32 +140,34 @@ func (h *handle) initLock(node uint64, thread uint32, opened time.Duration) {
 	h.countAliasOpen(1)
 }
 
-// countAliasOpen counts the handle for its alias, if it has one.
+// countAliasOpen adjusts the open count of the alias that the handle was opened through, if any.
 func (h *handle) countAliasOpen(by int) {
 	if nodeid.IsAlias(h.nodeID()) {
 		h.fs.aliases.CountOpen(h.nodeID(), by)
 	}
 }
 
-// nodeID returns the node id that was opened: for an alias its own.
+// nodeID returns the node ID that was opened. For an alias, that is the alias's ID, not the file's.
 func (h *handle) nodeID() uint64 { return h.lock.File.Ino }
 
-// noteGrant is called after each grant. The next READ returns the value that came with the grant.
-// If the lock permits writing, the process that opened the handle becomes the holder, whose death
-// makes the value invalid. In a mount view that commits at once, programs have protocols of their
-// own, so a plain flock(2) does not do that.
+// noteGrant must be called after each grant. It makes the next READ return the latest value. If the
+// lock permits writing, it also records the handle's opener as the holder, whose death invalidates
+// the value. A plain flock(2) in a write-through mount view records no holder, because such
+// programs do their own crash recovery.
 func (h *handle) noteGrant() {
 	writes := h.lock.Mode().Writes() && (!h.fs.rules.isWriteThrough || h.hasOwnMode())
 	h.mu.Lock()
 	h.resetPartialRead()
 	known := h.holderPID != 0
 	h.mu.Unlock()
+
 	if h.lock.Mode() != queue.None {
 		h.releasePinnedFile()
 	}
 	if known || !writes {
 		return
 	}
+
 	holder := h.fs.host.ProcessOf(&h.lock, h.lock.Opener)
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -171,7 +177,7 @@ func (h *handle) noteGrant() {
 // currentNode returns the resource's node, or nil if it was removed.
 func (h *handle) currentNode() *state.Node { return h.fs.host.View().Node(h.ino) }
 
-// currentValue is currentNode with the generation that programs see.
+// currentValue is like currentNode, but also returns the value's generation as programs see it.
 func (h *handle) currentValue() (n *state.Node, generation uint64) {
 	v := h.fs.host.View()
 	if n = v.Node(h.ino); n == nil {
@@ -180,7 +186,8 @@ func (h *handle) currentValue() (n *state.Node, generation uint64) {
 	return n, v.Generation(n)
 }
 
-// writeLimit returns the limit for writes through the handle.
+// writeLimit returns the maximum size of a value written through the handle, and the errno for
+// exceeding it.
 func (h *handle) writeLimit() writebuffer.Limit {
 	rules := h.fs.rules
 	size := int(h.fs.host.View().Limits().ValueLen)
@@ -190,9 +197,9 @@ func (h *handle) writeLimit() writebuffer.Limit {
 	return writebuffer.Limit{Size: size, Errno: rules.fullErrno}
 }
 
-// isLost reports whether the handle's lock is lost, or byte-range locks that were taken through it
-// or by the owner of a request (0: unknown). It reads the clock itself, so it notices an expired
-// lease at once. After a loss the handle neither reads nor writes.
+// isLost reports whether the handle has lost its lock, or any byte-range locks that were taken
+// through it or by the given lock owner (0 if unknown). It reads the clock, so it detects an
+// expired lease immediately. After a loss, the handle can neither read nor write.
 func (h *handle) isLost(owner uint64) bool {
 	if h.fs.host.CheckLock(&h.lock) != nil {
 		return true
@@ -201,8 +208,8 @@ func (h *handle) isLost(owner uint64) bool {
 	return err != nil
 }
 
-// checkRead returns the error for a READ of the value, if the handle does not permit it now. owner
-// is the owner of byte-range locks that the request names, 0 if it names none.
+// checkRead returns an error if the handle cannot read the value right now. owner is the byte-range
+// lock owner named in the request, or 0.
 func (h *handle) checkRead(owner uint64) syscall.Errno {
 	mode, ownMode := h.lock.Mode(), h.hasOwnMode()
 	switch {
@@ -218,8 +225,8 @@ func (h *handle) checkRead(owner uint64) syscall.Errno {
 	return 0
 }
 
-// checkWrite returns the error for a WRITE, if the handle does not permit it now. owner is as for
-// checkRead.
+// checkWrite returns an error if the handle cannot write the value right now. owner is the
+// byte-range lock owner named in the request, or 0.
 func (h *handle) checkWrite(owner uint64) syscall.Errno {
 	mode := h.lock.Mode()
 	switch {
@@ -237,8 +244,8 @@ func (h *handle) checkWrite(owner uint64) syscall.Errno {
 	return 0
 }
 
-// notGrantedErrno returns the error for the use of a lock that was requested asynchronously and is
-// not granted: EAGAIN while the request waits, and its own error if it failed.
+// notGrantedErrno returns the error for using an asynchronously requested lock that has not been
+// granted: EAGAIN while the request is waiting, or the request's error if it has failed.
 func (h *handle) notGrantedErrno() syscall.Errno {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
@@ -260,7 +267,7 @@ func (h *handle) setOwnMode(ownMode bool) {
 	h.ownMode = ownMode
 }
 
-// setInvalidatesAtClose notes whether the last request or conversion had the flag ioc.IvClose.
+// setInvalidatesAtClose records whether the latest request or conversion had the ioc.IvClose flag.
 func (h *handle) setInvalidatesAtClose(invalidates bool) {
 	h.mu.Lock()
 	isChanged := invalidates != (h.work != nil && h.work.invalidatesAtClose)
@@ -270,12 +277,14 @@ func (h *handle) setInvalidatesAtClose(invalidates bool) {
 	}
 	h.mu.Unlock()
 	if isChanged || invalidates {
-		h.fs.host.SetInvalidatesOnLoss(&h.lock, invalidates) // the close of a lost lock cannot mark the value
+		// A lost lock can no longer invalidate the value on close, so the host must do so when the
+		// lock is lost.
+		h.fs.host.SetInvalidatesOnLoss(&h.lock, invalidates)
 	}
 }
 
-// uncommittedSize returns the size of the value with the handle's own writes. ok is false if there
-// are none.
+// uncommittedSize returns the size of the value including the handle's buffered writes. ok is false
+// if there are none.
 func (h *handle) uncommittedSize() (size int, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -283,7 +292,8 @@ func (h *handle) uncommittedSize() (size int, ok bool) {
 	return len(v), ok
 }
 
-// setTime notes that a program has set the file's time.
+// setTime passes an mtime that a program has set explicitly to the write buffer, so that the commit
+// preserves it.
 func (h *handle) setTime(mtime int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -292,7 +302,6 @@ func (h *handle) setTime(mtime int64) {
 	}
 }
 
-// discardWriteBuffer drops the uncommitted writes.
 func (h *handle) discardWriteBuffer() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -302,7 +311,7 @@ func (h *handle) discardWriteBuffer() {
 	}
 }
 
-// addRangeOwner notes that an owner took a byte-range lock through the handle.
+// addRangeOwner records that a lock owner has requested a byte-range lock through the handle.
 func (h *handle) addRangeOwner(owner uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -311,8 +320,8 @@ func (h *handle) addRangeOwner(owner uint64) {
 	}
 }
 
-// removeRangeOwner follows the close by an owner's process, which ends the owner's byte-range
-// locks.
+// removeRangeOwner forgets a lock owner whose process has closed the descriptor, which releases its
+// byte-range locks.
 func (h *handle) removeRangeOwner(owner uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -9,31 +9,32 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// openFile is the value of a handle id: *handle, *dirHandle, virtualfile.File or *fixedListing.
+// openFile is what a handle ID refers to: a *handle, *dirHandle, virtualfile.File or *fixedListing.
 type openFile any
 
-// handleTable assigns ids to open files. It never reuses an id, so an id of a closed file finds
-// nothing. It charges the opener of each file for its fixedBytes.
+// handleTable assigns IDs to open files. IDs are never reused, so the ID of a closed file finds
+// nothing. The table charges each file's opener for the file's fixedBytes.
 type handleTable struct {
 	memory *memory.Ledger
 
 	mu    sync.Mutex
 	slots []handleSlot
-	free  []uint32 // slots without a file
+	free  []uint32 // indexes of unused slots
 	count int
-	// by inode: 1 + the index of the first slot in the list of the resource's handles
+	// listHeads maps an inode number to the first slot in the linked list of its handles, as index
+	// + 1.
 	listHeads map[uint64]uint32
 }
 
 type handleSlot struct {
-	uses uint32 // number of files so far: the upper half of the id
+	uses uint32 // how many files have used the slot; the upper half of the ID
 	uid  uint32 // of the opener
 	file openFile
-	// in the list of a resource's handles: 1 + the index of a slot, or 0 at the end
+	// prev and next link the handles of one resource. Each is a slot index + 1, or 0 for none.
 	prev, next uint32
 }
 
-// add returns a new id, which is not 0.
+// add registers a file that uid has opened, and returns its ID, which is never 0.
 func (t *handleTable) add(file openFile, uid uint32) uint64 {
 	t.memory.Add(uid, fixedBytes(file))
 	t.mu.Lock()
@@ -45,6 +46,7 @@ func (t *handleTable) add(file openFile, uid uint32) uint64 {
 		index = uint32(len(t.slots))
 		t.slots = append(t.slots, handleSlot{})
 	}
+
 	s := &t.slots[index]
 	s.uses++
 	s.file, s.uid = file, uid
@@ -53,7 +55,7 @@ func (t *handleTable) add(file openFile, uid uint32) uint64 {
 	return uint64(s.uses)<<32 | uint64(index)
 }
 
-// link enters a slot into the list of its resource, if it has a handle. The caller holds mu.
+// link adds a slot to its resource's list, if the slot contains a *handle. The caller must hold mu.
 func (t *handleTable) link(index uint32) {
 	s := &t.slots[index]
 	h, ok := s.file.(*handle)
@@ -70,7 +72,7 @@ func (t *handleTable) link(index uint32) {
 	t.listHeads[h.ino] = index + 1
 }
 
-// unlink undoes link.
+// unlink removes a slot from its resource's list. The caller must hold mu.
 func (t *handleTable) unlink(s *handleSlot) {
 	h, ok := s.file.(*handle)
 	if !ok {
@@ -89,10 +91,10 @@ func (t *handleTable) unlink(s *handleSlot) {
 	}
 }
 
-// ofResource returns the handles of a resource.
+// ofResource returns all open handles of a resource.
 func (t *handleTable) ofResource(ino uint64) []*handle { return t.firstOfResource(ino, math.MaxInt) }
 
-// firstOfResource returns at most so many handles of a resource.
+// firstOfResource is like ofResource, but returns no more than most handles.
 func (t *handleTable) firstOfResource(ino uint64, most int) (handles []*handle) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -102,7 +104,7 @@ func (t *handleTable) firstOfResource(ino uint64, most int) (handles []*handle) 
 	return handles
 }
 
-// get returns the open file, or nil.
+// get returns the open file with the given ID, or nil.
 func (t *handleTable) get(id uint64) openFile {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -112,7 +114,7 @@ func (t *handleTable) get(id uint64) openFile {
 	return nil
 }
 
-// remove invalidates an id and returns its file, or nil.
+// remove deletes an ID from the table and returns its file, or nil if the ID is unknown.
 func (t *handleTable) remove(id uint64) openFile {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -129,7 +131,8 @@ func (t *handleTable) remove(id uint64) openFile {
 	return file
 }
 
-// each calls yield for every open file. It returns how often each slot was used.
+// each calls yield for every open file, with mu held. It returns the use count of every slot, which
+// restore needs.
 func (t *handleTable) each(yield func(id uint64, file openFile, uid uint32)) (uses []uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -142,7 +145,8 @@ func (t *handleTable) each(yield func(id uint64, file openFile, uid uint32)) (us
 	return uses
 }
 
-// restore fills an empty table with the results of each in the daemon before.
+// restore fills an empty table with the files and use counts that the previous daemon process
+// exported.
 func (t *handleTable) restore(uses []uint32, files map[uint64]handleSlot) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -160,7 +164,6 @@ func (t *handleTable) restore(uses []uint32, files map[uint64]handleSlot) {
 	}
 }
 
-// all returns every open file.
 func (t *handleTable) all() []openFile {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -189,7 +192,7 @@ func (t *handleTable) removeAll() (files []openFile) {
 	return files
 }
 
-// slot returns the slot of a valid id, else nil. The caller holds mu.
+// slot returns the slot for an ID, or nil if the ID is not in use. The caller must hold mu.
 func (t *handleTable) slot(id uint64) *handleSlot {
 	index := uint32(id)
 	if int(index) >= len(t.slots) {
@@ -202,21 +205,21 @@ func (t *handleTable) slot(id uint64) *handleSlot {
 	return s
 }
 
-// descriptorsOf returns the open files of an inode, whether they hold a lock or not. The inode may
-// be of another file system.
+// descriptorsOf returns the open descriptors of a file on this mount, whether or not they hold a
+// lock. It returns nil if the file is on another file system.
 func (f *FS) descriptorsOf(file process.File) (open []process.Descriptor) {
 	if file.Dev != f.dev {
 		return nil
 	}
 	for _, h := range f.handles.ofResource(f.inoOf(file.Ino)) {
-		if h.lock.File == file { // not another alias
+		if h.lock.File == file { // skip handles opened through other aliases
 			open = append(open, process.Descriptor{Opener: h.lock.Opener, File: file, Opened: h.lock.Opened})
 		}
 	}
 	return open
 }
 
-// closeFile closes an open file that is not in the table any longer.
+// closeFile closes an open file that is not in the handle table. file may be nil.
 func (f *FS) closeFile(file openFile) {
 	switch file := file.(type) {
 	case *handle:

@@ -22,11 +22,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Handover is what the next daemon needs of a mount. It is encoded by encoding/gob. The two daemons
-// may be of different versions, so fields may be added, but none may change its meaning: a field
-// that a daemon does not know is dropped, and one that it does not get is zero.
+// Handover is the state of a mount that is passed to the new daemon during a reload. It is encoded
+// with encoding/gob. The two daemons may be different versions, so fields may be added, but must
+// never be renamed or change their meaning. The receiver drops fields that it does not know, and
+// leaves missing ones zero.
 //
-// The locks of the host and its session go over beside it, in lockd.Handover.
+// The host's locks and session are passed separately, in lockd.Handover.
 type Handover struct {
 	Mount   fusemount.Handover
 	Loop    conn.Handover
@@ -34,26 +35,27 @@ type Handover struct {
 	View    string
 
 	Aliases []AliasHandover
-	// ExtendedAliases have an option that version 0.6 would ignore. That version drops the list, so
-	// their waiting OPENs fail instead of getting another lock than they asked for. Locks that were
-	// granted are in Files, and stay.
+	// ExtendedAliases are aliases with an option that version 0.6 would ignore. That version drops
+	// this list, so their waiting OPENs fail instead of getting a different lock than they asked
+	// for. Locks that were already granted are in Files and are unaffected.
 	ExtendedAliases []AliasHandover
 	AliasNames      []nodeid.NameHandover
-	// the counters must go on: an id of the kernel must never stand for another file
+	// The ID counters (Last*) must continue, because a node ID that the kernel knows must never
+	// refer to a different file.
 	LastAlias    uint64
 	ControlNodes []ControlNodeHandover
 	LastControl  uint64
 	LastStaged   uint64
 
-	FileUses    []uint32 // how often each slot of the table of open files was used
+	FileUses    []uint32 // use count of each slot in the handle table
 	Files       []FileHandover
 	RangeOwners []RangeOwnerHandover
 	Removed     []RemovedHandover
-	StaleSizes  []uint64 // node ids
+	StaleSizes  []uint64 // node IDs whose size in the kernel is out of date
 	DlmfsNames  []DlmfsNameHandover
 	StaleCalls  []stalecall.Handover
 	Pages       []pages.Entry
-	KnowsPages  bool // else any file that is open for writing may be mapped
+	KnowsPages  bool // if false, any file that is open for writing may be mapped
 }
 
 // AliasHandover is an alias that the kernel knows.
@@ -63,24 +65,24 @@ type AliasHandover struct {
 	Kind        uint8
 	Mode        queue.Mode
 	Wait        time.Duration
-	Async       bool // also in Flags, which version 0.2 does not have
+	Async       bool // duplicates a bit of Flags, which version 0.2 lacks
 	Flags       ioc.Flags
 
 	// Only in Handover.ExtendedAliases.
 	TTL       time.Duration
 	Ephemeral uint8
-	Parent    uint64 // Parent, Name and UID are set if the alias has the option create
+	Parent    uint64 // Parent, Name and UID are set for the create option
 	Name      string
 	UID       uint32
 }
 
-// ControlNodeHandover is a node of .lockfs that the kernel knows.
+// ControlNodeHandover is a node below .lockfs that the kernel knows.
 type ControlNodeHandover controldir.NodeHandover
 
-// FileHandover is an open file. One of the pointers is set.
+// FileHandover is an open file. Exactly one of the pointers is set.
 type FileHandover struct {
 	ID       uint64
-	UID      uint32 // of the opener; version 0.3 does not know it, so its files count as root's
+	UID      uint32 // the opener; version 0.3 omits it, so its files are charged to root
 	Handle   *HandleHandover
 	Dir      *DirHandover
 	Text     *TextHandover
@@ -89,24 +91,24 @@ type FileHandover struct {
 	Snapshot *controldir.SnapshotHandover
 }
 
-// HandleHandover is an open file of the tree.
+// HandleHandover is the exported state of a handle, that is, an open file in the tree.
 type HandleHandover struct {
 	Node, Ino uint64
-	Flags     uint32 // of open(2); only O_SYNC counts
+	Flags     uint32 // open(2) flags; only O_SYNC is used
 	Thread    uint32
 	Opened    time.Duration
-	Rights    uint8
+	Rights    uint8 // a permission.Set
 	Holder    uint32
 	OwnMode   bool
 	PollKey   uint64
 	Lock      lockd.LockHandover
 
-	Batch       *BatchHandover
+	Batch       *BatchHandover // the write buffer
 	Pieces      partialValues
-	NewValue    []byte // in place of Pieces, for version 0.2
+	NewValue    []byte // version 0.2's equivalent of Pieces
 	RangeOwners []uint64
-	Reading     []byte // the value that the program is reading in parts
-	ReadsNewest bool   // in place of Reading, if that is the value in the tree
+	Reading     []byte // the value of a partial read
+	ReadsNewest bool   // set instead of Reading if that equals the current value
 	ReadTo      uint64
 
 	InvalidatesAtClose bool
@@ -114,36 +116,36 @@ type HandleHandover struct {
 	Notices        []notice.Handover
 	DroppedNotices uint64
 	Blocking       bool
-	FailedErrno    int // of an asynchronous request
+	FailedErrno    int // error of a failed asynchronous request
 }
 
-// BatchHandover is the draft of a handle.
+// BatchHandover is the write buffer of a handle.
 type BatchHandover writebuffer.Handover
 
 // DirHandover is an open directory.
 type DirHandover struct {
-	Ino     uint64          // 0: a directory of .lockfs
+	Ino     uint64          // 0 for a directory of .lockfs
 	Entries []fuse.DirEntry // the listing that the program is reading
 	Thread  uint32
 	Opened  time.Duration
-	LockID  uint64 // of the file that has the lock of the directory; 0: none
+	LockID  uint64 // ID of the handle for the directory's lock, or 0
 
-	IsDropped bool // the listing cannot go on, since its user had no memory for the entries
+	IsDropped bool // the listing cannot continue, because its user hit the memory limit
 }
 
-// TextHandover is an open file whose text was made at the open.
+// TextHandover is an open virtual file whose contents were generated when it was opened.
 type TextHandover struct{ Text []byte }
 
-// RemovedHandover is a removed node that is open or that a repeated call has found, as it was when
-// it ended in the state.
+// RemovedHandover is the last state of a deleted node that is still needed, because it is open or a
+// system call that is being retried has looked it up.
 type RemovedHandover struct {
 	Node  *NodeHandover
-	Index uint64 // of the log entry; 0: not known
-	Payer uint32 // the user for whose client memory it counts
+	Index uint64 // index of the log entry that deleted it, or 0 if unknown
+	Payer uint32 // the user who is charged for its memory
 }
 
-// NodeHandover is a state.Node with all fields at one level, as daemons of every version encode it.
-// gob would nest the embedded Contents.
+// NodeHandover is a flattened state.Node, which is how daemons of every version encode it. gob
+// would encode the embedded Contents as a nested struct.
 type NodeHandover struct {
 	Ino, Parent             uint64
 	Name                    string
@@ -159,9 +161,9 @@ type NodeHandover struct {
 // RangeOwnerHandover is an owner of byte-range locks.
 type RangeOwnerHandover struct {
 	Ino, Owner, Session uint64
-	PID                 uint32 // 0: unknown
-	Handle              uint64 // 0: unknown
+	PID                 uint32 // 0 if unknown
+	Handle              uint64 // 0 if unknown
 }
 
-// DlmfsNameHandover is a name that the host has through its mounts of the view dlmfs.
+// DlmfsNameHandover is a name that the host has acquired through its dlmfs mounts.
 type DlmfsNameHandover dlmfs.NameHandover

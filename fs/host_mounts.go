@@ -15,28 +15,29 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// HostMounts is the state that all mounts of one host share. It passes the changes of the log on to
-// each of them.
+// HostMounts is the state shared by all mounts of one host. It forwards the changes from the log to
+// each mount.
 type HostMounts struct {
 	host       *lockd.Host
 	dlmfsNames *dlmfs.Names
-	// unfinished are the operations that go on after the call of a program has returned: last
-	// commits of closed descriptors (close(2) does not wait for RELEASE), ends of unlinked files,
-	// and removals.
+	// pendingOps tracks, by inode, operations that later requests for the file must wait for: the
+	// final commit of a closed descriptor (close(2) does not wait for RELEASE), the deletion of an
+	// unlinked or ephemeral file, and a removal in progress.
 	pendingOps   await.Operations
 	mappedCount  atomic.Int64 // see pages.Table
 	leaseReaders leaseReaders
 	control      controldir.Shared
-	previousView *state.View // before the changes that are being passed on
+	previousView *state.View // the state before the changes that are being forwarded
 
-	mu     sync.Mutex            // held while mounts is replaced
-	mounts atomic.Pointer[[]*FS] // the slice is never changed, only replaced
+	mu     sync.Mutex            // serializes updates of mounts
+	mounts atomic.Pointer[[]*FS] // copy-on-write
 }
 
 // NewHostMounts returns the shared state for a host that has not been started yet.
 func NewHostMounts(host *lockd.Host) *HostMounts {
 	m := &HostMounts{host: host, dlmfsNames: dlmfs.NewNames(host), previousView: host.View()}
 	m.mounts.Store(new([]*FS))
+
 	host.OnChange(func(index uint64, changes []state.Change, from []any) {
 		for _, f := range m.all() {
 			f.queueInvalidations(index, changes, from)
@@ -44,6 +45,7 @@ func NewHostMounts(host *lockd.Host) *HostMounts {
 		m.stopRetainingClosedFiles(changes)
 		m.previousView = host.View()
 	})
+
 	host.OnConfirm(m.awaitClosed)
 	host.OnRangesRevoked(func(ino, owner uint64) (descriptors []*lockd.Lock) {
 		for _, f := range m.all() {
@@ -54,6 +56,7 @@ func NewHostMounts(host *lockd.Host) *HostMounts {
 		}
 		return descriptors
 	})
+
 	host.OnLost(func() {
 		for _, f := range m.all() {
 			f.noteSessionLoss()
@@ -62,18 +65,18 @@ func NewHostMounts(host *lockd.Host) *HostMounts {
 	return m
 }
 
-// deletedNode returns a node that has ended with the changes that are being passed on.
+// deletedNode returns the last state of a node that was deleted by the changes being forwarded.
 func (m *HostMounts) deletedNode(ino uint64) opennodes.DeletedNode {
 	if n, index := m.host.View().DeletedNode(ino); n != nil {
 		return opennodes.DeletedNode{Node: n, Index: index}
 	}
-	return opennodes.DeletedNode{Node: m.previousView.Node(ino)} // a snapshot replaced the entry
+	return opennodes.DeletedNode{Node: m.previousView.Node(ino)} // the deletion arrived in a snapshot
 }
 
-// all returns the mounts that are served.
+// all returns the mounts that are being served. The caller must not modify the slice.
 func (m *HostMounts) all() []*FS { return *m.mounts.Load() }
 
-// add registers a mount for the changes of the log.
+// add registers a mount to receive the changes from the log.
 func (m *HostMounts) add(f *FS) (remove func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -90,8 +93,8 @@ func (m *HostMounts) add(f *FS) (remove func()) {
 	}
 }
 
-// emitBlockingEvent raises the inotify event of a blocking notice on the lock's file, if the lock still
-// blocks a request a moment later.
+// emitBlockingEvent emits the inotify event that accompanies a blocking notice, on all mounts,
+// provided that the handle's lock still blocks a request a moment later.
 func (m *HostMounts) emitBlockingEvent(h *handle) {
 	blocks := func() bool { return m.host.IsBlocking(&h.lock) }
 	for _, f := range m.all() {
@@ -101,12 +104,12 @@ func (m *HostMounts) emitBlockingEvent(h *handle) {
 	}
 }
 
-// awaitClosed waits until the locks of all descriptors of a resource that programs closed before
-// the call are released: close(2) waits neither for its RELEASE nor for the commit that follows
-// from it. It returns the error of the context if that ends first.
+// awaitClosed waits until every descriptor of a resource that was closed before the call has
+// released its lock. That takes a moment, because close(2) waits neither for RELEASE nor for the
+// commit that it triggers. It returns ctx.Err() if ctx ends first.
 func (m *HostMounts) awaitClosed(ctx context.Context, ino uint64) error {
 	for _, f := range m.all() {
-		// nothing is mounted there any more, but files may still be open
+		// This fails if the mount has been detached, but files may still be open on it.
 		if f.kernel.AwaitEarlierRequests(ctx) != nil && ctx.Err() == nil {
 			f.kernel.CatchUp(f.fileOf(ino), ctx.Done(), invalidationTimeout)
 		}
@@ -114,6 +117,7 @@ func (m *HostMounts) awaitClosed(ctx context.Context, ino uint64) error {
 			return ctx.Err()
 		}
 	}
+
 	done := m.pendingOps.DoneOf(ino)
 	if done == nil {
 		return nil

@@ -11,11 +11,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Programs that watch files of this mount with inotify(7) also get events for changes made
-// elsewhere. Package inotify raises them by system calls in the mount. This file tells its Raiser
-// of the changes; daemon_requests.go answers the requests of its calls.
+// Programs that watch files on this mount with inotify(7) also get events for changes made
+// elsewhere. Package inotify emits them by making system calls on the mount. This file reports the
+// changes to its Emitter, and daemon_requests.go handles the resulting requests.
 
-// newEmitter returns the raiser of a mount, or nil if it cannot be made.
+// newEmitter creates the mount's inotify emitter. On failure, it logs a warning and returns nil.
 func (f *FS) newEmitter(m *fusemount.Mount, l *conn.Loop) *inotify.Emitter {
 	r, err := inotify.New(inotify.Options{Mount: emitterMount{m, l}, Tree: emitterTree{f}, Logger: f.log})
 	if err != nil {
@@ -38,7 +38,7 @@ func (m emitterMount) UnwatchedPath() string { return controlName + "/" + unwatc
 func (m emitterMount) HasNode(node uint64) bool { return m.loop.HasInode(node) }
 
 func (m emitterMount) DropName(parent uint64, name string) {
-	_ = m.loop.InvalEntry(parent, name, 0) // fails only if the mount has ended
+	_ = m.loop.InvalEntry(parent, name, 0) // fails only after unmounting
 }
 
 func (m emitterMount) AwaitInvalidations(index uint64, stop <-chan struct{}) {
@@ -78,7 +78,7 @@ func (t emitterTree) IsDir(node uint64) bool { return !nodeid.IsLockFile(node) &
 
 func (t emitterTree) AwaitChanges() { t.fs.host.AwaitObservers(func() {}) }
 
-// noteNameSeen tells the raiser that a program knows of a name.
+// noteNameSeen tells the inotify emitter that a program has learned that the name exists.
 func (f *FS) noteNameSeen(parent uint64, name string) {
 	if f.emitter != nil {
 		f.emitter.NoteSeen(inotify.Name{Parent: parent, Name: name})
@@ -90,12 +90,13 @@ func isVisibleChange(c *state.Change) bool {
 	return c.Kind.ChangesTree() || c.Kind == state.DeadlockFound
 }
 
-// emitChanges tells the raiser of the changes of one log entry. For changes by requests of this
-// mount the kernel has raised the events itself, so the raiser only has to know the names.
+// emitChanges queues the inotify events for the changes of one log entry. The kernel has already
+// emitted the events for changes made through this mount, so for those, the emitter only records
+// the names.
 func (f *FS) emitChanges(t *inotify.EntryChanges, changes []state.Change, from []any) {
 	f.emitSnapshotMoves(t, changes)
 	former := formerNames(changes, f.currentNames)
-	var replaced *state.Change // the removal of the target of the next move
+	var replaced *state.Change // the removal of the name that the next move overwrites
 	for i := range changes {
 		c, own := &changes[i], f.isOwnChange(i, from)
 		if c.Name == lockName || c.NewName == lockName {
@@ -106,6 +107,7 @@ func (f *FS) emitChanges(t *inotify.EntryChanges, changes []state.Change, from [
 		if !own && !c.Dir && changesNames(changes, i) {
 			t.FinishWrites(former[i], c.Ino)
 		}
+
 		switch {
 		case c.Kind == state.DeadlockFound:
 			f.emitDeadlock(t, c.ID)
@@ -125,7 +127,7 @@ func (f *FS) emitChanges(t *inotify.EntryChanges, changes []state.Change, from [
 			}
 		case c.Kind == state.NodeMoved:
 			if c.Session == 0 {
-				name = inotify.Name{} // see raiseSnapshotMoves
+				name = inotify.Name{} // see emitSnapshotMoves
 			}
 			t.MoveName(name, newName, entry, replaced != nil)
 			if replaced != nil {
@@ -148,8 +150,8 @@ func (f *FS) emitChanges(t *inotify.EntryChanges, changes []state.Change, from [
 	}
 }
 
-// emitAttrChange raises the events of new attributes. A writer that sets the times, as touch(1)
-// does, closes the file next.
+// emitAttrChange queues the inotify events for an attribute change. If a writer set the times, as
+// touch(1) does, it also records a write, because the writer will close the file next.
 func (f *FS) emitAttrChange(t *inotify.EntryChanges, c *state.Change, names []inotify.Name) {
 	events := inotify.Attrib
 	if c.MtimeOnly {
@@ -159,12 +161,13 @@ func (f *FS) emitAttrChange(t *inotify.EntryChanges, c *state.Change, names []in
 	if file := f.fileOf(c.Ino); c.InPlace && file == c.Ino {
 		t.AddWrite(names, file, inotify.Attrib)
 	} else if c.InPlace {
-		t.AddWrite(nil, file, inotify.Attrib) // the .lock of a directory
+		t.AddWrite(nil, file, inotify.Attrib) // a directory's .lock file
 	}
 }
 
-// emitSnapshotMoves adds the old names of the moves that a snapshot has brought. These have no
-// session, and no order: two files may have swapped their names. So all old names go first.
+// emitSnapshotMoves queues the removal of the old names for moves that arrived in a snapshot. Such
+// moves have no session and no order: two files may even have swapped names. All old names are
+// therefore removed before any new one is added.
 func (f *FS) emitSnapshotMoves(t *inotify.EntryChanges, changes []state.Change) {
 	for i := range changes {
 		if c := &changes[i]; c.Kind == state.NodeMoved && c.Session == 0 && !f.isLockName(c.Name) && !f.isLockName(c.NewName) {
@@ -173,8 +176,8 @@ func (f *FS) emitSnapshotMoves(t *inotify.EntryChanges, changes []state.Change) 
 	}
 }
 
-// isReplaced reports whether the removal of a name is part of a move to that name, which follows
-// it.
+// isReplaced reports whether removal is the first half of a rename that overwrites the name, that
+// is, whether the next name change in later is a move to that name.
 func isReplaced(removal *state.Change, later []state.Change) bool {
 	for i := range later {
 		switch c := &later[i]; c.Kind {
@@ -187,8 +190,9 @@ func isReplaced(removal *state.Change, later []state.Change) bool {
 	return false
 }
 
-// changeWithoutHiddenName returns a change of names as the mount shows it: a hidden entry does not
-// exist (isLockName). So a move from or to its name makes or removes the other name.
+// changeWithoutHiddenName rewrites a change that involves a tree entry named .lock, which the mount
+// hides (see isLockName). A move from the hidden name becomes a creation, a move to it becomes a
+// removal, and other changes to the name are dropped.
 func (f *FS) changeWithoutHiddenName(c state.Change) *state.Change {
 	from, to := f.isLockName(c.Name), f.isLockName(c.NewName)
 	switch {
@@ -202,7 +206,7 @@ func (f *FS) changeWithoutHiddenName(c state.Change) *state.Change {
 	return &c
 }
 
-// emitDeadlock raises an event on each file of a deadlock.
+// emitDeadlock queues IN_ATTRIB on each file involved in a deadlock.
 func (f *FS) emitDeadlock(t *inotify.EntryChanges, id uint64) {
 	for _, cycle := range f.host.View().Deadlocks() {
 		if cycle.ID == id {
@@ -213,8 +217,9 @@ func (f *FS) emitDeadlock(t *inotify.EntryChanges, id uint64) {
 	}
 }
 
-// emitRemoval raises the events of a removal. A name that a move has replaced gets no IN_DELETE. A
-// file that is open here has only lost its name; raiseClosed later raises the event of its end.
+// emitRemoval queues the inotify events for a removal. A name that was overwritten by a rename gets
+// no IN_DELETE. A file that is open on this mount only loses its name; emitLastClose emits its
+// IN_DELETE_SELF later.
 func (f *FS) emitRemoval(t *inotify.EntryChanges, c *state.Change, isReplaced bool) {
 	entry := inotify.Entry{Ino: c.Ino, Dir: c.Dir}
 	if c.Parent != 0 && !isReplaced {
@@ -230,7 +235,8 @@ func (f *FS) emitRemoval(t *inotify.EntryChanges, c *state.Change, isReplaced bo
 	}
 }
 
-// emitLastClose raises the event for the end of a removed file whose last descriptor here was closed.
+// emitLastClose queues IN_DELETE_SELF for a removed file whose last descriptor on this mount has
+// been closed.
 func (f *FS) emitLastClose(ino uint64) {
 	if f.emitter != nil {
 		f.emitter.AddChanges(0, func(t *inotify.EntryChanges) { t.DeleteNode(inotify.Entry{Ino: ino}) })

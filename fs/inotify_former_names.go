@@ -7,17 +7,20 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// An inotify event carries the name that its file had at the time. But several changes are applied
-// together, and the tree has only the names after the last one.
+// An inotify event carries the name that its file had at the time. But changes are applied in
+// batches, and the tree shows only the names after the last one. This file reconstructs the earlier
+// names.
 
-// formerNames returns the names that nodes had before some changes, by the index of the change. It
-// leaves out the changes whose node still has these names.
+// formerNames maps the index of each change to the names that its node had just before it. Changes
+// whose node still has the same names are omitted.
 func formerNames(changes []state.Change, presentNames func(ino uint64) []inotify.Name) (former map[int][]inotify.Name) {
 	type namedNode struct {
 		names []inotify.Name
 		isDir bool
 	}
-	var byNode map[uint64]namedNode // before the changes from i on
+
+	// Walk backwards from the current names, undoing each name change.
+	var byNode map[uint64]namedNode // the names just after changes[i]
 	for i := len(changes) - 1; i >= 0; i-- {
 		c := &changes[i]
 		n, isKnown := byNode[c.Ino]
@@ -32,7 +35,7 @@ func formerNames(changes []state.Change, presentNames func(ino uint64) []inotify
 			}
 			former[i] = namesBefore(c, n.names)
 			byNode[c.Ino] = namedNode{former[i], c.Dir}
-		case !isKnown, isOfValue && n.isDir: // the value of a directory has the name .lock in it
+		case !isKnown, isOfValue && n.isDir: // a directory's value is reported on its .lock file
 		case isOfValue, c.Kind == state.AttrChanged, c.Kind == state.XattrChanged:
 			former[i] = n.names
 		}
@@ -40,7 +43,7 @@ func formerNames(changes []state.Change, presentNames func(ino uint64) []inotify
 	return former
 }
 
-// currentNames returns the names of a file that this mount shows.
+// currentNames returns all names of a file that are visible on this mount.
 func (f *FS) currentNames(ino uint64) []inotify.Name {
 	links := emitterTree{f}.LinksOf(ino)
 	if n, ok := (emitterTree{f}).NameOf(ino); ok {
@@ -49,12 +52,12 @@ func (f *FS) currentNames(ino uint64) []inotify.Name {
 	return links
 }
 
-// namesBefore returns the names that a file had before a change, from those after it.
+// namesBefore returns the names that a file had before change c, given its names after c.
 func namesBefore(c *state.Change, after []inotify.Name) (names []inotify.Name) {
 	name, added := inotify.Name{Parent: c.Parent, Name: c.Name}, inotify.Name{Parent: c.NewParent, Name: c.NewName}
 	if c.Kind == state.NodeCreated {
 		added = name
-	} else if c.Name != lockName { // which some views hide
+	} else if c.Name != lockName { // some mount views hide this name
 		names = append(names, name)
 	}
 	for _, n := range after {
@@ -65,8 +68,7 @@ func namesBefore(c *state.Change, after []inotify.Name) (names []inotify.Name) {
 	return names
 }
 
-// changesNames reports whether the change with an index gives a name to an existing node, or takes
-// one from it.
+// changesNames reports whether changes[i] adds a name to an existing node or removes one.
 func changesNames(changes []state.Change, i int) bool {
 	switch c := &changes[i]; c.Kind {
 	case state.NodeMoved, state.NodeRemoved, state.LinkRemoved:
@@ -77,8 +79,8 @@ func changesNames(changes []state.Change, i int) bool {
 	return false
 }
 
-// changesLinkCount reports whether the change with an index is the new st_nlink of a file that has
-// got or lost one of several names.
+// changesLinkCount reports whether changes[i] is the st_nlink update that follows the creation or
+// removal of a hard link.
 func changesLinkCount(changes []state.Change, i int) bool {
 	if i == 0 || changes[i].Kind != state.AttrChanged || changes[i-1].Ino != changes[i].Ino {
 		return false

@@ -14,44 +14,47 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Ioctl answers ioctl(2) with the requests of package ioc, which the lockfs command and other
-// programs send. Like OPEN it waits for the last commit of a descriptor that was closed before, and
-// for invalidations.
+// Ioctl handles the ioctl(2) requests that package ioc defines. Like OPEN, it waits for the final
+// commit of any previously closed descriptor, and for pending invalidations.
 func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
 	if in.Cmd == ioc.CmdEntries {
 		return fuse.Status(f.ioctlEntries(f.call(&in.InHeader, cancel), in, payload, reply))
 	}
+
 	c := f.call(&in.InHeader, cancel)
 	h, errno := f.ioctlHandle(c, in)
 	if errno != 0 {
 		return fuse.Status(errno)
 	}
-	if in.Cmd == ioc.CmdLease { // its answer depends neither on a commit nor on invalidations
+	if in.Cmd == ioc.CmdLease { // independent of commits and invalidations
 		return f.dispatchIoctl(nil, in.Cmd, h, payload, reply)
 	}
+
 	if h != nil {
 		if st := f.await(&in.InHeader, cancel, f.hostMounts.pendingOps.DoneOf(h.ino)); st != fuse.OK {
 			return st
 		}
 	}
 	if st := f.dispatchIoctl(c, in.Cmd, h, payload, reply); st != fuse.OK {
-		// the kernel copies the reply only with an error in Result
+		// A failed update reports which file was at fault, but the kernel copies the reply only if
+		// the error is passed in Result.
 		if in.Cmd == ioc.CmdUpdate && h != nil && len(payload) == ioc.ValueSize {
 			out.Result, st = -int32(st), fuse.OK
 		}
 		return st
 	}
+
 	if in.Cmd == ioc.CmdRelease {
 		return fuse.OK
 	}
 	f.awaitKernel(&in.InHeader, cancel)
-	if h != nil && needsLock(in.Cmd) && h.isLost(0) { // the lease may have ended during these waits
+	if h != nil && needsLock(in.Cmd) && h.isLost(0) { // the lease may have expired during the waits
 		return fuse.EIO
 	}
 	return fuse.OK
 }
 
-// needsLock reports whether the answer to a request is wrong once the lock is lost.
+// needsLock reports whether the ioctl must fail if the handle's lock has been lost.
 func needsLock(cmd uint32) bool {
 	switch cmd {
 	case ioc.CmdInfo, ioc.CmdNotice, ioc.CmdCheck, ioc.CmdAlone:
@@ -60,8 +63,9 @@ func needsLock(cmd uint32) bool {
 	return true
 }
 
-// dispatchIoctl decodes the payload, answers the request, and encodes the answer into reply. h is nil
-// if the descriptor is not one of the tree.
+// dispatchIoctl validates the buffer sizes and calls the handler for cmd, which decodes payload and
+// encodes its result into reply. h is nil if the descriptor has no handle, such as a file in
+// .lockfs.
 func (f *FS) dispatchIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply []byte) fuse.Status {
 	size := ioc.Size(cmd)
 	if size == 0 {
@@ -70,8 +74,9 @@ func (f *FS) dispatchIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply 
 	if len(payload) != size || len(reply) < size {
 		return fuse.EINVAL
 	}
+
 	reply = reply[:size]
-	switch cmd { // requests on any descriptor of the mount
+	switch cmd { // these work on any descriptor of the mount
 	case ioc.CmdCheck:
 		return fuse.Status(f.ioctlCheck(c, payload, reply))
 	case ioc.CmdAlone:
@@ -83,7 +88,7 @@ func (f *FS) dispatchIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply 
 	return fuse.Status(ioctls[cmd](h, c, payload, reply))
 }
 
-// ioctls are the handlers of the requests that need a descriptor of the tree.
+// ioctls maps each ioctl that operates on a handle to its handler.
 var ioctls = map[uint32]func(h *handle, c *lockd.Call, payload, reply []byte) syscall.Errno{
 	ioc.CmdRequest:        (*handle).ioctlRequest,
 	ioc.CmdConvert:        (*handle).ioctlConvert,
@@ -102,8 +107,8 @@ var ioctls = map[uint32]func(h *handle, c *lockd.Call, payload, reply []byte) sy
 	ioc.CmdTerms:          (*handle).ioctlHoldOptions,
 }
 
-// ioctlFlags pairs the flags of package ioc with those of the lock manager. This package handles
-// the others.
+// ioctlFlags pairs each ioc flag with the corresponding queue flag. The ioc flags that are not
+// listed are implemented in this package.
 var ioctlFlags = [...]struct {
 	ioc   ioc.Flags
 	queue queue.Flags
@@ -131,7 +136,7 @@ func toIocFlags(flags queue.Flags) (result ioc.Flags) {
 	return result
 }
 
-// toLockRequest returns what a request and a conversion have in common.
+// toLockRequest converts the fields of r that lock requests and conversions have in common.
 func toLockRequest(r ioc.Request) lockd.Request {
 	return lockd.Request{
 		Mode: queue.Mode(r.Mode), Flags: toQueueFlags(r.Flags), Wait: r.Wait, TTL: r.TTL,
@@ -148,6 +153,7 @@ func (h *handle) ioctlRequest(c *lockd.Call, payload, reply []byte) syscall.Errn
 		return errno
 	}
 	defer h.lockTurnstile.Leave()
+
 	request := toLockRequest(r)
 	request.Task = r.Task
 	if err := h.requestMode(c, request, r.Flags); err != nil {
@@ -167,6 +173,7 @@ func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errn
 		return errno
 	}
 	defer h.lockTurnstile.Leave()
+
 	err = h.convert(c, toLockRequest(r), r.Flags&ioc.Async != 0)
 	var failed commitFailure
 	if errors.As(err, &failed) {
@@ -175,14 +182,15 @@ func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errn
 	if err != nil {
 		return errno(err, lockCall)
 	}
+
 	h.setOwnMode(true)
 	h.setInvalidatesAtClose(r.Flags&ioc.IvClose != 0)
 	h.encodeGrant(r, reply)
 	return 0
 }
 
-// ioctlCancel withdraws an asynchronous request or conversion. If no lock remains, the descriptor
-// can request one again.
+// ioctlCancel withdraws an asynchronous request or conversion. If that leaves the descriptor
+// without a lock, it can request a new one.
 func (h *handle) ioctlCancel(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	if _, err := ioc.DecodeToken(payload); err != nil {
 		return syscall.EINVAL
@@ -194,6 +202,7 @@ func (h *handle) ioctlCancel(c *lockd.Call, payload, reply []byte) syscall.Errno
 	if !h.fs.host.Cancel(&h.lock) {
 		return syscall.EINVAL
 	}
+
 	t := ioc.Token{Token: h.lock.Token(), Mode: uint32(h.lock.Mode())}
 	if t.Mode == 0 {
 		h.setOwnMode(false)
@@ -202,7 +211,8 @@ func (h *handle) ioctlCancel(c *lockd.Call, payload, reply []byte) syscall.Errno
 	return 0
 }
 
-// ioctlEndPersistence makes the lock one that ends with its descriptor.
+// ioctlEndPersistence turns a persistent lock into an ordinary one, which is released when its
+// descriptor is closed.
 func (h *handle) ioctlEndPersistence(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	if errno := h.lockTurnstile.Enter(c, false); errno != 0 {
 		return errno
@@ -214,7 +224,7 @@ func (h *handle) ioctlEndPersistence(c *lockd.Call, payload, reply []byte) sysca
 	return errno(h.fs.host.EndPersistence(c, &h.lock), lockCall)
 }
 
-// ioctlRelease commits what was written and releases the lock, as the last close does.
+// ioctlRelease commits any buffered writes and releases the lock, just as the last close would.
 func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	if _, err := ioc.DecodeToken(payload); err != nil {
 		return syscall.EINVAL
@@ -223,7 +233,8 @@ func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errn
 		return errno
 	}
 	defer h.lockTurnstile.Leave()
-	if h.isLost(0) { // the lock is not released, so that later requests report the loss too
+
+	if h.isLost(0) { // keep the lost lock, so that later requests also fail
 		return syscall.EIO
 	}
 	if h.lock.Mode().Writes() {
@@ -236,13 +247,15 @@ func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errn
 			return errno
 		}
 	}
+
 	h.releaseLock()
 	h.setOwnMode(false)
 	ioc.Token{}.Encode(reply)
 	return 0
 }
 
-// encodeGrant encodes the answer to a request that was granted.
+// encodeGrant encodes the reply to a successful request or conversion: r, updated with the current
+// mode, token and value generation.
 func (h *handle) encodeGrant(r ioc.Request, reply []byte) {
 	r.Mode, r.Token = uint32(h.lock.Mode()), h.lock.Token()
 	if n, generation := h.currentValue(); n != nil {
@@ -279,7 +292,7 @@ func (h *handle) ioctlSequencer(_ *lockd.Call, payload, reply []byte) syscall.Er
 	return 0
 }
 
-// ioctlCheck checks a sequencer.
+// ioctlCheck reports whether the lock identified by a sequencer is still held.
 func (f *FS) ioctlCheck(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	q, err := ioc.DecodeCheck(payload)
 	if err != nil {
@@ -289,6 +302,7 @@ func (f *FS) ioctlCheck(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	if !ok {
 		return syscall.EINVAL
 	}
+
 	held, newest, err := f.checkSequencer(c, s)
 	if err != nil {
 		return errno(err, treeCall)
@@ -301,7 +315,8 @@ func (f *FS) ioctlCheck(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	return 0
 }
 
-// ioctlSoleReleaser notes whether the calling thread acts alone for its process: see ioc.Alone.
+// ioctlSoleReleaser records whether the calling thread is the only one that can release its
+// process's locks, for use in deadlock detection. See ioc.Alone.
 func (f *FS) ioctlSoleReleaser(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	a, err := ioc.DecodeAlone(payload)
 	if err != nil {
@@ -314,7 +329,7 @@ func (f *FS) ioctlSoleReleaser(c *lockd.Call, payload, reply []byte) syscall.Err
 	return 0
 }
 
-// noticeKinds are the kinds of notices as package ioc numbers them.
+// noticeKinds maps the lock manager's notice kinds to their ioctl equivalents.
 var noticeKinds = map[notice.Kind]ioc.Kind{
 	notice.Granted: ioc.Granted, notice.Blocking: ioc.Blocking, notice.Converted: ioc.Converted,
 	notice.Released: ioc.Released, notice.Deadlock: ioc.Deadlock, notice.Lost: ioc.Lost,
@@ -333,6 +348,7 @@ func (h *handle) ioctlNotice(c *lockd.Call, payload, reply []byte) syscall.Errno
 	if !ok {
 		return syscall.EAGAIN
 	}
+
 	a := ioc.Notice{
 		Kind: noticeKinds[n.Kind], Mode: uint32(n.Mode), Wanted: uint32(n.Wanted), Token: n.Token, Time: n.Time.UnixNano(),
 		Lost: uint32(min(n.dropped, math.MaxUint32)), Left: uint32(n.remaining), Line: n.String(),
@@ -357,11 +373,13 @@ func (h *handle) ioctlInfo(_ *lockd.Call, payload, reply []byte) syscall.Errno {
 	if len(a.Path) > ioc.MaxPath {
 		return syscall.ENAMETOOLONG
 	}
+
 	h.noticesMu.Lock()
 	if h.notices != nil {
 		a.Notices = uint32(len(h.notices.queue))
 	}
 	h.noticesMu.Unlock()
+
 	if l, ok := h.fs.host.DescribeLock(&h.lock); ok {
 		a.Mode, a.Wanted, a.Token, a.Since, a.Flags = uint32(l.Mode), uint32(l.Wanted), l.Token, l.Since.UnixNano(), toIocFlags(l.Flags)
 		switch {

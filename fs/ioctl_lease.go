@@ -11,15 +11,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// ioctlLease tells how long the lease lasts, and notes the grace of the holder: see ioc.Lease. It
-// waits for nothing, since a holder that gets no answer ends its work.
+// ioctlLease reports the time left on the lease, and records the holder's grace period; see
+// ioc.Lease. It must never block, because a holder that gets no reply stops its work.
 func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno {
 	l, err := ioc.DecodeLease(payload)
 	if err != nil {
 		return syscall.EINVAL
 	}
+
 	host := h.fs.host
-	// The lease is read before the state. So it is never that of a later session than the lock's.
+	// Read the lease before the lock's state. In the opposite order, the lease could belong to a
+	// newer session than the lock.
 	l.Left, l.Session, l.SessionTTL = host.LeaseLeft(), host.Session(), host.SessionTTL()
 	l.State = ioc.Unlocked
 	if h.lock.Mode() != queue.None {
@@ -29,6 +31,7 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 			l.State = ioc.LostLock
 		}
 	}
+
 	if h.isLost(0) {
 		l.State = ioc.LostLock
 	}
@@ -36,25 +39,26 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 	return 0
 }
 
-// leaseReaders are the holders of a host that count the lease down. At its end they all need the
-// processors at once. So the more holders there are, the shorter is the lease that each one is
-// told.
+// leaseReaders tracks the holders on this host that poll the lease. When the lease runs out, they
+// all need CPU time at once to stop their work, so the more of them there are, the shorter the
+// lease that each is told.
 type leaseReaders struct {
 	mu       sync.Mutex
 	handles  map[*handle]struct{}
-	prunedAt time.Duration // when those without a lock were last removed
+	prunedAt time.Duration // when handles without a lock were last removed
 }
 
 const (
-	// timePerReader is the time that a busy machine needs for the end of one lockfs run.
+	// timePerReader is how long a busy machine needs to terminate one `lockfs run` command.
 	timePerReader = 10 * time.Millisecond
-	// maxLeaseReaders bounds the work of one ioctl.
+	// maxLeaseReaders limits the number of tracked readers, and so the work done in one ioctl.
 	maxLeaseReaders = 1024
-	// readersPruneInterval is the longest time for which a lock counts after its release.
+	// readersPruneInterval is the longest time that a reader still counts after releasing its lock.
 	readersPruneInterval = 100 * time.Millisecond
 )
 
-// add notes a reader, and returns the time that the others need: at most a tenth of the session.
+// add records h as a reader, and returns the time to subtract from its lease to allow for the other
+// readers. The result is at most a tenth of the session TTL.
 func (r *leaseReaders) add(h *handle, now, sessionTTL time.Duration) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// ioctlHoldOptions serves holds and keyed locks: see ioc.Terms.
+// ioctlHoldOptions handles the ioctl for holds and keyed locks. See ioc.Terms.
 func (h *handle) ioctlHoldOptions(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	t, err := ioc.DecodeTerms(payload)
 	if err != nil {
@@ -19,6 +19,7 @@ func (h *handle) ioctlHoldOptions(c *lockd.Call, payload, reply []byte) syscall.
 	if t.Op == ioc.CheckKey {
 		return errno(h.checkKey(c, t, reply), lockCall)
 	}
+
 	if errno := h.lockTurnstile.Enter(c, false); errno != 0 {
 		return errno
 	}
@@ -40,7 +41,8 @@ func (h *handle) setHoldOptions(c *lockd.Call, t ioc.Terms) error {
 	return h.fs.host.SetHoldOptions(c, &h.lock, &statepb.Terms{Time: int64(t.Time), Note: []byte(t.Note), Key: t.Key})
 }
 
-// reclaim checks no permissions, because it only returns a lock to the user who has taken it.
+// reclaim attaches an existing hold or keyed lock to the handle. It checks no file permissions,
+// because it only returns a lock to the user who took it.
 func (h *handle) reclaim(c *lockd.Call, t ioc.Terms) (err error) {
 	switch {
 	case h.fs.options.Restrictions.ReadOnly:
@@ -57,6 +59,7 @@ func (h *handle) reclaim(c *lockd.Call, t ioc.Terms) (err error) {
 			Ino: h.ino, Label: state.ParseHoldLabel(t.Note), AllowsAnyHost: t.Op == ioc.Reclaim, Flags: toQueueFlags(t.Flags),
 		})
 	}
+
 	if err != nil {
 		return err
 	}

@@ -12,11 +12,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file commits several values as one, see ioc.Update. The kernel sees none of the names, so
-// all permissions are checked here.
+// This file commits several values atomically; see ioc.Update. The kernel never sees the file
+// names, so all permissions are checked here.
 
-// ioctlUpdate takes a piece of an update, and commits the update with its last piece. The reply
-// counts also after an error.
+// ioctlUpdate receives one piece of an encoded update, and commits the update after the last piece.
+// It fills in reply even on error, with the position of the offending file.
 func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	var position int
 	defer func() { ioc.Value{Offset: uint64(position)}.Encode(reply) }()
@@ -29,7 +29,8 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 	case v.Size > ioc.MaxUpdateSize:
 		return syscall.E2BIG
 	}
-	if errno := h.lockTurnstile.Enter(c, false); errno != 0 { // the lock keeps its mode
+
+	if errno := h.lockTurnstile.Enter(c, false); errno != 0 { // keeps the lock's mode from changing
 		return errno
 	}
 	defer h.lockTurnstile.Leave()
@@ -39,6 +40,7 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 	case h.lock.Mode() != queue.EX:
 		return syscall.EACCES
 	}
+
 	encoding, isComplete, errno := h.addPiece(c, v)
 	if !isComplete {
 		return errno
@@ -54,9 +56,9 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 	return errno
 }
 
-// isBriefLockForUpdate reports whether a request is that of a user that needs EX on a sticky
-// directory of another user, to update files there. It gets that lock only for a short time, and
-// only where it could exclude all writers with PR anyway.
+// isBriefLockForUpdate reports whether to allow an otherwise forbidden EX lock on another user's
+// sticky directory, which the caller needs to update files in it. The request must have a short
+// TTL, and the caller must already be able to exclude all writers by taking PR.
 func (h *handle) isBriefLockForUpdate(c *lockd.Call, r lockd.Request, flags ioc.Flags) bool {
 	v := h.fs.host.View()
 	dir := v.Node(h.ino)
@@ -64,13 +66,14 @@ func (h *handle) isBriefLockForUpdate(c *lockd.Call, r lockd.Request, flags ioc.
 		h.checkRequest(queue.PR, 0) == nil && v.FenceOf(h.ino, queue.EX) == state.NoFence && h.fs.permissions.MayMakeFilesIn(c, dir)
 }
 
-// commitUpdate commits an update. position is that of the file to which an error is due, from 1; 0:
-// none.
+// commitUpdate commits an update. On error, position is the 1-based index of the offending file, or
+// 0 if no single file is at fault.
 func (h *handle) commitUpdate(c *lockd.Call, u ioc.Update) (position int, e syscall.Errno) {
-	// for an ioctl(2) the kernel neither raises inotify events nor drops what it has cached
+	// For an ioctl(2), the kernel neither emits inotify events nor invalidates its caches.
 	c.Origin = nil
-	// Names, and values in the view posix, change without a lock. So a refusal counts only if this
-	// host has applied all earlier changes.
+
+	// Names, and values in the posix view, can change without a lock. A failed check is therefore
+	// reported only after a linearizable read has confirmed that our view is current.
 	for attempt := range maxRetries {
 		op, position, e := h.prepareUpdate(c, u)
 		if e == 0 {
@@ -89,7 +92,7 @@ func (h *handle) commitUpdate(c *lockd.Call, u ioc.Update) (position int, e sysc
 	return 0, syscall.EBUSY
 }
 
-// dropSetIDBitsOfUpdate calls dropSetIDBits for each file that gets a value.
+// dropSetIDBitsOfUpdate calls dropSetIDBits for each file whose value the update sets.
 func (f *FS) dropSetIDBitsOfUpdate(c *lockd.Call, op *statepb.Update) syscall.Errno {
 	for _, file := range op.Files {
 		if file.Value == nil {
@@ -102,7 +105,8 @@ func (f *FS) dropSetIDBitsOfUpdate(c *lockd.Call, op *statepb.Update) syscall.Er
 	return 0
 }
 
-// prepareUpdate returns the command for an update, or the error and the position of its file.
+// prepareUpdate validates an update and returns its log command. On error, position is the 1-based
+// index of the offending file, or 0.
 func (h *handle) prepareUpdate(c *lockd.Call, u ioc.Update) (op *statepb.Update, position int, e syscall.Errno) {
 	v := h.fs.host.View()
 	dir := v.Node(h.ino)
@@ -114,10 +118,12 @@ func (h *handle) prepareUpdate(c *lockd.Call, u ioc.Update) (op *statepb.Update,
 	case !h.fs.permissions.VisibilityOf(c).User.MaySearch(dir):
 		return nil, 0, syscall.EACCES
 	}
+
 	op = &statepb.Update{Dir: dir.Ino, Perm: u.Perm, Uid: c.UID, Gid: c.GID}
 	if dir.Perm&syscall.S_ISGID != 0 {
 		op.Gid = dir.GID
 	}
+
 	seenNames, seenFiles := make(map[string]bool, len(u.Files)), make(map[uint64]bool, len(u.Files))
 	for i, file := range u.Files {
 		part, e := h.fs.prepareFileUpdate(c, v, dir, file)
@@ -146,6 +152,7 @@ func (f *FS) prepareFileUpdate(c *lockd.Call, v *state.View, dir *state.Node, fi
 	if file.ChecksGeneration {
 		part.Generation = &file.Generation
 	}
+
 	var isPermitted bool
 	switch n := v.Lookup(dir.Ino, file.Name); {
 	case n != nil:

@@ -17,6 +17,7 @@ func (h *handle) ioctlValueGet(_ *lockd.Call, payload, reply []byte) syscall.Err
 	if errno := h.checkRead(0); errno != 0 {
 		return errno
 	}
+
 	n, generation := h.currentValue()
 	if n == nil {
 		return syscall.ESTALE
@@ -27,6 +28,7 @@ func (h *handle) ioctlValueGet(_ *lockd.Call, payload, reply []byte) syscall.Err
 		value = append([]byte(nil), uncommitted...)
 	}
 	h.mu.Unlock()
+
 	v.Generation, v.Size, v.Valid = generation, uint32(len(value)), !n.Invalid
 	v.Data = value[min(v.Offset, uint64(len(value))):]
 	v.Data = v.Data[:min(len(v.Data), ioc.MaxPiece)]
@@ -34,8 +36,8 @@ func (h *handle) ioctlValueGet(_ *lockd.Call, payload, reply []byte) syscall.Err
 	return 0
 }
 
-// ioctlValueSet takes a part of a new value, and commits the value with its last part. The parts
-// come in order.
+// ioctlValueSet receives one piece of a new value, and commits the value after the last piece. The
+// pieces must arrive in order.
 func (h *handle) ioctlValueSet(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	v, err := ioc.DecodeValue(payload)
 	if err != nil {
@@ -51,13 +53,15 @@ func (h *handle) ioctlValueSet(c *lockd.Call, payload, reply []byte) syscall.Err
 	if int64(v.Size) > int64(limit.Size) {
 		return limit.Errno
 	}
+
 	value, isComplete, errno := h.addPiece(c, v)
 	v.Data = nil
 	if !isComplete {
 		v.Encode(reply)
 		return errno
 	}
-	c.Origin = nil // for an ioctl(2) the kernel raises no inotify event
+
+	c.Origin = nil // the kernel emits no inotify event for an ioctl(2)
 	if errno := h.replaceValue(c, value); errno != 0 {
 		return errno
 	}
@@ -89,7 +93,8 @@ func (h *handle) ioctlInvalid(c *lockd.Call, payload, reply []byte) syscall.Errn
 	return 0
 }
 
-// addPiece is partialValues.addPiece for the caller's process.
+// addPiece appends a piece to the value that the calling process is sending through this handle,
+// and charges the opener for the memory. After the last piece, it returns the complete value.
 func (h *handle) addPiece(c *lockd.Call, v ioc.Value) (all []byte, isComplete bool, errno syscall.Errno) {
 	process := h.fs.host.ProcessOf(&h.lock, c.PID)
 	h.mu.Lock()
@@ -105,24 +110,24 @@ func (h *handle) addPiece(c *lockd.Call, v ioc.Value) (all []byte, isComplete bo
 	return all, isComplete, errno
 }
 
-// partialValue is what has arrived of a value or an update that comes by ioctl(2), in pieces. Its
-// fields are exported for a handover.
+// partialValue is the received part of a value or update that is being sent in several ioctl(2)
+// calls. Its fields are exported because it is part of the handover.
 type partialValue struct {
-	Process uint32 // that sends it; 0: not known
-	Tag     uint64 // see ioc.Value.Generation
+	Process uint32 // PID of the sender, or 0 if unknown
+	Tag     uint64 // identifies the transfer; see ioc.Value.Generation
 	Bytes   []byte
 }
 
-// partialValues are those of one handle, the oldest first. Several processes and threads that share
-// a descriptor may send at once.
+// partialValues are the transfers in progress on one handle, oldest first. Processes and threads
+// that share a descriptor may send concurrently.
 type partialValues []partialValue
 
-// maxPartialValues limits them, since a sender may die before its last piece. Beyond it the oldest
-// one is dropped.
+// maxPartialValues limits the transfers in progress per handle, because a sender may die before its
+// last piece. At the limit, the oldest transfer is dropped.
 const maxPartialValues = 16
 
-// addPiece adds a piece of a process to those that came before. With the last piece it returns all
-// their bytes.
+// addPiece appends a piece to the matching transfer of the given process, or starts a new transfer
+// at offset 0. After the last piece, it returns the complete contents.
 func (p *partialValues) addPiece(process uint32, v ioc.Value) (all []byte, isComplete bool, errno syscall.Errno) {
 	isSame := func(x partialValue) bool { return (x.Process == process || x.Process == 0) && x.Tag == v.Generation }
 	i := slices.IndexFunc(*p, isSame)
@@ -132,6 +137,7 @@ func (p *partialValues) addPiece(process uint32, v ioc.Value) (all []byte, isCom
 	if v.Offset != uint64(len(all)) || len(v.Data) == 0 && v.Size != 0 {
 		return nil, false, syscall.EINVAL
 	}
+
 	*p = slices.DeleteFunc(*p, isSame)
 	if all = append(all, v.Data...); len(all) >= int(v.Size) {
 		return all, true, 0

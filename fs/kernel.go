@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/conn"
 )
 
-// kernel is what the file system needs of its connection to the kernel. [conn.Loop] implements it
-// and describes the methods.
+// kernel is the file system's interface to its FUSE connection. [conn.Loop] implements it and
+// documents the methods.
 type kernel interface {
 	conn.PollNotifier
 	Park(unique uint64)
@@ -22,7 +22,7 @@ type kernel interface {
 	AllowsDirectIOMmap() bool
 }
 
-// nullKernel is the kernel of a file system that is not mounted, as in tests and benchmarks.
+// nullKernel is a no-op kernel for a file system that is not mounted, as in tests and benchmarks.
 type nullKernel struct{}
 
 func (nullKernel) NotifyPoll(uint64)                                   {}

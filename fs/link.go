@@ -11,19 +11,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file makes hard and symbolic links, see state/link.go. All views show both kinds.
+// This file implements hard and symbolic links; see lockd/state/link.go. All mount views show both
+// kinds.
 //
-// A symbolic link may lead anywhere, also out of the mount, where an open takes no lock. And no
-// lock keeps it from being replaced. So it is not followed where a name stands for a lock: in the
-// views lock and dlmfs, among slots, and below a fence. The kernel follows a link by READLINK
-// alone, and caches no target. So Readlink has this rule, and only aliases need it once more.
+// A symbolic link can point anywhere, even outside the mount, where an open takes no lock, and no
+// lock prevents it from being replaced. Symbolic links are therefore not followed where a name
+// identifies a lock: in the lock and dlmfs views, among slots, and below a fence. The kernel
+// follows a link only through READLINK and never caches the target, so Readlink enforces this rule.
+// Only aliases need a separate check.
 
-// Link gives a file a further name in its directory.
+// Link creates a hard link. It must be in the same directory as the file.
 func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
 	view := f.host.View()
 	if !f.makesLinks(view) || nodeid.IsControl(in.Oldnodeid) || nodeid.IsLockFile(in.Oldnodeid) {
 		return fuse.EPERM
 	}
+
 	st := fuse.Status(syscall.ESTALE)
 	if n := view.Node(in.Oldnodeid); n != nil && !n.IsUnlinked() {
 		if !f.mayLink(&in.InHeader, view, n) {
@@ -31,7 +34,8 @@ func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.Ent
 		}
 		st = f.makeName(&in.InHeader, name, &statepb.Make{Link: n.Ino}, out)
 	}
-	// the file was removed; the kernel looks its name up again, once
+
+	// The file has been removed. The first ESTALE makes the kernel retry with a fresh lookup.
 	if st == fuse.Status(syscall.ESTALE) {
 		if _, repeated := f.staleCalls.Get(in.Pid); !repeated {
 			f.staleCalls.Add(in.Pid)
@@ -45,10 +49,11 @@ func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.Ent
 
 func (f *FS) makesLinks(view *state.View) bool { return f.rules.hasLinks && view.HasLinks() }
 
-// mayLink reports whether a caller may give a file a further name. The rule is that of
-// fs.protected_hardlinks, whatever the host has set: the name counts against the limit of the
-// file's owner. In a sticky directory the caller must also be able to remove the name. A name that
-// belongs to another user could replace an alias there, see isAliasOfOtherUser.
+// mayLink reports whether the caller may create a hard link to n. It applies the rule of
+// fs.protected_hardlinks regardless of the host's setting, because the new name counts against the
+// quota of the file's owner. In a sticky directory, the caller must also be allowed to remove the
+// name, because a name that belongs to another user could shadow an alias there; see
+// isAliasOfOtherUser.
 func (f *FS) mayLink(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	const setGID = syscall.S_ISGID | syscall.S_IXGRP
 	switch dir := view.Node(n.Parent); {
@@ -60,7 +65,6 @@ func (f *FS) mayLink(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	return f.permissions.OnFile(f.call(h, nil), n, 0) == permission.All
 }
 
-// Symlink makes a symbolic link.
 func (f *FS) Symlink(_ <-chan struct{}, h *fuse.InHeader, target, name string, out *fuse.EntryOut) fuse.Status {
 	if view := f.host.View(); !f.makesLinks(view) || view.LocksProtectNamesIn(h.NodeId) {
 		return fuse.EPERM
@@ -86,7 +90,7 @@ func (f *FS) Readlink(_ <-chan struct{}, h *fuse.InHeader) ([]byte, fuse.Status)
 	return n.Value, fuse.OK
 }
 
-// fileType returns the type of a node, as in st_mode.
+// fileType returns the file type bits of a node's st_mode.
 func fileType(n *state.Node) uint32 {
 	switch {
 	case n.Dir:

@@ -12,19 +12,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// requestLock requests a lock, with the retries of requestWithRetry and retryAsKeeper.
+// requestLock requests a lock, retrying if it is busy only because of a closed descriptor
+// (requestWithRetry) or if the file has been unlinked (retryWithRetention).
 func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
 	return f.retryWithRetention(c, r.Ino, func() error {
 		return f.requestWithRetry(c, r.Ino, func() error { return f.host.Lock(c, l, r) })
 	})
 }
 
-// requestWithRetry calls request, which requests or converts a lock. To the caller a lock is free
-// once its descriptor is closed. But the last commit of that descriptor may be in progress, or
-// another mount may not have read its RELEASE yet. So a try that finds the lock busy waits for
-// these and tries again.
+// requestWithRetry calls request, which requests or converts a lock. A program expects a lock to be
+// free once its descriptor is closed, but that descriptor's final commit may still be in progress,
+// or another mount may not have read its RELEASE yet. If a try-lock finds the lock busy,
+// requestWithRetry therefore waits for both and tries again.
 func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) error {
 	for retried := false; ; {
+		// Sample the pending operations first, so that one that finishes during the request still
+		// causes a retry.
 		closing := f.hostMounts.pendingOps.AllDone()
 		err := request()
 		c.Proceed()
@@ -41,7 +44,7 @@ func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) e
 			retried = true
 		default:
 			select {
-			case <-c.Cancel: // an interrupt ended the wait for the other mounts
+			case <-c.Cancel: // the wait for the other mounts was interrupted
 				return lockd.ErrInterrupted
 			default:
 				return err
@@ -50,14 +53,15 @@ func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) e
 	}
 }
 
-// requestMode takes a lock through a handle without one, and makes the mode the handle's own. It
-// serves ioctl(2). The caller has the handle's lockTurn.
+// requestMode handles an ioctl lock request on a handle that has no lock, and sets ownMode on
+// success. The caller must have entered h.lockTurnstile.
 func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) error {
 	err := h.checkRequest(r.Mode, flags)
 	r.Ino = h.ino
 	if err == syscall.EACCES && h.isBriefLockForUpdate(c, r, flags) {
 		err = nil
 	}
+
 	switch {
 	case err != nil:
 	case h.lock.Mode() != queue.None || h.hasOwnMode():
@@ -65,12 +69,14 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) er
 	case flags&ioc.Adopt != 0:
 		err = h.adoptLock(c, r, flags)
 	case flags&ioc.Async != 0:
-		// if it was removed; the answer to LockAsync would come too late for that
+		// If the file has been unlinked, retain it first. LockAsync reports failure too late for a
+		// retry.
 		h.fs.retainUnlinkedFile(c, h.ino)
 		err = h.fs.host.LockAsync(c, &h.lock, r)
 	default:
 		err = h.fs.requestLock(c, &h.lock, r)
 	}
+
 	if err == nil {
 		h.setOwnMode(true)
 		h.noteGrant()
@@ -78,8 +84,8 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) er
 	return err
 }
 
-// checkRequest returns the error if the handle has no permission for a request or conversion. A
-// read-only mount refuses the requests whose effect outlasts their process.
+// checkRequest returns an error if the handle lacks permission for a lock request or conversion. A
+// read-only mount refuses requests whose effect would outlive the process.
 func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 	switch {
 	case h.fs.options.Restrictions.ReadOnly && flags&(ioc.Persistent|ioc.Adopt) != 0, h.wouldDeleteReadOnly():
@@ -87,36 +93,37 @@ func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 	case !h.permissions.Includes(permission.ForRequest(mode, flags)):
 		return syscall.EACCES
 	case h.lock.Mode() != queue.None && h.lock.Mode().Covers(mode):
-		// a holder may always convert to a weaker mode
+		// A holder may always convert to a weaker mode.
 	case !h.mayLockAsReader(mode), flags&ioc.AltPR != 0 && !h.mayLockAsReader(queue.PR):
 		return syscall.EACCES
 	}
 	return nil
 }
 
-// mayLockAsReader reports whether a lock that needs no write permission as such may be taken. A
-// fenced one does need it: the end of its holder can kill a cgroup, or reset the machine.
+// mayLockAsReader applies the extra restrictions on handles without write permission, and reports
+// whether the handle may take mode. Readers may be barred from locking altogether, and a fenced
+// lock always needs write permission, because terminating its holder can kill a cgroup or reset the
+// machine.
 func (h *handle) mayLockAsReader(mode queue.Mode) bool {
 	return !h.isBarredReader() && (h.permissions.Includes(permission.Write) || h.fs.host.View().FenceOf(h.ino, mode) == state.NoFence)
 }
 
-// isBarredReader reports whether the handle may not lock at all: it has no write permission, and an
-// owner has turned the locks of readers off. That counts also for files that are open already, and
-// lasts until the close for those that were opened then.
+// isBarredReader reports whether the handle may not lock at all, because it lacks write permission
+// and an owner has disabled locking by readers. Disabling also affects handles that are already
+// open. A handle that was opened while it was disabled stays barred until it is closed.
 func (h *handle) isBarredReader() bool {
 	return h.permissions.Includes(permission.LocksBarred) || !h.permissions.Includes(permission.Write) && !h.fs.host.View().AllowsReaderLocks(h.ino)
 }
 
-// adoptLock takes over an orphan lock.
+// adoptLock adopts an orphan lock.
 func (h *handle) adoptLock(c *lockd.Call, r lockd.Request, flags ioc.Flags) error {
 	return h.fs.host.Adopt(c, &h.lock, lockd.Adoption{
 		Request: r, AllowsAnyUser: h.mayAdoptAny(c.UID), ThisHostOnly: flags&ioc.ThisHost != 0, Notify: flags&ioc.Async != 0,
 	})
 }
 
-// mayAdoptAny reports whether a user may adopt the orphan locks of other users, and so end them.
-// That needs write permission. In a sticky directory the user must also be one that may remove the
-// file.
+// mayAdoptAny reports whether uid may adopt other users' orphan locks, and thereby release them.
+// That requires write permission and, in a sticky directory, permission to remove the file.
 func (h *handle) mayAdoptAny(uid uint32) bool {
 	view := h.fs.host.View()
 	n := view.Node(h.ino)
@@ -128,8 +135,8 @@ func (h *handle) mayAdoptAny(uid uint32) bool {
 }
 
 // convert changes the mode of the handle's lock. If the new mode does not permit writing, it first
-// commits what was written. The caller has the handle's lockTurn. With async it does not wait for
-// the grant.
+// commits any buffered writes. If async is set, it does not wait for the grant. The caller must
+// have entered h.lockTurnstile.
 func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 	if err := h.checkRequest(r.Mode, toIocFlags(r.Flags)); err != nil {
 		return err
@@ -138,8 +145,11 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 	case h.fs.host.CheckLock(&h.lock) != nil:
 		return lockd.ErrLost
 	case h.lock.Mode() == queue.None:
-		return syscall.EINVAL // an asynchronous request for the lock still waits
+		return syscall.EINVAL // an asynchronous request for the lock is still waiting
 	}
+
+	// Commit while the write lock is still held, and keep new writes out until the conversion has
+	// returned.
 	if h.lock.Mode().Writes() && !r.Mode.Writes() {
 		if err := h.flushMappedWrites(c); err != nil {
 			return err
@@ -150,6 +160,7 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 			return commitFailure{errno}
 		}
 	}
+
 	var err error
 	if async {
 		err = h.fs.host.ConvertAsync(c, &h.lock, r)
@@ -161,8 +172,8 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 	return err
 }
 
-// releaseLock releases the handle's lock. If that can delete an ephemeral file, later requests for
-// the file wait until the log has decided: see ephemeral.go.
+// releaseLock releases the handle's lock. If that may delete an ephemeral file, later requests for
+// the file wait until the release has been applied; see ephemeral.go.
 func (h *handle) releaseLock() {
 	defer h.dropBlockingNotices()
 	f := h.fs
@@ -172,6 +183,8 @@ func (h *handle) releaseLock() {
 		f.host.Release(&h.lock)
 		return
 	}
+
+	// Register the operations before releasing, so that no request sees the file in between.
 	fileDone, dirDone := f.hostMounts.pendingOps.Start(n.Ino), f.hostMounts.pendingOps.Start(n.Parent)
 	f.host.Release(&h.lock)
 	if h.mayReleaseLazily() || f.host.IsHeld(n.Ino) || f.host.HasWaiters(n.Ino) {
@@ -179,17 +192,18 @@ func (h *handle) releaseLock() {
 		dirDone()
 		return
 	}
+
 	f.background.Go(func() {
 		defer fileDone()
 		defer dirDone()
-		// The barrier comes after the commands of Release. If it fails there is no quorum, and the
-		// file's fate is unknown.
+		// The barrier is ordered after the commands that Release proposed. If it fails, there is no
+		// quorum, and we cannot know whether the file is deleted.
 		_, _ = f.host.Barrier(nil)
 	})
 }
 
-// commitFailure is the error of a conversion whose commit failed. For flock(2) it becomes ENOLCK,
-// since flock(2) must never return EIO; the close then returns the true error.
+// commitFailure is the error of a conversion or unlock whose preceding commit failed. flock(2)
+// reports it as ENOLCK, because it must never return EIO; the close then returns the real error.
 type commitFailure struct{ errno syscall.Errno }
 
 func (e commitFailure) Error() string {

@@ -8,24 +8,26 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// This file fails the checks that programs make of a lock which they have lost. They do not use the
-// locked descriptor for that: ActiveMQ compares the time of the file, and a child of CTDB's helper
-// locks another byte. Other processes on the same file get no error, and go on waiting.
+// Some programs verify their lock without using the locked descriptor: ActiveMQ compares the file's
+// mtime, and a child of CTDB's helper locks another byte. This file makes such checks fail once the
+// lock is lost. Other processes that use the same file get no error and keep waiting.
 
-// checkStat returns EIO for the GETATTR of a process that has lost a lock of the file, while the
-// host has no lease. With a lease the attributes are true, and show what the next holder did.
+// checkStat returns EIO for a GETATTR from a process that has lost a lock on the file, as long as
+// the host has no lease. With a lease, the attributes are current and reveal what the next holder
+// has done.
 func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 	if f.host.CheckLease() == nil {
 		return fuse.OK
 	}
 	ino := f.inoOf(in.NodeId)
-	// every path below a directory needs its attributes
+	// Directories are exempt, because every path walk through them needs their attributes.
 	isOnPaths := in.NodeId == ino && f.isDir(ino)
 	if isOnPaths || !f.openNodes.IsOpen(ino) {
 		return fuse.OK
 	}
+
 	f.park(in)
-	if _, isOpening := process.OpenFlags(in.Pid); isOpening { // the kernel checks the permissions
+	if _, isOpening := process.OpenFlags(in.Pid); isOpening { // the kernel's permission check for open(2)
 		return fuse.OK
 	}
 	if pid := process.Tgid(in.Pid); pid != 0 && f.hasLostLock(ino, pid) {
@@ -34,9 +36,9 @@ func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 	return fuse.OK
 }
 
-// hasLostLock reports whether a process has lost byte ranges of a file, or the lock of a descriptor
-// that it has opened. Inherited locks do not count: cat(1) of coreutils 9.1 crashes if fstat(2)
-// fails.
+// hasLostLock reports whether a process has lost byte-range locks on a file, or the lock of a
+// descriptor that it opened itself. Inherited locks do not count, because cat(1) from coreutils 9.1
+// crashes if fstat(2) fails.
 func (f *FS) hasLostLock(ino uint64, pid uint32) bool {
 	for _, h := range f.handles.ofResource(ino) {
 		if f.host.CheckLock(&h.lock) != nil && f.host.ProcessOf(&h.lock, h.lock.Opener) == pid {
@@ -46,14 +48,15 @@ func (f *FS) hasLostLock(ino uint64, pid uint32) bool {
 	return f.rangeOwners.HasLost(f.host.CheckSession, byterange.Process{Ino: ino, PID: pid})
 }
 
-// hasLostRanges reports whether a process or its parent has lost byte ranges of a file.
+// hasLostRanges reports whether a process or its parent has lost byte-range locks on a file.
 func (f *FS) hasLostRanges(p byterange.Process) bool {
 	return f.rangeOwners.HasLost(f.host.CheckSession) &&
 		f.rangeOwners.HasLost(f.host.CheckSession, p, byterange.Process{Ino: p.Ino, PID: process.Parent(p.PID)})
 }
 
-// runUnlessRangesLost runs a request for a byte range. It returns ErrLost if the process or its parent
-// has lost byte ranges of the file, before the request or while it waits.
+// runUnlessRangesLost calls request, which requests a byte-range lock. It returns lockd.ErrLost if
+// the process or its parent has lost byte-range locks on the file, either beforehand or while the
+// request waits.
 func (f *FS) runUnlessRangesLost(unique uint64, p byterange.Process, request func() error) error {
 	f.rangeRequests.Add(unique, p)
 	err := lockd.ErrLost
@@ -66,9 +69,9 @@ func (f *FS) runUnlessRangesLost(unique uint64, p byterange.Process, request fun
 	return err
 }
 
-// cancelLostRangeRequests interrupts the requests of processes that have lost their byte ranges with
-// the session. A periodic check has often begun before the loss, and would wait for as long as the
-// host is cut off.
+// cancelLostRangeRequests interrupts the waiting requests of processes whose byte-range locks were
+// lost with the session. A program's periodic check has often started before the loss, and would
+// otherwise block for as long as the host is partitioned.
 func (f *FS) cancelLostRangeRequests() {
 	for unique, p := range f.rangeRequests.All() {
 		if f.hasLostRanges(p) && f.rangeRequests.Remove(unique) {

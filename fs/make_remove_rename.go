@@ -17,15 +17,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file makes, removes and renames files and directories. The kernel holds the lock of the
-// directory during these operations. So they end within the timeout for operations, are not
-// interrupted, and never wait for an invalidation.
+// This file creates, removes and renames files and directories. The kernel holds the directory lock
+// during these operations, so they finish within the operation timeout, cannot be interrupted, and
+// never wait for an invalidation.
 
-// maxRetries bounds how often an operation is repeated because other processes change its names
-// each time.
+// maxRetries limits how often an operation is retried because other processes keep changing the
+// names that it uses.
 const maxRetries = 100
 
-// Mknod makes a file. The kernel sends it for O_CREAT too, since CREATE is not implemented.
+// Mknod creates a regular file. The kernel also sends it for O_CREAT, because CREATE is not
+// implemented.
 func (f *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {
 	if in.Mode&syscall.S_IFMT != syscall.S_IFREG && in.Mode&syscall.S_IFMT != 0 {
 		return fuse.EPERM
@@ -39,16 +40,19 @@ func (f *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.E
 	return f.makeName(&in.InHeader, name, &statepb.Make{Perm: in.Mode & 0o7777}, out)
 }
 
-// checkCapacityForOpen refuses a new file if a limit would refuse the OPEN that follows. The caller
-// would not know of the file, which would then block all programs that lock by O_EXCL.
+// checkCapacityForOpen refuses to create a file if the OPEN that follows would exceed a limit. The
+// caller would not know that the file exists, and the leftover file would block every program that
+// locks with O_EXCL.
 func (f *FS) checkCapacityForOpen(h *fuse.InHeader) error {
 	locks := 1
 	if f.rules.hasDomains {
-		locks++ // for the name
+		locks++ // in the dlmfs view, the name needs a lock too
 	}
 	if err := f.host.Memory().Check(h.Uid, fileBytes); err != nil || f.host.HasCapacityForLocks(h.Uid, locks) {
 		return err
 	}
+
+	// The lock limit matters only if the caller is in an open(2) that takes a lock.
 	f.park(h)
 	flags, known := process.OpenFlags(h.Pid)
 	if access := flags & unix.O_ACCMODE; known && access <= unix.O_RDWR && f.rules.openModes[access] != queue.None {
@@ -57,7 +61,6 @@ func (f *FS) checkCapacityForOpen(h *fuse.InHeader) error {
 	return nil
 }
 
-// Mkdir makes a directory.
 func (f *FS) Mkdir(_ <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
 	if f.rules.hasDomains {
 		return f.makeDlmfsName(&in.InHeader, name, in.Mode&07777, true, out)
@@ -65,7 +68,8 @@ func (f *FS) Mkdir(_ <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.E
 	return f.makeName(&in.InHeader, name, &statepb.Make{Perm: in.Mode & 0o7777, Dir: true}, out)
 }
 
-// makeName makes a name in the directory of a request. op has the kind and the mode of the node.
+// makeName creates a file, directory or link in the request's directory. op specifies the type and
+// mode, and makeName fills in the rest.
 func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse.EntryOut) fuse.Status {
 	parent, dir := h.NodeId, op.Dir
 	if errno := f.checkName(parent, name); errno != 0 {
@@ -82,6 +86,7 @@ func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse
 	case isAliasOfOtherUser(view, parent, name, h.Uid):
 		return fuse.EPERM
 	}
+
 	op.Parent, op.Name, op.Uid, op.Gid = parent, []byte(name), h.Uid, h.Gid
 	op.Lock = !dir && !f.rules.isWriteThrough
 	if in.Perm&syscall.S_ISGID != 0 {
@@ -90,11 +95,13 @@ func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse
 			op.Perm |= syscall.S_ISGID
 		}
 	}
+
 	n, errno := f.makeNode(h, op)
 	if errno != 0 {
 		f.expireName(parent, name)
 		return fuse.Status(errno)
 	}
+
 	f.staleCalls.NoteLookup(h.Pid, inotify.Name{Parent: parent, Name: name}, n.Ino)
 	f.emptyFiles.createdSlot(n.Ino).Store(n.Ino)
 	f.fillEntry(out, n.Ino, n)
@@ -104,13 +111,14 @@ func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse
 	return fuse.OK
 }
 
-// makeNode makes a node. If another process made a file of that name since the kernel's LOOKUP, the
-// answer depends on the caller's open(2):
+// makeNode proposes op and returns the node. If another process has created a file with that name
+// since the kernel's LOOKUP, the result depends on the caller's open(2) flags:
 //
-//   - Without O_EXCL it gets the existing file. The kernel is not asked to look the name up again,
-//     because the file may be removed by then, made again by a third process, and so on.
-//   - With O_EXCL, or if the flags are unknown, it gets ESTALE the first time. The kernel then
-//     looks the name up again and returns EEXIST to an open(2) with O_EXCL itself.
+//   - Without O_EXCL, the caller gets the existing file. Asking the kernel to repeat the lookup
+//     would not help, because the file might be removed by then, recreated by a third process, and
+//     so on.
+//   - With O_EXCL, or if the flags are unknown, the caller gets ESTALE the first time. The kernel
+//     then repeats the lookup, and returns EEXIST itself for O_EXCL.
 func (f *FS) makeNode(h *fuse.InHeader, op *statepb.Make) (*state.Node, syscall.Errno) {
 	isLink := op.Link != 0 || len(op.Target) > 0
 	for range maxRetries {
@@ -121,11 +129,11 @@ func (f *FS) makeNode(h *fuse.InHeader, op *statepb.Make) (*state.Node, syscall.
 			return nil, errno(err, treeCall)
 		case err != nil && !f.acceptsExisting(h):
 			return nil, f.errnoForExistingName(h)
-		case n == nil: // another process has removed it again
+		case n == nil: // already removed by another process; retry
 		case err != nil && !f.mayOpenExisting(h, n):
 			f.staleCalls.Add(h.Pid)
 			return nil, syscall.ESTALE
-		case err != nil && !f.unannounced.announceBeforeReply(n.Ino, func() { f.park(h) }): // likewise
+		case err != nil && !f.unannounced.announceBeforeReply(n.Ino, func() { f.park(h) }): // also removed
 		case f.pinUntilOpen(h, n, true):
 			return n, 0
 		}
@@ -140,7 +148,8 @@ func (f *FS) acceptsExisting(h *fuse.InHeader) bool {
 	return known && flags&unix.O_CREAT != 0 && flags&unix.O_EXCL == 0
 }
 
-// errnoForExistingName returns the error for a caller that wants to make a name which exists: see
+// errnoForExistingName returns the error for an attempt to create a name that exists. The first
+// attempt gets ESTALE, so that the kernel repeats the lookup, and the retry gets EEXIST. See
 // makeNode.
 func (f *FS) errnoForExistingName(h *fuse.InHeader) syscall.Errno {
 	if call, repeated := f.staleCalls.Get(h.Pid); repeated && call.FoundNoName() {
@@ -151,15 +160,15 @@ func (f *FS) errnoForExistingName(h *fuse.InHeader) syscall.Errno {
 	return syscall.ESTALE
 }
 
-// mayOpenExisting reports whether a caller that wants to make a file may get an existing one
-// instead. The kernel takes it for a new file and checks no permission, so the caller needs all
-// rights.
+// mayOpenExisting reports whether a caller that tried to create a file may be given the existing
+// file n instead. The kernel assumes that the file is new and skips its permission check, so the
+// caller must have full access.
 func (f *FS) mayOpenExisting(h *fuse.InHeader, n *state.Node) bool {
 	return !n.Dir && !n.Symlink && f.permissions.OnFile(f.call(h, nil), n, 0) == permission.All
 }
 
-// Unlink removes a file. In the view posix a file that is open here continues to exist without a
-// name until its last close.
+// Unlink removes a file. In the posix view, a file that is open on this host lives on without a
+// name until its last close. Below .lockfs, Unlink revokes a lock.
 func (f *FS) Unlink(cancel <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
 	if nodeid.IsControl(h.NodeId) {
 		return status(f.control.Revoke(f.call(h, cancel), h.NodeId, name), treeCall)
@@ -180,16 +189,18 @@ func (f *FS) Rmdir(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status
 	return st
 }
 
-// retryBusy calls operation, and again if a file was in use that need not be:
+// retryBusy calls operation, and retries it after EBUSY if one of the named files may only appear
+// to be in use, for either of these reasons:
 //
-//   - A descriptor of another mount was closed, but its RELEASE has not been handled yet. The
-//     kernel does not order the requests of different mounts.
-//   - This host has the file as a name of the view dlmfs, and no program of the host uses it.
+//   - A descriptor on another mount has been closed, but its RELEASE has not been handled yet. The
+//     kernel does not order requests across mounts.
+//   - The file is one of this host's dlmfs names, but no program on the host is using it.
 func (f *FS) retryBusy(h *fuse.InHeader, names []inotify.Name, operation func() fuse.Status) fuse.Status {
 	st := operation()
 	if st != fuse.Status(syscall.EBUSY) {
 		return st
 	}
+
 	var files []uint64
 	for _, name := range names {
 		if n := f.host.View().Lookup(name.Parent, name.Name); n != nil {
@@ -199,6 +210,7 @@ func (f *FS) retryBusy(h *fuse.InHeader, names []inotify.Name, operation func() 
 	if f.awaitOtherMounts(f.call(h, nil), files...) {
 		st = operation()
 	}
+
 	if st == fuse.Status(syscall.EBUSY) {
 		f.hostMounts.dlmfsNames.RetryUnlocked(f.call(h, nil), files, func() bool {
 			st = operation()
@@ -217,8 +229,8 @@ func (f *FS) removeName(h *fuse.InHeader, name string, dir bool) fuse.Status {
 	return f.retryStale(func() error { return f.removeNode(h, name, dir) })
 }
 
-// retryStale repeats an operation on names for as long as other processes change their meaning
-// during the operation.
+// retryStale retries a name operation, up to maxRetries times, while it fails because another
+// process has changed which node a name refers to.
 func (f *FS) retryStale(operation func() error) fuse.Status {
 	for range maxRetries {
 		if err := operation(); !errors.Is(err, state.Stale) {
@@ -236,17 +248,18 @@ func (f *FS) removeNode(h *fuse.InHeader, name string, dir bool) error {
 		return state.NotFound
 	}
 	if dir {
-		f.awaitEphemeral(h, nil, n.Ino, "") // ends within the timeout for operations
+		f.awaitEphemeral(h, nil, n.Ino, "") // bounded by the operation timeout
 		if errno := f.checkKernelDirs(h, []inotify.Name{{Parent: parent, Name: name}}, n); errno != 0 {
 			return errno
 		}
 	}
 	if f.isLockName(name) {
-		dir = n.Dir // the program sees a file, whatever the entry is
+		dir = n.Dir // the program sees a file, whatever the hidden entry's type
 	}
 	if f.wouldRemoveFence(h, n) {
 		return syscall.EPERM
 	}
+
 	f.announcePendingClose(h, n.Ino)
 	op := &statepb.Remove{Parent: parent, Name: []byte(name), Dir: dir, Ino: n.Ino}
 	removal, done, errno := f.planRemoval(n)
@@ -262,7 +275,7 @@ func (f *FS) removeNode(h *fuse.InHeader, name string, dir bool) error {
 	return nil
 }
 
-// Rename moves a name. RENAME_EXCHANGE and RENAME_WHITEOUT are EINVAL.
+// Rename handles rename(2). RENAME_EXCHANGE and RENAME_WHITEOUT fail with EINVAL.
 func (f *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName string) fuse.Status {
 	names := []inotify.Name{{Parent: in.NodeId, Name: oldName}, {Parent: in.Newdir, Name: newName}}
 	st := f.retryBusy(&in.InHeader, names, func() fuse.Status { return f.renameOnce(in, oldName, newName) })
@@ -304,15 +317,18 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 	if !n.Dir && n != target && f.rules.hasUnlinkedFiles && f.host.IsNameLocked(n.Ino) {
 		return syscall.EBUSY
 	}
+
 	f.announcePendingClose(&in.InHeader, n.Ino)
 	op := &statepb.Rename{
 		Parent: from.Parent, Name: []byte(from.Name), NewParent: to.Parent, NewName: []byte(to.Name),
 		Noreplace: in.Flags&unix.RENAME_NOREPLACE != 0, Ino: n.Ino,
 	}
 	if target != nil && target.Dir && view.ChecksRenameTarget() {
-		// else the kernel would take a directory for removed that another host has just moved away
+		// Without this check, if another host has just moved the target away, the kernel would
+		// treat a directory that still exists as removed.
 		op.Target = target.Ino
 	}
+
 	removal, done, errno := f.planRemoval(target)
 	if errno != 0 {
 		return errno
@@ -327,8 +343,8 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 	return nil
 }
 
-// checkName returns the error for names that cannot be made, removed or renamed: EINVAL for
-// aliases, valid or not, and EPERM for lock files and .lockfs.
+// checkName returns an error for names that cannot be created, removed or renamed: EPERM for lock
+// files and .lockfs, EINVAL for aliases (even malformed ones), and ENAMETOOLONG.
 func (f *FS) checkName(parent uint64, name string) syscall.Errno {
 	if nodeid.IsControl(parent) || f.isLockName(name) || parent == rootIno && name == controlName {
 		return syscall.EPERM
@@ -342,8 +358,8 @@ func (f *FS) checkName(parent uint64, name string) syscall.Errno {
 	return 0
 }
 
-// expireName makes the kernel look a name up again. An earlier invalidation of the name may have
-// had no effect, because the kernel had a request for it in progress.
+// expireName makes the kernel look up a name again. An earlier invalidation may have had no effect,
+// because the kernel had a request for the name in flight.
 func (f *FS) expireName(parent uint64, name string) {
 	f.invalidations.Entry(0, parent, name, 0)
 }

@@ -13,24 +13,27 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Stores to a shared mapping stay in the kernel's pages until it writes them back. FUSE does not
-// announce a mapping, but each of its pages is read first. So a file whose pages were read while it
-// was open for writing counts as mapped, and its pages are written back before a lock is released.
+// Writes to a shared mapping stay in the page cache until the kernel writes them back. FUSE does
+// not report mmap(2), but every mapped page is read first. A file whose pages were read while it
+// was open for writing therefore counts as mapped, and its pages are written back before a lock is
+// released.
 //
-// The kernel sends the requests for pages through any descriptor that has a mapping. They belong to
-// the one that holds the lock.
+// The kernel sends page requests through any descriptor that has a mapping, so they are redirected
+// to the handle that holds the lock (see pageHolder).
 
-// isPageRead reports whether a READ is for the kernel's pages, and not for read(2).
+// isPageRead reports whether a READ fills the page cache, rather than serving read(2).
 func isPageRead(in *fuse.ReadIn) bool { return in.ReadFlags&fuse.READ_LOCKOWNER == 0 }
 
-// mayBeMapped reports whether pages that are read now can get stores that must be written back.
+// mayBeMapped reports whether pages of the file that are read now could be dirtied through a
+// mapping, and so may need to be written back.
 func (f *FS) mayBeMapped(ino uint64) bool {
 	return f.openNodes.HasWriter(ino) && !f.isSharedMemory(ino)
 }
 
-// writeBack makes the kernel write back the stores to a file, at all mounts of the host, and waits
-// for that. The kernel keeps an error for the next close(2) or fsync(2). It leaves out the node
-// except of this mount. The handle must not be committing.
+// writeBack makes the kernel write back the file's dirty pages on all mounts of the host, and waits
+// for it. It skips the node ID except on the handle's own mount. The kernel reports any error on
+// the next close(2) or fsync(2). The handle must not have a commit in progress, because the page
+// writes would wait for it.
 func (h *handle) writeBack(c *lockd.Call, except uint64) {
 	if h.fs.hostMounts.mappedCount.Load() == 0 {
 		return
@@ -39,26 +42,28 @@ func (h *handle) writeBack(c *lockd.Call, except uint64) {
 		for node, done := range f.pages.Cached(h.ino) {
 			if f != h.fs || node != except {
 				c.ParkOnce()
-				_ = f.kernel.InvalInode(node, 0, 0) // fails only after the mount has ended
+				_ = f.kernel.InvalInode(node, 0, 0) // fails only after unmounting
 				done()
 			}
 		}
 	}
 }
 
-// flushMappedWrites commits the stores to the file before a lock of the handle is released. It returns an
-// error if stores were lost since its last call. Programs seldom see the error of the close,
-// because the first close of any duplicate takes it.
+// flushMappedWrites commits writes made through mappings of the file, and must be called before the
+// handle releases a lock. It returns an error if any were lost since the last call. Programs rarely
+// see that error from close(2), because the first close of any duplicate consumes it.
 func (h *handle) flushMappedWrites(c *lockd.Call) error {
 	if h.fs.hostMounts.mappedCount.Load() == 0 {
 		return nil
 	}
+
 	h.writeBack(c, 0)
 	h.mu.Lock()
 	w := h.ensureWork()
 	hasPages, hasLost := w.writeBuffer.HasMappedWrites(), w.hasLostMappedWrites
 	w.hasLostMappedWrites = false
 	h.mu.Unlock()
+
 	if hasPages {
 		if errno := h.commit(c); errno != 0 {
 			return commitFailure{errno}
@@ -70,7 +75,8 @@ func (h *handle) flushMappedWrites(c *lockd.Call) error {
 	return nil
 }
 
-// noteLostMappedWrites tells the handles of a file, at all mounts, that stores were not committed.
+// noteLostMappedWrites records on every handle of a file, on all mounts, that mapped writes could
+// not be committed.
 func (f *FS) noteLostMappedWrites(ino uint64) {
 	for _, g := range f.hostMounts.all() {
 		for _, h := range g.handles.ofResource(ino) {
@@ -81,8 +87,9 @@ func (f *FS) noteLostMappedWrites(ino uint64) {
 	}
 }
 
-// pageHolder returns the handle that stands for the pages of this one's file: the one with a lock
-// for writing, else one that has lost its lock, so that the pages are refused.
+// pageHolder returns the handle on whose behalf page requests for h's file are served. In order of
+// preference, that is one with a write lock, one with byte-range locks, one that has lost its lock
+// (so that the request is refused), or h itself.
 func (h *handle) pageHolder() *handle {
 	all := append([]*handle{h}, h.fs.handles.ofResource(h.ino)...)
 	for _, matches := range []func(*handle) bool{
@@ -97,12 +104,12 @@ func (h *handle) pageHolder() *handle {
 	return h
 }
 
-// readPages answers a READ of pages that may get stores.
+// readPages handles a READ of pages that may be written through a mapping.
 func (h *handle) readPages(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	n, hasStores := h.pageHolder().readMappedWrites(buf, in.Offset)
 	st := fuse.OK
 	if !hasStores {
-		if in.Flags&syscall.O_ACCMODE == syscall.O_RDWR { // a reader may be in sendfile(2)
+		if in.Flags&syscall.O_ACCMODE == syscall.O_RDWR { // a read-only descriptor may be in sendfile(2)
 			h.mu.Lock()
 			h.resetPartialRead()
 			h.mu.Unlock()
@@ -115,7 +122,8 @@ func (h *handle) readPages(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	return n, st
 }
 
-// readMappedWrites reads from the draft if it has pages that the kernel has written back.
+// readMappedWrites reads from the write buffer if it contains pages that the kernel has written
+// back. Otherwise ok is false.
 func (h *handle) readMappedWrites(buf []byte, off uint64) (n int, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -125,7 +133,7 @@ func (h *handle) readMappedWrites(buf []byte, off uint64) (n int, ok bool) {
 	return 0, false
 }
 
-// writePages answers a WRITE of pages.
+// writePages handles a WRITE with which the kernel writes back dirty pages.
 func (h *handle) writePages(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (n uint32, st fuse.Status) {
 	holder := h.pageHolder()
 	switch errno := holder.checkWrite(0); {
@@ -137,6 +145,7 @@ func (h *handle) writePages(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 		in.Flags &^= syscall.O_APPEND
 		n, st = holder.write(cancel, in, data)
 	}
+
 	if st != fuse.OK {
 		h.fs.noteLostMappedWrites(h.ino)
 		h.fs.mappingWarnings.Do(func() {
@@ -147,11 +156,11 @@ func (h *handle) writePages(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 	return n, st
 }
 
-// maxParallelPageCommits is how many parts of a page are committed at a time.
+// maxParallelPageCommits is how many changed spans of one page write are committed concurrently.
 const maxParallelPageCommits = 64
 
-// commitMappedWrites commits only the bytes of some pages that have changed. Another host may be storing
-// to other bytes of the same page, under a byte range of its own.
+// commitMappedWrites commits only those bytes of the written pages that have changed. Another host
+// may be writing other bytes of the same page, under its own byte-range lock.
 func (h *handle) commitMappedWrites(c *lockd.Call, in *fuse.WriteIn, data []byte) error {
 	v, session := h.fs.host.View(), h.fs.host.Session()
 	hasRanges, _ := v.RangeUse(h.ino)
@@ -163,6 +172,7 @@ func (h *handle) commitMappedWrites(c *lockd.Call, in *fuse.WriteIn, data []byte
 		}
 		return !hasRanges
 	}
+
 	file := pages.File{Ino: h.ino, Node: in.NodeId}
 	c.ParkOnce()
 	for spans := range slices.Chunk(h.fs.pages.Changes(file, in.Offset, data, isOwn), maxParallelPageCommits) {
@@ -179,6 +189,7 @@ func (h *handle) commitMappedWrites(c *lockd.Call, in *fuse.WriteIn, data []byte
 			return errs[slices.IndexFunc(errs, func(err error) bool { return err != nil })]
 		}
 	}
+
 	h.fs.pages.NoteWrite(file, in.Offset, data)
 	return nil
 }

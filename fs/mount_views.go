@@ -8,13 +8,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// MountView is one set of rules by which a mount shows the tree. A lock is the same lock through
-// every mount view.
+// MountView selects the rules by which a mount presents the tree. All mount views share the same
+// locks.
 type MountView uint8
 
 const (
-	ViewLock  MountView = iota // a plain open takes a lock that follows from its access mode
-	ViewPosix                  // a plain open takes no lock, and each write commits at once
+	ViewLock  MountView = iota // a plain open takes a lock according to its access mode
+	ViewPosix                  // a plain open takes no lock, and writes commit immediately
 	ViewDlmfs                  // like the kernel's dlmfs, for libo2dlm
 )
 
@@ -28,35 +28,40 @@ func ParseMountView(name string) (MountView, bool) {
 	return 0, false
 }
 
-// String returns the name of the mount view.
 func (v MountView) String() string { return rulesByMountView[v].name }
 
-// mountViewRules are the rules of one mount view.
+// mountViewRules describes the behavior that differs between mount views.
 type mountViewRules struct {
 	name string
 	ioc  ioc.View
 
-	// lock that a plain open takes, by access mode: O_RDONLY, O_WRONLY, O_RDWR
+	// openModes is the lock mode that a plain open takes, for O_RDONLY, O_WRONLY and O_RDWR.
 	openModes [3]queue.Mode
-	busyErrno syscall.Errno // of an open with O_NONBLOCK whose lock is busy
-	// each write commits at once to the newest value, without a lock; false: writes go to a draft
+	busyErrno syscall.Errno // returned by an open with O_NONBLOCK if the lock is busy
+	// isWriteThrough means that each write is committed immediately and needs no lock. Otherwise
+	// writes go to the handle's write buffer.
 	isWriteThrough   bool
 	hasUnlinkedFiles bool // a file can be removed while it is open
-	hasLinks         bool // links can be made, and symbolic links are followed
-	// a name like orders@ex asks for something of orders, unless a file has this very name
+	hasLinks         bool // links can be created, and symbolic links are followed
+	// hasAliases means that a name like orders@ex is an alias of orders, unless a file has exactly
+	// that name.
 	hasAliases bool
-	// DIR/.lock is the lock file of the directory, even if the tree has an entry with this name
+	// hasLockFiles means that DIR/.lock is the directory's lock file, even if the tree has an entry
+	// with that name.
 	hasLockFiles bool
 
 	truncate truncation // O_TRUNC and truncate(2)
 
-	// size that every value has, filled up with zeros; 0: values have their own sizes
+	// fixedSize, if not 0, is the apparent size of every value. Shorter values are padded with
+	// zeros.
 	fixedSize int
-	fullErrno syscall.Errno // of a write beyond the limit of a value
-	// a write across the limit writes the part that fits; false: it writes nothing
+	fullErrno syscall.Errno // returned by a write beyond a value's size limit
+	// writesPartly means that a write across the size limit writes the part that fits, instead of
+	// failing.
 	writesPartly  bool
-	pollsBlocking bool // poll(2) reports a blocked request as POLLIN, and nothing else
-	// the root contains only directories ("domains"), these only files, and there is no rename
+	pollsBlocking bool // poll(2) reports POLLIN only while the lock blocks a request
+	// hasDomains means that the root contains only directories ("domains"), which contain only
+	// files, and that nothing can be renamed.
 	hasDomains bool
 }
 
@@ -64,10 +69,11 @@ type mountViewRules struct {
 type truncation uint8
 
 const (
-	// O_TRUNC and ftruncate(2) go to the draft, truncate(2) by path is EACCES
+	// truncateInBuffer applies O_TRUNC and ftruncate(2) to the write buffer. truncate(2) by path
+	// fails with EACCES.
 	truncateInBuffer    truncation = iota
-	truncateImmediately            // each commits at once
-	ignoreTruncate                 // all are ignored, as by dlmfs_file_setattr
+	truncateImmediately            // each truncation is committed immediately
+	ignoreTruncate                 // truncations are ignored, as in dlmfs_file_setattr
 )
 
 var rulesByMountView = [...]mountViewRules{
@@ -89,7 +95,7 @@ var rulesByMountView = [...]mountViewRules{
 		truncate:         truncateImmediately,
 		fullErrno:        syscall.EFBIG,
 	},
-	ViewDlmfs: { // as Linux's fs/ocfs2/dlmfs/dlmfs.c
+	ViewDlmfs: { // matches Linux's fs/ocfs2/dlmfs/dlmfs.c
 		name: "dlmfs", ioc: ioc.ViewDlmfs,
 		hasAliases:    true,
 		hasLockFiles:  true,
@@ -104,14 +110,14 @@ var rulesByMountView = [...]mountViewRules{
 	},
 }
 
-// Limits of names in the view dlmfs, including a terminating zero.
+// Name length limits in the dlmfs view, including the terminating NUL.
 const (
 	dlmfsDomainLen = 64 // O2NM_MAX_NAME_LEN
 	dlmfsLockLen   = 32 // USER_DLM_LOCK_ID_MAX_LEN
 )
 
-// checkNewName returns the error for a name that the mount view does not allow to be made. inRoot
-// says whether it is made in the root.
+// checkNewName returns an error if the mount view does not allow creating a file or directory with
+// this name. inRoot is true if the parent is the root directory.
 func (r *mountViewRules) checkNewName(name string, dir, inRoot bool) syscall.Errno {
 	switch {
 	case !r.hasDomains:
@@ -128,7 +134,8 @@ func (r *mountViewRules) checkNewName(name string, dir, inRoot bool) syscall.Err
 	return 0
 }
 
-// shownValue returns a value as the mount view shows it.
+// shownValue returns a value as this mount view presents it. With a fixedSize, it is padded or
+// truncated to that size, and an invalid value is empty.
 func (r *mountViewRules) shownValue(value []byte, invalid bool) []byte {
 	switch {
 	case r.fixedSize == 0:

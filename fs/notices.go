@@ -11,17 +11,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// notices are the notices to the holder of one lock that the program has not taken yet, the oldest
-// first. If there are too many, the oldest are dropped.
+// notices queues the notices about a handle's lock that the program has not read yet, oldest first.
+// On overflow, the oldest are dropped.
 type notices struct {
 	queue   []notice.Notice
 	dropped uint64 // notices dropped since the last one was taken
 	charge  memory.Charge
-	hasLoss bool // the notice of a loss was delivered; it may have been taken since
+	hasLoss bool // a Lost notice was queued, though it may have been read since
 
-	// view dlmfs: there was a blocking notice, and the lock may still block a request
+	// isBlocking means that a Blocking notice has arrived, and that the lock may still be blocking
+	// a request. The dlmfs view uses it for poll(2).
 	isBlocking bool
-	requestErr error // the error of an asynchronous request, after which the handle has no lock
+	requestErr error // why an asynchronous request failed, leaving no lock
 
 	pollWaiters conn.PollWaiters
 }
@@ -37,11 +38,12 @@ func (n *notices) add(next notice.Notice) {
 	n.queue = append(n.queue, next)
 }
 
-// unchargedBytes is the room for one usual notice that each handle has in any case. The newest
-// notice cannot be refused, so counting it would let one revoke or wait use up root's reserve.
+// unchargedBytes is free space for one typical notice, which every handle gets. The newest notice
+// cannot be refused, so if it were charged, a single revocation or waiter that notifies many
+// holders could use up the memory reserved for root.
 const unchargedBytes = 384
 
-// chargedBytes returns the memory of the queue that counts.
+// chargedBytes returns the memory used by the queue in excess of unchargedBytes.
 func (n *notices) chargedBytes() int {
 	bytes := (cap(n.queue) - len(n.queue)) * int(unsafe.Sizeof(notice.Notice{}))
 	for i := range n.queue {
@@ -50,8 +52,9 @@ func (n *notices) chargedBytes() int {
 	return max(0, bytes-unchargedBytes)
 }
 
-// updateNoticesCharge charges the user for the notices. If it gets no memory, only the newest one
-// stays, without its path if that is long. The caller holds noticesMu.
+// updateNoticesCharge charges the opener for the queued notices. If that would exceed their memory
+// limit, it keeps only the newest notice, without its path if that is long. The caller must hold
+// noticesMu.
 func (h *handle) updateNoticesCharge() {
 	ledger, n := h.fs.host.Memory(), h.notices
 	if ledger.TrySet(&n.charge, n.chargedBytes()) != nil {
@@ -64,11 +67,11 @@ func (h *handle) updateNoticesCharge() {
 	}
 }
 
-// takenNotice is a notice with what ioctl(2) tells about the others.
+// takenNotice is a dequeued notice, along with the queue statistics that the ioctl reports.
 type takenNotice struct {
 	notice.Notice
 	dropped   uint64 // notices dropped before it
-	remaining int    // notices after it
+	remaining int    // notices still queued
 }
 
 // take removes the oldest notice. ok is false if there is none.
@@ -87,7 +90,7 @@ func (n *notices) take() (t takenNotice, ok bool) {
 	return t, true
 }
 
-// ensureNotices returns the handle's notices, to change them. The caller holds noticesMu.
+// ensureNotices returns h.notices, allocating it if necessary. The caller must hold noticesMu.
 func (h *handle) ensureNotices() *notices {
 	if h.notices == nil {
 		h.notices = &notices{charge: memory.Charge{UID: h.lock.OpenerUID, Kind: memory.Notices}}
@@ -97,20 +100,23 @@ func (h *handle) ensureNotices() *notices {
 
 var _ notice.Listener = (*handle)(nil)
 
-// Notice takes a notice of the Host on the handle's lock.
+// Notice implements [notice.Listener]. It queues a notice about the handle's lock and wakes any
+// pollers.
 func (h *handle) Notice(n notice.Notice) {
 	if n.Kind == notice.Granted || n.Kind == notice.Converted {
 		h.noteGrant()
 	}
+
 	h.noticesMu.Lock()
 	if h.isClosed {
 		h.noticesMu.Unlock()
 		return
 	}
+
 	h.ensureNotices()
 	switch n.Kind {
 	case notice.Failed:
-		if h.lock.Mode() == queue.None { // else a conversion failed
+		if h.lock.Mode() == queue.None { // a failed conversion leaves the lock usable
 			h.notices.requestErr = n.Err
 		}
 		h.notices.add(n)
@@ -126,30 +132,33 @@ func (h *handle) Notice(n notice.Notice) {
 	}
 	h.updateNoticesCharge()
 	h.noticesMu.Unlock()
+
 	h.wakePollers()
 }
 
-// dropBlockingNotices follows the release or conversion of the lock. It drops the blocking notices
-// for earlier modes: if the present mode blocks a request, it gets a notice of its own.
+// dropBlockingNotices is called after the lock has been released or converted. It drops the
+// Blocking notices for earlier modes. If the current mode blocks a request, it gets a notice of its
+// own.
 func (h *handle) dropBlockingNotices() {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	if h.notices == nil {
 		return
 	}
-	h.notices.hasLoss = false // the next lock of the handle can be lost too
+	h.notices.hasLoss = false // the handle's next lock can be lost too
 	if len(h.notices.queue) == 0 {
 		return
 	}
-	mode := h.lock.Mode() // under the mutex, so that no notice of a later mode is in the queue
+	// Read the mode under the mutex, so that the queue cannot contain a notice for a later mode.
+	mode := h.lock.Mode()
 	h.notices.queue = slices.DeleteFunc(h.notices.queue, func(n notice.Notice) bool {
 		return n.Kind == notice.Blocking && (mode == queue.None || n.Mode != mode)
 	})
 	h.updateNoticesCharge()
 }
 
-// awaitLossNotice waits if the lock is lost and the notice of that is still on its way. So a
-// program that has got POLLERR or EIO finds the reason.
+// awaitLossNotice waits for the Lost notice if the lock is lost but the notice has not been queued
+// yet. A program that has seen POLLERR or EIO can therefore always read the reason.
 func (h *handle) awaitLossNotice(c *lockd.Call) {
 	h.noticesMu.Lock()
 	hasAnswer := h.notices != nil && (h.notices.hasLoss || len(h.notices.queue) > 0)

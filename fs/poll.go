@@ -8,7 +8,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Poll answers poll(2) with the events that are true of a descriptor now. See [conn.Poller].
+// Poll returns the poll(2) events that are currently pending on a descriptor. See [conn.Poller].
 func (f *FS) Poll(fh, kh uint64, flags, _ uint32) uint32 {
 	switch file := f.handles.get(fh).(type) {
 	case *handle:
@@ -20,14 +20,15 @@ func (f *FS) Poll(fh, kh uint64, flags, _ uint32) uint32 {
 	return unix.POLLNVAL
 }
 
-// notePoll records a POLL request, before its events are read.
+// notePoll registers a poller. It must be called before the events are computed, so that no wakeup
+// is missed.
 func (h *handle) notePoll(kh uint64, flags uint32) {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	h.ensureNotices().pollWaiters.NotePoll(kh, flags)
 }
 
-// wakePollers wakes the programs that poll the handle. The caller holds no mutex.
+// wakePollers wakes the programs that are polling the handle. The caller must not hold any mutex.
 func (h *handle) wakePollers() {
 	h.noticesMu.Lock()
 	n := h.notices
@@ -41,6 +42,7 @@ func (h *handle) pollEvents() uint32 {
 	if h.fs.rules.pollsBlocking {
 		return h.pollBlocking()
 	}
+
 	mode, ownMode, lost := h.lock.Mode(), h.hasOwnMode(), h.isLost(0)
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
@@ -48,8 +50,9 @@ func (h *handle) pollEvents() uint32 {
 		return conn.PollLost
 	}
 	if mode == queue.None && !ownMode {
-		return conn.PollReadable | conn.PollWritable // as any regular file
+		return conn.PollReadable | conn.PollWritable // like any regular file
 	}
+
 	var events uint32
 	if mode.Reads() || !ownMode {
 		events |= conn.PollReadable
@@ -68,16 +71,19 @@ func (h *handle) pollBlocking() uint32 {
 	h.noticesMu.Lock()
 	blocking := h.notices != nil && h.notices.isBlocking
 	if blocking {
-		// before the call of IsBlocking, since the next request may come right after it
+		// Clear the flag before calling IsBlocking, so that a notice that arrives right afterwards
+		// is not lost.
 		h.notices.isBlocking = false
 	}
 	h.noticesMu.Unlock()
+
 	if h.isLost(0) {
 		return conn.PollLost
 	}
 	if !blocking || !h.fs.host.IsBlocking(&h.lock) {
 		return 0
 	}
+
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	h.notices.isBlocking = true

@@ -13,7 +13,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// setRange answers fcntl(2) F_SETLK and F_SETLKW, and the same for open file descriptions (OFD).
+// setRange handles fcntl(2) F_SETLK and F_SETLKW, and their open file description (OFD) variants.
 func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Status {
 	c := h.fs.call(&in.InHeader, cancel)
 	r := lockd.Range{
@@ -23,20 +23,23 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 		End:   in.Lk.End,
 		PID:   in.Lk.Pid,
 	}
+
+	// Commit mapped writes before an unlock or a downgrade gives up the range that protects them.
 	if !r.Write && h.fs.rangeOwners.Session(byterange.Owner{Ino: h.ino, ID: in.Owner}) != 0 && h.flushMappedWrites(c) != nil {
 		if in.Lk.Typ == syscall.F_UNLCK {
-			h.unlockRange(c, r) // a program may ignore the error
+			h.unlockRange(c, r) // unlock anyway: the program may ignore the error
 		}
 		return fuse.Status(syscall.ENOLCK)
 	}
 	if in.Lk.Typ == syscall.F_UNLCK {
 		return h.unlockRange(c, r)
 	}
+
 	if h.wouldDeleteReadOnly() {
 		return readOnlyStatus
 	}
 	if !h.mayLockRange(r) {
-		return fuse.EPERM // programs take EACCES for a range that is held
+		return fuse.EPERM // programs would take EACCES to mean that the range is locked
 	}
 	if _, err := h.checkRanges(in.Owner); err != nil {
 		return status(err, rangeCall)
@@ -44,8 +47,10 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	if h.fs.hasSharedMemoryConflict(h.ino, r) {
 		return fuse.EAGAIN
 	}
+
 	if wait {
-		var waited bool // then it must not park before it has its wait again
+		// A request replayed after a reload must not park before it has resumed its wait.
+		var waited bool
 		if r, waited = h.fs.host.HandedOverRange(in.Pid, h.ino, r); !waited {
 			c.ParkOnce() // the request waits for the log in any case
 			r.OFD = process.WaitsForOFD(in.Pid)
@@ -54,8 +59,9 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	if h.fs.host.View().IsFenced(h.ino) {
 		c.RangeFile, c.IsOFD = &h.lock, r.OFD || !wait && process.WaitsForOFD(in.Pid)
 	}
-	// The owner is noted before the request. If its process is killed while it waits, the close
-	// then drops a lock that was granted.
+
+	// Record the owner before the request. If the process is killed while waiting, its close then
+	// releases a lock that was granted in the meantime.
 	h.addRangeOwner(in.Owner)
 	h.fs.rangeOwners.Add(byterange.Owner{Ino: h.ino, ID: in.Owner})
 	var session uint64
@@ -68,23 +74,27 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	if err != nil {
 		return status(err, rangeCall)
 	}
+
 	grant := byterange.Grant{Session: session, PID: r.PID, Handle: in.Fh}
 	if !h.fs.rangeOwners.NoteGrant(byterange.Owner{Ino: h.ino, ID: in.Owner}, grant) {
-		_ = h.fs.host.UnlockRange(c, h.ino, r) // whatever the answer, the range will be unlocked
+		_ = h.fs.host.UnlockRange(c, h.ino, r) // the range is eventually unlocked even on error
 		return status(lockd.ErrLost, rangeCall)
 	}
-	// another host got its lock before or at the same time; in the latter case neither keeps it
+
+	// Check again: another host may have locked the file in the meantime. If both did so
+	// concurrently, neither keeps its lock.
 	if h.fs.hasSharedMemoryConflict(h.ino, r) {
 		_ = h.fs.host.UnlockRange(c, h.ino, r)
 		return fuse.EAGAIN
 	}
+
 	h.addRangeOwner(in.Owner)
 	h.fs.awaitKernel(&in.InHeader, cancel)
 	return status(h.fs.host.CheckSession(session), rangeCall)
 }
 
 // mayLockRange reports whether the handle has permission for a byte-range lock. The kernel has
-// checked the access mode of the descriptor, but an alias can be opened with any.
+// checked the descriptor's access mode, but an alias can be opened with any access mode.
 func (h *handle) mayLockRange(r lockd.Range) bool {
 	if r.Write {
 		return h.permissions.Includes(permission.Write)
@@ -92,8 +102,8 @@ func (h *handle) mayLockRange(r lockd.Range) bool {
 	return h.permissions.Includes(permission.Read) && h.mayLockAsReader(queue.PR)
 }
 
-// unlockRange answers F_UNLCK. Lost locks need no unlocking. When the owner unlocks the whole file
-// it has noticed the loss, and can take new locks.
+// unlockRange handles F_UNLCK. Lost locks need no unlocking. Unlocking the whole file acknowledges
+// the loss, after which the owner can take new locks.
 func (h *handle) unlockRange(c *lockd.Call, r lockd.Range) fuse.Status {
 	k := byterange.Owner{Ino: h.ino, ID: r.Owner}
 	if session := h.fs.rangeOwners.Session(k); session == 0 || h.fs.host.CheckSession(session) == nil {
@@ -109,9 +119,9 @@ func (h *handle) unlockRange(c *lockd.Call, r lockd.Range) fuse.Status {
 	return fuse.OK
 }
 
-// checkRanges returns ErrLost if byte-range locks are lost that were taken through the handle, or
-// on its file by the owner of a request (0: unknown). Otherwise it returns their session, 0 if
-// there are none.
+// checkRanges checks the byte-range locks that were taken through the handle, or on its file by the
+// given lock owner (0 if unknown). It returns lockd.ErrLost if any are lost. Otherwise it returns
+// the session that holds them, or 0 if there are none.
 func (h *handle) checkRanges(owner uint64) (session uint64, err error) {
 	if !h.fs.rangeOwners.HasAny() {
 		return 0, nil
@@ -129,7 +139,8 @@ func (h *handle) checkRanges(owner uint64) (session uint64, err error) {
 	return session, nil
 }
 
-// rangeOwnersWith returns some owners, and those that have taken byte ranges through the handle.
+// rangeOwnersWith returns owners, followed by the lock owners that have taken byte-range locks
+// through the handle.
 func (h *handle) rangeOwnersWith(owners ...uint64) []uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -139,9 +150,9 @@ func (h *handle) rangeOwnersWith(owners ...uint64) []uint64 {
 	return owners
 }
 
-// testRange answers F_GETLK. It returns the process of the lock if that is on this host, else 0.
-// (`lockfs why` names it.) The caller may have heard of a lock, or of its end, from another host,
-// so the answer is that of the whole cluster at the time of the call.
+// testRange handles F_GETLK. It reports the holder's PID if the holder is on this host, and 0
+// otherwise (`lockfs why` shows remote holders). The read is linearizable, because the caller may
+// have learned of a lock or its release from another host.
 func (f *FS) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) fuse.Status {
 	h, ok := f.handles.get(in.Fh).(*handle)
 	if !ok {
@@ -153,6 +164,7 @@ func (f *FS) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) f
 	if err := f.host.AwaitLinearizable(f.call(&in.InHeader, cancel)); err != nil {
 		return status(err, rangeCall)
 	}
+
 	r := lockd.Range{Owner: in.Owner, Write: in.Lk.Typ == syscall.F_WRLCK, Start: in.Lk.Start, End: in.Lk.End}
 	held, host, ok := f.host.TestRange(h.ino, r)
 	if !ok {
@@ -169,19 +181,20 @@ func (f *FS) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) f
 	return fuse.OK
 }
 
-// dropRanges ends the byte-range locks of the owner of a FLUSH, as POSIX demands at every close. It
-// waits until the log has released them, since programs on any host may try the lock as soon as
-// they hear of the close. For a killed process it does not wait, because without quorum the process
-// would seem to hang. The owner of OFD locks never sends a FLUSH of its own.
+// dropRanges releases the byte-range locks of a FLUSH's lock owner, as POSIX requires on every
+// close. It waits until the release is committed, because programs on any host may try the lock as
+// soon as they learn of the close. It does not wait if the process is being killed, which would
+// appear to hang without a quorum. OFD locks are unaffected, because their owner never appears in a
+// FLUSH.
 func (f *FS) dropRanges(c *lockd.Call, h *handle, owner uint64) {
 	h.removeRangeOwner(owner)
 	if f.rangeOwners.Remove(byterange.Owner{Ino: h.ino, ID: owner}) && f.host.DropRanges(h.ino, owner) && !process.IsDyingOfSignal(c.PID) {
-		_, _ = f.host.Barrier(c) // without quorum the locks are released later
+		_, _ = f.host.Barrier(c) // without a quorum, the locks are released later
 	}
 }
 
-// dropHandleRanges ends the locks that were taken through a closed handle and belong to it, not to
-// a process (OFD).
+// dropHandleRanges releases the byte-range locks that remain when a handle is closed. These are the
+// OFD locks, which belong to the handle rather than to a process.
 func (f *FS) dropHandleRanges(ino uint64, owners []uint64) {
 	for _, owner := range owners {
 		f.rangeOwners.Remove(byterange.Owner{Ino: ino, ID: owner})

@@ -9,23 +9,25 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
 
-// partialRead is the value that a program is reading in several READs, so that all of them return
-// parts of one generation. It ends with the value and with each new lock. A mount view that commits
-// at once has none: there a program reads a part, takes its own lock, and reads on.
+// partialRead is the value that a program is reading in several READs. Keeping it ensures that all
+// of them return parts of the same generation. It is reset at the end of the value and on each
+// grant. Write-through mount views keep none, because programs there may read one part, take their
+// own lock, and expect the rest to be current.
 type partialRead struct {
 	value []byte
-	next  uint64 // offset of the end of the last READ
+	next  uint64 // offset at which the last READ ended
 }
 
-// finishedValue takes the place of a value that was read to its end, which need not stay in memory.
+// finishedValue is a placeholder for a value that has been read to its end. It lets the next READ
+// return EOF without keeping the value in memory.
 var finishedValue = []byte{0}
 
-// Read reads from an open file. For a handle it returns the value with the handle's own writes.
+// Read reads from an open file. For a handle, the value includes the handle's own buffered writes.
 //
-// Only a READ for read(2) names a lock owner. One for a mapping must not wait for the
-// invalidations, because these may be waiting for the very page. Virtual files refuse it, and with
-// it sendfile(2), because the kernel would stop at the size that stat(2) shows. Programs then go on
-// with read(2).
+// A READ that fills the page cache, recognizable by its lack of a lock owner, must not wait for
+// invalidations, because they may be waiting for that very page. Virtual files refuse such READs,
+// and therefore sendfile(2), because the kernel would stop at the size that stat(2) reports.
+// Programs then fall back to read(2).
 func (f *FS) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	if !isPageRead(in) {
 		defer f.awaitInvalidations(&in.InHeader, cancel)
@@ -53,13 +55,14 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 	check := func() syscall.Errno {
 		errno := h.checkRead(owner)
 		if errno == syscall.EACCES && isMapped && int(in.Size)%syscall.Getpagesize() == 0 && h.permissions.Includes(permission.Read) {
-			return 0 // under NL, a program that touches its mapping would get SIGBUS
+			return 0 // otherwise touching a mapping under NL would raise SIGBUS
 		}
 		return errno
 	}
 	if errno := check(); errno != 0 {
 		return 0, fuse.Status(errno)
 	}
+
 	if st := h.fs.await(&in.InHeader, cancel, h.fs.hostMounts.pendingOps.DoneOf(h.ino)); st != fuse.OK {
 		return 0, st
 	}
@@ -68,6 +71,7 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 			return 0, status(err, treeCall)
 		}
 	}
+
 	read := h.readValue
 	if isMapped {
 		read = h.readPages
@@ -78,23 +82,25 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 			n, st = copyFrom(buf, h.fs.rules.shownValue(removed.Value, removed.Invalid), in.Offset), fuse.OK
 		}
 	}
-	// the daemon may have been stopped during the read, until after the end of the lease
+
+	// Check again, because the daemon may have been stalled past the end of the lease during the
+	// read.
 	if errno := check(); errno != 0 {
 		return 0, fuse.Status(errno)
 	}
 	return n, st
 }
 
-// continuesRead reports whether a READ gets the next part, or the end, of a value that the READ
-// before has chosen.
+// continuesRead reports whether a READ at offset continues the partial read, and so returns the
+// same value as the previous READ.
 func (h *handle) continuesRead(offset uint64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return offset != 0 && h.work != nil && h.work.partialRead.value != nil && h.work.partialRead.next == offset
 }
 
-// readValue reads from the draft, else from the value of the read in progress, else from the newest
-// value.
+// readValue reads from the write buffer if there is one, then from the value of a partial read that
+// this READ continues, and otherwise from the latest value.
 func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	off := in.Offset
 	h.mu.Lock()
@@ -102,10 +108,11 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	if v, ok := h.work.uncommittedValue(); ok {
 		return copyFrom(buf, h.fs.rules.shownValue(v, false), off), fuse.OK
 	}
+
 	reading := h.ensureWork().partialRead
 	v := reading.value
 	if off == 0 || off != reading.next || off >= uint64(len(v)) {
-		// the end of the value of the read in progress
+		// A partial read has reached the end of its value.
 		if off != 0 && off == reading.next && v != nil {
 			h.resetPartialRead()
 			return 0, fuse.OK
@@ -116,6 +123,7 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 		}
 		v = h.fs.rules.shownValue(n.Value, n.Invalid)
 	}
+
 	n := copyFrom(buf, v, off)
 	if n == 0 || h.fs.rules.isWriteThrough {
 		h.resetPartialRead()
@@ -125,15 +133,16 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	if next.next == uint64(len(v)) {
 		next.value = finishedValue
 	}
-	// only the first part can be refused; a mapping would get SIGBUS
+	// Only the first READ of a value can exceed the memory limit. A page read must not fail,
+	// because the program would get SIGBUS.
 	if errno := h.setPartialRead(next); errno != 0 && !isPageRead(in) {
 		return 0, fuse.Status(errno)
 	}
 	return n, fuse.OK
 }
 
-// setPartialRead keeps a value for the next READ. If the user gets no memory for it, the handle
-// keeps none. The caller holds mu.
+// setPartialRead keeps a value for the next READ. If that would exceed the opener's memory limit,
+// it keeps nothing and returns an error. The caller must hold mu.
 func (h *handle) setPartialRead(r partialRead) syscall.Errno {
 	w, kept := h.ensureWork(), r.value
 	if len(kept) <= len(finishedValue) {
@@ -147,15 +156,16 @@ func (h *handle) setPartialRead(r partialRead) syscall.Errno {
 	return errno(err, treeCall)
 }
 
-// resetPartialRead makes the next READ return the newest value, whatever its offset. The caller holds
-// mu.
+// resetPartialRead makes the next READ return the latest value, whatever its offset. The caller
+// must hold mu.
 func (h *handle) resetPartialRead() {
 	if h.work != nil {
-		_ = h.setPartialRead(partialRead{}) // it needs no memory
+		_ = h.setPartialRead(partialRead{}) // needs no memory, so cannot fail
 	}
 }
 
-// copyFrom copies the part of v from off on.
+// copyFrom copies v[off:] to buf and returns the number of bytes copied, which is 0 if off is past
+// the end.
 func copyFrom(buf, v []byte, off uint64) int {
 	if off >= uint64(len(v)) {
 		return 0

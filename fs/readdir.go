@@ -12,42 +12,43 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// dirHandle is an open directory of the tree. A listing from its beginning to its end shows the
-// state at its beginning.
+// dirHandle is an open directory of the tree. Each pass over the listing shows the state as of its
+// start.
 //
-// A view keeps all values of its time in memory. So after maxViewTime the handle copies the listing
-// and drops the view.
+// The handle keeps a state.View for that purpose, but a view keeps all of its values in memory.
+// After maxViewTime, the handle therefore copies the entries and drops the view.
 type dirHandle struct {
 	ino      uint64
-	opener   uint32        // the thread
-	openedAt time.Duration // by the clock of the host
+	opener   uint32        // thread ID
+	openedAt time.Duration // on the host's clock
 
 	mu     sync.Mutex
-	lockID uint64 // of the handle for the directory's lock, see ioctl_directory.go; 0: none
+	lockID uint64 // ID of the handle for the directory's lock, or 0; see ioctl_directory.go
 
 	view       *state.View
 	nextOffset uint64 // the offset of the entry that follows the last name listed
 	lastName   string // the last name listed
 
 	viewTimer *time.Timer // calls dropView; nil before the first listing
-	// in place of the view, also if the listing began in the daemon before; nil: none
+	// listingCopy, if not nil, replaces view. It is also used for a listing that started before a
+	// reload.
 	listingCopy *fixedListing
-	charge      memory.Charge // for copied
-	isDropped   bool          // the user got no memory for the copy, so the listing cannot go on
+	charge      memory.Charge // for listingCopy
+	isDropped   bool          // the copy exceeded the memory limit, so the listing cannot continue
 }
 
-// maxViewTime is how long a listing keeps its view.
+// maxViewTime is how long a listing may keep its state.View before it must copy the entries.
 const maxViewTime = time.Second
 
-// firstEntry is the offset of the first entry in the order of names. 0 is ".", 1 is "..".
+// firstEntry is the offset of the first real entry in a listing. Offset 0 is "." and 1 is "..".
 const firstEntry = 2
 
-// maxCachedEntries is the size up to which the kernel caches the listing of a directory. With a
-// cached listing `ls -l` has to send a GETATTR for each entry whose attributes have expired. A
-// listing from here brings the attributes of some hundred entries at once.
+// maxCachedEntries is the size of the largest directory whose listing the kernel may cache. With a
+// cached listing, `ls -l` sends a GETATTR for each entry whose attributes have expired, whereas one
+// READDIRPLUS returns the attributes of hundreds of entries.
 const maxCachedEntries = 200
 
-// isLargeDir reports whether a directory has more than maxCachedEntries.
+// isLargeDir reports whether a directory has more than maxCachedEntries entries.
 func isLargeDir(view *state.View, dir uint64) bool {
 	entries := 0
 	for range view.Entries(dir, "") {
@@ -75,6 +76,7 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 	case !n.Dir:
 		return fuse.ENOTDIR
 	}
+
 	if st := f.awaitEphemeral(&in.InHeader, cancel, n.Ino, ""); st != fuse.OK {
 		return st
 	}
@@ -85,18 +87,18 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 	return f.addFile(in, &dirHandle{ino: n.Ino, opener: in.Pid, openedAt: f.host.Now(), charge: memory.Charge{UID: in.Uid}}, out)
 }
 
-// ReadDir lists a directory. It never lists .lockfs and aliases, and .lock only if the tree has
-// such an entry.
+// ReadDir lists a directory. It never lists .lockfs or aliases, and lists .lock only if the tree
+// has such an entry.
 func (f *FS) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	return f.readEntries(in, out.AddDirEntry)
 }
 
-// ReadDirPlus lists a directory and looks up its entries at the same time, which saves `ls -l` a
-// request for each. The kernel sends it as long as the program does look at the entries.
+// ReadDirPlus lists a directory and looks up its entries at the same time, which saves `ls -l` one
+// request per entry. The kernel uses it as long as the program keeps accessing the entries.
 //
-// The attributes are those of the present state, even if the listing is older, because the kernel
-// has been told of all changes since. An entry comes without attributes if it is a different node
-// by now, or if the kernel must not cache it.
+// The attributes come from the current state even if the listing is older, because the kernel has
+// already received the invalidations for all changes since. An entry has no attributes if its name
+// now refers to a different node, or if the kernel must not cache it.
 func (f *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	return f.readEntries(in, func(e fuse.DirEntry) bool {
 		view := f.host.View()
@@ -121,6 +123,7 @@ func (f *FS) readEntries(in *fuse.ReadIn, add addEntry) fuse.Status {
 			return st
 		}
 	}
+
 	switch d := f.handles.get(in.Fh).(type) {
 	case *dirHandle:
 		if d.isFarSeek(in.Offset) {
@@ -151,6 +154,7 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 		d.view, d.nextOffset, d.lastName = view, firstEntry, ""
 		d.viewTimer = time.AfterFunc(maxViewTime, func() { d.dropView(f, view) })
 	}
+
 	dir := d.view.Node(d.ino)
 	if dir == nil {
 		return // the directory was removed, so it is empty
@@ -161,6 +165,7 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 	if offset <= 1 && !add(fuse.DirEntry{Name: "..", Ino: max(dir.Parent, rootIno), Mode: syscall.S_IFDIR, Off: firstEntry}) {
 		return
 	}
+
 	d.seek(max(offset, firstEntry))
 	for name, n := range d.view.Entries(d.ino, d.lastName) {
 		if !f.isListed(n.Ino) {
@@ -180,7 +185,7 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 	}
 }
 
-// resetListing drops what the handle keeps of a listing. The caller holds mu.
+// resetListing releases the view or copy of the current listing. The caller must hold mu.
 func (d *dirHandle) resetListing(f *FS) {
 	if d.viewTimer != nil {
 		d.viewTimer.Stop()
@@ -197,15 +202,15 @@ func (d *dirHandle) close(f *FS) {
 	f.closeFile(f.handles.remove(lockID))
 }
 
-// isFarSeek reports whether the handle must pass many entries to get to an offset.
+// isFarSeek reports whether reaching offset requires skipping many entries, which is slow enough to
+// park the request for.
 func (d *dirHandle) isFarSeek(offset uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return offset > maxCachedEntries && d.listingCopy == nil && (d.view == nil || offset != d.nextOffset)
 }
 
-// seek moves to the entry at an offset. If the program reads on in order, the handle is there
-// already.
+// seek positions the listing at offset. For sequential reads, it is already there.
 func (d *dirHandle) seek(offset uint64) {
 	if offset == d.nextOffset {
 		return
@@ -220,11 +225,10 @@ func (d *dirHandle) seek(offset uint64) {
 	}
 }
 
-// ReleaseDir closes a directory.
 func (f *FS) ReleaseDir(in *fuse.ReleaseIn) { f.closeFile(f.handles.remove(in.Fh)) }
 
-// fixedListing is a listing whose entries do not change: an open directory of .lockfs, or the copy
-// that a dirHandle has made. An entry without a name is left out.
+// fixedListing is an immutable listing: either an open directory of .lockfs, or a dirHandle's copy
+// of its entries. Entries with an empty name are skipped.
 type fixedListing struct{ entries []fuse.DirEntry }
 
 func (l *fixedListing) readDir(offset uint64, add addEntry) {

@@ -10,31 +10,37 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file copies the entries of a slow listing, which would otherwise keep a whole old state.
+// This file copies the entries of a listing that is being read slowly, so that it does not keep an
+// entire old state in memory.
 
-// listingCopies bounds the work of a mount for such copies. A program can begin thousands of
-// listings of a large directory in one second, and has the memory for only a few of them.
+// listingCopies limits the work that a mount spends on copying listings. A program can start
+// thousands of listings of a large directory per second, but its memory limit allows only a few
+// copies.
 type listingCopies struct {
 	mu           sync.Mutex     // held while a copy is made
-	refusedSizes map[uint64]int // by directory: the size of a copy for which there was no memory
-	resetAt      time.Duration  // when refused is emptied, by the clock of the host
+	refusedSizes map[uint64]int // by directory: size of a copy that exceeded the memory limit
+	resetAt      time.Duration  // when refusedSizes is next cleared, on the host's clock
 }
 
-// dropView replaces the view of a listing by a copy of the entries. It does not hold the handle's
-// mutex meanwhile, since a READDIR would wait for it with the reading role.
+// dropView replaces the view of a listing with a copy of its entries. It does not hold d.mu while
+// copying, because a READDIR would wait for the mutex without parking, and so stall the whole
+// mount.
 func (d *dirHandle) dropView(f *FS, view *state.View) {
 	f.listingCopies.mu.Lock()
 	defer f.listingCopies.mu.Unlock()
+
 	d.mu.Lock()
 	charge, hasEnded := memory.Charge{UID: d.charge.UID}, d.view != view
 	d.mu.Unlock()
 	if hasEnded {
 		return
 	}
+
 	var copied *fixedListing
 	if f.chargeListing(&charge, view, d.ino) == nil {
 		copied = f.copyListing(view, d.ino)
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.view == view {
@@ -47,8 +53,9 @@ func (d *dirHandle) dropView(f *FS, view *state.View) {
 	f.host.Memory().Set(&charge, 0)
 }
 
-// chargeListing sets a charge to the size of a directory's listing. A directory that was too large
-// a moment ago is not measured again. The caller holds the mutex of listingCopies.
+// chargeListing charges for a copy of a directory's listing, or fails if the memory limit does not
+// allow it. A directory that was recently found too large is not measured again. The caller must
+// hold listingCopies.mu.
 func (f *FS) chargeListing(charge *memory.Charge, view *state.View, dir uint64) error {
 	c, ledger := &f.listingCopies, f.host.Memory()
 	if c.refusedSizes == nil || f.host.Now() > c.resetAt {
@@ -57,6 +64,7 @@ func (f *FS) chargeListing(charge *memory.Charge, view *state.View, dir uint64) 
 	if err := ledger.Check(charge.UID, c.refusedSizes[dir]); err != nil {
 		return err
 	}
+
 	bytes, began := 0, f.host.Now()
 	for name := range view.Entries(dir, "") {
 		bytes += entryBytes(name)
@@ -64,13 +72,13 @@ func (f *FS) chargeListing(charge *memory.Charge, view *state.View, dir uint64) 
 	err := ledger.TrySet(charge, bytes)
 	if err != nil {
 		c.refusedSizes[dir] = bytes
-		c.resetAt += f.host.Now() - began // so that it outlasts a slow measurement
+		c.resetAt += f.host.Now() - began // so that the record outlasts a slow measurement
 	}
 	return err
 }
 
-// copyListing returns the listing of a directory. An entry is at its offset, and one that was left
-// out has no name.
+// copyListing returns the listing of a directory. Each entry's index is its offset, and unlisted
+// entries leave a gap with an empty name.
 func (f *FS) copyListing(view *state.View, dir uint64) *fixedListing {
 	var list []fuse.DirEntry
 	all := dirHandle{ino: dir, view: view, nextOffset: firstEntry}

@@ -13,28 +13,29 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// The kernel lets rename(2) succeed without a request if both names lead to one inode. They do if
-// another host makes the same move between the kernel's look at the old name and its LOOKUP of the
-// new one. Both hosts would then believe that they have moved the file.
+// The kernel lets rename(2) succeed without sending a request if both names resolve to the same
+// inode. That happens if another host performs the same rename between the kernel's lookups of the
+// old and the new name. Both hosts would then believe that they had moved the file.
 //
-// The kernel holds the lock of the old directory all that time, and the invalidation of the old
-// name needs that lock. So the race is possible only while that invalidation is not written. In
-// that time a rename(2) gets a stand-in for the node: another inode with the same attributes, which
-// the kernel does not cache. It then sends RENAME, which has only names, and the log decides.
+// The kernel holds the old directory's lock throughout, and invalidating the old name needs that
+// lock. The race is therefore possible only while that invalidation is pending. During that time, a
+// LOOKUP for rename(2) returns a stand-in: a different, uncached inode with the same attributes.
+// The kernel then sends RENAME, which contains only names, and the log decides who wins.
 
-// movedNodes has the nodes that have lost a name elsewhere, of which the kernel may not know yet.
+// movedNodes tracks nodes that have lost a name through another host or mount, and whose
+// invalidation may not have reached the kernel yet.
 type movedNodes struct {
-	observedIndex atomic.Uint64 // the changes up to this entry are known here
-	lastIndex     atomic.Uint64 // the highest of indexes and takenOverAt
-	reloadIndex   uint64        // up to this entry any file may have moved
+	observedIndex atomic.Uint64 // log index up to which moves have been recorded
+	lastIndex     atomic.Uint64 // the maximum of indexes and reloadIndex
+	reloadIndex   uint64        // up to this index, any file may have moved
 
 	mu      sync.Mutex
-	indexes map[uint64]uint64 // of the last move, by inode number
-	pruneAt int               // the length of indexes at which the written ones are dropped
+	indexes map[uint64]uint64 // log index of the last move, by inode number
+	pruneAt int               // size of indexes at which obsolete entries are pruned
 }
 
-// noteMove is called for a change that takes a name from a living node, after its invalidations
-// were queued.
+// noteMove records that the log entry at index removed a name from a node that still exists. It
+// must be called after the entry's invalidations have been queued.
 func (f *FS) noteMove(index, ino uint64) {
 	m := &f.movedNodes
 	m.mu.Lock()
@@ -50,7 +51,8 @@ func (f *FS) noteMove(index, ino uint64) {
 	m.lastIndex.Store(index)
 }
 
-// needsStandIn reports whether a LOOKUP that has found a node in a view gets a stand-in for it.
+// needsStandIn reports whether a LOOKUP that found n must return a stand-in inode instead: the
+// caller is in rename(2), and the kernel may still cache a former name of n.
 func (f *FS) needsStandIn(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	m := &f.movedNodes
 	if m.observedIndex.Load() < view.Index() {
@@ -59,21 +61,26 @@ func (f *FS) needsStandIn(h *fuse.InHeader, view *state.View, n *state.Node) boo
 	if f.invalidations.IsWritten(m.lastIndex.Load()) {
 		return false
 	}
+
 	m.mu.Lock()
 	index := m.indexes[n.Ino]
 	m.mu.Unlock()
-	if !n.Dir { // else every path would be refused, also in a call that the kernel repeats no more
+	// After a reload, assume that any file has moved, but not any directory. Otherwise every path
+	// walk would get ESTALE, even in a call that the kernel won't retry again.
+	if !n.Dir {
 		index = max(index, m.reloadIndex)
 	}
 	if index == 0 || f.invalidations.IsWritten(index) {
 		return false
 	}
+
 	f.park(h)
 	return process.IsInRename(h.Pid)
 }
 
-// The node id of a stand-in is that of a staged node with standInBit. It has the inode number in
-// its lowest bits, and a counter above, since both names of one call may need a stand-in.
+// The node ID of a stand-in is a staged node ID with standInBit set. Its lowest standInInoBits bits
+// are the inode number. The bits above are a counter, because both names in one rename(2) may need
+// a stand-in.
 const (
 	standInBit     = 1 << 59
 	standInInoBits = 47
@@ -81,14 +88,14 @@ const (
 
 func isStandIn(node uint64) bool { return isStaged(node) && node&standInBit != 0 }
 
-// replyStandIn answers a LOOKUP with a new stand-in.
+// replyStandIn replies to a LOOKUP with a new, uncached inode that has the attributes of n.
 func (f *FS) replyStandIn(n *state.Node, out *fuse.EntryOut) fuse.Status {
 	out.NodeId, out.Generation = stagedBit|standInBit|f.stagedCount.Add(1)<<standInInoBits%standInBit|n.Ino, 1
 	f.fillAttr(&out.Attr, n.Ino, n)
 	return fuse.OK
 }
 
-// standInAttr answers a GETATTR of a stand-in.
+// standInAttr handles a GETATTR of a stand-in by returning the attributes of the real node.
 func (f *FS) standInAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	n := f.host.View().Node(in.NodeId % (1 << standInInoBits))
 	if n == nil {
@@ -98,11 +105,13 @@ func (f *FS) standInAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	return fuse.OK
 }
 
-// refuseStandIn answers a request to walk through a stand-in: the node is on the way to a name of
-// the call. The kernel repeats the call once, and must then get the node itself.
+// refuseStandIn handles a request that walks through a stand-in, which happens if the moved node is
+// a component of one of rename(2)'s paths. It returns ESTALE. The kernel retries the call only once
+// and must then get the real node, so it first waits for the pending invalidations.
 func (f *FS) refuseStandIn(h *fuse.InHeader) fuse.Status {
 	f.park(h)
-	limit, cancel := context.WithTimeout(context.Background(), invalidationTimeout) // the caller may hold the lock that they need
+	// Limit the wait, because the caller may hold the directory lock that the invalidations need.
+	limit, cancel := context.WithTimeout(context.Background(), invalidationTimeout)
 	defer cancel()
 	f.invalidations.Wait(f.movedNodes.lastIndex.Load(), limit.Done(), invalidationTimeout)
 	return fuse.Status(syscall.ESTALE)

@@ -12,23 +12,23 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// Restrictions limit what programs may do through one mount, as NFS's exports do. The zero value
-// limits nothing. A mount with any restriction takes no commands for the daemon and gives out no
+// Restrictions limit what programs may do through one mount, like NFS export options. The zero
+// value imposes no limits. A mount with any restriction accepts no daemon commands and provides no
 // snapshot.
 //
-// The kernel answers some calls without the daemon. So stat(2) of a known name and inotify(7) work
-// in a directory that the squashed user may not search. With SquashRoot alone, access(2) and
-// chdir(2) answer as for root. With SquashAll, only the real owner of a file can remove it from a
-// sticky directory.
+// The kernel handles some calls without the daemon, which leads to a few exceptions. stat(2) of a
+// known name and inotify(7) work in a directory that the squashed user may not search. With only
+// SquashRoot, access(2) and chdir(2) behave as they would for root. With SquashAll, only a file's
+// real owner can remove it from a sticky directory.
 type Restrictions struct {
 	ReadOnly bool // names, values and attributes cannot be changed; locks can be taken
 
-	SquashRoot bool   // root acts as the user below
-	SquashAll  bool   // every user does
-	UID, GID   uint32 // of that user; it has no other groups
+	SquashRoot bool   // map root to UID and GID
+	SquashAll  bool   // map every user to UID and GID
+	UID, GID   uint32 // the squashed user, who has no supplementary groups
 }
 
-// String returns the restrictions by the names of their flags, as "read-only,squash-root".
+// String returns the names of the corresponding flags, such as "read-only,squash-root".
 func (r Restrictions) String() string {
 	var names []string
 	if r.ReadOnly {
@@ -43,13 +43,12 @@ func (r Restrictions) String() string {
 	return strings.Join(names, ",")
 }
 
-// isSquashed reports whether requests of a user may come from a user that the restrictions have
-// replaced.
+// isSquashed reports whether a request with this UID may be the result of squashing another user.
 func (r *Restrictions) isSquashed(uid uint32) bool {
 	return (r.SquashRoot || r.SquashAll) && uid == r.UID
 }
 
-// groupsOf returns the supplementary groups of a caller. The user that replaces others has none.
+// groupsOf returns the caller's supplementary groups. The squashed user has none.
 func (r *Restrictions) groupsOf(c *lockd.Call) ([]uint32, error) {
 	if r.isSquashed(c.UID) {
 		return nil, nil
@@ -57,7 +56,7 @@ func (r *Restrictions) groupsOf(c *lockd.Call) ([]uint32, error) {
 	return process.Groups(c.PID)
 }
 
-// replaceUser replaces the user of a request.
+// replaceUser applies squashing to the UID and GID of a request.
 func (r *Restrictions) replaceUser(h *fuse.InHeader) {
 	switch {
 	case r.SquashAll, r.SquashRoot && h.Uid == 0:
@@ -67,19 +66,19 @@ func (r *Restrictions) replaceUser(h *fuse.InHeader) {
 	}
 }
 
-// restrictedFS is the file system that the loop of a mount with restrictions sees. The kernel has
-// checked the permissions of the real user, who may be root. So it checks those of the replacing
-// user itself, also for the directories above a node, which the kernel lets root pass without a
+// restrictedFS wraps the file system of a mount that has Restrictions. The kernel checks only the
+// permissions of the real user, who may be root, so restrictedFS checks those of the squashed user
+// itself. That includes the directories above a node, which the kernel lets root traverse without a
 // request.
 //
-// stat(2) of a known name works even if that user may not search the directory, because the kernel
-// shares its cached names among all users. Everything else is refused there.
+// stat(2) of a known name works even if the squashed user may not search the directory, because the
+// kernel shares its cached names among all users. Everything else in such a directory is refused.
 type restrictedFS struct {
 	dispatcher
 	*Restrictions
 }
 
-// fileSystem returns the file system for the loop of the mount.
+// fileSystem returns the file system that the mount's request loop should call.
 func (f *FS) fileSystem() fuse.RawFileSystem {
 	if f.options.Restrictions == (Restrictions{}) {
 		return f.dispatcher()
@@ -87,8 +86,8 @@ func (f *FS) fileSystem() fuse.RawFileSystem {
 	return restrictedFS{f.dispatcher(), &f.options.Restrictions}
 }
 
-// userReplacer returns the function that replaces the user of each request, nil if none is
-// replaced. The daemon's own threads stay root.
+// userReplacer returns the function that squashes the user of each request, or nil if the mount
+// squashes nobody. The daemon's own threads are exempt.
 func (f *FS) userReplacer() func(*fuse.InHeader) {
 	r, d := &f.options.Restrictions, f.dispatcher()
 	if !r.SquashRoot && !r.SquashAll {
@@ -104,14 +103,15 @@ func (f *FS) userReplacer() func(*fuse.InHeader) {
 // readOnlyStatus is the error for a change through a read-only mount.
 const readOnlyStatus = fuse.Status(syscall.EROFS)
 
-// Permission bits of one class of users.
+// Permission bits for one class of users: owner, group or other.
 const (
 	permExecute = 1
 	permWrite   = 2
 	permRead    = 4
 )
 
-// checkPermission returns the error if the replacing user lacks permissions on a node.
+// checkPermission returns an error if the request comes from the squashed user, and that user
+// cannot reach the node or lacks the permission bits in need.
 func (r restrictedFS) checkPermission(h *fuse.InHeader, node uint64, need uint32) fuse.Status {
 	a, st := r.attrOf(h, node)
 	switch {
@@ -123,8 +123,8 @@ func (r restrictedFS) checkPermission(h *fuse.InHeader, node uint64, need uint32
 	return fuse.OK
 }
 
-// attrOf returns the attributes of a node that the replacing user can reach, or the error. Both are
-// zero if the user of the request was not replaced.
+// attrOf returns a node's attributes for a permission check, or EACCES if the squashed user cannot
+// reach the node. It returns nil and OK if the request does not come from the squashed user.
 func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.Status) {
 	if !r.isSquashed(h.Uid) || r.isDaemonThread(h) {
 		return nil, fuse.OK
@@ -140,8 +140,8 @@ func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.St
 	return &out.Attr, fuse.OK
 }
 
-// canStat reports whether the user of a request may search the directories above a node. A removed
-// node has none.
+// canStat reports whether the request's user may search all directories above a node. That is
+// always true of a removed node.
 func (r restrictedFS) canStat(h *fuse.InHeader, node uint64) bool {
 	ino := r.inoOf(node)
 	if nodeid.IsControl(node) {
@@ -165,8 +165,8 @@ func classBits(a *fuse.Attr, h *fuse.InHeader) uint32 {
 	return a.Mode & 7
 }
 
-// checkNames returns the error if the user may not change the names of a directory. removed is the
-// name that is removed or moved; "": none.
+// checkNames returns an error if the user may not add or remove entries in dir. removed is the name
+// being removed or renamed, or "" for none.
 func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) fuse.Status {
 	if r.isReadOnly(h, dir) {
 		return readOnlyStatus
@@ -182,13 +182,14 @@ func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) f
 	return fuse.OK
 }
 
-// isReadOnly reports whether a request must not change a node. A write to a file of .lockfs is no
-// change.
+// isReadOnly reports whether the read-only restriction forbids the request to modify the node.
+// Files in .lockfs and the daemon's own threads are exempt.
 func (r restrictedFS) isReadOnly(h *fuse.InHeader, node uint64) bool {
 	return r.ReadOnly && !nodeid.IsControl(node) && !r.isDaemonThread(h)
 }
 
-// checkSetAttr returns the error if the user may not change attributes.
+// checkSetAttr returns an error if the user may not make these attribute changes. It may clear the
+// set-group-ID bit in the request.
 func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 	if r.isReadOnly(&in.InHeader, in.NodeId) {
 		return readOnlyStatus
@@ -197,13 +198,14 @@ func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 	if a == nil {
 		return st
 	}
+
 	const times, now = fuse.FATTR_ATIME | fuse.FATTR_MTIME, fuse.FATTR_ATIME_NOW | fuse.FATTR_MTIME_NOW
 	owns, writes := in.InHeader.Uid == a.Uid, classBits(a, &in.InHeader)&permWrite != 0
 	uid, setsUID := in.GetUID()
 	gid, setsGID := in.GetGID()
 	mode, setsMode := in.GetMode()
 	switch {
-	// the kernel drops them before a truncation
+	// A non-owner may clear the set-ID bits, because the kernel does so before a truncation.
 	case !owns && setsMode && (!writes || !dropsOnlySetIDBits(a.Mode, mode)),
 		setsUID && (!owns || uid != a.Uid),
 		setsGID && (!owns || gid != a.Gid && gid != r.GID),
@@ -212,19 +214,21 @@ func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 	case in.Valid&(fuse.FATTR_SIZE|fuse.FATTR_FH) == fuse.FATTR_SIZE && !writes:
 		return fuse.EACCES
 	}
+
 	if owns && a.Gid != r.GID && !setsGID {
 		in.Mode &^= syscall.S_ISGID // as chmod(2) does for a user outside the group
 	}
 	return fuse.OK
 }
 
-// checkOpen returns the error if the user may not open a file in this way. An owner may always, as
-// on NFS: open(2) with O_CREAT permits more than the permission bits of the file that it makes, and
-// the owner could change these.
+// checkOpen returns an error if the user may not open the file with these flags. As on NFS, the
+// owner always may: open(2) with O_CREAT can grant more access than the new file's permission bits,
+// and the owner could change those bits anyway.
 func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
 	if nodeid.IsControl(in.NodeId) && r.control.IsAdministrative(in.NodeId) {
 		return fuse.EACCES
 	}
+
 	need := [4]uint32{permRead, permWrite, permRead | permWrite, permRead | permWrite}[in.Flags&syscall.O_ACCMODE]
 	if in.Flags&syscall.O_TRUNC != 0 {
 		need |= permWrite
@@ -232,6 +236,7 @@ func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
 	if need&permWrite != 0 && r.isReadOnly(&in.InHeader, in.NodeId) {
 		return readOnlyStatus
 	}
+
 	if alias, _ := r.aliases.Get(in.NodeId); alias.Create {
 		return r.checkPermission(&in.InHeader, alias.target.dir, permExecute) // OPEN checks the rest
 	}
@@ -242,7 +247,8 @@ func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
 	return st
 }
 
-// checkMovedDir returns the error if the user may not change the ".." of a directory that moves.
+// checkMovedDir returns an error if a rename moves a directory to a new parent and the user lacks
+// write permission on it, which updating its ".." entry requires.
 func (r restrictedFS) checkMovedDir(in *fuse.RenameIn, name string) fuse.Status {
 	if n := r.host.View().Lookup(in.NodeId, name); n != nil && n.Dir && in.Newdir != in.NodeId {
 		return r.checkPermission(&in.InHeader, n.Ino, permWrite)
@@ -250,10 +256,10 @@ func (r restrictedFS) checkMovedDir(in *fuse.RenameIn, name string) fuse.Status 
 	return fuse.OK
 }
 
-// The methods below answer the requests that need a permission, for a mount with restrictions.
-// Requests with a handle need none: the OPEN has checked it.
+// The methods below check the restrictions and then delegate to the dispatcher. Requests on an open
+// handle need no check, because OPEN has made it.
 
-// Lookup checks the names below .lockfs, which the kernel does not cache.
+// Lookup checks search permission only below .lockfs, where the kernel caches no names.
 func (r restrictedFS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	if nodeid.IsControl(h.NodeId) {
 		if st := r.checkPermission(h, h.NodeId, permExecute); st != fuse.OK {
@@ -277,8 +283,8 @@ func (r restrictedFS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse
 	return r.dispatcher.OpenDir(cancel, in, out)
 }
 
-// Access answers access(2) and chdir(2). The kernel sends it only if it checks no permissions
-// itself, see fusemount.Options.
+// Access handles access(2) and chdir(2). The kernel sends it only if it does not check permissions
+// itself; see fusemount.Options.
 func (r restrictedFS) Access(_ <-chan struct{}, in *fuse.AccessIn) fuse.Status {
 	if in.Mask&permWrite != 0 && r.isReadOnly(&in.InHeader, in.NodeId) {
 		return readOnlyStatus

@@ -11,12 +11,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// SQLite's processes share the index of a write-ahead log (WAL) in memory. Each maps the file
-// DATABASE-shm, which is beside DATABASE-wal, and holds a read lock on one byte of it as long as it
-// uses the map. LMDB does the same with lock.mdb, or with DATABASE-lock. Hosts cannot share memory,
+// SQLite processes share the index of a write-ahead log (WAL) in memory. Each maps the file
+// DATABASE-shm, next to DATABASE-wal, and holds a read lock on one byte of it for as long as it
+// uses the mapping. LMDB does the same with lock.mdb or DATABASE-lock. Hosts cannot share memory,
 // so only one host at a time may hold such a lock.
 
-// isSharedMemory reports whether a file is one of these.
+// isSharedMemory reports whether a file is one that SQLite or LMDB uses as shared memory, judging
+// by its name and its neighbors. It is always false outside the posix view.
 func (f *FS) isSharedMemory(ino uint64) bool {
 	if !f.rules.isWriteThrough {
 		return false
@@ -26,6 +27,7 @@ func (f *FS) isSharedMemory(ino uint64) bool {
 	if n == nil {
 		return false
 	}
+
 	if database, ok := strings.CutSuffix(n.Name, "-lock"); ok {
 		return strings.HasSuffix(database, "mdb") || isLMDB(v.Lookup(n.Parent, database))
 	}
@@ -33,16 +35,16 @@ func (f *FS) isSharedMemory(ino uint64) bool {
 	return n.Name == "lock.mdb" || ok && v.Lookup(n.Parent, database+"-wal") != nil
 }
 
-// isLMDB reports whether a file has LMDB's magic number after the header of its first page, whose
-// size depends on the machine. n may be nil.
+// isLMDB reports whether a file has LMDB's magic number after its first page header, whose size
+// depends on the architecture. n may be nil.
 func isLMDB(n *state.Node) bool {
 	const magic, longestHeader = 0xBEEFC0DE, 24
 	return n != nil && bytes.Contains(n.Value[:min(len(n.Value), longestHeader+4)], binary.NativeEndian.AppendUint32(nil, magic))
 }
 
-// openFlags returns the flags for the reply to an OPEN. Before Linux 6.6 the kernel refuses shared
-// mappings of files with FOPEN_DIRECT_IO. So there the index goes through the page cache for
-// read(2) and write(2) too, and these see the pages that SQLite maps.
+// openFlags returns the flags for an OPEN reply, normally FOPEN_DIRECT_IO. Before Linux 6.6, the
+// kernel refuses shared mappings of such files. On those kernels, a shared-memory file therefore
+// uses the page cache, so that read(2) and write(2) also see the pages that SQLite maps.
 func (f *FS) openFlags(ino uint64) uint32 {
 	if !f.kernel.AllowsDirectIOMmap() && f.isSharedMemory(ino) {
 		return 0
@@ -50,9 +52,8 @@ func (f *FS) openFlags(ino uint64) uint32 {
 	return fuse.FOPEN_DIRECT_IO
 }
 
-// hasSharedMemoryConflict reports whether a read lock on such a file overlaps a lock of
-// another host. If both hosts continued, each would overwrite what the other commits to the
-// database.
+// hasSharedMemoryConflict reports whether r is a read lock on a shared-memory file that overlaps
+// another host's lock. If both hosts continued, each would overwrite the other's database commits.
 func (f *FS) hasSharedMemoryConflict(ino uint64, r lockd.Range) bool {
 	if r.Write || !f.isSharedMemory(ino) {
 		return false

@@ -14,14 +14,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file answers the requests of system calls that meet a removed node, or that the kernel
-// repeats after ESTALE: see package stalecall.
+// This file handles requests from system calls that run into a removed node, or that the kernel
+// retries after ESTALE. See package stalecall.
 
-// removedNode returns a node that was removed, if the request may still use it: the node is open
-// here, or the caller's call is repeated and found it by name. Otherwise it returns nil and the
-// answer is ESTALE.
+// removedNode returns a removed node if the request may still use it: either the node is open on
+// this mount, or the caller's system call is a retry and has just looked it up by name. Otherwise
+// it returns nil, and the caller must reply ESTALE.
 func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
-	// openNodes may not have been told of the removal yet
+	// openNodes may not have been notified of the removal yet.
 	f.host.AwaitObservers(func() { f.park(h) })
 	if n := f.openNodes.Removed(ino); n != nil {
 		return n
@@ -29,12 +29,13 @@ func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
 	return f.nodeOfStaleCall(h, ino)
 }
 
-// removedNodeForAttr returns the removed node with which a GETATTR is answered, or the error.
+// removedNodeForAttr returns the removed node whose attributes a GETATTR should report, or an
+// error.
 //
-// inotify_add_watch(2) checks the permissions after its path walk, and the kernel does not repeat
-// that call. So it gets the removed node at once, as on a local disk. The node has no link, which
-// makes the kernel raise IN_DELETE_SELF for the new watch. If the daemon may not read
-// /proc/PID/syscall of the program, the call fails with ESTALE.
+// inotify_add_watch(2) checks permissions after its path walk, and the kernel does not retry that
+// call. It therefore gets the removed node immediately, as on a local file system. The node's link
+// count is 0, which makes the kernel emit IN_DELETE_SELF for the new watch. If the daemon cannot
+// read the program's /proc/PID/syscall, the call fails with ESTALE.
 func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	ino := nodeid.Resource(h.NodeId)
 	if n := f.removedNode(h, ino); n != nil {
@@ -43,6 +44,7 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	if f.isOwnThread(h.Pid) {
 		return nil, syscall.ESTALE
 	}
+
 	f.park(h)
 	if !process.IsAddingWatch(h.Pid) {
 		return nil, syscall.ESTALE
@@ -54,8 +56,9 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	return nil, syscall.ENOENT
 }
 
-// nodeOfStaleCall returns a node that was removed since the LOOKUP of the caller's repeated call.
-// Otherwise it returns nil, and the answer is ESTALE.
+// nodeOfStaleCall returns the removed node ino if the caller's system call is a retry whose LOOKUP
+// found that node. Otherwise it records that the call is about to be retried and returns nil, and
+// the caller must reply ESTALE.
 func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 	if call, repeated := f.staleCalls.Get(h.Pid); repeated && call.IsFor(ino) {
 		if n := f.node(ino); n != nil { // an unlinked file
@@ -67,10 +70,10 @@ func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 	return nil
 }
 
-// nodeToOpen returns the node for an OPEN, or nil if the answer is ESTALE. A removed node can be
-// opened only without a lock. The caller calls opened when it has the lock.
+// nodeToOpen returns the node for an OPEN, or nil if the reply must be ESTALE. A removed node can
+// be opened only without a lock. The caller must call opened once its lock request has finished.
 func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, opened func()) {
-	// without the thread's ID nothing is known of its repeated calls
+	// Retries cannot be recognized without a thread ID.
 	if n = h.currentNode(); n == nil || n.IsUnlinked() && in.Pid != 0 {
 		h.fs.host.AwaitObservers(func() { h.fs.park(in) })
 		if n = h.fs.nodeOfStaleCall(in, h.ino); n == nil || mode != queue.None {
@@ -80,24 +83,27 @@ func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, 
 	return n, h.fs.staleCalls.HoldDuringOpen(in.Pid)
 }
 
-// pinUntilOpen protects a file from removal until a repeated call has opened it. It does so only
-// for opens that take a lock, since these cannot open a removed file. A removal in between finds
-// the file in use. It returns false if the file was removed before. made says that the call has
-// made the file.
+// pinUntilOpen protects a file from removal until the caller's retried open(2) has opened it; a
+// removal in the meantime finds the file in use. This applies only to opens that take a lock,
+// because they cannot open a removed file. made is true if the call itself created the file. It
+// returns false if the file has already been removed.
 func (f *FS) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 	if _, repeated := f.staleCalls.Get(h.Pid); !repeated || n.Dir {
 		return true
 	}
+
 	flags, known := process.OpenFlags(h.Pid)
 	access := flags & unix.O_ACCMODE
 	if !known || flags&unix.O_EXCL != 0 && !made || access > unix.O_RDWR {
 		return true
 	}
-	// a lock would delete that file, even if its open is refused
+	// The pin is a lock, so it would delete a never-locked ephemeral file even if the open is then
+	// refused.
 	locks := f.rules.openModes[access] != queue.None && (made || !isUnlockedEphemeral(f.host.View(), n))
 	if !locks && !f.precedesEphemeralFlock(n, int(flags)) {
 		return true
 	}
+
 	kept, exists := stalecall.Pin(f.host, f.call(h, nil), n.Ino)
 	if kept != nil {
 		f.staleCalls.SetPinnedFile(h.Pid, kept)
@@ -105,28 +111,30 @@ func (f *FS) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 	return exists
 }
 
-// checkKernelDirs checks that the kernel has the same directories under some names as the tree has
-// now.
+// checkKernelDirs checks that the kernel's cached entries for names refer to the same directories
+// as the tree. names[0] is the directory being removed or moved, and names[1], if present, is its
+// new name. current holds the nodes that the names refer to in the tree.
 //
-// RMDIR and RENAME contain names, and after success the kernel treats the directory that it has
-// under the name as removed or moved. If that is another directory, which still exists elsewhere,
-// it would look empty on this host for good. So while the kernel has not been told of every change,
-// the answer is ESTALE: then the kernel looks the names up again, and has what these LOOKUPs found.
+// RMDIR and RENAME carry only names, and on success the kernel treats whichever directory it has
+// cached under the name as removed or moved. If that is a different directory, which still exists
+// elsewhere, it would look empty on this host forever. While any invalidations are pending, the
+// result is therefore ESTALE. The kernel then looks up the names again, and we know what it has
+// cached.
 //
-// A directory may have been moved since even then. The program then gets an answer that was right
-// at some time during its call, because it does not expect ESTALE. The first name is that of the
-// directory to remove or move, the second one the new name. current are the nodes that they lead
-// to.
+// A directory may have moved again even after those lookups. Programs do not expect ESTALE, so they
+// then get an error that was accurate at some point during the call.
 func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...*state.Node) syscall.Errno {
 	f.host.AwaitObservers(func() { f.park(h) })
 	view := f.host.View()
 	if f.invalidations.IsWritten(view.Index()) {
 		return 0
 	}
+
 	call, repeated := f.staleCalls.Get(h.Pid)
 	lookups := call.Lookups[len(call.Lookups)-len(names):]
 	for i, name := range names {
-		// else the ESTALE was for an earlier call of this thread
+		// A different name means that the recorded ESTALE belongs to an earlier call by this
+		// thread.
 		repeated = repeated && lookups[i].Name == name
 	}
 	if !repeated {
@@ -134,13 +142,14 @@ func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...
 		f.staleCalls.ExpectLookup(h.Pid, names[0])
 		return syscall.ESTALE
 	}
+
 	for i, n := range current {
 		if known := view.Node(lookups[i].Ino); known != nil && known.Dir && (n == nil || n.Ino != known.Ino) {
 			f.staleCalls.Remove(h.Pid)()
 			if i == 0 {
-				return syscall.ENOENT // the name was free between the one directory and the other
+				return syscall.ENOENT // the name was briefly unused between the two directories
 			}
-			// as if the directory there had been in use, before it was moved
+			// Report the target as not empty, as if it had been in use before it was moved.
 			return syscall.ENOTEMPTY
 		}
 	}

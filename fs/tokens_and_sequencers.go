@@ -12,12 +12,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file gives programs the token and the sequencer of their lock, and checks sequencers.
+// This file gives programs the fencing token and the sequencer of their lock, and validates
+// sequencers.
 
-// describeOwnLock returns the text of name@token or name@sequencer for the caller's lock on a
-// resource: see ownLock.
+// describeOwnLock returns the contents of name@token or name@sequencer, which describe the calling
+// process's lock on n. See ownLock.
 func (f *FS) describeOwnLock(c *lockd.Call, kind alias.Kind, n *state.Node) ([]byte, syscall.Errno) {
-	c.ParkOnce() // ownLock reads files of /proc
+	c.ParkOnce() // ownLock reads from /proc
 	h, errno := f.ownLock(c, n.Ino)
 	if errno != 0 {
 		return nil, errno
@@ -32,14 +33,16 @@ func (f *FS) describeOwnLock(c *lockd.Call, kind alias.Kind, n *state.Node) ([]b
 	return append([]byte(s.String()), '\n'), 0
 }
 
-// fewHandles is the number of handles up to which ownLock needs no turn.
+// fewHandles is the largest number of handles that ownLock scans right away. With more, users take
+// turns (FS.tokenTurns).
 const fewHandles = 64
 
-// ownLock returns the handle with the lock that the caller's process has on a resource, through
-// its own descriptors or inherited ones. The error is EINVAL if there is no such lock or more than
-// one, and EIO if there was one and it is lost.
+// ownLock returns the handle through which the calling process holds a lock on a resource, whether
+// it opened or inherited the descriptor. It returns EINVAL if there is no such lock or more than
+// one, and EIO if the lock has been lost.
 //
-// In a crowd it looks at all handles only if the process has none of the likely locks.
+// If the resource has a crowd of handles, it tries the likely candidates first, and scans all
+// handles only if none of them matches.
 func (f *FS) ownLock(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
 	if process.InOtherNamespace(c.PID) {
 		return nil, syscall.EINVAL
@@ -47,6 +50,7 @@ func (f *FS) ownLock(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
 	if handles := f.handles.firstOfResource(ino, fewHandles+1); len(handles) <= fewHandles {
 		return f.ownLockAmong(f.host.OwnerOf(c.PID), handles)
 	}
+
 	leave, errno := f.tokenTurns.Enter(c)
 	if errno != 0 {
 		return nil, errno
@@ -55,6 +59,7 @@ func (f *FS) ownLock(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
 	if handles := f.handles.firstOfResource(ino, lockd.CrowdSize); len(handles) < lockd.CrowdSize {
 		return f.ownLockAmong(f.host.OwnerOf(c.PID), handles)
 	}
+
 	var likely []*handle
 	owner := f.host.OwnerOf(c.PID)
 	for listener := range f.host.LikelyListeners(owner, ino) {
@@ -86,6 +91,7 @@ func (f *FS) ownLockAmong(owner lockd.Owner, handles []*handle) (own *handle, _ 
 			own = h
 		}
 	}
+
 	switch {
 	case own != nil:
 		return own, 0
@@ -107,9 +113,9 @@ func (h *handle) sequencer() (sequencer.Sequencer, syscall.Errno) {
 	}
 }
 
-// checkSequencer reports whether the lock that a sequencer names is still held with that token.
-// newest is the highest token of the resource that this host knows. The error is EACCES if the
-// caller could not stat(2) the path.
+// checkSequencer reports whether the lock that a sequencer identifies is still held with the same
+// token. newest is the resource's highest token that this host knows of. The error is EACCES if the
+// caller would not be allowed to stat(2) the path.
 func (f *FS) checkSequencer(c *lockd.Call, s sequencer.Sequencer) (held bool, newest uint64, err error) {
 	if err := f.host.AwaitLinearizable(c); err != nil {
 		return false, 0, err

@@ -9,36 +9,38 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// announceAfter is how long a key must exist before watchers are told of it.
+// announceAfter is how long a file made with the create alias option must exist before inotify
+// watchers are told about it.
 const announceAfter = 100 * time.Millisecond
 
-// unannouncedKeys are the ephemeral files that an alias with the option create has just made, on
-// any host, and that this mount's kernel has never heard of.
+// unannouncedKeys tracks keys that this mount's kernel has never been told about. A key is an
+// ephemeral file that was created, on any host, through an alias with the create option.
 //
-// Most such keys are deleted within milliseconds. Telling the kernel of each would cost every host
-// several system calls under the directory's lock, which is more than the lock itself costs. It is
-// also unnecessary: the kernel caches neither the names nor the listing of an ephemeral directory.
-// So a key that comes and goes unnoticed only causes IN_ATTRIB on its directory, whose cached times
-// may lag by a moment.
+// Most keys are deleted within milliseconds. Notifying the kernel of each would cost every host
+// several system calls under the directory lock, which is more than the lock itself costs. It is
+// also unnecessary, because the kernel caches neither the names nor the listing of an ephemeral
+// directory. A key that comes and goes unnoticed therefore causes only an IN_ATTRIB on its
+// directory, whose cached times may lag briefly.
 //
-// A key is announced, and is an ordinary file from then on, once it is announceAfter old, a program
+// A key is announced, and becomes an ordinary file, once it is older than announceAfter, a program
 // looks it up, or anything about it changes.
 type unannouncedKeys struct {
 	fs *FS
 
-	mu          sync.Mutex // taken before the raiser's
+	mu          sync.Mutex // acquired before the inotify emitter's mutex
 	keys        map[uint64]unannouncedKey
 	churnedDirs map[uint64]struct{} // directories in which keys were deleted unannounced
 	isTicking   bool
 
-	// The results of filter, which only the goroutine that applies the log calls.
+	// Buffers for the results of filter, which is called only by the goroutine that applies the
+	// log.
 	changes []state.Change
 	origins []any
 }
 
 type unannouncedKey struct {
 	name      inotify.Name
-	createdAt time.Duration // by the host's clock
+	createdAt time.Duration // on the host's clock
 }
 
 func newUnannouncedKeys(f *FS) *unannouncedKeys {
@@ -53,6 +55,7 @@ func (u *unannouncedKeys) filter(index uint64, changes []state.Change, from []an
 	if len(u.keys) == 0 && !slices.ContainsFunc(changes, func(c state.Change) bool { return c.IsKey }) {
 		return changes, from
 	}
+
 	u.changes, u.origins = u.changes[:0], u.origins[:0]
 	for i := range changes {
 		if u.absorb(index, &changes[i]) {
@@ -66,7 +69,8 @@ func (u *unannouncedKeys) filter(index uint64, changes []state.Change, from []an
 	return u.changes, u.origins
 }
 
-// absorb reports whether a change needs no further handling. The caller holds mu.
+// absorb updates the set of unannounced keys for a change, and reports whether the change should be
+// hidden from the kernel. The caller must hold mu.
 func (u *unannouncedKeys) absorb(index uint64, c *state.Change) bool {
 	f := u.fs
 	_, isUnannounced := u.keys[c.Ino]
@@ -83,7 +87,7 @@ func (u *unannouncedKeys) absorb(index uint64, c *state.Change) bool {
 		return false
 	case c.Kind == state.XattrChanged && c.Name == state.XattrEphemeral:
 		u.announceUntil(f.host.Now())
-		f.invalidateNode(index, c.Ino, 0) // the kernel may have kept the listing
+		f.invalidateNode(index, c.Ino, 0) // the kernel may have cached the listing
 		return false
 	default:
 		return false
@@ -92,8 +96,8 @@ func (u *unannouncedKeys) absorb(index uint64, c *state.Change) bool {
 	return true
 }
 
-// announceBeforeReply is called before a reply gives the kernel a file. It returns false if the file has
-// been deleted in the meantime, possibly without an invalidation.
+// announceBeforeReply announces a file before a reply makes it known to the kernel. It returns
+// false if the file has been deleted in the meantime, possibly without an invalidation.
 func (u *unannouncedKeys) announceBeforeReply(ino uint64, park func()) bool {
 	u.fs.host.AwaitObservers(park)
 	u.mu.Lock()
@@ -102,14 +106,13 @@ func (u *unannouncedKeys) announceBeforeReply(ino uint64, park func()) bool {
 	return u.fs.node(ino) != nil
 }
 
-// announceAll leaves nothing unannounced.
 func (u *unannouncedKeys) announceAll() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.announceUntil(u.fs.host.Now())
 }
 
-// announce raises IN_CREATE for a key, unless that was done before. The caller holds mu.
+// announce emits IN_CREATE for a key that has not been announced yet. The caller must hold mu.
 func (u *unannouncedKeys) announce(ino uint64) {
 	if key, ok := u.keys[ino]; ok {
 		delete(u.keys, ino)
@@ -117,8 +120,8 @@ func (u *unannouncedKeys) announce(ino uint64) {
 	}
 }
 
-// announceUntil announces the keys that were made until a time, oldest first, and raises the event
-// that stands for the deleted ones. The caller holds mu.
+// announceUntil announces the keys created at or before limit, oldest first, and emits IN_ATTRIB on
+// each directory in which keys were deleted unannounced. The caller must hold mu.
 func (u *unannouncedKeys) announceUntil(limit time.Duration) {
 	var due []uint64
 	for ino, key := range u.keys {
@@ -130,6 +133,7 @@ func (u *unannouncedKeys) announceUntil(limit time.Duration) {
 	for _, ino := range due {
 		u.announce(ino)
 	}
+
 	for dir := range u.churnedDirs {
 		u.emit(func(t *inotify.EntryChanges) { t.AddEvent(dir, inotify.Attrib) })
 	}
@@ -142,7 +146,8 @@ func (u *unannouncedKeys) emit(add func(*inotify.EntryChanges)) {
 	}
 }
 
-// startTicking makes sure that old keys are announced. The caller holds mu.
+// startTicking starts the timer that announces keys once they are old enough, unless it is already
+// running. The caller must hold mu.
 func (u *unannouncedKeys) startTicking() {
 	if u.isTicking {
 		return

@@ -9,21 +9,21 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// In the view posix a file can be removed while it is open, on whatever host. It then stays in the
+// In the posix view, a file can be removed while it is open on any host. It then stays in the
 // replicated state without a name, as an unlinked file, for the hosts that use it
-// (lockd/state/unlinked_file.go). A host that only has it open reads it from the state or, once it
-// has ended there, from its own copy (package opennodes). When a program locks or changes it, the
-// host first becomes a keeper of it.
+// (lockd/state/unlinked_file.go). A host that merely has it open reads it from the state or, once
+// it has been deleted there, from a local copy (package opennodes). Before a program can lock or
+// modify it, the host must retain it in the state.
 
 // removalPlan says how to remove a file that may be open.
 type removalPlan struct {
 	posix bool // keep the file as an unlinked file
-	drop  bool // with posix: no descriptor of this host can lock or write it
+	drop  bool // with posix: no descriptor on this host can lock or write it
 }
 
-// planRemoval decides how a namespace operation removes a node; nil: the operation removes none.
-// Until the caller calls done, an OPEN of the file waits, so that no program opens a file that was
-// believed to be closed. The error is EBUSY if a lock of this host stands for the file's name.
+// planRemoval decides how an unlink or rename removes n, which is nil if nothing is removed. OPENs
+// of the file wait until the caller calls done, so that no program opens a file that the plan
+// assumes to be closed. It returns EBUSY if a lock on this host protects the file's name.
 func (f *FS) planRemoval(n *state.Node) (r removalPlan, done func(), errno syscall.Errno) {
 	if !f.rules.hasUnlinkedFiles {
 		return removalPlan{}, doNothing, 0
@@ -41,8 +41,9 @@ func (f *FS) planRemoval(n *state.Node) (r removalPlan, done func(), errno sysca
 
 func doNothing() {}
 
-// hasUsableDescriptor reports whether a descriptor at any mount of this host can lock or write a file.
-// The others read a copy, which counts for their user and not for the owner of the file.
+// hasUsableDescriptor reports whether any descriptor on any mount of this host can lock or write
+// the file. Other descriptors can make do with a local copy, which is charged to their user instead
+// of the file's owner.
 func (f *FS) hasUsableDescriptor(ino uint64) bool {
 	if f.openNodes.MayBeUsed(ino) {
 		return true
@@ -55,9 +56,9 @@ func (f *FS) hasUsableDescriptor(ino uint64) bool {
 	return false
 }
 
-// retryWithRetention carries out an operation that locks or changes a file. If the state refuses that
-// because the file was removed and this host is not a keeper of it, the host becomes one, and the
-// operation is repeated.
+// retryWithRetention runs an operation that locks or modifies a file. If it fails because the file
+// has been unlinked and this host does not retain it, the host retains the file and the operation
+// is retried.
 func (f *FS) retryWithRetention(c *lockd.Call, ino uint64, operation func() error) error {
 	for range maxRetries {
 		err := operation()
@@ -68,8 +69,9 @@ func (f *FS) retryWithRetention(c *lockd.Call, ino uint64, operation func() erro
 	return state.Stale
 }
 
-// retainUnlinkedFile makes this host a keeper of a removed file that is open here. It returns false if
-// that is not possible or not needed. Then the file can be read, and nothing else.
+// retainUnlinkedFile makes this host retain a removed file that is open on this mount, so that it
+// can be locked and written again. It returns true if the caller should retry its operation. It
+// returns false if the file has not been removed, or cannot be retained and so can only be read.
 func (f *FS) retainUnlinkedFile(c *lockd.Call, ino uint64) bool {
 	view := f.host.View()
 	n := view.Node(ino)
@@ -77,31 +79,34 @@ func (f *FS) retainUnlinkedFile(c *lockd.Call, ino uint64) bool {
 	case !f.rules.hasUnlinkedFiles || !view.SharesUnlinkedFiles() || n != nil && !n.IsUnlinked():
 		return false
 	case view.IsRetainedBy(ino, f.host.Session()):
-		return true // the host has become one since the caller's operation failed
+		return true // retained since the caller's operation failed
 	}
+
 	op := &statepb.Keep{Ino: ino}
 	if n == nil {
-		f.host.AwaitObservers(c.ParkOnce) // openNodes may not have been told of the end yet
+		f.host.AwaitObservers(c.ParkOnce) // openNodes may not know of the deletion yet
 		ended := f.openNodes.Deleted(ino)
 		if ended.Index == 0 {
 			return false
 		}
 		op.Ended = state.CopyDeletedFile(ended.Node, ended.Index)
 	}
+
 	_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_Keep{Keep: op}})
-	// with these errors the file has just ended again, so the caller repeats
+	// These errors mean that the file has just been deleted again, so the caller should retry.
 	return err == nil || errors.Is(err, state.NotFound) || errors.Is(err, state.Stale)
 }
 
-// noteClose counts the close of a descriptor. If that was the last one that could use an unlinked
-// file, the host stops being its keeper.
+// noteClose records that a descriptor has been closed. If it was the last one that could lock or
+// write an unlinked file, the host stops retaining the file.
 func (f *FS) noteClose(ino uint64, uid uint32) {
 	if f.openNodes.Remove(ino, uid) {
 		if f.hostMounts.mappedCount.Load() > 0 {
 			f.pages.Forget(ino, f.openNodes.IsOpen)
 		}
 		view := f.host.View()
-		// else the log brings the end of the file
+		// If only this host retains the file, its deletion arrives through the log and emits the
+		// event.
 		if n := view.Node(ino); n == nil || n.IsUnlinked() && len(view.RetainingSessions(ino)) > 1 {
 			f.emitLastClose(ino)
 		}
@@ -111,17 +116,20 @@ func (f *FS) noteClose(ino uint64, uid uint32) {
 	f.stopRetaining(ino)
 }
 
-// stopRetaining ends the host's part in an unlinked file that cannot be used here. It does nothing
-// if the host is not a keeper of it.
+// stopRetaining makes the host stop retaining an unlinked file, unless a descriptor on the host can
+// still lock or write it. The command is proposed in the background.
 func (f *FS) stopRetaining(ino uint64) {
 	if !f.host.View().IsRetainedBy(ino, f.host.Session()) {
 		return
 	}
+
+	// Register the operation before checking for descriptors; see countOpen.
 	done := f.hostMounts.pendingOps.Start(ino)
 	if f.hasUsableDescriptor(ino) {
 		done()
 		return
 	}
+
 	f.background.Go(func() {
 		defer done()
 		_, err := f.host.Execute(nil, &statepb.Command{Op: &statepb.Command_Forget{Forget: &statepb.Forget{Ino: ino}}})
@@ -131,9 +139,9 @@ func (f *FS) stopRetaining(ino uint64) {
 	})
 }
 
-// stopRetainingClosedFiles calls resignAsKeeper for the files that some changes have unlinked. The log
-// can make this host the keeper of a file that is closed here already, because the close was under
-// way when another host removed the file.
+// stopRetainingClosedFiles calls stopRetaining for each file that the changes have unlinked. The
+// log can make this host retain a file that is already closed here, if the close raced with the
+// removal on another host.
 func (m *HostMounts) stopRetainingClosedFiles(changes []state.Change) {
 	for i := range changes {
 		if c := &changes[i]; c.Kind == state.NodeRemoved && c.Unlinked && len(m.all()) > 0 {

@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Write writes to the handle's draft, which is committed later (commit.go). In a mount view without
-// drafts it commits at once.
+// Write writes to the handle's write buffer, which is committed later (see commit.go). In a
+// write-through mount view, it commits immediately.
 func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	file := f.handles.get(in.Fh)
 	if w, ok := file.(virtualfile.WritableFile); ok {
@@ -26,6 +26,7 @@ func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint3
 	if in.WriteFlags&fuse.WRITE_CACHE != 0 {
 		return h.writePages(cancel, in, data)
 	}
+
 	if errno := h.checkWrite(writeOwner(in)); errno != 0 {
 		return 0, fuse.Status(errno)
 	}
@@ -40,7 +41,7 @@ func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint3
 func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	off, atEnd, limit := in.Offset, in.Flags&syscall.O_APPEND != 0, h.writeLimit()
 	if h.fs.rules.writesPartly {
-		if atEnd { // as dlmfs_file_open: O_APPEND makes no sense for a value block
+		if atEnd { // as in dlmfs_file_open: a value block cannot be appended to
 			off, atEnd = 0, false
 		}
 		if off >= uint64(limit.Size) {
@@ -51,6 +52,7 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 	if h.fs.rules.isWriteThrough {
 		return h.writeUnbuffered(h.fs.call(&in.InHeader, cancel), writeOwner(in), writtenBytes{off, atEnd, data}, limit)
 	}
+
 	if st := h.lockToWrite(&in.InHeader, cancel, writeOwner(in)); st != fuse.OK {
 		return 0, st
 	}
@@ -59,13 +61,14 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 	if n == nil {
 		return 0, fuse.Status(syscall.ESTALE)
 	}
+
 	h.fs.writingHandles.add(h)
 	d := &h.ensureWork().writeBuffer
 	d.Start(n.Value, n.Generation)
 	d.AddWriter(in.LockOwner, in.WriteFlags&fuse.WRITE_LOCKOWNER != 0)
 	errno := d.Write(data, off, atEnd, limit)
 	if err := h.fs.host.CheckSpace(in.Uid, n, d.Len()); errno == 0 && err != nil {
-		errno = d.Fail(commitErrno(err)) // at once, because shells ignore an error of the close
+		errno = d.Fail(commitErrno(err)) // fail early, because shells ignore errors from close
 	}
 	if errno = h.chargeWriteBuffer(errno); errno != 0 {
 		h.refreshSize()
@@ -74,7 +77,7 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 	return uint32(len(data)), fuse.OK
 }
 
-// writeOwner returns the owner of byte-range locks that a WRITE names, 0 if it names none.
+// writeOwner returns the byte-range lock owner named in a WRITE, or 0 if there is none.
 func writeOwner(in *fuse.WriteIn) uint64 {
 	if in.WriteFlags&fuse.WRITE_LOCKOWNER == 0 {
 		return 0
@@ -82,14 +85,14 @@ func writeOwner(in *fuse.WriteIn) uint64 {
 	return in.LockOwner
 }
 
-// writtenBytes are the bytes of a WRITE and their place.
+// writtenBytes is the data and position of a WRITE.
 type writtenBytes struct {
 	off   uint64
-	atEnd bool // append to the newest value; off is then the end that the kernel knows
+	atEnd bool // append to the latest value; off is then the kernel's idea of the end
 	data  []byte
 }
 
-// writeUnbuffered commits a write to the newest value.
+// writeUnbuffered commits a single write directly to the latest value.
 func (h *handle) writeUnbuffered(c *lockd.Call, owner uint64, w writtenBytes, limit writebuffer.Limit) (uint32, fuse.Status) {
 	commit := &statepb.Commit{}
 	switch {
@@ -100,17 +103,19 @@ func (h *handle) writeUnbuffered(c *lockd.Call, owner uint64, w writtenBytes, li
 	default:
 		commit.Change = &statepb.Commit_Write{Write: &statepb.Write{Offset: w.off, Bytes: w.data}}
 	}
+
 	if err := h.commitUnbuffered(c, owner, commit); err != nil {
 		return 0, status(err, treeCall)
 	}
 	if n := h.currentNode(); w.atEnd && n != nil && uint64(len(n.Value)) != w.off+uint64(len(w.data)) {
-		h.refreshSize() // the end was not where the kernel believes
+		h.refreshSize() // the append did not land where the kernel expected
 	}
 	return uint32(len(w.data)), fuse.OK
 }
 
-// lockToWrite locks mu for a write by an owner of byte-range locks. It first waits for a commit in
-// progress, after which the lock may have another mode.
+// lockToWrite acquires mu for a buffered write, and returns with it held only on success. If a
+// commit is in progress, it waits and checks the permission again, because the lock may have been
+// converted. owner is the request's byte-range lock owner.
 func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, owner uint64) fuse.Status {
 	for {
 		h.mu.Lock()
@@ -119,6 +124,7 @@ func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, owner ui
 			return fuse.OK
 		}
 		h.mu.Unlock()
+
 		if errno := h.fs.checkWriteMayWait(in.Uid); errno != 0 {
 			return fuse.Status(errno)
 		}
@@ -131,7 +137,7 @@ func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, owner ui
 	}
 }
 
-// resize answers ftruncate(2) in a mount view with drafts.
+// resize handles ftruncate(2) in a mount view that buffers writes.
 func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status {
 	if errno := h.checkWrite(resizeOwner(in)); errno != 0 {
 		return fuse.Status(errno)
@@ -144,6 +150,7 @@ func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status 
 	if n == nil {
 		return fuse.Status(syscall.ESTALE)
 	}
+
 	h.fs.writingHandles.add(h)
 	d := &h.ensureWork().writeBuffer
 	d.Start(n.Value, n.Generation)
@@ -151,7 +158,7 @@ func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status 
 	return fuse.Status(h.chargeWriteBuffer(d.Resize(in.Size, h.writeLimit())))
 }
 
-// resizeOwner returns the owner of byte-range locks that an ftruncate(2) names, 0 if it names none.
+// resizeOwner returns the byte-range lock owner named in an ftruncate(2), or 0 if there is none.
 func resizeOwner(in *fuse.SetAttrIn) uint64 {
 	if in.Valid&fuse.FATTR_LOCKOWNER == 0 {
 		return 0
@@ -159,13 +166,13 @@ func resizeOwner(in *fuse.SetAttrIn) uint64 {
 	return in.LockOwner
 }
 
-// resizeUnbuffered answers ftruncate(2) in a mount view without drafts.
+// resizeUnbuffered handles ftruncate(2) in a write-through mount view.
 func (h *handle) resizeUnbuffered(c *lockd.Call, in *fuse.SetAttrIn) fuse.Status {
 	owner := resizeOwner(in)
 	return status(h.commitUnbuffered(c, owner, &statepb.Commit{Change: &statepb.Commit_Truncate{Truncate: in.Size}}), treeCall)
 }
 
-// Fallocate is not supported. Programs such as posix_fallocate(3) then write zeros instead.
+// Fallocate is not supported. posix_fallocate(3) falls back to writing zeros.
 func (f *FS) Fallocate(<-chan struct{}, *fuse.FallocateIn) fuse.Status {
 	return fuse.Status(syscall.EOPNOTSUPP)
 }

@@ -21,8 +21,9 @@ import (
 // userPrefix is the only supported namespace of extended attributes.
 const userPrefix = "user."
 
-// computedXattr is a read-only attribute with a fact about a resource. It is not listed, because
-// mv, rsync -X and tar --xattrs try to set all listed attributes on the copy.
+// computedXattr is a read-only extended attribute that reports a property of a resource. These
+// attributes are not listed, because mv, rsync -X and tar --xattrs would try to set them on the
+// copy.
 type computedXattr struct {
 	name  string
 	value func(f *FS, c *lockd.Call, n *state.Node) string
@@ -59,11 +60,12 @@ var computedXattrs = []computedXattr{
 	}},
 }
 
-// maxBlockers bounds the result of blockingSessions.
+// maxBlockers is the maximum number of sessions that blockingSessions returns.
 const maxBlockers = 16
 
-// describeBlockers returns a line for each thing that a request for EX would wait for, apart from
-// processes: a lock delay, and the other hosts that have the resource or a directory above it.
+// describeBlockers returns one line for each thing other than a local process that an EX request
+// would wait for: a lock delay, and each other host with a conflicting lock on the resource or on a
+// directory above it.
 func (f *FS) describeBlockers(n *state.Node) (text string) {
 	v := f.host.View()
 	if at := v.FindLockDelay(n.Ino, queue.EX); at != 0 {
@@ -77,7 +79,8 @@ func (f *FS) describeBlockers(n *state.Node) (text string) {
 	return text
 }
 
-// blockingSessions returns the other sessions whose host locks conflict with a request for EX.
+// blockingSessions returns the other sessions whose host locks, on n or on a directory above it,
+// conflict with an EX request.
 func (f *FS) blockingSessions(n *state.Node) (sessions []uint64) {
 	v := f.host.View()
 	for mode := queue.EX; n != nil; n, mode = v.Node(n.Parent), mode.Intent() {
@@ -96,12 +99,13 @@ func (f *FS) blockingSessions(n *state.Node) (sessions []uint64) {
 type lockSummary struct {
 	holders, waiters int
 	mode             queue.Mode // the join of the granted modes
-	// the highest token that this host knows. The true one may be higher, since grants from the
-	// cache of another host are not in the log.
+	// token is the highest token that this host knows of. The actual token may be higher, because
+	// grants from another host's cached lock are not in the log.
 	token uint64
 }
 
-// summarizeLocks returns the summary for a resource. With many locks it may be a little old.
+// summarizeLocks returns the lock summary of a resource. For a crowd, the result is cached and may
+// be slightly stale.
 func (f *FS) summarizeLocks(c *lockd.Call, ino uint64) *lockSummary {
 	if f.summaries.Get(ino) == nil && f.host.IsCrowded(ino) {
 		c.ParkOnce()
@@ -111,6 +115,7 @@ func (f *FS) summarizeLocks(c *lockd.Call, ino uint64) *lockSummary {
 	if s := f.summaries.Get(ino); s != nil {
 		return s
 	}
+
 	s, began := new(lockSummary), time.Now()
 	f.host.EachLockMode(ino, func(mode, wanted queue.Mode, token uint64) {
 		if mode != queue.None {
@@ -127,8 +132,8 @@ func (f *FS) summarizeLocks(c *lockd.Call, ino uint64) *lockSummary {
 	return s
 }
 
-// xattrNode returns the node whose extended attributes a request means: for an alias those of its
-// file. It returns nil if there is none.
+// xattrNode returns the node whose extended attributes a request refers to, or nil if there is
+// none. For an alias, that is the underlying file.
 func (f *FS) xattrNode(h *fuse.InHeader) *state.Node {
 	node := h.NodeId
 	if nodeid.IsAlias(node) {
@@ -144,9 +149,9 @@ func (f *FS) xattrNode(h *fuse.InHeader) *state.Node {
 	return f.removedNode(h, nodeid.Resource(node))
 }
 
-// hasXattrPermission reports whether the caller has rights on the node of a request for an extended
-// attribute. The kernel has checked them, except for an alias: its permission bits say who may open
-// it, and nothing else.
+// hasXattrPermission reports whether the caller has the permissions in need for an extended
+// attribute request on n. The kernel has already checked them, except for an alias, whose
+// permission bits only say who may open it.
 func (f *FS) hasXattrPermission(h *fuse.InHeader, n *state.Node, need permission.Set) bool {
 	if !nodeid.IsAlias(h.NodeId) {
 		return true
@@ -155,8 +160,8 @@ func (f *FS) hasXattrPermission(h *fuse.InHeader, n *state.Node, need permission
 	return ok && f.permissions.OnFile(f.call(h, nil), n, a.KernelCheckedPermissions()).Includes(need)
 }
 
-// GetXAttr reads an attribute. For other namespaces it returns EOPNOTSUPP: after that ls(1) asks
-// for access control lists and security labels only once, not for every file.
+// GetXAttr reads an extended attribute. It returns EOPNOTSUPP for namespaces other than user, which
+// makes ls(1) ask for ACLs and security labels only once instead of for every file.
 func (f *FS) GetXAttr(_ <-chan struct{}, h *fuse.InHeader, name string, dest []byte) (uint32, fuse.Status) {
 	if !strings.HasPrefix(name, userPrefix) {
 		return 0, fuse.Status(syscall.EOPNOTSUPP)
@@ -171,6 +176,7 @@ func (f *FS) GetXAttr(_ <-chan struct{}, h *fuse.InHeader, name string, dest []b
 	if n == nil {
 		return 0, fuse.Status(syscall.ESTALE)
 	}
+
 	if name == fencingXattr {
 		return replyXattr(dest, f.describeFencing(f.call(h, nil), n.Ino))
 	}
@@ -178,12 +184,13 @@ func (f *FS) GetXAttr(_ <-chan struct{}, h *fuse.InHeader, name string, dest []b
 		for _, x := range computedXattrs {
 			if x.name == short {
 				if f.host.CheckLease() != nil {
-					return 0, fuse.EIO // the fact may be out of date
+					return 0, fuse.EIO // our state may be out of date
 				}
 				return replyXattr(dest, []byte(x.value(f, f.call(h, nil), n)))
 			}
 		}
 	}
+
 	if !f.hasXattrPermission(h, n, permission.Read) {
 		return 0, fuse.EACCES
 	}
@@ -202,7 +209,7 @@ func replyXattr(dest, value []byte) (uint32, fuse.Status) {
 	return uint32(copy(dest, value)), fuse.OK
 }
 
-// ListXAttr lists the attributes that programs have set.
+// ListXAttr lists the extended attributes that programs have set. Computed ones are omitted.
 func (f *FS) ListXAttr(_ <-chan struct{}, h *fuse.InHeader, dest []byte) (uint32, fuse.Status) {
 	if nodeid.IsControl(h.NodeId) {
 		return 0, fuse.OK
@@ -221,8 +228,8 @@ func (f *FS) ListXAttr(_ <-chan struct{}, h *fuse.InHeader, dest []byte) (uint32
 	return replyXattr(dest, list)
 }
 
-// checkXattr returns the error if the caller may not set or remove an attribute. The caller may
-// write to the file.
+// checkXattr returns an error if the request may not set or remove the named attribute. It assumes
+// that write permission on the file has already been checked.
 func checkXattr(h *fuse.InHeader, n *state.Node, name string) syscall.Errno {
 	if !strings.HasPrefix(name, userPrefix) {
 		return syscall.EOPNOTSUPP
@@ -236,7 +243,7 @@ func checkXattr(h *fuse.InHeader, n *state.Node, name string) syscall.Errno {
 	return syscall.EPERM
 }
 
-// SetXAttr sets an attribute.
+// SetXAttr sets an extended attribute.
 func (f *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, data []byte) fuse.Status {
 	if strings.HasPrefix(name, state.XattrPrefix) {
 		data = bytes.TrimSpace(data) // a value from echo(1) or a file ends in a newline
@@ -245,7 +252,7 @@ func (f *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, data 
 	case name == state.XattrLockDelay:
 		data = secondsOf(data)
 	case name != state.XattrFence && !f.host.View().LevelPermitsXattr(name):
-		// Host.ChangeFence checks the level itself
+		// Host.ChangeFence checks the format level for the fence attribute itself.
 		return status(lockd.ErrFormatLevel, treeCall)
 	}
 	return f.changeXattr(&in.InHeader, name, func(ino uint64) *statepb.Command {
@@ -256,8 +263,8 @@ func (f *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, data 
 	})
 }
 
-// secondsOf returns a time as the state has it, a number of seconds. People also write it as a flag
-// has it: 5s, 1m. Anything else stays as it is, and the state refuses it.
+// secondsOf converts a duration such as "5s" or "1m" to the plain number of seconds that the state
+// stores. Any other text is returned unchanged, for the state to accept or reject.
 func secondsOf(text []byte) []byte {
 	d, err := duration.Parse(string(text))
 	if err != nil || d%time.Second != 0 {
@@ -272,7 +279,7 @@ const (
 	xattrReplace = 2
 )
 
-// RemoveXAttr removes an attribute.
+// RemoveXAttr removes an extended attribute.
 func (f *FS) RemoveXAttr(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status {
 	return f.changeXattr(h, name, func(ino uint64) *statepb.Command {
 		return &statepb.Command{Op: &statepb.Command_RemoveXattr{RemoveXattr: &statepb.RemoveXattr{Ino: ino, Name: []byte(name)}}}
@@ -293,9 +300,11 @@ func (f *FS) changeXattr(h *fuse.InHeader, name string, command func(ino uint64)
 	if errno := checkXattr(h, n, name); errno != 0 {
 		return fuse.Status(errno)
 	}
+
 	c := f.call(h, nil)
 	if nodeid.IsLockFile(h.NodeId) {
-		// the attributes of the directory change too, and the kernel does not know that
+		// The directory's own attributes change too, which the kernel doesn't know. Without an
+		// origin, this mount is invalidated like any other.
 		c.Origin = nil
 	}
 	err := f.retryWithRetention(c, n.Ino, func() error {
