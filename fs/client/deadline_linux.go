@@ -13,14 +13,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// Context returns a copy of a context for the work under the lock. The copy ends when the lock is
-// lost. It also ends a short time before the deadline of Lost: 2 seconds, or a fifth of the session
-// if that is less. So the work has time to stop before another host can get the lock. context.Cause
-// then matches ErrLost. The context stays ended even if the lease is renewed at the last moment. It
-// also ends with Unlock, with the cause ErrUnlocked.
+// Context returns a context, derived from parent, for the work done under the lock. It is canceled
+// when the lock is lost, and also shortly before the host's lease runs out: 2 seconds before the
+// deadline described at [HeldLock.Lost], or a fifth of the session TTL if that is less. This gives
+// the work time to stop before another host can get the lock. In both cases, context.Cause matches
+// ErrLost, and the context stays canceled even if the lease is renewed at the last moment.
+//
+// Unlock also cancels the context, with the cause ErrUnlocked.
 func (l *HeldLock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, end := context.WithCancelCause(parent)
 	l.Lost()
+
 	stopLoss := context.AfterFunc(l.lostCtx, func() { end(context.Cause(l.lostCtx)) })
 	stopUnlock := context.AfterFunc(l.unlockedCtx, func() { end(ErrUnlocked) })
 	stopAlarm := l.setAlarm(true, end)
@@ -29,7 +32,10 @@ func (l *HeldLock) Context(parent context.Context) (context.Context, context.Can
 		stopUnlock()
 		stopAlarm()
 	})
-	if l.lostCtx.Err() != nil { // no work must begin before the functions above have run
+
+	// AfterFunc runs its function asynchronously. If the lock is already gone, cancel now, so that
+	// the caller starts no work.
+	if l.lostCtx.Err() != nil {
 		end(context.Cause(l.lostCtx))
 	} else if l.unlockedCtx.Err() != nil {
 		end(ErrUnlocked)
@@ -37,46 +43,49 @@ func (l *HeldLock) Context(parent context.Context) (context.Context, context.Can
 	return ctx, func() { end(nil) }
 }
 
-// A deadlineKey is the same for all alarms that are due at the same time.
+// A deadlineKey identifies a group of alarms that are all due at the same time, because their locks
+// share a mount and a session.
 type deadlineKey struct {
 	device  [2]uint32
 	session uint64 // 0 if the daemon is too old to report its session
 	isEarly bool   // the alarms are due one grace period before the deadline
 }
 
-// A deadlineWatch asks one daemon for its lease, for any number of locks. It exists while it has
-// alarms.
+// A deadlineWatch polls one daemon's lease on behalf of any number of locks. It exists only while
+// it has alarms.
 type deadlineWatch struct {
 	key    deadlineKey
 	stop   context.CancelFunc
 	alarms map[*alarm]bool // guarded by deadlines.mu
 }
 
-// An alarm is a function that is called when time is up for a lock.
+// An alarm is a callback that runs when a lock's lease deadline is reached.
 type alarm struct {
 	lock *HeldLock
 	ring func(error)
 }
 
-// deadlines has the watches of this process.
+// deadlines holds the active deadline watches of this process.
 var deadlines = struct {
 	mu      sync.Mutex
 	watches map[deadlineKey]*deadlineWatch
 }{watches: map[deadlineKey]*deadlineWatch{}}
 
-// setAlarm arranges for ring to be called at the deadline of the lock or, with isEarly, one grace
-// period before it. It does not wait for the daemon.
+// setAlarm arranges for ring to be called at the lock's deadline or, if isEarly is set, one grace
+// period before it. It never blocks on the daemon.
 func (l *HeldLock) setAlarm(isEarly bool, ring func(error)) (stop func()) {
 	done, err := l.use()
 	if err != nil {
 		return func() {}
 	}
 	defer done()
+
 	var st unix.Statx_t
 	if err := unix.Statx(l.fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, 0, &st); err != nil {
 		ring(fmt.Errorf("%w: cannot watch it: %w", ErrLost, err))
 		return func() {}
 	}
+
 	key, a := deadlineKey{[2]uint32{st.Dev_major, st.Dev_minor}, l.lease.Session, isEarly}, &alarm{l, ring}
 	deadlines.mu.Lock()
 	defer deadlines.mu.Unlock()
@@ -88,6 +97,7 @@ func (l *HeldLock) setAlarm(isEarly bool, ring func(error)) (stop func()) {
 		go w.run(ctx, l.lease)
 	}
 	w.alarms[a] = true
+
 	return func() {
 		deadlines.mu.Lock()
 		defer deadlines.mu.Unlock()
@@ -98,7 +108,7 @@ func (l *HeldLock) setAlarm(isEarly bool, ring func(error)) (stop func()) {
 	}
 }
 
-// close ends the watch. The caller holds deadlines.mu.
+// close stops the watch and unregisters it. The caller must hold deadlines.mu.
 func (w *deadlineWatch) close() {
 	w.stop()
 	w.alarms = nil
@@ -107,15 +117,16 @@ func (w *deadlineWatch) close() {
 	}
 }
 
-// run rings the alarms when time is up.
+// run waits until the deadline is reached, and then rings all alarms.
 func (w *deadlineWatch) run(ctx context.Context, first lease.Reading) {
 	lead := func(lease.Reading) time.Duration { return 0 }
 	if w.key.isEarly {
 		lead = lease.Reading.DefaultGrace
 	}
 	_, err := lease.Watch{Read: w.read, Lead: lead}.Await(ctx, first)
+
 	deadlines.mu.Lock()
-	alarms := w.alarms // none if ctx has ended
+	alarms := w.alarms // nil if the watch was closed
 	w.close()
 	deadlines.mu.Unlock()
 	for a := range alarms {
@@ -123,10 +134,10 @@ func (w *deadlineWatch) run(ctx context.Context, first lease.Reading) {
 	}
 }
 
-// errOtherSession says that the host has lost the session of a watch.
+// errOtherSession means that the session being watched has been replaced by a new one.
 var errOtherSession = errors.New("the host has another session")
 
-// read asks the daemon through the descriptor of any of the locks.
+// read polls the lease through the descriptor of any one of the watched locks.
 func (w *deadlineWatch) read() (lease.Reading, error) {
 	l, done := w.useAnyLock()
 	if l == nil {

@@ -14,10 +14,11 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// Campaign waits until this process is the leader of an election, and returns its lock. The leader
-// is the holder of EX on path. Campaign stores value, such as the leader's address, and Observe
-// returns that value on all hosts. Candidates lead in the order in which they came. The leadership
-// ends when Unlock is called, when the lock is lost, or when the process ends. Unlock also empties
+// Campaign waits until this process is elected leader, and returns the lock that makes it so: the
+// leader is whoever holds EX on path. Campaign stores value, such as the leader's address, which
+// Observe then reports on all hosts. Candidates are elected in the order in which they arrived.
+//
+// Leadership ends when Unlock is called, the lock is lost, or the process exits. Unlock also clears
 // the value.
 func Campaign(ctx context.Context, path string, value []byte) (*HeldLock, error) {
 	l, err := Lock(ctx, path, EX)
@@ -32,22 +33,22 @@ func Campaign(ctx context.Context, path string, value []byte) (*HeldLock, error)
 	return l, nil
 }
 
-// Observe yields the value of the leader of an election, and then the value of each later leader.
-// It yields nil whenever there is no leader.
+// Observe yields the value that the current leader passed to [Campaign], and then the value of each
+// later leader. It yields nil whenever there is no leader.
 //
 //	for leader, err := range client.Observe(ctx, "/locks/leader") {
 //		if err != nil {
-//			return err // also when ctx ends
+//			return err // includes cancellation of ctx
 //		}
 //		connect(string(leader))
 //	}
 //
-// The directory of the file must exist. An observer learns of a change only after it has happened.
-// So only the leader's token can protect other systems from a former leader.
+// The file's directory must exist. An observer learns of a change only after it has happened, so
+// only the leader's fencing token can protect other systems from a former leader.
 //
-// A leader that ends without Unlock leaves its value behind. So Observe first tries to lock the
-// file in CR, which fails as long as there is a leader. If the caller may not lock the file,
-// Observe takes the stored value for that of a living leader.
+// A leader that exits without Unlock leaves its value behind. To detect that, Observe first makes a
+// try-lock in CR mode, which fails as long as there is a leader. If the caller lacks permission to
+// lock the file, Observe assumes that the stored value belongs to a live leader.
 func Observe(ctx context.Context, path string) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		o := observer{path: path, yield: yield}
@@ -62,27 +63,28 @@ func Observe(ctx context.Context, path string) iter.Seq2[[]byte, error] {
 	}
 }
 
-// errIterationStopped says that the caller of Observe wants no more values.
+// errIterationStopped means that the caller of Observe has broken out of its loop.
 var errIterationStopped = errors.New("the loop has ended")
 
-// An observer follows the leader of an election. A value that it reads may be newer than the event
-// that made it read. Events that are older than that value may then still arrive. They say nothing
-// about the leader that wrote the value.
+// An observer tracks the leader of an election. A value that it reads may be newer than the event
+// that triggered the read, so older events can still arrive afterwards. Those must be ignored,
+// because they say nothing about the leader that wrote the value.
 type observer struct {
 	path       string
 	yield      func([]byte, error) bool
 	hasYielded bool
 	leader     leader
-	// told is the generation of the newest value that an event has reported. Before the first event
-	// it is the generation that the file had when the watch began.
+	// reportedGeneration is the newest value generation that an event has reported. Before the
+	// first event, it is the file's generation when the watch started.
 	reportedGeneration uint64
 }
 
-// follow yields the leaders of the file that has the path. It returns nil when another file may
-// have that path.
+// follow yields the leaders of the file that is currently at o.path. It returns nil if the path may
+// now refer to a different file, or events were dropped, and the caller should then call it again.
 func (o *observer) follow(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	before, err := readLeader(o.path)
 	if err != nil {
 		return err
@@ -90,6 +92,8 @@ func (o *observer) follow(ctx context.Context) error {
 		return o.awaitFile(ctx)
 	}
 	o.reportedGeneration = before.generation
+
+	// Read again after the watch has started, so that no change is missed.
 	events := Watch(ctx, o.path)
 	now, err := readLeader(o.path)
 	if err != nil || now.isMissing {
@@ -101,6 +105,7 @@ func (o *observer) follow(ctx context.Context) error {
 	if err := o.setLeader(now); err != nil {
 		return err
 	}
+
 	for event, err := range events {
 		switch {
 		case errors.Is(err, unix.ENOENT), event.Kind == "removed", event.Kind == "renamed", event.Kind == "overflow":
@@ -115,13 +120,14 @@ func (o *observer) follow(ctx context.Context) error {
 	return nil
 }
 
-// awaitFile yields nil, since a missing file has no leader. It returns when the file exists or a
+// awaitFile yields nil, because a missing file has no leader. It returns once the file exists, or a
 // directory has been removed or renamed.
 func (o *observer) awaitFile(ctx context.Context) error {
 	dir := filepath.Dir(o.path)
 	if err := lockfile.CheckMounted(dir); err != nil {
 		return pathError("observe", dir, err, requestErrors)
 	}
+
 	events := Watch(ctx, dir)
 	isStillMissing := func() bool { return unix.Access(o.path, unix.F_OK) != nil && unix.Access(dir, unix.F_OK) == nil }
 	if !isStillMissing() {
@@ -130,6 +136,7 @@ func (o *observer) awaitFile(ctx context.Context) error {
 	if err := o.setLeader(leader{}); err != nil {
 		return err
 	}
+
 	for event, err := range events {
 		if err != nil || event.Field("dir") != "" && event.Kind != "created" || !isStillMissing() {
 			return err
@@ -138,7 +145,7 @@ func (o *observer) awaitFile(ctx context.Context) error {
 	return nil
 }
 
-// handle follows an event of the file.
+// handle updates the leader in response to an event on the file.
 func (o *observer) handle(event Event) (err error) {
 	now := o.leader
 	switch event.Kind {
@@ -159,7 +166,7 @@ func (o *observer) handle(event Event) (err error) {
 	return o.setLeader(now)
 }
 
-// setLeader yields a leader, unless it is the one that was yielded last.
+// setLeader records the current leader, and yields it unless it is unchanged.
 func (o *observer) setLeader(now leader) error {
 	before := o.leader
 	isSame := o.hasYielded && bytes.Equal(before.value, now.value) && (now.value == nil || before.generation == now.generation)
@@ -170,7 +177,7 @@ func (o *observer) setLeader(now leader) error {
 	return nil
 }
 
-// hasNoLeader reports whether no process has EX on a file. It returns false if it cannot find out.
+// hasNoLeader reports whether no process holds EX on a file. It returns false if it cannot tell.
 func hasNoLeader(path string) bool {
 	fd, err := lockfile.OpenExisting(path, unix.O_NONBLOCK)
 	if err != nil {
@@ -181,11 +188,11 @@ func hasNoLeader(path string) bool {
 	return err == nil
 }
 
-// A leader is what the value of an election's file says.
+// A leader is the state of an election, as read from its file.
 type leader struct {
-	value      []byte // nil: the last leader has emptied it, or was killed, which makes it invalid
+	value      []byte // nil if the last leader cleared it, or was killed and invalidated it
 	generation uint64
-	isMissing  bool // there is no file
+	isMissing  bool // the file does not exist
 }
 
 func readLeader(path string) (leader, error) {

@@ -16,8 +16,9 @@ var (
 	errRequest    = errors.New("the flags do not apply to the requested mode")
 )
 
-// These tables say what an errno means: requestErrors for a request, connectionErrors for a call
-// that prepares one, heldErrors for a lock that is held, and updateErrors for Update.
+// These tables map an errno to this package's errors, depending on the operation: requestErrors for
+// a lock request, connectionErrors for the calls that prepare one, heldErrors for calls on a held
+// lock, and updateErrors for Update.
 var (
 	requestErrors = map[unix.Errno]error{
 		unix.EAGAIN: ErrBusy, unix.EDEADLK: ErrDeadlock, unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected,
@@ -30,13 +31,14 @@ var (
 	}
 	updateErrors = map[unix.Errno]error{
 		unix.ESTALE: ErrChanged, unix.EIO: ErrLost, unix.ENOTCONN: ErrLost, unix.ECONNABORTED: ErrLost,
-		// an older daemon does not know the request
+		// An older daemon does not know the ioctl.
 		unix.EOPNOTSUPP: ErrFormatLevel, unix.ENOTTY: ErrFormatLevel,
 	}
 )
 
-// pathError returns the error of an operation. If meanings has an entry for the errno, the result
-// matches both that entry and the errno.
+// pathError wraps err in an *fs.PathError, unless it is nil or already is one. If meanings has an
+// entry for the errno, the result matches both that entry and the errno. For an existing PathError,
+// only the ErrDisconnected entries apply.
 func pathError(op, path string, err error, meanings map[unix.Errno]error) error {
 	if err == nil {
 		return nil
@@ -50,8 +52,8 @@ func pathError(op, path string, err error, meanings map[unix.Errno]error) error 
 	return &fs.PathError{Op: op, Path: path, Err: explainErrno(err, meanings)}
 }
 
-// explainErrno returns an error that matches both an errno and its entry in meanings. Without an
-// entry, it returns err.
+// explainErrno returns an error that matches both err's errno and its entry in meanings. If there
+// is no entry, it returns err.
 func explainErrno(err error, meanings map[unix.Errno]error) error {
 	if errno, ok := errors.AsType[unix.Errno](err); ok && meanings[errno] != nil {
 		return fmt.Errorf("%w (%w)", meanings[errno], errno)

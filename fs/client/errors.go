@@ -5,42 +5,41 @@ import (
 	"fmt"
 )
 
-// A failed call returns an *fs.PathError that matches one of these, the error of the context, or an
-// errno.
+// A failed call returns an *fs.PathError that wraps one of these errors, the context's error, or an
+// errno. Use errors.Is to test for them.
 var (
-	// ErrBusy says that a request which may not wait would have to wait.
+	// ErrBusy means that a non-blocking request could not be granted immediately.
 	ErrBusy = errors.New("held by another process")
-	// ErrDeadlock says that the wait would never end. Release a lock and try again.
+	// ErrDeadlock means that the request would wait forever. Release a lock and try again.
 	ErrDeadlock = errors.New("waiting would deadlock")
 	ErrLost     = errors.New("the lock was lost") // see HeldLock.Lost
-	// ErrUnlocked says that a method was called after Unlock.
+	// ErrUnlocked means that a method was called after Unlock.
 	ErrUnlocked = errors.New("the lock was released")
-	// ErrDisconnected says that this host has no contact with its cluster, or that its daemon has
-	// ended.
+	// ErrDisconnected means that this host cannot reach its cluster, or that its daemon has exited.
 	ErrDisconnected = errors.New("this host has no contact with its cluster")
-	// ErrNotMounted says that the path is not in a lockfs mount.
+	// ErrNotMounted means that the path is not in a lockfs mount.
 	ErrNotMounted = errNotMounted
-	// ErrSlotsNotSet says that the directory has no number of slots yet. Only its owner and root
-	// can set that number.
+	// ErrSlotsNotSet means that the directory's number of slots has not been set, and that the
+	// caller may not set it. Only the directory's owner and root can.
 	ErrSlotsNotSet = errors.New("the number of slots is not set")
-	// ErrView says that the mount has the dlmfs view, which this package does not support.
+	// ErrView means that the mount uses the dlmfs view, which this package does not support.
 	ErrView         = errView
 	ErrNoOrphanLock = errors.New("there is no orphan lock")               // for ioc.Adopt
 	ErrChanged      = errors.New("the value changed after it was read")   // see Update
 	ErrFormatLevel  = errors.New("the cluster's format level is too low") // see lockfs upgrade
-	// ErrTimeout says that Locks did not get a lock in time. The error also matches
+	// ErrTimeout means that [Locks] did not get a lock in time. The error also matches
 	// context.DeadlineExceeded.
 	ErrTimeout = errors.New("the lock was not granted in time")
-	// ErrOldDaemon says that the daemon does not support Locks.
+	// ErrOldDaemon means that the daemon is too old to support [Locks].
 	ErrOldDaemon = errors.New("the lockfs daemon is too old: locks by key need version 0.7 or later")
-	// ErrUnsupported is the error of every call that needs a mount, on systems other than Linux.
+	// ErrUnsupported is returned on systems other than Linux by every call that needs a mount.
 	ErrUnsupported = fmt.Errorf("%w: lockfs runs only on Linux; use client.NewFakeLocks in tests", errors.ErrUnsupported)
 )
 
-// MaxSlots is the highest number of slots of a directory.
+// MaxSlots is the maximum number of slots in a directory.
 const MaxSlots = 1 << 20
 
-// A SlotCountError says that a directory does not have the requested number of slots.
+// A SlotCountError reports that a directory has a different number of slots than requested.
 type SlotCountError struct{ Requested, Actual int }
 
 func (e *SlotCountError) Error() string {

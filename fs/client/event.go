@@ -2,11 +2,11 @@ package client
 
 import "github.com/lockfs/lockfs/fs/ioc"
 
-// An Event tells what happened to a lock, a value or a name on any host. The manual's page on
-// events lists the kinds and their fields.
+// An Event describes a change to a lock, a value or a name on any host. The manual's page on events
+// lists the kinds and their fields.
 type Event struct {
 	Kind string // granted, released, blocking, value, created …
-	Path string // in the tree, beginning with "/"; empty for an event of a host
+	Path string // from the root of the tree, starting with "/"; empty for host events
 	Line string // the whole event as text
 }
 

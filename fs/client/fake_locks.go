@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// FakeLocks is a stand-in for unit tests, which needs no mount and works on every operating system.
-// Pass its Locks to the code under test. Its locks exist only in memory, so they exclude nobody but
+// FakeLocks is an in-memory implementation of [Locks] for unit tests. It needs no mount and works
+// on every operating system. Pass its Locks field to the code under test. Its locks exclude only
 // other users of the same FakeLocks.
 type FakeLocks struct {
 	*Locks
@@ -34,11 +34,11 @@ type fakeLock struct {
 	options LockOptions
 	granted chan struct{}
 	token   uint64          // 0 until granted is closed
-	held    context.Context // its cause is ErrUnlocked, or the loss
+	held    context.Context // canceled with ErrUnlocked, or with the reason for a loss
 	cancel  context.CancelCauseFunc
 }
 
-// NewFakeLocks returns a stand-in in which every key is free.
+// NewFakeLocks returns a FakeLocks in which every key is unlocked.
 func NewFakeLocks(o LocksOptions) *FakeLocks {
 	f := &FakeLocks{keepsValues: o.KeepValues, files: map[string]*fakeFile{}}
 	f.Locks = &Locks{acquire: f.enqueue}
@@ -66,12 +66,14 @@ func (f *FakeLocks) enqueue(ctx context.Context, name string, o LockOptions) (he
 	l.held, l.cancel = context.WithCancelCause(context.Background())
 	l.file.queue = append(l.file.queue, l)
 	f.grantWaiters(l.file)
+
 	if o.Try && l.token == 0 {
 		defer f.mu.Unlock()
 		f.remove(l, ErrUnlocked)
 		return nil, ErrBusy
 	}
 	f.mu.Unlock()
+
 	select {
 	case <-l.granted:
 		return l, nil
@@ -81,8 +83,8 @@ func (f *FakeLocks) enqueue(ctx context.Context, name string, o LockOptions) (he
 	}
 }
 
-// grantWaiters grants the first request, and the shared ones that follow a shared one. The caller
-// holds f.mu.
+// grantWaiters grants the first request in the queue and, if that is shared, all shared requests
+// directly behind it. The caller must hold f.mu.
 func (f *FakeLocks) grantWaiters(file *fakeFile) {
 	for i, l := range file.queue {
 		if i > 0 && (!l.options.Shared || !file.queue[0].options.Shared) {
@@ -100,7 +102,7 @@ func (f *FakeLocks) grantWaiters(file *fakeFile) {
 	}
 }
 
-// remove releases a lock or withdraws a request, unless that has happened. The caller holds f.mu.
+// remove releases a lock or withdraws a request. It is idempotent. The caller must hold f.mu.
 func (f *FakeLocks) remove(l *fakeLock, cause error) {
 	if l.held.Err() != nil {
 		return

@@ -12,13 +12,14 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// callUnlessCanceled makes a call that cannot be interrupted, such as creating a file while the cluster
-// has no majority. If ctx ends first, the call goes on in the background, and discard gets its
-// result.
+// callUnlessCanceled makes a call that cannot be interrupted, such as creating a file while the
+// cluster has no quorum, but returns early if ctx is done. The call then continues in the
+// background, and if it succeeds, its result is passed to discard.
 func callUnlessCanceled[T any](ctx context.Context, call func() (T, error), discard func(T)) (v T, err error) {
 	if ctx.Done() == nil {
 		return call()
 	}
+
 	type result struct {
 		v   T
 		err error
@@ -34,6 +35,7 @@ func callUnlessCanceled[T any](ctx context.Context, call func() (T, error), disc
 			}
 		}
 	}()
+
 	select {
 	case r := <-results:
 		return r.v, r.err
@@ -42,17 +44,18 @@ func callUnlessCanceled[T any](ctx context.Context, call func() (T, error), disc
 	}
 }
 
-// openUnlessCanceled is unlessEnded for a call that returns a descriptor.
+// openUnlessCanceled is callUnlessCanceled for a call that returns a file descriptor, which it
+// closes if ctx is done first.
 func openUnlessCanceled(ctx context.Context, open func() (int, error)) (int, error) {
 	return callUnlessCanceled(ctx, open, func(fd int) { unix.Close(fd) })
 }
 
-// outageRetryInterval is the time between two attempts at a call that fails during an outage.
+// outageRetryInterval is the delay before retrying a call that failed during an outage.
 const outageRetryInterval = 200 * time.Millisecond
 
-// awaitQuorum repeats a call that fails with EIO until ctx ends, unless the flags forbid waiting.
-// The daemon keeps a queued request through a loss of quorum, but the calls around it fail, such as
-// creating the file.
+// awaitQuorum retries call for as long as it fails with EIO, until ctx is done. It does not retry
+// if the flags forbid waiting. The daemon keeps a queued request through a loss of quorum, but the
+// surrounding calls, such as creating the file, fail.
 func awaitQuorum[T any](ctx context.Context, flags ioc.Flags, call func() (T, error)) (T, error) {
 	for {
 		v, err := call()
@@ -67,17 +70,18 @@ func awaitQuorum[T any](ctx context.Context, flags ioc.Flags, call func() (T, er
 	}
 }
 
-// signalInterval is the time between two signals to a thread whose system call must be interrupted.
-// The signal is repeated, because one that arrives just before the call has no effect.
+// signalInterval is the time between signals to a thread whose system call must be interrupted. The
+// signal has to be repeated, because one that arrives just before the call has no effect.
 const signalInterval = 5 * time.Millisecond
 
-// callInterruptibly makes a system call that may wait, and interrupts it when ctx ends. The signal
-// is SIGURG, which the Go runtime itself sends to its threads, and which programs therefore ignore.
-// If the call succeeds just as ctx ends, its result is returned.
+// callInterruptibly makes a blocking system call, and interrupts it when ctx is done. It uses
+// SIGURG, which programs already ignore because the Go runtime sends it to its own threads. If the
+// call succeeds just as ctx is done, its result is returned.
 func callInterruptibly[T any](ctx context.Context, call func() (T, error)) (v T, err error) {
 	if err := ctx.Err(); err != nil {
 		return v, err
 	}
+
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	thread, returned, ended := unix.Gettid(), make(chan struct{}), make(chan struct{})
@@ -96,6 +100,7 @@ func callInterruptibly[T any](ctx context.Context, call func() (T, error)) (v T,
 			}
 		}
 	})
+
 	for {
 		v, err = call()
 		if !errors.Is(err, unix.EINTR) {
@@ -106,6 +111,8 @@ func callInterruptibly[T any](ctx context.Context, call func() (T, error)) (v T,
 			break
 		}
 	}
+
+	// Stop the signals before the thread is unlocked.
 	close(returned)
 	if !stop() {
 		<-ended

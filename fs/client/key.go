@@ -6,15 +6,16 @@ import (
 	"io/fs"
 )
 
-// A name of more than maxKeyName bytes is cut to keptKeyName bytes, and followed by a hash.
+// A name longer than maxKeyName bytes is truncated to keptKeyName bytes, followed by a hash.
 const maxKeyName, keptKeyName = 200, 128
 
-// KeyName returns the name of the file that [Locks] locks for a key. The Python and Node.js
-// packages use the same names. A key is any non-empty string.
+// KeyName returns the name of the file that [Locks] locks for a key. A key is any non-empty string.
+// The Python and Node.js packages use the same names.
 //
-// ASCII letters, digits, "-", "_" and a "." that is not the first byte stand for themselves, so
-// `lockfs run DIR/1234` excludes the key "1234". Other bytes become %XX, so that no key can name
-// .lock, another directory or an alias.
+// ASCII letters, digits, "-", "_" and any "." except a leading one are kept as they are, so `lockfs
+// run DIR/1234` excludes the key "1234". All other bytes are escaped as %XX, so that no key can
+// refer to .lock, another directory or an alias. A very long name is truncated and followed by a
+// hash of the key.
 func KeyName(key string) (string, error) {
 	if key == "" {
 		return "", fmt.Errorf("%w: the key is empty", fs.ErrInvalid)

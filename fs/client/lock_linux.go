@@ -15,30 +15,30 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// A HeldLock is a lock that this process holds until it calls Unlock, ends, or loses the lock.
-// Several goroutines may use it at once.
+// A HeldLock is a lock that this process holds until it calls Unlock, exits, or loses the lock. It
+// is safe for concurrent use by multiple goroutines.
 type HeldLock struct {
 	path     string
-	slot     int  // of LockSlot, else 0
-	isLeader bool // Campaign returned it
+	slot     int  // slot number if returned by LockSlot, otherwise 0
+	isLeader bool // returned by Campaign
 	fd       int
 	task     uint32        // see taskOf
-	lease    lease.Reading // at the grant
+	lease    lease.Reading // the lease at the time of the grant
 
-	isAdopted bool // it was an orphan lock
+	isAdopted bool // was an orphan lock
 
 	isPersistent atomic.Bool // this process made it persistent, and Unlock must undo that
-	isShared     atomic.Bool // other processes may have the descriptor on purpose
+	isShared     atomic.Bool // fd may have been passed to other processes deliberately
 
-	unlockedCtx context.Context // ends with Unlock
+	unlockedCtx context.Context // canceled by Unlock
 	unlock      context.CancelFunc
-	uses        sync.WaitGroup // calls that use fd
+	uses        sync.WaitGroup // calls in progress that use fd
 
-	lostCtx  context.Context // ends when the lock is lost; its cause says why
+	lostCtx  context.Context // canceled when the lock is lost, with the reason as its cause
 	markLost context.CancelCauseFunc
 
-	noticesMu  sync.Mutex // held while notices are taken
-	lossReason string     // from the notice of the loss, which only one goroutine gets
+	noticesMu  sync.Mutex // held while reading notices
+	lossReason string     // saved from the Lost notice, which can be read only once
 
 	mu    sync.Mutex
 	grant grant
@@ -46,27 +46,29 @@ type HeldLock struct {
 	watchLoss, watchBlocking sync.Once
 	blocked                  chan struct{}
 
-	watchMu sync.Mutex // held while the watch changes
-	watch   *watch     // nil: neither Lost nor Blocked was called
+	watchMu sync.Mutex // guards watch and events
+	watch   *watch     // nil until Lost or Blocked is called
 	events  uint32     // the epoll events that the watch reports
 }
 
-// Lock waits for a lock on path and returns it. If ctx ends first, the request is withdrawn, and
-// the error matches that of ctx. Lock keeps waiting while the cluster has no quorum, but fails with
+// Lock waits for a lock on path and returns it. If ctx is done first, the request is withdrawn and
+// the error matches ctx.Err(). Lock keeps waiting while the cluster has no quorum, but fails with
 // ErrDisconnected if the daemon exits.
 //
-// A missing file is created. If path is a directory, the lock is on the directory: EX then excludes
-// all locks below it. The caller needs permission to read the file, and for CW, PW and EX also to
-// write it. The flags are those of package ioc, such as ioc.HeadQue.
+// Lock creates the file if it does not exist. If path is a directory, it locks the directory, and
+// EX then excludes all locks below it. The caller needs read permission on the file, and also write
+// permission for CW, PW and EX. The flags are defined in package ioc; an example is ioc.HeadQue.
 func Lock(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (*HeldLock, error) {
 	return lockWithTTL(ctx, path, mode, 0, flags)
 }
 
-// lockWithTTL is Lock for a lock that ends after a time, unless that is 0.
+// lockWithTTL is like Lock, but the lock expires ttl after it is granted. A ttl of 0 means no
+// limit.
 func lockWithTTL(ctx context.Context, path string, mode Mode, ttl time.Duration, flags []ioc.Flags) (*HeldLock, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
 	}
+
 	task := taskOf(ctx)
 	file, err := callUnlessCanceled(ctx, func() (string, error) { return lockfile.Of(path) }, func(string) {})
 	if err != nil {
@@ -76,6 +78,7 @@ func lockWithTTL(ctx context.Context, path string, mode Mode, ttl time.Duration,
 	if err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
 	}
+
 	l := newHeldLock(fd, file, g)
 	l.task = task
 	l.isPersistent.Store(joinFlags(flags)&ioc.Persistent != 0)
@@ -83,15 +86,15 @@ func lockWithTTL(ctx context.Context, path string, mode Mode, ttl time.Duration,
 	return l, nil
 }
 
-// TryLock is Lock without a wait: the error matches ErrBusy if another process holds the lock, or
-// waits for it. It may take a second if another host does not answer.
+// TryLock is like Lock, but does not wait. The error matches ErrBusy if another process holds the
+// lock or is waiting for it. It may take up to a second if another host does not respond.
 func TryLock(path string, mode Mode, flags ...ioc.Flags) (*HeldLock, error) {
 	return Lock(context.Background(), path, mode, append(flags, ioc.NoQueue)...)
 }
 
-// Inherited returns the lock of a descriptor that this process was started with, such as LOCKFS_FD
-// of `lockfs run`. Its Unlock closes the descriptor. Unless the lock is persistent, it is released
-// when every process that has the descriptor has closed it.
+// Inherited returns the lock held by a descriptor that this process inherited, such as the one that
+// `lockfs run` passes in LOCKFS_FD. Unlock closes the descriptor. Unless the lock is persistent, it
+// is released once every process that shares the descriptor has closed it.
 func Inherited(fd int) (*HeldLock, error) {
 	info, err := retryInterrupted(func() (ioc.Info, error) { return ioc.InfoOf(fd) })
 	if err == nil && info.State != ioc.Held && info.State != ioc.Converting {
@@ -121,22 +124,24 @@ func newHeldLock(fd int, path string, g grant) *HeldLock {
 	l := &HeldLock{path: path, fd: fd, grant: g, blocked: make(chan struct{}, 1)}
 	l.unlockedCtx, l.unlock = context.WithCancel(context.Background())
 	l.lostCtx, l.markLost = context.WithCancelCause(context.Background())
-	l.lease, _ = lease.Read(fd, 0) // fails if the daemon has ended, which poll(2) reports
+	l.lease, _ = lease.Read(fd, 0) // if the daemon has exited, poll(2) reports that
 	return l
 }
 
-// Unlock releases the lock. If the lock was lost before, Err still reports that after Unlock:
-// another process may then have held it at the same time. Unlock also releases a persistent lock,
-// and Err reports it if that fails. Use Leave to keep such a lock. Calls after the first do
-// nothing.
+// Unlock releases the lock. Calls after the first do nothing.
+//
+// If the lock had already been lost, Err still reports that after Unlock, which means that another
+// process may have held it at the same time. Unlock also releases a persistent lock, and Err
+// reports it if that fails. Use Leave to keep a persistent lock.
 func (l *HeldLock) Unlock() {
 	if l.isLeader {
-		_ = l.SetValue(nil) // fails if the lock was released or lost; close notes a loss
+		_ = l.SetValue(nil) // fails if the lock is gone; close records a loss
 	}
 	l.close()
 }
 
-// close ends all calls on the descriptor and closes it.
+// close interrupts and waits for all calls that use the descriptor, and then releases the lock and
+// closes the descriptor.
 func (l *HeldLock) close() {
 	l.mu.Lock()
 	if l.unlockedCtx.Err() != nil {
@@ -146,17 +151,22 @@ func (l *HeldLock) close() {
 	l.unlock()
 	l.mu.Unlock()
 	l.uses.Wait()
+
+	// Check for a loss while the descriptor is still open, so that Err can report it later.
 	l.checkLoss()
 	if l.isPersistent.Load() {
 		if err := endPersistence(l.fd); err != nil {
 			l.markLost(fmt.Errorf("%w, and may stay as an orphan lock: %w", ErrLost, err))
 		}
 	}
+
 	l.watchMu.Lock()
 	if l.watch != nil {
 		l.watch.stop()
 	}
 	l.watchMu.Unlock()
+
+	// If other processes share the descriptor, only drop our copy, so that they keep the lock.
 	if l.isShared.Load() {
 		unix.Close(l.fd)
 	} else {
@@ -164,7 +174,7 @@ func (l *HeldLock) close() {
 	}
 }
 
-// use keeps the descriptor open until done is called.
+// use keeps the descriptor open until done is called. It returns ErrUnlocked after Unlock.
 func (l *HeldLock) use() (done func(), err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -178,17 +188,19 @@ func (l *HeldLock) use() (done func(), err error) {
 // Path returns the path of the lock file.
 func (l *HeldLock) Path() string { return l.path }
 
-// Slot returns the number of a slot that LockSlot returned, else 0.
+// Slot returns the slot number if the lock came from LockSlot, and 0 otherwise.
 func (l *HeldLock) Slot() int { return l.slot }
 
-// IsAdopted reports whether the lock was an orphan lock. For a persistent slot that means that this
-// host had it before the call.
+// IsAdopted reports whether the lock was adopted from an orphan lock. For a persistent slot, this
+// means that the host already had the slot before the call.
 func (l *HeldLock) IsAdopted() bool { return l.isAdopted }
 
-// FD returns the descriptor of the lock, for the calls of package ioc and for child processes that
-// are to share the lock. It is valid until Unlock. After a call of FD the lock lasts until every
-// copy of the descriptor is closed. A program that another goroutine is just starting has such a
-// copy too.
+// FD returns the lock's file descriptor, for use with package ioc or for passing to child processes
+// that should share the lock. It is valid until Unlock.
+//
+// Once FD has been called, Unlock no longer releases the lock by itself: the lock lasts until every
+// copy of the descriptor is closed. Note that a child process that another goroutine is just
+// starting briefly has a copy too.
 func (l *HeldLock) FD() int {
 	l.isShared.Store(true)
 	return l.fd
@@ -197,9 +209,9 @@ func (l *HeldLock) FD() int {
 // Mode returns the mode of the lock.
 func (l *HeldLock) Mode() Mode { return l.lastGrant().mode }
 
-// Token returns the fencing token of the lock. Each grant of PW or EX has a higher token than all
-// earlier grants of the same file. Send the token with each request to another system, and let that
-// system refuse a token that is lower than the highest it has seen.
+// Token returns the lock's fencing token. Each grant of PW or EX has a higher token than all
+// earlier grants on the same file. Send the token with each request to another system, and have
+// that system reject any token lower than the highest it has seen.
 func (l *HeldLock) Token() uint64 { return l.lastGrant().token }
 
 func (l *HeldLock) lastGrant() grant {
@@ -208,14 +220,16 @@ func (l *HeldLock) lastGrant() grant {
 	return l.grant
 }
 
-// Convert changes the mode of the lock without releasing it. A weaker mode is granted at once. The
-// lock keeps its old mode while the request for a stronger one waits, and also if ctx ends first.
+// Convert changes the mode of the lock without releasing it. A weaker mode is granted immediately.
+// The lock keeps its old mode while the request for a stronger one is waiting, and also if ctx is
+// done first.
 func (l *HeldLock) Convert(ctx context.Context, mode Mode, flags ...ioc.Flags) error {
 	done, err := l.use()
 	if err != nil {
 		return pathError("convert", l.path, err, heldErrors)
 	}
 	defer done()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(l.unlockedCtx, cancel)()
@@ -225,6 +239,7 @@ func (l *HeldLock) Convert(ctx context.Context, mode Mode, flags ...ioc.Flags) e
 	if err != nil {
 		return pathError("convert", l.path, err, heldErrors)
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.grant = grantOf(granted)

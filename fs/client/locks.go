@@ -10,38 +10,42 @@ import (
 	"time"
 )
 
-// Locks is a directory with one lock per key, such as an order ID. Goroutines may share it, and
-// exclude each other as processes do. Its waits are left out of deadlock detection, because the
-// goroutines of a server are independent, so set a timeout if you hold several keys at a time.
+// Locks provides one lock per key, such as an order ID, backed by a directory. It is safe for
+// concurrent use, and goroutines exclude each other just as processes do.
+//
+// Its requests are exempt from deadlock detection, because the goroutines of a server are
+// independent. Set a timeout if you hold several keys at a time.
 type Locks struct {
 	dir     string
 	acquire func(ctx context.Context, name string, o LockOptions) (heldKey, error)
 }
 
-// LocksOptions are the settings of a directory of locks.
+// LocksOptions configure [OpenLocks].
 type LocksOptions struct {
 	// KeepValues keeps each key's file, and so its value, until you remove it. By default the
 	// directory is ephemeral: a file is deleted when its last lock is released.
 	KeepValues bool
 }
 
-// LockOptions describe a request. The zero value waits for an exclusive lock until the context ends.
+// LockOptions describe a lock request. The zero value waits for an exclusive lock until the context
+// is done.
 type LockOptions struct {
 	Shared  bool          // take PR instead of EX
 	Try     bool          // fail with ErrBusy instead of waiting
-	Timeout time.Duration // fail with ErrTimeout after this time; 0: no limit
-	TTL     time.Duration // lose the lock this long after the grant; 0: never
+	Timeout time.Duration // fail with ErrTimeout after this time; 0 means no limit
+	TTL     time.Duration // lose the lock this long after the grant; 0 means never
 }
 
-// Lock waits for the lock of a key, also while the cluster has no quorum. If ctx is canceled first,
-// the request is withdrawn. If the daemon is not running, the error matches ErrDisconnected or
-// ErrNotMounted, and the next call after its restart works again.
+// Lock waits for the lock on a key, and keeps waiting while the cluster has no quorum. If ctx is
+// canceled first, the request is withdrawn. If the daemon is not running, the error matches
+// ErrDisconnected or ErrNotMounted; calls work again as soon as it has restarted.
 func (s *Locks) Lock(ctx context.Context, key string, o LockOptions) (*KeyLock, error) {
 	if o.Timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, o.Timeout)
 		defer cancel()
 	}
+
 	var held heldKey
 	name, err := KeyName(key)
 	switch {
@@ -53,6 +57,7 @@ func (s *Locks) Lock(ctx context.Context, key string, o LockOptions) (*KeyLock, 
 	default:
 		held, err = s.acquire(ctx, name, o)
 	}
+
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("%w (%w)", ErrTimeout, err)
 	}
@@ -62,8 +67,8 @@ func (s *Locks) Lock(ctx context.Context, key string, o LockOptions) (*KeyLock, 
 	return &KeyLock{held: held, isShared: o.Shared}, nil
 }
 
-// Do calls work while it holds the lock of a key, and returns work's error. The context of work is
-// that of [KeyLock.Context]. If the lock was lost before work returned, the error also matches
+// Do locks a key, calls work, unlocks the key, and returns work's error. work receives the context
+// from [KeyLock.Context]. If the lock was lost before work returned, the error also matches
 // ErrLost, because another process may have held the lock at the same time.
 func (s *Locks) Do(ctx context.Context, key string, o LockOptions, work func(context.Context, *KeyLock) error) error {
 	l, err := s.Lock(ctx, key, o)
@@ -77,12 +82,12 @@ func (s *Locks) Do(ctx context.Context, key string, o LockOptions, work func(con
 	return errors.Join(loss, err)
 }
 
-// campaignPause is the time between two attempts of Lead while the daemon is down.
+// campaignPause is how long Lead waits before it campaigns again.
 const campaignPause = 200 * time.Millisecond
 
-// Lead elects one leader among all callers with the same key, and calls work while this one leads.
-// work must return when its context is canceled. After a lost lock or a daemon restart, Lead
-// campaigns again. It returns when work returns with the lock still held, or when ctx ends.
+// Lead elects one leader among all callers with the same key, and calls work while this caller is
+// the leader. work must return when its context is canceled. After a lost lock or a daemon restart,
+// Lead campaigns again. It returns when work returns with the lock still held, or when ctx is done.
 func (s *Locks) Lead(ctx context.Context, key string, work func(context.Context, *KeyLock) error) error {
 	for {
 		l, err := s.Lock(ctx, key, LockOptions{})
@@ -100,13 +105,13 @@ func (s *Locks) Lead(ctx context.Context, key string, work func(context.Context,
 	}
 }
 
-// A KeyLock is the held lock of a key. Goroutines may share it.
+// A KeyLock is a lock held on a key of [Locks]. It is safe for concurrent use.
 type KeyLock struct {
 	held     heldKey
 	isShared bool
 }
 
-// heldKey is a *HeldLock, or a lock of FakeLocks.
+// heldKey is the implementation behind a KeyLock: a *HeldLock, or a *fakeLock in tests.
 type heldKey interface {
 	Token() uint64
 	Value() ([]byte, error)
@@ -125,7 +130,8 @@ func (l *KeyLock) Token() uint64 {
 	return l.held.Token()
 }
 
-// Value returns the key's value. It outlasts the last lock only with KeepValues.
+// Value returns the key's value. Unless LocksOptions.KeepValues is set, the value is deleted when
+// the key's last lock is released.
 func (l *KeyLock) Value() ([]byte, error) { return l.held.Value() }
 
 // SetValue replaces the key's value. It needs an exclusive lock.
@@ -140,14 +146,15 @@ func (l *KeyLock) Context(parent context.Context) (context.Context, context.Canc
 // Err returns an error that matches ErrLost if the lock was lost, and otherwise nil.
 func (l *KeyLock) Err() error { return l.held.Err() }
 
-// Unlock releases the lock, and returns Err. It may be called more than once.
+// Unlock releases the lock and returns the result of Err. It may be called more than once.
 func (l *KeyLock) Unlock() error {
 	l.held.Unlock()
 	return l.held.Err()
 }
 
-// runAndUnlock returns the error of work, and the loss of the lock if there was one. A context that
-// was canceled ahead of the lease's end counts as a loss, because work may have stopped early.
+// runAndUnlock calls work and then releases the lock. It returns work's error, and the reason if
+// the lock was lost. Cancellation ahead of the lease's expiry also counts as a loss, because work
+// may have stopped early.
 func (l *KeyLock) runAndUnlock(ctx context.Context, work func(context.Context, *KeyLock) error) (err, loss error) {
 	defer l.held.Unlock() // also if work panics
 	ctx, cancel := l.Context(ctx)

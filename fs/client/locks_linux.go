@@ -14,23 +14,23 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// maxOpens limits the concurrent opens of one Locks. Each occupies a thread until its file is
-// created, which takes seconds while the cluster has no quorum.
+// maxOpens limits the number of concurrent open(2) calls per Locks. Each occupies a thread until
+// its file is created, which takes seconds while the cluster has no quorum.
 const maxOpens = 64
 
 // A keyDirectory is the directory behind a Locks.
 type keyDirectory struct {
 	path    string
 	options LocksOptions
-	opens   chan struct{} // has one element for each open in progress
+	opens   chan struct{} // semaphore for the opens in progress
 }
 
-// OpenLocks returns the locks in a directory, which it creates if necessary. The directory must be
-// in a mount with the lock view; otherwise, nothing is created. It needs a quorum, and fails with
-// ErrDisconnected without one. There is nothing to close.
+// OpenLocks returns the locks in dir, creating the directory if necessary. The directory must be in
+// a mount with the lock view; otherwise nothing is created. OpenLocks fails with ErrDisconnected if
+// the cluster has no quorum. The result does not need to be closed.
 //
-// Without KeepValues, OpenLocks makes the directory ephemeral, and refuses one that has files to
-// keep. With KeepValues, it refuses an ephemeral one.
+// Without KeepValues, OpenLocks makes the directory ephemeral, and refuses one that already
+// contains files to keep. With KeepValues, it refuses an ephemeral directory.
 func OpenLocks(dir string, o LocksOptions) (*Locks, error) {
 	path, err := lockfile.Abs(dir)
 	d := &keyDirectory{path: path, options: o, opens: make(chan struct{}, maxOpens)}
@@ -45,7 +45,7 @@ func OpenLocks(dir string, o LocksOptions) (*Locks, error) {
 
 var errNoLockView = fmt.Errorf("%w with the lock view, which locks by key need", ErrNotMounted)
 
-// directoryErrors says what an errno of prepare means.
+// directoryErrors explains the errnos that keyDirectory.prepare can return.
 var directoryErrors = map[unix.Errno]error{
 	unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected, unix.ECONNABORTED: ErrDisconnected,
 	unix.EINVAL: ErrOldDaemon, unix.EOPNOTSUPP: errNoLockView,
@@ -63,12 +63,15 @@ func (d *keyDirectory) prepare() error {
 	if err := lockfile.CheckMounted(ancestor); err != nil {
 		return err
 	}
-	// An older daemon refuses this option with EINVAL, and the posix view has no aliases.
+
+	// Probe for support: an older daemon rejects the nodlckwt option with EINVAL, and the posix
+	// view has no aliases at all.
 	if _, err := os.Stat(ancestor + "/.lock@nl,nodlckwt"); errors.Is(err, unix.ENOENT) {
 		return errNoLockView
 	} else if err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(d.path, 0o777); err != nil {
 		return err
 	}
@@ -83,13 +86,14 @@ func (d *keyDirectory) prepare() error {
 	return err
 }
 
-// lock waits for the lock of a file, without occupying a thread.
+// lock waits for the lock on a file in the directory, without blocking an OS thread.
 func (d *keyDirectory) lock(ctx context.Context, name string, o LockOptions) (heldKey, error) {
 	file := filepath.Join(d.path, name)
 	alias, flags := aliasOf(file, o)
 	if o.Try && errors.Is(lockfile.CheckMounted(d.path), unix.EIO) { // the open would wait for a quorum
 		return nil, explainErrno(unix.EIO, requestErrors)
 	}
+
 	for {
 		fd, err := awaitQuorum(ctx, flags, func() (int, error) { return d.open(ctx, alias) })
 		if err != nil {
@@ -102,9 +106,10 @@ func (d *keyDirectory) lock(ctx context.Context, name string, o LockOptions) (he
 		if err == nil {
 			return newHeldLock(fd, file, g), nil
 		}
+
 		release(fd)
 		switch {
-		case errors.Is(err, unix.ESTALE): // the last holder's release has deleted the file
+		case errors.Is(err, unix.ESTALE): // the previous holder's release deleted the file; retry
 		case errors.Is(err, unix.EIO) && o.TTL > 0:
 			return nil, fmt.Errorf("%w before it could be used (%w)", ErrLost, err)
 		default:
@@ -113,8 +118,8 @@ func (d *keyDirectory) lock(ctx context.Context, name string, o LockOptions) (he
 	}
 }
 
-// aliasOf returns the name whose open creates a file and requests its lock, and the flags that say
-// whether that request may wait.
+// aliasOf returns the alias that creates a file and requests its lock when opened. flags contains
+// ioc.NoQueue if the request must not wait.
 func aliasOf(file string, o LockOptions) (alias string, flags ioc.Flags) {
 	alias = file + "@ex"
 	if o.Shared {
@@ -131,7 +136,7 @@ func aliasOf(file string, o LockOptions) (alias string, flags ioc.Flags) {
 	return alias + ",create,nodlckwt", flags
 }
 
-// open opens an alias as soon as fewer than maxOpens are in progress.
+// open opens an alias, first waiting until fewer than maxOpens opens are in progress.
 func (d *keyDirectory) open(ctx context.Context, alias string) (int, error) {
 	select {
 	case d.opens <- struct{}{}:

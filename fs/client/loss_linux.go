@@ -11,14 +11,14 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// Lost returns a channel that is closed when the lock is lost: its host has lost contact with the
-// cluster for too long, its daemon has ended, or somebody took the lock away with `lockfs revoke`.
-// Err then says why. The process must stop its work, as another one may get the lock. Unlock does
-// not close the channel.
+// Lost returns a channel that is closed when the lock is lost, because the host has been
+// partitioned from the cluster for too long, the daemon has exited, or somebody ran `lockfs
+// revoke`. Err then returns the reason. The process must stop its work, since another process may
+// get the lock. Unlock does not close the channel.
 //
-// Each lock has a deadline just before the end of the host's lease. The channel is closed at that
-// deadline at the latest, even if the daemon is stopped. The context of [HeldLock.Context] ends
-// earlier. A daemon before version 0.4 does not report a deadline.
+// Each lock has a deadline shortly before the host's lease expires. The channel is closed by that
+// deadline even if the daemon hangs. The context from [HeldLock.Context] is canceled earlier.
+// Daemons before version 0.4 do not report a deadline.
 func (l *HeldLock) Lost() <-chan struct{} {
 	l.watchLoss.Do(func() {
 		context.AfterFunc(l.unlockedCtx, l.setAlarm(false, l.markLost))
@@ -27,17 +27,18 @@ func (l *HeldLock) Lost() <-chan struct{} {
 	return l.lostCtx.Done()
 }
 
-// Blocked returns a channel that receives a value when a request of another process begins to wait
-// for this lock. Several requests may cause one value.
+// Blocked returns a channel that receives a value when another process starts waiting for this
+// lock. Several requests may be coalesced into one value.
 func (l *HeldLock) Blocked() <-chan struct{} {
 	l.watchBlocking.Do(func() { go l.watchFor(unix.EPOLLPRI) })
 	return l.blocked
 }
 
-// Err returns nil unless the lock was lost. Then the error matches ErrLost and says why. It asks
-// the daemon, so it tells of a loss before the channel of Lost does. After Unlock it tells whether
-// the lock was held until then. If the daemon is stopped, Err waits until it answers. If Lost was
-// called before, Err waits only until that channel is closed.
+// Err returns nil unless the lock has been lost, in which case the error matches ErrLost and gives
+// the reason. After Unlock, it reports whether the lock was held up to that point.
+//
+// Err queries the daemon, so it can report a loss before the Lost channel is closed. If the daemon
+// hangs, Err blocks until it responds or, if Lost has been called, until that channel is closed.
 func (l *HeldLock) Err() error {
 	if l.lostCtx.Err() != nil {
 		return context.Cause(l.lostCtx)
@@ -57,21 +58,21 @@ func (l *HeldLock) Err() error {
 	return context.Cause(l.lostCtx)
 }
 
-// checkLoss asks the daemon whether the lock is lost.
+// checkLoss asks the daemon whether the lock has been lost, and records the loss if so.
 func (l *HeldLock) checkLoss() {
 	_, err := retryInterrupted(func() (ioc.Token, error) { return ioc.TokenOf(l.fd) })
-	// ESTALE: the file was removed, which the view posix permits
+	// ESTALE only means that the file was removed, which the posix view permits.
 	if err != nil && !errors.Is(err, unix.ESTALE) {
 		l.handleLoss()
 	}
 }
 
-// firstPollMu lets one call of watchFor run at a time. Each would block a thread while the daemon is
-// stopped.
+// firstPollMu serializes calls to watchFor, each of which would otherwise block an OS thread while
+// the daemon hangs.
 var firstPollMu sync.Mutex
 
-// watchFor begins to watch the lock for its loss and for more events. It waits while the daemon is
-// stopped, so it has a goroutine of its own.
+// watchFor starts watching the lock for a loss and for the given epoll events. It blocks while the
+// daemon hangs, so it must run in its own goroutine.
 func (l *HeldLock) watchFor(events uint32) {
 	firstPollMu.Lock()
 	defer firstPollMu.Unlock()
@@ -80,6 +81,7 @@ func (l *HeldLock) watchFor(events uint32) {
 		return
 	}
 	defer done()
+
 	l.watchMu.Lock()
 	defer l.watchMu.Unlock()
 	if l.watch == nil {
@@ -91,18 +93,20 @@ func (l *HeldLock) watchFor(events uint32) {
 		l.events |= events
 		err = l.watch.arm(l.events)
 	}
-	if err != nil { // too many open files
+	if err != nil { // for example, too many open files
 		l.markLost(fmt.Errorf("cannot watch the lock: %w", err))
 	}
 }
 
-// handleEvents runs in the goroutine of the poller.
+// handleEvents processes the epoll events of the lock's descriptor, and rearms the watch. It runs
+// on the poller's goroutine.
 func (l *HeldLock) handleEvents(events uint32) {
 	done, err := l.use()
 	if err != nil {
 		return
 	}
 	defer done()
+
 	if events&pollFailed != 0 {
 		l.handleLoss()
 		return
@@ -113,6 +117,7 @@ func (l *HeldLock) handleEvents(events uint32) {
 		default:
 		}
 	}
+
 	l.watchMu.Lock()
 	defer l.watchMu.Unlock()
 	if err := l.watch.arm(l.events); err != nil {
@@ -120,8 +125,8 @@ func (l *HeldLock) handleEvents(events uint32) {
 	}
 }
 
-// takeNotices takes all notices of the lock. It reports whether a request waits for the lock, and
-// the reason of a loss, also if an earlier call has taken that notice.
+// takeNotices drains the lock's notices. It reports whether any said that a request is blocked by
+// the lock, and returns the reason for a loss, even if an earlier call consumed that notice.
 func (l *HeldLock) takeNotices() (blocking bool, reason string) {
 	l.noticesMu.Lock()
 	defer l.noticesMu.Unlock()
@@ -139,7 +144,7 @@ func (l *HeldLock) takeNotices() (blocking bool, reason string) {
 	}
 }
 
-// handleLoss handles a loss that the daemon reports.
+// handleLoss marks the lock as lost, with the reason from the daemon's notice if there is one.
 func (l *HeldLock) handleLoss() {
 	err := ErrLost
 	if _, reason := l.takeNotices(); reason != "" {

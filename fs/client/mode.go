@@ -5,7 +5,7 @@ import "github.com/lockfs/lockfs/fs/ioc"
 // Mode is the mode of a lock. PR is a shared lock and EX an exclusive one.
 type Mode uint32
 
-// The modes, from the weakest to the strongest. CW and PR exclude each other.
+// The lock modes, from weakest to strongest. CW and PR are not ordered, and exclude each other.
 const (
 	NL Mode = iota + 1 // null: excludes nothing
 	CR                 // concurrent read: excludes EX

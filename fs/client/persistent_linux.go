@@ -11,12 +11,12 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// persistenceFlags are the flags whose effect outlasts the process.
+// persistenceFlags are the flags whose effect outlives the process.
 const persistenceFlags = ioc.Persistent | ioc.Adopt
 
-// Leave gives up a persistent lock without releasing it, as the end of the process would: it stays
-// as an orphan lock. For other locks Leave is Unlock. A later Unlock does nothing, so a deferred
-// Unlock is harmless.
+// Leave lets go of a persistent lock without releasing it, just as exiting the process would: it
+// becomes an orphan lock. For any other lock, Leave is the same as Unlock. A later Unlock does
+// nothing, so a deferred Unlock is harmless.
 func (l *HeldLock) Leave() {
 	if !l.isPersistent.Swap(false) {
 		l.Unlock()
@@ -25,13 +25,14 @@ func (l *HeldLock) Leave() {
 	l.close()
 }
 
-// endPersistence makes a persistent lock an ordinary one, which ends when its descriptor is closed.
+// endPersistence turns a persistent lock into an ordinary one, which is released when its
+// descriptor is closed.
 func endPersistence(fd int) error {
 	_, err := retryInterrupted(func() (any, error) { return nil, ioc.EndPersistence(fd) })
 	return err
 }
 
-// adoptLock opens a lock file, which it does not create, and takes over an orphan lock of it.
+// adoptLock opens an existing lock file and adopts an orphan lock on it.
 func adoptLock(file string, r ioc.Request) (int, grant, error) {
 	fd, err := lockfile.OpenExisting(file, unix.O_NONBLOCK)
 	if err == nil {
@@ -50,8 +51,8 @@ func errNoOrphanLock(path string) error {
 	return &fs.PathError{Op: "adopt", Path: path, Err: fmt.Errorf("%w (%w)", ErrNoOrphanLock, unix.ENOENT)}
 }
 
-// withdrawRequest withdraws a request that waits. It returns false if the answer has come or is on
-// its way.
+// withdrawRequest withdraws a waiting request. It returns false if it is too late, because the
+// request has already been granted or refused.
 func withdrawRequest(fd int) bool {
 	_, err := retryInterrupted(func() (ioc.Token, error) { return ioc.Cancel(fd) })
 	return !errors.Is(err, unix.EINVAL)

@@ -17,19 +17,19 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// A persistent slot belongs to a host, which has at most one in a directory. The requests of a host
-// take turns by EX on DIR/.queue.HOST. Each one looks for the slot of its host first, and enters
-// the common queue only if there is none.
+// A persistent slot belongs to a host, and each host has at most one per directory. A host's
+// requests take turns by locking DIR/.queue.HOST in EX. Each first looks for its host's slot, and
+// joins the common queue only if there is none.
 //
 //	LockSlot ──► DIR/.queue.HOST EX ──► adopt the slot of this host ──► none: wait for a slot,
 //	                                                                    and make it persistent
 
-// ownSlotPollInterval is the time between two attempts to adopt a slot that a process of this host still
-// has. No request can wait for a lock to become an orphan lock.
+// ownSlotPollInterval is the delay between attempts to adopt a slot that a process on this host
+// still holds. Polling is needed because a request cannot wait for a lock to become an orphan.
 const ownSlotPollInterval = 100 * time.Millisecond
 
-// lockPersistentSlot returns the persistent slot of this host. If the host has none, it waits for a
-// free slot and makes that one persistent.
+// lockPersistentSlot returns this host's persistent slot. If the host has none, it waits for a free
+// slot and makes it persistent.
 func lockPersistentSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, error) {
 	for {
 		turn, err := awaitTurnOnHost(ctx, dir, flags&ioc.NoQueue)
@@ -47,7 +47,8 @@ func lockPersistentSlot(ctx context.Context, dir string, flags ioc.Flags) (*Held
 	}
 }
 
-// errTurnLost says that another request of this host may have taken a slot meanwhile.
+// errTurnLost means that the lock on DIR/.queue.HOST was lost, so another request on this host may
+// have taken a slot in the meantime.
 var errTurnLost = errors.New("the turn on this host was lost")
 
 func lockNewPersistentSlot(ctx context.Context, dir string, flags ioc.Flags, turn *HeldLock) (*HeldLock, error) {
@@ -55,10 +56,12 @@ func lockNewPersistentSlot(ctx context.Context, dir string, flags ioc.Flags, tur
 	if err != nil {
 		return nil, err
 	}
+
+	// Make the slot persistent only if it is still our turn, or the host could end up with two.
 	turn.checkLoss()
 	if turn.Err() != nil {
 		err = errTurnLost
-	} else { // ctx must not interrupt this: the caller has to learn that the slot is persistent
+	} else { // not interruptible: the caller must learn that the slot is persistent
 		err = l.Convert(context.Background(), EX, flags&^(ioc.HeadQue|ioc.NoQueue))
 	}
 	if err != nil {
@@ -68,14 +71,15 @@ func lockNewPersistentSlot(ctx context.Context, dir string, flags ioc.Flags, tur
 	return l, nil
 }
 
-// awaitTurnOnHost waits until no other process of this host asks for a persistent slot of dir.
+// awaitTurnOnHost locks DIR/.queue.HOST, which serializes this host's requests for a persistent
+// slot in dir.
 func awaitTurnOnHost(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, error) {
 	host, err := hostName(dir)
 	if err != nil {
 		return nil, err
 	}
 	path := filepath.Join(dir, queueName+"."+host)
-	fd, err := openSlot(ctx, path) // gives a new file the permissions of the directory
+	fd, err := openSlot(ctx, path) // creates the file with the directory's permissions
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +87,7 @@ func awaitTurnOnHost(ctx context.Context, dir string, flags ioc.Flags) (*HeldLoc
 	return Lock(ctx, path, EX, flags)
 }
 
-// hostName returns the name of the host that serves a directory.
+// hostName returns the lockfs host name of the daemon that serves dir.
 func hostName(dir string) (string, error) {
 	tree, err := lockfile.Locate(dir)
 	if err != nil {
@@ -101,8 +105,8 @@ func hostName(dir string) (string, error) {
 	return "", fmt.Errorf("%s names no host", tree.ControlPath("status"))
 }
 
-// awaitOwnSlot adopts the slot of this host, as adoptOwnSlot does. While another process of this
-// host has the slot, it waits, unless the flags forbid that.
+// awaitOwnSlot is like adoptOwnSlot, but waits while another process on this host holds the slot,
+// unless the flags forbid waiting.
 func awaitOwnSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, error) {
 	for {
 		l, slot, err := adoptOwnSlot(dir, flags)
@@ -120,13 +124,14 @@ func awaitOwnSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, 
 	}
 }
 
-// adoptOwnSlot adopts the slot that this host has left in a directory. If a process of this host
-// still has it, the error is EAGAIN, and slot is its number.
+// adoptOwnSlot adopts the orphaned slot that this host has left in dir. If a process on this host
+// still holds it, the error is EAGAIN and slot is its number.
 func adoptOwnSlot(dir string, flags ioc.Flags) (l *HeldLock, slot int, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, 0, err
 	}
+
 	flags = flags&^(ioc.HeadQue|ioc.NoQueue) | ioc.Adopt | ioc.ThisHost
 	for _, entry := range entries {
 		slot, err := strconv.Atoi(entry.Name())

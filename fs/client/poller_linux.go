@@ -8,25 +8,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A poller waits for events of all descriptors that this package watches, with one goroutine and
-// one thread. It exists only while a descriptor is watched.
+// A poller waits for events on all descriptors that this package watches, using one goroutine and
+// one OS thread. It exists only while at least one descriptor is watched.
 //
-// The Go runtime could poll these descriptors as well. But a poll is a request to the daemon, so a
-// daemon that hangs would make every goroutine hang.
+// The Go runtime's poller could watch these descriptors too, but each poll is a request to the
+// daemon, so a hung daemon would hang every goroutine in the program.
 type poller struct {
 	epoll, wake int
 
-	watches map[uint64]*watch // guarded by polling.mu
+	watches map[uint64]*watch // guarded by processPoller.mu
 }
 
-// processPoller has the poller of this process.
+// processPoller holds the one poller that the whole process shares.
 var processPoller struct {
 	mu      sync.Mutex
-	current *poller // nil: there are no watches
-	last    uint64  // number of the last watch
+	current *poller // nil if there are no watches
+	last    uint64  // number of the most recent watch
 }
 
-// A watch reports events of one descriptor, one for each call of arm.
+// A watch reports the epoll events of one descriptor, once for each call to arm.
 type watch struct {
 	poller  *poller
 	number  uint64
@@ -34,11 +34,12 @@ type watch struct {
 	onEvent func(events uint32)
 }
 
-// pollFailed are the events of a lock that was lost or refused. A watch always reports them.
+// pollFailed are the events that signal a lost lock or a refused request. A watch always reports
+// them.
 const pollFailed = unix.EPOLLERR | unix.EPOLLHUP
 
-// newWatch watches a descriptor until stop is called, which must happen before the descriptor is
-// closed. onEvent runs in the goroutine of the poller and must not wait.
+// newWatch creates a watch for a descriptor. The caller must call stop before closing the
+// descriptor. onEvent runs on the poller's goroutine and must not block.
 func newWatch(fd int, onEvent func(events uint32)) (*watch, error) {
 	processPoller.mu.Lock()
 	defer processPoller.mu.Unlock()
@@ -55,7 +56,8 @@ func newWatch(fd int, onEvent func(events uint32)) (*watch, error) {
 	return w, nil
 }
 
-// arm requests a call of onEvent for the next of these events, which may have happened already.
+// arm requests one call to onEvent when any of the events occurs, or immediately if one is already
+// pending.
 func (w *watch) arm(events uint32) error {
 	e := unix.EpollEvent{Events: events | unix.EPOLLONESHOT}
 	e.Fd, e.Pad = int32(uint32(w.number)), int32(uint32(w.number>>32))
@@ -66,7 +68,7 @@ func (w *watch) arm(events uint32) error {
 	return err
 }
 
-// stop ends the watch. A call of onEvent may still be running.
+// stop removes the watch. A call to onEvent may still be running when it returns.
 func (w *watch) stop() {
 	_ = unix.EpollCtl(w.poller.epoll, unix.EPOLL_CTL_DEL, w.fd, nil) // ENOENT if it was never armed
 	processPoller.mu.Lock()
@@ -74,7 +76,7 @@ func (w *watch) stop() {
 	delete(w.poller.watches, w.number)
 	if len(w.poller.watches) == 0 {
 		processPoller.current = nil
-		// cannot fail: the counter is 0
+		// Tell the poller to exit. The write cannot fail, because the eventfd's counter is 0.
 		_, _ = unix.Write(w.poller.wake, binary.NativeEndian.AppendUint64(nil, 1))
 	}
 }
@@ -86,7 +88,7 @@ func startPoller() (*poller, error) {
 	}
 	wake, err := unix.Eventfd(0, unix.EFD_CLOEXEC|unix.EFD_NONBLOCK)
 	if err == nil {
-		// This event has the number 0, which no watch has. It ends run.
+		// This event has number 0, which no watch uses. It makes run return.
 		err = unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, wake, &unix.EpollEvent{Events: unix.EPOLLIN})
 	}
 	if err != nil {
@@ -99,7 +101,7 @@ func startPoller() (*poller, error) {
 	return p, nil
 }
 
-// run reports events until the last watch has ended.
+// run dispatches events until the last watch has been stopped.
 func (p *poller) run() {
 	defer unix.Close(p.epoll)
 	defer unix.Close(p.wake)

@@ -12,36 +12,36 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// A ReentrantLock is one caller's share of a lock that nested calls can join. The lock keeps its
-// mode, and is released when all shares are unlocked. Several goroutines may use a ReentrantLock at
-// once.
+// A ReentrantLock is one caller's share of a lock that nested calls can join. The lock's mode never
+// changes, and it is released when all shares have been unlocked. A ReentrantLock is safe for
+// concurrent use by multiple goroutines.
 type ReentrantLock struct {
 	lock    *HeldLock
-	outer   *ReentrantLock // the next share in the context, of any file; may be nil
-	turn    chan struct{}  // for a lock in PW or EX: full while a call has joined this share
-	release func()         // called when users falls to 0
+	outer   *ReentrantLock // the enclosing share in the context, for any file; may be nil
+	turn    chan struct{}  // in PW or EX, admits one joining call at a time
+	release func()         // called when users drops to 0
 
 	mu         sync.Mutex
 	users      int         // the caller until Unlock, and the shares that have joined this one
-	isUnlocked atomic.Bool // changes under mu
+	isUnlocked atomic.Bool // written only while holding mu
 }
 
-// reentrantKey is the key of a context's innermost ReentrantLock.
+// reentrantKey is the context key for the innermost ReentrantLock.
 type reentrantKey struct{}
 
-// LockReentrant is Lock for functions that call each other. It also returns a context that carries
-// the lock. A call with that context, for the same file of the same mount, joins the lock instead
-// of waiting for it. Always pass the returned context on, also after a join.
+// LockReentrant is like Lock, but lets nested calls take the same lock. It returns a context that
+// carries the lock. A call with that context, for the same file on the same mount, joins the lock
+// instead of waiting for it. Always pass the returned context on, even after a join. After Unlock,
+// the context no longer carries the lock.
 //
-// Goroutines with unrelated contexts exclude each other as with Lock. Goroutines that got the same
-// context join a lock in PW or EX one at a time. The function that gave them the context is not
-// excluded: it must wait for them before it touches what the lock protects. After Unlock a context
-// carries the lock no longer.
+// Goroutines with unrelated contexts exclude each other, as with Lock. Goroutines that share a
+// context join a PW or EX lock one at a time. The function that gave them the context is not
+// excluded, so it must wait for them before it touches what the lock protects.
 //
-// A join needs a lock whose mode covers the requested one, as EX covers PR. Otherwise the error
-// matches ErrDeadlock; if the lock was lost, it matches ErrLost. Of the flags only ioc.NoQueue
-// applies to a join, and ioc.Persistent and ioc.Adopt are refused. After an error, the returned
-// context is ctx itself.
+// To be joined, the lock's mode must cover the requested one, as EX covers PR. Otherwise the error
+// matches ErrDeadlock. If the lock has been lost, the error matches ErrLost. The only flag that
+// affects a join is ioc.NoQueue, and ioc.Persistent and ioc.Adopt are rejected. On error, the
+// returned context is ctx itself.
 func LockReentrant(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (context.Context, *ReentrantLock, error) {
 	for outer := innermostShare(ctx); outer != nil && ctx.Err() == nil; outer = outer.outer {
 		if outer.isUnlocked.Load() || !outer.lock.isLockOf(path) {
@@ -56,6 +56,7 @@ func LockReentrant(ctx context.Context, path string, mode Mode, flags ...ioc.Fla
 			return ctx, r, nil
 		}
 	}
+
 	l, err := Lock(ctx, path, mode, flags...)
 	if err != nil {
 		return ctx, nil, err
@@ -64,8 +65,8 @@ func LockReentrant(ctx context.Context, path string, mode Mode, flags ...ioc.Fla
 	return ctx, r, nil
 }
 
-// Reentrant lets calls of LockReentrant join a lock that came from another function, such as
-// Inherited or Campaign. From then on use the returned lock in place of l.
+// Reentrant lets LockReentrant join a lock that came from another function, such as Inherited or
+// Campaign. From then on, use the returned lock instead of l.
 func (l *HeldLock) Reentrant(ctx context.Context) (context.Context, *ReentrantLock) {
 	return newShare(ctx, l, l.Unlock)
 }
@@ -82,7 +83,8 @@ func innermostShare(ctx context.Context) *ReentrantLock {
 	return r
 }
 
-// Unlock ends this share. Calls after the first do nothing.
+// Unlock releases this share, and the lock itself if no other share remains. Calls after the first
+// do nothing.
 func (r *ReentrantLock) Unlock() {
 	r.mu.Lock()
 	isFirst := !r.isUnlocked.Swap(true)
@@ -92,30 +94,33 @@ func (r *ReentrantLock) Unlock() {
 	}
 }
 
-// Mode returns the mode of the lock. After a join it may be stronger than the requested one.
+// Mode returns the mode of the lock. After a join, it may be stronger than the mode requested.
 func (r *ReentrantLock) Mode() Mode { return r.lock.Mode() }
 
-// Token is [HeldLock.Token]. All shares have the same token.
+// Token returns the fencing token, which is the same for all shares. See [HeldLock.Token].
 func (r *ReentrantLock) Token() uint64 { return r.lock.Token() }
 
-// Lost is [HeldLock.Lost].
+// Lost returns a channel that is closed when the lock is lost. See [HeldLock.Lost].
 func (r *ReentrantLock) Lost() <-chan struct{} { return r.lock.Lost() }
 
-// Context is [HeldLock.Context]. It ends with the Unlock of the last share.
+// Context returns a context that is canceled when the lock is lost or about to be lost, or when its
+// last share is unlocked. See [HeldLock.Context].
 func (r *ReentrantLock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	return r.lock.Context(parent)
 }
 
-// Blocked is [HeldLock.Blocked]. All shares have the same channel.
+// Blocked returns a channel that receives a value when another process starts waiting for the lock.
+// All shares use the same channel. See [HeldLock.Blocked].
 func (r *ReentrantLock) Blocked() <-chan struct{} { return r.lock.Blocked() }
 
-// Err is [HeldLock.Err].
+// Err returns an error that matches ErrLost if the lock has been lost. See [HeldLock.Err].
 func (r *ReentrantLock) Err() error { return r.lock.Err() }
 
-// Valid is [HeldLock.Valid].
+// Valid reports whether the value is valid, that is, was not left behind by a failed writer. See
+// [HeldLock.Valid].
 func (r *ReentrantLock) Valid() bool { return r.lock.Valid() }
 
-// Value is [HeldLock.Value].
+// Value returns the contents of the lock file. See [HeldLock.Value].
 func (r *ReentrantLock) Value() ([]byte, error) {
 	if !r.addUser() {
 		return nil, pathError("read", r.lock.path, ErrUnlocked, heldErrors)
@@ -124,7 +129,7 @@ func (r *ReentrantLock) Value() ([]byte, error) {
 	return r.lock.Value()
 }
 
-// SetValue is [HeldLock.SetValue].
+// SetValue replaces the contents of the lock file. See [HeldLock.SetValue].
 func (r *ReentrantLock) SetValue(value []byte) error {
 	if !r.addUser() {
 		return pathError("write", r.lock.path, ErrUnlocked, heldErrors)
@@ -133,8 +138,8 @@ func (r *ReentrantLock) SetValue(value []byte) error {
 	return r.lock.SetValue(value)
 }
 
-// enter joins this share until leave is called. If the share was unlocked meanwhile, both results
-// are nil.
+// enter joins this share until leave is called. If the share has been unlocked in the meantime, it
+// returns nil, nil.
 func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (leave func(), err error) {
 	if mode < NL || mode > EX || flags&persistenceFlags != 0 {
 		return nil, unix.EINVAL
@@ -142,6 +147,7 @@ func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (
 	if !r.Mode().covers(mode) {
 		return nil, fmt.Errorf("%w: the context has the lock in %v, which does not cover %v", ErrDeadlock, r.Mode(), mode)
 	}
+
 	endTurn, err := r.takeTurn(ctx, flags)
 	if err != nil {
 		return nil, err
@@ -153,18 +159,20 @@ func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (
 	return func() { endTurn(); r.removeUser() }, nil
 }
 
-// takeTurn waits until no other call has joined this share. Below PW it does not wait, because two
-// locks in such a mode are compatible.
+// takeTurn waits until no other call has joined this share. For modes weaker than PW it does not
+// wait, because two locks in such a mode are compatible.
 func (r *ReentrantLock) takeTurn(ctx context.Context, flags ioc.Flags) (end func(), err error) {
 	if r.Mode() < PW {
 		return func() {}, nil
 	}
+
 	end = func() { <-r.turn }
 	select {
 	case r.turn <- struct{}{}:
 		return end, nil
 	default:
 	}
+
 	if flags&ioc.NoQueue != 0 {
 		return nil, unix.EAGAIN
 	}
@@ -178,7 +186,7 @@ func (r *ReentrantLock) takeTurn(ctx context.Context, flags ioc.Flags) (end func
 	}
 }
 
-// addUser keeps the lock until removeUser. It returns false after Unlock.
+// addUser keeps the lock held until removeUser is called. It returns false after Unlock.
 func (r *ReentrantLock) addUser() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -206,6 +214,7 @@ func (l *HeldLock) isLockOf(path string) bool {
 		return false
 	}
 	defer done()
+
 	file, err := lockfile.Of(path)
 	if err != nil {
 		return false
@@ -215,11 +224,13 @@ func (l *HeldLock) isLockOf(path string) bool {
 		return false
 	}
 	defer unix.Close(fd)
+
 	var ownFile, otherFile unix.Stat_t
 	if unix.Fstat(l.fd, &ownFile) != nil || unix.Fstat(fd, &otherFile) != nil || ownFile.Dev != otherFile.Dev {
 		return false
 	}
-	// The daemon names the resource, because an alias has an inode number of its own.
+	// Compare the resource's inode number as the daemon reports it, because fstat(2) returns a
+	// different one for an alias.
 	own, ownErr := retryInterrupted(func() (ioc.Info, error) { return ioc.InfoOf(l.fd) })
 	other, otherErr := retryInterrupted(func() (ioc.Info, error) { return ioc.InfoOf(fd) })
 	return ownErr == nil && otherErr == nil && own.Ino == other.Ino

@@ -11,18 +11,17 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// A grant is what a granted request returns.
+// A grant is the result of a successful lock request.
 type grant struct {
 	mode  Mode
 	token uint64
-	valid bool // the value was not left behind by a killed writer
+	valid bool // false if the value was left behind by a killed writer
 }
 
 func grantOf(r ioc.Request) grant { return grant{Mode(r.Mode), r.Token, r.Valid} }
 
-// requestLock opens a lock file and waits for its lock. The context ends the wait. If the file was
-// removed or replaced meanwhile, requestLock begins again, because a lock on the old file would
-// exclude no other process.
+// requestLock opens a lock file and waits for its lock, until ctx is done. If the file is removed
+// or replaced in the meantime, it starts over, because a lock on the old file would exclude nobody.
 func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, error) {
 	if r.Flags&ioc.Adopt != 0 {
 		return adoptLock(file, r)
@@ -34,6 +33,7 @@ func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, e
 		if err != nil {
 			return -1, grant{}, err
 		}
+
 		g, err := lockDescriptor(ctx, fd, r)
 		if err == nil && !isStillAtPath(fd, file) {
 			err = unix.ESTALE
@@ -44,6 +44,7 @@ func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, e
 		if err == nil {
 			return fd, g, nil
 		}
+
 		release(fd)
 		if !errors.Is(err, unix.ESTALE) {
 			return -1, grant{}, err
@@ -51,23 +52,24 @@ func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, e
 	}
 }
 
-// release ends the lock or the request of a descriptor, and closes it. A close alone would not do:
-// a program that another goroutine starts has a copy of the descriptor until it executes.
+// release releases a descriptor's lock or withdraws its request, and then closes it. Closing alone
+// is not enough, because a child process that another goroutine is starting has a copy of the
+// descriptor until it calls exec.
 func release(fd int) {
 	// If this call fails, the close releases the lock.
 	_, _ = retryInterrupted(func() (any, error) { return nil, ioc.Release(fd) })
 	unix.Close(fd)
 }
 
-// isStillAtPath reports whether a file still has its name. In the view posix a locked file can be removed
-// and replaced.
+// isStillAtPath reports whether the path file still refers to the open file fd. In the posix view,
+// a locked file can be removed and replaced.
 func isStillAtPath(fd int, file string) bool {
 	var open, named unix.Stat_t
 	return unix.Fstat(fd, &open) == nil && unix.Stat(file, &named) == nil && open.Ino == named.Ino && open.Dev == named.Dev
 }
 
-// lockDescriptor requests a lock for an open file and waits for it. With ioc.NoQueue it does not
-// wait, but the daemon may have to ask another host, for up to a second.
+// lockDescriptor requests a lock on an open file and waits for it. With ioc.NoQueue it does not
+// wait for the holder, but the daemon may still need up to a second to ask another host.
 func lockDescriptor(ctx context.Context, fd int, r ioc.Request) (grant, error) {
 	if r.Flags&ioc.NoQueue == 0 {
 		r.Flags |= ioc.Async
@@ -79,14 +81,15 @@ func lockDescriptor(ctx context.Context, fd int, r ioc.Request) (grant, error) {
 	return awaitResult(ctx, fd, r.Flags)
 }
 
-// awaitResult waits until an asynchronous request is granted or refused, or ctx ends.
+// awaitResult waits until an asynchronous request is granted or refused, or ctx is done.
 func awaitResult(ctx context.Context, fd int, flags ioc.Flags) (grant, error) {
-	answered := make(chan uint32, 2) // the watch is armed a second time if ctx ends
+	answered := make(chan uint32, 2) // room for a second event if ctx is done
 	w, err := newWatch(fd, func(events uint32) { answered <- events })
 	if err != nil {
 		return grant{}, err
 	}
 	defer w.stop()
+
 	for ended := ctx.Done(); ; {
 		if err := w.arm(pollResult); err != nil {
 			return grant{}, err
@@ -96,8 +99,8 @@ func awaitResult(ctx context.Context, fd int, flags ioc.Flags) (grant, error) {
 			if flags&ioc.Persistent == 0 || withdrawRequest(fd) {
 				return grant{}, ctx.Err()
 			}
-			// The request could not be withdrawn, so wait for its answer. Closing the descriptor
-			// now would leave an orphan lock.
+			// It is too late to withdraw the request, so wait for its result. Closing the
+			// descriptor now would leave an orphan lock.
 			ended = nil
 		case events := <-answered:
 			if g, err := readResult(fd, events); !errors.Is(err, errWaiting) {
@@ -107,11 +110,11 @@ func awaitResult(ctx context.Context, fd int, flags ioc.Flags) (grant, error) {
 	}
 }
 
-// sendRequest sends the daemon a request for a lock. With ioc.Async it returns at once, and the
-// mode in the result is 0 if the request waits.
+// sendRequest sends a lock request to the daemon. With ioc.Async it returns immediately, and the
+// result's Mode is 0 if the request is still waiting.
 func sendRequest(fd int, r ioc.Request) (ioc.Request, error) {
 	granted, err := retryInterrupted(func() (ioc.Request, error) { return ioc.Lock(fd, r) })
-	if errors.Is(err, unix.EINVAL) && r.Task != 0 { // the daemon may be older than version 0.4
+	if errors.Is(err, unix.EINVAL) && r.Task != 0 { // daemons before version 0.4 reject Task
 		r.Task = 0
 		return sendRequest(fd, r)
 	}
@@ -123,31 +126,34 @@ func sendRequest(fd int, r ioc.Request) (ioc.Request, error) {
 	return granted, err
 }
 
-// pollResult are the events of a descriptor whose request was granted: the value can be read, or in
-// mode NL there is the notice of the grant.
+// pollResult are the epoll events that signal a grant: the value has become readable or, for NL, a
+// Granted notice is queued.
 const pollResult = unix.EPOLLIN | unix.EPOLLPRI
 
-// errWaiting says that a request still waits.
+// errWaiting means that a request has been neither granted nor refused yet.
 var errWaiting = errors.New("the request waits")
 
-// readResult returns the answer to an asynchronous request after some events of its descriptor.
+// readResult returns the result of an asynchronous request, given the epoll events of its
+// descriptor. It returns errWaiting if there is no result yet.
 func readResult(fd int, events uint32) (grant, error) {
 	if events&pollFailed != 0 {
-		// The read fails, and its error says why the request has failed.
+		// A read fails with the error that the request failed with.
 		_, err := retryInterrupted(func() (int, error) { return unix.Read(fd, make([]byte, 1)) })
 		if err == nil {
 			err = unix.ENOLCK
 		}
 		return grant{}, err
 	}
-	// A request that waits may get other notices, for example of a deadlock. They are discarded.
-	// The notices after that of the grant belong to the lock, so they stay.
+
+	// Discard the notices up to and including Granted, such as one about a deadlock. Later notices
+	// concern the held lock, so they stay queued.
 	for {
 		n, err := retryInterrupted(func() (ioc.Notice, error) { return ioc.TakeNotice(fd) })
 		if err != nil || n.Kind == ioc.Granted {
 			break
 		}
 	}
+
 	info, err := retryInterrupted(func() (ioc.Info, error) { return ioc.InfoOf(fd) })
 	if err == nil && info.State != ioc.Held {
 		err = errWaiting
@@ -155,8 +161,8 @@ func readResult(fd int, events uint32) (grant, error) {
 	return grant{Mode(info.Mode), info.Token, info.Valid}, err
 }
 
-// retryInterrupted calls f again while signals interrupt it. The Go runtime sends some to its own
-// threads.
+// retryInterrupted retries f for as long as it fails with EINTR. That can happen in any Go program,
+// because the runtime signals its own threads.
 func retryInterrupted[T any](f func() (T, error)) (T, error) {
 	for {
 		if v, err := f(); !errors.Is(err, unix.EINTR) {

@@ -17,41 +17,41 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// A directory is a semaphore with N slots. A lock in EX on the file DIR/k is slot k. A process that
-// waits for a slot first waits for EX on DIR/.queue. Only the first process in that queue requests
-// slots. It requests more and more of them, until it waits for all at once. It keeps the first slot
-// that is granted, withdraws the other requests and leaves the queue.
+// A semaphore with N slots is a directory, and slot k is an EX lock on the file DIR/k. A process
+// that wants a slot first waits for EX on DIR/.queue, so only the head of that queue requests
+// slots. It requests more and more of them, until it is waiting for all at once. It keeps the first
+// slot that is granted, withdraws the other requests and leaves the queue.
 //
 //	LockSlot ──► DIR/.queue EX ──► DIR/1 … DIR/N EX, asynchronous ──► one is granted:
-//	             first come,       ignored by the search for          release DIR/.queue and
-//	             first served      deadlocks: any slot will do        withdraw the others
+//	             first come,       exempt from deadlock detection,    release DIR/.queue and
+//	             first served      because any slot will do           withdraw the others
 //
-// So a free slot wakes one waiter only, and N slots with W waiters cost N+W requests, not N·W. A
-// try cannot overtake the queue, because the first in the queue already waits for each slot. When a
-// process dies, its descriptors are closed, which releases its locks and withdraws its requests. A
-// process that is only stopped (SIGSTOP) blocks the others for a short time: its place at the head
-// of the queue, and a slot that it is granted meanwhile, have a time to live. The limit of N does
-// not depend on the queue; the locks of the slots enforce it.
+// A free slot therefore wakes only one waiter, and N slots with W waiters cost N+W requests rather
+// than N·W. A try-lock cannot jump the queue, because the head is already waiting for every slot.
+// When a process dies, its descriptors are closed, which releases its locks and withdraws its
+// requests. A process that is merely stopped (SIGSTOP) blocks the others only briefly, because its
+// place at the head of the queue, and any slot granted to it meanwhile, have a TTL. The limit of N
+// does not depend on the queue; the slots' own locks enforce it.
 
 const (
-	queueName  = ".queue"            // lock file for the queue of a semaphore
-	slotsXattr = "user.lockfs.slots" // attribute of the directory with the number of its slots
+	queueName  = ".queue"            // lock file that orders a semaphore's waiters
+	slotsXattr = "user.lockfs.slots" // the directory's number of slots
 	flagsEX    = ioc.Expedite | ioc.AltPR | ioc.AltCW
 )
 
-// LockSlot waits for one of the n slots of a directory, so that at most n processes work at a time
-// on all hosts together. It does the same as `lockfs run --slots`, and both may use the same
-// directory. The lock is on the file named after the number of the slot.
+// LockSlot waits for one of the n slots in a directory, so that at most n processes across all
+// hosts work at a time. It is equivalent to `lockfs run --slots`, and both can share a directory.
+// The returned lock is on the file named after the slot number.
 //
-// The first caller creates the directory and sets its number of slots; a call with another number
-// gets a SlotCountError. A call that is already waiting follows a change of the number. Waits are
-// served first come, first served. If ctx ends first, nothing is left behind.
+// The first caller creates the directory and sets its number of slots; a call with a different n
+// gets a [SlotCountError]. A call that is already waiting adapts if the number is changed. Waiters
+// are served first come, first served. If ctx is done first, the request leaves nothing behind.
 //
-// With ioc.Persistent the slot stays with this host through a reboot. A host has one such slot in a
-// directory: if it has left one, LockSlot returns that one at once, and while another process of
-// the host has it, LockSlot waits. With ioc.Adopt, LockSlot takes only the slot that this host has
-// left and never waits; the error matches ErrNoOrphanLock if there is none. Unlock releases the
-// slot in both cases.
+// With ioc.Persistent, the slot stays with this host across a reboot. A host has at most one such
+// slot per directory: if it has an orphaned one, LockSlot returns that immediately, and if another
+// process on the host holds it, LockSlot waits. With ioc.Adopt, LockSlot takes only this host's
+// orphaned slot and never waits; the error matches ErrNoOrphanLock if there is none. In both cases,
+// Unlock releases the slot.
 func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*HeldLock, error) {
 	if n < 1 || n > MaxSlots || joinFlags(flags)&flagsEX != 0 {
 		return nil, pathError("lock slot", dir, fmt.Errorf("%w: 1 to %d slots, always in EX", unix.EINVAL, MaxSlots), nil)
@@ -59,6 +59,7 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 	if err := ctx.Err(); err != nil {
 		return nil, pathError("lock slot", dir, err, nil)
 	}
+
 	name, all := dir, joinFlags(flags)
 	dir, err := awaitQuorum(ctx, all, func() (string, error) {
 		return callUnlessCanceled(ctx, func() (string, error) { return openSemaphore(name, n) }, func(string) {})
@@ -66,6 +67,7 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 	if err != nil {
 		return nil, pathError("lock slot", name, err, connectionErrors)
 	}
+
 	l, err := awaitQuorum(ctx, all, func() (l *HeldLock, err error) {
 		switch {
 		case all&ioc.Adopt != 0:
@@ -90,11 +92,12 @@ func lockSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, erro
 		if err != nil {
 			return nil, err
 		}
-		// waiting for a slot that the parent process holds would never end
+		// Waiting for a slot inherited from the parent process would never finish.
 		order := withoutSlots(slotOrder(dir, n), inherited)
 		if len(order) == 0 && flags&ioc.NoQueue == 0 {
 			return nil, unix.EDEADLK
 		}
+
 		if place == nil && flags&ioc.NoQueue == 0 {
 			if place, err = awaitQueueHead(ctx, filepath.Join(dir, queueName), flags); err != nil {
 				return nil, err
@@ -102,6 +105,7 @@ func lockSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, erro
 			defer release(place.fd)
 			continue // the number may have changed during the wait
 		}
+
 		s := slotSearch{dir: dir, size: n, flags: flags, task: taskOf(ctx), place: place, pending: map[int]*slotRequest{}, results: make(chan slotResult, n)}
 		s.freeSlots = withoutSlots(order, heldSlots(dir))
 		s.busySlots = withoutSlots(order, s.freeSlots)
@@ -131,6 +135,7 @@ func openSemaphore(dir string, n int) (string, error) {
 	if err := lockfile.CheckMounted(dir); err != nil {
 		return "", pathError("open", dir, err, nil)
 	}
+
 	for {
 		actual, err := slotCount(dir)
 		if err == nil && actual != n {
@@ -152,7 +157,7 @@ func openSemaphore(dir string, n int) (string, error) {
 	}
 }
 
-// slotCount returns the number of slots of a directory. The error is ENODATA if it is not set.
+// slotCount returns the number of slots in a directory, or ENODATA if it has not been set.
 func slotCount(dir string) (int, error) {
 	var b [16]byte
 	size, err := retryInterrupted(func() (int, error) { return unix.Getxattr(dir, slotsXattr, b[:]) })
@@ -162,8 +167,8 @@ func slotCount(dir string) (int, error) {
 	return strconv.Atoi(string(b[:size]))
 }
 
-// slotOrder returns the slots in the order in which to request them. Each host begins with a
-// different slot, which it probably still has in its cache.
+// slotOrder returns the slots in the order in which to request them. Each host starts at a
+// different slot, whose lock it is then likely to have cached.
 func slotOrder(dir string, n int) []int {
 	sum := fnv.New32a()
 	host, _ := os.Hostname()
@@ -175,7 +180,7 @@ func slotOrder(dir string, n int) []int {
 	return order
 }
 
-// withoutSlots returns order without some of the slots.
+// withoutSlots returns a copy of order without the slots in some.
 func withoutSlots(order, some []int) []int {
 	sorted := slices.Sorted(slices.Values(some))
 	return slices.DeleteFunc(slices.Clone(order), func(slot int) bool {
@@ -184,13 +189,14 @@ func withoutSlots(order, some []int) []int {
 	})
 }
 
-// inheritedSlots returns the slots of a directory that this process holds through inherited
-// descriptors: those of `lockfs run`, which started it. Only inherited descriptors stay open in the
-// next program; those of this package do not.
+// inheritedSlots returns the slots in dir that this process holds through descriptors inherited
+// from, for example, an enclosing `lockfs run`. Those are recognized by lacking FD_CLOEXEC, which
+// this package sets on its own descriptors.
 func inheritedSlots(dir string) (slots []int) {
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = real
 	}
+
 	fds, _ := os.ReadDir("/proc/self/fd")
 	for _, entry := range fds {
 		name, err := os.Readlink("/proc/self/fd/" + entry.Name())
@@ -212,8 +218,8 @@ func inheritedSlots(dir string) (slots []int) {
 	return slots
 }
 
-// heldSlots returns the slots of a directory that are held on any host, as far as this host knows.
-// It returns none if the listings cannot be reached.
+// heldSlots returns the slots in dir that are held on any host, as far as this host knows. It
+// returns nil if .lockfs/held cannot be read.
 func heldSlots(dir string) (taken []int) {
 	tree, err := lockfile.Locate(dir)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// openSlot opens a lock file of a semaphore without locking it. It creates a missing file with the
-// permissions of the directory, so that all users of the directory can use the slot.
+// openSlot opens one of a semaphore's lock files without locking it. If the file is missing, it is
+// created with the directory's permissions, so that every user of the directory can use the slot.
 func openSlot(ctx context.Context, path string) (int, error) {
 	return openUnlessCanceled(ctx, func() (int, error) { return openOrMakeSlot(path) })
 }
@@ -37,12 +37,12 @@ func openOrMakeSlot(path string) (int, error) {
 	}
 }
 
-// makeFile creates a file with exactly these permissions. The umask belongs to all threads of a
-// process, so a thread of its own changes it.
+// makeFile creates a file with exactly the given permissions, ignoring the umask. The umask is
+// shared by all threads of a process, so it is cleared on a dedicated, unshared thread.
 func makeFile(path string, perm uint32) error {
 	result := make(chan error)
 	go func() {
-		runtime.LockOSThread() // and never unlock it: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		err := unix.Unshare(unix.CLONE_FS)
 		if err == nil {
 			unix.Umask(0)

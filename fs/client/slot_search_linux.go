@@ -15,30 +15,30 @@ import (
 )
 
 const (
-	// queuePlaceTTL is the time to live of the first place in the queue, and of a granted slot until the
-	// process has confirmed it. A slow process that loses such a lock requests it again.
+	// queuePlaceTTL is the TTL of the lock at the head of the queue, and of a granted slot until
+	// the process confirms it. A slow process that loses such a lock requests it again.
 	queuePlaceTTL = 3 * time.Second
-	// groupInterval is how long the search waits for the requested slots before it requests more. A
-	// free slot is granted in less time. So the other files need not be created, and other hosts
-	// keep the slots in their caches.
+	// groupInterval is how long the search waits for the slots that it has requested before it
+	// requests more. A free slot is granted sooner than that, so the other files need not be
+	// created, and other hosts keep their cached locks on them.
 	groupInterval = 10 * time.Millisecond
 )
 
-// slotSearch is the search of one process for a slot of a directory.
+// slotSearch is the state of one call's search for a free slot.
 type slotSearch struct {
 	dir       string
 	size      int // the number of slots when the search started
 	flags     ioc.Flags
 	task      uint32      // see taskOf
-	place     *queuePlace // nil for a try, which does not queue
+	place     *queuePlace // nil for a try-lock, which does not queue
 	freeSlots []int       // not requested yet, and free as far as this host knows
 	busySlots []int       // not requested yet, and held
 	pending   map[int]*slotRequest
-	results   chan slotResult // has room for one answer for each slot
+	results   chan slotResult // has capacity for one result per slot
 }
 
-// A slotAnswer has the epoll events of the request for a slot. They mean that the request was
-// probably granted or refused.
+// A slotResult carries the epoll events of a slot request, which indicate that it has probably been
+// granted or refused.
 type slotResult struct {
 	slot   int
 	events uint32
@@ -50,13 +50,14 @@ type slotRequest struct {
 	watch *watch
 }
 
-// run requests one free slot, and then further free slots in groups that double in size. At last it
-// also requests the slots that are held. It returns the first slot that is granted.
+// run requests one free slot, then further free slots in groups that double in size, and finally
+// the slots that are held. It returns the first slot that is granted.
 func (s *slotSearch) run(ctx context.Context) (*HeldLock, error) {
 	renewal := time.NewTicker(queuePlaceTTL / 3)
 	defer renewal.Stop()
 	next := time.NewTimer(0)
 	defer next.Stop()
+
 	for group := 1; ; {
 		var l *HeldLock
 		var err error
@@ -71,12 +72,13 @@ func (s *slotSearch) run(ctx context.Context) (*HeldLock, error) {
 			l, err = s.handleResult(ctx, a)
 		case <-renewal.C:
 			s.place.renew()
-			if errors.Is(s.checkSize(), errResized) { // any other error may pass before the grant
+			if errors.Is(s.checkSize(), errResized) { // other errors may clear before the grant
 				err = errResized
 			}
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
+
 		if l != nil {
 			if err = s.checkSize(); err == nil {
 				return l, nil
@@ -92,7 +94,7 @@ func (s *slotSearch) run(ctx context.Context) (*HeldLock, error) {
 	}
 }
 
-// errResized ends a search whose directory has a different number of slots than at its start.
+// errResized aborts a search because the directory's number of slots has changed.
 var errResized = errors.New("the number of slots has changed")
 
 func (s *slotSearch) checkSize() error {
@@ -103,7 +105,8 @@ func (s *slotSearch) checkSize() error {
 	return err
 }
 
-// requestGroup requests the next slots. It returns one that is granted at once.
+// requestGroup requests up to size more free slots or, once none are left, all busy slots. It
+// returns a slot that is granted immediately, or nil.
 func (s *slotSearch) requestGroup(ctx context.Context, size int) (*HeldLock, error) {
 	group := s.busySlots
 	if len(s.freeSlots) > 0 {
@@ -121,7 +124,8 @@ func (s *slotSearch) requestGroup(ctx context.Context, size int) (*HeldLock, err
 	return nil, nil
 }
 
-// requestSlot requests one slot. It returns the slot if it is granted at once.
+// requestSlot requests one slot. It returns the lock if it is granted immediately, and otherwise
+// nil.
 func (s *slotSearch) requestSlot(ctx context.Context, slot int) (*HeldLock, error) {
 	r := ioc.Request{Mode: uint32(EX), TTL: queuePlaceTTL, Flags: s.flags&^ioc.HeadQue | ioc.Async | ioc.NoDlckWt, Task: s.task}
 	for {
@@ -129,6 +133,7 @@ func (s *slotSearch) requestSlot(ctx context.Context, slot int) (*HeldLock, erro
 		if err != nil {
 			return nil, err
 		}
+
 		granted, err := sendRequest(fd, r)
 		if err == nil && granted.Mode == 0 {
 			err = s.await(slot, fd)
@@ -141,6 +146,7 @@ func (s *slotSearch) requestSlot(ctx context.Context, slot int) (*HeldLock, erro
 				return l, nil
 			}
 		}
+
 		release(fd)
 		if !shouldRetry(err) {
 			return nil, s.refusalError(err)
@@ -148,7 +154,7 @@ func (s *slotSearch) requestSlot(ctx context.Context, slot int) (*HeldLock, erro
 	}
 }
 
-// await watches a request that waits. Its events are sent to s.answered.
+// await watches a waiting request, and sends its events to s.results.
 func (s *slotSearch) await(slot, fd int) error {
 	w, err := newWatch(fd, func(events uint32) { s.results <- slotResult{slot, events} })
 	if err != nil {
@@ -162,13 +168,14 @@ func (s *slotSearch) await(slot, fd int) error {
 	return nil
 }
 
-// handleResult handles a request that was granted or refused.
+// handleResult processes the events of a slot request, and returns the lock if it has been granted.
 func (s *slotSearch) handleResult(ctx context.Context, a slotResult) (*HeldLock, error) {
 	slot, r := a.slot, s.pending[a.slot]
 	_, err := readResult(r.fd, a.events)
 	if errors.Is(err, errWaiting) {
 		return nil, r.watch.arm(pollResult)
 	}
+
 	r.watch.stop()
 	delete(s.pending, slot)
 	if err == nil {
@@ -177,6 +184,7 @@ func (s *slotSearch) handleResult(ctx context.Context, a slotResult) (*HeldLock,
 			return l, nil
 		}
 	}
+
 	release(r.fd)
 	if shouldRetry(err) {
 		return s.requestSlot(ctx, slot)
@@ -184,9 +192,9 @@ func (s *slotSearch) handleResult(ctx context.Context, a slotResult) (*HeldLock,
 	return nil, s.refusalError(err)
 }
 
-// confirm makes a granted slot the caller's: it removes the time to live of the request. It returns
-// ESTALE if the file was renamed between its open and the grant, so that another file is the slot.
-// After the grant the file cannot be renamed.
+// confirm finalizes a granted slot by removing its TTL. It returns ESTALE if the file was renamed
+// between the open and the grant, so that the slot is now a different file. After the grant, the
+// file can no longer be renamed.
 func (s *slotSearch) confirm(slot, fd int) (*HeldLock, error) {
 	r := ioc.Request{Mode: uint32(EX), TTL: ioc.Forever, Flags: s.flags &^ (ioc.HeadQue | ioc.NoQueue)}
 	granted, err := retryInterrupted(func() (ioc.Request, error) { return ioc.Convert(fd, r) })
@@ -203,12 +211,13 @@ func (s *slotSearch) confirm(slot, fd int) (*HeldLock, error) {
 
 func (s *slotSearch) path(slot int) string { return filepath.Join(s.dir, strconv.Itoa(slot)) }
 
-// shouldRetry reports whether to request a slot or the first place again: the file was removed or
-// renamed, or the time to live of the grant ended before this process could act on it. That can
+// shouldRetry reports whether to request a slot, or the head of the queue, again: either the file
+// was removed or renamed, or the grant's TTL expired before this process could act on it, as can
 // happen during a slow reload.
 func shouldRetry(err error) bool { return errors.Is(err, unix.ESTALE) || errors.Is(err, unix.EIO) }
 
-// refusalError returns the error of a refused request, or nil if a try found the slot busy.
+// refusalError returns the error for a refused request, or nil if a try-lock merely found the slot
+// busy.
 func (s *slotSearch) refusalError(err error) error {
 	if s.flags&ioc.NoQueue != 0 && errors.Is(err, unix.EAGAIN) {
 		return nil
@@ -216,7 +225,8 @@ func (s *slotSearch) refusalError(err error) error {
 	return err
 }
 
-// withdraw withdraws the requests that are left. A slot that was granted meanwhile is released.
+// withdraw withdraws all pending requests, and releases any slot that has been granted in the
+// meantime.
 func (s *slotSearch) withdraw() {
 	for _, slot := range slices.Collect(maps.Keys(s.pending)) {
 		s.pending[slot].watch.stop()
@@ -224,13 +234,13 @@ func (s *slotSearch) withdraw() {
 	}
 }
 
-// A queuePlace is the first place in the queue of a semaphore.
+// A queuePlace is the lock on DIR/.queue, which makes its holder the head of a semaphore's queue.
 type queuePlace struct {
 	fd        int
-	renewedAt time.Time // time of the last renewal
+	renewedAt time.Time
 }
 
-// awaitQueueHead waits until this process is the first in the queue.
+// awaitQueueHead waits until this call is at the head of the queue.
 func awaitQueueHead(ctx context.Context, path string, flags ioc.Flags) (*queuePlace, error) {
 	for {
 		fd, err := openSlot(ctx, path)
@@ -248,9 +258,9 @@ func awaitQueueHead(ctx context.Context, path string, flags ioc.Flags) (*queuePl
 	}
 }
 
-// renew extends the time to live of the place, if a third of it has passed. The result does not
-// matter: if the place is lost, the next process in the queue also requests the slots, but behind
-// this one.
+// renew extends the TTL of the queue lock, once a third of it has passed. Errors are harmless: if
+// the lock is lost, the next process in the queue also starts requesting slots, but behind this
+// one.
 func (p *queuePlace) renew() {
 	if p != nil && time.Since(p.renewedAt) >= queuePlaceTTL/3 {
 		_, _ = ioc.Convert(p.fd, ioc.Request{Mode: uint32(EX), TTL: queuePlaceTTL})

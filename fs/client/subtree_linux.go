@@ -6,11 +6,12 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// A subtree selects the events of one path and everything below it from those of the whole tree.
-type subtree struct{ path string } // in the tree, beginning with "/"
+// A subtree filters the events of the whole tree down to those for one path and everything below
+// it.
+type subtree struct{ path string } // from the root of the tree, starting with "/"
 
-// matches reports whether an event belongs to the subtree. After a rename it continues with the new
-// path.
+// matches reports whether an event belongs to the subtree. If the event renames the subtree or a
+// directory above it, the filter follows it to the new path.
 func (s *subtree) matches(line string) bool {
 	kind, _, _ := strings.Cut(line, " ")
 	from, to := ioc.Field(line, "path"), ioc.Field(line, "to")

@@ -7,16 +7,18 @@ import (
 	"strconv"
 )
 
-// taskOf returns the ioc.Request.Task of a call: that of the innermost lock in its context, or else
-// a number for the calling goroutine.
+// taskOf returns the ioc.Request.Task for a call, which tells the daemon which goroutine a request
+// belongs to. It is the task of the innermost reentrant lock in ctx, or else the calling
+// goroutine's ID.
 func taskOf(ctx context.Context) uint32 {
 	for share := innermostShare(ctx); share != nil; share = share.outer {
 		if !share.isUnlocked.Load() {
 			return share.lock.task
 		}
 	}
-	// No argument of Lock shows whether a call is nested or comes from another goroutine. So the
-	// number of the goroutine is used. Go shows that number only in the first line of its stack:
+
+	// Nothing in Lock's arguments reveals whether a call is nested or comes from another goroutine,
+	// so we need the goroutine ID. Go exposes it only in the first line of a stack trace:
 	// "goroutine 7 [running]:".
 	var stack [32]byte
 	text := bytes.TrimPrefix(stack[:runtime.Stack(stack[:], false)], []byte("goroutine "))

@@ -16,23 +16,24 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// A Tx reads and sets values of the files of one directory, for [Update]. Only one goroutine may
-// use it, and only until the function that got it returns.
+// A Tx reads and sets the values of files in one directory, within a call to [Update]. It must be
+// used by only one goroutine, and only until the function that received it returns.
 type Tx struct {
 	dir   string
-	files map[string]ioc.FileUpdate // Value is also kept for a file that was only read
+	files map[string]ioc.FileUpdate // Value also caches files that were only read
 }
 
-// Update changes several values of a directory as one. It waits for EX on the directory, or joins
-// that lock as [LockReentrant] does, and calls change once. If change returns nil and ctx has not
-// ended, Update stores all values that were set, or none of them. An error of change is returned as
-// it is. A reader that needs values which belong together takes PR on the directory.
+// Update changes several values in a directory atomically. It waits for EX on the directory, or
+// joins that lock as [LockReentrant] does, and then calls change once. If change returns nil and
+// ctx is not done, Update stores either all values that were set or none of them. An error from
+// change is returned unchanged. A reader that needs a consistent set of values should take PR on
+// the directory.
 //
-// The lock does not stop writes in the view posix, nor locks that change itself takes below the
-// directory. If such a write has changed a value that was read, nothing is stored and the error
-// matches ErrChanged. After ErrLost the values may have been stored or not. The limits and other
-// errors are those of ioc.Update. Files that were only read count towards those limits too. In a
-// sticky directory of another user the lock is lost after ioc.UpdateTTL.
+// The lock does not prevent writes through the posix view, or writes under locks that change itself
+// takes below the directory. If such a write has changed a value that was read, nothing is stored
+// and the error matches ErrChanged. After ErrLost, the values may or may not have been stored. See
+// ioc.Update for the limits and other errors; files that were only read count towards those limits
+// too. In another user's sticky directory, the lock is lost after ioc.UpdateTTL.
 func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 	dir, err := lockfile.Abs(dir)
 	if err != nil {
@@ -43,6 +44,8 @@ func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 	} else if !info.IsDir() {
 		return pathError("update", dir, unix.ENOTDIR, nil)
 	}
+
+	// In another user's sticky directory, EX is available only with a short TTL.
 	_, l, err := LockReentrant(ctx, dir, EX)
 	if errors.Is(err, unix.EACCES) {
 		var brief *HeldLock
@@ -54,10 +57,12 @@ func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 		return err
 	}
 	defer l.Unlock()
+
 	tx := &Tx{dir: dir, files: map[string]ioc.FileUpdate{}}
 	if err := change(tx); err != nil {
 		return err
 	}
+
 	if err = ctx.Err(); err == nil {
 		err = tx.commit(l.lock.fd)
 	}
@@ -67,7 +72,8 @@ func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 	return pathError("update", dir, err, updateErrors)
 }
 
-// Get returns the value of a file, or the one that Set gave it. A missing file has an empty value.
+// Get returns a file's value, including any earlier Set in this transaction. A missing file has an
+// empty value.
 func (tx *Tx) Get(name string) ([]byte, error) {
 	if !tx.files[name].SetsValue {
 		if err := tx.load(name); err != nil {
@@ -77,22 +83,24 @@ func (tx *Tx) Get(name string) ([]byte, error) {
 	return bytes.Clone(tx.files[name].Value), nil
 }
 
-// Generation returns the generation of a value before this update: 0 if the file is missing or was
-// never written. To compare and set, compare it with the generation that was seen earlier.
+// Generation returns the generation of a file's value before this update, or 0 if the file is
+// missing or has never been written. To implement compare-and-set, compare it with a generation
+// that you saw earlier.
 func (tx *Tx) Generation(name string) (uint64, error) {
 	err := tx.load(name)
 	return tx.files[name].Generation, err
 }
 
-// Set gives a file a copy of a value. A missing file is created. If the name is not valid for a
-// file, Update returns an error.
+// Set sets a file's value to a copy of value, creating the file if necessary. If the name is not a
+// valid file name, Update returns an error.
 func (tx *Tx) Set(name string, value []byte) {
 	f := tx.files[name]
 	f.SetsValue, f.Value = true, bytes.Clone(value)
 	tx.files[name] = f
 }
 
-// load reads a file once, and makes its generation a condition of the update.
+// load reads a file unless it has been read already, and makes the update conditional on its
+// generation.
 func (tx *Tx) load(name string) error {
 	f := tx.files[name]
 	if f.ChecksGeneration {
@@ -113,7 +121,7 @@ func (tx *Tx) load(name string) error {
 	return nil
 }
 
-// readStoredValue returns the value of a file without locking it, and the zero Value if the file is
+// readStoredValue returns a file's value without locking it, or the zero Value if the file is
 // missing.
 func readStoredValue(path string) (ioc.Value, error) {
 	fd, err := lockfile.OpenExisting(path, unix.O_NONBLOCK)
@@ -130,7 +138,7 @@ func readStoredValue(path string) (ioc.Value, error) {
 	return v, pathError("read", path, err, updateErrors)
 }
 
-// commit stores the values through the descriptor of the directory's lock.
+// commit stores the values through fd, which must hold the directory's lock.
 func (tx *Tx) commit(fd int) error {
 	if len(tx.files) == 0 {
 		return nil

@@ -2,8 +2,8 @@ package client
 
 import "github.com/lockfs/lockfs/fs/ioc"
 
-// Value returns the contents of the lock file. They include every write that was committed under an
-// earlier lock that excludes this one.
+// Value returns the contents of the lock file. They reflect every write that was committed under an
+// earlier, conflicting lock.
 func (l *HeldLock) Value() ([]byte, error) {
 	done, err := l.use()
 	if err != nil {
@@ -17,8 +17,8 @@ func (l *HeldLock) Value() ([]byte, error) {
 	return v.Data, nil
 }
 
-// SetValue replaces the contents of the lock file. When it returns, they are stored on a majority
-// of the cluster's hosts. It needs PW or EX.
+// SetValue replaces the contents of the lock file, which requires PW or EX. When it returns, the
+// value is stored on a majority of the cluster's voters.
 func (l *HeldLock) SetValue(value []byte) error {
 	done, err := l.use()
 	if err != nil {
@@ -34,7 +34,7 @@ func (l *HeldLock) SetValue(value []byte) error {
 	return nil
 }
 
-// Valid returns false if an earlier holder of PW or EX was killed or lost its host, and no value
-// was set since. The value is then the last one that was committed, and what it describes may be
-// half done.
+// Valid returns false if an earlier PW or EX holder was killed or lost its host, and no value has
+// been set since. The value is then the last one that was committed, and the work that it describes
+// may be only half done.
 func (l *HeldLock) Valid() bool { return l.lastGrant().valid }

@@ -17,25 +17,26 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// Watch yields the events of a file, or of a directory and everything below it. The events begin at
-// the moment of the call. If path is the mount point, Watch also yields the events of the hosts. A
-// slow reader loses events and gets one of the kind overflow. The watch ends with the loop, or with
-// ctx.
+// Watch yields the events for a file, or for a directory and everything below it, starting at the
+// time of the call. If path is the mount point, it also yields events about hosts. A reader that
+// falls behind loses events and gets one of kind "overflow" instead. The watch stops when the loop
+// exits or ctx is done.
 //
 //	for event, err := range client.Watch(ctx, "/locks/db") {
 //		if err != nil {
-//			return err // also when ctx ends
+//			return err // includes cancellation of ctx
 //		}
 //		fmt.Println(event.Kind, event.Path)
 //	}
 //
-// In the view posix, Watch needs a mount of the whole tree.
+// In the posix view, Watch needs a mount of the whole tree.
 func Watch(ctx context.Context, path string) iter.Seq2[Event, error] {
 	s, err := openEvents(path)
 	forget := func() bool { return true }
 	if err == nil {
-		forget = context.AfterFunc(ctx, s.close) // for a caller that never reads
+		forget = context.AfterFunc(ctx, s.close) // in case the caller never iterates
 	}
+
 	return func(yield func(Event, error) bool) {
 		if err != nil {
 			yield(Event{}, pathError("watch", path, err, requestErrors))
@@ -57,16 +58,16 @@ func Watch(ctx context.Context, path string) iter.Seq2[Event, error] {
 	}
 }
 
-// eventStream reads events line by line, from NAME@events or, where the view has no such names,
-// from .lockfs/events.
+// eventStream reads events line by line from NAME@events or, in a mount view without aliases, from
+// .lockfs/events.
 type eventStream struct {
-	filter *subtree // the filter; nil lets all events pass
+	filter *subtree // nil passes all events
 	watch  *watch
 	ready  chan struct{} // receives a value when there is something to read
 
 	mu       sync.Mutex // guards fd against close
 	fd       int        // -1: closed
-	chunk    []byte     // for one read
+	chunk    []byte     // buffer for one read(2)
 	buffered []byte
 }
 
@@ -88,8 +89,8 @@ func openEvents(path string) (*eventStream, error) {
 	return s, nil
 }
 
-// eventsFile returns the file that has the events of a path. If that file has events of other paths
-// too, eventsFile also returns a filter.
+// eventsFile returns the file from which to read the events for path. If that file also reports
+// other paths, it returns a filter too.
 func eventsFile(path string) (name string, only *subtree, err error) {
 	if path, err = lockfile.Abs(path); err != nil {
 		return "", nil, err
@@ -101,6 +102,7 @@ func eventsFile(path string) (name string, only *subtree, err error) {
 	if err := lockfile.CheckMounted(path); err != nil {
 		return "", nil, err
 	}
+
 	alias, dir := path+"@events", filepath.Dir(path)
 	if info.IsDir() {
 		alias, dir = filepath.Join(path, ".lock@events"), path
@@ -112,6 +114,7 @@ func eventsFile(path string) (name string, only *subtree, err error) {
 	if isEventsFile(alias) {
 		return alias, nil, nil
 	}
+
 	only = &subtree{path: tree.Path}
 	if !info.IsDir() {
 		only.path = filepath.Join(tree.Path, filepath.Base(path))
@@ -119,7 +122,8 @@ func eventsFile(path string) (name string, only *subtree, err error) {
 	return tree.ControlPath("events"), only, err
 }
 
-// isEventsFile reports whether a name stands for events. In the view posix it may be an ordinary file.
+// isEventsFile reports whether name is an events alias. In the posix view, it could be an ordinary
+// file.
 func isEventsFile(name string) bool {
 	fd, err := lockfile.OpenExisting(name, unix.O_NONBLOCK)
 	if err != nil {
@@ -165,8 +169,8 @@ func (s *eventStream) next(ctx context.Context) (string, error) {
 	}
 }
 
-// read appends the available bytes to s.buffered. If there are none, it returns EAGAIN, and ready
-// receives a value as soon as there are some.
+// read appends the available bytes to s.buffered. If there are none, it returns EAGAIN, and s.ready
+// receives a value once there are.
 func (s *eventStream) read() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
