@@ -1,20 +1,21 @@
 package ioc
 
-// Alone is the struct of CmdAlone. With it the calling thread states that it acts alone for its
-// process: while it waits, in a request to lockfs or in wait(2), no other thread of the process
-// releases a lock of the process. Then lockfs breaks a deadlock within a second. Otherwise an idle
-// thread might still release a lock, as far as the daemon knows, so lockfs waits until the cycle
-// has lasted for `--deadlock-wait`. The call works on any descriptor of the mount.
+// Alone is the argument of CmdAlone, which speeds up deadlock detection in multithreaded programs.
+// The calling thread declares itself the sole releaser of its process's locks ("acts alone"): while
+// it is blocked in a lockfs request or in wait(2), no other thread will release any of them. lockfs
+// can then break a deadlock within a second. Without the declaration, the daemon must assume that
+// an idle thread might still release a lock, so it waits until the cycle has lasted for
+// `--deadlock-wait`. The ioctl works on any descriptor of the mount.
 //
-// The statement holds until the thread withdraws it or ends. A thread must withdraw it before
-// execve(2), as the new program may have threads of its own. If several threads of a process make
-// it, it holds while all of them wait. The error is ESRCH if the caller is in another PID
-// namespace, where the daemon does not see it.
+// The declaration lasts until the thread withdraws it or exits. Withdraw it before execve(2),
+// because the new program may have threads of its own. If several threads of a process make the
+// declaration, it applies while all of them are blocked. The error is ESRCH if the caller is in
+// another PID namespace, where the daemon cannot see it.
 type Alone struct {
-	Alone bool // in; false withdraws the statement
+	Alone bool // in: true makes the declaration, false withdraws it
 }
 
-// DecodeAlone reads a payload.
+// DecodeAlone decodes and validates an Alone of AloneSize bytes.
 func DecodeAlone(b []byte) (Alone, error) {
 	if err := expect(b, AloneSize, "alone"); err != nil {
 		return Alone{}, err

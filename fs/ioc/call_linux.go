@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// call makes an ioctl. It blocks while the request waits. It returns EINTR if the thread handles a
-// signal.
+// call makes an ioctl, and blocks for as long as the request waits. It returns EINTR if the thread
+// handles a signal.
 func call(fd int, cmd uint32, b []byte) error {
 	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), uintptr(cmd), uintptr(unsafe.Pointer(&b[0])))
 	if errno != 0 {
@@ -19,7 +19,7 @@ func call(fd int, cmd uint32, b []byte) error {
 	return nil
 }
 
-// Lock requests a lock for a descriptor that has none. It returns the granted lock.
+// Lock requests a lock on a descriptor that has none, and returns r with its output fields set.
 func Lock(fd int, r Request) (Request, error) { return request(fd, CmdRequest, r) }
 
 // Convert changes the mode of a descriptor's lock. The descriptor keeps the lock while the
@@ -35,18 +35,17 @@ func request(fd int, cmd uint32, r Request) (Request, error) {
 	return DecodeRequest(b)
 }
 
-// Cancel withdraws an Async request or conversion that waits. It returns the lock that remains.
+// Cancel withdraws a waiting Async request or conversion, and returns the lock that remains.
 func Cancel(fd int) (Token, error) { return token(fd, CmdCancel) }
 
-// Invalidate marks the value invalid until the next commit. The descriptor needs a lock in PW or
-// EX.
+// Invalidate marks the value invalid until the next commit. The descriptor must hold PW or EX.
 func Invalidate(fd int) error {
 	_, err := token(fd, CmdInvalid)
 	return err
 }
 
-// EndPersistence makes a descriptor's lock an ordinary one, which is released when the descriptor
-// is closed.
+// EndPersistence turns a descriptor's persistent lock into an ordinary one, which is released when
+// the descriptor is closed.
 func EndPersistence(fd int) error {
 	_, err := token(fd, CmdEndPersistence)
 	return err
@@ -78,8 +77,8 @@ func SequencerOf(fd int) (Check, error) {
 	return DecodeCheck(b)
 }
 
-// CheckSequencer checks whether the lock of a sequencer is still held. fd is any descriptor of the
-// mount.
+// CheckSequencer checks whether the lock that a sequencer identifies is still held. fd may be any
+// descriptor of the mount.
 func CheckSequencer(fd int, sequencer string) (Check, error) {
 	if len(sequencer) > MaxSequencer {
 		return Check{}, syscall.EINVAL
@@ -92,16 +91,18 @@ func CheckSequencer(fd int, sequencer string) (Check, error) {
 	return DecodeCheck(b)
 }
 
-// ActAlone states that the calling thread acts alone for its process, or withdraws that: see Alone.
-// fd is any descriptor of the mount. The caller must have locked the thread (runtime.LockOSThread).
+// ActAlone declares that the calling thread is the only one that releases its process's locks, or
+// withdraws that declaration. See [Alone]. fd may be any descriptor of the mount. The caller must
+// have called runtime.LockOSThread.
 func ActAlone(fd int, alone bool) error {
 	b := make([]byte, AloneSize)
 	Alone{alone}.Encode(b)
 	return call(fd, CmdAlone, b)
 }
 
-// ReadEntries describes some locks of an open directory of .lockfs/held or .lockfs/waiting. For
-// next see Entries.
+// ReadEntries returns one batch of lock descriptions from an open directory below .lockfs/held or
+// .lockfs/waiting. Pass 0 as next in the first call, and then the Next of the previous result. See
+// [Entries].
 func ReadEntries(fd int, next uint32) (Entries, error) {
 	b := make([]byte, ValueSize)
 	Entries{Next: next}.Encode(b)
@@ -111,7 +112,8 @@ func ReadEntries(fd int, next uint32) (Entries, error) {
 	return DecodeEntries(b)
 }
 
-// LeaseOf tells how long the lease of a descriptor's host lasts. For the grace see Lease.
+// LeaseOf returns the time left on the lease of the descriptor's host. A nonzero grace also sets
+// the holder's grace period; see [Lease].
 func LeaseOf(fd int, grace time.Duration) (Lease, error) {
 	b := make([]byte, LeaseSize)
 	Lease{Grace: grace}.Encode(b)
@@ -121,7 +123,7 @@ func LeaseOf(fd int, grace time.Duration) (Lease, error) {
 	return DecodeLease(b)
 }
 
-// CallTerms carries out an operation on a hold or a keyed lock: see Terms.
+// CallTerms performs the operation t.Op on a hold or a keyed lock. See [Terms].
 func CallTerms(fd int, t Terms) (Terms, error) {
 	if len(t.Note) > MaxNote {
 		return Terms{}, syscall.EINVAL
@@ -144,7 +146,8 @@ func TakeNotice(fd int) (Notice, error) {
 	return DecodeNotice(b)
 }
 
-// InfoOf describes a descriptor and its lock. It returns ENOTTY if the descriptor is not of lockfs.
+// InfoOf describes a descriptor and its lock. It returns ENOTTY if the descriptor does not belong
+// to lockfs.
 func InfoOf(fd int) (Info, error) {
 	b := make([]byte, TextSize)
 	if err := call(fd, CmdInfo, b); err != nil {
@@ -153,7 +156,7 @@ func InfoOf(fd int) (Info, error) {
 	return DecodeInfo(b)
 }
 
-// GetValue reads the whole value through a descriptor, whatever its file offset.
+// GetValue reads the whole value through a descriptor, regardless of its file offset.
 func GetValue(fd int) (Value, error) {
 	b := make([]byte, ValueSize)
 	for {
@@ -164,8 +167,8 @@ func GetValue(fd int) (Value, error) {
 	}
 }
 
-// getOnce reads all pieces of the value. same is false if a commit changed the value between two of
-// them.
+// getOnce reads all pieces of the value. same is false if a commit changed the value partway
+// through.
 func getOnce(fd int, b []byte) (whole Value, same bool, err error) {
 	for {
 		Value{Offset: uint64(len(whole.Data))}.Encode(b)
@@ -176,6 +179,7 @@ func getOnce(fd int, b []byte) (whole Value, same bool, err error) {
 		if err != nil {
 			return Value{}, false, err
 		}
+
 		if whole.Data == nil {
 			whole = Value{Generation: piece.Generation, Size: piece.Size, Valid: piece.Valid, Data: make([]byte, 0, piece.Size)}
 		} else if piece.Generation != whole.Generation || piece.Size != whole.Size {
@@ -202,7 +206,8 @@ func SetValue(fd int, data []byte) (generation uint64, err error) {
 	return v.Generation, err
 }
 
-// Commit stores the values of an Update. An error that is due to one file is a *FileError.
+// Commit stores the values of an Update atomically. An error caused by one particular file is a
+// *FileError.
 func Commit(fd int, u Update) error {
 	encoding := u.Encode()
 	if len(encoding) > MaxUpdateSize {
@@ -216,7 +221,7 @@ func Commit(fd int, u Update) error {
 	return err
 }
 
-// sendPieces sends data in as many calls as it needs. The last answer is in b.
+// sendPieces sends data in as many ioctls as it takes. On return, b contains the last reply.
 func sendPieces(fd int, cmd uint32, b, data []byte) error {
 	for offset, tag := 0, rand.Uint64(); ; {
 		n := min(MaxPiece, len(data)-offset)

@@ -1,22 +1,23 @@
 package ioc
 
-// Entries is the struct of CmdEntries, which works on an open directory of .lockfs/held or
-// .lockfs/waiting. One call returns the contents of many of the files that describe locks. Reading
-// them one by one takes over ten requests to the daemon for each.
+// Entries is the argument of CmdEntries, which works on an open directory below .lockfs/held or
+// .lockfs/waiting. One call returns the contents of many lock description files, whereas reading
+// them individually costs more than ten FUSE requests each.
 //
-// The calls go through the names of the directory, as they were at the open. They describe each
-// name that is a lock, and all locks below each name that stands for a file of the tree. They may
-// leave any name out, such as one with very many locks; the caller then reads it in the ordinary
-// way.
+// Successive calls iterate over the directory's entries as they were when it was opened. They
+// describe each entry that is a lock, and all locks below each entry that represents a file in the
+// tree. The daemon may skip any entry, such as one with very many locks; the caller must then read
+// it in the ordinary way.
 //
 // The error is ENOTTY for other descriptors, and before version 0.4.
 type Entries struct {
-	Next uint32 // in: 0 at first, then as the last call returned it; out: 0 after the last name
-	// out: for each lock a line `entry=PATH`, relative to the directory, and its contents
+	Next uint32 // in: 0, then the previous result's Next; out: 0 after the last entry
+	// Text (out) has, for each lock, a line `entry=PATH` with a path relative to the directory,
+	// followed by the contents of that file.
 	Text string
 }
 
-// DecodeEntries reads a payload.
+// DecodeEntries decodes and validates an Entries of ValueSize bytes.
 func DecodeEntries(b []byte) (Entries, error) {
 	if err := expect(b, ValueSize, "entries"); err != nil {
 		return Entries{}, err

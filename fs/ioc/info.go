@@ -17,28 +17,28 @@ const (
 	Unlocked   State = iota // no lock and no request
 	Waiting                 // requested, not granted yet
 	Held                    // granted
-	Converting              // granted in Mode, a conversion to Wanted waits
+	Converting              // granted in Mode, and waiting to convert to Wanted
 	LostLock                // the lock was lost
 )
 
-// Info is the struct of CmdInfo. It describes a descriptor and its lock. It works on any descriptor
-// of a mount.
+// Info is the argument of CmdInfo, which describes a descriptor and its lock. The descriptor need
+// not hold a lock. All fields are outputs.
 type Info struct {
-	Ino        uint64 // of the resource in the tree
+	Ino        uint64 // inode number of the resource, even for an alias
 	Generation uint64
 	Token      uint64
-	Since      int64 // ns since 1970 of the grant, or of the request while it waits
+	Since      int64 // Unix time in ns of the grant, or of the request while it waits
 	Mode       uint32
 	Wanted     uint32
 	View       View
 	State      State
 	Flags      Flags
 	Valid      bool
-	Notices    uint32 // queued
-	Path       string // in the tree, from its root, beginning with "/"; ENAMETOOLONG over MaxPath
+	Notices    uint32 // number of queued notices
+	Path       string // from the root of the tree, starting with "/"; ENAMETOOLONG beyond MaxPath
 }
 
-// DecodeInfo reads a payload.
+// DecodeInfo decodes and validates an Info of TextSize bytes.
 func DecodeInfo(b []byte) (Info, error) {
 	if err := expect(b, TextSize, "info"); err != nil {
 		return Info{}, err
@@ -79,29 +79,31 @@ func (i Info) Encode(b []byte) {
 type Verdict uint32
 
 const (
-	Unchecked Verdict = iota // in the request
-	// valid: the lock that the sequencer names is still held, with that token
+	Unchecked Verdict = iota // the value to send in the request
+	// Stands means that the sequencer is valid: its lock is still held, with the same token.
 	Stands
-	// NOT valid: the lock is not held with that token; refuse the request that carries the
-	// sequencer
+	// Passed means that the sequencer is NOT valid: its time has passed, and the lock is not held
+	// with that token. Reject the request that carries the sequencer.
 	Passed
 )
 
-// Check is the struct of CmdSequencer and CmdCheck.
+// Check is the argument of CmdSequencer and CmdCheck.
 //
-// CmdSequencer returns the sequencer of the descriptor's lock in Text (EINVAL without a lock).
+// CmdSequencer returns the sequencer of the descriptor's lock in Text. The error is EINVAL if there
+// is no lock.
 //
-// CmdCheck checks the sequencer in Text, with the log and the host that holds the lock. It works on
-// any descriptor of the mount (the commands use .lockfs/status). The error is EINVAL if the
-// sequencer is malformed, and EIO without a quorum.
+// CmdCheck validates the sequencer in Text by consulting the log and the host that holds the lock.
+// It works on any descriptor of the mount; the lockfs commands use .lockfs/status. The error is
+// EINVAL if the sequencer is malformed, and EIO without a quorum.
 type Check struct {
 	Verdict Verdict // out
-	// sequencer: out, its token; check: out, the highest token known of that resource
+	// Token (out) is the lock's token for CmdSequencer, and the resource's highest known token for
+	// CmdCheck.
 	Token uint64
-	Text  string // sequencer: out; check: in
+	Text  string // the sequencer: out for CmdSequencer, in for CmdCheck
 }
 
-// DecodeCheck reads a payload.
+// DecodeCheck decodes and validates a Check of TextSize bytes.
 func DecodeCheck(b []byte) (Check, error) {
 	if err := expect(b, TextSize, "check"); err != nil {
 		return Check{}, err
@@ -115,7 +117,8 @@ func DecodeCheck(b []byte) (Check, error) {
 	return c, err
 }
 
-// Encode writes the struct to b, which must have TextSize bytes. Text over MaxSequencer panics.
+// Encode writes the struct to b, which must have TextSize bytes. It panics if Text is longer than
+// MaxSequencer.
 func (c Check) Encode(b []byte) {
 	_ = b[TextSize-1]
 	if len(c.Text) > MaxSequencer {

@@ -17,12 +17,13 @@ const (
 	TextSize    = 8192  // structs with a path or a line
 	ValueSize   = 16320 // structs with a piece of a value
 
-	// MaxPiece is how many bytes of a value one call can transfer.
+	// MaxPiece is the maximum number of bytes of a value that one call can transfer.
 	MaxPiece = ValueSize - valueHead
-	// MaxSequencer and MaxPath are how many bytes of text fit; a longer path is ENAMETOOLONG.
+	// MaxSequencer and MaxPath are the maximum lengths of a sequencer and a path, in bytes.
+	// Anything longer fails with ENAMETOOLONG.
 	MaxSequencer = TextSize - checkHead
 	MaxPath      = TextSize - infoHead
-	// MaxEntriesText is how many bytes of text one call of CmdEntries returns at most.
+	// MaxEntriesText is the maximum number of bytes of text that one CmdEntries call returns.
 	MaxEntriesText = ValueSize - entriesHead
 
 	valueHead   = 32
@@ -33,7 +34,7 @@ const (
 	termsHead   = 48
 )
 
-// The commands. Their numbers are part of the interface and never change their meaning.
+// The ioctl commands. Their numbers are part of the interface and never change meaning.
 const (
 	CmdRequest   uint32 = readWrite | RequestSize<<16 | 'L'<<8 | 1
 	CmdConvert   uint32 = readWrite | RequestSize<<16 | 'L'<<8 | 2
@@ -68,7 +69,8 @@ func Size(cmd uint32) int {
 	return 0
 }
 
-// ErrMalformed is wrapped by every decoding error; fs answers it with EINVAL.
+// ErrMalformed is wrapped by every decoding error. The daemon replies to such a request with
+// EINVAL.
 var ErrMalformed = errors.New("malformed ioctl payload")
 
 func malformed(what string, args ...any) error {
@@ -85,7 +87,8 @@ func expect(b []byte, size int, name string) error {
 	return nil
 }
 
-// text returns the n bytes of text after the head of b. It ignores the bytes after them.
+// text returns the n bytes that follow the head-byte header of b, and ignores the rest. name is for
+// the error message.
 func text(b []byte, head int, n uint32, name string) (string, error) {
 	if uint64(n) > uint64(len(b)-head) {
 		return "", malformed("%s text of %d bytes, at most %d", name, n, len(b)-head)
@@ -93,8 +96,8 @@ func text(b []byte, head int, n uint32, name string) (string, error) {
 	return string(b[head : head+int(n)]), nil
 }
 
-// putText writes s after the head and clears the rest. It cuts a text that is too long. It returns
-// the length.
+// putText writes s after the head-byte header of b, truncating it if necessary, and zeroes the
+// rest. It returns the number of bytes written.
 func putText(b []byte, head int, s string) uint32 {
 	n := copy(b[head:], s)
 	clear(b[head+n:])

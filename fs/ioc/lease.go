@@ -2,32 +2,32 @@ package ioc
 
 import "time"
 
-// NoGrace is the Grace of a Lease that withdraws an announcement.
+// NoGrace is the value of Lease.Grace that withdraws an announced grace period.
 const NoGrace time.Duration = -1
 
-// Lease is the struct of CmdLease, which tells how long this host may still act on its locks. The
-// daemon answers at once, also without contact with its cluster. A daemon before version 0.4
-// answers ENOTTY.
+// Lease is the argument of CmdLease, which reports how much longer this host may use its locks. The
+// daemon replies immediately, even if it is partitioned from its cluster. Daemons before version
+// 0.4 return ENOTTY.
 //
-// Add Left to CLOCK_BOOTTIME as read before the call, and ask again from time to time. Work that
-// has ended by that time has ended before another host gets the lock, even if the daemon is
-// stopped. Package fs/lease does this. If many holders of a host ask, Left ends up to a tenth of
-// the session early.
+// To get a deadline, read CLOCK_BOOTTIME before the call and add Left. Repeat the call periodically
+// to extend it. Work that finishes by the deadline has finished before another host gets the lock,
+// even if the daemon hangs. Package fs/lease implements this. If many holders on a host poll the
+// lease, Left is shortened by up to a tenth of the session TTL.
 type Lease struct {
-	// Grace is in. A positive one announces that the holder ends its work within this time after a
-	// loss, and then closes the descriptor. If the lock is revoked, its time to live ends or the
-	// daemon stops, the next request waits for that close, at most for one session. That also holds
-	// for the byte ranges that F_OFD_SETLK has given the descriptor. The announcement ends with the
-	// lock. 0 changes nothing.
+	// Grace (in), if positive, announces that the holder will stop its work and close the
+	// descriptor within this time after losing the lock. If the lock is then revoked, its TTL
+	// expires or the daemon shuts down, the next request waits for that close, for at most one
+	// session TTL. The same applies to byte ranges locked through the descriptor with F_OFD_SETLK.
+	// The announcement lasts as long as the lock. 0 leaves it unchanged.
 	Grace time.Duration
 
-	Left       time.Duration // out: 0 without a lease
+	Left       time.Duration // out: time left on the lease, or 0 if there is none
 	SessionTTL time.Duration // out
-	Session    uint64        // out: the present session of the host; 0 if it has none
+	Session    uint64        // out: the host's current session, or 0 if it has none
 	State      State         // out: Held, LostLock, or Unlocked for all other states
 }
 
-// DecodeLease reads a payload.
+// DecodeLease decodes and validates a Lease of LeaseSize bytes.
 func DecodeLease(b []byte) (Lease, error) {
 	if err := expect(b, LeaseSize, "lease"); err != nil {
 		return Lease{}, err

@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// Fields returns the key=value pairs of a line such as that of a notice, in their order. Words
-// without a "=" are left out.
+// Fields iterates over the key=value pairs in a line such as Notice.Line, unescaping the values.
+// Words without "=" are skipped.
 func Fields(line string) iter.Seq2[string, string] {
 	return func(yield func(key, value string) bool) {
 		for word := range strings.FieldsSeq(line) {
@@ -19,7 +19,7 @@ func Fields(line string) iter.Seq2[string, string] {
 	}
 }
 
-// Field returns the value of a key in such a line, or "".
+// Field returns the value of key in a line of key=value pairs, or "" if the key is absent.
 func Field(line, key string) string {
 	for k, v := range Fields(line) {
 		if k == key {

@@ -1,5 +1,5 @@
-/* The ioctl interface of a lockfs descriptor; see doc.go beside this file for what each call
-   means. */
+/* The ioctl interface of a lockfs descriptor. The Go files in this directory, starting with doc.go,
+   document each call in full. */
 #ifndef LOCKFS_H
 #define LOCKFS_H
 
@@ -11,46 +11,68 @@ enum lockfs_mode { LOCKFS_NL = 1, LOCKFS_CR, LOCKFS_CW, LOCKFS_PR, LOCKFS_PW, LO
 enum lockfs_flag {
 	LOCKFS_NOQUEUE = 1 << 0,   /* fail with EAGAIN instead of waiting */
 	LOCKFS_EXPEDITE = 1 << 1,  /* for NL only: grant without queueing */
-	LOCKFS_QUECVT = 1 << 2,    /* an upward conversion queues behind the waiting ones */
+	LOCKFS_QUECVT = 1 << 2,    /* an upward conversion queues behind waiting conversions */
 	LOCKFS_HEADQUE = 1 << 3,   /* queue at the head */
-	LOCKFS_ALTPR = 1 << 4,     /* grant PR if the requested mode is not available at once */
-	LOCKFS_ALTCW = 1 << 5,     /* grant CW likewise */
+	LOCKFS_ALTPR = 1 << 4,     /* grant PR if the requested mode is not available immediately */
+	LOCKFS_ALTCW = 1 << 5,     /* likewise for CW */
 	LOCKFS_NOBAST = 1 << 6,    /* no blocking notices */
-	LOCKFS_NODLCKWT = 1 << 7,  /* the deadlock search ignores its wait */
-	LOCKFS_NODLCKBLK = 1 << 8, /* the deadlock search ignores that it blocks others */
-	LOCKFS_ASYNC = 1 << 9,     /* return at once; poll(2) and a notice report the grant, or a notice "failed" the error */
+	LOCKFS_NODLCKWT = 1 << 7,  /* deadlock detection ignores that this request waits */
+	LOCKFS_NODLCKBLK = 1 << 8, /* deadlock detection ignores that this lock blocks others */
+	/* Return immediately. poll(2) and a notice report the grant, or a "failed" notice the error. */
+	LOCKFS_ASYNC = 1 << 9,
 
-	LOCKFS_PERSISTENT = 1 << 10, /* the lock stays as an orphan lock when its descriptor is closed; needs write permission */
-	LOCKFS_ADOPT = 1 << 11,      /* take over an orphan lock of this mode: ENOENT if there is none, EAGAIN if it has another mode */
-	LOCKFS_THIS_HOST = 1 << 12,  /* with LOCKFS_ADOPT: only one that this host has left; EAGAIN while a process here has a persistent lock */
+	/* The lock becomes an orphan lock when its descriptor is closed. Needs write permission. */
+	LOCKFS_PERSISTENT = 1 << 10,
+	/* Adopt an orphan lock of this mode. ENOENT if there is none, EAGAIN if its mode differs. */
+	LOCKFS_ADOPT = 1 << 11,
+	/* With LOCKFS_ADOPT, adopt only a lock that this host orphaned. EAGAIN while a process on this
+	   host still holds a persistent lock. */
+	LOCKFS_THIS_HOST = 1 << 12,
 
-	/* These are EINVAL before version 0.4. */
-	LOCKFS_IVCLOSE = 1 << 13,    /* a close or a loss in PW or EX makes the value invalid, unless the lock is persistent; until the next conversion */
-	LOCKFS_NODLCKTIME = 1 << 14, /* a cycle with this wait is a deadlock only if no thread can release a lock, however long it lasts */
+	/* The following flags fail with EINVAL before version 0.4. */
+
+	/* Closing or losing the lock in PW or EX invalidates the value, unless the lock is persistent.
+	   Applies until the next conversion. */
+	LOCKFS_IVCLOSE = 1 << 13,
+	/* Ignore --deadlock-wait: a cycle that includes this request counts as a deadlock only if no
+	   thread can release a lock, however long it lasts. */
+	LOCKFS_NODLCKTIME = 1 << 14,
 };
 
 #define LOCKFS_FOREVER 0x7fffffffffffffffULL
 
 struct lockfs_request {
-	__u32 mode;       /* in: requested; out: held; while an asynchronous request waits 0, or the mode before a conversion */
+	/* In: the requested mode. Out: the mode held, which is 0 or the old mode while an asynchronous
+	   request or conversion waits. */
+	__u32 mode;
 	__u32 flags;      /* in */
-	__u64 wait_ns;    /* in: fail with ETIMEDOUT after this time; 0: wait for ever */
-	__u64 ttl_ns;     /* in: the lock is lost this long after the grant; 0: never, for a conversion as before; LOCKFS_FOREVER: removes it */
+	__u64 wait_ns;    /* in: fail with ETIMEDOUT after this time; 0 waits forever */
+	/* In: the lock is lost this long after the grant. 0 means never or, for a conversion,
+	   unchanged. LOCKFS_FOREVER removes the TTL. */
+	__u64 ttl_ns;
 	__u64 token;      /* out */
 	__u64 generation; /* out */
 	__u32 valid;      /* out */
 	union {
-		__u32 task; /* in: the part of the process that asks, or 0; request.go has the rule. EINVAL before version 0.4 */
+		/* In: identifies the requester within its process, or 0. See request.go. Must be 0 before
+		   version 0.4 (EINVAL). */
+		__u32 task;
 		__u32 pad;
 	};
 };
 
-/* LOCKFS_IOC_CANCEL withdraws an asynchronous request or conversion that waits, and tells which
-   lock remains. EINVAL: nothing waits. LOCKFS_IOC_END_PERSISTENCE lets a persistent lock end with
-   its descriptor. EAGAIN: a conversion waits. LOCKFS_IOC_RELEASE does with the lock what the last
-   close would do, although copies of the descriptor are open. ENOTTY before version 0.4.
-   LOCKFS_IOC_INVALID marks the value invalid until the next commit. EACCES: the lock is neither PW
-   nor EX. */
+/* The argument of LOCKFS_IOC_TOKEN, which returns the lock's fencing token, and of these commands:
+
+   LOCKFS_IOC_CANCEL withdraws a waiting asynchronous request or conversion, and returns the lock
+   that remains. EINVAL if nothing is waiting.
+
+   LOCKFS_IOC_END_PERSISTENCE turns a persistent lock into an ordinary one. EAGAIN while a
+   conversion is waiting.
+
+   LOCKFS_IOC_RELEASE releases the lock as the last close would, even if copies of the descriptor
+   are still open. ENOTTY before version 0.4.
+
+   LOCKFS_IOC_INVALID marks the value invalid until the next commit. EACCES without PW or EX. */
 struct lockfs_token {
 	__u64 token; /* out */
 	__u32 mode;  /* out */
@@ -59,7 +81,9 @@ struct lockfs_token {
 
 struct lockfs_value {
 	__u64 offset;     /* in */
-	__u64 generation; /* out; set: also in, any number that is the same in all pieces, to tell them from those of other threads */
+	/* Out: the value's generation. For set, also in: an arbitrary tag that is the same in all
+	   pieces, to distinguish them from those of other threads. */
+	__u64 generation;
 	__u32 size;       /* of the whole value; get: out, set: in */
 	__u32 length;     /* of this piece; get: out, set: in */
 	__u32 valid;      /* out */
@@ -67,19 +91,19 @@ struct lockfs_value {
 	char data[16288];
 };
 
-/* LOCKFS_IOC_UPDATE stores several values of a directory that the descriptor has locked in EX, all
-   or none. It takes, in pieces like a value, a struct lockfs_update and then for each file a struct
-   lockfs_update_file, its name and its value, without padding. After an error that is due to one
-   file, size is 0 and offset is the position of that file, from 1. update.go has the errors. */
+/* LOCKFS_IOC_UPDATE atomically stores several values in a directory that the descriptor has locked
+   in EX. Its input is sent in pieces, like a value: a struct lockfs_update, and then for each file
+   a struct lockfs_update_file, the name and the value, without padding. If one file causes an
+   error, size is 0 and offset is that file's 1-based position. update.go lists the errors. */
 struct lockfs_update {
 	__u32 files; /* at most 1024 */
-	__u32 perm;  /* of the files that are made */
+	__u32 perm;  /* permission bits for newly created files */
 };
 
 enum lockfs_update_flag { LOCKFS_SETS_VALUE = 1 << 0, LOCKFS_CHECKS_GENERATION = 1 << 1 };
 
 struct lockfs_update_file {
-	__u64 generation; /* that the value must have; 0 for a file that is missing or was never written */
+	__u64 generation; /* expected generation; 0 for a missing or never written file */
 	__u32 size;       /* of the value */
 	__u16 name_length;
 	__u16 flags;
@@ -89,7 +113,7 @@ enum lockfs_kind {
 	LOCKFS_GRANTED = 1, LOCKFS_BLOCKING, LOCKFS_CONVERTED, LOCKFS_RELEASED, LOCKFS_DEADLOCK, LOCKFS_LOST,
 	LOCKFS_VALUE, LOCKFS_INVALID, LOCKFS_CREATED, LOCKFS_REMOVED, LOCKFS_RENAMED, LOCKFS_JEOPARDY,
 	LOCKFS_SAFE, LOCKFS_LEADER, LOCKFS_HOST_JOINED, LOCKFS_HOST_LEFT, LOCKFS_OVERFLOW,
-	LOCKFS_FAILED, /* an asynchronous request or conversion was refused; after a conversion the lock is as before */
+	LOCKFS_FAILED, /* an asynchronous request or conversion failed; any old lock is unchanged */
 };
 
 struct lockfs_notice {
@@ -128,7 +152,7 @@ struct lockfs_info {
 };
 
 enum lockfs_verdict {
-	LOCKFS_UNCHECKED, /* in the request */
+	LOCKFS_UNCHECKED, /* the value to send in the request */
 	LOCKFS_STANDS,    /* valid: the lock is still held, with the sequencer's token */
 	LOCKFS_PASSED     /* NOT valid: the lock is not held with that token; refuse the request */
 };
@@ -140,19 +164,22 @@ struct lockfs_check {
 	char text[8176];
 };
 
-/* States that the calling thread acts alone for its process: while it waits, no other thread
-   releases a lock of the process. So a deadlock is found at once, even if the process has idle
-   threads. It holds until the thread withdraws it or ends. Set it to 0 before execve(2). */
+/* Declares that while the calling thread is blocked, no other thread of its process will release a
+   lock. Deadlocks are then detected promptly, even if the process has idle threads. The declaration
+   lasts until the thread withdraws it or exits. Withdraw it before execve(2). */
 struct lockfs_alone {
-	__u32 alone; /* in: 1 states it, 0 withdraws it */
+	__u32 alone; /* in: 1 makes the declaration, 0 withdraws it */
 	__u32 pad;
 };
 
-/* How long this host may still act on its locks. Add left_ns to CLOCK_BOOTTIME as read before the
-   call, and ask again from time to time. Work that has ended by then has ended before another host
-   gets the lock. lease.go has the details. ENOTTY before version 0.4. */
+/* Reports how much longer this host may use its locks. To get a deadline, read CLOCK_BOOTTIME
+   before the call and add left_ns; repeat periodically. Work that finishes by the deadline has
+   finished before another host gets the lock. See lease.go for details. ENOTTY before version
+   0.4. */
 struct lockfs_lease {
-	__s64 grace_ns;       /* in: over 0 announces that the holder ends its work and closes this long after a loss; -1 withdraws that */
+	/* In: if positive, announces that the holder will stop its work and close the descriptor within
+	   this time after a loss. -1 withdraws the announcement. */
+	__s64 grace_ns;
 	__u64 left_ns;        /* out */
 	__u64 session_ttl_ns; /* out */
 	__u64 session;        /* out */
@@ -160,26 +187,27 @@ struct lockfs_lease {
 	__u32 pad;
 };
 
-/* Reads many files of an open directory of .lockfs/held or .lockfs/waiting at once. It may leave
-   names out. entries.go has the details. ENOTTY before version 0.4. */
+/* Reads many files in an open directory below .lockfs/held or .lockfs/waiting in one call. It may
+   skip entries. See entries.go for details. ENOTTY before version 0.4. */
 struct lockfs_entries {
-	__u32 next;       /* in: 0 at first, then as the last call returned it; out: 0 after the last name */
+	__u32 next;       /* in: 0, then the value last returned; out: 0 after the last entry */
 	__u32 length;     /* out: of the text */
-	char text[16312]; /* out: for each lock a line entry=PATH, and the contents of that file */
+	char text[16312]; /* out: for each lock, a line entry=PATH and that file's contents */
 };
 
-/* Holds, and keyed locks, which outlast an outage. terms.go has the details. ENOTTY before version
-   0.6, EOPNOTSUPP below format level 5, ENOKEY if the calling user has no such lock. */
+/* Manages holds, and keyed locks, which survive an outage. "Terms" means their hold options; see
+   terms.go for details. ENOTTY before version 0.6, EOPNOTSUPP below format level 5, and ENOKEY if
+   the calling user has no such lock. */
 enum lockfs_terms_op { LOCKFS_SET_TERMS = 1, LOCKFS_CHECK_KEY, LOCKFS_RECLAIM, LOCKFS_RECLAIM_LOCAL_HOLD };
 enum lockfs_key_status { LOCKFS_KEY_ORPHANED = 1, LOCKFS_KEY_REVOKED = 2 };
 #define LOCKFS_HAS_OWNER 0x80000000u /* in flags: the note names an owner; EINVAL before version 0.7 */
 
 struct lockfs_terms {
 	__u32 op;
-	__u32 flags;          /* in: of the reclaimed lock */
+	__u32 flags;          /* in: flags for the reclaimed lock */
 	__u64 key;            /* in: 0 for a hold */
-	__u64 time_ns;        /* in: how long the lock lasts as an orphan lock; 0, only for a hold: no end */
-	__u64 left_ns;        /* out: of the lease if this host has the lock, else 0 */
+	__u64 time_ns;        /* in: lifetime as an orphan lock; 0 (holds only) means unlimited */
+	__u64 left_ns;        /* out: time left on the lease if this host has the lock, else 0 */
 	__u64 session_ttl_ns; /* out */
 	__u32 status;         /* out: bits of lockfs_key_status */
 	__u32 length;         /* of note */

@@ -1,6 +1,6 @@
 package ioc
 
-// Kind is the kind of a notice. Its text is the word that name@events uses.
+// Kind is the type of a notice. The kinds are the same as in name@events.
 type Kind uint32
 
 const (
@@ -28,7 +28,7 @@ const (
 var kindNames = [...]string{"", "granted", "blocking", "converted", "released", "deadlock", "lost", "value", "invalid",
 	"created", "removed", "renamed", "jeopardy", "safe", "leader", "host-joined", "host-left", "overflow", "failed"}
 
-// String returns the word that name@events uses, "" for an unknown kind.
+// String returns the kind's name as it appears in name@events, or "" for an unknown kind.
 func (k Kind) String() string {
 	if int(k) < len(kindNames) {
 		return kindNames[k]
@@ -36,22 +36,22 @@ func (k Kind) String() string {
 	return ""
 }
 
-// Notice is the struct of CmdNotice, which removes and returns the oldest notice of a descriptor.
-// The error is EAGAIN if none is queued.
+// Notice is the argument of CmdNotice, which removes and returns a descriptor's oldest notice. The
+// error is EAGAIN if none is queued.
 type Notice struct {
 	Kind   Kind
 	Mode   uint32 // of the descriptor's lock
 	Wanted uint32 // for Blocking: the mode that the blocked request wants
 	PID    uint32 // for Blocking: the process of the blocked request, or 0 if it is on another host
 	Token  uint64 // of the descriptor's lock
-	Time   int64  // ns since 1970
+	Time   int64  // Unix time in nanoseconds
 	Lost   uint32 // notices dropped before this one, because the queue was full
 	Left   uint32 // notices still queued behind it
 	Errno  uint32 // for Failed: the error
-	Line   string // the line of name@events, without its newline
+	Line   string // the notice as it appears in name@events, without the newline
 }
 
-// DecodeNotice reads a payload.
+// DecodeNotice decodes and validates a Notice of TextSize bytes.
 func DecodeNotice(b []byte) (Notice, error) {
 	if err := expect(b, TextSize, "notice"); err != nil {
 		return Notice{}, err
@@ -69,7 +69,7 @@ func DecodeNotice(b []byte) (Notice, error) {
 	return n, err
 }
 
-// Encode writes the struct to b, which must have TextSize bytes; a line that does not fit is cut.
+// Encode writes the struct to b, which must have TextSize bytes. It truncates Line if necessary.
 func (n Notice) Encode(b []byte) {
 	_ = b[TextSize-1]
 	order.PutUint32(b, uint32(n.Kind))

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Flags are the flags of a request or conversion. Their names are those of sys$enq in VMS.
+// Flags modify a lock request or conversion. The names come from the VMS lock manager's sys$enq.
 type Flags uint32
 
 const (
@@ -13,27 +13,28 @@ const (
 	Expedite                    // for NL only: grant without queueing
 	QueCvt                      // an upward conversion queues behind the waiting conversions
 	HeadQue                     // queue at the head
-	AltPR                       // grant PR if the requested mode is not available at once
-	AltCW                       // grant CW if the requested mode is not available at once
+	AltPR                       // grant PR if the requested mode is not available immediately
+	AltCW                       // grant CW if the requested mode is not available immediately
 	NoBAST                      // no blocking notices for this lock
-	NoDlckWt                    // the deadlock search ignores its wait
-	NoDlckBlk                   // the deadlock search ignores that it blocks others
-	// return at once; poll(2) and a notice report the grant, or the notice Failed the error
+	NoDlckWt                    // deadlock detection ignores that this request waits
+	NoDlckBlk                   // deadlock detection ignores that this lock blocks others
+	// Async returns immediately. poll(2) and a notice report the grant, or a Failed notice the
+	// error.
 	Async
-	// the lock stays as an orphan lock when its descriptor is closed; it remains persistent through
-	// conversions
+	// Persistent makes the lock an orphan lock when its descriptor is closed, instead of releasing
+	// it. The lock remains persistent across conversions.
 	Persistent
-	// take over an orphan lock of this mode, at once: ENOENT if there is none, EAGAIN if it has
-	// another mode
+	// Adopt takes over an orphan lock of the requested mode, without waiting. The error is ENOENT
+	// if there is none, and EAGAIN if it has a different mode.
 	Adopt
-	// with Adopt: only one that this host has left; EAGAIN while a process of this host has a
-	// persistent lock
+	// ThisHost restricts Adopt to a lock that this host orphaned. The error is EAGAIN while a
+	// process on this host still holds a persistent lock on the file.
 	ThisHost
-	// a close or a loss in PW or EX makes the value invalid, unless the lock is persistent;
-	// until the next conversion
+	// IvClose marks the value invalid if the lock is closed or lost while in PW or EX, unless it is
+	// persistent. It applies until the next conversion.
 	IvClose
-	// a cycle with this wait is a deadlock only if no thread can release a lock, however long it
-	// lasts
+	// NoDlckTime exempts the request from --deadlock-wait: a cycle that includes it counts as a
+	// deadlock only if no thread can release a lock, however long the cycle lasts.
 	NoDlckTime
 
 	allFlags = 1<<iota - 1
@@ -42,32 +43,34 @@ const (
 // MaxMode is the highest mode number, EX.
 const MaxMode = 6
 
-// Forever is the TTL of a conversion that removes the time to live of a lock.
+// Forever, as the TTL of a conversion, removes the lock's TTL.
 const Forever time.Duration = math.MaxInt64
 
-// Request is the struct of CmdRequest, which takes a lock on a descriptor that has none, and of
-// CmdConvert, which changes the mode of one that has.
+// Request is the argument of CmdRequest, which takes a lock on a descriptor that has none, and of
+// CmdConvert, which changes the mode of an existing lock.
 type Request struct {
-	// in: requested, 1..6; out: held (another one with AltPR, AltCW), 0 or the old one while an
-	// async request waits
+	// Mode is the requested mode (1 to 6) on input, and the mode held on output, which can differ
+	// with AltPR or AltCW. While an Async request or conversion waits, it is 0 or the old mode.
 	Mode  uint32
 	Flags Flags         // in
-	Wait  time.Duration // in: fail with ETIMEDOUT after this time; 0: wait for ever
-	// in: the lock is lost this long after the grant; 0: never, or for a conversion as before
+	Wait  time.Duration // in: fail with ETIMEDOUT after this time; 0 waits forever
+	// TTL (in) is how long after the grant the lock is lost. 0 means never or, for a conversion,
+	// leaves the TTL unchanged.
 	TTL time.Duration
 
-	// Task (in) names the part of its process that requests a new lock, such as a goroutine. The
-	// locks of a process do not block its own requests above and below them, unless two different
-	// tasks ask. 0 stands for the whole process. A daemon before version 0.4 refuses another number
-	// with EINVAL.
+	// Task (in) identifies the requester of a new lock within its process, such as a goroutine.
+	// Normally, a process's locks do not block its own requests for directories above them or files
+	// below them; between two different tasks, they do. 0 means the whole process. Daemons before
+	// version 0.4 reject any other value with EINVAL.
 	Task uint32
 
 	Token      uint64 // out: the fencing token of the grant
-	Generation uint64 // out: commits to the value so far
+	Generation uint64 // out: the value's generation, which each commit increases
 	Valid      bool   // out: false if a holder of PW or EX died and no value was committed since
 }
 
-// DecodeRequest reads a payload. It checks everything that does not depend on the descriptor.
+// DecodeRequest decodes a Request of RequestSize bytes, and validates everything that does not
+// depend on the descriptor.
 func DecodeRequest(b []byte) (Request, error) {
 	if err := expect(b, RequestSize, "request"); err != nil {
 		return Request{}, err
@@ -113,27 +116,26 @@ func (r Request) Encode(b []byte) {
 	}
 }
 
-// Token is the struct of CmdToken: the token and mode of the descriptor's lock. The error is EINVAL
-// without a lock, and EIO if the lock is lost.
+// Token is the argument of CmdToken, which returns the fencing token and mode of the descriptor's
+// lock. The error is EINVAL if there is no lock, and EIO if it has been lost.
 //
-// It is also the struct of CmdCancel, which withdraws an Async request or conversion that waits.
-// Then it says which lock remains: none, or the one that was to be converted. The error is EINVAL
-// if nothing waits; then the notice of the answer was sent or is on its way.
+// These commands take a Token too:
 //
-// It is the struct of CmdEndPersistence, after which a persistent lock ends with its descriptor.
-// The error is EAGAIN while a conversion waits.
-//
-// It is the struct of CmdRelease, which does with the lock or the request what the last close would
-// do. Copies of the descriptor that other processes have cannot delay that.
-//
-// And it is the struct of CmdInvalid, which marks the value invalid until the next commit. The
-// error is EACCES without PW or EX.
+//   - CmdCancel withdraws a waiting Async request or conversion, and returns the lock that remains:
+//     none, or the one that was to be converted. The error is EINVAL if nothing is waiting, in
+//     which case the notice with the result has been queued or soon will be.
+//   - CmdEndPersistence turns a persistent lock into an ordinary one. The error is EAGAIN while a
+//     conversion is waiting.
+//   - CmdRelease releases the lock or withdraws the request as the last close would, even if other
+//     processes still have copies of the descriptor.
+//   - CmdInvalid marks the value invalid until the next commit. The error is EACCES without PW or
+//     EX.
 type Token struct {
 	Token uint64 // out
 	Mode  uint32 // out
 }
 
-// DecodeToken reads a payload.
+// DecodeToken decodes and validates a Token of TokenSize bytes.
 func DecodeToken(b []byte) (Token, error) {
 	if err := expect(b, TokenSize, "token"); err != nil {
 		return Token{}, err

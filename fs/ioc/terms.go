@@ -2,67 +2,70 @@ package ioc
 
 import "time"
 
-// MaxNote is the length of the longest note, in bytes.
+// MaxNote is the maximum length of Terms.Note, in bytes.
 const MaxNote = TermsSize - termsHead
 
-// MaxTime is the longest Time of Terms.
+// MaxTime is the maximum value of Terms.Time.
 const MaxTime = 10 * 365 * 24 * time.Hour
 
-// TermsOp says what CmdTerms does.
+// TermsOp selects the operation that CmdTerms performs.
 type TermsOp uint32
 
 const (
-	// SetTerms makes the descriptor's lock persistent, with Time, Note and Key, or replaces the terms
-	// of its hold. The lock keeps its token. The error is EPERM for a key on a fenced lock.
+	// SetTerms makes the descriptor's lock persistent with the given Time, Note and Key, or
+	// replaces the options of an existing hold. The lock keeps its token. The error is EPERM for a
+	// key on a fenced lock.
 	SetTerms TermsOp = iota + 1
-	// CheckKey returns the status of the lock with Key.
+	// CheckKey returns the status of the keyed lock that has the given Key.
 	CheckKey
-	// Reclaim gives the orphan lock with Key to a descriptor without a lock, or for Key 0 a hold. The
-	// lock stays persistent, so EndPersistence must precede its release. The error is EAGAIN while a
-	// session still has the lock, and during a lock delay.
+	// Reclaim attaches an orphan lock to a descriptor that has no lock: the keyed lock with the
+	// given Key, or a hold if Key is 0. The lock stays persistent, so call EndPersistence before
+	// releasing it. The error is EAGAIN while a session still holds the lock, and during a lock
+	// delay.
 	Reclaim
-	// ReclaimLocalHold is Reclaim for a hold that was made on this host.
+	// ReclaimLocalHold is like Reclaim, but only for a hold that was created on this host.
 	ReclaimLocalHold
 )
 
-// HasOwner is a flag of Terms whose Note names an owner. It makes a daemon before version 0.7, which
-// would ignore the owner, fail with EINVAL.
+// HasOwner must be set in Terms.Flags if the Note names an owner. It makes daemons before version
+// 0.7, which would ignore the owner, fail with EINVAL.
 const HasOwner Flags = 1 << 31
 
-// KeyStatus is a set of facts about a keyed lock.
+// KeyStatus is a set of flags that describe the state of a keyed lock.
 type KeyStatus uint32
 
 const (
-	KeyOrphaned KeyStatus = 1 << iota // it can be reclaimed
-	KeyRevoked                        // the holder is asked to release it; Note is the reason
+	KeyOrphaned KeyStatus = 1 << iota // the lock is an orphan and can be reclaimed
+	KeyRevoked                        // the holder has been asked to release it; Note is the reason
 )
 
-// Terms is the struct of CmdTerms, which serves `lockfs hold` and `lockfs run --max-outage`. It needs
-// format level 5 (EOPNOTSUPP), and a daemon before version 0.6 answers ENOTTY.
+// Terms is the argument of CmdTerms, which implements `lockfs hold` and `lockfs run --max-outage`.
+// "Terms" is an older word for hold options: a duration (Time), a note and a key. The command needs
+// format level 5 (EOPNOTSUPP otherwise), and daemons before version 0.6 return ENOTTY.
 //
-// A persistent lock with terms expires when it has been an orphan lock for its Time. Without a key
-// it is a hold. With a key, nobody but its holder can adopt or revoke it, except by force. Work
-// under a keyed lock may continue until Time after the end of the lease: add Left and Time to
-// CLOCK_BOOTTIME as read before a call of CheckKey, unless Left is 0.
+// A persistent lock with these options expires once it has been an orphan for Time. Without a key,
+// it is a hold. With a key, only its holder can adopt or revoke it, except by force. Work under a
+// keyed lock may continue for Time beyond the end of the lease. To get that deadline, read
+// CLOCK_BOOTTIME, call CheckKey, and add Left and Time, provided that Left is not 0.
 //
-// All operations but SetTerms work on any descriptor of the file, and concern only the locks of the
-// calling user. If there is no such lock, the error is ENOKEY.
+// All operations except SetTerms work on any descriptor of the file, and apply only to the calling
+// user's locks. If there is no such lock, the error is ENOKEY.
 //
-// The Note of a hold may start with its owner, as a Go string literal: [lockfs owner="job-17"].
+// A hold's Note may start with an owner, quoted as a Go string literal: [lockfs owner="job-17"].
 // Only a caller whose Note names the same owner can reclaim that hold, and Adopt ignores it.
 type Terms struct {
 	Op    TermsOp
-	Flags Flags         // in: HasOwner, and for Reclaim NoBAST and NoDlckBlk
+	Flags Flags         // in: HasOwner; for Reclaim, also NoBAST and NoDlckBlk
 	Key   uint64        // in: a random number; 0 for a hold
-	Time  time.Duration // in: 0, only for a hold: no end
-	Note  string        // in for a hold, out for KeyRevoked
+	Time  time.Duration // in: lifetime as an orphan; 0 (holds only) means unlimited
+	Note  string        // in: a hold's note; out: the reason for KeyRevoked
 
 	Status     KeyStatus     // out
-	Left       time.Duration // out: the rest of the lease if this host has the lock, else 0
+	Left       time.Duration // out: time left on the lease if this host has the lock, else 0
 	SessionTTL time.Duration // out
 }
 
-// DecodeTerms reads a payload.
+// DecodeTerms decodes and validates a Terms of TermsSize bytes.
 func DecodeTerms(b []byte) (Terms, error) {
 	if err := expect(b, TermsSize, "terms"); err != nil {
 		return Terms{}, err

@@ -5,31 +5,31 @@ import "time"
 // Limits of one Update.
 const (
 	MaxUpdateFiles = 1024
-	MaxUpdateSize  = 4 << 20 // bytes of its encoding
+	MaxUpdateSize  = 4 << 20 // size of the encoded Update, in bytes
 )
 
-// UpdateTTL is the longest time to live with which a user gets EX on a sticky directory of another
-// user. Without a time to live it gets at most PR there.
+// UpdateTTL is the maximum TTL with which a user can take EX on another user's sticky directory.
+// Without such a TTL, the strongest mode available there is PR.
 const UpdateTTL = 10 * time.Second
 
-// Update stores the values of several files of a directory, all or none. The descriptor is one of
-// the directory (DIR/.lock, DIR@ex) and has a lock in EX.
+// Update atomically stores the values of several files in one directory. The descriptor must hold
+// EX on the directory, for example through DIR/.lock or DIR@ex.
 //
-// CmdUpdate takes the encoding of an Update in pieces, as CmdValueSet takes a value. The last piece
-// commits it. If the error is due to one file, Offset is then the position of that file, from 1,
-// else 0. The errors are
+// CmdUpdate takes an encoded Update in pieces, just as CmdValueSet takes a value, and commits it
+// with the last piece. On error, the reply's Offset is the 1-based position of the offending file,
+// or 0 if no single file is at fault. The errors are:
 //
-//	ESTALE            a file has another generation than its condition says
-//	EACCES            the lock is not EX, or the caller may not write or make a file
-//	ENOTDIR, EISDIR   the descriptor is not of a directory; a name is that of a directory
-//	EINVAL, EPERM     a name comes twice, or no file can have it
-//	EMLINK            two names lead to one file
-//	EFBIG, E2BIG      a value is too large; the Update is
+//	ESTALE            a file's generation is not the expected one
+//	EACCES            the lock is not EX, or the caller may not write or create a file
+//	ENOTDIR, EISDIR   the descriptor is not a directory's; a name refers to a directory
+//	EINVAL, EPERM     a name appears twice, or is not allowed for a file
+//	EMLINK            two names refer to the same file
+//	EFBIG, E2BIG      a value is too large; the whole Update is too large
 //	EBUSY             a file is in its lock delay
-//	EOPNOTSUPP        the cluster has a format level below 3
-//	EIO               the lock is lost, or no answer came: then all values may still be stored
+//	EOPNOTSUPP        the cluster's format level is below 3
+//	EIO               the lock is lost, or the commit timed out and may still succeed as a whole
 type Update struct {
-	// permission bits of the files that are made, at most 0777; the umask is not applied
+	// Perm is the permission bits for newly created files, at most 0777. The umask is not applied.
 	Perm  uint32
 	Files []FileUpdate
 }
@@ -37,10 +37,11 @@ type Update struct {
 // FileUpdate is the part of an Update for one file.
 type FileUpdate struct {
 	Name             string
-	SetsValue        bool // false: only the condition counts
+	SetsValue        bool // if false, the file's generation is only checked
 	Value            []byte
 	ChecksGeneration bool
-	// that the value must have; 0 for a file that is missing or was never written
+	// Generation is the generation that the value must have if ChecksGeneration is set. It is 0 for
+	// a file that is missing or has never been written.
 	Generation uint64
 }
 
@@ -56,8 +57,8 @@ const (
 // maxName is the length of the longest name that the encoding can express.
 const maxName = 1<<16 - 1
 
-// Encode returns the encoding. A name of more than 65535 bytes is cut there, which leaves it too
-// long for any file.
+// Encode returns the wire format of the update. A name longer than 65535 bytes is truncated, which
+// still leaves it too long to be accepted.
 func (u Update) Encode() []byte {
 	b := order.AppendUint32(order.AppendUint32(nil, uint32(len(u.Files))), u.Perm)
 	for _, f := range u.Files {
@@ -76,7 +77,7 @@ func (u Update) Encode() []byte {
 	return b
 }
 
-// DecodeUpdate reads an encoding. The values alias b.
+// DecodeUpdate decodes and validates the result of Update.Encode. The values alias b.
 func DecodeUpdate(b []byte) (Update, error) {
 	if len(b) < updateHead {
 		return Update{}, malformed("update of %d bytes", len(b))
@@ -93,13 +94,14 @@ func DecodeUpdate(b []byte) (Update, error) {
 		f.Name, f.Value, b = string(b[:nameLen]), b[nameLen:nameLen+size], b[nameLen+size:]
 		u.Files = append(u.Files, f)
 	}
+
 	if len(b) > 0 || uint64(count) != uint64(len(u.Files)) || u.Perm > 0o777 {
 		return Update{}, malformed("update of %d files with permissions %o has %d files and %d more bytes", count, u.Perm, len(u.Files), len(b))
 	}
 	return u, nil
 }
 
-// FileError is an error of an Update that is due to one of its files.
+// FileError is an error that one particular file of an Update has caused.
 type FileError struct {
 	Name string
 	Err  error

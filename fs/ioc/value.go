@@ -1,28 +1,28 @@
 package ioc
 
-// Value is the struct of CmdValueGet and CmdValueSet: one piece of the value block. A value of more
-// than MaxPiece bytes takes several calls.
+// Value is the argument of CmdValueGet and CmdValueSet, and carries one piece of a file's value. A
+// value longer than MaxPiece bytes takes several calls.
 //
-// CmdValueGet returns the bytes from Offset on that read(2) on the descriptor would return. If
-// Generation changes between two pieces, the caller must start again. The descriptor needs the same
+// CmdValueGet returns the bytes that read(2) on the descriptor would return at Offset. If
+// Generation changes between two pieces, the caller must start over. The descriptor needs the same
 // lock as for read(2), but need not be open for reading.
 //
-// CmdValueSet collects pieces in the descriptor. A piece with Offset 0 starts a new value. Each
-// further piece must begin where the last one ended (EINVAL). The piece that reaches Size replaces
-// the whole value, commits it and returns the new Generation. This drops uncommitted data of
-// write(2) in the descriptor. The call needs a PW or EX lock (in view posix write permission). The
-// error is EFBIG if Size exceeds the limit.
+// CmdValueSet accumulates pieces in the descriptor. A piece with Offset 0 starts a new value, and
+// each further piece must start where the previous one ended (EINVAL). The piece that reaches Size
+// replaces the whole value, commits it and returns the new Generation. Any uncommitted write(2)
+// data on the descriptor is discarded. The call needs a PW or EX lock or, in the posix view, write
+// permission. The error is EFBIG if Size exceeds the limit for values.
 type Value struct {
 	Offset uint64 // in
-	// out; set: also in, any number that is the same in all pieces, to tell them from those of
-	// other threads
+	// Generation is the value's generation on output. As input to CmdValueSet, it is an arbitrary
+	// tag that must be the same in all pieces, to distinguish them from those of other threads.
 	Generation uint64
-	Size       uint32 // get: out, set: in; of the whole value
+	Size       uint32 // size of the whole value; out for get, in for set
 	Valid      bool   // out
-	Data       []byte // get: out, set: in; decoded it points into the payload
+	Data       []byte // this piece; out for get, in for set
 }
 
-// DecodeValue reads a payload. Data aliases b.
+// DecodeValue decodes and validates a Value of ValueSize bytes. Data aliases b.
 func DecodeValue(b []byte) (Value, error) {
 	if err := expect(b, ValueSize, "value"); err != nil {
 		return Value{}, err
@@ -41,7 +41,8 @@ func DecodeValue(b []byte) (Value, error) {
 	return v, nil
 }
 
-// Encode writes the struct to b, which must have ValueSize bytes. Data over MaxPiece panics.
+// Encode writes the struct to b, which must have ValueSize bytes. It panics if Data is longer than
+// MaxPiece.
 func (v Value) Encode(b []byte) {
 	_ = b[ValueSize-1]
 	if len(v.Data) > MaxPiece {
