@@ -1,19 +1,20 @@
-/* An answer goes to the call that waits for it, or into the queue of ASTs. */
+/* Delivers the result of a request ("answer") to the call that is waiting for it, or queues it as
+   an AST, which is libdlm's term for a callback. */
 #include "internal.h"
 
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
-/* wake makes the descriptor of the lockspace readable. */
+/* wake makes the lockspace's descriptor readable, to wake whoever is polling it. */
 void wake(struct lockspace *ls)
 {
 	uint64_t one = 1;
 	if (write(ls->wake, &one, sizeof one) < 0)
-		return; /* it is readable already */
+		return; /* already readable */
 }
 
-/* write_lksb copies the results of an event into the status block of the program. */
+/* write_lksb copies an event's results into the program's lock status block. */
 void write_lksb(const struct event *e)
 {
 	struct dlm_lksb *lksb = e->lksb;
@@ -25,7 +26,8 @@ void write_lksb(const struct event *e)
 	lksb->sb_status = e->status;
 }
 
-/* post gives an event to the call that waits for it, or queues its AST. */
+/* post hands an event to the call that is waiting for it, or else queues its AST. It takes
+   ownership of e. */
 void post(struct lockspace *ls, struct event *e)
 {
 	pthread_mutex_lock(&ls->mutex);
@@ -43,7 +45,7 @@ void post(struct lockspace *ls, struct event *e)
 	pthread_mutex_unlock(&ls->mutex);
 }
 
-/* finish answers the request of a claimed lock. */
+/* finish completes the pending request of a claimed lock with the given status. */
 void finish(struct lockspace *ls, struct lock *l, int status)
 {
 	struct event *answer = l->request.answer;

@@ -1,4 +1,4 @@
-/* The calls without a lockspace, for the one named "default", and versions. */
+/* The functions that use the lockspace named "default", and the version functions. */
 #include "internal.h"
 
 #include <errno.h>
@@ -30,8 +30,8 @@ int dlm_unlock_wait(uint32_t lkid, uint32_t flags, struct dlm_lksb *lksb)
 	return dlm_unlock(lkid, flags | LKF_WAIT, lksb, NULL);
 }
 
-/* The thread that lock_resource starts ends when the program calls dlm_get_fd. The first
-   dlm_pthread_init succeeds even while that thread runs. */
+/* lock_resource starts an AST delivery thread implicitly. That thread exits if the program calls
+   dlm_get_fd, and the first dlm_pthread_init succeeds even while it is running. */
 int lock_resource(const char *resource, int mode, int flags, int *lockid)
 {
 	if (!lockid) {
@@ -74,7 +74,7 @@ int dlm_pthread_cleanup(void)
 	return ls ? dlm_close_lockspace(ls) : 0;
 }
 
-/* The version is that of the interface, which programs compare to know of old faults. */
+/* Report the version of Linux's interface, because programs check it to work around old bugs. */
 void dlm_library_version(uint32_t *major, uint32_t *minor, uint32_t *patch)
 {
 	*major = 6;

@@ -14,8 +14,8 @@
 
 #define EPHEMERAL "user.lockfs.ephemeral"
 
-/* encode_name writes the file name for a name of any bytes. README.md has the rule, which must
-   never change. */
+/* encode_name converts a lockspace or resource name, which may contain any bytes, to a file name.
+   README.md describes the encoding, which must never change. */
 void encode_name(char file[FILE_NAME_SIZE], const void *name, unsigned int length)
 {
 	const unsigned char *c = name;
@@ -30,7 +30,7 @@ void encode_name(char file[FILE_NAME_SIZE], const void *name, unsigned int lengt
 	*file = 0;
 }
 
-/* is_in_lock_view reports whether a directory belongs to a lockfs mount with the view lock. */
+/* is_in_lock_view reports whether a directory belongs to a lockfs mount with the lock view. */
 static bool is_in_lock_view(const char *dir)
 {
 	char path[4096];
@@ -46,7 +46,8 @@ static bool is_in_lock_view(const char *dir)
 	return is;
 }
 
-/* find_parent returns the directory in which lockspaces are, or NULL with ENODEV. */
+/* find_parent returns the directory that contains the lockspaces: $LOCKFS_MOUNT, or else the only
+   mount with the lock view. The caller frees it. If there is none, it returns NULL with ENODEV. */
 static char *find_parent(void)
 {
 	const char *given = secure_getenv("LOCKFS_MOUNT");
@@ -57,6 +58,7 @@ static char *find_parent(void)
 		errno = ENODEV;
 		return NULL;
 	}
+
 	FILE *mounts = setmntent("/proc/self/mounts", "re");
 	if (!mounts)
 		return NULL;
@@ -71,6 +73,7 @@ static char *find_parent(void)
 		found = strdup(entry.mnt_dir);
 	}
 	endmntent(mounts);
+
 	if (count == 1)
 		return found;
 	free(found);
@@ -78,8 +81,9 @@ static char *find_parent(void)
 	return NULL;
 }
 
-/* set_up makes a new directory ephemeral, so that a resource ends with its last lock. A user can
-   lock in it who could read and write a device with the mode. */
+/* set_up makes a new lockspace directory ephemeral, so that a resource is deleted with its last
+   lock. It also gives the group and others either full access or none, just as Linux's lockspace
+   device is usable only with both read and write permission. */
 static int set_up(int dir)
 {
 	struct stat st;
@@ -93,8 +97,8 @@ static int set_up(int dir)
 	return mode == (st.st_mode & 0777) ? 0 : fchmod(dir, mode);
 }
 
-/* open_descriptors opens the directory and locks it. With exclusive no process of this host may
-   have it open (EEXIST). */
+/* open_descriptors opens the lockspace's directory and locks it. If exclusive is set, it fails with
+   EEXIST if another process on this host has the lockspace open. */
 static int open_descriptors(struct lockspace *ls, bool exclusive)
 {
 	char alias[strlen(ls->path) + 4];
@@ -120,6 +124,7 @@ int open_directory(struct lockspace *ls, const char *name, mode_t mode, uint32_t
 		errno = EINVAL;
 		return -1;
 	}
+
 	char file[FILE_NAME_SIZE];
 	encode_name(file, name, length);
 	char *parent = find_parent();
@@ -131,6 +136,7 @@ int open_directory(struct lockspace *ls, const char *name, mode_t mode, uint32_t
 		ls->path = NULL;
 		return -1;
 	}
+
 	mode = 0700 | ((mode & 0060) == 0060 ? 0070 : 0) | ((mode & 0006) == 0006 ? 0007 : 0);
 	for (;;) {
 		bool made = create && mkdir(ls->path, mode) == 0;
@@ -145,13 +151,14 @@ int open_directory(struct lockspace *ls, const char *name, mode_t mode, uint32_t
 		}
 		if (!create || (errno != ENOENT && errno != ESTALE))
 			return -1;
-		if (ls->guard >= 0) /* another host has removed it between two calls */
+		if (ls->guard >= 0) /* another host removed the directory; retry */
 			close(ls->guard);
 		ls->guard = -1;
 	}
 }
 
-/* remove_directory removes a lockspace that nobody uses any more, unless it was made by hand. */
+/* remove_directory removes a lockspace's directory if it is unused. A directory that was created by
+   hand, and so is not ephemeral, is kept. */
 void remove_directory(const char *path)
 {
 	char ephemeral;
@@ -159,7 +166,7 @@ void remove_directory(const char *path)
 		rmdir(path);
 }
 
-/* open_resource opens the file of a resource, without a lock. */
+/* open_resource opens a resource's file without locking it. */
 int open_resource(struct lockspace *ls, const char *file, bool create)
 {
 	int fd;
@@ -168,6 +175,6 @@ int open_resource(struct lockspace *ls, const char *file, bool create)
 	while (fd < 0 && (errno == EINTR || errno == ESTALE));
 	struct stat st;
 	if (fd >= 0 && ls->shared && fstat(fd, &st) == 0 && st.st_uid == geteuid() && (st.st_mode & 0666) != 0666)
-		fchmod(fd, 0666); /* the directory says which users can lock */
+		fchmod(fd, 0666); /* the directory's mode controls who can lock */
 	return fd;
 }

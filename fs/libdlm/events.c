@@ -1,10 +1,10 @@
-/* Notices of lockfs become ASTs.
+/* Converts lockfs notices into ASTs (callbacks).
 
 	lock's descriptor ── POLLPRI ──► epoll set ──► dispatch ──► settle: takes the notices ──► post ──┬─► a queue, whose ASTs dispatch calls
 	                                                                                                 └─► a call that waits
 
-   One thread at a time polls: the library's own, if there is one, else the one that calls
-   dlm_dispatch or waits. */
+   Only one thread polls at a time: the library's delivery thread if there is one, and otherwise a
+   thread that calls dlm_dispatch or is blocked in a synchronous call. */
 #include "internal.h"
 
 #include <errno.h>
@@ -13,8 +13,8 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
-/* refuse answers the request of a claimed lock with an error, unless the request can be made
-   again. */
+/* refuse handles the failure of a claimed lock's request. It retries if the file was deleted, or
+   after demoting the lock for LKF_CONVDEADLK. Otherwise it completes the request with the error. */
 static void refuse(struct lockspace *ls, struct lock *l, int error)
 {
 	if (error == ESTALE && l->mode == 0) {
@@ -33,7 +33,7 @@ static void refuse(struct lockspace *ls, struct lock *l, int error)
 		finish(ls, l, error);
 }
 
-/* call_back queues the blocking AST of a lock. */
+/* call_back queues a lock's blocking AST, if it has one. */
 static void call_back(struct lockspace *ls, struct lock *l, uint32_t wanted)
 {
 	struct event *e = l->bast ? calloc(1, sizeof *e) : NULL;
@@ -46,8 +46,8 @@ static void call_back(struct lockspace *ls, struct lock *l, uint32_t wanted)
 	post(ls, e);
 }
 
-/* lose notes that lockfs has taken the lock away. The program is asked for it, as there is no other
-   message. */
+/* lose records that the lock has been lost. libdlm has no message for that, so the program gets a
+   blocking AST, which asks it to give up the lock. */
 static void lose(struct lockspace *ls, struct lock *l)
 {
 	l->lost = true;
@@ -56,8 +56,8 @@ static void lose(struct lockspace *ls, struct lock *l)
 	call_back(ls, l, LOCKFS_EX);
 }
 
-/* settle takes the notices of a claimed lock and ends the claim. A lock that was not granted is
-   removed. */
+/* settle processes the pending notices of a claimed lock and then drops the claim. If the lock is
+   neither granted nor waiting, it is removed. */
 void settle(struct lockspace *ls, struct lock *l)
 {
 	uint32_t left = 1;
@@ -77,16 +77,18 @@ void settle(struct lockspace *ls, struct lock *l)
 		else if (n.kind == LOCKFS_FAILED && l->request.waits)
 			refuse(ls, l, n.error);
 	}
+
 	if (l->mode || l->request.waits)
 		unclaim(ls, l);
 	else
 		remove_lock(ls, l);
 }
 
-/* still_blocks reports whether a lock excludes a mode. The caller holds the mutex. */
+/* still_blocks reports whether the lock with this ID exists and conflicts with the wanted mode. The
+   caller must hold the mutex. */
 static bool still_blocks(struct lockspace *ls, uint32_t id, uint32_t wanted)
 {
-	static const uint8_t excluded[] = { /* by the mode held, a bit for each mode */
+	static const uint8_t excluded[] = { /* for each held mode, the set of conflicting modes */
 		[LOCKFS_CR] = 1 << LOCKFS_EX,
 		[LOCKFS_CW] = 1 << LOCKFS_PR | 1 << LOCKFS_PW | 1 << LOCKFS_EX,
 		[LOCKFS_PR] = 1 << LOCKFS_CW | 1 << LOCKFS_PW | 1 << LOCKFS_EX,
@@ -97,8 +99,8 @@ static bool still_blocks(struct lockspace *ls, uint32_t id, uint32_t wanted)
 	return l && l->id == id && (excluded[l->mode] >> wanted & 1);
 }
 
-/* call_asts calls the ASTs of the queue. A lock that no longer blocks anybody needs no blocking
-   AST. */
+/* call_asts calls the queued ASTs. It skips the blocking AST of a lock that no longer blocks the
+   request. */
 static void call_asts(struct lockspace *ls)
 {
 	for (;;) {
@@ -117,17 +119,17 @@ static void call_asts(struct lockspace *ls)
 	}
 }
 
-/* may_poll reports whether this thread may poll now. The caller holds the mutex. */
+/* may_poll reports whether the calling thread may poll now. The caller must hold the mutex. */
 static bool may_poll(struct lockspace *ls)
 {
 	pthread_t self = pthread_self();
 	if (ls->polling)
-		return pthread_equal(ls->poller, self); /* an AST that waits */
+		return pthread_equal(ls->poller, self); /* a synchronous call from within an AST */
 	return !ls->threaded || pthread_equal(ls->thread, self);
 }
 
-/* dispatch waits for events, for at most timeout ms, and calls their ASTs, unless another thread
-   does. */
+/* dispatch waits up to timeout ms for events, and calls their ASTs. It returns immediately if
+   another thread is responsible for polling. */
 int dispatch(struct lockspace *ls, int timeout)
 {
 	pthread_mutex_lock(&ls->mutex);
@@ -163,7 +165,7 @@ int dispatch(struct lockspace *ls, int timeout)
 	return error ? -1 : 0;
 }
 
-/* await waits until an answer is there. */
+/* await blocks until *done is set, polling for events itself if no other thread does. */
 void await(struct lockspace *ls, bool *done)
 {
 	pthread_mutex_lock(&ls->mutex);

@@ -1,10 +1,10 @@
-/* The one way in which the library calls lockfs. */
+/* The wrapper for all of the library's ioctls. */
 #include "internal.h"
 
 #include <errno.h>
 #include <sys/ioctl.h>
 
-/* call_lock makes an ioctl, and repeats it after a signal. It returns an errno or 0. */
+/* call_lock makes an ioctl, retrying after EINTR. It returns an errno, or 0 on success. */
 int call_lock(int fd, unsigned long command, void *argument)
 {
 	int result;

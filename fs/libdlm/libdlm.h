@@ -1,6 +1,6 @@
-/* The functions of libdlm.so.3, with the names, values and layouts of Linux's library: a program
-   compiled with either header runs with either library. README.md beside this file says what
-   differs. */
+/* The functions of libdlm.so.3, with the same names, values and layouts as Linux's library, so a
+   program compiled with either header runs with either library. README.md in this directory
+   describes the differences. */
 #ifndef LOCKFS_LIBDLM_H
 #define LOCKFS_LIBDLM_H
 
@@ -16,8 +16,8 @@ extern "C" {
 #define DLM_RESNAME_MAXLEN 64
 
 struct dlm_lksb {
-	int sb_status;    /* 0: granted; EINPROG until then; else an errno, EUNLOCK or ECANCEL */
-	uint32_t sb_lkid; /* of the lock; in for a conversion */
+	int sb_status;    /* EINPROG, then 0 if granted, or an errno, EUNLOCK or ECANCEL */
+	uint32_t sb_lkid; /* the lock ID; an input for conversions */
 	char sb_flags;    /* DLM_SBF_... */
 	char *sb_lvbptr;  /* DLM_LVB_LEN bytes, with LKF_VALBLK */
 };
@@ -36,16 +36,16 @@ struct dlm_lksb {
 
 /* Flags of a request, a conversion or an unlock. */
 #define LKF_NOQUEUE 0x00000001
-/* If a cancel has another status block than its request, both blocks get ECANCEL. */
+/* If a cancel uses a different status block than its request, both blocks get ECANCEL. */
 #define LKF_CANCEL 0x00000002
-/* A conversion that waits for another lock of its own process can wait for ever, as on Linux. */
+/* As on Linux, a conversion that is blocked by another lock of its own process can wait forever. */
 #define LKF_CONVERT 0x00000004
 #define LKF_VALBLK 0x00000008
 #define LKF_QUECVT 0x00000010
 #define LKF_IVVALBLK 0x00000020
 #define LKF_CONVDEADLK 0x00000040
-/* The unlock of a persistent lock that was already lost has the status EIO, and the lock may stay
-   as an orphan lock. */
+/* Unlocking a persistent lock that has already been lost completes with EIO, and the lock may
+   remain as an orphan lock. */
 #define LKF_PERSISTENT 0x00000080
 #define LKF_NODLCKWT 0x00000100
 #define LKF_NODLCKBLK 0x00000200
@@ -57,11 +57,12 @@ struct dlm_lksb {
 #define LKF_ALTPR 0x00008000
 #define LKF_ALTCW 0x00010000
 #define LKF_FORCEUNLOCK 0x00020000
-/* With a time of 0 a request for a busy lock fails with ETIMEDOUT, and causes no blocking AST. */
+/* With a timeout of 0, a request for a busy lock fails with ETIMEDOUT and causes no blocking
+   AST. */
 #define LKF_TIMEOUT 0x00040000
 #define LKF_WAIT 0x80000000
 
-/* Values of sb_status beside those of errno. */
+/* Values of sb_status in addition to errnos. */
 #define ECANCEL 0x10001
 #define EUNLOCK 0x10002
 #define EINPROG 0x10003
@@ -80,7 +81,7 @@ dlm_lshandle_t dlm_open_lockspace(const char *name);
 int dlm_close_lockspace(dlm_lshandle_t ls);
 int dlm_release_lockspace(const char *name, dlm_lshandle_t ls, int force);
 
-/* Delivery of ASTs: by the program, which polls a descriptor, or by a thread of the library. */
+/* AST (callback) delivery, either by the program polling a descriptor, or by a library thread. */
 int dlm_get_fd(void);
 int dlm_ls_get_fd(dlm_lshandle_t ls);
 int dlm_dispatch(int fd);

@@ -9,7 +9,7 @@
 #define UNSUPPORTED LKF_NOQUEUEBAST
 #define KNOWN (LKF_TIMEOUT * 2 - 1)
 
-/* arguments are those of a request or conversion. */
+/* The arguments of a request or conversion. */
 struct arguments {
 	uint32_t mode, flags;
 	struct dlm_lksb *lksb;
@@ -19,7 +19,7 @@ struct arguments {
 	void *arg;
 	uint64_t wait_ns;
 	bool expired;
-	bool *done; /* NULL: the call does not wait */
+	bool *done; /* NULL for an asynchronous call */
 };
 
 static int check(const struct arguments *a)
@@ -39,7 +39,8 @@ static int check(const struct arguments *a)
 	return flags & UNSUPPORTED ? EOPNOTSUPP : 0;
 }
 
-/* new_lock returns a claimed lock for a new request, or NULL. */
+/* new_lock allocates and claims a lock for a new request. On failure, it returns NULL and sets
+   errno. */
 static struct lock *new_lock(struct lockspace *ls, const struct arguments *a)
 {
 	struct lock *l = calloc(1, sizeof *l);
@@ -57,8 +58,8 @@ static struct lock *new_lock(struct lockspace *ls, const struct arguments *a)
 	return NULL;
 }
 
-/* give_value commits the value block, or marks it invalid, before a lock gives up the right to do
-   so. */
+/* give_value commits the value block or marks it invalid, as the flags specify. It must be called
+   before the lock gives up PW or EX. */
 static int give_value(struct lock *l, uint32_t flags, const struct dlm_lksb *lksb)
 {
 	if (flags & LKF_IVVALBLK)
@@ -66,7 +67,8 @@ static int give_value(struct lock *l, uint32_t flags, const struct dlm_lksb *lks
 	return (flags & LKF_VALBLK) && l->mode >= LOCKFS_PW ? write_value(l->fd, lksb->sb_lvbptr) : 0;
 }
 
-/* transfer_value does what must be done with the value block before a request. */
+/* transfer_value reads or writes the value block if that must happen before the request is sent:
+   for an NL request with LKF_VALBLK, and for a conversion that does not raise the mode. */
 static int transfer_value(struct lockspace *ls, struct lock *l, const struct arguments *a, struct event *answer)
 {
 	uint32_t mode = a->mode + 1;
@@ -75,7 +77,8 @@ static int transfer_value(struct lockspace *ls, struct lock *l, const struct arg
 	return mode <= l->mode ? give_value(l, a->flags, a->lksb) : 0;
 }
 
-/* begin starts a request or conversion of a claimed lock. */
+/* begin starts a request or conversion on a claimed lock. It returns an errno, or 0 if the result
+   will be delivered through the status block. */
 static int begin(struct lockspace *ls, struct lock *l, const struct arguments *a)
 {
 	struct event *answer = calloc(1, sizeof *answer);
@@ -86,6 +89,7 @@ static int begin(struct lockspace *ls, struct lock *l, const struct arguments *a
 		free(answer);
 		return error;
 	}
+
 	a->lksb->sb_lkid = l->id;
 	a->lksb->sb_status = EINPROG;
 	a->lksb->sb_flags = 0;
@@ -101,6 +105,7 @@ static int begin(struct lockspace *ls, struct lock *l, const struct arguments *a
 	l->request.flags = a->flags;
 	l->request.wait_ns = a->wait_ns;
 	l->request.expired = a->expired;
+
 	error = send_request(ls, l);
 	if (error == EAGAIN || error == EDEADLK || error == ETIMEDOUT) {
 		finish(ls, l, error);
@@ -123,6 +128,7 @@ static int request(dlm_lshandle_t handle, const struct arguments *a)
 	struct lockspace *ls = get_lockspace(handle);
 	if (!ls)
 		return -1;
+
 	struct lock *l;
 	if (!(a->flags & LKF_CONVERT)) {
 		l = new_lock(ls, a);
@@ -131,6 +137,7 @@ static int request(dlm_lshandle_t handle, const struct arguments *a)
 		l = claim(ls, a->lksb->sb_lkid, true);
 		error = !l ? ENOENT : l->request.waits ? EBUSY : 0;
 	}
+
 	if (!error)
 		error = begin(ls, l, a);
 	if (l)
@@ -138,18 +145,19 @@ static int request(dlm_lshandle_t handle, const struct arguments *a)
 	if (!error && a->done)
 		await(ls, a->done);
 	put_lockspace(ls);
+
 	if (!error && a->done)
 		error = a->lksb->sb_status;
 	if (error && (a->flags & LKF_ORPHAN))
-		a->lksb->sb_lkid = 0; /* programs unlock what has an ID */
+		a->lksb->sb_lkid = 0; /* programs try to unlock anything that has an ID */
 	errno = error;
 	return error ? -1 : 0;
 }
 
 typedef void ast_function(void *);
 
-/* real_function returns NULL for the address 1, which lvmlockd gives for ASTs that it does not
-   expect. */
+/* real_function returns f, or NULL if f is the address 1, which lvmlockd passes for ASTs that it
+   does not expect to be called. */
 static ast_function *real_function(ast_function *f)
 {
 	return (uintptr_t)f == 1 ? NULL : f;
@@ -164,7 +172,7 @@ int dlm_ls_lockx(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *lksb, uint32
 	bool done = false;
 	if (flags & LKF_WAIT)
 		a.done = &done;
-	if (flags & LKF_ORPHAN) { /* as in Linux, the call returns the answer and no completion AST follows */
+	if (flags & LKF_ORPHAN) { /* as on Linux: synchronous, and no completion AST follows */
 		a.done = &done;
 		a.ast = real_function(ast);
 		a.bast = real_function(bast);
@@ -190,9 +198,10 @@ int dlm_ls_lock_wait(dlm_lshandle_t ls, uint32_t mode, struct dlm_lksb *lksb, ui
 	return dlm_ls_lock(ls, mode, lksb, flags | LKF_WAIT, name, namelen, parent, NULL, arg, bast, range);
 }
 
-/* cancel ends a waiting request with a status, and reports whether it did: the request may have
-   been answered before. The completion AST gets arg, unless that is NULL. The request's own status
-   block gets the status with the AST; lksb, if it is another one, gets it at once. */
+/* cancel withdraws a waiting request and completes it with status. It returns false if the request
+   had already completed. The completion AST receives arg, unless that is NULL. The request's own
+   status block is updated when the AST is delivered; if lksb is a different block, it is updated
+   immediately. */
 static bool cancel(struct lockspace *ls, struct lock *l, int status, struct dlm_lksb *lksb, void *arg)
 {
 	struct lockfs_token remaining = {0};
@@ -212,7 +221,7 @@ static bool cancel(struct lockspace *ls, struct lock *l, int status, struct dlm_
 	return withdrawn;
 }
 
-/* release unlocks a claimed lock. done is NULL if the call does not wait. */
+/* release unlocks a claimed lock. done is NULL for an asynchronous call. */
 static int release(struct lockspace *ls, struct lock *l, uint32_t flags, struct dlm_lksb *lksb, void *arg, bool *done)
 {
 	int error = l->request.waits && !(flags & LKF_FORCEUNLOCK) ? EBUSY : 0;
@@ -225,6 +234,7 @@ static int release(struct lockspace *ls, struct lock *l, uint32_t flags, struct 
 		settle(ls, l);
 		return error ? error : ENOMEM;
 	}
+
 	if (lksb)
 		lksb->sb_status = EINPROG;
 	e->lksb = lksb;
@@ -233,7 +243,8 @@ static int release(struct lockspace *ls, struct lock *l, uint32_t flags, struct 
 	e->done = done;
 	e->call = l->ast;
 	e->arg = arg ? arg : l->arg;
-	struct event *answer = l->request.answer; /* of a request that still waits */
+
+	struct event *answer = l->request.answer; /* set if a request is still waiting */
 	l->request.answer = NULL;
 	remove_lock(ls, l);
 	if (answer && answer->done) {
@@ -256,6 +267,7 @@ int dlm_ls_unlock(dlm_lshandle_t handle, uint32_t id, uint32_t flags, struct dlm
 	struct lockspace *ls = get_lockspace(handle);
 	if (!ls)
 		return -1;
+
 	struct lock *l = claim(ls, id, true);
 	int error = 0;
 	if (!l) {

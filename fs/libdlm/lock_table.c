@@ -1,4 +1,4 @@
-/* The locks of a lockspace by their IDs, and the claims of threads on them. */
+/* The table of a lockspace's locks by ID, and the claims that give one thread access to a lock. */
 #include "internal.h"
 
 #include <errno.h>
@@ -7,8 +7,8 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
-/* add_lock gives a claimed lock its ID: the descriptor, and above it a number that tells it from
-   earlier locks. */
+/* add_lock adds a lock to the table and claims it. Its ID consists of the descriptor in the low 20
+   bits, and a counter above that distinguishes it from earlier locks with the same descriptor. */
 int add_lock(struct lockspace *ls, struct lock *l)
 {
 	if (l->fd > 0xfffff) {
@@ -27,6 +27,7 @@ int add_lock(struct lockspace *ls, struct lock *l)
 		ls->locks = locks;
 		ls->size = size;
 	}
+
 	ls->generation = ls->generation % 0x7ff + 1;
 	l->id = ls->generation << 20 | l->fd;
 	l->claimed = true;
@@ -35,8 +36,8 @@ int add_lock(struct lockspace *ls, struct lock *l)
 	return 0;
 }
 
-/* remove_lock releases a claimed lock, and withdraws its request. A persistent lock stays as an
-   orphan lock. */
+/* remove_lock withdraws a claimed lock's request, releases the lock and frees it. A persistent lock
+   becomes an orphan lock. */
 void remove_lock(struct lockspace *ls, struct lock *l)
 {
 	withdraw_request(l);
@@ -53,8 +54,8 @@ void remove_lock(struct lockspace *ls, struct lock *l)
 	free(l);
 }
 
-/* claim returns a lock for calls by this thread alone, or NULL if there is no such lock, or another
-   thread has it and wait is false. */
+/* claim gives the calling thread exclusive use of a lock, until unclaim or remove_lock. It returns
+   NULL if there is no such lock, or if another thread has claimed it and wait is false. */
 struct lock *claim(struct lockspace *ls, uint32_t id, bool wait)
 {
 	struct lock *l;
@@ -78,9 +79,9 @@ struct lock *claim(struct lockspace *ls, uint32_t id, bool wait)
 	return l;
 }
 
-/* unclaim ends a claim. If more notices can come that matter, the descriptor is polled from then
-   on. Each event of a descriptor comes once (EPOLLONESHOT); one that meets a claimed lock comes
-   again here. */
+/* unclaim drops a claim, and rearms polling of the descriptor if relevant notices can still arrive.
+   Polling uses EPOLLONESHOT, so an event that was ignored because the lock was claimed is reported
+   again after this. */
 void unclaim(struct lockspace *ls, struct lock *l)
 {
 	pthread_mutex_lock(&ls->mutex);

@@ -9,13 +9,14 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
-/* Manual pages name this flag, but headers do not. It has no effect here. */
+/* The manual pages mention this flag, but the headers do not define it. It has no effect here. */
 #define DLM_LSFL_NODIR 0x00000001
 
-static pthread_mutex_t list_mutex = PTHREAD_MUTEX_INITIALIZER; /* guards the list, references and default_handle */
+static pthread_mutex_t list_mutex = PTHREAD_MUTEX_INITIALIZER; /* guards list, references, default_handle */
 static struct lockspace *list, *default_handle;
 
-/* get_lockspace returns the lockspace of a handle, which stays until put_lockspace. */
+/* get_lockspace validates a handle and takes a reference to its lockspace, which the caller must
+   drop with put_lockspace. It returns NULL with EINVAL for an unknown handle. */
 struct lockspace *get_lockspace(dlm_lshandle_t handle)
 {
 	pthread_mutex_lock(&list_mutex);
@@ -37,6 +38,7 @@ void put_lockspace(struct lockspace *ls)
 	pthread_mutex_unlock(&list_mutex);
 	if (!last)
 		return;
+
 	for (struct event *e = ls->first, *next; e; e = next) {
 		next = e->next;
 		free(e);
@@ -63,6 +65,7 @@ static struct lockspace *open_lockspace(const char *name, mode_t mode, uint32_t 
 	ls->last = &ls->first;
 	pthread_mutex_init(&ls->mutex, NULL);
 	pthread_cond_init(&ls->changed, NULL);
+
 	ls->epoll = epoll_create1(EPOLL_CLOEXEC);
 	ls->wake = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
 	struct epoll_event e = {.events = EPOLLIN};
@@ -73,6 +76,7 @@ static struct lockspace *open_lockspace(const char *name, mode_t mode, uint32_t 
 		errno = error;
 		return NULL;
 	}
+
 	pthread_mutex_lock(&list_mutex);
 	ls->next = list;
 	list = ls;
@@ -80,8 +84,8 @@ static struct lockspace *open_lockspace(const char *name, mode_t mode, uint32_t 
 	return ls;
 }
 
-/* release_locks releases all locks. Calls that wait for one get ECANCEL. As in Linux, a lock
-   in PW or EX that ends in this way leaves the value invalid. */
+/* release_locks releases all locks in the lockspace. Waiting requests complete with ECANCEL. As on
+   Linux, releasing a PW or EX lock this way invalidates its value. */
 void release_locks(struct lockspace *ls, enum persistence persistence)
 {
 	for (uint32_t slot = 0;; slot++) {
@@ -92,6 +96,7 @@ void release_locks(struct lockspace *ls, enum persistence persistence)
 		pthread_mutex_unlock(&ls->mutex);
 		if (!id)
 			return;
+
 		struct lock *l = claim(ls, id, true);
 		if (!l)
 			continue;
@@ -110,7 +115,8 @@ void release_locks(struct lockspace *ls, enum persistence persistence)
 	}
 }
 
-/* stop_thread ends the thread that delivers ASTs. The caller holds the mutex, which is released. */
+/* stop_thread stops the AST delivery thread, if any. The caller must hold the mutex, which
+   stop_thread releases. */
 static void stop_thread(struct lockspace *ls)
 {
 	bool threaded = ls->threaded;
@@ -125,7 +131,7 @@ static void stop_thread(struct lockspace *ls)
 		pthread_join(thread, NULL);
 }
 
-/* close_lockspace closes a handle that the caller has a reference of, and gives that up. */
+/* close_lockspace closes a lockspace handle, and drops the caller's reference to it. */
 static int close_lockspace(struct lockspace *ls, enum persistence persistence)
 {
 	pthread_mutex_lock(&list_mutex);
@@ -135,16 +141,17 @@ static int close_lockspace(struct lockspace *ls, enum persistence persistence)
 	bool found = *place;
 	if (found) {
 		*place = ls->next;
-		ls->references--; /* the handle's own */
+		ls->references--; /* the reference held by the handle itself */
 	}
 	if (default_handle == ls)
 		default_handle = NULL;
 	pthread_mutex_unlock(&list_mutex);
-	if (!found) { /* another thread closes it */
+	if (!found) { /* another thread is already closing it */
 		put_lockspace(ls);
 		errno = EINVAL;
 		return -1;
 	}
+
 	pthread_mutex_lock(&ls->mutex);
 	ls->closed = true;
 	stop_thread(ls);
@@ -204,6 +211,7 @@ int dlm_release_lockspace(const char *name, dlm_lshandle_t handle, int force)
 		errno = error ? error : ENOMEM;
 		return -1;
 	}
+
 	int result = close_lockspace(ls, END_PERSISTENT);
 	if (result == 0) {
 		withdraw_members(path);
@@ -220,7 +228,7 @@ int dlm_ls_get_fd(dlm_lshandle_t handle)
 		return -1;
 	int fd = ls->epoll;
 	pthread_mutex_lock(&ls->mutex);
-	if (ls->implicit_thread) /* the program delivers ASTs itself */
+	if (ls->implicit_thread) /* from now on, the program delivers ASTs itself */
 		stop_thread(ls);
 	else
 		pthread_mutex_unlock(&ls->mutex);
@@ -252,7 +260,7 @@ static void *deliver(void *argument)
 	struct lockspace *ls = argument;
 	pthread_mutex_lock(&ls->mutex);
 	while (!ls->closed && ls->threaded && pthread_equal(ls->thread, pthread_self())) {
-		if (ls->polling) { /* a call that began to wait before there was this thread */
+		if (ls->polling) { /* a synchronous call that started polling before this thread existed */
 			pthread_cond_wait(&ls->changed, &ls->mutex);
 			continue;
 		}
@@ -265,13 +273,14 @@ static void *deliver(void *argument)
 	return NULL;
 }
 
-/* start_thread starts the thread that delivers ASTs. A program may ask once for one that is
-   implicit. */
+/* start_thread starts the AST delivery thread. If lock_resource has already started one implicitly,
+   the program's first explicit request takes it over, and only later ones fail with EEXIST. */
 static int start_thread(dlm_lshandle_t handle, bool implicit)
 {
-	struct lockspace *ls = get_lockspace(handle); /* the thread puts it */
+	struct lockspace *ls = get_lockspace(handle); /* the new thread drops this reference */
 	if (!ls)
 		return -1;
+
 	sigset_t all, before;
 	sigfillset(&all);
 	pthread_sigmask(SIG_SETMASK, &all, &before); /* signals are for the program's own threads */
@@ -289,6 +298,7 @@ static int start_thread(dlm_lshandle_t handle, bool implicit)
 	}
 	pthread_mutex_unlock(&ls->mutex);
 	pthread_sigmask(SIG_SETMASK, &before, NULL);
+
 	if (runs || error)
 		put_lockspace(ls);
 	errno = error;
@@ -314,7 +324,8 @@ dlm_lshandle_t default_lockspace_if_open(void)
 	return ls;
 }
 
-/* default_lockspace opens it if need be. It returns NULL if that fails. */
+/* default_lockspace returns the lockspace "default", opening it if necessary, or NULL on
+   failure. */
 dlm_lshandle_t default_lockspace(void)
 {
 	struct lockspace *ls = default_lockspace_if_open();
@@ -330,6 +341,6 @@ dlm_lshandle_t default_lockspace(void)
 	pthread_mutex_unlock(&list_mutex);
 	if (!first)
 		return ls;
-	dlm_close_lockspace(ls); /* another thread was faster */
+	dlm_close_lockspace(ls); /* another thread won the race */
 	return first;
 }

@@ -1,10 +1,10 @@
-/* Linux shows in configfs which lockspaces a host has joined, and which hosts each of them has.
-   lvmlockd reads both. If LOCKFS_DLM_SPACES names a local directory, the library keeps them there:
+/* Linux exposes in configfs which lockspaces a host has joined, and which hosts are members of each.
+   lvmlockd reads both. If LOCKFS_DLM_SPACES names a local directory, the library emulates this:
 
 	$LOCKFS_DLM_SPACES/NAME/nodes -> MOUNT/.lockfs/held/NAME/.lock
 
-   That listing has one entry for each open handle of the lockspace, which has a lock in NL on its
-   directory. As in Linux, NAME stays until the lockspace is released, also if its process ends. */
+   That listing has one entry per open handle of the lockspace, because each holds an NL lock on its
+   directory. As on Linux, NAME remains until the lockspace is released, even if its process exits. */
 #include "internal.h"
 
 #include <errno.h>
@@ -15,8 +15,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* describe_lockspace asks for the path of a lockspace in the tree. O_SYNC waits for the log, so
-   that the locks of a process that has just ended are orphan locks afterwards. */
+/* describe_lockspace gets the lockspace's path in the tree. O_SYNC also makes the host catch up
+   with the log, so that the persistent locks of a process that has just exited show as orphans. */
 static int describe_lockspace(struct lockspace *ls, struct lockfs_info *info)
 {
 	memset(info, 0, sizeof *info);
@@ -28,7 +28,8 @@ static int describe_lockspace(struct lockspace *ls, struct lockfs_info *info)
 	return error;
 }
 
-/* find_control_paths writes the paths of .lockfs/status and of the lockspace below .lockfs/held. */
+/* find_control_paths computes the paths of .lockfs/status and of the lockspace below
+   .lockfs/held. */
 int find_control_paths(struct lockspace *ls, char status[CONTROL_PATH_SIZE], char held[CONTROL_PATH_SIZE])
 {
 	struct lockfs_info info;
@@ -40,14 +41,14 @@ int find_control_paths(struct lockspace *ls, char status[CONTROL_PATH_SIZE], cha
 		return errno;
 	int top = (int)strlen(path) - (int)strnlen(info.path, sizeof info.path);
 	if (top < 0 || strcmp(path + top, info.path))
-		return EOPNOTSUPP; /* only a part of the tree is mounted */
+		return EOPNOTSUPP; /* only part of the tree is mounted */
 	snprintf(status, CONTROL_PATH_SIZE, "%.*s/.lockfs/status", top, path);
 	snprintf(held, CONTROL_PATH_SIZE, "%.*s/.lockfs/held%s", top, path, path + top);
 	return 0;
 }
 
-/* find_local_paths writes where the lockspace at a path and its link are in the local directory. It
-   returns ENOENT if the variable is not set. */
+/* find_local_paths computes a lockspace's directory and "nodes" link below $LOCKFS_DLM_SPACES. It
+   returns ENOENT if that variable is not set. */
 static int find_local_paths(const char *path, char dir[PATH_MAX], char link[PATH_MAX])
 {
 	const char *spaces = secure_getenv("LOCKFS_DLM_SPACES"), *name = strrchr(path, '/');
@@ -57,7 +58,7 @@ static int find_local_paths(const char *path, char dir[PATH_MAX], char link[PATH
 	return snprintf(link, PATH_MAX, "%s%s/nodes", spaces, name) < PATH_MAX ? 0 : ENAMETOOLONG;
 }
 
-/* publish_members notes that this host has joined a lockspace. */
+/* publish_members records in $LOCKFS_DLM_SPACES that this host has joined a lockspace. */
 int publish_members(struct lockspace *ls)
 {
 	char dir[PATH_MAX], link[PATH_MAX], status[CONTROL_PATH_SIZE], held[CONTROL_PATH_SIZE];
@@ -72,7 +73,7 @@ int publish_members(struct lockspace *ls)
 	return 0;
 }
 
-/* withdraw_members notes that this host has left the lockspace at a path. */
+/* withdraw_members removes the lockspace at path from $LOCKFS_DLM_SPACES. */
 void withdraw_members(const char *path)
 {
 	char dir[PATH_MAX], link[PATH_MAX];

@@ -1,5 +1,5 @@
-/* dlm_ls_purge ends orphan locks by removing their files below .lockfs/held. The functions here
-   return an errno or 0. */
+/* dlm_ls_purge releases orphan locks by removing their files below .lockfs/held. The helper
+   functions return an errno, or 0 on success. */
 #include "internal.h"
 
 #include <dirent.h>
@@ -10,7 +10,7 @@
 #include <string.h>
 #include <unistd.h>
 
-/* facts are what a control file says of a lock, or of this host. */
+/* The fields that purging needs from a file in .lockfs that describes a lock or this host. */
 struct facts {
 	char host[1024];
 	int pid, orphan;
@@ -42,9 +42,9 @@ static int read_facts(int dir, const char *name, struct facts *facts)
 
 typedef int purge_function(int dir, const char *name, const struct facts *wanted);
 
-/* purge_entries calls a function for each entry of a directory. It goes backwards, because the
-   removal of a lock renumbers the later ones of the same process. An entry that has gone meanwhile
-   is no error. */
+/* purge_entries calls purge for each entry of a directory. It iterates backwards, because removing
+   a lock renumbers the later locks of the same process. It ignores entries that have disappeared in
+   the meantime. */
 static int purge_entries(int parent, const char *name, const struct facts *wanted, purge_function *purge)
 {
 	int dir = openat(parent, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -68,7 +68,7 @@ static int purge_lock(int dir, const char *name, const struct facts *wanted)
 	struct facts lock;
 	int error = read_facts(dir, name, &lock);
 	if (error || !lock.orphan || strcmp(lock.host, wanted->host) || (wanted->pid && lock.pid != wanted->pid))
-		return error == EISDIR ? 0 : error; /* a directory in a lockspace is no resource */
+		return error == EISDIR ? 0 : error; /* a subdirectory is not a resource */
 	return unlinkat(dir, name, 0) ? errno : 0;
 }
 
@@ -77,8 +77,8 @@ static int purge_resource(int dir, const char *name, const struct facts *wanted)
 	return purge_entries(dir, name, wanted, purge_lock);
 }
 
-/* purge_orphans ends the orphan locks that a process of this host has left in a lockspace; with pid
-   0 those of all its processes. */
+/* purge_orphans releases the orphan locks that a process on this host has left in a lockspace. A
+   pid of 0 matches all processes on the host. */
 static int purge_orphans(struct lockspace *ls, int pid)
 {
 	char status[CONTROL_PATH_SIZE], held[CONTROL_PATH_SIZE];
@@ -92,8 +92,8 @@ static int purge_orphans(struct lockspace *ls, int pid)
 	return purge_entries(AT_FDCWD, held, &wanted, purge_resource);
 }
 
-/* is_this_node reports whether a node ID means this host. Hosts of lockfs have no numbers, and a
-   wrong guess would end the wrong locks. */
+/* is_this_node reports whether a node ID refers to this host: it must be 0 or $LOCKFS_NODEID.
+   lockfs hosts have no numeric IDs, and a wrong guess would release the wrong locks. */
 static bool is_this_node(int nodeid)
 {
 	const char *own = secure_getenv("LOCKFS_NODEID");

@@ -1,4 +1,4 @@
-/* The ioctls of a lock. */
+/* The ioctls that request, convert and release a lock, and access its value. */
 #include "internal.h"
 
 #include <errno.h>
@@ -8,7 +8,7 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
-/* request_flags returns the flags of lockfs for those of a request. */
+/* request_flags translates the libdlm flags of a lock's request to lockfs flags. */
 static uint32_t request_flags(const struct lock *l)
 {
 	static const struct { uint32_t dlm, lockfs; } pairs[] = {
@@ -22,7 +22,9 @@ static uint32_t request_flags(const struct lock *l)
 		if (l->request.flags & pairs[i].dlm)
 			flags |= pairs[i].lockfs;
 	if (l->mode == 0)
-		flags |= LOCKFS_NODLCKWT; /* as in Linux: only conversions deadlock, since no thread has to wait for a lock */
+		/* As on Linux, only conversions can deadlock, because a new request need not block any
+		   thread. */
+		flags |= LOCKFS_NODLCKWT;
 	if (l->request.expired)
 		flags |= LOCKFS_NOQUEUE;
 	if (!(flags & (LOCKFS_NOQUEUE | LOCKFS_ADOPT)))
@@ -30,8 +32,9 @@ static uint32_t request_flags(const struct lock *l)
 	return flags;
 }
 
-/* take_out_of_order tries a new request with LKF_NOORDER as a conversion from NL, since no waiting
-   request delays that. After a refusal the descriptor has no lock, as before. */
+/* take_out_of_order implements LKF_NOORDER for a new request, by taking NL and then trying to
+   convert it, since waiting requests do not delay a conversion. It returns false if the flag does
+   not apply or the lock is busy, leaving the descriptor without a lock. */
 static bool take_out_of_order(struct lock *l, struct lockfs_request *r)
 {
 	struct lockfs_token none = {0};
@@ -39,25 +42,25 @@ static bool take_out_of_order(struct lock *l, struct lockfs_request *r)
 	if (l->mode || r->mode == LOCKFS_NL || (l->request.flags & (LKF_NOORDER | LKF_ORPHAN | LKF_QUECVT)) != LKF_NOORDER)
 		return false;
 	if (call_lock(l->fd, LOCKFS_IOC_RELEASE, &none) || call_lock(l->fd, LOCKFS_IOC_REQUEST, &null))
-		return false; /* a daemon before version 0.4 could not take NL back */
+		return false; /* before version 0.4, the NL lock could not be released */
 	wanted.flags = (wanted.flags & ~LOCKFS_ASYNC) | LOCKFS_NOQUEUE;
 	wanted.wait_ns = 0;
 	if (call_lock(l->fd, LOCKFS_IOC_CONVERT, &wanted)) {
-		call_lock(l->fd, LOCKFS_IOC_RELEASE, &none); /* fails if the lock is lost, and so does the request */
+		call_lock(l->fd, LOCKFS_IOC_RELEASE, &none); /* if this fails, the lock is lost and the request fails too */
 		return false;
 	}
 	*r = wanted;
 	return true;
 }
 
-/* call_request makes the ioctl of a request or conversion. A daemon before version 0.4 refuses the
-   flags that are added here, and gets the request without them. */
+/* call_request makes the ioctl for a request or conversion. Daemons before version 0.4 reject the
+   flags that are added here, so after EINVAL it retries without them. */
 static int call_request(struct lock *l, struct lockfs_request *r)
 {
 	unsigned long command = l->mode ? LOCKFS_IOC_CONVERT : LOCKFS_IOC_REQUEST;
 	uint32_t flags = request_flags(l), added = LOCKFS_IVCLOSE;
 	if (!l->request.answer->done)
-		added |= LOCKFS_NODLCKTIME; /* the program runs on, and may release its other locks */
+		added |= LOCKFS_NODLCKTIME; /* the program keeps running and may release other locks */
 	*r = (struct lockfs_request){.mode = l->request.mode, .flags = flags | added, .wait_ns = l->request.wait_ns};
 	if (take_out_of_order(l, r))
 		return 0;
@@ -69,8 +72,9 @@ static int call_request(struct lock *l, struct lockfs_request *r)
 	return error == EAGAIN && l->request.expired ? ETIMEDOUT : error;
 }
 
-/* grant answers the request of a claimed lock with a mode. A new lock, and a conversion that gives
-   up nothing, return the value block. */
+/* grant records that a claimed lock has been granted in mode, and completes its request. With
+   LKF_VALBLK, it also reads the value block for a new lock, and for a conversion that does not
+   lower the mode, except PW to PW and EX to EX. */
 void grant(struct lockspace *ls, struct lock *l, uint32_t mode)
 {
 	struct event *answer = l->request.answer;
@@ -80,18 +84,19 @@ void grant(struct lockspace *ls, struct lock *l, uint32_t mode)
 	pthread_mutex_unlock(&ls->mutex);
 	if (mode != l->request.mode)
 		answer->flags |= DLM_SBF_ALTMODE;
+
 	int error = 0;
 	if (l->request.flags & LKF_PERSISTENT)
 		l->persistent = true;
 	else
-		error = end_persistence(l); /* as in Linux, the flags of the last conversion count */
+		error = end_persistence(l); /* as on Linux, the last conversion's flags apply */
 	if (!error && (l->request.flags & LKF_VALBLK) && mode > LOCKFS_NL && mode >= old && old < LOCKFS_EX && !(old == LOCKFS_PW && mode == old))
 		error = read_value(l->fd, answer);
 	finish(ls, l, error);
 }
 
-/* reopen replaces the descriptor of a file that ended with its last lock before this one could have
-   it. */
+/* reopen recreates a resource's file and reuses the lock's descriptor number for it. That is needed
+   if the ephemeral file was deleted with its last lock before this request was granted. */
 int reopen(struct lockspace *ls, struct lock *l)
 {
 	int fd = open_resource(ls, l->name, true);
@@ -108,8 +113,8 @@ int reopen(struct lockspace *ls, struct lock *l)
 	return result < 0 ? error : 0;
 }
 
-/* send_request requests or converts a claimed lock. Unless it may not wait, a notice brings the
-   answer. */
+/* send_request requests or converts a claimed lock. A try-lock or an adoption completes
+   immediately; for any other request, the result arrives as a notice. */
 int send_request(struct lockspace *ls, struct lock *l)
 {
 	for (;;) {
@@ -130,7 +135,7 @@ int send_request(struct lockspace *ls, struct lock *l)
 	}
 }
 
-/* read_value reads the value block for an answer. */
+/* read_value reads the value block into a request's result. */
 int read_value(int fd, struct event *answer)
 {
 	struct lockfs_value v;
@@ -146,8 +151,8 @@ int read_value(int fd, struct event *answer)
 	return 0;
 }
 
-/* read_value_unlocked does so for a lock in NL, which cannot read. O_SYNC waits for the newest
-   value. */
+/* read_value_unlocked is like read_value for an NL lock, which does not permit reading. It uses a
+   separate descriptor, opened with O_SYNC to get the latest value. */
 int read_value_unlocked(struct lockspace *ls, struct lock *l, struct event *answer)
 {
 	int fd;
@@ -159,11 +164,11 @@ int read_value_unlocked(struct lockspace *ls, struct lock *l, struct event *answ
 		close(fd);
 	if (error != ENOENT && error != ESTALE)
 		return error;
-	answer->has_value = true; /* the resource has ended, and the value of the next one is zeros */
+	answer->has_value = true; /* the resource was deleted, and a new one's value is all zeros */
 	return 0;
 }
 
-/* invalidate_value marks the value block invalid if the lock may write it. */
+/* invalidate_value marks the value block invalid if the lock is PW or EX. */
 int invalidate_value(struct lock *l)
 {
 	struct lockfs_token held = {0};
@@ -179,7 +184,7 @@ int write_value(int fd, const char value[DLM_LVB_LEN])
 	return call_lock(fd, LOCKFS_IOC_VALUE_SET, &v);
 }
 
-/* end_persistence lets a lock end with its descriptor. */
+/* end_persistence turns a persistent lock into an ordinary one, which is released on close. */
 int end_persistence(struct lock *l)
 {
 	struct lockfs_token held = {0};
@@ -189,7 +194,8 @@ int end_persistence(struct lock *l)
 	return error;
 }
 
-/* skip_to_answer drops the notices of a lock up to the answer to its request. */
+/* skip_to_answer waits for the notice with the result of a lock's request, and discards all notices
+   up to and including it. */
 static void skip_to_answer(struct lock *l)
 {
 	for (;;) {
@@ -206,9 +212,9 @@ static void skip_to_answer(struct lock *l)
 	}
 }
 
-/* withdraw_request withdraws the request of a lock that is about to be removed. If it is too late
-   for that, the grant must not leave an orphan lock of which the program never knew, nor make the
-   value invalid at the close. */
+/* withdraw_request withdraws the request of a lock that is about to be removed. If the request has
+   already been granted, the grant is undone, so that it neither leaves an orphan lock that the
+   program never knew about, nor invalidates the value on close. */
 void withdraw_request(struct lock *l)
 {
 	struct lockfs_token held = {0};
@@ -223,7 +229,7 @@ void withdraw_request(struct lock *l)
 	call_lock(l->fd, LOCKFS_IOC_CONVERT, &lowered);
 }
 
-/* lower_to_null converts a lock to NL, so that it excludes nobody even if a child process has
+/* lower_to_null converts a lock to NL, so that it blocks nobody even if a child process has
    inherited the descriptor. */
 void lower_to_null(struct lock *l)
 {
