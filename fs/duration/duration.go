@@ -1,4 +1,4 @@
-// Package duration parses a length of time as people write it. All flags, settings, aliases and
+// Package duration parses human-readable durations. All flags, settings, aliases and extended
 // attributes use it.
 //
 // The Go API of this package has no compatibility promise.
@@ -19,7 +19,8 @@ var (
 	errRange  = errors.New("the duration is too long")
 )
 
-// units has the names of each unit. Months and years have no fixed length.
+// units maps unit names to their lengths. Months and years are omitted, because their length
+// varies.
 var units = map[string]time.Duration{
 	"ns": time.Nanosecond, "us": time.Microsecond, "µs": time.Microsecond, "μs": time.Microsecond,
 	"ms": time.Millisecond, "msec": time.Millisecond, "millisecond": time.Millisecond, "milliseconds": time.Millisecond,
@@ -30,12 +31,13 @@ var units = map[string]time.Duration{
 	"w": 7 * 24 * time.Hour, "week": 7 * 24 * time.Hour, "weeks": 7 * 24 * time.Hour,
 }
 
-// term matches a number with its unit, at the beginning of a text.
+// term matches a number and its unit at the start of a string.
 var term = regexp.MustCompile(`^([0-9.]+)\s*(\pL+)\s*`)
 
-// Parse parses a number of seconds, or numbers with units: 5, 0.5, 1h30m, 7d, "2 hours 5 min". It
-// accepts all that time.ParseDuration does, with the same result, so the result may be negative.
-// Case does not matter, but M is refused: systemd means months by it.
+// Parse parses a number of seconds, or a sequence of numbers with units: 5, 0.5, 1h30m, 7d, "2
+// hours 5 min". It accepts everything that time.ParseDuration does, with the same result, so the
+// result may be negative. Units are case-insensitive, but "M" is rejected because systemd uses it
+// for months.
 func Parse(text string) (time.Duration, error) {
 	text = strings.TrimSpace(text)
 	if d, err := time.ParseDuration(text); err == nil {
@@ -44,6 +46,7 @@ func Parse(text string) (time.Duration, error) {
 	if seconds, err := strconv.ParseFloat(text, 64); err == nil {
 		return fromNanoseconds(seconds * float64(time.Second))
 	}
+
 	var sum float64
 	for {
 		m := term.FindStringSubmatch(text)
@@ -62,8 +65,8 @@ func Parse(text string) (time.Duration, error) {
 	}
 }
 
-// ParseAge parses how long ago something was: 7d, -7d or "7 days ago". It refuses a number alone,
-// which may be seconds, an hour of the day, a year, or the time since 1970.
+// ParseAge parses how long ago something happened: 7d, -7d or "7 days ago". It rejects a bare
+// number, which could mean seconds, an hour of the day, a year or a Unix timestamp.
 func ParseAge(text string) (age time.Duration, ok bool) {
 	text = strings.TrimPrefix(strings.TrimSuffix(text, "ago"), "-")
 	age, err := Parse(text)

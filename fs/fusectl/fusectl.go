@@ -1,10 +1,10 @@
-// Package fusectl controls FUSE connections through the kernel's file system fusectl, which is
-// usually mounted at /sys/fs/fuse/connections. [OpenAbortSwitch] opens the switch that aborts a
-// connection, [Exists] looks for a connection, [IsIdle] for its requests.
+// Package fusectl controls FUSE connections through the kernel's fusectl file system, which is
+// usually mounted at /sys/fs/fuse/connections. [OpenAbortSwitch] opens the file that aborts a
+// connection, [Exists] checks whether a connection exists, and [IsIdle] whether it has requests.
 //
-// A connection lasts until the last mount of its file system has ended and the last file in it is
-// closed, in any process. Its number is the minor device number of the file system. The kernel uses
-// the number again for later connections.
+// A connection lasts until its last mount is gone and its last file has been closed by every
+// process. Its number is the file system's minor device number, which the kernel reuses for later
+// connections.
 //
 // The Go API of this package has no compatibility promise.
 package fusectl
@@ -16,10 +16,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// OpenAbortSwitch opens the switch that aborts a connection. It does not abort it: the first write
-// to the switch does. Then all waiting requests fail with ECONNABORTED, and reads of the device
-// with ENODEV. The open switch never acts on a later connection with the same number. Only root and
-// the user who mounted may open it.
+// OpenAbortSwitch opens a connection's abort file. The first write to the file aborts the
+// connection, after which all waiting requests fail with ECONNABORTED, and reads of the device with
+// ENODEV. The open file never affects a later connection with the same number. Only root and the
+// user who mounted the file system may open it.
 func OpenAbortSwitch(number uint32) (*os.File, error) {
 	dir, err := openDir()
 	if err != nil {
@@ -46,8 +46,8 @@ func Exists(number uint32) bool {
 	return unix.Statx(dir, strconv.FormatUint(uint64(number), 10), 0, 0, &st) != unix.ENOENT
 }
 
-// IsIdle reports whether a connection is known to have no request under way. Only root and the user
-// who mounted can know that.
+// IsIdle reports whether a connection is known to have no requests in flight. Only root and the
+// user who mounted the file system can find out; for others, it returns false.
 func IsIdle(number uint32) bool {
 	dir, err := openDir()
 	if err != nil {
@@ -64,14 +64,15 @@ func IsIdle(number uint32) bool {
 	return n == len(text) && string(text[:]) == "0\n"
 }
 
-// openDir opens the directory of connections where it is usually mounted. If it is not mounted
-// there, openDir makes a detached mount that no other process sees. Only root may do that.
+// openDir opens the root of fusectl. If that is not mounted in its usual place, openDir creates a
+// detached mount that no other process sees, which requires root.
 func openDir() (dir int, err error) {
 	var st unix.Statfs_t
 	const path, magic = "/sys/fs/fuse/connections", 0x65735543
 	if err := unix.Statfs(path, &st); err == nil && st.Type == magic {
 		return unix.Open(path, unix.O_PATH|unix.O_CLOEXEC, 0)
 	}
+
 	fs, err := unix.Fsopen("fusectl", unix.FSOPEN_CLOEXEC)
 	if err != nil {
 		return -1, &os.PathError{Op: "mount", Path: "fusectl", Err: err}

@@ -10,33 +10,35 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// How a session's time to live is divided.
+// Time limits and intervals, as divisors of the session TTL.
 const (
-	// GraceDivisor is the part that a grace may take. Renewals and a new leader need the rest.
+	// GraceDivisor limits a grace period to TTL/5. The rest is needed for renewals and for electing
+	// a new leader.
 	GraceDivisor    = 5
-	marginDivisor   = 40  // the deadline is this part before the end of the lease
-	pollDivisor     = 10  // the daemon is asked at this interval
-	fastPollDivisor = 200 // and at this one when time is nearly up
+	marginDivisor   = 40  // the deadline is TTL/40 before the lease expires
+	pollDivisor     = 10  // the daemon is polled every TTL/10
+	fastPollDivisor = 200 // and as often as every TTL/200 near the deadline
 )
 
-// DefaultGrace is the grace of a holder that names none, if it fits the session.
+// DefaultGrace is the grace period of a holder that does not specify one, provided that the session
+// TTL allows it.
 const DefaultGrace = 2 * time.Second
 
-// assumedTTL sets the intervals of questions to a daemon that does not tell its lease. A newer one
-// may take its mounts over.
+// assumedTTL determines the polling interval for a daemon that is too old to report its lease.
+// Polling continues because a reload may replace it with a newer one.
 const assumedTTL = 10 * time.Second
 
-// A Reading is one answer of the daemon. Its times are of package boottime.
+// A Reading is the result of one lease query. Its points in time are on the boottime clock.
 type Reading struct {
 	PolledAt   time.Duration
-	Deadline   time.Duration // boottime.Never if the daemon is too old to tell
+	Deadline   time.Duration // boottime.Never if the daemon is too old to report it
 	SessionTTL time.Duration
 	Session    uint64
-	State      ioc.State // of the descriptor's lock; ioc.Held if the daemon is too old to tell
+	State      ioc.State // of the descriptor's lock; ioc.Held if the daemon is too old
 }
 
-// Read asks the daemon of a descriptor. It blocks while the daemon is stopped. For the grace see
-// ioc.Lease. With an error the reading has no deadline.
+// Read queries the lease of the daemon that serves fd, and blocks while that daemon hangs. For the
+// meaning of grace, see ioc.Lease. On error, the reading's Deadline is boottime.Never.
 func Read(fd int, grace time.Duration) (Reading, error) {
 	for {
 		asked := boottime.Now()
@@ -54,17 +56,19 @@ func Read(fd int, grace time.Duration) (Reading, error) {
 	}
 }
 
-// ReadingOf returns the reading for the answer to a question that was asked at a time.
+// ReadingOf converts the daemon's reply to a Reading. asked must have been read from the clock
+// before the query was sent, so that a slow reply errs towards an early deadline.
 func ReadingOf(asked time.Duration, l ioc.Lease) Reading {
 	return Reading{asked, asked + l.Left - l.SessionTTL/marginDivisor, l.SessionTTL, l.Session, l.State}
 }
 
-// PollInterval returns the time between two questions that keeps a deadline up to date.
+// PollInterval returns how often to query the lease to keep the deadline up to date.
 func (r Reading) PollInterval() time.Duration { return r.SessionTTL / pollDivisor }
 
-// AllowsGrace reports whether a holder can begin a grace before the deadline, and yet outlast the failure
-// of a leader.
+// AllowsGrace reports whether a grace period is short enough for the session TTL. The grace period
+// starts that long before the deadline, and must not start during an ordinary leader failover.
 func (r Reading) AllowsGrace(grace time.Duration) bool { return grace <= r.SessionTTL/GraceDivisor }
 
-// DefaultGrace returns the constant DefaultGrace, or the longest grace that fits.
+// DefaultGrace returns the constant DefaultGrace, or the longest allowed grace period if that is
+// shorter.
 func (r Reading) DefaultGrace() time.Duration { return min(DefaultGrace, r.SessionTTL/GraceDivisor) }

@@ -8,30 +8,31 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// ErrNotRenewed says that time is up.
+// ErrNotRenewed means that the lease is about to expire, so the holder must stop its work.
 var ErrNotRenewed = errors.New("the session was not renewed in time")
 
-// A Watch follows the deadline of a holder.
+// A Watch monitors a holder's deadline by polling the lease.
 type Watch struct {
-	// Read asks the daemon. It may block for ever; one call runs at a time. An error leaves the
-	// deadline as it is.
+	// Read queries the daemon. It may block forever, and is never called concurrently. An error
+	// leaves the deadline unchanged.
 	Read func() (Reading, error)
-	// Lead returns how long before the deadline Await returns.
+	// Lead returns how long before the deadline Await should return.
 	Lead func(Reading) time.Duration
 }
 
-// Await asks the daemon again and again, from a first reading on. It returns ErrNotRenewed when the
-// lead before the deadline begins, or the cause of ctx, and in each case the reading that counts. A
-// call of Read may still be running.
+// Await polls the lease, starting from the reading first, until the deadline is only Lead away or
+// ctx is done. It returns the reading with the latest deadline, along with ErrNotRenewed or the
+// cause of ctx. A call to Read may still be running when it returns.
 //
-// A process that was stopped or delayed has missed renewals. So it first waits for an answer for as
-// long as it is late, at most for a tenth of the session.
+// A process that was stopped or delayed may simply have missed renewals. Before giving up, it
+// therefore waits for a reply for as long as it was late, up to a tenth of the session TTL.
 func (w Watch) Await(ctx context.Context, first Reading) (Reading, error) {
 	timer, err := boottime.NewTimer()
 	if err != nil {
 		return first, err
 	}
 	defer timer.Close()
+
 	c := newCountdown(first, w.Lead)
 	answers, isAsking := make(chan func(), 1), false
 	for {
@@ -50,6 +51,7 @@ func (w Watch) Await(ctx context.Context, first Reading) (Reading, error) {
 				}
 			}()
 		}
+
 		timer.Set(wakeAt)
 		select {
 		case apply := <-answers:
@@ -62,35 +64,38 @@ func (w Watch) Await(ctx context.Context, first Reading) (Reading, error) {
 	}
 }
 
-// A countdown decides when to ask and when to give up. It has no clock of its own.
+// A countdown decides when to poll the lease and when to give up. The caller supplies the time.
 type countdown struct {
 	lead func(Reading) time.Duration
-	last Reading // with the latest deadline
+	last Reading // the reading with the latest deadline
 
 	nextPollAt    time.Duration
-	extendedUntil time.Duration // the process was late, and waits for an answer until then
-	extensions    int           // since the deadline last moved
+	extendedUntil time.Duration // after running late, wait for a reply until this time
+	extensions    int           // number of extensions since the deadline last moved
 }
 
-// maxExtensions limits how often a process that is stopped again and again waits for an answer.
+// maxExtensions limits how often a process that keeps being stopped may extend its wait for a
+// reply.
 const maxExtensions = 3
 
 func newCountdown(first Reading, lead func(Reading) time.Duration) *countdown {
 	return &countdown{lead: lead, last: first, nextPollAt: first.PolledAt + first.SessionTTL/pollDivisor}
 }
 
-// update takes an answer. A slow one has an earlier deadline than the lease has, so the later one
-// of two deadlines counts.
+// update records a new reading. A slow reply underestimates the deadline, so the later of two
+// deadlines wins.
 func (c *countdown) update(r Reading) {
 	if r.Deadline > c.last.Deadline || c.last.Deadline == boottime.Never {
 		c.last, c.extensions = r, 0
 	}
 }
 
-// advance returns when to call it again, whether a question is due, and whether time is up.
+// advance moves the countdown to now. It returns when to call it next, whether a poll is due, and
+// whether time is up.
 func (c *countdown) advance(now time.Duration) (wakeAt time.Duration, isDue, isOver bool) {
 	interval, tick := c.last.SessionTTL/pollDivisor, c.last.SessionTTL/fastPollDivisor
 	end := c.last.Deadline - c.lead(c.last)
+
 	if isDue = now >= c.nextPollAt; isDue {
 		late := now - c.nextPollAt
 		mayExtend := c.extensions == 0 && late > tick || c.extensions < maxExtensions && late > interval
@@ -100,12 +105,13 @@ func (c *countdown) advance(now time.Duration) (wakeAt time.Duration, isDue, isO
 		}
 		c.nextPollAt = now + min(interval, max((end-now)/2, tick))
 	}
+
 	end = max(end, c.extendedUntil)
 	return min(c.nextPollAt, end), isDue, now >= end
 }
 
-// extraWait returns how long a process that is late waits for an answer. While it can still end its
-// work within the lease, it does not wait beyond that.
+// extraWait returns how long a process that is running late waits for a reply. As long as it can
+// still stop its work within the lease, the wait is shortened to leave time for that.
 func (c *countdown) extraWait(now, late time.Duration) time.Duration {
 	patience, margin := min(late, c.last.SessionTTL/pollDivisor), c.last.SessionTTL/marginDivisor
 	if now-margin < c.last.Deadline {

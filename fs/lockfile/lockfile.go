@@ -1,5 +1,5 @@
-// Package lockfile finds and opens the file that a lock is taken on, without locking it. It needs
-// only the mount: `lockfs run` and package client use it.
+// Package lockfile finds and opens the file to lock for a path, without locking it. It needs only
+// the mount. `lockfs run` and package client use it.
 //
 // The Go API of this package has no compatibility promise.
 package lockfile
@@ -19,8 +19,8 @@ import (
 // dirLock is the name of a directory's own lock file.
 const dirLock = ".lock"
 
-// Abs is filepath.Abs, but takes ".." as the kernel does: behind a symbolic link it leads to the
-// parent of the link's target. The working directory may have been reached by such a link too.
+// Abs is like filepath.Abs, but resolves ".." as the kernel does: after a symbolic link, it refers
+// to the parent of the link's target. This also holds for links in the working directory's path.
 func Abs(path string) (string, error) {
 	last := strings.LastIndex("/"+path+"/", "/../")
 	if last < 0 {
@@ -38,8 +38,9 @@ func Abs(path string) (string, error) {
 	return filepath.Join(dir, rest), err
 }
 
-// Of returns the absolute path of the lock file of a path: for a file the path itself, for a
-// directory .lock in it or, in the view posix, in .lockfs/tree.
+// Of returns the absolute path of the file that must be locked to lock path. For a file, that is
+// the path itself. For a directory, it is the directory's .lock file, which in the posix view is
+// found below .lockfs/tree.
 func Of(path string) (string, error) {
 	abs, err := Abs(path)
 	if err != nil {
@@ -56,8 +57,8 @@ func Of(path string) (string, error) {
 	return tree.ControlPath("tree", tree.Path, dirLock), err
 }
 
-// isDirectoryLock reports whether a file named .lock is the lock of its directory. In the view
-// posix it is an ordinary file.
+// isDirectoryLock reports whether a file named .lock represents its directory's lock. In the posix
+// view, it is an ordinary file.
 func isDirectoryLock(file string) bool {
 	fd, err := OpenExisting(file, unix.O_NONBLOCK)
 	if err != nil {
@@ -68,19 +69,20 @@ func isDirectoryLock(file string) bool {
 	return err == nil && info.View != ioc.ViewPosix
 }
 
-// Open opens a lock file without locking it, and creates it if it is missing. It creates nothing
-// outside a lockfs mount. flags are added to those of open(2). The error is an fs.PathError with
-// the operation "create" or "open".
+// Open opens a lock file without locking it, creating it if necessary. It never creates anything
+// outside a lockfs mount. flags are additional open(2) flags. The error is an *fs.PathError whose
+// Op is "create" or "open".
 func Open(path string, flags int) (int, error) {
 	fd, err := OpenExisting(path, flags)
 	if !errors.Is(err, unix.ENOENT) {
 		return fd, err
 	}
+
 	if err := CheckCreation(path); err != nil {
 		return -1, err
 	}
 	fd, err = open(path, flags|unix.O_CREAT)
-	// another process may have created it
+	// We may not create the file, but another process may have just done so.
 	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS) {
 		if fd, existing := OpenExisting(path, flags); existing == nil {
 			return fd, nil
@@ -92,22 +94,23 @@ func Open(path string, flags int) (int, error) {
 	return fd, nil
 }
 
-// CheckCreation returns an error if a missing name is outside a lockfs mount, or if the host's lease
-// has expired. Creating it would then lock its directory in the kernel until the call times out, and
-// other processes would queue behind it, where neither a timeout nor a signal can end their wait.
+// CheckCreation returns an error if path must not be created, because it is outside a lockfs mount
+// or the host's lease has expired. Without a lease, creating it would hold the kernel's directory
+// lock until the call times out, and other processes would queue behind it, where neither a timeout
+// nor a signal can interrupt them.
 func CheckCreation(path string) error {
-	// a directory that the caller cannot read has other errors
+	// Ignore other errors, such as those for a directory that the caller cannot read.
 	if err := CheckMounted(parentOf(path)); errors.Is(err, ErrNotMounted) || errors.Is(err, unix.EIO) {
 		return &fs.PathError{Op: "create", Path: path, Err: err}
 	}
 	return nil
 }
 
-// OpenExisting is Open for a file that exists.
+// OpenExisting is like Open, but does not create the file.
 func OpenExisting(path string, flags int) (int, error) {
 	fd, err := open(path, flags)
 	if errors.Is(err, unix.ETXTBSY) {
-		err = ErrView // only there an open for reading finds a lock busy
+		err = ErrView // only the dlmfs view takes a lock on a read-only open
 	}
 	if err != nil {
 		return -1, &fs.PathError{Op: "open", Path: path, Err: err}
@@ -115,9 +118,9 @@ func OpenExisting(path string, flags int) (int, error) {
 	return fd, nil
 }
 
-// open calls open(2) again if a signal interrupts it, or if the file was removed between the search
-// for its name and the open. It avoids package os, whose files the Go runtime polls: a daemon that
-// hangs would then stop the whole program.
+// open calls open(2), retrying if a signal interrupts it or the file is removed between the lookup
+// and the open. It avoids package os, whose files are registered with the Go runtime's poller,
+// where a hung daemon would stall the whole program.
 func open(path string, flags int) (int, error) {
 	for {
 		fd, err := unix.Open(path, flags|unix.O_RDONLY|unix.O_NOCTTY|unix.O_CLOEXEC, 0o666)
@@ -130,8 +133,8 @@ func open(path string, flags int) (int, error) {
 // maxSymlinks is the number of symbolic links that the kernel follows in one path.
 const maxSymlinks = 40
 
-// parentOf returns the directory in which open(2) creates a missing file, whose name may be a chain
-// of symbolic links. It cleans no path, since ".." may follow a link.
+// parentOf returns the directory in which open(2) would create path, following any dangling
+// symbolic links. It does not clean the path, because ".." may follow a link.
 func parentOf(path string) string {
 	for range maxSymlinks {
 		target, err := os.Readlink(path)

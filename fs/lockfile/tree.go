@@ -11,18 +11,18 @@ import (
 )
 
 var (
-	// ErrNotMounted says that a path is not in a lockfs mount.
+	// ErrNotMounted means that a path is not in a lockfs mount.
 	ErrNotMounted = errors.New("not in a lockfs mount")
-	// ErrView says that a path is in a mount with the view dlmfs, where every open takes a lock.
+	// ErrView means that a path is in a mount with the dlmfs view, where every open takes a lock.
 	ErrView = errors.New("the mount has the dlmfs view")
-	// ErrPartlyMounted says that .lockfs cannot be reached, as in a container that has a part of
-	// the tree.
+	// ErrPartlyMounted means that .lockfs is unreachable, as in a container that has only part of
+	// the tree mounted.
 	ErrPartlyMounted = errors.New("only part of the lock tree is mounted here")
 )
 
 // CheckMounted returns ErrNotMounted if an existing file or directory is not in a lockfs mount.
 func CheckMounted(path string) error {
-	_, err := unix.Getxattr(path, "user.lockfs.generation", nil) // every file of lockfs has it
+	_, err := unix.Getxattr(path, "user.lockfs.generation", nil) // every lockfs file has this attribute
 	if errors.Is(err, unix.ENODATA) || errors.Is(err, unix.EOPNOTSUPP) {
 		return ErrNotMounted
 	}
@@ -35,8 +35,8 @@ func Mounts() ([]mountinfo.Mount, error) {
 	return slices.DeleteFunc(all, func(m mountinfo.Mount) bool { return m.Type != mountinfo.LockfsType }), err
 }
 
-// WholeMount returns m if it has the whole tree. If m is a bind mount of a part of the tree, it
-// returns the first of mounts that has the whole tree of the same daemon and view, if there is one.
+// WholeMount returns m if it covers the whole tree. If m is a bind mount of part of the tree, it
+// returns the first of mounts that covers the whole tree of the same FUSE connection, if any.
 func WholeMount(m mountinfo.Mount, mounts []mountinfo.Mount) (whole mountinfo.Mount, exists bool) {
 	if m.Root == "/" {
 		return m, true
@@ -49,10 +49,10 @@ func WholeMount(m mountinfo.Mount, mounts []mountinfo.Mount) (whole mountinfo.Mo
 	return mountinfo.Mount{}, false
 }
 
-// A Tree is a mount of the whole tree, and the place of a directory in it.
+// A Tree locates a directory within a mount of the whole lock tree.
 type Tree struct {
 	Point string // the mount point
-	Path  string // of the directory in the tree, beginning with "/"
+	Path  string // the directory's path from the root of the tree, starting with "/"
 }
 
 // ControlPath returns the path of a file below .lockfs.
@@ -60,8 +60,8 @@ func (t Tree) ControlPath(elem ...string) string {
 	return filepath.Join(append([]string{t.Point, ".lockfs"}, elem...)...)
 }
 
-// Locate returns a mount of the whole tree for a directory. If the directory is in a bind mount of
-// a part of the tree, that is another mount of the same daemon and view.
+// Locate finds a mount of the whole tree that contains dir. If dir is in a bind mount of part of
+// the tree, the result is another mount of the same FUSE connection, or ErrPartlyMounted.
 func Locate(dir string) (Tree, error) {
 	place, err := mountinfo.Find(dir)
 	if err != nil {
@@ -70,6 +70,7 @@ func Locate(dir string) (Tree, error) {
 	if place.Mount.Type != mountinfo.LockfsType {
 		return Tree{}, ErrNotMounted
 	}
+
 	below, err := filepath.Rel(place.Mount.Point, place.Path)
 	if err != nil {
 		return Tree{}, err
@@ -78,6 +79,7 @@ func Locate(dir string) (Tree, error) {
 	if place.Mount.Root == "/" {
 		return t, nil
 	}
+
 	mounts, err := Mounts()
 	if err != nil {
 		return Tree{}, err

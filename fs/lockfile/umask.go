@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// NewFilePerm returns the permissions that Open gives a new file: 0666 less the umask. It avoids
-// umask(2), which would change the mask for other threads.
+// NewFilePerm returns the permissions that Open gives a new file: 0666 minus the umask. It reads
+// the umask from /proc, because umask(2) would temporarily change it for other threads.
 func NewFilePerm() (uint32, error) {
 	status, err := os.ReadFile("/proc/self/status")
 	var mask uint32

@@ -5,15 +5,15 @@ import (
 	"strings"
 )
 
-// Unescape replaces each backslash with three octal digits by the byte that they stand for.
-// Mountinfo and the listings of lockfs escape names this way. Any other backslash stays as it is.
+// Unescape decodes octal escapes such as \040, which both mountinfo and lockfs's listings use in
+// names. Any other backslash is left unchanged.
 func Unescape(s string) string {
 	text, _ := unescape(s)
 	return text
 }
 
-// UnescapeStrictly is Unescape for text that a user has given. It returns "" and false if a
-// backslash has no three octal digits behind it.
+// UnescapeStrictly is like Unescape, but for user input: it returns "" and false if a backslash
+// does not start a three-digit octal escape.
 func UnescapeStrictly(s string) (string, bool) {
 	if text, isValid := unescape(s); isValid {
 		return text, true

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// LockfsType is the Type of a mount of lockfs.
+// LockfsType is the file system type of a lockfs mount.
 const LockfsType = "fuse.lockfs"
 
 // Mount is one mount that this process sees.
@@ -29,12 +29,12 @@ func Read() ([]Mount, error) {
 	return Parse(string(text)), nil
 }
 
-// Parse reads the lines of a file mountinfo. It skips a line that is too short.
+// Parse parses the contents of a mountinfo file. It skips lines that are too short.
 func Parse(text string) (mounts []Mount) {
 	for line := range strings.Lines(text) {
 		// id parent major:minor root point options [tags…] - type source options
 		mount, filesystem, _ := strings.Cut(line, " - ")
-		fields := strings.Split(mount, " ") // a name may contain any other blank
+		fields := strings.Split(mount, " ") // names may contain other whitespace
 		if len(fields) < 6 {
 			continue
 		}

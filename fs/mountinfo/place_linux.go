@@ -20,15 +20,16 @@ type Place struct {
 // IsMountPoint reports whether the directory is the root of the mount.
 func (p Place) IsMountPoint() bool { return p.Path == p.Mount.Point }
 
-// Find returns the mount that a directory belongs to. It opens the directory with O_PATH: for the
-// root of a FUSE mount that sends no request to the daemon, so it also works where the daemon is
-// dead or hangs.
+// Find returns the mount that contains a directory. It opens the directory with O_PATH, which sends
+// no request to the daemon for the root of a FUSE mount, so it works even if the daemon is dead or
+// hung.
 func Find(path string) (Place, error) {
 	fd, err := unix.Open(path, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return Place{}, err
 	}
 	defer unix.Close(fd)
+
 	realPath, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", fd))
 	if err != nil {
 		return Place{}, err
@@ -37,6 +38,7 @@ func Find(path string) (Place, error) {
 	if err != nil {
 		return Place{}, err
 	}
+
 	mounts, err := Read()
 	if err != nil {
 		return Place{}, err
