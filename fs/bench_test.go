@@ -8,7 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// The benchmarks measure requests without the kernel and the loop.
+// These benchmarks call the request handlers directly, without the kernel or the request loop.
 
 func BenchmarkOpenClose(b *testing.B) {
 	r := newRig(b)
@@ -33,8 +33,8 @@ func BenchmarkOpenClose(b *testing.B) {
 	}
 }
 
-// firstLocks returns a function that makes the five requests of a lock on a new file. The log is in
-// memory and has one host.
+// firstLocks returns a function that creates and locks a new file, using the five FUSE requests
+// that the kernel would send.
 func firstLocks(r *rig) func() {
 	files := 0
 	return func() {
@@ -58,10 +58,10 @@ func BenchmarkFirstLock(b *testing.B) {
 }
 
 func TestFirstLockAllocatesLittle(t *testing.T) {
-	const limit = 70 // with room for what the host does in the background
+	const limit = 70 // includes headroom for the host's background work
 	once := firstLocks(newRig(t))
 	n := testing.AllocsPerRun(50, once)
-	// the least counts: on a slow machine some rounds include the release of earlier locks
+	// Take the minimum, because on a slow machine some rounds include the release of earlier locks.
 	for range 40 {
 		n = min(n, testing.AllocsPerRun(50, once))
 	}

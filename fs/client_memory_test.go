@@ -53,7 +53,7 @@ func TestSlowListingKeepsItsEntriesAndNotTheState(t *testing.T) {
 	d.mu.Lock()
 	view := d.view
 	d.mu.Unlock()
-	if view != nil { // else the timer has done it
+	if view != nil { // otherwise the timer has already dropped it
 		d.dropView(r.lock, view)
 	}
 	if got := fmt.Sprint(list(3)); got != "[f1 f2]" || d.view != nil || r.host.Memory().ByUser()[7] <= fileBytes {
@@ -86,7 +86,7 @@ func TestDirectoryThatWasTooLargeIsNotMeasuredAgain(t *testing.T) {
 	r := newRig(t)
 	r.makeFile(r.lock, "f")
 	r.host.Memory().Add(7, int(r.host.Memory().Limit().PerUser))
-	for _, view := range []*state.View{r.host.View(), nil} { // a use of the second one would panic
+	for _, view := range []*state.View{r.host.View(), nil} { // measuring the nil view would panic
 		if r.lock.chargeListing(&memory.Charge{UID: 7}, view, rootIno) == nil {
 			t.Error("a user without memory gets a copy")
 		}

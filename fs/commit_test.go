@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	writer = 7 // two lock owners
+	writer = 7 // writer and heir are lock owner IDs
 	heir   = 8
 )
 
@@ -102,8 +102,8 @@ func TestFailedCommit(t *testing.T) {
 	r.wantValue(node, "")
 }
 
-// TestUnmountDropsDraft ends the connection while a file is open for writing. Neither uncommitted
-// writes nor an open with O_TRUNC change the value.
+// If the mount goes away while a file is open for writing, neither uncommitted writes nor O_TRUNC
+// may change the value.
 func TestUnmountDropsDraft(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")
@@ -122,9 +122,8 @@ func TestUnmountDropsDraft(t *testing.T) {
 	}
 }
 
-// TestWriteWhileConverted writes without a pause while the lock is converted to a mode that does
-// not permit writing. Writes after the conversion's commit are refused. They are not committed
-// under the next holder's lock.
+// One goroutine writes continuously while the lock is converted to a mode that forbids writing.
+// Writes after the conversion's commit must be refused, not committed under the next holder's lock.
 func TestWriteWhileConverted(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")
@@ -232,7 +231,7 @@ func TestDlmfsWrites(t *testing.T) {
 	r.open(r.dlmfs, file.NodeId, syscall.O_RDONLY|syscall.O_NONBLOCK, 0, fuse.Status(syscall.ETXTBSY))
 }
 
-// lossSignal is a listener that is closed when the lock is lost.
+// lossSignal is a notice.Listener whose channel is closed when the lock is lost.
 type lossSignal chan struct{}
 
 func (c lossSignal) Notice(n notice.Notice) {

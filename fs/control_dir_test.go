@@ -8,7 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// TestUnmountEndsCommand checks that the end of the mount ends a running command.
+// OnUnmount would hang if it did not cancel the running control command.
 func TestUnmountEndsCommand(t *testing.T) {
 	r := newRig(t)
 	f := New(Options{Host: r.host, HostMounts: r.hostMounts, Control: func(ctx context.Context, _ string) (string, error) {

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// TestNameReleasedDuringLookupLeavesNoLock releases a name, as a rename through another view does,
-// just before its lock is requested.
+// The dlmfs name is released just before its lock is requested, as a rename through another mount
+// view would do.
 func TestNameReleasedDuringLookupLeavesNoLock(t *testing.T) {
 	r := newRig(t)
 	var domain fuse.EntryOut
@@ -22,8 +22,8 @@ func TestNameReleasedDuringLookupLeavesNoLock(t *testing.T) {
 	}
 }
 
-// makeDomain makes a domain of root through the view lock, with a file for each of the permissions.
-// It is named after them, in octal.
+// makeDomain creates a root-owned dlmfs domain through other mount views. It contains one file for
+// each of perms, named after those permissions in octal.
 func (r *rig) makeDomain(perms ...uint32) (domain uint64) {
 	var out fuse.EntryOut
 	r.wantStatus("mkdir", r.lock.Mkdir(nil, &fuse.MkdirIn{InHeader: header(rootIno, 0), Mode: 0o755}, "domain", &out), fuse.OK)
@@ -34,8 +34,8 @@ func (r *rig) makeDomain(perms ...uint32) (domain uint64) {
 	return domain
 }
 
-// TestDaemonsLookupLeavesNameUncached looks a name up as for an inotify event. If the kernel cached
-// it, a program would use the file without giving this host its name.
+// The daemon looks up a name in order to emit an inotify event. If the kernel cached the result, a
+// program could use the file without the host acquiring the dlmfs name.
 func TestDaemonsLookupLeavesNameUncached(t *testing.T) {
 	r := newRig(t)
 	h, out := header(r.makeDomain(0o666), 0), fuse.EntryOut{}
@@ -77,7 +77,7 @@ func TestOnlyWriterGivesTheHostAName(t *testing.T) {
 	}
 }
 
-// The kernel checks no permission for a file that it takes for a new one.
+// The kernel skips its permission check for a file that it believes it has just created.
 func TestMakingNameOfOtherHostNeedsPermission(t *testing.T) {
 	r := newRig(t)
 	domain := r.makeDomain(0o644, 0o666)

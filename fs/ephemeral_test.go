@@ -30,7 +30,8 @@ func TestReadOnlyMountDeletesNoEphemeralFile(t *testing.T) {
 	setRange(syscall.F_RDLCK, readOnlyStatus)
 	setRange(syscall.F_UNLCK, fuse.OK)
 
-	// Beside another user of the file it may lock, and the file goes with the last of them.
+	// A read-only mount may lock the file while somebody else has it locked. The file is then
+	// deleted with the last lock.
 	other := r.open(r.lock, r.lookup(r.lock, dir, "644@pr"), syscall.O_RDONLY, 0, fuse.OK)
 	r.flock(posix, fh, syscall.F_RDLCK, fuse.OK)
 	r.release(r.lock, other)

@@ -35,7 +35,7 @@ func TestHandles(t *testing.T) {
 	}
 }
 
-// The handles are closed in the middle, at the front and at the end of their list.
+// The test removes handles from the middle, the front and the end of the resource's list.
 func TestHandlesAreFoundByResource(t *testing.T) {
 	table := handleTable{memory: memory.NewLedger(quota.Limit{})}
 	other := &handle{ino: 8}
@@ -59,7 +59,7 @@ func TestHandlesAreFoundByResource(t *testing.T) {
 	}
 }
 
-// A held lock needs a handle. The next size that the allocator has is 288 bytes.
+// Every held lock needs a handle, and the allocator's next size class is 288 bytes.
 func TestHandleIsSmall(t *testing.T) {
 	if size := unsafe.Sizeof(handle{}); size > 256 {
 		t.Errorf("a handle has %d bytes, want at most 256", size)

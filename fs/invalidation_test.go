@@ -33,7 +33,7 @@ func TestKernelCachesNoNameAfterInvalidationWasDropped(t *testing.T) {
 	expect(false)
 }
 
-// See TestInvalidationDoesNotOvertakeTheReplyWithANewInode in package conn for the kernel's side.
+// Package conn tests the kernel's side of this race.
 func TestInvalidationOfAttributesWaitsForALookupOfTheNode(t *testing.T) {
 	r := newRig(t)
 	q := invalidation.New(func(*invalidation.Invalidation) {}) // not started, so it writes nothing
@@ -58,7 +58,8 @@ func TestInvalidationOfAttributesWaitsForALookupOfTheNode(t *testing.T) {
 		return out.NodeId
 	}
 
-	// This change finds the directory unknown, although a LOOKUP has already read it.
+	// This change causes no invalidation, because the directory is not in knownDirs yet, even
+	// though a LOOKUP has already read it.
 	file := makeFile("a")
 	var reply fuse.EntryOut
 	r.dlmfs.fillEntry(&reply, dir, before)

@@ -15,7 +15,7 @@ func TestEachLeaseReaderShortensTheLease(t *testing.T) {
 	for n := range 30 {
 		h := r.lock.handles.get(r.open(r.lock, file, syscall.O_RDONLY, 0, 0)).(*handle)
 		handles = append(handles, h)
-		readers.add(h, 0, 2*time.Second) // a second question counts nothing
+		readers.add(h, 0, 2*time.Second) // adding a reader twice counts it once
 		if got, want := readers.add(h, 0, 2*time.Second), time.Duration(min(n, 20))*timePerReader; got != want {
 			t.Errorf("beside %d others the lease is %v shorter, want %v", n, got, want)
 		}

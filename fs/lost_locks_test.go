@@ -15,19 +15,19 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// leaseRig is a host with open files, for tests that end its lease.
+// leaseRig is a rig with several open and locked files, for tests that expire its lease.
 type leaseRig struct {
 	*rig
-	node, free uint64 // a file that is locked, and one whose lock this host has cached
-	// descriptors of the view lock: of node with EX, and of free without a lock
+	node, free uint64 // a locked file, and one whose lock is only cached
+	// Handles in the lock view: of node with EX, and of free without a lock.
 	locked, plain uint64
-	// descriptors of the view posix, of other files: with a flock(2), and with a byte-range lock
+	// Handles of two other files in the posix view: one with flock(2), one with a byte-range lock.
 	flocked, ranged uint64
 }
 
 const rangeOwnerID = 77
 
-// setRange is fcntl(2) F_SETLK.
+// setRange sends fcntl(2) F_SETLK through the posix view, and checks the status.
 func (r *rig) setRange(fh uint64, typ uint32, start, end, owner uint64, want fuse.Status) {
 	r.tb.Helper()
 	in := fuse.LkIn{InHeader: header(0, 0), Fh: fh, Owner: owner, Lk: fuse.FileLock{Typ: typ, Start: start, End: end, Pid: 1}}
@@ -47,7 +47,7 @@ func newLeaseRig(t *testing.T) *leaseRig {
 	return l
 }
 
-// replaceSession ends the host's session and waits for the next one.
+// replaceSession ends the host's session and waits until it has a new one with a valid lease.
 func (l *leaseRig) replaceSession() {
 	old := l.host.Session()
 	l.log.EndSession(old)
@@ -56,7 +56,7 @@ func (l *leaseRig) replaceSession() {
 	}
 }
 
-// ioctl sends a request whose payload prepare encodes.
+// ioctl sends an ioctl through the lock view. prepare encodes the payload.
 func (l *leaseRig) ioctl(fh uint64, cmd uint32, prepare func(payload []byte)) fuse.Status {
 	payload, reply := make([]byte, ioc.Size(cmd)), make([]byte, ioc.Size(cmd))
 	prepare(payload)
@@ -75,7 +75,8 @@ func writeOf(f *FS, fh uint64) fuse.Status {
 
 func pollOf(f *FS, fh uint64) fuse.Status { return fuse.Status(f.Poll(fh, 1, 0, 0)) }
 
-// afterLease lists every request that needs the lease, with its answer after the lease has ended.
+// afterLease lists every request that depends on the lease, with its result once the lease has
+// expired.
 var afterLease = []struct {
 	name string
 	do   func(l *leaseRig) fuse.Status
@@ -164,8 +165,8 @@ func (l *leaseRig) xattr(name string) fuse.Status {
 	return st
 }
 
-// TestRequestsAfterLeaseEnd stops a daemon for longer than its lease. Whichever request comes first
-// afterwards, the daemon notices the end of the lease, and the second answer is the same.
+// The test simulates a daemon that was stopped for longer than its lease. Whichever request comes
+// first must notice the expiry, and repeating it must give the same result.
 func TestRequestsAfterLeaseEnd(t *testing.T) {
 	for _, test := range afterLease {
 		t.Run(test.name, func(t *testing.T) {
@@ -178,15 +179,14 @@ func TestRequestsAfterLeaseEnd(t *testing.T) {
 					t.Fatalf("%v, want %v", st, test.want)
 				}
 				if test.name == "flush" {
-					return // the first flush has discarded the draft
+					return // the first flush discarded the write buffer
 				}
 			}
 		})
 	}
 }
 
-// TestNothingKeptAfterLease checks that the kernel keeps names and attributes at most until the end
-// of the lease.
+// The kernel must not be allowed to cache names and attributes beyond the end of the lease.
 func TestNothingKeptAfterLease(t *testing.T) {
 	l := newLeaseRig(t)
 	var entry fuse.EntryOut
@@ -217,12 +217,12 @@ func TestNothingKeptAfterLease(t *testing.T) {
 	}
 }
 
-// TestRangesLost ends the session of a program with byte-range locks. In the next session the
-// program cannot write until it has unlocked the whole file.
+// A program loses its byte-range locks with the session. In the next session, it cannot write until
+// it has unlocked the whole file.
 func TestRangesLost(t *testing.T) {
 	l := newLeaseRig(t)
 	node := l.lookup(l.posix, rootIno, "d")
-	second := l.open(l.posix, node, syscall.O_RDWR, 0, fuse.OK) // of the same process
+	second := l.open(l.posix, node, syscall.O_RDWR, 0, fuse.OK) // opened by the same process
 	heir := l.open(l.posix, node, syscall.O_RDWR, 0, fuse.OK)
 	l.write(l.posix, l.ranged, 0, "under", rangeOwnerID, fuse.OK)
 	l.replaceSession()
@@ -240,8 +240,8 @@ func TestRangesLost(t *testing.T) {
 	l.wantValue(node, "UNder")
 }
 
-// TestFlockLostBeforeCommit loses a flock(2) between the check of a write and its commit. The write
-// must not pass as one without a lock.
+// A flock(2) lock is lost between a write's check and its commit. The write must not be committed
+// as if it had never needed a lock.
 func TestFlockLostBeforeCommit(t *testing.T) {
 	l := newLeaseRig(t)
 	l.write(l.posix, l.flocked, 0, "under", writer, fuse.OK)

@@ -47,9 +47,8 @@ func TestMakeRefuses(t *testing.T) {
 	r.wantStatus("rename in dlmfs", r.dlmfs.Rename(nil, &rename, "a", "b"), fuse.EPERM)
 }
 
-// TestMakeExistingName makes a name that another process has made since the LOOKUP. The first
-// answer is ESTALE, after which the kernel looks the name up again. If the name is still absent
-// then, the second answer is EEXIST.
+// Another process has created the name since the LOOKUP. The first MKNOD gets ESTALE, which makes
+// the kernel repeat the lookup. If that does not find the name, the second MKNOD gets EEXIST.
 func TestMakeExistingName(t *testing.T) {
 	r := newRig(t)
 	r.makeFile(r.lock, "a")
@@ -81,12 +80,12 @@ func TestLookups(t *testing.T) {
 	for _, test := range []struct {
 		name  string
 		want  fuse.Status
-		node  uint64 // 0: absent, or an alias
-		kept  bool   // the kernel may keep it
+		node  uint64 // 0 if absent or an alias
+		kept  bool   // the kernel may cache the entry
 		alias bool
 	}{
 		{"a", fuse.OK, node, true, false},
-		{"none", fuse.OK, 0, true, false}, // absence is kept too
+		{"none", fuse.OK, 0, true, false}, // negative entries are cached too
 		{"none@ex", fuse.ENOENT, 0, false, false},
 		{"a@ex", fuse.OK, 0, false, true},
 		{".lock", fuse.OK, rootIno | nodeid.LockFileBit, true, false},
@@ -124,8 +123,8 @@ func TestLookups(t *testing.T) {
 	r.lock.aliases.Each(func(id uint64, _ aliasNode, _ uint64) { t.Errorf("alias %#x is left", id) })
 }
 
-// TestListingWithAttributes checks that a listing comes with the present attributes of its entries,
-// and without any for entries that were removed or replaced since it began.
+// READDIRPLUS returns the current attributes of each entry, and none for entries that were removed
+// or replaced since the listing started.
 func TestListingWithAttributes(t *testing.T) {
 	r := newRig(t)
 	for _, name := range []string{"kept", "moved", "removed"} {
@@ -153,7 +152,7 @@ func TestListingWithAttributes(t *testing.T) {
 	h := header(rootIno, 0)
 	r.wantStatus("unlink", r.lock.Unlink(nil, &h, "removed"), fuse.OK)
 	r.wantStatus("rename", r.lock.Rename(nil, &fuse.RenameIn{InHeader: h, Newdir: rootIno}, "moved", "elsewhere"), fuse.OK)
-	entries := list(dots) // of the listing that has begun
+	entries := list(dots) // continues the listing started above
 	if len(entries) != 3 || entries[0].NodeId == 0 || entries[1].NodeId != 0 || entries[2].NodeId != 0 {
 		t.Errorf("entries: %+v", entries)
 	}

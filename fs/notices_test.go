@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// blockRequest requests a lock that is busy, and returns when the request waits and the holder has
-// its blocking notice. cancel ends the request.
+// blockRequest requests a busy lock, and returns once the request is waiting and the holder has
+// received its blocking notice. cancel withdraws the request.
 func (r *rig) blockRequest(ino uint64, mode queue.Mode) (cancel func()) {
 	interrupt, parked, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	go func() {
@@ -30,9 +30,8 @@ func (r *rig) blockRequest(ino uint64, mode queue.Mode) (cancel func()) {
 	}
 }
 
-// TestBlockedAfterConversion makes a request between the conversion of a lock and the call of
-// dropBlockingNotices. The holder keeps the notice of this request, and loses those for the earlier
-// mode.
+// A request arrives between a conversion and the call to dropBlockingNotices. The holder must keep
+// that request's notice, and lose only those for the earlier mode.
 func TestBlockedAfterConversion(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")
@@ -48,7 +47,7 @@ func TestBlockedAfterConversion(t *testing.T) {
 	}
 }
 
-// lateListener passes the notice of a loss on only after its gate is closed.
+// lateListener delays a Lost notice: it closes lost, and forwards the notice once gate is closed.
 type lateListener struct {
 	notice.Listener
 	lost, gate chan struct{}
@@ -65,7 +64,7 @@ func (l lateListener) Notice(n notice.Notice) {
 func TestProgramThatSeesALossGetsItsNotice(t *testing.T) {
 	r := newRig(t)
 	h := r.lock.handles.get(r.open(r.lock, r.makeFile(r.lock, "a"), syscall.O_RDWR, 0, fuse.OK)).(*handle)
-	for range 2 { // a descriptor can lose one lock after the other
+	for range 2 { // one descriptor can lose several locks in succession
 		late := lateListener{Listener: h, lost: make(chan struct{}), gate: make(chan struct{})}
 		deliver := sync.OnceFunc(func() { close(late.gate) })
 		t.Cleanup(deliver)

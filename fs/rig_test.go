@@ -16,11 +16,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/lockdtest"
 )
 
-// rig is a host with a log in memory, and a file system for each view. There is no kernel: tests
-// call the methods as the loop would.
+// rig is a test host with an in-memory log and one file system per mount view. There is no kernel:
+// tests call the handlers directly, as the request loop would.
 type rig struct {
 	tb         testing.TB
-	clockAhead atomic.Int64 // nanoseconds by which the host's clock is ahead
+	clockAhead atomic.Int64 // nanoseconds added to the host's clock
 	log        *lockdtest.Log
 	host       *lockd.Host
 	member     *lockdtest.Member
@@ -30,7 +30,7 @@ type rig struct {
 	dlmfs *FS
 }
 
-// newRig starts a host. It is closed at the end of the test.
+// newRig starts a host, which is closed when the test ends.
 func newRig(tb testing.TB) *rig {
 	tb.Helper()
 	logger := slog.New(slog.NewTextHandler(io.Discard, nil))
@@ -63,12 +63,12 @@ func newRig(tb testing.TB) *rig {
 	return r
 }
 
-// header returns the header of a request by this process, as a user.
+// header returns the header of a request that this process makes as user uid.
 func header(node uint64, uid uint32) fuse.InHeader {
 	return fuse.InHeader{NodeId: node, Caller: fuse.Caller{Owner: fuse.Owner{Uid: uid, Gid: uid}, Pid: uint32(syscall.Getpid())}}
 }
 
-// wantStatus fails the test if the answer to a request is not the expected one.
+// wantStatus fails the test if a request's status is not the expected one.
 func (r *rig) wantStatus(what string, got, want fuse.Status) {
 	r.tb.Helper()
 	if got != want {
@@ -76,7 +76,7 @@ func (r *rig) wantStatus(what string, got, want fuse.Status) {
 	}
 }
 
-// makeFile makes a file in the root and returns its node id.
+// makeFile creates a file in the root directory and returns its node ID.
 func (r *rig) makeFile(f *FS, name string) uint64 {
 	r.tb.Helper()
 	var out fuse.EntryOut
@@ -85,7 +85,7 @@ func (r *rig) makeFile(f *FS, name string) uint64 {
 	return out.NodeId
 }
 
-// lookup returns the node id of a name.
+// lookup returns the node ID of a name, or 0 if it does not exist.
 func (r *rig) lookup(f *FS, parent uint64, name string) uint64 {
 	r.tb.Helper()
 	var out fuse.EntryOut
@@ -94,7 +94,7 @@ func (r *rig) lookup(f *FS, parent uint64, name string) uint64 {
 	return out.NodeId
 }
 
-// open opens a node as a user, and expects that answer.
+// open opens a node as user uid, checks that the status is want, and returns the handle ID.
 func (r *rig) open(f *FS, node uint64, flags uint32, uid uint32, want fuse.Status) uint64 {
 	r.tb.Helper()
 	in, out := fuse.OpenIn{InHeader: header(node, uid), Flags: flags}, fuse.OpenOut{}

@@ -10,16 +10,16 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/stalecall"
 )
 
-// TestRmdirAfterStaleCall removes a directory while the kernel has not been told of every change,
-// in a thread whose previous call got ESTALE twice and ended with it. What that call has looked up
-// says nothing about this directory: the kernel must look its name up once more.
+// A thread whose previous call failed with ESTALE removes a directory while invalidations are
+// pending. What that earlier call looked up says nothing about this directory, so the kernel must
+// be made to look it up again.
 func TestRmdirAfterStaleCall(t *testing.T) {
 	r := newRig(t)
 	h := header(rootIno, 0)
 	for _, name := range []string{"other", "dir"} {
 		r.wantStatus("mkdir", r.posix.Mkdir(nil, &fuse.MkdirIn{InHeader: h, Mode: 0o755}, name, new(fuse.EntryOut)), fuse.OK)
 	}
-	// not started, so it writes nothing
+	// The queue is never started, so its invalidations stay pending.
 	r.posix.invalidations = invalidation.New(func(*invalidation.Invalidation) {})
 	r.posix.invalidations.Inode(1, rootIno, 0, 0)
 
@@ -30,7 +30,8 @@ func TestRmdirAfterStaleCall(t *testing.T) {
 	r.wantStatus("the repeated rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.OK)
 }
 
-// newRigWithStaleRmdir returns a rig in which the rmdir of "dir" with the header has got ESTALE.
+// newRigWithStaleRmdir returns a rig in which an rmdir of "dir", sent with the returned header, has
+// just failed with ESTALE.
 func newRigWithStaleRmdir(t *testing.T) (*rig, fuse.InHeader) {
 	r := newRig(t)
 	h := header(rootIno, 0)
@@ -41,8 +42,8 @@ func newRigWithStaleRmdir(t *testing.T) (*rig, fuse.InHeader) {
 	return r, h
 }
 
-// TestRepeatedRmdirMayWaitForItsDirectory repeats an rmdir long after its ESTALE, as when other
-// calls hold the kernel's lock of the parent.
+// The kernel retries the rmdir long after the ESTALE, as happens when other calls hold the parent's
+// directory lock.
 func TestRepeatedRmdirMayWaitForItsDirectory(t *testing.T) {
 	r, h := newRigWithStaleRmdir(t)
 
@@ -53,8 +54,8 @@ func TestRepeatedRmdirMayWaitForItsDirectory(t *testing.T) {
 	r.wantStatus("the repeated rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.OK)
 }
 
-// TestRmdirIsRepeatedWithTheNextDaemon hands a mount over between the LOOKUP of a repeated rmdir
-// and its RMDIR. A second ESTALE would reach the program.
+// A reload happens between the LOOKUP and the RMDIR of a retried rmdir. A second ESTALE would reach
+// the program.
 func TestRmdirIsRepeatedWithTheNextDaemon(t *testing.T) {
 	r, h := newRigWithStaleRmdir(t)
 	r.lookup(r.posix, rootIno, "dir")

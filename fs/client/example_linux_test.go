@@ -15,7 +15,7 @@ import (
 
 func Example() {
 	ctx := context.Background()
-	// waits until no other process has it, on any host
+	// Lock waits until no other process on any host holds the lock.
 	l, err := client.Lock(ctx, "/locks/nightly", client.EX)
 	if err != nil {
 		log.Fatal(err)
@@ -25,7 +25,7 @@ func Example() {
 	// Output: the job runs
 }
 
-// A wait ends with its context, and leaves no request behind.
+// Do holds the lock on a key while it runs a function.
 func ExampleLocks_Do() {
 	orders, err := client.OpenLocks("/locks/orders-by-id", client.LocksOptions{})
 	if err != nil {
@@ -42,6 +42,7 @@ func ExampleLocks_Do() {
 	// Output: charging order 1234
 }
 
+// Lock stops waiting when its context is done, and withdraws its request.
 func ExampleLock_timeout() {
 	l, err := client.Lock(context.Background(), "/locks/nightly", client.EX)
 	if err != nil {
@@ -70,7 +71,7 @@ func ExampleTryLock() {
 	// Output: the job runs
 }
 
-// A value is read and replaced under a lock.
+// Increment a counter by reading and replacing the value under a lock.
 func ExampleHeldLock_SetValue() {
 	for range 3 {
 		l, err := client.Lock(context.Background(), "/locks/counter", client.EX)
@@ -119,7 +120,7 @@ func ExampleHeldLock_Blocked() {
 			l.Unlock()
 			<-done
 			return
-		case <-time.After(10 * time.Millisecond): // a piece of work
+		case <-time.After(10 * time.Millisecond): // one unit of work
 		}
 	}
 	// Output:
@@ -127,7 +128,7 @@ func ExampleHeldLock_Blocked() {
 	// the other one has it
 }
 
-// At most two processes restart at a time, on all hosts together.
+// At most two processes across all hosts restart at a time.
 func ExampleLockSlot() {
 	l, err := client.LockSlot(context.Background(), "/locks/restart", 2)
 	if err != nil {
@@ -138,16 +139,16 @@ func ExampleLockSlot() {
 	// Output: restarting in a slot of two: true
 }
 
-// The leader's address is the value that the others observe.
+// The leader publishes its address as the value that the other processes observe.
 func ExampleCampaign() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	// waits until this process leads
+	// Campaign waits until this process is the leader.
 	l, err := client.Campaign(ctx, "/locks/leader", []byte("10.0.0.1:80"))
 	if err != nil {
 		log.Fatal(err)
 	}
-	for leader, err := range client.Observe(ctx, "/locks/leader") { // in all processes
+	for leader, err := range client.Observe(ctx, "/locks/leader") { // any process can observe
 		switch {
 		case err != nil:
 			log.Fatal(err)
@@ -166,7 +167,7 @@ func ExampleCampaign() {
 func ExampleWatch() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	events := client.Watch(ctx, "/locks") // from here on
+	events := client.Watch(ctx, "/locks") // reports events from this point on
 	l, err := client.Lock(ctx, "/locks/watched", client.EX)
 	if err != nil {
 		log.Fatal(err)
@@ -189,7 +190,7 @@ func ExampleWatch() {
 	// released
 }
 
-// A function that locks can be called alone, or by one that has the lock already.
+// A function that takes a lock can be called on its own, or by a caller that already holds it.
 func ExampleLockReentrant() {
 	reindex := func(ctx context.Context) {
 		_, l, err := client.LockReentrant(ctx, "/locks/schema", client.EX)
@@ -215,7 +216,7 @@ func ExampleHeldLock_Leave() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	l.Leave() // as if the process had ended
+	l.Leave() // as if the process had exited
 
 	next, err := client.Lock(ctx, "/locks/volume", client.EX, ioc.Adopt, ioc.Persistent)
 	if err != nil {
@@ -226,7 +227,7 @@ func ExampleHeldLock_Leave() {
 	// Output: true
 }
 
-// Two values change together.
+// Change two values atomically.
 func ExampleUpdate() {
 	if err := os.MkdirAll("/locks/release", 0o755); err != nil {
 		log.Fatal(err)

@@ -1,4 +1,4 @@
 package client
 
-// TakeNotices does what the poller does when a request waits for the lock.
+// TakeNotices drains a lock's notices, as the poller does when the lock blocks a request.
 var TakeNotices = (*HeldLock).takeNotices

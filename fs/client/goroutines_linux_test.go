@@ -16,7 +16,8 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// copyDescriptors duplicates the descriptors of a file, as the start of a program does.
+// copyDescriptors duplicates all of this process's descriptors for a file, as starting a child
+// process would.
 func copyDescriptors(t *testing.T, file string) {
 	t.Helper()
 	links, err := filepath.Glob("/proc/self/fd/*")
@@ -55,7 +56,7 @@ func TestUnlockDoesNotWaitForCopiesOfTheDescriptor(t *testing.T) {
 	})
 }
 
-// tryElsewhere tries a lock in another goroutine.
+// tryElsewhere makes a try-lock from another goroutine, and releases the lock if it is granted.
 func tryElsewhere(ctx context.Context, path string, mode client.Mode) error {
 	result := make(chan error)
 	go func() {
@@ -117,7 +118,8 @@ func TestContextEndsCallsThatCannotBeInterrupted(t *testing.T) {
 	waitUntil(t, "the daemon is stopped", func() bool {
 		threads, _ := filepath.Glob("/proc/" + strconv.Itoa(daemon) + "/task/*/status")
 		for _, thread := range threads {
-			// a thread that raises an inotify event may wait in the kernel (D) for the daemon itself
+			// A thread that emits an inotify event may be blocked in the kernel (state D), waiting
+			// for the daemon itself.
 			if text, _ := os.ReadFile(thread); !regexp.MustCompile(`State:\s+[TD]`).Match(text) {
 				return false
 			}
@@ -160,7 +162,7 @@ func TestObserveBeforeTheFirstLeaderAndAfterOneHasEnded(t *testing.T) {
 			must(t, os.Remove(file), nil)
 		}
 
-		ended := mustLock(t, file, client.EX) // as a leader that exits, it leaves its value
+		ended := mustLock(t, file, client.EX) // leaves its value behind, like a leader that exits
 		must(t, ended.SetValue([]byte("ended")), nil)
 		mustUnlock(t, ended)
 		expect, stopLate := observe()

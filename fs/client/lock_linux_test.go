@@ -19,7 +19,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// onViews runs a test in each place where programs lock.
+// onViews runs a test in a fresh directory on each of the lock view, the posix view and a bind
+// mount.
 func onViews(t *testing.T, test func(t *testing.T, dir string)) {
 	for _, point := range []string{lockView, posixView, boundPart} {
 		t.Run(strings.TrimPrefix(point, "/"), func(t *testing.T) {
@@ -49,7 +50,7 @@ func mustUnlock(t *testing.T, l *client.HeldLock) {
 	must(t, l.Err(), nil)
 }
 
-// mustReceive waits for a channel.
+// mustReceive fails the test unless it can receive from c within a minute.
 func mustReceive(t *testing.T, c <-chan struct{}, what string) {
 	t.Helper()
 	select {
@@ -59,7 +60,7 @@ func mustReceive(t *testing.T, c <-chan struct{}, what string) {
 	}
 }
 
-// waitUntil waits for a condition that the daemon tells of in its listings.
+// waitUntil polls a condition, and fails the test if it does not hold within a minute.
 func waitUntil(t *testing.T, what string, condition func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !condition(); time.Sleep(5 * time.Millisecond) {
@@ -277,7 +278,7 @@ func TestRemovedFileIsLockedAnew(t *testing.T) {
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
 	}
-	other := mustLock(t, file, client.EX) // of the new file
+	other := mustLock(t, file, client.EX) // locks the new file
 	mustUnlock(t, l)
 	mustReceive(t, other.Blocked(), "the request waits for the new file")
 	mustUnlock(t, other)
@@ -307,8 +308,8 @@ func TestInherited(t *testing.T) {
 	mustUnlock(t, l)
 }
 
-// TestLockInDirectoryWithoutReadPermission checks that an ordinary user can make a lock in a
-// directory that it may only write and search.
+// An ordinary user can create and lock a file in a directory that they may write and search, but
+// not read.
 func TestLockInDirectoryWithoutReadPermission(t *testing.T) {
 	const user = "LOCKFS_CLIENT_TEST_USER"
 	dir := filepath.Join(lockView, "drop")
@@ -325,7 +326,7 @@ func TestLockInDirectoryWithoutReadPermission(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustUnlock(t, mustLock(t, filepath.Join(lockView, "of-root"), client.EX))
-	// the directory of the test binary may be closed to others
+	// Other users may be unable to access the test binary's directory, so copy the binary.
 	binary := filepath.Join(t.TempDir(), "test")
 	if out, err := exec.Command("sh", "-c", `cp "$0" "$1" && chmod 755 "$1" "${1%/*}" "${1%/*/*}"`, os.Args[0], binary).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

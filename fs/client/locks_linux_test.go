@@ -25,7 +25,7 @@ func init() {
 	}
 }
 
-// openNewLocks opens a directory whose parent does not exist yet either.
+// openNewLocks calls OpenLocks on a new directory whose parent does not exist yet either.
 func openNewLocks(t *testing.T, point string, o client.LocksOptions) (string, *client.Locks) {
 	t.Helper()
 	top, err := os.MkdirTemp(point, "keys")

@@ -13,10 +13,10 @@ import (
 	"github.com/lockfs/lockfs/fs/client"
 )
 
-// A backend returns new locks, and a function that revokes a key.
+// A backend creates a Locks to test, and a function that revokes a key's lock.
 type backend func(t *testing.T, o client.LocksOptions) (locks *client.Locks, revoke func(key string))
 
-// backends has the stand-in, and on Linux a real mount. Both must pass the same tests.
+// backends contains the fake and, on Linux, a real mount. Both must pass the same tests.
 var backends = map[string]backend{
 	"fake": func(_ *testing.T, o client.LocksOptions) (*client.Locks, func(string)) {
 		fake := client.NewFakeLocks(o)
@@ -161,7 +161,7 @@ func TestLeadCampaignsAgainAfterLoss(t *testing.T) {
 		terms := 0
 		err := locks.Lead(t.Context(), "leader", func(ctx context.Context, _ *client.KeyLock) error {
 			if terms++; terms == 2 {
-				return client.ErrLost // of some other lock
+				return client.ErrLost // about some other lock, so Lead must not retry
 			}
 			revoke("leader")
 			<-ctx.Done()

@@ -10,18 +10,18 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// The tests and examples run in a child process of TestOnMounts, which finds the mounts at fixed
-// places: a process that uses a mount could hang with it.
+// The tests and examples run in a child process of TestOnMounts, because a process that uses a
+// mount can hang with it. The child finds the mounts at these fixed paths.
 const (
 	lockView  = "/locks"
 	posixView = "/posix"
-	boundPart = "/bound" // the directory /part of the tree, in the view lock
+	boundPart = "/bound" // a bind mount of /part in the lock view
 )
 
-// childEnv marks the child process.
+// childEnv is the environment variable that marks the child process.
 const childEnv = "LOCKFS_CLIENT_TEST"
 
-// chosenTests is the pattern of -run.
+// chosenTests is the original -run pattern, which is passed on to the child process.
 var chosenTests string
 
 func TestMain(m *testing.M) {
@@ -34,8 +34,8 @@ func TestMain(m *testing.M) {
 	harness.Main(m, nil)
 }
 
-// enterRoot is a script that runs a command with a root directory like that of the machine, in
-// which the mounts are at the fixed places. It changes nothing outside its mount namespace.
+// enterRoot is a script that runs a command in a chroot that mirrors the machine's root directory,
+// with the lockfs mounts at the fixed paths. It changes nothing outside its mount namespace.
 const enterRoot = `
 mkdir -p "$T/root" "$M/part" && mount -t tmpfs tmpfs "$T/root" || exit 1
 for entry in /*; do

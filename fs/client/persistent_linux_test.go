@@ -12,7 +12,7 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// tryAndUnlock returns the error of a try.
+// tryAndUnlock makes a try-lock, releases it immediately, and returns any error.
 func tryAndUnlock(path string, mode client.Mode, flags ...ioc.Flags) error {
 	l, err := client.TryLock(path, mode, flags...)
 	if err != nil {
@@ -85,7 +85,8 @@ func TestHostHasOnePersistentSlot(t *testing.T) {
 	})
 }
 
-// A lateContext has ended when Lock begins to wait, but only after end has returned.
+// A lateContext calls end whenever Done is called, which lets a test cancel it just as Lock starts
+// to wait.
 type lateContext struct {
 	context.Context
 	end func()
@@ -96,7 +97,8 @@ func (c lateContext) Done() <-chan struct{} {
 	return c.Context.Done()
 }
 
-// The context ends while the request waits, while its grant is on the way, and after the grant.
+// The context is canceled while the request waits, while its grant is in flight, and after the
+// grant.
 func TestEndedContextLeavesNoOrphanLock(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		path := dir + "/a"

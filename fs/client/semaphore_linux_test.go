@@ -55,7 +55,7 @@ func TestSlotWaitEndsWithItsContext(t *testing.T) {
 			go func() {
 				_, err := client.LockSlot(ctx, dir, 1)
 				first <- err
-			}()
+			}() // each round has one waiter at the head and one behind it
 			_, err := client.LockSlot(ctx, dir, 1)
 			must(t, err, context.DeadlineExceeded)
 			must(t, <-first, context.DeadlineExceeded)
@@ -74,8 +74,7 @@ func TestSlotWaitEndsWithItsContext(t *testing.T) {
 	})
 }
 
-// TestSlotFilesHaveTheRightsOfTheirDirectory checks that all users of a directory can use its
-// slots, whatever the umask of the first one.
+// Every user of a directory must be able to use its slots, whatever the first user's umask.
 func TestSlotFilesHaveTheRightsOfTheirDirectory(t *testing.T) {
 	dir := filepath.Join(lockView, "shared")
 	if err := os.Mkdir(dir, 0o700); err != nil {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestSlotOrder checks that the order has every slot once.
+// The order must contain every slot exactly once.
 func TestSlotOrder(t *testing.T) {
 	for _, n := range []int{1, 2, 7, MaxSlots} {
 		order := slotOrder("/l/d", n)

@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/fs/client"
 )
 
-// appendToBoth makes the values a and b one byte longer than a was.
+// appendToBoth appends one byte to the value of a, and stores the result in both a and b.
 func appendToBoth(tx *client.Tx) error {
 	value, err := tx.Get("a")
 	tx.Set("a", append(value, 'x'))

@@ -55,7 +55,7 @@ func TestWatchTellsOfAPathAndAllBelow(t *testing.T) {
 func TestWatchEndsWithItsContext(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		ctx, cancel := context.WithCancel(t.Context())
-		never := client.Watch(ctx, dir) // nobody reads it
+		never := client.Watch(ctx, dir) // not iterated until after the cancellation
 		events := client.Watch(ctx, dir)
 		time.AfterFunc(20*time.Millisecond, cancel)
 		for event, err := range events {
@@ -113,7 +113,7 @@ func TestObserveTellsOfEachLeader(t *testing.T) {
 	})
 }
 
-// TestWatchInContainer checks that a part of the tree can be watched where the rest is not mounted.
+// Part of the tree can be watched even if the rest is not mounted.
 func TestWatchInContainer(t *testing.T) {
 	const inside = "LOCKFS_CLIENT_TEST_CONTAINER"
 	if os.Getenv(inside) == "" {

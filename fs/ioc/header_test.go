@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestHeader compiles lockfs.h and asks the C compiler what it makes of it: numbers, flags and the
-// places of fields must be those of this package.
+// The command numbers, flags and field offsets in lockfs.h, as the C compiler sees them, must match
+// this package.
 func TestHeader(t *testing.T) {
 	cc, err := exec.LookPath("cc")
 	if err != nil {

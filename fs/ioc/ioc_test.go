@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// codec is one struct: how it decodes and encodes again.
+// codec describes one ioctl struct, so that tests can decode and re-encode it generically.
 type codec struct {
 	name   string
 	size   int
@@ -103,8 +103,8 @@ func TestNumbers(t *testing.T) {
 	}
 }
 
-// FuzzDecode: no payload of the right or a wrong size panics, and what is accepted survives
-// encoding.
+// FuzzDecode checks that no payload of any size causes a panic, and that every accepted payload
+// survives a round trip.
 func FuzzDecode(f *testing.F) {
 	f.Add(uint8(0), []byte{6, 0, 0, 0, 1}, 0)
 	f.Add(uint8(2), []byte{1, 2, 3}, 0)

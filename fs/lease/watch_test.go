@@ -13,12 +13,13 @@ const (
 	forever    = 1_000_000 * ms
 )
 
-// A span is a time from its first to before its second element.
+// A span is a half-open time interval.
 type span [2]time.Duration
 
 func (s span) has(t time.Duration) bool { return s[0] <= t && t < s[1] }
 
-// A history is what happens to a holder with a lead of 2 s. Its host renews every 2 s.
+// A history is a simulated scenario for a holder with a 2 s lead, on a host that renews its session
+// every 2 s.
 type history struct {
 	outage        span // no renewal is applied
 	daemonStopped span
@@ -26,7 +27,8 @@ type history struct {
 	oldDaemon     span
 }
 
-// reading returns the answer to a question that the daemon handles now.
+// reading returns the reply to a lease query that was sent at asked and that the daemon handles at
+// now.
 func (h history) reading(asked, now time.Duration) Reading {
 	if h.oldDaemon.has(now) {
 		return Reading{PolledAt: asked, Deadline: boottime.Never, SessionTTL: assumedTTL}
@@ -38,7 +40,8 @@ func (h history) reading(asked, now time.Duration) Reading {
 	return Reading{PolledAt: asked, Deadline: asked + max(0, renewed+9750*ms-now) - 250*ms, SessionTTL: sessionTTL}
 }
 
-// play returns when the holder gives up, or 0 if it does not within 100 s. An answer takes 3 ms.
+// play runs the scenario, in which a reply takes 3 ms. It returns when the holder gives up, or 0 if
+// it does not within 100 s.
 func (h history) play() time.Duration {
 	c := newCountdown(h.reading(0, 0), Reading.DefaultGrace)
 	var wakeAt, asked time.Duration
@@ -66,7 +69,7 @@ ticks:
 }
 
 func TestWhenAHolderGivesUp(t *testing.T) {
-	cut := span{10_500 * ms, forever} // the lease ends at 19.75 s
+	cut := span{10_500 * ms, forever} // the lease expires at 19.75 s
 	for name, c := range map[string]struct {
 		history
 		want time.Duration
