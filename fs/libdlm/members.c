@@ -1,5 +1,5 @@
-/* Linux exposes in configfs which lockspaces a host has joined, and which hosts are members of each.
-   lvmlockd reads both. If LOCKFS_DLM_SPACES names a local directory, the library emulates this:
+/* Linux exposes in configfs which lockspaces a host has joined, and the members of each. lvmlockd
+   reads both. If LOCKFS_DLM_SPACES names a local directory, the library emulates this there:
 
 	$LOCKFS_DLM_SPACES/NAME/nodes -> MOUNT/.lockfs/held/NAME/.lock
 
