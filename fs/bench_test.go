@@ -22,7 +22,7 @@ func BenchmarkOpenClose(b *testing.B) {
 			for b.Loop() {
 				in, out := fuse.OpenIn{InHeader: header(node, 0), Flags: bench.flags}, fuse.OpenOut{}
 				if st := r.lock.Open(nil, &in, &out); st != fuse.OK {
-					b.Fatal(st)
+					b.Fatalf("open: %v", st)
 				}
 				flush := fuse.FlushIn{InHeader: header(node, 0), Fh: out.Fh, LockOwner: 1}
 				r.lock.Flush(nil, &flush)
@@ -77,11 +77,11 @@ func BenchmarkFlock(b *testing.B) {
 	for b.Loop() {
 		in := fuse.LkIn{InHeader: header(0, 0), Fh: fh, Lk: fuse.FileLock{Typ: syscall.F_WRLCK}, LkFlags: fuse.LK_FLOCK}
 		if st := r.lock.SetLkw(nil, &in); st != fuse.OK {
-			b.Fatal(st)
+			b.Fatalf("flock: %v", st)
 		}
 		in.Lk.Typ = syscall.F_UNLCK
 		if st := r.lock.SetLkw(nil, &in); st != fuse.OK {
-			b.Fatal(st)
+			b.Fatalf("unlock: %v", st)
 		}
 	}
 }
@@ -96,7 +96,7 @@ func BenchmarkReadValue(b *testing.B) {
 	for b.Loop() {
 		in := fuse.ReadIn{InHeader: header(0, 0), Fh: fh, Size: uint32(len(buf))}
 		if _, st := r.lock.Read(nil, &in, buf); st != fuse.OK {
-			b.Fatal(st)
+			b.Fatalf("read: %v", st)
 		}
 	}
 }
@@ -109,7 +109,7 @@ func BenchmarkLookup(b *testing.B) {
 		var out fuse.EntryOut
 		h := header(rootIno, 0)
 		if st := r.lock.Lookup(nil, &h, "a", &out); st != fuse.OK {
-			b.Fatal(st)
+			b.Fatalf("lookup: %v", st)
 		}
 	}
 }
@@ -122,7 +122,7 @@ func BenchmarkLookupAlias(b *testing.B) {
 		var out fuse.EntryOut
 		h := header(rootIno, 0)
 		if st := r.lock.Lookup(nil, &h, "a@ex", &out); st != fuse.OK {
-			b.Fatal(st)
+			b.Fatalf("lookup: %v", st)
 		}
 		r.lock.Forget(out.NodeId, 1)
 	}

@@ -28,7 +28,7 @@ func TestNoticesTakeNothingOfRootsReserve(t *testing.T) {
 			t.Errorf("with a path of %d bytes, %d bytes of the reserve are used", len(path), more)
 		}
 		if n, _ := h.takeNotice(); n.Kind != notice.Lost || n.dropped != 1 || path == "/short" && n.Path != path {
-			t.Errorf("the notice %+v, want the newest one", n)
+			t.Errorf("got notice %+v, want the Lost notice with one dropped before it", n)
 		}
 	}
 }
@@ -57,7 +57,7 @@ func TestSlowListingKeepsItsEntriesAndNotTheState(t *testing.T) {
 		d.dropView(r.lock, view)
 	}
 	if got := fmt.Sprint(list(3)); got != "[f1 f2]" || d.view != nil || r.host.Memory().ByUser()[7] <= fileBytes {
-		t.Errorf("the rest is %s, the view %p, the charge %v", got, d.view, r.host.Memory().ByUser())
+		t.Errorf("rest of the listing = %s, view = %p, charges = %v; want [f1 f2], no view, and a charge for the copy", got, d.view, r.host.Memory().ByUser())
 	}
 	r.lock.ReleaseDir(&fuse.ReleaseIn{Fh: out.Fh})
 	if left := r.host.Memory().Total(); left != 0 {
@@ -88,12 +88,12 @@ func TestDirectoryThatWasTooLargeIsNotMeasuredAgain(t *testing.T) {
 	r.host.Memory().Add(7, int(r.host.Memory().Limit().PerUser))
 	for _, view := range []*state.View{r.host.View(), nil} { // measuring the nil view would panic
 		if r.lock.chargeListing(&memory.Charge{UID: 7}, view, rootIno) == nil {
-			t.Error("a user without memory gets a copy")
+			t.Error("chargeListing succeeded for a user who is over the memory limit")
 		}
 		r.lock.listingCopies.resetAt += time.Hour
 	}
 	if err := r.lock.chargeListing(&memory.Charge{UID: 8}, r.host.View(), rootIno); err != nil {
-		t.Errorf("another user: %v", err)
+		t.Errorf("chargeListing for another user: %v, want success", err)
 	}
 }
 

@@ -65,7 +65,7 @@ func TestReadersOfOneValueSeeOneValue(t *testing.T) {
 		put(next)
 	}
 	if string(got) != old {
-		t.Errorf("%d bytes, of which %d are the old value's", len(got), strings.Count(string(got), "o"))
+		t.Errorf("read %d bytes, %d of them from the old value; want exactly the old value", len(got), strings.Count(string(got), "o"))
 	}
 	r.read(r.lock, fh, next)
 }
@@ -215,16 +215,16 @@ func TestDlmfsWrites(t *testing.T) {
 	var file fuse.EntryOut
 	r.wantStatus("mknod", r.dlmfs.Mknod(nil, &fuse.MknodIn{InHeader: header(dir.NodeId, 0), Mode: syscall.S_IFREG | 0o644}, "a", &file), fuse.OK)
 	if file.Size != 64 {
-		t.Errorf("size %d", file.Size)
+		t.Errorf("size of a new dlmfs file = %d, want 64", file.Size)
 	}
 	fh := r.open(r.dlmfs, file.NodeId, syscall.O_RDWR, 0, fuse.OK)
 	in := fuse.WriteIn{InHeader: header(0, 0), Fh: fh, Offset: 60, WriteFlags: fuse.WRITE_LOCKOWNER, LockOwner: writer}
 	if n, st := r.dlmfs.Write(nil, &in, []byte("12345678")); n != 4 || st != fuse.OK {
-		t.Errorf("write over the end: %d, %v", n, st)
+		t.Errorf("write across the size limit = %d, %v; want 4, OK", n, st)
 	}
 	in.Offset = 64
 	if _, st := r.dlmfs.Write(nil, &in, []byte("x")); st != fuse.Status(syscall.ENOSPC) {
-		t.Errorf("write at the end: %v", st)
+		t.Errorf("write at the size limit = %v, want ENOSPC", st)
 	}
 	r.flush(r.dlmfs, fh, writer, fuse.OK)
 	r.wantValue(file.NodeId, strings.Repeat("\x00", 60)+"1234")
@@ -258,7 +258,7 @@ func TestLostLock(t *testing.T) {
 	r.flush(r.lock, fh, writer, fuse.EIO)
 	r.flock(r.lock, fh, syscall.F_RDLCK, fuse.Status(syscall.ENOLCK))
 	if got := r.lock.Poll(fh, 0, 0, 0); got != conn.PollLost {
-		t.Errorf("poll: %#x", got)
+		t.Errorf("poll events = %#x, want PollLost", got)
 	}
 	r.wantValue(node, "")
 }

@@ -18,7 +18,7 @@ func TestNameReleasedDuringLookupLeavesNoLock(t *testing.T) {
 	ino, names := domain.NodeId, r.lock.hostMounts.dlmfsNames
 	names.Acquire(&lockd.Call{Park: func() { names.Release(ino) }}, ino, false)
 	if names.Has(ino) || names.IsInUse(ino) {
-		t.Errorf("the host has the name: %v, and a lock: %v", names.Has(ino), names.IsInUse(ino))
+		t.Errorf("after the release: Has = %v, IsInUse = %v; want both false", names.Has(ino), names.IsInUse(ino))
 	}
 }
 
@@ -69,11 +69,11 @@ func TestOnlyWriterGivesTheHostAName(t *testing.T) {
 		locks := r.host.Locks(r.host.View().Lookup(c.parent, Resource(c.name)).Ino)
 		isKept := len(locks) == 1 && locks[0].UID == c.uid && locks[0].PID == 0 && locks[0].PseudoPID == 0
 		if isKept != c.isKept || !isKept && len(locks) > 0 || (out.EntryTimeout() > 0) != c.isCached {
-			t.Errorf("%s of user %d: cached for %v, locks %+v", c.name, c.uid, out.EntryTimeout(), locks)
+			t.Errorf("lookup of %s by user %d: cached for %v, locks %+v; want cached %v, name acquired %v", c.name, c.uid, out.EntryTimeout(), locks, c.isCached, c.isKept)
 		}
 	}
 	if usage := r.host.UsageByUser(); usage[7].Locks != 1 || usage[0].Locks != 0 {
-		t.Errorf("the name counts for %+v and not %+v", usage[0], usage[7])
+		t.Errorf("usage of root = %+v, of user 7 = %+v; want the name's lock charged only to user 7", usage[0], usage[7])
 	}
 }
 
@@ -84,7 +84,7 @@ func TestMakingNameOfOtherHostNeedsPermission(t *testing.T) {
 	for name, want := range map[string]fuse.Status{"644": fuse.EACCES, "666": fuse.OK} {
 		r.wantStatus("mknod "+name, r.dlmfs.Mknod(nil, &fuse.MknodIn{InHeader: header(domain, 7), Mode: 0o666}, name, new(fuse.EntryOut)), want)
 		if has := r.hostMounts.dlmfsNames.Has(r.host.View().Lookup(domain, name).Ino); has != (want == fuse.OK) {
-			t.Errorf("the host has %s: %v", name, has)
+			t.Errorf("host has name %s = %v, want %v", name, has, want == fuse.OK)
 		}
 	}
 }
@@ -102,13 +102,13 @@ func TestFailedMoveInAnotherViewLeavesTheNames(t *testing.T) {
 	move := fuse.RenameIn{InHeader: header(rootIno, 0), Newdir: rootIno}
 	r.wantStatus("rename", r.lock.Rename(nil, &move, "domain", "other"), fuse.EBUSY)
 	if locks := r.host.Locks(domain); !r.dlmfs.isListed(domain) || len(locks) != 1 || locks[0].UID != 7 {
-		t.Errorf("the domain is listed: %v; its locks are %+v", r.dlmfs.isListed(domain), locks)
+		t.Errorf("after the failed rename: listed = %v, locks = %+v; want it listed with user 7's lock", r.dlmfs.isListed(domain), locks)
 	}
 
 	h = header(domain, 0)
 	r.wantStatus("unlink", r.lock.Unlink(nil, &h, "666"), fuse.OK)
 	r.wantStatus("rename", r.lock.Rename(nil, &move, "domain", "other"), fuse.OK)
 	if locks := r.host.Locks(domain); r.dlmfs.isListed(domain) || len(locks) != 0 {
-		t.Errorf("after the move the domain is listed: %v; its locks are %+v", r.dlmfs.isListed(domain), locks)
+		t.Errorf("after the rename: listed = %v, locks = %+v; want it unlisted and unlocked", r.dlmfs.isListed(domain), locks)
 	}
 }

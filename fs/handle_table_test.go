@@ -13,13 +13,13 @@ func TestHandles(t *testing.T) {
 	table := handleTable{memory: memory.NewLedger(quota.Limit{})}
 	a, b := table.add("a", 0), table.add("b", 0)
 	if a == 0 || b == 0 || a == b {
-		t.Fatalf("ids %d, %d", a, b)
+		t.Fatalf("IDs = %d and %d, want them distinct and nonzero", a, b)
 	}
 	if table.get(a) != "a" || table.get(b) != "b" || len(table.all()) != 2 {
 		t.Fatal("files are not found by their ids")
 	}
 	if table.remove(a) != "a" || table.remove(a) != nil || table.get(a) != nil {
-		t.Fatal("an id lives on after its removal")
+		t.Fatal("an ID is still valid after its removal")
 	}
 	c := table.add("c", 0)
 	if c == a || table.get(a) != nil || table.get(c) != "c" {
@@ -27,11 +27,11 @@ func TestHandles(t *testing.T) {
 	}
 	for _, id := range []uint64{0, 1, 1 << 63, ^uint64(0)} {
 		if table.get(id) != nil || table.remove(id) != nil {
-			t.Errorf("id %d leads to a file", id)
+			t.Errorf("unknown ID %d refers to a file", id)
 		}
 	}
 	if len(table.all()) != 2 {
-		t.Errorf("%d files left", len(table.all()))
+		t.Errorf("table has %d files, want 2", len(table.all()))
 	}
 }
 

@@ -18,7 +18,7 @@ func TestCommitKeepsItsNamesThroughLaterChanges(t *testing.T) {
 	}, func(uint64) []inotify.Name { return []inotify.Name{{Parent: 1, Name: "c"}} })
 	for i, want := range map[int][]string{0: {"a"}, 2: {"b"}, 5: {"b", "c"}, 6: {"b", "c"}, 8: nil} {
 		if !slices.EqualFunc(former[i], want, func(n inotify.Name, name string) bool { return n == inotify.Name{Parent: 1, Name: name} }) {
-			t.Errorf("change %d: %v, want %v", i, former[i], want)
+			t.Errorf("former names at change %d = %v, want %v", i, former[i], want)
 		}
 	}
 }

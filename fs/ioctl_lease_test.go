@@ -17,13 +17,13 @@ func TestEachLeaseReaderShortensTheLease(t *testing.T) {
 		handles = append(handles, h)
 		readers.add(h, 0, 2*time.Second) // adding a reader twice counts it once
 		if got, want := readers.add(h, 0, 2*time.Second), time.Duration(min(n, 20))*timePerReader; got != want {
-			t.Errorf("beside %d others the lease is %v shorter, want %v", n, got, want)
+			t.Errorf("with %d other readers, the lease is shortened by %v, want %v", n, got, want)
 		}
 	}
 	for _, h := range handles[1:] {
 		h.releaseLock()
 	}
 	if got := readers.add(handles[0], readersPruneInterval, time.Minute); got != 0 {
-		t.Errorf("after the others have released their locks the lease is %v shorter", got)
+		t.Errorf("after the other readers released their locks, the lease is shortened by %v, want 0", got)
 	}
 }

@@ -13,11 +13,11 @@ func TestPiecesOfSeveralSendersAreNotMixed(t *testing.T) {
 		for _, s := range senders {
 			all, isComplete, errno := p.addPiece(s.Process, ioc.Value{Offset: offset, Generation: s.Tag, Size: 2, Data: s.Bytes[offset:][:1]})
 			if errno != 0 || isComplete != (offset == 1) || isComplete && string(all) != string(s.Bytes) {
-				t.Errorf("piece %d of %q: %q, %v, %v", offset, s.Bytes, all, isComplete, errno)
+				t.Errorf("addPiece %d of %q = %q, %v, %v; want the whole value after the last piece only", offset, s.Bytes, all, isComplete, errno)
 			}
 		}
 	}
 	if len(p) > 0 {
-		t.Errorf("left: %v", p)
+		t.Errorf("unfinished transfers = %v, want none", p)
 	}
 }

@@ -176,7 +176,7 @@ func TestRequestsAfterLeaseEnd(t *testing.T) {
 			l.clockAhead.Store(int64(time.Hour))
 			for range 2 {
 				if st := test.do(l); st != test.want {
-					t.Fatalf("%v, want %v", st, test.want)
+					t.Fatalf("result after the lease expired = %v, want %v", st, test.want)
 				}
 				if test.name == "flush" {
 					return // the first flush discarded the write buffer
@@ -199,20 +199,20 @@ func TestNothingKeptAfterLease(t *testing.T) {
 	}
 	for _, name := range []string{"a", "absent"} {
 		if e, a := look(name); e <= 0 || a <= 0 || max(e, a) > 10*time.Second {
-			t.Errorf("%s is kept for %v, attributes for %v, of a lease of less than 10 s", name, e, a)
+			t.Errorf("%s is cached for %v, attributes for %v; want both between 0 and the lease of 10 s", name, e, a)
 		}
 	}
 	l.member.SetPartitioned(true)
 	l.clockAhead.Store(int64(9 * time.Second))
 	for _, name := range []string{"a", "absent"} {
 		if e, a := look(name); max(e, a) > time.Second {
-			t.Errorf("%s is kept for %v, attributes for %v, near the end", name, e, a)
+			t.Errorf("near the end of the lease, %s is cached for %v, attributes for %v; want at most 1 s", name, e, a)
 		}
 	}
 	l.clockAhead.Store(int64(time.Hour))
 	for _, name := range []string{"a", "absent"} {
 		if e, a := look(name); e != 0 || a != 0 {
-			t.Errorf("%s is kept for %v, attributes for %v, after the end", name, e, a)
+			t.Errorf("after the lease expired, %s is cached for %v, attributes for %v; want 0", name, e, a)
 		}
 	}
 }

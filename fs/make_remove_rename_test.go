@@ -69,7 +69,7 @@ func TestGroupOfDirectory(t *testing.T) {
 	r.wantStatus("mkdir", r.lock.Mkdir(nil, &fuse.MkdirIn{InHeader: header(dir.NodeId, 6), Mode: 0o755}, "sub", &sub), fuse.OK)
 	r.wantStatus("mknod", r.lock.Mknod(nil, &fuse.MknodIn{InHeader: header(dir.NodeId, 6), Mode: syscall.S_IFREG | 0o644}, "f", &file), fuse.OK)
 	if sub.Gid != 5 || sub.Mode&syscall.S_ISGID == 0 || file.Gid != 5 || file.Mode&syscall.S_ISGID != 0 || file.Uid != 6 {
-		t.Errorf("below a set-group-id directory: %+v, %+v", sub.Attr, file.Attr)
+		t.Errorf("subdirectory = %+v, file = %+v; want both in group 5, and set-group-ID only on the subdirectory", sub.Attr, file.Attr)
 	}
 }
 
@@ -99,18 +99,18 @@ func TestLookups(t *testing.T) {
 			continue
 		}
 		if got := out.EntryTimeout() > 0; got != test.kept {
-			t.Errorf("lookup %s: kept for %v", test.name, out.EntryTimeout())
+			t.Errorf("lookup %s: cached for %v, want cached = %v", test.name, out.EntryTimeout(), test.kept)
 		}
 		if nodeid.IsAlias(out.NodeId) != test.alias || !test.alias && out.NodeId != test.node {
-			t.Errorf("lookup %s: node id %#x", test.name, out.NodeId)
+			t.Errorf("lookup %s: node ID %#x, want %#x or alias = %v", test.name, out.NodeId, test.node, test.alias)
 		}
 		if test.alias {
 			if out.AttrTimeout() != 0 {
-				t.Errorf("lookup %s: attributes kept for %v", test.name, out.AttrTimeout())
+				t.Errorf("lookup %s: attributes cached for %v, want 0", test.name, out.AttrTimeout())
 			}
 			id := out.NodeId
 			if st := r.lock.Lookup(nil, &h, test.name, &out); st != fuse.OK || out.NodeId != id {
-				t.Errorf("lookup %s once more: %v, node id %#x", test.name, st, out.NodeId)
+				t.Errorf("second lookup of %s: %v, node ID %#x; want OK, %#x", test.name, st, out.NodeId, id)
 			}
 			r.lock.Forget(id, 1)
 			if _, known := r.lock.aliases.Get(id); !known {
@@ -120,7 +120,7 @@ func TestLookups(t *testing.T) {
 			r.open(r.lock, out.NodeId, syscall.O_RDONLY, 0, fuse.Status(syscall.ESTALE))
 		}
 	}
-	r.lock.aliases.Each(func(id uint64, _ aliasNode, _ uint64) { t.Errorf("alias %#x is left", id) })
+	r.lock.aliases.Each(func(id uint64, _ aliasNode, _ uint64) { t.Errorf("alias %#x remains after Forget", id) })
 }
 
 // READDIRPLUS returns the current attributes of each entry, and none for entries that were removed
@@ -146,7 +146,7 @@ func TestListingWithAttributes(t *testing.T) {
 	const dots = firstEntry // "." and ".." come without attributes
 	for i, e := range list(0) {
 		if (e.NodeId != 0) != (i >= dots) || e.NodeId != e.Ino {
-			t.Errorf("entry %d: %+v", i, e)
+			t.Errorf("entry %d = %+v, want attributes for all entries except . and ..", i, e)
 		}
 	}
 	h := header(rootIno, 0)
@@ -154,7 +154,7 @@ func TestListingWithAttributes(t *testing.T) {
 	r.wantStatus("rename", r.lock.Rename(nil, &fuse.RenameIn{InHeader: h, Newdir: rootIno}, "moved", "elsewhere"), fuse.OK)
 	entries := list(dots) // continues the listing started above
 	if len(entries) != 3 || entries[0].NodeId == 0 || entries[1].NodeId != 0 || entries[2].NodeId != 0 {
-		t.Errorf("entries: %+v", entries)
+		t.Errorf("entries = %+v, want three, with attributes only for the first", entries)
 	}
 }
 
@@ -192,15 +192,15 @@ func TestListing(t *testing.T) {
 	}
 	all := append([]string{".", ".."}, want...)
 	if got := list(0, nil); !slices.Equal(got, all) {
-		t.Errorf("listing: %q", got)
+		t.Errorf("listing = %q, want %q", got, all)
 	}
 	if got := list(50, nil); !slices.Equal(got, all[50:]) {
-		t.Errorf("listing from 50: %q", got)
+		t.Errorf("listing from offset 50 = %q, want %q", got, all[50:])
 	}
 	h := header(rootIno, 0)
 	removed := func(i int) { r.wantStatus("unlink", r.lock.Unlink(nil, &h, want[i]), fuse.OK) }
 	if got := list(0, removed); !slices.Equal(got, all) {
-		t.Errorf("listing while names are removed: %q", got)
+		t.Errorf("listing while names are removed = %q, want %q", got, all)
 	}
 	if got := list(0, nil); len(got) >= len(all) {
 		t.Errorf("a listing from the beginning shows removed names: %q", got)
@@ -217,7 +217,7 @@ func TestLockFileAttributes(t *testing.T) {
 	var out fuse.AttrOut
 	r.wantStatus("stat .lock", r.lock.GetAttr(nil, &fuse.GetAttrIn{InHeader: header(node, 0)}, &out), fuse.OK)
 	if out.Mode != syscall.S_IFREG|0o600 {
-		t.Errorf("mode of .lock: %o", out.Mode)
+		t.Errorf("mode of .lock = %o, want a regular file with mode 600", out.Mode)
 	}
 	fh := r.open(r.lock, node, syscall.O_RDWR, 0, fuse.OK)
 	r.write(r.lock, fh, 0, "of the directory", writer, fuse.OK)
@@ -240,13 +240,13 @@ func TestErrorsLeaveNothingOpen(t *testing.T) {
 	in.Pid = 0 // another process; the holder itself would get EDEADLK
 	r.wantStatus("interrupted open", r.lock.Open(cancel, &in, new(fuse.OpenOut)), fuse.EINTR)
 	if n := len(r.lock.handles.all()); n != 1 {
-		t.Errorf("%d handles", n)
+		t.Errorf("%d open handles, want 1", n)
 	}
 	if r.posix.openNodes.IsOpen(12345) {
-		t.Error("a failed open counts")
+		t.Error("a node counts as open after its OPEN failed")
 	}
 	r.release(r.lock, held)
 	if s := r.host.Status(); s.Locks != 0 {
-		t.Errorf("%d locks left", s.Locks)
+		t.Errorf("%d locks remain, want 0", s.Locks)
 	}
 }

@@ -9,11 +9,11 @@ import (
 func TestParseView(t *testing.T) {
 	for _, v := range []MountView{ViewLock, ViewPosix, ViewDlmfs} {
 		if got, ok := ParseMountView(v.String()); !ok || got != v {
-			t.Errorf("ParseView(%q) = %v, %v", v, got, ok)
+			t.Errorf("ParseMountView(%q) = %v, %v; want the same view", v, got, ok)
 		}
 	}
 	if _, ok := ParseMountView("nfs"); ok {
-		t.Error("nfs is a view")
+		t.Error("ParseMountView accepted the unknown view nfs")
 	}
 }
 
@@ -47,15 +47,15 @@ func TestCheckMake(t *testing.T) {
 func TestShow(t *testing.T) {
 	p := &rulesByMountView[ViewDlmfs]
 	if got := p.shownValue([]byte("ab"), false); string(got) != "ab"+strings.Repeat("\x00", 62) {
-		t.Errorf("short value shows as %q", got)
+		t.Errorf("short value shows as %q, want it padded to 64 bytes", got)
 	}
 	if got := p.shownValue(make([]byte, 100), false); len(got) != 64 {
-		t.Errorf("long value shows as %d bytes", len(got))
+		t.Errorf("long value shows as %d bytes, want 64", len(got))
 	}
 	if got := p.shownValue([]byte("ab"), true); len(got) != 0 {
-		t.Errorf("invalid value shows as %q", got)
+		t.Errorf("invalid value shows as %q, want it empty", got)
 	}
 	if got := rulesByMountView[ViewLock].shownValue([]byte("ab"), true); string(got) != "ab" {
-		t.Errorf("view lock: invalid value shows as %q", got)
+		t.Errorf("in the lock view, an invalid value shows as %q, want it unchanged", got)
 	}
 }

@@ -43,7 +43,7 @@ func TestBlockedAfterConversion(t *testing.T) {
 	r.blockRequest(node, queue.EX)()
 	h.dropBlockingNotices()
 	if n, ok := h.takeNotice(); !ok || n.remaining != 0 || n.Mode != queue.PR || n.Wanted != queue.EX {
-		t.Errorf("notice %v, and %d more", n.Notice, n.remaining)
+		t.Errorf("got notice %v and %d more, want only the one about PR blocking EX", n.Notice, n.remaining)
 	}
 }
 

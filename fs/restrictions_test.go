@@ -21,7 +21,7 @@ func TestReplaceUser(t *testing.T) {
 	} {
 		h := fuse.InHeader{Caller: fuse.Caller{Owner: fuse.Owner{Uid: c.uid, Gid: c.gid}}}
 		if c.r.replaceUser(&h); h.Owner != c.want {
-			t.Errorf("%+v: %d:%d acts as %v", c.r, c.uid, c.gid, h.Owner)
+			t.Errorf("with %+v, %d:%d is mapped to %v, want %v", c.r, c.uid, c.gid, h.Owner, c.want)
 		}
 	}
 }

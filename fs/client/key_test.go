@@ -16,7 +16,7 @@ var keyVectors []byte
 func TestKeyNameMatchesOtherLanguages(t *testing.T) {
 	var vectors []struct{ Key, Name string }
 	if err := json.Unmarshal(keyVectors, &vectors); err != nil || len(vectors) == 0 {
-		t.Fatalf("%d vectors: %v", len(vectors), err)
+		t.Fatalf("parsing keys.json gave %d vectors, error %v; want at least one", len(vectors), err)
 	}
 	for _, v := range vectors {
 		if name, err := client.KeyName(v.Key); name != v.Name || err != nil {

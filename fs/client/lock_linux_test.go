@@ -56,7 +56,7 @@ func mustReceive(t *testing.T, c <-chan struct{}, what string) {
 	select {
 	case <-c:
 	case <-time.After(time.Minute):
-		t.Fatalf("%s: nothing after a minute", what)
+		t.Fatalf("timed out after a minute waiting for: %s", what)
 	}
 }
 
@@ -65,7 +65,7 @@ func waitUntil(t *testing.T, what string, condition func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !condition(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not after a minute: %s", what)
+			t.Fatalf("timed out after a minute waiting for: %s", what)
 		}
 	}
 }
@@ -87,7 +87,7 @@ func listing(t *testing.T, kind, file string) []string {
 func TestModesAreThoseOfTheDaemon(t *testing.T) {
 	for m := queue.None; m <= queue.EX; m++ {
 		if client.Mode(m).String() != m.String() && m != queue.None {
-			t.Errorf("%d is %v, not %v", m, client.Mode(m), m)
+			t.Errorf("name of mode %d = %v, want the daemon's name %v", m, client.Mode(m), m)
 		}
 	}
 }
@@ -97,7 +97,7 @@ func TestLockExcludes(t *testing.T) {
 		file := filepath.Join(dir, "a")
 		l := mustLock(t, file, client.EX)
 		if l.Mode() != client.EX || l.Path() != file || l.Token() == 0 || !l.Valid() || l.Err() != nil {
-			t.Errorf("got %v of %s with token %d, valid %t, %v", l.Mode(), l.Path(), l.Token(), l.Valid(), l.Err())
+			t.Errorf("got %v on %s with token %d, valid %t, error %v; want a valid EX lock with a token", l.Mode(), l.Path(), l.Token(), l.Valid(), l.Err())
 		}
 		_, err := client.TryLock(file, client.PR)
 		must(t, err, client.ErrBusy)
@@ -117,7 +117,7 @@ func TestLockExcludes(t *testing.T) {
 		mustUnlock(t, l)
 		must(t, l.SetValue(nil), client.ErrUnlocked)
 		if l = <-granted; l.Token() <= first {
-			t.Errorf("token %d after %d", l.Token(), first)
+			t.Errorf("second holder's token = %d, want more than %d", l.Token(), first)
 		}
 		mustUnlock(t, l)
 		for _, mode := range []client.Mode{client.NL, client.CR, client.CW, client.PR, client.PW} {
@@ -165,7 +165,7 @@ func TestRevokedLockIsLost(t *testing.T) {
 		mustReceive(t, lost, "the lock is lost")
 		must(t, l.Err(), client.ErrLost)
 		if l.Err().Error() == client.ErrLost.Error() {
-			t.Errorf("%v: it gives no reason", l.Err())
+			t.Errorf("Err() = %v, want it to include the reason", l.Err())
 		}
 		must(t, l.SetValue([]byte("late")), client.ErrLost)
 		must(t, l.Convert(t.Context(), client.PR), client.ErrLost)
@@ -177,7 +177,7 @@ func TestRevokedLockIsLost(t *testing.T) {
 		}
 		must(t, l.SetValue([]byte("new")), nil)
 		if v, err := l.Value(); string(v) != "new" || err != nil || !l.Valid() {
-			t.Errorf("got %q, %v", v, err)
+			t.Errorf("Value() = %q, %v with Valid() = %t; want the valid value \"new\"", v, err, l.Valid())
 		}
 		mustUnlock(t, l)
 	})
@@ -207,7 +207,7 @@ func TestConvert(t *testing.T) {
 		defer cancel()
 		must(t, a.Convert(ctx, client.EX), context.DeadlineExceeded)
 		if a.Mode() != client.PR || a.Err() != nil {
-			t.Errorf("after a conversion that was given up: %v, %v", a.Mode(), a.Err())
+			t.Errorf("after a canceled conversion: mode %v, error %v; want PR and no error", a.Mode(), a.Err())
 		}
 		must(t, a.Convert(t.Context(), client.EX, ioc.NoQueue), client.ErrBusy)
 		done := make(chan error)
@@ -216,7 +216,7 @@ func TestConvert(t *testing.T) {
 		mustUnlock(t, b)
 		must(t, <-done, nil)
 		if a.Mode() != client.EX {
-			t.Errorf("the mode is %v", a.Mode())
+			t.Errorf("mode after the conversion = %v, want EX", a.Mode())
 		}
 		mustUnlock(t, a)
 	})
@@ -239,7 +239,7 @@ func TestDirectoryLockExcludesFilesBelow(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		l := mustLock(t, dir, client.EX)
 		if filepath.Base(l.Path()) != ".lock" {
-			t.Errorf("the lock file is %s", l.Path())
+			t.Errorf("Path() = %s, want the directory's .lock file", l.Path())
 		}
 		mustUnlock(t, l)
 	})
@@ -254,7 +254,7 @@ func TestNothingIsCreatedOutsideAMount(t *testing.T) {
 	_, err := client.LockSlot(t.Context(), filepath.Join(dir, "slots"), 2)
 	must(t, err, client.ErrNotMounted)
 	if entries, err := os.ReadDir(dir); len(entries) != 0 || err != nil {
-		t.Errorf("created %v, %v", entries, err)
+		t.Errorf("directory entries = %v, %v; want none", entries, err)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "file"), nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -297,7 +297,7 @@ func TestInherited(t *testing.T) {
 	}
 	same, err := client.Inherited(fd)
 	if err != nil || same.Token() != l.Token() || same.Mode() != client.EX || same.Path() != file {
-		t.Fatalf("got %+v, %v", same, err)
+		t.Fatalf("Inherited = %+v, %v; want the same token, mode and path as the original lock", same, err)
 	}
 	mustUnlock(t, l)
 	_, err = client.TryLock(file, client.EX)
@@ -329,12 +329,12 @@ func TestLockInDirectoryWithoutReadPermission(t *testing.T) {
 	// Other users may be unable to access the test binary's directory, so copy the binary.
 	binary := filepath.Join(t.TempDir(), "test")
 	if out, err := exec.Command("sh", "-c", `cp "$0" "$1" && chmod 755 "$1" "${1%/*}" "${1%/*/*}"`, os.Args[0], binary).CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("copying the test binary: %v\n%s", err, out)
 	}
 	cmd := exec.Command(binary, "-test.run=^"+t.Name()+"$")
 	cmd.Dir, cmd.Env = "/", append(os.Environ(), user+"=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
+		t.Errorf("running the test as an ordinary user: %v\n%s", err, out)
 	}
 }

@@ -68,7 +68,7 @@ func TestHostHasOnePersistentSlot(t *testing.T) {
 				continue
 			}
 			if slot = cmp.Or(slot, l.Slot()); l.Slot() != slot || l.IsAdopted() != (i > 0) {
-				t.Errorf("request %d has slot %d after %d, adopted: %v", i, l.Slot(), slot, l.IsAdopted())
+				t.Errorf("request %d got slot %d, adopted %v; want slot %d, adopted by all but the first", i, l.Slot(), l.IsAdopted(), slot)
 			}
 			for _, flags := range []ioc.Flags{ioc.Adopt, ioc.Persistent | ioc.NoQueue} {
 				_, err = client.LockSlot(t.Context(), dir, 3, flags)

@@ -40,7 +40,7 @@ func TestReentrantLockLastsUntilItsLastShareEnds(t *testing.T) {
 			middleCtx, middle := mustEnter(otherCtx, t, path, client.PR)
 			innerCtx, inner := mustEnter(middleCtx, t, path, client.EX)
 			if inner.Token() != outer.Token() {
-				t.Errorf("the tokens are %d and %d", outer.Token(), inner.Token())
+				t.Errorf("outer token = %d, inner token = %d; want them equal", outer.Token(), inner.Token())
 			}
 			other.Unlock()
 			middle.Unlock()
@@ -79,7 +79,7 @@ func TestGoroutinesWithOneContextJoinOneAtATime(t *testing.T) {
 		}
 		all.Wait()
 		if value, err := outer.Value(); string(value) != "20" {
-			t.Errorf("the count is %q, %v", value, err)
+			t.Errorf("counter = %q, %v; want 20", value, err)
 		}
 	})
 }

@@ -30,7 +30,7 @@ func TestSlotsLimitTheirHolders(t *testing.T) {
 					return
 				}
 				if n := holders.Add(1); n > slots || l.Slot() < 1 || l.Slot() > slots || filepath.Dir(l.Path()) != dir {
-					t.Errorf("%d holders of %d slots, one of %d at %s", n, slots, l.Slot(), l.Path())
+					t.Errorf("%d holders for %d slots, this one has slot %d at %s; want it within the limit and the directory", n, slots, l.Slot(), l.Path())
 				}
 				time.Sleep(time.Millisecond) // so that several tasks work at a time
 				holders.Add(-1)
@@ -64,7 +64,7 @@ func TestSlotWaitEndsWithItsContext(t *testing.T) {
 		must(t, err, client.ErrBusy)
 		_, err = client.LockSlot(t.Context(), dir, 2)
 		if count := new(client.SlotCountError); !errors.As(err, &count) || count.Actual != 1 {
-			t.Errorf("another number of slots: %v", err)
+			t.Errorf("LockSlot with a different number of slots: %v, want a SlotCountError with Actual 1", err)
 		}
 		mustUnlock(t, l)
 		if l, err = client.LockSlot(t.Context(), dir, 1, ioc.NoQueue); err != nil {
@@ -90,9 +90,9 @@ func TestSlotFilesHaveTheRightsOfTheirDirectory(t *testing.T) {
 	}
 	defer mustUnlock(t, l)
 	if info, err := os.Stat(l.Path()); err != nil || info.Mode().Perm() != 0o666 {
-		t.Errorf("%v, %v", info.Mode(), err)
+		t.Errorf("mode of the slot file = %v, %v; want 0666", info.Mode(), err)
 	}
 	if mask := unix.Umask(0o77); mask != 0o77 {
-		t.Errorf("the umask of the process is %#o", mask)
+		t.Errorf("process umask = %#o, want it unchanged at 077", mask)
 	}
 }

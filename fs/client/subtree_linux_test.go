@@ -22,7 +22,7 @@ func TestSubtreeTakesItsNoticesAndFollowsItsName(t *testing.T) {
 		{"removed path=/g", true},
 	} {
 		if got := s.matches(step.line); got != step.want {
-			t.Errorf("%s: %v, want %v", step.line, got, step.want)
+			t.Errorf("matches(%q) = %v, want %v", step.line, got, step.want)
 		}
 	}
 }

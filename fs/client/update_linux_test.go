@@ -40,7 +40,7 @@ func TestConcurrentUpdatesLoseNothing(t *testing.T) {
 		defer l.Unlock()
 		must(t, client.Update(ctx, dir, func(tx *client.Tx) error {
 			if generation, err := tx.Generation("b"); generation != 20 {
-				t.Errorf("generation %d, %v", generation, err)
+				t.Errorf("generation of b = %d, %v; want 20", generation, err)
 			}
 			must(t, appendToBoth(tx), nil)
 			return appendToBoth(tx)
@@ -96,7 +96,7 @@ func TestFailedUpdateStoresNothing(t *testing.T) {
 		must(t, client.Update(t.Context(), dir+"/a", appendToBoth), unix.ENOTDIR)
 		must(t, client.Update(t.Context(), dir+"/missing", appendToBoth), os.ErrNotExist)
 		if client.Update(t.Context(), t.TempDir(), appendToBoth) == nil {
-			t.Error("an update outside a mount succeeds")
+			t.Error("Update succeeded outside a lockfs mount")
 		}
 	})
 }

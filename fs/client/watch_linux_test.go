@@ -61,7 +61,7 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 		for event, err := range events {
 			must(t, err, context.Canceled)
 			if err == nil {
-				t.Errorf("got %s", event.Line)
+				t.Errorf("got event %q, want only the cancellation", event.Line)
 			}
 		}
 		for _, err := range never {
@@ -108,7 +108,7 @@ func TestObserveTellsOfEachLeader(t *testing.T) {
 			}
 		}
 		if !slices.Equal(seen, []string{"a", "b"}) {
-			t.Errorf("observed %q", seen)
+			t.Errorf("observed leaders %q, want a and then b", seen)
 		}
 	})
 }
@@ -120,7 +120,7 @@ func TestWatchInContainer(t *testing.T) {
 		cmd := exec.Command("unshare", "--mount", "sh", "-c", `umount /locks /posix && umount -l "$M" "$P" && exec "$0" -test.run=^TestWatchInContainer$`, os.Args[0])
 		cmd.Env = append(os.Environ(), inside+"=1")
 		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Errorf("%v\n%s", err, out)
+			t.Errorf("running the test in a mount namespace: %v\n%s", err, out)
 		}
 		return
 	}

@@ -14,12 +14,12 @@ func TestParse(t *testing.T) {
 		"10S": 10 * time.Second, " 10 s\r\n": 10 * time.Second, "2 Hours 5 min": 125 * time.Minute, "500 MS": time.Second / 2,
 	} {
 		if got, err := Parse(text); got != want || err != nil {
-			t.Errorf("%q: %v, %v; want %v", text, got, err, want)
+			t.Errorf("Parse(%q) = %v, %v; want %v", text, got, err, want)
 		}
 	}
 	for _, text := range []string{"", "s", "soon", "1,5", "1,5s", "1.2.3s", "1h30", "5M", "1 month", "1:30", "NaN", "Inf", "1e300", "99999999999d"} {
 		if got, err := Parse(text); err == nil {
-			t.Errorf("%q: %v", text, got)
+			t.Errorf("Parse(%q) = %v, want an error", text, got)
 		}
 	}
 }
@@ -30,7 +30,7 @@ func FuzzOnlyMinusGivesNegative(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		if d, _ := Parse(text); d < 0 && !strings.HasPrefix(strings.TrimSpace(text), "-") {
-			t.Errorf("%q: %v", text, d)
+			t.Errorf("Parse(%q) = %v, which is negative without a minus sign", text, d)
 		}
 	})
 }

@@ -44,7 +44,7 @@ int main(void) {
 	}
 	binary := filepath.Join(dir, "print")
 	if out, err := exec.Command(cc, "-Wall", "-Werror", "-I.", "-o", binary, source).CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("compiling against lockfs.h: %v\n%s", err, out)
 	}
 	out, err := exec.Command(binary).Output()
 	if err != nil {

@@ -94,7 +94,7 @@ func TestNumbers(t *testing.T) {
 	seen := map[uint32]bool{}
 	for nr, cmd := range []uint32{CmdRequest, CmdConvert, CmdToken, CmdSequencer, CmdNotice, CmdValueGet, CmdValueSet, CmdInfo, CmdCheck, CmdAlone} {
 		if seen[cmd] || cmd&0xff != uint32(nr+1) || cmd>>8&0xff != 'L' || Size(cmd) == 0 {
-			t.Errorf("command %d is %#x, size %d", nr+1, cmd, Size(cmd))
+			t.Errorf("command %d = %#x with size %d, want a unique 'L' ioctl with that number and a size", nr+1, cmd, Size(cmd))
 		}
 		seen[cmd] = true
 	}
@@ -120,7 +120,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		if err != nil {
 			if !errors.Is(err, ErrMalformed) {
-				t.Fatalf("%s: %v", c.name, err)
+				t.Fatalf("decoding %s: %v, want ErrMalformed", c.name, err)
 			}
 			return
 		}

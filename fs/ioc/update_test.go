@@ -15,11 +15,11 @@ var sampleUpdate = Update{Perm: 0o640, Files: []FileUpdate{
 func TestOnlyAWholeUpdateIsDecoded(t *testing.T) {
 	b := sampleUpdate.Encode()
 	if u, err := DecodeUpdate(b); err != nil || !reflect.DeepEqual(u, sampleUpdate) {
-		t.Errorf("decoded as %+v, %v", u, err)
+		t.Errorf("DecodeUpdate = %+v, %v; want %+v", u, err, sampleUpdate)
 	}
 	for n := range b {
 		if _, err := DecodeUpdate(b[:n]); !errors.Is(err, ErrMalformed) {
-			t.Errorf("the first %d bytes: %v", n, err)
+			t.Errorf("DecodeUpdate of the first %d bytes: %v, want ErrMalformed", n, err)
 		}
 	}
 }

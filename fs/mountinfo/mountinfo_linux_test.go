@@ -21,7 +21,7 @@ short line
 		{83, unix.Mkdev(0, 51), "/db", "/srv/\xff", "fuse.lockfs"},
 	}
 	if got := Parse(text); !slices.Equal(got, want) {
-		t.Errorf("got %+v", got)
+		t.Errorf("Parse = %+v, want %+v", got, want)
 	}
 }
 
@@ -30,7 +30,7 @@ func TestUnescape(t *testing.T) {
 		`/a`: "/a", `/a\040b`: "/a b", `/a\134040`: `/a\040`, `/\`: `/\`, `/\08`: `/\08`, `/\012\011`: "/\n\t", `\04`: `\04`,
 	} {
 		if got := Unescape(in); got != want {
-			t.Errorf("%q: %q, want %q", in, got, want)
+			t.Errorf("Unescape(%q) = %q, want %q", in, got, want)
 		}
 	}
 }

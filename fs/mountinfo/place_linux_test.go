@@ -15,7 +15,7 @@ func TestFindNamesTheMountOfADirectory(t *testing.T) {
 	}
 	p, err := Find(link)
 	if err != nil || p.Path != "/proc/sys" || p.Mount.Point != "/proc" && p.Mount.Point != "/proc/sys" || p.Mount.Type != "proc" {
-		t.Errorf("%+v, %v", p, err)
+		t.Errorf("Find of a link to /proc/sys = %+v, %v; want /proc/sys on a proc mount", p, err)
 	}
 	if p, err = Find("/proc"); err != nil || !p.IsMountPoint() {
 		t.Errorf("/proc is not found as a mount point: %+v, %v", p, err)
