@@ -15,7 +15,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-func TestNoticesTakeNothingOfRootsReserve(t *testing.T) {
+func TestNoticesDoNotUseRootsMemoryReserve(t *testing.T) {
 	r := newRig(t)
 	ledger := r.host.Memory()
 	full := int(ledger.Limit().Total - ledger.Limit().Reserve())
@@ -33,7 +33,7 @@ func TestNoticesTakeNothingOfRootsReserve(t *testing.T) {
 	}
 }
 
-func TestSlowListingKeepsItsEntriesAndNotTheState(t *testing.T) {
+func TestSlowListingCopiesEntriesAndDropsView(t *testing.T) {
 	r := newRig(t)
 	for i := range 3 {
 		r.makeFile(r.lock, fmt.Sprint("f", i))
@@ -65,7 +65,7 @@ func TestSlowListingKeepsItsEntriesAndNotTheState(t *testing.T) {
 	}
 }
 
-func TestListingThatDoesNotFitFailsAfterAHandoverToo(t *testing.T) {
+func TestListingOverMemoryLimitStillFailsAfterReload(t *testing.T) {
 	r := newRig(t)
 	r.makeFile(r.lock, "f")
 	var out fuse.OpenOut
@@ -97,7 +97,7 @@ func TestDirectoryThatWasTooLargeIsNotMeasuredAgain(t *testing.T) {
 	}
 }
 
-func TestUserWithoutMemoryReadsAMappingAndCannotWaitToWrite(t *testing.T) {
+func TestMemoryLimitAllowsPageReadsButNotWaitingWrites(t *testing.T) {
 	r := newRig(t)
 	fh := r.open(r.lock, r.makeFile(r.lock, "f"), syscall.O_RDWR, 0, fuse.OK)
 	r.write(r.lock, fh, 0, "value", 1, fuse.OK)

@@ -38,7 +38,7 @@ func TestCommitAtTheWritersFlush(t *testing.T) {
 	r.read(r.lock, plain, "onetwo") // waits for the commit of the last close
 }
 
-func TestReadersOfOneValueSeeOneValue(t *testing.T) {
+func TestMultiPartReadSeesOneGeneration(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")
 	put := func(value string) {
@@ -70,7 +70,7 @@ func TestReadersOfOneValueSeeOneValue(t *testing.T) {
 	r.read(r.lock, fh, next)
 }
 
-func TestFailedDraft(t *testing.T) {
+func TestFailedWriteBufferReportsErrorUntilFlush(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")
 	fh := r.open(r.lock, node, syscall.O_RDWR, 0, fuse.OK)
@@ -104,7 +104,7 @@ func TestFailedCommit(t *testing.T) {
 
 // If the mount goes away while a file is open for writing, neither uncommitted writes nor O_TRUNC
 // may change the value.
-func TestUnmountDropsDraft(t *testing.T) {
+func TestUnmountDiscardsBufferedWrites(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")
 	fh := r.open(r.lock, node, syscall.O_WRONLY, 0, fuse.OK)

@@ -9,7 +9,7 @@ import (
 )
 
 // OnUnmount would hang if it did not cancel the running control command.
-func TestUnmountEndsCommand(t *testing.T) {
+func TestUnmountCancelsControlCommand(t *testing.T) {
 	r := newRig(t)
 	f := New(Options{Host: r.host, HostMounts: r.hostMounts, Control: func(ctx context.Context, _ string) (string, error) {
 		<-ctx.Done()

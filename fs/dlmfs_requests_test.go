@@ -45,7 +45,7 @@ func TestDaemonsLookupLeavesNameUncached(t *testing.T) {
 	}
 }
 
-func TestOnlyWriterGivesTheHostAName(t *testing.T) {
+func TestAcquiringDlmfsNameNeedsWritePermission(t *testing.T) {
 	r := newRig(t)
 	domain := r.makeDomain(0o600, 0o644, 0o666)
 	readOnly := New(Options{Host: r.host, MountView: ViewDlmfs, HostMounts: r.hostMounts, Restrictions: Restrictions{ReadOnly: true}})
@@ -78,7 +78,7 @@ func TestOnlyWriterGivesTheHostAName(t *testing.T) {
 }
 
 // The kernel skips its permission check for a file that it believes it has just created.
-func TestMakingNameOfOtherHostNeedsPermission(t *testing.T) {
+func TestCreatingOtherHostsDlmfsNameChecksPermission(t *testing.T) {
 	r := newRig(t)
 	domain := r.makeDomain(0o644, 0o666)
 	for name, want := range map[string]fuse.Status{"644": fuse.EACCES, "666": fuse.OK} {
@@ -89,7 +89,7 @@ func TestMakingNameOfOtherHostNeedsPermission(t *testing.T) {
 	}
 }
 
-func TestFailedMoveInAnotherViewLeavesTheNames(t *testing.T) {
+func TestFailedRenameInAnotherViewKeepsDlmfsNames(t *testing.T) {
 	r := newRig(t)
 	domain := r.makeDomain(0o666)
 	r.wantStatus("chmod", r.lock.SetAttr(nil, &fuse.SetAttrIn{SetAttrInCommon: fuse.SetAttrInCommon{

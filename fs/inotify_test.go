@@ -8,7 +8,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-func TestCommitKeepsItsNamesThroughLaterChanges(t *testing.T) {
+func TestFormerNamesUndoLaterNameChanges(t *testing.T) {
 	commit, count := state.Change{Kind: state.ValueCommitted, Ino: 5}, state.Change{Kind: state.AttrChanged, Ino: 5}
 	former := formerNames([]state.Change{
 		commit, {Kind: state.NodeMoved, Ino: 5, Parent: 1, Name: "a", NewParent: 1, NewName: "b"},

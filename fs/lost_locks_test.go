@@ -187,7 +187,7 @@ func TestRequestsAfterLeaseEnd(t *testing.T) {
 }
 
 // The kernel must not be allowed to cache names and attributes beyond the end of the lease.
-func TestNothingKeptAfterLease(t *testing.T) {
+func TestKernelCacheTimeIsLimitedByLease(t *testing.T) {
 	l := newLeaseRig(t)
 	var entry fuse.EntryOut
 	var attr fuse.AttrOut

@@ -11,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 )
 
-func TestMakeRefuses(t *testing.T) {
+func TestNameOperationsRejectInvalidRequests(t *testing.T) {
 	r := newRig(t)
 	r.makeFile(r.lock, "a")
 	for _, test := range []struct {
@@ -62,7 +62,7 @@ func TestMakeExistingName(t *testing.T) {
 	r.wantStatus("mkdir", r.lock.Mkdir(nil, &fuse.MkdirIn{InHeader: in.InHeader, Mode: 0o755}, "a", new(fuse.EntryOut)), exists)
 }
 
-func TestGroupOfDirectory(t *testing.T) {
+func TestSetGIDDirectoryPassesOnItsGroup(t *testing.T) {
 	r := newRig(t)
 	var dir, sub, file fuse.EntryOut
 	r.wantStatus("mkdir", r.lock.Mkdir(nil, &fuse.MkdirIn{InHeader: header(rootIno, 5), Mode: 0o2775}, "d", &dir), fuse.OK)

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestParseView(t *testing.T) {
+func TestParseMountView(t *testing.T) {
 	for _, v := range []MountView{ViewLock, ViewPosix, ViewDlmfs} {
 		if got, ok := ParseMountView(v.String()); !ok || got != v {
 			t.Errorf("ParseMountView(%q) = %v, %v; want the same view", v, got, ok)
@@ -17,7 +17,7 @@ func TestParseView(t *testing.T) {
 	}
 }
 
-func TestCheckMake(t *testing.T) {
+func TestCheckNewName(t *testing.T) {
 	long := strings.Repeat("x", 100)
 	for _, test := range []struct {
 		view   MountView
@@ -44,7 +44,7 @@ func TestCheckMake(t *testing.T) {
 	}
 }
 
-func TestShow(t *testing.T) {
+func TestShownValue(t *testing.T) {
 	p := &rulesByMountView[ViewDlmfs]
 	if got := p.shownValue([]byte("ab"), false); string(got) != "ab"+strings.Repeat("\x00", 62) {
 		t.Errorf("short value shows as %q, want it padded to 64 bytes", got)

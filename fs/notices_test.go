@@ -32,7 +32,7 @@ func (r *rig) blockRequest(ino uint64, mode queue.Mode) (cancel func()) {
 
 // A request arrives between a conversion and the call to dropBlockingNotices. The holder must keep
 // that request's notice, and lose only those for the earlier mode.
-func TestBlockedAfterConversion(t *testing.T) {
+func TestConversionDropsOnlyEarlierBlockingNotices(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")
 	h := r.lock.handles.get(r.open(r.lock, node, syscall.O_RDWR, 0, fuse.OK)).(*handle)

@@ -44,7 +44,7 @@ func newRigWithStaleRmdir(t *testing.T) (*rig, fuse.InHeader) {
 
 // The kernel retries the rmdir long after the ESTALE, as happens when other calls hold the parent's
 // directory lock.
-func TestRepeatedRmdirMayWaitForItsDirectory(t *testing.T) {
+func TestDelayedRmdirRetrySucceeds(t *testing.T) {
 	r, h := newRigWithStaleRmdir(t)
 
 	calls := r.posix.staleCalls.Export()
@@ -56,7 +56,7 @@ func TestRepeatedRmdirMayWaitForItsDirectory(t *testing.T) {
 
 // A reload happens between the LOOKUP and the RMDIR of a retried rmdir. A second ESTALE would reach
 // the program.
-func TestRmdirIsRepeatedWithTheNextDaemon(t *testing.T) {
+func TestRmdirRetrySurvivesReload(t *testing.T) {
 	r, h := newRigWithStaleRmdir(t)
 	r.lookup(r.posix, rootIno, "dir")
 

@@ -106,7 +106,7 @@ func TestGoroutinesExcludeEachOtherThroughADirectory(t *testing.T) {
 	})
 }
 
-func TestContextEndsCallsThatCannotBeInterrupted(t *testing.T) {
+func TestContextCancelsUninterruptibleCalls(t *testing.T) {
 	dir, err := os.MkdirTemp(lockView, "test")
 	must(t, err, nil)
 	status, err := os.ReadFile(lockView + "/.lockfs/status")
@@ -137,7 +137,7 @@ func TestContextEndsCallsThatCannotBeInterrupted(t *testing.T) {
 	}
 }
 
-func TestObserveBeforeTheFirstLeaderAndAfterOneHasEnded(t *testing.T) {
+func TestObserveReportsNoLeaderBeforeFirstAndAfterExit(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		file := filepath.Join(dir, "leader")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -84,7 +84,7 @@ func listing(t *testing.T, kind, file string) []string {
 	return names
 }
 
-func TestModesAreThoseOfTheDaemon(t *testing.T) {
+func TestModeNumbersMatchTheDaemon(t *testing.T) {
 	for m := queue.None; m <= queue.EX; m++ {
 		if client.Mode(m).String() != m.String() && m != queue.None {
 			t.Errorf("name of mode %d = %v, want the daemon's name %v", m, client.Mode(m), m)
@@ -126,7 +126,7 @@ func TestLockExcludes(t *testing.T) {
 	})
 }
 
-func TestContextEndsWait(t *testing.T) {
+func TestContextCancelsWaitingLock(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		file := filepath.Join(dir, "a")
 		l := mustLock(t, file, client.EX)
@@ -222,7 +222,7 @@ func TestConvert(t *testing.T) {
 	})
 }
 
-func TestUnlockEndsConversion(t *testing.T) {
+func TestUnlockCancelsWaitingConversion(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		file := filepath.Join(dir, "a")
 		a, b := mustLock(t, file, client.PR), mustLock(t, file, client.PR)
@@ -235,7 +235,7 @@ func TestUnlockEndsConversion(t *testing.T) {
 	})
 }
 
-func TestDirectoryLockExcludesFilesBelow(t *testing.T) {
+func TestLockOnDirectoryUsesItsLockFile(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		l := mustLock(t, dir, client.EX)
 		if filepath.Base(l.Path()) != ".lock" {
@@ -263,7 +263,7 @@ func TestNothingIsCreatedOutsideAMount(t *testing.T) {
 	must(t, err, client.ErrNotMounted)
 }
 
-func TestRemovedFileIsLockedAnew(t *testing.T) {
+func TestWaiterLocksReplacementOfRemovedFile(t *testing.T) {
 	file := filepath.Join(posixView, "removed")
 	l := mustLock(t, file, client.EX)
 	granted := make(chan *client.HeldLock)

@@ -36,7 +36,7 @@ func openNewLocks(t *testing.T, point string, o client.LocksOptions) (string, *c
 	return top + "/app/orders", locks
 }
 
-func TestKeyIsAFileThatGoesWithItsLock(t *testing.T) {
+func TestKeyFileIsDeletedWithItsLastLock(t *testing.T) {
 	for _, point := range []string{lockView, boundPart} {
 		dir, locks := openNewLocks(t, point, client.LocksOptions{})
 		fixture.Must(t, os.Remove(dir)) // the next request creates it again

@@ -68,7 +68,7 @@ func TestKeysExcludeOnlyThemselves(t *testing.T) {
 	})
 }
 
-func TestKeyWaitEndsAndLeavesNothingBehind(t *testing.T) {
+func TestCanceledKeyRequestLeavesNothingBehind(t *testing.T) {
 	onBackends(t, client.LocksOptions{}, func(t *testing.T, locks *client.Locks, _ func(string)) {
 		first := mustLockKey(t, locks, "k", client.LockOptions{Shared: true})
 		second := mustLockKey(t, locks, "k", client.LockOptions{Shared: true})

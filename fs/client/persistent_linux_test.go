@@ -99,7 +99,7 @@ func (c lateContext) Done() <-chan struct{} {
 
 // The context is canceled while the request waits, while its grant is in flight, and after the
 // grant.
-func TestEndedContextLeavesNoOrphanLock(t *testing.T) {
+func TestCanceledContextLeavesNoOrphanLock(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		path := dir + "/a"
 		for round := range 30 {

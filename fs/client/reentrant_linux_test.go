@@ -30,7 +30,7 @@ func tryEnter(ctx context.Context, path string, mode client.Mode) error {
 	return err
 }
 
-func TestReentrantLockLastsUntilItsLastShareEnds(t *testing.T) {
+func TestReentrantLockIsHeldUntilLastShareIsUnlocked(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		must(t, os.Mkdir(dir+"/directory", 0o755), nil)
 		for _, path := range []string{dir + "/file", dir + "/directory"} {

@@ -41,7 +41,7 @@ func TestSlotsLimitTheirHolders(t *testing.T) {
 	})
 }
 
-func TestSlotWaitEndsWithItsContext(t *testing.T) {
+func TestContextCancelsWaitForSlot(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		dir = filepath.Join(dir, "slots")
 		l, err := client.LockSlot(t.Context(), dir, 1)
@@ -75,7 +75,7 @@ func TestSlotWaitEndsWithItsContext(t *testing.T) {
 }
 
 // Every user of a directory must be able to use its slots, whatever the first user's umask.
-func TestSlotFilesHaveTheRightsOfTheirDirectory(t *testing.T) {
+func TestSlotFilesInheritDirectoryPermissions(t *testing.T) {
 	dir := filepath.Join(lockView, "shared")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)

@@ -2,7 +2,7 @@ package client
 
 import "testing"
 
-func TestSubtreeTakesItsNoticesAndFollowsItsName(t *testing.T) {
+func TestSubtreeFiltersEventsAndFollowsRenames(t *testing.T) {
 	s := subtree{path: "/d/a"}
 	for _, step := range []struct {
 		line string

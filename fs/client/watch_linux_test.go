@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-func TestWatchTellsOfAPathAndAllBelow(t *testing.T) {
+func TestWatchReportsEventsAtAndBelowPath(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		file, other := filepath.Join(dir, "a"), filepath.Join(dir, "ab")
 		for _, name := range []string{file, other} {
@@ -52,7 +52,7 @@ func TestWatchTellsOfAPathAndAllBelow(t *testing.T) {
 	})
 }
 
-func TestWatchEndsWithItsContext(t *testing.T) {
+func TestContextCancelsWatch(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		ctx, cancel := context.WithCancel(t.Context())
 		never := client.Watch(ctx, dir) // not iterated until after the cancellation
@@ -73,7 +73,7 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 	})
 }
 
-func TestObserveTellsOfEachLeader(t *testing.T) {
+func TestObserveReportsEachLeader(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		file := filepath.Join(dir, "leader")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
