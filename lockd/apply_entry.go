@@ -1,14 +1,16 @@
-// What a host does when an entry of the log is applied.
+// This file handles applied log entries.
 
 package lockd
 
 import "github.com/lockfs/lockfs/lockd/state"
 
-// HandleEntry handles an applied entry: its changes, and the state after it. Package cluster calls it
-// for every entry, in order, from the goroutine that applies. It is quick and never waits.
+// HandleEntry updates the host for an applied log entry, given the entry's changes and the
+// resulting state. Package cluster calls it for every entry, in order, from the apply goroutine. It
+// is fast, and blocks only while the host is suspended.
 func (h *Host) HandleEntry(index uint64, changes []state.Change, view *state.View) {
 	h.applyMu.Lock()
 	defer h.applyMu.Unlock()
+
 	h.observers.mu.Lock()
 	old := h.view.Swap(view)
 	from := h.originsOf(changes)
@@ -17,12 +19,16 @@ func (h *Host) HandleEntry(index uint64, changes []state.Change, view *state.Vie
 	}
 	h.observers.mu.Unlock()
 	clear(from)
+
+	// The observers were called first, so that they see a change before the caller that made it is
+	// woken below.
 	h.mu.Lock()
 	if h.phase == phaseNew || h.phase == phaseClosed {
 		h.proposer.noteHandled(index)
 		h.mu.Unlock()
 		return
 	}
+
 	h.updateTime()
 	var renewals, own bool
 	for i := range changes {
@@ -37,18 +43,20 @@ func (h *Host) HandleEntry(index uint64, changes []state.Change, view *state.Vie
 		}
 		h.handleChange(c, applyContext{laterChanges: changes[i+1:], oldView: old, view: view})
 	}
+
 	if renewals {
 		if h.session.alignWithRenewals(h.cfg.Now(), own) {
 			h.ticker.wakeDue = true
 		}
 	}
+
 	h.proposer.noteHandled(index)
 	h.unlock()
 }
 
-// RenewLease handles a renewal that was part of a batch, so that the log does not have its stamp.
-// Package cluster calls it from any goroutine, after Applied of the entry. stamp is the one that
-// Log.Renew got. A lease that has ended is not revived.
+// RenewLease extends the lease after a batched renewal, whose timestamp is not stored in the log.
+// stamp is the value that was passed to Log.Renew. Package cluster calls RenewLease from any
+// goroutine, after HandleEntry for the batch. An expired lease is never revived.
 func (h *Host) RenewLease(session uint64, stamp int64) {
 	h.mu.Lock()
 	if h.phase == phaseNew || h.phase == phaseClosed || session != h.session.id() || stamp <= h.session.lease.start {
@@ -60,14 +68,15 @@ func (h *Host) RenewLease(session uint64, stamp int64) {
 	h.unlock()
 }
 
-// applyContext is the context of a change in its entry.
+// applyContext describes the log entry that a change belongs to.
 type applyContext struct {
 	laterChanges  []state.Change // the changes that follow in the entry
 	oldView, view *state.View    // the state before and after the entry
-	isOwnSession  bool           // the ended session was of this run of the daemon
+	isOwnSession  bool           // for SessionEnded: the session belonged to this daemon instance
 }
 
-// handleChange handles one change.
+// handleChange dispatches one change to the component that it concerns, and then passes it to the
+// table and the notifier.
 func (h *Host) handleChange(c *state.Change, at applyContext) {
 	switch c.Kind {
 	case state.CommandDone:
@@ -114,6 +123,7 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 	case state.DeadlockFound:
 		h.deadlocks.handleDeadlockFound(c, at.view)
 	}
+
 	h.table.ApplyChange(*c)
 	h.notifier.publishChange(c, at)
 }

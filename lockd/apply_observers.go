@@ -1,4 +1,4 @@
-// Other packages register functions here, which the host calls for every applied entry.
+// This file lets other packages register callbacks for applied log entries.
 
 package lockd
 
@@ -8,25 +8,29 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// observers holds the OnChange functions.
+// observers holds the callbacks registered with OnChange.
 type observers struct {
-	// held from the moment at which View shows an entry until the functions know it
+	// mu is held from just before View starts returning a new state until all callbacks have been
+	// called for that state.
 	mu      sync.Mutex
 	list    []func(index uint64, changes []state.Change, from []any)
-	origins []any // of the entry that is being applied
+	origins []any // buffer that originsOf reuses for each entry
 }
 
-// OnChange adds a function that is called with every applied entry, and with the changes of a
-// snapshot. The applying goroutine calls it before the callers of the entry's commands continue, so
-// it must be quick and not block. from[i], if from is that long, is the Call.Origin of the caller
-// whose command made changes[i]; nil: no caller of this host did. Both slices are valid only during
-// the call. OnChange must be called before Start.
+// OnChange registers f to be called with the changes of every applied entry or snapshot. It must be
+// called before Start.
+//
+// f runs on the apply goroutine, before the callers of the entry's commands are woken, so it must
+// be fast and must not block. from[i] is the Call.Origin of the caller whose command caused
+// changes[i], or nil if no caller on this host did. from may be shorter than changes. Both slices
+// are valid only during the call.
 func (h *Host) OnChange(f func(index uint64, changes []state.Change, from []any)) {
 	h.observers.list = append(h.observers.list, f)
 }
 
-// AwaitObservers returns once the OnChange functions have been called for every state that View has
-// returned so far. If it has to wait for that, it calls wait first, since a snapshot may take long.
+// AwaitObservers blocks until the OnChange callbacks have been called for every state that View has
+// returned so far. If it has to block, it calls wait first, because a snapshot can take a long
+// time.
 func (h *Host) AwaitObservers(wait func()) {
 	if !h.observers.mu.TryLock() {
 		wait()
@@ -35,14 +39,14 @@ func (h *Host) AwaitObservers(wait func()) {
 	h.observers.mu.Unlock()
 }
 
-// originsOf returns the Call.Origin of the caller behind each change of the tree in an entry. A
-// command's changes are followed by its answer, so the caller is the one that waits for the
-// session's next answer. The slice is reused for the next entry.
+// originsOf returns, for each tree change in an entry, the Call.Origin of the local caller that
+// caused it. A command's changes are followed by its CommandDone, so the session's next CommandDone
+// identifies the caller. The returned slice is reused for the next entry.
 func (h *Host) originsOf(changes []state.Change) []any {
 	o := &h.observers
 	session := h.session.currentID.Load()
 	o.origins = o.origins[:0]
-	made := false // a change since the last answer
+	made := false // this session has changed the tree since its last CommandDone
 	for i := range changes {
 		c := &changes[i]
 		switch {
@@ -57,8 +61,8 @@ func (h *Host) originsOf(changes []state.Change) []any {
 	return o.origins
 }
 
-// appendOrigins extends from up to the given changes: it stores the origin for all changes of the
-// session's tree, and nil for the others.
+// appendOrigins extends from to the length of changes. It appends origin for each tree change made
+// by the session, and nil for any other change.
 func appendOrigins(origin any, session uint64, changes []state.Change, from []any) []any {
 	for i := len(from); i < len(changes); i++ {
 		if c := &changes[i]; c.Session == session && c.Kind.ChangesTree() {

@@ -1,4 +1,4 @@
-// What a host does when a snapshot replaces the state.
+// This file handles snapshots, which replace the whole state.
 
 package lockd
 
@@ -7,15 +7,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// HandleSnapshot replaces the state by that of a snapshot: at the start, or after the host was so far
-// behind that the entries are not available. The session continues if the snapshot has it. OnChange
-// functions and subscriptions get all changes of the tree at once (state.View.ChangesSince). The
-// table finds in the state what was granted to this host, what it waits for and what is recalled.
-// Answers in the missed entries are not known: their callers get ErrNoQuorum. Restored takes time
-// in proportion to the size of the state.
+// HandleSnapshot replaces the state with a snapshot, either at startup or because the host fell so
+// far behind that the log entries are no longer available. It takes time proportional to the size
+// of the state.
+//
+// The session continues if it exists in the snapshot, and the table recovers this host's grants,
+// requests and recalls from the new state. OnChange callbacks and subscriptions receive all tree
+// changes in one batch (see state.View.ChangesSince). The results of commands in the skipped
+// entries are unknown, so their callers get ErrNoQuorum.
 func (h *Host) HandleSnapshot(view *state.View) {
 	h.applyMu.Lock()
 	defer h.applyMu.Unlock()
+
 	h.observers.mu.Lock()
 	old := h.view.Swap(view)
 	if !h.isRunning() {
@@ -27,20 +30,24 @@ func (h *Host) HandleSnapshot(view *state.View) {
 		f(view.Index(), changes, nil)
 	}
 	h.observers.mu.Unlock()
+
 	h.mu.Lock()
 	defer h.unlock()
 	if h.phase == phaseClosed {
 		return
 	}
 	h.updateTime()
-	// notices of other hosts are not in the state
+
+	// Relayed notices are not stored in the state, so subscribers may have missed some.
 	h.notifier.publishLocally(notice.Notice{Kind: notice.Overflow, Time: h.wallTime(), Index: view.Index()})
+
 	own := h.session.id()
 	for _, q := range []*commandQueue{h.proposer.queue, h.proposer.formerQueue} {
 		if q != nil && !h.proposer.restore(q, view) {
 			h.handleSessionEnded(&state.Change{Kind: state.SessionEnded, Session: q.Session()})
 		}
 	}
+
 	h.ranges.restore(view)
 	for key := range h.holders.ranges {
 		h.forgetUnlockedOwner(key)
@@ -49,6 +56,7 @@ func (h *Host) HandleSnapshot(view *state.View) {
 	h.restoreSessions(own, applyContext{oldView: old, view: view})
 	h.deadlocks.restore(view)
 	h.proposer.noteHandled(view.Index())
+
 	h.notifier.remote.noteResult(h.notifier.remote.lastTell)
 	h.notifier.remote.updateWatched(view, h.session.id())
 	for i := range changes {
@@ -63,19 +71,20 @@ func (h *Host) isRunning() bool {
 	return h.phase != phaseNew && h.phase != phaseClosed
 }
 
-// restoreSessions handles the sessions that were opened and ended meanwhile, also those of this
-// host.
+// restoreSessions handles the sessions that were opened or ended in the entries that a snapshot
+// skipped, including this host's. own is the host's session before the snapshot.
 func (h *Host) restoreSessions(own uint64, at applyContext) {
 	old, v := at.oldView, at.view
 	for s := range old.Sessions() {
 		if _, lives := v.Session(s.ID); !lives {
-			// the reason is not known
+			// The snapshot does not record why the session ended.
 			h.notifier.publishLocally(notice.Notice{Kind: notice.HostLeft, Time: h.wallTime(), Index: v.Index(), By: notice.ProcessIdentity{Host: s.Host}})
 			if s.ID != own {
 				h.notifier.publishSessionReleases(s, "", at)
 			}
 		}
 	}
+
 	for s := range v.Sessions() {
 		c := &state.Change{Kind: state.SessionOpened, Index: v.Index(), Session: s.ID, Host: s.Host, Nonce: s.Nonce, TTL: s.TTL}
 		if s.Host == h.cfg.Name && s.ID != h.session.id() {

@@ -7,14 +7,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// bootTime returns CLOCK_BOOTTIME in ns. Unlike the clock of package time it continues while the
-// machine is suspended.
+// bootTime returns CLOCK_BOOTTIME in nanoseconds. Unlike Go's monotonic clock, it keeps running
+// while the machine is suspended.
 //
-// Every request reads it, and for a Go program reading it is a system call. So it is computed from
-// the monotonic clock, which needs none, plus the time spent suspended. A suspension also moves the
-// time of day ahead of the monotonic clock. Only if the distance of these two has changed is
-// CLOCK_BOOTTIME read again. If an administrator sets the time of day, this causes one needless
-// reading.
+// Every request reads this clock, and reading it directly from Go costs a system call. bootTime
+// therefore adds a cached offset to the monotonic clock, which needs none. A suspension advances
+// the wall clock relative to the monotonic clock, so the offset is refreshed only when the
+// difference between those two changes. Setting the wall clock merely causes one unnecessary
+// refresh.
 func bootTime() int64 {
 	t := time.Now()
 	mono := int64(t.Sub(clockStart))
@@ -27,10 +27,10 @@ func bootTime() int64 {
 	return mono + o.boot
 }
 
-// bootTimeOffset returns how far CLOCK_BOOTTIME is ahead of the monotonic clock since clockStart.
-// The two clocks cannot be read at once, so it reads them again if the thread was paused between
-// the readings. Otherwise bootTime would be ahead by that pause, and would jump back at the next
-// correction. A lease would then last that much longer than the cluster thinks.
+// bootTimeOffset returns the difference between CLOCK_BOOTTIME and the monotonic time since
+// clockStart. The two clocks cannot be read atomically, so it retries if the thread was paused
+// between the reads. Otherwise bootTime would run ahead by the length of that pause and jump back
+// at the next refresh, and a lease would last that much longer than the cluster assumes.
 func bootTimeOffset() int64 {
 	for {
 		before := time.Since(clockStart)
@@ -41,16 +41,16 @@ func bootTimeOffset() int64 {
 	}
 }
 
-// maxReadingGap is the largest time between two readings that count as simultaneous. It is some
-// hundred times the time that they take.
+// maxReadingGap is the longest interval in which two clock reads still count as simultaneous. It is
+// a few hundred times as long as the reads normally take.
 const maxReadingGap = 50 * time.Microsecond
 
-// clockDrift is how far the clocks may drift apart before CLOCK_BOOTTIME is read. A shorter
-// suspension is not noticed.
+// clockDrift is how far the wall clock may move relative to the monotonic clock before bootTime
+// rereads CLOCK_BOOTTIME. A shorter suspension goes unnoticed.
 const clockDrift = int64(time.Millisecond)
 
-// clockOffset say how far the time of day and CLOCK_BOOTTIME are ahead of the monotonic clock since
-// clockStart.
+// clockOffset holds the offsets of the wall clock and of CLOCK_BOOTTIME, in nanoseconds, from the
+// monotonic time since clockStart.
 type clockOffset struct{ wall, boot int64 }
 
 var (

@@ -1,4 +1,4 @@
-// Commands for which a caller waits.
+// This file executes commands whose caller waits for the result.
 
 package lockd
 
@@ -14,40 +14,46 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Result is the answer to a command.
+// Result is the outcome of an applied command.
 type Result = pending.Result
 
-// waitLimits says how long a caller waits for the answer to its command.
+// waitLimits controls how long a caller waits for a command's result, and what happens if it gives
+// up.
 type waitLimits struct {
-	timeout time.Duration   // then ErrNoQuorum; 0: without end
-	cancel  <-chan struct{} // then ErrInterrupted
-	// if the caller gives up, its lock excludes others until the fate of the command is known
+	timeout time.Duration   // fail with ErrNoQuorum after this long; 0 means no timeout
+	cancel  <-chan struct{} // fail with ErrInterrupted when this channel is closed
+	// If the caller gives up, its lock keeps excluding others until the command can no longer be
+	// applied.
 	holdsLockUntilApplied bool
-	// the wait ends with ErrInterrupted if the caller cannot exit because of it
+	// Fail with ErrInterrupted if the caller has been killed, because it cannot exit until we
+	// reply.
 	abortsIfCallerDies bool
-	staysQueued        bool // the command stays in the queue when its caller gives up
+	staysQueued        bool // do not withdraw the command if the caller gives up
 }
 
-// callerPollInterval is the time between two looks at a caller that waits.
+// callerPollInterval is how often execute checks whether a waiting caller has been killed.
 const callerPollInterval = 100 * time.Millisecond
 
-// execute proposes a command and waits for the answer. x says what else matters about the command,
-// such as its lock.
+// execute proposes cmd and waits for its result. x tracks the command in the queue; the caller may
+// set x.Lock or x.Session to make the command fail with ErrLost if that lock or session is lost.
 func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, limits waitLimits) (Result, error) {
 	if p.needsSpace(cmd) && p.cfg.Log.CheckSpace() != nil {
 		return Result{}, ErrNoSpace
 	}
+
 	if cmd.TimeUnixNs == 0 {
 		cmd.TimeUnixNs = p.wallTime().UnixNano()
 	}
 	p.addLimits(cmd)
+
 	var timeout <-chan time.Time
 	if limits.timeout > 0 {
 		timer := time.NewTimer(limits.timeout)
 		defer timer.Stop()
 		timeout = timer.C
 	}
-	// a command that is kept must be queued whatever happens
+
+	// Apply the per-user limits, unless the command must be queued no matter what.
 	if c.user() != quota.Root && !limits.staysQueued {
 		ticket := p.windows.enter(c.UID, proto.Size(cmd))
 		defer p.windows.leave(ticket)
@@ -60,16 +66,19 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 			return Result{}, err
 		}
 	}
+
 	x.Body, x.Origin = pending.EncodeCommand(cmd), c.origin()
 	size := int64(len(x.Body))
 	defer p.pendingBytes.Add(-size)
 	if p.pendingBytes.Add(size) > int64(p.cfg.Limits.Pending) {
 		return Result{}, ErrNoQuorum
 	}
+
 	done, err := p.submit(x)
 	if err != nil {
 		return Result{}, err
 	}
+
 	c.ParkOnce()
 	for err == nil {
 		var look <-chan time.Time
@@ -92,14 +101,17 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 			}
 		}
 	}
+
 	p.mu.Lock()
 	defer p.unlock()
+	// The result may have arrived while we were acquiring the mutex.
 	if !x.IsAwaited() {
 		return x.Result()
 	}
 	x.Abandon()
 	if x.Lock != nil {
-		// the commit may still be applied, but not under the next holder
+		// The command may still be applied. Send the next grant through the log, behind it, so that
+		// the value cannot change under the next holder.
 		p.table.RequireLoggedGrant(&x.Lock.entry)
 	}
 	if limits.holdsLockUntilApplied && x.Lock.entry.IsHeld() && p.phase != phaseClosed {
@@ -111,7 +123,8 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 	return Result{}, err
 }
 
-// awaitAdmission waits until a command may be proposed. It returns false after the timeout.
+// awaitAdmission blocks until the user's window has capacity for the command. It returns false on
+// timeout.
 func awaitAdmission(c *Call, t *windowTicket, timeout <-chan time.Time) bool {
 	select {
 	case <-t.admitted:
@@ -127,7 +140,7 @@ func awaitAdmission(c *Call, t *windowTicket, timeout <-chan time.Time) bool {
 	}
 }
 
-// submit queues a command for which its caller waits. The channel is closed with the answer.
+// submit queues a command and returns a channel that is closed when its result is available.
 func (p *proposer) submit(x *pendingCommand) (done <-chan struct{}, err error) {
 	p.mu.Lock()
 	defer p.unlock()
@@ -148,15 +161,15 @@ func (p *proposer) submit(x *pendingCommand) (done <-chan struct{}, err error) {
 	return done, nil
 }
 
-// needsSpace reports whether a command makes the state larger, so that it is refused while there is
-// no space.
+// needsSpace reports whether a command can grow the state. Such commands are refused while the disk
+// is full.
 func (p *proposer) needsSpace(cmd *statepb.Command) bool {
 	switch op := cmd.Op.(type) {
 	case *statepb.Command_Make, *statepb.Command_RangeLock, *statepb.Command_Update:
 		return true
 	case *statepb.Command_SetXattr:
-		// A job that has filled the disk must be able to record its failure, in the space that it
-		// reserved at its start.
+		// A job that has filled the disk must still be able to record its failure, using the space
+		// that it reserved when it started.
 		_, more := p.View().GrowthBy(cmd)
 		return string(op.SetXattr.Name) != state.XattrJob || more.Bytes >= 0
 	case *statepb.Command_Commit:
@@ -166,19 +179,24 @@ func (p *proposer) needsSpace(cmd *statepb.Command) bool {
 	return false
 }
 
-// Execute proposes one operation and waits until it is applied here, at most for Config.OpTimeout:
-// then it returns ErrNoQuorum. The command's Op must be set. Its Session and Seq are ignored, and a
-// time of 0 means the present time. The caller may reuse the command as soon as Execute returns. If
-// the state refuses the command, the error is its state.Code, and the result is set even then.
+// Execute proposes a command and waits until this host has applied it. It returns ErrNoQuorum after
+// Config.OpTimeout. If the state rejects the command, the error is a state.Code and the result is
+// still valid.
+//
+// cmd.Op must be set. cmd.Session and cmd.Seq are ignored, and a zero timestamp means the current
+// time. The caller may reuse cmd as soon as Execute returns.
 func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
 	limits := waitLimits{timeout: h.cfg.OpTimeout}
 	switch cmd.Op.(type) {
-	case *statepb.Command_Make, *statepb.Command_SetXattr, *statepb.Command_Barrier: // the steps before a request for a lock
+	case *statepb.Command_Make, *statepb.Command_SetXattr, *statepb.Command_Barrier:
+		// These can precede a lock request.
 		limits.abortsIfCallerDies = true
 	}
+
 	x := &pendingCommand{}
-	// A job's record, history and output are written under a lock. In a later session they would
-	// overwrite those of the run that has taken over.
+	// A job's record, history and output are written under the job's lock, so tie them to this
+	// session. If they were retried in a later one, they could overwrite those of a newer run of
+	// the job.
 	if bytes.HasPrefix(cmd.GetSetXattr().GetName(), []byte(state.XattrJob)) {
 		x.Session = h.Session()
 		if x.Session == 0 {
@@ -188,9 +206,9 @@ func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
 	return h.proposer.execute(c, cmd, x, limits)
 }
 
-// Barrier waits until this host has applied all entries that a majority had stored before the call.
-// A read from View after it is linearizable. The barrier passes through the log, with the commands
-// that were queued just before it; a read should use AwaitLatest.
+// Barrier blocks until this host has applied every entry that was committed before the call, so a
+// subsequent read from View is linearizable. It goes through the log, behind the commands already
+// queued. For a plain read, prefer AwaitLinearizable, which usually avoids the log entry.
 func (h *Host) Barrier(c *Call) (Result, error) {
 	return h.Execute(c, newBarrier())
 }
@@ -199,8 +217,7 @@ func newBarrier() *statepb.Command {
 	return &statepb.Command{Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}}
 }
 
-// executeUnderLock executes a command that makes sense only while a lock is held. The lock may be
-// nil.
+// executeUnderLock executes a command that is valid only while l is held. l may be nil.
 func (h *Host) executeUnderLock(c *Call, l *Lock, cmd *statepb.Command, wait waitLimits) (Result, error) {
 	if l != nil {
 		h.countCommit(l, 1)
@@ -209,8 +226,8 @@ func (h *Host) executeUnderLock(c *Call, l *Lock, cmd *statepb.Command, wait wai
 	return h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, wait)
 }
 
-// countCommit counts a command under a lock that begins (1) or ends (-1). After the last one, a
-// lock whose time to live is over is lost.
+// countCommit adjusts the number of in-flight commands under l by +1 or -1. When the last one
+// finishes, it revokes the lock if its TTL expired in the meantime.
 func (h *Host) countCommit(l *Lock, by int) {
 	h.mu.Lock()
 	defer h.unlock()

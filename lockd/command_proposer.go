@@ -17,34 +17,36 @@ type (
 	commandQueue   = pending.Queue[*Lock]
 )
 
-// proposer numbers the commands of this host's session and hands them to the log, in order and
-// several in one entry. The commands wait in a [pending.Queue] until the state answers them, see
-// command_answers.go.
+// proposer assigns sequence numbers to this host's commands and proposes them to the log in order,
+// batching several into one entry. Commands stay in a [pending.Queue] until their results arrive;
+// see command_results.go.
 type proposer struct {
 	*core
 	table   *table.Table
 	session *session
 	remote  *remoteNotices
 
-	wake         chan struct{} // wakes run; holds one token
-	pendingBytes atomic.Int64  // length of all commands for which callers wait
+	wake         chan struct{} // wakes the run goroutine; capacity 1
+	pendingBytes atomic.Int64  // total size of the commands that callers are waiting for
 	windows      userWindows
 	isProposing  atomic.Bool // an entry is being encoded and handed to the log
 
 	// Guarded by core.mu.
-	queue *commandQueue // of the present session; nil: there is none
-	// of a session that is lost here but may not have ended in the state; nil: there is none
+	queue *commandQueue // the current session's commands; nil without a session
+	// formerQueue holds the commands of a session that this host has lost, but that may still exist
+	// in the state. It is nil if there is no such session.
 	formerQueue *commandQueue
-	// commands that open or end sessions; they have no answer and are repeated until they work
+	// control holds commands that bypass the queue, such as those that open or close a session.
+	// They have no result, and are not resent automatically.
 	control             []*statepb.Command
-	sessionlessCommands []*pendingCommand   // commands for the next session
-	commitCounts        map[*Lock]int       // the running calls of Host.executeUnderLock
-	reads               []*linearizableRead // that have their index
-	handledIndex        uint64              // see noteHandled
+	sessionlessCommands []*pendingCommand   // commands waiting for a session to open
+	commitCounts        map[*Lock]int       // in-flight Host.executeUnderLock calls per lock
+	reads               []*linearizableRead // reads waiting for their index to be applied
+	handledIndex        uint64              // last log entry that the host has fully handled
 	lazy                lazyReleases
 }
 
-// run is the goroutine that proposes entries.
+// run is the proposer's goroutine. It proposes entries until the host stops.
 func (p *proposer) run() {
 	defer p.goroutines.Done()
 	for {
@@ -67,7 +69,7 @@ func (p *proposer) canProposeQueued() bool {
 	return p.queue != nil && p.queue.CanPropose() && !p.lazy.shouldDelay(p.queue)
 }
 
-// proposeEntry hands one entry to the log. It returns false if there is nothing to propose.
+// proposeEntry proposes one log entry. It returns false if there was nothing to propose.
 func (p *proposer) proposeEntry() bool {
 	p.mu.Lock()
 	p.isProposing.Store(true)
@@ -75,24 +77,29 @@ func (p *proposer) proposeEntry() bool {
 		p.isProposing.Store(false)
 		p.noteProgress()
 	}()
+
 	control := p.control
 	p.control = nil
 	if len(control) > 0 {
 		p.mu.Unlock()
-		// the ticker repeats what did not work
+		// Errors are ignored: the ticker keeps retrying until a session is open.
 		p.cfg.Log.Propose(state.EncodeEntry(control), func(error) {})
 		return true
 	}
+
 	p.remote.flushDue()
 	if !p.canProposeQueued() {
 		p.mu.Unlock()
 		return false
 	}
+
 	q := p.queue
 	commands := q.TakeForEntry()
 	p.counts.Entries++
 	p.counts.Commands += uint64(len(commands))
 	p.mu.Unlock()
+
+	// Looking up process names reads /proc, so it is done without the mutex.
 	names := make(map[uint32][]byte)
 	for _, x := range commands {
 		if x.Unencoded != nil {
@@ -100,13 +107,14 @@ func (p *proposer) proposeEntry() bool {
 			x.Body, x.Unencoded = pending.EncodeCommand(x.Unencoded), nil
 		}
 	}
+
 	start := p.cfg.Now()
 	p.cfg.Log.Propose(q.EncodeEntry(commands, p.View().Level()), func(err error) { p.handleProposalResult(q, start, err) })
 	return true
 }
 
-// handleProposalResult is called when the proposal of an entry has ended. start is the time at which it was
-// proposed.
+// handleProposalResult records the outcome of a proposal made at time start. After a failure, the
+// queue backs off before it proposes its commands again.
 func (p *proposer) handleProposalResult(q *commandQueue, start int64, err error) {
 	took := time.Duration(p.cfg.Now() - start)
 	p.mu.Lock()
@@ -125,7 +133,8 @@ func (p *proposer) handleProposalResult(q *commandQueue, start int64, err error)
 	p.unlock()
 }
 
-// queueCommand appends a command to the queue, or keeps it for the next session if there is none.
+// queueCommand appends a command to the current session's queue. Without a session, it saves the
+// command for the next one, unless the command is internal.
 func (p *proposer) queueCommand(x *pendingCommand) {
 	if p.queue == nil {
 		if !x.Internal {
@@ -137,9 +146,9 @@ func (p *proposer) queueCommand(x *pendingCommand) {
 	p.queue.Add(x)
 }
 
-// queueInternal queues a command for which no caller waits. It makes sense in the present session
-// only; without one it is dropped. The session and number of the command are set, since the table
-// recognizes the answers to its own commands by them.
+// queueInternal queues a command that no caller waits for. Such a command is valid only in the
+// current session, and is dropped if there is none. queueInternal sets cmd.Session and cmd.Seq,
+// which the table uses to recognize the results of its own commands.
 func (p *proposer) queueInternal(cmd *statepb.Command) {
 	if p.queue == nil {
 		return
@@ -147,20 +156,23 @@ func (p *proposer) queueInternal(cmd *statepb.Command) {
 	if cmd.TimeUnixNs == 0 {
 		cmd.TimeUnixNs = p.wallTime().UnixNano()
 	}
+
 	p.remote.flush()
 	x := &pendingCommand{Internal: true}
 	if cmd.GetAcquire() != nil || cmd.GetPersist() != nil || cmd.GetAdopt() != nil {
 		p.addLimits(cmd)
-		x.Unencoded = cmd // it gets the name of a process
+		x.Unencoded = cmd // encoded later, once the process name has been looked up
 	} else {
 		x.Body = pending.EncodeCommand(cmd)
 	}
+
 	p.queue.Add(x)
 	cmd.Session, cmd.Seq = p.queue.Session(), x.Seq
 	p.delayIfLazy(cmd)
 }
 
-// addLimits puts this host's limits of locks into a command for a lock that the state counts.
+// addLimits copies this host's lock limits into a persistent-lock or byte-range command, because
+// the state enforces the limits for those locks.
 func (p *proposer) addLimits(cmd *statepb.Command) {
 	if !p.View().HasUserLimits() {
 		return
@@ -176,12 +188,13 @@ func (p *proposer) addLimits(cmd *statepb.Command) {
 	}
 }
 
-// queueControl queues a command that opens or ends a session, or that is of a former session.
+// queueControl queues a command that opens or closes a session, or that is issued on behalf of a
+// former session.
 func (p *proposer) queueControl(cmd *statepb.Command) { p.control = append(p.control, cmd) }
 
-// withdraw removes a command whose caller has given up. A command that was never proposed will then
-// not be applied; one that was proposed may be. The numbers of a session must have no gap, so a
-// barrier takes its place.
+// withdraw removes a command whose caller has given up. If the command has already been proposed,
+// it may still be applied. A barrier takes its place in the queue, because a session's sequence
+// numbers must have no gaps.
 func (p *proposer) withdraw(x *pendingCommand) {
 	if p.removeSessionlessCommand(x) || p.queue == nil {
 		return
@@ -192,7 +205,8 @@ func (p *proposer) withdraw(x *pendingCommand) {
 	})})
 }
 
-// removeSessionlessCommand removes a command that waits for a session, and reports whether it did.
+// removeSessionlessCommand removes x from the commands waiting for a session, and reports whether
+// it was among them.
 func (p *proposer) removeSessionlessCommand(x *pendingCommand) bool {
 	i := slices.Index(p.sessionlessCommands, x)
 	if i < 0 {
@@ -202,10 +216,11 @@ func (p *proposer) removeSessionlessCommand(x *pendingCommand) bool {
 	return true
 }
 
-// startQueue starts the queue of a new session.
+// startQueue creates the command queue for a new session.
 func (p *proposer) startQueue(id uint64) { p.queue = pending.NewQueue[*Lock](id) }
 
-// queueSessionlessCommands queues the commands that waited for a session.
+// queueSessionlessCommands moves the commands that were waiting for a session into the new
+// session's queue.
 func (p *proposer) queueSessionlessCommands() {
 	list := p.sessionlessCommands
 	p.sessionlessCommands = nil
@@ -214,8 +229,8 @@ func (p *proposer) queueSessionlessCommands() {
 	}
 }
 
-// retireQueue keeps the queue of a lost session, since its commands may still be answered until the
-// session ends in the state.
+// retireQueue sets aside the queue of a lost session. Its commands can still be applied, and
+// produce results, until the session ends in the state.
 func (p *proposer) retireQueue() {
 	if p.formerQueue != nil {
 		p.resolveFormerQueue()
@@ -224,9 +239,9 @@ func (p *proposer) retireQueue() {
 	p.lazy = lazyReleases{timer: p.lazy.timer}
 }
 
-// resolveFormerQueue is called once the former session has ended in the state: what is not answered was
-// not applied. Commands that need the locks of that session fail, the others are proposed again in
-// the next session.
+// resolveFormerQueue is called once the former session has ended in the state, at which point its
+// pending commands will never be applied. Commands tied to that session fail with ErrLost. The
+// others are retried in the next session if their caller is still waiting.
 func (p *proposer) resolveFormerQueue() {
 	q := p.formerQueue
 	p.formerQueue = nil
@@ -241,27 +256,28 @@ func (p *proposer) resolveFormerQueue() {
 	}
 }
 
-// isFormerSession reports whether a session is lost here and still has unanswered commands.
+// isFormerSession reports whether id is a session that this host has lost, but whose pending
+// commands are still unresolved.
 func (p *proposer) isFormerSession(id uint64) bool {
 	return p.formerQueue != nil && p.formerQueue.Session() == id
 }
 
-// queueNotices queues a Tell command and returns its number. Unlike other commands it is not
-// preceded by the collected notices.
+// queueNotices queues a Tell command, which relays notices to other hosts, and returns its sequence
+// number. Unlike queueInternal, it does not flush the buffered notices first.
 func (p *proposer) queueNotices(cmd *statepb.Command) (seq uint64) {
 	x := &pendingCommand{Internal: true, Unencoded: cmd}
 	p.queue.Add(x)
 	return x.Seq
 }
 
-// hasSession reports whether there is a session whose queue takes commands.
+// hasSession reports whether there is a session in which commands can be queued.
 func (p *proposer) hasSession() bool { return p.queue != nil }
 
-// hasResult reports whether the command with a number has been answered in the present session.
-// For the number 0 it returns true.
+// hasResult reports whether the current session's command seq has completed. It returns true for
+// seq 0.
 func (p *proposer) hasResult(seq uint64) bool { return p.queue.HasResult(seq) }
 
-// lastSeq returns the number of the last command of the present session, 0 if there is none.
+// lastSeq returns the sequence number of the last command queued in the current session, or 0.
 func (p *proposer) lastSeq() uint64 {
 	if p.queue == nil {
 		return 0
@@ -269,10 +285,11 @@ func (p *proposer) lastSeq() uint64 {
 	return p.queue.NextSeq() - 1
 }
 
-// hasPending reports whether a command of the present session is not answered yet.
+// hasPending reports whether any command of the current session is still awaiting its result.
 func (p *proposer) hasPending() bool { return p.queue != nil && p.queue.Len() > 0 }
 
-// pendingCount returns the number of commands that are not answered yet.
+// pendingCount returns the number of commands awaiting a result, including those waiting for a
+// session.
 func (p *proposer) pendingCount() int {
 	n := len(p.sessionlessCommands)
 	if p.queue != nil {
@@ -281,9 +298,9 @@ func (p *proposer) pendingCount() int {
 	return n
 }
 
-// addProcessNames fills in the names of processes in a command that shows them to other hosts. It
-// reads /proc, so the caller does not hold the mutex, unless the host is suspended. names keeps the
-// results for the other commands of the entry.
+// addProcessNames fills in the process names in a command that shows them to other hosts. names
+// caches lookups across the commands of one entry. It reads /proc, so the caller must not hold the
+// mutex unless the host is suspended.
 func (p *proposer) addProcessNames(cmd *statepb.Command, names map[uint32][]byte) {
 	name := func(pid uint32) []byte {
 		comm, ok := names[pid]
@@ -297,6 +314,7 @@ func (p *proposer) addProcessNames(cmd *statepb.Command, names map[uint32][]byte
 		pid := cmp.Or(p.cfg.Processes.Tgid(thread), thread)
 		return pid, name(pid)
 	}
+
 	switch op := cmd.Op.(type) {
 	case *statepb.Command_Acquire:
 		op.Acquire.Pid, op.Acquire.Comm = process(op.Acquire.Pid)

@@ -1,12 +1,13 @@
-// A host's command is answered here: when the host applies the entry that contains the command, or
-// learns from a snapshot that it has missed that entry.
+// This file completes pending commands, either when the host applies the entry that contains them
+// or when a snapshot shows that it has skipped that entry.
 
 package lockd
 
 import "github.com/lockfs/lockfs/lockd/state"
 
-// deliverResult ends the command that the change answers. Commands with lower numbers end with
-// errAnswerMissed, since their answers were in entries that this host has not applied.
+// deliverResult completes the command that a CommandDone change refers to. Earlier commands that
+// are still pending fail with errResultMissed, because their results were in entries that this host
+// skipped.
 func (p *proposer) deliverResult(c *state.Change) {
 	q := p.queue
 	if q == nil || q.Session() != c.Session {
@@ -22,22 +23,23 @@ func (p *proposer) deliverResult(c *state.Change) {
 	}
 }
 
-// resendAll proposes the unanswered commands again: the state has found a gap in their numbers, and
-// has refused all commands after the gap.
+// resendAll proposes the session's pending commands again. It is called when the state has found a
+// gap in the sequence numbers and rejected every command after it.
 func (p *proposer) resendAll(session uint64) {
 	if p.queue != nil && p.queue.Session() == session {
 		p.queue.ResendAll()
 	}
 }
 
-// restore ends the commands of a queue that were answered before a snapshot was taken: their
-// answers are not known. The rest is proposed again, since the state may have met a gap in the
-// numbers and refused them. It reports whether the session of the queue still exists.
+// restore reconciles q with a snapshot, and reports whether the queue's session still exists.
+// Commands that the snapshot already covers fail with errResultMissed, because their results are
+// unknown. The rest are proposed again, since the state may have rejected them after a sequence
+// gap.
 func (p *proposer) restore(q *commandQueue, v *state.View) (exists bool) {
 	s, exists := v.Session(q.Session())
 	if !exists {
 		for x := range q.All() {
-			// it may have been applied before the session ended
+			// The command may or may not have been applied before the session ended.
 			x.Finish(Result{Session: q.Session()}, errResultMissed)
 		}
 		q.Clear()
@@ -50,7 +52,7 @@ func (p *proposer) restore(q *commandQueue, v *state.View) (exists bool) {
 	return true
 }
 
-// failAll ends all waits for an answer with an error.
+// failAll fails the current session's pending commands, and those waiting for a session, with err.
 func (p *proposer) failAll(err error) {
 	for _, x := range p.sessionlessCommands {
 		x.Finish(Result{}, err)
@@ -64,8 +66,8 @@ func (p *proposer) failAll(err error) {
 	}
 }
 
-// originOf returns the Call.Origin of the caller that waits for the answer to a command, nil if no
-// caller does.
+// originOf returns the Call.Origin of the caller that is waiting for the given command, or nil if
+// there is no such caller.
 func (p *proposer) originOf(session, seq uint64) any {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -78,9 +80,8 @@ func (p *proposer) originOf(session, seq uint64) any {
 	return nil
 }
 
-// committingLock returns the lock whose commit made a change, nil if it is not a lock of this host.
-// rest are the changes that follow in the entry: the next answer to this session is the answer to
-// the commit.
+// committingLock returns the local lock whose commit caused change c, or nil if there is none. rest
+// holds the entry's later changes, in which the session's next CommandDone identifies the commit.
 func (p *proposer) committingLock(c *state.Change, rest []state.Change) *Lock {
 	if p.queue == nil || c.Session != p.queue.Session() || p.queue.Len() == 0 {
 		return nil

@@ -1,30 +1,32 @@
-// How much of the log one user may occupy. The commands of a host are applied in one order, so
-// without a limit every request that needs the log would wait behind all that another user's
-// threads write.
+// This file limits how many bytes of commands one user may have in flight. A host's commands are
+// applied in order, so without a limit every request that needs the log could be stuck behind one
+// user's bulk writes.
 
 package lockd
 
 import "sync"
 
 const (
-	// windowBytes is how much a user may have under way. One command may be larger.
+	// windowBytes is how many bytes one user may have in flight. A larger command is admitted
+	// alone.
 	windowBytes = 256 << 10
-	// minCommandBytes is what a small command counts for.
+	// minCommandBytes is the minimum charge per command, which caps the number in flight.
 	minCommandBytes = windowBytes / 64
 )
 
-// userWindows admits the commands of each user in their order. The zero value is ready to use.
+// userWindows limits the bytes that each user has in flight, and admits each user's commands in
+// FIFO order. The zero value is ready to use.
 type userWindows struct {
 	mu     sync.Mutex
-	byUser map[uint32]*userWindow // without the users that have no command
+	byUser map[uint32]*userWindow // only users with commands in flight
 }
 
 type userWindow struct {
-	bytes   int // of the admitted commands
+	bytes   int // total charge of the admitted commands
 	waiting []*windowTicket
 }
 
-// windowTicket is the place of one command, from enter to leave.
+// windowTicket tracks one command in its user's window, from enter until leave.
 type windowTicket struct {
 	uid      uint32
 	bytes    int
@@ -33,7 +35,8 @@ type windowTicket struct {
 	isAdmitted, hasLeft bool // guarded by userWindows.mu
 }
 
-// enter queues a command. The caller must call leave, whether the command was admitted or not.
+// enter requests admission for a command of the given size. The caller must call leave, whether or
+// not the command was admitted.
 func (u *userWindows) enter(uid uint32, bytes int) *windowTicket {
 	t := &windowTicket{uid: uid, bytes: min(max(bytes, minCommandBytes), windowBytes), admitted: make(chan struct{})}
 	u.mu.Lock()
@@ -65,7 +68,7 @@ func (u *userWindows) leave(t *windowTicket) {
 	}
 }
 
-// admit admits the waiting commands that fit.
+// admit admits waiting commands in order until one does not fit in the window.
 func (w *userWindow) admit() {
 	for ; len(w.waiting) > 0; w.waiting = w.waiting[1:] {
 		switch t := w.waiting[0]; {

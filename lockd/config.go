@@ -1,4 +1,4 @@
-// The configuration of a Host, and the log that it needs.
+// This file defines the configuration of a Host and its interface to the replicated log.
 
 package lockd
 
@@ -14,96 +14,103 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Log is the replicated log as a host uses it. Package cluster implements it, and lockdtest has one
-// in memory.
+// Log is a host's interface to the replicated log and to other hosts. Package cluster implements
+// it, and package lockdtest provides an in-memory version.
 type Log interface {
-	// Propose proposes one entry and returns at once. One goroutine calls it, and the entries stay
-	// in that order. done is called once, from any goroutine and not from within Propose: with nil
-	// when a majority has stored the entry, else with an error. After an error the entry may still
-	// enter the log. The entry must not be changed after the call.
+	// Propose proposes one entry without blocking. It is called from a single goroutine, and must
+	// preserve the order of entries. done is called exactly once, from any goroutine but never from
+	// within Propose: with nil when the entry is committed, or with an error, in which case the
+	// entry may still be committed. The caller must not modify entry afterwards.
 	Propose(entry []byte, done func(error))
-	// Renew asks the leader to renew the session, and returns at once. stamp is the present time of
+	// Renew asks the leader to renew the session, without blocking. stamp is the current value of
 	// Config.Now.
 	Renew(session uint64, stamp int64)
-	// ReadIndex calls done once, perhaps at once, and writes nothing. No host had applied a later
-	// entry than index when ReadIndex was called. After an error a read must propose an entry.
+	// ReadIndex obtains an index for a linearizable read without writing to the log: when ReadIndex
+	// was called, no host had applied an entry beyond index. done is called exactly once, possibly
+	// before ReadIndex returns. After an error, the read must fall back to a barrier.
 	ReadIndex(done func(index uint64, err error))
-	// Room returns an error if the log and state cannot grow now, for instance because a disk is
-	// full. It returns at once.
+	// CheckSpace returns an error if the log and state cannot grow, for example because a disk is
+	// full. It does not block.
 	CheckSpace() error
-	// ConfirmLock asks another host for the result of its [Host.HoldsLock]. It returns an error if
-	// there is no answer.
+	// ConfirmLock calls [Host.HoldsLock] on another host. It returns an error if that host does not
+	// respond.
 	ConfirmLock(ctx context.Context, host string, l LockRef) (held bool, err error)
-	// RevokeLock asks another host for its [Host.RevokeHere]. It returns ErrOlderVersion if that
-	// does not know the request, and another error if there is no answer.
+	// RevokeLock calls [Host.RevokeLocal] on another host. It returns ErrOlderVersion if that host
+	// does not support the request, and another error if it does not respond.
 	RevokeLock(ctx context.Context, host string, r Revocation) (held bool, err error)
-	// History asks another host for its [Host.ReadHistory]. Its errors are those of RevokeLock.
+	// History calls [Host.ReadHistory] on another host. It returns the same errors as RevokeLock.
 	History(ctx context.Context, host string, q history.Query) (history.Result, error)
 }
 
-// Config is the configuration of a Host. Name and Log must be set; the zero value of every other
-// field means its default.
+// Config configures a Host. Name and Log are required. For every other field, the zero value
+// selects the default.
 type Config struct {
-	Name    string // of the host in the cluster
+	Name    string // the host's name in the cluster
 	Log     Log
-	Version string // of the program, for listings
-	BootID  string // of the machine; default: /proc/sys/kernel/random/boot_id
+	Version string // the lockfs version, shown in listings
+	BootID  string // the machine's boot ID; default: /proc/sys/kernel/random/boot_id
 
-	// of the mounter: the owner of the root directory if this is the first session ever
+	// UID and GID identify the user who mounts. They become the owner of the root directory if this
+	// host opens the cluster's first session.
 	UID, GID uint32
 
-	// UnusedRuns lists earlier runs of the daemon, by Host.RunNumber, under whose sessions no process
-	// can still work, because none uses their mounts. Start ends these sessions immediately, unless
-	// they have fenced locks. It ends the sessions of another boot only if the cluster has no other
-	// host.
+	// UnusedInstances lists earlier daemon instances, by Host.InstanceID, whose mounts no process
+	// uses, so nothing can still be working under their sessions. Start closes these sessions
+	// immediately unless they have fenced locks. Sessions from an earlier boot are closed only if
+	// the cluster has no other host.
 	UnusedInstances []uint32
 
-	// Run names this daemon among those of the machine. It is the same in each run, and two daemons
-	// with one name never run at once. The host notes its locks for writing in a file of this name,
-	// which the next run reads after a crash. Empty: the host notes nothing.
+	// DaemonName identifies this daemon on the machine. It must be stable across restarts, and two
+	// daemons with the same name must never run concurrently. It names the shared-memory file in
+	// which the host tracks the write locks in use, for its successor to read after a crash. If it
+	// is empty, they are not tracked.
 	DaemonName string
 
-	// TakesOver says that this run continues the session of a run that has not ended yet: see
-	// Host.TakeOver.
+	// IsReload is set if this process takes over the session of a daemon that is still running. See
+	// Host.ImportSession.
 	IsReload bool
 
-	// Guard ends the holders of fenced locks. nil: the host refuses these locks.
+	// Guard terminates the holders of fenced locks. If it is nil, the host refuses fenced locks.
 	Guard Guard
 
-	// History gets what happens to the locks of this host. nil: no history is kept.
+	// History records this host's lock events. If it is nil, no history is kept.
 	History *history.Log
 
-	// how long the cluster keeps the session of a silent host; default 10 s, at most an hour
+	// SessionTTL is how long the cluster keeps a session that is not renewed. The default is 10 s,
+	// and the maximum is one hour.
 	SessionTTL time.Duration
-	OpTimeout  time.Duration // for namespace operations and commits; default 5 s
-	// how long a cycle that a process might still break must last; default 10 s; negative: without
-	// end
+	OpTimeout  time.Duration // timeout for namespace operations and commits; default 5 s
+	// DeadlockWait is how long a wait cycle must persist to count as a deadlock if a process might
+	// still break it. The default is 10 s, and a negative value means forever.
 	DeadlockWait time.Duration
-	// how long an unseen process waits for an unseen process (unseen_processes.go); 0: without end
+	// OtherNamespaceWait is how long a process in another PID namespace may be blocked by another
+	// such process before it gets ErrDeadlock. Zero means forever. See other_pid_namespace.go.
 	OtherNamespaceWait time.Duration
-	TryLockTimeout     time.Duration // how long a try waits for the recall of cached locks; default 1 s
+	// How long a try-lock waits for cached locks to be recalled; default 1 s.
+	TryLockTimeout time.Duration
 
 	Limits Limits
 
 	Logger    *slog.Logger // default: slog.Default()
-	Processes Processes    // default: those of this machine
-	Now       func() int64 // CLOCK_BOOTTIME in ns; default: that clock
+	Processes Processes    // default: read this machine's /proc
+	Now       func() int64 // returns CLOCK_BOOTTIME in ns; default: the real clock
 }
 
-// Limits are the limits of one host. Zero means the default.
+// Limits bounds the resources that one host uses. A zero field selects the default.
 type Limits struct {
-	Locks       int // held and waiting; default 1<<20
-	Waiters     int // the waiting ones of these; default 1<<16
-	UserLocks   int // Locks for each user but root; default none
-	UserWaiters int // Waiters for each user but root; default none
-	// bytes of client memory; default 1 KiB for each of Locks, at least 4 GiB
+	Locks       int // held locks plus waiting requests; default 1<<20
+	Waiters     int // waiting requests; default 1<<16
+	UserLocks   int // like Locks, per non-root user; no default limit
+	UserWaiters int // like Waiters, per non-root user; no default limit
+	// Memory is the number of bytes that the daemon may allocate on behalf of clients. The default
+	// is 1 KiB times Locks, but at least 4 GiB.
 	Memory     int
-	UserMemory int           // Memory for each user but root; default half of it
-	CohortSize int           // local grants after a recall; default 4, negative: none
-	CohortTime time.Duration // time for these; default 50 ms
+	UserMemory int           // like Memory, per non-root user; default Memory/2
+	CohortSize int           // local grants allowed after a recall; default 4, negative: none
+	CohortTime time.Duration // time allowed for those grants; default 50 ms
 	MaxIdle    int           // cached locks; default 10,000
-	Pending    int           // bytes of commands that are not answered yet; default 128 MiB
-	Notices    int           // notices kept for one slow subscriber; default 1024
+	Pending    int           // bytes of commands awaiting a result; default 128 MiB
+	Notices    int           // notices buffered per slow subscriber; default 1024
 }
 
 // ClientMemory returns Memory, or its default.
@@ -115,12 +122,14 @@ func (c Config) withDefaults() Config {
 			*p = def
 		}
 	}
+
 	setDefault(&c.SessionTTL, state.DefaultTTL)
-	// the lease must not last longer than the session
+	// The state caps the TTL, and the lease must not outlast the session.
 	c.SessionTTL = min(c.SessionTTL, state.MaxTTL)
 	setDefault(&c.OpTimeout, 5*time.Second)
 	setDefault(&c.DeadlockWait, 10*time.Second)
 	setDefault(&c.TryLockTimeout, time.Second)
+
 	if c.Limits.Notices <= 0 {
 		c.Limits.Notices = 1024
 	}
@@ -129,6 +138,7 @@ func (c Config) withDefaults() Config {
 	if c.Limits.Pending <= 0 {
 		c.Limits.Pending = 128 << 20
 	}
+
 	if c.Logger == nil {
 		c.Logger = slog.Default()
 	}
@@ -139,7 +149,8 @@ func (c Config) withDefaults() Config {
 		c.Now = bootTime
 	}
 	if c.BootID == "" {
-		id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id") // without it the boot is unknown
+		// On error, the boot ID stays unknown.
+		id, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
 		c.BootID = strings.TrimSpace(string(id))
 	}
 	return c

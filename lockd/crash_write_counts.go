@@ -1,16 +1,17 @@
-// The locks for writing of the daemon's former run. The end of a session makes the value of every
-// resource invalid that its host has in PW or EX. After a crash of the daemon the next run on the
-// same machine knows more. The former run has noted in shared memory (table.WriteCounts) which of
-// these locks a process was using. That memory outlives the daemon, but not a reboot. In the name
-// of the former session the next run lowers the other locks, as the former run would have done
-// soon, and only then ends the session.
+// This file avoids invalidating values needlessly after a daemon crash. When a session ends, the
+// state invalidates the value of every resource that its host had in PW or EX, even if the lock was
+// only cached. The daemon therefore tracks in shared memory (table.WriteCounts) which of those
+// locks are actually in use. That memory survives a crash, though not a reboot. The restarted
+// daemon lowers the unused locks on behalf of the old session, as its predecessor soon would have,
+// and only then closes that session.
 //
-//	former run ──► /dev/shm/lockfs-writes-ID ──► this run ──► Release … EndSession
+//	crashed daemon ──► /dev/shm/lockfs-writes-NAME ──► new daemon ──► Release … EndSession
 //
-// The counts are only a hint. They spare values their mark, and never decide about a lock: they are
-// used only if the whole session ends with the releases. If the session must expire, because a
-// process may still work under it or no daemon starts again, a value is also invalid if its last
-// writer closed it in the seconds before (see table.Config.UnusedWriteTimeout).
+// The counts are only a hint. They affect whether a value is invalidated, but never who holds a
+// lock, because they are used only when the session is closed together with the releases. If the
+// session has to expire instead, because a process may still be working under it or no daemon
+// restarts, a value is invalidated even if its last writer closed it a few seconds before the crash
+// (see table.Config.UnusedWriteTimeout).
 
 package lockd
 
@@ -29,33 +30,35 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// writeCountsPrefix is the start of the files' names. Writes to shared memory wait for no disk.
+// writeCountsPrefix is the path prefix of the write-count files. They live in shared memory, so
+// updating them never waits for a disk.
 const writeCountsPrefix = "/dev/shm/lockfs-writes-"
 
-// maxLowered bounds how many host locks of a former session are lowered, since all must fit into
-// one entry with the session's end. The other values become invalid.
+// maxLowered limits how many host locks of a former session are lowered, because the releases must
+// fit in the entry that closes the session. The values under any further locks are invalidated.
 const maxLowered = 10_000
 
 const writeCountsSize = int(unsafe.Sizeof(table.WriteCounts{}))
 
 func writeCountsPath(run string) string { return writeCountsPrefix + run }
 
-// nextWriteCountsPath returns the file of a run that takes over, until the run before has ended.
+// nextWriteCountsPath returns the temporary path that the new daemon uses for its write counts
+// until a reload has finished.
 func nextWriteCountsPath(run string) string { return writeCountsPrefix + run + "-next" }
 
-// openWriteCounts returns what the former run of a daemon noted, nil if there is nothing, and memory in
-// which this run notes its locks.
+// openWriteCounts returns the write counts left by the previous daemon process, or nil if there are
+// none, along with new shared counts for this process and the file that backs them.
 func openWriteCounts(run string) (former, now *table.WriteCounts, file *os.File, err error) {
 	path := writeCountsPath(run)
 	former = readWriteCounts(path)
-	defer removeStaleWriteCounts() // afterwards, since the file of a long run is old too
+	defer removeStaleWriteCounts() // deferred, because our predecessor's file may look stale too
 	now, file, err = createWriteCounts(path)
 	return former, now, file, err
 }
 
-// openWriteCountsForReload returns memory in which a run that takes over notes its locks. It first removes
-// the file of the run before. That file has the same session, and is wrong from the first grant of
-// this run on, whether this run has found room for its own or not.
+// openWriteCountsForReload creates the write counts for the new daemon in a reload. It first
+// removes the previous daemon's file, which describes the same session and would be wrong after our
+// first grant, even if we fail to create our own.
 func openWriteCountsForReload(run string) (*table.WriteCounts, *os.File, error) {
 	if err := os.Remove(writeCountsPath(run)); err != nil && !os.IsNotExist(err) {
 		return nil, nil, err
@@ -63,9 +66,9 @@ func openWriteCountsForReload(run string) (*table.WriteCounts, *os.File, error) 
 	return createWriteCounts(nextWriteCountsPath(run))
 }
 
-// createWriteCounts returns memory in which a run notes its locks. The memory is never unmapped, since
-// locks may be released until the process ends. The file is locked while it is open, which shows
-// that a daemon uses it.
+// createWriteCounts creates a write-count file and maps it into memory. The mapping is never
+// removed, because locks can be released until the process exits. The returned file holds a flock,
+// which tells other daemons that it is in use.
 func createWriteCounts(path string) (*table.WriteCounts, *os.File, error) {
 	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
 		return nil, nil, err
@@ -74,9 +77,10 @@ func createWriteCounts(path string) (*table.WriteCounts, *os.File, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	var room []byte
 	if err = unix.Flock(int(h.Fd()), unix.LOCK_EX); err == nil {
-		// allocates the memory: if a later write found no space, the process would get SIGBUS
+		// Allocate the pages up front. Otherwise a store to a full /dev/shm would raise SIGBUS.
 		_, err = h.Write(make([]byte, writeCountsSize))
 	}
 	if err == nil {
@@ -90,8 +94,8 @@ func createWriteCounts(path string) (*table.WriteCounts, *os.File, error) {
 	return (*table.WriteCounts)(unsafe.Pointer(unsafe.SliceData(room))), h, nil
 }
 
-// removeStaleWriteCounts removes the files of daemons that crashed and never started again, once their
-// sessions have expired.
+// removeStaleWriteCounts removes the files of daemons that crashed and were never restarted, once
+// their sessions must have expired.
 func removeStaleWriteCounts() {
 	paths, _ := filepath.Glob(writeCountsPrefix + "*")
 	for _, path := range paths {
@@ -109,18 +113,20 @@ func removeStaleWriteCounts() {
 	}
 }
 
-// readWriteCounts reads the file of a former run. It ignores a file that another user could have
-// written.
+// readWriteCounts reads the write counts of a previous daemon process. It returns nil if the file
+// is missing, has the wrong size, or could have been written by another user.
 func readWriteCounts(path string) *table.WriteCounts {
 	h, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil
 	}
 	defer h.Close()
+
 	var st unix.Stat_t
 	if err := unix.Fstat(int(h.Fd()), &st); err != nil || st.Mode != unix.S_IFREG|0o600 || int(st.Uid) != os.Geteuid() {
 		return nil
 	}
+
 	w := new(table.WriteCounts)
 	to := unsafe.Slice((*byte)(unsafe.Pointer(w)), writeCountsSize)
 	if n, err := h.ReadAt(to, 0); n != writeCountsSize || err != nil || st.Size != int64(writeCountsSize) {
@@ -129,8 +135,8 @@ func readWriteCounts(path string) *table.WriteCounts {
 	return w
 }
 
-// lowerFormerLocks proposes to lower the host locks that a former session has in PW or EX and that
-// no process held when its daemon ended. The caller ends the session next.
+// lowerFormerLocks proposes lowering to PR each PW or EX host lock of a former session that no
+// process was using when its daemon died. The caller must close that session next.
 func (s *session) lowerFormerLocks(former state.Session, v *state.View) {
 	if s.formerWriteCounts == nil || s.formerWriteCounts.Session != former.ID {
 		return

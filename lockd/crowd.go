@@ -1,5 +1,5 @@
-// A resource can have as many locks as the host. This file keeps such a crowd from holding the
-// mutex, and finds the locks of one process in it.
+// A single resource can have as many locks as the whole host. This file iterates over such a crowd
+// without holding the mutex for long, and finds one process's locks in it.
 
 package lockd
 
@@ -12,10 +12,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// CrowdSize is the number of locks from which on they are a crowd.
+// CrowdSize is the minimum number of locks that counts as a crowd.
 const CrowdSize = 1024
 
-// IsCrowded reports whether a resource has many locks or requests of one kind, on any host.
+// IsCrowded reports whether a resource has at least CrowdSize local locks, or that many reports,
+// persistent locks, byte ranges or byte-range waits across the cluster.
 func (h *Host) IsCrowded(ino uint64) bool {
 	h.mu.Lock()
 	count := h.table.LockCount(ino)
@@ -36,12 +37,13 @@ func hasMany[T any](locks iter.Seq[T]) bool {
 	return false
 }
 
-// visitInBatches calls begin with the number of some locks of the table, and then visit for each of
-// them, under the mutex. In a crowd it releases the mutex now and then, and leaves out the locks
-// that have ended meanwhile.
+// visitInBatches calls begin with the number of locks, and then calls visit for each lock under the
+// mutex. It releases the mutex after every CrowdSize locks, and skips locks that were released in
+// the meantime. begin may be called with or without the mutex.
 func (h *Host) visitInBatches(locks iter.Seq[*table.Lock], begin func(count int), visit func(*table.Lock)) {
 	h.lockAndUpdateTime()
 	defer h.unlock()
+
 	list := slices.Collect(locks)
 	if len(list) < CrowdSize {
 		begin(len(list))
@@ -50,6 +52,7 @@ func (h *Host) visitInBatches(locks iter.Seq[*table.Lock], begin func(count int)
 		begin(len(list))
 		h.mu.Lock()
 	}
+
 	for i, t := range list {
 		if i > 0 && i%CrowdSize == 0 {
 			h.unlock()
@@ -61,29 +64,31 @@ func (h *Host) visitInBatches(locks iter.Seq[*table.Lock], begin func(count int)
 	}
 }
 
-// requester is the process that makes a request.
+// requester describes the process behind a request, in enough detail to find the locks that it
+// holds or has inherited.
 type requester struct {
 	process           uint32
-	files             []process.File      // see Owner.Files
-	descriptors       []int               // their number for each file
-	hasMoreFiles      bool                // files is not complete
-	crowdSize         int                 // the number of locks from which a file has a crowd
-	hasCrowd          bool                // on one of the files, and it is not looked at as a whole
-	isFullScanCharged bool                // for a look at the whole crowds
-	comparisonDeficit int                 // the comparisons with its crowds, if the allowance was too small
-	ancestors         []uint32            // see Owner.Lineage; nil without a crowd
-	processIndex      *table.ProcessIndex // of its request; may be nil
+	files             []process.File      // its open files; see Owner.Files
+	descriptors       []int               // number of descriptors for each of files
+	hasMoreFiles      bool                // files was truncated
+	crowdSize         int                 // a file with at least this many locks is crowded
+	hasCrowd          bool                // one of files is crowded and will not be scanned in full
+	isFullScanCharged bool                // its user has paid for a full scan of the crowded files
+	comparisonDeficit int                 // cost of a full scan that the rate limit denied, or 0
+	ancestors         []uint32            // set only if hasCrowd; see Owner.Lineage
+	processIndex      *table.ProcessIndex // index of its locks; may be nil
 }
 
-// inspectLimits bound the look at a process.
+// inspectLimits bounds the work that inspectRequester does for one process.
 type inspectLimits struct {
-	files        int    // the most that are read
-	crowdSize    int    // see requester
-	freeScanSize int    // a look at a whole crowd is free below this number of locks
-	uid          uint32 // whose allowance pays for a look at a whole crowd
+	files        int    // maximum number of open files to read
+	crowdSize    int    // a file with at least this many locks is crowded
+	freeScanSize int    // a full scan of fewer locks than this is not charged
+	uid          uint32 // user whose rate limit is charged for a full scan
 }
 
-// inspectRequester reads what is needed to find the locks of a process.
+// inspectRequester reads a process's open files and decides whether any crowded ones will be
+// scanned in full. The caller must not hold the mutex.
 func (rp *reporter) inspectRequester(owner Owner, limits inspectLimits) *requester {
 	rp.mu.AssertNotHeld()
 	by := &requester{process: owner.Process(), crowdSize: limits.crowdSize}
@@ -94,12 +99,14 @@ func (rp *reporter) inspectRequester(owner Owner, limits inspectLimits) *request
 		}
 		by.files, by.descriptors = append(by.files, file), append(by.descriptors, count)
 	}
+
 	rp.mu.Lock()
 	by.hasCrowd = slices.ContainsFunc(by.files, func(file process.File) bool { return rp.lockCountOn(file) >= by.crowdSize })
 	rp.mu.Unlock()
 	if !by.hasCrowd {
 		return by
 	}
+
 	lineage := owner.Lineage()
 	by.hasCrowd = !rp.chargeForFullScan(by, lineage, limits)
 	if by.hasCrowd {
@@ -115,8 +122,8 @@ func (rp *reporter) lockCountOn(file process.File) int {
 	return rp.table.HeldCount(file.Ino) + rp.byOtherFile[file].Len()
 }
 
-// locksOpenInProcess returns the held locks whose descriptors are open on the files of a process. Of a crowd it
-// returns only the reported locks of the process's ancestors.
+// locksOpenInProcess yields the held locks on the files that a process has open. For a crowded
+// file, it yields only the reported locks of the process's ancestors.
 func (rp *reporter) locksOpenInProcess(by *requester) iter.Seq[*Lock] {
 	rp.mu.AssertHeld()
 	return func(yield func(*Lock) bool) {
@@ -140,7 +147,8 @@ func (rp *reporter) locksOpenInProcess(by *requester) iter.Seq[*Lock] {
 	}
 }
 
-// reportedLocksOf returns the reported locks that some processes have requested or opened, each once.
+// reportedLocksOf yields, once each, the reported locks that any of the given processes requested
+// or opened.
 func (rp *reporter) reportedLocksOf(pids []uint32) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		for _, pid := range pids {
@@ -158,7 +166,8 @@ func (rp *reporter) reportedLocksOf(pids []uint32) iter.Seq[*Lock] {
 	}
 }
 
-// newestLocks yields the locks that may be missing in the indexes of reported locks.
+// newestLocks yields the locks whose reports have not been sent yet, and which may therefore be
+// missing from the reporter's per-process indexes.
 func (rp *reporter) newestLocks(yield func(*Lock) bool) {
 	for l := rp.locks.First(); l != nil; l = l.links.Next() {
 		if !yield(l) {
@@ -172,11 +181,11 @@ func (rp *reporter) newestLocks(yield func(*Lock) bool) {
 	}
 }
 
-// OwnerOf returns the Owner for the process of a thread.
+// OwnerOf returns an Owner that tests which descriptors belong to the given thread's process.
 func (h *Host) OwnerOf(thread uint32) Owner { return h.processes().Owner(thread, process.File{}) }
 
-// LikelyListeners returns the listeners of those held locks of a resource that a process is likely
-// to have: the locks of its lineage, and the newest ones.
+// LikelyListeners returns the listeners of the locks on ino that a process is likely to hold: those
+// of the process and its ancestors, and those too new to have been reported.
 func (h *Host) LikelyListeners(owner Owner, ino uint64) map[notice.Listener]struct{} {
 	lineage, listeners := owner.Lineage(), make(map[notice.Listener]struct{})
 	h.mu.Lock()

@@ -1,6 +1,7 @@
-// A process that has left its parents, as a daemon does, may have inherited any lock of a crowd.
-// Only a comparison with each of them tells. If every process of the crowd did that, the work would
-// grow with the square of their number, so each user has an allowance of such comparisons.
+// This file rate-limits full scans of crowded files. A process that has detached from its parents,
+// as a daemon does, may have inherited any lock on the file, and only comparing its descriptors
+// with each lock can tell. If every process in the crowd did that, the work would be quadratic, so
+// each user has a rate limit on comparisons.
 
 package lockd
 
@@ -12,19 +13,21 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// The allowance of one user. A comparison takes some 25 µs.
+// The per-user rate limit on descriptor comparisons, each of which takes about 25 µs.
 const (
 	comparisonBurst      = 16384
 	comparisonsPerSecond = 1024
 )
 
-// chargeForFullScan reports whether a process is to be compared with all locks of its crowded
-// files, and takes that from the allowance of its user. It raises by.crowdSize if the process needs
-// the comparisons that are free.
+// chargeForFullScan reports whether a process should be compared with every lock on its crowded
+// files, and if so charges its user's rate limit. A scan is needed only if the locks of the process
+// and its ancestors do not account for its descriptors. In that case by.crowdSize is raised to
+// limits.freeScanSize, so that smaller crowds are scanned for free.
 func (rp *reporter) chargeForFullScan(by *requester, lineage []uint32, limits inspectLimits) bool {
 	rp.mu.AssertNotHeld()
 	rp.mu.Lock()
 	defer rp.mu.Unlock()
+
 	largest := rp.largestUnexplainedCrowd(by, lineage)
 	if largest > 0 {
 		by.crowdSize = max(by.crowdSize, limits.freeScanSize)
@@ -32,6 +35,7 @@ func (rp *reporter) chargeForFullScan(by *requester, lineage []uint32, limits in
 	if largest < by.crowdSize {
 		return false
 	}
+
 	cost := 0
 	for _, file := range by.files {
 		if rp.isCrowdFor(by, file) {
@@ -44,8 +48,8 @@ func (rp *reporter) chargeForFullScan(by *requester, lineage []uint32, limits in
 	return by.comparisonDeficit == 0
 }
 
-// largestUnexplainedCrowd looks for crowded files of which a process has more descriptors than its
-// lineage has locks. It returns the most locks that one of them has, or 0.
+// largestUnexplainedCrowd finds the crowded files on which a process has more descriptors than it
+// and its ancestors have locks. It returns the largest lock count among those files, or 0.
 func (rp *reporter) largestUnexplainedCrowd(by *requester, lineage []uint32) (largest int) {
 	unexplained := make(map[process.File]int)
 	for i, file := range by.files {
@@ -53,7 +57,8 @@ func (rp *reporter) largestUnexplainedCrowd(by *requester, lineage []uint32) (la
 			unexplained[file] = min(by.descriptors[i], fewConflicts)
 		}
 	}
-	left := fewConflicts // the lineage may have a million other locks
+
+	left := fewConflicts // bound the search: the lineage may have a million other locks
 	for l := range rp.reportedLocksOf(lineage) {
 		switch unexplained[l.File] {
 		case 0:
@@ -67,20 +72,22 @@ func (rp *reporter) largestUnexplainedCrowd(by *requester, lineage []uint32) (la
 			break
 		}
 	}
+
 	for file := range unexplained {
 		largest = max(largest, rp.lockCountOn(file))
 	}
 	return largest
 }
 
-// isCrowdFor reports whether a file of a process is crowded. A file of another file system may have
-// the number of a crowded one.
+// isCrowdFor reports whether one of the requester's open files is crowded. It checks the device
+// too, because a file on another file system may have the same inode number.
 func (rp *reporter) isCrowdFor(by *requester, file process.File) bool {
 	return rp.devices[file.Dev] && rp.lockCountOn(file) >= by.crowdSize
 }
 
-// reserveComparisons reports whether the report of a wait lacks comparisons for which its user can
-// pay by now. promised has, by user, what other waits are about to take.
+// reserveComparisons reports whether a wait was earlier denied a full scan that its user's rate
+// limit would now allow. If so, it adds the cost to promised, which tracks per user what other
+// waits are about to spend.
 func (rp *reporter) reserveComparisons(t *waitReport, promised map[uint32]int) bool {
 	rp.mu.AssertHeld()
 	if t.comparisonDeficit == 0 {

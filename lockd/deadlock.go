@@ -1,10 +1,11 @@
-// Deadlocks between processes, also of several hosts. The state finds cycles of waits in the
-// reports of the hosts (reporter.go). It asks each host of a cycle to confirm its part: that the
-// reported waits and locks still exist, and that no process can release one of the locks
-// (deadlock_process_check.go). If that is not certain, the cycle must last for Config.DeadlockWait.
-// Once all hosts have confirmed, the state names the victim, and its host ends that wait.
+// This file confirms and breaks deadlocks, including those that span hosts. The state finds wait
+// cycles in the hosts' reports (reporter.go) and asks each host in a cycle to confirm its part:
+// that the reported waits and locks still exist, and that no process can release any of the locks
+// (deadlock_process_check.go). If a host cannot be sure of that, the cycle must persist for
+// Config.DeadlockWait. Once all hosts have confirmed, the state picks a victim, whose host fails
+// that request.
 //
-// A request that waits for another descriptor of its own process is found by the host alone, see
+// A host detects on its own when a request waits for another descriptor of the same process; see
 // self_deadlock.go.
 
 package lockd
@@ -22,14 +23,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The processes of a suspected cycle are looked at again after suspicionTick. If there are more
-// cycles than fewSuspicions, it takes longer in proportion.
+// The processes in a suspected cycle are rechecked every suspicionTick. The interval grows by one
+// more tick for every fewSuspicions cycles that the host is checking.
 const (
 	suspicionTick = 250 * time.Millisecond
 	fewSuspicions = 64
 )
 
-// deadlockDetector looks after the waits of this host that may be deadlocks.
+// deadlockDetector monitors the local waits that may be part of a deadlock, and fails the victims.
 type deadlockDetector struct {
 	*core
 	session  *session
@@ -39,18 +40,19 @@ type deadlockDetector struct {
 	table    *table.Table
 	threads  *threadRegistry
 
-	processCheckTurn chan struct{} // holds one token, see isStuck
+	processCheckTurn chan struct{} // semaphore of size 1; see runStuckQuery
 	userCheckTurns   pace.Turns
 
 	// Guarded by core.mu.
-	suspicions     map[uint64]chan struct{} // by ID; a send wakes the goroutine that confirms it
-	brokenCount    uint64                   // waits that were ended
+	suspicions     map[uint64]chan struct{} // wakes each suspicion's goroutine, by suspicion ID
+	brokenCount    uint64                   // waits failed with ErrDeadlock
 	otherNamespace otherNamespaceCounts
 
 	recentChecks map[processCheck]bool
 }
 
-// startConfirming starts a goroutine that looks after a suspicion, or wakes the one that does.
+// startConfirming starts a goroutine to confirm a suspicion that involves this host, or wakes the
+// existing one.
 func (d *deadlockDetector) startConfirming(id uint64) {
 	d.mu.AssertHeld()
 	if woken := d.suspicions[id]; woken != nil {
@@ -67,18 +69,20 @@ func (d *deadlockDetector) startConfirming(id uint64) {
 	go d.confirmSuspicion(id, woken)
 }
 
-// concernsHost reports whether a link of a cycle is about this host.
+// concernsHost reports whether the wait or the blocker in a cycle link belongs to this host's
+// session.
 func (d *deadlockDetector) concernsHost(l state.CycleLink) bool {
 	return d.session.id() != 0 && (l.Wait.Session == d.session.id() || l.Blocker.Session == d.session.id())
 }
 
-// confirmSuspicion confirms a suspicion in each of its rounds until it is over.
+// confirmSuspicion checks the local part of a suspected cycle periodically, and replies to each
+// round of the suspicion, until the suspicion is resolved.
 func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
 	defer d.goroutines.Done()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	begin := d.cfg.Now()
-	var denied, confirmed uint64 // the last round with each of the two answers
+	var denied, confirmed uint64 // the last round that we denied, and the last that we confirmed
 	for {
 		d.mu.Lock()
 		x := d.View().Suspicion(id)
@@ -99,7 +103,7 @@ func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
 			}
 			d.mu.Lock()
 			if answer.GetStuck() {
-				_, answer.Stuck = d.localPartOf(x) // check again
+				_, answer.Stuck = d.localPartOf(x) // recheck, because the mutex was released
 			}
 			switch {
 			case answer == nil, d.session.id() != session, d.View().Suspicion(id) == nil:
@@ -123,8 +127,9 @@ func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
 	}
 }
 
-// evaluateCycle looks at the processes of a cycle that the host has known since begin. It returns the
-// answer, or nil if none is due.
+// evaluateCycle inspects the local processes in a cycle that this host first saw at time begin. It
+// returns the reply to send, or nil to send none yet. If mayDeny is false, it does not deny the
+// cycle merely because a process can still make progress.
 func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart, begin int64, mayDeny bool) *statepb.Confirm {
 	d.mu.AssertNotHeld()
 	hasTimeLimit := !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0
@@ -139,8 +144,8 @@ func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart
 	case !mayDeny || d.View().Suspicion(x.ID) == nil:
 		return nil
 	case hasTimeLimit && len(part.ancestorDescriptors) == 0 && d.View().HasManySuspicions(part.uid):
-		// A denial makes all hosts search for other cycles, and in a crowd each of these would be
-		// denied too. So the host waits for the time limit.
+		// A denial makes every host search for other cycles, and in a crowd each of those would be
+		// denied too. Wait for Config.DeadlockWait instead.
 		return nil
 	case len(x.Links) > state.MaxReleasableLinks || !d.View().BoundsEntryWork():
 		return &statepb.Confirm{}
@@ -148,10 +153,11 @@ func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart
 	return &statepb.Confirm{FreeLinks: d.findReleasableLinks(x, part)}
 }
 
-// breakCycleByOvertaking reports whether this host ends a cycle without a victim. It does if its request
-// waits only because of the order of a queue, as a reader behind a writer, which a disk grants. The
-// caller must expect a disk, or the writer must be waiting for the caller's own lock on that file.
-// The request passes once all other hosts have confirmed the cycle.
+// breakCycleByOvertaking reports whether this host will break a cycle without a victim, by letting
+// one of its requests jump the queue. That is possible if the request is blocked only by other
+// waiters, like a reader behind a waiting writer, which a local file system would grant. Either the
+// caller must expect local semantics, or the writer must be waiting for the caller's own lock on
+// that file. The request overtakes once all other hosts have confirmed the cycle.
 func (d *deadlockDetector) breakCycleByOvertaking(x *state.Suspicion) bool {
 	d.mu.AssertHeld()
 	v := d.View()
@@ -170,14 +176,16 @@ func (d *deadlockDetector) breakCycleByOvertaking(x *state.Suspicion) bool {
 	if i < 0 || x.Links[i].Wait.Session != d.session.id() {
 		return false
 	}
+
 	_, t := d.reporter.find(x.Links[i].Wait)
 	isOwnLock := x.Links[(i+len(x.Links)-1)%len(x.Links)].Blocker.Ino == t.lock.entry.Ino
 	if !isOwnLock && !t.lock.wait.expectsLocalFS {
 		return false
 	}
 	if t.lock.async || t.lock.entry.Flags&queue.HeadQue != 0 {
-		return !t.lock.async // its report follows
+		return !t.lock.async // if already at the head, its updated report is on the way
 	}
+
 	hasConfirmed := func(session uint64) bool {
 		return session == d.session.id() || slices.ContainsFunc(x.Replies, func(a state.SuspicionReply) bool { return a.Session == session && a.Stuck })
 	}
@@ -190,28 +198,31 @@ func (d *deadlockDetector) breakCycleByOvertaking(x *state.Suspicion) bool {
 	return true
 }
 
-// replyToSuspicion tells the state whether this host's part of a cycle is stuck, or wrong because a
-// wait or lock is over.
+// replyToSuspicion proposes this host's reply for the current round of a suspicion: whether its
+// part of the cycle is stuck, can still make progress, or no longer exists.
 func (d *deadlockDetector) replyToSuspicion(x *state.Suspicion, answer *statepb.Confirm) {
 	d.mu.AssertHeld()
 	answer.Suspicion, answer.Round = x.ID, x.Round
 	d.proposer.queueInternal(&statepb.Command{Op: &statepb.Command_Confirm{Confirm: answer}})
 }
 
-// localCyclePart is this host's part of a cycle: the locks that its processes would have to release.
+// localCyclePart describes this host's part of a wait cycle, chiefly the locks that its processes
+// would have to release to break it.
 type localCyclePart struct {
 	descriptors []process.Descriptor
-	links       []int           // the place of each descriptor in the cycle
-	reports     []*state.Report // of these locks
-	uid         uint32          // of one of the waits
-	// those of the descriptors that no waiting process has, but one of its ancestors. Time alone
-	// does not make a deadlock of these.
+	links       []int           // index of each descriptor's link in the cycle
+	reports     []*state.Report // reports of the local locks in the cycle
+	uid         uint32          // user of one of the local waits
+	// ancestorDescriptors is the subset of descriptors held by an ancestor of a waiting process
+	// rather than by the process itself. These must be stuck even after Config.DeadlockWait has
+	// passed.
 	ancestorDescriptors []process.Descriptor
-	ignoresDeadlockWait bool // a request has asked for that
-	hasTimeLimit        bool // a wait has a time limit, or a lock a time to live
-	isSelfDeadlock      bool // see waiter.selfVerdict
-	// isSearching says that a request has yet to get its own locks, by which it may pass others.
-	// The answer waits for that, since a denial would make all hosts search for other cycles.
+	ignoresDeadlockWait bool // a local request has set IgnoresDeadlockWait
+	hasTimeLimit        bool // a local wait has a timeout, or a local lock has a TTL
+	isSelfDeadlock      bool // see waiter.selfDeadlockSince
+	// isSearching is set while a request is still looking for its process's own locks, which may
+	// let it overtake others. The reply is delayed until then, because a denial would make every
+	// host search for other cycles.
 	isSearching bool
 }
 
@@ -234,6 +245,7 @@ func (d *deadlockDetector) localPartOf(x *state.Suspicion) (p localCyclePart, ex
 				p.ignoresDeadlockWait = p.ignoresDeadlockWait || waits.wait.ignoresDeadlockWait
 			}
 		}
+
 		if l.Blocker.Session != d.session.id() {
 			continue
 		}
@@ -258,8 +270,8 @@ func (d *deadlockDetector) localPartOf(x *state.Suspicion) (p localCyclePart, ex
 	return p, true
 }
 
-// isStillWaiting reports whether a wait of this host still exists, and is still blocked as the link
-// of a cycle says.
+// isStillWaiting reports whether a local wait still exists and is still blocked in the way that the
+// cycle link describes.
 func (d *deadlockDetector) isStillWaiting(v *state.View, l *state.CycleLink) bool {
 	_, waits := d.reporter.find(l.Wait)
 	r := v.Report(l.Wait)
@@ -267,19 +279,20 @@ func (d *deadlockDetector) isStillWaiting(v *state.View, l *state.CycleLink) boo
 	case waits == nil || r == nil:
 		return false
 	case waits.lock == nil:
-		return !waits.wait.finished // the state has the queues of byte ranges
+		return !waits.wait.finished // byte-range queues are in the state, so the link is accurate
 	}
+
 	w := &waits.lock.entry
 	if !w.IsWaiting() || w.WaitsAt() != r.WaitsAt || w.Wanted != r.Mode {
 		return false
 	}
 	if l.Cause == state.CauseLock && l.Blocker.Session == d.session.id() {
-		// the process may have inherited the lock, although its report had no room to name it
+		// The process may have inherited the lock even if its report had no space to list it.
 		held, _ := d.reporter.find(l.Blocker)
 		return held != nil && d.table.IsBlockedBy(w, &held.entry)
 	}
 	if l.Cause != state.CauseWait {
-		return true // two incompatible locks are incompatible in every queue
+		return true // a conflict with a held lock does not depend on queue order
 	}
 	if l.Blocker.Session != d.session.id() {
 		return w.WaitsForHostLock()
@@ -288,8 +301,8 @@ func (d *deadlockDetector) isStillWaiting(v *state.View, l *state.CycleLink) boo
 	return other != nil && other.lock != nil && d.table.IsBlockedBy(w, &other.lock.entry)
 }
 
-// processesUnchanged reports whether the IDs in the reports still belong to the same processes,
-// since IDs are used again.
+// processesUnchanged reports whether the PIDs in the reports still refer to the same processes,
+// that is, whether none has been reused.
 func (d *deadlockDetector) processesUnchanged(p localCyclePart) bool {
 	return !slices.ContainsFunc(p.reports, func(r *state.Report) bool {
 		info, err := d.processes().ReadInfo(r.Tgid)
@@ -297,8 +310,8 @@ func (d *deadlockDetector) processesUnchanged(p localCyclePart) bool {
 	})
 }
 
-// handleDeadlockFound handles the state's decision that a cycle is a deadlock: it sends the notices and
-// ends the wait of the victim.
+// handleDeadlockFound acts on the state's decision that a cycle is a deadlock. It sends the
+// notices, and fails the victim's request if the victim is local.
 func (d *deadlockDetector) handleDeadlockFound(c *state.Change, v *state.View) {
 	d.mu.AssertHeld()
 	cycles := v.Deadlocks()
@@ -312,8 +325,8 @@ func (d *deadlockDetector) handleDeadlockFound(c *state.Change, v *state.View) {
 	}
 }
 
-// notifyCycleMembers sends the notices of a deadlock to the locks and waits of this host in the cycle,
-// and to the subscriptions.
+// notifyCycleMembers sends a deadlock notice to each local lock and waiter in the cycle, and to the
+// subscriptions.
 func (d *deadlockDetector) notifyCycleMembers(x *state.DeadlockRecord, index uint64, v *state.View) {
 	victim := x.Members[0]
 	n := notice.Notice{
@@ -326,6 +339,7 @@ func (d *deadlockDetector) notifyCycleMembers(x *state.DeadlockRecord, index uin
 			n.Mode, n.Token = held.Mode, held.Token
 		}
 	}
+
 	var notified []*Lock
 	notify := func(l *Lock, reason string) {
 		if l == nil || slices.Contains(notified, l) {
@@ -352,10 +366,12 @@ func (d *deadlockDetector) notifyCycleMembers(x *state.DeadlockRecord, index uin
 			notify(l, reason)
 		}
 	}
+
 	d.notifier.publish(n)
 }
 
-// failVictimWait ends the wait of this host that is the victim of a deadlock.
+// failVictimWait fails the local wait with the given report key with ErrDeadlock, if it is still
+// waiting.
 func (d *deadlockDetector) failVictimWait(k state.ReportKey) {
 	_, waits := d.reporter.find(k)
 	switch {
@@ -369,17 +385,20 @@ func (d *deadlockDetector) failVictimWait(k state.ReportKey) {
 	d.brokenCount++
 }
 
-// restore handles the verdicts and suspicions of a snapshot.
+// restore catches up on the deadlocks and suspicions in v after a snapshot or a reload.
 func (d *deadlockDetector) restore(v *state.View) {
 	for _, x := range v.Deadlocks() {
 		if k := x.Members[0].Wait.ReportKey; k.Session == d.session.id() && d.session.id() != 0 {
 			d.failVictimWait(k)
 		}
 	}
-	// The state keeps only the last verdicts. It finds the cycle of an older one again.
+
+	// The state keeps only the most recent deadlocks, so we may have missed one. Report any wait
+	// that the state has dropped again, so that it rediscovers the cycle.
 	for id, t := range d.reporter.waitsByID {
 		t.isOutdated = t.isOutdated || v.Report(state.ReportKey{Ino: t.ino(), Session: d.session.id(), ID: id}) == nil
 	}
+
 	for _, x := range v.Suspicions() {
 		d.startConfirming(x.ID)
 	}

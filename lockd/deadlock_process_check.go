@@ -1,5 +1,6 @@
-// A cycle of waits is a deadlock if no process can release one of its locks: see process.Look. That
-// check may read all processes of the machine, so the checks take turns.
+// A wait cycle is a deadlock only if no process can release any of its locks. This file checks that
+// with process.StuckChecker. A check may read every process on the machine, so checks run one at a
+// time.
 
 package lockd
 
@@ -12,11 +13,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// maxScanAge is the age up to which a first look uses the list of descriptors of an earlier one.
+// maxScanAge is how old a cached scan of descriptors may be for the first check in isStuck to reuse
+// it.
 const maxScanAge = suspicionTick / 2
 
-// isStuck reports whether two looks find that no process can release one of the descriptors. The
-// waits of cycle count as stuck.
+// isStuck reports whether no process can release any of the descriptors, treating the waits in
+// cycle as stuck. Reads of /proc are not atomic, so it checks twice and requires that no thread ran
+// in between.
 func (d *deadlockDetector) isStuck(uid uint32, rule process.StuckRule, descriptors []process.Descriptor, cycle []state.CycleLink) bool {
 	d.mu.AssertNotHeld()
 	if len(descriptors) == 0 {
@@ -36,8 +39,9 @@ func (d *deadlockDetector) newStuckQuery(rule process.StuckRule, descriptors []p
 	return process.StuckQuery{Descriptors: descriptors, Waits: cycleWaits{d.threads, d, rule, cycle}, Rule: rule, Since: time.Now().Add(-maxScanAge)}
 }
 
-// runStuckQuery is one look at the processes. A thousand at once would leave no processor for the renewal of
-// the lease. So they take turns, and each waits for only one of every other user.
+// runStuckQuery inspects the processes once. Queries run one at a time, because a thousand
+// concurrent ones would leave no CPU for lease renewal. Users are served round-robin, so a query
+// waits for at most one query from each other user.
 func (d *deadlockDetector) runStuckQuery(uid uint32, q process.StuckQuery) (isStuck bool, sleeps uint64) {
 	turn := d.userCheckTurns.Enter(uid, awaitTurnUntil(d.stopped))
 	if turn == nil {
@@ -53,8 +57,10 @@ func (d *deadlockDetector) runStuckQuery(uid uint32, q process.StuckQuery) (isSt
 	}
 }
 
-// findReleasableLinks returns state.Answer.FreeLinks for a part of a cycle that is not stuck. Its other
-// locks may still be in a deadlock. It looks for heirs only if no opener can release its lock.
+// findReleasableLinks returns a bit mask of the cycle's links whose local locks can still be
+// released (see state.SuspicionReply.ReleasableLinks). The remaining locks may still be part of
+// another deadlock. Heirs are considered only if no lock can be released by the process that opened
+// it.
 func (d *deadlockDetector) findReleasableLinks(x *state.Suspicion, part localCyclePart) (free uint64) {
 	for _, rule := range []process.StuckRule{process.OpenerOnly, process.Certain} {
 		for i := 0; i < len(part.links) && len(part.links) > 1; i++ {
@@ -69,7 +75,7 @@ func (d *deadlockDetector) findReleasableLinks(x *state.Suspicion, part localCyc
 	return free
 }
 
-// cycleWaits is the process.Waits for one check.
+// cycleWaits implements process.Waits for the check of one cycle.
 type cycleWaits struct {
 	*threadRegistry
 	deadlocks *deadlockDetector
@@ -77,11 +83,13 @@ type cycleWaits struct {
 	cycle     []state.CycleLink
 }
 
-// maxWaitBlockers is how many of the locks in the way of a wait are looked at.
+// maxWaitBlockers is the maximum number of blocking locks that WaitOf returns for one wait.
 const maxWaitBlockers = 4
 
-// WaitOf describes a wait as stuck if it is in the cycle, or waits for one of its locks. The hosts
-// of these locks confirm that they stay. Of all other locks, only those of this host are known.
+// WaitOf describes the request that a thread is waiting in. The wait is stuck if it is part of the
+// cycle or is blocked by one of the cycle's locks, because the hosts of those locks confirm that
+// they won't be released. Otherwise WaitOf lists the blockers that it knows, which are only the
+// local ones.
 func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -89,6 +97,7 @@ func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	if t == nil || t.lock != nil && (t.lock.wait == nil || t.lock.wait.hasTimeout && c.rule != process.OpenerOnly) {
 		return w
 	}
+
 	l := t.lock
 	isOwn := func(link state.CycleLink) bool { return link.Wait.Session == session && link.Wait.ID == t.id }
 	isInWay := func(link state.CycleLink) bool {
@@ -102,6 +111,7 @@ func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	if w.IsStuck || l == nil {
 		return w
 	}
+
 	if own := c.deadlocks.table.SelfDeadlock(&l.entry); own != nil {
 		w.Blockers = append(w.Blockers, descriptorOf(own))
 	}
@@ -115,15 +125,15 @@ func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	return w
 }
 
-// processCheck identifies the waits that share one check of the processes: those for one lock, or
-// all of a process that has many.
+// processCheck identifies a group of waits that share one inspection of the processes: either the
+// waits for one lock, or all waits of a process that has many.
 type processCheck struct {
 	lock    *Lock
 	process uint32
 }
 
-// isProcessCheckDue reports whether it is time to check which processes can release a lock. If so,
-// it notes that the caller does it.
+// isProcessCheckDue rate-limits process inspections to about one per suspicionTick for each group
+// of waits. If it returns true, the caller is expected to run the check.
 func (d *deadlockDetector) isProcessCheckDue(check processCheck) bool {
 	d.mu.AssertHeld()
 	if d.recentChecks[check] {

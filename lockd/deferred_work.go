@@ -1,12 +1,12 @@
-// Work for a crowd of locks is done in parts. The renewal of the session needs the mutex, and on
-// the leader the renewals of all hosts do, so a goroutine releases it after each part.
+// This file grants and notifies crowds of locks in batches, releasing the mutex after each batch.
+// Session renewal needs the mutex, and on the leader so do the renewals of all other hosts.
 
 package lockd
 
 import "time"
 
-// maxQueuedNotices is the number of undelivered notices from which on the next part of the deferred
-// ones has to wait. That bounds their memory.
+// maxQueuedNotices is the backlog of undelivered notices at which the host stops generating
+// deferred ones. This bounds their memory use.
 const maxQueuedNotices = 1024
 
 func (h *Host) hasDeferredWork() bool {
@@ -17,8 +17,8 @@ func (h *Host) canNotifyDeferred() bool {
 	return h.table.HasDeferredNotices() && !h.areNoticesPaused && len(h.notifier.outbox) < maxQueuedNotices
 }
 
-// scheduleDeferredWork starts a goroutine for the next part, if work is left. The caller is about
-// to release the mutex.
+// scheduleDeferredWork starts a goroutine for the next batch of deferred work, if there is any. It
+// is called just before the mutex is released.
 func (h *Host) scheduleDeferredWork() {
 	if (h.table.HasDeferredGrants() || h.canNotifyDeferred()) && !h.isDeferredBatchScheduled && h.phase != phaseClosed {
 		h.isDeferredBatchScheduled = true
@@ -40,8 +40,8 @@ func (h *Host) runDeferredWork() {
 	h.table.GrantDeferred()
 }
 
-// notifyDeferred sends a part of the deferred notices. A user can cause them again and again, so
-// pauses leave most of the time to the others.
+// notifyDeferred sends one batch of deferred notices. A user can trigger such notices repeatedly,
+// so batches are paced to leave most of the time to other users.
 func (h *Host) notifyDeferred() {
 	began := time.Now()
 	h.table.NotifyDeferred()
@@ -56,8 +56,8 @@ func (h *Host) notifyDeferred() {
 	}
 }
 
-// isPacingAllowed reports whether long work is paced. It is not while a hand-over waits for its end, nor
-// after the host was closed.
+// isPacingAllowed reports whether long-running work may pause between batches. It may not while a
+// reload is waiting for the work to finish, or after the host has been closed.
 func (h *Host) isPacingAllowed() bool {
 	h.mu.AssertHeld()
 	return h.progressSignal.Load() == nil && h.phase != phaseClosed

@@ -1,8 +1,9 @@
-// Fenced locks. The guard (guard.go) knows the holder before the grant returns. holder_end.go has
-// the end of a holder, fenced_ranges.go the byte ranges, fence_change.go the changes of fences.
+// This file grants fenced locks. The holder is registered with the guard (guard.go) before the
+// grant returns. See also holder_termination.go for terminating holders, fenced_ranges.go for byte
+// ranges, and fence_change.go for changing a fence.
 //
-//	the table grants ──► fenceGrant ── Guard.Hold ──┬─ nil ────► finishGrant
-//	                                                └─ error ──► the grant is undone, ErrCannotFence
+//	the table grants ──► fenceGrant ── Guard.Register ──┬─ nil ────► finishGrant
+//	                                                    └─ error ──► undoGrant, ErrCannotFence
 
 package lockd
 
@@ -20,28 +21,28 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// holderRegistry has what a host knows of the holders that end when they lose their lock: the guard
-// kills them, or they have announced a grace.
+// holderRegistry tracks the holders that terminate when they lose their lock, either because the
+// guard kills them or because they have declared a grace period.
 type holderRegistry struct {
-	hasFenced atomic.Bool // there has been a fenced holder; for readers without the mutex
+	hasFenced atomic.Bool // set once any fenced holder has existed; read without the mutex
 	closes    heirCloseTimes
 
 	// Guarded by core.mu.
 	lastID uint64
 	ranges map[rangeHolderKey]*rangeHolder
-	// calls of the guard that are under way, and holders that are being ended
+	// taskCount is the number of guard calls and holder terminations in progress.
 	taskCount   int
-	tasksDone   chan struct{} // closed when pending falls to 0
-	lastRefusal string        // the last reason in the log, and when it was logged
+	tasksDone   chan struct{} // closed when taskCount drops to 0
+	lastRefusal string        // the last refusal reason logged, at time refusedAt
 	refusedAt   int64
 }
 
-// refusalLogInterval is the time between two log lines with the same reason for a refusal.
+// refusalLogInterval is the minimum time between two log messages with the same refusal reason.
 const refusalLogInterval = time.Minute
 
 var errHolderInOtherNamespace = errors.New("its daemon cannot see the process; run the daemon in the PID namespace of the host")
 
-// fencedHolder returns the holder that the guard knows for a lock, or nil. The caller holds
+// fencedHolder returns the holder registered with the guard for l, or nil. The caller must hold
 // core.mu.
 func (l *Lock) fencedHolder() *FencedHolder {
 	if l.rare == nil {
@@ -50,15 +51,17 @@ func (l *Lock) fencedHolder() *FencedHolder {
 	return l.rare.fencedHolder
 }
 
-// isFencing reports whether the table has granted the lock, and the grant waits for the guard.
+// isFencing reports whether the table has granted the lock but its holder is still being registered
+// with the guard.
 func (l *Lock) isFencing() bool { return l.wait != nil && l.wait.isFencing }
 
-// needsGuard reports whether the guard has to learn of the holder before a lock gets a mode.
+// needsGuard reports whether l's holder must be registered with the guard before l is granted in
+// the given mode.
 func (h *Host) needsGuard(l *Lock, mode queue.Mode) bool {
 	return h.View().FenceOf(l.entry.Ino, mode) != state.NoFence && (l.rare == nil || l.rare.fencedHolder == nil && !l.rare.isInternal)
 }
 
-// describeHolder returns a holder of a resource, without its ID and its process.
+// describeHolder returns a FencedHolder for a lock on ino. The caller fills in its ID and process.
 func (h *Host) describeHolder(ino uint64, mode queue.Mode, uid uint32) FencedHolder {
 	v := h.View()
 	x := FencedHolder{
@@ -70,22 +73,23 @@ func (h *Host) describeHolder(ino uint64, mode queue.Mode, uid uint32) FencedHol
 	return x
 }
 
-// describeLockHolder is describeHolder for a lock and its first requester.
+// describeLockHolder returns a FencedHolder for l, including its descriptor and process but no ID.
 func (h *Host) describeLockHolder(l *Lock, mode queue.Mode) FencedHolder {
 	x := h.describeHolder(l.entry.Ino, mode, l.entry.UID)
 	x.File, x.PID, x.Opener, x.Opened = l.File, l.tgid, l.Opener, l.Opened
 	return x
 }
 
-// nextID returns the ID of a new holder. The ID is never below the present time, so it differs from
-// those of earlier runs.
+// nextID returns an ID for a new holder. IDs are never lower than the current CLOCK_BOOTTIME, so
+// they do not collide with those of earlier daemon processes.
 func (hs *holderRegistry) nextID(now int64) uint64 {
 	hs.hasFenced.Store(true)
 	hs.lastID = max(hs.lastID+1, uint64(now))
 	return hs.lastID
 }
 
-// callGuard calls Guard.Check or Guard.Hold, unless the host cannot see the process.
+// callGuard calls ask, which is Guard.Check or Guard.Register. It fails without doing so if the
+// holder is in another PID namespace.
 func callGuard(ask func(FencedHolder) error, x FencedHolder) error {
 	if x.PID == 0 {
 		return errHolderInOtherNamespace
@@ -93,7 +97,8 @@ func callGuard(ask func(FencedHolder) error, x FencedHolder) error {
 	return ask(x)
 }
 
-// checkFence returns the error for a request whose holder this host cannot fence.
+// checkFence returns ErrCannotFence if the requested lock is fenced and this host could not
+// terminate the caller.
 func (h *Host) checkFence(c *Call, l *Lock, mode queue.Mode) error {
 	if !h.needsGuard(l, mode) {
 		return nil
@@ -105,8 +110,8 @@ func (h *Host) checkFence(c *Call, l *Lock, mode queue.Mode) error {
 	return h.refuseHolder(&x, callGuard(h.cfg.Guard.Check, x))
 }
 
-// refuseHolder returns the error for the guard's reason, which may be nil. It logs the reason,
-// since the program gets only an errno.
+// refuseHolder wraps the guard's reason in ErrCannotFence, or returns nil if reason is nil. It also
+// logs the reason, because the requesting program sees only an errno.
 func (h *Host) refuseHolder(x *FencedHolder, reason error) error {
 	h.mu.AssertHeld()
 	if reason == nil {
@@ -118,12 +123,12 @@ func (h *Host) refuseHolder(x *FencedHolder, reason error) error {
 		h.notifier.logLater(slog.LevelWarn, "lock refused: this host cannot fence its holder",
 			"path", x.Path, "fence", x.Fence.String(), "pid", x.PID, "why", text)
 	}
-	// %s, so that fs does not take an errno in the reason for that of the request
+	// Use %s rather than %w, so that fs does not return an errno from the reason to the program.
 	return fmt.Errorf("%w: %s", ErrCannotFence, text)
 }
 
-// ExplainFence returns the fence of a lock in EX, and the reason if the caller would be refused for
-// it.
+// ExplainFence returns the fence that applies to an EX lock on ino, and the reason why the guard
+// would refuse the caller, if any.
 func (h *Host) ExplainFence(c *Call, ino uint64) (fence state.Fence, refusal error) {
 	x := h.describeHolder(ino, queue.EX, c.UID)
 	if x.Fence == state.NoFence {
@@ -137,27 +142,30 @@ func (h *Host) ExplainFence(c *Call, ino uint64) (fence state.Fence, refusal err
 	return x.Fence, callGuard(h.cfg.Guard.Check, x)
 }
 
-// fenceGrant tells the guard of a lock that the table has granted, and then ends its wait. Until
-// then the request cannot be withdrawn.
+// fenceGrant registers the holder of a newly granted lock with the guard, in the background, and
+// then wakes the requester. The request cannot be withdrawn in the meantime.
 func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 	w := l.wait
 	switch {
-	case !l.entry.IsHeld(): // the event Lost follows
+	case !l.entry.IsHeld(): // a table.Lost event follows
 		return
-	case w.interrupted != nil: // the guard could kill a process that never claims the grant
+	case w.interrupted != nil: // the guard might kill a process that never claims the grant
 		h.undoGrant(l, ErrInterrupted)
 		return
 	}
+
 	w.isFencing, l.ensureRare().isAdopting = true, w.isAdoption
 	w.markActive()
 	h.reporter.removeWait(&w.report)
 	x := h.describeLockHolder(l, l.entry.Mode)
 	x.ID, x.Token, x.Requested = h.holders.nextID(h.cfg.Now()), l.entry.Token, cmp.Or(time.Duration(w.report.since), x.Requested)
+
 	h.goHolderTask(func() {
 		if w.converter != 0 {
 			x.PID = cmp.Or(h.processes().Tgid(w.converter), x.PID)
 		}
 		asked, err := h.registerHolder(&x)
+
 		h.lockAndUpdateTime()
 		defer h.unlock()
 		switch {
@@ -170,14 +178,14 @@ func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 				h.table.EndPersistence(&l.entry)
 			}
 			h.finishGrant(l, isConversion)
-			h.table.NotifyBlocking(&l.entry) // there were no notices meanwhile
+			h.table.NotifyBlocking(&l.entry) // blocking notices were suppressed while fencing
 		case err == nil: // released or lost meanwhile
 			h.forgetHolder(x.ID)
 		}
 	})
 }
 
-// registerHolder calls Guard.Hold, and returns the time of that call.
+// registerHolder calls Guard.Register, and returns the time at which the call started.
 func (h *Host) registerHolder(x *FencedHolder) (asked time.Duration, err error) {
 	h.mu.AssertNotHeld()
 	asked = h.Now()
@@ -185,16 +193,17 @@ func (h *Host) registerHolder(x *FencedHolder) (asked time.Duration, err error) 
 	return asked, callGuard(h.cfg.Guard.Register, *x)
 }
 
-// checkMissedClose tells the guard if an heir may have closed the holder's descriptor since the
-// guard was asked. NoteClose did not know the holder during that time.
+// checkMissedClose tells the guard if an heir may have closed the holder's descriptor since
+// registration started at time asked. NoteClose could not forward such a close, because the holder
+// was not recorded yet.
 func (h *Host) checkMissedClose(x *FencedHolder, asked time.Duration) {
 	if id := x.ID; h.holders.closes.mayHaveClosed(x, asked) {
 		h.goHolderTask(func() { h.cfg.Guard.NoteMissedClose(id) })
 	}
 }
 
-// undoGrant takes back a grant of which the requester does not know, and ends its wait with an
-// error.
+// undoGrant reverts a grant that the requester has not seen yet, and fails the request with err. A
+// conversion falls back to the part of its old mode that it still has.
 func (h *Host) undoGrant(l *Lock, err error) {
 	held, wasPersistent := l.Mode(), l.wait.isPersistent
 	h.finishWait(l, err)
@@ -209,8 +218,8 @@ func (h *Host) undoGrant(l *Lock, err error) {
 	h.table.Convert(&l.entry, queue.Meet(held, l.entry.Mode), l.entry.Flags&^queue.QueCvt, table.OwnLocks{})
 }
 
-// dropUnneededFence lets the guard forget a holder whose lock was converted to a mode without a
-// fence.
+// dropUnneededFence unregisters l's holder from the guard if the lock was converted to a mode that
+// is not fenced.
 func (h *Host) dropUnneededFence(l *Lock) {
 	if x := l.fencedHolder(); x != nil && h.View().FenceOf(l.entry.Ino, l.entry.Mode) == state.NoFence {
 		l.rare.fencedHolder = nil
@@ -218,35 +227,37 @@ func (h *Host) dropUnneededFence(l *Lock) {
 	}
 }
 
-// forgetHolder tells the guard of a holder that has given its lock up, or never got it.
+// forgetHolder unregisters a holder that has given up its lock or never received it. It calls the
+// guard in the background.
 func (h *Host) forgetHolder(id uint64) {
 	h.goHolderTask(func() { h.cfg.Guard.Release(id) })
 }
 
-// NoteHeirClose says that a thread closes the descriptor of a lock that it has not opened. The lock
-// need not be held. NoteHeirClose comes before NoteClose, and takes no lock.
+// NoteHeirClose records that a thread other than the opener is closing l's descriptor, whether or
+// not the lock is held. It must be called before NoteClose. It takes no mutex.
 func (h *Host) NoteHeirClose(l *Lock) { h.holders.closes.slot(l.Opened).Store(int64(h.Now())) }
 
-// heirCloseTimes has the time of the last NoteHeirClose for each descriptor, by the time of its open. A
-// field for that would make every Lock larger. Several descriptors may share an element, which at
-// worst causes a needless search.
+// heirCloseTimes is a hash table of the last NoteHeirClose time per descriptor, keyed by the time
+// that the descriptor was opened. It avoids adding a field to every Lock. A collision at worst
+// causes an unnecessary search for heirs.
 type heirCloseTimes [1021]atomic.Int64
 
 func (c *heirCloseTimes) slot(opened time.Duration) *atomic.Int64 {
 	return &c[uint64(opened)%uint64(len(c))]
 }
 
-// mayHaveClosed reports whether an heir may have closed the descriptor of a holder since a time.
+// mayHaveClosed reports whether an heir may have closed the holder's descriptor at or after since.
 func (c *heirCloseTimes) mayHaveClosed(x *FencedHolder, since time.Duration) bool {
 	return x.Opened != 0 && time.Duration(c.slot(x.Opened).Load()) >= since
 }
 
-// HasFencedHolders reports whether NoteClose may have anything to do. It takes no lock.
+// HasFencedHolders reports whether this host has ever had a fenced holder. If not, callers can skip
+// NoteClose. It takes no mutex.
 func (h *Host) HasFencedHolders() bool { return h.holders.hasFenced.Load() }
 
-// NoteClose tells the guard that the caller closes a descriptor of a file, which has the lock l and
-// the byte ranges of some owners. It may wait for the guard if one of these is fenced, or if its
-// holder is being ended: that holder can still fork.
+// NoteClose tells the guard that the caller is closing a descriptor of ino, which carries the lock
+// l and the byte ranges of rangeOwners. It may block on the guard if any of these is fenced. That
+// includes a holder that is being terminated, because it can still fork.
 func (h *Host) NoteClose(c *Call, l *Lock, ino uint64, rangeOwners []uint64) {
 	var ids []uint64
 	h.mu.Lock()
@@ -263,13 +274,14 @@ func (h *Host) NoteClose(c *Call, l *Lock, ino uint64, rangeOwners []uint64) {
 		}
 	}
 	h.unlock()
+
 	for _, id := range ids {
 		c.ParkOnce()
 		h.cfg.Guard.NoteClose(id, c.PID)
 	}
 }
 
-// importFencedHolder takes a fenced holder over from the run before.
+// importFencedHolder takes over a fenced holder from the previous daemon during a reload.
 func (h *Host) importFencedHolder(x FencedHolder) {
 	h.holders.nextID(int64(x.ID))
 	h.cfg.Guard.ImportHolder(x)

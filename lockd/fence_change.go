@@ -1,6 +1,6 @@
-// Changes of fences. A holder that is cut off would never learn that its lock has become fenced. So
-// the host that changes a fence first takes the lock in EX by a try. That try fails if a lock is in
-// use, and recalls the cached locks.
+// This file changes fences. A holder on a partitioned host would never learn that its lock has
+// become fenced, so the host making the change first takes an EX try-lock. The try-lock fails if
+// any lock is in use, and recalls those that are only cached.
 
 package lockd
 
@@ -10,16 +10,19 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// ChangeFence executes a command that sets or removes state.XattrFence of a node. It returns
-// ErrBusy while the node or one below it is locked, or a directory above it in PR, PW or EX.
+// ChangeFence executes a command that sets or removes a node's state.XattrFence attribute. It
+// returns ErrBusy if the node or a descendant is locked, or if an ancestor is locked in PR, PW or
+// EX.
 func (h *Host) ChangeFence(c *Call, ino uint64, cmd *statepb.Command) error {
 	if !h.View().LevelPermitsXattr(state.XattrFence) {
 		return ErrFormatLevel
 	}
-	// a command that changes nothing needs no lock
+
+	// Try without the lock first: the state accepts the command if it changes nothing.
 	if _, err := h.Execute(c, cmd); err != state.Busy {
 		return err
 	}
+
 	l, err := h.tryInternalLock(c, ino, queue.EX)
 	if err != nil {
 		return err
@@ -30,18 +33,22 @@ func (h *Host) ChangeFence(c *Call, ino uint64, cmd *statepb.Command) error {
 		cmd.GetRemoveXattr().HoldsLock = true
 	}
 	_, err = h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, waitLimits{timeout: h.cfg.OpTimeout})
+	// After a timeout the command may still be applied, so the lock must be kept until then.
 	h.runWhenOutcomeKnown(err, func() { h.Release(l) })
 	return err
 }
 
-// tryInternalLock takes a lock for the daemon itself, without a wait. It has no owner and no fence.
+// tryInternalLock takes a try-lock on the daemon's own behalf. The lock belongs to no process and
+// is never fenced.
 func (h *Host) tryInternalLock(c *Call, ino uint64, mode queue.Mode) (*Lock, error) {
 	c.ParkOnce()
 	l := &Lock{rare: &rareFields{isInternal: true}}
 	return l, h.Lock(nil, l, Request{Ino: ino, Mode: mode, Flags: queue.NoQueue})
 }
 
-// runWhenOutcomeKnown calls f once a command that has ended with err cannot be applied any more.
+// runWhenOutcomeKnown calls f once a command that returned err can no longer be applied. That is
+// immediately, unless err is ErrNoQuorum: then f runs in the background, after a barrier has
+// followed the command through the log.
 func (h *Host) runWhenOutcomeKnown(err error, f func()) {
 	session := h.Session()
 	if err != ErrNoQuorum || session == 0 {

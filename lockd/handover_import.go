@@ -1,4 +1,4 @@
-// The next run of a daemon takes a session over, see handover.go.
+// This file imports the previous daemon's session during a reload. See handover.go for the steps.
 
 package lockd
 
@@ -16,11 +16,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// reloadState is the state of a take-over, from TakeOver to FinishTakeOver.
+// reloadState holds the new daemon's temporary state from ImportSession until FinishReload.
 type reloadState struct {
-	waits           []WaitHandover             // empty if the request was made again
-	waitsByThread   map[uint32][]*WaitHandover // those that are not empty, by thread
-	replayedWaiters []*Lock                    // requests that were made again and wait
+	waits           []WaitHandover             // an element is zeroed once its request is replayed
+	waitsByThread   map[uint32][]*WaitHandover // the waits not yet replayed, by thread
+	replayedWaiters []*Lock                    // replayed requests that had to wait
 	async           []asyncImport
 }
 
@@ -32,20 +32,22 @@ func newReloadState(waits []WaitHandover) *reloadState {
 	return t
 }
 
-// asyncImport is a lock with an asynchronous request or conversion of the run before.
+// asyncImport is an asynchronous request or conversion from the previous daemon, saved for
+// FinishImport to replay.
 type asyncImport struct {
 	lock    *Lock
 	request *AsyncHandover
 }
 
-// ImportSession continues the session of the run before, in place of Start. v is the state in which that
-// run was suspended. Until StartProposing the host only grants what it has, and its commands wait.
-// Config.TakesOver must be set.
+// ImportSession continues the previous daemon's session, and replaces Start in a reload. v is the
+// state in which that daemon was suspended, and Config.IsReload must be set. Until StartProposing,
+// the host grants only what its host locks cover, and queues its commands.
 func (h *Host) ImportSession(v *state.View, x Handover) error {
 	list, cmds, err := x.pendingCommands()
 	if err != nil {
 		return err
 	}
+
 	h.mu.Lock()
 	defer h.unlock()
 	if h.phase != phaseNew {
@@ -91,8 +93,8 @@ func (h *Host) ImportSession(v *state.View, x Handover) error {
 	return nil
 }
 
-// ImportLock takes over the lock of an open descriptor. Its exported fields and inode must be set.
-// It is called before any request for the descriptor.
+// ImportLock restores the lock of an open descriptor from the previous daemon. The exported fields
+// of l must be set. It must be called before any request on the descriptor.
 func (h *Host) ImportLock(l *Lock, ino uint64, x LockHandover) {
 	h.mu.Lock()
 	defer h.unlock()
@@ -107,11 +109,13 @@ func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 	if x.Held.Mode == 0 && x.Async == nil {
 		return
 	}
+
 	l.entry.Ino, l.entry.PID, l.entry.UID, l.entry.User, l.entry.OutlivesName, l.tgid = ino, x.PID, x.UID, l, l.OutlivesName, x.Process
 	l.entry.Task = x.Task
 	if x.Unseen != 0 {
 		l.ensureRare().pseudoPID = x.Unseen
 	}
+
 	if x.Held.Mode != 0 {
 		h.importHeld(l, x)
 	}
@@ -123,11 +127,12 @@ func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 	}
 }
 
-// FinishImport follows the last ImportLock: it makes the asynchronous requests again, the oldest
-// first. Before, the locks that they wait for may be missing in the table.
+// FinishImport replays the asynchronous requests, oldest first. It must be called after the last
+// ImportLock, because until then the locks that block them may be missing from the table.
 func (h *Host) FinishImport() {
 	h.mu.Lock()
 	defer h.unlock()
+
 	list := h.reload.async
 	h.reload.async = nil
 	slices.SortStableFunc(list, func(a, b asyncImport) int { return cmp.Compare(a.request.Since, b.request.Since) })
@@ -140,6 +145,7 @@ func (h *Host) FinishImport() {
 		if !a.End.IsZero() {
 			h.setWaitTimeout(l, w, max(1, time.Until(a.End)))
 		}
+
 		if w.isConversion {
 			h.table.Convert(&l.entry, a.Mode, a.Flags, table.OwnLocks{})
 		} else {
@@ -158,6 +164,7 @@ func (h *Host) importHeld(l *Lock, x LockHandover) {
 		h.markLost(l, h.lockNotice(notice.Lost, l), "the next daemon could not take it over")
 		return
 	}
+
 	l.mode.Store(uint32(l.entry.Mode))
 	l.token.Store(l.entry.Token)
 	l.reportID = x.ReportID
@@ -172,8 +179,8 @@ func (h *Host) importHeld(l *Lock, x LockHandover) {
 	}
 }
 
-// takeHandedOverWait returns the wait of a thread in the run before, nil if it is not known. want is
-// the byte range that it waits for, nil for a lock.
+// takeHandedOverWait removes and returns the wait that a thread had in the previous daemon, or nil
+// if there is none. want is the requested byte range, or nil for an ordinary lock.
 func (h *Host) takeHandedOverWait(thread uint32, ino uint64, want *Range) *WaitHandover {
 	if h.reload == nil {
 		return nil
@@ -191,9 +198,9 @@ func (h *Host) takeHandedOverWait(thread uint32, ino uint64, want *Range) *WaitH
 	return &w
 }
 
-// HandedOverRange reports whether the thread waited for a byte range in the run before. If it did,
-// FormerRange returns r with the field OFD of that wait. LockRange continues that wait if it is
-// called before FinishTakeOver.
+// HandedOverRange reports whether the thread was waiting for range r in the previous daemon. If so,
+// it returns r with OFD set as in that wait. A LockRange call made before FinishReload resumes the
+// wait.
 func (h *Host) HandedOverRange(thread uint32, ino uint64, r Range) (former Range, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -211,8 +218,8 @@ func (h *Host) HandedOverRange(thread uint32, ino uint64, r Range) (former Range
 	return r, false
 }
 
-// resumeWait gives a wait the age and the report that it had in the run before. It shortens the
-// time limit of the request by that age.
+// resumeWait restores the age and report that a replayed request had in the previous daemon, and
+// deducts that age from the request's timeout.
 func (h *Host) resumeWait(l *Lock, r *Request) {
 	if h.reload == nil || !l.entry.IsWaiting() {
 		return
@@ -229,8 +236,9 @@ func (h *Host) resumeWait(l *Lock, r *Request) {
 	}
 }
 
-// FinishReload is called when every request that waited in the run before was made again. The
-// host then proposes what the waiting requests need, and withdraws what none of them needs.
+// FinishReload must be called once all of the previous daemon's waiting requests have been
+// replayed. The host then proposes the host locks that those requests need, and withdraws the
+// requests and reports that nothing has claimed.
 func (h *Host) FinishReload() {
 	h.mu.Lock()
 	defer h.unlock()
@@ -239,11 +247,14 @@ func (h *Host) FinishReload() {
 		return
 	}
 	h.reload = nil
+
 	if h.writeCountsFile != nil {
 		if err := os.Rename(nextWriteCountsPath(h.cfg.DaemonName), writeCountsPath(h.cfg.DaemonName)); err != nil {
 			h.notifier.logLater(slog.LevelWarn, "a crash of this daemon will invalidate values that were closed shortly before", "err", err)
 		}
 	}
+
+	// Replayed waits have been zeroed, so this cleans up only after those that were not replayed.
 	for _, w := range t.waits {
 		if w.ReportID != 0 {
 			h.reporter.withdraw(w.Ino, w.ReportID)
@@ -252,10 +263,13 @@ func (h *Host) FinishReload() {
 			h.proposer.queueInternal(cancelRangeCommand(w.Ino, w.Range.ID))
 		}
 	}
+
 	v := h.View()
 	h.reporter.withdrawUnclaimed(v)
 	h.table.FinishReload(v)
 	h.collectTableOutput()
+
+	// queueRequest postponed these searches to keep the replayed requests in order.
 	for _, l := range t.replayedWaiters {
 		if l.wait != nil && h.table.DependsOnOwners(&l.entry, l.entry.Wanted) {
 			h.startOwnLockSearch(l)
@@ -264,7 +278,8 @@ func (h *Host) FinishReload() {
 	h.deadlocks.restore(v)
 }
 
-// StartProposing starts the exchange with the log, which must be ready.
+// StartProposing starts the host's background goroutines after a reload. The log must be ready to
+// accept proposals.
 func (h *Host) StartProposing() {
 	h.mu.Lock()
 	if h.phase == phaseClosed {
@@ -275,7 +290,8 @@ func (h *Host) StartProposing() {
 	h.unlock()
 }
 
-// resumeReport continues the report of a wait of the run before.
+// resumeReport gives a replayed wait the start time and report ID that it had in the previous
+// daemon.
 func (rp *reporter) resumeReport(t *waitReport, w *WaitHandover) {
 	t.drop()
 	t.since = w.Since
@@ -284,14 +300,13 @@ func (rp *reporter) resumeReport(t *waitReport, w *WaitHandover) {
 		rp.waits.add(t)
 		return
 	}
-	t.isOutdated = true // it is reported again, with its place here
+	t.isOutdated = true // report it again, with its new queue position
 	rp.reportedWaits.add(t)
 	rp.waitsByID[t.id] = t
 }
 
-// withdrawUnclaimed withdraws the reports of this session that belong to no lock and no wait of
-// this run. Otherwise a lock or wait that the run before has not handed over would stay in the
-// listings for ever.
+// withdrawUnclaimed withdraws this session's reports that match no lock or wait after a reload.
+// Otherwise anything that the previous daemon did not hand over would stay in listings forever.
 func (rp *reporter) withdrawUnclaimed(v *state.View) {
 	known := make(map[uint64]bool)
 	for t := range rp.table.AllLocks() {

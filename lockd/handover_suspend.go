@@ -1,5 +1,4 @@
-// How a host comes to a stop, so that the next run of its daemon can take over. handover.go has the
-// order of the steps.
+// This file suspends the host so that a new daemon can take over. See handover.go for the steps.
 
 package lockd
 
@@ -8,11 +7,13 @@ import (
 	"fmt"
 )
 
-// AwaitFreshLease waits, while the host serves, until at most a third of the session's time to live
-// has passed since the last renewal. The rest must last for the hand-over and for the first renewal
-// by the next run. Without this wait, runs that follow each other quickly would all end before they
-// see their renewals, and the session would be lost. It also waits for the holders that are being
-// ended, which may need the mounts for that. It must not be called during Suspend.
+// AwaitFreshLease blocks, while the host keeps serving, until the last renewal is at most a third
+// of the session TTL old. The rest of the lease must cover the handover and the new daemon's first
+// renewal. Without this wait, each daemon in a rapid series of reloads could exit before it saw its
+// renewal, and the session would be lost.
+//
+// It also waits for holders that are being terminated, which may need the mounts in order to exit.
+// It must not be called during Suspend.
 func (h *Host) AwaitFreshLease(ctx context.Context) error {
 	if !h.awaitHolderTasks(ctx) {
 		return fmt.Errorf("%s: %w", terminationInProgress, context.Cause(ctx))
@@ -30,11 +31,11 @@ func (h *Host) AwaitFreshLease(ctx context.Context) error {
 	return nil
 }
 
-// PauseGrants keeps every waiting request for a lock waiting until ResumeGrants, also a request
-// that begins to wait later. Tries, requests for NL and all other operations go on.
+// PauseGrants stops granting waiting lock requests, including future ones, until ResumeGrants.
+// Try-locks, NL requests and all other operations continue.
 func (h *Host) PauseGrants() { h.setPaused(true) }
 
-// ResumeGrants ends PauseGrants. Without a pause it does nothing.
+// ResumeGrants undoes PauseGrants. It does nothing if grants are not paused.
 func (h *Host) ResumeGrants() { h.setPaused(false) }
 
 func (h *Host) setPaused(paused bool) {
@@ -43,25 +44,27 @@ func (h *Host) setPaused(paused bool) {
 	h.table.SetPaused(paused)
 }
 
-// Suspend stops the host: it grants, proposes and applies nothing until Resume. First it waits
-// until no caller waits for an answer of the log. Until Resume or Abandon only the methods for a
-// handover may be called, and those that take no mutex; all others block. After an error the host
-// goes on, and the error says what it waited for.
+// Suspend waits for in-flight work to finish and then freezes the host, which grants, proposes and
+// applies nothing until Resume or Abandon. It returns with the host's mutexes held, so every method
+// blocks except the handover methods and those that take no mutex. If Suspend fails, the host keeps
+// running, and the error says what Suspend was waiting for.
 func (h *Host) Suspend(ctx context.Context) error {
 	progress := make(chan struct{}, 1)
 	h.progressSignal.Store(&progress)
 	defer h.progressSignal.Store(nil)
 	h.reporter.isPaused.Store(true)
 	defer h.reporter.isPaused.Store(false)
+
 	for {
 		h.applyMu.Lock()
 		h.mu.Lock()
 		obstacle, err := h.suspendBlocker()
 		if obstacle == "" && err == nil {
-			h.recorder.WriteLocked() // the next run goes on with it
+			h.recorder.WriteLocked() // flush the history, which the new daemon continues
 			return nil
 		}
-		h.isSuspending = true // so that the next line does not wake this loop
+
+		h.isSuspending = true // keep our own unlock from signaling progress
 		h.unlock()
 		h.applyMu.Unlock()
 		if err != nil {
@@ -77,7 +80,8 @@ func (h *Host) Suspend(ctx context.Context) error {
 
 const terminationInProgress = "the former holder of a lock is being ended"
 
-// suspendBlocker returns what must end before the host can be suspended, or "".
+// suspendBlocker describes what still prevents the host from being suspended, or returns "" if
+// nothing does.
 func (h *Host) suspendBlocker() (obstacle string, err error) {
 	h.mu.AssertHeld()
 	p := &h.proposer
@@ -108,7 +112,8 @@ func (h *Host) suspendBlocker() (obstacle string, err error) {
 			return "a request waits for the cluster", nil
 		}
 	}
-	// interrupted requests are not handed over, so they lose their places
+
+	// Interrupted requests are not handed over, so they lose their queue positions.
 	for t := range h.table.AllLocks() {
 		l := t.User.(*Lock)
 		if g := l.unclaimedGrant(); g != nil {
@@ -117,6 +122,7 @@ func (h *Host) suspendBlocker() (obstacle string, err error) {
 			h.cancelInterrupted(l, l.wait.interrupted)
 		}
 	}
+
 	h.notifier.remote.flush()
 	h.collectTableOutput()
 	if h.notifier.queuedCount() > 0 {
@@ -125,14 +131,14 @@ func (h *Host) suspendBlocker() (obstacle string, err error) {
 	return "", nil
 }
 
-// Resume ends a suspension, after which this host continues its work.
+// Resume undoes Suspend, and the host continues normally.
 func (h *Host) Resume() {
 	h.unlock()
 	h.applyMu.Unlock()
 }
 
-// Abandon ends a suspended host for good: another run continues its session. It proposes nothing
-// any more, and every method fails.
+// Abandon permanently stops a suspended host whose session the new daemon has taken over. The host
+// proposes nothing more, and all further operations fail.
 func (h *Host) Abandon() {
 	h.closeOnce.Do(func() {
 		h.phase = phaseClosed

@@ -1,4 +1,4 @@
-// The history of a host: what its processes did with locks, for people who ask later.
+// This file records the host's lock events, and queries the history of all hosts.
 
 package lockd
 
@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// recordEvent notes that a lock was granted, converted, released or lost. The mode and token are
-// those that it had then.
+// recordEvent adds a grant, conversion, release or loss of l to the history. mode and token are the
+// lock's values at the time of the event.
 func (h *Host) recordEvent(kind notice.Kind, l *Lock, mode queue.Mode, token uint64, reason string) {
 	if h.cfg.History != nil {
 		h.recorder.Note(recording.Event{
@@ -26,24 +26,24 @@ func (h *Host) recordEvent(kind notice.Kind, l *Lock, mode queue.Mode, token uin
 	}
 }
 
-// ReadHistory returns what happened to the locks of this host.
+// ReadHistory returns the events in this host's history that match q.
 func (h *Host) ReadHistory(q history.Query) (history.Result, error) { return h.recorder.Read(q) }
 
-// HostHistory is the answer of one host to a question for its history.
+// HostHistory is one host's response to a history query.
 type HostHistory struct {
 	Host string
 	history.Result
-	Err error // the host did not answer
+	Err error // set if the host's history could not be read
 }
 
-// historyTimeout limits how long a host may take to answer.
+// historyTimeout is how long History waits for the other hosts to respond.
 const historyTimeout = 5 * time.Second
 
-// History asks all hosts of the cluster what happened to their locks. The answers are sorted by
-// host.
+// History queries the lock history of every host concurrently. The results are sorted by host name.
 func (h *Host) History(q history.Query) []HostHistory {
 	ctx, cancel := context.WithTimeout(context.Background(), historyTimeout)
 	defer cancel()
+
 	var answers []HostHistory
 	for x := range h.View().Hosts() {
 		answers = append(answers, HostHistory{Host: x.Name})
@@ -52,6 +52,7 @@ func (h *Host) History(q history.Query) []HostHistory {
 		answers = []HostHistory{{Host: h.cfg.Name}}
 	}
 	slices.SortFunc(answers, func(a, b HostHistory) int { return cmp.Compare(a.Host, b.Host) })
+
 	var asking sync.WaitGroup
 	for i := range answers {
 		a := &answers[i]

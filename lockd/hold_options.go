@@ -1,5 +1,5 @@
-// Holds and keyed locks. The rules are in lockd/state/terms.go; this file connects them with
-// descriptors and users.
+// This file implements holds and keyed locks for descriptors and users. The rules themselves are in
+// lockd/state/hold_options.go.
 
 package lockd
 
@@ -11,12 +11,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// recordPollInterval is the time between two looks at a record that another process is about to change.
+// recordPollInterval is how often to poll a persistent lock's record while waiting for another
+// process to change it.
 const recordPollInterval = 20 * time.Millisecond
 
-// SetHoldOptions makes a held lock a hold or, with a key, a keyed lock. The lock must not be persistent
-// yet, unless it is a hold and stays one. It keeps its token. The errors are those of Convert, and
-// ErrFenced.
+// SetHoldOptions turns a held lock into a hold or, if terms has a key, into a keyed lock. The lock
+// keeps its token. It must not be persistent already, unless it is a hold and remains one.
+// SetHoldOptions returns ErrFenced for a key on a fenced lock, and otherwise the same errors as
+// Convert.
 func (h *Host) SetHoldOptions(c *Call, l *Lock, terms *statepb.Terms) error {
 	c.ParkOnce()
 	h.lockAndUpdateTime()
@@ -34,6 +36,7 @@ func (h *Host) SetHoldOptions(c *Call, l *Lock, terms *statepb.Terms) error {
 		h.unlock()
 		return err
 	}
+
 	w := &waiter{done: make(chan struct{}), mode: l.entry.Mode, isConversion: true}
 	if terms.Key == 0 {
 		w.hold = newHoldEvent("taken", c.user(), state.ParseHoldLabel(string(terms.Note)))
@@ -41,29 +44,32 @@ func (h *Host) SetHoldOptions(c *Call, l *Lock, terms *statepb.Terms) error {
 			w.hold.Action = "changed"
 		}
 	}
+
 	l.wait, l.async = w, false
 	h.table.Persist(&l.entry, terms)
 	h.unlock()
 	return h.awaitRecord(w)
 }
 
-// CheckKey returns the record of the caller's keyed lock on a resource, or ErrNoKey. leaseLeft is the
-// rest of the lease if this host has the lock, and otherwise 0. The lock lasts for its time beyond
-// that. CheckKey waits only to make sure that a lock is gone.
+// CheckKey returns the record of the caller's keyed lock on ino, or ErrNoKey. leaseLeft is the time
+// remaining on the lease if this host has the lock, and 0 otherwise; the lock is guaranteed for its
+// duration beyond that. CheckKey blocks only to confirm that a lock is gone.
 func (h *Host) CheckKey(c *Call, ino, key uint64) (p *state.PersistentLock, leaseLeft time.Duration, err error) {
 	if h.deniesKeyedLocks.Load() {
 		return nil, 0, ErrNoKey
 	}
-	// The lease is read before the state. So the lock becomes an orphan only after the renewal from
-	// which this lease counts.
+
+	// Read the lease before the state. If the state then shows the lock in our session, the lock
+	// cannot have become an orphan before the renewal that this lease is based on.
 	leaseLeft = h.LeaseLeft()
 	if p = h.View().FindKeyedLock(ino, key); p == nil {
-		// The answer terminates a command, so it must not come from an old view.
+		// ErrNoKey makes the caller terminate its command, so it must not be based on a stale view.
 		if _, err := h.Barrier(c); err != nil {
 			return nil, 0, err
 		}
 		p = h.View().FindKeyedLock(ino, key)
 	}
+
 	switch {
 	case p == nil || p.UID != c.user():
 		return nil, 0, ErrNoKey
@@ -73,7 +79,7 @@ func (h *Host) CheckKey(c *Call, ino, key uint64) (p *state.PersistentLock, leas
 	return p, leaseLeft, nil
 }
 
-// recordOf returns the record of a persistent lock of this host, or nil.
+// recordOf returns the state's record of a local persistent lock, or nil.
 func (h *Host) recordOf(l *Lock) *state.PersistentLock {
 	h.mu.AssertHeld()
 	if !l.entry.IsPersistent() {
@@ -82,15 +88,16 @@ func (h *Host) recordOf(l *Lock) *state.PersistentLock {
 	return h.View().PersistentLock(state.PersistentKey{Ino: l.entry.Ino, Session: h.session.id(), ID: uint64(l.entry.PersistentID())})
 }
 
-// DenyKeyedLocks makes this host deny that any keyed lock exists, so that their holders stop. It is for
-// a host whose state the cluster does not share, which must drain next.
+// DenyKeyedLocks makes CheckKey fail with ErrNoKey from now on, so that the holders of keyed locks
+// stop. It is for a host whose state has diverged from the cluster's, and must be followed by
+// Drain.
 func (h *Host) DenyKeyedLocks() { h.deniesKeyedLocks.Store(true) }
 
 // KeyCheckTime is long enough for every holder of a keyed lock to poll its key once.
 const KeyCheckTime = 2 * time.Second
 
-// awaitKeyChecks gives the holders time to learn of DisownKeys. To them, the end of the daemon would
-// be just another outage.
+// awaitKeyChecks delays shutdown after DenyKeyedLocks until the holders have polled their keys.
+// Otherwise they would mistake the daemon's exit for an outage and keep running.
 func (h *Host) awaitKeyChecks() {
 	if !h.deniesKeyedLocks.Load() {
 		return

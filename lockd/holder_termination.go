@@ -1,12 +1,12 @@
-// How a holder is ended that loses a fenced lock, or a lock for which it has announced a grace. The
-// holder gets its notice at once. A substitute, which is a lock without a descriptor, takes the
-// place of its lock until the holder is dead:
+// This file terminates holders that lose a fenced lock or a lock with a grace period. The holder is
+// notified immediately, but a substitute (a lock without a descriptor) keeps excluding others until
+// the holder is dead:
 //
-//	revoke, time to live, drain ──► grace or last close ──► Guard.Kill ──► dead ──► the lock is free
-//	                            └────────────────── one session ──────────────────► the lock is free
-//	release of a fenced lock ─────► Guard.Release ──► alive, or writers dead ─────► the lock is free
+//	revoke, TTL, drain ──► grace period or last close ──► Guard.Kill ──► dead ──► lock is free
+//	                   └──────────────────── one session TTL ───────────────────► lock is free
+//	release of a fenced lock ──► Guard.Release ──► holder alive, or all dead ───► lock is free
 //
-// While a holder is being ended the host neither hands over nor ends its session.
+// The host neither reloads nor closes its session while a holder is being terminated.
 
 package lockd
 
@@ -15,21 +15,23 @@ import (
 	"time"
 )
 
-// holderTermination is the end of one holder.
+// holderTermination tracks one holder from the loss or release of its lock until the lock can be
+// granted to someone else.
 type holderTermination struct {
-	id         uint64        // for the guard; 0: the holder is not fenced
-	grace      time.Duration // 0: it has announced none
+	id         uint64        // the holder's ID in the guard; 0 if it is not fenced
+	grace      time.Duration // grace period that the holder declared, or 0
 	path       string
 	closed     chan struct{} // closed when the holder has closed or unlocked its descriptor
-	killReason chan string   // gives the reason to kill a holder whose writers outlast it; holds one
-	freeLock   func()        // passes the lock on; it is called under the mutex
+	killReason chan string   // buffered; receives the reason from limitWait
+	freeLock   func()        // releases the lock; called under the mutex
 }
 
 func (h *Host) newTermination(ino, id uint64, free func()) *holderTermination {
 	return &holderTermination{id: id, path: h.View().Path(ino), closed: make(chan struct{}), killReason: make(chan string, 1), freeLock: free}
 }
 
-// limitWait limits the wait for the writers of a dead holder to one session.
+// limitWait is called when a lock is revoked after its holder has died but while the holder's other
+// processes are still being waited for. It limits that wait to one session TTL.
 func (e *holderTermination) limitWait(why string) {
 	select {
 	case e.killReason <- why:
@@ -37,9 +39,10 @@ func (e *holderTermination) limitWait(why string) {
 	}
 }
 
-// SetGrace announces that the holder of a lock ends its work within a time after it has lost the
-// lock, and then closes the descriptor. A lock that is taken from it passes on only then, or after
-// one session. The lock may still wait. The grace ends with Release, or with a grace of 0.
+// SetGrace declares that the holder will stop working and close its descriptor within grace of
+// losing the lock. If the lock is revoked, it is not granted to anyone else until that close, or
+// for at most one session TTL. SetGrace may be called while the request is still waiting. Release,
+// or a grace of 0, clears the setting.
 func (h *Host) SetGrace(l *Lock, grace time.Duration) error {
 	h.lockAndUpdateTime()
 	defer h.unlock()
@@ -50,9 +53,8 @@ func (h *Host) SetGrace(l *Lock, grace time.Duration) error {
 	return nil
 }
 
-// termination returns the end of the lock's holder while that is under way, and otherwise nil. Both
-// the substitute and the lost lock itself have it: the close of the lost lock ends the holder's
-// grace.
+// termination returns the termination in progress for l's holder, or nil. It is set on the
+// substitute and also on the lost lock itself, because closing the lost lock ends the grace period.
 func (l *Lock) termination() *holderTermination {
 	if l.rare == nil {
 		return nil
@@ -60,17 +62,18 @@ func (l *Lock) termination() *holderTermination {
 	return l.rare.termination
 }
 
-// isTerminatedOnLoss reports whether the holder ends when it loses the lock: the lock is fenced, or the
-// holder has announced a grace.
+// isTerminatedOnLoss reports whether the holder terminates when it loses the lock, that is, whether
+// the lock is fenced or has a grace period.
 func (l *Lock) isTerminatedOnLoss() bool {
 	return l.rare != nil && (l.rare.fencedHolder != nil || l.rare.grace > 0 && l.Mode() != 0)
 }
 
-// isOrWillBeTerminated is isEndable for a lock that may be lost already.
+// isOrWillBeTerminated reports whether l's holder is being terminated, or would be if it lost the
+// lock.
 func (l *Lock) isOrWillBeTerminated() bool { return l.isTerminatedOnLoss() || l.termination() != nil }
 
-// startTermination returns the end of a lock's holder. If the lock is in the table, a substitute
-// takes its place.
+// startTermination creates the termination for l's holder. If l is still held in the table, a
+// substitute takes its place until the termination calls freeLock.
 func (h *Host) startTermination(l *Lock) *holderTermination {
 	e := h.newTermination(l.entry.Ino, 0, func() {})
 	e.grace = l.rare.grace
@@ -80,6 +83,7 @@ func (h *Host) startTermination(l *Lock) *holderTermination {
 	if !l.entry.IsHeld() {
 		return e
 	}
+
 	substitute := l.newSubstitute()
 	substitute.lost.Store(true)
 	substitute.ensureRare().termination = e
@@ -92,10 +96,11 @@ func (h *Host) startTermination(l *Lock) *holderTermination {
 	return e
 }
 
-// terminateLostHolder ends a holder that has lost its lock, and then frees the lock.
+// terminateLostHolder terminates, in the background, a holder that has lost its lock, and then
+// releases the lock.
 func (h *Host) terminateLostHolder(e *holderTermination, why string) {
 	if e.id != 0 && h.session.id() == 0 {
-		e.grace = 0 // the lock passes on with the session
+		e.grace = 0 // the session is lost, so no substitute can protect a grace period
 	}
 	h.goHolderTask(func() {
 		h.killAndAwaitExit(e, why)
@@ -103,11 +108,14 @@ func (h *Host) terminateLostHolder(e *holderTermination, why string) {
 	})
 }
 
-// killAndAwaitExit has a holder killed if it is fenced, and waits for its end, at most for one session.
+// killAndAwaitExit waits up to one session TTL for a holder to finish. A fenced holder is killed
+// once it closes its descriptor or its grace period ends. An unfenced holder is finished when it
+// closes its descriptor.
 func (h *Host) killAndAwaitExit(e *holderTermination, why string) {
 	limit := h.SessionTTL()
 	deadline, timeout := h.Now()+limit, time.NewTimer(limit)
 	defer timeout.Stop()
+
 	var dead <-chan struct{} = e.closed
 	if e.id != 0 {
 		grace := time.NewTimer(min(e.grace, limit/2))
@@ -119,6 +127,7 @@ func (h *Host) killAndAwaitExit(e *holderTermination, why string) {
 		}
 		dead = h.cfg.Guard.Kill(e.id, why, deadline)
 	}
+
 	select {
 	case <-dead:
 	case <-h.stopped:
@@ -128,8 +137,9 @@ func (h *Host) killAndAwaitExit(e *holderTermination, why string) {
 	}
 }
 
-// releaseFencedLock frees a fenced lock that its holder has released: at once, or when the writers
-// of a dead holder are dead too. The caller holds the mutex, which endReleasedHolder releases.
+// releaseFencedLock frees a fenced lock whose descriptor was unlocked or closed. If the holder is
+// alive, that happens immediately. If it has died, the lock is kept until the guard has killed its
+// remaining processes. The caller must hold the mutex, which releaseFencedLock releases.
 func (h *Host) releaseFencedLock(e *holderTermination) {
 	h.mu.AssertHeld()
 	h.startHolderTask()
@@ -142,6 +152,7 @@ func (h *Host) releaseFencedLock(e *holderTermination) {
 		e.freeLock()
 		return
 	}
+
 	h.goHolderTask(func() {
 		select {
 		case <-dead:
@@ -160,8 +171,9 @@ func (h *Host) finishTermination(e *holderTermination) {
 	e.freeLock()
 }
 
-// revokeIfInGracePeriod is called at a close. A holder with a grace ends its work by itself when the
-// lease is about to end, as lockfs run does. That is no release: its other writers must be killed.
+// revokeIfInGracePeriod treats a close as a loss of the fenced lock if the lease is about to
+// expire. A holder with a grace period, such as lockfs run, stops on its own at that point. That
+// must not count as a normal release, because the holder's other processes still have to be killed.
 func (h *Host) revokeIfInGracePeriod(l *Lock, ino uint64, rangeOwners []uint64) {
 	h.mu.AssertHeld()
 	const why = "the session was not renewed in time"
@@ -169,6 +181,7 @@ func (h *Host) revokeIfInGracePeriod(l *Lock, ino uint64, rangeOwners []uint64) 
 	if l.rare == nil || l.rare.grace == 0 || !h.View().IsFenced(ino) || h.LeaseLeft() > min(l.rare.grace, ttl/5)+ttl/20 {
 		return
 	}
+
 	h.updateTime()
 	for _, owner := range rangeOwners {
 		if key := (rangeHolderKey{ino, owner}); h.holders.ranges[key] != nil {
@@ -180,31 +193,34 @@ func (h *Host) revokeIfInGracePeriod(l *Lock, ino uint64, rangeOwners []uint64) 
 	}
 }
 
-// RevokeUnclosed is called before Release for a descriptor that its process has not closed, because
-// the mount has ended. A holder that is sure to be ended loses its lock and its byte ranges, which
-// stay until it is dead.
+// RevokeUnclosed must be called before Release for a descriptor that was still open when its mount
+// went away. If the holder is fenced or has a grace period, its lock and byte ranges are reported
+// as lost, but keep excluding others until it is dead.
 func (h *Host) RevokeUnclosed(l *Lock, ino uint64, rangeOwners []uint64) {
 	const why = "its mount has ended"
 	h.lockAndUpdateTime()
 	defer h.unlock()
 	for _, owner := range rangeOwners {
 		if key := (rangeHolderKey{ino, owner}); h.revokeRangeHolder(key, why, l) {
-			h.holders.ranges[key].awaitsClose = false // DropRanges follows, without a close
+			// The DropRanges that follows is not a real close.
+			h.holders.ranges[key].awaitsClose = false
 		}
 	}
 	if l.isTerminatedOnLoss() {
 		h.revokeLock(l, why)
 	}
 	if l.termination() != nil {
-		l.rare.termination = nil // the Release that follows does not mean that the holder has ended
+		// The Release that follows does not mean that the holder has stopped.
+		l.rare.termination = nil
 	}
 }
 
-// goHolderTask runs f in a goroutine, for which awaitHolders and Suspend wait.
+// goHolderTask runs f in a goroutine that awaitHolderTasks and Suspend wait for. It does nothing if
+// the host is closed.
 func (h *Host) goHolderTask(f func()) {
 	h.mu.AssertHeld()
 	if h.phase == phaseClosed {
-		return // the guard kills the holder by the end of the lease
+		return // the guard kills the holder when the lease expires
 	}
 	h.startHolderTask()
 	h.goroutines.Go(func() {
@@ -231,8 +247,8 @@ func (h *Host) finishHolderTask() {
 	}
 }
 
-// awaitHolderTasks waits until no holder is being ended, and reports whether that came before the
-// context was done.
+// awaitHolderTasks blocks until no guard call or holder termination is in progress. It returns
+// false if ctx is done or the host stops first.
 func (h *Host) awaitHolderTasks(ctx context.Context) bool {
 	h.mu.Lock()
 	settled := h.holders.tasksDone

@@ -1,4 +1,4 @@
-// How a caller gets its hold or keyed lock back, and what the history says about a hold.
+// This file lets a caller reclaim its hold or keyed lock, and describes holds for the history.
 
 package lockd
 
@@ -10,16 +10,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// A HoldClaim says which of the calling user's holds ReclaimHold takes.
+// A HoldClaim selects which of the calling user's holds ReclaimHold adopts.
 type HoldClaim struct {
 	Ino           uint64
-	Label         state.HoldLabel // of the caller; its owner must be that of the hold
-	AllowsAnyHost bool            // false: only a hold that was made on this host
+	Label         state.HoldLabel // the caller's label; its owner must match the hold's
+	AllowsAnyHost bool            // also match holds that were taken on other hosts
 	Flags         queue.Flags
 }
 
-// ReclaimHold adopts a hold of the caller, preferably one that was made on this host. The hold
-// stays persistent. The error is ErrNoKey if there is none, and otherwise as for Reclaim.
+// ReclaimHold adopts one of the caller's holds, preferring one taken on this host. The lock stays
+// persistent. It returns ErrNoKey if there is no such hold, and otherwise the same errors as
+// Reclaim.
 func (h *Host) ReclaimHold(c *Call, l *Lock, claim HoldClaim) error {
 	for {
 		p, err := h.findHold(c, claim)
@@ -27,15 +28,16 @@ func (h *Host) ReclaimHold(c *Call, l *Lock, claim HoldClaim) error {
 			return err
 		}
 		err = h.reclaim(c, l, p, Adoption{Request: Request{Flags: claim.Flags}, label: claim.Label})
-		// Parallel jobs of one owner compete for their hold, so the loser looks again.
+		// Parallel jobs with the same owner compete for the hold, so retry if we lost that race.
 		if err != ErrBusy || !p.IsOrphan() || h.View().PersistentLock(p.PersistentKey) != nil {
 			return err
 		}
 	}
 }
 
-// findHold gives the process that has the hold a short time to leave it, because close(2) does not
-// wait for the daemon.
+// findHold returns the caller's hold that matches claim. If a process still has the hold, findHold
+// waits up to orphanWaitTimeout for it to become an orphan, because close(2) returns before the
+// daemon has handled it.
 func (h *Host) findHold(c *Call, claim HoldClaim) (*state.PersistentLock, error) {
 	if !h.View().HasTimedLocks() {
 		return nil, ErrFormatLevel
@@ -44,6 +46,7 @@ func (h *Host) findHold(c *Call, claim HoldClaim) (*state.PersistentLock, error)
 		if _, err := h.Barrier(c); err != nil {
 			return nil, err
 		}
+
 		var own *state.PersistentLock
 		for p := range h.View().PersistentLocks(claim.Ino) {
 			isCallers := p.IsHold() && p.UID == c.user() && p.Owner() == claim.Label.Owner
@@ -51,6 +54,7 @@ func (h *Host) findHold(c *Call, claim HoldClaim) (*state.PersistentLock, error)
 				own = p
 			}
 		}
+
 		if own == nil {
 			return nil, ErrNoKey
 		}
@@ -60,8 +64,8 @@ func (h *Host) findHold(c *Call, claim HoldClaim) (*state.PersistentLock, error)
 	}
 }
 
-// Reclaim adopts a lock that CheckKey has returned. The lock stays persistent, and keeps its token.
-// The error is ErrBusy while a session has it, and during a lock delay.
+// Reclaim adopts a keyed lock returned by CheckKey. The lock stays persistent and keeps its token.
+// Reclaim returns ErrBusy if a session still holds the lock, or during a lock delay.
 func (h *Host) Reclaim(c *Call, l *Lock, p *state.PersistentLock, flags queue.Flags) error {
 	return h.reclaim(c, l, p, Adoption{Request: Request{Flags: flags}})
 }
@@ -73,7 +77,7 @@ func (h *Host) reclaim(c *Call, l *Lock, p *state.PersistentLock, a Adoption) er
 	c.ParkOnce()
 	a.Ino, a.Mode, a.Flags = p.Ino, p.Mode, a.Flags|queue.Persistent
 	err := h.adoptLock(c, l, p, &a)
-	if err == state.NotFound { // another process was faster, or the lock has just ended
+	if err == state.NotFound { // another process adopted it first, or it has just been removed
 		return ErrBusy
 	}
 	return err
@@ -83,7 +87,8 @@ func newHoldEvent(action string, uid uint32, label state.HoldLabel) *notice.Hold
 	return &notice.HoldEvent{Action: action, UID: uid, Owner: label.Owner, SudoUser: label.SudoUser}
 }
 
-// holdEvent returns what the history adds to an event of the lock, or nil if it was never a hold.
+// holdEvent returns the hold details to record with an event of the given kind, or nil if l was
+// never a hold.
 func (l *Lock) holdEvent(kind notice.Kind) *notice.HoldEvent {
 	if l.rare == nil || l.rare.hold == nil {
 		return nil

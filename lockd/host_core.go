@@ -1,4 +1,4 @@
-// What the parts of a Host share.
+// This file defines core, the state shared by all components of a Host.
 
 package lockd
 
@@ -12,10 +12,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// core is what the parts of a [Host] share. Its mutex guards the fields of all parts, where they do
-// not say otherwise.
+// core is the state shared by all components of a [Host]. Its mutex guards the fields of every
+// component unless noted otherwise.
 type core struct {
-	host   *Host // for the few steps that involve all parts, such as unlock and the end of a wait
+	host   *Host // for the few operations that span components, such as unlock
 	cfg    Config
 	log    *slog.Logger
 	memory *memory.Ledger
@@ -24,7 +24,8 @@ type core struct {
 	stopped    chan struct{}  // closed by Close
 	goroutines sync.WaitGroup // all goroutines of the host
 
-	// wakes Host.Suspend and Host.AwaitFreshLease; holds one token. nil: it does not wait
+	// progressSignal wakes Host.Suspend or Host.AwaitFreshLease. It is nil unless one of them is
+	// waiting. The channel has capacity 1.
 	progressSignal atomic.Pointer[chan struct{}]
 
 	mu hostMutex
@@ -34,7 +35,7 @@ type core struct {
 	counts Counters
 }
 
-// hostPhase is a stage in the life of a Host.
+// hostPhase is a stage in the lifecycle of a Host.
 type hostPhase uint8
 
 const (
@@ -44,29 +45,31 @@ const (
 	phaseClosed
 )
 
-// unlock releases mu, and passes on the commands and notices that the parts have put out.
+// unlock releases mu after flushing the commands, events and notices that the critical section
+// produced.
 func (c *core) unlock() { c.host.flushAndUnlock() }
 
-// View returns the state after the last entry that was applied here.
+// View returns the state as of the last entry that this host has applied.
 func (c *core) View() *state.View { return c.view.Load() }
 
-// Memory returns the ledger of the host's client memory.
+// Memory returns the ledger of the memory that the daemon allocates on behalf of clients.
 func (c *core) Memory() *memory.Ledger { return c.memory }
 
-// processes returns Config.Processes, whose methods read /proc.
+// processes returns Config.Processes. Its methods read /proc, so the caller must not hold mu.
 func (c *core) processes() Processes {
 	c.mu.AssertNotHeld()
 	return c.cfg.Processes
 }
 
-// wallTime returns the time of day.
+// wallTime returns the current wall-clock time, without a monotonic reading.
 func (c *core) wallTime() time.Time { return time.Now().Round(0) }
 
-// bootWallTime returns the time of day at which CLOCK_BOOTTIME was 0. Adding a time of that clock
-// gives its time of day.
+// bootWallTime returns the wall-clock time at which CLOCK_BOOTTIME was 0. Add a CLOCK_BOOTTIME
+// reading to it to convert that reading to wall-clock time.
 func (c *core) bootWallTime() time.Time { return c.wallTime().Add(-time.Duration(c.cfg.Now())) }
 
-// runAfter runs f in a goroutine after a time, unless the host is closed before.
+// runAfter calls f in a new goroutine after d, unless the host is closed first. The caller must
+// hold mu; f runs without it.
 func (c *core) runAfter(d time.Duration, f func()) {
 	c.mu.AssertHeld()
 	if c.phase == phaseClosed {
@@ -85,14 +88,15 @@ func (c *core) runAfter(d time.Duration, f func()) {
 	}()
 }
 
-// noteProgress is called when something has ended for which Host.Suspend may wait.
+// noteProgress wakes Host.Suspend or Host.AwaitFreshLease, if either is waiting, to recheck its
+// condition.
 func (c *core) noteProgress() {
 	if s := c.progressSignal.Load(); s != nil {
 		wake(*s)
 	}
 }
 
-// wake puts a token into a channel that holds one.
+// wake signals a channel of capacity 1 without blocking.
 func wake(ch chan struct{}) {
 	select {
 	case ch <- struct{}{}:

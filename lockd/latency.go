@@ -2,8 +2,8 @@ package lockd
 
 import "time"
 
-// LatencyBounds are the upper bounds of a Latency's buckets. There is one more bucket, for longer
-// times.
+// LatencyBounds are the inclusive upper bounds of a Latency's buckets. One extra bucket counts
+// longer durations.
 var LatencyBounds = [...]time.Duration{
 	100 * time.Microsecond, 250 * time.Microsecond, 500 * time.Microsecond,
 	time.Millisecond, 2500 * time.Microsecond, 5 * time.Millisecond,
@@ -14,7 +14,7 @@ var LatencyBounds = [...]time.Duration{
 
 // Latency is a histogram of durations.
 type Latency struct {
-	Counts [len(LatencyBounds) + 1]uint64 // by the first bound that is not exceeded
+	Counts [len(LatencyBounds) + 1]uint64 // per bucket, not cumulative
 	Sum    time.Duration
 }
 

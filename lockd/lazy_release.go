@@ -1,4 +1,4 @@
-// How the release of an ephemeral file shares a log entry with the host's next command.
+// This file lets the release of an ephemeral file share a log entry with the host's next command.
 
 package lockd
 
@@ -16,19 +16,19 @@ import (
 const lazyReleaseDelay = 10 * time.Millisecond
 
 // lazyReleases delays the release that deletes an empty ephemeral file, so that a lock per key
-// costs one log entry instead of two. A lazy release has its place in the queue like any command,
-// but causes no entry by itself. It is proposed with the next other command, when any lock of this
-// host is recalled, or after lazyReleaseDelay.
+// costs one log entry instead of two. A lazy release is queued like any other command, but does not
+// trigger a proposal by itself. It is proposed with the next ordinary command, when any of this
+// host's locks is recalled, or after lazyReleaseDelay.
 //
-// This cannot affect safety. The table counts a lock as released from the moment it proposes that,
-// and the commands keep their order, so the delay is indistinguishable from a slow log. Programs on
-// this host must not see the file after its release, which is what AwaitLazyReleases is for.
+// This cannot affect safety. The table treats a lock as released as soon as it queues the release,
+// and commands keep their order, so the delay is indistinguishable from a slow log. However, local
+// programs must not see the file after its release; AwaitLazyReleases ensures that.
 //
-// It is guarded by core.mu, and belongs to the queue of the current session.
+// The struct is guarded by core.mu, and applies to the current session's queue.
 type lazyReleases struct {
-	first, last uint64        // the numbers of the latest run of lazy releases; 0: none may wait
-	timer       *time.Timer   // ends the wait of that run
-	pending     []lazyRelease // oldest first; may start with answered ones
+	first, last uint64        // sequence numbers of the releases being delayed; 0 if none
+	timer       *time.Timer   // ends the delay
+	pending     []lazyRelease // oldest first; may start with completed ones
 }
 
 type lazyRelease struct {
@@ -37,9 +37,9 @@ type lazyRelease struct {
 	queuedAt  int64
 }
 
-// mayBeLazy returns the file that a command of the table releases, if nobody else can be waiting
-// for that: the file is ephemeral and has no value, and no other host holds or requests a lock on
-// it. Otherwise it returns nil.
+// mayBeLazy returns the file that op releases if the release can be lazy, and nil otherwise. It can
+// be if nobody else could be waiting for it: the file is ephemeral, has no value or byte ranges,
+// and no other host holds or requests a lock on it.
 func mayBeLazy(v *state.View, session uint64, op *statepb.Release) *state.Node {
 	if op == nil || queue.Mode(op.Keep) != queue.None {
 		return nil
@@ -59,7 +59,7 @@ func mayBeLazy(v *state.View, session uint64, op *statepb.Release) *state.Node {
 	return n
 }
 
-// delayIfLazy is called for each command of the table, right after it was queued.
+// delayIfLazy delays a command that has just been queued, if it is a release that can be lazy.
 func (p *proposer) delayIfLazy(cmd *statepb.Command) {
 	n := mayBeLazy(p.View(), cmd.Session, cmd.GetRelease())
 	if n == nil {
@@ -67,10 +67,13 @@ func (p *proposer) delayIfLazy(cmd *statepb.Command) {
 	}
 	z := &p.lazy
 	z.pending = append(p.pendingLazyReleases(), lazyRelease{seq: cmd.Seq, file: n.Ino, dir: n.Parent, queuedAt: p.cfg.Now()})
+	// Consecutive lazy releases share the timer of the first, so none waits longer than
+	// lazyReleaseDelay.
 	if z.first != 0 && z.last == cmd.Seq-1 && z.first >= p.queue.FirstUnproposedSeq() {
 		z.last = cmd.Seq
 		return
 	}
+
 	z.first, z.last = cmd.Seq, cmd.Seq
 	if z.timer != nil {
 		z.timer.Reset(lazyReleaseDelay)
@@ -83,16 +86,16 @@ func (p *proposer) delayIfLazy(cmd *statepb.Command) {
 	})
 }
 
-// stopDelaying lets the lazy releases that are queued cause an entry.
+// stopDelaying lets the queued lazy releases be proposed immediately.
 func (z *lazyReleases) stopDelaying() { z.first, z.last = 0, 0 }
 
-// shouldDelay reports whether all commands that wait in a queue are lazy releases that may go on
-// waiting.
+// shouldDelay reports whether every unproposed command in q is a lazy release that may still be
+// delayed.
 func (z *lazyReleases) shouldDelay(q *commandQueue) bool {
 	return z.first != 0 && z.first <= q.FirstUnproposedSeq() && z.last == q.NextSeq()-1
 }
 
-// pendingLazyReleases drops the lazy releases that were answered, and returns the rest.
+// pendingLazyReleases discards the lazy releases that have been applied, and returns the rest.
 func (p *proposer) pendingLazyReleases() []lazyRelease {
 	z := &p.lazy
 	for len(z.pending) > 0 && (p.queue == nil || p.queue.HasResult(z.pending[0].seq)) {
@@ -101,8 +104,8 @@ func (p *proposer) pendingLazyReleases() []lazyRelease {
 	return z.pending
 }
 
-// findLazyRelease returns the latest unanswered lazy release of a file, or of any file in a
-// directory.
+// findLazyRelease returns the latest pending lazy release of the file ino or, if ino is a
+// directory, of any file in it.
 func (h *Host) findLazyRelease(ino uint64) (lazyRelease, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -114,16 +117,18 @@ func (h *Host) findLazyRelease(ino uint64) (lazyRelease, bool) {
 	return lazyRelease{}, false
 }
 
-// IsReleasingLazily reports whether this host has released an ephemeral file that its view still
-// shows. Every command that is executed from now on is applied after that release.
+// IsReleasingLazily reports whether this host has released an ephemeral file but not yet applied
+// the release, so that its view still shows the file. Any command executed from now on is applied
+// after that release.
 func (h *Host) IsReleasingLazily(file uint64) bool {
 	_, found := h.findLazyRelease(file)
 	return found
 }
 
-// AwaitLazyReleases proposes the lazy release of a file, or those of the files in a directory, and
-// waits until they are applied. Without a quorum it gives up Config.OpTimeout after the release,
-// and the fate of the files is unknown. It returns false if the caller is interrupted.
+// AwaitLazyReleases flushes the lazy release of the file ino, or of the files in the directory ino,
+// and waits until it is applied. Without a quorum, it gives up Config.OpTimeout after the release,
+// leaving it unknown whether the files still exist. It returns false only if the caller is
+// interrupted.
 func (h *Host) AwaitLazyReleases(c *Call, ino uint64) bool {
 	r, found := h.findLazyRelease(ino)
 	if !found {

@@ -1,4 +1,5 @@
-// A linearizable read waits until the host has applied all that was committed when it began.
+// This file implements linearizable reads, which wait until the host has applied everything that
+// was committed when the read started.
 
 package lockd
 
@@ -7,19 +8,22 @@ import (
 	"time"
 )
 
-// A linearizableRead waits for an entry, and for the commands that this host had queued before it.
-// Its fields are guarded by core.mu.
+// A linearizableRead waits until the host has applied the entry at index, and its own commands up
+// to seq. Its fields are guarded by core.mu.
 type linearizableRead struct {
 	index uint64
 	queue *commandQueue
 	seq   uint64
-	done  chan bool // gets whether the host has caught up; holds one
+	done  chan bool // buffered; receives whether the host has caught up
 }
 
-// readIndexTimeout limits the wait for an index and its entry, which the next leader may have dropped.
+// readIndexTimeout limits the wait for a read index and for its entry, which a new leader may have
+// discarded.
 const readIndexTimeout = time.Second
 
-// AwaitLinearizable is Barrier without an entry in the log, unless the leader is new, old or lost.
+// AwaitLinearizable gives the same guarantee as Barrier, but normally uses Log.ReadIndex and so
+// avoids a log entry. It falls back to a barrier if that fails or is slow, for example during a
+// leader change.
 func (h *Host) AwaitLinearizable(c *Call) error {
 	began, limit := time.Now(), h.cfg.OpTimeout
 	if h.proposer.awaitReadIndex(c, min(readIndexTimeout, limit/2)) {
@@ -30,7 +34,7 @@ func (h *Host) AwaitLinearizable(c *Call) error {
 	return err
 }
 
-// awaitReadIndex reports whether the host has caught up with the read index within the limit.
+// awaitReadIndex obtains a read index, and reports whether the host caught up with it within limit.
 func (p *proposer) awaitReadIndex(c *Call, limit time.Duration) (isCaughtUp bool) {
 	p.mu.Lock()
 	r := &linearizableRead{queue: p.queue, seq: p.lastSeq(), done: make(chan bool, 1)}
@@ -38,6 +42,7 @@ func (p *proposer) awaitReadIndex(c *Call, limit time.Duration) (isCaughtUp bool
 	if r.queue == nil {
 		return false
 	}
+
 	p.cfg.Log.ReadIndex(func(index uint64, err error) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -48,11 +53,13 @@ func (p *proposer) awaitReadIndex(c *Call, limit time.Duration) (isCaughtUp bool
 			p.reads = append(p.reads, r)
 		}
 	})
+
 	select {
 	case isCaughtUp = <-r.done:
 		return isCaughtUp
 	default:
 	}
+
 	c.ParkOnce()
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
@@ -61,13 +68,16 @@ func (p *proposer) awaitReadIndex(c *Call, limit time.Duration) (isCaughtUp bool
 		return isCaughtUp
 	case <-timer.C:
 	}
+
+	// Clearing r.queue tells a late ReadIndex callback that the read was abandoned.
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r.queue, p.reads = nil, slices.DeleteFunc(p.reads, func(other *linearizableRead) bool { return other == r })
 	return false
 }
 
-// finishRead ends a read if it can, and reports whether it has.
+// finishRead completes r if the host has caught up, or fails it if the session has changed. It
+// returns false if r must keep waiting.
 func (p *proposer) finishRead(r *linearizableRead) bool {
 	isSameSession := r.queue == p.queue
 	if isSameSession && (p.handledIndex < r.index || !p.hasResult(r.seq)) {
@@ -77,7 +87,8 @@ func (p *proposer) finishRead(r *linearizableRead) bool {
 	return true
 }
 
-// noteHandled is called when the host has handled the changes up to an entry.
+// noteHandled records that the host has handled all entries up to index, and completes the reads
+// that were waiting for them.
 func (p *proposer) noteHandled(index uint64) {
 	p.handledIndex = index
 	p.reads = slices.DeleteFunc(p.reads, p.finishRead)

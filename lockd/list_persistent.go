@@ -1,4 +1,4 @@
-// Persistent locks and orphan locks in listings, from their records in the state.
+// This file adds persistent and orphan locks to listings, from their records in the state.
 
 package lockd
 
@@ -9,12 +9,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// IsOrphan reports whether the lock has outlived its process. Since is then the time at which it
-// was left.
+// IsOrphan reports whether the lock has outlived its process. If so, Since is the time at which it
+// became an orphan.
 func (l *LockInfo) IsOrphan() bool { return l.orphanID != 0 }
 
-// HoldOptionsOf returns the terms of a hold or a keyed lock, or nil, and the time at which the lock
-// expires, or the zero time.
+// HoldOptionsOf returns the options of a hold or keyed lock, or nil for any other lock. It also
+// returns the lock's expiry time, which is zero if it has none.
 func (h *Host) HoldOptionsOf(l *LockInfo) (*state.HoldOptions, time.Time) {
 	if l.record == nil {
 		return nil, time.Time{}
@@ -22,9 +22,9 @@ func (h *Host) HoldOptionsOf(l *LockInfo) (*state.HoldOptions, time.Time) {
 	return l.record.Options, h.View().ExpiryOf(l.record, h.wallTime())
 }
 
-// withPersistentLocks adds to the locks of a resource its orphan locks, and the persistent locks
-// that are missing because they are not reported yet or are about to be left. So a lock is in every
-// listing from its grant to its end.
+// withPersistentLocks appends a resource's orphan locks to infos, along with any persistent locks
+// that are missing because they have not been reported yet or are becoming orphans. A persistent
+// lock therefore never disappears from listings while it exists.
 func (h *Host) withPersistentLocks(infos []LockInfo, ino uint64) []LockInfo {
 	listed, isFirst := make(map[holderKey]int), true // a small map needs no allocation
 	for p := range h.View().PersistentLocks(ino) {
@@ -64,7 +64,7 @@ type holderKey struct {
 	isToken bool
 }
 
-// addHolderKeys enters the index of each held lock under both its keys.
+// addHolderKeys records the index in infos of each held lock, keyed both by process and by token.
 func addHolderKeys(keys map[holderKey]int, infos []LockInfo) {
 	for i := range infos {
 		if l := &infos[i]; l.Mode != queue.None {

@@ -1,4 +1,4 @@
-// How listings show byte-range locks.
+// This file adds byte-range locks to listings.
 
 package lockd
 
@@ -14,10 +14,10 @@ import (
 
 // ByteRange is the range that a byte-range lock covers.
 type ByteRange struct {
-	Start, End uint64 // inclusive; End state.MaxOffset: to the end, however the file grows
+	Start, End uint64 // inclusive; an End of state.MaxOffset means end of file
 }
 
-// String returns "0-99", or "100-" for what reaches to the end of the file.
+// String formats the range as "0-99", or as "100-" if it extends to the end of the file.
 func (r ByteRange) String() string {
 	s := strconv.FormatUint(r.Start, 10) + "-"
 	if r.End < state.MaxOffset {
@@ -26,8 +26,9 @@ func (r ByteRange) String() string {
 	return s
 }
 
-// rangeInfos lists the byte-range locks of a file on all hosts: first those held, by their start,
-// then those that wait, in order. The state has them as soon as they exist. They have no tokens.
+// rangeInfos lists a file's byte-range locks on all hosts: held ranges by start offset, then
+// waiting requests in queue order. They come directly from the state, so there is no reporting
+// delay. Byte ranges have no tokens.
 func (h *Host) rangeInfos(ino uint64) (infos []LockInfo) {
 	v, own := h.View(), h.Session()
 	for r := range v.Ranges(ino) {
@@ -36,6 +37,7 @@ func (h *Host) rangeInfos(ino uint64) (infos []LockInfo) {
 		info.isCurrent = func() bool { return h.View().HasRange(ino, r) }
 		infos = append(infos, info)
 	}
+
 	reports := sync.OnceValue(func() map[rangeWaitKey]*state.Report { return rangeReports(v, ino) })
 	waits := 0
 	for w := range v.RangeWaits(ino) {
@@ -61,8 +63,9 @@ func rangeInfo(v *state.View, ino uint64, r state.Range, own uint64) LockInfo {
 	}
 }
 
-// pseudoPIDOfRange returns a number for the owner of a range if that is an unseen process, else 0. It is
-// made of the kernel's number of the owner, so all ranges of the process have the same.
+// pseudoPIDOfRange returns a pseudo-PID for the owner of r if it is in another PID namespace, and 0
+// otherwise. The value is derived from the kernel's lock owner ID, so it is the same for all of a
+// process's ranges.
 func pseudoPIDOfRange(r state.Range) uint64 {
 	if r.PID != 0 {
 		return 0
@@ -70,7 +73,7 @@ func pseudoPIDOfRange(r state.Range) uint64 {
 	return uint64(uint32(r.Owner ^ r.Owner>>32))
 }
 
-// rangeMode returns the lock mode that is compatible with others as a byte-range lock is.
+// rangeMode returns the lock mode equivalent to a byte-range lock: EX for writing, PR for reading.
 func rangeMode(r state.Range) queue.Mode {
 	if r.Write {
 		return queue.EX
@@ -78,10 +81,10 @@ func rangeMode(r state.Range) queue.Mode {
 	return queue.PR
 }
 
-// rangeWaitKey identifies a wait for a byte range.
+// rangeWaitKey identifies a waiting byte-range request across the cluster.
 type rangeWaitKey struct{ session, id uint64 }
 
-// rangeReports returns the reports of the waits for byte ranges of a file.
+// rangeReports returns the reports of a file's waiting byte-range requests.
 func rangeReports(v *state.View, ino uint64) map[rangeWaitKey]*state.Report {
 	reports := make(map[rangeWaitKey]*state.Report)
 	for r := range v.Reports(ino) {

@@ -1,4 +1,4 @@
-// Locks and waits of other hosts in listings, from their reports.
+// This file adds the locks and waits of other hosts to listings, from their reports.
 
 package lockd
 
@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// withRemoteLocks adds the reported waits of other hosts for a resource, and with withHeld their
-// locks. The waits come in the order of the queues, as far as that is known.
+// withRemoteLocks appends to infos the waits that other hosts have reported for a resource and, if
+// withHeld is set, their held locks. Waits are in queue order as far as that is known.
 func (h *Host) withRemoteLocks(infos []LockInfo, ino uint64, withHeld bool) []LockInfo {
 	v, own := h.View(), h.Session()
 	var held, waits []*state.Report
@@ -26,6 +26,7 @@ func (h *Host) withRemoteLocks(infos []LockInfo, ino uint64, withHeld bool) []Lo
 			held = append(held, r)
 		}
 	}
+
 	infos = slices.Grow(infos, len(held)+len(waits))
 	for _, r := range held {
 		infos = append(infos, h.reportedLockInfo(v, r))
@@ -60,7 +61,8 @@ func (h *Host) reportedLockInfo(v *state.View, r *state.Report) LockInfo {
 	return info
 }
 
-// pseudoPIDOfReport returns the number of an unseen process that a report is about, else 0.
+// pseudoPIDOfReport returns the pseudo-PID of a report's process if it is in another PID namespace,
+// and 0 otherwise. Reports carry it in their Started field.
 func pseudoPIDOfReport(r *state.Report) uint64 {
 	if r.PID != 0 || r.Tgid != 0 {
 		return 0
@@ -68,8 +70,9 @@ func pseudoPIDOfReport(r *state.Report) uint64 {
 	return r.Started
 }
 
-// isReleased reports whether a reported lock is released, since its host does not have that much of
-// the resource any more, or it has become an orphan lock. The report is withdrawn later.
+// isReleased reports whether r describes a lock that has been released but whose report has not
+// been withdrawn yet. That is the case if its host lock no longer covers it, or if it has become an
+// orphan.
 func isReleased(v *state.View, r *state.Report) bool {
 	if r.IsWait() {
 		return false
@@ -78,14 +81,14 @@ func isReleased(v *state.View, r *state.Report) bool {
 		r.Flags&queue.Persistent != 0 && v.FindOrphanLock(r.Ino, r.Mode, r.Token, r.PID) != nil
 }
 
-// isOfOtherHost reports whether a report stands for a present lock or wait of another session, and
-// not for a byte range.
+// isOfOtherHost reports whether r describes a current lock or wait of a session other than own. It
+// returns false for byte ranges.
 func isOfOtherHost(v *state.View, r *state.Report, own uint64) bool {
 	return r.Session != own && r.Kind != state.ReportRange && !isReleased(v, r)
 }
 
-// sortWaits sorts waits by resource, then by the place of their hosts in the state's queue, then by
-// their places in the queues of the hosts.
+// sortWaits sorts waits by resource, then by their host's position in the state's queue, and then
+// by their position in that host's queue.
 func sortWaits(v *state.View, waits []*state.Report) {
 	type key struct{ ino, session uint64 }
 	places := make(map[key]int)
@@ -98,6 +101,7 @@ func sortWaits(v *state.View, waits []*state.Report) {
 		}
 		places[key{r.Ino, r.Session}] += 0 // its host may have no request in the state
 	}
+
 	first := func(r *state.Report) int {
 		if r.AmongConversions {
 			return 0

@@ -1,15 +1,15 @@
-// Confirming a lock for a third party, which has the lock's sequencer and asks whether the lock is
-// still held. The replicated state only knows the host lock, which the host shares out to its
-// processes without an entry. But after a barrier the state shows which hosts may have the lock.
-// These hosts are asked, and the lock is confirmed only if one of them says that it has it:
+// This file checks for a third party whether the lock named by a sequencer is still held. The
+// replicated state knows only host locks, under which a host grants locks to its processes without
+// a log entry. After a barrier, however, the state shows which hosts could have the lock. Those
+// hosts are asked, and the lock is confirmed only if one of them says that it is held:
 //
-//	the host lock is gone or weaker        the lock is released: a host lock is never lowered
-//	                                       below the locks that are in use
-//	the host has it and says yes           the lock was held at some moment since the question
-//	the host has it and says no            the lock is released
-//	the host has it and does not answer    not known: an error, until the end of its session decides
+//	the host lock is gone or weaker   released: a host lock is never lowered below the
+//	                                  locks that are in use
+//	the host responds yes             held at some point after the query started
+//	the host responds no              released
+//	the host does not respond         unknown: an error, until its session ends
 //
-// So a lock of a paused or isolated host is never confirmed by what that host said before.
+// A lock on a paused or partitioned host is therefore never confirmed from stale information.
 
 package lockd
 
@@ -24,20 +24,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// LockRef names a lock by its resource, mode and token, as a sequencer does.
+// LockRef identifies a lock by its resource, mode and token, as a sequencer does.
 type LockRef struct {
 	Ino   uint64
 	Mode  queue.Mode
 	Token uint64
 }
 
-// ConfirmLock reports whether a process of any host holds a lock, or has left it as an orphan lock.
-// The caller must have passed a [Host.Barrier]. It waits for the answers of other hosts for at most
-// Config.OpTimeout, and then returns ErrNoAnswer. Like a Barrier it is not interrupted.
+// ConfirmLock reports whether a lock is held by a process on any host, or as an orphan lock. The
+// caller must have called [Host.Barrier] first. ConfirmLock returns ErrHostUnreachable if a host
+// that might have the lock does not respond within Config.OpTimeout. Like Barrier, it cannot be
+// interrupted.
 func (h *Host) ConfirmLock(c *Call, l LockRef) (held bool, err error) {
 	if h.View().FindOrphanLock(l.Ino, l.Mode, l.Token, 0) != nil {
 		return true, nil
 	}
+
 	c.ParkOnce()
 	ctx, cancel := context.WithTimeout(context.Background(), h.cfg.OpTimeout)
 	defer cancel()
@@ -46,11 +48,12 @@ func (h *Host) ConfirmLock(c *Call, l LockRef) (held bool, err error) {
 	for _, host := range hosts {
 		go func() { answers <- h.confirmOnHost(ctx, host, l) }()
 	}
+
 	for range hosts {
 		switch answer := <-answers; {
 		case answer == nil:
 			held = true
-			cancel() // the other answers do not matter
+			cancel() // the other responses no longer matter
 		case answer != ErrNotHeld:
 			err = answer
 		}
@@ -61,8 +64,8 @@ func (h *Host) ConfirmLock(c *Call, l LockRef) (held bool, err error) {
 	return false, err
 }
 
-// possibleHolders returns the hosts that may have a lock: their host lock covers it and is not
-// older than its grant.
+// possibleHolders returns the hosts that could have lock l: those whose host lock covers its mode
+// and is not older than its token.
 func (h *Host) possibleHolders(l LockRef) (hosts []string) {
 	v := h.View()
 	for x := range v.HostLocks(l.Ino) {
@@ -73,8 +76,8 @@ func (h *Host) possibleHolders(l LockRef) (hosts []string) {
 	return hosts
 }
 
-// confirmOnHost asks a host, which may be this one, whether it holds the lock: nil, ErrNotHeld, or
-// ErrNoAnswer.
+// confirmOnHost asks a host, possibly this one, whether it holds l. It returns nil if so,
+// ErrNotHeld if not, and ErrHostUnreachable if the host does not respond.
 func (h *Host) confirmOnHost(ctx context.Context, host string, l LockRef) error {
 	var held bool
 	var err error
@@ -93,11 +96,11 @@ func (h *Host) confirmOnHost(ctx context.Context, host string, l LockRef) error 
 	return nil
 }
 
-// unresponsiveTimeout is how long IsSilent waits for another host.
+// unresponsiveTimeout is how long IsUnresponsive waits for a response.
 const unresponsiveTimeout = time.Second
 
-// IsUnresponsive reports whether a session would leave a recall unanswered: its daemon has been replaced,
-// or does not answer a question.
+// IsUnresponsive reports whether a session's host would fail to respond to a recall, because it has
+// since opened a newer session or does not respond to a probe.
 func (h *Host) IsUnresponsive(c *Call, session uint64) bool {
 	v := h.View()
 	host := v.HostOf(session)
@@ -112,15 +115,15 @@ func (h *Host) IsUnresponsive(c *Call, session uint64) bool {
 	return errors.Is(h.confirmOnHost(ctx, host, LockRef{Ino: state.Root, Mode: queue.EX}), ErrHostUnreachable)
 }
 
-// OnConfirm adds a function that is called before this host says whether it holds a lock of a
-// resource. The function waits until the daemon has released all descriptors that programs have
-// closed so far. OnConfirm must be called before Start.
+// OnConfirm registers f to be called before this host says whether it holds a lock on ino. f must
+// block until the daemon has processed every close that programs have made so far. OnConfirm must
+// be called before Start.
 func (h *Host) OnConfirm(f func(ctx context.Context, ino uint64) error) {
 	h.onConfirm = append(h.onConfirm, f)
 }
 
-// HoldsLock reports whether a process of this host holds a lock now. It returns an error if that
-// cannot be known.
+// HoldsLock reports whether a process on this host currently holds lock l. It returns an error if
+// that cannot be determined.
 func (h *Host) HoldsLock(ctx context.Context, l LockRef) (bool, error) {
 	for _, awaitCloses := range h.onConfirm {
 		if err := awaitCloses(ctx, l.Ino); err != nil {
@@ -132,7 +135,8 @@ func (h *Host) HoldsLock(ctx context.Context, l LockRef) (bool, error) {
 	return h.table.HasLock(l.Ino, l.Mode, l.Token, func(t *table.Lock) bool { return l.isHeldBy(t.User.(*Lock)) }), nil
 }
 
-// isHeldBy reports whether a lock in the table is the named one, and a process has it.
+// isHeldBy reports whether held is the lock that l identifies, and is neither lost nor an unclaimed
+// grant.
 func (l LockRef) isHeldBy(held *Lock) bool {
 	return held.entry.Mode == l.Mode && held.entry.Token == l.Token && held.unclaimedGrant() == nil && !held.lost.Load()
 }

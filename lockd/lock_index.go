@@ -1,14 +1,14 @@
-// Indexes of the locks of a host.
+// This file defines the maps that index a host's locks by file or by process.
 
 package lockd
 
 import "github.com/lockfs/lockfs/lockd/process"
 
-// locksBy holds locks by a key that several of them may share.
+// locksBy is a multimap from keys to locks.
 type locksBy[K comparable] map[K]lockSet
 
 type (
-	locksByFile    = locksBy[process.File] // the file on which the descriptors are open
+	locksByFile    = locksBy[process.File] // keyed by the file that the descriptor is open on
 	locksByProcess = locksBy[uint32]
 )
 
@@ -31,13 +31,12 @@ func (b locksBy[K]) drop(key K, l *Lock) {
 	}
 }
 
-// lockSet is a set of locks. Most sets have one lock, which needs no allocation.
+// lockSet is a set of locks. The common case of a single lock needs no allocation.
 type lockSet struct {
 	only    *Lock // nil if several is used
 	several map[*Lock]struct{}
 }
 
-// Len returns the number of locks.
 func (s lockSet) Len() int {
 	if s.only != nil {
 		return 1

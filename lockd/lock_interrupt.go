@@ -1,15 +1,17 @@
-// Interrupted requests. The kernel restarts a flock(2) that a signal interrupts, as a new request.
-// A process that gets signals at short intervals, from a profiler or an interval timer, would go to
-// the end of the queue with each signal. So a request with Request.ResumeWithin keeps its place for
-// that time after an interrupt, and the same request for the same lock continues the wait. If the
-// lock is granted meanwhile, the grant can be claimed for the rest of that time. Another request
-// for the lock, or its release, ends this at once. A process that dies closes its descriptor, which
-// releases the lock.
+// This file lets interrupted requests keep their queue position. When a signal interrupts flock(2),
+// the kernel restarts it as a new request, so a process that gets frequent signals, from a profiler
+// or an interval timer, would go to the back of the queue each time.
 //
-//	interrupt ──► keeps its place ──┬─ same request ──► continues to wait
-//	                                ├─ granted ──► unclaimed ──┬─ same request ──► has the lock
-//	                                │                          └─ time over ──► released
-//	                                └─ time over, Release ──► withdrawn
+// A request with Request.ResumeWithin therefore stays queued for that long after an interrupt, and
+// an identical request on the same Lock resumes the wait. If the lock is granted in the meantime,
+// the grant can be claimed for the rest of that time. A different request or a release cancels the
+// interrupted request immediately. That covers a process that dies, because its descriptor is
+// closed.
+//
+//	interrupt ──► stays queued ──┬─ same request ──► keeps waiting
+//	                             ├─ granted ──► unclaimed ──┬─ same request ──► has the lock
+//	                             │                          └─ timeout ──► released
+//	                             └─ timeout, Release ──► withdrawn
 
 package lockd
 
@@ -20,11 +22,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// interruptedWait is a request that was interrupted and keeps its place.
+// interruptedWait is an interrupted request that stays queued in case its caller retries.
 type interruptedWait struct {
 	timer    *time.Timer
 	request  Request
-	heldMode queue.Mode // of a conversion: the mode that the lock had before, else None
+	heldMode queue.Mode // the mode held before a conversion; None for a new request
 }
 
 // matches reports whether a new request repeats the interrupted one.
@@ -32,9 +34,9 @@ func (g *interruptedWait) matches(r *Request, held queue.Mode) bool {
 	return g.heldMode == held && g.request.Ino == r.Ino && g.request.Mode == r.Mode && g.request.Flags == r.Flags
 }
 
-// keepPlace lets an interrupted request keep its place, and reports whether it does. A conversion
-// that would give up a part of the held mode, as from CW to PR, keeps no place, since its grant
-// could not be undone at once. Neither does a request of a persistent lock.
+// keepPlace leaves an interrupted request in its queue if possible, and reports whether it did. It
+// refuses for a persistent lock, and for a conversion that gives up part of the held mode, such as
+// CW to PR, because those grants could not be undone immediately.
 func (h *Host) keepPlace(l *Lock, w *waiter, r *Request) bool {
 	if r.ResumeWithin <= 0 || w.finished || l.wait != w || h.phase != phaseRunning || !r.Mode.Covers(l.entry.Mode) || l.entry.IsPersistent() {
 		return false
@@ -71,9 +73,10 @@ func (h *Host) cancelInterrupted(l *Lock, g *interruptedWait) {
 	}
 }
 
-// resumeInterrupted is called before every other operation on a lock. It ends an interrupted
-// request of the lock, unless r repeats that request. For a repetition it returns the wait that
-// continues, or claimed if the lock was granted meanwhile. held is the lock's present mode.
+// resumeInterrupted deals with any interrupted request on l before a new operation starts. If r
+// repeats that request, it returns the waiter to resume, or claimed if the lock was granted in the
+// meantime. Otherwise, or if r is nil, it cancels the interrupted request. held is the lock's
+// current mode.
 func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) (w *waiter, claimed bool) {
 	g := l.unclaimedGrant()
 	if l.wait != nil {
@@ -87,6 +90,7 @@ func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) 
 		h.collectTableOutput()
 		return nil, false
 	}
+
 	g.timer.Stop()
 	if c != nil {
 		h.setRequester(l, c, r.process)
@@ -94,9 +98,10 @@ func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) 
 	if l.unclaimedGrant() == g {
 		l.claimGrant()
 		h.noteGrant(l, r.TTL, held != queue.None)
-		h.table.NotifyBlocking(&l.entry) // there were no notices at the grant
+		h.table.NotifyBlocking(&l.entry) // blocking notices were suppressed while unclaimed
 		return nil, true
 	}
+
 	w = l.wait
 	w.interrupted, w.done, w.ttl = nil, make(chan struct{}), r.TTL
 	if c != nil {

@@ -1,4 +1,4 @@
-// Notices about locks: what they say, and which blocking notices the holder of a lock gets.
+// This file builds notices about locks, and decides which blocking notices a holder receives.
 
 package lockd
 
@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// lockNotice returns a notice about a lock. Its party is the lock's owner; a blocking notice names
-// the requester instead.
+// lockNotice returns a notice about l, with By set to the lock's process. For a blocking notice,
+// the caller replaces By with the blocked requester.
 func (c *core) lockNotice(kind notice.Kind, l *Lock) notice.Notice {
 	return notice.Notice{
 		Kind: kind, Time: c.wallTime(), Ino: l.entry.Ino, Mode: l.entry.Mode, Token: l.entry.Token,
@@ -22,15 +22,15 @@ func (c *core) lockNotice(kind notice.Kind, l *Lock) notice.Notice {
 	}
 }
 
-// identityOf returns the process that requested a lock of this host.
+// identityOf identifies the process that requested a local lock.
 func (c *core) identityOf(l *Lock) notice.ProcessIdentity {
 	return notice.ProcessIdentity{Host: c.cfg.Name, PID: cmp.Or(l.tgid, l.entry.PID), Unseen: l.pseudoPID()}
 }
 
-// notifyBlocking sends the blocking notices for one request that a lock blocks. Subscriptions get
-// one for each blocked request. The lock's own listener gets one for each requested mode, and
-// another one once the requester that caused it has stopped waiting. A request that is already
-// waiting then may not cause one.
+// notifyBlocking sends the notices that l blocks the request in e. Subscriptions get one notice per
+// blocked request. The lock's own listener gets one per requested mode, and can get another for
+// that mode once the earlier requester has stopped waiting, though not necessarily for a request
+// that was already queued by then.
 func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 	if l.unclaimedGrant() != nil || l.Listener == nil && !nf.hasSubscribers() {
 		return
@@ -39,6 +39,7 @@ func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 	if !request && !mode {
 		return
 	}
+
 	n := nf.lockNotice(notice.Blocking, l)
 	n.Wanted = e.Mode
 	if e.Waiter != nil {
@@ -47,6 +48,7 @@ func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 		s, _ := nf.View().Session(e.Requester.Session)
 		n.By = notice.ProcessIdentity{Host: s.Host, PID: e.Requester.PID, Comm: e.Requester.Comm}
 	}
+
 	if mode && l.Listener != nil && l.entry.Flags&queue.NoBAST == 0 {
 		nf.counts.Blocking++
 		nf.notifyListener(l, n)
@@ -56,26 +58,28 @@ func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 	}
 }
 
-// blockingNotice remembers a blocking notice: the requested mode and the wait.
+// blockingNotice records a blocking notice that was sent, so that it is not repeated for the same
+// request or mode.
 type blockingNotice struct {
 	mode        queue.Mode
-	ino         uint64 // where the request waits
-	waitingLock *Lock  // the waiting lock; nil: it is of another host
-	order       uint64 // of its wait
+	ino         uint64 // the resource at which the request waits
+	waitingLock *Lock  // the blocked local request; nil if it is remote
+	order       uint64 // waiter.order of a local request
 	requester   table.Requester
-	since       uint64 // when the wait of the requester's host began
+	since       uint64 // when a remote requester's host started waiting
 }
 
-// maxBlockingNotices bounds the blocking notices that are remembered for one lock.
+// maxBlockingNotices is the number of sent blocking notices remembered per lock.
 const maxBlockingNotices = 16
 
-// noteBlocked remembers a blocking notice. newMode reports whether no other known request waits for
-// this mode, newRequest whether there was no notice of this request before. A request of another
-// host comes twice: without delay by a recall, and later by its report.
+// noteBlocked records that l blocks the request in e. newMode reports whether it is the only known
+// request waiting for that mode, and newRequest whether it is being seen for the first time. A
+// remote request is seen twice: immediately through a recall, and later through its report.
 func (nf *notifier) noteBlocked(l *Lock, e *table.Event) (newMode, newRequest bool) {
 	if l.rare != nil && !nf.hasSubscribers() && slices.ContainsFunc(l.rare.blockingNotices,
 		func(t blockingNotice) bool { return t.mode == e.Mode && nf.stillBlocked(&t) }) {
 		return false, false
+
 	}
 	now := blockingNotice{mode: e.Mode, ino: e.Ino, requester: e.Requester}
 	if e.Waiter != nil {
@@ -85,6 +89,7 @@ func (nf *notifier) noteBlocked(l *Lock, e *table.Event) (newMode, newRequest bo
 		}
 	} else {
 		now.since = nf.View().HostWaitSince(e.Ino, e.Requester.Session)
+
 	}
 	extra := l.ensureRare()
 	if len(extra.blockingNotices) >= maxBlockingNotices {
@@ -92,6 +97,7 @@ func (nf *notifier) noteBlocked(l *Lock, e *table.Event) (newMode, newRequest bo
 	}
 	extra.blockingNotices = slices.DeleteFunc(extra.blockingNotices,
 		func(t blockingNotice) bool { return t.mode == e.Mode && !nf.stillBlocked(&t) })
+
 	newMode = !slices.ContainsFunc(extra.blockingNotices, func(t blockingNotice) bool { return t.mode == e.Mode })
 	newRequest = !slices.ContainsFunc(extra.blockingNotices, func(t blockingNotice) bool {
 		return t.waitingLock == now.waitingLock && t.order == now.order && t.requester.Session == now.requester.Session && t.requester.PID == now.requester.PID &&
@@ -103,7 +109,7 @@ func (nf *notifier) noteBlocked(l *Lock, e *table.Event) (newMode, newRequest bo
 	return newMode, newRequest
 }
 
-// stillBlocked reports whether the wait of an earlier blocking notice may still last.
+// stillBlocked reports whether the request behind an earlier blocking notice may still be waiting.
 func (nf *notifier) stillBlocked(t *blockingNotice) bool {
 	if t.waitingLock != nil {
 		return t.waitingLock.wait != nil && t.waitingLock.wait.order == t.order
@@ -111,7 +117,7 @@ func (nf *notifier) stillBlocked(t *blockingNotice) bool {
 	return t.since != 0 && nf.View().HostWaitSince(t.ino, t.requester.Session) == t.since
 }
 
-// dirsAbove returns the directories above a node, the nearest first.
+// dirsAbove returns a node's ancestors, nearest first.
 func dirsAbove(v *state.View, ino uint64) []*state.Node {
 	n := v.Node(ino)
 	if n == nil {
@@ -120,7 +126,7 @@ func dirsAbove(v *state.View, ino uint64) []*state.Node {
 	return dirsFrom(v, n.Parent)
 }
 
-// dirsFrom returns a directory and those above it.
+// dirsFrom returns dir and its ancestors, nearest first.
 func dirsFrom(v *state.View, dir uint64) (dirs []*state.Node) {
 	for d := v.Node(dir); d != nil; d = v.Node(d.Parent) {
 		dirs = append(dirs, d)

@@ -1,17 +1,17 @@
-// The time to live of a lock. When it is over, the host takes the lock from its holder.
+// This file implements lock TTLs. The host revokes a lock when its TTL expires.
 
 package lockd
 
 import "time"
 
-// ttl is the time to live of a lock.
+// ttl is the expiry timer of a lock with a time to live.
 type ttl struct {
 	timer     *time.Timer
 	expiresAt time.Time
-	isExpired bool // the lock is lost as soon as its commits are answered, see revokeExpired
+	isExpired bool // the timer has fired, but revocation may be waiting for commits
 }
 
-// setTTL sets the time to live of a lock. 0 leaves it as it is.
+// setTTL makes l expire after d. Zero keeps the current TTL, and Forever removes it.
 func (h *Host) setTTL(l *Lock, d time.Duration) {
 	if d == 0 {
 		return
@@ -32,9 +32,9 @@ func (h *Host) setTTL(l *Lock, d time.Duration) {
 	})
 }
 
-// revokeExpired takes a lock whose time to live is over. While a commit under the lock is not
-// answered it does nothing: else the next holder on this host would have the lock at once, and the
-// value would change under it.
+// revokeExpired revokes l if its TTL has expired. It does nothing while a commit under the lock is
+// in flight, because the next local holder would get the lock immediately and then see the value
+// change. countCommit calls it again when the last commit finishes.
 func (h *Host) revokeExpired(l *Lock) {
 	if t := l.ttl(); t == nil || !t.isExpired {
 		return
@@ -44,7 +44,7 @@ func (h *Host) revokeExpired(l *Lock) {
 	}
 }
 
-// stopTTL makes the time to live unlimited.
+// stopTTL removes the lock's TTL, if it has one.
 func (l *Lock) stopTTL() {
 	if t := l.ttl(); t != nil {
 		t.timer.Stop()

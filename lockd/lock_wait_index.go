@@ -1,4 +1,4 @@
-// The index by which a request finds the waiting requests of its own process.
+// This file indexes waiting requests, so that a request can find the others from its own process.
 
 package lockd
 
@@ -10,28 +10,29 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// waitingLocks holds the locks that wait, by the file and by the process. So the host need not look
-// at all of them to find those of a process.
+// waitingLocks indexes the host's waiting requests, so that those of one process can be found
+// without scanning them all.
 type waitingLocks struct {
-	// the file on which the descriptor is open; without requests of open(2), which has no
-	// descriptor yet
+	// byFile is keyed by the file that the descriptor is open on. It omits requests from open(2),
+	// which have no descriptor yet.
 	byFile    locksByFile
-	byProcess locksByProcess // the process of the requester
+	byProcess locksByProcess // keyed by the requesting process
 	byTarget  locksBy[waitTarget]
-	// the processes with a request that has met maxOwnWaits; true: searchAgainAfterGrant is due
+	// truncatedLists contains the processes for which a search stopped at maxOwnWaits. The value is
+	// true while searchAgainAfterGrant has a new search scheduled.
 	truncatedLists map[uint32]bool
 }
 
-// waitTarget is a process with the resource that it requests.
+// waitTarget is an index key that combines a process and the resource that it requests.
 type waitTarget struct {
 	process uint32
 	ino     uint64
 }
 
-// A request and the waiting requests of its process list each other as own locks, so the cost grows
-// with the square of their number. If a process has more than fewWaits of them, a request lists
-// only those that could block it: the requests for a directory above its resource, or for a node
-// below it. It lists at most maxOwnWaits, and as many for each file that it may have inherited.
+// Each waiting request lists its process's other waiting requests as own locks, which has a
+// quadratic cost. If a process has more than fewWaits of them, a request therefore lists only those
+// that could block it: requests for an ancestor or a descendant of its resource. It lists at most
+// maxOwnWaits of them, plus as many again for each file that the process may have inherited.
 const (
 	fewWaits    = 16
 	maxOwnWaits = 128
@@ -55,15 +56,16 @@ func (w *waitingLocks) drop(l *Lock) {
 	}
 }
 
-// noteTruncatedList notes that a request of a process does not list all its other ones.
+// noteTruncatedList records that one of a process's requests could not list all of its other
+// waiting requests.
 func (w *waitingLocks) noteTruncatedList(process uint32) {
 	if _, isKnown := w.truncatedLists[process]; !isKnown && process != 0 {
 		w.truncatedLists[process] = false
 	}
 }
 
-// waitersOfProcess yields the waiting locks that may be of the process that requests l. It may have
-// inherited the descriptors that are open on files.
+// waitersOfProcess yields the waiting requests that may belong to the same process as l. files are
+// the process's open files, whose descriptors it may have inherited.
 func (w *waitingLocks) waitersOfProcess(v *state.View, l *Lock, files []process.File, process uint32) iter.Seq[*table.Lock] {
 	return func(yield func(*table.Lock) bool) {
 		own := w.byProcess[process].All
@@ -81,7 +83,9 @@ func (w *waitingLocks) waitersOfProcess(v *state.View, l *Lock, files []process.
 				return
 			}
 		}
-		// the process may have opened the files itself, right at its start
+
+		// Count the process's own requests too, because it may have opened the files itself just
+		// after it started.
 		count = w.byProcess[process].Len()
 		for _, file := range files {
 			count += w.byFile[file].Len()
@@ -94,7 +98,7 @@ func (w *waitingLocks) waitersOfProcess(v *state.View, l *Lock, files []process.
 					break
 				}
 				if count > fewWaits && !isAbove(v, o.entry.Ino, l.entry.Ino) && !isAbove(v, l.entry.Ino, o.entry.Ino) {
-					break // the others request the same resource
+					break // the file's other waiters request the same resource
 				}
 				if !yield(&o.entry) {
 					return
@@ -104,8 +108,8 @@ func (w *waitingLocks) waitersOfProcess(v *state.View, l *Lock, files []process.
 	}
 }
 
-// waitersOnSamePath yields the waiting locks of a process for the directories above a resource, and for
-// the nodes below it.
+// waitersOnSamePath yields a process's waiting requests for the ancestors and descendants of a
+// resource.
 func (w *waitingLocks) waitersOnSamePath(v *state.View, of waitTarget) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		for _, dir := range dirsAbove(v, of.ino) {

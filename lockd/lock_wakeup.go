@@ -1,6 +1,6 @@
-// A blocked open(2), flock(2) or conversion is woken here, by Host.finishWait. The lock table has
-// granted or refused the request (table_events.go), a deadlock or a time limit has ended it, or the
-// lock was released or lost. The request sleeps in lock_wait.go.
+// This file wakes the requests that are blocked in lock_wait.go. Every wait ends in
+// Host.finishWait, whether the table granted or refused the request (table_events.go), it
+// deadlocked or timed out, or its lock was released or lost.
 
 package lockd
 
@@ -11,13 +11,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// handleGrant ends the wait of a request that is granted now.
+// handleGrant handles a grant by the table. It wakes the requester, unless the holder must first be
+// registered with the guard or the request was interrupted.
 func (h *Host) handleGrant(l *Lock, e *table.Event) {
 	w := l.wait
 	l.entry.Since = h.cfg.Now()
 	switch {
 	case w == nil && l.unclaimedGrant() == nil && l.Mode() == e.Mode:
-		// the lock is back in its former mode, after a grant that its requester never saw
+		// The lock has returned to its old mode after a grant that its requester never saw.
 	case w == nil:
 		h.noteGrant(l, 0, e.Converted)
 	case h.needsGuard(l, e.Mode):
@@ -30,7 +31,7 @@ func (h *Host) handleGrant(l *Lock, e *table.Event) {
 	}
 }
 
-// finishGrant gives a granted lock to its requester.
+// finishGrant completes a grant and wakes or notifies the requester.
 func (h *Host) finishGrant(l *Lock, isConversion bool) {
 	h.noteGrant(l, l.wait.ttl, isConversion)
 	if l.async {
@@ -43,7 +44,8 @@ func (h *Host) finishGrant(l *Lock, isConversion bool) {
 	h.finishWait(l, nil)
 }
 
-// withdrawRequest withdraws a request unless it is finished, or is being granted at this moment.
+// withdrawRequest removes a request from its queue and fails it with err. It does nothing if the
+// request has finished or is already being granted.
 func (h *Host) withdrawRequest(l *Lock, w *waiter, err error) {
 	if w.finished || l.wait != w || w.order != 0 && !l.entry.IsWaiting() || l.entry.IsPersisting() || w.isFencing {
 		return
@@ -52,7 +54,8 @@ func (h *Host) withdrawRequest(l *Lock, w *waiter, err error) {
 	h.finishWait(l, err)
 }
 
-// finishWait ends the wait of a lock and wakes its caller. err is nil if the lock is granted.
+// finishWait completes l's waiting request with err, which is nil for a grant. It wakes a blocked
+// caller, or sends notice.Failed if an asynchronous request has failed.
 func (h *Host) finishWait(l *Lock, err error) {
 	w := l.wait
 	h.waiting.drop(l)
@@ -64,6 +67,7 @@ func (h *Host) finishWait(l *Lock, err error) {
 			err = ErrNoLocks
 		}
 	}
+
 	w.finished, w.err = true, err
 	w.markActive()
 	if w.stopSearch != nil {
@@ -74,6 +78,7 @@ func (h *Host) finishWait(l *Lock, err error) {
 	}
 	h.reporter.removeWait(&w.report)
 	h.threads.removeWait(w.tid)
+
 	switch err {
 	case ErrBusy:
 		h.counts.Busy++
@@ -82,6 +87,7 @@ func (h *Host) finishWait(l *Lock, err error) {
 	case ErrInterrupted:
 		h.counts.Interrupts++
 	}
+
 	if w.done != nil {
 		close(w.done)
 		return
@@ -93,7 +99,7 @@ func (h *Host) finishWait(l *Lock, err error) {
 	}
 }
 
-// refusalError returns the error for the table's reason to refuse a request.
+// refusalError maps the table's reason for refusing a request to one of this package's errors.
 func refusalError(r table.Reason) error {
 	switch r {
 	case table.Busy, table.NoLease:

@@ -4,22 +4,22 @@ import "sync"
 
 // hostMutex is the type of core.mu. There are two ways to release it:
 //
-//   - core.unlock passes on the commands, events and notices that the critical section has put out.
-//     It is always correct.
-//   - Unlock passes nothing on. It is for a section that has put nothing out.
+//   - core.unlock first flushes the commands, events and notices that the critical section
+//     produced. It is always correct.
+//   - Unlock flushes nothing, and is only for critical sections that produce no output.
 //
-// The assertions are empty here, so the compiler removes them. The tests of this package replace
-// them, and Unlock, with methods that check: see mutex_test.go.
+// The assertion methods are no-ops, which the compiler removes. mutex_test.go overrides them, and
+// Unlock, with versions that check these rules.
 type hostMutex struct {
 	noAssertions //nolint:unused // the tests hide its methods
 	sync.Mutex
-	host *Host // for the checks
+	host *Host // used by the checks in tests
 }
 
 type noAssertions struct{} //nolint:unused // as above
 
-// AssertHeld begins a function whose caller must hold the mutex.
+// AssertHeld declares that the calling function requires the mutex to be held.
 func (noAssertions) AssertHeld() {} //nolint:unused // as above
 
-// AssertNotHeld begins a function that may block, or that locks the mutex itself.
+// AssertNotHeld declares that the calling function may block, or acquires the mutex itself.
 func (noAssertions) AssertNotHeld() {} //nolint:unused // as above

@@ -1,12 +1,12 @@
-// Processes that this host cannot see. If the PID namespace of a process is not contained in that
-// of this daemon, the kernel gives 0 as its ID, and nothing can be looked up for it. Its locks work
-// as all others. The machine's /proc would not help, because such a request does not say which
-// process has made it.
+// This file handles processes in another PID namespace. If a process's namespace is not nested in
+// the daemon's, the kernel reports its PID as 0. Its locks work normally, but nothing about it can
+// be looked up. Access to the machine's /proc would not help, because the request does not identify
+// the process.
 //
-// The host cannot tell whether two such locks belong to one process. So no lock counts as the
-// requester's own, and each has a number by which listings tell it from the others. But a deadlock
-// of such a process with itself looks like a wait for another process that works for long. Such a
-// wait continues by default. If Config.UnseenWait is set, it ends with ErrDeadlock after that time.
+// The host cannot tell whether two such locks belong to the same process. None of them counts as
+// the requester's own, and each gets a pseudo-PID that distinguishes it in listings. As a result, a
+// self-deadlock looks just like a long wait for another process. By default the wait continues. If
+// Config.OtherNamespaceWait is set, it fails with ErrDeadlock after that time.
 
 package lockd
 
@@ -19,16 +19,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// otherNamespaceCounts counts what a host knows of unseen processes.
+// otherNamespaceCounts holds the host's counters for processes in other PID namespaces.
 type otherNamespaceCounts struct {
-	requests    uint64 // for locks
-	failedWaits uint64 // waits that were ended
-	// that was given to an unseen process, also in earlier runs of the daemon with the same session
+	requests    uint64 // lock requests from such processes
+	failedWaits uint64 // waits failed after Config.OtherNamespaceWait
+	// lastPseudoPID is the last pseudo-PID assigned. It is preserved across reloads.
 	lastPseudoPID uint64
 }
 
-// noteOtherNamespaceRequest counts a request of an unseen process, and logs the first one. The lock gets a number,
-// which it keeps until its release.
+// noteOtherNamespaceRequest counts a request from another PID namespace, and gives the lock a
+// pseudo-PID that it keeps until it is released. The first such request logs a warning.
 func (d *deadlockDetector) noteOtherNamespaceRequest(l *Lock) {
 	d.mu.AssertHeld()
 	if x := l.ensureRare(); x.pseudoPID == 0 {
@@ -48,25 +48,28 @@ func (d *deadlockDetector) noteOtherNamespaceRequest(l *Lock) {
 		"values", "marked invalid, unless the writer calls fsync before it closes", "waits", "of such processes for each other "+waits)
 }
 
-// OtherNamespaceRequests returns how many requests for locks came from unseen processes.
+// OtherNamespaceRequests returns the number of lock requests from processes in other PID
+// namespaces.
 func (h *Host) OtherNamespaceRequests() uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.deadlocks.otherNamespace.requests
 }
 
-// blockingGrant is a grant that blocks a wait: of this host, or as another host has reported it.
+// blockingGrant identifies a held lock that blocks a request. It sets lock and since for a local
+// lock, and report for a remote one.
 type blockingGrant struct {
 	lock   *Lock
-	since  int64 // of the grant
+	since  int64 // time of the grant
 	report state.ReportKey
 }
 
-// maxBlockingGrants bounds how many grants are remembered for a wait.
+// maxBlockingGrants is the maximum number of blockers that otherNamespaceBlockers returns.
 const maxBlockingGrants = 16
 
-// limitOtherNamespaceWait ends the wait of an unseen process once the same grant to an unseen process has
-// blocked it for Config.UnseenWait.
+// limitOtherNamespaceWait arranges for a request from another PID namespace to fail with
+// ErrDeadlock if a single lock, also held from another namespace, blocks it for
+// Config.OtherNamespaceWait.
 func (d *deadlockDetector) limitOtherNamespaceWait(l *Lock, flags queue.Flags) {
 	d.mu.AssertHeld()
 	if d.cfg.OtherNamespaceWait > 0 && l.entry.PID == 0 && l.wait != nil && !l.wait.hasTimeout && flags&queue.NoDlckWt == 0 {
@@ -74,10 +77,10 @@ func (d *deadlockDetector) limitOtherNamespaceWait(l *Lock, flags queue.Flags) {
 	}
 }
 
-// watchOtherNamespaceWait looks at a wait again after Config.UnseenWait. before are the grants that blocked
-// it at the beginning of that time, and ended is the number of waits that had been ended by then.
-// If one more was ended, that may have broken the cycle of this wait, which then gets its full time
-// again.
+// watchOtherNamespaceWait rechecks a request after Config.OtherNamespaceWait, and fails it if one
+// of the locks in before still blocks it. ended is the current count of failed waits. If another
+// wait is failed in the meantime, that may have broken this request's cycle too, so the timer
+// restarts.
 func (d *deadlockDetector) watchOtherNamespaceWait(l *Lock, w *waiter, before []blockingGrant, ended uint64) {
 	d.runAfter(d.cfg.OtherNamespaceWait, func() {
 		d.mu.Lock()
@@ -96,7 +99,8 @@ func (d *deadlockDetector) watchOtherNamespaceWait(l *Lock, w *waiter, before []
 	})
 }
 
-// otherNamespaceBlockers returns the grants to unseen processes that block a wait.
+// otherNamespaceBlockers returns the held locks that block l and belong to processes in other PID
+// namespaces, on any host.
 func (d *deadlockDetector) otherNamespaceBlockers(l *Lock) (found []blockingGrant) {
 	others := false
 	for b := range d.table.Blockers(&l.entry, maxScannedBelow) {
@@ -108,6 +112,7 @@ func (d *deadlockDetector) otherNamespaceBlockers(l *Lock) (found []blockingGran
 			return found
 		}
 	}
+
 	if !others {
 		return found
 	}
@@ -122,7 +127,8 @@ func (d *deadlockDetector) otherNamespaceBlockers(l *Lock) (found []blockingGran
 	return found
 }
 
-// failOtherNamespaceWait ends a wait that may be a deadlock.
+// failOtherNamespaceWait breaks a presumed deadlock between l and the lock that blocks it, by
+// failing a request with ErrDeadlock.
 func (d *deadlockDetector) failOtherNamespaceWait(l *Lock, by blockingGrant) {
 	if by.lock != nil {
 		d.failYoungerWait(l, by.lock)

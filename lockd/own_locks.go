@@ -1,5 +1,6 @@
-// Which of the locks that block a request belong to its own process: an owner's locks on a
-// directory do not block its requests below it.
+// This file finds a request's own locks: the conflicting locks that belong to the requesting
+// process. They matter because a process's lock on a directory does not block its own requests
+// below that directory.
 
 package lockd
 
@@ -16,36 +17,41 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// maxLookups is how often the rivals of a request are looked at, if new ones appear while the host
-// looks at processes.
+// maxLookups limits the rounds of collectOwnLocks, which repeats if new conflicting locks appear
+// while it is reading /proc.
 const maxLookups = 3
 
-// ownLockBytes is the client memory for each own lock of a request that has more than fewRivals,
-// and for each lock and each count in a tally.
+// ownLockBytes is the client memory charged per element of a process index, and per own lock of a
+// request that has more than fewConflicts of them.
 const ownLockBytes = 128
 
-// conflictingLock is a lock that may block a request, and its descriptor.
+// conflictingLock is a lock that may block a request, together with the descriptor that determines
+// its owner.
 type conflictingLock struct {
 	lock *table.Lock
 	desc process.Descriptor
 }
 
-// collectOwnLocks returns the locks that block a request and belong to its own process. It gives up
-// if it would have to look at more than maxRivals at once. While it looks at processes, after Park,
-// it releases the mutex; it holds it again on return. It ends the wait if the user gets no memory
-// for the list.
+// collectOwnLocks returns the locks that conflict with l's request but belong to the same process.
+// It gives up, with isComplete false, if it would have to examine more than maxRivals locks or
+// files in one round. If the user's memory limit cannot cover the list, it fails the request.
+//
+// The caller must hold the mutex. collectOwnLocks releases it and parks the call while it reads
+// /proc.
 func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) (own table.OwnLocks, isComplete bool) {
 	w := l.wait
-	pid := cmp.Or(w.owner, l.tgid, l.entry.PID) // the thread of an asynchronous request may have ended
+	pid := cmp.Or(w.owner, l.tgid, l.entry.PID) // an asynchronous request's thread may have exited
 	if c != nil && c.PID != 0 {
 		pid = c.PID
 	}
+
 	w.hasSample = false
 	limits := inspectLimits{files: maxRivals, crowdSize: fewConflicts + 1, freeScanSize: CrowdSize, uid: l.entry.UID}
 	seen, isDetached := make(map[*table.Lock]bool), w.isDetached
-	// a try gets no report, which would tell whether its process is a detached heir
+	// A try-lock is never reported, so check here whether its process is a detached heir.
 	mayBeDetached := !isDetached && w.flags&queue.NoQueue != 0 && h.table.PotentialConflictCount(&l.entry, mode) >= reportCrowdSize
 	rivals := h.findNewConflicts(l, mode, nil, seen)
+
 	for i := range maxLookups {
 		h.unlock()
 		c.ParkOnce()
@@ -58,7 +64,7 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 		}
 		if isDetached {
 			owner.CompareWithAll()
-			limits.freeScanSize = math.MaxInt // it has paid
+			limits.freeScanSize = math.MaxInt // the full scan has already been charged
 		}
 		for _, r := range rivals {
 			if owner.Has(r.desc) {
@@ -66,6 +72,7 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 			}
 		}
 		by := h.reporter.inspectRequester(owner, limits)
+
 		h.mu.Lock()
 		if l.wait != w {
 			break // finished or withdrawn meanwhile
@@ -77,10 +84,12 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 			own.Index, w.hasSample = cmp.Or(by.processIndex, own.Index), true
 		}
 		if l.wait != w {
-			break // updateTally releases the mutex too
+			break // updateProcessIndex also releases the mutex
 		}
+
 		if !hasManyRivals && by.hasMoreFiles && len(h.waiting.byFile) <= maxRivals {
-			// among few rivals, the files serve only to find waiting requests
+			// With few conflicts, the files are needed only to find waiting requests, so use the
+			// files that have waiters instead.
 			by.files, by.hasMoreFiles = slices.Collect(maps.Keys(h.waiting.byFile)), false
 		}
 		if by.hasMoreFiles || hasManyRivals && h.mayInheritMoreThan(by, maxRivals) {
@@ -93,13 +102,16 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 			return own, false
 		}
 	}
+
 	if l.wait == w && len(own.Locks) > fewConflicts {
 		own.Locks = h.limitOwnLocks(l, own.Locks)
 	}
 	return own, true
 }
 
-// limitOwnLocks shortens a long list of own locks if it can, and charges the user for the rest.
+// limitOwnLocks reduces a long list of own locks to a representative sample if possible, and
+// charges the user for the memory of the rest. It fails the request if that exceeds the user's
+// limit.
 func (h *Host) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
 	w := l.wait
 	if !h.View().HasChildren(l.entry.Ino) {
@@ -112,7 +124,8 @@ func (h *Host) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
 	return own
 }
 
-// findNewConflicts returns the rivals of findRivals that are not in seen, and adds them to it.
+// findNewConflicts returns the potential conflicts that could count as own locks of l's request and
+// are not in seen, and adds them to seen.
 func (h *Host) findNewConflicts(l *Lock, mode queue.Mode, by *requester, seen map[*table.Lock]bool) (rivals []conflictingLock) {
 	for _, t := range h.findPotentialConflicts(l, mode, by) {
 		if !seen[t] && h.mayBeOwn(l, mode, t.User.(*Lock)) {
@@ -123,19 +136,22 @@ func (h *Host) findNewConflicts(l *Lock, mode queue.Mode, by *requester, seen ma
 	return rivals
 }
 
-// mayBeOwn reports whether a rival counts as an own lock of a request if one process has both.
+// mayBeOwn reports whether rival would count as an own lock of l's request if both turned out to
+// belong to the same process.
 func (h *Host) mayBeOwn(l *Lock, mode queue.Mode, rival *Lock) bool {
 	return !waitsForSameResource(&l.entry, &rival.entry) && !rival.hasOutlivedDescriptor() && !h.areConflictingTasks(l, mode, rival)
 }
 
-// hasOutlivedDescriptor reports whether a lock has outlasted its descriptor, and so belongs to no process.
+// hasOutlivedDescriptor reports whether l is becoming an orphan or its holder is being terminated.
+// Such a lock belongs to no process.
 func (l *Lock) hasOutlivedDescriptor() bool {
 	return l.entry.IsBecomingOrphan() || l.termination() != nil
 }
 
-// areConflictingTasks reports whether two tasks of one process exclude each other through a directory:
-// one has or wants the directory in a mode that conflicts with the lock of the other one below it.
-// For all other purposes the tasks count as one owner, since one of them may wait for the other.
+// areConflictingTasks reports whether l and rival belong to different tasks of one process and
+// conflict through a directory: one holds or requests the directory in a mode that excludes the
+// other's lock below it. For all other purposes the tasks count as one owner, because one may be
+// waiting for the other.
 func (h *Host) areConflictingTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
 	if l.entry.Task == 0 || rival.entry.Task == 0 || l.entry.Task == rival.entry.Task || l.tgid != rival.tgid {
 		return false
@@ -145,15 +161,15 @@ func (h *Host) areConflictingTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
 		isAbove(h.View(), l.entry.Ino, rival.entry.Ino) && !queue.Compatible(mode, other.Intent())
 }
 
-// waitsForSameResource reports whether a rival only waits, and for the very resource of the
-// request. Its owner does not matter then: requests of one process for one resource queue behind
-// each other like those of strangers. A process may have thousands of them.
+// waitsForSameResource reports whether rival holds nothing and is waiting for the same resource as
+// l. Its owner is then irrelevant, because one process's requests for a resource queue behind each
+// other like anyone else's. Skipping them matters, since a process may have thousands.
 func waitsForSameResource(l, rival *table.Lock) bool {
 	return rival.Ino == l.Ino && rival.WaitsAt() == l.Ino && !rival.IsHeld()
 }
 
-// file returns the file of the descriptor for which a request is made, or the zero value if the
-// process does not have the descriptor yet.
+// file returns the file that the requesting descriptor is open on, or the zero value for a request
+// from open(2), which has no descriptor yet.
 func (w *waiter) file(l *Lock) process.File {
 	if w.isFromOpen {
 		return process.File{}
@@ -161,7 +177,7 @@ func (w *waiter) file(l *Lock) process.File {
 	return l.File
 }
 
-// isAbove reports whether a directory is an ancestor of another node.
+// isAbove reports whether dir is a proper ancestor of ino.
 func isAbove(v *state.View, dir, ino uint64) bool {
 	for n := v.Node(ino); n != nil; n = v.Node(n.Parent) {
 		if n.Parent == dir {
@@ -171,12 +187,12 @@ func isAbove(v *state.View, dir, ino uint64) bool {
 	return false
 }
 
-// descriptorOf returns a lock's descriptor as package process identifies it.
+// descriptorOf returns the process.Descriptor that identifies a lock's open file.
 func descriptorOf(t *table.Lock) process.Descriptor {
 	l := t.User.(*Lock)
 	d := process.Descriptor{Opener: t.PID, FallbackThread: l.Opener, File: l.File, Opened: l.Opened}
 	if l.tgid != 0 {
-		d.Opener = l.tgid // the process, since the thread may have ended
+		d.Opener = l.tgid // prefer the process, because the thread may have exited
 	}
 	return d
 }

@@ -1,4 +1,5 @@
-// The rivals of a request: the locks that block it, unless they belong to its own process.
+// This file finds a request's potential conflicts: the locks that block it unless they turn out to
+// belong to the requesting process.
 
 package lockd
 
@@ -9,12 +10,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// fewConflicts is the number of rivals up to which a request looks at each of them.
+// fewConflicts is the largest number of potential conflicts that a request checks one by one.
 const fewConflicts = 64
 
-// findPotentialConflicts returns the rivals of a request that may belong to its process. by is nil while that
-// is not known. In a crowd it looks at the locks of the process instead of those of the resource,
-// if they are fewer.
+// findPotentialConflicts returns the locks that conflict with l's request and might belong to its
+// process. by is nil if the process has not been inspected yet. In a crowd, it scans the process's
+// locks instead of the resource's if there are fewer of them.
 func (h *Host) findPotentialConflicts(l *Lock, mode queue.Mode, by *requester) []*table.Lock {
 	h.mu.AssertHeld()
 	count := h.table.PotentialConflictCount(&l.entry, mode)
@@ -24,6 +25,7 @@ func (h *Host) findPotentialConflicts(l *Lock, mode queue.Mode, by *requester) [
 		}
 		return h.table.PotentialConflicts(&l.entry, mode, noLocks)
 	}
+
 	waiting := h.waiting.waitersOfProcess(h.View(), l, by.files, by.process)
 	passing, passingCount := h.findWaitersWithIntents(l, by.process)
 	var rivals []*table.Lock
@@ -38,8 +40,8 @@ func (h *Host) findPotentialConflicts(l *Lock, mode queue.Mode, by *requester) [
 	return h.table.OmitIndexed(by.processIndex, &l.entry, mode, l.wait.flags, rivals)
 }
 
-// findWaitersWithIntents returns the waiting requests of a process that may have intents on the path of l, and
-// about their number. A request without nodes below it needs only some of them.
+// findWaitersWithIntents returns a process's waiting requests that may hold intents on l's path,
+// and an estimate of their number. If l's resource has no children, a sample of them is enough.
 func (h *Host) findWaitersWithIntents(l *Lock, process uint32) (_ iter.Seq[*Lock], count int) {
 	all := h.waiting.byProcess[process]
 	switch count = all.Len(); {
@@ -59,8 +61,8 @@ func (h *Host) findWaitersWithIntents(l *Lock, process uint32) (_ iter.Seq[*Lock
 	}, count
 }
 
-// unindexedLocks returns the locks that a process has requested and that are not in its tally. It
-// may lack the newest ones.
+// unindexedLocks returns the locks that a process has requested and that are not in its process
+// index. The newest locks may be missing.
 func (h *Host) unindexedLocks(by *requester) lockSet {
 	if by.processIndex != nil {
 		return h.reporter.processIndexes.unindexed[by.process]
@@ -68,8 +70,8 @@ func (h *Host) unindexedLocks(by *requester) lockSet {
 	return h.reporter.byRequester[by.process]
 }
 
-// mayInheritMoreThan reports whether other processes have more than so many locks on the files of a
-// process.
+// mayInheritMoreThan reports whether the requester's open files carry more than most locks that
+// other processes requested, and that it might therefore have inherited.
 func (h *Host) mayInheritMoreThan(by *requester, most int) bool {
 	for l := range h.reporter.locksOpenInProcess(by) {
 		if l.tgid == by.process {
@@ -83,8 +85,8 @@ func (h *Host) mayInheritMoreThan(by *requester, most int) bool {
 	return false
 }
 
-// findCandidates returns the requests, and all locks that a process may hold outside its tally. It
-// may repeat a lock.
+// findCandidates returns the given requests plus every lock outside the process's index that the
+// process might hold. The result may contain duplicates.
 func (h *Host) findCandidates(by *requester, requests iter.Seq[*Lock]) (list []*table.Lock) {
 	rp := &h.reporter
 	for _, set := range [...]iter.Seq[*Lock]{requests, h.unindexedLocks(by).All, rp.byOpener[by.process].All, rp.locksOpenInProcess(by), rp.newestLocks} {
@@ -95,5 +97,5 @@ func (h *Host) findCandidates(by *requester, requests iter.Seq[*Lock]) (list []*
 	return list
 }
 
-// noLocks is an empty list of locks.
+// noLocks is an empty iterator.
 func noLocks(func(*table.Lock) bool) {}

@@ -1,4 +1,5 @@
-// The tallies of the processes that have many locks: see table.Tally.
+// This file maintains an index for each process that holds many locks, so that its requests need
+// not scan them all. See table.ProcessIndex.
 
 package lockd
 
@@ -9,30 +10,31 @@ import (
 	"github.com/lockfs/lockfs/lockd/memory"
 )
 
-// chargedProcessIndex holds the locks that one process has requested.
+// chargedProcessIndex is an index of one process's locks, together with the memory charged to its
+// user for it.
 type chargedProcessIndex struct {
 	table.ProcessIndex
 	charge memory.Charge
 }
 
-// processIndexSet has a tally for each process with many locks that has made a request in a crowd. A lock
-// enters it at the next such request, so a grant from the cache stays cheap. It is guarded by
-// core.mu.
+// processIndexSet holds an index for each process that has many locks and has made a request in a
+// crowd. New locks are indexed lazily, at the process's next such request, so that grants from the
+// cache stay cheap. It is guarded by core.mu.
 type processIndexSet struct {
 	memory        *memory.Ledger
 	byProcess     map[uint32]*chargedProcessIndex
-	unindexed     locksByProcess         // the held locks of these processes that their tallies may lack
-	exitedIndexes []*chargedProcessIndex // their processes have ended, and heirs keep some of the locks
+	unindexed     locksByProcess         // these processes' held locks that are not indexed yet
+	exitedIndexes []*chargedProcessIndex // the process has exited, but heirs hold some of its locks
 }
 
-// addLock notes that a lock is held for its process.
+// addLock marks a held lock for indexing if its process has an index.
 func (t *processIndexSet) addLock(l *Lock) {
 	if t.byProcess[l.tgid] != nil {
 		t.unindexed.add(l.tgid, l)
 	}
 }
 
-// dropLock notes that a lock has left the table.
+// dropLock updates the process's index and memory charge after l has left the table.
 func (t *processIndexSet) dropLock(l *Lock) {
 	if y := t.byProcess[l.tgid]; y != nil {
 		t.unindexed.drop(l.tgid, l)
@@ -43,8 +45,8 @@ func (t *processIndexSet) dropLock(l *Lock) {
 	}
 }
 
-// setProcess sets the process of a lock. If that of a held lock changes, the former one has usually
-// ended, and a later process with its ID must not get its tally.
+// setProcess changes the process that l belongs to. If a held lock changes process, the old process
+// has usually exited, so its index is retired lest a new process with the same PID get it.
 func (t *processIndexSet) setProcess(l *Lock, process uint32) {
 	if l.tgid == process || !l.entry.IsHeld() {
 		l.tgid = process
@@ -59,7 +61,8 @@ func (t *processIndexSet) setProcess(l *Lock, process uint32) {
 	t.addLock(l)
 }
 
-// sweepExited gives back the memory of the tallies whose processes have ended.
+// sweepExited refunds the memory that the indexes of exited processes no longer use, and discards
+// the empty ones.
 func (t *processIndexSet) sweepExited() {
 	t.exitedIndexes = slices.DeleteFunc(t.exitedIndexes, func(y *chargedProcessIndex) bool {
 		t.updateCharge(y)
@@ -71,12 +74,14 @@ func (t *processIndexSet) updateCharge(y *chargedProcessIndex) {
 	t.memory.Set(&y.charge, y.Size()*ownLockBytes)
 }
 
-// ensureProcessIndex gives a process a tally if it has many locks, and returns it, or nil.
+// ensureProcessIndex returns a process's index, creating one if the process holds more than
+// fewConflicts locks. Otherwise it returns nil.
 func (rp *reporter) ensureProcessIndex(process, uid uint32) *chargedProcessIndex {
 	t := &rp.processIndexes
 	if t.byProcess[process] != nil || process == 0 {
 		return t.byProcess[process]
 	}
+
 	locks := slices.Collect(rp.byRequester[process].All)
 	for l := range rp.newestLocks {
 		if l.tgid == process && l.entry.IsHeld() {
@@ -86,6 +91,7 @@ func (rp *reporter) ensureProcessIndex(process, uid uint32) *chargedProcessIndex
 	if len(locks) <= fewConflicts {
 		return nil
 	}
+
 	t.byProcess[process] = &chargedProcessIndex{charge: memory.Charge{UID: uid}}
 	for _, l := range locks {
 		t.addLock(l)
@@ -93,14 +99,14 @@ func (rp *reporter) ensureProcessIndex(process, uid uint32) *chargedProcessIndex
 	return t.byProcess[process]
 }
 
-// updateProcessIndex adds the locks of a process to its tally, as long as that leaves the user as much
-// memory as it takes. It returns the tally, or nil. The caller holds the mutex, which updateTally
-// releases now and then.
+// updateProcessIndex adds a process's unindexed locks to its index, and returns the index, or nil
+// if it has none. It stops early unless the user would still have as much free memory as the index
+// uses. The caller must hold the mutex, which is released between batches.
 func (h *Host) updateProcessIndex(process, uid uint32) *table.ProcessIndex {
 	h.mu.AssertHeld()
 	t, y := &h.reporter.processIndexes, h.reporter.ensureProcessIndex(process, uid)
 	count := 0
-	for l := range t.unindexed[process].All { // a map may change while it is ranged over
+	for l := range t.unindexed[process].All { // safe even though the map may change between batches
 		if t.byProcess[process] != y || h.memory.Check(y.charge.UID, (y.Size()+1)*ownLockBytes) != nil {
 			break
 		}
@@ -117,6 +123,7 @@ func (h *Host) updateProcessIndex(process, uid uint32) *table.ProcessIndex {
 			h.mu.Lock()
 		}
 	}
+
 	h.collectTableOutput()
 	if y = t.byProcess[process]; y == nil {
 		return nil

@@ -1,11 +1,13 @@
-// When a request looks for its own locks. A thousand searches at once would make other users, and
-// the renewal of the session, wait for the mutex and the processors. So each user has two turns:
+// This file schedules the searches for a request's own locks. A thousand concurrent searches would
+// starve other users, and session renewal, of the mutex and the CPU. Each user may therefore run
+// only one short and one long search in a crowd at a time:
 //
-//	few rivals ────────────────────► short search ──► done
-//	a crowd ──► turn for short ones ──┘      └─ many candidates ──► turn for long ones ──► done
+//	few conflicts ─────────────────► short search ──► done
+//	a crowd ──► wait for short turn ──┘      └─ many candidates ──► wait for long turn ──► done
 //
-// A request waits for its turns only for Config.TryTimeout. Then it enters its queue, where a
-// signal, its time limit or a hand-over can end it, and gets its own locks later.
+// A request waits for its turns for at most Config.TryLockTimeout. After that it is queued anyway,
+// so that a signal, a timeout or a reload can end it, and its own locks are found in the
+// background.
 
 package lockd
 
@@ -18,20 +20,23 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// searchTurns are the turns of the searches for own locks.
+// searchTurns limits each user to one short and one long search for own locks at a time.
 type searchTurns struct{ short, long pace.Turns }
 
-// findOwnLocks is lookUpOwnLocks for a request that is not in the table yet. If the result is not
-// complete, the caller calls searchOwnLocks once the request waits.
+// findOwnLocks searches for the own locks of a request that is not in the table yet, waiting for
+// the user's turn if necessary. It may release the mutex. If the result is incomplete, the caller
+// must call startOwnLockSearch once the request is queued.
 func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.OwnLocks, isComplete bool) {
 	if l.entry.PID == 0 || !h.table.DependsOnOwners(&l.entry, mode) {
 		return own, true
 	}
+
 	short := func() { own, isComplete = h.collectOwnLocks(c, l, mode, fewConflicts) }
 	began := time.Now()
 	wait := func(free <-chan struct{}) bool {
 		return awaitTurnUntil(time.After(h.cfg.TryLockTimeout - time.Since(began)))(free)
 	}
+
 	w, count := l.wait, h.table.PotentialConflictCount(&l.entry, mode)
 	if count >= CrowdSize || count > fewConflicts && h.searchTurns.long.IsTaken(l.entry.UID) {
 		h.runInTurn(c, l, &h.searchTurns.short, wait, short)
@@ -41,12 +46,13 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.OwnLoc
 	if isComplete || l.wait != w {
 		return own, true
 	}
+
 	h.runInTurn(c, l, &h.searchTurns.long, wait, func() { own, isComplete = h.collectOwnLocks(c, l, mode, math.MaxInt) })
 	return own, isComplete
 }
 
-// startOwnLockSearch starts a goroutine that searches the locks of the same process where a request
-// waits.
+// startOwnLockSearch searches in the background for the own locks of a waiting request, and passes
+// them to the table. If a search is already running, it will be repeated.
 func (h *Host) startOwnLockSearch(l *Lock) {
 	w := l.wait
 	if w == nil || h.phase == phaseClosed || l.entry.PID == 0 {
@@ -56,6 +62,7 @@ func (h *Host) startOwnLockSearch(l *Lock) {
 	if w.stopSearch != nil {
 		return
 	}
+
 	w.stopSearch = make(chan struct{})
 	wait := awaitTurnUntil(w.stopSearch)
 	isWaiting := func() bool { return l.wait == w && l.entry.IsWaiting() && h.phase != phaseClosed }
@@ -72,13 +79,14 @@ func (h *Host) startOwnLockSearch(l *Lock) {
 		}
 		w.needsLongSearch = !isComplete
 	}
+
 	h.goroutines.Go(func() {
 		h.mu.Lock()
 		defer h.unlock()
 		for w.needsAnotherSearch && isWaiting() {
 			if w.needsLongSearch {
 				h.runInTurn(nil, l, &h.searchTurns.long, wait, func() { search(math.MaxInt) })
-			} else { // in turn, since a take-over begins a search for each request
+			} else { // take a turn, because a reload starts a search for every request
 				h.runInTurn(nil, l, &h.searchTurns.short, wait, func() { search(fewConflicts) })
 			}
 		}
@@ -86,8 +94,9 @@ func (h *Host) startOwnLockSearch(l *Lock) {
 	})
 }
 
-// searchAsDetachedHeir repeats the search of a request once, after its report has found inherited
-// locks in a crowd. The first search was cheaper, and has missed descriptors with new numbers.
+// searchAsDetachedHeir repeats the search for a request's own locks, once and more thoroughly,
+// after its report has found inherited locks in a crowd. The first, cheaper search misses inherited
+// descriptors that were moved to another number.
 func (h *Host) searchAsDetachedHeir(l *Lock) {
 	if w := l.wait; w != nil && !w.isDetached {
 		w.isDetached = true
@@ -95,11 +104,13 @@ func (h *Host) searchAsDetachedHeir(l *Lock) {
 	}
 }
 
-// searchAgainAfter is the time in which the grants to one process share their searches.
+// searchAgainAfter is how long searchAgainAfterGrant waits, so that several grants to one process
+// share one round of searches.
 const searchAgainAfter = 50 * time.Millisecond
 
-// searchAgainAfterGrant repeats the searches of a process whose requests do not all list each
-// other. The lock that it was granted would otherwise block some of them for ever.
+// searchAgainAfterGrant schedules new own-lock searches for a process's waiting requests if their
+// lists were truncated. Otherwise the lock that the process has just been granted could block some
+// of them forever.
 func (h *Host) searchAgainAfterGrant(process uint32) {
 	if isDue, hasCutLists := h.waiting.truncatedLists[process]; isDue || !hasCutLists {
 		return
@@ -115,8 +126,9 @@ func (h *Host) searchAgainAfterGrant(process uint32) {
 	})
 }
 
-// runInTurn waits for the turn of a request's user, without the mutex, and then calls search. It
-// does not if wait has given up, or if the request has ended meanwhile.
+// runInTurn releases the mutex, waits for the requesting user's turn, and then calls search with
+// the mutex held again. It skips the search if wait gives up or the request has finished in the
+// meantime.
 func (h *Host) runInTurn(c *Call, l *Lock, turns *pace.Turns, wait pace.WaitFunc, search func()) {
 	w, uid := l.wait, l.entry.UID
 	h.unlock()
@@ -132,7 +144,7 @@ func (h *Host) runInTurn(c *Call, l *Lock, turns *pace.Turns, wait pace.WaitFunc
 	turn.Leave(h.isPacingAllowed())
 }
 
-// awaitTurnUntil returns a wait that gives up when a channel is ready.
+// awaitTurnUntil returns a pace.WaitFunc that gives up when end becomes ready.
 func awaitTurnUntil[T any](end <-chan T) pace.WaitFunc {
 	return func(free <-chan struct{}) bool {
 		select {

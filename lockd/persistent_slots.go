@@ -1,4 +1,4 @@
-// The persistent slots of a host that has left its cluster.
+// This file frees the persistent slots of a host that has left the cluster.
 
 package lockd
 
@@ -8,17 +8,19 @@ import (
 	"time"
 )
 
-// slotPollInterval is the time between two looks at a slot that a session still has.
+// slotPollInterval is how often FreeSlots rechecks a slot that a session still holds.
 const slotPollInterval = 100 * time.Millisecond
 
-// FreeSlots ends the orphan locks that a host has left on slots, and returns their paths. The other
-// orphan locks of the host stay, since they may protect things that still exist. If another host
-// has a persistent slot in its session, FreeSlots waits for the end of that session until ctx ends.
+// FreeSlots removes a host's orphan locks on slots, and returns their paths. The host's other
+// orphan locks are kept, because they may protect things that still exist. If host is remote and
+// its session still holds a persistent slot, FreeSlots waits until that session ends or ctx is
+// done.
 func (h *Host) FreeSlots(ctx context.Context, host string) (paths []string, err error) {
 	for {
 		if _, err := h.Barrier(nil); err != nil {
 			return paths, err
 		}
+
 		view, isHeld := h.View(), false
 		for p := range view.PersistentSlots(host) {
 			if !p.IsOrphan() {
@@ -32,6 +34,7 @@ func (h *Host) FreeSlots(ctx context.Context, host string) (paths []string, err 
 				return paths, err
 			}
 		}
+
 		if !isHeld || host == h.cfg.Name {
 			return paths, nil
 		}

@@ -1,5 +1,4 @@
-// The processes of this machine as the host sees them through /proc, and the files that they have
-// open.
+// This file defines how the host inspects local processes and their open files through /proc.
 
 package lockd
 
@@ -11,50 +10,53 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Processes are the functions of package process that a host uses, as an interface for tests. They
-// may block for a short time.
+// Processes abstracts the parts of package process that a host uses, so that tests can fake them.
+// Its methods may block briefly.
 type Processes interface {
 	ReadInfo(tid uint32) (process.Info, error)
-	// Tgid returns the process of a thread, 0 if it has ended.
+	// Tgid returns a thread's process ID, or 0 if the thread has exited.
 	Tgid(tid uint32) uint32
-	// Cmdline returns the arguments of a process. It may wait for a request to this very daemon:
-	// see process.Cmdline.
+	// Cmdline returns a process's arguments. It may block on a request to this daemon; see
+	// process.Cmdline.
 	Cmdline(pid uint32) string
-	// Comm returns the name of a thread, empty if it has ended. Like the name that Look returns, it
-	// may include a job: see state.SplitProcessName.
+	// Comm returns a thread's name, or "" if the thread has exited. As with ReadInfo, the name may
+	// include a job; see state.SplitProcessName.
 	Comm(tid uint32) string
-	// Owner returns an Owner, which says of many descriptors whether they are the process's own:
-	// see process.InheritanceCache.Owner.
+	// Owner returns an Owner for testing which descriptors belong to a thread's process. See
+	// process.InheritanceCache.Owner.
 	Owner(tid uint32, through process.File) Owner
-	// Heir returns a process that has inherited an open file whose process has ended: see
+	// FindHeir returns a process that has inherited the descriptor of an exited process, or 0. See
 	// process.FindHeir.
 	FindHeir(lost process.Descriptor, strangers []process.Descriptor) uint32
-	// Ancestors returns the parent of a thread's process, the parent of that, and so on.
+	// Ancestors returns the ancestors of a thread's process, starting with its parent.
 	Ancestors(tid uint32) []uint32
-	// IsStuck: see process.Machine.Look. One goroutine at a time calls it.
+	// IsStuck reports whether no process can release the descriptors in q; see
+	// process.StuckChecker.IsStuck. It is never called concurrently.
 	IsStuck(q process.StuckQuery) (isStuck bool, sleeps uint64)
 }
 
-// Owner says which descriptors belong to one process.
+// Owner tests which descriptors belong to one process. See process.Owner for details.
 type Owner interface {
 	Has(process.Descriptor) bool
-	// CompareWithAll makes Has thorough and slow: see process.Owner.
+	// CompareWithAll makes Has slower but more thorough, so that it also finds inherited
+	// descriptors that were moved to another number.
 	CompareWithAll()
-	// AddFormerParents extends Lineage by what CompareWithAll has found earlier.
+	// AddFormerParents adds to Lineage the processes that an earlier CompareWithAll found this one
+	// to have inherited descriptors from.
 	AddFormerParents()
-	// Files yields the files whose descriptors it may have inherited, and perhaps others: see
-	// process.Owner.
+	// Files yields at least the files whose descriptors the process may have inherited, each with
+	// its number of descriptors.
 	Files() iter.Seq2[process.File, int]
-	// Process returns the process, 0 if it has ended.
+	// Process returns the process ID, or 0 if the process has exited.
 	Process() uint32
 	// Lineage returns the process and its ancestors.
 	Lineage() []uint32
-	// Complete reports whether Files yields all that it has open, except the descriptor of the
-	// look-up.
+	// HasAllFiles reports whether Files yields every file that the process has open, apart from the
+	// requesting descriptor.
 	HasAllFiles() bool
 }
 
-// localProcesses looks at the processes of this machine.
+// localProcesses implements Processes by reading this machine's /proc.
 type localProcesses struct {
 	inheritance *process.InheritanceCache
 	machine     *process.StuckChecker
@@ -92,20 +94,21 @@ func (localProcesses) Ancestors(tid uint32) []uint32 { return process.Ancestors(
 
 func (m localProcesses) IsStuck(q process.StuckQuery) (bool, uint64) { return m.machine.IsStuck(q) }
 
-// mounts holds, for each mount of this daemon, a function that finds its open files.
+// mounts holds one function per mount that lists the mount's open descriptors for an inode.
 type mounts struct {
 	mu   sync.Mutex
 	open []func(process.File) []process.Descriptor
 }
 
-// AddMount adds a mount. open returns its open files of an inode, also those that hold no lock.
+// AddMount registers a mount. open must return the mount's open descriptors for an inode, including
+// those that hold no lock.
 func (h *Host) AddMount(open func(process.File) []process.Descriptor) {
 	h.mounts.mu.Lock()
 	defer h.mounts.mu.Unlock()
 	h.mounts.open = append(h.mounts.open, open)
 }
 
-// openFiles returns the open files of an inode of any mount.
+// openFiles returns the open descriptors for an inode across all mounts.
 func (m *mounts) openFiles(file process.File) (all []process.Descriptor) {
 	m.mu.Lock()
 	mounts := m.open

@@ -1,5 +1,5 @@
-// Removing and renaming. The state refuses both while other hosts hold locks below the name. It
-// then recalls the locks, and the host tries again.
+// This file removes and renames nodes. While other hosts have locks on or below a node, the state
+// refuses the command and recalls those locks, and this host retries.
 
 package lockd
 
@@ -15,12 +15,13 @@ import (
 // maxRecallWait is how long a removal or rename waits for other hosts to release cached locks.
 const maxRecallWait = time.Second
 
-// Remove removes a name. It returns ErrBusy if a process of this host holds or awaits a lock of the
-// node, or one of another host uses it. Locks that other hosts only cache are recalled, for at most
-// a second. With Posix this host's locks of a file are ignored, and from format level 2 on also
-// those of other hosts that outlive the name (Lock.OutlivesName), except where
-// [state.View.KeepsName]. If a directory has entries, the error is state.NotEmpty, whatever is
+// Remove removes a name. It returns ErrBusy if a local process holds or awaits a lock on the node,
+// or a process on another host is using one. Locks that other hosts only cache are recalled, which
+// may take up to a second. A non-empty directory always fails with state.NotEmpty, whatever is
 // locked below it.
+//
+// With op.Posix, local locks on a file are ignored. From format level 2, so are remote locks that
+// have Lock.OutlivesName set. op.Posix has no effect where [state.View.LocksProtectName] is true.
 func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 	var r removalTargets
 	v := h.View()
@@ -40,11 +41,12 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 	return res, err
 }
 
-// Rename moves a name, and replaces the target if there is one. The conditions of Remove apply to
-// the source with everything below it and to the target. With Posix the locks of this host move
-// along: then the error is ErrBusy if a mode in which another directory is locked excludes them, or
-// if the source is a locked directory. A node with a fence does not move below a directory that is
-// locked in PR, PW or EX.
+// Rename moves a name, replacing the target if it exists. The conditions of Remove apply to the
+// target, and to the source and everything below it.
+//
+// With op.Posix, local locks move with the source. Rename then returns ErrBusy if a lock on a
+// destination directory conflicts with them, or if the source is a locked directory. A fenced node
+// cannot move below a directory that is locked in PR, PW or EX.
 func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 	var r removalTargets
 	v := h.View()
@@ -55,6 +57,9 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 	if from != nil && from.Dir && from != to && h.hasLockAboveNL(from.Ino) {
 		return Result{}, ErrBusy
 	}
+
+	// Holders of the new parent would become fenced without the guard knowing them, so exclude them
+	// until the rename can no longer be applied.
 	if from != nil && op.Parent != op.NewParent && v.ContainsFence(from) {
 		l, lockErr := h.tryInternalLock(c, op.NewParent, queue.CW)
 		if lockErr != nil {
@@ -63,6 +68,7 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 		defer func() { h.runWhenOutcomeKnown(err, func() { h.Release(l) }) }()
 		op.LocksNewParent = true
 	}
+
 	r.mayGainFence = v.IsFenced(op.NewParent)
 	if from != nil {
 		r.add(from.Ino, !op.Posix)
@@ -80,12 +86,12 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 	return h.proposeWithRecalls(c, r, &statepb.Command{Op: &statepb.Command_Rename{Rename: op}})
 }
 
-// hasLockAboveNL reports whether a process of this host has a lock of a resource in a mode above NL.
+// hasLockAboveNL reports whether a local process holds a lock on ino in a mode stronger than NL.
 func (h *Host) hasLockAboveNL(ino uint64) bool {
 	h.lockAndUpdateTime()
 	defer h.unlock()
 	for t := range h.table.HeldLocks(ino) {
-		// else it is the lock that lockForMove has taken
+		// Ignore a CW lock without a listener, which lockForMove took.
 		if t.Mode > queue.NL && (t.Mode != queue.CW || t.User.(*Lock).Listener != nil) {
 			return true
 		}
@@ -93,11 +99,10 @@ func (h *Host) hasLockAboveNL(ino uint64) bool {
 	return false
 }
 
-// lockForMove lets the locks of a node and of everything below it move along into another
-// directory. Their intents must exist there before the move. So lockForMove locks that directory in
-// CW, which also takes the intents above it, until unlock is called. It returns ErrBusy if that is
-// not possible at once. If there is no lock or request below the node, it pins the node instead, so
-// that there will be none.
+// lockForMove prepares for moving ino, with the locks on and below it, into dir. Those locks need
+// intents on dir and its ancestors before the move, so lockForMove holds a CW try-lock on dir until
+// unlock is called. It returns ErrBusy if the try-lock fails. If there are no locks or requests to
+// move, it pins ino instead, so that none can appear.
 func (h *Host) lockForMove(c *Call, ino, dir uint64) (unlock func(), err error) {
 	if unpin, err := h.pin([]uint64{ino}); err == nil {
 		return unpin, nil
@@ -109,12 +114,13 @@ func (h *Host) lockForMove(c *Call, ino, dir uint64) (unlock func(), err error) 
 	return func() { h.Release(l) }, nil
 }
 
-// removalTargets are the resources that a command removes or moves.
+// removalTargets lists the resources that a command removes or moves.
 type removalTargets struct {
-	inos []uint64 // whose locks on other hosts are recalled
-	pins []uint64 // those of them that must not be locked on this host
+	inos []uint64 // resources whose locks on other hosts are recalled
+	pins []uint64 // the subset that must not be locked on this host
 
-	// the nodes may move below a fence, so the pins stay for as long as the command may be applied
+	// mayGainFence is set if the nodes are moving below a fence. The pins must then be kept for as
+	// long as the command could still be applied.
 	mayGainFence bool
 }
 
@@ -125,9 +131,9 @@ func (r *removalTargets) add(ino uint64, pin bool) {
 	}
 }
 
-// proposeWithRecalls proposes a command while some resources are pinned, and repeats it while other
-// hosts are recalled. If the session is lost it begins again in the next one, since the pins are
-// lost with it.
+// proposeWithRecalls executes a remove or rename while its targets are pinned, retrying while other
+// hosts' locks are being recalled. If the session is lost, the pins are lost too, so it starts over
+// in the next session.
 func (h *Host) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Command) (Result, error) {
 	for {
 		res, err := h.proposeInSession(c, r, command)
@@ -137,8 +143,8 @@ func (h *Host) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Co
 	}
 }
 
-// proposeInSession is proposeWithRecalls for one session. If that is lost during a recall it
-// returns errSessionLost.
+// proposeInSession pins the targets and retries the command within one session, for up to
+// maxRecallWait. It returns errSessionLost if the session is lost during a recall.
 func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Command) (_ Result, err error) {
 	session := h.Session()
 	unpin, err := h.pin(r.pins)
@@ -152,10 +158,12 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 			unpin()
 		}
 	}()
+
 	deadline, pause := time.Now().Add(maxRecallWait), time.Millisecond
-	// the only session for the command; 0 in the first attempt, which may go to the next session
+	// Retries are tied to one session. The first attempt is not, so it can wait for a new one.
 	var only uint64
 	for {
+		// Start watching before proposing, so that a fast response is not missed.
 		answered := h.watchRecalls(r.inos)
 		res, err := h.proposer.execute(c, command, &pendingCommand{Session: only}, waitLimits{timeout: h.cfg.OpTimeout})
 		lost := err == ErrLost || err == state.Recalling && session != 0 && res.Session != session
@@ -169,6 +177,7 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 			}
 			return res, err
 		}
+
 		session, only = res.Session, res.Session
 		retry := time.NewTimer(pause)
 		select {
@@ -190,15 +199,16 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 	}
 }
 
-// recallWatch waits for the result of the recalls for a command.
+// recallWatch waits for another host's response to the recalls that a remove or rename triggered.
 type recallWatch struct {
 	h    *Host
 	inos []uint64
-	done chan struct{} // closed when a host has answered
-	err  error         // ErrBusy: it uses a lock; nil: it lowered it, or permits the removal
+	done chan struct{} // closed when a host has responded
+	err  error         // ErrBusy if a lock is in use; nil if the command is worth retrying
 }
 
-// watchRecalls begins to watch the recalls of some resources and of everything below them.
+// watchRecalls starts watching for responses to recalls of the given resources and their
+// descendants.
 func (h *Host) watchRecalls(inos []uint64) *recallWatch {
 	w := &recallWatch{h: h, inos: inos, done: make(chan struct{})}
 	h.mu.Lock()
@@ -207,7 +217,7 @@ func (h *Host) watchRecalls(inos []uint64) *recallWatch {
 	return w
 }
 
-// finish records the answer. The caller holds the host's mutex.
+// finish records the response and wakes the waiter. The caller must hold the host's mutex.
 func (w *recallWatch) finish(err error) {
 	w.err = err
 	close(w.done)
@@ -220,8 +230,8 @@ func (w *recallWatch) stop() {
 	delete(w.h.recalls, w)
 }
 
-// handleRecallResponse handles the change that a host lock was lowered or permits the removal, or that a
-// command of this host was refused.
+// handleRecallResponse wakes the removes and renames that are waiting on the affected resource. c
+// says that another host has lowered its lock, allows the removal, or has refused the recall.
 func (h *Host) handleRecallResponse(c *state.Change, v *state.View) {
 	if len(h.recalls) == 0 {
 		return
@@ -233,14 +243,14 @@ func (h *Host) handleRecallResponse(c *state.Change, v *state.View) {
 		case c.Kind != state.HostRefused:
 			w.finish(nil)
 		case c.Session == h.session.id() && c.Wanted == queue.None:
-			// else a try for the lock was refused
+			// A refusal with a wanted mode would be for a try-lock, not for our command.
 			w.finish(ErrBusy)
 		}
 	}
 }
 
-// pin prevents new locks of resources during a removal. It returns ErrBusy if one of them is held
-// or awaited on this host.
+// pin prevents new local locks on the given resources until unpin is called. It returns ErrBusy if
+// any of them is held or awaited on this host.
 func (h *Host) pin(inos []uint64) (unpin func(), err error) {
 	h.mu.Lock()
 	defer h.unlock()

@@ -1,4 +1,5 @@
-// How a report is made: from the lock table, then from the processes.
+// This file builds reports in two steps: from the lock table under the mutex, and then from /proc
+// without it.
 
 package lockd
 
@@ -12,24 +13,25 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// unsentReport is one lock or wait that is being reported.
+// unsentReport is a report of one lock or wait that is still being built.
 type unsentReport struct {
 	report   *statepb.Reported
-	replaces uint64 // the report of the lock's former grant; 0: there is none
+	replaces uint64 // ID of the report of the lock's previous grant, or 0
 	lock     *Lock
-	// of a lock: the process that opened its descriptor, if it is not the one that requested the
-	// lock
+	// opener is the process that opened the lock's descriptor, if another thread requested the
+	// lock.
 	opener uint32
 
 	wait    *waitReport
-	file    process.File // of the descriptor for which the process waits
+	file    process.File // the file that the waiting descriptor is open on
 	delayed delayedLocks
-	// its user has had maxLookTime, so it is left to a later entry
+	// isPostponed is set if the user has used up maxInspectTime, so the wait is left for a later
+	// batch.
 	isPostponed bool
 }
 
-// reportAgain has a lock reported whose process or flags have changed. It keeps its ID, by which
-// waits and verdicts name it.
+// reportAgain schedules a new report for a lock whose process or flags have changed. The report
+// keeps its ID, because wait reports and deadlock records refer to it.
 func (rp *reporter) reportAgain(l *Lock) {
 	rp.mu.AssertHeld()
 	if !l.unreported {
@@ -39,7 +41,8 @@ func (rp *reporter) reportAgain(l *Lock) {
 	}
 }
 
-// newLockReport describes a lock that is held. Each grant gets a new ID.
+// newLockReport starts the report of a held lock. Each grant gets a new report ID. base is the
+// result of bootWallTime.
 func (rp *reporter) newLockReport(l *Lock, base time.Time) unsentReport {
 	var old uint64
 	if l.rare == nil || !l.rare.keepsReportID {
@@ -54,7 +57,8 @@ func (rp *reporter) newLockReport(l *Lock, base time.Time) unsentReport {
 	}}
 }
 
-// indexOpenFile notes the file on which the descriptor of a reported lock is open.
+// indexOpenFile records the device of a reported lock's descriptor, and indexes the lock by that
+// file if its inode differs from the resource's.
 func (rp *reporter) indexOpenFile(l *Lock) {
 	rp.devices[l.File.Dev] = true
 	if l.File.Ino != l.entry.Ino {
@@ -62,7 +66,8 @@ func (rp *reporter) indexOpenFile(l *Lock) {
 	}
 }
 
-// newWaitReport describes a wait.
+// newWaitReport starts the report of a waiting lock or byte-range request. base is the result of
+// bootWallTime.
 func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 	r := &statepb.Reported{Id: t.id, Since: base.Add(time.Duration(t.since)).UnixNano()}
 	x := unsentReport{wait: t, report: r}
@@ -75,6 +80,7 @@ func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 		t.waitsAt = w.ino
 		return x
 	}
+
 	l := t.lock
 	x.file = l.wait.file(l)
 	r.Ino, r.Kind, r.Mode, r.Flags = l.entry.Ino, uint32(state.ReportWait), uint32(l.entry.Wanted), uint32(l.entry.Flags)
@@ -83,7 +89,7 @@ func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 		r.Pid = l.wait.tid
 	}
 	if r.Pid == l.entry.PID {
-		r.Tgid = l.tgid // the thread may have ended
+		r.Tgid = l.tgid // the thread may have exited
 	}
 	if l.entry.IsConverting() {
 		r.Kind = uint32(state.ReportConversion)
@@ -91,20 +97,22 @@ func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 			r.Holds = []*statepb.ReportKey{{Ino: l.entry.Ino, Id: l.reportID}}
 		}
 	}
+
 	t.waitsAt = l.entry.WaitsAt()
 	t.isAmongConversions, t.rank = rp.table.Place(&l.entry)
 	r.At, r.First, r.Rank = t.waitsAt, t.isAmongConversions, t.rank
 	return x
 }
 
-// hasMoved reports whether a wait has another place than was reported. It may have retreated to a
-// directory and come back behind others.
+// hasMoved reports whether a wait's queue position differs from the one last reported. For example,
+// the request may have fallen back to waiting at a directory, and then returned behind others.
 func (rp *reporter) hasMoved(t *waitReport) bool {
 	first, rank := rp.table.Place(&t.lock.entry)
 	return t.lock.entry.WaitsAt() != t.waitsAt || first != t.isAmongConversions || rank != t.rank
 }
 
-// addProcesses completes reports with what is to be known of the processes.
+// addProcesses completes the reports with process information from /proc. The caller must not hold
+// the mutex.
 func (rp *reporter) addProcesses(list []unsentReport) {
 	rp.mu.AssertNotHeld()
 	look := rp.newProcessLookup()
@@ -119,27 +127,29 @@ func (rp *reporter) addProcesses(list []unsentReport) {
 			r.Pid = r.Tgid
 		}
 		if p.Tgid == 0 {
-			p = look(r.Pid) // the thread has ended
+			p = look(r.Pid) // the thread has exited
 		}
 		if p.Tgid == 0 && x.lock != nil {
 			p = look(x.lock.Opener)
 		}
 		if p.Tgid != 0 {
 			r.Tgid = p.Tgid
-			r.Started = uint64(look(p.Tgid).Started) // a thread begins later than its process
+			r.Started = uint64(look(p.Tgid).Started) // the process's start time, not the thread's
 		}
 		r.Comm = truncateComm(p.Comm)
 	}
+
 	rp.noteOwners(list)
 	rp.findDelayedLocks(list)
 	for i := range list {
 		r := list[i].report
-		// reports name processes, not threads, as notices do
+		// Like notices, reports identify processes rather than threads.
 		r.Pid = cmp.Or(rp.processes().Tgid(r.Pid), r.Pid)
 	}
 }
 
-// noteOwners stores in the locks which processes they belong to.
+// noteOwners records in each lock the processes that addProcesses found for it, and indexes the
+// lock by them.
 func (rp *reporter) noteOwners(list []unsentReport) {
 	rp.mu.Lock()
 	defer rp.mu.Unlock()
@@ -156,11 +166,11 @@ func (rp *reporter) noteOwners(list []unsentReport) {
 	}
 }
 
-// truncateComm bounds the name of a process.
+// truncateComm truncates a process name to maxCommLength bytes.
 func truncateComm(comm string) []byte { return []byte(comm[:min(len(comm), maxCommLength)]) }
 
-// newProcessLookup returns a function that looks at each thread once. It returns no information
-// about thread 0 and threads that have ended.
+// newProcessLookup returns a caching version of Processes.ReadInfo. It returns the zero value for
+// thread 0 and for threads that have exited.
 func (c *core) newProcessLookup() func(tid uint32) process.Info {
 	seen := make(map[uint32]process.Info)
 	return func(tid uint32) process.Info {

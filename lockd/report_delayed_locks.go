@@ -1,6 +1,7 @@
-// The locks that the report of a wait names: those that its process inherited, and those of its
-// ancestors, which may wait for it. A thousand waits can each delay the same thousand
-// locks, and every host would keep the product. So all waits of a host share a budget.
+// This file finds the locks whose release a waiting process delays: those that it has inherited,
+// and those held by its ancestors, which may be waiting for it. The wait's report lists both. A
+// thousand waits can each delay the same thousand locks, and every host would have to store the
+// product, so all of a host's waits share a budget.
 
 package lockd
 
@@ -16,47 +17,49 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The lengths of each of the two lists of a report, and what all reports of a host share.
+// Limits on the two lists of delayed locks in a wait's report. maxDelayedLocks applies to each
+// list, and delayedLockBudget to all of a host's reports together.
 const (
-	fewDelayedLocks   = 16 // a list of up to this length costs nothing of the budget
+	fewDelayedLocks   = 16 // this many locks per list are not charged to the budget
 	maxDelayedLocks   = 4096
 	delayedLockBudget = 1 << 17
 )
 
-// reportCrowdSize is the number of locks of a file from which they are a crowd for a report. Each
-// reader that waits would otherwise be compared with all others. Below it, process.Owner reads all
-// their openers even without CompareWithAll.
+// reportCrowdSize is the number of locks at which a file counts as crowded when building a wait's
+// report. Without this limit, every waiting reader would be compared with all the others. Below it,
+// process.Owner checks all openers even without CompareWithAll.
 const reportCrowdSize = 9
 
-// maxInspectTime is the time for the waits of one user in one entry of reports, apart from the last
-// wait. The reports of all other users wait meanwhile.
+// maxInspectTime limits the time spent reading /proc for one user's waits in a batch of reports,
+// because all other users' reports are delayed meanwhile. The last wait may overrun it.
 const maxInspectTime = 100 * time.Millisecond
 
-// delayedLocks are the reported locks whose release a wait delays, ordered by ID. Waits share the
-// lists.
+// delayedLocks describes the locks whose release a waiting process delays: the reported locks that
+// it has inherited, sorted by ID, and its ancestors, whose locks are looked up later. The slices
+// are shared between waits.
 type delayedLocks struct {
 	inherited         []*statepb.ReportKey
 	ancestors         []uint32
-	comparisonDeficit int // see requester; inherited may lack locks unless it is 0
-	// a comparison with a whole crowd has found inherited locks
+	comparisonDeficit int // nonzero if the rate limit left inherited incomplete
+	// isDetached is set if it took a full scan of a crowd to find the inherited locks.
 	isDetached bool
 }
 
-// delayBudget counts the locks that reported waits name beyond fewDelayedLocks. It is guarded by
-// core.mu.
+// delayBudget counts, in total and per user, the locks that wait reports list beyond the free
+// fewDelayedLocks. It is guarded by core.mu.
 type delayBudget struct {
 	total  int
 	byUser map[uint32]int
 }
 
-// delayShare is the part of a delayBudget that one wait has.
+// delayShare is the amount that one wait has charged to a delayBudget.
 type delayShare struct {
 	uid   uint32
 	locks int32
 }
 
-// take returns some locks of a list, first those of the resource ino, and adds their cost to a
-// share. A user gets at most half of the budget that the other users leave.
+// take returns as many of locks as the budget allows, preferring those on ino, and charges them to
+// share. One user can use at most half of the budget that other users leave.
 func (b *delayBudget) take(share *delayShare, locks []*statepb.ReportKey, ino uint64) (keys []*statepb.ReportKey) {
 	left := max(0, delayedLockBudget-b.total-b.byUser[share.uid]) / 2
 	room := min(maxDelayedLocks, fewDelayedLocks+left)
@@ -78,7 +81,7 @@ func (b *delayBudget) take(share *delayShare, locks []*statepb.ReportKey, ino ui
 	return keys
 }
 
-// refund empties a share.
+// refund returns a wait's share to the budget.
 func (b *delayBudget) refund(share *delayShare) {
 	if share.locks == 0 {
 		return
@@ -91,16 +94,18 @@ func (b *delayBudget) refund(share *delayShare) {
 	share.locks = 0
 }
 
-// addDelayedLocks puts into the report of a wait as many of its delayed locks as the budget
-// allows.
+// addDelayedLocks adds to a wait's report as many of its delayed locks as the budget allows:
+// inherited locks in Holds, and its ancestors' locks in Stalls.
 func (rp *reporter) addDelayedLocks(x *unsentReport) {
 	rp.mu.AssertHeld()
 	r, share := x.report, &x.wait.share
 	rp.delays.refund(share)
 	share.uid, x.wait.comparisonDeficit = r.Uid, x.delayed.comparisonDeficit
+
 	converted := r.Holds
 	r.Holds = slices.Concat(converted, rp.delays.take(share, x.delayed.inherited, r.Ino))
 	r.Holds = r.Holds[:min(len(r.Holds), maxDelayedLocks)]
+
 	x.wait.ancestors, x.wait.ancestorLocksListedAt = x.delayed.ancestors, rp.cfg.Now()
 	r.Stalls = rp.delays.take(share, rp.ancestorLockKeys(x.delayed.ancestors), r.Ino)
 	if k := rp.parentLockOn(r.Ino, x.delayed.ancestors); k != nil && (len(r.Stalls) == 0 || r.Stalls[0].Ino != r.Ino) {
@@ -110,7 +115,9 @@ func (rp *reporter) addDelayedLocks(x *unsentReport) {
 		_, isInherited := slices.BinarySearchFunc(x.delayed.inherited, k, compareReportIDs)
 		return isInherited || len(converted) > 0 && converted[0].Id == k.Id
 	})
-	// The state ignores a process's own lock. So it gets the lock as that of another process.
+
+	// The state ignores a process's own locks when it looks for cycles. To have it record a
+	// self-deadlock, report the blocking lock as if it belonged to an ancestor.
 	if l := x.wait.lock; l != nil && l.wait.selfDeadlockSince != 0 {
 		if own := rp.table.SelfDeadlock(&l.entry); own != nil {
 			r.Tgid, r.Holds, r.Stalls = 0, converted, []*statepb.ReportKey{{Ino: own.Ino, Id: own.User.(*Lock).reportID}}
@@ -118,8 +125,8 @@ func (rp *reporter) addDelayedLocks(x *unsentReport) {
 	}
 }
 
-// ancestorLocks yields the reported locks that some processes have opened or requested, up to
-// maxDelayedLocks.
+// ancestorLocks yields up to maxDelayedLocks of the reported locks that the given processes opened
+// or requested.
 func (rp *reporter) ancestorLocks(pids []uint32) iter.Seq[*Lock] {
 	rp.mu.AssertHeld()
 	return func(yield func(*Lock) bool) {
@@ -137,7 +144,7 @@ func (rp *reporter) ancestorLocks(pids []uint32) iter.Seq[*Lock] {
 	}
 }
 
-// ancestorLockKeys returns ancestorLocks in the order of their IDs.
+// ancestorLockKeys returns the report keys of the locks that ancestorLocks yields, sorted by ID.
 func (rp *reporter) ancestorLockKeys(pids []uint32) (keys []*statepb.ReportKey) {
 	for l := range rp.ancestorLocks(pids) {
 		keys = append(keys, &statepb.ReportKey{Ino: l.entry.Ino, Id: l.reportID})
@@ -145,11 +152,12 @@ func (rp *reporter) ancestorLockKeys(pids []uint32) (keys []*statepb.ReportKey) 
 	return sortKeys(keys)
 }
 
-// ancestorInterval is the least time between two reports of a wait because of new locks.
+// ancestorInterval is the minimum time before a wait is reported again because an ancestor has
+// acquired a lock.
 const ancestorInterval = time.Second
 
-// hasNewAncestorLocks reports whether an ancestor of a wait's process has got a lock since its
-// report. It looks only at ancestors with few locks.
+// hasNewAncestorLocks reports whether an ancestor of the waiting process has acquired a lock since
+// the wait was last reported. It checks at most fewDelayedLocks locks.
 func (rp *reporter) hasNewAncestorLocks(t *waitReport, now int64) bool {
 	rp.mu.AssertHeld()
 	if now-t.ancestorLocksListedAt < int64(ancestorInterval) {
@@ -165,8 +173,8 @@ func (rp *reporter) hasNewAncestorLocks(t *waitReport, now int64) bool {
 	return false
 }
 
-// parentLockOn returns the first reported lock of a resource if one of the parents has requested
-// it. The list of a parent with very many locks may lack it.
+// parentLockOn returns the key of the first held lock on ino if it is reported and one of parents
+// requested it, and nil otherwise. ancestorLocks can miss that lock if a parent has very many.
 func (rp *reporter) parentLockOn(ino uint64, parents []uint32) *statepb.ReportKey {
 	rp.mu.AssertHeld()
 	for t := range rp.table.HeldLocks(ino) {
@@ -180,8 +188,8 @@ func (rp *reporter) parentLockOn(ino uint64, parents []uint32) *statepb.ReportKe
 
 func compareReportIDs(a, b *statepb.ReportKey) int { return cmp.Compare(a.Id, b.Id) }
 
-// findDelayedLocks adds the delayed locks to the unsent reports of waits. It looks at each process
-// once.
+// findDelayedLocks finds the delayed locks for each wait in list, inspecting each process only
+// once. It postpones a user's remaining waits after maxInspectTime.
 func (rp *reporter) findDelayedLocks(list []unsentReport) {
 	rp.mu.AssertNotHeld()
 	inherited := make(map[processLockQuery]delayedLocks)
@@ -196,6 +204,7 @@ func (rp *reporter) findDelayedLocks(list []unsentReport) {
 		x.delayed = getOrCompute(inherited, query, func() delayedLocks { return rp.locksOfProcess(query, x.file) })
 		x.delayed.ancestors = getOrCompute(ancestors, pid, func() []uint32 { return rp.processes().Ancestors(pid) })
 	}
+
 	spent := make(map[uint32]time.Duration) // by user
 	for i := range list {
 		x, uid := &list[i], list[i].report.Uid
@@ -211,7 +220,7 @@ func (rp *reporter) findDelayedLocks(list []unsentReport) {
 	}
 }
 
-// getOrCompute returns the value of a key, and computes it if it is not known.
+// getOrCompute returns known[key], calling compute and caching the result if the key is missing.
 func getOrCompute[K comparable, V any](known map[K]V, key K, compute func() V) V {
 	v, ok := known[key]
 	if !ok {
@@ -221,25 +230,27 @@ func getOrCompute[K comparable, V any](known map[K]V, key K, compute func() V) V
 	return v
 }
 
-// sortKeys orders keys by their IDs, and removes repeated ones.
+// sortKeys sorts report keys by ID and removes duplicates.
 func sortKeys(keys []*statepb.ReportKey) []*statepb.ReportKey {
 	slices.SortFunc(keys, compareReportIDs)
 	return slices.CompactFunc(keys, func(a, b *statepb.ReportKey) bool { return a.Id == b.Id })
 }
 
-// processLockQuery chooses reported locks of a process. All requests of a process share one query,
-// however many threads it has: their descriptors have no locks, so they make no difference.
+// processLockQuery holds the arguments of locksOfProcess, and is the cache key for its result. All
+// of a process's new requests share one query, however many threads make them, because their
+// descriptors hold no locks and so don't affect the result.
 type processLockQuery struct {
-	process   uint32       // or one of its threads
-	converted process.File // of the descriptor whose lock it converts; this lock is left out
-	except    uint32       // the process whose own requests are left out; 0: none
-	uid       uint32       // of the request that waits
+	process   uint32       // the process, or one of its threads
+	converted process.File // for a conversion, the file of the lock to leave out
+	except    uint32       // leave out locks requested by this process, unless 0
+	uid       uint32       // the requesting user
 }
 
-// locksOfProcess returns the reported locks that a process has. It looks at the files that the
-// process has open, however many locks the host has. If the process has many descriptors, it finds
-// only the locks that the process may have inherited, and those that the host knows to be its own.
-// For requestFile see process.InheritanceCache.Owner. The result says nothing of its parents.
+// locksOfProcess returns the reported locks that a process holds through its descriptors. Its cost
+// depends on the process's open files, not on the number of locks on the host. For a process with
+// many descriptors, it finds only the locks that may be inherited and those already known to be the
+// process's own. It does not set the result's ancestors. For requestFile, see
+// process.InheritanceCache.Owner.
 func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File) delayedLocks {
 	type candidate struct {
 		key  *statepb.ReportKey
@@ -248,6 +259,7 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 	var locks []candidate
 	owner := rp.processes().Owner(of.process, requestFile)
 	by := rp.inspectRequester(owner, inspectLimits{files: math.MaxInt, crowdSize: reportCrowdSize, uid: of.uid})
+
 	rp.mu.Lock()
 	add := func(from iter.Seq[*Lock], most int) {
 		for l := range from {
@@ -268,6 +280,8 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 		}
 	}
 	rp.mu.Unlock()
+
+	// owner.Has reads /proc, so the candidates are checked without the mutex.
 	var keys []*statepb.ReportKey
 	for _, l := range locks {
 		if len(keys) < maxDelayedLocks && owner.Has(l.desc) {
@@ -277,7 +291,7 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 	return delayedLocks{inherited: sortKeys(keys), comparisonDeficit: by.comparisonDeficit, isDetached: by.isFullScanCharged && len(keys) > 0}
 }
 
-// locksOpenOnFile returns the held locks whose descriptors are open on a file.
+// locksOpenOnFile yields the held locks whose descriptors are open on file.
 func (rp *reporter) locksOpenOnFile(file process.File) iter.Seq[*Lock] {
 	rp.mu.AssertHeld()
 	return func(yield func(*Lock) bool) {

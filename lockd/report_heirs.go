@@ -1,5 +1,6 @@
-// Locks whose process has ended while another one, usually its child, still has the descriptor.
-// Listings must name the process that has the lock, since that is the one to end.
+// This file finds the heirs of locks whose process has exited while another process, usually a
+// child, still has the descriptor. Listings must show the heir, because that is the process to kill
+// to free the lock.
 
 package lockd
 
@@ -9,14 +10,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// heirInterval is how often the host looks whether the processes with reported locks live.
+// heirInterval is how often the host checks whether the processes with reported locks are still
+// alive.
 const heirInterval = 2 * time.Second
 
-// maxHeirs limits the search for heirs: each takes milliseconds. The next ones follow later.
+// maxHeirs limits the heir searches per check, because each takes milliseconds. The remaining locks
+// are handled by later checks.
 const maxHeirs = 16
 
-// watchHeirs is the goroutine that calls reportHeirs. A search can read millions of descriptors, so
-// no report waits for it.
+// watchHeirs calls reportHeirs periodically. It has its own goroutine because a search can read
+// millions of descriptors, and must not delay other reports.
 func (rp *reporter) watchHeirs() {
 	ticker := time.NewTicker(heirInterval)
 	defer ticker.Stop()
@@ -33,18 +36,18 @@ func (rp *reporter) watchHeirs() {
 	}
 }
 
-// reportHeirs finds the processes that have inherited reported locks, and has these locks reported
-// again.
+// reportHeirs finds the processes that have inherited reported locks from exited ones, and reports
+// those locks again.
 func (rp *reporter) reportHeirs() {
 	locks := rp.locksOfExitedProcesses()
 	for l, x := range locks {
-		if !x.hadExited { // a lock of a process that has just ended is released in a moment
+		if !x.hadExited { // wait one interval: the lock is probably about to be released
 			continue
 		}
 		heir := rp.processes().FindHeir(x.descriptor, rp.otherFiles(x.descriptor))
 		rp.mu.Lock()
 		if l.reportID == x.reportID {
-			rp.byRequester.drop(l.tgid, l) // so a lock without an heir is not searched for again
+			rp.byRequester.drop(l.tgid, l) // even without an heir, to avoid searching again
 			if heir != 0 {
 				rp.processIndexes.setProcess(l, heir)
 				rp.byRequester.add(heir, l)
@@ -56,14 +59,14 @@ func (rp *reporter) reportHeirs() {
 	rp.exitedProcessLocks = locks
 }
 
-// exitedProcessLock is a reported lock whose process has ended.
+// exitedProcessLock describes a reported lock whose process has exited.
 type exitedProcessLock struct {
 	reportID   uint64
 	descriptor process.Descriptor
-	hadExited  bool // the process had ended already at the previous check
+	hadExited  bool // the process had already exited at the previous check
 }
 
-// locksOfExitedProcesses returns some of the reported locks whose processes have ended.
+// locksOfExitedProcesses returns up to maxHeirs reported locks whose processes have exited.
 func (rp *reporter) locksOfExitedProcesses() map[*Lock]exitedProcessLock {
 	rp.mu.Lock()
 	pids := make([]uint32, 0, len(rp.byRequester))
@@ -73,6 +76,7 @@ func (rp *reporter) locksOfExitedProcesses() map[*Lock]exitedProcessLock {
 		}
 	}
 	rp.mu.Unlock()
+
 	var found map[*Lock]exitedProcessLock
 	for _, pid := range pids {
 		if len(found) >= maxHeirs || rp.processes().Tgid(pid) != 0 {
@@ -92,7 +96,8 @@ func (rp *reporter) locksOfExitedProcesses() map[*Lock]exitedProcessLock {
 	return found
 }
 
-// otherFiles returns all other open files of the inode of a descriptor, with and without locks.
+// otherFiles returns the descriptors other than d that are open on d's inode, whether or not they
+// hold a lock.
 func (rp *reporter) otherFiles(d process.Descriptor) (others []process.Descriptor) {
 	for _, x := range rp.mounts.openFiles(d.File) {
 		if x.Opened != d.Opened || x.Opener != d.FallbackThread {

@@ -1,4 +1,4 @@
-// The lists in which locks and waits stand until they are reported.
+// This file defines the lists that hold locks and waits until they are reported.
 
 package lockd
 
@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/internal/intrusive"
 )
 
-// unreportedLocks is a list of the locks that are not reported yet, in the order of their grants.
-// It is guarded by core.mu.
+// unreportedLocks lists the locks that have not been reported yet, in grant order. It is guarded by
+// core.mu.
 type unreportedLocks struct{ intrusive.List[Lock] }
 
 func unreportedLinks(l *Lock) *intrusive.Links[Lock] { return &l.links }
@@ -29,9 +29,9 @@ func (u *unreportedLocks) drop(l *Lock) {
 	}
 }
 
-// takeOlder removes and returns the locks that are to be reported. It returns none unless the
-// oldest lock was granted at or before the time first. Otherwise it returns those that were granted
-// at or before the time before.
+// takeOlder removes and returns a batch of locks to report. If the oldest lock was granted after
+// first, it returns nothing. Otherwise it returns up to maxLockReports locks that were granted no
+// later than before.
 func (u *unreportedLocks) takeOlder(first, before int64) (list []*Lock) {
 	if u.First() == nil || u.First().entry.Since > first {
 		return nil
@@ -43,30 +43,31 @@ func (u *unreportedLocks) takeOlder(first, before int64) (list []*Lock) {
 	return list
 }
 
-// waitReport is the report of a wait, and its place in a list. It is part of a waiter or of a
+// waitReport tracks the reporting of one waiting request. It is embedded in a waiter or a
 // rangeWait.
 type waitReport struct {
-	lock  *Lock      // that waits; nil: wait is set
-	wait  *rangeWait // for a byte range
+	lock  *Lock      // the waiting lock; nil for a byte range
+	wait  *rangeWait // the waiting byte-range request; nil for a lock
 	list  *waitReportList
 	links intrusive.Links[waitReport]
 
-	since int64 // when the wait began
-	// the last command that was queued then; the wait is not reported before its answer
+	since int64 // when the wait started
+	// seq is the last command queued when the wait started. The wait is not reported until that
+	// command has completed.
 	seq               uint64
-	id                uint64 // of the report; 0: not reported yet
+	id                uint64 // report ID; 0 if not reported yet
 	share             delayShare
-	comparisonDeficit int // see requester; the wait is reported again when the allowance suffices
-	// the state lacks the present report, although the wait has an ID
+	comparisonDeficit int // cost of a full scan to retry when the rate limit allows
+	// isOutdated is set if the wait has an ID but must be reported again.
 	isOutdated bool
 
-	// What was last reported of its place:
+	// The queue position that was last reported.
 	waitsAt            uint64 // resource at which it waits
 	isAmongConversions bool
 	rank               int64
 
-	ancestors             []uint32 // of its process
-	ancestorLocksListedAt int64    // when the locks of these were last named
+	ancestors             []uint32 // ancestors of the waiting process
+	ancestorLocksListedAt int64    // when their locks were last added to the report
 }
 
 func (t *waitReport) ino() uint64 {
@@ -83,10 +84,11 @@ func (t *waitReport) uid() uint32 {
 	return t.wait.uid
 }
 
-// unreportedWaits has a list of waits for each user. The users take turns, since a report can take
-// milliseconds and no deadlock is found without it. It is guarded by core.mu.
+// unreportedWaits holds the waits that have not been reported yet, in one list per user. Users are
+// served round-robin, because a report can take milliseconds to build and no deadlock is found
+// without it. It is guarded by core.mu.
 type unreportedWaits struct {
-	lists []*waitReportList // in the order of their turns; any user may take an empty one
+	lists []*waitReportList // in round-robin order; any user may reuse an empty list
 }
 
 func (u *unreportedWaits) add(t *waitReport) {
@@ -100,12 +102,13 @@ func (u *unreportedWaits) add(t *waitReport) {
 	u.lists[i].add(t)
 }
 
-// hasOlder reports whether the first wait of any user began at or before a time.
+// hasOlder reports whether any user's first wait started no later than before.
 func (u *unreportedWaits) hasOlder(before int64) bool {
 	return slices.ContainsFunc(u.lists, func(w *waitReportList) bool { return w.First() != nil && w.First().since <= before })
 }
 
-// take removes and returns the first wait of the next user for which that is due, or nil.
+// take removes and returns the first wait of the next user whose first wait is due, and moves that
+// user to the back. It returns nil if no wait is due.
 func (u *unreportedWaits) take(isDue func(*waitReport) bool) *waitReport {
 	for i, w := range u.lists {
 		if t := w.First(); t != nil && isDue(t) {
@@ -117,10 +120,10 @@ func (u *unreportedWaits) take(isDue func(*waitReport) bool) *waitReport {
 	return nil
 }
 
-// waitReportList is a list of waits in the order in which they began. It is guarded by core.mu.
+// waitReportList is a list of waits in insertion order. It is guarded by core.mu.
 type waitReportList struct {
 	intrusive.List[waitReport]
-	cursor *waitReport // where a pass over the list continues; nil: none is under way
+	cursor *waitReport // where an incremental scan resumes; nil if none is in progress
 }
 
 func (w *waitReportList) add(t *waitReport) {

@@ -1,11 +1,11 @@
-// Reports: what a host tells the cluster of its processes' locks and waits, for listings and for
-// the search for deadlocks.
+// This file reports the locks and waits of local processes to the cluster, for listings and
+// deadlock detection.
 //
-//	granted ──► unreported ──┬─ released within 50 ms: there is no report
+//	granted ──► unreported ──┬─ released within 50 ms: never reported
 //	                         └─ 50 ms ──► reported ── released ──► the report is withdrawn
 //
-// A lock that is released soon costs no more than its place in a list, which is linked through the
-// locks, so that granting a cached lock allocates nothing.
+// A short-lived lock is only added to and removed from an intrusive list, so granting a cached lock
+// allocates nothing.
 
 package lockd
 
@@ -24,29 +24,32 @@ import (
 
 const (
 	reportAfter = 50 * time.Millisecond // age at which a lock or wait is reported
-	// age at which a lock is reported together with an older one, to have fewer and larger entries
+	// reportTogetherAfter is the age at which a lock joins an older lock's batch, to save log
+	// entries.
 	reportTogetherAfter = 10 * time.Millisecond
-	// how often reported waits are checked for another place in their queue
+	// recheckTick is how often reported waits are checked for a change in queue position.
 	recheckTick = 100 * time.Millisecond
-	// with more reported waits the pause is longer in proportion, so that the checks cost no more
+	// Beyond fewRechecks reported waits, the interval grows proportionally to keep the cost
+	// constant.
 	fewRechecks = 1000
 )
 
-// Limits of one entry of reports, and of its parts.
+// Limits on one batch of reports.
 const (
 	maxLockReports   = 256
 	maxWaitReports   = 64
-	maxOutdatedWaits = 56 // of these; the rest is room for new waits
-	// no more are sent until these are applied, since a process with a hundred thousand locks may
-	// end
+	maxOutdatedWaits = 56 // out of maxWaitReports; the rest is reserved for new waits
+	// maxWithdrawals limits the withdrawals in flight, because a process with a hundred thousand
+	// locks can release them all by exiting.
 	maxWithdrawals = 1024
-	// the same for new reports; a wait costs the locks that it may name
+	// maxReportCost limits the new reports in flight. A held lock costs lockReportCost, and a wait
+	// costs the number of delayed locks that it may list.
 	maxReportCost  = 256 * fewDelayedLocks
 	lockReportCost = fewDelayedLocks / 4
 	maxCommLength  = 64
 )
 
-// reporter sends the reports of this host.
+// reporter tells the cluster about local locks and waits that are older than reportAfter.
 type reporter struct {
 	*core
 	session  *session
@@ -55,63 +58,65 @@ type reporter struct {
 	mounts   *mounts
 	table    *table.Table
 
-	wake               chan struct{}               // wakes run; holds one token
-	exitedProcessLocks map[*Lock]exitedProcessLock // see reportHeirs, which alone uses it
+	wake               chan struct{}               // wakes the run goroutine; capacity 1
+	exitedProcessLocks map[*Lock]exitedProcessLock // used only by the watchHeirs goroutine
 
-	isPaused atomic.Bool // sendDueReports does nothing, since the host is about to be suspended
+	isPaused atomic.Bool // stops new reports while the host is being suspended
 
 	// Guarded by core.mu.
 	locks         unreportedLocks
 	waits         unreportedWaits
 	reportedWaits waitReportList
-	waitsByID     map[uint64]*waitReport // of these
-	// when the last check of all reported waits for another place began
+	waitsByID     map[uint64]*waitReport // reportedWaits, by report ID
+	// checkedAt is when the last scan of reportedWaits started.
 	checkedAt     int64
-	withdrawn     []*statepb.ReportKey // reports that are over and not withdrawn yet
-	withdrawalSeq uint64               // number of the last command that withdrew some
-	// of the locks and waits that were reported since the command reportSeq
+	withdrawn     []*statepb.ReportKey // obsolete reports waiting to be withdrawn
+	withdrawalSeq uint64               // sequence number of the last command with withdrawals
+	// reportCost is the cost of the reports queued since command reportSeq.
 	reportCost int
-	// none is reported until this command is applied, since renewals wait behind them
+	// No new reports are sent until command reportSeq is applied, because session renewals queue
+	// behind them.
 	reportSeq uint64
 	delays    delayBudget
 	lastID    uint64
-	isUrgent  bool // report everything at once, however new
-	isSending bool // sendDueReports is adding the processes to the reports in unsent
+	isUrgent  bool // report everything immediately, regardless of age
+	isSending bool // sendDueReports is reading /proc for the reports in unsent
 	unsent    []unsentReport
 
-	// Reported locks.
+	// Indexes of the reported locks.
 	byRequester locksByProcess // by the process that requested the lock
-	byOpener    locksByProcess // by the process that opened the descriptor, if it is another one
-	// by the open file, if its number is not the resource's: an alias, or the .lock of a directory
+	byOpener    locksByProcess // by the process that opened the descriptor, if different
+	// byOtherFile indexes locks by their open file where that is not the resource itself, as for an
+	// alias or a directory's .lock.
 	byOtherFile locksByFile
-	devices     map[uint64]bool // of their open files
+	devices     map[uint64]bool // the devices of their open files
 
 	processIndexes     processIndexSet
-	comparisonLimiters map[uint32]*rate.Limiter // by user, see payForWholeCrowds
+	comparisonLimiters map[uint32]*rate.Limiter // by user; see chargeForFullScan
 
-	// those of crowded resources, see findHeld; entries may be out of date
+	// byReportID is findHeld's temporary index for crowded resources. Its entries may be stale.
 	byReportID map[uint64]*Lock
 }
 
-// hasUnreported reports whether something is to be reported soon.
+// hasUnreported reports whether any lock, wait or withdrawal is waiting to be sent.
 func (rp *reporter) hasUnreported() bool {
 	return rp.locks.First() != nil || rp.waits.hasOlder(math.MaxInt64) || len(rp.withdrawn) > 0
 }
 
-// isDue reports whether something may have to be reported now.
+// isDue reports whether the reporter's goroutine may have work to do at time now.
 func (rp *reporter) isDue(now int64) bool {
 	before := now - int64(reportAfter)
 	return rp.isUrgent || len(rp.withdrawn) > 0 || rp.reportedWaits.First() != nil ||
 		rp.locks.First() != nil && rp.locks.First().entry.Since <= before || rp.waits.hasOlder(before)
 }
 
-// addWait adds a wait that has just begun.
+// addWait schedules the report of a wait that started at time now.
 func (rp *reporter) addWait(t *waitReport, now int64) {
 	t.since, t.id = now, 0
 	rp.waits.add(t)
 }
 
-// removeWait removes a wait that has ended, and withdraws its report.
+// removeWait stops tracking a finished wait, and withdraws its report if it has one.
 func (rp *reporter) removeWait(t *waitReport) {
 	t.drop()
 	rp.delays.refund(&t.share)
@@ -123,13 +128,13 @@ func (rp *reporter) removeWait(t *waitReport) {
 	t.id = 0
 }
 
-// waitLists returns the lists of all waits, first that of the reported ones.
+// waitLists returns the list of reported waits, followed by each user's list of unreported ones.
 func (rp *reporter) waitLists() []*waitReportList {
 	return append([]*waitReportList{&rp.reportedWaits}, rp.waits.lists...)
 }
 
-// longestWait returns the age of the oldest wait, 0 if there is none. It looks at all waits, since
-// those of a former run are not in order.
+// longestWait returns the age of the oldest wait, or 0 if there is none. It scans all waits,
+// because those imported in a reload are not sorted by age.
 func (rp *reporter) longestWait(now int64) time.Duration {
 	oldest := now
 	for _, list := range rp.waitLists() {
@@ -140,7 +145,7 @@ func (rp *reporter) longestWait(now int64) time.Duration {
 	return time.Duration(now - oldest)
 }
 
-// withdraw has a report withdrawn.
+// withdraw schedules the removal of a report from the state.
 func (rp *reporter) withdraw(ino, id uint64) {
 	if rp.session.id() != 0 {
 		rp.withdrawn = append(rp.withdrawn, &statepb.ReportKey{Ino: ino, Id: id})
@@ -148,8 +153,8 @@ func (rp *reporter) withdraw(ino, id uint64) {
 	}
 }
 
-// reset begins anew after the loss of a session, with which all its reports have ended. The locks
-// are lost, but the waits continue.
+// reset forgets all reports after the session is lost, because they end with it. Waiting requests
+// survive the loss, so they are scheduled to be reported again.
 func (rp *reporter) reset() {
 	rp.withdrawn, rp.withdrawalSeq, rp.reportSeq = nil, 0, 0
 	clear(rp.waitsByID)
@@ -167,7 +172,8 @@ func (rp *reporter) reset() {
 	}
 }
 
-// run is the goroutine that sends the reports. It looks at processes, which may block.
+// run is the reporter's goroutine. Reports have their own goroutine because reading /proc can
+// block.
 func (rp *reporter) run() {
 	defer rp.goroutines.Done()
 	rp.goroutines.Go(rp.watchHeirs)
@@ -182,8 +188,8 @@ func (rp *reporter) run() {
 	}
 }
 
-// sendDueReports sends the reports that are due now, up to a limit, and reports whether there may
-// be more.
+// sendDueReports sends one batch of the reports that are due, and returns true if there may be
+// more.
 func (rp *reporter) sendDueReports() (more bool) {
 	rp.mu.Lock()
 	session := rp.session.id()
@@ -191,12 +197,16 @@ func (rp *reporter) sendDueReports() (more bool) {
 		rp.mu.Unlock()
 		return false
 	}
+
 	withdrawn, list := rp.takeDue()
 	rp.isSending, rp.unsent = len(withdrawn)+len(list) > 0, list
 	rp.unlock()
 	if len(withdrawn)+len(list) == 0 {
 		return false
 	}
+
+	// This reads /proc without the mutex, so the session may change, and locks and waits may end,
+	// before the reports are queued.
 	rp.addProcesses(list)
 	rp.mu.Lock()
 	rp.isSending, rp.unsent = false, nil
@@ -207,7 +217,7 @@ func (rp *reporter) sendDueReports() (more bool) {
 	return true
 }
 
-// takeDue takes the reports that are due now.
+// takeDue returns the next batch of withdrawals and reports to send.
 func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentReport) {
 	rp.mu.AssertHeld()
 	now := rp.cfg.Now()
@@ -216,16 +226,18 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentRepo
 		before += int64(reportAfter)
 	}
 	base := rp.bootWallTime()
+
 	if rp.proposer.hasResult(rp.withdrawalSeq) {
 		n := min(len(rp.withdrawn), maxWithdrawals)
 		withdrawn, rp.withdrawn = rp.withdrawn[:n:n], rp.withdrawn[n:]
 	}
-	// After a grant to many requests, the reports of their waits are withdrawn before their locks
-	// are reported. Else all hosts would search for deadlocks between the new locks and waits that
-	// are over.
+
+	// After a grant to many requests, withdraw their waits before reporting their locks. Otherwise
+	// every host would search for deadlocks between the new locks and the obsolete waits.
 	if !rp.proposer.hasResult(rp.reportSeq) || len(rp.withdrawn) > maxWithdrawals && !rp.isUrgent {
 		return withdrawn, nil
 	}
+
 	due := rp.locks.takeOlder(before, before+int64(reportAfter-reportTogetherAfter))
 	list = slices.Grow(list, len(due))
 	for _, l := range due {
@@ -235,6 +247,7 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentRepo
 		list = append(list, rp.newLockReport(l, base))
 		rp.table.NotifyOfReportedWaits(&l.entry, rp.View())
 	}
+
 	outdated := rp.findOutdatedWaits(now)
 	for _, t := range append(outdated, rp.takeNewWaits(before, maxWaitReports-len(outdated))...) {
 		list = append(list, rp.newWaitReport(t, base))
@@ -243,7 +256,8 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentRepo
 	return withdrawn, list
 }
 
-// findOutdatedWaits returns the next reported waits that need another report.
+// findOutdatedWaits continues the scan of reported waits, and returns up to maxOutdatedWaits that
+// need to be reported again.
 func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 	checked := &rp.reportedWaits
 	pause := int64(recheckTick) * int64(max(1, len(rp.waitsByID)/fewRechecks))
@@ -263,10 +277,12 @@ func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 	return waits
 }
 
-// takeNewWaits gives IDs to some waits that began at or before a time, and returns them.
+// takeNewWaits assigns report IDs to up to most unreported waits that started no later than before,
+// and returns them.
 func (rp *reporter) takeNewWaits(before int64, most int) (waits []*waitReport) {
 	isDue := func(t *waitReport) bool {
-		// the wait may be caused only by a slow log, which a report would slow down further
+		// While its commands are pending, the request may only be waiting for a slow log, which a
+		// report would slow down further.
 		return t.since <= before && (rp.isUrgent || rp.proposer.hasResult(t.seq))
 	}
 	for len(waits) < most {
@@ -283,7 +299,8 @@ func (rp *reporter) takeNewWaits(before int64, most int) (waits []*waitReport) {
 	return waits
 }
 
-// queueReports proposes the reports that are still true.
+// queueReports queues one command with the withdrawals and the reports in list, skipping any lock
+// or wait that has ended since its report was built.
 func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []unsentReport) {
 	rp.mu.AssertHeld()
 	op := &statepb.Report{Gone: withdrawn}
@@ -314,6 +331,7 @@ func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []unsentRe
 		}
 		op.Set = append(op.Set, x.report)
 	}
+
 	rp.counts.Reports += uint64(len(op.Set))
 	if len(op.Gone)+len(op.Set) == 0 {
 		return
@@ -328,8 +346,8 @@ func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []unsentRe
 	}
 }
 
-// find returns the lock or wait of this host that was reported under a key; both are nil if it is
-// over.
+// find returns the local lock or wait with the given report key. Both results are nil if it no
+// longer exists.
 func (rp *reporter) find(k state.ReportKey) (held *Lock, waits *waitReport) {
 	if t := rp.waitsByID[k.ID]; t != nil {
 		return nil, t
@@ -337,16 +355,16 @@ func (rp *reporter) find(k state.ReportKey) (held *Lock, waits *waitReport) {
 	return rp.findHeld(k.Ino, k.ID), nil
 }
 
-// The locks of a resource that has at least minCrowd are in reporter.byReportID for up to crowdTime
-// after a search.
+// When findHeld searches a resource with at least minIndexedCrowd locks, it indexes them in
+// reporter.byReportID for up to crowdIndexTTL.
 const (
 	minIndexedCrowd = 64
 	crowdIndexTTL   = 2 * time.Second
 )
 
-// findHeld returns the held lock of a resource that was reported under an ID, or nil. Searches come
-// in series, as when all locks of a file are revoked, so the first search builds an index for the
-// following ones.
+// findHeld returns the held lock on ino with the given report ID, or nil. Lookups come in bursts,
+// for example when all locks on a file are revoked, so the first lookup in a crowd builds an index
+// for the rest.
 func (rp *reporter) findHeld(ino, id uint64) *Lock {
 	if l := rp.byReportID[id]; l != nil && l.reportID == id && l.entry.Ino == ino && l.entry.IsHeld() {
 		return l
@@ -377,7 +395,8 @@ func (rp *reporter) indexCrowd(ino uint64) {
 	}
 }
 
-// reportNow has all locks and waits reported at once, since one of them is in a deadlock.
+// reportNow makes the reporter send all locks and waits without the usual delay, because one of
+// them is deadlocked.
 func (rp *reporter) reportNow() {
 	rp.isUrgent = true
 	rp.ticker.wakeDue = true

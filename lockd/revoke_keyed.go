@@ -1,4 +1,4 @@
-// Revoking a keyed lock, whose holder keeps working through an outage.
+// This file revokes keyed locks, whose holders keep working through an outage.
 
 package lockd
 
@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// RevokeByForce is Revoke, but does not wait for the holder of a keyed lock, which may continue to
-// work.
+// RevokeByForce is like Revoke, but removes a keyed lock without waiting for its holder, which may
+// keep working.
 func (h *Host) RevokeByForce(c *Call, l *LockInfo, reason string) error {
 	if l.record.Key() == 0 {
 		return h.Revoke(c, l, reason)
@@ -18,13 +18,13 @@ func (h *Host) RevokeByForce(c *Call, l *LockInfo, reason string) error {
 	return h.revokeKeyedLock(c, l.record, reason, true)
 }
 
-// revokeKeyedLock marks a keyed lock as revoked, and waits a short time for its holder to release
-// it. The mark is in the state, so it reaches the holder even after an outage. The result is nil
-// only if the lock is gone, and ErrStillHeld only if it has the mark.
+// revokeKeyedLock marks a keyed lock as revoked, and waits briefly for its holder to release it.
+// The mark is stored in the state, so it reaches the holder even after an outage. A nil result
+// guarantees that the lock is gone, and ErrStillHeld that it is marked.
 //
-// Force removes the key, and with it the lock's time. If the caller failed at that point, the lock
-// would never expire. So the holder's host first turns the lock into an orphan, which one entry
-// then removes together with its key.
+// force removes the key, and with it the lock's duration. If this host failed right after that, the
+// lock would never expire. The holder's host therefore first makes the lock an orphan, and a single
+// entry then removes both the key and the lock.
 func (h *Host) revokeKeyedLock(c *Call, listed *state.PersistentLock, reason string, force bool) error {
 	c.ParkOnce()
 	for markedAt := time.Now(); ; time.Sleep(recordPollInterval) {
@@ -44,13 +44,13 @@ func (h *Host) revokeKeyedLock(c *Call, listed *state.PersistentLock, reason str
 			return ErrStillHeld
 		case force && !isLate:
 			_, err = h.revokeOnHost(c, &info, reason)
-		case force: // a host before version 0.7 answers, but gives up only a lock without a key
+		case force: // hosts before version 0.7 respond, but revoke only a lock without a key
 			if _, err = h.Execute(c, newRevokeKey(p, reason, true)); err == nil {
 				info.record = nil
 				return h.Revoke(c, &info, reason)
 			}
 		}
-		// A command misses the lock if its holder has lost or reclaimed it since the lookup.
+		// These errors mean that the holder lost or reclaimed the lock after our lookup, so retry.
 		if err != nil && err != state.NotFound && err != ErrNotHeld {
 			return err
 		}
@@ -62,9 +62,9 @@ func newRevokeKey(p *state.PersistentLock, reason string, force bool) *statepb.C
 	return &statepb.Command{Op: &statepb.Command_RevokeKey{RevokeKey: op}}
 }
 
-// removeOrphanLock removes an orphan lock, or returns state.NotFound. For a keyed lock that takes
-// two commands, of which both or none are applied: they are never withdrawn, and they start an
-// entry, so neither its size nor its steps run out between them.
+// removeOrphanLock removes an orphan lock, or returns state.NotFound. A keyed lock needs two
+// commands, which are applied atomically: they are never withdrawn, and the first starts a new
+// entry, so neither the size limit nor the step budget can separate them.
 func (h *Host) removeOrphanLock(c *Call, p *state.PersistentLock) error {
 	remove := &statepb.Command{Op: &statepb.Command_RevokeOrphanLock{RevokeOrphanLock: &statepb.RevokeOrphanLock{Ino: p.Ino, OrphanId: p.ID}}}
 	if p.Key() == 0 {

@@ -1,4 +1,5 @@
-// Deadlocks of a process with itself: a request waits for another descriptor of its own process.
+// This file detects self-deadlocks, in which a request waits for another descriptor of its own
+// process.
 
 package lockd
 
@@ -10,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// handleSelfDeadlock begins to look after a request that waits for a lock of its own process.
+// handleSelfDeadlock starts monitoring a request that is blocked by a lock of its own process.
 func (d *deadlockDetector) handleSelfDeadlock(l *Lock) {
 	if d.phase != phaseClosed && !l.isSelfDeadlockWatched {
 		l.isSelfDeadlockWatched = true
@@ -19,8 +20,9 @@ func (d *deadlockDetector) handleSelfDeadlock(l *Lock) {
 	}
 }
 
-// findSelfDeadlock returns the lock of the same process for which a request waits, nil if there is
-// none. orders says which waits of the two locks these are; 0: the lock does not wait.
+// findSelfDeadlock returns the lock of the same process that blocks l, or nil. orders holds the
+// waiter.order of l and of that lock (0 if it is not waiting), so that the caller can tell later
+// whether they are still the same waits.
 func (d *deadlockDetector) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint64) {
 	if l.wait == nil {
 		return nil, orders
@@ -37,18 +39,19 @@ func (d *deadlockDetector) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint6
 	return own, orders
 }
 
-// watchSelfDeadlock looks at a request that waits for another descriptor of its own process until
-// that is over. The request gets ErrDeadlock once no thread of any process with the descriptor can
-// release the lock, however long that takes. It is no deadlock if one thread works under a lock for
-// a long time while another thread waits for it. If only heirs of the descriptor can release it,
-// they get Config.DeadlockWait for that. So do other threads if two conversions wait for each
-// other.
+// watchSelfDeadlock polls a request for as long as it is blocked by another descriptor of its own
+// process. That alone is not a deadlock, because one thread may work under a lock for a long time
+// while another waits for it. The request fails with ErrDeadlock only once no thread in any process
+// with the descriptor can release the lock.
+//
+// Config.DeadlockWait limits the wait in two cases: if only heirs of the descriptor could release
+// it, and if two conversions are waiting for each other.
 func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 	defer d.goroutines.Done()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	begin := d.cfg.Now()
-	var before *Lock // the lock for which it has waited since then
+	var before *Lock // the lock that has been blocking l since begin
 	for {
 		d.mu.Lock()
 		own, orders := d.findSelfDeadlock(l)
@@ -67,17 +70,20 @@ func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 			d.unlock()
 			return
 		}
+
 		old = old && !l.wait.ignoresDeadlockWait
 		isOldCycle := old && own.entry.IsConverting() && own.entry.WaitsFor(&l.entry) && own.entry.Flags&queue.NoDlckWt == 0 &&
 			own.wait != nil && !own.wait.ignoresDeadlockWait
 		var descs []process.Descriptor
-		// a conversion that waits only for others ends, and the process can release the lock then
+		// If own's asynchronous conversion waits only for other locks, it will finish, and the
+		// process can then release own.
 		if !own.convertsAsync() || !own.entry.WaitsFor(&l.entry) {
 			descs = append(descs, descriptorOf(&own.entry))
 		}
 		if l.entry.IsHeld() && !l.convertsAsync() {
 			descs = append(descs, descriptorOf(&l.entry))
 		}
+
 		waits := d.host.waiting.byProcess[l.wait.process].Len()
 		shared := processCheck{lock: own}
 		if waits > fewWaits {
@@ -94,7 +100,8 @@ func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 
 		if isOldCycle || looks && d.isStuck(uid, rule, descs, nil) {
 			d.mu.Lock()
-			delete(d.recentChecks, shared) // the other waits may be deadlocks too
+			// Let the other waits that share this check run their own.
+			delete(d.recentChecks, shared)
 			if again, now := d.findSelfDeadlock(l); again == own && now == orders {
 				d.breakSelfDeadlock(l, own)
 			}
@@ -109,14 +116,16 @@ func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 	}
 }
 
-// waitsPerTick is about how many waits of one process are looked at in a suspicionTick.
+// waitsPerTick is roughly how many of one process's waits are checked per suspicionTick.
 const waitsPerTick = 256
 
-// selfDeadlockReportTimeout is how long a deadlock of a process with itself is left to the state.
+// selfDeadlockReportTimeout is how long the host waits for the state to break a self-deadlock
+// before breaking it locally.
 const selfDeadlockReportTimeout = time.Second
 
-// breakSelfDeadlock has the state end a wait, so that every host lists the deadlock. If that takes
-// too long, as without a majority or in a crowd, the host ends the wait itself.
+// breakSelfDeadlock reports a self-deadlock so that the state breaks it and every host lists it. If
+// that takes too long, for example without a quorum, or if there are already many suspicions, the
+// host fails the request itself.
 func (d *deadlockDetector) breakSelfDeadlock(l, own *Lock) {
 	switch victim := youngerWait(l, own); {
 	case victim.wait.selfDeadlockSince == 0 && d.table.SelfDeadlock(&victim.entry) != nil && len(d.suspicions) < fewSuspicions:
@@ -127,7 +136,8 @@ func (d *deadlockDetector) breakSelfDeadlock(l, own *Lock) {
 	}
 }
 
-// youngerWait returns the one of two locks of a process that began to wait later.
+// youngerWait returns whichever of l and own started waiting later. It returns l if own is not
+// waiting or has NoDlckWt set.
 func youngerWait(l, own *Lock) *Lock {
 	if own.wait != nil && own.entry.Flags&queue.NoDlckWt == 0 && own.wait.order > l.wait.order {
 		return own
@@ -135,7 +145,8 @@ func youngerWait(l, own *Lock) *Lock {
 	return l
 }
 
-// failYoungerWait ends the younger wait of two locks of one process.
+// failYoungerWait fails the younger of two deadlocked requests with ErrDeadlock, and notifies both
+// locks.
 func (d *deadlockDetector) failYoungerWait(l, own *Lock) {
 	victim := youngerWait(l, own)
 	by, wanted := d.identityOf(victim), victim.wait.mode

@@ -1,4 +1,5 @@
-// The session of this host and its lease. The lease ends in session_loss.go.
+// This file maintains the host's session and lease. See session_loss.go for what happens when the
+// lease expires.
 
 package lockd
 
@@ -11,30 +12,31 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// How a session's time to live is divided. A healthy host has at least seven tenths of its session
-// left at any moment, and keeps its locks if the cluster recovers within that time.
+// Divisors of the session TTL. A healthy host always has at least 70% of its TTL left, and keeps
+// its locks through any outage shorter than that.
 const (
-	renewalsPerTTL     = 5  // renewals in one time to live
-	retriesPerTTL      = 10 // a renewal that was not applied is repeated after this part of it
-	leaseMarginDivisor = 40 // the lease ends this part of it earlier than the cluster's session: 2.5%
+	renewalsPerTTL     = 5  // renew every TTL/5
+	retriesPerTTL      = 10 // resend a renewal that was not applied after TTL/10
+	leaseMarginDivisor = 40 // the lease expires TTL/40 (2.5%) before the session
 )
 
-// reopenAfter is the time between two attempts to open a session.
+// reopenAfter is the interval between attempts to open a session.
 const reopenAfter = 200 * time.Millisecond
 
-// session is the session of this host: how long the host may act under it, when it is renewed, and
-// the attempts to open a new one.
+// session tracks this host's session: its lease, its renewal schedule, and the attempts to open a
+// new session.
 type session struct {
 	*core
 	proposer *proposer
 	notifier *notifier
 
-	// locks for writing that the former run of this daemon held at its end; nil: not known
+	// formerWriteCounts shows which write locks were in use when the previous daemon process died.
+	// It is nil if that is unknown.
 	formerWriteCounts *table.WriteCounts
-	instance          uint64 // number of this run of the daemon, the high half of its nonces
+	instance          uint64 // this daemon instance's ID, in the high 32 bits
 
-	// The present session and the end of its lease, for readers without the mutex; 0: there is no
-	// session.
+	// The current session and its lease expiry, for readers that don't hold the mutex. Both are 0
+	// without a session.
 	currentID atomic.Uint64
 	leaseEnd  atomic.Int64
 
@@ -42,34 +44,36 @@ type session struct {
 	lease       lease
 	openAttempt openAttempt
 	opened      chan struct{} // closed when a session is open; replaced when it is lost
-	isClosing   bool          // Close ends the session
+	isClosing   bool          // Close is closing the session
 	losses      uint64        // sessions lost
-	lossReason  string        // why the last locks were lost
+	lossReason  string        // why locks were most recently lost
 
-	unusedInstances []uint32 // see Config.UnusedRuns
+	unusedInstances []uint32 // see Config.UnusedInstances
 }
 
-// lease says how long this host may act under its session. All times are of CLOCK_BOOTTIME.
+// lease records how long this host may use its session, and when to renew it. All times are
+// CLOCK_BOOTTIME in nanoseconds.
 type lease struct {
-	session uint64 // 0: there is no session
-	// of the session, as the cluster counts it; after a take-over it may differ from
-	// Config.SessionTTL
+	session uint64 // 0 if there is no session
+	// ttl is the session's TTL in the cluster, which can differ from Config.SessionTTL after a
+	// reload.
 	ttl           int64
-	start         int64 // when the last renewal that was applied here was sent
-	jeopardyStart int64 // the lease is in jeopardy from then on
+	start         int64 // when the last applied renewal was sent
+	jeopardyStart int64 // when jeopardy starts
 	end           int64
-	// halfway or end, whichever comes next; before it a request need not check the lease
+	// nextCheck is jeopardyStart or end, whichever comes next. Until then, requests need not check
+	// the lease.
 	nextCheck int64
 	jeopardy  bool
 
 	renewalSent int64 // when a renewal was last sent
-	renewalDue  int64 // when the next one is to be sent
-	// when the one after that is due, if other hosts set the rhythm; 0: an interval after the next
-	// is applied
+	renewalDue  int64 // when to send the next renewal
+	// nextRenewalDue is when to send the renewal after that, to stay aligned with other hosts. If
+	// it is 0, that renewal is due one interval after the next one is applied.
 	nextRenewalDue int64
 }
 
-// id returns the present session, 0 if there is none.
+// id returns the current session, or 0 if there is none. The caller must hold core.mu.
 func (s *session) id() uint64 { return s.lease.session }
 
 // clear forgets the session and its lease.
@@ -79,7 +83,8 @@ func (s *session) clear() {
 	s.lease = lease{nextCheck: math.MaxInt64}
 }
 
-// setLease starts the lease anew, from the time at which the session's opening or renewal was sent.
+// setLease restarts the lease from start, the time at which the applied open or renewal was sent,
+// and tells the guard the new expiry.
 func (s *session) setLease(start int64) {
 	ttl := s.lease.ttl
 	s.lease.start = start
@@ -90,7 +95,7 @@ func (s *session) setLease(start int64) {
 	s.cfg.Guard.SetLeaseEnd(s.lease.session, time.Duration(s.lease.end))
 }
 
-// setNextCheck finds the time at which requests must look at the lease again.
+// setNextCheck sets nextCheck to the lease's next transition: the start of jeopardy, or expiry.
 func (l *lease) setNextCheck(now int64) {
 	switch {
 	case l.session == 0:
@@ -102,8 +107,9 @@ func (l *lease) setNextCheck(now int64) {
 	}
 }
 
-// takeRenewal returns the session if it is to be renewed now, else 0. It is not renewed while a
-// part of the daemon does not answer.
+// takeRenewal returns the session ID if a renewal should be sent now, and schedules a retry.
+// Otherwise it returns 0. No renewal is sent if alive is false, which means that part of the daemon
+// is stalled.
 func (s *session) takeRenewal(now int64, alive bool) uint64 {
 	l := &s.lease
 	if l.session == 0 || !alive || now < l.renewalDue {
@@ -113,11 +119,10 @@ func (s *session) takeRenewal(now int64, alive bool) uint64 {
 	return l.session
 }
 
-// alignWithRenewals is called for an applied entry of renewals, and decides when this host's next
-// renewal is due. own says that the entry has a renewal of this host. If other hosts have just
-// renewed, and this host is due within half an interval, it renews now and from then on at the same
-// times as they do. So the leader gathers the renewals of all hosts into one entry for each
-// interval, and an idle cluster writes no more than that.
+// alignWithRenewals schedules this host's next renewal after an entry with renewals is applied. own
+// is true if the entry renewed this host. If other hosts have just renewed and this host is due
+// within half an interval, it renews now and adopts their schedule. The leader can then batch all
+// hosts' renewals, so an idle cluster writes only one entry per interval.
 func (s *session) alignWithRenewals(now int64, own bool) (renewNow bool) {
 	l := &s.lease
 	interval := l.ttl / renewalsPerTTL
@@ -127,7 +132,7 @@ func (s *session) alignWithRenewals(now int64, own bool) (renewNow bool) {
 		l.renewalDue, l.nextRenewalDue = l.nextRenewalDue, 0
 	case own:
 		l.renewalDue = now + interval
-	case l.renewalSent > l.start: // a renewal is under way
+	case l.renewalSent > l.start: // a renewal is in flight
 		l.nextRenewalDue = now + interval
 	case l.renewalDue-now <= interval/2:
 		l.renewalDue, l.nextRenewalDue = now, now+interval
@@ -136,27 +141,27 @@ func (s *session) alignWithRenewals(now int64, own bool) (renewNow bool) {
 	return false
 }
 
-// alignWithBatch is alignWithRenewals for a batch in the entry with an index. Only the oldest
-// session with this host's time to live sets the rhythm. Otherwise two groups of hosts could follow
-// each other for ever, and the leader would hold back the renewals of both.
+// alignWithBatch aligns this host's renewals with a batch, applied at index, that did not include
+// it. It follows only the oldest session with the same TTL. Otherwise two groups of hosts could
+// chase each other's schedules forever, and the leader would delay the renewals of both.
 func (s *session) alignWithBatch(now int64, index uint64, view *state.View) (renewNow bool) {
 	l := &s.lease
 	own, lives := view.Session(l.session)
-	if !lives || own.Renewed >= index { // Host.RenewLease follows
+	if !lives || own.Renewed >= index { // if the batch included us, Host.RenewLease follows
 		return false
 	}
 	if oldestSession(view, own.TTL).Renewed != index {
 		return false
 	}
 	l.nextRenewalDue = now + l.ttl/renewalsPerTTL
-	if l.renewalSent > l.start { // a renewal is under way
+	if l.renewalSent > l.start { // a renewal is in flight
 		return false
 	}
 	l.renewalDue = now
 	return true
 }
 
-// oldestSession returns the oldest session with a time to live, or the zero value.
+// oldestSession returns the oldest session that has the given TTL, or the zero value.
 func oldestSession(view *state.View, ttl time.Duration) state.Session {
 	for s := range view.Sessions() {
 		if s.TTL == ttl {
@@ -169,10 +174,10 @@ func oldestSession(view *state.View, ttl time.Duration) state.Session {
 // Name returns the host's name in the cluster.
 func (h *Host) Name() string { return h.cfg.Name }
 
-// Session returns the present session, 0 if there is none.
+// Session returns the current session's ID, or 0 if there is none.
 func (h *Host) Session() uint64 { return h.session.currentID.Load() }
 
-// SessionTTL returns the time to live of the present session, or else of the next one.
+// SessionTTL returns the current session's TTL, or the configured TTL if there is no session.
 func (h *Host) SessionTTL() time.Duration {
 	if s, lives := h.View().Session(h.Session()); lives {
 		return s.TTL
@@ -180,8 +185,8 @@ func (h *Host) SessionTTL() time.Duration {
 	return h.cfg.SessionTTL
 }
 
-// CheckLease returns nil while the host may answer reads without a lock from its own state, and
-// ErrNoQuorum once its lease has ended.
+// CheckLease returns ErrNoQuorum if the lease has expired. While it returns nil, the host may serve
+// unlocked reads from its local state.
 func (h *Host) CheckLease() error {
 	if h.cfg.Now() >= h.session.leaseEnd.Load() {
 		return ErrNoQuorum
@@ -189,21 +194,22 @@ func (h *Host) CheckLease() error {
 	return nil
 }
 
-// CheckSession returns nil while this is the host's present session and its lease lasts, else
-// ErrLost. It reads the clock itself.
+// CheckSession returns ErrLost unless session is the current session and its lease is still valid.
+// It reads the clock itself.
 func (h *Host) CheckSession(session uint64) error {
-	// in this order: a session does not come back
+	// Check the lease first. A lost session never comes back, so if the ID still matches
+	// afterwards, the lease belonged to this session.
 	if h.CheckLease() != nil || h.Session() != session {
 		return ErrLost
 	}
 	return nil
 }
 
-// LeaseLeft returns how long the host may still act on its state, and so how long kernel caches may
-// last.
+// LeaseLeft returns the time until the lease expires, which is also the longest that the kernel may
+// cache anything.
 func (h *Host) LeaseLeft() time.Duration {
 	return max(0, time.Duration(h.session.leaseEnd.Load()-h.cfg.Now()))
 }
 
-// Now returns the time of CLOCK_BOOTTIME, by which locks and leases are timed.
+// Now returns CLOCK_BOOTTIME, the clock used for locks and leases.
 func (h *Host) Now() time.Duration { return time.Duration(h.cfg.Now()) }

@@ -1,6 +1,6 @@
-// How a host loses its session. Host.advanceTime notices that the lease has ended, and sessionEnded
-// that the cluster has ended the session. loseSession then takes all locks and asks for a new
-// session. The leader decides on the end in lockd/expiry.
+// This file handles the loss of the session. Host.advanceTime detects that the lease has expired,
+// and handleSessionEnded that the cluster has ended the session. In both cases loseSession marks
+// all locks as lost and opens a new session. The leader's side of expiry is in lockd/expiry.
 
 package lockd
 
@@ -10,7 +10,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// advanceTime tells the table the time, and ends the session if its lease has ended.
+// advanceTime gives up the session if its lease has expired, and then runs the table's timers.
 func (h *Host) advanceTime(now int64) {
 	if h.session.id() != 0 && now >= h.session.lease.end {
 		h.loseSession("the session was not renewed in time")
@@ -19,8 +19,8 @@ func (h *Host) advanceTime(now int64) {
 	h.session.lease.setNextCheck(now)
 }
 
-// updateTime tells the table the time and returns it. A method that grants locks calls it first, so
-// that it grants nothing under a lease that ended while this process was stopped.
+// updateTime passes the current time to the table and returns it. Any method that grants locks must
+// call it first, so that nothing is granted under a lease that expired while the daemon was paused.
 func (h *Host) updateTime() int64 {
 	now := h.cfg.Now()
 	if now >= h.session.lease.nextCheck {
@@ -30,19 +30,21 @@ func (h *Host) updateTime() int64 {
 	return now
 }
 
-// lockAndUpdateTime locks the mutex for a method that only reads, and notices the end of the lease
-// before.
+// lockAndUpdateTime acquires the mutex and calls updateTime, so that the caller never sees locks
+// whose lease has expired.
 func (h *Host) lockAndUpdateTime() {
 	h.mu.Lock()
 	h.updateTime()
 }
 
-// extendLease handles an applied renewal. stamp is the time at which this host sent it.
+// extendLease extends the lease after a renewal is applied. stamp is the time at which this host
+// sent the renewal.
 func (h *Host) extendLease(stamp int64) {
 	if stamp <= h.session.lease.start {
 		return
 	}
-	// The table judges the new lease by the time that it was last told.
+	// Advance the clock first, so that an expired lease is not revived, and so that the table
+	// evaluates the new lease against the current time.
 	h.advanceTime(h.cfg.Now())
 	if h.session.id() == 0 {
 		return
@@ -51,14 +53,16 @@ func (h *Host) extendLease(stamp int64) {
 	h.table.RenewLease(h.session.lease.jeopardyStart, h.session.lease.end)
 }
 
-// loseSession ends the session on this host: it takes all locks and begins to open a new session.
-// Commands that were proposed in the old session may still be applied, until the state ends it.
+// loseSession gives up the session locally: it marks all locks as lost and starts opening a new
+// session. Commands proposed in the old session may still be applied until the state ends that
+// session.
 func (h *Host) loseSession(why string) {
 	s := &h.session
 	old := s.id()
 	if old == 0 {
 		return
 	}
+
 	h.notifier.logLater(slog.LevelError, "session lost, and all its locks with it", "session", old, "why", why)
 	s.losses++
 	s.lossReason = why
@@ -67,21 +71,26 @@ func (h *Host) loseSession(why string) {
 	h.collectTableOutput()
 	h.proposer.retireQueue()
 	s.opened = make(chan struct{})
+
+	// Start all terminations before checking taskCount. Closing the old session would free its
+	// locks, so it must stay open while any of their holders may be alive.
 	h.revokeRangeHolders(why)
 	s.openAttempt.formerSession, s.openAttempt.awaitsHolders = old, h.holders.taskCount > 0
+
 	h.ranges.loseSession()
 	h.notifier.remote.clear()
 	h.reporter.reset()
 	for _, f := range h.onLost {
 		h.notifier.callLater(f)
 	}
+
 	if h.phase != phaseClosed && !s.isClosing {
 		s.open()
 	}
 }
 
-// handleSessionEnded handles the end of a session of this host in the state. Commands of that session
-// that are not answered yet never will be.
+// handleSessionEnded handles the end of a session in the state. If it is this host's current or
+// former session, its pending commands will never be applied.
 func (h *Host) handleSessionEnded(c *state.Change) {
 	s := &h.session
 	if c.Session == s.id() && s.isClosing {

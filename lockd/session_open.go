@@ -1,4 +1,5 @@
-// How a host gets a session: it proposes to open one until the state has done so.
+// This file opens the host's session, retrying until the command is applied, and closes leftover
+// sessions.
 
 package lockd
 
@@ -11,34 +12,37 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// openAttempt is the attempt to open a session.
+// openAttempt tracks the host's progress in opening a session.
 type openAttempt struct {
-	nonce         uint64 // names the attempt; 0: there is none
-	stamp         int64  // when it was first sent: the lease counts from then
+	nonce         uint64 // identifies the current attempt; 0 if there is none
+	stamp         int64  // when the attempt was first sent; the lease starts then
 	sent          int64  // when it was last sent
-	formerSession uint64 // the former session, to be ended before; 0: none
+	formerSession uint64 // a lost session to close first, or 0
 
-	// holders of the former session are being ended: until they are dead it may only expire
+	// awaitsHolders is set while holders from formerSession are being terminated. Until they are
+	// dead, that session may expire but must not be closed.
 	awaitsHolders bool
 
-	// nonces of ended attempts: a session that one of them opens later is ended
+	// staleNonces holds the nonces of finished attempts. If one of them opens a session later, the
+	// host closes it.
 	staleNonces map[uint64]bool
-	attempts    uint64 // attempts that were given up
+	attempts    uint64 // number of abandoned attempts
 }
 
-// maxStaleNonces bounds the nonces that are remembered. A session that was opened by a forgotten one
-// expires.
+// maxStaleNonces limits how many stale nonces are remembered. A session opened with a forgotten
+// nonce is left to expire.
 const maxStaleNonces = 256
 
-// open proposes to open a session. The ticker calls it until there is one. A lease counts from the
-// first attempt with a nonce. So after a quarter of the time to live a new nonce is used, or the
-// lease would begin with too little time left.
+// open proposes opening a session. The ticker calls it repeatedly until one is open. The lease
+// starts when a nonce is first sent, so open switches to a new nonce after a quarter of the TTL.
+// Otherwise the lease could start with too little time left.
 func (s *session) open() {
 	now := s.cfg.Now()
 	o := &s.openAttempt
 	if o.formerSession != 0 && o.awaitsHolders {
 		return
 	}
+
 	if o.nonce == 0 || now-o.stamp > int64(s.cfg.SessionTTL/4) {
 		if o.nonce != 0 {
 			s.giveUpAttempt()
@@ -46,6 +50,7 @@ func (s *session) open() {
 		o.nonce, o.stamp = s.newNonce(), now
 	}
 	o.sent = now
+
 	if o.formerSession != 0 {
 		s.proposeClose(o.formerSession, statepb.EndReason_RESTART)
 	}
@@ -58,8 +63,8 @@ func (s *session) open() {
 	})
 }
 
-// retireNonce remembers the nonce of an ended attempt: its command may have been proposed more than
-// once, and may open another session later.
+// retireNonce marks the current attempt's nonce as stale. Its command may have been proposed more
+// than once, and so could still open another session.
 func (o *openAttempt) retireNonce() {
 	if o.staleNonces == nil || len(o.staleNonces) >= maxStaleNonces {
 		o.staleNonces = make(map[uint64]bool)
@@ -67,7 +72,8 @@ func (o *openAttempt) retireNonce() {
 	o.staleNonces[o.nonce] = true
 }
 
-// giveUpAttempt ends an attempt to open a session. It logs the first, second, fourth … one.
+// giveUpAttempt abandons the current attempt to open a session. It logs a warning whenever the
+// number of abandoned attempts reaches a power of two.
 func (s *session) giveUpAttempt() {
 	o := &s.openAttempt
 	o.retireNonce()
@@ -78,16 +84,16 @@ func (s *session) giveUpAttempt() {
 	}
 }
 
-// newNonce returns a number for one attempt to open a session. Its high half names the run of the
-// daemon, see isSameRun.
+// newNonce returns a random ID for one attempt to open a session. Its high 32 bits identify the
+// daemon instance.
 func (s *session) newNonce() uint64 { return s.instance | uint64(rand.Uint32()) }
 
-// isSameInstance reports whether two nonces are of one run of a daemon.
+// isSameInstance reports whether two nonces come from the same daemon instance.
 func isSameInstance(a, b uint64) bool { return instanceOf(a) == instanceOf(b) }
 
 func instanceOf(nonce uint64) uint32 { return uint32(nonce >> 32) }
 
-// proposeClose proposes to end a session of this host.
+// proposeClose proposes closing one of this host's sessions, without waiting for the result.
 func (s *session) proposeClose(id uint64, reason statepb.EndReason) {
 	s.proposer.queueControl(&statepb.Command{
 		TimeUnixNs: s.wallTime().UnixNano(),
@@ -95,10 +101,12 @@ func (s *session) proposeClose(id uint64, reason statepb.EndReason) {
 	})
 }
 
-// closeFormerSessions ends the sessions of former runs of this daemon that are provably dead. The
-// others expire. The writers of a fenced holder need not use the mount, so they may live until the
-// end of the lease. A different boot ID is no proof, because this machine may be a clone whose
-// original still runs. But the clone of a cluster's only host is a cluster of its own.
+// closeFormerSessions closes the sessions of earlier daemon instances that provably have no users
+// left, and leaves the others to expire. A session with fenced locks is not provably unused,
+// because a fenced holder's processes need not use the mount and may live until the lease expires.
+//
+// A different boot ID is not proof either, because this machine may be a clone whose original is
+// still running. The exception is a single-host cluster, whose clone is a separate cluster.
 func (s *session) closeFormerSessions() {
 	v := s.View()
 	for former := range v.Sessions() {
@@ -115,11 +123,12 @@ func (s *session) closeFormerSessions() {
 	}
 }
 
-// InstanceID identifies all sessions that this daemon opens between its start and its exit. A reload
-// preserves the number.
+// InstanceID identifies this daemon instance, and appears in the nonce of every session that it
+// opens. It is preserved across reloads.
 func (h *Host) InstanceID() uint32 { return instanceOf(h.session.instance) }
 
-// InstancesWithSessions returns those of the given runs that still have a session in this host's name.
+// InstancesWithSessions returns those of the given instance IDs that still have a session under
+// this host's name.
 func (h *Host) InstancesWithSessions(runs []uint32) (alive []uint32) {
 	for s := range h.View().Sessions() {
 		if run := instanceOf(s.Nonce); s.Host == h.cfg.Name && slices.Contains(runs, run) && !slices.Contains(alive, run) {
@@ -129,7 +138,8 @@ func (h *Host) InstancesWithSessions(runs []uint32) (alive []uint32) {
 	return alive
 }
 
-// CloseUnusedSessions gives a started host a new value for Config.UnusedRuns.
+// CloseUnusedSessions replaces Config.UnusedInstances on a running host, and closes the sessions
+// that the new list shows to be unused.
 func (h *Host) CloseUnusedSessions(runs []uint32) {
 	h.mu.Lock()
 	defer h.unlock()
@@ -139,7 +149,8 @@ func (h *Host) CloseUnusedSessions(runs []uint32) {
 	}
 }
 
-// handleSessionOpened handles the opening of a session in the name of this host.
+// handleSessionOpened handles a session that was opened under this host's name. If it matches the
+// current attempt, it becomes the host's session. If it comes from a stale attempt, it is closed.
 func (h *Host) handleSessionOpened(c *state.Change, v *state.View) {
 	s := &h.session
 	o := &s.openAttempt
@@ -155,6 +166,7 @@ func (h *Host) handleSessionOpened(c *state.Change, v *state.View) {
 	if h.phase == phaseNew || h.phase == phaseClosed {
 		return
 	}
+
 	start := o.stamp
 	o.retireNonce()
 	*o = openAttempt{staleNonces: o.staleNonces}
@@ -162,10 +174,12 @@ func (h *Host) handleSessionOpened(c *state.Change, v *state.View) {
 	s.lease = lease{session: c.Session, ttl: ttl, renewalSent: start, renewalDue: start + ttl/renewalsPerTTL}
 	s.currentID.Store(c.Session)
 	s.setLease(start)
+
 	h.proposer.startQueue(c.Session)
 	h.table.Tick(h.cfg.Now())
 	h.table.StartSession(c.Session, v.TokenBase())
 	h.table.RenewLease(s.lease.jeopardyStart, s.lease.end)
+
 	h.proposer.queueSessionlessCommands()
 	s.closeFormerSessions()
 	h.notifier.remote.updateWatched(v, s.id())
@@ -174,7 +188,7 @@ func (h *Host) handleSessionOpened(c *state.Change, v *state.View) {
 	h.notifier.logLater(slog.LevelInfo, "session open", "session", c.Session, "index", c.Index)
 }
 
-// isOwn reports whether a session belongs or belonged to this run of the daemon.
+// isOwn reports whether id is this daemon's current session or the one that it has just lost.
 func (s *session) isOwn(id uint64) bool {
 	return id == s.id() || s.proposer.isFormerSession(id) || id == s.openAttempt.formerSession
 }

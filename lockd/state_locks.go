@@ -1,4 +1,4 @@
-// Who blocks whom, according to the replicated state. Listings and the status page both use this.
+// This file works out who blocks whom from the replicated state, for listings and the status page.
 
 package lockd
 
@@ -11,14 +11,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// A StateLock is a lock or a waiting request as every host sees it: from a host's report, from the
-// record of an orphan lock, or from a file's byte ranges.
+// A StateLock is a lock or waiting request as recorded in the replicated state: in a host's report,
+// an orphan lock's record, or a file's byte ranges.
 type StateLock struct {
-	Party   notice.ProcessIdentity // the process that holds, requested or left it
+	Party   notice.ProcessIdentity // the process that holds, requested or orphaned it
 	Session uint64                 // state.OrphanHolder for an orphan lock
 	Ino     uint64
 	Mode    queue.Mode // held or requested
-	Since   int64      // ns since 1970
+	Since   int64      // Unix time in nanoseconds
 	IsWait  bool
 	Range   *ByteRange            // nil: a lock on the whole resource
 	Orphan  *state.PersistentLock // nil: not an orphan lock
@@ -34,7 +34,7 @@ func ReportedLock(v *state.View, r *state.Report) StateLock {
 	return l
 }
 
-// OrphanLock returns the lock that the record of an orphan lock describes.
+// OrphanLock converts the record of an orphan lock to a StateLock.
 func OrphanLock(p *state.PersistentLock) StateLock {
 	party := notice.ProcessIdentity{Host: p.Host, PID: p.PID, Comm: p.Comm}
 	return StateLock{Party: party, Session: state.OrphanHolder, Ino: p.Ino, Mode: p.Mode, Since: p.Since, Orphan: p}

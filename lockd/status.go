@@ -1,4 +1,4 @@
-// Status and counters, for listings and metrics.
+// This file provides the host's status and counters, for listings and metrics.
 
 package lockd
 
@@ -8,31 +8,31 @@ import (
 	"github.com/lockfs/lockfs/lockd/notice"
 )
 
-// Status describes a host, for `.lockfs/status` and the like.
+// Status is a snapshot of a host's condition, as shown in `.lockfs/status` and in metrics.
 type Status struct {
 	Name      string
-	Session   uint64 // 0: there is none
+	Session   uint64 // 0 if there is no session
 	Lease     time.Duration
 	Jeopardy  bool
 	Draining  bool
-	Index     uint64 // applied
+	Index     uint64 // last applied log index
 	Leader    string
-	Locks     int    // held and waiting
-	Waiting   int    // of these, waiting
-	Cached    int    // cached locks: no process uses them
-	Pending   int    // commands not answered yet
-	Deadlocks uint64 // waits ended since the start
-	Losses    uint64 // sessions lost since the start
+	Locks     int    // held locks plus waiting requests
+	Waiting   int    // waiting requests
+	Cached    int    // cached locks that no process is using
+	Pending   int    // commands awaiting a result
+	Deadlocks uint64 // waits failed with ErrDeadlock since startup
+	Losses    uint64 // sessions lost since startup
 	Counters  Counters
 	Nodes     uint64
 	Bytes     uint64
 }
 
-// States are the possible results of State.
+// States lists the possible results of Status.State.
 var States = []string{"safe", "jeopardy", "lost", "draining"}
 
-// State returns one word for the host: safe, jeopardy (half of its lease is over), lost (it has no
-// session) or draining.
+// State summarizes the status in one word: "safe", "jeopardy" (half of the lease has passed),
+// "lost" (there is no session) or "draining".
 func (s Status) State() string {
 	switch {
 	case s.Draining:
@@ -45,29 +45,29 @@ func (s Status) State() string {
 	return "safe"
 }
 
-// Counters count events since the start.
+// Counters counts events since the daemon started.
 type Counters struct {
 	Grants       uint64  // locks and conversions granted
-	CachedGrants uint64  // granted at once from the cache
-	Waits        uint64  // requests that could not be granted at once
-	Busy         uint64  // tries that were refused
-	Timeouts     uint64  // waits that ended by their timeout
+	CachedGrants uint64  // grants made immediately from the cache
+	Waits        uint64  // requests that could not be granted immediately
+	Busy         uint64  // failed try-locks
+	Timeouts     uint64  // waits that timed out
 	Interrupts   uint64  // waits that were interrupted
-	Blocking     uint64  // blocking notices to holders
-	LocksLost    uint64  // with the session, or by their time to live
-	Commands     uint64  // proposed
-	Entries      uint64  // with these commands
-	Failed       uint64  // entries whose proposal failed: their commands are proposed again
+	Blocking     uint64  // blocking notices sent to holders
+	LocksLost    uint64  // locks lost or revoked, for any reason
+	Commands     uint64  // commands proposed
+	Entries      uint64  // log entries proposed for those commands
+	Failed       uint64  // failed proposals, whose commands are proposed again
 	RangeLocks   uint64  // requests for byte-range locks
-	Notices      uint64  // to subscribers
-	Recalls      uint64  // of host locks, for other hosts
+	Notices      uint64  // notices published to subscribers
+	Recalls      uint64  // host locks recalled for other hosts
 	Reports      uint64  // locks and waits reported to the cluster
-	Commits      uint64  // of values
-	Proposal     Latency // time from the proposal of an entry until a majority has stored it
+	Commits      uint64  // values committed
+	Proposal     Latency // time from proposing an entry until it is committed
 	Subscribers  int
 }
 
-// Status returns the status of the host.
+// Status returns a snapshot of the host's session, locks and counters.
 func (h *Host) Status() Status {
 	v := h.View()
 	s := Status{Name: h.cfg.Name, Lease: h.LeaseLeft(), Index: v.Index()}
@@ -82,15 +82,15 @@ func (h *Host) Status() Status {
 	return s
 }
 
-// LongestWait returns how long the oldest waiting request of this host has waited, for a lock or a
-// byte range. It returns 0 if none waits.
+// LongestWait returns the age of this host's oldest waiting lock or byte-range request, or 0 if
+// there is none.
 func (h *Host) LongestWait() time.Duration {
 	h.mu.Lock()
 	defer h.unlock()
 	return h.reporter.longestWait(h.cfg.Now())
 }
 
-// ReleaseCachedLocks releases all cached locks, within a moment. Package cluster calls it.
+// ReleaseCachedLocks starts releasing all cached locks, without waiting for that to finish.
 func (h *Host) ReleaseCachedLocks() {
 	h.lockAndUpdateTime()
 	h.table.ReleaseIdle()
@@ -98,8 +98,8 @@ func (h *Host) ReleaseCachedLocks() {
 	h.unlock()
 }
 
-// SetLeader sets the host that leads the cluster, for status and notices; empty: none. Package
-// cluster calls it.
+// SetLeader records the name of the cluster's leader, or "" if there is none, and notifies
+// subscribers of a change. Package cluster calls it.
 func (h *Host) SetLeader(name string) {
 	h.mu.Lock()
 	if h.leader != name {
@@ -110,6 +110,6 @@ func (h *Host) SetLeader(name string) {
 	h.unlock()
 }
 
-// HasLostLeader reports whether this host has known a leader, and knows none at present. It takes
-// no lock.
+// HasLostLeader reports whether this host once knew a leader but currently knows none. It takes no
+// mutex.
 func (h *Host) HasLostLeader() bool { return h.hasLostLeader.Load() }

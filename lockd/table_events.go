@@ -1,4 +1,4 @@
-// What a host does when its lock table grants, refuses or loses a lock.
+// This file handles the lock table's events, such as grants, refusals and losses.
 
 package lockd
 
@@ -10,7 +10,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// handleTableEvent handles one event of the table.
+// handleTableEvent dispatches one event from the lock table.
 func (h *Host) handleTableEvent(e *table.Event) {
 	h.mu.AssertHeld()
 	var l *Lock
@@ -24,7 +24,7 @@ func (h *Host) handleTableEvent(e *table.Event) {
 	case table.Persisting:
 		if l.wait != nil {
 			h.reporter.removeWait(&l.wait.report)
-			l.wait.markActive() // it is granted, so it cannot be made again
+			l.wait.markActive() // it is granted, so a reload must not replay it
 		}
 	case table.Orphaned:
 		h.clearLock(l)
@@ -44,13 +44,13 @@ func (h *Host) handleTableEvent(e *table.Event) {
 	case table.Deadlock:
 		h.deadlocks.handleSelfDeadlock(l)
 	case table.Lost:
-		if l.lost.Load() { // it is a substitute: see holdUntilApplied and beginHolderEnd
+		if l.lost.Load() { // a substitute; see holdUntilApplied and startTermination
 			h.clearLock(l)
 			return
 		}
 		if g := l.unclaimedGrant(); g != nil && g.heldMode == queue.None {
 			g.timer.Stop()
-			l.claimGrant() // no process has it
+			l.claimGrant() // no process saw the grant, so there is nobody to notify
 			return
 		}
 		n := h.lockNotice(notice.Lost, l)
@@ -67,8 +67,8 @@ func (h *Host) handleTableEvent(e *table.Event) {
 	}
 }
 
-// setJeopardy notes and reports that half of the lease has passed without a renewal, or that the
-// session is renewed again.
+// setJeopardy records, logs and announces that the host has entered jeopardy, or has left it after
+// a renewal.
 func (h *Host) setJeopardy(on bool) {
 	h.session.lease.jeopardy = on
 	kind := notice.Safe

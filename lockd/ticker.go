@@ -1,4 +1,4 @@
-// The ticker: the goroutine that tells the host the time.
+// This file runs the ticker, the goroutine that drives timeouts, renewals and reports.
 
 package lockd
 
@@ -9,36 +9,36 @@ import (
 	"time"
 )
 
-// The periods of the ticker.
+// Tick intervals.
 const (
-	// while something counts in milliseconds, such as a cohort or a try
+	// fastTick is used while something needs fine-grained timing, such as a cohort or a try-lock.
 	fastTick    = 25 * time.Millisecond
-	fastTickFor = 2 * time.Second // after each event that begins such a time
+	fastTickFor = 2 * time.Second // how long fast ticks continue after tickFast
 	maxTick     = 2 * time.Second
 )
 
-// ticker says when the host looks at the time next.
+// ticker holds the state that determines when Host.runTicker next wakes up.
 type ticker struct {
 	*core
-	wake        chan struct{} // wakes runTicker; holds one token
+	wake        chan struct{} // wakes runTicker; capacity 1
 	probes      probes
-	lastAliveAt atomic.Int64 // when all probes last answered
+	lastAliveAt atomic.Int64 // when all probes last succeeded
 
 	// Guarded by core.mu.
-	fastUntil int64 // until then it ticks each fastTick
+	fastUntil int64 // tick every fastTick until this time
 	isSlow    bool  // the next tick may be more than fastTick away
 	wakeDue   bool  // wake runTicker as soon as the mutex is released
 }
 
-// tickFast makes the ticker tick each fastTick for a while.
+// tickFast makes the ticker fire every fastTick for the next fastTickFor.
 func (t *ticker) tickFast() {
 	now := t.cfg.Now()
 	t.wakeDue = t.wakeDue || now >= t.fastUntil
 	t.fastUntil = now + int64(fastTickFor)
 }
 
-// runTicker is the goroutine that tells the table the time, renews the session and opens a new one
-// after a loss.
+// runTicker is the ticker's goroutine. It runs the table's timers, renews the session, opens a new
+// one after a loss, and wakes the reporter.
 func (h *Host) runTicker() {
 	defer h.goroutines.Done()
 	timer := time.NewTimer(0)
@@ -50,11 +50,13 @@ func (h *Host) runTicker() {
 		case <-h.ticker.wake:
 		case <-timer.C:
 		}
+
 		alive := h.ticker.probes.allAlive()
 		now := h.cfg.Now()
 		if alive {
 			h.ticker.lastAliveAt.Store(now)
 		}
+
 		h.mu.Lock()
 		h.advanceTime(now)
 		session := h.session.takeRenewal(now, alive)
@@ -65,6 +67,7 @@ func (h *Host) runTicker() {
 		h.ticker.isSlow = period > fastTick
 		report := h.reporter.isDue(now)
 		h.unlock()
+
 		if report {
 			wake(h.reporter.wake)
 		}
@@ -75,8 +78,8 @@ func (h *Host) runTicker() {
 	}
 }
 
-// tickPeriod returns the time until the next tick. There is always a tick at the middle and at the
-// end of the lease.
+// tickPeriod returns the time until the next tick. There is always a tick when jeopardy starts and
+// when the lease expires.
 func (h *Host) tickPeriod(now int64) time.Duration {
 	period := maxTick
 	if h.session.id() == 0 || now < h.ticker.fastUntil || h.reporter.hasUnreported() || h.table.NeedsTick() {
@@ -89,23 +92,23 @@ func (h *Host) tickPeriod(now int64) time.Duration {
 		period = min(period, time.Duration(l.nextCheck-now))
 		if left := time.Duration(l.renewalDue - now); left > 0 {
 			period = min(period, left)
-		} else { // a part of the daemon does not answer
+		} else { // the renewal is overdue because a probe is failing
 			period = min(period, fastTick)
 		}
 	}
 	return max(period, time.Millisecond)
 }
 
-// probes are functions that say whether their part of the daemon answers. They are called before
-// each renewal.
+// probes holds the liveness checks for the daemon's components. The session is renewed only if all
+// of them pass.
 type probes struct {
 	mu   sync.Mutex
 	list []*func() bool
 }
 
-// AddProbe adds a function that reports whether its part of the daemon (a FUSE loop) has made
-// progress since the last call. It is called at every tick and must return at once. While any probe
-// returns false the session is not renewed. The returned function removes the probe.
+// AddProbe registers a liveness check, and returns a function that removes it. alive must report,
+// without blocking, whether its component (such as a FUSE loop) has made progress since the last
+// call. It is called on every tick, and the session is not renewed while any probe returns false.
 func (h *Host) AddProbe(alive func() bool) (remove func()) {
 	p := &h.ticker.probes
 	p.mu.Lock()
@@ -118,7 +121,7 @@ func (h *Host) AddProbe(alive func() bool) (remove func()) {
 	}
 }
 
-// allAlive reports whether all probes return true.
+// allAlive calls every probe, even after one has failed, and reports whether all passed.
 func (p *probes) allAlive() bool {
 	p.mu.Lock()
 	list := p.list
@@ -130,8 +133,8 @@ func (p *probes) allAlive() bool {
 	return alive
 }
 
-// StalledFor returns how long a part of the daemon, a FUSE loop or the ticker itself, has not
-// answered. It takes no lock, so it works whatever hangs. It returns 0 before Start.
+// StalledFor returns the time since the ticker last ran and found all probes passing, or 0 before
+// Start. It takes no mutex, so it works even if the host is hung.
 func (h *Host) StalledFor() time.Duration {
 	answered := h.ticker.lastAliveAt.Load()
 	if answered == 0 {

@@ -1,4 +1,4 @@
-// What each user has, for the status and the metrics.
+// This file reports resource usage per user, for status and metrics.
 
 package lockd
 
@@ -7,15 +7,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Usage is what one user has: in the cluster, and on this host.
+// Usage is one user's resource usage. The embedded state.Usage is cluster-wide, and the other
+// fields cover this host only.
 type Usage struct {
 	state.Usage
-	Locks   int // held and waiting
+	Locks   int // held locks plus waiting requests
 	Waiting int
 	Memory  int // bytes of client memory
 }
 
-// UsageByUser returns the usage of each user that has anything.
+// UsageByUser returns the resource usage of each user that has any, keyed by UID.
 func (h *Host) UsageByUser() map[uint32]*Usage {
 	byUser := make(map[uint32]*Usage)
 	usageOf := func(uid uint32) *Usage {
@@ -40,20 +41,21 @@ func (h *Host) UsageByUser() map[uint32]*Usage {
 	return byUser
 }
 
-// HasCapacityForLocks reports whether the limits of this host let a user have n more locks.
+// HasCapacityForLocks reports whether this host's limits allow a user n more locks.
 func (h *Host) HasCapacityForLocks(uid uint32, n int) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.table.HasCapacityForLocks(uid, n)
 }
 
-// SharedLimit is a limit that users share.
+// SharedLimit is a named resource limit, with a total for all users and a maximum per user.
 type SharedLimit struct {
 	Name string // as in the flags --max-NAME and --max-user-NAME
 	quota.Limit
 }
 
-// SharedLimits returns the limits of the cluster and of this host that users share.
+// SharedLimits returns the cluster's limits on nodes and bytes, and this host's limits on locks,
+// waiters and client memory.
 func (h *Host) SharedLimits() []SharedLimit {
 	cluster, table := h.View().Limits(), h.table.Config()
 	return []SharedLimit{

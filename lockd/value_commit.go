@@ -1,4 +1,4 @@
-// A host commits a value here, or marks it invalid.
+// This file commits and invalidates values.
 
 package lockd
 
@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// CheckSpace returns an error if a user cannot give a node a value of this size. So a write can be
-// refused that would otherwise fail at its commit, where many programs do not check.
+// CheckSpace returns an error if the disk or a quota would not let uid give n a value of the given
+// size. This lets a write fail early, rather than at the commit, whose result many programs ignore.
 func (h *Host) CheckSpace(uid uint32, n *state.Node, size int) error {
 	if h.cfg.Log.CheckSpace() != nil {
 		return ErrNoSpace
@@ -19,10 +19,10 @@ func (h *Host) CheckSpace(uid uint32, n *state.Node, size int) error {
 	return cmp.Or(v.CheckCapacity(n.UID, 0, more).Err(), v.CheckReserve(uid, n, state.Usage{Bytes: more}).Err())
 }
 
-// Commit stores or changes a value and returns its new generation. The lock is that of the
-// committing descriptor, nil in the mount view posix. With a lock the commit fails with ErrLost
-// once the lock is lost, also if that happens while the commit is under way. A commit that was
-// applied before the loss stays.
+// Commit stores or modifies a value and returns its new generation. l is the committing
+// descriptor's lock, or nil in the posix mount view. Commit returns ErrLost if l is lost, even if
+// that happens while the commit is in flight. A commit that was applied before the loss remains in
+// effect.
 func (h *Host) Commit(c *Call, l *Lock, commit *statepb.Commit) (generation uint64, err error) {
 	if l != nil {
 		if err := h.CheckLock(l); err != nil {
@@ -34,9 +34,9 @@ func (h *Host) Commit(c *Call, l *Lock, commit *statepb.Commit) (generation uint
 	return res.Generation, err
 }
 
-// Update stores the values of several files, all or none. l is a lock of their directory in EX. The
-// errors are those of Commit. After ErrNoQuorum the values may still be stored, but not under any
-// later lock of these files.
+// Update atomically stores the values of several files. l must be an EX lock on their directory. It
+// returns the same errors as Commit. After ErrNoQuorum the values may still be stored, but never
+// once someone else has locked the files.
 func (h *Host) Update(c *Call, l *Lock, op *statepb.Update) error {
 	if !h.View().HasUpdates() {
 		return ErrFormatLevel
@@ -49,17 +49,18 @@ func (h *Host) Update(c *Call, l *Lock, op *statepb.Update) error {
 	return err
 }
 
-// CommitInSession is Commit without a lock, for a commit that makes sense in one session only,
-// because the caller holds byte ranges in it. It fails with ErrLost once that session is lost.
-// Session 0 means any session.
+// CommitInSession commits a value on behalf of a caller that holds byte ranges, rather than a Lock,
+// in the given session. It returns ErrLost if that session is lost. A session of 0 allows any
+// session.
 func (h *Host) CommitInSession(c *Call, session uint64, commit *statepb.Commit) error {
 	cmd := &statepb.Command{Op: &statepb.Command_Commit{Commit: commit}}
 	_, err := h.proposer.execute(c, cmd, &pendingCommand{Session: session}, waitLimits{timeout: h.cfg.OpTimeout})
 	return err
 }
 
-// Invalidate marks the value of a resource invalid, because a process that held l in PW or EX was
-// killed. It does nothing if the lock is lost, since the end of the session invalidates the value.
+// Invalidate marks a resource's value as invalid, because the process that held l in PW or EX was
+// killed. It does nothing if the lock is lost, since the end of the session invalidates the value
+// anyway.
 func (h *Host) Invalidate(c *Call, l *Lock, ino uint64) error {
 	cmd := &statepb.Command{Op: &statepb.Command_Invalidate{Invalidate: &statepb.Invalidate{Ino: ino}}}
 	_, err := h.executeUnderLock(c, l, cmd, waitLimits{timeout: h.cfg.OpTimeout, staysQueued: true})

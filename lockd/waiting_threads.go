@@ -1,5 +1,5 @@
-// What the search for deadlocks needs to know of threads: which of them wait for this host, and
-// which act alone for their processes.
+// This file tracks what deadlock detection needs to know about threads: which are blocked in a
+// request to this host, and which are the sole releasers of their process's locks.
 
 package lockd
 
@@ -8,28 +8,27 @@ import (
 	"time"
 )
 
-// threadRegistry knows which threads wait in a request to this host, and which act alone for their
-// processes.
+// threadRegistry tracks the threads that are blocked in a request to this host, and those marked by
+// Host.SetSoleReleaser.
 type threadRegistry struct {
 	*core
 	waits map[uint32]threadWaits // guarded by core.mu
 
 	soleReleasersMu sync.Mutex
-	// when each thread that acts alone began, since its ID may be used again
+	// soleReleasers maps each marked thread to its start time, to detect reuse of its ID.
 	soleReleasers map[uint32]time.Duration
-	// with more entries in alone, those of ended threads are removed
+	// pruneThreshold is the size of soleReleasers above which exited threads are removed.
 	pruneThreshold int
 }
 
-// threadWaits are the requests in which a thread waits. There are several only while the daemon has
-// yet to notice that one was interrupted.
+// threadWaits describes the requests that one thread is blocked in. There can be more than one only
+// while the daemon has yet to notice that an earlier one was interrupted.
 type threadWaits struct {
 	count int
 	last  *waitReport
 }
 
-// addWait notes that a thread waits in a request to this host. The caller holds core.mu, as that
-// of endWait.
+// addWait records that a thread is blocked in a request. The caller must hold core.mu.
 func (t *threadRegistry) addWait(tid uint32, w *waitReport) {
 	t.mu.AssertHeld()
 	if tid != 0 {
@@ -37,7 +36,7 @@ func (t *threadRegistry) addWait(tid uint32, w *waitReport) {
 	}
 }
 
-// removeWait notes the end of one wait.
+// removeWait undoes one addWait. The caller must hold core.mu.
 func (t *threadRegistry) removeWait(tid uint32) {
 	if w := t.waits[tid]; w.count > 1 {
 		t.waits[tid] = threadWaits{w.count - 1, w.last}
@@ -46,14 +45,15 @@ func (t *threadRegistry) removeWait(tid uint32) {
 	}
 }
 
-// IsSoleReleaser reports whether a thread acts alone for its process, see Host.ActAlone.
+// IsSoleReleaser reports whether a thread has declared that no other thread releases its process's
+// locks. See Host.SetSoleReleaser.
 func (t *threadRegistry) IsSoleReleaser(tid uint32) bool {
 	t.soleReleasersMu.Lock()
 	defer t.soleReleasersMu.Unlock()
 	return t.isSoleReleaserLocked(tid)
 }
 
-// isSoleReleaserLocked is ActsAlone for a caller that holds aloneMu.
+// isSoleReleaserLocked implements IsSoleReleaser. The caller must hold soleReleasersMu.
 func (t *threadRegistry) isSoleReleaserLocked(tid uint32) bool {
 	began, ok := t.soleReleasers[tid]
 	if !ok {
@@ -63,19 +63,21 @@ func (t *threadRegistry) isSoleReleaserLocked(tid uint32) bool {
 	return err == nil && info.Started == began
 }
 
-// minSoleReleaserLimit is the least number of threads in threads.alone at which those that have ended are
-// removed.
+// minSoleReleaserLimit is the size up to which threadRegistry.soleReleasers is never pruned of
+// exited threads.
 const minSoleReleaserLimit = 64
 
-// SetSoleReleaser notes that the caller's thread acts alone for its process: while it waits, no other
-// thread of the process releases a lock. So a deadlock is found at once and not only after
-// Config.DeadlockWait, even if the process has idle threads. This lasts until the thread calls it
-// with false, or ends. It returns an error if the thread is not visible.
+// SetSoleReleaser declares that, while the calling thread waits, no other thread of its process
+// will release a lock. A deadlock is then detected immediately rather than after
+// Config.DeadlockWait, even if the process has idle threads. The declaration lasts until the thread
+// exits or calls SetSoleReleaser with false. It returns an error if the thread is not visible in
+// the daemon's PID namespace.
 func (h *Host) SetSoleReleaser(c *Call, alone bool) error {
 	info, err := h.processes().ReadInfo(c.PID)
 	if err != nil {
 		return err
 	}
+
 	t := &h.threads
 	t.soleReleasersMu.Lock()
 	defer t.soleReleasersMu.Unlock()
@@ -87,6 +89,7 @@ func (h *Host) SetSoleReleaser(c *Call, alone bool) error {
 		t.soleReleasers = make(map[uint32]time.Duration)
 	}
 	t.soleReleasers[c.PID] = info.Started
+
 	if len(t.soleReleasers) > max(t.pruneThreshold, minSoleReleaserLimit) {
 		for tid := range t.soleReleasers {
 			if !t.isSoleReleaserLocked(tid) {
