@@ -13,8 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestOnChangeOrigins checks that OnChange gets the origin of the call that made a change, and no
-// other.
+// TestOnChangeOrigins checks that OnChange callbacks get the origin of the local call that caused
+// each change, and no origin for other hosts' changes.
 func TestOnChangeOrigins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := lockdtest.New()
@@ -48,7 +48,7 @@ func TestOnChangeOrigins(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		go create(&lockd.Call{Origin: "x"}, "a") // in one entry, or more
+		go create(&lockd.Call{Origin: "x"}, "a") // these may or may not share an entry
 		go create(&lockd.Call{Origin: "y"}, "b")
 		go create(&lockd.Call{}, "c")
 		go create(nil, "d")

@@ -13,7 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestRestored gives a host a snapshot instead of entries.
+// TestRestored checks that a host that restores a snapshot keeps its session and locks, unless the
+// snapshot lacks the session.
 func TestRestored(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -25,7 +26,7 @@ func TestRestored(t *testing.T) {
 			return err
 		}).mustWait()
 		r.m.Restore()
-		under.mustEnd(lockd.ErrNoQuorum) // it was applied, but what was answered is not known
+		under.mustEnd(lockd.ErrNoQuorum) // it was applied, but its result was skipped
 		if got := r.value(ino); got != "x" {
 			t.Errorf("value %q", got)
 		}
@@ -49,7 +50,7 @@ func TestRestored(t *testing.T) {
 	})
 }
 
-// gap lets a host miss the entries of f, and gives it a snapshot instead.
+// gap makes the host skip the log entries written during f, and restore a snapshot instead.
 func (r *rig) gap(f func()) {
 	r.Helper()
 	r.m.SetDeliveryPaused(true)
@@ -59,7 +60,7 @@ func (r *rig) gap(f func()) {
 	synctest.Wait()
 }
 
-// TestRestoredTree checks that all changes of the tree in a gap arrive at once.
+// TestRestoredTree checks that the tree changes in skipped entries are announced in one batch.
 func TestRestoredTree(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -105,8 +106,7 @@ func TestRestoredTree(t *testing.T) {
 	})
 }
 
-// TestRestoredGrant checks that a lock that was granted in a gap is held, with the new value and a
-// larger token.
+// TestRestoredGrant checks that a lock granted in a skipped entry is held, with a higher token.
 func TestRestoredGrant(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -127,8 +127,8 @@ func TestRestoredGrant(t *testing.T) {
 	})
 }
 
-// TestRestoredRecall checks that a cached lock that was recalled in a gap is released, and that the
-// holder of a used one gets a notice.
+// TestRestoredRecall checks recalls in skipped entries: a cached lock is released, and the holder
+// of a lock in use is notified.
 func TestRestoredRecall(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -154,7 +154,7 @@ func TestRestoredRecall(t *testing.T) {
 	})
 }
 
-// TestRestoredTry checks that a try ends even if the host missed its refusal.
+// TestRestoredTry checks that a try-lock fails even if the host skipped the entry that refused it.
 func TestRestoredTry(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -175,8 +175,8 @@ func TestRestoredTry(t *testing.T) {
 	})
 }
 
-// TestRestoredRanges checks that a range that was granted in a gap is held, and that others
-// continue to wait.
+// TestRestoredRanges checks that a byte range granted in a skipped entry is held, and that other
+// requests keep waiting.
 func TestRestoredRanges(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -212,7 +212,7 @@ func TestRestoredRanges(t *testing.T) {
 	})
 }
 
-// TestRestoredSession opens the host's next session in a gap.
+// TestRestoredSession checks that a host adopts a session that was opened in a skipped entry.
 func TestRestoredSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -232,7 +232,7 @@ func TestRestoredSession(t *testing.T) {
 		}
 		r.gap(func() {
 			r.m.SetPartitioned(false)
-			time.Sleep(time.Second) // the opening gets through, its answer does not
+			time.Sleep(time.Second) // the open is committed, but the host does not see it
 		})
 		third := r.h.Session()
 		if _, lives := r.log.View().Session(third); third == 0 || third == second || !lives {

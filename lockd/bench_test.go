@@ -15,7 +15,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// strangers are processes that have no descriptor but the one for which they request a lock.
+// strangers fakes processes that have no open files other than the requesting descriptor.
 type strangers struct{ *processes }
 
 func (s strangers) Owner(tid uint32, _ process.File) lockd.Owner {
@@ -72,7 +72,7 @@ func BenchmarkWarm(b *testing.B) {
 	}
 }
 
-// BenchmarkWarmParallel does so on all processors, each with a file of its own.
+// BenchmarkWarmParallel takes and releases cached locks on all CPUs, each on its own file.
 func BenchmarkWarmParallel(b *testing.B) {
 	h, inos := startBench(b, runtime.GOMAXPROCS(0))
 	next := make(chan uint64, len(inos))
@@ -94,7 +94,7 @@ func BenchmarkWarmParallel(b *testing.B) {
 	})
 }
 
-// BenchmarkHandOff passes a lock between two goroutines that both wait for it.
+// BenchmarkHandOff passes one lock between contending goroutines.
 func BenchmarkHandOff(b *testing.B) {
 	h, inos := startBench(b, 1)
 	r := lockd.Request{Ino: inos[0], Mode: queue.EX}
@@ -129,7 +129,7 @@ func BenchmarkConvert(b *testing.B) {
 	}
 }
 
-// BenchmarkCommit commits a value of 64 bytes through the log in memory.
+// BenchmarkCommit commits a 64-byte value through the in-memory log.
 func BenchmarkCommit(b *testing.B) {
 	h, inos := startBench(b, 1)
 	value := make([]byte, 64)
@@ -155,7 +155,7 @@ func BenchmarkCheck(b *testing.B) {
 	}
 }
 
-// BenchmarkMemory reports the memory that each of many held locks needs, with its resource.
+// BenchmarkMemory reports the heap used per held lock, including its resource.
 func BenchmarkMemory(b *testing.B) {
 	const n = 20_000
 	for b.Loop() {
@@ -184,9 +184,8 @@ func BenchmarkMemory(b *testing.B) {
 	}
 }
 
-// BenchmarkWaiters passes a lock to the first of many waiting processes of a host, and adds another
-// one at the end. With 10,000 of them each waits long enough to be reported to the cluster, which
-// makes the difference.
+// BenchmarkWaiters grants a lock to the first of many local waiters and queues a new one. With
+// 10,000 waiters, each waits long enough to be reported to the cluster, which adds to the cost.
 func BenchmarkWaiters(b *testing.B) {
 	for _, n := range []int{10, 1000, 10_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

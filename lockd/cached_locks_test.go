@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A host fails after its last use of a lock. A try on another host is granted all the same. A host
-// that has held the lock for long ticks rarely, so the release must wake its ticker.
+// A cached lock must be released soon after its last use, so that another host's try-lock succeeds
+// even if the caching host then fails. A host that has held a lock for a long time ticks slowly, so
+// the release must wake its ticker.
 func TestIdleLockDoesNotOutliveItsUse(t *testing.T) {
 	for _, c := range []struct {
 		mode             queue.Mode
@@ -45,8 +46,8 @@ func TestIdleLockDoesNotOutliveItsUse(t *testing.T) {
 	}
 }
 
-// A host writes once below a directory, and then fails. Its weaker locks, which it holds or takes
-// again and again, must not have kept the stronger modes cached.
+// A host writes once below a directory and later fails. Holding or repeatedly taking weaker locks
+// in the meantime must not keep the stronger modes cached.
 func TestWeakerLockDoesNotKeepStrongerMode(t *testing.T) {
 	bubble(t, func(r *rig) {
 		read, written := r.make("/d/read"), r.make("/d/written")

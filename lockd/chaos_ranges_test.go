@@ -10,8 +10,9 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// TestChaosRanges locks byte ranges from several hosts whose connections fail. Two owners never
-// hold the same range in valid sessions, and at the end the state has no range left.
+// TestChaosRanges locks byte ranges from several hosts with unreliable connections. It checks that
+// two owners with valid sessions never hold conflicting ranges, and that no range is left at the
+// end.
 func TestChaosRanges(t *testing.T) {
 	for round := range 3 {
 		seed := seedOf(t, round)
@@ -70,7 +71,7 @@ func (c *chaosRanges) run(seed uint64) {
 	c.Logf("%d were granted", c.granted)
 }
 
-// lock locks a range for a short time. It waits or does not, and is sometimes interrupted.
+// lock briefly locks a random range, with a blocking request or a try-lock that may be interrupted.
 func (c *chaosRanges) lock(h *lockd.Host, rnd *rand.Rand, owner uint64) {
 	start := uint64(rnd.IntN(8))
 	want := lockd.Range{Owner: owner, Write: rnd.IntN(3) > 0, Start: start, End: start + uint64(rnd.IntN(4)), PID: uint32(owner), OFD: true}
@@ -80,7 +81,7 @@ func (c *chaosRanges) lock(h *lockd.Host, rnd *rand.Rand, owner uint64) {
 	call := &lockd.Call{PID: uint32(owner), Cancel: cancel}
 	session, err := h.LockRange(call, c.file, want, rnd.IntN(4) > 0)
 	if err != nil {
-		// it may have been granted: a program closes the file
+		// The range may have been granted, so drop it as a close would.
 		if errors.Is(err, lockd.ErrNoQuorum) {
 			h.DropRanges(c.file, owner)
 		}
@@ -92,7 +93,7 @@ func (c *chaosRanges) lock(h *lockd.Host, rnd *rand.Rand, owner uint64) {
 	c.mu.Lock()
 	delete(c.inside, owner)
 	c.mu.Unlock()
-	_ = h.UnlockRange(nil, c.file, want) // after an error the range is still unlocked, later
+	_ = h.UnlockRange(nil, c.file, want) // after an error, the range is still unlocked eventually
 }
 
 // enter checks that no other owner holds a conflicting range.

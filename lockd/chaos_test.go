@@ -16,7 +16,7 @@ import (
 
 var firstSeed = flag.Uint64("seed", 1, "of the tests that take chances: that of the first round, the next has the next; 0: by the clock")
 
-// seedOf returns and logs the seed of a round.
+// seedOf returns and logs the random seed for one round of a test.
 func seedOf(t *testing.T, round int) uint64 {
 	t.Helper()
 	if *firstSeed == 0 {
@@ -27,8 +27,8 @@ func seedOf(t *testing.T, round int) uint64 {
 	return seed
 }
 
-// chaos increments counters in value blocks under EX, on several hosts whose connections to the log
-// fail in both directions.
+// chaos increments counters stored in values under EX locks, from several hosts whose connections
+// to the log fail in both directions.
 type chaos struct {
 	*rig
 	hosts   []*lockd.Host
@@ -37,14 +37,14 @@ type chaos struct {
 
 	mu     sync.Mutex
 	inside map[uint64]map[*lockd.Lock]*lockd.Host
-	token  map[uint64]uint64          // the last of each file
+	token  map[uint64]uint64          // the last token of each file
 	acked  map[uint64]map[uint64]bool // values whose commit was acknowledged
 	unsure int
 	losses int
 }
 
-// TestChaos checks that two hosts never hold a valid lock at once, that tokens grow, and that each
-// acknowledged increment is applied once.
+// TestChaos checks that two hosts never hold a valid lock at the same time, that tokens increase,
+// and that each acknowledged increment is applied exactly once.
 func TestChaos(t *testing.T) {
 	rounds := 3
 	if testing.Short() {
@@ -61,7 +61,7 @@ func TestChaos(t *testing.T) {
 
 var chaosConfig = lockd.Config{SessionTTL: 2 * time.Second, OpTimeout: time.Second}
 
-// begin adds two hosts and a leader.
+// begin adds two more hosts, and starts expiring sessions as a leader would.
 func (c *chaos) begin() {
 	c.log.StartExpiringSessions()
 	c.hosts, c.members = []*lockd.Host{c.h}, []*lockdtest.Member{c.m}
@@ -117,7 +117,7 @@ func (c *chaos) run(seed uint64) {
 	}
 }
 
-// trouble disturbs the connections of the hosts for a while, then lets them recover.
+// trouble injects random network faults for a while, and then lets the hosts recover.
 func (c *chaos) trouble(seed uint64) {
 	rnd := rand.New(rand.NewPCG(seed, 1<<40))
 	for range 200 {
@@ -149,7 +149,7 @@ func counter(value []byte) uint64 {
 	return binary.BigEndian.Uint64(value)
 }
 
-// disturb changes the connection of one host.
+// disturb injects or clears a random fault on one host's connection.
 func (c *chaos) disturb(rnd *rand.Rand) {
 	m := c.members[rnd.IntN(len(c.members))]
 	switch rnd.IntN(9) {

@@ -7,8 +7,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestCheckLockNoticesLossDuringTheCall marks a lock as lost at the moment at which CheckLock reads
-// the clock.
+// TestCheckLockNoticesLossDuringTheCall marks a lock as lost just as CheckLock reads the clock.
 func TestCheckLockNoticesLossDuringTheCall(t *testing.T) {
 	var l Lock
 	l.mode.Store(uint32(queue.EX))

@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestBootTime sets the clock anew again and again while the machine is so busy that threads are
-// paused between any two instructions. The clock is never ahead of the system's, since a lease
-// would then last too long.
+// TestBootTime repeatedly recomputes the clock offset while the machine is so busy that threads can
+// be preempted anywhere. bootTime must never run ahead of CLOCK_BOOTTIME, because a lease would
+// then last too long.
 func TestBootTime(t *testing.T) {
 	old := clockOffsets.Load()
 	defer clockOffsets.Store(old)
@@ -24,7 +24,7 @@ func TestBootTime(t *testing.T) {
 	}
 	for range 200_000 {
 		clockOffsets.Store(nil)
-		bootTime() // sets it
+		bootTime() // recomputes the offset
 		got := bootTime()
 		if ahead := got - readBootTime(); ahead > int64(maxReadingGap) {
 			t.Fatalf("ahead by %d ns", ahead)

@@ -16,7 +16,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// appendTo is a commit that shows how often it was applied.
+// appendTo returns a command that appends text to a value, which reveals how often it was applied.
 func appendTo(ino uint64, text string) *statepb.Command {
 	return &statepb.Command{Op: &statepb.Command_Commit{Commit: &statepb.Commit{
 		Ino: ino, Posix: true, Change: &statepb.Commit_Append{Append: []byte(text)},
@@ -25,8 +25,8 @@ func appendTo(ino uint64, text string) *statepb.Command {
 
 func (r *rig) value(ino uint64) string { return string(r.h.View().Node(ino).Value) }
 
-// TestFailedProposalsAreAppliedOnce lets proposals fail in every way while many callers work. Each
-// command is applied once, and those of one caller in their order.
+// TestFailedProposalsAreAppliedOnce fails proposals at random under many concurrent callers. Each
+// command must be applied exactly once, and each caller's commands in order.
 func TestFailedProposalsAreAppliedOnce(t *testing.T) {
 	seed := seedOf(t, 0)
 	bubble(t, func(r *rig) {
@@ -70,8 +70,8 @@ func TestFailedProposalsAreAppliedOnce(t *testing.T) {
 	})
 }
 
-// TestWaitingCommandsShareAnEntry checks that commands are proposed in one entry if they come while
-// another entry is under way.
+// TestWaitingCommandsShareAnEntry checks that 100 concurrent commands are all applied, and logs how
+// many entries they were batched into.
 func TestWaitingCommandsShareAnEntry(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -96,8 +96,8 @@ func TestWaitingCommandsShareAnEntry(t *testing.T) {
 	})
 }
 
-// TestNoQuorum checks that operations end in time, and that a command that was never sent is never
-// applied.
+// TestNoQuorum checks that an operation times out without a quorum, and that a command that never
+// reached the log is not applied later.
 func TestNoQuorum(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -125,8 +125,8 @@ func TestNoQuorum(t *testing.T) {
 	})
 }
 
-// TestNoQuorumTries checks that without a quorum a try for a lock that is not cached ends within a
-// second, and that other requests wait.
+// TestNoQuorumTries checks that without a quorum, a try-lock on an uncached lock fails after about
+// a second, while a blocking request keeps waiting.
 func TestNoQuorumTries(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -192,7 +192,7 @@ func TestCommit(t *testing.T) {
 			t.Errorf("make without room: %v", err)
 		}
 		r.h.Release(l)
-		other := r.make("/a") // exists: looks only
+		other := r.make("/a") // it already exists, so this is only a lookup
 		l = r.lock(other, queue.PR, 1)
 		if _, err := r.h.Commit(nil, nil, &statepb.Commit{Ino: ino, Posix: true, Change: &statepb.Commit_Truncate{}}); err != nil {
 			t.Errorf("truncate without room: %v", err)
@@ -216,7 +216,7 @@ func TestCommitUnderLostLock(t *testing.T) {
 			_, err := r.h.Commit(call(1), l, &statepb.Commit{Ino: ino, Change: &statepb.Commit_Whole{Whole: []byte("late")}})
 			return err
 		}
-		// One is under way when the session ends: nothing gets to the log but the end.
+		// One commit is in flight when the session ends, and never reaches the log.
 		r.m.SetPartitioned(true)
 		under := r.callAsync(1, l, func(*lockd.Call, *lockd.Lock) error { return commit(l, ino) }).mustWaitUnparked()
 		r.log.EndSession(r.h.Session())
@@ -237,13 +237,14 @@ func TestCommitUnderLostLock(t *testing.T) {
 	})
 }
 
-// mustWaitUnparked is mustWait for an operation that does not park.
+// mustWaitUnparked fails the test unless the operation is blocked. Unlike mustWait, it does not
+// require the call to have parked.
 func (a *pendingCall) mustWaitUnparked() *pendingCall {
 	a.parked.Store(1)
 	return a.mustWait()
 }
 
-// TestNamespaceOutlastsSession checks that a command that needs no lock is repeated in the next
+// TestNamespaceOutlastsSession checks that a command that needs no lock is retried in the next
 // session, and applied once.
 func TestNamespaceOutlastsSession(t *testing.T) {
 	bubble(t, func(r *rig) {

@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// hosts adds hosts until there are n, and returns all of them with their members.
+// hosts starts hosts until there are n, and returns them along with their connections to the log.
 func (r *rig) hosts(n int) (hosts []*lockd.Host, members []*lockdtest.Member) {
 	r.Helper()
 	hosts, members = []*lockd.Host{r.h}, []*lockdtest.Member{r.m}
@@ -25,9 +25,8 @@ func (r *rig) hosts(n int) (hosts []*lockd.Host, members []*lockdtest.Member) {
 	return hosts, members
 }
 
-// TestDirectoryLockIsGrantedAmidLocksBelow has three hosts that lock and release CW below a
-// directory without pause, with several processes each. A fourth host gets EX on the directory, and
-// afterwards each of the three gets its lock again.
+// TestDirectoryLockIsGrantedAmidLocksBelow checks that neither side starves when three hosts
+// continuously take CW locks below a directory and a fourth requests EX on the directory.
 func TestDirectoryLockIsGrantedAmidLocksBelow(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, members := r.hosts(4)
@@ -110,14 +109,14 @@ func TestFIFOBetweenHosts(t *testing.T) {
 	})
 }
 
-// TestListingNeverShowsFormerHolder checks that a listing never shows the holder of a lock together
-// with its former holder on another host, whose report is not withdrawn yet.
+// TestListingNeverShowsFormerHolder checks that a listing omits the previous holder on another
+// host, even before that holder's report has been withdrawn.
 func TestListingNeverShowsFormerHolder(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, _ := r.hosts(2)
 		ino := r.make("/a")
 		held := r.lock(ino, queue.EX, 1)
-		time.Sleep(time.Second) // it is told of
+		time.Sleep(time.Second) // until it is reported
 		next := r.requestOn(hosts[1], 2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		if list := hosts[1].Locks(ino); len(list) != 2 {
 			t.Fatalf("while it waits: %+v", list)
@@ -130,8 +129,8 @@ func TestListingNeverShowsFormerHolder(t *testing.T) {
 	})
 }
 
-// TestCohort checks that a host whose own processes always wait for a lock passes it on after some
-// of them.
+// TestCohort checks that a host with a long local queue passes a recalled lock to another host
+// after a limited number of local grants.
 func TestCohort(t *testing.T) {
 	const cohort = 5
 	bubbleWith(t, lockd.Config{Limits: lockd.Limits{CohortSize: cohort, CohortTime: time.Hour}}, func(r *rig) {
@@ -173,8 +172,8 @@ func TestCohort(t *testing.T) {
 	})
 }
 
-// TestOneOfSeveralHostsMakesANewName lets several hosts make the same name at once. One makes it
-// and has EX; the others learn which node it is, and wait for it.
+// TestOneOfSeveralHostsMakesANewName has several hosts create the same name concurrently. Exactly
+// one succeeds, and the others get the same inode and can lock it.
 func TestOneOfSeveralHostsMakesANewName(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, members := r.hosts(3)
@@ -225,8 +224,8 @@ func TestOneOfSeveralHostsMakesANewName(t *testing.T) {
 	})
 }
 
-// TestWithoutQuorum checks that operations that need the log wait or end as requested, and that
-// cached locks are granted until jeopardy.
+// TestWithoutQuorum checks that without a quorum, operations that need the log block or time out as
+// requested, while cached locks are still granted until jeopardy.
 func TestWithoutQuorum(t *testing.T) {
 	bubble(t, func(r *rig) {
 		warm, cold := r.make("/warm"), r.make("/cold")
@@ -254,7 +253,7 @@ func TestWithoutQuorum(t *testing.T) {
 			_, err := r.h.Execute(nil, appendTo(cold, "x"))
 			return err
 		})
-		time.Sleep(10 * time.Second) // the session is lost here, and none can be opened
+		time.Sleep(10 * time.Second) // the lease expires, and no new session can be opened
 		timed(lockd.ErrBusy, 1100*time.Millisecond, func() error {
 			return r.h.Lock(call(3), new(lockd.Lock), lockd.Request{Ino: warm, Mode: queue.PR, Flags: queue.NoQueue})
 		})
@@ -271,9 +270,9 @@ func TestWithoutQuorum(t *testing.T) {
 	})
 }
 
-// TestCachedLocksOfIsolatedHostKeepNamesBusy isolates a host that has cached locks below a
-// directory. Operations on names there return busy within their time limit until the host's session
-// ends. New names are made at once.
+// TestCachedLocksOfIsolatedHostKeepNamesBusy partitions a host that has cached locks below a
+// directory. Until its session expires, removing or renaming those files fails with ErrBusy after
+// about a second. Creating new files is not delayed.
 func TestCachedLocksOfIsolatedHostKeepNamesBusy(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.log.StartExpiringSessions()
@@ -320,8 +319,8 @@ func TestCachedLocksOfIsolatedHostKeepNamesBusy(t *testing.T) {
 	})
 }
 
-// TestLockIsLostBeforeAnotherHostGetsIt checks that an isolated host loses its locks before another
-// host gets them, whatever isolates it.
+// TestLockIsLostBeforeAnotherHostGetsIt checks, for several kinds of network failure, that an
+// isolated host loses its lock before another host gets it.
 func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 	for name, cut := range map[string]func(m *lockdtest.Member){
 		"cut off":               func(m *lockdtest.Member) { m.SetPartitioned(true); m.SetDeliveryPaused(true) },
@@ -358,7 +357,7 @@ func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 					members[0].SetDeliveryPaused(false)
 					members[0].SetDelay(0)
 					r.h.Release(l)
-					// it is back by itself
+					// The host recovers on its own.
 					again := r.request(1, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil)
 					r.h.Release(again.l)
 				}
@@ -367,8 +366,8 @@ func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 	}
 }
 
-// TestLockDelayBetweenHosts checks that a resource stays locked for its lock delay after its
-// holder's session has expired, but not after the host has left.
+// TestLockDelayBetweenHosts checks that the lock delay applies when the holder's session expires,
+// but not when its host shuts down cleanly.
 func TestLockDelayBetweenHosts(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.log.StartExpiringSessions()

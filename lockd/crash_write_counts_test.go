@@ -11,9 +11,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestCrashInvalidatesOnlyWhatWasHeld checks that after a crash of the daemon the next run knows
-// which locks were released just before, and keeps their values valid. While a process may still
-// work under the former session, that knowledge must not lower any lock.
+// TestCrashInvalidatesOnlyWhatWasHeld checks that a restarted daemon keeps values valid if their
+// locks were released just before the crash. It must not lower any lock while a process may still
+// be using the old session.
 func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 	for _, gone := range []bool{true, false} {
 		t.Run(fmt.Sprintf("mounts in use %v", !gone), func(t *testing.T) {
@@ -38,7 +38,7 @@ func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 				if _, lives := h.View().Session(former); lives == gone {
 					t.Errorf("the former session lives: %v", lives)
 				}
-				if !gone { // the locks of processes stand until their session expires
+				if !gone { // the old session keeps its locks until it expires
 					for ino, want := range map[uint64]queue.Mode{closed: queue.EX, held: queue.PW, read: queue.EX, shared: queue.EX} {
 						if mode := h.View().HostLock(ino, former); mode != want {
 							t.Errorf("inode %d: the former session has %v, want %v", ino, mode, want)
@@ -57,9 +57,9 @@ func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 	}
 }
 
-// TestExpiryKeepsWhatWasClosedLongBefore has a host that fails for good, some time after its last
-// writers closed their files: the values stay valid. A lock that is taken again every second causes
-// no entry, however long that lasts.
+// TestExpiryKeepsWhatWasClosedLongBefore checks that a value stays valid if its host fails well
+// after the last writer closed it. It also checks that a lock taken once a second stays cached
+// indefinitely, without any log entries.
 func TestExpiryKeepsWhatWasClosedLongBefore(t *testing.T) {
 	bubble(t, func(r *rig) {
 		closed, busy, held := r.make("closed"), r.make("busy"), r.make("held")

@@ -33,7 +33,7 @@ func TestValueIsAnnouncedToHoldersAndTheFirstWaiters(t *testing.T) {
 	})
 }
 
-// gatedListener is a recorder that takes no notice of a value until its gate is closed.
+// gatedListener is a recorder that blocks on value notices until gate is closed.
 type gatedListener struct {
 	recorder
 	gate chan struct{}
@@ -71,7 +71,7 @@ func TestCrowdThatLagsIsToldOfTheNewestValue(t *testing.T) {
 	})
 }
 
-// The cluster has too many locks for a look at all of them, and the directory has few.
+// The cluster has too many locks to scan them all, but few of them are below the directory.
 func TestWaitForDirectoryNamesHolderAmongManyOthers(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, _ := r.hosts(2)
@@ -82,7 +82,7 @@ func TestWaitForDirectoryNamesHolderAmongManyOthers(t *testing.T) {
 		r.lock(r.make("/d/sub/written"), queue.EX, 3)
 		dir := r.make("/d/")
 		r.must(hosts[1].LockAsync(call(4), new(lockd.Lock), lockd.Request{Ino: dir, Mode: queue.PR}))
-		time.Sleep(5 * time.Second) // until all is reported
+		time.Sleep(5 * time.Second) // until everything is reported
 		for i, h := range hosts {
 			lister := h.NewLister()
 			if blockedBy, _ := lister.Blockers(&lister.Locks(dir)[0]); len(blockedBy) != 1 || blockedBy[0].PID != 3 {
@@ -92,7 +92,7 @@ func TestWaitForDirectoryNamesHolderAmongManyOthers(t *testing.T) {
 	})
 }
 
-// crowdSize is large enough for all that is done in parts.
+// crowdSize is large enough to trigger every code path that works in batches.
 const crowdSize = lockd.CrowdSize + 100
 
 func TestEachLockOfACrowdGetsOneBlockingNotice(t *testing.T) {
@@ -117,7 +117,7 @@ func TestEachLockOfACrowdGetsOneBlockingNotice(t *testing.T) {
 	}
 }
 
-// releasingListener releases another lock when its own one blocks a request.
+// releasingListener calls release on each notice, to shrink the crowd during delivery.
 type releasingListener struct {
 	recorder
 	release func()
@@ -151,7 +151,7 @@ func TestCrowdIsListedAndItsTokensAreConfirmed(t *testing.T) {
 		ino := r.make("/a")
 		var locks []*lockd.Lock
 		for range crowdSize {
-			r.h.Release(r.lock(ino, queue.PW, 2)) // so that each lock has a token of its own
+			r.h.Release(r.lock(ino, queue.PW, 2)) // give each lock a different token
 			locks = append(locks, r.lock(ino, queue.CR, 1))
 		}
 		if got := len(r.h.Locks(ino)); got != crowdSize || !r.h.IsCrowded(ino) {
@@ -169,7 +169,7 @@ func TestCrowdIsListedAndItsTokensAreConfirmed(t *testing.T) {
 	})
 }
 
-// littleMemory is enough for one list of 200 own locks.
+// littleMemory limits each user to enough memory for one list of 200 own locks.
 var littleMemory = lockd.Config{Limits: lockd.Limits{UserMemory: 30_000}}
 
 func TestWaitsBehindManyOwnLocksKeepOnlyASample(t *testing.T) {
@@ -181,13 +181,13 @@ func TestWaitsBehindManyOwnLocksKeepOnlyASample(t *testing.T) {
 			held = append(held, r.lock(ino, queue.PR, 1))
 		}
 		req := lockd.Request{Ino: ino, Mode: queue.EX}
-		// only the first one has to wait for the intent of its host too
+		// Only the first request also has to wait for its host's intent.
 		first, second := r.request(1, req).mustWait(), r.request(1, req).mustWait()
 		for _, l := range held[:len(held)-1] {
 			r.h.Release(l)
 		}
 		r.procs.set(func(p *processes) { p.busy[1] = false })
-		first.mustEnd(lockd.ErrDeadlock) // with the one lock that is left
+		first.mustEnd(lockd.ErrDeadlock) // it deadlocks on the one remaining lock
 		second.mustEnd(lockd.ErrDeadlock)
 	})
 }
@@ -234,7 +234,7 @@ func TestHeirIsFoundInACrowd(t *testing.T) {
 		}
 		r.procs.set(func(p *processes) { p.heirs[500] = []uint32{1, firstDetached} })
 		r.must(r.h.LockAsync(call(2), new(lockd.Lock), lockd.Request{Ino: r.make("/d/"), Mode: queue.EX}))
-		time.Sleep(time.Second) // until all is reported
+		time.Sleep(time.Second) // until everything is reported
 		try := lockd.Request{Ino: r.make("/d/b"), Mode: queue.PR, Flags: queue.NoQueue}
 		r.request(3, try).mustEnd(lockd.ErrBusy)
 		r.request(1, try).mustEnd(nil)
@@ -250,10 +250,10 @@ func TestReaderIsNotComparedWithAllOtherReaders(t *testing.T) {
 		for i := range uint32(readers) {
 			r.lock(file, queue.PR, 10+i)
 		}
-		time.Sleep(time.Second) // until all is reported
+		time.Sleep(time.Second) // until everything is reported
 		before := procs.count.Load()
 		r.must(r.h.LockAsync(call(10), new(lockd.Lock), lockd.Request{Ino: dir, Mode: queue.EX}))
-		synctest.Wait() // the request searches again when it has got the intent at the top directory
+		synctest.Wait() // the request searches again once it has the intent on the root
 		if n := procs.count.Load() - before; n > 2 {
 			t.Errorf("%d questions about descriptors in two searches for a process that has one", n)
 		}

@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// many is a rig with several hosts. Each has processes of its own, whose threads only wait where
-// the test sees it.
+// many is a rig with several hosts, each with its own fake processes. A process counts as stuck
+// only while it waits in a request or for a child.
 type many struct {
 	*rig
 	hosts   []*lockd.Host
@@ -50,7 +50,7 @@ func hostsAtFirstLevel(t *testing.T, n int, f func(m *many)) {
 	})
 }
 
-// has gives a lock to a process of a host.
+// has takes a lock for a process on the given host, and fails the test on error.
 func (m *many) has(host int, pid uint32, ino uint64, mode queue.Mode) *lockd.Lock {
 	m.Helper()
 	l := &lockd.Lock{Listener: &recorder{}}
@@ -60,14 +60,14 @@ func (m *many) has(host int, pid uint32, ino uint64, mode queue.Mode) *lockd.Loc
 	return l
 }
 
-// requestFrom requests a lock for a process of a host.
+// requestFrom requests a lock in a goroutine, for a process on the given host.
 func (m *many) requestFrom(host int, pid uint32, req lockd.Request) *pendingCall {
-	time.Sleep(time.Millisecond) // no two waits are of one age
+	time.Sleep(time.Millisecond) // give every wait a different age
 	l := &lockd.Lock{Listener: &recorder{}}
 	return m.callAsync(pid, l, func(c *lockd.Call, l *lockd.Lock) error { return m.hosts[host].Lock(c, l, req) })
 }
 
-// convertFrom requests a conversion for a process of a host.
+// convertFrom converts a lock in a goroutine, for a process on the given host.
 func (m *many) convertFrom(host int, pid uint32, l *lockd.Lock, mode queue.Mode) *pendingCall {
 	time.Sleep(time.Millisecond)
 	return m.callAsync(pid, l, func(c *lockd.Call, l *lockd.Lock) error {
@@ -75,7 +75,7 @@ func (m *many) convertFrom(host int, pid uint32, l *lockd.Lock, mode queue.Mode)
 	})
 }
 
-// lockRangeFrom requests a byte range for a process of a host.
+// lockRangeFrom requests a byte range in a goroutine, for a process on the given host.
 func (m *many) lockRangeFrom(host int, pid uint32, ino uint64) *pendingCall {
 	time.Sleep(time.Millisecond)
 	return m.callAsync(pid, nil, func(c *lockd.Call, _ *lockd.Lock) error {
@@ -84,8 +84,8 @@ func (m *many) lockRangeFrom(host int, pid uint32, ino uint64) *pendingCall {
 	})
 }
 
-// oneVictim waits for at most a second until one of several requests is refused because of a
-// deadlock. It returns the victim and the others.
+// oneVictim waits up to a second for one of the requests to fail with ErrDeadlock. It returns that
+// request and the remaining ones.
 func (m *many) oneVictim(all ...*pendingCall) (victim *pendingCall, others []*pendingCall) {
 	m.Helper()
 	for range 40 {
@@ -105,7 +105,7 @@ func (m *many) oneVictim(all ...*pendingCall) (victim *pendingCall, others []*pe
 	return nil, nil
 }
 
-// stands fails the test if one of several requests is answered in the next minute.
+// stands fails the test unless all of the requests are still waiting after a minute.
 func (m *many) stands(all ...*pendingCall) {
 	m.Helper()
 	time.Sleep(time.Minute)
@@ -127,7 +127,7 @@ func (m *many) verdicts() int {
 	return n
 }
 
-// TestTwoHostsDeadlock is `flock a; flock b` on one host against `flock b; flock a` on another.
+// TestTwoHostsDeadlock simulates `flock a; flock b` on one host and `flock b; flock a` on another.
 func TestTwoHostsDeadlock(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -163,8 +163,8 @@ func TestTwoHostsDeadlock(t *testing.T) {
 	})
 }
 
-// TestThreadDeadlock has a lock that was requested by a thread which is not the first of its
-// process, and so began later.
+// TestThreadDeadlock checks that a deadlock is found when a lock was requested by a secondary
+// thread, whose start time differs from its process's.
 func TestThreadDeadlock(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -179,7 +179,7 @@ func TestThreadDeadlock(t *testing.T) {
 	})
 }
 
-// TestOneHostDeadlock has two resources on one host.
+// TestOneHostDeadlock checks a deadlock between two processes on the same host.
 func TestOneHostDeadlock(t *testing.T) {
 	hosts(t, 1, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -204,8 +204,8 @@ func TestOneHostDeadlock(t *testing.T) {
 	})
 }
 
-// TestRingDeadlock has a cycle of three hosts. After the victim has given up, the other two get
-// their locks one after the other.
+// TestRingDeadlock checks a cycle across three hosts. After the victim releases its lock, the other
+// two requests are granted in turn.
 func TestRingDeadlock(t *testing.T) {
 	hosts(t, 3, func(m *many) {
 		var inos []uint64
@@ -235,7 +235,7 @@ func TestRingDeadlock(t *testing.T) {
 	})
 }
 
-// TestConversionDeadlockOfTwoHosts has two hosts that hold PR and both request EX.
+// TestConversionDeadlockOfTwoHosts checks the deadlock of two hosts that both convert PR to EX.
 func TestConversionDeadlockOfTwoHosts(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a := m.make("/a")
@@ -252,7 +252,8 @@ func TestConversionDeadlockOfTwoHosts(t *testing.T) {
 	})
 }
 
-// TestDirectoryDeadlock has EX on a directory against a lock below it.
+// TestDirectoryDeadlock checks a cycle in which a request for a directory waits for a lock below
+// it.
 func TestDirectoryDeadlock(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		dir, x, y := m.make("/d/"), m.make("/d/x"), m.make("/y")
@@ -268,7 +269,8 @@ func TestDirectoryDeadlock(t *testing.T) {
 	})
 }
 
-// TestBelowDirectoryDeadlock has a request below a directory that waits at the directory.
+// TestBelowDirectoryDeadlock checks a cycle in which a request for a file waits for a lock on its
+// directory.
 func TestBelowDirectoryDeadlock(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		dir, x, y := m.make("/d/"), m.make("/d/x"), m.make("/y")
@@ -284,7 +286,7 @@ func TestBelowDirectoryDeadlock(t *testing.T) {
 	})
 }
 
-// TestRangeAgainstLock has a byte range against a lock, with either as the victim.
+// TestRangeAgainstLock checks a cycle between a byte range and a lock, with each as the victim.
 func TestRangeAgainstLock(t *testing.T) {
 	for _, rangeFirst := range []bool{true, false} {
 		t.Run(fmt.Sprint(rangeFirst), func(t *testing.T) {
@@ -321,7 +323,8 @@ func TestRangeAgainstLock(t *testing.T) {
 	}
 }
 
-// TestNestedDeadlock has an inner flock that is a child of the outer one, which waits for its end.
+// TestNestedDeadlock simulates nested flock(1) commands, in which the parent holds one lock and
+// waits for a child that requests the other.
 func TestNestedDeadlock(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -342,8 +345,8 @@ func TestNestedDeadlock(t *testing.T) {
 	})
 }
 
-// TestDeadlockAfterRequesterHasEnded has a requester that has ended since its lock was reported,
-// like a flock(1) for a descriptor of a shell. The shell and its child still have the lock.
+// TestDeadlockAfterRequesterHasEnded checks a cycle through a lock whose requester has exited, as
+// flock(1) does after locking a shell's descriptor. The shell and its child still hold the lock.
 func TestDeadlockAfterRequesterHasEnded(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -365,8 +368,8 @@ func TestDeadlockAfterRequesterHasEnded(t *testing.T) {
 	})
 }
 
-// TestDeadlockAfterRequestingThreadHasEnded has threads that ended as soon as they had their locks,
-// before these were reported.
+// TestDeadlockAfterRequestingThreadHasEnded checks a cycle through locks whose requesting threads
+// exited before the locks were reported.
 func TestDeadlockAfterRequestingThreadHasEnded(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		inos := [2]uint64{m.make("/a"), m.make("/b")}
@@ -385,9 +388,10 @@ func TestDeadlockAfterRequestingThreadHasEnded(t *testing.T) {
 	})
 }
 
-// TestReaderPassesToEndACycle has a request of host 3 for PR that is compatible with the lock of
-// host 1 but waits behind a request of host 2 for EX. (It would not if 1 and 2 were the same host,
-// which soon gives PR to the other host.)
+// TestReaderPassesToEndACycle checks that a cycle is broken without a victim by letting a reader
+// overtake. Process 3's PR request is compatible with process 1's lock, but is queued behind
+// process 2's EX request. The case in which only processes 1 and 2 share a host is omitted, because
+// that host would soon let the other one have PR anyway.
 func TestReaderPassesToEndACycle(t *testing.T) {
 	for _, on := range [][3]int{{0, 0, 0}, {0, 1, 2}, {0, 1, 1}, {0, 1, 0}} {
 		t.Run(fmt.Sprint(on), func(t *testing.T) {
@@ -418,8 +422,8 @@ func TestReaderPassesToEndACycle(t *testing.T) {
 	}
 }
 
-// TestCycleOfHostsMustLastIfAThreadCanRelease checks that a cycle must last for a while if another
-// thread could release a lock. If that thread does so, no wait is ended.
+// TestCycleOfHostsMustLastIfAThreadCanRelease checks that if another thread could release a lock,
+// the cycle must persist for Config.DeadlockWait. If that thread does release it, no request fails.
 func TestCycleOfHostsMustLastIfAThreadCanRelease(t *testing.T) {
 	for _, lets := range []bool{false, true} {
 		t.Run(fmt.Sprint(lets), func(t *testing.T) {
@@ -457,7 +461,7 @@ func TestBreakableCycleHidesNoDeadlock(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
 		m.procs[0].set(func(p *processes) { p.busy[1] = true })
-		m.has(0, 1, a, queue.PR) // loose
+		m.has(0, 1, a, queue.PR) // process 1 could still release this lock
 		m.has(0, 3, a, queue.PR)
 		m.has(1, 2, b, queue.EX)
 		x := m.requestFrom(0, 1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
@@ -472,8 +476,8 @@ func TestBreakableCycleHidesNoDeadlock(t *testing.T) {
 	})
 }
 
-// TestDeadlockCutOff checks that a suspicion lasts while a host of the cycle does not answer, until
-// its session ends.
+// TestDeadlockCutOff checks that a suspicion stays unresolved while one of its hosts is
+// partitioned, and is dropped when that host's session ends.
 func TestDeadlockCutOff(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -501,7 +505,8 @@ func TestDeadlockCutOff(t *testing.T) {
 	})
 }
 
-// TestDeadlockAfterSnapshot checks suspicions and verdicts that come with a snapshot.
+// TestDeadlockAfterSnapshot checks that a host acts on suspicions and deadlocks that it learns of
+// from a snapshot.
 func TestDeadlockAfterSnapshot(t *testing.T) {
 	for _, asked := range []bool{true, false} {
 		t.Run(fmt.Sprint(asked), func(t *testing.T) {
@@ -531,7 +536,7 @@ func TestDeadlockAfterSnapshot(t *testing.T) {
 	}
 }
 
-// TestDeadlockOptOut checks that a lock with nodlckblk is not part of a deadlock.
+// TestDeadlockOptOut checks that a lock with NoDlckBlk is never part of a deadlock.
 func TestDeadlockOptOut(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -591,7 +596,7 @@ func TestReportsEndWithSession(t *testing.T) {
 func TestReportInTime(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a := m.make("/a")
-		time.Sleep(time.Minute) // nothing goes on
+		time.Sleep(time.Minute) // let the hosts become idle
 		for range 20 {
 			time.Sleep(7 * time.Millisecond)
 			l := m.has(0, 1, a, queue.PW)
@@ -621,7 +626,8 @@ func TestReportInTime(t *testing.T) {
 	})
 }
 
-// The state keeps only its last verdicts, so a snapshot may lack that of a host.
+// The state keeps only the most recent deadlocks, so a host that restores a snapshot may miss one
+// in which it has the victim.
 func TestVerdictThatASnapshotLacksIsFoundAgain(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")

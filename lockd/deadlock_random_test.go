@@ -17,25 +17,25 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// crowd is a number of processes on several hosts that lock and release at random, and what the
-// test knows of each.
+// crowd simulates processes on several hosts that lock and release at random, and models what each
+// one holds and waits for.
 type crowd struct {
 	*many
 	mu sync.Mutex
-	// the directory, files in it, a file elsewhere; byte ranges are locked on the last
+	// inos holds a directory, three files in it, a file elsewhere, and a file for byte ranges.
 	inos    []uint64
 	dir     uint64
-	ordered bool // all processes request in one order and convert nothing: there can be no deadlock
+	ordered bool // processes lock in a fixed order and never convert, so cannot deadlock
 	end     time.Time
 	people  []*person
-	seen    uint64            // the last deadlock looked at
-	stuck   map[int]time.Time // waits on a cycle, by number, since when
+	seen    uint64            // log index of the last deadlock checked
+	stuck   map[int]time.Time // when each wait, by number, was first seen in a cycle
 	waits   int
 	found   int
-	over    chan struct{} // closed when the test has failed: no process waits any more
+	over    chan struct{} // closed when the test fails, to interrupt all waits
 }
 
-// fail fails the test and ends all processes. The caller holds mu.
+// fail fails the test and stops all processes. The caller must hold mu.
 func (c *crowd) fail(format string, args ...any) {
 	if c.over == nil {
 		return
@@ -46,39 +46,39 @@ func (c *crowd) fail(format string, args ...any) {
 	c.over = nil
 }
 
-// goesOn reports whether the test continues.
+// goesOn reports whether the test has not failed and the time is still before until.
 func (c *crowd) goesOn(until time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.over != nil && time.Now().Before(until)
 }
 
-// person is a process with one thread.
+// person models a single-threaded process.
 type person struct {
 	host  int
 	pid   uint32
 	rng   *rand.Rand
-	held  []*stay // there now
-	waits *stay   // nil: does not wait
+	held  []*stay // locks currently held
+	waits *stay   // the current wait, or nil
 	past  []*stay
 }
 
-// stay is a lock or a wait, with its first and last moment.
+// stay records one lock or wait, and when it started and ended.
 type stay struct {
 	n          int
 	ino        uint64
 	mode       queue.Mode
 	ranged     bool
-	isBounded  bool // a wait with a time limit is in no deadlock
+	isBounded  bool // the wait has a timeout, so it must not be part of a deadlock
 	lock       *lockd.Lock
-	begin, end time.Time // no end: still
+	begin, end time.Time // end is zero while it lasts
 }
 
 func (s *stay) at(t time.Time) bool {
 	return !s.begin.After(t) && (s.end.IsZero() || !s.end.Before(t))
 }
 
-// conflict reports whether a wait is held up by a lock of another process.
+// conflict reports whether the wait w is blocked by another process's lock h.
 func (c *crowd) conflict(w, h *stay) bool {
 	if w.ranged || h.ranged {
 		return w.ranged && h.ranged
@@ -98,7 +98,7 @@ func (c *crowd) conflict(w, h *stay) bool {
 
 func (p *person) sleep(most time.Duration) { time.Sleep(time.Duration(p.rng.Int64N(int64(most)))) }
 
-// live runs a process until its time is over.
+// live makes a process lock, convert and release at random until the run ends.
 func (c *crowd) live(p *person) {
 	end := c.end
 	for c.goesOn(end) {
@@ -117,7 +117,7 @@ func (c *crowd) live(p *person) {
 	}
 }
 
-// begins notes the begin of a wait.
+// begins records that p has started waiting.
 func (c *crowd) begins(p *person, w *stay) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -127,8 +127,7 @@ func (c *crowd) begins(p *person, w *stay) {
 	p.past = append(p.past, w)
 }
 
-// ends notes the end of a wait. After a deadlock, a timeout or an interrupt the process releases
-// all its locks.
+// ends records the outcome of p's wait. After any error, the process releases all of its locks.
 func (c *crowd) ends(p *person, err error) {
 	c.mu.Lock()
 	w := p.waits
@@ -152,12 +151,12 @@ func (c *crowd) ends(p *person, err error) {
 	}
 }
 
-// take requests a lock that the process does not have.
+// take requests a random lock that the process does not already hold.
 func (c *crowd) take(p *person) {
 	i := p.rng.IntN(len(c.inos))
 	for _, h := range p.held {
 		at := slices.Index(c.inos, h.ino)
-		// two processes that share the directory exclude each other below
+		// Two processes that share the directory can still deadlock on the files below it.
 		if at == i || c.ordered && (at > i || h.ino == c.dir && i < 4) {
 			return
 		}
@@ -246,8 +245,8 @@ func (c *crowd) letGo(p *person, i int) {
 	c.hosts[p.host].Release(s.lock)
 }
 
-// look checks the present state of all processes: no deadlock has lasted for longer than a second,
-// and no verdict was wrong.
+// look checks that no deadlock in the model has lasted longer than a second, and that every
+// deadlock that the cluster found was real.
 func (c *crowd) look() {
 	synctest.Wait()
 	c.mu.Lock()
@@ -284,8 +283,8 @@ func (c *crowd) look() {
 	}
 }
 
-// above reports whether a wait is still blocked at the directory, perhaps by a process that does
-// not wait.
+// above reports whether the request of p is still blocked at the directory, possibly by a process
+// that is not waiting.
 func (c *crowd) above(p *person) bool {
 	for r := range c.hosts[0].View().Reports(p.waits.ino) {
 		if r.IsWait() && r.Tgid == p.pid && r.WaitsAt != r.Ino {
@@ -308,7 +307,7 @@ func reaches(edges [][]int, from, to int, seen []bool) bool {
 	})
 }
 
-// judge checks that all waits and locks of a deadlock existed at the time of its verdict.
+// judge checks that all of a recorded deadlock's waits and locks existed when it was found.
 func (c *crowd) judge(x *state.DeadlockRecord) {
 	if c.ordered {
 		for _, p := range x.Members {
@@ -372,7 +371,7 @@ func (c *crowd) describe() (text string) {
 	return text
 }
 
-// randomRun runs a crowd for half a minute and returns the number of deadlocks.
+// randomRun runs one simulation for 30 s of fake time, and returns the number of deadlocks.
 func randomRun(t *testing.T, seed uint64, ordered bool) (found int) {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	hostsAtFirstLevel(t, 1+int(seed%3), func(m *many) {
@@ -413,8 +412,8 @@ func randomRun(t *testing.T, seed uint64, ordered bool) (found int) {
 	return found
 }
 
-// TestRandomDeadlocks runs crowds that get into deadlocks, and crowds that cannot.
-// LOCKFS_DEADLOCK_RUNS is the number of each.
+// TestRandomDeadlocks runs random workloads that can deadlock, and ordered ones that cannot.
+// LOCKFS_DEADLOCK_RUNS sets the number of each, and LOCKFS_DEADLOCK_FROM the first seed.
 func TestRandomDeadlocks(t *testing.T) {
 	runs, first := uint64(12), uint64(1)
 	if n, err := strconv.ParseUint(os.Getenv("LOCKFS_DEADLOCK_RUNS"), 10, 64); err == nil {

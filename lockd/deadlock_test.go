@@ -8,7 +8,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// converting lets a goroutine convert a lock.
+// converting converts a lock in a goroutine.
 func (r *rig) converting(l *lockd.Lock, pid uint32, mode queue.Mode, flags queue.Flags) *pendingCall {
 	return r.callAsync(pid, l, func(c *lockd.Call, l *lockd.Lock) error {
 		return r.h.Convert(c, l, lockd.Request{Mode: mode, Flags: flags})
@@ -28,8 +28,8 @@ func (r *rig) twoShared() (first, second *lockd.Lock) {
 	return first, second
 }
 
-// TestConversionDeadlock checks that the youngest wait gets EDEADLK at once, and the other one its
-// lock as soon as the victim releases its own.
+// TestConversionDeadlock checks that the younger conversion fails immediately, and that the older
+// one is granted when the victim releases its lock.
 func TestConversionDeadlock(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -57,8 +57,8 @@ func TestConversionDeadlock(t *testing.T) {
 	})
 }
 
-// TestConversionDeadlockThreads checks that a cycle must last for a while if another thread could
-// release a lock.
+// TestConversionDeadlockThreads checks that a cycle must persist for Config.DeadlockWait if another
+// thread could release a lock.
 func TestConversionDeadlockThreads(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -74,7 +74,8 @@ func TestConversionDeadlockThreads(t *testing.T) {
 	})
 }
 
-// TestConversionDeadlockOnceAllThreadsWait has another thread that begins to wait as well.
+// TestConversionDeadlockOnceAllThreadsWait checks that a deadlock is broken as soon as the last
+// running thread blocks too.
 func TestConversionDeadlockOnceAllThreadsWait(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -92,8 +93,8 @@ func TestConversionDeadlockOnceAllThreadsWait(t *testing.T) {
 	})
 }
 
-// TestNoConversionDeadlockIfAThreadReleases has another thread that releases the lock after 2 s, so
-// that no wait is ended.
+// TestNoConversionDeadlockIfAThreadReleases checks that there is no victim if another thread
+// releases its lock before Config.DeadlockWait.
 func TestNoConversionDeadlockIfAThreadReleases(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -128,7 +129,7 @@ func TestDeadlockWaitNever(t *testing.T) {
 	})
 }
 
-// TestNoDlckWt checks that a wait with nodlckwt is neither a victim nor a part of a cycle.
+// TestNoDlckWt checks that a request with NoDlckWt is neither a victim nor part of a cycle.
 func TestNoDlckWt(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -144,8 +145,8 @@ func TestNoDlckWt(t *testing.T) {
 	})
 }
 
-// TestEachCycleOfThreeConversionsHasOneVictim has three conversions of one resource: each cycle has
-// one victim, and the last process gets its lock.
+// TestEachCycleOfThreeConversionsHasOneVictim converts three shared locks on one resource to EX.
+// Two conversions fail, and the oldest is granted.
 func TestEachCycleOfThreeConversionsHasOneVictim(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -162,14 +163,14 @@ func TestEachCycleOfThreeConversionsHasOneVictim(t *testing.T) {
 	})
 }
 
-// TestSelfDeadlock is `exec 9<>M/a; echo x > M/a`: only another descriptor of the same process
-// blocks the request, and no other process can release it.
+// TestSelfDeadlock simulates `exec 9<>/locks/a; echo x > /locks/a`: the request is blocked by
+// another descriptor of the same process, which nobody else can release.
 func TestSelfDeadlock(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		pid    uint32
 		set    func(p *processes)
-		queued bool // another process waits in front
+		queued bool // another process is ahead in the queue
 	}{
 		{name: "one process", pid: 1},
 		{name: "a thread of it", pid: 7, set: func(p *processes) { p.of[7] = 1 }},
@@ -203,7 +204,8 @@ func TestSelfDeadlock(t *testing.T) {
 	}
 }
 
-// TestSelfDeadlockThreads has another thread that releases the lock after a while.
+// TestSelfDeadlockThreads checks that waiting for the process's own lock is not a deadlock while
+// another thread is running, however long that takes.
 func TestSelfDeadlockThreads(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -217,7 +219,7 @@ func TestSelfDeadlockThreads(t *testing.T) {
 		r.h.Release(a.l)
 		l = r.lock(ino, queue.EX, 1)
 		a = r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		time.Sleep(time.Hour) // a thread may work under a lock for long
+		time.Sleep(time.Hour) // a thread may work under a lock for a long time
 		a.mustWait()
 		r.procs.set(func(p *processes) { p.busy[1] = false })
 		start := time.Now()
@@ -229,13 +231,13 @@ func TestSelfDeadlockThreads(t *testing.T) {
 	})
 }
 
-// TestNoSelfDeadlockForStrangers checks that unrelated processes wait without end.
+// TestNoSelfDeadlockForStrangers checks that unrelated processes can wait indefinitely.
 func TestNoSelfDeadlockForStrangers(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		l := r.lock(ino, queue.EX, 1)
 		a := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		// of a foreign pid namespace
+		// PID 0 stands for a process in another PID namespace.
 		b := r.request(0, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		time.Sleep(time.Hour)
 		a.mustWait()
@@ -249,8 +251,8 @@ func TestNoSelfDeadlockForStrangers(t *testing.T) {
 	})
 }
 
-// TestThreadsOfHolderWait has a thread that works under a lock while others of its process wait for
-// it. However many they are, one look at the processes serves them all.
+// TestThreadsOfHolderWait checks that when many threads wait for a lock of their own process, they
+// share one inspection of the processes.
 func TestThreadsOfHolderWait(t *testing.T) {
 	const threads = 100
 	bubble(t, func(r *rig) {
@@ -281,8 +283,8 @@ func TestThreadsOfHolderWait(t *testing.T) {
 	})
 }
 
-// TestSelfDeadlockWithHeir has a process that waits for itself while a child in the background has
-// the descriptor too. The child may release the lock, so it gets the time for that.
+// TestSelfDeadlockWithHeir checks a process that waits for its own lock while a background child
+// also has the descriptor. The child might release the lock, so Config.DeadlockWait applies.
 func TestSelfDeadlockWithHeir(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -314,8 +316,9 @@ func TestTwoConversionsOfOneProcessEndAfterTheDeadlockWait(t *testing.T) {
 	})
 }
 
-// TestCrowdWithThreadsEndsAfterOneDeadlockWait lets the readers of one user convert one after the
-// other. Only their first cycles are denied, since each denial costs all hosts a search.
+// TestCrowdWithThreadsEndsAfterOneDeadlockWait has many multithreaded readers of one user convert
+// to EX in turn. Only the first few cycles may be denied, because each denial costs every host a
+// search.
 func TestCrowdWithThreadsEndsAfterOneDeadlockWait(t *testing.T) {
 	const readers, user = 200, 7
 	bubble(t, func(r *rig) {

@@ -23,8 +23,8 @@ func (c *noticeCounter) Notice(n notice.Notice) {
 	}
 }
 
-// TestCrowdIsServedInPartsWithoutTicks lets more requests wait than one part grants, and then lets
-// them block a request. No time passes, so no tick does the later parts.
+// TestCrowdIsServedInPartsWithoutTicks checks that more grants or blocking notices than fit in one
+// batch are all delivered. No time passes, so the later batches cannot depend on a tick.
 func TestCrowdIsServedInPartsWithoutTicks(t *testing.T) {
 	const crowd = 1500
 	for _, kind := range []notice.Kind{notice.Granted, notice.Blocking} {

@@ -11,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// move renames a node as the mount view posix does.
+// move renames a node as the posix mount view does.
 func (r *fenceRig) move(ino, dir uint64, name string) error {
 	defer synctest.Wait()
 	n := r.h.View().Node(ino)
@@ -39,7 +39,7 @@ func TestFenceChangesOnlyWithoutLocks(t *testing.T) {
 			r.must(h.UnlockRange(call(1), file, lockd.Range{Owner: 1}))
 		}
 		l := r.lock(r.file, queue.EX, 1)
-		r.must(setFence(r.h, r.dir, "kill")) // it changes nothing
+		r.must(setFence(r.h, r.dir, "kill")) // allowed, because it changes nothing
 		r.h.Release(l)
 	})
 }
@@ -73,8 +73,8 @@ func TestLockedFileDoesNotChangeItsFenceByAMove(t *testing.T) {
 	})
 }
 
-// The command is applied after its caller has given up. No lock may be granted from the cache
-// meanwhile.
+// A move below a fence is applied after its caller has timed out. No lock may be granted from the
+// cache in the meantime, because it would not be fenced.
 func TestChangeOfAFenceThatTimesOutKeepsLocksAway(t *testing.T) {
 	fenceBubbleWith(t, lockd.Config{SessionTTL: time.Minute, OpTimeout: time.Second}, func(r *fenceRig) {
 		r.file = r.make("/a")

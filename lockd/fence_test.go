@@ -16,7 +16,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// fakeGuard is a Guard that writes its calls down. The test says when processes die.
+// fakeGuard is a Guard that records its calls and lets the test decide when processes die.
 type fakeGuard struct {
 	mu       sync.Mutex
 	calls    []string
@@ -24,9 +24,9 @@ type fakeGuard struct {
 	leaseEnd time.Duration
 
 	checkErr, holdErr error
-	holdGate          chan struct{} // Hold waits for it; nil: it does not
+	holdGate          chan struct{} // if non-nil, Register blocks until it is closed
 	hasDied           bool          // Release finds the holder dead
-	dead              chan struct{} // the result of Release and Kill
+	dead              chan struct{} // returned by Release and Kill
 }
 
 func newFakeGuard() *fakeGuard {
@@ -83,11 +83,11 @@ func (g *fakeGuard) Kill(id uint64, _ string, _ time.Duration) <-chan struct{} {
 	return g.dead
 }
 
-// fenceRig has host1 and host2, each with a guard, and the file /vms/a below a directory with the
-// fence kill.
+// fenceRig is a rig with two hosts, each with a guard, and a file /vms/a in a directory that has a
+// kill fence.
 type fenceRig struct {
 	*rig
-	g         *fakeGuard // of host1
+	g         *fakeGuard // host1's guard
 	other     *lockd.Host
 	dir, file uint64
 }
@@ -99,7 +99,7 @@ func fenceBubbleWith(t *testing.T, cfg lockd.Config, f func(r *fenceRig)) {
 	g := newFakeGuard()
 	cfg.Guard = g
 	bubbleWith(t, cfg, func(base *rig) {
-		g.dead = make(chan struct{}) // a channel of the bubble
+		g.dead = make(chan struct{}) // the channel must be created inside the synctest bubble
 		r := &fenceRig{rig: base, g: g}
 		r.log.StartExpiringSessions()
 		r.other, _ = r.start(lockd.Config{Name: "host2", Guard: newFakeGuard()})
@@ -119,8 +119,8 @@ func setFence(h *lockd.Host, ino uint64, value string) error {
 	return h.ChangeFence(nil, ino, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: op}})
 }
 
-// guardSaw fails the test unless the guard of host1 has had exactly these calls since the last
-// check.
+// guardSaw fails the test unless host1's guard has received exactly these calls since the last
+// check. It records Register as "hold" and ImportHolder as "continue".
 func (r *fenceRig) guardSaw(want ...string) {
 	r.Helper()
 	synctest.Wait()
@@ -138,7 +138,7 @@ func (r *fenceRig) mustFail(err, want error) {
 	}
 }
 
-// lockOnce takes a lock in EX on a host and releases it, in a goroutine.
+// lockOnce takes and releases an EX lock on the given host, in a goroutine.
 func (r *fenceRig) lockOnce(h *lockd.Host, ino uint64) *pendingCall {
 	return r.callAsync(9, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
 		err := h.Lock(c, l, lockd.Request{Ino: ino, Mode: queue.EX})
@@ -147,7 +147,7 @@ func (r *fenceRig) lockOnce(h *lockd.Host, ino uint64) *pendingCall {
 	})
 }
 
-// lockRangeOn requests the first byte of /vms/a, and waits for it in a goroutine.
+// lockRangeOn requests the first byte of /vms/a on the given host, in a goroutine.
 func (r *fenceRig) lockRangeOn(h *lockd.Host, pid uint32, owner uint64) *pendingCall {
 	return r.callAsync(pid, nil, func(c *lockd.Call, _ *lockd.Lock) error {
 		_, err := h.LockRange(c, r.file, lockd.Range{Owner: owner, Write: true, PID: pid}, true)
@@ -164,7 +164,7 @@ func TestFencedGrantWaitsForTheGuard(t *testing.T) {
 		r.must(r.h.LockAsync(call(2), async, lockd.Request{Ino: r.file, Mode: queue.PR}))
 		r.guardSaw("hold 1 /vms/a kill", "hold 2 /vms/a kill")
 		next := r.lockOnce(r.other, r.file).mustWait()
-		close(request.cancel) // too late
+		close(request.cancel) // too late to withdraw the request
 		request.mustWait()
 		if kinds := notices.kinds(); kinds != "" || async.Mode() != queue.None {
 			t.Errorf("before the guard has answered: notices %q, mode %v", kinds, async.Mode())
@@ -295,14 +295,14 @@ func TestAdoptionOfAFencedLock(t *testing.T) {
 		r.g.hasDied = true
 		r.h.Release(l)
 		adoption := lockd.Adoption{Request: lockd.Request{Ino: r.file, Mode: queue.EX}, AllowsAnyUser: true}
-		// the writers of the holder live
+		// The dead holder's other processes are still alive.
 		r.mustFail(r.other.Adopt(call(2), l, adoption), lockd.ErrBusy)
 		close(r.g.dead)
 		synctest.Wait()
 		r.g.set(func() { r.g.holdErr = errors.New("no") })
 		r.mustFail(r.h.Adopt(call(2), l, adoption), lockd.ErrCannotFence)
 		r.g.set(func() { r.g.holdErr = nil })
-		r.must(r.h.Adopt(call(3), l, adoption)) // the refusal has left the orphan lock
+		r.must(r.h.Adopt(call(3), l, adoption)) // the refusal made it an orphan again
 		r.guardSaw("hold 1 /vms/a kill", "release 1 /vms/a kill", "hold 2 /vms/a kill", "hold 3 /vms/a kill")
 		r.h.Release(l)
 	})

@@ -15,7 +15,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// reencode returns what the next run of a daemon decodes.
+// reencode passes x through gob, as a reload does.
 func reencode[T any](r *rig, x T) (y T) {
 	r.Helper()
 	var b bytes.Buffer
@@ -24,19 +24,21 @@ func reencode[T any](r *rig, x T) (y T) {
 	return y
 }
 
-// takeOver replaces r.h by another run, with the given locks. again makes the requests that waited.
+// takeOver simulates a reload, replacing r.h with a new host that imports the given locks. again
+// must replay the requests that were waiting.
 func (r *rig) takeOver(locks []*lockd.Lock, again func()) {
 	r.Helper()
 	r.takeOverWithTTL(0, locks, again)
 }
 
-// takeOverWithTTL is takeOver by a run with this Config.SessionTTL.
+// takeOverWithTTL simulates a reload in which the new daemon has the given Config.SessionTTL.
 func (r *rig) takeOverWithTTL(ttl time.Duration, locks []*lockd.Lock, again func()) {
 	r.Helper()
 	r.takeOverWithGuard(ttl, nil, locks, again)
 }
 
-// takeOverWithGuard is takeOverWithTTL by a run with this Config.Guard.
+// takeOverWithGuard simulates a reload in which the new daemon has the given Config.SessionTTL and
+// Config.Guard.
 func (r *rig) takeOverWithGuard(ttl time.Duration, guard lockd.Guard, locks []*lockd.Lock, again func()) {
 	r.Helper()
 	old := r.h
@@ -64,8 +66,8 @@ func (r *rig) takeOverWithGuard(ttl time.Duration, guard lockd.Guard, locks []*l
 	synctest.Wait()
 }
 
-// TestTakeOverAsync has asynchronous requests that are taken over before the lock that they wait
-// for. They still wait for it, in their order.
+// TestTakeOverAsync imports asynchronous requests before the lock that blocks them. They must still
+// wait for it, in their original order.
 func TestTakeOverAsync(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -88,7 +90,7 @@ func TestTakeOverAsync(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		r.h.Release(requested)
 		synctest.Wait()
-		r.mode(last, queue.None) // its time was over
+		r.mode(last, queue.None) // it has timed out
 		r.mustBeEmpty()
 	})
 }
@@ -96,7 +98,7 @@ func TestTakeOverAsync(t *testing.T) {
 func TestHoldersTryPassesAnAwaitedDirectoryDuringATakeOver(t *testing.T) {
 	bubble(t, func(r *rig) {
 		dir, a, b := r.make("/d/"), r.make("/d/a"), r.make("/d/b")
-		r.h.Release(r.lock(b, queue.EX, 1)) // cached, since the host proposes nothing meanwhile
+		r.h.Release(r.lock(b, queue.EX, 1)) // cache it, because nothing is proposed during a reload
 		held, waiting := r.lock(a, queue.PR, 1), new(lockd.Lock)
 		r.must(r.h.LockAsync(call(2), waiting, lockd.Request{Ino: dir, Mode: queue.EX}))
 		r.takeOver([]*lockd.Lock{held, waiting}, func() {
@@ -107,8 +109,8 @@ func TestHoldersTryPassesAnAwaitedDirectoryDuringATakeOver(t *testing.T) {
 	})
 }
 
-// TestTakeOver hands a session over while its locks are held, awaited here and on another host, and
-// wanted by both.
+// TestTakeOver reloads a host that holds locks, has requests waiting for local and remote locks,
+// and competes with another host for one of them.
 func TestTakeOver(t *testing.T) {
 	bubble(t, func(r *rig) {
 		a, b, dir := r.make("/a"), r.make("/b"), r.make("/d/")
@@ -124,14 +126,14 @@ func TestTakeOver(t *testing.T) {
 		waitsThere := r.callAsync(8, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
 			return other.Lock(c, l, lockd.Request{Ino: b, Mode: queue.EX})
 		}).mustWait()
-		time.Sleep(200 * time.Millisecond) // the locks and waits are reported
+		time.Sleep(200 * time.Millisecond) // until the locks and waits are reported
 
 		var again, againB *pendingCall
 		r.takeOver([]*lockd.Lock{heldA, heldFile}, func() {
 			again = r.request(2, lockd.Request{Ino: a, Mode: queue.EX})
 			againB = r.request(3, lockd.Request{Ino: b, Mode: queue.PW})
 		})
-		waitsHere.mustWait().interrupted() // the former run answers nothing
+		waitsHere.mustWait().interrupted() // the old daemon never replies
 		waitsForB.mustWait().interrupted()
 		again.mustWait()
 		againB.mustWait()
@@ -151,7 +153,7 @@ func TestTakeOver(t *testing.T) {
 			t.Errorf("the next token is %d, after %d", again.l.Token(), token)
 		}
 		other.Release(heldB)
-		againB.mustEnd(nil) // it came before the request of the other host
+		againB.mustEnd(nil) // it was queued before the other host's request
 		waitsThere.mustWait()
 		r.h.Release(againB.l)
 		waitsThere.mustEnd(nil)
@@ -167,7 +169,7 @@ func TestTakeOver(t *testing.T) {
 	})
 }
 
-// TestTakeOverOfRanges hands over byte-range locks that are held and awaited.
+// TestTakeOverOfRanges checks that held and waiting byte ranges survive a reload.
 func TestTakeOverOfRanges(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -200,8 +202,8 @@ func TestTakeOverOfRanges(t *testing.T) {
 	})
 }
 
-// TestSuspendedHostResumes resumes a host that was suspended, and refuses to suspend one that waits
-// for the cluster.
+// TestSuspendedHostResumes checks that a host works normally after Resume, and that Suspend fails
+// while a command is in flight.
 func TestSuspendedHostResumes(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -228,7 +230,7 @@ func TestSuspendedHostResumes(t *testing.T) {
 	})
 }
 
-// TestTakeOverKeepsTheTimeLimit takes a request with a time limit over in the middle of that time.
+// TestTakeOverKeepsTheTimeLimit checks that a reload does not restart a request's timeout.
 func TestTakeOverKeepsTheTimeLimit(t *testing.T) {
 	bubble(t, func(r *rig) {
 		request := lockd.Request{Ino: r.make("/a"), Mode: queue.EX, Wait: 4 * time.Second}
@@ -246,8 +248,8 @@ func TestTakeOverKeepsTheTimeLimit(t *testing.T) {
 	})
 }
 
-// TestTakeOverLeavesNoReports takes over an asynchronous request that was reported. Another
-// reported lock is not handed over at all.
+// TestTakeOverLeavesNoReports checks that a reload leaves no stale report, either for an
+// asynchronous request that is replayed or for a lock that is not handed over.
 func TestTakeOverLeavesNoReports(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -270,7 +272,7 @@ func TestTakeOverLeavesNoReports(t *testing.T) {
 	})
 }
 
-// TestHandOverWaitsForARenewal has a host whose renewals do not get through for a while.
+// TestHandOverWaitsForARenewal checks that AwaitFreshLease blocks while renewals are failing.
 func TestHandOverWaitsForARenewal(t *testing.T) {
 	bubble(t, func(r *rig) {
 		await := func(limit time.Duration) error {
@@ -289,8 +291,9 @@ func TestHandOverWaitsForARenewal(t *testing.T) {
 	})
 }
 
-// The cluster ends a session after the time with which it was opened. A longer lease would outlast
-// the session, and a shorter one might be over at once.
+// The cluster expires a session by the TTL that it was opened with, whatever the new daemon's
+// configuration. A longer lease would outlast the session, and a shorter one might expire
+// immediately.
 func TestTakeOverKeepsTheTTLOfTheSession(t *testing.T) {
 	for _, ttl := range []time.Duration{500 * time.Millisecond, time.Minute} {
 		bubble(t, func(r *rig) {

@@ -13,7 +13,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestHistory checks what a host writes down of the locks of its processes.
+// TestHistory checks which lock events a host records, and how queries filter them by time.
 func TestHistory(t *testing.T) {
 	log, err := history.Open(t.TempDir())
 	if err != nil {
@@ -65,7 +65,8 @@ func TestHistory(t *testing.T) {
 	})
 }
 
-// TestOneUserLeavesHistoryToOthers floods the history with locks on the longest paths.
+// TestOneUserLeavesHistoryToOthers checks that a user who floods the history with very long paths
+// does not crowd out other users' events.
 func TestOneUserLeavesHistoryToOthers(t *testing.T) {
 	dir := t.TempDir()
 	log, err := history.Open(dir)

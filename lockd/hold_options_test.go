@@ -55,13 +55,13 @@ func TestKeyServesOnlyItsUser(t *testing.T) {
 	})
 }
 
-// Another host may ask for the revocation before it has seen the key.
+// Another host may revoke a lock from a listing that predates the lock's key.
 func TestStaleRevocationLeavesTheKey(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, _ := r.hosts(2)
 		ino := r.make("/a")
 		l := r.lock(ino, queue.EX, 1)
-		time.Sleep(time.Second) // it is reported
+		time.Sleep(time.Second) // until it is reported
 		listed := hosts[1].Locks(ino)[0]
 		r.must(r.h.SetHoldOptions(call(1), l, &statepb.Terms{Time: int64(time.Hour), Key: testKey}))
 		r.mustFail(hosts[1].Revoke(nil, &listed, "why"), lockd.ErrStillHeld)
@@ -72,7 +72,8 @@ func TestStaleRevocationLeavesTheKey(t *testing.T) {
 	})
 }
 
-// The view of a host that is cut off shows the lock as held forever.
+// A partitioned host's view shows the lock as held forever, so CheckKey must report that the lease
+// has expired.
 func TestKeyHasNoLeaseWithoutRenewals(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

@@ -17,14 +17,14 @@ func (r *fenceRig) revokeFirst(ino uint64) {
 	r.must(r.h.Revoke(call(5), &r.h.Locks(ino)[0], "revoked"))
 }
 
-// hasSession reports whether the cluster has a session.
+// hasSession reports whether the given session exists in the replicated state.
 func (r *fenceRig) hasSession(id uint64) bool {
 	synctest.Wait()
 	_, lives := r.log.View().Session(id)
 	return lives
 }
 
-// losses are the ways in which a holder on host1 loses its lock while the session lasts.
+// losses lists the ways in which a holder on host1 can lose its lock while the session is alive.
 var losses = map[string]func(r *fenceRig, l *lockd.Lock){
 	"revoke": func(r *fenceRig, l *lockd.Lock) { r.revokeFirst(l.Ino()) },
 	"ttl": func(r *fenceRig, l *lockd.Lock) {
@@ -51,7 +51,7 @@ func TestNextHolderWaitsForTheDeathOfAFencedOne(t *testing.T) {
 				lose(r, l)
 				r.guardSaw("hold 1 /vms/a kill", "kill 1 /vms/a kill")
 				r.mustFail(l.Err(), lockd.ErrLost)
-				r.h.Release(l) // the holder is dead, its writers are not
+				r.h.Release(l) // the holder is dead, but its other processes are not
 				time.Sleep(state.DefaultTTL - time.Second)
 				next.mustWait()
 				close(r.g.dead)
@@ -97,7 +97,7 @@ func TestHolderThatDoesNotDieKeepsItsLockForOneSession(t *testing.T) {
 				lose(r, l)
 				start := time.Now()
 				time.Sleep(time.Second)
-				r.guardSaw("hold 1 /vms/a kill") // it has its grace
+				r.guardSaw("hold 1 /vms/a kill") // it is still in its grace period
 				next.mustEnd(nil)
 				r.guardSaw("kill 1 /vms/a kill")
 				if waited := time.Since(start); waited.Round(time.Second) != state.DefaultTTL {
@@ -117,7 +117,7 @@ func TestLockOutlastsItsHolderUntilTheWritersAreDead(t *testing.T) {
 		r.h.DropRanges(r.file, 7)
 		next := []*pendingCall{
 			r.lockOnce(r.h, r.file), r.lockOnce(r.other, state.Root),
-			r.lockRangeOn(r.h, 3, 7), // a new process with the number of the dead owner
+			r.lockRangeOn(r.h, 3, 7), // a new process reuses the dead owner's ID
 		}
 		time.Sleep(time.Minute)
 		for _, x := range next {
@@ -185,7 +185,8 @@ func TestHostDoesNotEndALostSessionBeforeItsHolders(t *testing.T) {
 		time.Sleep(r.h.LeaseLeft())
 		r.guardSaw("hold 1 /vms/a kill", "kill 1 /vms/a kill")
 		r.m.SetPartitioned(false)
-		// more than between two attempts to open a session, less than the lease's margin
+		// This is longer than the interval between attempts to open a session, but shorter than the
+		// lease's safety margin.
 		time.Sleep(220 * time.Millisecond)
 		if !r.hasSession(session) {
 			t.Error("the session has ended before its time")
@@ -197,7 +198,8 @@ func TestHostDoesNotEndALostSessionBeforeItsHolders(t *testing.T) {
 	})
 }
 
-// The host is closed without Drain, and its next run finds that no process uses the old mount.
+// The host is closed without Drain. Its successor must let the session expire, even though no
+// process uses the old mount.
 func TestSessionWithFencedLocksExpires(t *testing.T) {
 	for name, lock := range map[string]func(r *fenceRig){
 		"lock":      func(r *fenceRig) { r.lock(r.file, queue.PR, 1) },

@@ -9,7 +9,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// hold leaves a hold of process 1's user.
+// hold creates a hold with the given owner, as process 1's user.
 func (r *rig) hold(ino uint64, mode queue.Mode, owner string) {
 	l := r.lock(ino, mode, 1)
 	r.must(r.h.SetHoldOptions(call(1), l, &statepb.Terms{Note: []byte(state.HoldLabel{Owner: owner}.String())}))

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestJobRecordEndsWithItsSession cuts a host off while it writes two attributes. Only the ordinary
-// one is written in its next session.
+// TestJobRecordEndsWithItsSession partitions a host while it writes a job record and an ordinary
+// attribute. Only the ordinary attribute may be retried in the next session.
 func TestJobRecordEndsWithItsSession(t *testing.T) {
 	bubbleWith(t, lockd.Config{OpTimeout: time.Hour}, func(r *rig) {
 		ino := r.make("/job")

@@ -26,7 +26,7 @@ func (r *rig) makeEphemeralDir() uint64 {
 	return dir
 }
 
-// lockKey creates and locks a file, as an alias with the option create does.
+// lockKey creates and locks a file, as the alias option create does.
 func lockKey(h *lockd.Host, pid uint32, dir uint64, name string) (l *lockd.Lock, ino uint64, err error) {
 	for {
 		res, err := h.MakeForLock(call(pid), &statepb.Make{Parent: dir, Name: []byte(name), Perm: 0o666, Lock: true}, lockd.Forever)
@@ -127,7 +127,8 @@ func TestTryLockOfANewKeyFailsImmediatelyWithoutALease(t *testing.T) {
 	})
 }
 
-// Processes on three hosts contend for a few keys, over a slow log that one host sometimes loses.
+// Processes on three hosts contend for a few keys over a slow log, while one host is occasionally
+// partitioned.
 func TestKeysExcludeAndLeaveNothing(t *testing.T) {
 	for seed := range uint64(20) {
 		bubble(t, func(r *rig) {

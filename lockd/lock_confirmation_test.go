@@ -10,7 +10,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// confirm asks a host whether a lock is held.
+// confirm calls ConfirmLock on the given host, and fails the test unless it returns held and want.
 func (r *rig) confirm(on *lockd.Host, l lockd.LockRef, held bool, want error) {
 	r.Helper()
 	if _, err := on.Barrier(nil); err != nil {
@@ -21,8 +21,8 @@ func (r *rig) confirm(on *lockd.Host, l lockd.LockRef, held bool, want error) {
 	}
 }
 
-// TestConfirmLockAsksTheHolder checks that only the answer of the host that has the lock counts,
-// not its reports. Without an answer there is an error.
+// TestConfirmLockAsksTheHolder checks that ConfirmLock relies on a response from the holder's host
+// rather than on its reports, and fails if there is no response.
 func TestConfirmLockAsksTheHolder(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, m2 := r.start(lockd.Config{Name: "host2"})
@@ -39,7 +39,7 @@ func TestConfirmLockAsksTheHolder(t *testing.T) {
 		host2.Release(l)
 		r.confirm(r.h, first, false, nil)
 
-		// Another process of that host gets it without an entry in the log.
+		// Another process on that host gets the lock without a log entry.
 		next := r.requestOn(host2, 2, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil).l
 		second := lockd.LockRef{Ino: ino, Mode: queue.EX, Token: next.Token()}
 		r.confirm(r.h, first, false, nil)
@@ -54,7 +54,8 @@ func TestConfirmLockAsksTheHolder(t *testing.T) {
 	})
 }
 
-// TestConfirmSharedLock checks that one yes is enough if several hosts may have the lock.
+// TestConfirmSharedLock checks that if several hosts could have the lock, a confirmation from one
+// is enough.
 func TestConfirmSharedLock(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, m2 := r.start(lockd.Config{Name: "host2"})
@@ -72,8 +73,8 @@ func TestConfirmSharedLock(t *testing.T) {
 	})
 }
 
-// TestHoldsLockWaitsForClosedDescriptors checks that a host answers only after the descriptors that
-// programs have closed are released. If that takes too long it does not answer.
+// TestHoldsLockWaitsForClosedDescriptors checks that HoldsLock waits for pending closes to be
+// processed, and fails if that times out.
 func TestHoldsLockWaitsForClosedDescriptors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var settled error

@@ -9,20 +9,20 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// interrupted interrupts a request that lingers.
+// interrupted interrupts a waiting request, and checks that it returns ErrInterrupted.
 func (a *pendingCall) interrupted() {
 	a.r.Helper()
 	close(a.cancel)
 	a.mustEnd(lockd.ErrInterrupted)
 }
 
-// again makes the same request for the same lock.
+// again requests a lock in a goroutine using an existing Lock, as a restarted system call does.
 func (r *rig) again(pid uint32, l *lockd.Lock, req lockd.Request) *pendingCall {
 	return r.callAsync(pid, l, func(c *lockd.Call, l *lockd.Lock) error { return r.h.Lock(c, l, req) })
 }
 
-// TestInterruptedKeepsItsPlace checks that a process that gets signals all the time gets the lock
-// in its turn.
+// TestInterruptedKeepsItsPlace checks that a process that is constantly interrupted by signals
+// keeps its queue position.
 func TestInterruptedKeepsItsPlace(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -46,8 +46,8 @@ func TestInterruptedKeepsItsPlace(t *testing.T) {
 	})
 }
 
-// TestInterruptedEnds checks that an interrupted request that is not repeated is withdrawn, and the
-// next one granted.
+// TestInterruptedEnds checks that an interrupted request that is not retried is withdrawn, which
+// unblocks the next one.
 func TestInterruptedEnds(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -64,7 +64,7 @@ func TestInterruptedEnds(t *testing.T) {
 		third := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX, ResumeWithin: time.Hour}).mustWait()
 		fourth := r.request(4, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
 		third.interrupted()
-		r.h.Release(third.l) // the close of a process that dies
+		r.h.Release(third.l) // as when a dying process closes its descriptor
 		fourth.mustEnd(nil)
 		for _, l := range []*lockd.Lock{reader, second.l, fourth.l} {
 			r.h.Release(l)
@@ -73,7 +73,8 @@ func TestInterruptedEnds(t *testing.T) {
 	})
 }
 
-// TestInterruptedGranted has a grant between the interrupt and the repeated request.
+// TestInterruptedGranted checks a grant that arrives after an interrupt, both when the request is
+// retried and when it is not.
 func TestInterruptedGranted(t *testing.T) {
 	for _, claim := range []bool{true, false} {
 		bubble(t, func(r *rig) {
@@ -92,7 +93,7 @@ func TestInterruptedGranted(t *testing.T) {
 				if got.parked.Load() != 0 || first.l.Token() == 0 {
 					t.Errorf("parked %d, token %d", got.parked.Load(), first.l.Token())
 				}
-				// a request that came before the grant waits for this lock, too
+				// A request queued before the grant also causes a blocking notice.
 				if told := rec.kinds(); told != "blocking:EX" {
 					t.Errorf("told %q", told)
 				}
@@ -110,8 +111,8 @@ func TestInterruptedGranted(t *testing.T) {
 	}
 }
 
-// TestOtherRequestEndsTheInterruptedOne checks that another request for the same descriptor ends
-// the interrupted one.
+// TestOtherRequestEndsTheInterruptedOne checks that a different request on the same descriptor
+// cancels the interrupted one.
 func TestOtherRequestEndsTheInterruptedOne(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -127,7 +128,8 @@ func TestOtherRequestEndsTheInterruptedOne(t *testing.T) {
 	})
 }
 
-// TestInterruptedConversion checks that an interrupted conversion keeps its mode and its place.
+// TestInterruptedConversion checks that an interrupted conversion keeps its old mode and its queue
+// position.
 func TestInterruptedConversion(t *testing.T) {
 	for _, claim := range []bool{true, false} {
 		bubble(t, func(r *rig) {
@@ -159,7 +161,7 @@ func TestInterruptedConversion(t *testing.T) {
 }
 
 // TestInterruptedConversionToPRKeepsCW checks that an interrupted conversion from CW to PR is
-// withdrawn: PR would take a part of CW from a caller that does not wait.
+// withdrawn. Granting it would take CW away from a caller that is no longer waiting.
 func TestInterruptedConversionToPRKeepsCW(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -178,7 +180,7 @@ func TestInterruptedConversionToPRKeepsCW(t *testing.T) {
 	})
 }
 
-// TestInterruptedLost has a session that ends after the interrupt.
+// TestInterruptedLost checks that an interrupted request can be retried after the session is lost.
 func TestInterruptedLost(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

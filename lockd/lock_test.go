@@ -20,7 +20,8 @@ import (
 
 var modes = []queue.Mode{queue.NL, queue.CR, queue.CW, queue.PR, queue.PW, queue.EX}
 
-// TestTryFollowsTheCompatibilityOfModes tries every mode while every mode is held.
+// TestTryFollowsTheCompatibilityOfModes checks a try-lock in every mode against a held lock in
+// every mode.
 func TestTryFollowsTheCompatibilityOfModes(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -65,8 +66,8 @@ func TestWaitAndRelease(t *testing.T) {
 	})
 }
 
-// TestPark checks that a request that is granted or refused at once does not park, and one that
-// needs a look at processes does.
+// TestPark checks that a request parks if it has to inspect processes, but not if it is granted or
+// refused immediately.
 func TestPark(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -101,18 +102,17 @@ func TestTimeout(t *testing.T) {
 	})
 }
 
-// TestWithdrawnRequestBlocksNoOther checks that a withdrawn request blocks no other.
 func TestWithdrawnRequestBlocksNoOther(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		l := r.lock(ino, queue.PR, 1)
 		second := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
-		// FIFO behind the EX
+		// This request queues behind the EX request.
 		third := r.request(3, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
 		close(second.cancel)
 		second.mustEnd(lockd.ErrInterrupted)
 		third.mustEnd(nil)
-		r.h.Release(second.l) // nothing to do, and harmless
+		r.h.Release(second.l) // a harmless no-op
 		r.h.Release(third.l)
 		r.h.Release(l)
 		r.mustBeEmpty()
@@ -142,7 +142,7 @@ func TestLockErrors(t *testing.T) {
 			}
 		}
 		for _, ino := range []uint64{b, c} {
-			r.h.Release(r.lock(ino, queue.EX, 1)) // so that the host has it
+			r.h.Release(r.lock(ino, queue.EX, 1)) // cache the host lock
 		}
 		held := r.lock(a, queue.EX, 1)
 		if err := r.h.Lock(call(1), held, lockd.Request{Ino: a, Mode: queue.NL}); err != lockd.ErrBusy {
@@ -217,7 +217,7 @@ func TestConvert(t *testing.T) {
 		}
 		r.mode(l, queue.PR)
 		up := r.callAsync(1, l, func(c *lockd.Call, l *lockd.Lock) error { return r.h.Convert(c, l, lockd.Request{Mode: queue.EX}) }).mustWait()
-		// behind the conversion
+		// This request queues behind the conversion.
 		newcomer := r.request(3, lockd.Request{Ino: ino, Mode: queue.CR}).mustWait()
 		if err := r.h.Convert(call(2), other, lockd.Request{Mode: queue.NL}); err != nil {
 			t.Errorf("down: %v", err)
@@ -269,8 +269,8 @@ func TestConvertWithdrawn(t *testing.T) {
 	})
 }
 
-// TestTokensGrow checks that the token grows strictly over the grants of PW and EX, whatever else
-// is granted in between.
+// TestTokensGrow checks that tokens increase strictly across PW and EX grants, whatever else is
+// granted in between.
 func TestTokensGrow(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -302,8 +302,8 @@ func TestHierarchy(t *testing.T) {
 	})
 }
 
-// TestOwnIntents has a process P that holds db/x, a process Q that waits for db@ex, and then P that
-// opens db/y and db@ex.
+// TestOwnIntents checks that process P, which holds db/x, can lock db/y and then db itself, even
+// though process Q is already waiting for db.
 func TestOwnIntents(t *testing.T) {
 	bubble(t, func(r *rig) {
 		const p, q = 10, 20
@@ -327,7 +327,8 @@ func TestOwnIntents(t *testing.T) {
 	})
 }
 
-// TestOwnIntentsTry checks that a try also looks at processes.
+// TestOwnIntentsTry checks that a try-lock also recognizes the locks that its process has
+// inherited.
 func TestOwnIntentsTry(t *testing.T) {
 	bubble(t, func(r *rig) {
 		dir, x := r.make("/db/"), r.make("/db/x")
@@ -339,8 +340,8 @@ func TestOwnIntentsTry(t *testing.T) {
 	})
 }
 
-// TestOwnerSeenLate has a request of P that waits behind another process's for a directory, while P
-// gets an intent there.
+// TestOwnerSeenLate checks that a waiting request below a directory is still granted after another
+// process starts waiting for the directory.
 func TestOwnerSeenLate(t *testing.T) {
 	bubble(t, func(r *rig) {
 		const p, q = 10, 20
@@ -358,7 +359,8 @@ func TestOwnerSeenLate(t *testing.T) {
 	})
 }
 
-// TestReleasedDuringLookup has releases and interrupts while the host looks at processes.
+// TestReleasedDuringLookup releases first the blocking lock, and then the request itself, while the
+// host is inspecting processes.
 func TestReleasedDuringLookup(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -403,7 +405,7 @@ func TestTTL(t *testing.T) {
 			t.Errorf("conversion of a lost one: %v", err)
 		}
 		r.h.Release(l)
-		r.h.Release(second.l) // disarms
+		r.h.Release(second.l) // stops its TTL timer
 		if err := r.h.Lock(call(1), l, lockd.Request{Ino: ino, Mode: queue.EX}); err != nil || r.h.CheckLock(l) != nil {
 			t.Errorf("lock again: %v", err)
 		}
@@ -416,8 +418,8 @@ func TestTTL(t *testing.T) {
 	})
 }
 
-// TestTTLDuringCommit ends the time to live of a lock during a commit. The next holder sees the
-// committed value, which does not change under its lock.
+// TestTTLDuringCommit lets a lock's TTL expire during a commit. The next holder must be granted the
+// lock only after the commit is applied.
 func TestTTLDuringCommit(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -442,8 +444,8 @@ func TestTTLDuringCommit(t *testing.T) {
 	})
 }
 
-// TestAbandonedCommitPrecedesTheNextHolder has a commit that is applied after its caller has given
-// up. The next holder gets the lock after that, and the value does not change under its lock.
+// TestAbandonedCommitPrecedesTheNextHolder checks that if a commit is applied after its caller has
+// timed out, the next holder is granted the lock only after that.
 func TestAbandonedCommitPrecedesTheNextHolder(t *testing.T) {
 	bubbleWith(t, lockd.Config{OpTimeout: time.Second}, func(r *rig) {
 		ino := r.make("/a")
@@ -463,8 +465,8 @@ func TestAbandonedCommitPrecedesTheNextHolder(t *testing.T) {
 	})
 }
 
-// TestConversionKeepsSetsOrEndsTheTTL checks that a conversion keeps, sets or ends the time to
-// live, and that a conversion to the same mode changes nothing else.
+// TestConversionKeepsSetsOrEndsTheTTL checks that a conversion can keep, replace or remove the TTL,
+// and that converting to the same mode keeps the token.
 func TestConversionKeepsSetsOrEndsTheTTL(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -477,7 +479,7 @@ func TestConversionKeepsSetsOrEndsTheTTL(t *testing.T) {
 		for _, c := range []struct {
 			mode queue.Mode
 			ttl  time.Duration
-			ends time.Duration // since the start; 0: never
+			ends time.Duration // expiry, relative to start; 0 means never
 		}{{queue.EX, 3 * time.Second, 4 * time.Second}, {queue.EX, 0, 4 * time.Second}, {queue.EX, lockd.Forever, 0}, {queue.PR, time.Second, 5 * time.Second}} {
 			time.Sleep(time.Second)
 			if err := r.h.Convert(call(1), l, lockd.Request{Mode: c.mode, TTL: c.ttl}); err != nil {
@@ -524,7 +526,7 @@ func TestLockAsync(t *testing.T) {
 		if got := rec[0].kinds(); got != "blocking:EX" {
 			t.Errorf("the holder is told %q", got)
 		}
-		r.h.Release(ls[2]) // withdraws
+		r.h.Release(ls[2]) // withdraws the request
 		r.h.Release(ls[0])
 		if got := rec[1].kinds(); got != "granted blocking:EX" {
 			t.Errorf("second: %q", got)
@@ -541,7 +543,7 @@ func TestLockAsync(t *testing.T) {
 	})
 }
 
-// TestLockAsyncFails checks that an asynchronous request that is refused later sends a notice.
+// TestLockAsyncFails checks that the listener is notified when a queued asynchronous request fails.
 func TestLockAsyncFails(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -560,8 +562,8 @@ func TestLockAsyncFails(t *testing.T) {
 	})
 }
 
-// TestConvertAsync converts without waiting. The listener is told of the grant, of a timeout and of
-// a deadlock, and a conversion that was cancelled leaves the lock as it was.
+// TestConvertAsync checks that the listener is notified of an asynchronous conversion's grant,
+// timeout or deadlock, and that canceling a conversion leaves the lock unchanged.
 func TestConvertAsync(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -601,7 +603,7 @@ func TestConvertAsync(t *testing.T) {
 		check("", queue.PR)
 
 		convert(first, 1, lockd.Request{Mode: queue.EX})
-		// as threads that do not wait
+		// Both processes keep running, as asynchronous callers do.
 		r.procs.set(func(p *processes) { p.busy[1], p.busy[2] = true, true })
 		start := time.Now()
 		convert(second, 2, lockd.Request{Mode: queue.EX})
@@ -618,7 +620,7 @@ func TestConvertAsync(t *testing.T) {
 	})
 }
 
-// TestListenerMayCall has a listener that releases and requests locks within a notice.
+// TestListenerMayCall checks that a listener can release its lock from within a notice.
 func TestListenerMayCall(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -639,8 +641,8 @@ type listenFunc func(notice.Notice)
 
 func (f listenFunc) Notice(n notice.Notice) { f(n) }
 
-// TestInterruptsRaceGrants has many processes that request, convert and release locks at random,
-// with interrupts and timeouts. Two never hold incompatible modes, and at the end no lock is left.
+// TestInterruptsRaceGrants has many processes request, convert and release locks at random, with
+// interrupts and timeouts. Incompatible modes must never be held together, and no lock may remain.
 func TestInterruptsRaceGrants(t *testing.T) {
 	seed := seedOf(t, 0)
 	bubble(t, func(r *rig) {
@@ -702,7 +704,7 @@ func TestInterruptsRaceGrants(t *testing.T) {
 			})
 		}
 		work.Wait()
-		time.Sleep(time.Second) // for what lingers
+		time.Sleep(time.Second) // until interrupted requests are withdrawn
 		r.mustBeEmpty()
 		for _, ino := range files {
 			r.h.Release(r.lock(ino, queue.EX, 99))
@@ -710,8 +712,7 @@ func TestInterruptsRaceGrants(t *testing.T) {
 	})
 }
 
-// TestReleaseRacesWait has a thread that closes the descriptor while another one waits for its
-// lock.
+// TestReleaseRacesWait checks that closing a descriptor interrupts another thread's request on it.
 func TestReleaseRacesWait(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -742,7 +743,7 @@ func TestWarmPathAllocatesNothing(t *testing.T) {
 	}
 }
 
-// TestThreadEnds checks that the process stays the owner after the requesting thread has ended.
+// TestThreadEnds checks that a lock still belongs to its process after the requesting thread exits.
 func TestThreadEnds(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -761,7 +762,7 @@ func TestThreadEnds(t *testing.T) {
 	})
 }
 
-// TestPendingLimit checks the limit of commands under way.
+// TestPendingLimit checks that commands beyond Limits.Pending bytes in flight are refused.
 func TestPendingLimit(t *testing.T) {
 	bubbleWith(t, lockd.Config{Limits: lockd.Limits{Pending: 1000}}, func(r *rig) {
 		ino := r.make("/a")

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestProcessWithManyWaitsDoesNotBlockItself lets a process with more waits than the host compares
-// one by one wait for a directory and for a file in it, in both orders.
+// TestProcessWithManyWaitsDoesNotBlockItself has a process with more than fewWaits waiting requests
+// also request a directory and a file in it, in both orders.
 func TestProcessWithManyWaitsDoesNotBlockItself(t *testing.T) {
 	for _, isDirFirst := range []bool{true, false} {
 		bubble(t, func(r *rig) {
@@ -35,8 +35,8 @@ func TestProcessWithManyWaitsDoesNotBlockItself(t *testing.T) {
 	}
 }
 
-// TestWaitsBelowDirectoryNeedLittleMemory guards against requests of one process that all list each
-// other.
+// TestWaitsBelowDirectoryNeedLittleMemory checks that one process's requests do not all list each
+// other as own locks, which would take quadratic memory.
 func TestWaitsBelowDirectoryNeedLittleMemory(t *testing.T) {
 	bubble(t, func(r *rig) {
 		dir := r.make("/db/")
@@ -58,7 +58,8 @@ func TestWaitsBelowDirectoryNeedLittleMemory(t *testing.T) {
 	})
 }
 
-// A wait without a process would count as that of a stranger in the search for deadlocks.
+// If the report lacked the process, deadlock detection would treat the wait as unrelated to that
+// process's locks.
 func TestWaitOfAnEndedThreadIsReportedWithItsProcess(t *testing.T) {
 	bubble(t, func(r *rig) {
 		const p, thread = 10, 11
@@ -68,14 +69,14 @@ func TestWaitOfAnEndedThreadIsReportedWithItsProcess(t *testing.T) {
 		r.procs.set(func(procs *processes) { procs.of[thread] = p })
 		r.must(r.h.LockAsync(call(thread), new(lockd.Lock), lockd.Request{Ino: ino, Mode: queue.EX}))
 		r.procs.set(func(procs *processes) { procs.gone[thread] = true })
-		time.Sleep(time.Second) // until all is reported
+		time.Sleep(time.Second) // until everything is reported
 		if locks := hosts[1].Locks(ino); len(locks) != 2 || locks[1].Tgid != p {
 			t.Errorf("the other host lists %+v, want a wait of process %d", locks, p)
 		}
 	})
 }
 
-// The requests are too many to list each other.
+// There are too many requests for each to list all the others as own locks.
 func TestHundredsOfWaitsBelowAnAwaitedDirectoryAreAllGranted(t *testing.T) {
 	for _, dirPlace := range []int{0, 200, 400} {
 		bubble(t, func(r *rig) {

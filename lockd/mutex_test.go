@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// These methods hide those that hostMutex gets from its embedded fields. So they are in force in
-// every test of this package, without a build tag.
+// These methods shadow the ones that hostMutex gets from its embedded fields, which enables the
+// checks in all of this package's tests without a build tag.
 
 // AssertHeld panics if the mutex is free. It cannot tell which goroutine holds it.
 func (m *hostMutex) AssertHeld() {
@@ -19,11 +19,11 @@ func (m *hostMutex) AssertHeld() {
 	}
 }
 
-// AssertNotHeld panics if the mutex does not become free, because then the caller holds it.
+// AssertNotHeld panics if the mutex stays locked for 30 s, which suggests that the caller holds it.
 func (m *hostMutex) AssertNotHeld() { m.assertFreeWithin(30 * time.Second) }
 
 func (m *hostMutex) assertFreeWithin(limit time.Duration) {
-	// Package time would stand still in a synctest bubble.
+	// Use the real clock, because package time stands still in a synctest bubble.
 	for began := boottime.Now(); !m.TryLock(); runtime.Gosched() {
 		if boottime.Now()-began > limit {
 			panic("the caller holds the host's mutex")
@@ -32,8 +32,8 @@ func (m *hostMutex) assertFreeWithin(limit time.Duration) {
 	m.Mutex.Unlock()
 }
 
-// Unlock panics if the critical section leaves behind output of the table, notices, or a wake-up of
-// the ticker. A goroutine that is delivering notices takes care of the last two.
+// Unlock panics if the critical section leaves table output, notices or a ticker wakeup unflushed.
+// The last two are allowed while another goroutine is delivering notices, since it will flush them.
 func (m *hostMutex) Unlock() {
 	h := m.host
 	hasOutput := false

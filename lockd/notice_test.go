@@ -15,7 +15,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// lines takes all notices of a subscription.
+// lines drains a subscription and returns its notices as text, one per line.
 func lines(s *notice.Subscription) string {
 	synctest.Wait()
 	var b strings.Builder
@@ -35,7 +35,7 @@ func expect(t *testing.T, got string, want ...string) {
 	}
 }
 
-// TestEventStream shows every kind of notice that one host can cause.
+// TestEventStream checks the text of the notices about locks, values, the tree and hosts.
 func TestEventStream(t *testing.T) {
 	bubble(t, func(r *rig) {
 		all := r.h.Subscribe(notice.Filter{})
@@ -99,7 +99,8 @@ func TestEventStream(t *testing.T) {
 	})
 }
 
-// TestDeadlockAndLossNotices shows the other kinds of notices.
+// TestDeadlockAndLossNotices checks the notices that subscribers get for a deadlock and for a lost
+// session.
 func TestDeadlockAndLossNotices(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -139,7 +140,7 @@ func TestFilters(t *testing.T) {
 	})
 }
 
-// TestOverflow checks that a slow reader loses the oldest notices and gets their number.
+// TestOverflow checks that a slow reader loses the oldest notices, and is told how many it lost.
 func TestOverflow(t *testing.T) {
 	bubble(t, func(r *rig) {
 		wakes := 0
@@ -170,7 +171,7 @@ func TestSubscriptionWait(t *testing.T) {
 		a := wait().mustWait()
 		r.make("/a")
 		a.mustEnd(nil)
-		wait().mustEnd(nil) // not taken yet
+		wait().mustEnd(nil) // the notice is still unread
 		lines(s)
 		a = wait().mustWait()
 		close(a.cancel)
@@ -265,7 +266,7 @@ func TestLocksListing(t *testing.T) {
 			remote <- host2.Lock(call(9), &l, lockd.Request{Ino: ino, Mode: queue.PW})
 			host2.Release(&l)
 		}()
-		time.Sleep(200 * time.Millisecond) // until all is told
+		time.Sleep(200 * time.Millisecond) // until everything is reported
 		list := r.h.Locks(ino)
 		if len(list) < 4 {
 			t.Fatalf("%d locks: %+v", len(list), list)

@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestUnseenWaitEnds checks that a process of another PID namespace that waits for such a process,
-// perhaps for itself, gets EDEADLK after the configured time.
+// TestUnseenWaitEnds checks that a request from another PID namespace fails with ErrDeadlock after
+// Config.OtherNamespaceWait if the holder is in another namespace too.
 func TestUnseenWaitEnds(t *testing.T) {
 	bubbleWith(t, lockd.Config{OtherNamespaceWait: 10 * time.Second}, func(r *rig) {
 		ino := r.make("/a")
@@ -28,8 +28,8 @@ func TestUnseenWaitEnds(t *testing.T) {
 	})
 }
 
-// TestUnseenCrossedLocks checks that one of two such processes that wait for each other gets its
-// lock.
+// TestUnseenCrossedLocks checks that when two processes in other PID namespaces wait for each
+// other, only one of the requests fails.
 func TestUnseenCrossedLocks(t *testing.T) {
 	bubbleWith(t, lockd.Config{OtherNamespaceWait: 10 * time.Second}, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")
@@ -39,7 +39,7 @@ func TestUnseenCrossedLocks(t *testing.T) {
 		y := r.request(0, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 		x.mustEnd(lockd.ErrDeadlock)
 		y.mustWait()
-		r.h.Release(first) // the process of x ends
+		r.h.Release(first) // x's process exits
 		y.mustEnd(nil)
 		r.h.Release(y.l)
 		r.h.Release(second)
@@ -47,8 +47,8 @@ func TestUnseenCrossedLocks(t *testing.T) {
 	})
 }
 
-// TestUnseenWaitsWithoutDeadlockContinue checks waits that no such process can cause, and waits
-// that make progress.
+// TestUnseenWaitsWithoutDeadlockContinue checks that no request fails if the timeout is not
+// configured, if either process is visible, or if the queue keeps moving.
 func TestUnseenWaitsWithoutDeadlockContinue(t *testing.T) {
 	const wait = 10 * time.Second
 	for _, test := range []struct {
@@ -91,7 +91,7 @@ func TestUnseenWaitsWithoutDeadlockContinue(t *testing.T) {
 	})
 }
 
-// TestUnseenCrossedHosts has such processes on two hosts.
+// TestUnseenCrossedHosts checks a deadlock between processes in other PID namespaces on two hosts.
 func TestUnseenCrossedHosts(t *testing.T) {
 	bubbleWith(t, lockd.Config{OtherNamespaceWait: 10 * time.Second}, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")
@@ -104,15 +104,15 @@ func TestUnseenCrossedHosts(t *testing.T) {
 		y := r.callAsync(0, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
 			return other.Lock(c, l, lockd.Request{Ino: a, Mode: queue.EX})
 		})
-		time.Sleep(time.Second) // the locks are reported
+		time.Sleep(time.Second) // until the locks are reported
 		r.request(0, lockd.Request{Ino: b, Mode: queue.EX}).mustWait().mustEnd(lockd.ErrDeadlock)
 		r.h.Release(first)
 		y.mustEnd(nil)
 	})
 }
 
-// TestUnseenProcessesHaveNumbers checks that listings on both hosts tell two unseen processes
-// apart, and name the same one as the blocker of a request.
+// TestUnseenProcessesHaveNumbers checks that listings on both hosts identify holders and blockers
+// in other PID namespaces by the same pseudo-PIDs.
 func TestUnseenProcessesHaveNumbers(t *testing.T) {
 	bubble(t, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")
@@ -120,7 +120,7 @@ func TestUnseenProcessesHaveNumbers(t *testing.T) {
 		r.lock(b, queue.EX, 1)
 		w := r.request(0, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 		host2, _ := r.start(lockd.Config{Name: "host2"})
-		time.Sleep(200 * time.Millisecond) // until all is reported
+		time.Sleep(200 * time.Millisecond) // until everything is reported
 		for _, h := range []*lockd.Host{r.h, host2} {
 			var names []string
 			for _, l := range h.Locks(a) {

@@ -11,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// countingProcesses counts the descriptors whose owner a host asks for.
+// countingProcesses counts the host's calls of Owner.Has.
 type countingProcesses struct {
 	*processes
 	count atomic.Int64
@@ -31,9 +31,9 @@ func (o countingOwner) Has(d process.Descriptor) bool {
 	return o.Owner.Has(d)
 }
 
-// TestRequestFindsItsOwnLocksInCrowd requests a directory below which there are the locks of many
-// processes. The requester has one of them, which is reported or not yet, and has inherited
-// another.
+// TestRequestFindsItsOwnLocksInCrowd requests a directory with many processes' locks below it. The
+// requester holds one of them, either reported or not, and has inherited another. It must find both
+// without checking every descriptor.
 func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
 	const p, parent = 10, 11
 	for _, age := range []time.Duration{0, time.Second} {
@@ -69,9 +69,9 @@ func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
 	}
 }
 
-// TestManyWaitsDoNotMeetWaitThatMayBeInherited lets a process request many files below a locked
-// directory. The first descriptor is among those that it may have inherited. If each request listed
-// that one, each would make the table look at all waits.
+// TestManyWaitsDoNotMeetWaitThatMayBeInherited has one process request many files below a locked
+// directory. Its first descriptor looks as if it might be inherited. Later requests must not list
+// that one as an own lock, or each would make the table scan all waits.
 func TestManyWaitsDoNotMeetWaitThatMayBeInherited(t *testing.T) {
 	procs := &countingProcesses{processes: newProcesses()}
 	bubbleWith(t, lockd.Config{Processes: procs}, func(r *rig) {

@@ -10,7 +10,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// lockFiles lets a task of process 1 lock new files in /db.
+// lockFiles creates and locks count files in /db, as the given task of process 1.
 func (r *rig) lockFiles(task uint32, count int) (locks []*lockd.Lock) {
 	for i := range count {
 		ino := r.make(fmt.Sprint("/db/", task, ".", i))
@@ -28,12 +28,12 @@ func (r *rig) releaseAll(locks []*lockd.Lock) {
 }
 
 func TestRequestForADirectoryDoesNotListItsOwnLocks(t *testing.T) {
-	for _, age := range []time.Duration{0, time.Second} { // before and after their reports
+	for _, age := range []time.Duration{0, time.Second} { // before and after they are reported
 		procs := &countingProcesses{processes: newProcesses()}
 		bubbleWith(t, lockd.Config{Processes: procs}, func(r *rig) {
 			dir, held := r.make("/db/"), r.lockFiles(0, 200)
 			r.h.Release(r.lock(dir, queue.EX, 1))
-			held = append(held, r.lockFiles(1, 200)...) // the tally exists already
+			held = append(held, r.lockFiles(1, 200)...) // the process index already exists
 			stranger := r.lock(r.make("/db/other"), queue.EX, 2)
 			time.Sleep(age)
 			request := r.request(1, lockd.Request{Ino: dir, Mode: queue.EX}).mustWait()
@@ -53,7 +53,7 @@ func TestRequestForADirectoryDoesNotListItsOwnLocks(t *testing.T) {
 }
 
 func TestTasksExcludeEachOtherThroughADirectory(t *testing.T) {
-	for _, count := range []int{1, 100} { // listed, and in a tally
+	for _, count := range []int{1, 100} { // without and with a process index
 		bubble(t, func(r *rig) {
 			try := func(task uint32, path string, want error) {
 				t.Helper()

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// slowProcesses answers no question about the descriptors of one process until its gate is closed.
-// The reports of its waits would hang too, so it must have none meanwhile.
+// slowProcesses blocks Owner.Has for one process until gate is closed. Building reports would block
+// too, so that process must have no queued requests in the meantime.
 type slowProcesses struct {
 	*processes
 	slow uint32
@@ -34,8 +34,8 @@ func (o slowOwner) Has(d process.Descriptor) bool {
 	return o.Owner.Has(d)
 }
 
-// The heir is behind a stranger that waits for its locks. That looks like a deadlock until the
-// search has its turn.
+// The heir is queued behind another process that waits for the heir's inherited locks. That looks
+// like a deadlock until the heir's search for its own locks gets its turn.
 func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 	const parent, slowHeir, heir, stranger = 1, 2, 3, 4
 	procs := &slowProcesses{processes: newProcesses(), slow: slowHeir}
@@ -46,11 +46,11 @@ func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 			r.lock(r.make("/d/a"), queue.PR, parent)
 		}
 		r.must(r.h.LockAsync(call(stranger), new(lockd.Lock), lockd.Request{Ino: r.make("/d/"), Mode: queue.EX}))
-		time.Sleep(time.Second) // until all is reported
+		time.Sleep(time.Second) // until everything is reported
 		ino := r.make("/d/b")
 		request := func(pid uint32, req lockd.Request) *pendingCall {
 			return r.callAsync(pid, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
-				c.UID = 1000 // both heirs have one user, and so one turn
+				c.UID = 1000 // both heirs have the same user, so they share a turn
 				return r.h.Lock(c, l, req)
 			})
 		}
@@ -66,7 +66,8 @@ func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 	})
 }
 
-// Even a short search takes long if it must first read thousands of descriptors.
+// Even a short search can be slow if it must first read thousands of descriptors. Another request
+// of the same user must still time out.
 func TestRequestDoesNotWaitLongForAShortSearch(t *testing.T) {
 	const slow, other = 1, 2
 	procs := &slowProcesses{processes: newProcesses(), slow: slow}
@@ -77,7 +78,7 @@ func TestRequestDoesNotWaitLongForAShortSearch(t *testing.T) {
 		for i := range uint32(crowdSize) {
 			r.lock(ino, queue.PR, 10+i)
 		}
-		time.Sleep(time.Second) // until all is reported
+		time.Sleep(time.Second) // until everything is reported
 		request := func(pid uint32) *pendingCall {
 			return r.callAsync(pid, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
 				c.UID = 1000

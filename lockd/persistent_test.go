@@ -23,7 +23,8 @@ func persistent(ino uint64) lockd.Request {
 	return lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.Persistent}
 }
 
-// mustHaveRecords checks for each persistent lock of the state whether it is an orphan lock.
+// mustHaveRecords fails the test unless the state has one persistent lock per argument, and each is
+// an orphan exactly if its argument is true.
 func (r *rig) mustHaveRecords(areOrphans ...bool) {
 	r.Helper()
 	synctest.Wait()
@@ -47,8 +48,8 @@ func TestPersistentLockNeedsItsLevelAndNoTTL(t *testing.T) {
 	})
 }
 
-// The host has the lock cached, and applies no entries for a while. The time of the request ends
-// meanwhile.
+// The lock is cached, but the host stops applying entries. The request must wait for its record to
+// be applied, even past its timeout.
 func TestPersistentGrantWaitsForItsRecord(t *testing.T) {
 	bubble(t, func(r *rig) {
 		req := persistent(r.make("/a"))
@@ -83,7 +84,8 @@ func TestRequestClosedBeforeItsRecordLeavesNothing(t *testing.T) {
 	})
 }
 
-// One of the locks is closed, and stays in the table because its process has the directory.
+// One lock is closed before the reload, but cannot become an orphan yet because its process still
+// holds the directory.
 func TestPersistentLocksAreTakenOver(t *testing.T) {
 	bubble(t, func(r *rig) {
 		dir := r.lock(r.make("/d/"), queue.EX, 1)
@@ -100,8 +102,8 @@ func TestPersistentLocksAreTakenOver(t *testing.T) {
 	})
 }
 
-// A listing describes each waiting request, so one description must not look at all persistent
-// locks. It still names the orphan lock, beside few others and beside many.
+// A listing finds the blockers of every waiting request, so that must not scan all persistent
+// locks. It must still find the blocking orphan lock, among few others or many.
 func TestWaitForDirectoryNamesOrphanLockAmongOthers(t *testing.T) {
 	bubble(t, func(r *rig) {
 		leave := func(pid uint32, path string, mode queue.Mode) {
@@ -132,8 +134,8 @@ func TestWaitForDirectoryNamesOrphanLockAmongOthers(t *testing.T) {
 	})
 }
 
-// The host has the file's lock cached. It must not grant that while the fate of the update is
-// unknown.
+// The host has the file's lock cached, but must not grant it while an update that timed out could
+// still be applied.
 func TestUnansweredUpdateExcludesLaterLocks(t *testing.T) {
 	bubbleWith(t, lockd.Config{OpTimeout: time.Second}, func(r *rig) {
 		dirIno, ino := r.make("/d/"), r.make("/d/f")
@@ -172,7 +174,7 @@ func TestAdoptionTakesTheOldestOrphanLockOfItsHostFirst(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, _ := r.hosts(2)
 		ino := r.make("/a")
-		for _, pid := range []uint32{5, 4, 3, 2, 1, 6} { // each of another user
+		for _, pid := range []uint32{5, 4, 3, 2, 1, 6} { // each has a different user
 			h, l := hosts[pid%2], new(lockd.Lock)
 			r.must(h.Lock(call(pid), l, lockd.Request{Ino: ino, Mode: queue.PR, Flags: queue.Persistent}))
 			h.Release(l)

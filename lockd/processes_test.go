@@ -7,7 +7,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// begun plays threads, with the time at which each began.
+// begun fakes a set of threads with given start times.
 type begun struct {
 	localProcesses
 	at map[uint32]time.Duration
@@ -41,7 +41,7 @@ func TestActAlone(t *testing.T) {
 		says(tid, true)
 		is(tid, true)
 		if tid > 3 {
-			delete(all.at, tid) // it ends, and says nothing
+			delete(all.at, tid) // the thread exits without clearing its mark
 		}
 	}
 	if n := len(h.threads.soleReleasers); n > 2*minSoleReleaserLimit {
@@ -49,7 +49,7 @@ func TestActAlone(t *testing.T) {
 	}
 	says(1, false)
 	is(1, false)
-	all.at[2]++ // another thread of that number
+	all.at[2]++ // a new thread reuses the ID
 	is(2, false)
 	is(3, true)
 	if err := h.SetSoleReleaser(&Call{}, true); err == nil {

@@ -38,7 +38,7 @@ func TestRanges(t *testing.T) {
 		}
 		waiting.mustEnd(nil)
 		r.h.DropRanges(ino, 2)
-		r.h.DropRanges(ino, 77) // has nothing
+		r.h.DropRanges(ino, 77) // an owner without ranges
 		r.lockRange(ino, lockd.Range{Owner: 3, Start: 40, End: state.MaxOffset, PID: 13}, false).mustEnd(nil)
 		r.h.DropRanges(ino, 1)
 		r.h.DropRanges(ino, 3)
@@ -68,7 +68,8 @@ func TestRangeInterrupted(t *testing.T) {
 	})
 }
 
-// TestRangeInterruptRacesGrant has an interrupt when the grant is in the log but not applied here.
+// TestRangeInterruptRacesGrant interrupts a request whose grant is committed but not yet applied
+// locally. The caller must get the range.
 func TestRangeInterruptRacesGrant(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -91,8 +92,8 @@ func TestRangeInterruptRacesGrant(t *testing.T) {
 	})
 }
 
-// TestRangeInterruptedBeforeAnswer has a request without a quorum that may still reach the log
-// after the interrupt. Nothing of it may be left.
+// TestRangeInterruptedBeforeAnswer interrupts a request whose result does not arrive in time. The
+// range must be unlocked again when the late grant is applied.
 func TestRangeInterruptedBeforeAnswer(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -109,8 +110,8 @@ func TestRangeInterruptedBeforeAnswer(t *testing.T) {
 	})
 }
 
-// TestRangeInterruptedAtTheAnswer has an interrupt while a request without a conflict is on its way
-// through the log. The caller gets the result that the state has.
+// TestRangeInterruptedAtTheAnswer interrupts an uncontended request that is still in flight. The
+// state grants it, so the call must succeed.
 func TestRangeInterruptedAtTheAnswer(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -126,8 +127,8 @@ func TestRangeInterruptedAtTheAnswer(t *testing.T) {
 	})
 }
 
-// TestRangeGrantedBeforeWithdrawal has a grant, and no answer to the withdrawal in time. The caller
-// keeps the range that it knows to have.
+// TestRangeGrantedBeforeWithdrawal grants a range while its cancellation is stuck behind a
+// partition. The caller sees the grant, so it must keep the range.
 func TestRangeGrantedBeforeWithdrawal(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -149,8 +150,8 @@ func TestRangeGrantedBeforeWithdrawal(t *testing.T) {
 	})
 }
 
-// TestRangeGrantedAfterInterrupt has a grant that the host learns of after the caller was told that
-// it has no lock.
+// TestRangeGrantedAfterInterrupt checks that a range is unlocked if the host learns of its grant
+// after the caller got ErrInterrupted.
 func TestRangeGrantedAfterInterrupt(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -184,8 +185,8 @@ func TestRangeDeadlock(t *testing.T) {
 	})
 }
 
-// TestRangeOutlastsSession checks that a lost session takes the locks, and that waits continue in
-// the next one.
+// TestRangeOutlastsSession checks that a waiting byte-range request is retried in the next session
+// after the session is lost.
 func TestRangeOutlastsSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -205,8 +206,8 @@ func TestRangeOutlastsSession(t *testing.T) {
 	})
 }
 
-// TestRangeWaitsThroughClose has a thread that closes another descriptor of the file while one of
-// the same process waits. The process loses its locks of the file, but the wait continues.
+// TestRangeWaitsThroughClose checks that closing another descriptor of the file, which drops the
+// process's ranges, does not cancel its waiting request.
 func TestRangeWaitsThroughClose(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestReaderGetsNoticesOfAnotherHost checks that a reader gets the notices of locks on another
-// host, in order, as soon as it subscribes.
+// TestReaderGetsNoticesOfAnotherHost checks that a subscriber gets another host's lock notices in
+// order, and that nothing is relayed while nobody is subscribed.
 func TestReaderGetsNoticesOfAnotherHost(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -67,8 +67,8 @@ func TestReaderGetsNoticesOfAnotherHost(t *testing.T) {
 	})
 }
 
-// TestNoticesNameProcesses checks that notices name the process, whichever of its threads takes the
-// lock, and also after the thread has ended.
+// TestNoticesNameProcesses checks that notices identify the process rather than the requesting
+// thread, even after that thread has exited.
 func TestNoticesNameProcesses(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -98,8 +98,8 @@ func TestNoticesNameProcesses(t *testing.T) {
 	})
 }
 
-// TestWatchInTheOrderOfTheLog checks that every reader gets the notice of a release before that of
-// the next grant on another host.
+// TestWatchInTheOrderOfTheLog checks that every subscriber sees a release before the next grant,
+// even across hosts.
 func TestWatchInTheOrderOfTheLog(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts := []*lockd.Host{r.h}
@@ -151,7 +151,8 @@ func TestWatchInTheOrderOfTheLog(t *testing.T) {
 	})
 }
 
-// TestDroppedRemoteNoticesAreCounted checks that dropped notices are counted.
+// TestDroppedRemoteNoticesAreCounted checks that overflow notices account for every notice that a
+// partitioned host had to drop.
 func TestDroppedRemoteNoticesAreCounted(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, m2 := r.start(lockd.Config{Name: "host2"})
@@ -187,8 +188,8 @@ func TestDroppedRemoteNoticesAreCounted(t *testing.T) {
 	})
 }
 
-// TestWatchEndOfSession checks that the other hosts send the notices of the locks that end with an
-// expired session.
+// TestWatchEndOfSession checks that when a session expires, the other hosts announce the release of
+// its locks.
 func TestWatchEndOfSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, m2 := r.start(lockd.Config{Name: "host2"})
@@ -214,8 +215,8 @@ func TestWatchEndOfSession(t *testing.T) {
 	})
 }
 
-// TestEndOfDuplicateSessionIsNoHostLeft checks that the end of a duplicate session is not shown as
-// a host that has left.
+// TestEndOfDuplicateSessionIsNoHostLeft checks that closing a duplicate session does not announce
+// that the host has left.
 func TestEndOfDuplicateSessionIsNoHostLeft(t *testing.T) {
 	bubble(t, func(r *rig) {
 		s := r.h.Subscribe(notice.Filter{})
@@ -239,8 +240,9 @@ func TestEndOfDuplicateSessionIsNoHostLeft(t *testing.T) {
 	})
 }
 
-// TestDuplicateSessionsCauseOneHostJoined has several attempts to open a session that are applied
-// after a network failure. One of them causes a notice, and so does a new run of the daemon.
+// TestDuplicateSessionsCauseOneHostJoined applies several of one daemon's attempts to open a
+// session, as can happen after a network failure. Only the first is announced, but a new daemon
+// instance is announced again.
 func TestDuplicateSessionsCauseOneHostJoined(t *testing.T) {
 	bubble(t, func(r *rig) {
 		s := r.h.Subscribe(notice.Filter{})
@@ -257,8 +259,8 @@ func TestDuplicateSessionsCauseOneHostJoined(t *testing.T) {
 	})
 }
 
-// TestWatchesAreRepeatedInANewSession checks that a host that lost its session repeats what it
-// watches, and that its readers learn that notices may be missing.
+// TestWatchesAreRepeatedInANewSession checks that a host registers its watches again after losing
+// its session, and tells its subscribers that they may have missed notices.
 func TestWatchesAreRepeatedInANewSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -276,7 +278,8 @@ func TestWatchesAreRepeatedInANewSession(t *testing.T) {
 	})
 }
 
-// A holder converts down. It blocks the second waiter of another host, and not the first one.
+// After converting to a weaker mode, a lock blocks another host's second waiter but not its first.
+// The holder must still be notified.
 func TestConvertedLockHearsOfWaiterBehindAnother(t *testing.T) {
 	for _, wanted := range []string{"/d/a", "/d"} {
 		bubble(t, func(r *rig) {
@@ -303,7 +306,8 @@ func TestConvertedLockHearsOfWaiterBehindAnother(t *testing.T) {
 	}
 }
 
-// The mount view posix renames a directory in spite of locks below it, but not in spite of its own.
+// The posix mount view can rename a directory with locks below it, but not one that is itself
+// locked.
 func TestLockedDirectoryKeepsItsName(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -321,7 +325,7 @@ func TestLockedDirectoryKeepsItsName(t *testing.T) {
 			}
 			r.h.Release(l)
 		}
-		// EX on the directory is cached
+		// EX on the directory is still cached.
 		r.must(r.h.Lock(call(1), l, lockd.Request{Ino: file, Mode: queue.EX}))
 		r.must(rename(host2))
 		renameFile := &statepb.Rename{Parent: dir, Name: []byte("a"), NewParent: dir, NewName: []byte("b"), Posix: true}
@@ -335,8 +339,8 @@ func TestLockedDirectoryKeepsItsName(t *testing.T) {
 	})
 }
 
-// TestBlockingBehindAnother checks that a lock's listener gets a notice of a new mode that a
-// process of another host requests behind the first request.
+// TestBlockingBehindAnother checks that a holder is notified of a new requested mode even if that
+// remote request is not first in the queue.
 func TestBlockingBehindAnother(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -368,12 +372,12 @@ func TestBlockingBehindAnother(t *testing.T) {
 			a.mustEnd(lockd.ErrInterrupted)
 		}
 		time.Sleep(time.Second)
-		rec.take() // as one after the other went, others came first
+		rec.take() // discard the notices caused by withdrawing the requests one by one
 		all = []*pendingCall{ask(host3, 6, queue.EX)}
 		if got := rec.kinds(); got != "blocking:EX" {
 			t.Errorf("after all had gone, told %q", got)
 		}
-		// A try does not wait.
+		// A try-lock never waits, so it causes no notice.
 		close(all[0].cancel)
 		all[0].mustEnd(lockd.ErrInterrupted)
 		r.requestOn(host2, 7, lockd.Request{Ino: ino, Mode: queue.CW, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
@@ -383,8 +387,8 @@ func TestBlockingBehindAnother(t *testing.T) {
 	})
 }
 
-// TestMovesOutOfSight checks that a name that moves out of sight appears as removed, and one that
-// moves into sight as created.
+// TestMovesOutOfSight checks that a subscriber sees a move into a directory that is hidden from it
+// as a removal, and a move out of it as a creation.
 func TestMovesOutOfSight(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.make("/secret/")

@@ -18,8 +18,8 @@ func (r *rig) requestOn(h *lockd.Host, pid uint32, req lockd.Request) *pendingCa
 	return r.callAsync(pid, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error { return h.Lock(c, l, req) })
 }
 
-// TestTwoHosts passes a lock between two hosts: a cached lock is recalled, the holder of a used one
-// gets a blocking notice, and tokens grow.
+// TestTwoHosts passes a lock between two hosts. It checks that a cached lock is recalled, that the
+// holder of a lock in use is notified, and that tokens increase.
 func TestTwoHosts(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -53,7 +53,7 @@ func TestTwoHosts(t *testing.T) {
 			t.Errorf("the grant came with %q", got)
 		}
 		host2.Release(a.l)
-		// Idle on host2 now: a try recalls it.
+		// The lock is now only cached on host2, so a try-lock can recall it.
 		r.request(3, lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoQueue}).mustEnd(nil)
 	})
 }
@@ -79,7 +79,7 @@ func TestRemoveRecalls(t *testing.T) {
 		}
 		m2.SetDeliveryPaused(true)
 		m2.SetPartitioned(true)
-		host2.Release(a.l) // after the cut, so that the host cannot give up its host lock
+		host2.Release(a.l) // after the partition, so that its host lock stays cached
 		if d, err := remove(); err != lockd.ErrBusy || d < 900*time.Millisecond || d > 1100*time.Millisecond {
 			t.Errorf("the other host is cut off: %v after %v", err, d)
 		}
@@ -139,8 +139,8 @@ func TestRemovalOfFileLockedOnThisHost(t *testing.T) {
 	})
 }
 
-// TestLocksOfOtherHostOutliveName removes a file that another host has locked. The removal waits
-// for that host's answer, not for its lock.
+// TestLocksOfOtherHostOutliveName removes a file that another host has locked with OutlivesName.
+// The removal needs that host's consent, but does not wait for the lock's release.
 func TestLocksOfOtherHostOutliveName(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/x")
@@ -167,8 +167,8 @@ func TestLocksOfOtherHostOutliveName(t *testing.T) {
 	})
 }
 
-// TestLocksMoveWithTheirFile moves a locked file into another directory, of which this host has no
-// lock. There the lock excludes the same modes as before; otherwise the file is not moved.
+// TestLocksMoveWithTheirFile moves a locked file into a directory on which this host has no lock.
+// The move must either carry the lock's intents along or fail.
 func TestLocksMoveWithTheirFile(t *testing.T) {
 	bubble(t, func(r *rig) {
 		x, from, to := r.make("/from/x"), r.make("/from/"), r.make("/to/")
@@ -212,8 +212,8 @@ func TestLocksMoveWithTheirFile(t *testing.T) {
 	})
 }
 
-// TestLostByMove has a move whose caller gave up, so that nothing was prepared for it. It is
-// applied when another host has a lock that excludes the moved one.
+// TestLostByMove applies a move without first taking intents on the destination, as happens if its
+// caller has given up. Another host's lock on the destination conflicts, so the moved lock is lost.
 func TestLostByMove(t *testing.T) {
 	bubble(t, func(r *rig) {
 		x, from, to := r.make("/from/x"), r.make("/from/"), r.make("/to/")
@@ -240,8 +240,8 @@ func TestLostByMove(t *testing.T) {
 	})
 }
 
-// TestMovedBelowOwnLock has another host that moves the resource for which a process waits into a
-// directory that this process has locked.
+// TestMovedBelowOwnLock has another host move a file into a directory that the file's waiter has
+// locked. The request must not block on its own process's lock.
 func TestMovedBelowOwnLock(t *testing.T) {
 	bubble(t, func(r *rig) {
 		x, from, to := r.make("/from/x"), r.make("/from/"), r.make("/to/")
@@ -267,8 +267,8 @@ func TestMovedBelowOwnLock(t *testing.T) {
 	})
 }
 
-// TestRemoveInAnotherSession has a removal that waits for a recall while its own host loses the
-// session. A process that gets the lock here in the next session keeps it.
+// TestRemoveInAnotherSession loses the session while a removal is waiting for a recall. A local
+// process that gets the lock in the next session must keep it.
 func TestRemoveInAnotherSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino, dir := r.make("/d/a"), r.make("/d/")
@@ -278,7 +278,7 @@ func TestRemoveInAnotherSession(t *testing.T) {
 			t.Fatal(err)
 		}
 		other.Release(l)
-		m.SetDeliveryPaused(true) // it does not answer its recall
+		m.SetDeliveryPaused(true) // host2 does not respond to the recall
 		remove := r.callAsync(1, nil, func(c *lockd.Call, _ *lockd.Lock) error {
 			_, err := r.h.Remove(c, &statepb.Remove{Parent: dir, Name: []byte("a")})
 			return err
@@ -312,8 +312,8 @@ func TestPinnedRequestsQueue(t *testing.T) {
 	})
 }
 
-// TestSessionEndsElsewhere checks that a request of another host is granted when the holder's
-// session ends, not before.
+// TestSessionEndsElsewhere checks that another host's request is granted when the holder's session
+// ends, and not when its lease expires.
 func TestSessionEndsElsewhere(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})

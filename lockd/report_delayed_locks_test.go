@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// namedLocks returns how many locks the reports of waits name, by user.
+// namedLocks waits for pending reports, and returns how many delayed locks each user's wait reports
+// list.
 func (r *rig) namedLocks() map[uint32]int {
 	time.Sleep(time.Second)
 	named := make(map[uint32]int)
@@ -21,8 +22,8 @@ func (r *rig) namedLocks() map[uint32]int {
 	return named
 }
 
-// TestCrowdOfWaitsNamesBoundedLocks lets many threads of a child wait while its parent has many
-// locks.
+// TestCrowdOfWaitsNamesBoundedLocks checks the budget for delayed locks when many threads of a
+// child wait while its parent holds many locks.
 func TestCrowdOfWaitsNamesBoundedLocks(t *testing.T) {
 	const parent, holder, child, stranger, strangersParent = 1, 2, 3, 4, 5
 	const locks, threads, budget, few = 500, 400, 1 << 17, 16
@@ -88,7 +89,7 @@ func TestWaitingReadersAreNotComparedWithEachOther(t *testing.T) {
 			r.must(r.h.LockAsync(call(10+i), new(lockd.Lock), lockd.Request{Ino: gate, Mode: queue.EX}))
 		}
 		before := procs.count.Load()
-		time.Sleep(time.Second) // until all is reported
+		time.Sleep(time.Second) // until everything is reported
 		if n := procs.count.Load() - before; n > readers {
 			t.Errorf("%d questions about descriptors for the reports of %d waits", n, readers)
 		}
@@ -100,7 +101,7 @@ func TestDetachedHeirsHaveAnAllowanceForEachUser(t *testing.T) {
 	bubble(t, func(r *rig) {
 		shared, gate := r.make("/shared"), r.make("/gate")
 		r.lock(gate, queue.EX, 1)
-		for i := range uint32(locks - 1) { // all locks of the rig are open on one file
+		for i := range uint32(locks - 1) { // in the rig, all locks are open on the same file
 			r.lock(shared, queue.PR, 10+i)
 		}
 		r.namedLocks()
@@ -135,7 +136,7 @@ func TestUsersTakeTurnsWithTheirReports(t *testing.T) {
 		for _, pid := range append(slices.Repeat([]uint32{flooder}, 200), other) {
 			r.must(r.h.LockAsync(call(pid), new(lockd.Lock), lockd.Request{Ino: gate, Mode: queue.EX}))
 		}
-		time.Sleep(time.Second) // until all is reported
+		time.Sleep(time.Second) // until everything is reported
 		ids := make(map[uint32]uint64)
 		for w := range r.h.View().AllReports() {
 			ids[w.Tgid] = w.ID
@@ -168,8 +169,9 @@ func TestSlowReportsOfOneUserDoNotDelayThoseOfAnother(t *testing.T) {
 	})
 }
 
-// TestUnnamedInheritedLockIsNoDeadlock lets two heirs wait for the directory above their locks. The
-// report of the first one has room for only some of these.
+// TestUnnamedInheritedLockIsNoDeadlock has two heirs wait for the directory above their inherited
+// locks. The first heir's report can list only some of those locks, which must not cause a false
+// deadlock.
 func TestUnnamedInheritedLockIsNoDeadlock(t *testing.T) {
 	const parent, stranger, first, second, threads, locks = 1, 2, 3, 4, 150, 600
 	bubble(t, func(r *rig) {

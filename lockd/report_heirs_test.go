@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestHeirIsNamed ends the process that requested a lock while its child has the descriptor. All
-// hosts then name the child.
+// TestHeirIsNamed checks that when a lock's process exits while its child has the descriptor, all
+// hosts list the child as the holder.
 func TestHeirIsNamed(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -33,8 +33,9 @@ func TestHeirIsNamed(t *testing.T) {
 	})
 }
 
-// A shell has locked its descriptor with flock(1), which has ended. One of its children is named as
-// the heir while another one waits. The first could release the lock, so the time limit decides.
+// A shell has locked its descriptor with flock(1), which has exited. One of the shell's children is
+// listed as the heir while another waits. The first child could release the lock, so the deadlock
+// is broken only after Config.DeadlockWait.
 func TestDeadlockIsFoundAfterAnHeirWasNamed(t *testing.T) {
 	const shell, flock, heir, waiter, other = 1, 2, 3, 4, 5
 	hosts(t, 2, func(m *many) {

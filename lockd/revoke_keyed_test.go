@@ -35,7 +35,8 @@ func TestRevocationFollowsAReclaimedLock(t *testing.T) {
 	})
 }
 
-// The revoking host fails after each number of entries, and then the holder's host.
+// The revoking host fails after 0 to 3 log entries. A lock that remains must still have its hold
+// options, or it would never expire.
 func TestFailedForceLeavesNoLockWithoutATime(t *testing.T) {
 	for _, holder := range []string{"held", "orphan", "unreachable"} {
 		for entries := range 4 {

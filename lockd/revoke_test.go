@@ -11,10 +11,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// revoke takes the only held lock of a resource from its process, as a host lists it.
+// revoke revokes the first held lock that the given host lists for ino, and expects the error want.
 func (r *rig) revoke(on *lockd.Host, ino uint64, want error) {
 	r.Helper()
-	time.Sleep(time.Second) // fake time, in which the hosts report their locks
+	time.Sleep(time.Second) // until the locks are reported
 	for _, l := range on.Locks(ino) {
 		if l.Mode != queue.None {
 			if err := on.Revoke(nil, &l, "at night"); !errors.Is(err, want) {
@@ -26,8 +26,8 @@ func (r *rig) revoke(on *lockd.Host, ino uint64, want error) {
 	r.Fatalf("%s lists no holder", on.Name())
 }
 
-// TestRevoke takes locks away, on this and on another host. The next one is served, and finds the
-// value invalid if the holder could write.
+// TestRevoke revokes locks from the holder's host and from another. The next waiter must get the
+// lock, and find the value invalid if the holder could write it.
 func TestRevoke(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -69,7 +69,7 @@ func TestRevoke(t *testing.T) {
 	})
 }
 
-// Else the rest of a listing would be out of date after each revocation.
+// Revoking an identical lock instead of the listed one would make the rest of the listing stale.
 func TestOtherHostRevokesTheListedOneOfLocksThatAreAlike(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -94,8 +94,8 @@ func TestOtherHostRevokesTheListedOneOfLocksThatAreAlike(t *testing.T) {
 	})
 }
 
-// TestRevokedValueIsInvalidBeforeTheNextGrant checks that a process of the same host is not served
-// before the value is marked invalid, and that the lock does not count as held meanwhile.
+// TestRevokedValueIsInvalidBeforeTheNextGrant checks that a local waiter is not granted a revoked
+// lock until the value is invalidated, and that the lock does not count as held in the meantime.
 func TestRevokedValueIsInvalidBeforeTheNextGrant(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -123,8 +123,8 @@ func TestRevokedValueIsInvalidBeforeTheNextGrant(t *testing.T) {
 	})
 }
 
-// TestRevokeOnSilentHost checks that a lock whose host does not answer is left to the end of its
-// session.
+// TestRevokeOnSilentHost checks that a lock on an unreachable host cannot be revoked, and lasts
+// until that host's session expires.
 func TestRevokeOnSilentHost(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.log.StartExpiringSessions()
@@ -143,7 +143,7 @@ func TestRevokeOnSilentHost(t *testing.T) {
 	})
 }
 
-// TestRevokeRanges takes the byte-range locks of one owner away.
+// TestRevokeRanges checks that revoking byte ranges affects only one owner.
 func TestRevokeRanges(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -165,8 +165,8 @@ func TestRevokeRanges(t *testing.T) {
 	})
 }
 
-// TestRangesStayForTheGrace takes byte ranges from an owner whose descriptor has a grace. They pass
-// on at its close, or after one session if the mount has ended and no close can come.
+// TestRangesStayForTheGrace revokes the byte ranges of an owner with a grace period. They stay
+// locked until it closes its descriptor, or for one session TTL if the mount is gone.
 func TestRangesStayForTheGrace(t *testing.T) {
 	for _, isUnmounted := range []bool{false, true} {
 		bubble(t, func(r *rig) {
@@ -192,7 +192,7 @@ func TestRangesStayForTheGrace(t *testing.T) {
 			}
 			time.Sleep(r.h.SessionTTL() - time.Second)
 			try(2, lockd.ErrBusy)
-			try(1, lockd.ErrBusy) // the end of the former owner would unlock this range
+			try(1, lockd.ErrBusy) // a reused owner ID must not share the revoked ranges
 			if isUnmounted {
 				time.Sleep(time.Second)
 			} else {

@@ -26,7 +26,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// rig is a log with hosts, in a bubble of fake time.
+// rig is a test cluster: an in-memory log and its hosts, running in a synctest bubble. h is the
+// first host, and m is its connection to the log.
 type rig struct {
 	*testing.T
 	log   *lockdtest.Log
@@ -35,8 +36,8 @@ type rig struct {
 	m     *lockdtest.Member
 }
 
-// bubble runs a test with one host, "host1", in fake time: a wait takes no real time, and the test
-// waits for events.
+// bubble runs a test with one host, "host1", in a synctest bubble, where sleeping takes no real
+// time.
 func bubble(t *testing.T, f func(r *rig)) { bubbleWith(t, lockd.Config{}, f) }
 
 func bubbleWith(t *testing.T, cfg lockd.Config, f func(r *rig)) {
@@ -47,7 +48,8 @@ func bubbleWith(t *testing.T, cfg lockd.Config, f func(r *rig)) {
 	})
 }
 
-// bubbleAtFirstLevel is bubbleWith for a cluster that has not raised its format level.
+// bubbleAtFirstLevel runs a test with one host in a cluster that is still at the first format
+// level.
 func bubbleAtFirstLevel(t *testing.T, cfg lockd.Config, f func(r *rig)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -76,8 +78,8 @@ func (r *rig) start(cfg lockd.Config) (*lockd.Host, *lockdtest.Member) {
 	return h, m
 }
 
-// make makes a file, or a directory if the path ends in a slash, with its directories. It returns
-// the inode.
+// make creates a file, or a directory if path ends in a slash, along with any missing parents. It
+// returns the inode, which may have existed already.
 func (r *rig) make(path string) uint64 {
 	r.Helper()
 	ino := state.Root
@@ -95,11 +97,11 @@ func (r *rig) make(path string) uint64 {
 		}
 		ino = res.Ino
 	}
-	synctest.Wait() // until every host knows it
+	synctest.Wait() // until every host has applied it
 	return ino
 }
 
-// must fails the test after an error.
+// must fails the test if err is not nil.
 func (r *rig) must(err error) {
 	r.Helper()
 	if err != nil {
@@ -107,7 +109,7 @@ func (r *rig) must(err error) {
 	}
 }
 
-// lock takes a lock at once or fails the test.
+// lock takes a try-lock on the first host, and fails the test on error.
 func (r *rig) lock(ino uint64, mode queue.Mode, pid uint32) *lockd.Lock {
 	r.Helper()
 	l := new(lockd.Lock)
@@ -117,10 +119,10 @@ func (r *rig) lock(ino uint64, mode queue.Mode, pid uint32) *lockd.Lock {
 	return l
 }
 
-// call returns the call of a thread.
+// call returns a Call for the given thread, whose UID is 1000+pid.
 func call(pid uint32) *lockd.Call { return &lockd.Call{PID: pid, UID: 1000 + pid} }
 
-// pendingCall is an operation in a goroutine.
+// pendingCall is an operation running in its own goroutine.
 type pendingCall struct {
 	r      *rig
 	l      *lockd.Lock
@@ -131,12 +133,12 @@ type pendingCall struct {
 	done   chan struct{}
 }
 
-// request requests a lock in a goroutine. When it returns, the request waits or is answered.
+// request requests a lock in a goroutine, and returns once the request has blocked or finished.
 func (r *rig) request(pid uint32, req lockd.Request) *pendingCall {
 	return r.callAsync(pid, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error { return r.h.Lock(c, l, req) })
 }
 
-// callAsync runs an operation that may wait in a goroutine.
+// callAsync runs f in a goroutine, and returns once it has blocked or finished.
 func (r *rig) callAsync(pid uint32, l *lockd.Lock, f func(*lockd.Call, *lockd.Lock) error) *pendingCall {
 	a := &pendingCall{r: r, l: l, cancel: make(chan struct{}), done: make(chan struct{})}
 	a.c = &lockd.Call{PID: pid, UID: 1000 + pid, Cancel: a.cancel, Park: func() { a.parked.Add(1) }}
@@ -148,7 +150,7 @@ func (r *rig) callAsync(pid uint32, l *lockd.Lock, f func(*lockd.Call, *lockd.Lo
 	return a
 }
 
-// mustWait fails the test unless the operation waits.
+// mustWait fails the test unless the operation is still blocked and has parked.
 func (a *pendingCall) mustWait() *pendingCall {
 	a.r.Helper()
 	synctest.Wait()
@@ -163,7 +165,7 @@ func (a *pendingCall) mustWait() *pendingCall {
 	return a
 }
 
-// mustEnd waits for the end of the operation, and fails the test unless it ends with this error.
+// mustEnd waits for the operation to finish, and fails the test unless its error matches want.
 func (a *pendingCall) mustEnd(want error) *pendingCall {
 	a.r.Helper()
 	<-a.done
@@ -173,7 +175,7 @@ func (a *pendingCall) mustEnd(want error) *pendingCall {
 	return a
 }
 
-// mustBeEmpty fails the test if a lock is left.
+// mustBeEmpty fails the test if the first host has any lock or request left.
 func (r *rig) mustBeEmpty() {
 	r.Helper()
 	synctest.Wait()
@@ -191,7 +193,7 @@ func (r *rig) mode(l *lockd.Lock, want queue.Mode) {
 	}
 }
 
-// recorder is a Listener that keeps its notices.
+// recorder is a Listener that records its notices.
 type recorder struct {
 	mu   sync.Mutex
 	list []notice.Notice
@@ -203,7 +205,7 @@ func (r *recorder) Notice(n notice.Notice) {
 	r.list = append(r.list, n)
 }
 
-// take returns the notices since the last take.
+// take returns and clears the recorded notices.
 func (r *recorder) take() []notice.Notice {
 	synctest.Wait()
 	r.mu.Lock()
@@ -213,7 +215,8 @@ func (r *recorder) take() []notice.Notice {
 	return list
 }
 
-// kinds returns the kinds of the notices since the last take, with the requested modes.
+// kinds takes the recorded notices and summarizes them by kind and requested mode, as in "granted
+// blocking:EX".
 func (r *recorder) kinds() string {
 	var words []string
 	for _, n := range r.take() {
@@ -226,19 +229,18 @@ func (r *recorder) kinds() string {
 	return strings.Join(words, " ")
 }
 
-// processes plays the processes of a machine: which threads exist, and which process inherited a
-// descriptor.
+// processes is a fake lockd.Processes, in which tests set up threads, heirs and children.
 type processes struct {
 	mu     sync.Mutex
 	of     map[uint32]uint32   // thread → process; a thread that is not listed is its own process
 	heirs  map[uint32][]uint32 // process → processes that inherited its descriptors
-	busy   map[uint32]bool     // processes with a thread that waits for nothing
-	gone   map[uint32]bool     // threads that ended
-	strict bool                // a process that waits neither here nor for a child may let go
-	child  map[uint32]uint32   // that a process waits for
+	busy   map[uint32]bool     // processes with a running thread
+	gone   map[uint32]bool     // threads that have exited
+	strict bool                // a process is stuck only while waiting in a request or for a child
+	child  map[uint32]uint32   // process → the child that it waits for
 	looks  int
-	asked  int    // how often it was asked who can let go
-	during func() // called in the midst of a look-up
+	asked  int    // number of IsStuck calls
+	during func() // if set, called during each Owner call
 }
 
 func newProcesses() *processes {
@@ -315,7 +317,7 @@ func (o owner) CompareWithAll() {}
 func (o owner) AddFormerParents() {}
 func (o owner) HasAllFiles() bool { return true }
 
-// Processes from firstDetached on have left their parents.
+// Fake processes with a PID of firstDetached or above are detached from their parents.
 const firstDetached = 1 << 20
 
 func (o owner) Lineage() []uint32 {
@@ -331,11 +333,11 @@ func (o owner) Lineage() []uint32 {
 }
 
 func (o owner) Files() iter.Seq2[process.File, int] {
-	// as all locks have it here
+	// In these tests, every lock has the zero File.
 	return func(yield func(process.File, int) bool) { yield(process.File{}, 1) }
 }
 
-// who returns a thread that has a descriptor, 0 if there is none.
+// who returns a live thread that has the descriptor, or 0 if there is none.
 func (p *processes) who(d process.Descriptor) uint32 {
 	switch {
 	case !p.gone[d.Opener]:
@@ -385,7 +387,8 @@ func (p *processes) FindHeir(lost process.Descriptor, _ []process.Descriptor) ui
 	return 0
 }
 
-// stuck reports whether a process with one thread waits in a request, or for a child that does.
+// stuck reports whether a single-threaded process is blocked in a request, or is waiting for a
+// child that is.
 func (p *processes) stuck(pid uint32, threads process.Waits) bool {
 	if child := p.child[pid]; child != 0 {
 		return p.stuck(child, threads)
@@ -396,7 +399,7 @@ func (p *processes) stuck(pid uint32, threads process.Waits) bool {
 	return w.IsStuck || len(w.Blockers) > 0
 }
 
-// ctx returns a context that ends after a time.
+// ctx returns a context that times out after d.
 func (r *rig) ctx(d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	r.Cleanup(cancel)

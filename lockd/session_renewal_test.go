@@ -16,7 +16,7 @@ func TestOldestSessionSetsRhythmOfBatches(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for i, ttl := range []time.Duration{time.Second, ttl, ttl, ttl} { // the sessions 1 to 4
+	for i, ttl := range []time.Duration{time.Second, ttl, ttl, ttl} { // sessions 1 to 4
 		apply(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Nonce: uint64(i), Ttl: int64(ttl)}}})
 	}
 	apply(&statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: state.NewestLevel}}})

@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestRenewalsKeepStep checks that hosts that started at different times come to renew at the same
-// time, so that the leader has one entry for all.
+// TestRenewalsKeepStep checks that hosts started at different times converge on one renewal
+// schedule, so that the leader can batch their renewals.
 func TestRenewalsKeepStep(t *testing.T) {
 	bubble(t, func(r *rig) {
 		members := []*lockdtest.Member{r.m}
@@ -54,7 +54,7 @@ func TestRenewalsKeepStep(t *testing.T) {
 	})
 }
 
-// slowListener takes time for each notice.
+// slowListener takes a second to handle each notice.
 type slowListener struct{ heard atomic.Int32 }
 
 func (l *slowListener) Notice(notice.Notice) {
@@ -62,8 +62,8 @@ func (l *slowListener) Notice(notice.Notice) {
 	l.heard.Add(1)
 }
 
-// TestManyNotices checks that the session is renewed while very many notices of jeopardy are
-// delivered.
+// TestManyNotices checks that the session is still renewed while a backlog of jeopardy notices is
+// being delivered.
 func TestManyNotices(t *testing.T) {
 	bubble(t, func(r *rig) {
 		const locks = 100
@@ -92,7 +92,7 @@ func TestManyNotices(t *testing.T) {
 	})
 }
 
-// TestLease goes through renewal, jeopardy, safe, jeopardy and the end of the lease.
+// TestLease takes a lease through renewal, jeopardy, recovery, jeopardy again, and expiry.
 func TestLease(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino, cold := r.make("/a"), r.make("/b")
@@ -109,7 +109,7 @@ func TestLease(t *testing.T) {
 			r.h.Release(r.lock(cold, queue.PR, 2))
 		}
 		first := r.h.Session()
-		r.m.SetDeliveryPaused(true) // renewals get there, but their answers do not
+		r.m.SetDeliveryPaused(true) // renewals are committed, but the host does not see them
 		time.Sleep(6 * time.Second)
 		if got := rec.kinds(); got != "jeopardy" {
 			t.Errorf("half-way: told %q", got)
@@ -117,7 +117,7 @@ func TestLease(t *testing.T) {
 		if err := r.h.CheckLock(l); err != nil {
 			t.Errorf("half-way: %v", err)
 		}
-		// cached, but nothing is granted
+		// In jeopardy, even a cached lock is not granted.
 		warm := r.request(3, lockd.Request{Ino: cold, Mode: queue.PR}).mustWait()
 		r.m.SetDeliveryPaused(false)
 		warm.mustEnd(nil)
@@ -159,8 +159,8 @@ func TestLease(t *testing.T) {
 	})
 }
 
-// TestStoppedClock stops the process for longer than its lease. The first operation afterwards does
-// not use the old state, even if no goroutine has looked at the clock yet.
+// TestStoppedClock simulates pausing the daemon for longer than its lease. The first operation
+// afterwards must notice the expiry, even though no goroutine has checked the clock yet.
 func TestStoppedClock(t *testing.T) {
 	for _, test := range []struct {
 		name string
@@ -205,8 +205,8 @@ func TestStoppedClock(t *testing.T) {
 	}
 }
 
-// TestStoppedRelease checks that a release after the lease's end does not grant the lock to a local
-// process.
+// TestStoppedRelease checks that releasing a lock after the lease has expired does not grant it to
+// a local waiter.
 func TestStoppedRelease(t *testing.T) {
 	var ahead atomic.Int64
 	synctest.Test(t, func(t *testing.T) {
@@ -235,7 +235,7 @@ func TestStoppedRelease(t *testing.T) {
 	})
 }
 
-// TestProbe checks that the session ends if a part of the daemon does not answer.
+// TestProbe checks that the lease expires if a liveness probe keeps failing.
 func TestProbe(t *testing.T) {
 	bubble(t, func(r *rig) {
 		var alive atomic.Bool
@@ -302,13 +302,13 @@ func TestOnLost(t *testing.T) {
 	})
 }
 
-// TestFormerSessions checks what a restarted daemon does with the sessions of its former runs.
+// TestFormerSessions checks when a restarted daemon closes the session of an earlier instance.
 func TestFormerSessions(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		boot   string
 		hosts  []string
-		unused []uint32 // the session is of run 5
+		unused []uint32 // the old session belongs to instance 5
 		ends   bool
 	}{
 		{"rebooted or cloned", "another boot", []string{"host1", "host2"}, []uint32{5}, false},
@@ -344,8 +344,8 @@ func TestFormerSessions(t *testing.T) {
 	}
 }
 
-// TestSessionTTL checks that the cluster knows the session's time to live, which is never shorter
-// than the host's lease.
+// TestSessionTTL checks that the session's TTL in the cluster is never shorter than the host's
+// lease.
 func TestSessionTTL(t *testing.T) {
 	for _, test := range []struct{ asked, session, lease time.Duration }{
 		{0, 10 * time.Second, 9750 * time.Millisecond},
@@ -376,8 +376,8 @@ func TestSessionTTL(t *testing.T) {
 	}
 }
 
-// TestLateOpen has a session that takes long to open. A session that was opened by an abandoned
-// attempt is ended.
+// TestLateOpen checks that when opening a session takes a long time, the host closes the sessions
+// that its abandoned attempts opened.
 func TestLateOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := lockdtest.New()
@@ -410,7 +410,8 @@ func TestLateOpen(t *testing.T) {
 	})
 }
 
-// TestNoRoomForSession checks that a refused session is requested again.
+// TestNoRoomForSession checks that a host keeps trying to open a session while the cluster's
+// session limit is reached.
 func TestNoRoomForSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		if _, err := r.h.Execute(nil, &statepb.Command{Op: &statepb.Command_SetLimits{SetLimits: &statepb.SetLimits{Sessions: 1}}}); err != nil {
@@ -431,8 +432,8 @@ func TestNoRoomForSession(t *testing.T) {
 	})
 }
 
-// TestSessionOpenedTwice has an opening that was proposed twice and is applied again after its
-// session has ended. No session is left of it.
+// TestSessionOpenedTwice applies a duplicate OpenSession command, before and after its session has
+// ended. No stray session may remain.
 func TestSessionOpenedTwice(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, _ := r.h.View().Session(r.h.Session())
@@ -455,9 +456,9 @@ func TestSessionOpenedTwice(t *testing.T) {
 	})
 }
 
-// TestLostSessionOpenedTwice has an opening that is applied again after the session was lost here
-// and before it has ended. The session then still ends as a lost one does: the values that were
-// locked for writing in it are invalid.
+// TestLostSessionOpenedTwice applies a duplicate OpenSession command after the host has lost the
+// session but before the state has ended it. The values that it had locked for writing must still
+// be invalidated.
 func TestLostSessionOpenedTwice(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, _ := r.h.View().Session(r.h.Session())
@@ -514,8 +515,8 @@ func TestStartErrors(t *testing.T) {
 	})
 }
 
-// TestDrain checks that a draining host refuses new requests, gives holders time, and then takes
-// the remaining locks.
+// TestDrain checks that a draining host refuses new requests, gives holders time to release, and
+// then revokes the remaining locks.
 func TestDrain(t *testing.T) {
 	bubble(t, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")
@@ -568,14 +569,14 @@ func TestDrainIdle(t *testing.T) {
 	})
 }
 
-// TestDrainGrants checks that a request that is granted because another wait ended is not refused
-// afterwards.
+// TestDrainGrants checks that a request that is granted because Drain refused its blocker is not
+// then refused too.
 func TestDrainGrants(t *testing.T) {
 	bubble(t, func(r *rig) {
 		d, a, b := r.make("/d/"), r.make("/d/a"), r.make("/d/b")
 		own, other := r.lock(a, queue.PR, 1), r.lock(b, queue.PR, 2)
 		below := r.request(1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
-		// for the intent of the one below
+		// This request waits for the intent of the one below.
 		above := r.request(3, lockd.Request{Ino: d, Mode: queue.PR}).mustWait()
 		done := make(chan struct{})
 		go func() { r.h.Drain(r.ctx(10 * time.Second)); close(done) }()
@@ -608,7 +609,8 @@ func TestCloseWithoutQuorum(t *testing.T) {
 	})
 }
 
-// TestTryOnAnIdleHost checks that a try has its full time, however long ago the ticker ran.
+// TestTryOnAnIdleHost checks that a try-lock gets its full timeout, however long ago the ticker
+// last ran.
 func TestTryOnAnIdleHost(t *testing.T) {
 	bubbleWith(t, lockd.Config{SessionTTL: time.Minute}, func(r *rig) {
 		inos := make([]uint64, 20)

@@ -88,8 +88,8 @@ func findRangeWait(v *state.View, r *state.Report) (state.RangeWait, bool) {
 	return state.RangeWait{}, false
 }
 
-// conflictingRanges yields the byte-range locks, and then the earlier requests, that conflict with a
-// waiting request.
+// conflictingRanges yields the byte-range locks, and then the earlier requests, that conflict with
+// a waiting request.
 func conflictingRanges(v *state.View, ino uint64, w state.RangeWait) iter.Seq[StateLock] {
 	return func(yield func(StateLock) bool) {
 		visit := func(r state.Range, isWait bool) (wantsMore bool) {

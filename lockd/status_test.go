@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestLongestWait follows the age of the oldest wait, for locks and byte ranges, also after another
-// run has taken them over in another order.
+// TestLongestWait checks the age of the oldest lock or byte-range wait, including after a reload
+// that replays the waits in a different order.
 func TestLongestWait(t *testing.T) {
 	bubble(t, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")
