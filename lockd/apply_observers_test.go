@@ -60,15 +60,15 @@ func TestOnChangeOrigins(t *testing.T) {
 		synctest.Wait()
 		want := map[string]any{"made a": "x", "made b": "y", "made c": nil, "made d": nil, "removed b": "z", "moved a": "z"}
 		if fmt.Sprint(made[0]) != fmt.Sprint(want) {
-			t.Errorf("told %v, want %v", made[0], want)
+			t.Errorf("origins = %v, want %v", made[0], want)
 		}
 		for change, from := range made[1] {
 			if from != nil {
-				t.Errorf("the other host was told that %s is of %v", change, from)
+				t.Errorf("the other host got change %s with origin %v, want no origin", change, from)
 			}
 		}
 		if len(made[1]) != len(want) {
-			t.Errorf("the other host was told %v", made[1])
+			t.Errorf("the other host saw the changes %v, want the same ones as the first host", made[1])
 		}
 	})
 }

@@ -13,9 +13,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestRestored checks that a host that restores a snapshot keeps its session and locks, unless the
-// snapshot lacks the session.
-func TestRestored(t *testing.T) {
+// TestSnapshotKeepsLocksUnlessSessionEnded checks that a host that restores a snapshot keeps its
+// session and locks, unless the snapshot lacks the session.
+func TestSnapshotKeepsLocksUnlessSessionEnded(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		l := r.lock(ino, queue.EX, 1)
@@ -28,13 +28,13 @@ func TestRestored(t *testing.T) {
 		r.m.Restore()
 		under.mustEnd(lockd.ErrNoQuorum) // it was applied, but its result was skipped
 		if got := r.value(ino); got != "x" {
-			t.Errorf("value %q", got)
+			t.Errorf("value after the snapshot = %q, want \"x\"", got)
 		}
 		if r.h.Session() != session || r.h.CheckLock(l) != nil {
-			t.Errorf("session %d after %d, %v", r.h.Session(), session, r.h.CheckLock(l))
+			t.Errorf("session after the snapshot = %d, want %d; CheckLock = %v, want nil", r.h.Session(), session, r.h.CheckLock(l))
 		}
 		if _, err := r.h.Execute(nil, appendTo(ino, "y")); err != nil || r.value(ino) != "xy" {
-			t.Errorf("the next: %v, %q", err, r.value(ino))
+			t.Errorf("next command: error %v, value %q; want nil and \"xy\"", err, r.value(ino))
 		}
 		r.m.SetDeliveryPaused(true)
 		r.log.EndSession(session)
@@ -42,10 +42,10 @@ func TestRestored(t *testing.T) {
 		r.m.Restore()
 		synctest.Wait()
 		if l.Err() != lockd.ErrLost {
-			t.Errorf("the session is not in the snapshot: %v", l.Err())
+			t.Errorf("lock error after a snapshot without the session = %v, want ErrLost", l.Err())
 		}
 		if _, err := r.h.Execute(nil, appendTo(ino, "z")); err != nil || r.value(ino) != "xyz" {
-			t.Errorf("in the end: %v, %q", err, r.value(ino))
+			t.Errorf("command in the new session: error %v, value %q; want nil and \"xyz\"", err, r.value(ino))
 		}
 	})
 }
@@ -60,8 +60,9 @@ func (r *rig) gap(f func()) {
 	synctest.Wait()
 }
 
-// TestRestoredTree checks that the tree changes in skipped entries are announced in one batch.
-func TestRestoredTree(t *testing.T) {
+// TestSnapshotAnnouncesSkippedTreeChanges checks that the tree changes in skipped entries are
+// announced in one batch.
+func TestSnapshotAnnouncesSkippedTreeChanges(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		dir, moved, value, gone := r.make("/d/"), r.make("/d/moved"), r.make("/value"), r.make("/old/gone")
@@ -97,7 +98,7 @@ func TestRestoredTree(t *testing.T) {
 			"value path=/value generation=2", "created path=/d/new")
 		expect(t, lines(below), "overflow", "renamed path=/d/moved to=/to", "created path=/d/new")
 		if got := rec.kinds(); got != "value" {
-			t.Errorf("the lock's listener is told %q", got)
+			t.Errorf("listener's notices = %q, want \"value\"", got)
 		}
 		if v := r.h.View(); v.Node(gone) != nil || v.Node(moved).Name != "to" {
 			t.Error("the view is not the snapshot's")
@@ -106,8 +107,9 @@ func TestRestoredTree(t *testing.T) {
 	})
 }
 
-// TestRestoredGrant checks that a lock granted in a skipped entry is held, with a higher token.
-func TestRestoredGrant(t *testing.T) {
+// TestSnapshotDeliversSkippedGrant checks that a lock granted in a skipped entry is held, with a
+// higher token.
+func TestSnapshotDeliversSkippedGrant(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
@@ -117,7 +119,7 @@ func TestRestoredGrant(t *testing.T) {
 		r.gap(func() { host2.Release(held.l) })
 		a.mustEnd(nil)
 		if a.l.Token() <= token {
-			t.Errorf("token %d after %d", a.l.Token(), token)
+			t.Errorf("token = %d, want more than %d", a.l.Token(), token)
 		}
 		again := r.requestOn(host2, 2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		r.h.Release(a.l)
@@ -127,9 +129,9 @@ func TestRestoredGrant(t *testing.T) {
 	})
 }
 
-// TestRestoredRecall checks recalls in skipped entries: a cached lock is released, and the holder
-// of a lock in use is notified.
-func TestRestoredRecall(t *testing.T) {
+// TestSnapshotDeliversSkippedRecall checks recalls in skipped entries: a cached lock is released,
+// and the holder of a lock in use is notified.
+func TestSnapshotDeliversSkippedRecall(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		idle, used := r.make("/idle"), r.make("/used")
@@ -147,15 +149,16 @@ func TestRestoredRecall(t *testing.T) {
 		first.mustEnd(nil)
 		second.mustWait()
 		if got := rec.kinds(); got != "blocking:PR" {
-			t.Errorf("the holder is told %q", got)
+			t.Errorf("holder's notices = %q, want \"blocking:PR\"", got)
 		}
 		r.h.Release(l)
 		second.mustEnd(nil)
 	})
 }
 
-// TestRestoredTry checks that a try-lock fails even if the host skipped the entry that refused it.
-func TestRestoredTry(t *testing.T) {
+// TestTryLockFailsAfterSkippedRefusal checks that a try-lock fails even if the host skipped the
+// entry that refused it.
+func TestTryLockFailsAfterSkippedRefusal(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
@@ -168,16 +171,16 @@ func TestRestoredTry(t *testing.T) {
 		})
 		try.mustEnd(lockd.ErrBusy)
 		if d := time.Since(start); d > 2*time.Second {
-			t.Errorf("it took %v", d)
+			t.Errorf("the try-lock took %v, want at most 2s", d)
 		}
 		host2.Release(held.l)
 		r.request(1, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil)
 	})
 }
 
-// TestRestoredRanges checks that a byte range granted in a skipped entry is held, and that other
-// requests keep waiting.
-func TestRestoredRanges(t *testing.T) {
+// TestSnapshotDeliversSkippedRangeGrant checks that a byte range granted in a skipped entry is
+// held, and that other requests keep waiting.
+func TestSnapshotDeliversSkippedRangeGrant(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
@@ -207,13 +210,14 @@ func TestRestoredRanges(t *testing.T) {
 			have = append(have, x.Start, x.End)
 		}
 		if !slices.Equal(have, []uint64{0, 3}) {
-			t.Errorf("locked %v", have)
+			t.Errorf("bounds of the locked ranges = %v, want [0 3]", have)
 		}
 	})
 }
 
-// TestRestoredSession checks that a host adopts a session that was opened in a skipped entry.
-func TestRestoredSession(t *testing.T) {
+// TestSnapshotDeliversSkippedSessionOpen checks that a host adopts a session that was opened in a
+// skipped entry.
+func TestSnapshotDeliversSkippedSessionOpen(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		first := r.h.Session()
@@ -223,12 +227,12 @@ func TestRestoredSession(t *testing.T) {
 		})
 		second := r.h.Session()
 		if second == first || second == 0 {
-			t.Fatalf("session %d after %d", second, first)
+			t.Fatalf("session = %d, want a new one after %d", second, first)
 		}
 		r.m.SetPartitioned(true)
 		time.Sleep(11 * time.Second)
 		if s := r.h.Session(); s != 0 {
-			t.Fatalf("session %d of a host that is cut off", s)
+			t.Fatalf("session of a partitioned host = %d, want 0", s)
 		}
 		r.gap(func() {
 			r.m.SetPartitioned(false)
@@ -236,14 +240,14 @@ func TestRestoredSession(t *testing.T) {
 		})
 		third := r.h.Session()
 		if _, lives := r.log.View().Session(third); third == 0 || third == second || !lives {
-			t.Fatalf("session %d after %d, in the state: %v", third, second, lives)
+			t.Fatalf("session = %d, want a new one after %d; exists in the state: %v", third, second, lives)
 		}
 		n := 0
 		for range r.log.View().Sessions() {
 			n++
 		}
 		if n != 1 {
-			t.Errorf("%d sessions", n)
+			t.Errorf("the state has %d sessions, want 1", n)
 		}
 		r.h.Release(r.lock(ino, queue.EX, 1))
 	})

@@ -205,7 +205,7 @@ func BenchmarkWaiters(b *testing.B) {
 			for b.Loop() {
 				l := &locks[i%len(locks)]
 				if l.Mode() != queue.EX {
-					b.Fatal("not granted")
+					b.Fatal("the first waiter was not granted the lock")
 				}
 				h.Release(l)
 				ask(i + len(locks))

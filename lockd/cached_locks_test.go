@@ -11,7 +11,7 @@ import (
 // A cached lock must be released soon after its last use, so that another host's try-lock succeeds
 // even if the caching host then fails. A host that has held a lock for a long time ticks slowly, so
 // the release must wake its ticker.
-func TestIdleLockDoesNotOutliveItsUse(t *testing.T) {
+func TestCachedLockIsReleasedSoonAfterLastUse(t *testing.T) {
 	for _, c := range []struct {
 		mode             queue.Mode
 		uses             int
@@ -40,7 +40,7 @@ func TestIdleLockDoesNotOutliveItsUse(t *testing.T) {
 			defer r.m.SetPartitioned(false)
 			try := lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoQueue}
 			if err := hosts[1].Lock(call(2), new(lockd.Lock), try); err != nil {
-				r.Errorf("%+v: %v", c, err)
+				r.Errorf("%+v: try-lock on another host = %v, want success", c, err)
 			}
 		})
 	}
@@ -59,14 +59,14 @@ func TestWeakerLockDoesNotKeepStrongerMode(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		if mode := r.h.View().HostLock(read, r.h.Session()); mode != queue.PR {
-			r.Errorf("the host has %v of the file that it reads often", mode)
+			r.Errorf("host lock on the frequently read file = %v, want PR", mode)
 		}
 		r.m.SetPartitioned(true)
 		defer r.m.SetPartitioned(false)
 		for _, ino := range []uint64{r.h.View().Node(read).Parent, written} {
 			try := lockd.Request{Ino: ino, Mode: queue.PR, Flags: queue.NoQueue}
 			if err := hosts[1].Lock(call(2), new(lockd.Lock), try); err != nil {
-				r.Errorf("%s: %v", r.h.View().Path(ino), err)
+				r.Errorf("try-lock of %s on another host = %v, want success", r.h.View().Path(ino), err)
 			}
 		}
 	})

@@ -60,13 +60,13 @@ func (c *chaosRanges) run(seed uint64) {
 	time.Sleep(5 * time.Second)
 	v := c.log.View()
 	for x := range v.Ranges(c.file) {
-		c.Errorf("left: %+v", x)
+		c.Errorf("range still locked at the end: %+v", x)
 	}
 	for x := range v.RangeWaits(c.file) {
-		c.Errorf("left waiting: %+v", x)
+		c.Errorf("range request still waiting at the end: %+v", x)
 	}
 	if c.granted < 100 {
-		c.Errorf("%d were granted", c.granted)
+		c.Errorf("%d ranges were granted, want at least 100", c.granted)
 	}
 	c.Logf("%d were granted", c.granted)
 }
@@ -106,7 +106,7 @@ func (c *chaosRanges) enter(owner uint64, mine held) {
 	}
 	for _, x := range c.inside {
 		if (x.Write || mine.Write) && x.Start <= mine.End && mine.Start <= x.End && x.h.CheckSession(x.session) == nil && mine.h.CheckSession(mine.session) == nil {
-			c.Errorf("%s and %s have %+v and %+v", x.h.Name(), mine.h.Name(), x.Range, mine.Range)
+			c.Errorf("%s and %s hold the conflicting ranges %+v and %+v", x.h.Name(), mine.h.Name(), x.Range, mine.Range)
 		}
 	}
 	c.inside[owner] = mine

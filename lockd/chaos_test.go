@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-var firstSeed = flag.Uint64("seed", 1, "of the tests that take chances: that of the first round, the next has the next; 0: by the clock")
+var firstSeed = flag.Uint64("seed", 1, "seed for the first round of randomized tests, incremented for each later round; 0 uses the clock")
 
 // seedOf returns and logs the random seed for one round of a test.
 func seedOf(t *testing.T, round int) uint64 {
@@ -236,11 +236,11 @@ func (c *chaos) enter(f uint64, h *lockd.Host, l *lockd.Lock) {
 	}
 	for other, host := range c.inside[f] {
 		if host.CheckLock(other) == nil && h.CheckLock(l) == nil {
-			c.Errorf("%s and %s hold file %d", h.Name(), host.Name(), f)
+			c.Errorf("%s and %s both hold file %d", h.Name(), host.Name(), f)
 		}
 	}
 	if token := l.Token(); h.CheckLock(l) == nil && token <= c.token[f] {
-		c.Errorf("%s: token %d of file %d after %d", h.Name(), token, f, c.token[f])
+		c.Errorf("%s: got token %d for file %d, want more than %d", h.Name(), token, f, c.token[f])
 	} else {
 		c.token[f] = max(token, c.token[f])
 	}

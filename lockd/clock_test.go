@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-// TestBootTime repeatedly recomputes the clock offset while the machine is so busy that threads can
-// be preempted anywhere. bootTime must never run ahead of CLOCK_BOOTTIME, because a lease would
-// then last too long.
-func TestBootTime(t *testing.T) {
+// TestBootTimeNeverRunsAhead repeatedly recomputes the clock offset while the machine is so busy
+// that threads can be preempted anywhere. bootTime must never run ahead of CLOCK_BOOTTIME, because
+// a lease would then last too long.
+func TestBootTimeNeverRunsAhead(t *testing.T) {
 	old := clockOffsets.Load()
 	defer clockOffsets.Store(old)
 	var stop atomic.Bool
@@ -27,7 +27,7 @@ func TestBootTime(t *testing.T) {
 		bootTime() // recomputes the offset
 		got := bootTime()
 		if ahead := got - readBootTime(); ahead > int64(maxReadingGap) {
-			t.Fatalf("ahead by %d ns", ahead)
+			t.Fatalf("bootTime is %d ns ahead of CLOCK_BOOTTIME", ahead)
 		}
 	}
 }

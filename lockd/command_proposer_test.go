@@ -63,7 +63,7 @@ func TestFailedProposalsAreAppliedOnce(t *testing.T) {
 		}
 		for i, ino := range inos {
 			if got := r.value(ino); got != want {
-				t.Errorf("caller %d: %s", i, got)
+				t.Errorf("caller %d: value = %s, want each number once and in order", i, got)
 			}
 		}
 		t.Logf("fates %v", fates)
@@ -90,7 +90,7 @@ func TestWaitingCommandsShareAnEntry(t *testing.T) {
 		close(gate)
 		work.Wait()
 		if got := len(r.value(ino)); got != 100 {
-			t.Errorf("%d applied", got)
+			t.Errorf("%d commands were applied, want 100", got)
 		}
 		t.Logf("%d proposals for 100 commands", r.m.Proposals()-before)
 	})
@@ -110,31 +110,31 @@ func TestNoQuorum(t *testing.T) {
 		}).mustWait()
 		a.mustEnd(lockd.ErrNoQuorum)
 		if d := time.Since(start); d != 5*time.Second {
-			t.Errorf("it took %v", d)
+			t.Errorf("the command failed after %v, want 5s", d)
 		}
 		if err := r.h.CheckLock(warm); err != nil {
-			t.Errorf("a lock within the lease: %v", err)
+			t.Errorf("CheckLock within the lease = %v, want nil", err)
 		}
 		r.m.SetPartitioned(false)
 		if _, err := r.h.Execute(nil, appendTo(ino, "kept")); err != nil {
 			t.Fatal(err)
 		}
 		if got := r.value(ino); got != "kept" {
-			t.Errorf("value %q", got)
+			t.Errorf("value = %q, want \"kept\"", got)
 		}
 	})
 }
 
-// TestNoQuorumTries checks that without a quorum, a try-lock on an uncached lock fails after about
-// a second, while a blocking request keeps waiting.
-func TestNoQuorumTries(t *testing.T) {
+// TestTryLockFailsWithoutQuorum checks that without a quorum, a try-lock on an uncached lock fails
+// after about a second, while a blocking request keeps waiting.
+func TestTryLockFailsWithoutQuorum(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		r.m.SetPartitioned(true)
 		start := time.Now()
 		r.request(1, lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
 		if d := time.Since(start); d > 1100*time.Millisecond {
-			t.Errorf("it took %v", d)
+			t.Errorf("the try-lock took %v, want about 1s", d)
 		}
 		a := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		time.Sleep(time.Minute)
@@ -146,18 +146,18 @@ func TestNoQuorumTries(t *testing.T) {
 	})
 }
 
-func TestCodes(t *testing.T) {
+func TestCommandsReturnStateCodes(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		res, err := r.h.Execute(nil, &statepb.Command{Op: &statepb.Command_Make{Make: &statepb.Make{Parent: state.Root, Name: []byte("a")}}})
 		if err != state.Exists || res.Ino != ino {
-			t.Errorf("make again: %+v, %v", res, err)
+			t.Errorf("creating an existing file = %+v, %v; want its inode and Exists", res, err)
 		}
 		if _, err := r.h.Commit(nil, nil, &statepb.Commit{Ino: ino, Change: &statepb.Commit_Whole{Whole: []byte("x")}}); err != state.NotHolder {
-			t.Errorf("commit without a lock: %v", err)
+			t.Errorf("commit without a lock = %v, want NotHolder", err)
 		}
 		if _, err := r.h.Remove(nil, &statepb.Remove{Parent: state.Root, Name: []byte("b")}); err != state.NotFound {
-			t.Errorf("remove of nothing: %v", err)
+			t.Errorf("removing a missing file = %v, want NotFound", err)
 		}
 		if _, err := r.h.Barrier(nil); err != nil {
 			t.Errorf("barrier: %v", err)
@@ -173,36 +173,36 @@ func TestCommit(t *testing.T) {
 			return r.h.Commit(call(1), l, &statepb.Commit{Ino: ino, BaseGeneration: base, Change: &statepb.Commit_Whole{Whole: []byte(text)}})
 		}
 		if gen, err := commit(0, "one"); gen != 1 || err != nil {
-			t.Errorf("first: %d, %v", gen, err)
+			t.Errorf("first commit = %d, %v; want generation 1", gen, err)
 		}
 		if _, err := commit(0, "stale"); err != state.Stale {
-			t.Errorf("of an old generation: %v", err)
+			t.Errorf("commit based on an old generation = %v, want Stale", err)
 		}
 		if err := r.h.Invalidate(call(1), l, ino); err != nil || !r.h.View().Node(ino).Invalid {
-			t.Errorf("invalidate: %v, %+v", err, r.h.View().Node(ino))
+			t.Errorf("Invalidate = %v, node %+v; want an invalid value", err, r.h.View().Node(ino))
 		}
 		if gen, err := commit(1, "two"); gen != 2 || err != nil || r.h.View().Node(ino).Invalid {
-			t.Errorf("second: %d, %v", gen, err)
+			t.Errorf("second commit = %d, %v; want generation 2 and a valid value", gen, err)
 		}
 		r.log.SetSpaceError(errors.New("disk full"))
 		if _, err := commit(2, "three"); err != lockd.ErrNoSpace {
-			t.Errorf("without room: %v", err)
+			t.Errorf("commit on a full disk = %v, want ErrNoSpace", err)
 		}
 		if _, err := r.h.Execute(nil, &statepb.Command{Op: &statepb.Command_Make{Make: &statepb.Make{Parent: state.Root, Name: []byte("b")}}}); err != lockd.ErrNoSpace {
-			t.Errorf("make without room: %v", err)
+			t.Errorf("creating a file on a full disk = %v, want ErrNoSpace", err)
 		}
 		r.h.Release(l)
 		other := r.make("/a") // it already exists, so this is only a lookup
 		l = r.lock(other, queue.PR, 1)
 		if _, err := r.h.Commit(nil, nil, &statepb.Commit{Ino: ino, Posix: true, Change: &statepb.Commit_Truncate{}}); err != nil {
-			t.Errorf("truncate without room: %v", err)
+			t.Errorf("truncating on a full disk = %v, want success", err)
 		}
 		if _, err := r.h.Remove(nil, &statepb.Remove{Parent: state.Root, Name: []byte("a")}); err != lockd.ErrBusy {
-			t.Errorf("remove while held: %v", err)
+			t.Errorf("removing a locked file = %v, want ErrBusy", err)
 		}
 		r.h.Release(l)
 		if _, err := r.h.Remove(nil, &statepb.Remove{Parent: state.Root, Name: []byte("a")}); err != nil {
-			t.Errorf("remove without room: %v", err)
+			t.Errorf("removing a file on a full disk = %v, want success", err)
 		}
 	})
 }
@@ -224,14 +224,14 @@ func TestCommitUnderLostLock(t *testing.T) {
 		r.m.SetPartitioned(false)
 		under.mustEnd(lockd.ErrLost)
 		if err := commit(m, other); err != lockd.ErrLost {
-			t.Errorf("after the loss: %v", err)
+			t.Errorf("commit after the loss = %v, want ErrLost", err)
 		}
 		if err := r.h.Invalidate(nil, m, other); err != nil {
-			t.Errorf("invalidate after the loss: %v", err)
+			t.Errorf("Invalidate after the loss = %v, want nil", err)
 		}
 		for _, ino := range []uint64{ino, other} {
 			if n := r.h.View().Node(ino); len(n.Value) != 0 || !n.Invalid {
-				t.Errorf("value %q, invalid %v", n.Value, n.Invalid)
+				t.Errorf("value = %q, invalid = %v; want empty and invalid", n.Value, n.Invalid)
 			}
 		}
 	})
@@ -244,9 +244,9 @@ func (a *pendingCall) mustWaitUnparked() *pendingCall {
 	return a.mustWait()
 }
 
-// TestNamespaceOutlastsSession checks that a command that needs no lock is retried in the next
-// session, and applied once.
-func TestNamespaceOutlastsSession(t *testing.T) {
+// TestCommandWithoutLockIsRetriedInNextSession checks that a command that needs no lock is retried
+// in the next session, and applied once.
+func TestCommandWithoutLockIsRetriedInNextSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		r.m.SetOutcomeFunc(func([]byte) lockdtest.Outcome { return lockdtest.Drop })
@@ -259,10 +259,10 @@ func TestNamespaceOutlastsSession(t *testing.T) {
 		r.m.SetOutcomeFunc(nil)
 		a.mustEnd(nil)
 		if got := r.value(ino); got != "x" {
-			t.Errorf("value %q", got)
+			t.Errorf("value = %q, want \"x\"", got)
 		}
 		if r.h.Status().Losses != 1 {
-			t.Errorf("status %+v", r.h.Status())
+			t.Errorf("status = %+v, want one lost session", r.h.Status())
 		}
 	})
 }

@@ -65,7 +65,7 @@ func TestDirectoryLockIsGrantedAmidLocksBelow(t *testing.T) {
 			t.Logf("granted after %v", time.Since(start))
 			for x := range r.log.View().HostLocks(dir) {
 				if x.Mode != queue.None && x.Session != hosts[3].Session() {
-					t.Errorf("under EX: %+v", x)
+					t.Errorf("another host has a lock on the directory during EX: %+v", x)
 				}
 			}
 			hosts[3].Release(l)
@@ -76,7 +76,7 @@ func TestDirectoryLockIsGrantedAmidLocksBelow(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 			for i := range rounds {
 				if rounds[i].Load() == before[i] {
-					t.Errorf("host%d got nothing for long after it", i+1)
+					t.Errorf("host%d got no lock within 500ms of the directory's release", i+1)
 				}
 			}
 		}
@@ -119,12 +119,12 @@ func TestListingNeverShowsFormerHolder(t *testing.T) {
 		time.Sleep(time.Second) // until it is reported
 		next := r.requestOn(hosts[1], 2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		if list := hosts[1].Locks(ino); len(list) != 2 {
-			t.Fatalf("while it waits: %+v", list)
+			t.Fatalf("listing during the wait = %+v, want a holder and a waiter", list)
 		}
 		r.h.Release(held)
 		next.mustEnd(nil)
 		if list := hosts[1].Locks(ino); len(list) != 1 || !list[0].IsLocal {
-			t.Errorf("when it is granted: %+v", list)
+			t.Errorf("listing after the grant = %+v, want only the local holder", list)
 		}
 	})
 }
@@ -159,7 +159,7 @@ func TestCohort(t *testing.T) {
 		}
 		other.mustEnd(nil)
 		if total > cohort+1 {
-			t.Errorf("%d of the holder's host went first", total)
+			t.Errorf("%d local requests were granted before the other host's, want at most the cohort plus one", total)
 		}
 		hosts[1].Release(other.l)
 		for total < len(local) {
@@ -193,7 +193,7 @@ func TestOneOfSeveralHostsMakesANewName(t *testing.T) {
 						Parent: state.Root, Name: []byte(name), Perm: 0o644, Lock: true,
 					}}})
 					if n := h.View().Lookup(state.Root, name); n == nil || n.Ino != res.Ino {
-						t.Errorf("%s: the answer came before the name", name)
+						t.Errorf("%s: Execute returned before the view had the file", name)
 					}
 					outcomes <- outcome{res, err}
 				}()
@@ -214,7 +214,7 @@ func TestOneOfSeveralHostsMakesANewName(t *testing.T) {
 				ino = o.res.Ino
 			}
 			if made != 1 {
-				t.Errorf("%s was made %d times", name, made)
+				t.Errorf("%s was created %d times, want once", name, made)
 			}
 			for k, h := range hosts {
 				a := r.requestOn(h, uint32(k+1), lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil)
@@ -240,7 +240,7 @@ func TestWithoutQuorum(t *testing.T) {
 			t.Helper()
 			start := time.Now()
 			if err := f(); err != want || time.Since(start) > most {
-				t.Errorf("%v after %v, want %v", err, time.Since(start), want)
+				t.Errorf("the operation returned %v after %v, want %v in time", err, time.Since(start), want)
 			}
 		}
 		timed(lockd.ErrBusy, 1100*time.Millisecond, func() error {
@@ -314,7 +314,7 @@ func TestCachedLocksOfIsolatedHostKeepNamesBusy(t *testing.T) {
 		timed("rm", nil, 0, soon, func() error { return remove("f", false) })
 		timed("mv over", nil, 0, soon, func() error { return rename("new", "sub") })
 		if hosts[1].CheckLease() == nil {
-			t.Error("the host that is cut off still has a lease")
+			t.Error("the partitioned host still has a lease")
 		}
 	})
 }
@@ -347,10 +347,10 @@ func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 						t.Fatal(err)
 					}
 					if r.h.CheckLock(l) == nil {
-						t.Fatalf("after %v both have it", time.Since(begin))
+						t.Fatalf("both hosts hold the lock %v after the failure", time.Since(begin))
 					}
 					if d := time.Since(begin); d > 30*time.Second {
-						t.Errorf("it took %v", d)
+						t.Errorf("failover took %v, want at most 30s", d)
 					}
 					hosts[1].Release(other)
 					members[0].SetPartitioned(false)
@@ -390,7 +390,7 @@ func TestLockDelayBetweenHosts(t *testing.T) {
 		waiting.mustWait()
 		waiting.mustEnd(nil)
 		if d := time.Since(lost); d > 25*time.Second {
-			t.Errorf("granted %v after the loss", d)
+			t.Errorf("granted %v after the loss, want at most 25s", d)
 		}
 		r.h.Release(waiting.l)
 		r.requestOn(hosts[2], 3, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil)
@@ -399,7 +399,7 @@ func TestLockDelayBetweenHosts(t *testing.T) {
 		hosts[2].Close()
 		waiting.mustEnd(nil)
 		if d := time.Since(left); d > time.Second {
-			t.Errorf("granted %v after the leave", d)
+			t.Errorf("granted %v after a clean shutdown, want at most 1s", d)
 		}
 		r.h.Release(waiting.l)
 	})

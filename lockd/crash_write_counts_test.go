@@ -36,7 +36,7 @@ func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 				}
 				h, _ := r.start(cfg)
 				if _, lives := h.View().Session(former); lives == gone {
-					t.Errorf("the former session lives: %v", lives)
+					t.Errorf("the old session exists = %v, want the opposite", lives)
 				}
 				if !gone { // the old session keeps its locks until it expires
 					for ino, want := range map[uint64]queue.Mode{closed: queue.EX, held: queue.PW, read: queue.EX, shared: queue.EX} {
@@ -80,7 +80,7 @@ func TestExpiryKeepsWhatWasClosedLongBefore(t *testing.T) {
 			t.Errorf("%d proposals for a lock that is taken every second", n)
 		}
 		if mode := r.h.View().HostLock(busy, r.h.Session()); mode != queue.EX {
-			t.Errorf("its host lock is %v", mode)
+			t.Errorf("host lock of the frequently used file = %v, want EX", mode)
 		}
 		r.m.SetPartitioned(true)
 		r.log.EndSession(r.h.Session())

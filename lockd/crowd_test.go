@@ -46,7 +46,7 @@ func (l *gatedListener) Notice(n notice.Notice) {
 	l.recorder.Notice(n)
 }
 
-func TestCrowdThatLagsIsToldOfTheNewestValue(t *testing.T) {
+func TestSlowListenersSkipToTheNewestValue(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino, gate := r.make("/a"), make(chan struct{})
 		listeners := make([]gatedListener, 100)
@@ -140,7 +140,7 @@ func TestCrowdThatShrinksMissesNoBlockingNotice(t *testing.T) {
 		r.must(r.h.LockAsync(call(2), new(lockd.Lock), lockd.Request{Ino: ino, Mode: queue.EX}))
 		for i := range listeners {
 			if got := listeners[i].kinds(); got != "blocking:EX" {
-				t.Fatalf("lock %d has the notices %q", i, got)
+				t.Fatalf("notices of lock %d = %q, want \"blocking:EX\"", i, got)
 			}
 		}
 	})
@@ -192,7 +192,7 @@ func TestWaitsBehindManyOwnLocksKeepOnlyASample(t *testing.T) {
 	})
 }
 
-func TestOwnerOfManyLocksPassesAwaitedDirectories(t *testing.T) {
+func TestOwnerOfManyLocksOvertakesDirectoryWaiters(t *testing.T) {
 	bubbleWith(t, littleMemory, func(r *rig) {
 		for _, path := range []string{"/d/a", "/d/sub/a"} {
 			for range 300 {
@@ -221,7 +221,7 @@ func TestInheritedLocksBelowADirectoryCountAsClientMemory(t *testing.T) {
 		r.h.Release(stranger)
 		first.mustEnd(nil)
 		if left := r.h.Memory().Total(); left != 0 {
-			t.Errorf("%d bytes still count", left)
+			t.Errorf("%d bytes are still charged, want 0", left)
 		}
 	})
 }
@@ -255,12 +255,12 @@ func TestReaderIsNotComparedWithAllOtherReaders(t *testing.T) {
 		r.must(r.h.LockAsync(call(10), new(lockd.Lock), lockd.Request{Ino: dir, Mode: queue.EX}))
 		synctest.Wait() // the request searches again once it has the intent on the root
 		if n := procs.count.Load() - before; n > 2 {
-			t.Errorf("%d questions about descriptors in two searches for a process that has one", n)
+			t.Errorf("two searches checked %d descriptors, want at most 2", n)
 		}
 	})
 }
 
-func TestHandOverKeepsFewNoticesOfAUserWithManyStreams(t *testing.T) {
+func TestHandoverLimitsNoticesPerUser(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		streams := make([]*notice.Subscription, 101)
@@ -280,7 +280,7 @@ func TestHandOverKeepsFewNoticesOfAUserWithManyStreams(t *testing.T) {
 			}
 		}
 		if counts[1] > 17_000 || counts[2] != 200 {
-			t.Errorf("notices by user: %v", counts)
+			t.Errorf("notices handed over per user = %v, want at most 17000 for user 1 and 200 for user 2", counts)
 		}
 	})
 }

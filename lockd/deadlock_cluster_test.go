@@ -94,7 +94,7 @@ func (m *many) oneVictim(all ...*pendingCall) (victim *pendingCall, others []*pe
 			select {
 			case <-a.done:
 				if !errors.Is(a.err, lockd.ErrDeadlock) {
-					m.Fatalf("process %d: %v", a.c.PID, a.err)
+					m.Fatalf("request of process %d = %v, want ErrDeadlock", a.c.PID, a.err)
 				}
 				return a, slices.Delete(slices.Clone(all), i, i+1)
 			default:
@@ -137,28 +137,28 @@ func TestTwoHostsDeadlock(t *testing.T) {
 		y := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 		victim, others := m.oneVictim(x, y)
 		if victim != y {
-			t.Error("the older wait was ended")
+			t.Error("the victim is the older request, want the younger one")
 		}
 		for _, l := range []*lockd.Lock{first, second, x.l, y.l} {
 			list := l.Listener.(*recorder).take()
 			i := slices.IndexFunc(list, func(n notice.Notice) bool { return n.Kind == notice.Deadlock })
 			if i < 0 || list[i].By.Host != "host2" || list[i].By.PID != 2 || list[i].Wanted != queue.EX || (list[i].Reason == "victim") != (l == y.l) {
-				t.Errorf("told %+v", list)
+				t.Errorf("notices = %+v, want a deadlock notice that names host2:2 as the victim", list)
 			}
 		}
 		if n := m.verdicts(); n != 1 {
-			t.Errorf("%d deadlocks", n)
+			t.Errorf("recorded deadlocks = %d, want 1", n)
 		}
 		for _, p := range m.hosts[0].View().Deadlocks()[0].Members {
 			if p.Wait.Comm == "" || p.Blocker.Comm == "" || p.Wait.Tgid == p.Blocker.Tgid || p.Host == p.BlockerHost {
-				t.Errorf("party %+v", p)
+				t.Errorf("deadlock member = %+v, want a named waiter and blocker on different hosts", p)
 			}
 		}
 		m.stands(others...)
 		m.hosts[1].Release(second)
 		x.mustEnd(nil)
 		if n := m.hosts[0].Status().Deadlocks + m.hosts[1].Status().Deadlocks; n != 1 {
-			t.Errorf("%d verdicts", n)
+			t.Errorf("failed requests = %d, want 1", n)
 		}
 	})
 }
@@ -174,7 +174,7 @@ func TestThreadDeadlock(t *testing.T) {
 		x := m.requestFrom(0, 1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
 		y := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 		if victim, _ := m.oneVictim(x, y); victim != y {
-			t.Error("the older wait was ended")
+			t.Error("the victim is the older request, want the younger one")
 		}
 	})
 }
@@ -188,7 +188,7 @@ func TestOneHostDeadlock(t *testing.T) {
 		x := m.requestFrom(0, 1, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
 		y := m.requestFrom(0, 2, lockd.Request{Ino: a, Mode: queue.PR}).mustWait()
 		if victim, _ := m.oneVictim(x, y); victim != y {
-			t.Error("the older wait was ended")
+			t.Error("the victim is the older request, want the younger one")
 		}
 		y = m.requestFrom(0, 2, lockd.Request{Ino: a, Mode: queue.PR}).mustWait()
 		m.oneVictim(y)
@@ -199,7 +199,7 @@ func TestOneHostDeadlock(t *testing.T) {
 		m.hosts[0].Release(first)
 		y.mustEnd(nil)
 		if n := m.verdicts(); n != 2 {
-			t.Errorf("%d deadlocks", n)
+			t.Errorf("recorded deadlocks = %d, want 2", n)
 		}
 	})
 }
@@ -220,7 +220,7 @@ func TestRingDeadlock(t *testing.T) {
 		}
 		victim, others := m.oneVictim(all...)
 		if victim != all[2] {
-			t.Error("not the youngest was ended")
+			t.Error("the victim is not the youngest request")
 		}
 		m.stands(others...)
 		m.hosts[2].Release(held[2])
@@ -230,7 +230,7 @@ func TestRingDeadlock(t *testing.T) {
 		m.hosts[1].Release(held[1])
 		all[0].mustEnd(nil)
 		if n := m.verdicts(); n != 1 {
-			t.Errorf("%d deadlocks", n)
+			t.Errorf("recorded deadlocks = %d, want 1", n)
 		}
 	})
 }
@@ -243,7 +243,7 @@ func TestConversionDeadlockOfTwoHosts(t *testing.T) {
 		x := m.convertFrom(0, 1, first, queue.EX).mustWait()
 		y := m.convertFrom(1, 2, second, queue.EX).mustWait()
 		if victim, _ := m.oneVictim(x, y); victim != y {
-			t.Error("the older wait was ended")
+			t.Error("the victim is the older request, want the younger one")
 		}
 		m.mode(second, queue.PR)
 		x.mustWait()
@@ -262,7 +262,7 @@ func TestDirectoryDeadlock(t *testing.T) {
 		a := m.requestFrom(1, 2, lockd.Request{Ino: dir, Mode: queue.EX}).mustWait()
 		b := m.requestFrom(0, 1, lockd.Request{Ino: y, Mode: queue.EX}).mustWait()
 		if victim, _ := m.oneVictim(a, b); victim != b {
-			t.Error("the older wait was ended")
+			t.Error("the victim is the older request, want the younger one")
 		}
 		m.hosts[0].Release(below)
 		a.mustEnd(nil)
@@ -279,7 +279,7 @@ func TestBelowDirectoryDeadlock(t *testing.T) {
 		a := m.requestFrom(1, 2, lockd.Request{Ino: x, Mode: queue.PR}).mustWait()
 		b := m.requestFrom(0, 1, lockd.Request{Ino: y, Mode: queue.EX}).mustWait()
 		if victim, _ := m.oneVictim(a, b); victim != b {
-			t.Error("the older wait was ended")
+			t.Error("the victim is the older request, want the younger one")
 		}
 		m.hosts[0].Release(above)
 		a.mustEnd(nil)
@@ -304,7 +304,7 @@ func TestRangeAgainstLock(t *testing.T) {
 				}
 				victim, _ := m.oneVictim(x, y)
 				if (victim == y) != rangeFirst {
-					t.Error("the older wait was ended")
+					t.Error("the victim is the older request, want the younger one")
 				}
 				if rangeFirst {
 					if err := m.hosts[1].UnlockRange(nil, b, lockd.Range{Owner: 2, Start: 0, End: 9}); err != nil {
@@ -316,7 +316,7 @@ func TestRangeAgainstLock(t *testing.T) {
 					y.mustEnd(nil)
 				}
 				for range m.hosts[0].View().RangeWaits(b) {
-					t.Error("a wait is left")
+					t.Error("a byte-range request is still waiting")
 				}
 			})
 		})
@@ -338,7 +338,7 @@ func TestNestedDeadlock(t *testing.T) {
 		x := m.requestFrom(0, 2, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
 		y := m.requestFrom(1, 2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 		if victim, _ := m.oneVictim(x, y); victim != y {
-			t.Error("the older wait was ended")
+			t.Error("the victim is the older request, want the younger one")
 		}
 		m.hosts[1].Release(held)
 		x.mustEnd(nil)
@@ -362,7 +362,7 @@ func TestDeadlockAfterRequesterHasEnded(t *testing.T) {
 		x := m.requestFrom(0, 2, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
 		y := m.requestFrom(1, 3, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 		if victim, _ := m.oneVictim(x, y); victim != y {
-			t.Error("the older wait was ended")
+			t.Error("the victim is the older request, want the younger one")
 		}
 		m.hosts[0].Release(l)
 	})
@@ -383,16 +383,16 @@ func TestDeadlockAfterRequestingThreadHasEnded(t *testing.T) {
 		x := m.requestFrom(0, 1, lockd.Request{Ino: inos[1], Mode: queue.EX}).mustWait()
 		y := m.requestFrom(1, 2, lockd.Request{Ino: inos[0], Mode: queue.EX}).mustWait()
 		if victim, _ := m.oneVictim(x, y); victim != y {
-			t.Error("the older wait was ended")
+			t.Error("the victim is the older request, want the younger one")
 		}
 	})
 }
 
-// TestReaderPassesToEndACycle checks that a cycle is broken without a victim by letting a reader
-// overtake. Process 3's PR request is compatible with process 1's lock, but is queued behind
+// TestReaderOvertakesToBreakACycle checks that a cycle is broken without a victim by letting a
+// reader overtake. Process 3's PR request is compatible with process 1's lock, but is queued behind
 // process 2's EX request. The case in which only processes 1 and 2 share a host is omitted, because
 // that host would soon let the other one have PR anyway.
-func TestReaderPassesToEndACycle(t *testing.T) {
+func TestReaderOvertakesToBreakACycle(t *testing.T) {
 	for _, on := range [][3]int{{0, 0, 0}, {0, 1, 2}, {0, 1, 1}, {0, 1, 0}} {
 		t.Run(fmt.Sprint(on), func(t *testing.T) {
 			hosts(t, 3, func(m *many) {
@@ -415,7 +415,7 @@ func TestReaderPassesToEndACycle(t *testing.T) {
 				m.hosts[on[0]].Release(held)
 				x.mustEnd(nil)
 				if n := m.verdicts(); n != 0 {
-					t.Errorf("%d deadlocks", n)
+					t.Errorf("recorded deadlocks = %d, want 0", n)
 				}
 			})
 		})
@@ -440,14 +440,14 @@ func TestCycleOfHostsMustLastIfAThreadCanRelease(t *testing.T) {
 					y.mustEnd(nil)
 					m.stands(x)
 					if n := m.verdicts(); n != 0 {
-						t.Errorf("%d deadlocks", n)
+						t.Errorf("recorded deadlocks = %d, want 0", n)
 					}
 					return
 				}
 				start := time.Now()
 				y.mustEnd(lockd.ErrDeadlock)
 				if d := time.Since(start); d < 10*time.Second || d > 11*time.Second {
-					t.Errorf("it took %v", d)
+					t.Errorf("the deadlock was broken after %v, want 10s to 11s", d)
 				}
 				x.mustWait()
 			})
@@ -471,14 +471,14 @@ func TestBreakableCycleHidesNoDeadlock(t *testing.T) {
 		y.mustWait()
 		z := m.requestFrom(0, 3, lockd.Request{Ino: b, Mode: queue.EX}).mustWait()
 		if victim, _ := m.oneVictim(x, y, z); victim != z {
-			t.Error("not the youngest was ended")
+			t.Error("the victim is not the youngest request")
 		}
 	})
 }
 
-// TestDeadlockCutOff checks that a suspicion stays unresolved while one of its hosts is
-// partitioned, and is dropped when that host's session ends.
-func TestDeadlockCutOff(t *testing.T) {
+// TestSuspicionLastsWhileAHostIsPartitioned checks that a suspicion stays unresolved while one of
+// its hosts is partitioned, and is dropped when that host's session ends.
+func TestSuspicionLastsWhileAHostIsPartitioned(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
 		m.has(0, 1, a, queue.EX)
@@ -492,7 +492,7 @@ func TestDeadlockCutOff(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		x.mustWait()
 		if n := len(m.hosts[0].View().Suspicions()); n != 1 {
-			t.Errorf("%d suspicions", n)
+			t.Errorf("suspicions during the partition = %d, want 1", n)
 		}
 		m.log.EndSession(session)
 		x.mustEnd(nil)
@@ -529,7 +529,7 @@ func TestDeadlockAfterSnapshot(t *testing.T) {
 				}
 				m.members[1].Restore()
 				if victim, _ := m.oneVictim(x, y); victim != y {
-					t.Error("the older wait was ended")
+					t.Error("the victim is the older request, want the younger one")
 				}
 			})
 		})
@@ -570,30 +570,31 @@ func TestReportsEndWithSession(t *testing.T) {
 			return held, waits
 		}
 		if held, waits := count(); held != 1 || waits != 1 {
-			t.Fatalf("%d held, %d wait", held, waits)
+			t.Fatalf("reported %d locks and %d waits, want 1 and 1", held, waits)
 		}
 		m.log.EndSession(m.hosts[1].Session())
 		time.Sleep(time.Second)
 		y.mustWait()
 		if held, waits := count(); held != 1 || waits != 1 {
-			t.Errorf("in the next session %d held, %d wait", held, waits)
+			t.Errorf("in the next session: reported %d locks and %d waits, want 1 and 1", held, waits)
 		}
 		m.log.EndSession(m.hosts[0].Session())
 		y.mustEnd(nil)
 		time.Sleep(time.Second)
 		if held, waits := count(); held != 1 || waits != 0 {
-			t.Errorf("at the end %d held, %d wait", held, waits)
+			t.Errorf("after the grant: reported %d locks and %d waits, want 1 and 0", held, waits)
 		}
 		m.hosts[1].Release(y.l)
 		time.Sleep(time.Second)
 		if held, waits := count(); held != 0 || waits != 0 {
-			t.Errorf("after it %d held, %d wait", held, waits)
+			t.Errorf("after the release: reported %d locks and %d waits, want none", held, waits)
 		}
 	})
 }
 
-// TestReportInTime checks that a lock and a wait are listed on every host within 200 ms.
-func TestReportInTime(t *testing.T) {
+// TestLocksAreListedRemotelyWithin200ms checks that a lock and a wait are listed on every host
+// within 200 ms.
+func TestLocksAreListedRemotelyWithin200ms(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a := m.make("/a")
 		time.Sleep(time.Minute) // let the hosts become idle
@@ -604,7 +605,7 @@ func TestReportInTime(t *testing.T) {
 			time.Sleep(200 * time.Millisecond)
 			list := m.hosts[1].Locks(a)
 			if len(list) != 2 || list[0].Mode != queue.PW || list[0].PID != 1 || list[1].Wanted != queue.PR || list[1].PID != 2 {
-				t.Fatalf("%+v", list)
+				t.Fatalf("remote listing = %+v, want a PW holder and a PR waiter", list)
 			}
 			if err := m.hosts[0].Convert(nil, l, lockd.Request{Mode: queue.CR}); err != nil {
 				t.Fatal(err)
@@ -613,13 +614,13 @@ func TestReportInTime(t *testing.T) {
 			time.Sleep(200 * time.Millisecond)
 			list = m.hosts[1].Locks(a)
 			if len(list) != 2 || list[0].Wanted != queue.None || list[1].Wanted != queue.None {
-				t.Fatalf("after the conversion %+v", list)
+				t.Fatalf("remote listing after the conversion = %+v, want two holders", list)
 			}
 			m.hosts[0].Release(l)
 			m.hosts[0].Release(x.l)
 			time.Sleep(200 * time.Millisecond)
 			if list := m.hosts[1].Locks(a); len(list) != 0 {
-				t.Fatalf("after the release %+v", list)
+				t.Fatalf("remote listing after the release = %+v, want none", list)
 			}
 			time.Sleep(3 * time.Second)
 		}
@@ -628,7 +629,7 @@ func TestReportInTime(t *testing.T) {
 
 // The state keeps only the most recent deadlocks, so a host that restores a snapshot may miss one
 // in which it has the victim.
-func TestVerdictThatASnapshotLacksIsFoundAgain(t *testing.T) {
+func TestDeadlockMissingFromSnapshotIsFoundAgain(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
 		var files []uint64

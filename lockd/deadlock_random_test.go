@@ -316,7 +316,7 @@ func (c *crowd) judge(x *state.DeadlockRecord) {
 		for l := range c.hosts[0].View().AllHostLocks() {
 			c.Logf("host lock %+v", l)
 		}
-		c.fail("a verdict where no deadlock can be: %+v\n%s", *x, c.describe())
+		c.fail("found a deadlock in an ordered run: %+v\n%s", *x, c.describe())
 	}
 	t := time.Unix(0, x.Time)
 	find := func(host string, pid uint32, r *state.Report) *stay {
@@ -337,13 +337,13 @@ func (c *crowd) judge(x *state.DeadlockRecord) {
 		next := x.Members[(i+1)%len(x.Members)].Wait
 		switch {
 		case wait == nil || key == nil:
-			c.fail("party %d of %+v did not stand: %+v, %+v", i, *x, *p.Wait, *p.Blocker)
+			c.fail("member %d of %+v did not exist at that time: %+v, %+v", i, *x, *p.Wait, *p.Blocker)
 		case wait.isBounded:
-			c.fail("%+v has a time limit", *wait)
+			c.fail("wait %+v has a timeout, but is part of a deadlock", *wait)
 		case p.Cause == state.CauseLock && !c.conflict(wait, key):
-			c.fail("%+v is not held up by %+v", *wait, *key)
+			c.fail("wait %+v is not blocked by %+v", *wait, *key)
 		case p.Blocker.Tgid != next.Tgid || p.BlockerHost != x.Members[(i+1)%len(x.Members)].Host:
-			c.fail("%+v is not of who waits next, %+v", *p.Blocker, *next)
+			c.fail("blocker %+v does not belong to the next waiter, %+v", *p.Blocker, *next)
 		case p.Wait.Since > x.Members[0].Wait.Since:
 			c.fail("%+v is younger than the victim", *p.Wait)
 		}

@@ -37,21 +37,21 @@ func TestConversionDeadlock(t *testing.T) {
 		a := r.converting(first, 1, queue.EX, 0).mustWait()
 		b := r.converting(second, 2, queue.EX, 0).mustEnd(lockd.ErrDeadlock)
 		if d := time.Since(start); d > time.Second {
-			t.Errorf("it took %v", d)
+			t.Errorf("the deadlock was broken after %v, want at most 1s", d)
 		}
 		a.mustWait()
 		r.mode(b.l, queue.PR)
 		if got := b.l.Listener.(*recorder).kinds(); got != "blocking:EX deadlock:EX" {
-			t.Errorf("the victim is told %q", got)
+			t.Errorf("victim's notices = %q, want blocking:EX and deadlock:EX", got)
 		}
 		if got := a.l.Listener.(*recorder).kinds(); got != "blocking:EX deadlock:EX" {
-			t.Errorf("the other is told %q", got)
+			t.Errorf("survivor's notices = %q, want blocking:EX and deadlock:EX", got)
 		}
 		r.h.Release(second)
 		a.mustEnd(nil)
 		r.h.Release(first)
 		if n := r.h.Status().Deadlocks; n != 1 {
-			t.Errorf("%d verdicts", n)
+			t.Errorf("failed requests = %d, want 1", n)
 		}
 		r.mustBeEmpty()
 	})
@@ -67,7 +67,7 @@ func TestConversionDeadlockThreads(t *testing.T) {
 		a := r.converting(first, 1, queue.EX, 0).mustWait()
 		r.converting(second, 2, queue.EX, 0).mustEnd(lockd.ErrDeadlock)
 		if d := time.Since(start); d < 10*time.Second || d > 11*time.Second {
-			t.Errorf("it took %v", d)
+			t.Errorf("the deadlock was broken after %v, want 10s to 11s", d)
 		}
 		r.h.Release(second)
 		a.mustEnd(nil)
@@ -88,7 +88,7 @@ func TestConversionDeadlockOnceAllThreadsWait(t *testing.T) {
 		start := time.Now()
 		b.mustEnd(lockd.ErrDeadlock)
 		if d := time.Since(start); d > time.Second {
-			t.Errorf("it took %v", d)
+			t.Errorf("the deadlock was broken after %v, want at most 1s", d)
 		}
 	})
 }
@@ -108,12 +108,12 @@ func TestNoConversionDeadlockIfAThreadReleases(t *testing.T) {
 		r.h.Release(first)
 		b.mustEnd(nil)
 		if n := r.h.Status().Deadlocks; n != 0 {
-			t.Errorf("%d verdicts", n)
+			t.Errorf("failed requests = %d, want 0", n)
 		}
 	})
 }
 
-func TestDeadlockWaitNever(t *testing.T) {
+func TestNegativeDeadlockWaitNeverTimesOut(t *testing.T) {
 	bubbleWith(t, lockd.Config{DeadlockWait: -1}, func(r *rig) {
 		first, second := r.twoShared()
 		r.procs.set(func(p *processes) { p.busy[1] = true })
@@ -191,7 +191,7 @@ func TestSelfDeadlock(t *testing.T) {
 				start := time.Now()
 				r.request(test.pid, lockd.Request{Ino: ino, Mode: queue.PW}).mustEnd(lockd.ErrDeadlock)
 				if d := time.Since(start); d > 10*time.Millisecond {
-					t.Errorf("it took %v", d)
+					t.Errorf("the deadlock was broken after %v, want at most 10ms", d)
 				}
 				r.h.Release(l)
 				if other != nil {
@@ -225,14 +225,14 @@ func TestSelfDeadlockThreads(t *testing.T) {
 		start := time.Now()
 		a.mustEnd(lockd.ErrDeadlock)
 		if d := time.Since(start); d > time.Second {
-			t.Errorf("it took %v", d)
+			t.Errorf("the deadlock was broken after %v, want at most 1s", d)
 		}
 		r.h.Release(l)
 	})
 }
 
-// TestNoSelfDeadlockForStrangers checks that unrelated processes can wait indefinitely.
-func TestNoSelfDeadlockForStrangers(t *testing.T) {
+// TestNoSelfDeadlockForUnrelatedProcesses checks that unrelated processes can wait indefinitely.
+func TestNoSelfDeadlockForUnrelatedProcesses(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		l := r.lock(ino, queue.EX, 1)
@@ -251,9 +251,9 @@ func TestNoSelfDeadlockForStrangers(t *testing.T) {
 	})
 }
 
-// TestThreadsOfHolderWait checks that when many threads wait for a lock of their own process, they
-// share one inspection of the processes.
-func TestThreadsOfHolderWait(t *testing.T) {
+// TestWaitingThreadsShareOneProcessCheck checks that when many threads wait for a lock of their own
+// process, they share one inspection of the processes.
+func TestWaitingThreadsShareOneProcessCheck(t *testing.T) {
 	const threads = 100
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -271,7 +271,7 @@ func TestThreadsOfHolderWait(t *testing.T) {
 		time.Sleep(time.Second)
 		r.procs.set(func(p *processes) {
 			if p.asked == 0 || p.asked > 8 {
-				t.Errorf("%d looks in a second, want some 4", p.asked)
+				t.Errorf("inspected the processes %d times in a second, want about 4", p.asked)
 			}
 		})
 		r.h.Release(held)
@@ -293,7 +293,7 @@ func TestSelfDeadlockWithHeir(t *testing.T) {
 		start := time.Now()
 		r.request(1, lockd.Request{Ino: ino, Mode: queue.PW}).mustWait().mustEnd(lockd.ErrDeadlock)
 		if d := time.Since(start); d < 10*time.Second || d > 11*time.Second {
-			t.Errorf("it took %v", d)
+			t.Errorf("the deadlock was broken after %v, want 10s to 11s", d)
 		}
 		r.h.Release(held)
 		r.mustBeEmpty()
@@ -338,11 +338,11 @@ func TestCrowdWithThreadsEndsAfterOneDeadlockWait(t *testing.T) {
 			denials += len(x.Replies)
 		}
 		if n := r.h.Status().Deadlocks; n > 0 || denials == 0 || denials > 32 {
-			t.Errorf("%d verdicts and %d denials before the time limit, want only a few denials", n, denials)
+			t.Errorf("%d victims and %d denials before DeadlockWait, want only a few denials", n, denials)
 		}
 		time.Sleep(6 * time.Second)
 		if n := r.h.Status().Deadlocks; n != readers-1 {
-			t.Errorf("%d verdicts after the time limit, want %d", n, readers-1)
+			t.Errorf("%d victims after DeadlockWait, want %d", n, readers-1)
 		}
 		for _, w := range waits[1:] {
 			r.h.Release(w.mustEnd(lockd.ErrDeadlock).l)

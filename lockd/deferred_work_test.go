@@ -23,9 +23,9 @@ func (c *noticeCounter) Notice(n notice.Notice) {
 	}
 }
 
-// TestCrowdIsServedInPartsWithoutTicks checks that more grants or blocking notices than fit in one
-// batch are all delivered. No time passes, so the later batches cannot depend on a tick.
-func TestCrowdIsServedInPartsWithoutTicks(t *testing.T) {
+// TestCrowdIsServedInBatchesWithoutTicks checks that more grants or blocking notices than fit in
+// one batch are all delivered. No time passes, so the later batches cannot depend on a tick.
+func TestCrowdIsServedInBatchesWithoutTicks(t *testing.T) {
 	const crowd = 1500
 	for _, kind := range []notice.Kind{notice.Granted, notice.Blocking} {
 		t.Run(fmt.Sprint(kind), func(t *testing.T) {

@@ -75,7 +75,7 @@ func TestLockedFileDoesNotChangeItsFenceByAMove(t *testing.T) {
 
 // A move below a fence is applied after its caller has timed out. No lock may be granted from the
 // cache in the meantime, because it would not be fenced.
-func TestChangeOfAFenceThatTimesOutKeepsLocksAway(t *testing.T) {
+func TestTimedOutFenceChangeBlocksGrants(t *testing.T) {
 	fenceBubbleWith(t, lockd.Config{SessionTTL: time.Minute, OpTimeout: time.Second}, func(r *fenceRig) {
 		r.file = r.make("/a")
 		r.h.Release(r.lock(r.dir, queue.EX, 1))

@@ -134,7 +134,7 @@ func (r *fenceRig) guardSaw(want ...string) {
 func (r *fenceRig) mustFail(err, want error) {
 	r.Helper()
 	if !errors.Is(err, want) {
-		r.Fatalf("%v, want %v", err, want)
+		r.Fatalf("error = %v, want %v", err, want)
 	}
 }
 
@@ -167,12 +167,12 @@ func TestFencedGrantWaitsForTheGuard(t *testing.T) {
 		close(request.cancel) // too late to withdraw the request
 		request.mustWait()
 		if kinds := notices.kinds(); kinds != "" || async.Mode() != queue.None {
-			t.Errorf("before the guard has answered: notices %q, mode %v", kinds, async.Mode())
+			t.Errorf("during registration: notices %q, mode %v; want none", kinds, async.Mode())
 		}
 		close(r.g.holdGate)
 		request.mustEnd(nil)
 		if kinds := notices.kinds(); kinds != "granted blocking:EX" {
-			t.Errorf("notices %q", kinds)
+			t.Errorf("notices = %q, want \"granted blocking:EX\"", kinds)
 		}
 		r.h.NoteClose(call(1), request.l, r.file, nil)
 		r.h.Release(request.l)
@@ -261,7 +261,7 @@ func TestHostThatCannotFenceRefuses(t *testing.T) {
 		r.g.checkErr = errors.New("no watchdog")
 		r.lockRangeOn(r.h, 1, 1).mustEnd(lockd.ErrCannotFence)
 		if fence, why := r.h.ExplainFence(call(1), r.file); fence != state.FenceKill || why != r.g.checkErr {
-			t.Errorf("explained as %v, %v", fence, why)
+			t.Errorf("ExplainFence = %v, %v; want a kill fence and the guard's error", fence, why)
 		}
 		r.guardSaw()
 		r.g.checkErr, r.g.holdErr = nil, errors.New("the guard does not answer")
@@ -321,7 +321,7 @@ func TestGuardKnowsTheOwnerOfByteRanges(t *testing.T) {
 	})
 }
 
-func TestFencesOutlastATakeOver(t *testing.T) {
+func TestFencesSurviveAReload(t *testing.T) {
 	fenceBubble(t, func(r *fenceRig) {
 		plain := r.make("/plain")
 		fenced, graced := r.lock(r.file, queue.EX, 1), r.lock(plain, queue.EX, 3)
@@ -333,7 +333,7 @@ func TestFencesOutlastATakeOver(t *testing.T) {
 		time.Sleep(time.Minute)
 		r.g.set(func() {
 			if left := r.g.leaseEnd - r.h.Now(); left != r.h.LeaseLeft() {
-				t.Errorf("by the guard the lease lasts for %v, by the host for %v", left, r.h.LeaseLeft())
+				t.Errorf("the guard's lease has %v left, want %v as on the host", left, r.h.LeaseLeft())
 			}
 		})
 		r.h.DropRanges(r.file, 1)

@@ -66,9 +66,9 @@ func (r *rig) takeOverWithGuard(ttl time.Duration, guard lockd.Guard, locks []*l
 	synctest.Wait()
 }
 
-// TestTakeOverAsync imports asynchronous requests before the lock that blocks them. They must still
-// wait for it, in their original order.
-func TestTakeOverAsync(t *testing.T) {
+// TestReloadKeepsOrderOfAsyncRequests imports asynchronous requests before the lock that blocks
+// them. They must still wait for it, in their original order.
+func TestReloadKeepsOrderOfAsyncRequests(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		held := r.lock(ino, queue.PR, 1)
@@ -95,7 +95,7 @@ func TestTakeOverAsync(t *testing.T) {
 	})
 }
 
-func TestHoldersTryPassesAnAwaitedDirectoryDuringATakeOver(t *testing.T) {
+func TestTryLockFindsOwnLocksDuringAReload(t *testing.T) {
 	bubble(t, func(r *rig) {
 		dir, a, b := r.make("/d/"), r.make("/d/a"), r.make("/d/b")
 		r.h.Release(r.lock(b, queue.EX, 1)) // cache it, because nothing is proposed during a reload
@@ -103,15 +103,15 @@ func TestHoldersTryPassesAnAwaitedDirectoryDuringATakeOver(t *testing.T) {
 		r.must(r.h.LockAsync(call(2), waiting, lockd.Request{Ino: dir, Mode: queue.EX}))
 		r.takeOver([]*lockd.Lock{held, waiting}, func() {
 			if err := r.h.Lock(call(1), new(lockd.Lock), lockd.Request{Ino: b, Mode: queue.PR, Flags: queue.NoQueue}); err != nil {
-				t.Errorf("the try for a free file: %v", err)
+				t.Errorf("try-lock on a free file = %v, want success", err)
 			}
 		})
 	})
 }
 
-// TestTakeOver reloads a host that holds locks, has requests waiting for local and remote locks,
-// and competes with another host for one of them.
-func TestTakeOver(t *testing.T) {
+// TestReloadKeepsLocksAndWaits reloads a host that holds locks, has requests waiting for local and
+// remote locks, and competes with another host for one of them.
+func TestReloadKeepsLocksAndWaits(t *testing.T) {
 	bubble(t, func(r *rig) {
 		a, b, dir := r.make("/a"), r.make("/b"), r.make("/d/")
 		file := r.make("/d/f")
@@ -140,17 +140,17 @@ func TestTakeOver(t *testing.T) {
 		r.mode(heldA, queue.EX)
 		r.mode(heldFile, queue.PR)
 		if heldA.Token() != token {
-			t.Errorf("token %d, was %d", heldA.Token(), token)
+			t.Errorf("token after the reload = %d, want %d", heldA.Token(), token)
 		}
 		busy := new(lockd.Lock)
 		if err := other.Lock(call(7), busy, lockd.Request{Ino: dir, Mode: queue.EX, Flags: queue.NoQueue}); err != lockd.ErrBusy {
-			t.Errorf("another host gets the directory of a held file: %v", err)
+			t.Errorf("remote try-lock on the held file's directory = %v, want ErrBusy", err)
 		}
 
 		r.h.Release(heldA)
 		again.mustEnd(nil)
 		if again.l.Token() <= token {
-			t.Errorf("the next token is %d, after %d", again.l.Token(), token)
+			t.Errorf("next token = %d, want more than %d", again.l.Token(), token)
 		}
 		other.Release(heldB)
 		againB.mustEnd(nil) // it was queued before the other host's request
@@ -169,8 +169,8 @@ func TestTakeOver(t *testing.T) {
 	})
 }
 
-// TestTakeOverOfRanges checks that held and waiting byte ranges survive a reload.
-func TestTakeOverOfRanges(t *testing.T) {
+// TestReloadKeepsByteRanges checks that held and waiting byte ranges survive a reload.
+func TestReloadKeepsByteRanges(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		held := lockd.Range{Owner: 1, Write: true, Start: 0, End: 9, PID: 1}
@@ -230,8 +230,8 @@ func TestSuspendedHostResumes(t *testing.T) {
 	})
 }
 
-// TestTakeOverKeepsTheTimeLimit checks that a reload does not restart a request's timeout.
-func TestTakeOverKeepsTheTimeLimit(t *testing.T) {
+// TestReloadKeepsRequestTimeout checks that a reload does not restart a request's timeout.
+func TestReloadKeepsRequestTimeout(t *testing.T) {
 	bubble(t, func(r *rig) {
 		request := lockd.Request{Ino: r.make("/a"), Mode: queue.EX, Wait: 4 * time.Second}
 		held := r.lock(request.Ino, queue.EX, 1)
@@ -242,15 +242,15 @@ func TestTakeOverKeepsTheTimeLimit(t *testing.T) {
 		former.interrupted()
 		<-again.done
 		if took := time.Since(began); again.err != lockd.ErrTimeout || took != request.Wait {
-			t.Errorf("the request ends after %v with %v", took, again.err)
+			t.Errorf("the request ended after %v with %v, want ErrTimeout after 4s", took, again.err)
 		}
 		r.h.Release(held)
 	})
 }
 
-// TestTakeOverLeavesNoReports checks that a reload leaves no stale report, either for an
+// TestReloadLeavesNoStaleReports checks that a reload leaves no stale report, either for an
 // asynchronous request that is replayed or for a lock that is not handed over.
-func TestTakeOverLeavesNoReports(t *testing.T) {
+func TestReloadLeavesNoStaleReports(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		held, requested := r.lock(ino, queue.EX, 1), new(lockd.Lock)
@@ -272,8 +272,8 @@ func TestTakeOverLeavesNoReports(t *testing.T) {
 	})
 }
 
-// TestHandOverWaitsForARenewal checks that AwaitFreshLease blocks while renewals are failing.
-func TestHandOverWaitsForARenewal(t *testing.T) {
+// TestReloadWaitsForARenewal checks that AwaitFreshLease blocks while renewals are failing.
+func TestReloadWaitsForARenewal(t *testing.T) {
 	bubble(t, func(r *rig) {
 		await := func(limit time.Duration) error {
 			ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -294,7 +294,7 @@ func TestHandOverWaitsForARenewal(t *testing.T) {
 // The cluster expires a session by the TTL that it was opened with, whatever the new daemon's
 // configuration. A longer lease would outlast the session, and a shorter one might expire
 // immediately.
-func TestTakeOverKeepsTheTTLOfTheSession(t *testing.T) {
+func TestReloadKeepsSessionTTL(t *testing.T) {
 	for _, ttl := range []time.Duration{500 * time.Millisecond, time.Minute} {
 		bubble(t, func(r *rig) {
 			session, opened := r.h.Session(), r.h.SessionTTL()

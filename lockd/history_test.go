@@ -65,9 +65,9 @@ func TestHistory(t *testing.T) {
 	})
 }
 
-// TestOneUserLeavesHistoryToOthers checks that a user who floods the history with very long paths
+// TestOneUserCannotFloodTheHistory checks that a user who floods the history with very long paths
 // does not crowd out other users' events.
-func TestOneUserLeavesHistoryToOthers(t *testing.T) {
+func TestOneUserCannotFloodTheHistory(t *testing.T) {
 	dir := t.TempDir()
 	log, err := history.Open(dir)
 	if err != nil {
@@ -92,7 +92,7 @@ func TestOneUserLeavesHistoryToOthers(t *testing.T) {
 		a, err := r.h.ReadHistory(history.Query{Path: "/others"})
 		r.must(err)
 		if text := string(a.Lines); strings.Count(text, " path=") != 16 || strings.Count(text, " overflow ") != 4 {
-			t.Errorf("the others find:\n%s", text)
+			t.Errorf("other users' history, want 16 events and 4 overflows:\n%s", text)
 		}
 		all, err := os.ReadFile(filepath.Join(dir, "history"))
 		r.must(err)

@@ -27,7 +27,7 @@ func (r *rig) mustFail(err, want error) {
 	}
 }
 
-func TestTermsNeedTheirLevel(t *testing.T) {
+func TestHoldOptionsRequireFormatLevel(t *testing.T) {
 	bubbleAtFirstLevel(t, lockd.Config{}, func(r *rig) {
 		ino := r.make("/a")
 		r.mustFail(r.h.SetHoldOptions(call(1), r.lock(ino, queue.EX, 1), &statepb.Terms{}), lockd.ErrFormatLevel)
@@ -67,7 +67,7 @@ func TestStaleRevocationLeavesTheKey(t *testing.T) {
 		r.mustFail(hosts[1].Revoke(nil, &listed, "why"), lockd.ErrStillHeld)
 		r.mustHaveRecords(false)
 		if s, _, err := r.h.CheckKey(call(1), ino, testKey); err != nil || !s.Options.IsRevoked || l.Err() != nil {
-			t.Errorf("the holder learns %+v, %v, and its lock has the error %v", s, err, l.Err())
+			t.Errorf("CheckKey = %+v, %v, and the lock's error = %v; want a revoked record and no errors", s, err, l.Err())
 		}
 	})
 }
@@ -82,13 +82,13 @@ func TestKeyHasNoLeaseWithoutRenewals(t *testing.T) {
 		time.Sleep(r.h.SessionTTL())
 		synctest.Wait()
 		if _, left, err := r.h.CheckKey(call(1), ino, testKey); err != nil || left != 0 {
-			t.Errorf("the holder learns %v, %v", left, err)
+			t.Errorf("CheckKey = %v left, %v; want 0 and nil", left, err)
 		}
 		r.m.SetDeliveryPaused(false)
 	})
 }
 
-func TestHoldIsRepeatedOnItsHostAndReleasedOnAny(t *testing.T) {
+func TestHoldIsUpdatedOnItsHostAndReleasedOnAny(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, _ := r.hosts(2)
 		ino := r.make("/a")
@@ -105,7 +105,7 @@ func TestHoldIsRepeatedOnItsHostAndReleasedOnAny(t *testing.T) {
 		r.mustFail(hosts[1].ReclaimHold(call(2), l, anyHost), lockd.ErrNoKey)
 		r.must(hosts[1].ReclaimHold(call(1), l, anyHost))
 		if terms, _ := hosts[1].HoldOptionsOf(&hosts[1].Locks(ino)[0]); terms == nil || terms.Note != "new" {
-			t.Fatalf("the other host finds the terms %+v", terms)
+			t.Fatalf("hold options on the other host = %+v, want the note \"new\"", terms)
 		}
 		r.must(hosts[1].EndPersistence(call(1), l))
 		r.mustHaveRecords()

@@ -57,14 +57,14 @@ func TestNextHolderWaitsForTheDeathOfAFencedOne(t *testing.T) {
 				close(r.g.dead)
 				start := time.Now()
 				if next.mustEnd(nil); time.Since(start) > 100*time.Millisecond {
-					t.Errorf("the lock passed on after %v", time.Since(start))
+					t.Errorf("the next holder got the lock after %v, want at most 100ms", time.Since(start))
 				}
 			})
 		})
 	}
 }
 
-func TestNextHolderWaitsForTheCloseOfOneWithAGrace(t *testing.T) {
+func TestNextHolderWaitsForCloseDuringGracePeriod(t *testing.T) {
 	for name, lose := range losses {
 		t.Run(name, func(t *testing.T) {
 			fenceBubble(t, func(r *fenceRig) {
@@ -79,7 +79,7 @@ func TestNextHolderWaitsForTheCloseOfOneWithAGrace(t *testing.T) {
 				r.h.Release(l)
 				start := time.Now()
 				if next.mustEnd(nil); time.Since(start) > 100*time.Millisecond {
-					t.Errorf("the lock passed on after %v", time.Since(start))
+					t.Errorf("the next holder got the lock after %v, want at most 100ms", time.Since(start))
 				}
 				r.guardSaw()
 			})
@@ -101,7 +101,7 @@ func TestHolderThatDoesNotDieKeepsItsLockForOneSession(t *testing.T) {
 				next.mustEnd(nil)
 				r.guardSaw("kill 1 /vms/a kill")
 				if waited := time.Since(start); waited.Round(time.Second) != state.DefaultTTL {
-					t.Errorf("the lock passed on after %v", waited)
+					t.Errorf("the next holder got the lock after %v, want one session TTL", waited)
 				}
 			})
 		})
@@ -142,7 +142,7 @@ func TestRevokeLimitsTheWaitForWriters(t *testing.T) {
 		time.Sleep(time.Second)
 		listed := r.other.Locks(r.file)
 		if len(listed) != 1 || listed[0].PID != 1 || listed[0].Mode != queue.EX {
-			r.Fatalf("another host lists %+v", listed)
+			r.Fatalf("remote listing = %+v, want process 1 in EX", listed)
 		}
 		r.must(r.other.Revoke(call(5), &listed[0], "revoked"))
 		r.lockOnce(r.other, r.file).mustWait().mustEnd(nil)
@@ -164,7 +164,7 @@ func TestRevokedByteRangesStayUntilTheOwnerIsDead(t *testing.T) {
 	})
 }
 
-func TestEndOfAMountIsNoEndOfItsHolders(t *testing.T) {
+func TestUnmountKeepsLocksUntilHoldersTerminate(t *testing.T) {
 	fenceBubble(t, func(r *fenceRig) {
 		plain := r.make("/plain")
 		l := r.lock(plain, queue.EX, 1)
@@ -189,7 +189,7 @@ func TestHostDoesNotEndALostSessionBeforeItsHolders(t *testing.T) {
 		// lease's safety margin.
 		time.Sleep(220 * time.Millisecond)
 		if !r.hasSession(session) {
-			t.Error("the session has ended before its time")
+			t.Error("the session was closed before it expired")
 		}
 		time.Sleep(time.Second)
 		if r.hasSession(session) || r.h.Session() == 0 {
@@ -213,7 +213,7 @@ func TestSessionWithFencedLocksExpires(t *testing.T) {
 				r.must(r.h.CloseWithin(time.Second))
 				r.start(lockd.Config{Name: r.h.Name(), UnusedInstances: []uint32{r.h.InstanceID()}})
 				if !r.hasSession(session) {
-					t.Error("the session has ended before its time")
+					t.Error("the session was closed before it expired")
 				}
 				if time.Sleep(state.DefaultTTL + time.Second); r.hasSession(session) {
 					t.Error("the session does not expire")
@@ -223,7 +223,7 @@ func TestSessionWithFencedLocksExpires(t *testing.T) {
 	}
 }
 
-func TestDrainWaitsForNoOtherHolder(t *testing.T) {
+func TestDrainDoesNotWaitForUnfencedHolders(t *testing.T) {
 	fenceBubble(t, func(r *fenceRig) {
 		r.lock(r.make("/plain"), queue.EX, 1)
 		r.lock(r.file, queue.CR, 1)
@@ -231,12 +231,12 @@ func TestDrainWaitsForNoOtherHolder(t *testing.T) {
 		cancel()
 		start := time.Now()
 		if r.h.Drain(ctx); time.Since(start) > 0 {
-			t.Errorf("Drain took %v", time.Since(start))
+			t.Errorf("Drain took %v, want no wait", time.Since(start))
 		}
 	})
 }
 
-func TestGuardLearnsOfClosesWhileAHolderIsBeingEnded(t *testing.T) {
+func TestGuardLearnsOfClosesDuringTermination(t *testing.T) {
 	fenceBubble(t, func(r *fenceRig) {
 		l := r.lock(r.file, queue.EX, 1)
 		r.must(r.h.SetGrace(l, time.Second))

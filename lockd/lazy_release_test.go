@@ -58,7 +58,7 @@ func TestLockPerKeyCostsOneEntry(t *testing.T) {
 	}
 }
 
-func TestWhatEndsTheWaitOfALazyRelease(t *testing.T) {
+func TestLazyReleaseIsFlushedByEachTrigger(t *testing.T) {
 	type scene struct {
 		*rig
 		other     *lockd.Host
@@ -88,7 +88,7 @@ func TestWhatEndsTheWaitOfALazyRelease(t *testing.T) {
 			synctest.Wait()
 			isReleased := func() bool { return r.log.View().HostLock(file, r.h.Session()) == queue.None }
 			if isReleased() || !r.h.IsReleasingLazily(file) {
-				r.Fatalf("%s: the release has not waited", name)
+				r.Fatalf("%s: the release was not delayed", name)
 			}
 			start := time.Now()
 			c.cause(scene{r, hosts[1], dir, file})
@@ -129,7 +129,7 @@ func TestTryLockOfANewKeyFailsImmediatelyWithoutALease(t *testing.T) {
 
 // Processes on three hosts contend for a few keys over a slow log, while one host is occasionally
 // partitioned.
-func TestKeysExcludeAndLeaveNothing(t *testing.T) {
+func TestEphemeralKeysAreExclusiveAndLeaveNoFiles(t *testing.T) {
 	for seed := range uint64(20) {
 		bubble(t, func(r *rig) {
 			hosts, members := r.hosts(3)
@@ -147,7 +147,7 @@ func TestKeysExcludeAndLeaveNothing(t *testing.T) {
 						key := random.IntN(len(holders))
 						l, _, err := lockKey(h, pid+1, dir, fmt.Sprint(key))
 						if err != nil {
-							r.Errorf("seed %d: %v", seed, err)
+							r.Errorf("seed %d: locking a key: %v", seed, err)
 							return
 						}
 						if holders[key].Add(1) > 1 {

@@ -16,7 +16,7 @@ func TestLinearizableReadWaitsForTheEntryAndProposesNothing(t *testing.T) {
 		ino := r.make("new")
 		r.must(slow.AwaitLinearizable(nil))
 		if slow.View().Node(ino) == nil || member.Proposals() != proposals {
-			t.Errorf("the new file is %v, after %d proposals", slow.View().Node(ino), member.Proposals()-proposals)
+			t.Errorf("the new file = %v after %d proposals, want it to exist after none", slow.View().Node(ino), member.Proposals()-proposals)
 		}
 	})
 }
@@ -27,7 +27,7 @@ func TestLinearizableReadOfAHostThatHearsNothingFails(t *testing.T) {
 		member.SetDeliveryPaused(true)
 		r.make("new")
 		if err := deaf.AwaitLinearizable(nil); !errors.Is(err, lockd.ErrNoQuorum) {
-			t.Errorf("the read: %v", err)
+			t.Errorf("AwaitLinearizable = %v, want ErrNoQuorum", err)
 		}
 		member.SetDeliveryPaused(false)
 	})

@@ -17,7 +17,7 @@ func (r *rig) confirm(on *lockd.Host, l lockd.LockRef, held bool, want error) {
 		r.Fatal(err)
 	}
 	if got, err := on.ConfirmLock(nil, l); got != held || !errors.Is(err, want) {
-		r.Errorf("%s says of %+v: %v, %v, want %v, %v", on.Name(), l, got, err, held, want)
+		r.Errorf("%s: ConfirmLock(%+v) = %v, %v; want %v, %v", on.Name(), l, got, err, held, want)
 	}
 }
 
@@ -81,11 +81,11 @@ func TestHoldsLockWaitsForClosedDescriptors(t *testing.T) {
 		h := lockd.New(lockd.Config{Name: "host1"})
 		h.OnConfirm(func(context.Context, uint64) error { return settled })
 		if held, err := h.HoldsLock(t.Context(), lockd.LockRef{Ino: 1, Mode: queue.EX}); held || err != nil {
-			t.Errorf("no lock: %v, %v", held, err)
+			t.Errorf("HoldsLock without a lock = %v, %v; want false, nil", held, err)
 		}
 		settled = context.DeadlineExceeded
 		if held, err := h.HoldsLock(t.Context(), lockd.LockRef{Ino: 1, Mode: queue.EX}); held || !errors.Is(err, settled) {
-			t.Errorf("a descriptor that is being closed: %v, %v", held, err)
+			t.Errorf("HoldsLock with a pending close = %v, %v; want false and the timeout", held, err)
 		}
 	})
 }

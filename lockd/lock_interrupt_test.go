@@ -46,9 +46,9 @@ func TestInterruptedKeepsItsPlace(t *testing.T) {
 	})
 }
 
-// TestInterruptedEnds checks that an interrupted request that is not retried is withdrawn, which
-// unblocks the next one.
-func TestInterruptedEnds(t *testing.T) {
+// TestInterruptedRequestIsWithdrawnUnlessRetried checks that an interrupted request that is not
+// retried is withdrawn, which unblocks the next one.
+func TestInterruptedRequestIsWithdrawnUnlessRetried(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		reader := r.lock(ino, queue.PR, 1)
@@ -59,7 +59,7 @@ func TestInterruptedEnds(t *testing.T) {
 		start := time.Now()
 		second.mustEnd(nil)
 		if d := time.Since(start); d != 20*time.Millisecond {
-			t.Errorf("held up for %v", d)
+			t.Errorf("the next request was delayed by %v, want 20ms", d)
 		}
 		third := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX, ResumeWithin: time.Hour}).mustWait()
 		fourth := r.request(4, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
@@ -73,9 +73,9 @@ func TestInterruptedEnds(t *testing.T) {
 	})
 }
 
-// TestInterruptedGranted checks a grant that arrives after an interrupt, both when the request is
-// retried and when it is not.
-func TestInterruptedGranted(t *testing.T) {
+// TestGrantAfterInterruptCanBeClaimed checks a grant that arrives after an interrupt, both when the
+// request is retried and when it is not.
+func TestGrantAfterInterruptCanBeClaimed(t *testing.T) {
 	for _, claim := range []bool{true, false} {
 		bubble(t, func(r *rig) {
 			ino := r.make("/a")
@@ -91,11 +91,11 @@ func TestInterruptedGranted(t *testing.T) {
 			if claim {
 				got := r.again(2, first.l, req).mustEnd(nil)
 				if got.parked.Load() != 0 || first.l.Token() == 0 {
-					t.Errorf("parked %d, token %d", got.parked.Load(), first.l.Token())
+					t.Errorf("the retry parked %d times and got token %d, want no parking and a token", got.parked.Load(), first.l.Token())
 				}
 				// A request queued before the grant also causes a blocking notice.
 				if told := rec.kinds(); told != "blocking:EX" {
-					t.Errorf("told %q", told)
+					t.Errorf("notices = %q, want \"blocking:EX\"", told)
 				}
 				time.Sleep(time.Second)
 				second.mustWait()
@@ -120,7 +120,7 @@ func TestOtherRequestEndsTheInterruptedOne(t *testing.T) {
 		a := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX, ResumeWithin: time.Hour}).mustWait()
 		a.interrupted()
 		if err := r.h.Lock(call(2), a.l, lockd.Request{Ino: ino, Mode: queue.PR}); err != nil {
-			t.Errorf("another mode: %v", err)
+			t.Errorf("request in another mode = %v, want success", err)
 		}
 		r.h.Release(a.l)
 		r.h.Release(holder)
@@ -180,8 +180,9 @@ func TestInterruptedConversionToPRKeepsCW(t *testing.T) {
 	})
 }
 
-// TestInterruptedLost checks that an interrupted request can be retried after the session is lost.
-func TestInterruptedLost(t *testing.T) {
+// TestInterruptedRequestSurvivesSessionLoss checks that an interrupted request can be retried after
+// the session is lost.
+func TestInterruptedRequestSurvivesSessionLoss(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		holder := r.lock(ino, queue.EX, 1)
@@ -203,7 +204,7 @@ func TestInterruptedLost(t *testing.T) {
 		r.log.EndSession(r.h.Session())
 		synctest.Wait()
 		if err := waiting.l.Err(); err != nil {
-			t.Errorf("what nobody had is lost: %v", err)
+			t.Errorf("error of an unclaimed grant after the session was lost = %v, want nil", err)
 		}
 		r.again(2, waiting.l, req).mustEnd(nil)
 		r.h.Release(waiting.l)

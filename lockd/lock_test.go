@@ -20,9 +20,9 @@ import (
 
 var modes = []queue.Mode{queue.NL, queue.CR, queue.CW, queue.PR, queue.PW, queue.EX}
 
-// TestTryFollowsTheCompatibilityOfModes checks a try-lock in every mode against a held lock in
+// TestTryLockFollowsModeCompatibility checks a try-lock in every mode against a held lock in
 // every mode.
-func TestTryFollowsTheCompatibilityOfModes(t *testing.T) {
+func TestTryLockFollowsModeCompatibility(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		for _, held := range modes {
@@ -57,7 +57,7 @@ func TestWaitAndRelease(t *testing.T) {
 		third.mustWait()
 		r.mode(second.l, queue.EX)
 		if first.Token() != 0 || second.l.Token() == 0 {
-			t.Errorf("tokens %d, %d", first.Token(), second.l.Token())
+			t.Errorf("tokens = %d for the released lock and %d for the new one, want zero and nonzero", first.Token(), second.l.Token())
 		}
 		r.h.Release(second.l)
 		third.mustEnd(nil)
@@ -66,23 +66,23 @@ func TestWaitAndRelease(t *testing.T) {
 	})
 }
 
-// TestPark checks that a request parks if it has to inspect processes, but not if it is granted or
-// refused immediately.
-func TestPark(t *testing.T) {
+// TestOnlySlowRequestsPark checks that a request parks if it has to inspect processes, but not if
+// it is granted or refused immediately.
+func TestOnlySlowRequestsPark(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		r.h.Release(r.lock(ino, queue.EX, 1))
 		warm := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil)
 		if warm.parked.Load() != 0 {
-			t.Errorf("a warm lock parked %d times", warm.parked.Load())
+			t.Errorf("a cached grant parked %d times, want 0", warm.parked.Load())
 		}
 		try := r.request(3, lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
 		if try.parked.Load() != 0 || r.procs.looks != 0 {
-			t.Errorf("a try of what is held parked %d times, with %d process look-ups", try.parked.Load(), r.procs.looks)
+			t.Errorf("a try-lock on a held file parked %d times with %d process lookups, want 0 and 0", try.parked.Load(), r.procs.looks)
 		}
 		above := r.request(4, lockd.Request{Ino: state.Root, Mode: queue.EX, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
 		if above.parked.Load() != 1 || r.procs.looks != 1 {
-			t.Errorf("a try that had to look at processes parked %d times, with %d look-ups", above.parked.Load(), r.procs.looks)
+			t.Errorf("a try-lock on the directory parked %d times with %d process lookups, want 1 and 1", above.parked.Load(), r.procs.looks)
 		}
 		r.h.Release(warm.l)
 	})
@@ -95,7 +95,7 @@ func TestTimeout(t *testing.T) {
 		start := time.Now()
 		r.request(2, lockd.Request{Ino: ino, Mode: queue.PR, Wait: 5 * time.Second}).mustEnd(lockd.ErrTimeout)
 		if d := time.Since(start); d != 5*time.Second {
-			t.Errorf("it took %v", d)
+			t.Errorf("the request timed out after %v, want 5s", d)
 		}
 		r.h.Release(l)
 		r.mustBeEmpty()
@@ -146,10 +146,10 @@ func TestLockErrors(t *testing.T) {
 		}
 		held := r.lock(a, queue.EX, 1)
 		if err := r.h.Lock(call(1), held, lockd.Request{Ino: a, Mode: queue.NL}); err != lockd.ErrBusy {
-			t.Errorf("lock of a held lock: %v", err)
+			t.Errorf("Lock on a held Lock = %v, want ErrBusy", err)
 		}
 		if err := r.h.Convert(call(1), &l, lockd.Request{Mode: queue.EX}); err != lockd.ErrBusy {
-			t.Errorf("conversion of nothing: %v", err)
+			t.Errorf("Convert on an unheld Lock = %v, want ErrBusy", err)
 		}
 		waiting := r.request(2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 		r.request(3, lockd.Request{Ino: a, Mode: queue.EX}).mustEnd(lockd.ErrNoLocks)
@@ -173,7 +173,7 @@ func TestFreeLockIsGrantedAtTheLimitOfWaiters(t *testing.T) {
 		r.request(3, lockd.Request{Ino: busy, Mode: queue.EX, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
 		r.request(3, lockd.Request{Ino: busy, Mode: queue.EX, Flags: queue.Try}).mustEnd(lockd.ErrBusy)
 		if err := r.h.LockAsync(call(3), new(lockd.Lock), lockd.Request{Ino: busy, Mode: queue.EX}); err != lockd.ErrNoLocks {
-			t.Errorf("an asynchronous request for a held lock: %v", err)
+			t.Errorf("asynchronous request beyond the waiter limit = %v, want ErrNoLocks", err)
 		}
 		for i, flags := range []queue.Flags{0, queue.NoQueue} {
 			var l lockd.Lock
@@ -213,14 +213,14 @@ func TestConvert(t *testing.T) {
 		l := r.lock(ino, queue.PR, 1)
 		other := r.lock(ino, queue.PR, 2)
 		if err := r.h.Convert(call(1), l, lockd.Request{Mode: queue.EX, Flags: queue.NoQueue}); err != lockd.ErrBusy {
-			t.Errorf("try: %v", err)
+			t.Errorf("non-blocking conversion = %v, want ErrBusy", err)
 		}
 		r.mode(l, queue.PR)
 		up := r.callAsync(1, l, func(c *lockd.Call, l *lockd.Lock) error { return r.h.Convert(c, l, lockd.Request{Mode: queue.EX}) }).mustWait()
 		// This request queues behind the conversion.
 		newcomer := r.request(3, lockd.Request{Ino: ino, Mode: queue.CR}).mustWait()
 		if err := r.h.Convert(call(2), other, lockd.Request{Mode: queue.NL}); err != nil {
-			t.Errorf("down: %v", err)
+			t.Errorf("conversion to NL = %v, want success", err)
 		}
 		up.mustEnd(nil)
 		r.mode(l, queue.EX)
@@ -232,10 +232,10 @@ func TestConvert(t *testing.T) {
 		newcomer.mustEnd(nil)
 		r.h.Release(newcomer.l)
 		if err := r.h.Convert(call(1), l, lockd.Request{Mode: queue.EX}); err != nil || l.Token() <= token {
-			t.Errorf("up again: %v, token %d after %d", err, l.Token(), token)
+			t.Errorf("conversion back to EX: error %v, token %d; want nil and more than %d", err, l.Token(), token)
 		}
 		if err := r.h.Convert(call(1), l, lockd.Request{Mode: queue.EX, Flags: queue.QueCvt}); err != lockd.ErrFlags {
-			t.Errorf("quecvt to what it has: %v", err)
+			t.Errorf("conversion to the same mode with QueCvt = %v, want ErrFlags", err)
 		}
 		r.h.Release(l)
 		r.h.Release(other)
@@ -251,7 +251,7 @@ func TestConvertWithdrawn(t *testing.T) {
 		l, other := r.lock(ino, queue.PR, 1), r.lock(ino, queue.PR, 2)
 		up := r.callAsync(1, l, func(c *lockd.Call, l *lockd.Lock) error { return r.h.Convert(c, l, lockd.Request{Mode: queue.EX}) }).mustWait()
 		if err := r.h.Convert(call(1), l, lockd.Request{Mode: queue.NL}); err != lockd.ErrBusy {
-			t.Errorf("a second conversion meanwhile: %v", err)
+			t.Errorf("second concurrent conversion = %v, want ErrBusy", err)
 		}
 		close(up.cancel)
 		up.mustEnd(lockd.ErrInterrupted)
@@ -279,7 +279,7 @@ func TestTokensGrow(t *testing.T) {
 			mode := []queue.Mode{queue.EX, queue.PW, queue.PR, queue.CW}[i%4]
 			l := r.lock(ino, mode, 1)
 			if token := l.Token(); mode.Writes() && token <= last || token < last {
-				t.Fatalf("token %d of %v after %d", token, mode, last)
+				t.Fatalf("token %d for %v did not increase from %d", token, mode, last)
 			}
 			last = l.Token()
 			r.h.Release(l)
@@ -302,9 +302,9 @@ func TestHierarchy(t *testing.T) {
 	})
 }
 
-// TestOwnIntents checks that process P, which holds db/x, can lock db/y and then db itself, even
-// though process Q is already waiting for db.
-func TestOwnIntents(t *testing.T) {
+// TestOwnLocksDoNotBlockRequestsInTheirDirectory checks that process P, which holds db/x, can lock
+// db/y and then db itself, even though process Q is already waiting for db.
+func TestOwnLocksDoNotBlockRequestsInTheirDirectory(t *testing.T) {
 	bubble(t, func(r *rig) {
 		const p, q = 10, 20
 		dir, x, y := r.make("/db/"), r.make("/db/x"), r.make("/db/y")
@@ -327,9 +327,9 @@ func TestOwnIntents(t *testing.T) {
 	})
 }
 
-// TestOwnIntentsTry checks that a try-lock also recognizes the locks that its process has
-// inherited.
-func TestOwnIntentsTry(t *testing.T) {
+// TestTryLockRecognizesInheritedLocks checks that a try-lock also recognizes the locks that its
+// process has inherited.
+func TestTryLockRecognizesInheritedLocks(t *testing.T) {
 	bubble(t, func(r *rig) {
 		dir, x := r.make("/db/"), r.make("/db/x")
 		r.lock(x, queue.EX, 10)
@@ -340,9 +340,9 @@ func TestOwnIntentsTry(t *testing.T) {
 	})
 }
 
-// TestOwnerSeenLate checks that a waiting request below a directory is still granted after another
-// process starts waiting for the directory.
-func TestOwnerSeenLate(t *testing.T) {
+// TestWaiterBelowDirectoryIsNotBlockedByLaterRequest checks that a waiting request below a
+// directory is still granted after another process starts waiting for the directory.
+func TestWaiterBelowDirectoryIsNotBlockedByLaterRequest(t *testing.T) {
 	bubble(t, func(r *rig) {
 		const p, q = 10, 20
 		dir, x, y := r.make("/db/"), r.make("/db/x"), r.make("/db/y")
@@ -371,7 +371,7 @@ func TestReleasedDuringLookup(t *testing.T) {
 		var l lockd.Lock
 		r.procs.during = func() { r.h.Release(&l) }
 		if err := r.h.Lock(call(3), &l, lockd.Request{Ino: ino, Mode: queue.EX}); err != lockd.ErrInterrupted {
-			t.Errorf("released by somebody else: %v", err)
+			t.Errorf("Lock released during the lookup = %v, want ErrInterrupted", err)
 		}
 		r.h.Release(second.l)
 		r.mustBeEmpty()
@@ -390,24 +390,24 @@ func TestTTL(t *testing.T) {
 		start := time.Now()
 		second.mustEnd(nil)
 		if d := time.Since(start); d != 3*time.Second {
-			t.Errorf("taken away after %v", d)
+			t.Errorf("the lock expired after %v, want 3s", d)
 		}
 		if l.Err() != lockd.ErrLost || r.h.CheckLock(l) != lockd.ErrLost || l.Mode() != queue.None {
-			t.Errorf("after its time: %v, mode %v", l.Err(), l.Mode())
+			t.Errorf("after the TTL: error %v, mode %v; want ErrLost and no mode", l.Err(), l.Mode())
 		}
 		if got := rec.kinds(); got != "blocking:EX lost" {
-			t.Errorf("told %q", got)
+			t.Errorf("notices = %q, want \"blocking:EX lost\"", got)
 		}
 		if err := r.h.Lock(call(1), l, lockd.Request{Ino: ino, Mode: queue.EX}); err != lockd.ErrLost {
-			t.Errorf("lock of a lost one: %v", err)
+			t.Errorf("Lock on a lost Lock = %v, want ErrLost", err)
 		}
 		if err := r.h.Convert(call(1), l, lockd.Request{Mode: queue.NL}); err != lockd.ErrLost {
-			t.Errorf("conversion of a lost one: %v", err)
+			t.Errorf("Convert on a lost Lock = %v, want ErrLost", err)
 		}
 		r.h.Release(l)
 		r.h.Release(second.l) // stops its TTL timer
 		if err := r.h.Lock(call(1), l, lockd.Request{Ino: ino, Mode: queue.EX}); err != nil || r.h.CheckLock(l) != nil {
-			t.Errorf("lock again: %v", err)
+			t.Errorf("Lock after Release = %v, want a valid lock", err)
 		}
 		time.Sleep(time.Minute)
 		if l.Err() != nil {
@@ -439,7 +439,7 @@ func TestTTLDuringCommit(t *testing.T) {
 		commit.mustEnd(nil)
 		next.mustEnd(nil)
 		if v := r.h.View().Node(ino).Value; string(v) != "new" || l.Err() != lockd.ErrLost {
-			t.Errorf("the next one has the lock and sees %q; the first one's is lost: %v", v, l.Err())
+			t.Errorf("next holder's value = %q, first holder's error = %v; want \"new\" and ErrLost", v, l.Err())
 		}
 	})
 }
@@ -460,7 +460,7 @@ func TestAbandonedCommitPrecedesTheNextHolder(t *testing.T) {
 		r.m.SetDeliveryPaused(false)
 		next.mustEnd(nil)
 		if v := r.h.View().Node(ino).Value; string(v) != "late" {
-			t.Errorf("the next one has the lock and sees %q", v)
+			t.Errorf("next holder's value = %q, want \"late\"", v)
 		}
 	})
 }
@@ -487,7 +487,7 @@ func TestConversionKeepsSetsOrEndsTheTTL(t *testing.T) {
 			}
 			info, _ := r.h.DescribeLock(l)
 			if left := info.TTL; c.ends == 0 && left != 0 || c.ends != 0 && left != c.ends-time.Since(start) {
-				t.Errorf("to %v for %v: %v are left", c.mode, c.ttl, left)
+				t.Errorf("conversion to %v with TTL %v: wrong remaining TTL %v", c.mode, c.ttl, left)
 			}
 			if c.mode == queue.EX && l.Token() != token {
 				t.Errorf("the token was %d and is %d", token, l.Token())
@@ -495,7 +495,7 @@ func TestConversionKeepsSetsOrEndsTheTTL(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		if l.Err() != lockd.ErrLost || rec.kinds() != "lost" {
-			t.Errorf("after its time: %v, told %q", l.Err(), rec.kinds())
+			t.Errorf("after the TTL: error %v, notices %q; want ErrLost and \"lost\"", l.Err(), rec.kinds())
 		}
 		r.h.Release(l)
 	})
@@ -517,24 +517,24 @@ func TestLockAsync(t *testing.T) {
 		}
 		enqueue(0, 0, nil)
 		if got := rec[0].kinds(); got != "granted" {
-			t.Errorf("first: %q", got)
+			t.Errorf("first request's notices = %q, want \"granted\"", got)
 		}
 		enqueue(1, 0, nil)
 		enqueue(2, queue.NoQueue, lockd.ErrBusy)
 		enqueue(2, 0, nil)
 		enqueue(3, 0, nil)
 		if got := rec[0].kinds(); got != "blocking:EX" {
-			t.Errorf("the holder is told %q", got)
+			t.Errorf("holder's notices = %q, want \"blocking:EX\"", got)
 		}
 		r.h.Release(ls[2]) // withdraws the request
 		r.h.Release(ls[0])
 		if got := rec[1].kinds(); got != "granted blocking:EX" {
-			t.Errorf("second: %q", got)
+			t.Errorf("second request's notices = %q, want \"granted blocking:EX\"", got)
 		}
 		r.h.Release(ls[1])
 		for i, want := range []string{"", "", "", "granted"} {
 			if got := rec[i].kinds(); i != 1 && got != want {
-				t.Errorf("in the end %d: %q, want %q", i, got, want)
+				t.Errorf("final notices of lock %d = %q, want %q", i, got, want)
 			}
 		}
 		r.mode(ls[3], queue.EX)
@@ -557,7 +557,7 @@ func TestLockAsyncFails(t *testing.T) {
 		synctest.Wait()
 		list := rec.take()
 		if len(list) != 1 || list[0].Kind != notice.Failed || list[0].Err != lockd.ErrDraining || list[0].Wanted != queue.EX {
-			t.Errorf("told %+v", list)
+			t.Errorf("notices = %+v, want one failure with ErrDraining", list)
 		}
 	})
 }
@@ -577,7 +577,7 @@ func TestConvertAsync(t *testing.T) {
 		check := func(want string, mode queue.Mode) {
 			t.Helper()
 			if got := told.kinds(); got != want {
-				t.Errorf("told %q, want %q", got, want)
+				t.Errorf("notices = %q, want %q", got, want)
 			}
 			r.mode(first, mode)
 		}
@@ -591,14 +591,14 @@ func TestConvertAsync(t *testing.T) {
 		convert(first, 1, lockd.Request{Mode: queue.EX, Wait: time.Second})
 		check("", queue.PR)
 		if err := r.h.ConvertAsync(call(1), first, lockd.Request{Mode: queue.EX}); err != lockd.ErrBusy {
-			t.Errorf("a second conversion: %v", err)
+			t.Errorf("second concurrent conversion = %v, want ErrBusy", err)
 		}
 		time.Sleep(time.Second)
 		check("failed:EX", queue.PR)
 
 		convert(first, 1, lockd.Request{Mode: queue.EX})
 		if !r.h.Cancel(first) || r.h.Cancel(first) {
-			t.Error("only the first Cancel has something to withdraw")
+			t.Error("want the first Cancel to return true and the second false")
 		}
 		check("", queue.PR)
 
@@ -610,7 +610,7 @@ func TestConvertAsync(t *testing.T) {
 		time.Sleep(time.Second)
 		list := second.Listener.(*recorder).take()
 		if last := list[len(list)-1]; last.Kind != notice.Failed || last.Err != lockd.ErrDeadlock {
-			t.Errorf("after %v the younger conversion is told %v", time.Since(start), list)
+			t.Errorf("after %v, the younger conversion's notices = %v, want ErrDeadlock last", time.Since(start), list)
 		}
 		check("blocking:EX deadlock:EX", queue.PR)
 		r.h.Release(second)
@@ -620,8 +620,8 @@ func TestConvertAsync(t *testing.T) {
 	})
 }
 
-// TestListenerMayCall checks that a listener can release its lock from within a notice.
-func TestListenerMayCall(t *testing.T) {
+// TestListenerCanReleaseItsLock checks that a listener can release its lock from within a notice.
+func TestListenerCanReleaseItsLock(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		l := new(lockd.Lock)
@@ -656,7 +656,7 @@ func TestInterruptsRaceGrants(t *testing.T) {
 					n--
 				}
 				if n > 0 && !queue.Compatible(mode, other) {
-					t.Errorf("%v and %v at once", mode, other)
+					t.Errorf("incompatible modes %v and %v are held together", mode, other)
 				}
 			}
 		}
@@ -682,7 +682,7 @@ func TestInterruptsRaceGrants(t *testing.T) {
 					}
 					if err != nil {
 						if l.Mode() != queue.None {
-							t.Errorf("%v, and mode %v", err, l.Mode())
+							t.Errorf("Lock failed with %v, but the mode is %v", err, l.Mode())
 						}
 						continue
 					}
@@ -739,12 +739,13 @@ func TestWarmPathAllocatesNothing(t *testing.T) {
 		h.Release(&l)
 	})
 	if n != 0 {
-		t.Errorf("%v allocations", n)
+		t.Errorf("a cached grant made %v allocations, want 0", n)
 	}
 }
 
-// TestThreadEnds checks that a lock still belongs to its process after the requesting thread exits.
-func TestThreadEnds(t *testing.T) {
+// TestLockBelongsToProcessAfterThreadExits checks that a lock still belongs to its process after
+// the requesting thread exits.
+func TestLockBelongsToProcessAfterThreadExits(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		r.procs.set(func(p *processes) { p.of[5], p.of[6] = 1, 1 })
@@ -752,12 +753,12 @@ func TestThreadEnds(t *testing.T) {
 		time.Sleep(time.Second)
 		r.procs.set(func(p *processes) { p.gone[5] = true })
 		if list := r.h.Locks(ino); list[0].PID != 5 || list[0].Tgid != 1 || list[0].Comm != "commB" {
-			t.Errorf("listed as %+v", list[0])
+			t.Errorf("listing = %+v, want thread 5 of process 1 (commB)", list[0])
 		}
 		r.request(6, lockd.Request{Ino: ino, Mode: queue.PR}).mustEnd(lockd.ErrDeadlock)
 		r.h.Release(l)
 		if list := r.h.Locks(ino); len(list) != 0 {
-			t.Errorf("left: %+v", list)
+			t.Errorf("listing after the release = %+v, want none", list)
 		}
 	})
 }

@@ -110,11 +110,11 @@ func TestDeadlockAndLossNotices(t *testing.T) {
 		r.converting(second, 2, queue.EX, 0).mustEnd(lockd.ErrDeadlock)
 		got := lines(s)
 		if !strings.Contains(got, "deadlock mode=PR wanted=EX by=host1:2 comm=commC path=/a") || strings.Count(got, "deadlock ") != 1 {
-			t.Errorf("got\n%s", got)
+			t.Errorf("want one deadlock notice for process 2, got\n%s", got)
 		}
 		r.log.EndSession(r.h.Session())
 		if got := lines(s); strings.Count(got, "lost mode=PR") != 2 || !strings.Contains(got, "reason=") {
-			t.Errorf("got\n%s", got)
+			t.Errorf("want two lost notices with a reason, got\n%s", got)
 		}
 	})
 }
@@ -153,7 +153,7 @@ func TestOverflow(t *testing.T) {
 		r.make("/h")
 		expect(t, lines(s), "created by=host1 path=/g", "created by=host1 path=/h")
 		if wakes != 2 {
-			t.Errorf("woken %d times", wakes)
+			t.Errorf("the subscriber was woken %d times, want 2", wakes)
 		}
 		s.Close()
 		s.Close()
@@ -202,10 +202,10 @@ func TestValueNotices(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := mine.Listener.(*recorder).kinds(); got != "" {
-			t.Errorf("the committer is told %q", got)
+			t.Errorf("committer's notices = %q, want none", got)
 		}
 		if got := theirs.Listener.(*recorder).kinds(); got != "value" {
-			t.Errorf("the other is told %q", got)
+			t.Errorf("other holder's notices = %q, want \"value\"", got)
 		}
 	})
 }
@@ -221,29 +221,29 @@ func TestBlockingOncePerMode(t *testing.T) {
 		a := r.request(2, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
 		b := r.request(3, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
 		if !r.h.IsBlocking(l) {
-			t.Error("it blocks nobody")
+			t.Error("IsBlocking = false with waiters, want true")
 		}
 		c := r.request(4, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		if got := rec.kinds(); got != "blocking:PR blocking:EX" {
-			t.Errorf("told %q", got)
+			t.Errorf("notices = %q, want \"blocking:PR blocking:EX\"", got)
 		}
 		for _, x := range []*pendingCall{a, b, c} {
 			close(x.cancel)
 			x.mustEnd(lockd.ErrInterrupted)
 		}
 		if r.h.IsBlocking(l) {
-			t.Error("it still blocks somebody")
+			t.Error("IsBlocking = true without waiters, want false")
 		}
 		r.request(6, lockd.Request{Ino: ino, Mode: queue.PR, Wait: time.Second}).mustEnd(lockd.ErrTimeout)
 		if got := rec.kinds(); got != "blocking:PR" {
-			t.Errorf("told %q", got)
+			t.Errorf("notices = %q, want \"blocking:PR\"", got)
 		}
 		r.h.Release(l)
 		r.must(r.h.Lock(call(1), l, lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoBAST}))
 		s := r.h.Subscribe(notice.Filter{Ino: ino})
 		r.request(7, lockd.Request{Ino: ino, Mode: queue.PR, Wait: time.Second}).mustEnd(lockd.ErrTimeout)
 		if got := rec.kinds(); got != "" {
-			t.Errorf("with nobast, told %q", got)
+			t.Errorf("notices with NoBAST = %q, want none", got)
 		}
 		expect(t, lines(s), fmt.Sprintf("blocking mode=EX wanted=PR by=host1:7 comm=commH path=/a token=%d", l.Token()))
 	})
@@ -269,7 +269,7 @@ func TestLocksListing(t *testing.T) {
 		time.Sleep(200 * time.Millisecond) // until everything is reported
 		list := r.h.Locks(ino)
 		if len(list) < 4 {
-			t.Fatalf("%d locks: %+v", len(list), list)
+			t.Fatalf("listed %d locks, want at least 4: %+v", len(list), list)
 		}
 		held, first, second := list[0], list[1], list[2]
 		blockers := func(l lockd.LockInfo) []notice.ProcessIdentity {
@@ -278,25 +278,25 @@ func TestLocksListing(t *testing.T) {
 		}
 		if held.Mode != queue.EX || held.PID != 1 || held.UID != 1001 || held.Token != l.Token() || held.Listener != notice.Listener(rec) ||
 			!held.Since.Equal(start) || held.Comm != "commB" || r.h.NewLister().Cmdline(nil, &held) != "cmd line" || held.Tgid != 1 || held.Place != 0 {
-			t.Errorf("held: %+v", held)
+			t.Errorf("holder = %+v, want process 1 in EX", held)
 		}
 		if first.Wanted != queue.PR || first.Mode != queue.None || first.Place != 1 || !first.Since.Equal(start.Add(time.Second)) ||
 			len(blockers(first)) == 0 || blockers(first)[0] != (notice.ProcessIdentity{Host: "host1", PID: 1, Comm: "commB"}) {
-			t.Errorf("first: %+v", first)
+			t.Errorf("first waiter = %+v, want a PR request blocked by process 1", first)
 		}
 		if second.Wanted != queue.CW || second.Place != 2 || len(blockers(second)) != 2 {
-			t.Errorf("second: %+v", second)
+			t.Errorf("second waiter = %+v, want a CW request with two blockers", second)
 		}
 		for _, x := range list[3:] {
 			if x.IsLocal || x.Host != "host2" || x.Wanted != queue.PW || x.PID != 9 || x.UID != 1009 || x.Comm != "commJ" || x.Place != 1 ||
 				!x.Since.Equal(start.Add(time.Second)) || !slices.Contains(blockers(x), notice.ProcessIdentity{Host: "host1", PID: 1, Comm: "commB"}) {
-				t.Errorf("of another host: %+v", x)
+				t.Errorf("remote waiter = %+v, want a PW request of host2:9 blocked by process 1", x)
 			}
 		}
 		list = host2.Locks(ino)
 		if len(list) != 4 || !list[0].IsLocal || list[0].Wanted != queue.PW || list[1].IsLocal || list[1].Mode != queue.EX || list[1].Tgid != 1 ||
 			list[1].Token != l.Token() || list[2].Wanted != queue.PR || list[2].Place != 1 || list[3].Place != 2 {
-			t.Errorf("on the other host: %+v", list)
+			t.Errorf("listing on host2 = %+v, want its own waiter, then host1's holder and two waiters", list)
 		}
 		var states [][2]bool
 		r.h.EachLockState(func(at uint64, held, waits bool) {
@@ -308,10 +308,10 @@ func TestLocksListing(t *testing.T) {
 			t.Errorf("held and awaited, here and on the other host: %v, want %v", states, want)
 		}
 		if info, ok := r.h.DescribeLock(b.l); !ok || info.Wanted != queue.CW {
-			t.Errorf("info: %+v, %v", info, ok)
+			t.Errorf("DescribeLock = %+v, %v; want a CW request", info, ok)
 		}
 		if _, ok := r.h.DescribeLock(new(lockd.Lock)); ok {
-			t.Error("info of nothing")
+			t.Error("DescribeLock of an unused Lock returned ok")
 		}
 		r.h.Release(l)
 		a.mustEnd(nil)

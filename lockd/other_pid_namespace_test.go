@@ -11,16 +11,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestUnseenWaitEnds checks that a request from another PID namespace fails with ErrDeadlock after
-// Config.OtherNamespaceWait if the holder is in another namespace too.
-func TestUnseenWaitEnds(t *testing.T) {
+// TestOtherNamespaceWaitTimesOut checks that a request from another PID namespace fails with
+// ErrDeadlock after Config.OtherNamespaceWait if the holder is in another namespace too.
+func TestOtherNamespaceWaitTimesOut(t *testing.T) {
 	bubbleWith(t, lockd.Config{OtherNamespaceWait: 10 * time.Second}, func(r *rig) {
 		ino := r.make("/a")
 		l := r.lock(ino, queue.EX, 0)
 		start := time.Now()
 		r.request(0, lockd.Request{Ino: ino, Mode: queue.PW}).mustWait().mustEnd(lockd.ErrDeadlock)
 		if d := time.Since(start); d < 10*time.Second || d > 11*time.Second {
-			t.Errorf("it took %v", d)
+			t.Errorf("the request failed after %v, want 10s to 11s", d)
 		}
 		r.mode(l, queue.EX)
 		r.h.Release(l)
@@ -28,9 +28,9 @@ func TestUnseenWaitEnds(t *testing.T) {
 	})
 }
 
-// TestUnseenCrossedLocks checks that when two processes in other PID namespaces wait for each
-// other, only one of the requests fails.
-func TestUnseenCrossedLocks(t *testing.T) {
+// TestOtherNamespaceDeadlockHasOneVictim checks that when two processes in other PID namespaces
+// wait for each other, only one of the requests fails.
+func TestOtherNamespaceDeadlockHasOneVictim(t *testing.T) {
 	bubbleWith(t, lockd.Config{OtherNamespaceWait: 10 * time.Second}, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")
 		first, second := r.lock(a, queue.EX, 0), r.lock(b, queue.EX, 0)
@@ -47,9 +47,9 @@ func TestUnseenCrossedLocks(t *testing.T) {
 	})
 }
 
-// TestUnseenWaitsWithoutDeadlockContinue checks that no request fails if the timeout is not
+// TestOtherNamespaceWaitsWithoutDeadlockContinue checks that no request fails if the timeout is not
 // configured, if either process is visible, or if the queue keeps moving.
-func TestUnseenWaitsWithoutDeadlockContinue(t *testing.T) {
+func TestOtherNamespaceWaitsWithoutDeadlockContinue(t *testing.T) {
 	const wait = 10 * time.Second
 	for _, test := range []struct {
 		name           string
@@ -91,8 +91,9 @@ func TestUnseenWaitsWithoutDeadlockContinue(t *testing.T) {
 	})
 }
 
-// TestUnseenCrossedHosts checks a deadlock between processes in other PID namespaces on two hosts.
-func TestUnseenCrossedHosts(t *testing.T) {
+// TestOtherNamespaceDeadlockAcrossHosts checks a deadlock between processes in other PID namespaces
+// on two hosts.
+func TestOtherNamespaceDeadlockAcrossHosts(t *testing.T) {
 	bubbleWith(t, lockd.Config{OtherNamespaceWait: 10 * time.Second}, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")
 		other, _ := r.start(lockd.Config{Name: "host2"})
@@ -111,9 +112,9 @@ func TestUnseenCrossedHosts(t *testing.T) {
 	})
 }
 
-// TestUnseenProcessesHaveNumbers checks that listings on both hosts identify holders and blockers
-// in other PID namespaces by the same pseudo-PIDs.
-func TestUnseenProcessesHaveNumbers(t *testing.T) {
+// TestOtherNamespaceProcessesHavePseudoPIDs checks that listings on both hosts identify holders and
+// blockers in other PID namespaces by the same pseudo-PIDs.
+func TestOtherNamespaceProcessesHavePseudoPIDs(t *testing.T) {
 	bubble(t, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")
 		first, second := r.lock(a, queue.PR, 0), r.lock(a, queue.PR, 0)
@@ -135,10 +136,10 @@ func TestUnseenProcessesHaveNumbers(t *testing.T) {
 			}
 			slices.Sort(names)
 			if got := strings.Join(names, " "); got != "host1:0#1 host1:0#1 host1:0#2 host1:0#2 host1:0#3" {
-				t.Errorf("%s lists %s", h.Name(), got)
+				t.Errorf("%s lists the processes %s, want #1 and #2 as holders and blockers, and #3 as the waiter", h.Name(), got)
 			}
 			if l := h.Locks(b); len(l) != 1 || l[0].PseudoPID != 0 {
-				t.Errorf("%s: a process that is seen: %+v", h.Name(), l)
+				t.Errorf("%s: listing of a visible process = %+v, want no pseudo-PID", h.Name(), l)
 			}
 		}
 		r.h.Release(first)

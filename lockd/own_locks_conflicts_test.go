@@ -59,7 +59,7 @@ func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
 			procs.count.Store(0)
 			request := r.request(p, lockd.Request{Ino: dir, Mode: queue.EX}).mustWait()
 			if n := procs.count.Load(); n > 10 {
-				t.Errorf("the host has looked at %d descriptors", n)
+				t.Errorf("the host checked %d descriptors, want at most 10", n)
 			}
 			for _, l := range crowd {
 				r.h.Release(l)
@@ -69,10 +69,10 @@ func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
 	}
 }
 
-// TestManyWaitsDoNotMeetWaitThatMayBeInherited has one process request many files below a locked
+// TestManyWaitsSkipUnrelatedInheritedWait has one process request many files below a locked
 // directory. Its first descriptor looks as if it might be inherited. Later requests must not list
 // that one as an own lock, or each would make the table scan all waits.
-func TestManyWaitsDoNotMeetWaitThatMayBeInherited(t *testing.T) {
+func TestManyWaitsSkipUnrelatedInheritedWait(t *testing.T) {
 	procs := &countingProcesses{processes: newProcesses()}
 	bubbleWith(t, lockd.Config{Processes: procs}, func(r *rig) {
 		r.lock(r.make("/db/"), queue.EX, 20)
@@ -82,7 +82,7 @@ func TestManyWaitsDoNotMeetWaitThatMayBeInherited(t *testing.T) {
 			r.must(r.h.LockAsync(call(10), &lockd.Lock{File: process.File{Ino: i}}, lockd.Request{Ino: ino, Mode: queue.PR}))
 		}
 		if n := procs.count.Load(); n != 1 {
-			t.Errorf("the last request has looked at %d descriptors, want only that of the directory", n)
+			t.Errorf("the last request checked %d descriptors, want only the directory's", n)
 		}
 	})
 }

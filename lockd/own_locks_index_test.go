@@ -42,11 +42,11 @@ func TestRequestForADirectoryDoesNotListItsOwnLocks(t *testing.T) {
 			r.h.Release(stranger)
 			request.mustEnd(nil)
 			if n := procs.count.Load(); n > 10 {
-				t.Errorf("the host has looked at %d descriptors", n)
+				t.Errorf("the host checked %d descriptors, want at most 10", n)
 			}
 			withLock := r.h.Memory().Total()
 			if r.h.Release(held[0]); withLock == 0 || r.h.Memory().Total() != 0 {
-				t.Errorf("%d bytes count with the last lock, and %d without it", withLock, r.h.Memory().Total())
+				t.Errorf("%d bytes are charged with the last lock and %d without it, want some and none", withLock, r.h.Memory().Total())
 			}
 		})
 	}

@@ -79,14 +79,14 @@ func TestRequestClosedBeforeItsRecordLeavesNothing(t *testing.T) {
 		r.m.SetDeliveryPaused(false)
 		r.mustHaveRecords()
 		if got := notices.kinds(); got != "" {
-			t.Errorf("notices: %s", got)
+			t.Errorf("notices = %q, want none", got)
 		}
 	})
 }
 
 // One lock is closed before the reload, but cannot become an orphan yet because its process still
 // holds the directory.
-func TestPersistentLocksAreTakenOver(t *testing.T) {
+func TestPersistentLocksSurviveAReload(t *testing.T) {
 	bubble(t, func(r *rig) {
 		dir := r.lock(r.make("/d/"), queue.EX, 1)
 		closed := r.request(1, persistent(r.make("/d/f"))).mustEnd(nil).l
@@ -136,7 +136,7 @@ func TestWaitForDirectoryNamesOrphanLockAmongOthers(t *testing.T) {
 
 // The host has the file's lock cached, but must not grant it while an update that timed out could
 // still be applied.
-func TestUnansweredUpdateExcludesLaterLocks(t *testing.T) {
+func TestTimedOutUpdateExcludesLaterLocks(t *testing.T) {
 	bubbleWith(t, lockd.Config{OpTimeout: time.Second}, func(r *rig) {
 		dirIno, ino := r.make("/d/"), r.make("/d/f")
 		r.h.Release(r.lock(ino, queue.PR, 2))
@@ -144,14 +144,14 @@ func TestUnansweredUpdateExcludesLaterLocks(t *testing.T) {
 		r.m.SetDeliveryPaused(true)
 		op := &statepb.Update{Dir: dirIno, Files: []*statepb.FileUpdate{{Name: []byte("f"), Ino: ino, Value: []byte("new")}}}
 		if err := r.h.Update(call(1), dir, op); err != lockd.ErrNoQuorum {
-			t.Fatalf("update: %v", err)
+			t.Fatalf("Update = %v, want ErrNoQuorum", err)
 		}
 		r.h.Release(dir)
 		reader := r.request(2, lockd.Request{Ino: ino, Mode: queue.PR}).mustWait()
 		r.m.SetDeliveryPaused(false)
 		reader.mustEnd(nil)
 		if value := r.h.View().Node(ino).Value; string(value) != "new" {
-			t.Errorf("the reader sees %q", value)
+			t.Errorf("reader's value = %q, want \"new\"", value)
 		}
 	})
 }

@@ -21,7 +21,7 @@ func (b begun) ReadInfo(tid uint32) (process.Info, error) {
 	return process.Info{PID: tid, Tgid: tid, Started: at}, nil
 }
 
-func TestActAlone(t *testing.T) {
+func TestSoleReleaserMarkEndsWithItsThread(t *testing.T) {
 	all := begun{at: map[uint32]time.Duration{}}
 	h := New(Config{Processes: all})
 	says := func(tid uint32, alone bool) {
@@ -33,7 +33,7 @@ func TestActAlone(t *testing.T) {
 	is := func(tid uint32, want bool) {
 		t.Helper()
 		if got := h.threads.IsSoleReleaser(tid); got != want {
-			t.Errorf("%d acts alone: %v, want %v", tid, got, want)
+			t.Errorf("IsSoleReleaser(%d) = %v, want %v", tid, got, want)
 		}
 	}
 	for tid := uint32(1); tid <= 10*minSoleReleaserLimit; tid++ {
@@ -45,7 +45,7 @@ func TestActAlone(t *testing.T) {
 		}
 	}
 	if n := len(h.threads.soleReleasers); n > 2*minSoleReleaserLimit {
-		t.Errorf("%d are kept, of which 3 have not ended", n)
+		t.Errorf("%d threads are still registered, although only 3 are alive", n)
 	}
 	says(1, false)
 	is(1, false)
@@ -53,6 +53,6 @@ func TestActAlone(t *testing.T) {
 	is(2, false)
 	is(3, true)
 	if err := h.SetSoleReleaser(&Call{}, true); err == nil {
-		t.Error("a thread that cannot be seen acts alone")
+		t.Error("SetSoleReleaser succeeded for an invisible thread, want an error")
 	}
 }

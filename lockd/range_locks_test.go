@@ -27,10 +27,10 @@ func TestRanges(t *testing.T) {
 		r.lockRange(ino, two, false).mustEnd(lockd.ErrBusy)
 		held, host, ok := r.h.TestRange(ino, two)
 		if !ok || host != "host1" || held.PID != 11 || held.Start != 0 || held.End != 99 || !held.Write {
-			t.Errorf("in the way: %+v of %s, %v", held, host, ok)
+			t.Errorf("TestRange = %+v on %s, %v; want process 11's write lock on 0-99 on host1", held, host, ok)
 		}
 		if _, _, ok := r.h.TestRange(ino, one); ok {
-			t.Error("an owner is in its own way")
+			t.Error("TestRange reports a conflict with the owner's own range")
 		}
 		waiting := r.lockRange(ino, two, true).mustWait()
 		if err := r.h.UnlockRange(nil, ino, lockd.Range{Owner: 1, Start: 40, End: 99}); err != nil {
@@ -44,7 +44,7 @@ func TestRanges(t *testing.T) {
 		r.h.DropRanges(ino, 3)
 		synctest.Wait()
 		for x := range r.h.View().Ranges(ino) {
-			t.Errorf("left: %+v", x)
+			t.Errorf("range still locked after DropRanges: %+v", x)
 		}
 	})
 }
@@ -60,10 +60,10 @@ func TestRangeInterrupted(t *testing.T) {
 		r.h.DropRanges(ino, 1)
 		synctest.Wait()
 		for x := range r.h.View().Ranges(ino) {
-			t.Errorf("granted to nobody: %+v", x)
+			t.Errorf("range is locked although its request was interrupted: %+v", x)
 		}
 		for x := range r.h.View().RangeWaits(ino) {
-			t.Errorf("waits: %+v", x)
+			t.Errorf("interrupted request is still waiting: %+v", x)
 		}
 	})
 }
@@ -87,14 +87,14 @@ func TestRangeInterruptRacesGrant(t *testing.T) {
 			n++
 		}
 		if n != 1 {
-			t.Errorf("%d ranges", n)
+			t.Errorf("%d ranges are locked, want 1", n)
 		}
 	})
 }
 
-// TestRangeInterruptedBeforeAnswer interrupts a request whose result does not arrive in time. The
-// range must be unlocked again when the late grant is applied.
-func TestRangeInterruptedBeforeAnswer(t *testing.T) {
+// TestInterruptedRangeRequestLeavesNoLock interrupts a request whose result does not arrive in
+// time. The range must be unlocked again when the late grant is applied.
+func TestInterruptedRangeRequestLeavesNoLock(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		r.m.SetDeliveryPaused(true)
@@ -105,14 +105,14 @@ func TestRangeInterruptedBeforeAnswer(t *testing.T) {
 		synctest.Wait()
 		time.Sleep(time.Second)
 		for x := range r.h.View().Ranges(ino) {
-			t.Errorf("granted to nobody: %+v", x)
+			t.Errorf("range is locked although its request was interrupted: %+v", x)
 		}
 	})
 }
 
-// TestRangeInterruptedAtTheAnswer interrupts an uncontended request that is still in flight. The
-// state grants it, so the call must succeed.
-func TestRangeInterruptedAtTheAnswer(t *testing.T) {
+// TestInterruptedRangeRequestKeepsTimelyGrant interrupts an uncontended request that is still in
+// flight. The state grants it, so the call must succeed.
+func TestInterruptedRangeRequestKeepsTimelyGrant(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		r.m.SetDeliveryPaused(true)
@@ -122,7 +122,7 @@ func TestRangeInterruptedAtTheAnswer(t *testing.T) {
 		r.m.SetDeliveryPaused(false)
 		a.mustEnd(nil)
 		if n := len(slices.Collect(r.h.View().Ranges(ino))); n != 1 {
-			t.Errorf("%d ranges", n)
+			t.Errorf("%d ranges are locked, want 1", n)
 		}
 	})
 }
@@ -145,7 +145,7 @@ func TestRangeGrantedBeforeWithdrawal(t *testing.T) {
 		r.m.SetPartitioned(false)
 		time.Sleep(time.Second)
 		if n := len(slices.Collect(r.h.View().Ranges(ino))); n != 1 {
-			t.Errorf("%d ranges", n)
+			t.Errorf("%d ranges are locked, want 1", n)
 		}
 	})
 }
@@ -165,7 +165,7 @@ func TestRangeGrantedAfterInterrupt(t *testing.T) {
 		r.m.SetDeliveryPaused(false)
 		synctest.Wait()
 		for x := range r.h.View().Ranges(ino) {
-			t.Errorf("granted to nobody: %+v", x)
+			t.Errorf("range is locked although its request was interrupted: %+v", x)
 		}
 	})
 }
@@ -185,9 +185,9 @@ func TestRangeDeadlock(t *testing.T) {
 	})
 }
 
-// TestRangeOutlastsSession checks that a waiting byte-range request is retried in the next session
-// after the session is lost.
-func TestRangeOutlastsSession(t *testing.T) {
+// TestRangeWaitSurvivesSessionLoss checks that a waiting byte-range request is retried in the next
+// session after the session is lost.
+func TestRangeWaitSurvivesSessionLoss(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		other, _ := r.start(lockd.Config{Name: "host2"})
@@ -199,7 +199,7 @@ func TestRangeOutlastsSession(t *testing.T) {
 		synctest.Wait()
 		a.mustWait()
 		if _, host, ok := r.h.TestRange(ino, lockd.Range{Owner: 1, Start: 0, End: 1}); !ok || host != "host2" {
-			t.Errorf("in the way: %q, %v", host, ok)
+			t.Errorf("TestRange = host %q, %v; want a conflict on host2", host, ok)
 		}
 		other.DropRanges(ino, 1)
 		a.mustEnd(nil)

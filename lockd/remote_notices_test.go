@@ -32,7 +32,7 @@ func TestReaderGetsNoticesOfAnotherHost(t *testing.T) {
 		commands := host2.Status().Counters.Commands
 		host2.Release(lock(host2, a, 2))
 		if now := host2.Status().Counters.Commands; now != commands {
-			t.Errorf("%d commands for what nobody watches", now-commands)
+			t.Errorf("%d commands were proposed without a subscriber, want 0", now-commands)
 		}
 
 		s := r.h.Subscribe(notice.Filter{Ino: dir})
@@ -62,7 +62,7 @@ func TestReaderGetsNoticesOfAnotherHost(t *testing.T) {
 		commands = host2.Status().Counters.Commands
 		host2.Release(lock(host2, a, 2))
 		if now := host2.Status().Counters.Commands; now != commands {
-			t.Errorf("%d commands for what nobody watches any more", now-commands)
+			t.Errorf("%d commands were proposed after the subscription was closed, want 0", now-commands)
 		}
 	})
 }
@@ -141,7 +141,7 @@ func TestWatchInTheOrderOfTheLog(t *testing.T) {
 				case f[0] == "released" && holder == f[2]:
 					holder = ""
 				case f[0] != "blocking":
-					t.Errorf("host%d, while %q has it: %s", i+1, holder, line)
+					t.Errorf("host%d got an out-of-order notice while %q held the lock: %s", i+1, holder, line)
 				}
 			}
 			if granted != each*len(hosts) || holder != "" {
@@ -183,7 +183,7 @@ func TestDroppedRemoteNoticesAreCounted(t *testing.T) {
 			}
 		}
 		if told+dropped != 2*times || dropped == 0 {
-			t.Errorf("%d told and %d dropped, of %d", told, dropped, 2*times)
+			t.Errorf("%d notices were delivered and %d dropped, want some dropped and %d in total", told, dropped, 2*times)
 		}
 	})
 }
@@ -210,14 +210,14 @@ func TestWatchEndOfSession(t *testing.T) {
 		m2.SetDeliveryPaused(false)
 		time.Sleep(2 * time.Second)
 		if got := lines(s); !strings.HasPrefix(got, "host-joined by=host2") || strings.Contains(got, "lost") {
-			t.Errorf("healed:\n%s", got)
+			t.Errorf("notices after the partition, want host-joined first and no loss:\n%s", got)
 		}
 	})
 }
 
-// TestEndOfDuplicateSessionIsNoHostLeft checks that closing a duplicate session does not announce
-// that the host has left.
-func TestEndOfDuplicateSessionIsNoHostLeft(t *testing.T) {
+// TestClosingDuplicateSessionSendsNoHostLeft checks that closing a duplicate session does not
+// announce that the host has left.
+func TestClosingDuplicateSessionSendsNoHostLeft(t *testing.T) {
 	bubble(t, func(r *rig) {
 		s := r.h.Subscribe(notice.Filter{})
 		for i, op := range []*statepb.Command{
@@ -235,7 +235,7 @@ func TestEndOfDuplicateSessionIsNoHostLeft(t *testing.T) {
 			expect(t, lines(s), want[min(i, 1):]...)
 		}
 		if n := r.h.Session(); n == 0 {
-			t.Error("it has no session")
+			t.Error("the host lost its session")
 		}
 	})
 }
@@ -273,7 +273,7 @@ func TestWatchesAreRepeatedInANewSession(t *testing.T) {
 		var l lockd.Lock
 		r.must(host2.Lock(call(2), &l, lockd.Request{Ino: ino, Mode: queue.EX}))
 		if got := lines(s); !strings.HasPrefix(got, "granted mode=EX by=host2:2") {
-			t.Errorf("got\n%s", got)
+			t.Errorf("want the notice of host2's grant, got\n%s", got)
 		}
 	})
 }
@@ -296,7 +296,7 @@ func TestConvertedLockHearsOfWaiterBehindAnother(t *testing.T) {
 			r.must(r.h.Convert(call(1), l, lockd.Request{Mode: queue.CR}))
 			time.Sleep(time.Second)
 			if got := rec.kinds(); got != "blocking:EX" || !r.h.IsBlocking(l) {
-				t.Errorf("%s: told %q; is blocking: %v", wanted, got, r.h.IsBlocking(l))
+				t.Errorf("%s: notices = %q, IsBlocking = %v; want \"blocking:EX\" and true", wanted, got, r.h.IsBlocking(l))
 			}
 			for _, a := range []*pendingCall{second, first} {
 				close(a.cancel)
@@ -321,7 +321,7 @@ func TestLockedDirectoryKeepsItsName(t *testing.T) {
 		for _, mode := range []queue.Mode{queue.PR, queue.EX} {
 			r.must(r.h.Lock(call(1), l, lockd.Request{Ino: dir, Mode: mode}))
 			if here, there := rename(r.h), rename(host2); here != lockd.ErrBusy || there != lockd.ErrBusy {
-				t.Errorf("in %v: %v on the holder's host, %v on another", mode, here, there)
+				t.Errorf("renaming a directory locked in %v = %v on the holder's host and %v on another, want ErrBusy", mode, here, there)
 			}
 			r.h.Release(l)
 		}
@@ -330,7 +330,7 @@ func TestLockedDirectoryKeepsItsName(t *testing.T) {
 		r.must(rename(host2))
 		renameFile := &statepb.Rename{Parent: dir, Name: []byte("a"), NewParent: dir, NewName: []byte("b"), Posix: true}
 		if _, err := host2.Rename(call(9), renameFile); err != lockd.ErrBusy {
-			t.Errorf("a file that is locked by its name: %v", err)
+			t.Errorf("renaming a file locked without OutlivesName = %v, want ErrBusy", err)
 		}
 		r.h.Release(l)
 		r.must(r.h.Lock(call(1), &lockd.Lock{OutlivesName: true}, lockd.Request{Ino: file, Mode: queue.EX}))
@@ -339,9 +339,9 @@ func TestLockedDirectoryKeepsItsName(t *testing.T) {
 	})
 }
 
-// TestBlockingBehindAnother checks that a holder is notified of a new requested mode even if that
-// remote request is not first in the queue.
-func TestBlockingBehindAnother(t *testing.T) {
+// TestBlockingNoticeForQueuedRemoteRequest checks that a holder is notified of a new requested mode
+// even if that remote request is not first in the queue.
+func TestBlockingNoticeForQueuedRemoteRequest(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		host3, _ := r.start(lockd.Config{Name: "host3"})
@@ -358,7 +358,7 @@ func TestBlockingBehindAnother(t *testing.T) {
 		}
 		all := []*pendingCall{ask(host2, 2, queue.EX), ask(host3, 3, queue.PR), ask(host2, 4, queue.PR), ask(host3, 5, queue.EX)}
 		if got := rec.kinds(); got != "blocking:EX blocking:PR" {
-			t.Errorf("told %q", got)
+			t.Errorf("notices = %q, want \"blocking:EX blocking:PR\"", got)
 		}
 		want := ""
 		for _, by := range []string{"EX by=host2:2 comm=commC", "PR by=host3:3 comm=commD", "PR by=host2:4 comm=commE", "EX by=host3:5 comm=commF"} {
@@ -375,21 +375,21 @@ func TestBlockingBehindAnother(t *testing.T) {
 		rec.take() // discard the notices caused by withdrawing the requests one by one
 		all = []*pendingCall{ask(host3, 6, queue.EX)}
 		if got := rec.kinds(); got != "blocking:EX" {
-			t.Errorf("after all had gone, told %q", got)
+			t.Errorf("notices for a new request = %q, want \"blocking:EX\"", got)
 		}
 		// A try-lock never waits, so it causes no notice.
 		close(all[0].cancel)
 		all[0].mustEnd(lockd.ErrInterrupted)
 		r.requestOn(host2, 7, lockd.Request{Ino: ino, Mode: queue.CW, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
 		if got := rec.kinds(); got != "" {
-			t.Errorf("told %q of a try", got)
+			t.Errorf("notices for a try-lock = %q, want none", got)
 		}
 	})
 }
 
-// TestMovesOutOfSight checks that a subscriber sees a move into a directory that is hidden from it
-// as a removal, and a move out of it as a creation.
-func TestMovesOutOfSight(t *testing.T) {
+// TestMoveIntoHiddenDirectoryLooksLikeRemoval checks that a subscriber sees a move into a directory
+// that is hidden from it as a removal, and a move out of it as a creation.
+func TestMoveIntoHiddenDirectoryLooksLikeRemoval(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.make("/secret/")
 		secret := r.make("/secret/")

@@ -33,13 +33,13 @@ func TestTwoHosts(t *testing.T) {
 		start := time.Now()
 		r.requestOn(host2, 2, lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoQueue}).mustEnd(lockd.ErrBusy)
 		if d := time.Since(start); d > time.Second {
-			t.Errorf("the try took %v", d)
+			t.Errorf("the try-lock took %v, want at most 1s", d)
 		}
 		rec.take()
 		a := r.requestOn(host2, 2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		list := rec.take()
 		if len(list) != 1 || list[0].Kind != notice.Blocking || list[0].By.Host != "host2" || list[0].Wanted != queue.EX {
-			t.Errorf("told %+v", list)
+			t.Errorf("notices = %+v, want one blocking notice for host2's EX request", list)
 		}
 		if _, err := r.h.Commit(nil, l, &statepb.Commit{Ino: ino, Change: &statepb.Commit_Whole{Whole: []byte("v1")}}); err != nil {
 			t.Fatal(err)
@@ -47,10 +47,10 @@ func TestTwoHosts(t *testing.T) {
 		r.h.Release(l)
 		a.mustEnd(nil)
 		if a.l.Token() <= token {
-			t.Errorf("token %d after %d", a.l.Token(), token)
+			t.Errorf("token = %d, want more than %d", a.l.Token(), token)
 		}
 		if got := string(host2.View().Node(ino).Value); got != "v1" {
-			t.Errorf("the grant came with %q", got)
+			t.Errorf("value at the grant = %q, want \"v1\"", got)
 		}
 		host2.Release(a.l)
 		// The lock is now only cached on host2, so a try-lock can recall it.
@@ -72,25 +72,25 @@ func TestRemoveRecalls(t *testing.T) {
 		}
 		a := r.requestOn(host2, 2, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil)
 		if d, err := remove(); err != lockd.ErrBusy || d > 1100*time.Millisecond {
-			t.Errorf("in use elsewhere: %v after %v", err, d)
+			t.Errorf("removing a file in use on another host = %v after %v, want ErrBusy within about 1s", err, d)
 		}
 		if err := host2.CheckLock(a.l); err != nil {
-			t.Errorf("its lock: %v", err)
+			t.Errorf("CheckLock after the failed removal = %v, want nil", err)
 		}
 		m2.SetDeliveryPaused(true)
 		m2.SetPartitioned(true)
 		host2.Release(a.l) // after the partition, so that its host lock stays cached
 		if d, err := remove(); err != lockd.ErrBusy || d < 900*time.Millisecond || d > 1100*time.Millisecond {
-			t.Errorf("the other host is cut off: %v after %v", err, d)
+			t.Errorf("removing a file cached by a partitioned host = %v after %v, want ErrBusy after about 1s", err, d)
 		}
 		m2.SetPartitioned(false)
 		m2.SetDeliveryPaused(false)
 		synctest.Wait()
 		if d, err := remove(); err != nil || d > time.Second {
-			t.Errorf("idle elsewhere: %v after %v", err, d)
+			t.Errorf("removing a file cached by another host = %v after %v, want success within 1s", err, d)
 		}
 		if r.h.View().Node(ino) != nil {
-			t.Error("it is there still")
+			t.Error("the removed file still exists")
 		}
 	})
 }
@@ -109,17 +109,17 @@ func TestRemovalOfFileLockedOnThisHost(t *testing.T) {
 		for _, mode := range modes {
 			l := r.lock(ino, mode, 1)
 			if err := remove(false); err != lockd.ErrBusy {
-				t.Errorf("held %v: %v", mode, err)
+				t.Errorf("removing a file held in %v = %v, want ErrBusy", mode, err)
 			}
 			if err := rename(); err != lockd.ErrBusy {
-				t.Errorf("%v held below: %v", mode, err)
+				t.Errorf("renaming a directory with %v held below it = %v, want ErrBusy", mode, err)
 			}
 			r.h.Release(l)
 		}
 		l := r.lock(dir, queue.EX, 1)
 		a := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		if err := remove(false); err != lockd.ErrBusy {
-			t.Errorf("awaited: %v", err)
+			t.Errorf("removing a file with a waiter = %v, want ErrBusy", err)
 		}
 		close(a.cancel)
 		a.mustEnd(lockd.ErrInterrupted)
@@ -129,10 +129,10 @@ func TestRemovalOfFileLockedOnThisHost(t *testing.T) {
 		}
 		l = r.lock(ino, queue.EX, 1)
 		if err := remove(true); err != nil {
-			t.Errorf("posix: %v", err)
+			t.Errorf("POSIX removal of a locked file = %v, want success", err)
 		}
 		if n := r.h.View().Node(ino); n == nil || !n.IsUnlinked() || r.h.CheckLock(l) != nil {
-			t.Errorf("the open file: %+v, %v", n, r.h.CheckLock(l))
+			t.Errorf("node = %+v, CheckLock = %v; want an unlinked file with a valid lock", n, r.h.CheckLock(l))
 		}
 		r.h.Release(l)
 		r.mustBeEmpty()
@@ -153,14 +153,14 @@ func TestLocksOfOtherHostOutliveName(t *testing.T) {
 			return err
 		}
 		if err := remove(); err != lockd.ErrBusy {
-			t.Errorf("with a lock that stands for the name: %v", err)
+			t.Errorf("removal with a lock that protects the name = %v, want ErrBusy", err)
 		}
 		other.Release(named)
 		if err := remove(); err != nil {
-			t.Errorf("with a lock that outlives the name: %v", err)
+			t.Errorf("removal with a lock that outlives the name = %v, want success", err)
 		}
 		if err := other.CheckLock(l); err != nil || !r.h.View().IsRetainedBy(ino, other.Session()) {
-			t.Errorf("the lock of the removed file: %v, its keepers: %v", err, r.h.View().RetainingSessions(ino))
+			t.Errorf("CheckLock = %v, retaining sessions = %v; want nil and host2's session", err, r.h.View().RetainingSessions(ino))
 		}
 		other.Release(l)
 		r.mustBeEmpty()
@@ -185,36 +185,37 @@ func TestLocksMoveWithTheirFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := rename(from, to); err != lockd.ErrBusy {
-			t.Errorf("into a directory whose lock excludes it: %v", err)
+			t.Errorf("move into a directory with a conflicting lock = %v, want ErrBusy", err)
 		}
 		other.Release(dir)
 		if err := rename(from, to); err != nil {
-			t.Errorf("into a free one: %v", err)
+			t.Errorf("move into an unlocked directory = %v, want success", err)
 		}
 		if err := r.h.CheckLock(l); err != nil {
-			t.Errorf("the lock: %v", err)
+			t.Errorf("CheckLock after the move = %v, want nil", err)
 		}
 		if err := try(dir, to, queue.PR); err != lockd.ErrBusy {
-			t.Errorf("the directory, with an EX below it: %v", err)
+			t.Errorf("try-lock on the directory with EX below it = %v, want ErrBusy", err)
 		}
 		r.h.Release(l)
 		if err := try(dir, to, queue.PR); err != nil {
-			t.Errorf("the directory, with nothing below it: %v", err)
+			t.Errorf("try-lock on the directory with no lock below it = %v, want success", err)
 		}
 		if err := rename(to, from); err != nil {
-			t.Errorf("out of a locked one, with nothing held: %v", err)
+			t.Errorf("moving an unlocked file out of a locked directory = %v, want success", err)
 		}
 		if err := rename(from, to); err != nil {
-			t.Errorf("into a locked one, with nothing held: %v", err)
+			t.Errorf("moving an unlocked file into a locked directory = %v, want success", err)
 		}
 		other.Release(dir)
 		r.mustBeEmpty()
 	})
 }
 
-// TestLostByMove applies a move without first taking intents on the destination, as happens if its
-// caller has given up. Another host's lock on the destination conflicts, so the moved lock is lost.
-func TestLostByMove(t *testing.T) {
+// TestLockIsLostWhenMovedBelowConflictingLock applies a move without first taking intents on the
+// destination, as happens if its caller has given up. Another host's lock on the destination
+// conflicts, so the moved lock is lost.
+func TestLockIsLostWhenMovedBelowConflictingLock(t *testing.T) {
 	bubble(t, func(r *rig) {
 		x, from, to := r.make("/from/x"), r.make("/from/"), r.make("/to/")
 		other, _ := r.start(lockd.Config{Name: "host2"})
@@ -233,7 +234,7 @@ func TestLostByMove(t *testing.T) {
 		synctest.Wait()
 		told := rec.take()
 		if len(told) != 1 || told[0].Kind != notice.Lost || !strings.Contains(told[0].Reason, "moved") || r.h.CheckLock(l) != lockd.ErrLost {
-			t.Errorf("the lock: %v, told %+v", r.h.CheckLock(l), told)
+			t.Errorf("CheckLock = %v, notices = %+v; want a loss because of the move", r.h.CheckLock(l), told)
 		}
 		r.h.Release(l)
 		r.mustBeEmpty()
@@ -290,7 +291,7 @@ func TestRemoveInAnotherSession(t *testing.T) {
 		next.mustEnd(nil)
 		remove.mustEnd(lockd.ErrBusy)
 		if err := r.h.CheckLock(next.l); err != nil {
-			t.Errorf("the lock: %v", err)
+			t.Errorf("CheckLock in the new session = %v, want nil", err)
 		}
 	})
 }
@@ -312,9 +313,9 @@ func TestPinnedRequestsQueue(t *testing.T) {
 	})
 }
 
-// TestSessionEndsElsewhere checks that another host's request is granted when the holder's session
-// ends, and not when its lease expires.
-func TestSessionEndsElsewhere(t *testing.T) {
+// TestRemoteWaiterIsGrantedWhenSessionEnds checks that another host's request is granted when the
+// holder's session ends, and not when its lease expires.
+func TestRemoteWaiterIsGrantedWhenSessionEnds(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
@@ -325,13 +326,13 @@ func TestSessionEndsElsewhere(t *testing.T) {
 		session := r.h.Session()
 		time.Sleep(9800 * time.Millisecond)
 		if err := r.h.CheckLock(l); err != lockd.ErrLost {
-			t.Errorf("before the cluster ends the session: %v", err)
+			t.Errorf("CheckLock after the lease expired = %v, want ErrLost", err)
 		}
 		a.mustWait()
 		r.log.EndSession(session)
 		a.mustEnd(nil)
 		if !host2.View().Node(ino).Invalid {
-			t.Error("the value is valid")
+			t.Error("the value is still valid after its writer's session ended")
 		}
 	})
 }

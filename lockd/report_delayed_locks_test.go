@@ -22,9 +22,9 @@ func (r *rig) namedLocks() map[uint32]int {
 	return named
 }
 
-// TestCrowdOfWaitsNamesBoundedLocks checks the budget for delayed locks when many threads of a
+// TestWaitReportsShareDelayedLockBudget checks the budget for delayed locks when many threads of a
 // child wait while its parent holds many locks.
-func TestCrowdOfWaitsNamesBoundedLocks(t *testing.T) {
+func TestWaitReportsShareDelayedLockBudget(t *testing.T) {
 	const parent, holder, child, stranger, strangersParent = 1, 2, 3, 4, 5
 	const locks, threads, budget, few = 500, 400, 1 << 17, 16
 	bubble(t, func(r *rig) {
@@ -91,12 +91,12 @@ func TestWaitingReadersAreNotComparedWithEachOther(t *testing.T) {
 		before := procs.count.Load()
 		time.Sleep(time.Second) // until everything is reported
 		if n := procs.count.Load() - before; n > readers {
-			t.Errorf("%d questions about descriptors for the reports of %d waits", n, readers)
+			t.Errorf("checked %d descriptors to report %d waits, want at most one each", n, readers)
 		}
 	})
 }
 
-func TestDetachedHeirsHaveAnAllowanceForEachUser(t *testing.T) {
+func TestFullScansAreRateLimitedPerUser(t *testing.T) {
 	const locks, allowance, flooder, other = 256, 16384, 1, 2
 	bubble(t, func(r *rig) {
 		shared, gate := r.make("/shared"), r.make("/gate")
@@ -169,10 +169,10 @@ func TestSlowReportsOfOneUserDoNotDelayThoseOfAnother(t *testing.T) {
 	})
 }
 
-// TestUnnamedInheritedLockIsNoDeadlock has two heirs wait for the directory above their inherited
-// locks. The first heir's report can list only some of those locks, which must not cause a false
-// deadlock.
-func TestUnnamedInheritedLockIsNoDeadlock(t *testing.T) {
+// TestUnlistedInheritedLockCausesNoDeadlock has two heirs wait for the directory above their
+// inherited locks. The first heir's report can list only some of those locks, which must not cause
+// a false deadlock.
+func TestUnlistedInheritedLockCausesNoDeadlock(t *testing.T) {
 	const parent, stranger, first, second, threads, locks = 1, 2, 3, 4, 150, 600
 	bubble(t, func(r *rig) {
 		dir, file, gate := r.make("/d/"), r.make("/d/a"), r.make("/gate")

@@ -20,7 +20,7 @@ func TestHeirIsNamed(t *testing.T) {
 		time.Sleep(time.Minute)
 		for _, h := range []*lockd.Host{r.h, host2} {
 			if locks := h.Locks(ino); len(locks) != 1 || locks[0].Tgid != 8 || locks[0].Comm != "commI" {
-				t.Errorf("%s lists %+v", h.Name(), locks)
+				t.Errorf("%s lists %+v, want the heir, process 8", h.Name(), locks)
 			}
 		}
 		r.procs.set(func(p *processes) { p.gone[8] = true })
@@ -28,7 +28,7 @@ func TestHeirIsNamed(t *testing.T) {
 		r.h.Release(l)
 		time.Sleep(time.Minute)
 		if locks := host2.Locks(ino); len(locks) != 0 {
-			t.Errorf("after the release: %+v", locks)
+			t.Errorf("listing after the release = %+v, want none", locks)
 		}
 	})
 }
@@ -48,7 +48,7 @@ func TestDeadlockIsFoundAfterAnHeirWasNamed(t *testing.T) {
 		})
 		m.stands(m.requestFrom(0, waiter, lockd.Request{Ino: b, Mode: queue.EX}))
 		if locks := m.hosts[1].Locks(a); len(locks) != 1 || locks[0].Tgid != heir {
-			t.Fatalf("the other host lists %+v", locks)
+			t.Fatalf("remote listing = %+v, want the heir as the holder", locks)
 		}
 		last := m.requestFrom(1, other, lockd.Request{Ino: a, Mode: queue.EX})
 		time.Sleep(time.Minute)

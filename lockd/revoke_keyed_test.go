@@ -37,7 +37,7 @@ func TestRevocationFollowsAReclaimedLock(t *testing.T) {
 
 // The revoking host fails after 0 to 3 log entries. A lock that remains must still have its hold
 // options, or it would never expire.
-func TestFailedForceLeavesNoLockWithoutATime(t *testing.T) {
+func TestFailedForcedRevocationLeavesLockExpiring(t *testing.T) {
 	for _, holder := range []string{"held", "orphan", "unreachable"} {
 		for entries := range 4 {
 			t.Run(fmt.Sprint(holder, entries), func(t *testing.T) {

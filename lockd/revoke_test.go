@@ -41,17 +41,17 @@ func TestRevoke(t *testing.T) {
 				synctest.Wait()
 				next.mustEnd(nil)
 				if err := holder.Err(); err != lockd.ErrLost {
-					t.Errorf("%v revoked by %s: the holder sees %v", mode, on.Name(), err)
+					t.Errorf("%v revoked by %s: holder's error = %v, want ErrLost", mode, on.Name(), err)
 				}
 				if next.l.Token() <= first {
-					t.Errorf("%v: token %d after %d", mode, next.l.Token(), first)
+					t.Errorf("%v: next token = %d, want more than %d", mode, next.l.Token(), first)
 				}
 				if n := host2.View().Node(ino); n.Invalid != mode.Writes() {
 					t.Errorf("after the revocation of %v: invalid is %t", mode, n.Invalid)
 				}
 				_, err := r.h.Commit(nil, holder, &statepb.Commit{Ino: ino, Change: &statepb.Commit_Append{Append: []byte("late")}})
 				if err != lockd.ErrLost {
-					t.Errorf("a commit after the revocation: %v", err)
+					t.Errorf("commit after the revocation = %v, want ErrLost", err)
 				}
 				_, err = host2.Commit(nil, next.l, &statepb.Commit{
 					Ino: ino, BaseGeneration: host2.View().Node(ino).Generation, Change: &statepb.Commit_Append{Append: []byte("y")},
@@ -70,7 +70,7 @@ func TestRevoke(t *testing.T) {
 }
 
 // Revoking an identical lock instead of the listed one would make the rest of the listing stale.
-func TestOtherHostRevokesTheListedOneOfLocksThatAreAlike(t *testing.T) {
+func TestRemoteRevokePicksListedLockAmongIdenticalOnes(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
 		ino := r.make("/a")
@@ -80,7 +80,7 @@ func TestOtherHostRevokesTheListedOneOfLocksThatAreAlike(t *testing.T) {
 		time.Sleep(time.Second)
 		listed := host2.Locks(ino)
 		if len(listed) != 100 {
-			t.Fatalf("%d locks are listed", len(listed))
+			t.Fatalf("%d locks are listed, want 100", len(listed))
 		}
 		for i := 0; i < len(listed); i += 2 {
 			r.must(host2.Revoke(nil, &listed[i], ""))
@@ -88,7 +88,7 @@ func TestOtherHostRevokesTheListedOneOfLocksThatAreAlike(t *testing.T) {
 		time.Sleep(time.Second)
 		for i := range listed {
 			if wasRevoked := i%2 == 0; listed[i].IsCurrent() == wasRevoked {
-				t.Fatalf("lock %d: revoked is %t, and so is held", i, wasRevoked)
+				t.Fatalf("lock %d: revoked and IsCurrent are both %t, want them to differ", i, wasRevoked)
 			}
 		}
 	})
@@ -107,10 +107,10 @@ func TestRevokedValueIsInvalidBeforeTheNextGrant(t *testing.T) {
 		r.must(r.h.Revoke(nil, &locks[0], ""))
 		next.mustWait()
 		if err := r.h.Revoke(nil, &locks[0], ""); err != lockd.ErrNotHeld {
-			t.Errorf("revoked twice: %v", err)
+			t.Errorf("second Revoke = %v, want ErrNotHeld", err)
 		}
 		if is, err := r.h.HoldsLock(t.Context(), held); is || err != nil {
-			t.Errorf("held after the revocation: %t, %v", is, err)
+			t.Errorf("HoldsLock after the revocation = %t, %v; want false, nil", is, err)
 		}
 		r.h.Release(holder)
 		next.mustWait()
@@ -118,14 +118,14 @@ func TestRevokedValueIsInvalidBeforeTheNextGrant(t *testing.T) {
 		time.Sleep(time.Second)
 		next.mustEnd(nil)
 		if !r.h.View().Node(ino).Invalid {
-			t.Error("the value is valid")
+			t.Error("the value is still valid after the revocation")
 		}
 	})
 }
 
-// TestRevokeOnSilentHost checks that a lock on an unreachable host cannot be revoked, and lasts
-// until that host's session expires.
-func TestRevokeOnSilentHost(t *testing.T) {
+// TestRevokeFailsOnUnreachableHost checks that a lock on an unreachable host cannot be revoked, and
+// lasts until that host's session expires.
+func TestRevokeFailsOnUnreachableHost(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.log.StartExpiringSessions()
 		host2, m2 := r.start(lockd.Config{Name: "host2"})
@@ -135,7 +135,7 @@ func TestRevokeOnSilentHost(t *testing.T) {
 		m2.SetPartitioned(true)
 		r.revoke(r.h, ino, lockd.ErrHostUnreachable)
 		if err := l.Err(); err != nil {
-			t.Errorf("the holder sees %v", err)
+			t.Errorf("holder's error after the failed revocation = %v, want nil", err)
 		}
 		next := r.request(2, lockd.Request{Ino: ino, Mode: queue.EX}).mustWait()
 		time.Sleep(time.Minute)
@@ -160,14 +160,15 @@ func TestRevokeRanges(t *testing.T) {
 		r.revoke(host2, ino, nil)
 		synctest.Wait()
 		if locks := host2.Locks(ino); len(locks) != 1 || locks[0].PID != 2 || len(told) != 1 || told[0] != 1 {
-			t.Errorf("left: %+v; told: %v", locks, told)
+			t.Errorf("remaining locks = %+v, revoked owners = %v; want only owner 1 revoked", locks, told)
 		}
 	})
 }
 
-// TestRangesStayForTheGrace revokes the byte ranges of an owner with a grace period. They stay
-// locked until it closes its descriptor, or for one session TTL if the mount is gone.
-func TestRangesStayForTheGrace(t *testing.T) {
+// TestRevokedRangesStayLockedDuringGracePeriod revokes the byte ranges of an owner with a grace
+// period. They stay locked until it closes its descriptor, or for one session TTL if the mount is
+// gone.
+func TestRevokedRangesStayLockedDuringGracePeriod(t *testing.T) {
 	for _, isUnmounted := range []bool{false, true} {
 		bubble(t, func(r *rig) {
 			ino := r.make("/a")

@@ -156,11 +156,11 @@ func (a *pendingCall) mustWait() *pendingCall {
 	synctest.Wait()
 	select {
 	case <-a.done:
-		a.r.Fatalf("the request of %d is answered: %v", a.c.PID, a.err)
+		a.r.Fatalf("the request of process %d returned %v, want it to wait", a.c.PID, a.err)
 	default:
 	}
 	if a.parked.Load() == 0 {
-		a.r.Errorf("%d waits and has not parked", a.c.PID)
+		a.r.Errorf("the request of process %d is blocked but has not parked", a.c.PID)
 	}
 	return a
 }
@@ -170,7 +170,7 @@ func (a *pendingCall) mustEnd(want error) *pendingCall {
 	a.r.Helper()
 	<-a.done
 	if !errors.Is(a.err, want) {
-		a.r.Fatalf("the request of %d: %v, want %v", a.c.PID, a.err, want)
+		a.r.Fatalf("the request of process %d returned %v, want %v", a.c.PID, a.err, want)
 	}
 	return a
 }

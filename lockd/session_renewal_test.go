@@ -8,7 +8,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-func TestOldestSessionSetsRhythmOfBatches(t *testing.T) {
+func TestOldestSessionSetsRenewalSchedule(t *testing.T) {
 	const ttl, now = 10 * time.Second, int64(time.Minute)
 	st := state.New()
 	apply := func(c *statepb.Command) {
@@ -27,7 +27,7 @@ func TestOldestSessionSetsRhythmOfBatches(t *testing.T) {
 		apply(&statepb.Command{Op: &statepb.Command_Renew{Renew: &statepb.Renew{Batch: 1, Sessions: c.batch}}})
 		s := session{lease: lease{session: 4, ttl: int64(ttl), renewalDue: now + 1}}
 		if got := s.alignWithBatch(now, st.View().Index(), st.View()); got != c.joins || got != (s.lease.nextRenewalDue == now+int64(ttl/renewalsPerTTL)) {
-			t.Errorf("after a batch of %v, session 4 renews at once: %v; %+v", c.batch, got, s.lease)
+			t.Errorf("after a batch of %v: session 4 renews immediately = %v, with the unexpected schedule %+v", c.batch, got, s.lease)
 		}
 	}
 }

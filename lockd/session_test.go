@@ -15,9 +15,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestRenewalsKeepStep checks that hosts started at different times converge on one renewal
-// schedule, so that the leader can batch their renewals.
-func TestRenewalsKeepStep(t *testing.T) {
+// TestRenewalsConvergeOnOneSchedule checks that hosts started at different times converge on one
+// renewal schedule, so that the leader can batch their renewals.
+func TestRenewalsConvergeOnOneSchedule(t *testing.T) {
 	bubble(t, func(r *rig) {
 		members := []*lockdtest.Member{r.m}
 		for i := range 4 {
@@ -45,11 +45,11 @@ func TestRenewalsKeepStep(t *testing.T) {
 				rounds++
 			}
 			if renewed != 0 && renewed != len(members) {
-				t.Errorf("%d of %d hosts renewed", renewed, len(members))
+				t.Errorf("%d of %d hosts renewed together, want all", renewed, len(members))
 			}
 		}
 		if rounds < 4 || rounds > 6 {
-			t.Errorf("renewed %d times in 10 s", rounds)
+			t.Errorf("%d rounds of renewals in 10s, want 4 to 6", rounds)
 		}
 	})
 }
@@ -62,9 +62,9 @@ func (l *slowListener) Notice(notice.Notice) {
 	l.heard.Add(1)
 }
 
-// TestManyNotices checks that the session is still renewed while a backlog of jeopardy notices is
-// being delivered.
-func TestManyNotices(t *testing.T) {
+// TestNoticeBacklogDoesNotDelayRenewals checks that the session is still renewed while a backlog of
+// jeopardy notices is being delivered.
+func TestNoticeBacklogDoesNotDelayRenewals(t *testing.T) {
 	bubble(t, func(r *rig) {
 		const locks = 100
 		var all slowListener
@@ -80,14 +80,14 @@ func TestManyNotices(t *testing.T) {
 		r.m.SetDeliveryPaused(false)
 		time.Sleep(time.Minute)
 		if n := all.heard.Load(); n == 0 || n >= locks {
-			t.Fatalf("%d have been told by now", n)
+			t.Fatalf("%d notices were delivered after a minute, want some but not all", n)
 		}
 		if r.h.Session() != session {
 			t.Error("the session was lost")
 		}
 		time.Sleep(5 * time.Minute)
 		if n := all.heard.Load(); n != 2*locks {
-			t.Errorf("%d were told of jeopardy and of its end", n)
+			t.Errorf("%d notices were delivered, want jeopardy and safe for each lock", n)
 		}
 	})
 }
@@ -103,7 +103,7 @@ func TestLease(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if n := r.m.Renewals(); n < 27 || n > 35 {
-			t.Errorf("%d renewals in a minute", n)
+			t.Errorf("%d renewals in a minute, want about 30", n)
 		}
 		for range 3 { // so it stays cached
 			r.h.Release(r.lock(cold, queue.PR, 2))
@@ -112,17 +112,17 @@ func TestLease(t *testing.T) {
 		r.m.SetDeliveryPaused(true) // renewals are committed, but the host does not see them
 		time.Sleep(6 * time.Second)
 		if got := rec.kinds(); got != "jeopardy" {
-			t.Errorf("half-way: told %q", got)
+			t.Errorf("notices halfway through the lease = %q, want \"jeopardy\"", got)
 		}
 		if err := r.h.CheckLock(l); err != nil {
-			t.Errorf("half-way: %v", err)
+			t.Errorf("CheckLock in jeopardy = %v, want nil", err)
 		}
 		// In jeopardy, even a cached lock is not granted.
 		warm := r.request(3, lockd.Request{Ino: cold, Mode: queue.PR}).mustWait()
 		r.m.SetDeliveryPaused(false)
 		warm.mustEnd(nil)
 		if got := rec.kinds(); got != "safe" {
-			t.Errorf("renewed: told %q", got)
+			t.Errorf("notices after the renewal = %q, want \"safe\"", got)
 		}
 		r.h.Release(warm.l)
 		var lost atomic.Int32
@@ -133,21 +133,21 @@ func TestLease(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		if d := time.Since(start); d < 7500*time.Millisecond || d > 9800*time.Millisecond {
-			t.Errorf("the lease ended after %v", d)
+			t.Errorf("the lease expired after %v, want 7.5s to 9.8s", d)
 		}
 		synctest.Wait()
 		time.Sleep(50 * time.Millisecond)
 		if l.Err() != lockd.ErrLost || r.h.CheckLease() == nil || r.h.LeaseLeft() != 0 || r.h.Session() != 0 {
-			t.Errorf("after the end: %v, fresh %v, left %v, session %d", l.Err(), r.h.CheckLease(), r.h.LeaseLeft(), r.h.Session())
+			t.Errorf("after expiry: lock error %v, CheckLease %v, LeaseLeft %v, session %d; want two errors and two zeros", l.Err(), r.h.CheckLease(), r.h.LeaseLeft(), r.h.Session())
 		}
 		if got := rec.kinds(); got != "blocking:EX jeopardy lost" {
-			t.Errorf("at the end: told %q", got)
+			t.Errorf("notices at expiry = %q, want \"blocking:EX jeopardy lost\"", got)
 		}
 		waiting.mustWait()
 		r.m.SetDeliveryPaused(false)
 		waiting.mustEnd(nil)
 		if r.h.Session() == first || r.h.Session() == 0 || r.h.CheckLease() != nil {
-			t.Errorf("session %d after %d, fresh %v", r.h.Session(), first, r.h.CheckLease())
+			t.Errorf("session = %d, want a new one after %d; CheckLease = %v, want nil", r.h.Session(), first, r.h.CheckLease())
 		}
 		if !r.h.View().Node(ino).Invalid {
 			t.Error("the value that was held EX is valid")
@@ -159,9 +159,10 @@ func TestLease(t *testing.T) {
 	})
 }
 
-// TestStoppedClock simulates pausing the daemon for longer than its lease. The first operation
-// afterwards must notice the expiry, even though no goroutine has checked the clock yet.
-func TestStoppedClock(t *testing.T) {
+// TestPausedDaemonNoticesExpiredLease simulates pausing the daemon for longer than its lease. The
+// first operation afterwards must notice the expiry, even though no goroutine has checked the clock
+// yet.
+func TestPausedDaemonNoticesExpiredLease(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		f    func(r *rig, l, m *lockd.Lock, ino uint64) error
@@ -196,7 +197,7 @@ func TestStoppedClock(t *testing.T) {
 				m.SetPartitioned(true)
 				ahead.Store(int64(time.Hour))
 				if err := test.f(r, l, other, ino); err != test.want {
-					t.Errorf("%v, want %v", err, test.want)
+					t.Errorf("error after the pause = %v, want %v", err, test.want)
 				}
 				m.SetPartitioned(false)
 				h.Release(l)
@@ -205,9 +206,9 @@ func TestStoppedClock(t *testing.T) {
 	}
 }
 
-// TestStoppedRelease checks that releasing a lock after the lease has expired does not grant it to
-// a local waiter.
-func TestStoppedRelease(t *testing.T) {
+// TestReleaseAfterLeaseExpiryGrantsNothing checks that releasing a lock after the lease has expired
+// does not grant it to a local waiter.
+func TestReleaseAfterLeaseExpiryGrantsNothing(t *testing.T) {
 	var ahead atomic.Int64
 	synctest.Test(t, func(t *testing.T) {
 		log := lockdtest.New()
@@ -229,14 +230,14 @@ func TestStoppedRelease(t *testing.T) {
 		m.SetPartitioned(false)
 		waiting.mustEnd(nil)
 		if waiting.l.Token() <= old || h.CheckLock(waiting.l) != nil {
-			t.Errorf("token %d, %v", waiting.l.Token(), h.CheckLock(waiting.l))
+			t.Errorf("token = %d, CheckLock = %v; want a new token and nil", waiting.l.Token(), h.CheckLock(waiting.l))
 		}
 		h.Release(waiting.l)
 	})
 }
 
-// TestProbe checks that the lease expires if a liveness probe keeps failing.
-func TestProbe(t *testing.T) {
+// TestFailingProbeStopsRenewals checks that the lease expires if a liveness probe keeps failing.
+func TestFailingProbeStopsRenewals(t *testing.T) {
 	bubble(t, func(r *rig) {
 		var alive atomic.Bool
 		alive.Store(true)
@@ -247,15 +248,15 @@ func TestProbe(t *testing.T) {
 			t.Fatal(err)
 		}
 		if s := r.h.StalledFor(); s > time.Second {
-			t.Errorf("all answer, silent for %v", s)
+			t.Errorf("StalledFor with a passing probe = %v, want at most 1s", s)
 		}
 		alive.Store(false)
 		time.Sleep(11 * time.Second)
 		if s := r.h.StalledFor(); s < 10*time.Second {
-			t.Errorf("one does not answer, silent for %v", s)
+			t.Errorf("StalledFor with a failing probe = %v, want at least 10s", s)
 		}
 		if err := r.h.CheckLock(l); err != lockd.ErrLost {
-			t.Errorf("nobody answers: %v", err)
+			t.Errorf("CheckLock with a failing probe = %v, want ErrLost", err)
 		}
 		remove()
 		r.h.Release(l)
@@ -263,7 +264,7 @@ func TestProbe(t *testing.T) {
 		l = r.lock(r.make("/a"), queue.EX, 1)
 		time.Sleep(time.Minute)
 		if err := r.h.CheckLock(l); err != nil {
-			t.Errorf("without the probe: %v", err)
+			t.Errorf("CheckLock after removing the probe = %v, want nil", err)
 		}
 	})
 }
@@ -281,7 +282,7 @@ func TestOnLost(t *testing.T) {
 		h.OnLost(func() { lost++ })
 		h.OnChange(func(index uint64, changes []state.Change, _ []any) {
 			if h.View().Index() != index {
-				t.Errorf("told of %d while the view is at %d", index, h.View().Index())
+				t.Errorf("OnChange was called for index %d while the view was at %d", index, h.View().Index())
 			}
 			entries++
 		})
@@ -297,7 +298,7 @@ func TestOnLost(t *testing.T) {
 		up.mustEnd(lockd.ErrLost)
 		synctest.Wait()
 		if lost != 1 || entries == 0 || other.Err() != lockd.ErrLost {
-			t.Errorf("lost %d, entries %d, %v", lost, entries, other.Err())
+			t.Errorf("%d OnLost calls, %d OnChange calls, lock error %v; want 1, some, and ErrLost", lost, entries, other.Err())
 		}
 	})
 }
@@ -337,7 +338,7 @@ func TestFormerSessions(t *testing.T) {
 				_, former := h.View().Session(1)
 				_, other := h.View().Session(2)
 				if former == test.ends || !other {
-					t.Errorf("the former session lives: %v; the other host's: %v", former, other)
+					t.Errorf("the old session exists = %v, want the opposite; the other host's exists = %v, want true", former, other)
 				}
 			})
 		})
@@ -363,22 +364,22 @@ func TestSessionTTL(t *testing.T) {
 			}
 			defer h.Close()
 			if s, _ := h.View().Session(h.Session()); s.TTL != test.session {
-				t.Errorf("%v asked for: %v", test.asked, s.TTL)
+				t.Errorf("configured TTL %v: wrong session TTL %v", test.asked, s.TTL)
 			}
 			m.SetPartitioned(true)
 			for h.Session() != 0 {
 				time.Sleep(test.lease / 1000)
 			}
 			if lasted := time.Since(opened); lasted < test.lease || lasted > test.lease+test.lease/5+10*time.Millisecond {
-				t.Errorf("%v asked for: the lease lasted %v, want %v", test.asked, lasted, test.lease)
+				t.Errorf("configured TTL %v: the lease lasted %v, want %v", test.asked, lasted, test.lease)
 			}
 		})
 	}
 }
 
-// TestLateOpen checks that when opening a session takes a long time, the host closes the sessions
-// that its abandoned attempts opened.
-func TestLateOpen(t *testing.T) {
+// TestSessionsOfAbandonedAttemptsAreClosed checks that when opening a session takes a long time,
+// the host closes the sessions that its abandoned attempts opened.
+func TestSessionsOfAbandonedAttemptsAreClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := lockdtest.New()
 		defer log.Close()
@@ -404,15 +405,15 @@ func TestLateOpen(t *testing.T) {
 			}
 		}
 		if n != 1 {
-			t.Errorf("%d sessions", n)
+			t.Errorf("the state has %d sessions, want 1", n)
 		}
 		h.Close()
 	})
 }
 
-// TestNoRoomForSession checks that a host keeps trying to open a session while the cluster's
-// session limit is reached.
-func TestNoRoomForSession(t *testing.T) {
+// TestSessionOpenIsRetriedAtSessionLimit checks that a host keeps trying to open a session while
+// the cluster's session limit is reached.
+func TestSessionOpenIsRetriedAtSessionLimit(t *testing.T) {
 	bubble(t, func(r *rig) {
 		if _, err := r.h.Execute(nil, &statepb.Command{Op: &statepb.Command_SetLimits{SetLimits: &statepb.SetLimits{Sessions: 1}}}); err != nil {
 			t.Fatal(err)
@@ -422,12 +423,12 @@ func TestNoRoomForSession(t *testing.T) {
 		m.Attach(h)
 		defer h.Close()
 		if err := h.Start(r.ctx(5 * time.Second)); err != context.DeadlineExceeded || h.Session() != 0 {
-			t.Fatalf("started: %v, session %d", err, h.Session())
+			t.Fatalf("Start at the session limit = %v with session %d, want a timeout and no session", err, h.Session())
 		}
 		r.h.Close()
 		time.Sleep(time.Second)
 		if _, lives := h.View().Session(h.Session()); !lives {
-			t.Errorf("session %d", h.Session())
+			t.Errorf("session %d is not in the state after capacity became free", h.Session())
 		}
 	})
 }
@@ -442,7 +443,7 @@ func TestSessionOpenedTwice(t *testing.T) {
 		r.log.Command(again)
 		synctest.Wait()
 		if r.h.Session() != first.ID || r.h.CheckLock(l) != nil {
-			t.Errorf("session %d after %d, %v", r.h.Session(), first.ID, r.h.CheckLock(l))
+			t.Errorf("session after the duplicate = %d, want %d; CheckLock = %v, want nil", r.h.Session(), first.ID, r.h.CheckLock(l))
 		}
 		r.log.EndSession(first.ID)
 		r.log.Command(again)
@@ -471,7 +472,7 @@ func TestLostSessionOpenedTwice(t *testing.T) {
 		r.log.Command(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host1", Nonce: first.Nonce}}})
 		time.Sleep(time.Second)
 		if _, lives := r.log.View().Session(first.ID); lives || r.h.Session() == 0 {
-			t.Errorf("the lost session lives: %v; the host's is %d", lives, r.h.Session())
+			t.Errorf("the lost session exists = %v, current session = %d; want false and a new one", lives, r.h.Session())
 		}
 		if !r.log.View().Lookup(state.Root, "a").Invalid {
 			t.Error("the value is valid, though its holder's session was lost")
@@ -493,15 +494,15 @@ func TestStartErrors(t *testing.T) {
 		m.Attach(h)
 		var l lockd.Lock
 		if err := h.Lock(nil, &l, lockd.Request{Ino: 1, Mode: queue.NL}); err != lockd.ErrClosed {
-			t.Errorf("lock before Start: %v", err)
+			t.Errorf("Lock before Start = %v, want ErrClosed", err)
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 		defer cancel()
 		if err := h.Start(ctx); err != context.DeadlineExceeded {
-			t.Errorf("start without a leader: %v", err)
+			t.Errorf("Start without a leader = %v, want a timeout", err)
 		}
 		if err := h.Start(ctx); err != lockd.ErrClosed {
-			t.Errorf("second start: %v", err)
+			t.Errorf("second Start = %v, want ErrClosed", err)
 		}
 		if err := h.Close(); err != nil {
 			t.Errorf("close: %v", err)
@@ -510,7 +511,7 @@ func TestStartErrors(t *testing.T) {
 			t.Errorf("second close: %v", err)
 		}
 		if _, err := h.Execute(nil, appendTo(1, "")); err != lockd.ErrClosed {
-			t.Errorf("do after close: %v", err)
+			t.Errorf("Execute after Close = %v, want ErrClosed", err)
 		}
 	})
 }
@@ -539,16 +540,16 @@ func TestDrain(t *testing.T) {
 		r.h.Release(lb)
 		<-done
 		if d := time.Since(start); d != 10*time.Second {
-			t.Errorf("drained for %v", d)
+			t.Errorf("Drain took %v, want 10s", d)
 		}
 		if la.Err() != lockd.ErrLost {
-			t.Errorf("what is left: %v", la.Err())
+			t.Errorf("error of the remaining lock = %v, want ErrLost", la.Err())
 		}
 		if err := r.h.Close(); err != nil {
 			t.Error(err)
 		}
 		if v := r.log.View(); v.Node(b).Invalid || string(v.Node(b).Value) != "v" {
-			t.Errorf("value %q, invalid %v", v.Node(b).Value, v.Node(b).Invalid)
+			t.Errorf("value = %q, invalid = %v; want a valid \"v\"", v.Node(b).Value, v.Node(b).Invalid)
 		}
 		for s := range r.log.View().Sessions() {
 			t.Errorf("session %d is left", s.ID)
@@ -556,22 +557,22 @@ func TestDrain(t *testing.T) {
 	})
 }
 
-// TestDrainIdle checks that Drain returns as soon as the last lock is released.
-func TestDrainIdle(t *testing.T) {
+// TestDrainReturnsAfterLastRelease checks that Drain returns as soon as the last lock is released.
+func TestDrainReturnsAfterLastRelease(t *testing.T) {
 	bubble(t, func(r *rig) {
 		l := r.lock(r.make("/a"), queue.EX, 1)
 		time.AfterFunc(time.Second, func() { r.h.Release(l) })
 		start := time.Now()
 		r.h.Drain(r.ctx(10 * time.Second))
 		if d := time.Since(start); d != time.Second {
-			t.Errorf("drained for %v", d)
+			t.Errorf("Drain took %v, want 1s", d)
 		}
 	})
 }
 
-// TestDrainGrants checks that a request that is granted because Drain refused its blocker is not
-// then refused too.
-func TestDrainGrants(t *testing.T) {
+// TestDrainKeepsGrantsThatItCauses checks that a request that is granted because Drain refused its
+// blocker is not then refused too.
+func TestDrainKeepsGrantsThatItCauses(t *testing.T) {
 	bubble(t, func(r *rig) {
 		d, a, b := r.make("/d/"), r.make("/d/a"), r.make("/d/b")
 		own, other := r.lock(a, queue.PR, 1), r.lock(b, queue.PR, 2)
@@ -598,20 +599,20 @@ func TestCloseWithoutQuorum(t *testing.T) {
 		r.m.SetPartitioned(true)
 		start := time.Now()
 		if err := r.h.Close(); err != lockd.ErrNoQuorum {
-			t.Errorf("close: %v", err)
+			t.Errorf("Close = %v, want ErrNoQuorum", err)
 		}
 		if d := time.Since(start); d != 5*time.Second {
-			t.Errorf("it took %v", d)
+			t.Errorf("Close took %v, want 5s", d)
 		}
 		if l.Err() != lockd.ErrLost {
-			t.Errorf("lock: %v", l.Err())
+			t.Errorf("lock error after Close = %v, want ErrLost", l.Err())
 		}
 	})
 }
 
-// TestTryOnAnIdleHost checks that a try-lock gets its full timeout, however long ago the ticker
-// last ran.
-func TestTryOnAnIdleHost(t *testing.T) {
+// TestTryLockGetsFullTimeoutOnIdleHost checks that a try-lock gets its full timeout, however long
+// ago the ticker last ran.
+func TestTryLockGetsFullTimeoutOnIdleHost(t *testing.T) {
 	bubbleWith(t, lockd.Config{SessionTTL: time.Minute}, func(r *rig) {
 		inos := make([]uint64, 20)
 		for i := range inos {
@@ -623,7 +624,7 @@ func TestTryOnAnIdleHost(t *testing.T) {
 			time.Sleep(4130 * time.Millisecond)
 			l := &lockd.Lock{}
 			if err := r.h.Lock(call(uint32(i+1)), l, lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.NoQueue}); err != nil {
-				t.Errorf("try %d of a lock that nobody has: %v", i, err)
+				t.Errorf("try-lock %d on a free file = %v, want success", i, err)
 			}
 		}
 	})

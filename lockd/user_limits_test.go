@@ -28,7 +28,7 @@ func TestCommandDoesNotQueueBehindAllThoseOfAnotherUser(t *testing.T) {
 		}
 		synctest.Wait()
 		if n := len(done); n > 2*64 {
-			t.Errorf("%d commands of the other user came first", n)
+			t.Errorf("%d of the other user's commands finished first, want at most 128", n)
 		}
 		for range threads {
 			if err := <-done; err != nil {
@@ -47,10 +47,10 @@ func TestUnreadNoticesStayWithinTheMemoryOfTheirUser(t *testing.T) {
 		}
 		synctest.Wait()
 		if used := r.h.Memory().ByUser(); used[7] == 0 || used[7] > limit/4 || used[0] <= limit {
-			t.Errorf("charged: %v", used)
+			t.Errorf("memory by user = %v, want user 7 within a quarter of its limit and root unlimited", used)
 		}
 		if n, _ := root.Next(); n.Kind != notice.Created {
-			t.Errorf("root reads %v first", n)
+			t.Errorf("root's first notice = %v, want a creation", n)
 		}
 		overflow, _ := user.Next()
 		count := overflow.Count
@@ -58,7 +58,7 @@ func TestUnreadNoticesStayWithinTheMemoryOfTheirUser(t *testing.T) {
 			count++
 		}
 		if overflow.Kind != notice.Overflow || count != files {
-			t.Errorf("the user reads %v first, and learns of %d notices", overflow, count)
+			t.Errorf("the user's first notice = %v, accounting for %d notices; want an overflow and all of them", overflow, count)
 		}
 		root.Close()
 		if left := r.h.Memory().Total(); left != 0 {
