@@ -143,9 +143,9 @@ func TestMemoryIsBounded(t *testing.T) {
 	must(t, m.append(entries(100, 1, 1, 'a')))
 }
 
-// TestMemoryRefusesAndRecovers checks that the log in memory refuses entries when it is full
-// because no snapshot can be written, and accepts them again after a snapshot.
-func TestMemoryRefusesAndRecovers(t *testing.T) {
+// TestFullMemoryLogRecoversAfterCompaction checks that the log in memory refuses entries when it is
+// full because no snapshot can be written, and accepts them again after a snapshot.
+func TestFullMemoryLogRecoversAfterCompaction(t *testing.T) {
 	m := newMemoryLog(&snapshotTrigger{limits: Limits{Entries: 20, TrailingEntries: 5, Bytes: 4000, TrailingBytes: 1000}})
 	for i := uint64(1); ; i++ {
 		if err := m.append(entries(i, 1, 1, 'a')); err != nil {

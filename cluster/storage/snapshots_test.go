@@ -89,7 +89,7 @@ func TestSinkBounds(t *testing.T) {
 	}
 }
 
-func TestSnapshotOfALaterEntryThanItSaysIsRefused(t *testing.T) {
+func TestSnapshotWithWrongIndexIsRefused(t *testing.T) {
 	d, release := openTestDirectory(t)
 	defer release()
 	s := state.New()

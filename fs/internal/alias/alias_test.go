@@ -116,7 +116,7 @@ func FuzzAlias(f *testing.F) {
 	})
 }
 
-func TestGrammarInManualHasTheWordsOfAliases(t *testing.T) {
+func TestManualListsAllSuffixesAndOptions(t *testing.T) {
 	page, err := os.ReadFile("../../../cmd/manual/reference.md")
 	if err != nil {
 		t.Fatal(err)

@@ -51,8 +51,9 @@ func until(t *testing.T, what string, is func() bool) {
 	}
 }
 
-// TestAbortGuard checks which descriptors the aborter inherits, and that it exits with the daemon.
-func TestAbortGuard(t *testing.T) {
+// TestAborterExitsWithDaemon checks which descriptors the aborter inherits, and that it exits with
+// the daemon.
+func TestAborterExitsWithDaemon(t *testing.T) {
 	needRoot(t)
 	for _, end := range []string{"close", "unmount", "kill"} {
 		t.Run(end, func(t *testing.T) {

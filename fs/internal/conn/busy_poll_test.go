@@ -43,7 +43,7 @@ func TestPollsForASoleClient(t *testing.T) {
 }
 
 // The call to reset simulates a reload, which must not lose the isForbidden callback.
-func TestPollsOnlyWhileThatIsPermitted(t *testing.T) {
+func TestNoBusyPollWhileCPUIsNeeded(t *testing.T) {
 	var isForbidden bool
 	p := busyPoll{isForbidden: func() bool { return isForbidden }}
 	p.reset(-1)

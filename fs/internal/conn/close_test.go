@@ -109,9 +109,9 @@ func TestAbortWithoutFusectl(t *testing.T) {
 	}
 }
 
-// TestCloseUnmounted closes a mount that another process has unmounted, while a program has a file
-// open.
-func TestCloseUnmounted(t *testing.T) {
+// TestCloseAfterExternalUnmount closes a mount that another process has unmounted, while a program
+// has a file open.
+func TestCloseAfterExternalUnmount(t *testing.T) {
 	m := serveTest(t, nil)
 	holder := m.shell("exec 8<file-a; echo open; read x; cat <&8")
 	holder.says("open")
@@ -267,9 +267,9 @@ func TestInvalidations(t *testing.T) {
 	}
 }
 
-// TestCacheEndsWithAttributes checks that cached pages expire with the file's attributes, even
-// without an invalidation, unless ExplicitDataCache is set.
-func TestCacheEndsWithAttributes(t *testing.T) {
+// TestCachedPagesExpireWithAttributes checks that cached pages expire with the file's attributes,
+// even without an invalidation, unless ExplicitDataCache is set.
+func TestCachedPagesExpireWithAttributes(t *testing.T) {
 	for _, explicit := range []bool{false, true} {
 		m := serveTest(t, func(fs *testFS, o *Options) {
 			fs.valid = 100 * time.Millisecond

@@ -79,9 +79,10 @@ func (e *echoFS) SetLk(_ <-chan struct{}, in *fuse.LkIn) fuse.Status { return e.
 
 func (e *echoFS) SetLkw(_ <-chan struct{}, in *fuse.LkIn) fuse.Status { return e.ask("setlkw", *in) }
 
-// TestDirectAsGoFuse sends random requests through both the direct handlers and go-fuse's server,
-// and checks that the file system gets the same calls and that the replies are identical.
-func TestDirectAsGoFuse(t *testing.T) {
+// TestDirectHandlersMatchGoFuse sends random requests through both the direct handlers and
+// go-fuse's server, and checks that the file system gets the same calls and that the replies are
+// identical.
+func TestDirectHandlersMatchGoFuse(t *testing.T) {
 	var ops []uint32
 	for op, d := range directHandlers {
 		if d.call != nil {

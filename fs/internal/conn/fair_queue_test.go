@@ -69,7 +69,7 @@ func TestRequestWaitsForOneRequestOfAFloodingUser(t *testing.T) {
 	}
 }
 
-func TestUserWithoutMemoryTakesTurnsToo(t *testing.T) {
+func TestUserOutOfMemoryIsStillQueuedFairly(t *testing.T) {
 	const limit = 1 << 20
 	l := newQueuedLoop(t, quota.Limit{Total: limit})
 	l.ledger.Add(7, limit)

@@ -200,9 +200,9 @@ func init() {
 	}
 }
 
-// TestSuspendGivesUp checks that a stuck request makes Suspend fail, and that the loop keeps
-// working.
-func TestSuspendGivesUp(t *testing.T) {
+// TestSuspendFailsOnStuckRequest checks that a stuck request makes Suspend fail, and that the loop
+// keeps working.
+func TestSuspendFailsOnStuckRequest(t *testing.T) {
 	m := serveTest(t, nil)
 	gate := make(chan struct{})
 	m.fs.mu.Lock()
@@ -224,8 +224,8 @@ func TestSuspendGivesUp(t *testing.T) {
 	s.finish()
 }
 
-// TestTakeOver hands a mount over to a second Loop, and then to a third.
-func TestTakeOver(t *testing.T) {
+// TestHandoverKeepsWaitingRequests hands a mount over to a second Loop, and then to a third.
+func TestHandoverKeepsWaitingRequests(t *testing.T) {
 	s := newScene(serveTest(t, nil))
 	s.suspend()
 	s.checkSilence()
@@ -311,9 +311,9 @@ func (t *testFS) copy() *testFS {
 	return next
 }
 
-// TestTakeOverUnderLoad repeatedly suspends a loop while many threads open, lock, interrupt each
+// TestHandoverUnderLoad repeatedly suspends a loop while many threads open, lock, interrupt each
 // other and create files. Every other suspension ends in a handover to a new loop.
-func TestTakeOverUnderLoad(t *testing.T) {
+func TestHandoverUnderLoad(t *testing.T) {
 	s := &scene{mounted: serveTest(t, nil)}
 	clients := []*child{
 		s.start("storm", s.dir),

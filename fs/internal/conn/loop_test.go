@@ -95,9 +95,9 @@ func TestParkedOpen(t *testing.T) {
 	}
 }
 
-// TestAlive makes a handler block without parking, as a buggy one would, and checks that IsAlive
-// notices.
-func TestAlive(t *testing.T) {
+// TestIsAliveDetectsStuckHandler makes a handler block without parking, as a buggy one would, and
+// checks that IsAlive notices.
+func TestIsAliveDetectsStuckHandler(t *testing.T) {
 	m := serveTest(t, nil)
 	m.fs.mu.Lock()
 	c := m.shell("stat file-a")
@@ -227,9 +227,9 @@ func init() {
 	}
 }
 
-// TestReleaseOrder checks that a try-lock right after a close never finds the closed descriptor's
-// lock still held.
-func TestReleaseOrder(t *testing.T) {
+// TestTryLockAfterCloseSucceeds checks that a try-lock right after a close never finds the closed
+// descriptor's lock still held.
+func TestTryLockAfterCloseSucceeds(t *testing.T) {
 	rounds := 20000
 	if testing.Short() {
 		rounds = 2000
@@ -240,10 +240,11 @@ func TestReleaseOrder(t *testing.T) {
 	}
 }
 
-// TestReleaseCrowd has many threads close and try-lock concurrently. RELEASE is a background
-// request, so by default the kernel would hold back all but 12 of them while it sends later lock
-// requests. The file system stalls in FLUSH, as on a busy machine, to make the RELEASEs pile up.
-func TestReleaseCrowd(t *testing.T) {
+// TestTryLockAfterConcurrentClosesSucceeds has many threads close and try-lock concurrently.
+// RELEASE is a background request, so by default the kernel would hold back all but 12 of them
+// while it sends later lock requests. The file system stalls in FLUSH, as on a busy machine, to
+// make the RELEASEs pile up.
+func TestTryLockAfterConcurrentClosesSucceeds(t *testing.T) {
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.stallFlush = 100 })
 	if got := m.start("crowd", m.dir, "100", "40").must(); got != "spurious 0\n" {
 		t.Errorf("%q", got)

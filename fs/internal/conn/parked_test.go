@@ -12,7 +12,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-func TestRequestsBeyondTheLimitAreFewAndCostOthersNothing(t *testing.T) {
+func TestMemoryOverdraftIsBoundedPerUser(t *testing.T) {
 	const limit = 1 << 20
 	l := newQueuedLoop(t, quota.Limit{Total: 2 * limit, PerUser: limit})
 	var parked []*frame
@@ -67,7 +67,7 @@ func TestRequestsBeyondTheLimitAreFewAndCostOthersNothing(t *testing.T) {
 	}
 }
 
-func TestSuspendGivesUpWithALargeBacklog(t *testing.T) {
+func TestSuspendFailsOnLargeBacklog(t *testing.T) {
 	m := serveTest(t, nil)
 	var opener *child
 	err := Suspend(t.Context(), []*Loop{m.loop}, func(ctx context.Context) error {

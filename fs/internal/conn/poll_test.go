@@ -41,7 +41,7 @@ func TestPollEveryChange(t *testing.T) {
 	c.must()
 }
 
-func TestPollAtOnce(t *testing.T) {
+func TestPollWithZeroTimeout(t *testing.T) {
 	m := serveTest(t, nil)
 	if got := m.start("pollnow", m.dir+"/poll-a").must(); got != "0\n" {
 		t.Errorf("poll of a file that is not ready: %q", got)

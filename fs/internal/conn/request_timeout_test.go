@@ -26,9 +26,9 @@ func writeSettings(t *testing.T, standard, longest string) (dir string) {
 	return dir
 }
 
-// TestAskedTimeout checks that the mount requests the longest timeout that the kernel's settings
-// allow, and none if they impose none.
-func TestAskedTimeout(t *testing.T) {
+// TestRequestsLongestAllowedTimeout checks that the mount requests the longest timeout that the
+// kernel's settings allow, and none if they impose none.
+func TestRequestsLongestAllowedTimeout(t *testing.T) {
 	for _, c := range []struct {
 		standard, longest string
 		want              uint16

@@ -48,9 +48,9 @@ func (r *rig) lockInNewDirectory(name string, perm uint32, counts ...int) {
 	}
 }
 
-// TestEntriesAreTheContentsOfTheFiles compares the ioctl's output with the files under held/. One
+// TestEntriesIoctlMatchesLockFiles compares the ioctl's output with the files under held/. One
 // file in the middle has too many locks for a single call.
-func TestEntriesAreTheContentsOfTheFiles(t *testing.T) {
+func TestEntriesIoctlMatchesLockFiles(t *testing.T) {
 	r := newRig(t)
 	r.lockInNewDirectory("d", 0o755, 2, 200, 0, 1)
 	for _, uid := range []uint32{0, 1000} {

@@ -9,9 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestListedNameMeansTheSameLockOrNone deletes the files of identical locks one by one, as `rm *`
+// TestListedNameNeverMovesToAnotherLock deletes the files of identical locks one by one, as `rm *`
 // does. A name must never move on to another lock.
-func TestListedNameMeansTheSameLockOrNone(t *testing.T) {
+func TestListedNameNeverMovesToAnotherLock(t *testing.T) {
 	r := newRig(t)
 	ino := r.makeFile("v")
 	r.makeFile("other")

@@ -9,7 +9,7 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-func TestSuccessorWithTheSameNumbersIsAnotherMount(t *testing.T) {
+func TestReusedMountIDCountsAsUnmounted(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}

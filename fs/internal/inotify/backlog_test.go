@@ -273,7 +273,7 @@ func TestFullBacklogLosesNoEventOfAFile(t *testing.T) {
 	}
 }
 
-func TestLinkThatCameAndWentHasNoEvents(t *testing.T) {
+func TestCreatedAndRemovedLinkHasNoEvents(t *testing.T) {
 	b := Backlog{mergeThreshold: 1}
 	link, file := Name{1, "link"}, Entry{Ino: 2}
 	b.AddName(link, file)

@@ -6,9 +6,10 @@ import (
 	"testing/synctest"
 )
 
-// TestPauseKeepsTheRest pauses a queue in the middle of a batch. The remaining invalidations must
-// be written exactly once by a queue that imports them, and by the original queue after Resume.
-func TestPauseKeepsTheRest(t *testing.T) {
+// TestPauseKeepsUnwrittenInvalidations pauses a queue in the middle of a batch. The remaining
+// invalidations must be written exactly once by a queue that imports them, and by the original
+// queue after Resume.
+func TestPauseKeepsUnwrittenInvalidations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
 		r := newRecorder(gate)

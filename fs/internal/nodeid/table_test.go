@@ -61,7 +61,7 @@ func TestOldNamesAreDroppedAfterBurstOfLookups(t *testing.T) {
 	})
 }
 
-func TestOneFileKeepsFewNames(t *testing.T) {
+func TestCachedNamesPerFileAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const lookups = 500
 		table := Table[int]{Memory: memory.NewLedger(quota.Limit{Total: 1 << 30, PerUser: 1 << 30}), FileOf: func(int) uint64 { return 7 }}
@@ -87,7 +87,7 @@ func TestOneFileKeepsFewNames(t *testing.T) {
 
 // The names of open files are considered for eviction only once, however many lookups follow, and
 // are evicted after they are closed.
-func TestOpenNamesAreSetAside(t *testing.T) {
+func TestOpenNamesAreNotEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const kept, opened = 10, 50
 		table := Table[int]{Memory: memory.NewLedger(quota.Limit{Total: 1 << 20, PerUser: 8 * kept * nodeBytes})}

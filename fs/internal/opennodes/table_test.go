@@ -36,7 +36,7 @@ func expect(t *testing.T, o *Table, kept *state.Node, charges map[uint32]int) {
 	}
 }
 
-func TestUserWithoutMemoryDoesNotCostAnotherReaderItsCopy(t *testing.T) {
+func TestCopyIsChargedToAReaderWithMemory(t *testing.T) {
 	o, e := openedBy(1, 2), endedWith(100)
 	o.Memory.Add(1, userLimit)
 	o.NoteDeletion(e)
@@ -48,7 +48,7 @@ func TestUserWithoutMemoryDoesNotCostAnotherReaderItsCopy(t *testing.T) {
 	expect(t, o, nil, map[uint32]int{1: userLimit})
 }
 
-func TestUserPaysOnlyWhileItHasTheFileOpen(t *testing.T) {
+func TestUserIsChargedOnlyWhileFileIsOpen(t *testing.T) {
 	o, e := openedBy(1, 2, 2), endedWith(100)
 	o.Remove(ino, 1)
 	o.NoteDeletion(e)

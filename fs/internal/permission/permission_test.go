@@ -7,7 +7,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-func TestRightsOf(t *testing.T) {
+func TestPermissionsOf(t *testing.T) {
 	const owner, group, stranger = 1000, 2000, 1
 	for _, test := range []struct {
 		name   string

@@ -10,7 +10,7 @@ import (
 
 var testLimit = Limit{Size: 16, Errno: syscall.EFBIG}
 
-func TestDraftFails(t *testing.T) {
+func TestBufferFailsAfterOversizedWrite(t *testing.T) {
 	var d Buffer
 	d.Start([]byte("old"), 7)
 	if errno := d.Write([]byte("new"), 0, false, testLimit); errno != 0 || d.baseGeneration != 7 {
@@ -35,7 +35,7 @@ func TestDraftFails(t *testing.T) {
 	}
 }
 
-func TestTruncatedDraftIsUnwritten(t *testing.T) {
+func TestTruncatedBufferHasNoWriters(t *testing.T) {
 	var d Buffer
 	d.Truncate(nil, 3, true)
 	if v, own := d.Value(); !own || len(v) != 0 || d.state != Truncated || d.HasWriter(1) {
@@ -47,7 +47,7 @@ func TestTruncatedDraftIsUnwritten(t *testing.T) {
 	}
 }
 
-func TestDraftWriters(t *testing.T) {
+func TestBufferTracksWriters(t *testing.T) {
 	var d Buffer
 	d.Start(nil, 0)
 	d.AddWriter(5, true)
@@ -61,8 +61,8 @@ func TestDraftWriters(t *testing.T) {
 	}
 }
 
-// TestDraftModel compares Write and Resize with a model of a POSIX file.
-func TestDraftModel(t *testing.T) {
+// TestBufferMatchesFileModel compares Write and Resize with a model of a POSIX file.
+func TestBufferMatchesFileModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		old := rapid.SliceOfN(rapid.Byte(), 0, testLimit.Size).Draw(t, "old")
 		kept := bytes.Clone(old)
