@@ -88,11 +88,11 @@ func TestDiskLogAfterFailures(t *testing.T) {
 			j.fails.Store(op, error(unix.EIO))
 			for range 2 {
 				if err := j.StoreLogs(entries(4, 2, 100, 'b')); !errors.Is(err, unix.EIO) {
-					t.Fatal(err)
+					t.Fatalf("StoreLogs on a failing disk = %v, want EIO", err)
 				}
 			}
 			if last, _ := j.LastIndex(); last != 3 {
-				t.Fatalf("last %d", last)
+				t.Fatalf("LastIndex after failed appends = %d, want 3", last)
 			}
 
 			j.fails.Clear()
@@ -100,10 +100,10 @@ func TestDiskLogAfterFailures(t *testing.T) {
 			must(t, j.StoreLogs(entries(5, 1, 100, 'c')))
 			for range 2 {
 				if a, c := j.tag(t, 3), j.tag(t, 4); a != 'a' || c != 'c' {
-					t.Fatalf("entries 3, 4: %c %c", a, c)
+					t.Fatalf("tags of entries 3 and 4 = %c and %c, want a and c", a, c)
 				}
 				if last, _ := j.LastIndex(); last != 5 {
-					t.Fatalf("last %d", last)
+					t.Fatalf("LastIndex after the disk recovered = %d, want 5", last)
 				}
 				j.close(t)
 				_, err := Verify(j.dir)
@@ -122,19 +122,19 @@ func TestDiskLogAfterFailures(t *testing.T) {
 			j.fails.Store(op, error(unix.EROFS))
 		}
 		if err := j.StoreLogs(entries(4, 1, 100, 'b')); !errors.Is(err, unix.EROFS) {
-			t.Fatal(err)
+			t.Fatalf("StoreLogs on a read-only disk = %v, want EROFS", err)
 		}
 		if err := j.GetLog(3, new(raft.Log)); !errors.Is(err, unix.EROFS) {
-			t.Fatal(err)
+			t.Fatalf("GetLog while the log cannot be reopened = %v, want EROFS", err)
 		}
 		j.fails.Clear()
 		if a := j.tag(t, 3); a != 'a' {
-			t.Fatalf("entry 3: %c", a)
+			t.Fatalf("tag of entry 3 = %c, want a", a)
 		}
 		must(t, j.StoreLogs(entries(4, 1, 100, 'c')))
 		j.close(t)
 		if err := j.GetLog(3, new(raft.Log)); err == nil {
-			t.Fatal("it is open again")
+			t.Fatal("GetLog succeeded after Close")
 		}
 	})
 	t.Run("no room for the next segment", func(t *testing.T) {
@@ -152,18 +152,18 @@ func TestDiskLogAfterFailures(t *testing.T) {
 			next++
 		}
 		if !failed || next < 10 {
-			t.Fatalf("failed %v at entry %d", failed, next)
+			t.Fatalf("append failed = %v at entry %d, want a failure at entry 10 or later", failed, next)
 		}
 		j.close(t) // the last segment is full, and there is no next one
 		j.fails.Clear()
 		j.open(t)
 		if last, _ := j.LastIndex(); last != next-1 {
-			t.Fatalf("last %d of %d", last, next-1)
+			t.Fatalf("LastIndex after a restart = %d, want %d", last, next-1)
 		}
 		must(t, j.StoreLogs(entries(next, 3, 1000, 'b')))
 		for i := uint64(1); i < next; i++ {
 			if j.tag(t, i) != 'a' {
-				t.Fatalf("entry %d", i)
+				t.Fatalf("entry %d changed after a restart", i)
 			}
 		}
 		j.close(t)
@@ -196,7 +196,7 @@ func TestDiskLogModel(t *testing.T) {
 					return uint64(len(logs)) > last-next && bytes.Equal(logs[0].Data, got.Data)
 				})
 				if i < 0 {
-					r.Fatalf("entry %d came from nowhere", next)
+					r.Fatalf("entry %d exists after a restart, but was never appended", next)
 				}
 				model = append(model, maybe[i][:last-next+1]...)
 			}
@@ -289,6 +289,6 @@ func TestFirstSegmentOutlivesACrashedFirstStart(t *testing.T) {
 	j.open(t)
 	defer j.close(t)
 	if last, _ := j.LastIndex(); last != 3 {
-		t.Errorf("the last entry is %d", last)
+		t.Errorf("LastIndex after a restart = %d, want 3", last)
 	}
 }

@@ -42,7 +42,7 @@ func TestMemoryModel(t *testing.T) {
 					r.Skip()
 				}
 				if j.StoreLogs(entries(first+uint64(len(model))+1, 1, 1, 'x')) == nil {
-					r.Fatal("an entry that does not follow the last was taken")
+					r.Fatal("StoreLogs accepted an entry after a gap")
 				}
 			},
 			"compact": func(r *rapid.T) {
@@ -75,7 +75,7 @@ func TestMemoryModel(t *testing.T) {
 				})
 				j.fails.Clear()
 				if err != nil && op == "" || err == nil && op == "commit" && inMemory {
-					r.Fatal(err)
+					r.Fatalf("toDisk with injected failure %q = %v", op, err)
 				}
 				inMemory = inMemory && err != nil
 			},
@@ -109,12 +109,12 @@ func TestMemoryModel(t *testing.T) {
 					var got raft.Log
 					must(r, j.GetLog(first+uint64(i), &got))
 					if got.Index != want.Index || !bytes.Equal(got.Data, want.Data) {
-						r.Fatalf("entry %d: %d bytes of %x", got.Index, len(got.Data), got.Data[0])
+						r.Fatalf("entry %d differs from the model: it has %d bytes of %x", got.Index, len(got.Data), got.Data[0])
 					}
 				}
 				for _, none := range []uint64{first - 1, first + uint64(len(model))} {
 					if inMemory && j.GetLog(none, new(raft.Log)) == nil {
-						r.Fatalf("there is an entry %d", none)
+						r.Fatalf("GetLog found entry %d, which is outside the log", none)
 					}
 				}
 			},
@@ -129,16 +129,16 @@ func TestMemoryIsBounded(t *testing.T) {
 	m := &memoryLog{maxEntries: func() int { return 10 }, maxBytes: func() int64 { return 10_000 }}
 	must(t, m.append(entries(1, 10, 1, 'a')))
 	if err := m.append(entries(11, 1, 1, 'a')); !errors.Is(err, errMemoryFull) {
-		t.Fatal(err)
+		t.Fatalf("append beyond the entry limit = %v, want errMemoryFull", err)
 	}
 	must(t, m.drop(1, 5))
 	must(t, m.append(entries(11, 1, 9900, 'a')))
 	if err := m.append(entries(12, 1, 1, 'a')); !errors.Is(err, errMemoryFull) {
-		t.Fatal(err)
+		t.Fatalf("append beyond the byte limit = %v, want errMemoryFull", err)
 	}
 	must(t, m.drop(1, 11))
 	if m.bytes != 0 || m.first() != 0 {
-		t.Fatalf("%d bytes, entries from %d", m.bytes, m.first())
+		t.Fatalf("the emptied log has %d bytes and first index %d, want 0 and 0", m.bytes, m.first())
 	}
 	must(t, m.append(entries(100, 1, 1, 'a')))
 }
@@ -150,7 +150,7 @@ func TestFullMemoryLogRecoversAfterCompaction(t *testing.T) {
 	for i := uint64(1); ; i++ {
 		if err := m.append(entries(i, 1, 1, 'a')); err != nil {
 			if i != memorySlack*25+1 {
-				t.Fatalf("refused at entry %d: %v", i, err)
+				t.Fatalf("first rejected entry = %d (%v), want %d", i, err, memorySlack*25+1)
 			}
 			break
 		}
@@ -159,7 +159,7 @@ func TestFullMemoryLogRecoversAfterCompaction(t *testing.T) {
 	for i := uint64(101); ; i++ {
 		if err := m.append(entries(i, 1, 1000-entryOverhead, 'a')); err != nil {
 			if i != 101+memorySlack*5 {
-				t.Fatalf("refused at entry %d: %v", i, err)
+				t.Fatalf("first rejected entry = %d (%v), want %d", i, err, 101+memorySlack*5)
 			}
 			break
 		}

@@ -72,7 +72,7 @@ func TestScanSegment(t *testing.T) {
 	b, info, ends := testSegment(t, 64<<10, []int{10}, []int{300, 20, 5000}, []int{0}, []int{2000})
 	s, err := scanSegment(b, info, nil)
 	if err != nil || s.last != 16 || s.lastTerm != 2 || s.torn || s.end != ends[3] || s.indexStart != 0 {
-		t.Fatalf("%+v %v, ends %v", s, err, ends)
+		t.Fatalf("scanSegment = %+v, %v, want an intact segment up to entry 16; batches end at %v", s, err, ends)
 	}
 	// Erase one batch after another from the end.
 	for i, want := range []uint64{16, 15, 14, 11, 10} {
@@ -84,7 +84,7 @@ func TestScanSegment(t *testing.T) {
 			clear(b[from:])
 		}
 		if s, err := scanSegment(b, info, nil); err != nil || s.last != want || s.torn {
-			t.Fatalf("%d: %+v %v", want, s, err)
+			t.Fatalf("want an intact segment up to entry %d, but scanSegment = %+v, %v", want, s, err)
 		}
 	}
 }
@@ -93,7 +93,7 @@ func TestScanFullSegment(t *testing.T) {
 	b, info, _ := testSegment(t, 4<<10, []int{1000}, []int{1000, 1500}, []int{900})
 	s, err := scanSegment(b, info, nil)
 	if err != nil || s.last != 14 || s.indexStart == 0 {
-		t.Fatalf("%+v %v", s, err)
+		t.Fatalf("scanSegment = %+v, %v, want a full segment up to entry 14", s, err)
 	}
 	info.SealTime, info.MaxIndex, info.IndexStart = time.Now(), 14, s.indexStart
 	if _, err := scanSegment(b, info, nil); err != nil {
@@ -137,10 +137,10 @@ func TestTornBatch(t *testing.T) {
 			}
 			s, err := scanSegment(c, info, nil)
 			if err != nil {
-				t.Fatalf("%s, sectors %b of %d: %v", name, mask, n, err)
+				t.Fatalf("%s, with written sectors %b of %d: scanSegment failed: %v", name, mask, n, err)
 			}
 			if want := uint64(12); !whole && (s.last != want || s.end != start || s.torn == (mask == 0)) {
-				t.Fatalf("%s, sectors %b of %d: %+v", name, mask, n, s)
+				t.Fatalf("%s, with written sectors %b of %d: scanSegment = %+v, want it to end before the torn batch", name, mask, n, s)
 			}
 		}
 	}
@@ -158,7 +158,7 @@ func TestTornFirstBatch(t *testing.T) {
 			}
 		}
 		if s, err := scanSegment(c, info, nil); err != nil || s.last != 10 || s.end != 0 {
-			t.Fatalf("sectors %b of %d: %+v %v", mask, n, s, err)
+			t.Fatalf("with written sectors %b of %d: scanSegment = %+v, %v, want an empty segment", mask, n, s, err)
 		}
 	}
 }
@@ -171,7 +171,7 @@ func TestDamageInTail(t *testing.T) {
 		for _, flip := range []byte{0x01, 0x80, 0xff} {
 			b[at] ^= flip
 			if s, err := scanSegment(b, info, nil); err == nil {
-				t.Fatalf("byte %d ^ %#x: taken for %+v, batches end at %v", at, flip, s, ends)
+				t.Fatalf("corrupting byte %d with %#x went unnoticed: scanSegment = %+v, batches end at %v", at, flip, s, ends)
 			}
 			b[at] ^= flip
 		}
@@ -182,13 +182,13 @@ func TestDamageInTail(t *testing.T) {
 		c := bytes.Clone(b)
 		c[at] = 7
 		if s, err := scanSegment(c, info, nil); err == nil {
-			t.Fatalf("garbage at byte %d: taken for %+v", at, s)
+			t.Fatalf("garbage at byte %d went unnoticed: scanSegment = %+v", at, s)
 		}
 	}
 	c := bytes.Clone(b)
 	clear(c[512:900])
 	if s, err := scanSegment(c, info, nil); err == nil {
-		t.Fatalf("a sector of zeros in the middle: taken for %+v", s)
+		t.Fatalf("zeros in the middle went unnoticed: scanSegment = %+v", s)
 	}
 }
 
@@ -205,7 +205,7 @@ func FuzzScanSegment(f *testing.F) {
 		n := 0
 		s, err := scanSegment(b, info, func(*raft.Log) error { n++; return nil })
 		if err == nil && (s.entries != n || s.end > int64(len(b)) || s.last != info.BaseIndex+uint64(n)-1) {
-			t.Fatalf("%+v, %d entries", s, n)
+			t.Fatalf("scanSegment = %+v, which is inconsistent with the %d entries visited", s, n)
 		}
 	})
 }
@@ -228,7 +228,7 @@ func FuzzEntryCodec(f *testing.F) {
 			t.Fatal(err)
 		}
 		if again.Index != l.Index || !bytes.Equal(again.Data, l.Data) {
-			t.Fatalf("%+v became %+v", l, again)
+			t.Fatalf("the entry does not round-trip: %+v became %+v", l, again)
 		}
 	})
 }

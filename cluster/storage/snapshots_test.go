@@ -42,20 +42,20 @@ func TestReplacedSnapshot(t *testing.T) {
 	first, file := write(1)
 	store.openReplaced()() // nothing replaces the snapshot
 	if size(file) != int64(len(content)) {
-		t.Fatal("the only snapshot is gone")
+		t.Fatal("the only snapshot was truncated although nothing replaced it")
 	}
 
 	_, reader, err := store.Open(first)
 	must(t, err)
 	_, next := write(2)
 	if got, err := io.ReadAll(reader); err != nil || !bytes.Equal(got, content) {
-		t.Errorf("who is sent a snapshot that is replaced gets %d bytes, %v", len(got), err)
+		t.Errorf("the reader of a replaced snapshot got %d bytes and error %v, want all of it", len(got), err)
 	}
 	must(t, reader.Close())
 
 	_, last := write(3)
 	if size(next) != 0 || size(last) != int64(len(content)) {
-		t.Errorf("the one that is replaced has %d bytes, the newest %d", size(next), size(last))
+		t.Errorf("the replaced snapshot has %d bytes and the latest %d, want 0 and the full size", size(next), size(last))
 	}
 }
 
@@ -73,7 +73,7 @@ func TestSinkBounds(t *testing.T) {
 	d.Snapshots.checkSpace = func() error { return ErrNoSpace }
 	sink := begin()
 	if _, err := sink.Write(make([]byte, spaceStep)); !errors.Is(err, ErrNoSpace) {
-		t.Error(err)
+		t.Errorf("Write on a full disk = %v, want ErrNoSpace", err)
 	}
 	must(t, sink.Cancel())
 
@@ -81,11 +81,11 @@ func TestSinkBounds(t *testing.T) {
 	sink = begin()
 	sink.size = maxInstalledBytes
 	if _, err := sink.Write(make([]byte, 1)); err == nil || !strings.Contains(err.Error(), "more than") {
-		t.Error(err)
+		t.Errorf("Write beyond maxInstalledBytes = %v, want a size error", err)
 	}
 	must(t, sink.Cancel())
 	if left, _ := os.ReadDir(filepath.Join(d.Path, snapsName)); len(left) > 0 {
-		t.Errorf("left: %v", left)
+		t.Errorf("files left behind by canceled snapshots: %v", left)
 	}
 }
 
@@ -99,10 +99,10 @@ func TestSnapshotWithWrongIndexIsRefused(t *testing.T) {
 	must(t, err)
 	_, _ = s.View().WriteTo(sink) // Close returns the same error
 	if err := sink.Close(); err == nil || !strings.Contains(err.Error(), "should be of entry 1000") {
-		t.Error(err)
+		t.Errorf("Close = %v, want an index mismatch", err)
 	}
 	if left, _ := os.ReadDir(filepath.Join(d.Path, snapsName)); len(left) > 0 {
-		t.Errorf("left: %v", left)
+		t.Errorf("files left behind by a rejected snapshot: %v", left)
 	}
 }
 
@@ -125,6 +125,6 @@ func TestUnknownSnapshotIsRefused(t *testing.T) {
 
 	_, err = newestSnapshot(filepath.Join(dir, "snapshots"), nil)
 	if v := (*versionError)(nil); !errors.As(err, &v) || !strings.Contains(v.text, "install the version") {
-		t.Errorf("found on the disk: %v", err)
+		t.Errorf("newestSnapshot = %v, want a versionError", err)
 	}
 }

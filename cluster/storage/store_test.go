@@ -73,7 +73,7 @@ func TestStoreBits(t *testing.T) {
 		b[at] ^= bit
 		must(t, os.WriteFile(path, b, 0o600))
 		if got, err := Verify(dir); err == nil && (got.Identity != good.Identity || got.Last != good.Last || len(got.values) != len(good.values)) {
-			t.Fatalf("byte %d bit %#x: %+v, was %+v", at, bit, got, good)
+			t.Fatalf("flipping byte %d, bit %#x went unnoticed: Verify = %+v, want %+v", at, bit, got, good)
 		}
 		b[at] ^= bit
 	}

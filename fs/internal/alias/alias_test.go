@@ -74,7 +74,7 @@ func TestParseAlias(t *testing.T) {
 	} {
 		base, got, errno := Parse(test.name)
 		if base != test.base || errno != test.errno || errno == 0 && got != test.want {
-			t.Errorf("parseAlias(%q) = %q, %+v, %v, want %q, %+v, %v", test.name, base, got, errno, test.base, test.want, test.errno)
+			t.Errorf("Parse(%q) = %q, %+v, %v, want %q, %+v, %v", test.name, base, got, errno, test.base, test.want, test.errno)
 		}
 	}
 }
@@ -94,24 +94,24 @@ func FuzzAlias(f *testing.F) {
 			at := strings.LastIndexByte(name, '@')
 			word, _, _ := strings.Cut(name[at+1:], ",")
 			if _, known := suffixes[word]; at >= 0 && known {
-				t.Fatalf("%q was taken for plain", name)
+				t.Fatalf("%q has a known suffix, but was parsed as a plain name", name)
 			}
 			return
 		}
 		if !strings.HasPrefix(name, base+"@") || strings.Contains(name[len(base)+1:], "@") {
-			t.Fatalf("%q: base %q is not what stands before its last @", name, base)
+			t.Fatalf("Parse(%q): base %q is not the part before the last @", name, base)
 		}
 		if errno != 0 {
 			if errno != syscall.EINVAL {
-				t.Fatalf("%q: %v", name, errno)
+				t.Fatalf("Parse(%q) failed with %v, want EINVAL", name, errno)
 			}
 			return
 		}
 		if base == "" || (a.Kind == Lock) != a.Mode.Valid() || a.Wait > maxWait || a.Wait < -1 {
-			t.Fatalf("%q: base %q, %+v", name, base, a)
+			t.Fatalf("Parse(%q) returned an invalid result: base %q, alias %+v", name, base, a)
 		}
 		if a.Kind != Lock && a != (Alias{Kind: a.Kind}) {
-			t.Fatalf("%q has options: %+v", name, a)
+			t.Fatalf("Parse(%q) = %+v, but only lock aliases may have options", name, a)
 		}
 	})
 }

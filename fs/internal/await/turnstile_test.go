@@ -16,7 +16,7 @@ func TestTurnstileAdmitsOneAtATime(t *testing.T) {
 		all.Go(func() {
 			for range turns {
 				if errno := turn.Enter(new(lockd.Call), false); errno != 0 {
-					t.Error(errno)
+					t.Errorf("Enter = %v, want success", errno)
 					return
 				}
 				count++

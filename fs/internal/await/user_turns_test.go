@@ -15,7 +15,7 @@ func TestUserWaitsOnlyForItsOwnTurn(t *testing.T) {
 		t.Helper()
 		leave, errno := turns.Enter(&lockd.Call{UID: uid, Cancel: interrupted})
 		if errno != want {
-			t.Fatalf("user %d: %v, want %v", uid, errno, want)
+			t.Fatalf("Enter for user %d = %v, want %v", uid, errno, want)
 		}
 		return leave
 	}

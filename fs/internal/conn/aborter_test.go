@@ -46,7 +46,7 @@ func until(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	for end := time.Now().Add(limit); !is(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", limit, what)
+			t.Fatalf("timed out after %v waiting until: %s", limit, what)
 		}
 	}
 }
@@ -73,18 +73,18 @@ func TestAborterExitsWithDaemon(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !strings.HasPrefix(has("fd/0"), "pipe:") || !strings.HasSuffix(has("fd/1"), "/abort") || has("fd/2") != log || has("cwd") != "/" {
-				t.Errorf("it has %s, %s, %s; in %s", has("fd/0"), has("fd/1"), has("fd/2"), has("cwd"))
+				t.Errorf("the aborter has stdin %s, stdout %s, stderr %s and cwd %s; want a pipe, the abort switch, the daemon's stderr and /", has("fd/0"), has("fd/1"), has("fd/2"), has("cwd"))
 			}
 
 			// Other descriptors may be inherited from the process that started the test.
 			descriptors, _ := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 			for _, fd := range descriptors {
 				if has("fd/"+fd.Name()) == "/dev/fuse" {
-					t.Error("the guard has the device")
+					t.Error("the aborter has /dev/fuse open")
 				}
 			}
 			if session, err := unix.Getsid(pid); session != pid {
-				t.Errorf("it is in session %d (%v), where a terminal or a signal to a group may meet it", session, err)
+				t.Errorf("the aborter is in session %d (%v), want a session of its own", session, err)
 			}
 
 			switch end {

@@ -262,7 +262,7 @@ func startPiped(b *testing.B, name string, args ...string) *piped {
 func (p *piped) line(b *testing.B) string {
 	b.Helper()
 	if !p.out.Scan() {
-		b.Fatalf("%v: ended", p.cmd.Args)
+		b.Fatalf("child %v exited unexpectedly", p.cmd.Args)
 	}
 	return p.out.Text()
 }

@@ -16,14 +16,14 @@ func TestPollsForASoleClient(t *testing.T) {
 			p.noteRequest(0) // a RELEASE
 		}
 		if p.shouldPoll() {
-			t.Errorf("it polls though thread %d is not the only client", thread)
+			t.Errorf("shouldPoll = true, although thread %d is not the only client", thread)
 		}
 	}
 
 	p.noteRequest(7)
 	p.notePark()
 	if p.shouldPoll() {
-		t.Error("it polls though the only client waits for a reply")
+		t.Error("shouldPoll = true, although the only client is waiting for a reply")
 	}
 
 	for range soleClientStreak {
@@ -52,7 +52,7 @@ func TestNoBusyPollWhileCPUIsNeeded(t *testing.T) {
 	}
 	for _, isForbidden = range []bool{false, true, false} {
 		if p.shouldPoll() == isForbidden {
-			t.Errorf("forbidden: %v, and it polls: %[1]v", isForbidden)
+			t.Errorf("isForbidden = %v and shouldPoll = %[1]v, want them to differ", isForbidden)
 		}
 	}
 }
@@ -70,7 +70,7 @@ func TestBusyPollSetsTheMode(t *testing.T) {
 	p := busyPoll{thread: 7, penalty: 5}
 	buf := make([]byte, 8)
 	if n, err := p.poll(pipe[0], buf, pollTime); err != unix.EAGAIN {
-		t.Errorf("an empty pipe: %d, %v, want EAGAIN", n, err)
+		t.Errorf("poll of an empty pipe = %d, %v, want EAGAIN", n, err)
 	}
 	for _, isSoleClient := range []bool{true, false, true} {
 		p.streak = 0
@@ -79,13 +79,13 @@ func TestBusyPollSetsTheMode(t *testing.T) {
 		}
 		_, _ = unix.Write(pipe[1], []byte("request"))
 		if n, err := p.read(pipe[0], buf); n != 7 || err != nil {
-			t.Errorf("%d, %v", n, err)
+			t.Errorf("read = %d, %v, want 7 bytes", n, err)
 		}
 		if flags, _ := unix.FcntlInt(uintptr(pipe[0]), unix.F_GETFL, 0); flags&unix.O_NONBLOCK != 0 != isSoleClient {
-			t.Errorf("flags %#x, sole client %v", flags, isSoleClient)
+			t.Errorf("flags after the read = %#x with sole client %v, want O_NONBLOCK only for a sole client", flags, isSoleClient)
 		}
 	}
 	if p.penalty != 0 {
-		t.Errorf("a penalty of %d after a poll with a result", p.penalty)
+		t.Errorf("penalty after a successful poll = %d, want 0", p.penalty)
 	}
 }

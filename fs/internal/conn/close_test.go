@@ -35,7 +35,7 @@ func (m *mounted) awaitEnd() {
 	case <-m.loop.done:
 	case <-time.After(limit):
 		_ = m.loop.mount.Abort()
-		m.Fatal("Serve is not over")
+		m.Fatal("Serve did not return")
 	}
 }
 
@@ -55,16 +55,16 @@ func TestCloseWhileParked(t *testing.T) {
 
 	for _, c := range parked {
 		if out, err := c.wait(); err == nil || strings.Contains(out, "opened") {
-			t.Errorf("%v %q", err, out)
+			t.Errorf("a parked open ended with error %v and output %q, want it to fail", err, out)
 		}
 	}
 	_, _ = holder.stdin.Write([]byte("\n"))
 	if out, err := holder.wait(); err == nil || !strings.Contains(holder.stderr.String(), "not connected") {
-		t.Errorf("a descriptor of a mount that is gone: %v %q %q", err, out, holder.stderr.String())
+		t.Errorf("reading a descriptor after Close: error %v, stdout %q, stderr %q, want ENOTCONN", err, out, holder.stderr.String())
 	}
 	// IsAlive compares with the previous call, so it takes two calls to detect a stall.
 	if first, second := m.loop.IsAlive(), m.loop.IsAlive(); !first || !second {
-		t.Error("a loop that has ended is alive")
+		t.Error("IsAlive = false for a loop that has ended, want true")
 	}
 }
 
@@ -79,12 +79,12 @@ func TestUnmountWhileParked(t *testing.T) {
 		t.Error("a second time:", err)
 	}
 	if m.loop.ParkedCount() != 2 {
-		t.Errorf("%d parked after the unmount", m.loop.ParkedCount())
+		t.Errorf("%d requests are parked after the unmount, want 2", m.loop.ParkedCount())
 	}
 	m.fs.open("gate-a")
 	for _, c := range parked {
 		if got := c.must(); got != "opened\n" {
-			t.Errorf("%q", got)
+			t.Errorf("output of a parked open = %q, want it to succeed", got)
 		}
 	}
 	m.awaitEnd() // the connection ends without Close, because no files are open
@@ -165,7 +165,7 @@ func TestOpenFailed(t *testing.T) {
 	m.fs.open("gate-a")
 	m.awaitEnd()
 	if len(m.fs.failed) != 1 || len(m.fs.handles) != 0 {
-		t.Errorf("failed %v, handles %v", m.fs.failed, m.fs.handles)
+		t.Errorf("OpenFailed was called for %v, and handles %v remain; want one call and no handles", m.fs.failed, m.fs.handles)
 	}
 }
 
@@ -225,23 +225,23 @@ func TestInvalidations(t *testing.T) {
 	ino := set("one\n")
 	for range 3 {
 		if got := stat(); got != "4\none\n" {
-			t.Fatalf("%q", got)
+			t.Fatalf("size and contents = %q, want those of the first value", got)
 		}
 	}
 	if n := m.fs.count("read"); n != 1 {
-		t.Errorf("%d reads of what is cached", n)
+		t.Errorf("the file system got %d reads of a cached file, want 1", n)
 	}
 
 	set("three\n")
 	if got := stat(); got != "4\none\n" {
-		t.Errorf("before the invalidation: %q", got)
+		t.Errorf("size and contents before the invalidation = %q, want the cached ones", got)
 	}
 	n.Inode(3, ino, 0, 0)
 	if !n.Wait(3, nil, limit) {
-		t.Fatal("not written")
+		t.Fatal("timed out waiting for the inode invalidation")
 	}
 	if got := stat(); got != "6\nthree\n" {
-		t.Errorf("after the invalidation: %q", got)
+		t.Errorf("size and contents after the invalidation = %q, want the new ones", got)
 	}
 
 	lookups := m.fs.count("lookup")
@@ -257,12 +257,12 @@ func TestInvalidations(t *testing.T) {
 		at := uint64(10 + i)
 		drop(at)
 		if !n.Wait(at, nil, limit) {
-			t.Fatal("not written")
+			t.Fatal("timed out waiting for the entry invalidation")
 		}
 		before := m.fs.count("lookup")
 		stat()
 		if asked := m.fs.count("lookup") > before; asked != (i < 2) {
-			t.Errorf("%d: looked up again: %v", i, asked)
+			t.Errorf("invalidation %d: looked up again = %v, want %v", i, asked, i < 2)
 		}
 	}
 }
@@ -288,7 +288,7 @@ func TestCachedPagesExpireWithAttributes(t *testing.T) {
 			want = "0123"
 		}
 		if got := c.must(); got != "0123\n"+want+"\n" {
-			t.Errorf("explicit %v: %q", explicit, got)
+			t.Errorf("ExplicitDataCache %v: the two reads returned %q, want 0123 and then %s", explicit, got, want)
 		}
 	}
 }

@@ -114,7 +114,7 @@ func TestDirectHandlersMatchGoFuse(t *testing.T) {
 
 			f := l.startRequest(request)
 			if findDirectHandler(f) == nil {
-				t.Fatalf("opcode %d is not answered directly", op)
+				t.Fatalf("opcode %d has no direct handler", op)
 			}
 			ours := bytes.Clone(l.handleRequest(f))
 			if !l.role.current.CompareAndSwap(f.unique, 0) {
@@ -128,7 +128,7 @@ func TestDirectHandlersMatchGoFuse(t *testing.T) {
 				t.Fatalf("opcode %d: %d bytes, go-fuse %d (%v)\n%x\n%x", op, len(ours), n, status, ours, out[:n])
 			}
 			if last := len(fsys.asked) - 1; fsys.asked[last] != fsys.asked[last-1] {
-				t.Fatalf("asked %s\ngo-fuse asks %s", fsys.asked[last-1], fsys.asked[last])
+				t.Fatalf("the direct handler called %s\nbut go-fuse called %s", fsys.asked[last-1], fsys.asked[last])
 			}
 		}
 	})

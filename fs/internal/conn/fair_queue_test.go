@@ -61,10 +61,10 @@ func TestRequestWaitsForOneRequestOfAFloodingUser(t *testing.T) {
 		l.send(300, 8, opOpen)
 		l.send(400, 0, opOpen)
 		if got, want := l.take(6), []uint64{200, 1, 300, 400, 2, 3}; !slices.Equal(got, want) {
-			t.Errorf("opcode %d: begun in the order %v, want %v", opcode, got, want)
+			t.Errorf("opcode %d: requests started in the order %v, want %v", opcode, got, want)
 		}
 		if rest := l.take(97); !slices.IsSorted(rest) || l.ledger.Total() != 0 {
-			t.Errorf("the rest is %v, and %d bytes are still charged", rest, l.ledger.Total())
+			t.Errorf("remaining requests = %v with %d bytes still charged, want ascending order and 0 bytes", rest, l.ledger.Total())
 		}
 	}
 }
@@ -78,13 +78,13 @@ func TestUserOutOfMemoryIsStillQueuedFairly(t *testing.T) {
 	}
 	l.send(300, 8, opOpen)
 	if got, want := l.take(101)[:3], []uint64{1, 300, 2}; !slices.Equal(got, want) {
-		t.Errorf("begun in the order %v, want %v", got, want)
+		t.Errorf("requests started in the order %v, want %v", got, want)
 	}
 	if got := l.ledger.Total(); got != limit {
 		t.Errorf("%d bytes are charged, want %d", got, limit)
 	}
 	if q := &l.role.queue; !q.add(make([]byte, maxUnchargedBytes)) || q.add(make([]byte, inHeaderSize)) {
-		t.Errorf("the room for such requests is not %d bytes", maxUnchargedBytes)
+		t.Errorf("the queue does not accept exactly %d bytes of uncharged requests", maxUnchargedBytes)
 	}
 }
 
@@ -94,11 +94,11 @@ func TestQueuedRequestKeepsItsInterruptAndPrecedesASuspension(t *testing.T) {
 	l.send(2, 7, opOpen)
 	l.take(1)
 	if !l.role.queue.interrupt(2) || l.role.queue.interrupt(1) {
-		t.Fatal("only the second request is in the queue")
+		t.Fatal("interrupt should find request 2 in the queue, and not request 1")
 	}
 	l.suspension.isActive.Store(true)
 	l.send(3, 0, opStatfs)
 	if r, err := l.nextRequest(); err != nil || header(r.Bytes).Unique != 2 || !r.Interrupted {
-		t.Errorf("got %+v, %v", r, err)
+		t.Errorf("nextRequest = %+v, %v, want request 2, marked as interrupted", r, err)
 	}
 }

@@ -56,7 +56,7 @@ func (s *scene) duringSuspension(context.Context) error {
 	})
 
 	if got := s.start("mknod", s.dir+"/new").must(); got != "ok\n" {
-		s.Errorf("mknod: %q", got)
+		s.Errorf("mknod during the suspension = %q, want ok", got)
 	}
 
 	tid, _ := strconv.Atoi(strings.TrimSpace(s.interrupted.stdout.String()))
@@ -90,7 +90,7 @@ func (s *scene) checkSilence() {
 	time.Sleep(50 * time.Millisecond) // long enough for any reply to arrive
 	for _, c := range append(s.waiting, s.interrupted, s.late, quiet) {
 		if out := c.stdout.String(); !c.running() || strings.Contains(out, "opened") || strings.Contains(out, "locked") {
-			s.Errorf("%s: answered during the suspension: %q", c.what, out)
+			s.Errorf("%s: got a reply during the suspension: %q", c.what, out)
 		}
 	}
 	s.Cleanup(func() { quiet.must() })
@@ -99,10 +99,10 @@ func (s *scene) checkSilence() {
 // finish checks that all clients' calls complete as if there had been no suspension.
 func (s *scene) finish() {
 	if got := s.interrupted.must(); !strings.Contains(got, "opened EINTR") {
-		s.Errorf("the interrupted open: %q", got)
+		s.Errorf("output of the interrupted open = %q, want EINTR", got)
 	}
 	if got := s.late.must(); !strings.Contains(got, "opened ok") {
-		s.Errorf("the open that was put aside: %q", got)
+		s.Errorf("output of the deferred open = %q, want success", got)
 	}
 
 	for i := range 2 {
@@ -118,11 +118,11 @@ func (s *scene) finish() {
 	}
 	for _, c := range s.waiting {
 		if got, _ := c.wait(); got != "locked\n" {
-			s.Errorf("%s: %q", c.what, got)
+			s.Errorf("%s: output = %q, want it to get the lock", c.what, got)
 		}
 	}
 	if got := s.shell("stat -c %s new && echo x | cat > file-b && cat file-b").must(); got != "64\nx\n" {
-		s.Errorf("afterwards: %q", got)
+		s.Errorf("stat, write and read after the suspension printed %q, want size 64 and contents x", got)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestKilledSuccessorLeavesTheMount(t *testing.T) {
 	_, _ = c.wait()
 	until(t, "its guard ends", func() bool { return !isRunning(guard) })
 	if got := m.shell("cat file-a").must(); got != testData {
-		t.Errorf("the mount after the death of the next daemon: %q", got)
+		t.Errorf("file contents after the successor was killed = %q, want the test data", got)
 	}
 }
 
@@ -215,7 +215,7 @@ func TestSuspendFailsOnStuckRequest(t *testing.T) {
 	defer cancel()
 	err := Suspend(ctx, []*Loop{m.loop}, func(context.Context) error { return nil })
 	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "mknod") {
-		t.Errorf("Suspend: %v", err)
+		t.Errorf("Suspend = %v, want a timeout that names the mknod request", err)
 	}
 	close(gate)
 	making.must()
@@ -232,7 +232,7 @@ func TestHandoverKeepsWaitingRequests(t *testing.T) {
 	queue := s.queue()
 	s.takeOver()
 	if got := s.queue(); len(queue) != 3 || !slices.Equal(got, queue) {
-		t.Errorf("the queue for the lock was %q, and is %q", queue, got)
+		t.Errorf("the lock queue was %q before the handover, but is %q after it", queue, got)
 	}
 	if err := Suspend(t.Context(), []*Loop{s.loop}, func(context.Context) error { return nil }); err != nil {
 		t.Fatal(err)
@@ -273,10 +273,10 @@ func (s *scene) takeOver() {
 	loop, fs := s.prepareNext()
 	s.loop.Abandon()
 	if err := <-s.served; err != nil {
-		s.Errorf("Serve of the loop before: %v", err)
+		s.Errorf("Serve of the abandoned loop = %v, want nil", err)
 	}
 	if s.fs.unmounted {
-		s.Error("OnUnmount was called for a mount that goes on")
+		s.Error("OnUnmount was called for a mount that was handed over")
 	}
 	s.fs, s.loop, s.served = fs, loop, make(chan error, 1)
 	go func() { s.served <- loop.Serve() }()
@@ -337,7 +337,7 @@ func TestHandoverUnderLoad(t *testing.T) {
 
 	for _, c := range clients {
 		if got := c.must(); strings.Contains(got, "spurious") && got != "spurious 0\n" {
-			t.Errorf("%s: %q", c.what, got)
+			t.Errorf("%s: output = %q, want no spurious try-lock failures", c.what, got)
 		}
 	}
 	until(t, "all handles are closed", func() bool {
@@ -362,7 +362,7 @@ func TestHandshakeOfOlderKernels(t *testing.T) {
 	first.handshake.complete(reply[:n])
 	agreed := first.handshake.capabilities.Load()
 	if agreed&fuse.CAP_FLOCK_LOCKS == 0 {
-		t.Fatalf("capabilities %#x", agreed)
+		t.Fatalf("negotiated capabilities = %#x, want them to include CAP_FLOCK_LOCKS", agreed)
 	}
 	if err := second.repeatHandshake(Handover{Init: init, Capabilities: agreed}); err != nil {
 		t.Error(err)

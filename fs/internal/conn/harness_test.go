@@ -101,7 +101,7 @@ func serveTest(t *testing.T, set func(*testFS, *Options)) *mounted {
 	select {
 	case <-m.loop.Ready():
 	case <-time.After(limit):
-		t.Fatal("INIT is not answered")
+		t.Fatal("timed out waiting for the INIT handshake")
 	}
 	return m
 }
@@ -192,7 +192,7 @@ func (c *child) wait() (string, error) {
 		_ = c.cmd.Process.Kill()
 		_ = c.m.loop.mount.Abort()
 		<-c.done
-		c.m.Fatalf("%s: no end after %v; the connection was aborted; output %q", c.what, limit, c.stdout.String())
+		c.m.Fatalf("%s: still running after %v; the connection was aborted; output %q", c.what, limit, c.stdout.String())
 	}
 	return c.stdout.String(), c.err
 }
@@ -211,7 +211,7 @@ func (c *child) must() string {
 func (c *child) says(text string) {
 	c.m.Helper()
 	if !c.stdout.await(text, limit) {
-		c.m.Fatalf("%s: it never said %q, only %q %s", c.what, text, c.stdout.String(), c.stderr.String())
+		c.m.Fatalf("%s: never printed %q; stdout %q, stderr %s", c.what, text, c.stdout.String(), c.stderr.String())
 	}
 }
 

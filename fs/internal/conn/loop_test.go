@@ -18,14 +18,14 @@ import (
 func TestStatAndRead(t *testing.T) {
 	m := serveTest(t, nil)
 	if got := m.shell("stat -c %s file-a && cat file-a").must(); got != "64\n"+testData {
-		t.Errorf("stat and cat: %q", got)
+		t.Errorf("stat and cat printed %q, want size 64 and the test data", got)
 	}
 	if got := m.shell("stat .go-fuse-epoll-hack 2>&1; echo x | cat > file-b; cat file-b").must(); !strings.Contains(got, "No such file") ||
 		!strings.HasSuffix(got, "x\n") {
-		t.Errorf("go-fuse's own name, and a write: %q", got)
+		t.Errorf("stat of go-fuse's reserved name and a write printed %q, want ENOENT and x", got)
 	}
 	if got := m.loop.handshake.capabilities.Load(); got&wantedCapabilities != wantedCapabilities {
-		t.Errorf("capabilities %#x", got)
+		t.Errorf("negotiated capabilities = %#x, want them to include wantedCapabilities", got)
 	}
 }
 
@@ -35,10 +35,10 @@ func TestLargeTransfers(t *testing.T) {
 	script := "dd if=/dev/urandom of=/tmp/conn-$$ bs=1k count=257 2>/dev/null; cat /tmp/conn-$$ > file-a; cmp file-a /tmp/conn-$$ && " +
 		"rm /tmp/conn-$$ && echo same"
 	if got := m.shell(script).must(); got != "same\n" {
-		t.Errorf("%q", got)
+		t.Errorf("comparing the file with what was written printed %q, want same", got)
 	}
 	if n := m.fs.count("write"); n != 3 {
-		t.Errorf("257 KiB came in %d writes, 3 expected", n)
+		t.Errorf("257 KiB arrived in %d writes, want 3", n)
 	}
 }
 
@@ -53,11 +53,11 @@ func TestLateNotifications(t *testing.T) {
 	}
 	m.loop.NotifyPoll(1)
 	if err := m.loop.InvalInode(1, -1, 0); err != unix.ENODEV {
-		t.Errorf("InvalInode: %v", err)
+		t.Errorf("InvalInode after Close = %v, want ENODEV", err)
 	}
 	m.loop.Invalidations().Inode(1, 1, 0, 0)
 	if !m.loop.Invalidations().Wait(1, nil, time.Second) {
-		t.Error("Wait waits for a Notifier that has ended")
+		t.Error("Wait blocked on a closed invalidation queue")
 	}
 }
 
@@ -71,23 +71,23 @@ func TestParkedOpen(t *testing.T) {
 
 	for range 20 {
 		if got := m.shell("stat -c %s gate-a && cat gate-a && flock -n file-b true").must(); got != "64\n"+testData {
-			t.Errorf("beside parked opens: %q", got)
+			t.Errorf("stat and cat while opens are parked printed %q, want size 64 and the test data", got)
 		}
 	}
 	// IsAlive compares with the previous call, so it takes two calls to detect a stall.
 	if first, second := m.loop.IsAlive(), m.loop.IsAlive(); !first || !second {
-		t.Error("the loop is idle, which is alive")
+		t.Error("IsAlive = false for an idle loop, want true")
 	}
 	for _, c := range parked {
 		if !c.running() {
-			t.Errorf("%s: over before the gate was opened", c.what)
+			t.Errorf("%s: exited before the gate was opened", c.what)
 		}
 	}
 
 	m.fs.open("gate-a")
 	for i, c := range parked {
 		if got := c.must(); got != fmt.Sprintf("opened%d\n", i) {
-			t.Errorf("%s: %q", c.what, got)
+			t.Errorf("%s: output = %q, want the open to succeed", c.what, got)
 		}
 	}
 	if m.loop.ParkedCount() != 0 {
@@ -107,11 +107,11 @@ func TestIsAliveDetectsStuckHandler(t *testing.T) {
 	first, second := m.loop.IsAlive(), m.loop.IsAlive()
 	m.fs.mu.Unlock()
 	if !first || second {
-		t.Errorf("alive %v at the first look, %v at the second; it is stuck", first, second)
+		t.Errorf("IsAlive of a stuck loop = %v and then %v, want true and then false", first, second)
 	}
 	c.must()
 	if !m.loop.IsAlive() {
-		t.Error("not alive when it went on")
+		t.Error("IsAlive = false after the handler returned, want true")
 	}
 }
 
@@ -141,7 +141,7 @@ func TestInterrupt(t *testing.T) {
 	}
 	m.await("interrupted gate-a")
 	if got := c.must(); !strings.Contains(got, "opened EINTR") {
-		t.Errorf("%q", got)
+		t.Errorf("output of the interrupted open = %q, want EINTR", got)
 	}
 
 	c = m.shell("exec 9>gate-b")
@@ -149,7 +149,7 @@ func TestInterrupt(t *testing.T) {
 	_ = c.cmd.Process.Kill()
 	m.await("interrupted gate-b")
 	if _, err := c.wait(); err == nil {
-		t.Error("killed, but it ended well")
+		t.Error("the killed child exited successfully")
 	}
 
 	holder := m.shell("exec 9<file-c; flock 9; echo held; read x")
@@ -236,7 +236,7 @@ func TestTryLockAfterCloseSucceeds(t *testing.T) {
 	}
 	m := serveTest(t, nil)
 	if got := m.start("closetry", m.dir+"/file-a", strconv.Itoa(rounds)).must(); got != "spurious 0\n" {
-		t.Errorf("%d rounds: %q", rounds, got)
+		t.Errorf("%d rounds of close and try-lock printed %q, want no spurious failures", rounds, got)
 	}
 }
 
@@ -247,7 +247,7 @@ func TestTryLockAfterCloseSucceeds(t *testing.T) {
 func TestTryLockAfterConcurrentClosesSucceeds(t *testing.T) {
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.stallFlush = 100 })
 	if got := m.start("crowd", m.dir, "100", "40").must(); got != "spurious 0\n" {
-		t.Errorf("%q", got)
+		t.Errorf("concurrent closes and try-locks printed %q, want no spurious failures", got)
 	}
 }
 
@@ -257,19 +257,19 @@ func TestCatchUp(t *testing.T) {
 	for i := range 20 {
 		m.shell("exec 3<file-a 4<file-b").must()
 		if !m.loop.CatchUp(m.fs.ino("file-a"), nil, time.Minute) {
-			t.Fatal("no mark came")
+			t.Fatal("CatchUp = false, want true")
 		}
 		if n := m.fs.count("release"); n != 2*(i+1) {
-			t.Fatalf("%d descriptors are released of %d that were closed", n, 2*(i+1))
+			t.Fatalf("%d RELEASE requests were handled before CatchUp returned, want %d", n, 2*(i+1))
 		}
 	}
 	if m.loop.CatchUp(1<<40, nil, time.Minute) {
-		t.Error("a mark came for a file that the kernel does not have")
+		t.Error("CatchUp = true for a file that the kernel has not cached")
 	}
 	file := m.fs.ino("file-a")
 	m.loop.Close()
 	if m.loop.CatchUp(file, nil, time.Minute) {
-		t.Error("a mark came though the connection has ended")
+		t.Error("CatchUp = true after the connection has ended")
 	}
 }
 

@@ -82,7 +82,7 @@ func startServer(t *testing.T, dir string, uid uint32) *server {
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait(); _ = unix.Unmount(dir, unix.MNT_DETACH) })
 	if !s.lines.Scan() {
 		_ = cmd.Wait()
-		t.Fatalf("the server said nothing: %s", stderr.String())
+		t.Fatalf("the server exited without output; stderr: %s", stderr.String())
 	}
 	return s
 }
@@ -118,14 +118,14 @@ func TestRemountAfterKill(t *testing.T) {
 	dir := t.TempDir()
 	first := startServer(t, dir, 0)
 	if out, err := client(t, dir, "cat file-a", 0); err != nil || out != testData {
-		t.Fatalf("%v %q", err, out)
+		t.Fatalf("reading from the first server: error %v, output %q, want the test data", err, out)
 	}
 
 	if _, err := fusemount.New(fusemount.Options{MountPoint: dir}); !errors.Is(err, unix.EBUSY) || !strings.Contains(err.Error(), "a running") {
-		t.Errorf("mounting over a living one: %v", err)
+		t.Errorf("mounting over a live mount = %v, want EBUSY", err)
 	}
 	if _, err := fusemount.New(fusemount.Options{MountPoint: dir + "/dir"}); err == nil {
-		t.Error("mounting inside a living one did not fail")
+		t.Error("mounting inside a live mount succeeded")
 	}
 
 	blocked := exec.Command("/bin/sh", "-c", "exec 9>"+dir+"/gate-a")
@@ -136,7 +136,7 @@ func TestRemountAfterKill(t *testing.T) {
 	_ = first.cmd.Process.Kill()
 	_ = first.cmd.Wait()
 	if err := blocked.Wait(); err == nil {
-		t.Error("an open outlived its daemon")
+		t.Error("a blocked open succeeded although its daemon was killed")
 	}
 	if out, err := client(t, dir, "true", 0); err == nil {
 		t.Errorf("the mount is not stale: %q", out)
@@ -144,10 +144,10 @@ func TestRemountAfterKill(t *testing.T) {
 
 	startServer(t, dir, 0)
 	if out, err := client(t, dir, "cat file-a", 0); err != nil || out != testData {
-		t.Errorf("after the remount: %v %q", err, out)
+		t.Errorf("reading after the remount: error %v, output %q, want the test data", err, out)
 	}
 	if mounts, err := os.ReadFile("/proc/self/mountinfo"); err != nil || strings.Count(string(mounts), dir) != 1 {
-		t.Errorf("%v: %d mounts at the place", err, strings.Count(string(mounts), dir))
+		t.Errorf("reading mountinfo: error %v, %d mounts at the mount point, want 1", err, strings.Count(string(mounts), dir))
 	}
 }
 
@@ -183,17 +183,17 @@ func TestUnprivileged(t *testing.T) {
 		s := startServer(t, dir, nobody)
 		wantOther := permitsAllowOther(t)
 		if got := s.lines.Text(); got != fmt.Sprintf("ready allow_other=%v", wantOther) {
-			t.Errorf("the server says %q", got)
+			t.Errorf("the server printed %q, want allow_other=%v", got, wantOther)
 		}
 		if out, err := client(t, "'"+dir+"'", "cat file-a && flock -n file-a true && echo x | cat >file-b", nobody); err != nil || out != testData {
-			t.Errorf("round %d: %v %q", round, err, out)
+			t.Errorf("round %d: using the mount as its owner: error %v, output %q, want the test data", round, err, out)
 		}
 		if out, err := client(t, "'"+dir+"'", "cat file-a", 0); (err == nil) != wantOther {
 			t.Errorf("allow_other=%v, but root gets %v %q", wantOther, err, out)
 		}
 		p, err := mountinfo.Find(dir)
 		if err != nil || p.Mount.Type != "fuse.lockfs" || !p.IsMountPoint() {
-			t.Errorf("%+v %v", p, err)
+			t.Errorf("mountinfo.Find = %+v, %v, want a fuse.lockfs mount point", p, err)
 		}
 
 		if end == "kill" {
@@ -201,7 +201,7 @@ func TestUnprivileged(t *testing.T) {
 		} else {
 			s.stdin.Close()
 			if s.lines.Scan(); s.lines.Text() != "over <nil>" {
-				t.Errorf("the server ends with %q", s.lines.Text())
+				t.Errorf("the server's last line = %q, want a clean exit", s.lines.Text())
 			}
 		}
 		_ = s.cmd.Wait()
@@ -228,7 +228,7 @@ func inNamespace(t *testing.T) bool {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS}
 	out, err := cmd.CombinedOutput()
 	if err != nil {
-		t.Errorf("%v: %s", err, out)
+		t.Errorf("the test failed in its mount namespace: %v: %s", err, out)
 	}
 	t.Logf("in a namespace: %s", out)
 	return false

@@ -29,7 +29,7 @@ func TestInvalidationAfterUnmountIsNoError(t *testing.T) {
 	}
 	invalidate(invalidation.Entry, strings.Repeat("x", 5000))
 	if !strings.Contains(log.String(), "file name too long") {
-		t.Errorf("the log of a wrong invalidation: %q", &log)
+		t.Errorf("log after an invalid invalidation = %q, want ENAMETOOLONG", &log)
 	}
 	log.Reset()
 
@@ -41,7 +41,7 @@ func TestInvalidationAfterUnmountIsNoError(t *testing.T) {
 		invalidate(kind, "a")
 	}
 	if log.Len() != 0 {
-		t.Errorf("the log after the unmount:\n%s", &log)
+		t.Errorf("invalidations after the unmount logged this, want nothing:\n%s", &log)
 	}
 }
 
@@ -68,6 +68,6 @@ func TestInvalidationDoesNotOvertakeTheReplyWithANewInode(t *testing.T) {
 	file.mtime = 2
 	m.fs.mu.Unlock()
 	if got := m.shell("stat -c %Y new").must(); got != "2\n" {
-		t.Errorf("the kernel shows the time %q", got)
+		t.Errorf("mtime after the invalidation = %q, want 2", got)
 	}
 }

@@ -38,7 +38,7 @@ func TestMemoryOverdraftIsBoundedPerUser(t *testing.T) {
 		t.Errorf("%d bytes are kept and %d are charged, with a limit of %d", kept, l.ledger.Total(), limit)
 	}
 	if !isBegun(7, 100) || !isBegun(8, 4096) {
-		t.Error("a small request, or that of another user, is refused")
+		t.Error("a small request, or another user's request, was refused")
 	}
 
 	const byCall = fuse.READ_LOCKOWNER
@@ -47,17 +47,17 @@ func TestMemoryOverdraftIsBoundedPerUser(t *testing.T) {
 		request := make([]byte, sizeOf[fuse.ReadIn]())
 		*castTo[fuse.ReadIn](request) = in
 		if got := l.refusesForMemory(l.startRequest(request)); got != want {
-			t.Errorf("a READ at %d with the flags %d is refused: %v", in.Offset, in.ReadFlags, got)
+			t.Errorf("READ at offset %d with flags %d: refused = %v, want %v", in.Offset, in.ReadFlags, got, want)
 		}
 		l.ledger.AddDebt(7, int(memory.MaxCredit))
 		if !l.refusesForMemory(l.startRequest(request)) {
-			t.Errorf("a READ at %d with the flags %d goes past the last credit", in.Offset, in.ReadFlags)
+			t.Errorf("READ at offset %d with flags %d was accepted beyond MaxCredit", in.Offset, in.ReadFlags)
 		}
 		l.ledger.AddDebt(7, -int(memory.MaxCredit))
 	}
 
 	if l.servesAllWrites = true; !isBegun(7, 4096) {
-		t.Error("a write to a draft is refused without the file system")
+		t.Error("with ServesAllWrites, a WRITE was refused before it reached the file system")
 	}
 	for _, f := range parked {
 		l.parked.remove(f)
@@ -80,7 +80,7 @@ func TestSuspendFailsOnLargeBacklog(t *testing.T) {
 		return ctx.Err()
 	})
 	if !errors.Is(err, errLargeBacklog) {
-		t.Fatalf("Suspend: %v", err)
+		t.Fatalf("Suspend = %v, want errLargeBacklog", err)
 	}
 	opener.must()
 }

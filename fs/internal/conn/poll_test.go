@@ -18,11 +18,11 @@ func TestPollWakes(t *testing.T) {
 			m.await("poll poll-a flags=1")
 			c.says("waiting 0\n")
 			if !c.running() {
-				t.Fatalf("over before the file was ready: %q", c.stdout.String())
+				t.Fatalf("the poller exited before the file was ready: %q", c.stdout.String())
 			}
 			m.fs.arm("poll-a", true)
 			if got := c.must(); got != "waiting 0\nwoken 1\n" {
-				t.Errorf("%q", got)
+				t.Errorf("the poller printed %q, want one wait and one wake-up", got)
 			}
 		})
 	}
@@ -44,7 +44,7 @@ func TestPollEveryChange(t *testing.T) {
 func TestPollWithZeroTimeout(t *testing.T) {
 	m := serveTest(t, nil)
 	if got := m.start("pollnow", m.dir+"/poll-a").must(); got != "0\n" {
-		t.Errorf("poll of a file that is not ready: %q", got)
+		t.Errorf("poll of a file that is not ready = %q, want 0", got)
 	}
 }
 

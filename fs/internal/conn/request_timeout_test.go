@@ -51,16 +51,16 @@ func TestRequestTimeout(t *testing.T) {
 		return // kernels before Linux 6.16 have no request timeout
 	}
 	if !strings.Contains(log.String(), "timeout=1s") || !strings.Contains(log.String(), "max_request_timeout=0") {
-		t.Errorf("told: %s", log.String())
+		t.Errorf("log = %s, want a warning with the timeout and the remedy", log.String())
 	}
 	m.end = ErrAborted
 	for _, c := range m.parkOpens(1) {
 		if out, err := c.wait(); err == nil {
-			t.Errorf("opened: %s", out)
+			t.Errorf("the open succeeded despite the request timeout: %s", out)
 		}
 	}
 	m.awaitEnd()
 	if !strings.Contains(m.loop.role.err.Error(), "1s") {
-		t.Errorf("the end says %v", m.loop.role.err)
+		t.Errorf("Serve's error = %v, want it to mention the 1s timeout", m.loop.role.err)
 	}
 }

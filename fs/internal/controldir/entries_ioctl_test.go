@@ -62,10 +62,10 @@ func TestEntriesIoctlMatchesLockFiles(t *testing.T) {
 			return withoutTimes(text)
 		}
 		if got, _ := r.readEntries(uid, "held/d"); withoutTimes(got) != contents("f0", "f0/")+contents("f3", "f3/") {
-			t.Errorf("user %d gets of the directory:\n%s", uid, got)
+			t.Errorf("user %d: the entries of the directory differ from its files:\n%s", uid, got)
 		}
 		if got, calls := r.readEntries(uid, "held/d/f1"); withoutTimes(got) != contents("f1", "") || calls < 2 {
-			t.Errorf("user %d gets of the file, in %d calls:\n%s", uid, calls, got)
+			t.Errorf("user %d: the entries of the file, read in %d calls, should match its lock files and take at least 2 calls:\n%s", uid, calls, got)
 		}
 	}
 }

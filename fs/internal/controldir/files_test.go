@@ -23,7 +23,7 @@ import (
 func TestHostFiles(t *testing.T) {
 	r := newRig(t)
 	if names := r.list(r.plain, ""); slices.Contains(names, "hosts") {
-		t.Errorf("without hosts: %v", names)
+		t.Errorf(".lockfs without Options.Hosts lists %v, want no hosts directory", names)
 	}
 	r.lookupIn(r.plain, r.lookup(r.plain, ""), "hosts", fuse.ENOENT)
 
@@ -56,18 +56,18 @@ func TestDigest(t *testing.T) {
 		file := r.open(r.plain, "digest", syscall.O_RDONLY, 0, fuse.OK)
 		defer file.Release()
 		if n, _ := fmt.Sscanf(r.readPart(file, 0, 1<<16, fuse.OK), "index=%s\ndigest=%64s\n", &index, &digest); n != 2 {
-			t.Fatalf("index %q, digest %q", index, digest)
+			t.Fatalf("cannot parse the digest file: index %q, digest %q", index, digest)
 		}
 		return index, digest
 	}
 
 	i1, d1 := shown()
 	if i2, d2 := shown(); i1 == i2 && d1 != d2 || len(d1) != 64 {
-		t.Errorf("index %s digest %q, then index %s digest %q", i1, d1, i2, d2)
+		t.Errorf("want the same 64-digit digest for the same index; got index %s digest %q, then index %s digest %q", i1, d1, i2, d2)
 	}
 	r.makeFile("b")
 	if i2, d2 := shown(); i1 == i2 || d1 == d2 {
-		t.Errorf("after a change: index %s digest %q, then index %s digest %q", i1, d1, i2, d2)
+		t.Errorf("want a new index and digest after a change; got index %s digest %q, then index %s digest %q", i1, d1, i2, d2)
 	}
 }
 
@@ -102,14 +102,14 @@ func TestSnapshotFile(t *testing.T) {
 		}
 	}
 	if got, err := state.ReadSnapshot(&all); err != nil || len(got.View().Node(node).Value) != 200_000 {
-		t.Errorf("the snapshot: %v", err)
+		t.Errorf("the snapshot is unreadable or lacks the value: %v", err)
 	}
 
 	s.Release()
 	second.Release() // its writer must exit even though nothing was read
 	f.options.Background.Wait()
 	if n := f.snapshotCount.Load(); n != 0 {
-		t.Errorf("%d snapshots are open", n)
+		t.Errorf("%d snapshots are still open, want 0", n)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestCommands(t *testing.T) {
 	r.open(f, "control", syscall.O_RDWR, DaemonUID+1000, fuse.EACCES)
 	file := r.open(f, "control", syscall.O_RDWR, 0, fuse.OK)
 	if got := r.readPart(file, 0, 100, fuse.OK); got != "" {
-		t.Errorf("without a command: %q", got)
+		t.Errorf("read before any command = %q, want nothing", got)
 	}
 	say := func(file virtualfile.File, text string, want fuse.Status) {
 		t.Helper()
@@ -169,7 +169,7 @@ func TestCommands(t *testing.T) {
 
 	say(file, "lea", fuse.OK)
 	if got := r.readPart(file, 0, 100, fuse.OK); got != "" {
-		t.Errorf("before the line's end: %q", got)
+		t.Errorf("read before the end of the line = %q, want nothing", got)
 	}
 	say(file, "ve\n", fuse.OK)
 	var answer string
@@ -181,11 +181,11 @@ func TestCommands(t *testing.T) {
 		answer += piece
 	}
 	if answer != "ok\ndid leave\n" {
-		t.Errorf("answer %q", answer)
+		t.Errorf("response = %q, want ok and the command's output", answer)
 	}
 	say(file, "fail\n", fuse.OK)
 	if got := r.readPart(file, 0, 100, fuse.OK); got != "error it does not go\n" {
-		t.Errorf("an error: %q", got)
+		t.Errorf("response to a failing command = %q, want its error", got)
 	}
 
 	say(file, "wait\n", fuse.OK)
@@ -207,7 +207,7 @@ func TestCommands(t *testing.T) {
 	others[0].Release() // closing the file does not stop its command
 	close(proceed)
 	if got := r.readPart(file, 0, 100, fuse.OK); got != "ok\n" {
-		t.Errorf("after a wait: %q", got)
+		t.Errorf("response to a blocking command = %q, want ok", got)
 	}
 }
 
@@ -229,7 +229,7 @@ func TestListedLocksKeepTheirNames(t *testing.T) {
 
 	names := r.list(r.plain, "waiting/a")
 	if len(names) != len(locks)-1 {
-		t.Fatalf("%d wait, %d are listed", len(locks)-1, len(names))
+		t.Fatalf("%d requests are waiting, but %d are listed", len(locks)-1, len(names))
 	}
 
 	r.host.Release(&locks[1])
@@ -242,6 +242,6 @@ func TestListedLocksKeepTheirNames(t *testing.T) {
 		r.lookupIn(r.plain, dir, name, want)
 	}
 	if now := r.list(r.plain, "waiting/a"); !strings.HasPrefix(names[1], "002.") || now[0] != "001."+names[1][4:] {
-		t.Errorf("the second was %s, the first is now %s", names[1], now[0])
+		t.Errorf("the second waiter was listed as %s, and should now be first, but the first is %s", names[1], now[0])
 	}
 }

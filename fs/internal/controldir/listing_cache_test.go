@@ -30,6 +30,6 @@ func TestListedNameNeverMovesToAnotherLock(t *testing.T) {
 		}
 	}
 	if left := r.list(r.plain, "held/v"); len(left) > 0 {
-		t.Errorf("left: %v", left)
+		t.Errorf("locks left after deleting every listed name: %v", left)
 	}
 }

@@ -31,7 +31,7 @@ func TestHelperOptionsEscapeTheSourceName(t *testing.T) {
 	m := &Mount{options: Options{FSName: name, Subtype: "lockfs", MaxWrite: 4096}}
 	want := `nosuid,nodev,default_permissions,max_read=4096,subtype=lockfs,fsname=a\,suid\,allow_other\,fsname=b\\\,user_id=7 c`
 	if got := m.helperOptions(false); got != want {
-		t.Errorf("%s\nwant %s", got, want)
+		t.Errorf("helperOptions = %s\nwant %s", got, want)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestPermitsAllowOther(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := permitsAllowOther(path); got != want {
-			t.Errorf("%q: %v", conf, got)
+			t.Errorf("permitsAllowOther with contents %q = %v, want %v", conf, got, want)
 		}
 	}
 }

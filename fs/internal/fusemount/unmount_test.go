@@ -28,7 +28,7 @@ func TestReusedMountIDCountsAsUnmounted(t *testing.T) {
 	}
 	ended := &Mount{point: p.Path, id: p.Mount.ID, connection: unix.Minor(p.Mount.Dev)}
 	if !ended.AwaitUnmount() {
-		t.Error("the mount counts as aborted")
+		t.Error("AwaitUnmount = false, although another mount has replaced this one")
 	}
 	if err := ended.Unmount(); err != nil {
 		t.Error(err)

@@ -114,13 +114,13 @@ func checkSteps(t *rapid.T) {
 		ended = shown.show(t, names, ended, awaited)
 	}
 	if !maps.EqualFunc(actual, shown, func(a, b Entry) bool { return a.Dir == b.Dir }) || len(ended) > 0 {
-		t.Fatalf("shown\n%v\nactual\n%v\nnot shown: the end of %v", shown, actual, ended)
+		t.Fatalf("watchers saw the tree\n%v\nbut the real tree is\n%v\nnodes without a DeleteSelf: %v", shown, actual, ended)
 	}
 	if len(awaited) > 0 {
-		t.Fatalf("no event for the end of %v", awaited)
+		t.Fatalf("no removal event for the names %v, which programs had seen", awaited)
 	}
 	if len(names.byName)+len(names.touches) > 0 {
-		t.Fatalf("something is left: %+v", names)
+		t.Fatalf("the indexes of the drained backlog are not empty: %+v", names)
 	}
 }
 
@@ -142,23 +142,23 @@ func (shown tree) apply(t *rapid.T, s Step, ended []uint64, awaited map[Name]boo
 	switch s.Kind {
 	case DeleteSelf:
 		if len(ended) == 0 || ended[0] != s.Entry.Ino {
-			t.Fatalf("step %+v, but the next nodes to end are %v", s, ended)
+			t.Fatalf("got step %+v, but the next deleted nodes are %v", s, ended)
 		}
 		return ended[1:]
 	case Move:
 		if !s.Name.isNone() && shown[s.Name].isNone() || shown[s.To].isNone() == s.Replaces {
-			t.Fatalf("step %+v, but %v was shown so far", s, shown)
+			t.Fatalf("step %+v is impossible in the tree that watchers have seen: %v", s, shown)
 		}
 		delete(shown, s.Name)
 		shown[s.To] = s.Entry
 	case Create:
 		if !shown[s.Name].isNone() {
-			t.Fatalf("step %+v, but %v was shown so far", s, shown)
+			t.Fatalf("step %+v is impossible in the tree that watchers have seen: %v", s, shown)
 		}
 		shown[s.Name] = s.Entry
 	case Delete:
 		if shown[s.Name].isNone() {
-			t.Fatalf("step %+v, but %v was shown so far", s, shown)
+			t.Fatalf("step %+v is impossible in the tree that watchers have seen: %v", s, shown)
 		}
 		delete(shown, s.Name)
 	}
@@ -225,7 +225,7 @@ func TestSteps(t *testing.T) {
 				}[s.Kind])
 			}
 			if got := strings.Join(steps, " "); got != want {
-				t.Errorf("%s, merged from %d: %q, want %q", test.what, mergeFrom, got, want)
+				t.Errorf("%s, with merge threshold %d: steps = %q, want %q", test.what, mergeFrom, got, want)
 			}
 		}
 	}
@@ -242,14 +242,14 @@ func TestBacklogIsBounded(t *testing.T) {
 		l.RemoveName(n, e)
 	}
 	if l.Len() > maxUnmergedSteps+3 {
-		t.Errorf("%d steps for names that came and went", l.Len())
+		t.Errorf("%d steps for names that were created and removed again, want most of them merged", l.Len())
 	}
 
 	for i := range uint64(3 * maxPending) {
 		l.AddName(Name{7, fmt.Sprint(i)}, Entry{Ino: i + 2})
 	}
 	if l.Len() > 2*maxPending || l.touches[7] == nil {
-		t.Errorf("%d steps; the event of the directory: %v", l.Len(), l.touches[7])
+		t.Errorf("a full backlog has %d steps and the directory event %v, want at most 2*maxPending steps and an event", l.Len(), l.touches[7])
 	}
 }
 
@@ -264,7 +264,7 @@ func TestFullBacklogLosesNoEventOfAFile(t *testing.T) {
 		shown := map[uint64]bool{}
 		for s, ok := b.StartStep(); ok; s, ok = b.StartStep() {
 			if shown[s.Entry.Ino] = true; s.Events != CloseWrite || b.Len() > maxPending {
-				t.Fatalf("the step %+v, with %d more", s, b.Len())
+				t.Fatalf("got step %+v with %d more pending, want CloseWrite and at most maxPending", s, b.Len())
 			}
 		}
 		if len(shown) != files {
@@ -296,7 +296,7 @@ func TestHandoverKeepsEventsBeforeTheMoveOfTheirFile(t *testing.T) {
 	for old.Len() > 0 {
 		want, _ := old.StartStep()
 		if got, _ := next.StartStep(); got != want {
-			t.Fatalf("got %+v, want %+v", got, want)
+			t.Fatalf("step after the handover = %+v, want %+v", got, want)
 		}
 	}
 }

@@ -46,7 +46,7 @@ func TestBlockingLocksOfOneFile(t *testing.T) {
 			time.Sleep(time.Second) // fake time
 			r.Close()
 			if !slices.Contains(m.nodes, 2) {
-				t.Errorf("no event, where these locks still block: %v", blocking)
+				t.Errorf("no event for a file whose locks are still blocking as follows: %v", blocking)
 			}
 		})
 	}
@@ -68,7 +68,7 @@ func TestPendingCloseIsHandedOverForEachName(t *testing.T) {
 		events := r.Export().Events
 		if !slices.Contains(events, NodeEvents{Node: 2, Events: CloseWrite}) ||
 			!slices.Contains(events, NodeEvents{Name: Name{1, "link"}, Events: CloseWrite}) {
-			t.Errorf("handed over: %+v", events)
+			t.Errorf("exported events = %+v, want CloseWrite for the node and for its link", events)
 		}
 	})
 }
@@ -95,7 +95,7 @@ func TestMovedDirectoryIsLookedUpAheadOfManySteps(t *testing.T) {
 		synctest.Wait()
 		r.Close()
 		if len(m.nodes) == 0 || m.nodes[0] != 2 {
-			t.Errorf("the nodes were looked for in the order %v, want the directory 2 first", m.nodes)
+			t.Errorf("the nodes were checked in the order %v, want directory 2 first", m.nodes)
 		}
 	})
 }
@@ -127,7 +127,7 @@ func TestPauseDoesNotWaitForInvalidations(t *testing.T) {
 				t.Fatal(err)
 			}
 			if h := r.Export(); len(h.Names)+len(h.Events) != 1 {
-				t.Errorf("handed over: %+v", h)
+				t.Errorf("Export = %+v, want exactly one pending change", h)
 			}
 		})
 	}

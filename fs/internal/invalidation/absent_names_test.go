@@ -11,10 +11,10 @@ func TestAbsentNameIsKnownWhileTheKernelMayCacheIt(t *testing.T) {
 	a.Add(1, "x", time.Hour, 0)
 	switch {
 	case !a.Has(1, "x", time.Hour+time.Minute):
-		t.Error("it is forgotten too early")
+		t.Error("Has = false before the negative entry has expired")
 	case a.Has(2, "x", time.Hour):
-		t.Error("it is known in another directory")
+		t.Error("Has = true for the same name in another directory")
 	case a.Has(1, "x", time.Hour+time.Minute+absentMargin):
-		t.Error("it is not forgotten")
+		t.Error("Has = true after the negative entry has expired")
 	}
 }

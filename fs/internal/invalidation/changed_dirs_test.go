@@ -35,7 +35,7 @@ func TestChangedDirs(t *testing.T) {
 		time.Sleep(changedDirsTime)
 		synctest.Wait()
 		if dirs.dirs != nil {
-			t.Errorf("%v is left", dirs.dirs)
+			t.Errorf("directories still pending after changedDirsTime: %v", dirs.dirs)
 		}
 	})
 }

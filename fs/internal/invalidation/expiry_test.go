@@ -22,7 +22,7 @@ func overflowedQueue(t *testing.T) *Queue {
 	q.Inode(3, 7, -1, 0)
 	q.Inode(4, 8, 0, 0)
 	if q.Len() != MaxLen+1 {
-		t.Errorf("%d are queued, want the limit and the invalidation of pages", q.Len())
+		t.Errorf("Len = %d, want MaxLen plus the invalidation of pages", q.Len())
 	}
 	return q
 }
@@ -43,11 +43,11 @@ func TestWaitForDroppedNameLastsUntilItHasExpired(t *testing.T) {
 				defer q.Close()
 				q.Start()
 				if !q.Wait(1, nil, time.Second) || time.Since(began) != 0 {
-					t.Error("the wait for an earlier entry has not ended at once")
+					t.Error("Wait for an index before the dropped ones did not return immediately")
 				}
 				synctest.Wait()
 				if q.IsWritten(2) || q.CacheTime(cacheTime) != 0 {
-					t.Error("the queue is empty, and has forgotten the dropped name")
+					t.Error("the drained queue has forgotten the dropped invalidation")
 				}
 				q.Wait(2, nil, time.Second)
 				if waited := time.Since(began); waited != cacheTime+replyMargin {
@@ -55,7 +55,7 @@ func TestWaitForDroppedNameLastsUntilItHasExpired(t *testing.T) {
 				}
 				synctest.Wait()
 				if !q.IsWritten(4) || q.CacheTime(cacheTime) != cacheTime {
-					t.Error("the queue stays behind")
+					t.Error("the queue is still behind after the cache has expired")
 				}
 			})
 		})
@@ -77,13 +77,13 @@ func TestWaitForBlockedWriteLastsUntilTheCacheHasExpired(t *testing.T) {
 				t.Errorf("the wait took %v, want %v", time.Since(began), want)
 			}
 			if q.CacheTime(cacheTime) != 0 {
-				t.Error("the kernel may cache more while the queue is behind")
+				t.Error("CacheTime allows caching while the queue is behind")
 			}
 		}
 		close(gate)
 		synctest.Wait()
 		if q.CacheTime(cacheTime) != cacheTime {
-			t.Error("the queue stays behind")
+			t.Error("CacheTime still forbids caching after the queue has caught up")
 		}
 	})
 }

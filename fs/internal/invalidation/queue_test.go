@@ -135,13 +135,13 @@ func TestWaitEndsWithTheWrite(t *testing.T) {
 		r.Entry(20, 1, "0", 0) // merged into the invalidation with index 10
 		for index, settled := range map[uint64]bool{9: true, 10: false, 12: false, 100: false} {
 			if r.IsWritten(index) != settled {
-				t.Errorf("IsWritten(%d) is %v", index, !settled)
+				t.Errorf("IsWritten(%d) = %v, want %v", index, !settled, settled)
 			}
 		}
 
 		begin := time.Now()
 		if r.Wait(10, nil, time.Second) || time.Since(begin) != time.Second {
-			t.Errorf("Wait ended after %v", time.Since(begin))
+			t.Errorf("Wait returned after %v, want it to time out after 1s", time.Since(begin))
 		}
 		cancel := make(chan struct{})
 		close(cancel)
@@ -155,7 +155,7 @@ func TestWaitEndsWithTheWrite(t *testing.T) {
 		gate <- struct{}{} // 0
 		synctest.Wait()
 		if !r.IsWritten(10) || r.IsWritten(11) {
-			t.Errorf("the lowest index not written is %d", r.lowestUnwritten.Load())
+			t.Errorf("lowest unwritten index = %d, want 11", r.lowestUnwritten.Load())
 		}
 		// Queue "1" again while it is being written. Finishing the first write must not end the
 		// wait.

@@ -27,11 +27,11 @@ func TestNodeIDsAreForgotten(t *testing.T) {
 	}
 	table.Forget(a, 1)
 	if _, ok := table.Get(a); !ok {
-		t.Fatal("forgotten while the kernel still knows it")
+		t.Fatal("the node was freed while the kernel still had a reference")
 	}
 	table.Forget(a, 1)
 	if _, ok := table.Get(a); ok || len(table.ids) != 0 {
-		t.Fatal("not forgotten")
+		t.Fatal("the node was not freed after the last FORGET")
 	}
 	if b := add(); b == a {
 		t.Fatalf("id %#x was given out again", a)
@@ -111,7 +111,7 @@ func TestOpenNamesAreNotEvicted(t *testing.T) {
 			table.CountOpen(ids[i], 1)
 		}
 		if dropped != 0 || len(table.names) != kept {
-			t.Fatalf("while all are open: %d dropped and %d to look at, want 0 and %d", dropped, len(table.names), kept)
+			t.Fatalf("while all are open: %d names evicted and %d candidates, want 0 and %d", dropped, len(table.names), kept)
 		}
 
 		for _, id := range ids {

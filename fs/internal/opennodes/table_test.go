@@ -60,7 +60,7 @@ func TestUserIsChargedOnlyWhileFileIsOpen(t *testing.T) {
 	o.Remove(ino, 3)
 	expect(t, o, nil, nil)
 	if len(o.counts)+len(o.others) != 0 {
-		t.Errorf("after the last close there are the counts %v and %v", o.counts, o.others)
+		t.Errorf("descriptor counts after the last close = %v and %v, want none", o.counts, o.others)
 	}
 }
 

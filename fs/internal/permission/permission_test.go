@@ -35,7 +35,7 @@ func TestPermissionsOf(t *testing.T) {
 		test.who.Groups = func() []uint32 { looked = true; return test.groups }
 		got := permissionsOf(ownership{perm: test.perm, uid: owner, gid: group}, test.who, test.proven)
 		if got != test.want || looked != test.looked {
-			t.Errorf("%s: %b, groups looked up %v, want %b, %v", test.name, got, looked, test.want, test.looked)
+			t.Errorf("%s: permissions = %b, groups looked up = %v, want %b, %v", test.name, got, looked, test.want, test.looked)
 		}
 	}
 }
@@ -55,7 +55,7 @@ func TestAliasPerm(t *testing.T) {
 		{0o777, queue.EX, 0o666},
 	} {
 		if got := AliasPerm(test.perm, modeNeeds[test.mode]); got != test.want {
-			t.Errorf("aliasPerm(%o, %v) = %o, want %o", test.perm, test.mode, got, test.want)
+			t.Errorf("AliasPerm(%o, %v) = %o, want %o", test.perm, test.mode, got, test.want)
 		}
 	}
 }
@@ -74,7 +74,7 @@ func TestMaySearch(t *testing.T) {
 		{User{UID: 11, GID: 21, Groups: none}, false},
 	} {
 		if got := c.who.MaySearch(dir); got != c.want {
-			t.Errorf("uid %d gid %d: %v", c.who.UID, c.who.GID, got)
+			t.Errorf("MaySearch for uid %d, gid %d = %v, want %v", c.who.UID, c.who.GID, got, c.want)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func TestSequencerMalformed(t *testing.T) {
 		"lockfs1:EX:-1:/db", "lockfs1:EX:99999999999999999999:/db", `lockfs1:EX:1:/d\0`, `lockfs1:EX:1:/d\999`, `lockfs1:EX:1:/d\`,
 	} {
 		if s, ok := Parse(text); ok {
-			t.Errorf("%q was taken for %+v", text, s)
+			t.Errorf("Parse(%q) = %+v, want failure", text, s)
 		}
 	}
 }
@@ -42,7 +42,7 @@ func FuzzSequencer(f *testing.F) {
 			return
 		}
 		if again, ok := Parse(s.String()); !ok || again != s {
-			t.Errorf("%q: %+v became %+v, %v", text, s, again, ok)
+			t.Errorf("%q does not round-trip: %+v became %+v, %v", text, s, again, ok)
 		}
 	})
 }

@@ -44,7 +44,7 @@ func TestDescriptorsAreSeparate(t *testing.T) {
 	var here, there unix.Stat_t
 	thread.Do(func() { err = unix.Fstat(own, &there) })
 	if unix.Fstat(own, &here) == nil && here.Ino == there.Ino && here.Dev == there.Dev || err != nil {
-		t.Errorf("the thread's descriptor %d is the process's, or %v", own, err)
+		t.Errorf("the thread's descriptor %d is shared with the process, or fstat failed: %v", own, err)
 	}
 
 	thread.Close()
@@ -54,7 +54,7 @@ func TestDescriptorsAreSeparate(t *testing.T) {
 			break
 		}
 		if time.Since(begin) > 30*time.Second {
-			t.Fatal("the thread does not end")
+			t.Fatal("the thread did not exit")
 		}
 	}
 }

@@ -14,24 +14,24 @@ func TestBufferFailsAfterOversizedWrite(t *testing.T) {
 	var d Buffer
 	d.Start([]byte("old"), 7)
 	if errno := d.Write([]byte("new"), 0, false, testLimit); errno != 0 || d.baseGeneration != 7 {
-		t.Fatalf("write: %v, base %d", errno, d.baseGeneration)
+		t.Fatalf("Write = %v with base generation %d, want success and 7", errno, d.baseGeneration)
 	}
 	if errno := d.Write([]byte("x"), 16, false, testLimit); errno != syscall.EFBIG {
-		t.Fatalf("write past the limit: %v", errno)
+		t.Fatalf("Write past the limit = %v, want EFBIG", errno)
 	}
 	if errno := d.Write([]byte("x"), 0, false, testLimit); errno != syscall.EFBIG {
-		t.Errorf("write after a refused one: %v", errno)
+		t.Errorf("Write after a failed write = %v, want EFBIG", errno)
 	}
 	if errno := d.Resize(0, testLimit); errno != syscall.EFBIG {
-		t.Errorf("resize after a refused one: %v", errno)
+		t.Errorf("Resize after a failed write = %v, want EFBIG", errno)
 	}
 	if _, own := d.Value(); own {
-		t.Error("a spoiled draft is still read")
+		t.Error("Value still returns the contents of a failed buffer")
 	}
 	d.Discard()
 	d.Start([]byte("old"), 8)
 	if errno := d.Write([]byte("N"), 0, false, testLimit); errno != 0 || string(d.data) != "Nld" {
-		t.Errorf("write after the discard: %v, %q", errno, d.data)
+		t.Errorf("Write after Discard = %v with data %q, want success and Nld", errno, d.data)
 	}
 }
 
@@ -39,11 +39,11 @@ func TestTruncatedBufferHasNoWriters(t *testing.T) {
 	var d Buffer
 	d.Truncate(nil, 3, true)
 	if v, own := d.Value(); !own || len(v) != 0 || d.state != Truncated || d.HasWriter(1) {
-		t.Fatalf("after O_TRUNC: %+v", d)
+		t.Fatalf("buffer after O_TRUNC = %+v, want it truncated, empty and without writers", d)
 	}
 	d.Start([]byte("old value"), 4)
 	if errno := d.Write([]byte("new"), 0, false, testLimit); errno != 0 || string(d.data) != "new" || d.baseGeneration != 3 {
-		t.Fatalf("first write after O_TRUNC: %v, %+v", errno, d)
+		t.Fatalf("first Write after O_TRUNC = %v with buffer %+v, want data new and base generation 3", errno, d)
 	}
 }
 
@@ -53,11 +53,11 @@ func TestBufferTracksWriters(t *testing.T) {
 	d.AddWriter(5, true)
 	d.AddWriter(5, true)
 	if !d.HasWriter(5) || d.HasWriter(6) || len(d.writers) != 1 {
-		t.Errorf("writers %v", d.writers)
+		t.Errorf("writers = %v, want only 5", d.writers)
 	}
 	d.AddWriter(0, false)
 	if !d.HasWriter(6) {
-		t.Error("a write of nobody known must let any FLUSH commit")
+		t.Error("HasWriter = false after a mapped write, which any owner may have made")
 	}
 }
 
@@ -76,7 +76,7 @@ func TestBufferMatchesFileModel(t *testing.T) {
 				clear(file[min(n, size):])
 				size = n
 				if errno := d.Resize(uint64(n), testLimit); errno != 0 {
-					t.Fatal(errno)
+					t.Fatalf("Resize = %v, want success", errno)
 				}
 			} else {
 				atEnd := rapid.Bool().Draw(t, "append")
@@ -93,7 +93,7 @@ func TestBufferMatchesFileModel(t *testing.T) {
 				copy(file[at:], p)
 				size = max(size, at+len(p))
 				if errno := d.Write(p, uint64(off), atEnd, testLimit); errno != 0 {
-					t.Fatal(errno)
+					t.Fatalf("Write = %v, want success", errno)
 				}
 			}
 			if got, _ := d.Value(); !bytes.Equal(got, file[:size]) {
