@@ -177,8 +177,7 @@ func (w *pageWalk) checkLeaf(flags int, bucket string, key, value []byte) error 
 	return fmt.Errorf("%q is in the wrong place", key)
 }
 
-// checkFreeList checks that the pages of the free list are in range, and that every page is either
-// used or free.
+// checkFreeList validates the free list, and checks that every page is either in use or free.
 func (w *pageWalk) checkFreeList(id uint64) error {
 	if id == noFreelist {
 		return fmt.Errorf("the free list is missing")

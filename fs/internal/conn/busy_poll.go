@@ -30,8 +30,9 @@ type busyPoll struct {
 }
 
 const (
-	// pollTime is how long a poll lasts. The client must be woken before it can send its next
-	// request. In a virtual machine that takes 20 to 40 µs if its processor was idle.
+	// pollTime is how long the reader spins before it sleeps. It must cover the time for the client
+	// to wake up and send its next request, which is 20 to 40 µs on an idle CPU in a virtual
+	// machine.
 	pollTime = 50 * time.Microsecond
 	// maxPenalty is the maximum number of polls skipped after an unsuccessful one.
 	maxPenalty = 63
@@ -40,8 +41,8 @@ const (
 	soleClientStreak = 16
 )
 
-// noteRequest records which thread has sent a request. The thread is 0 if the request names none,
-// as a RELEASE does.
+// noteRequest records which thread sent a request. thread is 0 for requests that have no sender,
+// such as RELEASE.
 func (p *busyPoll) noteRequest(thread uint32) {
 	switch thread {
 	case 0:
@@ -78,8 +79,8 @@ func (p *busyPoll) isSoleClient(thread uint32) bool {
 	return thread != 0 && thread == p.thread && p.streak >= soleClientStreak
 }
 
-// shouldPoll decides whether to poll before the reader sleeps. It counts down the polls to be
-// skipped.
+// shouldPoll reports whether to poll before sleeping. Each call during a backoff counts as one
+// skipped poll.
 func (p *busyPoll) shouldPoll() bool {
 	if !p.isSoleClient(p.thread) || p.isForbidden != nil && p.isForbidden() {
 		return false

@@ -29,7 +29,7 @@ type frame struct {
 // its goroutine's stack, and its handler's allocations.
 const parkedBytes = 12 << 10
 
-// framePool provides the frames and the large buffers.
+// framePool recycles request frames, and the large buffers used for big requests and replies.
 type framePool struct {
 	// in and out are the reading role's large buffers, for the next request and its reply.
 	in, out *[]byte

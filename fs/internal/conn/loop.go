@@ -329,7 +329,7 @@ func (l *Loop) writeReply(f *frame, reply []byte) {
 	}
 	switch f.opcode {
 	case opOpen, opOpendir:
-		// After an ENOSYS the kernel would never send another OPEN.
+		// The kernel takes ENOSYS to mean that OPEN is unsupported, and would never send another.
 		if int32(native.Uint32(reply[4:])) == -int32(unix.ENOSYS) {
 			reply = errorReply(reply, fuse.EIO, f.unique)
 		}

@@ -45,7 +45,8 @@ const (
 	opcodes = 64 // larger than any opcode of the kernel
 )
 
-// Notification codes. They are in the error field of a message whose unique is 0.
+// Notification codes. A notification is a message with request ID 0 and one of these codes in its
+// error field.
 const (
 	codePoll       = 1
 	codeInvalInode = 2
@@ -69,7 +70,7 @@ const (
 	maxOutStruct  = 288 // size of the largest fixed part of a reply: go-fuse's outputDataSize
 )
 
-// native is the byte order of the device.
+// native is the byte order of the FUSE protocol.
 var native = binary.NativeEndian
 
 // header returns the header of a request, which must have at least inHeaderSize bytes.

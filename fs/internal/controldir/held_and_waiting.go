@@ -320,7 +320,8 @@ func (f *FS) describeHoldOptions(t *keyValueLines, lock *lockd.LockInfo) {
 	t.add("sudo-user", label.SudoUser)
 }
 
-// fencedMode returns the mode that decides whether a lock, or the request for it, is fenced.
+// fencedMode returns the mode to use when checking whether a fence applies to a lock or request.
+// Byte-range locks count as EX.
 func fencedMode(l *lockd.LockInfo) queue.Mode {
 	if l.Range != nil {
 		return queue.EX

@@ -50,7 +50,7 @@ func (a *AbsentNames) Add(parent uint64, name string, now, valid time.Duration) 
 // previous daemon's negative entries are unknown, and must be called before the first request.
 func (a *AbsentNames) AddAll(now, valid time.Duration) { a.allUntil = now + valid + absentMargin }
 
-// Has reports whether the kernel may have cached that a name does not exist.
+// Has reports whether the kernel may have a negative entry cached for a name.
 func (a *AbsentNames) Has(parent uint64, name string, now time.Duration) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

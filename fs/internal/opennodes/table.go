@@ -131,7 +131,7 @@ func (o *Table) CountBarred(ino uint64, by int) {
 	}
 }
 
-// MayBeUsed reports whether a node has a descriptor that can lock or write.
+// MayBeUsed reports whether a node has an open descriptor that is allowed to lock or write.
 func (o *Table) MayBeUsed(ino uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -61,7 +61,7 @@ func (d *Buffer) State() State { return d.state }
 // Failure returns the error that put the buffer into the Failed state.
 func (d *Buffer) Failure() syscall.Errno { return d.failure }
 
-// Len returns the length of the new value.
+// Len returns the length of the buffered value.
 func (d *Buffer) Len() int { return len(d.data) }
 
 // Memory returns the number of bytes allocated for the new value.
