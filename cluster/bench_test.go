@@ -20,11 +20,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Run these beside each other: what a commit costs on this disk (Fsync), in raft-wal (WAL), in raft
-// as it comes (BareRaft), and here (Propose); Applied is until the host is told, which is what a
-// request waits for.
+// Run these benchmarks together to compare the cost of a commit at each layer: the disk (Fsync),
+// raft-wal (WAL), unmodified raft (BareRaft) and this package (Propose). Applied measures until the
+// Host is notified, which is what a lock request waits for.
 
-// latencies reports p50 and p99 of what f takes.
+// latencies runs f in a benchmark loop, and reports its p50 and p99 latency.
 func latencies(b *testing.B, f func()) {
 	var all []time.Duration
 	for b.Loop() {
@@ -71,14 +71,14 @@ func BenchmarkWAL(b *testing.B) {
 	})
 }
 
-// countingFSM does nothing.
+// countingFSM is a raft.FSM that discards all entries.
 type countingFSM struct{}
 
 func (countingFSM) Apply(*raft.Log) any                 { return nil }
 func (countingFSM) Snapshot() (raft.FSMSnapshot, error) { return nil, io.EOF }
 func (countingFSM) Restore(io.ReadCloser) error         { return nil }
 
-// bareRaft is raft with raft-wal as both come, alone in its cluster.
+// bareRaft starts a single-node cluster of unmodified raft and raft-wal, as a baseline.
 func bareRaft(b *testing.B) *raft.Raft {
 	b.Helper()
 	dir := b.TempDir()
@@ -89,12 +89,14 @@ func bareRaft(b *testing.B) *raft.Raft {
 	c.LocalID, c.Logger = "a", silent
 	trans, err := raft.NewTCPTransportWithLogger("127.0.0.1:0", nil, 1, time.Second, silent)
 	must(b, err)
+
 	snaps := raft.NewDiscardSnapshotStore()
 	must(b, raft.BootstrapCluster(c, w, w, snaps, trans,
 		raft.Configuration{Servers: []raft.Server{{ID: "a", Address: trans.LocalAddr()}}}))
 	r, err := raft.NewRaft(c, countingFSM{}, w, w, snaps, trans)
 	must(b, err)
 	b.Cleanup(func() { _ = r.Shutdown().Error(); trans.Close(); w.Close() })
+
 	for leads := range r.LeaderCh() {
 		if leads {
 			return r
@@ -133,7 +135,7 @@ func BenchmarkPropose(b *testing.B) {
 	latencies(b, func() { proposeEntry(b, n) })
 }
 
-// BenchmarkPropose64 has 64 entries under way at a time.
+// BenchmarkPropose64 keeps 64 entries in flight.
 func BenchmarkPropose64(b *testing.B) {
 	n, _ := benchNode(b)
 	parallel(b, func() { proposeEntry(b, n) })
@@ -157,7 +159,7 @@ func parallel(b *testing.B, f func()) {
 	all.Wait()
 }
 
-// appliedHost says when an entry was applied and keeps nothing.
+// appliedHost is a Host that signals ch whenever entries are applied.
 type appliedHost struct{ ch chan struct{} }
 
 func (h appliedHost) HandleEntry(uint64, []state.Change, *state.View) {
@@ -178,6 +180,7 @@ func BenchmarkApplied(b *testing.B) {
 	must(b, n.Start(h))
 	<-n.ready
 	must(b, propose(n, openSession("a", 1)))
+
 	select {
 	case <-h.ch:
 	default:
@@ -189,8 +192,8 @@ func BenchmarkApplied(b *testing.B) {
 	})
 }
 
-// BenchmarkBesidePlainRaft takes turns between raft as it comes and this package, so that both see
-// the same disk and machine.
+// BenchmarkBesidePlainRaft alternates between unmodified raft and this package, so that both see
+// the same disk and machine load.
 func BenchmarkBesidePlainRaft(b *testing.B) {
 	r := bareRaft(b)
 	n, _ := benchNode(b)
@@ -210,7 +213,8 @@ func BenchmarkBesidePlainRaft(b *testing.B) {
 	}
 }
 
-// BenchmarkSnapshot proposes entries, first alone, then while a snapshot of 1 GiB is written.
+// BenchmarkSnapshot measures proposal latency, first on an idle node and then while a 1 GiB
+// snapshot is being written.
 func BenchmarkSnapshot(b *testing.B) {
 	n, _ := benchNode(b)
 	must(b, propose(n, openSession("writer", 77)))
@@ -220,6 +224,7 @@ func BenchmarkSnapshot(b *testing.B) {
 			session = s.ID
 		}
 	}
+
 	seq := uint64(0)
 	next := func(c *statepb.Command) {
 		seq++
@@ -232,6 +237,7 @@ func BenchmarkSnapshot(b *testing.B) {
 		whole := &statepb.Commit_Whole{Whole: value}
 		next(&statepb.Command{Op: &statepb.Command_Commit{Commit: &statepb.Commit{Ino: state.Root + 1 + uint64(i), Posix: true, Change: whole}}})
 	}
+
 	report := func(name string, over func() bool) {
 		var took []time.Duration
 		for !over() {
@@ -243,6 +249,7 @@ func BenchmarkSnapshot(b *testing.B) {
 		b.ReportMetric(float64(took[len(took)*99/100].Microseconds()), name+"-p99-us")
 		b.ReportMetric(float64(took[len(took)-1].Microseconds()), name+"-max-us")
 	}
+
 	for b.Loop() {
 		end := time.Now().Add(time.Second)
 		report("alone", func() bool { return time.Now().After(end) })

@@ -24,11 +24,12 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// smallLog makes segments and snapshots come often.
+// smallLog uses small segments, so that a short test produces several.
 var smallLog = storage.Limits{Entries: 1 << 20, Bytes: 1 << 40, TrailingEntries: 60, TrailingBytes: 1 << 30, SegmentBytes: 64 << 10}
 
-// filled makes a data directory with several segments and a snapshot, stopped cleanly or as by a
-// crash, and returns it with the session whose files f0…f299 are in it.
+// filled creates a data directory with several log segments, a snapshot and the files f0 to f299.
+// If clean is false, the directory is left as after a crash. It returns the directory and a Config
+// for it.
 func filled(t testing.TB, clean bool) (dir string, c Config) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "data")
@@ -36,6 +37,7 @@ func filled(t testing.TB, clean bool) (dir string, c Config) {
 	c.limits = smallLog
 	n, h := start(t, c)
 	s := session(t, n, h, 1)
+
 	for i := range 300 {
 		err := propose(n, makeFile(s, uint64(2*i+1), fmt.Sprintf("f%d", i)), &statepb.Command{
 			Session: s, Seq: uint64(2*i + 2), TimeUnixNs: 1, Op: &statepb.Command_SetXattr{SetXattr: &statepb.SetXattr{
@@ -51,9 +53,10 @@ func filled(t testing.TB, clean bool) (dir string, c Config) {
 			}
 		}
 	}
+
 	if !clean {
 		crashed := filepath.Join(t.TempDir(), "data")
-		copyDir(t, dir, crashed) // while it runs, but nothing is under way
+		copyDir(t, dir, crashed) // copy while the node is running but idle
 		dir = crashed
 	}
 	stop(t, n)
@@ -68,7 +71,8 @@ func copyDir(t fixture.TB, from, to string) {
 	}
 }
 
-// fingerprint is everything in a directory: names, modes, owners, times and bytes.
+// fingerprint returns the names, modes, times, sizes and contents of everything below dir, to
+// detect any change.
 func fingerprint(t testing.TB, dir string) string {
 	t.Helper()
 	var b strings.Builder
@@ -96,7 +100,8 @@ func fingerprint(t testing.TB, dir string) string {
 	return b.String()
 }
 
-// refused opens a directory and wants an error with these words and nothing changed.
+// refused checks that Open fails with an error that contains all of words, and leaves the directory
+// unchanged.
 func refused(t *testing.T, c Config, words ...string) {
 	t.Helper()
 	before := fingerprint(t, c.Dir)
@@ -143,18 +148,19 @@ func flip(at int) func([]byte) []byte {
 
 func cut(n int) func([]byte) []byte { return func(b []byte) []byte { return b[:len(b)-n] } }
 
-// lastByte is where the data of a segment ends.
+// lastByte returns the offset of the last nonzero byte, where a segment's data ends.
 func lastByte(b []byte) int { return len(bytes.TrimRight(b, "\x00")) - 1 }
 
-// must ends the test if err is not nil.
+// must fails the test if err is not nil.
 func must(t fixture.TB, err error) {
 	t.Helper()
 	fixture.Must(t, err)
 }
 
-const sector = 512 // of the disk, as the log takes it to be
+const sector = 512 // the disk sector size that the log assumes
 
-// TestDamageIsRefused damages a data directory in each way and wants it refused and left alone.
+// TestDamageIsRefused damages a data directory in many ways, and checks that Open refuses it
+// without changing it.
 func TestDamageIsRefused(t *testing.T) {
 	crashed, c := filled(t, false)
 	clean, _ := filled(t, true)
@@ -253,8 +259,8 @@ func TestDamageIsRefused(t *testing.T) {
 	}
 }
 
-// TestCrashLeftovers opens what a crash leaves: unfinished and half-removed snapshots, segments
-// being made or removed, a torn batch.
+// TestCrashLeftovers checks that Open cleans up what a crash can leave behind: unfinished and
+// half-removed snapshots, segments being created or removed, and a torn batch.
 func TestCrashLeftovers(t *testing.T) {
 	dir, c := filled(t, false)
 	name := filepath.Base(filepath.Dir(glob(t, dir, snapsName, "*", snapMeta)[0]))
@@ -264,14 +270,16 @@ func TestCrashLeftovers(t *testing.T) {
 	must(t, os.Mkdir(filepath.Join(dir, snapsName, fmt.Sprintf("%d-%d-%d", term, index-50, ms)), 0o700))
 	must(t, os.Mkdir(filepath.Join(dir, snapsName, "9-999999-5.tmp"), 0o700))
 	must(t, os.WriteFile(filepath.Join(dir, snapsName, "9-999999-5.tmp", snapState), []byte("half"), 0o600))
-	// raft's trial whether it may write there
+	// The file with which raft tests that the directory is writable.
 	must(t, os.WriteFile(filepath.Join(dir, snapsName, "permTest"), nil, 0o600))
+
 	var list types.PersistentState
 	getValue(t, dir, "log", "segments", &list)
 	next := filepath.Join(dir, logName, fmt.Sprintf("%020d-%016x.wal", 700, list.NextSegmentID))
 	must(t, os.WriteFile(next, make([]byte, 64<<10), 0o600))
 	old := filepath.Join(dir, logName, "00000000000000000001-0000000000000000.wal")
 	must(t, os.WriteFile(old, []byte("dropped"), 0o600))
+
 	tail := slices.Max(glob(t, dir, logName, fmt.Sprintf("*-%016x.wal", list.NextSegmentID-1)))
 	edit(t, tail, func(b []byte) []byte {
 		at := (lastByte(b) + 8) &^ 7
@@ -279,9 +287,9 @@ func TestCrashLeftovers(t *testing.T) {
 		for i := at; i < end; i++ {
 			b[i] = 'x'
 		}
-		// an entry of 4096 bytes
+		// Start an entry of 4096 bytes,
 		frame := []byte{1, 0, 0, 0, 0, 16, 0, 0, 'c', 'r', 'c', '!', 0, 16, 0, 0}
-		// of which the first sector came to disk
+		// of which only the first sector reached the disk.
 		copy(b[at:end], frame)
 		return b
 	})
@@ -298,6 +306,7 @@ func TestCrashLeftovers(t *testing.T) {
 	if left, _ := os.ReadDir(filepath.Join(dir, snapsName)); len(left) != 1 || left[0].Name() != name {
 		t.Errorf("snapshots left: %v", left)
 	}
+
 	stop(t, n)
 	n, _ = start(t, c)
 	stop(t, n)
@@ -323,8 +332,8 @@ func TestSecondDaemonIsRefused(t *testing.T) {
 	stop(t, n)
 }
 
-// TestHungDaemonIsRefused: a daemon that was killed and still waits for the kernel has lost the
-// lock file, not the store.
+// TestHungDaemonIsRefused covers a killed daemon that is stuck in the kernel. It has released the
+// lock file, but still has lockfs.db locked.
 func TestHungDaemonIsRefused(t *testing.T) {
 	dir, c := filled(t, true)
 	c.Dir = dir
@@ -334,7 +343,7 @@ func TestHungDaemonIsRefused(t *testing.T) {
 	if _, err := Open(c); !errors.Is(err, ErrInUse) || !strings.Contains(err.Error(), "umount -f") {
 		t.Errorf("got %v", err)
 	}
-	must(t, store.Close()) // it has ended
+	must(t, store.Close()) // the hung daemon finally exits
 	n, _ := start(t, c)
 	stop(t, n)
 }
@@ -352,7 +361,7 @@ func TestTakenPortIsRefused(t *testing.T) {
 	refused(t, c, "--advertise")
 	c.Bind = "nonsense"
 	refused(t, c, "--bind")
-	// A directory that would have been new is not there afterwards.
+	// A failed Open must not leave a new directory behind.
 	c.Dir, c.Bind = filepath.Join(t.TempDir(), "fresh"), l.Addr().String()
 	if _, err := Open(c); err == nil {
 		t.Fatal("opened")
@@ -362,7 +371,8 @@ func TestTakenPortIsRefused(t *testing.T) {
 	}
 }
 
-// TestUnfounded starts over where a crash cut the making of a data directory short.
+// TestUnfounded checks that a node starts after a crash at each step of creating its data
+// directory.
 func TestUnfounded(t *testing.T) {
 	for name, prepare := range map[string]func(t *testing.T, dir string){
 		"nothing": func(t *testing.T, dir string) {},

@@ -35,9 +35,9 @@ func fill(t *testing.T, path string) {
 	}
 }
 
-// TestFullDisk fills the disk under a node: growth is refused, what is small goes on as long as the
-// reserve lasts, then nothing can be appended and the node waits; when there is room again all goes
-// on, and nothing that was acknowledged is gone.
+// TestFullDisk fills a node's disk. Growth must be refused, while small commands keep working for
+// as long as the reserve lasts. After that, appends fail. Once space is freed, the node must
+// recover without having lost an acknowledged entry.
 func TestFullDisk(t *testing.T) {
 	disk := fixture.MountTmpfs(t, "size=12m")
 	c := testConfig(t, filepath.Join(disk, "data"))
@@ -45,8 +45,9 @@ func TestFullDisk(t *testing.T) {
 	c.OpTimeout = time.Second
 	n, h := start(t, c)
 	s := session(t, n, h, 1)
+
 	seq := uint64(0)
-	touch := func() error { // a small command, as releases and renewals are
+	touch := func() error { // a small command, like a release or a renewal
 		seq++
 		mtime := int64(seq)
 		err := propose(n, &statepb.Command{Session: s, Seq: seq, TimeUnixNs: 1, Op: &statepb.Command_SetAttr{
@@ -57,15 +58,17 @@ func TestFullDisk(t *testing.T) {
 		}
 		return err
 	}
+
 	for i := range 100 {
 		must(t, touch())
 		if i == 50 {
 			must(t, n.CheckSpace())
 		}
 	}
+
 	filler := filepath.Join(disk, "filler")
 	fill(t, filler)
-	n.space.nextCheckAt.Store(0) // ask now
+	n.space.nextCheckAt.Store(0) // force a fresh check
 	if err := n.CheckSpace(); !errors.Is(err, storage.ErrNoSpace) {
 		t.Fatalf("room on a full disk: %v", err)
 	}
@@ -75,6 +78,7 @@ func TestFullDisk(t *testing.T) {
 	if left, _ := filepath.Glob(filepath.Join(c.Dir, snapsName, "*")); len(left) > 0 {
 		t.Errorf("an unfinished snapshot was left: %v", left)
 	}
+
 	full := seq
 	var err error
 	for err == nil && seq < 1<<20 {
@@ -87,6 +91,7 @@ func TestFullDisk(t *testing.T) {
 	if seq-full < 2*256<<10/200 {
 		t.Error("the reserve was not used")
 	}
+
 	for range 3 {
 		if err := touch(); !errors.Is(err, storage.ErrNoSpace) && !errors.Is(err, replication.ErrNoLeader) {
 			t.Fatal(err)
@@ -105,12 +110,13 @@ func TestFullDisk(t *testing.T) {
 		if time.Since(freed) > time.Minute {
 			t.Fatalf("there is room again, and still: %v", err)
 		}
-		// A failed one may have been applied after all: then its repeat is none.
+		// A failed proposal may have been applied anyway, which uses up its sequence number.
 		if m := uint64(h.now().Node(state.Root).Mtime); m > seq {
 			seq = m
 		}
 	}
 	t.Logf("went on %v after there was room", time.Since(freed).Round(time.Millisecond))
+
 	n.space.nextCheckAt.Store(0)
 	must(t, n.CheckSpace())
 	n.data.RefillReserve()
@@ -121,13 +127,14 @@ func TestFullDisk(t *testing.T) {
 	for range 100 {
 		must(t, touch())
 	}
+
 	stop(t, n)
 	_, h = start(t, c)
 	h.await(t, "all that was acknowledged", func(v *state.View) bool { return v.Node(state.Root).Mtime >= int64(seq) })
 }
 
-// TestLeadersDiskIsFull: a host that has room itself learns that the leader has none, and when it
-// has some again.
+// TestLeadersDiskIsFull checks that a follower learns when the leader's disk fills up, and when it
+// has space again.
 func TestLeadersDiskIsFull(t *testing.T) {
 	disk := fixture.MountTmpfs(t, "size=16m")
 	c := newTestCluster(t, 1, testOptions{config: func(i int, c *Config) {
@@ -142,14 +149,15 @@ func TestLeadersDiskIsFull(t *testing.T) {
 	filler := filepath.Join(disk, "filler")
 	fill(t, filler)
 	fixture.Eventually(t, "it hears of the full disk", func() bool {
-		_ = propose(other.Node, openSession("x", 1)) // which is no growth, and answered
+		// This is not refused as growth, and its response reports the state of the leader's disk.
+		_ = propose(other.Node, openSession("x", 1))
 		return errors.Is(other.CheckSpace(), storage.ErrNoSpace)
 	})
 	must(t, os.Remove(filler))
 	fixture.Eventually(t, "it hears that there is room", func() bool { return other.CheckSpace() == nil })
 }
 
-// TestStartOnFullDisk starts where there is no room at all: it waits for some.
+// TestStartOnFullDisk checks that a node starts on a completely full disk, and refuses growth.
 func TestStartOnFullDisk(t *testing.T) {
 	disk := fixture.MountTmpfs(t, "size=4m")
 	c := testConfig(t, filepath.Join(disk, "data"))
@@ -169,7 +177,8 @@ func TestStartOnFullDisk(t *testing.T) {
 	stop(t, n)
 }
 
-// After a take-over many requests are the first to ask for the room. None may find it unmeasured.
+// After a reload, many requests check the free space concurrently. None may see it before it has
+// been measured.
 func TestFirstCallersAtOnceHaveRoom(t *testing.T) {
 	data := newGossipers(t).host("a").start().ready().data
 	for range 20000 {

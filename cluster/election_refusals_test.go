@@ -6,14 +6,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestElectionTally: an election is lost with the refusal after which too few votes are left,
-// whatever the old leader and earlier elections say.
+// TestElectionTally checks that an election is lost exactly when too few voters remain for a
+// majority. Refusals from the old leader and from earlier terms must not count.
 func TestElectionTally(t *testing.T) {
 	voters := []raft.ServerID{"self", "b", "c", "d", "e"}
 	for _, c := range []struct {
 		voters int
 		gone   raft.ServerID
-		loses  int // the refusal that does
+		loses  int // the number of refusals that loses the election
 	}{{2, "", 1}, {3, "b", 1}, {3, "", 2}, {4, "b", 1}, {5, "b", 2}, {5, "", 3}} {
 		var votes refusalCounter
 		votes.start(7, voters[:c.voters], c.gone)

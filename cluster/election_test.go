@@ -14,14 +14,14 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// withoutTimeouts sets timeouts so long that voters miss their leader only when its daemon has
-// ended, and have time to agree on the next one.
+// withoutTimeouts makes the timeouts so long that voters give up on their leader only when its
+// daemon exits, and have ample time to agree on a successor.
 func withoutTimeouts(_ int, c *Config) {
 	c.leaderTimeout, c.raftTimeout = 10*time.Minute, 20*time.Minute
 }
 
-// TestLeaderEnds checks that a leader whose daemon ended has a successor long before the timeout
-// for a silent leader.
+// TestLeaderEnds checks that a leader whose daemon has exited is replaced long before the leader
+// timeout.
 func TestLeaderEnds(t *testing.T) {
 	c := newTestCluster(t, 4, testOptions{config: withoutTimeouts})
 	for range 2 {
@@ -35,21 +35,23 @@ func TestLeaderEnds(t *testing.T) {
 	c.agree()
 }
 
-// TestVoterWithLongestLogStartsElection checks that a voter that misses the leader does nothing as
-// long as the others hear it. When most voters miss the leader, only the one with the longest log
-// starts an election.
+// TestVoterWithLongestLogStartsElection checks that a voter that has lost contact with the leader
+// does nothing while the others still have contact. Once a majority has lost contact, only the
+// voter with the longest log campaigns.
 func TestVoterWithLongestLogStartsElection(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: withoutTimeouts})
 	c.agree()
 	leader := c.leader()
 	ahead, behind := c.followers()[0], c.followers()[1]
+
 	c.net.Freeze(behind.ip())
 	insist(t, func() error { return propose(leader.Node, openSession("x", 1)) })
 	fixture.Eventually(t, "the entry", func() bool { return ahead.replica.stateIndex() >= leader.replica.stateIndex() })
 	c.net.Freeze(leader.ip())
 	c.net.Thaw(behind.ip())
-	// as if the leader's port refused connections, even if its messages still arrive; no goroutine
-	// is woken
+
+	// misses makes a node believe that the leader's daemon has exited, even if its messages still
+	// arrive. It does not wake watchLeader.
 	misses := func(n *testNode) {
 		n.elector.lastLeaderStop.Store(&leaderStop{n.replica.leader(), time.Now().Add(time.Hour)})
 	}
@@ -57,8 +59,10 @@ func TestVoterWithLongestLogStartsElection(t *testing.T) {
 	if most, _ := ahead.elector.pollVoters(); most {
 		t.Error("a host takes the leader for gone though the other one hears it")
 	}
+
 	misses(behind)
-	if most, first := behind.elector.pollVoters(); !most || first { // which wakes the other one
+	// this poll wakes the better candidate
+	if most, first := behind.elector.pollVoters(); !most || first {
 		t.Errorf("a host that has less of the log than another one: most miss the leader %v, it stands first %v", most, first)
 	}
 	fixture.Eventually(t, "a leader", func() bool { t, _ := ahead.replica.leadership.get(); return t != nil })
@@ -66,8 +70,8 @@ func TestVoterWithLongestLogStartsElection(t *testing.T) {
 	c.agree()
 }
 
-// TestSilentLeader cuts the leader off while all write, again and again: the others go on with
-// another one.
+// TestSilentLeader repeatedly partitions the leader, and checks that the other hosts elect a new
+// one and keep committing.
 func TestSilentLeader(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{})
 	w := newWriter(c)
@@ -84,8 +88,8 @@ func TestSilentLeader(t *testing.T) {
 	}
 }
 
-// TestLeaderWithStalledDiskIsReplaced: a leader whose disk does not answer has a successor, and
-// follows it when the disk is well again.
+// TestLeaderWithStalledDiskIsReplaced checks that a leader whose disk hangs is replaced, and
+// follows its successor once the disk recovers.
 func TestLeaderWithStalledDiskIsReplaced(t *testing.T) {
 	var hangs atomic.Pointer[testNode]
 	well := make(chan struct{})
@@ -100,6 +104,7 @@ func TestLeaderWithStalledDiskIsReplaced(t *testing.T) {
 		}
 	}})
 	t.Cleanup(heal)
+
 	first, others := c.leader(), c.followers()
 	hangs.Store(first)
 	first.Propose(state.EncodeEntry([]*statepb.Command{openSession("x", 1)}), func(error) {})
@@ -117,8 +122,8 @@ func TestLeaderWithStalledDiskIsReplaced(t *testing.T) {
 	c.agree()
 }
 
-// TestLostElection: a voter that is refused by one that has voted for another host stands again at
-// once, and not when its time is up.
+// TestLostElection checks that a candidate campaigns again immediately, without waiting for a
+// timeout, when it is refused by a voter that has already voted for another host.
 func TestLostElection(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: withoutTimeouts})
 	insist(t, func() error { return propose(c.leader().Node, openSession("x", 1)) })
@@ -128,6 +133,7 @@ func TestLostElection(t *testing.T) {
 	if (candidate{string(refuses.id), refuses.replica.logEnd()}).outranks(candidate{string(stands.id), stands.replica.logEnd()}) {
 		stands, refuses = refuses, stands
 	}
+
 	term, last := stands.replica.raft.CurrentTerm()+1, leader.replica.raft.LastIndex()
 	vote := raft.RequestVoteRequest{
 		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(leader.address)},
@@ -138,12 +144,13 @@ func TestLostElection(t *testing.T) {
 	if !answer.Granted {
 		t.Fatal("no vote for the host that is gone")
 	}
+
 	for _, n := range []*testNode{refuses, stands} {
-		// as if the port of the leader refused it
+		// Pretend that the leader's port refused a connection.
 		n.elector.lastLeaderStop.Store(&leaderStop{n.replica.leader(), time.Now().Add(time.Hour)})
 	}
 	signal(stands.wakeups.checkLeader)
-	// the other voter wins if it has stored a last entry since
+	// The other voter may win instead, if it has stored another entry meanwhile.
 	if now := c.leader().replica.raft.CurrentTerm(); now <= term {
 		t.Errorf("elected in term %d, in which another host had a vote", now)
 	}

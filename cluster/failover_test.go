@@ -23,7 +23,7 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// noProcesses knows no processes: every caller is a process of its own.
+// noProcesses is a process table stub in which every caller is an unrelated process.
 type noProcesses struct{}
 
 type noOwner struct{}
@@ -46,7 +46,7 @@ func (noProcesses) Ancestors(uint32) []uint32                 { return nil }
 func (noProcesses) IsStuck(process.StuckQuery) (bool, uint64) { return false, 0 }
 func hostOf(n *testNode) *lockd.Host                          { return n.host.(*lockd.Host) }
 
-// withLockd puts a lockd.Host on each node.
+// withLockd runs a real lockd.Host on each node.
 func withLockd(o testOptions) testOptions {
 	var lastRuns sync.Map // by node
 	o.host = func(n *testNode) Host {
@@ -76,23 +76,23 @@ func withLockd(o testOptions) testOptions {
 	return o
 }
 
-// work is clients that count in values under EX and make files, on all nodes, and what they were
-// told of it.
+// work is a workload whose clients, on all nodes, increment counters under EX locks and create
+// files. It records which operations were acknowledged.
 type work struct {
 	t     testing.TB
 	files []uint64
 
 	mu      sync.Mutex
-	acked   map[uint64]map[uint64]bool // counts acknowledged, by file
+	acked   map[uint64]map[uint64]bool // acknowledged counter values, by file
 	unsure  int
-	made    map[string]uint64 // files whose making was acknowledged
-	failed  int               // files that may be there
+	made    map[string]uint64 // files whose creation was acknowledged
+	failed  int               // creations whose outcome is unknown
 	longest time.Duration
 
 	clients map[*testNode]*clients
 }
 
-// clients are those of one node, while it runs.
+// clients are the workload goroutines of one running node.
 type clients struct {
 	stop chan struct{}
 	all  sync.WaitGroup
@@ -133,7 +133,7 @@ func (c *clients) running() bool {
 	}
 }
 
-// end ends a node's clients; those that wait are waited for if wait.
+// end stops a node's clients. If wait is set, it also waits for them to finish.
 func (w *work) end(n *testNode, wait bool) {
 	w.mu.Lock()
 	c := w.clients[n]
@@ -155,7 +155,7 @@ func count(value []byte) uint64 {
 	return binary.BigEndian.Uint64(value)
 }
 
-// count adds one to a file's count.
+// count increments the counter in a file, under an EX lock.
 func (w *work) count(h *lockd.Host, pid uint32, file uint64) {
 	var l lockd.Lock
 	started := time.Now()
@@ -165,11 +165,13 @@ func (w *work) count(h *lockd.Host, pid uint32, file uint64) {
 	}
 	defer h.Release(&l)
 	waited := time.Since(started)
+
 	n := h.View().Node(file)
 	next := count(n.Value) + 1
 	_, err := h.Commit(nil, &l, &statepb.Commit{Ino: file, BaseGeneration: n.Generation, Change: &statepb.Commit_Whole{
 		Whole: binary.BigEndian.AppendUint64(nil, next),
 	}})
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.longest = max(w.longest, waited)
@@ -183,7 +185,7 @@ func (w *work) count(h *lockd.Host, pid uint32, file uint64) {
 	}
 }
 
-// make makes a file whose name no other part of the test uses.
+// make creates a file with a unique name.
 func (w *work) make(h *lockd.Host, name string) {
 	r, err := h.Execute(nil, &statepb.Command{Op: &statepb.Command_Make{Make: &statepb.Make{Parent: state.Root, Name: []byte(name), Perm: 0o600}}})
 	w.mu.Lock()
@@ -198,12 +200,13 @@ func (w *work) make(h *lockd.Host, name string) {
 	}
 }
 
-// check wants everything that was acknowledged, once.
+// check verifies that every acknowledged operation took effect exactly once.
 func (w *work) check(c *testCluster) {
 	c.agree()
 	v := c.leader().view()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	total := 0
 	for file, acked := range w.acked {
 		last := count(v.Node(file).Value)
@@ -217,18 +220,20 @@ func (w *work) check(c *testCluster) {
 		}
 		total += len(acked)
 	}
+
 	for name, ino := range w.made {
 		if n := v.Lookup(state.Root, name); n == nil || n.Ino != ino {
 			w.t.Errorf("%s was made and is not there", name)
 		}
 	}
+
 	w.t.Logf("%d counts, %d unsure; %d files, %d unsure; the longest wait %v", total, w.unsure, len(w.made), w.failed, w.longest)
 	if total == 0 || len(w.made) == 0 {
 		w.t.Error("nothing was done")
 	}
 }
 
-// done returns how many files were made and counts were made, as far as acknowledged.
+// done returns the numbers of acknowledged file creations and counter increments.
 func (w *work) done() (files, counts int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -238,13 +243,14 @@ func (w *work) done() (files, counts int) {
 	return len(w.made), counts
 }
 
-// progress waits until some more files were made, which shows that there is a leader, and something
-// more was counted: the locks on the counts may be a gone host's, until its session ends.
+// progress waits until more files have been created, which shows that there is a leader, and a
+// counter has been incremented. The latter takes longer if a dead host holds the counters' locks
+// until its session expires.
 func (w *work) progress() (file, counted time.Duration) {
 	w.t.Helper()
 	files, counts := w.done()
 	w.mu.Lock()
-	more := len(w.clients) // as many may have been on their way already
+	more := len(w.clients) // this many creations may already be in flight
 	w.mu.Unlock()
 	started := time.Now()
 	fixture.Eventually(w.t, "a file", func() bool { now, _ := w.done(); return now > files+more })
@@ -253,9 +259,9 @@ func (w *work) progress() (file, counted time.Duration) {
 	return file.Round(time.Millisecond), time.Since(started).Round(time.Millisecond)
 }
 
-// TestNothingIsLostWhenLeaderChanges has clients on three hosts count under EX and make files while
-// the leader is stopped, killed, cut off and replaced, many times. Everything acknowledged must be
-// there, once, on all.
+// TestNothingIsLostWhenLeaderChanges runs the workload on three hosts while the leader is
+// repeatedly replaced, stopped, killed and partitioned. Every acknowledged operation must take
+// effect exactly once, on all hosts.
 func TestNothingIsLostWhenLeaderChanges(t *testing.T) {
 	w := newWork(t)
 	c := newTestCluster(t, 3, withLockd(testOptions{ending: func(n *testNode) { w.end(n, false) }}))
@@ -267,10 +273,12 @@ func TestNothingIsLostWhenLeaderChanges(t *testing.T) {
 		w.files = append(w.files, r.Ino)
 		w.acked[r.Ino] = map[uint64]bool{}
 	}
+
 	c.agree()
 	for _, n := range c.nodes {
 		w.begin(n)
 	}
+
 	rounds := 2
 	if testing.Short() {
 		rounds = 1
@@ -302,14 +310,15 @@ func TestNothingIsLostWhenLeaderChanges(t *testing.T) {
 			w.progress()
 		}
 	}
+
 	for _, n := range c.nodes {
 		w.end(n, true)
 	}
 	w.check(c)
 }
 
-// TestFollowerDiskFails has the disk of a follower fail while others write, again and again: it
-// catches up whenever it works again.
+// TestFollowerDiskFails repeatedly makes a follower's disk fail during writes, and checks that the
+// follower catches up each time the disk recovers.
 func TestFollowerDiskFails(t *testing.T) {
 	var fails atomic.Pointer[string]
 	c := newTestCluster(t, 3, testOptions{config: func(_ int, c *Config) {

@@ -13,8 +13,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// createOldCluster makes the data directory of a host that creates a cluster of the first format
-// level, as an older program does.
+// createOldCluster prepares the host's data directory so that it creates a cluster at the first
+// format level, as an older version would.
 func (h *gossiper) createOldCluster() *gossiper {
 	h.all.t.Helper()
 	dir, err := storage.Lock(h.config.Dir, storage.LockOptions{})
@@ -26,7 +26,8 @@ func (h *gossiper) createOldCluster() *gossiper {
 	return h
 }
 
-// hasLevel waits until a host has applied a format level, and checks what its data directory says.
+// hasLevel waits until the host has applied the given format level, and checks that its data
+// directory records it.
 func (h *gossiper) hasLevel(level uint32) {
 	h.all.t.Helper()
 	fixture.Eventually(h.all.t, "the format level", func() bool { return h.replica.view().Level() == level })
@@ -51,8 +52,8 @@ func TestNewClusterHasNewestLevel(t *testing.T) {
 	c.ready().hasLevel(state.NewestLevel)
 }
 
-// Each start reads the log again from the last snapshot on, so the data directory has a higher
-// format than the state for a while, as after a crash between the two steps.
+// Each start replays the log from the last snapshot, so for a while the data directory records a
+// higher level than the state has. A crash in the middle of an upgrade has the same effect.
 func TestHostStartsAgainWhileLevelRises(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").createOldCluster().start().ready()
@@ -72,6 +73,7 @@ func TestLevelWaitsForEveryMember(t *testing.T) {
 	b := g.host("b", a).start().ready()
 	c := g.host("c", a).start().ready()
 	a.are("a:voter b:voter c:voter")
+
 	b.stop()
 	if err := c.Upgrade(testContext(t)); err == nil || !strings.Contains(err.Error(), "no answer from b: start") {
 		t.Error(err)
@@ -82,10 +84,12 @@ func TestLevelWaitsForEveryMember(t *testing.T) {
 	for _, h := range []*gossiper{a, c} {
 		h.hasLevel(state.FirstLevel)
 	}
+
 	b.start().ready()
 	if f := a.QueryFormatLevel(testContext(t)); f.Obstacle != "" || f.Next != state.NewestLevel || f.Wait < 3000 || len(f.Hosts) != 3 {
 		t.Errorf("an hour after the last start the level can rise, but: %+v", f)
 	}
+
 	must(t, b.Upgrade(testContext(t)))
 	if level := b.replica.view().Level(); level != state.NewestLevel {
 		t.Errorf("level %d after the upgrade", level)
@@ -108,8 +112,8 @@ func TestLeaderRaisesLevelByItself(t *testing.T) {
 	b.hasLevel(state.NewestLevel)
 }
 
-// A host that joins late gets the level with the leader's snapshot, and records it before the
-// snapshot is in its place.
+// A host that joins late learns the level from the leader's snapshot, and must record it before it
+// installs the snapshot.
 func TestSnapshotOfLeaderBringsLevel(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
@@ -118,7 +122,7 @@ func TestSnapshotOfLeaderBringsLevel(t *testing.T) {
 	a.start().ready().openSession()
 	must(t, a.Snapshot())
 	a.stop()
-	a.start().ready() // it has no dropped entries in its cache
+	a.start().ready() // restart to drop compacted entries from the cache
 	b := g.host("b", a).start().ready()
 	b.hasLevel(state.NewestLevel)
 	if b.Status().Snapshots == 0 {

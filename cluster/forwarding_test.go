@@ -9,7 +9,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// TestProposeAnywhere proposes on each of three nodes, and wants it on all.
+// TestProposeAnywhere checks that entries proposed on any of three nodes are applied on all of
+// them.
 func TestProposeAnywhere(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{})
 	for i, n := range c.nodes {
@@ -35,14 +36,15 @@ func TestProposeAnywhere(t *testing.T) {
 	}
 }
 
-// TestLagging: a node that missed more than the log keeps gets a snapshot, and its directory passes
-// verification after.
+// TestLagging checks that a node that has missed compacted entries receives a snapshot, and that
+// its data directory passes verification afterwards.
 func TestLagging(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: func(_ int, c *Config) {
 		c.limits = storage.Limits{Entries: 200, Bytes: 1 << 40, TrailingEntries: 20, TrailingBytes: 1 << 30, SegmentBytes: 32 << 10}
 	}})
 	lagging := c.followers()[0]
 	lagging.stop()
+
 	leader := c.leader()
 	insist(t, func() error { return propose(leader.Node, openSession("x", 1)) })
 	var id uint64
@@ -53,11 +55,13 @@ func TestLagging(t *testing.T) {
 		insist(t, func() error { return propose(leader.Node, makeFile(id, k+1, fmt.Sprint("f", k))) })
 	}
 	must(t, leader.Snapshot())
+
 	lagging.again()
 	c.agree()
 	if st := lagging.Status(); st.Snapshot == 0 {
 		t.Errorf("it got no snapshot: %+v", st)
 	}
+
 	lagging.stop()
 	if _, err := storage.Verify(lagging.config.Dir); err != nil {
 		t.Fatal(err)

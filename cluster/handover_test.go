@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestNextRunContinues hands a host over to its next run while entries are written: alone, as a
-// leader of three, and as a follower.
+// TestNextRunContinues reloads a host between writes: as the only host, as the leader of three, and
+// as a follower.
 func TestNextRunContinues(t *testing.T) {
 	limit := uint64(100)
 	writeLimits := func(n *testNode) {
@@ -34,6 +34,7 @@ func TestNextRunContinues(t *testing.T) {
 			early := n.view()
 			writeLimits(leader)
 			n.PrepareForReload()
+
 			last := n.view()
 			entries, err := n.EntriesAfter(early.Index(), last.Index())
 			must(t, err)
@@ -65,6 +66,7 @@ func TestNextRunContinues(t *testing.T) {
 				t.Fatal("two runs use one data directory")
 			case <-time.After(50 * time.Millisecond):
 			}
+
 			must(t, n.CloseForReload())
 			began := time.Now()
 			n.Node = <-opened
@@ -80,7 +82,8 @@ func TestNextRunContinues(t *testing.T) {
 	}
 }
 
-// The next run reads neither the entries that its state has, nor the snapshot of them.
+// After a reload, the new daemon must not reread the entries that its handed-over state already
+// contains.
 func TestNextRunReadsNoOldEntries(t *testing.T) {
 	simulateFault(t, 1, nil, func(s *simulation, h []*simHost) {
 		proposeEmpty(h[0].node(), 2*maxReplayedEntries)

@@ -19,20 +19,20 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// testCluster is some nodes in this process, on addresses of their own, with real raft over TCP and
-// real disks.
+// testCluster is a cluster of nodes in this process. Each has its own loopback address, and runs
+// real raft over TCP on a real disk.
 type testCluster struct {
 	testOptions
 	t     testing.TB
-	loop  string // beginning of their addresses
+	loop  string // common prefix of the nodes' addresses
 	net   *fixture.Net
 	nodes []*testNode
 }
 
-// testOptions say how the nodes of a testCluster are. All may be nil.
+// testOptions customizes the nodes of a testCluster. All fields are optional.
 type testOptions struct {
 	config func(i int, c *Config)
-	// host makes the host that a node is started for, each time it is; nil: a testHost. started is
+	// host creates a node's Host each time the node starts; the default is a testHost. started is
 	// called when the node is ready, and ending before it is stopped.
 	host    func(n *testNode) Host
 	opened  func(n *testNode) // between Open and Start
@@ -40,23 +40,23 @@ type testOptions struct {
 	ending  func(n *testNode)
 }
 
-// testNode is one of them; Node is nil while it is stopped.
+// testNode is a member of a testCluster. Node is nil while it is stopped.
 type testNode struct {
 	*Node
 	cluster *testCluster
 	config  Config
-	host    Host // told of what is applied
+	host    Host // notified of applied entries
 	id      raft.ServerID
 	address string
-	gone    chan struct{} // closed when a crash is through
+	gone    chan struct{} // closed once a simulated crash has finished
 }
 
-// newTestCluster starts a cluster of so many voters. Everything ends with the test, and every
-// goroutine.
+// newTestCluster starts a cluster of size voters. It is shut down when the test ends, and checked
+// for leaked goroutines.
 func newTestCluster(t testing.TB, size int, o testOptions) *testCluster {
 	t.Helper()
 	ignore := goleak.IgnoreCurrent()
-	t.TempDir() // the directories go when the nodes have ended, and not before
+	t.TempDir() // register its cleanup first, so that it runs after the nodes have stopped
 	t.Cleanup(func() { fixture.NoLeaks(t, ignore) })
 	c := &testCluster{t: t, loop: loopaddr.ReserveNet(), net: fixture.NewNet(), testOptions: o}
 	t.Cleanup(func() {
@@ -76,7 +76,7 @@ func newTestCluster(t testing.TB, size int, o testOptions) *testCluster {
 // add adds a node, and makes it a voter unless it is the first.
 func (c *testCluster) add() *testNode { return c.join((*raft.Raft).AddVoter) }
 
-// join adds a node, which becomes a member unless it is the first.
+// join starts a new node and, unless it is the first, adds it to the Raft configuration with as.
 func (c *testCluster) join(as func(*raft.Raft, raft.ServerID, raft.ServerAddress, uint64, time.Duration) raft.IndexFuture) *testNode {
 	c.t.Helper()
 	i := len(c.nodes)
@@ -93,6 +93,7 @@ func (c *testCluster) join(as func(*raft.Raft, raft.ServerID, raft.ServerAddress
 	if c.config != nil {
 		c.config(i, &n.config)
 	}
+
 	c.nodes = append(c.nodes, n)
 	n.start()
 	n.id = raft.ServerID(n.Identity().Host)
@@ -105,7 +106,8 @@ func (c *testCluster) join(as func(*raft.Raft, raft.ServerID, raft.ServerAddress
 
 func (n *testNode) name() string { return n.config.Name }
 
-// enlist has the current leader make the node a member, or a voter.
+// enlist has the current leader add the node to the Raft configuration with as, which is AddVoter
+// or AddNonvoter.
 func (n *testNode) enlist(as func(*raft.Raft, raft.ServerID, raft.ServerAddress, uint64, time.Duration) raft.IndexFuture) {
 	n.cluster.t.Helper()
 	fixture.Eventually(n.cluster.t, n.name()+" is a member", func() bool {
@@ -145,7 +147,7 @@ func (n *testNode) ready() {
 	}
 }
 
-// again starts a node that was stopped.
+// again restarts a stopped or crashed node, and waits until it is ready.
 func (n *testNode) again() {
 	n.cluster.t.Helper()
 	if n.gone != nil {
@@ -155,7 +157,7 @@ func (n *testNode) again() {
 	n.ready()
 }
 
-// stop ends the node, if it runs.
+// stop shuts down the node, if it is running.
 func (n *testNode) stop() {
 	if n.gone != nil {
 		<-n.gone
@@ -172,7 +174,8 @@ func (n *testNode) stop() {
 	n.Node = nil
 }
 
-// crash ends the node without a word to the others: from this moment on they hear nothing any more.
+// crash simulates a crash: it cuts the node off from the network immediately, and closes it in the
+// background.
 func (n *testNode) crash() {
 	n.cluster.net.Freeze(n.ip())
 	node, ending := n.Node, n.cluster.ending
@@ -194,7 +197,7 @@ func (n *testNode) ip() string {
 	return host
 }
 
-// leader waits until one of the running nodes leads and its leadership has begun.
+// leader waits until a running, reachable node is the leader, and returns it.
 func (c *testCluster) leader() *testNode {
 	c.t.Helper()
 	var found *testNode
@@ -213,7 +216,7 @@ func (c *testCluster) leader() *testNode {
 	return found
 }
 
-// followers are the running nodes but the leader.
+// followers returns the running nodes other than the leader.
 func (c *testCluster) followers() (all []*testNode) {
 	leader := c.leader()
 	for _, n := range c.nodes {
@@ -224,7 +227,8 @@ func (c *testCluster) followers() (all []*testNode) {
 	return all
 }
 
-// agree waits until all running nodes have applied the same, and wants their states to be the same.
+// agree waits until all running nodes have caught up with the leader, and checks that their states
+// are identical.
 func (c *testCluster) agree() {
 	c.t.Helper()
 	var leader *testNode
@@ -246,8 +250,7 @@ func (c *testCluster) agree() {
 
 func (n *testNode) view() *state.View { return n.replica.machine.View() }
 
-// insist proposes the same again while there is no leader: on a busy machine that may be so at any
-// time.
+// insist retries propose while there is no leader, which can happen at any time on a busy machine.
 func insist(t testing.TB, propose func() error) {
 	t.Helper()
 	var err error

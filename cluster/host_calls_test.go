@@ -24,6 +24,7 @@ func TestCallsToHostShareConnectionUntilItBreaks(t *testing.T) {
 		}
 		return err
 	}
+
 	for range calls {
 		if err := b.hostCaller.callHost(testContext(t), "a", call); err != nil {
 			t.Fatal(err)
@@ -32,8 +33,9 @@ func TestCallsToHostShareConnectionUntilItBreaks(t *testing.T) {
 	if len(ports) > calls/4 { // a slow machine may let some of them expire
 		t.Errorf("%d calls have made %d connections", calls, len(ports))
 	}
+
 	if c := b.hostCaller.idleClients.take(a.id()); c != nil {
-		_ = c.Close() // it is broken then, whatever the error
+		_ = c.Close() // break the pooled connection
 		b.hostCaller.idleClients.keep(c)
 	}
 	if err := b.hostCaller.callHost(testContext(t), "a", call); err != nil {

@@ -22,7 +22,7 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// client returns a connection to a host as another one has it.
+// client returns an RPC client that calls to with h's identity.
 func (h *gossiper) client(to *gossiper) clusterpb.ClusterClient {
 	h.all.t.Helper()
 	c, err := h.roster.port.Connect(context.Background(), to.roster.book.Own)
@@ -60,11 +60,13 @@ func TestRequestsAreChecked(t *testing.T) {
 			t.Errorf("%s: %v, %v", name, answer, err)
 		}
 	}
+
 	r := w.roster.admitRequest()
 	r.Name, r.Host = "w", storage.NewID()
 	if _, err := ask.Admit(ctx, r); status.Code(err) != codes.PermissionDenied {
 		t.Error("a host announces another:", err)
 	}
+
 	for what, call := range map[string]func() error{
 		"leave": func() error {
 			_, err := ask.Leave(ctx, &clusterpb.LeaveRequest{Name: "a", Operator: true, Force: true})
@@ -88,7 +90,7 @@ func TestAnotherVersion(t *testing.T) {
 	a := g.host("a").start().ready()
 	w := g.host("a", a).start()
 	r := w.roster.admitRequest()
-	r.Name, r.Reads = "w", 0 // as a program that reads the first level only
+	r.Name, r.Reads = "w", 0 // like a version that supports only the first level
 	answer, err := w.client(a).Admit(testContext(t), r)
 	if err != nil || answer.GetError().GetKind() != clusterpb.ErrorKind_VERSION || !strings.Contains(answer.Error.Text, "version") {
 		t.Fatal(answer, err)
@@ -102,7 +104,7 @@ func TestAnotherVersion(t *testing.T) {
 	}
 }
 
-// A member asks for another to be removed in the name of that one.
+// A member must not be able to request another host's departure on that host's behalf.
 func TestAHostLeavesForItselfOnly(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
@@ -119,8 +121,8 @@ func TestAHostLeavesForItselfOnly(t *testing.T) {
 	a.are("a:voter b:voter")
 }
 
-// A host was elected, and the others know it before the host itself does. It asks them for the
-// leader, and does not take itself for another host.
+// The other hosts can learn of an election before the winner does. When they refer it to the
+// leader, it must not connect to itself.
 func TestNewLeaderDoesNotAskItself(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
@@ -140,7 +142,7 @@ func TestNewLeaderDoesNotAskItself(t *testing.T) {
 	}
 }
 
-// mention is a log of which is kept only whether it mentions something.
+// mention is a log writer that records only whether some line contained the text of.
 type mention struct {
 	of   string
 	seen atomic.Bool
@@ -153,7 +155,8 @@ func (m *mention) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// The leader admitted a host, and its answer was lost, or the host stopped before it had noted it.
+// A host must be able to join after the leader admitted it but the response was lost, or the host
+// stopped before recording it.
 func TestTheAnswerIsLost(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
@@ -166,6 +169,7 @@ func TestTheAnswerIsLost(t *testing.T) {
 			t.Fatal(answer, err)
 		}
 	}
+
 	host := w.id()
 	w.stop()
 	if w.config.Join = nil; w.tryStart() == nil {
@@ -179,7 +183,8 @@ func TestTheAnswerIsLost(t *testing.T) {
 	a.are("a:voter w:voter")
 }
 
-// A host was admitted and noted it, and stopped before anything of the log came.
+// A host must be able to start after it recorded its admission but stopped before receiving any log
+// entries.
 func TestAdmittedAndNothingCame(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
@@ -202,7 +207,7 @@ func TestAdmittedAndNothingCame(t *testing.T) {
 	a.are("a:voter w:voter")
 }
 
-// A host has the cluster's id and the leader, sure to be it, does not know it: it was removed,
+// If a host has the cluster's ID but a verified leader does not know it, it must have been removed,
 // perhaps long ago.
 func TestRemovedLongAgo(t *testing.T) {
 	g := newGossipers(t)
@@ -221,7 +226,7 @@ func TestRemovedLongAgo(t *testing.T) {
 	a.are("a:voter")
 }
 
-// RequestInit was cut off after each of its steps; the next start goes on, with the same cluster.
+// If a crash interrupts `lockfs init`, the next start must finish creating the same cluster.
 func TestInterruptedCreationGoesOn(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
@@ -245,8 +250,8 @@ func TestInterruptedCreationGoesOn(t *testing.T) {
 	}
 }
 
-// A host was about to be admitted as one that follows, with its log in memory, and founds a cluster
-// instead: all hangs on its log.
+// A host was about to join as a nonvoter, with its log in memory, but creates a cluster instead.
+// Its log must move to disk, because it is now the only copy.
 func TestCreationAfterInterruptedAdmission(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
@@ -286,5 +291,5 @@ func TestResetIsCutOff(t *testing.T) {
 		t.Error(old)
 	}
 	a.stop()
-	a.start().ready() // the files that were moved aside do not disturb it
+	a.start().ready() // the files that were moved aside must not get in the way
 }

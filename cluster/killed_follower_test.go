@@ -23,7 +23,7 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// What a process that follows, and is to be killed, is told.
+// Environment variables that configure a follower subprocess.
 const (
 	followDir     = "LOCKFS_TEST_FOLLOW_DIR"
 	followCluster = "LOCKFS_TEST_FOLLOW_CLUSTER"
@@ -31,16 +31,17 @@ const (
 	followMode    = "LOCKFS_TEST_FOLLOW_MODE"
 )
 
-// The ways to follow.
+// Values of followMode.
 const (
 	plainly   = ""
-	inMemory  = "memory"  // with its log in memory, from its first start on
-	preparing = "prepare" // takes the log to disk meanwhile
-	// is killed when a snapshot of the leader's is there and the log not yet dropped
+	inMemory  = "memory"  // keeps its log in memory from the first start
+	preparing = "prepare" // moves its log to disk while following
+	// installing kills the process after it stores the leader's snapshot, but before it discards
+	// its old log.
 	installing = "install"
 )
 
-// follower is a node in a process of its own.
+// follower is a nonvoter that runs in a subprocess, so that a test can kill it.
 type follower struct {
 	t    *testing.T
 	dir  string
@@ -51,10 +52,10 @@ type follower struct {
 
 	mu      sync.Mutex
 	changed chan struct{}
-	index   uint64 // applied
+	index   uint64 // last applied index that it reported
 	digest  string
-	durable bool   // it said so
-	acked   uint64 // applied since it did
+	durable bool   // it reported that its log is on disk
+	acked   uint64 // last index that it applied after that
 	at      raft.ServerAddress
 }
 
@@ -62,7 +63,7 @@ func newFollower(t *testing.T) *follower {
 	return &follower{t: t, dir: filepath.Join(t.TempDir(), "data"), bind: fmt.Sprintf("%s.1:%d", loopaddr.ReserveNet(), loopaddr.Port)}
 }
 
-// run starts it.
+// run starts the subprocess in the given mode.
 func (f *follower) run(leader *Node, mode string) {
 	f.t.Helper()
 	f.index, f.acked, f.at, f.changed = 0, 0, "", make(chan struct{})
@@ -75,12 +76,12 @@ func (f *follower) run(leader *Node, mode string) {
 	f.read.Go(func() { f.hear(out) })
 }
 
-// hear reads what it says until it is dead.
+// hear parses the subprocess's output until it exits.
 func (f *follower) hear(out io.Reader) {
 	for lines := bufio.NewReader(out); ; {
 		line, err := lines.ReadString('\n')
 		if err != nil {
-			return // a line that was cut off was not said
+			return // ignore a truncated last line
 		}
 		f.mu.Lock()
 		var index uint64
@@ -101,7 +102,7 @@ func (f *follower) hear(out io.Reader) {
 	}
 }
 
-// await waits until something holds of what it said.
+// await waits until the subprocess's reports satisfy holds.
 func (f *follower) await(what string, holds func() bool) {
 	f.t.Helper()
 	late := time.After(60 * time.Second)
@@ -120,22 +121,24 @@ func (f *follower) await(what string, holds func() bool) {
 	}
 }
 
-// join makes it a member that has no vote.
+// join adds the follower to the leader's cluster as a nonvoter.
 func (f *follower) join(leader *Node) {
 	f.t.Helper()
 	f.await("its address", func() bool { return f.at != "" })
 	must(f.t, leader.replica.raft.AddNonvoter(f.id, f.at, 0, 0).Error())
 }
 
-// kill kills it if it is not dead yet, and says what it left.
+// kill kills the subprocess if it is still running, verifies its data directory, and returns the
+// contents.
 func (f *follower) kill() *storage.Contents {
 	f.t.Helper()
-	_ = f.cmd.Process.Kill() // it may be dead
+	_ = f.cmd.Process.Kill() // it may already be dead
 	f.read.Wait()
 	_ = f.cmd.Wait() // it was killed
 	if f.cmd.ProcessState.Exited() {
 		f.t.Fatalf("it ended by itself: %v", f.cmd.ProcessState)
 	}
+
 	was, err := storage.Verify(f.dir)
 	if err != nil {
 		f.t.Fatal(err)
@@ -143,6 +146,7 @@ func (f *follower) kill() *storage.Contents {
 	if f.durable && was.InMemory() {
 		f.t.Fatal("its log was on disk and is in memory again")
 	}
+
 	have := was.Last
 	if was.Snapshot != nil {
 		have = max(have, was.Snapshot.Index)
@@ -153,7 +157,8 @@ func (f *follower) kill() *storage.Contents {
 	return was
 }
 
-// killedHost says what is applied.
+// killedHost is the Host of a follower subprocess. It prints the index and digest of each applied
+// state.
 type killedHost struct {
 	mode     string
 	restored int
@@ -162,7 +167,7 @@ type killedHost struct {
 func (h *killedHost) HandleEntry(index uint64, _ []state.Change, view *state.View) { h.say(view) }
 
 func (h *killedHost) HandleSnapshot(view *state.View) {
-	if h.restored++; h.restored == 2 && h.mode == installing { // the first is from this disk
+	if h.restored++; h.restored == 2 && h.mode == installing { // the first call is at startup
 		_ = unix.Kill(os.Getpid(), unix.SIGKILL)
 		select {}
 	}
@@ -173,7 +178,7 @@ func (h *killedHost) say(view *state.View) {
 	fmt.Printf("applied %d %x\n", view.Index(), view.Digest())
 }
 
-// follow is what the process does.
+// follow is the main function of a follower subprocess.
 func follow(dir string) {
 	check := func(err error) {
 		if err != nil {
@@ -201,7 +206,8 @@ func follow(dir string) {
 	check(n.Err())
 }
 
-// crashLeader is the only voter of a cluster whose hosts without a vote are killed.
+// crashLeader starts the only voter of a cluster whose nonvoters the test will kill. write commits
+// the given number of entries.
 func crashLeader(t *testing.T) (n *Node, write func(entries int) error) {
 	t.Helper()
 	c := testConfig(t, filepath.Join(t.TempDir(), "data"))
@@ -221,7 +227,8 @@ func crashLeader(t *testing.T) (n *Node, write func(entries int) error) {
 	}
 }
 
-// follows waits until a follower has all that the leader has.
+// follows waits until the follower has caught up with the leader, and checks that their states
+// match.
 func (f *follower) follows(leader *Node) {
 	f.t.Helper()
 	must(f.t, leader.replica.raft.Barrier(0).Error())
@@ -234,8 +241,8 @@ func (f *follower) follows(leader *Node) {
 	}
 }
 
-// TestKilledAfterInstall kills a process when the leader's snapshot is on its disk and the log
-// before it is, too. That is told from a log that lost its end.
+// TestKilledAfterInstall kills a follower when it has stored the leader's snapshot but still has
+// its old log. At the next start, that must be distinguished from a log that has lost its end.
 func TestKilledAfterInstall(t *testing.T) {
 	leader, write := crashLeader(t)
 	f := newFollower(t)
@@ -244,6 +251,7 @@ func TestKilledAfterInstall(t *testing.T) {
 	must(t, write(30))
 	f.follows(leader)
 	before := f.kill()
+
 	must(t, write(200))
 	must(t, leader.Snapshot())
 	f.run(leader, installing)
@@ -252,7 +260,8 @@ func TestKilledAfterInstall(t *testing.T) {
 	if !was.Obsolete || was.Snapshot == nil || was.Snapshot.Index <= before.Last {
 		t.Fatalf("the case is another one: obsolete %v, snapshot %+v, the log ended with %d", was.Obsolete, was.Snapshot, before.Last)
 	}
-	// Without the mark it is what a lost end looks like.
+
+	// Without the "installed" marker, the directory looks as if the log had lost its end.
 	damaged := filepath.Join(t.TempDir(), "data")
 	copyDir(t, f.dir, damaged)
 	updateStore(t, damaged, func(tx *bbolt.Tx) error { return tx.Bucket([]byte("log")).Delete([]byte("installed")) })
@@ -270,9 +279,9 @@ func TestKilledAfterInstall(t *testing.T) {
 	f.kill()
 }
 
-// TestKilledFollower kills a process that follows at random moments, many times: while it gets
-// entries and snapshots, with its log in memory, while that goes to disk, and after. What it leaves
-// is always in order, and what it once had on disk stays.
+// TestKilledFollower repeatedly kills a follower at random times: while it receives entries and
+// snapshots, with its log in memory, while the log moves to disk, and afterwards. Its data
+// directory must always be valid, and never lose what was once on disk.
 func TestKilledFollower(t *testing.T) {
 	rounds := 30
 	if testing.Short() {
@@ -285,6 +294,7 @@ func TestKilledFollower(t *testing.T) {
 			t.Logf("seed %d", seed)
 		}
 	}()
+
 	leader, write := crashLeader(t)
 	var f *follower
 	prepared, obsolete, inMem := 0, 0, 0
@@ -293,7 +303,7 @@ func TestKilledFollower(t *testing.T) {
 		if f != nil {
 			had = f.index
 		}
-		if round%10 == 0 { // another host
+		if round%10 == 0 { // start over with a new host
 			had = 0
 			f = newFollower(t)
 			f.run(leader, inMemory)
@@ -305,6 +315,7 @@ func TestKilledFollower(t *testing.T) {
 			}
 			f.run(leader, mode)
 		}
+
 		stop, writing := make(chan struct{}), sync.WaitGroup{}
 		writing.Go(func() {
 			for {
@@ -319,13 +330,15 @@ func TestKilledFollower(t *testing.T) {
 				}
 			}
 		})
-		if rnd.IntN(3) > 0 { // else it is killed while it starts
+
+		if rnd.IntN(3) > 0 { // otherwise it is killed during startup
 			f.await("that something is applied", func() bool { return f.index > had })
 		}
 		time.Sleep(time.Duration(rnd.IntN(60)) * time.Millisecond)
 		was := f.kill()
 		close(stop)
 		writing.Wait()
+
 		if was.InMemory() {
 			inMem++
 		}
@@ -336,6 +349,7 @@ func TestKilledFollower(t *testing.T) {
 			obsolete++
 		}
 	}
+
 	t.Logf("%d kills: %d with the log in memory, %d after it went to disk, %d between a snapshot and the log", rounds, inMem, prepared, obsolete)
 	f.run(leader, preparing)
 	f.await("durable", func() bool { return f.durable })

@@ -19,7 +19,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// killDir names the data directory to a process that is to be killed.
+// killDir is the environment variable that gives a hammer subprocess its data directory.
 const killDir = "LOCKFS_TEST_KILL_DIR"
 
 func TestMain(m *testing.M) {
@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// killConfig makes segments and snapshots so often that many kills fall into the making of one.
+// killConfig creates segments and snapshots so often that many kills interrupt one.
 func killConfig(dir string) Config {
 	return Config{
 		Dir: dir, Name: "alpha", Bind: "127.0.0.1:0", Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
@@ -42,8 +42,8 @@ func killConfig(dir string) Config {
 	}
 }
 
-// hammer makes files without end and writes the name of each to stdout once its proposal is done.
-// Names go on from what is there.
+// hammer is the main function of a subprocess that creates files forever, and prints each name once
+// it is committed. The numbering continues from the existing files.
 func hammer(dir string) {
 	check := func(err error) {
 		if err != nil {
@@ -56,6 +56,7 @@ func hammer(dir string) {
 	h := newTestHost()
 	check(n.Start(h))
 	<-n.ready
+
 	nodes, _ := h.now().Counts()
 	nonce := uint64(os.Getpid())
 	check(propose(n, openSession("alpha", nonce)))
@@ -65,6 +66,7 @@ func hammer(dir string) {
 			s = x.ID
 		}
 	}
+
 	slots := make(chan struct{}, 16)
 	for seq := uint64(1); ; seq++ {
 		slots <- struct{}{}
@@ -78,9 +80,8 @@ func hammer(dir string) {
 	}
 }
 
-// TestKill kills a process that makes files at random moments, many times over, and wants every
-// file back that it said was made, a data directory that passes verification, and none of the files
-// out of order.
+// TestKill repeatedly kills a process that creates files, at random times. The data directory must
+// pass verification, every acknowledged file must exist, and the numbering must have no gaps.
 func TestKill(t *testing.T) {
 	rounds := 20
 	if testing.Short() {
@@ -94,16 +95,18 @@ func TestKill(t *testing.T) {
 			t.Logf("seed %d", seed)
 		}
 	}()
+
 	total := 0
 	for round := range rounds {
 		acked := hammerAndKill(t, dir, time.Duration(rnd.IntN(120))*time.Millisecond)
 		total += len(acked)
 		if _, err := os.Stat(filepath.Join(dir, storeName)); err != nil && len(acked) == 0 {
-			continue // killed before there was anything
+			continue // killed before it created the data directory
 		}
 		if _, err := storage.Verify(dir); err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}
+
 		n, h := start(t, killConfig(dir))
 		view := h.now()
 		for _, name := range acked {
@@ -111,6 +114,7 @@ func TestKill(t *testing.T) {
 				t.Fatalf("round %d: %s was made and is gone", round, name)
 			}
 		}
+
 		count, last := 0, 0
 		for f := range view.ReadDir(state.Root, "") {
 			i, err := strconv.Atoi(strings.TrimPrefix(f.Name, "f"))
@@ -130,7 +134,8 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// hammerAndKill runs a hammer for so long after its first file and returns the names that it wrote.
+// hammerAndKill starts a hammer subprocess, kills it the given time after its first file, and
+// returns the names that it printed.
 func hammerAndKill(t *testing.T, dir string, after time.Duration) []string {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
@@ -143,24 +148,27 @@ func hammerAndKill(t *testing.T, dir string, after time.Duration) []string {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	var timer *time.Timer
-	early := time.AfterFunc(after, func() { // some are killed while they start
+	early := time.AfterFunc(after, func() { // kill some during startup
 		if after < 15*time.Millisecond {
 			_ = cmd.Process.Kill()
 		}
 	})
 	defer early.Stop()
+
 	var names []string
 	for lines := bufio.NewReader(out); ; {
 		line, err := lines.ReadString('\n')
 		if err != nil {
-			break // a name that was cut off was not said
+			break // ignore a truncated last name
 		}
 		names = append(names, strings.TrimSuffix(line, "\n"))
 		if timer == nil {
 			timer = time.AfterFunc(after, func() { _ = cmd.Process.Kill() })
 		}
 	}
+
 	_ = cmd.Wait() // it was killed
 	if cmd.ProcessState.Exited() {
 		t.Fatalf("it ended by itself: %v", cmd.ProcessState)

@@ -10,7 +10,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// moments is a host that says when each entry was applied.
+// moments is a Host that reports when each entry was applied.
 type moments struct{ applied chan moment }
 
 type moment struct {
@@ -32,7 +32,8 @@ func (m moments) drain() {
 	}
 }
 
-// until returns when the entry, or a later one, was applied.
+// until waits until the entry at index, or a later one, is applied, and returns the time at which
+// that happened.
 func (m moments) until(b *testing.B, index uint64) time.Time {
 	late := time.After(30 * time.Second)
 	for {
@@ -47,7 +48,7 @@ func (m moments) until(b *testing.B, index uint64) time.Time {
 	}
 }
 
-// figures are latencies of one kind.
+// figures collects the latency samples for one metric.
 type figures struct {
 	name string
 	all  []time.Duration
@@ -62,18 +63,18 @@ func (f *figures) report(b *testing.B) {
 	b.ReportMetric(at(99), f.name+"-p99-µs")
 }
 
-// BenchmarkCluster takes turns, in a cluster of three, with what a change costs, one at a time:
+// BenchmarkCluster measures these latencies in turn, one entry at a time, in a cluster of three:
 //
 //	bare      raft's Apply on the leader
-//	told      from that to applied on a follower
-//	leader    from Propose on the leader to applied there, which is what a request waits for
+//	told      from the start of that Apply until a follower has applied the entry
+//	leader    from Propose on the leader until it is applied there, which a request waits for
 //	follower  the same on a follower
 //
-// The figure that counts is the last beside the first.
+// The figure that matters is follower compared with bare.
 func BenchmarkCluster(b *testing.B) { benchmarkCluster(b, nil) }
 
-// BenchmarkSlowDisks is BenchmarkCluster with disks that take 2 ms longer for each write. It shows
-// for how many writes in a row a commit waits.
+// BenchmarkSlowDisks runs BenchmarkCluster with 2 ms added to each fsync. It shows how many
+// sequential fsyncs a commit waits for.
 func BenchmarkSlowDisks(b *testing.B) {
 	benchmarkCluster(b, func(op storage.Operation) error {
 		if op.Kind == storage.OpSync {
@@ -92,6 +93,7 @@ func benchmarkCluster(b *testing.B, fault storage.Fault) {
 	here, there := leader.host.(moments), follower.host.(moments)
 	must(b, propose(leader.Node, openSession("x", 1)))
 	entry := smallEntry()
+
 	var all [4]figures
 	for i, name := range []string{"bare", "told", "leader", "follower"} {
 		all[i].name = name
@@ -102,6 +104,7 @@ func benchmarkCluster(b *testing.B, fault storage.Fault) {
 		on.Propose(entry, nil)
 		return seen.until(b, index).Sub(started)
 	}
+
 	b.ResetTimer()
 	for range b.N {
 		there.drain()
@@ -115,6 +118,7 @@ func benchmarkCluster(b *testing.B, fault storage.Fault) {
 		all[3].add(proposed(follower, there, f.Index()+2))
 		here.until(b, f.Index()+2)
 	}
+
 	b.StopTimer()
 	for i := range all {
 		all[i].report(b)

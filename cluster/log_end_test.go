@@ -12,8 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// TestSaveLogEnd saves the data directory of a stopped host whose log has many segments, before and
-// after a snapshot. The result is the host's last state, and the directory does not change.
+// TestSaveLogEnd backs up the data directory of a stopped host whose log has many segments, both
+// before and after a snapshot. The backup must match the host's last state, and the directory must
+// not change.
 func TestSaveLogEnd(t *testing.T) {
 	c := testConfig(t, filepath.Join(t.TempDir(), "data"))
 	c.limits = smallLog
@@ -30,6 +31,7 @@ func TestSaveLogEnd(t *testing.T) {
 			seq += 2
 		}
 	}
+
 	check := func() {
 		t.Helper()
 		was := h.now()
@@ -49,6 +51,7 @@ func TestSaveLogEnd(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "restored")
 		must(t, storage.Restore(dir, bytes.NewReader(b.Bytes()), storage.RestoreOptions{Name: "beta"}))
 	}
+
 	write()
 	check()
 	n, h = start(t, c)

@@ -16,10 +16,10 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// tinyLog makes snapshots come so often that a host that was away for a moment needs one.
+// tinyLog takes snapshots so often that a host needs one after even a brief absence.
 var tinyLog = storage.Limits{Entries: 50, Bytes: 1 << 40, TrailingEntries: 5, TrailingBytes: 1 << 30, SegmentBytes: 64 << 10}
 
-// writer makes files one after another on the current leader.
+// writer creates files, one at a time, through the current leader.
 type writer struct {
 	c    *testCluster
 	s    uint64 // its session
@@ -32,7 +32,7 @@ func newWriter(c *testCluster) *writer {
 	return &writer{c: c, s: session(c.t, n.Node, n.host.(*testHost), 1)}
 }
 
-// proposes has a command applied by the current leader.
+// proposes proposes a command on the current leader, and waits until it is applied.
 func (w *writer) proposes(cmd *statepb.Command) {
 	w.c.t.Helper()
 	insist(w.c.t, func() error { return propose(w.c.leader().Node, cmd) })
@@ -48,7 +48,7 @@ func (w *writer) files(n int) {
 	}
 }
 
-// values stores a large value in the first file so many times.
+// values stores a 4 KiB value in the first file n times.
 func (w *writer) values(n int) {
 	w.c.t.Helper()
 	ino := w.c.leader().view().Lookup(state.Root, w.made[0]).Ino
@@ -58,7 +58,8 @@ func (w *writer) values(n int) {
 	}
 }
 
-// TestNonvoterInMemory has a host that is no voter follow, restart and become a voter.
+// TestNonvoterInMemory takes a nonvoter with an in-memory log through following, a restart and
+// promotion to voter.
 func TestNonvoterInMemory(t *testing.T) {
 	c := newTestCluster(t, 1, testOptions{
 		config: func(_ int, c *Config) { c.limits, c.Voters = tinyLog, 1 },
@@ -89,7 +90,7 @@ func TestNonvoterInMemory(t *testing.T) {
 	}
 	w.files(100)
 
-	// It goes to disk while it is written to, from several sides at once.
+	// Move the log to disk from several goroutines concurrently, during writes.
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var all sync.WaitGroup
@@ -110,7 +111,7 @@ func TestNonvoterInMemory(t *testing.T) {
 	c.agree()
 	digest, index := b.view().Digest(), b.replica.stateIndex()
 
-	// As a voter it has all that was acknowledged on its disk.
+	// As a voter, it must have every acknowledged entry on disk.
 	b.crash()
 	<-b.gone
 	was, err := storage.Verify(b.config.Dir)
@@ -119,7 +120,7 @@ func TestNonvoterInMemory(t *testing.T) {
 		t.Fatalf("in memory %v, the log ends with entry %d and the snapshot is of %d, and %d was acknowledged",
 			was.InMemory(), was.Last, was.Snapshot.Index, index)
 	}
-	b.again() // it and the leader are a quorum
+	b.again() // the quorum now needs both hosts
 	must(t, b.data.KeepLogInMemory())
 	if !b.data.IsLogOnDisk() {
 		t.Fatal("a host that kept its log on disk was turned back")

@@ -11,14 +11,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// TestMalformedIsRefused has a member send what would end the daemon of another one or stop the
-// cluster for good: it is told no, and all go on.
+// TestMalformedIsRefused has a member send messages that would crash another daemon or halt the
+// cluster permanently. They must be refused, and the cluster must keep working.
 func TestMalformedIsRefused(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: withoutTimeouts})
 	w := newWriter(c)
 	w.files(10)
 	c.agree()
 	leader, victim := c.leader(), c.followers()[0]
+
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(leader.address)}
 	term, last := leader.replica.raft.CurrentTerm(), victim.replica.raft.LastIndex()
 	members := func(all ...raft.Server) []byte { return raft.EncodeConfiguration(raft.Configuration{Servers: all}) }
@@ -30,6 +31,7 @@ func TestMalformedIsRefused(t *testing.T) {
 		"one host twice": members(a, raft.Server{ID: "a", Address: "x:1"}), "one address twice": members(a, raft.Server{ID: "x", Address: "a:1"}),
 		"no voters": members(raft.Server{ID: "x", Address: "x:1", Suffrage: raft.Nonvoter}), "an unknown suffrage": members(a, raft.Server{ID: "x", Address: "x:1", Suffrage: 9}),
 	}
+
 	appends := map[string]*raft.AppendEntriesRequest{
 		"no entry":        {Entries: []*raft.Log{nil}},
 		"a gap":           {Entries: []*raft.Log{{Index: last + 2, Term: term}}},
@@ -46,6 +48,7 @@ func TestMalformedIsRefused(t *testing.T) {
 			t.Errorf("entries with %s are taken", name)
 		}
 	}
+
 	at := raft.ServerAddress(victim.address)
 	if leader.replica.trans.NetworkTransport.AppendEntries(victim.id, at, &raft.AppendEntriesRequest{RPCHeader: header, Term: math.MaxUint64}, &raft.AppendEntriesResponse{}) == nil {
 		t.Error("a heartbeat of the last term is taken")
@@ -59,6 +62,7 @@ func TestMalformedIsRefused(t *testing.T) {
 			t.Errorf("a snapshot with members, %s, is taken", name)
 		}
 	}
+
 	w.files(10)
 	c.agree()
 	if now := victim.replica.raft.CurrentTerm(); now > 1000 {
@@ -76,12 +80,14 @@ func TestUnknownCommandsStayOut(t *testing.T) {
 	defer link.Close()
 	stream, err := clusterpb.NewClusterClient(link).Forward(t.Context())
 	must(t, err)
+
 	entries := [][]byte{{0xff}, nil, {8, 99}, state.EncodeEntry(nil)}
 	in := &clusterpb.ForwardIn{}
 	for i, e := range entries {
 		in.Entries = append(in.Entries, &clusterpb.ForwardEntry{Id: uint64(i + 1), Entry: e})
 	}
 	must(t, stream.Send(in))
+
 	failed := 0
 	for answered := uint64(0); answered < uint64(len(entries)); {
 		out, err := stream.Recv()

@@ -28,25 +28,25 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// gossipers are hosts in this process that find each other by gossip, on loopback addresses of
-// their own.
+// gossipers is a set of in-process hosts that find each other by gossip, each on its own loopback
+// address.
 type gossipers struct {
 	copyTimeout time.Duration // for the Config of each host
 
 	t     testing.TB
-	loop  string // beginning of their addresses
-	used  int    // of these
+	loop  string // common prefix of the hosts' addresses
+	used  int    // number of addresses handed out
 	hosts []*gossiper
 }
 
-// move gives a host addresses that no host has had.
+// move gives a host new addresses that no host has used before.
 func (g *gossipers) move(h *gossiper) {
 	g.used++
 	ip := fmt.Sprintf("%s.%d", g.loop, g.used)
 	h.config.Bind, h.config.Gossip = fmt.Sprintf("%s:%d", ip, loopaddr.Port), fmt.Sprintf("%s:%d", ip, loopaddr.GossipPort)
 }
 
-// gossiper is one of them; Node is nil while it is stopped.
+// gossiper is one host of a gossipers. Node is nil while it is stopped.
 type gossiper struct {
 	*Node
 	all    *gossipers
@@ -71,7 +71,7 @@ func newGossipers(t testing.TB) *gossipers {
 	return g
 }
 
-// host makes a host that does not run yet. It joins those given.
+// host configures a new host that joins the given hosts. It does not start it.
 func (g *gossipers) host(name string, join ...*gossiper) *gossiper {
 	h := &gossiper{all: g}
 	h.config = Config{
@@ -86,7 +86,7 @@ func (g *gossipers) host(name string, join ...*gossiper) *gossiper {
 	return h
 }
 
-// start starts a host.
+// start starts the host, and fails the test on error.
 func (h *gossiper) start() *gossiper {
 	h.all.t.Helper()
 	if err := h.tryStart(); err != nil {
@@ -119,7 +119,7 @@ func (h *gossiper) stop() {
 	h.Node = nil
 }
 
-// crash stops it without a word in gossip.
+// crash stops the host without announcing its departure by gossip.
 func (h *gossiper) crash() {
 	h.fail(errors.New("crashed by the test"))
 	h.stop()
@@ -135,7 +135,7 @@ func (h *gossiper) ready() *gossiper {
 	return h
 }
 
-// openSession opens a session for it, so that it counts as alive to the state.
+// openSession opens a session for the host, so that it never counts as gone.
 func (h *gossiper) openSession() {
 	h.all.t.Helper()
 	c := &statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: h.Name(), Nonce: uint64(time.Now().UnixNano()), Ttl: int64(time.Hour)}}}
@@ -143,7 +143,7 @@ func (h *gossiper) openSession() {
 	fixture.Eventually(h.all.t, "a session", func() bool { return h.roster.hasSession(h.id()) })
 }
 
-// endSession ends the session of a host that crashed, as the leader does when it is over.
+// endSession expires the session of a crashed host, as the leader would after its TTL.
 func (h *gossiper) endSession(of *gossiper) {
 	h.all.t.Helper()
 	for s := range h.replica.view().Sessions() {
@@ -162,8 +162,8 @@ func proposeTo(n *Node, c *statepb.Command) error {
 	return <-done
 }
 
-// are waits until a host knows of the hosts and roles given, as "a:voter b:nonvoter"; a leader is a
-// voter.
+// are waits until the host lists exactly the given hosts and roles, such as "a:voter b:nonvoter".
+// The leader counts as a voter.
 func (h *gossiper) are(want string) {
 	h.all.t.Helper()
 	got := ""
@@ -182,7 +182,7 @@ func (h *gossiper) are(want string) {
 	})
 }
 
-// one returns the host that leads.
+// leader waits until one of the running hosts is the leader, and returns it.
 func (g *gossipers) leader() *gossiper {
 	g.t.Helper()
 	var found *gossiper
@@ -200,7 +200,7 @@ func (g *gossipers) leader() *gossiper {
 	return found
 }
 
-// three starts a cluster of three voters a, b, c, of which a founded it.
+// three starts a cluster of three voters, which a creates and b and c join.
 func (g *gossipers) three() (a, b, c *gossiper) {
 	g.t.Helper()
 	a = g.host("a").start()
@@ -233,15 +233,15 @@ func TestHostsJoinInAnyOrder(t *testing.T) {
 			t.Error("another cluster")
 		}
 	}
-	for _, h := range []*gossiper{b, a, c} { // restarts, with --join and without
+	for _, h := range []*gossiper{b, a, c} { // restart hosts both with and without --join
 		h.stop()
 		h.start().ready()
 		h.are("a:voter b:voter c:voter")
 	}
 }
 
-// threeWaiting starts a, b and c, all with the same Join, and returns when they have heard of each
-// other.
+// threeWaiting starts hosts a, b and c with the same Join list, so that none creates a cluster, and
+// waits until they have found each other.
 func threeWaiting(t *testing.T) (all []*gossiper) {
 	g := newGossipers(t)
 	for _, name := range []string{"a", "b", "c"} {
@@ -277,7 +277,8 @@ func TestSameConfigurationEverywhereAndInit(t *testing.T) {
 	}
 }
 
-// All hosts are told to found a cluster at the same moment: one does, and the others join it.
+// If all hosts are told to create a cluster at the same time, exactly one must do so, and the
+// others must join it.
 func TestInitEverywhere(t *testing.T) {
 	all := threeWaiting(t)
 	answers := make(chan error, len(all))
@@ -343,10 +344,10 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 	x.start().ready()
 	a.ready()
 	x.stop()
-	// it has a cluster: that it is told to join another is of no avail
+	// x already has a cluster, so being told to join another has no effect.
 	x.config.Join = []string{a.config.Gossip}
 	x.start().ready()
-	// its name is taken in both. It hears of both, and must not let them hear of each other
+	// w's name is taken in both clusters. It sees both, but must not introduce them to each other.
 	w := g.host("a", a, x).start()
 	fixture.Eventually(t, "w hears of both", func() bool { return len(w.roster.otherHosts()) == 2 })
 	b := g.host("b", a).start().ready()
@@ -371,7 +372,8 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 func TestAddressesChange(t *testing.T) {
 	g := newGossipers(t)
 	a, b, c := g.three()
-	// One, while the others run.
+
+	// One host moves while the others are running.
 	b.stop()
 	g.move(b)
 	b.start().ready()
@@ -381,7 +383,8 @@ func TestAddressesChange(t *testing.T) {
 			return is && s.Address == b.roster.book.Own
 		})
 	}
-	// All hosts move while none runs. Those with Join find the first by its new address.
+
+	// All hosts move while they are down. b and c find a through its new address in Join.
 	for _, h := range []*gossiper{c, b, a} {
 		h.stop()
 	}
@@ -408,17 +411,18 @@ func TestAddressesChange(t *testing.T) {
 	}
 }
 
-// A copy of a host's data directory is started elsewhere while the host runs, and leads or not: it
-// is refused, and the host keeps its place.
+// A copy of a running host's data directory is started at another address. It must be refused,
+// whether or not the original is the leader, and the original must stay a member.
 func TestACopyIsRefused(t *testing.T) {
 	g := newGossipers(t)
-	g.copyTimeout = time.Minute // on a busy machine the host is slow to answer
+	g.copyTimeout = time.Minute // on a busy machine, the original is slow to respond
 	a, b, _ := g.three()
 	b.stop()
 	first, second := g.host("copy", a), g.host("another copy", a)
 	copyDir(t, b.config.Dir, first.config.Dir)
 	copyDir(t, b.config.Dir, second.config.Dir)
 	b.start().ready()
+
 	refused := func(copied *gossiper) {
 		t.Helper()
 		copied.start()
@@ -436,6 +440,7 @@ func TestACopyIsRefused(t *testing.T) {
 		copied.stop()
 		a.are("a:voter b:voter c:voter")
 	}
+
 	refused(first)
 	fixture.Eventually(t, "b leads", func() bool {
 		if b.replica.raft.State() != raft.Leader {
@@ -446,8 +451,8 @@ func TestACopyIsRefused(t *testing.T) {
 	refused(second)
 }
 
-// The founder has no Join; when it moves it finds the others by their gossip addresses, which it
-// keeps.
+// The host that created the cluster has no Join list. After it moves, it must find the others
+// through their saved gossip addresses.
 func TestFirstHostChangesItsAddress(t *testing.T) {
 	g := newGossipers(t)
 	a, b, c := g.three()
@@ -503,7 +508,8 @@ func TestVotersAreLimited(t *testing.T) {
 		t.Error("a host without a vote keeps its log on disk")
 	}
 	fixture.Eventually(t, "the list says so", func() bool { h, is := a.replica.view().Host(d.id()); return is && !h.Durable })
-	// A voter leaves: the other gets its vote, and a log on disk before.
+
+	// When a voter leaves, the nonvoter moves its log to disk and is promoted.
 	must(t, c.Leave(testContext(t)))
 	c.stop()
 	for _, h := range []*gossiper{a, b, d} {
@@ -514,8 +520,8 @@ func TestVotersAreLimited(t *testing.T) {
 	}
 }
 
-// TestVotesFollowWishes checks that a host that should not vote does so only while it is alone,
-// even if it leads, and that one that should takes a vote over.
+// TestVotesFollowWishes checks that a VoteNever host is a voter only while it is alone, even if it
+// is the leader, and that a VotePrefer host replaces another voter.
 func TestVotesFollowWishes(t *testing.T) {
 	g := newGossipers(t)
 	laptop := g.host("a")
@@ -547,7 +553,7 @@ func TestVotesFollowWishes(t *testing.T) {
 	}
 }
 
-// All hosts are started anew with fewer voters to be, then with more.
+// All hosts are restarted with a lower Voters setting, and then with a higher one.
 func TestVotersChange(t *testing.T) {
 	g := newGossipers(t)
 	g.three()
@@ -592,7 +598,8 @@ func TestFollowerLeaves(t *testing.T) {
 	if err := goes.tryStart(); !errors.Is(err, ErrRemoved) || !strings.Contains(err.Error(), "--reset") {
 		t.Fatal(err)
 	}
-	// It comes back as a new host, of the same name.
+
+	// The host comes back as a new host with the same name.
 	was := leader.Identity().Cluster
 	goes.config.Reset, goes.config.Join = true, []string{leader.config.Gossip}
 	goes.start().ready()
@@ -624,8 +631,8 @@ func TestLeaderLeaves(t *testing.T) {
 	last.openSession()
 }
 
-// The leader ends the connections of a host that has left, maybe before that one has its answer:
-// when it asks again it is told that it was removed.
+// The leader may close a departing host's connections before the response arrives. The retry is
+// then refused as Removed, which must count as success.
 func TestTheAnswerToLeavingIsLost(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
@@ -637,7 +644,7 @@ func TestTheAnswerToLeavingIsLost(t *testing.T) {
 	must(t, b.Leave(testContext(t)))
 }
 
-// With one vote in the cluster, a voter that leaves gives its vote to another host.
+// When the only voter leaves, it must first promote another host.
 func TestTheOnlyVoterLeaves(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
@@ -660,6 +667,7 @@ func TestRemovedByAnOperator(t *testing.T) {
 	if leader == c {
 		b, c = c, b
 	}
+
 	// a host with a session counts as alive, however slow the machine
 	for _, h := range []*gossiper{b, c} {
 		h.openSession()
@@ -672,6 +680,7 @@ func TestRemovedByAnOperator(t *testing.T) {
 	if err := b.RemoveHost(testContext(t), "nobody", true); !errors.Is(err, replication.ErrUnknownHost) {
 		t.Error(err)
 	}
+
 	c.crash()
 	leader.endSession(c)
 	fixture.Eventually(t, "it counts as gone", func() bool { return leader.roster.hostState(leader.mustNamed(c.config.Name)) == StateFailed })
@@ -681,7 +690,9 @@ func TestRemovedByAnOperator(t *testing.T) {
 			fixture.Eventually(t, "two are left", func() bool { return len(h.Hosts()) == 2 && len(h.roster.voters()) == 2 })
 		}
 	}
-	// It comes back: it is told, stops, and does not even try another time.
+
+	// When the removed host comes back, it learns of its removal, stops, and refuses to start
+	// again.
 	c.start()
 	select {
 	case <-c.Failed():
@@ -697,11 +708,11 @@ func TestRemovedByAnOperator(t *testing.T) {
 	}
 }
 
-// A removal is applied, but the answer is lost with its connection. The requester asks again, and
-// does not get the error for an unknown host.
+// A removal is applied, but the connection breaks before the response arrives. The retry must
+// succeed, rather than fail with an unknown host.
 func TestTheAnswerToRemovingIsLost(t *testing.T) {
 	g := newGossipers(t)
-	var removed atomic.Pointer[func() bool] // the next connection breaks when it is so
+	var removed atomic.Pointer[func() bool] // the next connection breaks once this is true
 	dial := func(ctx context.Context, address string) (net.Conn, error) {
 		c, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 		if broken := removed.Swap(nil); err == nil && broken != nil {
@@ -709,6 +720,7 @@ func TestTheAnswerToRemovingIsLost(t *testing.T) {
 		}
 		return c, err
 	}
+
 	a, b, c := g.host("a"), g.host("b"), g.host("c")
 	b.config.Join, c.config.Join = []string{a.config.Gossip}, []string{a.config.Gossip}
 	for _, h := range g.hosts {
@@ -718,6 +730,7 @@ func TestTheAnswerToRemovingIsLost(t *testing.T) {
 	for _, h := range g.hosts {
 		h.are("a:voter b:voter c:voter")
 	}
+
 	leader := g.leader()
 	asks := map[*gossiper]*gossiper{a: b, b: c, c: a}[leader]
 	goes := map[*gossiper]*gossiper{a: c, b: a, c: b}[leader]
@@ -727,7 +740,7 @@ func TestTheAnswerToRemovingIsLost(t *testing.T) {
 	must(t, asks.RemoveHost(testContext(t), goes.config.Name, true))
 }
 
-// brokenConn is a connection on which nothing is heard any more once it is broken.
+// brokenConn is a connection whose reads fail once broken returns true.
 type brokenConn struct {
 	net.Conn
 	broken func() bool
@@ -741,7 +754,7 @@ func (c *brokenConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// mustNamed returns the id of a host on the list.
+// mustNamed returns the ID of the named host, and fails the test if it is not on the host list.
 func (h *gossiper) mustNamed(name string) string {
 	s, is := h.replica.view().HostByName(name)
 	if !is {
@@ -750,7 +763,7 @@ func (h *gossiper) mustNamed(name string) string {
 	return s.ID
 }
 
-// A host that is removed while it runs hears of it and stops.
+// A host that is removed while it is running must learn of that and stop.
 func TestRemovedWhileAlive(t *testing.T) {
 	g := newGossipers(t)
 	a, b, c := g.three()
@@ -767,8 +780,8 @@ func TestRemovedWhileAlive(t *testing.T) {
 	}
 }
 
-// A host was taken off the list, and the leader that was to take it out of raft's configuration
-// ended before it did.
+// A host was deleted from the host list, but the leader failed before removing it from the Raft
+// configuration. The next leader must finish the removal.
 func TestRemovedByHalf(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
@@ -779,7 +792,8 @@ func TestRemovedByHalf(t *testing.T) {
 	a.are("a:voter")
 }
 
-// With one voter of three down no other may leave, and is told so before it ends anything.
+// With one of three voters down, neither of the others may leave, and CheckLeave must say so in
+// advance.
 func TestMayLeave(t *testing.T) {
 	g := newGossipers(t)
 	a, b, c := g.three()
@@ -820,6 +834,7 @@ func TestDeadVoterIsReplaced(t *testing.T) {
 	a.are("a:voter b:voter c:voter")
 	d := newHost("d", a)
 	a.are("a:voter b:voter c:voter d:nonvoter")
+
 	leader := g.leader()
 	goes := map[*gossiper]*gossiper{a: b, b: c, c: a}[leader]
 	goes.crash()
@@ -829,6 +844,7 @@ func TestDeadVoterIsReplaced(t *testing.T) {
 	if !d.data.IsLogOnDisk() {
 		t.Error("a voter keeps its log in memory")
 	}
+
 	goes.start().ready()
 	goes.are(want)
 	if !goes.data.IsLogOnDisk() {
@@ -843,6 +859,7 @@ func TestTheNameIsTaken(t *testing.T) {
 	a.are("a:voter b:voter")
 	other := g.host("b", a).start()
 	fixture.Eventually(t, "it hears of the cluster", func() bool { return len(other.roster.otherHosts()) == 2 })
+
 	// A member that changes its name to one that is taken is not ready either.
 	b.stop()
 	b.config.Name = "a"
@@ -854,15 +871,16 @@ func TestTheNameIsTaken(t *testing.T) {
 		}
 		cancel()
 	}
+
 	b.stop()
 	b.config.Name = "c"
 	b.start().ready()
-	other.ready() // now that b is none any more
+	other.ready() // the name b is free now
 	a.are("a:voter b:voter c:voter")
 }
 
-// A host was removed while it may still hold locks, and a new one comes under its name: it would
-// take the session for one of its own former runs and end it.
+// A new host must not get the name of a removed host that may still hold locks. It would mistake
+// that session for one of its own previous daemon, and close it.
 func TestTheNameHasASession(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()

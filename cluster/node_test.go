@@ -15,7 +15,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// lockd's host and this package fit each other.
+// Compile-time checks that Node and lockd.Host implement each other's interfaces.
 var (
 	_ lockd.Log = (*Node)(nil)
 	_ Host      = (*lockd.Host)(nil)
@@ -27,7 +27,7 @@ var (
 	_ lockHolder     = (*lockd.Host)(nil)
 )
 
-// testHost records what a node tells its host.
+// testHost is a Host that records the notifications it receives.
 type testHost struct {
 	mu       sync.Mutex
 	changed  chan struct{} // closed and replaced at every call
@@ -35,7 +35,7 @@ type testHost struct {
 	view     *state.View
 	index    uint64
 	restored int
-	stamp    atomic.Int64 // of the last lease
+	stamp    atomic.Int64 // stamp of the last lease renewal
 }
 
 func newTestHost() *testHost { return &testHost{changed: make(chan struct{})} }
@@ -60,7 +60,7 @@ func (h *testHost) HandleSnapshot(view *state.View) {
 
 func (h *testHost) RenewLease(_ uint64, stamp int64) { h.stamp.Store(stamp) }
 
-// await waits until something holds of the host's view.
+// await waits until the host's view satisfies holds.
 func (h *testHost) await(t testing.TB, what string, holds func(*state.View) bool) {
 	t.Helper()
 	deadline := time.After(time.Minute)
@@ -85,7 +85,7 @@ func (h *testHost) now() *state.View {
 	return h.view
 }
 
-// quietly is a logger for tests, at debug level into the test's own log.
+// quietly returns a logger that writes to the test's log at Info level.
 func quietly(t testing.TB) *slog.Logger {
 	return slog.New(slog.NewTextHandler(testWriter{t}, &slog.HandlerOptions{Level: slog.LevelInfo}))
 }
@@ -129,14 +129,14 @@ func stop(t testing.TB, n *Node) {
 	}
 }
 
-// propose proposes commands and waits for the outcome.
+// propose proposes commands as one entry, and waits for the result.
 func propose(n *Node, cmds ...*statepb.Command) error {
 	done := make(chan error, 1)
 	n.Propose(state.EncodeEntry(cmds), func(err error) { done <- err })
 	return <-done
 }
 
-// openSession opens a session that no test outlasts.
+// openSession returns a command that opens a session with a TTL longer than any test.
 func openSession(host string, nonce uint64) *statepb.Command {
 	return &statepb.Command{TimeUnixNs: 1, Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{
 		Host: host, Nonce: nonce, Version: "test", BootId: "boot", Ttl: int64(10 * time.Minute),

@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// saved makes a node with some files and their locks, one of which a process holds, and returns an
-// operator's snapshot of it and what was in it.
+// saved runs a node with two locked files, only one of which is in use by a process. It returns a
+// backup snapshot of the node, along with the node's state and identity.
 func saved(t testing.TB) ([]byte, *state.View, storage.Identity) {
 	t.Helper()
 	n, h := start(t, testConfig(t, filepath.Join(t.TempDir(), "data")))
@@ -45,6 +45,7 @@ func TestSaveAndRestore(t *testing.T) {
 	if info.Cluster != id.Cluster || info.Host != "alpha" || info.Index != was.Index() || info.Created.IsZero() || info.Nodes != nodes {
 		t.Errorf("%+v", info)
 	}
+
 	dir := filepath.Join(t.TempDir(), "new", "data")
 	must(t, storage.Restore(dir, bytes.NewReader(b), storage.RestoreOptions{Name: "beta"}))
 	c := testConfig(t, dir)
@@ -53,6 +54,7 @@ func TestSaveAndRestore(t *testing.T) {
 	if got := n.Identity(); got.Cluster == id.Cluster || got.Host == id.Host || got.Name != "beta" || !got.Founded {
 		t.Errorf("%+v, was %+v", got, id)
 	}
+
 	v := h.now()
 	a := v.Lookup(state.Root, "a")
 	if a == nil || v.Lookup(state.Root, "b") == nil || len(a.Value) != 100_000 {
@@ -67,10 +69,11 @@ func TestSaveAndRestore(t *testing.T) {
 	for s := range v.Sessions() {
 		t.Errorf("a session of before: %+v", s)
 	}
+
 	s := session(t, n, h, 2)
 	must(t, propose(n, makeFile(s, 1, "c")))
 	stop(t, n)
-	n, h = start(t, c) // and what comes after is its own
+	n, h = start(t, c) // changes made after the restore must survive a restart
 	h.await(t, "the new file", func(v *state.View) bool { return v.Lookup(state.Root, "c") != nil })
 	fixture.Eventually(t, "a snapshot, once its new address is applied", func() bool { return n.Snapshot() == nil })
 	var again bytes.Buffer
@@ -82,7 +85,8 @@ func TestSaveAndRestore(t *testing.T) {
 	}
 }
 
-// TestDamagedSave damages each byte and cuts off each end: nothing is made of any of it.
+// TestDamagedSave corrupts and truncates a backup at many offsets. Restore must refuse each variant
+// without creating a directory.
 func TestDamagedSave(t *testing.T) {
 	b, _, _ := saved(t)
 	dir := filepath.Join(t.TempDir(), "data")
@@ -95,7 +99,7 @@ func TestDamagedSave(t *testing.T) {
 		if err == nil {
 			t.Fatalf("%s at byte %d: restored", what, at)
 		}
-		// as its version says
+		// Damage to the version field makes the file look as if a newer version wrote it.
 		newer := errors.Is(err, state.ErrNewerVersion) || at >= len("lockfsSV") && at < len("lockfsSV")+4
 		if !errors.Is(err, storage.ErrSnapshot) && !newer {
 			t.Fatalf("%s at byte %d: %v", what, at, err)
@@ -104,6 +108,7 @@ func TestDamagedSave(t *testing.T) {
 			t.Fatalf("%s at byte %d: a directory was made", what, at)
 		}
 	}
+
 	for at := 0; at < len(b); at += step {
 		try("cut off", at, b[:at])
 		b[at] ^= 0x10
@@ -136,8 +141,8 @@ func TestRestoreIsRefused(t *testing.T) {
 	}
 }
 
-// TestRestoreCutOff leaves a restore at each step, as a crash does: such a directory is not used,
-// but can be restored to again.
+// TestRestoreCutOff simulates a crash at each step of a restore. Open must refuse the directory,
+// and repeating the restore must work.
 func TestRestoreCutOff(t *testing.T) {
 	b, _, _ := saved(t)
 	whole := filepath.Join(t.TempDir(), "data")
@@ -175,7 +180,7 @@ func TestRestoreCutOff(t *testing.T) {
 	})
 }
 
-// FuzzSaved gives the reader of operators' snapshots anything at all.
+// FuzzSaved feeds arbitrary input to the backup reader.
 func FuzzSaved(f *testing.F) {
 	b, _, _ := saved(f)
 	f.Add(b)

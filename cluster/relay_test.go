@@ -18,8 +18,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// relayCluster has hosts with one follower each, so that few of them make a deep tree. By default
-// it has one voter and no spare.
+// relayCluster is a test cluster in which each relay accepts one follower, so that a few hosts form
+// a deep tree. By default it has one voter and no spares.
 type relayCluster struct {
 	*gossipers
 	net       *fixture.Net // gossip does not use it
@@ -27,7 +27,7 @@ type relayCluster struct {
 }
 
 func newRelayCluster(t *testing.T, size int, configure func(*gossiper)) *relayCluster {
-	t.TempDir() // the directories go when the hosts have ended, and not before
+	t.TempDir() // register its cleanup first, so that it runs after the hosts have stopped
 	c := &relayCluster{gossipers: newGossipers(t), net: fixture.NewNet(), configure: configure}
 	t.Cleanup(c.net.Heal)
 	for range size {
@@ -52,7 +52,8 @@ func (h *gossiper) ip() string {
 	return ip
 }
 
-// hasRoots waits until a host knows these hosts as raft's configuration, as "a b".
+// hasRoots waits until the host sees exactly the given names, such as "a b", in the Raft
+// configuration.
 func (h *gossiper) hasRoots(want string) {
 	h.all.t.Helper()
 	fixture.Eventually(h.all.t, h.config.Name+" knows the roots "+want, func() bool {
@@ -66,7 +67,7 @@ func (h *gossiper) hasRoots(want string) {
 	})
 }
 
-// awaitRelay waits until a host has a relay, and returns that.
+// awaitRelay waits until the host has a relay, and returns the relay.
 func (h *gossiper) awaitRelay() *gossiper {
 	h.all.t.Helper()
 	i := -1
@@ -78,7 +79,7 @@ func (h *gossiper) awaitRelay() *gossiper {
 	return h.all.hosts[i]
 }
 
-// mustWork checks that hosts can propose and renew, and that they come to the state of the leader.
+// mustWork checks that the hosts can propose entries, renew sessions and catch up with the leader.
 func (c *relayCluster) mustWork(hosts ...*gossiper) {
 	c.t.Helper()
 	for _, h := range hosts {
@@ -91,8 +92,8 @@ func (c *relayCluster) mustWork(hosts ...*gossiper) {
 	}
 }
 
-// tryRenewal opens a short session, whose renewal the leader proposes soon, and reports whether the
-// host gets a lease before it ends.
+// tryRenewal opens and renews a session, and reports whether the host gets a lease before the
+// session expires. The TTL is short, so that the leader proposes the renewal soon.
 func (h *gossiper) tryRenewal(stamp int64) bool {
 	op := &statepb.OpenSession{Host: "short-" + h.Name(), Nonce: uint64(time.Now().UnixNano()), Ttl: int64(state.MinTTL)}
 	if proposeTo(h.Node, &statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: op}}) != nil {
@@ -122,7 +123,7 @@ func TestRelayedHostsRestartLeaveAndAreRemoved(t *testing.T) {
 
 	b.crash()
 	g.mustWork(c, d, e)
-	// gossip finds no host, and the log in memory is gone
+	// b restarts without its in-memory log, and with a key that cuts it off from gossip.
 	b.config.GossipKeys = [][]byte{make([]byte, 16)}
 	g.mustWork(b.start().ready())
 
@@ -133,7 +134,8 @@ func TestRelayedHostsRestartLeaveAndAreRemoved(t *testing.T) {
 	g.mustWork(b, e)
 }
 
-// startInnerRelay starts a cluster, and returns a relay that is no root with one of its followers.
+// startInnerRelay starts a cluster, and returns a relay that is itself relayed, along with one of
+// its followers.
 func startInnerRelay(t *testing.T) (g *relayCluster, relay, follower *gossiper) {
 	g = newRelayCluster(t, 4, func(h *gossiper) { h.config.RelayFanout = 2 })
 	fixture.Eventually(t, "a host below another relayed one", func() bool {
@@ -145,7 +147,7 @@ func startInnerRelay(t *testing.T) (g *relayCluster, relay, follower *gossiper) 
 	return g, relay, follower
 }
 
-// The relay sends heartbeats and forwards entries, but applies none.
+// The relay keeps sending heartbeats and forwarding entries, but stops applying them.
 func TestHostLeavesRelayThatIsBehind(t *testing.T) {
 	g, relay, follower := startInnerRelay(t)
 	host := relay.host.(*testHost)
@@ -190,7 +192,7 @@ func TestRelayedHostsReplaceSpareAndVoter(t *testing.T) {
 	g := newRelayCluster(t, 3, func(h *gossiper) { h.config.Voters, h.config.Spares, h.config.goneAfter = 3, 1, time.Second })
 	a, b := g.hosts[0], g.hosts[1]
 	b.are("a:voter b:voter c:voter")
-	b.openSession() // a host with a session is never gone
+	b.openSession() // a host with a session never counts as gone
 	g.hosts[2].openSession()
 	d := g.add()
 	d.hasRoots("a b c d")
@@ -201,7 +203,7 @@ func TestRelayedHostsReplaceSpareAndVoter(t *testing.T) {
 	d.start().ready().awaitRelay()
 	a.stop()
 	d.hasRoots("b c d e")
-	a.start().ready().awaitRelay() // its log says that it is a voter
+	a.start().ready().awaitRelay() // its own log still says that it is a voter
 	g.mustWork(g.hosts...)
 }
 

@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// sessionEntries returns the entries from the index first on, with these terms. Each opens a
-// session whose host is named INDEX/TERM.
+// sessionEntries returns consecutive entries with the given terms, starting at index first. Each
+// opens a session for a host named INDEX/TERM.
 func sessionEntries(first uint64, terms ...uint64) (list []*raft.Log) {
 	for i, term := range terms {
 		index := first + uint64(i)
@@ -26,8 +26,8 @@ func sessionEntries(first uint64, terms ...uint64) (list []*raft.Log) {
 	return list
 }
 
-// startWithUncommittedEntries returns a host that has acknowledged five entries of term 1, and
-// knows that the first one is committed.
+// startWithUncommittedEntries returns a host that has acknowledged five entries in term 1, and
+// knows only that the first is committed.
 func startWithUncommittedEntries(t *testing.T) *Node {
 	config := testConfig(t, t.TempDir()+"/data")
 	config.memberOf = storage.NewID()
@@ -42,7 +42,7 @@ func startWithUncommittedEntries(t *testing.T) *Node {
 	return n
 }
 
-// installFromRelay gives the host a snapshot of the entries.
+// installFromRelay installs a snapshot of the given entries, as if it came from a relay.
 func installFromRelay(t *testing.T, n *Node, entries []*raft.Log) {
 	s, last := state.New(), entries[len(entries)-1]
 	for _, e := range entries {
@@ -94,12 +94,12 @@ func TestRelayedSnapshotKeepsAcknowledgedEntries(t *testing.T) {
 func TestRelayedSnapshotReplacesEntriesOfDeposedLeader(t *testing.T) {
 	n := startWithUncommittedEntries(t)
 	installFromRelay(t, n, sessionEntries(1, 1, 2, 2))
-	installFromRelay(t, n, sessionEntries(1, 1, 2)) // of a relay that is behind
+	installFromRelay(t, n, sessionEntries(1, 1, 2)) // from a lagging relay
 	must(t, n.replica.relayedLog.Append(raftadapter.Origin{Term: 2}, sessionEntries(4, 2)))
 	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2]")
 }
 
-// The leader may repeat entries that the host has meanwhile got from a relay, with a snapshot.
+// The leader may resend entries that the host has meanwhile received from a relay in a snapshot.
 func TestEntriesBeforeTheSnapshotAreAccepted(t *testing.T) {
 	n := startWithUncommittedEntries(t)
 	installFromRelay(t, n, sessionEntries(1, 1, 2, 2))

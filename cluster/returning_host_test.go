@@ -16,8 +16,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// TestLogIsKeptWhileASnapshotIsSent: the log is not dropped under a host that is being sent a
-// snapshot, and for it alone it does not grow without end.
+// TestLogIsKeptWhileASnapshotIsSent checks that the entries after a snapshot are kept while it is
+// being sent to a host, but not indefinitely.
 func TestLogIsKeptWhileASnapshotIsSent(t *testing.T) {
 	c := testConfig(t, filepath.Join(t.TempDir(), "data"))
 	c.limits = tinyLog
@@ -34,6 +34,7 @@ func TestLogIsKeptWhileASnapshotIsSent(t *testing.T) {
 		}
 	}
 	first := func() uint64 { return n.Status().First }
+
 	write(100)
 	must(t, n.Snapshot())
 	list, err := n.data.Snapshots.List()
@@ -47,12 +48,14 @@ func TestLogIsKeptWhileASnapshotIsSent(t *testing.T) {
 			t.Fatalf("entry %d is gone, which follows the snapshot that is being sent", meta.Index+1)
 		}
 	}
+
 	must(t, r.Close())
 	write(50)
 	must(t, n.Snapshot())
 	if first() > meta.Index+1 {
 		t.Fatalf("entry %d is gone just after the snapshot was sent", meta.Index+1)
 	}
+
 	write(200)
 	must(t, n.Snapshot())
 	if first() <= meta.Index+1 {
@@ -60,9 +63,9 @@ func TestLogIsKeptWhileASnapshotIsSent(t *testing.T) {
 	}
 }
 
-// TestReturningHostsGetSnapshot has one host of three away while much more is written than the logs
-// may hold, in large entries, and a fourth one new: both get a snapshot, while more is written, and
-// all disks stay as small as they may be.
+// TestReturningHostsGetSnapshot writes far more than the log may hold while one of three hosts is
+// down, and then adds a fourth. Both must receive a snapshot while writes continue, and disk usage
+// must stay bounded on all hosts.
 func TestReturningHostsGetSnapshot(t *testing.T) {
 	limits := storage.Limits{Entries: 2000, Bytes: 1 << 20, TrailingEntries: 200, TrailingBytes: 256 << 10, SegmentBytes: 256 << 10}
 	c := newTestCluster(t, 3, testOptions{
@@ -76,6 +79,7 @@ func TestReturningHostsGetSnapshot(t *testing.T) {
 	w := newWriter(c)
 	w.files(50)
 	c.agree()
+
 	away := c.followers()[0]
 	away.stop()
 	leader := c.leader()
@@ -83,7 +87,8 @@ func TestReturningHostsGetSnapshot(t *testing.T) {
 	for _, name := range w.made {
 		inos = append(inos, leader.view().Lookup(state.Root, name).Ino)
 	}
-	// 32 at a time, of 8 KiB each, until stopped.
+
+	// write keeps 32 entries of 8 KiB in flight until stop returns true.
 	var wrote, failed atomic.Int64
 	var worst time.Duration
 	write := func(stop func() bool) {
@@ -95,9 +100,10 @@ func TestReturningHostsGetSnapshot(t *testing.T) {
 			started := time.Now()
 			leader.Propose(entry, func(err error) {
 				if err != nil {
-					failed.Add(1) // another one leads; what comes after is refused, but is as large
+					// The leader has changed. Later commands are rejected, but still fill the log.
+					failed.Add(1)
 				}
-				worst = max(worst, time.Since(started)) // outcomes come one at a time
+				worst = max(worst, time.Since(started)) // results arrive one at a time
 				wrote.Add(int64(len(entry)))
 				<-slots
 			})
@@ -106,6 +112,7 @@ func TestReturningHostsGetSnapshot(t *testing.T) {
 			slots <- struct{}{}
 		}
 	}
+
 	total := int64(24 << 20)
 	if testing.Short() {
 		total = 6 << 20
@@ -127,6 +134,7 @@ func TestReturningHostsGetSnapshot(t *testing.T) {
 			}
 		})
 	})
+
 	started := time.Now()
 	away.again()
 	back := time.Since(started)
@@ -140,6 +148,7 @@ func TestReturningHostsGetSnapshot(t *testing.T) {
 	all.Wait()
 	t.Logf("%s was back after %v, all had caught up after %v, while %d MiB were written; the slowest of 32 at a time took %v", away.name(),
 		back.Round(time.Millisecond), caught.Round(time.Millisecond), (wrote.Load()-before)>>20, worst)
+
 	c.agree()
 	if failed.Load() > 0 {
 		t.Logf("%d proposals failed", failed.Load())
@@ -149,8 +158,7 @@ func TestReturningHostsGetSnapshot(t *testing.T) {
 		if st.Snapshot == 0 {
 			t.Errorf("%s has no snapshot", n.name())
 		}
-		// As in TestLogIsBounded, and once more what is between two snapshots for a host that is
-		// sent one.
+		// The bound of TestLogIsBounded, plus the log that is kept while a snapshot is being sent.
 		use := diskUse(n.config.Dir)
 		if bound := 12*limits.Bytes + limits.TrailingBytes + 3*limits.SegmentBytes + 8<<20; use > bound {
 			t.Errorf("%s has %d bytes on disk, bound %d: %+v", n.name(), use, bound, st)

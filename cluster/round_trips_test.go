@@ -20,12 +20,13 @@ import (
 	"github.com/lockfs/lockfs/tests/simnet"
 )
 
-// roundTrip is so short that no lock is old enough to be reported. The entry of a report can delay
-// a command by part of a round trip.
+// roundTrip is short enough that no lock gets old enough to be reported. A report's entry could
+// delay a command by part of a round trip.
 const roundTrip = 2 * time.Millisecond
 
-// TestRoundTrips counts the round trips of trips.Operations, with lockd and this package as they
-// are. Time is simulated, and passes only on the network. The other host is a follower.
+// TestRoundTrips counts the network round trips of trips.Operations, using the real lockd and
+// cluster code. Time is simulated, and advances only on the network. The competing host is a
+// follower.
 func TestRoundTrips(t *testing.T) {
 	t.Parallel()
 	var goals []float64
@@ -42,7 +43,7 @@ func TestRoundTrips(t *testing.T) {
 	}
 }
 
-// checkRoundTrips compares the round trips on a host of each role with those that are wanted.
+// checkRoundTrips compares the round trips measured on a host of each role with want.
 func checkRoundTrips(t *testing.T, voters int, want map[string][]float64) {
 	hosts := startDistantHosts(t, voters, new(costMeter))
 	for i, role := range []string{"leader", "follower", "relayed host"} {
@@ -62,11 +63,11 @@ func checkRoundTrips(t *testing.T, voters int, want map[string][]float64) {
 // startDistantHosts starts the leader, the other voters and one relayed host, in this order.
 func startDistantHosts(t *testing.T, voters int, meter *costMeter) (hosts []distantHost) {
 	network := simnet.New(1, 0)
-	// some goroutines of the libraries end only at their next timeout
+	// Some library goroutines exit only at their next timeout.
 	t.Cleanup(func() { time.Sleep(time.Minute) })
 	var nodes []*Node
 	for i := range voters + 1 {
-		dir, err := os.MkdirTemp("/dev/shm", "lockfs-trips") // a real disk would only cost time
+		dir, err := os.MkdirTemp("/dev/shm", "lockfs-trips") // a real disk would only slow the test
 		must(t, err)
 		ip, log := fmt.Sprint("10.0.0.", i+1), slog.New(slog.DiscardHandler)
 		process := network.Start(ip)
@@ -78,6 +79,7 @@ func startDistantHosts(t *testing.T, voters int, meter *costMeter) (hosts []dist
 		if i > 0 {
 			c.Join = []string{"10.0.0.1:7421"}
 		}
+
 		node, err := Open(c)
 		must(t, err)
 		host := lockd.New(lockd.Config{
@@ -89,6 +91,7 @@ func startDistantHosts(t *testing.T, voters int, meter *costMeter) (hosts []dist
 			process.Kill()
 			must(t, os.RemoveAll(dir))
 		})
+
 		must(t, node.Start(host))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		must(t, node.Ready(ctx))
@@ -99,6 +102,7 @@ func startDistantHosts(t *testing.T, voters int, meter *costMeter) (hosts []dist
 		cancel()
 		hosts = append(hosts, distantHost{host})
 	}
+
 	time.Sleep(5 * time.Second)
 	if !nodes[0].replica.isLeading() || !nodes[voters].placement.isRelayed() {
 		t.Fatal("the first host does not lead, or the last one follows no relay")
@@ -121,7 +125,8 @@ func dialWithDelay(p *simnet.Process, meter *costMeter) func(context.Context, st
 	}
 }
 
-// distantHost makes the calls by which package fs answers open(2) and close(2) in the view lock.
+// distantHost makes the same lockd calls as package fs does for open(2) and close(2) in the lock
+// view.
 type distantHost struct{ *lockd.Host }
 
 func (h distantHost) Lock(name string) (trips.Lock, error) { return h.open(name, queue.EX) }

@@ -13,11 +13,11 @@ import (
 	"testing"
 )
 
-// removal takes one correction out of the source.
+// removal is a source patch that disables one of our corrections to raft.
 type removal struct {
 	name  string
 	file  string
-	edits []string // pairs of a text that the file has once, and what replaces it
+	edits []string // pairs of old text, which must occur exactly once, and new text
 }
 
 const adapter = "internal/raftadapter/"
@@ -39,7 +39,7 @@ var removals = []removal{
 	{"applied before a restart", adapter + "applied_index.go", []string{"return min(applied, end), nil", "return 0 * applied, nil"}},
 	{"applied in another term", adapter + "contradiction.go", []string{
 		"own.Term != entry.term", "false",
-		// checkLeaderHasApplied would notice the same a moment later
+		// checkLeaderHasApplied would detect the same thing a moment later.
 		"if !t.isContradicted.Swap(true) {", `if !bytes.Contains([]byte(err.Error()), []byte("lacks entry")) && !t.isContradicted.Swap(true) {`}},
 	{"leader's log ends early", "divergence.go", []string{"if index < applied {", "if false {"}},
 	{"pause after errors", adapter + "append_entries.go", []string{"if err == nil || len(req.Entries) == 0", "if true || len(req.Entries) == 0"}},
@@ -70,10 +70,10 @@ var removals = []removal{
 		"v.term = value\n\t\treturn nil", "v.term = value", "if v.term <= voted {", "if v.term < voted {"}},
 }
 
-// TestRemovedCorrections checks that each removal fits the source. For those whose names match
-// LOCKFS_CLUSTER_REMOVE, it also builds the simulation without the correction, and runs seeds until
-// one fails. It is an error if none of LOCKFS_CLUSTER_SEEDS does: the simulation then lacks a
-// fault.
+// TestRemovedCorrections checks that each removal still applies to the source. For those whose
+// names match LOCKFS_CLUSTER_REMOVE, it also builds the simulation without the correction, and runs
+// seeds until one fails. If all LOCKFS_CLUSTER_SEEDS pass, the test fails, because the simulation
+// lacks a fault that exercises the correction.
 func TestRemovedCorrections(t *testing.T) {
 	pattern := os.Getenv("LOCKFS_CLUSTER_REMOVE")
 	for _, r := range removals {
@@ -96,7 +96,7 @@ func (r removal) apply(t *testing.T) string {
 	return strings.NewReplacer(r.edits...).Replace(string(b))
 }
 
-// build returns the path of a test program that has another source in place of the file.
+// build compiles the test binary with source in place of r.file, and returns its path.
 func (r removal) build(t *testing.T, source string) string {
 	dir := t.TempDir()
 	changed, overlay, program := filepath.Join(dir, "changed.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "test")

@@ -12,11 +12,11 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// costs are the work of three voters and a relayed host for one operation. They do not depend on the machine,
-// so they show a drift that is too small for a benchmark.
+// costs is the work that three voters and a relayed host do for one operation. The counts do not
+// depend on the machine, so they reveal regressions too small for a benchmark.
 type costs struct{ allocations, messages, syncs float64 }
 
-// costMeter counts the work of a cluster.
+// costMeter counts the messages and fsyncs of a cluster.
 type costMeter struct{ messages, syncs atomic.Int64 }
 
 func (m *costMeter) noteDiskOperation(op storage.Operation) error {
@@ -37,15 +37,15 @@ func (c meteredConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// measure returns the costs of the cheapest of several rounds, which has no renewal of a session.
-// Allocations are counted for the whole process, so they are rounded down, as by
+// measure returns the lowest costs over several rounds, which excludes session renewals.
+// Allocations are counted for the whole process, so they are rounded down, as in
 // testing.AllocsPerRun.
 func (m *costMeter) measure(operation func()) costs {
 	const rounds, operations = 5, 10
 	var least costs
 	for round := range rounds {
 		var before, after runtime.MemStats
-		synctest.Wait() // for work that earlier operations have left to other goroutines
+		synctest.Wait() // let background work from earlier operations finish
 		messages, syncs := m.messages.Load(), m.syncs.Load()
 		runtime.ReadMemStats(&before)
 		for range operations {

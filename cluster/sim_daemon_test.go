@@ -21,11 +21,11 @@ import (
 	"github.com/lockfs/lockfs/tests/simnet"
 )
 
-// simDaemon is the daemon of a simulated host, from its start over any number of take-overs to its
-// end. In place of lockd it keeps a session, writes and reads.
+// simDaemon is a simulated host's daemon, from its start through any number of reloads until it
+// exits. It stands in for lockd by maintaining a session, writing and reading.
 //
-// Goroutines cannot be killed. A killed daemon is cut off from the network and from the disk of
-// the next one, and stops in the background. Nothing counts that it does meanwhile.
+// Goroutines cannot be killed, so a killed daemon is instead cut off from the network and from its
+// successor's disk, and stops in the background. Whatever it does meanwhile is ignored.
 type simDaemon struct {
 	sim     *simulation
 	name    string
@@ -33,27 +33,27 @@ type simDaemon struct {
 	disk    *simDisk
 	process *simnet.Process
 
-	node      atomic.Pointer[Node] // nil: it starts, or has ended
+	node      atomic.Pointer[Node] // nil while starting, and after exit
 	isKilled  atomic.Bool
-	readIndex atomic.Uint64 // of the last linearizable read that was answered
+	readIndex atomic.Uint64 // index of the last completed linearizable read
 	stop      context.CancelFunc
-	takeOver  chan struct{} // capacity 1
+	takeOver  chan struct{} // triggers a reload; capacity 1
 	ended     chan struct{}
-	nextIP    string // the address of the next run, if it is another; set before takeOver
+	nextIP    string // new address after the reload, if any; set before takeOver
 
-	seen raftProgress // at the last checkRaft
+	seen raftProgress // as of the last checkRaft
 
 	mu          sync.Mutex
-	view        *state.View // the last one that the node has told
-	applied     uint64      // the last entry that the node has told
-	isSuspended bool        // the view goes to the next run
-	opening     uint64      // the nonce of the session that it asks for
+	view        *state.View // the last view that the node delivered
+	applied     uint64      // the last index that the node delivered
+	isSuspended bool        // view is frozen for the handover
+	opening     uint64      // nonce of the session being opened
 	openingSent time.Time
-	session     uint64 // 0: it has none
+	session     uint64 // 0 if there is none
 	leaseEnd    time.Time
 }
 
-// simLease returns how long a lease lasts, as lockd has it.
+// simLease returns the lease duration for a session TTL, using lockd's formula.
 func simLease(ttl time.Duration) time.Duration { return ttl - ttl/40 }
 
 // run is the daemon's goroutine.
@@ -71,6 +71,7 @@ func (d *simDaemon) run(ctx context.Context) {
 			err = errors.Join(err, node.Close())
 			d.disk.setClosing(false)
 		}
+
 		_, hasFailed := d.disk.condition()
 		switch {
 		case err == nil, d.isKilled.Load(), errors.Is(err, ErrRemoved):
@@ -80,6 +81,7 @@ func (d *simDaemon) run(ctx context.Context) {
 		default:
 			d.sim.logf("%s ends: %v", d.name, err)
 		}
+
 		if err != nil || c.Handover == nil {
 			return
 		}
@@ -90,12 +92,13 @@ func (d *simDaemon) run(ctx context.Context) {
 	}
 }
 
-// serve runs a node until it must end. It returns what the next run continues with, if there is
-// one.
+// serve runs a node until it must stop. After a reload request, it returns the handover for the
+// next node.
 func (d *simDaemon) serve(ctx context.Context, node *Node) (*Handover, error) {
 	d.mu.Lock()
 	d.isSuspended = false
 	d.mu.Unlock()
+
 	if name := d.disk.findUnsynced(); name != "" && node.data.IsLogOnDisk() {
 		d.sim.fail("%s would acknowledge entries of %s that a power failure can take", d.name, name)
 	}
@@ -103,6 +106,7 @@ func (d *simDaemon) serve(ctx context.Context, node *Node) (*Handover, error) {
 	if err := node.Start(d); err != nil {
 		return nil, err
 	}
+
 	node.replica.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
 		if o.Data == raft.Leader && !d.isKilled.Load() {
 			d.checkNewLeader(node)
@@ -111,6 +115,7 @@ func (d *simDaemon) serve(ctx context.Context, node *Node) (*Handover, error) {
 		}
 		return false
 	}))
+
 	d.node.Store(node)
 	defer d.node.Store(nil)
 	renew, write := time.NewTicker(d.sim.options.ttl/10), time.NewTimer(0)
@@ -118,6 +123,7 @@ func (d *simDaemon) serve(ctx context.Context, node *Node) (*Handover, error) {
 	defer write.Stop()
 	read := time.NewTimer(0)
 	defer read.Stop()
+
 	for {
 		select {
 		case <-read.C:
@@ -138,26 +144,26 @@ func (d *simDaemon) serve(ctx context.Context, node *Node) (*Handover, error) {
 			return nil, node.Err()
 		case <-ctx.Done():
 			if d.isKilled.Load() {
-				node.fail(os.ErrProcessDone) // so that it ends soon
+				node.fail(os.ErrProcessDone) // makes it stop quickly
 			}
 			return nil, nil
 		}
 	}
 }
 
-// raftProgress has the numbers that never fall in one raft.
+// raftProgress holds the counters that must never decrease within one raft instance.
 type raftProgress struct {
 	node                    *Node
 	term, applied, snapshot uint64
 }
 
-// checkRaft checks that a raft has not gone back, and has the members that its log says. The driver
-// calls it.
+// checkRaft checks that raft's counters have not decreased, and that its configuration matches that
+// of other hosts at the same index. The driver goroutine calls it.
 func (d *simDaemon) checkRaft(n *Node) {
 	was, now := d.seen, d.seen
 	now.node, now.term, now.applied = n, n.replica.raft.CurrentTerm(), n.replica.raft.AppliedIndex()
-	if now != was { // the rest costs more
-		// raft writes numbers
+	if now != was { // Stats is expensive, so call it only after a change
+		// Raft always formats this as a number.
 		now.snapshot, _ = strconv.ParseUint(n.replica.raft.Stats()["last_snapshot_index"], 10, 64)
 	}
 	if d.seen = now; was.node == n && (now.term < was.term || now.applied < was.applied || now.snapshot < was.snapshot) {
@@ -169,7 +175,7 @@ func (d *simDaemon) checkRaft(n *Node) {
 	}
 }
 
-// checkVote checks that the stored vote is for a host that has asked for it.
+// checkVote checks that the stored vote is for a host that requested it.
 func (d *simDaemon) checkVote(n *Node) {
 	term, _ := n.data.Store.GetUint64([]byte("LastVoteTerm")) // 0 if it cannot be read
 	candidate, _ := n.data.Store.Get([]byte("LastVoteCand"))
@@ -178,7 +184,8 @@ func (d *simDaemon) checkVote(n *Node) {
 	}
 }
 
-// checkNewLeader checks a node that has just won an election.
+// checkNewLeader checks a node that has just won an election, and that its predecessor can no
+// longer verify its leadership.
 func (d *simDaemon) checkNewLeader(node *Node) {
 	s, term := d.sim, node.replica.raft.CurrentTerm()
 	s.history.noteLeader(d.name, term, node.replica.logEnd().index)
@@ -195,7 +202,7 @@ func (d *simDaemon) checkNewLeader(node *Node) {
 	}
 }
 
-// prepareNextRun prepares the end of a node whose next run keeps the state and the session.
+// prepareNextRun prepares a node for a reload, and returns the handover with its state.
 func (d *simDaemon) prepareNextRun(node *Node) (*Handover, error) {
 	node.PrepareForReload()
 	d.mu.Lock()
@@ -208,7 +215,7 @@ func (d *simDaemon) prepareNextRun(node *Node) (*Handover, error) {
 	return &Handover{State: s}, err
 }
 
-// write proposes an entry that all hosts can tell from every other one. done may be nil.
+// write proposes a uniquely identifiable entry. done may be nil.
 func (d *simDaemon) write(node *Node, done func(error)) {
 	number, began := d.sim.nonces.Add(1), time.Now()
 	node.Propose(sessionEntry(fmt.Sprint("write", number), number, time.Second), func(err error) {
@@ -224,8 +231,8 @@ func (d *simDaemon) write(node *Node, done func(error)) {
 // readPause is the mean time between two linearizable reads of a daemon.
 const readPause = 200 * time.Millisecond
 
-// read checks that a linearizable read would wait for all that any host has applied, and so for
-// every write that was acknowledged.
+// read starts a linearizable read, and checks that its index covers everything that any host has
+// applied, and so every acknowledged write.
 func (d *simDaemon) read(node *Node) {
 	applied, _ := d.sim.history.progress()
 	node.ReadIndex(func(index uint64, err error) {
@@ -245,7 +252,7 @@ func sessionEntry(host string, nonce uint64, ttl time.Duration) []byte {
 	return state.EncodeEntry([]*statepb.Command{command})
 }
 
-// keepSession renews the session if that is due, or asks for one.
+// keepSession renews the session when that is due, or opens one if there is none.
 func (d *simDaemon) keepSession(node *Node) {
 	ttl := d.sim.options.ttl
 	d.mu.Lock()
@@ -259,6 +266,7 @@ func (d *simDaemon) keepSession(node *Node) {
 	}
 	nonce := d.opening
 	d.mu.Unlock()
+
 	switch {
 	case !node.IsReady():
 	case session == 0:
@@ -268,7 +276,7 @@ func (d *simDaemon) keepSession(node *Node) {
 	}
 }
 
-// RenewLease extends a lease that has not ended.
+// RenewLease extends the lease, unless it has already expired.
 func (d *simDaemon) RenewLease(session uint64, stamp int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -277,7 +285,7 @@ func (d *simDaemon) RenewLease(session uint64, stamp int64) {
 	}
 }
 
-// setLease lets the lease count from a time. The caller holds mu.
+// setLease extends the lease, measuring it from start. The caller must hold d.mu.
 func (d *simDaemon) setLease(start time.Time) {
 	if end := start.Add(simLease(d.sim.options.ttl)); end.After(d.leaseEnd) && !d.isKilled.Load() {
 		d.leaseEnd = end
@@ -296,6 +304,7 @@ func (d *simDaemon) HandleEntry(index uint64, changes []state.Change, view *stat
 		d.sim.history.noteApplied(d.name, index, index, changes)
 		return
 	}
+
 	if index <= d.applied {
 		d.sim.fail("%s applies entry %d after entry %d", d.name, index, d.applied)
 	}
@@ -322,7 +331,7 @@ func (d *simDaemon) HandleSnapshot(view *state.View) {
 	d.view, d.applied = view, view.Index()
 }
 
-// currentSession returns the session, or 0 if the lease has ended.
+// currentSession returns the session ID, or 0 if the lease has expired.
 func (d *simDaemon) currentSession() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()

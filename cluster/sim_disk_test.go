@@ -14,25 +14,26 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// simDisk is the disk of a simulated host, as one process uses it. The files are real. The disk
-// gives operations their time, lets them fail, and knows which bytes of the log would outlast a
-// power failure.
+// simDisk is a simulated host's disk, as seen by one daemon process. The files are real. simDisk
+// adds latency, injects failures, and tracks which bytes of the log would survive a power failure.
 type simDisk struct {
 	dir     string
-	latency time.Duration // the most that an operation takes
+	latency time.Duration // maximum latency of an operation
 
 	mu        sync.Mutex
 	trouble   diskTrouble
 	changed   chan struct{} // closed and replaced when trouble changes
 	trap      *diskTrap
 	hasFailed bool // some operation has failed
-	isClosing bool // the disk works: a node would give up on it, and leave goroutines behind
-	isLeft    bool // the process was killed; what it still does has no effect on the next one
-	reads     int  // of entries
+	// isClosing suspends all trouble, because a closing node would give up on the disk and leak
+	// goroutines.
+	isClosing bool
+	isLeft    bool // the process was killed, so its operations no longer matter
+	reads     int  // number of entries read
 	segments  map[string]*segmentOnDisk
 }
 
-// diskTrouble is the state of a disk.
+// diskTrouble is a failure mode of a simulated disk.
 type diskTrouble string
 
 const (
@@ -47,7 +48,7 @@ const (
 	diskFailsOpen  diskTrouble = "cannot open a segment"
 )
 
-// errorOf returns the error that the trouble gives an operation.
+// errorOf returns the error that an operation of the given kind gets in this failure mode, or nil.
 func (t diskTrouble) errorOf(kind storage.OperationKind) error {
 	switch {
 	case t == diskIsFull && (kind == storage.OpAllocate || kind == storage.OpSnapshot):
@@ -59,16 +60,16 @@ func (t diskTrouble) errorOf(kind storage.OperationKind) error {
 	return nil
 }
 
-// diskTrap lets something happen just before the next operation of some sort.
+// diskTrap calls spring just before the next disk operation that matches.
 type diskTrap struct {
 	matches func(storage.Operation) bool
 	spring  func()
 }
 
-// segmentOnDisk is a file of the log.
+// segmentOnDisk tracks which contents of a log segment are durable.
 type segmentOnDisk struct {
-	durable []byte      // its beginning, as the disk has it; zeros follow
-	dirty   []diskWrite // what the next sync writes
+	durable []byte      // the synced contents; the rest of the file is zeros
+	dirty   []diskWrite // writes that the next sync makes durable
 }
 
 type diskWrite struct {
@@ -97,14 +98,14 @@ func (d *simDisk) setTrap(t *diskTrap) {
 	d.trap = t
 }
 
-// condition returns the trouble, and whether an operation has ever failed.
+// condition returns the current failure mode, and whether any operation has failed so far.
 func (d *simDisk) condition() (trouble diskTrouble, hasFailed bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.trouble, d.hasFailed
 }
 
-// isFull reports whether the state must not grow.
+// isFull reports whether the disk is too full for the state to grow.
 func (d *simDisk) isFull() bool {
 	trouble, _ := d.condition()
 	return trouble == diskIsFull || trouble == diskLacksRoom
@@ -116,7 +117,7 @@ func (d *simDisk) countReads() int {
 	return d.reads
 }
 
-// operate is the storage.Fault.
+// operate implements storage.Fault. It is called before each disk operation.
 func (d *simDisk) operate(op storage.Operation) error {
 	if op.Kind != storage.OpOpen && op.Kind != storage.OpRead {
 		d.wait(op)
@@ -126,11 +127,13 @@ func (d *simDisk) operate(op storage.Operation) error {
 	if d.isLeft {
 		return nil
 	}
+
 	var err error
 	if !d.isClosing {
 		err = d.trouble.errorOf(op.Kind)
 	}
 	d.hasFailed = d.hasFailed || err != nil
+
 	switch s := d.segments[op.Name]; {
 	case op.Kind == storage.OpRead:
 		d.reads++
@@ -140,13 +143,14 @@ func (d *simDisk) operate(op storage.Operation) error {
 		s.dirty = append(s.dirty, diskWrite{op.Offset, bytes.Clone(op.Data)})
 	case op.Kind == storage.OpSync && err == nil:
 		s.sync()
-	case op.Kind == storage.OpSync: // Linux takes the pages for clean, and reads still get them
+	// after a failed sync, Linux marks the pages clean but keeps them
+	case op.Kind == storage.OpSync:
 		s.dirty = nil
 	}
 	return err
 }
 
-// wait lets the time of an operation pass.
+// wait runs any matching trap, simulates the operation's latency, and blocks while the disk hangs.
 func (d *simDisk) wait(op storage.Operation) {
 	d.mu.Lock()
 	trap := d.trap
@@ -159,12 +163,14 @@ func (d *simDisk) wait(op storage.Operation) {
 	if trap != nil {
 		trap.spring()
 	}
+
 	if op.Kind != storage.OpWrite {
 		time.Sleep(rand.N(d.latency))
 	}
 	if op.Kind == storage.OpSnapshot {
 		time.Sleep(time.Millisecond) // raft names snapshots by the millisecond
 	}
+
 	for {
 		d.mu.Lock()
 		hangs, changed := d.trouble == diskHangs && !d.isClosing, d.changed
@@ -186,8 +192,8 @@ func (s *segmentOnDisk) sync() {
 	s.dirty = nil
 }
 
-// leave copies the files as they are into another directory, and returns the disk for the next
-// process. All goroutines must be blocked.
+// leave copies the files in their current state to dir, and returns the disk for the next process.
+// All goroutines must be blocked.
 func (d *simDisk) leave(dir string) (*simDisk, error) {
 	next := newSimDisk(dir, d.latency)
 	d.mu.Lock()
@@ -201,7 +207,7 @@ func (d *simDisk) leave(dir string) (*simDisk, error) {
 	return next, err
 }
 
-// findUnsynced returns the name of a segment that has bytes which the disk lacks, or "".
+// findUnsynced returns the name of a segment that has data that is not durable, or "".
 func (d *simDisk) findUnsynced() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -217,10 +223,11 @@ func (d *simDisk) findUnsynced() string {
 	return ""
 }
 
-// sectorSize is the most that a disk writes as one.
+// sectorSize is the largest unit that a disk writes atomically.
 const sectorSize = 512
 
-// losePower drops what was not synced, or some sectors of it. No process uses the disk.
+// losePower discards unsynced data, except for the sectors for which keepsSector returns true. No
+// process may be using the disk.
 func (d *simDisk) losePower(keepsSector func() bool) error {
 	for name, s := range d.segments {
 		path := filepath.Join(d.dir, "log", name)
@@ -231,6 +238,7 @@ func (d *simDisk) losePower(keepsSector func() bool) error {
 		} else if err != nil {
 			return err
 		}
+
 		durable := make([]byte, len(cached))
 		copy(durable, s.durable)
 		for at := 0; at < len(cached); at += sectorSize {

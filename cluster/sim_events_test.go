@@ -12,7 +12,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// This file has the things that happen to the hosts of a random run.
+// This file contains the faults and events that a random run injects.
 
 func (r *randomRun) stop(h *simHost) {
 	if !h.isDown() {
@@ -42,7 +42,7 @@ func (r *randomRun) powerOffAll(*simHost) {
 	}
 }
 
-// move gives a host a new address, or that of another host.
+// move gives a host a new address, or swaps its address with another host's.
 func (r *randomRun) move(h *simHost) {
 	r.hasMoved = true
 	h.powerOff()
@@ -55,7 +55,7 @@ func (r *randomRun) move(h *simHost) {
 	h.start()
 }
 
-// takeLeadersAddress lets a host miss an election, and come back where the winner was.
+// takeLeadersAddress makes a host miss an election, and come back at the winner's address.
 func (r *randomRun) takeLeadersAddress(h *simHost) {
 	r.hasMoved = true
 	h.powerOff()
@@ -70,7 +70,8 @@ func (r *randomRun) takeLeadersAddress(h *simHost) {
 	r.startElection(h)
 }
 
-// fallBehind lets a host miss entries and snapshots. A leader appends entries of its own meanwhile.
+// fallBehind partitions a host so that it misses entries and snapshots. If it was the leader, it
+// keeps appending entries of its own meanwhile.
 func (r *randomRun) fallBehind(h *simHost) {
 	r.split([]*simHost{h}, r.hosts)
 	r.burst(h)
@@ -82,6 +83,7 @@ func (r *randomRun) fallBehind(h *simHost) {
 			r.snapshot(l)
 		}
 	}
+
 	switch r.random.IntN(4) {
 	case 0:
 		r.troubleDisk(h)
@@ -93,8 +95,8 @@ func (r *randomRun) fallBehind(h *simHost) {
 	r.pause(time.Duration(r.random.Int64N(int64(8 * time.Second))))
 }
 
-// deposeLeader lets another host be elected while the leader goes on writing, and lets the two meet
-// before the old one has stepped down.
+// deposeLeader gets another host elected while the leader keeps writing, and reconnects the two
+// before the old leader has stepped down.
 func (r *randomRun) deposeLeader(*simHost) {
 	leader := r.leader()
 	if leader == nil {
@@ -104,6 +106,7 @@ func (r *randomRun) deposeLeader(*simHost) {
 	if len(followers) == 0 {
 		return
 	}
+
 	r.isBusy.Store(r.random.IntN(3) > 0)
 	if r.random.IntN(2) == 0 {
 		r.split(slices.DeleteFunc(slices.Clone(r.hosts), func(h *simHost) bool { return slices.Contains(followers, h) }), followers)
@@ -115,6 +118,7 @@ func (r *randomRun) deposeLeader(*simHost) {
 			time.Sleep(rand.N(pace))
 		}
 	})
+
 	r.startElection(choose(r.random, followers...))
 	r.pause(time.Duration(r.random.Int64N(int64(defaultLeaderTimeout))))
 	r.network.Heal()
@@ -157,14 +161,15 @@ func (r *randomRun) resetConnections(h *simHost) {
 	}
 }
 
-// messageKind is a kind of raft's messages.
+// messageKind is a class of Raft messages that the simulation can delay.
 type messageKind struct {
 	name    string
-	oneIn   int // so few of them are delayed
+	oneIn   int // one in this many is delayed
 	matches func(data []byte) bool
 }
 
-// hasField returns whether a message of raft has a field. raft encodes the names of the fields too.
+// hasField returns a predicate that matches Raft messages with the named field. It works because
+// raft's encoding includes field names.
 func hasField(name string) func([]byte) bool {
 	return func(data []byte) bool { return bytes.Contains(data, []byte(name)) }
 }
@@ -183,8 +188,8 @@ var (
 	}
 )
 
-// delay lets some messages of one kind come seconds late, or never. Their senders give up and
-// repeat them over new connections.
+// delay makes some messages of one kind arrive seconds late, or never. Their senders time out and
+// resend them over new connections.
 func (r *randomRun) delay(kind messageKind) {
 	r.logf("delay %s", kind.name)
 	r.network.SetLoss(func(_, _ string, data []byte) time.Duration {
@@ -205,7 +210,7 @@ func (r *randomRun) troubleDisk(h *simHost) {
 	h.disk.setTrouble(trouble)
 }
 
-// diskMoment is a sort of operation before which a fault does much harm.
+// diskMoment is a class of disk operations just before which a fault is especially harmful.
 type diskMoment struct {
 	name    string
 	matches func(storage.Operation) bool
@@ -226,7 +231,8 @@ func (r *randomRun) trapDisk(h *simHost, moment diskMoment, spring func()) {
 	h.disk.setTrap(&diskTrap{moment.matches, spring})
 }
 
-// trapDisks lets a fault hit a host at one of the next such moments in the cluster.
+// trapDisks injects a fault into whichever host performs one of the next few matching disk
+// operations.
 func (r *randomRun) trapDisks(moment diskMoment) {
 	left := choose(r.random, 1, 1, 2, 3, 5)
 	for _, h := range r.hosts {
@@ -246,7 +252,7 @@ func (r *randomRun) trapDisks(moment diskMoment) {
 	}
 }
 
-// hit lets something happen to a host in the midst of an operation of its disk.
+// hit injects a random fault while h is in the middle of a disk operation.
 func (r *randomRun) hit(h *simHost) {
 	r.victims = []*simHost{h}
 	switch r.random.IntN(6) {
@@ -268,7 +274,7 @@ func (r *randomRun) hit(h *simHost) {
 	}
 }
 
-// operate lets an operator do something on a host, in the background.
+// operate runs an operator action on a host, in the background.
 func (r *randomRun) operate(h *simHost, f func(context.Context, *Node) error) {
 	if n := h.node(); n != nil && n.IsReady() {
 		r.goroutines.Go(func() {
@@ -285,7 +291,7 @@ func (r *randomRun) transfer(*simHost) {
 	}
 }
 
-// startElection is what a voter does that has missed the leader a moment before it heard of it.
+// startElection makes h campaign, like a voter that timed out just before it heard from the leader.
 func (r *randomRun) startElection(h *simHost) {
 	if n := h.node(); n != nil && n.replica.raft.State() != raft.Leader {
 		r.goroutines.Go(func() { n.elector.startElection("") })
@@ -307,7 +313,8 @@ func (r *randomRun) join(*simHost) {
 	}
 }
 
-// growWhileAway adds hosts while a voter is down. Then the former voters fail.
+// growWhileAway adds hosts while one voter is down, and marks the other original voters to fail
+// next.
 func (r *randomRun) growWhileAway(*simHost) {
 	if leader := r.leader(); leader != nil && len(r.otherVoters(leader)) > 0 {
 		followers := r.otherVoters(leader)
@@ -319,8 +326,8 @@ func (r *randomRun) growWhileAway(*simHost) {
 	}
 }
 
-// leaveBareMajority cuts the leader off from a minority of the voters, and troubles the disk of
-// another one.
+// leaveBareMajority partitions the leader from a minority of the voters, and makes another voter's
+// disk fail.
 func (r *randomRun) leaveBareMajority(*simHost) {
 	if leader := r.leader(); leader != nil && len(r.otherVoters(leader)) > 1 {
 		followers := r.otherVoters(leader)
@@ -331,8 +338,8 @@ func (r *randomRun) leaveBareMajority(*simHost) {
 	}
 }
 
-// hideVote adds a host that does not learn of its vote before the leader fails. The others must
-// elect another one promptly.
+// hideVote adds a host that does not learn of its promotion before the leader fails. The remaining
+// hosts must elect a new leader promptly.
 func (r *randomRun) hideVote() {
 	leader := r.leader()
 	if leader == nil {
@@ -340,6 +347,7 @@ func (r *randomRun) hideVote() {
 	}
 	n, address := leader.node(), r.addHost().ip
 	before := len(n.roster.voters())
+
 	r.network.SetLoss(func(_, to string, data []byte) time.Duration {
 		if to == address && hasField("Suffrage")(data) && len(n.roster.voters()) > before {
 			return time.Minute
@@ -350,14 +358,15 @@ func (r *randomRun) hideVote() {
 	if len(n.roster.voters()) == before {
 		return
 	}
+
 	r.awaitCommit(commitLimit)
 	leader.powerOff()
 	r.network.SetLoss(nil)
 	r.awaitCommit(r.promptly(3 * defaultLeaderTimeout))
 }
 
-// failWhileTakingAVote lets the leader reach only one voter from the moment at which it takes the
-// vote of that one.
+// failWhileTakingAVote partitions the leader from all hosts but one voter, just as it starts to
+// demote that voter.
 func (r *randomRun) failWhileTakingAVote(*simHost) {
 	leader := r.leader()
 	if leader == nil || len(r.otherVoters(leader)) == 0 {
@@ -365,6 +374,7 @@ func (r *randomRun) failWhileTakingAVote(*simHost) {
 	}
 	n, h := leader.node(), choose(r.random, r.otherVoters(leader)...)
 	r.join(nil)
+
 	leader.disk.setTrap(&diskTrap{
 		func(op storage.Operation) bool {
 			return writesConfiguration.matches(op) && len(n.roster.voters())%2 == 0
@@ -376,6 +386,7 @@ func (r *randomRun) failWhileTakingAVote(*simHost) {
 			})
 		},
 	})
+
 	if r.random.IntN(2) == 0 {
 		r.pause(r.promptly(time.Second))
 		r.leave(h)
@@ -402,7 +413,7 @@ func (r *randomRun) remove(h *simHost) {
 	r.operate(r.anyHost(), func(ctx context.Context, n *Node) error { return n.RemoveHost(ctx, h.name, force) })
 }
 
-// burst proposes more entries than one message has.
+// burst proposes a burst of entries, sometimes more than fit in one message.
 func (r *randomRun) burst(h *simHost) {
 	if n := h.node(); n != nil && n.IsReady() {
 		proposeEmpty(n, choose(r.random, 5, 20, 150))

@@ -16,11 +16,11 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// Each test in this file leads a simulated cluster into one fault of raft (see
-// internal/raftadapter/README.md). The simulation checks safety by itself meanwhile.
+// Each test in this file steers a simulated cluster into one of raft's known problems (see
+// internal/raftadapter/README.md). The simulation checks safety throughout.
 
-// simulateFault runs a test on a cluster of so many hosts, the first of which leads. change may
-// change the options before; it may be nil.
+// simulateFault runs test on a simulated cluster with the given number of hosts, the first of which
+// is the leader. change, if not nil, adjusts the options first.
 func simulateFault(t *testing.T, hosts int, change func(*simOptions), test func(*simulation, []*simHost)) {
 	o := simOptions{
 		seed: 1, voters: 3, spares: 2, goneAfter: time.Minute, ttl: shortestTTL, network: time.Millisecond, disk: time.Millisecond,
@@ -40,10 +40,10 @@ func simulateFault(t *testing.T, hosts int, change func(*simOptions), test func(
 
 func fiveVoters(o *simOptions) { o.voters = 5 }
 
-// outrunAbsentHosts lets a leader drop entries that the hosts lack which are away.
+// outrunAbsentHosts makes the leader compact entries that the absent hosts still need.
 func (s *simulation) outrunAbsentHosts(leader *simHost) {
 	s.awaitCommit(commitLimit)
-	// the message that the leader repeats for them is made
+	// Wait until raft has built the message that it keeps retrying for those hosts.
 	s.pause(2 * raftadapter.TransportTimeout)
 	proposeEmpty(leader.node(), 100)
 	s.awaitCommit(commitLimit)
@@ -62,8 +62,8 @@ func TestPromptRecovery(t *testing.T) {
 	}
 }
 
-// The leader reaches only two of the other four voters, and the disk of one of them fails. The
-// other one would vote for nobody as long as it hears the leader.
+// The leader can reach only two of the other four voters, and one of those has a failing disk. The
+// leader must step down, because the other one would vote for nobody while it has a leader.
 func TestVoterThatStoresNothingKeepsNoLeaderInOffice(t *testing.T) {
 	for _, trouble := range []diskTrouble{diskHangs, diskFailsWrite} {
 		t.Run(string(trouble), func(t *testing.T) {
@@ -78,7 +78,8 @@ func TestVoterThatStoresNothingKeepsNoLeaderInOffice(t *testing.T) {
 	}
 }
 
-// As above, but the voter's disk fails when it stores a term, so it never attempts an append.
+// A voter whose disk hangs while it stores a term never attempts an append. It must still not keep
+// a leader in office that cannot commit.
 func TestVoterThatCannotStoreItsTermKeepsNoLeaderInOffice(t *testing.T) {
 	simulateFault(t, 5, fiveVoters, func(s *simulation, _ []*simHost) {
 		leader, followers := s.settle()
@@ -90,7 +91,8 @@ func TestVoterThatCannotStoreItsTermKeepsNoLeaderInOffice(t *testing.T) {
 	})
 }
 
-// The leader has the longest log and cannot read it, so it can bring no follower up to date.
+// The host with the longest log cannot read it, so as the leader it could not bring any follower up
+// to date.
 func TestHostThatCannotReadItsLogDoesNotStand(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		h[1].powerOff()
@@ -118,13 +120,14 @@ func TestLeaderBehindFirewallHandsOver(t *testing.T) {
 	})
 }
 
-// The leader gives up on its first snapshot and sends another one. TCP delivers the first after the
-// receiver has acknowledged further entries, which only the leader has too.
+// The leader gives up on its first snapshot and sends another. TCP then delivers the first, after
+// the receiver has acknowledged later entries that only it and the leader have.
 func TestLateSnapshotKeepsAcknowledgedEntries(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		leader, receiver, other := h[0], h[1], h[2]
 		receiver.kill()
 		s.outrunAbsentHosts(leader)
+
 		var delayed atomic.Int32
 		s.network.SetLoss(func(_, _ string, data []byte) time.Duration {
 			if snapshotMessages.matches(data) && delayed.Add(1) == 1 {
@@ -132,6 +135,7 @@ func TestLateSnapshotKeepsAcknowledgedEntries(t *testing.T) {
 			}
 			return 0
 		})
+
 		receiver.start()
 		s.awaitCatchUp(commitLimit, receiver)
 		s.split([]*simHost{other}, h)
@@ -141,6 +145,7 @@ func TestLateSnapshotKeepsAcknowledgedEntries(t *testing.T) {
 		if first, last := receiver.node().Status().First, receiver.node().Status().Last; delayed.Load() != 2 || first == 0 || first > acknowledged || last < acknowledged {
 			t.Errorf("after %d snapshots the log has entries %d to %d, and %d was acknowledged", delayed.Load(), first, last, acknowledged)
 		}
+
 		leader.powerOff()
 		s.network.Heal()
 		s.awaitCommit(commitLimit)
@@ -167,7 +172,8 @@ func TestLeaderUsesNoConfigurationThatItFailedToStore(t *testing.T) {
 	})
 }
 
-// A voter is down while two hosts get votes. Later these three are all that is left of five.
+// A voter is down while two new hosts are promoted. Later, these three are the only survivors of
+// five voters.
 func TestVoterWithOldConfigurationVotes(t *testing.T) {
 	simulateFault(t, 3, fiveVoters, func(s *simulation, h []*simHost) {
 		h[1].kill()
@@ -179,14 +185,15 @@ func TestVoterWithOldConfigurationVotes(t *testing.T) {
 	})
 }
 
-// A host gets a vote and is cut off before it learns of that. Later the majority needs it.
+// A host is promoted, but the leader fails before the host learns of that. The quorum then needs
+// its vote.
 func TestVoterThatDoesNotKnowOfItsVoteVotes(t *testing.T) {
 	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
 		third := s.addHost()
 		daemon := third.daemon
 		s.network.SetLoss(func(_, to string, data []byte) time.Duration {
 			n := daemon.node.Load()
-			// a voter in raft's encoding
+			// This matches the host as a voter in raft's encoding of a configuration.
 			if to == third.ip && n != nil && bytes.Contains(data, []byte(n.id()+"\xa8Suffrage\x00")) {
 				return time.Minute
 			}
@@ -203,7 +210,8 @@ func TestVoterThatDoesNotKnowOfItsVoteVotes(t *testing.T) {
 	})
 }
 
-// The leader takes the vote of one of four voters and fails. No other voter has got that entry.
+// The leader demotes one of four voters and then fails, before the remaining voters have received
+// that entry.
 func TestVoterThatIsAboutToLoseItsVoteBlocksNoElection(t *testing.T) {
 	simulateFault(t, 4, fiveVoters, func(s *simulation, h []*simHost) {
 		leader := h[0].node()
@@ -215,7 +223,7 @@ func TestVoterThatIsAboutToLoseItsVoteBlocksNoElection(t *testing.T) {
 	})
 }
 
-// One of two voters leaves, and the other one fails as soon as that one has stopped.
+// One of two voters leaves, and the other fails as soon as the first has stopped.
 func TestHostThatHasLeftIsNotNeeded(t *testing.T) {
 	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
 		leaver, disk := h[1].node(), h[0].disk
@@ -223,7 +231,7 @@ func TestHostThatHasLeftIsNotNeeded(t *testing.T) {
 			func(op storage.Operation) bool { return hasField("Suffrage")(op.Data) && h[1].isRemoved() },
 			func() { disk.setTrouble(diskHangs) },
 		})
-		// the answer does not come
+		// This call never gets a response.
 		s.goroutines.Go(func() { _ = leaver.Leave(context.Background()) })
 		s.within(commitLimit, "the removal", h[1].isRemoved)
 		s.pause(time.Second)
@@ -235,7 +243,7 @@ func TestHostThatHasLeftIsNotNeeded(t *testing.T) {
 	})
 }
 
-// A removal that was left half done would let the leader give the vote back to a host that stops.
+// A half-finished removal would let the leader promote a host that is about to stop.
 func TestRemovalIsCompletedAfterItsCallerGaveUp(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		leader, id := h[0].node(), h[2].id
@@ -254,7 +262,8 @@ func TestRemovalIsCompletedAfterItsCallerGaveUp(t *testing.T) {
 	})
 }
 
-// Gossip takes a voter for alive whose disk fails. The vote of a third one must stay then.
+// Gossip reports a voter as alive although its disk is failing. The leader must not demote the
+// third voter meanwhile.
 func TestVoteStaysWhileTheOthersAreNoMajority(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		h[1].disk.setTrouble(diskFailsWrite)
@@ -268,7 +277,7 @@ func TestVoteStaysWhileTheOthersAreNoMajority(t *testing.T) {
 	})
 }
 
-// The successor would rather not lead, and must not hand the leadership back.
+// The successor has VoteNever, but must not hand leadership back to the departing host.
 func TestLastVoterLeavesBesideUnwillingHost(t *testing.T) {
 	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
 		h[1].vote = VoteNever
@@ -286,7 +295,8 @@ func TestLastVoterLeavesBesideUnwillingHost(t *testing.T) {
 	})
 }
 
-// The leader begins a transfer that cannot succeed, steps down, and is elected again.
+// The leader starts a transfer that cannot succeed, steps down, and is reelected. It must accept
+// proposals again.
 func TestLeaderLeadsAfterAFailedTransfer(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		leader := h[0].node()
@@ -306,7 +316,7 @@ func TestLeaderLeadsAfterAFailedTransfer(t *testing.T) {
 	})
 }
 
-// A deposed leader must cut off the end of its log while its disk fails.
+// A deposed leader has to truncate its log while its disk is failing.
 func TestVoterGoesOnAfterItsDiskFailedAtACut(t *testing.T) {
 	for _, trouble := range []diskTrouble{diskFailsWrite, diskIsFull, diskFailsOpen} {
 		t.Run(string(trouble), func(t *testing.T) {
@@ -337,7 +347,7 @@ func TestSpareDoesNotVerifyADeposedLeader(t *testing.T) {
 	})
 }
 
-// Nothing answers at the old addresses, and the logs have several of them for each host.
+// Nothing responds at the old addresses, and the logs contain several old addresses for each host.
 func TestHostsMoveTogether(t *testing.T) {
 	simulateFault(t, 7, nil, func(s *simulation, h []*simHost) {
 		for range 4 {
@@ -348,8 +358,8 @@ func TestHostsMoveTogether(t *testing.T) {
 	})
 }
 
-// The next run of a host has another address, and another host fails before the cluster has listed
-// that. Gossip rejects the address until the old one has been silent for seconds.
+// A host reloads onto a new address, and another host fails before the cluster has recorded it.
+// Gossip rejects the new address until the old one has been unresponsive for seconds.
 func TestSessionOutlivesNewAddressBesideFailure(t *testing.T) {
 	for _, c := range []struct {
 		name                        string
@@ -382,7 +392,7 @@ func TestSessionOutlivesNewAddressBesideFailure(t *testing.T) {
 	}
 }
 
-// The only host is killed between a write and its sync, or after a sync that failed. The next run
+// The only host is killed between a write and its fsync, or after a failed fsync. The next daemon
 // commits that entry, and then the power fails.
 func TestRecoveredEntriesAreOnDisk(t *testing.T) {
 	for _, trouble := range []diskTrouble{diskHangs, diskFailsSync} {
@@ -422,14 +432,14 @@ func TestHostThatCannotReadItsLogGoesOnLater(t *testing.T) {
 	})
 }
 
-// A follower writes a snapshot of its own while the leader's arrives.
+// A follower is writing its own snapshot when a newer one arrives from the leader.
 func TestOwnSnapshotDoesNotReplaceALaterOne(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		follower := h[1].node()
 		s.split(h[1:2], h)
 		s.outrunAbsentHosts(h[0])
 		h[1].disk.setTrap(&diskTrap{func(op storage.Operation) bool { return op.Kind == storage.OpSnapshot }, func() { time.Sleep(4 * time.Second) }})
-		s.goroutines.Go(func() { _ = follower.Snapshot() }) // the end of the log shows its effect
+		s.goroutines.Go(func() { _ = follower.Snapshot() }) // its effect is checked below
 		s.network.Heal()
 		s.pause(8 * time.Second)
 		s.awaitCatchUp(commitLimit, h...)
@@ -450,7 +460,7 @@ func TestLateTransferIsRefused(t *testing.T) {
 	})
 }
 
-// raft's main goroutine repeats the write of a term, and then the daemon is stopped.
+// The daemon must be able to stop while raft's main goroutine is retrying the write of a term.
 func TestHostStopsWhileItsDiskFails(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		h[1].disk.setTrouble(diskFails)
@@ -460,7 +470,8 @@ func TestHostStopsWhileItsDiskFails(t *testing.T) {
 	})
 }
 
-// The followers answer heartbeats, but their disks hang. So the change is never committed.
+// The followers acknowledge heartbeats, but their disks hang, so the membership change never
+// commits.
 func TestLeaderStopsDuringAChangeOfTheMembers(t *testing.T) {
 	simulateFault(t, 4, nil, func(s *simulation, h []*simHost) {
 		leader, done := h[0].node(), make(chan error, 1)
@@ -475,7 +486,7 @@ func TestLeaderStopsDuringAChangeOfTheMembers(t *testing.T) {
 	})
 }
 
-// The connections that raft keeps for votes are broken, which it notices only when it uses them.
+// Raft's pooled connections are broken, which it discovers only when it requests votes over them.
 func TestElectionSucceedsOverBrokenConnections(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		must(t, h[0].node().replica.raft.LeadershipTransferToServer(transferTimeout, h[1].id))

@@ -13,27 +13,27 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// simHistory has what all hosts of a simulation have done, in all their runs. It checks safety at
-// each thing that it is told.
+// simHistory records what all hosts in a simulation have done, across restarts, and checks safety
+// as each event is recorded.
 type simHistory struct {
 	failTest       func(format string, args ...any)
-	hasLostEntries atomic.Bool // see rollBackDisk; the checks no longer hold
+	hasLostEntries atomic.Bool // disables the checks; see rollBackDisk
 
 	mu       sync.Mutex
 	leaders  map[uint64]string        // by term
-	entries  map[uint64]uint64        // by index: a hash of the changes, 0 if there were none
-	digests  map[uint64][32]byte      // of the state, by index
-	sessions map[uint64]time.Time     // by session: when a host first applied its end
-	leases   map[uint64]time.Time     // by session: the end of its longest lease
+	entries  map[uint64]uint64        // by index: hash of the changes, or 0 if none
+	digests  map[uint64][32]byte      // state digest, by index
+	sessions map[uint64]time.Time     // when a host first applied each session's end
+	leases   map[uint64]time.Time     // latest lease expiry of each session
 	members  map[uint64][]raft.Server // raft's configuration, by index
 	requests map[voteRequest]bool
-	removed  map[string]bool // the IDs of the hosts that were removed
-	written  map[uint64]bool // the numbers of the writes that some host has applied
+	removed  map[string]bool // IDs of removed hosts
+	written  map[uint64]bool // numbers of the writes that some host has applied
 
 	lastMembers      uint64    // the highest index in members
-	lastTerm         uint64    // the highest that had a leader
-	lastIndex        uint64    // the highest that a host has applied
-	lastAcknowledged time.Time // when the newest write that was acknowledged began
+	lastTerm         uint64    // the highest term that had a leader
+	lastIndex        uint64    // the highest index that any host has applied
+	lastAcknowledged time.Time // start time of the newest acknowledged write
 }
 
 func newSimHistory(fail func(string, ...any)) *simHistory {
@@ -50,8 +50,8 @@ func (h *simHistory) fail(format string, args ...any) {
 	}
 }
 
-// noteLeader checks that a term has one leader, and that the log of the newest leader is long
-// enough for all that is committed.
+// noteLeader checks that each term has only one leader, and that a new leader's log is long enough
+// to contain all committed entries.
 func (h *simHistory) noteLeader(host string, term, logEnd uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -64,17 +64,17 @@ func (h *simHistory) noteLeader(host string, term, logEnd uint64) {
 	h.leaders[term], h.lastTerm = host, max(h.lastTerm, term)
 }
 
-// noteApplied checks that each entry after one index, up to another, has the same effect on every
-// host. So a host that lacks an entry, or has another one in its place, is noticed even if its
-// state is the same again afterwards.
+// noteApplied checks that each entry in (after, last] has the same effect on every host. This
+// detects a missing or different entry even if the states converge again afterwards.
 func (h *simHistory) noteApplied(host string, after, last uint64, changes []state.Change) {
 	hashes := map[uint64]uint64{}
 	for _, c := range changes {
 		sum := fnv.New64()
-		// a hash takes everything
+		// Writing to a hash never fails.
 		_, _ = fmt.Fprint(sum, hashes[c.Index], c.Kind, c.Code, c.Session, c.Nonce, c.Host)
 		hashes[c.Index] = sum.Sum64()
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for index := after + 1; index <= last; index++ {
@@ -83,6 +83,7 @@ func (h *simHistory) noteApplied(host string, after, last uint64, changes []stat
 		}
 		h.entries[index] = hashes[index]
 	}
+
 	for _, c := range changes {
 		if _, hasEnded := h.sessions[c.Session]; c.Kind == state.SessionEnded && !hasEnded {
 			h.sessions[c.Session] = time.Now()
@@ -106,7 +107,8 @@ func (h *simHistory) noteState(host string, view *state.View) {
 	h.digests[view.Index()], h.lastIndex = digest, max(h.lastIndex, view.Index())
 }
 
-// noteMembers checks that all hosts whose logs end at a committed entry have the same members.
+// noteMembers checks that all hosts whose logs end at the same committed entry have the same Raft
+// configuration.
 func (h *simHistory) noteMembers(host string, index uint64, members []raft.Server) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -116,7 +118,8 @@ func (h *simHistory) noteMembers(host string, index uint64, members []raft.Serve
 	h.members[index], h.lastMembers = members, max(h.lastMembers, index)
 }
 
-// lastVoters returns the last committed entry whose members are known, and how many of them vote.
+// lastVoters returns the highest committed index whose configuration is known, and the number of
+// voters in it.
 func (h *simHistory) lastVoters() (index uint64, voters int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -128,7 +131,7 @@ func (h *simHistory) lastVoters() (index uint64, voters int) {
 	return h.lastMembers, voters
 }
 
-// voteRequest is a request for a vote that some host has got.
+// voteRequest identifies a vote request that some host has received.
 type voteRequest struct {
 	candidate string
 	term      uint64
@@ -146,8 +149,8 @@ func (h *simHistory) hasAsked(candidate string, term uint64) bool {
 	return h.requests[voteRequest{candidate, term}]
 }
 
-// noteAcknowledged checks that a write was applied before it was acknowledged. noteApplied makes
-// sure from then on that no host goes past it without it.
+// noteAcknowledged checks that a write was applied before it was acknowledged. From then on,
+// noteApplied ensures that no host skips it.
 func (h *simHistory) noteAcknowledged(host string, number uint64, began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -159,7 +162,7 @@ func (h *simHistory) noteAcknowledged(host string, number uint64, began time.Tim
 	}
 }
 
-// noteLease checks that no lease lasts longer than its session.
+// noteLease checks that no lease outlasts its session.
 func (h *simHistory) noteLease(session uint64, end time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -173,7 +176,7 @@ func (h *simHistory) checkLease(session uint64) {
 	}
 }
 
-// progress returns how far the cluster has come.
+// progress returns the highest applied index, and the start time of the newest acknowledged write.
 func (h *simHistory) progress() (lastIndex uint64, lastAcknowledged time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// The tests in this file are about a cluster that looks after itself while disks fill up and
-// machines come and go. Random runs have such faults too.
+// These tests check that a cluster manages itself while disks fill up and machines come and go.
+// Random runs inject the same faults.
 
-// turnMinorityOff lets voters be gone until about the time at which they lose their votes.
+// turnMinorityOff powers off a minority of the voters until about the time that they would be
+// demoted.
 func (r *randomRun) turnMinorityOff(*simHost) {
 	if leader := r.leader(); leader != nil {
 		followers := r.otherVoters(leader)
@@ -21,7 +22,7 @@ func (r *randomRun) turnMinorityOff(*simHost) {
 	}
 }
 
-// fillLeader lets the leader run out of room, until about the time at which it makes way.
+// fillLeader fills the leader's disk, and waits until shortly before it would transfer leadership.
 func (r *randomRun) fillLeader(*simHost) {
 	if leader := r.leader(); leader != nil {
 		leader.disk.setTrouble(diskLacksRoom)
@@ -29,14 +30,16 @@ func (r *randomRun) fillLeader(*simHost) {
 	}
 }
 
-// fillLeadersDisk wants a leader with a full disk to make way, and the other hosts to have room.
+// fillLeadersDisk checks that a leader with a full disk transfers leadership, so that the other
+// hosts can grow the state again.
 func fillLeadersDisk(s *simulation) bool {
 	var full *simHost
 	if !s.outliveLeader(defaultLeaderTimeout, func(h *simHost) { full = h; h.disk.setTrouble(diskLacksRoom) }) {
 		return false
 	}
 	limit := s.promptly(2 * fullCheckPeriod)
-	if last := full.node().leadershipManager.lastYield.Load(); last != nil { // earlier in a random run
+	// from earlier in a random run
+	if last := full.node().leadershipManager.lastYield.Load(); last != nil {
 		limit += max(time.Until(last.Add(sessionsPerYield*s.options.ttl)), 0)
 	}
 	s.within(limit, "another leader", func() bool { return s.leader() != nil && s.leader() != full })
@@ -49,7 +52,7 @@ func fillLeadersDisk(s *simulation) bool {
 	return true
 }
 
-// awaitVoters waits until the leader has so many voters, and that failure tolerance.
+// awaitVoters waits until the leader reports the given number of voters and failure tolerance.
 func (s *simulation) awaitVoters(limit time.Duration, voters, tolerance int) {
 	s.t.Helper()
 	s.within(limit, "the voters and the failure tolerance", func() bool {
@@ -63,7 +66,7 @@ func TestVotersThatAreGoneLoseTheirVotes(t *testing.T) {
 		s.awaitVoters(0, 5, 2)
 		h[4].powerOff()
 		s.pause(3 * goneAfter)
-		s.awaitVoters(0, 5, 1) // four voters would tolerate no more
+		s.awaitVoters(0, 5, 1) // shrinking to four voters would not help
 		h[3].powerOff()
 		s.pause(goneAfter)
 		s.awaitVoters(0, 5, 0)
@@ -79,8 +82,8 @@ func TestVotersThatAreGoneLoseTheirVotes(t *testing.T) {
 	})
 }
 
-// The hosts that were stopped first still take themselves for voters, and are a majority of the
-// five together with one of the others.
+// The hosts that were stopped first still believe that they are voters. Together with one other
+// host they would be a majority of the original five, but they must not elect a leader.
 func TestLastVotersAreNeededAfterASlowShutdown(t *testing.T) {
 	simulateFault(t, 5, fiveVoters, func(s *simulation, h []*simHost) {
 		h[3].powerOff()
@@ -136,7 +139,7 @@ func TestFullLeaderStaysIfNoVoterHasRoom(t *testing.T) {
 	})
 }
 
-// The disk of whichever host leads fills up, and the other disks have room again.
+// Each new leader's disk fills up, while the previous leader's recovers.
 func TestDisksThatFillInTurnLetSessionsExpire(t *testing.T) {
 	simulateFault(t, 4, func(o *simOptions) { o.ttl = 20 * time.Second }, func(s *simulation, h []*simHost) {
 		leader, _ := s.settle()
@@ -163,8 +166,8 @@ func TestDisksThatFillInTurnLetSessionsExpire(t *testing.T) {
 	})
 }
 
-// The relayed host loses its relay together with the leader. It must not wait for that dead host
-// again while the others elect a new leader.
+// The relayed host's relay is the leader, which fails. The host must not wait for that dead host a
+// second time while the others elect a new leader.
 func TestRelayedHostFollowsTheNextLeaderPromptly(t *testing.T) {
 	simulateFault(t, 4, func(o *simOptions) { o.spares = NoSpares }, func(s *simulation, h []*simHost) {
 		s.settle()

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// migrate restarts a host with a new machine UUID, a new address, or both.
+// migrate powers off a host and gives it a new machine UUID, a new address, or both.
 func (h *simHost) migrate(changesMachine, changesAddress bool) {
 	h.powerOff()
 	if changesMachine {

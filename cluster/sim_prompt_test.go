@@ -10,12 +10,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// A cluster that recovers only after ten seconds has lost all locks. So each random run ends with a
-// single ordinary fault, from which the cluster must recover promptly, whatever came before.
+// A cluster that takes ten seconds to recover loses all its locks. So each random run ends with one
+// ordinary fault, from which the cluster must recover promptly, whatever happened before.
 
 var promptChecks = []struct {
 	name string
-	run  func(*simulation) (suits bool) // does nothing if the cluster does not suit it
+	run  func(*simulation) (suits bool) // returns false if the check does not apply to this cluster
 }{
 	{"the leader fails", failLeader},
 	{"the leader's disk fails", failLeadersDisk},
@@ -30,8 +30,8 @@ var promptChecks = []struct {
 	{"the leader's disk fills up", fillLeadersDisk},
 }
 
-// settle waits until the timeouts of earlier faults are over. It returns the leader and the other
-// voters.
+// settle waits until the timeouts from earlier faults have passed. It returns the leader and the
+// other voters.
 func (s *simulation) settle() (leader *simHost, followers []*simHost) {
 	s.t.Helper()
 	s.writePause.Store(0)
@@ -42,7 +42,7 @@ func (s *simulation) settle() (leader *simHost, followers []*simHost) {
 	return leader, s.otherVoters(leader)
 }
 
-// promptly returns a time, and that for some dozen messages and writes.
+// promptly returns d plus enough time for a few dozen messages and disk writes.
 func (s *simulation) promptly(d time.Duration) time.Duration {
 	return d + 30*(s.options.network+s.options.disk)
 }
@@ -53,21 +53,22 @@ func proposeEmpty(n *Node, entries int) {
 	}
 }
 
-// The shortest sessions that outlive a leader that fails, and one whose disk hangs. The page
-// cmd/manual/production.md names them.
+// The shortest session TTLs that survive a leader failure and a hung leader disk, respectively.
+// cmd/manual/production.md quotes them.
 const (
 	shortestTTL = 4 * time.Second
 	hangTTL     = 7 * time.Second
 )
 
-// outliveLeader lets the leader fail at any moment between two heartbeats. Another one must commit
-// in time, and the other hosts must keep their sessions.
+// outliveLeader makes the leader fail at a random point between two heartbeats. The cluster must
+// commit again within limit, and the other hosts must keep their sessions.
 func (s *simulation) outliveLeader(limit time.Duration, fail func(leader *simHost)) (suits bool) {
 	s.t.Helper()
 	leader, followers := s.settle()
 	if len(followers) < 2 {
 		return false
 	}
+
 	s.pause(time.Duration(s.random.Int64N(int64(2 * time.Second))))
 	sessions := map[*simHost]uint64{}
 	for _, h := range s.hosts {
@@ -75,6 +76,7 @@ func (s *simulation) outliveLeader(limit time.Duration, fail func(leader *simHos
 			sessions[h] = h.daemon.currentSession()
 		}
 	}
+
 	fail(leader)
 	s.awaitCommit(s.promptly(limit))
 	s.pause(s.options.ttl)
@@ -112,7 +114,8 @@ func cutFollowerInBurst(s *simulation) bool {
 	return true
 }
 
-// keepFollowerAway is a rolling restart, in which the majority needs a host as soon as it is back.
+// keepFollowerAway simulates a rolling restart, in which the quorum needs a host as soon as it is
+// back.
 func keepFollowerAway(s *simulation) bool {
 	_, followers := s.settle()
 	if len(followers) < 2 {
@@ -139,7 +142,8 @@ func transferBesideDeadVoter(s *simulation) bool {
 	if len(followers) < 2 {
 		return false
 	}
-	leader.daemon.process.ResetConnections() // the others still have those of earlier elections
+	// the other hosts keep connections from earlier elections
+	leader.daemon.process.ResetConnections()
 	s.pause(s.promptly(3 * time.Second))
 	followers[0].powerOff()
 	s.goroutines.Go(leader.node().leadershipManager.transferLeadership)
@@ -159,7 +163,7 @@ func shutLeaderIn(s *simulation) bool {
 	return true
 }
 
-// putSpareAhead gives a spare the term that a voter has after many elections that it has lost.
+// putSpareAhead gives a spare a much later term, such as a voter reaches after many lost elections.
 func putSpareAhead(s *simulation) bool {
 	leader, followers := s.settle()
 	for _, h := range s.hosts {
@@ -177,12 +181,14 @@ func putSpareAhead(s *simulation) bool {
 	return false
 }
 
-// stallSnapshot lets the leader fail in the midst of a snapshot, whose receiver the majority needs.
+// stallSnapshot makes the leader fail in the middle of sending a snapshot to a host that the quorum
+// needs.
 func stallSnapshot(s *simulation) bool {
 	leader, followers := s.settle()
 	if len(followers) != 2 {
 		return false
 	}
+
 	n := leader.node()
 	must(s.t, n.Snapshot())
 	list, err := n.data.Snapshots.List()
@@ -192,9 +198,10 @@ func stallSnapshot(s *simulation) bool {
 		SnapshotVersion: raft.SnapshotVersionMax, Term: n.replica.raft.CurrentTerm(), LastLogIndex: n.replica.raft.LastIndex() + 1000, Size: 1 << 20,
 		LastLogTerm: list[0].Term, Configuration: raft.EncodeConfiguration(list[0].Configuration),
 	}
-	s.goroutines.Go(func() { // it has no data, so the receiver waits
+	s.goroutines.Go(func() { // no data is sent, so the receiver blocks
 		_ = n.replica.trans.InstallSnapshot(followers[0].id, "", req, new(raft.InstallSnapshotResponse), strings.NewReader(""))
 	})
+
 	s.pause(s.promptly(0))
 	leader.powerOff()
 	s.awaitCommit(s.promptly(stallTimeout + 4*defaultLeaderTimeout))

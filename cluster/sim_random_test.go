@@ -10,10 +10,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// The bounds of liveness, in simulated time.
+// Liveness bounds, in simulated time.
 const (
-	// commitLimit is the time for a majority without faults to commit. Hosts that have moved must
-	// first find each other, which takes seconds for each address at which nothing answers.
+	// commitLimit is how long a healthy majority may take to commit. movedCommitLimit applies after
+	// hosts have moved: they must first find each other, which takes seconds for each unresponsive
+	// address.
 	commitLimit      = 20 * time.Second
 	movedCommitLimit = 40 * time.Second
 )
@@ -22,7 +23,7 @@ const maxSimHosts = 8
 
 func choose[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
 
-// randomOptions returns the cluster of a seed.
+// randomOptions derives a cluster's options from a seed.
 func randomOptions(seed uint64) simOptions {
 	r := rand.New(rand.NewPCG(seed, 3))
 	return simOptions{
@@ -39,19 +40,20 @@ func randomOptions(seed uint64) simOptions {
 // randomRun is a simulation with random faults.
 type randomRun struct {
 	*simulation
-	faults   []simFault // those of this run
-	hasMoved bool       // since the last recovery
-	victims  []*simHost // hosts that should keep their faults in the next recovery
+	faults   []simFault // the faults enabled in this run
+	hasMoved bool       // a host has moved since the last recovery
+	victims  []*simHost // hosts that stay faulty during the next recovery
 }
 
-// simFault is something that may happen to a host, or begins with it.
+// simFault is a fault or event that a random run can inject, starting at a given host.
 type simFault struct {
 	name   string
 	happen func(*randomRun, *simHost)
 	sequel *sequel // may be nil
 }
 
-// sequel is what a fault sets off. A second fault at that moment would be rare by chance alone.
+// sequel lists the disk operations and messages that a fault triggers. The run aims a second fault
+// at them, which would rarely happen by chance.
 type sequel struct {
 	moments  []diskMoment
 	messages []messageKind
@@ -101,17 +103,19 @@ var simFaults = []simFault{
 	{"snapshot", (*randomRun).snapshot, catchUp},
 }
 
-// runAtRandom lets a cluster suffer some rounds of faults, and wants it to recover after each.
-// A run has only some kinds of faults, so that these meet each other often.
+// runAtRandom subjects a cluster to several rounds of faults, and checks that it recovers after
+// each. A run enables only a subset of the faults, so that they interact often.
 func runAtRandom(s *simulation) {
 	r := &randomRun{simulation: s}
 	for _, i := range s.random.Perm(len(simFaults))[:choose(s.random, 3, 5, 8, len(simFaults))] {
 		r.faults = append(r.faults, simFaults[i])
 	}
+
 	s.logf("%+v", s.options)
 	s.addHosts(choose(s.random, 2, 3, 3, 4, 5, 5, 7))
 	s.writePause.Store(int64(choose(s.random, 500*time.Millisecond, 2*time.Second, 5*time.Second)))
 	r.growWithFaults()
+
 	for range 3 {
 		for range 4 + s.random.IntN(8) {
 			if r.step(); len(r.victims) > 0 && s.random.IntN(3) > 0 {
@@ -120,6 +124,7 @@ func runAtRandom(s *simulation) {
 		}
 		r.recover()
 	}
+
 	if s.random.IntN(5) == 0 && s.rollBackDisk() {
 		return
 	}
@@ -128,8 +133,8 @@ func runAtRandom(s *simulation) {
 	check.run(s)
 }
 
-// growWithFaults lets a cluster that lacks voters get them at a bad time. A cluster grows only
-// once, so later steps would seldom meet that.
+// growWithFaults adds voters to a small cluster at an awkward moment. A cluster grows only once, so
+// the random steps would rarely hit that case.
 func (r *randomRun) growWithFaults() {
 	if len(r.hosts) >= r.options.voters || r.random.IntN(3) == 0 {
 		return
@@ -143,7 +148,7 @@ func (r *randomRun) growWithFaults() {
 	r.recover()
 }
 
-// step lets one thing happen, and some time pass.
+// step injects one random event, and lets some time pass.
 func (r *randomRun) step() {
 	h := r.anyHost()
 	switch r.random.IntN(10) {
@@ -167,7 +172,7 @@ func (r *randomRun) step() {
 	r.pause(r.anyTime())
 }
 
-// anyHost returns a host, the leader more often than the others.
+// anyHost returns a random host, with a bias toward the leader.
 func (r *randomRun) anyHost() *simHost {
 	if l := r.leader(); l != nil && r.random.IntN(3) == 0 {
 		return l
@@ -175,13 +180,13 @@ func (r *randomRun) anyHost() *simHost {
 	return choose(r.random, r.hosts...)
 }
 
-// anyTime returns a time between that of a message and that of a session.
+// anyTime returns a random duration, on a scale between a message's latency and a session's TTL.
 func (r *randomRun) anyTime() time.Duration {
 	most := choose(r.random, 4*r.options.network, 100*time.Millisecond, time.Second, 3*time.Second, 3*time.Second, 12*time.Second)
 	return time.Duration(r.random.Int64N(int64(most)))
 }
 
-// repair ends all faults, except those of some hosts.
+// repair clears all faults, except on the given hosts.
 func (r *randomRun) repair(except ...*simHost) {
 	var addresses []string
 	for _, h := range except {
@@ -200,14 +205,16 @@ func (r *randomRun) repair(except ...*simHost) {
 	}
 }
 
-// recover checks liveness. First a minority keeps its faults or gets new ones, and the others must
-// commit. Then all faults end, and every host must catch up and read.
+// recover checks liveness. First a minority stays or becomes faulty, and the other hosts must
+// commit. Then all faults are cleared, and every host must catch up and complete a linearizable
+// read.
 func (r *randomRun) recover() {
 	limit := commitLimit
 	if r.hasMoved {
 		limit = movedCommitLimit
 	}
 	r.commitWithoutMinority(limit)
+
 	r.logf("repair all")
 	defer r.supervise(nil)()
 	r.logf("committed after %v", r.awaitCommit(limit))
@@ -221,7 +228,7 @@ func (r *randomRun) recover() {
 	r.hasMoved, r.victims = false, nil
 }
 
-// commitWithoutMinority wants commits while some hosts have faults.
+// commitWithoutMinority checks that the cluster commits while a minority of its hosts is faulty.
 func (r *randomRun) commitWithoutMinority(limit time.Duration) {
 	minority, count := r.victims, r.tolerated()
 	for len(minority) < count {
@@ -229,28 +236,30 @@ func (r *randomRun) commitWithoutMinority(limit time.Duration) {
 	}
 	minority = slices.Clone(minority[:count])
 	r.logf("repair all but %v", minority)
+
 	for _, h := range minority {
 		choose(r.random, func() {}, h.powerOff, h.powerOff, func() { r.troubleDisk(h) })()
 	}
 	defer r.supervise(minority)()
-	// the leader may have just decided to take a vote
+	// The leader may have just decided to demote a voter.
 	r.pause(5 * (r.options.network + r.options.disk))
 	if r.tolerated() < len(minority) {
 		return
 	}
-	// The leader may count on a host that works in part, and take the vote of another one.
+	// The leader may count on a partly working host, and demote another one.
 	isTooFew := func() bool {
 		return r.tolerated() < len(minority) && slices.ContainsFunc(minority, func(h *simHost) bool { return h.daemon != nil })
 	}
-	for range 2 { // a fault of the minority may show only later
+	for range 2 { // a fault in the minority may take effect only later
 		commits := r.commits()
 		r.logf("committed after %v", r.within(limit, "a commit of the majority", func() bool { return commits() || isTooFew() }))
 		r.pause(r.anyTime() / 2)
 	}
 }
 
-// supervise repairs all hosts but some. Until stop is called, it starts their daemons again if they
-// end: one may be stopping, or about to end of a fault that is over.
+// supervise repairs all hosts but the given ones. Until stop is called, it restarts their daemons
+// if they exit, because one may still be stopping, or about to fail from a fault that has been
+// cleared.
 func (r *randomRun) supervise(except []*simHost) (stop func()) {
 	r.repair(except...)
 	ctx, stop := context.WithCancel(context.Background())
@@ -266,8 +275,8 @@ func (r *randomRun) supervise(except []*simHost) (stop func()) {
 	return stop
 }
 
-// tolerated returns how many hosts are a minority in the committed configuration, and in every
-// later one that some host has.
+// tolerated returns how many failures the cluster is certain to tolerate, in the committed
+// configuration and in any later one that some host has.
 func (r *randomRun) tolerated() int {
 	r.observe()
 	index, voters := r.history.lastVoters()

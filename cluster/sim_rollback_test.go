@@ -79,7 +79,8 @@ func (s *simulation) rollBackDisk() (suits bool) {
 	return true
 }
 
-// makeHistory lets hosts that have a quorum go through a few routine events.
+// makeHistory puts hosts, which must have a quorum, through a few routine events such as restarts
+// and snapshots.
 func (s *simulation) makeHistory(hosts []*simHost) {
 	r := &randomRun{simulation: s}
 	s.awaitProgress(hosts)
@@ -154,8 +155,9 @@ func (s *simulation) checkKeepsLostFile(h *simHost, lostIndex uint64) {
 	}
 }
 
-// haveOneHistory reports whether all hosts that could serve have the same state. While there is a
-// leader, that is every running host, because even one without a lease acknowledges entries.
+// haveOneHistory reports whether all hosts that could serve requests have the same state. While
+// there is a leader, that means every running host, because even one without a lease acknowledges
+// entries.
 func (s *simulation) haveOneHistory() bool {
 	digests := map[[32]byte]bool{}
 	for _, h := range s.hosts {
@@ -193,8 +195,8 @@ func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 	}
 }
 
-// The host restarts from a snapshot that has the lost file. Both histories have the same term at
-// that index, and the other one is longer, so only the marked entry tells them apart.
+// The host restarts from a snapshot that contains the lost file. Both histories have the same term
+// at that index, and the cluster's is longer, so only the storage.AppliedMark tells them apart.
 func TestHostWithoutItsLogNoticesLostHistory(t *testing.T) {
 	simulateFault(t, 4, func(o *simOptions) { o.spares, o.ttl = NoSpares, 30*time.Second }, func(s *simulation, hosts []*simHost) {
 		absent, followers := s.settle()

@@ -6,11 +6,12 @@ import (
 	"time"
 )
 
-// These tests let simulated hosts search for a relay or for the leader, among hosts that cannot
-// help them.
+// In these tests, simulated hosts search for a relay or the leader among hosts that cannot help
+// them.
 
-// raft cannot end a leadership while it waits for the disk. If the old leader claimed a contact, it
-// would be the only host to do so during the election, and would get the hosts that search.
+// Raft cannot step down while it is blocked on the disk. If the old leader still claimed to have
+// contact, it would be the only such host during the election, and would attract every host that is
+// searching for a relay.
 func TestRelayedHostsLeaveALeaderWhoseDiskHangs(t *testing.T) {
 	relayed := func(o *simOptions) { o.spares, o.ttl = NoSpares, hangTTL }
 	simulateFault(t, 7, relayed, func(s *simulation, h []*simHost) {
@@ -28,8 +29,8 @@ func TestRelayedHostsLeaveALeaderWhoseDiskHangs(t *testing.T) {
 	})
 }
 
-// Nothing answers at most of the addresses that the host knows. The leader calls it soon after its
-// start, and it must ask that one before the remaining addresses.
+// Most of the addresses that the host knows are unresponsive. The leader contacts it soon after it
+// starts, and it must then ask the leader before trying the remaining addresses.
 func TestStartingHostAsksTheLeaderOnceItKnowsIt(t *testing.T) {
 	simulateFault(t, 7, func(o *simOptions) { o.spares = 4 }, func(s *simulation, hosts []*simHost) {
 		(&randomRun{simulation: s}).moveAll(nil)
@@ -49,7 +50,7 @@ func TestStartingHostAsksTheLeaderOnceItKnowsIt(t *testing.T) {
 	})
 }
 
-// The old leader takes the request and never answers. The host must find the next leader.
+// The old leader accepts the request but never responds. The host must find the next leader.
 func TestHostJoinsWhileTheLeadersDiskHangs(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, _ []*simHost) {
 		leader, _ := s.settle()

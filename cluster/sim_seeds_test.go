@@ -18,11 +18,12 @@ import (
 	"time"
 )
 
-// seedVariable makes TestRandomFaults run this one seed in its own process, and print the log.
+// seedVariable names the environment variable that makes TestRandomFaults run a single seed in the
+// current process, and print its log.
 const seedVariable = "LOCKFS_CLUSTER_SEED"
 
-// TestRandomFaults runs the simulation with LOCKFS_CLUSTER_SEEDS seeds, from LOCKFS_CLUSTER_FIRST
-// on.
+// TestRandomFaults runs the simulation for LOCKFS_CLUSTER_SEEDS seeds, starting at
+// LOCKFS_CLUSTER_FIRST.
 func TestRandomFaults(t *testing.T) {
 	if os.Getenv(seedVariable) != "" {
 		simulate(t, randomOptions(numberOf(t, seedVariable, 0)), os.Stdout, runAtRandom)
@@ -35,7 +36,7 @@ func TestRandomFaults(t *testing.T) {
 	})
 }
 
-// numberOf returns the number in an environment variable.
+// numberOf parses an environment variable as a number, or returns unset if it is empty.
 func numberOf(t *testing.T, variable string, unset uint64) uint64 {
 	n, err := strconv.ParseUint(cmp.Or(os.Getenv(variable), fmt.Sprint(unset)), 10, 64)
 	if err != nil {
@@ -44,12 +45,12 @@ func numberOf(t *testing.T, variable string, unset uint64) uint64 {
 	return n
 }
 
-// seedTimeout is the real time after which a seed counts as hanging. A seed takes up to some
-// seconds, and more than ten times as long beside the other steps of make test.
+// seedTimeout is the real time after which a seed counts as hung. A seed takes a few seconds at
+// most, but over ten times as long alongside the other steps of make test.
 const seedTimeout = 5 * time.Minute
 
-// runSeeds runs seeds with a test program, as many at a time as there are processors. Each has a
-// process of its own, since raft may panic. It starts no further seed when ctx has ended.
+// runSeeds runs seeds with the given test binary, one per processor at a time. Each gets its own
+// process, because raft may panic. It starts no more seeds once ctx is done.
 func runSeeds(ctx context.Context, program string, first, count uint64, failed func(seed uint64, log []byte)) {
 	var workers sync.WaitGroup
 	var started atomic.Uint64
@@ -66,7 +67,7 @@ func runSeeds(ctx context.Context, program string, first, count uint64, failed f
 }
 
 func runSeed(program string, seed uint64) (log []byte, err error) {
-	// a process that panics cannot remove its files
+	// The parent owns the directory, because a process that panics cannot clean up.
 	dir, err := os.MkdirTemp("/dev/shm", "lockfs-seed")
 	if err != nil {
 		return []byte(err.Error()), err
@@ -74,21 +75,22 @@ func runSeed(program string, seed uint64) (log []byte, err error) {
 	defer os.RemoveAll(dir)
 	cmd := exec.Command(program, "-test.run=^TestRandomFaults$", "-test.timeout="+seedTimeout.String())
 	cmd.Env = append(os.Environ(), fmt.Sprint(seedVariable, "=", seed), simDirVariable+"="+dir, "GOGC=400")
-	if seed%8 != 0 { // one thread is much faster, and two give other orders of events
+	if seed%8 != 0 { // one thread is much faster; several give different interleavings
 		cmd.Env = append(cmd.Env, "GOMAXPROCS=1")
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return cmd.CombinedOutput()
 }
 
-// firstFailure returns the line of a log that says what went wrong.
+// firstFailure returns the first line in a seed's log that reports a failure.
 func firstFailure(log []byte) string {
 	line := regexp.MustCompile(`(?m)FAILED: .*|^panic: .*|^fatal error: .*|DATA RACE|^ +\w+_test.go:\d+: .*`).Find(log)
 	return strings.TrimSuffix(string(line), `"`)
 }
 
-// busyGoroutines returns the stacks of the goroutines that kept the simulated time from passing
-// when a seed ran out of real time. CI keeps no files, and they tell a hang from a slow run.
+// busyGoroutines returns the stacks of the goroutines that kept simulated time from advancing when
+// a seed timed out. They distinguish a hang from a slow run, and are printed because CI keeps no
+// files.
 func busyGoroutines(log []byte) (stacks string) {
 	for stack := range strings.SplitAfterSeq(string(log), "\n\n") {
 		if head, _, _ := strings.Cut(stack, "\n"); strings.Contains(head, "synctest bubble") && !strings.Contains(head, "(durable)") {

@@ -23,12 +23,12 @@ import (
 	"github.com/lockfs/lockfs/tests/simnet"
 )
 
-// simulation runs this package as it is, with raft, raft-wal, bbolt, gRPC and serf, in simulated
-// time. Only the network and the timing and faults of the disks are made up. One goroutine drives
-// it.
+// simulation runs this package unmodified, with raft, raft-wal, bbolt, gRPC and serf, in simulated
+// time. Only the network and the disks' timing and faults are simulated. A single driver goroutine
+// controls it.
 //
-// A seed chooses the faults. The order of goroutines and the timeouts of the libraries do not come
-// from it, so a run cannot be repeated exactly.
+// A seed chooses the faults. It does not control goroutine scheduling or the libraries' timeouts,
+// so a run cannot be reproduced exactly.
 type simulation struct {
 	t       *testing.T
 	options simOptions
@@ -40,22 +40,22 @@ type simulation struct {
 	log     *slog.Logger
 
 	nonces     atomic.Uint64
-	writePause atomic.Int64 // the mean time between two writes of a daemon; 0: they do not write
-	isBusy     atomic.Bool  // the machines are so busy that goroutines of raft lose the processor
+	writePause atomic.Int64 // mean time between a daemon's writes; 0 disables writes
+	isBusy     atomic.Bool  // randomly delay raft's goroutines, as a busy machine would
 	lastLeader atomic.Pointer[simDaemon]
-	requests   chan func() // for the driver, from other goroutines
+	requests   chan func() // functions for the driver to run; see ask
 	goroutines sync.WaitGroup
 	failed     atomic.Bool
-	made       int // directories and addresses
+	made       int // counter for unique directories and addresses
 }
 
-// simOptions describe a simulated cluster.
+// simOptions describes a simulated cluster.
 type simOptions struct {
 	seed           uint64
 	voters, spares int
 	limits         storage.Limits
 	goneAfter      time.Duration
-	ttl            time.Duration // of the sessions
+	ttl            time.Duration // session TTL
 	network, disk  time.Duration // latencies
 }
 
@@ -71,19 +71,19 @@ type simHost struct {
 	isWitness   bool
 	isTransient bool // only with VoteNever
 	disk        *simDisk
-	daemon      *simDaemon // nil: it was killed
+	daemon      *simDaemon // nil after a kill
 
-	// When it was last seen running:
-	voters int // in its configuration
+	// As of when the host was last seen running:
+	voters int // number of voters in its configuration
 	logEnd uint64
 }
 
 // simDirVariable names the directory for the files of a simulation.
 const simDirVariable = "LOCKFS_SIM_DIR"
 
-// simulate runs a test on a cluster without hosts. The log of all hosts goes to out.
+// simulate runs test on a simulation that has no hosts yet. All hosts log to out.
 func simulate(t *testing.T, o simOptions, out io.Writer, test func(*simulation)) {
-	// a real disk would only cost time
+	// Use tmpfs, because a real disk would only slow the test.
 	dir, err := os.MkdirTemp(cmp.Or(os.Getenv(simDirVariable), "/dev/shm"), "lockfs-sim")
 	must(t, err)
 	defer os.RemoveAll(dir)
@@ -111,13 +111,13 @@ func newSimLogger(out io.Writer) *slog.Logger {
 	}}))
 }
 
-// end kills all hosts and waits until their goroutines have ended.
+// end kills all hosts and waits until their goroutines have exited.
 func (s *simulation) end() {
 	s.isBusy.Store(false)
 	for _, h := range s.hosts {
 		h.kill()
 	}
-	// some goroutines of the libraries end only at their next timeout
+	// Some library goroutines exit only at their next timeout.
 	for end := time.After(time.Minute); ; {
 		select {
 		case request := <-s.requests:
@@ -133,7 +133,7 @@ func (s *simulation) logf(format string, args ...any) {
 	s.log.Info("== " + fmt.Sprintf(format, args...))
 }
 
-// fail lets the test fail. Any goroutine may call it; the driver stops at its next pause.
+// fail marks the test as failed. Any goroutine may call it; the driver stops at its next pause.
 func (s *simulation) fail(format string, args ...any) {
 	if !s.failed.Swap(true) {
 		s.logf("FAILED: "+format, args...)
@@ -141,17 +141,17 @@ func (s *simulation) fail(format string, args ...any) {
 	}
 }
 
-// deschedule delays the calling goroutine at times, while the machines are busy.
+// deschedule randomly delays the calling goroutine while isBusy is set.
 func (s *simulation) deschedule() {
 	if s.isBusy.Load() && rand.IntN(3) == 0 {
 		time.Sleep(rand.N(10 * (s.options.network + s.options.disk)))
 	}
 }
 
-// observePeriod is the longest time between two looks at the hosts.
+// observePeriod is the longest interval between two calls to observe.
 const observePeriod = 100 * time.Millisecond
 
-// pause lets time pass.
+// pause advances simulated time by d, while serving requests and checking the hosts.
 func (s *simulation) pause(d time.Duration) {
 	for end := time.Now().Add(d); ; {
 		select {
@@ -168,7 +168,7 @@ func (s *simulation) pause(d time.Duration) {
 	}
 }
 
-// observe checks what the hosts are like at present, and notes what is needed of a host when it is
+// observe checks the running hosts, and records the details that are still needed after a host goes
 // down.
 func (s *simulation) observe() {
 	synctest.Wait()
@@ -180,15 +180,15 @@ func (s *simulation) observe() {
 	}
 }
 
-// ask has the driver call a function, and waits for that.
+// ask runs f on the driver goroutine, and waits for it to finish.
 func (s *simulation) ask(f func()) {
 	done := make(chan struct{})
 	s.requests <- func() { defer close(done); f() }
 	<-done
 }
 
-// within lets time pass until something holds. It returns the time that this took, and ends the
-// test if that is more than the limit.
+// within advances time until holds returns true, and returns how long that took. It fails the test
+// if that exceeds limit.
 func (s *simulation) within(limit time.Duration, what string, holds func() bool) time.Duration {
 	s.t.Helper()
 	began := time.Now()
@@ -201,14 +201,14 @@ func (s *simulation) within(limit time.Duration, what string, holds func() bool)
 	return time.Since(began)
 }
 
-// awaitCommit waits until a write is acknowledged that begins after the call.
+// awaitCommit waits until a write that starts after the call is acknowledged.
 func (s *simulation) awaitCommit(limit time.Duration) time.Duration {
 	s.t.Helper()
 	return s.within(limit, "a commit", s.commits())
 }
 
-// commits returns a function that writes from time to time, and reports whether a write is
-// acknowledged that began after this call.
+// commits returns a condition for within. It writes periodically, and reports whether a write that
+// started after this call has been acknowledged.
 func (s *simulation) commits() func() bool {
 	began, next := time.Now(), time.Now()
 	return func() bool {
@@ -238,7 +238,7 @@ func (s *simulation) awaitCatchUp(limit time.Duration, hosts ...*simHost) time.D
 	})
 }
 
-// leader returns the host that leads in the latest term, or nil.
+// leader returns the leader with the highest term, or nil.
 func (s *simulation) leader() (leader *simHost) {
 	var term uint64
 	for _, h := range s.hosts {
@@ -249,7 +249,7 @@ func (s *simulation) leader() (leader *simHost) {
 	return leader
 }
 
-// otherVoters returns the voters that a running host knows of, without itself.
+// otherVoters returns the voters in the configuration of the running host of, excluding that host.
 func (s *simulation) otherVoters(of *simHost) (others []*simHost) {
 	for _, h := range s.hosts {
 		if h != of && slices.Contains(of.node().roster.voters(), h.id) {
@@ -313,7 +313,7 @@ func (s *simulation) addHost() *simHost {
 	return h
 }
 
-// addHosts adds hosts one after the other, and waits until as many as possible have a vote.
+// addHosts adds hosts one at a time, and waits until as many as possible are voters.
 func (s *simulation) addHosts(count int) (added []*simHost) {
 	s.t.Helper()
 	for range count {
@@ -338,17 +338,18 @@ func (h *simHost) node() *Node {
 	return h.daemon.node.Load()
 }
 
-// isDown reports whether the host has no daemon.
+// isDown reports whether the host has no running daemon.
 func (h *simHost) isDown() bool { return h.daemon == nil || h.daemon.hasEnded() }
 
 // isRemoved reports whether the cluster has removed the host.
 func (h *simHost) isRemoved() bool { return h.sim.history.isRemoved(string(h.id)) }
 
-// start starts a daemon, unless one runs.
+// start starts a daemon, unless one is running.
 func (h *simHost) start() {
 	if !h.isDown() {
 		return
 	}
+
 	s, o := h.sim, h.sim.options
 	ctx, stop := context.WithCancel(context.Background())
 	d := &simDaemon{
@@ -359,17 +360,19 @@ func (h *simHost) start() {
 		Vote: h.vote, Logger: slog.New(daemonLog{s.log.With("on", h.name).Handler(), d}), limits: o.limits, goneAfter: o.goneAfter,
 		Witness: h.isWitness, Transient: h.isTransient && h.vote == VoteNever, isDiskFull: h.disk.isFull, Machine: h.machine, Moved: h.moved,
 	}
+
 	for _, other := range s.hosts {
 		if other != h {
 			d.config.Join = append(d.config.Join, other.ip+":7421")
 		}
 	}
+
 	h.daemon = d
 	s.goroutines.Go(func() { d.run(ctx) })
 }
 
-// daemonLog leaves out of the log what a killed daemon says, and that the sessions of writes
-// expire.
+// daemonLog is a log handler that drops messages from killed daemons, and those about the expiry of
+// the sessions that writes create.
 type daemonLog struct {
 	slog.Handler
 	daemon *simDaemon
@@ -387,10 +390,10 @@ func (l daemonLog) Handle(ctx context.Context, r slog.Record) error {
 	return l.Handler.Handle(ctx, r)
 }
 
-// kill ends the daemon as SIGKILL does.
+// kill terminates the daemon as SIGKILL would.
 func (h *simHost) kill() { h.end(func(d *simDaemon) { d.process.Kill() }) }
 
-// powerOff ends the machine.
+// powerOff simulates a power failure, which may lose unsynced data.
 func (h *simHost) powerOff() {
 	s := h.sim
 	h.end(func(*simDaemon) { s.network.PowerOff(h.ip) })
@@ -399,12 +402,13 @@ func (h *simHost) powerOff() {
 	must(s.t, h.disk.losePower(func() bool { return keepsSome && s.random.IntN(2) == 0 }))
 }
 
-// end ends the daemon at once, if there is one. disconnect takes it off the network.
+// end terminates the daemon immediately, if there is one. disconnect takes it off the network.
 func (h *simHost) end(disconnect func(*simDaemon)) {
 	h.sim.observe()
 	if h.isDown() {
 		return
 	}
+
 	d := h.daemon
 	d.isKilled.Store(true)
 	next, err := d.disk.leave(h.sim.newDirectory())

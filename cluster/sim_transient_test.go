@@ -28,21 +28,23 @@ func (h *simHost) isListed() bool {
 	return listed
 }
 
-// simulateWorkers runs a test on three voters that wait a tenth of the usual times, since a
-// simulated minute costs real time.
+// simulateWorkers runs test on three voters whose absence timeouts are a tenth of the defaults,
+// since simulated minutes still cost real time.
 func simulateWorkers(t *testing.T, test func(s *simulation, voters []*simHost, limit time.Duration)) {
 	simulateFault(t, 3, func(o *simOptions) { o.goneAfter, o.spares = goneAfter/10, 1 }, func(s *simulation, h []*simHost) {
 		test(s, h, absenceLimit/10)
 	})
 }
 
-// One worker is a spare and is turned off. The other follows a relay, and sleeps like a laptop.
+// One transient host is a spare, and is powered off. The other follows a relay, and is partitioned
+// like a sleeping laptop.
 func TestAbsentTransientHostsAreRemovedAndReturn(t *testing.T) {
 	simulateWorkers(t, func(s *simulation, h []*simHost, limit time.Duration) {
 		spare := s.startWorker("spare")
 		s.within(commitLimit, "a session", spare.hasSession)
 		laptop, permanent := s.startWorker("laptop"), s.addHost()
 		s.within(commitLimit, "the sessions", func() bool { return laptop.hasSession() && permanent.hasSession() })
+
 		daemon := laptop.daemon
 		spare.powerOff()
 		permanent.powerOff()
@@ -51,11 +53,13 @@ func TestAbsentTransientHostsAreRemovedAndReturn(t *testing.T) {
 		if !spare.isListed() || !laptop.isListed() {
 			s.fail("a host was removed early")
 		}
+
 		s.within(commitLimit, "the removals", func() bool { return !spare.isListed() && !laptop.isListed() })
 		s.pause(limit / 2)
 		if _, isConfigured := h[0].node().roster.configuredServer(spare.id); isConfigured || !permanent.isListed() {
 			s.fail("the spare has stayed, or the permanent host was removed")
 		}
+
 		s.network.Heal()
 		spare.start()
 		s.within(commitLimit, "their return", func() bool { return spare.hasSession() && laptop.hasSession() })
@@ -66,7 +70,7 @@ func TestAbsentTransientHostsAreRemovedAndReturn(t *testing.T) {
 	})
 }
 
-// The voters forget the removal itself, because they restart from a later snapshot.
+// The voters restart from a later snapshot, so they no longer have the removal entry itself.
 func TestTransientHostThatAnOperatorRemovedStaysOut(t *testing.T) {
 	simulateWorkers(t, func(s *simulation, h []*simHost, _ time.Duration) {
 		worker := s.startWorker("worker")
@@ -77,12 +81,14 @@ func TestTransientHostThatAnOperatorRemovedStaysOut(t *testing.T) {
 		s.within(commitLimit, "the removal", func() bool { return len(removal) > 0 })
 		must(t, <-removal)
 		s.pause(2 * s.options.ttl)
+
 		for _, voter := range h {
 			must(t, voter.node().Snapshot())
 			voter.kill()
 			voter.start()
 			s.awaitCatchUp(commitLimit, voter)
 		}
+
 		worker.start()
 		s.within(commitLimit, "its end", worker.isDown)
 		if _, err := Open(worker.daemon.config); !errors.Is(err, ErrRemoved) {
@@ -100,6 +106,7 @@ func TestNewHostTakesTheNameOfATransientHost(t *testing.T) {
 		if !old.hasSession() || !strings.Contains(next.node().Refusal(), "taken by a transient host") {
 			s.fail("the name of a running host is not refused: %q", next.node().Refusal())
 		}
+
 		session := old.daemon.currentSession()
 		old.powerOff()
 		s.within(commitLimit, "the new host's session", func() bool {
@@ -108,6 +115,7 @@ func TestNewHostTakesTheNameOfATransientHost(t *testing.T) {
 			}
 			return next.hasSession()
 		})
+
 		old.start()
 		s.pause(commitLimit)
 		if old.isListed() || old.isDown() || !next.hasSession() {
@@ -117,7 +125,8 @@ func TestNewHostTakesTheNameOfATransientHost(t *testing.T) {
 }
 
 func TestTransientHostsThatStartUnderOneNameDoNotRemoveEachOther(t *testing.T) {
-	// a simulated daemon asks for a session after a tenth of its time
+	// A simulated daemon opens its session after a tenth of the TTL, so a long TTL widens the
+	// window.
 	simulateFault(t, 3, func(o *simOptions) { o.ttl = 10 * state.DefaultTTL }, func(s *simulation, _ []*simHost) {
 		one, other := s.startWorker("worker"), s.startWorker("worker")
 		s.within(commitLimit, "an admission", func() bool { return one.isListed() || other.isListed() })

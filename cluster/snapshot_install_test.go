@@ -17,16 +17,18 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// TestDeposedWithLongTail gives a leader that was cut off more entries of its own than the other
-// hosts have written since. It then gets a snapshot of an entry in the midst of these.
+// TestDeposedWithLongTail makes a partitioned leader append more entries than the other hosts
+// commit meanwhile. It then receives a snapshot whose index is in the middle of those stale
+// entries.
 func TestDeposedWithLongTail(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: func(_ int, c *Config) {
 		c.limits = tinyLog
-		c.limits.Entries = 1 << 20 // snapshots when they are wanted
+		c.limits.Entries = 1 << 20 // take snapshots only on request
 	}})
 	w := newWriter(c)
 	w.files(20)
 	c.agree()
+
 	old := c.leader()
 	common, err := old.data.Log.LastIndex()
 	must(t, err)
@@ -35,7 +37,8 @@ func TestDeposedWithLongTail(t *testing.T) {
 		old.Propose(state.EncodeEntry([]*statepb.Command{openSession(fmt.Sprint("lost", i), uint64(i))}), nil)
 	}
 	fixture.Eventually(t, "the tail", func() bool { last, _ := old.data.Log.LastIndex(); return last > common+300 })
-	w.values(100) // several segments, of which those before the snapshot go
+
+	w.values(100) // fills several segments, which the snapshot then compacts
 	now := c.leader()
 	must(t, now.Snapshot())
 	last, err := old.data.Log.LastIndex()
@@ -43,6 +46,7 @@ func TestDeposedWithLongTail(t *testing.T) {
 	if s := now.Status(); s.Snapshot >= last || s.First <= common+1 {
 		t.Fatalf("the case is another one: common %d, tail to %d; %+v", common, last, s)
 	}
+
 	c.net.Thaw(old.ip())
 	w.files(3)
 	c.agree()
@@ -53,7 +57,7 @@ func TestDeposedWithLongTail(t *testing.T) {
 	c.agree()
 }
 
-// snapshotBytes is a node's newest snapshot and its description.
+// snapshotBytes takes a snapshot of a node, and returns its metadata and contents.
 func snapshotBytes(t testing.TB, n *testNode) (*raft.SnapshotMeta, []byte) {
 	t.Helper()
 	must(t, n.Snapshot())
@@ -67,13 +71,14 @@ func snapshotBytes(t testing.TB, n *testNode) (*raft.SnapshotMeta, []byte) {
 	return meta, b
 }
 
-// TestBadSnapshotIsRefused has a member send another one snapshots that are damaged, cut off, of
-// something else and endless: it keeps the one that it has, says no, and goes on.
+// TestBadSnapshotIsRefused has a member send snapshots that are corrupt, truncated, oversized or
+// not snapshots at all. The receiver must refuse each, keep its own snapshot and continue working.
 func TestBadSnapshotIsRefused(t *testing.T) {
 	c := newTestCluster(t, 2, testOptions{config: func(_ int, c *Config) { c.limits.SegmentBytes, c.limits.Entries, c.limits.Bytes = 64<<10, 1<<20, 1<<40 }})
 	w := newWriter(c)
 	w.files(200)
 	c.agree()
+
 	leader, victim := c.leader(), c.followers()[0]
 	must(t, victim.Snapshot())
 	meta, good := snapshotBytes(t, leader)
@@ -108,6 +113,7 @@ func TestBadSnapshotIsRefused(t *testing.T) {
 			t.Errorf("%s: something was changed", x.name)
 		}
 	}
+
 	w.files(10)
 	c.agree()
 	victim.stop()
@@ -115,8 +121,8 @@ func TestBadSnapshotIsRefused(t *testing.T) {
 	c.agree()
 }
 
-// TestStalledSnapshot: a leader that stops in the middle of a snapshot does not hold up the host
-// that it is for.
+// TestStalledSnapshot checks that a leader that stalls in the middle of a snapshot does not block
+// the receiver.
 func TestStalledSnapshot(t *testing.T) {
 	broken := make(chan struct{}, 1)
 	c := newTestCluster(t, 2, testOptions{config: func(_ int, c *Config) {
@@ -126,6 +132,7 @@ func TestStalledSnapshot(t *testing.T) {
 	w := newWriter(c)
 	w.files(50)
 	c.agree()
+
 	leader, victim := c.leader(), c.followers()[0]
 	meta, good := snapshotBytes(t, leader)
 	body, more := io.Pipe()
@@ -136,10 +143,11 @@ func TestStalledSnapshot(t *testing.T) {
 		sent <- leader.replica.trans.InstallSnapshot(victim.id, raft.ServerAddress(victim.address), req, &resp, body)
 		body.Close()
 	}()
-	// all of it, unless the machine is so slow that it is broken off before
+
+	// This write fails only if the machine is so slow that the transfer is aborted first.
 	_, _ = more.Write(good[:len(good)/2])
 	fixture.Eventually(t, "it is broken off", func() bool { return len(broken) > 0 })
-	w.files(3) // for which both are needed
+	w.files(3) // committing needs both hosts
 	c.agree()
 	more.CloseWithError(io.ErrUnexpectedEOF)
 	if err := <-sent; err == nil {
@@ -147,8 +155,8 @@ func TestStalledSnapshot(t *testing.T) {
 	}
 }
 
-// installRequest is that of a leader which sends a snapshot. It names an entry that no follower
-// has.
+// installRequest returns the leader's InstallSnapshot request for a snapshot, with an index that no
+// follower has reached.
 func installRequest(leader *testNode, meta *raft.SnapshotMeta) *raft.InstallSnapshotRequest {
 	return &raft.InstallSnapshotRequest{
 		RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id), Addr: []byte(leader.address)},
@@ -161,7 +169,7 @@ type zeroReader struct{}
 
 func (zeroReader) Read(b []byte) (int, error) { clear(b); return len(b), nil }
 
-// messageWatcher is a handler of logs that tells seen of one message.
+// messageWatcher is a log handler that signals seen when a given message is logged.
 type messageWatcher struct {
 	slog.Handler
 	message string

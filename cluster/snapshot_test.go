@@ -20,7 +20,7 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// diskUse is the bytes allocated below a directory, without the reserve.
+// diskUse returns the bytes allocated below a directory, excluding the reserve file.
 func diskUse(dir string) int64 {
 	var sum int64
 	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
@@ -33,15 +33,15 @@ func diskUse(dir string) int64 {
 	return sum
 }
 
-// setValue is a command that stores a value, whatever is there.
+// setValue returns a command that writes a value, regardless of the file's generation.
 func setValue(s, seq, ino uint64, value []byte) *statepb.Command {
 	return &statepb.Command{Session: s, Seq: seq, TimeUnixNs: 1, Op: &statepb.Command_Commit{Commit: &statepb.Commit{
 		Ino: ino, Posix: true, Change: &statepb.Commit_Write{Write: &statepb.Write{Bytes: value}},
 	}}}
 }
 
-// TestLogIsBounded writes many times what the log may hold, in small entries and in large ones, and
-// looks at the disk all the while. The state stays small, so the disk must.
+// TestLogIsBounded writes many times what the log may hold, in small and in large entries, while
+// monitoring disk usage. The state stays small, so disk usage must too.
 func TestLogIsBounded(t *testing.T) {
 	for _, x := range []struct {
 		name    string
@@ -58,6 +58,7 @@ func TestLogIsBounded(t *testing.T) {
 			s := session(t, n, h, 1)
 			must(t, propose(n, makeFile(s, 1, "f")))
 			ino := h.now().Lookup(state.Root, "f").Ino
+
 			slots := make(chan struct{}, 64)
 			var peak int64
 			var wrote int
@@ -78,18 +79,20 @@ func TestLogIsBounded(t *testing.T) {
 			for range cap(slots) {
 				slots <- struct{}{}
 			}
+
 			st := n.Status()
 			t.Logf("%d entries, %.1f MiB; on disk at most %.1f MiB; log %d to %d, snapshot %d", x.entries, float64(wrote)/(1<<20),
 				float64(peak)/(1<<20), st.First, st.Last, st.Snapshot)
-			// The log before a snapshot, what is appended while it is written (on a disk that is
-			// busy a multiple of that), the trailing part, segments begun, two snapshots and
-			// lockfs.db.
+			// The bound covers the log before a snapshot, what is appended while it is written
+			// (several times as much on a busy disk), the trailing entries, partial segments, two
+			// snapshots and lockfs.db.
 			if bound := 8*c.limits.Bytes + c.limits.TrailingBytes + 3*c.limits.SegmentBytes + 8<<20; peak > bound {
 				t.Errorf("at most %d bytes on disk, bound %d", peak, bound)
 			}
 			if st.Snapshot == 0 || st.First < 100 {
 				t.Errorf("no snapshot, or nothing was dropped: %+v", st)
 			}
+
 			stop(t, n)
 			_, h = start(t, c)
 			want := bytes.Repeat([]byte{byte(x.entries - 1)}, x.value)
@@ -101,12 +104,13 @@ func TestLogIsBounded(t *testing.T) {
 	}
 }
 
-// TestSnapshotWhileApplying takes snapshots of a large state while entries go on: none of these may
-// wait for one.
+// TestSnapshotWhileApplying checks that entries do not have to wait while a snapshot of a large
+// state is written.
 func TestSnapshotWhileApplying(t *testing.T) {
 	c := testConfig(t, filepath.Join(t.TempDir(), "data"))
 	n, h := start(t, c)
 	s := session(t, n, h, 1)
+
 	var cmds []*statepb.Command
 	files := uint64(50_000)
 	if testing.Short() {
@@ -120,6 +124,7 @@ func TestSnapshotWhileApplying(t *testing.T) {
 		must(t, propose(n, cmds[:k]...))
 		cmds = cmds[k:]
 	}
+
 	seq := files
 	var worst time.Duration
 	one := func() {
@@ -128,7 +133,8 @@ func TestSnapshotWhileApplying(t *testing.T) {
 		must(t, propose(n, makeFile(s, seq, fmt.Sprintf("more-%d", seq))))
 		worst = max(worst, time.Since(started))
 	}
-	// snapshot takes one and says how many entries went on meanwhile, one after the other.
+
+	// snapshot takes a snapshot, and returns how many sequential entries committed meanwhile.
 	snapshot := func() (during int) {
 		worst = 0
 		done, started := make(chan error, 1), time.Now()
@@ -145,7 +151,8 @@ func TestSnapshotWhileApplying(t *testing.T) {
 			}
 		}
 	}
-	// A busy disk may take as long for one entry as for a snapshot, but not each time.
+
+	// On a busy disk, one entry may take as long as a snapshot, but not every time.
 	fixture.Eventually(t, "a snapshot that holds no entry up", func() bool { return snapshot() >= 5 })
 	digest := func(v *state.View) uint64 { nodes, _ := v.Counts(); return nodes }
 	want := digest(h.now())
@@ -154,7 +161,8 @@ func TestSnapshotWhileApplying(t *testing.T) {
 	h.await(t, "all files", func(v *state.View) bool { return digest(v) == want })
 }
 
-// TestUnknownEntryStopsTheNode: an entry that a newer version wrote is not skipped.
+// TestUnknownEntryStopsTheNode checks that an entry written by a newer version stops the node,
+// rather than being skipped.
 func TestUnknownEntryStopsTheNode(t *testing.T) {
 	c := testConfig(t, filepath.Join(t.TempDir(), "data"))
 	n, h := start(t, c)
@@ -167,6 +175,7 @@ func TestUnknownEntryStopsTheNode(t *testing.T) {
 			t.Fatalf("an entry of an unknown version: %v", err)
 		}
 	}
+
 	<-n.Failed()
 	if err := n.Err(); err == nil || !strings.Contains(err.Error(), "entry") {
 		t.Fatal(err)
@@ -178,7 +187,8 @@ func TestUnknownEntryStopsTheNode(t *testing.T) {
 		t.Error("a snapshot of a state that is not complete")
 	}
 	stop(t, n)
-	// It stands in the log, so the next start stops as well, before anything can be proposed.
+
+	// The entry is in the log, so the next start must fail too, before anything can be proposed.
 	n, err := Open(c)
 	must(t, err)
 	must(t, n.Start(newTestHost()))
@@ -190,8 +200,8 @@ func TestUnknownEntryStopsTheNode(t *testing.T) {
 	must(t, n.Close())
 }
 
-// TestNothingIsLeftRunning opens, starts and closes nodes at every point and wants every goroutine
-// and file to end.
+// TestNothingIsLeftRunning closes nodes at every stage of startup, and checks that no goroutine or
+// file descriptor leaks.
 func TestNothingIsLeftRunning(t *testing.T) {
 	defer fixture.NoLeaks(t, goleak.IgnoreCurrent())
 	before := openFiles(t)

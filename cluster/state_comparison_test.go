@@ -10,13 +10,14 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// TestHostThatDiffersIsNoticed lets the state of one host differ from the others. The leader and
-// that host must both say so, and go on. Before that, equal states must be found equal.
+// TestHostThatDiffersIsNoticed first checks that identical states compare as equal, and then
+// corrupts one host's state. Both the leader and that host must report the difference, and keep
+// running.
 func TestHostThatDiffersIsNoticed(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: func(_ int, c *Config) { c.comparePeriod = 50 * time.Millisecond }})
 	a := c.nodes[0]
 	s, seq := session(t, a.Node, a.host.(*testHost), 1), uint64(0)
-	// changeUntil makes files until a condition holds.
+	// changeUntil creates files until holds returns true.
 	changeUntil := func(what string, holds func() bool) {
 		t.Helper()
 		fixture.Eventually(t, what, func() bool {

@@ -13,7 +13,7 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// The names in a data directory.
+// File names in a data directory.
 const (
 	storeName = "lockfs.db"
 	logName   = "log"
@@ -22,8 +22,8 @@ const (
 	snapState = "state.bin"
 )
 
-// updateStore changes lockfs.db without the code that is tested. Each value has a CRC-32C of its
-// bucket, its key and itself before it.
+// updateStore modifies lockfs.db directly, bypassing the code under test. Each stored value is
+// prefixed with a CRC-32C of its bucket, key and contents.
 func updateStore(t fixture.TB, dir string, change func(b *bbolt.Tx) error) {
 	t.Helper()
 	db, err := bbolt.Open(filepath.Join(dir, storeName), 0o600, nil)
@@ -43,7 +43,7 @@ func putValue(t fixture.TB, dir, bucket, key string, value any) {
 	})
 }
 
-// getValue reads a JSON value of lockfs.db.
+// getValue reads a JSON value from lockfs.db.
 func getValue(t fixture.TB, dir, bucket, key string, to any) {
 	t.Helper()
 	updateStore(t, dir, func(tx *bbolt.Tx) error {
@@ -60,7 +60,7 @@ func setTerm(t fixture.TB, dir string, term uint64) {
 	must(t, s.Close())
 }
 
-// createData makes a data directory for a host, in which no daemon has run yet.
+// createData creates a data directory with the given identity, in which no daemon has run yet.
 func createData(t fixture.TB, dir string, id storage.Identity) {
 	t.Helper()
 	d, err := storage.Lock(dir, storage.LockOptions{})
@@ -69,8 +69,8 @@ func createData(t fixture.TB, dir string, id storage.Identity) {
 	d.Release()
 }
 
-// hasEntriesOnDisk reports whether the log in a data directory has any entry, whether it counts or
-// not.
+// hasEntriesOnDisk reports whether any log segment in a data directory contains an entry, even an
+// obsolete one.
 func hasEntriesOnDisk(t testing.TB, dir string) bool {
 	t.Helper()
 	const header = 32

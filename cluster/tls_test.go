@@ -23,7 +23,7 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// TestClusterWithTLS forms a cluster whose every connection is TLS, and shuts out a host without.
+// TestClusterWithTLS checks that a cluster works over TLS, and refuses a host without it.
 func TestClusterWithTLS(t *testing.T) {
 	authority := newTestCA(t)
 	c := newTestCluster(t, 3, testOptions{config: func(i int, c *Config) {
@@ -80,8 +80,8 @@ func (a *testCA) issue(t *testing.T, at string) *tls.Config {
 	return &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, RootCAs: pool}
 }
 
-// TestDamagedTrafficCostsOnlyItsConnection changes bits in the traffic between hosts with TLS, and
-// cuts it off. No host may stop, and all must get each entry as it was sent.
+// TestDamagedTrafficCostsOnlyItsConnection flips bits in the TLS traffic between hosts, and
+// truncates it. No host may stop, and every host must receive each entry intact.
 func TestDamagedTrafficCostsOnlyItsConnection(t *testing.T) {
 	authority := newTestCA(t)
 	var toDamage atomic.Int32
@@ -107,7 +107,7 @@ func TestDamagedTrafficCostsOnlyItsConnection(t *testing.T) {
 	}
 }
 
-// damagedConn damages some reads and writes, as long as a count is above 0.
+// damagedConn corrupts random reads and writes until toDamage counts down to zero.
 type damagedConn struct {
 	net.Conn
 	toDamage *atomic.Int32

@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestVoteChoice distributes votes as the leader does until nothing is left to do. A host is
-// written as ZONE:WISH, with * if it has a vote and ! if it does not answer.
+// TestVoteChoice promotes and demotes hosts as the leader would, until no change is needed. A host
+// is written as ZONE:PREFERENCE, followed by * if it is a voter and ! if it is unresponsive.
 func TestVoteChoice(t *testing.T) {
 	for _, test := range []struct {
 		voters      int
@@ -38,6 +38,7 @@ func TestVoteChoice(t *testing.T) {
 				isSelf: i == 0,
 			})
 		}
+
 		set := func(id raft.ServerID, votes bool) {
 			i := slices.IndexFunc(hosts, func(h memberInfo) bool { return h.id == id })
 			hosts[i].isVoter = votes
@@ -60,6 +61,7 @@ func TestVoteChoice(t *testing.T) {
 				break
 			}
 		}
+
 		var got []string
 		for _, h := range hosts {
 			if h.isVoter {
@@ -72,7 +74,7 @@ func TestVoteChoice(t *testing.T) {
 	}
 }
 
-// TestShrinking takes the votes of voters that are gone, as the leader does if nobody replaces them.
+// TestShrinking demotes voters that are gone, as the leader does when there are no replacements.
 func TestShrinking(t *testing.T) {
 	for _, test := range []struct{ voters, gone, want int }{
 		{1, 0, 1}, {2, 1, 2}, {3, 1, 3}, {4, 0, 4}, {4, 1, 3}, {5, 1, 5}, {5, 2, 3}, {6, 1, 5}, {6, 2, 5}, {7, 1, 7}, {7, 2, 5}, {7, 3, 5},

@@ -39,7 +39,8 @@ func TestSearchAsksEachHostOnceAndFailedRelayLast(t *testing.T) {
 	}
 }
 
-// TestWatch gives a watch with a timeout of 12 a message at each time from 1 to 100.
+// TestWatch feeds a Watch with a timeout of 12 one message per time unit, from 1 to 100, and checks
+// when and why it abandons the relay.
 func TestWatch(t *testing.T) {
 	root, cutOff := Route{HasContact: true}.Extend("root"), Route{}.Extend("root")
 	idle := func(uint64) Progress { return Progress{} }

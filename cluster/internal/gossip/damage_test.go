@@ -17,13 +17,13 @@ import (
 	"github.com/hashicorp/serf/serf"
 )
 
-// tappedTransport is a real port that records what its host sends. A test may hand the host more
-// messages, none of which is lost on the way.
+// tappedTransport is a real transport that records what its host sends. A test can also inject
+// messages through it, without the risk of packet loss.
 type tappedTransport struct {
 	memberlist.Transport
 	packets chan *memberlist.Packet
 	streams chan net.Conn
-	answers chan []byte // the next connection that the host dials gets this answer
+	answers chan []byte // the response to the host's next dial of answeringAddress
 
 	mu                       sync.Mutex
 	sentPackets, sentStreams [][]byte
@@ -67,7 +67,8 @@ func (t *tappedTransport) StreamCh() <-chan net.Conn           { return t.stream
 
 func (t *tappedTransport) WriteTo(b []byte, address string) (time.Time, error) {
 	t.record(&t.sentPackets, b)
-	if host, _, _ := net.SplitHostPort(address); !net.ParseIP(host).IsLoopback() { // from a damaged message
+	// an address from a damaged message
+	if host, _, _ := net.SplitHostPort(address); !net.ParseIP(host).IsLoopback() {
 		return time.Now(), nil
 	}
 	return t.Transport.WriteTo(b, address)
@@ -86,7 +87,7 @@ func (t *tappedTransport) DialTimeout(address string, timeout time.Duration) (ne
 
 const answeringAddress = "127.0.11.99:1"
 
-// record keeps one message of each length.
+// record adds b to list, unless the list already has a message of that length.
 func (t *tappedTransport) record(list *[][]byte, b []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -111,7 +112,7 @@ func (c tappedConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// sender is a connection whose other end sends one message, and drops what it gets.
+// sender is a fake connection whose peer sends one message and discards what it receives.
 type sender struct {
 	net.Conn
 	message io.Reader
@@ -129,7 +130,7 @@ func (s *sender) Read(b []byte) (int, error)  { return s.message.Read(b) }
 func (s *sender) Write(b []byte) (int, error) { return len(b), nil }
 func (s *sender) Close() error                { s.close(); return nil }
 
-// damaged yields each beginning of the messages, and each of them with every single bit changed.
+// damaged yields every truncation of each message, and every variant with one bit flipped.
 func damaged(messages [][]byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for _, m := range messages {
@@ -143,9 +144,9 @@ func damaged(messages [][]byte) iter.Seq[[]byte] {
 	}
 }
 
-// TestDamagedMessagesCostOnlyThemselves gives a host all that another one has sent, cut at each
-// byte and with each bit changed: as packets, as requests and as answers. Without a key the host
-// believes some of them, and must only survive.
+// TestDamagedMessagesCostOnlyThemselves replays another host's messages, truncated at each byte and
+// with each bit flipped, as packets, requests and responses. Without a key, the host accepts some
+// of them, and only has to survive.
 func TestDamagedMessagesCostOnlyThemselves(t *testing.T) {
 	for name, keys := range map[string][][]byte{"key": {bytes.Repeat([]byte{1}, 32)}, "no key": nil} {
 		t.Run(name, func(t *testing.T) {
@@ -162,10 +163,12 @@ func TestDamagedMessagesCostOnlyThemselves(t *testing.T) {
 			if err := b.join(a.Addr()); err != nil {
 				t.Fatal(err)
 			}
+
 			packets, streams := tap.sent()
 			if len(packets) < 2 || len(streams) < 2 {
 				t.Fatalf("only %d packets and %d messages on connections were recorded", len(packets), len(streams))
 			}
+
 			from, _ := net.ResolveUDPAddr("udp", b.Addr())
 			for packet := range damaged(packets) {
 				port.packets <- &memberlist.Packet{Buf: packet, From: from, Timestamp: time.Now()}
@@ -186,7 +189,8 @@ func TestDamagedMessagesCostOnlyThemselves(t *testing.T) {
 	}
 }
 
-// TestMemberCannotReachTheKeys lets a host with the old key ask one that has the new key too.
+// TestMemberCannotReachTheKeys checks that a member with only the old key cannot list the keys of a
+// host that also has the new one.
 func TestMemberCannotReachTheKeys(t *testing.T) {
 	old, next := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
 	a, _ := startTapped(t, "127.0.11.60", "a", [][]byte{old, next})

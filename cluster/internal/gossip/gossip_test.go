@@ -38,7 +38,8 @@ func startLogging(t *testing.T, log slog.Handler, ip string, self Member, key []
 	return g
 }
 
-// waitForMembers waits until a host knows exactly these others as alive, by ID and cluster.
+// waitForMembers waits until g's live members are exactly those in want, which maps host IDs to
+// cluster IDs.
 func waitForMembers(t *testing.T, g *Gossip, want map[string]string) {
 	t.Helper()
 	for end := time.Now().Add(30 * time.Second); ; time.Sleep(5 * time.Millisecond) {
@@ -76,8 +77,8 @@ func TestMembersHaveTheirProperties(t *testing.T) {
 	waitForMembers(t, a, map[string]string{"b": "x"})
 }
 
-// TestClustersNeverMerge: a host without a cluster knows hosts of two clusters, which never learn
-// of each other through it.
+// TestClustersNeverMerge checks that two clusters do not learn about each other through a host that
+// has no cluster and knows members of both.
 func TestClustersNeverMerge(t *testing.T) {
 	a := start(t, "127.0.11.60", Member{ID: "a", Cluster: "x"}, nil)
 	b := start(t, "127.0.11.61", Member{ID: "b", Cluster: "y"}, nil, a)
@@ -86,7 +87,7 @@ func TestClustersNeverMerge(t *testing.T) {
 	waitForMembers(t, a, map[string]string{"w": ""})
 	waitForMembers(t, b, map[string]string{"w": ""})
 	c := start(t, "127.0.11.63", Member{ID: "c", Cluster: "y"}, nil, w)
-	// so the news of c has spread, through w or directly
+	// Wait until the news of c has spread, through w or directly.
 	waitForMembers(t, b, map[string]string{"w": "", "c": "y"})
 	waitForMembers(t, c, map[string]string{"w": "", "b": "y"})
 	waitForMembers(t, a, map[string]string{"w": ""})
@@ -110,7 +111,7 @@ func TestNamedClusterIsJoinedAndNotACaller(t *testing.T) {
 		}
 		return ids
 	}
-	w.joinSlot <- struct{}{} // the caller comes first
+	w.joinSlot <- struct{}{} // block joins, so that the caller makes contact first
 	if err := w.Start(Member{ID: "w"}, func() []string { return nil }); err != nil {
 		t.Fatal(err)
 	}
@@ -156,7 +157,7 @@ func TestOnlyHostsWithTheSameKeyMeet(t *testing.T) {
 	waitForMembers(t, a, map[string]string{"d": "x"})
 }
 
-// logLines receives the lines of a log.
+// logLines is an io.Writer that sends each log line to a channel.
 type logLines chan string
 
 func (c logLines) Write(b []byte) (int, error) {
@@ -167,8 +168,8 @@ func (c logLines) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestKeyMismatchIsLogged: a host logs that another one has a different key, or that only one of
-// them has a key.
+// TestKeyMismatchIsLogged checks that a host logs a warning if another host has a different key, or
+// if only one of them has a key.
 func TestKeyMismatchIsLogged(t *testing.T) {
 	for name, keys := range map[string][2][]byte{
 		"another":   {bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)},
@@ -210,7 +211,7 @@ func TestLeftAndFailedHosts(t *testing.T) {
 			t.Fatal(m)
 		}
 	}
-	// One comes back at another address.
+	// The failed host comes back at another address.
 	start(t, "127.0.11.63", Member{ID: "c", Cluster: "x"}, nil, a)
 	waitForMembers(t, a, map[string]string{"c": "x"})
 }
@@ -225,8 +226,8 @@ func TestListenOnAUsedPort(t *testing.T) {
 	}
 }
 
-// TestLeave closes a host right after Leave, with the intervals of a real cluster: the others know
-// that it left and did not fail.
+// TestLeave closes a host right after Leave, with production intervals. The other hosts must see it
+// as having left, not as failed.
 func TestLeave(t *testing.T) {
 	var all []*Gossip
 	for _, id := range []string{"a", "b", "c"} {
@@ -269,8 +270,8 @@ func waitForLeft(t *testing.T, g *Gossip, id string) {
 	}
 }
 
-// TestLeaveRightAfterJoin has hosts leave as soon as another one knows them: it must take them for
-// hosts that left, not for failed ones.
+// TestLeaveRightAfterJoin makes hosts leave as soon as another host knows them. They must be seen
+// as having left, not as failed.
 func TestLeaveRightAfterJoin(t *testing.T) {
 	a := start(t, "127.0.11.60", Member{ID: "a", Cluster: "x"}, nil)
 	for i := range 20 {
@@ -284,8 +285,8 @@ func TestLeaveRightAfterJoin(t *testing.T) {
 	}
 }
 
-// TestMergeWithANewHost: a host that has just started knows no members, not even itself. That does
-// not make it one of another cluster.
+// A host that has just started sends an empty member list, which must not be mistaken for that of
+// another cluster.
 func TestMergeWithANewHost(t *testing.T) {
 	g := new(Gossip)
 	g.self.Store(&Member{ID: "a", Cluster: "x"})

@@ -13,7 +13,7 @@ func TestProbeDoesNotBecomeAMember(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The host reads what came with one ping while it answers the next ones.
+	// Ping repeatedly, so that the host has time to process whatever the first ping carried.
 	if err := prober.Probe([]string{host.Addr(), host.Addr(), host.Addr(), host.Addr()}); err != nil {
 		t.Fatal(err)
 	}

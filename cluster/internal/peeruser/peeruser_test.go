@@ -12,7 +12,8 @@ import (
 
 const otherUser = 61002
 
-// dialAs returns a listener on loopback, and a user's connection to it that is not accepted yet.
+// dialAs returns a loopback listener, and a connection to it that user uid has dialed and that is
+// not accepted yet.
 func dialAs(t *testing.T, uid int) (net.Listener, net.Conn) {
 	t.Helper()
 	fixture.NeedRoot(t)
@@ -49,7 +50,7 @@ func TestEachEndLearnsTheUserOfTheOther(t *testing.T) {
 	}
 }
 
-// The kernel shows a socket that no process has as root's.
+// The kernel reports a socket that no process has open as owned by root.
 func TestSocketWithoutProcessIsNotBelieved(t *testing.T) {
 	l, dialed := dialAs(t, otherUser)
 	ended, cancel := context.WithCancel(t.Context())
@@ -63,7 +64,7 @@ func TestSocketWithoutProcessIsNotBelieved(t *testing.T) {
 	}
 }
 
-// madeUpConn has the addresses of a connection that does not exist.
+// madeUpConn reports the addresses of a connection that does not exist.
 type madeUpConn struct {
 	net.Conn
 	remote net.Addr

@@ -9,7 +9,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The book keeps every address at which a host may be, in whatever order the sources change.
+// The book must keep every possible address of a host, whatever order its sources change in.
 func TestAddressesOfAllSources(t *testing.T) {
 	listed := func(address string) *state.View {
 		s := state.New()
@@ -38,7 +38,7 @@ func TestAddressesOfAllSources(t *testing.T) {
 		{"h:2", "h:2", "h:2"},
 		{"", "h:2", "h:2"},
 		{"h:3", "h:2", "h:3 h:2"}, // it moved, and there is no leader to list it
-		{"h:3", "h:1", "h:3 h:1"}, // the log is applied again
+		{"h:3", "h:1", "h:3 h:1"}, // the log is being replayed
 		{"", "h:2", "h:3 h:2"},
 		{"h:3", "", "h:3"}, // removed, or not listed yet
 		{"", "h:3", "h:3"},

@@ -12,18 +12,18 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// What a run of TestHostsSwapAddresses does, and how long its hosts wait for each other.
+// The number of steps in TestHostsSwapAddresses, and its timeouts.
 const (
 	swapSteps = 25
-	// for a leader to be there and acknowledge a value, where there may be one
+	// swapValue is how long to wait for a leader to acknowledge a value.
 	swapValue  = 300 * time.Millisecond
-	swapMissed = 200 * time.Millisecond // without a leader
+	swapMissed = 200 * time.Millisecond // raft's election timeout
 )
 
-// TestHostsSwapAddresses stops, starts, moves and cuts off hosts at random, often to the address
-// that a leader just had. There are never two leaders in one term, and at the end every host has
-// every value that was acknowledged. LOCKFS_SWAP_SEED runs one seed again (the hosts' goroutines
-// and the disk are not in it).
+// TestHostsSwapAddresses randomly stops, starts, partitions and moves hosts, often to a recent
+// leader's address. No term may have two leaders, and in the end every host must have every
+// acknowledged value. LOCKFS_SWAP_SEED reruns a seed, though it does not control scheduling or disk
+// timing.
 func TestHostsSwapAddresses(t *testing.T) {
 	seed := rand.Uint64()
 	if one := os.Getenv("LOCKFS_SWAP_SEED"); one != "" {
@@ -35,25 +35,27 @@ func TestHostsSwapAddresses(t *testing.T) {
 	t.Run("beside 2620714", func(t *testing.T) { swapAddresses(t, seed, true) })
 }
 
-// swapAddresses is one run. With released one host at a time, and not always the same, runs commit
-// 2620714: two of them are as unsafe as without any host of this version (vote.go).
+// swapAddresses runs the test for one seed. If released is set, at most one host at a time behaves
+// like commit 2620714, because two such hosts are known to be unsafe (vote.go).
 func swapAddresses(t *testing.T, seed uint64, released bool) {
 	defer func() {
 		if t.Failed() {
 			t.Logf("run it again: LOCKFS_SWAP_SEED=%d go test -run %s ./cluster/internal/raftadapter", seed, t.Name())
 		}
 	}()
+
 	random := rand.New(rand.NewPCG(seed, 0))
 	e := newElectorate(t, 3)
 	start := func(h *elector, ip string) {
 		h.released = released && random.IntN(2) == 0 && !slices.ContainsFunc(e.running(true), func(o *elector) bool { return o.released })
 		h.start(ip, swapMissed)
 		for _, o := range e.running(true) {
-			if o == h || random.IntN(3) > 0 { // the others hear of it, or do not yet
+			if o == h || random.IntN(3) > 0 { // the other hosts may not learn of the move yet
 				e.tell(o)
 			}
 		}
 	}
+
 	var acknowledged []string
 	write := func(value string) {
 		for end := time.Now().Add(swapValue); time.Now().Before(end); time.Sleep(time.Millisecond) {
@@ -63,11 +65,12 @@ func swapAddresses(t *testing.T, seed uint64, released bool) {
 			}
 		}
 	}
+
 	for step := range swapSteps {
 		up, down, free := e.running(true), e.running(false), e.free(len(e.hosts)+1)
 		switch action := random.IntN(10); {
 		case action < 4:
-			// a host misses the last election only, and comes back where that leader was
+			// A host misses just the last election, and comes back at the winner's address.
 			for _, h := range down {
 				start(h, e.free(len(e.hosts))[0])
 			}
@@ -95,6 +98,7 @@ func swapAddresses(t *testing.T, seed uint64, released bool) {
 			write(fmt.Sprint("value ", step))
 		}
 	}
+
 	e.net.Heal()
 	for _, h := range e.running(false) {
 		start(h, e.free(len(e.hosts))[0])

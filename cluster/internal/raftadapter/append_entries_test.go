@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestCutMessage: the parts of a message have its entries in order, each follows the one before,
-// and none but a single entry has more than MessageBytes.
+// TestCutMessage checks that the parts of a split message are consecutive and contain all its
+// entries in order, and that only a single-entry part exceeds MessageBytes.
 func TestCutMessage(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		req := &raft.AppendEntriesRequest{Term: 9, PrevLogEntry: 4, PrevLogTerm: 2, LeaderCommitIndex: 5}
@@ -42,9 +42,9 @@ func TestCutMessage(t *testing.T) {
 	})
 }
 
-// TestMessageCommitsWhatItVouchesFor: a follower that has led before has an entry that no other
-// host has. The leader has committed another one in its place, but has not sent it yet. The
-// follower must not take its own one for committed, if it or the leader is of this version.
+// In TestMessageCommitsWhatItVouchesFor, a former leader has an entry that no other host has. The
+// new leader has committed a different entry at that index, but has not sent it yet. The follower
+// must not commit its own entry, as long as either host runs this version.
 func TestMessageCommitsWhatItVouchesFor(t *testing.T) {
 	for _, old := range []string{"leader", "follower"} {
 		t.Run("old "+old, func(t *testing.T) {
@@ -55,6 +55,7 @@ func TestMessageCommitsWhatItVouchesFor(t *testing.T) {
 			follower.start(e.address(0), patient)
 			leader.start(e.address(1), patient)
 			e.tell(leader)
+
 			send := leader.trans.AppendEntries
 			if old == "leader" {
 				send = leader.trans.(*Transport).NetworkTransport.AppendEntries

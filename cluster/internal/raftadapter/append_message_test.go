@@ -21,7 +21,7 @@ func sampleMessage() appendMessage {
 	}}
 }
 
-// Hosts of later versions must understand these bytes.
+// This pins the wire format, which later versions must keep understanding.
 func TestLayoutOfAppendMessages(t *testing.T) {
 	const zeros = "\x00\x00\x00\x00\x00\x00\x00"
 	const message = "\x00\x00\x00\x65\x01\x03" + "\x00\x00\x00\x01a" + "\x00\x00\x00\x03h:1" +

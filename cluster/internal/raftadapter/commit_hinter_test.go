@@ -11,10 +11,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fakeLeads is a raft whose state and term change as a test says.
+// fakeLeads is a Leadership whose role and term the test controls.
 type fakeLeads struct {
 	mu      sync.Mutex
-	terms   []uint64 // what CurrentTerm says; the last for ever
+	terms   []uint64 // successive results of CurrentTerm; the last one repeats
 	state   raft.RaftState
 	servers []raft.Server
 }
@@ -41,7 +41,8 @@ func (fakeConfiguration) Error() error                        { return nil }
 func (fakeConfiguration) Index() uint64                       { return 1 }
 func (f fakeConfiguration) Configuration() raft.Configuration { return f.c }
 
-// fakeTransport takes hints. answer says what the follower answers to the n-th; it may block.
+// fakeTransport records hints. answer, if set, produces the follower's response to the nth hint,
+// and may block.
 type fakeTransport struct {
 	raft.Transport
 	answer func(n int, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error
@@ -68,7 +69,7 @@ func (f *fakeTransport) AppendEntries(id raft.ServerID, _ raft.ServerAddress, re
 	return nil
 }
 
-// indexes are those of the hints sent.
+// indexes returns the commit indexes of the hints sent so far.
 func (f *fakeTransport) indexes() (all []uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -78,7 +79,7 @@ func (f *fakeTransport) indexes() (all []uint64) {
 	return all
 }
 
-// hintTest runs a test in fake time, with a hinter of a leader of term 7 that has one follower.
+// hintTest runs f in fake time, with a CommitHinter on a leader in term 7 that has one follower.
 func hintTest(t *testing.T, answer func(int, *raft.AppendEntriesRequest, *raft.AppendEntriesResponse) error, f func(*CommitHinter, *fakeLeads, *fakeTransport)) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &fakeLeads{terms: []uint64{7}, state: raft.Leader, servers: []raft.Server{
@@ -122,7 +123,8 @@ func TestHintIsSafe(t *testing.T) {
 	}
 }
 
-// TestHintNewestWins: one is under way, and of what was applied meanwhile the newest is told.
+// TestHintNewestWins checks that, of the commits made while a hint is in flight, only the newest is
+// sent.
 func TestHintNewestWins(t *testing.T) {
 	answer := func(int, *raft.AppendEntriesRequest, *raft.AppendEntriesResponse) error {
 		time.Sleep(10 * time.Millisecond)
@@ -172,7 +174,8 @@ func TestHintRefused(t *testing.T) {
 	}
 }
 
-// TestHintStops: without the lead nothing is said, and a member that is gone hears nothing.
+// TestHintStops checks that no hints go to removed members, and none are sent after leadership
+// ends.
 func TestHintStops(t *testing.T) {
 	hintTest(t, nil, func(h *CommitHinter, r *fakeLeads, trans *fakeTransport) {
 		r.servers = append(r.servers, raft.Server{ID: "g", Address: "g:1", Suffrage: raft.Nonvoter})

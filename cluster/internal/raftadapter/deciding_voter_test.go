@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fixedLeadership is a raft whose members have one letter each as their ID. Those with a capital
-// letter vote.
+// fixedLeadership is a Leadership with a fixed role and term. Each letter in members is a host ID,
+// and uppercase letters are voters.
 type fixedLeadership struct {
 	state   raft.RaftState
 	term    uint64
@@ -29,7 +29,7 @@ func (l fixedLeadership) GetConfiguration() raft.ConfigurationFuture {
 	return fakeConfiguration{c}
 }
 
-// Host A sends a message of term 5.
+// In every case, host A sends a message in term 5.
 func TestOnlyAMajorityDecidesACommit(t *testing.T) {
 	leads := func(members string) Leadership { return fixedLeadership{raft.Leader, 5, members} }
 	command := []*raft.Log{{Term: 4}, {Term: 5}}

@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// startIdleCluster returns hosts whose leader has an idle pipeline to each follower, and sends
-// nothing but heartbeats by itself.
+// startIdleCluster starts a cluster whose leader has an idle pipeline to each follower, and sends
+// only heartbeats unless something is proposed.
 func startIdleCluster(t *testing.T, size int) (e *electorate, leader *elector) {
 	e = newElectorate(t, size)
 	e.commitTimeout = patient
@@ -27,7 +27,7 @@ func startIdleCluster(t *testing.T, size int) (e *electorate, leader *elector) {
 			p.writeMu.Lock()
 			defer p.writeMu.Unlock()
 			return p.last != nil && lastIndex(p.last) == leader.raft.LastIndex() && p.countInFlight() == 0 &&
-				len(p.early) == 0 // else the next offer finds no room
+				len(p.early) == 0 // otherwise the next offer would find the channel full
 		})
 	}
 	return e, leader
@@ -40,15 +40,15 @@ func (h *elector) pipelines() []*pipeline {
 	return slices.Clone(s.list)
 }
 
-// proposeEarly proposes a value, and returns when the followers have stored it and the leader still
-// waits for its disk.
+// proposeEarly proposes a value, and returns once the followers have stored it while the leader's
+// own append is still blocked.
 func (e *electorate) proposeEarly(leader *elector, value string) (proposal raft.ApplyFuture, endAppend func(error)) {
 	index := leader.raft.LastIndex() + 1
 	_, endAppend = leader.hangNextAppend()
 	proposal = leader.raft.Apply([]byte(value), 0)
 	for _, h := range e.hosts[1:] {
 		fixture.Eventually(e.t, "the early entry", func() bool { return h.raft.LastIndex() == index })
-		// raft answers it after the early message
+		// The response to this request shows that raft has finished with the early message.
 		leader.sendRequest(h, &raft.AppendEntriesRequest{PrevLogEntry: 1, PrevLogTerm: 1})
 	}
 	for _, h := range e.hosts {
@@ -59,7 +59,7 @@ func (e *electorate) proposeEarly(leader *elector, value string) (proposal raft.
 	return proposal, endAppend
 }
 
-// sendRequest sends a request in the host's term, and waits for the answer.
+// sendRequest sends a request in h's current term, and waits for the response.
 func (h *elector) sendRequest(to *elector, req *raft.AppendEntriesRequest) {
 	req.RPCHeader, req.Term = h.header(), h.raft.CurrentTerm()
 	must(h.all.t, h.trans.AppendEntries(to.id, at(to.ip), req, new(raft.AppendEntriesResponse)))
@@ -95,7 +95,8 @@ func TestNextLeaderCommitsAnEntryThatTheLeaderFailedToStore(t *testing.T) {
 	e.awaitValue("early")
 }
 
-// The early message has no answer. raft's message must fail in its place.
+// The early message gets no response, so its failure must show up in the response to raft's own
+// message.
 func TestEntryThatTheVoterFailedToStoreIsNotCommitted(t *testing.T) {
 	e, leader := startIdleCluster(t, 2)
 	index := leader.raft.LastIndex() + 1
@@ -114,7 +115,7 @@ func TestEntryThatTheVoterFailedToStoreIsNotCommitted(t *testing.T) {
 	}
 	endRepeated(nil) // no further proposal is needed
 	must(t, proposal.Error())
-	must(t, leader.raft.Apply([]byte("later"), 0).Error()) // tells of the commit
+	must(t, leader.raft.Apply([]byte("later"), 0).Error()) // carries the commit to the follower
 	e.awaitValue("early")
 }
 
@@ -140,8 +141,8 @@ func TestOnlyTheNextCommandsOfTheTermAreSentEarly(t *testing.T) {
 	}
 }
 
-// A message without its first entries vouches for the same last entry, and names the right one
-// before its first.
+// dropEntries must keep the message's last index, and set the previous entry to match the first
+// remaining one.
 func TestDropEntries(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		termOf := func(index uint64) uint64 { return index / 2 }

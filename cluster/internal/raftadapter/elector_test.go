@@ -24,41 +24,41 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// must ends the test if err is not nil.
+// must fails the test if err is not nil.
 func must(t fixture.TB, err error) {
 	t.Helper()
 	fixture.Must(t, err)
 }
 
-// electorate is a cluster of hosts that have raft, its transport and its votes, and nothing else:
-// they start in milliseconds, so a test can move them hundreds of times. They know of an address
-// only what the test tells them.
+// electorate is a test cluster whose hosts have only raft, its transport and a vote store. They
+// start in milliseconds, so a test can move them hundreds of times. They know only the addresses
+// that the test tells them.
 type electorate struct {
 	t     testing.TB
-	loop  string // beginning of the addresses
+	loop  string // common prefix of the hosts' addresses
 	net   *fixture.Net
 	hosts []*elector
 
-	commitTimeout time.Duration // raft's, for the hosts that start
+	commitTimeout time.Duration // raft's CommitTimeout for hosts started later
 
 	mu      sync.Mutex
 	leaders map[uint64]raft.ServerID // by term
 }
 
-// elector is one of the hosts; raft is nil while it is stopped.
+// elector is one host of an electorate. raft is nil while it is stopped.
 type elector struct {
 	all   *electorate
 	id    raft.ServerID
-	store *storage.Store // its disk, with log
+	store *storage.Store // together with log, survives restarts
 	log   *raft.InmemStore
 
-	beforeAppend atomic.Pointer[func() error] // may delay an append, or let it fail
+	beforeAppend atomic.Pointer[func() error] // may delay an append or make it fail
 
-	ip       string // now, or when it was stopped
-	released bool   // names candidates as commit 2620714 does: by their addresses
+	ip       string // current or most recent address
+	released bool   // behave like commit 2620714, which identifies candidates by address
 	raft     *raft.Raft
-	adapted  *Raft           // the same, unless the host runs commit 2620714
-	in       chan<- raft.RPC // to raft
+	adapted  *Raft           // wraps raft; not set if released
+	in       chan<- raft.RPC // submits requests to raft
 	trans    raft.Transport
 	port     *wire.Port
 	book     *AddressBook
@@ -66,8 +66,8 @@ type elector struct {
 	end      func()
 }
 
-// newElectorate makes so many hosts, none of which runs yet. Their logs begin with the same
-// configuration, in term 1.
+// newElectorate creates size hosts, without starting them. Their logs start with the same
+// configuration entry, in term 1.
 func newElectorate(t testing.TB, size int) *electorate {
 	ignore := goleak.IgnoreCurrent()
 	t.Cleanup(func() { fixture.NoLeaks(t, ignore) })
@@ -80,6 +80,7 @@ func newElectorate(t testing.TB, size int) *electorate {
 			h.store.Close()
 		}
 	})
+
 	var members raft.Configuration
 	for i := range size {
 		h := &elector{all: e, id: raft.ServerID(storage.NewID()), ip: e.address(i), log: raft.NewInmemStore()}
@@ -93,6 +94,7 @@ func newElectorate(t testing.TB, size int) *electorate {
 		must(t, err)
 		e.hosts = append(e.hosts, h)
 	}
+
 	for _, h := range e.hosts {
 		must(t, h.store.SetUint64([]byte("CurrentTerm"), 1))
 		must(t, h.log.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(members)}))
@@ -100,15 +102,15 @@ func newElectorate(t testing.TB, size int) *electorate {
 	return e
 }
 
-// address is one of those that the hosts may have.
+// address returns the ith IP address available to the hosts.
 func (e *electorate) address(i int) string { return fmt.Sprintf("%s.%d", e.loop, i+1) }
 
 func at(ip string) raft.ServerAddress {
 	return raft.ServerAddress(fmt.Sprintf("%s:%d", ip, loopaddr.Port))
 }
 
-// start starts a host at an address. calm is how long its raft waits for a leader before it stands
-// for election.
+// start starts the host at the given address. calm is how long raft waits for a leader before it
+// campaigns.
 func (h *elector) start(ip string, calm time.Duration) {
 	t := h.all.t
 	t.Helper()
@@ -121,6 +123,7 @@ func (h *elector) start(ip string, calm time.Duration) {
 		Dial: func(ctx context.Context, address string) (net.Conn, error) { return h.all.net.Dial(ctx, ip, address) },
 	})
 	must(t, err)
+
 	h.book = &AddressBook{Self: string(h.id), Own: string(at(ip))}
 	h.book.Update(nil, state.New().View())
 	stop := make(chan struct{})
@@ -129,6 +132,7 @@ func (h *elector) start(ip string, calm time.Duration) {
 	c := raft.DefaultConfig()
 	c.LocalID, c.Logger, c.NoLegacyTelemetry = h.id, log, true
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout, c.CommitTimeout = calm, calm, calm, h.all.commitTimeout
+
 	h.values = &valueList{}
 	if h.released {
 		r := newReleasedTransport(config)
@@ -146,6 +150,7 @@ func (h *elector) start(ip string, calm time.Duration) {
 		must(t, err)
 		h.raft = h.adapted.Raft
 	}
+
 	h.raft.RegisterObserver(raft.NewObserver(nil, false, h.observe))
 	h.end = func() {
 		r := h.raft.Shutdown()
@@ -156,12 +161,12 @@ func (h *elector) start(ip string, calm time.Duration) {
 	}
 }
 
-// newVoteStore returns the stable store that this version of lockfs gives raft.
+// newVoteStore returns the stable store that the current version of lockfs gives to raft.
 func (h *elector) newVoteStore(stop chan struct{}) *storage.VoteStore {
 	return (&storage.Directory{Store: h.store}).NewVoteStore(h.id, h.trans.EncodePeer(h.id, h.trans.LocalAddr()), stop)
 }
 
-// stop ends a host. The others are not told.
+// stop stops the host without notifying the others.
 func (h *elector) stop() {
 	if h.raft != nil {
 		h.end()
@@ -169,7 +174,7 @@ func (h *elector) stop() {
 	}
 }
 
-// observe is called by raft at each change of its state, before it goes on.
+// observe checks that no term has two leaders. Raft calls it synchronously on every state change.
 func (h *elector) observe(o *raft.Observation) bool {
 	if state, is := o.Data.(raft.RaftState); is && state == raft.Leader {
 		e, term := h.all, o.Raft.CurrentTerm()
@@ -183,7 +188,8 @@ func (h *elector) observe(o *raft.Observation) bool {
 	return false
 }
 
-// stand has the host stand for election now, as cluster/election.go does, if its raft is not busy.
+// stand makes the host campaign immediately, as cluster/election.go does. It gives up if raft is
+// busy for longer than within.
 func (h *elector) stand(within time.Duration) {
 	answer := make(chan raft.RPCResponse, 1)
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(h.id)}
@@ -193,7 +199,7 @@ func (h *elector) stand(within time.Duration) {
 	}
 }
 
-// tell makes a host know where all are now, as gossip does.
+// tell gives h the current addresses of all hosts, as gossip would.
 func (e *electorate) tell(h *elector) {
 	var heard []gossip.Member
 	for _, o := range e.hosts {
@@ -204,7 +210,7 @@ func (e *electorate) tell(h *elector) {
 	h.book.Update(heard, state.New().View())
 }
 
-// running are the hosts that run, or those that do not.
+// running returns the running hosts if are is true, and the stopped hosts otherwise.
 func (e *electorate) running(are bool) (all []*elector) {
 	for _, h := range e.hosts {
 		if (h.raft != nil) == are {
@@ -214,7 +220,7 @@ func (e *electorate) running(are bool) (all []*elector) {
 	return all
 }
 
-// free are the first of the addresses that no running host has.
+// free returns the addresses with an index below of that no running host is using.
 func (e *electorate) free(of int) (all []string) {
 	for i := range of {
 		ip := e.address(i)
@@ -225,7 +231,7 @@ func (e *electorate) free(of int) (all []string) {
 	return all
 }
 
-// leader is a host that takes itself for the leader, nil if there is none.
+// leader returns a host that believes that it is the leader, or nil.
 func (e *electorate) leader() *elector {
 	for _, h := range e.running(true) {
 		if h.raft.State() == raft.Leader {
@@ -235,8 +241,8 @@ func (e *electorate) leader() *elector {
 	return nil
 }
 
-// write gives a value to each host that takes itself for the leader, and reports whether one of
-// them acknowledged it in time.
+// write proposes a value on every host that believes that it is the leader, and reports whether any
+// of them acknowledged it in time.
 func (e *electorate) write(value string, within time.Duration) (acknowledged bool) {
 	for _, h := range e.running(true) {
 		if h.raft.State() != raft.Leader {
@@ -248,13 +254,13 @@ func (e *electorate) write(value string, within time.Duration) (acknowledged boo
 		select {
 		case err := <-done:
 			acknowledged = acknowledged || err == nil
-		case <-time.After(within): // it may be in the log all the same
+		case <-time.After(within): // the value may be in the log anyway
 		}
 	}
 	return acknowledged
 }
 
-// valueList is what a host's log has: the values that were applied.
+// valueList is a raft.FSM that records the set of applied values.
 type valueList struct {
 	mu  sync.Mutex
 	all map[string]bool
@@ -279,8 +285,8 @@ func (v *valueList) get() map[string]bool {
 func (*valueList) Snapshot() (raft.FSMSnapshot, error) { return nil, errors.New("there are none") }
 func (*valueList) Restore(io.ReadCloser) error         { return errors.New("there are none") }
 
-// releasedTransport is the transport of commit 2620714: requests for votes come and go with
-// addresses, and it offers no pipelines of its own.
+// releasedTransport mimics the transport of commit 2620714: vote requests identify candidates by
+// address, and it does not offer wire.Appends pipelines.
 type releasedTransport struct {
 	*raft.NetworkTransport
 	requests chan raft.RPC
@@ -310,8 +316,8 @@ func newReleasedTransport(c TransportConfig) releasedTransport {
 
 func (r releasedTransport) Consumer() <-chan raft.RPC { return r.requests }
 
-// AppendEntriesPipeline returns raft's own pipeline, and closes it with the transport. raft takes
-// no answers after a refusal, so a later send can block for ever, and Shutdown would wait for it.
+// AppendEntriesPipeline returns raft's own pipeline, and closes it with the transport. Raft stops
+// consuming responses after a rejection, so a later send could otherwise block Shutdown forever.
 func (r releasedTransport) AppendEntriesPipeline(id raft.ServerID, at raft.ServerAddress) (raft.AppendPipeline, error) {
 	p, err := r.NetworkTransport.AppendEntriesPipeline(id, at)
 	if err == nil {
@@ -343,12 +349,12 @@ func (e *electorate) startWithLeader() *elector {
 	return leader
 }
 
-// header is that of the host's requests.
+// header returns the RPC header for the host's requests.
 func (h *elector) header() raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(h.id), Addr: []byte(at(h.ip))}
 }
 
-// sendHeartbeat has the host claim that it leads in a term.
+// sendHeartbeat sends a heartbeat in which h claims to be the leader in the given term.
 func (h *elector) sendHeartbeat(to *elector, term uint64) {
 	h.all.t.Helper()
 	var resp raft.AppendEntriesResponse
@@ -358,7 +364,7 @@ func (h *elector) sendHeartbeat(to *elector, term uint64) {
 	}
 }
 
-// faultyLog is the log of a host on a disk that a test controls.
+// faultyLog is a log store whose appends a test can delay or fail, through elector.beforeAppend.
 type faultyLog struct {
 	raft.LogStore
 	host *elector
@@ -373,8 +379,8 @@ func (l faultyLog) StoreLogs(entries []*raft.Log) error {
 	return l.LogStore.StoreLogs(entries)
 }
 
-// hangNextAppend lets the host's next append wait until end gives it a result. await returns when
-// that append has begun.
+// hangNextAppend makes the host's next append block until end supplies its result. await waits
+// until that append has started.
 func (h *elector) hangNextAppend() (await func(), end func(error)) {
 	t, result := h.all.t, make(chan error, 1)
 	var hasBegun atomic.Bool

@@ -22,14 +22,15 @@ func openPipeline(t *testing.T) (p raft.AppendPipeline, from, to *elector) {
 	return p, from, to
 }
 
-// messageAfter returns a message of term 2 with one entry.
+// messageAfter returns a term 2 message with one entry, which follows the given previous entry.
 func (h *elector) messageAfter(index, term uint64) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{
 		RPCHeader: h.header(), Term: 2, PrevLogEntry: index, PrevLogTerm: term, Entries: []*raft.Log{{Index: index + 1, Term: 2}},
 	}
 }
 
-// raft takes no answer after a refusal, but may still send. That must end with an error.
+// After a rejection, raft stops consuming responses but may keep sending. Those sends must fail
+// rather than block.
 func TestPipelineEndsAtARefusal(t *testing.T) {
 	p, from, _ := openPipeline(t)
 	for index, isAccepted := range []bool{true, false} {
@@ -57,7 +58,8 @@ func TestPipelineChecksMessages(t *testing.T) {
 	}
 }
 
-// See TestMessageCommitsWhatItVouchesFor.
+// This is the pipelined variant of TestMessageCommitsWhatItVouchesFor: a follower must not commit
+// entries that the message does not cover.
 func TestPipelineCommitsWhatItVouchesFor(t *testing.T) {
 	p, from, to := openPipeline(t)
 	stale := from.messageAfter(1, 1)

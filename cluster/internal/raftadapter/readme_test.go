@@ -15,7 +15,8 @@ func readFile(t *testing.T, path string) string {
 	return string(b)
 }
 
-// An ordinary update of one of these libraries can break mutual exclusion.
+// The corrections depend on the internals of these libraries, so a routine update could break
+// mutual exclusion.
 func TestLibrariesAreThoseThatWereRead(t *testing.T) {
 	modules := readFile(t, "../../../go.mod")
 	read := regexp.MustCompile(`(?m)^\| (\S+) \| (v[\d.]+) \|$`).FindAllStringSubmatch(readFile(t, "README.md"), -1)

@@ -11,17 +11,17 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// raft's keys of its last vote.
+// The stable store keys under which raft records its last vote.
 const (
 	keyVoteTerm      = "LastVoteTerm"
 	keyVoteCandidate = "LastVoteCand"
 )
 
-// patient is longer than any of these tests: no host stands for election by itself.
+// patient is a timeout longer than any test, so that no host campaigns on its own.
 const patient = 10 * time.Minute
 
-// ask has a host ask another one for its vote. by is how it names itself, as commit 2620714 does;
-// empty: as this version does.
+// ask makes h request voter's vote. If by is set, h identifies itself by that address, as commit
+// 2620714 does. Otherwise it uses its ID.
 func (h *elector) ask(voter *elector, term uint64, by string) (granted bool) {
 	h.all.t.Helper()
 	h.all.tell(h)
@@ -40,9 +40,9 @@ func (h *elector) ask(voter *elector, term uint64, by string) (granted bool) {
 	return resp.Granted
 }
 
-// TestVoteAfterAnAddressChange asks a host for its vote in a term in which it has voted: only the
-// candidate that got it gets it again, whichever host is at that one's address by now, and
-// whichever program stored the vote, reads it and asks.
+// TestVoteAfterAnAddressChange requests a vote in a term in which the voter has already voted. Only
+// the original candidate may get it again, whichever host now has its address, and whichever
+// versions stored the vote, read it and request it.
 func TestVoteAfterAnAddressChange(t *testing.T) {
 	e := newElectorate(t, 3)
 	voter, first, second := e.hosts[0], e.hosts[1], e.hosts[2]
@@ -51,8 +51,8 @@ func TestVoteAfterAnAddressChange(t *testing.T) {
 	first.start(e.address(3), patient)
 	for i, x := range []struct {
 		name      string
-		stored    string // the vote that first got
-		released  bool   // the voter runs 2620714 by now
+		stored    string // how the vote for first is stored
+		released  bool   // the voter now runs 2620714
 		candidate *elector
 		by        string // see ask
 		granted   bool
@@ -75,7 +75,7 @@ func TestVoteAfterAnAddressChange(t *testing.T) {
 		if got := x.candidate.ask(voter, term, x.by); got != x.granted {
 			t.Errorf("%s: granted %v, want %v", x.name, got, x.granted)
 		}
-		// no host is listed, and gossip does not reach it
+		// The book must keep the candidate's address even without the host list or gossip.
 		voter.book.Update(nil, state.New().View())
 		if got := voter.book.AddressOf(string(x.candidate.id)); !x.released && got != string(at(x.candidate.ip)) {
 			t.Errorf("%s: the voter takes the candidate to be at %s, want %s", x.name, got, at(x.candidate.ip))
@@ -84,8 +84,8 @@ func TestVoteAfterAnAddressChange(t *testing.T) {
 	}
 }
 
-// TestVotesAreStoredByID elects a host: neither the vote of another host nor that for itself has an
-// address.
+// TestVotesAreStoredByID elects a host, and checks that both its own vote and the other voter's are
+// stored by ID.
 func TestVotesAreStoredByID(t *testing.T) {
 	e := newElectorate(t, 3)
 	candidate, voter := e.hosts[0], e.hosts[1]
@@ -101,16 +101,17 @@ func TestVotesAreStoredByID(t *testing.T) {
 			t.Errorf("the vote is stored as %q, want the host's id %s", vote, candidate.id)
 		}
 	}
-	// A host that has no leader may be asked by any; this one has, and refuses all others.
+	// While the voter has a leader, it refuses every candidate with a different address, so the
+	// leader's ID must decode to its address.
 	fixture.Eventually(t, "the voter follows", func() bool { return voter.adapted.Leader().ID == candidate.id })
 	if got, want := voter.trans.DecodePeer([]byte(candidate.id)), at(candidate.ip); got != want {
 		t.Errorf("the leader as a candidate is %s, want %s", got, want)
 	}
 }
 
-// TestVoteIsStoredWhole ends a host between the two values of a vote, of which raft stores the term
-// first: the vote before stands as it was. And there is no second vote in a term, nor one in an
-// earlier term.
+// TestVoteIsStoredWhole simulates a crash between raft's two writes of a vote, which must leave the
+// previous vote intact. It also checks that a second vote in the same or an earlier term is
+// refused.
 func TestVoteIsStoredWhole(t *testing.T) {
 	e := newElectorate(t, 1)
 	h := e.hosts[0]
@@ -120,13 +121,15 @@ func TestVoteIsStoredWhole(t *testing.T) {
 		must(t, v.SetUint64([]byte(keyVoteTerm), term))
 		return v.Set([]byte(keyVoteCandidate), []byte(candidate))
 	}
+
 	must(t, vote(votes(), 5, "x"))
-	must(t, votes().SetUint64([]byte(keyVoteTerm), 6)) // and it ends
+	must(t, votes().SetUint64([]byte(keyVoteTerm), 6)) // crash before the second write
 	for _, term := range []uint64{4, 5} {
 		if vote(votes(), term, "y") == nil {
 			t.Errorf("a vote in term %d is stored after one in term 5", term)
 		}
 	}
+
 	v := votes()
 	term, err := v.GetUint64([]byte(keyVoteTerm))
 	must(t, err)
@@ -137,20 +140,22 @@ func TestVoteIsStoredWhole(t *testing.T) {
 	must(t, vote(v, 6, "y"))
 }
 
-// Only raft's main goroutine changes term and role. While it is busy, heartbeats are answered all
-// the same, and count as contact.
+// Only raft's main goroutine may change the term and role. While it is busy, heartbeats must still
+// get a response, and count as contact.
 func TestHeartbeatsWaitForRaftsMainGoroutine(t *testing.T) {
 	e := newElectorate(t, 3)
 	leader, follower := e.hosts[0], e.hosts[1]
 	leader.start(leader.ip, patient)
 	follower.start(follower.ip, patient)
 	e.tell(leader)
+
 	awaitAppend, end := follower.hangNextAppend()
 	appended := make(chan error, 1)
 	go func() {
 		appended <- leader.trans.AppendEntries(follower.id, at(follower.ip), leader.messageAfter(1, 1), new(raft.AppendEntriesResponse))
 	}()
 	awaitAppend()
+
 	leader.sendHeartbeat(follower, 5)
 	if term := follower.raft.CurrentTerm(); term != 2 {
 		t.Errorf("the term has become %d while raft's main goroutine appends in term 2", term)
@@ -158,6 +163,7 @@ func TestHeartbeatsWaitForRaftsMainGoroutine(t *testing.T) {
 	if follower.adapted.LastContact().IsZero() {
 		t.Error("the heartbeat does not count as contact")
 	}
+
 	end(nil)
 	must(t, <-appended)
 	fixture.Eventually(t, "the new term", func() bool {
@@ -166,9 +172,9 @@ func TestHeartbeatsWaitForRaftsMainGoroutine(t *testing.T) {
 	})
 }
 
-// TestDeposedLeaderAppendsNothing: a leader hears of its successor by a heartbeat while raft's main
-// goroutine waits for work. An entry that it appended next would have the successor's term. It
-// would take that entry for the successor's own one, and apply it.
+// In TestDeposedLeaderAppendsNothing, a leader learns of its successor from a heartbeat while
+// raft's main goroutine is idle. If it then appended an entry, that would carry the successor's
+// term, and the host would later mistake it for the successor's entry and apply it.
 func TestDeposedLeaderAppendsNothing(t *testing.T) {
 	e := newElectorate(t, 3)
 	old, successor := e.startWithLeader(), e.hosts[1]
@@ -186,8 +192,8 @@ func TestDeposedLeaderAppendsNothing(t *testing.T) {
 	}
 }
 
-// TestLeaderWithHangingDiskStepsDown: the heartbeat of a successor does not wait for the append,
-// whose entry keeps the term that it has.
+// TestLeaderWithHangingDiskStepsDown checks that a successor's heartbeat takes effect without
+// waiting for a hung append, and that the entry being appended keeps its original term.
 func TestLeaderWithHangingDiskStepsDown(t *testing.T) {
 	e := newElectorate(t, 3)
 	old, successor := e.startWithLeader(), e.hosts[1]
@@ -200,7 +206,7 @@ func TestLeaderWithHangingDiskStepsDown(t *testing.T) {
 		t.Errorf("after the heartbeat of its successor the host is %v", role)
 	}
 	end(nil)
-	_ = proposal.Error() // it may be committed or not
+	_ = proposal.Error() // the entry may or may not be committed
 	var last raft.Log
 	if must(t, old.log.GetLog(old.raft.LastIndex(), &last)); last.Term != term {
 		t.Errorf("the last entry has term %d, want %d", last.Term, term)

@@ -24,7 +24,7 @@ func TestSeldom(t *testing.T) {
 	})
 }
 
-// TestManyKeys: a host that makes up keys does not fill the memory or the log.
+// TestManyKeys checks that an unbounded number of keys fills neither memory nor the log.
 func TestManyKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(slog.New(slog.DiscardHandler))

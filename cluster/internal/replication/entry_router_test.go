@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fakeFuture is the outcome of an entry, known once done is closed.
+// fakeFuture is a raft.ApplyFuture that resolves when done is closed.
 type fakeFuture struct {
 	done chan struct{}
 	err  error
@@ -39,6 +39,7 @@ func TestRouterKeepsOrder(t *testing.T) {
 		applied = append(applied, string(e))
 		return ended(nil, nil)
 	}, same, time.Minute)
+
 	var want []string
 	for i := range 1000 {
 		if i == 300 {
@@ -55,6 +56,7 @@ func TestRouterKeepsOrder(t *testing.T) {
 			}
 		})
 	}
+
 	synctestWait(t, func() bool { mu.Lock(); defer mu.Unlock(); return len(reported) == len(want) })
 	p.Close()
 	if !slices.Equal(applied, want) || !slices.Equal(reported, want) {
@@ -62,7 +64,7 @@ func TestRouterKeepsOrder(t *testing.T) {
 	}
 }
 
-// synctestWait waits outside a bubble, by yielding to what is known to end.
+// synctestWait polls until done returns true. It is for tests outside a synctest bubble.
 func synctestWait(t *testing.T, done func() bool) {
 	t.Helper()
 	for end := time.Now().Add(30 * time.Second); !done(); time.Sleep(time.Millisecond) {
@@ -85,7 +87,7 @@ func TestRouterWithoutLeader(t *testing.T) {
 			p.Propose(nil, func(err error) { got[i] = outcome{err, time.Since(start)} })
 			time.Sleep(2 * time.Second)
 		}
-		time.Sleep(2 * time.Second) // 8 s: the first two are over
+		time.Sleep(2 * time.Second) // at 8 s, the first two entries have timed out
 		synctest.Wait()
 		p.SetLeading(true)
 		synctest.Wait()
@@ -94,6 +96,7 @@ func TestRouterWithoutLeader(t *testing.T) {
 				t.Errorf("%d: %+v, want %+v", i, got[i], want)
 			}
 		}
+
 		p.SetLeading(false)
 		closed := make(chan error, 1)
 		p.Propose(nil, func(err error) { closed <- err })
@@ -119,7 +122,7 @@ func TestRouterBounds(t *testing.T) {
 		if err := <-errs; !errors.Is(err, ErrTooMany) {
 			t.Error(err)
 		}
-		time.Sleep(2 * time.Second) // these are over, and their bytes count no more
+		time.Sleep(2 * time.Second) // the queued entries time out and free their bytes
 		synctest.Wait()
 		for range 4 {
 			if err := <-errs; !errors.Is(err, ErrNoLeader) {

@@ -12,7 +12,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 )
 
-// firstFeed is a stream that ends at the first entry or snapshot, with an error that names it.
+// firstFeed is a stream that fails on the first entry or snapshot sent, with an error that
+// describes it.
 type firstFeed struct{ clusterpb.Cluster_FollowServer }
 
 func (firstFeed) Context() context.Context { return context.Background() }
@@ -27,8 +28,8 @@ func (firstFeed) Send(m *clusterpb.Feed) error {
 	return nil
 }
 
-// A follower with another history must get something that it can compare, even if its log ends
-// right before the relay's begins.
+// A follower with a diverged history must receive something that it can compare, even if its log
+// ends just before the relay's starts.
 func TestFeedStartsWithSomethingToCompare(t *testing.T) {
 	log, snapshots := raft.NewInmemStore(), raft.NewInmemSnapshotStore()
 	sink, err := snapshots.Create(raft.SnapshotVersionMax, 6, 1, raft.Configuration{}, 1, nil)

@@ -15,15 +15,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// expirerTest is a SessionExpirer whose proposals are applied at once to a state, and a line for
-// each of them with its time.
+// expirerTest wraps a SessionExpirer. It applies each proposal to a state immediately, and records
+// it in lines with its time.
 type expirerTest struct {
 	*SessionExpirer
 	start time.Time
 	state *state.State
 	index uint64
 	lines []string
-	lost  atomic.Bool // proposals go nowhere
+	lost  atomic.Bool // drop proposals instead of applying them
 
 	logText strings.Builder
 }
@@ -50,7 +50,7 @@ func newExpirerTest() *expirerTest {
 	return d
 }
 
-// open opens a session of ten seconds.
+// open opens a session with a TTL of ten seconds.
 func (d *expirerTest) open(host string, nonce uint64) {
 	d.apply(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: host, Nonce: nonce}}})
 }
@@ -85,13 +85,13 @@ func TestRenewalsAreGathered(t *testing.T) {
 		d.StartLeading(d.state.View)
 		time.Sleep(3 * time.Second)
 		d.Renew(1, 100) // waits a hundredth of the TTL for others
-		d.Renew(2, 200) // together
+		d.Renew(2, 200) // joins the same entry
 		time.Sleep(500 * time.Millisecond)
 		d.Renew(1, 101) // a tenth of the TTL after the last
-		d.Renew(1, 102) // the newest counts
+		d.Renew(1, 102) // replaces the previous stamp
 		time.Sleep(5 * time.Second)
 		d.want(t, "3.1 renew 1@100 2@200", "4.1 renew 1@102")
-		// Without the lead they are kept.
+		// While this host is not the leader, renewals are buffered.
 		d.StopLeading()
 		d.Renew(2, 201)
 		time.Sleep(5 * time.Second)
@@ -108,9 +108,9 @@ func TestSessionsExpire(t *testing.T) {
 		d.open("a", 1) // session 1
 		d.open("b", 2) // session 2
 		time.Sleep(8 * time.Second)
-		d.StartLeading(d.state.View) // afresh from here: until 18
+		d.StartLeading(d.state.View) // restarts the timers: both expire at 18
 		time.Sleep(6 * time.Second)
-		d.Renew(2, 7) // applied at 14.1, as entry 3: until 24.1
+		d.Renew(2, 7) // applied at 14.1 as entry 3, so it expires at 24.1
 		time.Sleep(5 * time.Second)
 		d.want(t, "14.1 renew 2@7", "18.0 end 1 renewed 1")
 		d.open("c", 3) // at 19, as entry 5
@@ -128,7 +128,8 @@ func TestSessionsExpire(t *testing.T) {
 	})
 }
 
-// A leader that wakes from a pause proposes to end all sessions, but it does not lead any more.
+// A leader that wakes from a pause proposes to expire all sessions, although it has been deposed.
+// It must not log expiries that never happen.
 func TestExpiryIsLoggedOnlyWhenItIsApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newExpirerTest()

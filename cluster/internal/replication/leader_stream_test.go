@@ -20,7 +20,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// fakeStream is a follower's stream, with the test as the leader.
+// fakeStream is a follower's Forward stream, with the test acting as the leader.
 type fakeStream struct {
 	clusterpb.Cluster_ForwardClient
 	ctx  context.Context
@@ -53,7 +53,7 @@ func (s *fakeStream) Recv() (*clusterpb.ForwardOut, error) {
 	}
 }
 
-// linkTest is a link in fake time.
+// linkTest runs an EntryRouter and a LeaderStream over a fakeStream, in fake time.
 type linkTest struct {
 	*EntryRouter
 	expirer *SessionExpirer
@@ -62,7 +62,7 @@ type linkTest struct {
 	ended   chan error
 
 	mu   sync.Mutex
-	done []string // outcomes, as they came
+	done []string // results in order of arrival; "!" marks ErrNoLeader
 }
 
 func newLinkTest(timeout time.Duration) *linkTest {
@@ -78,7 +78,7 @@ func (l *linkTest) run() {
 	go func() { l.ended <- NewLeaderStream(l.EntryRouter, l.expirer, new(atomic.Bool)).Run(l.stream) }()
 }
 
-// breaks ends the stream.
+// breaks breaks the stream, and waits for Run to return.
 func (l *linkTest) breaks() {
 	l.stream.end <- errors.New("broken")
 	l.cancel()
@@ -113,7 +113,7 @@ func (l *linkTest) want(t *testing.T, want ...string) {
 	l.done = nil
 }
 
-// next returns the entries of the next message.
+// next receives the next message, and returns its entries.
 func (l *linkTest) next() (all []string) {
 	for _, e := range (<-l.stream.sent).Entries {
 		all = append(all, string(e.Entry))
@@ -144,19 +144,20 @@ func TestLinkOutcomes(t *testing.T) {
 	})
 }
 
-// TestLinkBreaks: what is not answered fails, with what waits behind it; what comes later waits for
-// the next leader.
+// TestLinkBreaks checks that in-flight entries, and those queued behind them, fail when the stream
+// breaks. Later entries must wait for the next leader.
 func TestLinkBreaks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLinkTest(5 * time.Second)
 		l.run()
 		l.say("a")
 		l.next()
-		l.say("b") // the sender has it, and is held up
+		l.say("b") // taken by the sender, which blocks
 		synctest.Wait()
 		l.say("c")
 		l.breaks()
 		l.want(t, "a!", "b!", "c!")
+
 		l.say("d")
 		time.Sleep(2 * time.Second)
 		l.run()
@@ -165,7 +166,7 @@ func TestLinkBreaks(t *testing.T) {
 		}
 		l.breaks()
 		l.want(t, "d!")
-		// Nothing under way: what waits goes on waiting, until its time is over.
+		// With nothing in flight, an entry keeps waiting until its timeout.
 		l.run()
 		synctest.Wait()
 		l.breaks()
@@ -178,7 +179,7 @@ func TestLinkBreaks(t *testing.T) {
 	})
 }
 
-// TestLinkIsBounded: no more goes to the leader than may be under way, in order.
+// TestLinkIsBounded checks that entries are sent in order, with at most maxInFlight in flight.
 func TestLinkIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLinkTest(5 * time.Second)
@@ -187,6 +188,7 @@ func TestLinkIsBounded(t *testing.T) {
 			want = append(want, fmt.Sprint(i))
 			l.say(want[i])
 		}
+
 		l.run()
 		for len(got) < maxInFlight {
 			got = append(got, l.next()...)
@@ -197,6 +199,7 @@ func TestLinkIsBounded(t *testing.T) {
 			t.Fatalf("%d more are sent", len(in.Entries))
 		default:
 		}
+
 		for len(got) < len(want) {
 			l.stream.outs <- &clusterpb.ForwardOut{Answered: uint64(len(got))}
 			got = append(got, l.next()...)
@@ -211,7 +214,8 @@ func TestLinkIsBounded(t *testing.T) {
 	})
 }
 
-// TestLinkDistrusts an answer to what was never sent.
+// TestLinkDistrusts checks that the stream ends if the leader responds to an entry that was never
+// sent.
 func TestLinkDistrusts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLinkTest(5 * time.Second)
@@ -247,8 +251,8 @@ func TestLinkRenews(t *testing.T) {
 	})
 }
 
-// TestForwardedNeverWaits: an entry that another host forwarded fails when the leadership ends, and
-// is not forwarded again.
+// TestForwardedNeverWaits checks that an entry forwarded by another host fails when leadership
+// ends, instead of being forwarded again.
 func TestForwardedNeverWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLinkTest(5 * time.Second)
@@ -256,6 +260,7 @@ func TestForwardedNeverWaits(t *testing.T) {
 		if err := put(); !errors.Is(err, ErrNoLeader) {
 			t.Errorf("without the lead: %v", err)
 		}
+
 		l.EntryRouter.mu.Lock()
 		l.queue = append(l.queue, proposal{entry: []byte("x"), forwarded: true, done: func(err error) {
 			if !errors.Is(err, ErrNoLeader) {
@@ -267,6 +272,7 @@ func TestForwardedNeverWaits(t *testing.T) {
 		}})
 		l.bytes++
 		l.EntryRouter.mu.Unlock()
+
 		l.say("own")
 		l.run()
 		if got := l.next(); !slices.Equal(got, []string{"own"}) {

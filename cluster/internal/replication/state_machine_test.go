@@ -14,7 +14,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// TestUnknownSnapshotStopsTheNode: the leader sent one that a newer version wrote.
+// TestUnknownSnapshotStopsTheNode checks that a snapshot written by a newer version is a fatal
+// error.
 func TestUnknownSnapshotStopsTheNode(t *testing.T) {
 	var b bytes.Buffer
 	_, err := state.New().View().WriteTo(&b)
@@ -34,7 +35,7 @@ func TestUnknownSnapshotStopsTheNode(t *testing.T) {
 	}
 }
 
-// levelHost notes the newest format level that it has seen.
+// levelHost is a Host that records the latest format level it has seen.
 type levelHost struct{ level uint32 }
 
 func (h *levelHost) HandleEntry(_ uint64, _ []state.Change, view *state.View) { h.level = view.Level() }

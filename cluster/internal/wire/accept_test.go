@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// TestInvalidPrefaces: the port closes a connection with invalid bytes within the time for the
-// handshake, and still works afterwards.
+// TestInvalidPrefaces checks that the port closes a connection that sends an invalid preface,
+// within the handshake timeout, and keeps working afterwards.
 func TestInvalidPrefaces(t *testing.T) {
 	noLeaks(t)
 	b := newPort(t, Identity{"c", "b"}, func(c *Config) { c.handshakeTimeout = time.Second }).echo()
@@ -48,14 +48,14 @@ func TestInvalidPrefaces(t *testing.T) {
 	eventually(t, "the port still works", func() bool { return dial(t, a, b, Raft) == nil })
 }
 
-// TestTooManyPending: connections that send nothing from one address do not use up the room for
-// other addresses.
+// TestTooManyPending checks that idle connections from one address do not lock out other addresses.
 func TestTooManyPending(t *testing.T) {
 	noLeaks(t)
 	b := newPort(t, Identity{"c", "b"}, func(c *Config) {
 		c.handshakeTimeout = 2 * time.Second
 		c.limits = limits{pending: 10, perIP: 4, open: 10}
 	}).echo()
+
 	var silent []net.Conn
 	for range 20 {
 		c, err := net.Dial("tcp", b.at())
@@ -65,6 +65,7 @@ func TestTooManyPending(t *testing.T) {
 		defer c.Close()
 		silent = append(silent, c)
 	}
+
 	eventually(t, "the port has logged that it closes connections", func() bool { return b.log.count("too many") == 1 })
 	b.mu.Lock()
 	pending := len(b.pending)
@@ -72,13 +73,15 @@ func TestTooManyPending(t *testing.T) {
 	if pending > 4 {
 		t.Errorf("%d are pending", pending)
 	}
-	// Connections from another address are accepted at once.
+
+	// Connections from another address are accepted immediately.
 	a := newPort(t, Identity{"c", "a"}, func(c *Config) {
 		c.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 			return (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}}).DialContext(ctx, "tcp", address)
 		}
 	})
 	eventually(t, "a host with another address is accepted", func() bool { return dial(t, a, b, Raft) == nil })
+
 	for _, c := range silent {
 		_ = c.SetReadDeadline(time.Now().Add(30 * time.Second))
 		if _, err := c.Read(make([]byte, 1)); err == nil {
@@ -94,8 +97,8 @@ func TestTooManyPending(t *testing.T) {
 	})
 }
 
-// TestConnectionWithoutAccept: a connection for which no goroutine calls Accept is closed after a
-// while.
+// TestConnectionWithoutAccept checks that a connection is eventually closed if nothing calls
+// Accept.
 func TestConnectionWithoutAccept(t *testing.T) {
 	noLeaks(t)
 	b := newPort(t, Identity{"c", "b"}, func(c *Config) { c.handshakeTimeout = time.Second })

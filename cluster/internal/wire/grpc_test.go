@@ -33,7 +33,7 @@ func serveHealth(t *testing.T, p *testPort) healthService {
 	return service
 }
 
-// checkHealth makes a call.
+// checkHealth makes one health check RPC over c.
 func checkHealth(c grpc.ClientConnInterface) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -41,7 +41,8 @@ func checkHealth(c grpc.ClientConnInterface) error {
 	return err
 }
 
-// TestGRPCCalls: the handler gets the identity of the caller, and a broken connection stays broken.
+// TestGRPCCalls checks that a handler sees the caller's identity, and that a broken connection is
+// not redialed.
 func TestGRPCCalls(t *testing.T) {
 	noLeaks(t)
 	authority := newCA(t)

@@ -70,7 +70,7 @@ func newPort(t testing.TB, self Identity, change ...func(*Config)) *testPort {
 	return p
 }
 
-// echo accepts connections for both purposes and sends back all data.
+// echo accepts Raft and RPC connections, and echoes all data back.
 func (p *testPort) echo() *testPort {
 	for _, purpose := range []Purpose{Raft, RPC} {
 		l := p.Listen(purpose)
@@ -119,7 +119,7 @@ func eventually(t testing.TB, what string, holds func() bool) {
 	}
 }
 
-// noLeaks checks at the end of the test that all its goroutines have ended.
+// noLeaks checks, when the test ends, that all its goroutines have exited.
 func noLeaks(t testing.TB) {
 	ignore := goleak.IgnoreCurrent()
 	t.Cleanup(func() {
@@ -185,7 +185,7 @@ func withTLS(t *tls.Config) func(*Config) {
 	return func(c *Config) { c.TLS = func() *tls.Config { return t } }
 }
 
-// with gives a port a valid certificate.
+// with returns an option that gives a port a valid certificate from this CA.
 func (a *ca) with(t testing.TB) func(*Config) {
 	return withTLS(a.issue(t, nil))
 }

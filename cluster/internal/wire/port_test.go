@@ -45,7 +45,8 @@ func TestConnections(t *testing.T) {
 	}
 }
 
-// TestRefusals: both sides log the reason, once.
+// TestRefusals checks each reason for refusing a connection, and that both sides log it exactly
+// once.
 func TestRefusals(t *testing.T) {
 	noLeaks(t)
 	member := Identity{"c1", "b"}
@@ -54,7 +55,7 @@ func TestRefusals(t *testing.T) {
 		from, to         Identity
 		purpose          Purpose
 		code             Code
-		dialer, acceptor string // texts in the logs
+		dialer, acceptor string // expected text in each side's log
 		change           func(*Config)
 		noListener       bool
 	}{
@@ -135,8 +136,8 @@ func TestRefusals(t *testing.T) {
 	})
 }
 
-// TestInvalidAnswers dials programs that are not a lockfs daemon of this cluster, or whose answers
-// are invalid.
+// TestInvalidAnswers dials servers that are not lockfs daemons of this cluster, or that send
+// invalid replies.
 func TestInvalidAnswers(t *testing.T) {
 	noLeaks(t)
 	id := Identity{"c1", "b"}
@@ -198,7 +199,7 @@ func TestInvalidAnswers(t *testing.T) {
 			}
 			defer c.Close()
 			_, _ = readPreface(c)
-			cancel() // the dialer waits only for the answer
+			cancel() // the dialer is now waiting for the reply
 			_, _ = io.Copy(io.Discard, c)
 		}()
 		a := newPort(t, Identity{"c1", "a"})

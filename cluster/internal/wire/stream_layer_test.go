@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// TestStreamLayerWaitsForADaemon: a Dial of raft to a daemon that is down succeeds as soon as the
-// daemon is up.
+// TestStreamLayerWaitsForADaemon checks that dialing a daemon that is down succeeds as soon as the
+// daemon starts.
 func TestStreamLayerWaitsForADaemon(t *testing.T) {
 	noLeaks(t)
 	address := fmt.Sprintf("%s.1:%d", loopaddr.ReserveNet(), loopaddr.Port)

@@ -17,7 +17,7 @@ func (l otherUserListener) Accept() (net.Conn, error) {
 	return fixture.AsUser(otherUser, l.Listener.Accept)
 }
 
-// ofOtherUser makes all sockets of a port those of another user.
+// ofOtherUser makes another user own all of a port's sockets.
 func ofOtherUser(c *Config) {
 	c.Listener = otherUserListener{c.Listener}
 	c.Dial = func(ctx context.Context, address string) (net.Conn, error) {
@@ -48,7 +48,8 @@ func TestOwnUserOnlyRefusesOthersInBothDirections(t *testing.T) {
 	eventually(t, "the host logs the user", func() bool { return host.log.count("is refused: it runs as user 61002") > 0 })
 }
 
-// A host stops for good when it hears that it was removed.
+// A host stops permanently when told that it was removed, so it must not believe that from another
+// user.
 func TestRefusalOfOtherUserIsNotBelieved(t *testing.T) {
 	fixture.NeedRoot(t)
 	host := newPort(t, Identity{"x", "host"}, ownUserOnly)
