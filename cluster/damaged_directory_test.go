@@ -67,7 +67,7 @@ func filled(t testing.TB, clean bool) (dir string, c Config) {
 func copyDir(t fixture.TB, from, to string) {
 	t.Helper()
 	if out, err := exec.Command("cp", "-a", from, to).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("copy %s to %s: %v: %s", from, to, err, out)
 	}
 }
 
@@ -108,7 +108,7 @@ func refused(t *testing.T, c Config, words ...string) {
 	n, err := Open(c)
 	if err == nil {
 		n.Close()
-		t.Fatal("it was opened")
+		t.Fatal("Open succeeded, want an error")
 	}
 	for _, w := range append(words, "lockfs: open the data directory "+c.Dir+": ") {
 		if !strings.Contains(err.Error(), w) {
@@ -125,7 +125,7 @@ func glob(t testing.TB, parts ...string) []string {
 	t.Helper()
 	list, err := filepath.Glob(filepath.Join(parts...))
 	if err != nil || len(list) == 0 {
-		t.Fatalf("%v: none (%v)", parts, err)
+		t.Fatalf("no file matches %v (error: %v)", parts, err)
 	}
 	slices.Sort(list)
 	return list
@@ -324,7 +324,7 @@ func TestSecondDaemonIsRefused(t *testing.T) {
 	n, _ := start(t, testConfig(t, dir))
 	_, err := Open(testConfig(t, dir))
 	if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("pid %d", os.Getpid())) || !strings.Contains(err.Error(), "--data-dir") {
-		t.Fatal(err)
+		t.Fatalf("second Open = %v, want an error that names the first daemon's PID and --data-dir", err)
 	}
 	t.Log(err)
 	stop(t, n)
@@ -341,7 +341,7 @@ func TestHungDaemonIsRefused(t *testing.T) {
 	must(t, err)
 	must(t, unix.Flock(int(store.Fd()), unix.LOCK_EX))
 	if _, err := Open(c); !errors.Is(err, ErrInUse) || !strings.Contains(err.Error(), "umount -f") {
-		t.Errorf("got %v", err)
+		t.Errorf("Open = %v, want ErrInUse with advice to run umount -f", err)
 	}
 	must(t, store.Close()) // the hung daemon finally exits
 	n, _ := start(t, c)
@@ -364,7 +364,7 @@ func TestTakenPortIsRefused(t *testing.T) {
 	// A failed Open must not leave a new directory behind.
 	c.Dir, c.Bind = filepath.Join(t.TempDir(), "fresh"), l.Addr().String()
 	if _, err := Open(c); err == nil {
-		t.Fatal("opened")
+		t.Fatal("Open succeeded although the port is in use")
 	}
 	if _, err := os.Stat(c.Dir); err == nil {
 		t.Error("a directory was left")
@@ -409,7 +409,7 @@ func TestUnfounded(t *testing.T) {
 			n, h := start(t, testConfig(t, dir))
 			session(t, n, h, 1)
 			if !n.Identity().Founded {
-				t.Error("not founded")
+				t.Error("the identity is not marked as founded after the start")
 			}
 			stop(t, n)
 		})

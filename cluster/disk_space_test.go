@@ -70,10 +70,10 @@ func TestFullDisk(t *testing.T) {
 	fill(t, filler)
 	n.space.nextCheckAt.Store(0) // force a fresh check
 	if err := n.CheckSpace(); !errors.Is(err, storage.ErrNoSpace) {
-		t.Fatalf("room on a full disk: %v", err)
+		t.Fatalf("CheckSpace on a full disk = %v, want ErrNoSpace", err)
 	}
 	if err := n.Snapshot(); err == nil {
-		t.Fatal("a snapshot on a full disk")
+		t.Fatal("Snapshot succeeded on a full disk")
 	}
 	if left, _ := filepath.Glob(filepath.Join(c.Dir, snapsName, "*")); len(left) > 0 {
 		t.Errorf("an unfinished snapshot was left: %v", left)
@@ -85,7 +85,7 @@ func TestFullDisk(t *testing.T) {
 		err = touch()
 	}
 	if !errors.Is(err, storage.ErrNoSpace) {
-		t.Fatalf("after %d entries: %v", seq-full, err)
+		t.Fatalf("proposal after %d entries on a full disk = %v, want ErrNoSpace", seq-full, err)
 	}
 	t.Logf("%d entries of %d bytes went on with the disk full: %v", seq-full, 2*c.limits.SegmentBytes, err)
 	if seq-full < 2*256<<10/200 {
@@ -94,21 +94,21 @@ func TestFullDisk(t *testing.T) {
 
 	for range 3 {
 		if err := touch(); !errors.Is(err, storage.ErrNoSpace) && !errors.Is(err, replication.ErrNoLeader) {
-			t.Fatal(err)
+			t.Fatalf("proposal on a full disk = %v, want ErrNoSpace or ErrNoLeader", err)
 		}
 	}
 	if n.Err() != nil || h.now().Node(state.Root).Mtime != int64(seq) {
 		t.Fatalf("%v; the last change applied is %d of %d", n.Err(), h.now().Node(state.Root).Mtime, seq)
 	}
 	if got := n.Status(); got.DiskError == "" {
-		t.Errorf("%+v", got)
+		t.Errorf("Status reports no DiskError on a full disk: %+v", got)
 	}
 
 	must(t, os.Remove(filler))
 	freed := time.Now()
 	for err = touch(); err != nil; err = touch() {
 		if time.Since(freed) > time.Minute {
-			t.Fatalf("there is room again, and still: %v", err)
+			t.Fatalf("proposals still fail a minute after space was freed: %v", err)
 		}
 		// A failed proposal may have been applied anyway, which uses up its sequence number.
 		if m := uint64(h.now().Node(state.Root).Mtime); m > seq {
@@ -172,7 +172,7 @@ func TestStartOnFullDisk(t *testing.T) {
 	n, h = start(t, c)
 	h.await(t, "the files", func(v *state.View) bool { return v.Lookup(state.Root, "f49") != nil })
 	if err := n.CheckSpace(); !errors.Is(err, storage.ErrNoSpace) {
-		t.Errorf("room: %v", err)
+		t.Errorf("CheckSpace = %v, want ErrNoSpace", err)
 	}
 	stop(t, n)
 }

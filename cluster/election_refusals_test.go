@@ -26,7 +26,7 @@ func TestElectionTally(t *testing.T) {
 				refusals++
 			}
 			if votes.addRefusal(7, id) != (id != c.gone && refusals == c.loses) {
-				t.Errorf("%+v: what %s says as refusal %d", c, id, refusals)
+				t.Errorf("%+v: addRefusal gave the wrong result for voter %s, at refusal %d", c, id, refusals)
 			}
 		}
 	}

@@ -57,13 +57,13 @@ func TestVoterWithLongestLogStartsElection(t *testing.T) {
 	}
 	misses(ahead)
 	if most, _ := ahead.elector.pollVoters(); most {
-		t.Error("a host takes the leader for gone though the other one hears it")
+		t.Error("pollVoters reports a majority without a leader, although the other voter still has contact")
 	}
 
 	misses(behind)
 	// this poll wakes the better candidate
 	if most, first := behind.elector.pollVoters(); !most || first {
-		t.Errorf("a host that has less of the log than another one: most miss the leader %v, it stands first %v", most, first)
+		t.Errorf("pollVoters on the host with the shorter log = %v, %v; want true, false", most, first)
 	}
 	fixture.Eventually(t, "a leader", func() bool { t, _ := ahead.replica.leadership.get(); return t != nil })
 	c.net.Thaw(leader.ip())
@@ -142,7 +142,7 @@ func TestLostElection(t *testing.T) {
 	var answer raft.RequestVoteResponse
 	must(t, stands.replica.trans.NetworkTransport.RequestVote(refuses.id, raft.ServerAddress(refuses.address), &vote, &answer))
 	if !answer.Granted {
-		t.Fatal("no vote for the host that is gone")
+		t.Fatal("the vote for the partitioned host was not granted")
 	}
 
 	for _, n := range []*testNode{refuses, stands} {

@@ -229,7 +229,7 @@ func (w *work) check(c *testCluster) {
 
 	w.t.Logf("%d counts, %d unsure; %d files, %d unsure; the longest wait %v", total, w.unsure, len(w.made), w.failed, w.longest)
 	if total == 0 || len(w.made) == 0 {
-		w.t.Error("nothing was done")
+		w.t.Error("the workload completed no increment or created no file")
 	}
 }
 
@@ -268,7 +268,7 @@ func TestNothingIsLostWhenLeaderChanges(t *testing.T) {
 	for _, name := range []string{"x", "y"} {
 		r, err := hostOf(c.nodes[0]).Execute(nil, &statepb.Command{Op: &statepb.Command_Make{Make: &statepb.Make{Parent: state.Root, Name: []byte(name), Perm: 0o600}}})
 		if err != nil || r.Code != state.OK {
-			t.Fatal(r, err)
+			t.Fatalf("create %s: result %v, error %v", name, r, err)
 		}
 		w.files = append(w.files, r.Ino)
 		w.acked[r.Ino] = map[uint64]bool{}

@@ -76,7 +76,7 @@ func TestLevelWaitsForEveryMember(t *testing.T) {
 
 	b.stop()
 	if err := c.Upgrade(testContext(t)); err == nil || !strings.Contains(err.Error(), "no answer from b: start") {
-		t.Error(err)
+		t.Errorf("Upgrade while b is down = %v, want an error that names b", err)
 	}
 	fixture.Eventually(t, "gossip tells that b has stopped", func() bool {
 		return strings.Contains(c.FormatLevel().Obstacle, "no answer from b")
@@ -87,7 +87,7 @@ func TestLevelWaitsForEveryMember(t *testing.T) {
 
 	b.start().ready()
 	if f := a.QueryFormatLevel(testContext(t)); f.Obstacle != "" || f.Next != state.NewestLevel || f.Wait < 3000 || len(f.Hosts) != 3 {
-		t.Errorf("an hour after the last start the level can rise, but: %+v", f)
+		t.Errorf("QueryFormatLevel = %+v, want 3 hosts, no obstacle, and the newest level in about an hour", f)
 	}
 
 	must(t, b.Upgrade(testContext(t)))
@@ -138,9 +138,9 @@ func TestOlderProgramRefusesDirectory(t *testing.T) {
 	before, err := os.ReadFile(filepath.Join(a.config.Dir, storeName))
 	must(t, err)
 	if err := a.tryStart(); err == nil || errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), "run the version of lockfs") {
-		t.Error(err)
+		t.Errorf("start = %v, want an error that asks for another version and is not ErrDamaged", err)
 	}
 	if after, err := os.ReadFile(filepath.Join(a.config.Dir, storeName)); err != nil || string(after) != string(before) {
-		t.Error("it was changed:", err)
+		t.Errorf("lockfs.db changed although the start was refused (read error: %v)", err)
 	}
 }

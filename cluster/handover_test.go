@@ -48,7 +48,7 @@ func TestNextRunContinues(t *testing.T) {
 				must(t, err)
 			}
 			if s.View().Digest() != last.Digest() {
-				t.Fatal("the state and the entries after it lead to another state")
+				t.Fatal("replaying EntriesAfter on the earlier state does not reproduce the later state")
 			}
 
 			opened := make(chan *Node, 1)
@@ -63,7 +63,7 @@ func TestNextRunContinues(t *testing.T) {
 			}()
 			select {
 			case <-opened:
-				t.Fatal("two runs use one data directory")
+				t.Fatal("the new daemon opened the data directory while the old one still had it")
 			case <-time.After(50 * time.Millisecond):
 			}
 
@@ -93,7 +93,7 @@ func TestNextRunReadsNoOldEntries(t *testing.T) {
 		s.within(commitLimit, "the next run", func() bool { return h[0].node() != nil && h[0].node() != before })
 		s.awaitCommit(commitLimit)
 		if reads = h[0].disk.countReads() - reads; reads > 10 {
-			t.Errorf("%d entries are read", reads)
+			t.Errorf("the reload read %d entries, want at most 10", reads)
 		}
 	})
 }

@@ -57,14 +57,14 @@ func TestRequestsAreChecked(t *testing.T) {
 		r.Name = "w"
 		change(r)
 		if answer, err := ask.Admit(ctx, r); err != nil || answer.GetError().GetKind() != clusterpb.ErrorKind_INVALID {
-			t.Errorf("%s: %v, %v", name, answer, err)
+			t.Errorf("%s: Admit = %v, %v; want INVALID", name, answer, err)
 		}
 	}
 
 	r := w.roster.admitRequest()
 	r.Name, r.Host = "w", storage.NewID()
 	if _, err := ask.Admit(ctx, r); status.Code(err) != codes.PermissionDenied {
-		t.Error("a host announces another:", err)
+		t.Errorf("Admit on behalf of another host = %v, want PermissionDenied", err)
 	}
 
 	for what, call := range map[string]func() error{
@@ -80,7 +80,7 @@ func TestRequestsAreChecked(t *testing.T) {
 		}
 	}
 	if answer, err := a.client(w).Admit(ctx, a.roster.admitRequest()); err != nil || answer.GetError().GetKind() != clusterpb.ErrorKind_NOT_FOUNDED {
-		t.Error("a host that waits admits another:", answer, err)
+		t.Errorf("Admit on a host without a cluster = %v, %v; want NOT_FOUNDED", answer, err)
 	}
 	a.are("a:voter")
 }
@@ -93,14 +93,14 @@ func TestAnotherVersion(t *testing.T) {
 	r.Name, r.Reads = "w", 0 // like a version that supports only the first level
 	answer, err := w.client(a).Admit(testContext(t), r)
 	if err != nil || answer.GetError().GetKind() != clusterpb.ErrorKind_VERSION || !strings.Contains(answer.Error.Text, "version") {
-		t.Fatal(answer, err)
+		t.Fatalf("Admit = %v, %v; want a VERSION refusal", answer, err)
 	}
 	if w.announcer.handleAdmitResponse(answer) {
-		t.Error("admitted")
+		t.Error("handleAdmitResponse treated a VERSION refusal as an admission")
 	}
 	<-w.Failed()
 	if text := w.Err().Error(); !strings.Contains(text, "refuses this host") {
-		t.Error(text)
+		t.Errorf("Err = %q, want it to say that the cluster refuses this host", text)
 	}
 }
 
@@ -112,11 +112,11 @@ func TestAHostLeavesForItselfOnly(t *testing.T) {
 	a.are("a:voter b:voter")
 	answer, err := b.client(a).Leave(testContext(t), &clusterpb.LeaveRequest{Host: a.id()})
 	if err != nil || answer.Error == nil {
-		t.Error(answer, err)
+		t.Errorf("Leave on behalf of another host = %v, %v; want a refusal", answer, err)
 	}
 	answer, err = b.client(a).Leave(testContext(t), &clusterpb.LeaveRequest{Name: strings.Repeat("\x1b", 1<<16), Operator: true})
 	if err != nil || answer.GetError().GetKind() != clusterpb.ErrorKind_UNKNOWN_HOST || len(answer.Error.Text) > 8192 {
-		t.Error(answer.GetError().GetKind(), err)
+		t.Errorf("Leave with a huge name = %v, %v; want UNKNOWN_HOST with a short text", answer.GetError().GetKind(), err)
 	}
 	a.are("a:voter b:voter")
 }
@@ -166,7 +166,7 @@ func TestTheAnswerIsLost(t *testing.T) {
 	r.Name = "w"
 	for range 2 {
 		if answer, err := w.client(a).Admit(testContext(t), r); err != nil || answer.Error != nil {
-			t.Fatal(answer, err)
+			t.Fatalf("Admit = %v, %v; want success", answer, err)
 		}
 	}
 
@@ -178,7 +178,7 @@ func TestTheAnswerIsLost(t *testing.T) {
 	w.config.Join, w.config.Name = []string{a.config.Gossip}, "w"
 	w.start().ready()
 	if id := w.Identity(); id.Host != host || !id.Joined || id.Cluster != a.Identity().Cluster {
-		t.Error(id)
+		t.Errorf("identity = %+v, want host %s to have joined a's cluster", id, host)
 	}
 	a.are("a:voter w:voter")
 }
@@ -194,7 +194,7 @@ func TestAdmittedAndNothingCame(t *testing.T) {
 	must(t, err)
 	must(t, n.Close())
 	if id := n.Identity(); !id.Joined || id.Founded {
-		t.Fatal(id)
+		t.Fatalf("identity = %+v, want Joined but not Founded", id)
 	}
 	h := state.Host{ID: n.id(), Name: "w", Address: "127.0.11.11:9"}
 	must(t, a.membership.registerHost(h))
@@ -202,7 +202,7 @@ func TestAdmittedAndNothingCame(t *testing.T) {
 	w.start().ready()
 	fixture.Eventually(t, "the host notes that it has log entries", func() bool { return w.Identity().Founded })
 	if id := w.Identity(); id.Host != h.ID {
-		t.Error(id)
+		t.Errorf("identity = %+v, want host %s", id, h.ID)
 	}
 	a.are("a:voter w:voter")
 }
@@ -218,10 +218,10 @@ func TestRemovedLongAgo(t *testing.T) {
 	select {
 	case <-w.Failed():
 	case <-time.After(time.Minute):
-		t.Fatal("it goes on")
+		t.Fatal("the removed host is still running after a minute")
 	}
 	if err := w.Err(); !errors.Is(err, ErrRemoved) {
-		t.Error(err)
+		t.Errorf("Err = %v, want ErrRemoved", err)
 	}
 	a.are("a:voter")
 }
@@ -238,7 +238,7 @@ func TestInterruptedCreationGoesOn(t *testing.T) {
 	a.crash()
 	a.start().ready()
 	if id := a.Identity(); id.Cluster != cluster || !id.Founded {
-		t.Error(id)
+		t.Errorf("identity = %+v, want cluster %s and Founded", id, cluster)
 	}
 	a.stop()
 	if _, err := os.Stat(filepath.Join(a.config.Dir, "init")); err == nil {
@@ -246,7 +246,7 @@ func TestInterruptedCreationGoesOn(t *testing.T) {
 	}
 	a.start().ready()
 	if id := a.Identity(); id.Cluster != cluster {
-		t.Error(id)
+		t.Errorf("identity after a restart = %+v, want cluster %s", id, cluster)
 	}
 }
 
@@ -265,7 +265,7 @@ func TestCreationAfterInterruptedAdmission(t *testing.T) {
 	a.crash()
 	a.start().ready()
 	if !a.roster.hasSession(a.id()) {
-		t.Error("what was acknowledged is gone")
+		t.Error("the acknowledged session was lost in the crash")
 	}
 }
 
@@ -282,13 +282,13 @@ func TestResetIsCutOff(t *testing.T) {
 	a.config.Reset = true
 	a.start().ready()
 	if id := a.Identity(); id.Host == was.Host || id.Cluster == was.Cluster {
-		t.Error(id)
+		t.Errorf("identity after the reset = %+v, want new host and cluster IDs", id)
 	}
 	list, err := os.ReadDir(a.config.Dir)
 	must(t, err)
 	old := slices.DeleteFunc(list, func(e os.DirEntry) bool { return !strings.HasPrefix(e.Name(), "old-") })
 	if len(old) != 2 {
-		t.Error(old)
+		t.Errorf("old directories = %v, want 2", old)
 	}
 	a.stop()
 	a.start().ready() // the files that were moved aside must not get in the way

@@ -116,7 +116,7 @@ func (f *follower) await(what string, holds func() bool) {
 		select {
 		case <-changed:
 		case <-late:
-			f.t.Fatalf("never: %s", what)
+			f.t.Fatalf("timed out waiting for the follower to report: %s", what)
 		}
 	}
 }
@@ -237,7 +237,7 @@ func (f *follower) follows(leader *Node) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if digest := fmt.Sprintf("%x", view.Digest()); f.index == view.Index() && f.digest != digest {
-		f.t.Fatal("its state is another one")
+		f.t.Fatal("the follower's state differs from the leader's")
 	}
 }
 
@@ -258,7 +258,7 @@ func TestKilledAfterInstall(t *testing.T) {
 	f.read.Wait()
 	was := f.kill()
 	if !was.Obsolete || was.Snapshot == nil || was.Snapshot.Index <= before.Last {
-		t.Fatalf("the case is another one: obsolete %v, snapshot %+v, the log ended with %d", was.Obsolete, was.Snapshot, before.Last)
+		t.Fatalf("the setup missed the intended case: obsolete %v, snapshot %+v, the log ended with %d", was.Obsolete, was.Snapshot, before.Last)
 	}
 
 	// Without the "installed" marker, the directory looks as if the log had lost its end.

@@ -74,7 +74,7 @@ func TestNonvoterInMemory(t *testing.T) {
 	w.files(200)
 	c.agree()
 	if b.data.IsLogOnDisk() || hasEntriesOnDisk(t, b.config.Dir) {
-		t.Fatalf("durable %v, entries on disk %v", b.data.IsLogOnDisk(), hasEntriesOnDisk(t, b.config.Dir))
+		t.Fatalf("log on disk = %v, entries on disk = %v; want neither on a nonvoter", b.data.IsLogOnDisk(), hasEntriesOnDisk(t, b.config.Dir))
 	}
 	fixture.Eventually(t, "a log that is bounded", func() bool {
 		s := b.Status()
@@ -86,7 +86,7 @@ func TestNonvoterInMemory(t *testing.T) {
 	b.again()
 	c.agree()
 	if b.data.IsLogOnDisk() {
-		t.Fatal("durable after a restart")
+		t.Fatal("the nonvoter's log is on disk after a restart, want it in memory")
 	}
 	w.files(100)
 
@@ -104,7 +104,7 @@ func TestNonvoterInMemory(t *testing.T) {
 	w.files(100)
 	all.Wait()
 	if !b.data.IsLogOnDisk() {
-		t.Fatal("not durable")
+		t.Fatal("the log is still in memory after prepareVote")
 	}
 	b.enlist((*raft.Raft).AddVoter)
 	w.files(20)
@@ -127,7 +127,7 @@ func TestNonvoterInMemory(t *testing.T) {
 	}
 	c.agree()
 	if b.replica.stateIndex() == index && b.view().Digest() != digest {
-		t.Error("its state is another one")
+		t.Error("the state changed across the restart")
 	}
 	for _, name := range w.made {
 		if b.view().Lookup(state.Root, name) == nil {

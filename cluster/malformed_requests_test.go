@@ -45,28 +45,28 @@ func TestMalformedIsRefused(t *testing.T) {
 	for name, r := range appends {
 		r.RPCHeader, r.Term, r.PrevLogEntry, r.PrevLogTerm = header, max(r.Term, term), last, term
 		if err := leader.replica.trans.NetworkTransport.AppendEntries(victim.id, raft.ServerAddress(victim.address), r, &raft.AppendEntriesResponse{}); err == nil {
-			t.Errorf("entries with %s are taken", name)
+			t.Errorf("entries with %s were accepted", name)
 		}
 	}
 
 	at := raft.ServerAddress(victim.address)
 	if leader.replica.trans.NetworkTransport.AppendEntries(victim.id, at, &raft.AppendEntriesRequest{RPCHeader: header, Term: math.MaxUint64}, &raft.AppendEntriesResponse{}) == nil {
-		t.Error("a heartbeat of the last term is taken")
+		t.Error("a heartbeat with the maximum term was accepted")
 	}
 	if leader.replica.trans.RequestVote(victim.id, at, &raft.RequestVoteRequest{RPCHeader: header, Term: math.MaxUint64, LeadershipTransfer: true}, &raft.RequestVoteResponse{}) == nil {
-		t.Error("who stands for the last term gets an answer")
+		t.Error("a vote request with the maximum term was accepted")
 	}
 	for name, members := range configurations {
 		r := &raft.InstallSnapshotRequest{RPCHeader: header, SnapshotVersion: raft.SnapshotVersionMax, Term: term, LastLogIndex: last, LastLogTerm: term, Configuration: members}
 		if leader.replica.trans.InstallSnapshot(victim.id, at, r, &raft.InstallSnapshotResponse{}, bytes.NewReader(nil)) == nil {
-			t.Errorf("a snapshot with members, %s, is taken", name)
+			t.Errorf("a snapshot with a malformed configuration (%s) was accepted", name)
 		}
 	}
 
 	w.files(10)
 	c.agree()
 	if now := victim.replica.raft.CurrentTerm(); now > 1000 {
-		t.Errorf("the term is %d", now)
+		t.Errorf("term = %d, want it unaffected by the malformed messages", now)
 	}
 }
 

@@ -230,7 +230,7 @@ func TestHostsJoinInAnyOrder(t *testing.T) {
 	for _, h := range g.hosts {
 		h.are("a:voter b:voter c:voter")
 		if h.Identity().Cluster != a.Identity().Cluster {
-			t.Error("another cluster")
+			t.Errorf("host %s is in a different cluster", h.config.Name)
 		}
 	}
 	for _, h := range []*gossiper{b, a, c} { // restart hosts both with and without --join
@@ -269,11 +269,11 @@ func TestSameConfigurationEverywhereAndInit(t *testing.T) {
 	for _, h := range all {
 		h.are("a:voter b:voter c:voter")
 		if h.Identity().Cluster != b.Identity().Cluster {
-			t.Error("another cluster")
+			t.Errorf("host %s is in a different cluster", h.config.Name)
 		}
 	}
 	if !b.Identity().Founded || b.Identity().Joined {
-		t.Error("b did not found it", b.Identity())
+		t.Errorf("b's identity = %+v, want Founded and not Joined", b.Identity())
 	}
 }
 
@@ -312,24 +312,24 @@ func TestInitWhereThereIsAClusterAlready(t *testing.T) {
 		return slices.ContainsFunc(taken.roster.otherHosts(), func(m gossip.Member) bool { return m.Cluster != "" })
 	})
 	if err := storage.RequestInit(taken.config.Dir); err == nil || !strings.Contains(err.Error(), "a cluster already exists") {
-		t.Error(err)
+		t.Errorf("RequestInit = %v, want an error that a cluster already exists", err)
 	}
 	if id := taken.Identity(); id.Cluster != "" {
-		t.Error(id)
+		t.Errorf("identity = %+v, want no cluster", id)
 	}
 }
 
 func TestInitWithoutWaitingDaemon(t *testing.T) {
 	dir := t.TempDir()
 	if err := storage.RequestInit(dir); err == nil || !strings.Contains(err.Error(), "no daemon has used this directory") {
-		t.Error(err)
+		t.Errorf("RequestInit = %v, want an error that no daemon has used the directory", err)
 	}
 	g := newGossipers(t)
 	a := g.host("a").start()
 	dir = a.config.Dir
 	a.stop()
 	if err := storage.RequestInit(dir); err == nil || !strings.Contains(err.Error(), "no daemon is running") {
-		t.Error(err)
+		t.Errorf("RequestInit = %v, want an error that no daemon is running", err)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "init")); err == nil {
 		t.Error("a request is left")
@@ -365,7 +365,7 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 	}
 	_, err := b.roster.port.Connect(context.Background(), x.roster.book.Own)
 	if err == nil || !strings.Contains(err.Error(), "two clusters never merge") {
-		t.Error(err)
+		t.Errorf("Connect to the other cluster = %v, want an error that two clusters never merge", err)
 	}
 }
 
@@ -429,10 +429,10 @@ func TestACopyIsRefused(t *testing.T) {
 		select {
 		case <-copied.Failed():
 		case <-time.After(time.Minute):
-			t.Fatal("the copy goes on")
+			t.Fatal("the clone is still running after a minute")
 		}
 		if err := copied.Err(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "copy") {
-			t.Error(err)
+			t.Errorf("the clone's Err = %v, want ErrRefused that mentions the copy", err)
 		}
 		if s, _ := a.replica.view().Host(b.id()); s.Name != "b" || s.Address != b.roster.book.Own {
 			t.Errorf("host b is listed as %s at %s", s.Name, s.Address)
@@ -548,7 +548,7 @@ func TestVotesFollowWishes(t *testing.T) {
 	})
 	for _, h := range e.Hosts() {
 		if h.Name == "d" && (h.Vote != VotePrefer || h.Zone != "rack-1") {
-			t.Errorf("e says of d: %q in %q", h.Vote, h.Zone)
+			t.Errorf("e lists d with vote %q in zone %q, want prefer in rack-1", h.Vote, h.Zone)
 		}
 	}
 }
@@ -590,13 +590,13 @@ func TestFollowerLeaves(t *testing.T) {
 	goes := map[*gossiper]*gossiper{a: b, b: c, c: a}[leader]
 	must(t, goes.Leave(testContext(t)))
 	if goes.Err() != nil {
-		t.Error(goes.Err())
+		t.Errorf("Err after Leave = %v, want nil", goes.Err())
 	}
 	goes.stop()
 	want := map[string]string{"a": "b:voter c:voter", "b": "a:voter c:voter", "c": "a:voter b:voter"}[goes.config.Name]
 	leader.are(want)
 	if err := goes.tryStart(); !errors.Is(err, ErrRemoved) || !strings.Contains(err.Error(), "--reset") {
-		t.Fatal(err)
+		t.Fatalf("start after Leave = %v, want ErrRemoved that mentions --reset", err)
 	}
 
 	// The host comes back as a new host with the same name.
@@ -605,7 +605,7 @@ func TestFollowerLeaves(t *testing.T) {
 	goes.start().ready()
 	leader.are("a:voter b:voter c:voter")
 	if goes.Identity().Cluster != was {
-		t.Error("another cluster")
+		t.Error("the host joined a different cluster after the reset")
 	}
 	old, err := filepath.Glob(filepath.Join(goes.config.Dir, "old-"+"*", storeName))
 	if err != nil || len(old) != 1 {
@@ -626,7 +626,7 @@ func TestLeaderLeaves(t *testing.T) {
 	last := g.leader()
 	fixture.Eventually(t, "one is left", func() bool { return len(last.Hosts()) == 1 && len(last.roster.voters()) == 1 })
 	if err := last.Leave(testContext(t)); !errors.Is(err, errLastPermanentHost) {
-		t.Error(err)
+		t.Errorf("Leave on the last host = %v, want errLastPermanentHost", err)
 	}
 	last.openSession()
 }
@@ -674,11 +674,11 @@ func TestRemovedByAnOperator(t *testing.T) {
 	}
 	for _, name := range []string{c.config.Name, c.id(), b.config.Name} {
 		if err := b.RemoveHost(testContext(t), name, false); !errors.Is(err, replication.ErrAlive) {
-			t.Error(name, err)
+			t.Errorf("RemoveHost(%s) = %v, want ErrAlive", name, err)
 		}
 	}
 	if err := b.RemoveHost(testContext(t), "nobody", true); !errors.Is(err, replication.ErrUnknownHost) {
-		t.Error(err)
+		t.Errorf("RemoveHost of an unknown name = %v, want ErrUnknownHost", err)
 	}
 
 	c.crash()
@@ -697,14 +697,14 @@ func TestRemovedByAnOperator(t *testing.T) {
 	select {
 	case <-c.Failed():
 	case <-time.After(time.Minute):
-		t.Fatal("a host that was removed goes on")
+		t.Fatal("the removed host is still running after a minute")
 	}
 	if err := c.Err(); !errors.Is(err, ErrRemoved) {
-		t.Error(err)
+		t.Errorf("the removed host's Err = %v, want ErrRemoved", err)
 	}
 	c.stop()
 	if err := c.tryStart(); !errors.Is(err, ErrRemoved) {
-		t.Error(err)
+		t.Errorf("start of the removed host = %v, want ErrRemoved", err)
 	}
 }
 
@@ -773,10 +773,10 @@ func TestRemovedWhileAlive(t *testing.T) {
 	select {
 	case <-goes.Failed():
 	case <-time.After(time.Minute):
-		t.Fatal("a host that was removed goes on")
+		t.Fatal("the removed host is still running after a minute")
 	}
 	if err := goes.Err(); !errors.Is(err, ErrRemoved) {
-		t.Error(err)
+		t.Errorf("the removed host's Err = %v, want ErrRemoved", err)
 	}
 }
 
@@ -800,7 +800,7 @@ func TestMayLeave(t *testing.T) {
 	fixture.Eventually(t, "all have heard of each other", func() bool { return a.CheckLeave() == nil && b.CheckLeave() == nil })
 	c.stop()
 	if errA, errB := a.CheckLeave(), b.CheckLeave(); !errors.Is(errA, replication.ErrQuorum) || !errors.Is(errB, replication.ErrQuorum) {
-		t.Errorf("right after c has stopped, a is told %v and b %v", errA, errB)
+		t.Errorf("CheckLeave right after c stopped = %v on a and %v on b, want ErrQuorum", errA, errB)
 	}
 	c.start().ready()
 	fixture.Eventually(t, "c is there", func() bool { return a.CheckLeave() == nil && b.CheckLeave() == nil })
@@ -816,7 +816,7 @@ func TestOnlyVoterMayLeaveWhileAnotherHostAnswers(t *testing.T) {
 	fixture.Eventually(t, "a has heard of b", func() bool { return a.CheckLeave() == nil })
 	b.stop()
 	if err := a.CheckLeave(); !errors.Is(err, replication.ErrQuorum) {
-		t.Errorf("right after b has stopped, a is told %v", err)
+		t.Errorf("CheckLeave right after b stopped = %v, want ErrQuorum", err)
 	}
 }
 
@@ -896,7 +896,7 @@ func TestTheNameHasASession(t *testing.T) {
 	other := g.host(goes.config.Name, leader).start()
 	req := other.roster.admitRequest()
 	if e := leader.membership.admit(testContext(t), req).Error; e.GetKind() != clusterpb.ErrorKind_NAME_TAKEN {
-		t.Errorf("the name of a host whose session goes on is given to another one: %v", e)
+		t.Errorf("admit under a name that still has a session = %v, want NAME_TAKEN", e)
 	}
 	leader.endSession(goes)
 	other.ready()

@@ -178,7 +178,7 @@ func TestProposeApplyReopen(t *testing.T) {
 	}
 	stop(t, n)
 	if err := propose(n, makeFile(s, 3, "c")); !errors.Is(err, replication.ErrClosed) {
-		t.Fatalf("after Close: %v", err)
+		t.Fatalf("Propose after Close = %v, want ErrClosed", err)
 	}
 
 	n, h = start(t, testConfig(t, dir))

@@ -43,7 +43,7 @@ func TestSaveAndRestore(t *testing.T) {
 	must(t, err)
 	nodes, _ := was.Counts()
 	if info.Cluster != id.Cluster || info.Host != "alpha" || info.Index != was.Index() || info.Created.IsZero() || info.Nodes != nodes {
-		t.Errorf("%+v", info)
+		t.Errorf("snapshot info = %+v, want cluster %s, host alpha, index %d, %d nodes and a creation time", info, id.Cluster, was.Index(), nodes)
 	}
 
 	dir := filepath.Join(t.TempDir(), "new", "data")
@@ -52,7 +52,7 @@ func TestSaveAndRestore(t *testing.T) {
 	c.Name = ""
 	n, h := start(t, c)
 	if got := n.Identity(); got.Cluster == id.Cluster || got.Host == id.Host || got.Name != "beta" || !got.Founded {
-		t.Errorf("%+v, was %+v", got, id)
+		t.Errorf("restored identity = %+v, want a founded host beta with other IDs than %+v", got, id)
 	}
 
 	v := h.now()
@@ -67,7 +67,7 @@ func TestSaveAndRestore(t *testing.T) {
 		t.Error("a value that no process had locked is invalid")
 	}
 	for s := range v.Sessions() {
-		t.Errorf("a session of before: %+v", s)
+		t.Errorf("a session survived the restore: %+v", s)
 	}
 
 	s := session(t, n, h, 2)
@@ -97,12 +97,12 @@ func TestDamagedSave(t *testing.T) {
 	try := func(what string, at int, b []byte) {
 		err := storage.Restore(dir, bytes.NewReader(b), storage.RestoreOptions{})
 		if err == nil {
-			t.Fatalf("%s at byte %d: restored", what, at)
+			t.Fatalf("%s at byte %d: Restore succeeded, want an error", what, at)
 		}
 		// Damage to the version field makes the file look as if a newer version wrote it.
 		newer := errors.Is(err, state.ErrNewerVersion) || at >= len("lockfsSV") && at < len("lockfsSV")+4
 		if !errors.Is(err, storage.ErrSnapshot) && !newer {
-			t.Fatalf("%s at byte %d: %v", what, at, err)
+			t.Fatalf("%s at byte %d: Restore = %v, want ErrSnapshot", what, at, err)
 		}
 		if _, err := os.Lstat(dir); err == nil {
 			t.Fatalf("%s at byte %d: a directory was made", what, at)
@@ -118,7 +118,7 @@ func TestDamagedSave(t *testing.T) {
 	try("more", len(b), append(bytes.Clone(b), 0))
 	b[len("lockfsSV")] = 99
 	if err := storage.Restore(dir, bytes.NewReader(b), storage.RestoreOptions{}); err == nil || !strings.Contains(err.Error(), "format 99") {
-		t.Fatal(err)
+		t.Fatalf("Restore = %v, want an error that mentions format 99", err)
 	}
 }
 
@@ -133,7 +133,7 @@ func TestRestoreIsRefused(t *testing.T) {
 		before := fingerprint(t, dir)
 		err := storage.Restore(dir, bytes.NewReader(b), storage.RestoreOptions{})
 		if err == nil || !strings.Contains(err.Error(), word) {
-			t.Errorf("%s: %v", word, err)
+			t.Errorf("Restore = %v, want an error that mentions %q", err, word)
 		}
 		if fingerprint(t, dir) != before {
 			t.Errorf("%s: the directory was changed", word)

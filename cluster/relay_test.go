@@ -117,7 +117,7 @@ func TestRelayedHostsRestartLeaveAndAreRemoved(t *testing.T) {
 	g.mustWork(g.hosts...)
 	for _, h := range g.hosts {
 		if s := h.Status(); s.Followers > 1 || s.Nonvoters != 4 || s.Durable != (h == a) {
-			t.Errorf("%+v", s)
+			t.Errorf("status = %+v, want at most 1 follower, 4 nonvoters, and the log on disk only on a", s)
 		}
 	}
 
@@ -182,7 +182,7 @@ func TestRelaySendsSnapshotAndLongEntries(t *testing.T) {
 	c := g.add()
 	g.mustWork(c)
 	if nodes, _ := c.replica.view().Counts(); nodes != 1001 || c.Status().Snapshot == 0 {
-		t.Errorf("%d nodes, %+v", nodes, c.Status())
+		t.Errorf("the new host has %d nodes and status %+v, want 1001 nodes and a snapshot", nodes, c.Status())
 	}
 	c.stop()
 	g.mustWork(c.start().ready())

@@ -87,7 +87,7 @@ func TestRelayedSnapshotKeepsAcknowledgedEntries(t *testing.T) {
 	installFromRelay(t, n, sessionEntries(1, 1, 1, 1))
 	mustHaveApplied(t, n, "[1/1 2/1 3/1]")
 	if last := n.Status().Last; last != 5 {
-		t.Errorf("the log ends with entry %d", last)
+		t.Errorf("last index = %d, want 5", last)
 	}
 }
 

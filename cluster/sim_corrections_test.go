@@ -105,7 +105,7 @@ func (r removal) build(t *testing.T, source string) string {
 	must(t, os.WriteFile(overlay, replace, 0o600))
 	must(t, os.WriteFile(changed, []byte(source), 0o600))
 	if out, err := exec.Command("go", "test", "-c", "-vet=off", "-ldflags=-w", "-overlay", overlay, "-o", program).CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("build without the correction: %v\n%s", err, out)
 	}
 	return program
 }

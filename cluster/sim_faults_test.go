@@ -290,7 +290,7 @@ func TestLastVoterLeavesBesideUnwillingHost(t *testing.T) {
 		s.within(5*time.Second, "the end of Leave", func() bool { return len(left) > 0 })
 		must(s.t, <-left)
 		if elections := h[1].node().replica.raft.CurrentTerm() - term; elections > 2 {
-			t.Errorf("%d elections", elections)
+			t.Errorf("Leave took %d elections, want at most 2", elections)
 		}
 	})
 }
@@ -311,7 +311,7 @@ func TestLeaderLeadsAfterAFailedTransfer(t *testing.T) {
 		s.network.Heal()
 		s.awaitCommit(s.promptly(4 * defaultLeaderTimeout))
 		if s.leader() != h[0] {
-			t.Errorf("%s leads", s.leader())
+			t.Errorf("the leader is %s, want %s", s.leader(), h[0])
 		}
 	})
 }
@@ -481,7 +481,7 @@ func TestLeaderStopsDuringAChangeOfTheMembers(t *testing.T) {
 		s.pause(time.Second)
 		must(t, leader.Close())
 		if err := <-done; err == nil {
-			t.Error("the change succeeds")
+			t.Error("the membership change succeeded although it could not commit")
 		}
 	})
 }

@@ -92,7 +92,7 @@ func TestTransientHostThatAnOperatorRemovedStaysOut(t *testing.T) {
 		worker.start()
 		s.within(commitLimit, "its end", worker.isDown)
 		if _, err := Open(worker.daemon.config); !errors.Is(err, ErrRemoved) {
-			t.Errorf("it opens with %v", err)
+			t.Errorf("Open of the removed host = %v, want ErrRemoved", err)
 		}
 	})
 }

@@ -44,7 +44,7 @@ func TestDeposedWithLongTail(t *testing.T) {
 	last, err := old.data.Log.LastIndex()
 	must(t, err)
 	if s := now.Status(); s.Snapshot >= last || s.First <= common+1 {
-		t.Fatalf("the case is another one: common %d, tail to %d; %+v", common, last, s)
+		t.Fatalf("the setup missed the intended case: common %d, tail to %d; %+v", common, last, s)
 	}
 
 	c.net.Thaw(old.ip())
@@ -103,7 +103,7 @@ func TestBadSnapshotIsRefused(t *testing.T) {
 		var resp raft.InstallSnapshotResponse
 		err := leader.replica.trans.InstallSnapshot(victim.id, raft.ServerAddress(victim.address), req, &resp, x.body)
 		if err == nil && resp.Success {
-			t.Errorf("%s: it was taken", x.name)
+			t.Errorf("%s: the snapshot was accepted", x.name)
 		}
 		t.Log(x.name, ": ", err)
 		if now := glob(t, victim.config.Dir, snapsName, "*"); len(have) != 1 || !slices.Equal(now, have) {
@@ -151,7 +151,7 @@ func TestStalledSnapshot(t *testing.T) {
 	c.agree()
 	more.CloseWithError(io.ErrUnexpectedEOF)
 	if err := <-sent; err == nil {
-		t.Error("half a snapshot was taken")
+		t.Error("half a snapshot was accepted")
 	}
 }
 

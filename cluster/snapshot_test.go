@@ -87,7 +87,7 @@ func TestLogIsBounded(t *testing.T) {
 			// (several times as much on a busy disk), the trailing entries, partial segments, two
 			// snapshots and lockfs.db.
 			if bound := 8*c.limits.Bytes + c.limits.TrailingBytes + 3*c.limits.SegmentBytes + 8<<20; peak > bound {
-				t.Errorf("at most %d bytes on disk, bound %d", peak, bound)
+				t.Errorf("peak disk usage = %d bytes, want at most %d", peak, bound)
 			}
 			if st.Snapshot == 0 || st.First < 100 {
 				t.Errorf("no snapshot, or nothing was dropped: %+v", st)
@@ -178,13 +178,13 @@ func TestUnknownEntryStopsTheNode(t *testing.T) {
 
 	<-n.Failed()
 	if err := n.Err(); err == nil || !strings.Contains(err.Error(), "entry") {
-		t.Fatal(err)
+		t.Fatalf("Err = %v, want an error that names the entry", err)
 	}
 	if h.now().Lookup(state.Root, "after") != nil {
 		t.Error("an entry after the unknown one was applied")
 	}
 	if err := n.Snapshot(); err == nil {
-		t.Error("a snapshot of a state that is not complete")
+		t.Error("Snapshot succeeded although an entry could not be applied")
 	}
 	stop(t, n)
 
@@ -194,7 +194,7 @@ func TestUnknownEntryStopsTheNode(t *testing.T) {
 	must(t, n.Start(newTestHost()))
 	<-n.Failed()
 	if err := n.Ready(context.Background()); err == nil {
-		t.Error("ready")
+		t.Error("Ready succeeded although the log has an unknown entry")
 	}
 	t.Log(n.Err())
 	must(t, n.Close())

@@ -38,7 +38,7 @@ func TestClusterWithTLS(t *testing.T) {
 	must(t, err)
 	defer plain.Close()
 	if _, err := plain.roster.port.Connect(t.Context(), c.leader().address); !wire.IsRefusal(err, wire.NeedTLS) {
-		t.Errorf("a host without TLS: %v", err)
+		t.Errorf("Connect from a host without TLS = %v, want a NeedTLS refusal", err)
 	}
 }
 

@@ -17,7 +17,7 @@ func TestWriteReplacesAFileWithoutFollowingALeftoverLink(t *testing.T) {
 		t.Errorf("the file has %q, %v", text, err)
 	}
 	if info, err := os.Lstat(name); err != nil || info.Mode() != 0o600 {
-		t.Errorf("the file is %v, %v", info, err)
+		t.Errorf("Lstat = %v, %v; want a regular file with mode 0600", info, err)
 	}
 	if entries, err := os.ReadDir(dir); len(entries) != 1 {
 		t.Errorf("the directory has %v, %v", entries, err)
@@ -30,6 +30,6 @@ func TestFailedWriteLeavesNoTemporaryFile(t *testing.T) {
 		t.Error("a directory was replaced")
 	}
 	if _, err := os.Lstat(name + ".tmp"); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the temporary file: %v", err)
+		t.Errorf("Lstat of the temporary file = %v, want it not to exist", err)
 	}
 }

@@ -207,6 +207,6 @@ func TestMemberCannotReachTheKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	if answers, _ := asker.KeyManager().ListKeys(); answers.NumNodes != 2 || answers.NumResp != 1 || len(answers.Keys) != 1 {
-		t.Errorf("only the asker itself may answer: %+v", answers)
+		t.Errorf("ListKeys = %+v, want a response from the requesting host only", answers)
 	}
 }

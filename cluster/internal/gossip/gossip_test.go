@@ -69,7 +69,7 @@ func TestMembersHaveTheirProperties(t *testing.T) {
 	waitForMembers(t, b, map[string]string{"a": "x"})
 	want := Member{ID: "a", Cluster: "x", Name: "one", Address: "127.0.11.60:1", Version: "v", Durable: true, Gossip: a.Addr()}
 	if m := b.Members()[0]; m != want {
-		t.Errorf("%+v", m)
+		t.Errorf("member = %+v, want %+v", m, want)
 	}
 	if err := b.UpdateSelf(Member{ID: "b", Cluster: "x"}); err != nil {
 		t.Fatal(err)
@@ -118,13 +118,13 @@ func TestNamedClusterIsJoinedAndNotACaller(t *testing.T) {
 	start(t, "127.0.11.62", Member{ID: "caller", Cluster: "y"}, nil, w)
 	waitForMembers(t, w, map[string]string{"caller": "y"})
 	if got := candidates(); got != nil {
-		t.Error("before the named host has answered:", got)
+		t.Errorf("candidates before the named host responded = %v, want none", got)
 	}
 	<-w.joinSlot
 	waitForMembers(t, w, map[string]string{"caller": "y", "named": "x"})
 	<-w.ClusterCheckDone()
 	if got := candidates(); !slices.Equal(got, []string{"named"}) {
-		t.Error("after it has answered:", got)
+		t.Errorf("candidates after the named host responded = %v, want [named]", got)
 	}
 }
 
@@ -143,7 +143,7 @@ func TestCallerIsNotJoinedWhileNamedHostIsDown(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := w.JoinCandidates(); len(got) != 0 {
-		t.Error(got)
+		t.Errorf("JoinCandidates = %v, want none while the named host is down", got)
 	}
 }
 
@@ -208,7 +208,7 @@ func TestLeftAndFailedHosts(t *testing.T) {
 			break
 		}
 		if time.Now().After(end) {
-			t.Fatal(m)
+			t.Fatalf("members = %v, want one that left and one that failed", m)
 		}
 	}
 	// The failed host comes back at another address.
@@ -219,7 +219,7 @@ func TestLeftAndFailedHosts(t *testing.T) {
 func TestListenOnAUsedPort(t *testing.T) {
 	a := start(t, "127.0.11.60", Member{ID: "a"}, nil)
 	if _, err := Listen(Config{Bind: a.Addr()}); !errors.Is(err, syscall.EADDRINUSE) {
-		t.Error(err)
+		t.Errorf("Listen on a port in use = %v, want EADDRINUSE", err)
 	}
 	if _, err := Listen(Config{Bind: "0.0.0.0:0"}); err == nil {
 		t.Error("0.0.0.0 is accepted, which other hosts cannot reach")
@@ -302,7 +302,7 @@ func TestJoinErrorNamesOtherClusterThatKnowsWaitingHost(t *testing.T) {
 	b := start(t, "127.0.11.61", Member{ID: "b", Cluster: "y"}, nil, a)
 	for end := time.Now().Add(30 * time.Second); !strings.Contains(b.JoinError(), a.Addr()+" belongs to another cluster"); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("the error is %q", b.JoinError())
+			t.Fatalf("JoinError = %q, want it to say that %s belongs to another cluster", b.JoinError(), a.Addr())
 		}
 	}
 }

@@ -18,6 +18,6 @@ func TestProbeDoesNotBecomeAMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	if members := host.serf.Memberlist().Members(); len(members) != 1 {
-		t.Errorf("the host knows %v", members)
+		t.Errorf("members after the probe = %v, want only the host itself", members)
 	}
 }

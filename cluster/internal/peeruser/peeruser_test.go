@@ -56,11 +56,11 @@ func TestSocketWithoutProcessIsNotBelieved(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := CheckDialed(ended, dialed); !errors.Is(err, context.Canceled) {
-		t.Errorf("before the accept: %v", err)
+		t.Errorf("CheckDialed before the accept = %v, want context.Canceled", err)
 	}
 	fixture.Must(t, dialed.Close())
 	if err := CheckAccepted(acceptAs(t, 0, l)); !errors.Is(err, ErrClosed) {
-		t.Errorf("after the close: %v", err)
+		t.Errorf("CheckAccepted after the peer closed = %v, want ErrClosed", err)
 	}
 }
 
@@ -76,11 +76,11 @@ func (c madeUpConn) RemoteAddr() net.Addr { return c.remote }
 func TestEndWithoutSocketIsNotBelieved(t *testing.T) {
 	l, _ := dialAs(t, 0)
 	if err := CheckAccepted(madeUpConn{remote: l.Addr()}); !errors.Is(err, ErrClosed) {
-		t.Errorf("only a listener of root has the address: %v", err)
+		t.Errorf("CheckAccepted with a listener's address = %v, want ErrClosed", err)
 	}
 	err := CheckAccepted(madeUpConn{remote: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 7420}})
 	if stranger, ok := errors.AsType[*UntrustedPeerError](err); !ok || !stranger.IsRemote {
-		t.Errorf("another machine has the address: %v", err)
+		t.Errorf("CheckAccepted with a remote address = %v, want an UntrustedPeerError with IsRemote", err)
 	}
 }
 
@@ -89,7 +89,7 @@ func TestSockDiagAndProcAgree(t *testing.T) {
 	for name, find := range map[string]func(local, remote netip.AddrPort) (socket, error){"sock_diag": querySockDiag, "/proc": searchProc} {
 		s, err := find(addressOf(c.LocalAddr()), addressOf(c.RemoteAddr()))
 		if err != nil || s.state != stateEstablished || s.uid != otherUser || s.inode == 0 {
-			t.Errorf("%s: %+v, %v", name, s, err)
+			t.Errorf("%s found %+v, %v; want an established socket of user %d", name, s, err, otherUser)
 		}
 	}
 }

@@ -47,7 +47,7 @@ func TestAddressesOfAllSources(t *testing.T) {
 	} {
 		a.Update(heard(step.heard), listed(step.listed))
 		if got := strings.Join(a.Addresses("b"), " "); got != step.want {
-			t.Errorf("step %d, %+v: %q", i, step, got)
+			t.Errorf("step %d (%+v): addresses = %q, want %q", i, step, got, step.want)
 		}
 	}
 }
@@ -58,7 +58,7 @@ func FuzzCheckAddress(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, s string) {
 		if CheckAddress(s) == nil && (len(s) > maxAddress || strings.ContainsAny(s, "@\n\x00 ")) {
-			t.Errorf("%q", s)
+			t.Errorf("CheckAddress accepted the malformed address %q", s)
 		}
 	})
 }

@@ -37,7 +37,7 @@ func TestCutMessage(t *testing.T) {
 			}
 		}
 		if !slices.Equal(all, req.Entries) {
-			t.Fatalf("%d of %d entries", len(all), len(req.Entries))
+			t.Fatalf("the parts have %d entries, want the original %d in order", len(all), len(req.Entries))
 		}
 	})
 }
@@ -66,7 +66,7 @@ func TestMessageCommitsWhatItVouchesFor(t *testing.T) {
 				Term:      2, PrevLogEntry: 1, PrevLogTerm: 1, LeaderCommitIndex: 3,
 			}, &resp))
 			if commit := follower.raft.CommitIndex(); !resp.Success || commit != 1 {
-				t.Errorf("accepted: %t; the follower takes entry %d for committed", resp.Success, commit)
+				t.Errorf("success = %t, commit index = %d; want true, 1", resp.Success, commit)
 			}
 		})
 	}
@@ -79,6 +79,6 @@ func TestNothingIsSentInAnEarlierTerm(t *testing.T) {
 	_, piped := p.AppendEntries(from.messageAfter(1, 1), new(raft.AppendEntriesResponse))
 	single := from.trans.AppendEntries(to.id, at(to.ip), from.messageAfter(1, 1), new(raft.AppendEntriesResponse))
 	if !errors.Is(piped, errDeposed) || !errors.Is(single, errDeposed) || to.raft.LastIndex() != 1 {
-		t.Errorf("%v, %v; the follower's log ends with entry %d", piped, single, to.raft.LastIndex())
+		t.Errorf("pipelined send = %v, single send = %v, follower's last index = %d; want errDeposed twice and 1", piped, single, to.raft.LastIndex())
 	}
 }

@@ -37,7 +37,7 @@ func TestLayoutOfAppendMessages(t *testing.T) {
 	answer := raft.AppendEntriesResponse{Success: true, Term: 9, LastLog: 6}
 	b := encodeAppendResponse(nil, &answer)
 	if string(b) != "\x01"+zeros+"\x09"+zeros+"\x06" || !reflect.DeepEqual(decodeAppendResponse((*[appendResponseSize]byte)(b)), answer) {
-		t.Errorf("the answer is %q", b)
+		t.Errorf("the response is encoded as %q, which has the wrong layout or does not round-trip", b)
 	}
 }
 
@@ -52,7 +52,7 @@ func TestMalformedAppendMessageIsRefused(t *testing.T) {
 		"empty": {0, 0, 0, 0}, "too large": {0xff, 0, 0, 0}, "cut off": cutOff, "too many entries": long.encode(nil),
 	} {
 		if _, err := readAppendMessage(bytes.NewReader(b)); !errors.Is(err, ErrMalformed) {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: readAppendMessage = %v, want ErrMalformed", name, err)
 		}
 	}
 }

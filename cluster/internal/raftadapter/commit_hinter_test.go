@@ -102,7 +102,7 @@ func TestHintIsSafe(t *testing.T) {
 			t.Fatalf("%d hints, to %v: one follower, and never this host", len(trans.sent), trans.to)
 		}
 		if r := trans.sent[0]; r.Term != 7 || r.PrevLogEntry != 20 || r.LeaderCommitIndex != 20 || r.PrevLogTerm != 5 || len(r.Entries) != 0 {
-			t.Errorf("%+v", r)
+			t.Errorf("hint = %+v, want term 7, previous entry 20 of term 5, commit index 20 and no entries", r)
 		}
 	})
 	for name, change := range map[string]func(*fakeLeads){
@@ -116,7 +116,7 @@ func TestHintIsSafe(t *testing.T) {
 				h.NoteCommit(20, 7)
 				synctest.Wait()
 				if len(trans.sent) != 0 {
-					t.Errorf("hinted: %+v", trans.sent)
+					t.Errorf("sent the hints %+v, want none", trans.sent)
 				}
 			})
 		})
@@ -138,7 +138,7 @@ func TestHintNewestWins(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if got := trans.indexes(); !slices.Equal(got, []uint64{1, 10}) {
-			t.Errorf("hints of %v", got)
+			t.Errorf("hinted indexes = %v, want [1 10]", got)
 		}
 	})
 }
@@ -167,7 +167,7 @@ func TestHintRefused(t *testing.T) {
 				time.Sleep(2 * hintPeriod)
 				synctest.Wait()
 				if n := len(trans.sent); n < x.min || n > x.max || last.Sub(started) > hintPeriod+maxHintPause {
-					t.Errorf("%d hints, the last after %v", n, last.Sub(started))
+					t.Errorf("sent %d hints, the last after %v; want %d to %d within %v", n, last.Sub(started), x.min, x.max, hintPeriod+maxHintPause)
 				}
 			})
 		})
@@ -190,7 +190,7 @@ func TestHintStops(t *testing.T) {
 		h.NoteCommit(3, 7)
 		synctest.Wait()
 		if got := trans.indexes(); !slices.Equal(got, []uint64{1, 1}) {
-			t.Errorf("hints of %v to %v", got, trans.to)
+			t.Errorf("hinted indexes = %v (to %v), want [1 1]", got, trans.to)
 		}
 	})
 }

@@ -54,7 +54,7 @@ func TestOnlyAMajorityDecidesACommit(t *testing.T) {
 	} {
 		req := &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ID: []byte("A")}, Term: 5, Entries: c.entries}
 		if got := decidesCommit(c.sender, c.to, req); got != c.want {
-			t.Errorf("%s: %v", name, got)
+			t.Errorf("%s: decidesCommit = %v, want %v", name, got, c.want)
 		}
 	}
 }

@@ -84,7 +84,7 @@ func TestNextLeaderCommitsAnEntryThatTheLeaderFailedToStore(t *testing.T) {
 	proposal, endAppend := e.proposeEarly(leader, "early")
 	endAppend(errors.New("the disk is full"))
 	if proposal.Error() == nil {
-		t.Error("the proposal succeeds")
+		t.Error("the proposal succeeded although the leader failed to store it")
 	}
 	next := e.hosts[1]
 	fixture.Eventually(t, "the leader steps down", func() bool { return e.leader() == nil })
@@ -128,7 +128,7 @@ func TestOnlyTheNextCommandsOfTheTermAreSentEarly(t *testing.T) {
 		"a configuration": {{Index: 8, Term: 5}, {Index: 9, Term: 5, Type: raft.LogConfiguration}},
 	} {
 		if req := earlyMessage(last, entries); req != nil {
-			t.Errorf("%s: %+v", name, req)
+			t.Errorf("%s: earlyMessage = %+v, want nil", name, req)
 		}
 	}
 	var many []*raft.Log // raft appends one entry more than it sends
@@ -137,7 +137,7 @@ func TestOnlyTheNextCommandsOfTheTermAreSentEarly(t *testing.T) {
 	}
 	req := earlyMessage(last, many)
 	if req == nil || req.PrevLogEntry != 7 || req.PrevLogTerm != 4 || req.LeaderCommitIndex != 0 || len(req.Entries) != MaxAppendEntries {
-		t.Errorf("the next commands: %+v", req)
+		t.Errorf("earlyMessage = %+v, want %d entries after entry 7 of term 4, and no commit", req, MaxAppendEntries)
 	}
 }
 
@@ -154,7 +154,7 @@ func TestDropEntries(t *testing.T) {
 		short := dropEntries(req, upTo)
 		if lastIndex(short) != lastIndex(req) || short.PrevLogEntry != min(max(upTo, 10), lastIndex(req)) ||
 			short.PrevLogTerm != termOf(short.PrevLogEntry) || len(short.Entries) > 0 && short.Entries[0].Index != short.PrevLogEntry+1 {
-			t.Fatalf("%+v", short)
+			t.Fatalf("dropEntries up to %d of %+v = %+v, which has the wrong previous or last entry", upTo, req, short)
 		}
 	})
 }

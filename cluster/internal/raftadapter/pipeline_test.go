@@ -37,13 +37,13 @@ func TestPipelineEndsAtARefusal(t *testing.T) {
 		_, err := p.AppendEntries(from.messageAfter(uint64(index+1), 1), new(raft.AppendEntriesResponse))
 		must(t, err)
 		if a := <-p.Consumer(); a.Error() != nil || a.Response().Success != isAccepted || a.Response().Term != 2 {
-			t.Fatalf("message %d: %+v, %v", index, a.Response(), a.Error())
+			t.Fatalf("response to message %d = %+v, %v; want success %v in term 2", index, a.Response(), a.Error(), isAccepted)
 		}
 	}
 	_, first := p.AppendEntries(from.messageAfter(2, 2), new(raft.AppendEntriesResponse))
 	_, second := p.AppendEntries(from.messageAfter(3, 2), new(raft.AppendEntriesResponse))
 	if first == nil && second == nil {
-		t.Error("the pipeline takes further messages")
+		t.Error("the pipeline still accepts messages after a rejection")
 	}
 }
 
@@ -54,7 +54,7 @@ func TestPipelineChecksMessages(t *testing.T) {
 	_, err := p.AppendEntries(req, new(raft.AppendEntriesResponse))
 	must(t, err)
 	if a := <-p.Consumer(); a.Error() == nil || a.Response().Success || to.raft.LastIndex() != 1 {
-		t.Errorf("%+v, %v; the log ends with entry %d", a.Response(), a.Error(), to.raft.LastIndex())
+		t.Errorf("response = %+v, %v, last index = %d; want an error and last index 1", a.Response(), a.Error(), to.raft.LastIndex())
 	}
 }
 
@@ -70,7 +70,7 @@ func TestPipelineCommitsWhatItVouchesFor(t *testing.T) {
 		must(t, (<-p.Consumer()).Error())
 	}
 	if commit := to.raft.CommitIndex(); commit != 1 {
-		t.Errorf("the follower takes entry %d for committed", commit)
+		t.Errorf("follower's commit index = %d, want 1", commit)
 	}
 }
 

@@ -135,7 +135,7 @@ func TestVoteIsStoredWhole(t *testing.T) {
 	must(t, err)
 	candidate, err := v.Get([]byte(keyVoteCandidate))
 	if must(t, err); term != 5 || string(candidate) != "x" {
-		t.Errorf("the vote is for %q in term %d", candidate, term)
+		t.Errorf("stored vote = %q in term %d, want x in term 5", candidate, term)
 	}
 	must(t, vote(v, 6, "y"))
 }

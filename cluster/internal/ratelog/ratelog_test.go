@@ -19,7 +19,7 @@ func TestSeldom(t *testing.T) {
 			time.Sleep(period / 4)
 		}
 		if got := out.String(); strings.Count(got, "first") != 2 || strings.Count(got, "second unlogged=3") != 1 {
-			t.Error(got)
+			t.Errorf("want each message twice, with unlogged=3 the second time; the log is:\n%s", got)
 		}
 	})
 }
@@ -35,11 +35,11 @@ func TestManyKeys(t *testing.T) {
 			}
 		}
 		if len(l.events) > maxKeys+1 || logged > maxKeys+1 {
-			t.Errorf("%d keys, %d logged", len(l.events), logged)
+			t.Errorf("tracked %d keys and logged %d, want at most %d of each", len(l.events), logged, maxKeys+1)
 		}
 		time.Sleep(period)
 		if _, yes := l.IsDue("new"); !yes || len(l.events) != 1 {
-			t.Errorf("after the time: %v, %d keys", yes, len(l.events))
+			t.Errorf("after the period: IsDue = %v with %d keys, want true with 1", yes, len(l.events))
 		}
 	})
 }

@@ -60,7 +60,7 @@ func TestRouterKeepsOrder(t *testing.T) {
 	synctestWait(t, func() bool { mu.Lock(); defer mu.Unlock(); return len(reported) == len(want) })
 	p.Close()
 	if !slices.Equal(applied, want) || !slices.Equal(reported, want) {
-		t.Fatal("out of order")
+		t.Fatal("entries were applied or reported out of order")
 	}
 }
 
@@ -69,7 +69,7 @@ func synctestWait(t *testing.T, done func() bool) {
 	t.Helper()
 	for end := time.Now().Add(30 * time.Second); !done(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatal("it never ended")
+			t.Fatal("timed out waiting for the condition")
 		}
 	}
 }
@@ -102,11 +102,11 @@ func TestRouterWithoutLeader(t *testing.T) {
 		p.Propose(nil, func(err error) { closed <- err })
 		p.Close()
 		if err := <-closed; !errors.Is(err, ErrClosed) {
-			t.Error(err)
+			t.Errorf("entry queued at Close = %v, want ErrClosed", err)
 		}
 		p.Propose(nil, func(err error) { closed <- err })
 		if err := <-closed; !errors.Is(err, ErrClosed) {
-			t.Error(err)
+			t.Errorf("entry proposed after Close = %v, want ErrClosed", err)
 		}
 	})
 }
@@ -120,13 +120,13 @@ func TestRouterBounds(t *testing.T) {
 			p.Propose(big, func(err error) { errs <- err })
 		}
 		if err := <-errs; !errors.Is(err, ErrTooMany) {
-			t.Error(err)
+			t.Errorf("entry beyond maxWaitingBytes = %v, want ErrTooMany", err)
 		}
 		time.Sleep(2 * time.Second) // the queued entries time out and free their bytes
 		synctest.Wait()
 		for range 4 {
 			if err := <-errs; !errors.Is(err, ErrNoLeader) {
-				t.Error(err)
+				t.Errorf("entry that timed out = %v, want ErrNoLeader", err)
 			}
 		}
 		p.SetLeading(true)
@@ -156,7 +156,7 @@ func TestRouterErrors(t *testing.T) {
 		got := make(chan error)
 		p.Propose(nil, func(err error) { got <- err })
 		if err := <-got; !errors.Is(err, x.want) {
-			t.Errorf("%v, %v: %v, want %v", x.err, x.resp, err, x.want)
+			t.Errorf("raft error %v and response %v: result = %v, want %v", x.err, x.resp, err, x.want)
 		}
 		p.Close()
 	}

@@ -127,7 +127,7 @@ func TestLinkOutcomes(t *testing.T) {
 		l.say("a") // waits for the leader
 		l.run()
 		if got := l.next(); !slices.Equal(got, []string{"a"}) {
-			t.Error(got)
+			t.Errorf("sent entries = %q, want [a]", got)
 		}
 		l.say("b")
 		l.next()
@@ -137,7 +137,7 @@ func TestLinkOutcomes(t *testing.T) {
 		l.stream.outs <- &clusterpb.ForwardOut{Answered: 3, Failed: []*clusterpb.ForwardFailure{{Id: 2, Error: EncodeError(storage.ErrNoSpace)}}}
 		synctest.Wait()
 		if len(l.done) != 3 || l.done[0] != "a" || !strings.Contains(l.done[1], storage.ErrNoSpace.Error()) || l.done[2] != "c" {
-			t.Errorf("outcomes %q", l.done)
+			t.Errorf("results = %q, want a and c to succeed and b to fail with ErrNoSpace", l.done)
 		}
 		l.breaks()
 		l.Close()
@@ -162,7 +162,7 @@ func TestLinkBreaks(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		l.run()
 		if got := l.next(); !slices.Equal(got, []string{"d"}) {
-			t.Error(got)
+			t.Errorf("sent entries = %q, want [d]", got)
 		}
 		l.breaks()
 		l.want(t, "d!")
@@ -196,7 +196,7 @@ func TestLinkIsBounded(t *testing.T) {
 		synctest.Wait()
 		select {
 		case in := <-l.stream.sent:
-			t.Fatalf("%d more are sent", len(in.Entries))
+			t.Fatalf("sent %d entries beyond maxInFlight", len(in.Entries))
 		default:
 		}
 
@@ -206,7 +206,7 @@ func TestLinkIsBounded(t *testing.T) {
 		}
 		l.stream.outs <- &clusterpb.ForwardOut{Answered: uint64(len(got))}
 		if !slices.Equal(got, want) {
-			t.Error("out of order")
+			t.Error("entries were sent out of order")
 		}
 		l.want(t, want...)
 		l.breaks()
@@ -224,7 +224,7 @@ func TestLinkDistrusts(t *testing.T) {
 		l.next()
 		l.stream.outs <- &clusterpb.ForwardOut{Answered: 2}
 		if err := <-l.ended; err == nil {
-			t.Error("it goes on")
+			t.Error("Run returned nil after a response to an entry that was never sent")
 		}
 		l.cancel()
 		l.want(t, "a!")
@@ -240,11 +240,11 @@ func TestLinkRenews(t *testing.T) {
 		l.run()
 		in := <-l.stream.sent
 		if len(in.Renewals) != 1 || in.Renewals[0].Session != 1 || in.Renewals[0].Stamp != 11 {
-			t.Errorf("%v", in)
+			t.Errorf("message = %v, want one renewal of session 1 with stamp 11", in)
 		}
 		l.expirer.Renew(1, 12)
 		if in = <-l.stream.sent; len(in.Renewals) != 1 || in.Renewals[0].Stamp != 12 {
-			t.Errorf("%v", in)
+			t.Errorf("message = %v, want one renewal with stamp 12", in)
 		}
 		l.breaks()
 		l.Close()
@@ -258,13 +258,13 @@ func TestForwardedNeverWaits(t *testing.T) {
 		l := newLinkTest(5 * time.Second)
 		put := func() error { return l.enqueue(proposal{entry: []byte("x"), forwarded: true}) }
 		if err := put(); !errors.Is(err, ErrNoLeader) {
-			t.Errorf("without the lead: %v", err)
+			t.Errorf("forwarded entry on a follower = %v, want ErrNoLeader", err)
 		}
 
 		l.EntryRouter.mu.Lock()
 		l.queue = append(l.queue, proposal{entry: []byte("x"), forwarded: true, done: func(err error) {
 			if !errors.Is(err, ErrNoLeader) {
-				t.Error(err)
+				t.Errorf("queued forwarded entry = %v, want ErrNoLeader", err)
 			}
 			l.mu.Lock()
 			l.done = append(l.done, "x!")
@@ -276,7 +276,7 @@ func TestForwardedNeverWaits(t *testing.T) {
 		l.say("own")
 		l.run()
 		if got := l.next(); !slices.Equal(got, []string{"own"}) {
-			t.Error(got)
+			t.Errorf("sent entries = %q, want [own]", got)
 		}
 		l.want(t, "x!")
 		l.breaks()

@@ -25,13 +25,13 @@ func TestUnknownSnapshotStopsTheNode(t *testing.T) {
 	var failed error
 	m := NewStateMachine(StateEvents{Fail: func(err error) { failed = err }})
 	if err := m.Restore(io.NopCloser(bytes.NewReader(newer))); !errors.Is(err, state.ErrNewerVersion) {
-		t.Errorf("restored: %v", err)
+		t.Errorf("Restore = %v, want ErrNewerVersion", err)
 	}
 	if failed == nil || !strings.Contains(failed.Error(), "install the version") {
-		t.Errorf("the node goes on: %v", failed)
+		t.Errorf("Fail was called with %v, want advice to install a newer version", failed)
 	}
 	if _, err := m.Snapshot(); err == nil {
-		t.Error("a snapshot of a state that is not there")
+		t.Error("Snapshot succeeded after a failed Restore")
 	}
 }
 

@@ -71,7 +71,7 @@ func TestTooManyPending(t *testing.T) {
 	pending := len(b.pending)
 	b.mu.Unlock()
 	if pending > 4 {
-		t.Errorf("%d are pending", pending)
+		t.Errorf("%d connections from one address are pending, want at most 4", pending)
 	}
 
 	// Connections from another address are accepted immediately.
@@ -112,6 +112,6 @@ func TestConnectionWithoutAccept(t *testing.T) {
 	})
 	_ = c.SetReadDeadline(time.Now().Add(30 * time.Second))
 	if _, err := c.Read(make([]byte, 1)); err != io.EOF {
-		t.Error(err)
+		t.Errorf("Read = %v, want io.EOF", err)
 	}
 }

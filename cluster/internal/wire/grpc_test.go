@@ -56,14 +56,14 @@ func TestGRPCCalls(t *testing.T) {
 			}
 			defer c.Close()
 			if c.Peer() != (Identity{"c", "b"}) {
-				t.Errorf("peer %+v", c.Peer())
+				t.Errorf("Peer = %+v, want host b of cluster c", c.Peer())
 			}
 			for range 3 {
 				if err := checkHealth(c); err != nil {
 					t.Fatal(err)
 				}
 				if caller := <-service.callers; caller != (Identity{"", "a"}) {
-					t.Errorf("called by %+v", caller)
+					t.Errorf("caller = %+v, want host a without a cluster", caller)
 				}
 			}
 			b.Drop("a")
@@ -76,7 +76,7 @@ func TestGRPCCalls(t *testing.T) {
 		a, b := newPort(t, Identity{"other", "a"}), newPort(t, Identity{"c", "b"})
 		serveHealth(t, b)
 		if _, err := a.Connect(t.Context(), b.at()); !IsRefusal(err, OtherCluster) {
-			t.Error(err)
+			t.Errorf("Connect = %v, want an OtherCluster refusal", err)
 		}
 	})
 	t.Run("closed unused", func(t *testing.T) {

@@ -20,7 +20,7 @@ func TestConnections(t *testing.T) {
 			a, b := newPort(t, Identity{"c", "a"}, test.opt), newPort(t, Identity{"c", "b"}, test.opt).echo()
 			for _, purpose := range []Purpose{Raft, RPC} {
 				if err := dial(t, a, b, purpose); err != nil {
-					t.Error(purpose, err)
+					t.Errorf("dial for %v: %v", purpose, err)
 				}
 			}
 			c, err := a.Dial(t.Context(), b.at(), RPC)
@@ -28,7 +28,7 @@ func TestConnections(t *testing.T) {
 				t.Fatal(err)
 			}
 			if c.Peer() != (Identity{"c", "b"}) {
-				t.Errorf("peer %+v", c.Peer())
+				t.Errorf("Peer = %+v, want host b of cluster c", c.Peer())
 			}
 			if got := a.log.String() + b.log.String(); got != "" {
 				t.Errorf("logged: %s", got)
@@ -98,7 +98,7 @@ func TestRefusals(t *testing.T) {
 					continue
 				}
 				if !IsRefusal(err, test.code) || !strings.Contains(err.Error(), test.dialer) {
-					t.Fatalf("error %v", err)
+					t.Fatalf("dial = %v, want the refusal %q with the text %q", err, test.code, test.dialer)
 				}
 			}
 			if test.code == accepted || test.code == Starting {
@@ -115,13 +115,13 @@ func TestRefusals(t *testing.T) {
 	t.Run("raft of a new host", func(t *testing.T) {
 		a, b := newPort(t, Identity{"", "a"}), newPort(t, member).echo()
 		if err := dial(t, a, b, Raft); !IsRefusal(err, NotMember) {
-			t.Error(err)
+			t.Errorf("dial = %v, want a NotMember refusal", err)
 		}
 	})
 	t.Run("itself", func(t *testing.T) {
 		a := newPort(t, member).echo()
 		if err := dial(t, a, a, RPC); !IsRefusal(err, DialedSelf) {
-			t.Error(err)
+			t.Errorf("dial = %v, want a DialedSelf refusal", err)
 		}
 	})
 	t.Run("becomes a member", func(t *testing.T) {
@@ -177,7 +177,7 @@ func TestInvalidAnswers(t *testing.T) {
 			a := newPort(t, Identity{"c1", "a"})
 			_, err = a.Dial(t.Context(), l.Addr().String(), Raft)
 			if err == nil || test.code != 0 && !IsRefusal(err, test.code) {
-				t.Errorf("error %v", err)
+				t.Errorf("Dial = %v, want an error (refusal code %d, if not 0)", err, test.code)
 			}
 			if strings.ContainsFunc(err.Error(), func(r rune) bool { return r == 0 || r == '\n' || r == utf8.RuneError }) {
 				t.Errorf("the error contains unprintable bytes of the answer: %q", err)
@@ -204,7 +204,7 @@ func TestInvalidAnswers(t *testing.T) {
 		}()
 		a := newPort(t, Identity{"c1", "a"})
 		if _, err := a.Dial(ctx, l.Addr().String(), Raft); err == nil || !strings.Contains(err.Error(), "no answer") {
-			t.Error(err)
+			t.Errorf("Dial = %v, want an error that says there was no answer", err)
 		}
 	})
 }

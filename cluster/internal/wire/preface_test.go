@@ -35,7 +35,7 @@ func FuzzAnswer(f *testing.F) {
 			return
 		}
 		if len(a.text) > maxText || sanitize(a.text) != a.text {
-			t.Fatalf("text %q", a.text)
+			t.Fatalf("the reply's text %q is not sanitized", a.text)
 		}
 		again, err := readPrefaceReply(strings.NewReader(string(a.encode())))
 		if err != nil || again != a {

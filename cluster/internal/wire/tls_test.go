@@ -44,7 +44,7 @@ func TestTLS(t *testing.T) {
 				return
 			}
 			if !IsRefusal(err, test.code) || !strings.Contains(err.Error(), test.dialer) {
-				t.Fatalf("error %v", err)
+				t.Fatalf("dial = %v, want the refusal %q with the text %q", err, test.code, test.dialer)
 			}
 			eventually(t, "both logs have the refusal", func() bool { return a.log.count(test.dialer) == 1 && b.log.count(test.taker) == 1 })
 			t.Logf("dialer:   %sacceptor: %s", a.log, b.log)
@@ -84,7 +84,7 @@ func TestTLS(t *testing.T) {
 			t.Error(err)
 		}
 		if err := dial(t, newPort(t, Identity{"c", "d"}, ours.with(t)), b, Raft); !IsRefusal(err, Certificate) {
-			t.Errorf("a certificate of the old CA: %v", err)
+			t.Errorf("dial with a certificate from the old CA = %v, want a Certificate refusal", err)
 		}
 	})
 	t.Run("no CA", func(t *testing.T) {

@@ -41,7 +41,7 @@ func TestOwnUserOnlyRefusesOthersInBothDirections(t *testing.T) {
 		}
 		for _, pair := range [][2]*testPort{{host, other}, {other, host}} {
 			if err := dial(t, pair[0], pair[1], purpose); !IsRefusal(err, OtherUser) || !strings.Contains(err.Error(), "--insecure") {
-				t.Errorf("%v from %v: %v", purpose, pair[0].self.Load(), err)
+				t.Errorf("dial for %v from %v = %v, want an OtherUser refusal that mentions --insecure", purpose, pair[0].self.Load(), err)
 			}
 		}
 	}
@@ -55,7 +55,7 @@ func TestRefusalOfOtherUserIsNotBelieved(t *testing.T) {
 	host := newPort(t, Identity{"x", "host"}, ownUserOnly)
 	other := newPort(t, Identity{"x", "other"}, ofOtherUser, func(c *Config) { c.IsRemoved = func(string) bool { return true } }).echo()
 	if err := dial(t, host, other, RPC); !IsRefusal(err, OtherUser) {
-		t.Error(err)
+		t.Errorf("dial = %v, want an OtherUser refusal", err)
 	}
 }
 
