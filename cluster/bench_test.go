@@ -267,7 +267,7 @@ func BenchmarkSnapshot(b *testing.B) {
 	}
 }
 
-func BenchmarkRoom(b *testing.B) {
+func BenchmarkCheckSpace(b *testing.B) {
 	n, _ := benchNode(b)
 	for b.Loop() {
 		must(b, n.CheckSpace())

@@ -371,9 +371,9 @@ func TestTakenPortIsRefused(t *testing.T) {
 	}
 }
 
-// TestUnfounded checks that a node starts after a crash at each step of creating its data
-// directory.
-func TestUnfounded(t *testing.T) {
+// TestInterruptedDirectoryCreationResumes checks that a node starts after a crash at each step of
+// creating its data directory.
+func TestInterruptedDirectoryCreationResumes(t *testing.T) {
 	for name, prepare := range map[string]func(t *testing.T, dir string){
 		"nothing": func(t *testing.T, dir string) {},
 		"lock": func(t *testing.T, dir string) {

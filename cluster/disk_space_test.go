@@ -179,7 +179,7 @@ func TestStartOnFullDisk(t *testing.T) {
 
 // After a reload, many requests check the free space concurrently. None may see it before it has
 // been measured.
-func TestFirstCallersAtOnceHaveRoom(t *testing.T) {
+func TestConcurrentFirstSpaceChecksSucceed(t *testing.T) {
 	data := newGossipers(t).host("a").start().ready().data
 	for range 20000 {
 		room := &diskSpace{localHost: &localHost{data: data}, start: time.Now()}

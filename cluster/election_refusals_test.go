@@ -6,9 +6,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestElectionTally checks that an election is lost exactly when too few voters remain for a
-// majority. Refusals from the old leader and from earlier terms must not count.
-func TestElectionTally(t *testing.T) {
+// TestRefusalsLoseAnElection checks that an election is lost exactly when too few voters remain for
+// a majority. Refusals from the old leader and from earlier terms must not count.
+func TestRefusalsLoseAnElection(t *testing.T) {
 	voters := []raft.ServerID{"self", "b", "c", "d", "e"}
 	for _, c := range []struct {
 		voters int

@@ -20,9 +20,9 @@ func withoutTimeouts(_ int, c *Config) {
 	c.leaderTimeout, c.raftTimeout = 10*time.Minute, 20*time.Minute
 }
 
-// TestLeaderEnds checks that a leader whose daemon has exited is replaced long before the leader
-// timeout.
-func TestLeaderEnds(t *testing.T) {
+// TestExitedLeaderIsReplacedQuickly checks that a leader whose daemon has exited is replaced long
+// before the leader timeout.
+func TestExitedLeaderIsReplacedQuickly(t *testing.T) {
 	c := newTestCluster(t, 4, testOptions{config: withoutTimeouts})
 	for range 2 {
 		first := c.leader()
@@ -70,9 +70,9 @@ func TestVoterWithLongestLogStartsElection(t *testing.T) {
 	c.agree()
 }
 
-// TestSilentLeader repeatedly partitions the leader, and checks that the other hosts elect a new
-// one and keep committing.
-func TestSilentLeader(t *testing.T) {
+// TestPartitionedLeaderIsReplaced repeatedly partitions the leader, and checks that the other hosts
+// elect a new one and keep committing.
+func TestPartitionedLeaderIsReplaced(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{})
 	w := newWriter(c)
 	w.files(10)
@@ -122,9 +122,9 @@ func TestLeaderWithStalledDiskIsReplaced(t *testing.T) {
 	c.agree()
 }
 
-// TestLostElection checks that a candidate campaigns again immediately, without waiting for a
-// timeout, when it is refused by a voter that has already voted for another host.
-func TestLostElection(t *testing.T) {
+// TestLostElectionIsRetriedImmediately checks that a candidate campaigns again immediately, without
+// waiting for a timeout, when it is refused by a voter that has already voted for another host.
+func TestLostElectionIsRetriedImmediately(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: withoutTimeouts})
 	insist(t, func() error { return propose(c.leader().Node, openSession("x", 1)) })
 	c.agree()

@@ -114,7 +114,7 @@ func TestLeaderRaisesLevelByItself(t *testing.T) {
 
 // A host that joins late learns the level from the leader's snapshot, and must record it before it
 // installs the snapshot.
-func TestSnapshotOfLeaderBringsLevel(t *testing.T) {
+func TestLeadersSnapshotCarriesFormatLevel(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
 	a.config.limits = storage.DefaultLimits

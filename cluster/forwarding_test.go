@@ -36,9 +36,9 @@ func TestProposeAnywhere(t *testing.T) {
 	}
 }
 
-// TestLagging checks that a node that has missed compacted entries receives a snapshot, and that
-// its data directory passes verification afterwards.
-func TestLagging(t *testing.T) {
+// TestLaggingNodeGetsSnapshot checks that a node that has missed compacted entries receives a
+// snapshot, and that its data directory passes verification afterwards.
+func TestLaggingNodeGetsSnapshot(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: func(_ int, c *Config) {
 		c.limits = storage.Limits{Entries: 200, Bytes: 1 << 40, TrailingEntries: 20, TrailingBytes: 1 << 30, SegmentBytes: 32 << 10}
 	}})

@@ -9,9 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestNextRunContinues reloads a host between writes: as the only host, as the leader of three, and
-// as a follower.
-func TestNextRunContinues(t *testing.T) {
+// TestReloadContinuesFromHandover reloads a host between writes: as the only host, as the leader of
+// three, and as a follower.
+func TestReloadContinuesFromHandover(t *testing.T) {
 	limit := uint64(100)
 	writeLimits := func(n *testNode) {
 		t.Helper()
@@ -84,7 +84,7 @@ func TestNextRunContinues(t *testing.T) {
 
 // After a reload, the new daemon must not reread the entries that its handed-over state already
 // contains.
-func TestNextRunReadsNoOldEntries(t *testing.T) {
+func TestReloadReadsNoOldEntries(t *testing.T) {
 	simulateFault(t, 1, nil, func(s *simulation, h []*simHost) {
 		proposeEmpty(h[0].node(), 2*maxReplayedEntries)
 		s.awaitCommit(commitLimit)

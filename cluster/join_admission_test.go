@@ -85,7 +85,7 @@ func TestRequestsAreChecked(t *testing.T) {
 	a.are("a:voter")
 }
 
-func TestAnotherVersion(t *testing.T) {
+func TestOlderVersionIsNotAdmitted(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
 	w := g.host("a", a).start()
@@ -157,7 +157,7 @@ func (m *mention) Write(b []byte) (int, error) {
 
 // A host must be able to join after the leader admitted it but the response was lost, or the host
 // stopped before recording it.
-func TestTheAnswerIsLost(t *testing.T) {
+func TestJoinSurvivesLostResponse(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
 	w := g.host("a", a).start()
@@ -185,7 +185,7 @@ func TestTheAnswerIsLost(t *testing.T) {
 
 // A host must be able to start after it recorded its admission but stopped before receiving any log
 // entries.
-func TestAdmittedAndNothingCame(t *testing.T) {
+func TestAdmittedHostRestartsWithEmptyLog(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
 	w := g.host("w", a)
@@ -209,7 +209,7 @@ func TestAdmittedAndNothingCame(t *testing.T) {
 
 // If a host has the cluster's ID but a verified leader does not know it, it must have been removed,
 // perhaps long ago.
-func TestRemovedLongAgo(t *testing.T) {
+func TestUnknownMemberStopsAsRemoved(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
 	w := g.host("w", a)
@@ -227,7 +227,7 @@ func TestRemovedLongAgo(t *testing.T) {
 }
 
 // If a crash interrupts `lockfs init`, the next start must finish creating the same cluster.
-func TestInterruptedCreationGoesOn(t *testing.T) {
+func TestInterruptedCreationResumes(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
 	a.config.Join = []string{"127.0.11.99:7421"}
@@ -269,7 +269,7 @@ func TestCreationAfterInterruptedAdmission(t *testing.T) {
 	}
 }
 
-func TestResetIsCutOff(t *testing.T) {
+func TestInterruptedResetCanBeRepeated(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
 	was := a.Identity()

@@ -80,9 +80,10 @@ func hammer(dir string) {
 	}
 }
 
-// TestKill repeatedly kills a process that creates files, at random times. The data directory must
-// pass verification, every acknowledged file must exist, and the numbering must have no gaps.
-func TestKill(t *testing.T) {
+// TestKilledHostKeepsAcknowledgedFiles repeatedly kills a process that creates files, at random
+// times. The data directory must pass verification, every acknowledged file must exist, and the
+// numbering must have no gaps.
+func TestKilledHostKeepsAcknowledgedFiles(t *testing.T) {
 	rounds := 20
 	if testing.Short() {
 		rounds = 5

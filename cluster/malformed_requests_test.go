@@ -70,9 +70,9 @@ func TestMalformedIsRefused(t *testing.T) {
 	}
 }
 
-// TestUnknownCommandsStayOut checks that the leader refuses a forwarded command that no host can
-// apply. In the log it would stop all hosts.
-func TestUnknownCommandsStayOut(t *testing.T) {
+// TestUnknownCommandsAreNotAppended checks that the leader refuses a forwarded command that no host
+// can apply. In the log it would stop all hosts.
+func TestUnknownCommandsAreNotAppended(t *testing.T) {
 	c := newTestCluster(t, 2, testOptions{})
 	from := c.followers()[0]
 	link, err := from.roster.port.Connect(t.Context(), c.leader().address)

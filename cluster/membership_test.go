@@ -520,9 +520,9 @@ func TestVotersAreLimited(t *testing.T) {
 	}
 }
 
-// TestVotesFollowWishes checks that a VoteNever host is a voter only while it is alone, even if it
-// is the leader, and that a VotePrefer host replaces another voter.
-func TestVotesFollowWishes(t *testing.T) {
+// TestVotersFollowPreferences checks that a VoteNever host is a voter only while it is alone, even
+// if it is the leader, and that a VotePrefer host replaces another voter.
+func TestVotersFollowPreferences(t *testing.T) {
 	g := newGossipers(t)
 	laptop := g.host("a")
 	laptop.config.Vote = VoteNever
@@ -633,7 +633,7 @@ func TestLeaderLeaves(t *testing.T) {
 
 // The leader may close a departing host's connections before the response arrives. The retry is
 // then refused as Removed, which must count as success.
-func TestTheAnswerToLeavingIsLost(t *testing.T) {
+func TestLeaveSurvivesLostResponse(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
 	b := g.host("b", a).start().ready()
@@ -710,7 +710,7 @@ func TestRemovedByAnOperator(t *testing.T) {
 
 // A removal is applied, but the connection breaks before the response arrives. The retry must
 // succeed, rather than fail with an unknown host.
-func TestTheAnswerToRemovingIsLost(t *testing.T) {
+func TestRemoveHostSurvivesLostResponse(t *testing.T) {
 	g := newGossipers(t)
 	var removed atomic.Pointer[func() bool] // the next connection breaks once this is true
 	dial := func(ctx context.Context, address string) (net.Conn, error) {
@@ -782,7 +782,7 @@ func TestRemovedWhileAlive(t *testing.T) {
 
 // A host was deleted from the host list, but the leader failed before removing it from the Raft
 // configuration. The next leader must finish the removal.
-func TestRemovedByHalf(t *testing.T) {
+func TestHalfFinishedRemovalIsCompleted(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
 	a.config.goneAfter = 10 * time.Millisecond
@@ -794,7 +794,7 @@ func TestRemovedByHalf(t *testing.T) {
 
 // With one of three voters down, neither of the others may leave, and CheckLeave must say so in
 // advance.
-func TestMayLeave(t *testing.T) {
+func TestCheckLeaveRequiresQuorum(t *testing.T) {
 	g := newGossipers(t)
 	a, b, c := g.three()
 	fixture.Eventually(t, "all have heard of each other", func() bool { return a.CheckLeave() == nil && b.CheckLeave() == nil })
@@ -852,7 +852,7 @@ func TestDeadVoterIsReplaced(t *testing.T) {
 	}
 }
 
-func TestTheNameIsTaken(t *testing.T) {
+func TestHostWaitsForTakenName(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
 	b := g.host("b", a).start().ready()
@@ -881,7 +881,7 @@ func TestTheNameIsTaken(t *testing.T) {
 
 // A new host must not get the name of a removed host that may still hold locks. It would mistake
 // that session for one of its own previous daemon, and close it.
-func TestTheNameHasASession(t *testing.T) {
+func TestNameWithLiveSessionIsNotReused(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
 	b := g.host("b", a).start().ready()

@@ -85,9 +85,9 @@ func TestSaveAndRestore(t *testing.T) {
 	}
 }
 
-// TestDamagedSave corrupts and truncates a backup at many offsets. Restore must refuse each variant
-// without creating a directory.
-func TestDamagedSave(t *testing.T) {
+// TestDamagedBackupIsRefused corrupts and truncates a backup at many offsets. Restore must refuse
+// each variant without creating a directory.
+func TestDamagedBackupIsRefused(t *testing.T) {
 	b, _, _ := saved(t)
 	dir := filepath.Join(t.TempDir(), "data")
 	step := 37
@@ -141,9 +141,9 @@ func TestRestoreIsRefused(t *testing.T) {
 	}
 }
 
-// TestRestoreCutOff simulates a crash at each step of a restore. Open must refuse the directory,
-// and repeating the restore must work.
-func TestRestoreCutOff(t *testing.T) {
+// TestInterruptedRestoreCanBeRepeated simulates a crash at each step of a restore. Open must refuse
+// the directory, and repeating the restore must work.
+func TestInterruptedRestoreCanBeRepeated(t *testing.T) {
 	b, _, _ := saved(t)
 	whole := filepath.Join(t.TempDir(), "data")
 	must(t, storage.Restore(whole, bytes.NewReader(b), storage.RestoreOptions{}))

@@ -121,7 +121,7 @@ func TestFormerLeaderThatAnswersIsNotMissing(t *testing.T) {
 	})
 }
 
-func TestFullLeaderStaysIfNoVoterHasRoom(t *testing.T) {
+func TestFullLeaderStaysIfNoVoterHasSpace(t *testing.T) {
 	simulateFault(t, 4, nil, func(s *simulation, h []*simHost) {
 		h[1].disk.setTrouble(diskLacksRoom)
 		h[2].kill()

@@ -74,8 +74,9 @@ func TestVoteChoice(t *testing.T) {
 	}
 }
 
-// TestShrinking demotes voters that are gone, as the leader does when there are no replacements.
-func TestShrinking(t *testing.T) {
+// TestGoneVotersAreDemotedIfThatHelps demotes voters that are gone, as the leader does when there
+// are no replacements.
+func TestGoneVotersAreDemotedIfThatHelps(t *testing.T) {
 	for _, test := range []struct{ voters, gone, want int }{
 		{1, 0, 1}, {2, 1, 2}, {3, 1, 3}, {4, 0, 4}, {4, 1, 3}, {5, 1, 5}, {5, 2, 3}, {6, 1, 5}, {6, 2, 5}, {7, 1, 7}, {7, 2, 5}, {7, 3, 5},
 	} {

@@ -189,9 +189,9 @@ func TestDamagedMessagesCostOnlyThemselves(t *testing.T) {
 	}
 }
 
-// TestMemberCannotReachTheKeys checks that a member with only the old key cannot list the keys of a
+// TestMemberCannotListKeys checks that a member with only the old key cannot list the keys of a
 // host that also has the new one.
-func TestMemberCannotReachTheKeys(t *testing.T) {
+func TestMemberCannotListKeys(t *testing.T) {
 	old, next := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
 	a, _ := startTapped(t, "127.0.11.60", "a", [][]byte{old, next})
 	c := serf.DefaultConfig()

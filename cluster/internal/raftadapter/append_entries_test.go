@@ -9,9 +9,9 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestCutMessage checks that the parts of a split message are consecutive and contain all its
+// TestSplitMessage checks that the parts of a split message are consecutive and contain all its
 // entries in order, and that only a single-entry part exceeds MessageBytes.
-func TestCutMessage(t *testing.T) {
+func TestSplitMessage(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		req := &raft.AppendEntriesRequest{Term: 9, PrevLogEntry: 4, PrevLogTerm: 2, LeaderCommitIndex: 5}
 		for i, size := range rapid.SliceOfN(rapid.IntRange(0, MessageBytes*3/2), 0, 12).Draw(t, "sizes") {

@@ -123,9 +123,9 @@ func TestHintIsSafe(t *testing.T) {
 	}
 }
 
-// TestHintNewestWins checks that, of the commits made while a hint is in flight, only the newest is
-// sent.
-func TestHintNewestWins(t *testing.T) {
+// TestOnlyNewestCommitIsHinted checks that, of the commits made while a hint is in flight, only the
+// newest is sent.
+func TestOnlyNewestCommitIsHinted(t *testing.T) {
 	answer := func(int, *raft.AppendEntriesRequest, *raft.AppendEntriesResponse) error {
 		time.Sleep(10 * time.Millisecond)
 		return nil

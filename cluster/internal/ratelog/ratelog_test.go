@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestSeldom(t *testing.T) {
+func TestRepeatedWarningsAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		l := New(slog.New(slog.NewTextHandler(&out, nil)))
@@ -24,8 +24,9 @@ func TestSeldom(t *testing.T) {
 	})
 }
 
-// TestManyKeys checks that an unbounded number of keys fills neither memory nor the log.
-func TestManyKeys(t *testing.T) {
+// TestNumberOfKeysIsBounded checks that an unbounded number of keys fills neither memory nor the
+// log.
+func TestNumberOfKeysIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := New(slog.New(slog.DiscardHandler))
 		logged := 0

@@ -214,9 +214,9 @@ func TestLinkIsBounded(t *testing.T) {
 	})
 }
 
-// TestLinkDistrusts checks that the stream ends if the leader responds to an entry that was never
-// sent.
-func TestLinkDistrusts(t *testing.T) {
+// TestLinkRejectsResultOfUnsentEntry checks that the stream ends if the leader responds to an entry
+// that was never sent.
+func TestLinkRejectsResultOfUnsentEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLinkTest(5 * time.Second)
 		l.run()
@@ -251,9 +251,9 @@ func TestLinkRenews(t *testing.T) {
 	})
 }
 
-// TestForwardedNeverWaits checks that an entry forwarded by another host fails when leadership
-// ends, instead of being forwarded again.
-func TestForwardedNeverWaits(t *testing.T) {
+// TestForwardedEntryFailsWithoutLeadership checks that an entry forwarded by another host fails
+// when leadership ends, instead of being forwarded again.
+func TestForwardedEntryFailsWithoutLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLinkTest(5 * time.Second)
 		put := func() error { return l.enqueue(proposal{entry: []byte("x"), forwarded: true}) }

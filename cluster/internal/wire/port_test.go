@@ -136,9 +136,9 @@ func TestRefusals(t *testing.T) {
 	})
 }
 
-// TestInvalidAnswers dials servers that are not lockfs daemons of this cluster, or that send
+// TestInvalidPrefaceReplies dials servers that are not lockfs daemons of this cluster, or that send
 // invalid replies.
-func TestInvalidAnswers(t *testing.T) {
+func TestInvalidPrefaceReplies(t *testing.T) {
 	noLeaks(t)
 	id := Identity{"c1", "b"}
 	for _, test := range []struct {
