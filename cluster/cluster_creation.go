@@ -216,7 +216,8 @@ func (cr *creator) handleInitRequest() {
 func (cr *creator) checkNoCluster() error {
 	var unasked error
 	if cr.roster.gossip != nil {
-		// If machines are down, both the round in progress and the next one wait for a dial to time out.
+		// If machines are down, both the current round of joins and the next one wait for a dial to
+		// time out.
 		ctx, cancel := context.WithTimeout(context.Background(), storage.InitTimeout/2)
 		defer cancel()
 		unasked = cr.roster.gossip.Rejoin(ctx)

@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// UntrustedPeerError is the error for a connection whose other end belongs neither to the user of this
-// process nor to root.
+// UntrustedPeerError is returned for a connection whose other end belongs neither to this process's
+// user nor to root.
 type UntrustedPeerError struct {
 	UID      uint32
 	IsRemote bool // the peer is outside this network namespace, so UID is unknown
