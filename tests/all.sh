@@ -1,19 +1,19 @@
 #!/usr/bin/env bash
-# make test, on a fresh Debian as root with Go installed: installs what the tests need, builds,
-# checks, and runs the tests, those on real mounts, the examples and the demo included. A skipped
-# test is a failure here. The last line counts.
+# make test: installs the test dependencies, then builds, lints and runs the tests, including those
+# on real mounts, the examples and the demo. It works on a fresh Debian system, as root and with Go
+# installed. A skipped test counts as a failure. The last line of output gives the totals.
 #
-#   tests/all.sh            all of it
-#   tests/all.sh STEP…      only these steps: see the end of this file for their names
+#   tests/all.sh            run all steps
+#   tests/all.sh STEP…      run only these steps; their names are at the end of this file
 set -u
 cd "$(dirname "$0")/.." || exit 1
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
 export PATH=$PATH:/usr/local/go/bin:/root/go/bin:$PWD/build/tools
 . tests/tools.bash
-# All steps have the same settings, so each library is compiled twice: with the race detector and
-# without. No debugger is used, and the linter runs go vet.
+# All steps use the same flags, so each dependency is compiled only twice: with and without the race
+# detector. Debug information is not needed, and the linter already runs go vet.
 GOFLAGS="$(go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off -p=$(nproc)"
-# These packages have no loops whose speed matters here. They compile faster without inlining.
+# These packages have no hot loops that matter for the tests, and compile faster without inlining.
 for tree in github.com/lockfs/lockfs/{cmd,cluster,tests} \
 	github.com/{BurntSushi,hashicorp,miekg,prometheus,rogpeppe,spf13} go.etcd.io golang.org/x/{net,text} google.golang.org/grpc \
 	archive crypto/{tls,x509} database encoding/{asn1,xml} go html image mime net/http text vendor/golang.org/x/{net,text}; do
@@ -30,7 +30,7 @@ only=" $* "
 
 is_wanted() { [ "$only" = "  " ] || [[ $only == *" $1 "* ]]; }
 
-# step NAME COMMAND…: one thing that passes or fails. Its output is shown if it fails.
+# step NAME COMMAND…: runs a command that counts as one test, and prints its output if it fails.
 step() {
 	local name=$1 began=$SECONDS
 	shift
@@ -45,8 +45,8 @@ step() {
 	fi
 }
 
-# beside NAME COMMAND…: begins one of these functions with a step of that name and goes on; joined
-# NAME waits for its end and shows it.
+# beside NAME COMMAND…: runs a step or a set of tests in the background. `joined NAME` waits for it,
+# prints its output and adds its counts to the totals.
 beside() {
 	local name=$1
 	shift
@@ -62,12 +62,12 @@ joined() {
 	passed=$((passed + p)) failed=$((failed + f)) skipped=$((skipped + s))
 }
 
-# compiling COMMAND…: runs a command that compiles, which takes half of the time. Compilers need
-# less CPU time if each has one thread and collects its garbage seldom.
+# compiling COMMAND…: runs a command with settings that minimize the compiler's CPU time: a single
+# thread and infrequent garbage collection. Compiling takes about half of the total time.
 compiling() { GOMAXPROCS=1 GOGC=400 "$@"; }
 
-# tests NAME ARGUMENTS…: go test with these arguments; its tests are counted one by one, subtests
-# too. build/tests/NAME.json keeps the output and the time of each.
+# tests NAME ARGUMENTS…: runs go test with these arguments, and counts each test and subtest
+# separately. The output and duration of every test are saved in build/tests/NAME.json.
 tests() {
 	local name=$1 began=$SECONDS status p f s
 	shift
@@ -86,8 +86,8 @@ tests() {
 	fi
 }
 
-# race_tests is tests under the race detector, which needs cgo. The programs that these tests build
-# do not. It makes them slow, so they repeat less and try fewer cases here than in make race.
+# race_tests is like tests, but with the race detector. That needs cgo, although binaries that the
+# tests build do not. The detector is slow, so -short makes the tests do less than in make race.
 race_tests() { CGO_ENABLED=1 tests "$1" -race -short "${@:2}"; }
 
 packages() {
@@ -100,8 +100,8 @@ packages() {
 	go version
 }
 
-# unpack_prometheus takes prometheus and promtool out of their package. Installing the package would
-# start a server.
+# unpack_prometheus extracts prometheus and promtool from the Debian package. Installing the package
+# would start a server.
 unpack_prometheus() {
 	mkdir -p build/tools || return 1
 	(cd build/tools && apt-get download -q -o APT::Sandbox::User=root prometheus && dpkg-deb --fsys-tarfile prometheus_*.deb |
@@ -118,26 +118,25 @@ clean() {
 
 mounts() { grep ' fuse\.lockfs ' /proc/mounts | cut -d' ' -f2; }
 
-# compile [-race] PACKAGE…: compiles packages and their tests. Two commands that need a package at
-# the same time would both compile it.
+# compile [-race] PACKAGE…: compiles packages and their tests ahead of time. Otherwise concurrent
+# steps that need the same package would each compile it.
 compile() { compiling go list -export -test -deps "$@" >/dev/null; }
 
-# The packages that tests/layout keeps pure have no goroutines. All others run under the race
-# detector, except those below tests.
+# The pure packages (see tests/layout) have no goroutines. All other packages run under the race
+# detector, except those under tests/.
 pure='/lockd/(queue|state|internal/(intrusive|table|pending|steps|sim)|expiry)(/|$)'
 raced=$(go list ./lockd/... ./fs/... ./cluster/... ./cmd/... | grep -vE "$pure")
 simulated="^($(sed -n 's/^func \(Test\w*\).*/\1/p' cluster/sim_*_test.go | paste -sd'|')|TestDamagedMessagesCostOnlyThemselves)\$"
 
-# First all that only computes: the compilers, and the tests without a real clock.
+# Run the CPU-bound steps first: compilation, and the tests that don't use a real clock.
 beside compile step compile compile ./...
-step packages packages # waits for the network most of its time
+step packages packages # mostly waits for the network
 CGO_ENABLED=1 beside compile-race step compile-race compile -race $raced
 joined compile
 step build make build
 export LOCKFS_TEST_PROGRAMS=$out # see tests/released
 before=$(git status --porcelain) mounted=$(mounts)
-# The linters run only on a core that is otherwise idle, so they may continue during the tests in real
-# time.
+# The linters run at idle priority, so they can safely overlap with the timing-sensitive tests.
 beside lint step lint env GOGC=400 chrt --idle 0 make lint
 tests pure -short ./tests/{released,layout,tally} $(go list ./lockd/... | grep -E "$pure")
 LOCKFS_CLUSTER_SEEDS=12 tests simulated -short -run "$simulated" ./cluster ./cluster/internal/gossip
@@ -146,8 +145,8 @@ beside race-lockd race_tests race-lockd $(grep -E '/lockfs/lockd(/|$)' <<<"$race
 race_tests race-cmd $(grep -E '/(cmd|fs)(/|$)' <<<"$raced")
 joined race-lockd
 
-# Then the tests in real time, which wait most of their time. The longest begin first. Those of
-# package cluster check for leaked goroutines, so a process runs only one of them at a time.
+# Then run the tests that use a real clock, which mostly wait. The longest start first. Tests in
+# package cluster check for leaked goroutines, so each process runs only one of them at a time.
 first_half='^Test[A-L]'
 beside race-cluster-1 race_tests race-cluster-1 -run "$first_half" -skip "$simulated" ./cluster
 beside race-cluster-2 race_tests race-cluster-2 -skip "$first_half|$simulated" ./cluster
@@ -158,7 +157,7 @@ beside hosts tests hosts -short -p 3 -parallel 4 "${longest[@]/#/./tests/}" $oth
 joined race-cluster-1
 race_tests race-parts -p 1 -skip "$simulated" $(grep /lockfs/cluster/ <<<"$raced")
 joined race-cluster-2
-joined lint # it must not search the mounts that the next steps create in the checkout
+joined lint # the linters must not scan the mounts that the next steps create in the checkout
 step examples env LOCKFS_BIN=build/lockfs examples/run.sh
 joined hosts
 step demo env LOCKFS_BIN=build/lockfs make demo

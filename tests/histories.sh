@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# make histories: lets the fuzzer guide random logs through lockd/state, at each format level. Then
-# it lists the statements that none of these logs has reached.
+# make histories: fuzzes lockd/state with random logs at each format level, and then lists the
+# statements that none of the logs reached.
 #
-#   tests/histories.sh NEWEST OLDER    the time for the newest level, and for each older one; 0: none
+#   tests/histories.sh NEWEST OLDER    fuzz time for the newest and for each older level; 0 skips
 set -eu
 cd "$(dirname "$0")/../lockd/state"
 work=$(mktemp -d)
@@ -14,7 +14,7 @@ for target in $targets; do
 	time=$2
 done
 
-# The fuzzer keeps its logs in Go's cache. Plain tests read them from testdata.
+# The fuzzer keeps its corpus in Go's cache, but an ordinary test run reads it from testdata.
 go test -c -coverpkg=.,./internal/... -o "$work/test"
 mkdir "$work/testdata"
 ln -s "$(go env GOCACHE)/fuzz/$(go list)" "$work/testdata/fuzz"

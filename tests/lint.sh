@@ -14,8 +14,8 @@ sources() { git ls-files --cached --others --exclude-standard "$@"; }
 # Compiling golangci-lint takes minutes, so it comes from conda-forge if possible.
 lint_go() {
 	local version=2.12.2
-	# The linter's cache keeps findings with their full paths, and applies the exclusions afterwards by
-	# reading those files. With a shared cache, a checkout that is gone makes this one fail.
+	# The linter caches findings with their absolute paths, and later reads those files to apply its
+	# exclusions. With a shared cache, findings from a deleted checkout would make this run fail.
 	export GOLANGCI_LINT_CACHE=$tools/linter-cache
 	if conda_install "linter-$version" golangci-lint "golangci-lint=$version"; then
 		"$tools/linter-$version/bin/golangci-lint" run ./...

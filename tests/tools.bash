@@ -6,7 +6,7 @@ mkdir -p "$tools"
 # Some npm packages contain Go files. A go.mod hides them from `go list ./...`.
 [ -e "$tools/go.mod" ] || echo 'module tools' >"$tools/go.mod"
 
-# apt_install PACKAGE…: installs those that are missing, which needs root.
+# apt_install PACKAGE…: installs any of the packages that are missing, which requires root.
 apt_install() {
 	local missing=() p
 	for p; do dpkg -s "$p" 2>/dev/null | grep -q '^Status: .* installed$' || missing+=("$p"); done

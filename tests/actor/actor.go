@@ -11,32 +11,34 @@ import (
 	"time"
 )
 
-// CallTimeout is how long a test waits for the result of a call, before it fails.
+// CallTimeout is how long a test waits for the result of a call before it fails.
 const CallTimeout = 3 * time.Minute
 
-// probeTime is how long IsWaiting watches a call that should wait.
+// probeTime is how long a call must stay blocked for IsWaiting to report that it is waiting.
 const probeTime = 120 * time.Millisecond
 
-// Actor is a process that makes system calls for a test.
+// Actor is a child process that makes system calls on behalf of a test.
 type Actor struct {
 	t           testing.TB
 	cmd         *exec.Cmd
 	stdin       io.WriteCloser
 	results     chan string
-	pendingCall string // the call that was started and has no result yet; empty: none
+	pendingCall string // the call in progress, or empty if there is none
 }
 
-// Start starts an actor, which is killed at the end of the test. Relative paths in its calls begin
-// at dir. The package's TestMain must give [Program] to the harness under the name "actor".
+// Start starts an actor, which is killed at the end of the test. Relative paths in its calls are
+// resolved against dir. The package's TestMain must pass [Program] to harness.Main under the name
+// "actor".
 func Start(t testing.TB, dir string) *Actor {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	a := &Actor{t: t, results: make(chan string, 1)}
 	a.cmd = exec.Command(self, "client", "actor", dir)
-	// the runtime's signals would interrupt a waiting open
+	// The runtime's preemption signals would interrupt a blocked open.
 	a.cmd.Env = append(os.Environ(), "GODEBUG=asyncpreemptoff=1")
 	a.cmd.Stderr = os.Stderr
 	if a.stdin, err = a.cmd.StdinPipe(); err != nil {
@@ -49,6 +51,7 @@ func Start(t testing.TB, dir string) *Actor {
 	if err := a.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	go func() {
 		defer close(a.results)
 		for lines := bufio.NewReader(stdout); ; {
@@ -63,10 +66,9 @@ func Start(t testing.TB, dir string) *Actor {
 	return a
 }
 
-// PID returns the process ID of the actor.
 func (a *Actor) PID() int { return a.cmd.Process.Pid }
 
-// StartCall starts a call and returns at once. WaitResult gets its result.
+// StartCall starts a call without waiting for it. Use WaitResult to get the result.
 func (a *Actor) StartCall(call string) {
 	a.t.Helper()
 	if a.pendingCall != "" {
@@ -78,14 +80,14 @@ func (a *Actor) StartCall(call string) {
 	}
 }
 
-// WaitResult waits for the end of the call that was started and returns its result, or "gone" if
-// the actor was killed.
+// WaitResult waits for the call in progress to finish and returns its result, or "gone" if the
+// actor has exited.
 func (a *Actor) WaitResult() string {
 	a.t.Helper()
 	return a.WaitResultWithin(CallTimeout)
 }
 
-// WaitResultWithin is WaitResult with another limit.
+// WaitResultWithin is like WaitResult, but with the given timeout instead of CallTimeout.
 func (a *Actor) WaitResultWithin(limit time.Duration) string {
 	a.t.Helper()
 	call := a.pendingCall
@@ -102,7 +104,7 @@ func (a *Actor) WaitResultWithin(limit time.Duration) string {
 	}
 }
 
-// MustResult waits for the end of the call that was started, which must have this result.
+// MustResult waits for the call in progress to finish, and fails the test unless it returns want.
 func (a *Actor) MustResult(want string) {
 	a.t.Helper()
 	call := a.pendingCall
@@ -118,8 +120,8 @@ func (a *Actor) Call(call string) string {
 	return a.WaitResult()
 }
 
-// MustReturn makes calls one after the other. The last one must have the result want, all others
-// "ok".
+// MustReturn makes the calls in order. It fails the test unless the last call returns want and all
+// earlier calls return "ok".
 func (a *Actor) MustReturn(want string, calls ...string) {
 	a.t.Helper()
 	for i, call := range calls {
@@ -133,8 +135,8 @@ func (a *Actor) MustReturn(want string, calls ...string) {
 	}
 }
 
-// IsWaiting watches the call that was started for a short time. It returns true if the call still
-// waits, else the result of the call.
+// IsWaiting reports whether the call in progress is still blocked after a short time. If the call
+// has finished, IsWaiting returns its result.
 func (a *Actor) IsWaiting() (result string, waiting bool) {
 	select {
 	case s := <-a.results:
@@ -145,7 +147,7 @@ func (a *Actor) IsWaiting() (result string, waiting bool) {
 	}
 }
 
-// MustWait fails the test unless the call that was started waits.
+// MustWait fails the test unless the call in progress is blocked.
 func (a *Actor) MustWait() {
 	a.t.Helper()
 	call := a.pendingCall
@@ -154,13 +156,13 @@ func (a *Actor) MustWait() {
 	}
 }
 
-// Kill kills the actor as kill -9 does and waits until it has ended.
+// Kill sends the actor SIGKILL and waits for it to exit.
 func (a *Actor) Kill() {
-	_ = a.cmd.Process.Kill() // it may have ended
+	_ = a.cmd.Process.Kill() // it may have exited already
 	_ = a.stdin.Close()
 	exited := make(chan struct{})
 	go func() {
-		_ = a.cmd.Wait() // killed, which is an error
+		_ = a.cmd.Wait() // always an error, since it was killed
 		close(exited)
 	}()
 	select {

@@ -1,15 +1,15 @@
-// Package actor lets a test make system calls in processes of its own, one call at a time, and see
-// the result of each. So a test controls which process does what in which order, and a call that
-// waits does not block the test.
+// Package actor lets a test make system calls in child processes, one call at a time, and check
+// each result. The test controls which process does what and in which order, and a call that blocks
+// does not block the test.
 //
 //	test ── "lock f w 0 10" ──► actor process ── fcntl(2) ──► mount
 //	     ◄──── "EAGAIN" ───────
 //
-// The first word is the name of a call; program.go lists them all with their arguments. A
-// descriptor has a name, which open gives it. The result is "ok", a value that the call returned,
-// or the name of an errno.
+// A call is a line of text whose first word is the call's name; program.go lists all calls and
+// their arguments. Descriptors are referred to by the name that was passed to open. The result is
+// "ok", the value that the call returned, or the name of an errno.
 //
-// A play is a script of such calls for several actors, one a line:
+// A play is a script of such calls for several actors, one per line:
 //
 //	a open f rdwr,creat x      => ok
 //	b open g rdwr x            => ok
@@ -18,8 +18,8 @@
 //	a close f                  => ok
 //	b=                         => ok
 //
-// The first word is the actor, which starts when it is first named. With & the call must wait,
-// and = gets its result later. ! kills the actor. The process ID of an actor appears as its name in
-// results. A play about behaviour that every file system has also runs on a native one, so that the
-// play is known to expect of lockfs what the kernel does.
+// The first word names the actor, which is started on first use. The suffix & starts a call that is
+// expected to block, = collects its result later, and ! kills the actor. In results, an actor's
+// process ID is replaced by its name. Plays that test standard file system behavior also run on a
+// native file system, to confirm that their expectations match what the kernel does.
 package actor

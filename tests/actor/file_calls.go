@@ -54,8 +54,8 @@ func closeFD(p *interpreter, a []string) (string, error) {
 	return "", err
 }
 
-// quote returns what a call has read as one word: more than eight equal characters in a row appear
-// as {CHARACTER*COUNT}.
+// quote formats data that a call has read as a quoted string. A run of more than eight identical
+// bytes is abbreviated as {CHARACTER*COUNT}, and a NUL byte appears as 0.
 func quote(b []byte) string {
 	var s strings.Builder
 	s.WriteByte('"')
@@ -94,7 +94,8 @@ func pread(p *interpreter, a []string) (string, error) {
 	return quote(b[:max(n, 0)]), err
 }
 
-// writeResult returns the number of bytes that were written, or nothing if all were.
+// writeResult formats the result of a write: the byte count for a short write, and an empty string
+// otherwise.
 func writeResult(n, all int, err error) (string, error) {
 	if err == nil && n < all {
 		return strconv.Itoa(n), nil

@@ -24,8 +24,8 @@ func flock(p *interpreter, a []string) (string, error) {
 
 var lockTypes = map[string]int16{"r": unix.F_RDLCK, "w": unix.F_WRLCK, "u": unix.F_UNLCK}
 
-// fcntl makes a lock call with the arguments FD TYPE START LENGTH. START may also be end or end-N,
-// relative to the end of the file, or cur, the descriptor's offset.
+// fcntl calls fcntl(2) with a lock command and the arguments FD TYPE START LENGTH. START is an
+// offset, "end" or "end-N" (relative to the end of the file), or "cur" (the current offset).
 func (p *interpreter) fcntl(cmd int, a []string) (unix.Flock_t, error) {
 	lk := unix.Flock_t{Type: lockTypes[a[1]], Len: parseNumber(a[3])}
 	switch rest, end := strings.CutPrefix(a[2], "end"); {
@@ -66,7 +66,7 @@ func ofdSetlkw(p *interpreter, a []string) (string, error) {
 func getlk(p *interpreter, a []string) (string, error)    { return p.testLock(unix.F_GETLK, a) }
 func ofdGetlk(p *interpreter, a []string) (string, error) { return p.testLock(unix.F_OFD_GETLK, a) }
 
-// testLock returns "free", or the lock that conflicts with the given one.
+// testLock describes the lock that conflicts with the given one, or returns "free" if none does.
 func (p *interpreter) testLock(cmd int, a []string) (string, error) {
 	lk, err := p.fcntl(cmd, a)
 	if err != nil {

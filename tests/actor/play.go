@@ -8,18 +8,20 @@ import (
 	"testing"
 )
 
-// playLine has the parts of a line of a play: actor, mark (& = ! or none), call and result.
+// playLine matches one line of a play. It captures the actor, the suffix (&, =, ! or none), the
+// call and the expected result.
 var playLine = regexp.MustCompile(`^(\w+)([&=!]?)\s*(.*?)\s*=>\s*(.*)$`)
 
-// Play runs the play in a file. Relative paths in the calls of the first actor begin at the first
-// directory, those of the second at the second one, and so on, with the last one for all further
-// actors.
+// Play runs the actor script in file (see the package comment for the format). The first actor
+// resolves relative paths against dirs[0], the second against dirs[1], and so on. Any remaining
+// actors use the last directory.
 func Play(t *testing.T, file string, dirs ...string) {
 	t.Helper()
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	actors := map[string]*Actor{}
 	for i, line := range strings.Split(string(text), "\n") {
 		line = strings.TrimSpace(line)
@@ -31,12 +33,14 @@ func Play(t *testing.T, file string, dirs ...string) {
 			t.Fatalf("%s:%d: want ACTOR CALL => RESULT", file, i+1)
 		}
 		name, mark, call, want := m[1], m[2], m[3], m[4]
+
 		a := actors[name]
 		if a == nil {
 			a = Start(t, dirs[0])
 			dirs = dirs[min(1, len(dirs)-1):]
 			actors[name] = a
 		}
+
 		got := a.playStep(mark, call)
 		if mark == "!" {
 			delete(actors, name)
@@ -44,13 +48,14 @@ func Play(t *testing.T, file string, dirs ...string) {
 		for name, other := range actors {
 			got = strings.ReplaceAll(got, "pid="+strconv.Itoa(other.PID()), "pid="+name)
 		}
+
 		if got != want {
 			t.Fatalf("%s:%d: %s\ngot  %s", file, i+1, line, got)
 		}
 	}
 }
 
-// playStep does what one line of a play says and returns the result.
+// playStep executes one line of a play and returns its result.
 func (a *Actor) playStep(mark, call string) string {
 	a.t.Helper()
 	switch mark {

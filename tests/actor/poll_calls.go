@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pollBits are the names of events. poll(2) and epoll(2) use the same numbers for them.
+// pollBits maps event names to bits. poll(2) and epoll(7) use the same values.
 var pollBits = []struct {
 	name string
 	bit  uint32
@@ -17,7 +17,7 @@ var pollBits = []struct {
 	{"et", unix.EPOLLET},
 }
 
-// parseEvents returns the events with these names, which are separated by commas.
+// parseEvents converts a comma-separated list of event names to a bit mask.
 func parseEvents(names string) (events uint32) {
 	for _, b := range pollBits {
 		if slices.Contains(strings.Split(names, ","), b.name) {
@@ -27,7 +27,7 @@ func parseEvents(names string) (events uint32) {
 	return events
 }
 
-// eventNames returns the names of events.
+// eventNames converts a bit mask of poll events to a list of names.
 func eventNames(events uint32) (list []string) {
 	for _, b := range pollBits {
 		if events&b.bit != 0 {
@@ -37,7 +37,7 @@ func eventNames(events uint32) (list []string) {
 	return list
 }
 
-// retryInterrupted repeats a call as long as a signal interrupts it.
+// retryInterrupted retries call for as long as it fails with EINTR.
 func retryInterrupted(call func() (int, error)) (n int, err error) {
 	for err = unix.EINTR; err == unix.EINTR; {
 		n, err = call()
@@ -57,6 +57,7 @@ func selectFD(p *interpreter, a []string) (string, error) {
 		bit uint32
 		set unix.FdSet
 	}{{bit: unix.POLLIN}, {bit: unix.POLLPRI}, {bit: unix.POLLOUT}}
+
 	timeout := unix.NsecToTimeval(parseNumber(a[2]) * int64(time.Millisecond))
 	_, err := retryInterrupted(func() (int, error) {
 		for i := range sets {
@@ -66,6 +67,7 @@ func selectFD(p *interpreter, a []string) (string, error) {
 		}
 		return unix.Select(fd+1, &sets[0].set, &sets[2].set, &sets[1].set, &timeout)
 	})
+
 	var got uint32
 	for i := range sets {
 		if sets[i].set.IsSet(fd) {

@@ -13,9 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Program is the main function of an actor's process. It reads calls from standard input and writes
-// their results to standard output. For files of a mount it uses system calls only: package os
-// would add them to the runtime's poller.
+// Program is the main function of an actor process. It reads calls from standard input and writes
+// their results to standard output. It accesses files through raw system calls, because package os
+// would register them with the runtime's poller.
 func Program(args []string) int {
 	runtime.LockOSThread()
 	p := &interpreter{dir: args[0], fds: map[string]int{}}
@@ -29,21 +29,21 @@ func Program(args []string) int {
 	return 0
 }
 
-// interpreter makes the calls and keeps the open descriptors.
+// interpreter executes an actor's calls and tracks its open descriptors.
 type interpreter struct {
-	dir string         // relative paths begin here
-	fds map[string]int // by the name that the test gave
+	dir string         // base directory for relative paths
+	fds map[string]int // keyed by the name that the test chose
 }
 
-// systemCall is a call with a fixed number of arguments. The result is empty if the call returned
-// nothing but its success.
+// systemCall implements one kind of call. run returns an empty string if the call succeeds and has
+// no value to report.
 type systemCall struct {
 	argCount int
 	run      func(p *interpreter, a []string) (string, error)
 }
 
-// systemCalls are the calls that a test can make, with their arguments. FD is the name of a
-// descriptor.
+// systemCalls lists the calls that a test can make. The comments give their arguments, where FD is
+// the name of a descriptor.
 var systemCalls = map[string]systemCall{
 	// Descriptors and contents: file_calls.go
 	"open":      {3, open},      // FD FLAGS PATH: flags in lower case, separated by commas
@@ -87,16 +87,16 @@ var systemCalls = map[string]systemCall{
 	"olock":   {4, ofdSetlk},  // the same arguments: F_OFD_SETLK
 	"olockw":  {4, ofdSetlkw}, // the same arguments: F_OFD_SETLKW
 	"otest":   {4, ofdGetlk},  // the same arguments: F_OFD_GETLK
-	"request": {3, request},   // FD MODE MILLISECONDS: a lock with a time to live
-	"convert": {2, convert},   // FD MODE: does not wait; returns the mode until then
-	"cancel":  {1, cancel},    // FD: withdraws that; returns the mode that remains
+	"request": {3, request},   // FD MODE MILLISECONDS: requests a lock with a TTL
+	"convert": {2, convert},   // FD MODE: asynchronous; returns the mode held meanwhile
+	"cancel":  {1, cancel},    // FD: cancels a conversion; returns the mode still held
 	"notice":  {1, notice},    // FD: takes the oldest notice and returns its kind and modes
 	"token":   {1, token},     // FD
 
 	// Waiting for events: poll_calls.go
 	"poll":   {3, poll},     // FD EVENTS MILLISECONDS: events like in,pri,out
 	"select": {3, selectFD}, // the same arguments; in is readable, pri exceptional, out writable
-	// EPOLL-FD FD EVENTS: adds FD to an epoll set, which is created if there is none
+	// EPOLL-FD FD EVENTS: adds FD to an epoll set, creating the set if necessary
 	"watch": {3, watch},
 	"epoll": {2, epoll}, // EPOLL-FD MILLISECONDS
 }
@@ -127,8 +127,8 @@ func (p *interpreter) path(name string) string {
 	return filepath.Join(p.dir, name)
 }
 
-// fd returns the descriptor with a name. An unknown name gives -1, for which every call returns
-// EBADF.
+// fd returns the named descriptor. For an unknown name it returns -1, which makes the call fail
+// with EBADF.
 func (p *interpreter) fd(name string) int {
 	if fd, ok := p.fds[name]; ok {
 		return fd
@@ -136,7 +136,8 @@ func (p *interpreter) fd(name string) int {
 	return -1
 }
 
-// parseNumber parses an argument. An invalid one is a mistake in the test and ends the actor.
+// parseNumber parses a numeric argument. An invalid number is a bug in the test, so the actor
+// exits.
 func parseNumber(s string) int64 {
 	n, err := strconv.ParseInt(s, 0, 64)
 	if err != nil {

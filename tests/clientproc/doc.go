@@ -1,9 +1,9 @@
-// Package clientproc runs processes that work on a mount while a test does something else, such as
-// killing their daemon. An actor waits for each call of the test; a client works on its own and
-// prints a line for each step.
+// Package clientproc runs client processes that keep using a mount while the test does something
+// else, such as killing their daemon. Unlike an actor (see package actor), which waits for each
+// call from the test, a client runs independently and prints one line per step.
 //
 //	test: Start ──► client process: Run(step), Print ──► mount
-//	  Lines, Wait ◄── one line a step; the last line is the reason for its end
+//	  Lines, Wait ◄── one line per step; the last line says why the client exited
 //
-// process.go is the test's side, program.go the side of the client process.
+// process.go runs in the test, and program.go in the client process.
 package clientproc

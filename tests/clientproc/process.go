@@ -14,10 +14,10 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// waitLimit is how long a test waits for a client, before it fails.
+// waitLimit is how long a test waits for a client before it fails.
 const waitLimit = 3 * time.Minute
 
-// Process is a client process. It is killed at the end of the test.
+// Process is the test's handle to a client process. The client is killed at the end of the test.
 type Process struct {
 	t      testing.TB
 	cmd    *exec.Cmd
@@ -28,7 +28,7 @@ type Process struct {
 	lines []string
 }
 
-// Start starts one of the programs that the package's TestMain gave to the harness.
+// Start runs one of the programs that the package's TestMain passed to harness.Main as a client.
 func Start(t testing.TB, program string, args ...string) *Process {
 	t.Helper()
 	self, err := os.Executable()
@@ -36,12 +36,12 @@ func Start(t testing.TB, program string, args ...string) *Process {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(self, append([]string{"client", program}, args...)...)
-	// the runtime's signals would interrupt system calls
+	// The runtime's preemption signals would interrupt system calls.
 	cmd.Env = append(os.Environ(), "GODEBUG=asyncpreemptoff=1")
 	return StartCommand(t, cmd)
 }
 
-// StartCommand starts any other command as a client.
+// StartCommand runs an arbitrary command as a client, and collects the lines that it prints.
 func StartCommand(t testing.TB, cmd *exec.Cmd) *Process {
 	t.Helper()
 	p := &Process{t: t, cmd: cmd, exited: make(chan struct{})}
@@ -57,6 +57,7 @@ func StartCommand(t testing.TB, cmd *exec.Cmd) *Process {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	go func() {
 		defer close(p.exited)
 		for lines := bufio.NewScanner(stdout); lines.Scan(); {
@@ -64,7 +65,7 @@ func StartCommand(t testing.TB, cmd *exec.Cmd) *Process {
 			p.lines = append(p.lines, lines.Text())
 			p.mu.Unlock()
 		}
-		_ = cmd.Wait() // the last line says how it ended
+		_ = cmd.Wait() // the last output line says why it exited
 	}()
 	t.Cleanup(p.Kill)
 	return p
@@ -73,13 +74,13 @@ func StartCommand(t testing.TB, cmd *exec.Cmd) *Process {
 // String returns the command without the path of the test binary.
 func (p *Process) String() string { return fmt.Sprint(p.cmd.Args[1:]) }
 
-// Stop tells the client to end after its present step.
+// Stop asks the client to exit after its current step.
 func (p *Process) Stop() { _ = p.stdin.Close() }
 
-// Kill kills the client and does not wait.
+// Kill sends the client SIGKILL without waiting for it to exit.
 func (p *Process) Kill() { _ = p.cmd.Process.Kill() }
 
-// Exited returns a channel that is closed when the client has ended.
+// Exited returns a channel that is closed when the client has exited.
 func (p *Process) Exited() <-chan struct{} { return p.exited }
 
 // Lines returns all lines that the client has printed so far.
@@ -103,21 +104,21 @@ func (p *Process) LastLine() string {
 	return LastLine(p.lines)
 }
 
-// Wait waits until the client has ended and returns all its lines.
+// Wait waits for the client to exit and returns all the lines that it printed.
 func (p *Process) Wait() []string {
 	p.t.Helper()
 	select {
 	case <-p.exited:
 	case <-time.After(waitLimit):
-		// only more detail
+		// The kernel stack only adds detail to the failure, so errors are ignored.
 		stack, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stack", p.cmd.Process.Pid))
 		p.t.Fatalf("a client hangs: %v\n%s", p, stack)
 	}
 	return p.Lines()
 }
 
-// MustEnd waits until the client has ended. Its last line must be want. It returns the lines
-// before.
+// MustEnd waits for the client to exit, and fails the test unless its last line is want. It returns
+// the preceding lines.
 func (p *Process) MustEnd(want string) []string {
 	p.t.Helper()
 	lines := p.Wait()
@@ -127,7 +128,8 @@ func (p *Process) MustEnd(want string) []string {
 	return lines[:len(lines)-1]
 }
 
-// LastLine returns the last line, which is the reason for the client's end once it has ended.
+// LastLine returns the last of a client's output lines, or "nothing" if there are none. Once the
+// client has exited, that line gives the reason.
 func LastLine(lines []string) string {
 	if len(lines) == 0 {
 		return "nothing"
@@ -135,7 +137,8 @@ func LastLine(lines []string) string {
 	return lines[len(lines)-1]
 }
 
-// WaitForMoreLines waits until each client has printed a number of lines more than now.
+// WaitForMoreLines waits until each client has printed count more lines. It fails the test if a
+// client exits first.
 func WaitForMoreLines(t testing.TB, count int, clients ...*Process) {
 	t.Helper()
 	if ended := MoreLinesOrEnd(t, count, clients...); ended != nil {
@@ -143,8 +146,8 @@ func WaitForMoreLines(t testing.TB, count int, clients ...*Process) {
 	}
 }
 
-// MoreLinesOrEnd does the same, but returns a client that ends before. It returns nil if there is
-// none.
+// MoreLinesOrEnd waits until each client has printed count more lines, and returns nil. If a client
+// exits before that, it returns that client instead.
 func MoreLinesOrEnd(t testing.TB, count int, clients ...*Process) (ended *Process) {
 	t.Helper()
 	before := make([]int, len(clients))

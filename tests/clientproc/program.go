@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Run calls step again and again, until the test calls Stop or step returns an error. It prints the
-// reason as the last line: "stopped", "done" for io.EOF, the name of an errno, or the text of
-// another error. It returns the exit code of the program.
+// Run calls step repeatedly until it returns an error or the test calls Stop. It then prints the
+// reason as the last line: "stopped", "done" for io.EOF, an errno name, or the text of any other
+// error. It returns the client's exit code.
 func Run(step func() error) int {
 	var stopped atomic.Bool
 	go func() {
@@ -35,10 +35,10 @@ func Run(step func() error) int {
 	}
 }
 
-// Print prints a line. The test sees it at once.
+// Print prints a line without buffering, so that the test sees it immediately.
 func Print(format string, args ...any) {
 	if _, err := fmt.Fprintf(os.Stdout, format+"\n", args...); err != nil {
-		os.Exit(1) // the test has ended
+		os.Exit(1) // the test has exited
 	}
 }
 
@@ -52,8 +52,8 @@ func PrintError(err error) {
 	Print("%v", err)
 }
 
-// Open opens a file, which may wait for a lock. It repeats the call when a signal interrupts it. A
-// new file gets the mode 0644.
+// Open opens a file, which may block on a lock, and retries on EINTR. A new file is created with
+// mode 0666, minus the umask.
 func Open(path string, flags int) (int, error) {
 	for {
 		fd, err := unix.Open(path, flags|unix.O_CLOEXEC, 0o666)

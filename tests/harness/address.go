@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// ChangeAddress gives a daemon of a Cluster, which must have exited, another loopback address for
-// its next start. It returns the address without a port.
+// ChangeAddress assigns a new loopback address to a daemon of a Cluster, which takes effect at its
+// next start. The daemon must have exited. It returns the new IP address, without a port.
 func (d *Daemon) ChangeAddress(t testing.TB) string {
 	t.Helper()
 	ip := loopaddr.ReserveNet() + ".1"
@@ -18,8 +18,8 @@ func (d *Daemon) ChangeAddress(t testing.TB) string {
 	return ip
 }
 
-// TakeAddress gives a daemon of a Cluster, which must have exited, the address of another one that
-// has exited too, for its next start.
+// TakeAddress makes a daemon of a Cluster use the address of other from its next start. Both
+// daemons must have exited.
 func (d *Daemon) TakeAddress(t testing.TB, other *Daemon) {
 	t.Helper()
 	ip, _, err := net.SplitHostPort(other.options.Bind)

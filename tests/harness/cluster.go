@@ -10,38 +10,40 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// Cluster is a cluster of several lockfs daemons on this machine. Each has a data directory, mounts
-// and an address of its own. The hosts are named a, b, c and so on; host a creates the cluster.
+// Cluster is a cluster of lockfs daemons on this machine. Each daemon has its own data directory,
+// mounts and address. The hosts are named a, b, c and so on; host a creates the cluster.
 type Cluster struct {
 	Hosts   []*Daemon
-	Network *Network // nil: the hosts are on loopback
+	Network *Network // nil if the hosts use loopback addresses
 
 	t       testing.TB
 	options ClusterOptions
 }
 
-// ClusterOptions are the settings of all hosts of a cluster.
+// ClusterOptions configures the hosts of a Cluster.
 type ClusterOptions struct {
-	Hosts   int           // number of hosts; 0: three
-	Voters  int           // wanted number of voters; 0: all hosts, up to the daemon's default
-	TTL     time.Duration // time to live of the sessions; 0: LongTTL
-	Network bool          // each host has a network namespace, whose link can be cut
-	Views   []string      // default: lock
-	// host a gets --join like the others, so that no host creates a cluster before `lockfs init`
+	Hosts   int           // number of hosts; default: 3
+	Voters  int           // target number of voters; default: all hosts, up to the daemon's default
+	TTL     time.Duration // session TTL; default: LongTTL
+	Network bool          // give each host its own network namespace, so that it can be partitioned
+	Views   []string      // mount views; default: lock
+	// AwaitInit passes --join to host a too, so that no cluster exists until `lockfs init` runs.
 	AwaitInit bool
 
-	// Args returns more flags of a host. nil: none, except --insecure with a network.
+	// Args returns extra command-line flags for a host. If it is nil, the only extra flag is
+	// --insecure, and only if Network is set.
 	Args func(host int, address string) []string
 }
 
-// HostName returns the name of a host: a for host 0.
+// HostName returns the name of the host with the given index: "a" for 0, "b" for 1, and so on.
 func HostName(host int) string { return string(rune('a' + host)) }
 
-// PrepareCluster creates the directories of all hosts but starts none. At the end of the test all
-// daemons are killed.
+// PrepareCluster creates the directories of all hosts but does not start them. All daemons are
+// killed at the end of the test.
 func PrepareCluster(t testing.TB, o ClusterOptions) *Cluster {
 	t.Helper()
 	NeedMounts(t)
+
 	if o.Hosts == 0 {
 		o.Hosts = 3
 	}
@@ -51,10 +53,12 @@ func PrepareCluster(t testing.TB, o ClusterOptions) *Cluster {
 	if o.Views == nil {
 		o.Views = []string{"lock"}
 	}
+
 	c := &Cluster{t: t, options: o}
 	if o.Network {
 		c.Network = NewNetwork(t, o.Hosts)
 	}
+
 	loopback := loopaddr.ReserveNet()
 	addresses, gossip := make([]string, o.Hosts), make([]string, o.Hosts)
 	for i := range o.Hosts {
@@ -64,6 +68,7 @@ func PrepareCluster(t testing.TB, o ClusterOptions) *Cluster {
 		}
 		gossip[i] = fmt.Sprintf("%s:%d", addresses[i], loopaddr.GossipPort)
 	}
+
 	for i := range o.Hosts {
 		d := Options{Views: o.Views, Bind: fmt.Sprintf("%s:%d", addresses[i], loopaddr.Port)}
 		d.Args = []string{"--name", HostName(i), "--gossip", gossip[i], "--session-ttl", o.TTL.String()}
@@ -89,12 +94,13 @@ func PrepareCluster(t testing.TB, o ClusterOptions) *Cluster {
 		}
 		c.Hosts = append(c.Hosts, Prepare(t, d))
 	}
+
 	t.Cleanup(c.kill)
 	return c
 }
 
-// StartCluster starts a cluster and waits until all hosts are members and the wanted number of them
-// are voters.
+// StartCluster starts a cluster, and waits until all hosts are members and it has the target number
+// of voters.
 func StartCluster(t testing.TB, o ClusterOptions) *Cluster {
 	t.Helper()
 	c := PrepareCluster(t, o)
@@ -108,7 +114,8 @@ func StartCluster(t testing.TB, o ClusterOptions) *Cluster {
 	return c
 }
 
-// kill kills all daemons at once, also paused ones. Their own cleanups then have little left to do.
+// kill sends SIGKILL to all daemons, including paused ones, without waiting. This is faster than
+// letting each daemon's own cleanup shut it down gracefully in turn.
 func (c *Cluster) kill() {
 	for _, d := range c.Hosts {
 		if d.cmd != nil && d.cmd.Process != nil {
@@ -117,8 +124,8 @@ func (c *Cluster) kill() {
 	}
 }
 
-// WaitForMembers waits until every running host shows all running hosts as members, one of them as
-// the leader, and the wanted number of them as voters.
+// WaitForMembers waits until every running host reports a leader, at least the target number of
+// voters, and at least as many members as there are running hosts.
 func (c *Cluster) WaitForMembers() {
 	c.t.Helper()
 	var running []*Daemon
@@ -127,10 +134,12 @@ func (c *Cluster) WaitForMembers() {
 			running = append(running, d)
 		}
 	}
+
 	wantVoters := len(running)
 	if c.options.Voters != 0 {
 		wantVoters = min(wantVoters, c.options.Voters)
 	}
+
 	condition := fmt.Sprintf("%d members, %d of them voters, one the leader", len(running), wantVoters)
 	for _, d := range running {
 		WaitUntil(c.t, clusterTimeout, condition, func() (string, bool) {
@@ -145,7 +154,7 @@ func (c *Cluster) WaitForMembers() {
 	}
 }
 
-// Leader waits until all running hosts agree on a leader among them, and returns its number.
+// Leader waits until all running hosts agree that one of them is the leader, and returns its index.
 func (c *Cluster) Leader() int {
 	c.t.Helper()
 	leader := -1
@@ -168,7 +177,7 @@ func (c *Cluster) Leader() int {
 	return leader
 }
 
-// OtherHosts returns the numbers of all hosts except one.
+// OtherHosts returns the indexes of all hosts except the given one.
 func (c *Cluster) OtherHosts(host int) []int {
 	var others []int
 	for i := range c.Hosts {

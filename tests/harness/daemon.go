@@ -17,29 +17,29 @@ import (
 	"time"
 )
 
-// Daemon is a lockfs daemon and its mounts. It may be stopped and started again; the mount points
-// stay the same.
+// Daemon is a lockfs daemon and its mounts. It can be stopped and restarted, and keeps the same
+// mount points.
 type Daemon struct {
 	Dir string // temporary directory with the mount points and, by default, the data directory
 
-	// Mount points of the views; empty if the view was not requested.
+	// The mount point of each view, or empty if the view was not requested.
 	LockMount, PosixMount, DlmfsMount string
 
 	t       testing.TB
 	options Options
-	mounts  []string // VIEW:DIR
+	mounts  []string // each in the form VIEW:DIR
 
-	// Only for a daemon that is this test binary, see StartHosts.
+	// These fields are used only if this test binary acts as the daemon; see StartHosts.
 	isTestBinary bool
-	otherHosts   []*Daemon // the other hosts of the same process
-	hostNumber   int       // of this host in its process, from 1
+	otherHosts   []*Daemon // other hosts that the same process serves
+	hostNumber   int       // identifies this host within its process, starting at 1
 	sessionTTL   time.Duration
-	stdin        io.Writer     // takes commands
-	commandDone  chan struct{} // receives a token for each command that was carried out
+	stdin        io.Writer     // commands for the daemon are written here
+	commandDone  chan struct{} // receives a value whenever a command completes
 
 	cmd         *exec.Cmd
 	log         *logBuffer
-	ready       <-chan struct{} // receives a token when the process is ready
+	ready       <-chan struct{} // receives a value when the process is ready
 	exited      chan struct{}   // closed when the process has exited
 	paused      bool
 	cleanUpOnce sync.Once
@@ -47,18 +47,18 @@ type Daemon struct {
 	hasFenceGuard bool // see ExpectFenceGuard
 }
 
-// Options are the settings of a daemon.
+// Options configures a Daemon.
 type Options struct {
-	Views []string // one mount each: lock, posix, dlmfs
+	Views []string // views to mount: lock, posix, dlmfs
 
-	// Only for the lockfs program:
+	// The remaining options apply only to the lockfs binary, not to the daemon of StartHosts.
 
-	Program string // path of the program; default: Binary()
-	Data    string // data directory; default: one in Daemon.Dir
-	Bind    string // address; default: a free port on loopback
-	// a command that starts the program, such as nsenter(1) with its arguments
+	Program string // path of the binary; default: Binary()
+	Data    string // data directory; default: a subdirectory of Daemon.Dir
+	Bind    string // listen address; default: a free loopback port
+	// CommandPrefix is a wrapper that runs the binary, such as nsenter(1) with its arguments.
 	CommandPrefix []string
-	Args          []string // more flags
+	Args          []string // extra command-line flags
 }
 
 // Start starts a daemon with one mount for each view ("lock", "posix", "dlmfs") and stops it at the
@@ -70,7 +70,7 @@ func Start(t testing.TB, views ...string) *Daemon {
 	return d
 }
 
-// NeedMounts skips a test that cannot mount.
+// NeedMounts skips the test unless it runs as root and /dev/fuse exists.
 func NeedMounts(t testing.TB) {
 	t.Helper()
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
@@ -82,6 +82,7 @@ func NeedMounts(t testing.TB) {
 func Prepare(t testing.TB, o Options) *Daemon {
 	t.Helper()
 	NeedMounts(t)
+
 	dir, err := os.MkdirTemp("", "lockfs-test")
 	if err != nil {
 		t.Fatal(err)
@@ -89,6 +90,7 @@ func Prepare(t testing.TB, o Options) *Daemon {
 	if err := os.Chmod(dir, 0o755); err != nil { // other users use the mounts too
 		t.Fatal(err)
 	}
+
 	if o.Data == "" {
 		o.Data = filepath.Join(dir, "data")
 	}
@@ -101,8 +103,8 @@ func Prepare(t testing.TB, o Options) *Daemon {
 	return d
 }
 
-// makeMountPoints creates a directory for each view. The suffix tells the hosts of one process
-// apart.
+// makeMountPoints creates a mount point for each view. The suffix keeps the names unique when one
+// process serves several hosts.
 func (d *Daemon) makeMountPoints(suffix string) {
 	t := d.t
 	t.Helper()
@@ -125,21 +127,22 @@ func (d *Daemon) makeMountPoints(suffix string) {
 	}
 }
 
-// Start starts the daemon, for the first time or again, and waits until it is ready. The arguments
-// are more flags for this run only.
+// Start starts or restarts the daemon and waits until it is ready. args are extra flags that apply
+// only to this start.
 func (d *Daemon) Start(args ...string) {
 	d.t.Helper()
 	d.Launch(args...)
 	d.WaitReady(startTimeout)
 }
 
-// Launch starts the daemon without waiting. WaitReady or MustNotBeReady must follow.
+// Launch starts the daemon without waiting for it. Follow it with WaitReady or MustNotBeReady.
 func (d *Daemon) Launch(args ...string) {
 	d.t.Helper()
 	d.ready = d.startProcess(args)
 }
 
-// WaitReady waits until the launched daemon is ready.
+// WaitReady waits until a daemon started by Launch is ready. It fails the test if the daemon exits
+// first or the timeout expires.
 func (d *Daemon) WaitReady(limit time.Duration) {
 	d.t.Helper()
 	select {
@@ -151,10 +154,12 @@ func (d *Daemon) WaitReady(limit time.Duration) {
 	}
 }
 
-// IsReady reports whether the launched daemon is ready. It must not be called after WaitReady.
+// IsReady reports whether a daemon started by Launch is ready. It must not be called after
+// WaitReady, which consumes the ready signal.
 func (d *Daemon) IsReady() bool { return len(d.ready) > 0 }
 
-// MustNotBeReady fails the test if the launched daemon becomes ready, or exits, within a time.
+// MustNotBeReady fails the test if a daemon started by Launch becomes ready or exits within the
+// given duration.
 func (d *Daemon) MustNotBeReady(within time.Duration) {
 	d.t.Helper()
 	select {
@@ -166,8 +171,8 @@ func (d *Daemon) MustNotBeReady(within time.Duration) {
 	}
 }
 
-// MustRefuse starts the daemon, which must exit by itself before it is ready. It returns the exit
-// code and the output of this run.
+// MustRefuse starts the daemon and fails the test unless it exits without becoming ready. It
+// returns the exit code and the output of that process.
 func (d *Daemon) MustRefuse(args ...string) Result {
 	d.t.Helper()
 	before := len(d.Log())
@@ -182,7 +187,8 @@ func (d *Daemon) MustRefuse(args ...string) Result {
 	return Result{Out: d.Log()[before:], Code: d.cmd.ProcessState.ExitCode()}
 }
 
-// startProcess starts the daemon's process. The channel receives a token when the process is ready.
+// startProcess starts a daemon process. The returned channel receives a value when the process
+// reports that it is ready.
 func (d *Daemon) startProcess(args []string) (ready <-chan struct{}) {
 	d.t.Helper()
 	if !d.isTestBinary {
@@ -192,20 +198,23 @@ func (d *Daemon) startProcess(args []string) (ready <-chan struct{}) {
 	} else {
 		d.cmd = d.testBinaryCommand()
 	}
+
 	d.cmd.Stderr = d.log
 	if d.hasFenceGuard {
 		pipe := d.openLogPipe()
 		defer pipe.Close()
 		d.cmd.Stderr = pipe
 	}
-	d.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // when the test is killed
+	d.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // don't outlive the test
 	stdout, err := d.cmd.StdoutPipe()
 	if err != nil {
 		d.t.Fatal(err)
 	}
+
 	if err := d.cmd.Start(); err != nil {
 		d.t.Fatal(err)
 	}
+
 	readyTokens, exited, cmd := make(chan struct{}, 1), make(chan struct{}), d.cmd
 	d.exited = exited
 	go func() {
@@ -225,12 +234,13 @@ func (d *Daemon) startProcess(args []string) (ready <-chan struct{}) {
 	return readyTokens
 }
 
-// ExpectFenceGuard lets each later run count as exited when its own process has. Otherwise that
-// waits for all processes that have its standard error, and the guard of fenced locks keeps it
-// through take-overs.
+// ExpectFenceGuard makes the harness treat each subsequently started daemon as exited as soon as
+// its own process exits. By default, the harness also waits for every process that shares the
+// daemon's standard error. That would hang with a fence guard, which keeps it open across reloads.
 func (d *Daemon) ExpectFenceGuard() { d.hasFenceGuard = true }
 
-// openLogPipe returns a pipe that leads to the log for as long as a process has it open.
+// openLogPipe returns the write end of a pipe whose contents are copied to the daemon's log until
+// the last writer closes it.
 func (d *Daemon) openLogPipe() *os.File {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -238,22 +248,21 @@ func (d *Daemon) openLogPipe() *os.File {
 	}
 	go func() {
 		defer r.Close()
-		_, _ = io.Copy(d.log, r) // the log takes everything
+		_, _ = io.Copy(d.log, r) // writes to the log cannot fail
 	}()
 	return w
 }
 
-// SetProgram sets the lockfs program for the next start. An empty path stands for the program under
+// SetProgram selects the lockfs binary for the next start. An empty path selects the binary under
 // test.
 func (d *Daemon) SetProgram(path string) { d.options.Program = path }
 
-// PID returns the process ID of the daemon.
 func (d *Daemon) PID() int { return d.cmd.Process.Pid }
 
-// Log returns everything that the daemon has written so far, in all its runs.
+// Log returns all of the daemon's output so far, including that of earlier starts.
 func (d *Daemon) Log() string { return d.log.String() }
 
-// logBuffer collects the output of a daemon.
+// logBuffer collects the output of a process. It is safe for concurrent use.
 type logBuffer struct {
 	mu  sync.Mutex
 	buf bytes.Buffer

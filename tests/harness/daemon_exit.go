@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/fs/fusectl"
 )
 
-// This file has the ways in which a daemon stops: on request, killed, paused, or by force because
-// it hangs.
+// This file contains the ways to stop a daemon: shutting it down, killing it, pausing it, and
+// forcing it to exit when it hangs.
 
 // IsRunning reports whether the daemon's process exists and is not paused.
 func (d *Daemon) IsRunning() bool {
@@ -31,7 +31,7 @@ func (d *Daemon) IsRunning() bool {
 	}
 }
 
-// DescribeProcess says whether the daemon's process is running, or how it ended.
+// DescribeProcess reports, for a failure message, whether the daemon is running or how it exited.
 func (d *Daemon) DescribeProcess() string {
 	select {
 	case <-d.exited:
@@ -47,8 +47,8 @@ func (d *Daemon) Terminate() { d.Signal(syscall.SIGTERM) }
 // Signal sends the daemon a signal. It does nothing if the daemon has exited.
 func (d *Daemon) Signal(sig syscall.Signal) { _ = d.cmd.Process.Signal(sig) }
 
-// WaitExit waits until the daemon has exited and returns its exit code, or -1 if a signal ended it.
-// The test fails after the limit.
+// WaitExit waits for the daemon to exit and returns its exit code, or -1 if a signal killed it. If
+// the timeout expires, it kills the daemon and fails the test.
 func (d *Daemon) WaitExit(limit time.Duration) int {
 	d.t.Helper()
 	select {
@@ -59,8 +59,8 @@ func (d *Daemon) WaitExit(limit time.Duration) int {
 	return d.cmd.ProcessState.ExitCode()
 }
 
-// Kill kills the daemon as kill -9 does and waits until it has exited. Its mounts stay, without a
-// server. The test fails if the daemon cannot die because it waits for its own mount.
+// Kill sends the daemon SIGKILL and waits for it to exit. It does not unmount anything. The test
+// fails if the daemon cannot die because it is blocked on its own mount.
 func (d *Daemon) Kill() {
 	d.Signal(syscall.SIGKILL)
 	select {
@@ -72,14 +72,16 @@ func (d *Daemon) Kill() {
 	}
 }
 
-// Pause stops the daemon as SIGSTOP does, until Continue or the end of the test. A process that
-// touches one of its mounts meanwhile hangs.
+// Pause stops the daemon with SIGSTOP until Continue is called or the test ends. Any process that
+// accesses one of its mounts in the meantime hangs.
 func (d *Daemon) Pause(t testing.TB) {
 	t.Helper()
-	// runs before the cleanups that end the processes which hang in the mounts
+	// Cleanups run in reverse order, so the daemon resumes before earlier cleanups try to kill the
+	// processes that are blocked on its mounts.
 	t.Cleanup(d.Continue)
 	d.paused = true
 	d.Signal(syscall.SIGSTOP)
+
 	WaitUntil(t, commandTimeout, "all threads of the daemon are stopped", func() (string, bool) {
 		state, stopped := "", true
 		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", d.PID()))
@@ -87,22 +89,22 @@ func (d *Daemon) Pause(t testing.TB) {
 			text, _ := os.ReadFile(stat) // empty if the thread has exited
 			state += string(text)
 			_, flag, _ := strings.Cut(string(text), ") ")
-			// A thread that raises an inotify event may wait in the kernel (D) for an answer of the
-			// daemon itself.
+			// A thread that emits an inotify event may be in uninterruptible sleep (D), waiting for
+			// a reply from the paused daemon itself.
 			stopped = stopped && (strings.HasPrefix(flag, "T") || strings.HasPrefix(flag, "D"))
 		}
 		return state, stopped && len(threads) > 0
 	})
 }
 
-// Continue ends a Pause.
+// Continue resumes a daemon that was stopped by Pause.
 func (d *Daemon) Continue() {
 	d.Signal(syscall.SIGCONT)
 	d.paused = false
 }
 
 // cleanUp stops the daemon at the end of the test and removes its mounts and directories, even if
-// processes hang in them.
+// processes are blocked on them.
 func (d *Daemon) cleanUp() {
 	d.cleanUpOnce.Do(func() {
 		if d.cmd != nil && d.cmd.Process != nil {
@@ -114,11 +116,13 @@ func (d *Daemon) cleanUp() {
 				d.killWithStacks(time.Second)
 			}
 		}
+
 		for _, point := range d.mountPoints() {
-			// a dead mount of an earlier run may be below
+			// Loop, because a killed daemon may have left a dead mount underneath.
 			for unix.Unmount(point, unix.MNT_DETACH) == nil {
 			}
 		}
+
 		if d.t.Failed() {
 			d.t.Logf("the daemon's log:\n%s", d.log)
 		}
@@ -126,16 +130,16 @@ func (d *Daemon) cleanUp() {
 	})
 }
 
-// failHung ends the test because something waited past its time limit. It kills the daemon first,
-// since only that frees a process that the kernel holds in a request.
+// failHung fails the test because the named operation timed out. It kills the daemon first, since
+// nothing else unblocks a process that is waiting for a FUSE reply.
 func (d *Daemon) failHung(name string) {
 	d.t.Helper()
 	d.killWithStacks(2 * time.Second)
 	d.t.Fatalf("still running after its time limit: %s\n%s", name, d.log)
 }
 
-// killWithStacks kills the daemon, but first lets it write the stacks of its goroutines to the log
-// for a short time.
+// killWithStacks sends SIGQUIT, so that the daemon dumps its goroutine stacks to the log, and kills
+// it after at most wait.
 func (d *Daemon) killWithStacks(wait time.Duration) {
 	d.Signal(syscall.SIGQUIT)
 	select {
@@ -145,7 +149,7 @@ func (d *Daemon) killWithStacks(wait time.Duration) {
 	d.Kill()
 }
 
-// abortConnections ends the FUSE connections of the mounts by force.
+// abortConnections aborts the FUSE connection of each of the daemon's mounts.
 func (d *Daemon) abortConnections() {
 	for _, point := range d.mountPoints() {
 		var st unix.Statx_t
@@ -154,7 +158,7 @@ func (d *Daemon) abortConnections() {
 		}
 		abort, err := fusectl.OpenAbortSwitch(st.Dev_minor)
 		if err != nil {
-			continue // the connection has ended
+			continue // the connection is already closed
 		}
 		if _, err := abort.WriteString("1"); err != nil {
 			d.t.Errorf("abort the connection of %s: %v", point, err)

@@ -7,27 +7,27 @@ import (
 	"strings"
 )
 
-// Status returns the keys and values of .lockfs/status in the mount of view lock.
+// Status returns the fields of .lockfs/status, read through the lock view's mount.
 func (d *Daemon) Status() map[string]string {
 	d.t.Helper()
 	return d.readFields(".lockfs/status")
 }
 
-// Digest returns the index of the host's state and the hash of this state, from .lockfs/digest.
+// Digest returns the fields of .lockfs/digest: the log index and the hash of the host's state.
 func (d *Daemon) Digest() map[string]string {
 	d.t.Helper()
 	return d.readFields(".lockfs/digest")
 }
 
-// HostStatus returns what this daemon shows of a host of its cluster. It is empty if the daemon
-// shows no host with this name.
+// HostStatus returns the fields of .lockfs/hosts/NAME, as this daemon reports them. The map is
+// empty if the daemon knows no host with that name.
 func (d *Daemon) HostStatus(name string) map[string]string {
 	d.t.Helper()
 	return d.readFields(".lockfs/hosts/" + name)
 }
 
-// readFields reads the lines KEY=VALUE of a file in the mount of view lock. A file that cannot be
-// read has none.
+// readFields parses the KEY=VALUE lines of a file in the lock view's mount. It returns an empty map
+// if the file cannot be read.
 func (d *Daemon) readFields(path string) map[string]string {
 	d.t.Helper()
 	facts := map[string]string{}
@@ -38,8 +38,8 @@ func (d *Daemon) readFields(path string) map[string]string {
 	return facts
 }
 
-// CountReplies returns how many times the daemon has called write(2). That is once for each FUSE
-// request, and a few times more.
+// CountReplies estimates how many FUSE requests the daemon has replied to, by counting its write
+// system calls. The count is slightly too high, because it includes other writes.
 func (d *Daemon) CountReplies() int {
 	d.t.Helper()
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", d.PID()))

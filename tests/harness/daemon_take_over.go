@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// takeOverProgram is TakeOver for the lockfs program.
+// takeOverProgram reloads a daemon that runs the real lockfs binary, and fails the test if the
+// reload fails.
 func (d *Daemon) takeOverProgram() {
 	d.t.Helper()
 	if !d.TryTakeOver() {
@@ -14,9 +15,9 @@ func (d *Daemon) takeOverProgram() {
 	}
 }
 
-// TryTakeOver starts the next run of the lockfs program, with more flags. It waits until that run
-// serves and the one before has ended. It returns false if the next run gives up. The Daemon then
-// stands for the run before.
+// TryTakeOver attempts a reload: it starts a new lockfs process with --take-over and the extra
+// flags in args, and waits until that process is ready and the old one has exited. If the new
+// process exits instead, TryTakeOver returns false and d still refers to the old process.
 func (d *Daemon) TryTakeOver(args ...string) bool {
 	d.t.Helper()
 	before, next := d.LaunchSuccessor(append([]string{"--take-over"}, args...)...)
@@ -28,6 +29,7 @@ func (d *Daemon) TryTakeOver(args ...string) bool {
 	case <-time.After(startTimeout):
 		d.failHung("the take-over")
 	}
+
 	select {
 	case <-before.Exited:
 	case <-time.After(startTimeout):
@@ -39,22 +41,22 @@ func (d *Daemon) TryTakeOver(args ...string) bool {
 	return true
 }
 
-// Process is one process of a daemon.
+// Process is a single daemon process. During a reload, a Daemon has two of them.
 type Process struct {
 	cmd    *exec.Cmd
-	Ready  <-chan struct{} // receives a token when the process serves
-	Exited chan struct{}   // closed when it has exited
+	Ready  <-chan struct{} // receives a value when the process is ready
+	Exited chan struct{}   // closed when the process has exited
 }
 
-// LaunchTakeOver starts the next run of the daemon, which takes the mounts over, and does not wait
-// for that. The Daemon stands for the next run then.
+// LaunchTakeOver starts a reload without waiting for it, and returns the old and the new process.
+// Afterwards, d refers to the new process.
 func (d *Daemon) LaunchTakeOver() (before, next Process) {
 	d.t.Helper()
 	return d.LaunchSuccessor("--take-over")
 }
 
-// LaunchSuccessor starts another run of the daemon with more flags, and does not wait. The Daemon stands
-// for that run then.
+// LaunchSuccessor starts a second daemon process with the extra flags in args, without waiting for
+// it. It returns the old and the new process. Afterwards, d refers to the new process.
 func (d *Daemon) LaunchSuccessor(args ...string) (before, next Process) {
 	d.t.Helper()
 	before = Process{cmd: d.cmd, Exited: d.exited}
@@ -62,19 +64,18 @@ func (d *Daemon) LaunchSuccessor(args ...string) (before, next Process) {
 	return before, Process{cmd: d.cmd, Ready: d.ready, Exited: d.exited}
 }
 
-// PID returns the process ID of the run.
 func (r Process) PID() int { return r.cmd.Process.Pid }
 
-// Terminate sends the run SIGTERM, as a service manager does.
+// Terminate sends the process SIGTERM, as a service manager does.
 func (r Process) Terminate() { _ = r.cmd.Process.Signal(syscall.SIGTERM) } // it may have exited
 
-// ExitCode returns the exit code of a run that has exited, -1 if a signal ended it.
+// ExitCode returns the exit code of a process that has exited, or -1 if a signal killed it.
 func (r Process) ExitCode() int { return r.cmd.ProcessState.ExitCode() }
 
-// Kill kills the process with SIGKILL and does not wait for its end.
+// Kill sends the process SIGKILL without waiting for it to exit.
 func (r Process) Kill() { _ = r.cmd.Process.Signal(syscall.SIGKILL) } // it may have exited
 
-// IsRunning reports whether the process exists.
+// IsRunning reports whether the process has not exited yet.
 func (r Process) IsRunning() bool {
 	select {
 	case <-r.Exited:
@@ -84,5 +85,5 @@ func (r Process) IsRunning() bool {
 	}
 }
 
-// SwitchTo makes the Daemon stand for one of its runs.
+// SwitchTo makes d refer to r, which must be one of its own processes.
 func (d *Daemon) SwitchTo(r Process) { d.cmd, d.exited = r.cmd, r.Exited }

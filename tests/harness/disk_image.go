@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// SaveDisk copies the data directory of a running daemon, as a snapshot of its machine would. It
-// returns the path of the copy.
+// SaveDisk pauses a running daemon and copies its data directory, to simulate a snapshot of a
+// virtual machine. It returns the path of the copy.
 func (d *Daemon) SaveDisk() string {
 	d.t.Helper()
 	image := filepath.Join(d.t.TempDir(), "image")
@@ -25,32 +25,32 @@ func (d *Daemon) SaveDisk() string {
 	return image
 }
 
-// RestoreDisk replaces the data directory of a stopped daemon with the result of SaveDisk.
+// RestoreDisk replaces the data directory of a stopped daemon with a copy made by SaveDisk.
 func (d *Daemon) RestoreDisk(image string) {
 	d.t.Helper()
 	fixture.Must(d.t, os.RemoveAll(d.options.Data))
 	fixture.Must(d.t, os.Rename(image, d.options.Data))
 }
 
-// Reboot gives the later runs of a daemon another boot ID and an empty /dev/shm. They run in a
-// mount namespace of their own, so the test cannot use their mounts.
+// Reboot simulates a reboot: from its next start, the daemon sees a new boot ID and an empty
+// /dev/shm. It then runs in its own mount namespace, so the test cannot use its mounts.
 func (d *Daemon) Reboot() {
-	// Copies of other daemons' mounts would keep those in use.
+	// Unmount the namespace's copies of other daemons' mounts, which would keep those mounts alive.
 	const script = `umount -a -c -l -t fuse.lockfs; mount -t tmpfs shm /dev/shm && cat /proc/sys/kernel/random/uuid >/dev/shm/boot_id &&
 		mount --bind /dev/shm/boot_id /proc/sys/kernel/random/boot_id && exec "$@"`
 	d.options.CommandPrefix = append(slices.Clone(d.options.CommandPrefix), "unshare", "-m", "--propagation", "slave", "sh", "-c", script, "sh")
 }
 
-// SetMachine gives the later runs of a daemon a machine UUID. As after Reboot, the test cannot use
-// their mounts.
+// SetMachine sets the machine UUID that the daemon sees from its next start. As with Reboot, the
+// test can then no longer use the daemon's mounts.
 func (d *Daemon) SetMachine(uuid string) {
 	script := `umount -a -c -l -t fuse.lockfs; mount -t tmpfs class /sys/class && mkdir -p /sys/class/dmi/id &&
 		echo ` + uuid + ` >/sys/class/dmi/id/product_uuid && exec "$@"`
 	d.options.CommandPrefix = append(slices.Clone(d.options.CommandPrefix), "unshare", "-m", "--propagation", "slave", "sh", "-c", script, "sh")
 }
 
-// PrepareClone returns a daemon for a machine that was made from the disk of a host. It has the
-// network of another host, with ports of its own.
+// PrepareClone prepares a daemon that simulates a machine cloned from the given host's disk image
+// (see SaveDisk). The clone uses the IP address of another host, but different ports.
 func (c *Cluster) PrepareClone(host int, image string) *Daemon {
 	c.t.Helper()
 	o := c.Hosts[host].options

@@ -1,21 +1,21 @@
-// Package harness runs lockfs daemons for tests on real mounts, and shells that use these mounts.
+// Package harness runs lockfs daemons with real mounts for tests, and shells that use the mounts.
 //
 //	test process ──► daemon process: hosts and their mounts in a temporary directory
 //	      │                 ▲
 //	      └──► shells ──────┘ (through the kernel)
 //
-// The test process itself never touches a mount: a process that serves a mount, or that waits for
-// the daemon, could hang for good. So the daemon is a process of its own, and shells do everything
-// that needs the mount. Each wait has a time limit. When a limit is passed, the harness kills the
-// daemon; that ends the FUSE connection and frees every process that hangs in it.
+// The test process never accesses a mount itself, because a process that serves a mount or waits
+// for the daemon could hang forever. The daemon therefore runs in a separate process, and shells
+// perform all file operations. Every wait has a timeout. When one expires, the harness kills the
+// daemon, which closes the FUSE connection and unblocks every process that is waiting on it.
 //
 // There are two kinds of daemon:
 //
-//   - the lockfs program, which [Main] builds unless LOCKFS_TEST_BINARY names one;
-//   - this test binary, started again by [StartHosts]. It serves one or several hosts over a log in
-//     memory, which a test can disconnect.
+//   - The real lockfs binary, which [Main] builds unless LOCKFS_TEST_BINARY is set.
+//   - This test binary, re-executed by [StartHosts]. It serves one or more hosts that share an
+//     in-memory log, from which a test can disconnect them.
 //
-// Where to start reading: [Start] starts one daemon, [Daemon.Shell] a shell, and [Pending] is a
-// command that may wait. [StartCluster] starts several hosts, each with an address of its own on
-// loopback or in a network namespace (see [Network]).
+// Start with [Start], which starts a single daemon, and [Daemon.Shell], which starts a shell. A
+// [Pending] is a shell command that may be blocked. [StartCluster] starts several hosts, each with
+// its own loopback address or its own network namespace (see [Network]).
 package harness

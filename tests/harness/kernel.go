@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// HasSharedMappings reports whether the kernel permits shared mappings of files on a FUSE mount
-// with direct I/O. Linux does since version 6.6; before, mmap(2) returns ENODEV.
+// HasSharedMappings reports whether the kernel allows shared mappings of FUSE files that use direct
+// I/O. Linux allows them since version 6.6; on older kernels, mmap(2) fails with ENODEV.
 func HasSharedMappings() bool {
 	var u unix.Utsname
 	if err := unix.Uname(&u); err != nil {
@@ -20,8 +20,8 @@ func HasSharedMappings() bool {
 	return major > 6 || major == 6 && minor >= 6
 }
 
-// MmapReadFlag returns the mmap(2) flag with which every file can be mapped for reading:
-// MAP_PRIVATE where the kernel refuses shared mappings of files on a mount.
+// MmapReadFlag returns the mmap(2) flag to use for reading a file on a mount: MAP_SHARED if the
+// kernel allows it, and MAP_PRIVATE otherwise.
 func MmapReadFlag() int {
 	if HasSharedMappings() {
 		return unix.MAP_SHARED

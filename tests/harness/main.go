@@ -12,19 +12,22 @@ import (
 	"testing"
 )
 
-// binaryEnv names the lockfs program to test.
+// binaryEnv is the environment variable that holds the path of the lockfs binary under test.
 const binaryEnv = "LOCKFS_TEST_BINARY"
 
-// Binary returns the path of the lockfs program under test, see Main.
+// Binary returns the path of the lockfs binary under test. See [Main].
 func Binary() string { return os.Getenv(binaryEnv) }
 
-// Program is the main function of a client process. It returns the exit code.
+// Program is the main function of a client process, a helper that a test runs against a mount. It
+// returns the exit code.
 type Program func(args []string) int
 
-// Main is the body of a package's TestMain. It runs the tests, except in two kinds of child
-// process: a daemon serves its mounts, and a client runs one of the programs. A shell starts a
-// client with "$C NAME ARGUMENT…". Main builds the lockfs program first, unless LOCKFS_TEST_BINARY
-// names one.
+// Main implements a package's TestMain. It builds the lockfs binary, unless LOCKFS_TEST_BINARY is
+// set, and runs the tests.
+//
+// If the test binary was re-executed as a child process, Main instead acts as a daemon (see
+// [StartHosts]) or runs one of programs as a client. A shell starts a client with "$C NAME
+// ARGUMENT…".
 func Main(m *testing.M, programs map[string]Program) {
 	if mounts := os.Getenv(mountsEnv); mounts != "" {
 		os.Exit(runDaemon(strings.Split(mounts, ";")))
@@ -37,14 +40,18 @@ func Main(m *testing.M, programs map[string]Program) {
 		}
 		os.Exit(program(os.Args[3:]))
 	}
-	// by a script that started the tests with &; their child processes must not inherit that
+
+	// SIGINT is ignored if a script started the tests with &. Installing a handler keeps child
+	// processes from inheriting that.
 	if signal.Ignored(syscall.SIGINT) {
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGINT)
 	}
+
 	UseLongSessions()
 	if Binary() != "" {
 		os.Exit(runTests(m))
 	}
+
 	dir, err := os.MkdirTemp("", "lockfs-built")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -55,7 +62,7 @@ func Main(m *testing.M, programs map[string]Program) {
 	os.Exit(code)
 }
 
-// buildAndRunTests builds the program in a directory and returns the exit code of the tests.
+// buildAndRunTests builds the lockfs binary in dir, runs the tests and returns their exit code.
 func buildAndRunTests(m *testing.M, dir string) int {
 	if err := os.Chmod(dir, 0o755); err != nil { // other users run the program too
 		fmt.Fprintln(os.Stderr, err)
@@ -76,13 +83,12 @@ func buildAndRunTests(m *testing.M, dir string) int {
 // isClient reports whether this process is a client that a shell started with $C.
 func isClient() bool { return len(os.Args) > 2 && os.Args[1] == "client" }
 
-// parallelTests is how many parallel tests run at the same time unless -parallel is given. It is
-// more than a small machine has processors, since most of these tests wait for a lease, a timeout
-// or another process.
+// parallelTests is the default for -parallel. It exceeds the CPU count of a small machine because
+// most of these tests spend their time waiting for a lease, a timeout or another process.
 const parallelTests = "4"
 
-// runTests runs the tests and returns their exit code. An emulated machine, which sets a time
-// scale, runs one test at a time.
+// runTests runs the tests and returns their exit code. On an emulated machine (see timeScale),
+// tests run one at a time by default.
 func runTests(m *testing.M) int {
 	flag.Parse()
 	given := false

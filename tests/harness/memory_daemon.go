@@ -21,23 +21,25 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file is the daemon that is this test binary: hosts over one log in memory, and their mounts.
+// This file implements the daemon that the test binary becomes when StartHosts re-executes it. The
+// daemon serves the mounts of one or more hosts that share an in-memory log.
 
 const (
-	// mountsEnv tells this binary that it is a daemon. It has the mounts to serve: VIEW:DIR,
-	// separated by commas, and semicolons between the hosts.
+	// mountsEnv makes the test binary act as a daemon. It lists the mounts to serve as VIEW:DIR,
+	// with commas between the mounts of a host and semicolons between hosts.
 	mountsEnv = "LOCKFS_TEST_MOUNTS"
 
-	// ttlEnv is the time to live of the daemon's sessions. StartHosts overrides it.
+	// ttlEnv sets the session TTL of the daemon's hosts. A nonzero TTL passed to StartHosts
+	// overrides it.
 	ttlEnv = "LOCKFS_TEST_TTL"
 
-	// takeOverEnv makes the daemon replace its hosts and mounts again and again, at this interval.
-	// So any test becomes one of take-overs.
+	// takeOverEnv sets an interval at which the daemon repeatedly reloads its hosts and mounts.
+	// This turns any test into a test of reloads.
 	takeOverEnv = "LOCKFS_TEST_TAKE_OVER"
 )
 
-// Commands on the daemon's standard input, each followed by the number of a host. The daemon
-// answers with commandDoneLine.
+// Commands that the test sends to the daemon's standard input, each followed by a host number. The
+// daemon prints commandDoneLine when a command has completed.
 const (
 	disconnectLog = "disconnect-log"
 	reconnectLog  = "reconnect-log"
@@ -50,17 +52,18 @@ const (
 	commandDoneLine = "done"
 )
 
-// opTimeout ends an operation that finds no quorum.
+// opTimeout is how long an operation waits for a quorum before it fails.
 var opTimeout = 2 * time.Second * timeScale
 
-// testBinaryCommand returns the command that starts this binary as a daemon, which takes commands
-// on its standard input.
+// testBinaryCommand returns a command that re-executes the test binary as a daemon. It also
+// connects d.stdin to the daemon's standard input, for sending commands.
 func (d *Daemon) testBinaryCommand() *exec.Cmd {
 	d.t.Helper()
 	self, err := os.Executable()
 	if err != nil {
 		d.t.Fatal(err)
 	}
+
 	cmd := exec.Command(self)
 	hosts := strings.Join(d.mounts, ",")
 	for _, p := range d.otherHosts {
@@ -70,6 +73,7 @@ func (d *Daemon) testBinaryCommand() *exec.Cmd {
 	if d.sessionTTL != 0 {
 		cmd.Env = append(cmd.Env, ttlEnv+"="+d.sessionTTL.String())
 	}
+
 	if d.stdin, err = cmd.StdinPipe(); err != nil {
 		d.t.Fatal(err)
 	}
@@ -77,7 +81,8 @@ func (d *Daemon) testBinaryCommand() *exec.Cmd {
 	return cmd
 }
 
-// runDaemon serves hosts until the daemon gets a signal or the test ends. It returns the exit code.
+// runDaemon serves hosts until it receives SIGTERM or SIGINT, or the test closes its standard
+// input. It returns the exit code.
 func runDaemon(hosts []string) int {
 	level := slog.LevelInfo
 	if os.Getenv("LOCKFS_TEST_DEBUG") != "" {
@@ -94,9 +99,11 @@ func runDaemon(hosts []string) int {
 func serveHosts(hosts []string, logger *slog.Logger) error {
 	stop := make(chan os.Signal, 1)
 	signal.Notify(stop, syscall.SIGTERM, syscall.SIGINT)
+
 	log := lockdtest.New()
 	defer log.Close()
 	log.StartExpiringSessions()
+
 	served := make([]*servedHost, 0, len(hosts))
 	defer func() {
 		for _, s := range served {
@@ -114,6 +121,7 @@ func serveHosts(hosts []string, logger *slog.Logger) error {
 		}
 	}
 	fmt.Println("ready")
+
 	commands := make(chan string)
 	go func() {
 		defer close(commands)
@@ -121,6 +129,7 @@ func serveHosts(hosts []string, logger *slog.Logger) error {
 			commands <- in.Text()
 		}
 	}()
+
 	interval, err := durationOf(takeOverEnv)
 	if err != nil {
 		return err
@@ -131,6 +140,7 @@ func serveHosts(hosts []string, logger *slog.Logger) error {
 		defer ticker.Stop()
 		takeOvers = ticker.C
 	}
+
 	for {
 		select {
 		case <-stop:
@@ -159,14 +169,14 @@ func serveHosts(hosts []string, logger *slog.Logger) error {
 	}
 }
 
-// servedHost is a host and its mounts.
+// servedHost is one host of the in-memory daemon, together with its mounts.
 type servedHost struct {
 	member *lockdtest.Member // the host's connection to the log
 	config lockd.Config
 	host   *lockd.Host
 	mounts []*fs.Mounted
 
-	isSuspended bool // the mounts are, for the next take-over
+	isSuspended bool // the mounts are suspended in preparation for a reload
 }
 
 func startServedHost(log *lockdtest.Log, name string, logger *slog.Logger, mounts []string) (*servedHost, error) {
@@ -174,6 +184,7 @@ func startServedHost(log *lockdtest.Log, name string, logger *slog.Logger, mount
 	if err != nil {
 		return nil, err
 	}
+
 	s := &servedHost{member: log.Member()}
 	s.config = lockd.Config{
 		Name: name, Log: s.member, Logger: logger, SessionTTL: ttl, OpTimeout: opTimeout,
@@ -182,11 +193,13 @@ func startServedHost(log *lockdtest.Log, name string, logger *slog.Logger, mount
 	s.host = lockd.New(s.config)
 	s.member.Attach(s.host)
 	shared := fs.NewHostMounts(s.host)
+
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	if err := s.host.Start(ctx); err != nil {
 		return s, err
 	}
+
 	for _, mount := range mounts {
 		name, point, _ := strings.Cut(mount, ":")
 		view, ok := fs.ParseMountView(name)
@@ -206,7 +219,7 @@ func startServedHost(log *lockdtest.Log, name string, logger *slog.Logger, mount
 	return s, nil
 }
 
-// durationOf returns a time from the environment, or 0.
+// durationOf parses the named environment variable as a duration. It returns 0 if it is unset.
 func durationOf(name string) (time.Duration, error) {
 	text := os.Getenv(name)
 	if text == "" {
@@ -215,7 +228,7 @@ func durationOf(name string) (time.Duration, error) {
 	return time.ParseDuration(text)
 }
 
-// runCommand carries out a command of the test.
+// runCommand executes a command that the test sent on standard input.
 func (s *servedHost) runCommand(command string) error {
 	switch command {
 	case disconnectLog, reconnectLog:
@@ -239,8 +252,8 @@ func (s *servedHost) runCommand(command string) error {
 	return nil
 }
 
-// close unmounts and stops the host. A host that is disconnected from its log cannot end its
-// session, which is no fault.
+// close unmounts the host's mounts and stops the host. Errors are only logged, because a host that
+// is disconnected from the log is expected to fail to close its session.
 func (s *servedHost) close(logger *slog.Logger) {
 	for _, m := range s.mounts {
 		if err := m.Close(); err != nil {
@@ -252,9 +265,9 @@ func (s *servedHost) close(logger *slog.Logger) {
 	}
 }
 
-// fakeClusterOptions gives a mount what package cluster provides in the lockfs program: the
-// sessions as the list of hosts, the state as the snapshot, and a control command that returns its
-// own text.
+// fakeClusterOptions fills in the mount options that package cluster provides in the real daemon.
+// The host list comes from the sessions, the snapshot is the serialized state, and control commands
+// are echoed back.
 func fakeClusterOptions(o fs.Options) fs.Options {
 	o.Hosts = func() (hosts []fs.HostStatus) {
 		for s := range o.Host.View().Sessions() {

@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// StartShort is Start for a daemon whose log can be disconnected, and whose session ends ttl after
-// that.
+// StartShort starts a single host with an in-memory log and the given session TTL. A test can make
+// the session expire by calling DisconnectLog.
 func StartShort(t testing.TB, ttl time.Duration, views ...string) *Daemon {
 	t.Helper()
 	return StartHosts(t, 1, ttl, views...)[0]
 }
 
-// StartHosts starts one process that serves several hosts of one cluster. They share a log in
-// memory, and each host has mounts of its own. A host's session ends when the log has received
-// nothing from the host for ttl.
+// StartHosts starts one process that serves a cluster of n hosts. The hosts share an in-memory log,
+// and each has its own mounts. A host's session expires when the log has received nothing from it
+// for ttl.
 func StartHosts(t testing.TB, n int, ttl time.Duration, views ...string) []*Daemon {
 	t.Helper()
 	d := Prepare(t, Options{Views: views})
@@ -32,48 +32,47 @@ func StartHosts(t testing.TB, n int, ttl time.Duration, views ...string) []*Daem
 	return append([]*Daemon{d}, d.otherHosts...)
 }
 
-// DisconnectLog cuts the host off from its log: nothing that the host proposes is committed, and it
+// DisconnectLog partitions the host from the in-memory log: its proposals are not committed, and it
 // receives no entries.
 func (d *Daemon) DisconnectLog() {
 	d.t.Helper()
 	d.sendCommand(disconnectLog)
 }
 
-// ReconnectLog ends a DisconnectLog.
+// ReconnectLog heals the partition created by DisconnectLog.
 func (d *Daemon) ReconnectLog() {
 	d.t.Helper()
 	d.sendCommand(reconnectLog)
 }
 
-// HoldLog holds back the entries that the host would receive. What the host proposes is still
-// committed.
+// HoldLog pauses the delivery of log entries to the host. Its own proposals are still committed.
 func (d *Daemon) HoldLog() {
 	d.t.Helper()
 	d.sendCommand(holdLog)
 }
 
-// RestoreLog ends a HoldLog. The host gets a snapshot of the state instead of the entries that were
-// held back.
+// RestoreLog resumes delivery after HoldLog. The host receives a snapshot of the state instead of
+// the entries that it missed.
 func (d *Daemon) RestoreLog() {
 	d.t.Helper()
 	d.sendCommand(restoreLog)
 }
 
-// RaiseLevel gives the cluster of a host of StartHosts the newest format level.
+// RaiseLevel raises a cluster started by StartHosts to the newest format level.
 func (d *Daemon) RaiseLevel() {
 	d.t.Helper()
 	d.sendCommand(raiseLevel)
 }
 
-// SuspendMounts suspends the mounts of a host of StartHosts. The host goes on with the log until
-// TakeOver does the rest.
+// SuspendMounts performs the first step of a reload on a host started by StartHosts: it suspends
+// the mounts. The host keeps applying the log until TakeOver completes the reload.
 func (d *Daemon) SuspendMounts() {
 	d.t.Helper()
 	d.sendCommand(suspendMounts)
 }
 
-// TakeOver replaces the host and its mounts by others, as the start of another version of the
-// program does. Programs go on.
+// TakeOver reloads the daemon, replacing its host and mounts as an upgrade would. Programs that use
+// the mounts keep running.
 func (d *Daemon) TakeOver() {
 	if !d.isTestBinary {
 		d.takeOverProgram()
@@ -83,8 +82,7 @@ func (d *Daemon) TakeOver() {
 	d.sendCommand(takeOver)
 }
 
-// sendCommand sends the daemon a command for this host and waits until the daemon has carried it
-// out.
+// sendCommand sends the in-memory daemon a command for this host and waits for it to complete.
 func (d *Daemon) sendCommand(command string) {
 	d.t.Helper()
 	if _, err := fmt.Fprintln(d.stdin, command, d.hostNumber); err != nil {

@@ -15,10 +15,10 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// takeOverTimeout is how long the requests of programs may take that have begun before a take-over.
+// takeOverTimeout is how long each suspension step of a reload waits for work in progress.
 var takeOverTimeout = 10 * time.Second * timeScale
 
-// suspendMounts is the first step of a take-over. The host still applies entries afterwards.
+// suspendMounts is the first step of a reload. The host keeps applying log entries afterwards.
 func (s *servedHost) suspendMounts() error {
 	if s.isSuspended {
 		return nil
@@ -30,13 +30,14 @@ func (s *servedHost) suspendMounts() error {
 	return err
 }
 
-// takeOver replaces the host and its mounts by others in the same process. All that goes over is
-// encoded in between, as for another process.
+// takeOver simulates a reload within one process, replacing the host and its mounts with new ones.
+// The handover is encoded and decoded on the way, as it would be between two processes.
 func (s *servedHost) takeOver() (err error) {
 	if err := s.suspendMounts(); err != nil {
 		return err
 	}
 	s.isSuspended = false
+
 	ctx, cancel := context.WithTimeout(context.Background(), takeOverTimeout)
 	defer cancel()
 	defer func() {
@@ -52,6 +53,8 @@ func (s *servedHost) takeOver() (err error) {
 			s.host.Resume()
 		}
 	}()
+
+	// Import the handover into the new host. If that fails, the old host and mounts resume.
 	config := s.config
 	config.IsReload = true
 	next := lockd.New(config)
@@ -69,6 +72,8 @@ func (s *servedHost) takeOver() (err error) {
 			return err
 		}
 	}
+
+	// Nothing can fail from here on, so switch to the new host.
 	next.FinishImport()
 	s.member.Replace(next)
 	var caughtUp sync.WaitGroup
@@ -80,6 +85,7 @@ func (s *servedHost) takeOver() (err error) {
 	for _, m := range mounts {
 		m.Serve(caughtUp.Done)
 	}
+
 	caughtUp.Wait()
 	next.FinishReload()
 	next.StartProposing()
@@ -101,7 +107,7 @@ func takeOverMount(m *fs.Mounted, o fs.Options) (*fs.Mounted, error) {
 	return fs.Import(fs.MountOptions{Options: fakeClusterOptions(o)}, h, device)
 }
 
-// reencode returns what the next daemon decodes.
+// reencode returns v after a round trip through gob, which is what a new daemon would receive.
 func reencode[T any](v T) (result T, err error) {
 	var b bytes.Buffer
 	if err := errors.Join(gob.NewEncoder(&b).Encode(v), gob.NewDecoder(&b).Decode(&result)); err != nil {

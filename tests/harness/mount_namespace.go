@@ -14,19 +14,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// namespaceEnv is set in a mount namespace that EnterMountNamespace created.
+// namespaceEnv is set for processes in a mount namespace that the harness created.
 const (
 	namespaceEnv   = "LOCKFS_TEST_OWN_MOUNTS"
-	namespaceIsNew = "new" // in the first process there
-	namespaceIsSet = "1"   // in its child processes
+	namespaceIsNew = "new" // its value in the namespace's first test process
+	namespaceIsSet = "1"   // its value in that process's children
 )
 
-// EnterMountNamespace runs this test binary again in a new mount namespace and exits with its exit
-// code. In the new namespace it returns at once.
+// EnterMountNamespace re-executes the test binary in a new mount namespace and exits with its exit
+// code. In the re-executed process, it returns.
 //
-// So no other process can have copies of the test's mounts: every new mount namespace on the
-// machine gets copies of all mounts of the namespace that it is created from. Without the
-// permission to create a namespace the function just returns; then there are no mounts either.
+// This keeps other processes from holding copies of the test's mounts, since every new mount
+// namespace copies all mounts of its parent. Without permission to create a namespace, the function
+// simply returns, because the tests cannot mount anything either.
 func EnterMountNamespace() {
 	switch own := os.Getenv(namespaceEnv); {
 	case own == namespaceIsNew:
@@ -38,15 +38,17 @@ func EnterMountNamespace() {
 	case own != "", os.Geteuid() != 0:
 		return
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		exitWith(err)
 	}
-	runtime.LockOSThread() // the child gets Pdeathsig when the thread that started it ends
+	runtime.LockOSThread() // Pdeathsig fires when the thread that started the child exits
 	cmd := exec.Command(self, os.Args[1:]...)
 	cmd.Env = append(os.Environ(), namespaceEnv+"="+namespaceIsNew)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
+
 	var exited *exec.ExitError
 	switch err := cmd.Run(); {
 	case err == nil:
@@ -56,8 +58,9 @@ func EnterMountNamespace() {
 	}
 }
 
-// UseOwnSharedMemory puts a small file system on /dev/shm until the end of the test, so that
-// FillSharedMemory harms no other program. It needs EnterMountNamespace, and no parallel tests.
+// UseOwnSharedMemory mounts a small tmpfs on /dev/shm until the end of the test, so that
+// FillSharedMemory affects no other program. It requires EnterMountNamespace, and must not be used
+// while parallel tests run.
 func UseOwnSharedMemory(t testing.TB) {
 	if os.Getenv(namespaceEnv) == "" {
 		t.Skip("needs root, for a mount namespace of its own")
@@ -65,13 +68,13 @@ func UseOwnSharedMemory(t testing.TB) {
 	if err := unix.Mount("own", "/dev/shm", "tmpfs", 0, fmt.Sprint("size=", sharedMemorySize)); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = unix.Unmount("/dev/shm", unix.MNT_DETACH) }) // the namespace ends anyway
+	t.Cleanup(func() { _ = unix.Unmount("/dev/shm", unix.MNT_DETACH) }) // the namespace is discarded anyway
 }
 
 const sharedMemorySize = 1 << 20
 
-// FillSharedMemory keeps the /dev/shm of UseOwnSharedMemory full while a function runs, even if
-// files are removed there.
+// FillSharedMemory calls during while the /dev/shm mounted by UseOwnSharedMemory is full. It holds
+// the existing files open, so that removing them frees no space.
 func FillSharedMemory(t testing.TB, during func()) {
 	const filler = "/dev/shm/filler"
 	defer os.Remove(filler)
@@ -92,8 +95,8 @@ func exitWith(err error) {
 	os.Exit(1)
 }
 
-// unmountCopies unmounts, in this namespace, the copies of mounts that daemons elsewhere serve. The
-// copies would outlive these daemons.
+// unmountCopies unmounts this namespace's copies of lockfs mounts that belong to unrelated daemons.
+// Otherwise the copies would outlive those daemons.
 func unmountCopies() {
 	mounts, err := os.ReadFile("/proc/self/mounts")
 	if err != nil {
@@ -101,7 +104,7 @@ func unmountCopies() {
 	}
 	for line := range strings.Lines(string(mounts)) {
 		if f := strings.Fields(line); f[2] == "fuse.lockfs" {
-			_ = unix.Unmount(f[1], unix.MNT_DETACH) // the mount may have gone with its daemon
+			_ = unix.Unmount(f[1], unix.MNT_DETACH) // its daemon may have unmounted it already
 		}
 	}
 }

@@ -9,19 +9,19 @@ import (
 	"time"
 )
 
-// Network is a virtual network: a bridge, and for each host a network namespace with a link to the
-// bridge. Only the network is separate: the mounts of a daemon in such a namespace are visible to
+// Network is a virtual network: a bridge, and one network namespace per host with a link to the
+// bridge. Only networking is isolated, so the mounts of a daemon in such a namespace are visible to
 // the whole test.
 //
-// A namespace exists as long as its process, which ends with the test. It has no name that could be
-// left behind.
+// The namespaces are anonymous, so they cannot be left behind. Each is kept alive by a process that
+// exits when the test ends.
 type Network struct {
 	t         testing.TB
-	bridgePID int   // process of the bridge's namespace
-	hostPIDs  []int // processes of the hosts' namespaces
+	bridgePID int   // process that keeps the bridge's namespace alive
+	hostPIDs  []int // processes that keep the hosts' namespaces alive
 }
 
-// NewNetwork creates a network for a number of hosts. It disappears at the end of the test.
+// NewNetwork creates a network for the given number of hosts. It is removed at the end of the test.
 func NewNetwork(t testing.TB, hosts int) *Network {
 	t.Helper()
 	n := &Network{t: t, bridgePID: startNetworkNamespace(t)}
@@ -55,6 +55,7 @@ func startNetworkNamespace(t testing.TB) (pid int) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -64,6 +65,7 @@ func startNetworkNamespace(t testing.TB) (pid int) {
 			t.Errorf("the process of a network namespace: %v", err)
 		}
 	})
+
 	if _, err := stdout.Read(make([]byte, 16)); err != nil {
 		t.Fatalf("cannot create a network namespace: %v", err)
 	}
@@ -80,26 +82,26 @@ func inNamespace(pid int) []string {
 // Address returns the IP address of a host.
 func (n *Network) Address(host int) string { return fmt.Sprintf("10.77.0.%d", host+1) }
 
-// CutLink takes the link of a host down.
+// CutLink partitions a host by taking its link down.
 func (n *Network) CutLink(host int) {
 	n.t.Helper()
 	n.runIP(n.bridgePID, "link set "+linkName(host)+" down")
 }
 
-// RestoreLink ends a CutLink.
+// RestoreLink brings a host's link back up after CutLink.
 func (n *Network) RestoreLink(host int) {
 	n.t.Helper()
 	n.runIP(n.bridgePID, "link set "+linkName(host)+" up")
 }
 
-// CutPort drops the packets that the other hosts send to a TCP port of a host. Connections of this
-// host to the same port of the others still work.
+// CutPort drops the packets that other hosts send to the given TCP port of host. That host can
+// still connect to the same port on the other hosts.
 func (n *Network) CutPort(host, port int) {
 	n.t.Helper()
 	n.changePortRules("add", host, port)
 }
 
-// RestorePort ends a CutPort.
+// RestorePort undoes CutPort.
 func (n *Network) RestorePort(host, port int) {
 	n.t.Helper()
 	n.changePortRules("del", host, port)
@@ -114,20 +116,20 @@ func (n *Network) changePortRules(verb string, host, port int) {
 	}
 }
 
-// LimitRate limits what the other hosts can send to a host, in kilobits a second. The other
-// direction is not limited.
+// LimitRate limits a host's inbound bandwidth, in kilobits per second. Outbound traffic is not
+// limited.
 func (n *Network) LimitRate(host, kilobits int) {
 	n.t.Helper()
 	n.run(n.bridgePID, fmt.Sprintf("tc qdisc replace dev %s root tbf rate %dkbit burst 16kb latency 400ms", linkName(host), kilobits))
 }
 
-// runIP runs ip(8) in the namespace of a process.
+// runIP runs ip(8) in the network namespace of process pid.
 func (n *Network) runIP(pid int, args string) {
 	n.t.Helper()
 	n.run(pid, "ip "+args)
 }
 
-// run runs a command, whose words are separated by blanks, in the namespace of a process.
+// run splits command at white space and runs it in the network namespace of process pid.
 func (n *Network) run(pid int, command string) {
 	n.t.Helper()
 	args := append(inNamespace(pid), strings.Fields(command)...)

@@ -9,10 +9,11 @@ import (
 // pidNamespaceEnv is set in a PID namespace that EnterPIDNamespace created.
 const pidNamespaceEnv = "LOCKFS_TEST_OWN_PIDS"
 
-// EnterPIDNamespace replaces this test binary by one in new PID and mount namespaces, where it
-// returns at once. So a fault in code that kills reaches no other process of the machine, and no
-// process outlives the tests. A shell is PID 1, and reaps the orphans. Without root the function
-// just returns; then there are no mounts either.
+// EnterPIDNamespace re-executes the test binary in new PID and mount namespaces. In the re-executed
+// process, it returns. This ensures that a bug in code that kills processes cannot affect the rest
+// of the machine, and that no process outlives the tests. A shell runs as PID 1 and reaps orphans.
+//
+// Without root, the function simply returns, because the tests cannot mount anything either.
 func EnterPIDNamespace() {
 	if os.Getenv(pidNamespaceEnv) != "" || os.Geteuid() != 0 {
 		EnterMountNamespace()

@@ -7,13 +7,15 @@ import (
 	"time"
 )
 
-// RunScript runs a script in a new bash, with the environment of a Shell. After the limit it kills
-// the daemon and fails the test. A limit of 0 is the one for all commands.
+// RunScript runs script in a new bash process that has the same environment as a Shell. If the
+// script takes longer than limit, RunScript kills the daemon and fails the test. A limit of 0
+// selects the default command timeout.
 func (d *Daemon) RunScript(t testing.TB, script string, limit time.Duration) Result {
 	t.Helper()
 	if limit == 0 {
 		limit = commandTimeout
 	}
+
 	cmd := exec.Command("bash", "--norc", "--noprofile", "-c", script)
 	cmd.Env = d.shellEnv()
 	cmd.Dir = "/"
@@ -24,6 +26,7 @@ func (d *Daemon) RunScript(t testing.TB, script string, limit time.Duration) Res
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	exited := make(chan struct{})
 	go func() {
 		_ = cmd.Wait() // the exit code is in ProcessState
@@ -32,9 +35,10 @@ func (d *Daemon) RunScript(t testing.TB, script string, limit time.Duration) Res
 	select {
 	case <-exited:
 	case <-time.After(limit):
-		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // it may have ended meanwhile
+		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // it may have just exited
 		d.failHung(script + "\n" + out.String())
 	}
+
 	code := cmd.ProcessState.ExitCode()
 	if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signaled() {
 		code = 128 + int(status.Signal())
@@ -42,7 +46,7 @@ func (d *Daemon) RunScript(t testing.TB, script string, limit time.Duration) Res
 	return Result{out.String(), code}
 }
 
-// MustRunScript runs a script, which must exit with 0, and returns its output.
+// MustRunScript runs script and returns its output. It fails the test on a nonzero exit code.
 func (d *Daemon) MustRunScript(t testing.TB, script string) string {
 	t.Helper()
 	r := d.RunScript(t, script, 0)

@@ -15,29 +15,30 @@ import (
 	"time"
 )
 
-// Result is the end of a command.
+// Result is the outcome of a finished command.
 type Result struct {
 	Out  string // standard output and error
-	Code int    // exit code; 128+N if signal N ended the command
+	Code int    // exit code; 128+N if signal N killed the command
 }
 
-// Shell is a bash that keeps its open descriptors and variables from one command to the next. Its
-// environment has
+// Shell is a long-running bash process, which keeps its open descriptors and variables from one
+// command to the next. Its environment includes:
 //
-//	$M $P $D  the mount points of the views lock, posix and dlmfs
-//	$T        the directory that has them all
-//	$BIN      the lockfs program, if that is under test
-//	$C        starts a client program: $C NAME ARGUMENT…, see Main
+//	$M $P $D  the mount points of the lock, posix and dlmfs views
+//	$T        the directory that contains the mount points
+//	$BIN      the lockfs binary under test, if any
+//	$C        runs a client program: $C NAME ARGUMENT… (see Main)
 type Shell struct {
 	daemon       *Daemon
 	t            testing.TB
 	cmd          *exec.Cmd
 	stdin        io.WriteCloser
-	lines        chan string // of the output
+	lines        chan string // output lines
 	commandCount int
 }
 
-// Pending is a command that was started. It may be waiting for a lock.
+// Pending is a shell command that has been started and may still be running, for example because it
+// is waiting for a lock.
 type Pending struct {
 	shell   *Shell
 	command string
@@ -47,7 +48,8 @@ type Pending struct {
 // Shell starts a shell. It is killed at the end of the test.
 func (d *Daemon) Shell(t testing.TB) *Shell { return d.ShellAs(t, "") }
 
-// ShellAs starts a shell of another user with su(1). An empty name is the user of the test.
+// ShellAs starts a shell as the given user, using su(1). If user is empty, the shell runs as the
+// current user.
 func (d *Daemon) ShellAs(t testing.TB, user string) *Shell {
 	t.Helper()
 	s := &Shell{daemon: d, t: t, lines: make(chan string, 1024)}
@@ -58,6 +60,7 @@ func (d *Daemon) ShellAs(t testing.TB, user string) *Shell {
 	s.cmd.Env = d.shellEnv()
 	s.cmd.Dir = "/"
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+
 	var err error
 	if s.stdin, err = s.cmd.StdinPipe(); err != nil {
 		t.Fatal(err)
@@ -67,6 +70,7 @@ func (d *Daemon) ShellAs(t testing.TB, user string) *Shell {
 		t.Fatal(err)
 	}
 	s.cmd.Stdout, s.cmd.Stderr = w, w
+
 	if err := s.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -76,8 +80,8 @@ func (d *Daemon) ShellAs(t testing.TB, user string) *Shell {
 	return s
 }
 
-// readOutput passes the lines of the output on, until the shell and all its children have closed
-// it.
+// readOutput sends each line of output to s.lines, until the shell and all its children have closed
+// the pipe.
 func (s *Shell) readOutput(r io.ReadCloser) {
 	defer close(s.lines)
 	defer r.Close()
@@ -93,8 +97,8 @@ func (s *Shell) readOutput(r io.ReadCloser) {
 	}
 }
 
-// shellEnv returns the environment of the daemon's shells, see Shell. The clients get no signals
-// from their runtime, which would interrupt system calls.
+// shellEnv returns the environment described at Shell. It disables asynchronous preemption in
+// client programs, because the Go runtime's signals would interrupt their system calls.
 func (d *Daemon) shellEnv() []string {
 	d.t.Helper()
 	self, err := os.Executable()
@@ -105,10 +109,9 @@ func (d *Daemon) shellEnv() []string {
 		"C=env GODEBUG=asyncpreemptoff=1 "+self+" client", "LC_ALL=C")
 }
 
-// PID returns the process ID of the shell.
 func (s *Shell) PID() int { return s.cmd.Process.Pid }
 
-// Start runs a command in the shell and returns at once.
+// Start starts a command in the shell without waiting for it to finish.
 func (s *Shell) Start(command string) *Pending {
 	s.t.Helper()
 	s.commandCount++
@@ -117,13 +120,15 @@ func (s *Shell) Start(command string) *Pending {
 	if _, err := fmt.Fprintf(s.stdin, "%s\necho \"%s $?\"\n", command, mark); err != nil {
 		s.t.Fatalf("shell: %v", err)
 	}
+
+	// The command's output ends at the marker, which is followed by its exit code.
 	lastLine := regexp.MustCompile(`^(.*)` + mark + ` (\d+)\n$`)
 	go func() {
 		var out strings.Builder
 		for line := range s.lines {
 			if m := lastLine.FindStringSubmatch(line); m != nil {
 				out.WriteString(m[1])
-				code, _ := strconv.Atoi(m[2]) // digits, by the expression
+				code, _ := strconv.Atoi(m[2]) // the pattern matches only digits
 				p.result <- Result{out.String(), code}
 				return
 			}
@@ -134,19 +139,20 @@ func (s *Shell) Start(command string) *Pending {
 	return p
 }
 
-// Run runs a command and waits for its end.
+// Run runs a command and waits for it to finish.
 func (s *Shell) Run(command string) Result {
 	s.t.Helper()
 	return s.Start(command).Wait()
 }
 
-// MustRun runs a command, which must exit with 0, and returns its output.
+// MustRun runs a command and returns its output. It fails the test on a nonzero exit code.
 func (s *Shell) MustRun(command string) string {
 	s.t.Helper()
 	return s.MustExit(0, command)
 }
 
-// MustExit runs a command, which must exit with this code, and returns its output.
+// MustExit runs a command and returns its output. It fails the test unless the command exits with
+// the given code.
 func (s *Shell) MustExit(code int, command string) string {
 	s.t.Helper()
 	r := s.Run(command)
@@ -156,8 +162,8 @@ func (s *Shell) MustExit(code int, command string) string {
 	return r.Out
 }
 
-// WaitUntil runs a command again and again until it exits with 0. So a test waits until this host
-// knows of a change on another one.
+// WaitUntil runs the shell command condition repeatedly until it succeeds. Tests use it to wait
+// until this host sees a change that was made on another host.
 func (s *Shell) WaitUntil(condition string) {
 	s.t.Helper()
 	s.MustRun("until " + condition + "; do sleep 0.02; done")
@@ -165,11 +171,11 @@ func (s *Shell) WaitUntil(condition string) {
 
 // Kill kills the shell and its children with SIGKILL.
 func (s *Shell) Kill() {
-	_ = syscall.Kill(-s.cmd.Process.Pid, syscall.SIGKILL) // the group may have ended
+	_ = syscall.Kill(-s.cmd.Process.Pid, syscall.SIGKILL) // the group may have exited already
 	_ = s.stdin.Close()
 	exited := make(chan struct{})
 	go func() {
-		_ = s.cmd.Wait() // killed, which is an error
+		_ = s.cmd.Wait() // always an error, since it was killed
 		close(exited)
 	}()
 	select {
@@ -179,20 +185,21 @@ func (s *Shell) Kill() {
 	}
 }
 
-// Wait waits for the end of the command.
+// Wait waits for the command to finish. After the default command timeout, it kills the daemon and
+// fails the test.
 func (p *Pending) Wait() Result {
 	p.shell.t.Helper()
 	return p.waitUnscaled(commandTimeout)
 }
 
-// WaitWithin is Wait with another limit. The limit is longer on an emulated machine.
+// WaitWithin is like Wait, but with the given timeout, which is scaled up on emulated machines.
 func (p *Pending) WaitWithin(limit time.Duration) Result {
 	p.shell.t.Helper()
 	return p.waitUnscaled(limit * timeScale)
 }
 
-// waitUnscaled waits for the end of the command. After the limit it kills the daemon and fails the
-// test.
+// waitUnscaled waits for the command to finish. If that takes longer than limit, it kills the
+// daemon and fails the test.
 func (p *Pending) waitUnscaled(limit time.Duration) Result {
 	p.shell.t.Helper()
 	select {
@@ -204,8 +211,8 @@ func (p *Pending) waitUnscaled(limit time.Duration) Result {
 	}
 }
 
-// WaitSoon waits for the end of the command. The test fails if the command took so long that it may
-// have waited for the end of a session.
+// WaitSoon waits for the command to finish, and fails the test if it took so long that it may have
+// been waiting for a session to expire.
 func (p *Pending) WaitSoon() Result {
 	p.shell.t.Helper()
 	begin := time.Now()
@@ -216,7 +223,7 @@ func (p *Pending) WaitSoon() Result {
 	return r
 }
 
-// MustWait fails the test if the command ends within this time.
+// MustWait fails the test if the command finishes within the given duration.
 func (p *Pending) MustWait(duration time.Duration) {
 	p.shell.t.Helper()
 	select {
@@ -226,8 +233,7 @@ func (p *Pending) MustWait(duration time.Duration) {
 	}
 }
 
-// WaitFirst waits until one of several commands ends. It returns the index of this command and its
-// result.
+// WaitFirst waits until one of the commands finishes, and returns its index and result.
 func WaitFirst(all ...*Pending) (i int, r Result) {
 	shell := all[0].shell
 	shell.t.Helper()

@@ -7,39 +7,40 @@ import (
 	"time"
 )
 
-// These limits end a wait that would never end by itself. They are far above what a busy machine
-// with a slow disk needs.
+// These timeouts exist only to detect hangs. They are far longer than even a busy machine with a
+// slow disk needs.
 var (
 	startTimeout   = 3 * time.Minute * timeScale  // for a daemon to become ready
-	commandTimeout = 3 * time.Minute * timeScale  // for a command of a shell
+	commandTimeout = 3 * time.Minute * timeScale  // for a shell command to finish
 	stopTimeout    = 60 * time.Second * timeScale // for a daemon to exit
-	// for a cluster to form, to elect a leader or to take a host back
+	// for a cluster to form, elect a leader or readmit a host
 	clusterTimeout = 3 * time.Minute * timeScale
 )
 
-// LongTTL is the time to live of a session that must not end, also on a busy machine.
+// LongTTL is a session TTL that is long enough not to expire by accident, even on a busy machine.
 const LongTTL = time.Minute
 
-// UseLongSessions makes LongTTL the default of the daemons that this process starts.
+// UseLongSessions makes LongTTL the default session TTL of the daemons that this process starts.
 func UseLongSessions() {
 	if err := os.Setenv("LOCKFS_SESSION_TTL", LongTTL.String()); err != nil {
 		exitWith(err)
 	}
 }
 
-// soonLimit is shorter than the sessions of the tests that use it: a command that ends within it did
-// not wait for the end of a session.
+// soonLimit is the time limit of WaitSoon. It is shorter than the session TTL of the tests that use
+// it, so a command that finishes in time cannot have waited for a session to expire.
 var soonLimit = 20 * time.Second * timeScale
 
-// timeScale multiplies the limits of this file. LOCKFS_TEST_PATIENCE sets it on emulated machines, which are
-// many times slower.
+// timeScale is the factor by which the harness's timeouts are multiplied. It is 1 unless
+// LOCKFS_TEST_PATIENCE is set, as it is on emulated machines, which are many times slower.
 var timeScale = func() time.Duration {
 	n, _ := strconv.Atoi(os.Getenv("LOCKFS_TEST_PATIENCE")) // 0 if it is not set
 	return time.Duration(max(n, 1))
 }()
 
-// Rounds returns how many times a test repeats random events: n times, LOCKFS_CHAOS times as often
-// (make chaos), half as often with -short, and still less often on an emulated machine.
+// Rounds returns the number of iterations for a randomized test whose default is n. The number is
+// multiplied by LOCKFS_CHAOS (make chaos), halved by -short, and reduced further on emulated
+// machines, but is never less than min(n, 10).
 func Rounds(n int) int {
 	factor, _ := strconv.Atoi(os.Getenv("LOCKFS_CHAOS")) // 0 if it is not set
 	divisor := int(timeScale)
@@ -49,8 +50,8 @@ func Rounds(n int) int {
 	return max(n*max(factor, 1)/divisor, min(n, 10))
 }
 
-// WaitUntil calls try every 50 ms until it returns true. After the limit it fails the test with the
-// description of the condition and with the state that try returned last.
+// WaitUntil calls try every 50 ms until it returns true. If limit expires first, it fails the test
+// with a message that contains condition and the last state that try returned.
 func WaitUntil(t testing.TB, limit time.Duration, condition string, try func() (state string, ok bool)) {
 	t.Helper()
 	for end := time.Now().Add(limit); ; time.Sleep(50 * time.Millisecond) {

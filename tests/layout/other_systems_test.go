@@ -19,7 +19,7 @@ import (
 )
 
 // TestClientHasTheSameAPIEverywhere checks that fs/client compiles for macOS and Windows, and that
-// an application finds everything there that it can use on Linux.
+// it exports everything there that it exports on Linux.
 func TestClientHasTheSameAPIEverywhere(t *testing.T) {
 	want := clientAPI(t, "linux")
 	if len(want) < 50 {
@@ -61,14 +61,15 @@ type importerFunc func(path string) (*types.Package, error)
 
 func (f importerFunc) Import(path string) (*types.Package, error) { return f(path) }
 
-// typeCheck checks a package and its dependencies for an operating system. That is much faster
-// than go build, which would compile the standard library for it.
+// typeCheck type-checks a package and its dependencies for the given GOOS. This is much faster than
+// go build, which would have to cross-compile the standard library.
 func typeCheck(t *testing.T, path, system string) *types.Package {
 	t.Helper()
 	list := exec.Command("go", "list", "-deps", "-json=ImportPath,ImportMap,Dir,GoFiles,Standard", path)
 	list.Env, list.Stderr = append(os.Environ(), "GOOS="+system, "GOARCH=arm64", "CGO_ENABLED=0"), t.Output()
 	listing, err := list.Output()
 	fixture.Must(t, err)
+
 	positions, checked := token.NewFileSet(), map[string]*types.Package{"unsafe": types.Unsafe}
 	for decoder := json.NewDecoder(bytes.NewReader(listing)); decoder.More(); {
 		var p struct {
@@ -80,12 +81,14 @@ func typeCheck(t *testing.T, path, system string) *types.Package {
 		if fixture.Must(t, decoder.Decode(&p)); p.ImportPath == "unsafe" {
 			continue
 		}
+
 		var files []*ast.File
 		for _, name := range p.GoFiles {
 			file, err := parser.ParseFile(positions, filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
 			fixture.Must(t, err)
 			files = append(files, file)
 		}
+
 		config := types.Config{IgnoreFuncBodies: p.Standard, Importer: importerFunc(func(path string) (*types.Package, error) {
 			return checked[cmp.Or(p.ImportMap[path], path)], nil
 		})}

@@ -1,8 +1,8 @@
-// Package loopaddr reserves loopback addresses for the hosts of a test. No two test processes get
-// the same address, however many run at the same time.
+// Package loopaddr reserves loopback addresses for the hosts of a test. Concurrent test processes
+// never get the same address.
 //
-// So a host can listen on a fixed port, and on the same port after a restart. A port chosen by the
-// kernel could meanwhile be taken by another process, or by the local end of a connection.
+// This lets a host listen on a fixed port and reuse it after a restart. A port chosen by the kernel
+// could be taken in the meantime by another process, or by the local end of a connection.
 package loopaddr
 
 import (
@@ -14,24 +14,26 @@ import (
 	"syscall"
 )
 
-// Ports for a host to listen on. The kernel itself chooses no port below 32768.
+// Fixed ports for a host to listen on. By default, the kernel assigns no ephemeral ports below
+// 32768.
 const (
-	Port       = 7420 // for the other hosts' connections
+	Port       = 7420 // for connections from other hosts
 	GossipPort = 7421
 )
 
-// reservationPort is open on address .254 of a reserved network until the process that reserved it
-// ends.
+// reservationPort marks a network as reserved: its owner listens on this port at address .254 until
+// the process exits.
 const reservationPort = 7400
 
 var (
 	mu sync.Mutex
-	// referenced here, so that the garbage collector does not close them
+	// reservations keeps the listeners reachable, so that the garbage collector does not close
+	// them.
 	reservations []net.Listener
 )
 
-// ReserveNet reserves a network and returns its first three bytes, such as "127.181.7". The
-// addresses .1 to .253 belong to the caller until its process ends.
+// ReserveNet reserves a /24 loopback network and returns its first three octets, such as
+// "127.181.7". The caller owns the addresses .1 to .253 until its process exits.
 func ReserveNet() string {
 	mu.Lock()
 	defer mu.Unlock()

@@ -1,6 +1,6 @@
-// Package released builds released versions of lockfs, for tests that run them beside the present
-// one. The sources come from the git history of this checkout and the libraries are those of the
-// present version, so the build needs no network.
+// Package released builds past releases of lockfs, for tests that run them alongside the current
+// version. The sources come from this checkout's git history and are built against the current
+// dependencies, so no network access is needed.
 package released
 
 import (
@@ -19,7 +19,7 @@ import (
 // A Version is a release that hosts in a cluster may still run.
 type Version struct {
 	Name   string
-	Level  uint32 // the newest format level that it reads
+	Level  uint32 // newest format level that the release supports
 	commit string
 }
 
@@ -32,20 +32,20 @@ var (
 	V05 = Version{Name: "0.5", Level: 4, commit: "245904e47c793e033d9377ac04b28e32c9c4de81"}
 	V06 = Version{Name: "0.6", Level: 5, commit: "aa91b6bde01d48a64b10196aa298e08ac41adf94"}
 
-	All  = []Version{V01, V02, V03, V04, V05, V06} // the oldest first
+	All  = []Version{V01, V02, V03, V04, V05, V06} // oldest first
 	Last = All[len(All)-1]
 )
 
-// BuildProgram builds the program lockfs and returns its path, which is valid until the end of the
-// test.
+// BuildProgram builds the release's lockfs binary and returns its path, which is valid until the
+// end of the test.
 func (v Version) BuildProgram(t testing.TB) string {
 	t.Helper()
 	return buildOnce(v.Name, func() string { return build(t, v.sources(t), "./cmd/lockfs") })
 }
 
-// BuildMain builds a main package from files of the present version, with the packages of the
-// released one. Each edit changes a source file of that version first. It returns the path of the
-// program, which is removed at the end of the test.
+// BuildMain builds files, a main package from the current tree, against the release's packages. The
+// edits are applied to the release's sources first. It returns the path of the binary, which is
+// removed at the end of the test.
 func (v Version) BuildMain(t testing.TB, files []string, edits ...Edit) string {
 	t.Helper()
 	dir := v.sources(t)
@@ -58,8 +58,9 @@ func (v Version) BuildMain(t testing.TB, files []string, edits ...Edit) string {
 	return build(t, dir, ".")
 }
 
-// Checkout writes the files of the release that match the patterns of git to a new directory, and
-// returns it. It skips the test in a checkout without that history.
+// Checkout extracts the release's files that match the given git pathspecs into a temporary
+// directory, and returns that directory. It skips the test if the release's commit is missing, as
+// in a shallow clone.
 func (v Version) Checkout(t testing.TB, patterns ...string) string {
 	t.Helper()
 	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), t.TempDir()
@@ -73,7 +74,7 @@ func (v Version) Checkout(t testing.TB, patterns ...string) string {
 	return dir
 }
 
-// An Edit replaces a text that a file has once.
+// An Edit replaces the text Old with New in a source file. Old must occur there exactly once.
 type Edit struct{ File, Old, New string }
 
 func (e Edit) apply(t testing.TB, dir string) {
@@ -88,15 +89,16 @@ func (e Edit) apply(t testing.TB, dir string) {
 	}
 }
 
-// BuildFaulty builds the present program with a planted fault, and returns its path. Its state
-// machine panics with "planted" when it has made a node with the name "fatal".
+// BuildFaulty builds the current lockfs binary with a deliberate bug, and returns its path. Its
+// state machine panics with "planted" after creating a file or directory named "fatal".
 func BuildFaulty(t testing.TB) string {
 	t.Helper()
 	return buildOnce("faulty", func() string { return buildFaulty(t) })
 }
 
-// buildOnce shares a program between test processes through the directory LOCKFS_TEST_PROGRAMS, if
-// that is set. The go command caches compiled packages, but would link the program for every test.
+// buildOnce calls build, or reuses its result from another test if LOCKFS_TEST_PROGRAMS names a
+// directory for sharing binaries. The go command caches compiled packages, but would relink the
+// binary for every test.
 func buildOnce(name string, build func() string) string {
 	dir := os.Getenv("LOCKFS_TEST_PROGRAMS")
 	if dir == "" {
@@ -122,8 +124,8 @@ func buildFaulty(t testing.TB) string {
 	return build(t, dir, "./cmd/lockfs")
 }
 
-// sources writes the sources of the release to a new directory, with the module files of the
-// present version.
+// sources extracts the release's sources into a temporary directory, adds the current go.mod and
+// go.sum, and returns the directory.
 func (v Version) sources(t testing.TB) string {
 	t.Helper()
 	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), v.Checkout(t, "cluster", "cmd", "fs", "lockd")
@@ -133,9 +135,10 @@ func (v Version) sources(t testing.TB) string {
 	return dir
 }
 
-// build builds a main package. Without the paths of the temporary directory in the result, the go
-// command finds the packages in its cache at the next run. It is not optimized, which would take
-// longer than its tests do. GOFLAGS applies, so the libraries are those compiled for the tests.
+// build builds the main package in dir and returns the path of the binary. -trimpath keeps the
+// temporary directory out of the cache key, so later runs reuse the compiled packages. Optimization
+// is off because it would take longer than the tests do. GOFLAGS still applies, so the dependencies
+// compiled for the tests are reused.
 func build(t testing.TB, dir, main string) string {
 	t.Helper()
 	defer takeTurn(t).Close()
@@ -144,8 +147,8 @@ func build(t testing.TB, dir, main string) string {
 	return filepath.Join(dir, "released")
 }
 
-// takeTurn waits until no other test of this checkout builds a version, and returns the file whose
-// close ends the turn. Builds at the same time would each compile what is not in the cache yet.
+// takeTurn serializes builds across all tests of this checkout by locking its top directory. Close
+// the returned file to unlock it. Concurrent builds would each compile the same uncached packages.
 func takeTurn(t testing.TB) *os.File {
 	t.Helper()
 	file, err := os.Open(filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")))
@@ -169,7 +172,8 @@ func copyFile(t testing.TB, from, to string) {
 	}
 }
 
-// run runs a command without a network. Compilers need least CPU time with its settings.
+// run runs a command with module downloads disabled, and returns its trimmed output. The GOGC and
+// GOMAXPROCS settings minimize the compiler's CPU time.
 func run(dir, name string, args ...string) (string, error) {
 	cmd := exec.Command(name, args...)
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", "GOGC=400", "GOMAXPROCS=1")

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestProgramsBuild also fills the cache of the go command. make test runs it first, so that no
-// compiler runs beside the tests that use these programs in real time.
+// TestProgramsBuild also warms the build cache. make test runs it first, so that the compiler does
+// not compete for CPU with the timing-sensitive tests that use these binaries.
 func TestProgramsBuild(t *testing.T) {
 	builds := map[string]func(testing.TB) string{"faulty": BuildFaulty}
 	for _, v := range Tested {

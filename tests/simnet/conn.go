@@ -11,25 +11,25 @@ import (
 
 const (
 	minRetransmit = 200 * time.Millisecond
-	userTimeout   = 10 * time.Second // as package wire sets it
+	userTimeout   = 10 * time.Second // TCP_USER_TIMEOUT, as set by package wire
 )
 
-// conn is one end of a TCP connection. Network.mu guards it.
+// conn is one end of a simulated TCP connection. Its fields are guarded by Network.mu.
 type conn struct {
 	process *Process
 	peer    *conn
 	changed *sync.Cond
 
 	received []byte
-	isAtEOF  bool  // nothing comes after received
-	broken   error // not nil: the kernel has forgotten the connection
+	isAtEOF  bool  // the peer has closed; no data follows received
+	broken   error // set once the connection has been reset or has timed out
 	isClosed bool
 
 	unsent    []byte
-	isSending bool      // a timer will call transmit
-	lostUntil time.Time // packets are lost until then
+	isSending bool      // a timer is scheduled to call transmit
+	lostUntil time.Time // outgoing packets are dropped until this time
 
-	deadline time.Time // of reads
+	deadline time.Time // read deadline
 	timer    *time.Timer
 }
 
@@ -95,7 +95,8 @@ func (c *conn) transmitAfter(pause time.Duration, began time.Time) {
 	})
 }
 
-// transmit gives the unsent data to the other end, and reports whether a machine has answered.
+// transmit tries to deliver the unsent data to the peer. It reports whether the peer's machine
+// responded, with either an acknowledgement or a reset.
 func (c *conn) transmit() bool {
 	n, to := c.process.network, c.peer
 	if !n.reaches(c.process.ip, to.process.ip) || time.Now().Before(c.lostUntil) {
@@ -108,6 +109,7 @@ func (c *conn) transmit() bool {
 		c.abort(syscall.ECONNRESET)
 		return true
 	}
+
 	to.received, to.isAtEOF = append(to.received, c.unsent...), c.isClosed
 	c.unsent, c.isSending = c.unsent[:0], false
 	if c.isClosed {
@@ -117,7 +119,7 @@ func (c *conn) transmit() bool {
 	return true
 }
 
-// abort ends the connection at this end, without a word to the other.
+// abort breaks this end of the connection without notifying the peer.
 func (c *conn) abort(reason error) {
 	c.broken = reason
 	delete(c.process.conns, c)

@@ -8,13 +8,13 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// gossipPort is a Listener as memberlist needs it.
+// gossipPort adapts a Listener to memberlist.Transport.
 type gossipPort struct {
 	listener *Listener
 	packets  chan *memberlist.Packet
 }
 
-// ListenGossip opens a port for memberlist.
+// ListenGossip listens on address and returns a memberlist transport for it.
 func (p *Process) ListenGossip(address string) memberlist.Transport {
 	packets := make(chan *memberlist.Packet, backlog)
 	return gossipPort{p.Listen(address, func(from net.Addr, packet []byte) {

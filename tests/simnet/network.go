@@ -1,10 +1,11 @@
-// Package simnet is a network in memory for tests in simulated time (testing/synctest). It has TCP
-// and UDP between machines with one IP address each.
+// Package simnet is an in-memory network for tests that run in simulated time (testing/synctest).
+// It provides TCP and UDP between machines that have one IP address each.
 //
-// Its TCP fails as the real one does. Data that meets a cut link is sent again with doubling
-// pauses, also after Close, so it may arrive seconds late. The connection breaks after ten seconds
-// without an acknowledgement. A machine that is off answers nothing, and one that has started again
-// resets the connections that it does not know. There is no flow control: a Write never blocks.
+// Its TCP fails the way real TCP does. Data sent over a broken link is retransmitted with
+// exponential backoff, even after Close, so it may arrive seconds late. A connection times out
+// after ten seconds without an acknowledgement. A machine that is powered off does not respond, and
+// one that has rebooted resets connections that it does not recognize. There is no flow control, so
+// Write never blocks.
 package simnet
 
 import (
@@ -16,24 +17,25 @@ import (
 	"time"
 )
 
-// Network connects machines. All its methods may be called at any time.
+// Network is a simulated network of machines. It is safe for concurrent use.
 type Network struct {
 	mu       sync.Mutex // also guards the processes and their connections
 	random   *rand.Rand
 	latency  time.Duration
 	cuts     map[link]bool
-	machines map[string]*Process // by IP address: the last process of each machine that is on
+	machines map[string]*Process // latest process of each running machine, by IP address
 	loss     Loss
 }
 
-// link is the way from one IP address to another.
+// link is one direction of the path between two IP addresses.
 type link struct{ from, to string }
 
-// Loss is called for each Write to a TCP connection, and must not call the Network. It returns for
-// how long that connection loses its packets in this direction.
+// Loss is a hook that injects packet loss. It is called for each Write to a TCP connection, and
+// returns how long the connection should drop packets in that direction. It must not call methods
+// of the Network.
 type Loss func(from, to string, data []byte) time.Duration
 
-// New returns a network in which a packet takes between half of the latency and all of it.
+// New returns a network that delays each packet by a random time between latency/2 and latency.
 func New(seed uint64, latency time.Duration) *Network {
 	return &Network{
 		random: rand.New(rand.NewPCG(seed, 1)), latency: latency, cuts: map[link]bool{}, machines: map[string]*Process{},
@@ -47,22 +49,23 @@ func (n *Network) Cut(from, to string) {
 	n.cuts[link{from, to}] = true
 }
 
-// Heal ends all cuts, except those that concern one of the given machines.
+// Heal restores all links broken by Cut, except those to or from the given machines.
 func (n *Network) Heal(except ...string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	maps.DeleteFunc(n.cuts, func(l link, _ bool) bool { return !slices.Contains(except, l.from) && !slices.Contains(except, l.to) })
 }
 
-// SetLoss lets single connections lose packets. nil: none does.
+// SetLoss installs a hook that makes individual connections lose packets. A nil hook disables
+// packet loss.
 func (n *Network) SetLoss(loss Loss) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.loss = loss
 }
 
-// PowerOff ends the process of a machine without a word to the others. The machine answers nothing
-// until its next process starts.
+// PowerOff simulates a power failure: the machine's process dies without notifying its peers. The
+// machine does not respond until Start is called for it again.
 func (n *Network) PowerOff(ip string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -75,12 +78,13 @@ func (n *Network) PowerOff(ip string) {
 	}
 }
 
-// delay returns the time that a packet takes. The caller holds mu.
+// delay returns a random latency for one packet. The caller must hold mu.
 func (n *Network) delay() time.Duration {
 	return n.latency/2 + time.Duration(n.random.Int64N(int64(n.latency/2)+1))
 }
 
-// reaches reports whether packets from one address arrive at a machine. The caller holds mu.
+// reaches reports whether a packet can be delivered: the destination is powered on and the link is
+// not cut. The caller must hold mu.
 func (n *Network) reaches(from, to string) bool {
 	return n.machines[to] != nil && !n.cuts[link{from, to}]
 }

@@ -10,32 +10,33 @@ import (
 	"time"
 )
 
-// Process has the sockets of one program on a machine.
+// Process is a simulated process on a machine. It owns listeners and connections.
 type Process struct {
 	network *Network
 	ip      string
 
 	// Guarded by Network.mu.
 	isDead    bool
-	isShut    bool                 // connections from others get no answer
+	isShut    bool                 // incoming connection attempts are dropped
 	listeners map[string]*Listener // by address
-	conns     map[*conn]bool       // that are open, or have data to send
+	conns     map[*conn]bool       // connections that are open or still have data to send
 }
 
-// Start starts a process on the machine with an address, and the machine if it is off. The process
-// before must have ended.
+// Start starts a process on the machine with the given IP address, powering the machine on if
+// necessary. The machine's previous process must be dead.
 func (n *Network) Start(ip string) *Process {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	p := &Process{network: n, ip: ip, listeners: map[string]*Listener{}, conns: map[*conn]bool{}}
 	if before := n.machines[ip]; before != nil {
-		p.conns = before.conns // the kernel goes on sending
+		p.conns = before.conns // the kernel keeps sending a dead process's buffered data
 	}
 	n.machines[ip] = p
 	return p
 }
 
-// Kill closes all sockets, as SIGKILL does. The process can reach nothing from then on.
+// Kill simulates SIGKILL: the process's connections are closed, and it can no longer use the
+// network.
 func (p *Process) Kill() {
 	p.network.mu.Lock()
 	defer p.network.mu.Unlock()
@@ -47,7 +48,8 @@ func (p *Process) Kill() {
 	}
 }
 
-// ResetConnections breaks all connections, as a firewall does that has lost its state.
+// ResetConnections resets both ends of all the process's connections, like a firewall that has lost
+// its state.
 func (p *Process) ResetConnections() {
 	p.network.mu.Lock()
 	defer p.network.mu.Unlock()
@@ -57,10 +59,10 @@ func (p *Process) ResetConnections() {
 	}
 }
 
-// synPause is the time between two attempts to connect.
+// synPause is the interval at which Dial retries a connection attempt that got no response.
 const synPause = time.Second
 
-// Dial makes a TCP connection.
+// Dial opens a TCP connection to address. If there is no response, it retries until ctx is done.
 func (p *Process) Dial(ctx context.Context, address string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -78,14 +80,14 @@ func (p *Process) Dial(ctx context.Context, address string) (net.Conn, error) {
 	}
 }
 
-// Shut drops all further attempts to connect to the process, as a firewall does.
+// Shut silently drops all further attempts to connect to the process, as a firewall would.
 func (p *Process) Shut() {
 	p.network.mu.Lock()
 	defer p.network.mu.Unlock()
 	p.isShut = true
 }
 
-// connect is one attempt of Dial. It returns two nils if there is no answer.
+// connect makes a single connection attempt. It returns nil, nil if there is no response.
 func (p *Process) connect(to netip.AddrPort) (net.Conn, error) {
 	n, ip := p.network, to.Addr().String()
 	n.mu.Lock()
@@ -101,6 +103,7 @@ func (p *Process) connect(to netip.AddrPort) (net.Conn, error) {
 	if l == nil || other.isDead || len(l.Conns) == cap(l.Conns) {
 		return nil, syscall.ECONNREFUSED
 	}
+
 	dialed, accepted := p.newConn(), other.newConn()
 	dialed.peer, accepted.peer = accepted, dialed
 	l.Conns <- accepted
@@ -113,9 +116,9 @@ func (p *Process) newConn() *conn {
 	return c
 }
 
-// Listener is a port for TCP and UDP.
+// Listener is a simulated port that accepts TCP connections and receives UDP packets.
 type Listener struct {
-	Conns chan net.Conn // what Accept returns
+	Conns chan net.Conn // connections waiting to be accepted
 
 	process *Process
 	address netip.AddrPort
@@ -125,7 +128,8 @@ type Listener struct {
 
 const backlog = 128
 
-// Listen opens a port. receive gets its UDP packets and must not block; it may be nil.
+// Listen listens on address. receive, if not nil, is called for each incoming UDP packet and must
+// not block.
 func (p *Process) Listen(address string, receive func(from net.Addr, packet []byte)) *Listener {
 	p.network.mu.Lock()
 	defer p.network.mu.Unlock()
@@ -136,7 +140,6 @@ func (p *Process) Listen(address string, receive func(from net.Addr, packet []by
 	return l
 }
 
-// Addr returns the address of the port.
 func (l *Listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.address) }
 
 // Accept waits for a connection.
@@ -149,7 +152,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close closes the port, and the connections that were not accepted.
+// Close stops listening and closes any connections that have not been accepted yet.
 func (l *Listener) Close() error {
 	p := l.process
 	p.network.mu.Lock()

@@ -1,7 +1,7 @@
-// Tally reads the output of `go test -json` and prints what a person needs of it: all that the
-// failed and skipped tests have printed. Its last line has three numbers: the tests that passed,
-// failed and were skipped, subtests included. A package that fails without a failed test, because
-// it does not build or dies, counts as one failure.
+// Tally summarizes the output of `go test -json`. It prints the output of failed and skipped tests,
+// followed by a line with three numbers: how many tests passed, failed and were skipped, including
+// subtests. A package that fails without a failing test, because it does not build or crashes,
+// counts as one failure.
 //
 //	go test -json ./... | tally
 package main
@@ -17,16 +17,16 @@ import (
 	"strings"
 )
 
-// An event is a line of `go test -json`.
+// An event is one line of `go test -json` output.
 type event struct {
 	Action, Package, Test, Output string
 }
 
-// keptLines is how many lines are shown of each end of a long output. The stacks of a daemon may
-// follow the reason for a failure.
+// keptLines is how many lines to show from each end of a long output. The beginning matters too,
+// because the reason for a failure may be followed by a daemon's stack dump.
 const keptLines = 150
 
-// A tally counts the results, and keeps the output of the tests that have none yet.
+// A tally counts test results, and buffers the output of tests that have not finished yet.
 type tally struct {
 	out                     io.Writer
 	passed, failed, skipped int
@@ -47,7 +47,7 @@ func summarize(in io.Reader, out io.Writer) error {
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
 		var e event
-		if json.Unmarshal(lines.Bytes(), &e) != nil { // the go command itself complains
+		if json.Unmarshal(lines.Bytes(), &e) != nil { // a message from the go command itself
 			e = event{Action: "build-output", Output: lines.Text() + "\n"}
 		}
 		t.add(e)
@@ -67,7 +67,7 @@ func (t *tally) add(e event) {
 	case e.Action == "output" && !strings.HasPrefix(e.Output, "=== "):
 		tests[e.Test] = append(tests[e.Test], e.Output)
 	case e.Test == "" && e.Action == "fail":
-		for _, test := range slices.Backward(slices.Sorted(maps.Keys(tests))) { // they ran when it died
+		for _, test := range slices.Backward(slices.Sorted(maps.Keys(tests))) { // unfinished when the package failed
 			t.show(tests[test])
 		}
 		if !t.hasFailedTest[e.Package] {
