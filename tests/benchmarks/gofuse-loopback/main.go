@@ -1,6 +1,6 @@
-// Command loopback is go-fuse's own loopback file system, example/loopback, with the one option
-// that the comparison needs: locks are passed on to it, as lockfs has to have them, instead of
-// being the kernel's own affair.
+// Command loopback is go-fuse's example loopback file system, used as a baseline in benchmarks. It
+// sets EnableLocks, so that the kernel forwards lock requests to it, as it does to lockfs, instead
+// of handling them locally.
 //
 //	loopback MOUNTPOINT ORIGINAL
 package main
@@ -21,10 +21,12 @@ func main() {
 	if len(os.Args) != 3 {
 		log.Fatal("usage: loopback MOUNTPOINT ORIGINAL")
 	}
+
 	root, err := fs.NewLoopbackRoot(os.Args[2])
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	second := time.Second
 	server, err := fs.Mount(os.Args[1], root, &fs.Options{
 		AttrTimeout: &second, EntryTimeout: &second, NullPermissions: true,
@@ -33,6 +35,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
 	go func() {

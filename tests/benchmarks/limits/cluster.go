@@ -19,34 +19,36 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The two hosts. The leader is the only voter, so the cluster goes on when the worker is killed.
+// The two hosts of the benchmark. The leader is the only voter, so the cluster stays available when
+// the worker is killed.
 const (
 	leader = iota
 	worker
 )
 
-// gcSetting gives every heap the room for garbage that a daemon gives a large one. A small heap
-// otherwise has more, so that only the whole load would pay for collections.
+// gcSetting makes the daemons collect garbage at every heap size as often as they normally do with
+// a large heap. By default a small heap gets more headroom, so only the full-size load would pay
+// for garbage collection, which would distort the comparison.
 const gcSetting = "GOGC=50"
 
-// phaseLimit ends a phase that would take hours.
+// phaseLimit is the timeout for a wait within a phase, which could otherwise take hours.
 const phaseLimit = 30 * time.Minute
 
-// cluster is two daemons and the processes that hold locks on them. After the first error its
-// methods do nothing.
+// cluster is a pair of daemons and the processes that hold locks on them. Errors are sticky: after
+// the first one, the methods that build or measure a load do nothing.
 type cluster struct {
 	program string
-	crowd   int // holders or callers that share a load; the same for a tenth and the whole
+	crowd   int // number of holders or goroutines that share a load; the same at both sizes
 	dir     string
 	network string
 	daemons [2]*exec.Cmd
 	holders []*exec.Cmd
 	phases  []phase
-	ended   time.Duration // CPU time of the commands and daemons that have ended
+	ended   time.Duration // CPU time of the commands and daemons that have exited
 	err     error
 }
 
-// try calls f unless there was an error.
+// try calls f and records its error, unless an earlier step has failed.
 func (c *cluster) try(f func() error) {
 	if c.err == nil {
 		c.err = f()
@@ -61,7 +63,7 @@ func (c *cluster) start() {
 	}
 }
 
-// path returns a path in the mount of a host.
+// path joins names to the mount point of a host.
 func (c *cluster) path(host int, names ...string) string {
 	return filepath.Join(c.dir, fmt.Sprint("mount", host), filepath.Join(names...))
 }
@@ -83,7 +85,7 @@ func (c *cluster) startDaemon(host int) (cmd *exec.Cmd) {
 	return cmd
 }
 
-// startUntilReady starts a process and waits for its first line.
+// startUntilReady starts a process and waits for its first line of output.
 func startUntilReady(cmd *exec.Cmd) error {
 	cmd.Stderr, cmd.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.StdoutPipe()
@@ -101,16 +103,16 @@ func startUntilReady(cmd *exec.Cmd) error {
 
 func kill(cmd *exec.Cmd) {
 	if cmd != nil && cmd.Process != nil {
-		_ = cmd.Process.Kill() // it may have ended
-		_ = cmd.Wait()         // it reports the signal
+		_ = cmd.Process.Kill() // it may have exited already
+		_ = cmd.Wait()         // the error only reports the signal
 	}
 }
 
-// killHolders ends the processes that hold locks, all at once.
+// killHolders kills all holder processes. It signals all of them before it waits for any.
 func (c *cluster) killHolders() {
 	for _, cmd := range c.holders {
 		if cmd.Process != nil {
-			_ = cmd.Process.Kill() // it may have ended
+			_ = cmd.Process.Kill() // it may have exited already
 		}
 	}
 	for _, cmd := range c.holders {
@@ -119,7 +121,8 @@ func (c *cluster) killHolders() {
 	c.holders = nil
 }
 
-// killHost kills a daemon, and the holders after it, so that they release nothing.
+// killHost kills a host's daemon and then all holders. In that order, the holders cannot release
+// their locks.
 func (c *cluster) killHost(host int) {
 	if cmd := c.daemons[host]; cmd != nil && cmd.Process != nil {
 		c.ended += cpuTime(cmd)
@@ -130,9 +133,9 @@ func (c *cluster) killHost(host int) {
 	_ = unix.Unmount(c.path(host), unix.MNT_DETACH) // the daemon may not have mounted it
 }
 
-// measureSessionEnd kills the worker, and measures until the last lock of its session has ended. A
-// quiet log does not show that: one part of the work may be late. Locks end in the order of their
-// inode numbers, so that of the newest file is the last.
+// measureSessionEnd kills the worker and measures the work until all locks of its expired session
+// are released. Waiting for an idle log is not enough, because a batch of the teardown may be late.
+// Locks are released in inode order, so it waits for a lock on the newest file, which goes last.
 func (c *cluster) measureSessionEnd() {
 	c.try(func() error { return os.WriteFile(c.path(worker, "newest"), nil, 0o644) })
 	c.hold(sameFile, c.path(worker, "newest"), "@pr", 1)
@@ -159,10 +162,10 @@ func (c *cluster) close() {
 
 // cpuTime returns the CPU time of a running process.
 func cpuTime(cmd *exec.Cmd) time.Duration {
-	const scheduledTime = 2 // the kind of clock, as clock_getcpuclockid(3) encodes it
+	const scheduledTime = 2 // the clock type, as encoded by clock_getcpuclockid(3)
 	var t unix.Timespec
 	if err := unix.ClockGettime(int32(^cmd.Process.Pid<<3|scheduledTime), &t); err != nil {
-		return 0 // it has ended, and the next request to its mount fails
+		return 0 // it has exited; the next request to its mount will report that
 	}
 	return time.Duration(t.Nano())
 }
@@ -178,24 +181,28 @@ func (c *cluster) totalCPU() time.Duration {
 	return total
 }
 
-// measure records the CPU time of a phase, with all the work that follows from it.
+// measure runs f as a named phase and records its CPU time, including any background work that it
+// triggers.
 func (c *cluster) measure(name string, f func()) {
 	if c.settle(); c.err != nil {
 		return
 	}
+
 	before := c.totalCPU()
 	f()
 	if c.settle(); c.err != nil {
 		c.err = fmt.Errorf("%s: %w", name, c.err)
 		return
 	}
+
 	c.phases = append(c.phases, phase{name, c.totalCPU() - before})
 	if *isVerbose {
 		log.Printf("%s: %v", name, c.phases[len(c.phases)-1].cpu.Round(time.Millisecond))
 	}
 }
 
-// settle waits until the log has grown by no more than a renewal in half a second.
+// settle waits until the cluster is idle: the log grows by at most one entry (a renewal) in half a
+// second, and the worker has no pending proposals. It fails if a host has lost its session.
 func (c *cluster) settle() {
 	last := -2
 	c.await("a quiet log", func() (bool, error) {
@@ -211,7 +218,7 @@ func (c *cluster) settle() {
 	})
 }
 
-// awaitStatus waits until a number in the worker's status has a value.
+// awaitStatus waits until the numeric field key in the worker's status file equals want.
 func (c *cluster) awaitStatus(key string, want int) {
 	c.await(fmt.Sprint(key, "=", want), func() (bool, error) { return c.status(worker, key) == want, nil })
 }
@@ -239,14 +246,15 @@ func (c *cluster) status(host int, key string) (n int) {
 	return n
 }
 
-// fieldOf returns the value of a line KEY=VALUE, or "".
+// fieldOf returns VALUE from the line KEY=VALUE in text, or "" if there is no such line.
 func fieldOf(text []byte, key string) string {
 	_, rest, _ := strings.Cut("\n"+string(text), "\n"+key+"=")
 	value, _, _ := strings.Cut(rest, "\n")
 	return value
 }
 
-// run runs a lockfs command, which must print at least so many lines.
+// run runs a lockfs command and adds its CPU time to the total. The command must print at least the
+// given number of lines.
 func (c *cluster) run(lines int, args ...string) {
 	c.try(func() error {
 		var count lineCounter

@@ -1,33 +1,34 @@
-// Command limits measures whether work grows faster than its job. For each limit of lockfs it
-// builds a load up, lists it and tears it down, at a tenth of the limit and at the limit, on two
-// real daemons. It prints the CPU time of each phase, and fails if ten times the size costs more
-// than fifteen times as much, or if a host loses its session. make limits runs it, as root.
+// Command limits checks that the cost of operations grows no faster than their size. For each
+// lockfs limit, it builds up a load on two real daemons, lists it and tears it down, once at a
+// tenth of the limit and once at the limit. It prints the CPU time of each phase, and fails if ten
+// times the size costs more than fifteen times as much, or if a host loses its session. Run it as
+// root with make limits.
 //
 // Usage: limits [-v] [-divide N] PROGRAM [LOAD…]
 //
-// # Operations that are known to cost more in a crowd
+// # Operations whose cost is known to grow with the number of locks or waiters
 //
-//   - An unlock of bytes looks at one wait for each different range that overlaps them.
-//   - A wait for bytes, by a process that has or awaits others, passes all waits on which it
-//     depends.
-//   - A try for a lock that many hosts hold looks at all of them.
-//   - A request that must wait asks the kernel about each lock in its way that its process may have
-//     inherited.
-//   - The first wait of a process with more than 64 descriptors passes all descriptors of their
+//   - Unlocking a byte range checks one waiter for each distinct range that overlaps it.
+//   - A byte-range wait by a process that holds or waits for other ranges visits every wait that
+//     it depends on.
+//   - A try-lock on a lock that many hosts hold checks all of those hosts.
+//   - A request that has to wait queries the kernel about each blocking lock that its process may
+//     have inherited.
+//   - The first wait of a process with more than 64 descriptors scans all descriptors of those
 //     files.
-//   - If a process waits both for a directory and for files below it, each of its requests is
-//     linked with hundreds of the others.
-//   - The aliases @token and @sequencer look at all descriptors of their file if the caller has no
-//     lock there, or several.
-//   - The move of a directory passes the cached locks below it. It passes all locks below it if a
-//     request waits on its old or new path.
-//   - The move of a file passes its locks if any process has a tally.
-//   - seekdir(3) in a new listing passes the entries before its offset.
-//   - The interruption of a wait in an ioctl passes all such waits, in go-fuse.
-//   - The failure of a host passes all reported locks if a program reads events.
-//   - A new value invalidates each open alias of its file.
-//   - A withdrawal from the middle of a queue moves up to half of it. A conversion may pass all of
-//     it.
-//   - The first request in each mode that waits for a directory passes all its locked entries.
-//   - The start and the end of jeopardy pass all locks of the host.
+//   - If a process waits for both a directory and files below it, each of its requests is linked
+//     to hundreds of the others.
+//   - The @token and @sequencer aliases scan all descriptors of their file, unless the caller has
+//     exactly one lock on it.
+//   - Moving a directory scans the cached locks below it, or all locks below it if a request is
+//     waiting on its old or new path.
+//   - Moving a file scans its locks if any process has a per-process index.
+//   - seekdir(3) on a new directory stream scans the entries before the offset.
+//   - Interrupting a wait in an ioctl makes go-fuse scan all such waits.
+//   - A host failure scans all reported locks if any program is reading events.
+//   - Committing a value invalidates every open alias of its file.
+//   - Withdrawing a request from the middle of a queue moves up to half of the queue. A conversion
+//     may scan the whole queue.
+//   - For each mode, the first request that waits for a directory scans all its locked entries.
+//   - Entering and leaving jeopardy scans all locks of the host.
 package main

@@ -15,38 +15,42 @@ import (
 )
 
 const (
-	// holdCommand makes this program a holder: a process that opens files and keeps them open.
+	// holdCommand is the subcommand that runs this program as a holder: a process that opens files
+	// and keeps them open.
 	holdCommand = "hold"
-	// filesPerHolder is below the limit of open files that most machines permit.
+	// filesPerHolder is the most files that one holder opens. It is below the open file limit of
+	// most machines.
 	filesPerHolder = 16384
-	// filesPerDir is the size of the directories of a tree.
+	// filesPerDir is the number of files in each directory of a generated tree.
 	filesPerDir = 1000
-	// rangesPerFile is the most that one file can have.
+	// rangesPerFile is the maximum number of byte ranges that one file can have.
 	rangesPerFile = 4094
-	// parallelCalls is how many system calls are made at once, so that they share entries of the
-	// log. With more, each takes so long that it is reported as a wait.
+	// parallelCalls is the number of concurrent system calls, which lets them share log entries.
+	// With more, each call would take long enough to be reported to the cluster as a wait.
 	parallelCalls = 64
 )
 
-// Ways to hold something.
+// The ways in which a holder can take its locks.
 const (
-	sameFile   = "same"   // open the path again and again
-	treeFiles  = "tree"   // open the files of the tree at the path
-	byteRanges = "ranges" // lock single bytes of the files of the tree
+	sameFile   = "same"   // open the same path repeatedly
+	treeFiles  = "tree"   // open each file in the tree at the path
+	byteRanges = "ranges" // lock single bytes in the files of the tree
 )
 
-// treeFile returns the path of a file in a tree.
+// treeFile returns the path of the i-th file in the generated tree at top.
 func treeFile(top string, i int) string {
 	return filepath.Join(top, fmt.Sprint("d", i/filesPerDir), fmt.Sprint("f", i%filesPerDir))
 }
 
-// hold starts holders on a host, which open so many files with the suffix of an alias. They work at
-// the same time, each on an equal share. hold returns the process that has the file with a number.
+// hold starts holder processes that together take count locks at path, appending the alias suffix
+// to each file name. The holders work concurrently on equal shares, and hold waits until all are
+// ready. It returns a function that maps a file's index to the PID of its holder.
 func (c *cluster) hold(way, path, suffix string, count int) (pidOf func(file int) int) {
 	share := (count + c.crowd - 1) / c.crowd
 	if way == byteRanges {
 		share = count
 	}
+
 	holders := make([]*exec.Cmd, (count+share-1)/share)
 	c.try(func() error {
 		self, err := os.Executable()
@@ -66,7 +70,8 @@ func (c *cluster) hold(way, path, suffix string, count int) (pidOf func(file int
 	return func(file int) int { return holders[file/share].Process.Pid }
 }
 
-// hold is the main function of a holder. It ends with its standard input.
+// hold is the main function of a holder process. It takes its locks, prints "ready", and keeps them
+// until its standard input is closed.
 func hold(args []string) error {
 	way, path, suffix := args[0], args[1], args[2]
 	first, err1 := strconv.Atoi(args[3])
@@ -75,6 +80,7 @@ func hold(args []string) error {
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
+
 	open := func(path string, flags int) (fd int, err error) {
 		err = untilNotInterrupted(func() error {
 			fd, err = unix.Open(path+suffix, flags, 0)
@@ -86,6 +92,7 @@ func hold(args []string) error {
 	for i := range files {
 		files[i] = sync.OnceValues(func() (int, error) { return open(treeFile(path, i), unix.O_RDWR) })
 	}
+
 	err := inParallel(calls, count, func(i int) (err error) {
 		switch way {
 		case sameFile:
@@ -103,12 +110,13 @@ func hold(args []string) error {
 	if err != nil {
 		return err
 	}
+
 	fmt.Println("ready")
 	_, err = io.Copy(io.Discard, os.Stdin)
 	return err
 }
 
-// untilNotInterrupted repeats a system call that a signal of the Go runtime has interrupted.
+// untilNotInterrupted retries a system call on EINTR, which the Go runtime's signals can cause.
 func untilNotInterrupted(call func() error) error {
 	for {
 		if err := call(); err != unix.EINTR {
@@ -124,8 +132,8 @@ func wrapPath(path string, err error) error {
 	return nil
 }
 
-// inParallel calls f with the numbers below count, in so many goroutines. Each stops at its first
-// error.
+// inParallel calls f for each i in [0, count), using calls goroutines. Each goroutine stops at its
+// first error, and inParallel returns one of those errors.
 func inParallel(calls, count int, f func(i int) error) error {
 	var next atomic.Int64
 	var callers sync.WaitGroup
@@ -138,6 +146,7 @@ func inParallel(calls, count int, f func(i int) error) error {
 		})
 	}
 	callers.Wait()
+
 	for _, err := range errs {
 		if err != nil {
 			return err

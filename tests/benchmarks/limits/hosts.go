@@ -6,11 +6,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hosts lets more hosts join, each of which then holds a lock of one file. Each host has processors
-// of its own, so only the CPU time of the leader and the worker counts.
+// hosts is the load for the host limit: size more hosts join, and each takes a shared lock on the
+// same file. Only the CPU time of the leader and the worker is counted, because in production each
+// host has its own CPUs.
 func hosts(c *cluster, size int) {
 	c.makeTree("tree", 1)
 	file := func(host int) string { return treeFile(c.path(host, "tree"), 0) }
+
 	others := make(map[int]*exec.Cmd)
 	killOthers := func() {
 		for host, cmd := range others {
@@ -19,11 +21,13 @@ func hosts(c *cluster, size int) {
 		}
 	}
 	defer killOthers()
+
 	build := func() {
 		for host := range others {
 			c.hold(sameFile, file(host), "@pr", 1)
 		}
 	}
+
 	c.measure("join", func() {
 		for i := range size {
 			others[worker+1+i] = c.startDaemon(worker + 1 + i)
@@ -32,9 +36,11 @@ func hosts(c *cluster, size int) {
 	c.measure("build", build)
 	c.measure("ls", func() { c.run(size, "ls", file(worker)) })
 	c.measure("exit", c.killHolders)
+
 	build()
 	c.measure("revoke --all", func() { c.run(size, "revoke", "--all", file(worker)) })
 	c.killHolders()
+
 	build()
 	c.measure("session end", func() {
 		killOthers()

@@ -11,14 +11,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// load fills one limit.
+// load is a workload that drives the cluster up to one of its limits.
 type load struct {
 	name  string
-	limit int // with default settings, less what the load needs besides
+	limit int // the default limit, minus what the load needs for other purposes
 	run   func(c *cluster, size int)
 }
 
-// One machine cannot run 16,384 daemons. More hosts than here have their load in ../steps.
+// One machine cannot run 16,384 daemons, so the hosts load stops at 60. Larger clusters are
+// simulated in package steps.
 var loads = []load{
 	{"waiters", 1 << 16, waitersForFile},
 	{"waiters-below", 1 << 16, waitersBelowDirectory},
@@ -33,7 +34,7 @@ var loads = []load{
 	{"hosts", 60, hosts},
 }
 
-// waitersForFile lets requests wait for a file that the other host holds.
+// waitersForFile queues size requests on the worker for a file that the leader has locked.
 func waitersForFile(c *cluster, size int) {
 	c.makeTree("tree", 1)
 	file := func(host int) string { return treeFile(c.path(host, "tree"), 0) }
@@ -41,11 +42,13 @@ func waitersForFile(c *cluster, size int) {
 		c.hold(sameFile, file(leader), "@ex", 1)
 		c.hold(sameFile, file(worker), "@pr,async", size)
 	}
+
 	c.measure("build", build)
 	c.measure("ls", func() { c.run(size, "ls", file(worker)) })
 	c.measure("ls on other host", func() { c.run(size, "ls", file(leader)) })
 	c.measure("why", func() { c.run(size, "why", file(worker)) })
 	c.measure("exit", func() { c.exitWaiters() })
+
 	build()
 	c.measure("grant", func() {
 		c.run(1, "revoke", file(leader))
@@ -56,17 +59,20 @@ func waitersForFile(c *cluster, size int) {
 		c.awaitStatus("locks", 0)
 	})
 	c.killHolders()
+
 	c.hold(sameFile, file(worker), "@pr", size)
 	c.measure("revoke from other host", func() {
 		c.run(size, "revoke", "--all", file(leader))
 		c.awaitStatus("locks", 0)
 	})
 	c.killHolders()
+
 	build()
 	c.measureSessionEnd()
 }
 
-// waitersBelowDirectory lets requests for different files wait for a locked directory.
+// waitersBelowDirectory queues requests for size different files below a directory that the leader
+// has locked.
 func waitersBelowDirectory(c *cluster, size int) {
 	c.makeTree("tree", size)
 	build := func() {
@@ -87,7 +93,7 @@ func waitersBelowDirectory(c *cluster, size int) {
 	c.measureSessionEnd()
 }
 
-// waitersForCrowd lets requests wait for a file that as many locks of their own host hold.
+// waitersForCrowd queues size requests for a file on which the same host holds size shared locks.
 func waitersForCrowd(c *cluster, size int) {
 	c.makeTree("tree", 1)
 	file := treeFile(c.path(worker, "tree"), 0)
@@ -95,7 +101,7 @@ func waitersForCrowd(c *cluster, size int) {
 	waitBehindHolders(c, file, size)
 }
 
-// waitersAboveCrowd lets requests wait for a directory below which their own host has as many
+// waitersAboveCrowd queues size requests for a directory below which the same host holds size
 // locks.
 func waitersAboveCrowd(c *cluster, size int) {
 	c.makeTree("tree", size)
@@ -103,7 +109,8 @@ func waitersAboveCrowd(c *cluster, size int) {
 	waitBehindHolders(c, c.path(worker, "tree/.lock"), size)
 }
 
-// waitBehindHolders measures requests that the present holders block.
+// waitBehindHolders measures queuing size exclusive requests for path behind the current holders,
+// and then withdrawing them.
 func waitBehindHolders(c *cluster, path string, size int) {
 	blockers := c.holders
 	c.holders = nil
@@ -115,7 +122,8 @@ func waitBehindHolders(c *cluster, path string, size int) {
 	c.holders = append(c.holders, blockers...)
 }
 
-// exitWaiters ends all holders, the first one last: it has the lock for which the others wait.
+// exitWaiters kills the waiting processes, and only then the first holder, which blocks them. That
+// way none of the requests is granted.
 func (c *cluster) exitWaiters() {
 	blocker := c.holders[:1]
 	c.holders = c.holders[1:]
@@ -125,7 +133,7 @@ func (c *cluster) exitWaiters() {
 	c.killHolders()
 }
 
-// locksOfTree locks each file of a tree, in the mode EX or PR.
+// locksOfTree is the load that locks every file of a tree in the given mode, EX or PR.
 func locksOfTree(c *cluster, top, mode string, size int) {
 	c.makeTree(top, size)
 	var pidOf func(int) int
@@ -133,7 +141,7 @@ func locksOfTree(c *cluster, top, mode string, size int) {
 	holdAndTearDown(c, size, build, func() { c.revokeTree(top, mode, size, pidOf) })
 }
 
-// ranges locks single bytes, as many as fit into each file.
+// ranges is the load that locks size single-byte ranges, filling each file to its limit.
 func ranges(c *cluster, size int) {
 	top, files := c.path(worker, "tree"), (size+rangesPerFile-1)/rangesPerFile
 	c.makeTree("tree", files)
@@ -144,7 +152,8 @@ func ranges(c *cluster, size int) {
 	})
 }
 
-// holdAndTearDown measures the phases of a load of held locks.
+// holdAndTearDown measures taking and listing size locks, and then the three ways to lose them: the
+// holders exit, the locks are revoked, and the session expires.
 func holdAndTearDown(c *cluster, size int, build, revoke func()) {
 	c.measure("build", build)
 	c.measure("ls", func() { c.run(size, "ls", c.path(worker)) })
@@ -163,7 +172,7 @@ func holdAndTearDown(c *cluster, size int, build, revoke func()) {
 	c.measureSessionEnd()
 }
 
-// persistentLocks leaves an orphan lock on each file of a tree.
+// persistentLocks is the load that creates an orphan lock on every file of a tree.
 func persistentLocks(c *cluster, size int) {
 	c.makeTree("tree", size)
 	var pidOf func(int) int
@@ -178,17 +187,17 @@ func persistentLocks(c *cluster, size int) {
 	build()
 	c.measureSessionEnd()
 	last := treeFile(c.path(leader, "tree"), size-1)
-	c.run(2, "ls", last) // the heading and the orphan lock
+	c.run(2, "ls", last) // the header line and the orphan lock
 }
 
-// revokeTree takes the lock of each file of a tree away, by removing its entry of .lockfs/held.
+// revokeTree revokes the lock on every file of a tree, by unlinking its entry in .lockfs/held.
 func (c *cluster) revokeTree(top, mode string, size int, pidOf func(file int) int) {
 	c.eachFile(c.path(worker, ".lockfs/held", top), size, func(dir int, name string, i int) error {
 		return unix.Unlinkat(dir, fmt.Sprintf("%s/%s@host%d:%d", name, mode, worker, pidOf(i)), 0)
 	})
 }
 
-// files fills the tree.
+// files is the load for the file limit: it creates, lists, moves and removes size files.
 func files(c *cluster, size int) {
 	top := c.path(worker, "tree")
 	c.measure("build", func() { c.makeTree("tree", size) })
@@ -203,7 +212,8 @@ func files(c *cluster, size int) {
 	})
 }
 
-// watchers opens the events of each file of a tree, and causes one for each.
+// watchers is the load that opens the @events alias of every file in a tree, and triggers one event
+// for each.
 func watchers(c *cluster, size int) {
 	c.makeTree("tree", size)
 	top := c.path(worker, "tree")
@@ -218,7 +228,7 @@ func watchers(c *cluster, size int) {
 	c.measureSessionEnd()
 }
 
-// makeTree makes so many files, through the worker.
+// makeTree creates a tree of size files through the worker's mount.
 func (c *cluster) makeTree(name string, size int) {
 	top := c.path(worker, name)
 	for i := 0; i < size; i += filesPerDir {
@@ -227,9 +237,9 @@ func (c *cluster) makeTree(name string, size int) {
 	c.eachFile(top, size, func(dir int, name string, _ int) error { return unix.Mknodat(dir, name, unix.S_IFREG|0o644, 0) })
 }
 
-// eachFile calls f for the files of a tree, with a descriptor of the directory, the name and the
-// number. Calls at the same time are for different directories, since the kernel changes the names
-// of one directory one after the other.
+// eachFile calls f for every file of a tree, passing a descriptor of its directory, its name and
+// its index. Concurrent calls are always for different directories, because the kernel serializes
+// changes within one directory.
 func (c *cluster) eachFile(top string, size int, f func(dir int, name string, i int) error) {
 	c.try(func() error {
 		return inParallel(c.crowd, (size+filesPerDir-1)/filesPerDir, func(d int) error {

@@ -12,18 +12,18 @@ import (
 
 const (
 	maxGrowth = 15
-	// noise is the least cost that is assumed for a phase at a tenth of the limit. Daemons use
-	// about as much for renewals and garbage collection.
+	// noise is the minimum cost assumed for a phase at a tenth of the limit. The daemons spend
+	// about this much on renewals and garbage collection anyway.
 	noise = 30 * time.Millisecond
-	// A run whose phases together take less CPU time than longRun is made shortRuns times: one
-	// garbage collection more or less changes a short phase by much.
+	// A run that takes less than longRun of CPU time in total is repeated until there are shortRuns
+	// results, because a single garbage collection can change a short phase considerably.
 	longRun   = 60 * time.Second
 	shortRuns = 3
 )
 
 var isVerbose = flag.Bool("v", false, "print each phase when it ends")
 
-// phase is the cost of one part of a load.
+// phase is the measured CPU time of one step of a load.
 type phase struct {
 	name string
 	cpu  time.Duration
@@ -37,11 +37,13 @@ func main() {
 		}
 		return
 	}
+
 	divisor := flag.Int("divide", 1, "divide the sizes by `N`, for a short run")
 	flag.Parse()
 	if flag.NArg() == 0 {
 		log.Fatal("usage: limits [-v] [-divide N] PROGRAM [LOAD…]")
 	}
+
 	hasFailed := false
 	fmt.Printf("%-20s %-22s %8s %10s %10s %7s\n", "LOAD", "PHASE", "SIZE", "A TENTH", "WHOLE", "GROWTH")
 	for _, l := range loads {
@@ -58,7 +60,8 @@ func main() {
 	}
 }
 
-// compare runs a load at a tenth of a size and at the whole.
+// compare runs a load at size/10 and at size, and prints the CPU time of each phase. It returns an
+// error if a phase grows by more than maxGrowth.
 func compare(program string, l load, size int) error {
 	crowd := (size + filesPerHolder - 1) / filesPerHolder
 	tenth, err := measure(program, l, size/10, crowd)
@@ -76,8 +79,8 @@ func compare(program string, l load, size int) error {
 	return err
 }
 
-// measure returns the median of each phase over several runs of a load, or those of one run if that
-// is long. After an error it returns the phases before it.
+// measure returns the median CPU time of each phase over several runs of a load, or the times of a
+// single run if that run is long. On error, it returns the phases that completed.
 func measure(program string, l load, size, crowd int) ([]phase, error) {
 	var runs [][]phase
 	for len(runs) < shortRuns {
@@ -91,6 +94,7 @@ func measure(program string, l load, size, crowd int) ([]phase, error) {
 		}
 		runs = append(runs, phases)
 	}
+
 	medians := make([]phase, len(runs[0]))
 	for i := range medians {
 		slices.SortFunc(runs, func(a, b []phase) int { return cmp.Compare(a[i].cpu, b[i].cpu) })

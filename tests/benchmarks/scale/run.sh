@@ -1,14 +1,17 @@
 #!/usr/bin/env bash
-# make scale: measures the cost of many hosts, files and waiting processes on this machine, as root.
-# It prints the figures, and fails if something is lost.
+# make scale: measures how lockfs scales with many hosts, files and waiting processes on this
+# machine. It needs root. It prints the measurements, and fails if a correctness check fails.
 #
 #   tests/benchmarks/scale/run.sh [hosts|files|waiters|model]…
 #
-# hosts:   starts HOSTS (60) daemons, three of them voters, on loopback addresses. Memory, idle CPU, a lock on each host in turn, and a killed leader.
-# files:   creates FILES (1000000) files on one host, 100,000 in a directory. Time, memory, a listing, a second host that receives them all, a restart.
-# waiters: lets WAITERS (10000) processes on three hosts wait for one lock. Each is granted it once.
-# model:   measures what clusters of SAMPLES (15 30 60) hosts cost their leader, and predicts from the first two the cost of 1,000 and 10,000 hosts
-#          (model/model.go). It does so twice: with the program of the commit BEFORE (3864c28), which has no relays, and with this one.
+# hosts:   starts HOSTS (60) daemons on loopback addresses, three of them voters. Measures memory,
+#          idle CPU, passing a lock from host to host, and failover after the leader is killed.
+# files:   creates FILES (1000000) files on one host, 100,000 per directory. Measures time, memory,
+#          a directory listing, a second host catching up, and a restart.
+# waiters: queues WAITERS (10000) processes on three hosts for one lock, which each gets once.
+# model:   measures the leader's load in clusters of SAMPLES (15 30 60) hosts, and extrapolates from
+#          the first two to 1,000 and 10,000 hosts (see model/model.go). It does this for the commit
+#          BEFORE (3864c28), which has no relays, and for the current version.
 set -u
 cd "$(dirname "$0")/../../.." || exit 1
 bin=${LOCKFS_BIN:-build/lockfs} hosts=${HOSTS:-60} files=${FILES:-1000000} waiters=${WAITERS:-10000} samples=${SAMPLES:-15 30 60} net=${NET:-127.88.0}
@@ -98,7 +101,7 @@ files() {
 	before=$(rss 1)
 	began=$(now)
 	for i in $(seq "$dirs"); do mkdir "$dir/m1/d$i"; done
-	for i in $(seq "$dirs"); do # at once, since a kernel makes the files of one directory one after the other
+	for i in $(seq "$dirs"); do # concurrently, since the kernel serializes creates within a directory
 		seq -f "$dir/m1/d$i/f%.0f" "$per" | xargs -P 4 -n 5000 sh -c 'for f; do : >"$f" || exit 255; done' sh &
 		makers+=($!)
 	done
@@ -130,7 +133,7 @@ files() {
 
 waiters() {
 	local n began end per=$(((waiters + 2) / 3)) crowds=()
-	host 1 --session-ttl 60s # while so many processes start, all else is late
+	host 1 --session-ttl 60s # starting this many processes delays everything else
 	await 1
 	for n in 2 3; do host "$n" --join "$net.1:7421" --session-ttl 60s; await "$n"; done
 	echo 0 >"$dir/count"
@@ -157,8 +160,8 @@ waiters() {
 	[ "$(cat "$dir/count")" = $((3 * per)) ] || fail "$((3 * per)) processes have counted to $(cat "$dir/count")"
 }
 
-# sample HOSTS measures what a cluster of this size costs its leader, host 1, and prints a line for
-# model.go.
+# sample HOSTS measures the load on the leader (host 1) in a cluster of that size, and prints one
+# line of input for model.go.
 sample() {
 	local n=$1 i began at idle small large latency relay relay_at entries
 	cpu() { cat "/proc/${pid[$1]}"/task/*/schedstat | awk '{s += $1} END {printf "%.6f", s / 1e9}'; } # HOST: its CPU time so far, in s

@@ -16,7 +16,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-// consul is measured only if its program is installed. Debian has no package.
+// consul describes the Consul service. It is measured only if Consul is already installed, because
+// Debian has no package for it.
 func consul() *service {
 	s := &service{Name: "Consul", What: "three servers; session and key, a blocking query to wait: not fair", Kind: replicated}
 	s.start = startConsul
@@ -51,11 +52,13 @@ func startConsul(s *service, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	const each = 4 // http, server, serf LAN, serf WAN
 	ports, err := reservePorts(each * nodeCount)
 	if err != nil {
 		return err
 	}
+
 	for i := range nodeCount {
 		name := fmt.Sprintf("consul%d", i+1)
 		p := ports[each*i : each*(i+1)]
@@ -72,6 +75,7 @@ func startConsul(s *service, dir string) error {
 		s.servers = append(s.servers, c)
 		s.addresses = append(s.addresses, "http://"+loopbackAddress(p[0]))
 	}
+
 	for i := range nodeCount {
 		if err := awaitConsul(s, i); err != nil {
 			return err
@@ -90,14 +94,15 @@ func awaitConsul(s *service, i int) error {
 // consulHTTP keeps one connection open for each client.
 var consulHTTP = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 200}, Timeout: 6 * time.Minute}
 
-// consulCall makes a call and decodes its answer, unless answer is nil.
+// consulCall sends an HTTP request to Consul and decodes the JSON response into answer, unless
+// answer is nil.
 func consulCall(method, address, path string, body []byte, answer any) error {
 	_, err := consulCallIndex(method, address, path, body, answer)
 	return err
 }
 
-// consulCallIndex is consulCall, and also returns the index of the answer. After a 404 it leaves
-// answer unchanged.
+// consulCallIndex is like consulCall, but also returns the response's X-Consul-Index, for use in
+// blocking queries. A 404 is not an error, and leaves answer unchanged.
 func consulCallIndex(method, address, path string, body []byte, answer any) (index string, err error) {
 	q, err := http.NewRequest(method, address+path, bytes.NewReader(body))
 	if err != nil {
@@ -112,6 +117,7 @@ func consulCallIndex(method, address, path string, body []byte, answer any) (ind
 	if err != nil {
 		return "", err
 	}
+
 	index = r.Header.Get("X-Consul-Index")
 	if r.StatusCode == http.StatusNotFound {
 		return index, nil
@@ -162,7 +168,7 @@ func (l consulLock) Acquire() error {
 	}
 }
 
-// wait waits until the lock may be free.
+// wait blocks until no session holds the lock. Another client may still get it first.
 func (l consulLock) wait() error {
 	index := "0"
 	for {
@@ -196,7 +202,7 @@ type consulValue struct {
 	path string
 }
 
-// Read returns the value that the connected server has.
+// Read returns the connected server's copy of the value, which may be stale.
 func (v consulValue) Read(p []byte) (int, error) {
 	var keys []struct{ Value []byte }
 	err := consulCall("GET", v.c.address, v.path+"?stale", nil, &keys)

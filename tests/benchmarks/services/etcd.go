@@ -21,7 +21,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-// etcdCluster is the cluster that both kinds of etcd locks use.
+// etcdCluster is the etcd cluster that the "etcd mutex" and "etcd txn" services share.
 type etcdCluster struct {
 	topology
 	servers []*server
@@ -53,6 +53,7 @@ func (etcd *etcdCluster) newService(name, what string, lock func(*etcdClient, st
 		s.servers, s.addresses = etcd.servers, etcd.clients
 		return nil
 	}
+
 	s.dial = func(address string) (load.Client, error) {
 		node, soon := strings.CutSuffix(address, impatient)
 		c, err := dialEtcd(node)
@@ -66,6 +67,7 @@ func (etcd *etcdCluster) newService(name, what string, lock func(*etcdClient, st
 		}
 		return &etcdClient{c, session, lock, soon}, nil
 	}
+
 	s.findLeader = func(*service) (outage func() error, others []string, err error) {
 		for i, address := range etcd.clients {
 			c, err := dialEtcd(address)
@@ -86,6 +88,7 @@ func (etcd *etcdCluster) newService(name, what string, lock func(*etcdClient, st
 		}
 		return nil, nil, errors.New("etcd: no node leads")
 	}
+
 	s.restartLeader = func(*service) error {
 		if err := etcd.dead.start(syscall.SIGKILL); err != nil {
 			return err
@@ -104,6 +107,7 @@ func (etcd *etcdCluster) start(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	var peers, cluster []string
 	for i := range etcd.voters {
 		exposed, err := etcd.expose(ports[i])
@@ -113,6 +117,7 @@ func (etcd *etcdCluster) start(dir string) error {
 		peers = append(peers, "http://"+loopbackAddress(exposed))
 		cluster = append(cluster, fmt.Sprintf("etcd%d=%s", i+1, peers[i]))
 	}
+
 	for i := range etcd.voters {
 		name := fmt.Sprintf("etcd%d", i+1)
 		p, err := startServer(dir, name, syscall.SIGKILL, self, "etcd", name, filepath.Join(dir, name+".data"),
@@ -124,6 +129,7 @@ func (etcd *etcdCluster) start(dir string) error {
 		etcd.servers = append(etcd.servers, p)
 		etcd.clients = append(etcd.clients, "http://"+loopbackAddress(ports[etcd.voters+i]))
 	}
+
 	for i := range etcd.voters {
 		if err := etcd.await(i); err != nil {
 			return err
@@ -141,13 +147,13 @@ func (etcd *etcdCluster) await(i int) error {
 		defer c.Close()
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 		defer cancel()
-		_, err = c.Get(ctx, "/") // through the leader
+		_, err = c.Get(ctx, "/") // a linearizable read, so it needs a leader
 		return err
 	})
 }
 
-// serveEtcd runs a node until SIGTERM. Its arguments are NAME DIR PEER-URL CLIENT-URL CLUSTER
-// ADVERTISED-PEER-URL.
+// serveEtcd runs an embedded etcd node until it receives SIGTERM. Its arguments are NAME DIR
+// PEER-URL CLIENT-URL CLUSTER ADVERTISED-PEER-URL.
 func serveEtcd(args []string) error {
 	c := embed.NewConfig()
 	c.Name, c.Dir, c.LogLevel = args[0], args[1], "error"
@@ -168,6 +174,7 @@ func serveEtcd(args []string) error {
 			*to = []url.URL{*parsed}
 		}
 	}
+
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGTERM)
 	e, err := embed.StartEtcd(c)
@@ -187,18 +194,18 @@ func dialEtcd(address string) (*clientv3.Client, error) {
 	return clientv3.New(clientv3.Config{Endpoints: []string{address}, DialTimeout: callLimit, Logger: zap.NewNop()})
 }
 
-// etcdClient is a client of one node, with a session.
+// etcdClient is a connection to one etcd node, with its own session.
 type etcdClient struct {
 	*clientv3.Client
 	session   *concurrency.Session
 	lock      func(*etcdClient, string) load.Lock
-	impatient bool // see impatient
+	impatient bool // calls time out after etcdTimeout; see the constant impatient
 }
 
-// etcdTimeout is the limit for a call of an impatient client.
+// etcdTimeout is the call timeout for clients whose address is marked as impatient.
 const etcdTimeout = 300 * time.Millisecond
 
-// context returns the context of a call, with a timeout for an impatient client.
+// context returns the context for one call. It has a timeout only if c.impatient is set.
 func (c *etcdClient) context() (context.Context, context.CancelFunc) {
 	if c.impatient {
 		return context.WithTimeout(context.Background(), etcdTimeout)
@@ -212,7 +219,7 @@ func (c *etcdClient) Value(name string) (load.Value, error) {
 	return etcdValue{c, "/value/" + name, []clientv3.OpOption{clientv3.WithSerializable()}}, nil
 }
 
-// LinearizableValue has linearizable reads, which are etcd's default.
+// LinearizableValue returns a value that uses linearizable reads, which are etcd's default.
 func (c *etcdClient) LinearizableValue(name string) (load.Value, error) {
 	return etcdValue{c, "/value/" + name, nil}, nil
 }
@@ -258,7 +265,7 @@ func (l *etcdTxnLock) tryTransaction(ctx context.Context) (took bool, revision i
 		return false, 0, err
 	}
 	took = r.Succeeded
-	if !took { // or by an earlier transaction of this client, whose answer was lost
+	if !took { // an earlier transaction may have succeeded, with its response lost
 		for _, kv := range r.Responses[0].GetResponseRange().Kvs {
 			took = clientv3.LeaseID(kv.Lease) == l.c.session.Lease()
 		}
@@ -280,7 +287,7 @@ func (l *etcdTxnLock) Acquire() error {
 	}
 }
 
-// waitForDelete waits until the key is deleted, at a revision or later.
+// waitForDelete blocks until the lock's key is deleted at or after the given revision.
 func (l *etcdTxnLock) waitForDelete(ctx context.Context, revision int64) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -314,7 +321,7 @@ func (l *etcdTxnLock) Remove() error { return nil }
 type etcdValue struct {
 	c       *etcdClient
 	key     string
-	options []clientv3.OpOption // of a read; a serializable one returns what the connected node has
+	options []clientv3.OpOption // read options; a serializable read returns the node's local copy
 }
 
 func (v etcdValue) Read(p []byte) (int, error) {

@@ -11,10 +11,10 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-// The floor is the least that a commit on three hosts can cost on this machine: a leader sends an
-// entry to two follower processes, all three write it to a file and call fdatasync, and the leader
-// waits for one follower. It is measured in turns with the services, as a limit for W6 with one
-// client and for W8.
+// The floor is a baseline: the minimum cost of a commit on three hosts on this machine. A leader
+// sends an entry to two follower processes, all three append it to a file and call fdatasync, and
+// the leader waits for one follower. It is measured alongside the real services, and gives an upper
+// bound on the throughput of W8 and of W6 with one client.
 
 const (
 	floorEntrySize = 200
@@ -30,7 +30,8 @@ func floor() *service {
 	return s
 }
 
-// measureFloor leads two new followers for one round. Their logs are in dir.
+// measureFloor measures the baseline commit rate for one round, acting as the leader of two new
+// follower processes. All logs are written to dir.
 func measureFloor(dir string, duration time.Duration) (m measurement, err error) {
 	var followers [2]int
 	for i := range followers {
@@ -40,11 +41,13 @@ func measureFloor(dir string, duration time.Duration) (m measurement, err error)
 		}
 		defer func() { err = errors.Join(err, stop()) }()
 	}
+
 	log, err := openFloorLog(dir)
 	if err != nil {
 		return m, err
 	}
 	defer log.Close()
+
 	entry, answers := make([]byte, floorEntrySize), make([]byte, 4096)
 	for began := time.Now(); m.Elapsed < duration; m.Elapsed = time.Since(began) {
 		_, first := unix.Write(followers[0], entry)
@@ -55,15 +58,17 @@ func measureFloor(dir string, duration time.Duration) (m measurement, err error)
 		if n, err := readSocket(followers[0], answers[:1]); n != 1 {
 			return m, errors.Join(errors.New("a follower has ended"), err)
 		}
-		_, _, _ = unix.Recvfrom(followers[1], answers, unix.MSG_DONTWAIT) // the commit does not need this one
+		_, _, _ = unix.Recvfrom(followers[1], answers, unix.MSG_DONTWAIT) // drain; a majority doesn't need this ack
 		m.Ops++
 	}
+
 	m.OpsPerSecond, m.P50 = float64(m.Ops)/m.Elapsed.Seconds(), uint64(m.Elapsed)/m.Ops
 	m.HandOff = &load.HandOff{PerSecond: m.OpsPerSecond}
 	return m, nil
 }
 
-// startFloorFollower starts a follower, and returns its socket when it is ready.
+// startFloorFollower starts a follower process for measureFloor, waits until it is ready, and
+// returns a socket connected to it.
 func startFloorFollower(dir string) (socket int, stop func() error, err error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -75,7 +80,7 @@ func startFloorFollower(dir string) (socket int, stop func() error, err error) {
 		return 0, nil, errors.Join(err, unix.Close(pair[0]))
 	}
 	stop = func() error {
-		_, _ = cmd.Process.Kill(), cmd.Wait() // it may have exited, and otherwise dies of the signal
+		_, _ = cmd.Process.Kill(), cmd.Wait() // both errors are expected when killing it
 		return unix.Close(pair[0])
 	}
 	if n, err := readSocket(pair[0], make([]byte, 1)); n != 1 {
@@ -84,7 +89,8 @@ func startFloorFollower(dir string) (socket int, stop func() error, err error) {
 	return pair[0], stop, nil
 }
 
-// followFloor is the main function of a follower. Its standard input is the socket.
+// followFloor is the main function of a follower process for measureFloor. It reads entries from
+// the socket on its standard input, syncs them to disk, and acknowledges each with one byte.
 func followFloor(dir string) error {
 	log, err := openFloorLog(dir)
 	if err != nil {
@@ -112,7 +118,8 @@ func readSocket(socket int, b []byte) (int, error) {
 	}
 }
 
-// floorLog is a file whose blocks are all written, so that an append changes no metadata.
+// floorLog is the log file of the baseline benchmark. All its blocks are written in advance, so
+// that appending to it requires no metadata updates.
 type floorLog struct {
 	*os.File
 	end int64

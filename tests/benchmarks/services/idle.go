@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// A measurement begins when the machine is idle: else services that still start, or clean up after
-// the last workload, would slow the next one down. The machine is idle if its processors are busy
-// for less than idleShare of an idleStep.
+// Each measurement waits until the machine is idle, so that it is not slowed down by services that
+// are still starting or cleaning up after the previous workload. The machine counts as idle when
+// its CPU utilization over one idleStep is below idleShare.
 const (
 	idleStep  = 250 * time.Millisecond
 	idleShare = 0.1
 )
 
-// waitUntilIdle waits until the machine is idle, but at most for limit or until ctx is done.
+// waitUntilIdle waits until the machine is idle, limit has passed or ctx is done.
 func waitUntilIdle(ctx context.Context, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -38,18 +38,18 @@ func waitUntilIdle(ctx context.Context, limit time.Duration) error {
 	return err
 }
 
-// processorTime is the time of all processors, in ticks.
+// processorTime is CPU time summed over all CPUs, in clock ticks.
 type processorTime struct {
 	all    uint64
 	busy   uint64
-	stolen uint64 // of the busy time: the host of this virtual machine ran something else
+	stolen uint64 // the part of busy during which the hypervisor ran something else
 }
 
 func (t processorTime) since(before processorTime) processorTime {
 	return processorTime{all: t.all - before.all, busy: t.busy - before.busy, stolen: t.stolen - before.stolen}
 }
 
-// readProcessorTime returns the time since the boot.
+// readProcessorTime returns the machine's CPU time since boot.
 func readProcessorTime() (processorTime, error) {
 	f, err := os.Open("/proc/stat")
 	if err != nil {

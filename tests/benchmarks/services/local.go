@@ -8,14 +8,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// withoutLockWorkloads excludes all workloads but W1 and flock, for a service whose open(2) takes
-// no lock.
+// withoutLockWorkloads returns a value for service.unsupported that skips the workloads that need
+// open(2) to take a lock, giving reason for each.
 func withoutLockWorkloads(reason string) map[string]string {
 	return map[string]string{"W2": reason, "W3": reason, "W4": reason, "W5": reason, "W6": reason, "W7": reason, "W8": reason,
 		"W9": reason, "kept": reason}
 }
 
-// tmpfs is flock(2) on a tmpfs: the locks of one kernel, without a FUSE file system.
+// tmpfs describes a baseline service: flock(2) on a tmpfs, with neither FUSE nor a network.
 func tmpfs() *service {
 	const reason = "one kernel"
 	s := &service{Name: "flock", What: "flock(2) on a tmpfs of this kernel", Kind: local, unsupported: map[string]string{"W5": reason}}
@@ -29,7 +29,8 @@ func tmpfs() *service {
 	return s
 }
 
-// loopback is go-fuse's loopback file system: the same calls through FUSE, but open takes no lock.
+// loopback describes a baseline service: go-fuse's loopback file system. It handles the same system
+// calls through FUSE as lockfs does, but open takes no lock.
 func loopback(binary string) *service {
 	s := &service{Name: "loopback", What: "go-fuse's loopback file system on a tmpfs: the same calls, open takes no lock", Kind: local,
 		unsupported: withoutLockWorkloads("takes no lock")}

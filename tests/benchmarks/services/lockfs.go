@@ -13,10 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nodeCount is the number of nodes of each replicated service in the workloads.
+// nodeCount is the number of nodes that each replicated service has when it runs the workloads.
 const nodeCount = 3
 
-// lockfsService is the daemons of one cluster, each with a mount. The voters come first.
+// lockfsService describes a lockfs cluster with the given topology and one mount per daemon. The
+// voters come first in the service's lists of servers and addresses.
 func lockfsService(binary string, t topology) *service {
 	s := &service{Name: "lockfs", What: "three daemons, three mounts", Kind: ownService}
 	var mounts []string
@@ -32,12 +33,14 @@ func lockfsService(binary string, t topology) *service {
 			return nil
 		})
 	}
+
 	s.start = func(s *service, dir string) error {
 		hosts := t.voters + t.relayed
 		ports, err := reservePorts(2 * hosts)
 		if err != nil {
 			return err
 		}
+
 		for i := range hosts {
 			name := fmt.Sprintf("host%d", i+1)
 			mount := filepath.Join(dir, name)
@@ -69,6 +72,7 @@ func lockfsService(binary string, t topology) *service {
 				}
 			}
 		}
+
 		if _, err := runCommand("mkdir", filepath.Join(mounts[0], "bench")); err != nil {
 			return err
 		}
@@ -81,6 +85,7 @@ func lockfsService(binary string, t topology) *service {
 		}
 		return nil
 	}
+
 	var dead *server
 	s.findLeader = func(s *service) (func() error, []string, error) {
 		for i, mount := range mounts {
@@ -96,6 +101,7 @@ func lockfsService(binary string, t topology) *service {
 		}
 		return nil, nil, errors.New("lockfs: no host says that it leads")
 	}
+
 	s.restartLeader = func(s *service) error {
 		i := slices.Index(s.servers, dead)
 		if err := unix.Unmount(mounts[i], unix.MNT_DETACH); err != nil {
@@ -113,6 +119,7 @@ func lockfsService(binary string, t topology) *service {
 		place := filepath.Join(mounts[i], "bench")
 		return waitForAnswer(dead, func() error { _, err := runCommand("stat", place); return err })
 	}
+
 	s.cleanUp = func(*service) {
 		for _, mount := range mounts {
 			for unix.Unmount(mount, unix.MNT_DETACH) == nil {
@@ -123,7 +130,7 @@ func lockfsService(binary string, t topology) *service {
 	return s
 }
 
-// checkVoters returns an error unless the cluster has so many voters.
+// checkVoters returns an error unless the cluster has exactly count voters.
 func checkVoters(mount string, count int) error {
 	voters, err := runCommand("sh", "-c", `cat "$1"/.lockfs/hosts/* | grep -cE '^role=(leader|voter)$'`, "sh", mount)
 	if err == nil && strings.TrimSpace(voters) != fmt.Sprint(count) {

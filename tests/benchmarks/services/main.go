@@ -19,7 +19,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-func init() { runtime.LockOSThread() } // see launch
+func init() { runtime.LockOSThread() } // see startServer and delaySyncs
 
 type options struct {
 	bin, dir, out   string
@@ -54,6 +54,7 @@ func main() {
 			return
 		}
 	}
+
 	var o options
 	short := flag.Bool("short", false, "small and quick: whether it works, not what it costs")
 	flag.StringVar(&o.bin, "bin", ".", "`DIR` of the programs lockfs and loopback")
@@ -70,6 +71,7 @@ func main() {
 	flag.DurationVar(&o.duration, "for", 2*time.Second, "let a round last `DURATION`")
 	flag.DurationVar(&o.limit, "limit", 40*time.Minute, "begin no measurement after `DURATION`")
 	flag.Parse()
+
 	if *short {
 		o.rounds, o.outages, o.locks, o.duration = 1, 1, 2000, 300*time.Millisecond
 	}
@@ -81,13 +83,13 @@ func main() {
 	}
 }
 
-// missingPackage is the error for a service that is not installed, with the name of its Debian
-// package.
+// missingPackage is the error for a service that is not installed. name is its Debian package.
 type missingPackage struct{ name string }
 
 func (m *missingPackage) Error() string { return m.name + " is not installed" }
 
-// findProgram returns the path of a program, or the package that is missing.
+// findProgram looks up program in PATH. If it is not found, the error names the Debian package that
+// provides it, which the second argument gives.
 func findProgram(program, of string) (string, error) {
 	path, err := exec.LookPath(program)
 	if err != nil {
@@ -96,13 +98,15 @@ func findProgram(program, of string) (string, error) {
 	return path, nil
 }
 
-// The part network has these workloads, and adds this time to each round trip and to each fsync.
+// The "network" part of the benchmark runs these workloads, and adds this delay to each round trip
+// and each fsync.
 const (
 	networkWorkloads = "W3,W6,W8,W9"
 	networkDelay     = time.Millisecond
 )
 
-// measureParts measures the parts that were asked for. The part network is last, see delaySyncs.
+// measureParts runs the parts of the benchmark that -parts selects. The "network" part must run
+// last, because delaySyncs cannot be undone.
 func (o options) measureParts(ctx context.Context) (err error) {
 	parts := strings.Split(o.parts, ",")
 	for _, part := range parts {
@@ -110,6 +114,7 @@ func (o options) measureParts(ctx context.Context) (err error) {
 			return fmt.Errorf("%q is no part: there are loopback, trips and network", part)
 		}
 	}
+
 	if slices.Contains(parts, "loopback") {
 		err = o.measureWorkloads(ctx, services(o.bin))
 	}
@@ -119,6 +124,7 @@ func (o options) measureParts(ctx context.Context) (err error) {
 	if err != nil || !slices.Contains(parts, "network") {
 		return err
 	}
+
 	if err := delaySyncs(networkDelay); err != nil {
 		return err
 	}
@@ -128,13 +134,14 @@ func (o options) measureParts(ctx context.Context) (err error) {
 	if len(wanted) == 0 {
 		return nil
 	}
+
 	o.workloads, o.out = strings.Join(wanted, ","), filepath.Join(o.out, "network")
 	fmt.Printf("\nWith %v more for each round trip and each fsync:\n\n", networkDelay)
 	slow := topology{voters: nodeCount, roundTrip: networkDelay}
 	return o.measureWorkloads(ctx, append(replicatedServices(o.bin, slow), redisDurable(slow)))
 }
 
-// measureWorkloads measures the workloads on services, and writes the results.
+// measureWorkloads runs the workloads on the listed services and writes the results.
 func (o options) measureWorkloads(ctx context.Context, list []*service) error {
 	return o.withServices(ctx, list, func(all []*service) error {
 		r := newResults(o)
@@ -148,8 +155,8 @@ func (o options) measureWorkloads(ctx context.Context, list []*service) error {
 	})
 }
 
-// withServices starts those of the services that are wanted and installed, calls use, and stops
-// them.
+// withServices starts the services in list that are selected by -only and installed, calls use with
+// them, and then stops them.
 func (o options) withServices(ctx context.Context, list []*service, use func([]*service) error) (err error) {
 	dir, err := os.MkdirTemp(o.dir, "peers.")
 	if err != nil {
@@ -159,12 +166,14 @@ func (o options) withServices(ctx context.Context, list []*service, use func([]*
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+
 	var all []*service
 	defer func() {
 		for _, s := range all {
 			s.stop()
 		}
 	}()
+
 	for _, s := range list {
 		if o.only != "" && !slices.Contains(strings.Split(o.only, ","), s.Name) {
 			continue
@@ -188,8 +197,8 @@ func (o options) withServices(ctx context.Context, list []*service, use func([]*
 	return use(all)
 }
 
-// measureAll measures every workload on every service. Each round measures all services in turn,
-// beginning with another one.
+// measureAll measures every workload on every service. Each round visits all services in turn, and
+// starts with a different one so that the order favors none.
 func (o options) measureAll(ctx context.Context, r *results, all []*service) error {
 	began := time.Now()
 	for _, name := range strings.Split(o.workloads, ",") {
@@ -197,6 +206,7 @@ func (o options) measureAll(ctx context.Context, r *results, all []*service) err
 		if !ok {
 			return fmt.Errorf("%q is no workload", name)
 		}
+
 		counts, rounds := w.Clients, o.rounds
 		switch w.Name {
 		case "W4":
@@ -206,6 +216,7 @@ func (o options) measureAll(ctx context.Context, r *results, all []*service) err
 		case "flock":
 			counts = []int{1}
 		}
+
 		for _, n := range counts {
 			for round := range rounds {
 				for i := range all {
@@ -239,8 +250,8 @@ func (o options) measureAll(ctx context.Context, r *results, all []*service) err
 	return nil
 }
 
-// unsupportedReason returns the reason why a workload is not measured on a service, if there is
-// one.
+// unsupportedReason reports whether the service must skip workload w with the given number of
+// clients, and if so, why.
 func (s *service) unsupportedReason(w load.Workload, clients int) (reason string, not bool) {
 	if s.Kind == floorKind {
 		return "one commit at a time", w.Name != "W8" && (w.Name != "W6" || clients > 1)
@@ -262,6 +273,7 @@ func (o options) measure(w load.Workload, n int, s *service) (m measurement, err
 	if s.Kind == floorKind {
 		return measureFloor(s.addresses[0], o.duration)
 	}
+
 	j := load.Job{Workload: w.Name, Clients: n, Addresses: s.addresses, For: o.duration, Locks: o.locks, Unlocked: s.Name == "loopback"}
 	switch w.Name {
 	case "W4":
@@ -280,6 +292,7 @@ func (o options) measure(w load.Workload, n int, s *service) (m measurement, err
 		}
 		defer func() { err = errors.Join(err, s.restartLeader(s)) }()
 	}
+
 	var c *load.Pool
 	if s.dial != nil {
 		c = load.StartGoroutines(j.Workers(), s.dial)
@@ -287,6 +300,7 @@ func (o options) measure(w load.Workload, n int, s *service) (m measurement, err
 		return m, err
 	}
 	defer c.Close()
+
 	before, err := readProcessorTime()
 	if err != nil {
 		return m, err

@@ -15,16 +15,17 @@ import (
 	"github.com/lockfs/lockfs/tests/benchmarks/trips"
 )
 
-// topology describes the cluster of a replicated service.
+// topology describes the size and network latency of a replicated service's cluster.
 type topology struct {
 	voters  int
-	relayed int // further hosts of lockfs, which follow a relay
-	// between two servers; 0: that of loopback. A client is on the machine of its server.
+	relayed int // additional lockfs hosts, which receive the log from a relay
+	// roundTrip is the round-trip time added between two servers; 0 means plain loopback. Clients
+	// are treated as local to their server.
 	roundTrip time.Duration
 }
 
-// expose returns the port at which the other servers reach a port of a server: that of a proxy
-// which adds the round trip time. The proxy runs as long as this program.
+// expose returns the port that other servers should use to reach the given port. If the topology
+// adds latency, that is the port of a new delaying proxy, which runs until the program exits.
 func (t topology) expose(port int) (int, error) {
 	if t.roundTrip == 0 {
 		return port, nil
@@ -37,6 +38,7 @@ func (t topology) expose(port int) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	line := trips.Line{Delay: t.roundTrip / 2, Sleep: sleepExactly}
 	go func() {
 		for from, err := l.Accept(); err == nil; from, err = l.Accept() {
@@ -50,7 +52,7 @@ func (t topology) expose(port int) (int, error) {
 	return ports[0], nil
 }
 
-// timerFile is a timerfd(2) that Go's poller waits for.
+// timerFile is a timerfd that is registered with Go's poller. See timerfd_create(2).
 type timerFile struct {
 	fd   int
 	file *os.File
@@ -64,8 +66,9 @@ var timerFiles = sync.Pool{New: func() any {
 	return timerFile{fd, os.NewFile(uintptr(fd), "timer")}
 }}
 
-// sleepExactly waits for a timer of the kernel. time.Sleep may round up to a millisecond, and
-// nanosleep(2) keeps one of Go's processors for a while, which slows a proxy with many connections.
+// sleepExactly sleeps for d, using a timerfd for precision. time.Sleep may round up to a
+// millisecond, and nanosleep(2) ties up one of the Go scheduler's Ps, which slows down a proxy that
+// has many connections.
 func sleepExactly(d time.Duration) {
 	if d <= 0 {
 		return
@@ -82,9 +85,10 @@ func sleepExactly(d time.Duration) {
 	}
 }
 
-// delaySyncs makes each fsync(2) and fdatasync(2) of the servers that start from here on take
-// longer. They inherit a seccomp filter from the main thread, which passes these calls to this
-// program first. So it must be called on the main goroutine, and cannot be undone.
+// delaySyncs adds delay to every fsync(2) and fdatasync(2) of servers that are started afterwards.
+// It installs a seccomp filter on the main thread, which the servers inherit and which routes those
+// calls through this program. It must therefore be called on the main goroutine, and cannot be
+// undone.
 func delaySyncs(delay time.Duration) error {
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the system call
@@ -100,15 +104,16 @@ func delaySyncs(delay time.Duration) error {
 	if errno != 0 {
 		return fmt.Errorf("delay fsync by a seccomp filter, which needs root: %w", errno)
 	}
+
 	go func() {
 		for {
-			var call [10]uint64 // struct seccomp_notif, which begins with its ID
+			var call [10]uint64 // struct seccomp_notif, whose first field is the ID
 			_, _, errno := unix.Syscall(unix.SYS_IOCTL, fd, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&call)))
 			switch {
 			case errno == 0:
 				go continueCall(fd, call[0], delay)
 			case !errors.Is(errno, unix.EINTR) && !errors.Is(errno, unix.ENOENT):
-				// ENOENT: the call was interrupted
+				// ENOENT only means that the intercepted call was interrupted.
 				panic(fmt.Sprint("receive an fsync of a server: ", errno))
 			}
 		}
@@ -116,13 +121,13 @@ func delaySyncs(delay time.Duration) error {
 	return nil
 }
 
-// continueCall lets a system call of a server go on after a delay.
+// continueCall lets a system call intercepted by delaySyncs proceed after the delay.
 func continueCall(listener uintptr, id uint64, delay time.Duration) {
 	sleepExactly(delay)
 	answer := struct { // struct seccomp_notif_resp
 		id, value    uint64
 		errno, flags uint32
 	}{id: id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
-	// It fails if a signal has interrupted the call. The server then repeats that.
+	// This fails if a signal interrupted the call, in which case the server retries it.
 	_, _, _ = unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&answer)))
 }

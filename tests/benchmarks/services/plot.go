@@ -8,10 +8,11 @@ import (
 	"strings"
 )
 
-// The plot has a line for each of plotLines, with a dot for each service at the ratio of lockfs to
-// this service. The scale is logarithmic; right of 1 lockfs is better.
+// This file draws ratios.svg. The plot has one line per entry in plotLines, and one dot per service
+// that shows how lockfs compares with it. The scale is logarithmic; above 1, lockfs is better.
 
-// plotLine names the first row of the table that has a workload and a number of clients.
+// plotLine is one line of the plot. It shows the first row of the results table with the given
+// workload and number of clients.
 type plotLine struct {
 	workload string
 	clients  int
@@ -46,7 +47,7 @@ const (
 	plotTop    = 40.0
 )
 
-// colours can be distinguished also by people with colour blindness (Okabe and Ito).
+// colours is the Okabe-Ito palette, which people with color blindness can distinguish.
 var colours = []string{"#0072b2", "#56b4e9", "#009e73", "#e69f00", "#d55e00", "#cc79a7", "#f0e442", "#999999", "#000000"}
 
 type dot struct {
@@ -54,7 +55,8 @@ type dot struct {
 	ratio   float64
 }
 
-// dots returns the dots of a row.
+// dots returns the ratio of lockfs to each other service for one row of the table, omitting the
+// local baselines.
 func (r *results) dots(w row) (dots []dot) {
 	us, ok := 0.0, false
 	for _, s := range r.Services {
@@ -73,7 +75,7 @@ func (r *results) dots(w row) (dots []dot) {
 	return dots
 }
 
-// plot returns the ratios as SVG.
+// plot renders the performance of lockfs relative to the other services as an SVG image.
 func (r *results) plot() string {
 	low, high := -1, 1 // powers of ten
 	var shown []plotLine
@@ -87,15 +89,18 @@ func (r *results) plot() string {
 			low, high = min(low, int(math.Floor(math.Log10(d.ratio)))), max(high, int(math.Ceil(math.Log10(d.ratio))))
 		}
 	}
+
 	x := func(ratio float64) float64 {
 		return plotLeft + plotWidth*(math.Log10(ratio)-float64(low))/float64(high-low)
 	}
 	bottom := plotTop + lineHeight*float64(len(shown))
+
 	b := &strings.Builder{}
 	fmt.Fprintf(b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %.0f %.0f" font-family="sans-serif" font-size="13">`+"\n",
 		plotLeft+plotWidth+plotRight, max(bottom+30, plotTop+22*float64(len(r.Services))))
 	b.WriteString(`<rect width="100%" height="100%" fill="white"/>` + "\n")
 	fmt.Fprintf(b, `<text x="%.0f" y="20">Speed of lockfs relative to each service (above 1, lockfs is faster)</text>`+"\n", plotLeft)
+
 	for p := low; p <= high; p++ {
 		at, colour := x(math.Pow10(p)), "#dddddd"
 		if p == 0 {
@@ -104,6 +109,7 @@ func (r *results) plot() string {
 		fmt.Fprintf(b, `<line x1="%.1f" y1="%.0f" x2="%.1f" y2="%.0f" stroke="%s"/><text x="%.1f" y="%.0f" text-anchor="middle">%s</text>`+"\n",
 			at, plotTop-8, at, bottom, colour, at, bottom+18, html.EscapeString(fmt.Sprintf("%g", math.Pow10(p))))
 	}
+
 	for i, w := range shown {
 		y := plotTop + lineHeight*(float64(i)+0.5)
 		fmt.Fprintf(b, `<text x="%.0f" y="%.1f" text-anchor="end">%s</text><line x1="%.0f" y1="%.1f" x2="%.0f" y2="%.1f" stroke="#eeeeee"/>`+"\n",
@@ -114,6 +120,7 @@ func (r *results) plot() string {
 				html.EscapeString(r.Services[d.service].Name), html.EscapeString(formatRatio(d.ratio)))
 		}
 	}
+
 	y := plotTop
 	for i, s := range r.Services {
 		if s.Kind == ownService || s.Kind == local {

@@ -15,7 +15,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-// Persistence settings of a server: a log that is synced before every answer, or nothing on disk.
+// Redis persistence flags: either sync the log before every reply, or write nothing to disk.
 var (
 	fsyncAlways = []string{"--appendonly", "yes", "--appendfsync", "always"}
 	inMemory    = []string{"--appendonly", "no"}
@@ -25,8 +25,9 @@ func redisVolatile() *service {
 	return redisService("Redis", "one server, nothing on disk; SET NX, polled: not fair", volatile, 1, inMemory)
 }
 
-// redisDurable is one server that syncs every change. Unlike a replicated service, it cannot be on
-// the machine of every client, so the round trip time of the topology applies to its clients.
+// redisDurable describes a single Redis server that syncs every change. Unlike a replicated
+// service, it cannot be local to every client, so the topology's round-trip time applies between
+// the server and its clients.
 func redisDurable(t topology) *service {
 	s := redisService("Redis fsync", "one server, appendfsync always; SET NX, polled: not fair", durable, 1, fsyncAlways)
 	start := s.start
@@ -66,10 +67,12 @@ func redisService(name, what string, k kind, n int, flags []string) *service {
 		if err != nil {
 			return err
 		}
+
 		ports, err := reservePorts(n)
 		if err != nil {
 			return err
 		}
+
 		var all []string
 		for i, port := range ports {
 			id := fmt.Sprintf("%s%d", strings.ReplaceAll(strings.ToLower(name), " ", "-"), i+1)
@@ -91,7 +94,7 @@ func redisService(name, what string, k kind, n int, flags []string) *service {
 	return s
 }
 
-// noRedisLog drops the messages of the library. Its calls return the same errors.
+// noRedisLog discards the Redis library's log messages, since its calls return the same errors.
 type noRedisLog struct{}
 
 func (noRedisLog) Printf(context.Context, string, ...any) {}
@@ -106,10 +109,11 @@ func awaitRedis(p *server, address string) error {
 	})
 }
 
-// redisClient has a connection to each server. A lock needs a majority of the servers.
+// redisClient has a connection to each Redis server. Holding a lock means holding it on a majority
+// of them.
 type redisClient struct {
 	servers []*redis.Client
-	token   string // the value of its keys
+	token   string // stored in this client's lock keys to identify their owner
 }
 
 func dialRedis(address string) (load.Client, error) {
@@ -135,8 +139,8 @@ func (c *redisClient) Close() error {
 	return errors.Join(errs...)
 }
 
-// callAll calls do for all servers at once. It returns the number of servers that did it, and all
-// errors.
+// callAll calls do concurrently for every server. It returns the number of calls that reported
+// success, and the joined errors.
 func (c *redisClient) callAll(do func(*redis.Client) (bool, error)) (n int, err error) {
 	if len(c.servers) == 1 {
 		done, err := do(c.servers[0])
@@ -145,6 +149,7 @@ func (c *redisClient) callAll(do func(*redis.Client) (bool, error)) (n int, err 
 		}
 		return n, err
 	}
+
 	type answer struct {
 		done bool
 		err  error
@@ -156,6 +161,7 @@ func (c *redisClient) callAll(do func(*redis.Client) (bool, error)) (n int, err 
 			answers <- answer{done, err}
 		}()
 	}
+
 	for range c.servers {
 		a := <-answers
 		if a.done {
@@ -172,9 +178,9 @@ type redisLock struct {
 }
 
 const (
-	redisTTL = 10 * time.Minute       // time to live of a lock
-	pollMin  = 100 * time.Microsecond // first pause of a client that waits for a lock
-	pollMax  = 2 * time.Millisecond   // longest pause
+	redisTTL = 10 * time.Minute       // expiry time of a lock
+	pollMin  = 100 * time.Microsecond // initial polling interval while waiting for a lock
+	pollMax  = 2 * time.Millisecond   // maximum polling interval
 )
 
 func (l redisLock) Acquire() error {
@@ -183,8 +189,8 @@ func (l redisLock) Acquire() error {
 		if got || err != nil {
 			return err
 		}
-		// The random part keeps two clients that each hold one of three servers from trying at the
-		// same moments.
+		// Jitter keeps two clients that each got one of the three servers from retrying in
+		// lockstep.
 		time.Sleep(wait/2 + time.Duration(time.Now().UnixNano())%wait)
 	}
 }
@@ -197,7 +203,7 @@ func (l redisLock) Try() (bool, error) {
 		return true, nil
 	}
 	if n > 0 {
-		_ = l.Release() // fails, since the client has no majority
+		_ = l.Release() // undo the partial lock; the error only says it had no majority
 	}
 	if len(l.c.servers) > 1 { // a minority may be down
 		err = nil
@@ -205,7 +211,7 @@ func (l redisLock) Try() (bool, error) {
 	return false, err
 }
 
-// release deletes the key if it belongs to this client.
+// release is a script that deletes a lock's key only if the calling client owns it.
 var release = redis.NewScript(`if redis.call("get", KEYS[1]) == ARGV[1] then return redis.call("del", KEYS[1]) else return 0 end`)
 
 func (l redisLock) Release() error {

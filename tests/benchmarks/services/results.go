@@ -13,24 +13,24 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-// measurement has the figures of one round.
+// measurement holds the results of one round.
 type measurement struct {
 	load.Figures
-	BytesPerLock float64 `json:"bytes_per_lock,omitempty"` // W4: additional memory of the servers
-	// of the busy time of the processors, see processorTime
+	BytesPerLock float64 `json:"bytes_per_lock,omitempty"` // W4 only: growth in the servers' memory
+	// StolenShare is the fraction of busy CPU time that the hypervisor took away during the round.
 	StolenShare float64 `json:"stolen_share"`
 }
 
-// cell has the rounds of one workload on one service.
+// cell holds the rounds of one workload, with one number of clients, on one service.
 type cell struct {
 	Workload       string        `json:"workload"`
 	Clients        int           `json:"clients"`
 	Service        string        `json:"service"`
-	SkippedBecause string        `json:"not,omitempty"` // the reason if there are no rounds
+	SkippedBecause string        `json:"not,omitempty"` // why the workload was skipped or failed
 	Rounds         []measurement `json:"rounds,omitempty"`
 }
 
-// results has all cells of a run, and its circumstances.
+// results holds all measurements of a benchmark run, and describes the machine and settings.
 type results struct {
 	Date     string     `json:"date"`
 	Cores    int        `json:"cores"`
@@ -49,7 +49,7 @@ func newResults(o options) *results {
 
 func (r *results) add(s *service) { r.Services = append(r.Services, s) }
 
-// cell returns a cell, which it creates if necessary.
+// cell returns the cell for the given workload, client count and service, creating it if necessary.
 func (r *results) cell(workload string, clients int, s *service) *cell {
 	if c := r.findCell(workload, clients, s.Name); c != nil {
 		return c
@@ -59,7 +59,8 @@ func (r *results) cell(workload string, clients int, s *service) *cell {
 	return c
 }
 
-// findCell returns a cell, or nil if there is none.
+// findCell returns the cell for the given workload, client count and service, or nil if there is
+// none.
 func (r *results) findCell(workload string, clients int, service string) *cell {
 	for _, c := range r.Cells {
 		if c.Workload == workload && c.Clients == clients && c.Service == service {
@@ -69,11 +70,12 @@ func (r *results) findCell(workload string, clients int, service string) *cell {
 	return nil
 }
 
-// disturbedShare is the StolenShare above which a round says more about the machine than about a
-// service.
+// disturbedShare is the StolenShare above which a round is considered too noisy to say much about
+// the service.
 const disturbedShare = 0.1
 
-// countDisturbed returns how many rounds were disturbed, and how many there are.
+// countDisturbed returns the number of rounds whose StolenShare exceeds disturbedShare, and the
+// total number of rounds.
 func (r *results) countDisturbed() (disturbed, all int) {
 	for _, c := range r.Cells {
 		for _, m := range c.Rounds {
@@ -94,13 +96,13 @@ func (r *results) skip(workload string, clients int, s *service, reason string) 
 	r.cell(workload, clients, s).SkippedBecause = reason
 }
 
-// fail records an error, which replaces all rounds: the figures of a lock that does not exclude are
-// worthless.
+// fail marks a cell as failed, which invalidates all of its rounds: the performance of a lock that
+// may not provide mutual exclusion is meaningless.
 func (r *results) fail(workload string, clients int, s *service, err error) {
 	r.skip(workload, clients, s, "failed: "+strings.SplitN(err.Error(), "\n", 2)[0])
 }
 
-// median returns the middle one of the rounds.
+// median returns the cell's median round. It returns false if the cell is nil, empty or failed.
 func (c *cell) median() (measurement, bool) {
 	if c == nil || len(c.Rounds) == 0 || strings.HasPrefix(c.SkippedBecause, "failed") {
 		return measurement{}, false
@@ -114,11 +116,12 @@ func (c *cell) median() (measurement, bool) {
 	return c.Rounds[max(i, 0)], true
 }
 
-// String returns a round as text for the log.
+// String summarizes the measurement for the log.
 func (m measurement) String() string {
-	if m.P99 == 0 && m.HandOff != nil { // the floor has only a rate
+	if m.P99 == 0 && m.HandOff != nil { // the baseline in floor.go measures only a rate
 		return fmt.Sprintf("%.0f/s", m.OpsPerSecond)
 	}
+
 	text := fmt.Sprintf("%.0f/s, p50 %s, p99 %s", m.OpsPerSecond, formatDuration(float64(m.P50)), formatDuration(float64(m.P99)))
 	if h := m.HandOff; h != nil {
 		text += fmt.Sprintf(", %.0f hand-offs/s of %s, longest wait %.1f fair ones, shares %.2f to %.2f", h.PerSecond,
@@ -151,7 +154,7 @@ func formatDuration(ns float64) string {
 	return fmt.Sprintf("%.0f ns", ns)
 }
 
-// formatNumber formats a number with three significant digits, and a comma after thousands.
+// formatNumber formats a number with about three significant digits and a thousands separator.
 func formatNumber(v float64) string {
 	switch {
 	case v >= 1e6:
@@ -166,7 +169,7 @@ func formatNumber(v float64) string {
 	return fmt.Sprintf("%.2f", v)
 }
 
-// write writes results.json, table.md and ratios.svg.
+// write writes results.json, table.md and ratios.svg to dir, and prints the table.
 func (r *results) write(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err

@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-// exampleResults returns results of lockfs and three other services: W1 of all, and W3 of two
-// replicated ones, of which one is not fair.
+// exampleResults returns sample results for lockfs and three other services. All four have results
+// for W1. All but the in-memory service have results for W3, where one of them is unfair.
 func exampleResults() *results {
 	r := &results{Rounds: 3}
 	us, fair, unfair, memory := &service{Name: "lockfs", Kind: ownService}, &service{Name: "fair", Kind: replicated},
@@ -20,7 +20,7 @@ func exampleResults() *results {
 		r.add(s)
 	}
 	for s, v := range map[*service]float64{us: 1000, fair: 10, unfair: 20, memory: 500} {
-		for _, off := range []float64{0, -5, 5} { // the middle is v
+		for _, off := range []float64{0, -5, 5} { // the median is v
 			r.addRound("W1", 1, s, measurement{Figures: load.Figures{OpsPerSecond: v + off}})
 		}
 	}
@@ -30,8 +30,8 @@ func exampleResults() *results {
 	return r
 }
 
-// TestTable checks lines of the table: figures, a failed workload, and goals that are met and
-// missed.
+// TestTable checks the table's rows for measured values, a failed workload, and goals that are met
+// or missed.
 func TestTable(t *testing.T) {
 	r := exampleResults()
 	r.fail("W3", 16, &service{Name: "memory"}, errors.New("mutual exclusion violated"))
@@ -57,7 +57,7 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// TestFailedRoundHasNoFigures lets one of several rounds fail. Then the workload has no figures.
+// TestFailedRoundHasNoFigures checks that one failed round invalidates a workload's other rounds.
 func TestFailedRoundHasNoFigures(t *testing.T) {
 	r := exampleResults()
 	r.fail("W1", 1, r.Services[1], errors.New("a value went back"))

@@ -15,8 +15,9 @@ import (
 	"github.com/lockfs/lockfs/tests/benchmarks/trips"
 )
 
-// tripCounts has the round trips of a service: for each of trips.Operations those on the leader, on
-// a follower and, for lockfs, on a relayed host.
+// tripCounts holds the measured round trips of one service. It has a row for each of
+// trips.Operations, with columns for the leader, a follower and, for lockfs only, a host that
+// follows a relay.
 type tripCounts [][]float64
 
 // measureRoundTrips counts the round trips with three and with five voters, and writes
@@ -28,7 +29,7 @@ func (o options) measureRoundTrips(ctx context.Context) error {
 		err := o.withServices(ctx, replicatedServices(o.bin, t), func(all []*service) error {
 			counts, errs := make([]tripCounts, len(all)), make([]error, len(all))
 			var group sync.WaitGroup
-			for i, s := range all { // at the same time, since they mostly wait
+			for i, s := range all { // concurrently, since they mostly wait
 				here, other, err := s.chooseHosts(t)
 				if errs[i] = err; err == nil {
 					group.Go(func() { counts[i], errs[i] = o.countTrips(ctx, s, here, other) })
@@ -49,8 +50,8 @@ func (o options) measureRoundTrips(ctx context.Context) error {
 	return os.WriteFile(filepath.Join(o.out, "round-trips.md"), []byte(text), 0o644)
 }
 
-// chooseHosts returns the addresses of the hosts to measure, in the order of tripCounts, and that
-// of one more follower.
+// chooseHosts returns the addresses of the hosts to measure, in the column order of tripCounts, and
+// the address of a second follower that acts as the other host.
 func (s *service) chooseHosts(t topology) (here []string, other string, err error) {
 	_, others, err := s.findLeader(s)
 	if err != nil {
@@ -81,6 +82,7 @@ func (o options) countTrips(ctx context.Context, s *service, here []string, othe
 		defer c.Close()
 		clients = append(clients, peerClient{c})
 	}
+
 	counts := make(tripCounts, len(trips.Operations))
 	for i, op := range trips.Operations {
 		for k, c := range clients[1:] {
@@ -94,7 +96,7 @@ func (o options) countTrips(ctx context.Context, s *service, here []string, othe
 	return counts, nil
 }
 
-// formatTrips returns a table as Markdown.
+// formatTrips formats the round-trip counts of all services as a Markdown table.
 func formatTrips(voters int, all []*service, counts []tripCounts) string {
 	b := &strings.Builder{}
 	fmt.Fprintf(b, "| %d voters |", voters)
@@ -116,8 +118,9 @@ func formatTrips(voters int, all []*service, counts []tripCounts) string {
 	return b.String()
 }
 
-// mountClient uses the files of a directory. The clients of package load cannot serve in this
-// process: their raw system calls would stop the proxies at a garbage collection.
+// mountClient is a trips.Client that uses the files in a directory of a lockfs mount. The clients
+// of package load cannot be used in this process: a garbage collection would wait for their raw
+// system calls, and stall the proxies that those calls depend on.
 type mountClient string
 
 func (dir mountClient) Lock(name string) (trips.Lock, error) {
@@ -139,7 +142,8 @@ func (f openFile) Write(value []byte) error {
 	return err
 }
 
-// peerClient uses another service, in which a lock and its value are two things.
+// peerClient is a trips.Client for a service other than lockfs, where a lock and its value are
+// separate objects.
 type peerClient struct{ client load.Client }
 
 func (c peerClient) Lock(name string) (trips.Lock, error) {

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
-# make bench-peers: compares lockfs with other lock services, see doc.go. It installs them (as root,
-# on Debian), builds everything and leaves the results in build/peers. Arguments: -short, -parts
-# loopback,trips,network, -only SERVICE,…, -workloads W1,W3, -rounds N, -for 2s, -limit 40m.
+# make bench-peers: compares lockfs with other lock services (see doc.go). It installs them, which
+# needs root on Debian, builds everything, and writes the results to build/peers. Example arguments:
+# -short, -parts loopback,trips,network, -only SERVICE,…, -workloads W1,W3, -rounds N, -for 2s,
+# -limit 40m.
 set -u
 here=$(cd "$(dirname "$0")" && pwd)
 top=$here/../../..
@@ -9,8 +10,8 @@ out=$top/build/peers
 mkdir -p "$out" || exit 1
 out=$(cd "$out" && pwd)
 
-# A package must not start its service when it is installed. The benchmark starts its own servers,
-# and stops only these.
+# Keep the packages from starting their services on installation. The benchmark starts its own
+# servers, and stops only those.
 want=(fuse3)
 command -v redis-server >/dev/null || want+=(redis-server)
 [ -e /usr/share/java/zookeeper.jar ] || want+=(zookeeper)
@@ -24,15 +25,15 @@ if [ ${#want[@]} -gt 1 ]; then
 	[ $status = 0 ] || { tail -n 20 "$out/install.log" >&2; exit 1; }
 fi
 
-# The dependencies of lockfs may be newer than this go.mod says. Go adapts a copy, not the file in
-# the tree.
+# lockfs may need newer dependencies than this go.mod lists. Let Go update a copy, so that the
+# checkout stays clean.
 cd "$here" && cp go.mod "$out/go.mod" && cp go.sum "$out/go.sum" || exit 1
 go=(-mod=mod -modfile="$out/go.mod")
 go vet "${go[@]}" . && go test "${go[@]}" . && go build "${go[@]}" -o "$out/peers" . || exit 1
 (cd "$top" && go build -o "$out/lockfs" ./cmd/lockfs && go build -o "$out/loopback" ./tests/benchmarks/gofuse-loopback) || exit 1
 
-# peers stops its servers and unmounts, also after a signal. If it is killed, its child processes
-# end with it, and only the mounts and the data are left.
+# peers stops its servers and unmounts, even after SIGINT or SIGTERM. After SIGKILL, its children
+# die with it, but the mounts and data directories are left for this script to remove.
 "$out/peers" -bin "$out" -dir "$out" -out "$out" "$@" &
 peers=$!
 trap 'kill -TERM $peers 2>/dev/null' INT TERM

@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// server is a child process of the benchmark.
+// server is a server process that the benchmark runs as a child.
 type server struct {
 	name    string
 	args    []string
@@ -26,14 +26,14 @@ type server struct {
 }
 
 const (
-	startLimit = 90 * time.Second // for a server to answer after its start
+	startLimit = 90 * time.Second // for a newly started server to respond
 	stopLimit  = 30 * time.Second // for a server to exit after SIGTERM
 	callLimit  = 10 * time.Second // for a short command or call
 )
 
-// startServer starts a server, with its output in the file NAME.log in dir. When the benchmark
-// ends, the server gets the signal end. So this function must be called on the main goroutine,
-// which is locked to a thread that exists as long as the program.
+// startServer starts a server and sends its output to NAME.log in dir. The server receives the
+// signal end when the benchmark exits. That signal is tied to the thread that starts the server, so
+// startServer must be called on the main goroutine, which is locked to the main thread.
 func startServer(dir, name string, end syscall.Signal, args ...string) (*server, error) {
 	s := &server{name: name, args: args, logPath: filepath.Join(dir, name+".log")}
 	return s, s.start(end)
@@ -55,20 +55,20 @@ func (s *server) start(end syscall.Signal) error {
 	cmd, done := s.cmd, make(chan struct{})
 	s.exited = done
 	go func() {
-		_ = cmd.Wait() // only that it has ended matters
+		_ = cmd.Wait() // the exit status doesn't matter
 		close(done)
 	}()
 	return nil
 }
 
-// kill ends the server as a crash does.
+// kill simulates a crash with SIGKILL, and waits for the server to exit.
 func (s *server) kill() error {
 	err := s.cmd.Process.Kill()
 	<-s.exited
 	return err
 }
 
-// stop ends the server by SIGTERM, or by force if it does not exit.
+// stop sends the server SIGTERM, and kills it if it has not exited after stopLimit.
 func (s *server) stop() {
 	if s.cmd == nil || s.cmd.Process == nil {
 		return
@@ -77,11 +77,10 @@ func (s *server) stop() {
 	select {
 	case <-s.exited:
 	case <-time.After(stopLimit):
-		_ = s.kill() // likewise
+		_ = s.kill() // it may have just exited
 	}
 }
 
-// hasExited reports whether the server has exited.
 func (s *server) hasExited() bool {
 	select {
 	case <-s.exited:
@@ -106,8 +105,8 @@ func (s *server) residentBytes() (int64, error) {
 	return 0, fmt.Errorf("%s: no VmRSS", s.name)
 }
 
-// waitForAnswer calls answers until it succeeds. It fails if the server exits or takes longer than
-// startLimit.
+// waitForAnswer polls the health check answers until it succeeds. It returns an error if the server
+// exits or startLimit passes first.
 func waitForAnswer(s *server, answers func() error) error {
 	var err error
 	for began := time.Now(); time.Since(began) < startLimit; time.Sleep(50 * time.Millisecond) {
@@ -123,8 +122,8 @@ func waitForAnswer(s *server, answers func() error) error {
 	return fmt.Errorf("%s does not answer: %w\n%s", s.name, err, log[max(0, len(log)-4000):])
 }
 
-// runCommand runs a short command and returns its output. Everything that touches a mount runs so,
-// since it could hang.
+// runCommand runs a short command with a timeout and returns its output. Use it for operations on a
+// mount that could hang.
 func runCommand(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), callLimit)
 	defer cancel()
@@ -135,7 +134,7 @@ func runCommand(args ...string) (string, error) {
 	return string(out), nil
 }
 
-// usedPorts are the ports that reservePorts has returned.
+// usedPorts records the ports that reservePorts has handed out, so that none is returned twice.
 var usedPorts struct {
 	sync.Mutex
 	ports map[int]bool

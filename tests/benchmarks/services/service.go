@@ -6,32 +6,32 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-// service is a lock service that runs on this machine to be measured.
+// service is a lock service that the benchmark runs on this machine and measures.
 type service struct {
 	Name string
 	What string // description for the table
 	Kind kind
 
-	// start starts the servers, with their data in a directory, and returns when they answer. It
-	// must be called on the main goroutine.
+	// start starts the servers, with their data in dir, and waits until they respond. It must be
+	// called on the main goroutine.
 	start func(s *service, dir string) error
-	// dial creates a client. nil: the clients are processes that use files.
+	// dial creates a client. If it is nil, the clients are processes that use a file system.
 	dial load.Dial
-	// unsupported has the reason for each workload that cannot be measured.
+	// unsupported maps each workload that the service cannot run to the reason.
 	unsupported map[string]string
-	// findLeader returns a function that kills the leading server, and the addresses of the others.
-	// nil: the service has no leader.
+	// findLeader returns a function that kills the current leader, and the addresses of the other
+	// servers. It is nil if the service has no leader.
 	findLeader func(s *service) (outage func() error, others []string, err error)
-	// restartLeader starts the killed leader again and returns when it answers.
+	// restartLeader restarts the killed leader and waits until it responds.
 	restartLeader func(s *service) error
-	// cleanUp removes what the servers leave behind.
+	// cleanUp, if set, removes any mounts and files that the servers leave behind.
 	cleanUp func(s *service)
 
 	addresses []string
 	servers   []*server
 }
 
-// kind is the guarantee that a service gives.
+// kind classifies a service by its durability and fault tolerance.
 type kind string
 
 const (
@@ -39,8 +39,8 @@ const (
 	replicated kind = "replicated" // three nodes, fsync
 	durable    kind = "durable"    // one node, or several independent ones, fsync
 	volatile   kind = "volatile"   // one node, memory
-	local      kind = "local"      // one kernel
-	floorKind  kind = "limit"      // no lock service, see floor.go
+	local      kind = "local"      // no network; a single kernel
+	floorKind  kind = "limit"      // a baseline, not a lock service; see floor.go
 )
 
 func (s *service) stop() {
@@ -64,25 +64,26 @@ func (s *service) memory() (sum int64, err error) {
 	return sum, nil
 }
 
-// services returns all services. The programs lockfs and loopback are in the directory bin.
+// services returns all services to compare. bin is the directory that contains the lockfs and
+// loopback binaries.
 func services(bin string) []*service {
 	return append(replicatedServices(bin, topology{voters: nodeCount}),
 		consul(), redlock(), redisDurable(topology{}), redisVolatile(), loopback(filepath.Join(bin, "loopback")), tmpfs(), floor())
 }
 
-// replicatedServices returns the services that can have any topology.
+// replicatedServices returns the services whose cluster size and latency can be configured.
 func replicatedServices(bin string, t topology) []*service {
 	etcd := &etcdCluster{topology: t}
 	return []*service{lockfsService(filepath.Join(bin, "lockfs"), t), etcd.mutexService(), etcd.transactionService(), zookeeper(t)}
 }
 
-// impatient at the end of an address tells the client to give up a call that takes long, and to
-// repeat it. W5 needs this to measure the service and not its client: a request that etcd has
-// forwarded to a dead leader is answered after seven seconds, and ZooKeeper's recipe can wait for
-// itself.
+// impatient is an address suffix that makes a client time out slow calls so that they can be
+// retried. The failover workload W5 needs this in order to measure the service rather than its
+// client library: etcd takes seven seconds to fail a request that it forwarded to a dead leader,
+// and ZooKeeper's lock recipe can end up waiting for itself.
 const impatient = "#impatient"
 
-// markImpatient adds impatient to the addresses.
+// markImpatient appends the impatient suffix to each address, in place.
 func markImpatient(addresses []string) []string {
 	for i := range addresses {
 		addresses[i] += impatient

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// row is a line of the table: one figure of one workload.
+// row defines one line of the results table: a single metric of one workload.
 type row struct {
 	workload      string
 	clients       int
@@ -16,19 +16,21 @@ type row struct {
 	goals         []goal
 }
 
-// goal is a target for lockfs: it must be factor times as good as the best one of some other
-// services.
+// goal is a performance target: lockfs must be at least factor times as good as the best of the
+// services that includes selects.
 type goal struct {
-	reference string // name of the best other service in the table
+	reference string // how the table describes the best of those services
 	includes  func(*service) bool
-	factor    float64 // 0: the ratio is only reported
-	fairOnly  bool    // only services count in whose W3 no client waits longer than fairWait turns
+	factor    float64 // 0 reports the ratio without a target
+	fairOnly  bool    // compare only with services that are fair (see isFair)
 }
 
-// atMost is the goal of a row whose value is a ratio to the limit already.
+// atMost returns a goal that is an absolute upper bound on a row's value, with no comparison to
+// other services.
 func atMost(v float64) []goal { return []goal{{factor: v}} }
 
-// fairWait is the longest permitted wait for a fair lock, in turns.
+// fairWait is the longest wait that still counts as fair, as a multiple of the wait in a perfect
+// round-robin.
 const fairWait = 5
 
 func isReplicated(s *service) bool { return s.Kind == replicated }
@@ -82,7 +84,8 @@ var rows = []row{
 	{"flock", 1, "pairs/s", perSecond, formatNumber, false, []goal{{"the loopback", isLoopback, 1 / 0.7, false}}},
 }
 
-// ownGoal is a target for one workload of lockfs, as a share of another with as many clients.
+// ownGoal is a target that compares lockfs with itself: workload must reach the given share of the
+// throughput of reference, with the same number of clients.
 type ownGoal struct {
 	workload, reference string
 	clients             int
@@ -91,11 +94,11 @@ type ownGoal struct {
 
 var ownGoals = []ownGoal{{"W9", "W6", 1, 0.8}, {"W9", "W6", 64, 0.7}}
 
-// comparedWith has the workloads that only lockfs has, each with the workload of the other services
-// to compare with.
+// comparedWith maps each workload that only lockfs supports to the closest workload of the other
+// services.
 var comparedWith = map[string]string{"kept": "W7"}
 
-// hasFigures reports whether a row has a figure of any service.
+// hasFigures reports whether any service has a value for the row.
 func (r *results) hasFigures(w row) bool {
 	for _, s := range r.Services {
 		if _, ok := r.figure(w, s); ok {
@@ -118,10 +121,10 @@ func (r *results) figure(w row, s *service) (float64, bool) {
 	if !ok {
 		return 0, false
 	}
-	return w.value(m), !isFloor(s) || !w.lowerIsBetter // the floor has only a rate
+	return w.value(m), !isFloor(s) || !w.lowerIsBetter // the baseline in floor.go measures only a rate
 }
 
-// ratio returns how many times as good a is as b.
+// ratio returns how many times better the value a is than b, taking lowerIsBetter into account.
 func (w row) ratio(a, b float64) float64 {
 	if w.lowerIsBetter {
 		a, b = b, a
@@ -132,7 +135,7 @@ func (w row) ratio(a, b float64) float64 {
 	return a / b
 }
 
-// bestOf returns the best service among those of a goal.
+// bestOf returns the best service for row w among those that goal g compares against.
 func (r *results) bestOf(w row, g goal) (name string, value float64, ok bool) {
 	for _, s := range r.Services {
 		if !g.includes(s) || g.fairOnly && !r.isFair(s) {
@@ -145,8 +148,8 @@ func (r *results) bestOf(w row, g goal) (name string, value float64, ok bool) {
 	return name, value, ok
 }
 
-// isFair reports whether no client of a service waited much longer than its turn for a contended
-// lock.
+// isFair reports whether the service granted a contended lock fairly: in W3, no client waited
+// longer than fairWait turns.
 func (r *results) isFair(s *service) bool {
 	m, ok := r.findCell("W3", 16, s.Name).median()
 	return ok && m.HandOff != nil && m.HandOff.WaitToFair <= fairWait
@@ -161,6 +164,7 @@ func (r *results) table() string {
 		fmt.Fprintf(b, "In %d of %d rounds the host of this virtual machine took away more than %.0f%% of the processors' busy time.\n\n",
 			disturbed, all, 100*disturbedShare)
 	}
+
 	b.WriteString("| workload | clients | |")
 	for _, s := range r.Services {
 		fmt.Fprintf(b, " %s |", s.Name)
@@ -176,6 +180,7 @@ func (r *results) table() string {
 		}
 		b.WriteString("\n")
 	}
+
 	b.WriteString("\n| goal | | lockfs is | |\n| --- | --- | ---: | --- |\n")
 	for _, w := range rows {
 		for _, g := range w.goals {
@@ -185,6 +190,7 @@ func (r *results) table() string {
 	for _, g := range ownGoals {
 		b.WriteString(r.formatOwnGoal(g))
 	}
+
 	b.WriteString("\n")
 	for _, s := range r.Services {
 		fmt.Fprintf(b, "- %s: %s (%s)\n", s.Name, s.What, s.Kind)
@@ -202,7 +208,7 @@ func (r *results) formatCell(w row, s *service) string {
 	return "–"
 }
 
-// formatGoal returns the line of a goal, or nothing if there are no figures for it.
+// formatGoal returns the table line for a goal, or "" if the required measurements are missing.
 func (r *results) formatGoal(w row, g goal) string {
 	var us float64
 	var ok bool
@@ -214,10 +220,12 @@ func (r *results) formatGoal(w row, g goal) string {
 	if !ok {
 		return ""
 	}
+
 	if g.includes == nil {
 		return fmt.Sprintf("| %s, %d: %s | at most %s | %s | %s |\n", w.workload, w.clients, w.unit, w.format(g.factor), w.format(us),
 			verdict(us <= g.factor))
 	}
+
 	name, value, ok := r.bestOf(w, g)
 	if !ok {
 		return ""
@@ -231,7 +239,8 @@ func (r *results) formatGoal(w row, g goal) string {
 		formatRatio(ratio), verdict(ratio >= g.factor))
 }
 
-// formatOwnGoal returns the line of a goal, or nothing if there are no figures for it.
+// formatOwnGoal returns the table line for an ownGoal, or "" if the required measurements are
+// missing.
 func (r *results) formatOwnGoal(g ownGoal) string {
 	m, measured := r.findCell(g.workload, g.clients, "lockfs").median()
 	reference, hasReference := r.findCell(g.reference, g.clients, "lockfs").median()

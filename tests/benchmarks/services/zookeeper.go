@@ -17,12 +17,12 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-// classpath is the archive in which Debian installs ZooKeeper. It names the other archives that it
+// classpath is where Debian installs ZooKeeper's JAR file, which refers to the other JARs that it
 // needs.
 const classpath = "/usr/share/java/zookeeper.jar"
 
-// zkConfig is the configuration of a node. forceSync, which syncs the log to disk, is on by
-// default.
+// zkConfig is the template for a ZooKeeper node's configuration. It omits forceSync, which syncs
+// the log to disk, because that is on by default.
 const zkConfig = `tickTime=500
 initLimit=20
 syncLimit=10
@@ -68,6 +68,7 @@ func startZooKeeper(s *service, dir string, t topology) error {
 	if _, err := os.Stat(classpath); err != nil {
 		return &missingPackage{"zookeeper"}
 	}
+
 	ports, err := reservePorts(3 * t.voters)
 	if err != nil {
 		return err
@@ -81,16 +82,18 @@ func startZooKeeper(s *service, dir string, t topology) error {
 		}
 		exposedMembers = append(exposedMembers, member(i, exposed))
 	}
+
 	log4j := filepath.Join(dir, "log4j.properties")
 	if err := os.WriteFile(log4j, []byte("log4j.rootLogger=ERROR, C\nlog4j.appender.C=org.apache.log4j.ConsoleAppender\n"+
 		"log4j.appender.C.layout=org.apache.log4j.SimpleLayout\n"), 0o644); err != nil {
 		return err
 	}
+
 	for i := range t.voters {
 		name := fmt.Sprintf("zookeeper%d", i+1)
 		data, config := filepath.Join(dir, name+".data"), filepath.Join(dir, name+".cfg")
 		members := slices.Clone(exposedMembers)
-		members[i] = member(i, ports[3*i+1]) // the node listens there
+		members[i] = member(i, ports[3*i+1]) // its own entry has the real port, not the proxy's
 		if err := errors.Join(
 			os.Mkdir(data, 0o755),
 			os.WriteFile(filepath.Join(data, "myid"), []byte(fmt.Sprint(i+1)), 0o644),
@@ -106,6 +109,7 @@ func startZooKeeper(s *service, dir string, t topology) error {
 		s.servers = append(s.servers, p)
 		s.addresses = append(s.addresses, loopbackAddress(ports[3*i]))
 	}
+
 	for i := range t.voters {
 		if err := awaitZooKeeper(s, i); err != nil {
 			return err
@@ -118,7 +122,7 @@ func awaitZooKeeper(s *service, i int) error {
 	return waitForAnswer(s.servers[i], func() error { _, err := zkMode(s.addresses[i]); return err })
 }
 
-// zkMode returns whether a node is leader or follower.
+// zkMode returns the role of a ZooKeeper node: "leader" or "follower".
 func zkMode(address string) (string, error) {
 	c, err := net.DialTimeout("tcp", address, callLimit)
 	if err != nil {
@@ -140,7 +144,7 @@ func zkMode(address string) (string, error) {
 	return "", errors.Join(fmt.Errorf("%s is neither leader nor follower yet", address), lines.Err())
 }
 
-// zkSession is the time to live of a session.
+// zkSession is the ZooKeeper session timeout.
 const zkSession = 20 * time.Second
 
 type noLog struct{}
@@ -153,10 +157,10 @@ func dialZooKeeper(address string) (load.Client, error) {
 	return z, z.connect()
 }
 
-// zkClient is a client of one node, with a session.
+// zkClient is a connection to one ZooKeeper node, with its own session.
 type zkClient struct {
 	address   string
-	impatient bool // see impatient
+	impatient bool // calls time out after zkTimeout; see the constant impatient
 	c         *zk.Conn
 }
 
@@ -180,7 +184,7 @@ func (z *zkClient) connect() error {
 	}
 }
 
-// createNode creates a node that does not end with a session.
+// createNode creates a persistent znode, unless it already exists.
 func (z *zkClient) createNode(name string) (path string, err error) {
 	path = "/" + name
 	if _, err = z.c.Create(path, nil, 0, zk.WorldACL(zk.PermAll)); errors.Is(err, zk.ErrNodeExists) {
@@ -196,14 +200,14 @@ func (z *zkClient) Lock(name string) (load.Lock, error) {
 	return z.Fresh(name)
 }
 
-// Fresh returns a lock whose node does not exist yet. The recipe creates it.
+// Fresh returns a lock without creating its znode, which the lock recipe does on first use.
 func (z *zkClient) Fresh(name string) (load.Lock, error) {
 	l := &zkLock{z: z, path: "/" + name}
 	l.newRecipe()
 	return l, nil
 }
 
-// Value returns a value whose node the first write creates.
+// Value returns a value whose znode is created by the first write.
 func (z *zkClient) Value(name string) (load.Value, error) { return zkValue{z.c, "/" + name}, nil }
 
 func (z *zkClient) Close() error { z.c.Close(); return nil }
@@ -214,7 +218,7 @@ type zkLock struct {
 	l    *zk.Lock
 }
 
-// newRecipe starts the lock recipe again, in the present session of the client.
+// newRecipe resets the lock to use the client's current session.
 func (l *zkLock) newRecipe() { l.l = zk.NewLock(l.z.c, l.path, zk.WorldACL(zk.PermAll)) }
 
 func (l *zkLock) Acquire() error {
@@ -222,7 +226,8 @@ func (l *zkLock) Acquire() error {
 	return errors.Join(failed, err)
 }
 
-// Release also succeeds if the session has ended, since the lock ends with it.
+// Release unlocks the lock. For an impatient client, a failed unlock is not an error, because the
+// client then closes its session, which releases the lock too.
 func (l *zkLock) Release() error {
 	failed, err := l.callWithTimeout(l.l.Unlock)
 	if !l.z.impatient {
@@ -231,13 +236,13 @@ func (l *zkLock) Release() error {
 	return err
 }
 
-// zkTimeout is the limit for a call of an impatient client.
+// zkTimeout is the call timeout for clients whose address is marked as impatient.
 const zkTimeout = time.Second
 
-// callWithTimeout makes a call and returns its error. If the call of an impatient client fails or
-// takes too long, the client begins a new session; err is the error of that. This is necessary
-// since the recipe can leave a node in the queue when a leader dies, and then waits for this node
-// as long as its own session lives.
+// callWithTimeout runs call and returns its error as failed. If the client is impatient and the
+// call fails or times out, the client starts a new session, and err reports whether that worked.
+// The new session is needed because, when a leader dies, the lock recipe can leave a znode in the
+// queue and then wait behind it for as long as its own session lasts.
 func (l *zkLock) callWithTimeout(call func() error) (failed, err error) {
 	if !l.z.impatient {
 		return call(), nil
@@ -257,7 +262,8 @@ func (l *zkLock) callWithTimeout(call func() error) (failed, err error) {
 	return failed, err
 }
 
-// Try takes the lock only if it is free before. The recipe has no call that does not wait.
+// Try approximates a try-lock, which the lock recipe lacks: it checks that the lock is free and
+// then acquires it.
 func (l *zkLock) Try() (bool, error) {
 	children, _, err := l.z.c.Children(l.path)
 	if err != nil && !errors.Is(err, zk.ErrNoNode) {
@@ -276,7 +282,7 @@ type zkValue struct {
 	path string
 }
 
-// Read returns the value that the connected node has.
+// Read returns the connected node's copy of the value, which may be stale.
 func (v zkValue) Read(p []byte) (int, error) {
 	data, _, err := v.c.Get(v.path)
 	if errors.Is(err, zk.ErrNoNode) {

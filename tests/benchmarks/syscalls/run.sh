@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# make bench: measures the system calls of lock clients with `lockfs bench`, in turns on lockfs and
-# on go-fuse's loopback file system, which makes the same calls on a tmpfs if there is one.
-# Arguments are those of `lockfs bench`. Without any it runs all workloads except W5; W4 holds
-# 100,000 locks at once.
+# make bench: measures the system calls of lock clients with `lockfs bench`. It alternates between
+# lockfs and go-fuse's loopback file system, which serves the same calls from a tmpfs if one is
+# available. Arguments are passed to `lockfs bench`. Without arguments, it runs all workloads except
+# W5; W4 holds 100,000 locks at the same time.
 set -u
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../../examples/mount.bash"

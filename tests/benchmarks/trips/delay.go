@@ -7,14 +7,15 @@ import (
 	"time"
 )
 
-// A Line delays each byte between two connections by the same time, however many are under way.
+// A Line simulates network latency between two connections. It delays every byte by the same time,
+// no matter how many are in flight.
 type Line struct {
-	Delay time.Duration       // in one direction
-	Sleep func(time.Duration) // as time.Sleep, also for a time that has passed
+	Delay time.Duration       // one-way delay
+	Sleep func(time.Duration) // like time.Sleep; must accept negative durations
 }
 
-// Connect passes the bytes of each connection to the other. It returns when one of them has ended,
-// and closes both.
+// Connect forwards data between a and b in both directions. When either connection is closed, it
+// closes the other and returns.
 func (l Line) Connect(a, b io.ReadWriteCloser) {
 	var both sync.WaitGroup
 	both.Go(func() { l.pass(a, b) })
@@ -22,13 +23,13 @@ func (l Line) Connect(a, b io.ReadWriteCloser) {
 	both.Wait()
 }
 
-// segment has the bytes of one read.
+// segment holds the data from one read, and the time when it is due for delivery.
 type segment struct {
 	data []byte
 	due  time.Time
 }
 
-// window is the most segments under way in one direction.
+// window is the maximum number of segments in flight in one direction.
 const window = 1024
 
 func (l Line) pass(from io.Reader, to io.WriteCloser) {
@@ -45,9 +46,10 @@ func (l Line) pass(from io.Reader, to io.WriteCloser) {
 			}
 		}
 	}()
+
 	for s := range segments {
 		l.Sleep(time.Until(s.due))
 		_, _ = to.Write(s.data) // the other direction notices a broken connection
 	}
-	_ = to.Close() // that ends the other direction
+	_ = to.Close() // this also stops the other direction
 }

@@ -1,6 +1,6 @@
-// Package trips counts the round trips that common operations need on a slow network. It has the
-// operations, and a line that delays bytes. TestRoundTrips in package cluster runs them in
-// simulated time, and `make bench-peers` on real mounts and on other lock services.
+// Package trips counts the network round trips that common lock operations need. It defines the
+// operations and a [Line] that adds latency. TestRoundTrips in package cluster runs the operations
+// in simulated time, and `make bench-peers` runs them on real mounts and on other lock services.
 package trips
 
 import (
@@ -11,38 +11,39 @@ import (
 
 // A Client uses a lock service through one of its hosts.
 type Client interface {
-	// Lock waits for an exclusive lock, which it creates if necessary.
+	// Lock acquires an exclusive lock, creating it if necessary. It blocks until the lock is free.
 	Lock(name string) (Lock, error)
-	// Set replaces a value, which it creates if necessary.
+	// Set writes a value, creating it if necessary.
 	Set(name string, value []byte) error
 }
 
-// A Lock is held, and protects a value.
+// A Lock is a held lock, together with the value that it protects.
 type Lock interface {
 	Read() ([]byte, error)
 	Write(value []byte) error
 	Release() error
 }
 
-// A Setting is the place of a measurement.
+// A Setting is the environment of a measurement: two clients and the network's round-trip time.
 type Setting struct {
-	Here, Other Client // the client that is measured, and one on another host
+	Here, Other Client // the client being measured, and a client on another host
 	RoundTrip   time.Duration
 }
 
-// An Operation is one row of the table of round trips.
+// An Operation is a scenario whose round trips are counted. Each is one row of the results table.
 type Operation struct {
 	Name string
-	// Goal is the most round trips that lockfs may need on a follower of three voters.
+	// Goal is the maximum number of round trips that lockfs may need on a follower in a cluster of
+	// three voters.
 	Goal float64
 
-	before func(Client, string) error // uses the name first; nil: the name is new
-	isHere bool                       // before runs on the measured host
-	idle   time.Duration              // passes after before
-	run    func(Client, string) error // nil: a hand-off
+	before func(Client, string) error // setup that uses the name first; nil for a new name
+	isHere bool                       // before runs on the measured host, not the other one
+	idle   time.Duration              // pause between before and run
+	run    func(Client, string) error // the measured step; nil measures a handoff
 }
 
-// Operations are all operations.
+// Operations lists the scenarios to measure.
 var Operations = []Operation{
 	{Name: "take and release a new lock", Goal: 1, run: lockOnce},
 	{Name: "… one that this host used last", Goal: 0, before: lockOnce, isHere: true, run: lockOnce},
@@ -53,11 +54,11 @@ var Operations = []Operation{
 	{Name: "lock, read, write, release, after another host", Goal: 2, before: changeValue, run: changeValue},
 }
 
-// settleTrips is the number of round trips after which all hosts know the effect of a call.
+// settleTrips is the number of round trips after which a call's effect has reached every host.
 const settleTrips = 4
 
-// Count returns the round trips of an operation: the median of some rounds, each with a new name
-// that begins with prefix.
+// Count runs the operation rounds times and returns its median duration in round trips. Each round
+// uses a new name that starts with prefix.
 func (o Operation) Count(s Setting, prefix string, rounds int) (float64, error) {
 	times := make([]time.Duration, rounds)
 	for i := range times {
@@ -83,19 +84,22 @@ func (o Operation) measure(s Setting, name string) (time.Duration, error) {
 			return 0, err
 		}
 	}
+
 	time.Sleep(max(o.idle, settleTrips*s.RoundTrip))
 	began := time.Now()
 	err := o.run(s.Here, name)
 	return time.Since(began), err
 }
 
-// measureHandOff returns the time from the begin of a release on the other host to the grant here.
+// measureHandOff returns the time from when the other host starts to release a lock until a waiter
+// on the measured host is granted it.
 func measureHandOff(s Setting, name string) (time.Duration, error) {
 	held, err := s.Other.Lock(name)
 	if err != nil {
 		return 0, err
 	}
 	time.Sleep(settleTrips * s.RoundTrip)
+
 	var granted time.Time
 	done := make(chan error, 1)
 	go func() {
@@ -106,6 +110,7 @@ func measureHandOff(s Setting, name string) (time.Duration, error) {
 		done <- err
 	}()
 	time.Sleep(2 * settleTrips * s.RoundTrip)
+
 	began := time.Now()
 	if err := held.Release(); err != nil {
 		return 0, err

@@ -1,24 +1,24 @@
-// Command model predicts the cost of many hosts for their leader from measurements with few hosts.
-// run.sh measures and runs it. It is a simulation of events in the order of their times, without a
-// clock or random numbers:
+// Command model predicts the load on the leader of a large cluster from measurements of small
+// ones. run.sh takes the measurements and runs it. The model is a deterministic discrete-event
+// simulation:
 //
-//	requests for new locks ──► queue ──► CPU: one batch after the other, to be sent to each host
+//	requests for new locks ──► queue ──► CPU: one batch at a time, sent to each host
 //	renewals of all hosts ───►   │                    │
 //	                             │                    └──► network ──► half of the hosts have it:
-//	                             │                                         committed and answered
+//	                             │                                         committed and acknowledged
 //	heartbeats ──────────────────┘
 //
-// New locks are requested so often that 93% of all requests are keep-alives, which is the share in
-// Chubby's cells.
+// The rate of new locks is chosen so that 93% of all requests are keep-alives, which is the share
+// reported for Chubby's cells.
 //
-// Without relays the leader serves every host, and two samples show what one more host costs. With
-// relays it serves the same few hosts in every sample. What still grows is its work for the
-// sessions. That is too little to show with 60 hosts, so the flags give it, from a benchmark with
-// 10,000 sessions. Gossip counts as it was in the samples.
+// Without relays, the leader serves every host, so two samples reveal the cost of each additional
+// host. With relays, it serves the same few hosts in every sample, and only its work per session
+// grows. That work is too small to measure with 60 hosts, so it is passed in through flags, from a
+// benchmark with 10,000 sessions. The cost of gossip is assumed to stay as it was in the samples.
 //
-// The model assumes a network of 10 Gbit/s, and leaves out hosts that start or stop. With 60 real
-// hosts on two cores, its CPU time for an entry was 27% too low, its bytes were within 10%, and its
-// delay for a new lock was about half of the measured one.
+// The model assumes a 10 Gbit/s network, and ignores hosts that start or stop. Compared with 60
+// real hosts on two cores, it underestimated the CPU time per entry by 27%, was within 10% on bytes
+// sent, and predicted about half of the measured latency for a new lock.
 package main
 
 import (
@@ -31,41 +31,41 @@ import (
 	"text/tabwriter"
 )
 
-// sample is the measured cost of a cluster for its leader. Times are in seconds.
+// sample is the load measured on the leader of a real cluster. Times are in seconds.
 type sample struct {
 	hosts      float64
-	idle       cost    // of an idle second
-	small      cost    // of an entry for a new lock
-	large      cost    // of an entry with a value of largeBytes
-	latency    float64 // of a new lock, with one request at a time
-	succession float64 // from the death of the leader to the next new lock
-	relayCPU   float64 // of an entry for a new lock, on the host with the most followers
+	idle       cost    // per second while idle
+	small      cost    // per log entry that acquires a new lock
+	large      cost    // per log entry that commits a value of largeBytes
+	latency    float64 // to acquire a new lock, with one request at a time
+	succession float64 // failover time: from the leader's death to the next new lock
+	relayCPU   float64 // CPU time per new-lock entry on the relay with the most followers
 }
 
-// cost is CPU time of the leader, and the bytes that it writes.
+// cost is what a piece of work costs the leader: CPU seconds and bytes written.
 type cost struct{ cpu, bytes float64 }
 
 func (c cost) plus(d cost) cost { return cost{c.cpu + d.cpu, c.bytes + d.bytes} }
 
 const (
 	largeBytes        = 64 << 10
-	renewalBytes      = 20 // of each host in the entry that renews all sessions
-	sessionBytes      = 4  // of each host in the batches of renewals that the leader receives
-	renewals          = 5  // during the time to live of a session
+	renewalBytes      = 20 // per host, in the entry that renews all sessions
+	sessionBytes      = 4  // per host, in the batches of renewals that the leader receives
+	renewals          = 5  // per session TTL
 	sampledTTL        = 10
 	keepAlives        = 0.93
-	heartbeatInterval = 0.01 // s, between two rounds of heartbeats
+	heartbeatInterval = 0.01 // seconds between rounds of heartbeats
 	clients           = 64
 	maxBatch          = 128      // entries
-	linkSpeed         = 10e9 / 8 // bytes a second
+	linkSpeed         = 10e9 / 8 // bytes per second
 	cores             = 2
-	simulatedSeconds  = 60 // of simulated time
+	simulatedSeconds  = 60
 )
 
-// linearCost is a cost that grows with the number of hosts.
+// linearCost is a cost that grows linearly with the number of hosts.
 type linearCost struct{ constant, perHost float64 }
 
-// fitLine returns the linear cost that two samples show.
+// fitLine fits a linearCost through two samples, for the quantity that of extracts.
 func fitLine(a, b sample, of func(sample) float64) linearCost {
 	host := max(0, (of(b)-of(a))/(b.hosts-a.hosts))
 	return linearCost{constant: max(0, of(b)-host*b.hosts), perHost: host}
@@ -73,20 +73,21 @@ func fitLine(a, b sample, of func(sample) float64) linearCost {
 
 func (l linearCost) forHosts(hosts float64) float64 { return l.constant + l.perHost*hosts }
 
-// costs has all costs for any number of hosts.
+// costs holds the model's parameters, from which the leader's load can be computed for any number
+// of hosts.
 type costs struct {
 	entryCPU, entryBytes linearCost
-	byteCPU, byteBytes   float64    // of sending a byte of an entry to one host
-	idleCPU, idleBytes   linearCost // of an idle second without renewals: heartbeats
-	latency              float64    // without the work of the leader
-	succession           float64    // likewise
+	byteCPU, byteBytes   float64    // cost of sending one byte of an entry to one host
+	idleCPU, idleBytes   linearCost // per idle second: heartbeats, but not renewals
+	latency              float64    // of a new lock, excluding the leader's work
+	succession           float64    // failover time, excluding the leader's work
 
 	hasRelays  bool
-	renewalCPU float64 // with relays: of each session in a round of renewals
+	renewalCPU float64 // with relays: CPU time per session in a round of renewals
 }
 
-// sessionCosts is the CPU time that each session adds to a round of renewals, and to any other
-// entry.
+// sessionCosts is the CPU time that each session adds to a round of renewals (renewal) and to every
+// other log entry (entry).
 type sessionCosts struct{ renewal, entry float64 }
 
 // fitRelayCosts derives the costs of a cluster with relays from the mean of two samples.
@@ -97,13 +98,13 @@ func fitRelayCosts(a, b sample, session sessionCosts) costs {
 	c.entryBytes.constant = mean(func(s sample) float64 { return s.small.bytes })
 	c.latency = mean(func(s sample) float64 { return s.latency - s.small.cpu/cores/2 })
 	c.succession = mean(func(s sample) float64 { return s.succession - 2*s.small.cpu/cores })
-	renewed := c // with renewals only, since the other idle costs are not known yet
+	renewed := c // counts only renewals, since the other idle costs are not set yet
 	c.idleCPU.constant = mean(func(s sample) float64 { return s.idle.cpu - renewed.keepAlive(s.hosts, sampledTTL).cpu })
 	c.idleBytes.constant = mean(func(s sample) float64 { return s.idle.bytes - renewed.keepAlive(s.hosts, sampledTTL).bytes })
 	return c
 }
 
-// renewalCost returns what a round of renewals costs beyond an empty entry.
+// renewalCost returns the cost of a round of renewals, on top of the cost of an empty entry.
 func (c *costs) renewalCost(hosts float64) cost {
 	if c.hasRelays {
 		return cost{cpu: c.renewalCPU * hosts, bytes: sessionBytes * hosts}
@@ -120,13 +121,13 @@ func fitCosts(a, b sample) (c costs) {
 	c.byteBytes = max(0, b.large.bytes-b.small.bytes) / largeBytes / b.hosts
 	c.latency = max(0, b.latency-c.entryCPU.forHosts(b.hosts)/cores/2)
 	c.succession = max(0, (a.succession+b.succession)/2-2*c.entryCPU.forHosts(b.hosts)/cores)
-	renewed := c // with renewals only, since the other idle costs are not known yet
+	renewed := c // counts only renewals, since the other idle costs are not set yet
 	c.idleCPU = fitLine(a, b, func(s sample) float64 { return s.idle.cpu - renewed.keepAlive(s.hosts, sampledTTL).cpu })
 	c.idleBytes = fitLine(a, b, func(s sample) float64 { return s.idle.bytes - renewed.keepAlive(s.hosts, sampledTTL).bytes })
 	return c
 }
 
-// entryCost returns the cost of an entry of this size that is sent to all hosts.
+// entryCost returns the cost of replicating an entry with a payload of the given size to all hosts.
 func (c *costs) entryCost(hosts, bytes float64) cost {
 	return cost{
 		cpu:   c.entryCPU.forHosts(hosts) + c.byteCPU*bytes*hosts,
@@ -134,8 +135,8 @@ func (c *costs) entryCost(hosts, bytes float64) cost {
 	}
 }
 
-// event happens at a time. Of two events at the same time the one that was scheduled first happens
-// first.
+// event is an action scheduled at a simulated time. Events at the same time run in the order they
+// were scheduled.
 type event struct {
 	at    float64
 	order int
@@ -166,17 +167,17 @@ type leaderModel struct {
 
 	queue                []request
 	working              bool
-	cpuFree, networkFree float64 // when their present work is done
-	cpu, network         float64 // busy time so far
+	cpuFree, networkFree float64 // when each resource finishes its queued work
+	cpu, network         float64 // total busy time so far
 }
 
-// request is an entry that waits to be sent.
+// request is a log entry that is waiting to be replicated.
 type request struct {
-	extra cost // beyond an empty entry
+	extra cost // on top of the cost of an empty entry
 	done  func()
 }
 
-// schedule adds an event after a delay.
+// schedule arranges for do to run after d simulated seconds.
 func (l *leaderModel) schedule(d float64, do func()) {
 	l.order++
 	heap.Push(&l.events, event{at: l.now + d, order: l.order, do: do})
@@ -195,21 +196,24 @@ func (l *leaderModel) addRequest(r request) {
 	l.startBatch()
 }
 
-// startBatch sends the next batch, unless one is being sent. It is committed when half of the hosts
-// have it.
+// startBatch replicates the next batch of requests, unless one is already in progress. A batch
+// counts as committed when half of the hosts have received it.
 func (l *leaderModel) startBatch() {
 	if l.working || len(l.queue) == 0 {
 		return
 	}
+
 	n := min(len(l.queue), maxBatch)
 	batch := slices.Clone(l.queue[:n])
 	l.queue = l.queue[n:]
+
 	all := l.entryCost(l.hosts, 0)
 	for _, r := range batch {
 		all = all.plus(r.extra)
 	}
 	all.cpu += float64(n-1) * l.entryCPU.constant // the other entries are sent in the same message
 	all.bytes += float64(n-1) * l.entryBytes.constant
+
 	l.working = true
 	took := l.useResources(all)
 	for _, r := range batch {
@@ -221,8 +225,8 @@ func (l *leaderModel) startBatch() {
 	})
 }
 
-// useResources adds work to the queues of the CPU and the network. It returns the time until this
-// work is done.
+// useResources queues work on the CPU and the network, and returns how long it will take to
+// complete.
 func (l *leaderModel) useResources(c cost) (took float64) {
 	l.cpuFree = max(l.cpuFree, l.now) + c.cpu/cores
 	l.networkFree = max(l.networkFree, l.now) + c.bytes/linkSpeed
@@ -231,7 +235,7 @@ func (l *leaderModel) useResources(c cost) (took float64) {
 	return max(l.cpuFree, l.networkFree) - l.now
 }
 
-// runEvents runs all events of the simulated time.
+// runEvents runs events in order until simulatedSeconds have passed.
 func (l *leaderModel) runEvents() {
 	for len(l.events) > 0 && l.events[0].at <= simulatedSeconds {
 		e := heap.Pop(&l.events).(event)
@@ -242,19 +246,20 @@ func (l *leaderModel) runEvents() {
 
 // forecast is the predicted load and speed of a cluster.
 type forecast struct {
-	keepAliveCPU, cpu, network float64 // share of the capacity that is needed
-	latency                    float64 // median for a new lock; 0: it grows without end
-	maxLocks                   float64 // highest number of new locks a second
+	keepAliveCPU, cpu, network float64 // utilization, as a fraction of capacity
+	latency                    float64 // median for a new lock; 0 if the leader cannot keep up
+	maxLocks                   float64 // maximum new locks per second
 	succession                 float64
 }
 
-// keepAlive returns the cost of renewals and heartbeats in a second.
+// keepAlive returns the cost per second of renewals and heartbeats.
 func (c *costs) keepAlive(hosts, ttl float64) cost {
 	r := c.entryCost(hosts, 0).plus(c.renewalCost(hosts))
 	return cost{cpu: c.idleCPU.forHosts(hosts) + r.cpu*renewals/ttl, bytes: c.idleBytes.forHosts(hosts) + r.bytes*renewals/ttl}
 }
 
-// simulate simulates a cluster twice: with 93% keep-alives, and with as many new locks as possible.
+// simulate forecasts the behavior of a cluster from two simulations: one in which 93% of requests
+// are keep-alives, and one that is saturated with requests for new locks.
 func simulate(c costs, hosts, ttl float64) (o forecast) {
 	start := func() *leaderModel {
 		l := &leaderModel{costs: c, hosts: hosts}
@@ -264,6 +269,7 @@ func simulate(c costs, hosts, ttl float64) (o forecast) {
 		})
 		return l
 	}
+
 	l := start()
 	var took []float64
 	requested := 0
@@ -273,9 +279,10 @@ func simulate(c costs, hosts, ttl float64) (o forecast) {
 		l.addRequest(request{done: func() { took = append(took, l.now-at) }})
 	})
 	l.runEvents()
+
 	keep := c.keepAlive(hosts, ttl)
 	o.keepAliveCPU = keep.cpu / cores
-	// may be more than the capacity
+	// Utilization may exceed 100%.
 	o.cpu, o.network = max(o.keepAliveCPU, l.cpu/simulatedSeconds), max(keep.bytes/linkSpeed, l.network/simulatedSeconds)
 	if len(took) > requested*9/10 {
 		slices.Sort(took)
@@ -294,12 +301,12 @@ func simulate(c costs, hosts, ttl float64) (o forecast) {
 	}
 	l.runEvents()
 	o.maxLocks = float64(done) / simulatedSeconds
-	// the first entry of the new leader, and that of the lock
+	// Failover takes two entries: the new leader's first entry, and the one for the lock.
 	o.succession = c.succession + 2*c.entryCPU.forHosts(hosts)/cores
 	return o
 }
 
-// maxHosts returns how many sessions the leader can renew.
+// maxHosts returns the largest number of hosts whose keep-alives the leader's CPUs can handle.
 func maxHosts(c costs, ttl float64) (hosts float64) {
 	for step := 1e6; step >= 10; step /= 2 {
 		if c.keepAlive(hosts+step, ttl).cpu < cores {
@@ -309,7 +316,7 @@ func maxHosts(c costs, ttl float64) (hosts float64) {
 	return hosts
 }
 
-// readSamples reads samples. Each is a line with the numbers in the order of the fields.
+// readSamples parses one sample per line. The numbers appear in the order of sample's fields.
 func readSamples(r io.Reader) (list []sample) {
 	for {
 		var s sample
@@ -326,15 +333,18 @@ func main() {
 	flag.Float64Var(&session.renewal, "renewal", 0, "with relays: CPU `seconds` for each session in a round of renewals")
 	flag.Float64Var(&session.entry, "entry", 0, "with relays: CPU `seconds` for each session in any other entry")
 	flag.Parse()
+
 	list := readSamples(os.Stdin)
 	if len(list) < 2 {
 		fmt.Fprintln(os.Stderr, "usage: model <SAMPLES, at least two: see run.sh")
 		os.Exit(64)
 	}
+
 	c := fitCosts(list[0], list[1])
 	if session != (sessionCosts{}) {
 		c = fitRelayCosts(list[0], list[1], session)
 	}
+
 	w := tabwriter.NewWriter(os.Stdout, 0, 8, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(w, "hosts\tsession-ttl\tCPU for keep-alives\tCPU\tnetwork\tnew lock ms\tnew locks/s\tnext leader s\t")
 	for _, x := range []struct{ hosts, ttl float64 }{{60, 10}, {1000, 10}, {1000, 60}, {10_000, 10}, {10_000, 60}, {10_000, 600}} {
@@ -350,7 +360,8 @@ func main() {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	if !c.hasRelays { // with them, the limit of hosts comes first
+
+	if !c.hasRelays { // with relays, the host limit is reached first
 		fmt.Printf("keep-alives alone take all of the leader's %d cores with %.0f hosts, with a session-ttl of 60 s with %.0f\n",
 			cores, maxHosts(c, sampledTTL), maxHosts(c, 60))
 	}

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestCostsArePredicted derives the costs from two clusters that follow the model. The prediction
-// for any other size is then exact.
+// TestCostsArePredicted fits the model to two synthetic samples that follow it exactly, so its
+// prediction for any other size must be exact too.
 func TestCostsArePredicted(t *testing.T) {
 	real := costs{
 		entryCPU: linearCost{0.0003, 0.0001}, entryBytes: linearCost{500, 300}, byteCPU: 1e-9, byteBytes: 1, idleCPU: linearCost{0.001, 0.0004},
@@ -19,6 +19,7 @@ func TestCostsArePredicted(t *testing.T) {
 			latency: real.latency + real.entryCPU.forHosts(hosts)/cores/2, succession: real.succession + 2*real.entryCPU.forHosts(20)/cores,
 		}
 	}
+
 	found := fitCosts(sampled(10), sampled(20))
 	for _, hosts := range []float64{60, 10_000} {
 		want, got := real.keepAlive(hosts, 60), found.keepAlive(hosts, 60)
@@ -26,6 +27,7 @@ func TestCostsArePredicted(t *testing.T) {
 			t.Errorf("%.0f hosts cost %v, predicted %v", hosts, want, got)
 		}
 	}
+
 	few, many, slow := simulate(found, 60, 10), simulate(found, 1000, 10), simulate(found, 1000, 60)
 	if few != simulate(found, 60, 10) {
 		t.Error("two simulations of the same cluster differ")
@@ -35,8 +37,8 @@ func TestCostsArePredicted(t *testing.T) {
 	}
 }
 
-// TestRelayCostsGrowWithSessionsOnly has two samples that differ by noise. It must not be
-// multiplied by the hosts.
+// TestRelayCostsGrowWithSessionsOnly checks that, with relays, noise between two samples is not
+// extrapolated as a cost per host.
 func TestRelayCostsGrowWithSessionsOnly(t *testing.T) {
 	c := fitRelayCosts(
 		sample{hosts: 10, idle: cost{0.004, 3000}, small: cost{0.0004, 2000}},
@@ -49,7 +51,6 @@ func TestRelayCostsGrowWithSessionsOnly(t *testing.T) {
 	}
 }
 
-// TestReadSamples reads two lines of numbers.
 func TestReadSamples(t *testing.T) {
 	list := readSamples(strings.NewReader("15 0.01 20000 0.0004 9000 0.002 1000000 1500000e-9 300e-3 0\n30 1 2 3 4 5 6 7 8 9\n"))
 	if len(list) != 2 || list[0].latency != 0.0015 || list[1].succession != 8 {
