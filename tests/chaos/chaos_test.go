@@ -1,18 +1,18 @@
-// Package chaos runs every kind of work under every kind of fault, on three hosts with real
-// daemons. There are two lists: works in work_test.go and faults in faults_test.go. A new feature
-// adds a row to one of them.
+// Package chaos runs every workload under every fault, on three hosts with real daemons. The
+// workloads are listed in work_test.go and the faults in faults_test.go. A new feature should add a
+// row to one of the two lists.
 //
-// All works run at the same time, each in several processes of several users, while one fault
-// follows the other. Then:
+// All workloads run concurrently, each in several processes and as several users, while the faults
+// are injected one after another. The test checks that:
 //
-//   - No process hangs: each makes progress after the fault.
-//   - No process gets an error, except on a host that the fault has taken its locks from.
-//   - No two holders of a lock have stored the same count, and no count is missing.
-//   - No write of an old holder comes after the first write of the next, outside the mount too.
-//   - When the processes have ended, no lock is held and no request waits.
+//   - No process hangs: each makes progress after every fault.
+//   - No process gets an error, unless the fault made its host lose its locks.
+//   - No two holders of a lock store the same counter value, and no value is skipped.
+//   - No holder writes after the next holder's first write, even outside the mount.
+//   - Once all processes have exited, no lock is held and no request is waiting.
 //
-// make test runs a short round. LOCKFS_CHAOS=N (make chaos) adds the faults that take long, and
-// repeats the faults more often: there are a hundred times N reloads in a row.
+// make test runs a short version. LOCKFS_CHAOS=N (make chaos) adds the slow faults and repeats all
+// faults more often; for example, it performs 100*N reloads in a row.
 package chaos
 
 import (
@@ -31,15 +31,15 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	// sessionTTL and opTimeout are far longer than the faults that must cost no lock, also on a
-	// busy machine.
+	// sessionTTL and opTimeout are far longer than the faults that must not cause lock loss, even
+	// on a busy machine.
 	sessionTTL = 30 * time.Second
 	opTimeout  = 2 * sessionTTL
 
-	limit = 3 * time.Minute // for every single wait
+	limit = 3 * time.Minute // timeout for each individual wait
 )
 
-// TestEveryWorkUnderEveryFault runs a round for each kind of faults.
+// TestEveryWorkUnderEveryFault runs one round for each faultKind.
 func TestEveryWorkUnderEveryFault(t *testing.T) {
 	for kind, name := range kindNames {
 		if slices.ContainsFunc(faults, func(f fault) bool { return f.kind == faultKind(kind) && f.count() > 0 }) {
@@ -48,7 +48,7 @@ func TestEveryWorkUnderEveryFault(t *testing.T) {
 	}
 }
 
-// runRound runs all works on a new cluster, under one fault of a kind after the other.
+// runRound starts all workloads on a new cluster, and injects each fault of the given kind in turn.
 func runRound(t *testing.T, kind faultKind) {
 	harness.UseOwnSharedMemory(t)
 	founder := ""
@@ -57,6 +57,7 @@ func runRound(t *testing.T, kind faultKind) {
 	}
 	r := startRound(t, startCluster(t, founder), kind)
 	r.awaitProgress()
+
 	host := rand.IntN(len(r.cluster.Hosts))
 	for _, f := range faults {
 		if f.kind != kind || f.count() == 0 {
@@ -71,11 +72,12 @@ func runRound(t *testing.T, kind faultKind) {
 			}
 		}
 	}
+
 	r.finish()
 }
 
-// startCluster starts three hosts. If founder is not empty, that program creates the cluster, and
-// the program under test takes over from it.
+// startCluster starts three hosts. If founder is not empty, it is the path of an older lockfs
+// binary that creates the cluster, and the hosts then reload into the binary under test.
 func startCluster(t *testing.T, founder string) *harness.Cluster {
 	c := harness.PrepareCluster(t, harness.ClusterOptions{
 		TTL: sessionTTL, Network: true, Views: []string{"lock", "posix"},
@@ -90,6 +92,7 @@ func startCluster(t *testing.T, founder string) *harness.Cluster {
 		d.WaitReady(limit)
 	}
 	c.WaitForMembers()
+
 	for _, d := range c.Hosts {
 		if d.SetProgram(""); founder != "" {
 			d.TakeOver()

@@ -16,26 +16,26 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// fault is something that happens to a cluster while programs work.
+// fault is a failure or disruption that is injected while the workloads run.
 type fault struct {
 	name string
-	// cause makes it happen once, to the given host unless it chooses another one. It calls
-	// round.expectLoss before it takes the locks of a host.
+	// cause injects the fault once, normally on the given host. It must call round.expectLoss
+	// before it makes a host lose its locks.
 	cause func(r *round, host int)
 
 	kind     faultKind
-	short    int  // how often it happens in make test
-	whole    int  // how often it happens with LOCKFS_CHAOS=10, as in make chaos
-	isInARow bool // it is repeated at once, without a wait for the progress of the workers
+	short    int  // repetitions in make test
+	whole    int  // repetitions with LOCKFS_CHAOS=10, as in make chaos
+	isInARow bool // repeat back to back, without waiting for the workers' progress
 }
 
-// faultKind says which round has a fault.
+// faultKind groups faults by their effect. Each kind runs in its own round, on a new cluster.
 type faultKind int
 
 const (
 	keepsLocks faultKind = iota
 	losesLocks
-	needsOldLevel // the cluster begins with the format level before the newest; no lock is lost
+	needsOldLevel // the cluster starts at an older format level; no lock is lost
 )
 
 var kindNames = [...]string{keepsLocks: "no loss", losesLocks: "loss", needsOldLevel: "older level"}
@@ -62,14 +62,14 @@ var faults = []fault{
 	{name: "level raised", cause: raiseLevel, kind: needsOldLevel, whole: 1},
 }
 
-// count returns how often the fault happens.
+// count returns how many times to inject the fault, based on LOCKFS_CHAOS.
 func (f fault) count() int {
 	factor, _ := strconv.Atoi(os.Getenv("LOCKFS_CHAOS")) // 0 if it is not set
 	return max(f.short, (f.whole*factor+9)/10)
 }
 
-// reload lets another daemon take over. On a busy machine one may give up, and the daemon goes on,
-// but that must be the exception.
+// reload reloads a host's daemon. On a busy machine a reload may time out and leave the old daemon
+// running. That is retried, but fails the test if it happens too often.
 func reload(r *round, host int) {
 	d := r.cluster.Hosts[host]
 	began := time.Now()
@@ -82,18 +82,19 @@ func reload(r *round, host int) {
 	r.longestReload = max(r.longestReload, time.Since(began))
 	if r.reloads++; r.reloads%100 == 0 {
 		r.t.Logf("%d reloads, the longest in %v", r.reloads, r.longestReload.Round(time.Millisecond))
-		r.awaitProgress() // a worker that hangs shows soon
+		r.awaitProgress() // detect a hung worker early
 	}
 }
 
-// failReload starts a daemon that finds that it cannot serve the mounts when it has got them.
+// failReload starts a reload that must fail late: the new daemon receives the mounts, and only then
+// finds that its options do not match them.
 func failReload(r *round, host int) {
 	if r.cluster.Hosts[host].TryTakeOver("--squash-all") {
 		r.t.Fatal("a daemon with other restrictions has taken over")
 	}
 }
 
-// reloadWithoutSharedMemory reloads a daemon that finds no room in /dev/shm.
+// reloadWithoutSharedMemory reloads a daemon while /dev/shm is full.
 func reloadWithoutSharedMemory(r *round, host int) {
 	harness.FillSharedMemory(r.t, func() { reload(r, host) })
 }
@@ -105,7 +106,8 @@ func killWithoutSharedMemory(r *round, host int) {
 	r.cluster.Hosts[host].Kill()
 }
 
-// briefTime is the length of a pause or cut that costs no lock. It is enough for an election.
+// briefTime is the length of a pause or partition that is long enough to trigger an election, but
+// too short to lose any locks.
 const briefTime = time.Second
 
 func pauseBriefly(r *round, host int) {
@@ -121,7 +123,8 @@ func cutBriefly(r *round, host int) {
 	r.cluster.Network.RestoreLink(host)
 }
 
-// bootClone boots a clone of a host while that host is cut off. The clone must give up.
+// bootClone starts a clone of a host's machine while that host is partitioned. The clone must
+// detect the conflict and exit.
 func bootClone(r *round, host int) {
 	clone := r.cluster.PrepareClone(host, r.cluster.Hosts[host].SaveDisk())
 	r.awaitProgress()
@@ -134,7 +137,8 @@ func bootClone(r *round, host int) {
 	}
 }
 
-// rollBackDisk restores a host from an older disk. The other two still have all entries.
+// rollBackDisk kills a host and restores its data directory from an older copy. The other two hosts
+// still have the full log.
 func rollBackDisk(r *round, host int) {
 	d := r.cluster.Hosts[host]
 	image := d.SaveDisk()
@@ -164,7 +168,8 @@ func cutForLong(r *round, host int) {
 	r.cluster.Network.RestoreLink(host)
 }
 
-// stopGuard stops the guard of a host. Nothing continues it: the daemon has to replace it.
+// stopGuard sends SIGSTOP to a host's fence guard and never resumes it, so the daemon has to
+// replace it.
 func stopGuard(r *round, host int) {
 	pid := 0
 	harness.WaitUntil(r.t, limit, "the host has a guard", func() (string, bool) {
@@ -185,7 +190,7 @@ func cutWithStoppedGuard(r *round, host int) {
 	r.cluster.Network.RestoreLink(host)
 }
 
-// awaitSessionEnd waits until the cluster has ended the session of a host.
+// awaitSessionEnd waits until another host reports that the given host's session has expired.
 func awaitSessionEnd(r *round, host int) {
 	other := r.cluster.Hosts[r.cluster.OtherHosts(host)[0]]
 	harness.WaitUntil(r.t, limit, "the end of the session", func() (string, bool) {
@@ -194,7 +199,7 @@ func awaitSessionEnd(r *round, host int) {
 	})
 }
 
-// launchAndWait starts a take-over, and returns at a random moment of it or soon after it.
+// launchAndWait starts a reload, and returns at a random point during or shortly after it.
 func launchAndWait(r *round, host int) (before, next harness.Process) {
 	r.expectLoss(host)
 	before, next = r.cluster.Hosts[host].LaunchTakeOver()
@@ -206,7 +211,7 @@ func killNext(r *round, host int) {
 	before, _ := launchAndWait(r, host)
 	d := r.cluster.Hosts[host]
 	d.Kill()
-	d.SwitchTo(before) // if it has handed over it ends, and the round starts the daemon again
+	d.SwitchTo(before) // if it already handed over, it exits, and checkWorkers restarts the daemon
 }
 
 func killBefore(r *round, host int) {

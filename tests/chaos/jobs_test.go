@@ -14,8 +14,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// failJob retries the process's own job, which fails each time with another exit code. The history
-// must then list exactly these runs, and the stored output must be that of the last one.
+// failJob is the workload for scheduled jobs. It retries the worker's own job, which fails with a
+// different exit code each time. The job's history must then list exactly those runs, and its
+// stored output must come from the last one.
 func failJob(p *process) error {
 	file, code := filepath.Join(p.lockDir, p.name), 100+p.steps%25
 	printed, err := lockfsOutput("run", "-n", "--once-per", "month", "--retry-failed", "--keep-output", file,
@@ -24,7 +25,7 @@ func failJob(p *process) error {
 	case !hasExited:
 		return fmt.Errorf("the job has not failed: %v", err)
 	case printed == "" && (failure.ExitCode() == 1 || failure.ExitCode() == 74):
-		_, err = lockfsOutput("jobs", p.lockDir) // -n gives up during an election, but the daemon must be there
+		_, err = lockfsOutput("jobs", p.lockDir) // -n may fail during an election, but the daemon must be up
 		return err
 	case failure.ExitCode() != code:
 		return err

@@ -10,10 +10,11 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// keysDir is the ephemeral directory in the directory of the work keys.
+// keysDir is the name of the ephemeral directory that the "keys" workload uses.
 const keysDir = "ephemeral"
 
-// countUnderKey locks a new key, and then adds one to the count under a key that all workers share.
+// countUnderKey is the lock-per-key workload. It locks and releases a new key, and then increments
+// the counter while holding a key that all workers share.
 func countUnderKey(p *process) error {
 	dir := filepath.Join(p.lockDir, keysDir)
 	if err := withFile(fmt.Sprintf("%s/%s-%d@ex,create", dir, p.name, p.steps), unix.O_RDONLY, func(int) error { return nil }); err != nil {
@@ -24,14 +25,16 @@ func countUnderKey(p *process) error {
 	})
 }
 
-// addOneUnderKey checks that nobody else changes the count while the key is held. It takes the
-// count's own lock only for the write, so that a worker that has lost the key cannot write late.
+// addOneUnderKey increments the counter, checking that nobody else changed it while the key was
+// locked. It locks the counter file itself only for the write, so that a worker that has lost the
+// key cannot write late.
 func addOneUnderKey(key, count int) error {
 	var before, after [9]byte
 	if _, err := unix.Pread(count, before[:], 0); err != nil {
 		return os.NewSyscallError("read", err)
 	}
 	sleepAbout(holdTime / 2)
+
 	if err := unix.Flock(count, unix.LOCK_EX); err != nil {
 		return os.NewSyscallError("flock", err)
 	}
@@ -41,6 +44,7 @@ func addOneUnderKey(key, count int) error {
 	if _, err := ioc.TokenOf(key); err != nil {
 		return os.NewSyscallError("token", err)
 	}
+
 	if before != after {
 		return fmt.Errorf("%sthe count has changed from %q to %q under the key", wrongPrefix, before, after)
 	}

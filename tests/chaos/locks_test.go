@@ -17,7 +17,7 @@ import (
 	"github.com/lockfs/lockfs/tests/clientproc"
 )
 
-// This file has the works that take locks.
+// This file contains the workloads that take locks.
 
 func (p *process) lockPath() string  { return filepath.Join(p.lockDir, countFile) }
 func (p *process) posixPath() string { return filepath.Join(p.posixDir, countFile) }
@@ -42,16 +42,19 @@ func countByFlock(p *process) error {
 	})
 }
 
-// countByMapping stores the count through a shared mapping. Only the unlock commits it.
+// countByMapping increments the counter through a shared mapping, and relies on the unlock to
+// commit it.
 func countByMapping(p *process) error {
 	return withFile(p.posixPath(), unix.O_RDWR, func(fd int) error {
 		if err := unix.Flock(fd, unix.LOCK_EX); err != nil {
 			return os.NewSyscallError("flock", err)
 		}
-		// this also gives the file its size
+
+		// This first increment also extends the file to the size of the mapping.
 		if err := addOne(fd); err != nil {
 			return err
 		}
+
 		page, err := unix.Mmap(fd, 0, 9, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 		if err != nil {
 			return os.NewSyscallError("mmap", err)
@@ -60,7 +63,8 @@ func countByMapping(p *process) error {
 		if err == nil {
 			err = os.NewSyscallError("unlock", unix.Flock(fd, unix.LOCK_UN))
 		}
-		sleepAbout(holdTime) // munmap(2) would commit it too
+
+		sleepAbout(holdTime) // let the next holder read before munmap(2) commits it too
 		if err = cmp.Or(err, unix.Munmap(page), os.NewSyscallError("fsync", unix.Fsync(fd))); err == nil {
 			clientproc.Print("%s%s %s", storedPrefix, countFile, value)
 		}
@@ -123,7 +127,8 @@ func countByConversion(p *process) error {
 	})
 }
 
-// countByPersistentLock adopts the lock that a failed host or worker has left, if it waits in vain.
+// countByPersistentLock increments the counter under a persistent lock. If the wait times out, it
+// adopts and releases the orphan lock that a failed host or worker may have left.
 func countByPersistentLock(p *process) error {
 	countAndEnd := func(fd int) error {
 		return errors.Join(addOne(fd), os.NewSyscallError("end persistence", ioc.EndPersistence(fd)))
@@ -132,6 +137,7 @@ func countByPersistentLock(p *process) error {
 	if !errors.Is(err, unix.ETIMEDOUT) {
 		return err
 	}
+
 	err = withFile(p.lockPath()+"@ex,adopt", unix.O_RDWR, func(int) error {
 		clientproc.Print(adoptedLine)
 		return nil
@@ -150,8 +156,8 @@ func countInSlot(p *process) error {
 	return addOneAndUnlock(lockfs.LockSlot(context.Background(), filepath.Join(p.lockDir, "pool"), 2))
 }
 
-// countInPersistentSlot leaves the slot of its host, and adopts it to release it. Another worker of
-// the host may get the slot in between.
+// countInPersistentSlot takes a persistent slot, orphans it, and then adopts it in order to release
+// it. Another worker on the same host may adopt the slot first.
 func countInPersistentSlot(p *process) error {
 	pool := filepath.Join(p.lockDir, "pool")
 	l, err := lockfs.LockSlot(context.Background(), pool, 2, ioc.Persistent)
@@ -162,6 +168,7 @@ func countInPersistentSlot(p *process) error {
 	if l.Leave(); err != nil {
 		return err
 	}
+
 	for {
 		switch l, err := lockfs.LockSlot(context.Background(), pool, 2, ioc.Adopt); {
 		case errors.Is(err, lockfs.ErrBusy):
@@ -196,7 +203,7 @@ func addOneToLock(l *lockfs.HeldLock) error {
 	return err
 }
 
-// countByUpdate stores the count in two files as one.
+// countByUpdate stores the counter in two files with one transaction, and checks that they match.
 func countByUpdate(p *process) error {
 	var next []byte
 	err := lockfs.Update(context.Background(), p.lockDir, func(tx *lockfs.Tx) error {
@@ -219,7 +226,8 @@ func countByUpdate(p *process) error {
 	return err
 }
 
-// keepLock takes one lock, and checks in each step that it still has that very lock.
+// keepLock acquires one lock and never releases it. Each step checks that the lock's fencing token
+// has not changed.
 func keepLock(p *process) (err error) {
 	if p.fd == 0 {
 		if p.fd, err = clientproc.Open(filepath.Join(p.lockDir, p.name), unix.O_RDWR|unix.O_CREAT); err != nil {

@@ -12,9 +12,9 @@ import (
 	"github.com/lockfs/lockfs/tests/clientproc"
 )
 
-// This file has the works that change names and watch them.
+// This file contains the workloads that create, rename and remove files, or watch for such changes.
 
-// moveNames makes, renames and removes a directory, in one that all hosts change.
+// moveNames creates, renames and removes a subdirectory of a directory that all hosts modify.
 func moveNames(p *process) error {
 	path := filepath.Join(p.posixDir, p.name)
 	if err := unix.Mkdir(path, 0o755); err != nil {
@@ -30,7 +30,8 @@ func moveNames(p *process) error {
 	return nil
 }
 
-// useLockFile makes and locks a file that all workers remove when they are done with it.
+// useLockFile creates and locks a lock file, and removes it afterwards. All workers use the same
+// path.
 func useLockFile(p *process) error {
 	path := filepath.Join(p.lockDir, "lock")
 	if err := withFile(path, unix.O_RDWR|unix.O_CREAT, func(int) error { return nil }); err != nil {
@@ -43,25 +44,27 @@ func useLockFile(p *process) error {
 	return nil
 }
 
-// countByLink locks by link(2) and by symlink(2) in turn, both to a file of the worker's own. Such
-// a lock outlasts an error, so the worker's next process goes on with it.
+// countByLink increments the counter under a link-based lock, alternating between link(2) and
+// symlink(2) to a file that belongs to the worker. Such a lock survives a crash, so a restarted
+// worker continues with the lock that its predecessor held.
 func countByLink(p *process) error {
 	own, lock := filepath.Join(p.posixDir, p.host+"."+strconv.Itoa(os.Getuid())), filepath.Join(p.posixDir, "lock")
 	var mine, holder unix.Stat_t
-	// O_SYNC waits for all that the process before has begun.
+	// O_SYNC waits for any operations that the previous process left in flight.
 	if err := withFile(own, unix.O_RDONLY|unix.O_CREAT|unix.O_SYNC, func(fd int) error { return unix.Fstat(fd, &mine) }); err != nil {
 		return err
 	}
+
 	var err error
 	if p.steps%2 == 0 {
 		err = unix.Link(own, lock)
 	} else {
-		// The whole path would lead the workers of other hosts through the mount of this one.
+		// An absolute target would send the workers of other hosts through this host's mount.
 		err = unix.Symlink(filepath.Base(own), lock)
 	}
 	switch {
 	case errors.Is(err, unix.EPERM):
-		return unix.EOPNOTSUPP // at this format level
+		return unix.EOPNOTSUPP // links need a newer format level
 	case errors.Is(err, unix.EEXIST):
 		if err := unix.Stat(lock, &holder); err != nil && !errors.Is(err, unix.ENOENT) {
 			return os.NewSyscallError("stat", err)
@@ -73,14 +76,15 @@ func countByLink(p *process) error {
 	case err != nil:
 		return os.NewSyscallError("link", err)
 	}
+
 	if err := withFile(p.posixPath(), unix.O_RDWR, addOne); err != nil {
 		return err
 	}
 	return os.NewSyscallError("unlink", unix.Unlink(lock))
 }
 
-// awaitInotify waits for the event of a name that it makes through the other mount. The daemon
-// raises that event, as for a change by another host.
+// awaitInotify creates a file through the posix mount and waits for the inotify event on the lock
+// mount. The daemon emits that event, just as it does for a change made on another host.
 func awaitInotify(p *process) (err error) {
 	if p.fd == 0 {
 		if err := unix.Mkdir(filepath.Join(p.lockDir, p.name), 0o755); err != nil {
@@ -96,7 +100,8 @@ func awaitInotify(p *process) (err error) {
 	return p.makeNameAndAwait("\x00")
 }
 
-// awaitNotice does the same with a stream of notices.
+// awaitNotice creates a file through the posix mount, and waits for its notice on the directory's
+// @events stream in the lock mount.
 func awaitNotice(p *process) (err error) {
 	if p.fd == 0 {
 		if err := unix.Mkdir(filepath.Join(p.lockDir, p.name), 0o755); err != nil {
@@ -109,16 +114,17 @@ func awaitNotice(p *process) (err error) {
 	return p.makeNameAndAwait("\n")
 }
 
-// makeNameAndAwait makes a file, reads p.fd until that tells its name and the given end, and
-// removes the file.
+// makeNameAndAwait creates a file, reads p.fd until it reports the file's name followed by the
+// terminator end, and then removes the file.
 func (p *process) makeNameAndAwait(end string) error {
 	name := "step-" + strconv.Itoa(p.steps)
 	path := filepath.Join(p.posixDir, p.name, name)
 	if err := unix.Mknod(path, unix.S_IFREG|0o644, 0); err != nil {
 		return os.NewSyscallError("mknod", err)
 	}
+
 	for events := make([]byte, 16<<10); ; {
-		// A descriptor of inotify does not end with the daemon, so the mount is checked meanwhile.
+		// An inotify descriptor stays open if the daemon dies, so check the mount while waiting.
 		ready, err := unix.Poll([]unix.PollFd{{Fd: int32(p.fd), Events: unix.POLLIN}}, 500)
 		n := 0
 		if err == nil && ready > 0 {
@@ -133,6 +139,7 @@ func (p *process) makeNameAndAwait(end string) error {
 			break
 		}
 	}
+
 	if err := unix.Unlink(path); err != nil {
 		return os.NewSyscallError("unlink", err)
 	}
@@ -140,5 +147,5 @@ func (p *process) makeNameAndAwait(end string) error {
 	return nil
 }
 
-// checkMount returns an error if the mount that the process began with has ended.
+// checkMount returns an error if the mount on which the worker started has been disconnected.
 func (p *process) checkMount() error { return unix.Fstatfs(p.dirFD, new(unix.Statfs_t)) }

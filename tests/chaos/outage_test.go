@@ -16,17 +16,18 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// This file has the work under `lockfs run --max-outage`, and the faults that aim at it.
+// This file contains the workload for `lockfs run --max-outage`, and the faults that target it.
 
 const (
 	outageWork = "max-outage"
 	maxOutage  = 15 * time.Second
-	// longestOutage is the time from the last renewal until the writer gets its first signal.
+	// longestOutage is the time from the last session renewal until `lockfs run` first signals the
+	// writer.
 	longestOutage = sessionTTL*95/100 + maxOutage - lease.DefaultGrace
 )
 
 func writeThroughOutages(p *process) error {
-	if p.steps == 1 { // an open directory would keep the next daemon from ending the old session
+	if p.steps == 1 { // an open directory would keep a restarted daemon from closing the old session
 		if err := unix.Close(p.dirFD); err != nil {
 			return err
 		}
@@ -38,13 +39,14 @@ func writeThroughOutages(p *process) error {
 	return err
 }
 
-// cutJustShorter cuts a host off for almost as long as its writer survives. The last renewal that
-// the writer knows of may be a quarter of a session old.
+// cutJustShorter partitions a host for slightly less time than its writer can survive. It allows
+// for the writer's last known renewal being up to a quarter of a session TTL old.
 func cutJustShorter(r *round, host int) {
 	cutUnderWriter(r, host, longestOutage-sessionTTL/4-rand.N(4*time.Second))
 }
 
-// cutJustLonger ends the cut between the earliest deadline of the writer and the end of its lock.
+// cutJustLonger partitions a host until some time between the writer's earliest possible deadline
+// and the expiry of its lock.
 func cutJustLonger(r *round, host int) {
 	cutUnderWriter(r, host, longestOutage-sessionTTL/4+rand.N(sessionTTL*3/2))
 }
@@ -61,8 +63,8 @@ func killUnderWriter(r *round, host int) {
 	r.withStayingWriter(host, "a crash", r.cluster.Hosts[host].Kill)
 }
 
-// withStayingWriter causes an outage while a writer of the host has the lock. It lets the writer
-// end only when that has its lock back, or has lost it.
+// withStayingWriter calls cause to start an outage while a writer on the given host holds the lock.
+// It keeps that writer running until the writer has either regained the lock or lost it.
 func (r *round) withStayingWriter(host int, outage string, cause func()) {
 	r.expectLoss(host)
 	flag := flagPath(r.journals, harness.HostName(host)) + "-" + outageWork
@@ -77,6 +79,7 @@ func (r *round) withStayingWriter(host int, outage string, cause func()) {
 		writer = last[0]
 		return writer, strings.HasPrefix(writer, harness.HostName(host)+" ") && len(slices.Compact(last)) == 1
 	})
+
 	cause()
 	d := r.cluster.Hosts[host]
 	harness.WaitUntil(r.t, limit, "the lock is held again", func() (string, bool) {
@@ -84,6 +87,7 @@ func (r *round) withStayingWriter(host int, outage string, cause func()) {
 		listing := d.RunScript(r.t, "grep -qx state=safe $M/.lockfs/status && $BIN ls $M/"+outageWork, limit).Out
 		return listing, strings.Contains(listing, " held ")
 	})
+
 	before := len(r.readJournals()[outageWork])
 	harness.WaitUntil(r.t, limit, "a further write", func() (string, bool) {
 		r.checkWorkers()

@@ -14,29 +14,29 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// round is all works under the faults of one kind.
+// round is one run of all workloads on one cluster, under the faults of one kind.
 type round struct {
 	t        *testing.T
 	cluster  *harness.Cluster
 	kind     faultKind
-	programs string // directory of the C programs
-	journals string // directory of the journals
+	programs string // directory of the compiled C workers
+	journals string // directory of the journals; see writers_test.go
 	workers  []*worker
 
-	lossHost   int  // the host whose workers may get errors at present; -1: none
-	isLevelLow bool // the works that need the newest format level are refused
-	restarts   int  // of workers
+	lossHost   int  // the host whose workers may currently get errors, or -1
+	isLevelLow bool // workloads that need the newest format level are refused
+	restarts   int  // number of worker restarts
 
 	reloads, givenUp int
 	longestReload    time.Duration
 }
 
-// worker is a process that does one work on one host.
+// worker is a process that runs one workload on one host.
 type worker struct {
 	*clientproc.Process
 	workerPlace
 	work        *work
-	formerLines []string // of the processes before it, which have ended with an error
+	formerLines []string // output of its earlier processes, which exited with an error
 }
 
 func (w *worker) String() string { return w.work.name + " on host " + harness.HostName(w.host) }
@@ -50,10 +50,11 @@ func (w *worker) hasEnded() bool {
 	}
 }
 
-// workerPlace is the host and the user of a worker. A C program runs as root.
+// workerPlace is the host and user that a worker runs as. C workers ignore uid and run as root.
 type workerPlace struct{ host, uid int }
 
-// workerPlaces are those of the workers of each work. Two of them pass locks on within a host.
+// workerPlaces lists where the workers of each workload run. Two of them share a host, to exercise
+// passing locks locally.
 var workerPlaces = []workerPlace{{0, 0}, {0, 61001}, {1, 0}, {2, 61002}}
 
 // buildPrograms builds libdlm and the worker that uses it, and returns their directory.
@@ -71,10 +72,11 @@ func buildPrograms(t *testing.T) (dir string) {
 	return dir
 }
 
-// startRound makes the files of all works and starts their workers.
+// startRound creates the files of all workloads and starts their workers.
 func startRound(t *testing.T, c *harness.Cluster, kind faultKind) *round {
 	r := &round{t: t, cluster: c, kind: kind, programs: buildPrograms(t), lossHost: -1, isLevelLow: kind == needsOldLevel}
 	r.journals = r.makeJournals()
+
 	script := "set -e; umask 0; cd $M"
 	for _, w := range works {
 		script += fmt.Sprintf("; mkdir %s; touch %[1]s/%s", w.name, countFile)
@@ -87,6 +89,7 @@ func startRound(t *testing.T, c *harness.Cluster, kind faultKind) *round {
 	for _, d := range c.Hosts {
 		d.MustRunScript(t, "until test -e $M/ready -a -e $P/ready; do sleep 0.01; done")
 	}
+
 	for i := range works {
 		for _, place := range workerPlaces {
 			w := &worker{workerPlace: place, work: &works[i]}
@@ -111,23 +114,25 @@ func (r *round) start(w *worker) {
 	w.Process = clientproc.StartCommand(r.t, cmd)
 }
 
-// expectLoss permits errors on a host until all workers have made progress again.
+// expectLoss allows the workers on a host to fail, until the next awaitProgress completes.
 func (r *round) expectLoss(host int) { r.lossHost = host }
 
-// checkWorkers fails the test if a worker has ended that may not. It starts the others again, and
-// reports whether there were any.
+// checkWorkers restarts workers that exited because their host lost its locks, and reports whether
+// there were any. It first restarts that host's daemon if necessary. Any other worker exit fails
+// the test.
 func (r *round) checkWorkers() (restarted bool) {
 	r.t.Helper()
 	if r.lossHost >= 0 && !r.cluster.Hosts[r.lossHost].IsRunning() {
 		for _, w := range r.workers {
 			if w.host == r.lossHost && w.work.name != outageWork {
-				// while it has files of the dead mount open, the next daemon waits for the old
-				// session
+				// Wait for the worker to exit. While it has files open on the dead mount, the new
+				// daemon has to wait for the old session to expire.
 				w.Wait()
 			}
 		}
 		r.cluster.Hosts[r.lossHost].Start()
 	}
+
 	for _, w := range r.workers {
 		if !w.hasEnded() {
 			continue
@@ -145,8 +150,8 @@ func (r *round) checkWorkers() (restarted bool) {
 	return restarted
 }
 
-// awaitProgress waits until each worker has begun and completed a step, with no error of any worker
-// in that time.
+// awaitProgress waits until every worker has started and completed a new step, without any worker
+// failing in the meantime.
 func (r *round) awaitProgress() {
 	r.t.Helper()
 	var before []int
@@ -167,12 +172,13 @@ func (r *round) awaitProgress() {
 	r.lossHost = -1
 }
 
-// isSuccess reports whether a worker prints a line after a step that went as it should.
+// isSuccess reports whether a worker's output line indicates a successful step.
 func (r *round) isSuccess(line string) bool {
 	return line == doneLine || strings.HasPrefix(line, storedPrefix) || line == refusedLine && r.isLevelLow
 }
 
-// finish stops the workers, and checks what they have done and what they leave behind.
+// finish stops the workers, checks their results, and checks that they left no locks or keys
+// behind.
 func (r *round) finish() {
 	for _, w := range r.workers {
 		w.Stop()
@@ -181,6 +187,7 @@ func (r *round) finish() {
 	for _, w := range r.workers {
 		lines[w.work] = slices.Concat(lines[w.work], w.formerLines, w.MustEnd("stopped"))
 	}
+
 	r.checkJournals()
 	var steps []string
 	for i := range works {
@@ -188,10 +195,11 @@ func (r *round) finish() {
 		r.checkCounts(w, lines[w])
 		steps = append(steps, fmt.Sprintf("%s %d", w.name, len(lines[w])))
 	}
+
 	for _, d := range r.cluster.Hosts {
 		harness.WaitUntil(r.t, limit, "no lock is held and no request waits", func() (string, bool) {
 			left := d.MustRunScript(r.t, "$BIN ls $M")
-			return left, strings.Count(left, "\n") <= 1 // the heading
+			return left, strings.Count(left, "\n") <= 1 // only the header line
 		})
 	}
 	harness.WaitUntil(r.t, limit, "no key is left", func() (string, bool) {
@@ -201,8 +209,8 @@ func (r *round) finish() {
 	r.t.Logf("steps: %s; %d workers were started again", strings.Join(steps, ", "), r.restarts)
 }
 
-// checkCounts checks that each count of a file was stored once. After the loss of a lock some may
-// be missing, since a commit may be applied although its caller gets an error.
+// checkCounts checks that each counter value was stored exactly once. If locks were lost, values
+// may be missing, because a commit can be applied even though its caller gets an error.
 func (r *round) checkCounts(w *work, lines []string) {
 	counts := map[string][]int{}
 	for _, line := range lines {
@@ -215,6 +223,7 @@ func (r *round) checkCounts(w *work, lines []string) {
 			counts[file] = append(counts[file], n)
 		}
 	}
+
 	for file, list := range counts {
 		slices.Sort(list)
 		last := 0
@@ -228,7 +237,7 @@ func (r *round) checkCounts(w *work, lines []string) {
 	}
 }
 
-// lastLines returns the end of a log.
+// lastLines returns the last 30 lines of a log.
 func lastLines(log string) string {
 	lines := strings.SplitAfter(log, "\n")
 	return strings.Join(lines[max(len(lines)-30, 0):], "")

@@ -17,16 +17,16 @@ import (
 	"github.com/lockfs/lockfs/tests/clientproc"
 )
 
-// work is something that programs do on a mount, again and again. Most works add one to a count
-// under a lock.
+// work is a workload: an operation that workers repeat on a mount. Most workloads increment a
+// counter under a lock.
 type work struct {
 	name string
-	step func(p *process) error // does it once, and prints at least one line
-	rest time.Duration          // mean time between two steps
-	// in place of step: a C program that does the same as workProgram
+	step func(p *process) error // runs one iteration, and prints at least one line
+	rest time.Duration          // mean pause between steps
+	// program, if set instead of step, names a C program that behaves like workProgram.
 	program string
 
-	hasJournal bool // it writes outside the mount: see writers_test.go
+	hasJournal bool // writes to a journal outside the mount; see writers_test.go
 }
 
 var works = []work{
@@ -58,42 +58,43 @@ var works = []work{
 	{name: "events", step: awaitNotice, rest: restTime},
 }
 
-// countFile is the name of the file that the directory of each work begins with.
+// countFile is the name of the counter file in each workload's directory.
 const countFile = "count"
 
-// The lines that workers print, besides their last one.
+// The lines that workers print to report their progress.
 const (
-	storedPrefix = "stored " // then a file and the count that it got
+	storedPrefix = "stored " // followed by a file name and its new counter value
 	doneLine     = "step"
 	adoptedLine  = "adopted"
 	refusedLine  = "refused at this format level"
-	wrongPrefix  = "wrong: " // in an error that not even the loss of a lock explains
+	wrongPrefix  = "wrong: " // marks an error that lock loss cannot explain
 )
 
-// process is the state of a worker's process.
+// process is the state that a worker process keeps between steps.
 type process struct {
-	lockDir, posixDir string // the directory of its work in both views
-	dirFD             int    // lockDir, as it was mounted at the start
-	name              string // for files of its own
-	host, journal     string // the name of its host, and the path of its work's journal
+	lockDir, posixDir string // the workload's directory in the lock and posix views
+	dirFD             int    // lockDir, opened when the process started
+	name              string // random name for the process's private files
+	host, journal     string // its host's name, and the path of the workload's journal
 	steps             int
-	fd                int    // a descriptor that the work keeps from step to step; 0: none yet
-	token             uint64 // of the lock of fd
-	exitCodes         []int  // of the runs of its job, newest first
+	fd                int    // descriptor kept open across steps; 0 if none yet
+	token             uint64 // fencing token of the lock on fd
+	exitCodes         []int  // of its job's runs, newest first
 }
 
-// The workers leave the daemons a part of the processors. A work with a lock takes its time under
-// the lock, so that the other workers wait for it most of the time. The others rest between steps.
+// Workers sleep so that the daemons get enough CPU time. Workloads that take a lock sleep for about
+// holdTime while holding it, which keeps it contended. The rest sleep for about restTime between
+// steps.
 const (
 	holdTime = 100 * time.Millisecond
 	restTime = 200 * time.Millisecond
 )
 
-// sleepAbout sleeps for a random time with a mean.
+// sleepAbout sleeps for a random duration with the given mean.
 func sleepAbout(mean time.Duration) { time.Sleep(rand.N(2*mean + 1)) }
 
-// workProgram WORK LOCK-DIRECTORY POSIX-DIRECTORY USER HOST JOURNAL repeats a work until it is
-// stopped or fails.
+// workProgram is the main function of a worker process. It repeats a workload until it is stopped
+// or fails. Its arguments are WORK LOCK-DIRECTORY POSIX-DIRECTORY USER HOST JOURNAL.
 func workProgram(args []string) int {
 	w := works[slices.IndexFunc(works, func(w work) bool { return w.name == args[0] })]
 	p := &process{lockDir: args[1], posixDir: args[2], host: args[4], journal: args[5], name: fmt.Sprintf("%x", rand.Uint64())}
@@ -109,6 +110,7 @@ func workProgram(args []string) int {
 		clientproc.PrintError(err)
 		return 0
 	}
+
 	return clientproc.Run(func() error {
 		sleepAbout(w.rest)
 		p.steps++
@@ -116,7 +118,7 @@ func workProgram(args []string) int {
 		case errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, lockfs.ErrFormatLevel):
 			clientproc.Print(refusedLine)
 		case err != nil:
-			// the whole text, not only its errno
+			// Flatten the error, so that Run prints its full text instead of only the errno.
 			return errors.New(strings.ReplaceAll(err.Error(), "\n", "; "))
 		}
 		return nil
@@ -133,7 +135,8 @@ func withFile(path string, flags int, use func(fd int) error) error {
 	return errors.Join(err, os.NewSyscallError("close", unix.Close(fd)))
 }
 
-// nextCount returns the value that follows one, after about holdTime. All have the same length.
+// nextCount sleeps for about holdTime, and returns the counter value that follows value. Counters
+// are zero-padded to a fixed length.
 func nextCount(value []byte) ([]byte, error) {
 	sleepAbout(holdTime)
 	n, err := strconv.Atoi(string(value))
@@ -143,7 +146,7 @@ func nextCount(value []byte) ([]byte, error) {
 	return fmt.Appendf(nil, "%09d", n+1), nil
 }
 
-// addOne adds one to the count of a file that is locked, and commits it.
+// addOne increments the counter in a locked file and commits it.
 func addOne(fd int) error {
 	value := make([]byte, 64)
 	n, err := unix.Pread(fd, value, 0)

@@ -16,19 +16,20 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// This file has the works whose holders write outside the mount, and never look at their lock. Each
-// write adds a line to the journal of the work: the host, and a name of the holder.
+// This file contains the workloads whose holders write outside the mount and never check their
+// lock, so that only being killed in time keeps them exclusive. Each write appends a line to the
+// workload's journal, with the host name and a unique name for the holder.
 
-// writerScript LINE JOURNAL FLAG writes its line shortWrites times, and goes on while the file FLAG,
-// or FLAG with the name of the journal, exists. Only SIGKILL ends it sooner.
+// writerScript takes the arguments LINE JOURNAL FLAG. It appends LINE to JOURNAL shortWrites times,
+// and continues for as long as the file FLAG or FLAG-<journal name> exists. It ignores SIGTERM.
 const (
 	writerScript = `trap "" TERM; while echo "$0" >>"$1"; [ $((n += 1)) -lt 3 ] || [ -e "$2" ] || [ -e "$2-${1##*/}" ]; do sleep 0.04; done`
 	shortWrites  = 3
 )
 
-// writeUnderRun lets run inherit the work's directory, so that it gives up when the daemon dies.
-// Otherwise it would wait for the next daemon, which checkWorkers starts only after this process has
-// exited.
+// writeUnderRun runs a writer under `lockfs run`. It lets run inherit a descriptor of the
+// workload's directory, so that run gives up when the daemon dies. Otherwise run would wait for the
+// next daemon, which checkWorkers starts only after this process has exited.
 func writeUnderRun(p *process) error {
 	if _, err := unix.FcntlInt(uintptr(p.dirFD), unix.F_SETFD, 0); err != nil {
 		return err
@@ -38,8 +39,9 @@ func writeUnderRun(p *process) error {
 
 func writeUnderFlock(p *process) error { return p.write("flock", "-o", p.posixPath()) }
 
-// write runs the writer in a session of its own, under a command that takes the lock. It does not
-// get the descriptor, since the exit of each sleep would wait for a daemon that is paused.
+// write runs writerScript in its own process session, under the command locker, which takes the
+// lock. The script must not inherit the lock's descriptor, because each sleep would then block on
+// exit while the daemon is paused.
 func (p *process) write(locker ...string) error {
 	line := fmt.Sprintf("%s %s-%d", p.host, p.name, p.steps)
 	args := append(locker[1:], "setsid", "--wait", "sh", "-c", writerScript, line, p.journal, flagPath(filepath.Dir(p.journal), p.host))
@@ -53,10 +55,10 @@ func (p *process) write(locker ...string) error {
 	return nil
 }
 
-// flagPath returns the file that keeps the writers of a host from ending.
+// flagPath returns the path of the flag file that keeps a host's writers running while it exists.
 func flagPath(journals, host string) string { return filepath.Join(journals, "stay-"+host) }
 
-// makeJournals returns a directory with an empty journal for each such work.
+// makeJournals creates a directory with an empty journal for each workload that has one.
 func (r *round) makeJournals() string {
 	dir, err := os.MkdirTemp("", "journals") // other users cannot enter t.TempDir
 	fixture.Must(r.t, err)
@@ -71,7 +73,7 @@ func (r *round) makeJournals() string {
 	return dir
 }
 
-// readJournals returns the lines of each journal, by the name of its work.
+// readJournals returns the lines of each journal, keyed by workload name.
 func (r *round) readJournals() map[string][]string {
 	journals := map[string][]string{}
 	for _, w := range works {
@@ -84,8 +86,9 @@ func (r *round) readJournals() map[string][]string {
 	return journals
 }
 
-// whileWritersStay causes a fault that ends the session of a host. Its writers have their locks by
-// then, and do not end by themselves before other hosts have written.
+// whileWritersStay calls cause, which must make a host's session expire, while writers on that host
+// hold their locks. Those writers do not exit on their own until writers on other hosts have taken
+// over.
 func (r *round) whileWritersStay(host int, cause func()) {
 	name := harness.HostName(host)
 	flag := flagPath(r.journals, name)
@@ -115,7 +118,7 @@ func (r *round) awaitJournals(condition string, holds func(lines []string) bool)
 	})
 }
 
-// checkJournals checks that no write of a holder came after the first write of the next.
+// checkJournals checks that no holder wrote after the next holder's first write.
 func (r *round) checkJournals() {
 	for name, lines := range r.readJournals() {
 		holders, hasWritten := slices.Compact(lines), map[string]bool{}

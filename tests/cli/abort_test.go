@@ -16,8 +16,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestAbort aborts one mount of a daemon. The daemon must report it and end with an exit code after
-// which examples/lockfs.service restarts it. The next daemon has all mounts.
+// TestAbort aborts the FUSE connection of one mount. The daemon must log that and exit with a code
+// that makes examples/lockfs.service restart it. After the restart, the mounts must work again.
 func TestAbort(t *testing.T) {
 	harness.NeedMounts(t)
 	bin := publicBinary(t)
@@ -26,6 +26,7 @@ func TestAbort(t *testing.T) {
 	if err := d.start(nil); err != nil {
 		t.Fatal(err)
 	}
+
 	var st unix.Statx_t
 	if err := unix.Statx(unix.AT_FDCWD, d.point("posix"), unix.AT_STATX_DONT_SYNC, 0, &st); err != nil {
 		t.Fatal(err)
@@ -38,6 +39,7 @@ func TestAbort(t *testing.T) {
 	if _, err := abort.WriteString("1"); err != nil {
 		t.Fatal(err)
 	}
+
 	timer := time.AfterFunc(time.Minute, func() { _ = d.cmd.Process.Kill() })
 	defer timer.Stop()
 	_ = d.cmd.Wait()
@@ -45,6 +47,7 @@ func TestAbort(t *testing.T) {
 	if said := d.logText(); !strings.Contains(said, "lockfs: mount "+d.point("posix")+": its connection was aborted") {
 		t.Errorf("the daemon says %s", said)
 	}
+
 	unit, err := os.ReadFile("../../examples/lockfs.service")
 	if err != nil {
 		t.Fatal(err)
@@ -53,6 +56,7 @@ func TestAbort(t *testing.T) {
 	if code <= 0 || prevents == nil || slices.Contains(strings.Fields(string(prevents[1])), fmt.Sprint(code)) {
 		t.Errorf("exit code %d, after which the unit does not start it again", code)
 	}
+
 	if err := d.start(nil); err != nil {
 		t.Fatal(err)
 	}

@@ -11,23 +11,25 @@ import (
 	"time"
 )
 
-// A browser is a headless Chromium with one page. The test tells it what to do through a pair of
-// pipes (DevTools protocol).
+// A browser is a headless Chromium with a single page. The test controls it with the DevTools
+// protocol, over a pair of pipes.
 type browser struct {
 	t       *testing.T
 	to      *os.File
 	from    *bufio.Reader
-	session string // of the page; "": none yet
+	session string // DevTools session of the page; empty until open is called
 	calls   int
 }
 
-// startBrowser starts a browser that reaches loopback alone, and ends it with the test.
+// startBrowser starts a browser that can resolve only the loopback address. It is closed at the end
+// of the test.
 func startBrowser(t *testing.T) *browser {
 	t.Helper()
 	program, err := exec.LookPath("chromium")
 	if err != nil {
 		t.Skip("needs chromium")
 	}
+
 	commands, to, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -36,15 +38,17 @@ func startBrowser(t *testing.T) *browser {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cmd := exec.Command(program, "--headless", "--remote-debugging-pipe", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
 		"--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync",
 		"--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--user-data-dir="+t.TempDir())
-	cmd.ExtraFiles = []*os.File{commands, answers} // the descriptors 3 and 4
+	cmd.ExtraFiles = []*os.File{commands, answers} // descriptors 3 and 4
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	commands.Close()
 	answers.Close()
+
 	b := &browser{t: t, to: to, from: bufio.NewReader(from)}
 	limit := time.AfterFunc(3*time.Minute, func() { _ = cmd.Process.Kill() })
 	t.Cleanup(func() {
@@ -58,7 +62,8 @@ func startBrowser(t *testing.T) *browser {
 	return b
 }
 
-// call sends a command and waits for its result.
+// call sends a DevTools command, waits for the response, and decodes it into result unless that is
+// nil.
 func (b *browser) call(method string, parameters map[string]any, result any) {
 	b.t.Helper()
 	b.calls++
@@ -72,6 +77,7 @@ func (b *browser) call(method string, parameters map[string]any, result any) {
 	if _, err := b.to.Write(append(text, 0)); err != nil {
 		b.t.Fatalf("%s: %v", method, err)
 	}
+
 	for {
 		text, err := b.from.ReadBytes(0)
 		if err != nil {
@@ -99,7 +105,7 @@ func (b *browser) call(method string, parameters map[string]any, result any) {
 	}
 }
 
-// open shows an address.
+// open navigates the page to url.
 func (b *browser) open(url string) {
 	b.t.Helper()
 	if b.session == "" {
@@ -126,7 +132,7 @@ func (b *browser) eval(expression string) any {
 	return answer.Result.Value
 }
 
-// await waits until an expression is true. It may fail before.
+// await waits until a JavaScript expression is true. Exceptions count as false.
 func (b *browser) await(expression string) {
 	b.t.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
@@ -139,7 +145,7 @@ func (b *browser) await(expression string) {
 	}
 }
 
-// texts returns the texts of the elements that a selector finds, one a line.
+// texts returns the text of each element that matches a CSS selector, one per line.
 func (b *browser) texts(selector string) string {
 	b.t.Helper()
 	return fmt.Sprint(b.eval(`Array.from(document.querySelectorAll(` + "`" + strings.TrimSpace(selector) + "`" + `), (e) => e.textContent).join("\n")`))

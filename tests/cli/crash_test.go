@@ -13,10 +13,10 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// crashScript writes counters to one file for each of four writers. It notes each value after its
-// fsync has returned, together with the token of a lock taken then. It ends when the daemon is
-// dead. (A plain `echo > file` would not do: the shell closes the file by dup2(2), which does not
-// report that the close failed.)
+// crashScript runs four writers, each of which increments a counter in its own file. After each
+// fsync returns, a writer records the value in $NOTES, along with the token of a lock that it takes
+// next. The writers exit when the daemon dies. (A plain `echo > file` would not work: the shell
+// closes the file with dup2(2), which does not report a failed close.)
 const crashScript = `
 cd "$M" || exit 1
 for w in 1 2 3 4; do
@@ -33,9 +33,8 @@ done
 wait
 `
 
-// TestCrash kills the daemon at random moments while writers are running, and starts a new one on
-// the dead mount. Every value whose commit was confirmed must still exist, and tokens must always
-// have grown.
+// TestCrash kills the daemon at random moments while writers are running, and restarts it on the
+// dead mount. Every acknowledged commit must survive, and fencing tokens must always increase.
 func TestCrash(t *testing.T) {
 	t.Parallel()
 	harness.NeedMounts(t)
@@ -43,6 +42,7 @@ func TestCrash(t *testing.T) {
 	if testing.Short() {
 		rounds = 3
 	}
+
 	bin := publicBinary(t)
 	notes := t.TempDir()
 	d := &daemon{dir: t.TempDir(), mounts: filepath.Join(bin, "mounts"), path: bin + ":" + os.Getenv("PATH")}
@@ -53,6 +53,7 @@ func TestCrash(t *testing.T) {
 		sh.Env = env
 		return sh
 	}
+
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
@@ -62,26 +63,27 @@ func TestCrash(t *testing.T) {
 		}
 		for w := 1; w <= 4; w++ {
 			noted := lastNumber(t, filepath.Join(notes, "value"+strconv.Itoa(w)))
-			// a file may have been made and not written
+			// The file may have been created but never written.
 			out, err := shell("cat $M/value" + strconv.Itoa(w) + " | grep . || echo 0").Output()
 			if err != nil {
 				t.Fatal(err)
 			}
-			// The one after the last noted may have been committed without its close being
-			// answered.
+			// The value after the last recorded one may have been committed without being
+			// acknowledged.
 			if have, err := strconv.Atoi(strings.TrimSpace(string(out))); err != nil || have != noted && have != noted+1 {
 				t.Errorf("round %d: value%d is %q, %d was committed", round, w, out, noted)
 			}
 			checkIncreasing(t, filepath.Join(notes, "token"+strconv.Itoa(w)))
 		}
+
 		writers := shell(crashScript)
 		if err := writers.Start(); err != nil {
 			t.Fatal(err)
 		}
 		for end := time.Now().Add(time.Minute); round == 0 && lastNumber(t, filepath.Join(notes, "value1")) == 0 && time.Now().Before(end); {
-			time.Sleep(10 * time.Millisecond) // one is committed, however busy the machine is
+			time.Sleep(10 * time.Millisecond) // ensure at least one commit, even on a busy machine
 		}
-		// the moment of the crash
+		// Crash at a random moment.
 		time.Sleep(100*time.Millisecond + time.Duration(random.Int64N(int64(400*time.Millisecond))))
 		_ = d.cmd.Process.Kill()
 		_ = d.cmd.Wait()

@@ -15,11 +15,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A daemon is a `lockfs mount` process with the three views.
+// A daemon is a `lockfs mount` process that mounts all three views.
 type daemon struct {
-	dir    string // directory of its data and log
-	mounts string // directory of its mount points, which other users can reach
-	path   string // PATH with this binary as lockfs
+	dir    string // contains its data directory and log
+	mounts string // contains its mount points; accessible to other users
+	path   string // a PATH in which "lockfs" is this test binary
 	cmd    *exec.Cmd
 	log    *os.File
 }
@@ -27,7 +27,8 @@ type daemon struct {
 func (d *daemon) point(view string) string { return filepath.Join(d.mounts, view) }
 func (d *daemon) data() string             { return filepath.Join(d.dir, "data") }
 
-// control starts, stops or kills the daemon. Each must succeed within a minute.
+// control implements the script command `daemon start|stop|kill`. A start or stop fails if it takes
+// more than a minute.
 func (d *daemon) control(what string, args []string) error {
 	switch what {
 	case "start":
@@ -52,6 +53,7 @@ func (d *daemon) start(args []string) error {
 			return err
 		}
 	}
+
 	name := ""
 	for dir := range strings.SplitSeq(d.path, ":") {
 		if _, err := os.Stat(filepath.Join(dir, "lockfs")); err == nil {
@@ -59,6 +61,7 @@ func (d *daemon) start(args []string) error {
 			break
 		}
 	}
+
 	var err error
 	if d.log, err = os.Create(filepath.Join(d.dir, "daemon.log")); err != nil {
 		return err
@@ -73,6 +76,7 @@ func (d *daemon) start(args []string) error {
 	if err := d.cmd.Start(); err != nil {
 		return err
 	}
+
 	timer := time.AfterFunc(time.Minute, d.kill)
 	defer timer.Stop()
 	line, err := bufio.NewReader(out).ReadString('\n')
@@ -109,7 +113,7 @@ func (d *daemon) kill() {
 		_ = d.cmd.Process.Kill()
 		_ = d.cmd.Wait()
 	}
-	// scripts may mount a small disk there
+	// A script may have mounted a small file system on the data directory.
 	_ = unix.Unmount(d.data(), unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
 	for _, view := range []string{"lock", "posix", "dlmfs"} {
 		for unix.Unmount(d.point(view), unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW) == nil {
@@ -117,8 +121,8 @@ func (d *daemon) kill() {
 	}
 }
 
-// shell runs a script, which must succeed, and returns its output. M is the mount with the view
-// lock.
+// shell runs a script, which must succeed, and returns its output. $M is the lock view's mount
+// point.
 func (d *daemon) shell(t *testing.T, script string) string {
 	t.Helper()
 	cmd := exec.Command("timeout", "-s", "KILL", "60", "bash", "-c", script)
@@ -130,8 +134,8 @@ func (d *daemon) shell(t *testing.T, script string) string {
 	return string(out)
 }
 
-// runHolder runs a script that takes locks, and returns when it holds them. release ends the
-// script.
+// runHolder runs a script that takes locks, and returns once it holds them. The shell keeps the
+// locks until release is called or the test ends.
 func (d *daemon) runHolder(t *testing.T, script string) (release func()) {
 	t.Helper()
 	cmd := exec.Command("bash", "-c", script+"; echo there; read -r")
@@ -147,6 +151,7 @@ func (d *daemon) runHolder(t *testing.T, script string) (release func()) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	release = func() {
 		in.Close()
 		_ = cmd.Wait()

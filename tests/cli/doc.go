@@ -1,6 +1,6 @@
-// Package cli tests the lockfs command on real mounts: scripts of shell commands with their
-// expected output (testscript, in testdata), and the console blocks of the README.
+// Package cli tests the lockfs command on real mounts. It runs the testscript files in testdata and
+// the console blocks of the README and the manual, and tests the status page and terminal handling.
 //
-// The test process never touches a mount itself. The daemon and all clients are its children. A
-// time limit kills the daemon, which ends clients that hang in its mounts.
+// Tests normally access a mount only through child processes, and the daemon is a child too. On a
+// timeout the daemon is killed, which unblocks any client that is stuck on its mounts.
 package cli

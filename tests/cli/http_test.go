@@ -77,7 +77,7 @@ func (a *httpClient) get(path string) string {
 	return text
 }
 
-// awaitAnswer repeats a request until the response has the wanted status code and contains a text.
+// awaitAnswer polls path until the response has the status code want and its body contains with.
 func (a *httpClient) awaitAnswer(path string, want int, with string) {
 	a.t.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
@@ -91,7 +91,8 @@ func (a *httpClient) awaitAnswer(path string, want int, with string) {
 	}
 }
 
-// parseMetrics returns the values of all series, by name with labels.
+// parseMetrics validates Prometheus text and returns the value of each series, keyed by its name
+// and labels.
 func parseMetrics(t *testing.T, text string) map[string]string {
 	t.Helper()
 	parser := expfmt.NewTextParser(model.UTF8Validation)
@@ -107,8 +108,8 @@ func parseMetrics(t *testing.T, text string) map[string]string {
 	return all
 }
 
-// TestHTTP checks metrics, health, readiness and the status page of one host, and that they do not
-// reveal names that others may not see.
+// TestHTTP checks a host's metrics, health and readiness endpoints and its status page. None of
+// them may reveal a file name that is hidden from ordinary users.
 func TestHTTP(t *testing.T) {
 	d, a := startHTTP(t, "--drain", "1m")
 	d.shell(t, "mkdir $M/open; mkdir -m 700 $M/closed; touch $M/open/seen $M/closed/secret")
@@ -137,6 +138,7 @@ func TestHTTP(t *testing.T) {
 			t.Errorf("%s is %q", name, all[name])
 		}
 	}
+
 	inMount := parseMetrics(t, d.shell(t, "cat $M/.lockfs/metrics"))
 	for name := range all {
 		if _, there := inMount[name]; !there && !strings.HasPrefix(name, "lockfs_fuse_requests_total") {
@@ -150,6 +152,7 @@ func TestHTTP(t *testing.T) {
 	if page := a.get("/") + a.get("/status.json"); strings.Contains(page, "secret") || strings.Contains(page, "closed") {
 		t.Errorf("the page shows what strangers may not see:\n%s", page)
 	}
+
 	above := filepath.Dir(d.mounts)
 	if err := os.Chmod(above, 0o700); err != nil {
 		t.Fatal(err)
@@ -162,6 +165,7 @@ func TestHTTP(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.awaitAnswer("/", http.StatusOK, "/open/seen")
+
 	for _, x := range []struct {
 		method, path, host, body string
 		want                     int
@@ -176,7 +180,7 @@ func TestHTTP(t *testing.T) {
 	}
 	a.refusesLargeHeader()
 
-	// A second daemon with the same port reports it and creates nothing.
+	// A second daemon on the same port must report the conflict without creating any files.
 	second := exec.Command(filepath.Join(filepath.Dir(d.mounts), "lockfs"), "mount", "--data-dir", filepath.Join(d.dir, "other"), "--bind",
 		"127.0.0.1:0", "--http", a.at, t.TempDir())
 	out, err := second.CombinedOutput()
@@ -199,8 +203,8 @@ func TestHTTP(t *testing.T) {
 	}
 }
 
-// TestHTTPStrangers connects to an address that is not loopback. No response may contain names of
-// files, whatever the state of the daemon.
+// TestHTTPStrangers listens on a non-loopback address. No response may then contain file names,
+// whatever state the daemon is in.
 func TestHTTPStrangers(t *testing.T) {
 	d, a := startHTTP(t, "--http", "0.0.0.0:0")
 	d.shell(t, "mkdir $M/open; touch $M/open/seen")
@@ -218,7 +222,7 @@ func TestHTTPStrangers(t *testing.T) {
 	}
 }
 
-// refusesLargeHeader checks that the server refuses a request with an endless header.
+// refusesLargeHeader checks that the server rejects a request with an oversized header.
 func (a *httpClient) refusesLargeHeader() {
 	a.t.Helper()
 	c, err := net.Dial("tcp", a.at)
@@ -236,7 +240,8 @@ func (a *httpClient) refusesLargeHeader() {
 	}
 }
 
-// TestHTTPOnSeveralAddresses wants each address to follow its own rule for the names of locks.
+// TestHTTPOnSeveralAddresses checks that a daemon with several HTTP addresses lists locks on the
+// loopback address but not on the public one.
 func TestHTTPOnSeveralAddresses(t *testing.T) {
 	t.Parallel()
 	d, local := startHTTP(t, "--http", "127.0.0.1:0, 0.0.0.0:0")

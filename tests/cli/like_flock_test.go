@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// signalCounter is a command that says how many signals it gets, and then exits with its argument.
+// signalCounter is a Python program that records the signals it receives in the file "seen", and
+// then exits with the code given as its argument.
 const signalCounter = `import signal, sys
 wanted = [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]
 signal.pthread_sigmask(signal.SIG_BLOCK, wanted)
@@ -22,8 +23,9 @@ print("cleaned up", flush=True)
 sys.exit(int(sys.argv[1]))
 `
 
-// A scenario is typed at the prompt of a shell. $L is flock(1) or lockfs run with its path. Each
-// step is a text to type and one to wait for. What the programs see goes to the file seen.
+// A scenario is an interactive shell session. Each step consists of text to type and text to wait
+// for. $L expands to flock(1) or `lockfs run`, followed by the lock's path. The programs record
+// what they observe in the file "seen", which must match the field seen.
 type scenario struct {
 	name  string
 	steps [][2]string
@@ -32,7 +34,8 @@ type scenario struct {
 
 const ctrlC, ctrlZ = "\x03", "\x1a"
 
-// detached starts the counter without a terminal, and runs a command when that works.
+// detached returns the steps that start signalCounter without a terminal, and run command once it
+// is ready.
 func detached(command string) [][2]string {
 	return [][2]string{{`setsid -w sh -c 'echo $$ >pid; exec $L python3 counter.py 0' </dev/null & ` +
 		`until [ -e started ]; do sleep 0.05; done; ` + command + "\r", "cleaned up"}}
@@ -43,7 +46,8 @@ var scenarios = []scenario{
 	{"Ctrl-C ends a script of dash", [][2]string{{"dash -c '$L python3 counter.py 20; echo went on >>seen'\r", "working"}, {ctrlC, "cleaned up"}}, "command got 2"},
 	{"Ctrl-C ends a script of bash", [][2]string{{"bash -c '$L python3 counter.py 20; echo went on >>seen'\r", "working"}, {ctrlC, "cleaned up"}}, "command got 2"},
 	{"the shell kills the job", [][2]string{{"$L python3 counter.py 0 &\r", "working"}, {"kill %%\r", "cleaned up"}}, "command got 15"},
-	// A command that reads already can take a key before it stops, also under flock(1).
+	// The command delays its read, because a process that is already reading can consume a key
+	// before it stops, even under flock(1).
 	{"Ctrl-Z and fg", [][2]string{{"$L sh -c 'echo a\"\"sks; until [ -e go ]; do sleep 0.05; done; read l; echo $l >>seen'\r", "asks"},
 		{ctrlZ, "Stopped"}, {"", "prompt> "}, {": >go; fg\r", ">>seen'"}, {"answer\r", "prompt> "}}, "answer"},
 	{"Ctrl-Z and fg during the wait", [][2]string{{"exec 9<$FILE; flock 9; echo he''ld\r", "held"},
@@ -66,8 +70,8 @@ var scenarios = []scenario{
 	{"no terminal, input and exit code", [][2]string{{"echo text | setsid -w $L sh -c 'cat >>seen; exit 3'; echo code $? >>seen\r", ""}}, "text code 3"},
 }
 
-// TestRunLooksLikeFlock compares what the command, its caller and the shell see under flock(1) on a
-// disk and under lockfs run.
+// TestRunLooksLikeFlock checks that the command, its caller and the shell observe the same behavior
+// under `lockfs run` as under flock(1) on a local disk.
 func TestRunLooksLikeFlock(t *testing.T) {
 	t.Parallel()
 	first, lock, d := promptWithLock(t)
@@ -81,6 +85,7 @@ func TestRunLooksLikeFlock(t *testing.T) {
 				if err := os.WriteFile(filepath.Join(dir, "counter.py"), []byte(signalCounter), 0o600); err != nil {
 					t.Fatal(err)
 				}
+
 				env := append(os.Environ(), "PATH="+d.path, "PS1=prompt> ", "TERM=dumb", "COLUMNS=1000", "DIR="+dir, "FILE="+file, "L="+wrapper+" "+file)
 				w := inTerminal(t, env, "bash", "--norc", "--noprofile", "-i")
 				steps := append([][2]string{{"cd \"$DIR\"; touch $FILE; echo rea''dy\r", "ready"}}, s.steps...)
@@ -88,6 +93,7 @@ func TestRunLooksLikeFlock(t *testing.T) {
 					w.typeText(step[0])
 					w.awaitText(step[1])
 				}
+
 				seen, err := os.ReadFile(filepath.Join(dir, "seen"))
 				if got := strings.Join(strings.Fields(string(seen)), " "); got != s.seen {
 					t.Errorf("got %q (%v), want %q", got, err, s.seen)

@@ -21,10 +21,10 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestManual runs the console blocks of every page of the manual as a reader would type them, one
-// shell for each page, and compares what they print. A … in a page stands for anything. A page that
-// does not mount the tree itself finds it mounted in all three views. A Python program of the page
-// that begins with a line such as "# job.py" is there as a file of that name.
+// TestManual runs the console blocks of every manual page as a reader would type them, in one shell
+// per page, and checks their output. In the expected output, … matches any text within a line.
+// Unless a page runs `lockfs mount` itself, all three views are mounted for it. A Python block that
+// starts with a line such as "# job.py" is saved under that name first.
 func TestManual(t *testing.T) {
 	t.Parallel()
 	harness.NeedMounts(t)
@@ -37,22 +37,23 @@ func TestManual(t *testing.T) {
 	}
 }
 
-// stepLimit bounds one command of a page.
+// stepLimit is the timeout for one command of a page.
 const stepLimit = time.Minute
 
-// step is one command of a page, with the lines that it prints.
+// step is one command of a page, with its expected output.
 type step struct {
 	command string
 	output  []string
 }
 
-// page is what a reader types of one page.
+// page holds the commands and example programs of one manual page.
 type page struct {
 	steps    []step
-	programs map[string]string // the text of each file
+	programs map[string]string // file contents, by file name
 }
 
-// manualPages returns each page of a checkout that has steps.
+// manualPages parses the Markdown files below dir, and returns those with console blocks, keyed by
+// path.
 func manualPages(t *testing.T, dir string) map[string]page {
 	t.Helper()
 	pages := map[string]page{}
@@ -98,7 +99,8 @@ func consoleSteps(page string) (steps []step) {
 	return steps
 }
 
-// pythonPrograms returns the ```python blocks of a page that begin with the name of a file.
+// pythonPrograms returns the ```python blocks of a page that start with a file name comment, keyed
+// by that name.
 func pythonPrograms(page string) map[string]string {
 	programs := map[string]string{}
 	for _, m := range regexp.MustCompile("(?ms)^```python\n(# (\\w+\\.py)\n.*?)^```$").FindAllStringSubmatch(page, -1) {
@@ -107,8 +109,8 @@ func pythonPrograms(page string) map[string]string {
 	return programs
 }
 
-// readCommands is a shell that takes commands from descriptor 3, each ended by a NUL, and prints a
-// NUL behind the output of each.
+// readCommands is a shell script that runs NUL-terminated commands from descriptor 3, and prints a
+// NUL after the output of each.
 const readCommands = `while IFS= read -r -d '' -u 3 command; do eval "$command" 3<&-; printf '\0'; done`
 
 func runPage(t *testing.T, p page) {
@@ -124,7 +126,7 @@ func runPage(t *testing.T, p page) {
 	here := strings.NewReplacer("/locks/", d.point("lock")+"/", "/locks ", d.point("lock")+" ", "/posix", d.point("posix"), "/dlmfs", d.point("dlmfs"), "127.0.0.", net)
 	env := []string{"PATH=" + d.path, "HOME=" + work, "LOCKFS_DATA_DIR=" + d.data(), "LOCKFS_BIND=" + net + "9:7420", "LOCKFS_LOG_LEVEL=error"}
 	ttl := harness.LongTTL.String()
-	if types(steps, "kill ") || types(steps, "lockfs revoke ") { // these may wait for a session
+	if types(steps, "kill ") || types(steps, "lockfs revoke ") { // these may wait for a session to expire
 		ttl = "10s"
 	}
 	env = append(env, "LOCKFS_SESSION_TTL="+ttl)
@@ -174,7 +176,7 @@ func runPage(t *testing.T, p page) {
 		for _, line := range s.output {
 			want += strings.ReplaceAll(regexp.QuoteMeta(line), "…", ".*") + "\n"
 		}
-		// A person waits for what a page shows before typing the next command.
+		// Like a person, wait for the expected output before typing the next command.
 		got, ok := out.wait(i+1, regexp.MustCompile("^"+want+"$"), func(text string) string {
 			return strings.NewReplacer(d.point("lock"), "/locks", d.point("posix"), "/posix", d.point("dlmfs"), "/dlmfs", net, "127.0.0.").Replace(text)
 		})
@@ -184,7 +186,7 @@ func runPage(t *testing.T, p page) {
 	}
 }
 
-// types reports whether a step begins with this text.
+// types reports whether any step's command starts with the given text.
 func types(steps []step, command string) bool {
 	for _, s := range steps {
 		if strings.HasPrefix(s.command, command) {
@@ -208,7 +210,7 @@ func shown(steps []step) string {
 type pageOutput struct {
 	mu      sync.Mutex
 	text    []byte // guarded by mu
-	ended   int    // commands; guarded by mu
+	ended   int    // number of finished commands; guarded by mu
 	changed chan struct{}
 }
 
@@ -224,7 +226,8 @@ func (o *pageOutput) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// wait waits until so many commands have ended and the output matches.
+// wait waits until the given number of commands have finished and the output, normalized by plain,
+// matches want. It gives up after stepLimit.
 func (o *pageOutput) wait(commands int, want *regexp.Regexp, plain func(string) string) (got string, ok bool) {
 	late := time.After(stepLimit)
 	for {
@@ -243,7 +246,7 @@ func (o *pageOutput) wait(commands int, want *regexp.Regexp, plain func(string) 
 	}
 }
 
-// unmountBelow takes away what a page has mounted in its directory and did not unmount.
+// unmountBelow unmounts anything that a page left mounted below dir.
 func unmountBelow(t *testing.T, dir string) {
 	t.Helper()
 	file, err := os.Open("/proc/self/mounts")

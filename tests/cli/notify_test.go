@@ -13,8 +13,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestNotify checks that the daemon notifies systemd when the mounts answer, when another process
-// takes over, and when it ends.
+// TestNotify checks that the daemon notifies systemd when its mounts are ready, when a reload
+// changes the main process, and when it shuts down.
 func TestNotify(t *testing.T) {
 	harness.NeedMounts(t)
 	bin := publicBinary(t)
@@ -25,6 +25,7 @@ func TestNotify(t *testing.T) {
 	}
 	defer conn.Close()
 	t.Setenv("NOTIFY_SOCKET", socket)
+
 	hears := func(want string) (message string) {
 		t.Helper()
 		if err := conn.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
@@ -37,12 +38,14 @@ func TestNotify(t *testing.T) {
 		}
 		return string(buffer[:n])
 	}
+
 	d := &daemon{dir: t.TempDir(), mounts: filepath.Join(bin, "mounts"), path: bin + ":" + os.Getenv("PATH")}
 	t.Cleanup(d.kill)
 	if err := d.start(nil); err != nil {
 		t.Fatal(err)
 	}
 	hears("READY=1")
+
 	d.shell(t, "lockfs reload --data-dir "+d.data())
 	next, err := strconv.Atoi(strings.TrimPrefix(hears("MAINPID="), "MAINPID="))
 	if err != nil || next == d.cmd.Process.Pid {
@@ -52,6 +55,7 @@ func TestNotify(t *testing.T) {
 	if err := d.cmd.Wait(); err != nil {
 		t.Errorf("the daemon that handed over ends: %v", err)
 	}
+
 	if err := syscall.Kill(next, syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}

@@ -29,14 +29,14 @@ func startHTTPCluster(t *testing.T) ([]*daemon, *httpClient) {
 	return hosts, client
 }
 
-// TestPageSaysWhatIsWrong keeps the page of a cluster open while a job fails and a voter dies.
+// TestPageSaysWhatIsWrong checks that an open status page reports a failed job and a dead voter.
 func TestPageSaysWhatIsWrong(t *testing.T) {
 	b := startBrowser(t)
 	hosts, a := startHTTPCluster(t)
 	b.open("http://" + a.at + "/")
 	b.awaitTexts("#health.good :is(#headline, #tolerance)", "No problems\nThe cluster can tolerate 1 voter failure.")
 
-	// A hold is shown by its owner, and a waiting lockfs run by its command.
+	// The page identifies a hold by its owner, and a waiting `lockfs run` by its command.
 	hosts[1].shell(t, `lockfs hold $M/deploy --for 4h --owner '<i>pipeline' --note freeze`)
 	hosts[0].runHolder(t, `lockfs run -q $M/deploy uname & trap "kill $!; wait" EXIT`)
 	b.await(`/^<i>pipeline \(as root\)\nuname \(host1:\d+\)$/.test(Array.from(document.querySelectorAll("#waiting-graph b"), (e) => e.textContent).sort().join("\n"))`)
@@ -65,7 +65,7 @@ func TestPageSaysWhatIsWrong(t *testing.T) {
 		t.Errorf("the page contains the job's output:\n%s", served)
 	}
 
-	// On a tablet and on a phone, every cell is still shown, and none is cut off.
+	// At tablet and phone widths, no cell may be hidden or clipped.
 	for _, width := range []int{880, 390} {
 		b.call("Emulation.setDeviceMetricsOverride", map[string]any{"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false}, nil)
 		b.await(fmt.Sprint("innerWidth === ", width))
@@ -80,7 +80,8 @@ func TestPageSaysWhatIsWrong(t *testing.T) {
 	b.eval(`document.querySelector("#jobs a").click()`)
 	b.awaitTexts("#history .badge", "failed (exit 3)\nok\nfailed (exit 1)\nok")
 
-	// Without JavaScript the first line says the same. So it does for strangers, but without names.
+	// The headline is the same without JavaScript. Visitors to the public address see it too, but
+	// without any names.
 	a.awaitAnswer("/", http.StatusOK, `<strong id="headline">2 problems</strong>`)
 	_, port, err := net.SplitHostPort(httpAddress.FindAllStringSubmatch(hosts[0].logText(), -1)[1][1])
 	if err != nil {

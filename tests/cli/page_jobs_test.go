@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// checkJobsOnPage makes jobs while the status page is open. The page shows those that every user
-// may read, the failed one first, and their names as text. It only counts the others.
+// checkJobsOnPage runs jobs while the status page is open. The page must list the world-readable
+// jobs, failed ones first, and escape their names. It must show only a count of the other jobs.
 func checkJobsOnPage(t *testing.T, b *browser, d *daemon, get func(path string) string) {
 	d.shell(t, `cd $M; (umask 037; touch private)
 		for job in good private 'z<img src=x>'; do lockfs run --once-per month "$job" test "$job" = good; done

@@ -43,7 +43,7 @@ func TestPageShowsHoldsAndJobs(t *testing.T) {
 	a.awaitAnswer("/status.json", http.StatusOK, `"ends":"20`)
 	a.awaitAnswer("/", http.StatusOK, `<td>&lt;b&gt;freeze</td>`)
 
-	// A lock with a key is kept once its descriptor is closed.
+	// A keyed lock is reported as "kept" once its descriptor is closed.
 	d.shell(t, `touch $M/backup`)
 	backup, err := os.OpenFile(d.point("lock")+"/backup", os.O_RDWR, 0)
 	if err != nil {
@@ -59,8 +59,8 @@ func TestPageShowsHoldsAndJobs(t *testing.T) {
 	}
 }
 
-// A request for the top directory waits for locks that not every user may see: one below a private
-// directory, and one below a directory that shuts its group out.
+// A request for the root directory is blocked by two locks that the page must not reveal: one below
+// a private directory, and one below a directory that denies access to its group.
 func TestPageHidesBlockersOfHiddenFiles(t *testing.T) {
 	d, a := startHTTP(t)
 	d.shell(t, `cd $M && mkdir -m 700 secret1 && mkdir -m 705 secret2 && touch secret{1,2}/volume && : <secret1/volume@ex,persistent`)

@@ -5,20 +5,20 @@ import (
 	"testing"
 )
 
-// hostileNames makes files whose names try to break out of the page, or to look like others, and
-// locks them.
+// hostileNames is a script that creates and locks files whose names attempt HTML injection or
+// imitate other names.
 const hostileNames = `cd $M && mkdir '<script>owned=1<' && exec 20<>'<script>owned=1</script>' 21<>'<img src=x onerror=owned=1>' \
 	22<>$'new\nline' 23<>$'gnp.\u202eevil' 24<>$'bytes\xff'`
 
-// hostileTexts are these names in the order of the locks, as the page shows them.
+// hostileTexts is how the page must display the names in hostileNames, in locking order.
 const hostileTexts = `/<script>owned=1</script>
 /<img src=x onerror=owned=1>
 /new\nline
 /gnp.\u202eevil
 /bytes\xff`
 
-// TestPage opens the status page in a browser and keeps it open: it shows hostile names as text,
-// new waits and deadlocks as they come, and stays usable with 5,000 locks.
+// TestPage keeps the status page open in a browser. The page must escape hostile names, show new
+// waits and deadlocks as they happen, and stay usable with 5,000 locks.
 func TestPage(t *testing.T) {
 	b := startBrowser(t)
 	d, a := startHTTP(t, "--deadlock-wait", "1h")
@@ -41,8 +41,8 @@ func TestPage(t *testing.T) {
 
 	checkJobsOnPage(t, b, d, func(path string) string { return a.get(path) })
 
-	// A child of each of two shells waits for the other shell's lock. The shells could still let
-	// go, so the deadlock lasts.
+	// Two shells each start a child that waits for the other shell's lock. The shells could still
+	// release their locks, so the deadlock is shown but not broken.
 	for _, script := range []string{"first=one second=two", "first=two second=one"} {
 		d.runHolder(t, script+"; exec 9<>$M/$first; (until [ -e $M/both ]; do sleep 0.05; done; exec 8<>$M/$second) & true")
 	}
@@ -56,7 +56,7 @@ func TestPage(t *testing.T) {
 		t.Errorf("%v red arrows, want 2", n)
 	}
 
-	// A deadlock that is broken at once stays on the page.
+	// A deadlock that is broken immediately remains listed on the page.
 	d.shell(t, `cd $M; turn() { flock $1 sh -c "touch has-$1; until [ -e has-$2 ]; do sleep 0.05; done; flock $2 true"; }
 		turn left right & turn right left & wait`)
 	b.await(`document.querySelectorAll("#deadlocks tbody tr").length === 1`)
@@ -64,7 +64,7 @@ func TestPage(t *testing.T) {
 		t.Errorf("%v red arrows in the last deadlock, want 2", n)
 	}
 
-	// The filter, with 5,000 locks of 100 files.
+	// Test the filter with 5,000 locks on 100 files.
 	d.runHolder(t, "mkdir $M/many; touch $M/many/{10..109}; ulimit -n 6000; exec python3 -c '"+`import os, sys
 held = [os.open(f"{sys.argv[1]}/{10 + i % 100}@pr", os.O_RDONLY) for i in range(5000)]
 print("there", flush=True)

@@ -13,10 +13,11 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// A correction is a line of a released manual or example that the present program does not obey.
+// A correction patches text in a past release's manual or examples that the current version does
+// not reproduce.
 type correction struct {
 	old, new string
-	reason   string // words of upgrading.md; empty for a mistake of the page
+	reason   string // quote from upgrading.md; empty if the old page was simply wrong
 }
 
 var corrections = []correction{
@@ -26,8 +27,8 @@ var corrections = []correction{
 	{"/db/orders is awaited EX by …\n    held up by", "… waits for EX on /db/orders …\n    blocked by", "The wording of `lockfs why`"},
 	{"it has another generation than --if says", "the value has changed: its generation does not match --if", "Many messages were reworded"},
 	{"It has the log of this host to its end: entry … of term …. Without a majority the", "It contains this host's entire log: entry … of term …. Without a majority, the", "Many messages were reworded"},
-	{"$ exec 9<&-; wait\n", "$ exec 9<&-; wait $!\n", ""}, // with every version that waits for the daemon too
-	// The host that is left says so after one session, in whichever step that falls.
+	{"$ exec 9<&-; wait\n", "$ exec 9<&-; wait $!\n", ""}, // a plain wait also waits for the daemon, in every version
+	// The surviving host logs its lost session after one TTL, during whichever step is running.
 	{"rm -r data1 data2\n```", "rm -r data1 data2\n… level=ERROR msg=\"session lost, and all its locks with it\" …\n```", ""},
 	// A read without a lock may miss what another host has just written.
 	{"greeting\n$ cat host3/", "greeting\n$ flock host3/greeting cat host3/", ""},
@@ -46,7 +47,8 @@ func TestCorrectedResultsAreInTheManual(t *testing.T) {
 	}
 }
 
-// correctedCheckout returns a directory with files of a release, with the corrections.
+// correctedCheckout extracts the release's files that match pattern, applies the corrections, and
+// returns the directory.
 func correctedCheckout(t *testing.T, v released.Version, pattern string) string {
 	dir := v.Checkout(t, pattern)
 	err := filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {
@@ -69,8 +71,8 @@ func correctedCheckout(t *testing.T, v released.Version, pattern string) string 
 	return dir
 }
 
-// TestReleasedManuals is TestManual for the manual of each release, with the present program. A
-// page that several versions share runs once.
+// TestReleasedManuals runs the manual of each past release against the current binary, as
+// TestManual does for the current manual. A page that several versions share runs only once.
 func TestReleasedManuals(t *testing.T) {
 	t.Parallel()
 	harness.NeedMounts(t)

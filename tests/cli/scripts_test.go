@@ -17,7 +17,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if strings.HasSuffix(os.Args[0], ".test") { // else this binary runs as lockfs
+	if strings.HasSuffix(os.Args[0], ".test") { // otherwise this binary is acting as lockfs
 		harness.EnterMountNamespace()
 		harness.UseLongSessions()
 	}
@@ -28,8 +28,8 @@ func TestMain(m *testing.M) {
 // scriptTimeout limits the duration of one script.
 const scriptTimeout = 5 * time.Minute
 
-// TestScripts runs testdata/*.txtar. `daemon start` mounts the views lock, posix and dlmfs at $M,
-// $P and $D; DATA is the data directory.
+// TestScripts runs testdata/*.txtar. In a script, `daemon start` mounts the lock, posix and dlmfs
+// views at $M, $P and $D. $DATA is the data directory.
 func TestScripts(t *testing.T) {
 	t.Parallel()
 	harness.NeedMounts(t)
@@ -42,6 +42,7 @@ func TestScripts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata",
 		Setup: func(env *testscript.Env) error {
@@ -52,6 +53,7 @@ func TestScripts(t *testing.T) {
 			if err != nil {
 				return err
 			}
+
 			d := &daemon{dir: env.WorkDir, mounts: mounts, path: env.Getenv("PATH")}
 			env.Values["daemon"] = d
 			env.Defer(d.kill)
@@ -95,7 +97,8 @@ func publicBinary(t *testing.T) string {
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	// If this process wrote the file, a child of a parallel test could keep it busy.
+	// Copy it in a child process. If this process had the file open for writing, a parallel test's
+	// child could inherit the descriptor and cause ETXTBSY.
 	if out, err := exec.Command("install", self, filepath.Join(dir, "lockfs")).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

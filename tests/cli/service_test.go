@@ -14,7 +14,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// listenAsManager sets NOTIFY_SOCKET. The function returns the next message that has a prefix.
+// listenAsManager stands in for systemd by listening on NOTIFY_SOCKET. The returned function waits
+// for the next message with the given prefix.
 func listenAsManager(t *testing.T, dir string) (await func(prefix string) string) {
 	t.Helper()
 	socket := filepath.Join(dir, "notify")
@@ -39,7 +40,8 @@ func listenAsManager(t *testing.T, dir string) (await func(prefix string) string
 	}
 }
 
-// startService starts a daemon with a watchdog, whose settings are in the file that it returns.
+// startService starts a daemon as systemd would, with the service watchdog enabled. config is the
+// path of its configuration file.
 func startService(t *testing.T) (d *daemon, config string, await func(prefix string) string) {
 	t.Helper()
 	harness.NeedMounts(t)
@@ -57,9 +59,9 @@ func startService(t *testing.T) (d *daemon, config string, await func(prefix str
 	return d, config, await
 }
 
-// beginReload returns the next main process of a reload that goes no further until finish is
-// called. The next daemon waits for a new lock file of the data directory, and the daemon before
-// waits for the next one.
+// beginReload starts a reload that stalls until finish is called, and returns the PID of the new
+// daemon. It stalls the reload by replacing the data directory's lock file and holding the new one:
+// the new daemon waits for that lock, and the old daemon waits for the new one.
 func beginReload(t *testing.T, d *daemon, await func(string) string) (next int, finish func()) {
 	t.Helper()
 	lock := filepath.Join(d.data(), "lock")
@@ -72,7 +74,8 @@ func beginReload(t *testing.T, d *daemon, await func(string) string) (next int, 
 	if _, err := fmt.Sscanf(await("MAINPID="), "MAINPID=%d", &next); err != nil {
 		t.Fatal(err)
 	}
-	// it keeps to this process, also if the number is used again
+
+	// The handle keeps referring to this process even if its PID is reused.
 	process, err := os.FindProcess(next)
 	if err != nil {
 		t.Fatal(err)
@@ -87,8 +90,9 @@ func beginReload(t *testing.T, d *daemon, await func(string) string) (next int, 
 	}
 }
 
-// TestNextMainProcessIsNoChildOfTheDaemon checks what systemd needs to wait for the next daemon at
-// a stop. That daemon also feeds the watchdog, and one that fails keeps its exit code.
+// TestNextMainProcessIsNoChildOfTheDaemon checks that a reload's new daemon is not a descendant of
+// the old one, which systemd requires in order to wait for it when the service stops. It also
+// checks that the new daemon feeds the watchdog, and that a failed reload reports its exit code.
 func TestNextMainProcessIsNoChildOfTheDaemon(t *testing.T) {
 	d, config, await := startService(t)
 	d.shell(t, fmt.Sprintf("echo 'typo = 1' >%s; lockfs reload --data-dir %s; test $? = 64 && : >%[1]s", config, d.data()))
@@ -102,8 +106,8 @@ func TestNextMainProcessIsNoChildOfTheDaemon(t *testing.T) {
 	await("WATCHDOG=1")
 }
 
-// TestDeathOfTheNextDaemonIsAFailure checks that systemd starts the service again, also if it has
-// not taken the next daemon for the main process.
+// TestDeathOfTheNextDaemonIsAFailure kills the new daemon during a reload. The old daemon must exit
+// with an error, so that systemd restarts the service even if it has not switched its main PID yet.
 func TestDeathOfTheNextDaemonIsAFailure(t *testing.T) {
 	d, _, await := startService(t)
 	next, _ := beginReload(t, d, await)
@@ -115,8 +119,8 @@ func TestDeathOfTheNextDaemonIsAFailure(t *testing.T) {
 	}
 }
 
-// TestStopDuringReloadDrains sends SIGTERM to one of the two daemons in the middle of a reload. The
-// service must end, but only after a holder has released its lock.
+// TestStopDuringReloadDrains sends SIGTERM to the old or the new daemon in the middle of a reload.
+// The service must stop, but only after a holder has released its lock.
 func TestStopDuringReloadDrains(t *testing.T) {
 	for _, target := range []string{"before", "next"} {
 		t.Run(target, func(t *testing.T) {
@@ -142,7 +146,8 @@ func TestStopDuringReloadDrains(t *testing.T) {
 	}
 }
 
-// TestServiceRefusesAMountThatNobodySees starts the daemon as systemd does with PrivateTmp.
+// TestServiceRefusesAMountThatNobodySees starts the daemon in a private mount namespace, as systemd
+// does with PrivateTmp. The daemon must refuse, because no other program would see its mount.
 func TestServiceRefusesAMountThatNobodySees(t *testing.T) {
 	harness.NeedMounts(t)
 	bin := publicBinary(t)

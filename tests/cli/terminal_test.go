@@ -17,7 +17,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// A terminal is a pseudo-terminal with a program that runs in it.
+// A terminal is a pseudo-terminal together with the program running in it.
 type terminal struct {
 	t      *testing.T
 	master *os.File
@@ -28,7 +28,8 @@ type terminal struct {
 	changed chan struct{}
 }
 
-// inTerminal starts a program as the leader of a session with a new terminal.
+// inTerminal starts a program as a session leader, with a new pseudo-terminal as its controlling
+// terminal.
 func inTerminal(t *testing.T, env []string, argv ...string) *terminal {
 	t.Helper()
 	master, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
@@ -47,11 +48,13 @@ func inTerminal(t *testing.T, env []string, argv ...string) *terminal {
 		t.Fatal(err)
 	}
 	defer slave.Close()
+
 	w := &terminal{t: t, master: master, cmd: exec.Command(argv[0], argv[1:]...), changed: make(chan struct{}, 1)}
 	w.cmd.Stdin, w.cmd.Stdout, w.cmd.Stderr = slave, slave, slave
 	w.cmd.Env = env
 	w.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
-	// as in the background of a script or under nohup; the program must not inherit that
+	// These signals are ignored if the tests run in the background of a script or under nohup.
+	// Installing a handler keeps the program from inheriting that.
 	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGHUP} {
 		if signal.Ignored(sig) {
 			signal.Notify(make(chan os.Signal, 1), sig)
@@ -64,6 +67,7 @@ func inTerminal(t *testing.T, env []string, argv ...string) *terminal {
 		_ = w.cmd.Process.Kill()
 		master.Close()
 	})
+
 	go func() {
 		buffer := make([]byte, 4096)
 		for {
@@ -90,7 +94,7 @@ func (w *terminal) typeText(s string) {
 	}
 }
 
-// awaitText waits until the terminal has shown a text, and drops the output up to it.
+// awaitText waits until the terminal has displayed want, and discards the output up to that point.
 func (w *terminal) awaitText(want string) {
 	w.t.Helper()
 	over := time.After(time.Minute)
@@ -114,8 +118,8 @@ func (w *terminal) awaitText(want string) {
 	}
 }
 
-// promptWithLock starts a daemon and an interactive shell in a terminal. It returns the path of a
-// lock.
+// promptWithLock starts a daemon and an interactive shell in a terminal, and waits for the prompt.
+// lock is a path in the daemon's mount.
 func promptWithLock(t *testing.T) (w *terminal, lock string, d *daemon) {
 	t.Helper()
 	harness.NeedMounts(t)
@@ -131,7 +135,7 @@ func promptWithLock(t *testing.T) (w *terminal, lock string, d *daemon) {
 	return w, filepath.Join(d.point("lock"), "a"), d
 }
 
-// exitShell ends the shell, then the daemon.
+// exitShell exits the shell and then stops the daemon.
 func (w *terminal) exitShell(d *daemon) {
 	w.t.Helper()
 	w.typeText("exit\r")
@@ -143,13 +147,13 @@ func (w *terminal) exitShell(d *daemon) {
 	}
 }
 
-// lineReader is a command that repeats each line. The shell would read input that arrives before
-// the command, so the command says when it has started.
+// lineReader is a command that echoes each input line. It announces when it has started, because
+// the shell would consume any input typed before that.
 const lineReader = ` bash -c 'echo now he""re; while read -r l; do echo got $l; done'`
 
-// suspend types Ctrl-Z, and waits until the whole job has stopped. The shell prompts as soon as its
-// own child has. A reader that has not had a processor yet would still take the next keys, also
-// under flock(1).
+// suspend types Ctrl-Z and waits until the whole job has stopped. The shell prompts as soon as its
+// direct child stops, but a reader that has not been scheduled yet could still consume the next
+// keystrokes, even under flock(1).
 func (w *terminal) suspend() {
 	w.t.Helper()
 	group, err := unix.IoctlGetUint32(int(w.master.Fd()), unix.TIOCGPGRP)
@@ -162,8 +166,9 @@ func (w *terminal) suspend() {
 	w.awaitNoProcess("-g", fmt.Sprint(group), "-r", "R,S,D")
 }
 
-// awaitCommand waits until the command of run has said that it is there, and the reaper has left
-// the job. It does so just after it has started the command, and gets the job's signals until then.
+// awaitCommand waits until the command of `lockfs run` has announced itself and run's reaper
+// process has left the terminal's session. The reaper leaves just after starting the command, and
+// receives the job's signals until then.
 func (w *terminal) awaitCommand() {
 	w.t.Helper()
 	w.awaitText("now here\r\n")
@@ -180,9 +185,9 @@ func (w *terminal) awaitNoProcess(args ...string) {
 	})
 }
 
-// continueLineReader brings a stopped lineReader to the foreground. The shell has stopped reading
-// when it prints the job. A trap for SIGCONT would not do: if the signal arrives just before
-// read(2), bash runs the trap only after the next line.
+// continueLineReader brings a stopped lineReader to the foreground. Once the shell has printed the
+// job's command line, it is no longer reading input. A SIGCONT trap could not signal readiness
+// instead: if the signal arrives just before read(2), bash runs the trap only after the next line.
 func (w *terminal) continueLineReader() {
 	w.t.Helper()
 	w.typeText("fg\r")
@@ -190,8 +195,8 @@ func (w *terminal) continueLineReader() {
 	w.awaitText(lineReader + "\r\n")
 }
 
-// TestTerminal checks that the command of `lockfs run` has the terminal: it can read, Ctrl-C ends
-// it, and Ctrl-Z stops it together with run, as a job of the shell.
+// TestTerminal checks that the command of `lockfs run` controls the terminal: it can read input,
+// Ctrl-C interrupts it, and Ctrl-Z stops it together with run, as one shell job.
 func TestTerminal(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	w.typeText("lockfs run " + lock + lineReader + "\r")
@@ -213,7 +218,8 @@ func TestTerminal(t *testing.T) {
 	w.exitShell(d)
 }
 
-// TestCtrlCFollowsTheCommand checks commands that leave the process group of the terminal.
+// TestCtrlCFollowsTheCommand checks that Ctrl-C reaches a command that has left the terminal's
+// foreground process group.
 func TestCtrlCFollowsTheCommand(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	for _, wrapper := range []string{" timeout 1000", " setsid"} {
@@ -256,7 +262,8 @@ func TestTerminalInBackground(t *testing.T) {
 	w.exitShell(d)
 }
 
-// TestTerminalAfterStopAndKill checks what a fence does to the command of an enclosing run.
+// TestTerminalAfterStopAndKill stops the job and then kills the command, as a fence would. run must
+// release its lock and exit, instead of remaining as a stopped job.
 func TestTerminalAfterStopAndKill(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	pidFile := filepath.Join(t.TempDir(), "pid")
@@ -272,8 +279,8 @@ func TestTerminalAfterStopAndKill(t *testing.T) {
 	w.exitShell(d)
 }
 
-// TestTerminalOfScript checks that Ctrl-C also ends the script that calls run, not only the current
-// command.
+// TestTerminalOfScript checks that Ctrl-C interrupts not only the current command, but also the
+// script that called run.
 func TestTerminalOfScript(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	for _, end := range []string{"", " | cat"} {

@@ -16,7 +16,7 @@ func (w *terminal) resize(columns, lines uint16) {
 	}
 }
 
-// termios returns the input modes of the terminal.
+// termios returns the terminal's current settings.
 func (w *terminal) termios() unix.Termios {
 	w.t.Helper()
 	modes, err := unix.IoctlGetTermios(int(w.master.Fd()), unix.TCGETS)
@@ -26,8 +26,8 @@ func (w *terminal) termios() unix.Termios {
 	return *modes
 }
 
-// TestTop checks the display and keys of `lockfs top`, and that top restores the terminal however
-// it ends.
+// TestTop checks the display and key bindings of `lockfs top`, and that it restores the terminal no
+// matter how it exits.
 func TestTop(t *testing.T) {
 	d, _ := startHTTP(t)
 	d.shell(t, `touch $M/orders $M/"$(printf 'evil\033[2J')"`)
@@ -49,14 +49,14 @@ func TestTop(t *testing.T) {
 	w.awaitText("filter: nosuch")
 	w.typeText("\r")
 	w.awaitText(`[/]filter "nosuch"  [q]uit  0`)
-	w.typeText("/\x7f\x7f\x7f\x7f\x7f\x7forders ex\r") // not what only its command has
+	w.typeText("/\x7f\x7f\x7f\x7f\x7f\x7forders ex\r") // "orders" alone also matches the holder's command
 	w.awaitText(`"orders ex"  [q]uit  1/1`)
 	w.resize(120, 2)
 	w.awaitText("[q]uit")
 	w.resize(100, 9)
 	w.awaitText("RESOURCE")
 	release()
-	w.awaitText("0 held, 0 waiting") // by itself, a second later
+	w.awaitText("0 held, 0 waiting") // refreshed automatically after a second
 	w.typeText("q")
 	w.awaitText("\x1b[?1049l")
 	w.awaitText("prompt> ")

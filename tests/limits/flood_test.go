@@ -11,8 +11,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// BenchmarkFlood compares the latency of a user's locks on an idle mount with that while another
-// user floods the mount. It fails above a factor of ten, or if the host loses its session.
+// BenchmarkFlood compares a user's lock latency on an idle mount with the latency while another
+// user floods the mount. It fails if the median grows more than tenfold, or if the host loses its
+// session.
 func BenchmarkFlood(b *testing.B) {
 	for _, flood := range slices.Sorted(maps.Keys(floods)) {
 		b.Run(flood, func(b *testing.B) {
@@ -23,7 +24,8 @@ func BenchmarkFlood(b *testing.B) {
 	}
 }
 
-// BenchmarkFloodWithoutMemory is BenchmarkFlood by a user that has used up its client memory.
+// BenchmarkFloodWithoutMemory is like BenchmarkFlood, but the flooding user has exhausted their
+// client memory limit.
 func BenchmarkFloodWithoutMemory(b *testing.B) {
 	for _, flood := range []string{"lookups", "locks"} {
 		b.Run(flood, func(b *testing.B) {
@@ -37,7 +39,8 @@ func BenchmarkFloodWithoutMemory(b *testing.B) {
 	}
 }
 
-// BenchmarkFloodInACrowd is BenchmarkFlood with requests that meet 100,000 locks.
+// BenchmarkFloodInACrowd is like BenchmarkFlood, but the flood targets a directory in which 100,000
+// locks are held.
 func BenchmarkFloodInACrowd(b *testing.B) {
 	d := startDaemon(b)
 	d.MustRunScript(b, fmt.Sprintf(`%s; install -d -o %d $M/crowd`, makeDirs, userA))
@@ -50,7 +53,8 @@ func BenchmarkFloodInACrowd(b *testing.B) {
 	}
 }
 
-// startProgram starts a program of userA, and waits for its first line.
+// startProgram starts a client program as userA, and checks that it prints line first. It returns a
+// function that kills the program.
 func startProgram(b *testing.B, d *harness.Daemon, program, kind, line string) (end func()) {
 	shell := d.Shell(b)
 	script := fmt.Sprintf(`exec 9< <(exec $C %s %d %s $M); pid=$!; head -1 <&9`, program, userA, kind)
@@ -60,10 +64,10 @@ func startProgram(b *testing.B, d *harness.Daemon, program, kind, line string) (
 	return func() { shell.Start(`kill $pid; wait $pid; cat <&9`).WaitWithin(5 * time.Minute) }
 }
 
-// latency is the time of a lock in nanoseconds.
+// latency summarizes lock acquisition times, in nanoseconds.
 type latency struct{ median, longest float64 }
 
-// measureLatencies returns the times of userB's locks by their kind.
+// measureLatencies measures userB's lock latency, for "cached" and for "cold" locks.
 func measureLatencies(b *testing.B, d *harness.Daemon) map[string]latency {
 	latencies := make(map[string]latency)
 	for _, kind := range []string{"cached", "cold"} {

@@ -12,10 +12,11 @@ import (
 )
 
 // TestKeysLeaveNothingBehind locks many new keys in one ephemeral directory, with a reload halfway
-// through. LOCKFS_KEYS=1000000 sets their number, and then uses the default limits.
+// through. Setting LOCKFS_KEYS, for example to 1000000, changes the number of keys and selects the
+// default limits.
 //
-// The kernel keeps the alias of each key until the daemon tells it otherwise. With a low limit of
-// client memory, an open fails with ENOMEM if the daemon does not.
+// The kernel caches each key's alias until the daemon invalidates it. If the daemon fails to do so,
+// the low client memory limit makes an open fail with ENOMEM.
 func TestKeysLeaveNothingBehind(t *testing.T) {
 	t.Parallel()
 	const steps, processes = 10, 16
@@ -24,10 +25,12 @@ func TestKeysLeaveNothingBehind(t *testing.T) {
 	if err != nil {
 		keys, args = 4000, []string{"--max-user-client-memory", "1MiB"}
 	}
+
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: args})
 	d.Start()
 	s := d.Shell(t)
 	s.MustRun("chmod 755 $T; mkdir -m 777 $M/e; : <$M/e@nl,ephemeral=1")
+
 	var heaps []int
 	for step := range steps {
 		if step == steps/2 {
@@ -41,6 +44,7 @@ func TestKeysLeaveNothingBehind(t *testing.T) {
 		heap, _ := strconv.Atoi(d.Status()["heap"])
 		heaps = append(heaps, heap>>20)
 	}
+
 	if left := s.MustRun("ls $M/e"); left != "" {
 		t.Errorf("%d files are left", strings.Count(left, "\n"))
 	}

@@ -1,5 +1,5 @@
-// Package limits tests that one user cannot take what the others need: memory of the daemon, files,
-// bytes, locks, and the time of a mount.
+// Package limits tests that one user cannot starve others of daemon memory, files, bytes, locks or
+// a mount's request throughput.
 package limits
 
 import (
@@ -21,7 +21,7 @@ func TestMain(m *testing.M) {
 // Two ordinary users.
 const userA, userB = 61001, 61002
 
-// startDaemon starts a daemon in whose tree every user can make files.
+// startDaemon starts a daemon in whose root directory every user can create files.
 func startDaemon(t testing.TB, args ...string) *harness.Daemon {
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Args: args})
 	d.Start()
@@ -29,20 +29,21 @@ func startDaemon(t testing.TB, args ...string) *harness.Daemon {
 	return d
 }
 
-// A taker is a process that has taken all that it gets of one thing, and keeps it.
+// A taker is a process that has consumed one resource until it was refused, and keeps holding it.
 type taker struct {
-	count int    // how many it has got
-	errno string // why it got no more
+	count int    // how many units it got
+	errno string // the error that stopped it
 	shell *harness.Shell
 }
 
-// take starts a taker of one of the things, and waits until it gets no more.
+// take starts a taker for the named entry of things as user uid, and waits until it is refused.
 func take(t testing.TB, d *harness.Daemon, uid int, thing string) taker {
 	t.Helper()
 	return takeFrom(t, d, uid, thing, 0)
 }
 
-// takeFrom is take with the number of the first thing.
+// takeFrom is like take, but numbers the units starting at first, so that takers can use different
+// files.
 func takeFrom(t testing.TB, d *harness.Daemon, uid int, thing string, first int) taker {
 	t.Helper()
 	x := taker{shell: d.Shell(t)}
@@ -55,7 +56,7 @@ func takeFrom(t testing.TB, d *harness.Daemon, uid int, thing string, first int)
 
 func (x taker) end() { x.shell.MustRun(`kill $taker; cat <&9`) }
 
-// usage returns one number of a user's line in the status.
+// usage returns a user's usage of a resource, as reported in .lockfs/status.
 func usage(d *harness.Daemon, uid int, resource string) int {
 	for word := range strings.FieldsSeq(d.Status()[fmt.Sprint("user-", uid)]) {
 		if value, ok := strings.CutPrefix(word, resource+"="); ok {
@@ -66,7 +67,7 @@ func usage(d *harness.Daemon, uid int, resource string) int {
 	return 0
 }
 
-// peakMemory returns the most that was resident of the daemon, in bytes.
+// peakMemory returns the daemon's peak resident memory, in bytes.
 func peakMemory(t testing.TB, d *harness.Daemon) (bytes int) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", d.PID()))
 	if err != nil {

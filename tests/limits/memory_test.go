@@ -29,6 +29,7 @@ func TestUserIsRefusedAtItsLimitOfMemoryAndOthersGoOn(t *testing.T) {
 			t.Errorf("%s: %s after %d, want %s after at most %d", c.thing, x.errno, x.count, c.errno, c.most)
 		}
 		d.MustRunScript(t, fmt.Sprintf(`setpriv --reuid %d --regid %[1]d --clear-groups sh -c 'echo x >$M/other; cat $M/large@pr >/dev/null'`, userB))
+
 		if c.thing == "writes" {
 			before := usage(d, userA, "client-memory")
 			if !d.TryTakeOver() {
@@ -38,13 +39,14 @@ func TestUserIsRefusedAtItsLimitOfMemoryAndOthersGoOn(t *testing.T) {
 				t.Errorf("the user is charged %d bytes before a reload, and %d after it", before, after)
 			}
 		}
+
 		x.end()
 		harness.WaitUntil(t, time.Minute, "the memory for "+c.thing+" is given back", func() (string, bool) {
-			// the kernel keeps a few nodes of .lockfs
+			// The kernel keeps a few nodes of .lockfs cached.
 			left, cached := usage(d, userA, "client-memory"), 2048
 			if c.thing == "aliases" {
 				cached = limit / 4
-				// each lookup drops old ones
+				// Each lookup evicts some old aliases.
 				d.MustRunScript(t, `stat $(yes $M/job@pr | head -100) >/dev/null`)
 			}
 			return strconv.Itoa(left), left <= cached
@@ -93,19 +95,20 @@ func TestReloadWithFullMemoryKeepsWaitsAndRemovedFiles(t *testing.T) {
 	})
 }
 
-// The figures of the manual: what a daemon needs by itself, and what the limits of the test add.
+// The memory requirements that the manual states: ownMemory for the daemon itself, and limitsMemory
+// more when the test's limits are all reached.
 //
-// Beyond these, a daemon needs 384 bytes for each open file with an unread notice, 32 MiB for a
-// user without client memory, and up to 1.5 KiB for each lock of a file whose locks are listed. A
-// reload amid hundreds of large writes can take another 400 MiB for each mount.
+// In addition, a daemon needs 384 bytes per open file with an unread notice, 32 MiB for a user who
+// has run out of client memory, and up to 1.5 KiB per lock of a file whose locks are being listed.
+// A reload during hundreds of large writes can take another 400 MiB per mount.
 const (
 	ownMemory    = 192 << 20
 	limitsMemory = 4608 << 20
 )
 
-// TestFullLimitsFitIntoTheMemoryOfTheManual fills all limits and saves a snapshot. The limits are
-// the defaults, with 1 GiB of client memory, divided by LOCKFS_LIMITS_DIVISOR, which make memory
-// sets to 1.
+// TestFullLimitsFitIntoTheMemoryOfTheManual fills all limits, saves a snapshot, and checks the
+// daemon's peak memory against the manual. It uses the default limits and 1 GiB of client memory,
+// divided by LOCKFS_LIMITS_DIVISOR, which make memory sets to 1.
 func TestFullLimitsFitIntoTheMemoryOfTheManual(t *testing.T) {
 	divisor, err := strconv.Atoi(cmp.Or(os.Getenv("LOCKFS_LIMITS_DIVISOR"), "128"))
 	if err != nil {
@@ -116,6 +119,7 @@ func TestFullLimitsFitIntoTheMemoryOfTheManual(t *testing.T) {
 		"--max-client-memory", part(1<<30), "--max-user-client-memory", part(480<<20),
 		"--op-timeout", "1m", "--session-ttl", "1m")
 	d.MustRunScript(t, makeDirs)
+
 	step := func(uid int, thing, errno string) {
 		x := take(t, d, uid, thing)
 		t.Logf("%d %s, then %s: %d MiB at most", x.count, thing, x.errno, peakMemory(t, d)>>20)
@@ -123,17 +127,19 @@ func TestFullLimitsFitIntoTheMemoryOfTheManual(t *testing.T) {
 			t.Fatalf("want %s", errno)
 		}
 	}
+
 	step(userA, "writes", "ENOMEM")
 	step(0, "files", "ENOSPC")
 	step(0, "bytes", "ENOSPC")
 	locks := 0
-	// one process has too few descriptors
+	// A single process runs out of descriptors first, so start as many as needed.
 	for x := (taker{errno: "EMFILE"}); x.errno == "EMFILE"; locks += x.count {
 		x = takeFrom(t, d, 0, "file-locks", locks+locks/100)
 	}
 	if t.Logf("%d locks: %d MiB at most", locks, peakMemory(t, d)>>20); locks < 1<<20/divisor*9/10 {
 		t.Fatal("the locks are not near their limit")
 	}
+
 	if r := d.RunScript(t, `$BIN snapshot save --mount $M $T/all.snap`, time.Hour); r.Code != 0 {
 		t.Fatal(r.Out)
 	}

@@ -17,7 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The programs run in the mount of the view lock, with the arguments UID KIND MOUNTPOINT.
+// This file contains the client programs. They take the arguments UID KIND MOUNTPOINT, and run as
+// that user in the lock view's mount.
 
 func becomeUser(args []string) {
 	uid, err := strconv.Atoi(args[0])
@@ -30,7 +31,7 @@ func becomeUser(args []string) {
 	}
 }
 
-// open opens a file, calls use if there is one, and leaves the file open.
+// open opens a file, calls use unless it is nil, and leaves the file open.
 func open(path string, flags int, use func(fd int) error) error {
 	fd, err := unix.Open(path, flags, 0o644)
 	if err != nil || use == nil {
@@ -56,8 +57,9 @@ func thenClose(use func(fd int) error) func(fd int) error {
 	return func(fd int) error { return errors.Join(use(fd), unix.Close(fd)) }
 }
 
-// ownName returns a name of this user with the greatest length. The kernel makes the names of one
-// directory one after the other, so it lies in one of the directories of makeDirs.
+// ownName returns the path of this user's i-th file, with a name of nearly the maximum length.
+// Files are spread over the directories that makeDirs creates, because the kernel serializes
+// creates within one directory.
 func ownName(i int) string { return fmt.Sprintf("%d/%010d.%0240d", i%dirs, os.Getuid(), i) }
 
 const (
@@ -66,7 +68,7 @@ const (
 	create   = unix.O_CREAT | unix.O_WRONLY
 )
 
-// things take one more of something each.
+// things maps the name of each resource to a function that consumes its i-th unit.
 var things = map[string]func(i int) error{
 	"descriptors":  func(int) error { return open("job", unix.O_RDONLY, nil) },
 	"aliases":      func(i int) error { return open(fmt.Sprintf("job@pr,wait=%ds", i+1), unix.O_PATH, nil) },
@@ -82,7 +84,7 @@ var things = map[string]func(i int) error{
 	"orphans":      func(int) error { return open("shared@pr,persistent", unix.O_RDONLY, unix.Close) },
 	"files":        func(i int) error { return unix.Mknod(ownName(i), unix.S_IFREG|0o644, 0) },
 	"file-locks":   func(i int) error { return open(ownName(i), unix.O_RDWR, nil) },
-	// The allocator wastes the most with a value of this size.
+	// This value size makes Go's allocator waste the most memory.
 	"bytes": func(i int) error { return open(ownName(i), create, thenClose(writeBytes(32<<10+1))) },
 	"reads": func(i int) error {
 		name := fmt.Sprint("v", os.Getuid(), ".", i)
@@ -106,22 +108,24 @@ var things = map[string]func(i int) error{
 	},
 }
 
-// records returns the descriptor of the file whose byte ranges are locked, or -1.
+// records returns a descriptor of the file used for byte-range locks, or -1 if it cannot be opened.
 var records = sync.OnceValue(func() int {
 	fd, _ := unix.Open("job", unix.O_RDONLY, 0)
 	return fd
 })
 
-// threadCounts are the things that several threads take at once. Each of "threads" waits for ever.
+// threadCounts gives the number of concurrent threads for the resources that need more than one.
+// For "threads", every accepted request blocks forever.
 var threadCounts = map[string]int{"threads": 200, "files": dirs, "file-locks": 64, "bytes": 8}
 
-// takeProgram takes things until it is refused. It prints their number and the errno, and keeps
-// them. A fourth argument is the number of the first thing.
+// takeProgram consumes the resource KIND until it is refused. It then prints the count and the
+// errno, and keeps what it has. The fourth argument is the index of the first unit.
 func takeProgram(args []string) int {
 	becomeUser(args)
 	var next, taken atomic.Int64
 	first, _ := strconv.ParseInt(args[3], 10, 64)
 	next.Store(first)
+
 	threads := max(threadCounts[args[1]], 1)
 	refusals := make(chan error, threads)
 	for range threads {
@@ -136,6 +140,7 @@ func takeProgram(args []string) int {
 			}
 		}()
 	}
+
 	err := <-refusals
 	for i := 1; i < threads && args[1] != "threads"; i++ {
 		err = errors.Join(err, <-refusals)
@@ -147,7 +152,8 @@ func takeProgram(args []string) int {
 	return 0
 }
 
-// floods make one request each. thread is the number of the calling thread.
+// floods maps the name of each flood to a function that makes one request. thread is the index of
+// the calling thread.
 var floods = map[string]func(thread int) error{
 	"lookups":  func(int) error { return unix.Access("job@pr", unix.F_OK) },
 	"locks":    openAndClose("job@pr"),
@@ -159,8 +165,8 @@ var floods = map[string]func(thread int) error{
 	},
 }
 
-// crowdFloods are made beside the locks of holdCrowd, by a process that has some of them. An heir
-// has inherited these.
+// crowdFloods are floods that target the locks of holdCrowd, from a process that holds some of
+// those locks. In the "heir-" floods, the process has inherited them.
 var crowdFloods = map[string]func(thread int) error{
 	"shared-locks":    openAndClose("crowd/shared@pr"),
 	"tries":           openAndClose("crowd/shared@ex,wait=0"),
@@ -185,7 +191,8 @@ func openAndClose(path string) func(int) error {
 	return func(int) error { return open(path, unix.O_RDONLY, unix.Close) }
 }
 
-// holdCrowd takes 5,000 locks on one file, and as many on other files of its directory.
+// holdCrowd takes 5,000 shared locks on one file, and 5,000 more on other files in the same
+// directory.
 func holdCrowd(name string) {
 	var threads sync.WaitGroup
 	for thread := range 20 {
@@ -211,8 +218,8 @@ func crowdProgram(args []string) int {
 	return 0
 }
 
-// floodProgram makes requests from many threads for ten minutes. It prints a line when all have
-// begun and one has its answer.
+// floodProgram makes requests from 256 threads for ten minutes. It prints "begun" once all threads
+// have started and the first request has completed.
 func floodProgram(args []string) int {
 	becomeUser(args)
 	request := floods[args[1]]
@@ -224,6 +231,7 @@ func floodProgram(args []string) int {
 			return runHeir()
 		}
 	}
+
 	var begun sync.WaitGroup
 	begun.Add(1)
 	noteAnswer := sync.OnceFunc(begun.Done)
@@ -241,22 +249,24 @@ func floodProgram(args []string) int {
 	return 0
 }
 
-// runHeir runs this program again as a child, with one more argument and all open locks.
+// runHeir re-executes this program as a child that inherits all open locks, with the extra argument
+// "heir".
 func runHeir() int {
-	runtime.LockOSThread() // the child ends with this thread
+	runtime.LockOSThread() // Pdeathsig fires when this thread exits
 	child := exec.Command("/proc/self/exe", append(os.Args[1:], "heir")...)
 	child.Stdout, child.Stderr, child.SysProcAttr = os.Stdout, os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	fmt.Println("the heir has ended:", child.Run())
 	return 1
 }
 
-// latencyProgram prints the median and the longest time of a lock in nanoseconds. A cached lock is
-// always that of one file. For a cold one it locks a byte range, which always goes through the log.
+// latencyProgram prints the median and maximum time to lock a file, in nanoseconds. It always opens
+// the same file, so that lock is cached. If KIND is "cold", it also locks a byte range, which
+// always goes through the log.
 func latencyProgram(args []string) int {
 	becomeUser(args)
 	times := make([]time.Duration, 1001)
 	for i := range times {
-		time.Sleep(time.Millisecond) // as a program that works between its locks
+		time.Sleep(time.Millisecond) // like a program that does some work between locks
 		begin := time.Now()
 		err := open("own", unix.O_CREAT|unix.O_RDWR, thenClose(func(fd int) (err error) {
 			if args[1] == "cold" {

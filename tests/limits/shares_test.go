@@ -10,7 +10,8 @@ import (
 )
 
 func TestUsersShareEachLimitAndRootKeepsAReserve(t *testing.T) {
-	// The first user reaches its own limit, the second one the reserve, and root the whole limit.
+	// The first user hits the per-user limit, the second stops at root's reserve, and root hits the
+	// overall limit.
 	for _, c := range []struct {
 		thing, resource string
 		args            string
@@ -34,11 +35,13 @@ func TestUsersShareEachLimitAndRootKeepsAReserve(t *testing.T) {
 			if got := strings.Join(got, ", "); got != c.want {
 				t.Errorf("got %s, want %s", got, c.want)
 			}
+
 			used := usage(d, userA, c.resource)
 			metric := fmt.Sprintf(`lockfs_user_usage{resource="%s",uid="%d"} %d`, c.resource, userA, used)
 			if used == 0 || !strings.Contains(d.MustRunScript(t, `cat $M/.lockfs/metrics`), metric) {
 				t.Errorf("the metrics lack %s", metric)
 			}
+
 			seen := d.MustRunScript(t, fmt.Sprintf(`setpriv --reuid %d --regid %[1]d --clear-groups grep -o '^user-[0-9]*' $M/.lockfs/status`, userB))
 			if strings.TrimSpace(seen) != fmt.Sprint("user-", userB) {
 				t.Errorf("the second user sees the usage of %q", seen)

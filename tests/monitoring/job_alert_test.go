@@ -18,9 +18,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestPrometheusAlertsOnJobs lets a real Prometheus with the example configuration scrape a daemon.
-// The alert fires for each state that needs attention, reaches the Alertmanager with a command that
-// lists the jobs, and clears after the next success.
+// TestPrometheusAlertsOnJobs has a real Prometheus scrape a daemon, using the example
+// configuration. The job alert must fire for each state that needs attention, reach the
+// Alertmanager with a command that lists the jobs, and clear after the next successful run.
 func TestPrometheusAlertsOnJobs(t *testing.T) {
 	t.Parallel()
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{"--http", "127.0.0.1:0"}})
@@ -57,6 +57,7 @@ func startPrometheus(t *testing.T, target, alertmanager string) (address string)
 	if _, err := exec.LookPath("prometheus"); err != nil {
 		t.Skip("NOT TESTED: needs Debian's package prometheus")
 	}
+
 	dir := t.TempDir()
 	config := readExample(t, "prometheus.yml")
 	config = mustReplace(t, config, `(- 10\.0\.0\.\d:7422\s+)+`, "- "+target+"\n")
@@ -68,6 +69,7 @@ func startPrometheus(t *testing.T, target, alertmanager string) (address string)
 			t.Fatal(err)
 		}
 	}
+
 	log, err := os.Create(filepath.Join(dir, "log"))
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +80,8 @@ func startPrometheus(t *testing.T, target, alertmanager string) (address string)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the context kills it
+	t.Cleanup(func() { _ = cmd.Wait() }) // killed when the test's context is canceled
+
 	listening := regexp.MustCompile(`msg="Listening on".* address=(\S+)`)
 	fixture.Eventually(t, "the start of Prometheus", func() bool {
 		text, err := os.ReadFile(log.Name())
@@ -93,10 +96,10 @@ func startPrometheus(t *testing.T, target, alertmanager string) (address string)
 	return address
 }
 
-// firingJobStates returns the sorted states for which the alert on jobs fires.
+// firingJobStates returns the job states for which LockfsJobNeedsAttention is firing, sorted.
 func firingJobStates(t *testing.T, prometheus string) (states []string) {
 	t.Helper()
-	time.Sleep(50 * time.Millisecond) // the caller polls, and each answer costs processor time
+	time.Sleep(50 * time.Millisecond) // slow down the caller's polling, which costs CPU time
 	client := http.Client{Timeout: time.Minute}
 	answer, err := client.Get("http://" + prometheus + "/api/v1/alerts")
 	if err != nil {

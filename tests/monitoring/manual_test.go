@@ -12,7 +12,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// pagePath is the page of the manual that lists the metrics and the fields of the status.
+// pagePath is the manual page that lists the metrics and status fields.
 const pagePath = "cmd/manual/monitoring.md"
 
 // TestMetricsPage checks that the manual lists exactly the metrics of a daemon, with their labels.
@@ -22,8 +22,8 @@ func TestMetricsPage(t *testing.T) {
 }
 
 // TestStatusPage checks that the manual lists exactly the fields of .lockfs/status and
-// .lockfs/hosts. Many fields appear only after a fault, so the source of the daemon is searched for
-// these.
+// .lockfs/hosts. Many fields appear only after a failure, so it also searches the daemon's source
+// code for field names.
 func TestStatusPage(t *testing.T) {
 	t.Parallel()
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{
@@ -54,10 +54,10 @@ func TestStatusPage(t *testing.T) {
 	compareNames(t, listedNames(page.status+page.hosts), fields)
 }
 
-// pageParts are the parts of the page that list names.
+// pageParts holds the sections of the monitoring page that list field or metric names.
 type pageParts struct{ status, hosts, metrics string }
 
-// readPage reads the page, and cuts it at the headings of its parts.
+// readPage reads the monitoring page and splits it into sections.
 func readPage(t *testing.T) pageParts {
 	t.Helper()
 	text, err := os.ReadFile("../../" + pagePath)
@@ -77,7 +77,7 @@ func readPage(t *testing.T) pageParts {
 	return pageParts{status: status, hosts: hosts, metrics: metrics}
 }
 
-// listedNames returns the names with which the items of the lists in a part of the page begin.
+// listedNames returns the names that start the list items in a section of the monitoring page.
 func listedNames(part string) map[string]bool {
 	names := map[string]bool{}
 	for _, item := range regexp.MustCompile("(?m)^- `([^:\n]+)`: ").FindAllStringSubmatch(part, -1) {
@@ -88,8 +88,8 @@ func listedNames(part string) map[string]bool {
 	return names
 }
 
-// metricNames returns the metrics of lockfs in a scrape, as NAME or NAME{LABEL,LABEL}. The series
-// of a histogram count as one metric.
+// metricNames returns the lockfs metrics in a scrape, as NAME or NAME{LABEL,LABEL}. All series of a
+// histogram count as one metric.
 func metricNames(scrape string) map[string]bool {
 	// The first series of a metric follows the line with its type.
 	metric := regexp.MustCompile(`(?m)^# TYPE (lockfs_\w+) \w+\n(.*)`)
@@ -111,7 +111,7 @@ func metricNames(scrape string) map[string]bool {
 	return names
 }
 
-// factKeysInSource returns the keys of all literals of fs.Fact below cmd.
+// factKeysInSource returns the keys of all fs.StatusField literals in the source files under cmd.
 func factKeysInSource(t *testing.T) map[string]bool {
 	t.Helper()
 	key := regexp.MustCompile(`\{Key: "([a-z-]+)"`)
@@ -135,7 +135,8 @@ func factKeysInSource(t *testing.T) map[string]bool {
 	return keys
 }
 
-// compareNames reports each name that only the page or only the program has.
+// compareNames reports each name that is documented but does not exist, or exists but is not
+// documented.
 func compareNames(t *testing.T, listed, actual map[string]bool) {
 	t.Helper()
 	for _, name := range slices.Sorted(maps.Keys(actual)) {

@@ -1,5 +1,5 @@
-// Package monitoring tests the files of examples/monitoring with promtool. It compares them, and
-// the page on monitoring, with a real daemon.
+// Package monitoring tests the files in examples/monitoring with promtool, and checks them and the
+// manual's monitoring page against a real daemon.
 package monitoring
 
 import (
@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { harness.Main(m, nil) }
 
 const examples = "../../examples/monitoring"
 
-// mustCheck runs promtool, which must find no fault.
+// mustCheck runs promtool, and fails the test if it reports a problem.
 func mustCheck(t *testing.T, args ...string) {
 	t.Helper()
 	if _, err := exec.LookPath("promtool"); err != nil {
@@ -43,8 +43,8 @@ func readExample(t *testing.T, name string) string {
 	return string(text)
 }
 
-// TestAlerts checks the configuration with its rules, and runs the tests of the rules. Each alert
-// must have one that fires it, and must name a page of the manual that exists.
+// TestAlerts validates the example configuration and runs the unit tests of its alerting rules.
+// Each alert must have a test that fires it, and must refer to an existing manual page.
 func TestAlerts(t *testing.T) {
 	mustCheck(t, "check", "config", filepath.Join(examples, "prometheus.yml"))
 	mustCheck(t, "test", "rules", filepath.Join(examples, "alerts_test.yml"))
@@ -103,6 +103,7 @@ func scrapeDaemon(t *testing.T) string {
 			t.Fatalf("lockfs %v: %v\n%s", args, err, out)
 		}
 	}
+
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{
 		"--name", "a", "--http", "127.0.0.1:0", "--tls-ca", file("ca.pem"), "--tls-cert", file("a.pem"), "--tls-key", file("a-key.pem"),
 	}})
@@ -111,6 +112,7 @@ func scrapeDaemon(t *testing.T) string {
 	if address == nil {
 		t.Fatalf("the log does not say where the daemon listens:\n%s", d.Log())
 	}
+
 	client := http.Client{Timeout: time.Minute}
 	answer, err := client.Get("http://" + address[1] + "/metrics")
 	if err != nil {
@@ -124,7 +126,7 @@ func scrapeDaemon(t *testing.T) string {
 	return string(text)
 }
 
-// The format of a file for promtool test rules, as far as it is needed here.
+// The subset of the `promtool test rules` file format that these tests need.
 type (
 	ruleTests struct {
 		Tests []ruleTest `json:"tests"`
@@ -144,8 +146,8 @@ type (
 	}
 )
 
-// scrapedSeries returns the metrics of a daemon as Prometheus would have them after an hour without
-// a change, from the hosts of the tests.
+// scrapedSeries converts one scrape into the series that Prometheus would have after scraping the
+// same values from two hosts for an hour.
 func scrapedSeries(t *testing.T, metrics string) []series {
 	t.Helper()
 	var all []series
@@ -187,6 +189,7 @@ func dashboardQueries(t *testing.T) []string {
 	if err := json.Unmarshal([]byte(readExample(t, "dashboard.json")), &dashboard); err != nil {
 		t.Fatalf("dashboard.json: %v", err)
 	}
+
 	variables := strings.NewReplacer("$job", "lockfs", "$__rate_interval", "5m")
 	var queries []string
 	for _, p := range dashboard.Panels {
@@ -209,22 +212,24 @@ func dashboardQueries(t *testing.T) []string {
 	return queries
 }
 
-// selector matches a metric of a daemon in a query or series, with its labels.
+// selector matches a daemon metric in a query or series, including its labels.
 var selector = regexp.MustCompile(`\b(lockfs|process|go)_\w+(\{[^}]*\})?`)
 
-// TestQueriesHaveResults runs the queries of the dashboard on the metrics of a daemon. Each must be
-// correct and have a result. So must each metric in them, in the rules and in the tests of the
-// rules, with its labels.
+// TestQueriesHaveResults runs the dashboard's queries against a real daemon's metrics. Each query
+// must be valid and return a result, and so must every metric selector in the dashboard, the
+// alerting rules and their tests.
 func TestQueriesHaveResults(t *testing.T) {
 	queries := dashboardQueries(t)
 	for _, text := range append(slices.Clone(queries), readExample(t, "alerts.yml"), readExample(t, "alerts_test.yml")) {
 		queries = append(queries, selector.FindAllString(text, -1)...)
 	}
 	slices.Sort(queries)
+
 	test := ruleTest{Interval: "1m", Series: scrapedSeries(t, scrapeDaemon(t))}
 	for _, query := range slices.Compact(queries) {
 		test.Queries = append(test.Queries, queryTest{"absent(" + query + ")", "1h"})
 	}
+
 	text, err := json.Marshal(ruleTests{[]ruleTest{test}})
 	if err != nil {
 		t.Fatal(err)

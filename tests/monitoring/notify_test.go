@@ -18,8 +18,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// A mockServer records the requests that it accepts. It refuses those for /broken, and redirects
-// those for /moved.
+// A mockServer is an HTTP server that records the requests it accepts. It rejects requests for
+// /broken and redirects requests for /moved.
 type mockServer struct {
 	*httptest.Server
 
@@ -47,7 +47,7 @@ func startMockServer(t *testing.T) *mockServer {
 	return s
 }
 
-// take returns the requests since the last call.
+// take returns the requests received since the last call.
 func (s *mockServer) take() (requests []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -55,7 +55,8 @@ func (s *mockServer) take() (requests []string) {
 	return requests
 }
 
-// takeMessage returns the text that the webhook got, which must be the only request.
+// takeMessage returns the message that was posted to the webhook. It fails the test unless that was
+// the only request since the last take.
 func (s *mockServer) takeMessage(t *testing.T) string {
 	t.Helper()
 	requests := s.take()
@@ -69,7 +70,8 @@ func (s *mockServer) takeMessage(t *testing.T) string {
 	return message.Text
 }
 
-// mustReplace adapts an example to a test, and fails if the example lacks the pattern.
+// mustReplace replaces all matches of pattern in an example's text, and fails the test if there are
+// none.
 func mustReplace(t *testing.T, text, pattern, with string) string {
 	t.Helper()
 	re := regexp.MustCompile(pattern)
@@ -108,6 +110,7 @@ func TestNotifyRecipe(t *testing.T) {
 		shells = append(shells, sh)
 	}
 	first := shells[0]
+
 	check := func() {
 		t.Helper()
 		first.MustRun(`true >$M/check-jobs`) // as if the next period had started

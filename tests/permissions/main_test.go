@@ -1,5 +1,5 @@
-// Package permissions tests that permissions hold by every way in. One table has all operations
-// (table_test.go). Each is tried through every kind of mount, for every role that a user can have.
+// Package permissions tests that permissions are enforced on every access path. table_test.go lists
+// all operations. Each is tried through every kind of mount, for every role that a user can have.
 package permissions
 
 import (
@@ -23,15 +23,16 @@ func TestMain(m *testing.M) {
 	harness.Main(m, map[string]harness.Program{"table": tableProgram})
 }
 
-// The users of the test. Each has the group with the same number.
+// The test's user IDs. Each user's group has the same ID.
 const (
 	root      = 0
-	user      = 61001 // the daemon sees this user in every attempt
-	otherUser = 61002 // owns the files of all roles but the owner's
-	anyUser   = 61003 // calls through the mount that squashes all users
+	user      = 61001 // the user that the daemon sees in every attempt
+	otherUser = 61002 // owns the files in every role except "owner"
+	anyUser   = 61003 // the caller on the --squash-all mount
 )
 
-// A role is the relation of the user to a directory and to the file job in it.
+// A role is the user's relationship to a directory and to the file "job" in it, as defined by their
+// owner and permission bits.
 type role struct {
 	name              string
 	owner             int
@@ -39,7 +40,7 @@ type role struct {
 	barsReaders       bool // the directory has user.lockfs.readerlocks=0
 }
 
-// roles are the columns of the table.
+// roles lists the roles in the order of the letters in operation.allowed.
 var roles = []role{
 	{name: "owner", owner: user, dirPerm: 0o755, filePerm: 0o644},
 	{name: "writer", owner: otherUser, dirPerm: 0o777, filePerm: 0o666},
@@ -50,10 +51,11 @@ var roles = []role{
 	{name: "outsider", owner: otherUser, dirPerm: 0o700, filePerm: 0o666},
 }
 
-// A mount is one mount point of the daemon. Its name begins with its view.
+// A mount is one of the daemon's mount points. Its name is the view, optionally followed by a
+// restriction flag.
 type mount struct {
 	name       string
-	caller     int // the real user, which the mount makes into user
+	caller     int // the real UID of the caller, which the mount maps to user
 	isReadOnly bool
 }
 
@@ -91,6 +93,7 @@ func TestEveryWayIn(t *testing.T) {
 		}
 		args = append(args, "--"+flag+"="+value, m.view()+":"+point)
 	}
+
 	d.Start(args...)
 	shell := d.Shell(t)
 	shell.MustRun("chmod 777 $M")
@@ -102,7 +105,8 @@ func TestEveryWayIn(t *testing.T) {
 		})
 	}
 
-	// A restricted mount refuses the commands of root too. Without a path they find another mount.
+	// A restricted mount refuses administrative commands even from root. If no mount is specified,
+	// the commands choose an unrestricted one.
 	for _, command := range []string{"leave", "upgrade --now", "snapshot save $T/snapshot"} {
 		out := shell.MustExit(65, "LOCKFS_MOUNT=$T/lock-read-only $BIN "+command)
 		if !strings.Contains(out, "this mount has --read-only; use one of the daemon's mount points") {
@@ -115,15 +119,16 @@ func TestEveryWayIn(t *testing.T) {
 	}
 }
 
-// tableProgram tries all operations through the mount with the name args[0], and prints each wrong
-// result. It runs as root, and acts as another user in each attempt.
+// tableProgram tries every operation through the mount named args[0], and prints each unexpected
+// result. It runs as root, and switches to the mount's caller for each attempt.
 func tableProgram(args []string) (code int) {
 	m := mounts[slices.IndexFunc(mounts, func(m mount) bool { return m.name == args[0] })]
 	runtime.LockOSThread() // see becomeUser
 	unix.Umask(0)
 	must(syscall.Setgroups(nil))
+
 	for j, r := range roles {
-		var a *attempt // nil: the last operation has changed its directory
+		var a *attempt // reused until an operation modifies its directory
 		for i, op := range operations {
 			if !slices.Contains(strings.Fields(op.views), m.view()) {
 				continue
@@ -145,15 +150,16 @@ func tableProgram(args []string) (code int) {
 	return code
 }
 
-// An attempt is a role at a mount, with a directory in which to try an operation.
+// An attempt is the setting in which an operation is tried: a role, a mount and a scratch
+// directory.
 type attempt struct {
 	mount
 	role
 	dirName     string
-	descriptors []int // to close at the end
+	descriptors []int // closed after each operation
 }
 
-// newAttempt makes the directory and the file of a role.
+// newAttempt creates the directory and the file "job" with the owner and permissions of a role.
 func newAttempt(m mount, r role, dirName string) *attempt {
 	a := &attempt{mount: m, role: r, dirName: dirName}
 	becomeUser(r.owner)
@@ -167,15 +173,17 @@ func newAttempt(m mount, r role, dirName string) *attempt {
 	return a
 }
 
-// try carries out an operation, and returns what is wrong with the result, or "".
+// try runs an operation and describes what is wrong with its result. It returns "" if the result is
+// as expected.
 func (a *attempt) try(op operation, isAllowed bool) string {
 	if op.prepare != nil {
 		op.prepare(a)
 	}
 	before := a.changeTimes()
-	if op.prepare != nil { // an open waits until the kernel knows of all changes, at every mount
+	if op.prepare != nil { // an open waits until every mount's kernel cache reflects the changes
 		must(errorOf(a.open(a.setupPath("/.lock"), read)))
 	}
+
 	becomeUser(a.caller)
 	err := op.run(a)
 	for _, fd := range a.descriptors {
@@ -183,6 +191,7 @@ func (a *attempt) try(op operation, isAllowed bool) string {
 	}
 	a.descriptors = nil
 	becomeUser(root)
+
 	isRefused := errors.Is(err, os.ErrPermission) || errors.Is(err, errRefused) || a.isReadOnly && errors.Is(err, unix.EROFS)
 	switch {
 	case isAllowed && err != nil:
@@ -195,7 +204,7 @@ func (a *attempt) try(op operation, isAllowed bool) string {
 	return ""
 }
 
-// changeTimes returns the ctime of the directory and of the file, as the daemon has them.
+// changeTimes returns the ctimes of the directory and the file, bypassing the kernel's cache.
 func (a *attempt) changeTimes() (times [2]unix.StatxTimestamp) {
 	for i, name := range []string{"", "job"} {
 		var st unix.Statx_t
@@ -207,11 +216,13 @@ func (a *attempt) changeTimes() (times [2]unix.StatxTimestamp) {
 	return times
 }
 
-// path returns the path of a name in the attempt's directory, in the mount under test. A name that
-// begins with a slash is relative to the mount point, and DIR in it stands for the directory.
+// path returns the path of name in the attempt's directory, on the mount under test. A name that
+// starts with a slash is instead relative to the mount point, with DIR standing for the attempt's
+// directory.
 func (a *attempt) path(name string) string { return a.pathIn(a.mount.name, name) }
 
-// setupPath is path for the mount through which root prepares and observes.
+// setupPath is like path, but uses the unrestricted mount, through which root sets up and inspects
+// files.
 func (a *attempt) setupPath(name string) string { return a.pathIn("lock", name) }
 
 func (a *attempt) pathIn(mount, name string) string {
@@ -221,21 +232,21 @@ func (a *attempt) pathIn(mount, name string) string {
 	return filepath.Join(os.Getenv("T"), mount, strings.ReplaceAll(name, "DIR", a.dirName))
 }
 
-// asRoot calls a function as root, in the midst of an operation.
+// asRoot calls f as root in the middle of an operation, and then switches back to the caller.
 func (a *attempt) asRoot(f func()) {
 	becomeUser(root)
 	defer becomeUser(a.caller)
 	f()
 }
 
-// becomeUser sets the user and group with which this thread uses files. Only root keeps its
-// capabilities for files.
+// becomeUser sets this thread's file system UID and GID. A nonzero ID also drops the thread's
+// file-related capabilities.
 func becomeUser(id int) {
 	must(unix.Setfsgid(id))
 	must(unix.Setfsuid(id))
 }
 
-// must ends the program if a step fails that is not under test.
+// must panics if a setup step fails.
 func must(err error) {
 	if err != nil {
 		panic(err)

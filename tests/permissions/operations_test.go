@@ -16,14 +16,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A step is what the user does in an attempt.
+// A step is the action that the user performs in an attempt.
 type step func(*attempt) error
 
-// errRefused is a refusal without an errno: a command has failed, or an answer leaves something
-// out.
+// errRefused represents a denial that has no errno: a command failed for lack of permission, or a
+// response omitted something.
 var errRefused = errors.New("refused")
 
-// open opens a name and then makes calls on the descriptor, up to the first error.
+// open returns a step that opens name and applies calls to the descriptor, stopping at the first
+// error.
 func open(name string, flags int, calls ...func(fd int) error) step {
 	return func(a *attempt) error {
 		fd, err := a.open(a.path(name), flags)
@@ -36,7 +37,7 @@ func open(name string, flags int, calls ...func(fd int) error) step {
 	}
 }
 
-// open opens a file until the end of the attempt.
+// open opens a file, which stays open until the current operation has finished.
 func (a *attempt) open(path string, flags int) (int, error) {
 	for {
 		fd, err := unix.Open(path, flags|unix.O_CLOEXEC, 0)
@@ -73,7 +74,8 @@ func convert(mode queue.Mode, flags ioc.Flags) func(int) error {
 	return func(fd int) error { return errorOf(ioc.Convert(fd, ioc.Request{Mode: uint32(mode), Flags: flags})) }
 }
 
-// command runs lockfs. An argument that begins with ./ is a name in the attempt's directory.
+// command returns a step that runs lockfs as the caller. An argument that starts with ./ is a name
+// in the attempt's directory.
 func command(args ...string) step {
 	return func(a *attempt) error {
 		cmd := exec.Command(os.Getenv("BIN"), slices.Clone(args)...)
@@ -146,13 +148,13 @@ func symlink(name string) step {
 
 func readLink(a *attempt) error { return errorOf(os.Readlink(a.path("soft"))) }
 
-// dropsSetID adds to a step that the file must have neither set-ID bit after it.
+// dropsSetID wraps a step with a check that the file has neither set-ID bit afterwards.
 func dropsSetID(change step) step {
 	return func(a *attempt) error {
 		if err := change(a); err != nil {
 			return err
 		}
-		var st unix.Statx_t // only the mode, which the kernel answers from its cache if it can
+		var st unix.Statx_t // request only the mode, so that a stale kernel cache would show
 		err := unix.Statx(unix.AT_FDCWD, a.path("job"), 0, unix.STATX_MODE, &st)
 		if err == nil && st.Mode&(unix.S_ISUID|unix.S_ISGID) != 0 {
 			return fmt.Errorf("the mode is still %o", st.Mode)
@@ -161,7 +163,8 @@ func dropsSetID(change step) step {
 	}
 }
 
-// findsNoAlias succeeds if a name leads to a file of the user.
+// findsNoAlias returns a step that succeeds if name opens the user's real file, instead of being
+// treated as an alias.
 func findsNoAlias(name string) step {
 	return func(a *attempt) error {
 		fd, err := a.open(a.path(name), read)
@@ -172,7 +175,8 @@ func findsNoAlias(name string) step {
 	}
 }
 
-// findsAlias succeeds if opening a name takes a lock.
+// findsAlias returns a step that succeeds if name is treated as an alias, so that opening it takes
+// a lock.
 func findsAlias(name string) step {
 	return func(a *attempt) error {
 		fd, err := a.open(a.path(name), read)
@@ -183,7 +187,7 @@ func findsAlias(name string) step {
 	}
 }
 
-// findEntry returns the path of the entry of a directory whose name begins with a prefix.
+// findEntry returns the path of the first entry in dir whose name starts with prefix.
 func findEntry(dir, prefix string) (string, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -209,7 +213,8 @@ func removeHeldEntry(a *attempt) error {
 	return unix.Unlink(entry)
 }
 
-// seesEvent succeeds if a stream of notices tells that root has locked the file.
+// seesEvent returns a step that succeeds if the given event stream reports that root locked the
+// file.
 func seesEvent(stream string) step {
 	return func(a *attempt) error {
 		fd, err := a.open(a.path(stream), read)
@@ -218,7 +223,7 @@ func seesEvent(stream string) step {
 		}
 		a.asRoot(func() {
 			a.lockOnce("job@pr")
-			// every user is told of this one, so a reader of the whole tree does not wait for ever
+			// All users can see this event, so a reader of the whole tree does not block forever.
 			a.lockOnce("/.lock@nl")
 		})
 		for text, buf := "", make([]byte, 4096); !strings.Contains(text, a.dirName+"/job"); {
@@ -235,7 +240,7 @@ func seesEvent(stream string) step {
 	}
 }
 
-// askHistory returns the history of the attempt's directory.
+// askHistory queries the history file for the last hour's events in the attempt's directory.
 func (a *attempt) askHistory(file string) (string, error) {
 	fd, err := a.open(file, readWrite)
 	if err == nil {
@@ -276,7 +281,7 @@ func checkSequencer(name string) step {
 	}
 }
 
-// The functions below prepare an attempt, as root.
+// The functions below set up an attempt. They run as root.
 
 func makeJobRecord(a *attempt) {
 	must(unix.Setxattr(a.setupPath("job"), job.Attribute, []byte("{}"), 0))
@@ -297,13 +302,14 @@ func (a *attempt) lockOnce(alias string) {
 	must(unix.Close(fd))
 }
 
-// leaveOrphanLock leaves a lock in PR, and waits until its entry in a directory of held says so.
+// leaveOrphanLock creates an orphan PR lock on name, and waits until heldDir, its directory under
+// .lockfs/held, lists it as an orphan.
 func (a *attempt) leaveOrphanLock(name, heldDir string) {
 	a.lockOnce(name + "@pr,persistent")
 	for {
 		entry, err := findEntry(a.setupPath(heldDir), "PR@")
 		if err != nil {
-			continue // the lock is on its way from the process to the cluster
+			continue // briefly unlisted while it becomes an orphan
 		}
 		if text, err := os.ReadFile(entry); err == nil && strings.Contains(string(text), "orphan=1") {
 			return
@@ -319,7 +325,8 @@ func addSetID(a *attempt) {
 	must(os.WriteFile(a.pathIn("posix", "job"), []byte("old"), 0))
 }
 
-// giveForeignGroup gives root's group to the file, and to the files that are made in the directory.
+// giveForeignGroup assigns root's group to the file, and to any file later created in the
+// directory.
 func giveForeignGroup(a *attempt) {
 	must(unix.Chown(a.setupPath(""), -1, root))
 	must(unix.Chmod(a.setupPath(""), a.dirPerm|unix.S_ISGID))
@@ -337,7 +344,7 @@ func addLinks(a *attempt) {
 
 func makeSubdirs(a *attempt) { must(os.MkdirAll(a.setupPath("sub/inner"), 0o755)) }
 
-// giveFile makes a file that belongs to the user.
+// giveFile returns a setup function that creates a file owned by the user.
 func giveFile(name string) func(*attempt) {
 	return func(a *attempt) {
 		path := a.pathIn("posix", name)
@@ -347,7 +354,7 @@ func giveFile(name string) func(*attempt) {
 }
 
 func makeHistory(a *attempt) {
-	// the host writes its notices down, and has room for more
+	// A query makes the host store its pending notices, which frees capacity for new ones.
 	must(errorOf(a.askHistory(a.setupPath("/.lockfs/history"))))
 	a.lockOnce("job@ex")
 }
@@ -361,8 +368,9 @@ func makeHistoryOfFormerDir(a *attempt) {
 
 func removeJob(a *attempt) { must(unix.Unlink(a.setupPath("job"))) }
 
-// lookUpBeforeJobExists keeps a descriptor of an alias with create, which the user has looked up
-// while job was missing. So the kernel checks permissions only on a placeholder.
+// lookUpBeforeJobExists opens an O_PATH descriptor of a create alias while the file "job" does not
+// exist, and then recreates the file. When the descriptor is reopened, the kernel checks
+// permissions only against the placeholder inode.
 func lookUpBeforeJobExists(a *attempt) {
 	must(unix.Chmod(a.setupPath(""), 0o777))
 	removeJob(a)
@@ -373,7 +381,7 @@ func lookUpBeforeJobExists(a *attempt) {
 	must(errors.Join(unix.Chown(a.setupPath("job"), a.owner, a.owner), unix.Chmod(a.setupPath(""), a.dirPerm)))
 }
 
-// reopenFirst opens the first descriptor of the attempt again, without a path walk.
+// reopenFirst reopens the attempt's first descriptor through /proc, which skips the path walk.
 func reopenFirst(a *attempt) error {
 	return errorOf(a.open(fmt.Sprint("/proc/self/fd/", a.descriptors[0]), read))
 }

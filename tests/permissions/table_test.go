@@ -8,17 +8,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// An operation is one row of the table.
+// An operation is an action on a mount, together with the roles that may perform it.
 type operation struct {
 	name    string
-	allowed string // a letter for each of roles: y if the operation succeeds, - if it is refused
-	views   string // that have the operation
+	allowed string // one character per entry in roles: y if allowed, - if denied
+	views   string // space-separated views that support the operation
 	effect  effect
-	prepare func(*attempt) // is called as root; may be nil
+	prepare func(*attempt) // optional setup, run as root
 	run     step
 }
 
-// effect says whether a read-only mount refuses an operation.
+// effect says whether an operation modifies the file system, in which case a read-only mount must
+// refuse it.
 type effect bool
 
 const (
@@ -26,9 +27,9 @@ const (
 	changes effect = true
 )
 
-// Sets of roles. The letters are: owner, writer, neighbour (a writer in a sticky directory),
-// reader, barred reader, stranger (has no permission for the file), outsider (may not search the
-// directory).
+// Common values of operation.allowed. The columns are: owner, writer, neighbour (a writer in a
+// sticky directory), reader, barred reader (may read but not lock), stranger (no permissions on the
+// file) and outsider (may not search the directory).
 const (
 	nobody       = "-------"
 	owner        = "y------"
@@ -111,7 +112,7 @@ var operations = []operation{
 	{"invalidate", writers, "posix", changes, nil, open("job", read, flock(unix.LOCK_EX), ioc.Invalidate)},
 	{"commit", writers, notDlmfs, changes, nil, command("commit", "./", "job=new")},
 
-	// A change of the value takes the set-user-ID and set-group-ID bits away.
+	// Changing the value clears the set-user-ID and set-group-ID bits.
 	{"set-ID: write", writers, all, changes, addSetID, dropsSetID(open("job", write, writeValue))},
 	{"set-ID: write by an alias", writers, "lock", changes, addSetID, dropsSetID(open("job@ex", write, writeValue))},
 	{"set-ID: O_TRUNC", writers, notDlmfs, changes, addSetID, dropsSetID(open("job", write|unix.O_TRUNC))},
@@ -165,7 +166,7 @@ var operations = []operation{
 	{"rename a file to an alias", dirWriters, "posix", changes, giveFile("mine"), rename("mine", "job@ex")},
 	{"replace an alias by an older file", "yy-yyy-", "lock", keeps, giveFile("job@nl"), findsNoAlias("job@nl")},
 
-	// What is told of names and locks.
+	// Visibility of names and locks.
 	{"list a directory", readers, notDlmfs, keeps, nil, list("", "job")},
 	{"list held", allButHidden, all, keeps, leaveLock, list("/.lockfs/held/DIR/job", "PR@")},
 	{"list held of a directory", allButHidden, all, keeps, leaveDirLock, list("/.lockfs/held/DIR/.lock", "PR@")},
