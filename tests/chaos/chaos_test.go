@@ -39,8 +39,8 @@ const (
 	limit = 3 * time.Minute // timeout for each individual wait
 )
 
-// TestEveryWorkUnderEveryFault runs one round for each faultKind.
-func TestEveryWorkUnderEveryFault(t *testing.T) {
+// TestEveryWorkloadUnderEveryFault runs one round for each faultKind.
+func TestEveryWorkloadUnderEveryFault(t *testing.T) {
 	for kind, name := range kindNames {
 		if slices.ContainsFunc(faults, func(f fault) bool { return f.kind == faultKind(kind) && f.count() > 0 }) {
 			t.Run(name, func(t *testing.T) { runRound(t, faultKind(kind)) })

@@ -133,7 +133,7 @@ func bootClone(r *round, host int) {
 	time.Sleep(3 * briefTime)
 	r.cluster.Network.RestoreLink(host)
 	if code := clone.WaitExit(limit); code != 65 {
-		r.t.Fatalf("the clone exits with %d:\n%s", code, lastLines(clone.Log()))
+		r.t.Fatalf("the clone exited with code %d, want 65:\n%s", code, lastLines(clone.Log()))
 	}
 }
 
@@ -222,7 +222,7 @@ func killBefore(r *round, host int) {
 	case <-next.Ready:
 	case <-next.Exited:
 	case <-time.After(limit):
-		r.t.Fatal("the next daemon neither serves nor ends")
+		r.t.Fatal("the new daemon neither became ready nor exited")
 	}
 }
 

@@ -66,7 +66,7 @@ func buildPrograms(t *testing.T) (dir string) {
 			"testdata/count.c", "-L" + dir, "-Wl,-rpath," + dir, "-ldlm"},
 	} {
 		if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %v\n%s", args, err, out)
+			t.Fatalf("cannot build the C worker: %v: %v\n%s", args, err, out)
 		}
 	}
 	return dir

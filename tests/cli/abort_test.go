@@ -16,9 +16,10 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestAbort aborts the FUSE connection of one mount. The daemon must log that and exit with a code
-// that makes examples/lockfs.service restart it. After the restart, the mounts must work again.
-func TestAbort(t *testing.T) {
+// TestAbortedMountMakesTheDaemonExit aborts the FUSE connection of one mount. The daemon must log
+// that and exit with a code that makes examples/lockfs.service restart it. After the restart, the
+// mounts must work again.
+func TestAbortedMountMakesTheDaemonExit(t *testing.T) {
 	harness.NeedMounts(t)
 	bin := publicBinary(t)
 	d := &daemon{dir: t.TempDir(), mounts: filepath.Join(bin, "mounts"), path: bin + ":" + os.Getenv("PATH")}
@@ -45,7 +46,7 @@ func TestAbort(t *testing.T) {
 	_ = d.cmd.Wait()
 	code := d.cmd.ProcessState.ExitCode()
 	if said := d.logText(); !strings.Contains(said, "lockfs: mount "+d.point("posix")+": its connection was aborted") {
-		t.Errorf("the daemon says %s", said)
+		t.Errorf("the daemon's log does not report the aborted connection:\n%s", said)
 	}
 
 	unit, err := os.ReadFile("../../examples/lockfs.service")

@@ -127,7 +127,7 @@ func checkIncreasing(t *testing.T, file string) {
 	before := 0
 	for _, n := range readNumbers(t, file) {
 		if n <= before {
-			t.Errorf("%s: %d after %d", filepath.Base(file), n, before)
+			t.Errorf("%s: token %d follows %d, want increasing tokens", filepath.Base(file), n, before)
 		}
 		before = n
 	}

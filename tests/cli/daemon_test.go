@@ -158,7 +158,7 @@ func (d *daemon) runHolder(t *testing.T, script string) (release func()) {
 	}
 	t.Cleanup(release)
 	if line, err := bufio.NewReader(out).ReadString('\n'); line != "there\n" {
-		t.Fatalf("%s: %q, %v", script, line, err)
+		t.Fatalf("holder script %s printed %q (%v), want it to report that it holds its locks", script, line, err)
 	}
 	return release
 }

@@ -97,7 +97,7 @@ func parseMetrics(t *testing.T, text string) map[string]string {
 	t.Helper()
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	if _, err := parser.TextToMetricFamilies(strings.NewReader(text)); err != nil {
-		t.Fatalf("%v\n%s", err, text)
+		t.Fatalf("cannot parse the metrics: %v\n%s", err, text)
 	}
 	all := map[string]string{}
 	for line := range strings.Lines(text) {
@@ -115,13 +115,13 @@ func TestHTTP(t *testing.T) {
 	d.shell(t, "mkdir $M/open; mkdir -m 700 $M/closed; touch $M/open/seen $M/closed/secret")
 	release := d.runHolder(t, "exec 9<>$M/open/seen 8<>$M/closed/secret")
 	if health, ready := a.get("/healthz"), a.get("/readyz"); health != "ok\n" || ready != "ok\n" {
-		t.Errorf("healthz %q, readyz %q", health, ready)
+		t.Errorf("/healthz = %q and /readyz = %q, want ok from both", health, ready)
 	}
 
 	text := a.get("/metrics")
 	problems, err := promlint.New(strings.NewReader(text)).Lint()
 	if err != nil || len(problems) > 0 {
-		t.Errorf("names and units: %v %v", problems, err)
+		t.Errorf("promlint found problems %v (error %v), want none", problems, err)
 	}
 	all := parseMetrics(t, text)
 	for name, want := range map[string]string{
@@ -135,7 +135,7 @@ func TestHTTP(t *testing.T) {
 	for _, name := range []string{"lockfs_applied_index", "lockfs_commit_duration_seconds_count", "lockfs_commands_total", "go_goroutines",
 		"process_resident_memory_bytes", `lockfs_fuse_requests_total{mount="1",op="open",view="lock"}`} {
 		if all[name] == "" || all[name] == "0" {
-			t.Errorf("%s is %q", name, all[name])
+			t.Errorf("metric %s = %q, want a nonzero value", name, all[name])
 		}
 	}
 
@@ -175,7 +175,7 @@ func TestHTTP(t *testing.T) {
 		{"GET", "/healthz", "localhost", "", 200}, {"HEAD", "/", "", "", 200},
 	} {
 		if code, text := a.request(x.method, x.path, x.host, x.body); code != x.want {
-			t.Errorf("%+v: %d %s", x, code, text)
+			t.Errorf("request %+v returned an unexpected status %d: %s", x, code, text)
 		}
 	}
 	a.refusesLargeHeader()
@@ -185,7 +185,7 @@ func TestHTTP(t *testing.T) {
 		"127.0.0.1:0", "--http", a.at, t.TempDir())
 	out, err := second.CombinedOutput()
 	if second.ProcessState.ExitCode() != 69 || !strings.Contains(string(out), "--http "+a.at) || !strings.Contains(string(out), "address already in use") {
-		t.Errorf("a port that is taken: %v\n%s", err, out)
+		t.Errorf("a second daemon on the same port exited with %v, want code 69 and an error that names the address:\n%s", err, out)
 	}
 	if _, err := os.Stat(filepath.Join(d.dir, "other")); err == nil {
 		t.Error("a daemon whose port is taken made its data directory")
@@ -195,17 +195,17 @@ func TestHTTP(t *testing.T) {
 	_ = d.cmd.Process.Signal(os.Interrupt)
 	a.awaitAnswer("/readyz", http.StatusServiceUnavailable, "draining")
 	if health := a.get("/healthz"); health != "ok\n" {
-		t.Errorf("draining: healthz says %q", health)
+		t.Errorf("/healthz while draining = %q, want ok", health)
 	}
 	release()
 	if err := d.cmd.Wait(); err != nil {
-		t.Errorf("%v\n%s", err, d.logText())
+		t.Errorf("the daemon exited with %v after draining, want success:\n%s", err, d.logText())
 	}
 }
 
-// TestHTTPStrangers listens on a non-loopback address. No response may then contain file names,
-// whatever state the daemon is in.
-func TestHTTPStrangers(t *testing.T) {
+// TestHTTPOnPublicAddressHidesNames listens on a non-loopback address. No response may then contain
+// file names, whatever state the daemon is in.
+func TestHTTPOnPublicAddressHidesNames(t *testing.T) {
 	d, a := startHTTP(t, "--http", "0.0.0.0:0")
 	d.shell(t, "mkdir $M/open; touch $M/open/seen")
 	d.runHolder(t, "exec 9<>$M/open/seen")
@@ -217,7 +217,7 @@ func TestHTTPStrangers(t *testing.T) {
 	said += a.get("/") + a.get("/status.json")
 	for _, name := range []string{"open/", "seen", d.mounts, d.dir, os.TempDir() + "/"} {
 		if at := strings.Index(said, name); at >= 0 {
-			t.Errorf("strangers hear %q: %.200s", name, said[max(0, at-100):])
+			t.Errorf("a response on the public address reveals %q: %.200s", name, said[max(0, at-100):])
 		}
 	}
 }
@@ -236,7 +236,7 @@ func (a *httpClient) refusesLargeHeader() {
 	fmt.Fprintf(c, "GET / HTTP/1.1\r\nHost: localhost\r\nX: %s\r\n", strings.Repeat("x", 64<<10))
 	line, err := bufio.NewReader(c).ReadString('\n')
 	if !strings.HasPrefix(line, "HTTP/1.1 431") {
-		a.t.Errorf("a header of 64 KiB: %q, %v", line, err)
+		a.t.Errorf("response to a 64 KiB header = %q (%v), want status 431", line, err)
 	}
 }
 

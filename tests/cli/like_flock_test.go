@@ -96,7 +96,7 @@ func TestRunLooksLikeFlock(t *testing.T) {
 
 				seen, err := os.ReadFile(filepath.Join(dir, "seen"))
 				if got := strings.Join(strings.Fields(string(seen)), " "); got != s.seen {
-					t.Errorf("got %q (%v), want %q", got, err, s.seen)
+					t.Errorf("the programs recorded %q (%v), want %q", got, err, s.seen)
 				}
 			})
 		}

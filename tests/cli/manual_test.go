@@ -164,7 +164,7 @@ func runPage(t *testing.T, p page) {
 		d.kill()
 		unmountBelow(t, work)
 		if err := sh.Wait(); err != nil {
-			t.Errorf("the shell ends: %v", err)
+			t.Errorf("the page's shell exited with %v, want success", err)
 		}
 	})
 

@@ -34,7 +34,7 @@ func TestNotify(t *testing.T) {
 		buffer := make([]byte, 1024)
 		n, err := conn.Read(buffer)
 		if err != nil || !strings.Contains(string(buffer[:n]), want) {
-			t.Fatalf("told %q, %v; want %s", buffer[:n], err, want)
+			t.Fatalf("notification to systemd = %q (%v), want %s", buffer[:n], err, want)
 		}
 		return string(buffer[:n])
 	}
@@ -49,11 +49,11 @@ func TestNotify(t *testing.T) {
 	d.shell(t, "lockfs reload --data-dir "+d.data())
 	next, err := strconv.Atoi(strings.TrimPrefix(hears("MAINPID="), "MAINPID="))
 	if err != nil || next == d.cmd.Process.Pid {
-		t.Fatalf("the next main process is %d: %v", next, err)
+		t.Fatalf("MAINPID after the reload = %d (%v), want the PID of a new process", next, err)
 	}
 	hears("READY=1")
 	if err := d.cmd.Wait(); err != nil {
-		t.Errorf("the daemon that handed over ends: %v", err)
+		t.Errorf("the old daemon exited with %v after the reload, want success", err)
 	}
 
 	if err := syscall.Kill(next, syscall.SIGTERM); err != nil {

@@ -22,7 +22,7 @@ func checkJobsOnPage(t *testing.T, b *browser, d *daemon, get func(path string) 
 	}
 	b.awaitTexts("#headline, #problems li", "2 problems\nJob /z<img src=x> failed on host1 with exit code 1.\n1 hidden job needs attention.")
 	if note := b.texts("#hidden-jobs:not([hidden])"); !strings.HasPrefix(note, "1 job is hidden") {
-		t.Errorf("the note on hidden jobs is %q", note)
+		t.Errorf("the note on hidden jobs is %q, want it to say that 1 job is hidden", note)
 	}
 
 	// A filter must not reveal whether it matches a hidden job.

@@ -26,7 +26,7 @@ func TestPageShowsOrphanLocks(t *testing.T) {
 		t.Fatal(err)
 	}
 	if blockers := page.Locks.Waiting[0].BlockedBy; !blockers[0].Orphan || !strings.HasPrefix(blockers[0].Name, "host1:") {
-		t.Errorf("the request is blocked by %+v", blockers)
+		t.Errorf("the request is blocked by %+v, want an orphan lock of host1", blockers)
 	}
 	if strings.Count(text, `"orphan":true`) != 2 || strings.Contains(text, "secret") {
 		t.Errorf("want the public orphan lock alone, as held and as a blocker: %s", text)
@@ -68,7 +68,7 @@ func TestPageHidesBlockersOfHiddenFiles(t *testing.T) {
 	d.runHolder(t, `(: <$M/.lock@pr) & true`)
 	a.awaitAnswer("/status.json", http.StatusOK, `"more-blockers":true`)
 	if text := a.get("/status.json"); strings.Contains(text, "blocked-by") || strings.Contains(text, "secret") {
-		t.Errorf("the page tells of hidden locks: %s", text)
+		t.Errorf("the page reveals hidden locks: %s", text)
 	}
 }
 

@@ -50,7 +50,7 @@ func TestPage(t *testing.T) {
 	b.await(`document.querySelectorAll("#waiting tr.bad").length === 2`)
 	b.await(`document.getElementById("problems").textContent.includes("Some requests are deadlocked.")`)
 	if boxes := b.texts("#waiting-graph .bad b"); strings.Count(boxes, "host1:") != 2 {
-		t.Errorf("processes in the deadlock: %q", boxes)
+		t.Errorf("processes marked as deadlocked = %q, want two on host1", boxes)
 	}
 	if n := b.eval(`document.querySelectorAll("#waiting-graph path.bad").length`); n != 2.0 {
 		t.Errorf("%v red arrows, want 2", n)

@@ -30,6 +30,6 @@ func TestHelpUsesAPagerOnlyAtATerminal(t *testing.T) {
 	piped := exec.Command(harness.Binary(), "help", "cron")
 	piped.Env = []string{prefixing}
 	if out, err := piped.Output(); err != nil || !strings.Contains(string(out), text) || strings.Contains(string(out), "paged:") {
-		t.Errorf("in a pipe: %v: %s", err, out)
+		t.Errorf("help written to a pipe (error %v) should be the page, without a pager: %s", err, out)
 	}
 }

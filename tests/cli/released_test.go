@@ -35,7 +35,7 @@ var corrections = []correction{
 	{"orders\n$ cat host3/", "orders\n$ flock host3/orders cat host3/", ""},
 }
 
-func TestCorrectedResultsAreInTheManual(t *testing.T) {
+func TestUpgradeNotesExplainEveryCorrection(t *testing.T) {
 	text, err := os.ReadFile("../../cmd/manual/upgrading.md")
 	if err != nil {
 		t.Fatal(err)
@@ -99,7 +99,7 @@ func TestReleasedExamples(t *testing.T) {
 			run := exec.Command(filepath.Join(correctedCheckout(t, v, "examples"), "examples/run.sh"))
 			run.Env = append(os.Environ(), "LOCKFS_BIN="+filepath.Join(publicBinary(t), "lockfs"))
 			if out, err := run.CombinedOutput(); err != nil {
-				t.Errorf("%v\n%s", err, out)
+				t.Errorf("the release's examples failed: %v\n%s", err, out)
 			}
 		})
 	}

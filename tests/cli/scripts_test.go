@@ -100,7 +100,7 @@ func publicBinary(t *testing.T) string {
 	// Copy it in a child process. If this process had the file open for writing, a parallel test's
 	// child could inherit the descriptor and cause ETXTBSY.
 	if out, err := exec.Command("install", self, filepath.Join(dir, "lockfs")).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
+		t.Fatalf("cannot copy the test binary: %v: %s", err, out)
 	}
 	return dir
 }

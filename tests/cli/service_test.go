@@ -90,10 +90,10 @@ func beginReload(t *testing.T, d *daemon, await func(string) string) (next int, 
 	}
 }
 
-// TestNextMainProcessIsNoChildOfTheDaemon checks that a reload's new daemon is not a descendant of
-// the old one, which systemd requires in order to wait for it when the service stops. It also
-// checks that the new daemon feeds the watchdog, and that a failed reload reports its exit code.
-func TestNextMainProcessIsNoChildOfTheDaemon(t *testing.T) {
+// TestNewDaemonIsNotAChildOfTheOldOne checks that a reload's new daemon is not a descendant of the
+// old one, which systemd requires in order to wait for it when the service stops. It also checks
+// that the new daemon feeds the watchdog, and that a failed reload reports its exit code.
+func TestNewDaemonIsNotAChildOfTheOldOne(t *testing.T) {
 	d, config, await := startService(t)
 	d.shell(t, fmt.Sprintf("echo 'typo = 1' >%s; lockfs reload --data-dir %s; test $? = 64 && : >%[1]s", config, d.data()))
 	next, finish := beginReload(t, d, await)
@@ -106,16 +106,16 @@ func TestNextMainProcessIsNoChildOfTheDaemon(t *testing.T) {
 	await("WATCHDOG=1")
 }
 
-// TestDeathOfTheNextDaemonIsAFailure kills the new daemon during a reload. The old daemon must exit
+// TestOldDaemonFailsIfNewDaemonDies kills the new daemon during a reload. The old daemon must exit
 // with an error, so that systemd restarts the service even if it has not switched its main PID yet.
-func TestDeathOfTheNextDaemonIsAFailure(t *testing.T) {
+func TestOldDaemonFailsIfNewDaemonDies(t *testing.T) {
 	d, _, await := startService(t)
 	next, _ := beginReload(t, d, await)
 	if err := syscall.Kill(next, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	if err := d.cmd.Wait(); d.cmd.ProcessState.ExitCode() != 71 {
-		t.Errorf("the daemon that handed over ends: %v", err)
+		t.Errorf("the old daemon exited with %v, want exit code 71", err)
 	}
 }
 
@@ -140,21 +140,22 @@ func TestStopDuringReloadDrains(t *testing.T) {
 			release()
 			d.shell(t, "while grep -q "+d.mounts+" /proc/mounts; do sleep 0.02; done")
 			if err := d.cmd.Wait(); err != nil {
-				t.Errorf("the daemon that handed over ends: %v", err)
+				t.Errorf("the old daemon exited with %v after the reload, want success", err)
 			}
 		})
 	}
 }
 
-// TestServiceRefusesAMountThatNobodySees starts the daemon in a private mount namespace, as systemd
-// does with PrivateTmp. The daemon must refuse, because no other program would see its mount.
-func TestServiceRefusesAMountThatNobodySees(t *testing.T) {
+// TestServiceRefusesPrivateMountNamespace starts the daemon in a private mount namespace, as
+// systemd does with PrivateTmp. The daemon must refuse, because no other program would see its
+// mount.
+func TestServiceRefusesPrivateMountNamespace(t *testing.T) {
 	harness.NeedMounts(t)
 	bin := publicBinary(t)
 	listenAsManager(t, bin)
 	d := &daemon{dir: t.TempDir(), mounts: bin, path: bin + ":" + os.Getenv("PATH")}
 	out := d.shell(t, "unshare --mount --propagation slave lockfs mount --mkdir --bind 127.0.0.1:0 --data-dir "+d.data()+" $M; echo code $?")
 	if !strings.Contains(out, "no other program would see the mount") || !strings.HasSuffix(out, "code 66\n") {
-		t.Errorf("the daemon says:\n%s", out)
+		t.Errorf("want exit code 66 and an error that no other program would see the mount, got:\n%s", out)
 	}
 }

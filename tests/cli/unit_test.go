@@ -10,9 +10,10 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestUnit runs the ExecStartPre commands of examples/lockfs.service. They must not prevent a
-// start, whether the mount point is missing, exists, or is the dead mount of a killed daemon.
-func TestUnit(t *testing.T) {
+// TestSystemdUnitPreparesTheMountPoint runs the ExecStartPre commands of examples/lockfs.service.
+// They must not prevent a start, whether the mount point is missing, exists, or is the dead mount
+// of a killed daemon.
+func TestSystemdUnitPreparesTheMountPoint(t *testing.T) {
 	harness.NeedMounts(t)
 	unit, err := os.ReadFile("../../examples/lockfs.service")
 	if err != nil {

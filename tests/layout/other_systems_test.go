@@ -23,7 +23,7 @@ import (
 func TestClientHasTheSameAPIEverywhere(t *testing.T) {
 	want := clientAPI(t, "linux")
 	if len(want) < 50 {
-		t.Fatalf("found only %q", want)
+		t.Fatalf("found only %q in fs/client for Linux, want at least 50 declarations", want)
 	}
 	for _, system := range []string{"darwin", "windows"} {
 		got := clientAPI(t, system)

@@ -32,7 +32,7 @@ func BenchmarkFloodWithoutMemory(b *testing.B) {
 			d := startDaemon(b, "--max-user-client-memory", "1MiB")
 			idle := measureLatencies(b, d)
 			if got := take(b, d, userA, "descriptors"); got.errno != "ENOMEM" {
-				b.Fatalf("the user's descriptors end with %s", got.errno)
+				b.Fatalf("opening descriptors up to the limit failed with %s, want ENOMEM", got.errno)
 			}
 			measureFlood(b, d, flood, idle)
 		})
@@ -59,7 +59,7 @@ func startProgram(b *testing.B, d *harness.Daemon, program, kind, line string) (
 	shell := d.Shell(b)
 	script := fmt.Sprintf(`exec 9< <(exec $C %s %d %s $M); pid=$!; head -1 <&9`, program, userA, kind)
 	if got := strings.TrimSpace(shell.Start(script).WaitWithin(5 * time.Minute).Out); got != line {
-		b.Fatalf("%s %s says %q", program, kind, got)
+		b.Fatalf("%s %s printed %q instead of reporting that it is ready", program, kind, got)
 	}
 	return func() { shell.Start(`kill $pid; wait $pid; cat <&9`).WaitWithin(5 * time.Minute) }
 }

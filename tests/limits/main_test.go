@@ -49,7 +49,7 @@ func takeFrom(t testing.TB, d *harness.Daemon, uid int, thing string, first int)
 	x := taker{shell: d.Shell(t)}
 	out := x.shell.Start(fmt.Sprintf(`exec 9< <(exec $C take %d %s $M %d); taker=$!; head -1 <&9`, uid, thing, first)).WaitWithin(time.Hour).Out
 	if _, err := fmt.Sscan(out, &x.count, &x.errno); err != nil {
-		t.Fatalf("%s of user %d: %q", thing, uid, out)
+		t.Fatalf("taking %s as user %d printed %q, want a count and an errno", thing, uid, out)
 	}
 	return x
 }

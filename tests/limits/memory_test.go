@@ -12,7 +12,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-func TestUserIsRefusedAtItsLimitOfMemoryAndOthersGoOn(t *testing.T) {
+func TestUserMemoryLimitDoesNotAffectOtherUsers(t *testing.T) {
 	const limit = 1 << 20
 	d := startDaemon(t, "--max-user-client-memory", "1MiB")
 	d.Shell(t).MustRun(`touch $M/held; exec 9<>$M/held`)
@@ -33,7 +33,7 @@ func TestUserIsRefusedAtItsLimitOfMemoryAndOthersGoOn(t *testing.T) {
 		if c.thing == "writes" {
 			before := usage(d, userA, "client-memory")
 			if !d.TryTakeOver() {
-				t.Fatal(d.Log())
+				t.Fatalf("the reload failed:\n%s", d.Log())
 			}
 			if after := usage(d, userA, "client-memory"); after < before*3/4 || after > limit {
 				t.Errorf("the user is charged %d bytes before a reload, and %d after it", before, after)
@@ -60,7 +60,7 @@ func TestUserCanLockAllRangesOfAFile(t *testing.T) {
 	x := take(t, d, userA, "ranges")
 	defer x.end()
 	if x.count < 4090 || x.errno != "ENOLCK" {
-		t.Errorf("%s after %d byte ranges", x.errno, x.count)
+		t.Errorf("got %s after %d byte ranges, want ENOLCK after at least 4090", x.errno, x.count)
 	}
 }
 
@@ -74,20 +74,20 @@ func TestReloadWithFullMemoryKeepsWaitsAndRemovedFiles(t *testing.T) {
 	harness.WaitUntil(t, time.Minute, "both requests wait", func() (string, bool) { return "", usage(d, userB, "waiters") == 2 })
 	holder.MustRun(`rm $M/a $M/b`)
 	if d.TryTakeOver("--max-user-client-memory", "1MiB") || !strings.Contains(d.Log(), "of removed files that user") {
-		t.Fatalf("a reload has left no room for the removed files:\n%s", d.Log())
+		t.Fatalf("a reload whose memory limit is too low for the removed files should fail and say why:\n%s", d.Log())
 	}
 
 	ofRoot := take(t, d, 0, "descriptors")
 	if !d.TryTakeOver() {
-		t.Fatal(d.Log())
+		t.Fatalf("the reload failed:\n%s", d.Log())
 	}
 	if out := d.MustRunScript(t, `cd /; LOCKFS_MOUNT= $BIN status 2>&1 || true`); strings.Contains(out, "several") {
-		t.Errorf("status without memory: %s", out)
+		t.Errorf("with client memory exhausted, lockfs status should not complain about several mounts: %s", out)
 	}
 	ofRoot.end()
 	holder.MustRun(`exec 9<&-`)
 	if out := waiter.Wait().Out; strings.TrimSpace(out) != "200000" {
-		t.Errorf("the waiter has printed %q", out)
+		t.Errorf("the waiter printed %q, want the removed file's size, 200000", out)
 	}
 	harness.WaitUntil(t, time.Minute, "the memory is given back", func() (string, bool) {
 		left := usage(d, userB, "client-memory")
@@ -124,7 +124,7 @@ func TestFullLimitsFitIntoTheMemoryOfTheManual(t *testing.T) {
 		x := take(t, d, uid, thing)
 		t.Logf("%d %s, then %s: %d MiB at most", x.count, thing, x.errno, peakMemory(t, d)>>20)
 		if x.errno != errno {
-			t.Fatalf("want %s", errno)
+			t.Fatalf("taking %s failed with %s, want %s", thing, x.errno, errno)
 		}
 	}
 
@@ -141,15 +141,15 @@ func TestFullLimitsFitIntoTheMemoryOfTheManual(t *testing.T) {
 	}
 
 	if r := d.RunScript(t, `$BIN snapshot save --mount $M $T/all.snap`, time.Hour); r.Code != 0 {
-		t.Fatal(r.Out)
+		t.Fatalf("snapshot save exited with code %d, want 0:\n%s", r.Code, r.Out)
 	}
 	peak, most := peakMemory(t, d), ownMemory+limitsMemory/divisor
 	if t.Logf("%d MiB at most, of %d", peak>>20, most>>20); peak > most {
-		t.Fail()
+		t.Errorf("peak memory = %d MiB, want at most %d MiB", peak>>20, most>>20)
 	}
 }
 
-func TestWaitsOfAStrangerDoNotUseUpTheMemoryOfAHolder(t *testing.T) {
+func TestOtherUsersWaitsDoNotExhaustAHoldersMemory(t *testing.T) {
 	t.Parallel()
 	d := startDaemon(t, "--max-user-client-memory", "1MiB", "--max-user-locks", "200")
 	defer take(t, d, userA, "readers").end()

@@ -33,7 +33,7 @@ func TestUsersShareEachLimitAndRootKeepsAReserve(t *testing.T) {
 				got = append(got, fmt.Sprint(x.count, " ", x.errno))
 			}
 			if got := strings.Join(got, ", "); got != c.want {
-				t.Errorf("got %s, want %s", got, c.want)
+				t.Errorf("counts and errors of the two users and root = %s, want %s", got, c.want)
 			}
 
 			used := usage(d, userA, c.resource)
@@ -44,13 +44,13 @@ func TestUsersShareEachLimitAndRootKeepsAReserve(t *testing.T) {
 
 			seen := d.MustRunScript(t, fmt.Sprintf(`setpriv --reuid %d --regid %[1]d --clear-groups grep -o '^user-[0-9]*' $M/.lockfs/status`, userB))
 			if strings.TrimSpace(seen) != fmt.Sprint("user-", userB) {
-				t.Errorf("the second user sees the usage of %q", seen)
+				t.Errorf("the second user sees the usage of %q, want only their own", seen)
 			}
 		})
 	}
 }
 
-func TestOpenThatALimitRefusesMakesNoFile(t *testing.T) {
+func TestOpenRefusedByALimitCreatesNoFile(t *testing.T) {
 	t.Parallel()
 	for thing, want := range map[string]string{"descriptors": "", "locks": "new-posix new-read"} {
 		d := startDaemon(t, "--max-user-client-memory", "1MiB", "--max-user-locks", "10")
@@ -64,7 +64,7 @@ func TestOpenThatALimitRefusesMakesNoFile(t *testing.T) {
 	}
 }
 
-func TestWritableFileOfRootDoesNotLeadToTheReserve(t *testing.T) {
+func TestUserCannotUseRootsReserveThroughRootsFile(t *testing.T) {
 	t.Parallel()
 	d := startDaemon(t, "--max-nodes", "60", "--max-bytes", "300KiB")
 	got := d.MustRunScript(t, fmt.Sprintf(`cd %s; mkdir -m 777 open; install -m 666 /dev/null open/f
@@ -87,7 +87,7 @@ func TestTokenAndListingInACrowd(t *testing.T) {
 		exec 9<job@pr; $BIN check "$(cat job@sequencer)" --mount $M >/dev/null && echo valid
 		test -e .lockfs/held/job/EX@nobody:1 || $BIN ls job | wc -l`)
 	if got := strings.Join(strings.Fields(got), " "); got != "none valid 1102" {
-		t.Errorf("got %q", got)
+		t.Errorf("token, sequencer check and listing length = %q, want none valid 1102", got)
 	}
 }
 
@@ -103,11 +103,11 @@ func TestWhyNamesALockDelay(t *testing.T) {
 	})
 }
 
-func TestLimitOfEachUserStaysUntilItIsSetTo0(t *testing.T) {
+func TestPerUserLimitSurvivesReloadsUntilSetToZero(t *testing.T) {
 	d := startDaemon(t)
 	for _, c := range []struct{ args, want string }{{"--max-user-nodes 7", "7"}, {"", "7"}, {"--max-user-nodes 0", ""}} {
 		if !d.TryTakeOver(strings.Fields(c.args)...) {
-			t.Fatal(d.Log())
+			t.Fatalf("the reload failed:\n%s", d.Log())
 		}
 		harness.WaitUntil(t, time.Minute, "the limit is "+c.want, func() (string, bool) {
 			got := d.Status()["max-user-nodes"]
@@ -116,7 +116,7 @@ func TestLimitOfEachUserStaysUntilItIsSetTo0(t *testing.T) {
 	}
 }
 
-func TestReaderThatMayNotLockPaysForReplacedFiles(t *testing.T) {
+func TestReaderThatMayNotLockIsChargedForReplacedFiles(t *testing.T) {
 	t.Parallel()
 	d := startDaemon(t, "--max-bytes", "1MiB")
 	got := d.MustRunScript(t, fmt.Sprintf(`cd %s; setfattr -n user.lockfs.readerlocks -v 0 .; echo first >conf
@@ -129,11 +129,11 @@ func TestReaderThatMayNotLockPaysForReplacedFiles(t *testing.T) {
 		done
 		exec 7>&-; cat <&8`, d.PosixMount, userA))
 	if strings.TrimSpace(got) != "first" {
-		t.Errorf("the reader gets %q from its first descriptor", got)
+		t.Errorf("the reader got %q from its first descriptor, want the file's original contents", got)
 	}
 }
 
-func TestManyQuestionsToTheHistoryAreAllAnswered(t *testing.T) {
+func TestConcurrentHistoryQueriesAllSucceed(t *testing.T) {
 	t.Parallel()
 	startDaemon(t).MustRunScript(t, `for i in {1..300}; do flock $M/a$i true; done
 		seq 24 | xargs -P 24 -I{} $BIN events --since 1h $M >/dev/null`)

@@ -75,7 +75,7 @@ func (m mount) view() string {
 	return view
 }
 
-func TestEveryWayIn(t *testing.T) {
+func TestPermissionsAreEnforcedOnEveryMount(t *testing.T) {
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix", "dlmfs"}})
 	var args []string
 	for _, m := range mounts {
@@ -100,7 +100,7 @@ func TestEveryWayIn(t *testing.T) {
 	for _, m := range mounts {
 		t.Run(m.name, func(t *testing.T) {
 			if r := shell.Run("$C table " + m.name); r.Code != 0 {
-				t.Error("\n" + r.Out)
+				t.Errorf("some operations had unexpected results:\n%s", r.Out)
 			}
 		})
 	}
@@ -110,7 +110,7 @@ func TestEveryWayIn(t *testing.T) {
 	for _, command := range []string{"leave", "upgrade --now", "snapshot save $T/snapshot"} {
 		out := shell.MustExit(65, "LOCKFS_MOUNT=$T/lock-read-only $BIN "+command)
 		if !strings.Contains(out, "this mount has --read-only; use one of the daemon's mount points") {
-			t.Errorf("%s: %s", command, out)
+			t.Errorf("lockfs %s on a read-only mount should say why it is refused, got: %s", command, out)
 		}
 	}
 	shell.MustRun("$BIN upgrade --mount $M && $BIN snapshot save --mount $M $T/snapshot")

@@ -24,6 +24,6 @@ go: complaint
 	const want = "wrong\nneeds root\npanic\nsyntax error\ngo: complaint\n1 3 1\n"
 	var out strings.Builder
 	if err := summarize(strings.NewReader(in), &out); err != nil || out.String() != want {
-		t.Errorf("got %q (%v), want %q", &out, err, want)
+		t.Errorf("summary = %q (%v), want %q", &out, err, want)
 	}
 }

@@ -62,7 +62,7 @@ func TestFailedRoundHasNoFigures(t *testing.T) {
 	r := exampleResults()
 	r.fail("W1", 1, r.Services[1], errors.New("a value went back"))
 	if _, ok := r.findCell("W1", 1, "fair").median(); ok {
-		t.Error("figures of a service that failed")
+		t.Error("a cell with a failed round has a median, want none")
 	}
 }
 
@@ -77,7 +77,7 @@ func TestPlot(t *testing.T) {
 			break
 		}
 		if err != nil {
-			t.Fatalf("%v:\n%s", err, plot)
+			t.Fatalf("the plot is not valid XML: %v:\n%s", err, plot)
 		}
 		if e, ok := token.(xml.StartElement); ok && e.Name.Local == "circle" {
 			circles++
@@ -96,7 +96,7 @@ func TestFormat(t *testing.T) {
 		}
 	}
 	if got := formatDuration(1.5e6); got != "1.50 ms" {
-		t.Errorf("span is %q", got)
+		t.Errorf("formatDuration(1.5e6) = %q, want 1.50 ms", got)
 	}
 }
 
@@ -105,10 +105,10 @@ func TestTableCountsDisturbedRounds(t *testing.T) {
 	r.add(s)
 	r.addRound("W1", 1, s, measurement{StolenShare: 0.02})
 	if table := r.table(); strings.Contains(table, "took away") {
-		t.Errorf("an undisturbed run:\n%s", table)
+		t.Errorf("the table should not warn about stolen CPU time:\n%s", table)
 	}
 	r.addRound("W1", 1, s, measurement{StolenShare: 0.4})
 	if table := r.table(); !strings.Contains(table, "In 1 of 2 rounds") {
-		t.Errorf("a disturbed run:\n%s", table)
+		t.Errorf("the table should report 1 of 2 rounds as disturbed:\n%s", table)
 	}
 }

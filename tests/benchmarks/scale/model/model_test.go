@@ -33,7 +33,7 @@ func TestCostsArePredicted(t *testing.T) {
 		t.Error("two simulations of the same cluster differ")
 	}
 	if few.cpu >= many.cpu || few.maxLocks <= many.maxLocks || slow.keepAliveCPU >= many.keepAliveCPU || few.latency == 0 {
-		t.Errorf("60 hosts %+v, 1000 %+v, with a longer time to live %+v", few, many, slow)
+		t.Errorf("want the load to rise with more hosts and fall with a longer TTL; got %+v for 60 hosts, %+v for 1000, %+v with a longer TTL", few, many, slow)
 	}
 }
 
@@ -46,7 +46,7 @@ func TestRelayCostsGrowWithSessionsOnly(t *testing.T) {
 	entry, idle := c.entryCost(10_020, 0), c.keepAlive(10_020, sampledTTL)
 	for _, x := range [][2]float64{{entry.cpu, 0.0006}, {entry.bytes, 2000}, {idle.cpu, 0.01005}, {idle.bytes, 23_000}} {
 		if math.Abs(x[0]/x[1]-1) > 1e-6 {
-			t.Errorf("%v, want %v", x[0], x[1])
+			t.Errorf("predicted cost = %v, want %v", x[0], x[1])
 		}
 	}
 }
@@ -54,6 +54,6 @@ func TestRelayCostsGrowWithSessionsOnly(t *testing.T) {
 func TestReadSamples(t *testing.T) {
 	list := readSamples(strings.NewReader("15 0.01 20000 0.0004 9000 0.002 1000000 1500000e-9 300e-3 0\n30 1 2 3 4 5 6 7 8 9\n"))
 	if len(list) != 2 || list[0].latency != 0.0015 || list[1].succession != 8 {
-		t.Errorf("%+v", list)
+		t.Errorf("samples = %+v, want two, the first with latency 0.0015 and the second with succession 8", list)
 	}
 }
