@@ -127,7 +127,7 @@ func (e *elector) watchLeader() {
 		if started.After(missing) {
 			// Restart the wait for a better candidate. Otherwise two hosts that once campaigned
 			// simultaneously would keep doing so.
-			missing = started
+			missing = time.Now()
 		}
 
 		// If another voter is the better candidate, give it one leaderTimeout to win first.
