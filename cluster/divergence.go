@@ -100,11 +100,15 @@ func (r *replica) markSnapshot() {
 	}
 }
 
-// markStop saves the last applied entry as the storage.AppliedMark at shutdown, if the log is on
-// disk. Raft must already have stopped.
+// markStop updates the storage.AppliedMark at shutdown. If the log is on disk, it marks the last
+// applied entry. Raft must already have stopped.
 func (r *replica) markStop() {
 	var l raft.Log
-	if r.Err() == nil && r.data.IsLogOnDisk() && r.data.Log.GetLog(r.committed.Load(), &l) == nil {
+	switch {
+	case r.Err() != nil:
+	case !r.data.IsLogOnDisk():
+		r.markSnapshot()
+	case r.data.Log.GetLog(r.committed.Load(), &l) == nil:
 		r.saveMark(&l)
 	}
 }

@@ -103,6 +103,10 @@ func (d *simDaemon) serve(ctx context.Context, node *Node) (*Handover, error) {
 		d.sim.fail("%s would acknowledge entries of %s that a power failure can take", d.name, name)
 	}
 	d.checkVote(node)
+	if d.sim.history.hasLostEntries.Load() && !node.data.IsLogOnDisk() && node.data.IsMarkOutdated() {
+		d.sim.logf("%s starts with nothing to compare", d.name)
+		d.sim.history.hasUnmarkedHost.Store(true)
+	}
 	if err := node.Start(d); err != nil {
 		return nil, err
 	}

@@ -72,7 +72,12 @@ func (s *simulation) rollBackDisk() (suits bool) {
 	}
 	s.pause(commitLimit)
 	s.writePause.Store(0)
-	s.within(commitLimit, "the end of the split", s.haveOneHistory)
+
+	// A host that keeps its log in memory, and crashed between a snapshot and its mark, may silently
+	// continue from that snapshot. Only the periodic comparison of states reports that.
+	if !s.history.hasUnmarkedHost.Load() {
+		s.within(commitLimit, "the end of the split", s.haveOneHistory)
+	}
 	for _, h := range keepers {
 		s.checkKeepsLostFile(h, lostIndex)
 	}

@@ -26,6 +26,7 @@ func (r *replica) takeSnapshots() {
 
 		err := r.takeSnapshot()
 		if err == nil || errors.Is(err, raft.ErrRaftShutdown) {
+			r.markSnapshot()
 			continue
 		}
 

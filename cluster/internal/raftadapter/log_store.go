@@ -100,6 +100,11 @@ func isConfiguration(l *raft.Log) bool { return l.Type == raft.LogConfiguration 
 // retried until it succeeds.
 func (s *logStore) DeleteRange(first, last uint64) error {
 	if end, err := s.cache.LastIndex(); err == nil && last < end {
+		// Keep the last applied entry, even behind a long uncommitted tail, so that checkHistory
+		// has something to compare.
+		if last == s.trans.raft().AppliedIndex() {
+			last--
+		}
 		return s.cache.DeleteRange(first, last)
 	}
 	s.retry(func() error { return s.cache.DeleteRange(first, last) })
