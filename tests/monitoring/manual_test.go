@@ -33,7 +33,7 @@ func TestStatusPage(t *testing.T) {
 	d.Start()
 	page := readPage(t)
 
-	fields := factKeysInSource(t)
+	fields := statusKeysInSource(t)
 	userLine := regexp.MustCompile(`^user-\d+$`)
 	for _, file := range []struct {
 		name, part string
@@ -111,8 +111,8 @@ func metricNames(scrape string) map[string]bool {
 	return names
 }
 
-// factKeysInSource returns the keys of all fs.StatusField literals in the source files under cmd.
-func factKeysInSource(t *testing.T) map[string]bool {
+// statusKeysInSource returns the keys of all fs.StatusField literals in the source files under cmd.
+func statusKeysInSource(t *testing.T) map[string]bool {
 	t.Helper()
 	key := regexp.MustCompile(`\{Key: "([a-z-]+)"`)
 	keys := map[string]bool{}
@@ -122,7 +122,7 @@ func factKeysInSource(t *testing.T) map[string]bool {
 			return err
 		}
 		text, err := fs.ReadFile(top, path)
-		if source := string(text); strings.Contains(source, ".Fact{") {
+		if source := string(text); strings.Contains(source, ".StatusField{") {
 			for _, m := range key.FindAllStringSubmatch(source, -1) {
 				keys[m[1]] = true
 			}
