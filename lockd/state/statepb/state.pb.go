@@ -1,9 +1,9 @@
 // The commands of the replicated log.
 //
-// One log entry is a Batch. A daemon stops when it meets an unknown version, command or field
-// (state.Apply returns an error), because a state that differs from that of the other hosts would
-// be worse. Therefore a new command or field, and any change of what a command does, needs a new
-// format level; see state.NewestLevel.
+// One log entry is a Batch. A daemon stops when it encounters an unknown version, command or field
+// (state.Apply returns an error), because diverging from the other hosts would be worse. Any new
+// command or field, and any change to what a command does, therefore needs a new format level; see
+// state.NewestLevel.
 //
 // Names, attribute names and values are bytes, because POSIX names need not be UTF-8. Modes are the
 // numbers of queue.Mode (0 none, 1 NL, 2 CR, 3 CW, 4 PR, 5 PW, 6 EX), and flags those of
@@ -34,7 +34,7 @@ const (
 
 type Batch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // the format level that a program must know to read it
+	Version       uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"` // the lowest format level that can read this entry
 	Commands      []*Command             `protobuf:"bytes,2,rep,name=commands,proto3" json:"commands,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -803,7 +803,8 @@ func (*Command_RevokeKey) isCommand_Op() {}
 
 func (*Command_AdvanceClock) isCommand_Op() {}
 
-// Format sets the owner of the root. Only the first Format or OpenSession does so.
+// Format sets the owner of the root directory. Only the first Format or OpenSession has that
+// effect.
 type Format struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Uid           uint32                 `protobuf:"varint,1,opt,name=uid,proto3" json:"uid,omitempty"`
@@ -856,7 +857,7 @@ func (x *Format) GetGid() uint32 {
 	return 0
 }
 
-// Barrier has no effect. Its answer shows that all earlier entries are applied.
+// Barrier changes nothing. Its result shows that all earlier entries have been applied.
 type Barrier struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -895,19 +896,20 @@ func (*Barrier) Descriptor() ([]byte, []int) {
 
 // SetLimits changes the limits of the cluster. A limit of 0 stays unchanged.
 type SetLimits struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	NameLen       uint64                 `protobuf:"varint,1,opt,name=name_len,json=nameLen,proto3" json:"name_len,omitempty"`       // bytes
-	Depth         uint64                 `protobuf:"varint,2,opt,name=depth,proto3" json:"depth,omitempty"`                          // names in a path; the root has 0
-	ValueLen      uint64                 `protobuf:"varint,3,opt,name=value_len,json=valueLen,proto3" json:"value_len,omitempty"`    // bytes
-	Nodes         uint64                 `protobuf:"varint,4,opt,name=nodes,proto3" json:"nodes,omitempty"`                          // files and directories, unlinked files included
-	Bytes         uint64                 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`                          // of all values and attributes
-	XattrLen      uint64                 `protobuf:"varint,6,opt,name=xattr_len,json=xattrLen,proto3" json:"xattr_len,omitempty"`    // bytes of one attribute's value
-	XattrsLen     uint64                 `protobuf:"varint,7,opt,name=xattrs_len,json=xattrsLen,proto3" json:"xattrs_len,omitempty"` // bytes of all attributes of a node, names included
-	Sessions      uint64                 `protobuf:"varint,8,opt,name=sessions,proto3" json:"sessions,omitempty"`
-	Ranges        uint64                 `protobuf:"varint,9,opt,name=ranges,proto3" json:"ranges,omitempty"`                         // byte-range locks and waits of one session
-	HostLocks     uint64                 `protobuf:"varint,10,opt,name=host_locks,json=hostLocks,proto3" json:"host_locks,omitempty"` // host locks and waits of one session
-	UserNodes     uint64                 `protobuf:"varint,11,opt,name=user_nodes,json=userNodes,proto3" json:"user_nodes,omitempty"` // from level 4 on: nodes of each user but root; state.NoUserLimit removes the limit
-	UserBytes     uint64                 `protobuf:"varint,12,opt,name=user_bytes,json=userBytes,proto3" json:"user_bytes,omitempty"` // likewise
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	NameLen   uint64                 `protobuf:"varint,1,opt,name=name_len,json=nameLen,proto3" json:"name_len,omitempty"`       // bytes
+	Depth     uint64                 `protobuf:"varint,2,opt,name=depth,proto3" json:"depth,omitempty"`                          // names in a path; the root has 0
+	ValueLen  uint64                 `protobuf:"varint,3,opt,name=value_len,json=valueLen,proto3" json:"value_len,omitempty"`    // bytes
+	Nodes     uint64                 `protobuf:"varint,4,opt,name=nodes,proto3" json:"nodes,omitempty"`                          // files and directories, unlinked files included
+	Bytes     uint64                 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"`                          // of all values and attributes
+	XattrLen  uint64                 `protobuf:"varint,6,opt,name=xattr_len,json=xattrLen,proto3" json:"xattr_len,omitempty"`    // bytes of one attribute's value
+	XattrsLen uint64                 `protobuf:"varint,7,opt,name=xattrs_len,json=xattrsLen,proto3" json:"xattrs_len,omitempty"` // bytes of all attributes of a node, names included
+	Sessions  uint64                 `protobuf:"varint,8,opt,name=sessions,proto3" json:"sessions,omitempty"`
+	Ranges    uint64                 `protobuf:"varint,9,opt,name=ranges,proto3" json:"ranges,omitempty"`                         // byte-range locks and waits of one session
+	HostLocks uint64                 `protobuf:"varint,10,opt,name=host_locks,json=hostLocks,proto3" json:"host_locks,omitempty"` // host locks and waits of one session
+	// since level 4: nodes per non-root user; state.NoUserLimit removes the limit
+	UserNodes     uint64 `protobuf:"varint,11,opt,name=user_nodes,json=userNodes,proto3" json:"user_nodes,omitempty"`
+	UserBytes     uint64 `protobuf:"varint,12,opt,name=user_bytes,json=userBytes,proto3" json:"user_bytes,omitempty"` // the same, for bytes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1026,9 +1028,9 @@ func (x *SetLimits) GetUserBytes() uint64 {
 	return 0
 }
 
-// Make makes a file or directory. With lock, the session also gets EX on it and CW on its
-// ancestors, if all of these can be granted at once. From level 4 on it also makes links; then dir
-// and lock are ignored.
+// Make creates a file or directory. With lock, the session also gets EX on it and CW on its
+// ancestors, if all of these can be granted immediately. Since level 4 it can also create links, in
+// which case dir and lock are ignored.
 type Make struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Parent        uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
@@ -1039,7 +1041,7 @@ type Make struct {
 	Gid           uint32                 `protobuf:"varint,6,opt,name=gid,proto3" json:"gid,omitempty"`
 	Lock          bool                   `protobuf:"varint,7,opt,name=lock,proto3" json:"lock,omitempty"`
 	Target        []byte                 `protobuf:"bytes,8,opt,name=target,proto3" json:"target,omitempty"` // level 4; if not empty, the node is a symbolic link to it
-	Link          uint64                 `protobuf:"varint,9,opt,name=link,proto3" json:"link,omitempty"`    // level 4; if not 0, no node is made: this file of the same directory gets the name
+	Link          uint64                 `protobuf:"varint,9,opt,name=link,proto3" json:"link,omitempty"`    // level 4; if not 0, create a hard link to this file in the same directory
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1137,15 +1139,18 @@ func (x *Make) GetLink() uint64 {
 	return 0
 }
 
-// Remove removes a file or an empty directory. In the mount views lock and dlmfs, no other session
-// may hold or await a lock on it, and no process a byte range. With posix, a file that is in use
-// lives on without a name, as an unlinked file, with its locks, byte ranges and waits. It ends when
-// all its keepers have sent Forget. The keepers are the session, unless drop says that no process
-// of this host has the file open, and at level 2 every session that holds or awaits a lock or a
-// byte range there. At level 1 none of these may be another session. At level 2 the host locks of
-// other sessions must permit it, see SetRemovable. Where View.KeepsName returns true, a posix
-// Remove or Rename is answered Stale. A file that has other names only loses this one, under the
-// same conditions.
+// Remove removes a file or an empty directory. In the lock and dlmfs mount views, no other session
+// may hold or be waiting for a lock on it, and it must have no byte ranges.
+//
+// With posix, a file that is in use survives as an unlinked file, with its locks, byte ranges and
+// waits, until every session that retains it has sent Forget. The removing session retains it
+// unless drop says that no process on its host has the file open. Since level 2, so does every
+// session that holds or is waiting for a lock or byte range on it, and the other sessions' host
+// locks must allow the removal; see SetRemovable. At level 1, no other session may be using the
+// file.
+//
+// A posix Remove or Rename fails with Stale where View.LocksProtectName is true. A file with
+// several hard links loses only this name, under the same conditions.
 type Remove struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Parent        uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
@@ -1230,22 +1235,25 @@ func (x *Remove) GetIno() uint64 {
 	return 0
 }
 
-// Rename moves a name. It replaces an existing one, unless noreplace is set. The conditions of
-// Remove apply to the source with everything below it, and to the replaced node. With posix, a move
-// within one directory does not depend on the locks of the source, and a replaced file becomes an
-// unlinked file unless drop is set. A file with several names stays in its directory.
+// Rename moves a name, replacing an existing one unless noreplace is set. The conditions of Remove
+// apply to the source and everything below it, and to the replaced node. With posix, a replaced
+// file becomes an unlinked file unless drop is set, and a move within one directory ignores the
+// locks on the source, except as described at View.RefusesRenameOfLockedNames. A file with several
+// hard links cannot leave its directory.
 type Rename struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Parent         uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
-	Name           []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	NewParent      uint64                 `protobuf:"varint,3,opt,name=new_parent,json=newParent,proto3" json:"new_parent,omitempty"`
-	NewName        []byte                 `protobuf:"bytes,4,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"`
-	Noreplace      bool                   `protobuf:"varint,5,opt,name=noreplace,proto3" json:"noreplace,omitempty"`
-	Posix          bool                   `protobuf:"varint,6,opt,name=posix,proto3" json:"posix,omitempty"`
-	Drop           bool                   `protobuf:"varint,7,opt,name=drop,proto3" json:"drop,omitempty"`                                              // posix only, for the replaced file
-	Ino            uint64                 `protobuf:"varint,8,opt,name=ino,proto3" json:"ino,omitempty"`                                                // if not 0, the name must still belong to this inode
-	Target         uint64                 `protobuf:"varint,9,opt,name=target,proto3" json:"target,omitempty"`                                          // level 2; if not 0, the new name must still belong to this inode
-	LocksNewParent bool                   `protobuf:"varint,10,opt,name=locks_new_parent,json=locksNewParent,proto3" json:"locks_new_parent,omitempty"` // level 4; the host has locked new_parent in CW for this command, as the move of a fence needs
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Parent    uint64                 `protobuf:"varint,1,opt,name=parent,proto3" json:"parent,omitempty"`
+	Name      []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	NewParent uint64                 `protobuf:"varint,3,opt,name=new_parent,json=newParent,proto3" json:"new_parent,omitempty"`
+	NewName   []byte                 `protobuf:"bytes,4,opt,name=new_name,json=newName,proto3" json:"new_name,omitempty"`
+	Noreplace bool                   `protobuf:"varint,5,opt,name=noreplace,proto3" json:"noreplace,omitempty"`
+	Posix     bool                   `protobuf:"varint,6,opt,name=posix,proto3" json:"posix,omitempty"`
+	Drop      bool                   `protobuf:"varint,7,opt,name=drop,proto3" json:"drop,omitempty"`     // posix only, for the replaced file
+	Ino       uint64                 `protobuf:"varint,8,opt,name=ino,proto3" json:"ino,omitempty"`       // if not 0, the name must still belong to this inode
+	Target    uint64                 `protobuf:"varint,9,opt,name=target,proto3" json:"target,omitempty"` // level 2; if not 0, the new name must still belong to this inode
+	// level 4; the host has locked new_parent in CW for this command, which is required to move a
+	// fence
+	LocksNewParent bool `protobuf:"varint,10,opt,name=locks_new_parent,json=locksNewParent,proto3" json:"locks_new_parent,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1444,13 +1452,15 @@ func (x *SetAttr) GetByWriter() bool {
 }
 
 type SetXattr struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
-	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
-	Create        bool                   `protobuf:"varint,4,opt,name=create,proto3" json:"create,omitempty"`                        // the attribute must not exist (otherwise Exists)
-	Replace       bool                   `protobuf:"varint,5,opt,name=replace,proto3" json:"replace,omitempty"`                      // the attribute must exist (otherwise NoAttr)
-	HoldsLock     bool                   `protobuf:"varint,6,opt,name=holds_lock,json=holdsLock,proto3" json:"holds_lock,omitempty"` // level 4; the host has locked the node in EX for this command, as the change of a fence needs (otherwise Busy)
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Ino     uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
+	Name    []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Value   []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	Create  bool                   `protobuf:"varint,4,opt,name=create,proto3" json:"create,omitempty"`   // the attribute must not exist (otherwise Exists)
+	Replace bool                   `protobuf:"varint,5,opt,name=replace,proto3" json:"replace,omitempty"` // the attribute must exist (otherwise NoAttr)
+	// level 4; the host has locked the node in EX for this command, which is required to change a
+	// fence (otherwise Busy)
+	HoldsLock     bool `protobuf:"varint,6,opt,name=holds_lock,json=holdsLock,proto3" json:"holds_lock,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1587,8 +1597,9 @@ func (x *RemoveXattr) GetHoldsLock() bool {
 	return false
 }
 
-// Forget says that no process of this host has an unlinked file open. The session is then no keeper
-// of it and has no locks and waits there. The unlinked file ends with its last keeper.
+// Forget says that no process on this host has an unlinked file open any more. The session stops
+// retaining the file, and loses its locks and waits on it. The file is deleted once no session
+// retains it.
 type Forget struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
@@ -1633,10 +1644,10 @@ func (x *Forget) GetIno() uint64 {
 	return 0
 }
 
-// Keep makes the session a keeper of an unlinked file, because a process of its host has the file
-// open and wants to lock or change it. If the file has ended, Keep makes it again with the same
-// inode number. The answer is then Stale if the file was made again and ended once more after the
-// host made its copy.
+// Keep makes the session retain an unlinked file, because a process on its host has the file open
+// and wants to lock or modify it. If the file has been deleted, Keep recreates it from the host's
+// copy, with the same inode number. The result is Stale if the file may have been recreated and
+// deleted again since that copy was made.
 type Keep struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
@@ -1689,10 +1700,10 @@ func (x *Keep) GetEnded() *EndedFile {
 	return nil
 }
 
-// EndedFile is a copy of a file as it was when it ended.
+// EndedFile is a copy of a file as it was when it was deleted.
 type EndedFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of the entry in which it ended
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // log index of the deletion
 	Perm          uint32                 `protobuf:"varint,2,opt,name=perm,proto3" json:"perm,omitempty"`
 	Uid           uint32                 `protobuf:"varint,3,opt,name=uid,proto3" json:"uid,omitempty"`
 	Gid           uint32                 `protobuf:"varint,4,opt,name=gid,proto3" json:"gid,omitempty"`
@@ -1866,11 +1877,11 @@ func (x *SavedXattr) GetValue() []byte {
 	return nil
 }
 
-// Acquire raises host locks, beginning at the root. It stops at the first step that must wait or is
-// refused; the host must request the steps after it again. A step for a mode that the session
-// already holds is a grant too, with a new sequence number. A repeated request keeps its place in
-// the queue. A step for NL with the flag expedite does not change a lock or wait of the session; if
-// the session holds nothing, it gets NL in addition to its wait.
+// Acquire raises host locks, starting at the root. It stops at the first step that must wait or is
+// refused; the host must request the remaining steps again. A step for a mode that the session
+// already holds counts as a grant too, with a new sequence number. A repeated request keeps its
+// position in the queue. A step for NL with the expedite flag leaves the session's lock and wait
+// unchanged, except that a waiting session that holds nothing is granted NL.
 type Acquire struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Steps         []*Step                `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
@@ -2007,8 +2018,8 @@ func (x *Step) GetConvert() bool {
 	return false
 }
 
-// Release lowers the session's host lock to keep (0: none). A wait continues. Here and in a Step,
-// keep must cover the session's persistent locks.
+// Release lowers the session's host lock to keep (0: none). A waiting request keeps waiting. Here
+// and in a Step, keep must cover the session's persistent locks.
 type Release struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
@@ -2061,7 +2072,7 @@ func (x *Release) GetKeep() uint32 {
 	return 0
 }
 
-// Cancel ends the session's wait for a lock. A granted lock stays.
+// Cancel withdraws the session's waiting request for a lock. A granted lock is unaffected.
 type Cancel struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
@@ -2106,8 +2117,8 @@ func (x *Cancel) GetIno() uint64 {
 	return 0
 }
 
-// InUse answers the recall for a try: a process of this host uses the lock. The waiting try is
-// refused.
+// InUse replies to a try-lock's recall: a process on this host is using the lock. The waiting
+// try-lock is refused.
 type InUse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
@@ -2160,8 +2171,9 @@ func (x *InUse) GetWaiter() uint64 {
 	return 0
 }
 
-// AskInUse recalls the locks that block the session's waiting request, as for a try. It is answered
-// Busy if a try would be refused at once. The request keeps its place, also after an InUse.
+// AskInUse recalls the locks that block the session's waiting request, as if it were a try-lock.
+// The result is Busy if a try-lock would be refused immediately. The request keeps its position in
+// the queue, even after an InUse.
 type AskInUse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
@@ -2206,10 +2218,10 @@ func (x *AskInUse) GetIno() uint64 {
 	return 0
 }
 
-// SetRemovable says whether the session's host lock of a file permits a posix Remove or Rename,
-// after which the file lives on as an unlinked file. It does if all locks that processes of this
-// host hold on the file outlive its name. The host sends it with removable as an answer to a
-// recall. It then grants nothing to a process before it has taken that back.
+// SetRemovable says whether the session's host lock on a file allows a posix Remove or Rename,
+// after which the file survives as an unlinked file. It does if none of the locks held by this
+// host's processes protects the file's name. The host sets removable in reply to a recall, and must
+// clear it again before it grants another lock on the file to a process.
 type SetRemovable struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
@@ -2462,13 +2474,13 @@ func (x *Write) GetBytes() []byte {
 	return nil
 }
 
-// Update stores the values of several files of a directory, all or none. It makes the files that
-// are missing. The session must hold EX on the directory.
+// Update atomically stores the values of several files in one directory, creating any that are
+// missing. The session must hold EX on the directory.
 type Update struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Dir           uint64                 `protobuf:"varint,1,opt,name=dir,proto3" json:"dir,omitempty"`
 	Files         []*FileUpdate          `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"` // no name twice
-	Perm          uint32                 `protobuf:"varint,3,opt,name=perm,proto3" json:"perm,omitempty"`  // of new files, like uid and gid
+	Perm          uint32                 `protobuf:"varint,3,opt,name=perm,proto3" json:"perm,omitempty"`  // for new files, like uid and gid
 	Uid           uint32                 `protobuf:"varint,4,opt,name=uid,proto3" json:"uid,omitempty"`
 	Gid           uint32                 `protobuf:"varint,5,opt,name=gid,proto3" json:"gid,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2543,8 +2555,8 @@ func (x *Update) GetGid() uint32 {
 type FileUpdate struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Ino           uint64                 `protobuf:"varint,2,opt,name=ino,proto3" json:"ino,omitempty"`                     // the name must still belong to this inode; 0: to none (otherwise Stale)
-	Generation    *uint64                `protobuf:"varint,3,opt,name=generation,proto3,oneof" json:"generation,omitempty"` // that the value must have (otherwise Stale); a missing file has 0
+	Ino           uint64                 `protobuf:"varint,2,opt,name=ino,proto3" json:"ino,omitempty"`                     // the name must still refer to this inode, or not exist if 0 (otherwise Stale)
+	Generation    *uint64                `protobuf:"varint,3,opt,name=generation,proto3,oneof" json:"generation,omitempty"` // required generation (otherwise Stale); 0 for a missing file
 	Value         []byte                 `protobuf:"bytes,4,opt,name=value,proto3,oneof" json:"value,omitempty"`            // absent: the file stays as it is
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2656,19 +2668,20 @@ func (x *Invalidate) GetIno() uint64 {
 
 // RangeLock acquires a byte-range lock, as in fcntl(2). Its owner is the pair (session, owner).
 type RangeLock struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
-	Owner         uint64                 `protobuf:"varint,2,opt,name=owner,proto3" json:"owner,omitempty"`
-	Write         bool                   `protobuf:"varint,3,opt,name=write,proto3" json:"write,omitempty"`
-	Start         uint64                 `protobuf:"varint,4,opt,name=start,proto3" json:"start,omitempty"`
-	End           uint64                 `protobuf:"varint,5,opt,name=end,proto3" json:"end,omitempty"` // inclusive; 1<<63-1 is the end of the file, even if the file grows
-	Pid           uint32                 `protobuf:"varint,6,opt,name=pid,proto3" json:"pid,omitempty"`
-	Id            uint64                 `protobuf:"varint,7,opt,name=id,proto3" json:"id,omitempty"` // identifies the wait: unique in the session, not 0; required with wait
-	Wait          bool                   `protobuf:"varint,8,opt,name=wait,proto3" json:"wait,omitempty"`
-	Ofd           bool                   `protobuf:"varint,9,opt,name=ofd,proto3" json:"ofd,omitempty"`  // the owner is an open file description, so there is no search for deadlocks
-	Uid           uint32                 `protobuf:"varint,10,opt,name=uid,proto3" json:"uid,omitempty"` // of the process, for listings; comm too
-	Comm          []byte                 `protobuf:"bytes,11,opt,name=comm,proto3" json:"comm,omitempty"`
-	UserLimit     uint64                 `protobuf:"varint,12,opt,name=user_limit,json=userLimit,proto3" json:"user_limit,omitempty"` // from level 4 on: byte ranges that a user but root may have in the cluster; 0: no limit
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Ino   uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
+	Owner uint64                 `protobuf:"varint,2,opt,name=owner,proto3" json:"owner,omitempty"`
+	Write bool                   `protobuf:"varint,3,opt,name=write,proto3" json:"write,omitempty"`
+	Start uint64                 `protobuf:"varint,4,opt,name=start,proto3" json:"start,omitempty"`
+	End   uint64                 `protobuf:"varint,5,opt,name=end,proto3" json:"end,omitempty"` // inclusive; 1<<63-1 is the end of the file, even if the file grows
+	Pid   uint32                 `protobuf:"varint,6,opt,name=pid,proto3" json:"pid,omitempty"`
+	Id    uint64                 `protobuf:"varint,7,opt,name=id,proto3" json:"id,omitempty"` // identifies the wait: unique in the session, not 0; required with wait
+	Wait  bool                   `protobuf:"varint,8,opt,name=wait,proto3" json:"wait,omitempty"`
+	Ofd   bool                   `protobuf:"varint,9,opt,name=ofd,proto3" json:"ofd,omitempty"`  // the owner is an open file description, so deadlock detection is skipped
+	Uid   uint32                 `protobuf:"varint,10,opt,name=uid,proto3" json:"uid,omitempty"` // of the process, for listings; comm too
+	Comm  []byte                 `protobuf:"bytes,11,opt,name=comm,proto3" json:"comm,omitempty"`
+	// since level 4: byte ranges per non-root user in the cluster; 0: no limit
+	UserLimit     uint64 `protobuf:"varint,12,opt,name=user_limit,json=userLimit,proto3" json:"user_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2787,8 +2800,8 @@ func (x *RangeLock) GetUserLimit() uint64 {
 	return 0
 }
 
-// RangeUnlock unlocks a range, or with all every lock of the owner on the file. The owner's waits
-// continue.
+// RangeUnlock unlocks a range or, if all is set, every lock that the owner holds on the file. The
+// owner's waiting requests keep waiting.
 type RangeUnlock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Ino           uint64                 `protobuf:"varint,1,opt,name=ino,proto3" json:"ino,omitempty"`
@@ -2873,7 +2886,7 @@ func (x *RangeUnlock) GetUserLimit() uint64 {
 	return 0
 }
 
-// RangeCancel ends a wait of the session.
+// RangeCancel withdraws one of the session's waiting byte-range requests.
 type RangeCancel struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2926,7 +2939,7 @@ func (x *RangeCancel) GetIno() uint64 {
 	return 0
 }
 
-// RaiseLevel raises the format level of the cluster. The leader sends it once every host reads that
+// RaiseLevel raises the cluster's format level. The leader sends it once every host supports that
 // level.
 type RaiseLevel struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
