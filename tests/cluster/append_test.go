@@ -17,9 +17,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestHolderSeesTheWholeFile lets three hosts append to a file, each under its lock, while other
-// processes read the file, change its attributes, rename files beside it and watch the directory.
-// By every system call each holder finds what the last one has written, and no record is lost.
+// TestHolderSeesTheWholeFile has three hosts append to a file under its lock, while other processes
+// read the file, change its attributes, rename its neighbors and watch the directory. Whichever
+// system call a holder reads with, it must see all earlier appends, and no record is lost.
 func TestHolderSeesTheWholeFile(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}})
@@ -28,6 +28,7 @@ func TestHolderSeesTheWholeFile(t *testing.T) {
 			dir := "whole-" + view
 			makeDirOnAllHosts(t, c, dir)
 			c.Hosts[0].Shell(t).MustRun(fmt.Sprintf(`: > $M/%s/log`, dir))
+
 			var appending, disturbing []*clientproc.Process
 			for i, d := range c.Hosts {
 				at := d.LockMount
@@ -39,6 +40,7 @@ func TestHolderSeesTheWholeFile(t *testing.T) {
 				appending = append(appending, clientproc.Start(t, "append", view, at, harness.HostName(i), fmt.Sprint(harness.Rounds(20))))
 				disturbing = append(disturbing, clientproc.StartCommand(t, exec.Command("bash", "-c", disturbFile, at, harness.HostName(i))))
 			}
+
 			for _, p := range appending {
 				p.MustEnd("done")
 			}
@@ -46,6 +48,7 @@ func TestHolderSeesTheWholeFile(t *testing.T) {
 				p.Stop()
 				p.MustEnd("stopped")
 			}
+
 			for _, d := range c.Hosts {
 				got := d.RunScript(t, fmt.Sprintf(`flock -s $M/%s/log cat $M/%[1]s/log`, dir), limit).Out
 				if _, err := countRecords([]byte(got)); err != nil || strings.Count(got, "\n") != 3*harness.Rounds(20) {
@@ -56,8 +59,8 @@ func TestHolderSeesTheWholeFile(t *testing.T) {
 	}
 }
 
-// disturbFile does to the file $0/log and the files beside it everything that is allowed while the
-// file is locked, until its input ends.
+// disturbFile is a shell script that keeps accessing $0/log and its neighbors in ways that need no
+// lock (ls, stat, chmod, touch, mv, rm), until its standard input is closed.
 const disturbFile = `cd "$0" && mkdir "n$1" || exit
 until read -t 0.01 || [ $? -le 128 ]; do
 	ls -l . >/dev/null; stat log >/dev/null; chmod 64$((RANDOM % 2 * 4)) log; touch -a log
@@ -67,8 +70,8 @@ done; echo stopped`
 // formatRecord returns the n-th record of a log.
 func formatRecord(n int, host string) []byte { return fmt.Appendf(nil, "%d %s\n", n, host) }
 
-// countRecords returns the number of records in a log. It fails if a record does not have its own
-// number.
+// countRecords returns the number of records in a log. It fails if a record is malformed or out of
+// sequence.
 func countRecords(log []byte) (n int, err error) {
 	for line := range bytes.Lines(log) {
 		n++
@@ -79,8 +82,8 @@ func countRecords(log []byte) (n int, err error) {
 	return n, nil
 }
 
-// appendProgram VIEW DIR HOST N appends N records to DIR/log, each under the lock. Before each it
-// checks that every system call reads the same.
+// appendProgram VIEW DIR HOST N appends N records to DIR/log, each under the lock. Before each
+// append, it checks that all ways of reading the file return the same contents.
 func appendProgram(args []string) int {
 	view, path, host, left := args[0], filepath.Join(args[1], "log"), args[2], int(parseNumber(args[3]))
 	copies, err := openCopyTargets(args[1], host)
@@ -88,7 +91,9 @@ func appendProgram(args []string) int {
 		clientproc.Print("%v", err)
 		return 1
 	}
-	// in the view posix one descriptor for all records: the kernel may remember an old size for it
+
+	// In the posix view, reuse one descriptor for all records, so that a stale file size cached by
+	// the kernel would show up.
 	kept := -1
 	if view == "posix" {
 		if kept, err = clientproc.Open(path, unix.O_RDWR); err != nil {
@@ -96,13 +101,15 @@ func appendProgram(args []string) int {
 			return 1
 		}
 	}
+
 	return clientproc.Run(func() (err error) {
 		if left--; left < 0 {
 			return io.EOF
 		}
 		fd := kept
 		if fd < 0 {
-			// both take the lock; the kernel remembers a size for each
+			// Alternate between two names that both take the lock. The kernel caches a size for
+			// each.
 			names := []string{path, path + "@ex"}
 			if fd, err = clientproc.Open(names[left%2], unix.O_RDWR); err != nil {
 				return err
@@ -114,6 +121,7 @@ func appendProgram(args []string) int {
 			}
 			defer func() { err = errors.Join(err, unix.Flock(fd, unix.LOCK_UN)) }()
 		}
+
 		log, err := copies.readWithAllCalls(fd, view == "posix")
 		if err != nil {
 			return err
@@ -126,8 +134,8 @@ func appendProgram(args []string) int {
 	})
 }
 
-// copyTargets are the files to which a client copies: one on the local disk, and one in the mount,
-// since copy_file_range(2) needs both files in the same file system.
+// copyTargets holds the descriptors of two scratch files that a client copies to: one on the local
+// disk, and one in the mount, because copy_file_range(2) needs both files in the same file system.
 type copyTargets struct{ local, mounted int }
 
 func openCopyTargets(dir, host string) (c copyTargets, err error) {
@@ -146,8 +154,9 @@ func openCopyTargets(dir, host string) (c copyTargets, err error) {
 	return c, err
 }
 
-// readWithAllCalls reads a file with every system call that can, and returns the contents. It fails
-// if they differ.
+// readWithAllCalls reads a file with pread, sendfile, copy_file_range, splice and, if mapped is
+// set, mmap. It returns the contents, or an error if the calls disagree on the contents or the
+// size.
 func (c copyTargets) readWithAllCalls(fd int, mapped bool) ([]byte, error) {
 	buffer := make([]byte, 1<<18)
 	n, err := unix.Pread(fd, buffer, 0)
@@ -155,8 +164,9 @@ func (c copyTargets) readWithAllCalls(fd int, mapped bool) ([]byte, error) {
 		return nil, fmt.Errorf("pread: %w", err)
 	}
 	want := buffer[:n]
-	// First the calls that use the size that the kernel remembers. The others make the kernel ask
-	// for it.
+
+	// Start with the calls that rely on the kernel's cached file size. The later calls make the
+	// kernel refresh the size, which would hide a stale one.
 	calls := []struct {
 		name string
 		to   int
@@ -180,6 +190,7 @@ func (c copyTargets) readWithAllCalls(fd int, mapped bool) ([]byte, error) {
 			return nil, fmt.Errorf("%s reads %d bytes of %d, error %v: %q", call.name, m, n, err, got[:min(m, 40)])
 		}
 	}
+
 	if mapped && n > 0 {
 		got, err := unix.Mmap(fd, 0, n, unix.PROT_READ, unix.MAP_SHARED)
 		if err != nil {
@@ -192,6 +203,7 @@ func (c copyTargets) readWithAllCalls(fd int, mapped bool) ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	if end, err := unix.Seek(fd, 0, unix.SEEK_END); err != nil || end != int64(n) {
 		return nil, fmt.Errorf("lseek to the end leads to %d of %d, error %v", end, n, err)
 	}
@@ -254,6 +266,7 @@ func (c copyTargets) appendRecord(fd, way int, log, record []byte) (err error) {
 			_, err = unix.CopyFileRange(c.mounted, new(int64), fd, nil, len(record), 0)
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("append in way %d: %w", way%3, err)
 	}

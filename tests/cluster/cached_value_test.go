@@ -14,9 +14,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestCachedValueIsNotOld lets a program cache a value for as long as the ctime of the file stays
-// the same, while both hosts commit new values. Once a process of this host has read a newer value,
-// the cached one must not pass for the present one.
+// TestCachedValueIsNotStale has a program cache a value for as long as the file's ctime is
+// unchanged, while both hosts commit new values. Once a read on a host has returned a newer value,
+// the ctime on that host must show that the cached value is stale.
 func TestCachedValueIsNotOld(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2})
@@ -25,15 +25,18 @@ func TestCachedValueIsNotOld(t *testing.T) {
 		r := c.Hosts[1].RunScript(t, `cat $M/number`, 0)
 		return r.Out, r.Out == "0\n"
 	})
+
 	var readers []*clientproc.Process
 	for _, d := range c.Hosts {
 		readers = append(readers, clientproc.Start(t, "read-cached", d.LockMount))
 	}
 	clientproc.WaitForMoreLines(t, 1, readers...)
+
 	steps := harness.Rounds(60)
 	for _, d := range c.Hosts {
 		clientproc.Start(t, "increment", d.LockMount, fmt.Sprint(steps)).MustEnd("done")
 	}
+
 	for _, r := range readers {
 		harness.WaitUntil(t, limit, "the cached number is the last one", func() (string, bool) {
 			last := r.LastLine()
@@ -44,7 +47,7 @@ func TestCachedValueIsNotOld(t *testing.T) {
 	}
 }
 
-// cachedValue is a number that is the value of a file, with a cached copy.
+// cachedValue caches the number stored in a file, and uses the file's ctime to detect changes.
 type cachedValue struct {
 	fd    int
 	ctime unix.Timespec
@@ -52,9 +55,8 @@ type cachedValue struct {
 	reads int // how often the file was read
 }
 
-// current returns the cached number while the ctime of the file is the same, else it reads the
-// file. It takes the ctime before it reads, so that the cached number is at least as new as this
-// ctime.
+// current returns the cached number, after rereading the file if its ctime has changed. It gets the
+// ctime before it reads, so the cached number is at least as new as the cached ctime.
 func (k *cachedValue) current() (int, error) {
 	var st unix.Stat_t
 	if err := unix.Fstat(k.fd, &st); err != nil {
@@ -71,7 +73,6 @@ func (k *cachedValue) current() (int, error) {
 	return k.value, err
 }
 
-// readNumberAt reads the number in a file.
 func readNumberAt(fd int) (int, error) {
 	b := make([]byte, 100)
 	n, err := unix.Pread(fd, b, 0)
@@ -81,14 +82,15 @@ func readNumberAt(fd int) (int, error) {
 	return strconv.Atoi(strings.TrimSpace(string(b[:n])))
 }
 
-// cachedValueProgram DIR compares the cached value of DIR/number with the file, and ends if the
-// cached one is older. It prints the value after every thousand comparisons.
+// cachedValueProgram DIR repeatedly compares a cached copy of DIR/number with the file, and fails
+// if the cache returns a stale number. It prints the number after every thousand comparisons.
 func cachedValueProgram(args []string) int {
 	fd, err := clientproc.Open(filepath.Join(args[0], "number"), unix.O_RDONLY)
 	if err != nil {
 		clientproc.Print("%v", err)
 		return 1
 	}
+
 	k, n := &cachedValue{fd: fd}, 0
 	return clientproc.Run(func() error {
 		newest, err := readNumberAt(fd)
@@ -99,6 +101,7 @@ func cachedValueProgram(args []string) int {
 		if err != nil {
 			return err
 		}
+
 		if value < newest {
 			return fmt.Errorf("the cached number is %d after %d was read", value, newest)
 		}

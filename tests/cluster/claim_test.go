@@ -14,8 +14,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestOnlyOneHostClaimsAJob lets three hosts make the same rename at nearly the same time, as
-// workers do. One must succeed, and be able to go on with the new name. Host c has --linearizable.
+// TestOnlyOneHostClaimsAJob has three hosts race to rename the same file, as workers do to claim a
+// job. Exactly one must succeed, and it must be able to use the new name. Host c runs with
+// --linearizable.
 func TestOnlyOneHostClaimsAJob(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
@@ -30,14 +31,16 @@ func TestOnlyOneHostClaimsAJob(t *testing.T) {
 	}
 }
 
-// claimProgram has the arguments: file or directory, the beginnings of the old and the new paths,
-// the number of jobs, and the mounts.
+// claimProgram KIND FROM TO N MOUNT… creates numbered jobs and races to rename each one through all
+// the mounts. KIND is "file" or "directory", FROM and TO are the prefixes of the old and new paths,
+// and the jobs are numbered from N-1 down to 1.
 func claimProgram(args []string) int {
 	n, mounts := parseNumber(args[3]), args[4:]
 	return clientproc.Run(func() (err error) {
 		if n--; n == 0 {
 			return io.EOF
 		}
+
 		from, to := fmt.Sprint("/", args[1], n), fmt.Sprint("/", args[2], n)
 		began := time.Now()
 		if args[0] == "file" {
@@ -49,6 +52,7 @@ func claimProgram(args []string) int {
 		for _, m := range mounts {
 			err = errors.Join(err, syncDirectory(m), unix.Access(m+from, unix.F_OK))
 		}
+
 		results := make(chan error)
 		for _, m := range mounts {
 			go func() {
@@ -60,6 +64,7 @@ func claimProgram(args []string) int {
 				results <- err
 			}()
 		}
+
 		winners := 0
 		for range mounts {
 			if result := <-results; result == nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// countProgram DIR NAME increments the number in the file NAME again and again, each time under an
-// EX lock. It prints "> N" before it commits N, and "< N TOKEN" after.
+// countProgram DIR NAME repeatedly increments the number in the file NAME, each time under an EX
+// lock. It prints "> N" before it commits N, and "< N TOKEN" afterwards.
 func countProgram(args []string) int {
 	path := filepath.Join(args[0], args[1])
 	return clientproc.Run(func() error {
@@ -42,6 +42,7 @@ func increment(fd int) (token uint64, n int, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
+
 	text := make([]byte, 100)
 	length, err := unix.Pread(fd, text, 0)
 	if err != nil {
@@ -54,15 +55,15 @@ func increment(fd int) (token uint64, n int, err error) {
 	return t.Token, n, err
 }
 
-// counterHistory is what the clients that ran countProgram have printed, by the name of their
-// counter.
+// counterHistory collects the output of countProgram clients. Its maps are keyed by counter name.
 type counterHistory struct {
-	acknowledged map[string]map[int]uint64 // the token of each step
-	// the number of steps that were begun but not acknowledged
+	acknowledged map[string]map[int]uint64 // the fencing token of each committed number
+	// unacknowledged counts the increments that were started but never acknowledged.
 	unacknowledged map[string]int
 }
 
-// record adds the lines that a client has printed. It returns the reason for the client's end.
+// record adds a client's output to the history. It returns the last line, which says why the client
+// exited.
 func (h *counterHistory) record(t *testing.T, counter string, lines []string) string {
 	t.Helper()
 	if h.acknowledged == nil {
@@ -71,6 +72,7 @@ func (h *counterHistory) record(t *testing.T, counter string, lines []string) st
 	if h.acknowledged[counter] == nil {
 		h.acknowledged[counter] = map[int]uint64{}
 	}
+
 	for _, line := range lines {
 		f := strings.Fields(line)
 		switch f[0] {
@@ -88,8 +90,8 @@ func (h *counterHistory) record(t *testing.T, counter string, lines []string) st
 	return clientproc.LastLine(lines)
 }
 
-// check compares the history with the counters as a host shows them: no acknowledged step is lost,
-// and tokens have grown.
+// check compares the history with the counters as read on host d. No acknowledged increment may be
+// lost, and the fencing tokens must increase with the count.
 func (h *counterHistory) check(t *testing.T, d *harness.Daemon) {
 	t.Helper()
 	for counter, tokens := range h.acknowledged {
@@ -102,6 +104,7 @@ func (h *counterHistory) check(t *testing.T, d *harness.Daemon) {
 		if missing := value - len(tokens); missing < 0 || missing > h.unacknowledged[counter] {
 			t.Errorf("%s: the value is %d; %d steps were acknowledged, and %d more begun", counter, value, len(tokens), h.unacknowledged[counter])
 		}
+
 		steps := make([]int, 0, len(tokens))
 		for n := range tokens {
 			steps = append(steps, n)

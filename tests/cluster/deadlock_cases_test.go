@@ -7,64 +7,65 @@ import (
 )
 
 // participant is a shell that takes a lock and then requests one that another participant holds.
-// All its commands run in the same shell. They use three directories: $K in the view lock, $Q the
-// same one in the view posix, and $W outside the mounts.
+// All its commands run in the same shell. They use three directories: $K in the lock view, $Q for
+// the same directory in the posix view, and $W outside the mounts.
 type participant struct {
 	host    int
 	setup   string // takes the first lock
 	request string // waits for another one; exits with 0, or with 65 for EDEADLK
-	release string // releases the locks; empty: they are released at the end of the request
+	release string // releases the locks; if empty, they are released when the request finishes
 
 	shell   *harness.Shell
 	pending *harness.Pending // the request
 }
 
-// Commands of participants.
+// Shell commands that participants run.
 const (
 	lockAThenB, lockBThenA = "exec 8<$K/a 9<$K/b; flock 8", "exec 8<$K/b 9<$K/a; flock 8"
 	closeAll               = "exec 8<&- 9<&-"
 
-	// waitNoticeThenClose waits until the lock of descriptor 8 has a notice of the deadlock, and
-	// releases it.
+	// waitNoticeThenClose waits for a deadlock notice on descriptor 8, then closes descriptors 8
+	// and 9.
 	waitNoticeThenClose = `until $BIN notices 8 | grep -q "^deadlock .*wanted="; do sleep 0.05; done; ` + closeAll
 
 	// nestedFlock takes one lock. Once both participants hold theirs, a child process of the holder
 	// requests the other lock.
 	nestedFlock = `flock $K/%[1]s sh -c "touch $W/%[1]s; until [ -e $W/%[2]s ]; do sleep 0.02; done; exec flock $K/%[2]s true"`
 
-	// nestedLockfsRun does the same with `lockfs run`, which has idle threads but declares that
-	// only one of them uses locks.
+	// nestedLockfsRun is like nestedFlock but uses `lockfs run`, which has idle threads but
+	// declares that only one thread releases its locks.
 	nestedLockfsRun = `$BIN run -q $K/%[1]s sh -c "touch $W/%[1]s; until [ -e $W/%[2]s ]; do sleep 0.02; done; exec $BIN run -q $K/%[2]s true"`
 
-	// closedBeforeCommand does the same, but the child process does not inherit the lock: its
-	// parent holds it and waits for the child.
+	// closedBeforeCommand is like nestedFlock, but the child process does not inherit the lock. Its
+	// parent holds the lock and waits for the child.
 	closedBeforeCommand = `%[3]s -o $K/%[1]s sh -c "touch $W/%[1]s; until [ -e $W/%[2]s ]; do sleep 0.02; done; exec flock $K/%[2]s true"`
 
-	// rangeHolder starts a process with one thread, which locks a byte range. letPythonRequest lets
-	// it request a lock.
+	// rangeHolder starts a single-threaded process that locks a byte range. The process requests
+	// the lock on file a once letPythonRequest is run.
 	rangeHolder = `python3 $W/holder.py r a & until [ -e $W/has ]; do sleep 0.02; done`
 
-	// threadedHolder does the same with a lock instead of the range, and has a second thread that
-	// releases it after %s seconds.
+	// threadedHolder starts a process that locks file a, and requests b once letPythonRequest is
+	// run. A second thread releases a after the number of seconds substituted for %s.
 	threadedHolder   = `python3 $W/holder.py a b %s & until [ -e $W/has ]; do sleep 0.02; done`
 	letPythonRequest = `touch $W/go; wait $!`
 
-	// lockByLastingChild locks descriptor 8 in a child, which ends once the file $W/go exists.
+	// lockByLastingChild locks descriptor 8 in a child process that exits once $W/go exists.
 	lockByLastingChild = `python3 -c 'import fcntl, os; fcntl.flock(8, fcntl.LOCK_EX); os.system("touch $W/has; ` +
 		`until [ -e $W/go ]; do sleep 0.02; done")' & until [ -e $W/has ]; do sleep 0.02; done`
 
-	// replaceChildByHeir, on another host, ends that child and waits until an heir is listed instead.
+	// replaceChildByHeir runs on another host. It makes the child of lockByLastingChild exit, and
+	// waits until the lock is no longer listed under that child but under an heir.
 	replaceChildByHeir = `isListed() { sleep 0.1; $BIN ls $K/a | grep -q python; }; ` +
 		`until isListed; do :; done; touch $W/go; while isListed; do :; done; `
 
-	// killWaiterLater runs the command before it in the background and kills it 4 s after its
-	// request for b is listed as waiting.
+	// killWaiterLater is appended to a command. It runs the command in the background and kills it
+	// 4 s after its request for b is listed as waiting.
 	killWaiterLater = ` & until ls ${K/$M/$M/.lockfs/waiting}/b 2>/dev/null | grep -q @; do sleep 0.02; done; sleep 4; kill $!; wait $!`
 )
 
-// pythonHolder is holder.py FIRST [SECOND [SECONDS]]. It locks FIRST, which is a file or r for a
-// byte range. Once the file $W/go exists it locks SECOND. With SECONDS a second thread releases
-// FIRST after this time.
+// pythonHolder is the source of holder.py FIRST [SECOND [SECONDS]]. It locks FIRST, which is a file
+// name, or r for a byte range. Once $W/go exists, it locks SECOND. If SECONDS is given, a second
+// thread releases FIRST after that many seconds.
 const pythonHolder = `
 import errno, fcntl, os, sys, threading, time
 K, Q, W = (os.environ[x] for x in "KQW")
@@ -89,11 +90,12 @@ if len(sys.argv) > 2:
     take(sys.argv[2])
 `
 
-// deadlockCases are deadlocks. Each is broken by one EDEADLK, for the youngest request.
+// deadlockCases lists real deadlocks. Each must be broken by failing exactly one request, the
+// youngest, with EDEADLK.
 var deadlockCases = []struct {
 	name         string
 	participants []participant
-	anyone       bool // any request may be the youngest, since they begin at the same time
+	anyone       bool // the requests start concurrently, so any of them may be the youngest
 }{
 	{"crossed", []participant{
 		{host: 0, setup: lockAThenB, request: "flock 9", release: waitNoticeThenClose},
@@ -142,20 +144,21 @@ var deadlockCases = []struct {
 		{host: 2, setup: "exec 8<$K/b 9<$K/a; flock 8", request: "flock -s 9", release: waitNoticeThenClose},
 		{host: 0, setup: "exec 8<$K/a 9<$K/b; flock -s 8", request: "flock 9", release: waitNoticeThenClose},
 	}, false},
-	// the heir could release the lock, so the cycle lasts for the 1 s of this host
+	// The heir could release the lock, so the cycle is broken only after host 1's --deadlock-wait
+	// of 1 s.
 	{"after an heir is named", []participant{
 		{host: 1, setup: "exec 8<$K/a 9<$K/b; sleep 1000 9<&- & " + lockByLastingChild, request: "flock 9", release: waitNoticeThenClose},
 		{host: 0, setup: lockBThenA, request: replaceChildByHeir + "flock 9", release: waitNoticeThenClose},
 	}, false},
-	// another thread could release the lock, but does not within the 1 s that this host waits
+	// Another thread could release the lock, but does not within host 1's --deadlock-wait of 1 s.
 	{"by time", []participant{
 		{host: 1, setup: fmt.Sprintf(threadedHolder, "1000"), request: letPythonRequest},
 		{host: 1, setup: lockBThenA, request: "flock 9", release: waitNoticeThenClose},
 	}, false},
 }
 
-// falseDeadlockCases are cycles of waits that end by themselves, since a participant releases its
-// lock. No request may get EDEADLK.
+// falseDeadlockCases lists wait cycles that resolve on their own, because a participant releases
+// its lock or stops waiting. No request may fail with EDEADLK.
 var falseDeadlockCases = []struct {
 	name         string
 	participants []participant
@@ -168,7 +171,8 @@ var falseDeadlockCases = []struct {
 		{host: 2, setup: fmt.Sprintf(threadedHolder, "4"), request: letPythonRequest},
 		{host: 2, setup: lockBThenA, request: "flock 9", release: closeAll},
 	}},
-	// which waits for any of its children, on a host that breaks a possible deadlock after 1 s
+	// The parent waits for any one of its children, not for the blocked one in particular. Its host
+	// would break a possible deadlock after 1 s.
 	{"a parent releases its lock", []participant{
 		{host: 1, setup: "exec 8<$K/a; flock 8", request: "sleep 3 8<&- & flock $K/b true 8<&- & wait -n; exec 8<&-; wait"},
 		{host: 1, setup: lockBThenA, request: "flock 9", release: closeAll},

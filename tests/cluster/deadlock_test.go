@@ -13,18 +13,19 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestDeadlocks creates deadlocks between processes of three hosts, and waits that only look like
-// one. Exactly the deadlocks are broken, each by one EDEADLK, and every host lists them.
+// TestDeadlocks creates real and apparent deadlocks between processes on three hosts. Only the real
+// ones are broken, each with a single EDEADLK, and every host lists them.
 func TestDeadlocks(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("python3"); err != nil {
 		t.Skip("NOT TESTED: needs python3")
 	}
-	// how long each host waits for another thread or process to release a lock
+	// How long each host waits for another thread or process to release a lock.
 	deadlockWait := []string{"10s", "1s", "0"}
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
 		return []string{"--deadlock-wait", deadlockWait[host]}
 	}})
+
 	found := 0
 	for i, k := range deadlockCases {
 		t.Run(k.name, func(t *testing.T) {
@@ -40,6 +41,7 @@ func TestDeadlocks(t *testing.T) {
 			}
 		})
 	}
+
 	for i, k := range falseDeadlockCases {
 		startDeadlock(t, c, fmt.Sprintf("no-deadlock%d", i), k.participants, true)
 	}
@@ -85,17 +87,18 @@ func mustRefuseOne(t *testing.T, participants []participant) {
 	}
 }
 
-// minWait is how long the test watches a request that must wait.
+// minWait is how long a request must stay pending for the test to consider it blocked.
 const minWait = 200 * time.Millisecond
 
-// startDeadlock lets each participant take its first lock, and then starts the requests. If
-// ordered, each request waits before the next one starts.
+// startDeadlock has each participant take its first lock, and then starts the requests. If ordered
+// is set, each request is listed as waiting before the next one starts.
 func startDeadlock(t *testing.T, c *harness.Cluster, dir string, participants []participant, ordered bool) {
 	t.Helper()
 	work := t.TempDir()
 	if err := os.WriteFile(filepath.Join(work, "holder.py"), []byte(pythonHolder), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range participants {
 		p := &participants[i]
 		p.shell = c.Hosts[p.host].Shell(t)
@@ -106,6 +109,7 @@ func startDeadlock(t *testing.T, c *harness.Cluster, dir string, participants []
 		p.shell.MustRun("until [ -e $K/d/x ]; do sleep 0.02; done")
 		p.shell.MustRun(p.setup)
 	}
+
 	for i := range participants {
 		participants[i].pending = participants[i].shell.Start(participants[i].request)
 		if i == len(participants)-1 || !ordered {
@@ -118,7 +122,7 @@ func startDeadlock(t *testing.T, c *harness.Cluster, dir string, participants []
 	}
 }
 
-// waitFirstAnswer waits until the first request ends. It returns the participant and the result.
+// waitFirstAnswer waits for any request to finish, and returns its participant's index and result.
 func waitFirstAnswer(participants []participant) (int, harness.Result) {
 	var waits []*harness.Pending
 	for _, p := range participants {
@@ -127,8 +131,8 @@ func waitFirstAnswer(participants []participant) (int, harness.Result) {
 	return harness.WaitFirst(waits...)
 }
 
-// mustAllSucceed waits for all requests. Each participant releases its locks once its request has
-// ended. No request may get EDEADLK.
+// mustAllSucceed waits for all requests and checks that none fails with EDEADLK. Each participant
+// releases its locks once its request has finished.
 func mustAllSucceed(t *testing.T, participants []participant) {
 	t.Helper()
 	for len(participants) > 0 {
@@ -143,8 +147,8 @@ func mustAllSucceed(t *testing.T, participants []participant) {
 	}
 }
 
-// waitForListedDeadlocks waits until a host lists a number of deadlocks, the last of them with all
-// its waits.
+// waitForListedDeadlocks waits until a host lists the given number of deadlocks, and the last of
+// them has the given number of waits.
 func waitForListedDeadlocks(t *testing.T, d *harness.Daemon, deadlocks, waits int) {
 	t.Helper()
 	harness.WaitUntil(t, limit, fmt.Sprintf("%d deadlocks, the last one with %d waits", deadlocks, waits), func() (string, bool) {

@@ -13,7 +13,7 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// hostWithRole returns the number of the leader, or of a follower.
+// hostWithRole returns the index of a follower if role is "follower", and otherwise of the leader.
 func hostWithRole(c *harness.Cluster, role string) int {
 	leader := c.Leader()
 	if role == "follower" {
@@ -22,9 +22,9 @@ func hostWithRole(c *harness.Cluster, role string) int {
 	return leader
 }
 
-// TestLinkDown takes down the link of a host that holds a lock. The holder learns that its lock is
-// lost before another host is granted it. When the link is up again, the host takes part again by
-// itself.
+// TestLinkDown partitions a host that holds a lock. Another host is granted the lock only after the
+// holder's lease has expired, and the holder learns that its lock is lost. When the link is
+// restored, the host rejoins on its own.
 func TestLinkDown(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl, Network: true})
@@ -36,9 +36,10 @@ func TestLinkDown(t *testing.T) {
 			waiter, third := actor.Start(t, c.Hosts[others[0]].LockMount), actor.Start(t, c.Hosts[others[1]].LockMount)
 			holder.MustReturn("ok", "open f rdwr,creat "+file, "write f one", "fsync f", "write f two")
 			poller.MustReturn("ok", "open f rdwr,creat "+file+".p")
-			// the lock is held: poll returns at once
+			// The lock is held, so poll returns immediately.
 			poller.MustReturn("[in]", "poll f in,pri 60000")
 			poller.StartCall(fmt.Sprintf("poll f err %d", limit.Milliseconds()))
+
 			leaseEnd := earliestLeaseEnd(t, d)
 			c.Network.CutLink(cut)
 			waiter.StartCall("open f rdwr,creat " + file)
@@ -48,6 +49,7 @@ func TestLinkDown(t *testing.T) {
 			if got := poller.WaitResult(); got != "[err]" && got != "[err hup]" {
 				t.Errorf("poll of the lost lock returns %s", got)
 			}
+
 			waiter.MustReturn(`"one"`, "pread f 0 10")
 			waiter.MustReturn("0", "xattr "+file+" user.lockfs.valid")
 			third.MustReturn("EAGAIN", "open f rdwr,nonblock "+file)
@@ -56,7 +58,7 @@ func TestLinkDown(t *testing.T) {
 			c.Network.RestoreLink(cut)
 			waitForResult(t, holder, "ok", "open g rdwr,nonblock "+file+".new")
 			holder.MustReturn(`"new"`, "pread g 0 10")
-			mustBeLost(t, holder, "f") // for good
+			mustBeLost(t, holder, "f") // the loss is permanent
 			holder.MustReturn("EAGAIN", "open h rdwr,nonblock "+file)
 			waiter.MustReturn("ok", "close f")
 			holder.MustReturn("ok", "open h rdwr "+file)
@@ -65,8 +67,8 @@ func TestLinkDown(t *testing.T) {
 	}
 }
 
-// TestPausedHost stops the daemon of a host that holds locks for longer than its session. Requests
-// of its processes wait for the daemon. When the daemon runs again, their first result is that the
+// TestPausedHost pauses the daemon of a host that holds locks for longer than its session TTL. Its
+// processes' requests block in the meantime. When the daemon resumes, they must fail because the
 // lock is lost.
 func TestPausedHost(t *testing.T) {
 	t.Parallel()
@@ -79,15 +81,18 @@ func TestPausedHost(t *testing.T) {
 			waiter, keeper := actor.Start(t, c.Hosts[others[0]].LockMount), actor.Start(t, c.Hosts[others[1]].LockMount)
 			holder.MustReturn("ok", "open f rdwr,creat "+file, "write f one", "fsync f")
 			writer.MustReturn("ok", "open f rdwr,creat "+file+".w", "write f one", "fsync f")
+
 			leaseEnd := earliestLeaseEnd(t, d)
 			d.Pause(t)
 			writer.StartCall("pwrite f 0 two")
 			waiter.StartCall("open f rdwr,creat " + file)
 			mustBeGrantedAfter(t, waiter, leaseEnd)
 			waiter.MustReturn("ok", "open g rdwr "+file+".w")
-			// Meanwhile the other hosts have new sessions, which the paused host does not know. If
-			// it was the leader, it must not end them.
+
+			// Meanwhile, the other hosts have sessions that the paused host knows nothing about. If
+			// it was the leader, it must not expire them when it resumes.
 			keeper.MustReturn("ok", "open f rdwr,creat "+file+".k", "write f kept", "fsync f")
+
 			d.Continue()
 			if got := writer.WaitResult(); got != "EIO" {
 				t.Errorf("a write under the lost lock: %s", got)
@@ -96,6 +101,7 @@ func TestPausedHost(t *testing.T) {
 			if holder.Call("open g rdwr,nonblock "+file) == "ok" {
 				t.Error("granted a lock that another host holds")
 			}
+
 			waitForResult(t, holder, "ok", "open g rdwr,nonblock,creat "+file+".new")
 			keeper.MustReturn("ok", "pwrite f 0 still", "fsync f")
 			waiter.MustReturn("ok", "pwrite f 0 two", "fsync f", "close f")
@@ -105,21 +111,22 @@ func TestPausedHost(t *testing.T) {
 	}
 }
 
-// TestJeopardy pauses two of three hosts until the third has had no renewal for half of its lease.
-// The third host reports jeopardy and grants nothing from its cache until the others run again. No
-// lock is lost.
+// TestJeopardy pauses two of three hosts until the third has gone half of its lease without a
+// renewal. The third host reports jeopardy and grants no cached locks until the other two resume.
+// No lock is lost.
 func TestJeopardy(t *testing.T) {
 	t.Parallel()
-	// half of it is left for the others to run again
+	// The long TTL leaves the paused hosts about 15 s to resume before the lease expires.
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: 30 * time.Second})
 	alone := c.OtherHosts(c.Leader())[0]
 	d := c.Hosts[alone]
 	holder, other := actor.Start(t, d.LockMount), actor.Start(t, d.LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat held", "write f one", "fsync f")
-	// the host keeps PR
+	// Holding PR keeps the host lock on this host.
 	other.MustReturn("ok", "open f rdwr,creat cached", "close f", "open g rdonly cached@pr")
 	w := &noticeWatcher{Process: clientproc.Start(t, "notices", "block", filepath.Join(d.LockMount, ".lockfs/events")), host: "alone"}
 	w.waitForNotices(t, "ready")
+
 	for _, i := range c.OtherHosts(alone) {
 		c.Hosts[i].Pause(t)
 	}
@@ -128,6 +135,7 @@ func TestJeopardy(t *testing.T) {
 	if got, waiting := other.IsWaiting(); !waiting {
 		t.Errorf("a request for a cached lock in jeopardy: %s", got)
 	}
+
 	for _, i := range c.OtherHosts(alone) {
 		c.Hosts[i].Continue()
 	}
@@ -138,9 +146,9 @@ func TestJeopardy(t *testing.T) {
 	holder.MustReturn("ok", "pwrite f 0 two", "fsync f")
 }
 
-// TestHostWithoutEntriesLosesItsLease cuts the connections through which a host receives the log,
-// while its own proposals still reach the leader. So its renewals are committed, but the host never
-// applies one. Its lease must end.
+// TestHostWithoutEntriesLosesItsLease blocks the connections over which a host receives the log,
+// while its own proposals still reach the leader. Its renewals are committed, but it never applies
+// them, so its lease must expire.
 func TestHostWithoutEntriesLosesItsLease(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl, Network: true})
@@ -149,23 +157,25 @@ func TestHostWithoutEntriesLosesItsLease(t *testing.T) {
 	holder, other := actor.Start(t, c.Hosts[cut].LockMount), actor.Start(t, c.Hosts[third].LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat a", "write f one", "fsync f")
 	holder.StartCall(fmt.Sprintf("poll f err %d", limit.Milliseconds()))
+
 	c.Network.CutPort(cut, loopaddr.Port)
 	if got := holder.WaitResult(); got != "[err]" && got != "[err hup]" {
 		t.Errorf("poll returns %s", got)
 	}
 	mustBeLost(t, holder, "f")
 	other.MustReturn("ok", "open g rdwr,creat b", "write g two", "close g")
+
 	c.Network.RestorePort(cut, loopaddr.Port)
 	waitForResult(t, holder, "ok", "open g rdwr,nonblock b")
 	holder.MustReturn(`"two"`, "pread g 0 10")
-	if got := other.Call("open f rdwr,creat a"); got != "ok" { // the session that held it has ended
+	if got := other.Call("open f rdwr,creat a"); got != "ok" { // the holder's session has ended
 		t.Error(got)
 	}
 }
 
-// TestNamesChangeWhileHostIsCutOff changes names in a directory while a host that caches locks
-// there is cut off. Each operation ends within its time limit, with EBUSY at worst. All succeed
-// once the session of the host has ended.
+// TestNamesChangeWhileHostIsPartitioned changes names in a directory while a host with cached locks
+// in it is partitioned. No operation hangs; at worst, it fails with EBUSY. All of them succeed once
+// that host's session has expired.
 func TestNamesChangeWhileHostIsCutOff(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Network: true})
@@ -174,15 +184,15 @@ func TestNamesChangeWhileHostIsCutOff(t *testing.T) {
 	away, a, b := actor.Start(t, c.Hosts[cut].LockMount), actor.Start(t, c.Hosts[others[0]].LockMount), actor.Start(t, c.Hosts[others[1]].LockMount)
 	away.MustReturn("ok", "mkdir d", "mkdir d/sub")
 	for _, name := range []string{"x", "y", "sub/z"} {
-		for range 3 { // so the host keeps the lock
+		for range 3 { // repeated use makes the host cache the lock
 			away.MustReturn("ok", "open f rdwr,creat d/"+name, "write f one", "close f")
 		}
 	}
 	away.MustReturn("ok", "open f rdwr,creat d/held")
 	c.Network.CutLink(cut)
 
-	// An operation may wait for the host that is cut off, but at most --op-timeout, which is 5 s.
-	// The test does not measure the time, since the machine may be busy.
+	// An operation may wait for the partitioned host for up to --op-timeout, which is 5 s. The test
+	// does not measure this, because the machine may be busy.
 	for _, step := range []struct {
 		by   *actor.Actor
 		call string
@@ -202,13 +212,15 @@ func TestNamesChangeWhileHostIsCutOff(t *testing.T) {
 			t.Errorf("%s: %s, want one of %v", step.call, got, step.want)
 		}
 	}
+
 	for _, call := range []string{"unlink d/x", "rename d/y d/y2", "rename d/sub d/sub2", "unlink d/held"} {
 		harness.WaitUntil(t, limit, call, func() (string, bool) {
 			got := b.Call(call)
-			return got, got == "ok" || got == "ENOENT" // it succeeded before
+			return got, got == "ok" || got == "ENOENT" // ENOENT: it already succeeded above
 		})
 	}
 	mustBeLost(t, away, "f")
+
 	c.Network.RestoreLink(cut)
 	waitForResult(t, away, "ok", "mkdir d/mine")
 	for _, x := range []*actor.Actor{away, a, b} {

@@ -13,7 +13,8 @@ func waitForLog(t *testing.T, d *harness.Daemon, text string) {
 	harness.WaitUntil(t, limit, "the log says "+text, func() (string, bool) { return d.Log(), strings.Contains(d.Log(), text) })
 }
 
-// TestCloneLeavesTheSessionOfItsOriginal boots a clone while the original does not answer.
+// TestCloneDoesNotCloseTheOriginalsSession boots a clone of a host while the original is
+// partitioned. The clone must exit once it finds the original, whose locks stay intact.
 func TestCloneLeavesTheSessionOfItsOriginal(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Network: true})
@@ -34,8 +35,9 @@ func TestCloneLeavesTheSessionOfItsOriginal(t *testing.T) {
 	other.MustRunScript(t, "! flock -n $M/job true")
 }
 
-// TestCloneOfAVoterCompletesNoQuorum boots a clone where only one other voter is left. From there,
-// a partition looks the same as the failure of the other hosts.
+// TestCloneOfAVoterCompletesNoQuorum boots a clone of a voter that can reach only one other voter.
+// The two cannot tell a partition from a failure of the remaining hosts, so they must not form a
+// quorum until the operator passes --moved.
 func TestCloneOfAVoterCompletesNoQuorum(t *testing.T) {
 	t.Parallel()
 	const originalUUID, cloneUUID = "00000000-0000-4000-8000-00000000000a", "00000000-0000-4000-8000-00000000000B"
@@ -49,6 +51,7 @@ func TestCloneOfAVoterCompletesNoQuorum(t *testing.T) {
 		hosts := survivor.MustRunScript(t, "$BIN hosts $M")
 		return hosts, strings.Count(hosts, " leader ")+strings.Count(hosts, " voter ") == 3
 	})
+
 	survivor.MustRunScript(t, "echo a >$M/value; echo b >$M/value")
 	clone := c.PrepareClone(1, original.SaveDisk())
 	clone.SetMachine(cloneUUID)
@@ -68,8 +71,8 @@ func TestCloneOfAVoterCompletesNoQuorum(t *testing.T) {
 	clone.WaitReady(limit)
 }
 
-// TestRestoredClusterRetiresTheOldOne restarts the old daemons next to a restored host, as a timer
-// would.
+// TestRestoredClusterRetiresTheOldOne runs the old cluster's daemons alongside a host restored from
+// a snapshot, and restarts them as a timer would. They retire only if the restore used --replaces.
 func TestRestoredClusterRetiresTheOldOne(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl})
@@ -110,10 +113,11 @@ func TestRestoredClusterRetiresTheOldOne(t *testing.T) {
 	old[1].Start("--reset")
 }
 
-// TestHostStopsWhenTheClusterHasLostItsChanges restores one of three voters from an old disk. The
-// third voter has missed the same changes, and the first is away while these two start.
+// TestHostStopsWhenTheClusterHasLostItsChanges restores one of three voters from an old disk image.
+// A second voter has missed the same changes, and these two form a quorum while the old leader,
+// which has the changes, is away. The old leader must stop when it returns.
 //
-// The first host's log ends in an earlier term than theirs, so it cannot win an election. Otherwise
+// The old leader's log ends in an earlier term than theirs, so it cannot win an election. Otherwise
 // either side might be the one that stops; TestNoSplitOutlastsARolledBackDisk covers that.
 func TestHostStopsWhenTheClusterHasLostItsChanges(t *testing.T) {
 	t.Parallel()
@@ -127,6 +131,7 @@ func loseChanges(t *testing.T, absence string) {
 	c := harness.StartCluster(t, harness.ClusterOptions{Network: true, Args: func(int, string) []string { return []string{"--insecure", "--drain", "1s"} }})
 	first := c.Leader()
 	leader, restored, absent := c.Hosts[first], c.Hosts[c.OtherHosts(first)[0]], c.Hosts[c.OtherHosts(first)[1]]
+
 	restored.MustRunScript(t, "echo old >$M/value")
 	image := restored.SaveDisk()
 	absent.MustRunScript(t, "sync $M")
@@ -135,6 +140,7 @@ func loseChanges(t *testing.T, absence string) {
 	holder.MustReturn("ok", "open f rdwr,creat job", "write f new", "fsync f")
 	job := leader.Shell(t)
 	job.MustRun("$BIN run --max-outage 1h $M/long -c 'touch $T/started; sleep 1000' & until [ -e $T/started ]; do sleep 0.02; done")
+
 	if absence != "partitioned" {
 		holder.MustReturn("ok", "close f")
 		leader.Kill()
@@ -151,6 +157,7 @@ func loseChanges(t *testing.T, absence string) {
 	if absence != "partitioned" {
 		leader.Launch()
 	}
+
 	if code := leader.WaitExit(limit); code != 74 || !strings.Contains(leader.Log(), "restored from an older disk") {
 		t.Fatalf("the host with the other history exits with %d:\n%s", code, leader.Log())
 	}

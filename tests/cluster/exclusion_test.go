@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestExclusion locks a file on one host and requests it on another, by each way to lock:
-// descriptors, values, byte ranges, dlmfs and slots.
+// TestExclusion locks a file on one host and requests it on another, through each locking
+// interface: descriptors, values, byte ranges, dlmfs and slots.
 func TestExclusion(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix", "dlmfs"}})
@@ -29,6 +29,7 @@ func TestExclusion(t *testing.T) {
 	if r := waiter.Wait(); r.Code != 0 {
 		t.Fatalf("the waiter: %+v", r)
 	}
+
 	b.MustRun(`exec 9<>$M/a`)
 	second := parseNumber(b.MustRun(`$BIN token 9 | tr -d '\n'`))
 	b.MustRun(`exec 9>&-`)
@@ -39,7 +40,7 @@ func TestExclusion(t *testing.T) {
 		t.Errorf("the tokens are %d, then on the other host %d, then %d", first, second, third)
 	}
 
-	t.Run("values", func(t *testing.T) { // a lock and the value of its file move together
+	t.Run("values", func(t *testing.T) { // the next holder sees the last holder's value
 		a, b, c := actor.Start(t, c.Hosts[0].LockMount), actor.Start(t, c.Hosts[1].LockMount), actor.Start(t, c.Hosts[2].LockMount)
 		a.MustReturn("ok", "open f rdwr,creat v", "write f one", "close f")
 		b.MustReturn(`"one"`, "open f rdwr,creat v", "pread f 0 10")
@@ -47,12 +48,12 @@ func TestExclusion(t *testing.T) {
 		b.MustReturn("ok", "pwrite f 0 two", "close f")
 		c.MustReturn(`"two"`, "open f rdonly v@pr", "pread f 0 10")
 		a.MustReturn("EAGAIN", "open f rdwr,nonblock,creat v")
-		a.MustReturn(`"two"`, "open f rdonly v@pr", "pread f 0 10") // as well as c
+		a.MustReturn(`"two"`, "open f rdonly v@pr", "pread f 0 10") // shares PR with c
 		c.MustReturn("ok", "close f")
 		a.MustReturn("ok", "close f")
 	})
 
-	t.Run("queue", func(t *testing.T) { // first come, first served, between hosts
+	t.Run("queue", func(t *testing.T) { // hosts are served first come, first served
 		hosts := []*actor.Actor{actor.Start(t, c.Hosts[0].LockMount), actor.Start(t, c.Hosts[1].LockMount), actor.Start(t, c.Hosts[2].LockMount)}
 		hosts[0].MustReturn("ok", "open f rdwr,creat q")
 		for i, h := range hosts[1:] {
@@ -87,7 +88,7 @@ func TestExclusion(t *testing.T) {
 		waitForResult(t, b, "ETXTBSY", "open f rdonly,nonblock dom/l")
 		b.StartCall("open f rdonly dom/l")
 		b.MustWait()
-		a.MustReturn("[in]", "poll f in 60000") // it learns that a request waits
+		a.MustReturn("[in]", "poll f in 60000") // the holder is notified of the waiter
 		a.MustReturn("ok", "close f")
 		b.MustResult("ok")
 		b.MustReturn(`"value"`, "pread f 0 5")
@@ -96,9 +97,9 @@ func TestExclusion(t *testing.T) {
 	t.Run("slots", func(t *testing.T) { testSlots(t, c) })
 }
 
-// testSlots lets all hosts create one semaphore at the same time and run commands in its slots.
-// Meanwhile runners and the leader's daemon are killed, and the files of the semaphore are removed
-// and renamed wherever lockfs permits it. There must never be two commands in one slot.
+// testSlots has all hosts create the same semaphore concurrently and run commands in its slots.
+// Meanwhile, it kills `lockfs run` processes and the leader's daemon, and removes and renames the
+// semaphore's files whenever lockfs allows it. Two commands must never run in the same slot.
 func testSlots(t *testing.T, c *harness.Cluster) {
 	work := t.TempDir()
 	const script = `
@@ -117,6 +118,7 @@ func testSlots(t *testing.T, c *harness.Cluster) {
 			! $BIN run --slots 3 $M/sem true || echo one of three >>$WORK/wrong
 		done >/dev/null 2>&1
 		wait`
+
 	waitForMoreRuns := func() {
 		t.Helper()
 		count := func() int {
@@ -135,6 +137,7 @@ func testSlots(t *testing.T, c *harness.Cluster) {
 			t.Fatal(err)
 		}
 	}
+
 	for range harness.Rounds(1) {
 		var running []*harness.Pending
 		for _, d := range c.Hosts {
@@ -158,6 +161,7 @@ func testSlots(t *testing.T, c *harness.Cluster) {
 		leader.Start()
 		c.WaitForMembers()
 	}
+
 	if wrong, err := os.ReadFile(filepath.Join(work, "wrong")); !os.IsNotExist(err) {
 		t.Errorf("%s %v", wrong, err)
 	}
@@ -174,8 +178,8 @@ func testSlots(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// TestSequencerIsValidAtOnce checks a sequencer on another host right after the grant, as a server
-// does that gets it from a client.
+// TestSequencerIsValidImmediately checks a sequencer on another host right after the grant, as a
+// server would on receiving it from a client.
 func TestSequencerIsValidAtOnce(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})

@@ -14,8 +14,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestNamesOfAnotherHost changes names on one host and uses them on another one at once, in each
-// way that promises the newest state. Host c has --linearizable, also after a take-over.
+// TestRemoteNameChangesAreVisible changes names on one host and immediately uses them on another,
+// with each operation that guarantees up-to-date state. Host c runs with --linearizable, which must
+// survive a reload.
 func TestNamesOfAnotherHost(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
@@ -35,14 +36,15 @@ func TestNamesOfAnotherHost(t *testing.T) {
 	}
 }
 
-// freshnessCases get the paths of a directory on two hosts, and in another mount of the second one.
-// It has the file old with the value "old". The second host has cached that, and that the name new
-// is absent.
+// freshnessCases each receive three paths to one directory: there on the first host, here on the
+// second host, and beside in another mount of the second host. The directory contains a file named
+// old with the value "old". The second host has cached that file, and a negative entry for new.
 var freshnessCases = map[string]func(there, here, beside string) error{
 	"mkdir": func(there, here, beside string) error {
 		made := make(chan error)
 		go func() { made <- unix.Mkdir(there+"/new", 0o755) }()
-		// until the lookup of this mount finds the name, which the other one has cached as absent
+		// Poll until either mount finds the name. The other one may still have a negative entry for
+		// it.
 		for range 100 {
 			if unix.Access(beside+"/new", unix.F_OK) == nil || unix.Access(here+"/new", unix.F_OK) == nil {
 				break
@@ -106,7 +108,7 @@ var freshnessCases = map[string]func(there, here, beside string) error{
 	},
 }
 
-// checkMoved checks that a directory has the name new and not the name old.
+// checkMoved checks that dir contains the name new but not the name old.
 func checkMoved(dir string) error {
 	var st unix.Stat_t
 	if newErr, oldErr := unix.Stat(dir+"/new", &st), unix.Stat(dir+"/old", &st); newErr != nil || oldErr != unix.ENOENT {
@@ -115,7 +117,8 @@ func checkMoved(dir string) error {
 	return nil
 }
 
-// namesAfterProgram CASE THERE HERE N BESIDE runs one of freshnessCases N times, on these mounts.
+// namesAfterProgram CASE THERE HERE N BESIDE runs one of freshnessCases N times on the given
+// mounts.
 func namesAfterProgram(args []string) int {
 	n := int(parseNumber(args[3]))
 	return clientproc.Run(func() error {
@@ -126,6 +129,8 @@ func namesAfterProgram(args []string) int {
 		if err := errors.Join(unix.Mkdir(there, 0o755), os.WriteFile(there+"/old", []byte("old"), 0o644)); err != nil {
 			return err
 		}
+
+		// Fill the second host's kernel cache with both names.
 		root, err := clientproc.Open(args[2], unix.O_RDONLY)
 		if err != nil {
 			return err
@@ -142,8 +147,9 @@ func namesAfterProgram(args []string) int {
 	})
 }
 
-// TestLinearizableReadsWriteNothing reads on the leader, a follower and a relayed host, also after
-// a reload. Only renewals and cached locks may make entries meanwhile.
+// TestLinearizableReadsWriteNothing checks that linearizable reads add no log entries, on the
+// leader, on followers and on a relayed host that has been reloaded. The few entries that it
+// tolerates come from renewals and cached locks.
 func TestLinearizableReadsWriteNothing(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 3, Args: func(int, string) []string {
@@ -154,7 +160,7 @@ func TestLinearizableReadsWriteNothing(t *testing.T) {
 	read := fmt.Sprintf(`for i in $(seq %d); do test $(<$M/a/b/c) = value && sync $M || exit; done`, rounds)
 	c.Hosts[3].TakeOver()
 	for host, d := range c.Hosts {
-		d.MustRunScript(t, read) // its link to the leader is up afterwards
+		d.MustRunScript(t, read) // establishes the connection to the leader
 		before, _ := strconv.Atoi(d.Status()["index"])
 		d.MustRunScript(t, read)
 		if after, _ := strconv.Atoi(d.Status()["index"]); before == 0 || after-before >= rounds/2 {

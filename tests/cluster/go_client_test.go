@@ -16,8 +16,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// goClientProgram uses package fs/client: campaign PATH ADDRESS, observe PATH, wait PATH TIME, or
-// both PATH PATH. It prints a line for each step.
+// goClientProgram exercises package fs/client and prints a line for each step. Its arguments are
+// one of: campaign PATH ADDRESS, observe PATH, wait PATH TIMEOUT, or both PATH PATH.
 func goClientProgram(args []string) int {
 	ctx := context.Background()
 	var err error
@@ -38,6 +38,7 @@ func goClientProgram(args []string) int {
 	case "both":
 		err = lockBoth(ctx, args[1], args[2])
 	}
+
 	for _, known := range []error{client.ErrLost, client.ErrDeadlock, context.DeadlineExceeded} {
 		if errors.Is(err, known) {
 			clientproc.Print("%v", known)
@@ -69,9 +70,9 @@ func lockBoth(ctx context.Context, first, second string) error {
 	return err
 }
 
-// TestGoClientsElectLeader checks an election among programs on three hosts: the next candidate
-// leads when the leader is killed, and when the lock is taken from it, also after new daemons have
-// taken over. All hosts observe the leaders. A candidate that gives up leaves no request behind.
+// TestGoClientsElectLeader runs a leader election among programs on three hosts. The next candidate
+// takes over when the leader is killed, and when its lock is revoked after all daemons have been
+// reloaded. Every host observes each leader. A candidate that times out leaves no request behind.
 func TestGoClientsElectLeader(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
@@ -118,7 +119,7 @@ func TestGoClientsElectLeader(t *testing.T) {
 	first.Kill()
 	leads(second)
 	observed("a", "b")
-	for _, d := range c.Hosts { // the leader, the candidate and the observers go on
+	for _, d := range c.Hosts { // the leader, the candidate and the observers keep running
 		d.TakeOver()
 	}
 	c.Hosts[0].MustRunScript(t, `$BIN revoke $M/leader`)
@@ -129,8 +130,8 @@ func TestGoClientsElectLeader(t *testing.T) {
 	third.MustEnd(client.ErrLost.Error())
 }
 
-// TestGoClientGetsDeadlock checks that one of two programs that wait for each other gets an error,
-// and the other one its lock.
+// TestGoClientGetsDeadlock checks that when two programs wait for each other, one gets ErrDeadlock
+// and the other gets its lock.
 func TestGoClientGetsDeadlock(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Args: func(int, string) []string { return []string{"--deadlock-wait", "1s"} }})

@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// TestInitLooksBehindDeadAddresses has a join list that begins with three machines that are down.
-// They neither prevent the creation of a cluster nor hide it from the next host.
+// TestInitSkipsDeadAddresses uses a join list whose first three machines are down. They must
+// neither prevent init from creating a cluster, nor keep the next host from finding it.
 func TestInitLooksBehindDeadAddresses(t *testing.T) {
 	t.Parallel()
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 5, Network: true, AwaitInit: true})

@@ -18,14 +18,15 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// inotifyWatcher is a client that prints the inotify events of a directory, a line each: the
-// event's flag and the name.
+// inotifyWatcher is a client that prints the inotify events of a file or directory, one per line,
+// as "FLAG NAME".
 type inotifyWatcher struct {
 	*clientproc.Process
-	nextLine int // the first line that waitForEvents has not passed
+	nextLine int // index of the first line that waitForEvents has not consumed
 }
 
-// startInotify starts to watch an existing directory. Every later event is printed.
+// startInotify starts watching an existing file or directory, and returns once the watch is in
+// place.
 func startInotify(t *testing.T, dir string) *inotifyWatcher {
 	t.Helper()
 	w := &inotifyWatcher{Process: clientproc.Start(t, "inotify", dir)}
@@ -33,8 +34,8 @@ func startInotify(t *testing.T, dir string) *inotifyWatcher {
 	return w
 }
 
-// waitForEvents waits for these events, in this order. There may be others in between. The next
-// call begins after the last of them.
+// waitForEvents waits for the given events in order, ignoring any others in between. The next call
+// starts after the last event that matched.
 func (w *inotifyWatcher) waitForEvents(t *testing.T, want ...string) {
 	t.Helper()
 	harness.WaitUntil(t, limit, fmt.Sprintf("%q", want), func() (string, bool) {
@@ -51,7 +52,7 @@ func (w *inotifyWatcher) waitForEvents(t *testing.T, want ...string) {
 	})
 }
 
-// countEvents returns how many such events have come so far.
+// countEvents returns how many times the given event has been reported so far.
 func (w *inotifyWatcher) countEvents(event string) (n int) {
 	for _, line := range w.Lines() {
 		if line == event {
@@ -61,7 +62,7 @@ func (w *inotifyWatcher) countEvents(event string) (n int) {
 	return n
 }
 
-// inotifyFlags are the flags of inotify(7) that lockfs raises, and two that report lost events.
+// inotifyFlags are the inotify(7) flags that lockfs emits, plus two that indicate lost events.
 var inotifyFlags = []struct {
 	flag uint32
 	name string
@@ -81,8 +82,8 @@ func newInotify(path string, flags uint32) (int, error) {
 	return fd, err
 }
 
-// waitReadable waits until a descriptor is readable or hung up. After an interruption or an error
-// the caller's next read tells more.
+// waitReadable waits until a descriptor is readable or hung up. It ignores errors and
+// interruptions, because the caller's next read reveals the descriptor's state.
 func waitReadable(milliseconds int, fds ...int) {
 	var poll []unix.PollFd
 	for _, fd := range fds {
@@ -98,6 +99,7 @@ func inotifyProgram(args []string) int {
 		clientproc.PrintError(err)
 		return 1
 	}
+
 	clientproc.Print("watching")
 	buf := make([]byte, 64<<10)
 	return clientproc.Run(func() error {
@@ -123,8 +125,8 @@ func inotifyProgram(args []string) int {
 	})
 }
 
-// inotifyDelayProgram DIR OTHER-DIR N commits N values to DIR/f. For each it prints how many
-// nanoseconds after the commit inotify reports it in OTHER-DIR, which is the same directory on
+// inotifyDelayProgram DIR OTHER-DIR N commits N values to DIR/f. For each one, it prints the delay
+// in nanoseconds until inotify reports the commit in OTHER-DIR, which is the same directory on
 // another host.
 func inotifyDelayProgram(args []string) int {
 	n := int(parseNumber(args[2]))
@@ -138,6 +140,7 @@ func inotifyDelayProgram(args []string) int {
 		clientproc.PrintError(err)
 		return 1
 	}
+
 	events := make([]byte, 4096)
 	return clientproc.Run(func() error {
 		if n--; n < 0 {
@@ -149,13 +152,14 @@ func inotifyDelayProgram(args []string) int {
 		if err := unix.Fsync(file); err != nil {
 			return err
 		}
+
 		committed := time.Now()
 		for {
 			_, err := unix.Read(watch, events)
 			switch {
 			case err == nil:
 				clientproc.Print("%d", time.Since(committed))
-				// otherwise the kernel may merge the next event with this one
+				// Without a pause, the kernel may merge the next event with this one.
 				time.Sleep(10 * time.Millisecond)
 				return nil
 			case err != unix.EAGAIN && err != unix.EINTR:
@@ -168,14 +172,15 @@ func inotifyDelayProgram(args []string) int {
 	})
 }
 
-// followFileProgram FILE prints the contents of a file as programs follow their configuration file:
-// it adds a watch, reads the file, waits for an event and begins again.
+// followFileProgram FILE follows a file the way programs follow their configuration: it adds a
+// watch, reads and prints the file, waits for an event, and repeats.
 func followFileProgram(args []string) int {
 	watch, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {
 		clientproc.PrintError(err)
 		return 1
 	}
+
 	events := make([]byte, 64<<10)
 	return clientproc.Run(func() error {
 		const flags = unix.IN_MODIFY | unix.IN_ATTRIB | unix.IN_CLOSE_WRITE | unix.IN_DELETE_SELF | unix.IN_MOVE_SELF
@@ -187,7 +192,8 @@ func followFileProgram(args []string) int {
 			return err
 		}
 		clientproc.Print("%s", strings.TrimSpace(string(text)))
-		for { // without a time limit: only an event may wake this program, or the end of the test
+
+		for { // no timeout: only an event or the end of the test may wake this program
 			_, err := unix.Read(watch, events)
 			switch {
 			case err == nil:
@@ -203,8 +209,8 @@ func followFileProgram(args []string) int {
 	})
 }
 
-// watchReplacedProgram THERE HERE gets two paths of one file, on different hosts. It finds the file
-// here, replaces it there, adds a watch to the file that it found, and waits for IN_DELETE_SELF.
+// watchReplacedProgram THERE HERE takes the paths of one file on two hosts. It looks up the file at
+// HERE, replaces it at THERE, adds a watch to the replaced file, and waits for IN_DELETE_SELF.
 func watchReplacedProgram(args []string) int {
 	there, here := args[0], args[1]
 	return clientproc.Run(func() error {
@@ -214,7 +220,7 @@ func watchReplacedProgram(args []string) int {
 		}
 		defer unix.Close(watch)
 		switch err := addLateWatch(watch, there, here); {
-		case err == unix.ENOENT: // on a slow machine the daemon has forgotten the file
+		case err == unix.ENOENT: // on a slow machine, the daemon has already forgotten the file; retry
 			return nil
 		case err != nil:
 			return err
@@ -229,8 +235,9 @@ func watchReplacedProgram(args []string) int {
 	})
 }
 
-// addLateWatch replaces a file between the two halves of inotify_add_watch(2). A descriptor with
-// O_PATH holds the result of the path walk, and the daemon does not know of it.
+// addLateWatch simulates a file being replaced in the middle of inotify_add_watch(2), after the
+// path lookup but before the watch is added. An O_PATH descriptor, which the daemon does not see,
+// holds the result of the lookup.
 func addLateWatch(watch int, there, here string) error {
 	if err := replaceFile(there, here); err != nil {
 		return err
@@ -240,7 +247,7 @@ func addLateWatch(watch int, there, here string) error {
 		return err
 	}
 	defer unix.Close(found)
-	for range 2 { // the second change shows that the kernel has all invalidations of the first
+	for range 2 { // seeing the second change proves that the first one's invalidations are done
 		if err := replaceFile(there, here); err != nil {
 			return err
 		}
@@ -249,7 +256,7 @@ func addLateWatch(watch int, there, here string) error {
 	return err
 }
 
-// replaceFile moves a new file to the path there, and waits until the path here leads to it.
+// replaceFile renames a new file to the path there, and waits until the path here resolves to it.
 func replaceFile(there, here string) error {
 	var made, seen unix.Stat_t
 	err := errors.Join(unix.Mknod(there+".new", unix.S_IFREG|0o644, 0), unix.Rename(there+".new", there), unix.Stat(there, &made))
@@ -267,8 +274,8 @@ func inputClosed() bool {
 	return err == nil && poll[0].Revents&unix.POLLHUP != 0
 }
 
-// changeFilesProgram DIR PREFIX N makes N changes in DIR, one each 30 ms. It creates, writes, moves
-// and removes files of its own, and at last creates PREFIX-end, which stays.
+// changeFilesProgram DIR PREFIX N makes N changes in DIR, one every 30 ms. It creates, writes,
+// renames and removes its own files, and finally creates PREFIX-end, which it leaves in place.
 func changeFilesProgram(args []string) int {
 	dir, prefix, n := args[0], args[1], int(parseNumber(args[2]))
 	next := time.Now()

@@ -87,7 +87,7 @@ func testEventKinds(t *testing.T, c *harness.Cluster) {
 		sh.MustRun(step.command)
 		shown := watchers
 		if strings.HasSuffix(step.command, "/.lock") {
-			shown = watchers[:1] // the view posix does not show the lock files of directories
+			shown = watchers[:1] // the posix view hides a directory's .lock file
 		}
 		for _, w := range shown {
 			w.waitForEvents(t, step.events...)
@@ -100,15 +100,16 @@ func testEventKinds(t *testing.T, c *harness.Cluster) {
 const diskScript = `echo 1 > $d/a; echo 2 > $d/new; mv $d/new $d/a; mkdir $d/sub; mv $d/a $d/sub/a; mv $d/sub/a $d/b
 	mv $d/sub $d/dir; rmdir $d/dir; echo 3 > $d/lock; rm $d/lock $d/b; mkdir $d/end`
 
-// testEventsAsOnDisk runs a script on a local disk and in each view. A watcher on another host gets
-// the events that one of the disk gets.
+// testEventsAsOnDisk runs a script on a local disk and in each view. A watcher on another host must
+// get the same events as a watcher of the local disk.
 func testEventsAsOnDisk(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	events := func(changed, watched string) []string {
 		w := startInotify(t, watched)
 		a.MustRunScript(t, "d="+changed+"; "+diskScript)
 		w.waitForEvents(t, "CREATE end")
-		// A directory that is moved gets IN_ATTRIB, if the kernel knows it.
+		// A renamed directory also gets IN_ATTRIB if the kernel has it cached, so ignore that
+		// event.
 		return slices.Compact(slices.DeleteFunc(w.Lines(), func(line string) bool { return line == "ATTRIB dir" }))
 	}
 	disk := t.TempDir()
@@ -116,7 +117,7 @@ func testEventsAsOnDisk(t *testing.T, c *harness.Cluster) {
 	for view, mount := range map[string]string{"lock": a.LockMount, "posix": a.PosixMount} {
 		makeDirOnAllHosts(t, c, "disk-"+view)
 		got, want := events(mount+"/disk-"+view, b.LockMount+"/disk-"+view), want
-		if view == "posix" { // IN_CLOSE_WRITE comes later
+		if view == "posix" { // IN_CLOSE_WRITE arrives later in this view, so ignore the order
 			got, want = slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))
 		}
 		if !slices.Equal(got, want) {
@@ -135,6 +136,7 @@ func testEventsOfWatchedFile(t *testing.T, c *harness.Cluster) {
 	harness.WaitUntil(t, limit, "the first close", func() (string, bool) { return "", dir.countEvents("CLOSE_WRITE marker") > 0 })
 	a.MustRunScript(t, `cd $P/self; made=$(stat -c %y marker); : > marker; test "$(stat -c %y marker)" != "$made"`)
 	harness.WaitUntil(t, limit, "the next close", func() (string, bool) { return "", dir.countEvents("CLOSE_WRITE marker") > 1 })
+
 	here, there := startInotify(t, a.LockMount+"/self/f"), startInotify(t, b.PosixMount+"/self/f")
 	for _, step := range [][2]string{
 		{`$BIN commit $M/self f=1`, "CLOSE_WRITE "},
@@ -153,8 +155,8 @@ func testEventsOfWatchedFile(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testEmptyMarkers closes files that have no value. A second close is held back, but it comes
-// before the file is moved and before the daemon leaves.
+// testEmptyMarkers opens and closes empty files. The daemon delays the event for a repeated close,
+// but must still deliver it before the file is renamed, and before a reload.
 func testEmptyMarkers(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "markers")
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -202,8 +204,9 @@ func testWatchedDirectoryAndLink(t *testing.T, c *harness.Cluster) {
 	link.waitForEvents(t, "DELETE_SELF ")
 }
 
-// testOvertakenEvents moves watched files and directories, which are removed or looked up before
-// the events are raised. Many events of another directory come first, and keep the daemon busy.
+// testOvertakenEvents renames watched files and directories, which are then removed or looked up
+// before their events are emitted. A burst of events in another directory keeps the daemon busy
+// until then.
 func testOvertakenEvents(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	makeDirOnAllHosts(t, c, "overtaken")
@@ -212,6 +215,7 @@ func testOvertakenEvents(t *testing.T, c *harness.Cluster) {
 	sh.WaitUntil(`test -e $P/overtaken/ready`)
 	startInotify(t, dir+"busy")
 	removed, found, file := startInotify(t, dir+"removed"), startInotify(t, dir+"found"), startInotify(t, dir+"file")
+
 	lookup := sh.Start(`until test -e $P/overtaken/other/found; do sleep 0.001; done`)
 	a.MustRunScript(t, `cd $P/overtaken; perl -e 'for (1..400) { mkdir "busy/$_" or die }
 		open F, ">file"; print F "x"; close F;
@@ -222,8 +226,8 @@ func testOvertakenEvents(t *testing.T, c *harness.Cluster) {
 	found.waitForEvents(t, "MOVE_SELF ")
 }
 
-// testEventsOfLaggingHost makes changes while the watcher's daemon is stopped. So it raises each
-// event when the names are already different, also those on the way to the event's directory.
+// testEventsOfLaggingHost makes changes while the watcher's daemon is paused. By the time the
+// daemon emits each event, the names have changed again, including those of parent directories.
 func testEventsOfLaggingHost(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	makeDirOnAllHosts(t, c, "lagging")
@@ -239,8 +243,8 @@ func testEventsOfLaggingHost(t *testing.T, c *harness.Cluster) {
 	w.waitForEvents(t, "MOVED_FROM p", "MOVED_FROM q", "MOVED_TO p", "ATTRIB f", "ATTRIB g", "MOVED_TO x", "DELETE g")
 }
 
-// testEventsOfHardLinks changes a file by its second name. A watcher of the directory gets the
-// events under that name, and one of the file gets them once.
+// testEventsOfHardLinks changes a file through its second hard link. A watcher of the directory
+// gets the events under that name, and a watcher of the file gets each event once.
 func testEventsOfHardLinks(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	makeDirOnAllHosts(t, c, "links")
@@ -261,8 +265,8 @@ func testEventsOfHardLinks(t *testing.T, c *harness.Cluster) {
 	dir.waitForEvents(t, "CLOSE_WRITE second", "DELETE first")
 }
 
-// testEventsArriveOnce checks that each change is reported once: in the mount where it was made, in
-// another one and on another host.
+// testEventsArriveOnce checks that each change is reported exactly once in the mount where it was
+// made, in another mount of the same host, and on another host.
 func testEventsArriveOnce(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "once")
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -289,9 +293,9 @@ func testEventsArriveOnce(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testUnwatchedDirectoryIsFree changes a directory that no process of another host has looked up.
-// The daemon there must send its kernel no requests for these changes, until a process watches the
-// directory.
+// testUnwatchedDirectoryIsFree changes a directory that no process on a second host has looked up.
+// That host's daemon must not emit events for these changes until a process watches the directory.
+// The test detects emitted events by counting FUSE mknod requests.
 func testUnwatchedDirectoryIsFree(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "unseen")
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -300,6 +304,7 @@ func testUnwatchedDirectoryIsFree(t *testing.T, c *harness.Cluster) {
 	mknodRequests := func() uint64 {
 		return parseNumber(strings.TrimSpace(b.MustRunScript(t, `sed -n 's/^lockfs_fuse_requests_total.*op="mknod",view="lock"} //p' $M/.lockfs/metrics`)))
 	}
+
 	sh.MustRun(`mkdir $M/unseen/d; : > $M/unseen/one`)
 	parent.waitForEvents(t, "CREATE d", "CREATE one")
 	before := mknodRequests()
@@ -308,6 +313,7 @@ func testUnwatchedDirectoryIsFree(t *testing.T, c *harness.Cluster) {
 	if n := mknodRequests() - before; n != 1 {
 		t.Errorf("the kernel was told of %d files, want only the one in the watched directory", n)
 	}
+
 	below := startInotify(t, b.LockMount+"/unseen/d")
 	sh.MustRun(`: > $M/unseen/d/last`)
 	below.waitForEvents(t, "CREATE last")
@@ -323,6 +329,7 @@ func testLockNoticesAsAttrib(t *testing.T, c *harness.Cluster) {
 	for _, d := range []*harness.Daemon{b, third} {
 		d.Shell(t).WaitUntil(`test -e $M/attrib/two`)
 	}
+
 	here, there := startInotify(t, a.PosixMount+"/attrib"), startInotify(t, third.LockMount+"/attrib")
 	blocked := b.Shell(t).Start(`flock $M/attrib/ast true`)
 	here.waitForEvents(t, "ATTRIB ast")
@@ -330,6 +337,7 @@ func testLockNoticesAsAttrib(t *testing.T, c *harness.Cluster) {
 	if r := blocked.WaitWithin(limit); r.Code != 0 {
 		t.Errorf("the waiter: %+v", r)
 	}
+
 	script := `flock $M/attrib/%s sh -c 'touch $T/%[1]s; until [ -e %[3]s ]; do sleep 0.01; done; flock $M/attrib/%[2]s true'`
 	first := a.Shell(t).Start(fmt.Sprintf(script, "one", "two", filepath.Join(b.Dir, "two")))
 	second := b.Shell(t).Start(fmt.Sprintf(script, "two", "one", filepath.Join(a.Dir, "one")))
@@ -350,13 +358,13 @@ func testEventDelay(t *testing.T, c *harness.Cluster) {
 		r := c.Hosts[1].RunScript(t, `cat $M/latency/f`, 0)
 		return r.Out, r.Out == "0\n"
 	})
-	startInotify(t, c.Hosts[1].LockMount+"/latency") // a second watcher, which must not disturb
+	startInotify(t, c.Hosts[1].LockMount+"/latency") // a second watcher must not interfere
 	logDelays(t, "from a commit to another host's IN_MODIFY",
 		clientproc.Start(t, "inotify-delay", c.Hosts[0].LockMount+"/latency", c.Hosts[1].LockMount+"/latency", "200"))
 }
 
-// logDelays waits for the end of a client that prints delays in nanoseconds, and logs their median
-// and 99th percentile.
+// logDelays waits for a client that prints delays in nanoseconds to exit, and logs their median and
+// 99th percentile.
 func logDelays(t *testing.T, name string, p *clientproc.Process) {
 	t.Helper()
 	var delays []time.Duration
@@ -367,9 +375,9 @@ func logDelays(t *testing.T, name string, p *clientproc.Process) {
 	t.Logf("%s: p50 %v p99 %v", name, delays[len(delays)/2], delays[len(delays)*99/100])
 }
 
-// testFollowReplacedFile lets a program follow a file that another host replaces, sometimes several
-// times in a row. Each time the program ends up with the last text, though nothing but inotify can
-// wake it.
+// testFollowReplacedFile has a program follow a file that another host replaces, sometimes several
+// times in a row. The program must always end up with the latest contents, although only inotify
+// can wake it.
 func testFollowReplacedFile(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "replaced")
 	a := c.Hosts[0].Shell(t)
@@ -392,7 +400,7 @@ func testFollowReplacedFile(t *testing.T, c *harness.Cluster) {
 }
 
 // testWatchOfReplacedFile adds a watch to a file that another host has replaced since the path
-// walk. The call succeeds, and the watch reports the end of the file.
+// lookup. The call succeeds, and the watch reports that the file was deleted.
 func testWatchOfReplacedFile(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "late")
 	for _, mount := range []string{c.Hosts[1].LockMount, c.Hosts[2].PosixMount} {
@@ -400,8 +408,8 @@ func testWatchOfReplacedFile(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testMovedUnderProcess moves a directory that is the working directory of a process on another
-// host. The process learns the new path, and the directory still has its file.
+// testMovedUnderProcess renames the working directory of a process on another host. The process
+// sees the new path, and the directory still contains its file.
 func testMovedUnderProcess(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "moved")
 	a, b := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t)
@@ -418,22 +426,23 @@ func testMovedUnderProcess(t *testing.T, c *harness.Cluster) {
 	b.MustRun(`cd /`)
 }
 
-// inotifywaitLoop runs inotifywait in the directory $0 again after each event, until the clients of
-// testEventsUnderLoad have ended. It prints a line for each event.
+// inotifywaitLoop restarts inotifywait on the directory $0 after each event, until the clients of
+// testEventsUnderLoad have finished. It prints a line for each event.
 const inotifywaitLoop = `until [ -e $0/a-end ] && [ -e $0/b-end ] && [ -e $0/c-end ]; do
 	inotifywait -qq -t 1 $0
 	case $? in 0) echo event;; 2) ;; *) echo "inotifywait failed: $?"; exit;; esac
 done; echo done`
 
-// testEventsUnderLoad changes names and values from all hosts, a hundred times a second. Some
-// watchers stay, others come and go. Nothing hangs, and the events of each watcher add up to the
-// files that exist in the end.
+// testEventsUnderLoad changes names and values from all hosts, a hundred times a second, with both
+// long-lived and short-lived watchers. Nothing may hang, and replaying a long-lived watcher's
+// events must yield the files that exist at the end.
 func testEventsUnderLoad(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "load")
 	changes := 160
 	if harness.Rounds(1) > 1 {
 		changes = 2000 // a minute
 	}
+
 	var watchers []*inotifyWatcher
 	var shortWatches, changing []*clientproc.Process
 	for _, d := range c.Hosts {
@@ -443,8 +452,9 @@ func testEventsUnderLoad(t *testing.T, c *harness.Cluster) {
 	for i, d := range c.Hosts {
 		changing = append(changing, clientproc.Start(t, "change-files", d.LockMount+"/load", harness.HostName(i), fmt.Sprint(changes)))
 	}
+
 	for _, p := range changing {
-		select { // `make chaos` needs more than the usual limit on a busy machine
+		select { // under `make chaos` on a busy machine, the usual timeout is too short
 		case <-p.Exited():
 		case <-time.After(3 * limit):
 		}
@@ -457,6 +467,7 @@ func testEventsUnderLoad(t *testing.T, c *harness.Cluster) {
 		}
 		t.Logf("%v: %d watches that came and went", p, len(events))
 	}
+
 	for _, w := range watchers {
 		for _, end := range []string{"a-end", "b-end", "c-end"} {
 			harness.WaitUntil(t, limit, "the last change is reported: "+end, func() (string, bool) { return "", w.countEvents("CREATE "+end) > 0 })
@@ -465,8 +476,8 @@ func testEventsUnderLoad(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// checkEventSum checks that the events of a watcher fit together, and leave the three files that
-// the clients created last.
+// checkEventSum replays a watcher's events. It checks that they are consistent, and that three
+// files remain: the end marker of each client.
 func checkEventSum(t *testing.T, w *inotifyWatcher) {
 	t.Helper()
 	files, lines := map[string]bool{}, w.Lines()
@@ -493,8 +504,8 @@ func checkEventSum(t *testing.T, w *inotifyWatcher) {
 	}
 }
 
-// testDaemonKilledUnderWatch kills a daemon while it reports the changes of another host, and its
-// own clients change the same directory. The daemon dies, and its clients do not hang.
+// testDaemonKilledUnderWatch kills a daemon while it emits events for another host's changes and a
+// local client changes the same directory. The daemon must exit, and its client must not hang.
 func testDaemonKilledUnderWatch(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "killed")
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -504,6 +515,7 @@ func testDaemonKilledUnderWatch(t *testing.T, c *harness.Cluster) {
 		own := clientproc.Start(t, "change-names", b.LockMount+"/killed", "2", "1000000")
 		before := b.CountReplies()
 		harness.WaitUntil(t, limit, "the daemon has served 2000 requests", func() (string, bool) { return "", b.CountReplies() > before+2000 })
+
 		connections := b.MustRunScript(t, `stat -c %d $M $P`)
 		b.Signal(unix.SIGKILL)
 		select {
@@ -516,6 +528,7 @@ func testDaemonKilledUnderWatch(t *testing.T, c *harness.Cluster) {
 		if reason := clientproc.LastLine(own.Wait()); !strings.Contains(reason, "ECONNABORTED") && !strings.Contains(reason, "ENOTCONN") {
 			t.Errorf("the client got %s", reason)
 		}
+
 		other.Stop()
 		other.Wait()
 		b.Start()
@@ -523,7 +536,7 @@ func testDaemonKilledUnderWatch(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// abortConnections ends FUSE connections of this test by force, given their numbers, one a line.
+// abortConnections aborts this test's FUSE connections, whose numbers are given one per line.
 func abortConnections(t *testing.T, connections string) {
 	t.Helper()
 	for line := range strings.Lines(connections) {

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// TestJoinByName starts a host with --join and a name that has several addresses. One of them is
-// its own, only one is another host's.
+// TestJoinByName passes --join a host name that resolves to several addresses. One of them is the
+// joining host's own, and only one belongs to another host.
 func TestJoinByName(t *testing.T) {
 	t.Parallel()
 	net := loopaddr.ReserveNet()
@@ -26,8 +26,8 @@ func TestJoinByName(t *testing.T) {
 	}
 	first, second := prepare(1), prepare(2, "--join", "locks.test")
 
-	// Only this process and its children see the changed file: they have a mount namespace of their
-	// own.
+	// Only this process and its children see the modified file, because they have their own mount
+	// namespace.
 	hosts, err := os.ReadFile("/etc/hosts")
 	if err != nil {
 		t.Fatal(err)

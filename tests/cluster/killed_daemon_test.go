@@ -8,9 +8,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestDaemonKilled kills the daemon of a host whose process holds a lock. The process may work on
-// until the lease ends, so the lock is not granted before. Another host gets it when the session
-// has ended.
+// TestDaemonKilled kills the daemon of a host on which a process holds a lock. The process may keep
+// working until the lease expires, so another host must not get the lock before then. It gets the
+// lock once the session has expired.
 func TestDaemonKilled(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl})
@@ -21,11 +21,13 @@ func TestDaemonKilled(t *testing.T) {
 	token := parseNumber(holder.Call("token f"))
 	waiter.StartCall("open f rdwr,creat a")
 	waiter.MustWait()
+
 	leaseEnd := earliestLeaseEnd(t, d)
 	d.Kill()
 	mustBeGrantedAfter(t, waiter, leaseEnd)
 	waiter.MustReturn(`"old"`, "pread f 0 10")
 	waiter.MustReturn("0", "xattr a user.lockfs.valid")
+
 	if now := parseNumber(waiter.Call("token f")); now <= token {
 		t.Errorf("token %d after %d", now, token)
 	}
@@ -42,12 +44,12 @@ func TestDaemonKilled(t *testing.T) {
 	})
 }
 
-// TestDaemonRestarts kills a daemon and starts it again at once. If a process still has a file of
-// the old mount open, its locks stay until it closes the file or the old session ends. If there is
-// no such process, the locks are free at once.
+// TestDaemonRestarts kills a daemon and immediately restarts it. If a process still has a file open
+// on the old mount, the old session's locks remain until it closes the file or the session expires.
+// Otherwise they are released immediately.
 func TestDaemonRestarts(t *testing.T) {
 	t.Parallel()
-	const hour = "1h" // time to live of a session that must end before its time
+	const hour = "1h" // a TTL so long that a session can only end by being closed
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl})
 	follower := c.OtherHosts(c.Leader())[0]
 	d, other := c.Hosts[follower], c.Hosts[c.Leader()]
@@ -90,7 +92,8 @@ func TestDaemonRestarts(t *testing.T) {
 		waitForResult(t, waiter, "ok", "open f rdwr,nonblock moment")
 		waiter.MustReturn("ok", "close f")
 	})
-	// A clone would look the same, and its original might still run.
+	// After a reboot, the old session must be left to expire: a clone would look the same, and its
+	// original might still be running.
 	t.Run("rebooted", func(t *testing.T) {
 		holder := actor.Start(t, d.LockMount)
 		holder.MustReturn("ok", "open f rdwr,creat booted")
@@ -102,8 +105,8 @@ func TestDaemonRestarts(t *testing.T) {
 	})
 }
 
-// TestWhyNamesADeadHostWithACachedLock asks before gossip has noticed the failure, and again when
-// the host is back with a new session.
+// TestWhyNamesADeadHostWithACachedLock runs `lockfs why` before gossip has noticed that a host has
+// failed, and again once the host is back with a new session.
 func TestWhyNamesADeadHostWithACachedLock(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
@@ -111,7 +114,7 @@ func TestWhyNamesADeadHostWithACachedLock(t *testing.T) {
 	d, other := c.Hosts[follower], c.Hosts[c.Leader()]
 	user := actor.Start(t, d.LockMount)
 	user.MustReturn("ok", "open f rdonly,creat job")
-	for range 20 { // each too short to be reported, which would show a holder
+	for range 20 { // each use is too short to be reported, so no holder is listed
 		user.MustReturn("ok", "open g rdwr job", "close g")
 	}
 	d.Kill()

@@ -14,8 +14,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestLeaderKilled kills the leader while eight clients on each host count under EX locks. No
-// acknowledged step is lost or done twice, and the clients of the other hosts get no error.
+// TestLeaderKilled kills the leader while eight clients on each host increment counters under EX
+// locks. No acknowledged increment is lost or duplicated, and clients on the other hosts get no
+// error.
 func TestLeaderKilled(t *testing.T) {
 	t.Parallel()
 	const clients = 8
@@ -29,6 +30,7 @@ func TestLeaderKilled(t *testing.T) {
 				running[host] = append(running[host], clientproc.Start(t, "count", d.LockMount, counter(i)))
 			}
 		}
+
 		leader := c.Leader()
 		rest := slices.Concat(running[c.OtherHosts(leader)[0]], running[c.OtherHosts(leader)[1]])
 		clientproc.WaitForMoreLines(t, 4, slices.Concat(running...)...)
@@ -40,6 +42,7 @@ func TestLeaderKilled(t *testing.T) {
 				t.Errorf("a client of the killed leader got %s", errno)
 			}
 		}
+
 		clientproc.WaitForMoreLines(t, 4, rest...)
 		t.Logf("round %d: all clients of the other hosts have counted on %v after the kill", round, time.Since(killed).Round(time.Millisecond))
 		for _, p := range rest {
@@ -50,15 +53,16 @@ func TestLeaderKilled(t *testing.T) {
 				t.Errorf("a client of another host got %s", errno)
 			}
 		}
-		c.Hosts[leader].Start() // no process uses its old mounts, so the old session ends at once
+
+		c.Hosts[leader].Start() // no process uses its old mounts, so it closes the old session immediately
 		c.WaitForMembers()
 	}
 	history.check(t, c.Hosts[0])
 }
 
-// TestDirectoryLockIsGrantedUnderLoad lets clients on three hosts take and release CW locks below a
-// directory without a pause, while a fourth host requests EX of the directory. The request is
-// granted each time: no cohort, cache or queue delays it for ever.
+// TestDirectoryLockIsGrantedUnderLoad has clients on three hosts continuously take and release CW
+// locks below a directory, while a fourth host requests EX on the directory. The request must be
+// granted every time: cohorts, cached locks and queues must not starve it.
 func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 3})
@@ -71,6 +75,7 @@ func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 			t.Errorf("of four hosts with --voters 3: %v", roles)
 		}
 	})
+
 	d := c.Hosts[3]
 	d.MustRunScript(t, `mkdir $M/d && touch $M/d/{0,1,2}{0,1,2,3}`)
 	var running []*clientproc.Process
@@ -83,12 +88,14 @@ func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 			running = append(running, clientproc.Start(t, "lock-repeatedly", host.LockMount, fmt.Sprintf("d/%d%d@cw", i, j)))
 		}
 	}
+
 	for range 3 {
 		clientproc.WaitForMoreLines(t, 1, running...)
 		if r := d.RunScript(t, `exec 9<$M/d@ex && sleep 0.1 && exec 9<&-`, limit); r.Code != 0 {
 			t.Fatalf("EX of the directory: %+v", r)
 		}
 	}
+
 	clientproc.WaitForMoreLines(t, 1, running...)
 	for _, p := range running {
 		p.Stop()
@@ -100,8 +107,8 @@ func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 	}
 }
 
-// lockRepeatedlyProgram DIR NAME opens and closes NAME, which may include a mode, without a pause.
-// It prints a line every hundred times.
+// lockRepeatedlyProgram DIR NAME opens and closes NAME, which may be an alias with a mode, in a
+// tight loop. It prints a line every hundred iterations.
 func lockRepeatedlyProgram(args []string) int {
 	n := 0
 	return clientproc.Run(func() error {

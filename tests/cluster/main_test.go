@@ -1,10 +1,10 @@
-// Package cluster tests the lockfs program on several hosts: three or four daemons on this machine.
-// Each has a data directory, mounts and an address of its own, on loopback or, where links must be
-// cut, in a network namespace.
+// Package cluster tests the lockfs binary with several hosts, usually three or four daemons on this
+// machine. Each has its own data directory, mounts and address. The address is on loopback, or in a
+// network namespace if the test needs partitions.
 //
-// The tests run in parallel and on busy machines. So no test expects something within a short time:
-// it waits for a condition with a generous limit. Where an order matters, a test compares times
-// that it took in that order.
+// The tests run in parallel and on busy machines, so none expects anything to happen quickly.
+// Instead, they wait for a condition with a generous timeout. Where order matters, a test compares
+// timestamps that it took in that order.
 package cluster
 
 import (
@@ -17,7 +17,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// TestDaemonRestarts needs to see all processes that use its mounts
+	// TestDaemonRestarts needs to see all processes that use its mounts.
 	harness.EnterMountNamespace()
 	harness.Main(m, map[string]harness.Program{
 		"actor":            actor.Program,
@@ -43,17 +43,17 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	ttl   = 4 * time.Second // time to live of sessions whose end a test waits for
-	limit = 3 * time.Minute // for every single wait
+	ttl   = 4 * time.Second // session TTL for tests that wait for a session to expire
+	limit = 3 * time.Minute // timeout for any single wait
 )
 
-// parseNumber returns the number in a text, or 0 if there is none.
+// parseNumber parses s as a decimal number. It returns 0 if s is not a number.
 func parseNumber(s string) uint64 {
 	n, _ := strconv.ParseUint(s, 10, 64)
 	return n
 }
 
-// waitForResult repeats a call until it has the wanted result.
+// waitForResult repeats an actor's call until it returns want.
 func waitForResult(t *testing.T, a *actor.Actor, want, call string) {
 	t.Helper()
 	harness.WaitUntil(t, limit, call+" returns "+want, func() (string, bool) {
@@ -62,8 +62,8 @@ func waitForResult(t *testing.T, a *actor.Actor, want, call string) {
 	})
 }
 
-// earliestLeaseEnd returns a time at which the host still has its lease: the end of the lease as
-// the host shows it now. A renewal can only move the end to a later time.
+// earliestLeaseEnd returns a lower bound on when the host's lease expires, based on the remaining
+// time that its status shows. A renewal can only extend the lease.
 func earliestLeaseEnd(t *testing.T, d *harness.Daemon) time.Time {
 	t.Helper()
 	before := time.Now()
@@ -75,11 +75,10 @@ func earliestLeaseEnd(t *testing.T, d *harness.Daemon) time.Time {
 	return before.Add(left)
 }
 
-// hasPassed reports whether a time is over.
 func hasPassed(at time.Time) bool { return !time.Now().Before(at) }
 
-// mustBeGrantedAfter waits until the lock that an actor has requested is granted, which must not
-// happen before the lease of its former holder has ended.
+// mustBeGrantedAfter waits until an actor's pending lock request is granted, and checks that this
+// does not happen before leaseEnd, when the previous holder's lease expires.
 func mustBeGrantedAfter(t *testing.T, a *actor.Actor, leaseEnd time.Time) {
 	t.Helper()
 	got := a.WaitResult()
@@ -91,8 +90,8 @@ func mustBeGrantedAfter(t *testing.T, a *actor.Actor, leaseEnd time.Time) {
 	}
 }
 
-// mustBeLost checks that the lock of a descriptor is lost: every use of the descriptor fails, and
-// poll returns at once.
+// mustBeLost checks that a descriptor's lock is lost: every operation on the descriptor fails, and
+// poll immediately reports an error.
 func mustBeLost(t *testing.T, a *actor.Actor, fd string) {
 	t.Helper()
 	a.MustReturn("EIO", "pwrite "+fd+" 0 x")

@@ -11,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// countRoles returns how many hosts a daemon shows with each role.
+// countRoles returns the number of hosts in each role, as listed by daemon d.
 func countRoles(t *testing.T, d *harness.Daemon) map[string]int {
 	t.Helper()
 	roles := map[string]int{}
@@ -23,8 +23,8 @@ func countRoles(t *testing.T, d *harness.Daemon) map[string]int {
 	return roles
 }
 
-// waitForRoles waits until a daemon shows these numbers of voters, which include the leader, and of
-// nonvoters.
+// waitForRoles waits until daemon d lists a leader and the given numbers of voters and nonvoters.
+// The leader counts as a voter.
 func waitForRoles(t *testing.T, d *harness.Daemon, voters, nonvoters int) {
 	t.Helper()
 	harness.WaitUntil(t, limit, fmt.Sprintf("%d voters and %d nonvoters", voters, nonvoters), func() (string, bool) {
@@ -33,8 +33,8 @@ func waitForRoles(t *testing.T, d *harness.Daemon, voters, nonvoters int) {
 	})
 }
 
-// TestMembers creates a cluster of hosts with the same configuration by `lockfs init`. Then one
-// host leaves, a dead one is removed and replaced, and one comes back with another address.
+// TestMembers uses `lockfs init` to create a cluster from identically configured hosts. Then one
+// host leaves, a dead one is removed and replaced, and one restarts with a different address.
 func TestMembers(t *testing.T) {
 	t.Parallel()
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 5, Voters: 3, TTL: ttl, AwaitInit: true})
@@ -47,6 +47,7 @@ func TestMembers(t *testing.T) {
 			return d.Log(), strings.Contains(d.Log(), "waiting to join")
 		})
 	}
+
 	h[1].MustNotBeReady(300 * time.Millisecond)
 	if r := h[1].RunScript(t, `$BIN init --data-dir $T/data`, 0); r.Code != 0 {
 		t.Fatalf("init: %+v", r)
@@ -55,8 +56,10 @@ func TestMembers(t *testing.T) {
 		d.WaitReady(limit)
 	}
 	waitForRoles(t, h[0], 3, 0)
+
 	h[3].Start()
 	waitForRoles(t, h[3], 3, 1)
+
 	a, d := actor.Start(t, h[0].LockMount), actor.Start(t, h[3].LockMount)
 	a.MustReturn("ok", "open f rdwr,creat a", "write f one", "close f")
 	d.MustReturn(`"one"`, "open f rdwr,creat a", "pread f 0 10")
@@ -75,7 +78,7 @@ func TestMembers(t *testing.T) {
 		return
 	}
 
-	// the leader: its locks are free at once, and another host becomes a voter
+	// The leader leaves. Its locks are released immediately, and another host becomes a voter.
 	t.Run("leaves", func(t *testing.T) {
 		leader := c.Leader()
 		name, left := harness.HostName(leader), h[leader]
@@ -83,6 +86,7 @@ func TestMembers(t *testing.T) {
 		x := actor.Start(t, left.LockMount)
 		x.MustReturn("ok", "open f rdwr,creat left", "write f one", "close f")
 		x.Kill()
+
 		if r := rest.RunScript(t, `LOCKFS_MOUNT=$M $BIN leave `+name, limit); r.Code == 0 {
 			t.Errorf("another host has removed a living one without --force: %+v", r)
 		}
@@ -93,10 +97,12 @@ func TestMembers(t *testing.T) {
 		waitForRoles(t, rest, 3, 0)
 		if roles := rest.HostStatus(name); len(roles) > 0 {
 			t.Errorf("the host that left is still listed: %v", roles)
+
 		}
 		y := actor.Start(t, rest.LockMount)
 		y.MustReturn(`"one"`, "open f rdwr left", "pread f 0 10")
 		y.MustReturn("1", "xattr left user.lockfs.valid")
+
 		if r := left.MustRefuse(); !strings.Contains(r.Out, "--reset") {
 			t.Errorf("a host that left starts again: %+v", r)
 		}
@@ -110,7 +116,7 @@ func TestMembers(t *testing.T) {
 		return
 	}
 
-	t.Run("removed", func(t *testing.T) { // a dead host, by an operator
+	t.Run("removed", func(t *testing.T) { // an operator removes a dead host
 		dead := c.OtherHosts(c.Leader())[0]
 		if h[c.Leader()].HostStatus(harness.HostName(dead))["role"] != "voter" {
 			dead = c.OtherHosts(c.Leader())[1]
@@ -121,6 +127,7 @@ func TestMembers(t *testing.T) {
 		jobs.MustExit(3, `job 'echo no route to db; exit 3'`)
 		jobs.MustRun(`job ": >$T/started; exec sleep 600" &>/dev/null &`)
 		jobs.WaitUntil(`test -e $T/started`)
+
 		h[dead].Kill()
 		harness.WaitUntil(t, limit, "the operator's command succeeds", func() (string, bool) {
 			r := rest.RunScript(t, `LOCKFS_MOUNT=$M $BIN leave `+name, limit)
@@ -129,18 +136,20 @@ func TestMembers(t *testing.T) {
 		if roles := rest.HostStatus(name); len(roles) > 0 {
 			t.Errorf("the removed host is still listed: %v", roles)
 		}
-		// The history and the output of its job outlive it.
+
+		// The job's history and output outlive the removed host.
 		history := regexp.MustCompile(` ` + name + ` +- +interrupted\n.* ` + name + ` +\d+s +failed \(exit 3\)\n`)
 		harness.WaitUntil(t, limit, "the history has both runs of the removed host", func() (string, bool) {
 			out := rest.MustRunScript(t, `$BIN jobs --history $M/job`)
 			return out, history.MatchString(out)
 		})
 		rest.MustRunScript(t, `$BIN jobs --output $M/job | grep -x 'no route to db'`)
+
 		waitForRoles(t, rest, 3, 0)
 		if r := h[dead].MustRefuse(); !strings.Contains(r.Out, "removed") || !strings.Contains(r.Out, "--reset") {
 			t.Errorf("a removed host starts again: %+v", r)
 		}
-		h[4].Start() // takes its place
+		h[4].Start() // replaces the removed host
 		waitForRoles(t, rest, 3, 1)
 	})
 	if t.Failed() {
@@ -148,12 +157,13 @@ func TestMembers(t *testing.T) {
 	}
 
 	t.Run("moves", func(t *testing.T) {
-		moved, before := 0, "" // the number and the address of a host that is still a member
+		moved, before := 0, "" // index and address of a host that is still a member
 		for _, moved = range c.OtherHosts(c.Leader()) {
 			if before = h[c.Leader()].HostStatus(harness.HostName(moved))["address"]; before != "" {
 				break
 			}
 		}
+
 		d, name := h[moved], harness.HostName(moved)
 		d.Kill()
 		address := d.ChangeAddress(t)
@@ -177,7 +187,7 @@ func TestHostOfAnotherClusterIsRefused(t *testing.T) {
 	a.Start()
 	x := actor.Start(t, a.LockMount)
 	x.MustReturn("ok", "mkdir a")
-	// without --join it creates a cluster of its own
+	// Without --join, the host creates its own cluster.
 	alone := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Data: b.Dir + "/data"})
 	alone.Start()
 	alone.MustRunScript(t, `mkdir $M/b`)

@@ -22,7 +22,7 @@ func startClusterWithHTTP(t *testing.T, views ...string) (c *harness.Cluster, ad
 	return c, addresses
 }
 
-// httpGet returns the status code and the body of an answer, or 0 and the error.
+// httpGet returns a response's status code and body, or 0 and the error text.
 func httpGet(address, path string) (code int, text string) {
 	httpClient := http.Client{Timeout: limit}
 	answer, err := httpClient.Get("http://" + address + path)
@@ -37,9 +37,9 @@ func httpGet(address, path string) (code int, text string) {
 	return answer.StatusCode, string(body)
 }
 
-// TestMonitoring reads the state of the cluster on a host that has no part in it: the locks and
-// waits of two other hosts, the list of hosts and a deadlock, in .lockfs, in `lockfs ls` and by
-// HTTP. When the others are killed, this host reports that it is alive but not ready.
+// TestMonitoring observes two hosts from an uninvolved third one. It reads their locks and waiters,
+// the host list and a deadlock, through .lockfs, `lockfs ls` and HTTP. When the other two are
+// killed, the third host reports that it is alive but not ready.
 func TestMonitoring(t *testing.T) {
 	t.Parallel()
 	c, addresses := startClusterWithHTTP(t, "lock", "posix")

@@ -19,18 +19,19 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// noticesProgram WAIT PATH prints the lines of a stream of notices until the stream ends. WAIT is
-// how it waits for them: block for a read(2) that waits, or poll, or epoll (edge-triggered).
+// noticesProgram WAIT PATH prints the lines of a notice stream until it ends. WAIT selects how to
+// wait for them: block (a blocking read), poll, or epoll (edge-triggered).
 func noticesProgram(args []string) int {
 	flags := map[string]int{"block": 0, "poll": unix.O_NONBLOCK, "epoll": unix.O_NONBLOCK}[args[0]]
 	fd, err := clientproc.Open(args[1], flags)
 	for begin := time.Now(); err == unix.ENOENT && time.Since(begin) < limit; fd, err = clientproc.Open(args[1], flags) {
-		time.Sleep(10 * time.Millisecond) // another host has just created it
+		time.Sleep(10 * time.Millisecond) // another host has just created the file
 	}
 	if err != nil {
 		clientproc.Print("%v", err)
 		return 1
 	}
+
 	ep, err := unix.EpollCreate1(0)
 	if err == nil {
 		err = unix.EpollCtl(ep, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLET})
@@ -39,6 +40,7 @@ func noticesProgram(args []string) int {
 		clientproc.Print("%v", err)
 		return 1
 	}
+
 	clientproc.Print("ready")
 	b := make([]byte, 4096)
 	for {
@@ -49,10 +51,10 @@ func noticesProgram(args []string) int {
 				return 1 // the test has ended
 			}
 		case err == unix.EAGAIN && args[0] == "poll":
-			// after an error the next read tells more
+			// If poll fails, the next read reveals the descriptor's state.
 			_, _ = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, -1)
 		case err == unix.EAGAIN:
-			_, _ = unix.EpollWait(ep, make([]unix.EpollEvent, 1), -1) // likewise
+			_, _ = unix.EpollWait(ep, make([]unix.EpollEvent, 1), -1) // as for poll
 		case err != unix.EINTR:
 			clientproc.Print("end of the stream: %d %v", n, err)
 			return 0
@@ -64,10 +66,11 @@ func noticesProgram(args []string) int {
 type noticeWatcher struct {
 	*clientproc.Process
 	host     string
-	nextLine int // the first line that no waitForNotices has returned
+	nextLine int // index of the first line that waitForNotices has not consumed
 }
 
-// startWatchers starts a watcher on each running host. Each waits for its notices in another way.
+// startWatchers starts a notice watcher on each running host. The first host's uses a blocking
+// read, the second's poll, and the third's epoll.
 func startWatchers(t *testing.T, c *harness.Cluster, path string) (list []*noticeWatcher) {
 	t.Helper()
 	for i, wait := range []string{"block", "poll", "epoll"} {
@@ -82,11 +85,11 @@ func startWatchers(t *testing.T, c *harness.Cluster, path string) (list []*notic
 	return list
 }
 
-// newLines returns the lines that no waitForNotices has returned.
+// newLines returns the lines that waitForNotices has not consumed yet.
 func (w *noticeWatcher) newLines() []string { return w.Lines()[w.nextLine:] }
 
-// waitForNotices waits for notices that begin with these words, in this order. There may be others
-// in between. It returns all notices up to the last wanted one; the next call begins after it.
+// waitForNotices waits for notices that start with the given words, in order, ignoring any others
+// in between. It consumes and returns all notices up to the last one that matched.
 func (w *noticeWatcher) waitForNotices(t *testing.T, want ...string) (seen []string) {
 	t.Helper()
 	harness.WaitUntil(t, limit, fmt.Sprintf("host %s has the notices %q", w.host, want), func() (string, bool) {
@@ -116,7 +119,8 @@ func stripVariableFields(line string) string { return variableFields.ReplaceAllS
 func TestEvents(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Args: func(int, string) []string {
-		// an actor has idle threads, each of which could release its lock
+		// An actor has idle threads that could release its lock, so its deadlocks are broken only
+		// after this delay.
 		return []string{"--deadlock-wait", "200ms"}
 	}})
 	a, b := actor.Start(t, c.Hosts[0].LockMount), actor.Start(t, c.Hosts[1].LockMount)
@@ -151,6 +155,7 @@ func testNoticeKinds(t *testing.T, c *harness.Cluster, a, b *actor.Actor) {
 			}
 		}
 	}
+
 	A, B, C := fmt.Sprintf("by=a:%d path=/d/", a.PID()), fmt.Sprintf("by=b:%d path=/d/", b.PID()), fmt.Sprintf("by=c:%d path=/d/", third.PID())
 
 	a.MustReturn("ok", "mknod d/x", "open f rdwr d/x")
@@ -197,18 +202,19 @@ func testNoticeKinds(t *testing.T, c *harness.Cluster, a, b *actor.Actor) {
 	b.MustReturn("ok", "close p", "close q")
 }
 
-// testCrowdNotices lets 200 processes on three hosts wait for one lock. Each is granted it once, on
-// each host in the order of the requests, and every host has a notice of each step.
+// testCrowdNotices has 200 processes on three hosts wait for one lock. Each gets the lock once, in
+// request order within its host, and every host delivers a notice for every step.
 func testCrowdNotices(t *testing.T, c *harness.Cluster) {
 	const crowd = 200
 	holder := actor.Start(t, c.Hosts[0].LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat crowd")
 	list := startWatchers(t, c, "crowd@events")
-	// through the log: afterwards the host knows all watchers
+	// This goes through the log, so afterwards the holder's host knows about all the watchers.
 	holder.MustReturn("ok", "mknod after")
 	order := filepath.Join(t.TempDir(), "order")
 	var waiting []*harness.Pending
 	started := 0
+
 	for i, d := range c.Hosts {
 		n := (crowd + i) / len(c.Hosts)
 		started += n
@@ -221,12 +227,13 @@ func testCrowdNotices(t *testing.T, c *harness.Cluster) {
 	if started != crowd {
 		t.Fatal(started)
 	}
+
 	harness.WaitUntil(t, limit, "all processes wait", func() (string, bool) {
 		got := holder.Call("xattr crowd user.lockfs.waiters")
 		return got, got == fmt.Sprint(crowd)
 	})
 	holder.MustReturn("ok", "close f")
-	pids := map[string][]string{} // of each host, in the order of the requests
+	pids := map[string][]string{} // by host, in request order
 	for i, p := range waiting {
 		r := p.WaitWithin(limit)
 		if r.Code != 0 {
@@ -313,10 +320,10 @@ func checkCrowdNotices(t *testing.T, watcher string, lines []string, pids map[st
 	}
 }
 
-// testNoticeOverflow does not read a stream of notices for a while. The oldest notices are lost,
-// and the first line says how many.
+// testNoticeOverflow lets a notice stream overflow by not reading it. The oldest notices are
+// dropped, and the first line says how many.
 func testNoticeOverflow(t *testing.T, a *actor.Actor) {
-	const kept, pairs, all = 1024, 600, 1200 // each pair of calls gives two notices
+	const kept, pairs, all = 1024, 600, 1200 // each pair of calls produces two notices
 	a.MustReturn("EAGAIN", "mknod o", "open e rdonly,nonblock o@events", "read e 100")
 	a.MustReturn("[]", "poll e in 0")
 	a.MustReturn("ok", "open f rdonly o")
@@ -340,8 +347,8 @@ func testNoticeOverflow(t *testing.T, a *actor.Actor) {
 	a.MustReturn("ok", "close e", "close f")
 }
 
-// testNoticePermissions watches as a user who may not search a directory. This user gets no notices
-// about files in it.
+// testNoticePermissions checks that a user without search permission on a directory gets no notices
+// about the files in it.
 func testNoticePermissions(t *testing.T, c *harness.Cluster) {
 	const nobody = 65534
 	work := actor.Start(t, c.Hosts[0].LockMount)
@@ -349,11 +356,12 @@ func testNoticePermissions(t *testing.T, c *harness.Cluster) {
 	cmd := exec.Command("cat", c.Hosts[1].LockMount+"/.lockfs/events")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
 	w := &noticeWatcher{Process: clientproc.StartCommand(t, cmd), host: "b"}
-	// the first line shows that the watcher has begun
+	// The first line of output proves that the watcher has subscribed.
 	harness.WaitUntil(t, limit, "the user nobody reads notices", func() (string, bool) {
 		work.MustReturn("ok", "mknod open/x", "unlink open/x")
 		return "", w.LineCount() > 0
 	})
+
 	work.MustReturn("ok", "mknod secret/x", "open f rdwr secret/x", "write f v", "close f", "rename secret/x out", "rename out secret/y",
 		"unlink secret/y", "mknod open/y", "unlink open/y", "rmdir open")
 	seen := w.waitForNotices(t, "removed by=a path=/open dir=1")
@@ -369,9 +377,9 @@ func testNoticePermissions(t *testing.T, c *harness.Cluster) {
 	w.Kill()
 }
 
-// testHolderKilledNotices kills the daemon of the leader while one of its processes holds a lock
-// that another host waits for. The other hosts have notices of the lost host, the lost lock and the
-// next grant.
+// testHolderKilledNotices kills the leader's daemon while one of its processes holds a lock that
+// another host is waiting for. The surviving hosts deliver notices for the departed host, the lost
+// lock and the next grant.
 func testHolderKilledNotices(t *testing.T, c *harness.Cluster) {
 	leader := c.Leader()
 	dead, name := c.Hosts[leader], harness.HostName(leader)
@@ -390,11 +398,13 @@ func testHolderKilledNotices(t *testing.T, c *harness.Cluster) {
 			ofFile = append(ofFile, w)
 		}
 	}
+
 	waiter.StartCall("open f rdwr held")
 	requester := fmt.Sprintf("by=%c:%d path=/held", 'a'+c.OtherHosts(leader)[0], waiter.PID())
 	for _, w := range ofFile {
 		w.waitForNotices(t, "blocking mode=EX wanted=EX "+requester)
 	}
+
 	dead.Kill()
 	released := fmt.Sprintf("released mode=EX by=%s:%d path=/held reason=expired", name, holder.PID())
 	for _, w := range ofFile {
@@ -403,6 +413,7 @@ func testHolderKilledNotices(t *testing.T, c *harness.Cluster) {
 	for _, w := range ofCluster {
 		w.waitForNotices(t, "leader", "host-left by="+name+" reason=expired", released, "granted mode=EX "+requester)
 	}
+
 	waiter.MustResult("ok")
 	dead.Start()
 	for _, w := range ofCluster {
@@ -410,8 +421,9 @@ func testHolderKilledNotices(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testBlockingAfterConversion has a holder that steps from EX to PR while EX is wanted. It gets one
-// notice for the new mode, also if it has not taken the one for the old mode.
+// testBlockingAfterConversion converts a lock from EX to PR while another process waits for EX. The
+// holder gets exactly one blocking notice for the new mode, even if it never read the notice for
+// the old mode.
 func testBlockingAfterConversion(t *testing.T, c *harness.Cluster) {
 	holder := c.Hosts[0].Shell(t)
 	holder.MustRun("mkdir $M/steps; touch $M/steps/x")

@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestPoll checks that the holder of a lock is woken when a request of another host has to wait for
-// it, by each way to wait for events.
+// TestPoll checks that poll, select and epoll all wake a lock's holder when it blocks a request
+// from another host.
 func TestPoll(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "dlmfs"}})
@@ -39,7 +39,7 @@ func TestPoll(t *testing.T) {
 		maker.MustReturn("ok", "mknod "+file)
 	}
 	for host := range c.Hosts {
-		// the last one that was created
+		// Once a host sees the last file, it sees all of them.
 		waitForResult(t, startActor(host, "lock"), "0", "size "+files[len(files)-1])
 	}
 
@@ -73,8 +73,8 @@ func TestPoll(t *testing.T) {
 		})
 	}
 
-	// descriptors and requests: a lock gets one notice for each mode that waits, and only once it
-	// is granted
+	// With several descriptors and waiters, each lock gets one notice per requested mode that it
+	// blocks, and only after it has been granted.
 	t.Run("several", func(t *testing.T) {
 		holder, second := startActor(0, "lock"), startActor(1, "lock")
 		holder.MustReturn("ok", "open f rdonly s1@pr", "open g rdonly s1@cr", "open h rdonly s2@pr", "open i rdonly s1@nl",
@@ -84,7 +84,7 @@ func TestPoll(t *testing.T) {
 		holder.MustReturn("[f:pri]", "epoll e 60000")
 		second.MustReturn("[k:pri]", "epoll e 60000")
 		request(2, "lock", "s1@pw")
-		request(1, "lock", "s1@ex") // behind the first request; the report of its host says so
+		request(1, "lock", "s1@ex") // queued behind the first request; known from its host's report
 		waitForResult(t, holder, "[f:pri g:pri]", "epoll e 60000")
 		request(2, "lock", "s2")
 		waitForResult(t, holder, "[f:pri g:pri h:pri]", "epoll e 60000")
@@ -98,7 +98,7 @@ func TestPoll(t *testing.T) {
 		holder.MustReturn("ok", "close f", "close g", "close h")
 		second.MustReturn("ok", "close k")
 		first.MustResult("ok")
-		// at once, since others already wait for it
+		// The new holder is notified immediately, because other requests are already waiting.
 		first.MustReturn("[w:pri]", "watch e w pri", "epoll e 60000")
 	})
 
@@ -133,7 +133,7 @@ func TestPoll(t *testing.T) {
 		requester.MustReturn("granted EX", "notice w")
 	})
 
-	// because its time to live has ended; for the end of a session see TestLinkDown
+	// Here the lock's own TTL expires. TestLinkDown covers session expiry.
 	t.Run("lost", func(t *testing.T) {
 		holder, requester := startActor(0, "lock"), startActor(1, "lock")
 		holder.MustReturn("ok", "open f rdonly lost", "request f EX 300", "watch e f pri,et")
@@ -142,7 +142,7 @@ func TestPoll(t *testing.T) {
 			t.Error(got)
 		}
 		holder.MustReturn("[err hup]", "poll f pri 0")
-		// select(2) reports an error as readable and writable
+		// select(2) reports a descriptor with an error as readable and writable.
 		holder.MustReturn("[]", "select f pri 0")
 		holder.MustReturn("[in out]", "select f in,out 0")
 		requester.MustReturn("ok", "open w rdwr lost")
@@ -164,9 +164,9 @@ func TestPoll(t *testing.T) {
 	})
 }
 
-// pollDelayProgram DIR OTHER-DIR NAME N does this N times: it locks NAME in DIR, opens it in
-// OTHER-DIR, which is the same directory on another host, and prints how many nanoseconds after the
-// start of that open poll(2) of the first descriptor returned with POLLPRI.
+// pollDelayProgram DIR OTHER-DIR NAME N measures how quickly a holder learns of a waiter, N times.
+// It locks NAME in DIR and opens it in OTHER-DIR, which is the same directory on another host. It
+// prints the nanoseconds from the start of that open until poll(2) reports POLLPRI to the holder.
 func pollDelayProgram(args []string) int {
 	n := int(parseNumber(args[3]))
 	return clientproc.Run(func() error {
@@ -177,6 +177,7 @@ func pollDelayProgram(args []string) int {
 		if err != nil {
 			return err
 		}
+
 		opened := make(chan error)
 		begin := time.Now()
 		go func() {
@@ -186,6 +187,7 @@ func pollDelayProgram(args []string) int {
 			}
 			opened <- err
 		}()
+
 		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLPRI}}
 		for err = unix.EINTR; err == unix.EINTR; {
 			_, err = unix.Poll(fds, int(limit.Milliseconds()))
@@ -197,6 +199,7 @@ func pollDelayProgram(args []string) int {
 		if err != nil {
 			return err
 		}
+
 		clientproc.Print("%d", took)
 		if err := unix.Close(fd); err != nil {
 			return err

@@ -9,9 +9,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestQuorumLost kills two of three hosts. On the third, a request that needs the log waits or ends
-// as its options say, and reads succeed until the lease ends. When the others are back, everything
-// works again.
+// TestQuorumLost kills two of three hosts. On the third, a request that needs the log blocks, fails
+// or times out according to its options, and reads succeed until the lease expires. Everything
+// works again once the two hosts are back.
 func TestQuorumLost(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl})
@@ -20,7 +20,8 @@ func TestQuorumLost(t *testing.T) {
 	d := c.Hosts[left]
 	a, waiter, reader, flocker := actor.Start(t, d.LockMount), actor.Start(t, d.LockMount), actor.Start(t, d.LockMount), actor.Start(t, d.LockMount)
 	a.MustReturn("ok", "open f rdwr,creat a", "write f one", "fsync f")
-	// this host knows the files, another one caches their locks
+
+	// The surviving host knows these files, but another host has their locks cached.
 	for _, file := range []string{"cold", "tried", "waited"} {
 		actor.Start(t, c.Hosts[killed[0]].LockMount).MustReturn("ok", "open f rdwr,creat "+file, "write f two", "close f")
 	}
@@ -40,6 +41,7 @@ func TestQuorumLost(t *testing.T) {
 	flocker.StartCall("flock f ex")
 	a.MustReturn("EAGAIN", "open g rdwr,nonblock tried")
 	a.MustReturn("ETIMEDOUT", "open g rdonly tried@ex,wait=1s")
+
 	harness.WaitUntil(t, limit, "reads fail after the end of the lease", func() (string, bool) {
 		got := reader.Call("pread r 0 10")
 		if got == "EIO" && !hasPassed(leaseEnd) {
@@ -66,8 +68,8 @@ func TestQuorumLost(t *testing.T) {
 	c.WaitForMembers()
 }
 
-// TestRollingRestart stops each host in turn by SIGTERM and starts it again, the leader too, while
-// clients of the other hosts count. They get no error, and no step is lost.
+// TestRollingRestart restarts each host in turn with SIGTERM, including the leader, while clients
+// on the other hosts increment counters. The clients get no error, and no increment is lost.
 func TestRollingRestart(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
@@ -80,6 +82,7 @@ func TestRollingRestart(t *testing.T) {
 			}
 		}
 		clientproc.WaitForMoreLines(t, 2, running...)
+
 		begin := len(d.Log())
 		d.Terminate()
 		if code := d.WaitExit(limit); code != 0 {
@@ -89,6 +92,7 @@ func TestRollingRestart(t *testing.T) {
 		d.Start()
 		c.WaitForMembers()
 		clientproc.WaitForMoreLines(t, 2, running...)
+
 		for _, p := range running {
 			p.Stop()
 		}
@@ -99,7 +103,8 @@ func TestRollingRestart(t *testing.T) {
 		}
 	}
 	history.check(t, c.Hosts[0])
-	// All hosts stop at once. The last ones have no majority.
+
+	// Stop all hosts concurrently. The last ones to shut down have no quorum.
 	for _, d := range c.Hosts {
 		d.Terminate()
 	}
@@ -110,15 +115,15 @@ func TestRollingRestart(t *testing.T) {
 	}
 }
 
-// TestStoppedOneByOne stops all hosts, each after the one before has exited, and starts them again.
-// The last host has no majority with which it could end its session. Its values must be valid all
-// the same.
+// TestStoppedOneByOne stops the hosts one at a time, and then restarts them. The last host has no
+// quorum and cannot close its session, but the values that it wrote must remain valid.
 func TestStoppedOneByOne(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
 	for i, d := range c.Hosts {
 		d.MustRunScript(t, fmt.Sprintf("for i in 1 2 3; do echo kept > $M/%d$i || exit; done", i))
 	}
+
 	for host, d := range c.Hosts {
 		if host == len(c.Hosts)-1 {
 			harness.WaitUntil(t, limit, "the last host has no leader", func() (string, bool) {
@@ -131,12 +136,14 @@ func TestStoppedOneByOne(t *testing.T) {
 			t.Errorf("host %d exits %d:\n%s", host, code, d.Log())
 		}
 	}
+
 	for _, d := range c.Hosts {
 		d.Launch()
 	}
 	for _, d := range c.Hosts {
 		d.WaitReady(limit)
 	}
+
 	r := c.Hosts[0].RunScript(t, `cat $M/* | sort | uniq -c
 		for f in $M/*; do getfattr --absolute-names --only-values -n user.lockfs.valid $f; done`, limit)
 	if want := "      9 kept\n111111111"; r.Out != want {

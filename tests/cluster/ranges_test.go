@@ -7,9 +7,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestRangeLocksAreVisibleAtOnce locks a byte range on one host. When the call has returned,
-// another host sees the lock, and after the close of the file that releases it, another host is
-// granted it.
+// TestRangeLocksAreVisibleImmediately checks that another host sees a byte-range lock as soon as
+// the locking call returns, and can take the range as soon as the holder has closed the file.
 func TestRangeLocksAreVisibleAtOnce(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}})

@@ -12,10 +12,11 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// relayFlags make every host without a vote follow a relay, in a deep tree.
+// relayFlags make every nonvoter receive the log through a relay, and keep the relay tree deep.
 var relayFlags = []string{"--spares", "0", "--relay-fanout", "2"}
 
-// findInnerRelay returns a relay that follows a relay itself, and one of its followers.
+// findInnerRelay returns the indexes of a relay that is itself fed by a relay, and of one of its
+// followers.
 func findInnerRelay(t *testing.T, c *harness.Cluster) (relay, follower int) {
 	t.Helper()
 	harness.WaitUntil(t, limit, "a host follows a relayed host", func() (string, bool) {
@@ -33,9 +34,9 @@ func findInnerRelay(t *testing.T, c *harness.Cluster) (relay, follower int) {
 	return relay, follower
 }
 
-// TestLeaderKilledAndRelaysFail kills the leader, and kills, stops and replaces relays, while a
-// client on each host counts under EX locks. No acknowledged step is lost or done twice, and only
-// the client of a killed host gets an error.
+// TestLeaderKilledAndRelaysFail kills the leader and kills, pauses and reloads relays, while a
+// client on each host increments a counter under EX locks. No acknowledged increment is lost or
+// duplicated, and only a killed host's client gets an error.
 func TestLeaderKilledAndRelaysFail(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 10, Voters: 3, Args: func(int, string) []string { return relayFlags }})
@@ -53,6 +54,7 @@ func TestLeaderKilledAndRelaysFail(t *testing.T) {
 		c.Hosts[host].Start()
 		start(host)
 	}
+
 	for host := range c.Hosts {
 		start(host)
 	}
@@ -72,6 +74,7 @@ func TestLeaderKilledAndRelaysFail(t *testing.T) {
 			clientproc.WaitForMoreLines(t, 4, running...)
 		}
 	}
+
 	for host, p := range running {
 		p.Stop()
 		if errno := history.record(t, counter(host), p.Wait()); errno != "stopped" {
@@ -81,9 +84,9 @@ func TestLeaderKilledAndRelaysFail(t *testing.T) {
 	history.check(t, c.Hosts[0])
 }
 
-// TestRelayedHostKeepsLockUntilItIsCutOff uses a cluster with TLS. A host two relays from the
-// leader holds a lock and renews its lease. When it is cut off, another host gets the lock, but
-// only after that lease.
+// TestRelayedHostKeepsLockUntilPartitioned uses a cluster with TLS. A host two hops from the leader
+// holds a lock and renews its lease. When it is partitioned, another host gets the lock, but only
+// after the lease has expired.
 func TestRelayedHostKeepsLockUntilItIsCutOff(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -93,17 +96,20 @@ func TestRelayedHostKeepsLockUntilItIsCutOff(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 1, Network: true, Args: func(host int, address string) []string {
 		return slices.Concat(relayFlags, certify(t, dir, harness.HostName(host), address), []string{"--gossip-key-file", key})
 	}})
+
 	relay, host := findInnerRelay(t, c)
 	d := c.Hosts[host]
 	if facts := d.HostStatus(harness.HostName(host)); facts["role"] != "nonvoter" || facts["log-source"] != "relay" {
 		t.Errorf("the host shows itself as %v", facts)
 	}
+
 	holder, next := actor.Start(t, d.LockMount), actor.Start(t, c.Hosts[relay].LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat a")
 	firstEnd := earliestLeaseEnd(t, d)
 	harness.WaitUntil(t, limit, "the lease is extended", func() (string, bool) {
 		return "", earliestLeaseEnd(t, d).After(firstEnd.Add(time.Second))
 	})
+
 	c.Network.CutLink(host)
 	leaseEnd := earliestLeaseEnd(t, d)
 	next.StartCall("open f rdwr a")

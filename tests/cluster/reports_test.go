@@ -28,9 +28,9 @@ func readMetric(t *testing.T, address, name string) float64 {
 	return 0
 }
 
-// TestReports takes 200 locks on one host and waits until another host has reports of them all,
-// then releases them and waits until the reports are gone. LOCKFS_REPORTS sets another number of
-// locks, such as 10000; then `go test -v` also shows what the reports cost.
+// TestReports takes 200 locks on one host and waits until another host has a report for each. It
+// then releases them and waits until the reports are gone. Set LOCKFS_REPORTS to another number of
+// locks, such as 10000, to have `go test -v` show what the reports cost.
 func TestReports(t *testing.T) {
 	t.Parallel()
 	locks, measured := 200, false
@@ -46,11 +46,12 @@ func TestReports(t *testing.T) {
 			return fmt.Sprint(n), int(n) == want
 		})
 	}
+
 	type costs struct {
-		cpu     [3]float64 // seconds, of each host
+		cpu     [3]float64 // CPU seconds, by host
 		entries float64    // proposed by host a
-		log     float64    // bytes of the log of host a
-		state   float64    // bytes of its snapshot
+		log     float64    // size of host a's log, in bytes
+		state   float64    // size of host a's snapshot, in bytes
 	}
 	readCosts := func() (x costs) {
 		for i := range x.cpu {
@@ -66,6 +67,7 @@ func TestReports(t *testing.T) {
 		t.Logf("%d locks, %s: CPU ms a %.0f, b %.0f, c %.0f; entries %.0f, bytes of the log %.0f, of the state %+.0f", locks, phase,
 			1e3*(b.cpu[0]-a.cpu[0]), 1e3*(b.cpu[1]-a.cpu[1]), 1e3*(b.cpu[2]-a.cpu[2]), b.entries-a.entries, b.log-a.log, b.state-a.state)
 	}
+
 	const release = `for f in "${fds[@]}"; do exec {f}>&-; done; fds=()`
 	acquire := fmt.Sprintf(`for ((i = 0; i < %d; i++)); do exec {f}<>$M/$i; fds+=($f); done`, locks)
 	s.MustRun(fmt.Sprintf("ulimit -n %d", locks+100))
@@ -74,6 +76,7 @@ func TestReports(t *testing.T) {
 	waitForReports(locks)
 	s.MustRun(release)
 	waitForReports(0)
+
 	before := readCosts()
 	if measured {
 		time.Sleep(10 * time.Second)
@@ -81,6 +84,7 @@ func TestReports(t *testing.T) {
 		logCosts("not held for 10 s", before, idle)
 		before = idle
 	}
+
 	s.MustRun(acquire)
 	waitForReports(locks)
 	held := readCosts()
@@ -91,6 +95,7 @@ func TestReports(t *testing.T) {
 		logCosts("held for 10 s more", held, still)
 		held = still
 	}
+
 	s.MustRun(release)
 	waitForReports(0)
 	logCosts("released", held, readCosts())

@@ -11,11 +11,13 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestHostComesBackAtTheLeadersAddress stops a host, which so misses an election. Then the new
-// leader dies, and the stopped host starts again at the leader's address. The third host has voted
-// for this address in the present term, but for another host. So there must be a new election in a
-// later term, with one leader, and no acknowledged value may be lost. The host comes back with
-// another gossip key, as happens while the key is replaced: the others do not find it by gossip.
+// TestHostComesBackAtTheLeadersAddress stops a host so that it misses an election. The new leader
+// then dies, and the stopped host restarts at the leader's address. The third host has voted for
+// that address in the current term, but for a different host. There must therefore be a new
+// election in a later term, with a single leader, and no acknowledged value may be lost.
+//
+// The host returns with a different gossip key, as can happen during key rotation, so the other
+// hosts cannot find it by gossip.
 func TestHostComesBackAtTheLeadersAddress(t *testing.T) {
 	t.Parallel()
 	keys := t.TempDir()
@@ -25,20 +27,23 @@ func TestHostComesBackAtTheLeadersAddress(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	c := harness.StartCluster(t, harness.ClusterOptions{Args: func(int, string) []string { return key("old") }})
 	first := c.Leader()
 	voter, away, next := c.Hosts[first], c.Hosts[c.OtherHosts(first)[0]], c.Hosts[c.OtherHosts(first)[1]]
 	before := voter.Status()["term"]
 	away.Terminate()
 	away.WaitExit(limit)
-	// after a slow start the new leader has stepped down, and either host may win the election
+	// Retry, because if the restart is slow, the new leader steps down and either host may win the
+	// next election.
 	harness.WaitUntil(t, limit, "the host that did not stop leads", func() (string, bool) {
-		voter.Terminate() // it transfers leadership to the only other host, with its vote
+		voter.Terminate() // transfers leadership to the only other host, and votes for it
 		voter.WaitExit(limit)
 		voter.Start()
 		leader := c.Leader()
 		return fmt.Sprint("host ", leader, " leads"), c.Hosts[leader] == next
 	})
+
 	term := next.Status()["term"]
 	next.MustRunScript(t, `echo precious > $M/f`)
 	if r := voter.RunScript(t, `cat $M/f`, 0); r.Out != "precious\n" {
@@ -60,6 +65,7 @@ func TestHostComesBackAtTheLeadersAddress(t *testing.T) {
 		same := a["term"] == v["term"] && a["leader"] != "" && a["leader"] == v["leader"]
 		return state, same && away.Digest()["digest"] == voter.Digest()["digest"]
 	})
+
 	for _, d := range []*harness.Daemon{away, voter} {
 		if r := d.RunScript(t, `cat $M/f`, 0); r.Out != "precious\n" {
 			t.Errorf("an acknowledged value is lost: %+v", r)

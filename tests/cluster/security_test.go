@@ -18,7 +18,7 @@ func runProgram(t *testing.T, args ...string) {
 	}
 }
 
-// certify makes a certificate of the authority in a directory, and returns the flags for it.
+// certify issues a host certificate from the CA in dir, and returns the daemon flags that use it.
 func certify(t *testing.T, dir, name, address string) []string {
 	t.Helper()
 	host, _, _ := strings.Cut(address, ":")
@@ -27,9 +27,9 @@ func certify(t *testing.T, dir, name, address string) []string {
 	return []string{"--tls-ca", ca, "--tls-cert", filepath.Join(dir, name+".pem"), "--tls-key", filepath.Join(dir, name+"-key.pem")}
 }
 
-// TestSecuredClusterRefusesStrangers creates a cluster with certificates and a gossip key from
-// `lockfs cert` and `lockfs keygen`. Hosts without one of them, or with one of another origin,
-// cannot join, and their log says why.
+// TestSecuredClusterRefusesStrangers secures a cluster with certificates from `lockfs cert` and a
+// gossip key from `lockfs keygen`. A host whose certificate or key is missing or belongs to another
+// cluster cannot join, and its log says why.
 func TestSecuredClusterRefusesStrangers(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -42,9 +42,10 @@ func TestSecuredClusterRefusesStrangers(t *testing.T) {
 	runProgram(t, "cert", "ca", "--dir", other)
 	runProgram(t, "keygen", filepath.Join(other, "gossip.key"))
 	key := []string{"--gossip-key-file", file("gossip.key")}
+
 	c = harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 3, TTL: ttl, Network: true, Args: func(host int, address string) []string {
 		if host == 2 {
-			return nil // they differ from start to start
+			return nil // this host gets different flags at each start
 		}
 		return append(certify(t, dir, harness.HostName(host), address), key...)
 	}})
@@ -66,7 +67,7 @@ func TestSecuredClusterRefusesStrangers(t *testing.T) {
 	for _, s := range []struct {
 		name  string
 		args  []string
-		words []string // the log has one of them
+		words []string // the log must contain one of these
 	}{
 		{"no certificate", append([]string{"--insecure"}, key...), []string{"TLS", "tls", "certificate"}},
 		{"another authority", append(foreign, key...), []string{"certificate"}},
@@ -96,6 +97,7 @@ func TestSecuredClusterRefusesStrangers(t *testing.T) {
 			}
 		})
 	}
+
 	d.Start(complete...)
 	waitForRoles(t, a, 3, 0)
 	z := actor.Start(t, d.LockMount)

@@ -19,7 +19,7 @@ const (
 	checkUnknown = 74
 )
 
-// mustAnswerCheck checks a sequencer on a host, which must give this answer.
+// mustAnswerCheck runs `lockfs check` for a sequencer on host d, and checks its exit code.
 func mustAnswerCheck(t *testing.T, d *harness.Daemon, sequencer string, want int) {
 	t.Helper()
 	if r := d.RunScript(t, fmt.Sprintf("$BIN check --mount $M '%s'", sequencer), limit); r.Code != want {
@@ -27,9 +27,9 @@ func mustAnswerCheck(t *testing.T, d *harness.Daemon, sequencer string, want int
 	}
 }
 
-// TestSequencerOfReleasedLockIsRefused checks sequencers on every host. While the lock is held,
-// also right after its grant, every host confirms the sequencer. Once the descriptor is closed, no
-// host confirms it, whether the lock is free then or held again.
+// TestSequencerOfReleasedLockIsRefused checks that every host confirms a sequencer while its lock
+// is held, even right after the grant. Once the descriptor is closed, no host confirms it, whether
+// the lock is free or held by someone else.
 func TestSequencerOfReleasedLockIsRefused(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
@@ -39,8 +39,8 @@ func TestSequencerOfReleasedLockIsRefused(t *testing.T) {
 	}
 }
 
-// sequencersProgram ROUNDS MOUNT… takes a lock on one host after the other, and checks its
-// sequencer on all of them while the lock is held and after.
+// sequencersProgram ROUNDS MOUNT… takes a lock on each host in turn, and checks its sequencer on
+// all hosts, both while the lock is held and after it is released.
 func sequencersProgram(args []string) int {
 	var hosts []int // a descriptor in each mount, for the checks
 	for _, mount := range args[1:] {
@@ -58,6 +58,7 @@ func sequencersProgram(args []string) int {
 		named, err := ioc.SequencerOf(fd)
 		return fd, named.Text, err
 	}
+
 	var former string
 	for i := range int(parseNumber(args[0])) {
 		// Twice on each host: the second time the host has the lock cached and grants it without
@@ -68,6 +69,7 @@ func sequencersProgram(args []string) int {
 			clientproc.Print("round %d: %v", i, err)
 			return 1
 		}
+
 		for at := range hosts {
 			host := (first + at) % len(hosts)
 			for _, q := range []struct {
@@ -83,6 +85,7 @@ func sequencersProgram(args []string) int {
 				}
 			}
 		}
+
 		if err := unix.Close(fd); err != nil {
 			clientproc.Print("round %d: %v", i, err)
 			return 1
@@ -96,9 +99,9 @@ func sequencersProgram(args []string) int {
 	return 0
 }
 
-// TestPausedHolderIsNotConfirmed pauses the daemon of a host whose process holds a lock. During its
-// session the others cannot know whether the process still holds the lock, so the check has no
-// answer. After the session the lock is lost.
+// TestPausedHolderIsNotConfirmed pauses the daemon of a host on which a process holds a lock. While
+// the session lasts, other hosts cannot know whether the process still holds the lock, so the check
+// is inconclusive. Once the session expires, the check reports that the lock is no longer held.
 func TestPausedHolderIsNotConfirmed(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl, Args: func(int, string) []string { return []string{"--op-timeout", "1s"} }})
@@ -117,7 +120,7 @@ func TestPausedHolderIsNotConfirmed(t *testing.T) {
 	}
 	mustAnswerCheck(t, third, sequencer, checkOver)
 
-	// hangs until the daemon runs again
+	// This check blocks until the daemon resumes.
 	asking := paused.Shell(t).Start(fmt.Sprintf("$BIN check --mount $M '%s'", sequencer))
 	paused.Continue()
 	if r := asking.WaitWithin(limit); r.Code == checkHeld {

@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestSlowLink stops a host, commits values on another one, and starts the host again behind a slow
-// link, which needs more time for the values than raft allows for one message. The host receives
-// them all the same: from the log, or in a snapshot if the log has been truncated.
+// TestSlowLink stops a host, commits values on another, and restarts the first host behind a link
+// so slow that the transfer takes longer than raft's timeout for one message. The host must still
+// receive the values, from the log, or in a snapshot if the log has been truncated.
 func TestSlowLink(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Network: true})

@@ -12,7 +12,7 @@ import (
 
 // TestSnapshot saves a snapshot of a running cluster and restores it as a new cluster, which
 // another host joins. The new cluster has the names, values and attributes but no locks, and its
-// tokens are larger than all of the old cluster.
+// fencing tokens are larger than any that the old cluster issued.
 func TestSnapshot(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, TTL: ttl})
@@ -27,15 +27,18 @@ func TestSnapshot(t *testing.T) {
 		held := b.RunScript(t, `$BIN ls $M`, 0).Out
 		return held, (strings.Contains(held, "/d/a") || y.Call("xattr d/a user.lockfs.valid") == "0") && !strings.Contains(held, "/d/c")
 	})
+
 	dir := t.TempDir()
 	file := filepath.Join(dir, "saved")
 	b.MustRunScript(t, `LOCKFS_MOUNT=$M $BIN snapshot save `+file)
 	y.MustReturn("ok", "mknod d/later")
+
 	newCluster := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 2, TTL: ttl})
 	restored := newCluster.Hosts[0]
 	restore := func(from string) harness.Result {
 		return restored.RunScript(t, `$BIN snapshot restore `+from+` --data-dir $T/data`, 0)
 	}
+
 	t.Run("damaged", func(t *testing.T) {
 		text, err := os.ReadFile(file)
 		if err != nil {
@@ -58,6 +61,7 @@ func TestSnapshot(t *testing.T) {
 			}
 		}
 	})
+
 	if r := restore(file); r.Code != 0 {
 		t.Fatalf("restore: %+v", r)
 	}
@@ -68,6 +72,7 @@ func TestSnapshot(t *testing.T) {
 	if old, now := a.Status()["cluster"], restored.Status()["cluster"]; old == now {
 		t.Error("the new cluster has the ID of the old one")
 	}
+
 	z := actor.Start(t, restored.LockMount)
 	z.MustReturn("[a b c]", "list d")
 	z.MustReturn("ok", "open f rdwr,nonblock d/a") // its lock is still held in the old cluster
@@ -82,6 +87,7 @@ func TestSnapshot(t *testing.T) {
 	if r := restored.RunScript(t, `stat -c %a $M/d/b; ls $M/.lockfs/hosts`, 0); r.Out != "600\na\n" {
 		t.Errorf("mode and hosts: %q", r.Out)
 	}
+
 	newCluster.Hosts[1].Start()
 	waitForRoles(t, restored, 2, 0)
 	actor.Start(t, newCluster.Hosts[1].LockMount).MustReturn("[a b c]", "list d")

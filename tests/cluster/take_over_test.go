@@ -7,11 +7,11 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestTakenOverUnderLoadOfOtherHosts replaces daemons while a counter goes from host to host. No
-// step fails or is lost.
+// TestReloadUnderLoadFromOtherHosts reloads each daemon in turn while clients on all hosts
+// increment one counter. No increment fails or is lost.
 func TestTakenOverUnderLoadOfOtherHosts(t *testing.T) {
 	t.Parallel()
-	// a quarter of it limits a take-over
+	// Use the default, long session TTL, because a reload may take only a quarter of it.
 	c := harness.StartCluster(t, harness.ClusterOptions{})
 	var clients []*clientproc.Process
 	for _, d := range c.Hosts {

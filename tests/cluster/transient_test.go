@@ -14,10 +14,10 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// workers starts transient hosts beside a cluster.
+// workers creates transient hosts that join an existing cluster.
 type workers struct {
 	join    string // gossip address of a voter
-	network string // beginning of their addresses
+	network string // address prefix of the workers
 }
 
 func newWorkers(c *harness.Cluster) workers {
@@ -25,7 +25,8 @@ func newWorkers(c *harness.Cluster) workers {
 	return workers{fmt.Sprintf("%s:%d", ip, loopaddr.GossipPort), loopaddr.ReserveNet()}
 }
 
-// prepare returns a new machine. As in a cloud, its name follows from its address.
+// prepare returns a worker that has not been started yet. As in a cloud, its name is derived from
+// its address.
 func (w workers) prepare(t *testing.T, number int) *harness.Daemon {
 	ip := fmt.Sprintf("%s.%d", w.network, number)
 	return harness.Prepare(t, harness.Options{Views: []string{"lock"}, Bind: fmt.Sprintf("%s:%d", ip, loopaddr.Port), Args: []string{
@@ -34,9 +35,10 @@ func (w workers) prepare(t *testing.T, number int) *harness.Daemon {
 	}})
 }
 
-// TestWorkersComeAndGo lets ten machines have each name, one after the other. With
-// LOCKFS_TEST_WORKER_NAMES, as in make test-workers, it also limits the time from a start to the
-// first lock, and waits until the last workers are removed.
+// TestWorkersComeAndGo has a series of transient hosts reuse each name. In the long run (make
+// test-workers), LOCKFS_TEST_WORKER_NAMES sets the number of names, and ten hosts use each one.
+// That run also limits the time from startup to the first lock, and waits until the last workers
+// have been removed from the cluster.
 func TestWorkersComeAndGo(t *testing.T) {
 	names, _ := strconv.Atoi(os.Getenv("LOCKFS_TEST_WORKER_NAMES")) // 0: the short run
 	isLong, generations := names > 0, 10
@@ -44,6 +46,7 @@ func TestWorkersComeAndGo(t *testing.T) {
 		t.Parallel()
 		names, generations = 2, 2
 	}
+
 	c := harness.StartCluster(t, harness.ClusterOptions{})
 	w := newWorkers(c)
 	var (
@@ -51,6 +54,7 @@ func TestWorkersComeAndGo(t *testing.T) {
 		times []time.Duration
 		all   sync.WaitGroup
 	)
+
 	for number := 1; number <= names; number++ {
 		all.Go(func() {
 			for generation := range generations {
@@ -70,6 +74,7 @@ func TestWorkersComeAndGo(t *testing.T) {
 		})
 	}
 	all.Wait()
+
 	awaitMembers := func(limit time.Duration, want int) {
 		harness.WaitUntil(t, limit, fmt.Sprint(want, " members"), func() (string, bool) {
 			list := c.Hosts[0].MustRunScript(t, `ls $M/.lockfs/hosts`)
@@ -83,6 +88,7 @@ func TestWorkersComeAndGo(t *testing.T) {
 	if facts := c.Hosts[0].HostStatus("worker1"); facts["transient"] != "1" || facts["role"] != "nonvoter" {
 		t.Errorf("a worker is listed as %v", facts)
 	}
+
 	if !isLong || t.Failed() {
 		return
 	}
@@ -91,6 +97,7 @@ func TestWorkersComeAndGo(t *testing.T) {
 	if slices.Max(times) > 5*time.Second {
 		t.Error("that is more than 5 s")
 	}
+
 	began := time.Now()
 	awaitMembers(11*time.Minute, 3)
 	t.Logf("the last worker was removed after %v", time.Since(began).Round(time.Second))

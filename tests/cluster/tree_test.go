@@ -15,7 +15,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// manyNames is how many names the tests of this file create.
+// manyNames returns how many names the tests in this file create.
 func manyNames() int { return harness.Rounds(200) }
 
 // TestTreeIsVisible creates names on one host and looks for them on another.
@@ -26,7 +26,7 @@ func TestTreeIsVisible(t *testing.T) {
 	t.Run("delay", func(t *testing.T) { testVisibilityDelay(t, c) })
 }
 
-// TestTreeCreateAtOnce creates the same names on three hosts at once.
+// TestTreeConcurrentCreate creates the same names on three hosts concurrently.
 func TestTreeCreateAtOnce(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
@@ -34,8 +34,8 @@ func TestTreeCreateAtOnce(t *testing.T) {
 	t.Run("exclusive", func(t *testing.T) { testConcurrentExclusiveCreate(t, c, manyNames()) })
 }
 
-// TestTreeRandomChanges changes names at random on three hosts at once. Each round removes the
-// names of the last one and creates them again.
+// TestTreeRandomChanges changes names at random on three hosts concurrently. Each round removes the
+// previous round's names and starts over.
 func TestTreeRandomChanges(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
@@ -44,13 +44,14 @@ func TestTreeRandomChanges(t *testing.T) {
 	}
 }
 
-// testNamesVisibleAfterBarrier creates files on one host. Another host must list them all once it
-// has passed a barrier: a lock, or a read through the log. Before, this host has listed the
-// directory and cached that the files do not exist.
+// testNamesVisibleAfterBarrier creates files on one host. Another host, which has already cached
+// that they do not exist, must list them all once it has passed a barrier: taking a lock, or a
+// linearizable read.
 func testNamesVisibleAfterBarrier(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t)
 	a.MustRun(`mkdir $M/many && echo one > $M/mark`)
 	b.MustRun(`cat $M/mark; ls -l $M/many; ls $M/many/f1 $M/many/f1000 2>/dev/null; true`)
+
 	if r := a.Start(`(cd $M/many && touch $(seq -f f%.0f 1000))`).WaitWithin(3 * limit); r.Code != 0 {
 		t.Fatalf("touch: %+v", r)
 	}
@@ -59,6 +60,7 @@ func testNamesVisibleAfterBarrier(t *testing.T, c *harness.Cluster) {
 		t.Errorf("after a lock: %s files", n)
 	}
 	b.MustRun(`ls -l $M/many/f1 $M/many/f1000`)
+
 	if r := a.Start(`rm $M/many/f*[05]`).WaitWithin(3 * limit); r.Code != 0 {
 		t.Fatalf("rm: %+v", r)
 	}
@@ -111,7 +113,7 @@ func visibilityDelayProgram(args []string) int {
 	})
 }
 
-// runOnAllHosts runs a script on all hosts at once and returns the output of each.
+// runOnAllHosts runs a script on all hosts concurrently and returns each host's output.
 func runOnAllHosts(t *testing.T, c *harness.Cluster, script string) []string {
 	t.Helper()
 	var pending []*harness.Pending
@@ -129,8 +131,8 @@ func runOnAllHosts(t *testing.T, c *harness.Cluster, script string) []string {
 	return outputs
 }
 
-// testConcurrentCreate opens the same new names on three hosts at once. Each host is granted each
-// lock in its turn; no open fails.
+// testConcurrentCreate opens the same new names on three hosts concurrently. The hosts get each
+// lock in turn, and no open fails.
 func testConcurrentCreate(t *testing.T, c *harness.Cluster, names int) {
 	c.Hosts[0].MustRunScript(t, `mkdir $M/create`)
 	runOnAllHosts(t, c, fmt.Sprintf(`(for i in $(seq %d); do
@@ -143,8 +145,8 @@ func testConcurrentCreate(t *testing.T, c *harness.Cluster, names int) {
 	}
 }
 
-// testConcurrentExclusiveCreate creates the same new names with O_EXCL on three hosts at once.
-// Exactly one host creates each.
+// testConcurrentExclusiveCreate creates the same names with O_EXCL on three hosts concurrently.
+// Exactly one host succeeds for each name.
 func testConcurrentExclusiveCreate(t *testing.T, c *harness.Cluster, names int) {
 	c.Hosts[0].MustRunScript(t, `mkdir $M/excl`)
 	script := fmt.Sprintf(`(set -C; for i in $(seq %d); do
@@ -170,8 +172,8 @@ func testConcurrentExclusiveCreate(t *testing.T, c *harness.Cluster, names int) 
 	t.Logf("created by the hosts: %v", shares)
 }
 
-// testRandomNameChanges changes names at random from three hosts at once. Afterwards all hosts have
-// the same tree, by their digests and by find(1).
+// testRandomNameChanges changes names at random from three hosts concurrently. Afterwards, all
+// hosts must have the same tree, according to both their digests and find(1).
 func testRandomNameChanges(t *testing.T, c *harness.Cluster, seed uint64, steps int) {
 	c.Hosts[0].MustRunScript(t, `rm -rf $M/storm && mkdir $M/storm`)
 	var running []*clientproc.Process
@@ -181,6 +183,7 @@ func testRandomNameChanges(t *testing.T, c *harness.Cluster, seed uint64, steps 
 			running = append(running, clientproc.Start(t, "change-names", d.LockMount+"/storm", fmt.Sprint(6*seed+uint64(1+2*i+j)), fmt.Sprint(steps)))
 		}
 	}
+
 	changes := 0
 	for _, p := range running {
 		lines := p.Wait()
@@ -190,6 +193,7 @@ func testRandomNameChanges(t *testing.T, c *harness.Cluster, seed uint64, steps 
 		}
 	}
 	t.Logf("%d changes", changes)
+
 	waitForSameState(t, c.Hosts)
 	var listing string
 	for i, d := range c.Hosts {
@@ -201,8 +205,8 @@ func testRandomNameChanges(t *testing.T, c *harness.Cluster, seed uint64, steps 
 	}
 }
 
-// changeNamesProgram DIR SEED N makes N random changes of names in DIR: mkdir, mknod, unlink, rmdir
-// and rename.
+// changeNamesProgram DIR SEED N makes about N random calls to mkdir, mknod, unlink, rmdir and
+// rename in DIR.
 func changeNamesProgram(args []string) int {
 	seed, n := parseNumber(args[1]), parseNumber(args[2])
 	rnd := rand.New(rand.NewPCG(seed, 0))
@@ -217,6 +221,7 @@ func changeNamesProgram(args []string) int {
 		if n--; n == 0 {
 			return io.EOF
 		}
+
 		call, path, to := rnd.IntN(6), randomPath(), randomPath()
 		var err error
 		switch call {
@@ -233,13 +238,13 @@ func changeNamesProgram(args []string) int {
 		}
 		switch err {
 		case unix.ENOENT, unix.EEXIST, unix.ENOTDIR, unix.EISDIR, unix.ENOTEMPTY, unix.EINVAL, unix.EBUSY:
-			return nil // as with any file system
-		case unix.ELOOP: // directories in directories, up to the limit of a path
+			return nil // expected on any file system
+		case unix.ELOOP: // the directories are nested too deeply
 			return nil
 		case unix.ESTALE:
-			// Other processes have changed the name during the call. The kernel looks it up again
-			// and repeats the call once. A name that changes a second time gives this error, as on
-			// other file systems of several hosts.
+			// Another process changed the name during the call. The kernel retries once with a
+			// fresh lookup, and returns ESTALE if the name changes again, as on other distributed
+			// file systems.
 			return nil
 		}
 		clientproc.Print("%d %s %s: %v", call, path, to, err)
