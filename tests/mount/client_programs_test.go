@@ -17,9 +17,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// programs are the clients that tests start with "$C NAME ARGUMENT…" where a shell cannot make the
-// calls. For files of the mount they use system calls: package os would add the files to the
-// runtime's poller.
+// programs are helper clients for calls that a shell cannot make. Tests start them with "$C NAME
+// ARGUMENT…". They access the mount with raw system calls, because package os would register the
+// files with the runtime's poller.
 var programs = map[string]harness.Program{
 	"write-twice":         writeTwiceProgram,
 	"write-around-child":  writeAroundChildProgram,
@@ -39,7 +39,7 @@ var programs = map[string]harness.Program{
 	"poll-error":          pollErrorProgram,
 }
 
-// exitOnError prints an error and ends the program with 1.
+// exitOnError prints err and exits with status 1, unless err is nil.
 func exitOnError(err error) {
 	if err != nil {
 		fmt.Println("error:", err)
@@ -47,8 +47,8 @@ func exitOnError(err error) {
 	}
 }
 
-// retryInterrupted repeats a call as long as signals interrupt it. The runtime's own signals
-// interrupt an open that waits.
+// retryInterrupted repeats f while it fails with EINTR. The Go runtime's own signals can interrupt
+// a blocked open.
 func retryInterrupted(f func() error) error {
 	for {
 		if err := f(); !errors.Is(err, unix.EINTR) {
@@ -57,7 +57,7 @@ func retryInterrupted(f func() error) error {
 	}
 }
 
-// open opens a file, which may wait for a lock.
+// open opens a file, which may block on a lock, and retries on EINTR.
 func open(path string, flags int) (fd int, err error) {
 	err = retryInterrupted(func() error {
 		fd, err = unix.Open(path, flags, 0o666)
@@ -145,8 +145,8 @@ func waitPollpriProgram(args []string) int {
 	return 0
 }
 
-// closeThenTryProgram PATH OTHER N does this N times: it opens PATH for EX, closes it, and tries at
-// once to lock OTHER, another name of the same file.
+// closeThenTryProgram PATH OTHER N repeats the following N times: it opens PATH with an EX lock,
+// closes it, and immediately try-locks OTHER, which is another path to the same file.
 func closeThenTryProgram(args []string) int {
 	n, err := strconv.Atoi(args[2])
 	exitOnError(err)
@@ -165,9 +165,9 @@ func closeThenTryProgram(args []string) int {
 	return 0
 }
 
-// fcntlProgram PATH KIND START LEN [hold] locks a range, KIND being r or w without waiting, R or W
-// with, and with a leading o an OFD lock; the exit code is the errno. With hold it then prints
-// "held" and waits to be killed.
+// fcntlProgram PATH KIND START LEN [hold] locks a byte range, and exits with the errno. KIND is r
+// or w for a try-lock, or R or W for a blocking request; the prefix o selects an OFD lock. With
+// hold, the program then prints "held" and waits to be killed.
 func fcntlProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR)
 	exitOnError(err)
@@ -178,6 +178,7 @@ func fcntlProgram(args []string) int {
 	if kind == "R" || kind == "W" {
 		kind, cmd = strings.ToLower(kind), cmd+1 // F_SETLKW, F_OFD_SETLKW
 	}
+
 	start, err := strconv.ParseInt(args[2], 0, 64)
 	exitOnError(err)
 	length, err := strconv.ParseInt(args[3], 0, 64)
@@ -186,6 +187,7 @@ func fcntlProgram(args []string) int {
 	if kind == "w" {
 		lock.Type = unix.F_WRLCK
 	}
+
 	err = retryInterrupted(func() error { return unix.FcntlFlock(uintptr(fd), cmd, &lock) })
 	var errno unix.Errno
 	if errors.As(err, &errno) {
@@ -198,9 +200,9 @@ func fcntlProgram(args []string) int {
 	return 0
 }
 
-// waitWhileClosingProgram PATH waits for a lock of a whole file in one thread, while another thread
-// closes duplicates of the descriptor. When the lock is granted, it closes the file, prints
-// "closed" and waits to be killed.
+// waitWhileClosingProgram PATH waits for a whole-file fcntl lock in one thread, while another
+// thread keeps closing duplicates of the descriptor. When the lock is granted, it closes the file,
+// prints "closed" and waits to be killed.
 func waitWhileClosingProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR)
 	exitOnError(err)
@@ -223,9 +225,9 @@ func waitWhileClosingProgram(args []string) int {
 	}
 }
 
-// checkWholeReadsProgram PATH [keep] reads a value again and again until SIGINT, each time through
-// a new descriptor, or with keep through the same one. A whole value is one character, repeated as
-// often as this character stands for. Any other value ends the program with an error.
+// checkWholeReadsProgram PATH [keep] reads a value repeatedly until SIGINT, and fails on a torn
+// read. It opens a new descriptor for each read, unless keep is given. A valid value is empty or
+// one repeated letter: 100 times a, 200 times b, and so on.
 func checkWholeReadsProgram(args []string) int {
 	stop := make(chan os.Signal, 1)
 	signal.Notify(stop, unix.SIGINT)
@@ -240,6 +242,7 @@ func checkWholeReadsProgram(args []string) int {
 			return 0
 		default:
 		}
+
 		fd := kept
 		if len(args) == 1 {
 			fd, err = open(args[0], unix.O_RDONLY)
@@ -251,6 +254,7 @@ func checkWholeReadsProgram(args []string) int {
 			exitOnError(unix.Close(fd))
 		}
 		reads++
+
 		v := buf[:n]
 		if n == 0 {
 			continue
@@ -301,8 +305,8 @@ func fsyncProgram(args []string) int {
 	return 0
 }
 
-// asyncProgram PATH MARK opens an alias with async. A read must return EAGAIN. Then it creates the
-// file MARK, polls until the lock is granted, and writes.
+// asyncProgram PATH MARK opens an alias with the async option, and checks that a read fails with
+// EAGAIN. It then creates the file MARK, polls until the lock is granted, and writes.
 func asyncProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR)
 	exitOnError(err)
@@ -324,8 +328,8 @@ func asyncProgram(args []string) int {
 	return 0
 }
 
-// flockProgram FD HOW calls flock(2) on an inherited descriptor; HOW is share, exclusive, try
-// (exclusive) or unlock. The exit code is the errno.
+// flockProgram FD HOW calls flock(2) on an inherited descriptor, and exits with the errno. HOW is
+// share, exclusive, try (exclusive and non-blocking) or unlock.
 func flockProgram(args []string) int {
 	fd, err := strconv.Atoi(args[0])
 	exitOnError(err)
@@ -340,7 +344,7 @@ func flockProgram(args []string) int {
 }
 
 // pollErrorProgram FD polls an inherited descriptor until it reports an error, and prints "lost" if
-// that is a lost lock.
+// the error indicates a lost lock.
 func pollErrorProgram(args []string) int {
 	fd, err := strconv.Atoi(args[0])
 	exitOnError(err)
@@ -362,6 +366,7 @@ func repeatProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDONLY)
 	exitOnError(err)
 	buf := make([]byte, 65536)
+
 	once := map[string]func() error{
 		"stat": func() error { return unix.Stat(args[0], new(unix.Stat_t)) },
 		"read": func() error { _, err := unix.Pread(fd, buf, 0); return err },
@@ -381,6 +386,7 @@ func repeatProgram(args []string) int {
 			return err
 		},
 	}[args[2]]
+
 	for range n {
 		exitOnError(retryInterrupted(once))
 	}
@@ -395,6 +401,7 @@ func flockUnderSignalsProgram(args []string) int {
 	signal.Notify(make(chan os.Signal, 1), unix.SIGUSR1)
 	fd, err := open(args[0], unix.O_RDONLY)
 	exitOnError(err)
+
 	tid := unix.Gettid()
 	done := make(chan struct{})
 	go func() {
@@ -407,6 +414,7 @@ func flockUnderSignalsProgram(args []string) int {
 			}
 		}
 	}()
+
 	fmt.Println("waiting")
 	exitOnError(retryInterrupted(func() error { return unix.Flock(fd, unix.LOCK_EX) }))
 	close(done)

@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestControlFiles reads and writes .lockfs/hosts, snapshot and control from a shell. Ordinary
-// users may read only hosts.
+// TestControlFiles uses .lockfs/hosts, snapshot, digest and control from a shell. Of these,
+// unprivileged users may read only hosts.
 func TestControlFiles(t *testing.T) {
 	t.Parallel()
 	s := harness.StartHosts(t, 1, neverExpires, "lock")[0].Shell(t)
@@ -19,8 +19,8 @@ func TestControlFiles(t *testing.T) {
 	s.MustRun("grep -qx session=[0-9]* $M/.lockfs/hosts/host1 && ! cat $M/.lockfs/hosts/nobody 2>/dev/null")
 	s.MustRun("grep -Eqx digest=[0-9a-f]{64} $M/.lockfs/digest && grep -Eqx index=[0-9]+ $M/.lockfs/status")
 
-	// Some programs, such as cat(1) of busybox, copy by sendfile(2) and use read(2) only if that
-	// fails.
+	// Some programs, such as busybox's cat(1), copy with sendfile(2) and fall back to read(2) only
+	// if that fails.
 	s.MustRun("touch $M/a; exec 9<>$M/a")
 	for _, file := range []string{"a@token", "a@sequencer", ".lockfs/status", ".lockfs/hosts/host1", ".lockfs/held/a/EX*"} {
 		if out := s.MustRun(`python3 -c '
@@ -35,7 +35,7 @@ except OSError: os.write(1, os.read(fd, 4096))
 	s.MustRun("exec 9<&-")
 
 	readIndex := func() string { return s.MustRun("grep ^index= $M/.lockfs/status") }
-	// the close above causes entries later
+	// The close above adds log entries asynchronously, so retry until the index is stable.
 	harness.WaitUntil(t, time.Minute, "three snapshots are of one state", func() (string, bool) {
 		index := readIndex()
 		s.MustRun("cp $M/.lockfs/snapshot $T/s1 && cat $M/.lockfs/snapshot > $T/s2 && dd if=$M/.lockfs/snapshot of=$T/s3 bs=777 status=none")

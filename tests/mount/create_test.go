@@ -8,7 +8,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// makeKeys makes the ephemeral directory e.
+// makeKeys creates the ephemeral directory e, in which the tests lock keys.
 const makeKeys = "mkdir $M/e; : <$M/e/.lock@nl,ephemeral=1"
 
 func init() {
@@ -30,7 +30,7 @@ func init() {
 	}
 }
 
-// startKeyHosts starts two hosts that know the ephemeral directory e.
+// startKeyHosts starts two hosts that both see the ephemeral directory e, and a shell on each.
 func startKeyHosts(t *testing.T) (hosts []*harness.Daemon, first, second *harness.Shell) {
 	hosts = harness.StartHosts(t, 2, neverExpires, "lock", "posix", "dlmfs")
 	first, second = hosts[0].Shell(t), hosts[1].Shell(t)
@@ -55,7 +55,8 @@ func TestKeyExistsWhileItIsLocked(t *testing.T) {
 	other.MustRun("exec 9<$M/e/k@ex,create,wait=0 && exec 9<&- && rmdir $M/e")
 }
 
-// Each holder creates a directory outside the mount, which fails if the key has another holder.
+// Each holder exclusively creates a file outside the mount, which fails if the key has a second
+// holder.
 func TestContendedKeyNeverFails(t *testing.T) {
 	t.Parallel()
 	_, s, other := startKeyHosts(t)
@@ -76,7 +77,7 @@ func TestKeysOfOneDirectoryAreCreatedInParallel(t *testing.T) {
 	hosts[0].HoldLog()
 	opens := s.Start("printf '%s\\n' $M/e/{1..8}@ex,create | xargs -P8 -n1 cat")
 	other.WaitUntil("test $(ls $M/e | wc -l) = 8")
-	hosts[0].RestoreLog() // by a snapshot, so the answers are lost
+	hosts[0].RestoreLog() // catches up from a snapshot, so the proposals' results are lost
 	if r := opens.Wait(); r.Code != 0 {
 		t.Errorf("exit code %d: %s", r.Code, r.Out)
 	}
@@ -106,7 +107,8 @@ func TestRefusedKeyLeavesNoFile(t *testing.T) {
 	s.WaitUntil(`test -z "$(ls $M/e)"`)
 }
 
-// The waiter's host knows no file at the LOOKUP, and the value grows while it waits.
+// The file does not exist yet on the waiter's host at LOOKUP time, and its value grows while the
+// request waits.
 func TestCreatingAliasFollowsTheFileThatItLocks(t *testing.T) {
 	t.Parallel()
 	hosts, s, other := startKeyHosts(t)
@@ -198,6 +200,6 @@ func TestWatchersHearOfKeys(t *testing.T) {
 	s.MustRun("echo v >$M/e/written@ex,create")
 	watcher.MustRun("await 'CREATE written'; await 'DELETE written'")
 
-	s.MustRun(": <$M/e/brief@ex,create") // on a slow machine it may live long enough
+	s.MustRun(": <$M/e/brief@ex,create") // on a slow machine, the file may live long enough to be reported
 	watcher.MustRun("await '@(ATTRIB,ISDIR*|DELETE brief)'")
 }

@@ -8,14 +8,15 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// testCrossedLocks lets two shells lock a and b in opposite order. The younger flock gets EDEADLK.
-// The other one succeeds when the first shell has released its lock.
+// testCrossedLocks has two shells lock a and b in opposite order. The younger flock fails with
+// EDEADLK, and the older one succeeds once the victim's shell has released its lock.
 func testCrossedLocks(t *testing.T, one, two *harness.Shell) {
 	t.Helper()
 	one.MustRun("exec 8<$M/a 9<$M/b; flock 8")
 	two.MustRun("exec 8<$M/a 9<$M/b; flock 9")
 	first := one.Start("flock 9")
 	waitUntilQueued(two, "b")
+
 	start := time.Now()
 	if r := two.Run("flock 8"); r.Code != 65 {
 		t.Fatalf("flock exits with %d: %s", r.Code, r.Out)
@@ -23,14 +24,15 @@ func testCrossedLocks(t *testing.T, one, two *harness.Shell) {
 	t.Logf("found after %v", time.Since(start))
 	first.MustWait(probeTime)
 	mustListDeadlock(t, two)
+
 	two.MustRun("flock -u 9")
 	if r := first.Wait(); r.Code != 0 {
 		t.Errorf("the other flock exits with %d: %s", r.Code, r.Out)
 	}
 }
 
-// mustListDeadlock checks that the host lists one deadlock, with two waits, whose victim waited for
-// a.
+// mustListDeadlock checks that the host lists exactly one deadlock, with two waits, and that its
+// victim was waiting for the file a.
 func mustListDeadlock(t *testing.T, s *harness.Shell) {
 	t.Helper()
 	s.WaitUntil("grep -q ^deadlock $M/.lockfs/deadlocks")
@@ -41,8 +43,8 @@ func mustListDeadlock(t *testing.T, s *harness.Shell) {
 	}
 }
 
-// TestCrossedLocks makes a deadlock of two shells of one host, which lock two files in opposite
-// order. The shells hold the locks, their child processes wait.
+// TestCrossedLocks deadlocks two shells on one host by locking two files in opposite order. The
+// shells hold the locks, while their child processes do the waiting.
 func TestCrossedLocks(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -62,8 +64,8 @@ func TestCrossedLocksOfTwoHosts(t *testing.T) {
 	mustListDeadlock(t, one)
 }
 
-// TestNestedFlocksDeadlock runs `flock a flock b` against `flock b flock a`. The inner flock has
-// inherited the lock that the other one waits for: one of them gets EDEADLK.
+// TestNestedFlocksDeadlock runs `flock a flock b` against `flock b flock a`. Each inner flock has
+// inherited the lock that the other is waiting for, so one of them fails with EDEADLK.
 func TestNestedFlocksDeadlock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -84,15 +86,16 @@ func TestNestedFlocksDeadlock(t *testing.T) {
 	}
 }
 
-// TestDetachedHeirInACrowd lets a process wait that has left its parents, and has moved an
-// inherited descriptor to another number. Many other processes have locked that file, and so has
-// the heir itself.
+// TestDetachedHeirInACrowd checks that a waiter is listed with its inherited lock, even though it
+// has detached from its ancestors and moved the descriptor to another number. Many other processes
+// hold locks on the same file, and so does the heir itself.
 func TestDetachedHeirInACrowd(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
 	opener, other := hosts[0].Shell(t), hosts[1].Shell(t)
 	other.MustRun("touch $M/a $M/b; exec 8<$M/b@ex")
 	opener.WaitUntil("test -e $M/b")
+
 	for range 12 {
 		hosts[0].Shell(t).MustRun("exec 6<$M/a@pr 7<$M/a@pr 8<$M/a@pr")
 	}
@@ -104,13 +107,16 @@ func TestDetachedHeirInACrowd(t *testing.T) {
 	other.WaitUntil("test -e $M/done")
 }
 
-// TestDetachedHeirPassesAnAwaitedDirectory lets such a process ask for a second file of a
-// directory, for which a stranger waits. It makes more tries than its allowance could pay for.
+// TestDetachedHeirOvertakesDirectoryWaiter has a detached heir of one file's lock request a second
+// file in the same directory, while an unrelated process waits for the directory. The heir must be
+// granted the lock, even when it makes more try-locks than the per-user rate limit on descriptor
+// comparisons allows for.
 func TestDetachedHeirPassesAnAwaitedDirectory(t *testing.T) {
 	t.Parallel()
 	host := harness.StartHosts(t, 1, neverExpires, "lock")[0]
 	opener := host.Shell(t)
 	opener.MustRun("mkdir $M/d; touch $M/d/a $M/d/b; GO=" + t.TempDir() + "/go; mkfifo $GO")
+
 	for i := range 24 {
 		if host.Shell(t).MustRun("exec 6<$M/d/a@pr"); i == 12 {
 			opener.MustRun("exec 9<$M/d/a@pr")
@@ -119,13 +125,13 @@ func TestDetachedHeirPassesAnAwaitedDirectory(t *testing.T) {
 	host.Shell(t).MustRun("exec 6<$M/d@ex,async")
 	opener.WaitUntil("test $(ls $M/.lockfs/held/d/a | wc -l) = 25")
 	for _, files := range []string{"$M/d/b@pr,wait=0", "$M/d/b@pr", "$(yes $M/d/b@pr,wait=0 | head -3000)"} {
-		// the substitution waits for the heir, since that has the pipe
+		// The command substitution waits for the heir, which holds its pipe open.
 		opener.MustRun(`test "$(setsid --fork sh -c 'read x <$0; cat "$@" && echo done' $GO ` + files + ` 5<&9 9<&-; echo >$GO)" = done`)
 	}
 }
 
-// TestWaitsAreListedOnAllHosts lets processes wait for locks of another host. Each host lists the
-// waits, the process that blocks each, and the locks that a waiting process has inherited.
+// TestWaitsAreListedOnAllHosts checks that a host lists the waiters of another host, along with the
+// process that blocks each one and the locks that each has inherited.
 func TestWaitsAreListedOnAllHosts(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
@@ -137,6 +143,7 @@ func TestWaitsAreListedOnAllHosts(t *testing.T) {
 	second.MustWait(probeTime)
 	third := three.Start("flock $M/b true")
 	third.MustWait(probeTime)
+
 	one.WaitUntil("cat $M/.lockfs/waiting/a/001.EX@host2:* | grep -q ^inherits=host2:")
 	one.WaitUntil("cat $M/.lockfs/waiting/b/001.EX@host2:* | grep -q ^blocked-by=host2:")
 	out := one.MustRun("cat $M/.lockfs/waiting/a/* $M/.lockfs/held/b/*")
@@ -145,6 +152,7 @@ func TestWaitsAreListedOnAllHosts(t *testing.T) {
 			t.Errorf("no %q in\n%s", want, out)
 		}
 	}
+
 	one.MustRun("flock -u 8")
 	if r := second.Wait(); r.Code != 0 {
 		t.Error(r)

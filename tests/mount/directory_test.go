@@ -7,11 +7,11 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// probeTime is how long a test watches a command that must wait.
+// probeTime is how long a command must stay pending for a test to consider it blocked.
 const probeTime = 300 * time.Millisecond
 
-// TestDirectoryCommands uses directories and files as a shell does. Links and other special files
-// are refused, and so is the removal of .lock.
+// TestDirectoryCommands runs common file and directory commands. Creating links or special files is
+// refused, and so is removing or renaming .lock.
 func TestDirectoryCommands(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -24,6 +24,7 @@ func TestDirectoryCommands(t *testing.T) {
 	if out := s.MustRun("stat -c '%s %a %F' $M/db/orders"); out != "4 644 regular file\n" {
 		t.Errorf("stat: %q", out)
 	}
+
 	s.MustRun("mv $M/db/orders $M/db/o2 && ls $M/db | grep -qx o2")
 	s.MustRun("chmod 600 $M/db/o2 && test $(stat -c %a $M/db/o2) = 600")
 	s.MustRun("test -e $M/db/.lock && ! ls -a $M/db | grep -q lock")

@@ -9,7 +9,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestDlmfsProgram runs a program of libo2dlm, which was written for the dlmfs of the kernel.
+// TestDlmfsProgram runs a libo2dlm program that was written for the kernel's dlmfs.
 func TestDlmfsProgram(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -27,8 +27,8 @@ func TestDlmfsProgram(t *testing.T) {
 	}
 }
 
-// TestDlmfsContract makes the calls of dlmfs by hand: domains, locks by open flags, values of 64
-// bytes, and ETXTBSY for a busy lock.
+// TestDlmfsContract exercises the dlmfs interface directly: domains, lock modes selected by open
+// flags, 64-byte values, and ETXTBSY for a busy lock.
 func TestDlmfsContract(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "dlmfs", "lock")
@@ -57,15 +57,15 @@ func TestDlmfsContract(t *testing.T) {
 	if out := a.MustExit(1, "head -c 100 /dev/zero | tr '\\0' x | dd of=$D/dom/a bs=100"); !strings.Contains(out, "No space left") {
 		t.Errorf("dd says %s", out)
 	}
-	a.MustRun("test $(tr -d '\\0' < $D/dom/a | wc -c) = 64") // what fitted stands
+	a.MustRun("test $(tr -d '\\0' < $D/dom/a | wc -c) = 64") // the part that fit was written
 	if out := b.MustExit(1, "exec 8<$D/dom/a; rm $D/dom/a"); !strings.Contains(out, "busy") {
 		t.Errorf("rm says %s", out)
 	}
 	b.MustRun("exec 8<&-; rm $D/dom/a; rmdir $D/dom")
 }
 
-// TestDlmfsKeepsNoNameOutsideDomains makes a file in a directory of a domain, which only another
-// view can make.
+// TestDlmfsKeepsNoNameOutsideDomains creates a file in a subdirectory of a domain; only another
+// view can create such a subdirectory. The dlmfs view must not keep an NL lock on that file.
 func TestDlmfsKeepsNoNameOutsideDomains(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t, "dlmfs", "lock").Shell(t)
@@ -73,8 +73,8 @@ func TestDlmfsKeepsNoNameOutsideDomains(t *testing.T) {
 	s.WaitUntil("! ls $M/.lockfs/held/dom/sub/a | grep NL")
 }
 
-// TestDlmfsInvalidValueIsEmpty kills the holder of an EX lock. The value of its lock reads as
-// empty, until the next one is written.
+// TestDlmfsInvalidValueIsEmpty kills the holder of an EX lock. The value then reads as empty until
+// a new one is written.
 func TestDlmfsInvalidValueIsEmpty(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "dlmfs")

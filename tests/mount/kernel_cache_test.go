@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestUnchangedFilesAreCached reads the same files and directories again and again, and counts the
-// requests that reach the daemon: the kernel answers from its cache.
+// TestUnchangedFilesAreCached accesses the same files and directories repeatedly, and counts the
+// requests that reach the daemon to check that the kernel serves them from its cache.
 func TestUnchangedFilesAreCached(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")
@@ -21,10 +21,10 @@ func TestUnchangedFilesAreCached(t *testing.T) {
 	const n = 1000
 	for _, test := range []struct {
 		path, call string
-		requests   int // that each call may take
+		requests   int // FUSE requests allowed per call
 	}{
 		{"$M/d/f1", "stat", 0},
-		{"$M/d/f1", "cat", 5}, // OPEN, READ, READ of the end, FLUSH, RELEASE
+		{"$M/d/f1", "cat", 5}, // OPEN, READ, READ at EOF, FLUSH, RELEASE
 		{"$M/d", "list", 0},
 		{"$M/d", "stat", 0},
 		{"$M/d/.lock", "stat", 0},
@@ -38,8 +38,8 @@ func TestUnchangedFilesAreCached(t *testing.T) {
 	}
 }
 
-// TestLongListingNeedsFewRequests lists a large directory with ls -l. The daemon gets one request
-// for some hundred files, also for files that the kernel has cached before.
+// TestLongListingNeedsFewRequests checks that ls -l of a large directory needs far fewer FUSE
+// requests than there are files, even for files that the kernel has already cached.
 func TestLongListingNeedsFewRequests(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -73,8 +73,8 @@ func TestLockedReadIsFresh(t *testing.T) {
 	}
 }
 
-// rereadProgram PATH opens once, and for each line of its input reads the value anew and prints it:
-// under a shared flock, or for the line "plain" without.
+// rereadProgram PATH opens a file once, and then rereads and prints its value for each line of
+// input. It reads under a shared flock, unless the line is "plain".
 func rereadProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDONLY)
 	exitOnError(err)

@@ -24,8 +24,8 @@ func TestOpenWaitsForLock(t *testing.T) {
 	}
 }
 
-// TestFlockCommand uses flock(1) on a file that another shell holds: with -n it fails at once, with
-// -w after the given time.
+// TestFlockCommand runs flock(1) on a file that another shell has locked. It fails immediately with
+// -n, and after the timeout with -w.
 func TestFlockCommand(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -41,8 +41,8 @@ func TestFlockCommand(t *testing.T) {
 	b.MustRun("flock -n $M/a true")
 }
 
-// TestLockOfKilledHolderIsGranted kills the holder of a lock. The next waiting process gets it, and
-// after its death the one after.
+// TestLockOfKilledHolderIsGranted kills a lock's holder twice in a row, and checks that the lock
+// passes to a waiter each time.
 func TestLockOfKilledHolderIsGranted(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -61,15 +61,15 @@ func TestLockOfKilledHolderIsGranted(t *testing.T) {
 	}
 }
 
-// TestKilledWriterCommitsNothing kills a process that has written under EX without a commit. The
-// file keeps its old value, which is marked as invalid until the next commit.
+// TestKilledWriterCommitsNothing kills a process that has uncommitted writes under EX. The file
+// keeps its old value, which is marked invalid until the next commit.
 func TestKilledWriterCommitsNothing(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
 	s := d.Shell(t)
 	s.MustRun("echo old > $M/a")
 	s.MustRun(`coproc W { exec $C write-twice $M/a; }; read -u ${W[0]} line; test "$line" = written`)
-	// an open for EX waits for the holder's end
+	// Opening the file for EX waits until the holder is gone.
 	s.MustRun("kill -9 $W_PID; wait $W_PID; exec 8<>$M/a; exec 8>&-; true")
 	if out := s.MustRun("cat $M/a"); out != "old\n" {
 		t.Errorf("value after the kill: %q", out)
@@ -77,14 +77,15 @@ func TestKilledWriterCommitsNothing(t *testing.T) {
 	if out := s.MustRun("getfattr --absolute-names --only-values -n user.lockfs.valid $M/a"); out != "0" {
 		t.Errorf("valid after the kill: %q", out)
 	}
+
 	s.MustRun("echo new > $M/a")
 	if out := s.MustRun("getfattr --absolute-names --only-values -n user.lockfs.valid $M/a"); out != "1" {
 		t.Errorf("valid after the next commit: %q", out)
 	}
 }
 
-// TestHeirThatWroteNothingCommitsNothing writes to a locked file, while a child process that has
-// inherited the descriptor exits without a write. Only the close of the writer commits.
+// TestHeirThatWroteNothingCommitsNothing writes to a locked file and runs a child that inherits the
+// descriptor and exits without writing. Only the writer's own close commits the value.
 func TestHeirThatWroteNothingCommitsNothing(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -92,12 +93,14 @@ func TestHeirThatWroteNothingCommitsNothing(t *testing.T) {
 	a.MustRun("echo old > $M/a; mkfifo $T/go")
 	p := a.Start("$C write-around-child $M/a < $T/go")
 	b.MustRun("exec 7>$T/go")
+
 	for range 20 {
 		if out := b.MustRun("cat $M/a"); out != "old\n" {
 			t.Fatalf("readers see %q before the close", out)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
+
 	b.MustRun("exec 7>&-")
 	if r := p.Wait(); r.Code != 0 || !strings.Contains(r.Out, "one") {
 		t.Fatalf("writer: %d %s", r.Code, r.Out)
@@ -107,8 +110,8 @@ func TestHeirThatWroteNothingCommitsNothing(t *testing.T) {
 	}
 }
 
-// TestInterruptedWaiterIsGone interrupts a process that waits in flock(2). Its request is gone at
-// once and blocks no others.
+// TestInterruptedWaiterIsGone signals a process that is blocked in flock(2). Its request is
+// withdrawn immediately and does not block other requests.
 func TestInterruptedWaiterIsGone(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"INT", "KILL"} {
@@ -121,13 +124,13 @@ func TestInterruptedWaiterIsGone(t *testing.T) {
 			c.MustRun("kill -" + how + " $(cat $T/pid)")
 			p.WaitSoon()
 			c.MustRun("test -z \"$(ls $M/.lockfs/waiting/a 2>/dev/null)\"")
-			c.MustRun("flock -n -s $M/a true") // it would wait behind the EX
+			c.MustRun("flock -n -s $M/a true") // would be blocked by a leftover EX request
 		})
 	}
 }
 
-// TestInterruptedOpenIsGone kills a process that waits in open(2). Its request is gone and blocks
-// no others.
+// TestInterruptedOpenIsGone kills a process that is blocked in open(2). Its request is withdrawn
+// and does not block other requests.
 func TestInterruptedOpenIsGone(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -140,8 +143,8 @@ func TestInterruptedOpenIsGone(t *testing.T) {
 	c.MustRun("exec 9<>$M/a@pr")
 }
 
-// TestLockModeCompatibility tries each lock mode while another shell holds each. The result is that
-// of the table for OpenVMS.
+// TestLockModeCompatibility try-locks a file in each mode while another shell holds it in each
+// mode. The results must match the OpenVMS compatibility table.
 func TestLockModeCompatibility(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -157,6 +160,7 @@ func TestLockModeCompatibility(t *testing.T) {
 		{1, 0, 0, 0, 0, 0},
 	}
 	const nonblock, eagain = 0o4000 | 2, 11
+
 	for i, held := range modes {
 		a.MustRun("exec 9<$M/a@" + held)
 		for j, tried := range modes {
@@ -185,8 +189,8 @@ func TestValueIsReadWithoutWaiting(t *testing.T) {
 	}
 }
 
-// TestValueTooBig writes more than the largest possible value. The write fails with EFBIG and the
-// old value stays.
+// TestValueTooBig writes more than the maximum value size. The write fails with EFBIG and leaves
+// the old value unchanged.
 func TestValueTooBig(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -216,8 +220,8 @@ func TestNullLockCannotRead(t *testing.T) {
 	}
 }
 
-// TestConversionDeadlock converts two PR locks of one file to EX. The second conversion gets
-// EDEADLK, the first one is granted when the other lock is released.
+// TestConversionDeadlock converts two PR locks on one file to EX. The second conversion fails with
+// EDEADLK, and the first is granted once the other lock is released.
 func TestConversionDeadlock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -256,8 +260,8 @@ func TestDirectoryLockBlocksFilesBelow(t *testing.T) {
 	}
 }
 
-// TestOwnLocksDoNotBlock requests a directory of which the same process holds files. Its own locks
-// do not block the request, those of others do.
+// TestOwnLocksDoNotBlock locks a directory while holding locks on files in it. A process's own
+// locks do not block its request, but they do block another process's.
 func TestOwnLocksDoNotBlock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -274,8 +278,8 @@ func TestOwnLocksDoNotBlock(t *testing.T) {
 	}
 }
 
-// TestRemoveLockedFile removes and renames a file that is locked, which fails with EBUSY. Without
-// locks whole trees can be removed.
+// TestRemoveLockedFile checks that removing or renaming a locked file fails with EBUSY, and that a
+// whole tree without locks can be removed.
 func TestRemoveLockedFile(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -296,8 +300,8 @@ func TestRemoveLockedFile(t *testing.T) {
 	b.MustRun("rm -r $M/d; test ! -e $M/d")
 }
 
-// TestPermissions locks, reads and writes files as different users. Each lock mode needs the
-// permission to read or to write.
+// TestPermissions locks, reads and writes files as different users. Depending on its mode, a lock
+// requires read or write permission.
 func TestPermissions(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -306,6 +310,7 @@ func TestPermissions(t *testing.T) {
 	nobody.MustRun("exec 9<$M/a@pr; exec 9<&-")
 	nobody.MustRun("flock -s $M/a true")
 	nobody.MustRun("flock -n -s $M/a cat $M/a")
+
 	for _, open := range []string{"exec 9<$M/a@ex", "exec 9<>$M/a", "exec 9>$M/a"} {
 		if out := nobody.MustExit(1, "("+open+")"); !strings.Contains(out, "Permission denied") {
 			t.Errorf("%s: %s", open, out)
@@ -313,7 +318,8 @@ func TestPermissions(t *testing.T) {
 	}
 	nobody.MustExit(65, "exec 9<$M/a; flock -x 9")
 	nobody.MustRun("exec 9<&-")
-	nobody.MustRun("exec 9<>$M/g; exec 9>&-") // by the group
+
+	nobody.MustRun("exec 9<>$M/g; exec 9>&-") // through group permissions
 	nobody.MustRun("exec 9<$M/g@ex; exec 9<&-")
 	nobody.MustRun("echo x > $M/w")
 	nobody.MustRun("exec 9<$M/w@pw; exec 9<&-")
@@ -324,16 +330,18 @@ func TestPermissions(t *testing.T) {
 	nobody.MustRun("exec 9<&-")
 	nobody.MustExit(1, "(exec 9<$M/w@pr)")
 	root.MustRun("exec 9<>$M/w; cat <&9; flock -x 9; exec 9>&-")
+
 	root.MustRun("touch $M/s; chgrp 12345 $M/s; chmod 664 $M/s")
 	const other = "setpriv --reuid 2000 --regid 2000 "
 	root.MustRun(other + "--groups 77,12345 bash -c 'exec 9<$M/s; flock -n -x 9'")
 	root.MustExit(65, other+"--groups 77 bash -c 'exec 9<$M/s; flock -n -x 9'")
-	// another pid namespace
+
+	// Permission checks also work for a process in another PID namespace.
 	root.MustRun("unshare -pf bash -c 'exec 9<>$M/a; echo x >&9; exec 9>&-; flock -n $M/a true'")
 }
 
-// TestTryLockAfterCloseSucceeds closes a locked file and tries the lock at once, thousands of
-// times. The close has released the lock when it returns.
+// TestTryLockAfterCloseSucceeds closes a locked file and immediately try-locks it, thousands of
+// times. The try-lock must always find the lock released.
 func TestTryLockAfterCloseSucceeds(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -342,8 +350,8 @@ func TestTryLockAfterCloseSucceeds(t *testing.T) {
 	s.MustRun(fmt.Sprintf("for i in {1..%d}; do exec 9<>$M/a; exec 9>&-; flock -n $M/a true || exit 1; done", harness.Rounds(200)))
 }
 
-// TestAliases uses names with a suffix such as @ex. They are aliases of an existing file: no name
-// of their own, and not to be created or moved.
+// TestAliases checks that names with a suffix such as @ex are aliases of an existing file. They are
+// not listed, and cannot be created, renamed or removed.
 func TestAliases(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -352,9 +360,10 @@ func TestAliases(t *testing.T) {
 	if out := s.MustExit(1, "touch $M/y@ex"); !strings.Contains(out, "Invalid argument") {
 		t.Errorf("touch says %s", out)
 	}
+
 	s.MustRun("touch $M/x")
 	for _, do := range []string{"cat $M/x@ex,wait=soon", "mkdir $M/z@pr", "mv $M/x $M/x@ex", "mv $M/x@ex $M/y", "rm $M/x@ex"} {
-		// mv(1) takes EINVAL for a move of a directory into itself
+		// mv(1) reports EINVAL as an attempt to move a directory into itself.
 		if out := s.MustExit(1, do); !strings.Contains(out, "Invalid argument") && !strings.Contains(out, "subdirectory of itself") {
 			t.Errorf("%s says %s", do, out)
 		}
@@ -363,6 +372,7 @@ func TestAliases(t *testing.T) {
 	if out := s.MustRun("ls $M"); out != "x\nx@zz\n" {
 		t.Errorf("ls: %q", out)
 	}
+
 	b := d.Shell(t)
 	b.MustRun("exec 9<>$M/x")
 	begin := time.Now()
@@ -374,8 +384,8 @@ func TestAliases(t *testing.T) {
 	}
 }
 
-// TestWaitersDoNotBlockNames changes names in a directory while processes wait for a lock of a file
-// there. No change waits for them.
+// TestWaitersDoNotBlockNames changes names in a directory while processes wait for a lock on a file
+// in it. The waiters must not block those changes.
 func TestWaitersDoNotBlockNames(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -387,14 +397,14 @@ func TestWaitersDoNotBlockNames(t *testing.T) {
 	}
 	waiting = append(waiting, d.Shell(t).Start("flock $M/d/busy true"))
 	b.WaitUntil("test $(ls $M/.lockfs/waiting/d/busy 2>/dev/null | wc -l) = 5")
-	b.MustRun("$C change-names $M/d") // ends, though the waiters do not
+	b.MustRun("$C change-names $M/d") // finishes although the waiters are still blocked
 	for _, p := range waiting {
 		p.MustWait(time.Millisecond)
 	}
 }
 
-// TestPollReportsBlockedRequest polls a lock for POLLPRI. It comes when another process has to wait
-// for the lock.
+// TestPollReportsBlockedRequest checks that poll reports POLLPRI on a lock when another process
+// starts waiting for it.
 func TestPollReportsBlockedRequest(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -409,9 +419,9 @@ func TestPollReportsBlockedRequest(t *testing.T) {
 	q.WaitSoon()
 }
 
-// TestInterruptedFlockKeepsItsPlace sends signals to a process that waits in flock(2), which the
-// kernel then restarts. The process keeps its place in the queue. The place is kept for a short
-// time only, so a busy machine may need several attempts.
+// TestInterruptedFlockKeepsItsPlace sends signals to a process that is blocked in flock(2), so the
+// kernel keeps restarting the call. The process must keep its place in the queue. The daemon
+// reserves that place only briefly, so a busy machine may need several attempts.
 func TestInterruptedFlockKeepsItsPlace(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")

@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestLostLocks disconnects a host from its log. When its lease ends, each use of its locks and
-// values fails. After it is reconnected, waiting requests are granted and lost locks stay lost.
+// TestLostLocks disconnects a host from the log. Once its lease expires, every use of its locks and
+// values fails. After it reconnects, waiting requests are granted, but lost locks stay lost.
 func TestLostLocks(t *testing.T) {
 	t.Parallel()
 	d := harness.StartShort(t, 3*time.Second, "lock", "posix")
@@ -38,17 +38,18 @@ func TestLostLocks(t *testing.T) {
 	if out := holder.MustExit(1, "echo x >&9"); !strings.Contains(out, "Input/output error") {
 		t.Errorf("write of a lost descriptor: %s", out)
 	}
+
 	holder.MustExit(enolck, "$C flock 9 try")
 	holder.MustExit(enolck, "$C flock 9 unlock")
 	flocked.MustExit(enolck, "$C flock 9 try")
-	plain.MustExit(eagain, "$C flock 8 try") // without quorum, but nothing is lost
+	plain.MustExit(eagain, "$C flock 8 try") // there is no quorum, but this descriptor has lost no lock
 	if out := flocked.MustExit(1, "cat <&9"); !strings.Contains(out, "Input/output error") {
 		t.Errorf("read of a descriptor whose flock is lost: %s", out)
 	}
 	if out := plain.MustExit(1, "cat <&8"); !strings.Contains(out, "Input/output error") {
 		t.Errorf("read without a lock after the lease: %s", out)
 	}
-	if out := plain.MustRun("stat -c %Z - <&8"); out != "0\n" { // so that nobody trusts in a copy
+	if out := plain.MustRun("stat -c %Z - <&8"); out != "0\n" { // so that no program trusts a cached copy
 		t.Errorf("ctime after the lease: %s", out)
 	}
 	if out := plain.MustExit(1, "cat $M/b"); !strings.Contains(out, "Input/output error") {
@@ -60,7 +61,7 @@ func TestLostLocks(t *testing.T) {
 	w.MustWait(probeTime)
 
 	d.ReconnectLog()
-	if r := w.Wait(); r.Code != 0 { // a wait outlasts the session
+	if r := w.Wait(); r.Code != 0 { // a waiting request survives the loss of the session
 		t.Errorf("the waiter: %d %s", r.Code, r.Out)
 	}
 	waiter.MustRun("exec 9>&-")

@@ -1,4 +1,4 @@
-// Package mount tests lockfs on real mounts with the commands of a shell: what the README promises.
+// Package mount tests the behavior that the README promises, using shell commands on real mounts.
 package mount
 
 import (

@@ -19,8 +19,8 @@ func init() {
 	programs["change-mapping"] = changeMappingProgram
 }
 
-// TestSharedMapping changes a value through a shared mapping. Older kernels refuse such a mapping,
-// and the value stays.
+// TestSharedMapping changes a value through a shared mapping. Older kernels refuse such mappings,
+// in which case the value must remain unchanged.
 func TestSharedMapping(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")
@@ -37,8 +37,9 @@ func TestSharedMapping(t *testing.T) {
 	}
 }
 
-// storeUnderLocks is a program whose arguments are three paths of one file. It stores through
-// mappings of the first two, without msync(2), and prints what it then reads through the third.
+// storeUnderLocks is a Python program that takes three paths to one file. It writes through
+// mappings of the first two, without calling msync(2), and after each unlock or conversion prints
+// what it reads through the third.
 const storeUnderLocks = `
 import fcntl, mmap, os, subprocess, sys
 a, b = (os.open(path, os.O_RDWR | os.O_NONBLOCK) for path in sys.argv[1:3])
@@ -56,8 +57,9 @@ if "@" not in sys.argv[2]:
     fcntl.lockf(a, fcntl.LOCK_SH, 10, 100); fcntl.lockf(b, fcntl.LOCK_UN, 10, 200); print(read(100), read(200), end="")
 `
 
-// TestUnlockCommitsStores has a reload between a store and its unlock. Two mounts have pages of
-// their own, as two hosts have.
+// TestUnlockCommitsStores checks that unlocking commits mapped writes, even with a reload between
+// the write and the unlock. It uses two mounts because, like two hosts, they have separate page
+// caches.
 func TestUnlockCommitsStores(t *testing.T) {
 	t.Parallel()
 	second := t.TempDir()
@@ -67,6 +69,7 @@ func TestUnlockCommitsStores(t *testing.T) {
 	if err := os.WriteFile(program, []byte(storeUnderLocks), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	const counted = "1 1 2 2 3 3 4 4 "
 	for paths, want := range map[string]string{
 		"$P/m " + second + "/m $M/m":   counted + "7 8",
@@ -89,8 +92,8 @@ func TestUnlockCommitsStores(t *testing.T) {
 	}
 }
 
-// TestMappingIsGoneAfterLease maps a value and disconnects the host. When the lease ends, the pages
-// of the mapping are gone.
+// TestMappingIsGoneAfterLease maps a value and disconnects the host. When the lease expires, the
+// mapping's pages become unreadable.
 func TestMappingIsGoneAfterLease(t *testing.T) {
 	t.Parallel()
 	d := harness.StartShort(t, 4*time.Second, "lock")
@@ -105,8 +108,8 @@ func TestMappingIsGoneAfterLease(t *testing.T) {
 	}
 }
 
-// readMappingProgram PATH MARK maps a value, creates the file MARK, and reads the mapping until the
-// pages are gone, which gives SIGBUS.
+// readMappingProgram PATH MARK maps a value, creates the file MARK, and keeps reading the mapping
+// until that causes SIGBUS.
 func readMappingProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDONLY)
 	exitOnError(err)
@@ -117,10 +120,12 @@ func readMappingProgram(args []string) int {
 		defer func() { _ = recover() }() // from SIGBUS
 		return m[0] == 'v'
 	}
+
 	if !isReadable() {
 		fmt.Println("never readable")
 		return 1
 	}
+
 	exitOnError(os.WriteFile(args[1], nil, 0o666))
 	for end := time.Now().Add(45 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		if !isReadable() {
@@ -148,7 +153,8 @@ func changeMappingProgram(args []string) int {
 	return 0
 }
 
-// storeInViewLock prints what a reader sees after each of three unlocks, or the error.
+// storeInViewLock is a Python program that writes through a mapping in the lock view. It prints
+// what a reader sees after each of three unlocks, or the error.
 const storeInViewLock = `
 import fcntl, mmap, os, sys
 fd = os.open(sys.argv[1], os.O_RDWR)

@@ -7,7 +7,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestOrdinaryPrograms uses a mount as people use any directory: cp, tar, sed, find, dd and others.
+// TestOrdinaryPrograms uses a mount like any other directory, with cp, tar, sed, find, dd and more.
 func TestOrdinaryPrograms(t *testing.T) {
 	t.Parallel()
 	for _, view := range []string{"lock", "posix"} {
@@ -34,8 +34,8 @@ func TestOrdinaryPrograms(t *testing.T) {
 	}
 }
 
-// TestTimesOutOfRange sets times that lockfs cannot store. They become the nearest possible ones,
-// as on other file systems.
+// TestTimesOutOfRange sets timestamps that lockfs cannot store. They are clamped to the supported
+// range, as on other file systems.
 func TestTimesOutOfRange(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")
@@ -47,8 +47,8 @@ func TestTimesOutOfRange(t *testing.T) {
 	}
 }
 
-// TestExclusiveCreation creates the same names from several processes in two views at once. With
-// O_EXCL exactly one succeeds, without it all do.
+// TestExclusiveCreation creates the same names concurrently from several processes in two views.
+// With O_EXCL exactly one succeeds; without it, all do.
 func TestExclusiveCreation(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")

@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// parentProgram locks the first byte of a file. For each line of its input a child opens the file
-// anew and locks the second byte, as CTDB's helper does. It prints the errno of the child.
+// parentProgram locks the first byte of a file. For each line of input, it forks a child that
+// reopens the file and locks the second byte, as CTDB's helper does, and prints the child's errno.
 const parentProgram = `import fcntl, os, sys
 def lock(start): fcntl.lockf(os.open(sys.argv[1], os.O_RDWR), fcntl.LOCK_EX, 1, start)
 lock(0)
@@ -20,8 +20,9 @@ for _ in sys.stdin:
         except OSError as e: os._exit(e.errno)
     print(os.waitstatus_to_exitcode(os.wait()[1]), flush=True)`
 
-// TestOwnChecksOfALostLockFail disconnects a host from its log. Programs that have lost a lock get
-// errors when they look at its file. Other programs on the same files notice nothing.
+// TestOwnChecksOfALostLockFail disconnects a host from the log. Programs that have lost a lock get
+// errors from the calls with which they would verify it, such as stat. Other programs that use the
+// same files are unaffected.
 func TestOwnChecksOfALostLockFail(t *testing.T) {
 	t.Parallel()
 	d := harness.StartShort(t, 3*time.Second, "lock", "posix")
@@ -34,7 +35,7 @@ func TestOwnChecksOfALostLockFail(t *testing.T) {
 	stranger.MustReturn("ok", "open r rdwr range", "lock r w 5 1", "lock r u 5 1")
 
 	d.DisconnectLog()
-	parent.MustExit(enolck, check) // it begins during the lease
+	parent.MustExit(enolck, check) // this check starts while the lease is still valid
 	parent.MustExit(enolck, check)
 	mustAllReturn(t, holder, "EIO", "size range", "fsize r", "size flock", "fsize f")
 	holder.MustReturn("0", "size parent")

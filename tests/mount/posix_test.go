@@ -7,7 +7,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestPosixGit commits to one git repository from four processes at once.
+// TestPosixGit commits to one git repository from four processes concurrently.
 func TestPosixGit(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")
@@ -37,7 +37,7 @@ git status --porcelain
 	}
 }
 
-// TestPosixSqlite writes to one SQLite database from two processes at once.
+// TestPosixSqlite writes to one SQLite database from two processes concurrently.
 func TestPosixSqlite(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")
@@ -55,8 +55,8 @@ test "$(sqlite3 $P/db 'select n, count(*) from t group by n; pragma integrity_ch
 	}
 }
 
-// TestPosixRangeLocks locks byte ranges with fcntl(2), of processes and of open file descriptions.
-// They conflict where they overlap, also in the other view.
+// TestPosixRangeLocks takes both process-owned and OFD byte-range locks with fcntl(2). Overlapping
+// ranges conflict, even across views.
 func TestPosixRangeLocks(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix", "lock")
@@ -72,6 +72,7 @@ func TestPosixRangeLocks(t *testing.T) {
 	b.MustRun("$C fcntl $P/f w 20 0")
 	a.MustRun("kill -9 $H_PID; wait $H_PID; true")
 	b.MustRun("$C fcntl $P/f w 15 1")
+
 	a.MustRun("coproc H { exec $C fcntl $P/f ow 10 10 hold; }; read -u ${H[0]} line; test \"$line\" = held")
 	b.MustExit(eagain, "$C fcntl $P/f r 15 1")
 	a.MustRun("kill -9 $H_PID; wait $H_PID; true")
@@ -95,8 +96,8 @@ func TestPosixFlockIsAdvisory(t *testing.T) {
 	b.MustRun("flock -n $P/f true")
 }
 
-// TestPosixWritesAreVisibleAtOnce writes, appends and truncates through descriptors in the view
-// posix. Every other process sees the result at once.
+// TestPosixWritesAreVisibleImmediately writes, appends and truncates in the posix view. Other
+// processes see each change immediately, without waiting for a close.
 func TestPosixWritesAreVisibleAtOnce(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")
@@ -110,8 +111,8 @@ func TestPosixWritesAreVisibleAtOnce(t *testing.T) {
 	s.MustExit(1, "dd if=/dev/zero of=$P/big bs=300K count=1 2>/dev/null")
 }
 
-// TestPosixUnlinkWhileOpen removes and replaces files that are open. Their descriptors still work.
-// A file that the view lock holds cannot be removed.
+// TestPosixUnlinkWhileOpen removes and replaces open files, whose descriptors must keep working. A
+// file that is locked through the lock view cannot be removed.
 func TestPosixUnlinkWhileOpen(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix", "lock")
@@ -119,11 +120,11 @@ func TestPosixUnlinkWhileOpen(t *testing.T) {
 	a.MustRun("echo one > $P/f; exec 9<>$P/f; flock 9")
 	b.MustRun("rm $P/f; test ! -e $P/f")
 	a.MustRun("cat <&9; echo two >&9; test \"$(cat /proc/self/fd/9)\" = \"$(printf 'one\\ntwo')\"")
-	b.MustRun("echo new > $P/f; flock -n $P/f true") // another file of that name
+	b.MustRun("echo new > $P/f; flock -n $P/f true") // a new file with the same name
 	a.MustRun("exec 9>&-")
 	a.MustRun("echo a > $P/from; echo b > $P/to; exec 8<$P/to; mv $P/from $P/to; test $(cat $P/to)$(cat <&8) = ab; exec 8<&-")
 	a.MustRun("exec 7<>$M/f")
-	if out := b.MustExit(1, "rm $P/f"); !strings.Contains(out, "busy") { // the other view holds it
+	if out := b.MustExit(1, "rm $P/f"); !strings.Contains(out, "busy") { // locked through the lock view
 		t.Errorf("rm says %s", out)
 	}
 	a.MustRun("exec 7<&-; rm $P/f")

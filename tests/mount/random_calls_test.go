@@ -18,8 +18,8 @@ func init() {
 	programs["random-calls"] = randomCallsProgram
 }
 
-// TestCounterLosesNoIncrement lets processes count in a value under EX, by each way to lock. No
-// increment may be lost.
+// TestCounterLosesNoIncrement has several processes increment a counter under EX, with each locking
+// method. No increment may be lost.
 func TestCounterLosesNoIncrement(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"open", "alias", "convert", "flock"} {
@@ -37,7 +37,8 @@ func TestCounterLosesNoIncrement(t *testing.T) {
 	}
 }
 
-// countProgram HOW N increments the number in a value N times. HOW is the way to lock it.
+// countProgram HOW N increments the number in the file a, N times. HOW selects the locking method:
+// open, alias, convert or flock.
 func countProgram(args []string) int {
 	lock, posix := os.Getenv("M")+"/a", os.Getenv("P")+"/a"
 	n, err := strconv.Atoi(args[1])
@@ -61,6 +62,7 @@ func countProgram(args []string) int {
 			}
 		}
 		exitOnError(err)
+
 		buf := make([]byte, 32)
 		got, err := unix.Pread(fd, buf, 0)
 		exitOnError(err)
@@ -73,13 +75,14 @@ func countProgram(args []string) int {
 	return 0
 }
 
-// TestRandomCalls lets processes make random calls on few names, and kills them at any moment.
-// Afterwards no lock is held, no request waits and nothing hangs.
+// TestRandomCalls has processes make random calls on a few names, and kills them at random moments.
+// Afterwards no lock may be left, and nothing may hang.
 func TestRandomCalls(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix", "dlmfs")
 	s := d.Shell(t)
 	s.MustRun("mkdir -p $M/d/e; touch $M/{a,b} $M/d/{a,b} $M/d/e/a")
+
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	// Without --foreground, timeout(1) kills itself too, and does not wait for the client.
@@ -95,8 +98,9 @@ done 2>/dev/null
 	if r.Code != 0 {
 		t.Fatalf("%d %s", r.Code, r.Out)
 	}
-	// Files keep their locks in the view dlmfs until they are removed. One is busy until the release
-	// of a killed process has arrived.
+
+	// The dlmfs view keeps a lock on each file until the file is removed. Retry the removal,
+	// because a file stays busy until the daemon has handled the killed process's release.
 	r = d.RunScript(t, "for i in {1..600}; do { rm -f $D/*/* $D/*/.lock; rmdir $D/*; } 2>/dev/null; "+
 		"grep -qx locks=0 $M/.lockfs/status && exit 0; sleep 0.05; done; cat $M/.lockfs/status; find $M/.lockfs/held $M/.lockfs/waiting; exit 1", 0)
 	if r.Code != 0 {
@@ -114,6 +118,7 @@ func randomCallsProgram(args []string) int {
 		exitOnError(err)
 		seed = seed*31 + n
 	}
+
 	r := rand.New(rand.NewPCG(seed, 1))
 	roots := []string{os.Getenv("M"), os.Getenv("P"), os.Getenv("D")}
 	names := []string{"/a", "/b", "/d/a", "/d/b", "/d/e/a", "/d/new", "/d/.lock", "/d/e"}
@@ -121,6 +126,7 @@ func randomCallsProgram(args []string) int {
 	pick := func(list []string) string { return list[r.IntN(len(list))] }
 	var fds []int
 	buf := make([]byte, 100)
+
 	for {
 		name := pick(roots) + pick(names)
 		fd := -1

@@ -19,8 +19,8 @@ func init() {
 	programs["list-slowly"] = listSlowlyProgram
 }
 
-// takeOverScene begins something that programs do on a mount and returns how it ends. In between
-// other daemons take the mount over.
+// A takeOverScene starts some activity on a daemon's mounts, and returns a function that finishes
+// and checks it. The test reloads the daemon in between.
 type takeOverScene func(t *testing.T, d *harness.Daemon) (end func())
 
 var takeOverScenes = map[string]takeOverScene{
@@ -216,8 +216,8 @@ func listSlowlyProgram(args []string) int {
 	return 0
 }
 
-// TestTakeOver replaces the daemon while programs work on its mounts. Twice, since the second
-// daemon must hand over what it has taken over.
+// TestTakeOver reloads the daemon while programs are using its mounts. It does so twice, because
+// the second daemon must be able to hand over state that it has itself imported.
 func TestTakeOver(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix", "dlmfs")
@@ -233,9 +233,9 @@ func TestTakeOver(t *testing.T) {
 	}
 }
 
-// TestGrantDuringATakeOver releases the lock of a waiting open while the mounts are suspended. The
-// value has grown during the wait. So the next daemon must tell the kernel the new size before it
-// answers, and needs its own mount for that.
+// TestGrantDuringATakeOver releases a lock that an open is waiting for, while the waiter's mounts
+// are suspended for a reload. The value has grown during the wait, so the new daemon must update
+// the kernel's cached size before it replies, and it needs its own mount to do that.
 func TestGrantDuringATakeOver(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
@@ -245,8 +245,10 @@ func TestGrantDuringATakeOver(t *testing.T) {
 	open := waiter.Start("exec 9>>$M/a; echo three >&9; exec 9>&-; cat $M/a")
 	holder.WaitUntil("ls $M/.lockfs/waiting/a | grep -q @host1:")
 	holder.MustRun("echo two >&9; touch $M/later")
-	// the invalidations are written, and stat(2) brings no size up to date
+	// Wait until the invalidations have been sent to the kernel. Use a different file, so that
+	// stat(2) does not refresh the size of the one under test.
 	hosts[0].Shell(t).WaitUntil("test -e $M/later")
+
 	hosts[0].SuspendMounts()
 	holder.MustRun("exec 9>&-; touch $M/released")
 	hosts[0].TakeOver()
@@ -255,8 +257,8 @@ func TestGrantDuringATakeOver(t *testing.T) {
 	}
 }
 
-// TestEachKindOfWaitEndsDuringATakeOver releases locks on one host while the mounts of the other
-// one are suspended. The requests that wait there get their locks once, from the next daemon.
+// TestEachKindOfWaitEndsDuringATakeOver releases locks on one host while the other host's mounts
+// are suspended for a reload. The new daemon must grant each waiting request exactly once.
 func TestEachKindOfWaitEndsDuringATakeOver(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
@@ -268,9 +270,10 @@ func TestEachKindOfWaitEndsDuringATakeOver(t *testing.T) {
 		{"persistent", "flock %s ex", "", "open f rdonly persistent@ex,persistent", "flock f un"},
 		{"range", "lock %s w 0 1", "open f rdwr range@nl", "lockw f w 0 1", "lock f u 0 1"},
 	}
+
 	holder, s := actor.Start(t, hosts[1].LockMount), hosts[1].Shell(t)
-	// The next daemon numbers its persistent locks from 1 again. It must not replace a record by
-	// chance.
+	// The new daemon numbers its persistent locks from 1 again. Use up that number first, so that
+	// the new daemon cannot happen to overwrite a leftover record.
 	actor.Start(t, hosts[0].LockMount).MustReturn("ok", "open f rdwr,creat first", "close f",
 		"open f rdonly first@ex,persistent", "flock f un")
 	var waiters []*actor.Actor
@@ -286,6 +289,7 @@ func TestEachKindOfWaitEndsDuringATakeOver(t *testing.T) {
 		s.WaitUntil("ls $M/.lockfs/waiting/" + k.file + " | grep -q @host1:")
 		waiters = append(waiters, w)
 	}
+
 	hosts[0].SuspendMounts()
 	for _, k := range kinds {
 		holder.MustReturn("ok", "close "+k.file)

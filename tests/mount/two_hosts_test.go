@@ -19,13 +19,13 @@ func init() {
 	programs["token"] = tokenProgram
 }
 
-// waitUntilQueued waits until the shell's host lists a request that waits for a file. Every later
-// request is younger.
+// waitUntilQueued waits until the shell's host lists a waiter for the named file. Any request made
+// afterwards is therefore younger.
 func waitUntilQueued(s *harness.Shell, name string) {
 	s.WaitUntil("ls $M/.lockfs/waiting/" + name + " 2>/dev/null | grep -q .")
 }
 
-// neverExpires is a time to live that is longer than any test.
+// neverExpires is a session TTL that is longer than any test.
 const neverExpires = time.Hour
 
 // TestTwoHosts locks a file on one host while another host requests it. The second host gets the
@@ -42,6 +42,7 @@ func TestTwoHosts(t *testing.T) {
 	b.WaitUntil("ls $M/.lockfs/waiting/a | grep -q ^001.EX@host2:")
 	b.WaitUntil("ls $M/.lockfs/held/a | grep -q ^EX@host1:")
 	b.MustRun("ls $M/.lockfs/hosts | tr '\\n' ' ' | grep -qx 'host1 host2 '")
+
 	a.MustRun("exec 9>&-")
 	r := w.Wait()
 	value, second, _ := strings.Cut(strings.TrimSpace(r.Out), "\n")
@@ -50,6 +51,7 @@ func TestTwoHosts(t *testing.T) {
 	if err := errors.Join(err1, err2); err != nil || value != "one" || two <= one {
 		t.Errorf("value %q, token %d after %d, %v", value, two, one, err)
 	}
+
 	waiter.MustRun("exec 9>&-")
 	b.MustRun("flock -n 8 && flock -u 8")
 	a.MustRun("exec 9<>$M/a && test $(cat <&9) = one")
@@ -69,18 +71,19 @@ func tokenProgram(args []string) int {
 	return 0
 }
 
-// TestDisconnectedHostLosesItsLocks disconnects a host that holds EX. Its lock is lost before
-// another host is granted it. After it is reconnected, the host works again by itself.
+// TestDisconnectedHostLosesItsLocks disconnects a host that holds EX. The lock is lost there before
+// another host is granted it. Once reconnected, the host recovers on its own.
 func TestDisconnectedHostLosesItsLocks(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, 4*time.Second, "lock", "posix")
 	poller := hosts[0].Shell(t)
-	both := hosts[0].Shell(t) // holds on the one host, waits on the other
+	both := hosts[0].Shell(t) // holds the lock on the first host, and waits for it on the second
 	both.MustRun("exec 9<>$M/a; echo -n precious >&9; touch $M/b; exec 7<$M/b; cat $M/b")
 	poller.MustRun("exec 9<>$M/c")
 	p := poller.Start("$C poll-error 9")
 	w := both.Start("exec 8<>" + hosts[1].LockMount + "/a; cat <&9; echo $?; $C token 9; echo $?; $C poll-error 9; cat $M/b; cat <&7; $C token 8 >/dev/null; echo $?")
 	w.MustWait(probeTime)
+
 	hosts[0].DisconnectLog()
 	want := "cat: -: Input/output error\n1\n5\nlost\ncat: " + hosts[0].LockMount + "/b: Input/output error\ncat: -: Input/output error\n0\n"
 	if r := w.Wait(); r.Out != want {
@@ -92,6 +95,7 @@ func TestDisconnectedHostLosesItsLocks(t *testing.T) {
 	if out := both.MustRun("getfattr --absolute-names --only-values -n user.lockfs.valid " + hosts[1].LockMount + "/a"); out != "0" {
 		t.Errorf("the value that was held EX: valid=%s", out)
 	}
+
 	hosts[0].ReconnectLog()
 	both.MustRun("exec 8>&- && exec 6<>$M/a && echo -n replaced >&6 && exec 6>&- && cat $M/b && cat <&7 && touch $M/new")
 	both.MustExit(1, "cat <&9")
@@ -99,9 +103,9 @@ func TestDisconnectedHostLosesItsLocks(t *testing.T) {
 	both.MustRun("test $(cat " + hosts[1].LockMount + "/a) = replaced")
 }
 
-// TestPausedDaemonAnswersWithLostLocks pauses the daemon for longer than its session, while
-// requests for held locks wait in its queue. When it runs again, each request fails, since the
-// locks are lost.
+// TestPausedDaemonFailsQueuedRequestsOnLostLocks pauses the daemon for longer than its session TTL,
+// while FUSE requests on locked descriptors queue up. When it resumes, it must fail each of them,
+// because the locks are lost.
 func TestPausedDaemonAnswersWithLostLocks(t *testing.T) {
 	t.Parallel()
 	d := harness.StartShort(t, 3*time.Second, "lock", "posix")
@@ -111,12 +115,14 @@ func TestPausedDaemonAnswersWithLostLocks(t *testing.T) {
 		{"cat <&9", "1"}, {"echo x >&9", "1"}, {"$C flock 9 try", "37"}, {"$C token 9", "5"}, {"$C poll-error 9 | grep -qx lost", "0"},
 		{"$C flock 7 try", "37"}, {"cat <&7", "1"}, {"echo x >&7", "1"},
 	}
+
 	var script strings.Builder
 	script.WriteString("for i in {1..3}; do\n")
 	for i, r := range requests {
 		fmt.Fprintf(&script, "{ { %s; } >/dev/null 2>&1; test $? = %s || echo 'wrong: %d'; } &\n", r.command, r.want, i)
 	}
 	script.WriteString("done; wait")
+
 	d.Pause(t)
 	p := s.Start(script.String())
 	p.MustWait(5 * time.Second)
@@ -127,8 +133,8 @@ func TestPausedDaemonAnswersWithLostLocks(t *testing.T) {
 	s.MustRun("exec 6<>$M/a && echo -n new >&6 && exec 6>&- && cat <&8 && test $(cat $M/a) = new")
 }
 
-// TestSnapshotReplacesCachedState lets a host miss many changes and then receive them as a
-// snapshot, not as entries of the log. Its kernel must show nothing that it has cached before.
+// TestSnapshotReplacesCachedState has a host miss many changes and then catch up from a snapshot
+// instead of the log. Its kernel must not serve anything stale from its cache.
 func TestSnapshotReplacesCachedState(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock", "posix")
@@ -137,16 +143,18 @@ func TestSnapshotReplacesCachedState(t *testing.T) {
 	look := "for m in $M $P; do ls $m $m/d $m/e; for f in stays moves goes value mode new swap1 swap2; do stat -c '%n %s %a %i' $m/d/$f; cat $m/d/$f; done 2>/dev/null; stat -c '%s' $m/e/moved; done 2>/dev/null; getfattr --absolute-names --only-values -n user.x $M/d/mode"
 	b.WaitUntil("test $(getfattr --absolute-names --only-values -n user.x $M/d/mode 2>/dev/null) = old")
 	before := b.MustRun(look + "; true")
-	// now the kernel has more to remember
+	// Give the kernel more to cache.
 	b.MustRun("exec 9<$P/d/value; cat <&9 >/dev/null; mkdir $M/mine")
+
 	hosts[1].HoldLog()
 	a.MustRun("rm $M/d/goes; mv $M/d/moves $M/e/moved; echo longer value > $M/d/value; chmod 600 $M/d/mode; setfattr -n user.x -v new $M/d/mode")
 	a.MustRun("echo n > $M/d/new; mv $M/d/swap1 $M/t; mv $M/d/swap2 $M/d/swap1; mv $M/t $M/d/swap2; mkdir $M/f; rm -r $M/f")
 	if still := b.MustRun(look + "; true"); strings.Contains(still, "new") {
 		t.Errorf("the host has received no entries, but shows\n%s", still)
 	}
+
 	hosts[1].RestoreLog()
-	b.MustRun("exec 8<$M/d/stays") // the reply comes after all notifications of the kernel
+	b.MustRun("exec 8<$M/d/stays") // the daemon replies only after it has sent all invalidations
 	after := b.MustRun(look + "; true")
 	script := strings.NewReplacer("$M", hosts[0].LockMount, "$P", hosts[0].PosixMount).Replace(look)
 	want := strings.NewReplacer(hosts[0].LockMount, hosts[1].LockMount, hosts[0].PosixMount, hosts[1].PosixMount).Replace(a.MustRun(script + "; true"))
@@ -158,8 +166,8 @@ func TestSnapshotReplacesCachedState(t *testing.T) {
 	}
 }
 
-// TestNamesFollowTheLog creates and removes files on one host. When another host has taken a lock
-// afterwards, its kernel shows the change in names and listings.
+// TestNamesFollowTheLog creates and removes files on one host. Once another host has taken a lock
+// afterwards, its lookups and listings must reflect the change.
 func TestNamesFollowTheLog(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
@@ -169,7 +177,8 @@ func TestNamesFollowTheLog(t *testing.T) {
 	for i := range 30 {
 		b.MustRun(fmt.Sprintf("ls $M/d && ! test -e $M/d/x%d && stat $M/d >/dev/null", i))
 		a.MustRun(fmt.Sprintf("touch $M/d/x%d", i))
-		// A lock that was never held before comes through the log, and so after the name.
+		// A lock that is not cached is granted through the log, and therefore after the file's
+		// creation.
 		if out := b.MustRun(fmt.Sprintf("exec 9<>$M/y%d; exec 9>&-; ls $M/d | grep -cx x%d; stat -c %%s $M/d/x%d", i, i, i)); out != "1\n0\n" {
 			t.Fatalf("name %d: %q", i, out)
 		}
@@ -178,8 +187,8 @@ func TestNamesFollowTheLog(t *testing.T) {
 	}
 }
 
-// TestFileReplacedByAnotherHost replaces a file that another host has open. Through the open
-// descriptor the old contents can be read to the end, and the link count is 0.
+// TestFileReplacedByAnotherHost replaces a file that another host has open. The open descriptor can
+// still read all of the old contents, and shows a link count of 0.
 func TestFileReplacedByAnotherHost(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock", "posix")
@@ -197,8 +206,8 @@ func TestFileReplacedByAnotherHost(t *testing.T) {
 	}
 }
 
-// TestConcurrentCreate opens the same new names on three hosts at once. Every open succeeds. With
-// O_EXCL exactly one does.
+// TestConcurrentCreate opens the same new names on three hosts concurrently. Without O_EXCL every
+// open succeeds; with it, exactly one per name does.
 func TestConcurrentCreate(t *testing.T) {
 	t.Parallel()
 	names := harness.Rounds(1000)
@@ -210,6 +219,7 @@ func TestConcurrentCreate(t *testing.T) {
 				pending = append(pending, d.Shell(t).Start(fmt.Sprintf("$C open-new-names $M/n%v %d %v", exclusive, names, exclusive)))
 			}
 		}
+
 		made := 0
 		for _, p := range pending {
 			r := p.Wait()
@@ -229,8 +239,8 @@ func TestConcurrentCreate(t *testing.T) {
 	}
 }
 
-// openFreshNamesProgram PREFIX N EXCLUSIVE opens N names with O_CREAT, and with O_EXCL if EXCLUSIVE
-// is true. It prints the number of successful opens. Every error except EEXIST for O_EXCL ends it.
+// openFreshNamesProgram PREFIX N EXCLUSIVE opens N names with O_CREAT, plus O_EXCL if EXCLUSIVE is
+// true, and prints the number of successful opens. Any error is fatal, except EEXIST with O_EXCL.
 func openFreshNamesProgram(args []string) int {
 	n, err := strconv.Atoi(args[1])
 	exitOnError(err)
@@ -252,16 +262,18 @@ func openFreshNamesProgram(args []string) int {
 	return 0
 }
 
-// TestNamesChangeWhileHostIsCutOff changes names in a directory of which a disconnected host has
-// cached locks. Removals get EBUSY while its session lasts; everything else succeeds.
+// TestNamesChangeWhileHostIsPartitioned changes names in a directory in which a disconnected host
+// has cached locks. Removing or renaming those files fails with EBUSY until its session expires;
+// everything else succeeds.
 func TestNamesChangeWhileHostIsCutOff(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 3, 8*time.Second, "lock")
 	a, b, c := hosts[0].Shell(t), hosts[1].Shell(t), hosts[2].Shell(t)
 	a.MustRun("mkdir $M/d $M/d/sub; for i in 1 2 3; do echo v > $M/d/f$i; done; exec 9<>$M/y; exec 9>&-")
 	c.WaitUntil("test -e $M/d/sub")
-	// so they stay cached
+	// Use the locks repeatedly, so that the host keeps them cached.
 	b.MustRun("for use in 1 2 3; do for f in x d/f1 d/f2 d/f3 d/sub/.lock; do exec 9<>$M/$f; exec 9>&-; done; done")
+
 	hosts[1].DisconnectLog()
 	var busy []*harness.Pending
 	for _, what := range []string{"rm $M/d/f1", "mv $M/d/f1 $M/d/g", "mv $M/d/f1 $M/d/f2", "rmdir $M/d/sub"} {
@@ -273,16 +285,17 @@ func TestNamesChangeWhileHostIsCutOff(t *testing.T) {
 			t.Fatalf("while the other's session lasts: %d %s", r.Code, r.Out)
 		}
 	}
+
 	a.MustRun("mkdir $M/d/new && touch $M/d/file && rm $M/d/file && cat $M/d/f1")
-	// succeeds when the session of the other host has ended
+	// The removal succeeds once the disconnected host's session has expired.
 	a.MustRun("until rm $M/d/f1 2>/dev/null; do sleep 0.1; done; mv $M/d/f2 $M/d/f3 && rmdir $M/d/sub")
 	hosts[1].ReconnectLog()
 	b.WaitUntil("test ! -e $M/d/f1")
 	b.MustRun("exec 9<>$M/d/f3 && cat <&9")
 }
 
-// TestDirectoryLockIsGrantedUnderLoad takes and releases CW below a directory on three hosts
-// without a pause, while a fourth host requests EX of the directory. It is granted each time.
+// TestDirectoryLockIsGrantedUnderLoad has three hosts continuously take and release CW locks below
+// a directory, while a fourth requests EX on the directory. It must be granted every time.
 func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 4, neverExpires, "lock")
@@ -296,6 +309,7 @@ func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 			storms = append(storms, s.Start(fmt.Sprintf("while test ! -e $T/over; do exec 9<>$M/d/f%d@cw; exec 9>&-; done", 1+(i+k)%2)))
 		}
 	}
+
 	for range 5 {
 		last.MustRun("exec 9<>$M/d/.lock; sleep 0.1; exec 9>&-")
 	}

@@ -27,8 +27,8 @@ func TestEachCloseCommits(t *testing.T) {
 	a.MustRun("echo three >> $M/a && test $(wc -l < $M/a) = 3 && echo -n short > $M/a && test $(cat $M/a) = short")
 }
 
-// TestTruncationCommitsOnClose opens a file with O_TRUNC and writes nothing. The close commits the
-// empty value, not the open.
+// TestTruncationCommitsOnClose opens a file with O_TRUNC and writes nothing. The empty value is
+// committed by the close, not by the open.
 func TestTruncationCommitsOnClose(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -44,8 +44,8 @@ func TestTruncationCommitsOnClose(t *testing.T) {
 	a.MustRun("echo old > $M/a; : > $M/a; test -z \"$(cat $M/a)\" && test $(stat -c %s $M/a) = 0")
 }
 
-// TestTruncate truncates a file with truncate(1). By an alias for PR or by path without a lock for
-// writing it is refused.
+// TestTruncate checks that truncate(1) works, but that truncating through a PR alias, or by path
+// without a write lock, is refused.
 func TestTruncate(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -59,8 +59,8 @@ func TestTruncate(t *testing.T) {
 	s.MustRun("truncate -s 6 $M/a && test $(stat -c %s $M/a) = 6 && test $(tr -d '\\0' < $M/a) = long")
 }
 
-// TestReplacedWhileRead replaces a file while a process reads it. The process reads the old
-// contents to their end.
+// TestReplacedWhileRead replaces a file while a process is reading it. The process can still read
+// all of the old contents.
 func TestReplacedWhileRead(t *testing.T) {
 	t.Parallel()
 	r := harness.Start(t, "lock").RunScript(t, `echo value > $M/a; exec 7<$M/a 8<$M/a; read -r x <&8; echo $x
@@ -70,8 +70,8 @@ echo new > $M/b; mv $M/b $M/a; read -r x <&8; echo $?; cat <&7`, 0)
 	}
 }
 
-// TestReadersSeeWholeValues reads a value that changes its size and contents all the time, or at
-// intervals longer than a second. Each read gets one whole value.
+// TestReadersSeeWholeValues reads a value whose size and contents change, either continuously or at
+// intervals of more than a second. No read may be torn.
 func TestReadersSeeWholeValues(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -94,6 +94,7 @@ func TestReadersSeeWholeValues(t *testing.T) {
 			readers := []*harness.Shell{d.Shell(t), d.Shell(t)}
 			w := d.Shell(t)
 			w.MustRun(`put() { n=$(( ($(printf %d "'$1") - 96) * 100 )); head -c $n /dev/zero | tr '\0' $1 > $M/a; }; put a; sleep 1.2`)
+
 			var pending []*harness.Pending
 			for _, r := range readers {
 				pending = append(pending, r.Start("timeout -s INT "+test.seconds+" $C check-whole-reads $M/a "+test.how))
@@ -108,7 +109,8 @@ func TestReadersSeeWholeValues(t *testing.T) {
 	}
 }
 
-// TestViewsAgreeAtOnce changes values and names in one view and reads them in the other at once.
+// TestViewsAgreeImmediately changes values and names in one view and immediately reads them in the
+// other.
 func TestViewsAgreeAtOnce(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")
@@ -123,7 +125,7 @@ func TestViewsAgreeAtOnce(t *testing.T) {
 	s.MustRun(fmt.Sprintf("$C close-then-try $M/a $P/a %d && $C close-then-try $M/a $M/a@nl %[1]d", harness.Rounds(3000)))
 }
 
-// TestReadWithSync reads a value with O_SYNC, which asks the leader.
+// TestReadWithSync reads a value with O_SYNC, which makes the read linearizable.
 func TestReadWithSync(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -131,8 +133,8 @@ func TestReadWithSync(t *testing.T) {
 	s.MustRun("echo one > $M/a; test $(dd if=$M/a iflag=sync 2>/dev/null) = one")
 }
 
-// TestFsyncOfOverwrittenValueFails writes under EX in the view lock while a write in the view posix
-// changes the value. The fsync of the first write gets ESTALE.
+// TestFsyncOfOverwrittenValueFails buffers a write under EX in the lock view, and then changes the
+// value through the posix view. The fsync of the buffered write must fail with ESTALE.
 func TestFsyncOfOverwrittenValueFails(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")
@@ -158,8 +160,8 @@ func TestLargeDirectory(t *testing.T) {
 	s.MustRun("rm -r $M/d; test ! -e $M/d")
 }
 
-// TestAsyncOpen opens a locked file with @ex,async. The open returns at once, and poll reports when
-// the lock is granted.
+// TestAsyncOpen opens a locked file with @ex,async. The open returns immediately, and poll reports
+// when the lock is granted.
 func TestAsyncOpen(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -173,8 +175,8 @@ func TestAsyncOpen(t *testing.T) {
 	}
 }
 
-// TestWaitForRangeLock lets two processes wait for a byte range. One is killed, the other gets the
-// range when its holder dies.
+// TestWaitForRangeLock has two processes wait for a byte range. One is killed, and the other gets
+// the range when its holder dies.
 func TestWaitForRangeLock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")
@@ -184,6 +186,7 @@ func TestWaitForRangeLock(t *testing.T) {
 	q := c.Start("$C fcntl $P/f R 0 0")
 	p.MustWait(probeTime)
 	q.MustWait(time.Millisecond)
+
 	d.Shell(t).MustRun("until test -s $T/pid; do sleep 0.02; done; kill -9 $(cat $T/pid)")
 	if r := p.WaitSoon(); r.Code != 137 {
 		t.Errorf("killed waiter: %d %s", r.Code, r.Out)

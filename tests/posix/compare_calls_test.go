@@ -18,7 +18,7 @@ import (
 )
 
 // compareCallsProgram SEED STEPS DIR OTHER-DIR makes the same random calls in two directories. It
-// prints the first call with different results, and the calls before it.
+// prints the first call whose results differ, along with the calls that led up to it.
 func compareCallsProgram(args []string) int {
 	seed, err := strconv.ParseUint(args[0], 10, 64)
 	if err != nil {
@@ -30,18 +30,22 @@ func compareCallsProgram(args []string) int {
 		fmt.Println(err)
 		return 2
 	}
+
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	ring, noRing := newRing()
 	if noRing != nil {
 		fmt.Println("reads through io_uring(7) are not compared:", noRing)
 	}
 	dirs := [2]*comparedDir{{root: args[2], ring: ring, noRing: noRing}, {root: args[3], ring: ring, noRing: noRing}}
+
 	var trace []string
 	for n := range steps {
 		if n == steps/2 {
-			// the kernel caches values that are older than a second
+			// Let the values age, because the kernel caches only those that are older than a
+			// second.
 			time.Sleep(1100 * time.Millisecond)
 		}
+
 		c := drawCall(rnd)
 		var got [2]string
 		for i, s := range dirs {
@@ -53,6 +57,7 @@ func compareCallsProgram(args []string) int {
 			return 1
 		}
 	}
+
 	for _, s := range dirs {
 		for _, fd := range s.fds {
 			unix.Close(fd)
@@ -61,10 +66,11 @@ func compareCallsProgram(args []string) int {
 	return 0
 }
 
-// randomCall is a call with all arguments that any call may need.
+// randomCall describes a system call. It has the arguments of every kind of call; op selects which
+// are used.
 type randomCall struct {
 	op     string
-	fd     int // the number of an open descriptor
+	fd     int // selects one of the open descriptors
 	a, b   string
 	flags  int
 	off    int64
@@ -76,7 +82,7 @@ func (c randomCall) String() string {
 	return fmt.Sprintf("%s fd=%d %s %s flags=%#x off=%d size=%d %c", c.op, c.fd, c.a, c.b, c.flags, c.off, c.size, c.letter)
 }
 
-// sibling returns the new name of a hard link, or the target of a symbolic one.
+// sibling returns the name for a new hard link, or the target for a new symbolic link.
 func (c randomCall) sibling() string { return string('a' + c.letter%3) }
 
 // callWeights are the relative frequencies of the calls.
@@ -105,6 +111,7 @@ func drawCall(rnd *rand.Rand) randomCall {
 			break
 		}
 	}
+
 	c.size = 1 + rnd.IntN(40)
 	if rnd.IntN(6) == 0 {
 		c.size = rnd.IntN(9000)
@@ -113,6 +120,7 @@ func drawCall(rnd *rand.Rand) randomCall {
 	if rnd.IntN(6) == 0 {
 		c.off = rnd.Int64N(12000)
 	}
+
 	c.flags = []int{unix.O_RDONLY, unix.O_WRONLY, unix.O_RDWR, unix.O_RDWR}[rnd.IntN(4)]
 	for _, f := range []int{unix.O_CREAT, unix.O_CREAT, unix.O_TRUNC, unix.O_APPEND, unix.O_EXCL} {
 		if rnd.IntN(4) == 0 {
@@ -122,12 +130,12 @@ func drawCall(rnd *rand.Rand) randomCall {
 	return c
 }
 
-// comparedDir is one of the two directories.
+// comparedDir is one of the two directories being compared, with the descriptors open in it.
 type comparedDir struct {
 	root   string
 	fds    []int
 	ring   *ring
-	noRing error // the reason if there is none: some systems forbid io_uring
+	noRing error // why ring is nil, if it is; some systems forbid io_uring
 }
 
 // formatOutcome returns the error or the results of a call as text.
@@ -138,10 +146,12 @@ func formatOutcome(err error, what ...any) string {
 	return strings.TrimSpace(fmt.Sprintln(what...))
 }
 
-// path keeps the name ".", so that no call removes the directory or makes a name beside it.
+// path returns the path of name in the directory. Unlike filepath.Join, it preserves ".", so that
+// no call can remove the directory itself or create a name next to it.
 func (s *comparedDir) path(name string) string { return s.root + "/" + name }
 
-// do makes a call and returns everything of its result that must be the same on every file system.
+// do makes a call and returns, as text, the parts of its result that must be the same on every file
+// system.
 func (s *comparedDir) do(c randomCall) string {
 	fd := -1
 	if len(s.fds) > 0 {
@@ -153,6 +163,7 @@ func (s *comparedDir) do(c randomCall) string {
 		unix.Lstat(s.path(c.a), &st) == nil && st.Mode&unix.S_IFMT != unix.S_IFDIR && st.Nlink > 1 {
 		return "left out: the names of a file stay in one directory"
 	}
+
 	switch c.op {
 	case "open":
 		if len(s.fds) >= 6 {
@@ -280,7 +291,7 @@ func (s *comparedDir) list(name string) string {
 	}
 }
 
-// readMapping returns the contents of a file as a mapping shows them.
+// readMapping returns the contents of a file as read through mmap(2).
 func readMapping(fd int) string {
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {

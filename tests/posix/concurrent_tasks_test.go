@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// concurrentTasks are the tasks that processes on several hosts run at once in one directory. Each
-// returns an error for a result that cannot happen on a local disk.
+// concurrentTasks are the tasks that processes on several hosts run concurrently in one directory.
+// Each returns an error if it sees a result that is impossible on a local disk.
 var concurrentTasks = map[string]func(m concurrentTask) error{
 	"create":    (concurrentTask).create,
 	"exclusive": (concurrentTask).exclusive,
@@ -21,12 +21,12 @@ var concurrentTasks = map[string]func(m concurrentTask) error{
 	"directory": (concurrentTask).directory,
 }
 
-// concurrentTask has the arguments of a task.
+// concurrentTask holds a task's arguments.
 type concurrentTask struct {
 	rounds int
 	dir    string // the shared directory
-	local  string // a directory on a local disk, to detect two processes that believe to be alone
-	name   string // of this process
+	local  string // a directory on a local disk, used to detect violations of mutual exclusion
+	name   string // this process's name
 }
 
 // concurrentTaskProgram TASK ROUNDS DIR LOCAL-DIR NAME runs a task.
@@ -43,15 +43,16 @@ func concurrentTaskProgram(args []string) int {
 	return 0
 }
 
-// openFile is open(2), repeated as long as signals interrupt it. os.OpenFile does the same: the Go
-// runtime sends signals to its threads.
+// openFile is open(2), retried on EINTR. Like os.OpenFile, it must retry because the Go runtime
+// sends signals to its own threads.
 func openFile(path string, flags int, perm uint32) (fd int, err error) {
 	for fd, err = unix.Open(path, flags, perm); errors.Is(err, unix.EINTR); fd, err = unix.Open(path, flags, perm) {
 	}
 	return fd, err
 }
 
-// removeFile removes a file. Others may remove it first, or hold it in the view lock.
+// removeFile removes a file. It is not an error if another process has already removed the file, or
+// has locked it through the lock view.
 func removeFile(path string) error {
 	err := unix.Unlink(path)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EBUSY) {
@@ -60,8 +61,8 @@ func removeFile(path string) error {
 	return err
 }
 
-// create opens a file with O_CREAT while others remove it. The open may fail only because of a
-// lock.
+// create opens a file with O_CREAT while other processes remove it. The open may fail only because
+// the file is locked.
 func (m concurrentTask) create() error {
 	path := filepath.Join(m.dir, "made")
 	for range m.rounds {
@@ -93,6 +94,7 @@ func (m concurrentTask) exclusive() error {
 			return fmt.Errorf("open: %w", err)
 		}
 		unix.Close(fd)
+
 		in, err := openFile(guard, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, 0o600)
 		if err != nil {
 			return fmt.Errorf("two processes have created the file: %w", err)
@@ -101,6 +103,7 @@ func (m concurrentTask) exclusive() error {
 		if err := unix.Unlink(guard); err != nil {
 			return err
 		}
+
 		for err = unix.Unlink(path); errors.Is(err, unix.EBUSY); err = unix.Unlink(path) {
 		}
 		if err != nil {
@@ -110,8 +113,8 @@ func (m concurrentTask) exclusive() error {
 	return nil
 }
 
-// replace renames a new file over an old one, and reads the result. There must always be a whole
-// file.
+// replace renames a new file over an old one and reads the result. The read must always find a
+// complete file.
 func (m concurrentTask) replace() error {
 	path, own := filepath.Join(m.dir, "config"), filepath.Join(m.dir, "config."+m.name)
 	for i := range m.rounds {
@@ -134,8 +137,8 @@ func (m concurrentTask) replace() error {
 	return nil
 }
 
-// directory uses a directory as a lock: it creates one with a file in it under another name, and
-// renames it. Only one process at a time may succeed.
+// directory uses a directory as a lock: it creates a non-empty directory under a private name and
+// renames it to the shared name. Only one process at a time may succeed.
 func (m concurrentTask) directory() error {
 	lock, own, guard := filepath.Join(m.dir, "busy"), filepath.Join(m.dir, "busy."+m.name), filepath.Join(m.local, "guard")
 	for range m.rounds {
@@ -145,6 +148,7 @@ func (m concurrentTask) directory() error {
 		if err := os.WriteFile(filepath.Join(own, m.name), nil, 0o600); err != nil {
 			return err
 		}
+
 		err := whileBusy(func() error { return unix.Rename(own, lock) })
 		if errors.Is(err, unix.ENOTEMPTY) || errors.Is(err, unix.EEXIST) {
 			if err := os.RemoveAll(own); err != nil {
@@ -155,6 +159,7 @@ func (m concurrentTask) directory() error {
 		if err != nil {
 			return fmt.Errorf("rename: %w", err)
 		}
+
 		in, err := openFile(guard, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL, 0o600)
 		if err != nil {
 			return fmt.Errorf("two processes have the directory: %w", err)
@@ -166,6 +171,7 @@ func (m concurrentTask) directory() error {
 		if err := unix.Unlink(guard); err != nil {
 			return err
 		}
+
 		if err := whileBusy(func() error { return unix.Unlink(filepath.Join(lock, m.name)) }); err != nil {
 			return fmt.Errorf("unlink: %w", err)
 		}
@@ -177,8 +183,8 @@ func (m concurrentTask) directory() error {
 	return nil
 }
 
-// whileBusy repeats a call that fails with EBUSY. In the view lock that is the answer if a host
-// that caches a lock does not give it up within a second, as on an emulated machine.
+// whileBusy retries a call while it fails with EBUSY. The lock view returns EBUSY if a host does
+// not release a cached lock within a second, which can happen on an emulated machine.
 func whileBusy(call func() error) error {
 	for {
 		if err := call(); !errors.Is(err, unix.EBUSY) {

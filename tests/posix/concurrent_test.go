@@ -8,9 +8,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestConcurrentNameChanges runs two processes on each of three hosts, which change the same names
-// at once. Their calls return only what they would return on a local disk, where the test runs them
-// first.
+// TestConcurrentNameChanges runs two processes on each of three hosts, all changing the same names
+// concurrently. Their calls may return only results that are possible on a local disk. The test
+// runs them on one first, to validate its own expectations.
 func TestConcurrentNameChanges(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)
@@ -23,10 +23,12 @@ func TestConcurrentNameChanges(t *testing.T) {
 				for i := range shells {
 					shells[i] = daemons[i%len(daemons)].Shell(t)
 				}
+
 				shells[0].MustRun(fmt.Sprintf("mkdir -p %[1]s; echo a > %[1]s/config", dir))
 				for _, s := range shells {
 					s.MustRun(fmt.Sprintf("until test -s %s/config; do sleep 0.01; done", dir))
 				}
+
 				var running []*harness.Pending
 				for i, s := range shells {
 					running = append(running, s.Start(fmt.Sprintf("$C concurrent-task %s %d %s %s %c", kind, harness.Rounds(50), dir, local, 'a'+i)))

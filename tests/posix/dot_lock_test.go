@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// TestFilesNamedDotLock makes files and directories named .lock in the view posix, where this is an
-// ordinary name. In the view lock DIR/.lock goes on to be the lock file of the directory. Such an
-// entry is listed there, and can only be removed.
+// TestFilesNamedDotLock creates files and directories named .lock in the posix view, where that is
+// an ordinary name. In the lock view, DIR/.lock remains the directory's lock file; the real entry
+// is listed there, but can only be removed.
 func TestFilesNamedDotLock(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)
@@ -16,7 +16,7 @@ func TestFilesNamedDotLock(t *testing.T) {
 	b.MustRun(`flock $P/sync true; test "$(cat $P/d/.lock)" = mine && test "$(ls -A $P/d)" = .lock && test "$(ls -A $M/d)" = .lock`)
 	b.MustExit(1, `set -C; echo other > $P/d/.lock`)
 
-	// the lock of the directory and that of the file are two
+	// Locking the directory and locking the file named .lock are independent.
 	a.MustRun(`exec 9<$P/d/.lock && flock -n 9 && test -f $M/e/.lock`)
 	b.MustExit(1, `flock -n $P/d/.lock true`)
 	b.MustRun(`$BIN run -n -m cw $P/d -- true && $BIN run -n -m cw $M/d/.lock -- true`)
@@ -29,8 +29,8 @@ func TestFilesNamedDotLock(t *testing.T) {
 	b.MustRun(`rm -r $M/f $M/e && test ! -e $P/f && test ! -e $P/e`)
 }
 
-// TestDirectoryLocksInViewPosix locks directories by commands in the view posix, and through
-// .lockfs/tree.
+// TestDirectoryLocksInViewPosix locks directories in the posix view, both with lockfs commands and
+// through .lockfs/tree.
 func TestDirectoryLocksInViewPosix(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)
@@ -44,6 +44,7 @@ sub"`)
 			t.Errorf("%s: %s", command, out)
 		}
 	}
+
 	a.MustRun(`exec 9<&-`)
 	a.MustExit(1, `$BIN why $P/d/.lock`)
 	a.MustRun(`flock $P/d/.lock $BIN why $P/d/.lock`)
@@ -57,8 +58,8 @@ sub"`)
 	nobody.MustExit(66, `$BIN run $P/secret -- true`)
 }
 
-// TestLocksBelowDirectoryNamedDotLock finds and revokes locks on files that the view lock hides,
-// through both views.
+// TestLocksBelowDirectoryNamedDotLock checks that locks on files that the lock view hides can be
+// listed and revoked through both views.
 func TestLocksBelowDirectoryNamedDotLock(t *testing.T) {
 	t.Parallel()
 	d := startHosts(t)[0]

@@ -7,10 +7,11 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// catchUp returns when the host of a shell has all changes, and its kernel knows of them.
+// catchUp is a command prefix that waits until the shell's host has applied all changes and
+// invalidated its kernel's caches.
 const catchUp = `flock $P/sync true; `
 
-// mustFail runs a command that must fail with a message.
+// mustFail runs a command and checks that it fails with the given message in its output.
 func mustFail(t *testing.T, s *harness.Shell, command, message string) {
 	t.Helper()
 	if r := s.Run(command); r.Code == 0 || !strings.Contains(r.Out, message) {
@@ -24,7 +25,7 @@ func TestLinks(t *testing.T) {
 	a, b := daemons[0].Shell(t), daemons[1].Shell(t)
 	const exists, busy, loop, refused = "File exists", "busy", "Too many levels", "not permitted"
 
-	// One host gets the name, and the other one sees whose it is.
+	// Only one host can create a link with a given name, and the other can see who did.
 	a.MustRun(`mkdir $P/d $P/e && cd $P/d && echo a > one && ln one lock && test $(stat -c %h one) = 2 && ln -s a:1 sym`)
 	b.MustRun(catchUp + `cd $P/d && echo b > two`)
 	mustFail(t, b, `ln two lock`, exists)
@@ -34,7 +35,7 @@ func TestLinks(t *testing.T) {
 	b.MustRun(catchUp + `test $(stat -c %h one) = 1 && test ! -e lock && ln two lock && ln -s two sym`)
 	a.MustRun(catchUp + `test "$(cat lock sym | xargs) $(ls | xargs) $(find . -type l)" = "b b lock one sym two ./sym"`)
 
-	// The names stay in one directory, and have one lock.
+	// A file's hard links must stay in one directory, and share one lock.
 	mustFail(t, a, `ln two ../e/two`, "cross-device")
 	a.MustRun(`exec 9<$M/d/lock@ex`)
 	b.MustExit(1, `flock -n two true`)
@@ -47,7 +48,7 @@ func TestLinks(t *testing.T) {
 	a.MustExit(1, `flock -n lock true`)
 	b.MustRun(`exec 9<&- && ln lock two && $BIN run lock -- $BIN run -n --reentrant two true`)
 
-	// A symbolic link is not followed where a name stands for a lock.
+	// A symbolic link is not followed wherever opening a name takes a lock.
 	a.MustRun(`ln -s ../e dir && $BIN run dir -- $BIN why $M/e`)
 	for _, command := range []string{`cat $M/d/sym`, `cat $M/d/sym@ex`, `ls $M/d/dir/`, `cat $M/d/dir@ex`} {
 		mustFail(t, a, command, loop)
@@ -60,15 +61,15 @@ func TestLinks(t *testing.T) {
 	mustFail(t, a, `ln -s one 1`, refused)
 	a.MustRun(`setfattr -x user.lockfs.slots .`)
 
-	// A reload keeps both kinds.
+	// Both hard and symbolic links survive a reload.
 	daemons[0].TakeOver()
 	a.MustRun(`test "$(cat sym) $(stat -c %h lock)" = "b 2" && for i in $(seq 3 127); do link two $i; done`)
 	mustFail(t, a, `ln two 128`, "Too many links")
 	b.MustRun(catchUp + `test $(stat -c %h two) = 127 && cd / && rm -r $M/d`)
 }
 
-// TestWritesSurviveLink gives a file with uncommitted writes a name that has had a higher
-// generation, which raises that of the file.
+// TestWritesSurviveLink links a file with uncommitted writes to a name that previously had a higher
+// generation. That raises the file's generation, but the commit must still succeed.
 func TestWritesSurviveLink(t *testing.T) {
 	t.Parallel()
 	out := harness.Start(t, "lock", "posix").Shell(t).MustRun(`cd $M; for i in 1 2 3; do echo $i >b; done; rm b; echo old >a

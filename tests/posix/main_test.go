@@ -1,5 +1,5 @@
-// Package posix tests the view posix with the lockfs program: it must behave like a local file
-// system, for programs that have a lock protocol of their own.
+// Package posix tests the posix view with the lockfs binary. The view must behave like a local file
+// system for programs that do their own locking.
 package posix
 
 import (
@@ -31,8 +31,8 @@ func TestMain(m *testing.M) {
 	})
 }
 
-// TestPlays runs each play on a native file system and then on a mount. So the plays are known to
-// expect what the kernel does.
+// TestPlays runs each actor script (a "play") on a native file system and then on a mount. The
+// native run confirms that the script expects what the kernel does.
 func TestPlays(t *testing.T) {
 	t.Parallel()
 	plays, err := filepath.Glob("testdata/*.play")
@@ -54,8 +54,8 @@ func TestPlays(t *testing.T) {
 	}
 }
 
-// TestRandomCallsAgree makes the same random calls on a native file system and on a mount. The
-// results are the same.
+// TestRandomCallsAgree makes the same random calls on a native file system and on a mount, and
+// checks that the results are identical.
 func TestRandomCallsAgree(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")

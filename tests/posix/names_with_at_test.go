@@ -7,14 +7,14 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// startHosts starts three hosts, each with the views posix and lock.
+// startHosts starts three hosts, each with the posix and lock views.
 func startHosts(t *testing.T) []*harness.Daemon {
 	return harness.StartCluster(t, harness.ClusterOptions{Views: []string{"posix", "lock"}}).Hosts
 }
 
-// TestNamesWithAt creates files with names such as site@nl, as git branches have them. In the view
-// posix these are ordinary names. In the view lock such a name is the existing file if there is
-// one, and else an alias.
+// TestNamesWithAt creates files with names such as site@nl, which can occur in git branch names. In
+// the posix view, these are ordinary names. In the lock view, such a name refers to the file of
+// that name if one exists, and is otherwise an alias.
 func TestNamesWithAt(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)
@@ -28,10 +28,11 @@ done; cd /`)
 	if out := b.MustRun(`ls $P`); out != "@ex\na@token\nb@ex,wait=soon\nd@pr\norders\norders@ex\nsite@nl\nteam@events\n" {
 		t.Errorf("listed is %q", out)
 	}
-	b.MustExit(2, `ls $P/orders@pr`) // the view posix has no aliases
-	// the view lock has: @pr of orders
+
+	b.MustExit(2, `ls $P/orders@pr`) // the posix view has no aliases
+	// In the lock view, the same name is an alias that locks orders in PR mode.
 	b.MustRun(`exec 8<$M/orders@pr`)
-	// @ex is the file with this name, not an alias
+	// orders@ex exists as a file, so it is not an alias.
 	a.MustExit(1, `exec 9<>$M/orders@ex; flock -n $M/orders true`)
 	b.MustRun(`exec 8<&-`)
 	a.MustRun(`flock -n $M/orders true; exec 9<&-`)
@@ -40,8 +41,8 @@ done; cd /`)
 	a.MustRun(`flock $P/orders true; test ! -e $P/site@nl && test ! -e $P/d@pr`)
 }
 
-// TestCommandsInViewPosix runs the commands of lockfs on files in the view posix. They work as in
-// the view lock, where they use aliases.
+// TestCommandsInViewPosix checks that lockfs commands work on files in the posix view just as in
+// the lock view, although the posix view has no aliases.
 func TestCommandsInViewPosix(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)
@@ -61,7 +62,7 @@ while kill -0 $events 2>/dev/null; do echo other > $P/other; echo new > $P/site@
 	a.MustRun(`touch $P/drop; chmod 622 $P/drop`)
 	writer.MustRun(`$BIN run $P/drop -- sh -c 'test -n "$LOCKFS_TOKEN"'`)
 	writer.MustRun(`$BIN run $M/drop -- true`)
-	// now a file has the name of the alias
+	// Create a file whose name shadows the alias.
 	a.MustRun(`echo plain > $P/drop@ex; chmod 666 $P/drop@ex`)
 	writer.MustRun(`$BIN run $M/drop -- sh -c 'test -n "$LOCKFS_TOKEN"'; $BIN run $P/drop -- true`)
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/tests/actor"
 )
 
-// TestPlaysOnHosts runs each play on a native file system and then on the mounts of three hosts,
-// with an actor on each host.
+// TestPlaysOnHosts runs each actor script on a native file system, and then across three hosts,
+// with one actor on each.
 func TestPlaysOnHosts(t *testing.T) {
 	t.Parallel()
 	plays, err := filepath.Glob("testdata/hosts/*.play")
@@ -27,8 +27,8 @@ func TestPlaysOnHosts(t *testing.T) {
 	}
 }
 
-// TestFlockNeedsNoWritePermission locks files as a user who may only read or only write them. Any
-// descriptor is enough for flock(2).
+// TestFlockNeedsNoWritePermission locks files as a user who has only read or only write permission.
+// In the posix view, any open descriptor is enough for flock(2).
 func TestFlockNeedsNoWritePermission(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)

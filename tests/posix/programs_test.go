@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// startWithPrograms starts a daemon with the view posix. It skips the test if one of the programs
-// is not installed.
+// startWithPrograms starts a daemon with the posix view. It skips the test if any of the given
+// programs is not installed.
 func startWithPrograms(t *testing.T, programs ...string) *harness.Daemon {
 	t.Helper()
 	for _, p := range programs {
@@ -23,8 +23,8 @@ func startWithPrograms(t *testing.T, programs ...string) *harness.Daemon {
 	return harness.Start(t, "posix")
 }
 
-// mustRun runs a script, which must exit with 0, and returns its output. $S is the directory
-// testdata.
+// mustRun runs a script, checks that it succeeds, and returns its output. In the script, $S is the
+// testdata directory.
 func mustRun(t *testing.T, d *harness.Daemon, script string) string {
 	t.Helper()
 	begin := time.Now()
@@ -36,7 +36,7 @@ func mustRun(t *testing.T, d *harness.Daemon, script string) string {
 	return r.Out
 }
 
-// TestGit commits to one repository from several processes at once.
+// TestGit commits to one repository from several processes concurrently.
 func TestGit(t *testing.T) {
 	t.Parallel()
 	d := startWithPrograms(t, "git")
@@ -54,9 +54,9 @@ func TestSqlite(t *testing.T) {
 	}
 }
 
-// TestSqliteWAL uses a write-ahead log, which needs shared memory and so works between processes of
-// one host. The log must fit into the largest value. If it does not, the writer gets an error and
-// no row is lost.
+// TestSqliteWAL uses SQLite's write-ahead log, which needs shared memory and therefore works only
+// within one host. The log must fit within the maximum value size; otherwise the writer gets an
+// error, but no row is lost.
 func TestSqliteWAL(t *testing.T) {
 	t.Parallel()
 	d := startWithPrograms(t, "python3")
@@ -70,8 +70,8 @@ func TestSqliteWAL(t *testing.T) {
 	mustRun(t, d, "python3 $S/sqlite.py $P/fits.db wal 60 50")
 }
 
-// TestLockFiles lets processes count under the locks of several well-known programs. If two could
-// hold such a lock at the same time, the number would be too small.
+// TestLockFiles has processes increment a counter under the locking protocols of several well-known
+// programs. If two could hold a lock at the same time, the final count would be too low.
 func TestLockFiles(t *testing.T) {
 	t.Parallel()
 	d := startWithPrograms(t, "python3")
@@ -89,8 +89,8 @@ cat $P/%[1]s/number`, kind))
 	}
 }
 
-// TestAppend appends lines to one file from four processes at once. No line is lost or torn, and
-// each process finds its lines in order.
+// TestAppend appends lines to one file from four processes concurrently. No line is lost or torn,
+// and each process's lines stay in order.
 func TestAppend(t *testing.T) {
 	t.Parallel()
 	d := startWithPrograms(t, "python3")
@@ -98,6 +98,7 @@ func TestAppend(t *testing.T) {
 for w in a b c d; do python3 $S/append.py $P/log $w 200 & pids="$pids $!"; done
 for pid in $pids; do wait $pid; done
 cat $P/log`)
+
 	next := map[string]int{}
 	for _, line := range strings.Split(strings.TrimSuffix(out, "\n"), "\n") {
 		writer, _, _ := strings.Cut(line, " ")

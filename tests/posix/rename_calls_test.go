@@ -15,9 +15,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// Only one of several hosts succeeds in renaming a file (see TestOnlyOneHostClaimsAJob), provided
-// that the daemon can tell that a LOOKUP belongs to a rename. Here the LOOKUP waits for a stopped
-// daemon, and the test asks that question in its place.
+// When several hosts rename the same file, only one succeeds (see TestOnlyOneHostClaimsAJob),
+// provided that the daemon can tell that a LOOKUP is part of a rename. This test blocks the LOOKUP
+// by pausing the daemon, and calls process.IsInRename itself, as the daemon would.
 func TestEveryKindOfRenameIsRecognized(t *testing.T) {
 	t.Parallel()
 	fixture.NeedRoot(t)
@@ -32,6 +32,7 @@ func TestEveryKindOfRenameIsRecognized(t *testing.T) {
 			if r := sh.Run("touch $T/a; " + command + " $T/a $T/b"); r.Code != 0 {
 				t.Skipf("this kernel lacks the call: %+v", r)
 			}
+
 			sh.MustRun("touch $P/a")
 			d.Pause(t)
 			defer d.Continue()
@@ -44,6 +45,7 @@ func TestEveryKindOfRenameIsRecognized(t *testing.T) {
 					return err == nil && process.IsInRename(uint32(tid))
 				})
 			})
+
 			d.Continue()
 			sh.MustRun(fmt.Sprintf("wait %s && test -e $P/%s", pid, name))
 		})

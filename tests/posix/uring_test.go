@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ring is an io_uring(7) for one operation at a time. The kernel reads files through other code there
-// than for read(2).
+// ring is a minimal io_uring(7) that runs one operation at a time. It is worth testing because its
+// reads take a different path through the kernel than read(2).
 type ring struct {
 	fd     int
 	params ringParams
@@ -17,7 +17,7 @@ type ring struct {
 	entry  *ringEntry
 }
 
-// ringParams is struct io_uring_params, which has the offsets in the queues.
+// ringParams is struct io_uring_params, which gives the offsets of the queues' fields.
 type ringParams struct {
 	_          [10]uint32
 	submission struct{ head, tail, mask, entries, flags, dropped, array, _, _, _ uint32 }
@@ -43,6 +43,7 @@ func newRing() (*ring, error) {
 		return nil, errno
 	}
 	r.fd = int(fd)
+
 	var err error
 	if r.queues, err = unix.Mmap(r.fd, 0, 4096, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED); err != nil {
 		return nil, err
@@ -57,7 +58,7 @@ func newRing() (*ring, error) {
 
 func (r *ring) at(offset uint32) *uint32 { return (*uint32)(unsafe.Pointer(&r.queues[offset])) }
 
-// pread is pread(2).
+// pread performs pread(2) through the ring.
 func (r *ring) pread(fd int, buf []byte, off int64) (int, error) {
 	const opRead = 22
 	var pinned runtime.Pinner
@@ -67,7 +68,7 @@ func (r *ring) pread(fd int, buf []byte, off int64) (int, error) {
 	return r.submit(ringEntry{opcode: opRead, fd: int32(fd), off: off, addr: uintptr(unsafe.Pointer(start)), len: uint32(len(buf))})
 }
 
-// rename is rename(2).
+// rename performs rename(2) through the ring.
 func (r *ring) rename(from, to string) error {
 	const opRenameAt = 35
 	var pinned runtime.Pinner
@@ -82,11 +83,12 @@ func (r *ring) rename(from, to string) error {
 	return err
 }
 
-// submit carries out an operation, and returns its result.
+// submit runs an operation and waits for its result.
 func (r *ring) submit(e ringEntry) (int, error) {
 	const getEvents, sizeOfCompletion, result = 1, 16, 8
 	*r.entry = e
 	atomic.AddUint32(r.at(r.params.submission.tail), 1)
+
 	head := r.at(r.params.completion.head)
 	for toSubmit := uintptr(1); atomic.LoadUint32(r.at(r.params.completion.tail)) == *head; {
 		n, _, errno := unix.Syscall6(unix.SYS_IO_URING_ENTER, uintptr(r.fd), toSubmit, 1, getEvents, 0, 0)
@@ -98,6 +100,7 @@ func (r *ring) submit(e ringEntry) (int, error) {
 			return 0, errno
 		}
 	}
+
 	n := int32(*r.at(r.params.completion.cqes + *head&*r.at(r.params.completion.mask)*sizeOfCompletion + result))
 	atomic.AddUint32(head, 1)
 	if n < 0 {

@@ -7,9 +7,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestWALIsForOneHost opens a SQLite database with a write-ahead log on one host. Hosts share no
-// memory, so another host gets an error until the first one has closed the database. Then it finds
-// every row.
+// TestWALIsForOneHost opens a SQLite database in WAL mode on one host. Hosts do not share memory,
+// so a second host gets an error until the first has closed the database. It then sees every row.
 func TestWALIsForOneHost(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("sqlite3"); err != nil {
